@@ -3,12 +3,20 @@ groups:
   - name: lockkeeper
     rules:
       - alert: LockkeeperNoQuorum
-        expr: max by (job) (lockkeeper_ready) == 0 or max by (job) (up{job="lockkeeper"}) == 0
+        expr: max by (job) (lockkeeper_ready) == 0 and max by (job) (lockkeeper_no_quorum) == 1
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: etcd has no quorum, or all Lockkeeper servers are down
-          description: Joins are blocked, and without quorum etcd cannot accept writes. Run `lockkeeper status` on a server to see which voters are missing, and start them.
+          summary: Too many etcd voters are down or have no leader
+          description: Without quorum, etcd cannot accept writes. Run `lockkeeper status` on a server to see which voters are missing, and start them.
+
+      - alert: LockkeeperQuorumUnknown
+        expr: (max by (job) (lockkeeper_ready) == 0 unless max by (job) (lockkeeper_no_quorum) == 1) or max by (job) (up{job="lockkeeper"}) == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: No Lockkeeper server can confirm that etcd has quorum
+          description: etcd is slow or unreachable, or all servers are down. Joins are blocked, but etcd may still be serving. Run `lockkeeper doctor` on a server before you change anything.
 
       - alert: LockkeeperServerDown
         expr: up{job="lockkeeper"} == 0
@@ -24,15 +32,24 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: etcd will lose quorum if one more voter fails
-          description: Start the missing voters. If a voter is permanently lost and the cluster still has quorum, run `lockkeeper member remove ID` and join a replacement.
+          description: Run `lockkeeper status` to see which voters are down, slow or unreachable, and what to do about each.
 
       - alert: LockkeeperMemberDown
-        expr: max by (job) (lockkeeper_members{role="voter", health="unreachable"}) > 0
+        expr: max by (job) (sum by (job, instance) (lockkeeper_members{role="voter", health=~"down|unreachable"})) > 0
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $value }} voters are unreachable"
+          summary: "{{ $value }} voters are down or unreachable"
           description: "Run `lockkeeper status` to identify them. etcd up to 3.5.29 and 3.6.10 rejects new members while a voter is down."
+
+      - alert: LockkeeperMemberSlow
+        # An overloaded member misses only some of the probes.
+        expr: max by (job) (avg_over_time(lockkeeper_members{role="voter", health="slow"}[5m])) > 0.25
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: Voters are running, but do not respond in time
+          description: Run `lockkeeper doctor` to identify them and the cause. Removing or restarting a member usually adds to the load.
 
       - alert: LockkeeperJoinStuck
         expr: max by (job) ((time() - lockkeeper_join_lock_acquired_timestamp_seconds) and lockkeeper_join_lock_acquired_timestamp_seconds > 0) > 900

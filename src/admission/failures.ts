@@ -9,6 +9,8 @@ export const REQUEST_CANCELED = mustWait('JoinInProgress', 'the request was canc
 
 const WAITS_BY_FAILURE: Readonly<Partial<Record<FailureKind, readonly [reason: WaitReason, summary: string]>>> = {
   'no-quorum': ['NoQuorum', 'etcd has no quorum'],
+  'timed-out': ['QuorumUnknown', 'etcd timed out'],
+  'ambiguous': ['EtcdUnreachable', 'etcd did not respond'],
   'learner-endpoint': ['EtcdUnreachable', 'this etcd member is still a learner (see `lockkeeper status` on a voter)'],
   'no-space': ['Alarm', 'etcd is out of space (NOSPACE) and rejects writes (see `lockkeeper defrag`)'],
   'corrupt': ['Alarm', 'etcd has an active CORRUPT alarm'],

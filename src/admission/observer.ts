@@ -14,9 +14,15 @@ const ROUND_GRACE_MS = 200
 const FLAGS_TTL_MS = 60_000
 const FLAGS_TIMEOUT_MS = 1_000
 
-/** `probeAll` disables the reuse of recent probes. */
+export interface ProbeOptions {
+  /** Disables the reuse of recent probes, for callers that are about to act on the view. */
+  readonly probeAll: boolean
+  /** Multiplies the timeouts. */
+  readonly timeoutFactor: number
+}
+
 export type MemberObserver = (
-  list: MemberList, settings: StoredSettings, probeAll: boolean
+  list: MemberList, settings: StoredSettings, options: ProbeOptions
 ) => Promise<Pick<ClusterView, 'members' | 'probeTimeoutMs'>>
 
 /** Creates a function that probes members and accumulates their health history across calls. */
@@ -27,8 +33,9 @@ export function createMemberObserver (deps: AdmissionDeps): MemberObserver {
   // The last probe of a new voter may predate its start. Reusing that probe would report the voter as down.
   let previouslyPending: ReadonlySet<MemberId> = new Set()
 
-  return async (list, settings, probeAll) => {
-    const probeTimeoutMs = chooseProbeTimeoutMs(settings['election-timeout'] ?? await readElectionTimeout())
+  return async (list, settings, { probeAll, timeoutFactor }) => {
+    const normalTimeoutMs = chooseProbeTimeoutMs(settings['election-timeout'] ?? await readElectionTimeout())
+    const probeTimeoutMs = normalTimeoutMs * timeoutFactor
     // Timestamp probes when they are sent. If the process is suspended before it handles the responses, the time of
     // receipt would make a member that has since died appear alive.
     let sentAtMs = clock.now()
@@ -37,7 +44,7 @@ export function createMemberObserver (deps: AdmissionDeps): MemberObserver {
       return sentAtMs - (observations.get(member.id)?.lastProbeMs ?? -Infinity) >= VOTER_PROBE_INTERVAL_MS
     }
     const due = { ...list, members: list.members.filter(isDue) }
-    let probes = await prober.probe(due, probeTimeoutMs, 'wait-for-connections')
+    let probes = await prober.probe(due, probeTimeoutMs, timeoutFactor > 1 ? 'strict' : 'wait-for-connections')
     const hasOverrun = clock.now() - sentAtMs > probeTimeoutMs + ROUND_GRACE_MS
     if (hasOverrun || (observations.size === 0 && mayBeConnecting(probes))) {
       sentAtMs = clock.now()
@@ -45,7 +52,8 @@ export function createMemberObserver (deps: AdmissionDeps): MemberObserver {
     }
     previouslyPending = new Set(list.members.filter(isPending).map(({ id }) => id))
     observations = observe(observations, list.members, probes, sentAtMs)
-    const members = toObservedMembers(list.members, observations, clock.now(), probeTtlMs(probeTimeoutMs))
+    const ttlMs = probeTtlMs(probeTimeoutMs)
+    const members = toObservedMembers(list.members, observations, clock.now(), ttlMs, normalTimeoutMs + ROUND_GRACE_MS)
     return { members, probeTimeoutMs }
   }
 }

@@ -8,6 +8,7 @@ import type { EtcdFailure, EtcdResult } from './ports.ts'
 import { describeOutage } from './responses.ts'
 import { PROBE_TTL_MS } from './rules/observe.ts'
 import { findOwner } from './rules/ownership.ts'
+import { explainStaleView } from './rules/quorum.ts'
 import { decideRemoval } from './rules/removal.ts'
 import { hexId, isStarted, mustWait, primaryPeerUrl } from './rules/types.ts'
 import type { ClusterView, MemberId, ObservedMember, Refusal, Wait } from './rules/types.ts'
@@ -42,7 +43,7 @@ export async function removeMember (
       const view = await views.refresh()
       if (view === undefined) return describeOutage(views)
       const member = view.members.find(candidate => candidate.id === id)
-      if (member === undefined && view.stale) return mustWait('NoQuorum', 'etcd has no quorum')
+      if (member === undefined && view.stale) return explainStaleView(view)
       if (member === undefined) break
 
       const verdict = decideRemoval(view, member, lock?.revision)

@@ -4,10 +4,10 @@
  */
 import { failureToWait } from './failures.ts'
 import { createMemberObserver } from './observer.ts'
-import type { MemberObserver } from './observer.ts'
-import type { AdmissionDeps, MemberList } from './ports.ts'
+import type { MemberObserver, ProbeOptions } from './observer.ts'
+import type { AdmissionDeps, EtcdFailure, MemberList } from './ports.ts'
 import type { ViewSource } from './responses.ts'
-import { missingVoters } from './rules/quorum.ts'
+import { lacksQuorum, missingVoters } from './rules/quorum.ts'
 import { selectCopy } from './rules/settings.ts'
 import type { SavedSettings } from './rules/settings.ts'
 import { MIN_PROBE_TIMEOUT_MS } from './rules/timing.ts'
@@ -43,8 +43,9 @@ export interface ViewCache extends ViewSource {
   /**
    * Returns a view whose read and probes all started after this call, or undefined if etcd is unavailable. Concurrent
    * calls share one refresh.
+   * @param timeoutFactor multiplies the timeouts. The view's probes may then be too old to justify a promotion.
    */
-  refresh: () => Promise<ClusterView | undefined>
+  refresh: (timeoutFactor?: number) => Promise<ClusterView | undefined>
   /** Registers a listener that runs after every refresh, including failed ones. */
   onRefresh: (listener: () => void) => void
   close: () => Promise<void>
@@ -55,6 +56,11 @@ interface RefreshResult {
   readonly view: ClusterView | undefined
   /** Set if the view is missing or stale. */
   readonly outage: Wait | undefined
+}
+
+interface Waiter {
+  readonly timeoutFactor: number
+  readonly resolve: (view: ClusterView | undefined) => void
 }
 
 /** The most urgent change that the watch has reported since the last refresh started. */
@@ -69,7 +75,7 @@ export function startViewCache (deps: AdmissionDeps, savedSettings: readonly Sav
   const readView = createViewReader(deps, savedSettings)
   const closed = new AbortController()
   const listeners: Array<() => void> = []
-  let waiters: Array<(view: ClusterView | undefined) => void> = []
+  let waiters: Waiter[] = []
   let sleepAbort = new AbortController()
   // Reads do not share `closed.signal`, because AbortSignal.any leaks memory into long-lived signals on Node 20.
   let readAbort = new AbortController()
@@ -86,15 +92,15 @@ export function startViewCache (deps: AdmissionDeps, savedSettings: readonly Sav
       unreadChange = undefined
       sleepAbort = new AbortController()
       readAbort = new AbortController()
-      const result = await readView({ probeAll: batch.length > 0, signal: readAbort.signal })
+      const result = await readView(chooseProbeOptions(batch), readAbort.signal)
       // A read that `close` canceled is not an outage. Preserve the last view for requests that are still draining.
       if (readAbort.signal.aborted) {
-        for (const resolve of batch) resolve(undefined)
+        for (const { resolve } of batch) resolve(undefined)
         break
       }
       latest = result.view
       outage = result.outage
-      for (const resolve of batch) resolve(latest)
+      for (const { resolve } of batch) resolve(latest)
       for (const listener of listeners) listener()
       const delayMs = nextPollDelayMs(result, unreadChange)
       isIdle = delayMs === IDLE_POLL_MS
@@ -102,7 +108,7 @@ export function startViewCache (deps: AdmissionDeps, savedSettings: readonly Sav
       if (waiters.length === 0) await clock.sleep(isIdle ? Math.max(0, delayMs - ageMs()) : delayMs, sleepAbort.signal)
       isIdle = false
     }
-    for (const resolve of waiters) resolve(undefined)
+    for (const { resolve } of waiters) resolve(undefined)
   }
 
   const polling = poll()
@@ -112,9 +118,9 @@ export function startViewCache (deps: AdmissionDeps, savedSettings: readonly Sav
     // If this replica noticed a released lock late, its joiner could lose its turn to one on another replica.
     if (isIdle || isLockChange) sleepAbort.abort('changed')
   })
-  const refresh = async (): Promise<ClusterView | undefined> => new Promise(resolve => {
+  const refresh = async (timeoutFactor = 1): Promise<ClusterView | undefined> => new Promise(resolve => {
     if (closed.signal.aborted) { resolve(undefined); return }
-    waiters.push(resolve)
+    waiters.push({ timeoutFactor, resolve })
     sleepAbort.abort('requested')
   })
   const ageMs = (): number => latest === undefined ? Infinity : clock.now() - latest.readAtMs
@@ -133,6 +139,11 @@ export function startViewCache (deps: AdmissionDeps, savedSettings: readonly Sav
   }
 }
 
+function chooseProbeOptions (waiters: readonly Waiter[]): ProbeOptions {
+  const timeoutFactor = waiters.reduce((longest, waiter) => Math.max(longest, waiter.timeoutFactor), 1)
+  return { probeAll: waiters.length > 0, timeoutFactor }
+}
+
 function nextPollDelayMs ({ view, outage }: RefreshResult, unreadChange: UnreadChange): number {
   if (unreadChange === 'lock') return 0
   const pending = view?.members.find(isPending)
@@ -144,8 +155,7 @@ function nextPollDelayMs ({ view, outage }: RefreshResult, unreadChange: UnreadC
   return isHealthy && view.queue.length === 0 && unreadChange === undefined ? IDLE_POLL_MS : NORMAL_POLL_MS
 }
 
-/** Reads one view. `probeAll` disables the reuse of recent probes, for callers that are about to act on the view. */
-type ViewReader = (options: { probeAll: boolean, signal: AbortSignal }) => Promise<RefreshResult>
+type ViewReader = (options: ProbeOptions, signal: AbortSignal) => Promise<RefreshResult>
 
 /** Creates a reader that tries a linearizable read, and falls back to one endpoint's local member list. */
 function createViewReader (deps: AdmissionDeps, savedSettings: readonly SavedSettings[]): ViewReader {
@@ -157,17 +167,17 @@ function createViewReader (deps: AdmissionDeps, savedSettings: readonly SavedSet
   let lastRevision = 0n
   let readTimeoutMs = READ_TIMEOUT_MS
 
-  async function observeMembers (list: MemberList, probeAll: boolean): ReturnType<MemberObserver> {
-    const observed = await observer(list, state.settings, probeAll)
+  async function observeMembers (list: MemberList, options: ProbeOptions): ReturnType<MemberObserver> {
+    const observed = await observer(list, state.settings, options)
     // A read takes two round trips to the leader.
-    readTimeoutMs = READ_TIMEOUT_MS + 2 * (observed.probeTimeoutMs - MIN_PROBE_TIMEOUT_MS)
+    readTimeoutMs = READ_TIMEOUT_MS + 2 * (observed.probeTimeoutMs / options.timeoutFactor - MIN_PROBE_TIMEOUT_MS)
     return observed
   }
 
-  return async ({ probeAll, signal }) => {
+  return async (options, signal) => {
     const readAtMs = clock.now()
     const txn = { compare: [], success: buildStateReads(lastRevision) }
-    const read = await membership.read(txn, { timeoutMs: readTimeoutMs, signal })
+    const read = await membership.read(txn, { timeoutMs: readTimeoutMs * options.timeoutFactor, signal })
     if (read.ok) {
       const { list, reply } = read.value
       // A lower revision means that etcd was restored from a backup. Drop the cached records and reload them next time.
@@ -177,7 +187,7 @@ function createViewReader (deps: AdmissionDeps, savedSettings: readonly SavedSet
       const records = isRestored ? EMPTY_STATE.records : state.records
       state = decodeState(reply, list.members, { records, settings: selectCopy(knownSettings, clusterId) }, decode)
       if (state.settingsSource.kind === 'stored') knownSettings = [{ clusterId, ...state.settingsSource.version }]
-      const observed = await observeMembers(list, probeAll)
+      const observed = await observeMembers(list, options)
       const view = buildView({ readAtMs, stale: false, clusterId: list.clusterId, ...observed, ...state })
       return { view, outage: undefined }
     }
@@ -186,16 +196,21 @@ function createViewReader (deps: AdmissionDeps, savedSettings: readonly SavedSet
     const outage = failureToWait(failure)
     // Falling back to a stale view would misreport an authentication failure as a loss of quorum.
     if (failure.kind === 'auth') return { view: undefined, outage }
-    const local = await membership.readLocal({ timeoutMs: LOCAL_READ_TIMEOUT_MS, signal })
+    const local = await membership.readLocal({ timeoutMs: LOCAL_READ_TIMEOUT_MS * options.timeoutFactor, signal })
     if (!local.ok) return { view: undefined, outage }
-    const observed = await observeMembers(local.value, probeAll)
+    const observed = await observeMembers(local.value, options)
     const knownAlarm = failure.kind === 'corrupt' ? 'CORRUPT' : undefined
-    return {
-      view: buildView({ readAtMs, stale: true, clusterId: local.value.clusterId, ...observed, ...state }, knownAlarm),
-      // The local read proves that etcd is reachable, so attribute the failure to a loss of quorum.
-      outage: outage.reason === 'EtcdUnreachable' ? failureToWait({ ...failure, kind: 'no-quorum' }) : outage
-    }
+    const { clusterId } = local.value
+    const view = buildView({ readAtMs, stale: true, clusterId, ...observed, ...state }, knownAlarm)
+    return { view, outage: explainFailedRead(view, failure) }
   }
+}
+
+/** The local read proves that etcd is reachable, and only the probes can show that it has no quorum. */
+function explainFailedRead (view: ClusterView, failure: EtcdFailure): Wait {
+  const outage = failureToWait(failure)
+  const isSpecific = outage.reason === 'Alarm' || outage.reason === 'EtcdBusy'
+  return isSpecific ? outage : failureToWait({ ...failure, kind: lacksQuorum(view) ? 'no-quorum' : 'timed-out' })
 }
 
 /**

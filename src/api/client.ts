@@ -26,7 +26,9 @@ const FAILOVER_CONNECT_TIMEOUT_MS = 2_500
 /** TCP keep-alive detects a server whose host dies during a long poll. */
 const KEEPALIVE_DELAY_MS = 2_000
 /** These reasons may apply to one server only, for example because its member is down or partitioned. */
-const SERVER_SPECIFIC_REASONS = ['EtcdUnreachable', 'NoQuorum', 'TokenStoreUnavailable', 'CaFilesUnavailable']
+const SERVER_SPECIFIC_REASONS = [
+  'EtcdUnreachable', 'NoQuorum', 'QuorumUnknown', 'TokenStoreUnavailable', 'CaFilesUnavailable'
+]
 const MAX_DETAIL_LENGTH = 500
 /**
  * Matches the TLS errors for a certificate from a different CA or for a different host. Expiry is excluded, because

@@ -8,7 +8,8 @@ export const FINDING_CODES = [
   'EtcdVersionUnsupported', 'EtcdVersionDefect', 'MemberMissing', 'ForeignData', 'SettingsLost',
   'SettingDrift', 'SettingOverridden', 'AdmissionPaused', 'AdmissionBlocked', 'LearnerSlow', 'LearnerStuck',
   'JoinerUnreachable', 'JoinerEvicted', 'JoinApiUnreachable', 'IssuerUnusable', 'CaMismatch', 'ControllerUnprotected',
-  'ControllerUnverified', 'SettingsFailed', 'ConfigIgnored', 'AddressUnconfirmed', 'HostUnrecognized'
+  'ControllerUnverified', 'SettingsFailed', 'ConfigIgnored', 'AddressUnconfirmed', 'HostUnrecognized',
+  'QuorumUnknown', 'MemberSlow', 'MemberUnreachable'
 ] as const
 
 export type FindingCode = typeof FINDING_CODES[number]

@@ -29,8 +29,8 @@ export function identifyResponder ({ status, headers, cert }: HttpResponse): Res
 }
 
 /** Identifies the server at `url`, without sending credentials. Verifies its certificate only if `ca` is given. */
-export async function identifyApi (url: string, ca?: string | Buffer): Promise<ApiIdentity> {
-  const options = { signal: AbortSignal.timeout(TIMEOUT_MS), skipBody: true }
+export async function identifyApi (url: string, ca?: string | Buffer, timeoutMs = TIMEOUT_MS): Promise<ApiIdentity> {
+  const options = { signal: AbortSignal.timeout(timeoutMs), skipBody: true }
   try {
     const livez = new URL(`${url.replace(/\/$/, '')}/livez`)
     const response = ca === undefined
@@ -39,6 +39,7 @@ export async function identifyApi (url: string, ca?: string | Buffer): Promise<A
     if (response.cert.raw === undefined) return { ok: false, message: 'the server presented no certificate' }
     return { ok: true, responder: identifyResponder(response), cert: response.cert.raw }
   } catch (error) {
-    return { ok: false, message: options.signal.aborted ? 'connection timed out' : errorMessage(error) }
+    const message = options.signal.aborted ? `no response within ${timeoutMs / 1_000} s` : errorMessage(error)
+    return { ok: false, message }
   }
 }

@@ -4,8 +4,10 @@
  */
 import { Type } from 'typebox'
 import type { Static, TArrayOptions, TSchema, TSchemaOptions } from 'typebox'
+import { QUORUM_STATES } from '../admission/rules/quorum.ts'
 import { REASONS } from '../admission/rules/reasons.ts'
 import type { ReasonCode } from '../admission/rules/reasons.ts'
+import { HEALTH_STATES } from '../admission/rules/types.ts'
 import { FINDING_CODES } from './finding-codes.ts'
 
 /** Unlike a union, a list of types does not make Fastify validate the value in order to serialize it. */
@@ -30,7 +32,7 @@ const MemberRole = stringEnum(['learner', 'voter'])
 const Reason = stringEnum(Object.keys(REASONS) as ReasonCode[])
 const TextByName = (description: string) =>
   Type.Unsafe<Readonly<Record<string, string>>>(Type.Object({}, { additionalProperties: Text, description }))
-const Stale = Type.Boolean({ description: 'True if etcd has no quorum, so the data comes from a single member' })
+const Stale = Type.Boolean({ description: 'True if etcd did not confirm its quorum, so the data may be outdated' })
 
 export const NoContent = { description: 'Success', type: 'null' }
 export const PlainText = { description: 'Plain text', content: { 'text/plain': { schema: Text } } }
@@ -222,7 +224,7 @@ export const MemberSummary = Type.Object({
   clientURLs: readonlyArray(Text),
   role: MemberRole,
   started: Type.Boolean(),
-  health: stringEnum(['healthy', 'reachable', 'unreachable', 'unstarted']),
+  health: stringEnum(HEALTH_STATES),
   leader: Type.Boolean(),
   version: nullable(Text),
   dbSize: nullable(Type.Integer({ description: 'The database size in bytes' })),
@@ -235,7 +237,11 @@ export const MembershipStatus = Type.Object({
   members: readonlyArray(MemberSummary),
   quorum: Unsigned,
   failureTolerance: Type.Integer({
-    description: 'The number of voters that can fail without loss of quorum. Negative if quorum is already lost'
+    description: 'The number of voters that can fail without loss of quorum. Negative if too few are ready'
+  }),
+  quorumState: stringEnum(QUORUM_STATES, {
+    description: '`isolated`: the voters that respond have no leader, and the others may be serving. ' +
+      '`unknown`: etcd timed out, and nothing shows that its quorum is lost'
   }),
   stale: Stale
 })

@@ -1,10 +1,10 @@
 /** Direct etcd access for operator commands, which need neither a token nor a running server. */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
+import { readConfirmedView } from '../admission/confirm.ts'
 import type { AdmissionDeps } from '../admission/ports.ts'
 import { describeOutage } from '../admission/responses.ts'
 import type { Policy } from '../admission/rules/policy.ts'
-import { missingVoters } from '../admission/rules/quorum.ts'
 import type { ClusterView } from '../admission/rules/types.ts'
 import { startViewCache } from '../admission/view.ts'
 import type { ViewCache } from '../admission/view.ts'
@@ -82,22 +82,19 @@ export async function withCluster<T> (flags: ClusterFlags, action: (cluster: Clu
   })
 }
 
-/**
- * Returns a fresh view of the cluster, or undefined if etcd is unavailable. A degraded view is read a second time,
- * because the initial connections can time out on a busy host.
- */
-export async function readConfirmedView (views: ViewCache): Promise<ClusterView | undefined> {
-  const view = await views.refresh()
-  const isDegraded = view !== undefined && (view.stale || missingVoters(view).length > 0)
-  return isDegraded ? views.refresh() : view
+/** Returns a fresh view, or undefined if etcd is unavailable. On a terminal, says so if that takes a while. */
+export async function readView ({ views }: Cluster): Promise<ClusterView | undefined> {
+  return readConfirmedView(views, () => {
+    if (process.stderr.isTTY) process.stderr.write('Not all members responded. Retrying with longer timeouts...\n')
+  })
 }
 
 /**
- * Returns a view like {@link readConfirmedView}.
+ * Returns a view like {@link readView}.
  * @throws LockkeeperError if etcd is unavailable
  */
-export async function requireView ({ views }: Cluster): Promise<ClusterView> {
-  const view = await readConfirmedView(views)
-  if (view === undefined) throw new LockkeeperError(describeOutage(views).detail)
+export async function requireView (cluster: Cluster): Promise<ClusterView> {
+  const view = await readView(cluster)
+  if (view === undefined) throw new LockkeeperError(describeOutage(cluster.views).detail)
   return view
 }

@@ -1,8 +1,10 @@
 /** Decides when a member may be defragmented, without side effects. */
-import { areDisconnected, formatMember, missingVoters, pendingMembers, voters } from '../admission/rules/quorum.ts'
+import {
+  areDisconnected, explainStaleView, formatMember, missingVoters, missingVotersSuffix, pendingMembers, voters
+} from '../admission/rules/quorum.ts'
 import { mustWait } from '../admission/rules/types.ts'
 import type { ClusterView, Wait } from '../admission/rules/types.ts'
-import { checkDefragInProgress, missingVotersSuffix } from '../admission/rules/verdict.ts'
+import { checkDefragInProgress } from '../admission/rules/verdict.ts'
 
 /**
  * Returns the join, removal or defragmentation that must finish before the caller may take the join lock, if any.
@@ -23,7 +25,7 @@ export function findCompetingOperation (view: ClusterView): Wait | undefined {
 /** Returns the reason that no voter can safely be taken offline, or undefined if all voters are healthy. */
 export function findDegradation (view: ClusterView): Wait | undefined {
   if (view.alarms.includes('CORRUPT')) return mustWait('Alarm', 'etcd has an active CORRUPT alarm')
-  if (view.stale) return mustWait('NoQuorum', `etcd has no quorum${missingVotersSuffix(view)}`)
+  if (view.stale) return explainStaleView(view)
   if (missingVoters(view).length > 0) {
     return mustWait('MemberDown', `the cluster is degraded${missingVotersSuffix(view)}`)
   }

@@ -8,6 +8,9 @@ import type { Result } from '../lib/result.ts'
 import { readMemberFile } from '../member/state/member-file.ts'
 import type { ServerFile } from '../server/server-file.ts'
 
+/** Leaves an overloaded server time to respond. */
+const TIMEOUT_MS = 8_000
+
 export type ApiProbeResult = Result<{
   /** The certificate that the API presented, in DER format. */
   cert: Buffer
@@ -28,7 +31,7 @@ export async function probeApi (
   const member = memberDir === undefined ? undefined : await readMemberFile(memberDir).catch(() => undefined)
   const isOwnPublicUrl = member !== undefined && urlHost(url) === urlHost(member.peerUrl) &&
     await resolvesElsewhere(urlHost(url))
-  const api = await identifyApi(isOwnPublicUrl ? localUrl : url, ca)
+  const api = await identifyApi(isOwnPublicUrl ? localUrl : url, ca, TIMEOUT_MS)
   if (!api.ok) return api
   if (api.responder !== 'lockkeeper') return { ok: false, message: FOREIGN_RESPONDER_MESSAGES[api.responder] }
   return { ok: true, cert: api.cert, ca }

@@ -113,8 +113,8 @@ async function checkBackups (platform: Platform | undefined): Promise<Report> {
 
 function apiFinding ({ url, k0s }: ServerFile, cause: string, startServer: string): Finding {
   const remediation = k0s === undefined
-    ? `To start the server, ${startServer}. ` +
-    'If it is already running, check its certificate, `--external-url`, and the network.'
+    ? `If the server is stopped, ${startServer}. ` +
+    'Otherwise check its certificate, `--external-url`, the network, and the load on this host.'
     : 'Tokens point to this URL. Check spec.api.externalAddress and spec.api.address in the k0s configuration, ' +
       'and that every controller behind that address runs Lockkeeper.'
   return errorFinding('JoinApiUnreachable', `Cannot connect to the join API at ${url}: ${cause}.`, remediation)

@@ -15,10 +15,14 @@ export interface DialResult {
 export async function dial (url: string, timeoutMs: number): Promise<DialResult> {
   let startedAtMs = performance.now()
   const socket = connect(urlPort(url), urlHost(url)).once('lookup', () => { startedAtMs = performance.now() })
-  const port = await once(socket, 'connect', { signal: AbortSignal.timeout(timeoutMs) }).then(
+  const timeout = new AbortController()
+  // After this process has stalled, timers run before pending I/O. A connection that was made in time must win.
+  const timer = setTimeout(() => { setImmediate(() => { timeout.abort() }) }, timeoutMs)
+  const port = await once(socket, 'connect', { signal: timeout.signal }).then(
     () => 'open' as const,
     (error: unknown) => hasErrorCode(error, 'ECONNREFUSED') ? 'closed' as const : 'unknown' as const
   )
+  clearTimeout(timer)
   socket.destroy()
   return { port, elapsedMs: performance.now() - startedAtMs }
 }

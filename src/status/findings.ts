@@ -5,7 +5,7 @@ import {
 import { FOREIGN_PEER_GRACE_MS } from '../admission/rules/plan.ts'
 import type { Policy } from '../admission/rules/policy.ts'
 import {
-  areDisconnected, displayName, explainPending, formatMember, missingVoters, pendingMembers
+  areDisconnected, assessQuorum, displayName, explainPending, formatMember, lacksQuorum, missingVoters, pendingMembers
 } from '../admission/rules/quorum.ts'
 import { REASONS } from '../admission/rules/reasons.ts'
 import { hexId, isEvictionRequested, isStarted } from '../admission/rules/types.ts'
@@ -24,6 +24,10 @@ const SLOW_JOIN_MS = 30_000
 const CONNECT_GRACE_MS = 20_000
 /** How long an eviction continues to be reported. */
 const EVICTION_REPORT_MS = 3_600_000
+
+const SLOW_HINT = 'Check the CPU, memory and disk of the members\' hosts and of this one, and relieve them. ' +
+  'See "The cluster is slow" in docs/runbooks.md.'
+const NO_QUORUM_HINT = 'If a majority of voters is permanently lost, see "Quorum is lost" in docs/runbooks.md.'
 
 const ALARM_REMEDIATIONS: Readonly<Record<Alarm, string>> = {
   NOSPACE: 'The database is full, so etcd rejects writes. Run `lockkeeper defrag` to make room and clear the alarm.',
@@ -63,15 +67,10 @@ export function collectFindings (view: ClusterView, policy: Policy, nowMs = Date
   const missing = missingVoters(view)
   const findings = view.alarms.map(alarm =>
     errorFinding('AlarmActive', `etcd has an active ${alarm} alarm.`, ALARM_REMEDIATIONS[alarm]))
-  if (view.stale && missing.length === 0 && view.alarms.length === 0) {
-    findings.push(errorFinding(
-      'NoQuorum',
-      'etcd has no quorum, although all voters are responding.',
-      'Check that the voters can reach each other.'
-    ))
-  }
   findings.push(
+    ...diagnoseQuorum(view),
     ...missing.map(voter => diagnoseMissingVoter(view, voter, policy, blocker?.reason === 'MemberDown', nowMs)),
+    ...diagnoseLateResponses(view),
     ...diagnosePeerConnections(view),
     ...diagnosePendingLearners(view, policy, nowMs),
     ...diagnoseUnreachableJoiners(view),
@@ -110,10 +109,38 @@ function diagnoseMemberCertificates ({ members }: ClusterView, nowMs: number): F
     : diagnoseCertificate(`The peer certificate of ${formatMember(member)}`, member.certificate, nowMs, remediation))
 }
 
+/** Reports a failed read that neither an alarm nor the missing voters explain. */
+function diagnoseQuorum (view: ClusterView): Finding[] {
+  if (view.alarms.length > 0) return []
+  if (assessQuorum(view) === 'unknown') {
+    return [errorFinding('QuorumUnknown', 'etcd did not confirm its quorum in time. It may be overloaded.', SLOW_HINT)]
+  }
+  if (!view.stale || missingVoters(view).length > 0) return []
+  return [errorFinding('NoQuorum', 'All voters are responding, but they have not elected a leader.',
+    'Check that they can reach each other, and that their hosts are not overloaded.')]
+}
+
+/** Reports the members that responded only because a command waits longer than a server does. */
+function diagnoseLateResponses ({ members }: ClusterView): Finding[] {
+  return members.filter(({ health, ready }) => health === 'slow' && ready).map(member => warningFinding(
+    'MemberSlow',
+    `${formatMember(member)} is running, but took ${formatSeconds(member.responseMs ?? 0)} to respond.`,
+    `${SLOW_HINT} Joins may wait until then.`
+  ))
+}
+
 function diagnoseMissingVoter (
   view: ClusterView, voter: ObservedMember, policy: Policy, blocksAdmission: boolean, nowMs: number
 ): Finding {
   const label = formatMember(voter)
+  const cleanup = reportCleanups(view, policy, nowMs).find(({ memberId }) => memberId === hexId(voter.id))
+  const cleanupSuffix = cleanup === undefined ? '' : ` ${formatCleanup(cleanup)}`
+  const impact = blocksAdmission ? ' Admission is blocked until then.' : ''
+  if (voter.health === 'slow') {
+    const message = `${label} accepts connections, but did not respond within ${formatSeconds(view.probeTimeoutMs)}. ` +
+      'It is overloaded or frozen.'
+    return errorFinding('MemberSlow', message + cleanupSuffix, SLOW_HINT + impact)
+  }
   if (voter.alive && voter.peerUnreachableForMs > 0) {
     return errorFinding(
       'PeerUrlUnreachable',
@@ -123,24 +150,20 @@ function diagnoseMissingVoter (
   }
   // Use the ID, because the name is chosen by the joiner and is not safe to paste into a shell.
   const removeCommand = `\`lockkeeper member remove ${hexId(voter.id)}\``
-  const cleanup = reportCleanups(view, policy, nowMs).find(({ memberId }) => memberId === hexId(voter.id))
-  const cleanupSuffix = cleanup === undefined ? '' : ` ${formatCleanup(cleanup)}`
-  const noQuorumHint = 'If a majority of voters is permanently lost, see "Quorum is lost" in docs/runbooks.md.'
+  const quorumHint = lacksQuorum(view) ? ` ${NO_QUORUM_HINT}` : ''
   if (voter.peer === 'foreign') {
     const remediation = view.stale
-      ? `Start the missing voters with their original data; none can rejoin without quorum. ${noQuorumHint}`
+      ? `Start the missing voters with their original data; none can rejoin without quorum.${quorumHint}`
       : `${foreignPeerRemediation(view, voter)}. To continue without that host, run ${removeCommand}.`
     const message = `${label} is unavailable: ${explainForeignPeer(voter)}.${cleanupSuffix}`
     return errorFinding('ForeignMember', message, remediation)
   }
-  const message = isStarted(voter) ? `${label} is not responding.` : `${label} counts toward quorum but is not running.`
-  if (view.stale) {
-    return errorFinding('MemberDown', message, `Start the member; it cannot be removed without quorum. ${noQuorumHint}`)
-  }
+  const { code, message, fix } = describeAbsence(view, voter)
+  if (view.stale) return errorFinding(code, message, `${fix} It cannot be removed without quorum.${quorumHint}`)
   const replacement = reportReplacements(view, nowMs).find(({ memberId }) => memberId === hexId(voter.id))
   if (replacement !== undefined) {
     return errorFinding(
-      'MemberDown',
+      code,
       `${message} A joiner is waiting, and can replace it ${formatReplacementTime(replacement)}.`,
       replacement.verified
         ? 'No action is needed. The joiner\'s identity is verified.'
@@ -148,13 +171,31 @@ function diagnoseMissingVoter (
           'wait. Otherwise start the member, or run `lockkeeper pause`.'
     )
   }
-  if (cleanup?.blocker === null) {
-    return errorFinding('MemberDown', message + cleanupSuffix, 'If the member is permanently lost, add a ' +
-      `replacement. To keep it, start it or run \`lockkeeper pause\`. To remove it now, run ${removeCommand}.`)
+  const remediation = cleanup?.blocker === null
+    ? 'If the member is permanently lost, add a replacement. ' +
+      `To keep it, start it or run \`lockkeeper pause\`. To remove it now, run ${removeCommand}.`
+    : `${fix} If it is permanently lost, run ${removeCommand} and add a replacement.${impact}`
+  return errorFinding(code, message + cleanupSuffix, remediation)
+}
+
+/** Says no more about a voter that does not respond than the probes show. */
+function describeAbsence (
+  { probeTimeoutMs }: ClusterView, voter: ObservedMember
+): Pick<Finding, 'code' | 'message'> & { readonly fix: string } {
+  const label = formatMember(voter)
+  const fix = 'Start the member.'
+  if (voter.health === 'down') return { code: 'MemberDown', message: `${label} is down.`, fix }
+  if (!isStarted(voter)) return { code: 'MemberDown', message: `${label} counts toward quorum but is not running.`, fix }
+  return {
+    code: 'MemberUnreachable',
+    message: `${label} is not responding within ${formatSeconds(probeTimeoutMs)}. It may be down, or only be cut off ` +
+      'from this host.',
+    fix: `Check its host, and the network to ${voter.peerUrls.join(', ')}.`
   }
-  const remediation = `Start the member. If it is permanently lost, run ${removeCommand} and add a replacement.`
-  const impact = blocksAdmission ? ' Admission is blocked until then.' : ''
-  return errorFinding('MemberDown', message + cleanupSuffix, remediation + impact)
+}
+
+function formatSeconds (ms: number): string {
+  return `${(ms / 1_000).toFixed(1)} s`
 }
 
 /**
@@ -204,6 +245,7 @@ function pendingLearnerFinding (view: ClusterView, learner: ObservedMember, mess
   const stuck = (remediation: string): Finding => errorFinding('LearnerStuck', message, remediation)
   // In these two cases the message already identifies what to fix.
   if (learner.peer === 'foreign' || learner.tlsError !== undefined) return stuck(impact)
+  if (learner.health === 'slow') return stuck(`${SLOW_HINT} ${impact}`)
   if (learner.peerUnreachableForMs > 0) {
     const fix = 'Open that port to the other members, or rejoin with the correct `--peer-url`.'
     return stuck(`${fix} ${impact}`)

@@ -5,8 +5,8 @@ import { JOIN_STEPS } from '../admission/ports.ts'
 import type { JoinStep } from '../admission/ports.ts'
 import type { ViewSource } from '../admission/responses.ts'
 import { listWaiting } from '../admission/rules/queue-order.ts'
-import { displayName } from '../admission/rules/quorum.ts'
-import { ALARMS } from '../admission/rules/types.ts'
+import { displayName, lacksQuorum } from '../admission/rules/quorum.ts'
+import { ALARMS, HEALTH_STATES } from '../admission/rules/types.ts'
 import type { ClusterView } from '../admission/rules/types.ts'
 import { ETCD_CALL_CHANNEL } from '../etcd/client/endpoint.ts'
 import type { EtcdCall } from '../etcd/client/endpoint.ts'
@@ -22,7 +22,6 @@ const JOIN_BUCKETS_SECONDS = [1, 2.5, 5, 7.5, 10, 20, 30, 60, 120, 300, 900, 3_6
 const ETCD_CALL_BUCKETS_SECONDS = [0.001, 0.005, 0.02, 0.1, 0.5, 2, 7]
 
 const ROLES = ['voter', 'learner'] as const
-const HEALTH_STATES = ['healthy', 'reachable', 'unreachable', 'unstarted'] as const
 
 export interface Metrics {
   /** Plugins register their own metrics here. */
@@ -167,7 +166,7 @@ export function registerClusterMetrics (registry: Registry, views: Pick<ViewSour
   const registers = [registry]
   new Gauge({
     name: 'lockkeeper_ready',
-    help: '1 if etcd is reachable from this server and has quorum, otherwise 0',
+    help: '1 if etcd confirms its quorum to this server in time, otherwise 0',
     registers,
     collect () { this.set(views.outage() === undefined ? 1 : 0) }
   })
@@ -184,8 +183,11 @@ export function registerClusterMetrics (registry: Registry, views: Pick<ViewSour
     })
   }
   gauge('lockkeeper_failure_tolerance',
-    'Number of voters that can fail without loss of quorum; negative if quorum is lost',
+    'Number of voters that can fail without loss of quorum; negative if too few are ready',
     view => reportMembers(view).failureTolerance)
+  gauge('lockkeeper_no_quorum',
+    '1 if too many voters are down or report no leader, otherwise 0; a timeout does not count',
+    view => lacksQuorum(view) ? 1 : 0)
   gauge('lockkeeper_queue_length', 'Number of waiting joiners', view => listWaiting(view, view.queue).length)
   gauge('lockkeeper_join_lock_acquired_timestamp_seconds', 'Time the join lock was acquired, or 0 if it is free',
     ({ lock }) => toUnixSeconds(lock?.value.since))

@@ -5,7 +5,8 @@ import {
 import type { Policy } from '../admission/rules/policy.ts'
 import { listWaiting } from '../admission/rules/queue-order.ts'
 import {
-  displayName, explainPending, findMembershipLock, LOADING_MESSAGE, pendingMembers, quorum, readyVoters, voters
+  assessQuorum, displayName, explainPending, findMembershipLock, LOADING_MESSAGE, pendingMembers, quorum, readyVoters,
+  voters
 } from '../admission/rules/quorum.ts'
 import { REASONS } from '../admission/rules/reasons.ts'
 import { hexId, isStarted } from '../admission/rules/types.ts'
@@ -55,6 +56,7 @@ export function reportMembers (view: ClusterView): MembershipStatus {
     members: view.members.map(member => reportMember(view, member)),
     quorum: quorumSize,
     failureTolerance: readyVoters(view).length - quorumSize,
+    quorumState: assessQuorum(view),
     stale: view.stale
   }
 }
@@ -63,9 +65,15 @@ export function reportMembers (view: ClusterView): MembershipStatus {
 export function formatFailureTolerance (status: MembershipStatus): string {
   const count = status.members.filter(({ role }) => role === 'voter').length
   const voterCount = `${count} voter${count === 1 ? '' : 's'}`
-  if (status.stale) return `No quorum: ${status.quorum} of ${voterCount} required, etcd cannot accept writes`
-  if (status.failureTolerance < 0) return `${voterCount}, too few reachable from this host (quorum: ${status.quorum})`
-  return `${voterCount}, failure tolerance: ${status.failureTolerance}`
+  const required = `${status.quorum} of ${voterCount} required`
+  switch (status.quorumState) {
+    case 'lost': return `No quorum: ${required}, etcd cannot accept writes`
+    case 'isolated': return `No quorum within reach of this host: ${required}; the unreachable ones may be serving`
+    case 'unknown': return `${voterCount}, quorum unknown: etcd timed out, and may still be serving`
+    case 'confirmed': return status.failureTolerance < 0
+      ? `${voterCount} with quorum, but too few respond to this host: ${required}`
+      : `${voterCount}, failure tolerance: ${status.failureTolerance}`
+  }
 }
 
 /** Returns the join in progress, the queue, and any condition that blocks new joiners. */

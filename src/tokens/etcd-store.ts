@@ -58,7 +58,7 @@ async function authenticate (
     case 'absent':
       if (found.consistency === 'linearizable') return { kind: 'unknown' }
       // The token may have been created on the other side of a partition.
-      return { kind: 'unavailable', message: 'etcd has no quorum, and the reachable endpoint has no such token' }
+      return { kind: 'unavailable', message: 'etcd did not confirm its quorum, and this member has no such token' }
     case 'found': return { kind: 'known', token: toTokenInfo(found.token, caKey) }
   }
 }

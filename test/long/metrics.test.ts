@@ -23,12 +23,20 @@ type AlertCase = readonly [
 ]
 
 const cases: readonly AlertCase[] = [
-  ['LockkeeperNoQuorum', 'firing', 3, { 'lockkeeper_ready{instance="a"}': '0x10' }],
+  ['LockkeeperNoQuorum', 'firing', 3, { lockkeeper_ready: '0x10', lockkeeper_no_quorum: '1x10' }],
+  ['LockkeeperNoQuorum', 'inactive', 3, { lockkeeper_ready: '0x10', lockkeeper_no_quorum: '0x10' }],
   ['LockkeeperNoQuorum', 'inactive', 3, {
     'lockkeeper_ready{instance="a"}': '0x10',
+    'lockkeeper_no_quorum{instance="a"}': '1x10',
     'lockkeeper_ready{instance="b"}': '1x10'
   }],
-  ['LockkeeperNoQuorum', 'firing', 3, { 'up{job="lockkeeper",instance="a"}': '0x10' }],
+  ['LockkeeperQuorumUnknown', 'firing', 3, { lockkeeper_ready: '0x10', lockkeeper_no_quorum: '0x10' }],
+  ['LockkeeperQuorumUnknown', 'firing', 3, { lockkeeper_ready: '0x10' }],
+  ['LockkeeperQuorumUnknown', 'inactive', 3, { lockkeeper_ready: '0x10', lockkeeper_no_quorum: '1x10' }],
+  ['LockkeeperQuorumUnknown', 'firing', 3, { 'up{job="lockkeeper",instance="a"}': '0x10' }],
+  ['LockkeeperMemberSlow', 'firing', 9, { 'lockkeeper_members{role="voter",health="slow"}': '1 0 1 0 1 0 1 0 1 0 1' }],
+  ['LockkeeperMemberDown', 'inactive', 8, { 'lockkeeper_members{role="voter",health="slow"}': '1x10' }],
+  ['LockkeeperMemberDown', 'firing', 8, { 'lockkeeper_members{role="voter",health="down"}': '1x10' }],
   ['LockkeeperServerDown', 'firing', 8, { 'up{job="lockkeeper"}': '0x10' }],
   ['LockkeeperNoFailureTolerance', 'firing', 8, {
     'lockkeeper_failure_tolerance': '0x10',

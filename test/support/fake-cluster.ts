@@ -35,7 +35,7 @@ export interface FakeCluster extends AdmissionDeps {
   promote: (id: MemberId) => Promise<EtcdResult<void>>
   /** The delay between taking the snapshot for a linearizable read and returning it. */
   readLatencyMs: number
-  /** If true, `membership.read` fails with `no-quorum`. */
+  /** If true, `membership.read` times out, and the members report no leader. */
   noQuorum: boolean
   /** If set, `membership.read` fails with `auth` and this message. */
   authError: string | undefined
@@ -48,6 +48,8 @@ export interface FakeCluster extends AdmissionDeps {
   /** The membership calls so far, formatted as `add URL`, `promote ID` or `remove ID`. */
   readonly changes: string[]
 }
+
+const LEADERLESS: MemberStatus = { dbSizeBytes: 1, leader: undefined, raftIndex: 1n, raftAppliedIndex: 1n, errors: [] }
 
 function buildStatus (raftAppliedIndex: bigint | undefined): MemberStatus | undefined {
   if (raftAppliedIndex === undefined) return undefined
@@ -101,7 +103,7 @@ export function createFakeCluster (members: readonly Member[]): FakeCluster {
     membership: {
       async read (txn, options) {
         if (cluster.authError !== undefined) return fail('auth', cluster.authError)
-        if (cluster.noQuorum) return fail('no-quorum', 'etcdserver: request timed out')
+        if (cluster.noQuorum) return fail('timed-out', 'etcdserver: request timed out')
         const reply = await store.txn(txn, options)
         const { members } = cluster
         if (cluster.readLatencyMs > 0) await cluster.clock.sleep(cluster.readLatencyMs, options.signal)
@@ -131,7 +133,8 @@ export function createFakeCluster (members: readonly Member[]): FakeCluster {
     prober: {
       probe: async ({ members }) => new Map(members.map(({ id, name }): [MemberId, Probe] => {
         const peer = cluster.peerPorts.get(id) ?? (name === '' ? 'unreachable' : 'member')
-        return [id, { status: buildStatus(cluster.appliedIndexes.get(id)), peer }]
+        const isLeaderless = cluster.noQuorum && peer === 'member'
+        return [id, { status: isLeaderless ? LEADERLESS : buildStatus(cluster.appliedIndexes.get(id)), peer }]
       })),
       hasLease: async ({ id }) => !cluster.partitioned.has(id),
       refusesConnections: async peerUrl => cluster.closedPorts.has(peerUrl),

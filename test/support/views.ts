@@ -67,8 +67,23 @@ export function unstarted (node: string, overrides: Partial<ObservedMember> = {}
 /** Returns a copy of `member` that has been down for `unreachableForMs`. */
 export function dead (member: ObservedMember, unreachableForMs = 60_000): ObservedMember {
   return {
-    ...member, health: 'unreachable', alive: false, ready: false, readyForMs: 0, unreachableForMs, peer: 'unreachable'
+    ...member, health: 'down', alive: false, ready: false, readyForMs: 0, unreachableForMs, peer: 'unreachable'
   }
+}
+
+/** Returns a copy of `member` whose host does not respond at all. */
+export function unreachable (member: ObservedMember): ObservedMember {
+  return { ...dead(member), health: 'unreachable' }
+}
+
+/** Returns a copy of `member` that accepts connections, but misses the probes. */
+export function stalled (member: ObservedMember): ObservedMember {
+  return { ...dead(member), health: 'slow' }
+}
+
+/** Returns a copy of `member` whose Status names `leader`, or no leader. */
+export function following (member: ObservedMember, leader: ObservedMember | undefined): ObservedMember {
+  return { ...member, status: { dbSizeBytes: 1, leader: leader?.id, raftIndex: 1n, raftAppliedIndex: 1n, errors: [] } }
 }
 
 /** Builds a view of an idle cluster whose first voter is the leader. */

@@ -197,16 +197,22 @@ function hasData ({ status, peer }: Probe): boolean {
   return status !== undefined || peer === 'member' || peer === 'unidentified'
 }
 
-/** Combines the member list with each member's observed health as of `nowMs`. Probes expire after `ttlMs`. */
+/**
+ * Combines the member list with each member's observed health as of `nowMs`.
+ * @param ttlMs the age at which probes expire
+ * @param slowAfterMs the response time above which a member is reported as slow
+ */
 export function toObservedMembers (
-  members: readonly Member[], observations: Observations, nowMs: number, ttlMs = PROBE_TTL_MS
+  members: readonly Member[], observations: Observations, nowMs: number, ttlMs = PROBE_TTL_MS, slowAfterMs = Infinity
 ): ObservedMember[] {
   return members.map(member => {
-    return toObservedMember(member, observations.get(member.id) ?? createObservation(nowMs), nowMs, ttlMs)
+    return toObservedMember(member, observations.get(member.id) ?? createObservation(nowMs), nowMs, ttlMs, slowAfterMs)
   })
 }
 
-function toObservedMember (member: Member, observation: Observation, nowMs: number, ttlMs: number): ObservedMember {
+function toObservedMember (
+  member: Member, observation: Observation, nowMs: number, ttlMs: number, slowAfterMs: number
+): ObservedMember {
   const alive = isRecent(observation.lastContactMs, nowMs, ttlMs)
   const ready = isRecent(observation.lastReadyMs, nowMs, ttlMs)
   // Failures are timed only up to the last probe, because this process may have been suspended since then.
@@ -219,8 +225,9 @@ function toObservedMember (member: Member, observation: Observation, nowMs: numb
     id, name, peerUrls, clientUrls, isLearner, localUrl, status, disconnectedPeers, peer, version, requiresAllVoters,
     tlsError, certificate,
     isUnverified: observation.probe.isUnverified,
+    responseMs: observation.probe.responseMs,
     normalizedPeerUrls: peerUrls.map(normalizePeerUrl),
-    health: classifyHealth(member, observation.probe, alive && peerUnreachableForMs === 0),
+    health: classifyHealth(member, observation.probe, alive && peerUnreachableForMs === 0, slowAfterMs),
     alive,
     ready,
     readyForMs: ready && observation.readySinceMs !== undefined ? nowMs - observation.readySinceMs : 0,
@@ -231,10 +238,20 @@ function toObservedMember (member: Member, observation: Observation, nowMs: numb
   }
 }
 
-function classifyHealth (member: Member, { status }: Probe, isReachable: boolean): Health {
+function classifyHealth (member: Member, probe: Probe, isReachable: boolean, slowAfterMs: number): Health {
   if (!isStarted(member)) return 'unstarted'
-  if (!isReachable) return 'unreachable'
-  return status?.leader === undefined ? 'reachable' : 'healthy'
+  if (!isReachable) return classifyFailure(probe)
+  if ((probe.responseMs ?? 0) > slowAfterMs) return 'slow'
+  return probe.status?.leader === undefined ? 'reachable' : 'healthy'
+}
+
+/** Silence is not evidence (I13), so a member is down only if its host has shown that. */
+function classifyFailure ({ status, peer, peerFailure }: Probe): Health {
+  if (peerFailure === 'stalled') return 'slow'
+  // A firewall can refuse connections too.
+  if (status !== undefined) return 'unreachable'
+  const isAnotherEtcd = peer === 'foreign' || peer === 'uninitialized'
+  return peerFailure === 'refused' || isAnotherEtcd ? 'down' : 'unreachable'
 }
 
 function isRecent (timestampMs: number | undefined, nowMs: number, windowMs: number): boolean {

@@ -1,7 +1,7 @@
 /** Plans the reconciler's next step for a pending member, without side effects. */
 import { explainForeignLearner, explainNoContact, hasNoContact, noContactRemediation } from './diagnosis.ts'
 import type { Policy } from './policy.ts'
-import { canRemoveSafely, promotionBlocker } from './quorum.ts'
+import { canRemoveSafely, explainStaleView, promotionBlocker } from './quorum.ts'
 import { isEvictionRequested, isPending, isStarted } from './types.ts'
 import type { ClusterView, MemberId, ObservedMember } from './types.ts'
 
@@ -24,7 +24,7 @@ export type ReconcileStep =
  *   reconciliation stops during quorum loss, when a learner can neither start nor catch up.
  */
 export function planNextStep (view: ClusterView, id: MemberId, elapsedMs: number, policy: Policy): ReconcileStep {
-  if (view.stale) return { kind: 'wait', message: 'etcd has no quorum' }
+  if (view.stale) return { kind: 'wait', message: explainStaleView(view).detail }
   const member = view.members.find(candidate => candidate.id === id)
   if (member === undefined) return { kind: 'finish', outcome: 'abandoned' }
   if (!isPending(member)) return { kind: 'finish', outcome: 'promoted' }

@@ -1,7 +1,7 @@
 /** Quorum arithmetic, the safety checks built on it, and member descriptions for messages. */
 import { explainForeignLearner, explainNoContact } from './diagnosis.ts'
-import { hexId, isPending, isStarted } from './types.ts'
-import type { ClusterView, LockValue, ObservedMember } from './types.ts'
+import { hexId, isPending, isStarted, mustWait } from './types.ts'
+import type { ClusterView, LockValue, ObservedMember, Wait } from './types.ts'
 
 /** The promotion blocker of a learner that is running but does not have the data yet. */
 export const LOADING_MESSAGE = 'the member is still loading the cluster\'s data'
@@ -31,6 +31,59 @@ export function deadVoters (view: ClusterView): readonly ObservedMember[] {
   return voters(view).filter(member => !member.alive && isStarted(member))
 }
 
+/**
+ * What a view shows about the cluster's quorum.
+ * - confirmed: a linearizable read succeeded.
+ * - lost: so many voters are down or have no leader that the rest are not a majority.
+ * - isolated: the voters that respond have no leader. The unreachable ones may be serving without them.
+ * - unknown: the read failed, and the probes do not show why. That is typical of an overloaded cluster.
+ */
+export type QuorumState = typeof QUORUM_STATES[number]
+export const QUORUM_STATES = ['confirmed', 'lost', 'isolated', 'unknown'] as const
+
+/** Determines the state of the quorum. A timeout is never taken for its loss (I13). */
+export function assessQuorum (view: ClusterView): QuorumState {
+  if (!view.stale) return 'confirmed'
+  const all = voters(view)
+  const isMajority = (members: readonly ObservedMember[]): boolean => members.length >= quorum(all.length)
+  const notDown = all.filter(({ health, alive }) => health === 'unstarted' ? alive : health !== 'down')
+  if (!isMajority(notDown)) return 'lost'
+
+  // Slow voters keep losing and electing leaders, and commit writes in between.
+  const mayBeOverloaded = isMajority(notDown.filter(({ health }) => health !== 'unreachable')) &&
+    notDown.some(({ health }) => health === 'slow')
+  if (mayBeOverloaded) return 'unknown'
+  if (!isMajority(notDown.filter(voter => !reportsNoLeader(voter)))) return 'lost'
+  const responding = all.filter(({ status }) => status !== undefined)
+  return responding.length > 0 && responding.every(reportsNoLeader) ? 'isolated' : 'unknown'
+}
+
+/** Reports whether there is evidence that the voters within reach have no quorum. */
+export function lacksQuorum (view: ClusterView): boolean {
+  const state = assessQuorum(view)
+  return state === 'lost' || state === 'isolated'
+}
+
+/** Explains why a view is stale, and names the voters that are not ready. */
+export function explainStaleView (view: ClusterView): Wait {
+  return lacksQuorum(view)
+    ? mustWait('NoQuorum', `etcd has no quorum${missingVotersSuffix(view)}`)
+    : mustWait('QuorumUnknown', `etcd did not confirm its quorum in time${missingVotersSuffix(view)}`)
+}
+
+/** Lists the voters that are not ready, for the end of a message. Empty if there are none. */
+export function missingVotersSuffix (view: ClusterView): string {
+  const missing = missingVoters(view).map(voter => {
+    const isResponding = voter.health === 'healthy' || voter.health === 'reachable'
+    return `${formatMember(voter)} is ${isResponding ? 'not ready' : voter.health}`
+  })
+  return missing.length === 0 ? '' : `; ${missing.join(', ')}`
+}
+
+function reportsNoLeader ({ status }: ObservedMember): boolean {
+  return status !== undefined && status.leader === undefined
+}
+
 /** Returns the learners and unstarted voters, in the order in which this replica first saw them. */
 export function pendingMembers (view: ClusterView): readonly ObservedMember[] {
   return view.members.filter(isPending)
@@ -54,7 +107,6 @@ export function clusterRequiresAllVoters (view: ClusterView): boolean {
  */
 export function canRemoveSafely (view: ClusterView, voter: ObservedMember): boolean {
   const newQuorum = quorum(voters(view).length - 1)
-  const reportsNoLeader = ({ status }: ObservedMember): boolean => status !== undefined && status.leader === undefined
   const remaining = readyVoters(view).filter(member => member.id !== voter.id && !reportsNoLeader(member))
   return remaining.some(candidate => remaining.filter(peer => !areDisconnected(candidate, peer)).length >= newQuorum)
 }
@@ -87,17 +139,20 @@ function checkLearnerReady (view: ClusterView, learner: ObservedMember): string 
   if (learner.alive && (!isStarted(learner) || learner.peer === 'uninitialized')) return LOADING_MESSAGE
   if (!isStarted(learner)) return explainNoContact(learner)
   if (learner.ready) return undefined
-  if (!learner.alive) return explainSilence(view)
+  if (!learner.alive || learner.health === 'slow') return explainSilence(view, learner)
   if (learner.isUnverified === true && learner.status === undefined) {
     return 'the server cannot verify the member; check that each trusts the other\'s CA (--etcd-ca, --etcd-peer-cert)'
   }
   if (learner.peerUnreachableForMs > 0) return `the peer URL ${learner.peerUrls.join(', ')} is unreachable`
-  return explainSilence(view)
+  return explainSilence(view, learner)
 }
 
-function explainSilence ({ probeTimeoutMs }: ClusterView): string {
-  return `the member is not responding within ${probeTimeoutMs} ms: it is down, or its latency is too high for ` +
-    'etcd\'s election-timeout'
+function explainSilence ({ probeTimeoutMs }: ClusterView, { health }: ObservedMember): string {
+  const silence = `the member is not responding within ${probeTimeoutMs} ms`
+  if (health === 'slow') return `${silence}: it is running, but is overloaded or frozen`
+  return health === 'down'
+    ? 'the member is down'
+    : `${silence}: it is down, or its latency is too high for etcd's election-timeout`
 }
 
 function checkClusterReady (view: ClusterView): string | undefined {

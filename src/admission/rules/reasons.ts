@@ -188,12 +188,12 @@ export const REASONS = {
   },
   MemberDown: {
     status: 503,
-    title: 'A member is down',
+    title: 'A member is unavailable',
     meaning: 'Too few voters are ready to keep quorum after the change, a voter is down and this etcd version ' +
       'requires all voters (up to 3.5.29 and 3.6.10), or the member being replaced is still alive.',
     retryAfter: 10,
-    remediation: 'Start or remove the unavailable member. With `--dead-member-timeout`, a dead voter is removed ' +
-      'automatically, and `lockkeeper status` shows when.'
+    remediation: 'Run `lockkeeper status`, which shows whether the member is down, slow or unreachable, and what to ' +
+      'do. With `--dead-member-timeout`, it also shows when a dead voter will be removed.'
   },
   ReplacementDelayed: {
     status: 503,
@@ -209,6 +209,14 @@ export const REASONS = {
     meaning: 'Too many voters are down or cannot reach each other.',
     retryAfter: 5,
     remediation: 'Start the members that are down. A majority of the voters must be running and connected.'
+  },
+  QuorumUnknown: {
+    status: 503,
+    title: 'etcd timed out',
+    meaning: 'etcd did not confirm its quorum in time, and nothing shows that the quorum is lost. The members may be ' +
+      'overloaded, or in an election.',
+    retryAfter: 5,
+    remediation: 'If this persists, run `lockkeeper doctor`, which measures the members\' disks and network.'
   },
   Alarm: {
     status: 503,
@@ -230,8 +238,9 @@ export const REASONS = {
     title: 'etcd is unreachable',
     meaning: 'No endpoint responds, or the only endpoint is a learner or a removed member.',
     retryAfter: 5,
-    remediation: 'Check that etcd is running and that the server has the correct endpoints. After a start, etcd ' +
-      'serves no clients until a majority of the voters is up, so check the other hosts too.'
+    remediation: 'Check that etcd is running and that the server has the correct endpoints. A timeout can ' +
+      'also mean that the host is overloaded. After a start, etcd serves no clients until a majority of the voters ' +
+      'is up, so check the other hosts too.'
   },
   EtcdPermissionDenied: {
     status: 503,

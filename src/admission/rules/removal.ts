@@ -1,8 +1,10 @@
 /** Decides member removal requests from a cluster view, without side effects. */
-import { canRemoveSafely, formatMember, pendingMembers, voters } from './quorum.ts'
+import {
+  canRemoveSafely, explainStaleView, formatMember, missingVotersSuffix, pendingMembers, voters
+} from './quorum.ts'
 import { isPending, mustWait, refuse } from './types.ts'
 import type { ClusterView, ObservedMember, Refusal, Wait } from './types.ts'
-import { checkDefragInProgress, missingVotersSuffix } from './verdict.ts'
+import { checkDefragInProgress } from './verdict.ts'
 
 export type RemovalVerdict =
   /** Remove the voter while holding the join lock. */
@@ -18,7 +20,8 @@ export type RemovalVerdict =
  */
 export function decideRemoval (view: ClusterView, member: ObservedMember, heldLockRevision?: bigint): RemovalVerdict {
   if (view.stale) {
-    return mustWait('NoQuorum', `cannot remove a member: etcd has no quorum${missingVotersSuffix(view)}`)
+    const { reason, detail } = explainStaleView(view)
+    return mustWait(reason, `cannot remove a member: ${detail}`)
   }
   if (!member.isLearner && voters(view).length === 1) {
     return refuse('LastVoter', `cannot remove ${formatMember(member)}: it is the last voter`)

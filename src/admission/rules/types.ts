@@ -68,11 +68,22 @@ export interface MemberStatus {
  */
 export type PeerPortState = 'unreachable' | 'unidentified' | 'uninitialized' | 'member' | 'foreign'
 
+/**
+ * What a TCP connection revealed about a peer port that did not respond.
+ * - refused: the host is up, and nothing listens there.
+ * - stalled: a process listens there, but did not respond in time.
+ */
+export type PeerPortFailure = 'refused' | 'stalled'
+
 /** The result of probing one member once. */
 export interface Probe {
   /** Undefined if no client URL returned a Status response from this member. */
   readonly status: MemberStatus | undefined
   readonly peer: PeerPortState
+  /** Undefined if the peer port responded, or if the cause is unknown. It is reported, and decides nothing. */
+  readonly peerFailure?: PeerPortFailure | undefined
+  /** How long the peer port took to respond, including the time to connect. */
+  readonly responseMs?: number | undefined
   /** Set if any host could have sent `peer`. That is enough to keep the member, but not to rely on its vote. */
   readonly isUnverified?: boolean | undefined
   /** The peers that the member reports as disconnected, or undefined if unknown. */
@@ -91,10 +102,13 @@ export interface Probe {
  * A summary of a member's health.
  * - healthy: returns its Status and has a leader.
  * - reachable: responds, but returns no Status or has no leader.
- * - unreachable: does not respond at all, or responds only on its client port.
+ * - slow: is running, but responds too late for a probe, or not at all.
+ * - down: its host refuses connections, or the etcd there has lost the member's data.
+ * - unreachable: does not respond at its peer URL, for an unknown reason. It may be running.
  * - unstarted: has not published its attributes.
  */
-export type Health = 'healthy' | 'reachable' | 'unreachable' | 'unstarted'
+export type Health = typeof HEALTH_STATES[number]
+export const HEALTH_STATES = ['healthy', 'reachable', 'slow', 'down', 'unreachable', 'unstarted'] as const
 
 /** A member with its latest probe and its health history. Durations use this replica's monotonic clock. */
 export interface ObservedMember extends Member, Probe {
@@ -279,7 +293,7 @@ export interface ClusterView {
   readonly readAtMs: number
   /**
    * True if the linearizable read failed. `members` then comes from one endpoint's local state, and the other fields
-   * keep their last known values.
+   * keep their last known values. That does not prove that quorum is lost; see `assessQuorum`.
    */
   readonly stale: boolean
   /** The etcd cluster ID in decimal. */
@@ -363,7 +377,7 @@ export interface JoinRequest {
 export type WaitReason =
   | 'JoinInProgress' | 'Queued' | 'JoinerUnreachable' | 'Stabilizing' | 'MemberDown' | 'NoQuorum' | 'Alarm'
   | 'EtcdUnreachable' | 'EtcdPermissionDenied' | 'EtcdBusy' | 'Paused' | 'QueueFull' | 'TokenStoreUnavailable'
-  | 'ReplacementDelayed' | 'Defragmenting'
+  | 'ReplacementDelayed' | 'Defragmenting' | 'QuorumUnknown'
 
 /** Non-retryable reasons. */
 export type RefusalReason =

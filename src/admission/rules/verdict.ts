@@ -13,8 +13,8 @@ import type { Ownership } from './ownership.ts'
 import { normalizePeerUrl, validatePeerAddresses, validatePeerUrlForCluster } from './peer-url.ts'
 import type { Policy } from './policy.ts'
 import {
-  canRemoveSafely, clusterRequiresAllVoters, deadVoters, displayName, explainPending, formatMember, missingVoters,
-  pendingMembers, quorum, readyVoters, voters
+  canRemoveSafely, clusterRequiresAllVoters, deadVoters, displayName, explainPending, explainStaleView, formatMember,
+  missingVotersSuffix, pendingMembers, quorum, readyVoters, voters
 } from './quorum.ts'
 import { REASONS } from './reasons.ts'
 import { hexId, isPending, isStarted, mustWait, refuse } from './types.ts'
@@ -237,7 +237,7 @@ function checkAdmissionOpen (view: ClusterView): Wait | undefined {
   const { alarms, pause } = view
   // Under a CORRUPT alarm even reads fail, which would otherwise be reported as quorum loss.
   if (alarms.includes('CORRUPT')) return mustWait('Alarm', 'etcd has an active CORRUPT alarm')
-  if (view.stale) return mustWait('NoQuorum', `etcd has no quorum${missingVotersSuffix(view)}`)
+  if (view.stale) return explainStaleView(view)
   if (pause !== undefined) return mustWait('Paused', `admission is paused by ${pause.user}: ${pause.reason}`)
   if (!alarms.includes('NOSPACE')) return undefined
   return mustWait('Alarm', 'etcd has an active NOSPACE alarm. To clear it, run `lockkeeper defrag` on a member')
@@ -344,12 +344,6 @@ function checkReadyToGrow (view: ClusterView, { maxMembers, deadMemberTimeoutMs 
 /** Row 13: admits joiners in queue order. */
 function checkQueuePosition ({ mustYield }: VerdictContext): Wait | undefined {
   return mustYield ? mustWait('Queued', 'another joiner is ahead in the queue') : undefined
-}
-
-/** Returns a message suffix that lists the unavailable voters, or an empty string if there are none. */
-export function missingVotersSuffix (view: ClusterView): string {
-  const missing = missingVoters(view)
-  return missing.length === 0 ? '' : `; unavailable voters: ${missing.map(formatMember).join(', ')}`
 }
 
 /** Formats the requested peer URL, along with the equivalent URL in the member list if the two differ. */

@@ -106,7 +106,7 @@ async function rejectK0s (flags: ClusterFlags): Promise<void> {
 function listWarnings ({ manifest, cas, hasQuorum, hasCorruptAlarm }: SourceState): BackupWarning[] {
   const warnings: BackupWarning[] = []
   const warn = (code: string, message: string): void => { warnings.push({ code, message }) }
-  if (!hasQuorum) warn('NoQuorum', 'the member has no quorum, so the backup may lack recent writes')
+  if (!hasQuorum) warn('NoQuorum', 'the member has no quorum or timed out, so the backup may lack recent writes')
   if (hasCorruptAlarm) {
     warn('CorruptAlarm', 'etcd has a CORRUPT alarm, so the data may be inconsistent. Keep older backups')
   }

@@ -17,7 +17,7 @@ import { asMemberOwner, isMemberDirReserved } from '../../member/state/member-fi
 import { readLastFailure } from '../../member/systemd/systemctl.ts'
 import { errorFinding } from '../../status/findings.ts'
 import type { Finding } from '../../status/findings.ts'
-import { readConfirmedView, withCluster } from '../cluster.ts'
+import { readView, withCluster } from '../cluster.ts'
 import type { Cluster } from '../cluster.ts'
 import { currentPod } from '../current-pod.ts'
 import { describeError, fileErrorRemediation } from '../errors.ts'
@@ -83,7 +83,7 @@ async function diagnose (requested: ClusterFlags): Promise<Report> {
   const platform = memberDir === undefined ? undefined : choosePlatform(memberDir, serviceFailure)
   const services = { platform, startServer: await chooseServerStart(platform) }
   const runChecks = async (cluster: Cluster): Promise<Report> =>
-    checkCluster(cluster, await readConfirmedView(cluster.views), services)
+    checkCluster(cluster, await readView(cluster), services)
   if (platform === undefined || !existsSync(platform.dataDir)) return withCluster(flags, runChecks)
   const report = await withCluster(flags, runChecks).catch((error: unknown): Report => {
     const remediation = fileErrorRemediation(error, platform.dataDir) ??

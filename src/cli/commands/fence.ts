@@ -109,7 +109,8 @@ async function fence (cluster: Cluster, peerClient: EtcdHttpClient, request: Fen
 
 /** A cluster that has been fenced in turn, even during the prompt or between two attempts, must not stop another. */
 async function requireQuorum ({ deps }: Cluster): Promise<void> {
-  if (!await confirmQuorum(deps.store)) throw new RefusedError('refusing to fence: this cluster has no quorum')
+  if (await confirmQuorum(deps.store)) return
+  throw new RefusedError('refusing to fence: cannot confirm that this cluster has quorum. Run `lockkeeper status`')
 }
 
 /** Sends the orders once, and stores their notice. A repeat has a later time, which no member has served beyond. */

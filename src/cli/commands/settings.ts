@@ -1,6 +1,7 @@
 /** The `lockkeeper settings` command. */
 import { Command } from 'commander'
 import { isOutcomeUnknown } from '../../admission/ports.ts'
+import { explainStaleView } from '../../admission/rules/quorum.ts'
 import type { ClusterView, StoredSettings } from '../../admission/rules/types.ts'
 import { updateSettings } from '../../admission/state/stored-settings.ts'
 import { clusterOptions } from '../../config/options.ts'
@@ -153,7 +154,7 @@ function checkChange (current: Settings, updated: Settings, view: ClusterView, i
 
 async function reportSettings (cluster: Cluster): Promise<SettingReport[]> {
   const view = await requireView(cluster)
-  if (view.stale) throw new LockkeeperError('cannot read the settings: etcd has no quorum')
+  if (view.stale) throw new LockkeeperError(`cannot read the settings: ${explainStaleView(view).detail}`)
   const { standalone = false, overrides = {} } = cluster.node ?? {}
   for (const { message, remediation } of diagnoseLostSettings(view.settingsSource, standalone)) {
     process.stderr.write(`warning: ${message} ${remediation}\n`)

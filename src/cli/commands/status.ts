@@ -1,5 +1,7 @@
 import { Command } from 'commander'
 import { createLogUpdate } from 'log-update'
+import { readConfirmedView } from '../../admission/confirm.ts'
+import { explainStaleView } from '../../admission/rules/quorum.ts'
 import type { ClusterView } from '../../admission/rules/types.ts'
 import type { AdmissionStatus, MembershipStatus } from '../../api/schemas.ts'
 import { clusterOptions } from '../../config/options.ts'
@@ -15,7 +17,7 @@ import { onInterrupt } from '../../lib/signals.ts'
 import type { Finding } from '../../status/findings.ts'
 import { formatReplacementTime } from '../../status/replacements.ts'
 import { formatFailureTolerance, reportAdmission, reportMembers } from '../../status/report.ts'
-import { readConfirmedView, withCluster } from '../cluster.ts'
+import { readView, withCluster } from '../cluster.ts'
 import type { Cluster } from '../cluster.ts'
 import { withOptions } from '../options.ts'
 import type { JsonFlag } from '../options.ts'
@@ -38,7 +40,7 @@ export function statusCommand (): Command {
   const command = new Command('status')
     .summary('show cluster membership and admission status')
     .description('Shows the members, the failure tolerance, the join in progress, the queue, and anything that ' +
-      'blocks admission. Exits with status 1 if etcd is unreachable or has no quorum.')
+      'blocks admission. Exits with status 1 unless etcd confirms that it has quorum.')
     .option('-w, --watch', 'watch for changes until interrupted')
     .option('--open', 'print a link to the live status page; anyone with the link can view it for 12 hours')
     .option('--json', 'print output as JSON (one line per change with --watch)')
@@ -54,7 +56,7 @@ async function printStatus (cluster: Cluster, flags: StatusFlags): Promise<void>
   const isJson = flags.json === true
   const render = async (view: ClusterView | undefined): Promise<string> => {
     if (view === undefined) {
-      if (isJson) return JSON.stringify({ members: [], stale: true })
+      if (isJson) return JSON.stringify({ members: [], stale: true, quorumState: 'unknown' })
       return formatOutput(await diagnoseOutage(cluster, platform), false, formatFinding)
     }
     const protection = await readProtection(server, view)
@@ -63,11 +65,11 @@ async function printStatus (cluster: Cluster, flags: StatusFlags): Promise<void>
     const report: StatusReport = { ...reportMembers(view), admission: { ...admission, findings } }
     return formatOutput(report, isJson, formatStatus, flags.watch === true ? 0 : 2)
   }
-  if (flags.watch === true) return watch(async () => render(await views.refresh()))
-  const view = await readConfirmedView(views)
+  if (flags.watch === true) return watch(async () => render(await readConfirmedView(views)))
+  const view = await readView(cluster)
   process.stdout.write(`${await render(view)}\n`)
   if (view === undefined) throw new LockkeeperError('cannot determine the cluster status')
-  if (view.stale) throw new LockkeeperError('etcd has no quorum')
+  if (view.stale) throw new LockkeeperError(explainStaleView(view).detail)
 }
 
 /** Prints a link to the status page. The token goes in the URL fragment, which browsers never send in requests. */

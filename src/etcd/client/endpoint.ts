@@ -91,7 +91,8 @@ const KEEPALIVE_INTERVAL_MS = 10_000
 const KEEPALIVE_TIMEOUT_MS = 3_000
 /** gRPC's default backoff grows to two minutes, which is too slow to notice that a host has recovered. */
 const MAX_RECONNECT_BACKOFF_MS = 1_000
-const AUTHENTICATE_TIMEOUT_MS = 2_000
+/** A login outlives the call that prompted it, so that a slow one still serves the next. It hashes and commits. */
+const AUTHENTICATE_TIMEOUT_MS = 8_000
 /** A replaced client stays open long enough for its in-flight calls to finish. */
 const DRAIN_TIMEOUT_MS = 10_000
 /** Our own timer fires this long after gRPC's deadline, so that gRPC's more precise error normally wins. */
@@ -265,11 +266,17 @@ async function login (session: Session): Promise<EtcdResult<Metadata>> {
   })
 }
 
+function requireLeader (base: Metadata): Metadata {
+  const metadata = base.clone()
+  metadata.set('hasleader', 'true')
+  return metadata
+}
+
 async function callOnce<C extends keyof UnaryCalls> (
   session: Session,
   call: C,
   request: UnaryCalls[C][0],
-  { timeoutMs, signal }: CallOptions
+  { timeoutMs, signal, requiresLeader = false }: CallOptions
 ): Promise<EtcdResult<UnaryCalls[C][1]>> {
   if (session.closed) return fail('never-sent', 'the client is closed')
   if (signal?.aborted === true) return fail('never-sent', 'request canceled before it was sent')
@@ -307,7 +314,8 @@ async function callOnce<C extends keyof UnaryCalls> (
       if (rpc === undefined) { settle(fail('invalid', `etcd3 does not implement ${call}`)); return }
       sent = true
       const deadline = Date.now() + timeoutMs
-      activeCall = rpc.call(stub, request, authMetadata.value, { deadline }, (error, reply) => {
+      const metadata = requiresLeader ? requireLeader(authMetadata.value) : authMetadata.value
+      activeCall = rpc.call(stub, request, metadata, { deadline }, (error, reply) => {
         if (error === null || error === undefined) { settle(validateReply(call, reply)); return }
         const { code, details } = toGrpcStatus(error)
         settle({ ok: false, failure: classifyGrpcError(code, details) })
@@ -345,9 +353,8 @@ async function openStream<Request, Reply> (
   if (session.closed) return fail('never-sent', 'the client is closed')
   const authMetadata = await getAuthMetadata(session)
   if (!authMetadata.ok) return authMetadata
-  // Without `hasleader`, a partitioned member keeps the stream open and a watch hangs indefinitely.
-  const metadata = authMetadata.value.clone()
-  metadata.set('hasleader', 'true')
+  // Otherwise a partitioned member keeps the stream open, and a watch hangs indefinitely.
+  const metadata = requireLeader(authMetadata.value)
   try {
     const stub = await getStub(session, service) as Record<string, StreamMethod | undefined>
     const options = timeoutMs === undefined ? {} : { deadline: Date.now() + timeoutMs }

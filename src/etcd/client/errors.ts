@@ -40,12 +40,12 @@ const KIND_BY_MESSAGE: ReadonlyMap<string, FailureKind> = new Map<string, Failur
   // A newly bootstrapped cluster has not agreed on its version yet.
   ['etcdserver: not capable', 'no-quorum'],
   ['etcdserver: no leader', 'no-quorum'],
-  ['etcdserver: leader changed', 'no-quorum'],
+  ['etcdserver: leader changed', 'timed-out'],
   ['etcdserver: server stopped', 'no-quorum'],
-  ['etcdserver: request timed out', 'no-quorum'],
-  ['etcdserver: request timed out, possibly due to previous leader failure', 'no-quorum'],
-  ['etcdserver: request timed out, possibly due to connection lost', 'no-quorum'],
-  ['etcdserver: request timed out, waiting for the applied index took too long', 'no-quorum']
+  ['etcdserver: request timed out', 'timed-out'],
+  ['etcdserver: request timed out, possibly due to previous leader failure', 'timed-out'],
+  ['etcdserver: request timed out, possibly due to connection lost', 'timed-out'],
+  ['etcdserver: request timed out, waiting for the applied index took too long', 'timed-out']
 ])
 
 /**

@@ -1,6 +1,6 @@
 /** Probes members at both their client URLs and their peer URLs, since either can be reachable without the other. */
 import type { ProbeMode, Prober } from '../../admission/ports.ts'
-import { memberId } from '../../admission/rules/types.ts'
+import { isStarted, memberId, primaryPeerUrl } from '../../admission/rules/types.ts'
 import type { Member, MemberStatus, PeerPortState, Probe } from '../../admission/rules/types.ts'
 import { dial } from '../../lib/dial.ts'
 import { resolvesElsewhere } from '../../lib/dns.ts'
@@ -14,10 +14,12 @@ import type { EtcdHttpClient, EtcdHttpResult } from './http-client.ts'
 import { hasAppliedLease } from './lease.ts'
 import { MAX_URLS_PER_MEMBER } from './member-clients.ts'
 import type { MemberClients } from './member-clients.ts'
+import { timePeerPort } from './peer-timing.ts'
+import type { PeerPortTiming } from './peer-timing.ts'
 import type { StatusReply } from './status.ts'
 
 /** What a member returned on its client and peer ports. */
-interface MemberResponses extends ClientPortResponse {
+interface MemberResponses extends ClientPortResponse, PeerPortTiming {
   readonly member: Member
   readonly peerPorts: readonly PeerResponses[]
 }
@@ -43,12 +45,17 @@ export function createProber (clients: MemberClients, peerClient: EtcdHttpClient
     // A command reads only one view, so it must wait for everything.
     const mustWait = isFirstRound || mode === 'strict'
     const clientPort = queryClientPort(member, timeoutMs)
-    const peerPorts = await Promise.all(member.peerUrls.slice(0, MAX_URLS_PER_MEMBER).map(async url => {
+    const queries = Promise.all(member.peerUrls.slice(0, MAX_URLS_PER_MEMBER).map(async url => {
       return queryPeerPort(peerClient, member, url, timeoutMs, mode)
     }))
+    const hasResponded = queries.then(results => results.some(([version]) => version !== undefined))
+    // An unstarted member is polled many times per second, and has a diagnosis of its own.
+    const timing = isStarted(member) ? await timePeerPort(primaryPeerUrl(member), hasResponded, timeoutMs) : {}
+    const peerPorts = await queries
     canVerify ||= !member.isLearner && peerPorts.some(([version]) => typeof version === 'object' && version.isVerified)
     const hasPeerEvidence = peerPorts.some(([version]) => trustedPayload(version, canVerify) !== undefined)
-    return { member, peerPorts, ...await (hasPeerEvidence && !mustWait ? clientPort.prompt() : clientPort.response) }
+    const clientResponse = await (hasPeerEvidence && !mustWait ? clientPort.prompt() : clientPort.response)
+    return { member, peerPorts, ...timing, ...clientResponse }
   }
 
   return {
@@ -95,10 +102,9 @@ async function isBehindNat ({ localUrl }: Member, peerUrl: string): Promise<bool
   return natByUrl.get(peerUrl) === true
 }
 
-function toProbe (
-  { status, disconnectedPeers, peerPorts }: MemberResponses, clusterId: string, canVerify: boolean
-): Probe {
-  const probes = peerPorts.map(responses => toPeerProbe(responses, clusterId, canVerify))
+function toProbe (responses: MemberResponses, clusterId: string, canVerify: boolean): Probe {
+  const { status, disconnectedPeers, peerPorts, peerFailure, responseMs } = responses
+  const probes = peerPorts.map(port => toPeerProbe(port, clusterId, canVerify))
   const ranked = STATE_PRECEDENCE.flatMap(state => probes.filter(({ peer }) => peer === state))
   const best = ranked.find(({ isUnverified }) => isUnverified !== true) ?? ranked[0] ?? UNREACHABLE
   // The reported version is printed to terminals.
@@ -107,6 +113,8 @@ function toProbe (
   const version = isWellFormed ? reportedVersion : undefined
   return {
     ...best,
+    peerFailure,
+    responseMs,
     status: status && toStatus(status),
     disconnectedPeers,
     version,

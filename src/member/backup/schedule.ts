@@ -158,8 +158,9 @@ function requireHealthy ({ manifest, hasQuorum, hasCorruptAlarm }: SourceState, 
     throw new Error(`etcd at ${member.etcd.endpoint} belongs to another cluster. Run \`lockkeeper doctor\``)
   }
   if (hasQuorum && !hasCorruptAlarm) return
-  throw new Error(`${hasQuorum ? 'etcd has a CORRUPT alarm' : 'the member has no quorum'}, so the existing backups ` +
-    'were kept. Repair the cluster, or save the data as it is with `lockkeeper backup FILE`')
+  const cause = hasQuorum ? 'etcd has a CORRUPT alarm' : 'the member has no quorum or timed out'
+  throw new Error(`${cause}, so the existing backups were kept. ` +
+    'Repair the cluster, or save the data as it is with `lockkeeper backup FILE`')
 }
 
 async function requireSpace (directory: string, { dbSizeBytes }: SourceState, member: ActiveMember): Promise<void> {

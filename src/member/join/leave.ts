@@ -53,7 +53,7 @@ export async function leaveCluster (platform: Platform, timeoutMs: number): Prom
       const failure = await removeMember(context, memberId, 'the member is leaving the cluster', timeoutMs)
       if (failure !== undefined) {
         // After removing itself, etcd may stop before it responds, or report no quorum ("server stopped" on 3.5.16).
-        const isAmbiguous = failure.reason === 'EtcdUnreachable' || failure.reason === 'NoQuorum'
+        const isAmbiguous = ['EtcdUnreachable', 'NoQuorum', 'QuorumUnknown'].includes(failure.reason)
         if (!isAmbiguous || await findRemovalEvidence(dataDir, tls) === 'none') return failure
       }
       await writeMemberFile(dataDir, { ...member, phase: 'left' })

@@ -1,8 +1,11 @@
 /** Protects quorum while the installer restarts the local etcd member. */
 import { hostname } from 'node:os'
+import { readConfirmedView } from '../../admission/confirm.ts'
 import type { AdmissionDeps, EtcdFailure, FailureKind } from '../../admission/ports.ts'
 import { describeOutage } from '../../admission/responses.ts'
-import { formatMember, missingVoters, quorum, readyVoters, voters } from '../../admission/rules/quorum.ts'
+import {
+  explainStaleView, formatMember, missingVoters, quorum, readyVoters, voters
+} from '../../admission/rules/quorum.ts'
 import type { ClusterView } from '../../admission/rules/types.ts'
 import { createLeasedKey } from '../../admission/state/lease.ts'
 import type { HeldLease } from '../../admission/state/lease.ts'
@@ -36,9 +39,7 @@ interface RestartLock {
 export async function readCluster (deps: AdmissionDeps): Promise<Result<{ view: ClusterView }>> {
   const views = startViewCache(deps)
   try {
-    // The first refresh opens the connections, which can time out on a busy host.
-    await views.refresh()
-    const view = await views.refresh()
+    const view = await readConfirmedView(views)
     return view === undefined ? { ok: false, message: describeOutage(views).detail } : { ok: true, view }
   } finally {
     await views.close()
@@ -96,7 +97,7 @@ export function assessRestart (
   if (failure !== undefined || view.stale) {
     const statuses = view.members.flatMap(({ status }) => status ?? [])
     const isLeaderless = statuses.length > 0 && statuses.every(({ leader }) => leader === undefined)
-    const problem = `etcd cannot store the restart lock (${failure?.message ?? 'no quorum'})`
+    const problem = `etcd cannot store the restart lock (${failure?.message ?? explainStaleView(view).detail})`
     if (!isLeaderless && view.alarms.length === 0) return refuse(problem)
     return { message: `${ACTION}, and ${problem}. Make sure that no other member is restarting`, requiresConsent: true }
   }

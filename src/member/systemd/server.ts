@@ -3,6 +3,7 @@ import { existsSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import writeFileAtomic from 'write-file-atomic'
+import { explainStaleView } from '../../admission/rules/quorum.ts'
 import type { ClusterView } from '../../admission/rules/types.ts'
 import { parseEtcdAccess, requireBothOrNeither } from '../../config/etcd-access.ts'
 import type { EtcdAccess } from '../../config/etcd-access.ts'
@@ -265,7 +266,8 @@ async function requireEtcd (etcd: EtcdOptions, context: PlanContext): Promise<Cl
   const deadlineMs = performance.now() + ETCD_TIMEOUT_MS
   const { view } = await waitUntil(async () => {
     const read = await withEtcd(etcd, async connection => readCluster(toAdmissionDeps(connection)))
-    const result = read.ok && read.view.stale ? { ok: false, message: 'etcd has no quorum' } as const : read
+    const isStale = read.ok && read.view.stale
+    const result = isStale ? { ok: false, message: explainStaleView(read.view).detail } as const : read
     if (result.ok || performance.now() < deadlineMs) return result
     throw new LockkeeperError(`cannot use etcd at ${etcd.endpoints.join(', ')}: ${result.message}. Check that it ` +
       'is running, and that the endpoints and credentials are correct', { code: 'EtcdUnavailable' })

@@ -47,11 +47,12 @@ const BANNER_ICONS: Readonly<Record<BannerLevel, string>> = {
 function renderSummary (
   membership: MembershipStatus, { findings, blocker }: AdmissionStatus, hasAlarm: boolean, protection?: ProtectionReport
 ): string {
-  const { quorum, failureTolerance, stale } = membership
+  const { members, quorum, failureTolerance, quorumState } = membership
   let level: BannerLevel = 'ok'
   const isUnprotected = protection?.status.controllers.some(({ state }) => state === 'unprotected') === true
-  if (hasAlarm || isUnprotected || (failureTolerance === 0 && quorum > 1)) level = 'warning'
-  if (stale || failureTolerance < 0) level = 'critical'
+  const isSlow = quorumState === 'unknown' || members.some(({ health }) => health === 'slow')
+  if (hasAlarm || isUnprotected || isSlow || (failureTolerance <= 0 && quorum > 1)) level = 'warning'
+  if (quorumState === 'lost' || quorumState === 'isolated') level = 'critical'
   let subtitle = ''
   if (blocker === null) subtitle = 'Ready to admit new members.'
   else if (findings.length === 0) subtitle = 'A join is in progress. New joiners will be queued.'
@@ -95,6 +96,8 @@ function renderQuorumBar ({ members, quorum, failureTolerance }: MembershipStatu
 const HEALTH_LABELS = {
   healthy: 'healthy',
   reachable: 'peer port reachable',
+  slow: 'slow',
+  down: 'down',
   unreachable: 'unreachable',
   unstarted: 'not started'
 } as const
@@ -124,12 +127,14 @@ function renderMembers (view: ClusterView, { members }: MembershipStatus): strin
   })}</ul>`
 }
 
-/** Renders a ring that is full for a voter, shows progress for a learner, and is crossed out if unreachable. */
+/** Renders a ring that is full for a voter, shows progress for a learner, and is crossed out if it is down. */
 function renderMemberIcon ({ role, health }: MemberSummary, percent: number | undefined): string {
   const filled = role === 'voter' ? 100 : percent ?? 0
   const ring = 'cx="20" cy="20" r="16"'
   let center = ''
-  if (health === 'unreachable') center = '<path d="M14 14l12 12M26 14 14 26"/>'
+  if (health === 'down') center = '<path d="M14 14l12 12M26 14 14 26"/>'
+  else if (health === 'unreachable') center = '<path d="M13 20h14"/>'
+  else if (health === 'slow') center = '<path d="M20 11v9h7"/>'
   else if (role === 'voter') center = '<circle class="dot" cx="20" cy="20" r="7"/>'
   return html`<svg viewBox="0 0 40 40" aria-hidden="true">
     <circle class="track" !${ring}/>

@@ -27,6 +27,6 @@ t.test('any unhealthy voter makes the cluster degraded, but NOSPACE does not', a
   t.equal(findDegradation(view([m1, m2, m3, dead(learner('m4'))], { alarms: ['NOSPACE'] })), undefined)
   t.match(findDegradation(view([m1, m2, dead(m3)])), { reason: 'MemberDown' })
   t.match(findDegradation(view([m1, m2, { ...m3, disconnectedPeers: [m2.id] }])), { reason: 'MemberDown' })
-  t.match(findDegradation(view([m1, m2, m3], { stale: true })), { reason: 'NoQuorum' })
+  t.match(findDegradation(view([m1, m2, m3], { stale: true })), { reason: 'QuorumUnknown' })
   t.match(findDegradation(view([m1, m2, m3], { alarms: ['CORRUPT'] })), { reason: 'Alarm' })
 })

@@ -1,6 +1,6 @@
 import t from 'tap'
 import { canReachPeerPorts, observe, toObservedMembers } from '../../../../src/admission/rules/observe.ts'
-import type { Member, MemberStatus, ObservedMember, Probe } from '../../../../src/admission/rules/types.ts'
+import type { Health, Member, MemberStatus, ObservedMember, Probe } from '../../../../src/admission/rules/types.ts'
 import { learner, unstarted, voter } from '../../../support/views.ts'
 
 const leader = voter('m1')
@@ -73,7 +73,7 @@ t.test('a new member without data is alive but not ready', async t => {
 
 t.test('a member whose data was wiped is not alive', async t => {
   const wiped = replay([[0, PEER_PORT_ONLY], [5_000, UNINITIALIZED]], 5_000)
-  t.match(wiped, { alive: false, ready: false, health: 'unreachable' })
+  t.match(wiped, { alive: false, ready: false, health: 'down' })
 })
 
 t.test('a member that responds only on its client port is not ready', async t => {
@@ -190,4 +190,25 @@ t.test('progress is measured against the leader, and is assumed if either index 
   t.equal(stalledForMs([DOWN, healthy()], [DOWN, healthy()]), 1_000, 'no leader')
   t.equal(stalledForMs([healthy(), PEER_PORT_ONLY], [healthy(), stuck]), 0)
   t.equal(stalledForMs([healthy(), stuck], [healthy(), PEER_PORT_ONLY]), 0)
+})
+
+t.test('a member that misses the probes is down only if its host shows that', async t => {
+  const cases: Record<string, readonly [Probe, Health]> = {
+    'silence': [DOWN, 'unreachable'],
+    'a refused connection': [{ ...DOWN, peerFailure: 'refused' }, 'down'],
+    'an accepted connection': [{ ...DOWN, peerFailure: 'stalled' }, 'slow'],
+    'another cluster\'s etcd': [{ status: undefined, peer: 'foreign' }, 'down'],
+    'a refusal by a host that serves clients': [{ ...CLIENT_PORT_ONLY, peerFailure: 'refused' }, 'unreachable'],
+    'a stalled peer port of a host that serves clients': [{ ...CLIENT_PORT_ONLY, peerFailure: 'stalled' }, 'slow']
+  }
+  for (const [name, [probe, health]] of Object.entries(cases)) {
+    t.has(replay([[0, probe], [2_000, probe]], 2_000), { health, ready: false }, name)
+  }
+})
+
+t.test('a member that responds late is slow, but ready', async t => {
+  for (const [responseMs, health] of [[900, 'healthy'], [901, 'slow']] as const) {
+    const observations = observe(new Map(), [leader], new Map([[leader.id, { ...healthy(), responseMs }]]), 0)
+    t.has(toObservedMembers([leader], observations, responseMs, 3_000, 900), [{ health, ready: true }])
+  }
 })

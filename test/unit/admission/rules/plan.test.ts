@@ -3,7 +3,9 @@ import t from 'tap'
 import { planNextStep } from '../../../../src/admission/rules/plan.ts'
 import { promotionBlocker } from '../../../../src/admission/rules/quorum.ts'
 import type { ClusterView, MemberStatus } from '../../../../src/admission/rules/types.ts'
-import { dead, fakeMemberId, learner, policy, records, unstarted, view, voter } from '../../../support/views.ts'
+import {
+  dead, fakeMemberId, learner, policy, records, stalled, unreachable, unstarted, view, voter
+} from '../../../support/views.ts'
 
 const m1 = voter('m1')
 const m2 = voter('m2')
@@ -30,11 +32,15 @@ const cases: Record<string, readonly [view: ClusterView, elapsedMs: number, expe
   'does not promote a learner that responds but has not started':
     [view([...voters, unstarted('n', { alive: true, ready: true })]), 1_000, { kind: 'wait', message: /data$/ }],
   'suggests no remedy for a started learner that is down':
-    [view([...voters, dead(learner('n'), 10)]), 1_000, { message: /not responding within 700 ms.*latency/ }],
+    [view([...voters, dead(learner('n'), 10)]), 1_000, { message: /^the member is down$/ }],
+  'gives both causes for a started learner that is unreachable':
+    [view([...voters, unreachable(learner('n'))]), 1_000, { message: /not responding within 700 ms.*latency/ }],
+  'does not call a slow learner down':
+    [view([...voters, stalled(learner('n'))]), 1_000, { kind: 'wait', message: /it is running/ }],
   'blames neither the peer URL nor TLS for a learner that is down': [
     view([...voters, dead(learner('n', { peerUnreachableForMs: 10, isUnverified: true }), 10)]),
     1_000,
-    { kind: 'wait', message: /not responding/ }
+    { kind: 'wait', message: /is down$/ }
   ],
   'does not promote a learner that the server cannot verify': [
     view([...voters, learner('n', { ready: false, isUnverified: true })]),

@@ -46,7 +46,8 @@ const cases: Record<string, readonly [view: ClusterView, verdict: Partial<Remova
     { kind: 'remove' }
   ],
   'evicts a learner even if the voters are not ready': [view([dead(m1), learner('n')]), { kind: 'evict' }],
-  'waits while there is no quorum': [view([target, m2], { stale: true }), { kind: 'wait', reason: 'NoQuorum' }],
+  'waits while there is no quorum': [view([target, dead(m2)], { stale: true }), { reason: 'NoQuorum' }],
+  'waits after a timeout': [view([target, m2], { stale: true }), { kind: 'wait', reason: 'QuorumUnknown' }],
   'waits while another member is pending':
     [view([target, m2, unstarted('m3')]), { kind: 'wait', reason: 'JoinInProgress' }],
   'waits while the join lock is held':

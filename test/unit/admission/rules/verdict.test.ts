@@ -92,7 +92,7 @@ const rows: Record<string, Record<string, Case>> = {
       refused('TokenExhausted')
     ],
     'does not refuse without quorum':
-      [{ ...exhaustedBy(m3), stale: true }, request('n', singleUseToken), waits('NoQuorum')],
+      [{ ...exhaustedBy(m3), stale: true }, request('n', singleUseToken), waits('QuorumUnknown')],
     'allows retries until the member is a voter': [
       view(withUnstarted, { records: records({ n: { tokenId: 'single-use' } }) }),
       request('n', { token: { id: 'single-use', node: undefined, uses: 1 } }),
@@ -144,7 +144,7 @@ const rows: Record<string, Record<string, Case>> = {
     'resumes a voter without quorum, because starting it may restore quorum':
       [view([m1, unstarted('n', { isLearner: false })], { stale: true }), joinRequest, resumed],
     'does not resume a learner without quorum':
-      [view([m1, unstarted('n')], { stale: true }), joinRequest, waits('NoQuorum')],
+      [view([m1, unstarted('n')], { stale: true }), joinRequest, waits('QuorumUnknown')],
     'does not resume a member that is marked as having lost its data':
       [view(withUnstarted, { records: records({ n: { dataLost: true } }) }), joinRequest, waits('JoinInProgress')],
     'does not resume a member that is being evicted':
@@ -167,7 +167,7 @@ const rows: Record<string, Record<string, Case>> = {
     'does not resume a dead learner':
       [view([...threeVoters, dead(learner('n'), 500)], ownedByK0s), request('n', sameToken), waits('JoinInProgress')],
     'does not resume without quorum':
-      [view([m1, learner('n')], { ...ownedByK0s, stale: true }), request('n', sameToken), waits('NoQuorum')],
+      [view([m1, learner('n')], { ...ownedByK0s, stale: true }), request('n', sameToken), waits('QuorumUnknown')],
     'does not resume under another name, even with the secret': [
       view([m1, learner('n')], ownedWithSecret),
       { ...conflictingRequest, secretHash: 'n-secret' },
@@ -234,7 +234,7 @@ const rows: Record<string, Record<string, Case>> = {
     'lists the missing voters during quorum loss':
       [view([m1, dead(m2), dead(m3)], { stale: true }), joinRequest, waits('NoQuorum'), /m2 .*m3 /],
     'lists no voters if all of them respond':
-      [view(threeVoters, { stale: true }), joinRequest, waits('NoQuorum'), /no quorum$/],
+      [view(threeVoters, { stale: true }), joinRequest, waits('QuorumUnknown'), /in time$/],
     'reports who paused admission and why':
       [view(threeVoters, { pause: paused }), joinRequest, waits('Paused'), /ann: upgrade/],
     'reports an alarm': [view(threeVoters, { alarms: ['NOSPACE'] }), joinRequest, waits('Alarm'), /NOSPACE/],
@@ -359,7 +359,7 @@ const rows: Record<string, Record<string, Case>> = {
       [view(sevenVoters), joinRequest, refused('ClusterFull'), undefined, withCleanup],
     'waits if cleanup can make room':
       [view([...sevenVoters.slice(1), dead(m1)]), joinRequest, waits('MemberDown'), /cleanup removes/, withCleanup],
-    'does not mention a disabled cleanup': [view([m1, m2, dead(m3)]), joinRequest, waits('MemberDown'), /\)$/],
+    'does not mention a disabled cleanup': [view([m1, m2, dead(m3)]), joinRequest, waits('MemberDown'), /is down$/],
     'waits and names the dead voter if one of three is down':
       [view([m1, m2, dead(m3)]), joinRequest, waits('MemberDown'), /m3/],
     'admits if one of four voters is down':

@@ -18,7 +18,7 @@ t.test('the summary reports each problem together with its remediation', async t
     'a healthy cluster': [view(threeVoters), /3 voters, failure tolerance: 1.*Ready to admit/s],
     'a voter is down': [
       view([m1, m2, dead(m3)]),
-      /failure tolerance: 0.*m3 \(\w+\) is not responding.*Start.*<code>lockkeeper member remove \w+<\/code>/s
+      /failure tolerance: 0.*m3 \(\w+\) is down.*Start.*<code>lockkeeper member remove \w+<\/code>/s
     ],
     'no quorum': [view([m1, dead(m2), dead(m3)], { stale: true }), /No quorum.*m2 .*Start.*without quorum/s],
     'a joiner never starts': [

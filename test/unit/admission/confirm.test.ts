@@ -1,0 +1,50 @@
+import t from 'tap'
+import { readConfirmedView } from '../../../src/admission/confirm.ts'
+import type { ClusterView } from '../../../src/admission/rules/types.ts'
+import { startViewCache } from '../../../src/admission/view.ts'
+import { createFakeCluster } from '../../support/fake-cluster.ts'
+import { dead, following, stalled, unreachable, view, voter } from '../../support/views.ts'
+
+const [m1, m2, m3] = [voter('m1'), voter('m2'), voter('m3')]
+const healthy = view([m1, m2, m3])
+const timedOut = view([m1, m2, m3], { stale: true })
+const slow = view([m1, m2, stalled(m3)])
+
+t.test('a command reads again, with longer timeouts, unless the first view is conclusive', async t => {
+  type Reads = ReadonlyArray<ClusterView | undefined>
+  const leaderless = view([m1, m2, m3].map(member => following(member, undefined)), { stale: true })
+  const cutOff = view([m1, m2, unreachable(m3)])
+  const cases: Record<string, readonly [reads: Reads, timeoutFactors: readonly number[]]> = {
+    'a healthy cluster': [[healthy], [1]],
+    'a member that is down': [[view([m1, m2, dead(m3)])], [1]],
+    'a majority that is down': [[view([m1, dead(m2), dead(m3)], { stale: true })], [1]],
+    'an election': [[leaderless, healthy], [1, 4]],
+    'an unreachable member': [[cutOff, cutOff], [1, 4]],
+    'no response at all': [[undefined, undefined], [1, 4]],
+    'a slow read': [[timedOut, timedOut, healthy], [1, 4, 4]],
+    'a frozen member': [[slow, slow, slow], [1, 4, 4]]
+  }
+  for (const [name, [reads, expected]] of Object.entries(cases)) {
+    const factors: number[] = []
+    const result = await readConfirmedView({ refresh: async (factor = 1) => reads[factors.push(factor) - 1] })
+    t.strictSame(factors, expected, name)
+    t.equal(result, reads.at(-1), name)
+  }
+})
+
+t.test('a cluster that takes 5 s per read times out for a server, but has quorum for a command', async t => {
+  const cluster = createFakeCluster([m1, m2, m3])
+  const { read } = cluster.membership
+  cluster.membership.read = async (txn, options) => {
+    await cluster.clock.sleep(Math.min(5_000, options.timeoutMs), options.signal)
+    if (options.timeoutMs >= 5_000) return read(txn, options)
+    return { ok: false, failure: { kind: 'ambiguous', message: 'no response' } }
+  }
+  const views = startViewCache(cluster)
+  t.teardown(views.close)
+  await cluster.clock.advance(2_500)
+  t.has(views.outage(), { reason: 'QuorumUnknown', detail: 'etcd timed out: no response' })
+  const confirmed = readConfirmedView(views)
+  await cluster.clock.advance(10_000)
+  t.has(await confirmed, { stale: false })
+})

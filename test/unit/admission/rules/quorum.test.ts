@@ -1,0 +1,61 @@
+import fc from 'fast-check'
+import t from 'tap'
+import { assessQuorum } from '../../../../src/admission/rules/quorum.ts'
+import type { QuorumState } from '../../../../src/admission/rules/quorum.ts'
+import type { ObservedMember } from '../../../../src/admission/rules/types.ts'
+import { dead, following, learner, stalled, unreachable, unstarted, view, voter } from '../../../support/views.ts'
+
+const STATES = {
+  'led': member => following(member, voter('leader')),
+  'leaderless': member => following(member, undefined),
+  'late': member => ({ ...following(member, undefined), health: 'slow' }),
+  'peer-port-only': member => ({ ...member, health: 'reachable' }),
+  'unstarted': member => unstarted(member.name, { isLearner: false }),
+  'loading': member => unstarted(member.name, { isLearner: false, alive: true }),
+  'down': dead,
+  stalled,
+  unreachable
+} satisfies Record<string, (member: ObservedMember) => ObservedMember>
+type State = keyof typeof STATES
+
+function assessFailedRead (states: readonly State[]): QuorumState {
+  const members = states.map((state, index) => STATES[state](voter(`m${index}`)))
+  return assessQuorum(view([...members, following(learner('n'), voter('leader'))], { stale: true }))
+}
+
+t.test('a successful read confirms the quorum, whatever the probes show', async t => {
+  t.equal(assessQuorum(view([dead(voter('a')), dead(voter('b')), voter('c')])), 'confirmed')
+})
+
+t.test('after a failed read', async t => {
+  const cases: ReadonlyArray<readonly [readonly State[], QuorumState]> = [
+    [['led', 'down', 'down'], 'lost'],
+    [['stalled', 'down', 'down'], 'lost'],
+    [['led', 'unstarted'], 'lost'],
+    [['leaderless', 'down', 'unreachable'], 'lost'],
+    [['late', 'down', 'unreachable'], 'lost'],
+    [['leaderless', 'unreachable'], 'lost'],
+    [['leaderless', 'leaderless', 'leaderless'], 'lost'],
+    [['leaderless', 'unreachable', 'unreachable'], 'isolated'],
+    [['late', 'unreachable', 'unreachable'], 'isolated'],
+    [['leaderless', 'leaderless', 'unreachable', 'unreachable', 'unreachable'], 'isolated'],
+    [['led'], 'unknown'],
+    [['led', 'loading'], 'unknown'],
+    [['led', 'led', 'down'], 'unknown'],
+    [['led', 'leaderless', 'unreachable'], 'unknown'],
+    [['led', 'unreachable', 'unreachable'], 'unknown'],
+    [['peer-port-only', 'unreachable', 'unreachable'], 'unknown'],
+    [['stalled', 'stalled', 'stalled'], 'unknown'],
+    [['leaderless', 'stalled', 'down'], 'unknown'],
+    [['leaderless', 'leaderless', 'late'], 'unknown']
+  ]
+  for (const [states, expected] of cases) t.equal(assessFailedRead(states), expected, states.join(', '))
+})
+
+t.test('timeouts alone never amount to a lost quorum', async t => {
+  const withoutEvidence = fc.constantFrom<State>('led', 'peer-port-only', 'stalled', 'unreachable')
+  const isUnknown = (states: State[]): boolean => assessFailedRead(states) === 'unknown'
+  t.doesNotThrow(() => {
+    fc.assert(fc.property(fc.array(withoutEvidence, { minLength: 1, maxLength: 7 }), isUnknown), { seed: 1 })
+  })
+})

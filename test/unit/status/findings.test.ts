@@ -1,0 +1,48 @@
+import t from 'tap'
+import type { ClusterView } from '../../../src/admission/rules/types.ts'
+import type { FindingCode } from '../../../src/api/finding-codes.ts'
+import { collectFindings } from '../../../src/status/findings.ts'
+import { renderSections } from '../../../src/status/page/sections.ts'
+import { dead, following, policy, stalled, unreachable, view, voter } from '../../support/views.ts'
+
+const [m1, m2, m3] = [voter('m1'), voter('m2'), voter('m3')]
+const STALE = { stale: true }
+const CLAIMS_A_LOSS = /no quorum|cannot accept writes|Quorum is lost|permanently lost|member remove|is down/i
+
+const listCodes = (cluster: ClusterView): FindingCode[] => collectFindings(cluster, policy).map(({ code }) => code)
+
+t.test('a slow cluster is not reported as lost, and none of its members is to be removed', async t => {
+  const cases: Record<string, readonly [ClusterView, readonly FindingCode[]]> = {
+    'a late response': [view([m1, m2, { ...m3, health: 'slow', responseMs: 1_500 }]), ['MemberSlow']],
+    'a missed probe': [view([m1, m2, stalled(m3)]), ['MemberSlow']],
+    'a stalled peer port': [view([m1, m2, { ...stalled(m3), alive: true, peerUnreachableForMs: 9 }]), ['MemberSlow']],
+    'a slow read': [view([m1, m2, m3], STALE), ['QuorumUnknown']],
+    'a slow read and missed probes':
+      [view([m1, stalled(m2), stalled(m3)], STALE), ['QuorumUnknown', 'MemberSlow', 'MemberSlow']],
+    'a slow read and silence': [view([m1, m2, unreachable(m3)], STALE), ['QuorumUnknown', 'MemberUnreachable']]
+  }
+  for (const [name, [cluster, codes]] of Object.entries(cases)) {
+    t.strictSame(listCodes(cluster), codes, name)
+    t.notMatch(renderSections(cluster, policy).summary, CLAIMS_A_LOSS, name)
+  }
+})
+
+t.test('an outage is reported with no more certainty than the evidence gives', async t => {
+  const leaderless = following(m1, undefined)
+  const cases: Record<string, readonly [ClusterView, readonly FindingCode[], RegExp]> = {
+    'one voter is unreachable': [view([m1, m2, unreachable(m3)]), ['MemberUnreachable'], /may be down, or only/],
+    'two are down':
+      [view([m1, dead(m2), dead(m3)], STALE), ['MemberDown', 'MemberDown'], /No quorum: .*Quorum is lost/s],
+    'two are unreachable': [
+      view([leaderless, unreachable(m2), unreachable(m3)], STALE),
+      ['MemberUnreachable', 'MemberUnreachable'],
+      /No quorum within reach.*may be serving/s
+    ],
+    'none has a leader':
+      [view([m1, m2, m3].map(member => following(member, undefined)), STALE), ['NoQuorum'], /elected/]
+  }
+  for (const [name, [cluster, codes, summary]] of Object.entries(cases)) {
+    t.strictSame(listCodes(cluster), codes, name)
+    t.match(renderSections(cluster, policy).summary, summary, name)
+  }
+})
