@@ -2,7 +2,7 @@
 import type { AdmissionDeps, MemberList, Prober } from './ports.ts'
 import { observe, toObservedMembers } from './rules/observe.ts'
 import type { Observations } from './rules/observe.ts'
-import { chooseProbeTimeoutMs, probeTtlMs } from './rules/timing.ts'
+import { chooseProbeTimeoutMs, parseElectionTimeoutMs, probeTtlMs } from './rules/timing.ts'
 import { isPending } from './rules/types.ts'
 import type { ClusterView, Member, MemberId, StoredSettings } from './rules/types.ts'
 
@@ -23,7 +23,7 @@ export interface ProbeOptions {
 
 export type MemberObserver = (
   list: MemberList, settings: StoredSettings, options: ProbeOptions
-) => Promise<Pick<ClusterView, 'members' | 'probeTimeoutMs'>>
+) => Promise<Pick<ClusterView, 'members' | 'probeTimeoutMs' | 'electionTimeoutMs'>>
 
 /** Creates a function that probes members and accumulates their health history across calls. */
 export function createMemberObserver (deps: AdmissionDeps): MemberObserver {
@@ -34,7 +34,8 @@ export function createMemberObserver (deps: AdmissionDeps): MemberObserver {
   let previouslyPending: ReadonlySet<MemberId> = new Set()
 
   return async (list, settings, { probeAll, timeoutFactor }) => {
-    const normalTimeoutMs = chooseProbeTimeoutMs(settings['election-timeout'] ?? await readElectionTimeout())
+    const electionTimeout = settings['election-timeout'] ?? await readElectionTimeout()
+    const normalTimeoutMs = chooseProbeTimeoutMs(electionTimeout)
     const probeTimeoutMs = normalTimeoutMs * timeoutFactor
     // Timestamp probes when they are sent. If the process is suspended before it handles the responses, the time of
     // receipt would make a member that has since died appear alive.
@@ -54,7 +55,7 @@ export function createMemberObserver (deps: AdmissionDeps): MemberObserver {
     observations = observe(observations, list.members, probes, sentAtMs)
     const ttlMs = probeTtlMs(probeTimeoutMs)
     const members = toObservedMembers(list.members, observations, clock.now(), ttlMs, normalTimeoutMs + ROUND_GRACE_MS)
-    return { members, probeTimeoutMs }
+    return { members, probeTimeoutMs, electionTimeoutMs: parseElectionTimeoutMs(electionTimeout) }
   }
 }
 

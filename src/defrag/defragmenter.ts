@@ -23,7 +23,7 @@ export function createDefragmenter ({ client, memberClients: members }: EtcdConn
         revision: decodeTxn(read.value).revision,
         sizeBytes: Number(dbSize),
         inUseBytes: Number(dbSizeInUse),
-        quotaBytes: await members.quotaBytes(member, options.timeoutMs)
+        quotaBytes: (await members.metrics(member, options.timeoutMs))?.quotaBytes
       })
     },
     async compact (member, revision, options) {

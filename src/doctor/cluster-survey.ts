@@ -1,6 +1,6 @@
 /** Gathers the inputs for the checks that need a connection to the cluster. */
 import { X509Certificate } from 'node:crypto'
-import { formatMember } from '../admission/rules/quorum.ts'
+import { formatMember, lacksQuorum } from '../admission/rules/quorum.ts'
 import type { ClusterView, ObservedMember } from '../admission/rules/types.ts'
 import type { ProtectionStatus } from '../api/schemas.ts'
 import { filterSettings } from '../config/settings.ts'
@@ -24,6 +24,7 @@ import type { ServerFile } from '../server/server-file.ts'
 import { diagnoseCertificate, errorFinding, warningFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
 import { createIssuerCheck } from '../status/issuer.ts'
+import { combineSlowdowns } from '../status/slowdowns.ts'
 import { probeApi } from './api-probe.ts'
 import type { ApiProbeResult } from './api-probe.ts'
 import { diagnoseCluster, diagnoseDowngrade, diagnoseFlags, diagnoseMembers, diagnoseProxy } from './cluster.ts'
@@ -33,6 +34,7 @@ import { diagnoseDrift, diagnoseLostSettings, diagnoseOverrides } from './drift.
 import { readDrift } from './drift-survey.ts'
 import { diagnoseDisk } from './host.ts'
 import { checkReachability } from './host-survey.ts'
+import { samplePerformance } from './performance-survey.ts'
 import { diagnoseOutage, diagnoseSplitBrain } from './recovery.ts'
 
 const REQUEST_TIMEOUT_MS = 2_000
@@ -59,7 +61,7 @@ export interface LocalServices {
 export async function checkCluster (
   cluster: DoctorContext, view: ClusterView | undefined, { platform, startServer }: LocalServices
 ): Promise<Report> {
-  const { policy, server, credentials, peerCredentials } = cluster
+  const { server, credentials, peerCredentials } = cluster
   const clientHttp = createEtcdHttpClient(credentials)
   const peerHttp = createEtcdHttpClient(peerCredentials)
   try {
@@ -72,8 +74,9 @@ export async function checkCluster (
     const processFindings = await checkLocalProcesses(cluster)
     const drift = view === undefined || view.stale ? [] : await readDrift(cluster, view)
     const { backups, findings: backupFindings } = await checkBackups(platform)
-    const findings = view === undefined ? [await diagnoseOutage(cluster, platform)] : diagnoseCluster(view, policy())
-    if (view !== undefined) findings.unshift(...await checkReachability(view))
+    const findings = view === undefined
+      ? [await diagnoseOutage(cluster, platform)]
+      : await checkView(cluster, view, peerHttp)
     findings.push(...await diagnoseSplitBrain(cluster, view, peerHttp), ...diagnoseProtection(protection, view))
     // An unprotected local controller has a more specific finding.
     const isExplained = protection?.controllers[0]?.state === 'unprotected'
@@ -97,6 +100,12 @@ export async function checkCluster (
     clientHttp.close()
     peerHttp.close()
   }
+}
+
+async function checkView (cluster: DoctorContext, view: ClusterView, peerHttp: EtcdHttpClient): Promise<Finding[]> {
+  // Whatever else is slow, the missing voters come first.
+  const samples = lacksQuorum(view) ? [] : await samplePerformance(cluster.connection, peerHttp, view)
+  return [...await checkReachability(view), ...diagnoseCluster(view, cluster.policy(), combineSlowdowns(samples, view))]
 }
 
 async function checkBackups (platform: Platform | undefined): Promise<Report> {

@@ -2,7 +2,7 @@
 import type { Policy } from '../admission/rules/policy.ts'
 import { voters } from '../admission/rules/quorum.ts'
 import { hexId } from '../admission/rules/types.ts'
-import type { ClusterView } from '../admission/rules/types.ts'
+import type { ClusterView, Slowdown } from '../admission/rules/types.ts'
 import { compareVersions, MIN_ETCD_VERSION, parseVersion, requiresAllVoters } from '../etcd/version.ts'
 import { formatSize } from '../lib/size.ts'
 import { collectFindings, errorFinding, warningFinding } from '../status/findings.ts'
@@ -47,8 +47,8 @@ const QUOTA_USAGE_THRESHOLD = 0.8
 const MAX_RECOMMENDED_VOTERS = 7
 
 /** Returns the findings from {@link collectFindings}, plus those on cluster size, member names and etcd versions. */
-export function diagnoseCluster (view: ClusterView, policy: Policy): Finding[] {
-  const findings = collectFindings(view, policy)
+export function diagnoseCluster (view: ClusterView, policy: Policy, slowdowns: readonly Slowdown[] = []): Finding[] {
+  const findings = collectFindings(view, policy, Date.now(), slowdowns)
   const voterCount = voters(view).length
   if (voterCount === 1) {
     findings.push(warningFinding(

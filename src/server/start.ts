@@ -37,6 +37,7 @@ import { writeServerFile } from './server-file.ts'
 import type { ServerFile } from './server-file.ts'
 import { trackSettings } from './settings-file.ts'
 import { repairLostSettings } from './settings-repair.ts'
+import { monitorSlowdowns } from './slowdown-monitor.ts'
 
 /** Must fit within the two-second shutdown timeout. Leases that are not revoked in time simply expire. */
 const ADMISSION_CLOSE_TIMEOUT_MS = 500
@@ -174,6 +175,7 @@ async function openAdmission (
   repairLostSettings(admission.views, connection.store, logger)
   if (member === undefined) trackSettings(flags.dataDir, admission.views, logger)
   watchExternalMembers(context, admission.views)
+  monitorSlowdowns(admission, logger)
   const issuerError = pki.etcdCa && await checkIssuer(pki.etcdCa, admission.views.latest())
   if (issuerError !== undefined) logger.error({ event: 'issuer-check-failed' }, issuerError)
   return { ...admission, close }

@@ -9,7 +9,7 @@ import {
 } from '../admission/rules/quorum.ts'
 import { REASONS } from '../admission/rules/reasons.ts'
 import { hexId, isEvictionRequested, isStarted } from '../admission/rules/types.ts'
-import type { Alarm, ClusterView, ObservedMember, Wait } from '../admission/rules/types.ts'
+import type { Alarm, ClusterView, ObservedMember, Slowdown, Wait } from '../admission/rules/types.ts'
 import { admissionBlocker } from '../admission/rules/verdict.ts'
 import type { FindingCode } from '../api/finding-codes.ts'
 import { formatDuration, formatExpiry } from '../lib/duration.ts'
@@ -17,6 +17,8 @@ import { isRenewalOverdue } from '../pki/validity.ts'
 import type { Validity } from '../pki/validity.ts'
 import { formatCleanup, reportCleanups } from './cleanup.ts'
 import { formatReplacementTime, reportReplacements } from './replacements.ts'
+import { describeSlowdown } from './slowdown-messages.ts'
+import { listPublishedSlowdowns } from './slowdowns.ts'
 
 /** A learner is reported once it has been pending for this long. */
 const SLOW_JOIN_MS = 30_000
@@ -62,7 +64,9 @@ export function unavailableFinding ({ reason, detail }: Wait): Finding {
  * Returns the findings on cluster health and admission.
  * @param nowMs the wall-clock time, which is accurate enough because findings never affect admission
  */
-export function collectFindings (view: ClusterView, policy: Policy, nowMs = Date.now()): Finding[] {
+export function collectFindings (
+  view: ClusterView, policy: Policy, nowMs = Date.now(), slowdowns: readonly Slowdown[] = listPublishedSlowdowns(view)
+): Finding[] {
   const blocker = admissionBlocker(view, policy)
   const missing = missingVoters(view)
   const findings = view.alarms.map(alarm =>
@@ -71,6 +75,7 @@ export function collectFindings (view: ClusterView, policy: Policy, nowMs = Date
     ...diagnoseQuorum(view),
     ...missing.map(voter => diagnoseMissingVoter(view, voter, policy, blocker?.reason === 'MemberDown', nowMs)),
     ...diagnoseLateResponses(view),
+    ...slowdowns.map(slowdown => diagnoseSlowdown(view, slowdown)),
     ...diagnosePeerConnections(view),
     ...diagnosePendingLearners(view, policy, nowMs),
     ...diagnoseUnreachableJoiners(view),
@@ -129,6 +134,12 @@ function diagnoseLateResponses ({ members }: ClusterView): Finding[] {
   ))
 }
 
+/** Reports the cause of a slow cluster. It is a warning, because the cluster still serves. */
+export function diagnoseSlowdown (view: ClusterView, slowdown: Slowdown): Finding {
+  const { code, measurement, guidance, remediation } = describeSlowdown(view, slowdown)
+  return warningFinding(code, `${measurement.charAt(0).toUpperCase()}${measurement.slice(1)}. ${guidance}`, remediation)
+}
+
 function diagnoseMissingVoter (
   view: ClusterView, voter: ObservedMember, policy: Policy, blocksAdmission: boolean, nowMs: number
 ): Finding {
@@ -173,7 +184,7 @@ function diagnoseMissingVoter (
   }
   const remediation = cleanup?.blocker === null
     ? 'If the member is permanently lost, add a replacement. ' +
-      `To keep it, start it or run \`lockkeeper pause\`. To remove it now, run ${removeCommand}.`
+    `To keep it, start it or run \`lockkeeper pause\`. To remove it now, run ${removeCommand}.`
     : `${fix} If it is permanently lost, run ${removeCommand} and add a replacement.${impact}`
   return errorFinding(code, message + cleanupSuffix, remediation)
 }
@@ -185,7 +196,9 @@ function describeAbsence (
   const label = formatMember(voter)
   const fix = 'Start the member.'
   if (voter.health === 'down') return { code: 'MemberDown', message: `${label} is down.`, fix }
-  if (!isStarted(voter)) return { code: 'MemberDown', message: `${label} counts toward quorum but is not running.`, fix }
+  if (!isStarted(voter)) {
+    return { code: 'MemberDown', message: `${label} counts toward quorum but is not running.`, fix }
+  }
   return {
     code: 'MemberUnreachable',
     message: `${label} is not responding within ${formatSeconds(probeTimeoutMs)}. It may be down, or only be cut off ` +

@@ -18,6 +18,8 @@ import { reportCleanups } from './cleanup.ts'
 import { collectFindings } from './findings.ts'
 import type { Finding } from './findings.ts'
 import { reportReplacements } from './replacements.ts'
+import { describeSlowdown } from './slowdown-messages.ts'
+import { listPublishedSlowdowns } from './slowdowns.ts'
 
 /** Whether joiners can bypass admission through another join API. */
 export interface ProtectionReport {
@@ -126,14 +128,27 @@ export function reportAdmission (view: ClusterView, policy: Policy, protection?:
 function explainJoin (view: ClusterView, { memberId }: LockValue, stabilizationMs: number): string | undefined {
   const pending = pendingMembers(view).find(({ id }) => memberId === undefined || id === memberId)
   if (pending !== undefined) {
-    const message = explainPending(view, pending)
-    // Only the joiner's host can see how much of a snapshot has arrived, so the server reports just the total.
-    const totalBytes = view.members.find(({ id }) => id === view.leader)?.status?.dbSizeBytes
-    if (message !== LOADING_MESSAGE || totalBytes === undefined) return message
-    return `${message} (about ${formatSize(totalBytes)})`
+    const clauses = [explainPromotionWait(view, pending), findLikelyCause(view, pending)]
+    return clauses.filter(clause => clause !== undefined).join('; ') || undefined
   }
   const isStabilizing = memberId === undefined && stabilizationMs > 0
   return isStabilizing ? 'etcd accepts a new member once its voters have been connected for 5 s' : undefined
+}
+
+function explainPromotionWait (view: ClusterView, pending: ObservedMember): string | undefined {
+  const message = explainPending(view, pending)
+  // Only the joiner's host can see how much of a snapshot has arrived, so the server reports just the total.
+  const totalBytes = view.members.find(({ id }) => id === view.leader)?.status?.dbSizeBytes
+  if (message !== LOADING_MESSAGE || totalBytes === undefined) return message
+  return `${message} (about ${formatSize(totalBytes)})`
+}
+
+/** A learner catches up at the pace of its own host, or else of the leader's. */
+function findLikelyCause (view: ClusterView, pending: ObservedMember): string | undefined {
+  const slowdowns = listPublishedSlowdowns(view)
+  const cause = slowdowns.find(({ memberId, peerId }) => memberId === pending.id || peerId === pending.id) ??
+    slowdowns.find(({ cause, memberId }) => memberId === view.leader || cause === 'leader-changes')
+  return cause && describeSlowdown(view, cause).measurement
 }
 
 /** Returns the join records, newest first, without their secret hashes. */

@@ -94,6 +94,7 @@ export function view (members: readonly ObservedMember[], overrides: Partial<Clu
     clusterId: '1',
     members,
     probeTimeoutMs: 700,
+    electionTimeoutMs: 1_000,
     leader: members.find(member => !member.isLearner)?.id,
     alarms: [],
     lock: undefined,

@@ -11,7 +11,7 @@ import { startViewCache } from '../../src/admission/view.ts'
 import { parseRetryAfterMs } from '../../src/api/client.ts'
 import { classifyGrpcError } from '../../src/etcd/client/errors.ts'
 import { connectEtcd } from '../../src/etcd/connect.ts'
-import { createDisconnectedPeersReader } from '../../src/etcd/probe/disconnected-peers.ts'
+import { createMetricsCache } from '../../src/etcd/probe/metrics-cache.ts'
 import { fetchPeerMembers } from '../../src/etcd/probe/http-client.ts'
 import type { EtcdHttpClient } from '../../src/etcd/probe/http-client.ts'
 import { createSettingsReader } from '../../src/etcd/probe/member-settings.ts'
@@ -106,7 +106,7 @@ const TEXT_PARSERS: Readonly<Record<string, readonly [valid: string, parse: (tex
   ],
   'etcd metrics': [
     'etcd_network_active_peers{Local="a",Remote="b"} 0\n',
-    async text => createDisconnectedPeersReader(stubHttpClient(text))('', 1)
+    async text => createMetricsCache(stubHttpClient(text))('', 1)
   ],
   'etcd command lines': [
     '{"cmdline":["etcd","--election-timeout=1000"]}',

@@ -6,6 +6,13 @@ export const MIN_PROBE_TIMEOUT_MS = 700
 export const MAX_PROBE_TIMEOUT_MS = 1_500
 /** A probe outlives its round by this much, so that waiting for one dead member does not expire the other probes. */
 const PROBE_MARGIN_MS = 300
+const DEFAULT_ELECTION_TIMEOUT_MS = 1_000
+
+/** Parses the untrusted value of etcd's --election-timeout, in milliseconds. Falls back to etcd's default. */
+export function parseElectionTimeoutMs (flag: unknown): number {
+  const timeoutMs = typeof flag === 'string' ? Number(flag) : NaN
+  return timeoutMs > 0 ? timeoutMs : DEFAULT_ELECTION_TIMEOUT_MS
+}
 
 /**
  * Returns the longest round trip to a member that counts as a response. An election takes two round trips, so etcd
@@ -13,7 +20,7 @@ const PROBE_MARGIN_MS = 300
  * @param electionTimeout the value of etcd's flag, in milliseconds. Untrusted.
  */
 export function chooseProbeTimeoutMs (electionTimeout: unknown): number {
-  const electionMs = typeof electionTimeout === 'string' ? Number(electionTimeout) || 0 : 0
+  const electionMs = parseElectionTimeoutMs(electionTimeout)
   return Math.min(MAX_PROBE_TIMEOUT_MS, Math.max(MIN_PROBE_TIMEOUT_MS, Math.round(electionMs / 2)))
 }
 

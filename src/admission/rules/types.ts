@@ -75,6 +75,19 @@ export type PeerPortState = 'unreachable' | 'unidentified' | 'uninitialized' | '
  */
 export type PeerPortFailure = 'refused' | 'stalled'
 
+/** etcd's measurements of its own performance. All are totals since its process started. */
+export interface PerformanceCounters {
+  /** The number of fdatasync calls on the write-ahead log. */
+  readonly walFsyncs: number
+  readonly walFsyncSeconds: number
+  /** The number of commits to the database file. */
+  readonly commits: number
+  readonly commitSeconds: number
+  /** The number of requests that took over 100 ms (--warning-apply-duration). */
+  readonly slowApplies: number
+  readonly leaderChanges: number
+}
+
 /** The result of probing one member once. */
 export interface Probe {
   /** Undefined if no client URL returned a Status response from this member. */
@@ -88,6 +101,8 @@ export interface Probe {
   readonly isUnverified?: boolean | undefined
   /** The peers that the member reports as disconnected, or undefined if unknown. */
   readonly disconnectedPeers?: readonly MemberId[] | undefined
+  /** They may be several seconds older than the probe. */
+  readonly counters?: PerformanceCounters | undefined
   /** The member's etcd version, if known. */
   readonly version?: string | undefined
   /** Whether this etcd version rejects MemberAdd while any voter is down. */
@@ -254,9 +269,24 @@ export function isEvictionRequested (record: JoinRecord | undefined): boolean {
   return record?.dataLost === true || record?.removalRequested === true
 }
 
-/** What a server with --k0s observes on its own host. Admission decisions never depend on it. */
+export const SLOWDOWN_CAUSES = ['wal-fsync', 'commit', 'round-trip', 'slow-applies', 'leader-changes'] as const
+
+/** A recent measurement that is far from etcd's guidance. See src/status/slowdowns.ts. */
+export interface Slowdown {
+  readonly cause: typeof SLOWDOWN_CAUSES[number]
+  readonly memberId: MemberId
+  /** The other end of a round trip. */
+  readonly peerId?: MemberId
+  /** A count for `slow-applies` and `leader-changes`, and otherwise milliseconds. */
+  readonly value: number
+  /** The length of the period that was measured. */
+  readonly windowMs: number
+}
+
+/** What a server shares with the other servers and with commands. Admission decisions never depend on it. */
 export interface ReplicaReport {
-  /** The etcd member on the same host. */
+  readonly slowdowns?: readonly Slowdown[] | undefined
+  /** With --k0s, the etcd member on the same host. */
   readonly memberId?: MemberId | undefined
   /** A `ProtectionReason`, possibly one that only a newer version knows. */
   readonly protection?: string | undefined
@@ -301,6 +331,8 @@ export interface ClusterView {
   readonly members: readonly ObservedMember[]
   /** How long the members had to respond. See `chooseProbeTimeoutMs`. */
   readonly probeTimeoutMs: number
+  /** etcd's --election-timeout, or its default if the flag is unknown. */
+  readonly electionTimeoutMs: number
   readonly leader: MemberId | undefined
   readonly alarms: readonly Alarm[]
   readonly lock: LockState | undefined

@@ -3,12 +3,25 @@ import { BOOLEAN, FLAT_OBJECT, jsonParser, NUMBER, STRING, STRINGS, UINT64 } fro
 import type { Logger } from '../../lib/logger.ts'
 import type { KeyValue } from '../ports.ts'
 import type {
-  JoinerIdentity, JoinRecord, LockValue, MemberId, Pause, PendingCleanup, ReplicaInfo, StoredSettings,
+  JoinerIdentity, JoinRecord, LockValue, MemberId, Pause, PendingCleanup, ReplicaInfo, Slowdown, StoredSettings,
   WaitingReplacement
 } from '../rules/types.ts'
 
 /** Parses JSON text. Returns undefined for a malformed value. */
 type Parser<T> = (text: string) => T | undefined
+
+/** Enough for every cause on each of a dozen members. */
+export const MAX_SLOWDOWNS = 64
+const SLOWDOWNS = {
+  type: 'array',
+  maxItems: MAX_SLOWDOWNS,
+  items: {
+    ...FLAT_OBJECT,
+    // A newer server may know other causes, which are then ignored.
+    properties: { cause: STRING, memberId: UINT64, peerId: UINT64, value: NUMBER, windowMs: NUMBER },
+    required: ['cause', 'memberId', 'value', 'windowMs']
+  }
+} as const
 
 /** The JSON Schema that validates a field of type `T`. */
 type FieldSchema<T> =
@@ -17,6 +30,7 @@ type FieldSchema<T> =
   | (T extends number ? typeof NUMBER : never)
   | (T extends boolean ? typeof BOOLEAN : never)
   | (T extends readonly string[] ? typeof STRINGS : never)
+  | (T extends readonly Slowdown[] ? typeof SLOWDOWNS : never)
   | { readonly enum: readonly T[] }
 
 /** The schemas for all fields of `T`. A missing, misnamed, mistyped or wrongly optional field is a compile error. */
@@ -69,7 +83,7 @@ export const parsePause = createParser<Pause>({
 /** Parses the registration of a server replica. */
 export const parseReplica = createParser<ReplicaInfo>({
   required: { id: STRING, address: STRING, version: STRING, caFingerprint: STRING },
-  optional: { memberId: UINT64, protection: STRING }
+  optional: { memberId: UINT64, protection: STRING, slowdowns: SLOWDOWNS }
 })
 
 /** Half of the smallest max-request-bytes, so that the settings can always be written back. */

@@ -1,8 +1,9 @@
 /**
  * The registry of running server replicas. Replicas use it to detect a CA mismatch, which would give joiners
- * certificates that the other members reject, and to share the state of their k0s controllers.
+ * certificates that the other members reject, and to share what they observe, such as slow disks.
  */
 import { once } from 'node:events'
+import { isDeepStrictEqual } from 'node:util'
 import type { AdmissionDeps } from '../ports.ts'
 import type { ClusterView, ReplicaInfo, ReplicaReport } from '../rules/types.ts'
 import { createLeasedKey } from './lease.ts'
@@ -19,7 +20,7 @@ export interface Registration {
   warnOnCaMismatch: (view: ClusterView) => void
   /** Registers the replica again if `view` lacks it. An etcd client can delete the key without ending its lease. */
   restoreIfDeleted: (view: ClusterView) => Promise<void>
-  /** Stores the report in the registration, unless `view` shows that it is already there. */
+  /** Adds the report to the earlier ones and stores them in the registration, unless `view` has them. */
   publishReport: (report: ReplicaReport, view: ClusterView | undefined) => Promise<void>
   /** Deregisters the replica. */
   close: () => Promise<void>
@@ -31,6 +32,7 @@ export function registerReplica (deps: AdmissionDeps, local: ReplicaInfo): Regis
   const reportedIds = new Set<string>()
   const key = REPLICAS_PREFIX + local.id
   let leaseId: string | undefined
+  let reported: ReplicaReport = {}
 
   async function run (): Promise<void> {
     while (!closed.signal.aborted) {
@@ -67,10 +69,12 @@ export function registerReplica (deps: AdmissionDeps, local: ReplicaInfo): Regis
       await deps.store.txn({ compare: [{ key, createRevision: 0n }], success: [put] }, { timeoutMs: CALL_TIMEOUT_MS })
     },
     async publishReport (report, view) {
+      reported = { ...reported, ...report }
       if (leaseId === undefined || view?.stale !== false) return
-      const stored = view.replicas.find(({ id }) => id === local.id)
-      if (stored?.memberId === report.memberId && stored?.protection === report.protection) return
-      const put = { op: 'put', key, value: JSON.stringify({ ...local, ...report }), leaseId } as const
+      const value = JSON.stringify({ ...local, ...reported })
+      const stored = view.replicas.find(({ id }) => id === local.id) ?? local
+      if (isDeepStrictEqual(stored, JSON.parse(value))) return
+      const put = { op: 'put', key, value, leaseId } as const
       // If this write is lost or applied late, the next call sees the difference and repeats it.
       await deps.store.txn({ compare: [], success: [put] }, { timeoutMs: CALL_TIMEOUT_MS })
     },

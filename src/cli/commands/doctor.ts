@@ -37,7 +37,7 @@ export function doctorCommand (): Command {
     .summary('diagnose problems and suggest fixes')
     .description('Checks this host\'s disk, address and connections, why its etcd last failed, ' +
       'the local server, its certificates, the etcd version and flags, and every member. ' +
-      'Reports members whose flags differ from the cluster settings. ' +
+      'Measures the members\' disks and round trips, and reports flags that differ from the cluster settings. ' +
       'On k0s, also checks that no controller bypasses admission. Exits with status 1 if any check reports an error.')
     .addOption(jsonOption())
   return withOptions(command, clusterOptions()).action(async (flags: ClusterFlags & JsonFlag) => {

@@ -4,16 +4,15 @@
  * snapshot to almost every new member.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Member, MemberId } from '../../admission/rules/types.ts'
+import type { Member, MemberId, Probe } from '../../admission/rules/types.ts'
 import type { MemberClients } from './member-clients.ts'
 import type { StatusReply } from './status.ts'
 
 /** Lets a port that works connect and respond. */
 const GRACE_MS = 30
 
-export interface ClientPortResponse {
+export interface ClientPortResponse extends Pick<Probe, 'disconnectedPeers' | 'counters'> {
   readonly status: StatusReply | undefined
-  readonly disconnectedPeers: readonly MemberId[] | undefined
 }
 
 export interface ClientPortQuery {
@@ -23,7 +22,7 @@ export interface ClientPortQuery {
   readonly prompt: () => Promise<ClientPortResponse>
 }
 
-const NO_RESPONSE: ClientPortResponse = { status: undefined, disconnectedPeers: undefined }
+const NO_RESPONSE: ClientPortResponse = { status: undefined }
 
 /** Creates a function that starts a query. */
 export function createClientPortQuery (clients: MemberClients): (member: Member, timeoutMs: number) => ClientPortQuery {
@@ -41,10 +40,10 @@ export function createClientPortQuery (clients: MemberClients): (member: Member,
       return NO_RESPONSE
     }
     responsive.add(member.id)
-    // The metrics are large, and a learner's connections do not affect quorum.
-    if (member.isLearner) return { ...NO_RESPONSE, status: reply.value }
-    const remainingMs = Math.max(0, deadlineMs - performance.now())
-    return { status: reply.value, disconnectedPeers: await clients.disconnectedPeers(member, remainingMs) }
+    const metrics = await clients.cachedMetrics(member, Math.max(0, deadlineMs - performance.now()))
+    // A learner's connections do not affect quorum.
+    const disconnectedPeers = member.isLearner ? undefined : metrics?.disconnectedPeers
+    return { status: reply.value, disconnectedPeers, counters: metrics?.counters }
   }
 
   return (member, timeoutMs) => {

@@ -16,26 +16,28 @@ import type { ClusterClient } from '../client/cluster-client.ts'
 import { createEndpoint } from '../client/endpoint.ts'
 import type { Endpoint, EtcdCredentials } from '../client/endpoint.ts'
 import type { MemberEndpoints } from '../client/membership.ts'
-import { createDisconnectedPeersReader } from './disconnected-peers.ts'
 import { createEtcdHttpClient } from './http-client.ts'
-import type { EtcdHttpClient } from './http-client.ts'
 import { createSettingsReader } from './member-settings.ts'
 import { fetchMetrics } from './metrics.ts'
+import type { EtcdMetrics } from './metrics.ts'
+import { createMetricsCache } from './metrics-cache.ts'
 import { readStatus } from './status.ts'
 import type { StatusReply } from './status.ts'
 
 /** Real members have one or two URLs. The limit stops a hostile member from causing thousands of connections. */
 export const MAX_URLS_PER_MEMBER = 4
+/** Most learners are promoted sooner, and fetching their metrics would only delay that. */
+const LEARNER_METRICS_DELAY_MS = 2_000
 
 export interface MemberClients extends MemberEndpoints {
   /** Reads the member's Status from the first client URL that reaches it, or returns the last failure. */
   status: (member: Member, options: CallOptions) => Promise<EtcdResult<StatusReply>>
-  /** Returns the peers that the member is disconnected from. Requires an earlier successful `status` call. */
-  disconnectedPeers: (member: Member, timeoutMs: number) => Promise<readonly MemberId[] | undefined>
+  /** Reads the member's metrics. Requires an earlier successful `status` call. */
+  metrics: (member: Member, timeoutMs: number) => Promise<EtcdMetrics | undefined>
+  /** Like `metrics`, but they may be several seconds old. */
+  cachedMetrics: (member: Member, timeoutMs: number) => Promise<EtcdMetrics | undefined>
   /** Reads the leader's traffic counters, bypassing any cache. Requires an earlier successful `status` call. */
   leaderTraffic: (leader: Member, timeoutMs: number) => Promise<LeaderTraffic | undefined>
-  /** Returns the member's backend quota, if it exposes one. Requires an earlier successful `status` call. */
-  quotaBytes: (member: Member, timeoutMs: number) => Promise<number | undefined>
   /** Returns the settings of the preferred endpoint. */
   settings: (timeoutMs: number) => Promise<EtcdSettings>
   /** Switches all connections to new credentials. See {@link Endpoint.renew}. */
@@ -51,13 +53,19 @@ export function createMemberClients (clusterClient: ClusterClient, initialCreden
   const httpClient = createEtcdHttpClient(omitLogin(initialCredentials))
   const pool = createPool(clusterClient, omitLogin(initialCredentials))
   const memberIdByUrl = new Map<string, MemberId>()
-  const readDisconnectedPeers = createDisconnectedPeersReader(httpClient)
+  const voterMetrics = createMetricsCache(httpClient)
+  const learnerMetrics = createMetricsCache(httpClient, LEARNER_METRICS_DELAY_MS)
   const requiresTls = clusterClient.preferred().url.startsWith('https:')
   const listClientUrls = (member: Member): string[] => selectClientUrls(member, requiresTls)
 
   function verifiedEndpoint (member: Member): Endpoint | undefined {
     const url = listClientUrls(member).find(candidate => memberIdByUrl.get(candidate) === member.id)
     return url === undefined ? undefined : pool.get(url)
+  }
+
+  async function metrics (member: Member, timeoutMs: number): Promise<EtcdMetrics | undefined> {
+    const url = verifiedEndpoint(member)?.url
+    return url === undefined ? undefined : fetchMetrics(httpClient, url, timeoutMs)
   }
 
   return {
@@ -78,16 +86,12 @@ export function createMemberClients (clusterClient: ClusterClient, initialCreden
       return result
     },
     verifiedEndpoint,
-    async disconnectedPeers (member, timeoutMs) {
+    metrics,
+    async cachedMetrics (member, timeoutMs) {
       const url = verifiedEndpoint(member)?.url
-      return url === undefined ? undefined : readDisconnectedPeers(url, timeoutMs)
+      return url === undefined ? undefined : (member.isLearner ? learnerMetrics : voterMetrics)(url, timeoutMs)
     },
-    leaderTraffic: async (leader, timeoutMs) =>
-      readLeaderTraffic(httpClient, leader.id, verifiedEndpoint(leader)?.url, timeoutMs),
-    async quotaBytes (member, timeoutMs) {
-      const url = verifiedEndpoint(member)?.url
-      return url === undefined ? undefined : (await fetchMetrics(httpClient, url, timeoutMs))?.quotaBytes
-    },
+    leaderTraffic: async (leader, timeoutMs) => toLeaderTraffic(leader.id, await metrics(leader, timeoutMs)),
     settings: createSettingsReader(httpClient, () => clusterClient.preferred().url),
     retainOnly (members) {
       const advertisedUrls = new Set(members.flatMap(listClientUrls))
@@ -114,10 +118,7 @@ function selectClientUrls ({ localUrl, clientUrls }: Member, requiresTls: boolea
   return [...new Set(requiresTls ? toTlsUrls(urls) : urls)].slice(0, MAX_URLS_PER_MEMBER)
 }
 
-async function readLeaderTraffic (
-  httpClient: EtcdHttpClient, leader: MemberId, url: string | undefined, timeoutMs: number
-): Promise<LeaderTraffic | undefined> {
-  const metrics = url === undefined ? undefined : await fetchMetrics(httpClient, url, timeoutMs)
+function toLeaderTraffic (leader: MemberId, metrics: EtcdMetrics | undefined): LeaderTraffic | undefined {
   // Without any counter, every peer would appear silent.
   const isUsable = metrics?.memberId === leader && metrics.isLeader === true && metrics.receivedBytes.size > 0
   return isUsable ? { leader, receivedBytes: metrics.receivedBytes } : undefined

@@ -1,6 +1,6 @@
 /** Reads etcd's Prometheus metrics. The metrics used here are the same in etcd 3.4 to 3.7. */
 import { memberId } from '../../admission/rules/types.ts'
-import type { MemberId } from '../../admission/rules/types.ts'
+import type { MemberId, PerformanceCounters } from '../../admission/rules/types.ts'
 import { trustedPayload } from './http-client.ts'
 import type { EtcdHttpClient } from './http-client.ts'
 
@@ -20,6 +20,7 @@ export interface EtcdMetrics {
   readonly disconnectedPeers: readonly MemberId[]
   /** The bytes of Raft messages that this member has received from each peer. */
   readonly receivedBytes: ReadonlyMap<MemberId, number>
+  readonly counters: PerformanceCounters | undefined
 }
 
 interface Sample {
@@ -45,7 +46,8 @@ export async function fetchMetrics (
 
 /** Parses the body of a `/metrics` response in linear time, skipping malformed lines. Never throws. */
 export function parseMetrics (text: string): EtcdMetrics {
-  const samples = text.split('\n').flatMap(line => parseSample(line) ?? [])
+  const allSamples = text.split('\n').flatMap(line => parseSample(line) ?? [])
+  const samples = allSamples.filter(({ value }) => Number.isInteger(value))
   const integer = (name: string): number | undefined => samples.find(sample => sample.name === name)?.value
   const boolean = (name: string): boolean | undefined => {
     const value = integer(name)
@@ -70,15 +72,29 @@ export function parseMetrics (text: string): EtcdMetrics {
     receivedBytes: new Map(samples.flatMap(sample => {
       if (sample.name !== 'etcd_network_peer_received_bytes_total') return []
       return parseMemberIds([findLabel(sample, 'From') ?? '']).map(id => [id, sample.value] as const)
-    }))
+    })),
+    counters: toCounters(allSamples)
   }
 }
 
-/** Parses a sample with an integer value. etcd writes large integers in exponent notation, such as `1.234567e+06`. */
+function toCounters (samples: readonly Sample[]): PerformanceCounters | undefined {
+  const read = (name: string): number => samples.find(sample => sample.name === name)?.value ?? NaN
+  const counters = {
+    walFsyncs: read('etcd_disk_wal_fsync_duration_seconds_count'),
+    walFsyncSeconds: read('etcd_disk_wal_fsync_duration_seconds_sum'),
+    commits: read('etcd_disk_backend_commit_duration_seconds_count'),
+    commitSeconds: read('etcd_disk_backend_commit_duration_seconds_sum'),
+    slowApplies: read('etcd_server_slow_apply_total'),
+    leaderChanges: read('etcd_server_leader_changes_seen_total')
+  }
+  return Object.values(counters).every(value => value >= 0) ? counters : undefined
+}
+
+/** Parses a sample of a plausible size. etcd writes large integers in exponent notation, such as `1.234567e+06`. */
 function parseSample (line: string): Sample | undefined {
   const [, name, labels = '', valueText] = SAMPLE_LINE.exec(line) ?? []
   const value = Number(valueText)
-  return name !== undefined && Number.isSafeInteger(value) ? { name, labels, value } : undefined
+  return name !== undefined && Math.abs(value) <= Number.MAX_SAFE_INTEGER ? { name, labels, value } : undefined
 }
 
 /** Returns the value of a label. The IDs and versions read here contain no commas or escape sequences. */

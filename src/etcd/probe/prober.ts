@@ -103,7 +103,7 @@ async function isBehindNat ({ localUrl }: Member, peerUrl: string): Promise<bool
 }
 
 function toProbe (responses: MemberResponses, clusterId: string, canVerify: boolean): Probe {
-  const { status, disconnectedPeers, peerPorts, peerFailure, responseMs } = responses
+  const { status, disconnectedPeers, counters, peerPorts, peerFailure, responseMs } = responses
   const probes = peerPorts.map(port => toPeerProbe(port, clusterId, canVerify))
   const ranked = STATE_PRECEDENCE.flatMap(state => probes.filter(({ peer }) => peer === state))
   const best = ranked.find(({ isUnverified }) => isUnverified !== true) ?? ranked[0] ?? UNREACHABLE
@@ -117,6 +117,7 @@ function toProbe (responses: MemberResponses, clusterId: string, canVerify: bool
     responseMs,
     status: status && toStatus(status),
     disconnectedPeers,
+    counters,
     version,
     requiresAllVoters: version !== undefined && requiresAllVoters(version)
   }

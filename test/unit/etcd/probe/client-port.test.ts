@@ -7,9 +7,9 @@ import { voter } from '../../../support/views.ts'
 
 t.test('a probe waits for a client port only if that port responded last time', async t => {
   const replies: Array<(reply: Awaited<ReturnType<MemberClients['status']>>) => void> = []
-  const clients: Pick<MemberClients, 'status' | 'disconnectedPeers'> = {
+  const clients: Pick<MemberClients, 'status' | 'cachedMetrics'> = {
     status: async () => new Promise(resolve => replies.push(resolve)),
-    disconnectedPeers: async () => []
+    cachedMetrics: async () => undefined
   }
   const start = createClientPortQuery(clients as MemberClients)
   const [member, status] = [voter('a'), { version: '3.6.17' } as StatusReply]

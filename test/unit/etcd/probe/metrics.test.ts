@@ -4,6 +4,13 @@ import { parseMetrics } from '../../../../src/etcd/probe/metrics.ts'
 t.test('extracts member state from the Prometheus text format', async t => {
   const text = [
     '# TYPE etcd_server_has_leader gauge',
+    'etcd_disk_backend_commit_duration_seconds_sum 0.25',
+    'etcd_disk_backend_commit_duration_seconds_count 7',
+    'etcd_disk_wal_fsync_duration_seconds_bucket{le="0.001"} 3',
+    'etcd_disk_wal_fsync_duration_seconds_sum 1.5',
+    'etcd_disk_wal_fsync_duration_seconds_count 40',
+    'etcd_server_leader_changes_seen_total 2',
+    'etcd_server_slow_apply_total 0',
     'etcd_mvcc_db_total_size_in_bytes 20480',
     'etcd_network_active_peers{Local="ffffffffffffffff",Remote="a"} 1',
     'etcd_network_active_peers{Local="ffffffffffffffff",Remote="b"} 0',
@@ -29,7 +36,8 @@ t.test('extracts member state from the Prometheus text format', async t => {
     committedIndex: 1_234_567,
     appliedIndex: 1_234_566,
     disconnectedPeers: ['11'],
-    receivedBytes: new Map([['10', 1_500_000]])
+    receivedBytes: new Map([['10', 1_500_000]]),
+    counters: { walFsyncs: 40, walFsyncSeconds: 1.5, commits: 7, commitSeconds: 0.25, slowApplies: 0, leaderChanges: 2 }
   })
 })
 

@@ -1,0 +1,70 @@
+/** Measures the members' disks and distances now, for src/status/slowdowns.ts. */
+import { primaryPeerUrl } from '../admission/rules/types.ts'
+import type { ClusterView, MemberId, ObservedMember } from '../admission/rules/types.ts'
+import type { EtcdConnection } from '../etcd/connect.ts'
+import type { EtcdHttpClient } from '../etcd/probe/http-client.ts'
+import { pollUntil } from '../lib/poll.ts'
+import { MIN_RESPONSES } from '../status/slowdowns.ts'
+import type { Measurement, Sample } from '../status/slowdowns.ts'
+
+const REQUEST_TIMEOUT_MS = 5_000
+/** Enough that one slow fsync does not dominate the mean. */
+const PROPOSAL_COUNT = 10
+/** After this time, no further proposal is made, and no further sample is taken. */
+const STAGE_TIMEOUT_MS = 3_000
+const SAMPLE_INTERVAL_MS = 200
+
+/** Samples the running members before and after a few proposals. Takes seconds only if the cluster is slow. */
+export async function samplePerformance (
+  connection: EtcdConnection, peerHttp: EtcdHttpClient, view: ClusterView
+): Promise<Sample[]> {
+  const members = view.members.filter(({ alive }) => alive)
+  const samples: Sample[] = []
+  async function sample (measure: (member: ObservedMember) => Promise<Measurement>): Promise<void> {
+    const measured = await Promise.all(members.map(async member => {
+      const measurement = await measure(member)
+      return [member.id, measurement] as const
+    }))
+    samples.push({ atMs: performance.now(), members: new Map(measured) })
+  }
+  const readCounters = async (member: ObservedMember): Promise<Measurement> =>
+    ({ counters: (await connection.memberClients.metrics(member, REQUEST_TIMEOUT_MS))?.counters })
+
+  await sample(readCounters)
+  for (let count = 0; count < MIN_RESPONSES; count++) await sample(async member => timeRequest(peerHttp, member))
+  const hasProposed = await propose(connection)
+  // A proposal is committed without the slowest members, whose fsync may still be in progress.
+  await pollUntil(async () => {
+    await sample(readCounters)
+    return !hasProposed || members.every(({ id }) => !isAwaitingFsync(samples, id))
+  }, { intervalMs: SAMPLE_INTERVAL_MS, timeoutMs: STAGE_TIMEOUT_MS })
+  return samples
+}
+
+async function timeRequest (peerHttp: EtcdHttpClient, member: ObservedMember): Promise<Measurement> {
+  const sentAtMs = performance.now()
+  const response = await peerHttp.get(primaryPeerUrl(member), '/version', REQUEST_TIMEOUT_MS)
+  // A rejected handshake takes several round trips.
+  return typeof response === 'object' ? { responseMs: performance.now() - sentAtMs } : {}
+}
+
+/**
+ * Makes every member sync its log, which those of an idle cluster never do. Listing the alarms goes through Raft, and
+ * changes nothing, so a lost or late response does not matter.
+ * @returns false if no proposal was committed
+ */
+async function propose ({ client }: EtcdConnection): Promise<boolean> {
+  const deadlineMs = performance.now() + STAGE_TIMEOUT_MS
+  let committed = 0
+  while (committed < PROPOSAL_COUNT && performance.now() < deadlineMs) {
+    const result = await client.unary('Maintenance.Alarm', { action: 'Get' }, { timeoutMs: REQUEST_TIMEOUT_MS })
+    if (!result.ok) break
+    committed++
+  }
+  return committed > 0
+}
+
+function isAwaitingFsync (samples: readonly Sample[], id: MemberId): boolean {
+  const countAt = (index: number): number | undefined => samples.at(index)?.members.get(id)?.counters?.walFsyncs
+  return countAt(0) !== undefined && countAt(0) === countAt(-1)
+}

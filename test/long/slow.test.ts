@@ -1,0 +1,103 @@
+/** Slows down real members, which must then be reported as slow, with the cause. Requires root, systemd and strace. */
+import t from 'tap'
+import type { FindingCode } from '../../src/api/finding-codes.ts'
+import type { Finding } from '../../src/status/findings.ts'
+import { buildExecutable } from '../support/executable.ts'
+import { bootMachines, copyBinaries, readFindings, readMachineStatus, waitForVoters } from '../support/machines.ts'
+import type { Machine } from '../support/machines.ts'
+import type { StatusOutput } from '../support/server.ts'
+import { until } from '../support/until.ts'
+
+const CLAIMS_A_LOSS = /no quorum|cannot accept writes|permanently lost|member remove|is down/i
+const ETCD_PID = '$(systemctl show -P MainPID etcd)'
+
+buildExecutable()
+
+const machines = await bootMachines(t, 3)
+const [first, second, third] = machines as [Machine, Machine, Machine]
+for (const machine of machines) await copyBinaries(machine)
+await first.mustRun('./lockkeeper install member --init')
+const token = (await first.mustRun('lockkeeper token create')).trim()
+for (const machine of [second, third]) {
+  await machine.mustRun(`echo ${token} | ./lockkeeper install member --token-file -`)
+}
+await waitForVoters(first, 3)
+
+async function listMessages (code: FindingCode, findings?: readonly Finding[]): Promise<string[]> {
+  return (findings ?? await readFindings(first)).filter(finding => finding.code === code).map(({ message }) => message)
+}
+
+/** Runs `status`, which fails without quorum. */
+async function readAnyStatus (): Promise<StatusOutput> {
+  return JSON.parse((await first.run('lockkeeper status --json 2> /dev/null')).output) as StatusOutput
+}
+
+function healthOf ({ members }: StatusOutput, { name }: Machine): string | undefined {
+  return members.find(member => member.name === name)?.health
+}
+
+t.beforeEach(async () => until('all members are healthy', async () => {
+  return (await readMachineStatus(first)).members.every(({ health }) => health === 'healthy')
+}))
+
+t.test('names a slow disk in an idle cluster, and forgets it once it has recovered', async t => {
+  t.same(await listMessages('DiskSlow'), [])
+  await third.mustRun('systemd-run --collect --unit=slow strace -f -o /dev/null -e trace=fdatasync ' +
+    `-e inject=fdatasync:delay_exit=400000 -p ${ETCD_PID}`)
+  await until('strace is attached', async () => third.check(`grep -q '^TracerPid:.[1-9]' /proc/${ETCD_PID}/status`))
+  const expected = new RegExp(`^The disk of ${third.name} took \\d{3} ms per fsync`)
+  t.match(await until('doctor names the disk', async () => (await listMessages('DiskSlow'))[0]), expected)
+
+  const published = await until('a server has seen it too', async () => {
+    await first.mustRun('lockkeeper token create')
+    return (await listMessages('DiskSlow', (await readMachineStatus(second)).admission.findings))[0]
+  })
+  t.match(published, third.name)
+
+  await third.mustRun('systemctl stop slow')
+  t.same(await listMessages('DiskSlow'), [])
+})
+
+t.test('a frozen member is slow, and a frozen majority leaves the quorum unknown', async t => {
+  await third.mustRun(`kill -STOP ${ETCD_PID}`)
+  await until('the others have a leader', async () => (await readAnyStatus()).quorumState === 'confirmed')
+  const oneFrozen = await readAnyStatus()
+  t.equal(healthOf(oneFrozen, third), 'slow')
+  t.notMatch(JSON.stringify(oneFrozen.admission.findings), CLAIMS_A_LOSS)
+
+  await second.mustRun(`kill -STOP ${ETCD_PID}`)
+  const { code, output } = await first.run('lockkeeper status')
+  t.equal(code, 1)
+  t.match(output, 'quorum unknown')
+  t.notMatch(output, CLAIMS_A_LOSS)
+  for (const machine of [second, third]) await machine.mustRun(`kill -CONT ${ETCD_PID}`)
+})
+
+t.test('a stopped member is down, a silent host is unreachable, and together they cost the quorum', async t => {
+  await third.cutPower()
+  await until('the others have a leader', async () => (await readAnyStatus()).quorumState === 'confirmed')
+  await second.mustRun('systemctl stop etcd')
+  const status = await readAnyStatus()
+  t.same([healthOf(status, second), healthOf(status, third), status.quorumState], ['down', 'unreachable', 'lost'])
+
+  await second.cutPower()
+  t.equal((await readAnyStatus()).quorumState, 'isolated', 'two silent hosts might be serving')
+  for (const machine of [second, third]) await machine.boot()
+})
+
+t.test('counts the leader changes, which only a server has seen', async t => {
+  const message = await until('doctor reports them', async () => {
+    const { members } = await readMachineStatus(first)
+    const leader = machines.find(({ name }) => members.some(member => member.leader && member.name === name))
+    await leader?.mustRun(`kill -STOP ${ETCD_PID}; sleep 3; kill -CONT ${ETCD_PID}`)
+    return (await listMessages('LeaderUnstable'))[0]
+  }, 300_000)
+  t.match(message, /^The leader changed \d+ times/)
+})
+
+t.test('names a distant member', async t => {
+  t.same(await listMessages('NetworkSlow'), [])
+  await third.addLatency(200)
+  const message = await until('doctor reports it', async () => (await listMessages('NetworkSlow'))[0])
+  t.match(message, new RegExp(`between ${third.name} and .* at least [12]\\d\\d ms`))
+})
