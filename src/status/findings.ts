@@ -195,7 +195,10 @@ function describeAbsence (
 ): Pick<Finding, 'code' | 'message'> & { readonly fix: string } {
   const label = formatMember(voter)
   const fix = 'Start the member.'
-  if (voter.health === 'down') return { code: 'MemberDown', message: `${label} is down.`, fix }
+  if (voter.health === 'down') {
+    const evidence = voter.peer === 'uninitialized' ? 'has lost its data' : 'refuses connections'
+    return { code: 'MemberDown', message: `${label} is down: ${voter.peerUrls.join(', ')} ${evidence}.`, fix }
+  }
   if (!isStarted(voter)) {
     return { code: 'MemberDown', message: `${label} counts toward quorum but is not running.`, fix }
   }

@@ -74,15 +74,16 @@ t.test('a frozen member is slow, and a frozen majority leaves the quorum unknown
 })
 
 t.test('a stopped member is down, a silent host is unreachable, and together they cost the quorum', async t => {
-  await third.cutPower()
+  const dropReplies = `to ${first.address} blackhole`
+  await third.mustRun(`ip rule add ${dropReplies}; systemctl stop etcd`)
   await until('the others have a leader', async () => (await readAnyStatus()).quorumState === 'confirmed')
   await second.mustRun('systemctl stop etcd')
   const status = await readAnyStatus()
   t.same([healthOf(status, second), healthOf(status, third), status.quorumState], ['down', 'unreachable', 'lost'])
 
-  await second.cutPower()
+  await second.mustRun(`ip rule add ${dropReplies}`)
   t.equal((await readAnyStatus()).quorumState, 'isolated', 'two silent hosts might be serving')
-  for (const machine of [second, third]) await machine.boot()
+  for (const machine of [second, third]) await machine.mustRun(`ip rule del ${dropReplies}; systemctl start etcd`)
 })
 
 t.test('counts the leader changes, which only a server has seen', async t => {
