@@ -7,6 +7,8 @@ import { join } from 'node:path'
 import { promisify } from 'node:util'
 import type { FindingCode } from '../../src/api/finding-codes.ts'
 import type { Finding } from '../../src/status/findings.ts'
+import { createCpuGroup } from './cpu-group.ts'
+import type { CpuGroup } from './cpu-group.ts'
 import { findTestEtcd } from './etcd.ts'
 import type { Teardown } from './etcd.ts'
 import { EXECUTABLE, REPO_ROOT } from './executable.ts'
@@ -19,6 +21,8 @@ export interface Machine
   extends Pick<Host, 'name' | 'address' | 'namespace' | 'exec' | 'addLatency' | 'moveBehindNat'> {
   /** The overlay directory with all files that the machine has written. Readable even while the machine is off. */
   readonly diskDir: string
+  /** Contains all services and commands of the machine, if it was booted with `hasCpuGroup`. */
+  readonly cpuGroup: CpuGroup | undefined
   /** Runs a shell command as root. `output` combines stdout and stderr. */
   run: (command: string) => Promise<{ readonly code: number, readonly output: string }>
   /** Like {@link run}, but throws if the command fails. */
@@ -45,41 +49,38 @@ const NSENTER_FLAGS = ['--mount', '--uts', '--ipc', '--pid', '--cgroup', '--root
 /**
  * Boots `count` machines on a shared network. They are powered off at teardown.
  * @param diskSize the size limit of each disk, such as `1G`. Default: no limit
+ * @param options.hasCpuGroup whether each machine gets a {@link Machine.cpuGroup}
  */
-export async function bootMachines (t: Teardown, count: number, diskSize?: string): Promise<Machine[]> {
+export async function bootMachines (
+  t: Teardown, count: number, diskSize?: string, { hasCpuGroup = false } = {}
+): Promise<Machine[]> {
   const hosts = await createHosts(t, count)
   return await Promise.all(hosts.map(async host => {
     if (diskSize !== undefined) {
       await promisify(execFile)('mount', ['-t', 'tmpfs', '-o', `size=${diskSize}`, 'tmpfs', host.varLibDir])
       t.teardown(async () => promisify(execFile)('umount', ['--lazy', host.varLibDir]))
     }
-    return await bootMachine(t, host)
+    return await bootMachine(t, host, hasCpuGroup ? await createCpuGroup(host.namespace) : undefined)
   }))
 }
 
-async function bootMachine (t: Teardown, host: Host): Promise<Machine> {
+async function bootMachine (t: Teardown, host: Host, cpuGroup: CpuGroup | undefined): Promise<Machine> {
   const { name, address, varLibDir, namespace, exec, addLatency, moveBehindNat } = host
   const diskDir = join(varLibDir, 'changes')
-  const netFlag = `--net=/run/netns/${namespace}`
+  const nsenter = [...cpuGroup?.wrapper ?? [], 'nsenter', `--net=/run/netns/${namespace}`]
+  // With cgroup v2, systemd must not manage the cgroup that has the quota.
+  const cgroup = cpuGroup === undefined ? namespace : `${namespace}/system`
   let launcher: ChildProcess
   /** Set only while systemd runs. Before and after, that PID would lead to the real root file system. */
   let systemdPid: string | undefined
 
   const run: Machine['run'] = async command => {
     if (systemdPid === undefined) return { code: 255, output: `${name} is off` }
-    const args = [netFlag, `--target=${systemdPid}`, ...NSENTER_FLAGS, 'sh', '-c', `cd; exec 2>&1; ${command}`]
-    const env = { PATH: '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin', HOME: '/root' }
-    return await promisify(execFile)('nsenter', args, { env, maxBuffer: 1e8 }).then(
-      ({ stdout }) => ({ code: 0, output: stdout }),
-      (error: unknown) => {
-        const { code, stdout } = error as { readonly code: number | null, readonly stdout: string }
-        return { code: code ?? KILLED_EXIT_CODE, output: stdout }
-      }
-    )
+    return capture([...nsenter, `--target=${systemdPid}`, ...NSENTER_FLAGS, 'sh', '-c', `cd; exec 2>&1; ${command}`])
   }
   async function boot (targetState = /^(starting|running|degraded)/): Promise<void> {
     // --pdeathsig stops the machine even if the test process crashes.
-    const args = ['--pdeathsig=KILL', 'nsenter', netFlag, 'sh', BOOT_SCRIPT, varLibDir, name, address, namespace]
+    const args = ['--pdeathsig=KILL', ...nsenter, 'sh', BOOT_SCRIPT, varLibDir, name, address, cgroup]
     launcher = spawn('setpriv', args, { stdio: 'ignore' })
     // The launcher eventually execs `unshare`, whose only child execs systemd.
     const childrenFile = `/proc/${launcher.pid}/task/${launcher.pid}/children`
@@ -98,6 +99,7 @@ async function bootMachine (t: Teardown, host: Host): Promise<Machine> {
   }
   await boot(/^running/)
   t.teardown(async () => {
+    await cpuGroup?.unlimit()
     await cutPower()
     const deleteCgroupArgs = ['/sys/fs/cgroup', '-depth', '-path', `*/${namespace}*`, '-type', 'd', '-delete']
     await promisify(execFile)('find', deleteCgroupArgs)
@@ -134,8 +136,20 @@ async function bootMachine (t: Teardown, host: Host): Promise<Machine> {
     exec,
     addLatency,
     moveBehindNat,
-    diskDir
+    diskDir,
+    cpuGroup
   }
+}
+
+async function capture ([program = '', ...args]: readonly string[]): ReturnType<Machine['run']> {
+  const env = { PATH: '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin', HOME: '/root' }
+  return await promisify(execFile)(program, args, { env, maxBuffer: 1e8 }).then(
+    ({ stdout }) => ({ code: 0, output: stdout }),
+    (error: unknown) => {
+      const { code, stdout } = error as { readonly code: number | null, readonly stdout: string }
+      return { code: code ?? KILLED_EXIT_CODE, output: stdout }
+    }
+  )
 }
 
 /** Copies the Lockkeeper executable to /root/lockkeeper and etcd to /usr/bin/etcd. */
