@@ -30,6 +30,9 @@ jobs:
       - name: Install nftables
         if: matrix.suite == 'restore'
         run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends nftables
+      - name: Install strace
+        if: matrix.suite == 'soak'
+        run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends strace
       - name: Start a kind cluster with the image
         if: matrix.suite == 'kubernetes'
         run: |
@@ -45,7 +48,7 @@ jobs:
           echo '# deb http://deb.debian.org/debian bookworm main' | sudo tee /etc/apt/sources.list.d/debian.list
       - run: sudo --preserve-env env "PATH=$PATH" npm run test:long ${{ matrix.suite }}
         # The soak test takes new seeds each night. A failure prints the command that replays it.
-        env: { SOAK_RUNS: 6 }
+        env: { SOAK_MINUTES: 75 }
       - if: failure() && matrix.suite == 'soak'
         uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
         with: { name: soak, path: coverage/soak/ }

@@ -1,8 +1,10 @@
 /**
  * Runs random operator commands and faults against systemd hosts while clients read and write, and judges the result by
- * what the clients saw. docs/testing.md describes the checks. Requires root, systemd, iproute2, curl, Python and Go.
+ * what the clients saw. docs/testing.md describes the checks. Requires root, systemd, iproute2, curl, strace,
+ * Python and Go.
  *
- * SOAK_SEED is the first seed, SOAK_RUNS the number of seeds, and SOAK_EXECUTABLE another build to test.
+ * SOAK_SEED is the first seed. Further seeds start until SOAK_MINUTES have passed. SOAK_PLAN=slow selects a short plan
+ * with only the slow faults, and SOAK_EXECUTABLE another build to test.
  */
 import { execFileSync } from 'node:child_process'
 import { randomInt } from 'node:crypto'
@@ -10,31 +12,39 @@ import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 
 import { join } from 'node:path'
 import t from 'tap'
 import { decodeJoinToken } from '../../src/tokens/join-token.ts'
-import { createPlan } from '../soak/plan.ts'
+import { createPlan, createSlowPlan } from '../soak/plan.ts'
 import { runPlan } from '../soak/run.ts'
 import { Testbed } from '../soak/testbed.ts'
 import { drawTimeline, formatEvent, formatTimeline } from '../soak/timeline.ts'
+import { formatTotals } from '../soak/totals.ts'
+import type { Run } from '../soak/totals.ts'
 import { buildWorkload, checkLinearizability, falsifyRead } from '../soak/workload.ts'
 import { buildExecutable, EXECUTABLE, REPO_ROOT } from '../support/executable.ts'
 import type { Machine } from '../support/machines.ts'
 
 const FIRST_SEED = Number(process.env['SOAK_SEED'] ?? randomInt(1e6))
-const RUNS = Number(process.env['SOAK_RUNS'] ?? 1)
+const MINUTES = Number(process.env['SOAK_MINUTES'] ?? 0)
+const IS_SLOW_PLAN = process.env['SOAK_PLAN'] === 'slow'
+const REPORTS_DIR = join(REPO_ROOT, 'coverage', 'soak')
 const executable = process.env['SOAK_EXECUTABLE'] ?? EXECUTABLE
 
 if (executable === EXECUTABLE) buildExecutable()
 buildWorkload()
 
-for (let seed = FIRST_SEED; seed < FIRST_SEED + RUNS; seed++) {
-  t.test(`seed ${seed}`, async t => {
-    const plan = createPlan(seed)
+const deadlineMs = performance.now() + MINUTES * 60_000
+const runs: Run[] = []
+for (let seed = FIRST_SEED; seed === FIRST_SEED || performance.now() < deadlineMs; seed++) {
+  await t.test(`seed ${seed}`, async t => {
+    const plan = IS_SLOW_PLAN ? createSlowPlan(seed) : createPlan(seed)
     const testbed = await Testbed.boot(t, plan, executable)
     const { history, machines } = testbed
-    const reportDir = join(REPO_ROOT, 'coverage', 'soak', String(seed))
+    const reportDir = join(REPORTS_DIR, String(seed))
+    const replay = `${IS_SLOW_PLAN ? 'SOAK_PLAN=slow ' : ''}SOAK_SEED=${seed} npm run test:long soak`
     // Teardown runs in reverse order, so the hosts' disks still exist.
     t.teardown(() => {
+      runs.push({ seed, hasPassed: t.passing(), history })
       writeReport(testbed, reportDir)
-      if (!t.passing()) console.error(`${formatTimeline(history)}\nReplay: SOAK_SEED=${seed} npm run test:long soak`)
+      if (!t.passing()) console.error(`${formatTimeline(history)}\nReplay: ${replay}`)
       console.error(`The timeline, the history and the journals are in ${reportDir}`)
     })
     await testbed.bootstrap(t)
@@ -53,7 +63,11 @@ for (let seed = FIRST_SEED; seed < FIRST_SEED + RUNS; seed++) {
     const secrets = [...testbed.tokens.flatMap(extractTokenSecrets), ...hostSecrets]
     t.notOk(secrets.some(secret => journals.includes(secret)), 'the journals contain no secrets')
   })
+  const hasBooted = runs.at(-1)?.seed === seed
+  if (!hasBooted) break
+  writeFileSync(join(REPORTS_DIR, 'totals.txt'), `${formatTotals(runs)}\n`)
 }
+console.error(formatTotals(runs))
 
 function writeReport ({ history, machines }: Testbed, directory: string): void {
   mkdirSync(directory, { recursive: true })

@@ -48,7 +48,7 @@ export async function checkDoctor (testbed: Testbed): Promise<Diagnosis> {
 async function runDoctor ({ hosts }: Testbed): Promise<DoctorReport[]> {
   const installed = hosts.filter(host => isInstalled(host, 'etcd'))
   return Promise.all(installed.map(async host => {
-    const { code, output } = await host.run('setsid --wait timeout 60 ./lockkeeper doctor --json')
+    const { code, output } = await host.run('timeout 60 ./lockkeeper doctor --json')
     return parseDoctorReport(host.name, code, output)
   }))
 }

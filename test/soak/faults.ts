@@ -5,6 +5,7 @@ import { dirname, join } from 'node:path'
 import { promisify } from 'node:util'
 import type { Machine } from '../support/machines.ts'
 import type { Random } from './random.ts'
+import { SLOW_FAULTS } from './slow-faults.ts'
 import { DISK_SIZE } from './testbed.ts'
 import type { Testbed } from './testbed.ts'
 
@@ -20,6 +21,8 @@ type Fault = (host: Machine, random: Random, testbed: Testbed) => Promise<Inject
 
 /** Each function injects its fault on one host. */
 export const FAULTS = {
+  ...SLOW_FAULTS,
+
   async kill (host, random) {
     const unit = random.pick(['etcd', 'lockkeeper'])
     return { detail: await attempt(host, `systemctl kill --signal=KILL ${unit}`, unit) }

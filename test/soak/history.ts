@@ -57,7 +57,7 @@ export interface Span extends Interval {
 }
 
 /** A shorter pause between two successful calls does not count as an outage. It covers one timeout and an election. */
-const MAX_PAUSE_MS = 5_000
+export const MAX_PAUSE_MS = 5_000
 
 /** Reads CLOCK_MONOTONIC, as the clients do. */
 export function nowMs (): number {

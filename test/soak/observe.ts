@@ -114,10 +114,15 @@ async function isApiReady (host: Machine): Promise<boolean> {
   return (await host.run(`curl --insecure --fail --max-time 5 https://${host.address}:9443/readyz`)).code === 0
 }
 
+/** Reads the settings that are stored in etcd. */
+export async function readSettings (host: Machine): Promise<Record<string, string>> {
+  const stored = await host.mustRun(`${ETCDCTL} get ${SETTINGS_KEY} --print-value-only`)
+  return JSON.parse(stored === '' ? '{}' : stored) as Record<string, string>
+}
+
 /** Compares the settings that are stored in etcd with the environment of the etcd process. */
 async function listDriftingFlags (host: Machine): Promise<string[]> {
-  const stored = await host.mustRun(`${ETCDCTL} get ${SETTINGS_KEY} --print-value-only`)
-  const settings = JSON.parse(stored === '' ? '{}' : stored) as Record<string, string>
+  const settings = await readSettings(host)
   const environment = await host.mustRun('cat /proc/$(systemctl show --value --property=MainPID etcd)/environ')
   const variables = environment.split('\0')
   return Object.keys(settings).filter(name => {

@@ -10,7 +10,9 @@ const ROUND_COUNT = 6
 /** Longer than the minute after which a cluster refuses a fence notice. */
 const CALM_MS = 70_000
 /** The faults that also strike all hosts at once. */
-const SHARED_FAULTS: readonly FaultName[] = ['powerCut', 'lateAddress', 'damagedExecutable']
+const SHARED_FAULTS: readonly FaultName[] = ['powerCut', 'lateAddress', 'damagedExecutable', 'slowDisk', 'starvedCpu']
+/** The site events that every plan has. */
+export const SLOW_EVENTS: readonly SiteEventName[] = ['slowDisks', 'starvedCpus']
 /** A restore differs from the other commands only during a fault, so it is planned more often. */
 const COMMAND_NAMES = [
   ...Object.keys(COMMANDS) as CommandName[], 'restore', 'restore', 'join', 'changeSettings'
@@ -73,13 +75,37 @@ export function createPlan (seed: number): Plan {
     return { calmMs: random.oneIn(4) ? CALM_MS : 0, faults, commands, isRepaired }
   })
   const hasSpare = random.oneIn(2)
-  return { hostCount, memberCount, hasSpare, rounds: addSiteEvents(random, rounds, hasSpare) }
+  return { hostCount, memberCount, hasSpare, rounds: addSlowEvents(random, addSiteEvents(random, rounds, hasSpare)) }
+}
+
+/** Returns a short plan with only the slow faults: on a host whose member is being replaced, and then on their own. */
+export function createSlowPlan (seed: number): Plan {
+  const random = new Random(String(seed))
+  const replacements = (['slowDisk', 'starvedCpu'] as const).map((name, host): Round => ({
+    calmMs: 0,
+    faults: [{ name, hosts: [host], delayMs: 0, durationMs: 40_000, random: random.fork() }],
+    commands: [{ name: 'replace', host, delayMs: 3_000, random: random.fork() }],
+    isRepaired: true
+  }))
+  const rounds = [...replacements, ...SLOW_EVENTS.map(name => planSiteEvent(random, name))]
+  return { hostCount: 3, memberCount: 3, hasSpare: false, rounds }
+}
+
+function planSiteEvent (random: Random, name: SiteEventName): Round {
+  return { calmMs: 0, faults: [], commands: [], siteEvent: { name, random: random.fork() }, isRepaired: true }
+}
+
+/** Inserts the rounds in which hosts are only slow. Each follows a repair, so that no member is really down. */
+function addSlowEvents (random: Random, rounds: readonly Round[]): readonly Round[] {
+  return SLOW_EVENTS.reduce((planned, name) => {
+    const repaired = random.pick(planned.filter(({ isRepaired }) => isRepaired))
+    return planned.toSpliced(planned.indexOf(repaired) + 1, 0, planSiteEvent(random, name))
+  }, rounds)
 }
 
 /** Inserts the rounds in which a spare is forgotten and boots again, or in which the site loses power. */
 function addSiteEvents (random: Random, rounds: readonly Round[], hasSpare: boolean): readonly Round[] {
-  const plan = (name: SiteEventName): Round =>
-    ({ calmMs: 0, faults: [], commands: [], siteEvent: { name, random: random.fork() }, isRepaired: true })
+  const plan = (name: SiteEventName): Round => planSiteEvent(random, name)
   const index = random.between(0, rounds.length)
   if (!hasSpare) return random.oneIn(2) ? rounds.toSpliced(index, 0, plan('sitePowerCut')) : rounds
   return rounds

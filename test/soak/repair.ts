@@ -55,7 +55,7 @@ const REMEDIES: readonly Remedy[] = [
   },
   // The server promotes or evicts a learner by itself.
   { codes: ['LearnerSlow', 'LearnerStuck'], apply: async () => sleep(WAIT_MS) },
-  { codes: ['MemberDown'], pattern: /No action is needed/, apply: async () => sleep(WAIT_MS) }
+  { pattern: /No action is needed\. The joiner's identity is verified/, apply: async () => sleep(WAIT_MS) }
 ]
 
 /** Applies remedies until the cluster is whole and has at least three members. Returns false if that fails. */

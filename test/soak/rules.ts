@@ -1,5 +1,5 @@
 /** Judges a finished history. These functions perform no I/O, and each returns a description of every violation. */
-import { findMembers, listSpans, overlaps } from './history.ts'
+import { findMembers, listSpans, MAX_PAUSE_MS, overlaps } from './history.ts'
 import type { Event, FailedStep, History, Interval, Member, Operation, Span } from './history.ts'
 
 /** A cluster that has served for a minute must survive a restore. The rest is a margin. */
@@ -99,6 +99,25 @@ export function checkFailedSteps (steps: readonly FailedStep[], events: readonly
   const isExplained = (step: FailedStep): boolean =>
     wasDisturbed(step.host, step, faults) || commands.some(command => overlaps(command, step))
   return steps.filter(step => !isExplained(step)).map(({ host, detail }) => `${host} was left alone, but ${detail}`)
+}
+
+/** Reports whether writes were acknowledged before, during and after a period, on any hosts and without an outage. */
+export function wasWritable (operations: readonly Operation[], { startMs, endMs }: Interval): boolean {
+  const writes = operations.filter(({ kind, clusterId }) => kind === 'put' && clusterId !== undefined)
+  const sorted = writes.toSorted((a, b) => a.endMs - b.endMs)
+  const first = sorted.findLastIndex(write => write.endMs < startMs)
+  const last = sorted.findIndex(write => write.startMs > endMs)
+  if (first === -1 || last === -1) return false
+  const timesMs = sorted.slice(first, last + 1).map(write => write.endMs)
+  return timesMs.every((atMs, index) => atMs - (timesMs[index - 1] ?? atMs) <= MAX_PAUSE_MS)
+}
+
+/** Returns the names of the members that their cluster had at `sinceMs`, and that a later list lacks. */
+export function listRemovedMembers (operations: readonly Operation[], sinceMs: number): string[] {
+  const lists = operations.filter(({ kind, startMs }) => kind === 'members' && startMs >= sinceMs)
+  const removed = lists.flatMap(({ clusterId = '', members = [] }) =>
+    findMembers(operations, clusterId, sinceMs).filter(({ id }) => !members.some(member => member.id === id)))
+  return [...new Set(removed.map(({ name }) => name))]
 }
 
 /** Finds the clients that have stopped recording calls. Their hosts would seem to be down, whatever they serve. */

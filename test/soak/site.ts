@@ -8,6 +8,7 @@ import { nowMs } from './history.ts'
 import { isInstalled } from './observe.ts'
 import type { Random } from './random.ts'
 import { listServiceWitnesses } from './rules.ts'
+import { checkSlowness } from './slowness.ts'
 import { Operator } from './testbed.ts'
 import type { Testbed } from './testbed.ts'
 
@@ -60,7 +61,10 @@ export const SITE_EVENTS = {
     await Promise.all(machines.map(async host => host.boot()))
     testbed.record('fault', 'sitePowerCut', machines, '', startMs)
     await sleep(MEETING_MS)
-  }
+  },
+
+  slowDisks: async (testbed, random) => checkSlowness(testbed, 'slowDisk', random),
+  starvedCpus: async (testbed, random) => checkSlowness(testbed, 'starvedCpu', random)
 } satisfies Record<string, SiteEvent>
 
 export type SiteEventName = keyof typeof SITE_EVENTS

@@ -68,7 +68,7 @@ export class Testbed {
       '/usr/bin/etcdctl': tools,
       '/usr/bin/etcdutl': tools
     }
-    const machines = await bootMachines(t, hasSpare ? hostCount + 1 : hostCount, DISK_SIZE)
+    const machines = await bootMachines(t, hasSpare ? hostCount + 1 : hostCount, DISK_SIZE, { hasCpuGroup: true })
     const testbed = new Testbed(machines, hostCount, await temporaryDirectory(t), programs)
     for (const host of machines) {
       // The rule for local addresses has priority 0, and would match before those of a partition.
@@ -167,8 +167,7 @@ export class Operator {
   async run (host: Machine, command: string, token = ''): Promise<Result> {
     const startMs = nowMs()
     const program = command.replace(/^lockkeeper /, './lockkeeper ')
-    // The scheduler shares the CPU between sessions, so in the test's own session, all commands would starve together.
-    const timeout = `setsid --wait timeout --kill-after=30 ${COMMAND_TIMEOUT_SECONDS}`
+    const timeout = `timeout --kill-after=30 ${COMMAND_TIMEOUT_SECONDS}`
     const result = await host.run(`LOCKKEEPER_TOKEN=${token} ${timeout} ${program} < /dev/null`)
     const shown = command.replace(ETCDCTL, 'etcdctl').replace(/ +/g, ' ')
     const detail = `${shown}: exit ${result.code}\n${result.output.trim()}`

@@ -2,12 +2,16 @@
 import type { FindingCode } from '../../src/api/finding-codes.ts'
 import { ERROR_PREFIX, EXIT } from '../../src/lib/errors.ts'
 import type { Finding } from '../../src/status/findings.ts'
-import type { Member } from './history.ts'
-import { canFormQuorum } from './rules.ts'
+import type { Interval, Member, Operation } from './history.ts'
+import { canFormQuorum, wasWritable } from './rules.ts'
 
 /** These need an operator although the cluster works: its data has diverged, or it is about to reject writes. */
 const ERRORS_OF_A_WHOLE_CLUSTER: readonly FindingCode[] = ['SplitBrain', 'QuotaAlmostFull']
 const ERROR_EXIT_CODES: readonly number[] = [EXIT.failed, EXIT.usage, EXIT.refused]
+/** These say that something is down, which takes more evidence than silence. */
+const CODES_OF_AN_OUTAGE: readonly FindingCode[] = ['NoQuorum', 'MemberDown']
+/** The remedies for a lost member, and for a lost majority. Both would harm a cluster that is only slow. */
+const DESTRUCTIVE_ADVICE = [/member remove/, /Quorum is lost|quorum-is-lost/]
 
 export interface RecoveryFacts {
   /** Empty if no client has read the cluster's member list. */
@@ -44,7 +48,7 @@ export interface DoctorReport {
 /** Interprets a run of `doctor --json`. If it printed no report, its output becomes the only finding. */
 export function parseDoctorReport (host: string, exitCode: number, output: string): DoctorReport {
   const isErrorExit = ERROR_EXIT_CODES.includes(exitCode)
-  const json = /^\{.*^\}|^\{[^\n]*\}$/ms.exec(output)?.[0]
+  const json = findJson(output)
   if (json !== undefined && (exitCode === EXIT.success || isErrorExit)) {
     const { findings } = JSON.parse(json) as { findings: Finding[] }
     return { host, verdict: isErrorExit ? 'failed' : 'passed', findings }
@@ -53,6 +57,11 @@ export function parseDoctorReport (host: string, exitCode: number, output: strin
   const finding: Finding =
     { code: 'CheckIncomplete', severity: 'error', message: `exit ${exitCode}`, remediation: output.trim() }
   return { host, verdict: hasExplainedError ? 'failed' : 'none', findings: [finding] }
+}
+
+/** Returns the JSON object in a command's output, which also has the lines of stderr. */
+function findJson (output: string): string | undefined {
+  return /^\{.*^\}|^\{[^\n]*\}$/ms.exec(output)?.[0]
 }
 
 export interface DoctorFacts {
@@ -97,4 +106,30 @@ function findUnreportedSplitBrain (
 
 function deniesWholeness ({ severity, code }: Finding): boolean {
   return severity === 'error' && !ERRORS_OF_A_WHOLE_CLUSTER.includes(code)
+}
+
+/** A run of `status --json` or `doctor --json` while no member was worse than slow. */
+export interface Diagnostic extends Interval {
+  readonly command: string
+  readonly host: string
+  readonly output: string
+}
+
+export type SlowVerdict =
+  | { readonly kind: 'kept' }
+  | { readonly kind: 'unknown', readonly message: string }
+  | { readonly kind: 'broken', readonly claims: readonly string[] }
+
+/** Judges whether a command took a cluster or a member for dead, although writes were acknowledged throughout. */
+export function judgeSlowDiagnosis (diagnostic: Diagnostic, operations: readonly Operation[]): SlowVerdict {
+  if (!wasWritable(operations, diagnostic)) return { kind: 'unknown', message: 'writes paused while it ran' }
+  const { output } = diagnostic
+  const json = findJson(output)
+  const report = JSON.parse(json ?? '{}') as { findings?: Finding[], admission?: { findings: Finding[] } }
+  const findings = report.findings ?? report.admission?.findings ?? []
+  const codes = CODES_OF_AN_OUTAGE.filter(code => findings.some(finding => finding.code === code))
+  const advice = DESTRUCTIVE_ADVICE.flatMap(pattern => pattern.exec(output)?.[0] ?? [])
+  const claims = [...codes.map(code => `reports ${code}`), ...advice.map(text => `advises "${text}"`)]
+  if (claims.length > 0) return { kind: 'broken', claims }
+  return json === undefined ? { kind: 'unknown', message: 'it printed no report' } : { kind: 'kept' }
 }

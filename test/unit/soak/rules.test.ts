@@ -1,9 +1,9 @@
 import t from 'tap'
 import type { Event, Member, Operation } from '../../soak/history.ts'
-import { createPlan } from '../../soak/plan.ts'
+import { createPlan, SLOW_EVENTS } from '../../soak/plan.ts'
 import {
   canFormQuorum, checkClients, checkFailedSteps, checkPendingMembers, checkRestores, checkRevisions,
-  listServiceWitnesses
+  listRemovedMembers, listServiceWitnesses, wasWritable
 } from '../../soak/rules.ts'
 
 const HOSTS = ['a', 'b', 'c']
@@ -88,6 +88,37 @@ t.test('a client whose calls fail is working, but one without calls is not', asy
   t.same(checkClients(operations, HOSTS, 100_000), ['the client on c has stopped'])
 })
 
+t.test('a cluster was writable if writes were acknowledged before, during and after a period', async t => {
+  const write = (...seconds: number[]): Operation[] => seconds.map(second => call(second * 1_000, { kind: 'put' }))
+  const timedOut: Operation =
+    { client: 'a', kind: 'put', key: 'k', value: '', startMs: 14_000, endMs: 15_000, error: 'deadline exceeded' }
+  const cases = [
+    ['steady writes', write(9, 13, 17, 21), true],
+    ['outages at other times', write(0, 9, 13, 17, 21, 40), true],
+    ['writes through different hosts', [...write(9, 17, 21), call(13_000, { kind: 'put', client: 'b' })], true],
+    ['no write before', write(11, 14, 17, 21), false],
+    ['no write after', write(9, 13, 17, 19), false],
+    ['a last write that began during it', [...write(9, 13, 17), call(19_000, { kind: 'put', endMs: 21_000 })], false],
+    ['a pause', write(9, 11, 18, 21), false],
+    ['a pause with reads', [...write(9, 11, 18, 21), call(14_000)], false],
+    ['a pause with a failed write', [...write(9, 11, 18, 21), timedOut], false]
+  ] as const
+  for (const [name, operations, expected] of cases) {
+    t.equal(wasWritable(operations, { startMs: 10_000, endMs: 20_000 }), expected, name)
+  }
+})
+
+t.test('a member that is missing from any later list of its cluster was removed', async t => {
+  const list = (atMs: number, members: Member[], clusterId = 'old'): Operation =>
+    call(atMs, { kind: 'members', members, clusterId })
+  const check = (...later: Operation[]): string[] =>
+    listRemovedMembers([list(0, [...VOTERS, LEARNER]), list(50, VOTERS), ...later], 100)
+  t.same(check(), [])
+  t.same(check(list(200, VOTERS)), [])
+  t.same(check(list(200, VOTERS.slice(1)), list(300, VOTERS)), ['a'])
+  t.same(check(list(200, [LEARNER], 'new')), [])
+})
+
 t.test('a quorum must not depend on whether a learner was promoted', async t => {
   t.ok(canFormQuorum(VOTERS, ['a', 'b']))
   t.notOk(canFormQuorum(VOTERS, ['a']))
@@ -103,11 +134,21 @@ t.test('a seed determines its plan', async t => {
 
 t.test('many plans forget a spare, and each of those boots it again', async t => {
   const plans = Array.from({ length: 200 }, (_, seed) => createPlan(seed))
-  const kinds = plans.map(({ hasSpare, rounds }) =>
-    [hasSpare ? 'spare:' : 'no spare:', ...rounds.flatMap(({ siteEvent }) => siteEvent?.name ?? [])].join(' '))
+  const kinds = plans.map(({ hasSpare, rounds }) => {
+    const names = rounds.flatMap(({ siteEvent }) => siteEvent?.name ?? []).filter(name => !SLOW_EVENTS.includes(name))
+    return [hasSpare ? 'spare:' : 'no spare:', ...names].join(' ')
+  })
   const expected = [
     'no spare:', 'no spare: sitePowerCut', 'spare: forgetSpare bootSpare', 'spare: forgetSpare sitePowerCut'
   ]
   t.same([...new Set(kinds)].sort(), expected)
   for (const kind of expected) t.ok(kinds.filter(other => other === kind).length >= plans.length / 10, kind)
+})
+
+t.test('every plan has both rounds of slow hosts, each after a repair', async t => {
+  const plans = Array.from({ length: 200 }, (_, seed) => createPlan(seed))
+  for (const name of SLOW_EVENTS) {
+    const previousRounds = plans.map(({ rounds }) => rounds[rounds.findIndex(it => it.siteEvent?.name === name) - 1])
+    t.ok(previousRounds.every(round => round?.isRepaired === true), name)
+  }
 })

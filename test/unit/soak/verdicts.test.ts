@@ -1,9 +1,9 @@
 import t from 'tap'
 import type { FindingCode } from '../../../src/api/finding-codes.ts'
 import { errorFinding } from '../../../src/status/findings.ts'
-import type { Member } from '../../soak/history.ts'
-import { findDisagreement, judgeRecovery, parseDoctorReport } from '../../soak/verdicts.ts'
-import type { DoctorReport, Recovery } from '../../soak/verdicts.ts'
+import type { Member, Operation } from '../../soak/history.ts'
+import { findDisagreement, judgeRecovery, judgeSlowDiagnosis, parseDoctorReport } from '../../soak/verdicts.ts'
+import type { DoctorReport, Recovery, SlowVerdict } from '../../soak/verdicts.ts'
 
 const HOSTS = ['a', 'b', 'c']
 const VOTERS = HOSTS.map((name): Member => ({ id: name, name, peerUrl: `https://${name}:2380`, isLearner: false }))
@@ -73,4 +73,33 @@ t.test('findings count by their code, and not by their text', async t => {
   t.equal(judge([failed('a', 'SplitBrain'), failed('b', 'SplitBrain')], false, ['a'], ['b']), undefined)
   t.match(judge([failed('a', 'SplitBrain'), failed('b', 'MemberDown', 'No split brain.')], false, ['a'], ['b']),
     'cluster-1 does not report it')
+})
+
+t.test('a cluster that acknowledges writes may be called slow, but not dead', async t => {
+  const writes = [0, 2_000, 4_000].map((startMs): Operation =>
+    ({ client: 'a', kind: 'put', key: 'k', value: '', startMs, endMs: startMs + 10, clusterId: 'old' }))
+  const judgeOutput = (output: string, operations = writes): SlowVerdict =>
+    judgeSlowDiagnosis({ command: 'doctor', host: 'a', output, startMs: 1_000, endMs: 3_000 }, operations)
+  const doctor = (code: string, remediation = 'Wait.'): string =>
+    `${JSON.stringify({ findings: [{ code, remediation }] }, undefined, 2)}\nlockkeeper: found 1 error`
+  const status = (code: string, detail = ''): string =>
+    JSON.stringify({ admission: { blocker: { detail }, findings: [{ code }] } }, undefined, 2)
+  const broken = (...claims: string[]): SlowVerdict => ({ kind: 'broken', claims })
+  const runbook = 'See "Quorum is lost" in docs/runbooks.md.'
+  const cases: Array<[string, SlowVerdict]> = [
+    [doctor('DiskSlow'), { kind: 'kept' }],
+    [doctor('MemberUnresponsive'), { kind: 'kept' }],
+    [status('QuorumUnconfirmed'), { kind: 'kept' }],
+    ['{"members":[],"stale":true}\nlockkeeper: cannot determine the cluster status', { kind: 'kept' }],
+    [doctor('NoQuorum'), broken('reports NoQuorum')],
+    [status('MemberDown'), broken('reports MemberDown')],
+    [doctor('MemberDown', runbook), broken('reports MemberDown', 'advises "Quorum is lost"')],
+    [doctor('MemberSlow', 'Run `lockkeeper member remove 1f`.'), broken('advises "member remove"')],
+    [status('MemberSlow', 'run `lockkeeper member remove 1f`'), broken('advises "member remove"')],
+    [`lockkeeper: timed out. ${runbook}`, broken('advises "Quorum is lost"')],
+    ['', { kind: 'unknown', message: 'it printed no report' }]
+  ]
+  for (const [output, verdict] of cases) t.strictSame(judgeOutput(output), verdict, output.replace(/\s+/g, ' '))
+  t.equal(judgeOutput(doctor('NoQuorum'), []).kind, 'unknown', 'without writes, it may be right')
+  t.equal(judgeOutput(doctor('DiskSlow'), []).kind, 'unknown', 'without writes, it has not passed either')
 })
