@@ -32,6 +32,13 @@ async function readAnyStatus (): Promise<StatusOutput> {
   return JSON.parse((await first.run('lockkeeper status --json 2> /dev/null')).output) as StatusOutput
 }
 
+/** Delays each fdatasync of the running etcd, until it exits or the unit `slow` is stopped. */
+async function slowDownDisk (machine: Machine, delayMs: number): Promise<void> {
+  await machine.mustRun('systemd-run --collect --unit=slow strace -f -o /dev/null -e trace=fdatasync ' +
+    `-e inject=fdatasync:delay_exit=${delayMs}ms -p ${ETCD_PID}`)
+  await until('strace is attached', async () => machine.check(`grep -q '^TracerPid:.[1-9]' /proc/${ETCD_PID}/status`))
+}
+
 function healthOf ({ members }: StatusOutput, { name }: Machine): string | undefined {
   return members.find(member => member.name === name)?.health
 }
@@ -42,9 +49,7 @@ t.beforeEach(async () => until('all members are healthy', async () => {
 
 t.test('names a slow disk in an idle cluster, and forgets it once it has recovered', async t => {
   t.same(await listMessages('DiskSlow'), [])
-  await third.mustRun('systemd-run --collect --unit=slow strace -f -o /dev/null -e trace=fdatasync ' +
-    `-e inject=fdatasync:delay_exit=400000 -p ${ETCD_PID}`)
-  await until('strace is attached', async () => third.check(`grep -q '^TracerPid:.[1-9]' /proc/${ETCD_PID}/status`))
+  await slowDownDisk(third, 400)
   const expected = new RegExp(`^The disk of ${third.name} took \\d{3} ms per fsync`)
   t.match(await until('doctor names the disk', async () => (await listMessages('DiskSlow'))[0]), expected)
 
@@ -94,6 +99,19 @@ t.test('counts the leader changes, which only a server has seen', async t => {
     return (await listMessages('LeaderUnstable'))[0]
   }, 300_000)
   t.match(message, /^The leader changed \d+ times/)
+})
+
+t.test('a member can rejoin right after its removal, which its slow disk has not recorded yet', async t => {
+  await until('another member leads', async () => {
+    const { members } = await readMachineStatus(first)
+    if (members.some(({ name, leader }) => leader && name !== third.name)) return true
+    await third.mustRun('systemctl restart etcd')
+    return false
+  })
+  await slowDownDisk(third, 8_000)
+  await first.mustRun(`lockkeeper member remove --yes ${third.name}`)
+  const rejoin = await third.run(`echo ${token} | lockkeeper install member --rejoin --token-file -`)
+  t.equal(rejoin.code, 0, rejoin.output)
 })
 
 t.test('names a distant member', async t => {

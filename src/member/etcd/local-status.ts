@@ -31,17 +31,19 @@ export interface LocalStatus {
  * Checks once that the local member is running as a voter and has a leader.
  * @throws JoinError if etcd is not in the cluster that admitted the member
  */
-export async function checkVoter ({ dataDir, remedies }: Platform, extraFlags: ExtraFlags): Promise<Result> {
+export async function checkVoter (
+  { dataDir, remedies }: Platform, extraFlags: ExtraFlags, timeoutMs = PROBE_TIMEOUT_MS
+): Promise<Result> {
   const member = await readMemberFile(dataDir)
   if (!isAdmitted(member) || member.etcd === undefined) {
     return { ok: false, message: `no member has started from ${dataDir}` }
   }
   const config = buildMemberConfig({ dataDir, extraFlags }, member, undefined)
   return withPeerClient({ ...member.etcd, ca: config.peerTls.ca ?? member.etcd.ca }, async client => {
-    const status = await fetchLocalStatus(client, member, config)
+    const status = await fetchLocalStatus(client, member, config, timeoutMs)
     if (status === undefined) return { ok: false, message: `etcd is not responding at ${member.peerUrl}` }
     if (!status.isVoter) return { ok: false, message: await describeLearner(client, member, config) }
-    if (await hasLeader(client, config)) return { ok: true }
+    if (await hasLeader(client, config, timeoutMs)) return { ok: true }
     return { ok: false, message: await describeNoLeader(client, member, status, remedies) }
   })
 }
@@ -53,10 +55,11 @@ export async function checkVoter ({ dataDir, remedies }: Platform, extraFlags: E
  *   "request cluster ID mismatch", and keep serving.
  */
 export async function fetchLocalStatus (
-  client: EtcdHttpClient, member: AdmittedMember, { etcdDataDir, listenPeerUrls }: MemberConfig
+  client: EtcdHttpClient, member: AdmittedMember, { etcdDataDir, listenPeerUrls }: MemberConfig,
+  timeoutMs = PROBE_TIMEOUT_MS
 ): Promise<LocalStatus | undefined> {
   const query = async (url: string): Promise<PeerMembers | undefined> =>
-    fetchUnverifiedMembers(client, url, PROBE_TIMEOUT_MS)
+    fetchUnverifiedMembers(client, url, timeoutMs)
   const [localUrl = member.peerUrl] = toLocalUrls(listenPeerUrls)
   // etcd rejects a connection from loopback if the member's certificate does not include that address.
   const mayUsePeerUrl = localUrl !== member.peerUrl && member.isBehindNat !== true
@@ -89,10 +92,12 @@ function toLocalStatus ({ members }: PeerMembers, { memberId }: AdmittedMember):
 }
 
 /** Checks etcd's metrics for a leader. At startup, the client port does not respond at all until there is one. */
-export async function hasLeader (client: EtcdHttpClient, config: MemberConfig): Promise<boolean> {
+export async function hasLeader (
+  client: EtcdHttpClient, config: MemberConfig, timeoutMs = PROBE_TIMEOUT_MS
+): Promise<boolean> {
   const [localUrl] = toLocalUrls(config.listenClientHttpUrls)
   if (localUrl === undefined) return true
-  const response = await client.get(localUrl, '/metrics', PROBE_TIMEOUT_MS)
+  const response = await client.get(localUrl, '/metrics', timeoutMs)
   // A rejected client certificate also shows that the port is being served.
   if (response === 'unidentified') return true
   const payload = unverifiedPayload(response)

@@ -8,14 +8,15 @@ import type { ExtraFlags } from '../../etcd/config.ts'
 import { checkVoter } from '../../etcd/local-status.ts'
 import { assessFence, observeStopped, pollPeers } from '../../fencing/fence.ts'
 import { throwIfRefused } from '../../join/poll.ts'
+import { findRemovalEvidence } from '../../join/removal.ts'
 import type { PlanContext } from '../../plan/context.ts'
 import { asMemberOwner, isAdmitted } from '../../state/member-file.ts'
 import type { MemberFile } from '../../state/member-file.ts'
 import { systemdPlatform } from '../platform.ts'
 import { findDirInUse } from './running.ts'
 
-/** One probe can time out on a busy host, or fall into an election. */
-const HEALTH_CHECK_ATTEMPTS = 3
+/** One per attempt. A check can fall into an election, and a slow member must not be taken for a broken one. */
+const HEALTH_CHECK_TIMEOUTS_MS = [1_000, 1_000, 8_000]
 const HEALTH_CHECK_INTERVAL_MS = 1_000
 
 /**
@@ -36,14 +37,23 @@ export async function checkCanRejoin (
   }
   // A superseded member looks healthy for as long as no notice has reached it.
   if (await asMemberOwner(dataDir, async () => isSuperseded(dataDir, member, token))) return
-  for (let attempt = 0; attempt < HEALTH_CHECK_ATTEMPTS && await findDirInUse(dataDir) !== undefined; attempt++) {
-    if ((await asMemberOwner(dataDir, async () => checkVoter(systemdPlatform(dataDir), extraFlags))).ok) {
+  // So does a removed member that has not applied its removal yet.
+  if (await asMemberOwner(dataDir, async () => isRemoved(dataDir, member))) return
+  for (const timeoutMs of HEALTH_CHECK_TIMEOUTS_MS) {
+    if (await findDirInUse(dataDir) === undefined) return
+    if ((await asMemberOwner(dataDir, async () => checkVoter(systemdPlatform(dataDir), extraFlags, timeoutMs))).ok) {
       throw new MemberUsageError('MemberHealthy', `refusing to rejoin: ${node} is a healthy voter in cluster ` +
         `${clusterId}. If you keep another cluster instead, stop etcd on this host first. ` +
         'Otherwise, to replace it anyway, run `lockkeeper uninstall member` first')
     }
     await sleep(HEALTH_CHECK_INTERVAL_MS)
   }
+}
+
+async function isRemoved (dataDir: string, { etcd: tls }: MemberFile): Promise<boolean> {
+  if (tls === undefined) return false
+  // A rejoin also repairs a member whose certificates or data are unreadable.
+  return await findRemovalEvidence(dataDir, tls).catch(() => 'none') === 'verified'
 }
 
 /** Reports whether the member is fenced, or a notice would keep it from starting. */
