@@ -10,6 +10,7 @@ import { PROBE_TTL_MS } from './rules/observe.ts'
 import { findOwner } from './rules/ownership.ts'
 import { explainStaleView } from './rules/quorum.ts'
 import { decideRemoval } from './rules/removal.ts'
+import { chooseTransferee } from './rules/transferee.ts'
 import { hexId, isStarted, mustWait, primaryPeerUrl } from './rules/types.ts'
 import type { ClusterView, MemberId, ObservedMember, Refusal, Wait } from './rules/types.ts'
 import { tryAcquireLock } from './state/join-lock.ts'
@@ -125,8 +126,7 @@ export async function tryLockForRemoval (
 async function transferLeadership (
   { deps }: AdmissionContext, view: ClusterView, leader: ObservedMember, lock: JoinLock
 ): Promise<void> {
-  const transferee = view.members.find(({ id, isLearner, health }) =>
-    id !== leader.id && !isLearner && health !== 'unreachable')
+  const transferee = chooseTransferee(view.members, leader)
   if (transferee !== undefined) await deps.membership.moveLeader(leader, transferee.id, lock.callOptions())
 }
 
