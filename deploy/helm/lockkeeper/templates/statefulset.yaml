@@ -88,6 +88,13 @@ spec:
             {{- if .Values.rootPasswordSecret }}
             - { name: password, containerPort: 2479 }
             {{- end }}
+          # /readyz can succeed up to 7 s before etcd serves its client port, if its first proposal is lost. This probe
+          # holds back the other until that port responds. It never gives up, because that would restart the container.
+          startupProbe:
+            exec: { command: [etcdctl, endpoint, status, --command-timeout=3s] }
+            periodSeconds: 2
+            timeoutSeconds: 6
+            failureThreshold: 2147483647
           # There is no liveness probe: a restart never restores quorum, and Lockkeeper restarts an etcd that exits.
           # Readiness is etcd's own, so that a fault of the join API cannot empty the client Service.
           readinessProbe:
