@@ -10,6 +10,8 @@
 x-etcd: &etcd
   image: quay.io/coreos/etcd:${ETCD_TAG:-v3.6.17}
   restart: unless-stopped
+  # etcd waits 7 s for open watches, and only then transfers leadership. Docker's default is 10 s.
+  stop_grace_period: 30s
   healthcheck:
     test: ["CMD", "etcdctl", "endpoint", "health"]
     interval: 2s
@@ -42,6 +44,7 @@ x-controller: &controller
   image: lockkeeper
   profiles: ["join"]
   restart: unless-stopped
+  stop_grace_period: 30s
   environment:
     LOCKKEEPER_TOKEN: ${LOCKKEEPER_TOKEN:-}
 

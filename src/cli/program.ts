@@ -12,6 +12,7 @@ const MEMBER_COMMANDS: CommandLoaders = {
   list: async () => (await import('./commands/member.ts')).listCommand(),
   remove: async () => (await import('./commands/member.ts')).removeCommand(),
   sync: async () => (await import('./commands/sync.ts')).syncCommand(),
+  handover: async () => (await import('./commands/handover.ts')).handoverCommand(),
   recover: async () => (await import('./commands/recover.ts')).recoverCommand(),
   unfence: async () => (await import('./commands/fence.ts')).unfenceCommand()
 }

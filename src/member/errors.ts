@@ -83,3 +83,12 @@ export class JoinError extends LockkeeperError {
     super(message, { ...options, code })
   }
 }
+
+/** The abort reason for a member that a restore is waiting for. It stops without handing over leadership. */
+export class UrgentStop extends Error {
+  override readonly name = 'UrgentStop'
+
+  constructor () {
+    super('`lockkeeper restore` has stopped the member')
+  }
+}

@@ -30,6 +30,7 @@ export type WarningCode =
   | 'AddressNotLocal' // The peer URL works only behind NAT.
   | 'BackupFailed' // A scheduled backup failed or was skipped. The next sync tries again.
   | 'CertificateRenewalFailed' // The member keeps its current certificate, or the names in it.
+  | 'HandoverFailed' // The member stops without a confirmed transfer of leadership.
   | 'OptionIgnored' // The existing member cannot use --name, --peer-url or a setting.
   | 'SettingsUnknown' // Some of the other members' etcd flags could not be read.
 
@@ -77,6 +78,8 @@ export type JoinEvent =
   | { readonly kind: 'data-moved-aside', readonly path: string }
   /** etcd exited with a recoverable error. */
   | { readonly kind: 'retrying', readonly code: ExitCause, readonly message: string }
+  /** The member was the leader, and is about to stop. `to` is the name of the new leader. */
+  | { readonly kind: 'leadership-transferred', readonly to: string }
   /** etcd is being stopped. `voters` includes this member, and is undefined if etcd did not respond. */
   | { readonly kind: 'stopping', readonly voters: number | undefined }
   /** The member left the cluster or was removed from it. */

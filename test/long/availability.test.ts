@@ -37,6 +37,23 @@ async function waitForJournal (machine: Machine, pattern: string): Promise<void>
     machine.mustRun(`journalctl --unit=etcd --output=cat | grep --quiet -e '${pattern}'`))
 }
 
+async function makeLeader (leader: Machine, machines: readonly Machine[]): Promise<void> {
+  const endpoints = machines.map(({ address }) => `--endpoints=https://${address}:2379`).join(' ')
+  const id = `$(${ETCDCTL} member list | grep ', ${leader.name},' | cut -d, -f1)`
+  await leader.mustRun(`${ETCDCTL} ${endpoints} move-leader ${id}`)
+}
+
+/** Returns the journal of a stop of etcd.service, and throws if the unit failed. Then repairs and starts it. */
+async function stopAndStart (machine: Machine): Promise<string> {
+  const journal = await machine.mustRun(`id=$(systemctl show --property=InvocationID --value etcd)
+    systemctl stop etcd && ! systemctl is-failed etcd && journalctl --sync &&
+    journalctl --output=cat _SYSTEMD_INVOCATION_ID=$id`)
+  await repairProgram(machine)
+  await machine.mustRun('systemctl reset-failed etcd; systemctl start etcd')
+  await waitUntilServing(machine)
+  return journal
+}
+
 /** Restarts etcd.service with an empty executable, which exits with 0, and reports whether etcd itself was run. */
 async function runsEtcdWithoutLockkeeper (machine: Machine): Promise<boolean> {
   await damageProgram(machine, DAMAGE.empty)
@@ -58,6 +75,21 @@ t.test('a cluster of three', async t => {
       await third.reboot()
       await t.resolves(waitUntilServing(third))
       await repairProgram(third)
+    })
+  }
+
+  await t.test('a leader hands over before systemd stops it', async t => {
+    await makeLeader(third, machines)
+    const journal = await stopAndStart(third)
+    t.match(journal, /transferred leadership to host-2.*received signal.*skipped leadership transfer/s)
+    t.notMatch(await stopAndStart(third), /transferred leadership|cannot hand over/, 'a follower just stops')
+  })
+
+  for (const name of ['truncated', 'hanging', 'missing'] as const) {
+    await t.test(`a leader stops cleanly if the executable is ${name}`, async t => {
+      await makeLeader(third, machines)
+      await damageProgram(third, DAMAGE[name])
+      t.match(await stopAndStart(third), /received signal.*leadership transfer finished/s)
     })
   }
 

@@ -1,4 +1,5 @@
 /** A node of `lockkeeper run` on loopback. */
+import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { IRequestOp, ITxnResponse } from 'etcd3'
 import { withEtcd } from '../../src/etcd/connect.ts'
@@ -32,6 +33,21 @@ export class RunNode {
     const dataDir = await temporaryDirectory(t)
     const listen = `127.0.0.1:${await findFreePort()}`
     return new RunNode(t, dataDir, [`--name=${name}`, `--listen=${listen}`, `--peer-url=${await freeUrl('https')}`])
+  }
+
+  /** Creates a cluster on the first node, joins the others, and waits until all of them run. */
+  static async startCluster (t: Teardown, names: readonly string[]): Promise<RunNode[]> {
+    const nodes: RunNode[] = []
+    for (const name of names) nodes.push(await RunNode.create(t, name))
+    const [first, ...others] = nodes as [RunNode, ...RunNode[]]
+    await lockkeeper('init', ...first.flags)
+    await first.run()
+    for (const node of others) {
+      const tokenFile = join(node.dataDir, 'token')
+      await writeFile(tokenFile, (await lockkeeper('token', 'create', `--data-dir=${first.dataDir}`)).stdout)
+      await node.run([`--token-file=${tokenFile}`])
+    }
+    return nodes
   }
 
   /** Starts `run`, without waiting for it. */

@@ -88,6 +88,7 @@ const FORMATTERS: { readonly [Kind in EventKind]: (event: Extract<JoinEvent, { k
   'warning': ({ message }) => `warning: ${message}`,
   'data-moved-aside': ({ path }) => `moved the old data to ${path}`,
   'retrying': ({ message }) => `retrying: ${message}`,
+  'leadership-transferred': ({ to }) => `transferred leadership to ${to}`,
   'stopping': ({ voters }) => {
     if (voters !== 2) return 'stopping etcd'
     return 'stopping etcd. This two-voter cluster loses quorum until this member restarts. ' +

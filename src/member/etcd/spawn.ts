@@ -19,8 +19,8 @@ export interface EtcdProcess {
   readonly exited: Promise<EtcdExit>
   /** Sends a signal to etcd. Does nothing if etcd has exited. */
   signal: (signal: NodeJS.Signals) => void
-  /** Starts a graceful shutdown, and kills etcd if that takes too long. */
-  terminate: () => void
+  /** Starts a graceful shutdown, and kills etcd after `graceMs`, which defaults to 10 s. */
+  terminate: (graceMs?: number) => void
 }
 
 export interface EtcdExit {
@@ -45,7 +45,7 @@ export interface SpawnEtcdOptions {
 const RETAINED_LINES = 100
 /** The number of lines to show if the log contains no fatal message. */
 const DISPLAYED_LINES = 12
-/** After SIGTERM, etcd first transfers leadership, which can take as long as its request timeout (7 s). */
+/** For an etcd that is in the way: an orphan, a temporary one, or one that a restore replaces. */
 const SIGTERM_GRACE_MS = 10_000
 const POLL_INTERVAL_MS = 50
 
@@ -92,9 +92,9 @@ export async function spawnEtcd (options: SpawnEtcdOptions): Promise<EtcdProcess
     rmSync(pidFile, { force: true })
     return { code: code as EtcdExit['code'], signal: signal as EtcdExit['signal'], lastLines }
   })
-  const terminate = (): void => {
+  const terminate = (graceMs = SIGTERM_GRACE_MS): void => {
     child.kill('SIGTERM')
-    setTimeout(() => { child.kill('SIGKILL') }, SIGTERM_GRACE_MS).unref()
+    setTimeout(() => { child.kill('SIGKILL') }, graceMs).unref()
   }
   return { pid, exited, terminate, signal: signal => { child.kill(signal) } }
 }

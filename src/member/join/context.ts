@@ -26,7 +26,7 @@ export interface JoinOptions extends MemberDirOptions, RunnerOptions {
   readonly checkOnly?: boolean
   /** How long to keep retrying. Defaults to 30 minutes. The timeout never stops a running etcd. */
   readonly timeoutMs?: number
-  /** Cancels the join and stops etcd. */
+  /** Cancels the join and stops etcd. A leader first hands over, unless the reason is an `UrgentStop`. */
   readonly signal: AbortSignal
 }
 

@@ -5,6 +5,7 @@
 import { errorCode, errorMessage } from '../../lib/errors.ts'
 import { backoffMs, repeatEvery } from '../../lib/poll.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
+import { UrgentStop } from '../errors.ts'
 import type { JoinEvent } from '../events.ts'
 import { tryUseNode } from '../process/hold.ts'
 import type { PodContext } from './context.ts'
@@ -24,6 +25,11 @@ const RECONCILE_RETRY_MS = 2_000
 /** The pod is ready as soon as etcd is, so the password port must follow quickly. */
 const PASSWORD_RETRY_MS = 500
 const ROLLOUT_INTERVAL_MS = 10_000
+/**
+ * Kubernetes takes a pod out of its Services while it sends SIGTERM, not before, and kube-proxy syncs once a second.
+ * A client that etcd disconnects earlier may be routed back to this pod, and be refused.
+ */
+export const SERVICE_DRAIN_MS = 2_000
 /** After this many attempts in a row have failed, which takes 15 s or more, a pod that has never served is stuck. */
 const STUCK_AFTER_FAILURES = 6
 
@@ -64,16 +70,19 @@ type Outcome = Extract<NextAction, { kind: 'wait' | 'decide-again' }>
 async function runAttempt (podContext: PodContext, onVoter: () => void): Promise<Outcome> {
   const { pod, dataDir, deps, logger, signal: podSignal } = podContext
   const stop = new AbortController()
-  const release = await tryUseNode(deps, () => { stop.abort() })
+  const release = await tryUseNode(deps, () => { stop.abort(new UrgentStop()) })
   if (release === undefined) {
     const error = new PodError('Restoring', '`lockkeeper restore` has stopped the member')
     return { kind: 'wait', error }
   }
   const context = { ...podContext, signal: stop.signal }
   let runsMember = false
+  let hasServed = false
   const onPodStop = (): void => {
+    const drained = hasServed ? deps.clock.sleep(SERVICE_DRAIN_MS, stop.signal) : undefined
     void prepareStop(context, { runsMember })
       .catch((error: unknown) => { logger.warn({ event: 'stop-unprepared' }, errorMessage(error)) })
+      .then(async () => drained)
       .finally(() => { stop.abort() })
   }
   podSignal.addEventListener('abort', onPodStop)
@@ -83,7 +92,10 @@ async function runAttempt (podContext: PodContext, onVoter: () => void): Promise
     const action = await prepareStart(context)
     if (action.kind === 'wait' || action.kind === 'decide-again') return action
     runsMember = true
-    await runMember(context, action, onVoter)
+    await runMember(context, action, () => {
+      hasServed = true
+      onVoter()
+    })
   } catch (error) {
     if (!stop.signal.aborted) throw error
   } finally {

@@ -10,8 +10,8 @@ import { quorum } from '../../admission/rules/quorum.ts'
 import { isSurplus, listPodNames } from './pod.ts'
 import type { Pod } from './pod.ts'
 
-/** The end of the grace period, which is left for etcd's shutdown. */
-export const SHUTDOWN_MS = 20_000
+/** The end of the grace period, which is left for the handover, and for etcd to drain up to three listeners. */
+export const SHUTDOWN_MS = 30_000
 /** Outlasts an election, and the removal of a member. */
 export const MAX_WITHOUT_QUORUM_MS = 30_000
 

@@ -7,6 +7,10 @@ import { joinCluster } from '../join/join.ts'
 import { NodeServer } from './server.ts'
 import type { NodeServerOptions } from './server.ts'
 
+const NOTABLE_EVENTS: ReadonlyArray<JoinEvent['kind']> = [
+  'peer-url-changed', 'client-url-changed', 'leadership-transferred', 'left'
+]
+
 export interface NodeOptions extends NodeServerOptions, Pick<JoinOptions, 'token' | 'moveAside' | 'signal'> {
   readonly flags: NodeFlags
   /** How long the server of an existing member waits for a leader before it starts anyway. Defaults to 0. */
@@ -29,7 +33,7 @@ export async function runNode (options: NodeOptions): Promise<void> {
   // The server goes first, because it needs etcd to revoke its leases.
   async function stop (): Promise<void> {
     await server.stop()
-    memberStop.abort()
+    memberStop.abort(signal.reason)
   }
   const onAbort = (): void => { void stop() }
   signal.addEventListener('abort', onAbort)
@@ -70,7 +74,7 @@ function logMemberEvent (logger: FastifyBaseLogger, event: JoinEvent): void {
     logger.warn({ event: 'etcd-not-ready', reason: event.reason, detail: event.detail }, 'waiting for etcd')
   } else {
     const { kind, ...fields } = event
-    const level = kind === 'peer-url-changed' || kind === 'client-url-changed' || kind === 'left' ? 'info' : 'debug'
+    const level = NOTABLE_EVENTS.includes(kind) ? 'info' : 'debug'
     logger[level]({ event: `member-${kind}`, member: fields }, `local member: ${kind.replaceAll('-', ' ')}`)
   }
 }

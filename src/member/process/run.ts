@@ -1,6 +1,6 @@
 /** Runs `lockkeeper run` in a terminal or a container. */
 import { mkdir } from 'node:fs/promises'
-import { JoinError } from '../errors.ts'
+import { JoinError, UrgentStop } from '../errors.ts'
 import { runNode } from '../node/node.ts'
 import type { NodeOptions } from '../node/node.ts'
 import { HOLD_LOCK, HOLD_POLL_MS, openNodeLocks, RUN_LOCK, tryUseNode } from './hold.ts'
@@ -31,7 +31,7 @@ export async function runNodeProcess (options: NodeOptions): Promise<void> {
 
 async function runUntilHeld (locks: NodeLocks, options: NodeOptions): Promise<'held' | 'ended'> {
   const held = new AbortController()
-  const release = await tryUseNode(locks, () => { held.abort() })
+  const release = await tryUseNode(locks, () => { held.abort(new UrgentStop()) })
   if (release === undefined) return 'held'
   try {
     await runNode({ ...options, signal: AbortSignal.any([options.signal, held.signal]) })

@@ -27,6 +27,11 @@ async function upgrade (values: Values): Promise<void> {
   await release.kubectl('rollout status statefulset/etcd --timeout=8m')
 }
 
+async function readTerm (): Promise<number> {
+  const status = await etcdctl(release, 'etcd-0', 'endpoint status --write-out=json')
+  return Number(/"raftTerm":(\d+)/.exec(status)?.[1])
+}
+
 t.test('a release whose applications keep running', async t => {
   await release.createNamespace(t)
   await upgrade({})
@@ -66,13 +71,16 @@ t.test('a release whose applications keep running', async t => {
 
   await t.test('kube-apiserver loses no write and no event while passwords are enabled', async t => {
     await release.kubectl(`create secret generic etcd-root --from-literal=password=${LOGIN.password}`)
+    const firstTerm = await readTerm()
     const result = await apiServer.writeDuring(async () => upgrade({ rootPasswordSecret: 'etcd-root' }))
     t.match(await etcdctl(release, 'etcd-0', 'auth status'), 'Status: true')
     t.comment(JSON.stringify(result))
     t.same(result.lost, [])
     t.same(result.unwatched, [])
-    // A write that is forwarded to a leader as it stops can time out, and each member may be the leader in turn.
-    t.ok(result.failures.length <= 3, 'at most one write fails per restart')
+    const transfers = await readTerm() - firstTerm
+    t.ok(transfers <= 2, 'leadership moves at most twice')
+    // Raft drops a proposal that arrives in the milliseconds of a transfer. The writer has one in flight at a time.
+    t.ok(result.failures.length <= transfers, 'no write fails, except in a transfer')
   })
 
   await t.test('Patroni has stayed primary through that upgrade only if it was prepared', NEEDS_PATRONI, async t => {

@@ -1,6 +1,8 @@
 /** The supervise phase: monitors a running etcd through promotion until it exits. */
 import { fetchUnverifiedMembers } from '../../../etcd/probe/http-client.ts'
+import { UrgentStop } from '../../errors.ts'
 import { renderFlags } from '../../etcd/config.ts'
+import { handOverLeadership } from '../../etcd/handover.ts'
 import { PROBE_TIMEOUT_MS } from '../../etcd/peers.ts'
 import type { EtcdExit } from '../../etcd/spawn.ts'
 import { findEtcdDataDir, moveEtcdDataAside } from '../../state/directory.ts'
@@ -17,6 +19,11 @@ import { awaitPromotion } from './await-promotion.ts'
 
 /** Must exceed the 5 seconds after a membership change during which etcd rejects removals. */
 const LEAVE_TIMEOUT_MS = 8_000
+/**
+ * Only for an etcd that hangs; this is systemd's default too. A platform with a shorter grace period kills etcd itself.
+ * A healthy etcd needs up to 7 s for each listener that has open watches.
+ */
+const PLANNED_STOP_GRACE_MS = 90_000
 
 /**
  * Awaits the member's promotion and then etcd's exit, syncing the member in the meantime. If the join is aborted,
@@ -29,6 +36,7 @@ export async function superviseEtcd (
   const { dataDir, signal } = context
   const { member } = prepared
   let isVoter = member.phase === 'joined'
+  let hasServed = false
   let rollback = Promise.resolve(false)
 
   const onPromoted = async (): Promise<void> => {
@@ -38,7 +46,7 @@ export async function superviseEtcd (
   }
   const onAbort = (): void => {
     if (!isVoter) rollback = rollBackRunningMember(context, member)
-    void rollback.then(async () => stopEtcd(context, member, etcd))
+    void rollback.then(async () => stopEtcd(context, member, etcd, { hasServed }))
   }
 
   const exited = new AbortController()
@@ -46,7 +54,8 @@ export async function superviseEtcd (
   signal.addEventListener('abort', onAbort, { once: true })
   if (signal.aborted) onAbort()
   try {
-    if (await awaitPromotion(context, prepared, etcd, onPromoted)) {
+    hasServed = await awaitPromotion(context, prepared, etcd, onPromoted)
+    if (hasServed) {
       // Both are best effort. Only a voter can publish its flags and its peer URL, and the periodic sync repeats that.
       const { binary, config } = prepared
       await writeEnvFile(lastGoodPath(dataDir), binary.path, renderFlags(config)).catch(() => undefined)
@@ -78,10 +87,16 @@ async function rollBackRunningMember (context: JoinContext, member: AdmittedMemb
   })
 }
 
-async function stopEtcd ({ onEvent }: JoinContext, member: AdmittedMember, etcd: RunningEtcd): Promise<void> {
+/** @param hasServed false if etcd has not had a leader yet. Its client port would not respond. */
+async function stopEtcd (
+  { dataDir, signal, onEvent }: JoinContext, member: AdmittedMember, etcd: RunningEtcd,
+  { hasServed }: { readonly hasServed: boolean }
+): Promise<void> {
   const report = await fetchUnverifiedMembers(etcd.client, member.peerUrl, PROBE_TIMEOUT_MS)
   onEvent({ kind: 'stopping', voters: report?.members.filter(({ isLearner }) => isLearner !== true).length })
-  etcd.terminate()
+  const isPlanned = hasServed && !(signal.reason instanceof UrgentStop)
+  if (isPlanned) await handOverLeadership(dataDir, onEvent)
+  etcd.terminate(isPlanned ? PLANNED_STOP_GRACE_MS : undefined)
 }
 
 async function recordExit (context: JoinContext, member: AdmittedMember, wasRolledBack: boolean): Promise<void> {

@@ -7,13 +7,14 @@ import t from 'tap'
 import type { Test } from 'tap'
 import type { FenceNotice } from '../../../../src/api/schemas.ts'
 import { errorMessage } from '../../../../src/lib/errors.ts'
+import { UrgentStop } from '../../../../src/member/errors.ts'
 import { fenceMember, readFence, saveRecords } from '../../../../src/member/fencing/files.ts'
 import { signRecord } from '../../../../src/member/fencing/records.ts'
 import { readRestoreRecord, stagingPath, writeRestoreRecord } from '../../../../src/member/fencing/restore-record.ts'
 import type { Claim, IdlePod } from '../../../../src/member/kubernetes/claim.ts'
 import { createReporter } from '../../../../src/member/kubernetes/context.ts'
 import type { PodContext, PodDeps } from '../../../../src/member/kubernetes/context.ts'
-import { runPodLoop } from '../../../../src/member/kubernetes/loop.ts'
+import { runPodLoop, SERVICE_DRAIN_MS } from '../../../../src/member/kubernetes/loop.ts'
 import { enforceClaim } from '../../../../src/member/kubernetes/notices.ts'
 import { requestOffer } from '../../../../src/member/kubernetes/offer.ts'
 import { explainOtherData } from '../../../../src/member/kubernetes/other-data.ts'
@@ -263,10 +264,23 @@ t.test('a restore stops the node for as long as it holds its lock', async t => {
   const { clock, runs } = await runLoop(t, pod)
   locks.add(HOLD_LOCK)
   await clock.advance(500)
-  t.same(runs.map(({ signal }) => signal.aborted), [true])
+  t.same(runs.map(({ signal }) => signal.reason instanceof UrgentStop), [true])
   locks.clear()
   await clock.advance(1_000)
   t.same(runs.map(({ signal }) => signal.aborted), [true, false])
+})
+
+t.test('a pod that is stopped keeps serving until its Service has dropped it', async t => {
+  const { pod } = await createPod(t, closed('a'))
+  const sigterm = new AbortController()
+  const { clock, runs: [run] } = await runLoop(t, pod, sigterm)
+  run!.onEvent?.({ kind: 'voter', node: 'etcd-0', clusterId: 'a', members: 3, clientUrl: '' })
+  sigterm.abort()
+  await clock.advance(SERVICE_DRAIN_MS - 1)
+  t.notOk(run!.signal.aborted)
+  await clock.advance(1)
+  t.ok(run!.signal.aborted)
+  t.notOk(run!.signal.reason instanceof UrgentStop)
 })
 
 t.test('the loop leaves a volume alone that another process has locked', async t => {
@@ -315,7 +329,7 @@ t.test('a pod that a rollout stops while another is down', async t => {
 
   await t.test('stops in time to shut down before the kubelet kills it', async t => {
     const { isServingAfter } = await startHolding(t)
-    t.ok(await isServingAfter(35_000))
+    t.ok(await isServingAfter(25_000))
     t.notOk(await isServingAfter(5_000))
   })
 })

@@ -1,0 +1,69 @@
+/**
+ * Transfers leadership away from the local member before a planned stop.
+ *
+ * etcd does so too, but only after it has drained its client listeners, one after another. An open watch holds each for
+ * 7 s (embed.Etcd.Close, 3.5 and 3.6). A leader that is killed meanwhile leaves the cluster to an election.
+ */
+import { setTimeout as sleep } from 'node:timers/promises'
+import { createMemberObserver } from '../../admission/observer.ts'
+import { chooseTransferee } from '../../admission/rules/transferee.ts'
+import { EMPTY_STATE } from '../../admission/state/read.ts'
+import { toAdmissionDeps, withEtcd } from '../../etcd/connect.ts'
+import type { EtcdConnection } from '../../etcd/connect.ts'
+import { errorMessage } from '../../lib/errors.ts'
+import type { JoinEventListener } from '../events.ts'
+import { isActive, readMemberFile } from '../state/member-file.ts'
+import { loadMemberOptions } from './access.ts'
+
+/** The longest that a handover delays a stop. ExecStop= in etcd.service must allow for it. */
+const HANDOVER_TIMEOUT_MS = 4_000
+const CALL_OPTIONS = { timeoutMs: 2_000 }
+
+type Outcome =
+  | { readonly kind: 'not-needed' }
+  | { readonly kind: 'transferred', readonly to: string }
+  /** Includes a transfer without a response, which may have succeeded. */
+  | { readonly kind: 'unconfirmed', readonly cause: string }
+
+/** Transfers leadership to another voter if the local member has it, and emits the outcome. Never rejects. */
+export async function handOverLeadership (dataDir: string, onEvent: JoinEventListener): Promise<void> {
+  const outcome = await connectAndTransfer(dataDir).catch((error: unknown) => unconfirmed(errorMessage(error)))
+  if (outcome.kind === 'transferred') onEvent({ kind: 'leadership-transferred', to: outcome.to })
+  if (outcome.kind === 'unconfirmed') {
+    const message = `cannot hand over leadership: ${outcome.cause}. If etcd is the leader, it tries again as it stops`
+    onEvent({ kind: 'warning', code: 'HandoverFailed', message })
+  }
+}
+
+async function connectAndTransfer (dataDir: string): Promise<Outcome> {
+  const member = await readMemberFile(dataDir)
+  if (!isActive(member)) return { kind: 'not-needed' }
+  const timeout = sleep(HANDOVER_TIMEOUT_MS, unconfirmed('timed out'), { ref: false })
+  return withEtcd(await loadMemberOptions(member.etcd), async etcd => Promise.race([transfer(etcd), timeout]))
+}
+
+async function transfer (etcd: EtcdConnection): Promise<Outcome> {
+  // Most members are followers, and must not wait for a probe of their peers.
+  const status = await etcd.client.unary('Maintenance.Status', {}, CALL_OPTIONS)
+  if (!status.ok) return unconfirmed(status.failure.message)
+  const localId = status.value.header.member_id
+  if (status.value.leader !== localId) return { kind: 'not-needed' }
+
+  const list = await etcd.membership.readLocal(CALL_OPTIONS)
+  if (!list.ok) return unconfirmed(list.failure.message)
+  const isOnlyVoter = list.value.members.every(({ id, isLearner }) => id === localId || isLearner)
+  if (isOnlyVoter) return { kind: 'not-needed' }
+
+  const observe = createMemberObserver(toAdmissionDeps(etcd))
+  const { members } = await observe(list.value, EMPTY_STATE.settings, { probeAll: true, timeoutFactor: 1 })
+  const leader = members.find(({ id }) => id === localId)
+  const transferee = leader && chooseTransferee(members, leader)
+  if (leader === undefined || transferee === undefined) return unconfirmed('no other voter is responding and caught up')
+
+  const moved = await etcd.membership.moveLeader(leader, transferee.id, CALL_OPTIONS)
+  return moved.ok ? { kind: 'transferred', to: transferee.name } : unconfirmed(moved.failure.message)
+}
+
+function unconfirmed (cause: string): Outcome {
+  return { kind: 'unconfirmed', cause }
+}

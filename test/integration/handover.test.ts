@@ -1,0 +1,34 @@
+/** Checks the transfer of leadership before a planned stop. test/bench/rolling-restart.ts measures its effect. */
+import t from 'tap'
+import { handOverLeadership } from '../../src/member/etcd/handover.ts'
+import type { JoinEvent } from '../../src/member/events.ts'
+import { isLeader } from '../support/clients.ts'
+import { startCluster } from '../support/etcd.ts'
+import type { TestMember } from '../support/etcd.ts'
+import { createRawClient } from '../support/raw-client.ts'
+import { temporaryDirectory } from '../support/server.ts'
+import { createMember } from '../unit/member/fixtures.ts'
+
+const FAILED = [{ kind: 'warning', code: 'HandoverFailed' }]
+
+t.test('a handover among three voters', async t => {
+  // A long election timeout keeps the leader in place on a busy machine.
+  const { members } = await startCluster(t, { size: 3, extraArgs: ['--election-timeout=2000'] })
+  const roles = await Promise.all(members.map(async ({ clientUrl }) => isLeader(createRawClient(t, clientUrl))))
+  const leader = members.find((_, index) => roles[index])!
+  const [healthy, preferred] = members.filter(member => member !== leader) as [TestMember, TestMember]
+
+  async function handOver ({ clientUrl: endpoint }: TestMember): Promise<JoinEvent[]> {
+    const etcd = { endpoint, ca: undefined, cert: undefined, key: undefined }
+    const events: JoinEvent[] = []
+    await handOverLeadership(await createMember(await temporaryDirectory(t), { etcd }), event => events.push(event))
+    return events
+  }
+
+  t.same(await handOver(healthy), [], 'a follower does nothing')
+  await preferred.freeze()
+  t.same(await handOver(leader), [{ kind: 'leadership-transferred', to: healthy.name }], 'a frozen voter is skipped')
+  t.ok(await isLeader(createRawClient(t, healthy.clientUrl)))
+  await preferred.kill9()
+  t.match(await handOver(preferred), FAILED, 'an etcd that has crashed causes only a warning')
+})
