@@ -11,10 +11,11 @@ import type { GrowthRow } from './growth.ts'
 import { idle } from './idle.ts'
 import { largeDatabase } from './large-database.ts'
 import { restart } from './restart.ts'
+import { rollingRestart } from './rolling-restart.ts'
 import { waiting } from './waiting.ts'
 
 const BENCHMARKS: Record<string, Benchmark> = {
-  growth, estimates, 'large-database': largeDatabase, restart, waiting, idle
+  growth, estimates, 'large-database': largeDatabase, restart, 'rolling-restart': rollingRestart, waiting, idle
 }
 
 const command = new Command('npm run bench --')
