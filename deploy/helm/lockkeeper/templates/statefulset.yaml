@@ -91,7 +91,7 @@ spec:
           # /readyz can succeed up to 7 s before etcd serves its client port, if its first proposal is lost. This probe
           # holds back the other until that port responds. It never gives up, because that would restart the container.
           startupProbe:
-            exec: { command: [etcdctl, endpoint, status, --command-timeout=3s] }
+            exec: { command: [etcdctl, member, list, --command-timeout=3s] }
             periodSeconds: 2
             timeoutSeconds: 6
             failureThreshold: 2147483647
