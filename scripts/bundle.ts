@@ -1,12 +1,18 @@
 /** Bundles the sources and their dependencies with esbuild. The tests run the same bundles that are shipped. */
-import { build } from 'esbuild'
-import type { BuildOptions, Metafile, Plugin } from 'esbuild'
+import { build, transform } from 'esbuild'
+import type { BuildOptions, Metafile, Plugin, TransformOptions } from 'esbuild'
 import { mkdirSync, readdirSync, readFileSync } from 'node:fs'
-import { dirname, join } from 'node:path'
+import { dirname, join, relative } from 'node:path'
 import protobuf from 'protobufjs'
 import { sync as writeFileAtomicSync } from 'write-file-atomic'
 
 const ROOT = join(import.meta.dirname, '..')
+const DIST = join(ROOT, 'dist')
+
+/** Returns etcd3's rpc.proto as JSON. */
+export function readEtcdSchema (): protobuf.INamespace {
+  return new protobuf.Root().loadSync(join(ROOT, 'node_modules/etcd3/proto/rpc.proto'), { keepCase: true }).toJSON()
+}
 
 /** Inlines the files that the sources read from disk at run time. */
 const inlineAssets: Plugin = {
@@ -17,13 +23,37 @@ const inlineAssets: Plugin = {
       const values = Object.entries(await import(path) as Record<string, unknown>)
       return { contents: values.map(([name, value]) => `export const ${name} = ${JSON.stringify(value)}`).join('\n') }
     })
-    builder.onLoad({ filter: /\/etcd3\/lib\/connection-pool\.js$/ }, async ({ path }) => {
-      const proto = await new protobuf.Root().load(join(path, '../../proto/rpc.proto'), { keepCase: true })
+    builder.onLoad({ filter: /\/etcd3\/lib\/connection-pool\.js$/ }, ({ path }) => {
       const text = readFileSync(path, 'utf8')
       const loadCall = 'loadSync)(`${__dirname}/../proto/rpc.proto`'
       if (!text.includes(loadCall)) throw new Error('cannot inline rpc.proto: etcd3 has changed how it loads the file')
-      return { contents: text.replace(loadCall, () => `fromJSON)(${JSON.stringify(proto.toJSON())}`) }
+      return { contents: text.replace(loadCall, () => `fromJSON)(${JSON.stringify(readEtcdSchema())}`) }
     })
+  }
+}
+
+/** Packages that take milliseconds to initialize, and that some commands import without using them. */
+const DEFERRED_PACKAGES = [
+  '@grpc/grpc-js', '@peculiar/asn1-schema', '@peculiar/asn1-x509', '@peculiar/x509', 'etcd3', 'log-update',
+  'tar-stream', 'yaml'
+]
+
+/**
+ * Initializes each of these packages when one of its exports is first read, as `import defer` will. Unlike `import()`,
+ * this is synchronous, and reads no file after a command has dropped its privileges.
+ */
+const deferPackages: Plugin = {
+  name: 'defer-packages',
+  setup (builder) {
+    builder.onResolve({ filter: new RegExp(`^(${DEFERRED_PACKAGES.join('|')})$`) }, ({ path, importer, namespace }) => {
+      const isOurImport = namespace === 'file' && !relative(ROOT, importer).includes('node_modules/')
+      return isOurImport ? { path, namespace: 'deferred' } : undefined
+    })
+    // esbuild reads an export of a CommonJS module where it is used. It copies own properties, but keeps the prototype.
+    builder.onLoad({ filter: /./, namespace: 'deferred' }, ({ path }) => ({
+      contents: `module.exports = Object.create(new Proxy({}, { get: (_, name) => require('${path}')[name] }))`,
+      resolveDir: ROOT
+    }))
   }
 }
 
@@ -35,42 +65,55 @@ const options = {
   target: 'node20',
   // Identifiers are not minified, to keep stack traces readable.
   minifySyntax: true,
+  // Reduces the size by a third.
+  minifyWhitespace: true,
   legalComments: 'none',
-  plugins: [inlineAssets],
+  alias: { '@grpc/proto-loader': './scripts/embedded/proto-loader.ts' },
+  plugins: [inlineAssets, deferPackages],
   metafile: true,
   logLevel: 'warning'
 } satisfies BuildOptions
 
-/** Builds `dist/lockkeeper.js` and `dist/LICENSES`. */
-export async function bundle (): Promise<void> {
+export interface Chunks {
+  /** The code of each CommonJS file, by its relative path. The entry point is `lockkeeper.js`. */
+  readonly files: ReadonlyMap<string, string>
+  readonly metafile: Metafile
+}
+
+/** Builds the CLI for `dist/` and for the executable. It is split at each `import()`, so commands load only parts. */
+export async function bundleChunks (): Promise<Chunks> {
   const { metafile, outputFiles } = await build({
     ...options,
     entryPoints: { lockkeeper: 'src/cli/main.ts' },
-    outdir: 'dist',
+    outdir: DIST,
     chunkNames: 'chunks/[name]-[hash]',
-    // Each command loads only the chunks that it needs.
     splitting: true,
-    format: 'esm',
-    // Define the globals that bundled CommonJS modules expect.
-    banner: {
-      js: 'import { createRequire as requireFor } from "node:module"; const require = requireFor(import.meta.url); ' +
-        'const { dirname: __dirname, filename: __filename } = import.meta;'
-    }
+    format: 'esm'
   })
-  for (const { path, contents } of outputFiles) writeIfChanged(path, Buffer.from(contents), 0o755)
-  writeIfChanged(join(ROOT, 'dist', 'LICENSES'), Buffer.from(formatLicenses(listPackages(metafile))), 0o644)
+  // esbuild splits only ES modules. Node loads CommonJS faster, and an executable can load it from its assets.
+  const { platform, target, minifyWhitespace } = options
+  const toCommonJs: TransformOptions = {
+    platform, target, minifyWhitespace, format: 'cjs', banner: '"use strict";', supported: { 'dynamic-import': false }
+  }
+  const files = await Promise.all(outputFiles.map(async ({ path, text }) => {
+    const { code } = await transform(text, toCommonJs)
+    return [relative(DIST, path), code] as const
+  }))
+  return { files: new Map(files), metafile }
 }
 
-/** Builds the CLI as one CommonJS file, as single executables require. Returns the code and the bundled packages. */
-export async function bundleSingleFile (): Promise<{ readonly code: string, readonly packages: readonly Package[] }> {
-  const { metafile, outputFiles: [file] } = await build({
-    ...options,
-    entryPoints: ['src/cli/main.ts'],
-    format: 'cjs',
-    // Reduces the size by a third without renaming identifiers.
-    minifyWhitespace: true
-  })
-  return { code: file?.text ?? '', packages: listPackages(metafile) }
+/** Builds `dist/lockkeeper.js` and `dist/LICENSES`. */
+export async function bundle (): Promise<void> {
+  const { files, metafile } = await bundleChunks()
+  writeIfChanged(join(DIST, 'package.json'), Buffer.from('{ "type": "commonjs" }\n'), 0o644)
+  for (const [path, code] of files) writeIfChanged(join(DIST, path), Buffer.from(code), 0o755)
+  writeIfChanged(join(DIST, 'LICENSES'), Buffer.from(formatLicenses(listPackages(metafile))), 0o644)
+}
+
+/** Builds the CLI as one CommonJS file. It starts more slowly than the chunks, because Node parses all of it. */
+export async function bundleSingleFile (): Promise<string> {
+  const { outputFiles: [file] } = await build({ ...options, entryPoints: ['src/cli/main.ts'], format: 'cjs' })
+  return file?.text ?? ''
 }
 
 interface Package {
@@ -81,7 +124,8 @@ interface Package {
   readonly licenseTexts: readonly string[]
 }
 
-function listPackages ({ inputs }: Metafile): Package[] {
+/** Lists the packages whose code or assets are in a bundle. */
+export function listPackages ({ inputs }: Metafile): Package[] {
   const folders = Object.keys(inputs).flatMap(file => /^.*node_modules\/(?:@[^/]+\/)?[^/]+/.exec(file) ?? [])
   const packages = [...folders, 'node_modules/@fastify/swagger-ui'].sort().map(folder => {
     const read = (file: string): string => readFileSync(join(ROOT, folder, file), 'utf8').trim()

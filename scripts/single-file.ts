@@ -5,7 +5,7 @@ import { bundleSingleFile } from './bundle.ts'
 
 const RELEASE = join(import.meta.dirname, '..', 'release')
 
-void bundleSingleFile().then(({ code }) => {
+void bundleSingleFile().then(code => {
   mkdirSync(RELEASE, { recursive: true })
   writeFileSync(join(RELEASE, 'lockkeeper.cjs'), code, { mode: 0o755 })
   console.error('Built release/lockkeeper.cjs')

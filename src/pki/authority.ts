@@ -13,7 +13,7 @@ import { decodePem } from './pem.ts'
 export type Usage = 'server' | 'client'
 
 /** Extended key usages (RFC 5280, 4.2.1.12). */
-export const USAGE_OIDS = { server: asn1.id_kp_serverAuth, client: asn1.id_kp_clientAuth } as const
+export const USAGE_OIDS = { server: '1.3.6.1.5.5.7.3.1', client: '1.3.6.1.5.5.7.3.2' } as const
 
 /** Exceeds any real chain length. Bounds the work on hostile input and on cycles of cross-signed CAs. */
 const MAX_CHAIN_LENGTH = 10

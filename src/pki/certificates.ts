@@ -182,7 +182,8 @@ export function renewalCause (
   if (canExtend && nowMs >= renewalTimeMs(validity)) return `it expires on ${validTo}`
   if (nowMs < validity.notBeforeMs) return `it is not valid before ${validFrom}`
   if (validity.notAfterMs > nowMs + ttlMs + CLOCK_SKEW_MS) return 'the configured lifetime has been shortened'
-  const missing = names.filter(name => !isValidForHost(leaf.cert, name)).filter(permittedBy(ca))
+  // The CA's constraints are read only if a name is missing, which spares most starts the ASN.1 libraries.
+  const missing = names.filter(name => !isValidForHost(leaf.cert, name) && permittedBy(ca)(name))
   return missing.length === 0 ? undefined : `it is not valid for ${missing.join(', ')}`
 }
 

@@ -8,45 +8,44 @@ import type { experimental } from '@grpc/grpc-js'
 import { clientContext, expectHost, isTrustedServer } from '../../pki/tls.ts'
 import type { ClientCredentials } from '../../pki/tls.ts'
 
-/** Applies the trust rules of src/pki/tls.ts. gRPC's built-in credentials cannot override OpenSSL's verification. */
-export class EtcdChannelCredentials extends ChannelCredentials {
-  readonly #host: string
-  readonly #credentials: ClientCredentials
-  readonly #context: SecureContext
+/**
+ * Creates credentials that apply the trust rules of src/pki/tls.ts. gRPC's built-in credentials cannot override
+ * OpenSSL's verification.
+ * @throws Error if the certificate or key is invalid
+ */
+export function createChannelCredentials (host: string, credentials: ClientCredentials): ChannelCredentials {
+  const context = clientContext(credentials)
+  // At the top level, this class would initialize gRPC in every command that imports it; see scripts/bundle.ts.
+  class EtcdChannelCredentials extends ChannelCredentials {
+    _isSecure (): boolean { return true }
 
-  /** @throws Error if the certificate or key is invalid */
-  constructor (host: string, credentials: ClientCredentials) {
-    super()
-    this.#host = host
-    this.#credentials = credentials
-    this.#context = clientContext(credentials)
-  }
+    _equals (other: ChannelCredentials): boolean { return other === this }
 
-  _isSecure (): boolean { return true }
-
-  _equals (other: ChannelCredentials): boolean { return other === this }
-
-  _createSecureConnector (): experimental.SecureConnector {
-    return {
-      connect: async socket => ({ socket: await this.#handshake(socket), secure: true }),
-      waitForReady: async () => undefined,
-      getCallCredentials: () => CallCredentials.createEmpty(),
-      destroy: () => undefined
+    _createSecureConnector (): experimental.SecureConnector {
+      return {
+        connect: async socket => ({ socket: await handshake(socket, host, context, credentials), secure: true }),
+        waitForReady: async () => undefined,
+        getCallCredentials: () => CallCredentials.createEmpty(),
+        destroy: () => undefined
+      }
     }
   }
+  return new EtcdChannelCredentials()
+}
 
-  async #handshake (socket: Socket): Promise<TLSSocket> {
-    const tlsSocket = connect({
-      socket, secureContext: this.#context, ALPNProtocols: ['h2'], rejectUnauthorized: false, ...expectHost(this.#host)
-    })
-    // In TLS 1.3, the server rejects a client certificate after the handshake, possibly before gRPC is listening.
-    tlsSocket.on('error', () => undefined)
-    await once(tlsSocket, 'secureConnect')
-    if (await isTrustedServer(tlsSocket, this.#host, this.#credentials) && !tlsSocket.destroyed) return tlsSocket
-    tlsSocket.destroy()
-    const code = tlsSocket.authorized ? 'UNSUPPORTED_KEY' : String(tlsSocket.authorizationError)
-    throw tlsSocket.errored ?? new Error(describeFailure(code, this.#host))
-  }
+async function handshake (
+  socket: Socket, host: string, secureContext: SecureContext, credentials: ClientCredentials
+): Promise<TLSSocket> {
+  const tlsSocket = connect({
+    socket, secureContext, ALPNProtocols: ['h2'], rejectUnauthorized: false, ...expectHost(host)
+  })
+  // In TLS 1.3, the server rejects a client certificate after the handshake, possibly before gRPC is listening.
+  tlsSocket.on('error', () => undefined)
+  await once(tlsSocket, 'secureConnect')
+  if (await isTrustedServer(tlsSocket, host, credentials) && !tlsSocket.destroyed) return tlsSocket
+  tlsSocket.destroy()
+  const code = tlsSocket.authorized ? 'UNSUPPORTED_KEY' : String(tlsSocket.authorizationError)
+  throw tlsSocket.errored ?? new Error(describeFailure(code, host))
 }
 
 /** Describes an error code from OpenSSL's verification or Node's hostname check. */

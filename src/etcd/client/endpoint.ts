@@ -31,7 +31,7 @@ import { fail, ok } from '../../admission/ports.ts'
 import type { CallOptions, EtcdResult, FailureKind } from '../../admission/ports.ts'
 import { errorMessage } from '../../lib/errors.ts'
 import { urlHost } from '../../lib/net.ts'
-import { EtcdChannelCredentials } from './channel-credentials.ts'
+import { createChannelCredentials } from './channel-credentials.ts'
 import { classifyGrpcError } from './errors.ts'
 
 /** The request and response type of each unary call, keyed by its service and method in etcd's rpc.proto. */
@@ -131,11 +131,6 @@ export interface Endpoint {
   close: () => void
 }
 
-/** Exposes etcd3's protected connection pool, which holds the service stubs generated from rpc.proto. */
-class RawEtcd3 extends Etcd3 {
-  get connections (): Etcd3['pool'] { return this.pool }
-}
-
 const callChannel = channel(ETCD_CALL_CHANNEL)
 
 type UnaryMethod = (
@@ -151,7 +146,7 @@ type Policies = NonNullable<IOptions['faultHandling']>
 /** etcd3 runs every call through a fault-handling policy. This policy is a no-op. */
 const noopPolicy = { execute: async (run: () => unknown) => run() } as unknown as NonNullable<Policies['global']>
 
-function connect (url: string, credentials: EtcdCredentials): RawEtcd3 {
+function connect (url: string, credentials: EtcdCredentials): Etcd3 {
   const grpcOptions: ClientOptions = {
     'grpc.keepalive_time_ms': KEEPALIVE_INTERVAL_MS,
     'grpc.keepalive_timeout_ms': KEEPALIVE_TIMEOUT_MS,
@@ -165,11 +160,11 @@ function connect (url: string, credentials: EtcdCredentials): RawEtcd3 {
     'grpc.enable_http_proxy': 0
   }
   if (url.startsWith('https:')) {
-    const tls = new EtcdChannelCredentials(urlHost(url), credentials)
+    const tls = createChannelCredentials(urlHost(url), credentials)
     grpcOptions.channelFactoryOverride = (address, _credentials, options) => new Channel(address, tls, options)
   }
   const faultHandling = { global: noopPolicy, host: () => noopPolicy }
-  return new RawEtcd3({ hosts: url, faultHandling, grpcOptions })
+  return new Etcd3({ hosts: url, faultHandling, grpcOptions })
 }
 
 function toGrpcStatus (error: unknown): { code: number; details: string } {
@@ -183,7 +178,7 @@ function toGrpcStatus (error: unknown): { code: number; details: string } {
 interface Session {
   readonly url: string
   credentials: EtcdCredentials
-  client: RawEtcd3
+  client: Etcd3
   /** Cached request metadata, which carries the auth token if a password is configured. Created on first use. */
   authMetadata: Promise<EtcdResult<Metadata>> | undefined
   closed: boolean
@@ -229,7 +224,8 @@ export function createEndpoint (url: string, credentials: EtcdCredentials): Endp
 }
 
 async function getStub ({ client }: Session, service: ServiceName): Promise<unknown> {
-  return client.connections.withConnection(service, ({ client: stub }) => stub)
+  // etcd3's protected connection pool holds the service stubs generated from rpc.proto.
+  return client['pool'].withConnection(service, ({ client: stub }) => stub)
 }
 
 /** Returns the request metadata. All calls share one login until etcd rejects its token. */
