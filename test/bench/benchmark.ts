@@ -2,11 +2,23 @@
 import { readFile } from 'node:fs/promises'
 import type { Teardown } from '../support/etcd.ts'
 
-export type Row = Readonly<Record<string, string | number>>
+/** The results of several runs, rounded to `digits` decimal places. */
+export type Range = Readonly<Record<'median' | 'min' | 'max' | 'digits', number>>
+
+export type Row = Readonly<Record<string, string | number | Range>>
+
+/** A build of Lockkeeper. */
+export interface Program {
+  readonly name: string
+  /** Undefined for `dist/lockkeeper.js` on the Node that runs the benchmarks. */
+  readonly executable?: string
+}
 
 export interface BenchmarkOptions {
-  /** How often to repeat the measurements that report a median. */
+  /** How often to repeat each measurement. */
   readonly runs: number
+  /** The builds to compare. The first is the one that the test helpers run by default. */
+  readonly programs: readonly Program[]
 }
 
 export interface Benchmark<R extends Row = Row> {
@@ -26,6 +38,30 @@ export async function withTeardown<T> (task: (scope: Teardown) => Promise<T>): P
   }
 }
 
+/** Runs `task`, during which the test helpers start `program`. Calls must not overlap. */
+export async function withProgram<T> ({ executable }: Program, task: () => Promise<T>): Promise<T> {
+  if (executable !== undefined) process.env['TEST_EXECUTABLE'] = executable
+  try {
+    return await task()
+  } finally {
+    delete process.env['TEST_EXECUTABLE']
+  }
+}
+
+/**
+ * Measures each subject in turn, `runs` times, so that a change in the machine's speed affects them all.
+ * @returns each subject with its results
+ */
+export async function interleave<Subject, Result> (
+  runs: number, subjects: readonly Subject[], measure: (subject: Subject) => Promise<Result>
+): Promise<Array<[Subject, Result[]]>> {
+  const measured = subjects.map((subject): [Subject, Result[]] => [subject, []])
+  for (let run = 0; run < runs; run++) {
+    for (const [subject, results] of measured) results.push(await measure(subject))
+  }
+  return measured
+}
+
 /** Returns the nearest-rank percentile, for a `rank` from 0 to 100. Returns NaN if there are no values. */
 export function percentile (values: readonly number[], rank: number): number {
   return values.toSorted((a, b) => a - b)[Math.max(0, Math.ceil(values.length * rank / 100) - 1)] ?? NaN
@@ -35,6 +71,14 @@ export const median = (values: readonly number[]): number => percentile(values, 
 export const sum = (values: readonly number[]): number => values.reduce((total, value) => total + value, 0)
 export const round = (value: number, digits = 0): number => Number(value.toFixed(digits))
 export const toSeconds = (ms: number): number => round(ms / 1_000, 2)
+
+/** Summarizes the results of several runs. */
+export function toRange (values: readonly number[], digits = 0): Range {
+  const at = (rank: number): number => round(percentile(values, rank), digits)
+  return { median: at(50), min: at(0), max: at(100), digits }
+}
+
+export const toSecondsRange = (valuesMs: readonly number[]): Range => toRange(valuesMs.map(ms => ms / 1_000), 2)
 
 export interface ProcessUsage {
   /** The share of one core, user and system time combined. Excludes child processes. */

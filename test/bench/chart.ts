@@ -12,7 +12,7 @@ const BARS = { left: 200, top: 44, width: 440, height: 18, pitch: 22, groupGap: 
 const LEGEND_PITCH = 176
 
 export function drawGrowthChart (rows: readonly GrowthRow[]): string {
-  const pixelsPerSecond = BARS.width / Math.max(...rows.map(row => row.totalSeconds))
+  const pixelsPerSecond = BARS.width / Math.max(...rows.map(row => row.totalSeconds.median))
   const shapes = PHASES.flatMap(({ label, color }, index) => {
     const x = BARS.left + index * LEGEND_PITCH
     return [bar(x, 12, BARS.height, color), text(x + BARS.height + 6, 12, label)]
@@ -29,7 +29,7 @@ export function drawGrowthChart (rows: readonly GrowthRow[]): string {
       shapes.push(bar(x, y, row[field] * pixelsPerSecond, color))
       x += row[field] * pixelsPerSecond
     }
-    shapes.push(text(x + 6, y, `${row.totalSeconds.toFixed(1)} s (${row.ratio.toFixed(2)}×)`))
+    shapes.push(text(x + 6, y, `${row.totalSeconds.median.toFixed(1)} s (${row.ratio.median.toFixed(2)}×)`))
     y += BARS.pitch
   }
   return [

@@ -3,8 +3,8 @@ import type { AdmissionStatus } from '../../src/api/schemas.ts'
 import { startCluster } from '../support/etcd.ts'
 import { createViewerToken } from '../support/server.ts'
 import { repeatInBackground } from '../support/until.ts'
-import { median, percentile, round, withTeardown } from './benchmark.ts'
-import type { Benchmark } from './benchmark.ts'
+import { median, percentile, toRange, withTeardown } from './benchmark.ts'
+import type { Benchmark, Range } from './benchmark.ts'
 import { attachServer, prepareJoiners, timeJoins } from './joins.ts'
 
 const JOINER_COUNT = 6
@@ -16,9 +16,8 @@ interface Sample {
   readonly realSeconds: number
 }
 
-type EstimateRow = Record<
-  'position' | 'samples' | 'withoutEstimate' | 'realSeconds' | 'medianErrorSeconds' | 'worstErrorSeconds', number
->
+type EstimateRow = Record<'position' | 'samples' | 'withoutEstimate', number> &
+  Record<'realSeconds' | 'medianErrorSeconds' | 'worstErrorSeconds', Range>
 
 export const estimates: Benchmark<EstimateRow> = {
   title: 'Estimated vs. actual wait',
@@ -30,23 +29,29 @@ export const estimates: Benchmark<EstimateRow> = {
     medianErrorSeconds: 'Median error (s)',
     worstErrorSeconds: 'Worst error (s)'
   },
-  async run () {
-    const samples = await sampleEstimates()
-    const positions = [...new Set(samples.map(sample => sample.position))].sort((a, b) => a - b)
+  async run ({ runs }) {
+    const samplesByRun: Sample[][] = []
+    for (let run = 0; run < runs; run++) samplesByRun.push(await sampleEstimates())
+    const positions = [...new Set(samplesByRun.flat().map(sample => sample.position))].sort((a, b) => a - b)
     return positions.map(position => {
-      const group = samples.filter(sample => sample.position === position)
-      const errors = group.flatMap(({ estimateSeconds, realSeconds }) =>
-        estimateSeconds === null ? [] : Math.abs(estimateSeconds - realSeconds))
+      const groups = samplesByRun.map(samples => samples.filter(sample => sample.position === position))
+        .filter(group => group.length > 0)
+      const errors = groups.map(listErrors).filter(group => group.length > 0)
       return {
         position,
-        samples: group.length,
-        withoutEstimate: group.length - errors.length,
-        realSeconds: round(median(group.map(sample => sample.realSeconds)), 1),
-        medianErrorSeconds: round(median(errors), 1),
-        worstErrorSeconds: round(percentile(errors, 100), 1)
+        samples: groups.flat().length,
+        withoutEstimate: groups.flat().length - errors.flat().length,
+        realSeconds: toRange(groups.map(group => median(group.map(sample => sample.realSeconds))), 1),
+        medianErrorSeconds: toRange(errors.map(median), 1),
+        worstErrorSeconds: toRange(errors.map(group => percentile(group, 100)), 1)
       }
     })
   }
+}
+
+function listErrors (samples: readonly Sample[]): number[] {
+  return samples.flatMap(({ estimateSeconds, realSeconds }) =>
+    estimateSeconds === null ? [] : Math.abs(estimateSeconds - realSeconds))
 }
 
 async function sampleEstimates (): Promise<Sample[]> {

@@ -1,21 +1,18 @@
 /** Grows a cluster from one voter to seven, with and without Lockkeeper. */
 import { startCluster } from '../support/etcd.ts'
-import { median, round, sum, toSeconds, withTeardown } from './benchmark.ts'
-import type { Benchmark } from './benchmark.ts'
+import { interleave, median, sum, toRange, toSeconds, toSecondsRange, withProgram, withTeardown } from './benchmark.ts'
+import type { Benchmark, Range } from './benchmark.ts'
 import { bareLoop, joinApi, joinCommand, timeJoins } from './joins.ts'
 import type { JoinMethod, JoinRun } from './joins.ts'
 
 const SIZES = [3, 5, 7]
-const METHODS = { 'bare etcd loop': bareLoop, 'join API': joinApi, 'lockkeeper join': joinCommand }
 
 /**
  * The phases are those of the run with the median duration, so they add up to the total. `failedRequests` covers all
  * runs in full.
  */
-export type GrowthRow = Record<'method', string> & Record<
-  | 'voters' | 'waitSeconds' | 'startSeconds' | 'promoteSeconds' | 'totalSeconds' | 'spreadSeconds' | 'ratio'
-  | 'failedRequests', number
->
+export type GrowthRow = Record<'method', string> & Record<'totalSeconds' | 'ratio', Range> &
+  Record<'voters' | 'waitSeconds' | 'startSeconds' | 'promoteSeconds' | 'failedRequests', number>
 
 export const growth: Benchmark<GrowthRow> = {
   title: 'Growth from one voter',
@@ -26,21 +23,29 @@ export const growth: Benchmark<GrowthRow> = {
     startSeconds: 'Start (s)',
     promoteSeconds: 'Promote (s)',
     totalSeconds: 'Total (s)',
-    spreadSeconds: 'Max − min (s)',
     ratio: '× bare loop',
     failedRequests: 'Failed requests'
   },
-  async run ({ runs }) {
-    const results = Object.entries(METHODS).map(([name, method]) => ({ name, method, runs: [] as JoinRun[] }))
-    // Interleave the methods, so that a change in the machine's speed affects them all.
-    for (let run = 0; run < runs; run++) {
-      for (const result of results) result.runs.push(await grow(result.method))
-    }
-    return SIZES.flatMap(voters => {
-      const rows = results.map(({ name, runs }) => ({ voters, method: name, ...summarize(runs, voters) }))
-      return rows.map(row => ({ ...row, ratio: round(row.totalSeconds / rows[0]!.totalSeconds, 3) }))
-    })
+  async run ({ runs, programs }) {
+    const methods = [
+      { name: 'bare etcd loop', grow: async () => grow(bareLoop) },
+      { name: 'join API', grow: async () => grow(joinApi) },
+      ...programs.map(program => ({
+        name: `join, ${program.name}`, grow: async () => withProgram(program, async () => grow(joinCommand))
+      }))
+    ]
+    const measured = await interleave(runs, methods, async method => method.grow())
+    const [, bareRuns] = measured[0]!
+    return SIZES.flatMap(voters => measured.map(([{ name }, joinRuns]) => {
+      const bareMs = listTotalsMs(bareRuns, voters)
+      const ratios = listTotalsMs(joinRuns, voters).map((totalMs, run) => totalMs / bareMs[run]!)
+      return { voters, method: name, ...summarize(joinRuns, voters), ratio: toRange(ratios, 3) }
+    }))
   }
+}
+
+function listTotalsMs (runs: readonly JoinRun[], voters: number): number[] {
+  return runs.map(({ joins }) => joins[voters - 2]!.promotedMs)
 }
 
 async function grow (method: JoinMethod): Promise<JoinRun> {
@@ -52,7 +57,7 @@ async function grow (method: JoinMethod): Promise<JoinRun> {
 
 /** Summarizes the runs up to the point at which the cluster had the given number of voters. */
 function summarize (runs: readonly JoinRun[], voters: number): Omit<GrowthRow, 'voters' | 'method' | 'ratio'> {
-  const totalsMs = runs.map(({ joins }) => joins[voters - 2]!.promotedMs)
+  const totalsMs = listTotalsMs(runs, voters)
   const totalMs = median(totalsMs)
   const joins = runs[totalsMs.indexOf(totalMs)]!.joins.slice(0, voters - 1)
   // The bare loop can promote a member before it has started, and add the next. Count such an overlap only once.
@@ -66,8 +71,7 @@ function summarize (runs: readonly JoinRun[], voters: number): Omit<GrowthRow, '
     waitSeconds: toSeconds(totalMs - startMs - promoteMs),
     startSeconds: toSeconds(startMs),
     promoteSeconds: toSeconds(promoteMs),
-    totalSeconds: toSeconds(totalMs),
-    spreadSeconds: toSeconds(Math.max(...totalsMs) - Math.min(...totalsMs)),
+    totalSeconds: toSecondsRange(totalsMs),
     failedRequests: sum(runs.map(run => run.failedRequests))
   }
 }

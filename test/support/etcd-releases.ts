@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { addToCache, fetchDebian, withTempDir } from '../../scripts/fetch-etcd.ts'
 import { cacheRoot } from '../../src/member/etcd/binary.ts'
 
-const VERSIONS_DIR = join(cacheRoot(), 'versions')
+export const VERSIONS_DIR = join(cacheRoot(), 'versions')
 const TOOLS_VERSION = '3.6.17'
 
 /** `go install` rejects etcd's own main package because its go.mod has `replace` directives. */

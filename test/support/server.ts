@@ -19,10 +19,11 @@ import { until } from './until.ts'
 
 const ROOT = join(import.meta.dirname, '..', '..')
 
-/** The program under test: TEST_EXECUTABLE if set, otherwise the bundle that `npm test` builds. */
-const PROGRAM = process.env['TEST_EXECUTABLE'] === undefined
-  ? [process.execPath, join(ROOT, 'dist', 'lockkeeper.js')]
-  : [process.env['TEST_EXECUTABLE']]
+/** Returns the program under test: TEST_EXECUTABLE if set, otherwise the bundle that `npm test` builds. */
+function selectProgram (): string[] {
+  const executable = process.env['TEST_EXECUTABLE']
+  return executable === undefined ? [process.execPath, join(ROOT, 'dist', 'lockkeeper.js')] : [executable]
+}
 
 /**
  * Returns the command line that runs the program. tap injects its module loader into all child processes through
@@ -34,7 +35,7 @@ export function commandLine (args: readonly string[], nodeOptions = ''): string[
   if (process.env['TEST_FROM_SOURCE'] !== undefined) {
     return [process.execPath, `--import=${ROOT}/test/support/loader.mjs`, `${ROOT}/src/cli/main.ts`, ...args]
   }
-  return ['/usr/bin/env', `NODE_OPTIONS=${nodeOptions}`, ...PROGRAM, ...args]
+  return ['/usr/bin/env', `NODE_OPTIONS=${nodeOptions}`, ...selectProgram(), ...args]
 }
 
 /** Only a hung command reaches this timeout. */
