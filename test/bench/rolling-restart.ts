@@ -10,7 +10,7 @@ import type { Teardown } from '../support/etcd.ts'
 import type { RawClient } from '../support/raw-client.ts'
 import { RunNode } from '../support/run-node.ts'
 import { until } from '../support/until.ts'
-import { median, sum, toSeconds, withTeardown } from './benchmark.ts'
+import { sum, toSecondsRange, withTeardown } from './benchmark.ts'
 import type { Benchmark } from './benchmark.ts'
 
 /** The mean, for each member. A fixed interval could fall into step with etcd's ticks. */
@@ -50,7 +50,7 @@ export const rollingRestart: Benchmark = {
   title: 'Restarting each member of three with open watches, while writing through the other two',
   columns: {
     method: 'Method', leaderChanges: 'Leader changes', writes: 'Writes', failed: 'Failed',
-    gapSeconds: 'Longest gap (s)', stopSeconds: 'Median stop (s)'
+    gapSeconds: 'Longest gap per stop (s)', stopSeconds: 'Stop (s)'
   },
   async run ({ runs }) {
     const rows = []
@@ -61,8 +61,8 @@ export const rollingRestart: Benchmark = {
         leaderChanges: sum(restarts.map(({ leaderChanges }) => leaderChanges)),
         writes: sum(restarts.map(({ writes }) => writes)),
         failed: sum(restarts.map(({ failed }) => failed)),
-        gapSeconds: toSeconds(Math.max(...restarts.map(({ gapMs }) => gapMs))),
-        stopSeconds: toSeconds(median(restarts.map(({ stopMs }) => stopMs)))
+        gapSeconds: toSecondsRange(restarts.map(({ gapMs }) => gapMs)),
+        stopSeconds: toSecondsRange(restarts.map(({ stopMs }) => stopMs))
       })
     }
     return rows
