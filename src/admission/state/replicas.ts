@@ -38,6 +38,9 @@ export function registerReplica (deps: AdmissionDeps, local: ReplicaInfo): Regis
     while (!closed.signal.aborted) {
       const created = await createLeasedKey(deps, key, JSON.stringify(local), TTL_MS)
       if (!created.ok || created.value === undefined) {
+        // Only this replica uses the key. Its previous lease never expires while elections keep extending it.
+        const remove = { compare: [], success: [{ op: 'delete', key }] } as const
+        if (created.ok) await deps.store.txn(remove, { timeoutMs: CALL_TIMEOUT_MS })
         await deps.clock.sleep(RETRY_INTERVAL_MS, closed.signal)
         continue
       }
