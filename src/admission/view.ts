@@ -7,7 +7,7 @@ import { createMemberObserver } from './observer.ts'
 import type { MemberObserver, ProbeOptions } from './observer.ts'
 import type { AdmissionDeps, EtcdFailure, MemberList } from './ports.ts'
 import type { ViewSource } from './responses.ts'
-import { lacksQuorum, missingVoters } from './rules/quorum.ts'
+import { explainStaleView, missingVoters } from './rules/quorum.ts'
 import { selectCopy } from './rules/settings.ts'
 import type { SavedSettings } from './rules/settings.ts'
 import { MIN_PROBE_TIMEOUT_MS } from './rules/timing.ts'
@@ -210,7 +210,7 @@ function createViewReader (deps: AdmissionDeps, savedSettings: readonly SavedSet
 function explainFailedRead (view: ClusterView, failure: EtcdFailure): Wait {
   const outage = failureToWait(failure)
   const isSpecific = outage.reason === 'Alarm' || outage.reason === 'EtcdBusy'
-  return isSpecific ? outage : failureToWait({ ...failure, kind: lacksQuorum(view) ? 'no-quorum' : 'timed-out' })
+  return isSpecific ? outage : explainStaleView(view, `: ${failure.message}`)
 }
 
 /**

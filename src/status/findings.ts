@@ -127,7 +127,8 @@ function diagnoseQuorum (view: ClusterView): Finding[] {
 
 /** Reports the members that responded only because a command waits longer than a server does. */
 function diagnoseLateResponses ({ members }: ClusterView): Finding[] {
-  return members.filter(({ health, ready }) => health === 'slow' && ready).map(member => warningFinding(
+  const late = members.filter(({ health, ready, responseMs }) => health === 'slow' && ready && responseMs !== undefined)
+  return late.map(member => warningFinding(
     'MemberSlow',
     `${formatMember(member)} is running, but took ${formatSeconds(member.responseMs ?? 0)} to respond.`,
     `${SLOW_HINT} Joins may wait until then.`
@@ -152,7 +153,7 @@ function diagnoseMissingVoter (
       'It is overloaded or frozen.'
     return errorFinding('MemberSlow', message + cleanupSuffix, SLOW_HINT + impact)
   }
-  if (voter.alive && voter.peerUnreachableForMs > 0) {
+  if (voter.alive && (voter.status !== undefined || voter.peerUnreachableForMs > 0)) {
     return errorFinding(
       'PeerUrlUnreachable',
       `${label} responds to clients, but its peer URL ${voter.peerUrls.join(', ')} is unreachable.`,
@@ -194,19 +195,28 @@ function describeAbsence (
   { probeTimeoutMs }: ClusterView, voter: ObservedMember
 ): Pick<Finding, 'code' | 'message'> & { readonly fix: string } {
   const label = formatMember(voter)
+  const peerUrls = voter.peerUrls.join(', ')
   const fix = 'Start the member.'
+  if (isStarted(voter) && voter.peer === 'uninitialized') {
+    const message = `${label} is down: the etcd at ${peerUrls} does not have its data.`
+    return { code: 'MemberDown', message, fix: 'Check its log.' }
+  }
   if (voter.health === 'down') {
-    const evidence = voter.peer === 'uninitialized' ? 'has lost its data' : 'refuses connections'
-    return { code: 'MemberDown', message: `${label} is down: ${voter.peerUrls.join(', ')} ${evidence}.`, fix }
+    const message = `${label} is down: ${peerUrls} refuses connections.`
+    return { code: 'MemberDown', message, fix: `${fix} If it is running, look for a firewall that rejects this host.` }
   }
   if (!isStarted(voter)) {
     return { code: 'MemberDown', message: `${label} counts toward quorum but is not running.`, fix }
+  }
+  if (voter.isUnverified === true) {
+    const message = `${label} cannot be verified, although something responds at ${peerUrls}.`
+    return { code: 'MemberUnreachable', message, fix: 'Check its certificate, and which host has that address.' }
   }
   return {
     code: 'MemberUnreachable',
     message: `${label} is not responding within ${formatSeconds(probeTimeoutMs)}. It may be down, or only be cut off ` +
       'from this host.',
-    fix: `Check its host, and the network to ${voter.peerUrls.join(', ')}.`
+    fix: `Check its host, and the network to ${peerUrls}.`
   }
 }
 

@@ -69,7 +69,7 @@ export function formatFailureTolerance (status: MembershipStatus): string {
   const voterCount = `${count} voter${count === 1 ? '' : 's'}`
   const required = `${status.quorum} of ${voterCount} required`
   switch (status.quorumState) {
-    case 'lost': return `No quorum: ${required}, etcd cannot accept writes`
+    case 'lost': return `No quorum: ${required}, etcd cannot accept writes from here`
     case 'isolated': return `No quorum within reach of this host: ${required}; the unreachable ones may be serving`
     case 'unknown': return `${voterCount}, quorum unknown: etcd timed out, and may still be serving`
     case 'confirmed': return status.failureTolerance < 0

@@ -241,6 +241,7 @@ function toObservedMember (
 
 function classifyHealth (member: Member, probe: Probe, isReachable: boolean, slowAfterMs: number): Health {
   if (!isStarted(member)) return 'unstarted'
+  if (probe.peerFailure === 'stalled') return 'slow'
   if (!isReachable) return classifyFailure(probe)
   if ((probe.responseMs ?? 0) > slowAfterMs) return 'slow'
   return probe.status?.leader === undefined ? 'reachable' : 'healthy'
@@ -248,7 +249,6 @@ function classifyHealth (member: Member, probe: Probe, isReachable: boolean, slo
 
 /** Silence is not evidence (I13), so a member is down only if its host has shown that. */
 function classifyFailure ({ status, peer, peerFailure }: Probe): Health {
-  if (peerFailure === 'stalled') return 'slow'
   // A firewall can refuse connections too.
   if (status !== undefined) return 'unreachable'
   const isAnotherEtcd = peer === 'foreign' || peer === 'uninitialized'

@@ -64,11 +64,14 @@ export function lacksQuorum (view: ClusterView): boolean {
   return state === 'lost' || state === 'isolated'
 }
 
-/** Explains why a view is stale, and names the voters that are not ready. */
-export function explainStaleView (view: ClusterView): Wait {
-  return lacksQuorum(view)
-    ? mustWait('NoQuorum', `etcd has no quorum${missingVotersSuffix(view)}`)
-    : mustWait('QuorumUnknown', `etcd did not confirm its quorum in time${missingVotersSuffix(view)}`)
+/**
+ * Explains why a view is stale.
+ * @param suffix follows the summary. By default, it names the voters that are not ready.
+ */
+export function explainStaleView (view: ClusterView, suffix = missingVotersSuffix(view)): Wait {
+  if (!lacksQuorum(view)) return mustWait('QuorumUnknown', `etcd did not confirm its quorum in time${suffix}`)
+  const scope = assessQuorum(view) === 'isolated' ? ' within reach of this host' : ''
+  return mustWait('NoQuorum', `etcd has no quorum${scope}${suffix}`)
 }
 
 /** Lists the voters that are not ready, for the end of a message. Empty if there are none. */

@@ -43,7 +43,7 @@ t.test('a cluster that takes 5 s per read times out for a server, but has quorum
   const views = startViewCache(cluster)
   t.teardown(views.close)
   await cluster.clock.advance(2_500)
-  t.has(views.outage(), { reason: 'QuorumUnknown', detail: 'etcd timed out: no response' })
+  t.has(views.outage(), { reason: 'QuorumUnknown', detail: 'etcd did not confirm its quorum in time: no response' })
   const confirmed = readConfirmedView(views)
   await cluster.clock.advance(10_000)
   t.has(await confirmed, { stale: false })

@@ -16,6 +16,8 @@ t.test('a slow cluster is not reported as lost, and none of its members is to be
     'a late response': [view([m1, m2, { ...m3, health: 'slow', responseMs: 1_500 }]), ['MemberSlow']],
     'a missed probe': [view([m1, m2, stalled(m3)]), ['MemberSlow']],
     'a stalled peer port': [view([m1, m2, { ...stalled(m3), alive: true, peerUnreachableForMs: 9 }]), ['MemberSlow']],
+    'a response on the client port only':
+      [view([m1, m2, { ...following(m3, m1), ready: false, peer: 'unreachable' }]), ['PeerUrlUnreachable']],
     'a slow read': [view([m1, m2, m3], STALE), ['QuorumUnknown']],
     'a slow read and missed probes':
       [view([m1, stalled(m2), stalled(m3)], STALE), ['QuorumUnknown', 'MemberSlow', 'MemberSlow']],
@@ -31,6 +33,8 @@ t.test('an outage is reported with no more certainty than the evidence gives', a
   const leaderless = following(m1, undefined)
   const cases: Record<string, readonly [ClusterView, readonly FindingCode[], RegExp]> = {
     'one voter is unreachable': [view([m1, m2, unreachable(m3)]), ['MemberUnreachable'], /may be down, or only/],
+    'one has been wiped':
+      [view([m1, m2, { ...m3, ready: false, peer: 'uninitialized' }]), ['MemberDown'], /does not have its data/],
     'two are down':
       [view([m1, dead(m2), dead(m3)], STALE), ['MemberDown', 'MemberDown'], /No quorum: .*Quorum is lost/s],
     'two are unreachable': [
