@@ -9,7 +9,8 @@ export const FINDING_CODES = [
   'SettingDrift', 'SettingOverridden', 'AdmissionPaused', 'AdmissionBlocked', 'LearnerSlow', 'LearnerStuck',
   'JoinerUnreachable', 'JoinerEvicted', 'JoinApiUnreachable', 'IssuerUnusable', 'CaMismatch', 'ControllerUnprotected',
   'ControllerUnverified', 'SettingsFailed', 'ConfigIgnored', 'AddressUnconfirmed', 'HostUnrecognized',
-  'QuorumUnknown', 'MemberSlow', 'MemberUnreachable', 'DiskSlow', 'NetworkSlow', 'RequestsSlow', 'LeaderUnstable'
+  'QuorumUnknown', 'MemberSlow', 'MemberUnreachable', 'CpuStarved', 'DiskSlow', 'NetworkSlow',
+  'RequestsSlow', 'LeaderUnstable'
 ] as const
 
 export type FindingCode = typeof FINDING_CODES[number]

@@ -1,10 +1,11 @@
-/** Measures the members' disks and distances now, for src/status/slowdowns.ts. */
+/** Measures the members' disks, CPU waits and distances now, for src/status/slowdowns.ts. */
 import { primaryPeerUrl } from '../admission/rules/types.ts'
 import type { ClusterView, MemberId, ObservedMember } from '../admission/rules/types.ts'
 import type { EtcdConnection } from '../etcd/connect.ts'
 import type { EtcdHttpClient } from '../etcd/probe/http-client.ts'
+import { systemClock } from '../lib/clock.ts'
+import { dial } from '../lib/dial.ts'
 import { pollUntil } from '../lib/poll.ts'
-import { MIN_RESPONSES } from '../status/slowdowns.ts'
 import type { Measurement, Sample } from '../status/slowdowns.ts'
 
 const REQUEST_TIMEOUT_MS = 5_000
@@ -13,6 +14,12 @@ const PROPOSAL_COUNT = 10
 /** After this time, no further proposal is made, and no further sample is taken. */
 const STAGE_TIMEOUT_MS = 3_000
 const SAMPLE_INTERVAL_MS = 200
+const PING_COUNT = 5
+const PING_TIMEOUT_MS = 2_000
+/** Without a pause, all pings could fall between two of a throttled process's stalls. */
+const PING_INTERVAL_MS = 75
+/** etcd logs a warning for each bare TCP connection, so none is made after a faster ping. */
+const SLOW_PING_MS = 50
 
 /** Samples the running members before and after a few proposals. Takes seconds only if the cluster is slow. */
 export async function samplePerformance (
@@ -31,7 +38,10 @@ export async function samplePerformance (
     ({ counters: (await connection.memberClients.metrics(member, REQUEST_TIMEOUT_MS))?.counters })
 
   await sample(readCounters)
-  for (let count = 0; count < MIN_RESPONSES; count++) await sample(async member => timeRequest(peerHttp, member))
+  for (let count = 0; count < PING_COUNT; count++) {
+    await systemClock.sleep(PING_INTERVAL_MS)
+    await sample(async member => ping(peerHttp, member))
+  }
   const hasProposed = await propose(connection)
   // A proposal is committed without the slowest members, whose fsync may still be in progress.
   await pollUntil(async () => {
@@ -41,11 +51,16 @@ export async function samplePerformance (
   return samples
 }
 
-async function timeRequest (peerHttp: EtcdHttpClient, member: ObservedMember): Promise<Measurement> {
+/** Times the request with which etcd's members probe each other. If that is slow, times the network alone too. */
+async function ping (peerHttp: EtcdHttpClient, member: ObservedMember): Promise<Measurement> {
+  if (member.peer === 'unreachable') return {}
+  const peerUrl = primaryPeerUrl(member)
   const sentAtMs = performance.now()
-  const response = await peerHttp.get(primaryPeerUrl(member), '/version', REQUEST_TIMEOUT_MS)
-  // A rejected handshake takes several round trips.
-  return typeof response === 'object' ? { responseMs: performance.now() - sentAtMs } : {}
+  const response = await peerHttp.get(peerUrl, '/raft/probing', PING_TIMEOUT_MS)
+  const pingMs = performance.now() - sentAtMs
+  if (pingMs < SLOW_PING_MS) return response === undefined ? {} : { pingMs, roundTripMs: pingMs }
+  const { port, elapsedMs } = await dial(peerUrl, PING_TIMEOUT_MS)
+  return port === 'open' ? { pingMs, roundTripMs: elapsedMs } : {}
 }
 
 /**

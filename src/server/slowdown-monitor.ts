@@ -18,7 +18,7 @@ export function monitorSlowdowns (
   views.onRefresh(() => {
     const view = views.latest()
     if (view === undefined || view.readAtMs - (samples.at(-1)?.atMs ?? -Infinity) < MIN_SAMPLE_INTERVAL_MS) return
-    const members = new Map(view.members.map(({ id, counters, responseMs }) => [id, { counters, responseMs }]))
+    const members = new Map(view.members.map(({ id, counters, roundTripMs }) => [id, { counters, roundTripMs }]))
     samples = [...samples.filter(({ atMs }) => view.readAtMs - atMs <= HISTORY_MS), { atMs: view.readAtMs, members }]
     const slowdowns = detectSlowdowns(samples, view.electionTimeoutMs).slice(0, MAX_SLOWDOWNS)
 

@@ -5,7 +5,7 @@ import type { FindingCode } from '../api/finding-codes.ts'
 import { ROUND_TRIPS_PER_ELECTION } from './slowdowns.ts'
 
 const DISK_REMEDIATION = 'Move etcd\'s data to a dedicated SSD, raise the volume\'s IOPS limit, or stop what else ' +
-  'writes to that disk. A host that is short of CPU shows the same symptom.'
+  'writes to that disk.'
 
 export interface SlowdownDescription {
   readonly code: FindingCode
@@ -22,6 +22,12 @@ export function describeSlowdown (view: ClusterView, slowdown: Slowdown): Slowdo
   const name = findName(view, memberId)
   const period = `in the last ${Math.max(1, Math.round(windowMs / 1_000))} s`
   switch (cause) {
+    case 'cpu': return {
+      code: 'CpuStarved',
+      measurement: `${name} took ${value} ms to respond to a ping ${period}, which the network does not explain`,
+      guidance: 'etcd must send a heartbeat every 100 ms by default.',
+      remediation: 'That host, or this one, is short of CPU or memory. Check for a CPU limit, swapping and other load.'
+    }
     case 'wal-fsync': return {
       code: 'DiskSlow',
       measurement: `the disk of ${name} took ${value} ms per fsync ${period}`,

@@ -15,6 +15,10 @@ export const HISTORY_MS = 5 * 60_000
 const MAX_WAL_FSYNC_MS = 50
 /** etcd's guidance is a p99 of 25 ms. A commit syncs twice. */
 const MAX_COMMIT_MS = 100
+/** Twice the default heartbeat interval. */
+const MAX_CPU_WAIT_MS = 200
+/** A ping on a new connection takes this many round trips, with TLS 1.2. */
+const MAX_ROUND_TRIPS_PER_PING = 4
 /** A few large list requests are normal in a Kubernetes cluster. */
 const MAX_SLOW_APPLIES = 9
 /** etcd's own alert fires at four. */
@@ -22,9 +26,12 @@ const MAX_LEADER_CHANGES = 3
 /** etcd's guidance is an election timeout of at least this many round trips. */
 export const ROUND_TRIPS_PER_ELECTION = 10
 /** The fastest of this many responses has probably neither opened a connection nor waited for a CPU. */
-export const MIN_RESPONSES = 3
+const MIN_RESPONSES = 3
 
-export type Measurement = Pick<Probe, 'counters' | 'responseMs'>
+export interface Measurement extends Pick<Probe, 'counters' | 'roundTripMs'> {
+  /** How long etcd took to respond to a request that needs neither its disk nor its peers. */
+  readonly pingMs?: number | undefined
+}
 
 export interface Sample {
   /** On a monotonic clock. */
@@ -46,12 +53,27 @@ export function detectSlowdowns (samples: readonly Sample[], electionTimeoutMs: 
   const last = samples.at(-1)
   if (last === undefined) return []
   const within = (ageMs: number): Sample[] => samples.filter(({ atMs }) => last.atMs - atMs <= ageMs)
+  const recent = within(RECENT_MS)
   const ids = [...last.members.keys()]
   return [
-    ...ids.flatMap(id => detectLocalCause(id, measureGrowth(within(RECENT_MS), id)) ?? []),
-    ...detectDistance(ids, within(RECENT_MS), electionTimeoutMs),
+    ...ids.flatMap(id => detectCpuWait(id, recent) ?? detectLocalCause(id, measureGrowth(recent, id)) ?? []),
+    ...detectDistance(ids, recent, electionTimeoutMs),
     ...detectElections(ids, within(HISTORY_MS))
   ]
+}
+
+/** Detects a process that keeps being paused. It overrules the member's own figures, which include those pauses. */
+function detectCpuWait (memberId: MemberId, samples: readonly Sample[]): Slowdown | undefined {
+  const pingsMs = listSorted(samples, memberId, 'pingMs')
+  if (pingsMs.length < MIN_RESPONSES) return undefined
+  const medianMs = pingsMs[Math.floor(pingsMs.length / 2)] ?? 0
+  const [roundTripMs = medianMs] = listSorted(samples, memberId, 'roundTripMs')
+  if (medianMs - MAX_ROUND_TRIPS_PER_PING * roundTripMs <= MAX_CPU_WAIT_MS) return undefined
+  return { cause: 'cpu', memberId, value: Math.round(medianMs), windowMs: spanMs(samples) }
+}
+
+function listSorted (samples: readonly Sample[], id: MemberId, field: 'pingMs' | 'roundTripMs'): number[] {
+  return samples.flatMap(({ members }) => members.get(id)?.[field] ?? []).sort((a, b) => a - b)
 }
 
 /** Returns only the most basic cause, because a slow disk makes commits and requests slow too. */
@@ -66,14 +88,14 @@ function detectLocalCause (memberId: MemberId, growth: Growth): Slowdown | undef
 }
 
 /**
- * Compares each member's response time with the nearest member's. The difference is a lower bound of the round trip
+ * Compares the round trip to each member with that to the nearest. The difference is a lower bound of the round trip
  * between the two, wherever this process runs.
  *
  * etcd's own figure is not used. It is a moving average of one probe per 30 s, and so lags by several minutes.
  */
 function detectDistance (ids: readonly MemberId[], samples: readonly Sample[], electionTimeoutMs: number): Slowdown[] {
   const distances = ids.flatMap(id => {
-    const timesMs = samples.flatMap(({ members }) => members.get(id)?.responseMs ?? [])
+    const timesMs = listSorted(samples, id, 'roundTripMs')
     return timesMs.length < MIN_RESPONSES ? [] : { id, fastestMs: Math.min(...timesMs) }
   })
   const [nearest] = distances.toSorted((a, b) => a.fastestMs - b.fastestMs)
@@ -136,10 +158,8 @@ export function listPublishedSlowdowns (view: ClusterView): Slowdown[] {
  * overrules them on the disks and distances that it covered. The counts need the servers' longer history.
  */
 export function combineSlowdowns (samples: readonly Sample[], view: ClusterView): Slowdown[] {
-  const hasResponded = (id: MemberId): boolean =>
-    samples.some(({ members }) => members.get(id)?.responseMs !== undefined)
   function isOverruled ({ cause, memberId }: Slowdown): boolean {
-    if (cause === 'round-trip') return hasResponded(memberId)
+    if (cause === 'round-trip') return listSorted(samples, memberId, 'roundTripMs').length > 0
     return (cause === 'wal-fsync' || cause === 'commit') && measureGrowth(samples, memberId).walFsyncs > 0
   }
   const published = listPublishedSlowdowns(view).filter(slowdown => !isOverruled(slowdown))

@@ -58,9 +58,19 @@ t.test('names a slow disk in an idle cluster, and forgets it once it has recover
     return (await listMessages('DiskSlow', (await readMachineStatus(second)).admission.findings))[0]
   })
   t.match(published, third.name)
+  t.same(await listMessages('NetworkSlow'), [])
 
   await third.mustRun('systemctl stop slow')
   t.same(await listMessages('DiskSlow'), [])
+})
+
+t.test('names a member that keeps being paused, and blames neither its disk nor the network', async t => {
+  const throttle = `pid=${ETCD_PID}; trap "kill -CONT $pid; exit" TERM; ` +
+    'while kill -STOP $pid; do sleep 0.6; kill -CONT $pid; sleep 0.03; done'
+  await second.mustRun(`echo '${throttle}' > /root/throttle; systemd-run --collect --unit=throttle sh /root/throttle`)
+  const findings = (await readFindings(first)).filter(({ message }) => message.includes(second.name))
+  await second.mustRun('systemctl stop throttle')
+  t.same(findings.map(({ code }) => code).filter(code => code !== 'MemberSlow'), ['CpuStarved'])
 })
 
 t.test('a frozen member is slow, and a frozen majority leaves the quorum unknown', async t => {

@@ -226,6 +226,7 @@ function toObservedMember (
     tlsError, certificate,
     isUnverified: observation.probe.isUnverified,
     responseMs: observation.probe.responseMs,
+    roundTripMs: observation.probe.roundTripMs,
     counters: observation.probe.counters,
     normalizedPeerUrls: peerUrls.map(normalizePeerUrl),
     health: classifyHealth(member, observation.probe, alive && peerUnreachableForMs === 0, slowAfterMs),

@@ -97,6 +97,8 @@ export interface Probe {
   readonly peerFailure?: PeerPortFailure | undefined
   /** How long the peer port took to respond, including the time to connect. */
   readonly responseMs?: number | undefined
+  /** Like `responseMs`, for a request that does not wait for the disk. It may be set although the probe failed. */
+  readonly roundTripMs?: number | undefined
   /** Set if any host could have sent `peer`. That is enough to keep the member, but not to rely on its vote. */
   readonly isUnverified?: boolean | undefined
   /** The peers that the member reports as disconnected, or undefined if unknown. */
@@ -269,7 +271,7 @@ export function isEvictionRequested (record: JoinRecord | undefined): boolean {
   return record?.dataLost === true || record?.removalRequested === true
 }
 
-export const SLOWDOWN_CAUSES = ['wal-fsync', 'commit', 'round-trip', 'slow-applies', 'leader-changes'] as const
+export const SLOWDOWN_CAUSES = ['cpu', 'wal-fsync', 'commit', 'round-trip', 'slow-applies', 'leader-changes'] as const
 
 /** A recent measurement that is far from etcd's guidance. See src/status/slowdowns.ts. */
 export interface Slowdown {

@@ -12,13 +12,14 @@ type Parser<T> = (text: string) => T | undefined
 
 /** Enough for every cause on each of a dozen members. */
 export const MAX_SLOWDOWNS = 64
+const FIGURE = { type: 'integer', minimum: 0, maximum: 1e9 } as const
 const SLOWDOWNS = {
   type: 'array',
   maxItems: MAX_SLOWDOWNS,
   items: {
     ...FLAT_OBJECT,
     // A newer server may know other causes, which are then ignored.
-    properties: { cause: STRING, memberId: UINT64, peerId: UINT64, value: NUMBER, windowMs: NUMBER },
+    properties: { cause: STRING, memberId: UINT64, peerId: UINT64, value: FIGURE, windowMs: FIGURE },
     required: ['cause', 'memberId', 'value', 'windowMs']
   }
 } as const

@@ -11,7 +11,7 @@ import type { StatusReply } from './status.ts'
 /** Lets a port that works connect and respond. */
 const GRACE_MS = 30
 
-export interface ClientPortResponse extends Pick<Probe, 'disconnectedPeers' | 'counters'> {
+export interface ClientPortResponse extends Pick<Probe, 'disconnectedPeers'> {
   readonly status: StatusReply | undefined
 }
 
@@ -40,10 +40,10 @@ export function createClientPortQuery (clients: MemberClients): (member: Member,
       return NO_RESPONSE
     }
     responsive.add(member.id)
-    const metrics = await clients.cachedMetrics(member, Math.max(0, deadlineMs - performance.now()))
     // A learner's connections do not affect quorum.
-    const disconnectedPeers = member.isLearner ? undefined : metrics?.disconnectedPeers
-    return { status: reply.value, disconnectedPeers, counters: metrics?.counters }
+    if (member.isLearner) return { status: reply.value }
+    const metrics = await clients.cachedMetrics(member, Math.max(0, deadlineMs - performance.now()))
+    return { status: reply.value, disconnectedPeers: metrics?.disconnectedPeers }
   }
 
   return (member, timeoutMs) => {

@@ -34,7 +34,7 @@ export interface MemberClients extends MemberEndpoints {
   status: (member: Member, options: CallOptions) => Promise<EtcdResult<StatusReply>>
   /** Reads the member's metrics. Requires an earlier successful `status` call. */
   metrics: (member: Member, timeoutMs: number) => Promise<EtcdMetrics | undefined>
-  /** Like `metrics`, but they may be several seconds old. */
+  /** Like `metrics`, but they may be several seconds old. A learner needs no earlier call. */
   cachedMetrics: (member: Member, timeoutMs: number) => Promise<EtcdMetrics | undefined>
   /** Reads the leader's traffic counters, bypassing any cache. Requires an earlier successful `status` call. */
   leaderTraffic: (leader: Member, timeoutMs: number) => Promise<LeaderTraffic | undefined>
@@ -89,7 +89,11 @@ export function createMemberClients (clusterClient: ClusterClient, initialCreden
     metrics,
     async cachedMetrics (member, timeoutMs) {
       const url = verifiedEndpoint(member)?.url
-      return url === undefined ? undefined : (member.isLearner ? learnerMetrics : voterMetrics)(url, timeoutMs)
+      if (!member.isLearner) return url === undefined ? undefined : voterMetrics(url, timeoutMs)
+      // A slow learner may never have returned its Status in time, but its metrics identify it too.
+      const learnerUrl = url ?? listClientUrls(member)[0]
+      const cached = learnerUrl === undefined ? undefined : await learnerMetrics(learnerUrl, timeoutMs)
+      return cached?.memberId === member.id ? cached : undefined
     },
     leaderTraffic: async (leader, timeoutMs) => toLeaderTraffic(leader.id, await metrics(leader, timeoutMs)),
     settings: createSettingsReader(httpClient, () => clusterClient.preferred().url),

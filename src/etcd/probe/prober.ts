@@ -19,13 +19,13 @@ import type { PeerPortTiming } from './peer-timing.ts'
 import type { StatusReply } from './status.ts'
 
 /** What a member returned on its client and peer ports. */
-interface MemberResponses extends ClientPortResponse, PeerPortTiming {
+interface MemberResponses extends ClientPortResponse, PeerPortTiming, Pick<Probe, 'counters'> {
   readonly member: Member
   readonly peerPorts: readonly PeerResponses[]
 }
 
 /** /version shows whether the member has data, and /members shows which cluster it belongs to. */
-type PeerResponses = readonly [version: EtcdHttpResult, members: EtcdHttpResult]
+type PeerResponses = readonly [version: EtcdHttpResult, members: EtcdHttpResult, roundTripMs: number | undefined]
 
 /** The result of probing one peer URL. */
 type PeerProbe = Pick<Probe, 'peer' | 'version' | 'tlsError' | 'certificate' | 'isUnverified'>
@@ -55,7 +55,9 @@ export function createProber (clients: MemberClients, peerClient: EtcdHttpClient
     canVerify ||= !member.isLearner && peerPorts.some(([version]) => typeof version === 'object' && version.isVerified)
     const hasPeerEvidence = peerPorts.some(([version]) => trustedPayload(version, canVerify) !== undefined)
     const clientResponse = await (hasPeerEvidence && !mustWait ? clientPort.prompt() : clientPort.response)
-    return { member, peerPorts, ...timing, ...clientResponse }
+    // The counters matter most for a member that is too slow to return its Status.
+    const { counters } = await clients.cachedMetrics(member, 0) ?? {}
+    return { member, peerPorts, counters, ...timing, ...clientResponse }
   }
 
   return {
@@ -81,8 +83,14 @@ async function queryPeerPort (
   client: EtcdHttpClient, member: Member, peerUrl: string, timeoutMs: number, mode: ProbeMode
 ): Promise<PeerResponses> {
   const options = { isStrict: mode === 'strict' }
-  const query = async (url: string): Promise<PeerResponses> =>
-    Promise.all([client.get(url, '/version', timeoutMs, options), client.get(url, '/members', timeoutMs, options)])
+  async function query (url: string): Promise<PeerResponses> {
+    const sentAtMs = performance.now()
+    const version = client.get(url, '/version', timeoutMs, options)
+    // In etcd 3.6, /version waits for a commit to the database, and /members does not.
+    const members = await client.get(url, '/members', timeoutMs, options)
+    const roundTripMs = typeof members === 'object' ? performance.now() - sentAtMs : undefined
+    return [await version, members, roundTripMs]
+  }
   const local = await isBehindNat(member, peerUrl) ? await query(replaceHost(peerUrl, '127.0.0.1')) : undefined
   // The endpoint on loopback may also be a tunnel to another host.
   return local !== undefined && trustedPayload(local[0]) !== undefined ? local : query(peerUrl)
@@ -115,6 +123,7 @@ function toProbe (responses: MemberResponses, clusterId: string, canVerify: bool
     ...best,
     peerFailure,
     responseMs,
+    roundTripMs: peerPorts[0]?.[2],
     status: status && toStatus(status),
     disconnectedPeers,
     counters,

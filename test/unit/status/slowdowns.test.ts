@@ -14,22 +14,22 @@ const REPLICA = { id: 'r', address: 'https://r', version: '1', caFingerprint: 'f
 const BASE: PerformanceCounters =
   { walFsyncs: 1_000, walFsyncSeconds: 300, commits: 100, commitSeconds: 60, slowApplies: 500, leaderChanges: 50 }
 
-type Change = Partial<PerformanceCounters> & { readonly responseMs?: number }
+type Change = Partial<PerformanceCounters> & { readonly roundTripMs?: number, readonly pingMs?: number }
 
 /** Builds a sample, in which the counters of the named members exceed {@link BASE} by the given amounts. */
 function sample (atSeconds: number, changes: Readonly<Record<string, Change>> = {}): Sample {
   const measurements = ['a', 'b', 'c'].map(name => {
-    const { responseMs = 1, ...added } = changes[name] ?? {}
+    const { roundTripMs = 1, pingMs, ...added } = changes[name] ?? {}
     const counters = { ...BASE }
     for (const key of Object.keys(added) as Array<keyof PerformanceCounters>) counters[key] += added[key] ?? 0
-    return [fakeMemberId(name), { counters, responseMs }] as const
+    return [fakeMemberId(name), { counters, roundTripMs, pingMs }] as const
   })
   return { atMs: atSeconds * 1_000, members: new Map(measurements) }
 }
 
 const SLOW_DISK = { walFsyncs: 10, walFsyncSeconds: 4 }
 const FAST_DISK = { walFsyncs: 10, walFsyncSeconds: 0.01 }
-const far = (responseMs: number): Sample[] => [0, 1, 2].map(second => sample(second, { c: { responseMs } }))
+const far = (roundTripMs: number): Sample[] => [0, 1, 2].map(second => sample(second, { c: { roundTripMs } }))
 
 t.test('detects the recent causes of a slow cluster, and nothing else', async t => {
   const after = (changes: Record<string, Change>): Sample[] => [sample(0), sample(10, changes)]
@@ -53,12 +53,19 @@ t.test('detects the recent causes of a slow cluster, and nothing else', async t 
     'a few elections': [after({ a: { leaderChanges: 3 }, b: { leaderChanges: 3 } }), []],
     'elections that a restart explains': [after({ a: { leaderChanges: 4 }, b: { walFsyncs: -999 } }), []],
     'old elections': [[...after({ a: { leaderChanges: 9 } }), sample(301, { a: { leaderChanges: 9 } })], []],
+    'a starved member, whose disk only seems slow': [
+      [900, 1, 800].map((pingMs, at) => sample(at, { b: { pingMs, ...at > 0 ? SLOW_DISK : {} } })),
+      [{ cause: 'cpu', memberId: b, value: 800 }]
+    ],
+    'one slow ping': [[900, 1, 1].map((pingMs, at) => sample(at, { b: { pingMs } })), []],
+    'pings that the distance explains':
+      [[0, 1, 2].map(at => sample(at, { b: { pingMs: 600, roundTripMs: 200 } })), [{ cause: 'round-trip' }]],
     'a distant member': [far(201), [{ cause: 'round-trip', memberId: c, peerId: a, value: 200 }]],
     'a member within a tenth of the election timeout': [far(101), []],
     'one fast response among slow ones': [[...far(900), sample(3)], []],
     'too few responses': [far(900).slice(1), []],
     'a distant observer':
-      [[0, 1, 2].map(at => sample(at, { a: { responseMs: 300 }, b: { responseMs: 310 }, c: { responseMs: 320 } })), []]
+      [[0, 1, 2].map(at => sample(at, { a: { roundTripMs: 300 }, b: { roundTripMs: 310 }, c: { roundTripMs: 320 } })), []]
   }
   for (const [name, [samples, expected]] of Object.entries(cases)) {
     const slowdowns = detectSlowdowns(samples, 1_000)
@@ -93,7 +100,7 @@ t.test('ignores what is published about former members, for unknown causes, or b
 t.test('a registration is rejected if its slowdowns are malformed or too many', async t => {
   const parse = (slowdowns: unknown): unknown => parseReplica(JSON.stringify({ ...REPLICA, slowdowns }))
   t.has(parse([slowDisk]), { slowdowns: [slowDisk] })
-  for (const slowdowns of [[{ ...slowDisk, value: '\u001b' }], [{ ...slowDisk, x: {} }], Array(65).fill(slowDisk)]) {
+  for (const slowdowns of [[{ ...slowDisk, value: -1e300 }], [{ ...slowDisk, x: {} }], Array(65).fill(slowDisk)]) {
     t.equal(parse(slowdowns), undefined)
   }
 })

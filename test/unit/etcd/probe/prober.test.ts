@@ -9,6 +9,7 @@ import { fetchMetrics } from '../../../../src/etcd/probe/metrics.ts'
 import { createProber } from '../../../../src/etcd/probe/prober.ts'
 
 const status: MemberClients['status'] = async () => ({ ok: false, failure: { kind: 'never-sent', message: '' } })
+const cachedMetrics: MemberClients['cachedMetrics'] = async () => undefined
 
 /** Responds as the host name describes. */
 async function respond (url: string, path: string): Promise<EtcdHttpResult> {
@@ -33,7 +34,7 @@ async function probe (...names: string[]): Promise<Array<ObservedMember & { hasL
     clientUrls: [],
     isLearner: name.includes('learner')
   }))
-  const prober = createProber({ status } as MemberClients, httpClient)
+  const prober = createProber({ status, cachedMetrics } as MemberClients, httpClient)
   const observations = observe(new Map(), members, await prober.probe({ members, clusterId: '1' }, 1_000), 0)
   return Promise.all(toObservedMembers(members, observations, 0).map(async member => {
     return { ...member, hasLease: await prober.hasLease(member, '1', 1_000) }
