@@ -18,13 +18,21 @@ import type { AdmittedMember } from '../member/state/member-file.ts'
 import { errorFinding, unavailableFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
 import type { DoctorContext } from './context.ts'
+import { diagnoseSilentEtcd, probePeerUrls } from './silent-etcd.ts'
 
 /** Explains why etcd is unavailable. A member that was fenced or removed is down on purpose. */
 export async function diagnoseOutage (cluster: DoctorContext, platform: Platform | undefined): Promise<Finding> {
   const local = await readLocalState(cluster)
-  const isDownOnPurpose = local !== undefined && (local.notice !== undefined || local.member.phase === 'left')
-  if (platform === undefined || !isDownOnPurpose) return unavailableFinding(describeOutage(cluster.views))
-  const { member, notice } = local
+  const outage = describeOutage(cluster.views)
+  if (platform === undefined || local === undefined) return unavailableFinding(outage)
+  const { dataDir, member, notice } = local
+  const isDownOnPurpose = notice !== undefined || member.phase === 'left'
+  if (!isDownOnPurpose) {
+    if (outage.reason !== 'EtcdUnreachable') return unavailableFinding(outage)
+    const { peerUrls } = await readKnownPeers(dataDir, member)
+    const [own, ...peers] = await probePeerUrls([member.peerUrl, ...peerUrls], cluster.peerCredentials)
+    return diagnoseSilentEtcd(outage, own?.state ?? 'unreachable', peers)
+  }
   if (notice === undefined) {
     return errorFinding('MemberRemoved', `${member.node} left its cluster or was removed from it.`,
       `${rejoinHint(member.memberId, platform.remedies)}.`)

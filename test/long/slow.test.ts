@@ -79,6 +79,7 @@ t.test('a frozen member is slow, and a frozen majority leaves the quorum unknown
   const oneFrozen = await readAnyStatus()
   t.equal(healthOf(oneFrozen, third), 'slow')
   t.notMatch(JSON.stringify(oneFrozen.admission.findings), CLAIMS_A_LOSS)
+  t.match((await third.run('lockkeeper status')).output, /This member is slow, \S+ is running, \S+ is running/)
 
   await second.mustRun(`kill -STOP ${ETCD_PID}`)
   const { code, output } = await first.run('lockkeeper status')

@@ -1,0 +1,22 @@
+import t from 'tap'
+import { mustWait } from '../../../src/admission/rules/types.ts'
+import { diagnoseSilentEtcd } from '../../../src/doctor/silent-etcd.ts'
+import type { PeerState } from '../../../src/doctor/silent-etcd.ts'
+
+t.test('a frozen member is told from one that waits for its peers', async t => {
+  type State = PeerState['state']
+  const cases: ReadonlyArray<readonly [local: State, peers: readonly State[], remediation: RegExp]> = [
+    ['slow', ['running', 'running'], /frozen.*may be serving/],
+    ['slow', ['down', 'down'], /frozen.*disk\.$/],
+    ['down', ['running', 'down'], /^Check that etcd is running.*may be serving/],
+    ['running', ['down', 'unreachable'], /has no quorum/],
+    ['running', ['down'], /has no quorum/],
+    ['running', ['down', 'slow'], /^Check that etcd is running/],
+    ['running', [], /^Check that etcd is running/]
+  ]
+  for (const [local, states, remediation] of cases) {
+    const peers = states.map(state => ({ url: 'https://peer', state }))
+    const finding = diagnoseSilentEtcd(mustWait('EtcdUnreachable', 'no response'), local, peers)
+    t.match(finding, { message: `no response. This member is ${local}`, remediation }, [local, ...states].join(', '))
+  }
+})
