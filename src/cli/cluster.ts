@@ -1,8 +1,8 @@
 /** Direct etcd access for operator commands, which need neither a token nor a running server. */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
-import { readConfirmedView } from '../admission/confirm.ts'
-import type { AdmissionDeps } from '../admission/ports.ts'
+import { LONG_TIMEOUT_FACTOR, readConfirmedView } from '../admission/confirm.ts'
+import type { AdmissionDeps, CallOptions, Store } from '../admission/ports.ts'
 import { describeOutage } from '../admission/responses.ts'
 import type { Policy } from '../admission/rules/policy.ts'
 import type { ClusterView } from '../admission/rules/types.ts'
@@ -80,6 +80,17 @@ export async function withCluster<T> (flags: ClusterFlags, action: (cluster: Clu
       await views.close()
     }
   })
+}
+
+/** Returns a store whose writes wait as long as etcd does. A server retries a slow write, but a command would fail. */
+export function withLongTimeouts (store: Store): Store {
+  const extend = (options: CallOptions): CallOptions =>
+    ({ ...options, timeoutMs: options.timeoutMs * LONG_TIMEOUT_FACTOR })
+  return {
+    ...store,
+    txn: async (txn, options) => store.txn(txn, extend(options)),
+    leaseGrant: async (ttlMs, options) => store.leaseGrant(ttlMs, extend(options))
+  }
 }
 
 /** Returns a fresh view, or undefined if etcd is unavailable. On a terminal, says so if that takes a while. */

@@ -9,7 +9,7 @@ import { openTokenStore } from '../tokens/open.ts'
 import type { TokenLocation } from '../tokens/open.ts'
 import { listServerUrls, omitUnsafeUrl } from '../tokens/servers.ts'
 import type { TokenStore } from '../tokens/store.ts'
-import { withClusterAccess } from './cluster.ts'
+import { withClusterAccess, withLongTimeouts } from './cluster.ts'
 import type { ClusterAccess } from './cluster.ts'
 import { findLocalNode } from './node.ts'
 import type { LocalNode } from './node.ts'
@@ -52,7 +52,9 @@ export async function withTokens (flags: ClusterFlags, action: (access: TokenAcc
   const kubeconfig = flags.kubeconfig ?? (flags.etcdEndpoints === undefined ? node?.server?.kubeconfig : undefined)
   if (kubeconfig !== undefined) return runWithStore({ kubeconfig })
   const caKey = node?.caKeyFile === undefined ? undefined : await readCaKey(node.caKeyFile)
-  return withClusterAccess(flags, async cluster => runWithStore({ store: cluster.deps.store, caKey }, cluster))
+  return withClusterAccess(flags, async cluster => {
+    return runWithStore({ store: withLongTimeouts(cluster.deps.store), caKey }, cluster)
+  })
 }
 
 async function findServers (flags: ClusterFlags, node: LocalNode | undefined): ReturnType<TokenAccess['findServers']> {

@@ -6,7 +6,7 @@ import { clusterOptions } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
 import { LockkeeperError } from '../../lib/errors.ts'
 import { droppedUser } from '../../lib/privileges.ts'
-import { withClusterAccess } from '../cluster.ts'
+import { withClusterAccess, withLongTimeouts } from '../cluster.ts'
 import { confirm } from '../confirm.ts'
 import { withOptions } from '../options.ts'
 
@@ -39,6 +39,6 @@ export function resumeCommand (): Command {
 }
 
 async function savePause (flags: ClusterFlags, pause: Pause | undefined): Promise<void> {
-  const result = await withClusterAccess(flags, async ({ deps: { store } }) => setPause(store, pause))
+  const result = await withClusterAccess(flags, async ({ deps }) => setPause(withLongTimeouts(deps.store), pause))
   if (!result.ok) throw new LockkeeperError(`cannot update the pause state in etcd: ${result.failure.message}`)
 }

@@ -18,7 +18,7 @@ import { formatOutput } from '../../lib/sanitize.ts'
 import { formatSize } from '../../lib/size.ts'
 import { syncMember } from '../../member/sync/sync.ts'
 import { omitUnsafeUrl } from '../../tokens/servers.ts'
-import { requireView, withCluster } from '../cluster.ts'
+import { requireView, withCluster, withLongTimeouts } from '../cluster.ts'
 import type { Cluster } from '../cluster.ts'
 import type { LocalNode } from '../node.ts'
 import { jsonOption, withOptions } from '../options.ts'
@@ -95,7 +95,7 @@ async function change (cluster: Cluster, update: (current: Settings) => StoredSe
   const { deps, node } = cluster
   const view = await requireView(cluster)
   const omitUnsafe = await createUrlFilter(cluster)
-  const result = await updateSettings(deps.store, stored => {
+  const result = await updateSettings(withLongTimeouts(deps.store), stored => {
     const current = filterSettings(omitUnsafe(stored))
     const updated = parseSettings(update(current))
     checkChange(current, updated, view, node?.standalone === true)
