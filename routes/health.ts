@@ -1,6 +1,6 @@
 /** GET /livez, /readyz and /healthz: health checks for load balancers. */
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
-import { SERVER_NAME } from '../src/api/identify.ts'
+import { REASON_HEADER, SERVER_NAME } from '../src/api/identify.ts'
 import { HealthQuery, PlainText } from '../src/api/schemas.ts'
 
 const routes: FastifyPluginAsyncTypebox = async app => {
@@ -9,7 +9,9 @@ const routes: FastifyPluginAsyncTypebox = async app => {
     const schema = { summary, querystring: HealthQuery, response: { 200: PlainText, 503: PlainText } }
     // A full queue, a pause or an alarm does not affect readiness: joiners must reach the server to get the reason.
     app.get(url, { config: { roles: 'public', isPolled: true }, schema }, async (request, reply) => {
-      const etcdError = checksEtcd ? app.admission.views.outage()?.detail : undefined
+      const outage = checksEtcd ? app.admission.views.outage() : undefined
+      const etcdError = outage?.detail
+      if (outage !== undefined) void reply.header(REASON_HEADER, outage.reason)
       void reply.status(etcdError === undefined ? 200 : 503).type('text/plain').header('server', SERVER_NAME)
       if (etcdError === undefined && request.query.verbose === undefined) return 'ok'
       const lines = ['[+]process ok']

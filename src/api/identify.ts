@@ -6,6 +6,8 @@ import type { HttpResponse } from './http.ts'
 
 /** The Server header of the health endpoints. */
 export const SERVER_NAME = 'lockkeeper'
+/** The header in which a failed health check gives its reason code. */
+export const REASON_HEADER = 'lockkeeper-reason'
 const TIMEOUT_MS = 2_000
 
 export type Responder = 'lockkeeper' | 'k0s' | 'other'

@@ -17,8 +17,8 @@ export interface PeerState {
 export async function probePeerUrls (urls: readonly string[], credentials: PeerCredentials): Promise<PeerState[]> {
   const client = createEtcdHttpClient(credentials)
   async function probe (url: string): Promise<PeerState> {
-    const response = client.get(url, '/raft/probing', TIMEOUT_MS, { isStrict: true })
-    const { responseMs, peerFailure } = await timePeerPort(url, response.then(result => result !== undefined), TIMEOUT_MS)
+    const hasResponded = client.get(url, '/raft/probing', TIMEOUT_MS, { isStrict: true }).then(Boolean)
+    const { responseMs, peerFailure } = await timePeerPort(url, hasResponded, TIMEOUT_MS)
     if (responseMs !== undefined) return { url, state: 'running' }
     if (peerFailure === undefined) return { url, state: 'unreachable' }
     return { url, state: peerFailure === 'stalled' ? 'slow' : 'down' }
@@ -32,7 +32,7 @@ export function diagnoseSilentEtcd (outage: Wait, local: PeerState['state'], pee
   const states = [`This member is ${local}`, ...peers.map(({ url, state }) => `${url} is ${state}`)]
   const message = `${finding.message} ${states.join(', ')}.`
   const hasRunningPeer = peers.some(({ state }) => state === 'running')
-  const askPeer = hasRunningPeer ? ' The cluster may be serving: run `lockkeeper status` on a running member\'s host.' : ''
+  const askPeer = hasRunningPeer ? ' The cluster may be serving: run `lockkeeper status` on a running member.' : ''
   if (local === 'slow') {
     return { ...finding, message, remediation: `It is overloaded or frozen. Check this host's CPU and disk.${askPeer}` }
   }

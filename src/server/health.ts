@@ -1,6 +1,6 @@
 import { requestUnverified } from '../api/http.ts'
 import type { HttpResponse } from '../api/http.ts'
-import { FOREIGN_RESPONDER_MESSAGES, identifyResponder } from '../api/identify.ts'
+import { FOREIGN_RESPONDER_MESSAGES, identifyResponder, REASON_HEADER } from '../api/identify.ts'
 import type { Result } from '../lib/result.ts'
 import { readServerFile } from './server-file.ts'
 
@@ -8,8 +8,11 @@ const TIMEOUT_MS = 3_000
 /** Verbose /readyz output marks failed checks with `[-]`, as in Kubernetes. */
 const FAILED_CHECK = /\[-\](.*)/
 
+/** `isEtcdSlow` is set if the server works and reaches etcd, but etcd does not confirm its quorum in time. */
+export type Readiness = Result & { readonly isEtcdSlow?: boolean }
+
 /** Queries the readiness endpoint of the local server that uses `dataDir`. */
-export async function checkServerReady (dataDir: string): Promise<Result> {
+export async function checkServerReady (dataDir: string): Promise<Readiness> {
   const server = await readServerFile(dataDir)
   if (server === undefined) return { ok: false, message: `no server state found in ${dataDir}` }
   const url = server.localUrl
@@ -25,5 +28,6 @@ export async function checkServerReady (dataDir: string): Promise<Result> {
   const responder = identifyResponder(response)
   if (responder !== 'lockkeeper') return { ok: false, message: FOREIGN_RESPONDER_MESSAGES[responder] }
   if (response.status === 200) return { ok: true }
-  return { ok: false, message: FAILED_CHECK.exec(response.text)?.[1] ?? response.text }
+  const message = FAILED_CHECK.exec(response.text)?.[1] ?? response.text
+  return { ok: false, message, isEtcdSlow: response.headers[REASON_HEADER] === 'QuorumUnknown' }
 }

@@ -85,11 +85,16 @@ async function queryPeerPort (
   const options = { isStrict: mode === 'strict' }
   async function query (url: string): Promise<PeerResponses> {
     const sentAtMs = performance.now()
-    const version = client.get(url, '/version', timeoutMs, options)
-    // In etcd 3.6, /version waits for a commit to the database, and /members does not.
-    const members = await client.get(url, '/members', timeoutMs, options)
-    const roundTripMs = typeof members === 'object' ? performance.now() - sentAtMs : undefined
-    return [await version, members, roundTripMs]
+    let roundTripMs: number | undefined
+    const [version, members] = await Promise.all([
+      client.get(url, '/version', timeoutMs, options),
+      // In etcd 3.6, /version waits for a commit to the database, and /members does not.
+      client.get(url, '/members', timeoutMs, options).then(response => {
+        if (typeof response === 'object') roundTripMs = performance.now() - sentAtMs
+        return response
+      })
+    ])
+    return [version, members, roundTripMs]
   }
   const local = await isBehindNat(member, peerUrl) ? await query(replaceHost(peerUrl, '127.0.0.1')) : undefined
   // The endpoint on loopback may also be a tunnel to another host.

@@ -19,6 +19,7 @@ import type { Result } from '../../lib/result.ts'
 import { readStateFile } from '../../lib/state-file.ts'
 import { checkListenAddress } from '../../server/address.ts'
 import { checkServerReady } from '../../server/health.ts'
+import type { Readiness } from '../../server/health.ts'
 import { asServerOwner, readServerFile, serverFilePath } from '../../server/server-file.ts'
 import type { PlanContext } from '../plan/context.ts'
 import type { Plan } from '../plan/plan.ts'
@@ -47,6 +48,8 @@ import { waitForService } from './wait.ts'
 const { name: SERVICE } = SERVICES.server
 /** How long preflight waits for an etcd that has only just been started. */
 const ETCD_TIMEOUT_MS = 15_000
+/** Outlasts the election after a restart. */
+const SLOW_ETCD_GRACE_MS = 15_000
 
 export interface ServerRequest {
   readonly config: ServiceConfig
@@ -285,11 +288,23 @@ export async function loadServerEtcdOptions (dataDir: string): Promise<EtcdOptio
 
 function verifyServerStep (dataDir: string): Step {
   return verifyStep('confirm that the join API is ready', async transaction => {
-    await waitForService(SERVICE, async () => checkReady(dataDir), transaction)
+    let slowSinceMs: number | undefined
+    let hasWarned = false
+    await waitForService(SERVICE, async () => {
+      const readiness = await checkReady(dataDir)
+      if (readiness.isEtcdSlow !== true) return readiness
+      slowSinceMs ??= performance.now()
+      if (performance.now() - slowSinceMs < SLOW_ETCD_GRACE_MS) return readiness
+      // A timeout would roll back the installation, and so remove a voter for being slow.
+      const message = 'the join API is running, but admits no members while etcd is this slow. Run `lockkeeper doctor`'
+      if (!hasWarned) transaction.onEvent({ kind: 'warning', code: 'QuorumUnknown', message })
+      hasWarned = true
+      return { ok: true }
+    }, transaction)
   })
 }
 
-async function checkReady (dataDir: string): Promise<Result> {
+async function checkReady (dataDir: string): Promise<Readiness> {
   if (!existsSync(serverFilePath(dataDir))) return { ok: false, message: `${SERVICE}.service is starting` }
   return asServerOwner(dataDir, async () => checkServerReady(dataDir))
     .catch((error: unknown) => ({ ok: false, message: errorMessage(error) }))

@@ -6,6 +6,8 @@ t.test('/readyz fails without quorum while /livez still succeeds', async t => {
   t.equal((await app.inject({ url: '/readyz' })).body, 'ok')
   cluster.noQuorum = true
   await cluster.clock.advance(8_000)
-  t.match(await app.inject({ url: '/readyz' }), { statusCode: 503, body: /\[-\]etcd failed: .*quorum/ })
+  t.match(await app.inject({ url: '/readyz' }), {
+    statusCode: 503, headers: { 'lockkeeper-reason': 'NoQuorum' }, body: /\[-\]etcd failed: .*quorum/
+  })
   t.equal((await app.inject({ url: '/livez' })).statusCode, 200)
 })

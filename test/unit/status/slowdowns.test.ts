@@ -64,8 +64,10 @@ t.test('detects the recent causes of a slow cluster, and nothing else', async t 
     'a member within a tenth of the election timeout': [far(101), []],
     'one fast response among slow ones': [[...far(900), sample(3)], []],
     'too few responses': [far(900).slice(1), []],
-    'a distant observer':
-      [[0, 1, 2].map(at => sample(at, { a: { roundTripMs: 300 }, b: { roundTripMs: 310 }, c: { roundTripMs: 320 } })), []]
+    'a distant observer': [
+      [0, 1, 2].map(at => sample(at, { a: { roundTripMs: 300 }, b: { roundTripMs: 310 }, c: { roundTripMs: 320 } })),
+      []
+    ]
   }
   for (const [name, [samples, expected]] of Object.entries(cases)) {
     const slowdowns = detectSlowdowns(samples, 1_000)

@@ -207,7 +207,8 @@ t.test('a member that misses the probes is down only if its host shows that', as
 })
 
 t.test('a member is slow from its first stalled probe, even if it serves clients', async t => {
-  t.has(replay([[0, { ...CLIENT_PORT_ONLY, peerFailure: 'stalled' }]], 0), { health: 'slow', alive: true, ready: false })
+  const probe: Probe = { ...CLIENT_PORT_ONLY, peerFailure: 'stalled' }
+  t.has(replay([[0, probe]], 0), { health: 'slow', alive: true, ready: false })
 })
 
 t.test('a member that responds late is slow, but ready', async t => {
