@@ -9,7 +9,7 @@ const DISK_REMEDIATION = 'Move etcd\'s data to a dedicated SSD, raise the volume
 
 export interface SlowdownDescription {
   readonly code: FindingCode
-  /** A clause, in lower case and without a period. */
+  /** A clause without a period. It never starts with a name, because a finding capitalizes it. */
   readonly measurement: string
   /** A sentence. */
   readonly guidance: string
@@ -24,7 +24,7 @@ export function describeSlowdown (view: ClusterView, slowdown: Slowdown): Slowdo
   switch (cause) {
     case 'cpu': return {
       code: 'CpuStarved',
-      measurement: `${name} took ${value} ms to respond to a ping ${period}, which the network does not explain`,
+      measurement: `a ping of ${name} took ${value} ms ${period}, which the network does not explain`,
       guidance: 'etcd must send a heartbeat every 100 ms by default.',
       remediation: 'That host, or this one, is short of CPU or memory. Check for a CPU limit, swapping and other load.'
     }
