@@ -91,7 +91,7 @@ t.test('a k0s request replaces a voter only from its address, and only if its po
   await third.blockPort(first, 2380)
   await until('the voter is unreachable', async () => {
     const { admission } = JSON.parse(await first.mustRun('status', '--json')) as StatusOutput
-    return admission.findings.some(({ code }) => code === 'MemberDown')
+    return admission.findings.some(({ code }) => code === 'MemberUnreachable')
   })
   t.match(await requestFrom(third, 30), /ReplacementDelayed.*--replace-after/, 'while it is partitioned')
   await stopEtcd()
