@@ -126,7 +126,7 @@ export async function tryLockForRemoval (
 async function transferLeadership (
   { deps }: AdmissionContext, view: ClusterView, leader: ObservedMember, lock: JoinLock
 ): Promise<void> {
-  const transferee = chooseTransferee(view.members, leader)
+  const transferee = chooseTransferee(view.members, leader, view.replicas)
   if (transferee !== undefined) await deps.membership.moveLeader(leader, transferee.id, lock.callOptions())
 }
 

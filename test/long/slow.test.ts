@@ -60,6 +60,10 @@ t.test('names a slow disk in an idle cluster, and forgets it once it has recover
   t.match(published, third.name)
   t.same(await listMessages('NetworkSlow'), [])
 
+  // Whichever of these leads, it would otherwise choose the last member by name.
+  for (const machine of [first, second]) await machine.mustRun('lockkeeper member handover --data-dir=/var/lib/etcd')
+  t.not((await readMachineStatus(first)).members.find(({ leader }) => leader)?.name, third.name)
+
   await third.mustRun('systemctl stop slow')
   t.same(await listMessages('DiskSlow'), [])
 })

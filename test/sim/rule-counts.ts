@@ -12,7 +12,6 @@ export const EXCLUSIONS: Readonly<Record<string, string>> = {
   'checkLearnerReady: \'the server cannot verify': 'simulated members have no certificates',
   'findEvictionCause: \'removal': 'a default message, for a record that was edited by hand',
   'promotionBlocker: `eviction': 'appears only in messages, because the reconciler evicts such a learner first',
-  'chooseTransferee: candidates[0]': 'simulated members either all have a Status, or none has',
   'response: EtcdPermissionDenied': 'the simulated etcd has no authentication',
   'response: CaFilesUnavailable': 'the CA files are not simulated',
   'response: TokenStoreUnavailable': 'the token store is not simulated'

@@ -7,7 +7,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { createMemberObserver } from '../../admission/observer.ts'
 import { chooseTransferee } from '../../admission/rules/transferee.ts'
-import { EMPTY_STATE } from '../../admission/state/read.ts'
+import { readClusterConfig } from '../../admission/state/stored-settings.ts'
 import { toAdmissionDeps, withEtcd } from '../../etcd/connect.ts'
 import type { EtcdConnection } from '../../etcd/connect.ts'
 import { errorMessage } from '../../lib/errors.ts'
@@ -54,10 +54,12 @@ async function transfer (etcd: EtcdConnection): Promise<Outcome> {
   const isOnlyVoter = list.value.members.every(({ id, isLearner }) => id === localId || isLearner)
   if (isOnlyVoter) return { kind: 'not-needed' }
 
+  const config = await readClusterConfig(etcd.store, CALL_OPTIONS.timeoutMs)
+  const { settings = {}, replicas = [] } = config.ok ? config.value : {}
   const observe = createMemberObserver(toAdmissionDeps(etcd))
-  const { members } = await observe(list.value, EMPTY_STATE.settings, { probeAll: true, timeoutFactor: 1 })
+  const { members } = await observe(list.value, settings, { probeAll: true, timeoutFactor: 1 })
   const leader = members.find(({ id }) => id === localId)
-  const transferee = leader && chooseTransferee(members, leader)
+  const transferee = leader && chooseTransferee(members, leader, replicas)
   if (leader === undefined || transferee === undefined) return unconfirmed('no other voter is responding and caught up')
 
   const moved = await etcd.membership.moveLeader(leader, transferee.id, CALL_OPTIONS)

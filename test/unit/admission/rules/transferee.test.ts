@@ -1,6 +1,6 @@
 import t from 'tap'
 import { chooseTransferee, MAX_LAG_ENTRIES } from '../../../../src/admission/rules/transferee.ts'
-import type { MemberStatus, ObservedMember } from '../../../../src/admission/rules/types.ts'
+import type { MemberStatus, ObservedMember, Slowdown } from '../../../../src/admission/rules/types.ts'
 import { dead, fakeMemberId, learner, unstarted, voter } from '../../../support/views.ts'
 
 const INDEX = 50_000n
@@ -28,6 +28,23 @@ t.test('the transferee is a started voter that responds and is caught up', async
     'one without is the last resort': [[voter('m1'), lagging('m2', INDEX)], 'm1']
   }
   for (const [name, [peers, expected]] of Object.entries(cases)) {
-    t.equal(chooseTransferee([leader, ...peers], leader)?.name, expected, name)
+    t.equal(chooseTransferee([leader, ...peers], leader, [])?.name, expected, name)
+  }
+})
+
+t.test('a slow voter takes over only if no other can', async t => {
+  const [m1, m2] = [{ ...follower('m1'), responseMs: 5 }, { ...follower('m2'), responseMs: 105 }]
+  const ofM2 = (cause: Slowdown['cause']): Slowdown[] => [{ cause, memberId: m2.id, value: 400, windowMs: 60_000 }]
+  const cases: Record<string, [peers: ObservedMember[], slowdowns: Slowdown[], expected: string]> = {
+    'a small difference in response time': [[m1, m2], [], 'm2'],
+    'a late response': [[m1, { ...m2, responseMs: 106 }], [], 'm1'],
+    'a slow disk': [[m1, m2], ofM2('wal-fsync'), 'm1'],
+    'a slow disk, and a voter without a Status': [[voter('m1'), m2], ofM2('wal-fsync'), 'm1'],
+    'a slow disk, and no other voter': [[m2], ofM2('wal-fsync'), 'm2'],
+    'elections that it has seen': [[m1, m2], ofM2('leader-changes'), 'm2'],
+    'its distance from some server': [[m1, m2], ofM2('round-trip'), 'm2']
+  }
+  for (const [name, [peers, slowdowns, expected]] of Object.entries(cases)) {
+    t.equal(chooseTransferee([leader, ...peers], leader, [{}, { slowdowns }])?.name, expected, name)
   }
 })
