@@ -14,18 +14,19 @@ const PROPOSAL_COUNT = 10
 /** After this time, no further proposal is made, and no further sample is taken. */
 const STAGE_TIMEOUT_MS = 3_000
 const SAMPLE_INTERVAL_MS = 200
-const PING_COUNT = 5
+const PING_COUNT = 12
 const PING_TIMEOUT_MS = 2_000
+const PING_STAGE_TIMEOUT_MS = 6_000
 /** Without a pause, all pings could fall between two of a throttled process's stalls. */
-const PING_INTERVAL_MS = 75
+const PING_INTERVAL_MS = 60
 /** etcd logs a warning for each bare TCP connection, so none is made after a faster ping. */
 const SLOW_PING_MS = 50
 
-/** Samples the running members before and after a few proposals. Takes seconds only if the cluster is slow. */
+/** Samples the running members before and after a few proposals. Takes a second, or more if they are slow. */
 export async function samplePerformance (
   connection: EtcdConnection, peerHttp: EtcdHttpClient, view: ClusterView
 ): Promise<Sample[]> {
-  const members = view.members.filter(({ alive }) => alive)
+  const members = view.members.filter(({ alive, health }) => alive || health === 'slow')
   const samples: Sample[] = []
   async function sample (measure: (member: ObservedMember) => Promise<Measurement>): Promise<void> {
     const measured = await Promise.all(members.map(async member => {
@@ -37,12 +38,17 @@ export async function samplePerformance (
   const readCounters = async (member: ObservedMember): Promise<Measurement> =>
     ({ counters: (await connection.memberClients.metrics(member, REQUEST_TIMEOUT_MS))?.counters })
 
-  await sample(readCounters)
-  for (let count = 0; count < PING_COUNT; count++) {
-    await systemClock.sleep(PING_INTERVAL_MS)
-    await sample(async member => ping(peerHttp, member))
+  async function pingRepeatedly (): Promise<void> {
+    const deadlineMs = performance.now() + PING_STAGE_TIMEOUT_MS
+    for (let count = 0; count < PING_COUNT && performance.now() < deadlineMs; count++) {
+      await systemClock.sleep(PING_INTERVAL_MS)
+      await sample(async member => ping(peerHttp, member))
+    }
   }
-  const hasProposed = await propose(connection)
+
+  await sample(readCounters)
+  // The proposals also keep a member with a CPU quota busy.
+  const [hasProposed] = await Promise.all([propose(connection), pingRepeatedly()])
   // A proposal is committed without the slowest members, whose fsync may still be in progress.
   await pollUntil(async () => {
     await sample(readCounters)
@@ -53,7 +59,8 @@ export async function samplePerformance (
 
 /** Times the request with which etcd's members probe each other. If that is slow, times the network alone too. */
 async function ping (peerHttp: EtcdHttpClient, member: ObservedMember): Promise<Measurement> {
-  if (member.peer === 'unreachable') return {}
+  const isPortBlocked = member.peer === 'unreachable' && member.health !== 'slow'
+  if (isPortBlocked) return {}
   const peerUrl = primaryPeerUrl(member)
   const sentAtMs = performance.now()
   const response = await peerHttp.get(peerUrl, '/raft/probing', PING_TIMEOUT_MS)
@@ -75,6 +82,7 @@ async function propose ({ client }: EtcdConnection): Promise<boolean> {
     const result = await client.unary('Maintenance.Alarm', { action: 'Get' }, { timeoutMs: REQUEST_TIMEOUT_MS })
     if (!result.ok) break
     committed++
+    await systemClock.sleep(PING_INTERVAL_MS)
   }
   return committed > 0
 }

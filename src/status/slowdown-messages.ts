@@ -24,7 +24,7 @@ export function describeSlowdown (view: ClusterView, slowdown: Slowdown): Slowdo
   switch (cause) {
     case 'cpu': return {
       code: 'CpuStarved',
-      measurement: `a ping of ${name} took ${value} ms ${period}, which the network does not explain`,
+      measurement: `pings of ${name} took ${value} ms or more ${period}, which the network does not explain`,
       guidance: 'etcd must send a heartbeat every 100 ms by default.',
       remediation: 'That host, or this one, is short of CPU or memory. Check for a CPU limit, swapping and other load.'
     }

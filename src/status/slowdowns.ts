@@ -66,10 +66,11 @@ export function detectSlowdowns (samples: readonly Sample[], electionTimeoutMs: 
 function detectCpuWait (memberId: MemberId, samples: readonly Sample[]): Slowdown | undefined {
   const pingsMs = listSorted(samples, memberId, 'pingMs')
   if (pingsMs.length < MIN_RESPONSES) return undefined
-  const medianMs = pingsMs[Math.floor(pingsMs.length / 2)] ?? 0
-  const [roundTripMs = medianMs] = listSorted(samples, memberId, 'roundTripMs')
-  if (medianMs - MAX_ROUND_TRIPS_PER_PING * roundTripMs <= MAX_CPU_WAIT_MS) return undefined
-  return { cause: 'cpu', memberId, value: Math.round(medianMs), windowMs: spanMs(samples) }
+  // A throttled process responds at once until its quota is used up, so most pings are fast. One slow ping is chance.
+  const secondSlowestMs = pingsMs.at(-2) ?? 0
+  const [roundTripMs = secondSlowestMs] = listSorted(samples, memberId, 'roundTripMs')
+  if (secondSlowestMs - MAX_ROUND_TRIPS_PER_PING * roundTripMs <= MAX_CPU_WAIT_MS) return undefined
+  return { cause: 'cpu', memberId, value: Math.round(secondSlowestMs), windowMs: spanMs(samples) }
 }
 
 function listSorted (samples: readonly Sample[], id: MemberId, field: 'pingMs' | 'roundTripMs'): number[] {

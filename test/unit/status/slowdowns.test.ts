@@ -54,7 +54,7 @@ t.test('detects the recent causes of a slow cluster, and nothing else', async t 
     'elections that a restart explains': [after({ a: { leaderChanges: 4 }, b: { walFsyncs: -999 } }), []],
     'old elections': [[...after({ a: { leaderChanges: 9 } }), sample(301, { a: { leaderChanges: 9 } })], []],
     'a starved member, whose disk only seems slow': [
-      [900, 1, 800].map((pingMs, at) => sample(at, { b: { pingMs, ...at > 0 ? SLOW_DISK : {} } })),
+      [900, 1, 1, 1, 800].map((pingMs, at) => sample(at, { b: { pingMs, ...at > 0 ? SLOW_DISK : {} } })),
       [{ cause: 'cpu', memberId: b, value: 800 }]
     ],
     'one slow ping': [[900, 1, 1].map((pingMs, at) => sample(at, { b: { pingMs } })), []],
