@@ -18,9 +18,17 @@ const UNIT_DIR = join(import.meta.dirname, '..', 'unit')
  */
 export async function runShard (shard: number, shardCount: number): Promise<void> {
   const files = readdirSync(UNIT_DIR, { recursive: true, encoding: 'utf8' }).filter(file => file.endsWith('.test.ts'))
+  let isComplete = false
+  // tap ends a root test that has a teardown as soon as it is idle, and reports the tests so far as a success.
+  t.once('end', () => {
+    if (isComplete) return
+    console.error('the shard ended early; look for a file that registers a hook on the root test')
+    process.exitCode = 1
+  })
   for (const file of files.sort().filter((_, index) => index % shardCount === shard - 1)) {
     t.comment(`test/unit/${file}`)
     await import(pathToFileURL(join(UNIT_DIR, file)).href)
     if (!t.idle) await once(t, 'idle')
   }
+  isComplete = true
 }

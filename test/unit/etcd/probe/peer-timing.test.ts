@@ -1,22 +1,28 @@
 import { once } from 'node:events'
 import { createServer } from 'node:net'
-import type { AddressInfo } from 'node:net'
+import type { AddressInfo, Server } from 'node:net'
 import t from 'tap'
 import { timePeerPort } from '../../../../src/etcd/probe/peer-timing.ts'
+import type { Teardown } from '../../../support/etcd.ts'
 
-const server = createServer(socket => { socket.destroy() }).listen(0, '127.0.0.1')
-await once(server, 'listening')
-t.teardown(() => { server.close() })
-const openUrl = `https://127.0.0.1:${(server.address() as AddressInfo).port}`
 /** A privileged port, which no other test can bind. */
 const closedUrl = 'https://127.0.0.1:1'
 
+async function listen (t: Teardown): Promise<{ server: Server, openUrl: string }> {
+  const server = createServer(socket => { socket.destroy() }).listen(0, '127.0.0.1')
+  t.teardown(() => { server.close() })
+  await once(server, 'listening')
+  return { server, openUrl: `https://127.0.0.1:${(server.address() as AddressInfo).port}` }
+}
+
 t.test('a port that accepts a connection while a request is overdue has stalled', async t => {
+  const { server, openUrl } = await listen(t)
   const timesOut = once(server, 'connection').then(() => false)
   t.strictSame(await timePeerPort(openUrl, timesOut, 100), { peerFailure: 'stalled' })
 })
 
 t.test('a request that fails at once is explained only by a refused connection', async t => {
+  const { openUrl } = await listen(t)
   t.strictSame(await timePeerPort(closedUrl, Promise.resolve(false), 60_000), { peerFailure: 'refused' })
   t.strictSame(await timePeerPort(openUrl, Promise.resolve(false), 60_000), {})
   t.strictSame(await timePeerPort('not a URL', Promise.resolve(false), 60_000), {})
