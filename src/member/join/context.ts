@@ -26,12 +26,14 @@ export interface JoinOptions extends MemberDirOptions, RunnerOptions {
   readonly checkOnly?: boolean
   /** How long to keep retrying. Defaults to 30 minutes. The timeout never stops a running etcd. */
   readonly timeoutMs?: number
+  /** If admission must wait for one of these reasons, the join fails with it as the code. A later join resumes it. */
+  readonly giveUpOn?: ReadonlySet<string> | undefined
   /** Cancels the join and stops etcd. A leader first hands over, unless the reason is an `UrgentStop`. */
   readonly signal: AbortSignal
 }
 
 export interface JoinContext extends Pick<
-  JoinOptions, 'name' | 'token' | 'peerUrl' | 'certDir' | 'etcdBinary' | 'moveAside' | 'signal' | 'onEvent'
+  JoinOptions, 'name' | 'token' | 'peerUrl' | 'certDir' | 'etcdBinary' | 'moveAside' | 'giveUpOn' | 'signal' | 'onEvent'
 > {
   /** The member directory, which this process has locked. */
   readonly dataDir: string

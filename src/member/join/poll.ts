@@ -2,7 +2,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { ApiConnectionError, describeResponse } from '../../api/client.ts'
 import type { ApiResponse } from '../../api/client.ts'
-import { errorMessage, RefusedError } from '../../lib/errors.ts'
+import { errorMessage, LockkeeperError, RefusedError } from '../../lib/errors.ts'
 import { backoffMs } from '../../lib/poll.ts'
 import { JoinError } from '../errors.ts'
 import type { JoinEventListener, WaitingEvent } from '../events.ts'
@@ -16,6 +16,8 @@ const RETRYABLE_CLIENT_ERRORS = [408, 425, 429]
 export interface PollOptions {
   /** The deadline on the `performance.now()` clock. */
   readonly deadlineMs: number
+  /** The reasons to wait that end the polling instead. */
+  readonly giveUpOn?: ReadonlySet<string> | undefined
   readonly signal: AbortSignal
   readonly onEvent: JoinEventListener
 }
@@ -37,9 +39,10 @@ export interface PollRequest<Body, Value> {
  * Sends a request until `evaluate` accepts the response. Emits a `waiting` event before each retry.
  * @throws RefusedError if the server refuses the request
  * @throws JoinError if the deadline passes, or the server is untrusted or redirects
+ * @throws LockkeeperError whose code is the reason, if that is in `giveUpOn`
  */
 export async function pollServer<Body, Value> (
-  request: PollRequest<Body, Value>, { deadlineMs, signal, onEvent }: PollOptions
+  request: PollRequest<Body, Value>, { deadlineMs, giveUpOn, signal, onEvent }: PollOptions
 ): Promise<Value> {
   // The first request returns immediately, so that the queue position can be shown without delay.
   let waitSeconds = 0
@@ -49,6 +52,7 @@ export async function pollServer<Body, Value> (
     if (attempt.done) return attempt.value
 
     const { event, retryAfterMs } = attempt
+    if (giveUpOn?.has(event.reason) === true) throw new LockkeeperError(event.detail, { code: event.reason })
     failures = retryAfterMs === undefined ? failures + 1 : 0
     const delayMs = addJitter(retryAfterMs ?? backoffMs(failures, MAX_BACKOFF_MS))
     if (performance.now() + delayMs >= deadlineMs) {

@@ -29,8 +29,9 @@ const ROUTINE_REASONS: ReadonlySet<string> = new Set<KnownReason>([
 ])
 const ROUTINE_WAIT_MS = 20_000
 /** The reasons for which a pod may wait forever if the cluster has lost its quorum. */
-const QUORUM_REASONS: ReadonlySet<string> = new Set<KnownReason>([
-  'WaitingForToken', 'ServerUnreachable', 'NoQuorum', 'NoLeader', 'EtcdUnreachable', 'TokenStoreUnavailable'
+export const QUORUM_REASONS: ReadonlySet<string> = new Set<KnownReason>([
+  'WaitingForToken', 'ServerUnreachable', 'NoQuorum', 'QuorumUnknown', 'NoLeader', 'EtcdUnreachable',
+  'TokenStoreUnavailable'
 ])
 
 /** What a pod needs from its container and from etcd. */

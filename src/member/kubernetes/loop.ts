@@ -8,6 +8,7 @@ import type { JoinToken } from '../../tokens/join-token.ts'
 import { UrgentStop } from '../errors.ts'
 import type { JoinEvent } from '../events.ts'
 import { tryUseNode } from '../process/hold.ts'
+import { QUORUM_REASONS } from './context.ts'
 import type { PodContext } from './context.ts'
 import { PodError } from './errors.ts'
 import { enforceClaim } from './notices.ts'
@@ -129,7 +130,8 @@ async function runMember (
     if (event.kind === 'voter' || (event.kind === 'started' && isRestart)) upkeep ??= maintain(running)
   }
   try {
-    await deps.runNode({ platform, flags, logger, signal, moveAside, onEvent, token })
+    // Without quorum the offer has lapsed. The pod must decide again, to tell a restore that it has no member.
+    await deps.runNode({ platform, flags, logger, signal, moveAside, onEvent, token, giveUpOn: QUORUM_REASONS })
   } finally {
     done.abort()
     await Promise.all([claimWatch, upkeep])

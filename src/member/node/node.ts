@@ -11,7 +11,9 @@ const NOTABLE_EVENTS: ReadonlyArray<JoinEvent['kind']> = [
   'peer-url-changed', 'client-url-changed', 'leadership-transferred', 'left'
 ]
 
-export interface NodeOptions extends NodeServerOptions, Pick<JoinOptions, 'token' | 'moveAside' | 'signal'> {
+type NodeJoinOptions = Pick<JoinOptions, 'token' | 'moveAside' | 'giveUpOn' | 'signal'>
+
+export interface NodeOptions extends NodeServerOptions, NodeJoinOptions {
   readonly flags: NodeFlags
   /** How long the server of an existing member waits for a leader before it starts anyway. Defaults to 0. */
   readonly leaderTimeoutMs?: number
@@ -60,6 +62,7 @@ async function runMemberWithServer (options: NodeOptions, server: NodeServer, si
   }
   await joinCluster({
     name, peerUrl, etcdFlags, token, moveAside, signal, onEvent,
+    giveUpOn: options.giveUpOn,
     dataDir: platform.dataDir,
     platformFor: () => platform,
     onEtcdLine: options.onEtcdLine ?? (line => process.stderr.write(`${line}\n`))

@@ -52,7 +52,8 @@ async function interruptRestore (release: Release, pod: string, snapshot: Buffer
 
 async function waitForOutage (release: ChartRelease): Promise<void> {
   // The reason depends on which of the surviving server's calls to etcd fails first.
-  await release.waitForReason('etcd-0', 'NoQuorum|EtcdUnreachable|TokenStoreUnavailable|ServerUnreachable')
+  const reasons = 'NoQuorum|QuorumUnknown|EtcdUnreachable|TokenStoreUnavailable|ServerUnreachable'
+  await release.waitForReason('etcd-0', reasons)
   await waitUntilNoPodIsReady(release)
 }
 
@@ -222,7 +223,11 @@ t.test('a release with a backup', async t => {
 
   await t.test('is restored from a backup on an empty pod, and the survivor rejoins', async t => {
     const claimUid = await release.readUid('configmap/etcd-claim')
-    await release.loseVolumes('etcd-0', 'etcd-1')
+    // The quorum is lost while etcd-1 waits for admission, which it must then give up.
+    await release.lockkeeper('etcd-2', 'pause --yes')
+    await release.loseVolumes('etcd-1')
+    await release.waitForReason('etcd-1', 'Paused')
+    await release.loseVolumes('etcd-0')
     await waitForOutage(release)
     await release.waitUntilIdle('etcd-1')
     t.equal(await release.readUid('configmap/etcd-claim'), claimUid, 'the claim outlives the first volumes')

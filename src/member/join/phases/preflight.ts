@@ -50,7 +50,7 @@ export interface PreflightResult extends Candidate {
 export async function awaitPreflight (
   context: JoinContext, local: EmptyLocalState, deadlineMs: number
 ): Promise<PreflightResult> {
-  const { dataDir, extraFlags, signal, onEvent } = context
+  const { dataDir, extraFlags, giveUpOn, signal, onEvent } = context
   const candidate = await prepareCandidate(context, local)
   const { token, member, params, config } = candidate
   // Persist the secret before the server sees it, so that a restarted joiner can resume the same membership.
@@ -68,7 +68,7 @@ export async function awaitPreflight (
         const blocker = await findPreflightBlocker(dryRun, config)
         return blocker === undefined ? { done: true, value: dryRun.body } : { done: false, blocker }
       }
-    }, { deadlineMs, signal, onEvent })
+    }, { deadlineMs, giveUpOn, signal, onEvent })
     const { settings = {}, servers = [], standalone } = cluster
     const cache = { settings: filterSettings(settings), servers, standalone }
     const inherited = await inherit(context, { ...member, databaseBytes: cluster.etcd?.databaseBytes }, cluster)

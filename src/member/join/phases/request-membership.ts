@@ -31,9 +31,10 @@ export interface MembershipGrant extends GrantedCas, MemberIds {
 export async function requestMembership (
   context: JoinContext, preflight: PreflightResult, deadlineMs: number
 ): Promise<Membership> {
-  const { dataDir, signal, onEvent } = context
+  const { dataDir, giveUpOn, signal, onEvent } = context
   const { token, params, listener, cache } = preflight
-  const grant = await awaitGrant(token, { ...params, challenge: listener.challenge }, { deadlineMs, signal, onEvent })
+  const pollOptions = { deadlineMs, giveUpOn, signal, onEvent }
+  const grant = await awaitGrant(token, { ...params, challenge: listener.challenge }, pollOptions)
     .finally(listener.close)
     .catch(async (error: unknown) => {
       if (signal.aborted) await rollBackAbortedRequest(context, token, preflight.member, params)

@@ -6,7 +6,7 @@ import { dirname, join } from 'node:path'
 import t from 'tap'
 import type { Test } from 'tap'
 import type { FenceNotice } from '../../../../src/api/schemas.ts'
-import { errorMessage } from '../../../../src/lib/errors.ts'
+import { errorMessage, LockkeeperError } from '../../../../src/lib/errors.ts'
 import { UrgentStop } from '../../../../src/member/errors.ts'
 import { fenceMember, readFence, saveRecords } from '../../../../src/member/fencing/files.ts'
 import { signRecord } from '../../../../src/member/fencing/records.ts'
@@ -256,6 +256,24 @@ t.test('the loop runs no node while the pod is fenced, and replaces it once ther
   api.offeredId = 'b'
   await clock.advance(1_000)
   t.has(runs, [{ moveAside: member.memberId }])
+})
+
+t.test('a pod whose cluster loses quorum while it waits for admission states that it is idle', async t => {
+  const api = new FakeKubernetes()
+  api.claim = closed('a')
+  api.offeredId = 'a'
+  const runNode = async ({ giveUpOn, signal }: NodeOptions): Promise<void> => {
+    api.offeredId = undefined
+    if (giveUpOn?.has('NoQuorum') === true) throw new LockkeeperError('no quorum', { code: 'NoQuorum' })
+    await once(signal, 'abort')
+  }
+  const clock = createVirtualClock(flushFileIo)
+  const stop = new AbortController()
+  const loop = runPodLoop({ ...api.createPod('etcd-0', scratchDirectory(t), { clock, runNode }), signal: stop.signal })
+  await clock.advance(1_000)
+  t.has(api.claim, { idlePods: [{ name: 'etcd-0' }] })
+  stop.abort()
+  await loop
 })
 
 t.test('a restore stops the node for as long as it holds its lock', async t => {

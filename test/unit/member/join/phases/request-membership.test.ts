@@ -53,6 +53,12 @@ t.test('reports the reason, queue position and estimate while waiting', async t 
   t.match(events, [{ reason: 'Queued', position: 2, estimatedWaitMs: 7_000 }, { reason: 'UnexpectedResponse' }])
 })
 
+t.test('gives up only for the reasons that the caller names', async t => {
+  const queued: StubResponse = [503, { reason: 'Queued' }, RETRY_NOW]
+  const { token } = await startStubServer(t, [queued, [503, { reason: 'NoQuorum' }, RETRY_NOW], [200, GRANT]])
+  await t.rejects(requestGrant(token, { giveUpOn: new Set(['NoQuorum']) }), { code: 'NoQuorum' })
+})
+
 t.test('fails immediately on a refusal, with the server\'s reason and a one-line message', async t => {
   const cases: ReadonlyArray<readonly [response: StubResponse, code: string, message: RegExp]> = [
     [[400, { reason: 'BadPeerAddress', detail: 'loopback' }], 'BadPeerAddress', /^BadPeerAddress: loopback$/],
