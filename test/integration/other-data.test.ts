@@ -29,7 +29,10 @@ await once(peer, 'listening')
 const PEER_URL = `http://0.0.0.0:${(peer.address() as AddressInfo).port}`
 
 const { first } = await startCluster(t)
-await createRawClient(t, first.clientUrl).addLearner(PEER_URL)
+const raw = createRawClient(t, first.clientUrl)
+// etcd 3.4 records the Raft index only with a write.
+await raw.client.put('key').value('value')
+await raw.addLearner(PEER_URL)
 await once(peer, 'connection')
 await first.stop()
 
