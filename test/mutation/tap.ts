@@ -3,7 +3,7 @@
  * this runs a test file in milliseconds. Comparisons use tap's own library, and a failed assertion throws.
  */
 import assert from 'node:assert/strict'
-import { hasStrict, match, same, strict } from 'tcompare'
+import { has, hasStrict, match, same, strict } from 'tcompare'
 
 export class Test {
   readonly #subtests: Array<readonly [name: string, body: (t: Test) => unknown]> = []
@@ -19,9 +19,11 @@ export class Test {
   same (found: unknown, wanted: unknown): void { assert.ok(same(found, wanted).match, 'not the same') }
   strictSame (found: unknown, wanted: unknown): void { assert.ok(strict(found, wanted).match, 'not the same') }
   match (found: unknown, pattern: unknown): void { assert.ok(match(found, pattern).match, 'no match') }
+  has (found: unknown, wanted: unknown): void { assert.ok(has(found, wanted).match, 'missing fields') }
   hasStrict (found: unknown, wanted: unknown): void { assert.ok(hasStrict(found, wanted).match, 'missing fields') }
   notMatch (found: unknown, pattern: unknown): void { assert.ok(!match(found, pattern).match, 'unexpected match') }
   type (value: unknown, type: string): void { assert.equal(typeof value, type) }
+  doesNotThrow (action: () => unknown): void { action() }
   async resolves (promise: Promise<unknown>): Promise<void> { await promise }
 
   /** Runs `body`, then the subtests that it declared. Throws at the first failure. */
