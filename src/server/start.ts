@@ -32,6 +32,7 @@ import type { Lifecycle, StartupContext } from './context.ts'
 import { openEtcd } from './etcd.ts'
 import type { ServerEtcd } from './etcd.ts'
 import { watchExternalMembers } from './external-members.ts'
+import { listenAndAnnounce } from './listen.ts'
 import { trackRoster } from './roster.ts'
 import { writeServerFile } from './server-file.ts'
 import type { ServerFile } from './server-file.ts'
@@ -133,16 +134,16 @@ async function startComponents (
     { logger, holdMs, trustProxy, plugins }
   )
   onClose(async () => Promise.all([app.close(), admission.close()]))
-  await app.listen({ port: listen.port, host: bindAddress, listenTextResolver: address => `listening on ${address}` })
-  const url = advertiseUrl(boundPort())
-  const localUrl = formatUrl('https', listen.host ?? '127.0.0.1', boundPort())
-  await saveState(flags, backend, { url, localUrl, caFile: anchor.file, peer: etcd.peer })
+  await listenAndAnnounce(app, { port: listen.port, host: bindAddress }, async () => {
+    const localUrl = formatUrl('https', listen.host ?? '127.0.0.1', boundPort())
+    await saveState(flags, backend, { url: advertiseUrl(boundPort()), localUrl, caFile: anchor.file, peer: etcd.peer })
+  })
 
   metrics.recordCertificate('ca', anchor.pem)
   watchApiCertificate(context, pki, app.server, tls)
   const outage = views.outage()
   return {
-    url,
+    url: advertiseUrl(boundPort()),
     caFile: anchor.file,
     async createJoinToken () {
       const created = await tokens.create({ ...BANNER_TOKEN, caKeys: isStandalone && pki.caKeyFile !== undefined })
