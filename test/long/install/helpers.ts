@@ -79,8 +79,8 @@ export async function snapshotHost (machine: Machine): Promise<string> {
   const snapshot = await machine.mustRun(`
     find /etc/systemd/system /etc/lockkeeper /usr/local/bin /usr/local/lib/lockkeeper \\
       /var/lib/etcd* /var/lib/lockkeeper* /srv \\
-      -path '*/member/*/*' -prune -o -name '.lock-*' -o -printf '%p %y %U:%G %m %l\\n' \\
-      -type f ! -name next-sync ! -name served.json \\
+      -path '*/member/*/*' -prune -o -name '.lock-*' -o -name served.json -o -printf '%p %y %U:%G %m %l\\n' \\
+      -type f ! -name next-sync \\
       \\( -name cluster.json -exec sed 's/,$//' {} \\; -o -exec cksum {} + \\) 2> /dev/null | sort
     cksum /etc/passwd /etc/group
     systemctl show --property=Id,LoadState,ActiveState,UnitFileState,NeedDaemonReload ${SERVICES} k0scontroller`)
