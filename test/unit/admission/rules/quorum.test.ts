@@ -1,8 +1,8 @@
 import fc from 'fast-check'
 import t from 'tap'
-import { assessQuorum } from '../../../../src/admission/rules/quorum.ts'
+import { assessQuorum, explainStaleView } from '../../../../src/admission/rules/quorum.ts'
 import type { QuorumState } from '../../../../src/admission/rules/quorum.ts'
-import type { ObservedMember } from '../../../../src/admission/rules/types.ts'
+import type { ClusterView, ObservedMember } from '../../../../src/admission/rules/types.ts'
 import { dead, following, learner, stalled, unreachable, unstarted, view, voter } from '../../../support/views.ts'
 
 const STATES = {
@@ -18,9 +18,13 @@ const STATES = {
 } satisfies Record<string, (member: ObservedMember) => ObservedMember>
 type State = keyof typeof STATES
 
-function assessFailedRead (states: readonly State[]): QuorumState {
+function viewAfterFailedRead (states: readonly State[]): ClusterView {
   const members = states.map((state, index) => STATES[state](voter(`m${index}`)))
-  return assessQuorum(view([...members, following(learner('n'), voter('leader'))], { stale: true }))
+  return view([...members, following(learner('n'), voter('leader'))], { stale: true })
+}
+
+function assessFailedRead (states: readonly State[]): QuorumState {
+  return assessQuorum(viewAfterFailedRead(states))
 }
 
 t.test('a successful read confirms the quorum, whatever the probes show', async t => {
@@ -50,6 +54,24 @@ t.test('after a failed read', async t => {
     [['leaderless', 'leaderless', 'late'], 'unknown']
   ]
   for (const [states, expected] of cases) t.equal(assessFailedRead(states), expected, states.join(', '))
+})
+
+t.test('the reason for a failed read claims no more than is known', async t => {
+  const cases: ReadonlyArray<readonly [readonly State[], reason: string, detail: RegExp]> = [
+    [['led', 'down', 'down'], 'NoQuorum', /^etcd has no quorum; m1 \S+ is down, m2 \S+ is down$/],
+    [['leaderless', 'unreachable', 'unreachable'], 'NoQuorum', /^etcd has no quorum within reach of this host; /],
+    [['led', 'stalled', 'unreachable'], 'QuorumUnknown', /in time; m1 \S+ is slow, m2 \S+ is unreachable$/]
+  ]
+  for (const [states, reason, detail] of cases) {
+    t.match(explainStaleView(viewAfterFailedRead(states)), { reason, detail }, states.join(', '))
+  }
+})
+
+t.test('a voter that responds, but does not count, is called not ready', async t => {
+  for (const health of ['healthy', 'reachable'] as const) {
+    const members = [voter('a'), voter('b', { health, ready: false })]
+    t.match(explainStaleView(view(members, { stale: true })).detail, /; b \S+ is not ready$/, health)
+  }
 })
 
 t.test('timeouts alone never amount to a lost quorum', async t => {

@@ -55,6 +55,17 @@ t.test('a pod delays its stop only while a rollout would cost the quorum', async
     'a higher pod is up, but about to stop': [
       { pod: describePod('etcd-1'), voters: allUp, pods: listPods({}, DELETED, DELETED) }, hold('etcd-2')
     ],
+    'the higher pods stay': [
+      { pod: describePod('etcd-0'), voters: allUp, pods: listPods(DELETED, {}, {}) }, stop('spared')
+    ],
+    'one of five is down': [
+      {
+        rollout: { ...ROLLOUT, replicas: 5 },
+        pods: listPods(DOWN, {}, DELETED, UPDATED, UPDATED),
+        voters: listVoters('down', 'up', 'up', 'up', 'up')
+      },
+      stop('spared')
+    ],
     'a lower pod holds too': [{ voters: allUp, pods: listPods(DELETED, DELETED, DELETED) }, stop('spared')],
     'two voters cannot do better': [{ ...twoPods, rollout: { ...ROLLOUT, replicas: 2 } }, stop('spared')],
     'a voter that is scaled away has not left yet': [{ ...twoPods, rollout: { ...current, replicas: 1 } }, hold()],
