@@ -10,6 +10,7 @@ import { checkJoinerAddress } from './reachability.ts'
 import type { ActiveJoin } from './reconciler.ts'
 import { describeOutage } from './responses.ts'
 import { PROBE_TTL_MS } from './rules/observe.ts'
+import { chooseProposer } from './rules/proposer.ts'
 import { missingVoters, missingVotersSuffix } from './rules/quorum.ts'
 import { hexId, isStarted, mustWait, refuse } from './rules/types.ts'
 import type { ClusterView, JoinerIdentity, JoinRecord, JoinRequest, MemberId, Refusal, Wait } from './rules/types.ts'
@@ -183,7 +184,9 @@ async function addLearner ({ context, joiner, lock }: Attempt): Promise<MemberId
   for (;;) {
     if (joiner.signal.aborted) return REQUEST_CANCELED
     if (!lock.isHeld()) return LOCK_LOST
-    const added = await lock.changeMembership(async options => membership.addLearner(peerUrl, options))
+    const latest = views.latest()
+    const proposer = latest && chooseProposer(latest)
+    const added = await lock.changeMembership(async options => membership.addLearner(peerUrl, options, proposer))
     if (added.ok) return added.value
 
     const { kind, message } = added.failure
@@ -221,7 +224,8 @@ function explainAddFailure (failure: EtcdFailure, view: ClusterView, elapsedMs: 
     return mustWait('Stabilizing', `etcd rejects new members until its voters have been connected for 5 s (${message})`)
   }
   return mustWait('MemberDown', 'etcd rejected the new member because a voter is disconnected from its peers ' +
-    `(${message}). All voters are reachable from this server, so check their logs`)
+    `(${message}). All voters are reachable from this server, so check their logs. If they are connected, ` +
+    'restart the etcd member that this server uses, which may have missed a reconnection')
 }
 
 /** Reports whether etcd rejected a membership change because too few voters are started or connected. */

@@ -8,6 +8,7 @@ import type { EtcdFailure, EtcdResult } from './ports.ts'
 import { describeOutage } from './responses.ts'
 import { PROBE_TTL_MS } from './rules/observe.ts'
 import { findOwner } from './rules/ownership.ts'
+import { chooseProposer } from './rules/proposer.ts'
 import { explainStaleView } from './rules/quorum.ts'
 import { decideRemoval } from './rules/removal.ts'
 import { chooseTransferee } from './rules/transferee.ts'
@@ -64,7 +65,7 @@ export async function removeMember (
         hasAttemptedTransfer = true
       } else {
         removedVoter = member
-        blocker = await removeVoter(context, id, lock)
+        blocker = await removeVoter(context, view, id, lock)
       }
 
       if (blocker === undefined) continue
@@ -130,9 +131,12 @@ async function transferLeadership (
   if (transferee !== undefined) await deps.membership.moveLeader(leader, transferee.id, lock.callOptions())
 }
 
-async function removeVoter ({ deps }: AdmissionContext, id: MemberId, lock: JoinLock): Promise<Wait | undefined> {
+async function removeVoter (
+  { deps: { membership } }: AdmissionContext, view: ClusterView, id: MemberId, lock: JoinLock
+): Promise<Wait | undefined> {
+  const proposer = chooseProposer(view, id)
   // The removal is safe only while the probes behind the quorum check are fresh.
-  const removed = await lock.changeMembership(async options => deps.membership.remove(id, options), PROBE_TTL_MS)
+  const removed = await lock.changeMembership(async options => membership.remove(id, options, proposer), PROBE_TTL_MS)
   if (removed.ok) return undefined
   return mustWait('MemberDown', `cannot remove member ${hexId(id)} yet: ${removed.failure.message}`)
 }

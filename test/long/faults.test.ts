@@ -4,11 +4,13 @@ import t from 'tap'
 import { fail } from '../../src/admission/ports.ts'
 import type { Prober } from '../../src/admission/ports.ts'
 import type { JoinResult } from '../../src/admission/responses.ts'
+import { memberId } from '../../src/admission/rules/types.ts'
 import type { Member } from '../../src/admission/rules/types.ts'
 import { isMarkedRemoved, readOtherPeerUrls } from '../../src/member/storage/local-member.ts'
 import { wasNeverPromoted } from '../../src/member/storage/wal.ts'
 import { startCluster, startMember } from '../support/etcd.ts'
 import { freeUrl } from '../support/free-url.ts'
+import { startMistakenCluster } from '../support/mistaken-cluster.ts'
 import { startProxy } from '../support/proxy.ts'
 import type { Proxy } from '../support/proxy.ts'
 import { createRawClient } from '../support/raw-client.ts'
@@ -75,6 +77,18 @@ t.test('blocks new joiners while one of three voters is down, until that node re
   await startMember(t, { name, peerUrl, initialCluster, state: 'existing' })
   await waitForVoters(etcd, 3)
   requireMember(await replica.joinWithRetry('m4', await freeUrl()))
+})
+
+t.test('changes the membership although its own etcd has missed a reconnection', async t => {
+  const { mistaken, bystander } = await startMistakenCluster(t)
+  const etcd = createRawClient(t, mistaken.clientUrl)
+  const replica = await startReplica(t, [mistaken.clientUrl])
+  const { memberId: learnerId } = requireMember(await replica.joinWithRetry('m4', await freeUrl()))
+  t.equal(await replica.removeMember(learnerId, 'test', 30_000), undefined)
+
+  const { id } = (await etcd.list()).find(({ name }) => name === bystander.name)!
+  await t.rejects(etcd.remove(id), /unhealthy cluster/, 'that etcd still refuses')
+  t.equal(await replica.removeMember(memberId(id), 'test', 30_000), undefined)
 })
 
 t.test('reports an outage while etcd is frozen, and admits the joiner after etcd resumes', async t => {

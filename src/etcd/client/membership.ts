@@ -7,7 +7,7 @@ import type { Member, MemberId } from '../../admission/rules/types.ts'
 import type { Clock } from '../../lib/clock.ts'
 import { isLoopback, urlHost } from '../../lib/net.ts'
 import type { ClusterClient } from './cluster-client.ts'
-import type { Endpoint } from './endpoint.ts'
+import type { Endpoint, UnaryCalls } from './endpoint.ts'
 import { decodeTxn, encodeTxn } from './txn-codec.ts'
 
 /** Direct connections to individual members, for calls that must reach the leader. */
@@ -53,8 +53,25 @@ async function pullLeadership (leader: Endpoint, client: ClusterClient, options:
   if (status.ok) await leader.unary('Maintenance.MoveLeader', { targetID: status.value.header.member_id }, options())
 }
 
+type Propose = <C extends 'Cluster.MemberAdd' | 'Cluster.MemberRemove'>(
+  call: C, request: UnaryCalls[C][0], options: CallOptions, proposer: Member | undefined
+) => Promise<EtcdResult<UnaryCalls[C][1]>>
+
+/** Creates a function that calls `proposer`, and the configured endpoint only if that call had no effect. */
+function createProposer (client: ClusterClient, members: MemberEndpoints, clock: Clock): Propose {
+  return async (call, request, options, proposer) => {
+    const endpoint = proposer === undefined ? undefined : members.verifiedEndpoint(proposer)
+    if (endpoint === undefined) return client.unary(call, request, options)
+    const deadlineMs = clock.now() + options.timeoutMs
+    const result = await endpoint.unary(call, request, options)
+    const isUnusable = !result.ok && (result.failure.kind === 'auth' || result.failure.kind === 'never-sent')
+    return isUnusable ? client.unary(call, request, { ...options, timeoutMs: deadlineMs - clock.now() }) : result
+  }
+}
+
 /** Implements the MembershipApi port. Promotions and leadership transfers go directly to the leader if possible. */
 export function createMembershipApi (client: ClusterClient, members: MemberEndpoints, clock: Clock): MembershipApi {
+  const propose = createProposer(client, members, clock)
   return {
     async read (txn, options) {
       const request = encodeTxn(txn)
@@ -75,8 +92,8 @@ export function createMembershipApi (client: ClusterClient, members: MemberEndpo
         return listMembers(endpoint, { linearizable: false }, attemptOptions)
       }, options)
     },
-    async addLearner (peerUrl, options) {
-      const result = await client.unary('Cluster.MemberAdd', { peerURLs: [peerUrl], isLearner: true }, options)
+    async addLearner (peerUrl, options, proposer) {
+      const result = await propose('Cluster.MemberAdd', { peerURLs: [peerUrl], isLearner: true }, options, proposer)
       if (!result.ok) return result
       return ok(memberId(result.value.member.ID))
     },
@@ -100,8 +117,8 @@ export function createMembershipApi (client: ClusterClient, members: MemberEndpo
       const result = await leaderEndpoint.unary('Maintenance.MoveLeader', { targetID: targetId }, options)
       return result.ok ? ok(undefined) : result
     },
-    async remove (id, options) {
-      const result = await client.unary('Cluster.MemberRemove', { ID: id }, options)
+    async remove (id, options, proposer) {
+      const result = await propose('Cluster.MemberRemove', { ID: id }, options, proposer)
       return result.ok ? ok(undefined) : result
     }
   }
