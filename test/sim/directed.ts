@@ -212,5 +212,15 @@ export const DIRECTED_SCENARIOS: Readonly<Record<string, (random: Random) => Par
     joiners: [joiner('j1'), joiner('j2', { bootAtMs: 1_000 })],
     distancesMs: { j1: random.between(250, 550) },
     hasDistinctClientUrls: random.chance(0.5)
+  }),
+  // The fault never heals, so the joins complete only through another voter.
+  'an etcd that has missed a reconnection': () => ({
+    serverCount: 1,
+    usesSingleEndpoint: true,
+    requiresAllVoters: true,
+    timedFaults: [
+      { kind: 'miss-reconnection', from: 'v1', to: 'v2', atMs: 0, durationMs: 0 },
+      { kind: 'remove-member', host: 'v3', atMs: 1_000, durationMs: 0 }
+    ]
   })
 }

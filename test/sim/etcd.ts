@@ -137,6 +137,8 @@ export class EtcdCluster {
   /** Keyed by two hostnames separated by a space. */
   readonly #connectedSinceMs = new Map<string, number>()
   readonly #disconnectedAtMs = new Map<string, number>()
+  /** The pairs whose first node counts the second as disconnected, until they really have been. */
+  readonly #missedReconnections = new Set<string>()
   /** Requests to retry once there is a leader. */
   readonly #blockedRequests: Array<() => void> = []
   #term = 0
@@ -318,10 +320,21 @@ export class EtcdCluster {
       for (const b of nodes) {
         const pair = `${a.host} ${b.host}`
         if (!this.areConnected(a, b)) {
+          this.#missedReconnections.delete(pair)
           if (this.#connectedSinceMs.delete(pair)) this.#disconnectedAtMs.set(pair, nowMs)
         } else if (!this.#connectedSinceMs.has(pair)) this.#connectedSinceMs.set(pair, nowMs === 0 ? -Infinity : nowMs)
       }
     }
+  }
+
+  /** Makes a node count a peer as disconnected, although Raft messages still pass (etcd issue 14523). */
+  missReconnection (host: string, peerHost: string): void {
+    this.#missedReconnections.add(`${host} ${peerHost}`)
+  }
+
+  /** Reports whether a node believes that it is connected to a peer. */
+  countsAsConnected (node: EtcdNode, peer: EtcdNode): boolean {
+    return this.areConnected(node, peer) && !this.#missedReconnections.has(`${node.host} ${peer.host}`)
   }
 
   /** Reports whether a node is a voter that has data and is connected to a quorum. */
@@ -547,7 +560,7 @@ export class EtcdCluster {
     const remaining = this.voters.filter(voter => voter.id !== id)
     if (remaining.filter(isStarted).length < quorum(remaining.length)) return NOT_ENOUGH_STARTED
     const targetNode = this.findNode(id)
-    const isConnected = target !== undefined && this.#connectedSinceMs.has(`${node.host} ${targetNode?.host}`)
+    const isConnected = target !== undefined && targetNode !== undefined && this.countsAsConnected(node, targetNode)
     const isDown = targetNode !== node && !isConnected
     if (isDown) return undefined
     return this.#countStableVoters(node) - 1 < quorum(this.voters.length - 1) ? UNHEALTHY : undefined
@@ -559,7 +572,7 @@ export class EtcdCluster {
       const voter = this.findNode(id)
       if (voter === undefined || voter === node) return voter === node
       const sinceMs = this.#connectedSinceMs.get(`${node.host} ${voter.host}`) ?? Infinity
-      return this.#simulation.nowMs - sinceMs >= this.config.stabilizationMs
+      return this.countsAsConnected(node, voter) && this.#simulation.nowMs - sinceMs >= this.config.stabilizationMs
     }).length
   }
 

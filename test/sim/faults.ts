@@ -27,7 +27,7 @@ export type TimedFault = { readonly atMs: number, readonly durationMs: number } 
   /** Isolates a host for `downMs` at a time, and reconnects it for `upMs` in between. */
   | { readonly kind: 'flap', readonly host: string, readonly downMs: number, readonly upMs: number }
   | { readonly kind: 'power-cycle', readonly host: string, readonly dataLoss: DataLoss }
-  | { readonly kind: 'partition', readonly from: string, readonly to: string }
+  | { readonly kind: 'partition' | 'miss-reconnection', readonly from: string, readonly to: string }
 )
 
 /** A fault that targets the short window between a learner's start and its promotion. */
@@ -76,6 +76,7 @@ export function injectTimedFault (testbed: Testbed, fault: TimedFault): void {
     case 'freeze-joiner': joiner?.freeze(durationMs); return
     case 'kill-etcd': if (joiner !== undefined) etcd.terminate(joiner.node, 'Killed'); return
     case 'partition': injectPartition(testbed, [fault.from], fault.to, durationMs); return
+    case 'miss-reconnection': etcd.missReconnection(fault.from, fault.to); return
     case 'power-cycle':
       joiner?.powerCycle(durationMs, canSurviveLoss(testbed, joiner.node) ? fault.dataLoss : 'none')
       return

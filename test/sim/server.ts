@@ -185,7 +185,7 @@ export class SimulatedServer {
     const hasStatus = hasDistinctClientUrls && node.servesClients && node.id === id && clientUrls.length > 0
     const isDisconnected = (peer: Member): boolean => {
       const peerNode = etcd.findNodeByPeerUrl(peer.peerUrls[0])
-      return peerNode === undefined || !etcd.areConnected(node, peerNode)
+      return peerNode === undefined || !etcd.countsAsConnected(node, peerNode)
     }
     const peer = node.hasData ? 'member' : 'uninitialized'
     return {
