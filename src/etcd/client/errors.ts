@@ -36,6 +36,7 @@ const KIND_BY_MESSAGE: ReadonlyMap<string, FailureKind> = new Map<string, Failur
   ['etcdserver: invalid auth token', 'auth'],
   ['etcdserver: revision of auth store is old', 'auth'],
   ['etcdserver: user name is empty', 'auth'],
+  ['etcdserver: user name not found', 'auth'],
   ['etcdserver: authentication failed, invalid user ID or password', 'auth'],
   // A newly bootstrapped cluster has not agreed on its version yet.
   ['etcdserver: not capable', 'no-quorum'],

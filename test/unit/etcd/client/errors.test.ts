@@ -20,6 +20,10 @@ t.test('classifies a failure as never-sent only if the request provably was not 
   t.equal(classifyGrpcError(14, 'read ECONNRESET').kind, 'ambiguous')
 })
 
+t.test('a certificate whose name is no etcd user is an authentication failure', async t => {
+  t.equal(classifyGrpcError(9, 'etcdserver: user name not found').kind, 'auth')
+})
+
 t.test('shortens gRPC messages and adds configuration hints', async t => {
   const simplify = (details: string): string => classifyGrpcError(14, details).message
   t.equal(simplify(connectionRefused), 'cannot connect: connect ECONNREFUSED 127.0.0.1:2379')
