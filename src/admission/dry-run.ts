@@ -23,7 +23,8 @@ export async function dryRun (context: AdmissionContext, unresolved: JoinRequest
     return decideJoin(view, request, { policy: policy(), mustYield: false })
   })
   const { view, verdict: ruleVerdict } = evaluation ?? { view: undefined, verdict: describeOutage(views) }
-  const mayAddMember = view !== undefined && ruleVerdict.kind !== 'refuse' && ruleVerdict.kind !== 'resume'
+  // Lost quorum takes precedence over an unreachable address, because a waiting pod must react to it.
+  const mayAddMember = view?.stale === false && ruleVerdict.kind !== 'refuse' && ruleVerdict.kind !== 'resume'
   const [reachability, settings] = await Promise.all([
     mayAddMember ? checkJoinerAddress(deps, request, view) : undefined,
     deps.prober.readSettings(SETTINGS_TIMEOUT_MS)

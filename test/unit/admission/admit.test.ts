@@ -197,6 +197,13 @@ t.test('ignores a failed challenge if the server cannot reach any peer port', as
   t.match(call.result, { kind: 'member' })
 })
 
+t.test('a dry run reports lost quorum even to an unreachable joiner', async t => {
+  const { cluster, gatekeeper } = await setUp(t)
+  cluster.noQuorum = true
+  await cluster.clock.advance(2_000)
+  t.match(await gatekeeper.dryRun({ ...request('a'), challenge: 'challenge' }), { verdict: { reason: 'NoQuorum' } })
+})
+
 t.test('treats a host name and its IP address as the same peer URL', async t => {
   const { cluster, gatekeeper, join } = await setUp(t)
   cluster.hosts.set('a.example', '10.0.0.7')
