@@ -197,7 +197,7 @@ function describeAbsence (
   const label = formatMember(voter)
   const peerUrls = voter.peerUrls.join(', ')
   const fix = 'Start the member.'
-  if (isStarted(voter) && voter.peer === 'uninitialized') {
+  if (isStarted(voter) && voter.peer === 'uninitialized' && voter.isUnverified !== true) {
     const message = `${label} is down: the etcd at ${peerUrls} does not have its data.`
     return { code: 'MemberDown', message, fix: 'Check its log.' }
   }

@@ -249,10 +249,10 @@ function classifyHealth (member: Member, probe: Probe, isReachable: boolean, slo
 }
 
 /** Silence is not evidence (I13), so a member is down only if its host has shown that. */
-function classifyFailure ({ status, peer, peerFailure }: Probe): Health {
+function classifyFailure ({ status, peer, peerFailure, isUnverified }: Probe): Health {
   // A firewall can refuse connections too.
   if (status !== undefined) return 'unreachable'
-  const isAnotherEtcd = peer === 'foreign' || peer === 'uninitialized'
+  const isAnotherEtcd = peer === 'foreign' || (peer === 'uninitialized' && isUnverified !== true)
   return peerFailure === 'refused' || isAnotherEtcd ? 'down' : 'unreachable'
 }
 

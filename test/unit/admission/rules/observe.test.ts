@@ -206,6 +206,13 @@ t.test('a member that misses the probes is down only if its host shows that', as
   }
 })
 
+t.test('only a verified response shows that a member has lost its data', async t => {
+  for (const [isUnverified, health] of [[false, 'down'], [true, 'unreachable']] as const) {
+    const wiped: Probe = { status: undefined, peer: 'uninitialized', isUnverified }
+    t.has(replay([[0, healthy()], [2_000, wiped]], 2_000), { health, alive: false })
+  }
+})
+
 t.test('a member is slow from its first stalled probe, even if it serves clients', async t => {
   const probe: Probe = { ...CLIENT_PORT_ONLY, peerFailure: 'stalled' }
   t.has(replay([[0, probe]], 0), { health: 'slow', alive: true, ready: false })
