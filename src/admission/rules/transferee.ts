@@ -28,8 +28,9 @@ export function chooseTransferee (
     .filter(({ cause }) => cause !== 'leader-changes' && cause !== 'round-trip')
     .map(({ memberId }) => memberId)
 
-  function rank ({ id, status, responseMs = 0 }: ObservedMember): number {
-    if (slowIds.includes(id) || responseMs > fastestMs + MAX_EXTRA_RESPONSE_MS) return 2
+  function rank ({ id, health, status, responseMs = 0 }: ObservedMember): number {
+    const isSlow = health === 'slow' || slowIds.includes(id) || responseMs > fastestMs + MAX_EXTRA_RESPONSE_MS
+    if (isSlow) return 2
     return status === undefined ? 1 : 0
   }
   return candidates.toSorted((a, b) => rank(a) - rank(b) || b.name.localeCompare(a.name, 'en', { numeric: true }))[0]

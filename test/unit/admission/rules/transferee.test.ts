@@ -38,6 +38,7 @@ t.test('a slow voter takes over only if no other can', async t => {
   const cases: Record<string, [peers: ObservedMember[], slowdowns: Slowdown[], expected: string]> = {
     'a small difference in response time': [[m1, m2], [], 'm2'],
     'a late response': [[m1, { ...m2, responseMs: 106 }], [], 'm1'],
+    'a stalled peer port': [[m1, { ...follower('m2'), health: 'slow' }], [], 'm1'],
     'a slow disk': [[m1, m2], ofM2('wal-fsync'), 'm1'],
     'a slow disk, and a voter without a Status': [[voter('m1'), m2], ofM2('wal-fsync'), 'm1'],
     'a slow disk, and no other voter': [[m2], ofM2('wal-fsync'), 'm2'],
