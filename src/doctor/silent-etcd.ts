@@ -36,13 +36,14 @@ export function diagnoseSilentEtcd (outage: Wait, local: PeerState['state'], pee
   if (local === 'slow') {
     return { ...finding, message, remediation: `It is overloaded or frozen. Check this host's CPU and disk.${askPeer}` }
   }
+  // The count may include learners, which the stored membership does not reliably mark (etcd #19557).
   const upCount = 1 + peers.filter(({ state }) => state === 'running' || state === 'slow').length
   const isWaitingForPeers = local === 'running' && upCount <= (peers.length + 1) / 2
   if (!isWaitingForPeers) return { ...finding, message, remediation: finding.remediation + askPeer }
   return {
     ...finding,
     message,
-    remediation: 'It has no quorum, and serves no clients until a majority of the voters is up. Check the other ' +
-      'hosts, and start their members. See "Quorum is lost" in docs/runbooks.md.'
+    remediation: 'It probably has no quorum, and serves no clients until a majority of the voters is up. Check the ' +
+      'other hosts, and start their members. See "Quorum is lost" in docs/runbooks.md.'
   }
 }

@@ -9,8 +9,8 @@ t.test('a frozen member is told from one that waits for its peers', async t => {
     ['slow', ['running', 'running'], /frozen.*may be serving/],
     ['slow', ['down', 'down'], /frozen.*disk\.$/],
     ['down', ['running', 'down'], /^Check that etcd is running.*may be serving/],
-    ['running', ['down', 'unreachable'], /has no quorum/],
-    ['running', ['down'], /has no quorum/],
+    ['running', ['down', 'unreachable'], /probably has no quorum/],
+    ['running', ['down'], /probably has no quorum/],
     ['running', ['down', 'slow'], /^Check that etcd is running/],
     ['running', [], /^Check that etcd is running/]
   ]
