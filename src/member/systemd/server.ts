@@ -48,8 +48,6 @@ import { waitForService } from './wait.ts'
 const { name: SERVICE } = SERVICES.server
 /** How long preflight waits for an etcd that has only just been started. */
 const ETCD_TIMEOUT_MS = 15_000
-/** Outlasts the election after a restart. */
-const SLOW_ETCD_GRACE_MS = 15_000
 
 export interface ServerRequest {
   readonly config: ServiceConfig
@@ -286,22 +284,32 @@ export async function loadServerEtcdOptions (dataDir: string): Promise<EtcdOptio
   })
 }
 
+/** Accepts a server that is unready only because etcd is slow, provided that etcd has quorum. */
 function verifyServerStep (dataDir: string): Step {
   return verifyStep('confirm that the join API is ready', async transaction => {
-    let slowSinceMs: number | undefined
-    let hasWarned = false
-    await waitForService(SERVICE, async () => {
-      const readiness = await checkReady(dataDir)
-      if (readiness.isEtcdSlow !== true) return readiness
-      slowSinceMs ??= performance.now()
-      if (performance.now() - slowSinceMs < SLOW_ETCD_GRACE_MS) return readiness
-      // A timeout would roll back the installation, and so remove a voter for being slow.
-      const message = 'the join API is running, but admits no members while etcd is this slow. Run `lockkeeper doctor`'
-      if (!hasWarned) transaction.onEvent({ kind: 'warning', code: 'QuorumUnknown', message })
-      hasWarned = true
-      return { ok: true }
-    }, transaction)
+    const { checkpoint, onEvent } = transaction
+    let last: Readiness | undefined
+    try {
+      await waitForService(SERVICE, async () => {
+        last = await checkReady(dataDir)
+        return last.isEtcdSlow === true && await confirmQuorum(dataDir) ? { ok: true } : last
+      }, transaction)
+    } catch (error) {
+      // A rollback would remove a voter because of a timeout (I13).
+      if (last?.isEtcdSlow === true) checkpoint('Nothing was rolled back. Run `lockkeeper doctor`, and try again')
+      throw error
+    }
+    const message = 'the join API is running, but admits no members while etcd is this slow. Run `lockkeeper doctor`'
+    if (last?.isEtcdSlow === true) onEvent({ kind: 'warning', code: 'QuorumUnknown', message })
   })
+}
+
+/** Reports whether the server's etcd completes a linearizable read, given more time than the server allows it. */
+async function confirmQuorum (dataDir: string): Promise<boolean> {
+  const etcd = await loadServerEtcdOptions(dataDir)
+  if (etcd === undefined) return false
+  const read = await withEtcd(etcd, async connection => readCluster(toAdmissionDeps(connection)))
+  return read.ok && !read.view.stale
 }
 
 async function checkReady (dataDir: string): Promise<Readiness> {
