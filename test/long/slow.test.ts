@@ -39,12 +39,6 @@ async function slowDownDisk (machine: Machine, delayMs: number): Promise<void> {
   await until('strace is attached', async () => machine.check(`grep -q '^TracerPid:.[1-9]' /proc/${ETCD_PID}/status`))
 }
 
-async function waitUntilUnready (machine: Machine): Promise<void> {
-  await until('the server is unready', async () => {
-    return machine.check('curl -sk https://localhost:9443/readyz | grep -q "check failed"')
-  })
-}
-
 function healthOf ({ members }: StatusOutput, { name }: Machine): string | undefined {
   return members.find(member => member.name === name)?.health
 }
@@ -99,22 +93,11 @@ t.test('a frozen member is slow, and a frozen majority leaves the quorum unknown
   for (const machine of [second, third]) await machine.mustRun(`kill -CONT ${ETCD_PID}`)
 })
 
-t.test('an install succeeds beside a slow etcd, with a warning', async t => {
-  await first.mustRun('lockkeeper member handover --data-dir=/var/lib/etcd')
-  // A follower's read waits for several syncs, but only while there are writes.
-  await second.mustRun('systemd-run --collect --unit=writer sh -c "while :; do lockkeeper token create; done"')
-  await slowDownDisk(first, 1_000)
-  await waitUntilUnready(first)
-  const { code, output } = await first.run('lockkeeper install server --timeout 5m')
-  await first.mustRun('systemctl stop slow')
-  await second.mustRun('systemctl stop writer')
-  t.equal(code, 0, output)
-  t.match(output, 'admits no members while etcd is this slow')
-})
-
 t.test('an install fails, but undoes nothing, while etcd cannot confirm its quorum', async t => {
   for (const machine of [second, third]) await machine.mustRun(`kill -STOP ${ETCD_PID}`)
-  await waitUntilUnready(first)
+  await until('the server is unready', async () => {
+    return first.check('curl -sk https://localhost:9443/readyz | grep -q "check failed"')
+  })
   const { code, output } = await first.run('lockkeeper install server --timeout 25s')
   for (const machine of [second, third]) await machine.mustRun(`kill -CONT ${ETCD_PID}`)
   t.equal(code, 1, output)

@@ -23,7 +23,6 @@ import type { Readiness } from '../../server/health.ts'
 import { asServerOwner, readServerFile, serverFilePath } from '../../server/server-file.ts'
 import type { PlanContext } from '../plan/context.ts'
 import type { Plan } from '../plan/plan.ts'
-import { verifyStep } from '../plan/transaction.ts'
 import type { Step, Transaction } from '../plan/transaction.ts'
 import { waitUntil } from '../plan/wait.ts'
 import { asMemberOwner, isActive, readMemberFile } from '../state/member-file.ts'
@@ -41,9 +40,9 @@ import { planProgram } from './steps/program.ts'
 import type { ProgramPlan } from './steps/program.ts'
 import { planService } from './steps/service.ts'
 import type { ServicePlan, ServiceSpec } from './steps/service.ts'
+import { verifyServerStep } from './steps/verify-server.ts'
 import { readServiceState } from './systemctl.ts'
 import { configPath, SERVICE_USER, SERVICES } from './units.ts'
-import { waitForService } from './wait.ts'
 
 const { name: SERVICE } = SERVICES.server
 /** How long preflight waits for an etcd that has only just been started. */
@@ -116,7 +115,7 @@ export async function planMemberServer (
     ...await ensurePrivate(dataDir),
     ...service.configure,
     ...service.start,
-    verifyServerStep(dataDir)
+    planVerification(dataDir)
   ]
 }
 
@@ -145,7 +144,7 @@ async function planAttached (request: ServerRequest, access: EtcdAccess, context
   ]
   if (k0sPlan === undefined) steps.push(...await importLocalSettings(view, etcd, dataDir))
   else steps.push(...k0sPlan.steps, k0sPlan.verify)
-  steps.push(...service.start, verifyServerStep(dataDir))
+  steps.push(...service.start, planVerification(dataDir))
   return {
     steps,
     restartGuard: restartsK0s ? guardRestart(async () => etcd) : undefined,
@@ -284,27 +283,13 @@ export async function loadServerEtcdOptions (dataDir: string): Promise<EtcdOptio
   })
 }
 
-/** Accepts a server that is unready only because etcd is slow, provided that etcd has quorum. */
-function verifyServerStep (dataDir: string): Step {
-  return verifyStep('confirm that the join API is ready', async transaction => {
-    const { checkpoint, onEvent } = transaction
-    let last: Readiness | undefined
-    try {
-      await waitForService(SERVICE, async () => {
-        last = await checkReady(dataDir)
-        return last.isEtcdSlow === true && await confirmQuorum(dataDir) ? { ok: true } : last
-      }, transaction)
-    } catch (error) {
-      // A rollback would remove a voter because of a timeout (I13).
-      if (last?.isEtcdSlow === true) checkpoint('Nothing was rolled back. Run `lockkeeper doctor`, and try again')
-      throw error
-    }
-    const message = 'the join API is running, but admits no members while etcd is this slow. Run `lockkeeper doctor`'
-    if (last?.isEtcdSlow === true) onEvent({ kind: 'warning', code: 'QuorumUnknown', message })
+function planVerification (dataDir: string): Step {
+  return verifyServerStep({
+    checkReady: async () => checkReady(dataDir),
+    confirmQuorum: async () => confirmQuorum(dataDir)
   })
 }
 
-/** Reports whether the server's etcd completes a linearizable read, given more time than the server allows it. */
 async function confirmQuorum (dataDir: string): Promise<boolean> {
   const etcd = await loadServerEtcdOptions(dataDir)
   if (etcd === undefined) return false
