@@ -59,6 +59,8 @@ export function toTlsUrls (clientUrls: readonly string[]): string[] {
 
 /** Reports whether a host, with or without brackets, is `localhost` or a loopback address. */
 export function isLoopback (host: string): boolean {
+  // Every join request checks each member's address, and a BlockList lookup allocates a native object.
+  if (isIPv4(host)) return host.startsWith('127.')
   const name = stripTrailingDot(host)
   return name === 'localhost' || name.endsWith('.localhost') || containsAddress(LOOPBACK, host)
 }

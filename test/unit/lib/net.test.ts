@@ -1,6 +1,6 @@
 import t from 'tap'
 import type { NetworkInterfaceInfo } from 'node:os'
-import { hostAddresses } from '../../../src/lib/net.ts'
+import { hostAddresses, isLoopback } from '../../../src/lib/net.ts'
 
 function address (cidr: string): NetworkInterfaceInfo {
   const [ip = ''] = cidr.split('/')
@@ -23,4 +23,10 @@ t.test('skips temporary, deprecated and link-local addresses', async t => {
   const table = [['a', '01'], ['b', '20'], ['c', '80']]
     .map(([id = '', flags = '']) => `20010db8${id.padStart(24, '0')} 02 40 00 ${flags}     eth0\n`).join('')
   t.same(hostAddresses({ eth0 }, table), ['2001:db8::c'])
+})
+
+t.test('recognizes loopback addresses and names, but not a name that resembles an address', async t => {
+  const loopback = ['127.0.0.1', '127.255.0.9', '[::1]', '::ffff:127.0.0.1', 'localhost.', 'a.localhost']
+  const others = ['128.0.0.1', '12.7.0.1', '10.127.0.1', '127.example.com', '::2']
+  t.same([...loopback, ...others].filter(isLoopback), loopback)
 })
