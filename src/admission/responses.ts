@@ -3,7 +3,7 @@ import type { EtcdSettings } from './ports.ts'
 import { estimateWaitSeconds, retryAfterSeconds } from './rules/estimate.ts'
 import { initialCluster } from './rules/initial-cluster.ts'
 import type { Policy } from './rules/policy.ts'
-import { holdsJoinLock, listWaiting } from './rules/queue-order.ts'
+import { countWaiting, holdsJoinLock } from './rules/queue-order.ts'
 import { displayName, findMembershipLock, missingVoters, pendingMembers } from './rules/quorum.ts'
 import { mustWait, primaryPeerUrl } from './rules/types.ts'
 import type { ClusterView, JoinRequest, MemberId, Refusal, Wait } from './rules/types.ts'
@@ -174,7 +174,7 @@ export function buildJoinStatus (view: ClusterView | undefined, position: number
     clusterId: view.clusterId,
     pending: findPendingJoin(view),
     // The view may predate the joiner's queue entry.
-    queue: { position, length: Math.max(listWaiting(view, view.queue).length, (position ?? -1) + 1) },
+    queue: { position, length: Math.max(countWaiting(view), (position ?? -1) + 1) },
     missingVoters: missingVoters(view).map(({ id }) => id)
   }
 }

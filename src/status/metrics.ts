@@ -4,7 +4,7 @@ import { collectDefaultMetrics, Counter, Gauge, Histogram, Registry } from 'prom
 import { JOIN_STEPS } from '../admission/ports.ts'
 import type { JoinStep } from '../admission/ports.ts'
 import type { ViewSource } from '../admission/responses.ts'
-import { listWaiting } from '../admission/rules/queue-order.ts'
+import { countWaiting } from '../admission/rules/queue-order.ts'
 import { displayName, lacksQuorum } from '../admission/rules/quorum.ts'
 import { ALARMS, HEALTH_STATES } from '../admission/rules/types.ts'
 import type { ClusterView } from '../admission/rules/types.ts'
@@ -188,7 +188,7 @@ export function registerClusterMetrics (registry: Registry, views: Pick<ViewSour
   gauge('lockkeeper_no_quorum',
     '1 if too many voters are down or report no leader, otherwise 0; a timeout does not count',
     view => lacksQuorum(view) ? 1 : 0)
-  gauge('lockkeeper_queue_length', 'Number of waiting joiners', view => listWaiting(view, view.queue).length)
+  gauge('lockkeeper_queue_length', 'Number of waiting joiners', countWaiting)
   gauge('lockkeeper_join_lock_acquired_timestamp_seconds', 'Time the join lock was acquired, or 0 if it is free',
     ({ lock }) => toUnixSeconds(lock?.value.since))
   gauge('lockkeeper_paused', '1 if admission is paused, otherwise 0', ({ pause }) => pause === undefined ? 0 : 1)

@@ -22,14 +22,24 @@ export function createQueueComparator (view: ClusterView): (a: QueueRank, b: Que
 }
 
 /**
- * Returns the entries whose joiners are still waiting, in admission order. Every report of the queue must use this.
+ * Returns the entries whose joiners are still waiting, in admission order. Every report of the queue must use this
+ * or {@link countWaiting}.
  *
  * A stored entry does not imply that its joiner is waiting. The lock holder keeps its entry, to retain its position if
  * etcd rejects the new member. After admission, the entry is deleted in the background or left to expire.
  */
 export function listWaiting<Entry extends Joiner & QueueRank> (view: ClusterView, entries: readonly Entry[]): Entry[] {
-  return entries.filter(entry => !holdsJoinLock(view, entry) && !isAdmitted(view, entry))
-    .sort(createQueueComparator(view))
+  return filterWaiting(view, entries).sort(createQueueComparator(view))
+}
+
+/** Returns the number of stored entries that {@link listWaiting} would list. */
+export function countWaiting (view: ClusterView): number {
+  return filterWaiting(view, view.queue).length
+}
+
+function filterWaiting<Entry extends Joiner> (view: ClusterView, entries: readonly Entry[]): Entry[] {
+  const isAdmitted = createAdmittedFilter(view)
+  return entries.filter(entry => !holdsJoinLock(view, entry) && !isAdmitted(entry))
 }
 
 /** Reports whether the join lock is held on behalf of the joiner. */
@@ -38,8 +48,13 @@ export function holdsJoinLock (view: ClusterView, { node, peerAddress }: Joiner)
   return lock?.node === node && normalizePeerUrl(lock.peerAddress) === normalizePeerUrl(peerAddress)
 }
 
-/** A voter that is down does not count, because its node may be waiting to replace it. */
-function isAdmitted (view: ClusterView, { node, peerAddress }: Joiner): boolean {
-  return view.members.some(member => (isPending(member) || member.alive) && displayName(view, member) === node &&
-    member.normalizedPeerUrls.includes(normalizePeerUrl(peerAddress)))
+/**
+ * Returns a predicate that matches the joiners that are members. A voter that is down does not count, because its node
+ * may be waiting to replace it.
+ */
+function createAdmittedFilter (view: ClusterView): (joiner: Joiner) => boolean {
+  const admitted = view.members.filter(member => isPending(member) || member.alive)
+    .map(member => ({ name: displayName(view, member), peerUrls: member.normalizedPeerUrls }))
+  return ({ node, peerAddress }) =>
+    admitted.some(({ name, peerUrls }) => name === node && peerUrls.includes(normalizePeerUrl(peerAddress)))
 }
