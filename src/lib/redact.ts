@@ -8,9 +8,15 @@ const SECRETS = new RegExp([
   /[a-z0-9+/]{160}[\w+/=%-]*/ // A join token, even without its beginning
 ].map(({ source }) => source).join('|'), 'gi')
 
+/**
+ * Matches every text in which `SECRETS` can match, and must be extended along with it. Few log lines do, and this test
+ * takes a fraction of the time, because it has no lookbehind to try at every position.
+ */
+const POSSIBLE_SECRET = /(?:\.|%2E)[a-z0-9]{10}|H4sI|(?:^|[^a-z0-9+/])[a-z0-9+/]{160}/i
+
 /** Replaces the secret part of every token in `text`. */
 export function redact (text: string): string {
-  return text.replace(SECRETS, '[secret]')
+  return POSSIBLE_SECRET.test(text) ? text.replace(SECRETS, '[secret]') : text
 }
 
 /** Redacts all text that is written to `stream` from now on, including that of commander and other dependencies. */

@@ -14,6 +14,13 @@ t.test('tokens are redacted even if they are truncated or too long', async t => 
   t.equal(redact(JOIN_TOKEN.slice(50)), '[secret]')
 })
 
+t.test('every form of token is redacted when it is the only one in the text', async t => {
+  t.equal(redact('%2Fabcdef%2e0123456789abcdef'), '%2Fabcdef%2e[secret]')
+  t.equal(redact('abcdef.012345678a'), 'abcdef.[secret]')
+  t.equal(redact(`8e9e05c52164694d.${'s'.repeat(32)}`), '8e9e05c52164694d.[secret]')
+  t.equal(redact(`token "${'a+/0'.repeat(40)}"`), 'token "[secret]"')
+})
+
 t.test('paths, host names, member IDs and checksums are not redacted', async t => {
   const text = '/var/lib/etcd/member.aside-20260102T030405Z backup.20260102030405 node01.datacenter.example.com ' +
     `8e9e05c52164694d ${'0a'.repeat(32)}`
