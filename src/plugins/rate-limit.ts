@@ -21,8 +21,6 @@ export default fp(async app => {
     max: MAX_FAILURES_PER_WINDOW,
     timeWindow: WINDOW_MS,
     cache: MAX_TRACKED_ADDRESSES,
-    // A token store outage does not count as an authentication failure.
-    allowList: request => request.caller?.kind !== 'unknown',
     addHeaders: { ...NO_HEADERS, 'retry-after': false },
     addHeadersOnExceeding: NO_HEADERS,
     errorResponseBuilder: (_request, { ttl }) => {
@@ -31,6 +29,11 @@ export default fp(async app => {
       return new Problem('TooManyRequests', detail, { retryAfterSeconds })
     }
   })
+  const countFailure = app.rateLimit()
   // The plugin's per-route hooks run after the role check, so they would miss rejected requests and unknown routes.
-  app.addHook('onRequest', app.rateLimit())
+  app.addHook('onRequest', async (request, reply) => {
+    // A token store outage does not count as an authentication failure.
+    const hasInvalidToken = request.caller?.kind === 'unknown'
+    if (hasInvalidToken) await countFailure.call(app, request, reply)
+  })
 }, { name: 'rate-limit', dependencies: ['auth'] })
