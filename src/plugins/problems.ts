@@ -28,12 +28,19 @@ export interface ProblemFields {
   readonly headers?: Readonly<Record<string, string>>
 }
 
-/** An error that handlers throw to send an error response. The reason determines the status code. */
+/**
+ * An error that handlers throw to send an error response. The reason determines the status code.
+ *
+ * It has no stack trace. Nothing would log one, and every response to a waiting joiner would pay for capturing it.
+ */
 export class Problem extends Error {
   readonly reason: ReasonCode
   readonly fields: ProblemFields
   constructor (reason: ReasonCode, detail: string, fields: ProblemFields = {}) {
+    const { stackTraceLimit } = Error
+    Error.stackTraceLimit = 0
     super(detail)
+    Error.stackTraceLimit = stackTraceLimit
     this.reason = reason
     const { retryAfter }: Reason = REASONS[reason]
     this.fields = typeof retryAfter === 'number' ? { retryAfterSeconds: retryAfter, ...fields } : fields
@@ -86,17 +93,18 @@ function serializeProblem ({ reason, message, fields: { retryAfterSeconds, joinS
   } satisfies ProblemDetails)
 }
 
-function sendProblem (request: FastifyRequest, reply: FastifyReply, problem: Problem): FastifyReply {
+function sendProblem (request: FastifyRequest, reply: FastifyReply, problem: Problem): void {
   const { reason, message, fields: { retryAfterSeconds, headers = {} } } = problem
   request.problem = problem
   void reply.status(REASONS[reason].status).headers(headers)
   if (retryAfterSeconds !== undefined) void reply.header('retry-after', retryAfterSeconds)
   if (reason === 'Unauthorized') void reply.header('www-authenticate', 'Bearer')
   if (request.accepts().type([PROBLEM_JSON, PLAIN_TEXT]) === PROBLEM_JSON) {
-    return reply.type(PROBLEM_JSON).send(serializeProblem(problem))
+    void reply.type(PROBLEM_JSON).send(serializeProblem(problem))
+    return
   }
   const text = reason === 'Unauthorized' ? GO_AWAY : `${reason}: ${message}`
-  return reply.type(PLAIN_TEXT).send(text.replace(/\s+/g, ' ').slice(0, MAX_TEXT_LENGTH))
+  void reply.type(PLAIN_TEXT).send(text.replace(/\s+/g, ' ').slice(0, MAX_TEXT_LENGTH))
 }
 
 /**
@@ -119,11 +127,11 @@ export default fp(async app => {
   app.setErrorHandler((error: FastifyError | Problem, request, reply) => {
     const problem = toProblem(error)
     if (problem.reason === 'InternalError') request.log.error({ err: error }, 'request failed')
-    return sendProblem(request, reply, problem)
+    sendProblem(request, reply, problem)
   })
   app.setNotFoundHandler((request, reply) => {
     const path = request.url.split('?')[0] ?? ''
-    return sendProblem(request, reply, new Problem('NotFound', `no route for ${request.method} ${path}`))
+    sendProblem(request, reply, new Problem('NotFound', `no route for ${request.method} ${path}`))
   })
 }, { name: 'problems' })
 

@@ -1,4 +1,5 @@
 import t from 'tap'
+import { Problem } from '../../../src/plugins/problems.ts'
 import { createTestApp } from '../../support/app.ts'
 import { MEMBERS_PATH } from '../../support/requests.ts'
 
@@ -23,4 +24,9 @@ t.test('sends plain text to k0s clients and problem+json to other clients', asyn
   for (const accept of ['*/*', 'application/*', 'application/problem+json']) {
     t.match(await negotiate(accept), /^application\/problem\+json/)
   }
+})
+
+t.test('a problem has no stack trace, but later errors do', async t => {
+  t.notMatch(new Problem('QueueFull', 'full').stack, /\n\s+at /)
+  t.match(new Error('unexpected').stack, /\n\s+at /)
 })
