@@ -35,8 +35,6 @@ const REPLACEMENT_TIMEOUT_MS = 30_000
  */
 const ID_COLLISION_DELAY_MS = 1_100
 
-const NEVER_ABORTED = new AbortController().signal
-
 /** An admission attempt that holds the join lock. */
 interface Attempt {
   readonly context: AdmissionContext
@@ -83,7 +81,7 @@ async function admitLocked (attempt: Attempt): Promise<MemberId | Wait | Refusal
   await joiner.identify(view)
   const verdict = joiner.evaluate(view, lock.revision)
   if (verdict.kind !== 'admit' && verdict.kind !== 'replace') return verdictToBlocker(verdict)
-  if (joiner.signal.aborted) return REQUEST_CANCELED
+  if (joiner.isDone()) return REQUEST_CANCELED
 
   const reachability = await checkJoinerAddress(deps, joiner.request, view)
   if (reachability.kind !== 'passed') return reachability
@@ -103,7 +101,7 @@ function detachFromClient (attempt: Attempt): Attempt {
   const { context: { deps: { clock } }, joiner } = attempt
   const deadlineMs = clock.now() + REPLACEMENT_TIMEOUT_MS
   const canWait = (): boolean => !joiner.isDraining() && clock.now() < deadlineMs
-  return { ...attempt, joiner: { ...joiner, signal: NEVER_ABORTED, canWait } }
+  return { ...attempt, joiner: { ...joiner, isDone: () => false, canWait } }
 }
 
 /** Removes the voter that the joiner replaces. Returns undefined once its peer URL can be added again. */
@@ -182,7 +180,7 @@ async function addLearner ({ context, joiner, lock }: Attempt): Promise<MemberId
   const { peerUrl } = joiner.request
   const startedAtMs = clock.now()
   for (;;) {
-    if (joiner.signal.aborted) return REQUEST_CANCELED
+    if (joiner.isDone()) return REQUEST_CANCELED
     if (!lock.isHeld()) return LOCK_LOST
     const latest = views.latest()
     const proposer = latest && chooseProposer(latest)

@@ -179,6 +179,6 @@ export async function offerSuccessor (
   if (vacancy === undefined || view.successors.includes(vacancy)) return undefined
   const result = await joiner.redeemToken?.(/* isDryRun */ true) ?? await checkJoinerAddress(deps, joiner.request, view)
   if (result.kind !== 'passed') return result
-  if (!joiner.signal.aborted) await recordSuccessor(deps, vacancy, joiner.request.node)
+  if (!joiner.isDone()) await recordSuccessor(deps, vacancy, joiner.request.node)
   return undefined
 }

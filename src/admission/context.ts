@@ -20,8 +20,8 @@ export interface RequestContext extends Pick<HoldOptions, 'redeemToken'> {
   request: JoinRequest
   /** The arrival time in RFC 3339 format. */
   readonly requestedAt: string
-  /** Aborts once the response is decided or the client disconnects. */
-  readonly signal: AbortSignal
+  /** Reports whether the response is decided or the client has disconnected. */
+  isDone: () => boolean
   /** Reports whether the request may be held any longer. */
   canWait: () => boolean
   /** Reports whether the server is shutting down. */

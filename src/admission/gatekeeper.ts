@@ -2,6 +2,7 @@
  * The entry point for join requests. A request that cannot be served yet is held, as in long polling, and reevaluated
  * after every refresh of the shared view.
  */
+import { startTimer } from '../lib/clock.ts'
 import { admit } from './admit.ts'
 import { offerSuccessor } from './cleanup.ts'
 import type { AdmissionContext, RequestContext } from './context.ts'
@@ -103,19 +104,20 @@ async function join (state: GatekeeperState, request: JoinRequest, options: Hold
   const { holdMs, signal: clientSignal, prepare, redeemToken } = options
   const { deps: { clock }, views, policy } = state
   const waiter = state.queue.attach(request)
-  const done = new AbortController()
+  let isDone = false
   // Use a flag, not a time comparison. A timer can fire just before the clock reaches its deadline, and `hold` would
   // then spin on the resolved promise.
   let isHoldExpired = holdMs <= 0
-  const holdExpired = clock.sleep(holdMs, done.signal).then(() => { isHoldExpired = true })
+  const holdTimer = startTimer(clock, holdMs)
+  const holdExpired = holdTimer.ended.then(() => { isHoldExpired = true })
   const joiner: HeldRequest = {
     request,
     requestedAt: clock.date(),
-    signal: done.signal,
     waiter,
     prepare,
     redeemToken,
-    canWait: () => !state.isDraining && !done.signal.aborted && !isHoldExpired,
+    isDone: () => isDone,
+    canWait: () => !state.isDraining && !isDone && !isHoldExpired,
     isDraining: () => state.isDraining,
     async identify (view) { joiner.request = await identifyJoiner(state.deps, request, view) },
     evaluate: (view, heldLockRevision) => {
@@ -128,12 +130,14 @@ async function join (state: GatekeeperState, request: JoinRequest, options: Hold
     if (clientSignal.aborted) resolve('disconnected')
     else clientSignal.addEventListener('abort', () => resolve('disconnected'), { once: true })
   })
-  const timedOut = clock.sleep(holdMs + RESPONSE_GRACE_MS, done.signal).then(() => 'timeout' as const)
+  const responseTimer = startTimer(clock, holdMs + RESPONSE_GRACE_MS)
+  const timedOut = responseTimer.ended.then(() => 'timeout' as const)
   // If `hold` loses this race while MemberAdd is in flight, the admission completes in the background, and the joiner's
   // next request resumes the membership.
   const result = await Promise.race([hold(state, joiner, holdExpired), disconnected, timedOut]).finally(() => {
-    // Without an abort reason, Node would create an exception and capture a stack trace for every request.
-    done.abort('done')
+    isDone = true
+    holdTimer.stop()
+    responseTimer.stop()
     waiter.detach()
   })
   if (result === 'disconnected') return { kind: 'disconnected' }
@@ -208,7 +212,7 @@ async function tryAdmit (
   try {
     // Prepare before acquiring the lock, so that a hung file system cannot block joins on other replicas.
     await joiner.prepare?.()
-    if (joiner.signal.aborted) return REQUEST_CANCELED
+    if (joiner.isDone()) return REQUEST_CANCELED
     const result = await admit(state, joiner)
     if ('lock' in result) {
       state.reconciler.track(result)

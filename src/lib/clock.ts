@@ -39,3 +39,27 @@ export function createSleep (after: Clock['after']): Clock['sleep'] {
     })
   }
 }
+
+export interface Timer {
+  /** Resolves when the time has passed, or when the timer is stopped. */
+  readonly ended: Promise<void>
+  readonly stop: () => void
+}
+
+/**
+ * Starts a timer, which has already ended if `ms` is not positive. Use it instead of `sleep` for every request: an
+ * AbortSignal costs several times as much as the timer that it cancels.
+ */
+export function startTimer (clock: Clock, ms: number): Timer {
+  if (ms <= 0) return { ended: Promise.resolve(), stop: () => undefined }
+  let end = (): void => undefined
+  const ended = new Promise<void>(resolve => { end = resolve })
+  const cancel = clock.after(ms, end)
+  return {
+    ended,
+    stop () {
+      cancel()
+      end()
+    }
+  }
+}
