@@ -35,7 +35,7 @@ async function findEquivalentUrl (
   if (memberUrls.includes(peerUrl)) return peerUrl
   const { port } = new URL(peerUrl)
   // A manually added member may have an unparsable peer URL.
-  const candidates = memberUrls.filter(url => URL.canParse(url) && new URL(url).port === port)
+  const candidates = memberUrls.filter(url => URL.parse(url)?.port === port)
   if (candidates.length === 0) return undefined
   const [addresses = [], ...candidateAddresses] = await Promise.all(
     [peerUrl, ...candidates].map(async url => resolveHost(urlHost(url)))

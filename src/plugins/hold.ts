@@ -28,8 +28,8 @@ export default fp<HoldOptions>(async (app, { holdMs }) => {
 
 /** Returns the requested wait in whole seconds, capped at 60, or undefined if the header has no valid `wait`. */
 export function parsePreferWait (header: string | readonly string[] | undefined): number | undefined {
-  const preferences = (typeof header === 'string' ? [header] : header ?? []).flatMap(value => value.split(','))
-  for (const preference of preferences) {
+  const preferences = typeof header === 'string' ? header : header?.join(',') ?? ''
+  for (const preference of preferences.split(',')) {
     // RFC 7240, section 2: names are case-insensitive, values may be quoted, and parameters follow a semicolon.
     // If a preference is repeated, the first occurrence wins.
     const match = /^\s*wait\s*=\s*"?(\d{1,9})"?\s*(?:;.*)?$/i.exec(preference)

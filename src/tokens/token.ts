@@ -1,5 +1,5 @@
 /** Bearer tokens in the Kubernetes bootstrap token format, `<id>.<secret>`. Only the ID may be logged. */
-import { createHash, randomInt, timingSafeEqual } from 'node:crypto'
+import { hash, randomInt, timingSafeEqual } from 'node:crypto'
 
 const ALPHABET = '0123456789abcdefghijklmnopqrstuvwxyz'
 const ID_LENGTH = 6
@@ -38,12 +38,12 @@ export function isTokenId (text: string): boolean {
 
 /** Returns the hexadecimal SHA-256 hash of a secret. Secrets have 82 bits of entropy, so a slow KDF is unnecessary. */
 export function hashSecret (secret: string): string {
-  return createHash('sha256').update(secret).digest('hex')
+  return hash('sha256', secret, 'hex')
 }
 
 /** Reports whether a secret matches a stored hash. */
-export function secretMatches (secret: string, hash: string): boolean {
-  return constantTimeEqual(hashSecret(secret), hash)
+export function secretMatches (secret: string, storedHash: string): boolean {
+  return constantTimeEqual(hashSecret(secret), storedHash)
 }
 
 /** Compares two strings in constant time to prevent timing attacks. */

@@ -7,7 +7,7 @@
  * Entries are ordered by their token's number of failed joins, then by create revision, so all replicas agree on the
  * order. With plain FIFO, one token could block admission for hours by queuing joiners that never start.
  */
-import { createHash } from 'node:crypto'
+import { hash } from 'node:crypto'
 import type { AdmissionDeps, EtcdResult, KeyValue, TxnReply } from '../ports.ts'
 import { summarizeFailedJoins } from '../rules/ownership.ts'
 import type { Policy } from '../rules/policy.ts'
@@ -156,7 +156,7 @@ function attach (state: QueueState, request: JoinRequest): Waiter {
 }
 
 function entryKey ({ node, peerUrl }: JoinRequest): string {
-  return QUEUE_PREFIX + createHash('sha256').update(`${node}\n${peerUrl}`).digest('hex').slice(0, 32)
+  return QUEUE_PREFIX + hash('sha256', `${node}\n${peerUrl}`, 'hex').slice(0, 32)
 }
 
 /** Updates the cached entries to reflect expired leases and changes by other replicas. */
