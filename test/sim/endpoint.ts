@@ -178,6 +178,7 @@ function toDuplexStream<Request, Reply> (
   return {
     write,
     on,
+    end: () => undefined,
     cancel () {
       emitter.removeAllListeners()
       // An error event may still be in flight, and EventEmitter throws if it has no listener.

@@ -71,6 +71,8 @@ type ServiceName = Parameters<Etcd3['pool']['withConnection']>[0]
 /** The subset of a bidirectional gRPC stream that Lockkeeper uses. */
 export interface DuplexStream<Request, Reply> {
   write: (message: Request) => unknown
+  /** Closes the sending side only. Replies still arrive. */
+  end: () => unknown
   cancel: () => void
   on: ((event: 'data', listener: (reply: Reply) => void) => unknown) &
     ((event: 'error', listener: (error: unknown) => void) => unknown) &

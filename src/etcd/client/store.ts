@@ -58,6 +58,10 @@ export function createStore (client: ClusterClient, clock: Clock): Store & { clo
   }
 }
 
+/**
+ * Renews a lease on a stream of its own, which etcd closes after its reply. Only a timeout cancels the stream, because
+ * etcd 3.4 to 3.6 may count a canceled keep-alive as `Unavailable`, and its standard alerts page on that.
+ */
 async function keepAliveOnce (
   clock: Clock, endpoint: Endpoint, leaseId: string, timeoutMs: number
 ): Promise<EtcdResult<void>> {
@@ -72,7 +76,6 @@ async function keepAliveOnce (
     const settle = (result: EtcdResult<void>): void => {
       cancelTimeout()
       resolve(result)
-      stream.cancel()
     }
     stream.on('data', reply => {
       const isAlive = BigInt(reply.TTL) > 0n
@@ -81,5 +84,6 @@ async function keepAliveOnce (
     stream.on('error', error => settle(fail('ambiguous', errorMessage(error))))
     stream.on('end', () => settle(fail('ambiguous', 'the keep-alive stream closed without a response')))
     stream.write({ ID: leaseId })
+    stream.end()
   })
 }
