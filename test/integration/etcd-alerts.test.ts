@@ -2,10 +2,15 @@
 import { join } from 'node:path'
 import t from 'tap'
 import { connectEtcd, loadEtcdOptions } from '../../src/etcd/connect.ts'
+import { createEtcdHttpClient } from '../../src/etcd/probe/http-client.ts'
+import { buildMemberConfig, parseExtraFlags } from '../../src/member/etcd/config.ts'
+import { findPreflightBlocker } from '../../src/member/join/preflight/readiness.ts'
+import type { MemberFile } from '../../src/member/state/member-file.ts'
 import { createCa, issueCertificate, MEMBER_PROFILE } from '../../src/pki/certificates.ts'
 import { writePair, writePublic } from '../../src/pki/files.ts'
 import { startCluster } from '../support/etcd.ts'
 import { freeUrl } from '../support/free-url.ts'
+import { dryRunResponse } from '../support/joiner.ts'
 import { temporaryDirectory } from '../support/server.ts'
 import { until } from '../support/until.ts'
 
@@ -44,4 +49,17 @@ t.test('etcd counts every lease keep-alive as successful', async t => {
     return total === KEEP_ALIVE_COUNT && counts
   })
   t.same(counts, { OK: KEEP_ALIVE_COUNT })
+})
+
+t.test('etcd rejects no connection from the preflight of a joiner that has no certificate yet', async t => {
+  const joiner: MemberFile = { node: 'a', peerUrl: 'https://a:2380', clientUrl: 'https://a:2379', phase: 'intended' }
+  const config = buildMemberConfig({ dataDir: directory, extraFlags: parseExtraFlags([]) }, joiner, undefined)
+  t.equal(await findPreflightBlocker(dryRunResponse({ peerUrls: [[member.peerUrl]] }), config), undefined)
+
+  // Provoke a different warning, to know that the log is complete up to this point.
+  const client = createEtcdHttpClient({})
+  t.teardown(client.close)
+  await client.get(member.peerUrl.replace('https:', 'http:'), '/version', CALL_OPTIONS.timeoutMs)
+  await member.waitForLog(/does not look like a TLS handshake/)
+  t.notMatch(member.log(), /client didn't provide a certificate/)
 })

@@ -42,7 +42,7 @@ export async function findPreflightBlocker (
   if (config.peerTls.cert !== undefined) await checkPeerTls(config.peerTls, peerUrls.flat())
   // Every peer must be reachable. A voter that can reach only the leader breaks quorum when that leader fails.
   const peerBlockers = await withPeerClient(config.peerTls, async client => {
-    return Promise.all(peerUrls.map(async urls => findPeerBlocker(client, urls)))
+    return Promise.all(peerUrls.map(async urls => findPeerBlocker(client, config, urls)))
   })
   return peerBlockers.find(blocker => blocker !== undefined)
 }
@@ -83,8 +83,13 @@ function unreachableHint (peerUrl: string): string {
   return `${fix}, or set --peer-url to a different address${alternatives}. Behind NAT, use the public address`
 }
 
+/** Reports whether the server has yet to issue this member's peer certificate. */
+function needsCertificate ({ peerUrl, peerTls, peerAutoTls }: MemberConfig): boolean {
+  return peerUrl.startsWith('https:') && peerTls.cert === undefined && !peerAutoTls
+}
+
 function checkCertificateAvailable ({ ca: canIssue, certificateError }: DryRunBody, config: MemberConfig): void {
-  if (!config.peerUrl.startsWith('https:') || config.peerTls.cert !== undefined || config.peerAutoTls) return
+  if (!needsCertificate(config)) return
   if (canIssue === false) {
     throw new JoinError('CaKeyUnavailable', 'cannot obtain a certificate: the server does not have the etcd CA key. ' +
       'Join through a server that has it (see docs/security.md), or provide certificates with --cert-dir')
@@ -105,10 +110,10 @@ async function findDiskBlocker (directory: string, databaseBytes: number): Promi
 
 /** Probes one member, which must respond on at least one of its peer URLs. */
 async function findPeerBlocker (
-  client: EtcdHttpClient, urls: readonly string[]
+  client: EtcdHttpClient, config: MemberConfig, urls: readonly string[]
 ): Promise<PreflightBlocker | undefined> {
-  const responses = await Promise.all(urls.map(async url => client.get(url, '/version', REACHABILITY_TIMEOUT_MS)))
-  if (responses.some(response => response !== undefined)) return undefined
+  const results = await Promise.all(urls.map(async url => isReachable(client, config, url)))
+  if (results.includes(true)) return undefined
   const hosts = urls.map(urlHost)
   const addresses = await Promise.all(hosts.map(resolveHost))
   if (addresses.flat().length === 0) {
@@ -118,4 +123,14 @@ async function findPeerBlocker (
   const detail = `cannot reach the member at ${urls.join(' or ')} from this host, although the server can. ` +
     'Open the peer port in the firewall'
   return { reason: 'PeerUnreachable', detail }
+}
+
+/**
+ * Reports whether a peer port responds. A joiner that has yet to receive its certificate only opens a TCP connection,
+ * because etcd would reject its TLS handshake and log a warning.
+ */
+async function isReachable (client: EtcdHttpClient, config: MemberConfig, url: string): Promise<boolean> {
+  if (!URL.canParse(url)) return false
+  if (needsCertificate(config)) return (await dial(url, REACHABILITY_TIMEOUT_MS)).port === 'open'
+  return await client.get(url, '/version', REACHABILITY_TIMEOUT_MS) !== undefined
 }
