@@ -222,5 +222,9 @@ export const DIRECTED_SCENARIOS: Readonly<Record<string, (random: Random) => Par
       { kind: 'miss-reconnection', from: 'v1', to: 'v2', atMs: 0, durationMs: 0 },
       { kind: 'remove-member', host: 'v3', atMs: 1_000, durationMs: 0 }
     ]
+  }),
+  'the removal of the leader': () => ({
+    joiners: [],
+    timedFaults: [{ kind: 'remove-member', host: 'v1', atMs: 1_000, durationMs: 0 }]
   })
 }
