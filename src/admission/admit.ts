@@ -9,6 +9,7 @@ import type { EtcdFailure } from './ports.ts'
 import { checkJoinerAddress } from './reachability.ts'
 import type { ActiveJoin } from './reconciler.ts'
 import { describeOutage } from './responses.ts'
+import { remainingStabilizationMs } from './rules/estimate.ts'
 import { PROBE_TTL_MS } from './rules/observe.ts'
 import { chooseProposer } from './rules/proposer.ts'
 import { missingVoters, missingVotersSuffix } from './rules/quorum.ts'
@@ -34,6 +35,8 @@ const REPLACEMENT_TIMEOUT_MS = 30_000
  * removed. This delay guarantees a different ID.
  */
 const ID_COLLISION_DELAY_MS = 1_100
+
+const STABILIZING = mustWait('Stabilizing', 'etcd rejects new members until its voters have been connected for 5 s')
 
 /** An admission attempt that holds the join lock. */
 interface Attempt {
@@ -141,7 +144,7 @@ async function addAndRecord (
   attempt: Attempt, view: ClusterView, details: Pick<JoinRecord, 'verifiedAddresses' | 'replaces'>
 ): Promise<MemberId | Wait | Refusal> {
   const { context: { deps }, joiner, lock } = attempt
-  const result = await addLearner(attempt)
+  const result = await awaitStabilization(attempt) ?? await addLearner(attempt)
   if (!isMemberId(result)) return result
   const memberId = result
 
@@ -169,6 +172,28 @@ async function addAndRecord (
     ...eviction
   }), lock.guard, [lock.progressOp(memberId), DELETE_PENDING_OWNER])
   return memberId
+}
+
+/**
+ * Waits until etcd is expected to accept a new member after a recent join. etcd counts each MemberAdd that it rejects
+ * as `Unavailable`, and its standard alerts page if 5% of a method's calls fail.
+ * @returns a blocker, or undefined if the joiner can still be admitted
+ */
+async function awaitStabilization ({ context, joiner, lock }: Attempt): Promise<Wait | Refusal | undefined> {
+  const { deps: { clock }, views } = context
+  let view = views.latest()
+  while (view !== undefined) {
+    const remainingMs = remainingStabilizationMs(view, Date.parse(clock.date()))
+    if (remainingMs === 0) return undefined
+    if (!lock.isHeld()) return LOCK_LOST
+    if (!joiner.canWait()) return STABILIZING
+    await clock.sleep(Math.min(remainingMs, RETRY_INTERVAL_MS), lock.signal)
+
+    view = views.latest()
+    const verdict = view && joiner.evaluate(view, lock.revision)
+    if (verdict !== undefined && verdict.kind !== 'admit') return verdictToBlocker(verdict)
+  }
+  return describeOutage(views)
 }
 
 /**
@@ -218,9 +243,7 @@ function explainAddFailure (failure: EtcdFailure, view: ClusterView, elapsedMs: 
   if (missingVoters(view).length > 0) {
     return mustWait('MemberDown', `etcd rejected the new member (${message})${missingVotersSuffix(view)}`)
   }
-  if (elapsedMs <= STABILIZATION_TIMEOUT_MS) {
-    return mustWait('Stabilizing', `etcd rejects new members until its voters have been connected for 5 s (${message})`)
-  }
+  if (elapsedMs <= STABILIZATION_TIMEOUT_MS) return mustWait('Stabilizing', `${STABILIZING.detail} (${message})`)
   return mustWait('MemberDown', 'etcd rejected the new member because a voter is disconnected from its peers ' +
     `(${message}). All voters are reachable from this server, so check their logs. If they are connected, ` +
     'restart the etcd member that this server uses, which may have missed a reconnection')

@@ -1,7 +1,9 @@
 /**
  * Predicts when each waiting joiner will be admitted. See "Wait estimates" in docs/protocol.md.
  *
- * Predictions never affect admission decisions, so they may rely on the wall-clock timestamps in the join records.
+ * A prediction never admits or refuses a joiner, and at most delays MemberAdd until the voters have been ready for 5 s.
+ * It may therefore rely on the wall-clock timestamps in the join records.
+ *
  * `nowMs` is always wall-clock time. All other times are in milliseconds from now, and are negative if they are past.
  */
 import { parseTimestamp } from '../../lib/timestamp.ts'

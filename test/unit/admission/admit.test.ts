@@ -84,6 +84,40 @@ t.test('resumes the membership if the client disconnects during MemberAdd', asyn
   t.equal(requireMemberId(retry), cluster.members[1]?.id)
 })
 
+/** Sets up two voters, of which the second has started within the last second. */
+async function setUpRecentJoin (t: Teardown): ReturnType<typeof setUp> {
+  const fixture = await setUp(t)
+  const call = fixture.join('a')
+  await fixture.cluster.clock.advance(100)
+  markStarted(fixture.cluster, requireMemberId(call), 'a')
+  await fixture.cluster.clock.advance(1_000)
+  return fixture
+}
+
+t.test('sends no MemberAdd until the previous joiner has been connected for 5 s', async t => {
+  const { cluster, join } = await setUpRecentJoin(t)
+  const changeCount = cluster.changes.length
+  const impatient = join('b', { holdMs: 500 })
+  await cluster.clock.advance(1_000)
+  t.match(impatient.result, { kind: 'wait', reason: 'Stabilizing' })
+
+  const retry = join('b')
+  await cluster.clock.advance(2_900)
+  t.equal(cluster.changes.length, changeCount)
+  await cluster.clock.advance(200)
+  t.match(retry.result, { kind: 'member' })
+})
+
+t.test('adds no member if a voter fails while the previous joiner stabilizes', async t => {
+  const { cluster, join } = await setUpRecentJoin(t)
+  const call = join('b')
+  await cluster.clock.advance(1_000)
+  cluster.peerPorts.set(cluster.members[1]!.id, 'unreachable')
+  await cluster.clock.advance(10_000)
+  t.match(call.result, { kind: 'wait', reason: 'MemberDown' })
+  t.equal(cluster.members.length, 2)
+})
+
 t.test('maps each MemberAdd rejection to a wait reason', async t => {
   const rejections = [
     ['unhealthy', 'etcdserver: unhealthy cluster', 1_000, 'Stabilizing'],

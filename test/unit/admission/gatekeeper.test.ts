@@ -10,7 +10,7 @@ t.test('admits the next joiner only after the previous one is promoted', async t
   const { cluster, join } = await setUp(t)
   const first = join('a')
   await cluster.clock.advance(10)
-  const second = join('b')
+  const second = join('b', { holdMs: 60_000 })
   await cluster.clock.advance(5_000)
   t.match(first.result, {
     kind: 'member',
@@ -19,7 +19,7 @@ t.test('admits the next joiner only after the previous one is promoted', async t
   })
   t.equal(second.result, undefined, 'the second request is held')
   markStarted(cluster, requireMemberId(first), 'a')
-  await cluster.clock.advance(1_000)
+  await cluster.clock.advance(6_000)
   t.match(second.result, { kind: 'member' })
   t.same(cluster.changes, [`add ${fakePeerUrl('a')}`, `promote ${requireMemberId(first)}`, `add ${fakePeerUrl('b')}`])
 })

@@ -110,7 +110,7 @@ t.test('completes an adopted join if the original admission resumes after its le
   markStarted(cluster, cluster.members[1]!.id, 'a')
   await cluster.clock.advance(2_000)
   const next = join('b')
-  await cluster.clock.advance(1_000)
+  await cluster.clock.advance(4_000)
   t.match(next.result, { kind: 'member' })
   const [record] = listKeys(cluster, RECORDS_PREFIX)
   t.match(JSON.parse(record!.value), { node: 'a', tokenId: 'first', origin: 'request' }, 'the owner is recorded')

@@ -48,7 +48,8 @@ t.test('each route accepts exactly the intended tokens', async t => {
   const key = `tokens/${splitToken(expired).id}`
   const found = await cluster.store.txn({ compare: [], success: [{ op: 'get', key }] }, { timeoutMs: 1_000 })
   cluster.store.expire(found.ok ? found.value.reads[0]![0]!.leaseId : '')
-  await cluster.clock.advance(1_000)
+  // Let the cluster stabilize, so that b is admitted below. While b is pending, no voter is actually removed.
+  await cluster.clock.advance(5_000)
   const headersByCaller: Record<string, Record<string, string>> = {
     controller: await authorize(),
     k0s: await authorize({ caKeys: true }),

@@ -22,7 +22,7 @@ t.test('admits joiners in arrival order', async t => {
   }
   markStarted(cluster, requireMemberId(first), 'a')
   for (const call of waiting) {
-    await cluster.clock.advance(2_000)
+    await cluster.clock.advance(7_000)
     markStarted(cluster, requireMemberId(call), 'x')
   }
   const added = cluster.changes.filter(change => change.startsWith('add'))
@@ -52,7 +52,7 @@ t.test('preserves arrival order across server replicas', async t => {
   const later = join('c', { holdMs: 60_000 })
   await cluster.clock.advance(200)
   markStarted(cluster, requireMemberId(first), 'a')
-  await cluster.clock.advance(2_000)
+  await cluster.clock.advance(7_000)
   t.match(earlier.result, { kind: 'member' })
   t.equal(later.result, undefined)
 })
@@ -93,7 +93,7 @@ t.test('moves a joiner to the back of the queue if an earlier join with its toke
   await cluster.clock.advance(policy.startTimeoutMs + 10_000)
   t.match(other.result, { kind: 'member' })
   markStarted(cluster, requireMemberId(other), 'c')
-  await cluster.clock.advance(5_000)
+  await cluster.clock.advance(7_000)
   t.match(sameToken.result, { kind: 'member' })
 })
 
