@@ -184,9 +184,11 @@ async function processOnce (state: GatekeeperState, joiner: HeldRequest): Promis
     case 'admit':
     case 'replace': {
       const blocker = await tryAdmit(state, joiner, view, verdict)
-      if (blocker?.kind === 'wait') return updateQueue(waiter, view, blocker)
+      // `resume` dequeues the joiner. Revoking its lease twice would make every etcd member log a warning.
+      if (blocker === undefined) return resume(state, joiner)
+      if (blocker.kind === 'wait') return updateQueue(waiter, view, blocker)
       waiter.dequeue(view)
-      return blocker ?? resume(state, joiner)
+      return blocker
     }
   }
 }

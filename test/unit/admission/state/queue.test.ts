@@ -29,6 +29,29 @@ t.test('admits joiners in arrival order', async t => {
   t.same(added, ['a', 'b', 'c', 'd'].map(node => `add ${fakePeerUrl(node)}`))
 })
 
+t.test('revokes the lease of an admitted joiner\'s entry only once', async t => {
+  const { cluster, join } = await setUp(t)
+  const first = join('a')
+  await cluster.clock.advance(10)
+  const queued = join('b', { holdMs: 60_000 })
+  await cluster.clock.advance(200)
+  const { leaseId } = listKeys(cluster, QUEUE_PREFIX)[0]!
+
+  const revokedIds: string[] = []
+  const { leaseRevoke } = cluster.store
+  cluster.store.leaseRevoke = async (id, options) => {
+    revokedIds.push(id)
+    // A revocation goes through Raft, so a read that starts at the same time still finds the entry.
+    await cluster.clock.sleep(300)
+    return leaseRevoke(id, options)
+  }
+  cluster.readLatencyMs = 10
+  markStarted(cluster, requireMemberId(first), 'a')
+  await cluster.clock.advance(7_000)
+  t.match(queued.result, { kind: 'member' })
+  t.same(revokedIds.filter(id => id === leaseId), [leaseId])
+})
+
 t.test('a joiner that acquired the lock without queuing does not yield to later arrivals', async t => {
   const { cluster, join } = await setUp(t)
   const { addLearner } = cluster
