@@ -30,16 +30,20 @@ const routes: FastifyPluginAsyncTypebox = async app => {
       response: { 200: Type.Union([JoinResponse, DryRunResponse]) }
     },
     // Fastify rejects a malformed Content-Type before it selects a parser.
-    onRequest: async request => { request.raw.headers['content-type'] = 'application/json' },
+    onRequest: (request, _reply, done) => {
+      request.raw.headers['content-type'] = 'application/json'
+      done()
+    },
     onResponse: async (request, reply) => {
       if (isDryRunRequest(request)) return
       app.metrics.recordJoinRequest(request.problem?.reason ?? 'admitted', reply.elapsedTime)
     }
   }, async (request, reply) => {
     const token = requireToken(request)
-    const joiner = { ...parseJoinRequest(request.body, token), sourceAddress: request.directAddress() }
+    const joiner = parseJoinRequest(request.body, token, request.directAddress())
     // The admission log uses the same two fields, so a join can be traced from request to promotion.
-    request.log = request.log.child({ node: joiner.node, peerUrl: joiner.peerUrl })
+    // A child of `request.log` would make that logger a prototype, which is slow in V8.
+    request.log = app.log.child({ reqId: request.id, node: joiner.node, peerUrl: joiner.peerUrl })
     return isDryRunRequest(request) ? handleDryRun(joiner, token, app) : handleJoin(joiner, token, reply)
   })
 }
@@ -139,7 +143,7 @@ function isDryRunRequest ({ query }: { readonly query: unknown }): boolean {
   return dryRun !== 'false'
 }
 
-function parseJoinRequest (body: JoinRequestBody, token: TokenInfo): JoinRequest {
+function parseJoinRequest (body: JoinRequestBody, token: TokenInfo, sourceAddress: string | undefined): JoinRequest {
   const { node, peerAddress, dataLost, memberSecret, challenge, waiting = false } = body
   const nodeError = validateNodeName(node)
   if (nodeError !== undefined) throw new Problem('BadRequest', nodeError)
@@ -156,7 +160,8 @@ function parseJoinRequest (body: JoinRequestBody, token: TokenInfo): JoinRequest
     token,
     secretHash: memberSecret === undefined ? undefined : hashSecret(memberSecret),
     challenge,
-    isWaiting: waiting
+    isWaiting: waiting,
+    sourceAddress
   }
 }
 

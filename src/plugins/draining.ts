@@ -23,7 +23,8 @@ export default fp(async app => {
     const graceTimer = setTimeout(connections.destroyAll, GRACE_MS)
     app.server.once('close', () => clearTimeout(graceTimer))
   })
-  app.addHook('onSend', async (_request, reply) => {
+  app.addHook('onSend', (_request, reply, _payload, done) => {
     if (isClosing) void reply.header('connection', 'close')
+    done()
   })
 }, { name: 'draining', dependencies: ['services'] })

@@ -23,16 +23,21 @@ export function generateRequestId (request: Pick<IncomingMessage, 'headers'>): s
 
 /** Logs one record per response. The query, headers and body are omitted because they may contain secrets. */
 export default fp(async app => {
-  app.addHook('onRequest', async (request, reply) => { void reply.header(REQUEST_ID_HEADER, request.id) })
-  app.addHook('onResponse', async (request, reply) => {
+  app.addHook('onRequest', (request, reply, done) => {
+    void reply.header(REQUEST_ID_HEADER, request.id)
+    done()
+  })
+  app.addHook('onResponse', (request, reply, done) => {
     request.log[request.routeOptions.config.isPolled === true ? 'debug' : 'info']({
       method: request.method,
       path: request.url.split('?')[0],
       status: reply.statusCode,
       durationMs: Math.round(reply.elapsedTime),
       remoteAddress: request.ip,
-      ...request.caller?.kind === 'known' ? { token: request.caller.token.id } : {},
-      ...request.problem === undefined ? {} : { reason: request.problem.reason, detail: request.problem.message }
+      token: request.caller?.kind === 'known' ? request.caller.token.id : undefined,
+      reason: request.problem?.reason,
+      detail: request.problem?.message
     }, 'request completed')
+    done()
   })
 }, { name: 'request-log' })

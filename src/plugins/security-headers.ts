@@ -10,5 +10,8 @@ export const SECURITY_HEADERS = {
 } as const
 
 export default fp(async app => {
-  app.addHook('onRequest', async (_request, reply) => { void reply.headers(SECURITY_HEADERS) })
+  app.addHook('onRequest', (_request, reply, done) => {
+    void reply.headers(SECURITY_HEADERS)
+    done()
+  })
 }, { name: 'security-headers' })

@@ -14,6 +14,13 @@ t.test('logs the token ID but not the secret', async t => {
   t.match(log.join(''), id, 'the token ID is logged')
 })
 
+t.test('logs a join request with its request ID and its joiner', async t => {
+  const { app, authorize, log } = await createTestApp(t)
+  await app.inject(buildJoinRequest('n', { ...await authorize(), 'x-request-id': 'trace-1' }))
+  const records = log.map(line => JSON.parse(line) as Record<string, unknown>)
+  t.match(records.filter(({ reqId }) => reqId === 'trace-1'), [{ path: MEMBERS_PATH, node: 'n', peerUrl: String }])
+})
+
 t.test('keeps secrets out of responses and the log on every GET route', async t => {
   const { app, cluster, authorize, log } = await createTestApp(t)
   const tokens = await Promise.all((['controller', 'viewer', 'admin'] as const).map(async role => authorize({ role })))
