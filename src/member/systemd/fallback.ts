@@ -27,7 +27,7 @@ export async function requireNoFallback (): Promise<void> {
     throw new LockkeeperError(`${describeFallback(member.failedFlags)}: ${cause}`, { code: 'ServiceFailed' })
   }
   if (!await hasFallenBack()) return
-  const journal = await readJournal((await readServiceState(name)).invocationId, 'all')
+  const journal = await readJournal(name, (await readServiceState(name)).invocationId, 'all')
   const lines = journal.includes(FALLBACK_MESSAGE) ? journal.slice(0, journal.indexOf(FALLBACK_MESSAGE)) : journal
   const cause = lines.some(line => line.startsWith(ERROR_PREFIX))
     ? findFailureMessage(lines)

@@ -107,8 +107,13 @@ export async function readProcessInfo ({ pid }: ServiceState, file: 'cmdline' | 
 }
 
 /** Returns the last journal lines of one start of a service, including systemd's messages about it. */
-export async function readJournal (invocationId: string, limit: number | 'all' = 200): Promise<string[]> {
-  const filter = [`_SYSTEMD_INVOCATION_ID=${invocationId}`, '+', `INVOCATION_ID=${invocationId}`]
+export async function readJournal (
+  name: string, invocationId: string, limit: number | 'all' = 200
+): Promise<string[]> {
+  // Any user can log with another unit's invocation ID, but cannot forge the unit or the PID.
+  const fromService = [`_SYSTEMD_UNIT=${name}.service`, `_SYSTEMD_INVOCATION_ID=${invocationId}`]
+  const fromSystemd = ['_PID=1', `INVOCATION_ID=${invocationId}`]
+  const filter = [...fromService, '+', ...fromSystemd]
   // Best effort: a journalctl error must not mask the service failure that is being reported.
   const output = await runCommand('journalctl', ...filter, '--output=cat', '--quiet', `--lines=${limit}`)
     .catch(() => '')
@@ -139,6 +144,6 @@ export async function readLastFailure (name: string): Promise<ServiceFailure | u
   const entry = await runCommand('journalctl', ...filter, '--boot', '--lines=1', '--output=export', '--quiet')
   const [invocationId] = listAssignments(entry, 'INVOCATION_ID')
   if (invocationId === undefined || !entry.includes(UNIT_FAILED)) return undefined
-  const [lines, { pid }] = await Promise.all([readJournal(invocationId), readServiceState(name)])
+  const [lines, { pid }] = await Promise.all([readJournal(name, invocationId), readServiceState(name)])
   return { message: findFatalMessage(lines) ?? findFailureMessage(lines), pid }
 }

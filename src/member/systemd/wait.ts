@@ -29,7 +29,7 @@ export async function waitForService (name: string, check: Check, context: PlanC
   await waitUntil(async (): Promise<Result> => {
     const { status, invocationId } = await readServiceState(name)
     if (status === 'restart-pending' || status === 'stopped') {
-      const lines = await readJournal(invocationId)
+      const lines = await readJournal(name, invocationId)
       // The joiner recovers from some etcd exits at its next start, such as a peer that was slow to respond.
       const isRecoverable = status === 'restart-pending' &&
         (findExitCause(lines) !== undefined || lines.some(line => line.startsWith('retrying: ')))
@@ -42,7 +42,7 @@ export async function waitForService (name: string, check: Check, context: PlanC
     const starting = { ok: false, message: `${name}.service is starting` } as const
     // The joiner runs before etcd starts. Read once more afterward, to get its last lines.
     const hasOutput = status === 'preparing' || previous === 'preparing' || (status === 'starting' && !previous)
-    const joinerStatus = hasOutput ? await relayJournal(invocationId, report) : undefined
+    const joinerStatus = hasOutput ? await relayJournal(name, invocationId, report) : undefined
     previous = status
     if (status === 'preparing') return { ok: false, message: joinerStatus ?? starting.message }
     const result = await check()
@@ -55,9 +55,12 @@ export async function waitForService (name: string, check: Check, context: PlanC
 }
 
 /** Reports a service's messages for the operator, and returns the latest one. */
-async function relayJournal (invocationId: string, onEvent: PlanContext['onEvent']): Promise<string | undefined> {
+async function relayJournal (
+  name: string, invocationId: string, onEvent: PlanContext['onEvent']
+): Promise<string | undefined> {
+  const journal = await readJournal(name, invocationId)
   // Skip log records (JSON, or timestamped text from etcd 3.4 and k0s) and systemd's own messages.
-  const lines = (await readJournal(invocationId)).filter(line => !/^([{[\d]|raft\d|time=|Start(ing|ed) )/.test(line))
+  const lines = journal.filter(line => !/^([{[\d]|raft\d|time=|Start(ing|ed) )/.test(line))
   for (const message of lines) onEvent({ kind: 'progress', message })
   return lines.at(-1)
 }
@@ -68,7 +71,7 @@ export async function waitUntilRunning (name: string, context: PlanContext): Pro
     const { status, invocationId } = await readServiceState(name)
     if (status === 'running') return { ok: true }
     if (status === 'preparing' || status === 'starting') return { ok: false, message: `${name}.service is starting` }
-    const message = `${name}.service exited: ${findFailureMessage(await readJournal(invocationId))}`
+    const message = `${name}.service exited: ${findFailureMessage(await readJournal(name, invocationId))}`
     throw new LockkeeperError(message, { code: 'ServiceFailed' })
   }, context)
 }
