@@ -6,6 +6,7 @@ import { PROBE_TIMEOUT_MS, withPeerClient } from '../etcd/peers.ts'
 import { findEtcdDataDir, readDataIds } from '../state/directory.ts'
 import { ignoreUnreadableData } from '../storage/data-file.ts'
 import { isMarkedRemoved, readOtherPeerUrls } from '../storage/local-member.ts'
+import type { MemberIds } from '../storage/wal.ts'
 
 /**
  * - verified: the member's own database records the removal, or a verified peer confirms it.
@@ -25,9 +26,14 @@ export type RemovalEvidence = 'verified' | 'unauthenticated' | 'none'
 export async function findRemovalEvidence (
   dataDir: string, peerTls: PortTls, extraPeerUrls: readonly string[] = []
 ): Promise<RemovalEvidence> {
-  const etcdDir = findEtcdDataDir(dataDir)
   const ids = await readDataIds(dataDir)
-  if (ids === undefined) return 'none'
+  return ids === undefined ? 'none' : findRemovalEvidenceFor(findEtcdDataDir(dataDir), ids, peerTls, extraPeerUrls)
+}
+
+/** Like {@link findRemovalEvidence}, given etcd's own data directory and the IDs in its WAL. */
+export async function findRemovalEvidenceFor (
+  etcdDir: string, ids: MemberIds, peerTls: PortTls, extraPeerUrls: readonly string[]
+): Promise<RemovalEvidence> {
   if (await isMarkedRemoved(etcdDir, ids.memberId).catch(ignoreUnreadableData) === true) return 'verified'
 
   const peers = await readOtherPeerUrls(etcdDir, ids.memberId).catch(ignoreUnreadableData) ?? []

@@ -13,8 +13,7 @@ const SNAPSHOT_IDLE_MS = 5_000
  * it before it checks the cluster.
  * @throws EtcdDataError if the directory is inaccessible, or links to a disk that is not mounted
  */
-export function hasWal (etcdDir: string): boolean {
-  const walDir = join(etcdDir, 'member', 'wal')
+export function hasWal (etcdDir: string, walDir = join(etcdDir, 'member', 'wal')): boolean {
   try {
     return readdirSync(walDir).some(name => name.endsWith('.wal'))
   } catch (cause) {

@@ -7,9 +7,9 @@
  *
  * A directory without a WAL holds no member. If a WAL exists, every reader throws EtcdDataError on unreadable data.
  */
-import { existsSync } from 'node:fs'
+import { existsSync, statSync } from 'node:fs'
 import { join } from 'node:path'
-import { jsonParser, STRING, STRINGS } from '../../lib/json.ts'
+import { BOOLEAN, jsonParser, STRING, STRINGS } from '../../lib/json.ts'
 import { hasWal } from './data-dir.ts'
 import { EtcdDataError, ignoreUnreadableData, listNewestFirst, parseFile } from './data-file.ts'
 import { readBucket } from './database.ts'
@@ -34,7 +34,7 @@ interface Attributes {
   readonly clientURLs?: readonly string[]
 }
 
-type StoredMember = Attributes & { readonly peerURLs?: readonly string[] }
+type StoredMember = Attributes & { readonly peerURLs?: readonly string[], readonly isLearner?: boolean }
 
 /** Bounds the number of members for which a file is searched. Far more than any real cluster has. */
 const MAX_SEARCHES = 64
@@ -98,6 +98,30 @@ export async function isMarkedRemoved (etcdDir: string, memberId: string): Promi
   return (await readItems(etcdDir, 'members_removed')).has(memberId)
 }
 
+/**
+ * Reports whether the database lists a member as a voter.
+ * @param memberId the member ID in hexadecimal
+ */
+export async function isListedAsVoter (etcdDir: string, memberId: string): Promise<boolean> {
+  const member = (await readMembers(etcdDir)).get(memberId)
+  return member !== undefined && member.isLearner !== true
+}
+
+/**
+ * Reports whether the database is missing, or has neither members nor keys, as after a join that failed. Unlike the
+ * other readers, this needs no WAL.
+ * @throws EtcdDataError
+ */
+export async function isDatabaseEmpty (etcdDir: string): Promise<boolean> {
+  const path = databasePath(etcdDir)
+  const sizeBytes = statSync(path, { throwIfNoEntry: false })?.size ?? 0
+  if (sizeBytes === 0) return true
+  for (const bucket of ['members', 'key']) {
+    if ((await readBucket(path, bucket)).size > 0) return false
+  }
+  return true
+}
+
 /** Reports whether the database has etcd's authentication enabled. */
 export async function isAuthEnabled (etcdDir: string): Promise<boolean> {
   return (await readItems(etcdDir, 'auth')).get('authEnabled')?.[0] === 1
@@ -155,7 +179,7 @@ function searchAttributes (file: string, content: Buffer, key: string): StoredMe
 /** Parses a member record. Returns undefined if the JSON is malformed or a field has the wrong type. */
 const parseMember: (json: string) => StoredMember | undefined = jsonParser({
   type: 'object',
-  properties: { name: STRING, peerURLs: STRINGS, clientURLs: STRINGS }
+  properties: { name: STRING, peerURLs: STRINGS, clientURLs: STRINGS, isLearner: BOOLEAN }
 })
 
 function listOtherPeerUrls (
