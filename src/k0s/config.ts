@@ -1,16 +1,26 @@
-/** Reads the settings of the local k0s controller that determine where its join API must listen. */
+/** Reads the settings of the local k0s controller: where its join API must listen, and where its etcd stores data. */
 import { readFile, stat } from 'node:fs/promises'
 import { isIP } from 'node:net'
+import { join, resolve } from 'node:path'
 import { errorMessage, hasErrorCode, UsageError } from '../lib/errors.ts'
 import { formatUrl, isLoopback, normalizeHost } from '../lib/net.ts'
 import { listFlagValues, readK0sUnit } from './unit.ts'
 
-const DEFAULT_DATA_DIR = '/var/lib/k0s'
+export const DEFAULT_DATA_DIR = '/var/lib/k0s'
 export const DEFAULT_API_PORT = 9443
 const WILDCARD_ADDRESSES = ['0.0.0.0', '::']
 
+/** The etcd member that k0s runs. */
+export interface K0sEtcd {
+  readonly dataDir: string
+  /** Set if the configuration moves the WAL out of the data directory. See {@link findWalDir}. */
+  readonly walDir: string | undefined
+}
+
 export interface K0sConfig {
   readonly dataDir: string
+  /** Undefined if k0s uses kine or an external etcd. */
+  readonly etcd: K0sEtcd | undefined
   /** `spec.api.k0sApiPort` */
   readonly apiPort: number
   /** `spec.api.address`. If it is not configured, it is known only while k0s is running. */
@@ -50,8 +60,32 @@ export async function readK0sConfig (dataDir?: string, paths = SYSTEM_PATHS): Pr
     throw new UsageError(`cannot use --k0s ${dataDir}: the k0s data directory is ${running.dataDir}. ` +
       'Specify --k0s without a directory')
   }
-  const config = running ?? await readStartupConfig(paths)
-  return { ...config, dataDir: dataDir ?? config.dataDir }
+  if (running !== undefined) return { ...running, dataDir: dataDir ?? running.dataDir }
+  const command = (await readK0sUnit(paths.unitSearchPath))?.command ?? []
+  return readStartupConfig(dataDir === undefined ? command : [...command, `--data-dir=${dataDir}`], paths)
+}
+
+/**
+ * Returns the configuration that a `k0s controller` command starts with.
+ * @throws UsageError if its configuration file is unreadable
+ */
+export async function readStartupConfig (
+  command: readonly string[], { defaultConfig }: Pick<K0sPaths, 'defaultConfig'> = SYSTEM_PATHS
+): Promise<K0sConfig> {
+  const flag = (name: string): string | undefined => listFlagValues(command, name).at(-1)
+  const clusterConfig = await readYaml(flag('--config') ?? flag('-c') ?? defaultConfig)
+  const dataDir = flag('--data-dir') ?? DEFAULT_DATA_DIR
+  const isSingleNode = command.includes('--single') || command.includes('--single=true')
+  const etcd = parseStorageSpec(clusterConfig, dataDir, isSingleNode ? 'kine' : 'etcd')
+  return { ...parseApiSpec(clusterConfig), dataDir, etcd, statusSocket: undefined }
+}
+
+/**
+ * Returns the directory of the WAL of k0s's etcd.
+ * @param environment that of k0s, which passes the ETCD_* variables on to etcd
+ */
+export function findWalDir ({ dataDir, walDir }: K0sEtcd, environment: NodeJS.ProcessEnv): string {
+  return walDir ?? (environment['ETCD_WAL_DIR'] || join(dataDir, 'member', 'wal'))
 }
 
 /** Returns the URL that `k0s token create` writes into controller tokens, if it is known. */
@@ -83,18 +117,28 @@ async function readRuntimeConfig (path: string): Promise<K0sConfig | undefined> 
   const dataDir = lookupString(spec, 'k0sVars', 'DataDir')
   if (dataDir === undefined) return undefined
   const statusSocket = lookupString(spec, 'k0sVars', 'StatusSocketPath')
-  return { ...parseApiSpec(lookup(spec, 'nodeConfig')), dataDir, statusSocket }
+  const nodeConfig = lookup(spec, 'nodeConfig')
+  return { ...parseApiSpec(nodeConfig), dataDir, etcd: parseStorageSpec(nodeConfig, dataDir, 'etcd'), statusSocket }
 }
 
-async function readStartupConfig ({ defaultConfig, unitSearchPath }: K0sPaths): Promise<K0sConfig> {
-  const command = (await readK0sUnit(unitSearchPath))?.command ?? []
-  const flag = (name: string): string | undefined => listFlagValues(command, name).at(-1)
-  const clusterConfig = await readYaml(flag('--config') ?? flag('-c') ?? defaultConfig)
-  return { ...parseApiSpec(clusterConfig), dataDir: flag('--data-dir') ?? DEFAULT_DATA_DIR, statusSocket: undefined }
+/** Follows `Etcd.Start` in k0s's pkg/component/controller/etcd.go. */
+function parseStorageSpec (clusterConfig: unknown, k0sDir: string, defaultType: string): K0sEtcd | undefined {
+  const storage = lookup(clusterConfig, 'spec', 'storage')
+  const type = lookupString(storage, 'type') ?? defaultType
+  const isExternal = lookup(storage, 'etcd', 'externalCluster') instanceof Object
+  if (type !== 'etcd' || isExternal) return undefined
+
+  const rawArgs = [lookup(storage, 'etcd', 'rawArgs') ?? []].flat().map(String)
+  function findPath (flag: string): string | undefined {
+    const path = listFlagValues(rawArgs, `--${flag}`).at(-1) ?? lookupString(storage, 'etcd', 'extraArgs', flag)
+    // k0s runs etcd in its own data directory.
+    return path === undefined ? undefined : resolve(k0sDir, path)
+  }
+  return { dataDir: findPath('data-dir') ?? join(k0sDir, 'etcd'), walDir: findPath('wal-dir') }
 }
 
 /** Follows `buildServer` in k0s's cmd/api/api.go. */
-function parseApiSpec (clusterConfig: unknown): Omit<K0sConfig, 'dataDir' | 'statusSocket'> {
+function parseApiSpec (clusterConfig: unknown): Omit<K0sConfig, 'dataDir' | 'etcd' | 'statusSocket'> {
   const api = lookup(clusterConfig, 'spec', 'api')
   const address = lookupString(api, 'address')
   const bindAddress = lookupString(api, 'extraArgs', 'bind-address') ??

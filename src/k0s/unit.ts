@@ -1,4 +1,4 @@
-/** Reads and edits the k0s controller's systemd unit, whose flags decide whether k0s runs its built-in join API. */
+/** Reads the k0s controller's systemd unit, and edits the flag that decides whether k0s runs its built-in join API. */
 import { effectiveValues, listAssignments, readDropIns, readUnitFile, splitCommandLine } from '../lib/unit-file.ts'
 import type { UnitFile } from '../lib/unit-file.ts'
 
@@ -8,6 +8,8 @@ export const DISABLE_JOIN_API_FLAG = `--disable-components=${JOIN_API_COMPONENT}
 
 /** An ExecStart directive, including its continuation lines. */
 const EXEC_START = /^[ \t]*ExecStart[ \t]*=(?:.*\\\n)*.*$/gm
+/** Identifies the ExecStartPre directive of deploy/systemd/k0s-guard.conf. */
+const GUARD_COMMAND = '/lockkeeper guard'
 const SUBCOMMAND = /\s(["']?)controller\1(?=\s|$)/
 const DISABLED_COMPONENTS = /([ \t]?["']?--disable-components(?:=|["']?[ \t]+)["']?)([\w,-]+)(["']?)/g
 
@@ -16,6 +18,8 @@ export interface K0sUnit {
   readonly file: UnitFile
   /** The command that k0s will run with at its next start. */
   readonly command: readonly string[]
+  /** Whether the start guard runs before that command. */
+  readonly isGuarded: boolean
 }
 
 /** Returns the k0s controller's unit as it is on disk, or undefined if k0s is not installed as a systemd service. */
@@ -24,11 +28,43 @@ export async function readK0sUnit (searchPath?: string[]): Promise<K0sUnit | und
   if (unit === undefined) return undefined
   const files = [unit, ...await readDropIns(K0S_SERVICE, searchPath)]
   const file = files.findLast(({ text }) => listAssignments(text, 'ExecStart').length > 0)
-  return file && { file, command: parseCommand(file) }
+  return file && { file, command: parseCommand(file), isGuarded: runsGuard(files) }
+}
+
+/** Reports whether the start guard is installed. k0s's unit need not exist yet. */
+export async function isGuardInstalled (): Promise<boolean> {
+  return runsGuard(await readDropIns(K0S_SERVICE))
+}
+
+function runsGuard (files: readonly UnitFile[]): boolean {
+  return effectiveValues(files, 'ExecStartPre').some(line => line.includes(GUARD_COMMAND))
 }
 
 function parseCommand (file: UnitFile): string[] {
   return splitCommandLine(effectiveValues([file], 'ExecStart').at(-1) ?? '')
+}
+
+/**
+ * Returns the command in the ExecStart property that `systemctl show` prints.
+ * @param onDisk the command in the unit's files. It is used if it matches, because the property has no quotes.
+ */
+export function parseLoadedCommand (property: string, onDisk: readonly string[]): readonly string[] {
+  const [, afterPath = ''] = property.split(' ; argv[]=')
+  const [line = ''] = afterPath.split(' ; ignore_errors=')
+  return line === onDisk.join(' ') ? onDisk : line.split(' ')
+}
+
+/** Reports whether a unit's command shows the arguments of `k0s controller`, rather than hiding them in a script. */
+export function isControllerCommand (command: readonly string[]): boolean {
+  return command.includes('controller')
+}
+
+/** Substitutes environment variables as systemd does: `$NAME` yields any number of arguments, and `${NAME}` text. */
+export function expandVariables (command: readonly string[], environment: NodeJS.ProcessEnv): string[] {
+  return command.flatMap(arg => {
+    if (/^\$\w+$/.test(arg)) return splitCommandLine(environment[arg.slice(1)] ?? '')
+    return arg.replace(/\$\{(\w+)\}/g, (_, name: string) => environment[name] ?? '')
+  })
 }
 
 /** Returns all values of a flag, given as `--flag=value` or `--flag value`. */

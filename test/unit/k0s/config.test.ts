@@ -1,10 +1,11 @@
 import { join } from 'node:path'
 import t from 'tap'
-import { k0sJoinUrl, readK0sConfig, validateK0sListen } from '../../../src/k0s/config.ts'
+import { findWalDir, k0sJoinUrl, readK0sConfig, readStartupConfig, validateK0sListen } from '../../../src/k0s/config.ts'
 import type { K0sConfig, K0sPaths } from '../../../src/k0s/config.ts'
 
 const DEFAULTS: K0sConfig = {
   dataDir: '/var/lib/k0s',
+  etcd: { dataDir: '/var/lib/k0s/etcd', walDir: undefined },
   apiPort: 9443,
   address: undefined,
   bindAddress: undefined,
@@ -46,6 +47,36 @@ t.test('names the actual data directory if another one is specified', async t =>
 
 t.test('rejects a malformed file instead of using the defaults', async t => {
   await t.rejects(readK0sConfig(undefined, pathsIn(t.testdir({ 'k0s.yaml': 'spec: {' }))), { code: 'InvalidUsage' })
+})
+
+t.test('finds the WAL wherever the configuration or the environment puts it', async t => {
+  const cases: Array<[etcdSpec: string, NodeJS.ProcessEnv, walDir: string]> = [
+    ['{}', {}, '/k0s/etcd/member/wal'],
+    ['{}', { ETCD_WAL_DIR: '/env' }, '/env'],
+    ['{ extraArgs: { data-dir: /data } }', {}, '/data/member/wal'],
+    ['{ extraArgs: { data-dir: /data, wal-dir: /wal } }', {}, '/wal'],
+    ['{ extraArgs: { wal-dir: relative } }', {}, '/k0s/relative'],
+    ['{ extraArgs: { wal-dir: /wal }, rawArgs: [--wal-dir, /raw] }', {}, '/raw']
+  ]
+  for (const [etcdSpec, environment, walDir] of cases) {
+    const paths = pathsIn(t.testdir({ 'k0s.yaml': `spec: { storage: { etcd: ${etcdSpec} } }` }))
+    const { etcd } = await readStartupConfig(['k0s', 'controller', '--data-dir', '/k0s'], paths)
+    t.equal(etcd && findWalDir(etcd, environment), walDir)
+  }
+})
+
+t.test('knows when k0s runs no etcd', async t => {
+  const cases: Array<[storageSpec: string, flags: string[], runsEtcd: boolean]> = [
+    ['{ type: kine }', [], false],
+    ['{ etcd: { externalCluster: { endpoints: [https://etcd] } } }', [], false],
+    ['{}', ['--single=true'], false],
+    ['{ type: etcd }', ['--single'], true],
+    ['{ etcd: { externalCluster: null } }', ['--single=false'], true]
+  ]
+  for (const [storageSpec, flags, runsEtcd] of cases) {
+    const paths = pathsIn(t.testdir({ 'k0s.yaml': `spec: { storage: ${storageSpec} }` }))
+    t.equal((await readStartupConfig(['k0s', 'controller', ...flags], paths)).etcd !== undefined, runsEtcd, storageSpec)
+  }
 })
 
 t.test('derives the same join URL as k0s', async t => {
