@@ -25,6 +25,7 @@ const COMMANDS: CommandLoaders = {
   leave: async () => (await import('./commands/leave.ts')).leaveCommand(),
   install: async () => (await import('./commands/install.ts')).installCommand(),
   uninstall: async () => (await import('./commands/uninstall.ts')).uninstallCommand(),
+  guard: async () => (await import('./commands/guard.ts')).guardCommand(),
   restore: async () => (await import('./commands/restore.ts')).restoreCommand(loadProgram),
   fence: async () => (await import('./commands/fence.ts')).fenceCommand(),
   status: async () => (await import('./commands/status.ts')).statusCommand(),
@@ -43,7 +44,7 @@ const COMMANDS: CommandLoaders = {
 /** The headings in the help. Commands that are not listed here come last. */
 const HELP_GROUPS: Readonly<Record<string, readonly string[]>> = {
   'Set up a node in the foreground:': ['init', 'run', 'serve', 'join', 'leave'],
-  'Set up a node with systemd:': ['install', 'uninstall']
+  'Set up a node with systemd:': ['install', 'uninstall', 'guard']
 }
 const OTHER_COMMANDS_HEADING = 'Operate a cluster:'
 

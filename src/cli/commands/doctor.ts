@@ -14,6 +14,7 @@ import { LockkeeperError } from '../../lib/errors.ts'
 import { formatBackupStatus } from '../../member/backup/status.ts'
 import { serverMemberDir } from '../../member/state/discovery.ts'
 import { asMemberOwner, isMemberDirReserved } from '../../member/state/member-file.ts'
+import { diagnoseLastStart } from '../../member/systemd/k0s-guard/guard.ts'
 import { readLastFailure } from '../../member/systemd/systemctl.ts'
 import { errorFinding } from '../../status/findings.ts'
 import type { Finding } from '../../status/findings.ts'
@@ -38,7 +39,8 @@ export function doctorCommand (): Command {
     .description('Checks this host\'s disk, address and connections, why its etcd last failed, ' +
       'the local server, its certificates, the etcd version and flags, and every member. ' +
       'Measures the members\' disks and round trips, and reports flags that differ from the cluster settings. ' +
-      'On k0s, also checks that no controller bypasses admission. Exits with status 1 if any check reports an error.')
+      'On k0s, also checks that every controller is protected, and why the start guard refused a start. ' +
+      'Exits with status 1 if any check reports an error.')
     .addOption(jsonOption())
   return withOptions(command, clusterOptions()).action(async (flags: ClusterFlags & JsonFlag) => {
     const report = await diagnose(flags)
@@ -67,6 +69,9 @@ async function diagnose (requested: ClusterFlags): Promise<Report> {
   // Only root may read the journal. Best effort: this host may have no systemd, or one that hangs.
   const timeout = sleep(JOURNAL_TIMEOUT_MS, undefined)
   const serviceFailure = await Promise.race([readLastFailure('etcd').catch(() => undefined), timeout])
+  const refusal = await Promise.race([diagnoseLastStart().catch(() => undefined), timeout])
+  // Any other finding would be a consequence, and its remedy could mislead.
+  if (refusal !== undefined && requested.etcdEndpoints === undefined) return { findings: [refusal] }
   const flags = { ...requested, dataDir: dropPrivilegesForNode(requested.dataDir) }
   const pod = flags.etcdEndpoints === undefined ? currentPod : undefined
   const volumeFinding = pod && await diagnoseVolume(pod, serverMemberDir(flags.dataDir))

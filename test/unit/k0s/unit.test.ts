@@ -1,5 +1,8 @@
 import t from 'tap'
-import { isJoinApiEnabled, readK0sUnit, setJoinApiEnabled } from '../../../src/k0s/unit.ts'
+import {
+  expandVariables, isJoinApiEnabled, parseLoadedCommand, readK0sUnit, setJoinApiEnabled
+} from '../../../src/k0s/unit.ts'
+import { K0S_GUARD_DROP_IN } from '../../../src/member/systemd/assets.ts'
 
 const FLAG = '--disable-components=control-api'
 const edit = (text: string, enabled: boolean): string | undefined => setJoinApiEnabled({ path: '', text }, enabled)
@@ -44,4 +47,30 @@ t.test('reads the command from a drop-in that overrides the unit', async t => {
   const unit = await readK0sUnit([directory])
   t.match(unit, { file: { path: /a\.conf$/ }, command: ['k0s', 'controller'] })
   t.ok(isJoinApiEnabled(unit?.command ?? []))
+})
+
+t.test('a unit is guarded unless the drop-in is missing, or a later one resets it', async t => {
+  const cases: Array<[Record<string, string>, boolean]> = [
+    [{ 'a.conf': 'ExecStartPre=/bin/true\n' }, false],
+    [{ 'a.conf': 'ExecStartPre=\n', 'b.conf': K0S_GUARD_DROP_IN }, true],
+    [{ 'b.conf': K0S_GUARD_DROP_IN, 'c.conf': 'ExecStartPre=\n' }, false]
+  ]
+  for (const [dropIns, isGuarded] of cases) {
+    const directory = t.testdir({ 'k0scontroller.service': 'ExecStart=k0s\n', 'k0scontroller.service.d': dropIns })
+    t.equal((await readK0sUnit([directory]))?.isGuarded, isGuarded)
+  }
+})
+
+t.test('expands variables as systemd does', async t => {
+  const environment = { FLAGS: '--debug  "-c" /a', DIR: '/my dir' }
+  t.same(
+    expandVariables(['$FLAGS', '--data-dir=${DIR}', '$UNSET', 'a$DIR'], environment),
+    ['--debug', '-c', '/a', '--data-dir=/my dir', 'a$DIR']
+  )
+})
+
+t.test('the command that systemd has loaded outranks an edited unit', async t => {
+  const property = (line: string): string => `{ path=/k0s ; argv[]=${line} ; ignore_errors=no ; pid=0 ; status=0/0 }`
+  t.same(parseLoadedCommand(property('/k0s -c /a'), ['/k0s']), ['/k0s', '-c', '/a'])
+  t.same(parseLoadedCommand(property('/k0s -c /my dir'), ['/k0s', '-c', '/my dir']), ['/k0s', '-c', '/my dir'])
 })

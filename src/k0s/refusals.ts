@@ -1,0 +1,80 @@
+/** Words the start guard's refusals, for the journal and for `doctor`. */
+import { errorFinding } from '../status/findings.ts'
+import type { Finding } from '../status/findings.ts'
+import type { StartRefusal } from './start-rules.ts'
+import { K0S_SERVICE } from './unit.ts'
+
+/** deploy/systemd/k0s-guard.conf recognizes a refusal by this, and begins its own with it. */
+const REFUSAL_PREFIX = 'refusing to start k0s: '
+
+const CHECK_LOCATION = 'If the data is on a disk that is not mounted, mount it. If you changed the location of the ' +
+  'data, change it back.'
+const CREATE_TOKEN = 'To rejoin, run `k0s token create --role controller` on a healthy controller'
+const USE_TOKEN_FILE = 'Add --token-file=/etc/k0s/token to ExecStart= with ' +
+  `\`systemctl edit --full ${K0S_SERVICE}\`.`
+const START_OVER = 'To create a new, empty cluster instead, run `lockkeeper uninstall server`, then ' +
+  `\`systemctl start ${K0S_SERVICE}\`.`
+/** For the drop-in's own refusal, which is a single line. */
+const REPAIR_GUARD = `Look for the error in \`journalctl -u ${K0S_SERVICE}\`. If the executable is damaged, run ` +
+  '`lockkeeper install server --k0s` from a new copy.'
+
+/**
+ * Formats a refusal: one line for the cause, and one for each remedy, starting with the least drastic.
+ * @param k0sDir k0s's data directory
+ */
+export function formatRefusal (refusal: StartRefusal, k0sDir: string): string {
+  const [cause, ...remedies] = explain(refusal, k0sDir)
+  return [REFUSAL_PREFIX + cause, ...remedies].join('\n')
+}
+
+function explain (refusal: StartRefusal, k0sDir: string): readonly [cause: string, ...remedies: string[]] {
+  const restore = `If no controller has the data, run \`systemctl stop ${K0S_SERVICE}\`, move any files out of ` +
+    `${k0sDir}/etcd, and run \`k0s restore --data-dir=${k0sDir} FILE\` and \`systemctl start ${K0S_SERVICE}\`.`
+  switch (refusal.reason) {
+    case 'DataLost':
+      return [
+        'this controller belongs to a cluster, but has neither etcd data nor a join token. ' +
+        'It would create a second cluster.',
+        CHECK_LOCATION,
+        `${CREATE_TOKEN}, and save the output here as /etc/k0s/token. ${USE_TOKEN_FILE}`,
+        restore,
+        START_OVER
+      ]
+    case 'TokenUnusable':
+      return [
+        `this controller has no etcd data, and ${refusal.source} has no controller join token.`,
+        CHECK_LOCATION,
+        `${CREATE_TOKEN}, and put the output in ${refusal.source}.`,
+        restore
+      ]
+    case 'TokenIgnored':
+      return [
+        'this controller has no etcd data, and its k0s is too old to read K0S_TOKEN. It would create a second cluster.',
+        `Save the token as /etc/k0s/token. ${USE_TOKEN_FILE}`
+      ]
+    case 'WalMissing':
+      return [
+        `etcd would find no WAL, but the database in ${refusal.path} may be the last copy of the cluster's data.`,
+        'If the WAL is on a disk that is not mounted, mount it. If you changed etcd\'s data-dir or wal-dir, change ' +
+        'it back, or move the data there. `k0s restore` ignores both, so its result must be moved too.',
+        `Otherwise, move ${refusal.path} to a safe place. This controller can then rejoin or be restored, and its ` +
+        'next start says how.'
+      ]
+    case 'StorageChanged':
+      return [
+        'this controller belongs to an etcd cluster, but is now configured for kine or an external etcd.',
+        'Restore the previous spec.storage, and remove any --single flag.',
+        'If the change is intended, run `lockkeeper uninstall server`.'
+      ]
+    case 'DataUnknown':
+      return ['cannot tell whether this controller has its etcd data.', refusal.message]
+  }
+}
+
+/** Returns a finding if the error with which k0s's unit failed is a refusal of the start guard. */
+export function diagnoseRefusal (failureMessage: string): Finding | undefined {
+  if (!failureMessage.startsWith(REFUSAL_PREFIX)) return undefined
+  const [cause = '', ...remedies] = failureMessage.slice(REFUSAL_PREFIX.length).split('\n')
+  const remediation = remedies.length > 0 ? remedies.join(' ') : REPAIR_GUARD
+  return errorFinding('K0sStartRefused', `The start guard refused the last start of k0s: ${cause}`, remediation)
+}

@@ -1,0 +1,83 @@
+/** The start guard, which deploy/systemd/k0s-guard.conf runs before each start of k0s. */
+import { dirname } from 'node:path'
+import { createRecord, mayHaveRecord, recordPath } from '../../../k0s/record.ts'
+import { diagnoseRefusal } from '../../../k0s/refusals.ts'
+import { decideStart } from '../../../k0s/start-rules.ts'
+import type { StartDecision } from '../../../k0s/start-rules.ts'
+import { K0S_SERVICE, parseLoadedCommand, readK0sUnit } from '../../../k0s/unit.ts'
+import { errorMessage, UsageError } from '../../../lib/errors.ts'
+import type { Result } from '../../../lib/result.ts'
+import type { Finding } from '../../../status/findings.ts'
+import { hasWal } from '../../storage/data-dir.ts'
+import { readLastFailure, readProperties } from '../systemctl.ts'
+import { inspectData, predictLaunch } from './facts.ts'
+import type { DataPaths, Launch } from './facts.ts'
+import { markAsJoined, markAsNotJoined } from './markers.ts'
+import { readWalDir, saveWalDir } from './state.ts'
+
+export interface GuardContext {
+  /** The server's data directory. */
+  readonly serverDir: string
+  readonly log: (message: string) => void
+}
+
+/**
+ * Predicts the start of k0s that systemd is preparing.
+ * @param environment that of this process, which systemd also gives to k0s
+ * @throws UsageError unless this process is part of that start
+ */
+export async function readPendingLaunch (environment: NodeJS.ProcessEnv): Promise<Result<Launch>> {
+  const loaded = await readProperties(K0S_SERVICE, 'InvocationID', 'ExecStart')
+  if (loaded.InvocationID === '' || loaded.InvocationID !== environment['INVOCATION_ID']) {
+    throw new UsageError(`only ${K0S_SERVICE}.service may run this command. To see its last refusal, run ` +
+      '`lockkeeper doctor`')
+  }
+  // systemd runs the command that it has loaded, even if the unit has been edited since.
+  const command = parseLoadedCommand(loaded.ExecStart, (await readK0sUnit())?.command ?? [])
+  return predictLaunch(command, environment)
+}
+
+/** Decides whether k0s may start, and prepares its files for that start. */
+export async function guardStart (launch: Result<Launch>, context: GuardContext): Promise<StartDecision> {
+  const { serverDir, log } = context
+  const hasPast = mayHaveRecord(recordPath(serverDir))
+  if (!launch.ok) {
+    // The drop-in makes the same test if Lockkeeper fails.
+    const walDir = await readWalDir(serverDir)
+    const isMember = hasWal(dirname(walDir), walDir)
+    const data = isMember ? { kind: 'member' } as const : { kind: 'unknown', message: launch.message } as const
+    return decideStart({ data, token: { kind: 'none' }, hasPast })
+  }
+
+  const { paths, token } = launch
+  const decision = decideStart({ data: await inspectData(launch), token, hasPast })
+  if (paths === undefined) return decision
+  // A full or read-only disk must not keep a member down.
+  await saveState(decision, paths, serverDir).catch((error: unknown) => {
+    log(`warning: cannot save the start guard's state: ${errorMessage(error)}`)
+  })
+  if (decision.kind === 'restart') await markAsJoined(paths)
+  if (decision.kind === 'join') {
+    for (const path of await markAsNotJoined(paths, serverDir)) log(`moved a leftover to ${path}, so that k0s joins`)
+  }
+  return decision
+}
+
+async function saveState ({ kind }: StartDecision, { walDir }: DataPaths, serverDir: string): Promise<void> {
+  // Even after a refusal, so that the drop-in's own test is not satisfied by a WAL that k0s would no longer use.
+  await saveWalDir(serverDir, walDir)
+  // A bootstrap can fail before there is a cluster, so the server creates the record once it sees one.
+  if (kind === 'restart' || kind === 'join') await createRecord(recordPath(serverDir))
+}
+
+/**
+ * Returns a finding if the guard refused the last start of k0s.
+ * @throws if systemd or the journal is unavailable
+ */
+export async function diagnoseLastStart (): Promise<Finding | undefined> {
+  if ((await readK0sUnit())?.isGuarded !== true) return undefined
+  const failure = await readLastFailure(K0S_SERVICE)
+  if (failure === undefined) return undefined
+  const hasStartedSince = failure.pid !== 0
+  return hasStartedSince ? undefined : diagnoseRefusal(failure.message)
+}

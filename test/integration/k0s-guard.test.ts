@@ -1,0 +1,89 @@
+/** The start guard's view of data directories that a real etcd has left behind. */
+import { existsSync } from 'node:fs'
+import { mkdir, rm, symlink } from 'node:fs/promises'
+import { dirname, join } from 'node:path'
+import t from 'tap'
+import type { Test } from 'tap'
+import { readLocalMember } from '../../src/member/storage/local-member.ts'
+import { inspectData } from '../../src/member/systemd/k0s-guard/facts.ts'
+import { createCa, issueCertificate, MEMBER_PROFILE } from '../../src/pki/certificates.ts'
+import { writePair, writePublic } from '../../src/pki/files.ts'
+import { startCluster, startMember } from '../support/etcd.ts'
+import type { TestMember } from '../support/etcd.ts'
+import { freeUrl } from '../support/free-url.ts'
+import { createRawClient } from '../support/raw-client.ts'
+import type { RawClient } from '../support/raw-client.ts'
+import { temporaryDirectory } from '../support/server.ts'
+import { until } from '../support/until.ts'
+
+const pkiDir = await temporaryDirectory(t)
+const certDir = join(pkiDir, 'etcd')
+const tls = { ca: join(certDir, 'ca.crt'), cert: join(certDir, 'peer.crt'), key: join(certDir, 'peer.key') }
+const ca = await createCa('etcd-ca')
+await mkdir(certDir, { recursive: true })
+await writePublic(tls.ca, ca.cert)
+await writePair(tls, await issueCertificate(ca, { ...MEMBER_PROFILE, names: ['127.0.0.1', 'localhost'] }))
+
+/** Creates a k0s data directory with the certificates, and returns the path of its etcd directory. */
+async function createEtcdDir (t: Test): Promise<string> {
+  const k0sDir = await temporaryDirectory(t)
+  await symlink(pkiDir, join(k0sDir, 'pki'))
+  return join(k0sDir, 'etcd')
+}
+
+async function inspect ({ dataDir }: TestMember): Promise<string> {
+  const paths = { k0sDir: dirname(dataDir), etcdDir: dataDir, walDir: join(dataDir, 'member', 'wal') }
+  return (await inspectData({ paths, token: { kind: 'usable', server: 'https://127.0.0.1:9443' } })).kind
+}
+
+interface Joined {
+  readonly first: TestMember
+  readonly client: RawClient
+  readonly learner: TestMember
+  readonly id: string
+}
+
+async function joinLearner (t: Test): Promise<Joined> {
+  const { first } = await startCluster(t, { tls })
+  const client = createRawClient(t, first.clientUrl, tls)
+  const peerUrl = await freeUrl('https')
+  await client.client.cluster.memberAdd({ peerURLs: [peerUrl], isLearner: true })
+  const initialCluster = [first.initialClusterEntry, `learner=${peerUrl}`]
+  const dataDir = await createEtcdDir(t)
+  const learner = await startMember(t, { name: 'learner', peerUrl, initialCluster, state: 'existing', tls, dataDir })
+  await learner.ready()
+  await until('etcd has saved the members in its database', async () => readLocalMember(learner.dataDir))
+  const { id } = (await client.list()).find(({ isLearner }) => isLearner)!
+  return { first, client, learner, id }
+}
+
+t.test('an etcd that never reached its peers leaves nothing that is worth keeping', async t => {
+  const [peerUrl, unreachableUrl] = await Promise.all([freeUrl('http'), freeUrl('http')])
+  const initialCluster = [`first=${unreachableUrl}`, `joiner=${peerUrl}`]
+  const dataDir = await createEtcdDir(t)
+  const joiner = await startMember(t, { name: 'joiner', peerUrl, initialCluster, state: 'existing', dataDir })
+  await until('etcd has given up', () => joiner.log().includes('cannot fetch cluster info'))
+  await joiner.kill9()
+  t.ok(existsSync(join(joiner.dataDir, 'member', 'snap', 'db')), 'k0s takes this file as proof of a join')
+  t.equal(await inspect(joiner), 'none')
+})
+
+t.test('a learner counts as evicted only once a peer confirms it', async t => {
+  const { first, client, learner, id } = await joinLearner(t)
+  await learner.stop()
+  t.equal(await inspect(learner), 'member')
+  await client.remove(id)
+  await until('the peer confirms the removal', async () => await inspect(learner) === 'evicted')
+  await first.kill9()
+  t.equal(await inspect(learner), 'member', 'silence is not evidence')
+})
+
+t.test('a former voter keeps its data after its removal, and after losing its WAL', async t => {
+  const { client, learner: voter, id } = await joinLearner(t)
+  await until('etcd promotes the learner', async () => client.promote(id).then(() => true))
+  await until('etcd accepts the removal', async () => client.remove(id).then(() => true))
+  await voter.exited
+  t.equal(await inspect(voter), 'member')
+  await rm(join(voter.dataDir, 'member', 'wal'), { recursive: true })
+  t.equal(await inspect(voter), 'database-only')
+})
