@@ -33,6 +33,7 @@ const routes: FastifyPluginAsyncTypebox = async app => {
       const { kind, reason, detail } = blocker
       throw new Problem(reason, detail, kind === 'wait' ? { retryAfterSeconds: RETRY_AFTER_SECONDS } : {})
     }
+    await app.confirmCluster?.()
     const ca = await app.pki.readClusterCa()
     if (ca === undefined) {
       throw new Problem('NotFound', 'this server has no cluster CA. ' +

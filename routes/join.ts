@@ -57,6 +57,7 @@ async function handleJoin (
     holdMs: reply.negotiateHoldMs(),
     signal: createDisconnectSignal(reply),
     async prepare () {
+      await reply.server.confirmCluster?.()
       // Read the files before adding the member. k0s reads them afterward, and orphans the member if the read fails.
       caMaterial = await readCaMaterial(joiner, token, pki)
     },

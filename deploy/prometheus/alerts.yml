@@ -118,7 +118,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $value }} k0s controllers are unprotected"
-          description: Joins through these controllers can bypass admission or fail. Run `lockkeeper doctor` to identify them, then `lockkeeper install server --k0s` on each, one at a time.
+          description: These controllers can cause a split brain, or joins through them fail. Run `lockkeeper doctor`, which names them and gives the fix.
 
       - alert: LockkeeperControllerUnverified
         expr: max by (job) (lockkeeper_k0s_controllers{state="unverified"}) > 0

@@ -27,7 +27,7 @@ const FAILOVER_CONNECT_TIMEOUT_MS = 2_500
 const KEEPALIVE_DELAY_MS = 2_000
 /** These reasons may apply to one server only, for example because its member is down or partitioned. */
 const SERVER_SPECIFIC_REASONS = [
-  'EtcdUnreachable', 'NoQuorum', 'QuorumUnknown', 'TokenStoreUnavailable', 'CaFilesUnavailable'
+  'EtcdUnreachable', 'NoQuorum', 'QuorumUnknown', 'TokenStoreUnavailable', 'CaFilesUnavailable', 'ClusterUnconfirmed'
 ]
 const MAX_DETAIL_LENGTH = 500
 /**

@@ -279,8 +279,8 @@ export type ProtectionState = typeof PROTECTION_STATES[number]
 
 /** Most urgent first. See "Verify the protection" in docs/k0s.md. */
 export const PROTECTION_REASONS = [
-  'BuiltInApiServing', 'BuiltInApiEnabled', 'UnitFlagMissing', 'ServerDown', 'ListenMismatch', 'K0sStatusUnknown',
-  'NoJoinApi', 'Verified'
+  'Rebootstrapped', 'BuiltInApiServing', 'BuiltInApiEnabled', 'UnitFlagMissing', 'GuardMissing', 'ServerDown',
+  'ListenMismatch', 'K0sStatusUnknown', 'ClusterUnconfirmed', 'NoJoinApi', 'Verified'
 ] as const
 export type ProtectionReason = typeof PROTECTION_REASONS[number]
 
@@ -294,7 +294,7 @@ export type ControllerProtection = Static<typeof ControllerProtection>
 
 export const ProtectionStatus = Type.Object({
   controllers: readonlyArray(ControllerProtection, { description: 'The local controller comes first' })
-}, { description: 'Whether joins through each k0s controller are subject to admission. Requires --k0s' })
+}, { description: 'Whether each k0s controller is protected from a split brain. Requires --k0s' })
 export type ProtectionStatus = Static<typeof ProtectionStatus>
 
 export const AdmissionStatus = Type.Object({

@@ -14,5 +14,5 @@ export async function openBackend (lifecycle: Lifecycle): Promise<Backend> {
   const backend = access === undefined
     ? await openMemberBackend(lifecycle, choosePlatform)
     : await openAttachedBackend(lifecycle, access)
-  return flags.k0s === undefined ? backend : attachToK0s(backend, flags.k0s, flags.listen)
+  return flags.k0s === undefined ? backend : attachToK0s(backend, flags.k0s, flags)
 }

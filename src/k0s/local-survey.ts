@@ -2,6 +2,7 @@ import type { ClusterView } from '../admission/rules/types.ts'
 import { identifyApi } from '../api/identify.ts'
 import type { ProtectionStatus } from '../api/schemas.ts'
 import type { ServerFile } from '../server/server-file.ts'
+import { readIdentity } from './identity.ts'
 import { surveyControllers } from './survey.ts'
 
 /** Surveys the k0s controllers, even if the local server is down. Returns undefined for a server without --k0s. */
@@ -11,5 +12,7 @@ export async function readProtection (
   if (server?.k0s === undefined) return undefined
   // Skip TLS verification, because a custom certificate may be valid only for the load balancer.
   const api = await identifyApi(server.localUrl)
-  return surveyControllers(server.k0s, view, { isServerRunning: api.ok && api.responder === 'lockkeeper' })
+  const isServerRunning = api.ok && api.responder === 'lockkeeper'
+  const identity = await readIdentity(server.k0s, async () => view)
+  return surveyControllers(server.k0s, view, { isServerRunning, identity: identity.kind })
 }

@@ -1,19 +1,28 @@
-/** Monitors the k0s controllers for the status page, the metrics, the log and the other server replicas. */
-import type { FastifyPluginAsync } from 'fastify'
+/**
+ * Monitors the k0s controllers for the status page, the metrics, the log and the other server replicas. Blocks
+ * admission if the local controller has bootstrapped again.
+ */
+import type { FastifyInstance, FastifyPluginAsync } from 'fastify'
 import fp from 'fastify-plugin'
 import { Gauge } from 'prom-client'
 import type { Registry } from 'prom-client'
 import type { ClusterView } from '../admission/rules/types.ts'
 import { PROTECTION_STATES } from '../api/schemas.ts'
 import type { ProtectionStatus } from '../api/schemas.ts'
-import type { ServeFlags } from '../config/options.ts'
 import { errorMessage } from '../lib/errors.ts'
 import type { Logger } from '../lib/logger.ts'
+import { Problem } from '../plugins/problems.ts'
 import type { Backend } from '../server/backend.ts'
 import type { K0sAttachment } from '../server/server-file.ts'
+import { describeAttachment } from './attachment.ts'
+import type { AttachmentFlags } from './attachment.ts'
 import { readK0sConfig } from './config.ts'
-import { diagnoseProtection, formatProtection, reportProtection } from './protection.ts'
-import { findLocalMember, surveyControllers } from './survey.ts'
+import { readIdentity } from './identity.ts'
+import type { ClusterIdentity } from './identity.ts'
+import { findLocalMember } from './local-member.ts'
+import { diagnoseProtection, formatProtection, REBOOTSTRAPPED_DETAIL, reportProtection } from './protection.ts'
+import { createRecord, readRecordedUid, recordUid } from './record.ts'
+import { surveyControllers } from './survey.ts'
 
 /** A survey parses YAML and may open TLS connections, which is a large share of an idle server's work. */
 const SURVEY_INTERVAL_MS = 30_000
@@ -21,11 +30,8 @@ const SURVEY_INTERVAL_MS = 30_000
 const RECHECK_INTERVAL_MS = 10_000
 
 /** Extends the backend of a server with --k0s. */
-export async function attachToK0s (
-  backend: Backend, k0s: NonNullable<ServeFlags['k0s']>, listen: ServeFlags['listen']
-): Promise<Backend> {
-  const { dataDir, apiPort } = await readK0sConfig(k0s)
-  const attachment = { dataDir, apiPort, listen }
+export async function attachToK0s (backend: Backend, k0sDir: string, flags: AttachmentFlags): Promise<Backend> {
+  const attachment = describeAttachment(await readK0sConfig(k0sDir), flags)
   return { ...backend, k0s: attachment, plugins: [...backend.plugins, createMonitor(attachment)] }
 }
 
@@ -47,7 +53,8 @@ function createMonitor (attachment: K0sAttachment): FastifyPluginAsync {
       isSurveying = true
       lastInputs = inputs
       try {
-        latest = await surveyControllers(attachment, view, { isServerRunning: true })
+        const identity = await trackIdentity(app, attachment)
+        latest = await surveyControllers(attachment, view, { isServerRunning: true, identity: identity.kind })
         logChange(latest, view)
       } catch (error) {
         latest = undefined
@@ -61,12 +68,38 @@ function createMonitor (attachment: K0sAttachment): FastifyPluginAsync {
     }
 
     app.decorate('reportProtection', (view: ClusterView) => latest && reportProtection(latest, view))
+    app.decorate('confirmCluster', async () => confirmCluster(app, attachment))
     registerProtectionMetric(app.metrics.registry, () => latest)
     app.addHook('onListen', async () => {
       views.onRefresh(() => { void surveyIfDue() })
       void surveyIfDue()
     })
   }, { name: 'k0s-monitor' })
+}
+
+/** Identifies the controller's cluster, and records it unless the controller has bootstrapped again. */
+async function trackIdentity (app: FastifyInstance, attachment: K0sAttachment): Promise<ClusterIdentity> {
+  const { views } = app.admission
+  // etcd serves well before Kubernetes does, and the start guard needs to know only that there is a cluster.
+  if (views.latest()?.stale === false) await createRecord(attachment.recordFile)
+  const identity = await readIdentity(attachment, async () => views.refresh())
+  if (identity.kind !== 'new') return identity
+  await recordUid(attachment.recordFile, identity.uid)
+  app.log.info({ event: 'cluster-recorded', uid: identity.uid }, 'recorded the cluster of this controller')
+  return { kind: 'confirmed' }
+}
+
+/**
+ * Checks the cluster before each admission. The last survey is not enough: a new etcd serves before the next survey,
+ * and tokens of the previous cluster may still be cached.
+ * @throws Problem
+ */
+async function confirmCluster (app: FastifyInstance, attachment: K0sAttachment): Promise<void> {
+  const hasKnownCluster = await readRecordedUid(attachment.recordFile) !== undefined
+  if (!hasKnownCluster) return
+  const identity = await readIdentity(attachment, async () => app.admission.views.refresh())
+  if (identity.kind === 'rebootstrapped') throw new Problem('ClusterUnconfirmed', REBOOTSTRAPPED_DETAIL)
+  if (identity.kind === 'unknown') throw new Problem('ClusterUnconfirmed', identity.message)
 }
 
 /** Registers the gauge of k0s controllers, which is omitted while their state is unknown. */

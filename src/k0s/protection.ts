@@ -1,5 +1,8 @@
-/** Decides whether joiners can bypass admission through a k0s controller. survey.ts collects the inputs. */
-import { hexId } from '../admission/rules/types.ts'
+/**
+ * Decides whether a k0s controller is protected: no joiner can bypass admission through it, and it cannot create a
+ * second cluster. survey.ts collects the inputs.
+ */
+import { hexId, mustWait } from '../admission/rules/types.ts'
 import type { ClusterView } from '../admission/rules/types.ts'
 import type { ProtectionReason, ProtectionState, ProtectionStatus } from '../api/schemas.ts'
 import type { K0sAttachment } from '../server/server-file.ts'
@@ -8,7 +11,9 @@ import type { Finding } from '../status/findings.ts'
 import type { ProtectionReport } from '../status/report.ts'
 import { validateK0sListen } from './config.ts'
 import type { K0sConfig } from './config.ts'
-import { DISABLE_JOIN_API_FLAG, isJoinApiEnabled } from './unit.ts'
+import type { ClusterIdentity } from './identity.ts'
+import { DISABLE_JOIN_API_FLAG, isControllerCommand, isJoinApiEnabled, K0S_SERVICE } from './unit.ts'
+import type { K0sUnit } from './unit.ts'
 
 /** What can be observed on a controller's own host. */
 export interface LocalFacts {
@@ -16,7 +21,8 @@ export interface LocalFacts {
   /** Undefined if k0s did not respond on its status socket. */
   readonly runningCommand: readonly string[] | undefined
   /** Undefined if k0s has no systemd unit. */
-  readonly unitCommand: readonly string[] | undefined
+  readonly unit: Pick<K0sUnit, 'command' | 'isGuarded'> | undefined
+  readonly identity: ClusterIdentity['kind']
   readonly isBuiltInApiServing: boolean
   readonly isServerRunning: boolean
 }
@@ -31,7 +37,23 @@ const INSTALL = '`lockkeeper install server --k0s`'
 const RESTORE_FLAG = `Run ${INSTALL} there, one controller at a time. ` +
   `If k0sctl manages k0s, also add \`${DISABLE_JOIN_API_FLAG}\` to its installFlags.`
 
+/** Why a server admits no joiners after its controller has bootstrapped again. */
+export const REBOOTSTRAPPED_DETAIL = 'this server\'s k0s controller has left its cluster and bootstrapped a new one'
+export const REBOOTSTRAPPED_REMEDIATION = `To return it to its cluster, run \`systemctl stop ${K0S_SERVICE}\`, and ` +
+  `move the directories etcd and pki out of k0s's data directory. Run ${INSTALL} and ` +
+  `\`systemctl start ${K0S_SERVICE}\`. It then rejoins with its token, or \`lockkeeper doctor\` says how to add one. ` +
+  `If the new cluster is intended, run \`lockkeeper uninstall server\` instead, and ${INSTALL} from your copy of the ` +
+  'executable.'
+
+/** These are normal while k0s starts. */
+const WARNING_REASONS: readonly string[] = ['K0sStatusUnknown', 'ClusterUnconfirmed']
+
 const PROBLEMS: Readonly<Record<Exclude<ProtectionReason, 'Verified'>, Problem>> = {
+  Rebootstrapped: {
+    state: 'unprotected',
+    describe: hosts => `k0s on ${hosts} has left its cluster and bootstrapped a new one. Its server admits no joiners.`,
+    remediation: REBOOTSTRAPPED_REMEDIATION
+  },
   BuiltInApiServing: {
     state: 'unprotected',
     describe: hosts => `The built-in k0s join API is serving on ${hosts}. Joiners that use it bypass admission.`,
@@ -48,6 +70,11 @@ const PROBLEMS: Readonly<Record<Exclude<ProtectionReason, 'Verified'>, Problem>>
     describe: hosts => `The k0s unit on ${hosts} lacks ${DISABLE_JOIN_API_FLAG}, ` +
       'so the built-in join API will start when k0s restarts.',
     remediation: RESTORE_FLAG
+  },
+  GuardMissing: {
+    state: 'unprotected',
+    describe: hosts => `k0s on ${hosts} has no start guard, so it can create a second cluster if it loses its data.`,
+    remediation: `Run ${INSTALL} there. The guard needs the systemd unit that \`k0s install controller\` creates.`
   },
   ServerDown: {
     state: 'unprotected',
@@ -67,6 +94,11 @@ const PROBLEMS: Readonly<Record<Exclude<ProtectionReason, 'Verified'>, Problem>>
     remediation: 'This is expected while k0s starts. If it persists, check `k0s status` there, ' +
       'and that the server runs with `--k0s`.'
   },
+  ClusterUnconfirmed: {
+    state: 'unverified',
+    describe: hosts => `Lockkeeper has not confirmed that k0s on ${hosts} is still in its original cluster.`,
+    remediation: 'This is expected while k0s starts. If it persists, check that the Kubernetes API responds there.'
+  },
   NoJoinApi: {
     state: 'unverified',
     describe: hosts => `No join API responded on ${hosts}. Either none is running, or this host cannot reach it.`,
@@ -76,17 +108,21 @@ const PROBLEMS: Readonly<Record<Exclude<ProtectionReason, 'Verified'>, Problem>>
 
 /** Returns the most urgent problem of the local controller, or `Verified` if it has none. */
 export function assessLocalController ({ listen, apiPort }: K0sAttachment, facts: LocalFacts): ProtectionReason {
-  const { config, runningCommand, unitCommand = [] } = facts
+  const { config, runningCommand, unit, identity } = facts
+  const unitCommand = unit?.command ?? []
+  if (identity === 'rebootstrapped') return 'Rebootstrapped'
   if (facts.isBuiltInApiServing) return 'BuiltInApiServing'
   if (runningCommand !== undefined && isJoinApiEnabled(runningCommand)) return 'BuiltInApiEnabled'
   // A wrapper script or a variable may supply the flag. In that case, only the running command is conclusive.
-  const isLiteral = unitCommand.includes('controller') && !unitCommand.some(arg => arg.includes('$'))
+  const isLiteral = isControllerCommand(unitCommand) && !unitCommand.some(arg => arg.includes('$'))
   if (isLiteral && isJoinApiEnabled(unitCommand)) return 'UnitFlagMissing'
+  if (unit?.isGuarded !== true) return 'GuardMissing'
   if (!facts.isServerRunning) return 'ServerDown'
   // Unlike `validateK0sListen`, this also applies behind a load balancer.
   const isOnFormerPort = listen.port === apiPort && config.apiPort !== apiPort
   if (isOnFormerPort || validateK0sListen(config, listen) !== undefined) return 'ListenMismatch'
-  return runningCommand === undefined ? 'K0sStatusUnknown' : 'Verified'
+  if (runningCommand === undefined) return 'K0sStatusUnknown'
+  return identity === 'confirmed' ? 'Verified' : 'ClusterUnconfirmed'
 }
 
 /** Returns the state that a reason implies. */
@@ -96,7 +132,9 @@ export function toProtectionState (reason: ProtectionReason): ProtectionState {
 
 /** Returns what the status report and the status page show of a survey. */
 export function reportProtection (status: ProtectionStatus, view: ClusterView): ProtectionReport {
-  return { status, summary: formatProtection(status), findings: diagnoseProtection(status, view) }
+  const isRebootstrapped = status.controllers[0]?.reason === 'Rebootstrapped'
+  const blocker = isRebootstrapped ? mustWait('ClusterUnconfirmed', REBOOTSTRAPPED_DETAIL) : undefined
+  return { status, summary: formatProtection(status), findings: diagnoseProtection(status, view), blocker }
 }
 
 /** Formats a summary such as "Protected: 1 of 3 controllers". */
@@ -120,7 +158,7 @@ export function diagnoseProtection (
     if (names.length === 0) return []
     // NoJoinApi is an error, because the controller might serve the built-in API on an address that was not probed.
     const code = state === 'unprotected' ? 'ControllerUnprotected' : 'ControllerUnverified'
-    const createFinding = reason === 'K0sStatusUnknown' ? warningFinding : errorFinding
+    const createFinding = WARNING_REASONS.includes(reason) ? warningFinding : errorFinding
     return createFinding(code, describe(names.join(', ')), remediation)
   })
 }

@@ -2,7 +2,6 @@
  * Determines the protection of every k0s controller. Only a controller's own host can see k0s's flags, so each server
  * publishes its result in its replica registration. Controllers without a registration are probed over the network.
  */
-import { isIP } from 'node:net'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
 import { hexId, isPending } from '../admission/rules/types.ts'
@@ -12,11 +11,12 @@ import type { Responder } from '../api/identify.ts'
 import { PROTECTION_REASONS } from '../api/schemas.ts'
 import type { ControllerProtection, ProtectionReason, ProtectionStatus } from '../api/schemas.ts'
 import { UsageError } from '../lib/errors.ts'
-import { formatUrl, isLocalAddress, isLoopback, urlHost } from '../lib/net.ts'
+import { formatUrl } from '../lib/net.ts'
 import { readFileIfExists } from '../pki/files.ts'
 import type { K0sAttachment } from '../server/server-file.ts'
 import { DEFAULT_API_PORT, readK0sConfig } from './config.ts'
 import type { K0sConfig } from './config.ts'
+import { findLocalMember, listHosts } from './local-member.ts'
 import { assessLocalController, toProtectionState } from './protection.ts'
 import type { LocalFacts } from './protection.ts'
 import { readRunningCommand } from './status.ts'
@@ -27,7 +27,9 @@ type HostProbe = (host: string) => Promise<Responder[]>
 
 /** Inspects the local controller and, if there is a view, the other controllers. */
 export async function surveyControllers (
-  attachment: K0sAttachment, view: ClusterView | undefined, { isServerRunning }: Pick<LocalFacts, 'isServerRunning'>
+  attachment: K0sAttachment,
+  view: ClusterView | undefined,
+  { isServerRunning, identity }: Pick<LocalFacts, 'isServerRunning' | 'identity'>
 ): Promise<ProtectionStatus> {
   const config = await readK0sConfig().catch((error: unknown) => {
     // A broken configuration must not hide the state of the other controllers.
@@ -39,7 +41,7 @@ export async function surveyControllers (
   const [runningCommand, unit] = await Promise.all([readRunningCommand(config), readK0sUnit()])
   const mayBeServing = runningCommand === undefined || isJoinApiEnabled(runningCommand)
   const isBuiltInApiServing = mayBeServing && (await probe(config.bindAddress ?? '127.0.0.1')).includes('k0s')
-  const facts = { config, runningCommand, unitCommand: unit?.command, isBuiltInApiServing, isServerRunning }
+  const facts = { config, runningCommand, unit, identity, isBuiltInApiServing, isServerRunning }
   return surveyMembers(view, assessLocalController(attachment, facts), probe)
 }
 
@@ -66,12 +68,6 @@ export async function surveyMembers (
   return { controllers: [toController(local, localReason), ...assessed] }
 }
 
-/** Returns this host's member. All k0s members advertise a loopback client URL, where only the local one responds. */
-export function findLocalMember ({ members }: ClusterView): ObservedMember | undefined {
-  return members.find(({ status, clientUrls }) => status !== undefined && listHosts(clientUrls).every(isLoopback)) ??
-    members.find(({ peerUrls }) => listHosts(peerUrls).some(host => isIP(host) !== 0 && isLocalAddress(host)))
-}
-
 function toController (member: ObservedMember | undefined, reason: ProtectionReason): ControllerProtection {
   const id = member === undefined ? null : hexId(member.id)
   return { id, name: member?.name ?? hostname(), state: toProtectionState(reason), reason }
@@ -86,8 +82,4 @@ function createHostProbe (attachment: K0sAttachment, config: Pick<K0sConfig, 'ap
     const results = await Promise.all(ports.map(async port => identifyApi(formatUrl('https', host, port), ca)))
     return results.flatMap(result => result.ok ? result.responder : [])
   }
-}
-
-function listHosts (urls: readonly string[]): string[] {
-  return urls.filter(url => URL.canParse(url)).map(urlHost)
 }

@@ -16,9 +16,12 @@ const K0S_ATTACHMENT = {
   properties: {
     dataDir: TEXT,
     apiPort: NUMBER,
-    listen: { type: 'object', properties: { host: TEXT, port: NUMBER }, required: ['port'] }
+    listen: { type: 'object', properties: { host: TEXT, port: NUMBER }, required: ['port'] },
+    kubeconfig: TEXT,
+    /** Path to the record of the controller's cluster. */
+    recordFile: TEXT
   },
-  required: ['dataDir', 'apiPort', 'listen']
+  required: ['dataDir', 'apiPort', 'listen', 'kubeconfig', 'recordFile']
 } as const
 
 const SERVER_FILE = {

@@ -10,7 +10,7 @@ import {
 } from '../admission/rules/quorum.ts'
 import { REASONS } from '../admission/rules/reasons.ts'
 import { hexId, isStarted } from '../admission/rules/types.ts'
-import type { ClusterView, LockValue, MemberId, ObservedMember } from '../admission/rules/types.ts'
+import type { ClusterView, LockValue, MemberId, ObservedMember, Wait } from '../admission/rules/types.ts'
 import { admissionBlocker } from '../admission/rules/verdict.ts'
 import type { AdmissionStatus, JoinHistory, MembershipStatus, MemberSummary, ProtectionStatus } from '../api/schemas.ts'
 import { formatSize } from '../lib/size.ts'
@@ -27,6 +27,8 @@ export interface ProtectionReport {
   /** One line, such as "Protected: 1 of 3 controllers". */
   readonly summary: string
   readonly findings: readonly Finding[]
+  /** Set if this server admits no joiners, whatever the state of the cluster. */
+  readonly blocker?: Wait | undefined
 }
 
 /** Returns a member's identity, role and health. */
@@ -81,7 +83,7 @@ export function formatFailureTolerance (status: MembershipStatus): string {
 /** Returns the join in progress, the queue, and any condition that blocks new joiners. */
 export function reportAdmission (view: ClusterView, policy: Policy, protection?: ProtectionReport): AdmissionStatus {
   const lock = findMembershipLock(view)
-  const blocker = admissionBlocker(view, policy)
+  const blocker = protection?.blocker ?? admissionBlocker(view, policy)
   const queue = listWaiting(view, view.queue)
   const nowMs = Date.now()
   const { start, catchUp } = medianPhasesMs(view)

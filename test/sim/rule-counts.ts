@@ -13,6 +13,7 @@ export const EXCLUSIONS: Readonly<Record<string, string>> = {
   'findEvictionCause: \'removal': 'a default message, for a record that was edited by hand',
   'promotionBlocker: `eviction': 'appears only in messages, because the reconciler evicts such a learner first',
   'response: EtcdPermissionDenied': 'the simulated etcd has no authentication',
+  'response: ClusterUnconfirmed': 'the simulated servers run beside no k0s controller',
   'response: CaFilesUnavailable': 'the CA files are not simulated',
   'response: TokenStoreUnavailable': 'the token store is not simulated'
 }

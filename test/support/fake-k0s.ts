@@ -7,6 +7,7 @@
  * - `join` (not a real k0s command), which joins a second controller on the same machine
  */
 import { execFileSync } from 'node:child_process'
+import { randomUUID } from 'node:crypto'
 import { once } from 'node:events'
 import { existsSync, rmSync } from 'node:fs'
 import { mkdir, readFile, writeFile } from 'node:fs/promises'
@@ -66,7 +67,9 @@ async function runController (): Promise<void> {
   const member = { name: hostname(), clientUrl: CLIENT_URL, peerUrl: formatUrl('https', api.address, 2380) }
   const mustJoin = flags['token-file'] !== undefined && !existsSync(`${dataDir}/etcd/member/snap/db`)
   const membership = mustJoin ? { state: 'existing', initialCluster: await join(member.peerUrl) } as const : {}
-  const k0s = await startK0s(t, dataDir, { ...member, ...membership, dataDir: `${dataDir}/etcd` }, KUBERNETES_PORT)
+  const etcdOptions = { ...member, ...membership, dataDir: `${dataDir}/etcd` }
+  const kubernetesOptions = { port: KUBERNETES_PORT, clusterUid: await ensureClusterUid() }
+  const k0s = await startK0s(t, dataDir, etcdOptions, kubernetesOptions)
   if (!String(flags['disable-components']).split(',').includes('control-api')) await superviseJoinApi(k0s, api)
   const joinUrl = formatUrl('https', api.externalAddress ?? api.address, api.k0sApiPort)
   await writeFile(`${dataDir}/token`, k0s.createToken(joinUrl))
@@ -77,6 +80,14 @@ async function runController (): Promise<void> {
   }
   rmSync(STATUS_SOCKET, { force: true })
   http.createServer((_request, response) => response.end(JSON.stringify(status))).listen(STATUS_SOCKET)
+}
+
+/** The UID is lost together with etcd's data, as on real k0s. */
+async function ensureClusterUid (): Promise<string> {
+  const path = `${dataDir}/etcd/cluster-uid`
+  await mkdir(`${dataDir}/etcd`, { recursive: true, mode: 0o700 })
+  if (!existsSync(path)) await writeFile(path, randomUUID())
+  return readFile(path, 'utf8')
 }
 
 async function readApiSpec (file: string): Promise<ApiSpec> {

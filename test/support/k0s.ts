@@ -13,7 +13,7 @@ import { startMember } from './etcd.ts'
 import type { EtcdTls, MemberOptions, Teardown, TestMember } from './etcd.ts'
 import { freeUrl } from './free-url.ts'
 import { startKubernetes } from './kubernetes.ts'
-import type { TestKubernetes } from './kubernetes.ts'
+import type { KubernetesOptions, TestKubernetes } from './kubernetes.ts'
 import { ensurePkiDir } from './pki-dir.ts'
 import { MEMBERS_PATH, sendRequest, startServer, temporaryDirectory } from './server.ts'
 import type { TestServer } from './server.ts'
@@ -36,12 +36,12 @@ const LOOPBACK_NAMES = ['localhost', '127.0.0.1']
  * @param dir the k0s data directory. Default: a temporary directory
  */
 export async function startK0s (
-  t: Teardown, dir?: string, etcdOptions?: Partial<MemberOptions>, kubernetesPort?: number
+  t: Teardown, dir?: string, etcdOptions?: Partial<MemberOptions>, kubernetesOptions?: KubernetesOptions
 ): Promise<K0sController> {
   dir ??= await temporaryDirectory(t)
   const pkiDir = join(dir, 'pki')
   const { clusterCa, etcdCa } = await ensurePkiDir(pkiDir)
-  const kubernetes = await startKubernetes(t, clusterCa, kubernetesPort)
+  const kubernetes = await startKubernetes(t, clusterCa, kubernetesOptions)
   async function renewCertificates (now?: Date): Promise<void> {
     const write = async (name: string, ca: CertifiedKey, usages: Array<'server' | 'client'>): Promise<void> => {
       const names = [...LOOPBACK_NAMES, ...hostAddresses()]

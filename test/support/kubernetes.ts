@@ -1,4 +1,5 @@
-/** A fake Kubernetes API server that serves Secrets over mutual TLS. */
+/** A fake Kubernetes API server that serves Secrets and the kube-system namespace over mutual TLS. */
+import { randomUUID } from 'node:crypto'
 import { once } from 'node:events'
 import { writeFile } from 'node:fs/promises'
 import https from 'node:https'
@@ -12,20 +13,31 @@ export interface TestKubernetes {
   writeKubeconfig: (file: string) => Promise<void>
   /** The decoded data of each Secret, keyed by name. */
   readonly secrets: Map<string, Readonly<Record<string, string>>>
+  /** The UID of the kube-system namespace, which identifies a cluster. */
+  clusterUid: string
   /** The method and URL of each request received. */
   readonly calls: readonly string[]
   /** Injects faults: 200 serves requests normally, 0 makes them hang, and any other status makes them fail. */
   responseStatus: number
 }
 
-const SECRETS_PATH = '/api/v1/namespaces/kube-system/secrets'
+export interface KubernetesOptions {
+  readonly port?: number
+  readonly clusterUid?: string
+}
+
+const NAMESPACE_PATH = '/api/v1/namespaces/kube-system'
+const SECRETS_PATH = `${NAMESPACE_PATH}/secrets`
 const TOKEN_TYPE = 'bootstrap.kubernetes.io/token'
 
 /** Starts the fake API server with a certificate from `ca`, and stops it on teardown. */
-export async function startKubernetes (t: Teardown, ca: CertifiedKey, port = 0): Promise<TestKubernetes> {
+export async function startKubernetes (
+  t: Teardown, ca: CertifiedKey, { port = 0, clusterUid = randomUUID() }: KubernetesOptions = {}
+): Promise<TestKubernetes> {
   const calls: string[] = []
   const kubernetes: TestKubernetes = {
     secrets: new Map(),
+    clusterUid,
     calls,
     responseStatus: 200,
     async writeKubeconfig (file) {
@@ -62,7 +74,7 @@ users:
       if (kubernetes.responseStatus === 0) return
       const url = new URL(request.url ?? '', 'https://localhost')
       const { status, content } = kubernetes.responseStatus === 200
-        ? serve(kubernetes.secrets, request.method ?? '', url, body)
+        ? serve(kubernetes, request.method ?? '', url, body)
         : errorResponse(kubernetes.responseStatus)
       response.writeHead(status, { 'content-type': 'application/json' }).end(JSON.stringify(content))
     })
@@ -87,8 +99,12 @@ interface NewSecret {
   readonly stringData: Readonly<Record<string, string>>
 }
 
-function serve (secrets: TestKubernetes['secrets'], method: string, url: URL, body: string): ApiResponse {
+function serve ({ secrets, clusterUid }: TestKubernetes, method: string, url: URL, body: string): ApiResponse {
   const { pathname, searchParams } = url
+  if (method === 'GET' && pathname === NAMESPACE_PATH) {
+    const metadata = { name: 'kube-system', uid: clusterUid }
+    return { status: 200, content: { apiVersion: 'v1', kind: 'Namespace', metadata } }
+  }
   if (method === 'GET' && pathname === SECRETS_PATH && searchParams.get('fieldSelector') === `type=${TOKEN_TYPE}`) {
     const items = [...secrets].map(([name, data]) => secretObject(name, data))
     return { status: 200, content: { apiVersion: 'v1', kind: 'SecretList', metadata: { resourceVersion: '1' }, items } }

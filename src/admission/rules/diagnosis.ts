@@ -1,8 +1,9 @@
 /**
  * Explains why a member is not part of the cluster, claiming no more than the probes show.
  *
- * k0s (as of 1.36) bootstraps a new cluster if it cannot reach the existing members' peer ports for two minutes. If the
- * port is blocked in both directions, the server cannot tell that host from one that never started etcd.
+ * Without the start guard, k0s (as of 1.36) bootstraps a new cluster if it cannot reach the existing members' peer
+ * ports for two minutes. If the port is blocked in both directions, the server cannot tell that host from one that
+ * never started etcd.
  */
 import { isStarted } from './types.ts'
 import type { ClusterView, ObservedMember } from './types.ts'
@@ -30,8 +31,8 @@ export function noContactRemediation (view: ClusterView, member: ObservedMember)
   const fix = `Check the joiner's log, and open ${formatPeerPort(member)} in both directions between ` +
     `${member.peerUrls.join(', ')} and all members`
   if (!mayBeK0s(view, member)) return fix
-  return `${fix}. A k0s controller that is blocked for two minutes bootstraps its own cluster: ` +
-    'run `k0s reset` on it before it joins again'
+  return `${fix}. A k0s controller with Lockkeeper then joins by itself. One without it bootstraps its own cluster ` +
+    'after two minutes, and needs `k0s reset` before it joins again'
 }
 
 /** States that the etcd at a member's peer URL has a different cluster ID. */
@@ -52,7 +53,7 @@ export function foreignPeerRemediation (view: ClusterView, member: ObservedMembe
 export function explainForeignLearner (view: ClusterView, learner: ObservedMember): string {
   const isPortSuspect = view.records.get(learner.id)?.origin === 'request' && mayBeK0s(view, learner)
   const cause = isPortSuspect
-    ? ' k0s bootstraps a new cluster if it cannot reach port 2380 on the existing members, so check that port.'
+    ? ' k0s without Lockkeeper bootstraps a cluster if it cannot reach port 2380 on the members, so check that port.'
     : ''
   return `${explainForeignPeer(learner)}.${cause} ${foreignPeerRemediation(view, learner)}`
 }

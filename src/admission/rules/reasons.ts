@@ -265,6 +265,15 @@ export const REASONS = {
     retryAfter: 30,
     remediation: 'Wait, or run `lockkeeper resume`.'
   },
+  ClusterUnconfirmed: {
+    status: 503,
+    title: 'The server may be in a second cluster',
+    meaning: 'The server\'s k0s controller has left its cluster and bootstrapped a new one, or Kubernetes did not ' +
+      'respond, so that cannot be ruled out.',
+    // k0s gives up on `GET /v1beta1/ca` after ten seconds, and then reports a timeout instead of the reason.
+    retryAfter: 2,
+    remediation: 'Run `lockkeeper doctor` on that controller.'
+  },
   QueueFull: {
     status: 503,
     title: 'The queue is full',

@@ -411,7 +411,7 @@ export interface JoinRequest {
 export type WaitReason =
   | 'JoinInProgress' | 'Queued' | 'JoinerUnreachable' | 'Stabilizing' | 'MemberDown' | 'NoQuorum' | 'Alarm'
   | 'EtcdUnreachable' | 'EtcdPermissionDenied' | 'EtcdBusy' | 'Paused' | 'QueueFull' | 'TokenStoreUnavailable'
-  | 'ReplacementDelayed' | 'Defragmenting' | 'QuorumUnknown'
+  | 'ReplacementDelayed' | 'Defragmenting' | 'QuorumUnknown' | 'ClusterUnconfirmed'
 
 /** Non-retryable reasons. */
 export type RefusalReason =

@@ -11,7 +11,7 @@ const ENABLED = ['k0s', 'controller']
 const DISABLED = [...ENABLED, '--disable-components=helm,control-api']
 const config = {
   dataDir: '/k0s', apiPort: 9443, address: '10.0.0.1', bindAddress: undefined, externalAddress: undefined,
-  statusSocket: undefined
+  etcd: undefined, statusSocket: undefined
 }
 const local = voter('a', { peerUrls: ['https://127.0.0.1:2380'] })
 const members = [local, voter('b'), voter('c')]
@@ -24,16 +24,29 @@ async function survey (cluster: ClusterView, ...responders: Responder[]): Promis
   return surveyMembers(cluster, 'Verified', async () => responders)
 }
 
-t.test('a controller is verified only if k0s, its unit and the listen address all agree', async t => {
-  const healthy = {
-    config, runningCommand: DISABLED, unitCommand: DISABLED, isBuiltInApiServing: false, isServerRunning: true
+function guarded (command: readonly string[]): LocalFacts['unit'] {
+  return { command, isGuarded: true }
+}
+
+t.test('a controller is verified only if k0s, its unit, its cluster and the listen address all agree', async t => {
+  const healthy: LocalFacts = {
+    config,
+    runningCommand: DISABLED,
+    unit: guarded(DISABLED),
+    identity: 'confirmed',
+    isBuiltInApiServing: false,
+    isServerRunning: true
   }
   const cases: Array<[Partial<LocalFacts>, ProtectionReason]> = [
     [{}, 'Verified'],
-    [{ unitCommand: undefined }, 'Verified'],
-    [{ unitCommand: ['/opt/start-k0s'] }, 'Verified'],
-    [{ unitCommand: [...ENABLED, '$K0S_FLAGS'] }, 'Verified'],
-    [{ unitCommand: ENABLED }, 'UnitFlagMissing'],
+    [{ unit: undefined }, 'GuardMissing'],
+    [{ unit: { command: DISABLED, isGuarded: false } }, 'GuardMissing'],
+    [{ unit: guarded(['/opt/start-k0s']) }, 'Verified'],
+    [{ unit: guarded([...ENABLED, '$K0S_FLAGS']) }, 'Verified'],
+    [{ unit: guarded(ENABLED) }, 'UnitFlagMissing'],
+    [{ identity: 'rebootstrapped', unit: undefined, isBuiltInApiServing: true }, 'Rebootstrapped'],
+    [{ identity: 'unknown' }, 'ClusterUnconfirmed'],
+    [{ identity: 'new' }, 'ClusterUnconfirmed'],
     [{ runningCommand: ENABLED }, 'BuiltInApiEnabled'],
     [{ runningCommand: undefined }, 'K0sStatusUnknown'],
     [{ isServerRunning: false }, 'ServerDown'],
@@ -41,7 +54,7 @@ t.test('a controller is verified only if k0s, its unit and the listen address al
     [{ config: { ...config, address: '10.0.0.2' } }, 'ListenMismatch'],
     [{ config: { ...config, apiPort: 9444, externalAddress: 'lb' } }, 'ListenMismatch']
   ]
-  const attachment = { ...config, listen: { host: '10.0.0.1', port: 9443 } }
+  const attachment = { ...config, listen: { host: '10.0.0.1', port: 9443 }, kubeconfig: '', recordFile: '' }
   for (const [facts, reason] of cases) t.equal(assessLocalController(attachment, { ...healthy, ...facts }), reason)
 })
 
