@@ -8,7 +8,7 @@ metadata:
   name: k0s-cluster
 spec:
   k0s:
-    version: v1.34.9+k0s.0
+    version: v1.36.3+k0s.2
     # Without a config, k0sctl gives every controller the first one's API address, and all tokens point there.
     config:
       spec:
@@ -30,8 +30,8 @@ spec:
       # Hooks run as the SSH user, on all controllers in parallel.
       hooks: &lockkeeper-hooks
         install:
-          after:
-            # In a new cluster, starts the join API on the first controller before the others join.
+          before:
+            # Guards a new controller from its first start. The join API starts once k0s is ready.
             - sudo /opt/lockkeeper/lockkeeper install server --k0s
         apply:
           after:

@@ -15,7 +15,7 @@ import type { EtcdCredentials } from '../etcd/client/endpoint.ts'
 import { loadEtcdOptions, toAdmissionDeps, withEtcd } from '../etcd/connect.ts'
 import type { EtcdConnection } from '../etcd/connect.ts'
 import type { PeerCredentials } from '../etcd/probe/http-client.ts'
-import { readK0sUnit } from '../k0s/unit.ts'
+import { isGuardInstalled, readK0sUnit } from '../k0s/unit.ts'
 import { LockkeeperError } from '../lib/errors.ts'
 import type { ServerFile } from '../server/server-file.ts'
 import { findLocalNode } from './node.ts'
@@ -52,19 +52,26 @@ export async function withClusterAccess<T> (
   const explicitAccess = parseEtcdAccess(flags)
   const access = explicitAccess ?? node?.etcd
   if (access === undefined) {
-    const remediation = await readK0sUnit() === undefined
-      ? 'Run this command on a node of the cluster, or specify its --data-dir or the cluster\'s --etcd-endpoints'
-      : 'To protect this k0s controller, run `lockkeeper install server --k0s` as root'
+    const remediation = await suggestSetup()
     throw new LockkeeperError(`cannot locate etcd: no server or member found in ${flags.dataDir}. ${remediation}`)
   }
   if (explicitAccess === undefined && server?.k0s !== undefined && !existsSync(join(server.k0s.dataDir, 'pki'))) {
     throw new LockkeeperError(`cannot locate etcd: ${server.k0s.dataDir} has no certificates. ` +
-      'If you ran `k0s reset`, join this controller again, then run `lockkeeper install server --k0s`')
+      'If you ran `k0s reset`, run `k0s install controller` with a token, `lockkeeper install server --k0s` and ' +
+      '`k0s start`')
   }
   const options = await loadEtcdOptions(access, explicitAccess === undefined ? server?.peer : undefined)
   return withEtcd(options, async connection => {
     return action({ ...options, connection, deps: toAdmissionDeps(connection, WARNINGS_ONLY), node, server })
   })
+}
+
+/** Returns the remedy for a host on which no server has run. */
+async function suggestSetup (): Promise<string> {
+  if (await isGuardInstalled()) return 'The server is waiting for k0s. Start k0s, or check its log'
+  return await readK0sUnit() === undefined
+    ? 'Run this command on a node of the cluster, or specify its --data-dir or the cluster\'s --etcd-endpoints'
+    : 'To protect this k0s controller, run `lockkeeper install server --k0s` as root'
 }
 
 /** Runs `action` like {@link withClusterAccess}, and also provides a view cache and the admission policy. */

@@ -6,7 +6,7 @@ import { redactStream } from '../lib/redact.ts'
 import { serverFilePath } from '../server/server-file.ts'
 import { applyConfigFile } from './config-file.ts'
 import { fileErrorRemediation } from './errors.ts'
-import { applyK0sDefaults } from './k0s.ts'
+import { applyK0sDefaults, waitForK0sFiles } from './k0s.ts'
 import { loadProgram } from './program.ts'
 import { runProgram } from './run.ts'
 import { dropPrivilegesForNode } from './state-owner.ts'
@@ -40,6 +40,7 @@ async function main (): Promise<void> {
       // These resolve the options of the node themselves. To install services, they need root throughout.
       if (command.parent?.name() === 'install' || command.name() === 'restore') return
       await applyConfigFile(command, loadProgram)
+      await waitForK0sFiles(command)
       await applyK0sDefaults(command)
       const flags = command.opts<{ dataDir?: string }>()
       if (flags.dataDir === undefined) return

@@ -8,26 +8,41 @@ import { k0sJoinUrl, readK0sConfig } from './config.ts'
 import type { K0sConfig } from './config.ts'
 
 /** Values for related options. If the operator sets any option in a group, the whole group is skipped. */
-type OptionGroup = Readonly<Record<string, string>>
+export type OptionGroup = Readonly<Record<string, string>>
 
 /** The files in --pki-dir that are sent to joining controllers. */
 const SHARED_PKI_FILES = ['ca.crt', 'ca.key', 'sa.key', 'sa.pub', 'etcd/ca.crt', 'etcd/ca.key']
 
-/** Returns the options that `--k0s` implies, in order of precedence. */
+/** Returns the options that `--k0s` implies. */
 export function listK0sDefaults (config: K0sConfig): readonly OptionGroup[] {
   return [...buildAddressDefaults(config), ...buildDefaults(config.dataDir)]
 }
 
 /**
- * Checks the k0s files that an implied option refers to, if any.
- * @throws UsageError if a file is missing or unreadable
+ * Returns the first file that the implied options need and that k0s has not created yet.
+ * @throws UsageError if a file is unreadable, or if k0s will never create it
  */
-export async function checkK0sFiles ({ dataDir }: K0sConfig, option: string, value: string): Promise<void> {
-  if (option === 'pki-dir') {
-    for (const file of SHARED_PKI_FILES) await requireReadable(join(value, file))
-  } else if (value.startsWith(dataDir)) {
-    await requireReadable(value)
+export async function findMissingK0sFile (config: K0sConfig, options: OptionGroup): Promise<string | undefined> {
+  for (const [option, value] of Object.entries(options)) {
+    for (const file of listFiles(config, option, value)) {
+      if (await isReadable(file)) continue
+      await requireK0sToCreate(config, file)
+      return file
+    }
   }
+  return undefined
+}
+
+/** @throws UsageError if k0s does not run etcd */
+export function requireK0sEtcd ({ etcd }: K0sConfig): void {
+  if (etcd !== undefined) return
+  throw new UsageError('cannot use --k0s: this controller runs no etcd. Lockkeeper needs spec.storage.type: etcd, ' +
+    'without externalCluster and without --single')
+}
+
+function listFiles ({ dataDir }: K0sConfig, option: string, value: string): string[] {
+  if (option === 'pki-dir') return SHARED_PKI_FILES.map(file => join(value, file))
+  return value.startsWith(dataDir) ? [value] : []
 }
 
 /** Returns the defaults that make the server listen where k0s would, and advertise the URL that k0s does. */
@@ -61,23 +76,24 @@ function buildDefaults (k0sDir: string): readonly OptionGroup[] {
   ]
 }
 
-async function requireReadable (file: string): Promise<void> {
+async function isReadable (file: string): Promise<boolean> {
   try {
     await access(file, constants.R_OK)
+    return true
   } catch (cause) {
-    if (hasErrorCode(cause, 'EACCES')) {
-      const message = `--k0s: cannot read ${file}: permission denied. Run this command as root`
-      throw new UsageError(message, { code: 'InsufficientPrivileges', cause })
-    }
-    if (!hasErrorCode(cause, 'ENOENT', 'ENOTDIR')) throw cause
-    const { dataDir } = await readK0sConfig()
-    if (!file.startsWith(join(dataDir, '/')) && existsSync(join(dataDir, 'pki'))) {
-      throw new UsageError(`--k0s: ${file} is missing. The k0s data directory is ${dataDir}. ` +
-        'Specify --k0s without a directory', { cause })
-    }
-    const hint = /\betcd\b/.test(file)
-      ? 'Check that this controller has joined, and that k0s manages etcd (spec.storage.type: etcd, without --single)'
-      : 'Start `k0s controller` first. If k0s uses a custom --data-dir, specify it with --k0s DIR'
-    throw new UsageError(`--k0s: ${file} is missing. ${hint}`, { cause })
+    if (hasErrorCode(cause, 'ENOENT', 'ENOTDIR')) return false
+    if (!hasErrorCode(cause, 'EACCES')) throw cause
+    const message = `--k0s: cannot read ${file}: permission denied. Run this command as root`
+    throw new UsageError(message, { code: 'InsufficientPrivileges', cause })
   }
+}
+
+/** Rules out the causes of a missing file that waiting for k0s would not cure. */
+async function requireK0sToCreate (config: K0sConfig, file: string): Promise<void> {
+  requireK0sEtcd(config)
+  const { dataDir } = await readK0sConfig()
+  const isElsewhere = !file.startsWith(join(dataDir, '/')) && existsSync(join(dataDir, 'pki'))
+  if (!isElsewhere) return
+  throw new UsageError(`--k0s: ${file} is missing. The k0s data directory is ${dataDir}. ` +
+    'Specify --k0s without a directory')
 }

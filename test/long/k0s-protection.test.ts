@@ -1,4 +1,4 @@
-/** Bypasses admission on a k0s cluster in every known way. `doctor` must fail, and its remedy must work. */
+/** Removes a k0s controller's protection in every known way. `doctor` must fail, and its remedy must work. */
 import t from 'tap'
 import type { Test } from 'tap'
 import type { ProtectionReason, ProtectionStatus } from '../../src/api/schemas.ts'
@@ -11,6 +11,7 @@ import { until } from '../support/until.ts'
 
 const REMEDY = 'lockkeeper install server --k0s'
 const DROP_FLAG = 'k0s install controller --force --disable-components=helm'
+const REMOVE_GUARD = 'rm -r /etc/systemd/system/k0scontroller.service.d && systemctl daemon-reload'
 
 interface DoctorResult {
   readonly code: number
@@ -131,6 +132,43 @@ t.test('detects and repairs a change of the k0s port and bind address', async t 
   t.match(await second.mustRun('lockkeeper status --open'), `https://${second.address}:9444/`)
 })
 
+t.test('detects and repairs a unit without the start guard', async t => {
+  await second.mustRun(REMOVE_GUARD)
+  await expectDetectionAndRepair(t, 'GuardMissing')
+})
+
+t.test('a controller that has lost its data does not start until the data is back', async t => {
+  await first.mustRun('systemctl stop k0scontroller && mv /var/lib/k0s/etcd /var/lib/k0s/etcd.saved')
+  t.not((await first.run('systemctl start k0scontroller')).code, 0)
+  await until('doctor reports the refusal', async () =>
+    (await first.run('lockkeeper doctor --json')).output.includes('K0sStartRefused'))
+  await until('systemctl status shows the remedy', async () =>
+    (await first.run('systemctl status k0scontroller')).output.includes('k0s token create'))
+  t.equal((await first.run('test -e /var/lib/k0s/etcd')).code, 1, 'etcd never ran')
+  await first.mustRun('mv /var/lib/k0s/etcd.saved /var/lib/k0s/etcd')
+  await waitForK0s(first)
+  await expectAllProtected(t)
+})
+
+t.test('a token that systemd has not loaded does not count', async t => {
+  const unit = '/etc/systemd/system/k0scontroller.service'
+  await first.mustRun(`k0s token create > /root/token && cp ${unit} /root/unit && systemctl stop k0scontroller`)
+  await first.mustRun('mv /var/lib/k0s/etcd /var/lib/k0s/etcd.saved')
+  await first.mustRun(`sed -i '/^ExecStart=/s,$, --token-file=/root/token,' ${unit}`)
+  t.not((await first.run('systemctl start k0scontroller')).code, 0)
+  await first.mustRun(`mv -T /var/lib/k0s/etcd.saved /var/lib/k0s/etcd && cp /root/unit ${unit}`)
+  await first.mustRun('systemctl daemon-reload')
+  await waitForK0s(first)
+})
+
+t.test('a controller that has its data starts although Lockkeeper hangs', async t => {
+  const program = '/usr/local/bin/lockkeeper'
+  await third.mustRun(`rm ${program} && printf '#!/bin/sh\\nsleep infinity\\n' > ${program} && chmod +x ${program}`)
+  await restartK0s(third)
+  await applyRemedy(third)
+  await expectAllProtected(t)
+})
+
 t.test('a controller without any join API is an error, both there and elsewhere', async t => {
   await third.mustRun('systemctl stop lockkeeper')
   await expectError(t, third, third, 'ServerDown')
@@ -148,4 +186,13 @@ t.test('servers that were installed or restarted later report no external member
 t.test('doctor explains how to protect a controller again after k0s reset', async t => {
   await third.mustRun('systemctl stop k0scontroller && rm -r /var/lib/k0s')
   t.match(await third.run('lockkeeper doctor'), { code: 1, output: /k0s reset.*install server --k0s/ })
+})
+
+t.test('a controller that has bootstrapped again is an error until the operator uninstalls', async t => {
+  await first.mustRun(`systemctl stop k0scontroller && rm -r /var/lib/k0s/etcd && ${REMOVE_GUARD}`)
+  await restartK0s(first)
+  t.equal((await waitForReason(first, first, 'Rebootstrapped')).code, 1)
+  t.equal((await first.run(`./${REMEDY}`)).code, 3, 'a rerun of the installer does not accept the new cluster')
+  await first.mustRun(`lockkeeper uninstall server && ./${REMEDY}`)
+  t.equal((await waitForReason(first, first, 'Verified')).code, 0)
 })

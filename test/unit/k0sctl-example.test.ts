@@ -10,7 +10,8 @@ interface Host {
   readonly role: string
   readonly files: ReadonlyArray<{ readonly dst: string }>
   readonly installFlags: readonly string[]
-  readonly hooks: Record<'install' | 'apply' | 'reset', { readonly after: readonly string[] }>
+  readonly hooks: { readonly install: { readonly before: readonly string[] } } &
+    Record<'apply' | 'reset', { readonly after: readonly string[] }>
 }
 
 const text = readFileSync(new URL('../../deploy/k0sctl.yaml', import.meta.url), 'utf8')
@@ -32,9 +33,9 @@ t.test('disables the built-in join API on every controller', async t => {
   t.same(controllers.map(({ installFlags }) => isJoinApiEnabled(installFlags)), [false, false, false])
 })
 
-t.test('installs the uploaded executable on new and existing controllers', async t => {
+t.test('installs the uploaded executable before the first start of a new controller, and on existing ones', async t => {
   for (const { files, hooks } of controllers) {
-    const hook = parseHook(hooks.install.after)
+    const hook = parseHook(hooks.install.before)
     t.has(hook, { executable: files[0]?.dst, command: 'install server', options: { k0s: true } })
     t.same(parseHook(hooks.apply.after), hook)
   }

@@ -71,8 +71,9 @@ function installServerCommand (): Command {
     .summary('install the join API')
     .description('Copies Lockkeeper to /usr/local/bin, starts a systemd service that runs `lockkeeper serve` with ' +
       'the given options, and waits until the join API is ready. Never bootstraps a cluster: without --k0s or ' +
-      '--etcd-endpoints, the API uses the member on this host. With --k0s, also disables the built-in join API, ' +
-      `restarts k0s if necessary, and waits until k0s is ready. ${COMMON_HELP}`)
+      '--etcd-endpoints, the API uses the member on this host. With --k0s, also guards the start of k0s, disables ' +
+      'its built-in join API, and restarts it if necessary. Run it before `k0s start` to avoid that restart: the ' +
+      `server then waits for k0s. ${COMMON_HELP}`)
     .addHelpText('after', `
 Examples:
   lockkeeper install server --k0s --dry-run

@@ -18,7 +18,8 @@ function uninstallServerCommand (): Command {
   return addInstallerOptions(new Command('server'), '5m')
     .summary('uninstall the join API')
     .description('Stops the server and removes its service. Data is not deleted. On a k0s controller, ' +
-      'also restarts k0s with its built-in join API enabled.')
+      'also removes the start guard and its record of the cluster, and restarts k0s with its built-in join API ' +
+      'enabled. A k0s that has lost its etcd data is stopped instead.')
     .action(async (flags: InstallerFlags) => runInstaller(flags, async () => {
       return (await readServerFlags()).k0s ? planK0sUninstall() : planServerUninstall()
     }))

@@ -10,8 +10,10 @@ import type { EtcdAccess } from '../../config/etcd-access.ts'
 import type { ServeFlags } from '../../config/options.ts'
 import { loadEtcdOptions, toAdmissionDeps, withEtcd } from '../../etcd/connect.ts'
 import type { EtcdOptions } from '../../etcd/connect.ts'
+import { describeAttachment } from '../../k0s/attachment.ts'
 import { readK0sConfig, validateK0sListen } from '../../k0s/config.ts'
 import type { K0sConfig } from '../../k0s/config.ts'
+import { requireK0sEtcd } from '../../k0s/defaults.ts'
 import { errorMessage, hasErrorCode, LockkeeperError, UsageError } from '../../lib/errors.ts'
 import { formatUrl } from '../../lib/net.ts'
 import { findPathOwner } from '../../lib/path-owner.ts'
@@ -23,19 +25,23 @@ import type { Readiness } from '../../server/health.ts'
 import { asServerOwner, readServerFile, serverFilePath } from '../../server/server-file.ts'
 import type { PlanContext } from '../plan/context.ts'
 import type { Plan } from '../plan/plan.ts'
+import { verifyStep } from '../plan/transaction.ts'
 import type { Step, Transaction } from '../plan/transaction.ts'
 import { waitUntil } from '../plan/wait.ts'
 import { asMemberOwner, isActive, readMemberFile } from '../state/member-file.ts'
 import type { MemberFile } from '../state/member-file.ts'
-import { listAccessChecks } from './preflight/access.ts'
+import { listGuardFiles } from './k0s-guard/state.ts'
+import { isHiddenFromServices, listAccessChecks } from './preflight/access.ts'
 import { runChecks } from './preflight/checks.ts'
 import type { PreflightCheck } from './preflight/checks.ts'
+import { inspectController, requireGuardable, requireSameCluster } from './preflight/k0s.ts'
 import { listUnitChecks } from './preflight/unit.ts'
 import { guardRestart, readCluster } from './quorum.ts'
 import type { ServiceConfig } from './service-config.ts'
 import { ensureDataDir, ensurePrivate, listEntries, pinDirectory, resolveDataDir } from './steps/data-dir.ts'
 import { importLocalSettings } from './steps/import-settings.ts'
 import { planK0sJoinApi } from './steps/k0s.ts'
+import { describeNextK0sStep, planGuard } from './steps/k0s-guard.ts'
 import { planProgram } from './steps/program.ts'
 import type { ProgramPlan } from './steps/program.ts'
 import { planService } from './steps/service.ts'
@@ -43,6 +49,7 @@ import type { ServicePlan, ServiceSpec } from './steps/service.ts'
 import { verifyServerStep } from './steps/verify-server.ts'
 import { readServiceState } from './systemctl.ts'
 import { configPath, SERVICE_USER, SERVICES } from './units.ts'
+import { waitForService } from './wait.ts'
 
 const { name: SERVICE } = SERVICES.server
 /** How long preflight waits for an etcd that has only just been started. */
@@ -61,7 +68,10 @@ export interface ServerRequest {
  */
 export async function planServerInstall (request: ServerRequest, context: PlanContext): Promise<Plan> {
   const access = parseEtcdAccess(request.flags)
-  if (access !== undefined) return planAttached(request, access, context)
+  if (access !== undefined) {
+    const { k0s: k0sDir } = request.flags
+    return k0sDir === undefined ? planAttached(request, access, context) : planK0s(request, k0sDir, access, context)
+  }
   const { dataDir: memberDir } = SERVICES.member
   if (!isActive(await asMemberOwner(memberDir, async () => readMemberFile(memberDir)))) {
     throw new UsageError('cannot install the join API: this host has no member to serve. To bootstrap a cluster, run ' +
@@ -119,52 +129,113 @@ export async function planMemberServer (
   ]
 }
 
-/** Plans a server for an etcd that k0s or another tool manages. */
+/** Plans a server for an etcd that another tool manages. */
 async function planAttached (request: ServerRequest, access: EtcdAccess, context: PlanContext): Promise<Plan> {
-  const { flags } = request
-  const peer = requireBothOrNeither(['--etcd-peer-cert', flags.etcdPeerCert], ['--etcd-peer-key', flags.etcdPeerKey])
-  const dataDir = await resolveDataDir('server', request.dataDir, 'root')
-  const program = await planProgram('root')
-  const k0s = flags.k0s === undefined ? undefined : await readK0sConfig(flags.k0s)
-  const k0sPlan = k0s === undefined ? undefined : await planK0sJoinApi(k0s, false)
-  const restartsK0s = k0sPlan?.isRestart === true
-  await checkAttachedServer(flags, dataDir, k0s, restartsK0s)
-  const etcd = await loadEtcdOptions(access, peer)
+  const { dataDir, prepare, start } = await planAttachedService(request)
+  const etcd = await loadAttachedEtcdOptions(request.flags, access)
   const view = await requireEtcd(etcd, context)
-
-  const forceRestart = await isAttachedServerStale(dataDir, flags)
-  const service = await planServerService(request, program, { dataDir, isAttached: true, forceRestart })
-  const steps = [
-    ...service.stop,
-    ...program.steps,
-    ...await ensureDataDir('server', dataDir, 'root'),
-    ...await ensurePrivate(dataDir),
-    // Enable the service before editing k0s, so that the host has a join API even after a power failure in between.
-    ...service.configure
-  ]
-  if (k0sPlan === undefined) steps.push(...await importLocalSettings(view, etcd, dataDir))
-  else steps.push(...k0sPlan.steps, k0sPlan.verify)
-  steps.push(...service.start, planVerification(dataDir))
   return {
-    steps,
-    restartGuard: restartsK0s ? guardRestart(async () => etcd) : undefined,
+    steps: [
+      ...prepare,
+      ...await importLocalSettings(view, etcd, dataDir),
+      ...start,
+      planVerification(dataDir)
+    ],
+    summarize: async () => summarize(dataDir, request.flags)
+  }
+}
+
+/** Plans the server and the start guard of a k0s controller, which need not have started or have a unit yet. */
+async function planK0s (
+  request: ServerRequest, k0sDir: string, access: EtcdAccess, context: PlanContext
+): Promise<Plan> {
+  const { flags } = request
+  const config = await readK0sConfig(k0sDir)
+  requireK0sEtcd(config)
+  requireK0sAddress(config, flags)
+  const controller = await inspectController(config)
+  await requireGuardable(controller)
+  const joinApi = await planK0sJoinApi(config, false)
+  const { dataDir, prepare, start } = await planAttachedService(request, {
+    releasedPort: joinApi.isRestart ? config.apiPort : undefined,
+    pendingDir: controller.isMemberRunning ? undefined : k0sDir
+  })
+  const guard = await planGuard(controller, dataDir)
+  if (!controller.isMemberRunning) {
+    return {
+      // k0s comes last, because a rollback would restart it without the guard.
+      steps: [...prepare, ...guard, ...start, verifyWaitingServerStep(), ...joinApi.steps],
+      summarize: async () => describeNextK0sStep(controller)
+    }
+  }
+
+  const etcd = await loadAttachedEtcdOptions(flags, access)
+  const view = await requireEtcd(etcd, context)
+  await requireSameCluster(describeAttachment(config, { ...flags, dataDir }), view)
+  return {
+    // Enable the service before editing k0s, so that the host has a join API even after a power failure in between.
+    steps: [...prepare, ...guard, ...joinApi.steps, joinApi.verify, ...start, planVerification(dataDir)],
+    restartGuard: joinApi.isRestart ? guardRestart(async () => etcd) : undefined,
     summarize: async () => summarize(dataDir, flags)
   }
 }
 
-async function checkAttachedServer (
-  flags: ServeFlags, dataDir: string, k0s: K0sConfig | undefined, restartsK0s: boolean
-): Promise<void> {
-  const checks: PreflightCheck[] = [() => { requireRootOwnedState(dataDir) }]
-  if (k0s !== undefined) checks.push(() => { requireK0sAddress(k0s, flags) })
-  const releasedPort = restartsK0s ? k0s?.apiPort : undefined
-  checks.push(...await listCommonChecks(flags, dataDir, 'root', releasedPort))
-  await runChecks(checks)
+interface AttachedService {
+  readonly dataDir: string
+  /** Installs and enables the service. */
+  readonly prepare: readonly Step[]
+  readonly start: readonly Step[]
 }
 
-/** Reports whether an attached server needs a restart even if its files are current. etcd must be available. */
-async function isAttachedServerStale (dataDir: string, { listen }: Pick<ServeFlags, 'listen'>): Promise<boolean> {
+/** What preflight must allow for, because it is about to change. */
+interface ExpectedChanges {
+  /** A port that is in use now, but that the installer will free. */
+  readonly releasedPort?: number | undefined
+  /** A directory whose files k0s has yet to create. */
+  readonly pendingDir?: string | undefined
+}
+
+/**
+ * Plans the service of a server that runs as root, beside an etcd that Lockkeeper does not manage.
+ * @throws LockkeeperError if a preflight check fails
+ */
+async function planAttachedService (request: ServerRequest, expected: ExpectedChanges = {}): Promise<AttachedService> {
+  const { flags } = request
+  const dataDir = await resolveDataDir('server', request.dataDir, 'root')
+  const program = await planProgram('root')
+  const commonChecks = await listCommonChecks(flags, dataDir, 'root', expected)
+  await runChecks([() => { requireRootOwnedState(dataDir) }, ...commonChecks])
+  const forceRestart = await isAttachedServerStale(dataDir, flags, expected.pendingDir !== undefined)
+  const service = await planServerService(request, program, { dataDir, isAttached: true, forceRestart })
+  const prepare = [
+    ...service.stop,
+    ...program.steps,
+    ...await ensureDataDir('server', dataDir, 'root'),
+    ...await ensurePrivate(dataDir),
+    ...service.configure
+  ]
+  return { dataDir, prepare, start: service.start }
+}
+
+async function loadAttachedEtcdOptions (flags: ServeFlags, access: EtcdAccess): Promise<EtcdOptions> {
+  const peer = requireBothOrNeither(['--etcd-peer-cert', flags.etcdPeerCert], ['--etcd-peer-key', flags.etcdPeerKey])
+  return loadEtcdOptions(access, peer)
+}
+
+/** A server that is waiting for k0s cannot be ready. It must only keep running. */
+function verifyWaitingServerStep (): Step {
+  return verifyStep(`confirm that ${SERVICE}.service is running`, async context => {
+    await waitForService(SERVICE, async () => ({ ok: true }), context)
+  })
+}
+
+/** Reports whether an attached server needs a restart even if its files are current. */
+async function isAttachedServerStale (
+  dataDir: string, { listen }: Pick<ServeFlags, 'listen'>, isWaitingExpected: boolean
+): Promise<boolean> {
   const server = await readServerFile(dataDir)
+  // A server that has never listened is waiting for k0s, and has read no credentials yet.
+  if (server === undefined && isWaitingExpected) return false
   const hasMoved = server?.localUrl !== formatUrl('https', listen.host ?? '127.0.0.1', listen.port)
   if (hasMoved) return true
   // A server that is not ready has stale state, such as credentials from before `k0s reset`.
@@ -193,31 +264,39 @@ async function planServerService (
   })
 }
 
-/** Arranges for a rollback to restore `server.json`, or to empty the data directory if this is its first use. */
+/** Arranges for a rollback to restore `server.json`, or to remove the server's files if this is its first start. */
 async function restoreStateOnRollback (dataDir: string, { onRollback }: Transaction): Promise<void> {
   const path = serverFilePath(dataDir)
   const requireSameDirectory = await pinDirectory(dataDir)
-  const wasEmpty = (await listEntries(dataDir)).length === 0
+  const existing = await listPaths(dataDir)
+  const isFirstUse = existing.every(entry => listGuardFiles(dataDir).includes(entry))
   const content = await asServerOwner(dataDir, async () => readStateFile(path))
   onRollback(`restore the contents of ${dataDir}`, async () => asServerOwner(dataDir, async () => {
     await requireSameDirectory()
-    if (wasEmpty) await removeEntries(dataDir)
+    if (isFirstUse) await removeEntriesExcept(dataDir, existing)
     if (content !== undefined) await writeFileAtomic(path, content)
   }))
 }
 
-async function removeEntries (directory: string): Promise<void> {
-  for (const name of await listEntries(directory)) await rm(join(directory, name), { recursive: true })
+async function removeEntriesExcept (directory: string, kept: readonly string[]): Promise<void> {
+  for (const path of await listPaths(directory)) {
+    if (!kept.includes(path)) await rm(path, { recursive: true })
+  }
 }
 
-/** @param releasedPort a port that is in use now, but that the installer will free */
+async function listPaths (directory: string): Promise<string[]> {
+  return (await listEntries(directory)).map(name => join(directory, name))
+}
+
 async function listCommonChecks (
-  flags: ServeFlags, dataDir: string, user: string, releasedPort?: number
+  flags: ServeFlags, dataDir: string, user: string, { releasedPort, pendingDir }: ExpectedChanges = {}
 ): Promise<PreflightCheck[]> {
+  const isPending = (path: string): boolean =>
+    pendingDir !== undefined && path.startsWith(join(pendingDir, '/')) && !isHiddenFromServices(path)
   const paths = [
     flags.pkiDir, flags.tlsCert, flags.tlsKey, flags.kubeconfig, flags.etcdCa, flags.etcdCert, flags.etcdKey,
     flags.etcdPeerCert, flags.etcdPeerKey, flags.etcdPasswordFile
-  ].filter(path => path !== undefined)
+  ].filter(path => path !== undefined).filter(path => !isPending(path))
   return [
     () => requireBothOrNeither(['--tls-cert', flags.tlsCert], ['--tls-key', flags.tlsKey]),
     ...await listAccessChecks('server', paths, user),
@@ -309,7 +388,7 @@ async function summarize (dataDir: string, { k0s }: Pick<ServeFlags, 'k0s'>): Pr
     if (server === undefined) return 'The join API is ready.'
     const status = `The join API is ready at ${server.url}.`
     if (k0s !== undefined) {
-      return `${status} Install Lockkeeper on every controller, one at a time, then run ` +
+      return `${status} Install Lockkeeper on every controller, then run ` +
         '`lockkeeper doctor`. Create tokens as usual: `k0s token create --role controller`.'
     }
     return server.caKeyFile !== undefined && existsSync(server.caKeyFile)

@@ -1,6 +1,7 @@
 /** Plans `lockkeeper uninstall`. Data directories and the service user are kept. */
 import { readK0sConfig } from '../../k0s/config.ts'
-import { DISABLE_JOIN_API_FLAG } from '../../k0s/unit.ts'
+import { mayHaveRecord, recordPath } from '../../k0s/record.ts'
+import { DISABLE_JOIN_API_FLAG, K0S_SERVICE } from '../../k0s/unit.ts'
 import { LockkeeperError, RefusedError, UsageError } from '../../lib/errors.ts'
 import { formatUrl } from '../../lib/net.ts'
 import { isListening } from '../etcd/urls.ts'
@@ -15,10 +16,12 @@ import { findEtcdDataDir } from '../state/directory.ts'
 import { asMemberOwner, isMemberDirReserved, memberFilePath, readMemberFile } from '../state/member-file.ts'
 import { hasWal } from '../storage/data-dir.ts'
 import { systemdPlatform } from './platform.ts'
+import { inspectController } from './preflight/k0s.ts'
 import { guardRestart } from './quorum.ts'
 import { loadServerEtcdOptions } from './server.ts'
 import { ensureAbsent } from './steps/files.ts'
 import { checkK0sUsable, planK0sJoinApi } from './steps/k0s.ts'
+import { planGuardRemoval } from './steps/k0s-guard.ts'
 import { INSTALLED_PROGRAM } from './steps/program.ts'
 import { enablementLinkPath, ensureStopped, reloadStep } from './steps/service.ts'
 import { readServiceState, unitFilePath } from './systemctl.ts'
@@ -29,6 +32,9 @@ import type { ServiceRole, UnitRole } from './units.ts'
 const LEAVE_TIMEOUT_MS = 60_000
 const FORCE_HINT = 'To uninstall anyway, use --force. The member then counts toward quorum until you run ' +
   '`lockkeeper member remove`'
+const FLAG_HINT = `If k0sctl or another tool starts k0s, remove ${DISABLE_JOIN_API_FLAG} from its configuration ` +
+  'too, or this controller will be left without a join API.'
+const STOP_HINT = 'k0s has no etcd data, so it was stopped. Its next start, also at boot, can create a new cluster.'
 
 /**
  * Plans to remove a server that does not replace k0s's join API.
@@ -45,20 +51,23 @@ export async function planServerUninstall (): Promise<Plan> {
 export async function planK0sUninstall (): Promise<Plan> {
   const { dataDir } = SERVICES.server
   const config = await readK0sConfig()
-  const k0s = await planK0sJoinApi(config, true)
+  const controller = await inspectController(config)
+  // Without the guard, its next start would create a cluster, and systemd restarts k0s by itself.
+  const mustStopK0s = !controller.hasWal && !controller.isResponding && mayHaveRecord(recordPath(dataDir))
+  const stopSteps = mustStopK0s ? ensureStopped(K0S_SERVICE, controller.state, { awaitsRecovery: false }) : []
+  const k0s = await planK0sJoinApi(config, true, { mayRestart: !mustStopK0s })
   const url = formatUrl('https', config.bindAddress ?? '127.0.0.1', config.apiPort)
   const verifyApi = verifyStep('confirm that the built-in join API is listening', async transaction => {
     const message = `nothing is listening at ${url}`
     await waitUntil(async () => await isListening(url) ? { ok: true } : { ok: false, message }, transaction)
   })
-  const k0sSteps = [...k0s.steps]
+  const k0sSteps = [...stopSteps, ...k0s.steps]
   // A controller that is already broken must not prevent uninstalling.
   if (k0s.isRestart && (await checkK0sUsable(config)).ok) k0sSteps.push(k0s.verify, verifyApi)
   return {
     steps: await planServerRemoval(k0sSteps),
     restartGuard: k0s.isRestart ? guardRestart(async () => loadServerEtcdOptions(dataDir)) : undefined,
-    summarize: async () => `${describeRemoval('server')} If k0sctl or another tool starts k0s, remove ` +
-      `${DISABLE_JOIN_API_FLAG} from its configuration too, or this controller will be left without a join API.`
+    summarize: async () => [describeRemoval('server'), FLAG_HINT, ...stopSteps.length > 0 ? [STOP_HINT] : []].join(' ')
   }
 }
 
@@ -120,13 +129,13 @@ function leaveStep (node: string, dataDir: string, timeoutMs: number): Step {
 }
 
 /**
- * Plans to remove the server's service, and the program unless a member needs it.
+ * Plans to remove the server's service, any start guard, and the program unless a member needs it.
  * @param whileStopped see {@link planUnitRemoval}
  * @throws UsageError if no server is installed
  */
 export async function planServerRemoval (whileStopped: readonly Step[] = []): Promise<Step[]> {
   await requireInstalled('server')
-  const steps = [...await planUnitRemoval('server', whileStopped), reloadStep()]
+  const steps = [...await planUnitRemoval('server', [...whileStopped, ...await planGuardRemoval()]), reloadStep()]
   if (!await isInstalled('member')) steps.push(...await ensureAbsent(INSTALLED_PROGRAM))
   return steps
 }

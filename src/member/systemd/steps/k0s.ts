@@ -32,9 +32,12 @@ export interface K0sPlan {
 /**
  * Plans to enable or disable the built-in join API, both in k0s's unit and in the running process. Plans nothing if
  * k0s is not a systemd service.
+ * @param mayRestart false if the caller stops k0s
  * @throws UsageError if the operator must edit the unit manually
  */
-export async function planK0sJoinApi (config: K0sConfig, enabled: boolean): Promise<K0sPlan> {
+export async function planK0sJoinApi (
+  config: K0sConfig, enabled: boolean, { mayRestart = true } = {}
+): Promise<K0sPlan> {
   const check = async (): Promise<Result> => checkK0sUsable(config)
   const verify = verifyStep(VERIFY_DESCRIPTION, async context => { await waitUntil(check, context) })
   const unit = await readK0sUnit()
@@ -43,7 +46,7 @@ export async function planK0sJoinApi (config: K0sConfig, enabled: boolean): Prom
   const state = await readServiceState(K0S_SERVICE)
   const text = setJoinApiEnabled(file, enabled)
   const runningCommand = await readRunningCommand(config) ?? await readProcessInfo(state, 'cmdline')
-  const isRestart = state.status === 'running' && isJoinApiEnabled(runningCommand) !== enabled
+  const isRestart = mayRestart && state.status === 'running' && isJoinApiEnabled(runningCommand) !== enabled
   // A wrapper script may set the flag, and a package upgrade would overwrite a unit outside /etc.
   const isEditable = text === file.text || (text !== undefined && file.path.startsWith('/etc/'))
   if (!isEditable && isRestart) {
