@@ -39,11 +39,14 @@ const RESTORE_FLAG = `Run ${INSTALL} there, one controller at a time. ` +
 
 /** Why a server admits no joiners after its controller has bootstrapped again. */
 export const REBOOTSTRAPPED_DETAIL = 'this server\'s k0s controller has left its cluster and bootstrapped a new one'
-export const REBOOTSTRAPPED_REMEDIATION = `To return it to its cluster, run \`systemctl stop ${K0S_SERVICE}\`, and ` +
-  `move the directories etcd and pki out of k0s's data directory. Run ${INSTALL} and ` +
-  `\`systemctl start ${K0S_SERVICE}\`. It then rejoins with its token, or \`lockkeeper doctor\` says how to add one. ` +
+export const REBOOTSTRAPPED_REMEDIATION = [
+  `To return it to its cluster, run \`systemctl stop ${K0S_SERVICE}\`, and stop any k0s that was started by hand.`,
+  'Move the directories etcd and pki out of k0s\'s data directory, and empty etcd\'s data-dir and wal-dir likewise, ' +
+  'if they are set.',
+  `Give k0s a new controller token with --token-file, and run ${INSTALL} and \`systemctl start ${K0S_SERVICE}\`.`,
   `If the new cluster is intended, run \`lockkeeper uninstall server\` instead, and ${INSTALL} from your copy of the ` +
   'executable.'
+].join(' ')
 
 /** These are normal while k0s starts. */
 const WARNING_REASONS: readonly string[] = ['K0sStatusUnknown', 'ClusterUnconfirmed']

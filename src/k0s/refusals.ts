@@ -1,4 +1,5 @@
 /** Words the start guard's refusals, for the journal and for `doctor`. */
+import { quoteShellArg } from '../lib/sanitize.ts'
 import { errorFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
 import type { StartRefusal } from './start-rules.ts'
@@ -29,7 +30,8 @@ export function formatRefusal (refusal: StartRefusal, k0sDir: string): string {
 
 function explain (refusal: StartRefusal, k0sDir: string): readonly [cause: string, ...remedies: string[]] {
   const restore = `If no controller has the data, run \`systemctl stop ${K0S_SERVICE}\`, move any files out of ` +
-    `${k0sDir}/etcd, and run \`k0s restore --data-dir=${k0sDir} FILE\` and \`systemctl start ${K0S_SERVICE}\`.`
+    `${k0sDir}/etcd, and run \`k0s restore --data-dir ${quoteShellArg(k0sDir)} FILE\` and ` +
+    `\`systemctl start ${K0S_SERVICE}\`.`
   switch (refusal.reason) {
     case 'DataLost':
       return [
@@ -56,9 +58,16 @@ function explain (refusal: StartRefusal, k0sDir: string): readonly [cause: strin
       return [
         `etcd would find no WAL, but the database in ${refusal.path} may be the last copy of the cluster's data.`,
         'If the WAL is on a disk that is not mounted, mount it. If you changed etcd\'s data-dir or wal-dir, change ' +
-        'it back, or move the data there. `k0s restore` ignores both, so its result must be moved too.',
+        'it back, or move the data there and run `chown -R etcd` on it. Do so after `k0s restore` too, which ' +
+        'ignores both settings.',
         `Otherwise, move ${refusal.path} to a safe place. This controller can then rejoin or be restored, and its ` +
         'next start says how.'
+      ]
+    case 'WalElsewhere':
+      return [
+        `etcd would start without its data, because k0s is no longer configured to use ${refusal.path}.`,
+        'Restore the previous --data-dir, --config and spec.storage, or move the data to the new location.',
+        `To start without that data, move ${refusal.path} to a safe place.`
       ]
     case 'StorageChanged':
       return [

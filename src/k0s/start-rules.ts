@@ -13,6 +13,8 @@ export type EtcdData =
   | { readonly kind: 'evicted' }
   /** There is no WAL, but the database in the directory `path` has members or keys, or is unreadable. */
   | { readonly kind: 'database-only', readonly path: string }
+  /** There is no WAL, but the directory `path`, which the last run used, has one. */
+  | { readonly kind: 'elsewhere', readonly path: string }
   /** There is no WAL, and at most an empty database. */
   | { readonly kind: 'none' }
   /** No WAL was found, but there may be one. */
@@ -37,7 +39,7 @@ export interface StartFacts {
 
 export type StartRefusal =
   | { readonly kind: 'refuse', readonly reason: 'DataLost' | 'StorageChanged' | 'TokenIgnored' }
-  | { readonly kind: 'refuse', readonly reason: 'WalMissing', readonly path: string }
+  | { readonly kind: 'refuse', readonly reason: 'WalMissing' | 'WalElsewhere', readonly path: string }
   | { readonly kind: 'refuse', readonly reason: 'DataUnknown', readonly message: string }
   | { readonly kind: 'refuse', readonly reason: 'TokenUnusable', readonly source: string }
 
@@ -60,6 +62,8 @@ export function decideStart ({ data, token, hasPast }: StartFacts): StartDecisio
       return token.kind === 'usable' ? { kind: 'join' } : { kind: 'restart' }
     case 'database-only':
       return { kind: 'refuse', reason: 'WalMissing', path: data.path }
+    case 'elsewhere':
+      return { kind: 'refuse', reason: 'WalElsewhere', path: data.path }
     case 'unknown':
       return { kind: 'refuse', reason: 'DataUnknown', message: data.message }
     case 'unused':

@@ -189,6 +189,8 @@ t.test('doctor explains how to protect a controller again after k0s reset', asyn
 })
 
 t.test('a controller that has bootstrapped again is an error until the operator uninstalls', async t => {
+  // The new etcd has the same IDs as before, so a peer that is still running would disrupt it.
+  await second.mustRun('systemctl stop k0scontroller')
   await first.mustRun(`systemctl stop k0scontroller && rm -r /var/lib/k0s/etcd && ${REMOVE_GUARD}`)
   await restartK0s(first)
   t.equal((await waitForReason(first, first, 'Rebootstrapped')).code, 1)

@@ -19,6 +19,8 @@ const TABLE: Readonly<Record<string, Row>> = {
     [{ kind: 'evicted' }, [NONE, UNUSABLE, IGNORED], ANY_PAST, { kind: 'restart' }],
   'a database without a WAL is never started or moved':
     [{ kind: 'database-only', path: '/d' }, ANY_TOKEN, ANY_PAST, { kind: 'refuse', reason: 'WalMissing', path: '/d' }],
+  'a member whose configuration no longer leads to its data is not replaced':
+    [{ kind: 'elsewhere', path: '/w' }, ANY_TOKEN, ANY_PAST, { kind: 'refuse', reason: 'WalElsewhere', path: '/w' }],
   'data that cannot be inspected is not taken for no data':
     [{ kind: 'unknown', message: 'm' }, ANY_TOKEN, ANY_PAST, { kind: 'refuse', reason: 'DataUnknown', message: 'm' }],
   'a controller without data joins with its token': [NONE, [USABLE], ANY_PAST, { kind: 'join' }],

@@ -1,6 +1,6 @@
 /** Collects the facts from which the start guard decides. Changes nothing. */
 import { readFile } from 'node:fs/promises'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { findWalDir, readStartupConfig } from '../../../k0s/config.ts'
 import type { K0sConfig } from '../../../k0s/config.ts'
 import type { EtcdData, JoinTokenState } from '../../../k0s/start-rules.ts'
@@ -91,16 +91,28 @@ function parseToken (text: string, source: string): JoinTokenState {
   return decoded.ok ? { kind: 'usable', server: decoded.token.server } : { kind: 'unusable', source }
 }
 
-/** Returns the state of the data that k0s's etcd would start with. */
-export async function inspectData ({ paths, token }: Launch): Promise<EtcdData> {
+/**
+ * Returns the state of the data that k0s's etcd would start with.
+ * @param usedWalDir where the last run kept its WAL, if there was one
+ */
+export async function inspectData ({ paths, token }: Launch, usedWalDir?: string): Promise<EtcdData> {
   if (paths === undefined) return { kind: 'unused' }
   try {
-    const isMember = hasWal(paths.etcdDir, paths.walDir)
-    return await (isMember ? inspectMember(paths, token) : inspectDatabases(paths))
+    if (hasWal(paths.etcdDir, paths.walDir)) return await inspectMember(paths, token)
+    if (usedWalDir !== undefined && containsWal(usedWalDir)) return { kind: 'elsewhere', path: usedWalDir }
+    return await inspectDatabases(paths)
   } catch (error) {
     if (error instanceof EtcdDataError) return { kind: 'unknown', message: `Fix this error: ${errorMessage(error)}.` }
     throw error
   }
+}
+
+/**
+ * Reports whether a directory has WAL segments.
+ * @throws EtcdDataError
+ */
+export function containsWal (walDir: string): boolean {
+  return hasWal(dirname(walDir), walDir)
 }
 
 async function inspectDatabases (paths: DataPaths): Promise<EtcdData> {

@@ -1,19 +1,21 @@
 /** The start guard, which deploy/systemd/k0s-guard.conf runs before each start of k0s. */
-import { dirname } from 'node:path'
+import { DEFAULT_DATA_DIR, readK0sConfig } from '../../../k0s/config.ts'
 import { createRecord, mayHaveRecord, recordPath } from '../../../k0s/record.ts'
 import { diagnoseRefusal } from '../../../k0s/refusals.ts'
 import { decideStart } from '../../../k0s/start-rules.ts'
 import type { StartDecision } from '../../../k0s/start-rules.ts'
+import { readRunningCommand } from '../../../k0s/status.ts'
 import { K0S_SERVICE, parseLoadedCommand, readK0sUnit } from '../../../k0s/unit.ts'
 import { errorMessage, UsageError } from '../../../lib/errors.ts'
 import type { Result } from '../../../lib/result.ts'
 import type { Finding } from '../../../status/findings.ts'
-import { hasWal } from '../../storage/data-dir.ts'
 import { readLastFailure, readProperties } from '../systemctl.ts'
-import { inspectData, predictLaunch } from './facts.ts'
+import { containsWal, inspectData, predictLaunch } from './facts.ts'
 import type { DataPaths, Launch } from './facts.ts'
 import { markAsJoined, markAsNotJoined } from './markers.ts'
-import { readWalDir, saveWalDir } from './state.ts'
+import { findPathFiles, readPath, savePath } from './state.ts'
+
+const DEFAULT_WAL_DIR = `${DEFAULT_DATA_DIR}/etcd/member/wal`
 
 export interface GuardContext {
   /** The server's data directory. */
@@ -41,16 +43,17 @@ export async function readPendingLaunch (environment: NodeJS.ProcessEnv): Promis
 export async function guardStart (launch: Result<Launch>, context: GuardContext): Promise<StartDecision> {
   const { serverDir, log } = context
   const hasPast = mayHaveRecord(recordPath(serverDir))
+  const files = findPathFiles(serverDir)
   if (!launch.ok) {
     // The drop-in makes the same test if Lockkeeper fails.
-    const walDir = await readWalDir(serverDir)
-    const isMember = hasWal(dirname(walDir), walDir)
+    const isMember = containsWal(await readPath(files.walDir) ?? DEFAULT_WAL_DIR)
     const data = isMember ? { kind: 'member' } as const : { kind: 'unknown', message: launch.message } as const
     return decideStart({ data, token: { kind: 'none' }, hasPast })
   }
 
   const { paths, token } = launch
-  const decision = decideStart({ data: await inspectData(launch), token, hasPast })
+  const data = await inspectData(launch, await readPath(files.usedWalDir))
+  const decision = decideStart({ data, token, hasPast })
   if (paths === undefined) return decision
   // A full or read-only disk must not keep a member down.
   await saveState(decision, paths, serverDir).catch((error: unknown) => {
@@ -64,10 +67,13 @@ export async function guardStart (launch: Result<Launch>, context: GuardContext)
 }
 
 async function saveState ({ kind }: StartDecision, { walDir }: DataPaths, serverDir: string): Promise<void> {
+  const files = findPathFiles(serverDir)
   // Even after a refusal, so that the drop-in's own test is not satisfied by a WAL that k0s would no longer use.
-  await saveWalDir(serverDir, walDir)
+  await savePath(files.walDir, walDir)
+  if (kind === 'refuse') return
+  await savePath(files.usedWalDir, walDir)
   // A bootstrap can fail before there is a cluster, so the server creates the record once it sees one.
-  if (kind === 'restart' || kind === 'join') await createRecord(recordPath(serverDir))
+  if (kind !== 'bootstrap') await createRecord(recordPath(serverDir))
 }
 
 /**
@@ -78,6 +84,8 @@ export async function diagnoseLastStart (): Promise<Finding | undefined> {
   if ((await readK0sUnit())?.isGuarded !== true) return undefined
   const failure = await readLastFailure(K0S_SERVICE)
   if (failure === undefined) return undefined
-  const hasStartedSince = failure.pid !== 0
+  // k0s may also have been started by hand. A refusal must be reported even if the configuration is its cause.
+  const runningCommand = await readK0sConfig().then(readRunningCommand, () => undefined)
+  const hasStartedSince = failure.pid !== 0 || runningCommand !== undefined
   return hasStartedSince ? undefined : diagnoseRefusal(failure.message)
 }

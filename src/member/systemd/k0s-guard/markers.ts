@@ -8,7 +8,7 @@ import { moveDataAside } from '../../storage/data-dir.ts'
 import { databasePath } from '../../storage/local-member.ts'
 import { defaultEtcdDir, listEtcdDirs } from './facts.ts'
 import type { DataPaths } from './facts.ts'
-import { saveRenamedKey } from './state.ts'
+import { findPathFiles, readPath, savePath } from './state.ts'
 
 /**
  * Renames the leftovers of an earlier join, so that any version of k0s uses its token. Nothing is deleted.
@@ -29,9 +29,19 @@ async function moveCaKeyAside ({ k0sDir }: DataPaths, serverDir: string): Promis
   if (key === undefined) return undefined
   // Named after its content, so that repeated attempts leave one copy, and never overwrite another key.
   const newPath = `${path}.aside-${createHash('sha256').update(key).digest('hex').slice(0, 16)}`
-  await saveRenamedKey(serverDir, newPath)
+  await savePath(findPathFiles(serverDir).renamedKey, newPath)
   await rename(path, newPath)
   return newPath
+}
+
+/** Returns the two names of a CA key that was renamed, and that has been neither put back nor downloaded again. */
+export async function findRenamedCaKey (
+  serverDir: string
+): Promise<{ readonly path: string, readonly newPath: string } | undefined> {
+  const newPath = await readPath(findPathFiles(serverDir).renamedKey)
+  if (newPath === undefined) return undefined
+  const path = join(dirname(newPath), 'ca.key')
+  return existsSync(newPath) && !existsSync(path) ? { path, newPath } : undefined
 }
 
 /**

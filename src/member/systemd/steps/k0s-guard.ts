@@ -1,12 +1,14 @@
 /** Installs and removes the start guard of k0s, and its files in the server's data directory. */
+import { rename } from 'node:fs/promises'
 import { EMPTY_RECORD, recordPath } from '../../../k0s/record.ts'
 import { DISABLE_JOIN_API_FLAG, K0S_SERVICE, readK0sUnit } from '../../../k0s/unit.ts'
 import { LockkeeperError } from '../../../lib/errors.ts'
 import { UNIT_DIR } from '../../../lib/unit-file.ts'
-import { deferredStep, verifyStep } from '../../plan/transaction.ts'
+import { applyStep, deferredStep, verifyStep } from '../../plan/transaction.ts'
 import type { Step } from '../../plan/transaction.ts'
 import { K0S_GUARD_DROP_IN } from '../assets.ts'
-import { listGuardFiles, walDirFilePath } from '../k0s-guard/state.ts'
+import { findRenamedCaKey } from '../k0s-guard/markers.ts'
+import { findPathFiles, listGuardFiles } from '../k0s-guard/state.ts'
 import type { K0sController } from '../preflight/k0s.ts'
 import { SERVICES } from '../units.ts'
 import { ensureAbsent, ensureFile, entryExists } from './files.ts'
@@ -25,7 +27,8 @@ export async function planGuard ({ paths, hasWal, state }: K0sController, server
   if (hasWal && paths !== undefined) {
     const record = recordPath(serverDir)
     if (!await entryExists(record)) steps.push(...await ensureFile(record, EMPTY_RECORD, 0o600))
-    steps.push(...await ensureFile(walDirFilePath(serverDir), `${paths.walDir}\n`, 0o600))
+    const { walDir, usedWalDir } = findPathFiles(serverDir)
+    for (const file of [walDir, usedWalDir]) steps.push(...await ensureFile(file, `${paths.walDir}\n`, 0o600))
   }
   const dropIn = K0S_GUARD_DROP_IN.replace(`${BIN_DIR}/lockkeeper`, INSTALLED_PROGRAM)
   const dropInSteps = await ensureFile(DROP_IN_PATH, dropIn, 0o644)
@@ -46,15 +49,26 @@ export function describeNextK0sStep ({ unit, state }: K0sController): string {
   if (unit === undefined) {
     return `${outcome} Run \`k0s install controller\` with ${DISABLE_JOIN_API_FLAG}, and \`k0s start\`. ${verification}`
   }
-  return state.status === 'stopped' ? `${outcome} Run \`k0s start\`. ${verification}` : `${outcome} ${verification}`
+  if (state.status !== 'stopped') return `${outcome} ${verification}`
+  // `k0s start` rejects a unit that has failed.
+  return `${outcome} Run \`systemctl start ${K0S_SERVICE}\`. ${verification}`
 }
 
 /** Plans to remove the guard and what it has recorded. The caller must stop the server first, and reload systemd. */
 export async function planGuardRemoval (): Promise<Step[]> {
   async function plan (): Promise<Step[]> {
     const paths = [DROP_IN_PATH, ...listGuardFiles(SERVICES.server.dataDir)]
-    return (await Promise.all(paths.map(ensureAbsent))).flat()
+    const removals = await Promise.all(paths.map(ensureAbsent))
+    return [...await ensureCaKeyInPlace(), ...removals.flat()]
   }
   // If an earlier step restarts k0s, the guard may create its files in between.
   return (await plan()).length === 0 ? [] : [deferredStep('remove the start guard', plan)]
+}
+
+/** Plans to put back a CA key that a power failure left renamed. k0s would otherwise generate a new CA. */
+async function ensureCaKeyInPlace (): Promise<Step[]> {
+  const key = await findRenamedCaKey(SERVICES.server.dataDir)
+  if (key === undefined) return []
+  // The guard renames it again if necessary, so a rollback need not.
+  return [applyStep(`restore ${key.path}`, async () => rename(key.newPath, key.path))]
 }

@@ -101,13 +101,21 @@ t.test('a joiner whose token is dropped from the unit does not bootstrap', async
   t.has(await host.start(), { reason: 'DataLost' })
 })
 
-t.test('a member does not bootstrap after it has lost all of k0s\'s files, or in another directory', async t => {
+t.test('a member does not bootstrap after it has lost all of k0s\'s files, or on kine', async t => {
   const host = createHost(t, { [WAL]: '' })
   t.same(await host.start(), { kind: 'restart' })
-  t.has(await host.start([`--data-dir=${host.root}/other`]), { reason: 'DataLost' })
   t.has(await host.start(['--single']), { reason: 'StorageChanged' })
   host.remove('k0s')
   t.has(await host.start(), { reason: 'DataLost' })
+})
+
+t.test('a member neither bootstraps nor rejoins in another directory, however often systemd retries', async t => {
+  const host = createHost(t, { [WAL]: '' })
+  await host.start()
+  const flag = `--data-dir=${host.root}/other`
+  for (const args of [[flag], [flag, TOKEN]]) t.has(await host.start(args), { reason: 'WalElsewhere' })
+  host.remove('k0s/etcd/member/wal')
+  t.same(await host.start([flag, TOKEN]), { kind: 'join' })
 })
 
 t.test('a disk that is not mounted is not taken for a new host', async t => {
