@@ -39,7 +39,10 @@ export async function readPendingLaunch (environment: NodeJS.ProcessEnv): Promis
   return predictLaunch(command, environment)
 }
 
-/** Decides whether k0s may start, and prepares its files for that start. */
+/**
+ * Decides whether k0s may start, and prepares its files for that start.
+ * @throws if a join or a bootstrap cannot be recorded
+ */
 export async function guardStart (launch: Result<Launch>, context: GuardContext): Promise<StartDecision> {
   const { serverDir, log } = context
   const hasPast = mayHaveRecord(recordPath(serverDir))
@@ -55,8 +58,9 @@ export async function guardStart (launch: Result<Launch>, context: GuardContext)
   const data = await inspectData(launch, await readPath(files.usedWalDir))
   const decision = decideStart({ data, token, hasPast })
   if (paths === undefined) return decision
-  // A full or read-only disk must not keep a member down.
   await saveState(decision, paths, serverDir).catch((error: unknown) => {
+    // A full or read-only disk must not keep a member down. But a joiner that left no record could bootstrap later.
+    if (decision.kind === 'join' || decision.kind === 'bootstrap') throw error
     log(`warning: cannot save the start guard's state: ${errorMessage(error)}`)
   })
   if (decision.kind === 'restart') await markAsJoined(paths)
