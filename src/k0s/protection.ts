@@ -77,7 +77,8 @@ const PROBLEMS: Readonly<Record<Exclude<ProtectionReason, 'Verified'>, Problem>>
   GuardMissing: {
     state: 'unprotected',
     describe: hosts => `k0s on ${hosts} has no start guard, so it can create a second cluster if it loses its data.`,
-    remediation: `Run ${INSTALL} there. The guard needs the systemd unit that \`k0s install controller\` creates.`
+    remediation: `Run ${INSTALL} there. The guard needs a systemd unit that runs \`k0s controller\` without a ` +
+      'script, as `k0s install controller` creates.'
   },
   ServerDown: {
     state: 'unprotected',
@@ -116,10 +117,11 @@ export function assessLocalController ({ listen, apiPort }: K0sAttachment, facts
   if (identity === 'rebootstrapped') return 'Rebootstrapped'
   if (facts.isBuiltInApiServing) return 'BuiltInApiServing'
   if (runningCommand !== undefined && isJoinApiEnabled(runningCommand)) return 'BuiltInApiEnabled'
-  // A wrapper script or a variable may supply the flag. In that case, only the running command is conclusive.
+  // A variable may supply the flag. In that case, only the running command is conclusive.
   const isLiteral = isControllerCommand(unitCommand) && !unitCommand.some(arg => arg.includes('$'))
   if (isLiteral && isJoinApiEnabled(unitCommand)) return 'UnitFlagMissing'
-  if (unit?.isGuarded !== true) return 'GuardMissing'
+  // The guard cannot see which data directory a wrapper script gives to k0s.
+  if (unit?.isGuarded !== true || !isControllerCommand(unitCommand)) return 'GuardMissing'
   if (!facts.isServerRunning) return 'ServerDown'
   // Unlike `validateK0sListen`, this also applies behind a load balancer.
   const isOnFormerPort = listen.port === apiPort && config.apiPort !== apiPort

@@ -41,7 +41,7 @@ t.test('a controller is verified only if k0s, its unit, its cluster and the list
     [{}, 'Verified'],
     [{ unit: undefined }, 'GuardMissing'],
     [{ unit: { command: DISABLED, isGuarded: false } }, 'GuardMissing'],
-    [{ unit: guarded(['/opt/start-k0s']) }, 'Verified'],
+    [{ unit: guarded(['/opt/start-k0s']) }, 'GuardMissing'],
     [{ unit: guarded([...ENABLED, '$K0S_FLAGS']) }, 'Verified'],
     [{ unit: guarded(ENABLED) }, 'UnitFlagMissing'],
     [{ identity: 'rebootstrapped', unit: undefined, isBuiltInApiServing: true }, 'Rebootstrapped'],

@@ -71,11 +71,7 @@ export async function requireGuardable (controller: K0sController): Promise<void
   if (unit === undefined || hasUnknownVariables) return
 
   const launch = await predictLaunch(unit.command, environment)
-  if (!launch.ok) {
-    // The guard then relies on the WAL that is there now.
-    if (controller.hasWal) return
-    throw unguardable(`the guard could not tell whether k0s is about to join. ${launch.message}`)
-  }
+  if (!launch.ok) throw unguardable(`the guard could not tell which data k0s would start with. ${launch.message}`)
   const isElsewhere = launch.paths?.k0sDir !== paths?.k0sDir || controller.hasWal
   if (!isElsewhere || hasReadableWal(launch.paths)) return
   throw unguardable(`the WAL is expected in ${paths?.walDir}, but the next start of k0s would not use it. Correct ` +
