@@ -47,7 +47,7 @@ function hasChanged (recordedUid: string | undefined, current: IdentityFacts['cu
 
 /**
  * Identifies the controller's cluster. Changes nothing.
- * @param readView returns the membership. It is called after the UID was read, so that it is not of an earlier cluster.
+ * @param readView returns the membership. A cached view will not do, because it may be of the previous cluster.
  */
 export async function readIdentity (
   { kubeconfig, recordFile }: Pick<K0sAttachment, 'kubeconfig' | 'recordFile'>,

@@ -80,3 +80,18 @@ function decideWithoutData (token: JoinTokenState, hasPast: boolean): StartDecis
   if (token.kind === 'unusable') return { kind: 'refuse', reason: 'TokenUnusable', source: token.source }
   return hasPast ? { kind: 'refuse', reason: 'DataLost' } : { kind: 'bootstrap' }
 }
+
+export interface UninstallFacts {
+  readonly hasWal: boolean
+  /** Whether k0s responds at its status socket, which shows that its etcd has data. */
+  readonly isResponding: boolean
+  readonly hasPast: boolean
+}
+
+/**
+ * Reports whether k0s must be stopped before its guard is removed. systemd restarts k0s by itself, and a controller
+ * that the guard was holding back would then create a cluster.
+ */
+export function mustStopBeforeUninstall ({ hasWal, isResponding, hasPast }: UninstallFacts): boolean {
+  return hasPast && !hasWal && !isResponding
+}

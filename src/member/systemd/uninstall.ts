@@ -1,6 +1,7 @@
 /** Plans `lockkeeper uninstall`. Data directories and the service user are kept. */
 import { readK0sConfig } from '../../k0s/config.ts'
 import { mayHaveRecord, recordPath } from '../../k0s/record.ts'
+import { mustStopBeforeUninstall } from '../../k0s/start-rules.ts'
 import { DISABLE_JOIN_API_FLAG, K0S_SERVICE } from '../../k0s/unit.ts'
 import { LockkeeperError, RefusedError, UsageError } from '../../lib/errors.ts'
 import { formatUrl } from '../../lib/net.ts'
@@ -52,8 +53,7 @@ export async function planK0sUninstall (): Promise<Plan> {
   const { dataDir } = SERVICES.server
   const config = await readK0sConfig()
   const controller = await inspectController(config)
-  // Without the guard, its next start would create a cluster, and systemd restarts k0s by itself.
-  const mustStopK0s = !controller.hasWal && !controller.isResponding && mayHaveRecord(recordPath(dataDir))
+  const mustStopK0s = mustStopBeforeUninstall({ ...controller, hasPast: mayHaveRecord(recordPath(dataDir)) })
   const stopSteps = mustStopK0s ? ensureStopped(K0S_SERVICE, controller.state, { awaitsRecovery: false }) : []
   const k0s = await planK0sJoinApi(config, true, { mayRestart: !mustStopK0s })
   const url = formatUrl('https', config.bindAddress ?? '127.0.0.1', config.apiPort)

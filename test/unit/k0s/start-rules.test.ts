@@ -1,6 +1,6 @@
 import t from 'tap'
 import { diagnoseRefusal, formatRefusal } from '../../../src/k0s/refusals.ts'
-import { decideStart } from '../../../src/k0s/start-rules.ts'
+import { decideStart, mustStopBeforeUninstall } from '../../../src/k0s/start-rules.ts'
 import type { EtcdData, JoinTokenState, StartDecision } from '../../../src/k0s/start-rules.ts'
 
 const NONE = { kind: 'none' } as const
@@ -56,4 +56,12 @@ t.test('doctor recovers the cause and the remedy of every refusal from the journ
 
 t.test('another failure of k0s is not reported as a refusal', async t => {
   t.equal(diagnoseRefusal('Error: failed to join controller'), undefined)
+})
+
+t.test('an uninstall stops only a controller that would otherwise bootstrap again', async t => {
+  const heldBack = { hasPast: true, hasWal: false, isResponding: false }
+  t.equal(mustStopBeforeUninstall(heldBack), true)
+  for (const change of [{ hasPast: false }, { hasWal: true }, { isResponding: true }]) {
+    t.equal(mustStopBeforeUninstall({ ...heldBack, ...change }), false, JSON.stringify(change))
+  }
 })

@@ -11,6 +11,8 @@ import { effectiveValues, splitCommandLine } from '../../../../src/lib/unit-file
 import { K0S_GUARD_DROP_IN } from '../../../../src/member/systemd/assets.ts'
 import { predictLaunch } from '../../../../src/member/systemd/k0s-guard/facts.ts'
 import { guardStart } from '../../../../src/member/systemd/k0s-guard/guard.ts'
+import { findRenamedCaKey } from '../../../../src/member/systemd/k0s-guard/markers.ts'
+import { requireGuardable } from '../../../../src/member/systemd/preflight/k0s.ts'
 import { createCa } from '../../../../src/pki/certificates.ts'
 import { encodeJoinToken } from '../../../../src/tokens/join-token.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
@@ -128,6 +130,36 @@ t.test('a disk that is not mounted is not taken for a new host', async t => {
 
 t.test('a member starts even if the guard cannot save its state', async t => {
   t.same(await createHost(t, { [WAL]: '', server: 'not a directory' }).start(), { kind: 'restart' })
+})
+
+t.test('a controller without data does not start if the guard cannot save its state', async t => {
+  for (const args of [[], [TOKEN]]) await t.rejects(createHost(t, { server: 'not a directory' }).start(args))
+})
+
+t.test('an uninstall finds a renamed CA key, unless k0s has downloaded it again', async t => {
+  const host = createHost(t, CA_FILES)
+  await host.start([TOKEN])
+  t.has(await findRenamedCaKey(`${host.root}/server`), { path: `${host.root}/k0s/pki/ca.key` })
+  host.write(CA_FILES)
+  t.equal(await findRenamedCaKey(`${host.root}/server`), undefined)
+})
+
+t.test('the installer refuses a controller whose next start the guard would not understand', async t => {
+  const { root } = createHost(t, { [WAL]: '', 'k0s.yaml': '' })
+  const running = ['k0s', 'controller', `--data-dir=${root}/k0s`, `--config=${root}/k0s.yaml`]
+  const check = async (command: string[], hasWal = true): Promise<void> => requireGuardable({
+    unit: { file: { path: 'k0scontroller.service', text: '' }, command, isGuarded: false },
+    state: { status: 'running', invocationId: 'a', pid: 1, needsReload: false },
+    environment: {},
+    paths: { k0sDir: `${root}/k0s`, etcdDir: `${root}/k0s/etcd`, walDir: `${root}/k0s/etcd/member/wal` },
+    hasWal,
+    isResponding: true,
+    isMemberRunning: true
+  })
+  await t.resolves(check(running))
+  await t.rejects(check(running, false), /k0s is running, but .* has no WAL/)
+  await t.rejects(check([...running, `--data-dir=${root}/other`]), /the next start of k0s would not use it/)
+  await t.rejects(check(['/opt/start-k0s']), /without a script/)
 })
 
 t.test('finds a WAL outside the data directory, and records it for the shell test', async t => {
