@@ -18,7 +18,7 @@ import { fenceMember, liftFence, readFence, readServedAtMs, recordService } from
 import { compareData, describeNotice } from './messages.ts'
 import { isAuthenticServiceRecord, isSignedByCa } from './notice.ts'
 import type { ClusterAddresses } from './records.ts'
-import { decideFence, NEVER } from './rules.ts'
+import { decideFence, latestPastMs, NEVER } from './rules.ts'
 import type { FenceDecision, Service } from './rules.ts'
 
 const DEFAULT_API_PORT = 9443
@@ -88,7 +88,7 @@ async function listServersToPoll (dataDir: string, member: AdmittedMember): Prom
 function mergeEvidence (responses: readonly PeerEvidence[]): PeerEvidence {
   return {
     notices: responses.flatMap(({ notices }) => notices),
-    servedAtMs: Math.max(NEVER, ...responses.map(({ servedAtMs }) => servedAtMs)),
+    servedAtMs: latestPastMs(responses.map(({ servedAtMs }) => servedAtMs), Date.now()),
     isPeerServing: responses.some(({ isPeerServing }) => isPeerServing)
   }
 }

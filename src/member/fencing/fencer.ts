@@ -16,7 +16,7 @@ import { isAuthenticOrder, signServiceRecord } from './notice.ts'
 import { Predecessors } from './predecessors.ts'
 import type { PredecessorDeps, PredecessorOptions } from './predecessors.ts'
 import { QuorumTracker } from './quorum-tracker.ts'
-import { assessService, issueTimeMs, MIN_SERVING_MS, NEVER, quorumLossTimeoutMs } from './rules.ts'
+import { assessService, issueTimeMs, latestPastMs, MIN_SERVING_MS, NEVER, quorumLossTimeoutMs } from './rules.ts'
 import type { FenceDecision } from './rules.ts'
 import { confirmQuorum } from './state.ts'
 
@@ -142,7 +142,7 @@ export class Fencer {
     const etcdUptimeMs = isServerNew ? await readEtcdUptimeMs() : 0
     const service = assessService(this.#quorum.history(etcdUptimeMs))
     this.#isServing = service === 'serving'
-    if (this.#isServing) this.#servedAtMs = Math.max(this.#servedAtMs, nowMs)
+    this.#servedAtMs = latestPastMs([this.#servedAtMs, this.#isServing ? nowMs : NEVER], this.#wallTimeMs())
     return { service, nowMs }
   }
 

@@ -18,7 +18,7 @@ import type { MemberIds } from '../storage/wal.ts'
 import { FENCE_NOTICE } from './notice.ts'
 import { FENCE_RECORD } from './records.ts'
 import type { FenceRecord } from './records.ts'
-import { issueTimeMs, lastIssueTimeMs, NEVER } from './rules.ts'
+import { isInFuture, issueTimeMs, latestPastMs, listIssueTimesMs, NEVER } from './rules.ts'
 import type { Fence } from './rules.ts'
 
 const FENCE_FILE = 'fenced.json'
@@ -80,16 +80,22 @@ export async function discardStaleFence (dataDir: string, member: MemberFile): P
   if (await readFence(dataDir, member) === undefined) await liftFence(dataDir)
 }
 
-/** Returns the service record, in milliseconds since the epoch, or {@link NEVER}. Issuing a notice counts too. */
-export async function readServedAtMs (dataDir: string, member: MemberIds): Promise<number> {
+/** Lists the times at which this host has recorded that its cluster served, or issued a notice. */
+export async function readServiceTimesMs (dataDir: string, member: MemberIds): Promise<number[]> {
   const { clusterId } = member
   const stored = await readJsonFile(join(dataDir, SERVICE_FILE), parseService)
   const recordedMs = stored?.clusterId === clusterId ? stored.servedAtMs : NEVER
-  return Math.max(recordedMs, lastIssueTimeMs(clusterId, await readPublishedNotices(dataDir, member)))
+  return [recordedMs, ...listIssueTimesMs(clusterId, await readPublishedNotices(dataDir, member))]
 }
 
-/** Advances the service record. It never goes back, even if the clock does. */
+/** Returns the service record, in milliseconds since the epoch, or {@link NEVER}. */
+export async function readServedAtMs (dataDir: string, member: MemberIds): Promise<number> {
+  return latestPastMs(await readServiceTimesMs(dataDir, member), Date.now())
+}
+
+/** Advances the service record, or replaces one that is in the future. */
 export async function recordService (dataDir: string, member: MemberIds, servedAtMs: number): Promise<void> {
+  if (isInFuture(servedAtMs, Date.now())) return
   if (servedAtMs <= await readServedAtMs(dataDir, member)) return
   await writeStateFile(join(dataDir, SERVICE_FILE), { clusterId: member.clusterId, servedAtMs })
 }
@@ -113,13 +119,15 @@ export async function saveRecords (dataDir: string, member: MemberIds, added: re
   await writeStateFile(join(dataDir, RECORDS_FILE), { clusterId: member.clusterId, records })
 }
 
-/** Keeps the latest record against each cluster. Of two with the same time, keeps the first. */
+/** Keeps the latest record against each cluster, or the first of a tie. One in the future counts as the oldest. */
 export function selectLatest (records: readonly FenceRecord[]): FenceRecord[] {
+  const nowMs = Date.now()
+  const rank = ({ notice }: FenceRecord): number => latestPastMs([issueTimeMs(notice)], nowMs)
   const latest = new Map<string, FenceRecord>()
   for (const record of records) {
-    const { notice } = record
-    const other = latest.get(notice.clusterId)
-    if (other === undefined || issueTimeMs(notice) > issueTimeMs(other.notice)) latest.set(notice.clusterId, record)
+    const { clusterId } = record.notice
+    const other = latest.get(clusterId)
+    if (other === undefined || rank(record) > rank(other)) latest.set(clusterId, record)
   }
   return [...latest.values()]
 }

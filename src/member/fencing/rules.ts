@@ -10,6 +10,8 @@ import type { FenceNotice } from '../../api/schemas.ts'
 export const MIN_SERVING_MS = 60_000
 /** The service record of a cluster that is not known to have served. */
 export const NEVER = 0
+/** How far ahead another clock may be, before the times that it has written are ignored. */
+export const MAX_CLOCK_SKEW_MS = 60_000
 const MIN_QUORUM_LOSS_MS = 10_000
 
 /** A notice before it is signed. */
@@ -91,6 +93,16 @@ export function decideFence (facts: FenceFacts): FenceDecision {
   return { kind: 'stop', fence: { notice, cause: 'notice' } }
 }
 
+/** Reports whether a time can only have come from a wrong clock. Both are in milliseconds since the epoch. */
+export function isInFuture (timeMs: number, nowMs: number): boolean {
+  return timeMs > nowMs + MAX_CLOCK_SKEW_MS
+}
+
+/** Returns the latest time that is not in the future, or {@link NEVER}. One that is would refute every notice. */
+export function latestPastMs (timesMs: readonly number[], nowMs: number): number {
+  return Math.max(NEVER, ...timesMs.filter(timeMs => !isInFuture(timeMs, nowMs)))
+}
+
 /** Returns the time of a notice, in milliseconds since the epoch. */
 export function issueTimeMs ({ issuedAt }: FenceStatement): number {
   return Date.parse(issuedAt)
@@ -106,7 +118,12 @@ export function findLatest (notices: readonly FenceNotice[]): FenceNotice | unde
  * clusters cannot stop each other.
  */
 export function lastIssueTimeMs (clusterId: string, notices: readonly FenceNotice[]): number {
-  return Math.max(NEVER, ...notices.filter(({ supersededBy }) => supersededBy === clusterId).map(issueTimeMs))
+  return Math.max(NEVER, ...listIssueTimesMs(clusterId, notices))
+}
+
+/** Lists the times at which a cluster replaced another. */
+export function listIssueTimesMs (clusterId: string, notices: readonly FenceNotice[]): number[] {
+  return notices.filter(({ supersededBy }) => supersededBy === clusterId).map(issueTimeMs)
 }
 
 /** Returns the current time, or else the earliest time that follows all of the notices, whatever the clocks say. */

@@ -9,7 +9,7 @@ import type { AdmittedMember } from '../state/member-file.ts'
 import { fetchFenceReport } from './client.ts'
 import { listApiUrls, pollPeers } from './fence.ts'
 import { liftFence, readFence, readServedAtMs, recordService } from './files.ts'
-import { issueTimeMs, timeAfter } from './rules.ts'
+import { isInFuture, issueTimeMs, timeAfter } from './rules.ts'
 
 /**
  * Lifts the fence on this host. That counts as serving, so no earlier notice stops the member again. Idempotent.
@@ -27,7 +27,9 @@ export async function unfenceHost (
   if (fence !== undefined) notices.push(fence.notice)
   if (notices.length === 0) return false
   if (!isForced) await checkSuccessorsDown(notices, await readKnownServers(dataDir, member), remedies)
-  await recordService(dataDir, member, timeAfter(notices, Date.now()))
+  const nowMs = Date.now()
+  const pastNotices = notices.filter(notice => !isInFuture(issueTimeMs(notice), nowMs))
+  await recordService(dataDir, member, timeAfter(pastNotices, nowMs))
   await liftFence(dataDir)
   return true
 }

@@ -5,7 +5,7 @@ import type { FenceReport } from '../../../../src/api/schemas.ts'
 import { pollAndEnforceFence } from '../../../../src/member/fencing/check.ts'
 import type { EtcdProbes } from '../../../../src/member/fencing/check.ts'
 import { enforceFence, NO_EVIDENCE, observeStopped, pollPeers } from '../../../../src/member/fencing/fence.ts'
-import { fenceMember, readFence, readServedAtMs } from '../../../../src/member/fencing/files.ts'
+import { fenceMember, readFence, readServedAtMs, readServiceTimesMs } from '../../../../src/member/fencing/files.ts'
 import { NEVER } from '../../../../src/member/fencing/rules.ts'
 import { unfenceHost } from '../../../../src/member/fencing/unfence.ts'
 import { syncWithPeers } from '../../../../src/member/join/phases/resume.ts'
@@ -66,6 +66,12 @@ t.test('beside a server, a sync does not take the uptime of etcd for service', a
   t.equal(await readServedAtMs(dataDir, member), NEVER)
 })
 
+t.test('a peer\'s service record from the future is neither obeyed nor copied', async t => {
+  const dataDir = await createBeside(t, { notices: [notice], service: served('a', 4e12) })
+  t.same(await pollAndEnforceFence(dataDir, active), { kind: 'stop', fence })
+  t.same(await readServiceTimesMs(dataDir, member), [NEVER])
+})
+
 t.test('a poll reports a notice as soon as it arrives', async t => {
   let hasNotice = false
   await pollPeers(await createBeside(t, { notices: [notice] }), member, { onNotice: () => { hasNotice = true } })
@@ -84,11 +90,11 @@ t.test('a notice does not stop the member that has since taken over the director
     { kind: 'undecided' })
 })
 
-t.test('after an unfence, no earlier notice stops the member, even one from the future', async t => {
+t.test('after an unfence, no earlier notice stops the member, and no time from the future is kept', async t => {
   const dataDir = await createBeside(t, { notices: [notice] })
   await fenceMember(dataDir, member, { notice: signed('a', 'c', 4e12), cause: 'command' })
   t.ok(await unfenceHost(joinPlatform(dataDir), member, true))
-  t.ok(await readServedAtMs(dataDir, member) > 4e12)
+  t.ok(await readServedAtMs(dataDir, member) <= Date.now())
   t.same(await pollAndEnforceFence(dataDir, active), { kind: 'run' })
   t.notOk(await unfenceHost(joinPlatform(dataDir), member, true), 'a repeat does nothing')
 })

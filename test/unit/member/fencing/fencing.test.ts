@@ -2,7 +2,7 @@
 import { execFile, spawn } from 'node:child_process'
 import { generateKeyPairSync } from 'node:crypto'
 import { once } from 'node:events'
-import { existsSync } from 'node:fs'
+import { existsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import t from 'tap'
@@ -11,7 +11,8 @@ import type { Store } from '../../../../src/admission/ports.ts'
 import { deliverFenceNotice } from '../../../../src/member/fencing/client.ts'
 import { listApiUrls } from '../../../../src/member/fencing/fence.ts'
 import {
-  discardStaleFence, fenceMember, readFence, readServedAtMs, recordService, saveRecords
+  discardStaleFence, fenceMember, readFence, readPublishedNotices, readServedAtMs, readServiceTimesMs, recordService,
+  saveRecords
 } from '../../../../src/member/fencing/files.ts'
 import { isSignedByCa, signNotice } from '../../../../src/member/fencing/notice.ts'
 import { NO_FENCES, readFenceState, signRecord } from '../../../../src/member/fencing/records.ts'
@@ -152,4 +153,22 @@ t.test('issuing a notice counts as serving', async t => {
   const [dataDir, restored] = [scratchDirectory(t), { ...member, clusterId: 'b' }]
   await saveRecords(dataDir, restored, [signRecord(notice, { peerUrls: [], servers: [] }, ca.key)])
   t.equal(await readServedAtMs(dataDir, restored), NOTICE_MS)
+})
+
+t.test('a service record from a clock that was ahead is ignored, and then replaced', async t => {
+  const dataDir = scratchDirectory(t)
+  writeFileSync(join(dataDir, 'served.json'), JSON.stringify({ clusterId: 'a', servedAtMs: 4e12 }))
+  t.equal(await readServedAtMs(dataDir, member), NEVER)
+  await recordService(dataDir, member, 100)
+  await recordService(dataDir, member, 4e12)
+  t.same(await readServiceTimesMs(dataDir, member), [100])
+})
+
+t.test('a notice from a clock that was ahead does not count as serving, and a new one replaces it', async t => {
+  const [dataDir, restored] = [scratchDirectory(t), { ...member, clusterId: 'b' }]
+  const addresses = { peerUrls: [], servers: [] }
+  await saveRecords(dataDir, restored, [signRecord(signed('a', 'b', 4e12), addresses, ca.key)])
+  t.equal(await readServedAtMs(dataDir, restored), NEVER)
+  await saveRecords(dataDir, restored, [signRecord(notice, addresses, ca.key)])
+  t.same(await readPublishedNotices(dataDir, restored), [notice])
 })

@@ -1,7 +1,7 @@
 import t from 'tap'
 import {
-  assessService, decideFence, findLatest, lastIssueTimeMs, NEVER, quorumLossTimeoutMs, supersedeEarlierRestore,
-  timeAfter
+  assessService, decideFence, findLatest, lastIssueTimeMs, latestPastMs, NEVER, quorumLossTimeoutMs,
+  supersedeEarlierRestore, timeAfter
 } from '../../../../src/member/fencing/rules.ts'
 import type { Fence, FenceDecision, FenceFacts, QuorumHistory, Service } from '../../../../src/member/fencing/rules.ts'
 import { replaced } from '../notices.ts'
@@ -76,6 +76,11 @@ testFence('a service record lifts the fence of a notice, but not that of a comma
     [{ fence: byNotice, servedAtMs: 101, notices: [later] }, stop({ notice: later, cause: 'notice' })],
   'a command': [{ fence: byCommand, servedAtMs: 101, service: 'serving' }, stop(byCommand)],
   'a command, and a later notice': [{ fence: byCommand, notices: [later] }, stop(byCommand)]
+})
+
+t.test('a time that is more than a minute ahead is no evidence', async t => {
+  t.equal(latestPastMs([5, 61_000, 61_001], 1_000), 61_000)
+  t.equal(latestPastMs([61_001], 1_000), NEVER)
 })
 
 t.test('the latest notice is found in any order', async t => {
