@@ -184,6 +184,8 @@ export const FenceNotice = Type.Object({
   supersededBy: Type.String({ pattern: HEX_ID_PATTERN, description: 'The ID of the cluster to keep, in hex' }),
   peerUrl: Type.String({ description: 'The peer URL of a member of the cluster to keep' }),
   issuedAt: Timestamp,
+  hasNewCa: Type.Optional(Type.Unsafe<boolean | undefined>(
+    Type.Boolean({ description: 'True if the cluster to keep has another CA' }))),
   signature: Type.String({ maxLength: 4_096, description: "The base64 signature by the superseded cluster's etcd CA" })
 }, { additionalProperties: false })
 export type FenceNotice = Static<typeof FenceNotice>

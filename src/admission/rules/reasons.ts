@@ -89,7 +89,7 @@ export const REASONS = {
   FenceUndecided: {
     status: 409,
     title: 'The fence notice is undecided',
-    meaning: 'The server\'s member has no quorum but may not be stopped, or the nonce of an order has lapsed.',
+    meaning: 'The server\'s member may not be stopped yet, or the nonce of an order has lapsed.',
     remediation: 'No action is needed. The notice is sent again.'
   },
   NotFound: {

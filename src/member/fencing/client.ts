@@ -5,7 +5,11 @@
 import { requestUnverified } from '../../api/http.ts'
 import type { HttpResponse } from '../../api/http.ts'
 import type { FenceNotice, FenceReport } from '../../api/schemas.ts'
+import { findRunningClusters, hasMajority } from '../../etcd/probe/clusters.ts'
+import type { RunningCluster } from '../../etcd/probe/clusters.ts'
 import { HEX_ID, jsonParser, STRING, TEXT } from '../../lib/json.ts'
+import { withPeerClient } from '../etcd/peers.ts'
+import type { AdmittedMember } from '../state/member-file.ts'
 import { FENCE_NOTICE, SERVICE_RECORD, signOrder } from './notice.ts'
 
 export const FENCES_PATH = '/v1beta1/fences'
@@ -28,13 +32,16 @@ export const NOTICE_REASONS = {
 /** What a member did with a notice or an order. After `undecided`, it is worth sending again. */
 export type NoticeOutcome = 'fenced' | keyof typeof NOTICE_REASONS
 
-/** The calls that servers make to each other. */
+/** The calls that a node makes to the nodes of other clusters. */
 export interface FenceClient {
   readonly fetchReport: typeof fetchFenceReport
   readonly deliverNotice: typeof deliverFenceNotice
+  readonly listQuorumIds: typeof listQuorumIds
 }
 
-export const httpFenceClient: FenceClient = { fetchReport: fetchFenceReport, deliverNotice: deliverFenceNotice }
+export const httpFenceClient: FenceClient = {
+  fetchReport: fetchFenceReport, deliverNotice: deliverFenceNotice, listQuorumIds
+}
 
 const parseReport = jsonParser({
   type: 'object',
@@ -44,6 +51,19 @@ const parseReport = jsonParser({
   required: ['notices']
 })
 const parseProblem = jsonParser({ type: 'object', properties: { reason: STRING }, required: ['reason'] })
+
+/** Finds the clusters that run at some peer URLs under a member's CA. Finds none if its certificate is unreadable. */
+export async function findVerifiedClusters (
+  { etcd: tls }: AdmittedMember, peerUrls: readonly string[]
+): Promise<readonly RunningCluster[]> {
+  if (tls === undefined) return []
+  return withPeerClient(tls, async client => findRunningClusters(client, peerUrls)).catch(() => [])
+}
+
+/** Lists the clusters from {@link findVerifiedClusters} of which a majority responded. */
+async function listQuorumIds (member: AdmittedMember, peerUrls: readonly string[]): Promise<string[]> {
+  return (await findVerifiedClusters(member, peerUrls)).filter(hasMajority).map(({ clusterId }) => clusterId)
+}
 
 /** Fetches a server's unverified report. Returns an empty one on any failure. */
 export async function fetchFenceReport (serverUrl: string): Promise<FenceReport> {

@@ -1,6 +1,7 @@
 /** Gathers what a member and its peers know about its cluster, and applies {@link decideFence}. */
 import type { FenceNotice, FenceReport } from '../../api/schemas.ts'
-import { formatUrl, urlHost, urlPort } from '../../lib/net.ts'
+import { listOrigins } from '../../etcd/probe/clusters.ts'
+import { formatUrl, replaceHost, urlHost, urlPort } from '../../lib/net.ts'
 import { readFileIfExists } from '../../pki/files.ts'
 import { JoinError } from '../errors.ts'
 import type { Platform } from '../platform.ts'
@@ -12,34 +13,44 @@ import { readMemberFile } from '../state/member-file.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
 import { ignoreUnreadableData } from '../storage/data-file.ts'
 import { readOtherPeerUrls } from '../storage/local-member.ts'
-import { fetchFenceReport } from './client.ts'
+import { httpFenceClient } from './client.ts'
 import type { FenceClient } from './client.ts'
 import { fenceMember, liftFence, readFence, readServedAtMs, recordService } from './files.ts'
 import { compareData, describeNotice } from './messages.ts'
 import { isAuthenticServiceRecord, isSignedByCa } from './notice.ts'
 import type { ClusterAddresses } from './records.ts'
-import { decideFence, latestPastMs, NEVER } from './rules.ts'
+import { decideFence, followNotices, latestPastMs, listServingSuccessors, NEVER } from './rules.ts'
 import type { FenceDecision, Service } from './rules.ts'
 
 const DEFAULT_API_PORT = 9443
 
 /** What other servers have said about a member's cluster, under the signature of its CA. */
 export interface PeerEvidence {
-  /** The notices against the cluster. */
+  /** The notices against the cluster, and against its successors. */
   readonly notices: readonly FenceNotice[]
+  /** From {@link listServingSuccessors}. */
+  readonly servingIds: readonly string[]
   /** The latest of their service records, in milliseconds since the epoch. */
   readonly servedAtMs: number
   readonly isPeerServing: boolean
 }
 
-export const NO_EVIDENCE: PeerEvidence = { notices: [], servedAtMs: NEVER, isPeerServing: false }
+export const NO_EVIDENCE: PeerEvidence = { notices: [], servingIds: [], servedAtMs: NEVER, isPeerServing: false }
 
 export interface PollOptions {
   /** More server URLs to query. */
   readonly extraServers?: readonly string[]
+  /** Authentic notices that the caller already has. */
+  readonly notices?: readonly FenceNotice[] | undefined
   /** Called as soon as any server has sent a notice, while others may still be silent. */
   readonly onNotice?: () => void
-  readonly fetchReport?: FenceClient['fetchReport']
+  readonly client?: Pick<FenceClient, 'fetchReport' | 'listQuorumIds'>
+}
+
+/** A server's response to a poll. */
+interface Response {
+  readonly url: string
+  readonly report: FenceReport
 }
 
 /** Returns the PEM etcd CA of the member in a directory. */
@@ -59,22 +70,54 @@ export async function isAuthentic (dataDir: string, notice: FenceNotice): Promis
 }
 
 /**
- * Queries the servers on the hosts of the current members, and behind the cluster's external URL. Changes nothing.
- * Takes two seconds if a host is down.
+ * Queries the servers on the hosts of the current members, and behind the cluster's external URL. If there is a notice,
+ * also checks whether the successor is serving. Changes nothing. Each step takes two seconds if a host is down.
  */
 export async function pollPeers (
   dataDir: string, member: AdmittedMember, options: PollOptions = {}
 ): Promise<PeerEvidence> {
-  const { extraServers = [], onNotice, fetchReport = fetchFenceReport } = options
+  const { extraServers = [], notices: known = [], onNotice, client = httpFenceClient } = options
+  const { clusterId } = member
   const caCert = await readCaCert(dataDir)
   if (member.standalone !== true || caCert === undefined) return NO_EVIDENCE
-  const urls = new Set([...await listServersToPoll(dataDir, member), ...extraServers])
+  const servers = [...await listServersToPoll(dataDir, member), ...extraServers]
+  const urls = new Set([...servers, ...listPeerApiUrls(known.map(({ peerUrl }) => peerUrl), servers)])
   const responses = await Promise.all([...urls].map(async url => {
-    const evidence = verifyReport(await fetchReport(url), member.clusterId, caCert)
-    if (evidence.notices.length > 0) onNotice?.()
-    return evidence
+    const report = await client.fetchReport(url)
+    const authentic = report.notices.filter(notice => isSignedByCa(notice, caCert))
+    if (authentic.some(notice => notice.clusterId === clusterId)) onNotice?.()
+    return { url, report: { ...report, notices: authentic } }
   }))
-  return mergeEvidence(responses)
+
+  const notices = followNotices(clusterId, [...known, ...responses.flatMap(({ report }) => report.notices)])
+  const quorumIds = notices.length === 0 ? [] : await probeSuccessors(member, notices, responses, client)
+  const records = responses.flatMap(({ report }) => report.service ?? [])
+    .filter(record => record.clusterId === clusterId && isAuthenticServiceRecord(record, caCert))
+  return {
+    notices,
+    servingIds: listServingSuccessors(clusterId, notices, quorumIds),
+    servedAtMs: latestPastMs(records.map(({ servedAt }) => Date.parse(servedAt)), Date.now()),
+    isPeerServing: records.some(({ isServing }) => isServing)
+  }
+}
+
+/** Lists the clusters that have quorum where the notices point, or on the hosts whose servers claim to have it. */
+async function probeSuccessors (
+  member: AdmittedMember, notices: readonly FenceNotice[], responses: readonly Response[],
+  client: NonNullable<PollOptions['client']>
+): Promise<string[]> {
+  const peerUrls = notices.flatMap(({ supersededBy, peerUrl }) => {
+    const claimants = responses.filter(({ report }) => report.servingClusterId === supersededBy)
+    return [peerUrl, ...claimants.map(({ url }) => replaceHost(peerUrl, urlHost(url)))]
+  })
+  const verifiedIds = await client.listQuorumIds(member, listOrigins(peerUrls))
+
+  // A member cannot verify a cluster that has locked it out. The signed notice says so, and where that cluster is.
+  const lockOuts = notices.filter(({ hasNewCa }) => hasNewCa === true)
+  const urls = listPeerApiUrls(lockOuts.map(({ peerUrl }) => peerUrl), responses.map(({ url }) => url))
+  const reports = await Promise.all(urls.map(client.fetchReport))
+  const claimedIds = reports.map(({ servingClusterId }) => servingClusterId)
+  return [...verifiedIds, ...lockOuts.map(({ supersededBy }) => supersededBy).filter(id => claimedIds.includes(id))]
 }
 
 async function listServersToPoll (dataDir: string, member: AdmittedMember): Promise<string[]> {
@@ -83,23 +126,6 @@ async function listServersToPoll (dataDir: string, member: AdmittedMember): Prom
   const { settings } = await readClusterCache(dataDir)
   const externalUrl = settings['external-url']
   return externalUrl === undefined ? urls : [...urls, externalUrl]
-}
-
-function mergeEvidence (responses: readonly PeerEvidence[]): PeerEvidence {
-  return {
-    notices: responses.flatMap(({ notices }) => notices),
-    servedAtMs: latestPastMs(responses.map(({ servedAtMs }) => servedAtMs), Date.now()),
-    isPeerServing: responses.some(({ isPeerServing }) => isPeerServing)
-  }
-}
-
-function verifyReport ({ notices, service }: FenceReport, clusterId: string, caCert: string): PeerEvidence {
-  const hasRecord = service?.clusterId === clusterId && isAuthenticServiceRecord(service, caCert)
-  return {
-    notices: notices.filter(notice => notice.clusterId === clusterId && isSignedByCa(notice, caCert)),
-    servedAtMs: hasRecord ? Date.parse(service.servedAt) : NEVER,
-    isPeerServing: hasRecord && service.isServing
-  }
 }
 
 /** What a process has observed of the local member. */
@@ -123,6 +149,7 @@ export async function assessFence (
     clusterId: member.clusterId,
     fence: await readFence(dataDir, member),
     notices: evidence.notices,
+    servingIds: evidence.servingIds,
     isPeerServing: evidence.isPeerServing,
     servedAtMs: Math.max(evidence.servedAtMs, await readServedAtMs(dataDir, member))
   })

@@ -1,13 +1,15 @@
 /** A server's part in fencing: it stops its own member if superseded, and runs {@link Predecessors}. */
 import type { FenceNotice, FenceOrder, FenceReport, ServiceRecord } from '../../api/schemas.ts'
 import { errorMessage } from '../../lib/errors.ts'
+import { replaceHost } from '../../lib/net.ts'
 import { repeatEvery } from '../../lib/poll.ts'
 import { readFileIfExists } from '../../pki/files.ts'
 import { memberCaFiles } from '../state/certificates.ts'
+import { readKnownServers } from '../state/cluster-cache.ts'
 import { isAdmitted, readMemberFile } from '../state/member-file.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
 import type { NoticeOutcome } from './client.ts'
-import { assessFence, enforceFence, isAuthentic, NO_EVIDENCE, pollPeers, readCaCert } from './fence.ts'
+import { assessFence, enforceFence, isAuthentic, listPeerApiUrls, NO_EVIDENCE, pollPeers, readCaCert } from './fence.ts'
 import type { Observation, PeerEvidence } from './fence.ts'
 import { fenceMember, readFence, readServedAtMs, recordService } from './files.ts'
 import { describeNotice } from './messages.ts'
@@ -49,6 +51,8 @@ export class Fencer {
   #isServing = false
   /** Anyone can request a report, so each record is signed only once. */
   #signed: ServiceRecord | undefined
+  /** That of the last notice that was logged as ignored. It arrives again every few seconds. */
+  #ignoredSignature: string | undefined
 
   constructor (options: FencingOptions, deps: FencerDeps) {
     this.#options = options
@@ -76,8 +80,11 @@ export class Fencer {
     return this.#quorum.hasQuorum ? { ...report, servingClusterId: member.clusterId } : report
   }
 
-  /** Stops the local member, unless its cluster has served since the notice. */
-  async receiveNotice (notice: FenceNotice): Promise<NoticeOutcome> {
+  /**
+   * Stops the local member, if the successor is serving, and the member's cluster has not served since the notice.
+   * @param sender the address from which the notice came. The successor may have moved there.
+   */
+  async receiveNotice (notice: FenceNotice, sender?: string): Promise<NoticeOutcome> {
     const { dataDir } = this.#options
     const member = await this.#readOwnMember()
     if (member?.clusterId !== notice.clusterId) {
@@ -86,9 +93,9 @@ export class Fencer {
     }
     if (!await isAuthentic(dataDir, notice)) return 'bad-signature'
 
-    const decision = await this.#applyNotice(member, notice)
+    const decision = await this.#applyNotice(member, notice, sender)
     if (decision.kind === 'stop') return 'fenced'
-    if (decision.kind === 'undecided' || !this.#quorum.hasQuorum) return 'undecided'
+    if (decision.kind !== 'run' || !this.#quorum.hasQuorum) return 'undecided'
     await this.#predecessors.recordConflict(notice.supersededBy, notice)
     return 'refused'
   }
@@ -171,13 +178,13 @@ export class Fencer {
   async #applyPeerNotices (): Promise<void> {
     const member = await this.#readOwnMember()
     if (member === undefined || this.#deps.areAllVotersAlive()) return
-    const evidence = await this.#pollPeers(member)
+    const evidence = await pollPeers(this.#options.dataDir, member, { client: this.#deps })
     if (evidence.notices.length === 0) return
     const observation = await this.#trackService()
     await this.#enforce(member, evidence, observation)
   }
 
-  async #applyNotice (member: AdmittedMember, notice: FenceNotice): Promise<FenceDecision> {
+  async #applyNotice (member: AdmittedMember, notice: FenceNotice, sender: string | undefined): Promise<FenceDecision> {
     const { dataDir } = this.#options
     const evidence: PeerEvidence = { ...NO_EVIDENCE, notices: [notice] }
     // Anyone can repeat a notice. If its outcome is already settled, it must not cause a query of etcd or the peers.
@@ -188,13 +195,12 @@ export class Fencer {
 
     const observation = await this.#trackService()
     const tentative = await assessFence(dataDir, member, this.#withOwnRecord(evidence), observation)
+    if (tentative.kind !== 'report') return this.#enforce(member, evidence, observation)
     // This member may have just joined, or have been down, while its peers served.
-    const polled = tentative.kind === 'stop' ? await this.#pollPeers(member) : NO_EVIDENCE
-    return this.#enforce(member, { ...polled, notices: [notice] }, observation)
-  }
-
-  async #pollPeers (member: AdmittedMember): Promise<PeerEvidence> {
-    return pollPeers(this.#options.dataDir, member, { fetchReport: this.#deps.fetchReport })
+    const senderUrls = sender === undefined ? [] : [replaceHost(notice.peerUrl, sender)]
+    const extraServers = listPeerApiUrls(senderUrls, await readKnownServers(dataDir, member))
+    const polled = await pollPeers(dataDir, member, { notices: [notice], extraServers, client: this.#deps })
+    return this.#enforce(member, polled, observation)
   }
 
   #withOwnRecord (evidence: PeerEvidence): PeerEvidence {
@@ -206,7 +212,15 @@ export class Fencer {
     const wasFenced = await readFence(dataDir, member) !== undefined
     const decision = await enforceFence(dataDir, member, this.#withOwnRecord(evidence), observation)
     if (decision.kind === 'stop' && !wasFenced) this.#logFenced(decision.fence.notice)
+    if (decision.kind === 'report') this.#logIgnored(decision.notice)
     return decision
+  }
+
+  #logIgnored (notice: FenceNotice): void {
+    if (notice.signature === this.#ignoredSignature) return
+    this.#ignoredSignature = notice.signature
+    const message = `${describeNotice(notice)}, which was not seen serving. The local member keeps running`
+    this.#deps.logger.warn({ event: 'notice-ignored' }, message)
   }
 
   #logFenced (notice: FenceNotice): void {

@@ -1,5 +1,5 @@
 /** Signs and verifies what fencing relies on: notices, service records and orders. */
-import { createPrivateKey, sign, verify, X509Certificate } from 'node:crypto'
+import { createPrivateKey, createPublicKey, sign, verify, X509Certificate } from 'node:crypto'
 import type { KeyObject } from 'node:crypto'
 import type { FenceNotice, FenceOrder, ServiceRecord } from '../../api/schemas.ts'
 import { BOOLEAN, HEX_ID, TEXT } from '../../lib/json.ts'
@@ -13,7 +13,9 @@ const TIMESTAMP = { type: 'string', format: 'date-time', maxLength: 64 } as cons
 /** The JSON Schema of {@link FenceNotice}, for code that must not load the server's schemas. */
 export const FENCE_NOTICE = {
   type: 'object',
-  properties: { clusterId: HEX_ID, supersededBy: HEX_ID, peerUrl: TEXT, issuedAt: TIMESTAMP, signature: TEXT },
+  properties: {
+    clusterId: HEX_ID, supersededBy: HEX_ID, peerUrl: TEXT, issuedAt: TIMESTAMP, hasNewCa: BOOLEAN, signature: TEXT
+  },
   required: ['clusterId', 'supersededBy', 'peerUrl', 'issuedAt', 'signature'],
   additionalProperties: false
 } as const
@@ -30,8 +32,9 @@ export const SERVICE_RECORD = {
  * @param caKey the PEM key of the superseded cluster's etcd CA
  */
 export function signNotice (statement: FenceStatement, caKey: string): FenceNotice {
-  const { clusterId, supersededBy, peerUrl, issuedAt } = statement
-  return { clusterId, supersededBy, peerUrl, issuedAt, signature: signFields(listNoticeFields(statement), caKey) }
+  const { clusterId, supersededBy, peerUrl, issuedAt, hasNewCa } = statement
+  const signature = signFields(listNoticeFields(statement), caKey)
+  return { clusterId, supersededBy, peerUrl, issuedAt, ...hasNewCa === true && { hasNewCa }, signature }
 }
 
 /** Reports whether a notice was signed with the key of the PEM certificate `caCert`. */
@@ -39,8 +42,8 @@ export function isSignedByCa (notice: FenceNotice, caCert: string): boolean {
   return verifyFields(listNoticeFields(notice), notice.signature, caCert)
 }
 
-function listNoticeFields ({ clusterId, supersededBy, peerUrl, issuedAt }: FenceStatement): SignedFields {
-  return ['lockkeeper fence notice v1', clusterId, supersededBy, peerUrl, issuedAt]
+function listNoticeFields ({ clusterId, supersededBy, peerUrl, issuedAt, hasNewCa }: FenceStatement): SignedFields {
+  return ['lockkeeper fence notice v1', clusterId, supersededBy, peerUrl, issuedAt, hasNewCa ?? false]
 }
 
 /** Signs a service record with the PEM key of its cluster's etcd CA. */
@@ -89,6 +92,11 @@ export function verifyFields (fields: SignedFields, signature: string, caCert: s
   const { publicKey } = new X509Certificate(caCert)
   const data = Buffer.from(JSON.stringify(fields))
   return verify(selectDigest(publicKey), data, publicKey, Buffer.from(signature, 'base64'))
+}
+
+/** Reports whether two PEM keys are the same, however they are encoded. */
+export function isSameKey (key: string, otherKey: string): boolean {
+  return createPublicKey(key).equals(createPublicKey(otherKey))
 }
 
 /** Ed25519 has a built-in digest. */

@@ -4,7 +4,7 @@ import { urlHost } from '../../lib/net.ts'
 import { deliverFenceNotice, deliverFenceOrder } from './client.ts'
 import type { NoticeOutcome } from './client.ts'
 import { listApiUrls } from './fence.ts'
-import { signNotice } from './notice.ts'
+import { isSameKey, signNotice } from './notice.ts'
 import { signRecord } from './records.ts'
 import type { ClusterAddresses, FenceRecord } from './records.ts'
 
@@ -26,7 +26,9 @@ export interface Successor {
 /** Returns the record with which `successor` supersedes `target` at a time, in milliseconds since the epoch. */
 export function supersede (target: KeyedCluster, successor: Successor, atMs: number): FenceRecord {
   const { clusterId: supersededBy, peerUrl, caKey } = successor
-  const statement = { clusterId: target.clusterId, supersededBy, peerUrl, issuedAt: new Date(atMs).toISOString() }
+  const issuedAt = new Date(atMs).toISOString()
+  const hasNewCa = !isSameKey(caKey, target.ca.key)
+  const statement = { clusterId: target.clusterId, supersededBy, peerUrl, issuedAt, hasNewCa }
   return signRecord(signNotice(statement, target.ca.key), target, caKey)
 }
 

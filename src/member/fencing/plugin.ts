@@ -6,10 +6,9 @@ import type { Registry } from 'prom-client'
 import { missingVoters } from '../../admission/rules/quorum.ts'
 import { REASONS } from '../../admission/rules/reasons.ts'
 import { ErrorResponse, FenceNotice, FenceOrder, FenceReport, NoContent } from '../../api/schemas.ts'
-import { findRunningClusters, hasMajority } from '../../etcd/probe/clusters.ts'
 import { systemClock } from '../../lib/clock.ts'
+import { unmapIPv4 } from '../../lib/net.ts'
 import { Problem } from '../../plugins/problems.ts'
-import { withPeerClient } from '../etcd/peers.ts'
 import { findEtcdDataDir } from '../state/directory.ts'
 import type { ActiveMember } from '../state/member-file.ts'
 import { readHolderUptimeMs } from '../storage/holder.ts'
@@ -23,7 +22,7 @@ import { isRestoreRunning } from './restore-record.ts'
 export function createFencingPlugin (
   options: Pick<FencingOptions, 'dataDir' | 'shutdownSignal'> & { readonly member: ActiveMember }
 ): FastifyPluginAsync {
-  const { dataDir, member } = options
+  const { dataDir } = options
   return async app => {
     const { log: logger, admission: { views }, cluster: { store }, metrics } = app
     const deps: FencerDeps = {
@@ -36,10 +35,6 @@ export function createFencingPlugin (
         return view !== undefined && views.outage() === undefined && missingVoters(view).length === 0
       },
       readEtcdUptimeMs: async () => await readHolderUptimeMs(findEtcdDataDir(dataDir)) ?? 0,
-      async hasVerifiedMajority (clusterId, peerUrls) {
-        const found = await withPeerClient(member.etcd, async client => findRunningClusters(client, peerUrls))
-        return found.some(cluster => cluster.clusterId === clusterId && hasMajority(cluster))
-      },
       isRestoreRunning: async () => isRestoreRunning(dataDir)
     }
     const conflicts = registerSplitBrainMetric(metrics.registry)
@@ -71,12 +66,12 @@ export const fenceRoutes: FastifyPluginAsyncTypebox<FenceRoutesOptions> = async 
   app.post(FENCES_PATH, {
     config: { roles: 'public' },
     schema: {
-      summary: 'Stop this server\'s member, unless its cluster has served since a signed notice',
+      summary: 'Stop this server\'s member, if a signed notice applies and the successor is serving',
       body: FenceNotice,
       response: { '204': NoContent, '4xx': ErrorResponse }
     }
   }, async (request, reply) => {
-    throwUnlessFenced(await fencer.receiveNotice(request.body))
+    throwUnlessFenced(await fencer.receiveNotice(request.body, unmapIPv4(request.ip)))
     return reply.status(204).send()
   })
 

@@ -24,8 +24,6 @@ export interface PredecessorDeps extends FenceClient {
   readonly clock: Clock
   readonly store: Store
   readonly logger: FastifyBaseLogger
-  /** Reports whether a majority of a cluster's members respond at these peer URLs, and are verified. */
-  readonly hasVerifiedMajority: (clusterId: string, peerUrls: readonly string[]) => Promise<boolean>
   readonly isRestoreRunning: () => Promise<boolean>
 }
 
@@ -81,9 +79,10 @@ export class Predecessors {
   async recordSurvivors (): Promise<void> {
     const previousIds = this.#servingIds
     this.#servingIds = new Set()
-    for (const { notice, peerUrls } of this.#state.records) {
+    for (const record of this.#state.records) {
+      const { notice } = record
       const { clusterId } = notice
-      if (!await this.#deps.hasVerifiedMajority(clusterId, peerUrls)) continue
+      if (!await this.#hasVerifiedMajority(record)) continue
       if (await this.#options.hasLost()) continue
       this.#servingIds.add(clusterId)
       if (previousIds.has(clusterId)) await this.recordConflict(clusterId, notice)
@@ -92,13 +91,13 @@ export class Predecessors {
 
   /** Raises an alert, on which no decision depends. Best effort: the conflict is detected again within a minute. */
   async recordConflict (rivalId: string, notice: FenceNotice): Promise<void> {
-    const { logger, store, hasVerifiedMajority } = this.#deps
+    const { logger, store } = this.#deps
     const isKnown = this.#state.conflicts.some(({ clusterId }) => clusterId === rivalId)
     if (isKnown) return
     // Any host can replay the notice of a cluster that an operator has since fenced.
     const record = this.#findRecord(rivalId)
     const isOverruled = record !== undefined && notice.supersededBy === rivalId
-    if (isOverruled && !await hasVerifiedMajority(rivalId, record.peerUrls)) return
+    if (isOverruled && !await this.#hasVerifiedMajority(record)) return
 
     logger.error({ event: 'split-brain', clusterId: rivalId },
       `split brain: this cluster and cluster ${rivalId} are both serving. Run \`lockkeeper doctor\``)
@@ -124,6 +123,10 @@ export class Predecessors {
     const addresses = { peerUrls: [...new Set([other.peerUrl, ...peerUrls])], servers }
     logger.warn({ event: 'earlier-restore-found', clusterId: statement.clusterId }, 'fencing an earlier restore')
     await putFenceRecord(store, signRecord(signNotice(statement, caKey), addresses, caKey))
+  }
+
+  async #hasVerifiedMajority ({ notice, peerUrls }: FenceRecord): Promise<boolean> {
+    return (await this.#deps.listQuorumIds(this.#options.member, peerUrls)).includes(notice.clusterId)
   }
 
   #findRecord (clusterId: string): FenceRecord | undefined {

@@ -2,7 +2,8 @@
  * Decides whether a notice stops a member. These functions perform no I/O.
  *
  * A notice is a fact: "B replaced A at time T". A service record is another: "A was serving at time S". The later of
- * the two holds. Only an operator's command stops a member regardless, and no command is ever stored for later.
+ * the two holds. Even then, A's members stop only while B is serving, so that a notice never stops the last cluster.
+ * Only an operator's command stops a member regardless, and no command is ever stored for later.
  */
 import type { FenceNotice } from '../../api/schemas.ts'
 
@@ -58,6 +59,8 @@ export interface FenceFacts {
   readonly fence: Fence | undefined
   /** Authentic notices, against any cluster. */
   readonly notices: readonly FenceNotice[]
+  /** The successors that were just seen serving, or whose own successor was. */
+  readonly servingIds: readonly string[]
   /** The latest time at which the cluster is known to have served, from the member's disk or a verified peer. */
   readonly servedAtMs: number
   readonly service: Service
@@ -72,11 +75,13 @@ export type FenceDecision =
   | { readonly kind: 'run' }
   /** The member may run for now. Decide again later. */
   | { readonly kind: 'undecided' }
+  /** The member may run, but only because the successor was not seen serving. */
+  | { readonly kind: 'report', readonly notice: FenceNotice }
   | { readonly kind: 'stop', readonly fence: Fence }
 
 /** Decides whether a member may run, given what it has heard. */
 export function decideFence (facts: FenceFacts): FenceDecision {
-  const { clusterId, fence, notices, servedAtMs, service, isPeerServing, nowMs } = facts
+  const { clusterId, fence, notices, servingIds, servedAtMs, service, isPeerServing, nowMs } = facts
   const isUnrefuted = (notice: FenceNotice): boolean => issueTimeMs(notice) > servedAtMs
   if (fence?.cause === 'command') return { kind: 'stop', fence }
   if (fence !== undefined && isUnrefuted(fence.notice)) return { kind: 'stop', fence }
@@ -88,9 +93,39 @@ export function decideFence (facts: FenceFacts): FenceDecision {
   // That peer's clock is behind, or else its service record would refute the notice.
   if (isPeerServing) return { kind: 'undecided' }
   // No service record can refute a notice from the future. One of the two clocks is wrong.
-  const notice = findLatest(unrefuted.filter(notice => issueTimeMs(notice) <= nowMs))
-  if (notice === undefined) return { kind: 'undecided' }
-  return { kind: 'stop', fence: { notice, cause: 'notice' } }
+  const due = unrefuted.filter(notice => issueTimeMs(notice) <= nowMs)
+  const binding = findLatest(due.filter(({ supersededBy }) => servingIds.includes(supersededBy)))
+  if (binding !== undefined) return { kind: 'stop', fence: { notice: binding, cause: 'notice' } }
+  const notice = findLatest(due)
+  return notice === undefined ? { kind: 'undecided' } : { kind: 'report', notice }
+}
+
+/**
+ * Lists the notices that lead from a cluster to its successors, and from those to theirs.
+ * @param ownId the cluster of this host. No notice that leads back to it is listed.
+ */
+export function followNotices (clusterId: string, notices: readonly FenceNotice[], ownId = clusterId): FenceNotice[] {
+  const followed: FenceNotice[] = []
+  const ids = new Set([clusterId])
+  // Iterating over a set also visits what is added to it.
+  for (const id of ids) {
+    const next = notices.filter(notice => notice.clusterId === id && notice.supersededBy !== ownId)
+    followed.push(...next)
+    for (const { supersededBy } of next) ids.add(supersededBy)
+  }
+  return followed
+}
+
+/**
+ * Lists the successors of a cluster that are serving, or that another restore has replaced with one that is.
+ * @param quorumIds the clusters that were seen to have quorum
+ */
+export function listServingSuccessors (
+  clusterId: string, notices: readonly FenceNotice[], quorumIds: readonly string[]
+): string[] {
+  const listSuccessors = (id: string): string[] => followNotices(id, notices, clusterId).map(each => each.supersededBy)
+  const isServing = (id: string): boolean => [id, ...listSuccessors(id)].some(other => quorumIds.includes(other))
+  return [...new Set(listSuccessors(clusterId))].filter(isServing)
 }
 
 /** Reports whether a time can only have come from a wrong clock. Both are in milliseconds since the epoch. */

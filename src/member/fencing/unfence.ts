@@ -23,7 +23,7 @@ export async function unfenceHost (
   // The peers may hold other notices than this member, if several restores have superseded their cluster.
   const evidence = await pollPeers(dataDir, member)
   const servedAtMs = Math.max(evidence.servedAtMs, await readServedAtMs(dataDir, member))
-  const notices = evidence.notices.filter(notice => issueTimeMs(notice) > servedAtMs)
+  const notices = evidence.notices.filter(notice => notice.clusterId === member.clusterId && issueTimeMs(notice) > servedAtMs)
   if (fence !== undefined) notices.push(fence.notice)
   if (notices.length === 0) return false
   if (!isForced) await checkSuccessorsDown(notices, await readKnownServers(dataDir, member), remedies)

@@ -4,6 +4,7 @@ import type { Test } from 'tap'
 import type { FenceReport } from '../../../../src/api/schemas.ts'
 import { pollAndEnforceFence } from '../../../../src/member/fencing/check.ts'
 import type { EtcdProbes } from '../../../../src/member/fencing/check.ts'
+import { httpFenceClient } from '../../../../src/member/fencing/client.ts'
 import { enforceFence, NO_EVIDENCE, observeStopped, pollPeers } from '../../../../src/member/fencing/fence.ts'
 import { fenceMember, readFence, readServedAtMs, readServiceTimesMs } from '../../../../src/member/fencing/files.ts'
 import { NEVER } from '../../../../src/member/fencing/rules.ts'
@@ -17,7 +18,9 @@ const active = { ...member, etcd: { endpoint: member.clientUrl, ca: undefined, c
 const fence = { notice, cause: 'notice' } as const
 const SERVED_SINCE = { notices: [], service: served('a', NOTICE_MS + 1) }
 
-async function createBeside (t: Test, report: FenceReport): Promise<string> {
+/** Creates a member whose peer has this report. By default, its successor has quorum. */
+async function createBeside (t: Test, report: FenceReport, quorumIds = ['b']): Promise<string> {
+  t.intercept(httpFenceClient, 'listQuorumIds', { value: async () => quorumIds })
   const dataDir = await createMember(scratchDirectory(t))
   await serveReport(t, dataDir, report)
   return dataDir
@@ -33,6 +36,12 @@ t.test('a member does not start if a peer has a notice, nor later without that p
   const dataDir = await createBeside(t, { notices: [notice] })
   await t.rejects(start(t, dataDir), { code: 'ClusterSuperseded' })
   t.same(await readFence(dataDir, member), fence)
+})
+
+t.test('a member starts despite a notice if its successor is down', async t => {
+  const dataDir = await createBeside(t, { notices: [notice] }, [])
+  await start(t, dataDir)
+  t.equal(await readFence(dataDir, member), undefined)
 })
 
 t.test('a fenced member waits for a slow peer, whose service record lets it start', async t => {
@@ -86,7 +95,7 @@ t.test('a serving member records that, instead of obeying', async t => {
 
 t.test('a notice does not stop the member that has since taken over the directory', async t => {
   const dataDir = await createMember(scratchDirectory(t), { memberId: '2' })
-  t.same(await enforceFence(dataDir, member, { ...NO_EVIDENCE, notices: [notice] }, observeStopped()),
+  t.same(await enforceFence(dataDir, member, { ...NO_EVIDENCE, notices: [notice], servingIds: ['b'] }, observeStopped()),
     { kind: 'undecided' })
 })
 

@@ -8,7 +8,7 @@ import type { NoticeOutcome } from '../../../../src/member/fencing/client.ts'
 import { Fencer } from '../../../../src/member/fencing/fencer.ts'
 import type { FencerDeps } from '../../../../src/member/fencing/fencer.ts'
 import { fenceMember, liftFence, readFence, saveRecords } from '../../../../src/member/fencing/files.ts'
-import { signOrder } from '../../../../src/member/fencing/notice.ts'
+import { signNotice, signOrder } from '../../../../src/member/fencing/notice.ts'
 import { fenceRoutes } from '../../../../src/member/fencing/plugin.ts'
 import { signRecord } from '../../../../src/member/fencing/records.ts'
 import { writeClusterCache } from '../../../../src/member/state/cluster-cache.ts'
@@ -16,7 +16,7 @@ import { createTestApp } from '../../../support/app.ts'
 import { createMemoryStore } from '../../../support/memory-store.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
 import { createVirtualClock, flushFileIo } from '../../../support/virtual-clock.ts'
-import { ca, createMember, member, notice, NOTICE_MS, otherCa, served, signed } from '../fixtures.ts'
+import { ca, createMember, member, notice, NOTICE_MS, otherCa, served, signed, statement } from '../fixtures.ts'
 
 const SERVING: Partial<FencerDeps> = { readEtcdUptimeMs: async () => 3_600_000 }
 const NO_QUORUM = { failure: { kind: 'never-sent', message: 'no quorum' } } as const
@@ -61,7 +61,7 @@ class Server {
       logger: pino({ enabled: false }),
       areAllVotersAlive: () => true,
       readEtcdUptimeMs: async () => 0,
-      hasVerifiedMajority: async () => false,
+      listQuorumIds: async () => ['b'],
       isRestoreRunning: async () => false,
       fetchReport: async () => this.peerReport,
       deliverNotice: async (_url, sent) => {
@@ -99,6 +99,31 @@ t.test('only a notice that its own CA signed for its own cluster fences a member
   t.equal(await server.readCause(), undefined)
   t.equal(await server.fencer.receiveNotice(notice), 'fenced')
   t.equal(await server.readCause(), 'notice')
+})
+
+t.test('a notice stops no member for a successor that is not verified to be serving', async t => {
+  const server = await Server.start(t, { listQuorumIds: async () => [] })
+  server.peerReport = { notices: [notice], servingClusterId: 'b' }
+  t.equal(await server.fencer.receiveNotice(notice), 'undecided')
+  t.equal(await server.readCause(), undefined)
+})
+
+t.test('a successor with another CA cannot be verified, so its server\'s report counts', async t => {
+  const server = await Server.start(t, { listQuorumIds: async () => [] })
+  const lockOut = signNotice({ ...statement, hasNewCa: true }, ca.key)
+  t.equal(await server.fencer.receiveNotice(lockOut), 'undecided')
+  server.peerReport = { notices: [], servingClusterId: 'b' }
+  t.equal(await server.fencer.receiveNotice({ ...notice, hasNewCa: true }), 'bad-signature')
+  t.equal(await server.fencer.receiveNotice(lockOut), 'fenced')
+})
+
+t.test('a successor whose first host is gone is found at the sender of the notice', async t => {
+  const server = await Server.start(t, {
+    fetchReport: async url => url === 'https://sender:9443' ? { notices: [], servingClusterId: 'b' } : { notices: [] },
+    listQuorumIds: async (_, peerUrls) => peerUrls.includes('https://sender:2380') ? ['b'] : []
+  })
+  t.equal(await server.fencer.receiveNotice(notice, 'stranger'), 'undecided')
+  t.equal(await server.fencer.receiveNotice(notice, 'sender'), 'fenced')
 })
 
 t.test('a serving member refuses a notice, and reports the conflict', async t => {
@@ -229,7 +254,7 @@ t.test('a refused delivery is a conflict', async t => {
 })
 
 t.test('a superseded majority is a conflict at the second check', async t => {
-  const server = await Server.start(t, { hasVerifiedMajority: async () => true }, [issued])
+  const server = await Server.start(t, { listQuorumIds: async () => ['e'] }, [issued])
   await server.jump(60_000)
   t.same(server.listKeys(), ['fences/e'])
   await server.jump(60_000)

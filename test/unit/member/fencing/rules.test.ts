@@ -1,7 +1,7 @@
 import t from 'tap'
 import {
-  assessService, decideFence, findLatest, lastIssueTimeMs, latestPastMs, NEVER, quorumLossTimeoutMs,
-  supersedeEarlierRestore, timeAfter
+  assessService, decideFence, findLatest, lastIssueTimeMs, latestPastMs, listServingSuccessors, NEVER,
+  quorumLossTimeoutMs, supersedeEarlierRestore, timeAfter
 } from '../../../../src/member/fencing/rules.ts'
 import type { Fence, FenceDecision, FenceFacts, QuorumHistory, Service } from '../../../../src/member/fencing/rules.ts'
 import { replaced } from '../notices.ts'
@@ -39,7 +39,7 @@ const stop = (fence: Fence): FenceDecision => ({ kind: 'stop', fence })
 function testFence (title: string, cases: Record<string, [Partial<FenceFacts>, FenceDecision]>): void {
   const starting: FenceFacts = {
     clusterId: 'a', fence: undefined, notices: [notice], servedAtMs: NEVER, service: 'not-serving',
-    isPeerServing: false, nowMs: 1_000
+    servingIds: ['b', 'c', 'd'], isPeerServing: false, nowMs: 1_000
   }
   t.test(title, async t => {
     for (const [name, [facts, expected]] of Object.entries(cases)) {
@@ -60,6 +60,20 @@ testFence('a notice stops a member unless its cluster has served since', {
   'no notice': [{ notices: [] }, RUN],
   'a notice against another cluster': [{ notices: [replaced('c', 'b', 100)] }, RUN],
   'the latest of several': [{ notices: [later, notice] }, stop({ notice: later, cause: 'notice' })]
+})
+
+testFence('a notice stops a member only while the successor is serving', {
+  'no successor is': [{ servingIds: [] }, { kind: 'report', notice }],
+  'only another cluster is': [{ servingIds: ['c'] }, { kind: 'report', notice }],
+  'only the earlier of two is': [{ notices: [notice, later], servingIds: ['b'] }, stop(byNotice)],
+  'it no longer is, but the member has stopped': [{ fence: byNotice, servingIds: [] }, stop(byNotice)]
+})
+
+t.test('a successor counts as serving if the cluster that replaced it is', async t => {
+  const notices = [notice, replaced('b', 'c', 200), replaced('x', 'y', 300), replaced('b', 'a', 400)]
+  t.same(listServingSuccessors('a', notices, ['b']), ['b'])
+  t.same(listServingSuccessors('a', notices, ['c']), ['b', 'c'])
+  t.same(listServingSuccessors('a', notices, ['a', 'y']), [], 'but not if the cluster itself or an unrelated one is')
 })
 
 testFence('a notice from the future stops no member until its time', {
