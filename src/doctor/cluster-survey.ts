@@ -35,7 +35,7 @@ import { readDrift } from './drift-survey.ts'
 import { diagnoseDisk } from './host.ts'
 import { checkReachability } from './host-survey.ts'
 import { samplePerformance } from './performance-survey.ts'
-import { diagnoseOutage, diagnoseSplitBrain } from './recovery.ts'
+import { diagnoseOutage, diagnoseRecovery } from './recovery.ts'
 
 const REQUEST_TIMEOUT_MS = 2_000
 
@@ -77,7 +77,7 @@ export async function checkCluster (
     const findings = view === undefined
       ? [await diagnoseOutage(cluster, platform)]
       : await checkView(cluster, view, peerHttp)
-    findings.push(...await diagnoseSplitBrain(cluster, view, peerHttp), ...diagnoseProtection(protection, view))
+    findings.push(...await diagnoseRecovery(cluster, view, peerHttp), ...diagnoseProtection(protection, view))
     // An unprotected local controller has a more specific finding.
     const isExplained = protection?.controllers[0]?.state === 'unprotected'
     if (server !== undefined && api?.ok === false && !isExplained) {

@@ -18,6 +18,7 @@ import type { AdmittedMember } from '../member/state/member-file.ts'
 import { errorFinding, unavailableFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
 import type { DoctorContext } from './context.ts'
+import { diagnoseFencing, surveyFencing } from './fencing.ts'
 import { diagnoseSilentEtcd, probePeerUrls } from './silent-etcd.ts'
 
 /** Explains why etcd is unavailable. A member that was fenced or removed is down on purpose. */
@@ -78,11 +79,21 @@ export async function diagnoseConflicts (cluster: DoctorContext, view: ClusterVi
 }
 
 /**
- * Reports the recorded conflicts, and any other cluster that runs under this one's CA.
+ * Reports the recorded conflicts, any other cluster that runs under this one's CA, and the state of fencing.
  * @param peerClient must use the cluster's CA and a peer certificate
  */
-export async function diagnoseSplitBrain (
+export async function diagnoseRecovery (
   cluster: DoctorContext, view: ClusterView | undefined, peerClient: EtcdHttpClient
+): Promise<Finding[]> {
+  const local = await readLocalState(cluster)
+  const survey = local && await surveyFencing(local.dataDir, local.member)
+  const splitBrains = await diagnoseSplitBrain(cluster, view, peerClient, survey?.notices ?? [])
+  return survey === undefined ? splitBrains : [...splitBrains, ...diagnoseFencing(survey)]
+}
+
+/** @param notices point to successors that a cluster without servers has not recorded */
+async function diagnoseSplitBrain (
+  cluster: DoctorContext, view: ClusterView | undefined, peerClient: EtcdHttpClient, notices: readonly FenceNotice[]
 ): Promise<Finding[]> {
   const local = await readLocalState(cluster)
   const ownId = view === undefined ? local?.member.clusterId : hexId(memberId(view.clusterId))
@@ -92,7 +103,8 @@ export async function diagnoseSplitBrain (
   let members: ReadonlyArray<Pick<ClusterAddresses, 'peerUrls'>> = []
   if (view !== undefined) members = view.members
   else if (local !== undefined) members = [await readKnownPeers(local.dataDir, local.member)]
-  const rivals = await findRivals(ownId, members, state, peerClient)
+  const successors = { peerUrls: notices.map(({ peerUrl }) => peerUrl) }
+  const rivals = await findRivals(ownId, [...members, successors], state, peerClient)
   return rivals.map(rival => splitBrainFinding(cluster, ownId, rival))
 }
 

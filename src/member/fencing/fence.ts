@@ -16,7 +16,8 @@ import { readOtherPeerUrls } from '../storage/local-member.ts'
 import { httpFenceClient } from './client.ts'
 import type { FenceClient } from './client.ts'
 import { fenceMember, liftFence, readFence, readServedAtMs, recordService } from './files.ts'
-import { compareData, describeNotice } from './messages.ts'
+import { describeLateWrites, describeNotice, describeService } from './messages.ts'
+import type { Explanation } from './messages.ts'
 import { isAuthenticServiceRecord, isSignedByCa } from './notice.ts'
 import type { ClusterAddresses } from './records.ts'
 import { decideFence, followNotices, latestPastMs, listServingSuccessors, NEVER } from './rules.ts'
@@ -199,20 +200,18 @@ export function listPeerApiUrls (peerUrls: readonly string[], servers: readonly 
   return hosts.flatMap(host => [...ports].map(port => formatUrl('https', host, port)))
 }
 
-/** Why a member is fenced, and what to do about it. Neither part ends with a period. */
-export interface FenceExplanation {
-  readonly message: string
-  readonly remediation: string
-}
-
-/** Explains a fence. The remedy that keeps the member's data comes first. */
+/** Explains a fence. The remedies that keep the member's data come first. */
 export async function explainFence (
   { dataDir, remedies }: Platform, member: AdmittedMember, notice: FenceNotice
-): Promise<FenceExplanation> {
-  const comparison = compareData(notice, await readServedAtMs(dataDir, member))
-  const message = `${member.node} is fenced: ${describeNotice(notice)}. ${comparison}`
-  const keep = `Its data is intact. To keep cluster ${notice.clusterId}, ${remedies.unfence}`
-  return { message, remediation: `${keep}. ${rejoinHint(member.memberId, remedies)}` }
+): Promise<Explanation> {
+  const cause = `${member.node} is fenced: ${describeNotice(notice)}`
+  const keep = `To keep cluster ${notice.clusterId}, ${remedies.unfence}, which stops cluster ${notice.supersededBy}`
+  const remediation = `Its data is intact. ${keep}. ${rejoinHint(member.memberId, remedies)}`
+  if ((await readFence(dataDir, member))?.hadQuorum !== true) {
+    return { message: `${cause}. ${describeService(notice, await readServedAtMs(dataDir, member))}`, remediation }
+  }
+  const lateWrites = describeLateWrites(notice, findEtcdDataDir(dataDir))
+  return { message: `${cause}. ${lateWrites.message}`, remediation: `${lateWrites.remediation}. ${remediation}` }
 }
 
 /** Returns the error with which a fenced member refuses to run. */

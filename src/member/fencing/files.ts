@@ -8,13 +8,14 @@ import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import type { FenceNotice } from '../../api/schemas.ts'
-import { HEX_ID, jsonParser, NUMBER } from '../../lib/json.ts'
+import { BOOLEAN, HEX_ID, jsonParser, NUMBER } from '../../lib/json.ts'
 import { readJsonFile, writeStateFile } from '../../lib/state-file.ts'
 import { findEtcdDataDir } from '../state/directory.ts'
 import { discardLastGood } from '../state/env-file.ts'
-import type { MemberFile } from '../state/member-file.ts'
+import type { AdmittedMember, MemberFile } from '../state/member-file.ts'
 import { killDataDirHolder } from '../storage/holder.ts'
 import type { MemberIds } from '../storage/wal.ts'
+import { hasHadQuorumSince } from './last-quorum.ts'
 import { FENCE_NOTICE } from './notice.ts'
 import { FENCE_RECORD } from './records.ts'
 import type { FenceRecord } from './records.ts'
@@ -29,7 +30,7 @@ export const FENCING_FILES = [FENCE_FILE, SERVICE_FILE, RECORDS_FILE]
 
 const parseFence = jsonParser({
   type: 'object',
-  properties: { memberId: HEX_ID, notice: FENCE_NOTICE, cause: { enum: ['notice', 'command'] } },
+  properties: { memberId: HEX_ID, notice: FENCE_NOTICE, cause: { enum: ['notice', 'command'] }, hadQuorum: BOOLEAN },
   required: ['memberId', 'notice', 'cause']
 })
 const parseService = jsonParser({
@@ -48,19 +49,23 @@ const parseRecords = jsonParser({
 export async function readFence (dataDir: string, member: MemberFile | undefined): Promise<Fence | undefined> {
   const stored = await readJsonFile(join(dataDir, FENCE_FILE), parseFence)
   if (stored === undefined || stored.memberId !== member?.memberId) return undefined
-  const { notice, cause } = stored
-  return notice.clusterId === member.clusterId ? { notice, cause } : undefined
+  const { notice, cause, hadQuorum } = stored
+  if (notice.clusterId !== member.clusterId) return undefined
+  return hadQuorum === true ? { notice, cause, hadQuorum } : { notice, cause }
 }
 
 /**
  * Kills a member's etcd, and keeps it from starting. Touches no data. Idempotent.
  * @throws Error if the fence cannot be stored. etcd is killed regardless.
  */
-export async function fenceMember (dataDir: string, { memberId }: MemberIds, fence: Fence): Promise<void> {
-  const path = join(dataDir, FENCE_FILE)
-  const content = { memberId, ...fence }
+export async function fenceMember (dataDir: string, member: AdmittedMember, { notice, cause }: Fence): Promise<void> {
+  // This is only reported, so a failure must not prevent the stop.
+  const hadQuorum = await hasHadQuorumSince(dataDir, member, issueTimeMs(notice)).catch(() => false)
   try {
-    if (!isDeepStrictEqual(await readJsonFile(path, parseFence), content)) await writeStateFile(path, content)
+    const previous = await readFence(dataDir, member)
+    const fence = hadQuorum || previous?.hadQuorum === true ? { notice, cause, hadQuorum: true } : { notice, cause }
+    const content = { memberId: member.memberId, ...fence }
+    if (!isDeepStrictEqual(previous, fence)) await writeStateFile(join(dataDir, FENCE_FILE), content)
   } catch (error) {
     // Even on a full disk, this keeps etcd.service from starting the member by itself.
     await discardLastGood(dataDir)

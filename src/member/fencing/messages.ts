@@ -7,17 +7,31 @@ export function describeNotice ({ clusterId, supersededBy, peerUrl, issuedAt }: 
   return `cluster ${clusterId} was superseded by cluster ${supersededBy} (${peerUrl}) at ${issuedAt}`
 }
 
+/** A problem, and what to do about it. Neither part ends with a period. */
+export interface Explanation {
+  readonly message: string
+  readonly remediation: string
+}
+
 /**
- * Says which of a notice's two clusters has the newer data, as far as that is known.
- * @param servedAtMs the superseded cluster's service record
+ * Says when a superseded cluster is known to have served. It may have had quorum for less than a minute since.
+ * @param servedAtMs its service record
  */
-export function compareData (notice: FenceNotice, servedAtMs: number): string {
+export function describeService (notice: FenceNotice, servedAtMs: number): string {
   const { clusterId, supersededBy } = notice
-  if (servedAtMs === NEVER) return `Any writes since then are in ${supersededBy}`
+  const caveat = `Cluster ${supersededBy} has only the data that it was restored from, and its own writes`
+  if (servedAtMs === NEVER) return caveat
   const servedAt = new Date(servedAtMs).toISOString()
-  if (servedAtMs < issueTimeMs(notice)) {
-    return `Cluster ${clusterId} last served at about ${servedAt}. Any later writes are in ${supersededBy}, which ` +
-      'may lack earlier ones'
-  }
+  if (servedAtMs < issueTimeMs(notice)) return `Cluster ${clusterId} last served at about ${servedAt}. ${caveat}`
   return `Cluster ${clusterId} was still serving at ${servedAt}, so each may have writes that the other lacks`
+}
+
+/** Explains that a member had quorum between a notice and its fence. */
+export function describeLateWrites ({ clusterId, supersededBy }: FenceNotice, etcdDir: string): Explanation {
+  return {
+    message: `Cluster ${clusterId} had quorum after it was superseded, so clients may have written to it. Cluster ` +
+      `${supersededBy} does not have those writes`,
+    remediation: `To read them, start etcd with --force-new-cluster on a copy of ${etcdDir}, as in "Read the data of ` +
+      'a fenced member" in docs/backup.md'
+  }
 }

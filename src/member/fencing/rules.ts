@@ -51,6 +51,8 @@ export interface Fence {
   readonly notice: FenceNotice
   /** A service record lifts a fence that a `notice` caused. Only an operator lifts one that a `command` caused. */
   readonly cause: 'notice' | 'command'
+  /** True if the member was seen to have had quorum since the notice. No decision depends on it. */
+  readonly hadQuorum?: true
 }
 
 export interface FenceFacts {

@@ -1,5 +1,5 @@
 import t from 'tap'
-import { compareData, describeNotice } from '../../../../src/member/fencing/messages.ts'
+import { describeNotice, describeService } from '../../../../src/member/fencing/messages.ts'
 import { NEVER } from '../../../../src/member/fencing/rules.ts'
 import { replaced } from '../notices.ts'
 
@@ -9,8 +9,8 @@ t.test('a notice is described with both clusters, the new one\'s address and the
   t.match(describeNotice(notice), /a1 .* b2 .*https:\/\/b2\.test:2380.* 1970-01-01T00:00:02/)
 })
 
-t.test('the newer data is attributed to the successor only if the old cluster has not served since', async t => {
-  t.match(compareData(notice, NEVER), /^[^\d]* in b2$/, 'an unknown time is omitted')
-  t.match(compareData(notice, 1_000), /a1 .*T00:00:01.* later writes are in b2/)
-  t.match(compareData(notice, 2_000), /a1 .*T00:00:02.* each /)
+t.test('the successor is never said to have the writes of the old cluster', async t => {
+  t.match(describeService(notice, NEVER), /^Cluster b2 has only [^\d]*$/, 'an unknown time is omitted')
+  t.match(describeService(notice, 1_000), /a1 .*T00:00:01.* b2 has only /)
+  t.match(describeService(notice, 2_000), /a1 .*T00:00:02.* each /)
 })

@@ -1,0 +1,75 @@
+/** Findings about the fence of the local member, and about the notices and service records that concern it. */
+import type { FenceNotice } from '../api/schemas.ts'
+import { pollPeers } from '../member/fencing/fence.ts'
+import { readFence, readServedAtMs, readServiceTimesMs } from '../member/fencing/files.ts'
+import { describeLateWrites, describeNotice } from '../member/fencing/messages.ts'
+import { findLatest, isInFuture, issueTimeMs } from '../member/fencing/rules.ts'
+import type { Fence } from '../member/fencing/rules.ts'
+import { findEtcdDataDir } from '../member/state/directory.ts'
+import type { AdmittedMember } from '../member/state/member-file.ts'
+import { errorFinding, warningFinding } from '../status/findings.ts'
+import type { Finding } from '../status/findings.ts'
+
+/** What the local member and its peers know about restores of its cluster. */
+export interface FencingSurvey {
+  readonly etcdDir: string
+  readonly fence: Fence | undefined
+  /** The authentic notices against the cluster that the peers publish. */
+  readonly notices: readonly FenceNotice[]
+  /** The successors that are serving. */
+  readonly servingIds: readonly string[]
+  /** The cluster's service record. Like the times below, in milliseconds since the epoch. */
+  readonly servedAtMs: number
+  /** The times on this host's disk that count as serving, even if they are in the future. */
+  readonly recordedTimesMs: readonly number[]
+  readonly nowMs: number
+}
+
+/** Reads the local member's fencing state, and polls its peers. Changes nothing. */
+export async function surveyFencing (dataDir: string, member: AdmittedMember): Promise<FencingSurvey> {
+  const { clusterId } = member
+  const evidence = await pollPeers(dataDir, member)
+  return {
+    etcdDir: findEtcdDataDir(dataDir),
+    fence: await readFence(dataDir, member),
+    notices: evidence.notices.filter(notice => notice.clusterId === clusterId),
+    servingIds: evidence.servingIds,
+    servedAtMs: Math.max(evidence.servedAtMs, await readServedAtMs(dataDir, member)),
+    recordedTimesMs: await readServiceTimesMs(dataDir, member),
+    nowMs: Date.now()
+  }
+}
+
+/** Reports what a fence came too late for, and what keeps a notice from working. */
+export function diagnoseFencing (survey: FencingSurvey): Finding[] {
+  const findings = [diagnoseLateWrites(survey), diagnoseIgnoredNotice(survey), diagnoseFutureTime(survey)]
+  return findings.filter(finding => finding !== undefined)
+}
+
+function diagnoseLateWrites ({ fence, etcdDir }: FencingSurvey): Finding | undefined {
+  if (fence?.hadQuorum !== true) return undefined
+  const { message, remediation } = describeLateWrites(fence.notice, etcdDir)
+  return errorFinding('ServedAfterRestore', `${message}.`, `${remediation}.`)
+}
+
+/** A successor that is serving is reported as a split brain. */
+function diagnoseIgnoredNotice ({ fence, notices, servingIds, servedAtMs }: FencingSurvey): Finding | undefined {
+  if (fence !== undefined) return undefined
+  const unrefuted = notices.filter(notice => issueTimeMs(notice) > servedAtMs)
+  const notice = findLatest(unrefuted.filter(({ supersededBy }) => !servingIds.includes(supersededBy)))
+  if (notice === undefined) return undefined
+  return warningFinding('NoticeIgnored',
+    `A notice says that ${describeNotice(notice)}. That cluster was not seen serving, so this member may run.`,
+    `To keep this cluster, run \`lockkeeper fence ${notice.supersededBy}\` on a node with quorum and the CA keys. ` +
+    'To keep the other one, run `lockkeeper doctor` on its host, and fix what keeps it from serving.')
+}
+
+function diagnoseFutureTime ({ notices, recordedTimesMs, nowMs }: FencingSurvey): Finding | undefined {
+  const latestMs = Math.max(...recordedTimesMs, ...notices.map(issueTimeMs))
+  if (!isInFuture(latestMs, nowMs)) return undefined
+  return warningFinding('TimeInFuture',
+    `A service record or a fence notice is dated ${new Date(latestMs).toISOString()}, which is in the future. A ` +
+    'clock is or was wrong, so it is ignored.',
+    'Synchronize the clocks. A member then replaces its service record as soon as it serves. To replace a notice, ' +
+    'run `lockkeeper fence` in the cluster that you keep, with the ID of the other.')
+}
