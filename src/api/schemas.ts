@@ -205,7 +205,15 @@ export const FenceOrder = Type.Object({
 }, { additionalProperties: false })
 export type FenceOrder = Static<typeof FenceOrder>
 
+export const FenceReceipt = Type.Object({
+  peerUrl: Type.String({ description: 'The peer URL of the member that was fenced' }),
+  members: readonlyArray(Type.String({ description: "A peer URL in that member's list of its cluster" })),
+  signature: Type.String({ description: "The base64 signature of both and of the order, by the cluster's etcd CA" })
+})
+export type FenceReceipt = Static<typeof FenceReceipt>
+
 export const FenceReport = Type.Object({
+  clusterId: Type.Optional(Type.String({ description: "The ID of the server's cluster" })),
   servingClusterId: Type.Optional(Type.String({ description: "The ID of the server's cluster, if it has quorum" })),
   notices: readonlyArray(FenceNotice),
   service: Type.Optional(ServiceRecord),

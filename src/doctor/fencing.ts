@@ -3,7 +3,7 @@ import type { FenceNotice } from '../api/schemas.ts'
 import { pollPeers } from '../member/fencing/fence.ts'
 import { readFence, readServedAtMs, readServiceTimesMs } from '../member/fencing/files.ts'
 import { describeLateWrites, describeNotice } from '../member/fencing/messages.ts'
-import { findLatest, isInFuture, issueTimeMs } from '../member/fencing/rules.ts'
+import { findLatest, isInFuture, issueTimeMs, listServingSuccessors } from '../member/fencing/rules.ts'
 import type { Fence } from '../member/fencing/rules.ts'
 import { findEtcdDataDir } from '../member/state/directory.ts'
 import type { AdmittedMember } from '../member/state/member-file.ts'
@@ -33,7 +33,7 @@ export async function surveyFencing (dataDir: string, member: AdmittedMember): P
     etcdDir: findEtcdDataDir(dataDir),
     fence: await readFence(dataDir, member),
     notices: evidence.notices.filter(notice => notice.clusterId === clusterId),
-    servingIds: evidence.servingIds,
+    servingIds: listServingSuccessors(clusterId, evidence.notices, evidence.quorumIds),
     servedAtMs: Math.max(evidence.servedAtMs, await readServedAtMs(dataDir, member)),
     recordedTimesMs: await readServiceTimesMs(dataDir, member),
     nowMs: Date.now()

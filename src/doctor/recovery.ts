@@ -128,15 +128,15 @@ export async function findRivals (
 
 function splitBrainFinding ({ node }: DoctorContext, ownId: string, { clusterId, peerUrls, notice }: Rival): Finding {
   const history = notice === undefined
-    ? 'Each may have writes that the other lacks.'
-    : `Cluster ${notice.supersededBy} was meant to replace ${notice.clusterId} at ${notice.issuedAt}. Both have ` +
-      'served since, so each may have writes that the other lacks.'
+    ? ''
+    : ` Cluster ${notice.supersededBy} was meant to replace ${notice.clusterId} at ${notice.issuedAt}.`
   const remediation = node?.standalone === true
     ? `To keep this one, run \`lockkeeper fence ${clusterId}\` on a node with quorum and the CA keys, even if the ` +
     `other one is gone by now. To keep the other, run \`lockkeeper fence ${ownId}\` there. Neither deletes data.`
     : 'Decide which cluster to keep. On each host of the other one, stop etcd and join again.'
-  return errorFinding('SplitBrain', `Clients can write to two clusters (split brain): this one is ${ownId}, and ` +
-    `${clusterId} was found at ${peerUrls.join(', ')}. ${history}`, remediation)
+  return errorFinding('SplitBrain', `Clients may reach two clusters (split brain): this one is ${ownId}, and ` +
+    `${clusterId} was found at ${peerUrls.join(', ')}.${history} Each may have writes that the other lacks.`,
+  remediation)
 }
 
 async function readLocalState (

@@ -27,14 +27,22 @@ export interface Platform {
   /**
    * Records that an operator has chosen this member's cluster over another, before that one's members are stopped.
    * @param issue signs the notice against the other cluster, for a time in milliseconds since the epoch
-   * @returns that time, or undefined if the platform keeps no such record
+   * @returns undefined if the platform keeps no such record
    */
-  recordChoice: (clusterId: string, issue: (atMs: number) => FenceNotice) => Promise<number | undefined>
+  recordChoice: (clusterId: string, issue: (atMs: number) => FenceNotice) => Promise<RecordedChoice | undefined>
   /**
-   * Lets a fenced member start again. Idempotent.
-   * @throws RefusedError if the cluster that superseded it is serving, unless `isForced`
+   * Stops the cluster that superseded a fenced member's own, and lets that member start again. Idempotent.
+   * @returns sentences on the outcome, or undefined if the member was not fenced
+   * @throws LockkeeperError unless that cluster was seen to stop, or is declared lost
    */
-  unfence: (member: AdmittedMember, isForced: boolean) => Promise<UnfenceResult>
+  unfence: (member: AdmittedMember, request: UnfenceRequest) => Promise<string | undefined>
+}
+
+export interface RecordedChoice {
+  /** The time of the notice, in milliseconds since the epoch. */
+  readonly atMs: number
+  /** The peer URLs of all pods. The other cluster has no members elsewhere. */
+  readonly podUrls: readonly string[]
 }
 
 export interface LastStart {
@@ -44,8 +52,15 @@ export interface LastStart {
   readonly isConfigIgnored: boolean
 }
 
-export interface UnfenceResult {
-  readonly wasFenced: boolean
-  /** A sentence on how the member starts again. */
-  readonly nextStep: string
+export interface UnfenceRequest {
+  /** Stops a successor that is serving, even if the member's own cluster may not regain its quorum. */
+  readonly isForced: boolean
+  /** Declares the successor's silent members lost. */
+  readonly isAssumedLost: boolean
+  /** More hosts on which to look for the successor. */
+  readonly hosts: readonly string[]
+  /** The PEM key of the successor's etcd CA, if it differs from the member's. */
+  readonly otherCaKey: string | undefined
+  /** Asks the operator, and throws unless the answer is yes. */
+  readonly confirm: (question: string) => Promise<void>
 }

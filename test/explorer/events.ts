@@ -1,10 +1,11 @@
 /** What can happen to the nodes, and what they do in response. */
 import { closeClaim } from '../../src/member/kubernetes/rules.ts'
-import { listFenceCommands, listRejoinCommands, listServerSteps, listUnfenceCommands } from './fencing.ts'
+import { listRejoinCommands, listServerSteps } from './fencing.ts'
 import { listPodSteps, renewPodUid, renewVolumeId } from './pods.ts'
 import { listRerunCommands, listRestoreCommands, listRestoreSteps, RESTORE_MODES } from './restore.ts'
 import type { RestoreMode } from './restore.ts'
 import type { Rules } from './rules.ts'
+import { listFenceCommands, listUnfenceCommands } from './stop.ts'
 import { copyOriginal, mount, ORIGINAL_ID, readContents } from './volumes.ts'
 import { findNode, hasMember, SKEW_MS, takeStep } from './world.ts'
 import type { Node, Step, World } from './world.ts'
@@ -93,9 +94,12 @@ export const EVENTS = {
   interrupt: world => forEachNode(world, node => node.command !== undefined, 'has its restore killed', (_, node) => {
     node.command = undefined
   }),
+  failStart: world => forEachNode(world, node => node.command?.phase === 'staged', 'cannot start etcd', (_, node) => {
+    Object.assign(node, { canStart: false, command: undefined })
+  }),
   rerun: (world, rules, { restoreModes = RESTORE_MODES }) => listRerunCommands(world, rules, restoreModes),
   fence: listFenceCommands,
-  unfence: world => listUnfenceCommands(world),
+  unfence: (world, rules) => listUnfenceCommands(world, rules),
   rejoin: listRejoinCommands
 } satisfies Record<string, ListEvents>
 

@@ -1,8 +1,10 @@
-/** Models the wiring in src/member/fencing/, and the commands `fence`, `member unfence` and `--rejoin`. */
+/** Models the wiring in src/member/fencing/, and `--rejoin`. */
 import type { FenceNotice } from '../../src/api/schemas.ts'
-import { lastIssueTimeMs, MIN_SERVING_MS, timeAfter } from '../../src/member/fencing/rules.ts'
-import type { Fence, QuorumHistory } from '../../src/member/fencing/rules.ts'
-import { closeClaim, listNotices, listRivalIds } from '../../src/member/kubernetes/rules.ts'
+import {
+  followNotices, latestPastMs, listIssueTimesMs, MIN_SERVING_MS, timeAfter
+} from '../../src/member/fencing/rules.ts'
+import type { QuorumHistory } from '../../src/member/fencing/rules.ts'
+import { closeClaim, listNotices } from '../../src/member/kubernetes/rules.ts'
 import type { Rules } from './rules.ts'
 import {
   advanceTime, createMember, findNode, findTruth, hasMember, listPeers, listQuorumIds, listReachable, publish,
@@ -63,21 +65,37 @@ function observeQuorum ({ hasQuorum, isServing }: Node): QuorumHistory {
   return { quorum: hasQuorum ? 'present' : 'lost', sinceLostMs, observedForMs: sinceLostMs, etcdUptimeMs: sinceLostMs }
 }
 
-function readServedAtMs ({ clusterId, servedAtMs, published }: Member): number {
-  return Math.max(servedAtMs, lastIssueTimeMs(clusterId, published))
+function readServedAtMs ({ clusterId, servedAtMs, published }: Member, nowMs: number): number {
+  return latestPastMs([servedAtMs, ...listIssueTimesMs(clusterId, published)], nowMs)
+}
+
+/** Returns what a member learns from its voters, the senders of a notice, and the hosts that the notices name. */
+export function pollPeers (
+  world: World, node: NodeWithMember, notice: FenceNotice
+): { readonly notices: FenceNotice[], readonly quorumIds: string[] } {
+  const { clusterId, voters } = node.member
+  const isSender = (other: NodeWithMember): boolean => node.member.fence === undefined &&
+    reportNotices(other).some(({ signature }) => signature === notice.signature)
+  const isPolled = (other: NodeWithMember): boolean =>
+    voters.includes(other.name) || toUrl(other.name) === notice.peerUrl || isSender(other)
+  const reachable = listReachable(world, node)
+  const notices = followNotices(clusterId, [notice, ...reachable.filter(isPolled).flatMap(reportNotices)])
+  const probed = reachable.filter(other => isPolled(other) || notices.some(each => each.peerUrl === toUrl(other.name)))
+  return { notices, quorumIds: listQuorumIds(probed).filter(id => notices.some(each => each.supersededBy === id)) }
 }
 
 function * enforceFence (world: World, rules: Rules, node: NodeWithMember, notice: FenceNotice): Generator<Step> {
   const { name, member, hasQuorum } = node
   const peers = listPeers(world, node)
-  const servedAtMs = Math.max(...peers.map(peer => readServedAtMs(peer.member)))
+  const nowMs = readClock(world, node)
+  const servedAtMs = Math.max(...peers.map(peer => readServedAtMs(peer.member, nowMs)))
   const decision = rules.decideFence({
     clusterId: member.clusterId,
     fence: member.fence,
-    notices: [notice],
+    ...pollPeers(world, node, notice),
     servedAtMs,
     service: rules.assessService(observeQuorum(node)),
-    nowMs: readClock(world, node),
+    nowMs,
     isPeerServing: peers.some(peer => peer !== node && peer.isServing),
     hasQuorum,
     dismissed: peers.filter(peer => peer === node || peer.hasQuorum).flatMap(peer => peer.member.dismissed)
@@ -90,9 +108,9 @@ function * enforceFence (world: World, rules: Rules, node: NodeWithMember, notic
   const isFenced = member.fence !== undefined
   if (decision.kind === 'stop' && !isFenced) {
     yield change('stops for', { fence: decision.fence })
-  } else if (decision.kind === 'run' && isFenced) {
+  } else if (['run', 'report'].includes(decision.kind) && isFenced) {
     yield change('starts again, despite', { fence: undefined, servedAtMs })
-  } else if (decision.kind === 'run' && servedAtMs > readServedAtMs(member)) {
+  } else if (decision.kind === 'run' && servedAtMs > readServedAtMs(member, nowMs)) {
     yield change('saves a peer\'s service record, on receiving', { servedAtMs })
   } else if (decision.kind === 'dismiss' && !member.dismissed.some(other => other.signature === notice.signature)) {
     yield change('refuses', { dismissed: [...member.dismissed, decision.notice] })
@@ -156,58 +174,6 @@ export function joinCluster (world: World, name: string, serverName: string): vo
 }
 
 // Commands
-
-function locateCluster ({ nodes }: World, clusterId: string): Target {
-  const members = nodes.filter(hasMember).filter(({ member }) => member.clusterId === clusterId)
-  return { clusterId, peerUrls: union(...members.map(({ member }) => member.voters)).map(toUrl) }
-}
-
-/** Lists the `fence` commands that would succeed. They run on the first member of each cluster that can. */
-export function * listFenceCommands (world: World, rules: Rules): Generator<Step> {
-  const candidates = world.nodes.filter(hasMember).filter(node => node.hasQuorum && node.reachesApi)
-  for (const ownId of listQuorumIds(candidates)) {
-    const { name } = candidates.find(({ member }) => member.clusterId === ownId)!
-    for (const { clusterId } of world.truths) {
-      const target = locateCluster(world, clusterId)
-      if (clusterId === ownId || target.peerUrls.length === 0) continue
-      yield {
-        label: `\`fence ${clusterId}\` on ${name}, to keep ${ownId}`,
-        apply (next) {
-          const node = findNode(next, name)
-          const notices = issueNotices(next, node, [target], rules.storesForce)
-          publish(findMember(next, name), notices)
-          if (next.platform === 'pods') chooseCluster(next, ownId, notices)
-          sendOrders(next, rules, node, notices)
-        }
-      }
-    }
-  }
-}
-
-/** Lists the `member unfence` commands. They have --force where they need it. */
-export function * listUnfenceCommands (world: World, nodes: readonly Node[] = world.nodes): Generator<Step> {
-  const unfence = world.platform === 'hosts' ? unfenceHost : unfencePod
-  for (const { name, member: { fence }, isOn, reachesApi } of nodes.filter(hasMember)) {
-    if (fence === undefined || !isOn || !reachesApi) continue
-    yield { label: `\`member unfence\` on ${name}`, apply: next => { unfence(next, findNode(next, name), fence) } }
-  }
-}
-
-function unfenceHost (world: World, node: Node, { notice }: Fence): void {
-  const member = node.member!
-  member.servedAtMs = Math.max(member.servedAtMs, timeAfter([notice], readClock(world, node)))
-  member.fence = undefined
-  findTruth(world, member.clusterId).anyServedAtMs = world.nowMs
-}
-
-function unfencePod (world: World, node: Node, { notice }: Fence): void {
-  const { clusterId } = node.member!
-  const rivalIds = listRivalIds(clusterId, [...listNotices(world.claim), notice])
-  if (rivalIds.length === 0) return
-  const peerUrls = world.nodes.map(({ name }) => toUrl(name))
-  const notices = issueNotices(world, node, rivalIds.map(rivalId => ({ clusterId: rivalId, peerUrls })), false)
-  chooseCluster(world, clusterId, notices)
-}
 
 /** Lists the ways in which an operator can add a host that runs no member to a cluster with quorum. */
 export function * listRejoinCommands (world: World): Generator<Step> {

@@ -46,7 +46,10 @@ const FAULTS: readonly Fault[] = [{
 }, {
   name: 'the earlier of two fence commands wins',
   start: HOSTS,
-  prelude: [...SPLIT_BRAIN, '`fence A` on spare, to keep B', '`fence B` on host-0, to keep A'],
+  prelude: [
+    ...SPLIT_BRAIN, '`fence A` on spare tries host-0, host-1, host-2, and fails',
+    '`fence B` on host-0 tries spare, and fails'
+  ],
   budget: {},
   breaks: A_IS_KEPT
 }, {

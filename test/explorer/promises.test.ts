@@ -4,13 +4,13 @@ import type { Volume } from '../../src/member/kubernetes/rules.ts'
 import { explore } from './explore.ts'
 import type { Scope } from './explore.ts'
 import {
-  A_REMEDY_WORKS, COPY_NEVER_PASSES, IDLE_PODS_JOIN, MISPLACED_DATA_STAYS, NO_SECOND_BOOTSTRAP, ONE_RESTORE_WINS,
-  SUPERSEDED_STOPS, UNFENCE_WORKS
+  A_REMEDY_WORKS, ALERT_ENDS_WITH_QUORUM, COPY_NEVER_PASSES, IDLE_PODS_JOIN, MISPLACED_DATA_STAYS, NO_SECOND_BOOTSTRAP,
+  NOTICE_LEAVES_A_CLUSTER, ONE_RESTORE_WINS, SUPERSEDED_STOPS, UNFENCE_WORKS
 } from './promises.ts'
 import type { Guarantee } from './promises.ts'
 import { PRODUCTION_RULES } from './rules.ts'
 import type { Rules } from './rules.ts'
-import { EMPTY_PODS, HOSTS, PODS } from './scopes.ts'
+import { EMPTY_PODS, HOSTS, ONE_HOST, PODS } from './scopes.ts'
 
 type Bug = Omit<Scope, 'promises'> & { readonly rules: Partial<Rules>, readonly breaks: Guarantee }
 
@@ -37,6 +37,23 @@ const BUGS: readonly Bug[] = [{
   prelude: ['host-0 loses power', 'host-1 loses power'],
   budget: { restore: 1 },
   breaks: SUPERSEDED_STOPS
+}, {
+  name: 'a notice stops a member whether or not its successor serves',
+  rules: {
+    decideFence: facts =>
+      PRODUCTION_RULES.decideFence({ ...facts, quorumIds: facts.notices.map(({ supersededBy }) => supersededBy) })
+  },
+  start: HOSTS,
+  prelude: ['host-1 loses power', 'host-2 loses power'],
+  budget: { restore: 1, failStart: 1, race: 1 },
+  breaks: NOTICE_LEAVES_A_CLUSTER
+}, {
+  name: '`fence` succeeds unless it sees a member running',
+  rules: { judgeStop: () => ({ kind: 'stopped', urls: [] }) },
+  start: ONE_HOST,
+  prelude: ['host-1 rejoins A', 'host-2 rejoins A', 'host-0 loses its disk'],
+  budget: { restore: 1, fence: 1 },
+  breaks: ALERT_ENDS_WITH_QUORUM
 }, {
   name: 'a restore never yields, and an earlier one is never superseded',
   rules: { decideFinish: () => ({ kind: 'finish' }), supersedeEarlierRestore: () => undefined },

@@ -1,9 +1,9 @@
 /** The promises of recovery. They read what is true in the model, not what the nodes believe. */
 import { issueTimeMs } from '../../src/member/fencing/rules.ts'
 import { settle } from './events.ts'
-import { listUnfenceCommands } from './fencing.ts'
 import { listRerunCommands, listRestoreCommands, RESTORE_MODES } from './restore.ts'
 import type { Rules } from './rules.ts'
+import { listUnfenceCommands } from './stop.ts'
 import {
   findNode, findTruth, hasMember, isMajority, listPeers, listQuorumIds, listReachable, takeStep
 } from './world.ts'
@@ -86,12 +86,44 @@ export const RESTORE_NEEDS_EVIDENCE: Guarantee = {
   }
 }
 
+export const NOTICE_LEAVES_A_CLUSTER: Guarantee = {
+  text: 'a server stops its member for a notice only while another cluster has quorum',
+  holdsAcross (before, step, after) {
+    if (step.actor !== 'server') return true
+    return before.nodes.filter(hasMember).every(({ name, member: { clusterId, fence } }) => {
+      const isStopped = fence === undefined && findNode(after, name).member?.fence !== undefined
+      return !isStopped || listQuorumIds(before.nodes).some(id => id !== clusterId)
+    })
+  }
+}
+
+/** The members that are merely down count too, so this also holds after every host has rebooted. */
+export const ALERT_ENDS_WITH_QUORUM: Guarantee = {
+  text: 'without --assume-lost, `fence` and `member unfence` succeed only if the rival can no longer have quorum',
+  holdsAcross: (_, { claimsStopped = [] }, after) => claimsStopped.every(clusterId => {
+    const members = after.nodes.filter(hasMember).filter(({ member }) => member.clusterId === clusterId)
+    return !isMajority(members.filter(({ member }) => member.fence === undefined))
+  })
+}
+
 // Hosts
 
 /** Exempt: a disk has been lost or rolled back. */
 export const A_CLUSTER_SERVES: Guarantee = {
-  text: 'with every host up and linked, a cluster serves',
-  holdsWhenSettled: world => !isAllUp(world) || world.hasLostData || hasAnyQuorum(world)
+  text: 'with every host up and linked, a cluster serves, at the latest once an undo has reached all of its hosts',
+  holdsWhenSettled (world, rules) {
+    if (!isAllUp(world) || world.hasLostData || hasAnyQuorum(world)) return true
+    return world.hasUndo && world.truths.some(({ clusterId }) => hasAnyQuorum(finishUndo(world, rules, clusterId)))
+  }
+}
+
+function finishUndo (start: World, rules: Rules, clusterId: string): World {
+  let world = start
+  for (const { name } of start.nodes.filter(({ member }) => member?.clusterId === clusterId)) {
+    const [unfence] = listUnfenceCommands(world, rules, [findNode(world, name)])
+    if (unfence !== undefined) world = settle(takeStep(world, unfence), rules) ?? world
+  }
+  return world
 }
 
 /** For scopes in which the hosts stay linked, and the original cluster stays down. */
@@ -178,7 +210,12 @@ export const A_REMEDY_WORKS: Guarantee = {
     const hasTrace = world.claim?.state === 'closed' || world.secretId !== undefined
     if (!hasData && hasTrace) return true
     if (canRestore(world, rules)) return true
-    return [...listUnfenceCommands(world)].some(unfence => {
+    // The refusal says to delete a claim that is outdated.
+    const { claim, truths } = world
+    const isClaimBogus = claim?.state === 'closed' && !truths.some(({ clusterId }) => clusterId === claim.clusterId)
+    const withoutClaim = isClaimBogus ? settle({ ...world, claim: undefined }, rules) : undefined
+    if (withoutClaim !== undefined && canRestore(withoutClaim, rules)) return true
+    return [...listUnfenceCommands(world, rules)].some(unfence => {
       const unfenced = settle(takeStep(world, unfence), rules)
       return unfenced !== undefined && (hasAnyQuorum(unfenced) || canRestore(unfenced, rules))
     })
@@ -199,7 +236,7 @@ export const UNFENCE_WORKS: Guarantee = {
   holdsWhenSettled (world, rules) {
     if (!isAllUp(world) || hasAnyQuorum(world)) return true
     const candidates = world.nodes.filter(hasMember).filter(node => isMajority(listPeers(world, node)))
-    return [...listUnfenceCommands(world, candidates)].every(remedy => leadsToQuorum(world, rules, remedy))
+    return [...listUnfenceCommands(world, rules, candidates)].every(remedy => leadsToQuorum(world, rules, remedy))
   }
 }
 
@@ -208,7 +245,10 @@ function leadsToQuorum (world: World, rules: Rules, remedy: Step): boolean {
   return settled !== undefined && hasAnyQuorum(settled)
 }
 
-const FENCING = [ONLY_COMMANDS_STOP, NOT_KEPT_DOWN, SUPERSEDED_STOPS, RESTORE_NEEDS_EVIDENCE]
+export const FENCING = [
+  ONLY_COMMANDS_STOP, NOT_KEPT_DOWN, SUPERSEDED_STOPS, RESTORE_NEEDS_EVIDENCE, NOTICE_LEAVES_A_CLUSTER,
+  ALERT_ENDS_WITH_QUORUM
+]
 
 export const HOST_PROMISES = [...FENCING, A_CLUSTER_SERVES]
 

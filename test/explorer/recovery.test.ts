@@ -5,7 +5,8 @@ import { HOST_SCOPES, POD_SCOPES } from './scopes.ts'
 
 /** If a decision is never reached, the promises say nothing about it. */
 const EXPECTED_DECISIONS = {
-  decideFence: ['run', 'undecided', 'stop'],
+  decideFence: ['run', 'undecided', 'report', 'stop'],
+  judgeStop: ['stopped', 'declared-lost', 'silent', 'unreached'],
   supersedeEarlierRestore: ['supersede'],
   decideRestore: ['proceed', 'ClusterHasQuorum', 'MembersSilent', 'AlreadyRestored', 'CannotFence'],
   canTakeClaim: ['true', 'false'],

@@ -1,5 +1,6 @@
 /** The decisions that the explorer takes as a parameter. */
 import type { FenceNotice } from '../../src/api/schemas.ts'
+import { judgeStop } from '../../src/member/fencing/evidence.ts'
 import { assessService, decideFence, supersedeEarlierRestore } from '../../src/member/fencing/rules.ts'
 import type { FenceDecision, FenceFacts } from '../../src/member/fencing/rules.ts'
 import { decideClaimFence, decidePodStart, decideRunningPod, isOwnMember } from '../../src/member/kubernetes/rules.ts'
@@ -22,6 +23,7 @@ export interface Rules {
   readonly storesForce: boolean
   readonly assessService: typeof assessService
   readonly decideFence: (facts: FenceFacts & Former['fenceFacts']) => FenceDecision | Former['fenceDecision']
+  readonly judgeStop: typeof judgeStop
   readonly supersedeEarlierRestore: typeof supersedeEarlierRestore
   readonly decideRestore: typeof decideRestore
   readonly canTakeClaim: typeof canTakeClaim
@@ -38,6 +40,7 @@ export const PRODUCTION_RULES: Rules = {
   storesForce: false,
   assessService,
   decideFence,
+  judgeStop,
   supersedeEarlierRestore,
   decideRestore,
   canTakeClaim,
@@ -59,6 +62,7 @@ export function recordDecisions (rules: Rules, decisions: Set<string>): Rules {
   return {
     ...rules,
     decideFence: facts => record('decideFence', rules.decideFence(facts)),
+    judgeStop: (facts, isAssumedLost) => record('judgeStop', rules.judgeStop(facts, isAssumedLost)),
     decideRestore: (facts, consent) => record('decideRestore', rules.decideRestore(facts, consent)),
     decideFinish: facts => record('decideFinish', rules.decideFinish(facts)),
     decideClaimFence: facts => record('decideClaimFence', rules.decideClaimFence(facts)),

@@ -2,7 +2,9 @@
 import { closeClaim } from '../../src/member/kubernetes/rules.ts'
 import { MINUTE } from './events.ts'
 import type { Scope } from './explore.ts'
-import { HOST_PROMISES, ONE_RESTORE_WINS, ONLY_COMMANDS_STOP, POD_PROMISES } from './promises.ts'
+import {
+  ALERT_ENDS_WITH_QUORUM, FENCING, HOST_PROMISES, ONE_RESTORE_WINS, ONLY_COMMANDS_STOP, POD_PROMISES
+} from './promises.ts'
 import { addCluster, createMember, createWorld, findNode, takeStep } from './world.ts'
 import type { World } from './world.ts'
 
@@ -25,6 +27,8 @@ function withServingCluster (empty: World, voters: readonly string[]): World {
 }
 
 export const HOSTS = withServingCluster(createWorld('hosts', [...VOTER_HOSTS, 'spare']), VOTER_HOSTS)
+/** Its backup lists only host-0, however the cluster grows. */
+export const ONE_HOST = withServingCluster(createWorld('hosts', [...VOTER_HOSTS, 'spare']), ['host-0'])
 export const EMPTY_PODS = createWorld('pods', POD_NAMES)
 export const PODS = withServingCluster(EMPTY_PODS, POD_NAMES)
 
@@ -62,6 +66,31 @@ export const HOST_SCOPES: readonly Scope[] = [{
   ...ON_HOSTS,
   ...VOTER_OR_SPARE,
   budget: { restore: 1, partition: 1, fence: 2, unfence: 2, powerCut: 1 }
+}, {
+  name: 'a successor that cannot start',
+  start: HOSTS,
+  promises: FENCING,
+  ...VOTER_OR_SPARE,
+  prelude: ['host-1 loses power', 'host-2 loses power'],
+  budget: { restore: 1, failStart: 1, powerCut: 1, race: 1 }
+}, {
+  name: 'a backup with an old member list',
+  start: ONE_HOST,
+  promises: [ONLY_COMMANDS_STOP, ALERT_ENDS_WITH_QUORUM],
+  ...VOTER_OR_SPARE,
+  restoreModes: ['restore --assume-lost', 'restore --force'],
+  prelude: ['host-1 rejoins A', 'host-2 rejoins A'],
+  budget: { restore: 1, loseDisk: 1, powerOff: 1, fence: 1 }
+}, {
+  name: 'a rival of several members, and its undo',
+  start: ONE_HOST,
+  promises: HOST_PROMISES,
+  groups: [['host-0'], ['host-0', 'spare'], ['host-0', 'host-1']],
+  prelude: [
+    'a partition cuts off host-0', '`restore --assume-lost` on spare creates B from a backup of A', 'host-1 rejoins B',
+    'host-2 rejoins B'
+  ],
+  budget: { partition: 1, powerOff: 1, fence: 1, unfence: 1 }
 }, {
   name: 'lost and rolled-back disks',
   ...ON_HOSTS,

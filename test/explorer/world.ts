@@ -4,15 +4,15 @@
  * Time is a rank: it advances only when a command issues notices, because the rules only compare times with those.
  */
 import type { FenceNotice } from '../../src/api/schemas.ts'
-import { NEVER } from '../../src/member/fencing/rules.ts'
+import { latestPastMs, MAX_CLOCK_SKEW_MS, NEVER } from '../../src/member/fencing/rules.ts'
 import type { Fence } from '../../src/member/fencing/rules.ts'
 import type { Claim } from '../../src/member/kubernetes/claim.ts'
 
-const START_MS = 10_000
+const START_MS = 1_000_000
 /** Leaves room for the millisecond that `timeAfter` adds. */
 const TICK_MS = 10
-/** Longer than any history. */
-export const SKEW_MS = 1_000
+/** Longer than any history, and than the skew that is tolerated. */
+export const SKEW_MS = 2 * MAX_CLOCK_SKEW_MS
 
 /** A notice, with what its publisher stores beside it. */
 export interface Notice extends FenceNotice {
@@ -71,6 +71,8 @@ export interface Node {
   /** The isolated nodes reach each other, but not the rest. */
   isIsolated: boolean
   reachesApi: boolean
+  /** False if etcd exits at every start, as without its address. The server runs regardless. */
+  canStart: boolean
   skewMs: number
   member: Member | undefined
   /** Set only if there is no `member`. */
@@ -109,6 +111,8 @@ export interface World {
   truths: readonly Truth[]
   /** True once a disk has been lost or rolled back. */
   hasLostData: boolean
+  /** True once `member unfence` has run on a host. */
+  hasUndo: boolean
 }
 
 /** Something that can happen next. */
@@ -118,6 +122,8 @@ export interface Step {
   readonly actor?: 'server' | 'pod' | 'command'
   /** Set if the step starts a restore that has neither --assume-lost nor --force. */
   readonly supersedesOnEvidence?: readonly string[]
+  /** The clusters that a command reports as stopped, without --assume-lost. */
+  readonly claimsStopped?: readonly string[]
   /** True if the step runs the member of another pod, or supersedes the cluster in another namespace. */
   readonly actsAsOriginal?: boolean
   readonly apply: (next: World) => void
@@ -134,6 +140,7 @@ export function createWorld (platform: World['platform'], names: readonly string
     isOn: true,
     isIsolated: false,
     reachesApi: true,
+    canStart: true,
     skewMs: 0,
     member: undefined,
     misplaced: undefined,
@@ -153,7 +160,8 @@ export function createWorld (platform: World['platform'], names: readonly string
     claimCopy: undefined,
     secretId: undefined,
     truths: [],
-    hasLostData: false
+    hasLostData: false,
+    hasUndo: false
   }
 }
 
@@ -273,7 +281,7 @@ export function takeStep (world: World, step: Pick<Step, 'apply'>): World {
 /** A host starts its member whenever it may. A pod does so in a step of its own. */
 function updateProcess ({ platform }: World, node: Node): void {
   const mayRun = node.isOn && hasMember(node) && node.member.fence === undefined && node.command?.phase !== 'staged'
-  if (!mayRun) node.isRunning = false
+  if (!mayRun || !node.canStart) node.isRunning = false
   else if (platform === 'hosts') node.isRunning = true
 }
 
@@ -290,7 +298,7 @@ function updateQuorum (world: World, node: Node): void {
     publish(member, peer.published)
   }
   if (!node.isServing) return
-  member.servedAtMs = Math.max(member.servedAtMs, readClock(world, node))
+  member.servedAtMs = latestPastMs([member.servedAtMs, readClock(world, node)], readClock(world, node))
   const truth = findTruth(world, member.clusterId)
   truth.anyServedAtMs = world.nowMs
   if (isMajority(peers.filter(peer => peer.isServing))) truth.majorityServedAtMs = world.nowMs
@@ -300,7 +308,7 @@ function updateQuorum (world: World, node: Node): void {
 
 /** Returns a string that is the same for equal worlds. This takes a fraction of the time and space of JSON. */
 export function toKey (world: World): string {
-  const { nodes, nowMs, backup, claim, claimCopy, secretId, truths, hasLostData } = world
+  const { nodes, nowMs, backup, claim, claimCopy, secretId, truths, hasLostData, hasUndo } = world
   return [
     nodes.map(nodeKey).join('\n'),
     nowMs,
@@ -309,13 +317,14 @@ export function toKey (world: World): string {
     claimCopy && claimKey(claimCopy),
     secretId,
     truths.map(truth => `${truth.anyServedAtMs} ${truth.majorityServedAtMs}`).join(),
-    hasLostData
+    hasLostData,
+    hasUndo
   ].join('|')
 }
 
 function nodeKey (node: Node): string {
-  const { isOn, isIsolated, reachesApi, isRunning, isServing, skewMs, member, snapshot, command } = node
-  const flags = `${Number(isOn)}${Number(isIsolated)}${Number(reachesApi)}${Number(isRunning)}${Number(isServing)}`
+  const { isOn, isIsolated, reachesApi, canStart, isRunning, isServing, skewMs, member, snapshot, command } = node
+  const flags = [isOn, isIsolated, reachesApi, canStart, isRunning, isServing].map(Number).join('')
   const commandKey = command === undefined ? '' : `${command.phase} ${command.isForced}`
   const otherKey = `${node.misplaced?.peerUrl ?? ''} ${memberKey(node.misplaced?.member)} ${node.hasForeignData}`
   return `${flags};${skewMs};${memberKey(member)};${memberKey(snapshot)};${commandKey};${otherKey}`

@@ -29,7 +29,7 @@ const runAsPrinted: Remedy['apply'] = async (operator, { host }, command) => ope
 
 /** The most urgent first. */
 const REMEDIES: readonly Remedy[] = [
-  { pattern: /`(lockkeeper fence \w+)`/, apply: async (it, { host }, command) => it.run(host, `${command} --yes`) },
+  { pattern: /`(lockkeeper fence \w+)`/, apply: async (it, { host }, command) => stopRival(it, host, command) },
   {
     pattern: /To keep cluster (\w+), run `lockkeeper member unfence`/,
     // The operator keeps the cluster that serves. A member of any other rejoins.
@@ -141,10 +141,16 @@ async function startOrRemove (operator: Operator, host: Machine, memberId: strin
   if (replacement !== undefined) await addMember(operator, replacement)
 }
 
+/** Every host is up during a repair, so a member that does not respond is gone. Returns true on success. */
+async function stopRival (operator: Operator, host: Machine, command: string): Promise<boolean> {
+  const { code, output } = await operator.run(host, `${command} --yes`)
+  if (!output.includes('will stay down')) return code === 0
+  return (await operator.run(host, `${command} --yes --assume-lost`)).code === 0
+}
+
 /** "etcd.service retries every few seconds." */
 async function unfence (operator: Operator, host: Machine): Promise<void> {
-  const { code } = await operator.run(host, 'lockkeeper member unfence')
-  if (code === 0) await sleep(WAIT_MS)
+  if (await stopRival(operator, host, 'lockkeeper member unfence')) await sleep(WAIT_MS)
 }
 
 /** "Restart these members one at a time." */

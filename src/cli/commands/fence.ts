@@ -1,25 +1,26 @@
 /** The commands with which an operator chooses between two clusters: `lockkeeper fence` and `member unfence`. */
 import { Command } from 'commander'
 import { hexId, memberId } from '../../admission/rules/types.ts'
-import { FenceNotice } from '../../api/schemas.ts'
+import type { FenceNotice } from '../../api/schemas.ts'
 import { clusterOptions, memberOptions } from '../../config/options.ts'
 import type { ClusterFlags, JoinFlags } from '../../config/options.ts'
-import { path } from '../../config/parse.ts'
+import { hostName, listOf, path, rejectValue } from '../../config/parse.ts'
 import { findRivals, readClusterFences } from '../../doctor/recovery.ts'
-import { findRunningClusters } from '../../etcd/probe/clusters.ts'
+import { listOrigins } from '../../etcd/probe/clusters.ts'
 import { createEtcdHttpClient } from '../../etcd/probe/http-client.ts'
-import type { EtcdHttpClient } from '../../etcd/probe/http-client.ts'
 import { LockkeeperError, RefusedError, UsageError } from '../../lib/errors.ts'
-import { urlHost } from '../../lib/net.ts'
-import { retryUntilOk } from '../../lib/poll.ts'
 import { sanitize } from '../../lib/sanitize.ts'
-import { isAuthentic } from '../../member/fencing/fence.ts'
+import { listPeerApiUrls, pollPeers } from '../../member/fencing/fence.ts'
 import { saveRecords } from '../../member/fencing/files.ts'
-import { listFencedHosts, orderStop, supersede } from '../../member/fencing/orders.ts'
-import type { KeyedCluster, Successor } from '../../member/fencing/orders.ts'
-import { deleteConflict, putFenceRecord } from '../../member/fencing/records.ts'
+import { prepareOrder } from '../../member/fencing/orders.ts'
+import type { PreparedOrder } from '../../member/fencing/orders.ts'
+import { deleteConflict, putFenceRecord, signRecord } from '../../member/fencing/records.ts'
+import type { ClusterAddresses } from '../../member/fencing/records.ts'
 import { confirmQuorum } from '../../member/fencing/state.ts'
+import { otherCaError, requireStopped, stopCluster, toPeerUrls } from '../../member/fencing/stop.ts'
+import type { UnfenceRequest } from '../../member/platform.ts'
 import { memberCaFiles, readCaKey } from '../../member/state/certificates.ts'
+import { readKnownServers } from '../../member/state/cluster-cache.ts'
 import { isAdmitted, readMemberFile } from '../../member/state/member-file.ts'
 import type { AdmittedMember } from '../../member/state/member-file.ts'
 import { requireView, withCluster } from '../cluster.ts'
@@ -30,81 +31,103 @@ import { withOptions } from '../options.ts'
 import { choosePlatform } from '../platform.ts'
 import { dropPrivilegesForNode } from '../state-owner.ts'
 
-/** Members whose server this host cannot reach get the notice from their peers within a few seconds. */
-const STOP_TIMEOUT_MS = 15_000
-const POLL_INTERVAL_MS = 1_000
-
-interface FenceFlags extends ClusterFlags {
+/** The options of both commands, on the cluster to stop. */
+interface StopFlags {
+  readonly host?: readonly string[]
   readonly caKey?: string
+  readonly assumeLost?: true
   readonly yes?: true
 }
 
-interface UnfenceFlags extends Pick<JoinFlags, 'name' | 'dataDir'> {
+interface UnfenceFlags extends StopFlags, Pick<JoinFlags, 'name' | 'dataDir'> {
   readonly force?: true
 }
 
-interface FenceRequest {
-  readonly clusterId: string
-  /** The PEM key of that cluster's etcd CA, if it differs from this one's. */
-  readonly caKey: string | undefined
-  readonly assumeYes: boolean
+/** What those options mean. */
+type StopOptions = Omit<UnfenceRequest, 'isForced'>
+
+function addStopOptions (command: Command): Command {
+  const appendHosts = (text: string, previous: readonly string[] = []): string[] =>
+    [...previous, ...listOf(hostName)(text)]
+  return command
+    .option('--host <address>', 'a host of the other cluster that is not known here; repeatable', appendHosts)
+    .option('--assume-lost', 'declare that its members that do not respond are down, and will stay down')
+    .option('--ca-key <file>', 'the key of the other cluster\'s etcd CA, if it differs after --new-ca', path)
+    .option('-y, --yes', 'skip the confirmation prompt; this does not imply --assume-lost')
+}
+
+/** Call this before dropping privileges, because the service's user may not be allowed to read the key. */
+async function readStopOptions ({ host = [], caKey, assumeLost, yes }: StopFlags): Promise<StopOptions> {
+  return {
+    hosts: host,
+    otherCaKey: caKey === undefined ? undefined : await readCaKey(caKey),
+    isAssumedLost: assumeLost === true,
+    confirm: async question => confirm(question, yes === true)
+  }
 }
 
 /** Creates the `lockkeeper fence` command. */
 export function fenceCommand (): Command {
   const command = new Command('fence')
     .summary('resolve a split brain: keep this cluster, and stop the other one')
-    .description('Run this on a node of the cluster that you keep. Stops the members of the other cluster that it ' +
-      'can reach, even if they are serving, and keeps them from starting. Their data is not changed. ' +
-      '`lockkeeper doctor` shows both IDs.')
-    .argument('<cluster-id>', 'the ID of the cluster to stop')
-    .option('--ca-key <file>', 'the key of the other cluster\'s etcd CA, if it differs after --new-ca', path)
-    .option('-y, --yes', 'skip the confirmation prompt')
-  return withOptions(command, clusterOptions()).action(async (clusterId: string, flags: FenceFlags) => {
-    // The service's user may not be allowed to read the file.
-    const caKey = flags.caKey === undefined ? undefined : await readCaKey(flags.caKey)
-    await withCluster({ ...flags, dataDir: dropPrivilegesForNode(flags.dataDir) }, async cluster => {
-      const peerClient = createEtcdHttpClient(cluster.peerCredentials)
-      const request = { clusterId: clusterId.toLowerCase(), caKey, assumeYes: flags.yes === true }
-      await fence(cluster, peerClient, request).finally(peerClient.close)
-    })
+    .description('Run this on a node of the cluster that you keep. Stops the members of the other cluster, even if ' +
+      'they are serving, and keeps them from starting. Their data is not changed. Succeeds, and clears the alert, ' +
+      'only once the members that were not seen to stop are too few for a quorum. `lockkeeper doctor` shows both IDs.')
+    .argument('<cluster-id>', 'the ID of the cluster to stop', parseClusterId)
+  withOptions(addStopOptions(command), clusterOptions())
+  return command.action(async (clusterId: string, flags: StopFlags & ClusterFlags) => {
+    const options = await readStopOptions(flags)
+    const dataDir = dropPrivilegesForNode(flags.dataDir)
+    await withCluster({ ...flags, dataDir }, async cluster => fence(cluster, clusterId, options))
   })
 }
 
-/** The two clusters between which the operator has chosen. */
-interface Choice {
-  readonly dataDir: string
-  readonly member: AdmittedMember
-  readonly target: KeyedCluster
-  readonly successor: Successor
+function parseClusterId (text: string): string {
+  return /^[0-9a-f]{1,16}$/i.test(text) ? text.toLowerCase() : rejectValue('Expected a cluster ID in hexadecimal.')
 }
 
-async function fence (cluster: Cluster, peerClient: EtcdHttpClient, request: FenceRequest): Promise<void> {
-  const { store } = cluster.deps
-  const { clusterId, assumeYes } = request
-  const choice = await prepareChoice(cluster, peerClient, request)
-  const { target, successor } = choice
-  const question = `Stop cluster ${clusterId} (${target.peerUrls.join(', ')})? Its data is kept, but not merged.`
-  await confirm(question, assumeYes)
+/** The member on this host, whose cluster the operator keeps. */
+interface Keeper {
+  readonly dataDir: string
+  readonly member: AdmittedMember
+  /** The PEM key of its etcd CA. */
+  readonly ownKey: string
+}
+
+async function fence (cluster: Cluster, clusterId: string, options: StopOptions): Promise<void> {
+  const { isAssumedLost, otherCaKey } = options
+  const keeper = await readKeeper(cluster)
+  const { dataDir, member, ownKey } = keeper
+  const addresses = await locateTarget(cluster, keeper, clusterId, options)
+  const location = addresses.peerUrls.join(', ')
+  await options.confirm(`Stop cluster ${clusterId} (${location})? Its data is kept, but not merged.`)
   await requireQuorum(cluster)
-  const platform = choosePlatform(choice.dataDir)
-  const issue = (atMs: number): FenceNotice => supersede(target, successor, atMs).notice
-  const claimedAtMs = await platform.recordChoice(successor.clusterId, issue)
-  const { runningHosts, fencedHosts } = await retryUntilOk(
-    async () => stopTarget(cluster, peerClient, choice, claimedAtMs ?? Date.now()),
-    { intervalMs: POLL_INTERVAL_MS, timeoutMs: STOP_TIMEOUT_MS }
-  )
-  if (runningHosts.length > 0) {
-    throw new LockkeeperError(`members of cluster ${clusterId} are still running. Stop them on ` +
-      `${runningHosts.join(', ')}: ${platform.remedies.stopNodes}. Then run this again`,
-    { code: 'SplitBrain' })
-  }
-  const cleared = await deleteConflict(store, clusterId)
+
+  const { remedies, recordChoice } = choosePlatform(dataDir)
+  const sign = (atMs: number): PreparedOrder =>
+    prepareOrder({ clusterId, caKey: otherCaKey ?? ownKey }, { ...member, caKey: ownKey }, atMs)
+  const choice = await recordChoice(member.clusterId, atMs => sign(atMs).notice)
+  // On hosts, each notice has a later time, which no member has served beyond.
+  const signNow = (): PreparedOrder => sign(choice?.atMs ?? Date.now())
+  const result = await stopCluster({
+    clusterId,
+    ...addresses,
+    member,
+    podUrls: choice?.podUrls,
+    isAssumedLost,
+    async prepareOrder () {
+      await requireQuorum(cluster)
+      return signNow()
+    }
+  })
+  // Even after a failure, so that the servers keep looking for the members that this command has learned of.
+  await publishNotice(cluster, keeper, signNow().notice, result)
+  const outcome = requireStopped(result, remedies)
+  const cleared = await deleteConflict(cluster.deps.store, clusterId)
   if (!cleared.ok) {
     throw new LockkeeperError(`cannot clear the alert: ${cleared.failure.message}. Run this command again`)
   }
-  process.stdout.write(`${describeOutcome(target, fencedHosts)} To add its nodes to this cluster, ` +
-    `${platform.remedies.addFencedNodes}.\n`)
+  process.stdout.write(`${outcome} To add its nodes to this cluster, ${remedies.addFencedNodes}.\n`)
 }
 
 /** A cluster that has been fenced in turn, even during the prompt or between two attempts, must not stop another. */
@@ -113,79 +136,71 @@ async function requireQuorum ({ deps }: Cluster): Promise<void> {
   throw new RefusedError('refusing to fence: cannot confirm that this cluster has quorum. Run `lockkeeper status`')
 }
 
-/** Sends the orders once, and stores their notice. A repeat has a later time, which no member has served beyond. */
-async function stopTarget (
-  cluster: Cluster, peerClient: EtcdHttpClient, { dataDir, member, target, successor }: Choice, atMs: number
-): Promise<{ readonly ok: boolean, readonly runningHosts: string[], readonly fencedHosts: string[] }> {
+async function publishNotice (
+  cluster: Cluster, { dataDir, member, ownKey }: Keeper, notice: FenceNotice, addresses: ClusterAddresses
+): Promise<void> {
   await requireQuorum(cluster)
-  const record = supersede(target, successor, atMs)
-  const deliveries = await orderStop(target, record.notice)
-  const fencedHosts = listFencedHosts(deliveries)
-  const isRejected = deliveries.some(({ outcome }) => outcome === 'bad-signature')
-  if (isRejected && fencedHosts.length === 0) throw otherCaError(target.clusterId)
+  const record = signRecord(notice, addresses, ownKey)
   await saveRecords(dataDir, member, [record])
   const stored = await putFenceRecord(cluster.deps.store, record)
   if (!stored.ok) throw new LockkeeperError(`cannot store the fence: ${stored.failure.message}. Run this command again`)
-  const clusters = await findRunningClusters(peerClient, target.peerUrls)
-  const running = clusters.find(({ clusterId }) => clusterId === target.clusterId)?.responses ?? []
-  return { ok: running.length === 0, runningHosts: running.map(({ url }) => urlHost(url)), fencedHosts }
 }
 
-function describeOutcome ({ clusterId, peerUrls }: KeyedCluster, fencedHosts: readonly string[]): string {
-  const unconfirmed = [...new Set(peerUrls.map(urlHost))].filter(host => !fencedHosts.includes(host))
-  if (unconfirmed.length === 0) return `Fenced cluster ${clusterId}.`
-  return `Issued a notice against cluster ${clusterId}. These hosts did not confirm it: ${unconfirmed.join(', ')}. ` +
-    'A member there stops when it gets the notice, unless its cluster has served since. Then run this command again.'
-}
-
-/** Looks up a cluster that this one knows of, and the keys with which to fence it. */
-async function prepareChoice (
-  cluster: Cluster, peerClient: EtcdHttpClient, { clusterId, caKey }: FenceRequest
-): Promise<Choice> {
+async function readKeeper (cluster: Cluster): Promise<Keeper> {
   const dataDir = cluster.node?.memberDir
-  const member = dataDir === undefined ? undefined : await readMemberFile(dataDir)
-  if (dataDir === undefined || !isAdmitted(member) || member.standalone !== true) {
+  const stored = dataDir === undefined ? undefined : await readMemberFile(dataDir)
+  if (dataDir === undefined || !isAdmitted(stored) || stored.standalone !== true) {
     throw new UsageError('cannot fence: run this command on a node of a standalone cluster', { code: 'NotStandalone' })
   }
   const ownKey = await readCaKey(memberCaFiles(dataDir).key)
   const view = await requireView(cluster)
   await requireQuorum(cluster)
-  const ownId = hexId(memberId(view.clusterId))
+  return { dataDir, ownKey, member: { ...stored, clusterId: hexId(memberId(view.clusterId)) } }
+}
+
+/** Lists every address at which this cluster or the operator has seen the other one. */
+async function locateTarget (
+  cluster: Cluster, { dataDir, member }: Keeper, clusterId: string, { hosts, otherCaKey }: StopOptions
+): Promise<ClusterAddresses> {
+  const ownId = member.clusterId
   if (clusterId === ownId) throw new UsageError(`cannot fence ${ownId}: it is this cluster. Run this on the other one`)
   const state = await readClusterFences(cluster, ownId)
   const previous = state.records.find(({ notice }) => notice.clusterId === clusterId)
-  const rivals = await findRivals(ownId, view.members, state, peerClient)
-  const addresses = rivals.find(rival => rival.clusterId === clusterId) ?? previous
-  if (addresses === undefined) {
-    throw new UsageError(`cannot fence ${clusterId}: no such cluster is known here. See \`lockkeeper doctor\``)
-  }
-  const hasOtherCa = previous !== undefined && !await isAuthentic(dataDir, previous.notice)
-  if (hasOtherCa && caKey === undefined) throw otherCaError(clusterId)
-  const target = { clusterId, peerUrls: addresses.peerUrls, servers: addresses.servers, ca: { key: caKey ?? ownKey } }
-  return { dataDir, member, target, successor: { clusterId: ownId, peerUrl: member.peerUrl, caKey: ownKey } }
-}
+  if (previous?.notice.hasNewCa === true && otherCaKey === undefined) throw otherCaError(clusterId)
 
-function otherCaError (clusterId: string): UsageError {
-  return new UsageError(`cannot fence ${clusterId}: it has another CA. Pass its key with --ca-key. The key is ` +
-    'pki/ca.key in its backups and member directories', { code: 'CaKeysMissing' })
+  const { members } = await requireView(cluster)
+  const { notices } = await pollPeers(dataDir, member)
+  const namedUrls = notices.filter(({ supersededBy }) => supersededBy === clusterId).map(({ peerUrl }) => peerUrl)
+  const peerClient = createEtcdHttpClient(cluster.peerCredentials)
+  const rivals = await findRivals(ownId, members, state, peerClient).finally(peerClient.close)
+  const sightings = [rivals.find(rival => rival.clusterId === clusterId), previous].filter(each => each !== undefined)
+  const peerUrls = listOrigins([...toPeerUrls(hosts), ...namedUrls, ...sightings.flatMap(each => each.peerUrls)])
+  if (peerUrls.length === 0) {
+    throw new UsageError(`cannot fence ${clusterId}: no such cluster is known here. Check the ID with ` +
+      '`lockkeeper doctor`, or name one of its hosts with --host')
+  }
+  // The other cluster probably uses the same port as this one's servers.
+  const onSamePorts = listPeerApiUrls(peerUrls, await readKnownServers(dataDir, member))
+  return { peerUrls, servers: listOrigins([...sightings.flatMap(({ servers }) => servers), ...onSamePorts]) }
 }
 
 /** Creates the `member unfence` subcommand. */
 export function unfenceCommand (): Command {
   const command = new Command('unfence')
-    .summary('let the local member start again after it was fenced')
-    .description('Lifts the fence on this host, and ignores its notice from now on. Run it on every host of the ' +
-      'fenced cluster, or in any one of its pods. Fencing changes no data, so the cluster resumes where it stopped.')
-    .option('--force', 'unfence even if the other cluster is serving: a split brain on hosts, and its end in pods')
-  return withOptions(command, memberOptions()).action(async (flags: UnfenceFlags) => {
-    await unfence(await selectMemberDir(flags), flags.force === true)
+    .summary('undo a restore: stop the cluster that replaced this one, and let the local member start again')
+    .description('Fences the cluster that replaced this member\'s own, as `lockkeeper fence` does, and then lifts ' +
+      'the fence on this host. Run it on every host of the fenced cluster, or in any one of its pods. Fencing ' +
+      'changes no data, so the cluster resumes where it stopped.')
+    .option('--force', 'stop the other cluster while it is serving, even if this one may not regain its quorum')
+  return withOptions(addStopOptions(command), memberOptions()).action(async (flags: UnfenceFlags) => {
+    const request = { ...await readStopOptions(flags), isForced: flags.force === true }
+    await unfence(await selectMemberDir(flags), request)
   })
 }
 
-async function unfence (dataDir: string, isForced: boolean): Promise<void> {
+async function unfence (dataDir: string, request: UnfenceRequest): Promise<void> {
   const member = await readMemberFile(dataDir)
   if (!isAdmitted(member)) throw new LockkeeperError(`cannot unfence: no member found in ${dataDir}`)
-  const { wasFenced, nextStep } = await choosePlatform(dataDir).unfence(member, isForced)
-  const outcome = wasFenced ? `is no longer fenced. ${nextStep}` : 'is not fenced'
-  process.stdout.write(`${sanitize(member.node)} ${outcome}.\n`)
+  const outcome = await choosePlatform(dataDir).unfence(member, request)
+  process.stdout.write(`${sanitize(outcome ?? `${member.node} is not fenced.`)}\n`)
 }

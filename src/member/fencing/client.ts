@@ -4,13 +4,13 @@
  */
 import { requestUnverified } from '../../api/http.ts'
 import type { HttpResponse } from '../../api/http.ts'
-import type { FenceNotice, FenceReport } from '../../api/schemas.ts'
+import type { FenceNotice, FenceReceipt, FenceReport } from '../../api/schemas.ts'
 import { findRunningClusters, hasMajority } from '../../etcd/probe/clusters.ts'
 import type { RunningCluster } from '../../etcd/probe/clusters.ts'
-import { HEX_ID, jsonParser, STRING, TEXT } from '../../lib/json.ts'
+import { HEX_ID, jsonParser, STRING, TEXT, TEXTS } from '../../lib/json.ts'
 import { withPeerClient } from '../etcd/peers.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
-import { FENCE_NOTICE, SERVICE_RECORD, signOrder } from './notice.ts'
+import { FENCE_NOTICE, isAuthenticReceipt, SERVICE_RECORD, signOrder } from './notice.ts'
 
 export const FENCES_PATH = '/v1beta1/fences'
 export const ORDERS_PATH = `${FENCES_PATH}/orders`
@@ -32,28 +32,51 @@ export const NOTICE_REASONS = {
 /** What a member did with a notice or an order. After `undecided`, it is worth sending again. */
 export type NoticeOutcome = 'fenced' | keyof typeof NOTICE_REASONS
 
+/** What a member did with an order. */
+export interface OrderResult {
+  /** Unverified. */
+  readonly outcome: NoticeOutcome
+  /** Set if the server has proved that its member is fenced. */
+  readonly receipt?: FenceReceipt
+}
+
 /** The calls that a node makes to the nodes of other clusters. */
 export interface FenceClient {
   readonly fetchReport: typeof fetchFenceReport
   readonly deliverNotice: typeof deliverFenceNotice
+  readonly deliverOrder: typeof deliverFenceOrder
+  readonly findClusters: typeof findVerifiedClusters
   readonly listQuorumIds: typeof listQuorumIds
 }
 
 export const httpFenceClient: FenceClient = {
-  fetchReport: fetchFenceReport, deliverNotice: deliverFenceNotice, listQuorumIds
+  fetchReport: fetchFenceReport,
+  deliverNotice: deliverFenceNotice,
+  deliverOrder: deliverFenceOrder,
+  findClusters: findVerifiedClusters,
+  listQuorumIds
 }
 
 const parseReport = jsonParser({
   type: 'object',
   properties: {
-    servingClusterId: HEX_ID, notices: { type: 'array', items: FENCE_NOTICE }, service: SERVICE_RECORD, nonce: TEXT
+    clusterId: HEX_ID,
+    servingClusterId: HEX_ID,
+    notices: { type: 'array', items: FENCE_NOTICE },
+    service: SERVICE_RECORD,
+    nonce: TEXT
   },
   required: ['notices']
+})
+const parseReceipt = jsonParser({
+  type: 'object',
+  properties: { peerUrl: TEXT, members: TEXTS, signature: TEXT },
+  required: ['peerUrl', 'members', 'signature']
 })
 const parseProblem = jsonParser({ type: 'object', properties: { reason: STRING }, required: ['reason'] })
 
 /** Finds the clusters that run at some peer URLs under a member's CA. Finds none if its certificate is unreadable. */
-export async function findVerifiedClusters (
+async function findVerifiedClusters (
   { etcd: tls }: AdmittedMember, peerUrls: readonly string[]
 ): Promise<readonly RunningCluster[]> {
   if (tls === undefined) return []
@@ -77,20 +100,24 @@ export async function deliverFenceNotice (serverUrl: string, notice: FenceNotice
 }
 
 /**
- * Orders a server to stop its member even if it is serving, and returns its unverified response. Only a command may
- * call this. The order includes the server's nonce, so it cannot be replayed later.
+ * Orders a server to stop its member even if it is serving. Only a command may call this. The order includes the
+ * server's nonce, so it cannot be replayed later.
  * @param caKey the PEM key that signed the notice
  */
 export async function deliverFenceOrder (
   serverUrl: string, notice: FenceNotice, caKey: string
-): Promise<NoticeOutcome> {
+): Promise<OrderResult> {
   for (let attempt = 0; attempt < ORDER_ATTEMPTS; attempt++) {
     const { nonce } = await fetchFenceReport(serverUrl)
     if (nonce === undefined) break
-    const outcome = toOutcome(await send(serverUrl, ORDERS_PATH, DELIVERY_TIMEOUT_MS, signOrder(notice, nonce, caKey)))
-    if (outcome !== 'undecided') return outcome
+    const order = signOrder(notice, nonce, caKey)
+    const response = await send(serverUrl, ORDERS_PATH, DELIVERY_TIMEOUT_MS, order)
+    const receipt = parseReceipt(response?.text ?? '')
+    if (receipt !== undefined && isAuthenticReceipt(receipt, order, caKey)) return { outcome: 'fenced', receipt }
+    const outcome = toOutcome(response)
+    if (outcome !== 'undecided') return { outcome }
   }
-  return 'undecided'
+  return { outcome: 'undecided' }
 }
 
 function toOutcome (response: HttpResponse | undefined): NoticeOutcome {

@@ -20,7 +20,7 @@ import { describeLateWrites, describeNotice, describeService } from './messages.
 import type { Explanation } from './messages.ts'
 import { isAuthenticServiceRecord, isSignedByCa } from './notice.ts'
 import type { ClusterAddresses } from './records.ts'
-import { decideFence, followNotices, latestPastMs, listServingSuccessors, NEVER } from './rules.ts'
+import { decideFence, followNotices, latestPastMs, NEVER } from './rules.ts'
 import type { FenceDecision, Service } from './rules.ts'
 
 const DEFAULT_API_PORT = 9443
@@ -29,14 +29,14 @@ const DEFAULT_API_PORT = 9443
 export interface PeerEvidence {
   /** The notices against the cluster, and against its successors. */
   readonly notices: readonly FenceNotice[]
-  /** From {@link listServingSuccessors}. */
-  readonly servingIds: readonly string[]
+  /** The successors that have quorum. */
+  readonly quorumIds: readonly string[]
   /** The latest of their service records, in milliseconds since the epoch. */
   readonly servedAtMs: number
   readonly isPeerServing: boolean
 }
 
-export const NO_EVIDENCE: PeerEvidence = { notices: [], servingIds: [], servedAtMs: NEVER, isPeerServing: false }
+export const NO_EVIDENCE: PeerEvidence = { notices: [], quorumIds: [], servedAtMs: NEVER, isPeerServing: false }
 
 export interface PollOptions {
   /** More server URLs to query. */
@@ -96,7 +96,7 @@ export async function pollPeers (
     .filter(record => record.clusterId === clusterId && isAuthenticServiceRecord(record, caCert))
   return {
     notices,
-    servingIds: listServingSuccessors(clusterId, notices, quorumIds),
+    quorumIds: quorumIds.filter(id => notices.some(({ supersededBy }) => supersededBy === id)),
     servedAtMs: latestPastMs(records.map(({ servedAt }) => Date.parse(servedAt)), Date.now()),
     isPeerServing: records.some(({ isServing }) => isServing)
   }
@@ -150,7 +150,7 @@ export async function assessFence (
     clusterId: member.clusterId,
     fence: await readFence(dataDir, member),
     notices: evidence.notices,
-    servingIds: evidence.servingIds,
+    quorumIds: evidence.quorumIds,
     isPeerServing: evidence.isPeerServing,
     servedAtMs: Math.max(evidence.servedAtMs, await readServedAtMs(dataDir, member))
   })

@@ -1,20 +1,23 @@
 /** A server's part in fencing: it stops its own member if superseded, and runs {@link Predecessors}. */
-import type { FenceNotice, FenceOrder, FenceReport, ServiceRecord } from '../../api/schemas.ts'
+import type { FenceNotice, FenceOrder, FenceReceipt, FenceReport, ServiceRecord } from '../../api/schemas.ts'
 import { errorMessage } from '../../lib/errors.ts'
 import { replaceHost } from '../../lib/net.ts'
 import { repeatEvery } from '../../lib/poll.ts'
 import { readFileIfExists } from '../../pki/files.ts'
 import { memberCaFiles } from '../state/certificates.ts'
 import { readKnownServers } from '../state/cluster-cache.ts'
+import { findEtcdDataDir } from '../state/directory.ts'
 import { isAdmitted, readMemberFile } from '../state/member-file.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
-import type { NoticeOutcome } from './client.ts'
+import { ignoreUnreadableData } from '../storage/data-file.ts'
+import { readLocalMember } from '../storage/local-member.ts'
+import type { NoticeOutcome, OrderResult } from './client.ts'
 import { assessFence, enforceFence, isAuthentic, listPeerApiUrls, NO_EVIDENCE, pollPeers, readCaCert } from './fence.ts'
 import type { Observation, PeerEvidence } from './fence.ts'
 import { fenceMember, readFence, readServedAtMs, recordService } from './files.ts'
 import { describeNotice } from './messages.ts'
 import { Nonces } from './nonces.ts'
-import { isAuthenticOrder, signServiceRecord } from './notice.ts'
+import { isAuthenticOrder, signReceipt, signServiceRecord } from './notice.ts'
 import { Predecessors } from './predecessors.ts'
 import type { PredecessorDeps, PredecessorOptions } from './predecessors.ts'
 import { QuorumTracker } from './quorum-tracker.ts'
@@ -72,12 +75,13 @@ export class Fencer {
     const { dataDir } = this.#options
     const member = await this.#readOwnMember()
     if (member === undefined) return { notices: [] }
-    const common = { ...await this.#signServiceRecord(member), nonce: this.#nonces.issue() }
+    const { clusterId } = member
+    const common = { clusterId, ...await this.#signServiceRecord(member), nonce: this.#nonces.issue() }
     // A fenced server passes its notice on, because the other cluster may not know all of the members.
     const fence = await readFence(dataDir, member)
     if (fence !== undefined) return { ...common, notices: [fence.notice] }
     const report = { ...common, notices: this.#predecessors.notices }
-    return this.#quorum.hasQuorum ? { ...report, servingClusterId: member.clusterId } : report
+    return this.#quorum.hasQuorum ? { ...report, servingClusterId: clusterId } : report
   }
 
   /**
@@ -101,17 +105,27 @@ export class Fencer {
   }
 
   /** Stops the local member, whatever it has served, because an operator's command is running now. */
-  async receiveOrder (order: FenceOrder): Promise<NoticeOutcome> {
+  async receiveOrder (order: FenceOrder): Promise<OrderResult> {
     const { dataDir } = this.#options
     const { notice, nonce } = order
     const member = await this.#readOwnMember()
-    if (member?.clusterId !== notice.clusterId) return 'other-cluster'
+    if (member?.clusterId !== notice.clusterId) return { outcome: 'other-cluster' }
     const caCert = await readCaCert(dataDir)
-    if (caCert === undefined || !isAuthenticOrder(order, caCert)) return 'bad-signature'
-    if (!this.#nonces.spend(nonce)) return 'undecided'
+    if (caCert === undefined || !isAuthenticOrder(order, caCert)) return { outcome: 'bad-signature' }
+    if (!this.#nonces.spend(nonce)) return { outcome: 'undecided' }
     await fenceMember(dataDir, member, { notice, cause: 'command' })
     this.#logFenced(notice)
-    return 'fenced'
+    const caKey = await readFileIfExists(memberCaFiles(dataDir).key)
+    if (caKey === undefined) return { outcome: 'fenced' }
+    return { outcome: 'fenced', receipt: signReceipt(await this.#describeMembership(member), order, caKey) }
+  }
+
+  /** Reads the membership from the data, because etcd is stopped. Lists no members if that is unreadable. */
+  async #describeMembership ({ peerUrl }: AdmittedMember): Promise<Omit<FenceReceipt, 'signature'>> {
+    const stored = await readLocalMember(findEtcdDataDir(this.#options.dataDir)).catch(ignoreUnreadableData)
+    const [registeredUrl] = stored?.peerUrls ?? []
+    if (stored === undefined || registeredUrl === undefined) return { peerUrl, members: [] }
+    return { peerUrl: registeredUrl, members: [registeredUrl, ...stored.otherPeerUrls.flat()] }
   }
 
   async #repeat (operation: string, intervalMs: number, action: () => Promise<unknown>): Promise<void> {

@@ -1,7 +1,7 @@
-/** Signs and verifies what fencing relies on: notices, service records and orders. */
-import { createPrivateKey, createPublicKey, sign, verify, X509Certificate } from 'node:crypto'
+/** Signs and verifies what fencing relies on: notices, service records, orders and their receipts. */
+import { createPrivateKey, createPublicKey, sign, verify } from 'node:crypto'
 import type { KeyObject } from 'node:crypto'
-import type { FenceNotice, FenceOrder, ServiceRecord } from '../../api/schemas.ts'
+import type { FenceNotice, FenceOrder, FenceReceipt, ServiceRecord } from '../../api/schemas.ts'
 import { BOOLEAN, HEX_ID, TEXT } from '../../lib/json.ts'
 import type { FenceStatement } from './rules.ts'
 
@@ -78,6 +78,20 @@ function listOrderFields ({ notice, nonce }: Omit<FenceOrder, 'signature'>): Sig
   return ['lockkeeper fence order v1', listNoticeFields(notice), nonce]
 }
 
+/** Signs a server's response to an order that it has obeyed. It is valid for no other order. */
+export function signReceipt (receipt: Omit<FenceReceipt, 'signature'>, order: FenceOrder, caKey: string): FenceReceipt {
+  return { ...receipt, signature: signFields(listReceiptFields(receipt, order), caKey) }
+}
+
+/** Reports whether the receipt for an order was signed with the PEM key `caKey`. */
+export function isAuthenticReceipt (receipt: FenceReceipt, order: FenceOrder, caKey: string): boolean {
+  return verifyFields(listReceiptFields(receipt, order), receipt.signature, caKey)
+}
+
+function listReceiptFields ({ peerUrl, members }: Omit<FenceReceipt, 'signature'>, order: FenceOrder): SignedFields {
+  return ['lockkeeper fence receipt v1', listOrderFields(order), peerUrl, members]
+}
+
 /** The context ensures that the signed bytes can never be a certificate, or another statement by the same key. */
 export type SignedFields = readonly [context: string, ...values: unknown[]]
 
@@ -87,9 +101,9 @@ export function signFields (fields: SignedFields, caKey: string): string {
   return sign(selectDigest(key), Buffer.from(JSON.stringify(fields)), key).toString('base64')
 }
 
-/** Checks a signature from {@link signFields} against a PEM certificate. */
-export function verifyFields (fields: SignedFields, signature: string, caCert: string): boolean {
-  const { publicKey } = new X509Certificate(caCert)
+/** Checks a signature from {@link signFields} against a PEM certificate or key. */
+export function verifyFields (fields: SignedFields, signature: string, certOrKey: string): boolean {
+  const publicKey = createPublicKey(certOrKey)
   const data = Buffer.from(JSON.stringify(fields))
   return verify(selectDigest(publicKey), data, publicKey, Buffer.from(signature, 'base64'))
 }

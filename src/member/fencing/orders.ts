@@ -23,13 +23,30 @@ export interface Successor {
   readonly caKey: string
 }
 
+/** A notice, and the PEM key that signed it, with which a command can order its cluster to stop. */
+export interface PreparedOrder {
+  readonly notice: FenceNotice
+  readonly caKey: string
+}
+
+/**
+ * Signs the notice that `successor` has superseded `target` at a time, in milliseconds since the epoch.
+ * @param successor lacks its key on a host that joined without the CA keys
+ */
+export function prepareOrder (
+  { clusterId, caKey }: { readonly clusterId: string, readonly caKey: string },
+  successor: Omit<Successor, 'caKey'> & { readonly caKey: string | undefined }, atMs: number
+): PreparedOrder {
+  const { clusterId: supersededBy, peerUrl } = successor
+  const hasNewCa = successor.caKey !== undefined && !isSameKey(successor.caKey, caKey)
+  const statement = { clusterId, supersededBy, peerUrl, issuedAt: new Date(atMs).toISOString(), hasNewCa }
+  return { notice: signNotice(statement, caKey), caKey }
+}
+
 /** Returns the record with which `successor` supersedes `target` at a time, in milliseconds since the epoch. */
 export function supersede (target: KeyedCluster, successor: Successor, atMs: number): FenceRecord {
-  const { clusterId: supersededBy, peerUrl, caKey } = successor
-  const issuedAt = new Date(atMs).toISOString()
-  const hasNewCa = !isSameKey(caKey, target.ca.key)
-  const statement = { clusterId: target.clusterId, supersededBy, peerUrl, issuedAt, hasNewCa }
-  return signRecord(signNotice(statement, target.ca.key), target, caKey)
+  const { notice } = prepareOrder({ clusterId: target.clusterId, caKey: target.ca.key }, successor, atMs)
+  return signRecord(notice, target, successor.caKey)
 }
 
 /** One server's unverified response. */
@@ -48,7 +65,8 @@ export async function sendNotice (target: ClusterAddresses, notice: FenceNotice)
 /** Orders every server of a cluster to stop its member. Never rejects. */
 export async function orderStop (target: KeyedCluster, notice: FenceNotice): Promise<Delivery[]> {
   return Promise.all(listApiUrls(target).map(async url => {
-    return { host: urlHost(url), outcome: await deliverFenceOrder(url, notice, target.ca.key) }
+    const { outcome } = await deliverFenceOrder(url, notice, target.ca.key)
+    return { host: urlHost(url), outcome }
   }))
 }
 

@@ -5,7 +5,7 @@ import { Gauge } from 'prom-client'
 import type { Registry } from 'prom-client'
 import { missingVoters } from '../../admission/rules/quorum.ts'
 import { REASONS } from '../../admission/rules/reasons.ts'
-import { ErrorResponse, FenceNotice, FenceOrder, FenceReport, NoContent } from '../../api/schemas.ts'
+import { ErrorResponse, FenceNotice, FenceOrder, FenceReceipt, FenceReport, NoContent } from '../../api/schemas.ts'
 import { systemClock } from '../../lib/clock.ts'
 import { unmapIPv4 } from '../../lib/net.ts'
 import { Problem } from '../../plugins/problems.ts'
@@ -47,7 +47,7 @@ export function createFencingPlugin (
 export function registerSplitBrainMetric (registry: Registry): Gauge {
   return new Gauge({
     name: 'lockkeeper_split_brain',
-    help: 'Number of other clusters found serving a copy of this standalone cluster, until `lockkeeper fence` is run',
+    help: 'Number of other clusters found serving a copy of this standalone cluster, until `lockkeeper fence` succeeds',
     registers: [registry]
   })
 }
@@ -80,11 +80,12 @@ export const fenceRoutes: FastifyPluginAsyncTypebox<FenceRoutesOptions> = async 
     schema: {
       summary: 'Stop this server\'s member even if it is serving, given a signed order with a current nonce',
       body: FenceOrder,
-      response: { '204': NoContent, '4xx': ErrorResponse }
+      response: { '200': FenceReceipt, '204': NoContent, '4xx': ErrorResponse }
     }
   }, async (request, reply) => {
-    throwUnlessFenced(await fencer.receiveOrder(request.body))
-    return reply.status(204).send()
+    const { outcome, receipt } = await fencer.receiveOrder(request.body)
+    throwUnlessFenced(outcome)
+    return receipt ?? reply.status(204).send()
   })
 }
 

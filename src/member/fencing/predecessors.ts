@@ -20,7 +20,7 @@ const SLOW_INTERVAL_MS = 60_000
 const RECENT_MS = 7 * 24 * 3_600_000
 
 /** What {@link Predecessors} needs from its host and the network. */
-export interface PredecessorDeps extends FenceClient {
+export interface PredecessorDeps extends Pick<FenceClient, 'fetchReport' | 'deliverNotice' | 'listQuorumIds'> {
   readonly clock: Clock
   readonly store: Store
   readonly logger: FastifyBaseLogger

@@ -127,8 +127,9 @@ export async function readFenceState (
     if (notice?.clusterId === clusterId && notice.supersededBy === rivalId && isSignedByCa(notice, caCert)) {
       return [{ clusterId: rivalId, notice, peerUrls: [notice.peerUrl], servers: [] }]
     }
-    const record = records.find(record => record.notice.signature === notice?.signature)
-    return record?.notice.clusterId === rivalId ? [{ ...record, clusterId: rivalId }] : []
+    // The refused notice need not be the current one, because a `fence` that fails replaces it too.
+    const record = records.find(record => record.notice.clusterId === rivalId)
+    return record === undefined ? [] : [{ ...record, clusterId: rivalId }]
   })
   return ok({ records, conflicts })
 }

@@ -61,8 +61,8 @@ export interface FenceFacts {
   readonly fence: Fence | undefined
   /** Authentic notices, against any cluster. */
   readonly notices: readonly FenceNotice[]
-  /** The successors that were just seen serving, or whose own successor was. */
-  readonly servingIds: readonly string[]
+  /** The other clusters that were just seen to have quorum. */
+  readonly quorumIds: readonly string[]
   /** The latest time at which the cluster is known to have served, from the member's disk or a verified peer. */
   readonly servedAtMs: number
   readonly service: Service
@@ -83,7 +83,7 @@ export type FenceDecision =
 
 /** Decides whether a member may run, given what it has heard. */
 export function decideFence (facts: FenceFacts): FenceDecision {
-  const { clusterId, fence, notices, servingIds, servedAtMs, service, isPeerServing, nowMs } = facts
+  const { clusterId, fence, notices, quorumIds, servedAtMs, service, isPeerServing, nowMs } = facts
   const isUnrefuted = (notice: FenceNotice): boolean => issueTimeMs(notice) > servedAtMs
   if (fence?.cause === 'command') return { kind: 'stop', fence }
   if (fence !== undefined && isUnrefuted(fence.notice)) return { kind: 'stop', fence }
@@ -96,6 +96,7 @@ export function decideFence (facts: FenceFacts): FenceDecision {
   if (isPeerServing) return { kind: 'undecided' }
   // No service record can refute a notice from the future. One of the two clocks is wrong.
   const due = unrefuted.filter(notice => issueTimeMs(notice) <= nowMs)
+  const servingIds = listServingSuccessors(clusterId, notices, quorumIds)
   const binding = findLatest(due.filter(({ supersededBy }) => servingIds.includes(supersededBy)))
   if (binding !== undefined) return { kind: 'stop', fence: { notice: binding, cause: 'notice' } }
   const notice = findLatest(due)
@@ -128,6 +129,18 @@ export function listServingSuccessors (
   const listSuccessors = (id: string): string[] => followNotices(id, notices, clusterId).map(each => each.supersededBy)
   const isServing = (id: string): boolean => [id, ...listSuccessors(id)].some(other => quorumIds.includes(other))
   return [...new Set(listSuccessors(clusterId))].filter(isServing)
+}
+
+/**
+ * Selects, from the notices that lead away from a cluster, the last one for each successor that an undo must stop.
+ * A successor that a later restore has replaced is omitted, unless it still has quorum.
+ */
+export function listCurrentSuccessors (notices: readonly FenceNotice[], quorumIds: readonly string[]): FenceNotice[] {
+  const ids = new Set(notices.map(({ supersededBy }) => supersededBy))
+  const latest = [...ids].flatMap(id => findLatest(notices.filter(({ supersededBy }) => supersededBy === id)) ?? [])
+  const isReplaced = (notice: FenceNotice): boolean =>
+    notices.some(other => other.clusterId === notice.supersededBy && issueTimeMs(other) > issueTimeMs(notice))
+  return latest.filter(notice => quorumIds.includes(notice.supersededBy) || !isReplaced(notice))
 }
 
 /** Reports whether a time can only have come from a wrong clock. Both are in milliseconds since the epoch. */

@@ -1,49 +1,98 @@
-/** Lets an operator choose a fenced cluster again. */
+/** Lets an operator choose a fenced cluster again. That is a fence in the other direction. */
 import type { FenceNotice } from '../../api/schemas.ts'
 import { RefusedError } from '../../lib/errors.ts'
 import { urlHost } from '../../lib/net.ts'
-import type { Platform } from '../platform.ts'
-import type { Remedies } from '../remedies.ts'
-import { readKnownServers } from '../state/cluster-cache.ts'
+import { readFileIfExists } from '../../pki/files.ts'
+import type { Platform, UnfenceRequest } from '../platform.ts'
+import { memberCaFiles } from '../state/certificates.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
-import { fetchFenceReport } from './client.ts'
-import { listApiUrls, pollPeers } from './fence.ts'
-import { liftFence, readFence, readServedAtMs, recordService } from './files.ts'
-import { isInFuture, issueTimeMs, timeAfter } from './rules.ts'
+import { httpFenceClient } from './client.ts'
+import { canRegainQuorum } from './evidence.ts'
+import { listPeerApiUrls, pollPeers, readKnownPeers } from './fence.ts'
+import { liftFence, readFence, readServedAtMs, recordService, saveRecords } from './files.ts'
+import { prepareOrder } from './orders.ts'
+import { signRecord } from './records.ts'
+import type { ClusterAddresses, FenceRecord } from './records.ts'
+import { isInFuture, issueTimeMs, listCurrentSuccessors, timeAfter } from './rules.ts'
+import { requireStopped, stopCluster, toPeerUrls } from './stop.ts'
 
-/**
- * Lifts the fence on this host. That counts as serving, so no earlier notice stops the member again. Idempotent.
- * @returns false if the member was not fenced, and no notice would have stopped it
- * @throws RefusedError if a cluster that superseded it is serving, unless `isForced`
- */
-export async function unfenceHost (
-  { dataDir, remedies }: Pick<Platform, 'dataDir' | 'remedies'>, member: AdmittedMember, isForced: boolean
-): Promise<boolean> {
-  const fence = await readFence(dataDir, member)
-  // The peers may hold other notices than this member, if several restores have superseded their cluster.
-  const evidence = await pollPeers(dataDir, member)
-  const servedAtMs = Math.max(evidence.servedAtMs, await readServedAtMs(dataDir, member))
-  const notices = evidence.notices.filter(notice => notice.clusterId === member.clusterId && issueTimeMs(notice) > servedAtMs)
-  if (fence !== undefined) notices.push(fence.notice)
-  if (notices.length === 0) return false
-  if (!isForced) await checkSuccessorsDown(notices, await readKnownServers(dataDir, member), remedies)
-  const nowMs = Date.now()
-  const pastNotices = notices.filter(notice => !isInFuture(issueTimeMs(notice), nowMs))
-  await recordService(dataDir, member, timeAfter(pastNotices, nowMs))
-  await liftFence(dataDir)
-  return true
+/** A fenced member, and the operator's command. */
+interface Undo extends UnfenceRequest, Pick<Platform, 'dataDir' | 'remedies'> {
+  readonly member: AdmittedMember
+  readonly peers: ClusterAddresses
 }
 
-/** An unverified report is enough here, because a refusal changes nothing. */
-async function checkSuccessorsDown (
-  notices: readonly FenceNotice[], servers: readonly string[], remedies: Remedies
-): Promise<void> {
-  const urls = listApiUrls({ peerUrls: notices.map(({ peerUrl }) => peerUrl), servers })
-  const servingIds = (await Promise.all(urls.map(fetchFenceReport))).map(({ servingClusterId }) => servingClusterId)
-  const notice = notices.find(({ supersededBy }) => servingIds.includes(supersededBy))
-  if (notice === undefined) return
-  throw new RefusedError(`refusing to unfence: cluster ${notice.supersededBy} is serving, and has the writes since ` +
-    `${notice.issuedAt}. To avoid a split brain, first stop its nodes, such as those on ` +
-    `${urlHost(notice.peerUrl)}: ${remedies.stopNodes}. To run both, use --force`,
-  { code: 'ClusterHasQuorum' })
+/**
+ * Fences the clusters that have replaced the member's own, and then lifts the fence on this host. Idempotent.
+ * @param nextStep a sentence on how the member starts again
+ * @returns sentences on the outcome, or undefined if the member is not fenced and no notice would stop it
+ * @throws RefusedError if that could leave no cluster, unless the request is forced
+ * @throws LockkeeperError if one of those clusters was not seen to stop. The member stays fenced.
+ */
+export async function unfenceHost (
+  { dataDir, remedies }: Pick<Platform, 'dataDir' | 'remedies'>, member: AdmittedMember, request: UnfenceRequest,
+  nextStep: string
+): Promise<string | undefined> {
+  const { clusterId } = member
+  const undo = { ...request, dataDir, remedies, member, peers: await readKnownPeers(dataDir, member) }
+  const fence = await readFence(dataDir, member)
+  // The peers may hold other notices than this member, if several restores have superseded their cluster.
+  const extraServers = listPeerApiUrls(toPeerUrls(request.hosts), undo.peers.servers)
+  const { notices, quorumIds, ...evidence } =
+    await pollPeers(dataDir, member, { notices: fence && [fence.notice], extraServers })
+  const servedAtMs = Math.max(evidence.servedAtMs, await readServedAtMs(dataDir, member))
+  const isSuperseded = notices.some(notice => notice.clusterId === clusterId && issueTimeMs(notice) > servedAtMs)
+  if (fence === undefined && !isSuperseded) return undefined
+
+  if (quorumIds.length > 0) await requireConsent(undo, quorumIds)
+  const nowMs = Date.now()
+  const atMs = timeAfter(notices.filter(notice => !isInFuture(issueTimeMs(notice), nowMs)), nowMs)
+  const stopped = []
+  for (const notice of listCurrentSuccessors(notices, quorumIds)) stopped.push(await stopSuccessor(undo, notice, atMs))
+  // Only now, because either record lets the peers that a notice has fenced start again.
+  await saveRecords(dataDir, member, stopped.flatMap(({ record }) => record ?? []))
+  await recordService(dataDir, member, atMs)
+  await liftFence(dataDir)
+  return [...stopped.map(({ outcome }) => outcome), `${member.node} is no longer fenced. ${nextStep}.`].join(' ')
+}
+
+/** Asks before a cluster that is serving is stopped, and refuses if that could leave none. */
+async function requireConsent (undo: Undo, quorumIds: readonly string[]): Promise<void> {
+  const { member, peers, isForced, confirm } = undo
+  const successors = quorumIds.join(' and ')
+  const members = [member.peerUrl, ...peers.peerUrls]
+  const presentUrls = [member.peerUrl, ...await findPresentPeers(undo)]
+  if (!isForced && !canRegainQuorum(members, presentUrls)) {
+    const missingHosts = members.filter(url => !presentUrls.includes(url)).map(urlHost)
+    throw new RefusedError(`refusing to unfence: that would stop cluster ${successors}, which is serving, but ` +
+      `cluster ${member.clusterId} needs members that were not found on ${missingHosts.join(', ')}. If they have ` +
+      'their data, boot their hosts. If they run no server while they are fenced, use --force',
+    { code: 'ClusterHasQuorum' })
+  }
+  await confirm(`Stop cluster ${successors}, which is serving? Its data is kept, but not merged.`)
+}
+
+/** Lists the peers whose host says that it still has a member of this cluster. */
+async function findPresentPeers ({ member, peers: { peerUrls, servers } }: Undo): Promise<string[]> {
+  const arePresent = await Promise.all(peerUrls.map(async url => {
+    const reports = await Promise.all(listPeerApiUrls([url], servers).map(httpFenceClient.fetchReport))
+    return reports.some(({ clusterId }) => clusterId === member.clusterId)
+  }))
+  return peerUrls.filter((_, index) => arePresent[index])
+}
+
+/** @returns no record on a host without the CA keys, which can only check that the successor is down */
+async function stopSuccessor (
+  undo: Undo, { supersededBy: clusterId, peerUrl }: FenceNotice, atMs: number
+): Promise<{ readonly outcome: string, readonly record: FenceRecord | undefined }> {
+  const { dataDir, remedies, member, peers, hosts, isAssumedLost, otherCaKey } = undo
+  // The successor has probably reused the hosts of this cluster.
+  const addresses = { peerUrls: [peerUrl, ...toPeerUrls(hosts), ...peers.peerUrls], servers: peers.servers }
+  const ownKey = await readFileIfExists(memberCaFiles(dataDir).key)
+  const caKey = otherCaKey ?? ownKey
+  const order = caKey === undefined ? undefined : prepareOrder({ clusterId, caKey }, { ...member, caKey: ownKey }, atMs)
+  const result = await stopCluster({ clusterId, ...addresses, member, isAssumedLost, prepareOrder: async () => order })
+  const outcome = requireStopped(result, remedies)
+  if (order === undefined || ownKey === undefined) return { outcome, record: undefined }
+  return { outcome, record: signRecord(order.notice, result, ownKey) }
 }

@@ -1,32 +1,48 @@
 /** A member in a pod of the Helm chart. The pod's main process retries by itself, so many remedies are to wait. */
+import { PEER_PORT } from '../etcd/urls.ts'
+import { toPeerUrls } from '../fencing/stop.ts'
 import type { Platform } from '../platform.ts'
 import { readChildStart } from '../process/platform.ts'
 import type { Remedies } from '../remedies.ts'
 import { memberCaFiles, readCaKey } from '../state/certificates.ts'
 import { chooseCluster } from './notices.ts'
 import { ReleaseObjects } from './objects.ts'
-import { formatKubectl, formatReplacePod, listServiceNames } from './pod.ts'
+import { formatKubectl, formatReplacePod, listPodNames, listServiceNames, podUrl } from './pod.ts'
 import type { Pod } from './pod.ts'
-import { unfencePods } from './unfence.ts'
+import { stopSuccessors, unfencePods } from './unfence.ts'
 
 /** Returns the platform of a pod's member. */
 export function podPlatform (dataDir: string, pod: Pod): Platform {
+  const remedies = createRemedies(pod)
   return {
     dataDir,
-    remedies: createRemedies(pod),
+    remedies,
     hasStableIdentity: true,
     serviceNames: listServiceNames(pod),
     hasDeclaredFlags: true,
     readLastStart: async () => readChildStart(dataDir),
     async recordChoice (clusterId, issue) {
-      return chooseCluster(new ReleaseObjects(pod), clusterId, async (_claim, atMs) => [issue(atMs)])
+      const objects = new ReleaseObjects(pod)
+      const podUrls = await listPodUrls(pod, objects)
+      return { atMs: await chooseCluster(objects, clusterId, async (_claim, atMs) => [issue(atMs)]), podUrls }
     },
-    async unfence (member, isForced) {
+    async unfence (member, request) {
+      const objects = new ReleaseObjects(pod)
       const caKey = await readCaKey(memberCaFiles(dataDir).key)
-      const wasFenced = await unfencePods(new ReleaseObjects(pod), { dataDir, member, caKey, isForced })
-      return { wasFenced, nextStep: `Every pod of cluster ${member.clusterId} starts again by itself` }
+      const podUrls = await listPodUrls(pod, objects)
+      const orders = await unfencePods(objects, { ...request, dataDir, member, caKey })
+      if (orders.length === 0) return undefined
+      const { hosts, isAssumedLost } = request
+      const search = { member, podUrls, peerUrls: toPeerUrls(hosts), servers: [], isAssumedLost }
+      const outcomes = await stopSuccessors(orders, search, remedies)
+      return `${outcomes.join(' ')} Every pod of cluster ${member.clusterId} starts again by itself.`
     }
   }
+}
+
+async function listPodUrls (pod: Pod, objects: ReleaseObjects): Promise<string[]> {
+  const { replicas } = await objects.countPods()
+  return listPodNames(pod, replicas).map(name => podUrl(pod, PEER_PORT, name))
 }
 
 function createRemedies (pod: Pod): Remedies {

@@ -30,9 +30,8 @@ export function processPlatform (
     hasDeclaredFlags: false,
     readLastStart: async () => readChildStart(dataDir),
     recordChoice: async () => undefined,
-    async unfence (member, isForced) {
-      const wasFenced = await unfenceHost({ dataDir, remedies }, member, isForced)
-      return { wasFenced, nextStep: `To start it, ${remedies.start}` }
+    async unfence (member, request) {
+      return unfenceHost({ dataDir, remedies }, member, request, `To start it, ${remedies.start}`)
     }
   }
 }

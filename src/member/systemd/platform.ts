@@ -7,6 +7,7 @@ import { hasFallenBack } from './fallback.ts'
 import type { ServiceFailure } from './systemctl.ts'
 import { SERVICES } from './units.ts'
 
+const NEXT_START = 'etcd.service retries every few seconds, unless you stopped it'
 const REPLACE = 'run `lockkeeper install member --rejoin --token-file -` (the old data is renamed, not deleted)'
 
 /** The installer keeps the options that a command does not repeat. */
@@ -52,9 +53,6 @@ export function systemdPlatform (dataDir: string, lastFailure?: ServiceFailure):
       return { exitError: hasExited ? lastFailure.message : undefined, isConfigIgnored: await hasFallenBack() }
     },
     recordChoice: async () => undefined,
-    async unfence (member, isForced) {
-      const wasFenced = await unfenceHost({ dataDir, remedies }, member, isForced)
-      return { wasFenced, nextStep: 'etcd.service retries every few seconds, unless you stopped it' }
-    }
+    unfence: async (member, request) => unfenceHost({ dataDir, remedies }, member, request, NEXT_START)
   }
 }

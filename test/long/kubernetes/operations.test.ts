@@ -301,7 +301,7 @@ t.test('a cluster that a forced restore has fenced', async t => {
       await release.kubectl('wait pod/etcd-1 pod/etcd-2 --for=condition=Ready=false --timeout=1m')
       await t.rejects(release.lockkeeper('etcd-1', 'member unfence'), /refusing to unfence/)
 
-      await release.lockkeeper('etcd-1', 'member unfence --force')
+      await release.lockkeeper('etcd-1', 'member unfence --force --yes')
       await waitUntilFenced(release, 'etcd-0')
       t.equal(await readValue('etcd-2'), 'latest')
     })

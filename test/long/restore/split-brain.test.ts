@@ -124,16 +124,18 @@ t.test('a restore that could not reach a serving cluster', async t => {
 
   await t.test('loses to the later of two `fence` commands that reached no host', async t => {
     await changePartition('add')
-    await spare.mustRun('lockkeeper member unfence')
+    t.match(await spare.run('lockkeeper member unfence'), { code: 1, output: 'none of its members responded' })
+    await spare.mustRun('lockkeeper member unfence --assume-lost')
     await waitForVoters(spare, 1)
-    t.match(await spare.mustRun(`lockkeeper fence --yes ${productionId}`), new RegExp(`not confirm.*${third.address}`))
+    t.match(await spare.run(`lockkeeper fence --yes ${productionId}`), { code: 1, output: third.address })
     const earlier = await until('the copy publishes its new notice', async () => {
       const published = await fetchNotice(spare, productionId)
       return issueTimeMs(published) > issueTimeMs(notice) && published
     })
     await spare.cutPower()
     await changePartition('delete')
-    t.match(await second.mustRun(`lockkeeper fence --yes ${copyId}`), new RegExp(`not confirm.*${spare.address}`))
+    t.match(await second.run(`lockkeeper fence --yes ${copyId}`), { code: 1, output: spare.address })
+    t.match(await second.mustRun(`lockkeeper fence --yes --assume-lost ${copyId}`), /^Assuming/)
     await cutSitePower(machines)
     await waitUntilFenced(spare)
     for (const machine of production) {
@@ -148,10 +150,10 @@ t.test('a restore that could not reach a serving cluster', async t => {
     await Promise.all(production.map(waitUntilFenced))
     forcedNotice = await fetchNotice(third, productionId)
     t.match(await first.run('lockkeeper status'), { output: 'lockkeeper member unfence' })
-    t.match(await first.run('lockkeeper member unfence'), { code: 3, output: 'is serving' })
-    await spare.mustRun('systemctl disable --now etcd lockkeeper')
+    t.match(await first.run('lockkeeper member unfence'), { code: 2, output: 'which is serving' })
     // The third member keeps handing the notice back.
-    await until('the copy is down', async () => first.mustRun('lockkeeper member unfence'))
+    t.match(await first.mustRun('lockkeeper member unfence --yes'), /^Fenced cluster/)
+    await waitUntilFenced(spare)
     await second.mustRun('lockkeeper member unfence')
     t.equal(await until('production is back', async () => readKey(first)), 'acknowledged')
     await third.mustRun('lockkeeper member unfence')
@@ -165,7 +167,7 @@ t.test('a restore that could not reach a serving cluster', async t => {
     const fetchNonce = async (): Promise<string> => until('the server responds', async () =>
       (await fetchReport(third)).nonce)
     const order = signOrder(forcedNotice, await fetchNonce(), caKey)
-    t.equal(await post(third, ORDERS_PATH, order), '204')
+    t.match(await post(third, ORDERS_PATH, order), /200$/)
     await waitUntilFenced(third)
     await third.mustRun('lockkeeper member unfence')
 
@@ -211,7 +213,9 @@ t.test('old members without a server that revive their cluster are reported', as
   await waitForMetric(spare, 1)
   t.match(await spare.run(`lockkeeper fence --yes ${oldId}`), { code: 1, output: 'systemctl disable --now etcd' })
   for (const machine of [second, third]) await machine.mustRun('systemctl disable --now etcd')
-  await spare.mustRun(`lockkeeper fence --yes ${oldId}`)
+  t.match(await spare.run(`lockkeeper fence --yes ${oldId}`), { code: 1, output: '--assume-lost' })
+  await waitForMetric(spare, 1)
+  await spare.mustRun(`lockkeeper fence --yes --assume-lost ${oldId}`)
   await waitForMetric(spare, 0)
 })
 

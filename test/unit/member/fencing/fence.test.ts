@@ -1,4 +1,4 @@
-/** How a start, a sync and `member unfence` apply the rules. */
+/** How a start and a sync apply the rules. */
 import t from 'tap'
 import type { Test } from 'tap'
 import type { FenceReport } from '../../../../src/api/schemas.ts'
@@ -8,11 +8,10 @@ import { httpFenceClient } from '../../../../src/member/fencing/client.ts'
 import { enforceFence, NO_EVIDENCE, observeStopped, pollPeers } from '../../../../src/member/fencing/fence.ts'
 import { fenceMember, readFence, readServedAtMs, readServiceTimesMs } from '../../../../src/member/fencing/files.ts'
 import { NEVER } from '../../../../src/member/fencing/rules.ts'
-import { unfenceHost } from '../../../../src/member/fencing/unfence.ts'
 import { syncWithPeers } from '../../../../src/member/join/phases/resume.ts'
 import { serveReport } from '../../../support/fence-server.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
-import { createMember, joinPlatform, member, notice, NOTICE_MS, served, signed } from '../fixtures.ts'
+import { createMember, joinPlatform, member, notice, NOTICE_MS, served } from '../fixtures.ts'
 
 const active = { ...member, etcd: { endpoint: member.clientUrl, ca: undefined, cert: undefined, key: undefined } }
 const fence = { notice, cause: 'notice' } as const
@@ -95,22 +94,6 @@ t.test('a serving member records that, instead of obeying', async t => {
 
 t.test('a notice does not stop the member that has since taken over the directory', async t => {
   const dataDir = await createMember(scratchDirectory(t), { memberId: '2' })
-  t.same(await enforceFence(dataDir, member, { ...NO_EVIDENCE, notices: [notice], servingIds: ['b'] }, observeStopped()),
+  t.same(await enforceFence(dataDir, member, { ...NO_EVIDENCE, notices: [notice], quorumIds: ['b'] }, observeStopped()),
     { kind: 'undecided' })
-})
-
-t.test('after an unfence, no earlier notice stops the member, and no time from the future is kept', async t => {
-  const dataDir = await createBeside(t, { notices: [notice] })
-  await fenceMember(dataDir, member, { notice: signed('a', 'c', 4e12), cause: 'command' })
-  t.ok(await unfenceHost(joinPlatform(dataDir), member, true))
-  t.ok(await readServedAtMs(dataDir, member) <= Date.now())
-  t.same(await pollAndEnforceFence(dataDir, active), { kind: 'run' })
-  t.notOk(await unfenceHost(joinPlatform(dataDir), member, true), 'a repeat does nothing')
-})
-
-t.test('an unfence is refused while the successor is serving', async t => {
-  const dataDir = await createBeside(t, { notices: [], servingClusterId: 'b' })
-  await fenceMember(dataDir, member, { ...fence, notice: { ...notice, peerUrl: 'https://127.0.0.1:2380' } })
-  await t.rejects(unfenceHost(joinPlatform(dataDir), member, false), { code: 'ClusterHasQuorum' })
-  t.ok(await readFence(dataDir, member))
 })

@@ -206,13 +206,24 @@ t.test('over HTTP, a serving member refuses a notice and obeys an order', async 
   await app.register(fenceRoutes, { fencer: server.fencer })
   const url = await app.listen({ host: '127.0.0.1', port: 0 })
   t.equal(await deliverFenceNotice(url, notice), 'refused')
-  t.equal(await deliverFenceOrder(url, notice, ca.key), 'fenced')
+  t.has(await deliverFenceOrder(url, notice, ca.key), { outcome: 'fenced', receipt: { peerUrl: member.peerUrl } })
   t.equal(await server.readCause(), 'command')
+})
+
+t.test('a receipt confirms only the order that it was signed for', async t => {
+  const { fencer } = await Server.start(t)
+  const replayed = await fencer.receiveOrder(signOrder(notice, (await fencer.report()).nonce!, ca.key))
+  const { app } = await createTestApp(t)
+  const stranger = { report: async () => fencer.report(), receiveOrder: async () => replayed }
+  await app.register(fenceRoutes, { fencer: { ...stranger, receiveNotice: async () => 'fenced' as const } })
+  const url = await app.listen({ host: '127.0.0.1', port: 0 })
+  t.strictSame(await deliverFenceOrder(url, notice, ca.key), { outcome: 'undecided' })
 })
 
 t.test('a forged or misdirected order does nothing', async t => {
   const server = await Server.start(t)
-  const receive = async (order: FenceOrder): Promise<NoticeOutcome> => server.fencer.receiveOrder(order)
+  const receive = async (order: FenceOrder): Promise<NoticeOutcome> =>
+    (await server.fencer.receiveOrder(order)).outcome
   const { nonce } = await server.createOrder()
   t.equal(await receive(await server.createOrder(notice, otherCa)), 'bad-signature')
   t.equal(await receive({ ...signOrder(notice, 'old', ca.key), nonce }), 'bad-signature')
@@ -224,9 +235,9 @@ t.test('a forged or misdirected order does nothing', async t => {
 t.test('an order cannot be replayed after an unfence', async t => {
   const server = await Server.start(t)
   const order = await server.createOrder()
-  t.equal(await server.fencer.receiveOrder(order), 'fenced')
+  t.has(await server.fencer.receiveOrder(order), { outcome: 'fenced' })
   await liftFence(server.dataDir)
-  t.equal(await server.fencer.receiveOrder(order), 'undecided')
+  t.has(await server.fencer.receiveOrder(order), { outcome: 'undecided' })
   t.equal(await server.readCause(), undefined)
 })
 

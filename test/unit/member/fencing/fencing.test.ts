@@ -72,6 +72,12 @@ t.test('only records that the cluster\'s CA signed are delivered', async t => {
   t.match(await read({ 'fences/a': record, 'conflicts/a': notice }), { conflicts: [{ clusterId: 'a', ...addresses }] })
 })
 
+t.test('an alert outlasts a `fence` that has replaced the notice, but has failed', async t => {
+  const record = signRecord(later, { peerUrls: [], servers: [] }, ca.key)
+  const store = createStore({ 'fences/a': record, 'conflicts/a': notice })
+  t.match(await readFenceState(store, 'b', ca.cert), { value: { conflicts: [{ clusterId: 'a' }] } })
+})
+
 t.test('a record that a client has deleted or replaced with an older one is restored', async t => {
   const restored = { ...member, clusterId: 'b' }
   const dataDir = await createMember(scratchDirectory(t), restored)

@@ -39,7 +39,7 @@ const stop = (fence: Fence): FenceDecision => ({ kind: 'stop', fence })
 function testFence (title: string, cases: Record<string, [Partial<FenceFacts>, FenceDecision]>): void {
   const starting: FenceFacts = {
     clusterId: 'a', fence: undefined, notices: [notice], servedAtMs: NEVER, service: 'not-serving',
-    servingIds: ['b', 'c', 'd'], isPeerServing: false, nowMs: 1_000
+    quorumIds: ['b', 'c', 'd'], isPeerServing: false, nowMs: 1_000
   }
   t.test(title, async t => {
     for (const [name, [facts, expected]] of Object.entries(cases)) {
@@ -63,10 +63,10 @@ testFence('a notice stops a member unless its cluster has served since', {
 })
 
 testFence('a notice stops a member only while the successor is serving', {
-  'no successor is': [{ servingIds: [] }, { kind: 'report', notice }],
-  'only another cluster is': [{ servingIds: ['c'] }, { kind: 'report', notice }],
-  'only the earlier of two is': [{ notices: [notice, later], servingIds: ['b'] }, stop(byNotice)],
-  'it no longer is, but the member has stopped': [{ fence: byNotice, servingIds: [] }, stop(byNotice)]
+  'no successor is': [{ quorumIds: [] }, { kind: 'report', notice }],
+  'only another cluster is': [{ quorumIds: ['c'] }, { kind: 'report', notice }],
+  'only the earlier of two is': [{ notices: [notice, later], quorumIds: ['b'] }, stop(byNotice)],
+  'it no longer is, but the member has stopped': [{ fence: byNotice, quorumIds: [] }, stop(byNotice)]
 })
 
 t.test('a successor counts as serving if the cluster that replaced it is', async t => {

@@ -421,10 +421,12 @@ t.test('a member without quorum writes no Secret', async t => {
   t.same([await reconcile(pod, false), api.secret], [false, {}])
 })
 
+const UNFENCE = { member, caKey: ca.key, otherCaKey: undefined, isForced: false, confirm: async () => {} }
+
 t.test('an unfence withdraws the notice, even if the older claim is put back', async t => {
   const { api, pod } = await createPod(t, closed('b', notice))
   await step(pod)
-  t.ok(await unfencePods(pod.objects, { dataDir: pod.dataDir, member, caKey: ca.key, isForced: false }))
+  t.has(await unfencePods(pod.objects, { ...UNFENCE, dataDir: pod.dataDir }), [{ notice: { clusterId: 'b' } }])
   t.has(api.claim, { clusterId: 'a', notices: [notice, { clusterId: 'b', supersededBy: 'a' }] })
   api.claim = closed('b', notice)
   t.same(await step(pod), ['start'])
@@ -432,11 +434,11 @@ t.test('an unfence withdraws the notice, even if the older claim is put back', a
 
 t.test('an unfence stops a cluster that has a ready pod only if forced', async t => {
   const { api, pod: { objects, dataDir } } = await createPod(t, closed('b', notice))
-  const request = { dataDir, member, caKey: ca.key }
+  const request = { ...UNFENCE, dataDir }
   api.readyReplicas = 1
   await t.rejects(unfencePods(objects, { ...request, isForced: false }), { code: 'ClusterHasQuorum' })
   t.same(api.claim, closed('b', notice))
-  t.ok(await unfencePods(objects, { ...request, isForced: true }))
+  t.has(await unfencePods(objects, { ...request, isForced: true }), [{ notice: { clusterId: 'b' } }])
 })
 
 t.test('of two concurrent restores, one takes the claim, and later ones keep its notices', async t => {

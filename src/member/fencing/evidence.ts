@@ -1,0 +1,74 @@
+/** Decides whether a cluster is known to have lost its quorum. These functions perform no I/O. */
+
+/**
+ * Reports whether some members of a list could have quorum. Half of the list is enough, because it may include a
+ * learner, or lack the member that joined last.
+ */
+export function couldHaveQuorum (some: readonly string[], members: readonly string[]): boolean {
+  return 2 * some.length >= members.length
+}
+
+/** What a command has seen of a cluster that it has ordered to stop. Members are identified by their peer URLs. */
+export interface StopFacts {
+  /**
+   * The membership according to each member that gave a verified response. A stored list will not do, because the
+   * cluster may have grown since. If a majority of an outdated list has stopped, one of them reports a later list.
+   */
+  readonly memberLists: ReadonlyArray<readonly string[]>
+  /** In a release, all pods. Without a member list, any one of them could be the whole cluster. */
+  readonly podUrls?: readonly string[] | undefined
+  /** The members whose servers have signed that they are fenced. */
+  readonly stoppedUrls: readonly string[]
+  /** Where a verified member of another cluster runs now. */
+  readonly reassignedUrls: readonly string[]
+  /** The members that are still running. */
+  readonly runningUrls: readonly string[]
+  /** The servers that say that the cluster has quorum. That is unverified, so it is enough only to refuse. */
+  readonly servingUrls: readonly string[]
+}
+
+export type StopVerdict =
+  /** The cluster has no quorum, even with the members at `urls`, which were not seen to stop. */
+  | { readonly kind: 'stopped', readonly urls: readonly string[] }
+  /** The operator has declared the members at `urls` lost, or the whole cluster if no member is known. */
+  | { readonly kind: 'declared-lost', readonly urls: readonly string[] }
+  /** The members at `urls` are running, and could have quorum. */
+  | { readonly kind: 'running', readonly urls: readonly string[] }
+  /** The cluster could have quorum with the members at `urls`, which did not respond. */
+  | { readonly kind: 'silent', readonly urls: readonly string[] }
+  /** No member responded, so the membership is unknown. */
+  | { readonly kind: 'unreached' }
+
+/**
+ * Decides whether a cluster has stopped.
+ * @param isAssumedLost true if the operator has declared the silent members lost. That never covers a running one.
+ */
+export function judgeStop (facts: StopFacts, isAssumedLost: boolean): StopVerdict {
+  const { podUrls = [], stoppedUrls, reassignedUrls, runningUrls, servingUrls } = facts
+  const memberLists = facts.memberLists.length > 0 ? facts.memberLists : podUrls.map(url => [url])
+  const isRunning = (url: string): boolean => runningUrls.includes(url)
+  const isGone = (url: string): boolean => stoppedUrls.includes(url) || reassignedUrls.includes(url)
+  const mayRun = (url: string): boolean => isRunning(url) || !isGone(url)
+  const couldServe = (isCounted: (url: string) => boolean): boolean =>
+    memberLists.some(members => couldHaveQuorum(members.filter(isCounted), members))
+
+  const isServing = couldServe(isRunning) || servingUrls.length > 0
+  if (isServing) return { kind: 'running', urls: [...runningUrls, ...servingUrls] }
+  if (memberLists.length === 0) return isAssumedLost ? { kind: 'declared-lost', urls: [] } : { kind: 'unreached' }
+  const urls = [...new Set(memberLists.flat())].filter(mayRun)
+  if (!couldServe(mayRun)) return { kind: 'stopped', urls }
+  return isAssumedLost ? { kind: 'declared-lost', urls } : { kind: 'silent', urls: urls.filter(url => !isRunning(url)) }
+}
+
+/** Reports whether a command may treat the cluster as stopped. */
+export function hasStopped ({ kind }: StopVerdict): boolean {
+  return kind === 'stopped' || kind === 'declared-lost'
+}
+
+/**
+ * Reports whether a fenced cluster can have quorum again. If not, stopping its successor would leave no cluster.
+ * @param presentUrls the members whose hosts still have their data
+ */
+export function canRegainQuorum (members: readonly string[], presentUrls: readonly string[]): boolean {
+  return 2 * presentUrls.length > members.length
+}

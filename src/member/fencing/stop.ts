@@ -1,0 +1,163 @@
+/** Stops another cluster for `fence` and `member unfence`, and verifies that it has stopped. */
+import { listOrigins } from '../../etcd/probe/clusters.ts'
+import { LockkeeperError, UsageError } from '../../lib/errors.ts'
+import { formatUrl, urlHost } from '../../lib/net.ts'
+import { retryUntilOk } from '../../lib/poll.ts'
+import { PEER_PORT } from '../etcd/urls.ts'
+import type { Remedies } from '../remedies.ts'
+import type { AdmittedMember } from '../state/member-file.ts'
+import { httpFenceClient } from './client.ts'
+import { hasStopped, judgeStop } from './evidence.ts'
+import type { StopFacts, StopVerdict } from './evidence.ts'
+import { listApiUrls } from './fence.ts'
+import type { PreparedOrder } from './orders.ts'
+import type { ClusterAddresses } from './records.ts'
+
+/** Members whose server this host cannot reach get the notice from their peers within a few seconds. */
+const HOST_TIMEOUT_MS = 15_000
+/** A pod that has obeyed the claim shows that only by running a member of another cluster. */
+const POD_TIMEOUT_MS = 60_000
+const POLL_INTERVAL_MS = 1_000
+const CAVEAT = 'Keep etcd stopped there, because a notice may not stop it in time.'
+
+export interface StopRequest extends ClusterAddresses {
+  /** The cluster to stop. The addresses are only where the search for its members begins. */
+  readonly clusterId: string
+  /** The local member, whose certificate verifies the others. */
+  readonly member: AdmittedMember
+  /** In a pod, the peer URLs of all pods. The cluster has no members elsewhere. */
+  readonly podUrls?: readonly string[] | undefined
+  readonly isAssumedLost: boolean
+  /** Called before each attempt, which it may prevent by throwing. Returns undefined on a host without the CA key. */
+  readonly prepareOrder: () => Promise<PreparedOrder | undefined>
+}
+
+/** Includes the addresses that the members have revealed. */
+export interface StopResult extends ClusterAddresses {
+  readonly clusterId: string
+  readonly verdict: StopVerdict
+}
+
+/**
+ * Orders the members of a cluster to stop, and follows their member lists to the others. Idempotent.
+ * @throws UsageError if its servers reject the key
+ */
+export async function stopCluster (request: StopRequest): Promise<StopResult> {
+  const search = new Search(request)
+  const timeoutMs = request.podUrls === undefined ? HOST_TIMEOUT_MS : POD_TIMEOUT_MS
+  const { verdict } = await retryUntilOk(async () => {
+    const verdict = judgeStop(await search.orderAll(), request.isAssumedLost)
+    return { ok: hasStopped(verdict), verdict }
+  }, { intervalMs: POLL_INTERVAL_MS, timeoutMs })
+  return { clusterId: request.clusterId, peerUrls: search.peerUrls, servers: request.servers, verdict }
+}
+
+/** Accumulates what the members have said, because one that has stopped may not respond again. */
+class Search {
+  readonly #request: StopRequest
+  readonly #memberLists: Array<readonly string[]> = []
+  readonly #stoppedUrls = new Set<string>()
+
+  constructor (request: StopRequest) {
+    this.#request = request
+  }
+
+  /** The addresses that are known so far. Their number is bounded, so the search ends. */
+  get peerUrls (): string[] {
+    const { peerUrls, podUrls = [] } = this.#request
+    return listOrigins([...peerUrls, ...podUrls, ...this.#memberLists.flat()])
+  }
+
+  /** Sends the orders and checks their effect, until no response reveals another member. */
+  async orderAll (): Promise<StopFacts> {
+    for (;;) {
+      const { peerUrls } = this
+      const servers = listApiUrls({ peerUrls, servers: this.#request.servers })
+      await this.#sendOrders(servers)
+      const facts = await this.#observe(peerUrls, servers)
+      if (this.peerUrls.length === peerUrls.length) return facts
+    }
+  }
+
+  async #sendOrders (servers: readonly string[]): Promise<void> {
+    const order = await this.#request.prepareOrder()
+    if (order === undefined) return
+    const { notice, caKey } = order
+    const results = await Promise.all(servers.map(async url => httpFenceClient.deliverOrder(url, notice, caKey)))
+    for (const { peerUrl, members } of results.flatMap(({ receipt }) => receipt ?? [])) {
+      this.#stoppedUrls.add(peerUrl)
+      this.#addList(members)
+    }
+    const isRejected = results.some(({ outcome }) => outcome === 'bad-signature')
+    if (isRejected && this.#stoppedUrls.size === 0) throw otherCaError(this.#request.clusterId)
+  }
+
+  async #observe (peerUrls: readonly string[], servers: readonly string[]): Promise<StopFacts> {
+    const { clusterId, member, podUrls } = this.#request
+    const [clusters, reports] = await Promise.all([
+      httpFenceClient.findClusters(member, peerUrls),
+      Promise.all(servers.map(httpFenceClient.fetchReport))
+    ])
+    const running = clusters.find(cluster => cluster.clusterId === clusterId)?.responses ?? []
+    const others = clusters.filter(cluster => cluster.clusterId !== clusterId).flatMap(({ responses }) => responses)
+    for (const { members } of running) this.#addList(members.flatMap(({ peerURLs }) => peerURLs))
+    return {
+      memberLists: this.#memberLists,
+      podUrls,
+      stoppedUrls: [...this.#stoppedUrls],
+      reassignedUrls: [member.peerUrl, ...others.map(({ url }) => url)],
+      runningUrls: running.map(({ url }) => url),
+      servingUrls: servers.filter((_, index) => reports[index]?.servingClusterId === clusterId)
+    }
+  }
+
+  /** A member whose data is unreadable lists no members. */
+  #addList (peerUrls: readonly string[]): void {
+    const members = listOrigins(peerUrls)
+    if (members.length > 0) this.#memberLists.push(members)
+  }
+}
+
+/** Returns the peer URLs that members on these hosts have by default. */
+export function toPeerUrls (hosts: readonly string[]): string[] {
+  return hosts.map(host => formatUrl('https', host, PEER_PORT))
+}
+
+/** Returns the error for a cluster that does not accept this one's key. */
+export function otherCaError (clusterId: string): UsageError {
+  return new UsageError(`cannot fence ${clusterId}: it has another CA. Pass its key with --ca-key. The key is ` +
+    'pki/ca.key in its backups and member directories', { code: 'CaKeysMissing' })
+}
+
+/**
+ * Returns sentences on what was observed of a cluster that has stopped.
+ * @param rerun the instruction with which to try again
+ * @throws LockkeeperError if it was not seen to have stopped
+ */
+export function requireStopped (result: StopResult, remedies: Remedies, rerun = 'run this command again'): string {
+  const { clusterId, peerUrls, verdict } = result
+  const unconfirmed = `cannot confirm that cluster ${clusterId} has stopped`
+  const assumeLost = `If you have made sure that they are down and will stay down, ${rerun} with --assume-lost`
+  switch (verdict.kind) {
+    case 'running':
+      throw new LockkeeperError(`members of cluster ${clusterId} are still running. Stop them on ` +
+        `${formatHosts(verdict.urls)}: ${remedies.stopNodes}. Then ${rerun} with --assume-lost`, { code: 'SplitBrain' })
+    case 'silent':
+      throw new LockkeeperError(`${unconfirmed}: its members on ${formatHosts(verdict.urls)} did not respond, and ` +
+        `may still be serving. Once they are reachable, ${rerun}. ${assumeLost}`, { code: 'MembersSilent' })
+    case 'unreached':
+      throw new LockkeeperError(`${unconfirmed}: none of its members responded on ${formatHosts(peerUrls)}, and it ` +
+        `may have members elsewhere. To reach them, ${rerun} with --host and the address of one. ${assumeLost}`,
+      { code: 'MembersSilent' })
+    case 'declared-lost':
+      if (verdict.urls.length === 0) return `Assuming that cluster ${clusterId} is lost. Keep its members stopped.`
+      return `Assuming that the members of cluster ${clusterId} on ${formatHosts(verdict.urls)} are lost. ${CAVEAT}`
+    case 'stopped':
+      if (verdict.urls.length === 0) return `Fenced cluster ${clusterId}.`
+      return `Cluster ${clusterId} has no quorum. Its members on ${formatHosts(verdict.urls)} are not fenced. ${CAVEAT}`
+  }
+}
+
+function formatHosts (urls: readonly string[]): string {
+  return [...new Set(urls.map(urlHost))].join(', ')
+}

@@ -1,0 +1,35 @@
+/** Fences real members, to see what they report about writes after a notice. */
+import t from 'tap'
+import type { Test } from 'tap'
+import { fenceMember, readFence } from '../../src/member/fencing/files.ts'
+import type { AdmittedMember } from '../../src/member/state/member-file.ts'
+import { isListening } from '../../src/member/etcd/urls.ts'
+import { startCluster } from '../support/etcd.ts'
+import type { TestMember } from '../support/etcd.ts'
+import { until } from '../support/until.ts'
+import { replaced } from '../unit/member/notices.ts'
+
+/** Fences a member for a notice from some time ago, and reports whether it says that it has had quorum since. */
+async function fence (t: Test, etcd: TestMember, noticeMs: number): Promise<boolean> {
+  const { name: node, peerUrl, clientUrl, dataDir } = etcd
+  const member: AdmittedMember =
+    { node, peerUrl, clientUrl, phase: 'joined', memberId: '1', clusterId: 'a', etcd: { endpoint: clientUrl } }
+  const fence = { notice: replaced('a', 'b', noticeMs), cause: 'notice' } as const
+  await fenceMember(dataDir, member, fence)
+  t.has(await etcd.exited, { signal: 'SIGKILL' })
+  // A server repeats this whenever the notice arrives again.
+  await fenceMember(dataDir, member, fence)
+  return (await readFence(dataDir, member))?.hadQuorum === true
+}
+
+t.test('a returning majority reports that it had quorum, and a returning minority does not', async t => {
+  const noticeMs = Date.now() - 60_000
+  const [first, second, third] = (await startCluster(t, { size: 3 })).members as [TestMember, TestMember, TestMember]
+  await third.stop()
+  t.equal(await fence(t, first, noticeMs), true)
+  t.equal(await fence(t, second, noticeMs), true, 'even once its peer is fenced')
+
+  third.restart()
+  await until('the third member runs', async () => isListening(third.peerUrl))
+  t.equal(await fence(t, third, noticeMs), false)
+})
