@@ -122,7 +122,7 @@ t.test('a successor whose first host is gone is found at the sender of the notic
     fetchReport: async url => url === 'https://sender:9443' ? { notices: [], servingClusterId: 'b' } : { notices: [] },
     listQuorumIds: async (_, peerUrls) => peerUrls.includes('https://sender:2380') ? ['b'] : []
   })
-  t.equal(await server.fencer.receiveNotice(notice, 'stranger'), 'undecided')
+  t.equal(await server.fencer.receiveNotice(notice, 'attacker'), 'undecided')
   t.equal(await server.fencer.receiveNotice(notice, 'sender'), 'fenced')
 })
 
@@ -214,8 +214,8 @@ t.test('a receipt confirms only the order that it was signed for', async t => {
   const { fencer } = await Server.start(t)
   const replayed = await fencer.receiveOrder(signOrder(notice, (await fencer.report()).nonce!, ca.key))
   const { app } = await createTestApp(t)
-  const stranger = { report: async () => fencer.report(), receiveOrder: async () => replayed }
-  await app.register(fenceRoutes, { fencer: { ...stranger, receiveNotice: async () => 'fenced' as const } })
+  const impostor = { report: async () => fencer.report(), receiveOrder: async () => replayed }
+  await app.register(fenceRoutes, { fencer: { ...impostor, receiveNotice: async () => 'fenced' as const } })
   const url = await app.listen({ host: '127.0.0.1', port: 0 })
   t.strictSame(await deliverFenceOrder(url, notice, ca.key), { outcome: 'undecided' })
 })

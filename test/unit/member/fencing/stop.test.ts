@@ -20,7 +20,7 @@ interface Host {
   readonly clusterId: string
   readonly members: readonly string[]
   readonly notices?: readonly FenceNotice[]
-  /** `unsigned` is a stranger that only claims to obey. */
+  /** `unsigned` is an impostor that only claims to obey. */
   readonly server?: 'none' | 'unsigned'
   readonly caKey?: string
   isStopped?: boolean
