@@ -1,6 +1,7 @@
 /** Chooses the CAs and the addresses of the restored member, and checks that this host can run it. */
 import { hostname } from 'node:os'
 import { join } from 'node:path'
+import { listOrigins } from '../../etcd/probe/clusters.ts'
 import { UsageError } from '../../lib/errors.ts'
 import { isLoopback, urlHost } from '../../lib/net.ts'
 import { formatSize } from '../../lib/size.ts'
@@ -12,10 +13,16 @@ import { JoinError } from '../errors.ts'
 import { checkEtcdConfig } from '../etcd/check-config.ts'
 import { buildMemberConfig, parseExtraFlags } from '../etcd/config.ts'
 import { chooseClientUrl, chooseFirstPeerUrl, listCandidatePeerUrls, toPeerAddress } from '../etcd/urls.ts'
+import type { PeerAddress } from '../etcd/urls.ts'
+import { isHalfApplied, stagingPath } from '../fencing/restore-record.ts'
 import { isLocalPeerUrl } from '../join/address-change.ts'
 import type { GrantedCas } from '../state/certificates.ts'
-import { asMemberOwner, readMemberFile } from '../state/member-file.ts'
+import { findEtcdDataDir } from '../state/directory.ts'
+import { asMemberOwner, isAdmitted, readMemberFile } from '../state/member-file.ts'
+import { ignoreUnreadableData } from '../storage/data-file.ts'
 import { findExistingAncestor, readFreeSpace, WAL_RESERVE_BYTES } from '../storage/disk.ts'
+import { readLocalMember } from '../storage/local-member.ts'
+import { resolveAddress } from './address.ts'
 import type { RestoreHost } from './host.ts'
 import type { Restore } from './request.ts'
 
@@ -43,17 +50,43 @@ function chooseCas ({ source, local }: Restore): GrantedCas {
   return isOtherCa ? source.cas : local.cas
 }
 
-/** Keeps the local member's name and URLs where possible. */
-export async function chooseIdentity ({ request, source, local }: Restore): Promise<MemberIdentity> {
-  const { dataDir, flags, etcdFlags } = request.host
-  const isReusable = local !== undefined && isLocalPeerUrl(local.member, parseExtraFlags(etcdFlags))
-  const previous = isReusable ? local.member : undefined
-  const peerUrl = flags.peerUrl ?? previous?.peerUrl ?? await choosePeerUrl(source.peerUrls, request.host)
-  // A joiner that still waits for admission has also recorded a client port, and keeps it reserved.
+/**
+ * Chooses the name and the URLs of the restored member. It keeps those of the member on this host, if there is one.
+ * @throws RefusedError if this host lacks that member's address, and `--peer-url` gives no other
+ */
+export async function chooseIdentity ({ request: { host }, source, local }: Restore): Promise<MemberIdentity> {
+  const { dataDir, flags, etcdFlags } = host
   const recorded = await asMemberOwner(dataDir, async () => readMemberFile(dataDir))
-  const isSameHost = recorded !== undefined && urlHost(recorded.peerUrl) === urlHost(peerUrl)
-  const clientUrl = isSameHost ? recorded.clientUrl : await chooseClientUrl(peerUrl)
-  return { node: flags.name ?? previous?.node ?? hostname(), ...toPeerAddress(peerUrl), clientUrl }
+  const previous = isAdmitted(recorded) ? recorded : await readAddressInData(host)
+  const address = resolveAddress(host, previous) ?? toPeerAddress(await choosePeerUrl(source.peerUrls, host))
+  // A joiner that still waits for admission has also recorded a client port, and keeps it reserved.
+  const isSameHost = recorded !== undefined && urlHost(recorded.peerUrl) === urlHost(address.peerUrl)
+  const clientUrl = isSameHost ? recorded.clientUrl : await chooseClientUrl(address.peerUrl)
+  // At another address, this host may be a clone, whose original will rejoin under that name.
+  const keepsName = local !== undefined && isLocalPeerUrl(local.member, parseExtraFlags(etcdFlags))
+  const defaultName = keepsName ? local.member.node : hostname()
+  return { node: flags.name ?? defaultName, ...address, clientUrl }
+}
+
+/** Stands in for a lost state file. The data does not show whether it was behind NAT, so any option outranks it. */
+async function readAddressInData ({ dataDir, flags }: RestoreHost): Promise<PeerAddress | undefined> {
+  if (flags.peerUrl !== undefined) return undefined
+  const stored = await asMemberOwner(dataDir, async () => readLocalMember(findEtcdDataDir(dataDir)))
+    .catch(ignoreUnreadableData)
+  const peerUrl = listOrigins(stored?.peerUrls ?? []).find(url => url.startsWith('https:'))
+  return peerUrl === undefined ? undefined : { peerUrl }
+}
+
+/**
+ * Checks that the member of an interrupted restore could start, before its predecessors are told to stop.
+ * @throws RefusedError in the same case as {@link chooseIdentity}
+ */
+export async function checkResumedAddress (host: RestoreHost): Promise<void> {
+  const { dataDir } = host
+  const restored = await asMemberOwner(dataDir, async () => {
+    return readMemberFile(await isHalfApplied(dataDir) ? stagingPath(dataDir) : dataDir)
+  })
+  resolveAddress(host, restored)
 }
 
 /** Prefers this host's address on the old members' network, because their replacements are likely to be there too. */

@@ -20,7 +20,7 @@ import { listSnapshotPeerUrls } from './facts.ts'
 import type { SourceCluster } from './facts.ts'
 import { planFinish, RERUN_HINT, RESUME_NOTE } from './finish.ts'
 import type { RestoreHost, RestoreTools } from './host.ts'
-import { checkDiskSpace, checkMemberConfig, chooseIdentity, choosePki } from './new-member.ts'
+import { checkDiskSpace, checkMemberConfig, checkResumedAddress, chooseIdentity, choosePki } from './new-member.ts'
 import type { Restore, RestoreRequest } from './request.ts'
 import { isCopyFromOtherRelease } from './rules.ts'
 import {
@@ -68,6 +68,7 @@ export async function planRestore (request: RestoreRequest, context: PlanContext
   const interrupted = await asMemberOwner(dataDir, async () => findInterruptedRun(dataDir, id, stored))
   if (interrupted !== undefined) {
     await backup?.file?.close()
+    await checkResumedAddress(host)
     return planResume(request, backup ?? NO_SOURCE, interrupted, context)
   }
 

@@ -1,4 +1,5 @@
 /** The steps of a restore, with real files, but with a fake host and a fake network. */
+import { rm } from 'node:fs/promises'
 import t from 'tap'
 import type { Test } from 'tap'
 import { chooseOnSilence } from '../../../../src/cli/commands/restore.ts'
@@ -12,6 +13,7 @@ import type { RestoreRequest } from '../../../../src/member/restore/request.ts'
 import type { RestoreSpec } from '../../../../src/member/restore/stage.ts'
 import type { KnownCluster, SurveyedCluster } from '../../../../src/member/restore/survey.ts'
 import { writeClusterCache } from '../../../../src/member/state/cluster-cache.ts'
+import { memberCaFiles } from '../../../../src/member/state/certificates.ts'
 import { readMemberFile } from '../../../../src/member/state/member-file.ts'
 import { SYSTEMD_REMEDIES } from '../../../../src/member/systemd/platform.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
@@ -29,6 +31,8 @@ let planner: Planner | undefined
 
 const CONTEXT: PlanContext = { signal: new AbortController().signal, onEvent: () => undefined }
 const RESTORED = { ...member, clusterId: 'b' }
+/** No host has an address in this range (RFC 5737). */
+const MISSING_URL = 'https://203.0.113.7:2380'
 const SILENT = cluster({ ca })
 const LEADERLESS = cluster({ ca, running: [responding(M2)] })
 const SERVING = cluster({ ca, running: [responding(M2)], quorum: 'present' })
@@ -47,6 +51,7 @@ class Site {
   readonly actions: string[] = []
   claim: RestoreClaim | undefined
   peerDomain: string | undefined
+  flags: RestoreHost['flags'] = { peerUrl: M1 }
   /** The clusters that the last survey was given, and what the last restore staged. */
   surveyed: readonly KnownCluster[] = []
   staged: RestoreSpec | undefined
@@ -75,7 +80,7 @@ class Site {
       release: claim && { claim, peerDomain, readRootPassword: async () => undefined },
       wording: {},
       remedies: SYSTEMD_REMEDIES,
-      flags: { peerUrl: M1 },
+      flags: this.flags,
       etcdFlags: [],
       check: async () => undefined,
       hasMember: async () => true,
@@ -187,6 +192,33 @@ t.test('the prompt does not cover a member that falls silent later', async t => 
   const plan = await site.plan({ onSilence: 'prompt' })
   site.clusters = [SILENT]
   await t.rejects(apply(plan), { code: 'MembersSilent' })
+})
+
+t.test('a restore keeps the peer URL of the local member, even one without certificates', async t => {
+  await createSite(t)
+  site.flags = {}
+  await rm(memberCaFiles(site.dataDir).cert)
+  await site.restore()
+  t.has(site.staged?.identity, { peerUrl: M1 })
+})
+
+t.test('not even a forced restore picks another address if the host lacks that of its member', async t => {
+  await createSite(t)
+  await createMember(site.dataDir, { peerUrl: MISSING_URL })
+  site.flags = {}
+  await t.rejects(site.plan({ isForced: true }), { code: 'AddressMissing', message: '--peer-url' })
+  site.flags = { peerUrl: M1 }
+  await site.restore()
+  t.has(site.staged?.identity, { peerUrl: M1 })
+})
+
+t.test('a restore is not resumed while the host lacks the address of the restored member', async t => {
+  await createSite(t)
+  site.flags = {}
+  site.onStart = fail
+  await t.rejects(site.restore())
+  await createMember(site.dataDir, { ...RESTORED, peerUrl: MISSING_URL })
+  await t.rejects(site.plan(), { code: 'AddressMissing' })
 })
 
 t.test('a drill never replaces a member', async t => {
