@@ -10,7 +10,7 @@ import { JoinError } from '../errors.ts'
 import type { Platform } from '../platform.ts'
 import { replaceHint } from '../remedies.ts'
 import type { Remedies } from '../remedies.ts'
-import { isAdmitted, readMemberFile } from '../state/member-file.ts'
+import { isAdmitted, readRecordedMember } from '../state/member-file.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
 import { ignoreUnreadableData } from '../storage/data-file.ts'
 import { readWalMetadata } from '../storage/wal.ts'
@@ -34,7 +34,7 @@ export interface LocalStatus {
 export async function checkVoter (
   { dataDir, remedies }: Platform, extraFlags: ExtraFlags, timeoutMs = PROBE_TIMEOUT_MS
 ): Promise<Result> {
-  const member = await readMemberFile(dataDir)
+  const member = await readRecordedMember(dataDir)
   if (!isAdmitted(member) || member.etcd === undefined) {
     return { ok: false, message: `no member has started from ${dataDir}` }
   }

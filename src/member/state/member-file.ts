@@ -3,6 +3,7 @@ import { existsSync } from 'node:fs'
 import { mkdir, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
+import { normalizePeerUrl } from '../../admission/rules/peer-url.ts'
 import { hasErrorCode, LockkeeperError } from '../../lib/errors.ts'
 import { BOOLEAN, HEX_ID, jsonParser, NUMBER, STRING, TEXT, TEXT_MAP, TEXTS } from '../../lib/json.ts'
 import type { FromSchema } from '../../lib/json.ts'
@@ -11,8 +12,11 @@ import { readJsonFile, writeStateFile } from '../../lib/state-file.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
 import { formatMemberToken } from '../../tokens/member-secret.ts'
 import { UNKNOWN_MEMBER_ID } from '../remedies.ts'
-import { readDataIds } from './directory.ts'
-import { discardLastGood } from './env-file.ts'
+import { ignoreUnreadableData } from '../storage/data-file.ts'
+import { readOwnPeerUrls } from '../storage/local-member.ts'
+import type { MemberIds } from '../storage/wal.ts'
+import { findEtcdDataDir, readDataIds } from './directory.ts'
+import { discardLastGood, lastGoodPath } from './env-file.ts'
 
 /** Where a member was found running, and how far its log was committed. */
 const SIGHTING = {
@@ -122,12 +126,48 @@ export async function asMemberOwner<T> (dataDir: string, work: () => Promise<T>)
 }
 
 /**
- * Reads the state file. If an admitted member's file lacks an ID, it is taken from etcd's data.
+ * Reads the state file, with the IDs in etcd's data. Those change if an operator replaces the data, as with `etcdutl
+ * snapshot restore`, and etcd.service can start on the new data without the joiner, which would record them.
  * @returns undefined if the file is missing, is only a reservation, or is malformed. The joiner can then recover the
  *   member's identity from etcd's data.
  * @throws Error if the file exists but cannot be read
  */
 export async function readMemberFile (dataDir: string): Promise<MemberFile | undefined> {
+  const recorded = await readRecordedMember(dataDir)
+  if (!isAdmitted(recorded) || !isEstablished(dataDir, recorded)) return recorded
+  const ids = await readDataIds(dataDir)
+  if (ids === undefined || hasIds(recorded, ids)) return recorded
+  // Nothing else in the file applies to the data of another node. The next start decides what to do with that.
+  const peerUrls = await readOwnPeerUrls(findEtcdDataDir(dataDir), ids.memberId).catch(ignoreUnreadableData) ?? []
+  const hasRecordedUrl = peerUrls.map(normalizePeerUrl).includes(normalizePeerUrl(recorded.peerUrl))
+  const isOfOtherNode = peerUrls.length > 0 && !hasRecordedUrl
+  return isOfOtherNode ? recorded : withIds(recorded, ids)
+}
+
+/**
+ * Reports whether a member has been seen to run, here or on another host. From then on, etcd's data outranks the
+ * recorded IDs. Until then, other IDs mean that etcd has started in the wrong cluster.
+ */
+export function isEstablished (dataDir: string, { phase, original }: AdmittedMember): boolean {
+  // Under systemd, no joiner records the promotion, but the unit saves the configuration once etcd is ready.
+  if (phase === 'started') return original !== undefined || existsSync(lastGoodPath(dataDir))
+  return phase === 'joined'
+}
+
+/** Returns the member with the given IDs. What is known about a copy applies only to the data that it was found for. */
+export function withIds (member: AdmittedMember, ids: MemberIds): AdmittedMember {
+  return hasIds(member, ids) ? member : { ...member, ...ids, original: undefined }
+}
+
+function hasIds (member: AdmittedMember, { memberId, clusterId }: MemberIds): boolean {
+  return member.memberId === memberId && member.clusterId === clusterId
+}
+
+/**
+ * Like {@link readMemberFile}, but takes only missing IDs from etcd's data. Use it to verify or to undo a join, which
+ * needs the membership that the server granted.
+ */
+export async function readRecordedMember (dataDir: string): Promise<MemberFile | undefined> {
   const stored = await readJsonFile(memberFilePath(dataDir), parseMemberFile)
   if (stored === undefined || isComplete(stored)) return stored
   const repaired = { ...await readDataIds(dataDir), ...stored }

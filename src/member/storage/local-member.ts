@@ -81,6 +81,14 @@ export async function readOtherPeerUrls (
 }
 
 /**
+ * Reads the peer URLs of the local member. Empty until the database lists it.
+ * @param memberId the local member's hexadecimal ID
+ */
+export async function readOwnPeerUrls (etcdDir: string, memberId: string): Promise<readonly string[]> {
+  return (await readMembers(etcdDir)).get(memberId)?.peerURLs ?? []
+}
+
+/**
  * Reports whether the local member has ever participated in a cluster. An empty member list is confirmed against the
  * WAL, because bbolt has no page checksums and corruption can look like an empty bucket.
  */

@@ -18,7 +18,7 @@ import { syncFenceState } from '../../fencing/state.ts'
 import type { Platform } from '../../platform.ts'
 import { refreshClusterCache } from '../../state/cluster-cache.ts'
 import { findEtcdDataDir } from '../../state/directory.ts'
-import { writeMemberFile } from '../../state/member-file.ts'
+import { isEstablished, withIds, writeMemberFile } from '../../state/member-file.ts'
 import type { AdmittedMember } from '../../state/member-file.ts'
 import { ignoreUnreadableData } from '../../storage/data-file.ts'
 import { readLocalMember } from '../../storage/local-member.ts'
@@ -49,18 +49,14 @@ export async function resumeMember (context: JoinContext, previous: AdmittedMemb
   const server = token === undefined ? previous.server : { urls: listServers(token), ca: token.ca }
   let member: AdmittedMember = { ...previous, server }
   // The data outranks the state file, for example after an operator has replaced it with `etcdutl snapshot restore`.
-  if (stored !== undefined && member.phase === 'joined') member = withIds(member, stored)
+  if (stored !== undefined && isEstablished(dataDir, member)) {
+    member = withIds(member, { memberId: stored.id, clusterId: stored.clusterId })
+  }
   await Promise.all([
     rejectCopy(context.platform, member, stored), syncWithPeers(context.platform, member, member.etcd, stored)
   ])
   member = { ...member, original: undefined }
   return stored === undefined ? member : reconcileAddress(context, member, stored)
-}
-
-/** What the state file says about a copy applies only to the data that it was recorded for. */
-function withIds (member: AdmittedMember, { id: memberId, clusterId }: LocalMember): AdmittedMember {
-  const isSameMember = memberId === member.memberId && clusterId === member.clusterId
-  return isSameMember ? member : { ...member, memberId, clusterId, original: undefined }
 }
 
 /**

@@ -16,7 +16,7 @@ import type { Step, Transaction } from '../../plan/transaction.ts'
 import { CLUSTER_CACHE_FILE } from '../../state/cluster-cache.ts'
 import { findEtcdDataDir } from '../../state/directory.ts'
 import { LAST_GOOD_FILE } from '../../state/env-file.ts'
-import { asMemberOwner, memberCredentials, readMemberFile } from '../../state/member-file.ts'
+import { asMemberOwner, memberCredentials, readMemberFile, readRecordedMember } from '../../state/member-file.ts'
 import type { MemberFile } from '../../state/member-file.ts'
 import { hasWal } from '../../storage/data-dir.ts'
 import { SCHEDULE_FILE } from '../../sync/sync.ts'
@@ -86,7 +86,7 @@ export async function guardMemberStart (
  * @returns false if the removal is unconfirmed, but the member has no data and so was never promoted
  */
 async function removeMembership (dataDir: string, settledIds: Set<string | undefined>): Promise<boolean> {
-  const member = await readMemberFile(dataDir)
+  const member = await readRecordedMember(dataDir)
   const credentials = member && memberCredentials(member)
   if (member?.memberId === undefined || credentials === undefined || settledIds.has(member.memberId)) return true
   // The server removes only pending members. A voter must leave through its own etcd.

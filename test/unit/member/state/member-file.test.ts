@@ -5,7 +5,10 @@ import t from 'tap'
 import { readFence } from '../../../../src/member/fencing/files.ts'
 import { readRestoreRecord } from '../../../../src/member/fencing/restore-record.ts'
 import { readClusterCache } from '../../../../src/member/state/cluster-cache.ts'
-import { memberFilePath, readMemberFile, writeMemberFile } from '../../../../src/member/state/member-file.ts'
+import { lastGoodPath } from '../../../../src/member/state/env-file.ts'
+import {
+  memberFilePath, readMemberFile, readRecordedMember, writeMemberFile
+} from '../../../../src/member/state/member-file.ts'
 import type { AdmittedMember } from '../../../../src/member/state/member-file.ts'
 import { readWalMetadata } from '../../../../src/member/storage/wal.ts'
 import { startMember } from '../../../support/etcd.ts'
@@ -45,6 +48,31 @@ t.test('takes the IDs that a state file lacks from etcd\'s data', async t => {
   await etcd.ready()
   await etcd.stop()
   t.same(await readMemberFile(dir), { ...MEMBER, ...await readWalMetadata(join(dir, 'etcd', 'member', 'wal')) })
+})
+
+t.test('etcd\'s data decides the IDs of a member that has run, whatever started it', async t => {
+  const dir = t.testdir()
+  const etcd = await startMember(t, { name: 'm1', dataDir: join(dir, 'etcd') })
+  await etcd.ready()
+  await etcd.stop()
+  const dataIds = await readWalMetadata(join(dir, 'etcd', 'member', 'wal'))
+  const recordedIds = { memberId: MEMBER.memberId, clusterId: MEMBER.clusterId }
+  const original = { url: URLS.clientUrl, raftIndex: 9 }
+  const cases: Record<string, [Partial<AdmittedMember>, hasBeenReady: boolean, expected: object]> = {
+    'a promoted member': [{}, false, dataIds],
+    'a member under systemd': [{ phase: 'started' }, true, dataIds],
+    'a copy whose data was replaced': [{ phase: 'started', original }, false, { ...dataIds, original: undefined }],
+    'a new member in the wrong cluster': [{ phase: 'started' }, false, recordedIds],
+    'a member that has left': [{ phase: 'left' }, true, recordedIds],
+    'the data of another node': [{ peerUrl: URLS.peerUrl }, true, recordedIds]
+  }
+  for (const [name, [fields, hasBeenReady, expected]] of Object.entries(cases)) {
+    await writeMemberFile(dir, { ...MEMBER, peerUrl: etcd.peerUrl, ...fields })
+    if (hasBeenReady) writeFileSync(lastGoodPath(dir), 'ETCD_NAME=m1\n')
+    t.has(await readMemberFile(dir), expected, name)
+    t.has(await readRecordedMember(dir), recordedIds, `${name}, as recorded`)
+    rmSync(lastGoodPath(dir), { force: true })
+  }
 })
 
 t.test('keeps the previous state rather than write a file that it would ignore', async t => {
