@@ -61,6 +61,6 @@ function assess (clusterId: string, findings: Findings, responding: readonly Nod
     notice: findings.notice,
     memberLists: findings.memberLists,
     quorum: running.some(({ hasQuorum }) => hasQuorum) ? 'present' : 'not-found',
-    running: running.map(({ name, hasQuorum }) => ({ url: toUrl(name), revision: undefined, isLeaderless: !hasQuorum }))
+    running: running.map(({ name, hasQuorum }) => ({ url: toUrl(name), revision: 1n, isLeaderless: !hasQuorum }))
   }
 }

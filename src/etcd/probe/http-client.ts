@@ -61,11 +61,12 @@ interface GetOptions {
   readonly headers?: Readonly<Record<string, string>>
   /** Makes the timeout include the time to connect. */
   readonly isStrict?: boolean
+  readonly body?: Buffer
 }
 
 interface RequestOptions extends GetOptions {
+  readonly method: 'GET' | 'POST'
   readonly timeoutMs: number
-  readonly body?: Buffer
 }
 
 /** `timeoutMs` bounds the TCP handshake, and then the response. The TLS handshake in between is allowed for. */
@@ -122,8 +123,8 @@ export function createEtcdHttpClient (initialCredentials: PeerCredentials): Etcd
     return send(url, url.protocol === 'https:' ? httpsAgent : httpAgent, credentials, options)
   }
   return {
-    get: async (baseUrl, path, timeoutMs, options) => request(baseUrl, path, { ...options, timeoutMs }),
-    post: async (baseUrl, path, body, timeoutMs) => request(baseUrl, path, { timeoutMs, body }),
+    get: async (baseUrl, path, timeoutMs, options) => request(baseUrl, path, { ...options, method: 'GET', timeoutMs }),
+    post: async (baseUrl, path, body, timeoutMs) => request(baseUrl, path, { method: 'POST', timeoutMs, body }),
     renew (newCredentials) {
       httpsAgent.options.secureContext = clientContext(newCredentials)
       credentials = newCredentials
@@ -136,10 +137,10 @@ export function createEtcdHttpClient (initialCredentials: PeerCredentials): Etcd
 }
 
 function send (
-  url: URL, agent: http.Agent, credentials: PeerCredentials, { timeoutMs, headers, body, isStrict }: RequestOptions
+  url: URL, agent: http.Agent, credentials: PeerCredentials, options: RequestOptions
 ): Promise<EtcdHttpResult> {
+  const { method, timeoutMs, headers, body, isStrict } = options
   return new Promise(resolve => {
-    const method = body === undefined ? 'GET' : 'POST'
     const request = url.protocol === 'https:'
       ? https.request(url, { method, headers, agent, servername: expectHost(urlHost(url)).servername })
       : http.request(url, { method, headers, agent })
@@ -285,6 +286,25 @@ function toPeerMembers (payload: Payload | undefined): PeerMembers | undefined {
   // Quote the 64-bit IDs, which JSON.parse would round.
   const members = parseMembers(payload.text.replace(/"id":(\d+)/g, '"id":"$1"'))
   return members === undefined ? undefined : { clusterId: payload.clusterId, members: members ?? [] }
+}
+
+/**
+ * Fetches the revision of a member's own data, even if it has not had quorum since it started. The request is that of
+ * etcd's corruption check, which reads every key, so it is too expensive for polling. Never rejects.
+ * @param clusterId in hexadecimal
+ * @returns undefined unless there is a valid response from a verified member of that cluster
+ */
+export async function fetchPeerRevision (
+  httpClient: EtcdHttpClient, peerUrl: string, clusterId: string, timeoutMs: number
+): Promise<bigint | undefined> {
+  const body = Buffer.from('{}')
+  // Node does not set the length of a GET request's body.
+  const headers = { 'content-length': String(body.length) }
+  const payload = verifiedPayload(await httpClient.get(peerUrl, '/members/hashkv', timeoutMs, { headers, body }))
+  if (payload?.status !== 200 || payload.clusterId !== clusterId) return undefined
+  // JSON.parse would round a 64-bit revision.
+  const revision = /^\{"header":\{"revision":(\d{1,19})\}/.exec(payload.text)?.[1]
+  return revision === undefined ? undefined : BigInt(revision)
 }
 
 /** Describes an error code from OpenSSL's verification or Node's hostname check. Undefined for chain errors. */

@@ -64,8 +64,8 @@ export function describeRestore (facts: DescribedFacts, choices: RestoreChoices)
   const lines = [`Restore ${source.description}.`, source.dataLoss]
   const { ownRevision, others } = compareSurvivors(facts)
   for (const { url, revision } of others) {
-    if (revision !== undefined && ownRevision !== undefined) continue
-    lines.push(`The member at ${url} is running too, and may have newer data. The revisions are unknown.`)
+    if (revision === undefined || ownRevision !== undefined || choices.isForced) continue
+    lines.push(`Refuse if the data here turns out to be older than revision ${revision}, which ${url} has.`)
   }
   lines.push(`Start a new cluster with ${choices.node} at ${choices.peerUrl} as its only member.`, choices.destination)
   if (local !== undefined) lines.push('Stop the member on this host. Its data is renamed, not deleted.')

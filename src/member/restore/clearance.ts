@@ -3,13 +3,15 @@ import { formatUrl, urlHost, urlPort } from '../../lib/net.ts'
 import type { ClusterPki } from '../../pki/cluster-pki.ts'
 import { listenForFormerPeers } from '../etcd/former-peers.ts'
 import { listApiUrls } from '../fencing/fence.ts'
+import { readRestoreRecord, stagingPath } from '../fencing/restore-record.ts'
 import type { PlanContext } from '../plan/context.ts'
 import { verifyStep } from '../plan/transaction.ts'
 import type { Step } from '../plan/transaction.ts'
+import { asMemberOwner } from '../state/member-file.ts'
 import { gatherFacts, requireProceed } from './facts.ts'
 import type { RestoreSubject } from './facts.ts'
 import type { Restore, RestoreRequest } from './request.ts'
-import { describeSilence } from './rules.ts'
+import { compareSurvivors, describeSilence } from './rules.ts'
 import type { RestoreFacts } from './rules.ts'
 import type { KnownCluster } from './survey.ts'
 
@@ -67,9 +69,20 @@ export async function checkOldClusters (
   // The answer covers only the members that the prompt names.
   const confirmedConsent = isPrompted ? { isForced, assumedLost: silentUrls } : consent
   const recheck = verifyStep('check again that no other cluster has quorum', async () => {
-    requireProceed(await gatherFacts(facts.clusters, subject), confirmedConsent)
+    const localRevision = await readLocalRevision(facts, subject)
+    requireProceed({ ...await gatherFacts(facts.clusters, subject), localRevision }, confirmedConsent)
   })
   return { facts, question: isPrompted ? formatQuestion(silentUrls) : undefined, recheckSteps: [recheck] }
+}
+
+/** Returns the revision of the local data once that is staged, and its member has been stopped. */
+async function readLocalRevision (preflight: RestoreFacts, { host }: RestoreSubject): Promise<bigint | undefined> {
+  const { ownRevision: reported = 0n } = compareSurvivors(preflight)
+  const record = await asMemberOwner(host.dataDir, async () => readRestoreRecord(stagingPath(host.dataDir)))
+  if (record === undefined) return undefined
+  // etcdutl returns the revision of the last key, which is lower if a compaction has removed the last deletion.
+  const staged = BigInt(record.revision)
+  return staged > reported ? staged : reported
 }
 
 function formatQuestion (silentUrls: readonly string[]): string | undefined {

@@ -6,7 +6,8 @@ import { decideRestore } from './rules.ts'
 import type { RestoreConsent, RestoreDecision, RestoreFacts } from './rules.ts'
 import type { LocalCluster, RestoreSource } from './source.ts'
 import { findUnverifiedMembers, selectOwnUrls, surveyClusters } from './survey.ts'
-import type { KnownCluster } from './survey.ts'
+import type { KnownCluster, SurveyedCluster } from './survey.ts'
+import { withPeerRevisions } from './survivors.ts'
 
 /** What the source of a restore records about its cluster. */
 export type SourceCluster = Pick<RestoreSource, 'format' | 'clusterId' | 'cas' | 'members' | 'peerUrls'>
@@ -31,7 +32,8 @@ export async function gatherFacts (
 ): Promise<RestoreFacts> {
   const release = await host.release?.claim.read()
   const localHost = local === undefined ? undefined : urlHost(local.member.peerUrl)
-  const clusters = await surveyClusters(known, { localHost, notices: release?.notices })
+  const surveyed = await surveyClusters(known, { localHost, notices: release?.notices })
+  const clusters = source.format === 'local' ? await addSurvivorRevisions(surveyed, local) : surveyed
   const snapshotMembers = source.clusterId === undefined ? source.members : []
   const listed = [...clusters.flatMap(({ memberLists }) => memberLists.flat()), ...snapshotMembers, peerUrl]
   return {
@@ -45,6 +47,17 @@ export async function gatherFacts (
     release,
     rejoinRemedy: host.remedies.replace(local?.member.memberId)
   }
+}
+
+/** Asks for revisions only if there is another survivor, because that is expensive. */
+async function addSurvivorRevisions (
+  clusters: readonly SurveyedCluster[], local: LocalCluster | undefined
+): Promise<SurveyedCluster[]> {
+  return Promise.all(clusters.map(async cluster => {
+    const isLocalCluster = cluster.clusterId === local?.clusterId
+    const hasOtherSurvivor = isLocalCluster && cluster.running.some(({ url }) => url !== local.member.peerUrl)
+    return hasOtherSurvivor ? withPeerRevisions(cluster) : cluster
+  }))
 }
 
 /**

@@ -36,6 +36,8 @@ export interface ReleaseFacts {
 export interface RestoreFacts extends Survey {
   readonly source: Pick<RestoreSource, 'format' | 'clusterId' | 'cas'>
   readonly local: Pick<LocalCluster, 'clusterId' | 'ca' | 'peerUrls'> | undefined
+  /** The revision of the local data, if it is known although the local member does not respond. */
+  readonly localRevision?: bigint | undefined
   /** The members that a plain snapshot lists. */
   readonly snapshotMembers: readonly string[]
   /** The peer URLs that lead to this member's port on this host. The restore replaces whatever member is there. */
@@ -59,7 +61,7 @@ export interface RestoreConsent {
 export interface RestoreBlocker {
   readonly code:
     | 'ClusterHasQuorum' | 'QuorumUnknown' | 'AlreadyRestored' | 'DataForeign' | 'NewerMemberExists' | 'MembersSilent'
-    | 'CannotFence' | 'DataCloned'
+    | 'CannotFence' | 'DataCloned' | 'RevisionUnknown'
   readonly message: string
 }
 
@@ -138,7 +140,9 @@ function isAccountedFor (url: string, clusterId: string | undefined, facts: Rest
 }
 
 function findBlockers (facts: RestoreFacts): RestoreBlocker[] {
-  const finders = [findQuorumBlockers, findOriginal, findSuccessors, findForeignData, findNewerMembers]
+  const finders = [
+    findQuorumBlockers, findOriginal, findSuccessors, findForeignData, findNewerMembers, findUnknownRevisions
+  ]
   return finders.flatMap(find => find(facts))
 }
 
@@ -215,6 +219,7 @@ function findForeignData ({ source: { cas: { ca } }, local }: RestoreFacts): Res
   return [{ code: 'DataForeign', message }]
 }
 
+/** If the local member is not running, this finds nothing until the restore has staged its data, and checks again. */
 function findNewerMembers (facts: RestoreFacts): RestoreBlocker[] {
   const { ownRevision, others } = compareSurvivors(facts)
   if (ownRevision === undefined) return []
@@ -228,14 +233,25 @@ function findNewerMembers (facts: RestoreFacts): RestoreBlocker[] {
   return blockers
 }
 
+/** A cluster that may have quorum is reported as that, and its members are no survivors. */
+function findUnknownRevisions (facts: RestoreFacts): RestoreBlocker[] {
+  const localCluster = facts.clusters.find(({ clusterId }) => clusterId === facts.local?.clusterId)
+  const urls = compareSurvivors(facts).others.filter(({ revision }) => revision === undefined).map(({ url }) => url)
+  if (localCluster?.quorum !== 'not-found' || urls.length === 0) return []
+  const message = `the members at ${urls.join(', ')} may have newer data, but did not report their revisions. Try ` +
+    'again. Otherwise stop etcd there and here, run `etcdutl snapshot status` on member/snap/db in each data ' +
+    'directory, and restore on the host with the highest revision'
+  return [{ code: 'RevisionUnknown', message }]
+}
+
 /** Compares the survivors. In a cluster of five, two can lack quorum, and one of them may have more of the data. */
 export function compareSurvivors (
-  { source, local, clusters }: RestoreFacts
+  { source, local, localRevision, clusters }: RestoreFacts
 ): { readonly ownRevision: bigint | undefined, readonly others: SurveyedCluster['running'] } {
   if (source.format !== 'local' || local === undefined) return { ownRevision: undefined, others: [] }
   const running = clusters.find(({ clusterId }) => clusterId === local.clusterId)?.running ?? []
   const own = running.find(({ url }) => url === local.peerUrls[0])
-  return { ownRevision: own?.revision, others: running.filter(member => member !== own) }
+  return { ownRevision: own?.revision ?? localRevision, others: running.filter(member => member !== own) }
 }
 
 /** Reports whether a restore may take the claim from a cluster. It may not from a restore that has overtaken it. */

@@ -102,6 +102,30 @@ t.test('a survivor is restored under a running `run`', async t => {
   })
 })
 
+t.test('of two survivors that were restarted without quorum, only the newer one is restored', async t => {
+  const nodes = await RunNode.startCluster(t, ['a', 'b', 'c', 'd', 'e'])
+  const [newer, older, ...lost] = nodes as [RunNode, RunNode, ...RunNode[]]
+  await newer.write('earlier')
+  await older.stop()
+  await newer.write('saved')
+  // A follower persists the commit index along with later entries.
+  await newer.write('saved')
+  await Promise.all([newer, ...lost].map(async node => node.stop()))
+  await Promise.all([newer.run(), older.run()])
+  const { clusterId } = await older.readMember()
+  const options = ['--json', '--assume-lost', '--from-local-data']
+  const refusal = { code: 3, stdout: '"NewerMemberExists"' }
+
+  t.match(await older.restore(...options), refusal, 'while the older member is running')
+  await older.stop()
+  t.match(await older.restore(...options), refusal, 'while it is stopped')
+  t.has(await older.readMember(), { clusterId })
+
+  await older.run()
+  t.match(await newer.restore(...options), { code: 0 })
+  t.equal(await newer.read(), 'saved')
+})
+
 t.test('a backup is restored into an empty directory', async t => {
   const [first, second, third] = await startCluster(t)
   const backup = await first.backUp()

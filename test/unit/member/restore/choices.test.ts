@@ -41,7 +41,7 @@ t.test('the plan states each consequence only where it applies', async t => {
     { ...member, settings: SETTINGS, hasNewCa: false, isDrill: false, isForced: false, ...choices }
   ).join('\n')
   const cases: Record<string, [Partial<RestoreFacts>, Partial<RestoreChoices>, RegExp]> = {
-    'a survivor whose revision is unknown': [{ clusters: [cluster({ running: [responding(M2)] })] }, {}, /m2.*newer/],
+    'a comparison that must wait': [{ clusters: [cluster({ running: [responding(M2)] })] }, {}, /revision 1,.*m2/],
     '--force': [{}, { isForced: true }, /even if it is serving/],
     'a pod': [{ release: RELEASE }, {}, /even if it is serving/],
     'a drill': [{}, { isDrill: true }, /Do not fence/],

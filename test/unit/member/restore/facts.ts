@@ -8,7 +8,7 @@ export const CA = { cert: 'cert', key: 'key' }
 
 /** Returns a member that has responded, by default that it has no leader. */
 export function responding (url: string, fields: Partial<RunningMember> = {}): RunningMember {
-  return { url, revision: undefined, isLeaderless: true, ...fields }
+  return { url, revision: 1n, isLeaderless: true, ...fields }
 }
 
 /** Returns cluster `a`. By default, none of its members respond. */

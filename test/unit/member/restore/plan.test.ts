@@ -221,6 +221,14 @@ t.test('a restore is not resumed while the host lacks the address of the restore
   await t.rejects(site.plan(), { code: 'AddressMissing' })
 })
 
+t.test('the data of a stopped member is compared with the other survivors before the commit', async t => {
+  await createSite(t, cluster({ ca, running: [responding(M2, { revision: 2n })] }))
+  await writeData(site.dataDir, 'old')
+  const plan = await site.plan({ file: undefined, newCa: true })
+  await t.rejects(apply(plan), { code: 'NewerMemberExists' })
+  t.has(await readMemberFile(site.dataDir), { clusterId: 'a' })
+})
+
 t.test('a drill never replaces a member', async t => {
   await createSite(t)
   await t.rejects(site.plan({ isDrill: true }), { code: 'DataExists' })

@@ -80,8 +80,14 @@ testBlockers('a survivor with newer data blocks a restore from the local data', 
   'newer': [withRevisions(5n, 6n), 'NewerMemberExists'],
   'equal': [withRevisions(6n, 6n)],
   'older': [withRevisions(7n, 6n)],
-  'its revision is unknown': [withRevisions(5n, undefined)],
-  'the local revision is unknown': [withRevisions(undefined, 6n)],
+  'its revision is unknown': [withRevisions(5n, undefined), 'RevisionUnknown'],
+  'both are unknown': [withRevisions(undefined, undefined), 'RevisionUnknown'],
+  'unknown, in a working cluster':
+    [old({ quorum: 'present', running: [responding(M2, { revision: undefined })] }), 'ClusterHasQuorum'],
+  'the local revision is not known yet': [withRevisions(undefined, 6n)],
+  'newer than the staged data': [{ ...withRevisions(undefined, 6n), localRevision: 5n }, 'NewerMemberExists'],
+  'equal to the staged data': [{ ...withRevisions(undefined, 6n), localRevision: 6n }],
+  'unknown, from a backup': [{ ...withRevisions(5n, undefined), source: ARCHIVE }],
   'from a backup': [{ ...withRevisions(5n, 6n), source: ARCHIVE }]
 })
 
