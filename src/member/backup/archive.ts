@@ -144,6 +144,22 @@ export async function readArchive (source: Readable, options: ReadOptions = {}):
   }
 }
 
+/**
+ * Reads only the manifest, which {@link writeArchive} puts first, and destroys `source`. Verifies no checksum.
+ * @throws the same errors as {@link readArchive}
+ */
+export async function readManifest (source: Readable): Promise<BackupManifest> {
+  try {
+    for await (const { name, size, chunks } of readEntries(source, undefined)) {
+      if (name !== MANIFEST || size > MAX_TEXT_BYTES) break
+      return parseManifest((await buffer(chunks)).toString())
+    }
+    throw invalid(`it does not begin with ${MANIFEST}`)
+  } finally {
+    source.destroy()
+  }
+}
+
 interface Entry {
   readonly name: string
   readonly size: number

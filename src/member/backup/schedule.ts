@@ -27,6 +27,8 @@ const FILE_NAME = /^(\d{4})(\d\d)(\d\dT\d\d)(\d\d)(\d\dZ)-([0-9a-f]+)\.tar\.gz$/
 const TEMP_NAME = /^\d{8}T\d{6}Z-[0-9a-f]+\.tar\.gz\.\w+\.tmp$/
 /** A new cluster has nothing to save, and a new member is busy catching up. */
 const FIRST_BACKUP_DELAY_MS = 10 * 60_000
+/** Limits the backups that changes of the membership cause, as while a cluster grows or replaces its hosts. */
+const MIN_BACKUP_GAP_MS = 5 * 60_000
 /** Any etcd client can write the settings, so only this variable on the host can lower the retention floor. */
 const FLOOR_VARIABLE = 'LOCKKEEPER_MIN_BACKUPS'
 /** The floor equals the default settings: one backup from each of the last four periods that have any. */
@@ -62,16 +64,23 @@ async function listBackups (directory: string, clusterId: string): Promise<Local
 }
 
 /**
- * Selects the backups to delete: all but the newest `keep`, and the first of each of the last `floor` periods. A count
- * alone would be no floor, because a short interval replaces any number of backups quickly.
+ * Selects the backups to delete. It spares the newest `keep`, and the first of each of the last `keep` intervals, so
+ * that the extra backups after changes of the membership displace no older ones. It also spares the first of each of
+ * the last `floor` periods. A count alone would be no floor, because a short interval replaces any number quickly.
  * @param backups newest first
  */
-export function selectExpired<T extends { readonly createdAt: string }> (
-  backups: readonly T[], keep: number, floor: number
+export function selectExpired<T extends Pick<LocalBackup, 'createdAt'>> (
+  backups: readonly T[], { keep, intervalMs }: ReturnType<typeof backupPolicy>, floor: number
 ): T[] {
-  const byPeriod = new Map(backups.map(backup => [Math.floor(Date.parse(backup.createdAt) / FLOOR_PERIOD_MS), backup]))
-  const protectedBackups = [...byPeriod.values()].slice(0, floor)
+  const scheduled = intervalMs === 0 ? [] : selectFirstOfEach(backups, intervalMs).slice(0, keep)
+  const protectedBackups = [...scheduled, ...selectFirstOfEach(backups, FLOOR_PERIOD_MS).slice(0, floor)]
   return backups.slice(keep).filter(backup => !protectedBackups.includes(backup))
+}
+
+/** Returns the first backup of each period that has any. Both lists are newest first. */
+function selectFirstOfEach<T extends Pick<LocalBackup, 'createdAt'>> (backups: readonly T[], periodMs: number): T[] {
+  const byPeriod = new Map(backups.map(backup => [Math.floor(Date.parse(backup.createdAt) / periodMs), backup]))
+  return [...byPeriod.values()]
 }
 
 function readFloor (): number {
@@ -81,7 +90,8 @@ function readFloor (): number {
 }
 
 /**
- * Takes a backup if one is due, and deletes the oldest ones. Does nothing while another process is doing so.
+ * Takes a backup if one is due or the membership has changed, and deletes the oldest ones. Does nothing while another
+ * process is doing so.
  * @param onStart called if a backup is due
  * @returns the path of the new backup, if there is one
  * @throws Error if the backup failed or was skipped, with the reason and the fix
@@ -89,10 +99,18 @@ function readFloor (): number {
 export async function backUpIfDue (
   dataDir: string, signal: AbortSignal, onStart?: () => void
 ): Promise<string | undefined> {
-  return backUpIf(dataDir, signal, onStart, async () => {
-    const status = await readBackupStatus(dataDir)
-    return status !== undefined && Date.parse(status.dueAt) <= Date.now()
-  })
+  return backUpIf(dataDir, signal, onStart, async () => isBackupDue(dataDir))
+}
+
+async function isBackupDue (dataDir: string): Promise<boolean> {
+  const status = await readBackupStatus(dataDir)
+  if (status === undefined) return false
+  const { dueAt, newest } = status
+  if (Date.parse(dueAt) <= Date.now()) return true
+  if (newest === undefined || Date.now() - Date.parse(newest.createdAt) < MIN_BACKUP_GAP_MS) return false
+  const member = await readMemberFile(dataDir)
+  const { isMemberListOutdated } = await import('./member-list.ts')
+  return isActive(member) && await isMemberListOutdated(newest.path, member)
 }
 
 /** Like {@link backUpIfDue}, but regardless of the schedule. */
@@ -138,8 +156,7 @@ async function takeBackup (dataDir: string, member: ActiveMember, signal: AbortS
   // The count comes from etcd, because a damaged cache would fall back to the default and delete too many.
   const prune = async ({ manifest }: SourceState): Promise<void> => {
     const backups = await listBackups(directory, member.clusterId)
-    const { keep } = backupPolicy(manifest.settings)
-    for (const backup of selectExpired(backups, keep, readFloor())) await rm(backup.path)
+    for (const backup of selectExpired(backups, backupPolicy(manifest.settings), readFloor())) await rm(backup.path)
   }
   const beforeSnapshot = async (state: SourceState): Promise<void> => {
     requireHealthy(state, member)

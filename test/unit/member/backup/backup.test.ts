@@ -10,8 +10,9 @@ import * as tar from 'tar-stream'
 import { ok } from '../../../../src/admission/ports.ts'
 import type { Endpoint } from '../../../../src/etcd/client/endpoint.ts'
 import { withSnapshot } from '../../../../src/etcd/client/snapshot.ts'
-import { readArchive, writeArchive } from '../../../../src/member/backup/archive.ts'
+import { readArchive, readManifest, writeArchive } from '../../../../src/member/backup/archive.ts'
 import type { Backup, ReadOptions } from '../../../../src/member/backup/archive.ts'
+import { hasNewMembership } from '../../../../src/member/backup/member-list.ts'
 import { backUpIfDue, readBackupStatus, selectExpired } from '../../../../src/member/backup/schedule.ts'
 import { diagnoseBackups } from '../../../../src/member/backup/status.ts'
 import { joinPlatform } from '../fixtures.ts'
@@ -141,14 +142,46 @@ t.test('the settings cannot delete the backups that the defaults would keep', as
   const nowMs = Date.parse('2026-01-02T05:00:00Z')
   const createBackups = (...ages: number[]): Array<{ createdAt: string, ageMinutes: number }> =>
     ages.map(ageMinutes => ({ ageMinutes, createdAt: new Date(nowMs - ageMinutes * 60_000).toISOString() }))
-  const expired = (ages: number[], keep: number, floor: number): number[] =>
-    selectExpired(createBackups(...ages), keep, floor).map(({ ageMinutes }) => ageMinutes)
+  const expired = (ages: number[], keep: number, floor: number, intervalMs = 6 * 3_600_000): number[] =>
+    selectExpired(createBackups(...ages), { keep, intervalMs }, floor).map(({ ageMinutes }) => ageMinutes)
   const scheduled = [60, 420, 780, 1_140, 1_500]
   t.same(expired(scheduled, 4, 4), [1_500], 'with the default settings')
   t.same(expired(scheduled, 1, 4), [1_500], 'a low count')
-  t.same(expired([0, 5, 10, 15, 20, ...scheduled], 1, 4), [5, 10, 15, 20, 1_500], 'a short interval')
+  t.same(expired([0, 5, 10, 15, 20, ...scheduled], 1, 4, 300_000), [5, 10, 15, 20, 1_500], 'a short interval')
   t.same(expired(scheduled, 5, 4), [], 'the settings can keep more')
   t.same(expired(scheduled, 1, 0), scheduled.slice(1), 'the host can lower the floor')
+})
+
+t.test('the backups after changes of the membership displace no older ones', async t => {
+  const backups = ['09T12:30', '09T12:20', '09T12:10', '09T12:00', '09T01:00', '08T01:00', '07T01:00', '06T01:00']
+    .map(time => ({ createdAt: `2026-01-${time}:00Z` }))
+  const expired = selectExpired(backups, { keep: 3, intervalMs: 24 * 3_600_000 }, 0)
+  t.same(expired.map(({ createdAt }) => createdAt), ['2026-01-09T12:00:00Z', '2026-01-06T01:00:00Z'])
+})
+
+t.test('a member list is outdated once the membership has changed and settled', async t => {
+  const voter = (name: string): { name: string, peerUrls: string[], isLearner: boolean } =>
+    ({ name, peerUrls: [`https://${name}:2380`], isLearner: false })
+  const [a, b, c] = [voter('a'), voter('b'), voter('c')]
+  const cases: Record<string, [Array<typeof a>, boolean]> = {
+    'the same members': [[b, a], false],
+    'one has joined': [[a, b, c], true],
+    'one has left': [[a], true],
+    'one was replaced or moved': [[a, c], true],
+    'one is still joining': [[a, b, c, { ...voter('d'), isLearner: true }], false]
+  }
+  for (const [name, [current, expected]] of Object.entries(cases)) {
+    t.equal(hasNewMembership([a, b], current), expected, name)
+  }
+})
+
+t.test('the manifest is read without the rest of the archive', async t => {
+  const start = (await write()).subarray(0, 4_096)
+  const source = new PassThrough()
+  source.write(start)
+  t.has(await readManifest(source), BACKUP.manifest)
+  t.ok(source.destroyed)
+  await t.rejects(readManifest(Readable.from([Buffer.from('no archive')])), INVALID)
 })
 
 t.test('the writer fails if the snapshot or the destination does', async t => {
