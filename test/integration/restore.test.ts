@@ -1,4 +1,6 @@
 /** Restores a node of `lockkeeper run`. test/long/restore/process.test.ts does so in a cluster. */
+import { rm } from 'node:fs/promises'
+import { join } from 'node:path'
 import t from 'tap'
 import { findEtcdutl } from '../../src/member/etcd/etcdutl.ts'
 import { findTestEtcd } from '../support/etcd.ts'
@@ -22,4 +24,15 @@ t.test('a backup is restored while `run` is stopped, and while it is running', {
   t.match(await node.restore('--force', backup), { code: 0, stdout: '`lockkeeper run` serves cluster' })
   t.equal(await node.read(), 'saved')
   t.equal(await running.stop(), 0, 'the same process has served the restored data')
+})
+
+t.test('the backup of a sole member needs --assume-lost once that member has lost its data', { skip }, async t => {
+  const node = await RunNode.create(t, 'a')
+  await node.run(['--dev'])
+  const backup = await node.backUp()
+  await node.stop()
+  await rm(join(node.dataDir, 'member', 'etcd'), { recursive: true })
+
+  t.match(await node.restore('--json', backup), { code: 3, stdout: /"MembersSilent".*1m old/ })
+  t.match(await node.restore('--assume-lost', '--dry-run', backup), { code: 0 })
 })

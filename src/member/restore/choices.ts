@@ -3,7 +3,7 @@ import { fallbackValue, filterSettings, isEtcdSettingName } from '../../config/s
 import type { Settings } from '../../config/settings.ts'
 import { formatUrl, urlHost, urlPort } from '../../lib/net.ts'
 import type { FenceTarget } from '../fencing/records.ts'
-import { compareSurvivors } from './rules.ts'
+import { compareSurvivors, describeMemberList } from './rules.ts'
 import type { RestoreFacts, Survey } from './rules.ts'
 import type { RestoreSource } from './source.ts'
 
@@ -91,6 +91,8 @@ function describeFencing (
     const condition = isForced || release !== undefined ? ', even if it is serving' : ' unless it is serving'
     return `Fence cluster ${clusterId}${condition}: ${members}.`
   })
+  const reliesOnBackup = source.format !== 'local' && source.isCopy !== true
+  if (reliesOnBackup) lines.push(`${describeMemberList(source)}.`)
   if (source.isCopy === true) {
     lines.push('Do not contact or fence the original cluster.')
   } else if (source.clusterId === undefined) {

@@ -63,7 +63,9 @@ export async function checkOldClusters (
   const consent = { isForced, assumedLost: onSilence === 'refuse' ? [] : 'all' } as const
   const { overridden, silentUrls } = requireProceed(facts, consent)
   for (const blocker of overridden) onEvent({ kind: 'warning', ...blocker })
-  if (silentUrls.length > 0) onEvent({ kind: 'warning', code: 'MembersSilent', message: describeSilence(silentUrls) })
+  if (silentUrls.length > 0) {
+    onEvent({ kind: 'warning', code: 'MembersSilent', message: describeSilence(silentUrls, facts) })
+  }
 
   const isPrompted = onSilence === 'prompt'
   // The answer covers only the members that the prompt names.
@@ -72,7 +74,7 @@ export async function checkOldClusters (
     const localRevision = await readLocalRevision(facts, subject)
     requireProceed({ ...await gatherFacts(facts.clusters, subject), localRevision }, confirmedConsent)
   })
-  return { facts, question: isPrompted ? formatQuestion(silentUrls) : undefined, recheckSteps: [recheck] }
+  return { facts, question: isPrompted ? formatQuestion(silentUrls, facts) : undefined, recheckSteps: [recheck] }
 }
 
 /** Returns the revision of the local data once that is staged, and its member has been stopped. */
@@ -85,8 +87,9 @@ async function readLocalRevision (preflight: RestoreFacts, { host }: RestoreSubj
   return staged > reported ? staged : reported
 }
 
-function formatQuestion (silentUrls: readonly string[]): string | undefined {
+function formatQuestion (silentUrls: readonly string[], { source }: RestoreFacts): string | undefined {
   if (silentUrls.length === 0) return undefined
   const hosts = [...new Set(silentUrls.map(urlHost))].join(', ')
-  return `Are the members on ${hosts} down, and will they stay down?`
+  const unlisted = source.format === 'local' ? '' : ', and any that joined after the backup,'
+  return `Are the members on ${hosts}${unlisted} down, and will they stay down?`
 }

@@ -10,7 +10,8 @@ import type { KnownCluster, SurveyedCluster } from './survey.ts'
 import { withPeerRevisions } from './survivors.ts'
 
 /** What the source of a restore records about its cluster. */
-export type SourceCluster = Pick<RestoreSource, 'format' | 'clusterId' | 'cas' | 'members' | 'peerUrls'>
+export type SourceCluster =
+  Pick<RestoreSource, 'format' | 'clusterId' | 'cas' | 'members' | 'memberListAge' | 'peerUrls'>
 
 export interface RestoreSubject {
   readonly host: RestoreHost

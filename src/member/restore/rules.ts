@@ -34,8 +34,8 @@ export interface ReleaseFacts {
 }
 
 export interface RestoreFacts extends Survey {
-  readonly source: Pick<RestoreSource, 'format' | 'clusterId' | 'cas'>
-  readonly local: Pick<LocalCluster, 'clusterId' | 'ca' | 'peerUrls'> | undefined
+  readonly source: Pick<RestoreSource, 'format' | 'clusterId' | 'cas' | 'memberListAge'>
+  readonly local: Pick<LocalCluster, 'clusterId' | 'ca' | 'peerUrls' | 'lacksMemberList'> | undefined
   /** The revision of the local data, if it is known although the local member does not respond. */
   readonly localRevision?: bigint | undefined
   /** The members that a plain snapshot lists. */
@@ -94,15 +94,28 @@ export function decideRestore (facts: RestoreFacts, { isForced, assumedLost }: R
   const silentUrls = findSilentQuorum(facts)
   const areAllLost = isForced || assumedLost === 'all' || silentUrls.every(url => assumedLost.includes(url))
   if (areAllLost) return { kind: 'proceed', overridden: blockers, silentUrls }
-  const message = `${describeSilence(silentUrls)}. Start them or repair the network, which loses nothing. If you ` +
-    'have made sure that they are down and will stay down, add --assume-lost'
+  const message = `${describeSilence(silentUrls, facts)}. Start them or repair the network, which loses nothing. ` +
+    'If you have made sure that they are down and will stay down, add --assume-lost'
   return { kind: 'refuse', code: 'MembersSilent', message }
 }
 
 /** Explains the risk of restoring while these members are silent. */
-export function describeSilence (silentUrls: readonly string[]): string {
+export function describeSilence (silentUrls: readonly string[], { source, ownUrls }: RestoreFacts): string {
   const hosts = [...new Set(silentUrls.map(urlHost))].join(', ')
-  return `the state of the members on ${hosts} is unknown. They may be cut off, and still be serving newer data`
+  const risk = 'They may be cut off, and still be serving newer data'
+  const isOnlyThisHost = silentUrls.every(url => ownUrls.includes(url))
+  if (isOnlyThisHost) {
+    return `the backup lists only this host (${hosts}), which has no data to confirm that. ` +
+      `${describeMemberList(source)}. ${risk}`
+  }
+  const silence = `the state of the members on ${hosts} is unknown. ${risk}`
+  return source.format === 'local' ? silence : `${silence}. ${describeMemberList(source)}`
+}
+
+/** States the age of a backup's member list, in a sentence without its period. */
+export function describeMemberList ({ memberListAge }: RestoreFacts['source']): string {
+  const age = memberListAge === undefined ? 'of unknown age' : `${memberListAge} old`
+  return `The backup's member list is ${age}, and lacks any members that have joined since`
 }
 
 /**
@@ -111,7 +124,7 @@ export function describeSilence (silentUrls: readonly string[]): string {
  */
 function findSilentQuorum (facts: RestoreFacts): string[] {
   const { clusters, snapshotMembers, original, release } = facts
-  const silentUrls = new Set<string>()
+  const silentUrls = new Set(findUnconfirmedSoleMember(facts))
   if (original?.isResponding === false) silentUrls.add(original.url)
   const check = (clusterId: string | undefined, members: readonly string[]): void => {
     const silent = members.filter(url => !isAccountedFor(url, clusterId, facts))
@@ -122,6 +135,19 @@ function findSilentQuorum (facts: RestoreFacts): string[] {
   // Whatever the claim says, a cluster may have grown onto every pod since any list was recorded.
   check(undefined, release?.podUrls ?? [])
   return [...silentUrls]
+}
+
+/**
+ * Returns the URLs of a backup's only member, if that is on this host and has lost its data. The cluster may have grown
+ * since, and then has quorum without this host. In a release, it could have grown only onto the pods.
+ */
+function findUnconfirmedSoleMember (facts: RestoreFacts): readonly string[] {
+  const { source, local, clusters, snapshotMembers, ownUrls, release } = facts
+  const hasOwnList = local !== undefined && local.clusterId === source.clusterId && local.lacksMemberList !== true
+  if (source.format === 'local' || hasOwnList || release !== undefined) return []
+  const memberLists = clusters.find(({ clusterId }) => clusterId === source.clusterId)?.memberLists
+  const listedUrls = memberLists?.flat() ?? snapshotMembers
+  return listedUrls.every(url => ownUrls.includes(url)) ? listedUrls : []
 }
 
 /**

@@ -29,7 +29,7 @@ import { isAdmitted, readMemberFile } from '../state/member-file.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
 import { EtcdDataError } from '../storage/data-file.ts'
 import { readDatabaseSize } from '../storage/database.ts'
-import { databasePath, readDataVersion, readSnapshotCluster } from '../storage/local-member.ts'
+import { databasePath, readDataVersion, readOwnPeerUrls, readSnapshotCluster } from '../storage/local-member.ts'
 import { describePath, detectFormat, invalidBackup, openBackupFile } from './formats.ts'
 import type { BackupFormat, BackupInput } from './formats.ts'
 import { withRestoreUrls } from './survey.ts'
@@ -47,6 +47,8 @@ export interface RestoreSource extends ClusterAddresses {
   readonly clusterId: string | undefined
   /** The members that the source lists. `peerUrls` may add other places to look. */
   readonly members: readonly string[]
+  /** The age of that list, such as `3h`. Only an archive records it. */
+  readonly memberListAge?: string
   readonly cas: GrantedCas
   readonly settings: Settings
   /** The minor version of etcd that wrote the data, if known. */
@@ -64,6 +66,8 @@ export interface RestoreSource extends ClusterAddresses {
 export interface LocalCluster extends KnownCluster {
   readonly clusterId: string
   readonly member: AdmittedMember
+  /** True if its data is missing or unreadable, so that `peerUrls` may lack the other members. */
+  readonly lacksMemberList?: boolean
   readonly cas: GrantedCas
 }
 
@@ -99,6 +103,7 @@ async function openArchive (file: FileHandle, options: ReadOptions): Promise<Res
     dataLoss: `All writes after revision ${manifest.revision} are lost.`,
     clusterId,
     members: peerUrls,
+    memberListAge: age,
     peerUrls,
     servers: externalUrl === undefined ? manifest.servers : [externalUrl, ...manifest.servers],
     cas,
@@ -260,8 +265,10 @@ export async function readLocalCluster (dataDir: string): Promise<LocalCluster |
     .catch(ignoreDamage)
   const { peerUrls: otherUrls, servers } = await readKnownPeers(dataDir, member)
   const peerUrls = listOrigins([member.peerUrl, ...otherUrls])
+  const ownUrls = await readOwnPeerUrls(findEtcdDataDir(dataDir), member.memberId).catch(ignoreDamage) ?? []
   return {
     member,
+    lacksMemberList: ownUrls.length === 0,
     clusterId: member.clusterId,
     ca,
     cas: { ca, clusterCa },

@@ -47,6 +47,7 @@ t.test('the plan states each consequence only where it applies', async t => {
     'a drill': [{}, { isDrill: true }, /Do not fence/],
     'no CA key': [{ clusters: withoutKey }, {}, /cannot be fenced/],
     'a backup': [{ source: { ...FACTS.source, format: 'archive' } }, {}, /restored before/],
+    'a member list': [{ source: { ...FACTS.source, format: 'archive', memberListAge: '3h' } }, {}, /list is 3h old/],
     'a plain snapshot': [{ source: { ...FACTS.source, clusterId: undefined } }, {}, /will not be fenced/],
     '--new-ca': [{}, { hasNewCa: true }, /new certificates/],
     'discarded settings': [{}, { settings: ETCD_SETTINGS }, /Discard.*external-url=.* max-members=1/]

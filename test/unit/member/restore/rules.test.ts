@@ -134,6 +134,35 @@ t.test('a restore relies on the silent members if they could have quorum', async
   }
 })
 
+t.test('a backup that lists only this host is no evidence, unless its data confirms the list', async t => {
+  const alone = cluster({ peerUrls: [M1] })
+  const backup = { source: ARCHIVE, clusters: [alone], local: undefined }
+  const grown = cluster({ memberLists: [[M1], [M1, M2, M3]], running: [responding(M2)] })
+  const cases: Record<string, [Partial<RestoreFacts>, string[]]> = {
+    'the host is empty': [backup, [M1]],
+    'it has only its state file': [{ ...backup, local: { ...alone, lacksMemberList: true } }, [M1]],
+    'it has the data of another cluster': [{ ...backup, local: { ...alone, clusterId: 'b' } }, [M1]],
+    'it has the data': [{ ...backup, local: alone }, []],
+    'a member that joined later has a newer list': [{ ...backup, clusters: [grown] }, []],
+    'a plain snapshot': [{ source: SNAPSHOT, clusters: [], local: undefined, snapshotMembers: [M1] }, [M1]],
+    'the data of another etcd is its own evidence':
+      [{ source: { ...SNAPSHOT, format: 'local' }, clusters: [], local: undefined, snapshotMembers: [M1] }, []],
+    'the release has no other pod': [{ ...backup, ...inPod({ podUrls: [M1] }) }, []]
+  }
+  for (const [name, [facts, silentUrls]] of Object.entries(cases)) {
+    t.strictSame(decide(facts, ASSUME_LOST), { kind: 'proceed', overridden: [], silentUrls }, name)
+    t.equal(toCode(decide(facts, NO_CONSENT)), silentUrls.length > 0 ? 'MembersSilent' : 'proceed', name)
+  }
+})
+
+t.test('a refusal for silence says how old the member list of a backup is', async t => {
+  const source = { ...ARCHIVE, memberListAge: '3h' }
+  t.match(toMessage(decide({ source }, NO_CONSENT)), /m2, m3.*3h old/)
+  t.match(toMessage(decide({ source, local: undefined, ...old({ peerUrls: [M1] }) }, NO_CONSENT)), /only this.*3h old/)
+  t.match(toMessage(decide({ source: SNAPSHOT }, NO_CONSENT)), 'unknown age')
+  t.notMatch(toMessage(decide({}, NO_CONSENT)), 'member list')
+})
+
 t.test('the operator must declare every silent member lost', async t => {
   t.equal(toCode(decide({}, { isForced: false, assumedLost: [M2] })), 'MembersSilent')
   t.equal(toCode(decide({}, { isForced: false, assumedLost: [M2, M3] })), 'proceed')
@@ -144,7 +173,7 @@ t.test('a refusal for silence names the hosts and --assume-lost, but never --for
   const message = toMessage(decide({}, NO_CONSENT))
   t.match(message, /m2, m3.*--assume-lost/)
   t.notMatch(message, '--force')
-  t.match(describeSilence([M2, 'https://m2:2381', M3]), ' on m2, m3 ', 'each host once')
+  t.match(describeSilence([M2, 'https://m2:2381', M3], FACTS), ' on m2, m3 ', 'each host once')
 })
 
 t.test('not even --force replaces a claimed cluster that cannot be fenced', async t => {
