@@ -5,6 +5,7 @@ import t from 'tap'
 import { findEtcdutl } from '../../src/member/etcd/etcdutl.ts'
 import { findTestEtcd } from '../support/etcd.ts'
 import { RunNode } from '../support/run-node.ts'
+import { lockkeeper } from '../support/server.ts'
 
 const skip = await findEtcdutl(await findTestEtcd()) === undefined && 'this machine has no etcdutl 3.5.10 or newer'
 
@@ -35,4 +36,17 @@ t.test('the backup of a sole member needs --assume-lost once that member has los
 
   t.match(await node.restore('--json', backup), { code: 3, stdout: /"MembersSilent".*1m old/ })
   t.match(await node.restore('--assume-lost', '--dry-run', backup), { code: 0 })
+})
+
+t.test('without a state file, a restore keeps the peer URL in etcd\'s data', { skip }, async t => {
+  const node = await RunNode.create(t, 'a')
+  await node.run(['--dev'])
+  const { peerUrl } = await node.readMember()
+  const backup = await node.backUp()
+  await node.stop()
+  await rm(join(node.dataDir, 'member', 'member.json'))
+
+  const flags = node.flags.filter(flag => !flag.startsWith('--peer-url'))
+  const plan = await lockkeeper('restore', '--dry-run', '--no-systemd', '--assume-lost', ...flags, backup)
+  t.match(plan, { code: 0, stdout: `at ${peerUrl} as its only member` })
 })
