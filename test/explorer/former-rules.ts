@@ -26,9 +26,9 @@ function isDismissed (notice: FenceNotice, dismissed: readonly FenceNotice[]): b
 }
 
 /** `findBlockers` in restore/rules.ts, and `findClaimant` in kubernetes/restore.ts. Silence was no blocker. */
-function findBlocker ({ clusters, source, local, release }: RestoreFacts): RestoreBlocker['code'] | undefined {
+function findBlocker ({ clusters, source, local, arbiter }: RestoreFacts): RestoreBlocker['code'] | undefined {
   if (clusters.some(({ quorum }) => quorum !== 'not-found')) return 'ClusterHasQuorum'
-  if (release !== undefined && release.readyPods > 0) return 'ClusterHasQuorum'
+  if (arbiter.quorumBlocker !== undefined) return 'ClusterHasQuorum'
   for (const { notice } of clusters) {
     const successor = clusters.find(({ clusterId }) => clusterId === notice?.supersededBy)
     if (successor === undefined || successor.notice !== undefined) continue
@@ -59,7 +59,7 @@ export const FORMER_RULES: Rules = {
   },
 
   /** `ensureSoleCluster` in restore/finish.ts. A pod yielded like a host. */
-  decideFinish: facts => decideFinish({ ...facts, hasClaim: false }),
+  decideFinish: facts => decideFinish({ ...facts, isChosen: false }),
 
   /** The loop in `prepareVolume` in kubernetes/volume.ts. */
   decideClaimFence ({ clusterId, fence, claimed }) {

@@ -86,7 +86,7 @@ const BUGS: readonly Bug[] = [{
   breaks: COPY_NEVER_PASSES
 }, {
   name: 'the restore of a copy supersedes the original',
-  rules: { isCopyFromOtherRelease: () => false },
+  rules: { isOutsideRelease: () => false },
   start: EMPTY_PODS,
   budget: { copyVolumes: 1, restore: 1, race: 1 },
   breaks: COPY_NEVER_PASSES

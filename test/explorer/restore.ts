@@ -1,5 +1,8 @@
 /** Models `lockkeeper restore` in three steps: it stages a cluster, starts it, and checks that it is the only one. */
-import type { ReleaseFacts, RestoreConsent, RestoreFacts, Rival } from '../../src/member/restore/rules.ts'
+import { assessRelease } from '../../src/member/kubernetes/restore-rules.ts'
+import type { ReleaseFacts } from '../../src/member/kubernetes/restore-rules.ts'
+import { NO_ARBITER_FACTS } from '../../src/member/restore/rules.ts'
+import type { RestoreConsent, RestoreFacts, Rival } from '../../src/member/restore/rules.ts'
 import { chooseCluster, fenceByCommand, findMember, issueNotices, sendOrders } from './fencing.ts'
 import { listRestatedIdle } from './pods.ts'
 import type { Rules } from './rules.ts'
@@ -56,7 +59,7 @@ interface Source {
 /** Returns the member that a restore replaces and supersedes. */
 function readLocal (rules: Rules, { member, misplaced }: Node): Data | undefined {
   if (misplaced === undefined) return member
-  return rules.isCopyFromOtherRelease(misplaced.peerUrl, PEER_DOMAIN) ? undefined : misplaced.member
+  return rules.isOutsideRelease(PEER_DOMAIN, misplaced.peerUrl) ? undefined : misplaced.member
 }
 
 function * listSources ({ backup }: World, rules: Rules, node: Node): Generator<Source> {
@@ -73,14 +76,14 @@ function * listSources ({ backup }: World, rules: Rules, node: Node): Generator<
 
 function gatherFacts (world: World, rules: Rules, node: Node, source: Source, known: readonly Target[]): RestoreFacts {
   const local = readLocal(rules, node)
+  const survey = { clusters: surveyClusters(world, node, known), ownUrls: [toUrl(node.name)] }
   return {
-    clusters: surveyClusters(world, node, known),
+    ...survey,
     unverifiedUrls: [],
     source: { format: source.format, clusterId: source.data?.clusterId, cas: CAS },
     local: local && { ...toTarget(local), ca: CA },
     snapshotMembers: source.foreignMembers ?? [],
-    ownUrls: [toUrl(node.name)],
-    release: world.platform === 'pods' ? readRelease(world, rules) : undefined,
+    arbiter: world.platform === 'pods' ? assessRelease(readRelease(world, rules), survey) : NO_ARBITER_FACTS,
     rejoinRemedy: 'rejoin'
   }
 }
@@ -207,7 +210,7 @@ function * finish (world: World, rules: Rules, restored: NodeWithMember, waitedM
     waitedMs,
     isForced,
     hasNewCa: false,
-    hasClaim: world.platform === 'pods'
+    isChosen: world.platform === 'pods'
   })
   if (decision.kind === 'finish') {
     yield commandStep(restored, 'succeeds', endRestore)

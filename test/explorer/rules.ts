@@ -3,11 +3,11 @@ import type { FenceNotice } from '../../src/api/schemas.ts'
 import { judgeStop } from '../../src/member/fencing/evidence.ts'
 import { assessService, decideFence, supersedeEarlierRestore } from '../../src/member/fencing/rules.ts'
 import type { FenceDecision, FenceFacts } from '../../src/member/fencing/rules.ts'
+import { isOutsideRelease } from '../../src/member/kubernetes/pod.ts'
+import { canTakeClaim } from '../../src/member/kubernetes/restore-rules.ts'
 import { decideClaimFence, decidePodStart, decideRunningPod, isOwnMember } from '../../src/member/kubernetes/rules.ts'
 import type { PodStart, PodStartFacts, RunningPodFacts, RunningPodStep } from '../../src/member/kubernetes/rules.ts'
-import {
-  canTakeClaim, decideFinish, decideRestore, findRivals, isCopyFromOtherRelease
-} from '../../src/member/restore/rules.ts'
+import { decideFinish, decideRestore, findRivals } from '../../src/member/restore/rules.ts'
 
 /** The facts and decisions that only the former rules had. */
 interface Former {
@@ -29,7 +29,7 @@ export interface Rules {
   readonly canTakeClaim: typeof canTakeClaim
   readonly findRivals: typeof findRivals
   readonly decideFinish: typeof decideFinish
-  readonly isCopyFromOtherRelease: typeof isCopyFromOtherRelease
+  readonly isOutsideRelease: typeof isOutsideRelease
   readonly isOwnMember: typeof isOwnMember
   readonly decideClaimFence: typeof decideClaimFence
   readonly decidePodStart: (facts: PodStartFacts & Former['startFacts']) => PodStart
@@ -46,7 +46,7 @@ export const PRODUCTION_RULES: Rules = {
   canTakeClaim,
   findRivals,
   decideFinish,
-  isCopyFromOtherRelease,
+  isOutsideRelease,
   isOwnMember,
   decideClaimFence,
   decidePodStart,

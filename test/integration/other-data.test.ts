@@ -62,12 +62,12 @@ t.test('a pod says where it found the data of another etcd, how recent that is, 
 })
 
 t.test('a restore does not choose between two data directories', async t => {
-  await t.rejects(openForeignData([first.dataDir, first.dataDir], undefined), { code: 'DataUnidentified' })
+  await t.rejects(openForeignData([first.dataDir, first.dataDir], () => true), { code: 'DataUnidentified' })
 })
 
 t.test('the members that imported data lists must be accounted for, unless they are pods of this release', async t => {
-  t.same([...(await openForeignData([first.dataDir], 'peers.test')).members].sort(), [PEER_URL, first.peerUrl].sort())
-  t.same((await openForeignData([first.dataDir], '0.0.0')).members, [first.peerUrl])
+  t.same([...(await openForeignData([first.dataDir], () => true)).members].sort(), [PEER_URL, first.peerUrl].sort())
+  t.same((await openForeignData([first.dataDir], url => url !== PEER_URL)).members, [first.peerUrl])
 })
 
 t.test('etcd\'s data names its owner, unless the state file is of the same member', async t => {

@@ -19,6 +19,7 @@ import type { Step, Transaction } from '../plan/transaction.ts'
 import { waitUntil } from '../plan/wait.ts'
 import type { Platform } from '../platform.ts'
 import { RERUN_HINT } from '../restore/finish.ts'
+import { PLAIN_HOST } from '../restore/host.ts'
 import type { RestoreHost } from '../restore/host.ts'
 import { etcdPidPath, findEtcdDataDir, isMemberDirLocked } from '../state/directory.ts'
 import { lastGoodPath, readEnvFile } from '../state/env-file.ts'
@@ -47,6 +48,7 @@ export function openProcessHost (options: ProcessHostOptions): RestoreHost {
   const node = { ...options, hold: new Hold(nodeDir) }
   return {
     ...platform,
+    ...PLAIN_HOST,
     flags,
     etcdFlags: flags.etcdFlags,
     spoolDir: nodeDir,

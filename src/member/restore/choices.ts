@@ -52,6 +52,8 @@ export interface RestoreChoices {
   readonly hasNewCa: boolean
   readonly isDrill: boolean
   readonly isForced: boolean
+  /** True if the old members are stopped even if they are serving. */
+  readonly stopsServing: boolean
 }
 
 type DescribedFacts = RestoreFacts & {
@@ -81,14 +83,12 @@ export function describeRestore (facts: DescribedFacts, choices: RestoreChoices)
   return lines
 }
 
-function describeFencing (
-  { source, clusters, release }: DescribedFacts, { isDrill, isForced }: RestoreChoices
-): string[] {
+function describeFencing ({ source, clusters }: DescribedFacts, { isDrill, stopsServing }: RestoreChoices): string[] {
   if (isDrill) return ['Do not fence the original cluster. Keep its clients away from this one.']
   const lines = clusters.map(({ clusterId, ca, peerUrls }) => {
     const members = peerUrls.join(', ')
     if (ca.key === undefined) return `Cluster ${clusterId} cannot be fenced without its CA key. First stop: ${members}.`
-    const condition = isForced || release !== undefined ? ', even if it is serving' : ' unless it is serving'
+    const condition = stopsServing ? ', even if it is serving' : ' unless it is serving'
     return `Fence cluster ${clusterId}${condition}: ${members}.`
   })
   const reliesOnBackup = source.format !== 'local' && source.isCopy !== true

@@ -11,7 +11,7 @@ import { asMemberOwner } from '../state/member-file.ts'
 import { gatherFacts, requireProceed } from './facts.ts'
 import type { RestoreSubject } from './facts.ts'
 import type { Restore, RestoreRequest } from './request.ts'
-import { compareSurvivors, describeSilence } from './rules.ts'
+import { compareSurvivors, describeSilence, NO_ARBITER_FACTS } from './rules.ts'
 import type { RestoreFacts } from './rules.ts'
 import type { KnownCluster } from './survey.ts'
 
@@ -46,7 +46,7 @@ export async function listKnownClusters (
 
 /** A drill supersedes nothing, and never contacts the original cluster. */
 export function clearDrill ({ source, local }: RestoreSubject): Clearance {
-  const unsurveyed = { clusters: [], unverifiedUrls: [], snapshotMembers: [], ownUrls: [], release: undefined }
+  const unsurveyed = { clusters: [], unverifiedUrls: [], snapshotMembers: [], ownUrls: [], arbiter: NO_ARBITER_FACTS }
   return { facts: { ...unsurveyed, source, local, rejoinRemedy: '' }, recheckSteps: [] }
 }
 

@@ -27,25 +27,26 @@ export function listSnapshotPeerUrls ({ clusterId, peerUrls }: SourceCluster): r
   return clusterId === undefined ? peerUrls : []
 }
 
-/** Surveys the known clusters and, in a pod, the release. Changes nothing. */
+/** Consults the arbiter, and surveys the known clusters. Changes nothing. */
 export async function gatherFacts (
   known: readonly KnownCluster[], { host, source, local, peerUrl }: RestoreSubject
 ): Promise<RestoreFacts> {
-  const release = await host.release?.claim.read()
+  const { notices, assess } = await host.arbiter.consult()
   const localHost = local === undefined ? undefined : urlHost(local.member.peerUrl)
-  const surveyed = await surveyClusters(known, { localHost, notices: release?.notices })
+  const surveyed = await surveyClusters(known, { localHost, notices })
   const clusters = source.format === 'local' ? await addSurvivorRevisions(surveyed, local) : surveyed
   const snapshotMembers = source.clusterId === undefined ? source.members : []
   const listed = [...clusters.flatMap(({ memberLists }) => memberLists.flat()), ...snapshotMembers, peerUrl]
+  const ownUrls = await selectReplacedUrls([...new Set(listed)], peerUrl, local?.member.peerUrl)
   return {
     source,
     local,
     clusters,
     unverifiedUrls: await findUnverifiedMembers(listSnapshotPeerUrls(source), clusters),
     snapshotMembers,
-    ownUrls: await selectReplacedUrls([...new Set(listed)], peerUrl, local?.member.peerUrl),
+    ownUrls,
     original: await probeOriginal(local?.member.original?.url),
-    release,
+    arbiter: assess({ clusters, ownUrls }),
     rejoinRemedy: host.remedies.replace(local?.member.memberId)
   }
 }

@@ -1,7 +1,6 @@
 /** The idempotent steps that follow the commit of a restore. They end with one cluster: this one, or another. */
 import assert from 'node:assert'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { FenceNotice } from '../../api/schemas.ts'
 import { errorMessage, LockkeeperError, RefusedError } from '../../lib/errors.ts'
 import { backUpNow } from '../backup/schedule.ts'
 import { JoinError } from '../errors.ts'
@@ -15,8 +14,9 @@ import type { Plan } from '../plan/plan.ts'
 import { applyStep, verifyStep } from '../plan/transaction.ts'
 import type { Step, Transaction } from '../plan/transaction.ts'
 import { asMemberOwner } from '../state/member-file.ts'
+import type { Contender } from './arbiter.ts'
 import { completeRestore } from './commit.ts'
-import type { RestoreClaim, RestoreHost, StartedMember } from './host.ts'
+import type { RestoreHost, StartedMember } from './host.ts'
 import { fenceOldMembers, surveyOthers, warnOfUnfenced } from './old-members.ts'
 import type { FinishOptions, Restored } from './old-members.ts'
 import { decideFinish, findRivals } from './rules.ts'
@@ -33,19 +33,15 @@ const POLL_INTERVAL_MS = 1_000
 
 /** Plans the steps after the commit. Reachable old members are stopped before the new member serves. */
 export function planFinish (options: FinishOptions): Plan {
-  const { host, isDrill, isForced, isResumed } = options
+  const { host, isDrill } = options
   const finish = new FinishSteps(options)
   const summarize = async (): Promise<string> => finish.summarize()
-  const claim = host.release === undefined ? [] : [finish.takeClaim(host.release.claim)]
-  if (isDrill) return { steps: [finish.moveIntoPlace(), ...claim, finish.start(), finish.endDrill()], summarize }
+  const decide = host.arbiter.planDecision(finish.toContender())
+  if (isDrill) return { steps: [finish.moveIntoPlace(), ...decide, finish.start(), finish.endDrill()], summarize }
 
-  // Since the interruption, the old cluster may have recovered, or another restore may have replaced it. In a pod, the
-  // claim settles that.
-  const mayBeOutdated = isResumed && !isForced && host.release === undefined
   const steps = [
     finish.moveIntoPlace(),
-    ...claim,
-    ...mayBeOutdated ? [finish.recheck()] : [],
+    ...decide,
     finish.fence(),
     finish.start(),
     finish.confirm(),
@@ -72,20 +68,22 @@ class FinishSteps {
     })
   }
 
-  takeClaim (claim: RestoreClaim): Step {
-    return applyStep('record the new cluster in the claim', async ({ checkpoint, signal }) => {
-      const restored = this.#getRestored()
-      this.#restored = { ...restored, claimedAtMs: await takeClaim(claim, restored, signal) }
-      checkpoint('This pod starts the restored member by itself; do not repeat the restore')
-    })
-  }
-
-  recheck (): Step {
-    return verifyStep('check again that no other cluster has quorum', async transaction => {
-      const restored = this.#getRestored()
-      const [rival] = findRivals(await surveyOthers(restored), restored.record.clusterId, false)
-      if (rival !== undefined) await yieldTo(rival, restored, transaction)
-    })
+  toContender (): Contender {
+    const { isDrill, isForced, isResumed } = this.#options
+    return {
+      mayBeOutdated: isResumed && !isForced && !isDrill,
+      getRecord: () => this.#getRestored().record,
+      signNotices: atMs => {
+        const { record, successor } = this.#getRestored()
+        return record.targets.map(target => supersede(target, successor, atMs).notice)
+      },
+      onChosen: chosenAtMs => { this.#restored = { ...this.#getRestored(), chosenAtMs } },
+      yieldToRivals: async transaction => {
+        const restored = this.#getRestored()
+        const [rival] = findRivals(await surveyOthers(restored), restored.record.clusterId, false)
+        if (rival !== undefined) await yieldTo(rival, restored, transaction)
+      }
+    }
   }
 
   fence (): Step {
@@ -142,17 +140,6 @@ async function moveIntoPlace (options: FinishOptions, { onEvent }: PlanContext):
   return { ...options, record, local, successor }
 }
 
-/** Retries until the outcome is known, because the claim decides whether this restore has happened. */
-async function takeClaim (claim: RestoreClaim, { record, successor }: Restored, signal: AbortSignal): Promise<number> {
-  const issue = (atMs: number): FenceNotice[] => record.targets.map(target => supersede(target, successor, atMs).notice)
-  for (;;) {
-    const claimedAtMs = await claim.take(record, issue)
-    if (claimedAtMs !== undefined) return claimedAtMs
-    await sleep(POLL_INTERVAL_MS)
-    signal.throwIfAborted()
-  }
-}
-
 /**
  * Waits for the other clusters to stop, or stops this one. Every restore is running before it gets here, so of two that
  * can reach each other, at least one sees the other.
@@ -192,7 +179,7 @@ function assessSurvey (restored: Restored, survey: Survey, waitedMs: number): Fi
     waitedMs,
     isForced,
     hasNewCa,
-    hasClaim: host.release !== undefined
+    isChosen: host.arbiter.isBinding
   })
 }
 
@@ -218,9 +205,8 @@ async function yieldTo (rival: Rival, restored: Restored, transaction: Transacti
 function failAsStopped (reason: string, { host, local }: Restored, { checkpoint }: Transaction): never {
   const outcome = 'The restored member was stopped, to prevent a split brain. To join the other cluster, ' +
     host.remedies.rejoin(local.member.memberId)
-  // In a release, the claim has already chosen the cluster.
   const alternative = 'To replace it instead, stop its members and restore again with --force'
-  checkpoint(host.release === undefined ? `${outcome}. ${alternative}` : outcome)
+  checkpoint(host.arbiter.isBinding ? outcome : `${outcome}. ${alternative}`)
   throw new RefusedError(reason, { code: 'ClusterHasQuorum' })
 }
 

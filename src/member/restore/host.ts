@@ -1,13 +1,14 @@
 /** What a restore needs from the system that runs the member. */
 import type { FileHandle } from 'node:fs/promises'
-import type { FenceNotice } from '../../api/schemas.ts'
 import type { NodeFlags } from '../../config/options.ts'
 import type { RestoreRecord } from '../fencing/restore-record.ts'
 import type { PlanContext } from '../plan/context.ts'
 import type { Plan } from '../plan/plan.ts'
 import type { Step, Transaction } from '../plan/transaction.ts'
 import type { Platform } from '../platform.ts'
-import type { ReleaseFacts } from './rules.ts'
+import { HOST_ARBITER } from './arbiter.ts'
+import type { Arbiter } from './arbiter.ts'
+import type { RestoreSource } from './source.ts'
 import type { RestoreSpec } from './stage.ts'
 
 export interface RestoreHost extends Platform {
@@ -17,8 +18,11 @@ export interface RestoreHost extends Platform {
   /** Where a backup from a pipe is stored, unless TMPDIR is set. */
   readonly spoolDir: string
   readonly wording: RestoreWording
-  /** Only a pod has one. */
-  readonly release?: RestoreRelease
+  readonly arbiter: Arbiter
+  /** Reports whether a peer URL cannot be that of a member here, because the platform names all of its nodes. */
+  isOutside: (peerUrl: string) => boolean
+  /** Opens the data of another etcd, if the platform has any for `--from-local-data` to import. */
+  openImport: () => Promise<RestoreSource | undefined>
   /** Throws unless this host can run a member, whatever its data. */
   check: () => Promise<void>
   hasMember: () => Promise<boolean>
@@ -31,6 +35,13 @@ export interface RestoreHost extends Platform {
   start: (record: RestoreRecord, transaction: Transaction) => Promise<StartedMember>
 }
 
+/** The parts that are the same on every host, whatever runs its member. */
+export const PLAIN_HOST: Pick<RestoreHost, 'arbiter' | 'isOutside' | 'openImport'> = {
+  arbiter: HOST_ARBITER,
+  isOutside: () => false,
+  openImport: async () => undefined
+}
+
 export type StartedMember = Pick<Plan, 'summarize'>
 
 /** What a restore says about the platform, besides its remedies. */
@@ -41,29 +52,6 @@ export interface RestoreWording {
   readonly restart: string
   /** Completes the sentence "To end the drill, …". */
   readonly endDrill: string
-}
-
-/** The Helm release of a pod. */
-export interface RestoreRelease {
-  /** The DNS domain of its pods. They read the fence notices from the claim. */
-  readonly peerDomain: string
-  readonly claim: RestoreClaim
-  /** Returns the password that the chart gives etcd's root user, if any. */
-  readRootPassword: () => Promise<string | undefined>
-  /** Lists the data directories of another etcd that `--from-local-data` imports if this pod has no member. */
-  listForeignData: () => Promise<string[]>
-}
-
-/** Names the only cluster that may serve in a release. */
-export interface RestoreClaim {
-  /** Also returns the unverified notices in the claim that have not been withdrawn. */
-  read: () => Promise<ReleaseFacts & { readonly notices: readonly FenceNotice[] }>
-  /**
-   * Makes the claim name the restored cluster, and adds the notices that `issue` signs for a given time.
-   * @returns that time in milliseconds since the epoch, or undefined if the outcome is unknown
-   * @throws RefusedError if another restore has taken the claim since this one began
-   */
-  take: (record: RestoreRecord, issue: (atMs: number) => FenceNotice[]) => Promise<number | undefined>
 }
 
 export interface RestoreTools {

@@ -35,14 +35,14 @@ export interface Restored extends FinishOptions {
   /** The restored member. */
   readonly local: LocalCluster
   readonly successor: Successor
-  /** In a pod, the time of the notices in the claim, in milliseconds since the epoch. */
-  readonly claimedAtMs?: number
+  /** The time of the notices that a binding arbiter has published, in milliseconds since the epoch. */
+  readonly chosenAtMs?: number
 }
 
 /** Contacts the old members' servers once, and returns the hosts that confirmed that their member is stopped. */
 export async function fenceOldMembers (restored: Restored): Promise<string[]> {
-  const { host: { dataDir }, record, local, successor, isForced, claimedAtMs } = restored
-  const { kind, atMs } = chooseDelivery({ isForced, claimedAtMs, stagedAtMs: record.issuedAtMs, nowMs: Date.now() })
+  const { host: { dataDir }, record, local, successor, isForced, chosenAtMs } = restored
+  const { kind, atMs } = chooseDelivery({ isForced, chosenAtMs, stagedAtMs: record.issuedAtMs, nowMs: Date.now() })
   const fences = record.targets.map(target => ({ target, signed: supersede(target, successor, atMs) }))
   await asMemberOwner(dataDir, async () => saveRecords(dataDir, local.member, fences.map(({ signed }) => signed)))
   const deliver = kind === 'order' ? orderStop : sendNotice
@@ -77,12 +77,11 @@ export async function warnOfUnfenced (
 }
 
 async function listUnfencedHosts (
-  { host: { release }, local }: Restored, peerUrls: readonly string[], fencedHosts: readonly string[]
+  { host: { arbiter }, local }: Restored, peerUrls: readonly string[], fencedHosts: readonly string[]
 ): Promise<string[]> {
-  const obeysClaim = (host: string): boolean => release !== undefined && host.endsWith(`.${release.peerDomain}`)
   const otherUrls = await omitOwnUrls(peerUrls, local)
   const hosts = [...new Set(otherUrls.map(urlHost))]
-  return hosts.filter(host => !fencedHosts.includes(host) && !obeysClaim(host))
+  return hosts.filter(host => !fencedHosts.includes(host) && !arbiter.notifies(host))
 }
 
 async function omitOwnUrls (urls: readonly string[], { member }: LocalCluster): Promise<string[]> {

@@ -22,10 +22,8 @@ import { planFinish, RERUN_HINT, RESUME_NOTE } from './finish.ts'
 import type { RestoreHost, RestoreTools } from './host.ts'
 import { checkDiskSpace, checkMemberConfig, checkResumedAddress, chooseIdentity, choosePki } from './new-member.ts'
 import type { Restore, RestoreRequest } from './request.ts'
-import { isCopyFromOtherRelease } from './rules.ts'
 import {
-  findUnfinishedRestore, LOCAL_DATA_ID, openBackup, openCopy, openForeignData, openLocalData, readLocalCluster,
-  rejectLocalData
+  findUnfinishedRestore, LOCAL_DATA_ID, openBackup, openCopy, openLocalData, readLocalCluster, rejectLocalData
 } from './source.ts'
 import type { LocalCluster, RestoreSource } from './source.ts'
 import type { RestoreSpec } from './stage.ts'
@@ -34,7 +32,7 @@ import type { KnownCluster } from './survey.ts'
 /** The member whose files are on this host. At most one field is set. */
 interface StoredMember {
   readonly local?: LocalCluster | undefined
-  /** A member of another release, whose cluster the restore leaves alone. */
+  /** A member from outside this platform's nodes, whose cluster the restore leaves alone. */
   readonly copy?: LocalCluster | undefined
 }
 
@@ -78,9 +76,9 @@ export async function planRestore (request: RestoreRequest, context: PlanContext
   return planNewRestore(restore, await runPreflight(restore, context))
 }
 
-async function readStoredMember ({ dataDir, release }: RestoreHost): Promise<StoredMember> {
+async function readStoredMember ({ dataDir, isOutside }: RestoreHost): Promise<StoredMember> {
   const stored = await readLocalCluster(dataDir)
-  const isCopy = stored !== undefined && isCopyFromOtherRelease(stored.member.peerUrl, release?.peerDomain)
+  const isCopy = stored !== undefined && isOutside(stored.member.peerUrl)
   return isCopy ? { copy: stored } : { local: stored }
 }
 
@@ -101,13 +99,11 @@ async function requireSpareHost (host: RestoreHost): Promise<void> {
 }
 
 async function openLocalSource (host: RestoreHost, { local, copy }: StoredMember): Promise<RestoreSource> {
-  const { dataDir, release, wording } = host
+  const { dataDir, wording } = host
   if (copy !== undefined) return openCopy(dataDir, copy)
   // A member that has lost its data never falls back to another etcd's, which is from before the migration.
   if (local !== undefined) return openLocalData(dataDir, local)
-  const [foreignDir, ...otherDirs] = await release?.listForeignData() ?? []
-  if (foreignDir === undefined) return rejectLocalData(dataDir, wording.restart)
-  return openForeignData([foreignDir, ...otherDirs], release?.peerDomain)
+  return await host.openImport() ?? rejectLocalData(dataDir, wording.restart)
 }
 
 async function runPreflight (restore: Restore, context: PlanContext): Promise<Preflight> {
@@ -147,7 +143,9 @@ async function planNewRestore (restore: Restore, preflight: Preflight): Promise<
     commitStep(host.dataDir),
     ...finish.steps
   ]
-  const choices = { ...identity, settings, hasNewCa, isDrill, isForced, destination: host.wording.destination }
+  const stopsServing = isForced || host.arbiter.isBinding
+  const { destination } = host.wording
+  const choices = { ...identity, settings, hasNewCa, isDrill, isForced, stopsServing, destination }
   const preview = describeRestore({ ...facts, source }, choices)
   return { preview, question, steps, summarize: finish.summarize }
 }
@@ -164,23 +162,16 @@ async function planResume (
   const preview = [action, RESUME_NOTE, host.wording.destination]
   const finish = planFinish({ host, isDrill, isForced, hasNewCa, known, snapshotPeerUrls, isResumed: true })
 
-  // In a pod, the restore has had no effect until it has the claim, so it needs its evidence again.
-  const needsEvidence = await lacksClaim(host, record) && !isDrill
+  const needsEvidence = await host.arbiter.isPending(record) && !isDrill
   if (!needsEvidence || peerUrl === undefined) return { preview, ...finish }
   const subject = { host, source, local: undefined, peerUrl }
   const { question, recheckSteps } = await checkOldClusters(request, known, subject, context)
   return { preview, question, steps: [...recheckSteps, ...finish.steps], summarize: finish.summarize }
 }
 
-async function lacksClaim ({ release }: RestoreHost, { clusterId }: RestoreRecord): Promise<boolean> {
-  if (release === undefined) return false
-  const { claimedId } = await release.claim.read()
-  return claimedId !== clusterId
-}
-
 /** Describes the member to stage. */
 async function buildSpec ({ request, id, source }: Restore, preflight: Preflight): Promise<RestoreSpec> {
-  const { host: { dataDir, etcdFlags, release }, newCa, isDrill } = request
+  const { host: { dataDir, etcdFlags }, newCa, isDrill } = request
   const { pki, tools, identity, known, clearance: { facts } } = preflight
   const replacesSourceCa = source.cas.ca !== undefined && source.cas.ca.cert !== pki.etcdCa.cert
   const hasNewCa = newCa || replacesSourceCa
@@ -188,7 +179,7 @@ async function buildSpec ({ request, id, source }: Restore, preflight: Preflight
   return {
     dataDir,
     request: id,
-    predecessorId: facts.release?.claimedId,
+    predecessorId: facts.arbiter.chosenId,
     format: source.format,
     sourceDir: source.etcdDir,
     identity,
@@ -197,7 +188,6 @@ async function buildSpec ({ request, id, source }: Restore, preflight: Preflight
     etcdFlags,
     targets: listTargets(facts, trustedUrls),
     hasNewCa,
-    rootPassword: await release?.readRootPassword(),
     isIndependent: isDrill || source.isCopy === true,
     etcdBinary: tools.etcd.path,
     etcdutl: tools.etcdutl

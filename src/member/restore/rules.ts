@@ -1,7 +1,6 @@
 /** Decides whether a restore may proceed, and whether it must yield to another cluster. These perform no I/O. */
-import { isInDomain, urlHost } from '../../lib/net.ts'
+import { urlHost } from '../../lib/net.ts'
 import { describeNotice } from '../fencing/messages.ts'
-import type { RestoreRecord } from '../fencing/restore-record.ts'
 import type { LocalCluster, RestoreSource } from './source.ts'
 import type { KnownCluster, SurveyedCluster } from './survey.ts'
 
@@ -18,20 +17,22 @@ export interface Survey {
   readonly unverifiedUrls: readonly string[]
 }
 
-/** What the Kubernetes API says about the pods of a release. */
-export interface ReleaseFacts {
-  /** The peer URL of every pod of the StatefulSet. */
-  readonly podUrls: readonly string[]
-  /** The peer URLs of the pods that have stated that they have no member to run. */
+/** What an arbiter adds to the survey. See arbiter.ts. */
+export interface ArbiterFacts {
+  /** The peer URLs of the nodes that may be members, whatever any member list says. */
+  readonly nodeUrls: readonly string[]
+  /** The peer URLs of the nodes that have stated that they have no member to run. */
   readonly idleUrls: readonly string[]
-  /** The cluster that the claim names. Like the fields below, it is a hint: enough to refuse, but not to proceed. */
-  readonly claimedId: string | undefined
-  /** The cluster that the join Secret names. */
-  readonly secretId: string | undefined
-  /** The PEM etcd CA in the client Secret. */
-  readonly caCert: string | undefined
-  readonly readyPods: number
+  /** The cluster that it has chosen so far. */
+  readonly chosenId: string | undefined
+  /** Its own sign of a working cluster. This applies if the survey has found none. */
+  readonly quorumBlocker: RestoreBlocker | undefined
+  /** A refusal that --force does not override. */
+  readonly veto: RestoreBlocker | undefined
 }
+
+export const NO_ARBITER_FACTS: ArbiterFacts =
+  { nodeUrls: [], idleUrls: [], chosenId: undefined, quorumBlocker: undefined, veto: undefined }
 
 export interface RestoreFacts extends Survey {
   readonly source: Pick<RestoreSource, 'format' | 'clusterId' | 'cas' | 'memberListAge'>
@@ -44,8 +45,7 @@ export interface RestoreFacts extends Survey {
   readonly ownUrls: readonly string[]
   /** Set if the member on this host is a copy. Its peer URL may lead here, but the original is at this client URL. */
   readonly original?: { readonly url: string, readonly isResponding: boolean } | undefined
-  /** Undefined outside Kubernetes. */
-  readonly release: ReleaseFacts | undefined
+  readonly arbiter: ArbiterFacts
   /** The instruction with which this host joins a working cluster instead. */
   readonly rejoinRemedy: string
 }
@@ -70,15 +70,6 @@ export type RestoreDecision =
   /** `silentUrls` are the members on whose loss the restore relies. */
   | { readonly kind: 'proceed', readonly overridden: readonly RestoreBlocker[], readonly silentUrls: readonly string[] }
 
-/**
- * Reports whether the member on a pod's volume is a copy from another release. The original may be serving, and is not
- * this restore's to replace, so the restore neither contacts it nor signs a notice against it (I15).
- * @param peerDomain undefined outside Kubernetes
- */
-export function isCopyFromOtherRelease (peerUrl: string, peerDomain: string | undefined): boolean {
-  return peerDomain !== undefined && !isInDomain(peerDomain, peerUrl)
-}
-
 /** Decides whether a restore may proceed. It needs evidence that the old cluster has no quorum, or consent. */
 export function decideRestore (facts: RestoreFacts, { isForced, assumedLost }: RestoreConsent): RestoreDecision {
   const blockers = findBlockers(facts)
@@ -88,8 +79,8 @@ export function decideRestore (facts: RestoreFacts, { isForced, assumedLost }: R
     const reasons = blockers.map(({ message }) => message).join('.\nAlso, ')
     return { kind: 'refuse', code: first.code, message: `${reasons}. To restore anyway, use --force` }
   }
-  const unfenceable = findUnfenceableClaimant(facts)
-  if (unfenceable !== undefined) return { kind: 'refuse', ...unfenceable }
+  const { veto } = facts.arbiter
+  if (veto !== undefined) return { kind: 'refuse', ...veto }
 
   const silentUrls = findSilentQuorum(facts)
   const areAllLost = isForced || assumedLost === 'all' || silentUrls.every(url => assumedLost.includes(url))
@@ -123,7 +114,7 @@ export function describeMemberList ({ memberListAge }: RestoreFacts['source']): 
  * list may include a learner, or lack the member that joined last.
  */
 function findSilentQuorum (facts: RestoreFacts): string[] {
-  const { clusters, snapshotMembers, original, release } = facts
+  const { clusters, snapshotMembers, original, arbiter } = facts
   const silentUrls = new Set(findUnconfirmedSoleMember(facts))
   if (original?.isResponding === false) silentUrls.add(original.url)
   const check = (clusterId: string | undefined, members: readonly string[]): void => {
@@ -132,19 +123,19 @@ function findSilentQuorum (facts: RestoreFacts): string[] {
   }
   for (const { clusterId, memberLists } of clusters) for (const members of memberLists) check(clusterId, members)
   check(undefined, snapshotMembers)
-  // Whatever the claim says, a cluster may have grown onto every pod since any list was recorded.
-  check(undefined, release?.podUrls ?? [])
+  check(undefined, arbiter.nodeUrls)
   return [...silentUrls]
 }
 
 /**
  * Returns the URLs of a backup's only member, if that is on this host and has lost its data. The cluster may have grown
- * since, and then has quorum without this host. In a release, it could have grown only onto the pods.
+ * since, and then has quorum without this host.
  */
 function findUnconfirmedSoleMember (facts: RestoreFacts): readonly string[] {
-  const { source, local, clusters, snapshotMembers, ownUrls, release } = facts
+  const { source, local, clusters, snapshotMembers, ownUrls, arbiter } = facts
   const hasOwnList = local !== undefined && local.clusterId === source.clusterId && local.lacksMemberList !== true
-  if (source.format === 'local' || hasOwnList || release !== undefined) return []
+  const knowsAllNodes = arbiter.nodeUrls.length > 0
+  if (source.format === 'local' || hasOwnList || knowsAllNodes) return []
   const memberLists = clusters.find(({ clusterId }) => clusterId === source.clusterId)?.memberLists
   const listedUrls = memberLists?.flat() ?? snapshotMembers
   return listedUrls.every(url => ownUrls.includes(url)) ? listedUrls : []
@@ -156,7 +147,7 @@ function findUnconfirmedSoleMember (facts: RestoreFacts): readonly string[] {
  */
 function isAccountedFor (url: string, clusterId: string | undefined, facts: RestoreFacts): boolean {
   if (facts.ownUrls.includes(url)) return true
-  if (facts.release?.idleUrls.includes(url) === true) return true
+  if (facts.arbiter.idleUrls.includes(url)) return true
   return facts.clusters.some(cluster => {
     const member = cluster.running.find(member => member.url === url)
     if (member === undefined) return false
@@ -180,7 +171,7 @@ function findOriginal ({ original }: RestoreFacts): RestoreBlocker[] {
 }
 
 /** Lists the clusters that are working, or may be. Restoring would discard their latest writes. */
-function findQuorumBlockers ({ clusters, unverifiedUrls, release, rejoinRemedy }: RestoreFacts): RestoreBlocker[] {
+function findQuorumBlockers ({ clusters, unverifiedUrls, arbiter, rejoinRemedy }: RestoreFacts): RestoreBlocker[] {
   const blockers: RestoreBlocker[] = []
   for (const { clusterId, quorum, running } of clusters) {
     if (quorum === 'unknown') {
@@ -197,10 +188,7 @@ function findQuorumBlockers ({ clusters, unverifiedUrls, release, rejoinRemedy }
       'fenced. Stop and disable those members first'
     blockers.push({ code: 'QuorumUnknown', message })
   }
-  if (blockers.length === 0 && release !== undefined && release.readyPods > 0) {
-    const message = 'a pod is ready, so the cluster of this release has quorum, and the newest data'
-    blockers.push({ code: 'ClusterHasQuorum', message })
-  }
+  if (blockers.length === 0 && arbiter.quorumBlocker !== undefined) blockers.push(arbiter.quorumBlocker)
   return blockers
 }
 
@@ -220,22 +208,6 @@ function findSuccessors ({ source, local, clusters }: RestoreFacts): RestoreBloc
     blockers.push({ code: 'AlreadyRestored', message })
   }
   return blockers
-}
-
-/** Only a signed notice stops a pod. Without one, the pods with data could keep serving behind the same Service. */
-function findUnfenceableClaimant ({ release, clusters, ownUrls }: RestoreFacts): RestoreBlocker | undefined {
-  if (release === undefined) return undefined
-  const { caCert, podUrls, idleUrls } = release
-  const claimedId = release.claimedId ?? release.secretId
-  if (claimedId === undefined) return undefined
-  const ca = clusters.find(({ clusterId }) => clusterId === claimedId)?.ca
-  const canSign = ca?.key !== undefined && (caCert === undefined || caCert === ca.cert)
-  const otherUrls = podUrls.filter(url => !ownUrls.includes(url) && !idleUrls.includes(url))
-  if (canSign || otherUrls.length === 0) return undefined
-  const message = `this release has cluster ${claimedId}, which cannot be fenced without its data or its backup. ` +
-    `These pods may have that data: ${otherUrls.map(urlHost).join(', ')}. Run this command in one of them. If the ` +
-    'claim is outdated, delete it. Otherwise delete the volumes of those pods, which loses their data'
-  return { code: 'CannotFence', message }
 }
 
 function findForeignData ({ source: { cas: { ca } }, local }: RestoreFacts): RestoreBlocker[] {
@@ -280,19 +252,10 @@ export function compareSurvivors (
   return { ownRevision: own?.revision ?? localRevision, others: running.filter(member => member !== own) }
 }
 
-/** Reports whether a restore may take the claim from a cluster. It may not from a restore that has overtaken it. */
-export function canTakeClaim (
-  { clusterId, targets, predecessorId }: Pick<RestoreRecord, 'clusterId' | 'targets' | 'predecessorId'>,
-  claimedId: string | undefined
-): boolean {
-  if (claimedId === undefined || claimedId === clusterId || claimedId === predecessorId) return true
-  return targets.some(target => target.clusterId === claimedId)
-}
-
 export interface DeliveryFacts {
   readonly isForced: boolean
-  /** When the restore took the claim. Like the times below, it is in milliseconds since the epoch. */
-  readonly claimedAtMs: number | undefined
+  /** When a binding arbiter chose the restore. Like the times below, it is in milliseconds since the epoch. */
+  readonly chosenAtMs: number | undefined
   readonly stagedAtMs: number
   readonly nowMs: number
 }
@@ -304,8 +267,8 @@ export interface Delivery {
 }
 
 /** Decides how the old members are told to stop. */
-export function chooseDelivery ({ isForced, claimedAtMs, stagedAtMs, nowMs }: DeliveryFacts): Delivery {
-  if (claimedAtMs !== undefined) return { kind: 'order', atMs: claimedAtMs }
+export function chooseDelivery ({ isForced, chosenAtMs, stagedAtMs, nowMs }: DeliveryFacts): Delivery {
+  if (chosenAtMs !== undefined) return { kind: 'order', atMs: chosenAtMs }
   // A cluster that is stopped by force has served since the data was staged, which would refute that notice.
   if (isForced) return { kind: 'order', atMs: nowMs }
   return { kind: 'notice', atMs: stagedAtMs }
@@ -354,8 +317,8 @@ export interface FinishFacts {
   readonly waitedMs: number
   readonly isForced: boolean
   readonly hasNewCa: boolean
-  /** True in a pod. */
-  readonly hasClaim: boolean
+  /** True if a binding arbiter has chosen this restore. */
+  readonly isChosen: boolean
 }
 
 export type FinishDecision =
@@ -369,13 +332,13 @@ export type FinishDecision =
 
 /** Decides how a restore ends. Of two concurrent restores, the one with the lower peer URL outwaits the other. */
 export function decideFinish (facts: FinishFacts): FinishDecision {
-  const { rivals: [rival], ownPeerUrl, fencedIds, waitedMs, isForced, hasNewCa, hasClaim } = facts
+  const { rivals: [rival], ownPeerUrl, fencedIds, waitedMs, isForced, hasNewCa, isChosen } = facts
   if (rival === undefined) return { kind: 'finish' }
   const isFenced = fencedIds.some(id => id === rival.clusterId)
   const yieldAfterMs = ownPeerUrl < rival.url ? YIELD_TIMEOUT_MS : 0
   if (waitedMs < (isFenced ? FENCE_TIMEOUT_MS : yieldAfterMs)) return { kind: 'wait' }
   // Some of the rival's members have been told to stop whatever they served, so yielding could leave no cluster.
-  const hasOrderedStop = hasClaim || (isForced && isFenced)
+  const hasOrderedStop = isChosen || (isForced && isFenced)
   // A host that is being locked out can pose as a verified rival.
   const isLockOut = isForced && hasNewCa
   return { kind: hasOrderedStop || isLockOut ? 'report' : 'yield', rival }

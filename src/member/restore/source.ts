@@ -6,7 +6,6 @@ import type { Settings } from '../../config/settings.ts'
 import { listOrigins } from '../../etcd/probe/clusters.ts'
 import { formatDuration } from '../../lib/duration.ts'
 import { ignoreNotFound, UsageError } from '../../lib/errors.ts'
-import { isInDomain } from '../../lib/net.ts'
 import { reportPercent } from '../../lib/progress.ts'
 import { formatSize } from '../../lib/size.ts'
 import { openCaFiles } from '../../pki/ca-files.ts'
@@ -175,7 +174,7 @@ export async function rejectLocalData (dataDir: string, restart: string): Promis
 }
 
 /**
- * Describes a copy of another release's member as a source. It has the original's CAs, but not its ID or addresses.
+ * Describes a copy of another cluster's member as a source. It has the original's CAs, but not its ID or addresses.
  * @throws UsageError if it has no data
  */
 export async function openCopy (dataDir: string, copy: LocalCluster): Promise<RestoreSource> {
@@ -197,11 +196,11 @@ export async function openCopy (dataDir: string, copy: LocalCluster): Promise<Re
 
 /**
  * Describes the data directory of another etcd as a source. Like a plain snapshot, it has no CAs or settings.
- * @param peerDomain in a pod, that of the release. Its pods speak for themselves, even if the data lists their names.
+ * @param isOutside selects the members to account for. The platform's own nodes speak for themselves.
  * @throws UsageError if there are several directories, or the database is damaged
  */
 export async function openForeignData (
-  etcdDirs: readonly [string, ...string[]], peerDomain: string | undefined
+  etcdDirs: readonly [string, ...string[]], isOutside: (peerUrl: string) => boolean
 ): Promise<RestoreSource> {
   const [etcdDir, ...otherDirs] = etcdDirs
   if (otherDirs.length > 0) {
@@ -210,7 +209,7 @@ export async function openForeignData (
   }
   const data = await inspectEtcdDir(etcdDir)
   const { peerUrls } = await readSnapshotCluster(databasePath(etcdDir)).catch(describeDamage)
-  const members = listOrigins(peerUrls).filter(url => peerDomain === undefined || !isInDomain(peerDomain, url))
+  const members = listOrigins(peerUrls).filter(isOutside)
   return {
     ...data,
     description: `the etcd data in ${etcdDir} (${await describeRecency(etcdDir) ?? 'of unknown age'})`,

@@ -1,6 +1,7 @@
 /** Restores onto a host with systemd, and installs its services. */
 import { runSteps } from '../plan/transaction.ts'
 import type { Step } from '../plan/transaction.ts'
+import { PLAIN_HOST } from '../restore/host.ts'
 import type { RestoreHost, RestoreTools } from '../restore/host.ts'
 import { listHostChecks, planMemberInstall } from './member.ts'
 import type { MemberRequest } from './member.ts'
@@ -23,6 +24,7 @@ export async function openSystemdHost (member: MemberRequest & { server: ServerR
   const dataDir = await resolveDataDir('member', member.dataDir, SERVICE_USER)
   return {
     ...systemdPlatform(dataDir),
+    ...PLAIN_HOST,
     flags: member.flags,
     etcdFlags: member.etcdFlags,
     // /tmp is often in memory.

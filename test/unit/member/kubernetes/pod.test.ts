@@ -1,5 +1,5 @@
 import t from 'tap'
-import { isSurplus, listServiceNames } from '../../../../src/member/kubernetes/pod.ts'
+import { isOutsideRelease, isSurplus, listServiceNames } from '../../../../src/member/kubernetes/pod.ts'
 import { describePod } from '../../../support/pod.ts'
 
 t.test('only a pod of this StatefulSet beyond a positive replica count is surplus', async t => {
@@ -10,4 +10,10 @@ t.test('only a pod of this StatefulSet beyond a positive replica count is surplu
 
 t.test('the certificates cover every name of the client Service', async t => {
   t.same(listServiceNames(describePod('etcd-0')), ['etcd', 'etcd.db', 'etcd.db.svc', 'etcd.db.svc.cluster.test'])
+})
+
+t.test('a peer URL is outside a release unless it has the whole domain', async t => {
+  const peerUrl = 'https://etcd-0.etcd-peers.db.svc.cluster.test:2380'
+  const domains = ['etcd-peers.db.svc.cluster.test', 'etcd-peers.staging.svc.cluster.test', 'peers.db.svc.cluster.test']
+  t.same(domains.map(domain => isOutsideRelease(domain, peerUrl)), [false, true, true])
 })

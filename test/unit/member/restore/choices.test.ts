@@ -2,7 +2,7 @@ import t from 'tap'
 import { chooseSettings, describeRestore, listTargets } from '../../../../src/member/restore/choices.ts'
 import type { RestoreChoices } from '../../../../src/member/restore/choices.ts'
 import type { RestoreFacts } from '../../../../src/member/restore/rules.ts'
-import { CA, cluster, FACTS, M1, M2, M3, RELEASE, responding } from './facts.ts'
+import { CA, cluster, FACTS, M1, M2, M3, responding } from './facts.ts'
 
 const ETCD_SETTINGS = { 'quota-backend-bytes': '10000000' }
 const SETTINGS = { ...ETCD_SETTINGS, 'external-url': 'https://join', 'max-members': '1' }
@@ -35,15 +35,14 @@ t.test('the restored cluster keeps the settings that are safe to keep', async t 
 
 t.test('the plan states each consequence only where it applies', async t => {
   const described = { description: '', dataLoss: '', settings: SETTINGS }
-  const member = { node: 'm1', peerUrl: M1, destination: '' }
+  const member = { node: 'm1', peerUrl: M1, destination: '', settings: SETTINGS }
   const describe = (facts: Partial<RestoreFacts>, choices: Partial<RestoreChoices>): string => describeRestore(
     { ...FACTS, ...facts, source: { ...FACTS.source, ...facts.source, ...described } },
-    { ...member, settings: SETTINGS, hasNewCa: false, isDrill: false, isForced: false, ...choices }
+    { ...member, hasNewCa: false, isDrill: false, isForced: false, stopsServing: false, ...choices }
   ).join('\n')
   const cases: Record<string, [Partial<RestoreFacts>, Partial<RestoreChoices>, RegExp]> = {
     'a comparison that must wait': [{ clusters: [cluster({ running: [responding(M2)] })] }, {}, /revision 1,.*m2/],
-    '--force': [{}, { isForced: true }, /even if it is serving/],
-    'a pod': [{ release: RELEASE }, {}, /even if it is serving/],
+    '--force, or a pod': [{}, { stopsServing: true }, /even if it is serving/],
     'a drill': [{}, { isDrill: true }, /Do not fence/],
     'no CA key': [{ clusters: withoutKey }, {}, /cannot be fenced/],
     'a backup': [{ source: { ...FACTS.source, format: 'archive' } }, {}, /restored before/],

@@ -1,4 +1,5 @@
 /** Facts for the table tests of a restore: cluster `a` had three members, and this host is the first. */
+import { NO_ARBITER_FACTS } from '../../../../src/member/restore/rules.ts'
 import type { RestoreFacts } from '../../../../src/member/restore/rules.ts'
 import type { RunningMember, SurveyedCluster } from '../../../../src/member/restore/survey.ts'
 
@@ -26,7 +27,7 @@ export const FACTS: RestoreFacts = {
   unverifiedUrls: [],
   snapshotMembers: [],
   ownUrls: [M1],
-  release: undefined,
+  arbiter: NO_ARBITER_FACTS,
   rejoinRemedy: 'rejoin'
 }
 

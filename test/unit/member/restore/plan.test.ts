@@ -5,10 +5,14 @@ import type { Test } from 'tap'
 import { chooseOnSilence } from '../../../../src/cli/commands/restore.ts'
 import { fenceMember, readFence } from '../../../../src/member/fencing/files.ts'
 import { readRestoreRecord, stagingPath, writeRestoreRecord } from '../../../../src/member/fencing/restore-record.ts'
+import { claimArbiter } from '../../../../src/member/kubernetes/arbiter.ts'
+import type { RestoreClaim } from '../../../../src/member/kubernetes/arbiter.ts'
+import { isOutsideRelease } from '../../../../src/member/kubernetes/pod.ts'
 import type { PlanContext } from '../../../../src/member/plan/context.ts'
 import type { Plan } from '../../../../src/member/plan/plan.ts'
 import { applyStep, runTransaction } from '../../../../src/member/plan/transaction.ts'
-import type { RestoreClaim, RestoreHost, RestoreTools } from '../../../../src/member/restore/host.ts'
+import { PLAIN_HOST } from '../../../../src/member/restore/host.ts'
+import type { RestoreHost, RestoreTools } from '../../../../src/member/restore/host.ts'
 import type { RestoreRequest } from '../../../../src/member/restore/request.ts'
 import type { RestoreSpec } from '../../../../src/member/restore/stage.ts'
 import type { KnownCluster, SurveyedCluster } from '../../../../src/member/restore/survey.ts'
@@ -76,8 +80,10 @@ class Site {
       await this.onStart()
     }
     const host = {
+      ...PLAIN_HOST,
+      ...claim && { arbiter: claimArbiter(claim, 'peers') },
+      ...peerDomain !== undefined && { isOutside: (url: string) => isOutsideRelease(peerDomain, url) },
       dataDir,
-      release: claim && { claim, peerDomain, readRootPassword: async () => undefined },
       wording: {},
       remedies: SYSTEMD_REMEDIES,
       flags: this.flags,
@@ -266,7 +272,9 @@ t.test('a resumed restore does not start beside a cluster that has recovered', a
 t.test('in a pod, a restore takes the claim from its predecessor, and then sends orders', async t => {
   await createSite(t)
   site.useClaim(async ({ predecessorId }) => site.actions.push(`claim from ${String(predecessorId)}`))
-  await site.restore()
+  const plan = await site.plan()
+  t.match(plan.preview?.join('\n'), 'even if it is serving')
+  await apply(plan)
   t.same(site.actions, ['stop', 'claim from a', 'order', 'start'])
 })
 

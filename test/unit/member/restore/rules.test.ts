@@ -1,10 +1,11 @@
 import t from 'tap'
+import { assessRelease, canTakeClaim } from '../../../../src/member/kubernetes/restore-rules.ts'
+import type { ReleaseFacts } from '../../../../src/member/kubernetes/restore-rules.ts'
 import {
-  canTakeClaim, chooseDelivery, classifyOldMembers, compareSurvivors, decideFinish, decideRestore, describeSilence,
-  findRivals, isCopyFromOtherRelease
+  chooseDelivery, classifyOldMembers, compareSurvivors, decideFinish, decideRestore, describeSilence, findRivals
 } from '../../../../src/member/restore/rules.ts'
 import type {
-  FinishDecision, FinishFacts, ReleaseFacts, RestoreBlocker, RestoreConsent, RestoreDecision, RestoreFacts, Rival
+  FinishDecision, FinishFacts, RestoreBlocker, RestoreConsent, RestoreDecision, RestoreFacts, Rival
 } from '../../../../src/member/restore/rules.ts'
 import type { SurveyedCluster } from '../../../../src/member/restore/survey.ts'
 import { replaced } from '../notices.ts'
@@ -17,16 +18,21 @@ const OTHER_CA = { cert: 'other cert', key: 'other key' }
 const ARCHIVE = { ...FACTS.source, format: 'archive' } as const
 const SNAPSHOT = { format: 'snapshot', clusterId: undefined, cas: { ca: undefined, clusterCa: undefined } } as const
 
-const decide = (facts: Partial<RestoreFacts>, consent: RestoreConsent): RestoreDecision =>
-  decideRestore({ ...FACTS, ...facts }, consent)
+type Changes = Partial<RestoreFacts> & { readonly release?: ReleaseFacts }
+
+function decide ({ release, ...changes }: Changes, consent: RestoreConsent): RestoreDecision {
+  const facts = { ...FACTS, ...changes }
+  return decideRestore(release === undefined ? facts : { ...facts, arbiter: assessRelease(release, facts) }, consent)
+}
+
 const toCode = (decision: RestoreDecision): string => decision.kind === 'refuse' ? decision.code : decision.kind
 const toMessage = (decision: RestoreDecision): string => decision.kind === 'refuse' ? decision.message : ''
 const old = (fields: Partial<SurveyedCluster>): Partial<RestoreFacts> => ({ clusters: [cluster(fields)] })
-const inPod = (fields: Partial<ReleaseFacts>): Partial<RestoreFacts> => ({ release: { ...RELEASE, ...fields } })
+const inPod = (fields: Partial<ReleaseFacts>): Changes => ({ release: { ...RELEASE, ...fields } })
 
 /** Each case lists its blockers. The first one is the code of the refusal, and --force overrides them all. */
 function testBlockers (
-  title: string, cases: Record<string, [Partial<RestoreFacts>, ...Array<RestoreBlocker['code']>]>
+  title: string, cases: Record<string, [Changes, ...Array<RestoreBlocker['code']>]>
 ): void {
   t.test(title, async t => {
     for (const [name, [facts, ...codes]] of Object.entries(cases)) {
@@ -46,12 +52,6 @@ testBlockers('a cluster that has quorum, or may have, blocks a restore', {
   'no ready pod': [inPod({})],
   'a ready pod': [inPod({ readyPods: 1 }), 'ClusterHasQuorum'],
   'both, reported once': [{ ...inPod({ readyPods: 1 }), ...old({ quorum: 'present' }) }, 'ClusterHasQuorum']
-})
-
-t.test('only in a pod is a member with an address outside the release a copy', async t => {
-  const peerUrl = 'https://etcd-0.etcd-peers.db.svc.cluster.test:2380'
-  const domains = ['etcd-peers.db.svc.cluster.test', 'etcd-peers.staging.svc.cluster.test', 'peers.db.svc.cluster.test']
-  t.same([undefined, ...domains].map(domain => isCopyFromOtherRelease(peerUrl, domain)), [false, false, true, true])
 })
 
 const superseded = cluster({ notice: replaced('a', 'b', 100) })
@@ -110,7 +110,7 @@ t.test('a restore relies on the silent members if they could have quorum', async
   const five = [M1, M2, M3, M4, M5]
   const replacement = cluster({ clusterId: 'b', memberLists: [], running: [responding(M2, { isLeaderless: false })] })
   const alone = old({ peerUrls: [M1] })
-  const cases: Record<string, [Partial<RestoreFacts>, string[]]> = {
+  const cases: Record<string, [Changes, string[]]> = {
     'two of three are silent': [{}, [M2, M3]],
     'all are silent, on a new host': [{ ownUrls: [] }, [M1, M2, M3]],
     'one has no leader': [old({ running: [responding(M2)] }), []],
@@ -177,7 +177,7 @@ t.test('a refusal for silence names the hosts and --assume-lost, but never --for
 })
 
 t.test('not even --force replaces a claimed cluster that cannot be fenced', async t => {
-  const cases: Record<string, [Partial<RestoreFacts>, string]> = {
+  const cases: Record<string, [Changes, string]> = {
     'its CA key is here': [inPod({}), 'proceed'],
     'the Secret is missing': [inPod({ caCert: undefined }), 'proceed'],
     'the Secret has another CA': [inPod({ caCert: OTHER_CA.cert }), 'CannotFence'],
@@ -234,7 +234,7 @@ t.test('a restore ends with one cluster, or reports that it could not', async t 
   const fenced = { clusterId: 'a', url: M1 }
   const facts: FinishFacts = {
     rivals: [lower], ownPeerUrl: M2, fencedIds: ['a', 'd'], waitedMs: 0, isForced: false, hasNewCa: false,
-    hasClaim: false
+    isChosen: false
   }
   const cases: Record<string, [Partial<FinishFacts>, FinishDecision]> = {
     'no rival': [{ rivals: [] }, { kind: 'finish' }],
@@ -248,7 +248,7 @@ t.test('a restore ends with one cluster, or reports that it could not', async t 
     '--force --new-ca': [{ isForced: true, hasNewCa: true }, { kind: 'report', rival: lower }],
     '--force, and a cluster that it has ordered to stop':
       [{ isForced: true, rivals: [fenced], waitedMs: 10_000 }, { kind: 'report', rival: fenced }],
-    'in a pod': [{ hasClaim: true }, { kind: 'report', rival: lower }]
+    'in a pod': [{ isChosen: true }, { kind: 'report', rival: lower }]
   }
   for (const [name, [changes, expected]] of Object.entries(cases)) {
     t.strictSame(decideFinish({ ...facts, ...changes }), expected, name)
@@ -268,11 +268,11 @@ t.test('a restore on a copy needs evidence about the original, even if the peer 
 })
 
 t.test('only force or the claim turns a notice into an order', async t => {
-  const facts = { isForced: false, claimedAtMs: undefined, stagedAtMs: 1, nowMs: 3 }
+  const facts = { isForced: false, chosenAtMs: undefined, stagedAtMs: 1, nowMs: 3 }
   t.same(chooseDelivery(facts), { kind: 'notice', atMs: 1 })
   t.same(chooseDelivery({ ...facts, isForced: true }), { kind: 'order', atMs: 3 })
-  t.same(chooseDelivery({ ...facts, claimedAtMs: 2 }), { kind: 'order', atMs: 2 })
-  t.same(chooseDelivery({ ...facts, claimedAtMs: 2, isForced: true }), { kind: 'order', atMs: 2 })
+  t.same(chooseDelivery({ ...facts, chosenAtMs: 2 }), { kind: 'order', atMs: 2 })
+  t.same(chooseDelivery({ ...facts, chosenAtMs: 2, isForced: true }), { kind: 'order', atMs: 2 })
 })
 
 t.test('an old member can be fenced only with the ID and the CA key of its cluster', async t => {
