@@ -5,12 +5,13 @@ import { explore } from './explore.ts'
 import type { Scope } from './explore.ts'
 import {
   A_REMEDY_WORKS, ALERT_ENDS_WITH_QUORUM, COPY_NEVER_PASSES, IDLE_PODS_JOIN, MISPLACED_DATA_STAYS, NO_SECOND_BOOTSTRAP,
-  NOTICE_LEAVES_A_CLUSTER, ONE_RESTORE_WINS, SUPERSEDED_STOPS, UNFENCE_WORKS
+  NOTICE_LEAVES_A_CLUSTER, ONE_RESTORE_WINS, OWN_BACKUP_REPLACES, SUPERSEDED_STOPS, UNFENCE_WORKS
 } from './promises.ts'
 import type { Guarantee } from './promises.ts'
 import { PRODUCTION_RULES } from './rules.ts'
 import type { Rules } from './rules.ts'
 import { EMPTY_PODS, HOSTS, ONE_HOST, PODS } from './scopes.ts'
+import { ORIGINAL_BACKUP } from './volumes.ts'
 
 type Bug = Omit<Scope, 'promises'> & { readonly rules: Partial<Rules>, readonly breaks: Guarantee }
 
@@ -19,6 +20,8 @@ const FENCED_PODS = {
   prelude: ['every disk is snapshotted', '`restore --force` on pod-0 creates B from a backup of A'],
   budget: { rollBack: 1 }
 }
+
+const COPY = { kind: 'copy', reason: 'unrelated' } as const
 
 const NEVER_LIFT: Partial<Rules> = {
   decideClaimFence: facts => facts.fence === undefined ? PRODUCTION_RULES.decideClaimFence(facts) : { kind: 'keep' }
@@ -86,10 +89,26 @@ const BUGS: readonly Bug[] = [{
   breaks: COPY_NEVER_PASSES
 }, {
   name: 'the restore of a copy supersedes the original',
-  rules: { isOutsideRelease: () => false },
+  rules: { decideCopy: () => ({ kind: 'replace' }) },
   start: EMPTY_PODS,
   budget: { copyVolumes: 1, restore: 1, race: 1 },
   breaks: COPY_NEVER_PASSES
+}, {
+  name: 'clusters with the same CA count as related',
+  rules: { decideCopy: ({ source, own }) => source.caCert === own?.caCert ? { kind: 'replace' } : COPY },
+  start: { ...HOSTS, backup: ORIGINAL_BACKUP },
+  restoreOn: ['host-0'],
+  budget: { restore: 1 },
+  breaks: COPY_NEVER_PASSES
+}, {
+  name: 'a restored cluster forgets its predecessor',
+  rules: {
+    decideCopy: ({ own, ...facts }) =>
+      PRODUCTION_RULES.decideCopy({ ...facts, own: own && { ...own, lineage: own.lineage.slice(0, 1) } })
+  },
+  start: HOSTS,
+  budget: { restore: 2 },
+  breaks: OWN_BACKUP_REPLACES
 }, {
   name: 'the data of another chart counts as an empty volume',
   rules: onVolume('foreign', facts => {

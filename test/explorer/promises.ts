@@ -106,6 +106,17 @@ export const ALERT_ENDS_WITH_QUORUM: Guarantee = {
   })
 }
 
+/** Exempt: a backup on a host without a member, which is how a lost cluster is recovered. No scope has that. */
+export const COPY_NEVER_PASSES: Guarantee = {
+  text: 'a pod never runs the member of another pod, and a copy never fences its original',
+  holdsAcross: (_, step) => step.actsAsOriginal !== true
+}
+
+export const OWN_BACKUP_REPLACES: Guarantee = {
+  text: 'a backup of a cluster, of its predecessor or of its successor is never restored as a copy',
+  holdsAcross: (_, step) => step.sparesOwnCluster !== true
+}
+
 // Hosts
 
 /** Exempt: a disk has been lost or rolled back. */
@@ -158,11 +169,6 @@ export const LAST_COPY_STAYS: Guarantee = {
       return newId !== undefined && listQuorumIds(before.nodes).includes(newId)
     })
   }
-}
-
-export const COPY_NEVER_PASSES: Guarantee = {
-  text: 'a pod never runs the member of another pod, and never supersedes the cluster that its volume was copied from',
-  holdsAcross: (_, step) => step.actsAsOriginal !== true
 }
 
 export const MISPLACED_DATA_STAYS: Guarantee = {
@@ -250,9 +256,9 @@ export const FENCING = [
   ALERT_ENDS_WITH_QUORUM
 ]
 
-export const HOST_PROMISES = [...FENCING, A_CLUSTER_SERVES]
+export const HOST_PROMISES = [...FENCING, A_CLUSTER_SERVES, COPY_NEVER_PASSES, OWN_BACKUP_REPLACES]
 
 export const POD_PROMISES = [
   ...FENCING, ONE_SERVICE, NOTHING_UNSIGNED_STOPS, LAST_COPY_STAYS, NO_SECOND_BOOTSTRAP, A_REMEDY_WORKS, UNFENCE_WORKS,
-  COPY_NEVER_PASSES, MISPLACED_DATA_STAYS, IDLE_PODS_JOIN
+  COPY_NEVER_PASSES, OWN_BACKUP_REPLACES, MISPLACED_DATA_STAYS, IDLE_PODS_JOIN
 ]

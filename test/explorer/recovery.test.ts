@@ -9,6 +9,7 @@ const EXPECTED_DECISIONS = {
   judgeStop: ['stopped', 'declared-lost', 'silent', 'unreached'],
   supersedeEarlierRestore: ['supersede'],
   decideRestore: ['proceed', 'ClusterHasQuorum', 'MembersSilent', 'AlreadyRestored', 'CannotFence'],
+  decideCopy: ['replace', 'other-release', 'unrelated'],
   canTakeClaim: ['true', 'false'],
   decideFinish: ['finish', 'wait', 'yield'],
   decideClaimFence: ['keep', 'stop', 'lift'],

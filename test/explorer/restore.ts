@@ -1,17 +1,20 @@
 /** Models `lockkeeper restore` in three steps: it stages a cluster, starts it, and checks that it is the only one. */
+import { isOutsideRelease } from '../../src/member/kubernetes/pod.ts'
 import { assessRelease } from '../../src/member/kubernetes/restore-rules.ts'
 import type { ReleaseFacts } from '../../src/member/kubernetes/restore-rules.ts'
+import { listLineage, selectHistory } from '../../src/member/restore/copy-rules.ts'
+import type { ClusterTraits } from '../../src/member/restore/copy-rules.ts'
 import { NO_ARBITER_FACTS } from '../../src/member/restore/rules.ts'
 import type { RestoreConsent, RestoreFacts, Rival } from '../../src/member/restore/rules.ts'
 import { chooseCluster, fenceByCommand, findMember, issueNotices, sendOrders } from './fencing.ts'
 import { listRestatedIdle } from './pods.ts'
 import type { Rules } from './rules.ts'
 import { CA, surveyClusters } from './survey.ts'
-import { ORIGINAL_ID, PEER_DOMAIN } from './volumes.ts'
+import { ORIGINAL_ID, ORIGINAL_PREDECESSOR_ID, PEER_DOMAIN, toVoterUrl } from './volumes.ts'
 import {
   addCluster, advanceTime, createMember, findNode, hasMember, nextClusterId, publish, readClock, signNotice, toUrl
 } from './world.ts'
-import type { Data, Node, NodeWithMember, Step, Target, World } from './world.ts'
+import type { Data, Member, Node, NodeWithMember, Notice, Step, Target, World } from './world.ts'
 
 export type RestoreMode = 'restore' | 'restore --assume-lost' | 'restore --force'
 
@@ -54,17 +57,45 @@ interface Source {
   readonly data: Data | undefined
   /** The members that the data of another etcd lists. */
   readonly foreignMembers?: readonly string[]
+  /** True if a backup of this world's own clusters was taken for a copy. */
+  readonly isMistakenCopy?: boolean
+}
+
+function toTraits ({ clusterId, voters, published }: Data, members = voters.map(toVoterUrl)): ClusterTraits {
+  return { lineage: listLineage(clusterId, published), members, caCert: CA.cert, externalUrl: undefined }
+}
+
+function isOutsideOfRelease (peerUrl: string): boolean {
+  return isOutsideRelease(PEER_DOMAIN, peerUrl)
 }
 
 /** Returns the member that a restore replaces and supersedes. */
-function readLocal (rules: Rules, { member, misplaced }: Node): Data | undefined {
+function readLocal (rules: Rules, { member, misplaced }: Node): Readonly<Member> | undefined {
   if (misplaced === undefined) return member
-  return rules.isOutsideRelease(PEER_DOMAIN, misplaced.peerUrl) ? undefined : misplaced.member
+  const source = toTraits(misplaced.member, [misplaced.peerUrl])
+  const decision = rules.decideCopy({ source, own: undefined, isOutside: isOutsideOfRelease })
+  return decision.kind === 'copy' ? undefined : misplaced.member
 }
 
-function * listSources ({ backup }: World, rules: Rules, node: Node): Generator<Source> {
+function toOwnTraits (local: Readonly<Member>): ClusterTraits {
+  const traits = toTraits(local)
+  const successorIds = local.fence === undefined ? [] : [local.fence.notice.supersededBy]
+  const pendingIds = local.record?.targets.map(({ clusterId }) => clusterId) ?? []
+  return { ...traits, lineage: [...traits.lineage, ...successorIds, ...pendingIds] }
+}
+
+function admitBackup ({ platform }: World, rules: Rules, node: Node, backup: Data): Source {
+  const local = readLocal(rules, node)
+  const isOutside = platform === 'pods' ? isOutsideOfRelease : () => false
+  const decision = rules.decideCopy({ source: toTraits(backup), own: local && toOwnTraits(local), isOutside })
+  const description = `a backup of ${backup.clusterId}`
+  if (decision.kind === 'replace') return { description, format: 'archive', data: backup }
+  return { description, format: 'archive', data: undefined, isMistakenCopy: backup.clusterId !== ORIGINAL_ID }
+}
+
+function * listSources (world: World, rules: Rules, node: Node): Generator<Source> {
   const { member, misplaced, hasForeignData } = node
-  if (backup !== undefined) yield { description: `a backup of ${backup.clusterId}`, format: 'archive', data: backup }
+  if (world.backup !== undefined) yield admitBackup(world, rules, node, world.backup)
   if (member?.stage === 'member') {
     yield { description: 'its own data', format: 'local', data: member }
   } else if (misplaced !== undefined) {
@@ -84,6 +115,7 @@ function gatherFacts (world: World, rules: Rules, node: Node, source: Source, kn
     local: local && { ...toTarget(local), ca: CA },
     snapshotMembers: source.foreignMembers ?? [],
     arbiter: world.platform === 'pods' ? assessRelease(readRelease(world, rules), survey) : NO_ARBITER_FACTS,
+    isSpare: local === undefined,
     rejoinRemedy: 'rejoin'
   }
 }
@@ -98,18 +130,29 @@ export function * listRestoreCommands (
     const known = [source.data, readLocal(rules, node)].filter(data => data !== undefined).map(toTarget)
     const facts = gatherFacts(world, rules, node, source, known)
     const targets = facts.clusters.map(({ clusterId, peerUrls }) => ({ clusterId, peerUrls }))
-    const published = source.data?.published ?? []
+    const published = inheritNotices(source.data, readLocal(rules, node))
+    const fencedIds = [...targets, ...published].map(({ clusterId }) => clusterId)
     for (const mode of modes) {
       const consent = CONSENTS[mode]
       if (rules.decideRestore(facts, consent).kind === 'refuse') continue
       yield {
         label: `\`${mode}\` on ${name} creates ${nextClusterId(world)} from ${source.description}`,
         ...mode === 'restore' && { supersedesOnEvidence: targets.map(({ clusterId }) => clusterId) },
-        actsAsOriginal: targets.some(({ clusterId }) => clusterId === ORIGINAL_ID),
+        actsAsOriginal: fencedIds.includes(ORIGINAL_ID) || fencedIds.includes(ORIGINAL_PREDECESSOR_ID),
+        sparesOwnCluster: source.isMistakenCopy === true,
         apply: next => { stage(next, rules, findNode(next, name), { published, targets, isForced: consent.isForced }) }
       }
     }
   }
+}
+
+/** The source's notices are still delivered. Those of the replaced member are only kept. */
+function inheritNotices (source: Data | undefined, local: Data | undefined): Notice[] {
+  const inherited = source?.published ?? []
+  const history = (selectHistory(local?.published ?? []) as Notice[])
+    .filter(({ clusterId }) => !inherited.some(other => other.clusterId === clusterId))
+    .map(notice => signNotice({ ...notice, recipients: [] }))
+  return [...inherited, ...history].sort((a, b) => a.clusterId.localeCompare(b.clusterId))
 }
 
 interface Plan {

@@ -3,10 +3,10 @@ import type { FenceNotice } from '../../src/api/schemas.ts'
 import { judgeStop } from '../../src/member/fencing/evidence.ts'
 import { assessService, decideFence, supersedeEarlierRestore } from '../../src/member/fencing/rules.ts'
 import type { FenceDecision, FenceFacts } from '../../src/member/fencing/rules.ts'
-import { isOutsideRelease } from '../../src/member/kubernetes/pod.ts'
 import { canTakeClaim } from '../../src/member/kubernetes/restore-rules.ts'
 import { decideClaimFence, decidePodStart, decideRunningPod, isOwnMember } from '../../src/member/kubernetes/rules.ts'
 import type { PodStart, PodStartFacts, RunningPodFacts, RunningPodStep } from '../../src/member/kubernetes/rules.ts'
+import { decideCopy } from '../../src/member/restore/copy-rules.ts'
 import { decideFinish, decideRestore, findRivals } from '../../src/member/restore/rules.ts'
 
 /** The facts and decisions that only the former rules had. */
@@ -29,7 +29,7 @@ export interface Rules {
   readonly canTakeClaim: typeof canTakeClaim
   readonly findRivals: typeof findRivals
   readonly decideFinish: typeof decideFinish
-  readonly isOutsideRelease: typeof isOutsideRelease
+  readonly decideCopy: typeof decideCopy
   readonly isOwnMember: typeof isOwnMember
   readonly decideClaimFence: typeof decideClaimFence
   readonly decidePodStart: (facts: PodStartFacts & Former['startFacts']) => PodStart
@@ -46,7 +46,7 @@ export const PRODUCTION_RULES: Rules = {
   canTakeClaim,
   findRivals,
   decideFinish,
-  isOutsideRelease,
+  decideCopy,
   isOwnMember,
   decideClaimFence,
   decidePodStart,
@@ -64,6 +64,7 @@ export function recordDecisions (rules: Rules, decisions: Set<string>): Rules {
     decideFence: facts => record('decideFence', rules.decideFence(facts)),
     judgeStop: (facts, isAssumedLost) => record('judgeStop', rules.judgeStop(facts, isAssumedLost)),
     decideRestore: (facts, consent) => record('decideRestore', rules.decideRestore(facts, consent)),
+    decideCopy: facts => record('decideCopy', rules.decideCopy(facts)),
     decideFinish: facts => record('decideFinish', rules.decideFinish(facts)),
     decideClaimFence: facts => record('decideClaimFence', rules.decideClaimFence(facts)),
     decidePodStart: facts => record('decidePodStart', rules.decidePodStart(facts)),

@@ -5,6 +5,7 @@ import type { Scope } from './explore.ts'
 import {
   ALERT_ENDS_WITH_QUORUM, FENCING, HOST_PROMISES, ONE_RESTORE_WINS, ONLY_COMMANDS_STOP, POD_PROMISES
 } from './promises.ts'
+import { ORIGINAL_BACKUP } from './volumes.ts'
 import { addCluster, createMember, createWorld, findNode, takeStep } from './world.ts'
 import type { World } from './world.ts'
 
@@ -104,6 +105,13 @@ export const HOST_SCOPES: readonly Scope[] = [{
   promises: [ONLY_COMMANDS_STOP],
   ...VOTER_OR_SPARE,
   budget: { restore: 1, partition: 1, wrongClock: 1, restart: 1 }
+}, {
+  name: 'two refreshes from an unrelated cluster',
+  ...ON_HOSTS,
+  start: { ...HOSTS, backup: ORIGINAL_BACKUP },
+  restoreOn: ['host-0', 'host-1'],
+  groups: [['host-0']],
+  budget: { restore: 2, partition: 1, rejoin: 1 }
 }]
 
 export const POD_SCOPES: readonly Scope[] = [{
@@ -186,4 +194,10 @@ export const POD_SCOPES: readonly Scope[] = [{
   ...IN_PODS,
   ...FIRST_POD,
   budget: { copyVolumes: 1, swapVolumes: 2, restore: 1 }
+}, {
+  name: 'two refreshes from another release',
+  ...IN_PODS,
+  ...FIRST_POD,
+  start: { ...PODS, backup: ORIGINAL_BACKUP },
+  budget: { restore: 2, partition: 1, loseDisk: 1 }
 }]

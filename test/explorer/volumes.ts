@@ -1,12 +1,15 @@
 /** Models volumes that do not hold a pod's own member: copies, volumes bound to the wrong pod, and another chart's. */
 import type { Pod } from '../../src/member/kubernetes/pod.ts'
-import { createMember } from './world.ts'
-import type { Misplaced, Node } from './world.ts'
+import { createMember, signNotice, toUrl } from './world.ts'
+import type { Data, Misplaced, Node } from './world.ts'
 
 /** Instead of giving a new pod or volume a new ID, the model replaces the ID of the old one wherever it is stored. */
 export const CURRENT_UID = 'current'
-/** The cluster in another namespace from which the copies come. It keeps serving, and is not part of the world. */
+/** The cluster elsewhere from which the copies come. It keeps serving, and is not part of the world. */
 export const ORIGINAL_ID = 'P'
+/** The cluster that it has replaced. */
+export const ORIGINAL_PREDECESSOR_ID = 'O'
+const ORIGINAL_VOTER = 'original-0'
 
 const NAMESPACE = 'staging'
 const ORIGINAL_NAMESPACE = 'production'
@@ -30,6 +33,25 @@ export function copyOriginal (name: string, voterCount: number): Misplaced {
   const voters = Array.from({ length: voterCount }, (_, ordinal) => `original-${ordinal}`)
   const member = createMember({ clusterId: ORIGINAL_ID, voters, published: [] })
   return { peerUrl: toPeerUrl(name, ORIGINAL_NAMESPACE), member }
+}
+
+/** A backup of the original. Like every cluster in the model, it has the same CA. */
+export const ORIGINAL_BACKUP: Readonly<Data> = {
+  clusterId: ORIGINAL_ID,
+  voters: [ORIGINAL_VOTER],
+  published: [signNotice({
+    clusterId: ORIGINAL_PREDECESSOR_ID,
+    supersededBy: ORIGINAL_ID,
+    peerUrl: toUrl(ORIGINAL_VOTER),
+    issuedAt: new Date(1).toISOString(),
+    recipients: [ORIGINAL_VOTER],
+    isForced: false
+  })]
+}
+
+/** Returns the peer URL that a voter has in its release. */
+export function toVoterUrl (name: string): string {
+  return toPeerUrl(name, name.startsWith('original-') ? ORIGINAL_NAMESPACE : NAMESPACE)
 }
 
 /** Returns the member on a pod's volume, whichever pod it belongs to. */

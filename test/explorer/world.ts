@@ -124,8 +124,10 @@ export interface Step {
   readonly supersedesOnEvidence?: readonly string[]
   /** The clusters that a command reports as stopped, without --assume-lost. */
   readonly claimsStopped?: readonly string[]
-  /** True if the step runs the member of another pod, or supersedes the cluster in another namespace. */
+  /** True if the step runs the member of another pod, or fences on behalf of or against a copy's original. */
   readonly actsAsOriginal?: boolean
+  /** True if the step restores a backup of one of this world's clusters as a copy. */
+  readonly sparesOwnCluster?: boolean
   readonly apply: (next: World) => void
 }
 

@@ -15,6 +15,7 @@ import type { Settings } from '../../config/settings.ts'
 import { errorMessage, UsageError } from '../../lib/errors.ts'
 import { BOOLEAN, HEX_ID, jsonParser, NUMBER, STRING, STRINGS, UINT64 } from '../../lib/json.ts'
 import type { FromSchema } from '../../lib/json.ts'
+import { FENCE_NOTICE } from '../fencing/notice.ts'
 import type { GrantedCas } from '../state/certificates.ts'
 
 const BACKUP_MANIFEST = {
@@ -34,6 +35,8 @@ const BACKUP_MANIFEST = {
     },
     /** The URLs of the join API. */
     servers: STRINGS,
+    /** The notices that the cluster publishes. They show a restore which clusters are related to this one. */
+    notices: { type: 'array', items: FENCE_NOTICE },
     /** As stored in etcd, without defaults. Invalid ones are dropped when they are read. */
     settings: { type: 'object' },
     /** The size of `snapshot.db`, including its checksum. */

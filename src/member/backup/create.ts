@@ -19,6 +19,7 @@ import { errorMessage, hasErrorCode, LockkeeperError } from '../../lib/errors.ts
 import { openCaFiles } from '../../pki/ca-files.ts'
 import { readFileIfExists } from '../../pki/files.ts'
 import { clusterCaFiles } from '../../pki/layout.ts'
+import { readPublishedNotices } from '../fencing/files.ts'
 import { clusterPkiPath, findMemberCas, memberCaFiles } from '../state/certificates.ts'
 import type { GrantedCas } from '../state/certificates.ts'
 import { readClusterCache } from '../state/cluster-cache.ts'
@@ -195,7 +196,7 @@ async function readState (
 
 async function readMemberDir (
   dataDir: string | undefined, clusterId: string
-): Promise<Pick<BackupManifest, 'standalone' | 'servers'> & Pick<SourceState, 'cas'>> {
+): Promise<Pick<BackupManifest, 'standalone' | 'servers' | 'notices'> & Pick<SourceState, 'cas'>> {
   const member = dataDir === undefined ? undefined : await readMemberFile(dataDir)
   if (dataDir === undefined || member?.clusterId !== clusterId) {
     return { standalone: false, servers: [], cas: { ca: undefined, clusterCa: undefined } }
@@ -205,5 +206,7 @@ async function readMemberDir (
   const cert = await readFileIfExists(memberCaFiles(dataDir).cert)
   const ca = await files.readEtcdCa() ?? (cert === undefined ? undefined : { cert, key: undefined })
   const { servers } = await readClusterCache(dataDir)
-  return { standalone: member.standalone === true, servers, cas: { ca, clusterCa: await files.readClusterCa() } }
+  const notices = await readPublishedNotices(dataDir, member)
+  const cas = { ca, clusterCa: await files.readClusterCa() }
+  return { standalone: member.standalone === true, servers, notices, cas }
 }

@@ -3,6 +3,7 @@ import { fallbackValue, filterSettings, isEtcdSettingName } from '../../config/s
 import type { Settings } from '../../config/settings.ts'
 import { formatUrl, urlHost, urlPort } from '../../lib/net.ts'
 import type { FenceTarget } from '../fencing/records.ts'
+import type { CopyReason } from './copy-rules.ts'
 import { compareSurvivors, describeMemberList } from './rules.ts'
 import type { RestoreFacts, Survey } from './rules.ts'
 import type { RestoreSource } from './source.ts'
@@ -57,13 +58,13 @@ export interface RestoreChoices {
 }
 
 type DescribedFacts = RestoreFacts & {
-  readonly source: Pick<RestoreSource, 'description' | 'dataLoss' | 'settings' | 'isCopy'>
+  readonly source: Pick<RestoreSource, 'description' | 'dataLoss' | 'settings' | 'copyReason'>
 }
 
 /** Describes the restore to the operator, one sentence per line. */
 export function describeRestore (facts: DescribedFacts, choices: RestoreChoices): string[] {
   const { source, local } = facts
-  const lines = [`Restore ${source.description}.`, source.dataLoss]
+  const lines = [`Restore ${source.description}.`, source.dataLoss, ...describeCopy(facts, choices)]
   const { ownRevision, others } = compareSurvivors(facts)
   for (const { url, revision } of others) {
     if (revision === undefined || ownRevision !== undefined || choices.isForced) continue
@@ -83,6 +84,20 @@ export function describeRestore (facts: DescribedFacts, choices: RestoreChoices)
   return lines
 }
 
+const COPY_REASONS: Readonly<Record<CopyReason, string>> = {
+  'other-release': 'the data comes from outside this release',
+  'unrelated': 'nothing shows that the data comes from this node\'s cluster'
+}
+
+function describeCopy ({ source: { copyReason, cas } }: DescribedFacts, { hasNewCa }: RestoreChoices): string[] {
+  if (copyReason === undefined) return []
+  const outcome = `The result is a copy, because ${COPY_REASONS[copyReason]}. ` +
+    'Do not contact or fence the original cluster.'
+  const sharesCas = cas.ca !== undefined && !hasNewCa
+  if (!sharesCas) return [outcome]
+  return [outcome, 'Keep the original\'s CAs, so each cluster accepts the other\'s clients. --new-ca avoids that.']
+}
+
 function describeFencing ({ source, clusters }: DescribedFacts, { isDrill, stopsServing }: RestoreChoices): string[] {
   if (isDrill) return ['Do not fence the original cluster. Keep its clients away from this one.']
   const lines = clusters.map(({ clusterId, ca, peerUrls }) => {
@@ -91,11 +106,9 @@ function describeFencing ({ source, clusters }: DescribedFacts, { isDrill, stops
     const condition = stopsServing ? ', even if it is serving' : ' unless it is serving'
     return `Fence cluster ${clusterId}${condition}: ${members}.`
   })
-  const reliesOnBackup = source.format !== 'local' && source.isCopy !== true
-  if (reliesOnBackup) lines.push(`${describeMemberList(source)}.`)
-  if (source.isCopy === true) {
-    lines.push('Do not contact or fence the original cluster.')
-  } else if (source.clusterId === undefined) {
+  if (source.copyReason !== undefined) return lines
+  if (source.format !== 'local') lines.push(`${describeMemberList(source)}.`)
+  if (source.clusterId === undefined) {
     lines.push('This data does not identify its cluster, so members that are down now will not be fenced.')
   } else if (source.format !== 'local') {
     lines.push('If this backup was restored before, that cluster is fenced only if it uses one of these addresses.')

@@ -47,7 +47,7 @@ export async function listKnownClusters (
 /** A drill supersedes nothing, and never contacts the original cluster. */
 export function clearDrill ({ source, local }: RestoreSubject): Clearance {
   const unsurveyed = { clusters: [], unverifiedUrls: [], snapshotMembers: [], ownUrls: [], arbiter: NO_ARBITER_FACTS }
-  return { facts: { ...unsurveyed, source, local, rejoinRemedy: '' }, recheckSteps: [] }
+  return { facts: { ...unsurveyed, source, local, isSpare: true, rejoinRemedy: '' }, recheckSteps: [] }
 }
 
 /**

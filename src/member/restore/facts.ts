@@ -1,6 +1,7 @@
 /** Gathers the facts for {@link decideRestore}, and applies a refusal. */
 import { RefusedError } from '../../lib/errors.ts'
 import { urlHost, urlPort } from '../../lib/net.ts'
+import { selectOwnClusters } from './copy-rules.ts'
 import type { RestoreHost } from './host.ts'
 import { decideRestore } from './rules.ts'
 import type { RestoreConsent, RestoreDecision, RestoreFacts } from './rules.ts'
@@ -11,7 +12,7 @@ import { withPeerRevisions } from './survivors.ts'
 
 /** What the source of a restore records about its cluster. */
 export type SourceCluster =
-  Pick<RestoreSource, 'format' | 'clusterId' | 'cas' | 'members' | 'memberListAge' | 'peerUrls'>
+  Pick<RestoreSource, 'format' | 'clusterId' | 'cas' | 'members' | 'memberListAge' | 'peerUrls' | 'copyReason'>
 
 export interface RestoreSubject {
   readonly host: RestoreHost
@@ -34,7 +35,9 @@ export async function gatherFacts (
   const { notices, assess } = await host.arbiter.consult()
   const localHost = local === undefined ? undefined : urlHost(local.member.peerUrl)
   const surveyed = await surveyClusters(known, { localHost, notices })
-  const clusters = source.format === 'local' ? await addSurvivorRevisions(surveyed, local) : surveyed
+  const isCopy = source.copyReason !== undefined
+  const superseded = isCopy ? selectOwnClusters(surveyed, known.map(({ clusterId }) => clusterId)) : surveyed
+  const clusters = source.format === 'local' ? await addSurvivorRevisions(superseded, local) : superseded
   const snapshotMembers = source.clusterId === undefined ? source.members : []
   const listed = [...clusters.flatMap(({ memberLists }) => memberLists.flat()), ...snapshotMembers, peerUrl]
   const ownUrls = await selectReplacedUrls([...new Set(listed)], peerUrl, local?.member.peerUrl)
@@ -47,6 +50,7 @@ export async function gatherFacts (
     ownUrls,
     original: await probeOriginal(local?.member.original?.url),
     arbiter: assess({ clusters, ownUrls }),
+    isSpare: !await host.hasMember(),
     rejoinRemedy: host.remedies.replace(local?.member.memberId)
   }
 }

@@ -205,7 +205,7 @@ async function yieldTo (rival: Rival, restored: Restored, transaction: Transacti
 function failAsStopped (reason: string, { host, local }: Restored, { checkpoint }: Transaction): never {
   const outcome = 'The restored member was stopped, to prevent a split brain. To join the other cluster, ' +
     host.remedies.rejoin(local.member.memberId)
-  const alternative = 'To replace it instead, stop its members and restore again with --force'
+  const alternative = 'To replace it instead, stop its members and restore again'
   checkpoint(host.arbiter.isBinding ? outcome : `${outcome}. ${alternative}`)
   throw new RefusedError(reason, { code: 'ClusterHasQuorum' })
 }

@@ -16,6 +16,8 @@ import { chooseSettings, describeRestore, listTargets } from './choices.ts'
 import { checkOldClusters, clearDrill, listKnownClusters } from './clearance.ts'
 import type { Clearance } from './clearance.ts'
 import { commitRestore, completeRestore } from './commit.ts'
+import { selectHistory } from './copy-rules.ts'
+import { admitBackup, isCopiedMember, openCopiedMember } from './copy.ts'
 import { listSnapshotPeerUrls } from './facts.ts'
 import type { SourceCluster } from './facts.ts'
 import { planFinish, RERUN_HINT, RESUME_NOTE } from './finish.ts'
@@ -23,7 +25,7 @@ import type { RestoreHost, RestoreTools } from './host.ts'
 import { checkDiskSpace, checkMemberConfig, checkResumedAddress, chooseIdentity, choosePki } from './new-member.ts'
 import type { Restore, RestoreRequest } from './request.ts'
 import {
-  findUnfinishedRestore, LOCAL_DATA_ID, openBackup, openCopy, openLocalData, readLocalCluster, rejectLocalData
+  findUnfinishedRestore, LOCAL_DATA_ID, openBackup, openLocalData, readLocalCluster, rejectLocalData
 } from './source.ts'
 import type { LocalCluster, RestoreSource } from './source.ts'
 import type { RestoreSpec } from './stage.ts'
@@ -46,7 +48,7 @@ interface Preflight {
   readonly clearance: Clearance
 }
 
-/** The local data of a resumed restore is already that of the new cluster, and says nothing about the old one. */
+/** The source of a resumed restore, if it is a copy, or is the local data, which is already the new cluster's. */
 const NO_SOURCE: SourceCluster = {
   format: 'database', clusterId: undefined, cas: { ca: undefined, clusterCa: undefined }, members: [], peerUrls: []
 }
@@ -56,38 +58,48 @@ const NO_SOURCE: SourceCluster = {
  * @throws LockkeeperError if a preflight check fails
  */
 export async function planRestore (request: RestoreRequest, context: PlanContext): Promise<Plan> {
-  const { file, openedFile, newCa, pkiDir, isDrill, isForced, host } = request
+  const { file, openedFile, isDrill, host } = request
   const { dataDir, spoolDir } = host
   const backup = file === undefined ? undefined : await openBackup({ path: file, openedFile, spoolDir }, context)
   await host.check()
   const stored = await asMemberOwner(dataDir, async () => readStoredMember(host))
 
-  const id = JSON.stringify([backup?.id ?? LOCAL_DATA_ID, newCa, pkiDir, isDrill, isForced])
-  const interrupted = await asMemberOwner(dataDir, async () => findInterruptedRun(dataDir, id, stored))
+  const interrupted = await asMemberOwner(dataDir, async () => findInterruptedRun(request, backup, stored))
   if (interrupted !== undefined) {
     await backup?.file?.close()
     await checkResumedAddress(host)
-    return planResume(request, backup ?? NO_SOURCE, interrupted, context)
+    const wasCopy = interrupted.request === identifyRun(request, backup, true)
+    return planResume(request, wasCopy ? NO_SOURCE : backup ?? NO_SOURCE, interrupted, context)
   }
 
   if (isDrill) await requireSpareHost(host)
-  const source = backup ?? await asMemberOwner(dataDir, async () => openLocalSource(host, stored))
+  const source = backup === undefined
+    ? await asMemberOwner(dataDir, async () => openLocalSource(host, stored))
+    : await admitBackup(host, backup, stored.local)
+  const id = identifyRun(request, backup, source.copyReason !== undefined)
   const restore = { request, id, source, local: stored.local }
   return planNewRestore(restore, await runPreflight(restore, context))
 }
 
-async function readStoredMember ({ dataDir, isOutside }: RestoreHost): Promise<StoredMember> {
-  const stored = await readLocalCluster(dataDir)
-  const isCopy = stored !== undefined && isOutside(stored.member.peerUrl)
+async function readStoredMember (host: RestoreHost): Promise<StoredMember> {
+  const stored = await readLocalCluster(host.dataDir)
+  const isCopy = stored !== undefined && isCopiedMember(host, stored)
   return isCopy ? { copy: stored } : { local: stored }
+}
+
+/** Includes whether the result is a copy, because a rerun no longer has the member from which that was decided. */
+function identifyRun (request: RestoreRequest, backup: RestoreSource | undefined, isCopy: boolean): string {
+  const { newCa, pkiDir, isDrill, isForced } = request
+  return JSON.stringify([backup?.id ?? LOCAL_DATA_ID, newCa, pkiDir, isDrill, isForced, isCopy])
 }
 
 /** Returns the record of an earlier run of the same command that did not finish. */
 async function findInterruptedRun (
-  dataDir: string, id: string, { copy }: StoredMember
+  request: RestoreRequest, backup: RestoreSource | undefined, { copy }: StoredMember
 ): Promise<RestoreRecord | undefined> {
-  const record = await findUnfinishedRestore(dataDir)
-  if (record?.request !== id) return undefined
+  const record = await findUnfinishedRestore(request.host.dataDir)
+  const ids = [identifyRun(request, backup, false), identifyRun(request, backup, true)]
+  if (record === undefined || !ids.includes(record.request)) return undefined
   const cameWithCopy = record.clusterId === copy?.clusterId
   return cameWithCopy ? undefined : record
 }
@@ -100,7 +112,7 @@ async function requireSpareHost (host: RestoreHost): Promise<void> {
 
 async function openLocalSource (host: RestoreHost, { local, copy }: StoredMember): Promise<RestoreSource> {
   const { dataDir, wording } = host
-  if (copy !== undefined) return openCopy(dataDir, copy)
+  if (copy !== undefined) return openCopiedMember(dataDir, copy)
   // A member that has lost its data never falls back to another etcd's, which is from before the migration.
   if (local !== undefined) return openLocalData(dataDir, local)
   return await host.openImport() ?? rejectLocalData(dataDir, wording.restart)
@@ -170,12 +182,14 @@ async function planResume (
 }
 
 /** Describes the member to stage. */
-async function buildSpec ({ request, id, source }: Restore, preflight: Preflight): Promise<RestoreSpec> {
+async function buildSpec ({ request, id, source, local }: Restore, preflight: Preflight): Promise<RestoreSpec> {
   const { host: { dataDir, etcdFlags }, newCa, isDrill } = request
   const { pki, tools, identity, known, clearance: { facts } } = preflight
   const replacesSourceCa = source.cas.ca !== undefined && source.cas.ca.cert !== pki.etcdCa.cert
   const hasNewCa = newCa || replacesSourceCa
   const trustedUrls = hasNewCa ? known.flatMap(({ peerUrls }) => peerUrls) : undefined
+  const replacesLocalCluster = facts.clusters.some(({ clusterId }) => clusterId === local?.clusterId)
+  const localHistory = local !== undefined && replacesLocalCluster ? local.history : []
   return {
     dataDir,
     request: id,
@@ -187,8 +201,9 @@ async function buildSpec ({ request, id, source }: Restore, preflight: Preflight
     settings: chooseSettings(source, { hasNewCa, isDrill }),
     etcdFlags,
     targets: listTargets(facts, trustedUrls),
+    history: isDrill ? [] : selectHistory([...source.history, ...localHistory]),
     hasNewCa,
-    isIndependent: isDrill || source.isCopy === true,
+    isIndependent: isDrill || source.copyReason !== undefined,
     etcdBinary: tools.etcd.path,
     etcdutl: tools.etcdutl
   }

@@ -1,5 +1,6 @@
 /** Decides whether a restore may proceed, and whether it must yield to another cluster. These perform no I/O. */
 import { urlHost } from '../../lib/net.ts'
+import { couldHaveQuorum } from '../fencing/evidence.ts'
 import { describeNotice } from '../fencing/messages.ts'
 import type { LocalCluster, RestoreSource } from './source.ts'
 import type { KnownCluster, SurveyedCluster } from './survey.ts'
@@ -35,7 +36,7 @@ export const NO_ARBITER_FACTS: ArbiterFacts =
   { nodeUrls: [], idleUrls: [], chosenId: undefined, quorumBlocker: undefined, veto: undefined }
 
 export interface RestoreFacts extends Survey {
-  readonly source: Pick<RestoreSource, 'format' | 'clusterId' | 'cas' | 'memberListAge'>
+  readonly source: Pick<RestoreSource, 'format' | 'clusterId' | 'cas' | 'memberListAge' | 'copyReason'>
   readonly local: Pick<LocalCluster, 'clusterId' | 'ca' | 'peerUrls' | 'lacksMemberList'> | undefined
   /** The revision of the local data, if it is known although the local member does not respond. */
   readonly localRevision?: bigint | undefined
@@ -46,6 +47,8 @@ export interface RestoreFacts extends Survey {
   /** Set if the member on this host is a copy. Its peer URL may lead here, but the original is at this client URL. */
   readonly original?: { readonly url: string, readonly isResponding: boolean } | undefined
   readonly arbiter: ArbiterFacts
+  /** True if this host has no member, and so could run a drill instead. */
+  readonly isSpare: boolean
   /** The instruction with which this host joins a working cluster instead. */
   readonly rejoinRemedy: string
 }
@@ -77,7 +80,7 @@ export function decideRestore (facts: RestoreFacts, { isForced, assumedLost }: R
   if (first !== undefined && !isForced) {
     // They are reported together, because --force overrides them together.
     const reasons = blockers.map(({ message }) => message).join('.\nAlso, ')
-    return { kind: 'refuse', code: first.code, message: `${reasons}. To restore anyway, use --force` }
+    return { kind: 'refuse', code: first.code, message: `${reasons}. ${describeDrill(facts)}${describeForce(facts)}` }
   }
   const { veto } = facts.arbiter
   if (veto !== undefined) return { kind: 'refuse', ...veto }
@@ -86,8 +89,24 @@ export function decideRestore (facts: RestoreFacts, { isForced, assumedLost }: R
   const areAllLost = isForced || assumedLost === 'all' || silentUrls.every(url => assumedLost.includes(url))
   if (areAllLost) return { kind: 'proceed', overridden: blockers, silentUrls }
   const message = `${describeSilence(silentUrls, facts)}. Start them or repair the network, which loses nothing. ` +
-    'If you have made sure that they are down and will stay down, add --assume-lost'
+    `${describeDrill(facts)}If you have made sure that they are down and will stay down, add --assume-lost`
   return { kind: 'refuse', code: 'MembersSilent', message }
+}
+
+/** On an empty host, nothing shows whether the operator wants to recover a cluster, or to copy it. */
+function describeDrill ({ isSpare, source }: RestoreFacts): string {
+  const canDrill = isSpare && source.format !== 'local' && source.copyReason === undefined
+  return canDrill ? 'To make a copy, and leave the original alone, use --no-fence. ' : ''
+}
+
+/** Names every cluster that --force would stop, because a blocker may concern only one of them. */
+function describeForce ({ clusters, source }: RestoreFacts): string {
+  const stopped = clusters.filter(({ ca }) => ca.key !== undefined).map(({ clusterId, peerUrls }) => {
+    return `cluster ${clusterId} (on ${[...new Set(peerUrls.map(urlHost))].join(', ')})`
+  })
+  const effect = stopped.length === 0 ? '' : `, which stops ${stopped.join(' and ')}`
+  const limit = source.copyReason === undefined ? '' : '. The result is a copy, so the original is left alone'
+  return `To restore anyway, use --force${effect}${limit}`
 }
 
 /** Explains the risk of restoring while these members are silent. */
@@ -100,7 +119,8 @@ export function describeSilence (silentUrls: readonly string[], { source, ownUrl
       `${describeMemberList(source)}. ${risk}`
   }
   const silence = `the state of the members on ${hosts} is unknown. ${risk}`
-  return source.format === 'local' ? silence : `${silence}. ${describeMemberList(source)}`
+  const reliesOnBackup = source.format !== 'local' && source.copyReason === undefined
+  return reliesOnBackup ? `${silence}. ${describeMemberList(source)}` : silence
 }
 
 /** States the age of a backup's member list, in a sentence without its period. */
@@ -109,17 +129,14 @@ export function describeMemberList ({ memberListAge }: RestoreFacts['source']): 
   return `The backup's member list is ${age}, and lacks any members that have joined since`
 }
 
-/**
- * Returns the members that could form a quorum without this host's knowledge. Half of a list is enough, because the
- * list may include a learner, or lack the member that joined last.
- */
+/** Returns the members that could form a quorum without this host's knowledge. */
 function findSilentQuorum (facts: RestoreFacts): string[] {
   const { clusters, snapshotMembers, original, arbiter } = facts
   const silentUrls = new Set(findUnconfirmedSoleMember(facts))
   if (original?.isResponding === false) silentUrls.add(original.url)
   const check = (clusterId: string | undefined, members: readonly string[]): void => {
     const silent = members.filter(url => !isAccountedFor(url, clusterId, facts))
-    if (2 * silent.length >= members.length) for (const url of silent) silentUrls.add(url)
+    if (couldHaveQuorum(silent, members)) for (const url of silent) silentUrls.add(url)
   }
   for (const { clusterId, memberLists } of clusters) for (const members of memberLists) check(clusterId, members)
   check(undefined, snapshotMembers)
@@ -210,10 +227,13 @@ function findSuccessors ({ source, local, clusters }: RestoreFacts): RestoreBloc
   return blockers
 }
 
-function findForeignData ({ source: { cas: { ca } }, local }: RestoreFacts): RestoreBlocker[] {
+function findForeignData ({ source: { cas: { ca }, copyReason }, local }: RestoreFacts): RestoreBlocker[] {
   if (local === undefined || ca === undefined || local.ca.cert === ca.cert) return []
+  const risk = copyReason === undefined
+    ? 'If that CA was replaced to lock out a host, restoring without --new-ca gives that host access again'
+    : 'Its clients will need new certificates'
   const message = `this host is a member of cluster ${local.clusterId}, which has a different CA than the backup. ` +
-    'If that CA was replaced to lock out a host, restoring without --new-ca gives that host access again'
+    risk
   return [{ code: 'DataForeign', message }]
 }
 

@@ -1,7 +1,7 @@
 /** Reads what a restore starts from: the backup or the local data, and the member that it will replace. */
 import { stat } from 'node:fs/promises'
 import type { FileHandle } from 'node:fs/promises'
-import { filterSettings } from '../../config/settings.ts'
+import type { FenceNotice } from '../../api/schemas.ts'
 import type { Settings } from '../../config/settings.ts'
 import { listOrigins } from '../../etcd/probe/clusters.ts'
 import { formatDuration } from '../../lib/duration.ts'
@@ -14,7 +14,7 @@ import { clusterCaFiles } from '../../pki/layout.ts'
 import { readArchive, readSnapshot } from '../backup/archive.ts'
 import type { ReadOptions } from '../backup/archive.ts'
 import { readKnownPeers } from '../fencing/fence.ts'
-import { readFence } from '../fencing/files.ts'
+import { readFence, readPublishedNotices } from '../fencing/files.ts'
 import type { ClusterAddresses } from '../fencing/records.ts'
 import { isHalfApplied, readRestoreRecord } from '../fencing/restore-record.ts'
 import type { RestoreRecord } from '../fencing/restore-record.ts'
@@ -29,6 +29,7 @@ import type { AdmittedMember } from '../state/member-file.ts'
 import { EtcdDataError } from '../storage/data-file.ts'
 import { readDatabaseSize } from '../storage/database.ts'
 import { databasePath, readDataVersion, readOwnPeerUrls, readSnapshotCluster } from '../storage/local-member.ts'
+import type { CopyReason } from './copy-rules.ts'
 import { describePath, detectFormat, invalidBackup, openBackupFile } from './formats.ts'
 import type { BackupFormat, BackupInput } from './formats.ts'
 import { withRestoreUrls } from './survey.ts'
@@ -44,6 +45,8 @@ export interface RestoreSource extends ClusterAddresses {
   readonly dataLoss: string
   /** Undefined if that cluster is not fenced: a plain snapshot, the data of another etcd, or a copy. */
   readonly clusterId: string | undefined
+  /** The notices that its cluster published, which name the clusters that it had replaced. */
+  readonly history: readonly FenceNotice[]
   /** The members that the source lists. `peerUrls` may add other places to look. */
   readonly members: readonly string[]
   /** The age of that list, such as `3h`. Only an archive records it. */
@@ -57,8 +60,8 @@ export interface RestoreSource extends ClusterAddresses {
   readonly file: FileHandle | undefined
   /** The etcd data directory, if the format is `local`. */
   readonly etcdDir?: string
-  /** True if the original cluster keeps running, and the restored one must have nothing to do with it. */
-  readonly isCopy?: boolean
+  /** Set if the original cluster keeps running, and the restored one must have nothing to do with it. */
+  readonly copyReason?: CopyReason
 }
 
 /** A member of a standalone cluster, whose data may be missing or corrupt. */
@@ -67,6 +70,8 @@ export interface LocalCluster extends KnownCluster {
   readonly member: AdmittedMember
   /** True if its data is missing or unreadable, so that `peerUrls` may lack the other members. */
   readonly lacksMemberList?: boolean
+  /** The notices that its cluster publishes. */
+  readonly history: readonly FenceNotice[]
   readonly cas: GrantedCas
 }
 
@@ -101,6 +106,7 @@ async function openArchive (file: FileHandle, options: ReadOptions): Promise<Res
     description: `the backup of cluster ${clusterId} that was taken on ${node} at ${createdAt} (${age} ago)`,
     dataLoss: `All writes after revision ${manifest.revision} are lost.`,
     clusterId,
+    history: manifest.notices ?? [],
     members: peerUrls,
     memberListAge: age,
     peerUrls,
@@ -130,6 +136,7 @@ async function openSnapshot (file: FileHandle, format: BackupFormat, options: Re
       ? 'All writes after the snapshot are lost.'
       : 'A copied database has no checksum, and lacks the writes that were only in the WAL.',
     clusterId: undefined,
+    history: [],
     members: listOrigins(peerUrls),
     peerUrls: await withRestoreUrls(listOrigins(peerUrls)),
     servers: [],
@@ -147,13 +154,14 @@ async function openSnapshot (file: FileHandle, format: BackupFormat, options: Re
  */
 export async function openLocalData (dataDir: string, local: LocalCluster): Promise<RestoreSource> {
   const data = await inspectEtcdDir(findEtcdDataDir(dataDir))
-  const { member: { node }, clusterId, peerUrls, servers, cas } = local
+  const { member: { node }, clusterId, history, peerUrls, servers, cas } = local
   return {
     ...data,
     description: `the data of ${node}, a member of cluster ${clusterId}`,
     dataLoss: `Writes that the other members committed are lost if ${node} did not receive them. ` +
       'If it was down or disconnected before they failed, a recent backup may have more.',
     clusterId,
+    history,
     members: peerUrls,
     peerUrls,
     servers,
@@ -171,27 +179,6 @@ export async function rejectLocalData (dataDir: string, restart: string): Promis
   await inspectEtcdDir(findEtcdDataDir(dataDir)) // Without a database, that is the error to report.
   throw new UsageError(`cannot restore from local data: member.json or pki/ca.crt is missing from ${dataDir}. The ` +
     `former is recreated by ${restart}; copy the latter from another node or a backup`, { code: 'DataUnidentified' })
-}
-
-/**
- * Describes a copy of another cluster's member as a source. It has the original's CAs, but not its ID or addresses.
- * @throws UsageError if it has no data
- */
-export async function openCopy (dataDir: string, copy: LocalCluster): Promise<RestoreSource> {
-  const original = await openLocalData(dataDir, copy)
-  const isAddress = (name: string): boolean => name === 'external-url' || name === 'etcd-san'
-  const settings = Object.entries(original.settings).filter(([name]) => !isAddress(name))
-  return {
-    ...original,
-    description: `a copy of ${original.description}`,
-    dataLoss: 'It lacks the writes that this member had not received when it was copied.',
-    isCopy: true,
-    clusterId: undefined,
-    members: [],
-    peerUrls: [],
-    servers: [],
-    settings: filterSettings(Object.fromEntries(settings))
-  }
 }
 
 /**
@@ -215,6 +202,7 @@ export async function openForeignData (
     description: `the etcd data in ${etcdDir} (${await describeRecency(etcdDir) ?? 'of unknown age'})`,
     dataLoss: 'Those files stay as they are. Writes that only the other members had received are not imported.',
     clusterId: undefined,
+    history: [],
     members,
     peerUrls: await withRestoreUrls(members),
     servers: [],
@@ -275,6 +263,7 @@ export async function readLocalCluster (dataDir: string): Promise<LocalCluster |
     memberLists: [peerUrls],
     peerUrls,
     servers,
+    history: await readPublishedNotices(dataDir, member),
     notice: (await readFence(dataDir, member))?.notice
   }
 }

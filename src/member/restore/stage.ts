@@ -10,6 +10,7 @@ import { pipeline } from 'node:stream/promises'
 import { ok } from '../../admission/ports.ts'
 import type { EtcdResult } from '../../admission/ports.ts'
 import { SETTINGS_KEY, updateSettings } from '../../admission/state/stored-settings.ts'
+import type { FenceNotice } from '../../api/schemas.ts'
 import type { Settings } from '../../config/settings.ts'
 import type { ClusterClient } from '../../etcd/client/cluster-client.ts'
 import { KEY_PREFIX, prefixRangeEnd } from '../../etcd/client/txn-codec.ts'
@@ -28,7 +29,7 @@ import type { MemberIdentity, StagingEtcd, StagingOptions } from '../bootstrap/s
 import { restoreSnapshot } from '../etcd/etcdutl.ts'
 import { stopOrphan } from '../etcd/spawn.ts'
 import { supersede } from '../fencing/orders.ts'
-import { putFenceRecord, readFenceState } from '../fencing/records.ts'
+import { putFenceRecord, readFenceState, signRecord } from '../fencing/records.ts'
 import type { FenceRecord, FenceTarget } from '../fencing/records.ts'
 import { stagingPath, writeRestoreRecord } from '../fencing/restore-record.ts'
 import type { PlanContext } from '../plan/context.ts'
@@ -58,10 +59,12 @@ export interface RestoreSpec {
   /** The member's own etcd flags. */
   readonly etcdFlags: readonly string[]
   readonly targets: readonly FenceTarget[]
+  /** Earlier notices that the restored cluster publishes, but does not deliver. They record its lineage. */
+  readonly history: readonly FenceNotice[]
   readonly hasNewCa: boolean
   /** Enables etcd's authentication with this password, whatever the restored data says. */
   readonly rootPassword?: string | undefined
-  /** Also removes the fences of earlier restores, through which the restored cluster could reach other hosts. */
+  /** Removes the fences that are in the restored data, through which the restored cluster could reach other hosts. */
   readonly isIndependent: boolean
   readonly etcdBinary: string
   readonly etcdutl: string
@@ -118,7 +121,9 @@ async function runTrial (
     inherited ??= await readEarlierFences(etcd, etcdCa.cert)
     const successor = { clusterId: etcd.ids.clusterId, peerUrl, caKey: etcdCa.key }
     const fences = targets.map(target => supersede(target, successor, issuedAtMs))
-    const replaced = await replaceOwnKeys(etcd, [...inherited, ...fences], settings)
+    const history = spec.history.map(notice => signRecord(notice, { peerUrls: [], servers: [] }, etcdCa.key))
+    // A later record replaces an earlier one against the same cluster.
+    const replaced = await replaceOwnKeys(etcd, [...history, ...inherited, ...fences], settings)
     if (!replaced.ok) return replaced
     // Restored users that prevent this must not prevent the restore. The pod tries again, and reports a failure.
     if (rootPassword !== undefined) await enableAuth(etcd.endpoint, etcdCa, rootPassword)

@@ -342,10 +342,10 @@ t.test('a snapshot of another chart is restored, and serves clients that have on
   await release.apply()
   await release.waitForReason('etcd-0', 'BootstrapDisabled')
 
-  await t.test('the members that the snapshot lists must be declared lost', async t => {
+  await t.test('the snapshot names another release, so the result is a copy', async t => {
     await release.waitUntilIdle(...listPods(3))
-    const restoring = release.lockkeeper('etcd-0', 'restore --yes --json --new-ca -', snapshot)
-    await t.rejects(restoring, errorEvent('MembersSilent'))
+    const plan = await release.lockkeeper('etcd-0', 'restore --dry-run --new-ca -', snapshot)
+    t.match(String(plan), 'The result is a copy')
   })
 
   await t.test('an interrupted restore never serves beside a later one, which has another CA', async t => {

@@ -48,6 +48,8 @@ t.test('the plan states each consequence only where it applies', async t => {
     'a backup': [{ source: { ...FACTS.source, format: 'archive' } }, {}, /restored before/],
     'a member list': [{ source: { ...FACTS.source, format: 'archive', memberListAge: '3h' } }, {}, /list is 3h old/],
     'a plain snapshot': [{ source: { ...FACTS.source, clusterId: undefined } }, {}, /will not be fenced/],
+    'a copy': [{ source: { ...FACTS.source, copyReason: 'unrelated' } }, { hasNewCa: true }, /result is a copy/],
+    'a copy with the same CAs': [{ source: { ...FACTS.source, copyReason: 'unrelated' } }, {}, /other's clients/],
     '--new-ca': [{}, { hasNewCa: true }, /new certificates/],
     'discarded settings': [{}, { settings: ETCD_SETTINGS }, /Discard.*external-url=.* max-members=1/]
   }

@@ -28,6 +28,7 @@ export const FACTS: RestoreFacts = {
   snapshotMembers: [],
   ownUrls: [M1],
   arbiter: NO_ARBITER_FACTS,
+  isSpare: false,
   rejoinRemedy: 'rejoin'
 }
 

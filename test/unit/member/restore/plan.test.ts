@@ -3,7 +3,8 @@ import { rm } from 'node:fs/promises'
 import t from 'tap'
 import type { Test } from 'tap'
 import { chooseOnSilence } from '../../../../src/cli/commands/restore.ts'
-import { fenceMember, readFence } from '../../../../src/member/fencing/files.ts'
+import { fenceMember, readFence, saveRecords } from '../../../../src/member/fencing/files.ts'
+import { signRecord } from '../../../../src/member/fencing/records.ts'
 import { readRestoreRecord, stagingPath, writeRestoreRecord } from '../../../../src/member/fencing/restore-record.ts'
 import { claimArbiter } from '../../../../src/member/kubernetes/arbiter.ts'
 import type { RestoreClaim } from '../../../../src/member/kubernetes/arbiter.ts'
@@ -44,7 +45,13 @@ const SERVING = cluster({ ca, running: [responding(M2)], quorum: 'present' })
 const RIVAL = cluster({ ca, clusterId: 'c', running: [responding('https://m0:2380')], quorum: 'present' })
 const BACKUP = {
   format: 'archive', id: 'backup', clusterId: 'a', members: [M1, M2, M3], peerUrls: [M1, M2, M3], servers: [],
-  cas: { ca, clusterCa: {} }, settings: {}, databaseBytes: 0
+  cas: { ca, clusterCa: {} }, settings: {}, databaseBytes: 0, history: []
+}
+const PRODUCTION = 'https://production:2380'
+/** A backup of another cluster with the same CA. */
+const UNRELATED = {
+  clusterId: 'f', members: [PRODUCTION], peerUrls: [PRODUCTION], servers: [PRODUCTION],
+  history: [{ ...signed('e', 'f', 1), peerUrl: PRODUCTION }], settings: { 'external-url': 'https://production' }
 }
 
 /** A host with a member of cluster `a`, on which a backup of that cluster is restored as cluster `b`. */
@@ -53,6 +60,9 @@ class Site {
   clusters = [LEADERLESS]
   /** What has been done to this member and to the others, in order. */
   readonly actions: string[] = []
+  /** How the backup differs from {@link BACKUP}. */
+  backup = {}
+  hasMember = true
   claim: RestoreClaim | undefined
   peerDomain: string | undefined
   flags: RestoreHost['flags'] = { peerUrl: M1 }
@@ -89,7 +99,7 @@ class Site {
       flags: this.flags,
       etcdFlags: [],
       check: async () => undefined,
-      hasMember: async () => true,
+      hasMember: async () => this.hasMember,
       isStopped: async () => false,
       planTools: async () => ({ steps: [], etcd: {}, stage }),
       planStop: async () => [applyStep('stop', async () => { actions.push('stop') })],
@@ -104,8 +114,8 @@ class Site {
   }
 
   /** Makes this host a pod. */
-  useClaim (take: RestoreClaim['take'] = async () => 1): void {
-    this.claim = { read: async () => ({ ...RELEASE, caCert: ca.cert, notices: [] }), take }
+  useClaim (take: RestoreClaim['take'] = async () => 1, idleUrls: readonly string[] = []): void {
+    this.claim = { read: async () => ({ ...RELEASE, idleUrls, caCert: ca.cert, notices: [] }), take }
   }
 }
 
@@ -136,7 +146,8 @@ async function loadPlanner (t: Test): Promise<Planner> {
   return t.mockImport<Planner>('../../../../src/member/restore/plan.ts', {
     // Every other module is loaded again, but error classes must keep their identity.
     '../../../../src/lib/errors.ts': { ...errors },
-    '../../../../src/member/restore/source.ts': { ...source, openBackup: async () => BACKUP },
+    '../../../../src/member/restore/source.ts':
+      { ...source, openBackup: async () => ({ ...BACKUP, ...site.backup }) },
     '../../../../src/member/restore/survey.ts': {
       async surveyClusters (known: readonly KnownCluster[]) {
         site.surveyed = known
@@ -269,6 +280,58 @@ t.test('a resumed restore does not start beside a cluster that has recovered', a
   t.same(site.actions, [])
 })
 
+t.test('a forced restore of an unrelated backup replaces only the local cluster', async t => {
+  await createSite(t, SERVING, cluster({ ca, clusterId: 'f', peerUrls: [PRODUCTION], quorum: 'present' }))
+  site.backup = UNRELATED
+  await t.rejects(site.plan(), { code: 'ClusterHasQuorum', message: /--force, which stops cluster a \([^)]*\)\. The/ })
+  const plan = await site.plan({ isForced: true })
+  t.match(plan.preview?.join('\n'), 'The result is a copy')
+  t.notMatch(JSON.stringify(site.surveyed), 'production')
+  site.onStart = async () => { site.clusters = [SILENT] }
+  await apply(plan)
+  t.has(site.staged, { isIndependent: true, targets: [{ clusterId: 'a' }] })
+  t.notMatch(JSON.stringify(site.staged), 'production')
+})
+
+t.test('a resumed copy does not contact the members of its snapshot', async t => {
+  await createSite(t)
+  site.backup = { ...UNRELATED, format: 'snapshot', clusterId: undefined, history: [], cas: {} }
+  site.onStart = fail
+  await t.rejects(site.restore({ newCa: true }), { message: /interrupted|cannot be rolled back/ })
+  site.onStart = async () => undefined
+  const plan = await site.plan({ newCa: true })
+  t.match(plan.preview?.[0], 'Finish the interrupted restore')
+  await apply(plan)
+  t.notMatch(JSON.stringify(site.surveyed), 'production')
+})
+
+t.test('the files of a member that was uninstalled do not make a restore a copy', async t => {
+  await createSite(t)
+  site.backup = UNRELATED
+  site.hasMember = false
+  await site.plan()
+  t.has(site.surveyed[0], { clusterId: 'f' })
+})
+
+t.test('a restore under new CAs keeps the lineage of the backup and of the local cluster', async t => {
+  await createSite(t)
+  const own = signed('e', 'a', 2)
+  await saveRecords(site.dataDir, member, [signRecord(own, { peerUrls: [], servers: [] }, ca.key)])
+  const inBackup = signed('d', 'e', 1)
+  site.backup = { ...UNRELATED, clusterId: 'e', history: [inBackup] }
+  await site.restore({ newCa: true })
+  t.has(site.staged, { isIndependent: false, history: [own, inBackup] })
+})
+
+t.test('an interrupted restore is related to the cluster that it was about to fence', async t => {
+  await createSite(t)
+  const targets = [{ clusterId: 'f', ca, peerUrls: [], servers: [] }]
+  await writeRestoreRecord(site.dataDir, { request: 'other', clusterId: 'a', revision: 1, issuedAtMs: 0, targets })
+  site.backup = UNRELATED
+  await site.plan()
+  t.has(site.surveyed[0], { clusterId: 'f' })
+})
+
 t.test('in a pod, a restore takes the claim from its predecessor, and then sends orders', async t => {
   await createSite(t)
   site.useClaim(async ({ predecessorId }) => site.actions.push(`claim from ${String(predecessorId)}`))
@@ -280,7 +343,7 @@ t.test('in a pod, a restore takes the claim from its predecessor, and then sends
 
 t.test('in a pod, the restore of a copy keeps neither the ID nor any address of the original', async t => {
   await createSite(t)
-  site.useClaim()
+  site.useClaim(undefined, [M2, M3])
   site.peerDomain = 'staging'
   await writeData(site.dataDir, 'copy')
   const settings = { 'external-url': 'https://production', 'etcd-san': 'production', 'max-members': '3' }
@@ -290,6 +353,7 @@ t.test('in a pod, the restore of a copy keeps neither the ID nor any address of 
   t.match(plan.preview?.join('\n'), 'Do not contact or fence the original')
   await apply(plan)
   t.has(site.staged, { isIndependent: true })
+  t.same(site.staged?.targets, [])
   t.notMatch(JSON.stringify(site.staged?.settings), 'production')
 })
 

@@ -96,6 +96,25 @@ t.test('a refusal shows every blocker that --force would override', async t => {
   t.match(toMessage(decide(facts, NO_CONSENT)), /https:\/\/m2:2380.*\n.*--new-ca.*--force/)
 })
 
+t.test('a refusal that advises --force names every cluster that it would stop', async t => {
+  const clusters = [
+    cluster({ quorum: 'present' }),
+    cluster({ clusterId: 'b', peerUrls: [M4] }),
+    cluster({ clusterId: 'c', peerUrls: [M5], ca: { ...CA, key: undefined } })
+  ]
+  const message = toMessage(decide({ clusters }, NO_CONSENT))
+  t.match(message, /--force, which stops cluster a \(on m1, m2, m3\) and cluster b \(on m4\)$/)
+})
+
+t.test('a refusal offers a drill only where one is possible', async t => {
+  const spare = { source: ARCHIVE, local: undefined, isSpare: true }
+  const serving = old({ quorum: 'present' })
+  t.match(toMessage(decide({ ...spare, ...serving }, NO_CONSENT)), /--no-fence.*--force/)
+  t.match(toMessage(decide(spare, NO_CONSENT)), /--no-fence.*--assume-lost/)
+  t.notMatch(toMessage(decide({ ...spare, ...serving, isSpare: false }, NO_CONSENT)), '--no-fence')
+  t.notMatch(toMessage(decide({ ...serving, isSpare: true }, NO_CONSENT)), '--no-fence', 'not from the local data')
+})
+
 t.test('only the members of the local cluster are compared as survivors', async t => {
   const running = [responding(M2, { revision: 6n }), responding(M1, { revision: 5n })]
   const other = cluster({ clusterId: 'b', running: [responding(M3)] })
