@@ -10,6 +10,7 @@ import {
 } from '../support/machines.ts'
 import type { Machine } from '../support/machines.ts'
 import { until } from '../support/until.ts'
+import { createToken, transfer } from './restore/helpers.ts'
 
 buildExecutable()
 
@@ -31,7 +32,7 @@ async function bootWithTools (t: Teardown): Promise<Machines> {
  * selects the machines to run it on.
  * @param heading runs only the section whose heading starts with this text
  */
-async function runCodeBlocks (page: string, machines: Machines, heading?: string): Promise<void> {
+async function runCodeBlocks (page: string, machines: [Machine, ...Machine[]], heading?: string): Promise<void> {
   const [first, ...rest] = machines
   const machinesByComment: Record<string, readonly Machine[]> = {
     'On the first host': [first],
@@ -40,6 +41,7 @@ async function runCodeBlocks (page: string, machines: Machines, heading?: string
     'On the host with the backup': [first],
     'On the surviving host': [first],
     'On a spare host': [first],
+    'On a staging node, with production\'s backup': [first],
     'On the affected node': [first],
     'On every node': machines,
     'On every node, to upgrade etcd': machines,
@@ -151,6 +153,35 @@ t.test('the recovery runbooks each end with three voters that survive a reboot',
   await first.mustRun('lockkeeper uninstall member; rm -r /var/lib/etcd')
   await runCodeBlocks('backup.md', machines, 'Test a backup')
   await t.resolves(waitForVoters(second, 2), 'a drill leaves the cluster running')
+})
+
+t.test('backup.md: staging is refreshed twice, and production keeps serving', async t => {
+  const machines = await bootWithTools(t)
+  const [production, ...staging] = machines
+  const etcdctl = 'rm -rf test; lockkeeper cert issue test --out test > /dev/null; . test/etcdctl.env; etcdctl'
+  await production.mustRun(`./lockkeeper install member --init --external-url https://${production.address}:9443`)
+  await production.mustRun('mkdir pki; cp /var/lib/etcd/pki/ca.* pki')
+  // Not even a shared CA makes the two clusters related.
+  await transfer(production, staging[0], 'pki')
+  await staging[0].mustRun('./lockkeeper install member --init --pki-dir /root/pki')
+  await staging[1].mustRun(`./lockkeeper install member ${await createToken(staging[0])}`)
+
+  for (const value of ['first', 'second']) {
+    await production.mustRun(`${etcdctl} put k ${value}; lockkeeper backup - > production.tgz`)
+    await transfer(production, staging[0], 'production.tgz')
+    const refusal = await staging[0].run('lockkeeper restore --yes production.tgz')
+    t.match(refusal, { code: 3, output: /--force, which stops .* The result is a copy/ })
+    t.notMatch(refusal.output, production.address)
+    await runCodeBlocks('backup.md', staging, 'Refresh staging')
+    t.match(await staging[1].mustRun(`${etcdctl} get k`), value)
+  }
+
+  await Promise.all(machines.map(async machine => machine.reboot()))
+  await waitForVoters(staging[0], 2)
+  await waitForVoters(production, 1)
+  await staging[0].mustRun(`${etcdctl} put k staging`)
+  t.match(await production.mustRun(`${etcdctl} get k`), 'second')
+  t.notMatch(await production.run('lockkeeper doctor --json').then(({ output }) => output), 'SplitBrain')
 })
 
 t.test('existing-etcd.md: adds members to a kubeadm cluster', async t => {

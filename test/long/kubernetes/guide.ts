@@ -15,9 +15,9 @@ const { repository, tag } = splitImage(IMAGE)
 /** What every installation in a test adds to the guide's values. */
 export const TEST_VALUES = `--set=image.repository=${repository},image.tag=${tag},resources.requests.cpu=10m`
 
-/** Returns the guide's only code block that contains `text`. */
-export async function readBlock (text: string): Promise<string> {
-  const guide = await readFile(join(REPO_ROOT, 'docs/kubernetes-recipes.md'), 'utf8')
+/** Returns a guide's only code block that contains `text`. */
+export async function readBlock (text: string, page = 'kubernetes-recipes.md'): Promise<string> {
+  const guide = await readFile(join(REPO_ROOT, 'docs', page), 'utf8')
   const blocks = [...guide.matchAll(/^```\w+\n(.*?)^```$/gms)].map(([, block = '']) => block)
   const [block, ...others] = blocks.filter(block => block.includes(text))
   if (block === undefined || others.length > 0) throw new Error(`the guide needs exactly one code block with ${text}`)
