@@ -13,6 +13,7 @@ const MEMBER_COMMANDS: CommandLoaders = {
   remove: async () => (await import('./commands/member.ts')).removeCommand(),
   sync: async () => (await import('./commands/sync.ts')).syncCommand(),
   handover: async () => (await import('./commands/handover.ts')).handoverCommand(),
+  keep: async () => (await import('./commands/keep.ts')).keepCommand(),
   recover: async () => (await import('./commands/recover.ts')).recoverCommand(),
   unfence: async () => (await import('./commands/fence.ts')).unfenceCommand()
 }

@@ -81,6 +81,15 @@ export const EVENTS = {
     replaceDisk(next, node, undefined)
     node.hasForeignData = true
   }),
+  revertChart: () => [{
+    label: 'the other chart runs again on its volumes, and is then replaced by this one',
+    apply (next) {
+      for (const node of next.nodes) {
+        restart(next, node)
+        if (node.hasForeignData && hasMember(node)) node.member.isOutdated = true
+      }
+    }
+  }],
   backUp: world => forEachNode(world, node => node.hasQuorum, 'takes a backup', (next, { member }) => {
     const { clusterId, voters, published } = member!
     next.backup = { clusterId, voters, published }

@@ -118,7 +118,8 @@ function readVolume (rules: Rules, node: Node): Volume {
   const { stage, clusterId, fence } = member
   if (stage === 'bootstrapped') return { kind: 'bootstrapped', volumeId, clusterId }
   if (fence !== undefined) return { kind: 'fenced', clusterId }
-  return stage === 'restored' ? { kind: 'restored', clusterId } : { kind: 'member' }
+  if (stage === 'restored') return { kind: 'restored', clusterId }
+  return member.isOutdated === true ? { kind: 'outdated' } : { kind: 'member' }
 }
 
 function readRelease (world: World, offeredId: string | undefined): Release {

@@ -5,7 +5,7 @@ import { explore } from './explore.ts'
 import type { Scope } from './explore.ts'
 import {
   A_REMEDY_WORKS, ALERT_ENDS_WITH_QUORUM, COPY_NEVER_PASSES, IDLE_PODS_JOIN, MISPLACED_DATA_STAYS, NO_SECOND_BOOTSTRAP,
-  NOTICE_LEAVES_A_CLUSTER, ONE_RESTORE_WINS, OWN_BACKUP_REPLACES, SUPERSEDED_STOPS, UNFENCE_WORKS
+  NOTICE_LEAVES_A_CLUSTER, ONE_RESTORE_WINS, OUTDATED_IMPORT_WAITS, OWN_BACKUP_REPLACES, SUPERSEDED_STOPS, UNFENCE_WORKS
 } from './promises.ts'
 import type { Guarantee } from './promises.ts'
 import { PRODUCTION_RULES } from './rules.ts'
@@ -118,6 +118,13 @@ const BUGS: readonly Bug[] = [{
   start: EMPTY_PODS,
   budget: { inheritVolumes: 1, race: 1 },
   breaks: NO_SECOND_BOOTSTRAP
+}, {
+  name: 'a pod forgets the source of its import',
+  rules: onVolume('outdated', () => ({ kind: 'start' })),
+  start: EMPTY_PODS,
+  prelude: ['every pod gets the volume of another chart'],
+  budget: { restore: 1, revertChart: 1 },
+  breaks: OUTDATED_IMPORT_WAITS
 }, {
   name: 'a pod sets the member of another pod aside at once',
   rules: onVolume('misplaced', () => ({ kind: 'set-aside' })),

@@ -151,11 +151,17 @@ export const ONE_SERVICE: Guarantee = {
   holdsWhenSettled: world => listQuorumIds(world.nodes.filter(node => node.reachesApi)).length <= 1
 }
 
-/** A fence always holds a signed notice. */
+/** A fence always holds a signed notice. Exempt: an outdated import, which the pod sees on its own volume. */
 export const NOTHING_UNSIGNED_STOPS: Guarantee = {
   text: 'nothing unsigned stops a member that has data',
   holdsWhenSettled: world => world.nodes.filter(hasMember).every(({ isOn, isRunning, member }) =>
-    isRunning || !isOn || member.fence !== undefined || member.stage !== 'member')
+    isRunning || !isOn || member.fence !== undefined || member.stage !== 'member' || member.isOutdated === true)
+}
+
+/** Exempt: the members on volumes without the other chart's data, which cannot know. */
+export const OUTDATED_IMPORT_WAITS: Guarantee = {
+  text: 'a pod does not run its member once the other chart has run again on its volume',
+  holdsAcross: (_before, _step, after) => !after.nodes.some(node => node.isRunning && node.member?.isOutdated === true)
 }
 
 /** Exempt: a bootstrap that has never served. */
@@ -237,11 +243,14 @@ function canRestore (world: World, rules: Rules): boolean {
   return restores.some(restore => leadsToQuorum(world, rules, restore))
 }
 
+/** Exempt: a member whose import is outdated, which also needs `member keep`. */
 export const UNFENCE_WORKS: Guarantee = {
   text: 'with every pod up and no cluster serving, `member unfence` in any pod of a majority starts its cluster',
   holdsWhenSettled (world, rules) {
     if (!isAllUp(world) || hasAnyQuorum(world)) return true
-    const candidates = world.nodes.filter(hasMember).filter(node => isMajority(listPeers(world, node)))
+    const isCurrent = ({ member }: NodeWithMember): boolean => member.isOutdated !== true
+    const candidates = world.nodes.filter(hasMember)
+      .filter(node => isMajority(listPeers(world, node).filter(isCurrent)))
     return [...listUnfenceCommands(world, rules, candidates)].every(remedy => leadsToQuorum(world, rules, remedy))
   }
 }
@@ -260,5 +269,5 @@ export const HOST_PROMISES = [...FENCING, A_CLUSTER_SERVES, COPY_NEVER_PASSES, O
 
 export const POD_PROMISES = [
   ...FENCING, ONE_SERVICE, NOTHING_UNSIGNED_STOPS, LAST_COPY_STAYS, NO_SECOND_BOOTSTRAP, A_REMEDY_WORKS, UNFENCE_WORKS,
-  COPY_NEVER_PASSES, OWN_BACKUP_REPLACES, MISPLACED_DATA_STAYS, IDLE_PODS_JOIN
+  COPY_NEVER_PASSES, OWN_BACKUP_REPLACES, MISPLACED_DATA_STAYS, IDLE_PODS_JOIN, OUTDATED_IMPORT_WAITS
 ]

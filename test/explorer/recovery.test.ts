@@ -17,7 +17,7 @@ const EXPECTED_DECISIONS = {
   decidePodStart: [
     'start', 'join', 'replace', 'bootstrap', 'discard', 'write', 'KubernetesUnavailable', 'RestoreIncomplete',
     'ClusterSuperseded', 'WaitingForCluster', 'PreviousClusterFound', 'WaitingForPods', 'WaitingForFounder',
-    'set-aside', 'VolumeOfAnotherPod', 'ForeignDataFound', 'OtherVolumeNotEmpty'
+    'set-aside', 'VolumeOfAnotherPod', 'ForeignDataFound', 'OtherVolumeNotEmpty', 'ImportOutdated'
   ]
 }
 

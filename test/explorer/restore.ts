@@ -61,6 +61,9 @@ interface Source {
   readonly isMistakenCopy?: boolean
 }
 
+const IMPORT: Source =
+  { description: 'the data of another etcd', format: 'local', data: undefined, foreignMembers: [toUrl('old')] }
+
 function toTraits ({ clusterId, voters, published }: Data, members = voters.map(toVoterUrl)): ClusterTraits {
   return { lineage: listLineage(clusterId, published), members, caCert: CA.cert, externalUrl: undefined }
 }
@@ -96,12 +99,14 @@ function admitBackup ({ platform }: World, rules: Rules, node: Node, backup: Dat
 function * listSources (world: World, rules: Rules, node: Node): Generator<Source> {
   const { member, misplaced, hasForeignData } = node
   if (world.backup !== undefined) yield admitBackup(world, rules, node, world.backup)
-  if (member?.stage === 'member') {
+  if (member?.isOutdated === true) {
+    yield IMPORT
+  } else if (member?.stage === 'member') {
     yield { description: 'its own data', format: 'local', data: member }
   } else if (misplaced !== undefined) {
     yield { description: `the data of ${misplaced.peerUrl}`, format: 'local', data: readLocal(rules, node) }
   } else if (member === undefined && hasForeignData) {
-    yield { description: 'the data of another etcd', format: 'local', data: undefined, foreignMembers: [toUrl('old')] }
+    yield IMPORT
   }
 }
 
@@ -176,6 +181,7 @@ function stage (world: World, rules: Rules, node: Node, { published, targets, is
 export function * listRerunCommands (world: World, rules: Rules, modes: readonly RestoreMode[]): Generator<Step> {
   for (const node of world.nodes.filter(hasMember)) {
     const { name, member } = node
+    if (member.isOutdated === true) continue
     if (member.stage !== 'restored' || !node.isOn || !node.reachesApi || node.command !== undefined) continue
     const source = { description: 'its own data', format: 'local', data: member } as const
     const facts = gatherFacts(world, rules, node, source, member.record!.targets)

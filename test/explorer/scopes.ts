@@ -183,6 +183,13 @@ export const POD_SCOPES: readonly Scope[] = [{
   ...FIRST_POD,
   budget: { inheritVolumes: 1, loseDisk: 1, restore: 1, race: 1 }
 }, {
+  name: 'a migration that is abandoned and repeated',
+  start: EMPTY_PODS,
+  promises: POD_PROMISES,
+  restoreOn: ['pod-0', 'pod-1'],
+  prelude: ['every pod gets the volume of another chart'],
+  budget: { restore: 2, revertChart: 1, loseDisk: 1, race: 1 }
+}, {
   name: 'two imports, interrupted or concurrent',
   start: EMPTY_PODS,
   promises: POD_PROMISES,

@@ -46,6 +46,8 @@ export interface Member extends Data {
   stage: 'member' | 'bootstrapped' | 'restored'
   fence: Fence | undefined
   servedAtMs: number
+  /** True if the other etcd on its volume has run since this member was created. */
+  isOutdated?: boolean
   /** Kept until the restore has finished. */
   record: RestoreRecord | undefined
   /** Always empty, except under the former rules. */
@@ -334,10 +336,10 @@ function nodeKey (node: Node): string {
 
 function memberKey (member: Member | undefined): string {
   if (member === undefined) return ''
-  const { stage, fence, servedAtMs, record, dismissed } = member
+  const { stage, fence, servedAtMs, record, dismissed, isOutdated = false } = member
   const fenceKey = fence === undefined ? '' : `${fence.cause} ${fence.notice.signature}`
   const recordKey = record === undefined ? '' : JSON.stringify(record)
-  return `${dataKey(member)}/${stage}/${fenceKey}/${servedAtMs}/${recordKey}/${noticesKey(dismissed)}`
+  return `${dataKey(member)}/${stage}/${fenceKey}/${servedAtMs}/${recordKey}/${noticesKey(dismissed)}/${isOutdated}`
 }
 
 function dataKey ({ clusterId, voters, published }: Data): string {

@@ -1,6 +1,6 @@
 /** Checks what a pod does with real etcd data that is not its own. The Kubernetes suite imports such data. */
 import { once } from 'node:events'
-import { cp, mkdir } from 'node:fs/promises'
+import { cp, mkdir, rm, utimes, writeFile } from 'node:fs/promises'
 import { createServer } from 'node:net'
 import type { AddressInfo } from 'node:net'
 import { dirname, join } from 'node:path'
@@ -10,11 +10,13 @@ import { ok } from '../../src/admission/ports.ts'
 import { errorMessage } from '../../src/lib/errors.ts'
 import { withStagingEtcd } from '../../src/member/bootstrap/staging.ts'
 import type { PodContext } from '../../src/member/kubernetes/context.ts'
+import { keepMember } from '../../src/member/kubernetes/imports.ts'
+import { explainOtherData } from '../../src/member/kubernetes/other-data.ts'
 import { prepareStart } from '../../src/member/kubernetes/start.ts'
 import { openForeignData } from '../../src/member/restore/source.ts'
 import { memberLeafFiles, storeCas } from '../../src/member/state/certificates.ts'
 import { writeMemberFile } from '../../src/member/state/member-file.ts'
-import { readLocalMember } from '../../src/member/storage/local-member.ts'
+import { databasePath, readLocalMember } from '../../src/member/storage/local-member.ts'
 import { createCa, MEMBER_PROFILE } from '../../src/pki/certificates.ts'
 import { ensureLeaf } from '../../src/pki/leaf.ts'
 import { findTestEtcd, startCluster } from '../support/etcd.ts'
@@ -37,10 +39,9 @@ await once(peer, 'connection')
 await first.stop()
 
 /** Returns a pod that has stated that it is idle, and whose volume has the other etcd's data at this path. */
-async function createPod (t: Test, path: string): Promise<PodContext> {
+async function createPod (t: Test, path: string, api = new FakeKubernetes()): Promise<PodContext> {
   const volume = await temporaryDirectory(t)
   await cp(first.dataDir, join(volume, path), { recursive: true })
-  const api = new FakeKubernetes()
   api.replicas = 1
   const pod = api.createPod('etcd-0', volume)
   await step(pod)
@@ -80,6 +81,39 @@ t.test('etcd\'s data names its owner, unless the state file is of the same membe
   t.same(await step(pod), ['VolumeOfAnotherPod'], 'with that of another member')
   await writeMemberFile(pod.dataDir, { ...member, memberId: id })
   t.same(await step(pod), ['start'], 'after `etcdctl member update`')
+})
+
+t.test('a pod that has joined beside the data of another etcd', async t => {
+  const api = new FakeKubernetes()
+  const pod = await createPod(t, 'data', api)
+  const source = join(dirname(pod.dataDir), 'data')
+  api.claim = { state: 'closed', clusterId: 'a', notices: [], idlePods: [] }
+  api.offeredId = 'a'
+  t.same(await step(pod), ['join'])
+  const peerUrl = `https://etcd-0.${pod.pod.peerDomain}:2380`
+  await writeMemberFile(pod.dataDir,
+    { node: 'etcd-0', peerUrl, clientUrl: peerUrl, phase: 'joined', clusterId: 'a', memberId: '1' })
+  await mkdir(join(pod.dataDir, 'etcd/member/wal'), { recursive: true })
+  await writeFile(join(pod.dataDir, 'etcd/member/wal/0.wal'), '')
+
+  const { first: later } = await startCluster(t)
+  const { client } = createRawClient(t, later.clientUrl)
+  for (let count = 0; count < 20; count++) await client.put('key').value('later')
+  await later.stop()
+
+  await utimes(databasePath(source), 0, 0)
+  t.same(await step(pod), ['start'], 'starts if those files were only touched')
+  await writeFile(databasePath(source), 'damaged')
+  t.same(await step(pod), ['start'], 'or are unreadable')
+  await rm(source, { recursive: true })
+  t.same(await step(pod), ['start'], 'or are gone')
+  t.notOk(await keepMember(pod.dataDir))
+
+  await cp(later.dataDir, source, { recursive: true })
+  t.same(await step(pod), ['ImportOutdated'], 'waits if that etcd has run')
+  t.match(await explainOtherData(pod.pod, pod.dataDir), { remediation: /--from-local-data .* member keep/ })
+  t.ok(await keepMember(pod.dataDir))
+  t.same(await step(pod), ['start'], 'until the operator keeps its member')
 })
 
 t.test('the etcd that replays a copy connects to none of its former peers', async t => {

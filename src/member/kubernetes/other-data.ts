@@ -8,6 +8,7 @@ import { findEtcdDataDir } from '../state/directory.ts'
 import { describeRecency, listForeignEntries, searchVolume } from '../state/foreign-data.ts'
 import { isMemberDirReserved } from '../state/member-file.ts'
 import { hasWal } from '../storage/data-dir.ts'
+import { listChangedSources } from './imports.ts'
 import { formatKubectl, formatReplacePod } from './pod.ts'
 import type { Pod } from './pod.ts'
 import { findOtherOwner, podMemberDir } from './volume.ts'
@@ -70,12 +71,26 @@ async function explainUnreadableDir (directory: string): Promise<Explanation> {
   }
 }
 
+/** Explains a member whose import is older than its source. Returns undefined if it is not. */
+export async function explainOutdatedImport (pod: Pod, dataDir: string): Promise<Explanation | undefined> {
+  const changedDirs = await listChangedSources(dataDir)
+  const [etcdDir] = changedDirs
+  if (etcdDir === undefined) return undefined
+  const message = `the etcd in ${formatList(changedDirs)} has run since this pod got its member, which may lack its ` +
+    'writes, and so is not started'
+  const keep = formatKubectl(pod, `exec ${pod.name} -- lockkeeper member keep`)
+  const remediation = `To import the current data, run ${formatRestore(pod, ' --new-ca --assume-lost')}. ` +
+    `${await describeChoice(etcdDir)}. To keep this cluster's data instead, run ${keep}, and likewise in every pod ` +
+    'that reports this. Neither deletes any data'
+  return { message, remediation }
+}
+
 /** Explains the etcd data on a volume that is not this pod's own. Returns undefined if it does not concern the pod. */
 export async function explainOtherData (pod: Pod, dataDir: string): Promise<Explanation | undefined> {
   const misplaced = await explainMisplacedMember(pod, dataDir)
   if (misplaced !== undefined) return misplaced
-  // Once the pod has had a member, the other etcd's data is out of date.
-  if (isMemberDirReserved(dataDir)) return undefined
+  // Once the pod has had a member, the other etcd's data matters only if it changes.
+  if (isMemberDirReserved(dataDir)) return explainOutdatedImport(pod, dataDir)
   const { etcdDirs, unreadableDirs } = await searchVolume(dirname(dataDir))
   const mayHaveEtcdData = etcdDirs.length > 0 || unreadableDirs.length > 0
   return mayHaveEtcdData ? explainForeignData(pod, dataDir) : undefined

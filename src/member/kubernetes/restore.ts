@@ -4,6 +4,7 @@ import { dirname } from 'node:path'
 import { parseExtraFlags } from '../etcd/config.ts'
 import { checkVoter } from '../etcd/local-status.ts'
 import { PEER_PORT } from '../etcd/urls.ts'
+import { readRestoreRecord, stagingPath } from '../fencing/restore-record.ts'
 import { applyStep } from '../plan/transaction.ts'
 import { waitUntil } from '../plan/wait.ts'
 import { Hold } from '../process/hold.ts'
@@ -14,6 +15,7 @@ import { findEtcdDataDir } from '../state/directory.ts'
 import { findForeignEtcdDirs } from '../state/foreign-data.ts'
 import { claimArbiter, openClaim } from './arbiter.ts'
 import { listClientFlags } from './client-port.ts'
+import { listChangedSources, rememberSources } from './imports.ts'
 import { ReleaseObjects } from './objects.ts'
 import { readRootPassword } from './passwords.ts'
 import { podPlatform } from './platform.ts'
@@ -41,8 +43,10 @@ export function openPodHost (pod: Pod): RestoreHost {
     },
     arbiter: claimArbiter(claim, pod.peerDomain),
     isOutside,
-    async openImport () {
-      const [etcdDir, ...otherDirs] = await listForeignData(pod, dataDir)
+    async openImport (hasMember) {
+      // A member that has lost its data never falls back to another etcd's, which is from before the migration.
+      const etcdDirs = hasMember ? await listChangedSources(dataDir) : await listForeignData(pod, dataDir)
+      const [etcdDir, ...otherDirs] = etcdDirs
       return etcdDir === undefined ? undefined : openForeignData([etcdDir, ...otherDirs], isOutside)
     },
     async check () { await mkdir(dataDir, { recursive: true, mode: 0o700 }) },
@@ -69,10 +73,15 @@ export function openPodHost (pod: Pod): RestoreHost {
   }
 }
 
-/** Has the staged member use the chart's root password. */
+/** Has the staged member use the chart's root password, and remember the other etcd's data on its volume. */
 async function adaptTools (pod: Pod, tools: RestoreTools): Promise<RestoreTools> {
   const rootPassword = await readRootPassword(pod)
-  return { ...tools, stage: async (spec, backup, context) => tools.stage({ ...spec, rootPassword }, backup, context) }
+  const stage: RestoreTools['stage'] = async (spec, backup, context) => {
+    await tools.stage({ ...spec, rootPassword }, backup, context)
+    const staged = await readRestoreRecord(stagingPath(spec.dataDir))
+    if (staged !== undefined) await rememberSources(spec.dataDir, staged.clusterId)
+  }
+  return { ...tools, stage }
 }
 
 async function listForeignData (pod: Pod, dataDir: string): Promise<string[]> {

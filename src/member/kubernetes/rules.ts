@@ -155,10 +155,21 @@ export function isOwnMember ({ name, peerDomain }: Pod, { peerUrl, hasPeers }: V
   return !hasPeers && host.startsWith([name, service, namespace, 'svc.'].join('.'))
 }
 
+/**
+ * Reports whether another chart's etcd has run since its data was imported. Unlike a file's time or owner, its Raft
+ * index changes only then.
+ * @param currentIndex undefined if the data is gone or unreadable, which is no evidence
+ */
+export function hasSourceChanged (importedIndex: bigint, currentIndex: bigint | undefined): boolean {
+  return currentIndex !== undefined && currentIndex !== importedIndex
+}
+
 /** What a pod finds on its volume, after it has applied {@link decideClaimFence}. */
 export type Volume =
   /** A member with its data. */
   | { readonly kind: 'member' }
+  /** A member beside the data of another chart that has changed since; see {@link hasSourceChanged}. */
+  | { readonly kind: 'outdated' }
   /** No etcd data, and nothing but Lockkeeper's files. `volumeId` is random. */
   | { readonly kind: 'empty', readonly volumeId: string }
   /** No member, but other files, such as the data of another chart. */
@@ -203,7 +214,7 @@ export interface PodStartFacts {
 export type WaitReason =
   | 'KubernetesUnavailable' | 'ScaledDown' | 'RestoreIncomplete' | 'ClusterSuperseded' | 'WaitingForCluster'
   | 'BootstrapDisabled' | 'PreviousClusterFound' | 'WaitingForPods' | 'WaitingForFounder'
-  | 'VolumeOfAnotherPod' | 'ForeignDataFound' | 'OtherVolumeNotEmpty'
+  | 'VolumeOfAnotherPod' | 'ForeignDataFound' | 'OtherVolumeNotEmpty' | 'ImportOutdated'
 
 export type PodStart =
   /** Run the member that is on the volume. */
@@ -225,6 +236,8 @@ export type PodStart =
 export function decidePodStart ({ pod, volume, release }: PodStartFacts): PodStart {
   // A member that has its data needs nothing from Kubernetes (I12).
   if (volume.kind === 'member') return { kind: 'start' }
+  // Once the import is repeated, the claim fences this member, and the pod joins the new cluster.
+  if (volume.kind === 'outdated') return wait('ImportOutdated')
   if (volume.kind === 'half-restored') return wait('RestoreIncomplete')
   if (release === undefined) return wait('KubernetesUnavailable')
   if (volume.kind === 'bootstrapped') return decideBootstrapped(volume, release.claim)

@@ -8,9 +8,10 @@ import type { AdmittedMember, MemberFile } from '../state/member-file.ts'
 import type { Claim } from './claim.ts'
 import type { PodContext } from './context.ts'
 import { PodError } from './errors.ts'
+import { rememberSources } from './imports.ts'
 import { updateFence } from './notices.ts'
 import type { Versioned } from './objects.ts'
-import { explainForeignData, explainMisplacedMember } from './other-data.ts'
+import { explainForeignData, explainMisplacedMember, explainOutdatedImport } from './other-data.ts'
 import type { Explanation } from './other-data.ts'
 import { formatDeleteVolumes, formatKubectl, listPodNames } from './pod.ts'
 import { decidePodStart, listNotices, listSilentPods } from './rules.ts'
@@ -53,7 +54,8 @@ export async function prepareStart (context: PodContext): Promise<NextAction> {
   if (isAdmitted(member)) await refreshFence(context, member)
   const volume = await readVolume(pod, dataDir)
   // A member that may run needs neither the Kubernetes API nor another pod (I12).
-  const inquiry: Inquiry = volume.kind === 'member' ? {} : await inquire(context)
+  const isDecidedLocally = volume.kind === 'member' || volume.kind === 'outdated'
+  const inquiry: Inquiry = isDecidedLocally ? {} : await inquire(context)
   const step = decidePodStart({ pod, volume, release: inquiry.release })
   return applyDecision(context, step, { member, volume, inquiry })
 }
@@ -76,11 +78,11 @@ async function applyDecision (context: PodContext, step: PodStart, findings: Fin
       if (volume.kind === 'restored') await markClaimed(dataDir)
       return step
     case 'join':
-      await removeVolumeId(dataDir)
+      await prepareJoin(dataDir, inquiry)
       // The joiner refuses to run a member that has left, even without its data.
       return { kind: 'join', moveAside: member?.phase === 'left' ? member.memberId : undefined }
     case 'replace':
-      await removeVolumeId(dataDir)
+      await prepareJoin(dataDir, inquiry)
       return { kind: 'join', moveAside: member?.memberId }
     case 'bootstrap':
       await bootstrapVolume(context)
@@ -98,6 +100,11 @@ async function applyDecision (context: PodContext, step: PodStart, findings: Fin
     case 'wait':
       return { kind: 'wait', error: await explainWait(context, step.reason, inquiry) }
   }
+}
+
+async function prepareJoin (dataDir: string, { release }: Inquiry): Promise<void> {
+  await removeVolumeId(dataDir)
+  if (release?.offeredId !== undefined) await rememberSources(dataDir, release.offeredId)
 }
 
 /** Requests an offer from the other pods, and reads the release's objects. Changes nothing, and never throws. */
@@ -173,6 +180,8 @@ async function explainWait (context: PodContext, reason: WaitReason, { release, 
       return explain('another pod is bootstrapping the cluster. If this persists, check the logs of the others')
     case 'VolumeOfAnotherPod':
       return explain(formatExplanation(await explainMisplacedMember(pod, dataDir)))
+    case 'ImportOutdated':
+      return explain(formatExplanation(await explainOutdatedImport(pod, dataDir)))
     case 'ForeignDataFound':
       return explain(`refusing to bootstrap: ${formatExplanation(await explainForeignData(pod, dataDir))}`)
     case 'OtherVolumeNotEmpty': {

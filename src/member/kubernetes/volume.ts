@@ -23,6 +23,7 @@ import { asideSuffix, hasWal } from '../storage/data-dir.ts'
 import { ignoreUnreadableData } from '../storage/data-file.ts'
 import { readLocalMember } from '../storage/local-member.ts'
 import type { PodContext } from './context.ts'
+import { listChangedSources } from './imports.ts'
 import { readRootPassword } from './passwords.ts'
 import { podUrl } from './pod.ts'
 import type { Pod } from './pod.ts'
@@ -60,6 +61,7 @@ export async function readVolume (pod: Pod, dataDir: string): Promise<Volume> {
   if (fence !== undefined) return { kind: 'fenced', clusterId: fence.notice.clusterId }
   const restore = await findUnfinishedRestore(dataDir)
   if (restore !== undefined && restore.hasClaimed !== true) return { kind: 'restored', clusterId: restore.clusterId }
+  if ((await listChangedSources(dataDir)).length > 0) return { kind: 'outdated' }
   if (volumeId === undefined) return { kind: 'member' }
   return { kind: 'bootstrapped', volumeId, clusterId: (await readDataIds(dataDir))?.clusterId }
 }

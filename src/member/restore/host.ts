@@ -21,8 +21,11 @@ export interface RestoreHost extends Platform {
   readonly arbiter: Arbiter
   /** Reports whether a peer URL cannot be that of a member here, because the platform names all of its nodes. */
   isOutside: (peerUrl: string) => boolean
-  /** Opens the data of another etcd, if the platform has any for `--from-local-data` to import. */
-  openImport: () => Promise<RestoreSource | undefined>
+  /**
+   * Opens the data of another etcd, if the platform has any for `--from-local-data` to import.
+   * @param hasMember if true, only data that has changed since this node got its member
+   */
+  openImport: (hasMember: boolean) => Promise<RestoreSource | undefined>
   /** Throws unless this host can run a member, whatever its data. */
   check: () => Promise<void>
   hasMember: () => Promise<boolean>

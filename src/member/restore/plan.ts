@@ -64,8 +64,11 @@ export async function planRestore (request: RestoreRequest, context: PlanContext
   await host.check()
   const stored = await asMemberOwner(dataDir, async () => readStoredMember(host))
 
+  const mayRepeatImport = backup === undefined && stored.local !== undefined
+  const newerImport = mayRepeatImport ? await host.openImport(true) : undefined
   const interrupted = await asMemberOwner(dataDir, async () => findInterruptedRun(request, backup, stored))
-  if (interrupted !== undefined) {
+  // An interrupted import is not worth finishing once its source has changed.
+  if (interrupted !== undefined && newerImport === undefined) {
     await backup?.file?.close()
     await checkResumedAddress(host)
     const wasCopy = interrupted.request === identifyRun(request, backup, true)
@@ -74,7 +77,7 @@ export async function planRestore (request: RestoreRequest, context: PlanContext
 
   if (isDrill) await requireSpareHost(host)
   const source = backup === undefined
-    ? await asMemberOwner(dataDir, async () => openLocalSource(host, stored))
+    ? newerImport ?? await asMemberOwner(dataDir, async () => openLocalSource(host, stored))
     : await admitBackup(host, backup, stored.local)
   const id = identifyRun(request, backup, source.copyReason !== undefined)
   const restore = { request, id, source, local: stored.local }
@@ -113,9 +116,8 @@ async function requireSpareHost (host: RestoreHost): Promise<void> {
 async function openLocalSource (host: RestoreHost, { local, copy }: StoredMember): Promise<RestoreSource> {
   const { dataDir, wording } = host
   if (copy !== undefined) return openCopiedMember(dataDir, copy)
-  // A member that has lost its data never falls back to another etcd's, which is from before the migration.
   if (local !== undefined) return openLocalData(dataDir, local)
-  return await host.openImport() ?? rejectLocalData(dataDir, wording.restart)
+  return await host.openImport(false) ?? rejectLocalData(dataDir, wording.restart)
 }
 
 async function runPreflight (restore: Restore, context: PlanContext): Promise<Preflight> {

@@ -115,6 +115,41 @@ t.test('the volumes of a release', async t => {
   })
 })
 
+t.test('a migration that was abandoned is repeated', async t => {
+  const former = new StaticRelease()
+  await former.createNamespace(t)
+  const release = new ChartRelease(former.namespace)
+  async function migrateAfterWrite (value: string): Promise<void> {
+    await former.apply()
+    await until('the other chart serves', async () => etcdctl(former, 'etcd-0', `put k ${value}`), RECOVERY_TIMEOUT_MS)
+    await former.kubectl('rollout status statefulset/etcd --timeout=3m')
+    await former.uninstall()
+    await release.apply()
+  }
+  async function expectValue (value: string): Promise<void> {
+    await release.kubectl('rollout status statefulset/etcd --timeout=4m')
+    for (const pod of PODS) t.equal(await readValue(release, pod), value)
+  }
+  async function goBackAndReturn (value: string): Promise<void> {
+    await release.uninstall()
+    await migrateAfterWrite(value)
+    for (const pod of PODS) await release.waitForReason(pod, 'ImportOutdated')
+  }
+
+  await migrateAfterWrite('first')
+  await followEvent(release, 'etcd-0', 'ForeignDataFound')
+  await expectValue('first')
+
+  await goBackAndReturn('second')
+  await t.rejects(release.lockkeeper('etcd-1', 'doctor --json'), /"ForeignData"/)
+  await followEvent(release, 'etcd-1', 'ImportOutdated')
+  await expectValue('second')
+
+  await goBackAndReturn('unwanted')
+  for (const pod of PODS) await release.lockkeeper(pod, 'member keep')
+  await expectValue('second')
+})
+
 t.test('the data of another chart is imported in place', async t => {
   const former = new StaticRelease()
   await former.createNamespace(t)

@@ -4,8 +4,8 @@ import type { FenceNotice } from '../../../../src/api/schemas.ts'
 import type { Fence } from '../../../../src/member/fencing/rules.ts'
 import type { Claim, ClosedClaim, IdlePod, OpenClaim } from '../../../../src/member/kubernetes/claim.ts'
 import {
-  closeClaim, decideClaimFence, decidePodStart, decideRunningPod, findSupersedingNotice, isOwnMember, listIdlePods,
-  listNotices, listRivalIds
+  closeClaim, decideClaimFence, decidePodStart, decideRunningPod, findSupersedingNotice, hasSourceChanged, isOwnMember,
+  listIdlePods, listNotices, listRivalIds
 } from '../../../../src/member/kubernetes/rules.ts'
 import type {
   ClaimFenceDecision, NoticeFacts, PodStart, Release, RunningPodFacts, RunningPodStep, Volume, WaitReason
@@ -155,6 +155,21 @@ testStart('a member that has its data always starts', { kind: 'member' }, {
   'without the API': ['no API', START],
   'beside another cluster': [{ claim: closed('b'), offeredId: 'b' }, START],
   'scaled down': [{ replicas: 1 }, START]
+})
+
+testStart('a member whose import is outdated waits for the operator', { kind: 'outdated' }, {
+  'without the API': ['no API', wait('ImportOutdated')],
+  'although its cluster has the claim and quorum': [{ claim: closed('a'), offeredId: 'a' }, wait('ImportOutdated')]
+})
+
+t.test('only another Raft index shows that the source of an import has changed', async t => {
+  const cases: Record<string, [bigint | undefined, boolean]> = {
+    'the same': [5n, false],
+    'higher': [6n, true],
+    'lower, as in a cluster that was set up again': [4n, true],
+    'deleted or unreadable': [undefined, false]
+  }
+  for (const [name, [index, expected]] of Object.entries(cases)) t.equal(hasSourceChanged(5n, index), expected, name)
 })
 
 testStart('a half-restored volume always waits', { kind: 'half-restored' }, {

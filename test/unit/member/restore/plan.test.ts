@@ -63,6 +63,8 @@ class Site {
   /** How the backup differs from {@link BACKUP}. */
   backup = {}
   hasMember = true
+  /** The data of another etcd, if it has changed since it was imported. */
+  newerImport: object | undefined
   claim: RestoreClaim | undefined
   peerDomain: string | undefined
   flags: RestoreHost['flags'] = { peerUrl: M1 }
@@ -99,6 +101,7 @@ class Site {
       flags: this.flags,
       etcdFlags: [],
       check: async () => undefined,
+      openImport: async () => this.newerImport,
       hasMember: async () => this.hasMember,
       isStopped: async () => false,
       planTools: async () => ({ steps: [], etcd: {}, stage }),
@@ -355,6 +358,17 @@ t.test('in a pod, the restore of a copy keeps neither the ID nor any address of 
   t.has(site.staged, { isIndependent: true })
   t.same(site.staged?.targets, [])
   t.notMatch(JSON.stringify(site.staged?.settings), 'production')
+})
+
+t.test('in a pod, an import whose source has changed is repeated, even if it was interrupted', async t => {
+  await createSite(t)
+  site.useClaim(fail)
+  await writeData(site.dataDir, 'first import')
+  await t.rejects(site.restore({ file: undefined }))
+  site.useClaim()
+  site.newerImport = { ...BACKUP, format: 'local', etcdDir: '/data', clusterId: undefined, members: [], peerUrls: [] }
+  await site.restore({ file: undefined })
+  t.has(site.staged, { sourceDir: '/data', targets: [{ clusterId: 'a' }] })
 })
 
 t.test('in a pod, a restore reports a rival instead of yielding', async t => {
