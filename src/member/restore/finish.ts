@@ -31,7 +31,7 @@ export const RERUN_HINT = 'The data was restored, which cannot be rolled back. R
 
 const POLL_INTERVAL_MS = 1_000
 
-/** Plans the steps after the commit. Reachable old members are stopped before the new member serves. */
+/** Plans the steps after the commit. An order stops the old members before the new one serves, and a notice after. */
 export function planFinish (options: FinishOptions): Plan {
   const { host, isDrill } = options
   const finish = new FinishSteps(options)
@@ -53,6 +53,7 @@ export function planFinish (options: FinishOptions): Plan {
 /** Creates the steps, and carries the results of the earlier ones to the later ones. */
 class FinishSteps {
   readonly #options: FinishOptions
+  readonly #fencedHosts = new Set<string>()
   #restored: Restored | undefined
   #started: StartedMember | undefined
 
@@ -87,10 +88,7 @@ class FinishSteps {
   }
 
   fence (): Step {
-    return applyStep('fence the old members', async ({ onEvent }) => {
-      const fencedHosts = await fenceOldMembers(this.#getRestored())
-      for (const host of fencedHosts) onEvent({ kind: 'progress', message: `fenced the member at ${host}` })
-    })
+    return applyStep('fence the old members', async context => { await this.#fenceOldMembers(context) })
   }
 
   start (): Step {
@@ -103,7 +101,7 @@ class FinishSteps {
   confirm (): Step {
     return verifyStep('confirm that no other cluster has quorum', async transaction => {
       transaction.checkpoint(RERUN_HINT)
-      await ensureSoleCluster(this.#getRestored(), transaction)
+      await ensureSoleCluster(this.#getRestored(), async () => this.#fenceOldMembers(transaction), transaction)
     })
   }
 
@@ -120,6 +118,15 @@ class FinishSteps {
     const nextSteps = isDrill ? `To end the drill, ${wording.endDrill}.` : `To add nodes, ${remedies.addFencedNodes}.`
     const outcome = `Restored revision ${record.revision}.${isResumed ? ` ${RESUME_NOTE}` : ''}`
     return `${outcome} ${await this.#started.summarize()} ${nextSteps}`
+  }
+
+  /** Returns every host that has confirmed so far, because a fenced `lockkeeper run` exits, and responds only once. */
+  async #fenceOldMembers ({ onEvent }: PlanContext): Promise<string[]> {
+    for (const host of await fenceOldMembers(this.#getRestored())) {
+      if (!this.#fencedHosts.has(host)) onEvent({ kind: 'progress', message: `fenced the member at ${host}` })
+      this.#fencedHosts.add(host)
+    }
+    return [...this.#fencedHosts]
   }
 
   #getRestored (): Restored {
@@ -146,13 +153,15 @@ async function moveIntoPlace (options: FinishOptions, { onEvent }: PlanContext):
  * @throws RefusedError if this member was stopped
  * @throws LockkeeperError if both clusters keep running
  */
-async function ensureSoleCluster (restored: Restored, transaction: Transaction): Promise<void> {
+async function ensureSoleCluster (
+  restored: Restored, fence: () => Promise<string[]>, transaction: Transaction
+): Promise<void> {
   const startedAtMs = performance.now()
   for (;;) {
     // A cluster that has lost must not stop another.
     await requireNotFenced(restored, transaction)
     // Delivery is idempotent, and a host may have returned since the previous attempt.
-    const fencedHosts = await fenceOldMembers(restored)
+    const fencedHosts = await fence()
     const survey = await surveyOthers(restored)
     await requireNotFenced(restored, transaction)
 

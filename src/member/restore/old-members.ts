@@ -13,8 +13,8 @@ import type { LocalCluster } from './source.ts'
 import { findUnverifiedMembers, selectOwnUrls, surveyClusters } from './survey.ts'
 import type { KnownCluster } from './survey.ts'
 
-const FENCEABLE_OUTLOOK = 'Keep etcd stopped there until they rejoin. Those that run a server stop when they can ' +
-  'reach the new cluster, unless a majority of them serves first. That would be a split brain'
+const FENCEABLE_OUTLOOK = 'Keep etcd stopped there until they rejoin. A notice stops them only on a best-effort ' +
+  'basis, and a majority of them can take writes before it arrives'
 const UNFENCEABLE_OUTLOOK = 'They cannot be fenced without their cluster\'s ID and CA key. Keep them from starting'
 
 export interface FinishOptions {
