@@ -79,10 +79,9 @@ export class Predecessors {
   async recordSurvivors (): Promise<void> {
     const previousIds = this.#servingIds
     this.#servingIds = new Set()
-    for (const record of this.#state.records) {
-      const { notice } = record
+    for (const { notice, peerUrls } of this.#state.records) {
       const { clusterId } = notice
-      if (!await this.#hasVerifiedMajority(record)) continue
+      if (!await this.#hasVerifiedMajority(clusterId, peerUrls)) continue
       if (await this.#options.hasLost()) continue
       this.#servingIds.add(clusterId)
       if (previousIds.has(clusterId)) await this.recordConflict(clusterId, notice)
@@ -97,7 +96,7 @@ export class Predecessors {
     // Any host can replay the notice of a cluster that an operator has since fenced.
     const record = this.#findRecord(rivalId)
     const isOverruled = record !== undefined && notice.supersededBy === rivalId
-    if (isOverruled && !await this.#hasVerifiedMajority(record)) return
+    if (isOverruled && !await this.#hasVerifiedMajority(rivalId, [notice.peerUrl, ...record.peerUrls])) return
 
     logger.error({ event: 'split-brain', clusterId: rivalId },
       `split brain: this cluster and cluster ${rivalId} are both serving. Run \`lockkeeper doctor\``)
@@ -125,8 +124,8 @@ export class Predecessors {
     await putFenceRecord(store, signRecord(signNotice(statement, caKey), addresses, caKey))
   }
 
-  async #hasVerifiedMajority ({ notice, peerUrls }: FenceRecord): Promise<boolean> {
-    return (await this.#deps.listQuorumIds(this.#options.member, peerUrls)).includes(notice.clusterId)
+  async #hasVerifiedMajority (clusterId: string, peerUrls: readonly string[]): Promise<boolean> {
+    return (await this.#deps.listQuorumIds(this.#options.member, peerUrls)).includes(clusterId)
   }
 
   #findRecord (clusterId: string): FenceRecord | undefined {

@@ -278,6 +278,14 @@ t.test('the replayed notice of a defeated cluster is no conflict', async t => {
   t.same(server.listKeys(), ['fences/e'])
 })
 
+t.test('a defeated cluster that serves where its notice points is a conflict', async t => {
+  const earlier = signed('a', 'e', 1_000)
+  const listQuorumIds: FencerDeps['listQuorumIds'] = async (_, urls) => urls.includes(earlier.peerUrl) ? ['e'] : []
+  const server = await Server.start(t, { listQuorumIds }, [issued])
+  await server.fencer.receiveNotice(earlier)
+  t.same(server.listKeys(), ['fences/e', 'conflicts/e'])
+})
+
 t.test('an earlier restore of the same cluster is fenced too', async t => {
   const earlier = signed('e', 'd', 1_000)
   const server = await Server.start(t, { isRestoreRunning: async () => true }, [issued])
