@@ -9,17 +9,20 @@ import {
 } from '../../../k0s/unit.ts'
 import { systemClock } from '../../../lib/clock.ts'
 import { UsageError } from '../../../lib/errors.ts'
+import { pollUntil } from '../../../lib/poll.ts'
 import type { Result } from '../../../lib/result.ts'
 import { openTokenStore } from '../../../tokens/open.ts'
 import { applyStep, verifyStep } from '../../plan/transaction.ts'
 import type { Step } from '../../plan/transaction.ts'
 import { waitUntil } from '../../plan/wait.ts'
-import { readProcessInfo, readServiceState } from '../systemctl.ts'
+import { readProcessInfo, readProperties, readServiceState } from '../systemctl.ts'
 import { waitForService } from '../wait.ts'
 import { ensureFile } from './files.ts'
 import { reloadStep, restartAfterRollback, restartService } from './service.ts'
 
 const VERIFY_DESCRIPTION = 'confirm that k0s is ready'
+/** Outlasts the timeout in deploy/systemd/k0s-guard.conf. */
+const GUARD_POLLING = { intervalMs: 100, timeoutMs: 15_000 }
 
 export interface K0sPlan {
   readonly steps: readonly Step[]
@@ -66,10 +69,18 @@ export async function planK0sJoinApi (
   const description = `restart k0s with its built-in join API ${enabled ? 'enabled' : 'disabled'}`
   steps.push(applyStep(description, async transaction => {
     restartAfterRollback(K0S_SERVICE, state, transaction, check)
+    transaction.onRollback('wait for the start guard', waitForGuard)
     await restartService(K0S_SERVICE, transaction)
   }))
   const verifyRestart = verifyStep(VERIFY_DESCRIPTION, async context => waitForService(K0S_SERVICE, check, context))
   return { steps, verify: verifyRestart, isRestart }
+}
+
+/** A guard that is still running would write its files again after a rollback has removed them. */
+async function waitForGuard (): Promise<void> {
+  const hasFinished = async (): Promise<boolean> =>
+    (await readProperties(K0S_SERVICE, 'SubState')).SubState !== 'start-pre'
+  await pollUntil(hasFinished, GUARD_POLLING)
 }
 
 /** Checks the two things that `k0s token create` needs: k0s's status socket, and the Secrets in Kubernetes. */
