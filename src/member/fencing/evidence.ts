@@ -19,7 +19,7 @@ export interface StopFacts {
   readonly podUrls?: readonly string[] | undefined
   /** The members whose servers have signed that they are fenced. */
   readonly stoppedUrls: readonly string[]
-  /** Where a verified member of another cluster runs now. */
+  /** Where a verified member of another cluster runs now. Such a host reports no list. */
   readonly reassignedUrls: readonly string[]
   /** The members that are still running. */
   readonly runningUrls: readonly string[]
@@ -56,8 +56,12 @@ export function judgeStop (facts: StopFacts, isAssumedLost: boolean): StopVerdic
   if (isServing) return { kind: 'running', urls: [...runningUrls, ...servingUrls] }
   if (memberLists.length === 0) return isAssumedLost ? { kind: 'declared-lost', urls: [] } : { kind: 'unreached' }
   const urls = [...new Set(memberLists.flat())].filter(mayRun)
-  if (!couldServe(mayRun)) return { kind: 'stopped', urls }
-  return isAssumedLost ? { kind: 'declared-lost', urls } : { kind: 'silent', urls: urls.filter(url => !isRunning(url)) }
+  // A reassigned host cannot reveal that a list is outdated, so it does not count toward the majority.
+  const isUnconfirmed = (url: string): boolean => isRunning(url) || !stoppedUrls.includes(url)
+  if (urls.length === 0 || !couldServe(isUnconfirmed)) return { kind: 'stopped', urls }
+  const silentUrls = urls.filter(url => !isRunning(url))
+  if (silentUrls.length === 0) return { kind: 'running', urls }
+  return isAssumedLost ? { kind: 'declared-lost', urls } : { kind: 'silent', urls: silentUrls }
 }
 
 /** Reports whether a command may treat the cluster as stopped. */

@@ -10,7 +10,11 @@ const verdict = (kind: Exclude<StopVerdict['kind'], 'unreached'>, ...urls: strin
 const TABLE: Record<string, [Partial<StopFacts>, StopVerdict, StopVerdict?]> = {
   'every member has stopped': [{ stoppedUrls: ['1', '2', '3'] }, verdict('stopped')],
   'a majority has stopped': [{ stoppedUrls: ['1', '2'] }, verdict('stopped', '3')],
-  'a host that runs another cluster counts': [{ stoppedUrls: ['1'], reassignedUrls: ['2'] }, verdict('stopped', '3')],
+  'the other hosts run another cluster': [{ stoppedUrls: ['1'], reassignedUrls: ['2', '3'] }, verdict('stopped')],
+  'a silent member may know a later list than a retired one':
+    [{ stoppedUrls: ['1'], reassignedUrls: ['2'] }, verdict('silent', '3'), verdict('declared-lost', '3')],
+  'if the last member is running, it is named':
+    [{ stoppedUrls: ['1'], reassignedUrls: ['2'], runningUrls: ['3'] }, verdict('running', '3')],
   'a running minority has no quorum': [{ stoppedUrls: ['1', '2'], runningUrls: ['3'] }, verdict('stopped', '3')],
   'a silent majority may be serving':
     [{ stoppedUrls: ['1'] }, verdict('silent', '2', '3'), verdict('declared-lost', '2', '3')],
