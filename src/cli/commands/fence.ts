@@ -12,6 +12,7 @@ import { LockkeeperError, RefusedError, UsageError } from '../../lib/errors.ts'
 import { sanitize } from '../../lib/sanitize.ts'
 import { listPeerApiUrls, pollPeers } from '../../member/fencing/fence.ts'
 import { saveRecords } from '../../member/fencing/files.ts'
+import { isSignedByCa } from '../../member/fencing/notice.ts'
 import { prepareOrder } from '../../member/fencing/orders.ts'
 import type { PreparedOrder } from '../../member/fencing/orders.ts'
 import { deleteConflict, putFenceRecord, signRecord } from '../../member/fencing/records.ts'
@@ -98,7 +99,7 @@ async function fence (cluster: Cluster, clusterId: string, options: StopOptions)
   const { isAssumedLost, otherCaKey } = options
   const keeper = await readKeeper(cluster)
   const { dataDir, member, ownKey } = keeper
-  const addresses = await locateTarget(cluster, keeper, clusterId, options)
+  const { isKnown, ...addresses } = await locateTarget(cluster, keeper, clusterId, options)
   const location = addresses.peerUrls.join(', ')
   await options.confirm(`Stop cluster ${clusterId} (${location})? Its data is kept, but not merged.`)
   await requireQuorum(cluster)
@@ -120,8 +121,9 @@ async function fence (cluster: Cluster, clusterId: string, options: StopOptions)
       return signNow()
     }
   })
-  // Even after a failure, so that the servers keep looking for the members that this command has learned of.
-  await publishNotice(cluster, keeper, signNow().notice, result)
+  // Even after a failure, so that the servers keep looking for the members that this command has learned of. But a
+  // notice also makes the two clusters related for a restore, so a mistyped ID or host must not leave one.
+  if (isKnown || result.verdict.kind !== 'unreached') await publishNotice(cluster, keeper, signNow().notice, result)
   const outcome = requireStopped(result, remedies)
   const cleared = await deleteConflict(cluster.deps.store, clusterId)
   if (!cleared.ok) {
@@ -160,13 +162,14 @@ async function readKeeper (cluster: Cluster): Promise<Keeper> {
 
 /** Lists every address at which this cluster or the operator has seen the other one. */
 async function locateTarget (
-  cluster: Cluster, { dataDir, member }: Keeper, clusterId: string, { hosts, otherCaKey }: StopOptions
-): Promise<ClusterAddresses> {
+  cluster: Cluster, { dataDir, member, ownKey }: Keeper, clusterId: string, { hosts, otherCaKey }: StopOptions
+): Promise<ClusterAddresses & { readonly isKnown: boolean }> {
   const ownId = member.clusterId
   if (clusterId === ownId) throw new UsageError(`cannot fence ${ownId}: it is this cluster. Run this on the other one`)
   const state = await readClusterFences(cluster, ownId)
   const previous = state.records.find(({ notice }) => notice.clusterId === clusterId)
-  if (previous?.notice.hasNewCa === true && otherCaKey === undefined) throw otherCaError(clusterId)
+  // With a wrong key, this command would replace a notice that works with one that does not.
+  if (previous !== undefined && !isSignedByCa(previous.notice, otherCaKey ?? ownKey)) throw otherCaError(clusterId)
 
   const { members } = await requireView(cluster)
   const { notices } = await pollPeers(dataDir, member)
@@ -181,7 +184,8 @@ async function locateTarget (
   }
   // The other cluster probably uses the same port as this one's servers.
   const onSamePorts = listPeerApiUrls(peerUrls, await readKnownServers(dataDir, member))
-  return { peerUrls, servers: listOrigins([...sightings.flatMap(({ servers }) => servers), ...onSamePorts]) }
+  const servers = listOrigins([...sightings.flatMap(each => each.servers), ...onSamePorts])
+  return { peerUrls, servers, isKnown: sightings.length > 0 || namedUrls.length > 0 }
 }
 
 /** Creates the `member unfence` subcommand. */

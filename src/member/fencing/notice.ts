@@ -37,9 +37,9 @@ export function signNotice (statement: FenceStatement, caKey: string): FenceNoti
   return { clusterId, supersededBy, peerUrl, issuedAt, ...hasNewCa === true && { hasNewCa }, signature }
 }
 
-/** Reports whether a notice was signed with the key of the PEM certificate `caCert`. */
-export function isSignedByCa (notice: FenceNotice, caCert: string): boolean {
-  return verifyFields(listNoticeFields(notice), notice.signature, caCert)
+/** Reports whether a notice was signed by a CA, given its PEM certificate or key. */
+export function isSignedByCa (notice: FenceNotice, certOrKey: string): boolean {
+  return verifyFields(listNoticeFields(notice), notice.signature, certOrKey)
 }
 
 function listNoticeFields ({ clusterId, supersededBy, peerUrl, issuedAt, hasNewCa }: FenceStatement): SignedFields {

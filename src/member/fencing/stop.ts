@@ -125,8 +125,8 @@ export function toPeerUrls (hosts: readonly string[]): string[] {
 
 /** Returns the error for a cluster that does not accept this one's key. */
 export function otherCaError (clusterId: string): UsageError {
-  return new UsageError(`cannot fence ${clusterId}: it has another CA. Pass its key with --ca-key. The key is ` +
-    'pki/ca.key in its backups and member directories', { code: 'CaKeysMissing' })
+  return new UsageError(`cannot fence ${clusterId}: its CA has another key. Pass that with --ca-key. It is ` +
+    'pki/ca.key in a backup of that cluster, or on a host that still has one of its members', { code: 'CaKeysMissing' })
 }
 
 /**

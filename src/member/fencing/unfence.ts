@@ -81,9 +81,9 @@ async function findPresentPeers ({ member, peers: { peerUrls, servers } }: Undo)
   return peerUrls.filter((_, index) => arePresent[index])
 }
 
-/** @returns no record on a host without the CA keys, which can only check that the successor is down */
+/** @returns no record without the keys of both clusters. */
 async function stopSuccessor (
-  undo: Undo, { supersededBy: clusterId, peerUrl }: FenceNotice, atMs: number
+  undo: Undo, { supersededBy: clusterId, peerUrl, hasNewCa }: FenceNotice, atMs: number
 ): Promise<{ readonly outcome: string, readonly record: FenceRecord | undefined }> {
   const { dataDir, remedies, member, peers, hosts, isAssumedLost, otherCaKey } = undo
   // The successor has probably reused the hosts of this cluster.
@@ -93,6 +93,7 @@ async function stopSuccessor (
   const order = caKey === undefined ? undefined : prepareOrder({ clusterId, caKey }, { ...member, caKey: ownKey }, atMs)
   const result = await stopCluster({ clusterId, ...addresses, member, isAssumedLost, prepareOrder: async () => order })
   const outcome = requireStopped(result, remedies)
-  if (order === undefined || ownKey === undefined) return { outcome, record: undefined }
+  const hasWrongKey = hasNewCa === true && otherCaKey === undefined
+  if (order === undefined || ownKey === undefined || hasWrongKey) return { outcome, record: undefined }
   return { outcome, record: signRecord(order.notice, result, ownKey) }
 }
