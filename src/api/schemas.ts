@@ -213,7 +213,7 @@ export const FenceReceipt = Type.Object({
 export type FenceReceipt = Static<typeof FenceReceipt>
 
 export const FenceReport = Type.Object({
-  clusterId: Type.Optional(Type.String({ description: "The ID of the server's cluster" })),
+  clusterId: Type.Optional(Type.String({ description: "The cluster ID in the data of the server's member" })),
   servingClusterId: Type.Optional(Type.String({ description: "The ID of the server's cluster, if it has quorum" })),
   notices: readonlyArray(FenceNotice),
   service: Type.Optional(ServiceRecord),

@@ -31,12 +31,15 @@ export interface PeerEvidence {
   readonly notices: readonly FenceNotice[]
   /** The successors that have quorum. */
   readonly quorumIds: readonly string[]
+  /** Those, and the successors for which only an unverified server claims it. That is enough to refuse or to ask. */
+  readonly claimedIds: readonly string[]
   /** The latest of their service records, in milliseconds since the epoch. */
   readonly servedAtMs: number
   readonly isPeerServing: boolean
 }
 
-export const NO_EVIDENCE: PeerEvidence = { notices: [], quorumIds: [], servedAtMs: NEVER, isPeerServing: false }
+export const NO_EVIDENCE: PeerEvidence =
+  { notices: [], quorumIds: [], claimedIds: [], servedAtMs: NEVER, isPeerServing: false }
 
 export interface PollOptions {
   /** More server URLs to query. */
@@ -94,9 +97,12 @@ export async function pollPeers (
   const quorumIds = notices.length === 0 ? [] : await probeSuccessors(member, notices, responses, client)
   const records = responses.flatMap(({ report }) => report.service ?? [])
     .filter(record => record.clusterId === clusterId && isAuthenticServiceRecord(record, caCert))
+  const successorIds = [...new Set(notices.map(({ supersededBy }) => supersededBy))]
+  const claims = [...quorumIds, ...responses.map(({ report }) => report.servingClusterId)]
   return {
     notices,
-    quorumIds: quorumIds.filter(id => notices.some(({ supersededBy }) => supersededBy === id)),
+    quorumIds: successorIds.filter(id => quorumIds.includes(id)),
+    claimedIds: successorIds.filter(id => claims.includes(id)),
     servedAtMs: latestPastMs(records.map(({ servedAt }) => Date.parse(servedAt)), Date.now()),
     isPeerServing: records.some(({ isServing }) => isServing)
   }

@@ -6,7 +6,7 @@ import { repeatEvery } from '../../lib/poll.ts'
 import { readFileIfExists } from '../../pki/files.ts'
 import { memberCaFiles } from '../state/certificates.ts'
 import { readKnownServers } from '../state/cluster-cache.ts'
-import { findEtcdDataDir } from '../state/directory.ts'
+import { findEtcdDataDir, readDataIds } from '../state/directory.ts'
 import { isAdmitted, readMemberFile } from '../state/member-file.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
 import { ignoreUnreadableData } from '../storage/data-file.ts'
@@ -75,13 +75,14 @@ export class Fencer {
     const { dataDir } = this.#options
     const member = await this.#readOwnMember()
     if (member === undefined) return { notices: [] }
-    const { clusterId } = member
-    const common = { clusterId, ...await this.#signServiceRecord(member), nonce: this.#nonces.issue() }
+    const data = await readDataIds(dataDir)
+    const service = await this.#signServiceRecord(member)
+    const common = { ...data && { clusterId: data.clusterId }, ...service, nonce: this.#nonces.issue() }
     // A fenced server passes its notice on, because the other cluster may not know all of the members.
     const fence = await readFence(dataDir, member)
     if (fence !== undefined) return { ...common, notices: [fence.notice] }
     const report = { ...common, notices: this.#predecessors.notices }
-    return this.#quorum.hasQuorum ? { ...report, servingClusterId: clusterId } : report
+    return this.#quorum.hasQuorum ? { ...report, servingClusterId: member.clusterId } : report
   }
 
   /**

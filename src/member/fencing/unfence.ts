@@ -5,7 +5,10 @@ import { urlHost } from '../../lib/net.ts'
 import { readFileIfExists } from '../../pki/files.ts'
 import type { Platform, UnfenceRequest } from '../platform.ts'
 import { memberCaFiles } from '../state/certificates.ts'
+import { findEtcdDataDir } from '../state/directory.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
+import { ignoreUnreadableData } from '../storage/data-file.ts'
+import { readLocalMember } from '../storage/local-member.ts'
 import { httpFenceClient } from './client.ts'
 import { canRegainQuorum } from './evidence.ts'
 import { listPeerApiUrls, pollPeers, readKnownPeers } from './fence.ts'
@@ -38,17 +41,17 @@ export async function unfenceHost (
   const fence = await readFence(dataDir, member)
   // The peers may hold other notices than this member, if several restores have superseded their cluster.
   const extraServers = listPeerApiUrls(toPeerUrls(request.hosts), undo.peers.servers)
-  const { notices, quorumIds, ...evidence } =
+  const { notices, claimedIds, ...evidence } =
     await pollPeers(dataDir, member, { notices: fence && [fence.notice], extraServers })
   const servedAtMs = Math.max(evidence.servedAtMs, await readServedAtMs(dataDir, member))
   const isSuperseded = notices.some(notice => notice.clusterId === clusterId && issueTimeMs(notice) > servedAtMs)
   if (fence === undefined && !isSuperseded) return undefined
 
-  if (quorumIds.length > 0) await requireConsent(undo, quorumIds)
+  if (claimedIds.length > 0) await requireConsent(undo, claimedIds)
   const nowMs = Date.now()
   const atMs = timeAfter(notices.filter(notice => !isInFuture(issueTimeMs(notice), nowMs)), nowMs)
   const stopped = []
-  for (const notice of listCurrentSuccessors(notices, quorumIds)) stopped.push(await stopSuccessor(undo, notice, atMs))
+  for (const notice of listCurrentSuccessors(notices, claimedIds)) stopped.push(await stopSuccessor(undo, notice, atMs))
   // Only now, because either record lets the peers that a notice has fenced start again.
   await saveRecords(dataDir, member, stopped.flatMap(({ record }) => record ?? []))
   await recordService(dataDir, member, atMs)
@@ -57,22 +60,24 @@ export async function unfenceHost (
 }
 
 /** Asks before a cluster that is serving is stopped, and refuses if that could leave none. */
-async function requireConsent (undo: Undo, quorumIds: readonly string[]): Promise<void> {
+async function requireConsent (undo: Undo, claimedIds: readonly string[]): Promise<void> {
   const { member, peers, isForced, confirm } = undo
-  const successors = quorumIds.join(' and ')
+  const successors = claimedIds.join(' and ')
   const members = [member.peerUrl, ...peers.peerUrls]
-  const presentUrls = [member.peerUrl, ...await findPresentPeers(undo)]
+  // Without its data, this member does not even know how many others there are.
+  const stored = await readLocalMember(findEtcdDataDir(undo.dataDir)).catch(ignoreUnreadableData)
+  const presentUrls = stored === undefined ? [] : [member.peerUrl, ...await findPresentPeers(undo)]
   if (!isForced && !canRegainQuorum(members, presentUrls)) {
     const missingHosts = members.filter(url => !presentUrls.includes(url)).map(urlHost)
     throw new RefusedError(`refusing to unfence: that would stop cluster ${successors}, which is serving, but ` +
-      `cluster ${member.clusterId} needs members that were not found on ${missingHosts.join(', ')}. If they have ` +
-      'their data, boot their hosts. If they run no server while they are fenced, use --force',
+      `cluster ${member.clusterId} needs data that was not found on ${missingHosts.join(', ')}. Boot those ` +
+      'hosts if they are off. If they have the data, but run no server while they are fenced, use --force',
     { code: 'ClusterHasQuorum' })
   }
   await confirm(`Stop cluster ${successors}, which is serving? Its data is kept, but not merged.`)
 }
 
-/** Lists the peers whose host says that it still has a member of this cluster. */
+/** Lists the peers whose host says that it still has the data of this cluster. */
 async function findPresentPeers ({ member, peers: { peerUrls, servers } }: Undo): Promise<string[]> {
   const arePresent = await Promise.all(peerUrls.map(async url => {
     const reports = await Promise.all(listPeerApiUrls([url], servers).map(httpFenceClient.fetchReport))

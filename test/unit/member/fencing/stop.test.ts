@@ -115,7 +115,7 @@ async function createFenced (t: Test, hosts: Hosts, cause = notice): Promise<str
 }
 
 async function unfence (dataDir: string, request: Partial<UnfenceRequest> = {}): Promise<string | undefined> {
-  const defaults = { isForced: false, isAssumedLost: false, hosts: [], otherCaKey: undefined, confirm: async () => {} }
+  const defaults = { isForced: true, isAssumedLost: false, hosts: [], otherCaKey: undefined, confirm: async () => {} }
   return unfenceHost(joinPlatform(dataDir), member, { ...defaults, ...request }, 'It starts')
 }
 
@@ -132,6 +132,15 @@ t.test('an unfence changes nothing if the operator declines', async t => {
   const hosts = createCluster('b', ['m9'])
   const dataDir = await createFenced(t, hosts)
   await t.rejects(unfence(dataDir, { confirm: async () => { throw new Error('aborted') } }), /aborted/)
+  t.notOk(hosts['m9']!.isStopped)
+})
+
+t.test('a member without data does not stop a successor, even if only its server says that it serves', async t => {
+  const hosts = createCluster('b', ['m9'])
+  const dataDir = await createFenced(t, hosts)
+  t.intercept(httpFenceClient, 'listQuorumIds', { value: async () => [] })
+  t.intercept(httpFenceClient, 'fetchReport', { value: async () => ({ notices: [], servingClusterId: 'b' }) })
+  await t.rejects(unfence(dataDir, { isForced: false }), { code: 'ClusterHasQuorum' })
   t.notOk(hosts['m9']!.isStopped)
 })
 
