@@ -4,7 +4,7 @@
  */
 import { normalizePeerUrl } from '../../admission/rules/peer-url.ts'
 import { RefusedError } from '../../lib/errors.ts'
-import { urlHost } from '../../lib/net.ts'
+import { findBindError, urlHost } from '../../lib/net.ts'
 import { parseExtraFlags } from '../etcd/config.ts'
 import { toPeerAddress } from '../etcd/urls.ts'
 import type { PeerAddress } from '../etcd/urls.ts'
@@ -39,11 +39,11 @@ export function decideAddress ({ option, previous }: AddressFacts): AddressDecis
  * Returns the address of the restored member, or undefined if neither an option nor an earlier member gives one.
  * @throws RefusedError if this host lacks the address of the earlier member
  */
-export function resolveAddress (
-  { flags, etcdFlags }: RestoreHost, address: PeerAddress | undefined
-): PeerAddress | undefined {
-  const previous = address && { address, isLocal: isLocalPeerUrl(address, parseExtraFlags(etcdFlags)) }
-  const decision = decideAddress({ option: flags.peerUrl, previous })
+export async function resolveAddress (
+  host: RestoreHost, address: PeerAddress | undefined
+): Promise<PeerAddress | undefined> {
+  const previous = address && { address, isLocal: await hasAddress(host, address) }
+  const decision = decideAddress({ option: host.flags.peerUrl, previous })
   switch (decision.kind) {
     case 'keep': return decision.address
     case 'use-option': return toPeerAddress(decision.peerUrl)
@@ -53,4 +53,10 @@ export function resolveAddress (
         `host does not have the address ${urlHost(decision.peerUrl)}. Run the command again once the address is ` +
         'back. If it has changed permanently, add --peer-url with the new one', { code: 'AddressMissing' })
   }
+}
+
+/** Reports whether a peer URL may lead here. An interface without carrier is not listed, but can be bound. */
+export async function hasAddress ({ etcdFlags }: RestoreHost, address: PeerAddress): Promise<boolean> {
+  if (isLocalPeerUrl(address, parseExtraFlags(etcdFlags))) return true
+  return await findBindError(urlHost(address.peerUrl), 0) === undefined
 }

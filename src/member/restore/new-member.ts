@@ -15,14 +15,13 @@ import { buildMemberConfig, parseExtraFlags } from '../etcd/config.ts'
 import { chooseClientUrl, chooseFirstPeerUrl, listCandidatePeerUrls, toPeerAddress } from '../etcd/urls.ts'
 import type { PeerAddress } from '../etcd/urls.ts'
 import { isHalfApplied, stagingPath } from '../fencing/restore-record.ts'
-import { isLocalPeerUrl } from '../join/address-change.ts'
 import type { GrantedCas } from '../state/certificates.ts'
 import { findEtcdDataDir } from '../state/directory.ts'
 import { asMemberOwner, isAdmitted, readMemberFile } from '../state/member-file.ts'
 import { ignoreUnreadableData } from '../storage/data-file.ts'
 import { findExistingAncestor, readFreeSpace, WAL_RESERVE_BYTES } from '../storage/disk.ts'
 import { readLocalMember } from '../storage/local-member.ts'
-import { resolveAddress } from './address.ts'
+import { hasAddress, resolveAddress } from './address.ts'
 import type { RestoreHost } from './host.ts'
 import type { Restore } from './request.ts'
 
@@ -55,15 +54,15 @@ function chooseCas ({ source, local }: Restore): GrantedCas {
  * @throws RefusedError if this host lacks that member's address, and `--peer-url` gives no other
  */
 export async function chooseIdentity ({ request: { host }, source, local }: Restore): Promise<MemberIdentity> {
-  const { dataDir, flags, etcdFlags } = host
+  const { dataDir, flags } = host
   const recorded = await asMemberOwner(dataDir, async () => readMemberFile(dataDir))
   const previous = isAdmitted(recorded) ? recorded : await readAddressInData(host)
-  const address = resolveAddress(host, previous) ?? toPeerAddress(await choosePeerUrl(source.peerUrls, host))
+  const address = await resolveAddress(host, previous) ?? toPeerAddress(await choosePeerUrl(source.peerUrls, host))
   // A joiner that still waits for admission has also recorded a client port, and keeps it reserved.
   const isSameHost = recorded !== undefined && urlHost(recorded.peerUrl) === urlHost(address.peerUrl)
   const clientUrl = isSameHost ? recorded.clientUrl : await chooseClientUrl(address.peerUrl)
   // At another address, this host may be a clone, whose original will rejoin under that name.
-  const keepsName = local !== undefined && isLocalPeerUrl(local.member, parseExtraFlags(etcdFlags))
+  const keepsName = local !== undefined && await hasAddress(host, local.member)
   const defaultName = keepsName ? local.member.node : hostname()
   return { node: flags.name ?? defaultName, ...address, clientUrl }
 }
@@ -86,7 +85,7 @@ export async function checkResumedAddress (host: RestoreHost): Promise<void> {
   const restored = await asMemberOwner(dataDir, async () => {
     return readMemberFile(await isHalfApplied(dataDir) ? stagingPath(dataDir) : dataDir)
   })
-  resolveAddress(host, restored)
+  await resolveAddress(host, restored)
 }
 
 /** Prefers this host's address on the old members' network, because their replacements are likely to be there too. */
