@@ -1,7 +1,8 @@
 /**
  * The fencing state in a member directory. Each file names its cluster, so it has no effect after a rejoin.
  * - `fenced.json`: why the member is stopped. deploy/systemd/etcd.service checks for this file too.
- * - `served.json`: the service record, which is the last time at which the cluster is known to have served.
+ * - `served.json`: the service record, which is the last time at which the cluster is known to have served. Also the
+ *   last time at which a sync saw any quorum, however brief.
  * - `fence-records.json`: the notices that the cluster publishes, and where to deliver them.
  */
 import { rm } from 'node:fs/promises'
@@ -34,7 +35,9 @@ const parseFence = jsonParser({
   required: ['memberId', 'notice', 'cause']
 })
 const parseService = jsonParser({
-  type: 'object', properties: { clusterId: HEX_ID, servedAtMs: NUMBER }, required: ['clusterId', 'servedAtMs']
+  type: 'object',
+  properties: { clusterId: HEX_ID, servedAtMs: NUMBER, quorumAtMs: NUMBER },
+  required: ['clusterId', 'servedAtMs']
 })
 const parseRecords = jsonParser({
   type: 'object',
@@ -60,7 +63,7 @@ export async function readFence (dataDir: string, member: MemberFile | undefined
  */
 export async function fenceMember (dataDir: string, member: AdmittedMember, { notice, cause }: Fence): Promise<void> {
   // This is only reported, so a failure must not prevent the stop.
-  const hadQuorum = await hasHadQuorumSince(dataDir, member, issueTimeMs(notice)).catch(() => false)
+  const hadQuorum = await hasHadQuorum(dataDir, member, notice).catch(() => false)
   try {
     const previous = await readFence(dataDir, member)
     const fence = hadQuorum || previous?.hadQuorum === true ? { notice, cause, hadQuorum: true } : { notice, cause }
@@ -75,6 +78,12 @@ export async function fenceMember (dataDir: string, member: AdmittedMember, { no
   }
 }
 
+async function hasHadQuorum (dataDir: string, member: AdmittedMember, notice: FenceNotice): Promise<boolean> {
+  const { quorumAtMs = NEVER } = await readServiceFile(dataDir, member)
+  if (latestPastMs([quorumAtMs], Date.now()) > issueTimeMs(notice)) return true
+  return hasHadQuorumSince(dataDir, member, issueTimeMs(notice))
+}
+
 /** Lets a member start again. Idempotent. */
 export async function liftFence (dataDir: string): Promise<void> {
   await rm(join(dataDir, FENCE_FILE), { force: true })
@@ -85,12 +94,22 @@ export async function discardStaleFence (dataDir: string, member: MemberFile): P
   if (await readFence(dataDir, member) === undefined) await liftFence(dataDir)
 }
 
+async function readServiceFile (
+  dataDir: string, { clusterId }: MemberIds
+): Promise<NonNullable<ReturnType<typeof parseService>>> {
+  const stored = await readJsonFile(join(dataDir, SERVICE_FILE), parseService)
+  return stored?.clusterId === clusterId ? stored : { clusterId, servedAtMs: NEVER }
+}
+
+/** Records that the member had quorum at a time, so that a fence after its next restart can still report that. */
+export async function recordQuorum (dataDir: string, member: MemberIds, quorumAtMs: number): Promise<void> {
+  await writeStateFile(join(dataDir, SERVICE_FILE), { ...await readServiceFile(dataDir, member), quorumAtMs })
+}
+
 /** Lists the times at which this host has recorded that its cluster served, or issued a notice. */
 export async function readServiceTimesMs (dataDir: string, member: MemberIds): Promise<number[]> {
-  const { clusterId } = member
-  const stored = await readJsonFile(join(dataDir, SERVICE_FILE), parseService)
-  const recordedMs = stored?.clusterId === clusterId ? stored.servedAtMs : NEVER
-  return [recordedMs, ...listIssueTimesMs(clusterId, await readPublishedNotices(dataDir, member))]
+  const { servedAtMs } = await readServiceFile(dataDir, member)
+  return [servedAtMs, ...listIssueTimesMs(member.clusterId, await readPublishedNotices(dataDir, member))]
 }
 
 /** Returns the service record, in milliseconds since the epoch, or {@link NEVER}. */
@@ -102,7 +121,7 @@ export async function readServedAtMs (dataDir: string, member: MemberIds): Promi
 export async function recordService (dataDir: string, member: MemberIds, servedAtMs: number): Promise<void> {
   if (isInFuture(servedAtMs, Date.now())) return
   if (servedAtMs <= await readServedAtMs(dataDir, member)) return
-  await writeStateFile(join(dataDir, SERVICE_FILE), { clusterId: member.clusterId, servedAtMs })
+  await writeStateFile(join(dataDir, SERVICE_FILE), { ...await readServiceFile(dataDir, member), servedAtMs })
 }
 
 /** Returns this host's copy of the records that its cluster publishes. */

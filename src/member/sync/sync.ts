@@ -22,6 +22,7 @@ import type { ExtraFlags } from '../etcd/config.ts'
 import type { JoinEventListener } from '../events.ts'
 import { pollAndEnforceFence } from '../fencing/check.ts'
 import { fencedError } from '../fencing/fence.ts'
+import { recordQuorum } from '../fencing/files.ts'
 import { syncFenceState } from '../fencing/state.ts'
 import type { Platform } from '../platform.ts'
 import { memberLeafFiles } from '../state/certificates.ts'
@@ -72,11 +73,16 @@ export async function syncMember (platform: Platform): Promise<SyncResult> {
   }
 
   const previousCertificate = await readPeerCertificate(dataDir)
+  const startedAtMs = Date.now()
   let exchange = await syncWithEtcd(dataDir, member)
   const { certificate, renewalError } = await renewIfManaged(platform, member)
   // etcd may have rejected the previous certificate.
   const shouldRetry = exchange.etcdError !== undefined && await readPeerCertificate(dataDir) !== previousCertificate
   if (shouldRetry) exchange = await syncWithEtcd(dataDir, member)
+
+  // Every start is followed by a sync, as soon as etcd is ready. Best effort, because the disk may be full.
+  const hadQuorum = member.standalone === true && exchange.isPublished
+  if (hadQuorum) await recordQuorum(dataDir, member, startedAtMs).catch(() => undefined)
 
   const isComplete = exchange.isPublished && renewalError === undefined
   await scheduleSync(dataDir, nextSyncDelayMs(isComplete, certificate))

@@ -11,8 +11,8 @@ import type { Store } from '../../../../src/admission/ports.ts'
 import { deliverFenceNotice } from '../../../../src/member/fencing/client.ts'
 import { listApiUrls } from '../../../../src/member/fencing/fence.ts'
 import {
-  discardStaleFence, fenceMember, readFence, readPublishedNotices, readServedAtMs, readServiceTimesMs, recordService,
-  saveRecords
+  discardStaleFence, fenceMember, readFence, readPublishedNotices, readServedAtMs, readServiceTimesMs, recordQuorum,
+  recordService, saveRecords
 } from '../../../../src/member/fencing/files.ts'
 import { isSignedByCa, signNotice } from '../../../../src/member/fencing/notice.ts'
 import { NO_FENCES, readFenceState, signRecord } from '../../../../src/member/fencing/records.ts'
@@ -177,4 +177,15 @@ t.test('a notice from a clock that was ahead does not count as serving, and a ne
   t.equal(await readServedAtMs(dataDir, restored), NEVER)
   await saveRecords(dataDir, restored, [signRecord(notice, addresses, ca.key)])
   t.same(await readPublishedNotices(dataDir, restored), [notice])
+})
+
+t.test('a member that is fenced before it starts reports a quorum from its previous run', async t => {
+  const cases = [[NOTICE_MS - 1, undefined], [NOTICE_MS + 1, true], [4e12, undefined]] as const
+  for (const [quorumAtMs, hadQuorum] of cases) {
+    const dataDir = scratchDirectory(t)
+    await recordQuorum(dataDir, member, quorumAtMs)
+    await recordService(dataDir, member, 100)
+    await fenceMember(dataDir, member, fence)
+    t.equal((await readFence(dataDir, member))?.hadQuorum, hadQuorum)
+  }
 })
