@@ -4,6 +4,8 @@ import { join } from 'node:path'
 import t from 'tap'
 import { deliverFenceNotice } from '../../../src/member/fencing/client.ts'
 import { signNotice } from '../../../src/member/fencing/notice.ts'
+import { memberCaFiles, memberLeafFiles } from '../../../src/member/state/certificates.ts'
+import { readDataIds } from '../../../src/member/state/directory.ts'
 import { readMemberFile } from '../../../src/member/state/member-file.ts'
 import { capture } from '../../support/capture.ts'
 import { startCluster, startMember } from '../../support/etcd.ts'
@@ -82,7 +84,11 @@ t.test('a fence notice stops child processes whose cluster has not yet served fo
   await startVoter(t, `--data-dir=${secondDir}`, '--name=m2', token)
   const third = await startVoter(t, `--data-dir=${thirdDir}`, '--name=m3', token)
   const { clusterId = '' } = await readMemberFile(thirdDir) ?? {}
-  const statement = { clusterId, supersededBy: 'b', peerUrl: 'https://m9:2380' }
+  const tls = { ca: memberCaFiles(thirdDir).cert, ...memberLeafFiles(thirdDir) }
+  const successor = await startMember(t, { name: 'restored', tls })
+  await successor.ready()
+  const { clusterId: supersededBy = '' } = await readDataIds(successor.dataDir) ?? {}
+  const statement = { clusterId, supersededBy, peerUrl: successor.peerUrl }
   const caKey = await readFile(join(thirdDir, 'pki', 'ca.key'), 'utf8')
   const notice = signNotice({ ...statement, issuedAt: new Date().toISOString() }, caKey)
 
