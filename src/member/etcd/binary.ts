@@ -102,9 +102,10 @@ export function etcdCacheDir (env: Environment = process.env): string {
 /** Returns Lockkeeper's cache directory. A relative XDG_CACHE_HOME is ignored, as the XDG specification requires. */
 export function cacheRoot (env: Environment = process.env): string {
   const xdg = env['XDG_CACHE_HOME'] ?? ''
+  if (xdg.startsWith('/')) return join(xdg, 'lockkeeper')
   const home = env['HOME'] ?? ''
-  const base = xdg.startsWith('/') ? xdg : join(home === '' ? homedir() : home, '.cache')
-  return join(base, 'lockkeeper')
+  const homeDir = home === '' ? homedir() : home
+  return join(homeDir, '.cache', 'lockkeeper')
 }
 
 function formatNotFound (cacheDir: string): string {

@@ -237,7 +237,9 @@ export function withoutMembership ({ node, peerUrl, isBehindNat, clientUrl, secr
 export function memberCredentials (
   { server, secret, memberId }: MemberFile, knownServers: readonly string[] = []
 ): JoinToken | undefined {
-  const [url, ...fallbackServers] = [...knownServers, ...server?.urls ?? []]
-  if (url === undefined || server === undefined || secret === undefined || memberId === undefined) return undefined
+  if (server === undefined || secret === undefined || memberId === undefined) return undefined
+  const urls = [...knownServers, ...server.urls]
+  const [url, ...fallbackServers] = urls
+  if (url === undefined) return undefined
   return { server: url, fallbackServers, ca: server.ca, bearer: formatMemberToken(memberId, secret) }
 }

@@ -142,8 +142,12 @@ async function recordRemoval (
   context: RecoveryContext, member: AdmittedMember, flags: EtcdFlags
 ): Promise<Diagnosis | undefined> {
   const { dataDir } = context
-  const [ca, cert, key] = ['trusted-ca-file', 'cert-file', 'key-file'].map(name => flags.get(`peer-${name}`))
-  const evidence = await findRemovalEvidence(dataDir, { ca, cert, key }, listInitialPeerUrls(flags))
+  const peerTls = {
+    ca: flags.get('peer-trusted-ca-file'),
+    cert: flags.get('peer-cert-file'),
+    key: flags.get('peer-key-file')
+  }
+  const evidence = await findRemovalEvidence(dataDir, peerTls, listInitialPeerUrls(flags))
   if (evidence === 'none') return undefined
   const wasLearner = member.phase !== 'joined' &&
     await wasNeverPromoted(findEtcdDataDir(dataDir), member.memberId).catch(ignoreUnreadableData) === true
