@@ -11,7 +11,7 @@ const RECORDING_MS = 15_000
 /** A client records a call at least every few seconds, even if its member is down. The rest is a margin. */
 const MAX_CLIENT_SILENCE_MS = 30_000
 
-/** Finds the member lists with more than one member that does not vote yet (I1). */
+/** Finds the member lists with more than one member that does not vote yet. */
 export function checkPendingMembers (operations: readonly Operation[]): string[] {
   return operations.flatMap(({ members = [], clusterId = '' }) => {
     const pending = members.filter(({ isLearner, name }) => isLearner || name === '').map(({ peerUrl }) => peerUrl)

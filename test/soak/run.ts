@@ -21,7 +21,7 @@ import { judgeRecovery } from './verdicts.ts'
 import type { Recovery } from './verdicts.ts'
 import { checkLinearizability } from './workload.ts'
 
-/** The time in which a cluster whose majority has its data must serve again (I12). */
+/** The time in which a cluster whose majority has its data must serve again. */
 const RECOVERY_MS = 60_000
 const POLL_INTERVAL_MS = 1_000
 /** The rule that a run breaks if the test itself has failed. */

@@ -248,7 +248,7 @@ function classifyHealth (member: Member, probe: Probe, isReachable: boolean, slo
   return probe.status?.leader === undefined ? 'reachable' : 'healthy'
 }
 
-/** Silence is not evidence (I13), so a member is down only if its host has shown that. */
+/** Silence is not evidence, so a member is down only if its host has shown that. */
 function classifyFailure ({ status, peer, peerFailure, isUnverified }: Probe): Health {
   // A firewall can refuse connections too.
   if (status !== undefined) return 'unreachable'

@@ -41,7 +41,7 @@ export function deadVoters (view: ClusterView): readonly ObservedMember[] {
 export type QuorumState = typeof QUORUM_STATES[number]
 export const QUORUM_STATES = ['confirmed', 'lost', 'isolated', 'unknown'] as const
 
-/** Determines the state of the quorum. A timeout is never taken for its loss (I13). */
+/** Determines the state of the quorum. A timeout is never taken for its loss. */
 export function assessQuorum (view: ClusterView): QuorumState {
   if (!view.stale) return 'confirmed'
   const all = voters(view)

@@ -1,6 +1,6 @@
 /**
  * Decides whether a host or a pod may bootstrap a cluster, for every command that can. An empty disk does not show that
- * there is no cluster, so any trace of one forbids a bootstrap (I7).
+ * there is no cluster, so any trace of one forbids a bootstrap.
  */
 
 /** A sign in the member directory `dir` that a cluster already exists. */

@@ -145,7 +145,7 @@ export interface VolumeOwner {
 
 /**
  * Reports whether a pod may run the member on its volume. Any other member may be a copy of one that is running, and
- * would take its place (I15). So a member never moves to another pod, release or namespace.
+ * would take its place. So a member never moves to another pod, release or namespace.
  */
 export function isOwnMember ({ name, peerDomain }: Pod, { peerUrl, hasPeers }: VolumeOwner): boolean {
   const host = urlHost(peerUrl)
@@ -234,7 +234,7 @@ export type PodStart =
 
 /** Decides what a pod does next, while it runs no member. */
 export function decidePodStart ({ pod, volume, release }: PodStartFacts): PodStart {
-  // A member that has its data needs nothing from Kubernetes (I12).
+  // A member that has its data needs nothing from Kubernetes.
   if (volume.kind === 'member') return { kind: 'start' }
   // Once the import is repeated, the claim fences this member, and the pod joins the new cluster.
   if (volume.kind === 'outdated') return wait('ImportOutdated')

@@ -53,7 +53,7 @@ export async function prepareStart (context: PodContext): Promise<NextAction> {
   const member = await readMemberFile(dataDir)
   if (isAdmitted(member)) await refreshFence(context, member)
   const volume = await readVolume(pod, dataDir)
-  // A member that may run needs neither the Kubernetes API nor another pod (I12).
+  // A member that may run needs neither the Kubernetes API nor another pod.
   const isDecidedLocally = volume.kind === 'member' || volume.kind === 'outdated'
   const inquiry: Inquiry = isDecidedLocally ? {} : await inquire(context)
   const step = decidePodStart({ pod, volume, release: inquiry.release })
@@ -64,7 +64,7 @@ export async function prepareStart (context: PodContext): Promise<NextAction> {
 async function refreshFence ({ pod, dataDir, objects }: PodContext, member: AdmittedMember): Promise<void> {
   // The member of another pod makes no requests, not even about its fence.
   if (await findOtherOwner(pod, dataDir) !== undefined) return
-  // A claim that cannot be read is no evidence (I12).
+  // A claim that cannot be read is no evidence.
   const claim = await objects.readClaim().catch(() => undefined)
   await updateFence(dataDir, member, claim?.value)
 }

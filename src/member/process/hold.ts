@@ -29,7 +29,7 @@ export interface NodeLocks {
   readonly isLocked: (name: string) => Promise<boolean>
 }
 
-/** Returns the locks of a directory. A full or read-only disk does not keep the node from starting (I12). */
+/** Returns the locks of a directory. A full or read-only disk does not keep the node from starting. */
 export function openNodeLocks (nodeDir: string): NodeLocks {
   return {
     clock: systemClock,
@@ -59,7 +59,7 @@ export async function tryUseNode (locks: NodeLocks, onHold: () => void): Promise
   }
   if (isHeld) return undefined
   void repeatEvery(HOLD_POLL_MS, released.signal, async () => {
-    // An error is no reason to stop a member (I13). The restore waits until this side has seen its lock.
+    // An error is no reason to stop a member. The restore waits until this side has seen its lock.
     if (await locks.isLocked(HOLD_LOCK).catch(() => false)) onHold()
   }, locks.clock)
   return release

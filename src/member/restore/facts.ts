@@ -68,7 +68,7 @@ async function addSurvivorRevisions (
 
 /**
  * Selects the peer URLs of the member that the restore replaces. A member on another port of this host is not one of
- * them: nothing here stops it, so its silence is no evidence (I13).
+ * them: nothing here stops it, so its silence is no evidence.
  * @param previousUrl the peer URL of the member that is in the directory, if there is one
  */
 async function selectReplacedUrls (urls: readonly string[], peerUrl: string, previousUrl = peerUrl): Promise<string[]> {

@@ -26,7 +26,7 @@ export function verifyServerStep ({ checkReady, confirmQuorum }: ServerChecks): 
         return readiness.isEtcdSlow === true && await confirmQuorum() ? { ok: true } : readiness
       }, transaction)
     } catch (error) {
-      // A rollback may remove a voter. The server's exit justifies that, but a slow etcd does not (I13).
+      // A rollback may remove a voter. The server's exit justifies that, but a slow etcd does not.
       const hasExited = errorCode(error) === 'ServiceFailed'
       const wasEtcdSlow = samples.some(({ isEtcdSlow }) => isEtcdSlow)
       if (wasEtcdSlow && !hasExited) checkpoint('Nothing was rolled back. Run `lockkeeper doctor`, and try again')
