@@ -122,6 +122,14 @@ t.test('a restore that could not reach a serving cluster', async t => {
     await t.resolves(first.mustRun('lockkeeper doctor'), 'a replay of the loser\'s notice reopens nothing')
   })
 
+  await t.test('stays fenced after a `fence` with a wrong key, and one with a wrong ID leaves no notice', async t => {
+    const { notices } = await fetchReport(second)
+    await second.mustRun(`echo '${(await createCa('other')).key}' > other.key`)
+    t.match(await second.run(`lockkeeper fence --yes --ca-key other.key ${copyId}`), { code: 2, output: 'another key' })
+    t.match(await second.run('lockkeeper fence --yes --host 192.0.2.1 abc'), { code: 1, output: 'none of its members' })
+    t.same((await fetchReport(second)).notices, notices)
+  })
+
   await t.test('loses to the later of two `fence` commands that reached no host', async t => {
     await changePartition('add')
     t.match(await spare.run('lockkeeper member unfence'), { code: 1, output: 'none of its members responded' })
