@@ -1,5 +1,6 @@
 /** Lets an operator choose a fenced cluster again. That is a fence in the other direction. */
 import type { FenceNotice } from '../../api/schemas.ts'
+import { listOrigins } from '../../etcd/probe/clusters.ts'
 import { RefusedError } from '../../lib/errors.ts'
 import { urlHost } from '../../lib/net.ts'
 import { readFileIfExists } from '../../pki/files.ts'
@@ -12,7 +13,7 @@ import { readLocalMember } from '../storage/local-member.ts'
 import { httpFenceClient } from './client.ts'
 import { canRegainQuorum } from './evidence.ts'
 import { listPeerApiUrls, pollPeers, readKnownPeers } from './fence.ts'
-import { liftFence, readFence, readServedAtMs, recordService, saveRecords } from './files.ts'
+import { liftFence, readFence, readSavedRecords, readServedAtMs, recordService, saveRecords } from './files.ts'
 import { prepareOrder } from './orders.ts'
 import { signRecord } from './records.ts'
 import type { ClusterAddresses, FenceRecord } from './records.ts'
@@ -91,8 +92,13 @@ async function stopSuccessor (
   undo: Undo, { supersededBy: clusterId, peerUrl, hasNewCa }: FenceNotice, atMs: number
 ): Promise<{ readonly outcome: string, readonly record: FenceRecord | undefined }> {
   const { dataDir, remedies, member, peers, hosts, isAssumedLost, otherCaKey } = undo
-  // The successor has probably reused the hosts of this cluster.
-  const addresses = { peerUrls: [peerUrl, ...toPeerUrls(hosts), ...peers.peerUrls], servers: peers.servers }
+  // This cluster may once have replaced the successor, and the new record takes the place of that one.
+  const previous = (await readSavedRecords(dataDir, member)).find(({ notice }) => notice.clusterId === clusterId)
+  const addresses = {
+    // The successor has probably reused the hosts of this cluster.
+    peerUrls: [peerUrl, ...toPeerUrls(hosts), ...previous?.peerUrls ?? [], ...peers.peerUrls],
+    servers: listOrigins([...previous?.servers ?? [], ...peers.servers])
+  }
   const ownKey = await readFileIfExists(memberCaFiles(dataDir).key)
   const caKey = otherCaKey ?? ownKey
   const order = caKey === undefined ? undefined : prepareOrder({ clusterId, caKey }, { ...member, caKey: ownKey }, atMs)
