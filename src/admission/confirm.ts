@@ -1,31 +1,60 @@
 /** Reads a view for a command, which must not conclude anything from one missed deadline. */
+import { systemClock } from '../lib/clock.ts'
+import type { Clock } from '../lib/clock.ts'
+import { STALL_TIMEOUT_MS } from './rules/observe.ts'
 import { assessQuorum, missingVoters } from './rules/quorum.ts'
-import type { ClusterView } from './rules/types.ts'
+import type { ClusterView, MemberId } from './rules/types.ts'
 import type { ViewCache } from './view.ts'
 
 /** Allows 2.8 s for a probe. A read gets 8 s, which outlasts etcd's own request timeout of 7 s. */
 export const LONG_TIMEOUT_FACTOR = 4
+const PROGRESS_POLL_MS = 200
+
+type Views = Pick<ViewCache, 'refresh'>
 
 /**
  * Returns a fresh view of the cluster, or undefined if etcd is unavailable. After a timeout, it reads again with longer
  * timeouts, and once more if the cluster is merely slow.
  * @param onRetry is called before the first read with longer timeouts
  */
-export async function readConfirmedView (
-  views: Pick<ViewCache, 'refresh'>, onRetry?: () => void
-): Promise<ClusterView | undefined> {
+export async function readConfirmedView (views: Views, onRetry?: () => void): Promise<ClusterView | undefined> {
   const first = await views.refresh()
-  if (first !== undefined && !hasTimeout(first)) return first
+  if (first !== undefined && !hasTimeout(first)) return confirmProgress(views, first)
   onRetry?.()
   const second = await views.refresh(LONG_TIMEOUT_FACTOR)
   const isStillSlow = second !== undefined && mayBeOverloaded(second)
-  return isStillSlow ? await views.refresh(LONG_TIMEOUT_FACTOR) ?? second : second
+  const last = isStillSlow ? await views.refresh(LONG_TIMEOUT_FACTOR) ?? second : second
+  return last && confirmProgress(views, last)
+}
+
+/**
+ * Reads again until each voter that is behind in `first` has either applied an entry, or is known to be stalled.
+ * One view cannot tell the two apart.
+ */
+export async function confirmProgress (
+  views: Views, first: ClusterView, clock: Clock = systemClock
+): Promise<ClusterView> {
+  const deadlineMs = clock.now() + 2 * STALL_TIMEOUT_MS
+  let view = first
+  let undecidedIds = listUndecided(first)
+  while (undecidedIds.length > 0 && clock.now() < deadlineMs) {
+    await clock.sleep(PROGRESS_POLL_MS)
+    const next = await views.refresh(LONG_TIMEOUT_FACTOR)
+    if (next === undefined) break
+    view = next
+    undecidedIds = listUndecided(view).filter(id => undecidedIds.includes(id))
+  }
+  return view
+}
+
+function listUndecided ({ members }: ClusterView): MemberId[] {
+  return members.filter(({ ready, behindForMs }) => ready && behindForMs !== undefined).map(({ id }) => id)
 }
 
 /** Reports whether the view rests on something other than responses and refused connections. */
 function hasTimeout (view: ClusterView): boolean {
   const missing = missingVoters(view)
-  const hasSilentVoter = missing.some(({ health }) => health !== 'down')
+  const hasSilentVoter = missing.some(({ health }) => health !== 'down' && health !== 'stalled')
   const hasSlowMember = view.members.some(({ health }) => health === 'slow')
   const isReadUnexplained = view.stale && (missing.length === 0 || assessQuorum(view) !== 'lost')
   return hasSilentVoter || hasSlowMember || isReadUnexplained

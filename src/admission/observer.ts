@@ -1,5 +1,5 @@
 /** Probes the members for the view, and accumulates their health history. */
-import type { AdmissionDeps, MemberList, Prober } from './ports.ts'
+import type { AdmissionDeps, Prober, ProbeTargets } from './ports.ts'
 import { observe, toObservedMembers } from './rules/observe.ts'
 import type { Observations } from './rules/observe.ts'
 import { chooseProbeTimeoutMs, parseElectionTimeoutMs, probeTtlMs } from './rules/timing.ts'
@@ -22,7 +22,7 @@ export interface ProbeOptions {
 }
 
 export type MemberObserver = (
-  list: MemberList, settings: StoredSettings, options: ProbeOptions
+  list: ProbeTargets, settings: StoredSettings, options: ProbeOptions
 ) => Promise<Pick<ClusterView, 'members' | 'probeTimeoutMs' | 'electionTimeoutMs'>>
 
 /** Creates a function that probes members and accumulates their health history across calls. */

@@ -145,6 +145,11 @@ export interface EtcdSettings {
   readonly unknownFlags: readonly string[]
 }
 
+export interface ProbeTargets extends MemberList {
+  /** A lease that exists now, in decimal. It shows whether a voter without a Status keeps up with the log. */
+  readonly leaseId?: string | undefined
+}
+
 /** A `strict` probe ends at its timeout, and so cannot open a connection to a distant member. */
 export type ProbeMode = 'wait-for-connections' | 'strict'
 
@@ -153,7 +158,7 @@ export type ProbeMode = 'wait-for-connections' | 'strict'
  * a connection to a distant host can take up to four times as long.
  */
 export interface Prober {
-  probe: (list: MemberList, timeoutMs: number, mode?: ProbeMode) => Promise<ReadonlyMap<MemberId, Probe>>
+  probe: (list: ProbeTargets, timeoutMs: number, mode?: ProbeMode) => Promise<ReadonlyMap<MemberId, Probe>>
   /** Reports whether the member has applied the grant of a lease. Returns false if the member does not respond. */
   hasLease: (member: Member, leaseId: string, timeoutMs: number) => Promise<boolean>
   /** Reports whether the process listening at `peerUrl` proves knowledge of `challenge`. */

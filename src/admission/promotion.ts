@@ -106,7 +106,8 @@ function applyProbes (view: ClusterView, probes: ReadonlyMap<MemberId, Probe>): 
   const canReachPeers = canReachPeerPorts(view.members, probes)
   const members = view.members.map((member): ObservedMember => {
     const probe = probes.get(member.id)
-    return { ...member, ...probe, ready: probe !== undefined && isReady(probe, canReachPeers) }
+    const canVote = probe !== undefined && isReady(probe, canReachPeers)
+    return { ...member, ...probe, ready: canVote && member.health !== 'stalled' }
   })
   return { ...view, members }
 }

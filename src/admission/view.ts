@@ -5,7 +5,7 @@
 import { failureToWait } from './failures.ts'
 import { createMemberObserver } from './observer.ts'
 import type { MemberObserver, ProbeOptions } from './observer.ts'
-import type { AdmissionDeps, EtcdFailure, MemberList } from './ports.ts'
+import type { AdmissionDeps, EtcdFailure, ProbeTargets } from './ports.ts'
 import type { ViewSource } from './responses.ts'
 import { explainStaleView, missingVoters } from './rules/quorum.ts'
 import { selectCopy } from './rules/settings.ts'
@@ -15,7 +15,7 @@ import { ALARMS, hexId, isPending, memberId, mustWait } from './rules/types.ts'
 import type { Alarm, ClusterView, MemberId, ObservedMember, Wait } from './rules/types.ts'
 import { createDecoder } from './state/codec.ts'
 import { LOCK_KEY } from './state/join-lock.ts'
-import { buildStateReads, decodeState, EMPTY_STATE } from './state/read.ts'
+import { buildStateReads, decodeState, EMPTY_STATE, findNewestLease } from './state/read.ts'
 
 /**
  * The poll interval while a member is pending adds directly to the duration of its join, so it is a fraction of that
@@ -167,7 +167,7 @@ function createViewReader (deps: AdmissionDeps, savedSettings: readonly SavedSet
   let lastRevision = 0n
   let readTimeoutMs = READ_TIMEOUT_MS
 
-  async function observeMembers (list: MemberList, options: ProbeOptions): ReturnType<MemberObserver> {
+  async function observeMembers (list: ProbeTargets, options: ProbeOptions): ReturnType<MemberObserver> {
     const observed = await observer(list, state.settings, options)
     // A read takes two round trips to the leader.
     readTimeoutMs = READ_TIMEOUT_MS + 2 * (observed.probeTimeoutMs / options.timeoutFactor - MIN_PROBE_TIMEOUT_MS)
@@ -187,7 +187,7 @@ function createViewReader (deps: AdmissionDeps, savedSettings: readonly SavedSet
       const records = isRestored ? EMPTY_STATE.records : state.records
       state = decodeState(reply, list.members, { records, settings: selectCopy(knownSettings, clusterId) }, decode)
       if (state.settingsSource.kind === 'stored') knownSettings = [{ clusterId, ...state.settingsSource.version }]
-      const observed = await observeMembers(list, options)
+      const observed = await observeMembers({ ...list, leaseId: findNewestLease(reply) }, options)
       const view = buildView({ readAtMs, stale: false, clusterId: list.clusterId, ...observed, ...state })
       return { view, outage: undefined }
     }

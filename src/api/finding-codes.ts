@@ -10,7 +10,8 @@ export const FINDING_CODES = [
   'JoinerUnreachable', 'JoinerEvicted', 'JoinApiUnreachable', 'IssuerUnusable', 'CaMismatch', 'ControllerUnprotected',
   'ControllerUnverified', 'SettingsFailed', 'ConfigIgnored', 'AddressUnconfirmed', 'HostUnrecognized',
   'QuorumUnknown', 'MemberSlow', 'MemberUnreachable', 'CpuStarved', 'DiskSlow', 'NetworkSlow',
-  'RequestsSlow', 'LeaderUnstable', 'K0sStartRefused', 'ServedAfterRestore', 'NoticeIgnored', 'TimeInFuture'
+  'RequestsSlow', 'LeaderUnstable', 'K0sStartRefused', 'ServedAfterRestore', 'NoticeIgnored', 'TimeInFuture',
+  'MemberStalled'
 ] as const
 
 export type FindingCode = typeof FINDING_CODES[number]

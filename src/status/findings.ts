@@ -153,6 +153,7 @@ function diagnoseMissingVoter (
       'It is overloaded or frozen.'
     return errorFinding('MemberSlow', message + cleanupSuffix, SLOW_HINT + impact)
   }
+  if (voter.health === 'stalled') return diagnoseStall(voter)
   if (voter.alive && (voter.status !== undefined || voter.peerUnreachableForMs > 0)) {
     return errorFinding(
       'PeerUrlUnreachable',
@@ -188,6 +189,23 @@ function diagnoseMissingVoter (
     `To keep it, start it or run \`lockkeeper pause\`. To remove it now, run ${removeCommand}.`
     : `${fix} If it is permanently lost, run ${removeCommand} and add a replacement.${impact}`
   return errorFinding(code, message + cleanupSuffix, remediation)
+}
+
+function diagnoseStall (voter: ObservedMember): Finding {
+  return errorFinding(
+    'MemberStalled',
+    `${formatMember(voter)} responds, but is behind the cluster and applies nothing. It does not count toward the ` +
+    'failure tolerance.',
+    'Do not stop another member. Check its disk, its connection to the leader, and its log. If it is receiving a ' +
+    'snapshot or being defragmented, wait. If its data came from a disk snapshot, it cannot catch up, so ' +
+    `${formatReplacement(voter)}.`
+  )
+}
+
+/** Returns the instruction to give a running member a new copy of the data. Its old data is kept. */
+export function formatReplacement ({ id }: Pick<ObservedMember, 'id'>): string {
+  return `replace it: run \`lockkeeper member remove ${hexId(id)}\` on another node, and rejoin it, as in ` +
+    '"A member\'s data is corrupt" in docs/runbooks.md'
 }
 
 /** Says no more about a voter that does not respond than the probes show. */
@@ -230,8 +248,8 @@ function formatSeconds (ms: number): string {
  */
 function diagnosePeerConnections ({ members }: ClusterView): Finding[] {
   // Skip members that have just become ready, because they may still be connecting.
-  const stable = members.filter(({ ready, readyForMs, observedForMs }) =>
-    ready && readyForMs >= Math.min(CONNECT_GRACE_MS, observedForMs))
+  const stable = members.filter(({ ready, health, readyForMs, observedForMs }) =>
+    (ready || health === 'stalled') && readyForMs >= Math.min(CONNECT_GRACE_MS, observedForMs))
   return stable.flatMap((member, index) => stable.slice(index + 1).flatMap(peer => {
     if (!areDisconnected(member, peer)) return []
     const peerUrls = [...member.peerUrls, ...peer.peerUrls].join(' and ')

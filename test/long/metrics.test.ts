@@ -34,6 +34,7 @@ const cases: readonly AlertCase[] = [
   ['LockkeeperQuorumUnknown', 'firing', 3, { lockkeeper_ready: '0x10' }],
   ['LockkeeperQuorumUnknown', 'inactive', 3, { lockkeeper_ready: '0x10', lockkeeper_no_quorum: '1x10' }],
   ['LockkeeperQuorumUnknown', 'firing', 3, { 'up{job="lockkeeper",instance="a"}': '0x10' }],
+  ['LockkeeperMemberStalled', 'firing', 9, { 'lockkeeper_members{role="voter",health="stalled"}': '1x10' }],
   ['LockkeeperMemberSlow', 'firing', 9, { 'lockkeeper_members{role="voter",health="slow"}': '1 0 1 0 1 0 1 0 1 0 1' }],
   ['LockkeeperMemberDown', 'inactive', 8, { 'lockkeeper_members{role="voter",health="slow"}': '1x10' }],
   ['LockkeeperMemberDown', 'firing', 8, { 'lockkeeper_members{role="voter",health="down"}': '1x10' }],

@@ -37,6 +37,11 @@ export const BUGS: Readonly<Record<string, readonly Mutation[]>> = {
     to: ''
   }, SKIP_REPLICATION_CHECK],
   'the promotion of a partitioned learner': [SKIP_REPLICATION_CHECK],
+  'a stalled voter that counts toward quorum': [{
+    file: 'src/admission/rules/observe.ts',
+    from: 'ready: canVote && !isStalled',
+    to: 'ready: canVote'
+  }],
   'a promotion based on a stale probe': [{
     file: 'src/admission/promotion.ts',
     from: /(?<=const probeValidForMs = ).*/,

@@ -192,6 +192,7 @@ export class InvariantChecker {
    */
   #appearsReady (member: Member, detectsPartitions: boolean): boolean {
     const node = this.#etcd.findNode(member.id)
+    if (node !== undefined && this.#etcd.isStalled(node)) return false
     return this.#isReady(member) || (!detectsPartitions && node?.isUp === true && node.hasData)
   }
 

@@ -223,6 +223,17 @@ export const DIRECTED_SCENARIOS: Readonly<Record<string, (random: Random) => Par
       { kind: 'remove-member', host: 'v3', atMs: 1_000, durationMs: 0 }
     ]
   }),
+  // The stall begins before the server registers, so that the voter has something to miss.
+  'the removal of a voter while another is stalled': random => ({
+    serverCount: 1,
+    usesSingleEndpoint: true,
+    joiners: [],
+    hasDistinctClientUrls: random.chance(0.5),
+    timedFaults: [
+      { kind: 'stall', host: 'v3', atMs: 0, durationMs: 16_000 },
+      { kind: 'remove-member', host: 'v2', atMs: 11_000, durationMs: 0 }
+    ]
+  }),
   'the removal of the leader': () => ({
     joiners: [],
     timedFaults: [{ kind: 'remove-member', host: 'v1', atMs: 1_000, durationMs: 0 }]

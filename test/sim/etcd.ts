@@ -24,8 +24,9 @@ export type NodeExitCause = ExitCause | 'Killed'
  * - bad-certificate: peers would reject the node's certificate on their next connection.
  * - split-brain: an etcd of another cluster listens at the peer URL.
  * - hang: an etcd without data listens at the peer URL, and never loads any.
+ * - stall: a voter responds and names a leader, but accepts no entries, as when its log conflicts with the leader's.
  */
-export type Defect = 'blocked-peer-port' | 'bad-certificate' | 'split-brain' | 'hang'
+export type Defect = 'blocked-peer-port' | 'bad-certificate' | 'split-brain' | 'hang' | 'stall'
 
 /** An etcd process and its disk. */
 export interface EtcdNode {
@@ -243,8 +244,11 @@ export class EtcdCluster {
 
   /** Reports whether a node is a member connected to the leader, and can therefore serve linearizable requests. */
   hasLeader (node: EtcdNode): boolean {
+    if (this.isStalled(node)) return false
     return this.leader !== undefined && this.areConnected(node, this.leader) && this.isMember(node)
   }
+
+  isStalled (node: EtcdNode): boolean { return this.activeDefect(node) === 'stall' }
 
   /** Reports whether a node is running and has caught up with the leader. */
   isInSync (node: EtcdNode | undefined): boolean {
@@ -306,7 +310,8 @@ export class EtcdCluster {
           node.inSyncAtMs = nowMs + (node === this.leader || nowMs === 0 ? 0 : this.#random.between(20, 400))
         }
       } else {
-        if (!node.isUp || !this.isLearner(node)) node.leader = undefined
+        const keepsLeader = this.isLearner(node) || this.isStalled(node)
+        if (!node.isUp || !keepsLeader) node.leader = undefined
         this.#stopReplication(node)
       }
       this.#scheduleExitIfRemoved(node)
@@ -339,11 +344,13 @@ export class EtcdCluster {
 
   /** Reports whether a node is a voter that has data and is connected to a quorum. */
   canLead (node: EtcdNode): boolean {
+    if (this.isStalled(node)) return false
     const { voters } = this
     // A voter that has just started can vote even though its log is still empty.
     const connectedVoters = voters.filter(({ id }) => {
       const voter = this.findNode(id)
-      return voter !== undefined && this.areConnected(node, voter) && !(node === this.leader && this.#hasLostLog(voter))
+      if (voter === undefined || this.isStalled(voter)) return false
+      return this.areConnected(node, voter) && !(node === this.leader && this.#hasLostLog(voter))
     })
     return node.hasData && voters.some(({ id }) => id === node.id) && connectedVoters.length >= quorum(voters.length)
   }

@@ -21,7 +21,7 @@ const IMPOSTOR_HOLD_MS = 3_000
 export type TimedFault = { readonly atMs: number, readonly durationMs: number } & (
   | { readonly kind: 'crash-server' | 'stop-server' | 'freeze-server' | 'pause' | 'defrag', readonly server: string }
   | { readonly kind: 'kill-etcd' | 'freeze-joiner' | 'remove-member' | 'impersonate', readonly host: string }
-  | { readonly kind: 'destroy' | 'claim' | 'block-peer-port' | 'add-voter', readonly host: string }
+  | { readonly kind: 'destroy' | 'claim' | 'block-peer-port' | 'stall' | 'add-voter', readonly host: string }
   | { readonly kind: 'report-data-loss', readonly host: string, readonly server: string }
   | { readonly kind: 'alarm', readonly alarm: Alarm }
   /** Isolates a host for `downMs` at a time, and reconnects it for `upMs` in between. */
@@ -89,6 +89,7 @@ export function injectTimedFault (testbed: Testbed, fault: TimedFault): void {
       if (joiner !== undefined && server !== undefined) reportDataLoss(testbed, server, joiner.node, durationMs)
       return
     case 'block-peer-port': injectDefect(testbed, etcd.ensureNode(fault.host), 'blocked-peer-port', durationMs); return
+    case 'stall': stall(testbed, etcd.ensureNode(fault.host), durationMs); return
     case 'alarm': raiseAlarm(testbed, fault.alarm, durationMs); return
     case 'defrag': if (server !== undefined) void defragment(testbed, server, durationMs); return
     case 'add-voter': addVoterManually(testbed, etcd.ensureNode(fault.host), durationMs); return
@@ -126,6 +127,13 @@ function injectPromotionFault (testbed: Testbed, fault: PromotionFault, node: Et
 
 function injectDefect ({ simulation: { nowMs } }: Environment, node: EtcdNode, kind: Defect, durationMs: number): void {
   node.defect = { kind, sinceMs: nowMs, untilMs: nowMs + durationMs }
+}
+
+function stall (environment: Environment, node: EtcdNode, durationMs: number): void {
+  const { simulation, etcd } = environment
+  injectDefect(environment, node, 'stall', durationMs)
+  etcd.refresh()
+  simulation.after(durationMs, () => { etcd.refresh() })
 }
 
 function raiseAlarm ({ simulation, etcd }: Environment, kind: Alarm, durationMs: number): void {

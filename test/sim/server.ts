@@ -169,7 +169,7 @@ export class SimulatedServer {
   }
 
   /** Probes a member's client and peer ports. Returns undefined if the network drops the probe. */
-  #probeMember ({ id, peerUrls, clientUrls }: Member): Probe | undefined {
+  #probeMember ({ id, peerUrls, clientUrls }: Member, leaseId: string | undefined): Probe | undefined {
     const { network, etcd, random } = this.#environment
     const { name, hasDistinctClientUrls, networkFaultRate, isHealed } = this.options
     const node = etcd.findNodeByPeerUrl(peerUrls[0])
@@ -188,7 +188,9 @@ export class SimulatedServer {
       return peerNode === undefined || !etcd.countsAsConnected(node, peerNode)
     }
     const peer = node.hasData ? 'member' : 'uninitialized'
+    const lease = leaseId === undefined ? undefined : etcd.store.leases.get(leaseId)
     return {
+      lacksLease: !hasStatus && lease !== undefined && lease.index > appliedIndex,
       version: requiresAllVoters ? '3.5.16' : '3.6.17',
       requiresAllVoters,
       // The model reports a disconnected peer immediately, whereas real etcd takes a few seconds.
@@ -246,14 +248,14 @@ export class SimulatedServer {
       return delayMs > limitMs ? undefined : delayMs
     }
     return {
-      probe: async ({ members }, timeoutMs, mode) => {
+      probe: async ({ members, leaseId }, timeoutMs, mode) => {
         const atMs = simulation.nowMs
         if (members.length === 0) return new Map()
         const probes = new Map<MemberId, Probe>()
         const delaysMs = members.map(member => crossLink(member, mode === 'strict' ? timeoutMs : Infinity))
         await roundTrip(timeoutMs, () => {
           const results = members.map((member, index) =>
-            [member.id, delaysMs[index] === undefined ? undefined : this.#probeMember(member)] as const)
+            [member.id, delaysMs[index] === undefined ? undefined : this.#probeMember(member, leaseId)] as const)
           for (const [id, probe] of results) probes.set(id, probe ?? UNREACHABLE)
           // One dropped probe delays the whole round until the timeout.
           return results.some(([, probe]) => probe === undefined) ? undefined : true

@@ -4,7 +4,7 @@
  */
 import { normalizePeerUrl } from './peer-url.ts'
 import { MIN_PROBE_TIMEOUT_MS, probeTtlMs } from './timing.ts'
-import { isStarted } from './types.ts'
+import { isPending, isStarted } from './types.ts'
 import type { Health, Member, MemberId, ObservedMember, Probe } from './types.ts'
 
 /** How long a successful probe stays valid at etcd's default election timeout: one second. */
@@ -13,6 +13,8 @@ export const PROBE_TTL_MS = probeTtlMs(MIN_PROBE_TIMEOUT_MS)
 const PEER_CONTACT_TTL_MS = 10_000
 /** Unreachable members are probed more often than this, so a longer gap means that this process was suspended. */
 export const MAX_PROBE_GAP_MS = 6_000
+/** How long a voter may stay behind without progress. A slow disk, or a start, takes less. */
+export const STALL_TIMEOUT_MS = 5_000
 
 const NOT_PROBED: Probe = { status: undefined, peer: 'unreachable' }
 
@@ -47,6 +49,8 @@ export interface Observation extends Liveness, Readiness, PeerContact {
   readonly hadData: boolean
   /** When the applied index last advanced or matched the leader's. Equals the last contact if the index is unknown. */
   readonly lastProgressMs: number
+  /** The start of the current run of probes that found the member behind, and no further than before. */
+  readonly behindSinceMs: number | undefined
   /** The most recent probe. */
   readonly probe: Probe
 }
@@ -91,6 +95,7 @@ function createObservation (nowMs: number): Observation {
     peerUnreachableSinceMs: undefined,
     hadData: false,
     lastProgressMs: nowMs,
+    behindSinceMs: undefined,
     probe: NOT_PROBED
   }
 }
@@ -98,7 +103,8 @@ function createObservation (nowMs: number): Observation {
 /** Resets the failure timers after a gap in probing, because the member may have been healthy during the gap. */
 function resetTimersAfterGap (previous: Observation, nowMs: number): Observation {
   if (nowMs - previous.lastProbeMs <= MAX_PROBE_GAP_MS) return previous
-  return { ...previous, unreachableSinceMs: undefined, peerUnreachableSinceMs: undefined, lastProgressMs: nowMs }
+  const timers = { unreachableSinceMs: undefined, peerUnreachableSinceMs: undefined, behindSinceMs: undefined }
+  return { ...previous, ...timers, lastProgressMs: nowMs }
 }
 
 function applyProbe (previous: Observation, probe: Probe, round: ProbeRound): Observation {
@@ -110,6 +116,7 @@ function applyProbe (previous: Observation, probe: Probe, round: ProbeRound): Ob
     ...updatePeerContact(previous, probe, round),
     hadData: previous.hadData || probe.status !== undefined || (probe.peer === 'member' && probe.isUnverified !== true),
     lastProgressMs: hasProgressed(previous, probe, round) ? round.nowMs : previous.lastProgressMs,
+    behindSinceMs: isStuckBehind(previous, probe, round) ? previous.behindSinceMs ?? round.nowMs : undefined,
     probe
   }
 }
@@ -146,6 +153,18 @@ function hasProgressed (previous: Observation, probe: Probe, { leaderIndex }: Pr
   const previousIndex = previous.probe.status?.raftAppliedIndex
   if (index === undefined || previousIndex === undefined) return true
   return index > previousIndex || (leaderIndex !== undefined && index >= leaderIndex)
+}
+
+/**
+ * Reports whether a probe shows that the member lacks a committed entry, and has applied none since the previous probe.
+ * A member that cannot apply the log when it starts never serves clients, so only a lease can show that.
+ */
+function isStuckBehind (previous: Observation, { status, lacksLease }: Probe, { leaderIndex }: ProbeRound): boolean {
+  if (status === undefined) return lacksLease === true
+  const committedIndex = leaderIndex ?? status.raftIndex
+  const previousIndex = previous.probe.status?.raftAppliedIndex
+  const hasAdvanced = previousIndex !== undefined && status.raftAppliedIndex > previousIndex
+  return status.raftAppliedIndex < committedIndex && !hasAdvanced
 }
 
 /** Returns the Raft index from the leader's most recent Status response. */
@@ -214,10 +233,14 @@ function toObservedMember (
   member: Member, observation: Observation, nowMs: number, ttlMs: number, slowAfterMs: number
 ): ObservedMember {
   const alive = isRecent(observation.lastContactMs, nowMs, ttlMs)
-  const ready = isRecent(observation.lastReadyMs, nowMs, ttlMs)
+  const canVote = isRecent(observation.lastReadyMs, nowMs, ttlMs)
   // Failures are timed only up to the last probe, because this process may have been suspended since then.
   const failureDurationMs = (sinceMs = Infinity): number => Math.max(0, observation.lastProbeMs - sinceMs)
-  const peerUnreachableForMs = ready ? 0 : failureDurationMs(observation.peerUnreachableSinceMs)
+  const peerUnreachableForMs = canVote ? 0 : failureDurationMs(observation.peerUnreachableSinceMs)
+  const isBehind = canVote && !isPending(member) && observation.behindSinceMs !== undefined
+  const behindForMs = isBehind ? failureDurationMs(observation.behindSinceMs) : undefined
+  const isStalled = behindForMs !== undefined && behindForMs >= STALL_TIMEOUT_MS
+  const isReachable = alive && peerUnreachableForMs === 0
   // Spreading these objects instead makes the simulation half again as slow.
   const { id, name, peerUrls, clientUrls, isLearner, localUrl } = member
   const { status, disconnectedPeers, peer, version, requiresAllVoters, tlsError, certificate } = observation.probe
@@ -229,14 +252,15 @@ function toObservedMember (
     roundTripMs: observation.probe.roundTripMs,
     counters: observation.probe.counters,
     normalizedPeerUrls: peerUrls.map(normalizePeerUrl),
-    health: classifyHealth(member, observation.probe, alive && peerUnreachableForMs === 0, slowAfterMs),
+    health: isStalled ? 'stalled' : classifyHealth(member, observation.probe, isReachable, slowAfterMs),
     alive,
-    ready,
-    readyForMs: ready && observation.readySinceMs !== undefined ? nowMs - observation.readySinceMs : 0,
+    ready: canVote && !isStalled,
+    readyForMs: canVote && observation.readySinceMs !== undefined ? nowMs - observation.readySinceMs : 0,
     unreachableForMs: alive ? 0 : failureDurationMs(observation.unreachableSinceMs),
     peerUnreachableForMs,
     observedForMs: nowMs - observation.firstSeenMs,
-    stalledForMs: failureDurationMs(observation.lastProgressMs)
+    stalledForMs: failureDurationMs(observation.lastProgressMs),
+    behindForMs
   }
 }
 

@@ -101,6 +101,8 @@ export interface Probe {
   readonly roundTripMs?: number | undefined
   /** Set if any host could have sent `peer`. That is enough to keep the member, but not to rely on its vote. */
   readonly isUnverified?: boolean | undefined
+  /** Set if the member has no Status, and has said that it does not know a lease that the cluster has granted. */
+  readonly lacksLease?: boolean | undefined
   /** The peers that the member reports as disconnected, or undefined if unknown. */
   readonly disconnectedPeers?: readonly MemberId[] | undefined
   /** They may be several seconds older than the probe. */
@@ -120,12 +122,13 @@ export interface Probe {
  * - healthy: returns its Status and has a leader.
  * - reachable: responds, but returns no Status or has no leader.
  * - slow: is running, but responds too late for a probe, or not at all.
+ * - stalled: is a voter that responds, but applies none of the entries that the cluster has committed.
  * - down: its host refuses connections, or the etcd there has lost the member's data.
  * - unreachable: does not respond at its peer URL, for an unknown reason. It may be running.
  * - unstarted: has not published its attributes.
  */
 export type Health = typeof HEALTH_STATES[number]
-export const HEALTH_STATES = ['healthy', 'reachable', 'slow', 'down', 'unreachable', 'unstarted'] as const
+export const HEALTH_STATES = ['healthy', 'reachable', 'slow', 'stalled', 'down', 'unreachable', 'unstarted'] as const
 
 /** A member with its latest probe and its health history. Durations use this replica's monotonic clock. */
 export interface ObservedMember extends Member, Probe {
@@ -133,9 +136,12 @@ export interface ObservedMember extends Member, Probe {
   readonly health: Health
   /** Whether the member responded to a probe that is still valid. A live member is never replaced. */
   readonly alive: boolean
-  /** Whether the member can vote: in such a probe, it had the cluster's data and responded at its peer URL. */
+  /**
+   * Whether the member counts toward quorum: in such a probe, it had the cluster's data and responded at its peer URL,
+   * and it is not stalled.
+   */
   readonly ready: boolean
-  /** How long the member has been continuously ready; 0 if it was not ready at the last probe. */
+  /** How long every probe has found that; 0 if the last one did not. A stall does not reset it. */
   readonly readyForMs: number
   /** How long the member has been unresponsive; 0 while it is alive. */
   readonly unreachableForMs: number
@@ -143,8 +149,10 @@ export interface ObservedMember extends Member, Probe {
   readonly peerUnreachableForMs: number
   /** The time since this replica first saw the member in the member list. */
   readonly observedForMs: number
-  /** How long the applied index has been stuck behind the leader's; 0 for a live member whose index is unknown. */
+  /** The time since the member last showed progress, for a learner's eviction. 0 if it is alive without a Status. */
   readonly stalledForMs: number
+  /** How long a voter has been seen to lack committed entries, and to apply none. Undefined unless it was. */
+  readonly behindForMs?: number | undefined
 }
 
 export const ALARMS = ['NOSPACE', 'CORRUPT'] as const

@@ -85,3 +85,9 @@ export function decodeState (
     records: mergeRecords(cached.records, decode(sortByModRevision(records), decodeRecord), members)
   }
 }
+
+/** Returns the lease of the server that registered last, from the reply to `buildStateReads`. */
+export function findNewestLease ({ reads }: TxnReply): string | undefined {
+  const leased = reads.flat().filter(({ key, leaseId }) => key.startsWith(REPLICAS_PREFIX) && leaseId !== '0')
+  return leased.sort((a, b) => a.createRevision < b.createRevision ? -1 : 1).at(-1)?.leaseId
+}

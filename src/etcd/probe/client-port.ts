@@ -16,6 +16,8 @@ export interface ClientPortResponse extends Pick<Probe, 'disconnectedPeers'> {
 }
 
 export interface ClientPortQuery {
+  /** Whether the port responded to its previous query. */
+  readonly wasResponsive: boolean
   /** Resolves within the timeout. */
   readonly response: Promise<ClientPortResponse>
   /** Waits for `response` only if the port responded to its previous query. */
@@ -53,6 +55,6 @@ export function createClientPortQuery (clients: MemberClients): (member: Member,
       if (!responsive.has(member.id) && !isStalled) await Promise.race([response, sleep(GRACE_MS)])
       return responsive.has(member.id) ? response : NO_RESPONSE
     }
-    return { response, prompt }
+    return { wasResponsive: responsive.has(member.id), response, prompt }
   }
 }

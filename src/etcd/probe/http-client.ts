@@ -57,10 +57,13 @@ interface Connection {
   readonly openedAtMs: number
 }
 
-interface GetOptions {
-  readonly headers?: Readonly<Record<string, string>>
+export interface RequestMode {
   /** Makes the timeout include the time to connect. */
   readonly isStrict?: boolean
+}
+
+interface GetOptions extends RequestMode {
+  readonly headers?: Readonly<Record<string, string>>
   readonly body?: Buffer
 }
 
@@ -74,7 +77,7 @@ export interface EtcdHttpClient {
   /** Sends a GET request for a path such as `/version`. Never rejects. */
   get: (baseUrl: string, path: string, timeoutMs: number, options?: GetOptions) => Promise<EtcdHttpResult>
   /** Sends a POST request. Never rejects. */
-  post: (baseUrl: string, path: string, body: Buffer, timeoutMs: number) => Promise<EtcdHttpResult>
+  post: (baseUrl: string, path: string, body: Buffer, timeoutMs: number, mode?: RequestMode) => Promise<EtcdHttpResult>
   /**
    * Uses new credentials for future connections.
    * @throws Error if the certificate or key is invalid
@@ -124,7 +127,8 @@ export function createEtcdHttpClient (initialCredentials: PeerCredentials): Etcd
   }
   return {
     get: async (baseUrl, path, timeoutMs, options) => request(baseUrl, path, { ...options, method: 'GET', timeoutMs }),
-    post: async (baseUrl, path, body, timeoutMs) => request(baseUrl, path, { method: 'POST', timeoutMs, body }),
+    post: async (baseUrl, path, body, timeoutMs, mode) =>
+      request(baseUrl, path, { ...mode, method: 'POST', timeoutMs, body }),
     renew (newCredentials) {
       httpsAgent.options.secureContext = clientContext(newCredentials)
       credentials = newCredentials

@@ -4,11 +4,12 @@
  */
 import protobuf from 'protobufjs'
 import { trustedPayload } from './http-client.ts'
-import type { EtcdHttpClient } from './http-client.ts'
+import type { EtcdHttpClient, EtcdHttpResult, RequestMode } from './http-client.ts'
 
 const LEASE_PATH = '/leases/internal'
 /** Only the leader tracks remaining TTLs. Any other member that has the lease responds with this error. */
 const NOT_PRIMARY_ERROR = 'not a primary lessor'
+const NOT_FOUND_ERROR = 'lease not found'
 
 const requestType = protobuf.parse(`
   syntax = "proto3";
@@ -17,14 +18,23 @@ const requestType = protobuf.parse(`
 `).root.lookupType('LeaseInternalRequest')
 
 /**
- * Reports whether the member at a peer URL has applied a lease grant. Returns false if it does not respond.
- * @param leaseId the lease ID in decimal
+ * Asks the member at a peer URL for a lease. Never rejects.
+ * @param leaseId in decimal
+ */
+export async function queryLease (
+  httpClient: EtcdHttpClient, peerUrl: string, leaseId: string, timeoutMs: number, mode?: RequestMode
+): Promise<EtcdHttpResult> {
+  const body = Buffer.from(requestType.encode({ timeToLive: { id: leaseId } }).finish())
+  return httpClient.post(peerUrl, LEASE_PATH, body, timeoutMs, mode)
+}
+
+/**
+ * Reports whether a response to {@link queryLease} shows that the member has the lease. Undefined if it shows neither.
  * @param canVerify see {@link trustedPayload}
  */
-export async function hasAppliedLease (
-  httpClient: EtcdHttpClient, peerUrl: string, leaseId: string, timeoutMs: number, canVerify: boolean
-): Promise<boolean> {
-  const body = Buffer.from(requestType.encode({ timeToLive: { id: leaseId } }).finish())
-  const payload = trustedPayload(await httpClient.post(peerUrl, LEASE_PATH, body, timeoutMs), canVerify)
-  return payload?.status === 200 || payload?.text.trim() === NOT_PRIMARY_ERROR
+export function knowsLease (response: EtcdHttpResult, canVerify: boolean): boolean | undefined {
+  const payload = trustedPayload(response, canVerify)
+  const text = payload?.text.trim()
+  if (payload?.status === 200 || text === NOT_PRIMARY_ERROR) return true
+  return text === NOT_FOUND_ERROR ? false : undefined
 }

@@ -1,6 +1,6 @@
 /** Probes members at both their client URLs and their peer URLs, since either can be reachable without the other. */
 import type { ProbeMode, Prober } from '../../admission/ports.ts'
-import { isStarted, memberId, primaryPeerUrl } from '../../admission/rules/types.ts'
+import { isPending, isStarted, memberId, primaryPeerUrl } from '../../admission/rules/types.ts'
 import type { Member, MemberStatus, PeerPortState, Probe } from '../../admission/rules/types.ts'
 import { dial } from '../../lib/dial.ts'
 import { resolvesElsewhere } from '../../lib/dns.ts'
@@ -11,7 +11,7 @@ import { createClientPortQuery } from './client-port.ts'
 import type { ClientPortResponse } from './client-port.ts'
 import { trustedPayload, unverifiedPayload } from './http-client.ts'
 import type { EtcdHttpClient, EtcdHttpResult } from './http-client.ts'
-import { hasAppliedLease } from './lease.ts'
+import { knowsLease, queryLease } from './lease.ts'
 import { MAX_URLS_PER_MEMBER } from './member-clients.ts'
 import type { MemberClients } from './member-clients.ts'
 import { timePeerPort } from './peer-timing.ts'
@@ -22,6 +22,7 @@ import type { StatusReply } from './status.ts'
 interface MemberResponses extends ClientPortResponse, PeerPortTiming, Pick<Probe, 'counters'> {
   readonly member: Member
   readonly peerPorts: readonly PeerResponses[]
+  readonly lease: EtcdHttpResult
 }
 
 /** /version shows whether the member has data, and /members shows which cluster it belongs to. */
@@ -41,13 +42,19 @@ export function createProber (clients: MemberClients, peerClient: EtcdHttpClient
   const queryClientPort = createClientPortQuery(clients)
   let isFirstRound = true
 
-  async function queryMember (member: Member, timeoutMs: number, mode: ProbeMode): Promise<MemberResponses> {
+  async function queryMember (
+    member: Member, leaseId: string | undefined, timeoutMs: number, mode: ProbeMode
+  ): Promise<MemberResponses> {
     // A command reads only one view, so it must wait for everything.
     const mustWait = isFirstRound || mode === 'strict'
     const clientPort = queryClientPort(member, timeoutMs)
     const queries = Promise.all(member.peerUrls.slice(0, MAX_URLS_PER_MEMBER).map(async url => {
       return queryPeerPort(peerClient, member, url, timeoutMs, mode)
     }))
+    const needsLease = leaseId !== undefined && !isPending(member) && !clientPort.wasResponsive
+    const lease = needsLease
+      ? queryLease(peerClient, primaryPeerUrl(member), leaseId, timeoutMs, { isStrict: mode === 'strict' })
+      : undefined
     const hasResponded = queries.then(results => results.some(([version]) => version !== undefined))
     // An unstarted member is polled many times per second, and has a diagnosis of its own.
     const timing = isStarted(member) ? await timePeerPort(primaryPeerUrl(member), hasResponded, timeoutMs) : {}
@@ -57,18 +64,19 @@ export function createProber (clients: MemberClients, peerClient: EtcdHttpClient
     const clientResponse = await (hasPeerEvidence && !mustWait ? clientPort.prompt() : clientPort.response)
     // The counters matter most for a member that is too slow to return its Status.
     const { counters } = await clients.cachedMetrics(member, 0) ?? {}
-    return { member, peerPorts, counters, ...timing, ...clientResponse }
+    const responses = { member, peerPorts, counters, ...timing, ...clientResponse }
+    return { ...responses, lease: clientResponse.status === undefined && hasPeerEvidence ? await lease : undefined }
   }
 
   return {
-    async probe ({ members, clusterId }, timeoutMs, mode = 'wait-for-connections') {
-      const all = await Promise.all(members.map(async member => queryMember(member, timeoutMs, mode)))
+    async probe ({ members, clusterId, leaseId }, timeoutMs, mode = 'wait-for-connections') {
+      const all = await Promise.all(members.map(async member => queryMember(member, leaseId, timeoutMs, mode)))
       isFirstRound = false
       return new Map(all.map(responses => [responses.member.id, toProbe(responses, clusterId, canVerify)]))
     },
     async hasLease ({ peerUrls }, leaseId, timeoutMs) {
       const results = await Promise.all(peerUrls.slice(0, MAX_URLS_PER_MEMBER).map(async url => {
-        return hasAppliedLease(peerClient, url, leaseId, timeoutMs, canVerify)
+        return knowsLease(await queryLease(peerClient, url, leaseId, timeoutMs), canVerify)
       }))
       return results.includes(true)
     },
@@ -130,6 +138,7 @@ function toProbe (responses: MemberResponses, clusterId: string, canVerify: bool
     responseMs,
     roundTripMs: peerPorts[0]?.[2],
     status: status && toStatus(status),
+    lacksLease: knowsLease(responses.lease, canVerify) === false,
     disconnectedPeers,
     counters,
     version,

@@ -1,5 +1,5 @@
 /** Keeps the Secrets and the membership in line with the cluster and the StatefulSet. Every voter does. */
-import { LONG_TIMEOUT_FACTOR } from '../../admission/confirm.ts'
+import { confirmProgress, LONG_TIMEOUT_FACTOR } from '../../admission/confirm.ts'
 import { removeMember } from '../../admission/removal.ts'
 import { DEFAULT_POLICY } from '../../admission/rules/policy.ts'
 import { lacksQuorum, voters } from '../../admission/rules/quorum.ts'
@@ -96,7 +96,9 @@ export async function readVoters ({ pod, dataDir }: PodContext): Promise<Voter[]
   if (!isActive(member)) return undefined
   return withEtcd(await loadMemberOptions(member.etcd), async etcd => {
     const views = startViewCache(toAdmissionDeps(etcd))
-    const view = await views.refresh(LONG_TIMEOUT_FACTOR).finally(views.close)
+    const view = await views.refresh(LONG_TIMEOUT_FACTOR)
+      .then(async first => first && confirmProgress(views, first))
+      .finally(views.close)
     // A slow cluster needs this member as much as a fast one.
     if (view === undefined || lacksQuorum(view)) return undefined
     return voters(view).map(voter => ({ name: toPodName(pod, primaryPeerUrl(voter)), isUp: voter.ready }))

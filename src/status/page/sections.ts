@@ -50,7 +50,7 @@ function renderSummary (
   const { members, quorum, failureTolerance, quorumState } = membership
   let level: BannerLevel = 'ok'
   const isUnprotected = protection?.status.controllers.some(({ state }) => state === 'unprotected') === true
-  const isSlow = quorumState === 'unknown' || members.some(({ health }) => health === 'slow')
+  const isSlow = quorumState === 'unknown' || members.some(({ health }) => health === 'slow' || health === 'stalled')
   if (hasAlarm || isUnprotected || isSlow || (failureTolerance <= 0 && quorum > 1)) level = 'warning'
   if (quorumState === 'lost' || quorumState === 'isolated') level = 'critical'
   let subtitle = ''
@@ -97,6 +97,7 @@ const HEALTH_LABELS = {
   healthy: 'healthy',
   reachable: 'peer port reachable',
   slow: 'slow',
+  stalled: 'stalled',
   down: 'down',
   unreachable: 'unreachable',
   unstarted: 'not started'
@@ -134,7 +135,7 @@ function renderMemberIcon ({ role, health }: MemberSummary, percent: number | un
   let center = ''
   if (health === 'down') center = '<path d="M14 14l12 12M26 14 14 26"/>'
   else if (health === 'unreachable') center = '<path d="M13 20h14"/>'
-  else if (health === 'slow') center = '<path d="M20 11v9h7"/>'
+  else if (health === 'slow' || health === 'stalled') center = '<path d="M20 11v9h7"/>'
   else if (role === 'voter') center = '<circle class="dot" cx="20" cy="20" r="7"/>'
   return html`<svg viewBox="0 0 40 40" aria-hidden="true">
     <circle class="track" !${ring}/>

@@ -1,5 +1,6 @@
 import t from 'tap'
-import { readConfirmedView } from '../../../src/admission/confirm.ts'
+import { confirmProgress, readConfirmedView } from '../../../src/admission/confirm.ts'
+import { memberId } from '../../../src/admission/rules/types.ts'
 import type { ClusterView } from '../../../src/admission/rules/types.ts'
 import { startViewCache } from '../../../src/admission/view.ts'
 import { createFakeCluster } from '../../support/fake-cluster.ts'
@@ -47,4 +48,19 @@ t.test('a cluster that takes 5 s per read times out for a server, but has quorum
   const confirmed = readConfirmedView(views)
   await cluster.clock.advance(10_000)
   t.has(await confirmed, { stale: false })
+})
+
+t.test('a command watches a voter that is behind until it applies an entry, or is known to be stalled', async t => {
+  for (const [isStalled, health] of [[true, 'stalled'], [false, 'healthy']] as const) {
+    const leader = voter('m1', { id: memberId('1') })
+    const cluster = createFakeCluster([leader, m2, m3])
+    cluster.appliedIndexes.set(leader.id, 2n).set(m3.id, 1n)
+    const views = startViewCache(cluster)
+    t.teardown(views.close)
+    const confirmed = views.refresh().then(async first => first && confirmProgress(views, first, cluster.clock))
+    await cluster.clock.advance(1_000)
+    if (!isStalled) cluster.appliedIndexes.set(m3.id, 2n)
+    await cluster.clock.advance(10_000)
+    t.has((await confirmed)?.members[2], { health, ready: !isStalled })
+  }
 })

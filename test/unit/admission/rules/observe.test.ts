@@ -54,6 +54,27 @@ t.test('an unverified peer response cannot make a loading member look wiped', as
   t.match(replay([[0, UNVERIFIED], [2_000, UNINITIALIZED]], 2_000), { alive: true })
 })
 
+t.test('a voter that responds, but applies nothing, stops counting toward quorum and stays alive', async t => {
+  const lacksLease: Probe = { ...PEER_PORT_ONLY, lacksLease: true }
+  const everySecond = (probeAt: (second: number) => Probe): TimedProbe[] =>
+    Array.from({ length: 7 }, (_, second) => [second * 1_000, probeAt(second)])
+  const cases: Record<string, readonly [TimedProbe[], isStalled: boolean]> = {
+    'its index stays behind the leader\'s': [everySecond(() => healthy(90n)), true],
+    'it serves no clients, and lacks a lease': [everySecond(() => lacksLease), true],
+    'the cluster is idle': [everySecond(() => healthy()), false],
+    'it is slow, and far behind': [everySecond(second => healthy(BigInt(Math.floor(second / 3)))), false],
+    'its progress cannot be observed': [everySecond(() => PEER_PORT_ONLY), false],
+    'it has only just fallen behind': [everySecond(second => second < 2 ? PEER_PORT_ONLY : lacksLease), false],
+    'it has caught up': [everySecond(second => second < 6 ? lacksLease : healthy()), false],
+    'this process was suspended in between': [[[-1_000, lacksLease], [6_000, lacksLease]], false]
+  }
+  for (const [name, [probes, isStalled]] of Object.entries(cases)) {
+    const { alive, ready, health } = replay(probes, 6_000, voter('m2'))
+    t.strictSame([alive, ready, health === 'stalled'], [true, !isStalled, isStalled], name)
+  }
+  t.has(replay(everySecond(() => healthy(90n)), 6_000), { ready: true }, 'a learner has timeouts of its own')
+})
+
 t.test('a failed probe resets readyForMs', async t => {
   t.equal(replay([[0, healthy(1n)], [3_000, healthy(2n)]], 3_000).readyForMs, 3_000)
   t.equal(replay([[0, healthy(1n)], [1_000, DOWN], [3_000, healthy(2n)]], 3_500).readyForMs, 500)

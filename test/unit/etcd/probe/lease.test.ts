@@ -1,6 +1,6 @@
 import t from 'tap'
 import type { EtcdHttpClient } from '../../../../src/etcd/probe/http-client.ts'
-import { hasAppliedLease } from '../../../../src/etcd/probe/lease.ts'
+import { queryLease } from '../../../../src/etcd/probe/lease.ts'
 
 t.test('encodes a 64-bit lease ID with full precision', async t => {
   const bodies: string[] = []
@@ -8,6 +8,6 @@ t.test('encodes a 64-bit lease ID with full precision', async t => {
     bodies.push(body.toString('hex'))
     return undefined
   }
-  await hasAppliedLease({ post } as EtcdHttpClient, 'https://m1:2380', String(2n ** 63n - 1n), 1_000, true)
+  await queryLease({ post } as EtcdHttpClient, 'https://m1:2380', String(2n ** 63n - 1n), 1_000)
   t.same(bodies, ['0a0a08ffffffffffffffff7f'])
 })
