@@ -29,6 +29,7 @@ import { probeApi } from './api-probe.ts'
 import type { ApiProbeResult } from './api-probe.ts'
 import { diagnoseCluster, diagnoseDowngrade, diagnoseFlags, diagnoseMembers, diagnoseProxy } from './cluster.ts'
 import type { MemberFacts } from './cluster.ts'
+import { checkConsistency } from './consistency.ts'
 import type { DoctorContext } from './context.ts'
 import { diagnoseDrift, diagnoseLostSettings, diagnoseOverrides } from './drift.ts'
 import { readDrift } from './drift-survey.ts'
@@ -105,7 +106,12 @@ export async function checkCluster (
 async function checkView (cluster: DoctorContext, view: ClusterView, peerHttp: EtcdHttpClient): Promise<Finding[]> {
   // Whatever else is slow, the missing voters come first.
   const samples = lacksQuorum(view) ? [] : await samplePerformance(cluster.connection, peerHttp, view)
-  return [...await checkReachability(view), ...diagnoseCluster(view, cluster.policy(), combineSlowdowns(samples, view))]
+  return [
+    ...await checkReachability(view),
+    ...diagnoseCluster(view, cluster.policy(), combineSlowdowns(samples, view)),
+    // Hashing slows the members down, so it must follow the measurements.
+    ...await checkConsistency(view, cluster.peerCredentials)
+  ]
 }
 
 async function checkBackups (platform: Platform | undefined): Promise<Report> {

@@ -1,7 +1,7 @@
 /** Quorum arithmetic, the safety checks built on it, and member descriptions for messages. */
 import { explainForeignLearner, explainNoContact } from './diagnosis.ts'
 import { hexId, isPending, isStarted, mustWait } from './types.ts'
-import type { ClusterView, LockValue, ObservedMember, Wait } from './types.ts'
+import type { ClusterView, LockValue, Member, ObservedMember, Wait } from './types.ts'
 
 /** The promotion blocker of a learner that is running but does not have the data yet. */
 export const LOADING_MESSAGE = 'the member is still loading the cluster\'s data'
@@ -186,6 +186,6 @@ export function displayName (view: ClusterView, { id, name }: Pick<ObservedMembe
 }
 
 /** Formats a member for messages as its name and ID, or as its ID and peer URLs if it has not started. */
-export function formatMember ({ id, name, peerUrls }: ObservedMember): string {
+export function formatMember ({ id, name, peerUrls }: Member): string {
   return name === '' ? `${hexId(id)} at ${peerUrls.join(', ')} (never started)` : `${name} (${hexId(id)})`
 }

@@ -21,6 +21,8 @@ import type { JsonFlag } from '../options.ts'
 import { findStateFile, skipUnusedDataDir } from '../state-owner.ts'
 
 const STDOUT = '-'
+const SELF_EXPLAINING_CODES =
+  ['EtcdUnreachable', 'SnapshotFailed', 'InsufficientDiskSpace', 'VerificationFailed', 'DataDiverged']
 
 type BackupWarning = Readonly<Record<'code' | 'message', string>>
 
@@ -103,12 +105,18 @@ async function rejectK0s (flags: ClusterFlags): Promise<void> {
     'Run `k0s backup`, which includes everything that Lockkeeper needs')
 }
 
-function listWarnings ({ manifest, cas, hasQuorum, hasCorruptAlarm }: SourceState): BackupWarning[] {
+function listWarnings ({ manifest, cas, hasQuorum, hasCorruptAlarm, consistency }: SourceState): BackupWarning[] {
   const warnings: BackupWarning[] = []
   const warn = (code: string, message: string): void => { warnings.push({ code, message }) }
   if (!hasQuorum) warn('NoQuorum', 'the member has no quorum or timed out, so the backup may lack recent writes')
   if (hasCorruptAlarm) {
     warn('CorruptAlarm', 'etcd has a CORRUPT alarm, so the data may be inconsistent. Keep older backups')
+  }
+  if (consistency === 'disputed') {
+    warn('DataDiverged', 'the members\' data differs, and no majority agrees. Keep older backups')
+  }
+  if (consistency === 'not-compared' && hasQuorum) {
+    warn('NotCompared', 'the data was not compared with the other members\'. `lockkeeper doctor` says why')
   }
   if (!manifest.standalone) {
     warn('AttachedCluster', 'another tool manages this cluster. Back up its certificates and ' +
@@ -128,9 +136,7 @@ function explainFailure (error: unknown, path: string, signal: AbortSignal): unk
   if (hasErrorCode(error, 'EPIPE')) return failure('the reader closed the pipe')
   if (hasErrorCode(error, 'BackupInvalid')) return failure('etcd\'s snapshot does not match its checksum. Try again')
   if (hasErrorCode(error, 'ENOSPC', 'EDQUOT')) return failure('the disk is full. Free up space, or use another disk')
-  if (hasErrorCode(error, 'EtcdUnreachable', 'SnapshotFailed', 'InsufficientDiskSpace', 'VerificationFailed')) {
-    return failure(errorMessage(error))
-  }
+  if (hasErrorCode(error, ...SELF_EXPLAINING_CODES)) return failure(errorMessage(error))
   if ((error as NodeJS.ErrnoException).path?.startsWith(`${path}.`) !== true) return error
   const reason = hasErrorCode(error, 'ENOENT') ? 'does not exist' : `is not writable (${errorMessage(error)})`
   return new UsageError(`cannot back up to ${path}: ${dirname(path)} ${reason}. Use another directory`)

@@ -38,7 +38,8 @@ export function doctorCommand (): Command {
     .summary('diagnose problems and suggest fixes')
     .description('Checks this host\'s disk, address and connections, why its etcd last failed, ' +
       'the local server, its certificates, the etcd version and flags, and every member. ' +
-      'Measures the members\' disks and round trips, and reports flags that differ from the cluster settings. ' +
+      'Measures the members\' disks and round trips, compares their data, ' +
+      'and reports flags that differ from the cluster settings. ' +
       'On k0s, also checks that every controller is protected, and why the start guard refused a start. ' +
       'Exits with status 1 if any check reports an error.')
     .addOption(jsonOption())

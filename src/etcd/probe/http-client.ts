@@ -292,25 +292,6 @@ function toPeerMembers (payload: Payload | undefined): PeerMembers | undefined {
   return members === undefined ? undefined : { clusterId: payload.clusterId, members: members ?? [] }
 }
 
-/**
- * Fetches the revision of a member's own data, even if it has not had quorum since it started. The request is that of
- * etcd's corruption check, which reads every key, so it is too expensive for polling. Never rejects.
- * @param clusterId in hexadecimal
- * @returns undefined unless there is a valid response from a verified member of that cluster
- */
-export async function fetchPeerRevision (
-  httpClient: EtcdHttpClient, peerUrl: string, clusterId: string, timeoutMs: number
-): Promise<bigint | undefined> {
-  const body = Buffer.from('{}')
-  // Node does not set the length of a GET request's body.
-  const headers = { 'content-length': String(body.length) }
-  const payload = verifiedPayload(await httpClient.get(peerUrl, '/members/hashkv', timeoutMs, { headers, body }))
-  if (payload?.status !== 200 || payload.clusterId !== clusterId) return undefined
-  // JSON.parse would round a 64-bit revision.
-  const revision = /^\{"header":\{"revision":(\d{1,19})\}/.exec(payload.text)?.[1]
-  return revision === undefined ? undefined : BigInt(revision)
-}
-
 /** Describes an error code from OpenSSL's verification or Node's hostname check. Undefined for chain errors. */
 function describeDefect (code: string, host: string): string | undefined {
   switch (code) {

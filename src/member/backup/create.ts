@@ -9,12 +9,14 @@ import type { EtcdResult } from '../../admission/ports.ts'
 import { selectCopy } from '../../admission/rules/settings.ts'
 import type { SavedSettings } from '../../admission/rules/settings.ts'
 import { hexId, memberId } from '../../admission/rules/types.ts'
+import type { Member } from '../../admission/rules/types.ts'
 import { decodeSettings, resolveRecord, SETTINGS_READS } from '../../admission/state/stored-settings.ts'
 import { filterSettings } from '../../config/settings.ts'
 import type { Endpoint } from '../../etcd/client/endpoint.ts'
 import { withSnapshot } from '../../etcd/client/snapshot.ts'
 import { withEtcd } from '../../etcd/connect.ts'
 import type { EtcdConnection, EtcdOptions } from '../../etcd/connect.ts'
+import { compareData, MAX_HASHED_BYTES } from '../../etcd/consistency.ts'
 import { errorMessage, hasErrorCode, LockkeeperError } from '../../lib/errors.ts'
 import { openCaFiles } from '../../pki/ca-files.ts'
 import { readFileIfExists } from '../../pki/files.ts'
@@ -48,6 +50,8 @@ export interface SourceState {
   /** If false, the member may lack writes that the cluster has acknowledged. */
   readonly hasQuorum: boolean
   readonly hasCorruptAlarm: boolean
+  /** How the member's data compares with that of the other voters. A sole voter counts as `same`. */
+  readonly consistency: 'same' | 'differs-from-majority' | 'disputed' | 'not-compared'
 }
 
 export interface BackupOptions {
@@ -81,7 +85,7 @@ export async function withAtomicFile<T> (path: string, write: (file: FileHandle)
 /**
  * Streams a backup to `destination`, and ends it. Needs no quorum. After a failure, the archive lacks gzip's trailer,
  * so a restore rejects it.
- * @throws LockkeeperError if etcd is unavailable, or the CA files are unusable
+ * @throws LockkeeperError if etcd is unavailable, the CA files are unusable, or the data differs from the majority's
  * @throws the error of `destination`, or an AbortError
  */
 export async function streamBackup (
@@ -92,6 +96,7 @@ export async function streamBackup (
     try {
       return await withEtcd({ ...source, endpoints: [url] }, async etcd => {
         const state = await readState(etcd, source, options.signal)
+        if (state.consistency === 'differs-from-majority') throw divergedError(state)
         await options.beforeSnapshot?.(state)
         await streamArchive(destination, etcd.client.preferred(), state, options)
         return state
@@ -103,6 +108,11 @@ export async function streamBackup (
     }
   }
   throw new LockkeeperError(`${errors.join('; ')}. Start etcd, or use another node`, { code: 'EtcdUnreachable' })
+}
+
+function divergedError ({ manifest }: SourceState): LockkeeperError {
+  return new LockkeeperError(`${manifest.node} has other data than the majority. Back up another node, and run ` +
+    '`lockkeeper doctor`', { code: 'DataDiverged' })
 }
 
 async function streamArchive (
@@ -164,8 +174,9 @@ async function protectMemberDisk (file: FileHandle, memberDir: string): Promise<
 }
 
 async function readState (
-  etcd: EtcdConnection, { memberDir, savedSettings = [] }: BackupSource, signal: AbortSignal
+  etcd: EtcdConnection, source: BackupSource, signal: AbortSignal
 ): Promise<SourceState> {
+  const { memberDir, savedSettings = [] } = source
   const endpoint = etcd.client.preferred()
   const options = { timeoutMs: CALL_TIMEOUT_MS, signal }
   const unwrap = <T> (result: EtcdResult<T>): T => {
@@ -191,7 +202,28 @@ async function readState (
     ...local
   }
   const hasCorruptAlarm = errors.some(error => error.includes('CORRUPT'))
-  return { manifest, cas, dbSizeBytes: Number(dbSize), hasQuorum: barrier.ok, hasCorruptAlarm }
+  const dbSizeBytes = Number(dbSize)
+  // Without quorum, no majority could outvote this member, and the missing ones would delay the backup.
+  const consistency = barrier.ok && dbSizeBytes <= MAX_HASHED_BYTES
+    ? await compareWithPeers(source, clusterId, members, header.member_id)
+    : 'not-compared'
+  return { manifest, cas, dbSizeBytes, hasQuorum: barrier.ok, hasCorruptAlarm, consistency }
+}
+
+async function compareWithPeers (
+  { peerCredentials }: BackupSource, clusterId: string, members: readonly Member[], ownId: string
+): Promise<SourceState['consistency']> {
+  const voters = members.filter(({ isLearner }) => !isLearner)
+  if (voters.length === 1) return 'same'
+  const comparison = await compareData(peerCredentials, { clusterId, members: voters, voterCount: voters.length })
+  const isListed = comparison.members.some(({ id }) => id === ownId)
+  switch (comparison.kind) {
+    case 'same': return isListed ? 'same' : 'not-compared'
+    case 'disputed': return 'disputed'
+    case 'minority':
+      if (isListed) return 'differs-from-majority'
+      return comparison.majority.some(({ id }) => id === ownId) ? 'same' : 'not-compared'
+  }
 }
 
 async function readMemberDir (

@@ -170,14 +170,20 @@ async function takeBackup (dataDir: string, member: ActiveMember, signal: AbortS
 }
 
 /** Prevents stale or corrupt data from displacing good backups. */
-function requireHealthy ({ manifest, hasQuorum, hasCorruptAlarm }: SourceState, member: ActiveMember): void {
-  if (manifest.clusterId !== member.clusterId) {
+function requireHealthy (state: SourceState, member: ActiveMember): void {
+  if (state.manifest.clusterId !== member.clusterId) {
     throw new Error(`etcd at ${member.etcd.endpoint} belongs to another cluster. Run \`lockkeeper doctor\``)
   }
-  if (hasQuorum && !hasCorruptAlarm) return
-  const cause = hasQuorum ? 'etcd has a CORRUPT alarm' : 'the member has no quorum or timed out'
-  throw new Error(`${cause}, so the existing backups were kept. ` +
+  const blocker = findBlocker(state)
+  if (blocker === undefined) return
+  throw new Error(`${blocker}, so the existing backups were kept. ` +
     'Repair the cluster, or save the data as it is with `lockkeeper backup FILE`')
+}
+
+function findBlocker ({ hasQuorum, hasCorruptAlarm, consistency }: SourceState): string | undefined {
+  if (!hasQuorum) return 'the member has no quorum or timed out'
+  if (hasCorruptAlarm) return 'etcd has a CORRUPT alarm'
+  return consistency === 'disputed' ? 'the members\' data differs' : undefined
 }
 
 async function requireSpace (directory: string, { dbSizeBytes }: SourceState, member: ActiveMember): Promise<void> {

@@ -1,5 +1,6 @@
 /** Finds out how much data each survivor of a cluster has, so that a restore from local data can use the newest. */
-import { createEtcdHttpClient, fetchPeerRevision } from '../../etcd/probe/http-client.ts'
+import { fetchHash } from '../../etcd/probe/hash.ts'
+import { createEtcdHttpClient } from '../../etcd/probe/http-client.ts'
 import type { SurveyedCluster } from './survey.ts'
 
 /** etcd reads its whole database for this request. */
@@ -14,8 +15,9 @@ export async function withPeerRevisions (cluster: SurveyedCluster): Promise<Surv
   if (quorum !== 'not-found' || leaf === undefined) return cluster
   const client = createEtcdHttpClient({ ca: ca.cert, ...leaf })
   const running = await Promise.all(cluster.running.map(async member => {
-    const revision = member.revision ?? await fetchPeerRevision(client, member.url, clusterId, REVISION_TIMEOUT_MS)
-    return { ...member, revision }
+    if (member.revision !== undefined) return member
+    const response = await fetchHash(client, { peerUrl: member.url, clusterId, timeoutMs: REVISION_TIMEOUT_MS })
+    return { ...member, revision: response.kind === 'hash' ? response.currentRevision : undefined }
   })).finally(client.close)
   return { ...cluster, running }
 }
