@@ -4,6 +4,7 @@ import type { ObservedMember } from '../admission/rules/types.ts'
 import { isLocalAddress, urlHost, urlPort } from '../lib/net.ts'
 import { formatSize } from '../lib/size.ts'
 import type { TcpConnection } from '../lib/tcp-table.ts'
+import { moveHint } from '../member/remedies.ts'
 import type { Remedies } from '../member/remedies.ts'
 import { MIN_FREE_BYTES, WAL_RESERVE_BYTES } from '../member/storage/disk.ts'
 import type { FreeSpace } from '../member/storage/disk.ts'
@@ -48,8 +49,7 @@ export function diagnoseAddress (peerUrl: string, remedies: Remedies): Finding[]
   return [errorFinding(
     'AddressMissing',
     `The member's peer URL is ${peerUrl}, but no active interface of this host has that address.`,
-    'Restore the address; etcd then starts by itself. ' +
-    `To move the member to another address, ${remedies.move}.`
+    `Restore the address; etcd then starts by itself. ${moveHint(remedies)}.`
   )]
 }
 

@@ -56,6 +56,12 @@ export function replaceHint (memberId: string | undefined, remedies: Remedies): 
 
 /** Returns recovery instructions for a member whose data is corrupt. */
 export function corruptDataHint (memberId: string, remedies: Remedies): string {
-  return `If the other members have quorum, replace this one: ${remedies.replace(memberId)}. ` +
-    'Otherwise restore a backup (docs/backup.md)'
+  return 'Check the disk. If there is no other member, or the others have no quorum, keep this data, and see ' +
+    `docs/backup.md. Otherwise replace this member: ${remedies.replace(memberId)}`
+}
+
+/** Returns two sentences on how to give a member another address. */
+export function moveHint (remedies: Remedies): string {
+  return `To move the member to another address, ${remedies.move}. That needs quorum, so if most hosts have new ` +
+    'addresses, see "The hosts have new addresses" in docs/runbooks.md instead'
 }

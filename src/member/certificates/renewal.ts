@@ -260,11 +260,11 @@ async function submitCsr (credentials: JoinToken, csr: CertificateRequestBody): 
 function listRemedies ({ dataDir, remedies }: Platform, member: AdmittedMember): string[] {
   // A newly admitted member needs no remedy: its membership is rolled back, and the next run requests a new one.
   if (member.phase === 'admitted') return []
-  return [
-    memberCredentials(member) === undefined
-      ? replaceHint(member.memberId, remedies)
-      : 'Start a server. If all servers have moved, start this member with a new token',
-    'Alternatively, copy the etcd CA key (pki/ca.key in the directory of a member that has it) to ' +
+  const borrowKey = 'copy the etcd CA key (pki/ca.key in the directory of a member that has it) to ' +
     `${memberCaFiles(dataDir).key}, start this member, and delete the copy`
-  ]
+  if (memberCredentials(member) === undefined) {
+    return [`To keep this member, ${borrowKey}`, replaceHint(member.memberId, remedies)]
+  }
+  const startServer = 'Start a server. If all servers have moved, start this member with a new token'
+  return [startServer, `Alternatively, ${borrowKey}`]
 }

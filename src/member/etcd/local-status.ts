@@ -131,5 +131,5 @@ export async function describeNoLeader (
     `check the other voters: ${urls.join(', ')}`
   if (foreignId === undefined) return message
   return `${message}. At least one now belongs to cluster ${foreignId}, possibly after a restore. ` +
-    replaceHint(memberId, remedies)
+    `Run \`lockkeeper doctor\` there, and decide which cluster to keep. ${replaceHint(memberId, remedies)}`
 }

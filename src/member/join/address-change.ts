@@ -12,7 +12,7 @@ import type { ExtraFlags } from '../etcd/config.ts'
 import { PROBE_TIMEOUT_MS, withPeerClient } from '../etcd/peers.ts'
 import { toPeerAddress } from '../etcd/urls.ts'
 import type { PeerAddress } from '../etcd/urls.ts'
-import { replaceHint } from '../remedies.ts'
+import { moveHint, replaceHint } from '../remedies.ts'
 import type { Remedies } from '../remedies.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
 import type { LocalMember } from '../storage/local-member.ts'
@@ -47,7 +47,7 @@ function listListenUrls (flags: EtcdFlags): string[] {
 /** Explains that the member is waiting for its address, and how to move it instead. */
 export function describeMissingAddress (address: string, remedies: Remedies): string {
   return `this host does not have the member's address ${address}. etcd starts as soon as the address is back. ` +
-    `If it has changed permanently, move the member: ${remedies.move}`
+    moveHint(remedies)
 }
 
 /** Explains why a member cannot move to a peer URL. Returns undefined if it can. */

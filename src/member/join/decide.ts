@@ -80,3 +80,8 @@ export function planRecovery (cause: ExitCause, phase: MemberPhase): RecoveryPla
       return { retry: true, moveDataAside: false, phase }
   }
 }
+
+/** Reports whether etcd's last lines show that its disk, or its user's disk quota, is full. */
+export function isOutOfSpace (lastLines: readonly string[]): boolean {
+  return lastLines.some(line => /no space left on device|disk quota exceeded/.test(line))
+}

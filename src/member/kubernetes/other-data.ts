@@ -26,7 +26,11 @@ export async function explainMisplacedMember (pod: Pod, dataDir: string): Promis
   if (owner === undefined) return undefined
   const message = `this volume belongs to ${sanitize(urlHost(owner.peerUrl))}, so this pod does not run its member`
   const etcdDir = findEtcdDataDir(dataDir)
-  if (!hasWal(etcdDir)) return { message, remediation: `It has no etcd data. Run ${formatReplacePod(pod)}` }
+  if (!hasWal(etcdDir)) {
+    const remediation = 'Bind it to its own pod again. It has no etcd data, so unless you need the backups on it, ' +
+      `you can also run ${formatReplacePod(pod)}`
+    return { message, remediation }
+  }
   const choice = await describeChoice(etcdDir)
   if (isInDomain(pod.peerDomain, owner.peerUrl)) {
     const remediation = 'Bind each volume to its own pod again, which loses nothing. Or make a new cluster of this ' +

@@ -61,7 +61,9 @@ function createRemedies (pod: Pod): Remedies {
     unfence: `run ${kubectl(`exec ${pod.name} -- lockkeeper member unfence`)}`,
     join: () => awaitJoin,
     rejoin: () => awaitJoin,
-    replace: () => `run ${formatReplacePod(pod)} (this deletes its data)`,
+    // Unlike on a host, nothing is kept, and nothing checks that the cluster has another copy.
+    replace: () => `first check with ${kubectl(`get pods --selector ${pod.selector}`)} that another pod is ready. ` +
+      `Only then run ${formatReplacePod(pod)}, which deletes this pod's data and its backups`,
     recoverQuorum: 'raise the replica count if you have lowered it, or see "Recover from lost quorum" in ' +
       'docs/kubernetes.md',
     restartMembers: `run ${kubectl(`rollout restart statefulset/${pod.statefulSet}`)}`,

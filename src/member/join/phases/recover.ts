@@ -12,7 +12,7 @@ import type { ExitCause, JoinEventListener } from '../../events.ts'
 import { fencedError } from '../../fencing/fence.ts'
 import { readFence } from '../../fencing/files.ts'
 import type { Platform } from '../../platform.ts'
-import { corruptDataHint, rejoinHint, replaceHint } from '../../remedies.ts'
+import { corruptDataHint, rejoinHint } from '../../remedies.ts'
 import { findEtcdDataDir, moveEtcdDataAside } from '../../state/directory.ts'
 import { describeFallback, diffFlags, lastGoodPath, readEnvFile } from '../../state/env-file.ts'
 import {
@@ -25,13 +25,14 @@ import { verifyData } from '../../storage/local-member.ts'
 import { wasNeverPromoted } from '../../storage/wal.ts'
 import { describeMissingAddress, findMissingAddress, hasPortConflict } from '../address-change.ts'
 import type { JoinContext } from '../context.ts'
-import { findExitCause, planRecovery } from '../decide.ts'
+import { findExitCause, isOutOfSpace, planRecovery } from '../decide.ts'
 import type { RecoveryPlan } from '../decide.ts'
 import { findRemovalEvidence } from '../removal.ts'
 import type { RetryBudget } from '../retry.ts'
 import type { PreparedMember } from '../runners/runner.ts'
 
 const ADDRESS_POLL_INTERVAL_MS = 500
+const DISK_FULL_HINT = 'The disk is full. Enlarge it, or delete files that are not etcd\'s, such as old backups'
 
 type RecoveryContext = Pick<JoinContext, 'dataDir' | 'platform' | 'onEvent'>
 
@@ -166,14 +167,16 @@ async function recoverFromLog (
 ): Promise<ExitCause> {
   const cause = findExitCause(exit.lastLines)
   if (cause === undefined) {
+    // This comes first, because a full disk can also truncate a file, and replacing the member would not cure it.
+    if (isOutOfSpace(exit.lastLines)) throw new EtcdExitError(exit, DISK_FULL_HINT)
     await verifyData(config.etcdDataDir)
     if (flagHint !== undefined) {
       // For a flag that it does not know, etcd's last lines are only the end of its usage text.
       checkEtcdFlags(binary.path, config)
       throw new EtcdExitError(exit, flagHint)
     }
-    const hint = 'If this happens on every start, the data may be corrupt, or the member may have been removed. ' +
-      replaceHint(member.memberId, context.platform.remedies)
+    const hint = 'Fix the cause that etcd names. If it names none, and this happens on every start, the data may be ' +
+      `corrupt. ${corruptDataHint(member.memberId, context.platform.remedies)}`
     throw new EtcdExitError(exit, hasWal(config.etcdDataDir) ? hint : undefined)
   }
   const plan = planRecovery(cause, member.phase)

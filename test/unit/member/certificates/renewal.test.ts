@@ -77,7 +77,7 @@ t.test('a member starts with an expired certificate, and explains how to replace
   const { member, events, context } = await setUp(t, 400)
   const withoutSecret = { ...member, secret: undefined }
   t.ok(await ensureCertificates(context, withoutSecret))
-  t.match(events, [{ code: 'CertificateRenewalFailed', message: /--move-aside a .*CA key.*pki\/ca\.key/ }])
+  t.match(events, [{ code: 'CertificateRenewalFailed', message: /CA key.*pki\/ca\.key.*--move-aside a / }])
   await storeCas(context.dataDir, { ca, clusterCa: undefined })
   await ensureCertificates(context, withoutSecret)
   t.equal(events.length, 1, 'signs locally once the CA key is copied')
