@@ -64,6 +64,13 @@ export function connectKubernetes (kubeconfig?: string): KubernetesCall {
   }
 }
 
+/** Reports whether an error, or one of its causes, is the API's rejection of our credentials or permissions. */
+export function isAccessDenied (error: unknown): boolean {
+  if (!(error instanceof Error)) return false
+  const { code, cause } = error as Error & { readonly code?: unknown }
+  return code === 401 || code === 403 || isAccessDenied(cause)
+}
+
 /** Decodes the `data` of a Secret. */
 export function decodeSecretData (data: Readonly<Record<string, string>> = {}): Record<string, string> {
   return Object.fromEntries(Object.entries(data).map(([key, value]) => [key, Buffer.from(value, 'base64').toString()]))

@@ -132,6 +132,7 @@ function listStopSteps (world: World, pod: ModelPod, ordinal: number, rules: Rol
   const isServing = isReady(world, ordinal)
   const voters = world.voters.map(voter => ({ name: toName(voter), isUp: runsMember(world.pods[voter]) }))
   const decision = rules.decideStop({
+    deniedForMs: 0,
     ...observe(world),
     pod: describePod(name),
     voters: isServing ? voters : undefined,

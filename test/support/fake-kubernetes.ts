@@ -26,7 +26,7 @@ interface FakePod {
 }
 
 export class FakeKubernetes {
-  mode: 'working' | 'losing responses' | 'down' = 'working'
+  mode: 'working' | 'losing responses' | 'down' | 'denying' = 'working'
   replicas = 2
   readyReplicas = 0
   /** The object whose deletion has begun. */
@@ -58,6 +58,7 @@ export class FakeKubernetes {
 
   readonly #call: KubernetesCall = async run => {
     if (this.mode === 'down') throw new Error('connection refused')
+    if (this.mode === 'denying') throw Object.assign(new Error('Unauthorized'), { code: 401 })
     const write = async ({ body }: { body: ConfigMap }): Promise<ConfigMap | undefined> => {
       if (body.metadata?.resourceVersion !== this.#configMap?.metadata?.resourceVersion) return undefined
       this.#configMap = { ...body, metadata: { resourceVersion: String(++this.#version) } }

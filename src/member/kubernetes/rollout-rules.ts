@@ -14,6 +14,8 @@ import type { Pod } from './pod.ts'
 export const SHUTDOWN_MS = 30_000
 /** Outlasts an election, and the removal of a member. */
 export const MAX_WITHOUT_QUORUM_MS = 30_000
+/** An API server that has just started may deny requests until it has loaded the roles. */
+export const MAX_DENIED_MS = 15_000
 
 /** What the StatefulSet says about its rollout. */
 export interface Rollout {
@@ -72,6 +74,8 @@ export interface StopFacts {
   readonly voters: readonly Voter[] | undefined
   /** How long `voters` has been undefined. */
   readonly withoutQuorumMs: number
+  /** How long Kubernetes has been denying this pod's requests, as it does once the release is uninstalled. */
+  readonly deniedForMs: number
   /** The time since the pod was told to stop. */
   readonly elapsedMs: number
   /** Whether an earlier decision was `hold`. A rollback makes the pod's template current, but it is still deleted. */
@@ -87,9 +91,9 @@ export type StopDecision =
 
 /** Decides whether a pod that has been told to stop does so now. Only a rollout or a scale-down is delayed. */
 export function decideStop (facts: StopFacts): StopDecision {
-  const { pod, rollout, pods, voters, withoutQuorumMs, elapsedMs, wasHeld } = facts
+  const { pod, rollout, pods, voters, withoutQuorumMs, deniedForMs, elapsedMs, wasHeld } = facts
   const self = pods.find(({ uid }) => uid === pod.uid)
-  const isClusterStopping = rollout === undefined || rollout.replicas === 0
+  const isClusterStopping = rollout === undefined || rollout.replicas === 0 || deniedForMs >= MAX_DENIED_MS
   // Without a grace period, the node is shutting down, or the pod was deleted by force.
   if (isClusterStopping || self?.gracePeriodMs === undefined) return { kind: 'stop', cause: 'not-a-rollout' }
   const remainingMs = self.gracePeriodMs - SHUTDOWN_MS - elapsedMs

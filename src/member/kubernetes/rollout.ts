@@ -1,4 +1,5 @@
 /** Gathers the facts for the decisions in rollout-rules.ts, and applies them. */
+import { isAccessDenied } from '../../lib/kubernetes.ts'
 import type { PodContext } from './context.ts'
 import { formatKubectl, parseOrdinal } from './pod.ts'
 import type { Pod } from './pod.ts'
@@ -28,12 +29,14 @@ async function waitUntilSpared (context: PodContext, startMs: number): Promise<v
   const { pod, deps, logger, report, signal } = context
   const { clock } = deps
   let lastQuorumMs = clock.now()
+  let deniedSinceMs: number | undefined
   let wasHeld = false
   let known = await readKubernetesFacts(context)
   const decide = (voters: StopFacts['voters']): StopDecision => {
     const nowMs = clock.now()
     const durations = { elapsedMs: nowMs - startMs, withoutQuorumMs: nowMs - lastQuorumMs }
-    return decideStop({ ...known, ...durations, pod, voters, wasHeld })
+    const deniedForMs = nowMs - (deniedSinceMs ?? nowMs)
+    return decideStop({ ...known, ...durations, deniedForMs, pod, voters, wasHeld })
   }
   // Most stops are not a rollout's, and must not wait for a probe of the voters.
   if (decide(undefined).kind === 'stop') return
@@ -51,8 +54,13 @@ async function waitUntilSpared (context: PodContext, startMs: number): Promise<v
       if (decision.waitsFor.length > 0) report('RolloutWaiting', describeHold(pod, decision))
     }
     await clock.sleep(POLL_INTERVAL_MS, signal)
-    // An outage of the API is no reason to give up the quorum.
-    known = await readKubernetesFacts(context).catch(() => known)
+    try {
+      known = await readKubernetesFacts(context)
+      deniedSinceMs = undefined
+    } catch (error) {
+      // An outage of the API is no reason to give up the quorum.
+      deniedSinceMs = isAccessDenied(error) ? deniedSinceMs ?? clock.now() : undefined
+    }
   }
 }
 

@@ -345,6 +345,13 @@ t.test('a pod that a rollout stops while another is down', async t => {
     })
   }
 
+  await t.test('stops once the release is uninstalled, which revokes its access to the API', async t => {
+    const { api, isServingAfter } = await startHolding(t)
+    api.mode = 'denying'
+    t.ok(await isServingAfter(5_000))
+    t.notOk(await isServingAfter(15_000))
+  })
+
   await t.test('stops in time to shut down before the kubelet kills it', async t => {
     const { isServingAfter } = await startHolding(t)
     t.ok(await isServingAfter(25_000))

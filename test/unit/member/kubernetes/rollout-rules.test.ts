@@ -1,7 +1,7 @@
 /** The cases that test/explorer/rollout.ts does not model, and one of each that it does. */
 import t from 'tap'
 import {
-  decideStop, MAX_WITHOUT_QUORUM_MS, selectPodsToReplace, SHUTDOWN_MS
+  decideStop, MAX_DENIED_MS, MAX_WITHOUT_QUORUM_MS, selectPodsToReplace, SHUTDOWN_MS
 } from '../../../../src/member/kubernetes/rollout-rules.ts'
 import type {
   PodState, ReplacementFacts, Rollout, StopDecision, StopFacts, Voter
@@ -42,6 +42,7 @@ t.test('a pod delays its stop only while a rollout would cost the quorum', async
     pods: listPods(DOWN, {}, DELETED),
     voters: listVoters('down', 'up', 'up'),
     withoutQuorumMs: 0,
+    deniedForMs: 0,
     elapsedMs: 0,
     wasHeld: false
   }
@@ -86,6 +87,8 @@ t.test('a pod delays its stop only while a rollout would cost the quorum', async
       { pods: listPods(DOWN, {}, { ...DELETED, uid: 'successor' }), wasHeld: true }, stop('not-a-rollout')
     ],
     'the release was uninstalled': [{ rollout: undefined, wasHeld: true }, stop('not-a-rollout')],
+    'its service account went with it': [{ deniedForMs: MAX_DENIED_MS }, stop('not-a-rollout')],
+    'the API server has just restarted': [{ deniedForMs: 3_000 }, hold('etcd-0')],
     'the release was scaled to zero': [{ rollout: { ...ROLLOUT, replicas: 0 }, wasHeld: true }, stop('not-a-rollout')],
     'the grace period ends': [{ elapsedMs: GRACE_PERIOD_MS - SHUTDOWN_MS }, stop('grace-period-over')],
     'an operator shortens it': [{ pods: listPods(DOWN, {}, { gracePeriodMs: 1_000 }) }, stop('grace-period-over')]
