@@ -1,6 +1,8 @@
 /** Locates and runs `etcdutl`, which writes restored data so that Lockkeeper need not know etcd's storage format. */
 import { execFile } from 'node:child_process'
 import { randomUUID } from 'node:crypto'
+import { cp, mkdtemp, rm } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
 import { dirname, join, resolve } from 'node:path'
 import { promisify } from 'node:util'
 import { errorMessage, LockkeeperError } from '../../lib/errors.ts'
@@ -30,16 +32,49 @@ export interface SnapshotRestore {
  * @throws JoinError with the code `Timeout`
  */
 export async function findEtcdutl (etcdBinary: string): Promise<string | undefined> {
+  return findWithOption(etcdBinary, ['snapshot', 'restore'], '--bump-revision')
+}
+
+async function findWithOption (
+  etcdBinary: string, command: readonly string[], option: string
+): Promise<string | undefined> {
   const onPath = listPathDirectories(process.env)
   for (const directory of [dirname(etcdBinary), ...onPath, join(etcdCacheDir(), PINNED_RELEASE.version)]) {
     const path = resolve(directory, 'etcdutl')
     const timeout = AbortSignal.timeout(QUERY_TIMEOUT_MS)
-    const help = await run(path, ['snapshot', 'restore', '--help'], timeout)
+    const help = await run(path, [...command, '--help'], timeout)
       .catch(() => '') // The candidate is missing, or cannot run on this machine.
-    if (help.includes('--bump-revision')) return path
+    if (help.includes(option)) return path
     if (timeout.aborted) throw queryTimeoutError(path)
   }
   return undefined
+}
+
+/**
+ * Reports whether a member's v2 store has keys. Changes nothing, so the member may be running.
+ * @returns undefined if there is no etcdutl with that check, which only those of 3.5 have
+ * @throws LockkeeperError with etcdutl's message
+ */
+export async function hasV2Data (
+  etcdBinary: string, etcdDir: string, signal: AbortSignal
+): Promise<boolean | undefined> {
+  const command = ['check', 'v2store']
+  const etcdutl = await findWithOption(etcdBinary, command, '--wal-dir')
+  if (etcdutl === undefined) return undefined
+  // etcdutl cleans up the directory with the snapshots, so it gets a copy.
+  const copyDir = await mkdtemp(join(tmpdir(), 'lockkeeper-v2-'))
+  try {
+    const snapDir = join(etcdDir, 'member', 'snap')
+    const filter = (path: string): boolean => path === snapDir || path.endsWith('.snap')
+    await cp(snapDir, join(copyDir, 'member', 'snap'), { recursive: true, filter })
+    await run(etcdutl, [...command, `--data-dir=${copyDir}`, `--wal-dir=${join(etcdDir, 'member', 'wal')}`], signal)
+    return false
+  } catch (error) {
+    if (errorMessage(error).includes('detected custom')) return true
+    throw error
+  } finally {
+    await rm(copyDir, { recursive: true, force: true })
+  }
 }
 
 /**

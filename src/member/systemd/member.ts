@@ -32,6 +32,7 @@ import { checkAdoptable, checkCanJoin, checkSameCluster, checkSameIdentity } fro
 import { checkCanRejoin } from './preflight/rejoin.ts'
 import { requireDataNotInUse } from './preflight/running.ts'
 import { listUnitChecks } from './preflight/unit.ts'
+import { checkUpgrade } from './preflight/upgrade.ts'
 import { guardRestart } from './quorum.ts'
 import { checkMemberServer, planMemberServer } from './server.ts'
 import type { ServerRequest } from './server.ts'
@@ -98,6 +99,7 @@ export async function planMemberInstall (given: MemberRequest, context: PlanCont
   const existing = await inspectMemberData(dataDir, request.moveAside)
   await checkHost(request, dataDir, existing, context)
   const etcd = await planEtcdBinary(request, existing.dataVersion, context)
+  if (etcd.upgrade !== undefined) await checkUpgrade(dataDir, existing, etcd.upgrade, context)
   await checkCluster(request, existing, etcd.sourcePath, context)
   return planSteps(request, { dataDir, extraFlags: request.extraFlags, existing, program, etcd }, context)
 }

@@ -13,6 +13,7 @@ import type { PlanContext } from '../../plan/context.ts'
 import type { Step } from '../../plan/transaction.ts'
 import { ETCD_BINARY_VARIABLE } from '../../state/env-file.ts'
 import { findAccessError } from '../preflight/access.ts'
+import type { Upgrade } from '../preflight/upgrade.ts'
 import { readInstalledPath } from '../service-config.ts'
 import { readServiceState } from '../systemctl.ts'
 import { SERVICE_USER, SERVICES } from '../units.ts'
@@ -35,6 +36,8 @@ export interface EtcdBinaryPlan {
   readonly path: string
   /** Whether a running etcd must restart to use this binary. */
   readonly needsRestart: boolean
+  /** Set if the steps take the member to the next minor version. */
+  readonly upgrade?: Upgrade | undefined
 }
 
 /**
@@ -61,9 +64,11 @@ export async function planEtcdBinary (
   const flagError = etcdFlags.length === 0 ? undefined : validateEtcdArgs(sourcePath, etcdFlags)
   if (flagError !== undefined) throw new UsageError(`invalid etcd flags: ${flagError}`, { code: 'EtcdFlagInvalid' })
 
+  const isAhead = dataVersion !== undefined && dataVersion !== minorVersion
+  const upgrade = isAhead ? await describeUpgrade(minorVersion, currentPath, requestedVersion) : undefined
   if (source !== 'cache' && await findAccessError(sourcePath, SERVICE_USER) === undefined) {
     const needsRestart = requestedVersion !== undefined && !await isRunningBinary(sourcePath)
-    return { steps: [], sourcePath, path: sourcePath, needsRestart }
+    return { steps: [], sourcePath, path: sourcePath, needsRestart, upgrade }
   }
   const path = join(BIN_DIR, 'etcd')
   const steps = await ensureFile(path, await readFile(sourcePath), 0o755)
@@ -74,7 +79,17 @@ export async function planEtcdBinary (
       if (existsSync(toolPath)) steps.push(...await ensureFile(join(BIN_DIR, tool), await readFile(toolPath), 0o755))
     }
   }
-  return { steps, sourcePath, path, needsRestart }
+  return { steps, sourcePath, path, needsRestart, upgrade }
+}
+
+/** Returns undefined if an earlier command has made the upgrade, so that this one can still repair the member. */
+async function describeUpgrade (
+  minorVersion: string, currentPath: string | undefined, requestedVersion: string | undefined
+): Promise<Upgrade | undefined> {
+  const currentVersion = currentPath === undefined ? undefined : await readBinaryVersion(currentPath)
+  const isMade = currentVersion !== undefined && formatMinorVersion(currentVersion) === minorVersion
+  if (isMade && requestedVersion === undefined) return undefined
+  return { minorVersion, currentPath: currentPath ?? join(BIN_DIR, 'etcd'), currentVersion }
 }
 
 /**
