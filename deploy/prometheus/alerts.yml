@@ -94,7 +94,14 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: The certificate `{{ $labels.certificate }}` of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}
-          description: Obtain a new certificate from its issuer. The server picks up the new file without a restart. Certificates issued by Lockkeeper are renewed automatically, months before they expire.
+          description: Obtain a new certificate from its issuer. The server picks up the new file without a restart. Certificates issued by Lockkeeper are renewed automatically, but never outlive their CA. For `ca` and `etcd-ca`, see LockkeeperCaExpiringSoon.
+
+      - alert: LockkeeperCaExpiringSoon
+        expr: (lockkeeper_certificate_expiry_timestamp_seconds{certificate=~"ca|etcd-ca"} - time() < 90 * 86400) and (lockkeeper_certificate_expiry_timestamp_seconds - time()) / lockkeeper_certificate_lifetime_seconds < 0.25
+        labels: { severity: warning }
+        annotations:
+          summary: The CA `{{ $labels.certificate }}` that {{ $labels.instance }} has loaded expires in {{ $value | humanizeDuration }}
+          description: Every certificate expires with its CA, which stops the cluster. Run `lockkeeper doctor`, which names the CA and says how to renew it. The alert ends when this node has restarted with the renewed one.
 
       - alert: LockkeeperMemberCertificateExpiringSoon
         # Certificates are renewed when a third of their lifetime remains. Every server reports every member.

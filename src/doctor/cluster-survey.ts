@@ -27,6 +27,7 @@ import { createIssuerCheck } from '../status/issuer.ts'
 import { combineSlowdowns } from '../status/slowdowns.ts'
 import { probeApi } from './api-probe.ts'
 import type { ApiProbeResult } from './api-probe.ts'
+import { checkCas, omitCaConsequences } from './authorities.ts'
 import { diagnoseCluster, diagnoseDowngrade, diagnoseFlags, diagnoseMembers, diagnoseProxy } from './cluster.ts'
 import type { MemberFacts } from './cluster.ts'
 import { checkConsistency } from './consistency.ts'
@@ -78,6 +79,8 @@ export async function checkCluster (
     const findings = view === undefined
       ? [await diagnoseOutage(cluster, platform)]
       : await checkView(cluster, view, peerHttp)
+    // An expired CA causes most other findings, so it comes first.
+    findings.unshift(...await checkCas(cluster, view, platform, api))
     findings.push(...await diagnoseRecovery(cluster, view, peerHttp), ...diagnoseProtection(protection, view))
     // An unprotected local controller has a more specific finding.
     const isExplained = protection?.controllers[0]?.state === 'unprotected'
@@ -96,7 +99,7 @@ export async function checkCluster (
       ...processFindings
     )
     // Without a view, the number of controllers is unknown.
-    return { findings, protection: view && protection, backups }
+    return { findings: omitCaConsequences(findings), protection: view && protection, backups }
   } finally {
     clientHttp.close()
     peerHttp.close()
@@ -155,7 +158,7 @@ async function checkIssuer (cluster: DoctorContext, view: ClusterView | undefine
 /** Checks this host's certificates. One with several purposes, such as a self-signed one, is reported once. */
 function checkLocalCertificates (api: ApiProbeResult | undefined, { cert }: EtcdCredentials): Finding[] {
   const certificates = new Map<string, string | Buffer>()
-  if (api?.ok === true) certificates.set('The API certificate', api.cert).set('The API CA certificate', api.ca)
+  if (api?.ok === true) certificates.set('The API certificate', api.cert)
   if (cert !== undefined) certificates.set('The etcd client certificate', cert)
   const remediation = 'Renew the certificate with its issuer. Running processes reload it automatically.'
   const seen = new Set<string>()

@@ -68,6 +68,20 @@ export function isIssuedBy (cert: string, bundle: string): boolean {
   return parseBundle(bundle).some(ca => leaf.checkIssued(ca) && isSignedBy(leaf, ca))
 }
 
+/** Reports whether two PEM bundles begin with the same CA, which either may have renewed. */
+export function isSameCa (bundle: string, otherBundle: string): boolean {
+  const [[ca], [other]] = [parseBundle(bundle), parseBundle(otherBundle)]
+  if (ca === undefined || other === undefined) return bundle === otherBundle
+  return ca.subject === other.subject && ca.publicKey.equals(other.publicKey)
+}
+
+/** Returns the CA in a bundle that signed a PEM certificate. Of several, returns the one that expires last. */
+export function findIssuer (cert: string, bundle: string): string | undefined {
+  const chain = buildChain(cert)
+  const issuers = parseBundle(bundle).filter(ca => chain.some(link => isSignedBy(link, ca)))
+  return issuers.sort((a, b) => Date.parse(b.validTo) - Date.parse(a.validTo))[0]?.toString()
+}
+
 /** Returns a CA's subject key ID in hexadecimal, or undefined if it has none. */
 export function subjectKeyId (ca: X509Certificate): string | undefined {
   const id = parseExtension(ca, asn1.id_ce_subjectKeyIdentifier, asn1.SubjectKeyIdentifier)

@@ -77,6 +77,27 @@ export async function createCa (commonName: string, now: Date = new Date()): Pro
   return { cert: certificateToPem(cert), key: privateKeyToPem(keys.privateKey) }
 }
 
+/**
+ * Reissues a self-signed CA for another ten years, with the same key, subject and extensions. It expires at midnight
+ * UTC, so that nodes that renew it on the same day agree.
+ */
+export async function reissueCa (ca: CertifiedKey, now: Date = new Date()): Promise<string> {
+  const der = new Uint8Array(new X509Certificate(ca.cert).raw)
+  const { subjectName, publicKey, extensions } = new x509.X509Certificate(der)
+  const signer = await importSigningKey(ca.key)
+  const todayMs = now.getTime() - now.getTime() % DAY_MS
+  return certificateToPem(await x509.X509CertificateGenerator.create({
+    subject: subjectName,
+    issuer: subjectName,
+    publicKey,
+    signingKey: signer,
+    notBefore: new Date(now.getTime() - CLOCK_SKEW_MS),
+    notAfter: new Date(todayMs + CA_LIFETIME_MS),
+    signingAlgorithm: { ...signer.algorithm, hash: 'SHA-256' },
+    extensions
+  }))
+}
+
 /** Generates a key pair and issues a certificate for it. */
 export async function issueCertificate (
   ca: CertifiedKey, request: LeafRequest, now: Date = new Date()
@@ -210,9 +231,10 @@ export function validatePeerCertificate (cert: string, host: string, nowMs = Dat
   return isValidForHost(cert, host) ? undefined : `is not valid for ${host}, the host in this member's peer URL`
 }
 
-/** Returns a certificate's SHA-256 fingerprint in lowercase hexadecimal, without colons. */
+/** Returns the SHA-256 hash of a certificate's public key in hexadecimal. It stays the same when a CA is renewed. */
 export function fingerprint (cert: string): string {
-  return createHash('sha256').update(new X509Certificate(cert).raw).digest('hex')
+  const key = new X509Certificate(cert).publicKey.export({ type: 'spki', format: 'der' })
+  return createHash('sha256').update(key).digest('hex')
 }
 
 /** Returns the DNS names and IP addresses among a certificate's subject alternative names. */

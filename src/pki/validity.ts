@@ -13,6 +13,8 @@ const RENEWAL_FRACTION = 1 / 3
 /** A renewal is overdue once the remaining time is below both of these thresholds. */
 const OVERDUE_FRACTION = 1 / 4
 const OVERDUE_MS = 30 * DAY_MS
+/** Replaces {@link OVERDUE_MS} for the first warning about a CA, whose renewal involves its owner and every client. */
+const CA_DUE_MS = 90 * DAY_MS
 
 /** A validity period in milliseconds since the epoch. */
 export interface Validity {
@@ -40,4 +42,14 @@ export function renewalTimeMs (validity: Validity): number {
 /** Reports whether a certificate has expired, or is close enough to expiry that an operator must act. */
 export function isRenewalOverdue (validity: Validity, nowMs: number): boolean {
   return validity.notAfterMs - nowMs < Math.min(OVERDUE_MS, lifetimeMs(validity) * OVERDUE_FRACTION)
+}
+
+/** Reports whether it is time for an operator to renew a CA. */
+export function isCaRenewalDue (validity: Validity, nowMs: number): boolean {
+  return validity.notAfterMs - nowMs < Math.min(CA_DUE_MS, lifetimeMs(validity) * OVERDUE_FRACTION)
+}
+
+/** Reports whether one PEM certificate expires after another. */
+export function expiresAfter (cert: string, other: string): boolean {
+  return readValidity(cert).notAfterMs > readValidity(other).notAfterMs
 }

@@ -6,6 +6,7 @@ import type { Credentials } from '../etcd/client/credentials.ts'
 import { connectEtcd } from '../etcd/connect.ts'
 import type { EtcdConnection } from '../etcd/connect.ts'
 import { systemClock } from '../lib/clock.ts'
+import { findIssuer } from '../pki/authority.ts'
 import type { KeyPairPaths } from '../pki/files.ts'
 import { watchRenewals } from '../pki/renewal.ts'
 import type { ServerPki } from '../pki/server-pki.ts'
@@ -34,6 +35,9 @@ export async function openEtcd (context: StartupContext, access: EtcdAccess, pki
   const connection = connectEtcd({ endpoints: access.endpoints, ...current })
   onClose(connection.close)
   metrics.recordCertificate('etcd-client', current.credentials.cert)
+  // Recorded only once, because etcd does not reload its CA either, and restarts together with its server.
+  const { ca, cert } = current.credentials
+  if (ca !== undefined && cert !== undefined) metrics.recordCertificate('etcd-ca', findIssuer(String(cert), String(ca)))
   void watchRenewals({
     description: 'the etcd client certificate',
     read: loadCredentials,

@@ -77,6 +77,10 @@ const cases: readonly AlertCase[] = [
     'lockkeeper_member_certificate_expiry_timestamp_seconds{member="short-lived"}': '43200x10',
     'lockkeeper_member_certificate_lifetime_seconds{member="short-lived"}': '86400x10'
   }],
+  ['LockkeeperCaExpiringSoon', 'firing', 1, {
+    'lockkeeper_certificate_expiry_timestamp_seconds{certificate="etcd-ca"}': `${80 * 86_400}x1`,
+    'lockkeeper_certificate_lifetime_seconds{certificate="etcd-ca"}': `${365 * 86_400}x1`
+  }],
   ['LockkeeperCertificateExpiringSoon', 'firing', 1, {
     'lockkeeper_certificate_expiry_timestamp_seconds{certificate="api"}': '86400x10',
     'lockkeeper_certificate_lifetime_seconds{certificate="api"}': '31536000x10'

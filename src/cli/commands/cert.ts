@@ -21,6 +21,7 @@ import { jsonOption, withOptions } from '../options.ts'
 import type { JsonFlag } from '../options.ts'
 import { printResult } from '../output/result.ts'
 import { findStateFile, skipUnusedDataDir } from '../state-owner.ts'
+import { renewCaCommand } from './renew-ca.ts'
 
 const LIST_TIMEOUT_MS = 3_000
 /** RFC 5280 limits a common name to 64 characters. */
@@ -61,7 +62,9 @@ Examples:
         writeClientBundle(flags.out, { ...issuer, name, hasCommonName: flags.commonName, ttlMs: flags.ttl }))
       printResult(bundle, flags, formatBundle)
     })
-  return new Command('cert').summary('issue client certificates').addCommand(withOptions(issue, clusterOptions()))
+  return new Command('cert').summary('issue client certificates, and renew the CAs')
+    .addCommand(withOptions(issue, clusterOptions()))
+    .addCommand(renewCaCommand())
 }
 
 async function readIssuer (access: ClusterAccess): Promise<Pick<ClientBundleSpec, 'ca' | 'trustBundle' | 'endpoints'>> {

@@ -6,6 +6,7 @@ import { parseSettings } from '../../config/settings.ts'
 import { isLoopback, urlHost } from '../../lib/net.ts'
 import { createClusterPki } from '../../pki/cluster-pki.ts'
 import { checkListenAddress, chooseAdvertiseHost } from '../../server/address.ts'
+import { readCasIfPresent, requireCasInstalled } from '../certificates/authorities.ts'
 import { parseExtraFlags } from '../etcd/config.ts'
 import { chooseFirstPeerUrl } from '../etcd/urls.ts'
 import { readClusterCache } from '../state/cluster-cache.ts'
@@ -53,6 +54,7 @@ export async function initNode (options: InitOptions): Promise<InitResult> {
 
   const first = await prepareBootstrap({ ...options, memberDir, serverDir: flags.dataDir, extraFlags, chooseMember })
   if (first === undefined) {
+    await requireCasInstalled(memberDir, await readCasIfPresent(flags.pkiDir))
     return { kind: 'kept', warning: describeIgnoredSettings(settings, (await readClusterCache(memberDir)).settings) }
   }
   await bootstrapCluster({ ...first, pki: await createClusterPki(flags.pkiDir) }, signal)

@@ -1,5 +1,6 @@
 /** Decides what the release means for a restore in one of its pods. These functions perform no I/O. */
 import { urlHost } from '../../lib/net.ts'
+import { isSameCa } from '../../pki/authority.ts'
 import type { RestoreRecord } from '../fencing/restore-record.ts'
 import type { ArbiterFacts, RestoreBlocker, RestoreFacts } from '../restore/rules.ts'
 
@@ -43,7 +44,7 @@ function findUnfenceableClaimant (release: ReleaseFacts, { clusters, ownUrls }: 
   const claimedId = release.claimedId ?? release.secretId
   if (claimedId === undefined) return undefined
   const ca = clusters.find(({ clusterId }) => clusterId === claimedId)?.ca
-  const canSign = ca?.key !== undefined && (caCert === undefined || caCert === ca.cert)
+  const canSign = ca?.key !== undefined && (caCert === undefined || isSameCa(caCert, ca.cert))
   const otherUrls = podUrls.filter(url => !ownUrls.includes(url) && !idleUrls.includes(url))
   if (canSign || otherUrls.length === 0) return undefined
   const message = `this release has cluster ${claimedId}, which cannot be fenced without its data or its backup. ` +

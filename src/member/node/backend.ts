@@ -5,7 +5,7 @@ import { settingsFromFlags } from '../../config/options.ts'
 import { resolveSettings } from '../../config/settings.ts'
 import type { Settings } from '../../config/settings.ts'
 import { readOptionFile } from '../../etcd/client/credentials.ts'
-import { LockkeeperError } from '../../lib/errors.ts'
+import { errorMessage, LockkeeperError } from '../../lib/errors.ts'
 import { loadMemberPki, loadServerPki } from '../../pki/server-pki.ts'
 import type { Backend } from '../../server/backend.ts'
 import type { Lifecycle } from '../../server/context.ts'
@@ -13,6 +13,7 @@ import { createLiveSettings } from '../../server/live-settings.ts'
 import { omitUnsafeUrl } from '../../tokens/servers.ts'
 import { registerBackupMetrics } from '../backup/metrics.ts'
 import { readBackupStatus } from '../backup/schedule.ts'
+import { readCasIfPresent, requireCasInstalled } from '../certificates/authorities.ts'
 import { createFencingPlugin } from '../fencing/plugin.ts'
 import type { Platform } from '../platform.ts'
 import { findMemberCas } from '../state/certificates.ts'
@@ -35,6 +36,11 @@ export async function openMemberBackend (
   if (isStandalone && cas === undefined && flags.pkiDir === undefined) {
     throw new LockkeeperError(`cannot run the join API: the member in ${dataDir} does not have the CA keys. ` +
       'Use another node, or rejoin with a token that grants the keys', { code: 'CaKeysMissing' })
+  }
+  if (cas !== undefined) {
+    // A member that has its data always starts.
+    await readCasIfPresent(flags.pkiDir).then(async offered => requireCasInstalled(dataDir, offered))
+      .catch((error: unknown) => { logger.warn({ event: 'option-ignored' }, errorMessage(error)) })
   }
   const pki = cas === undefined ? await loadServerPki(flags.dataDir, flags.pkiDir, files.ca) : await loadMemberPki(cas)
 

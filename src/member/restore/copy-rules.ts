@@ -8,6 +8,7 @@
 import type { FenceNotice } from '../../api/schemas.ts'
 import { filterSettings } from '../../config/settings.ts'
 import type { Settings } from '../../config/settings.ts'
+import { isSameCa } from '../../pki/authority.ts'
 import { issueTimeMs } from '../fencing/rules.ts'
 import type { SurveyedCluster } from './survey.ts'
 
@@ -64,9 +65,9 @@ function isRelated (source: ClusterTraits, own: ClusterTraits): boolean {
  */
 function isInSamePlace (source: ClusterTraits, own: ClusterTraits): boolean {
   const hasOnlyOwnMembers = source.members.length > 0 && source.members.every(url => own.members.includes(url))
-  const isPlainSnapshot = source.caCert === undefined
-  if (isPlainSnapshot) return hasOnlyOwnMembers
-  return hasOnlyOwnMembers && source.caCert === own.caCert && source.externalUrl === own.externalUrl
+  // Only a plain snapshot has no CA.
+  if (source.caCert === undefined) return hasOnlyOwnMembers
+  return hasOnlyOwnMembers && isSameCa(source.caCert, own.caCert ?? '') && source.externalUrl === own.externalUrl
 }
 
 /** Returns the {@link ClusterTraits.lineage} that a cluster's ID and notices show. */

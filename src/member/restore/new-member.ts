@@ -5,8 +5,10 @@ import { listOrigins } from '../../etcd/probe/clusters.ts'
 import { UsageError } from '../../lib/errors.ts'
 import { isLoopback, urlHost } from '../../lib/net.ts'
 import { formatSize } from '../../lib/size.ts'
+import { isSameCa } from '../../pki/authority.ts'
 import { createClusterPki } from '../../pki/cluster-pki.ts'
 import type { ClusterPki } from '../../pki/cluster-pki.ts'
+import { expiresAfter } from '../../pki/validity.ts'
 import { chooseAdvertiseHost } from '../../server/address.ts'
 import type { MemberIdentity } from '../bootstrap/staging.ts'
 import { JoinError } from '../errors.ts'
@@ -41,12 +43,17 @@ export async function choosePki (restore: Restore): Promise<ClusterPki> {
     'restore on a node that has the keys. Otherwise add --new-ca', { code: 'CaKeysMissing' })
 }
 
-/** A plain snapshot, or a backup from a node without the CA keys, can be restored on a node that has them. */
+/**
+ * A plain snapshot, or a backup from a node without the CA keys, can be restored on a node that has them. That node may
+ * also have renewed them since.
+ */
 function chooseCas ({ source, local }: Restore): GrantedCas {
   const { ca } = source.cas
-  if (local === undefined || ca?.key !== undefined) return source.cas
-  const isOtherCa = ca !== undefined && ca.cert !== local.ca.cert
-  return isOtherCa ? source.cas : local.cas
+  if (local === undefined) return source.cas
+  if (ca === undefined) return local.cas
+  if (!isSameCa(ca.cert, local.ca.cert)) return source.cas
+  const isRenewedHere = local.ca.key !== undefined && expiresAfter(local.ca.cert, ca.cert)
+  return ca.key === undefined || isRenewedHere ? local.cas : source.cas
 }
 
 /**

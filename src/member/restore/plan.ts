@@ -3,6 +3,7 @@ import { rm, rmdir } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { UsageError } from '../../lib/errors.ts'
 import { releasePreferredPorts } from '../../lib/free-port.ts'
+import { isSameCa } from '../../pki/authority.ts'
 import type { ClusterPki } from '../../pki/cluster-pki.ts'
 import type { MemberIdentity } from '../bootstrap/staging.ts'
 import { stagingPath } from '../fencing/restore-record.ts'
@@ -187,7 +188,7 @@ async function planResume (
 async function buildSpec ({ request, id, source, local }: Restore, preflight: Preflight): Promise<RestoreSpec> {
   const { host: { dataDir, etcdFlags }, newCa, isDrill } = request
   const { pki, tools, identity, known, clearance: { facts } } = preflight
-  const replacesSourceCa = source.cas.ca !== undefined && source.cas.ca.cert !== pki.etcdCa.cert
+  const replacesSourceCa = source.cas.ca !== undefined && !isSameCa(source.cas.ca.cert, pki.etcdCa.cert)
   const hasNewCa = newCa || replacesSourceCa
   const trustedUrls = hasNewCa ? known.flatMap(({ peerUrls }) => peerUrls) : undefined
   const replacesLocalCluster = facts.clusters.some(({ clusterId }) => clusterId === local?.clusterId)

@@ -1,5 +1,6 @@
 /** Decides whether a restore may proceed, and whether it must yield to another cluster. These perform no I/O. */
 import { urlHost } from '../../lib/net.ts'
+import { isSameCa } from '../../pki/authority.ts'
 import { couldHaveQuorum } from '../fencing/evidence.ts'
 import { describeNotice } from '../fencing/messages.ts'
 import type { LocalCluster, RestoreSource } from './source.ts'
@@ -228,7 +229,7 @@ function findSuccessors ({ source, local, clusters }: RestoreFacts): RestoreBloc
 }
 
 function findForeignData ({ source: { cas: { ca }, copyReason }, local }: RestoreFacts): RestoreBlocker[] {
-  if (local === undefined || ca === undefined || local.ca.cert === ca.cert) return []
+  if (local === undefined || ca === undefined || isSameCa(local.ca.cert, ca.cert)) return []
   const risk = copyReason === undefined
     ? 'If that CA was replaced to lock out a host, restoring without --new-ca gives that host access again'
     : 'Its clients will need new certificates'

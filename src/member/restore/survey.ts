@@ -11,8 +11,10 @@ import { createEtcdHttpClient, verifiedPayload } from '../../etcd/probe/http-cli
 import type { EtcdHttpClient } from '../../etcd/probe/http-client.ts'
 import { resolveHost } from '../../lib/dns.ts'
 import { formatUrl, isLocalAddress, replaceHost, toTlsUrls, urlHost } from '../../lib/net.ts'
+import { isSameCa } from '../../pki/authority.ts'
 import { issueCertificate, MEMBER_PROFILE } from '../../pki/certificates.ts'
 import type { CertifiedKey } from '../../pki/certificates.ts'
+import { expiresAfter } from '../../pki/validity.ts'
 import { toEtcdOptions } from '../etcd/access.ts'
 import { PEER_PORT } from '../etcd/urls.ts'
 import { fetchFenceReport } from '../fencing/client.ts'
@@ -88,12 +90,22 @@ export async function surveyClusters (
   known: readonly KnownCluster[], { localHost, notices = [] }: SurveyOptions = {}
 ): Promise<readonly SurveyedCluster[]> {
   const listAliases: ListAliases = url => urlHost(url) === localHost ? [replaceHost(url, '127.0.0.1'), url] : [url]
-  const cas = new Map<string, KnownCluster['ca']>()
-  for (const { ca } of known) if (cas.get(ca.cert)?.key === undefined) cas.set(ca.cert, ca)
-  const groups = [...cas.values()].map(async ca => {
-    return surveyCa(ca, known.filter(cluster => cluster.ca.cert === ca.cert), listAliases, notices)
+  const groups = mergeCas(known.map(({ ca }) => ca)).map(async ca => {
+    return surveyCa(ca, known.filter(cluster => isSameCa(cluster.ca.cert, ca.cert)), listAliases, notices)
   })
   return (await Promise.all(groups)).flat()
+}
+
+/** Returns each CA once, in the version that expires last, and with its key if any version has that. */
+function mergeCas (cas: ReadonlyArray<KnownCluster['ca']>): Array<KnownCluster['ca']> {
+  const merged: Array<KnownCluster['ca']> = []
+  for (const ca of cas) {
+    const index = merged.findIndex(other => isSameCa(other.cert, ca.cert))
+    const other = merged[index]
+    if (other === undefined) merged.push(ca)
+    else merged[index] = { cert: expiresAfter(ca.cert, other.cert) ? ca.cert : other.cert, key: other.key ?? ca.key }
+  }
+  return merged
 }
 
 async function surveyCa (

@@ -4,6 +4,7 @@ import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { MemberTls } from '../../etcd/flags.ts'
 import { UsageError } from '../../lib/errors.ts'
+import { isSameCa } from '../../pki/authority.ts'
 import { writeClusterCa } from '../../pki/ca-files.ts'
 import type { ClusterCa } from '../../pki/ca-files.ts'
 import type { EtcdPort } from '../../pki/certificates.ts'
@@ -54,7 +55,8 @@ export async function storeCas (
 ): Promise<void> {
   if (ca === undefined) return
   const files = memberCaFiles(dataDir)
-  if (isRecovery && ca.key === undefined && await readFileIfExists(files.cert) === ca.cert) return
+  const keepsKeys = isRecovery && ca.key === undefined && isSameCa(await readFileIfExists(files.cert) ?? '', ca.cert)
+  if (keepsKeys) return
   const clusterPkiDir = clusterPkiPath(dataDir)
   await rm(clusterPkiDir, { recursive: true, force: true })
   if (ca.key === undefined) await rm(files.key, { force: true })

@@ -62,6 +62,8 @@ const MEMBER_FILE = {
     inheritedFlags: TEXT_MAP,
     /** The values with which etcd last started, for the flags that must match on all members. */
     runningFlags: TEXT_MAP,
+    /** In a standalone cluster, when the first of the CAs expires with which etcd last started. In RFC 3339. */
+    runningCaExpiry: TEXT,
     /** Set if etcd failed to start: the flags that differed from the last ones that worked. */
     failedFlags: TEXT_MAP,
     /** True if etcd has since been started with the last flags that worked. */

@@ -1,6 +1,6 @@
 /**
- * The periodic upkeep of a member: caches the cluster settings and the server list, renews the certificate, and
- * publishes the member's etcd flags and any new address. None of this restarts etcd.
+ * The periodic upkeep of a member: caches the cluster settings and the server list, installs renewed CAs, renews the
+ * certificate, and publishes the member's etcd flags and any new address. None of this restarts etcd.
  */
 import { existsSync } from 'node:fs'
 import { readFile, rm, writeFile } from 'node:fs/promises'
@@ -12,9 +12,10 @@ import { withEtcd } from '../../etcd/connect.ts'
 import type { EtcdConnection } from '../../etcd/connect.ts'
 import { systemClock } from '../../lib/clock.ts'
 import { errorMessage } from '../../lib/errors.ts'
-import { readValidity, renewalTimeMs } from '../../pki/validity.ts'
+import { isRenewalOverdue, readValidity, renewalTimeMs } from '../../pki/validity.ts'
 import type { Validity } from '../../pki/validity.ts'
 import { backUpIfDue } from '../backup/schedule.ts'
+import { CA_EXPIRY_FIELD, describeCaExpiry, readCaExpiry, readMemberCas, syncCas } from '../certificates/authorities.ts'
 import { renewCertificate } from '../certificates/renewal.ts'
 import { JoinError } from '../errors.ts'
 import { loadMemberOptions } from '../etcd/access.ts'
@@ -25,7 +26,7 @@ import { fencedError } from '../fencing/fence.ts'
 import { recordQuorum } from '../fencing/files.ts'
 import { syncFenceState } from '../fencing/state.ts'
 import type { Platform } from '../platform.ts'
-import { memberLeafFiles } from '../state/certificates.ts'
+import { memberCaFiles, memberLeafFiles } from '../state/certificates.ts'
 import { readSettingsCopy, refreshClusterCache, selectSharedFlags } from '../state/cluster-cache.ts'
 import { isActive, readMemberFile, writeMemberFile } from '../state/member-file.ts'
 import type { ActiveMember } from '../state/member-file.ts'
@@ -104,7 +105,27 @@ async function renewIfManaged (
   if (!isManaged) return { certificate: undefined, renewalError: undefined }
   const trigger = existsSync(join(dataDir, SCHEDULE_FILE)) ? 'periodic' : 'first-sync'
   const failure = await renewCertificate(platform, member, trigger)
-  return { certificate: await readEarliestValidity(dataDir), renewalError: failure?.message }
+  const renewalError = failure?.message ?? await explainExpiringCa(dataDir, member)
+  return { certificate: await readEarliestValidity(dataDir), renewalError }
+}
+
+/** No certificate outlives its CA, so a renewal does nothing once that is about to expire. */
+async function explainExpiringCa (dataDir: string, { standalone }: ActiveMember): Promise<string | undefined> {
+  const nowMs = Date.now()
+  // The other tool also decides what verifies the servers of an attached cluster.
+  const cas = (await readMemberCas(dataDir)).filter(({ name }) => standalone === true || name === 'etcd CA')
+  const ca = cas.find(({ cert }) => isRenewalOverdue(readValidity(cert), nowMs))
+  if (ca === undefined) return undefined
+  const remedy = standalone === true
+    ? 'Run `lockkeeper cert renew-ca`'
+    : `Renew it with the tool that runs etcd, copy it to ${memberCaFiles(dataDir).cert}, and restart this member`
+  return `cannot extend the certificates: the ${describeCaExpiry(ca, nowMs)}. ${remedy}`
+}
+
+/** Reports whether etcd has to restart, because it has loaded a CA that was renewed since. */
+export async function isCaRestartPending (dataDir: string, { runningCaExpiry }: ActiveMember): Promise<boolean> {
+  const caExpiry = await readCaExpiry(dataDir)
+  return runningCaExpiry !== undefined && caExpiry !== undefined && caExpiry > runningCaExpiry
 }
 
 /** The outcome of {@link syncWithEtcd}. */
@@ -124,6 +145,8 @@ async function syncWithEtcd (dataDir: string, member: ActiveMember): Promise<Exc
       const refreshed = await refreshClusterCache(dataDir, member, etcd, ETCD_TIMEOUT_MS)
       if (!refreshed.ok) return { etcdError: refreshed.failure.message, isPublished: false }
       await syncFenceState(dataDir, member, etcd.store)
+      // If this fails, the next sync retries.
+      if (member.standalone === true) await syncCas(dataDir, etcd.store)
       const { settingsSource } = refreshed.value
       // If this fails, the copy stays in force, `doctor` reports the loss, and the next sync retries.
       if (settingsSource.kind === 'lost') await repairSettings(etcd.store, settingsSource.version)
@@ -136,7 +159,7 @@ async function syncWithEtcd (dataDir: string, member: ActiveMember): Promise<Exc
 
 /** Publishes the member's new peer URL, if any, and its flags. Returns false unless it is a voter with quorum. */
 async function publishMember (dataDir: string, member: ActiveMember, etcd: EtcdConnection): Promise<boolean> {
-  const { memberId, peerUrl, previousPeerUrl, runningFlags = {} } = member
+  const { memberId, peerUrl, previousPeerUrl, runningFlags, runningCaExpiry } = member
   const list = await etcd.membership.readLocal({ timeoutMs: ETCD_TIMEOUT_MS })
   if (!list.ok) return false
   const { members } = list.value
@@ -153,7 +176,8 @@ async function publishMember (dataDir: string, member: ActiveMember, etcd: EtcdC
   }
   await forgetMove(dataDir, peerUrl)
 
-  const reported = await reportFlags(etcd.store, memberId, runningFlags, members.map(({ id }) => hexId(id)))
+  const report = { ...runningFlags, ...runningCaExpiry !== undefined && { [CA_EXPIRY_FIELD]: runningCaExpiry } }
+  const reported = await reportFlags(etcd.store, memberId, report, members.map(({ id }) => hexId(id)))
   return reported.ok
 }
 

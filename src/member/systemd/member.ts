@@ -19,8 +19,9 @@ import type { Step } from '../plan/transaction.ts'
 import { findCertificates, findMemberCas } from '../state/certificates.ts'
 import { findEtcdDataDir } from '../state/directory.ts'
 import { asMemberOwner, isActive, isAdmitted, readMemberFile, readMoveAsideId } from '../state/member-file.ts'
+import type { ActiveMember } from '../state/member-file.ts'
 import { hasWal } from '../storage/data-dir.ts'
-import { listPendingFlags, syncMember } from '../sync/sync.ts'
+import { isCaRestartPending, listPendingFlags, syncMember } from '../sync/sync.ts'
 import { hasFallenBack, requireNoFallback } from './fallback.ts'
 import { systemdPlatform } from './platform.ts'
 import { listAccessChecks } from './preflight/access.ts'
@@ -196,11 +197,11 @@ async function planEtcdService (
   config: ServiceConfig, host: Host, hasNewDataDir: boolean, { onEvent }: PlanContext
 ): Promise<ServicePlan> {
   const { dataDir, extraFlags, existing: { state, stored, willMoveAside }, program, etcd } = host
-  const pendingFlags = stored !== undefined && isActive(state)
-    ? await asMemberOwner(dataDir, async () => listPendingFlags(dataDir, state, extraFlags))
+  const pendingChanges = stored !== undefined && isActive(state)
+    ? await asMemberOwner(dataDir, async () => listPendingChanges(dataDir, state, extraFlags))
     : []
-  if (pendingFlags.length > 0) {
-    onEvent({ kind: 'progress', message: `etcd must restart to apply: ${pendingFlags.join(', ')}` })
+  if (pendingChanges.length > 0) {
+    onEvent({ kind: 'progress', message: `etcd must restart to apply: ${pendingChanges.join(', ')}` })
   }
   const isOnFallback = state?.failedFlags !== undefined || await hasFallenBack()
   // A missing state file is recreated only when the service starts.
@@ -210,14 +211,20 @@ async function planEtcdService (
     dataDir,
     config: mergeConfig(config, { 'etcd-binary': etcd.path }),
     searchPath: program.searchPath,
-    forceRestart: hasNewDataDir || etcd.needsRestart || lacksStateFile || pendingFlags.length > 0 || isOnFallback,
+    forceRestart: hasNewDataDir || etcd.needsRestart || lacksStateFile || pendingChanges.length > 0 || isOnFallback,
     forceStop: willMoveAside,
     async guardStart (transaction, start) {
       // The joiner's own poll for the settings is brief, and may miss them.
-      if (pendingFlags.length > 0) await asMemberOwner(dataDir, async () => syncMember(systemdPlatform(dataDir)))
+      if (pendingChanges.length > 0) await asMemberOwner(dataDir, async () => syncMember(systemdPlatform(dataDir)))
       await guardMemberStart(dataDir, transaction, start)
     }
   })
+}
+
+/** Names what the member would load if it restarted now. */
+async function listPendingChanges (dataDir: string, member: ActiveMember, extraFlags: ExtraFlags): Promise<string[]> {
+  const flags = await listPendingFlags(dataDir, member, extraFlags)
+  return await isCaRestartPending(dataDir, member) ? [...flags, 'the renewed CA'] : flags
 }
 
 /** Plans the join API. A standalone node runs it only if it has the CA keys; any other keeps it if it is installed. */

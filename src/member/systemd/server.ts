@@ -111,7 +111,7 @@ export async function planMemberServer (
   const member = await readMember()
   const dataSteps = await ensureDataDir('server', dataDir, SERVICE_USER)
   // The server reads the member's address and CAs only at startup.
-  const restartTriggers = [member?.memberId, member?.etcd]
+  const restartTriggers = [member?.memberId, member?.etcd, member?.runningCaExpiry]
   const forceRestart = hasMoved || dataSteps.length > 0 || !existsSync(serverFilePath(dataDir))
   // The server may be ready only thanks to a new membership. It cannot recover once a rollback has undone that.
   async function checkRecovered (): Promise<Result> {

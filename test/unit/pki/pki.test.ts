@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { BasicConstraintsExtension, X509CertificateGenerator } from '@peculiar/x509'
 import { openCaFiles } from '../../../src/pki/ca-files.ts'
 import {
-  createCa, fingerprint, issueCertificate, MEMBER_PROFILE, validateKeyPair, renewalCause, validatePeerCertificate
+  createCa, issueCertificate, MEMBER_PROFILE, validateKeyPair, renewalCause, validatePeerCertificate
 } from '../../../src/pki/certificates.ts'
 import { createClusterPki } from '../../../src/pki/cluster-pki.ts'
 import { locateCas } from '../../../src/pki/layout.ts'
@@ -42,11 +42,6 @@ t.test('issues valid member certificates for IPv4, IPv6 and DNS hosts', async t 
     t.equal(validatePeerCertificate(cert, extraName), undefined, extraName)
     t.equal(renewalCause({ cert, key }, ca.cert, { names: [peerHost, extraName] }), undefined)
   }
-})
-
-t.test('computes the same fingerprint as OpenSSL', async t => {
-  const { cert } = await createCa('test-ca')
-  t.equal(fingerprint(cert), new X509Certificate(cert).fingerprint256.replaceAll(':', '').toLowerCase())
 })
 
 t.test('requires renewal if a certificate lacks a name, is near expiry, or has another issuer', async t => {

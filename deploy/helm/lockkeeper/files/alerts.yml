@@ -32,7 +32,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: etcd will lose quorum if one more voter fails
-          description: Run `lockkeeper status` to see which voters are down, slow or unreachable, and what to do about each.
+          description: Run `lockkeeper status` to see which voters are not healthy, and what to do about each.
 
       - alert: LockkeeperMemberDown
         expr: max by (job) (sum by (job, instance) (lockkeeper_members{role="voter", health=~"down|unreachable"})) > 0
@@ -50,6 +50,14 @@ groups:
         annotations:
           summary: Voters are running, but do not respond in time
           description: Run `lockkeeper doctor` to identify them and the cause. Removing or restarting a member usually adds to the load.
+
+      - alert: LockkeeperMemberStalled
+        expr: max by (job) (lockkeeper_members{role="voter", health="stalled"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: Voters respond, but apply nothing
+          description: They do not count toward the failure tolerance. Run `lockkeeper status` to identify them, and do not stop another member.
 
       - alert: LockkeeperJoinStuck
         expr: max by (job) ((time() - lockkeeper_join_lock_acquired_timestamp_seconds) and lockkeeper_join_lock_acquired_timestamp_seconds > 0) > 900
@@ -86,7 +94,14 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: The certificate `{{ $labels.certificate }}` of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}
-          description: Obtain a new certificate from its issuer. The server picks up the new file without a restart. Certificates issued by Lockkeeper are renewed automatically, months before they expire.
+          description: Obtain a new certificate from its issuer. The server picks up the new file without a restart. Certificates issued by Lockkeeper are renewed automatically, but never outlive their CA. For `ca` and `etcd-ca`, see LockkeeperCaExpiringSoon.
+
+      - alert: LockkeeperCaExpiringSoon
+        expr: (lockkeeper_certificate_expiry_timestamp_seconds{certificate=~"ca|etcd-ca"} - time() < 90 * 86400) and (lockkeeper_certificate_expiry_timestamp_seconds - time()) / lockkeeper_certificate_lifetime_seconds < 0.25
+        labels: { severity: warning }
+        annotations:
+          summary: The CA `{{ $labels.certificate }}` that {{ $labels.instance }} has loaded expires in {{ $value | humanizeDuration }}
+          description: Every certificate expires with its CA, which stops the cluster. Run `lockkeeper doctor`, which names the CA and says how to renew it. The alert ends when this node has restarted with the renewed one.
 
       - alert: LockkeeperMemberCertificateExpiringSoon
         # Certificates are renewed when a third of their lifetime remains. Every server reports every member.

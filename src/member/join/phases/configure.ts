@@ -9,6 +9,7 @@ import type { EtcdFlags, MemberTls } from '../../../etcd/flags.ts'
 import { hasErrorCode } from '../../../lib/errors.ts'
 import { isLoopback, urlHost } from '../../../lib/net.ts'
 import { isValidForHost } from '../../../pki/certificates.ts'
+import { readCaExpiry } from '../../certificates/authorities.ts'
 import type { EtcdBinary } from '../../etcd/binary.ts'
 import { buildMemberConfig, renderFlags, selectSettings, toLocalUrls } from '../../etcd/config.ts'
 import type { MemberConfig } from '../../etcd/config.ts'
@@ -38,7 +39,8 @@ export async function configureMember (
   const config = lastGood === undefined ? desired : buildFallbackConfig(dataDir, state, lastGood)
   warnIfBehindNat(context, state)
 
-  const member = await toStartingMember(state, config, { isFallback: lastGood !== undefined })
+  const runningCaExpiry = state.standalone === true ? await readCaExpiry(dataDir) : undefined
+  const member = await toStartingMember({ ...state, runningCaExpiry }, config, { isFallback: lastGood !== undefined })
   await saveStartingMember(dataDir, member, { hasStartedBefore: isActive(state) })
   await discardStaleFence(dataDir, member)
   await requestSync(dataDir) // The certificate may have been reissued, or may be waiting for a server.

@@ -15,6 +15,7 @@ import type { FirstMember } from '../../bootstrap/preflight.ts'
 import type { HostEvidence } from '../../bootstrap/rules.ts'
 import type { ExtraFlags } from '../../etcd/config.ts'
 import { chooseFirstPeerUrl } from '../../etcd/urls.ts'
+import { readCasIfPresent, requireCasInstalled } from '../../certificates/authorities.ts'
 import type { PlanContext } from '../../plan/context.ts'
 import { applyStep } from '../../plan/transaction.ts'
 import type { Step, Transaction } from '../../plan/transaction.ts'
@@ -104,8 +105,10 @@ async function chooseMember (options: BootstrapOptions, { onEvent }: PlanContext
 }
 
 async function reportExistingMember (
-  { dataDir, settings }: BootstrapOptions, { onEvent }: PlanContext
+  { dataDir, settings, pkiDir }: BootstrapOptions, { onEvent }: PlanContext
 ): Promise<void> {
+  const offered = await readCasIfPresent(pkiDir)
+  await asMemberOwner(dataDir, async () => requireCasInstalled(dataDir, offered))
   onEvent({ kind: 'progress', message: 'this host already has a member, so --init creates no cluster' })
   const cache = await asMemberOwner(dataDir, async () => readClusterCache(dataDir))
   const message = describeIgnoredSettings(settings, cache.settings)

@@ -1,0 +1,86 @@
+/** The `lockkeeper cert renew-ca` command. */
+import { Command } from 'commander'
+import { memberOptions } from '../../config/options.ts'
+import type { JoinFlags } from '../../config/options.ts'
+import { path } from '../../config/parse.ts'
+import { withEtcd } from '../../etcd/connect.ts'
+import { LockkeeperError, UsageError } from '../../lib/errors.ts'
+import { sanitize } from '../../lib/sanitize.ts'
+import { describeCaExpiry, readMemberCas, renewCas, syncCas } from '../../member/certificates/authorities.ts'
+import { renewCertificate } from '../../member/certificates/renewal.ts'
+import { loadMemberOptions } from '../../member/etcd/access.ts'
+import type { Platform } from '../../member/platform.ts'
+import { memberCaFiles } from '../../member/state/certificates.ts'
+import { isActive, readMemberFile } from '../../member/state/member-file.ts'
+import type { ActiveMember } from '../../member/state/member-file.ts'
+import { requestSync } from '../../member/sync/sync.ts'
+import { readOfferedCas } from '../../pki/ca-renewal.ts'
+import { isRenewalOverdue, readValidity } from '../../pki/validity.ts'
+import { selectMemberDir } from '../member-dir.ts'
+import { jsonOption, withOptions } from '../options.ts'
+import type { JsonFlag } from '../options.ts'
+import { printResult } from '../output/result.ts'
+import { choosePlatform } from '../platform.ts'
+
+interface RenewFlags extends Pick<JoinFlags, 'name' | 'dataDir'>, JsonFlag {
+  readonly pkiDir?: string
+}
+
+/** Creates the `renew-ca` subcommand. */
+export function renewCaCommand (): Command {
+  const command = new Command('renew-ca').summary('extend the lifetime of the cluster\'s CAs')
+    .description('Renews the CAs that Lockkeeper created for ten years, or installs renewed ones from --pki-dir. ' +
+      'They keep their key and subject, so all certificates stay valid. Run it on one node; the others get the CAs ' +
+      'with their next sync. It restarts nothing, and prints what must restart.')
+    .option('--pki-dir <dir>', 'directory with the renewed ca.crt, or etcd/ca.crt; the keys are not needed', path)
+    .addOption(jsonOption())
+  return withOptions(command, memberOptions()).action(async (flags: RenewFlags) => {
+    // The member's user may not be allowed to read that directory.
+    const offered = flags.pkiDir === undefined ? undefined : await readOfferedCas(flags.pkiDir)
+    const platform = choosePlatform(await selectMemberDir(flags))
+    const { dataDir } = platform
+    const member = await requireStandaloneMember(dataDir)
+    await renewCas(dataDir, offered)
+    // etcd rejects an expired certificate, so this comes before anything is published.
+    await renewCertificate(platform, member, 'periodic')
+    await requestSync(dataDir)
+
+    const cas = await readMemberCas(dataDir)
+    const nowMs = Date.now()
+    const expiring = cas.find(({ cert }) => isRenewalOverdue(readValidity(cert), nowMs))
+    if (expiring !== undefined) {
+      throw new LockkeeperError(`the ${describeCaExpiry(expiring, nowMs)}, and --pki-dir has no later version of it`)
+    }
+    await publish(dataDir, member)
+    const expiries = cas.map(({ name, cert }) => {
+      return { name, expiresAt: new Date(readValidity(cert).notAfterMs).toISOString() }
+    })
+    const summary = cas.map(ca => sanitize(`The ${describeCaExpiry(ca, nowMs)}.`)).join('\n')
+    printResult({ cas: expiries }, flags, () => `${summary}\n\n${formatNextSteps(platform)}`)
+  })
+}
+
+async function requireStandaloneMember (dataDir: string): Promise<ActiveMember> {
+  const member = await readMemberFile(dataDir)
+  if (isActive(member) && member.standalone === true) return member
+  throw new UsageError('cannot renew the CA: run this command on a node of a standalone cluster. If another tool ' +
+    'runs etcd, renew the CA with that tool', { code: 'NotStandalone' })
+}
+
+async function publish (dataDir: string, member: ActiveMember): Promise<void> {
+  const result = await withEtcd(await loadMemberOptions(member.etcd), async ({ store }) => syncCas(dataDir, store))
+  if (result.ok && result.value) return
+  const cause = result.ok ? 'this node lacks the CA keys, or another wrote at the same time' : result.failure.message
+  throw new LockkeeperError(`this node has the renewed CAs, but cannot pass them on through etcd: ${cause}. Run this ` +
+    'command on every other node too. If a CA has expired, then restart all nodes, as in "A CA is about to expire" ' +
+    'in docs/runbooks.md', { code: 'CaNotPublished' })
+}
+
+function formatNextSteps ({ dataDir, remedies }: Platform): string {
+  return `Before the old versions expire:
+  1. Wait five minutes for the other nodes to get them, or run \`lockkeeper member sync\` on each.
+  2. etcd and the servers load a CA only when they start, so ${remedies.restartMembers}.
+  3. Give every client ${memberCaFiles(dataDir).cert}, and a new certificate from \`lockkeeper cert issue\`.
+  4. Replace the join tokens that you still need, because they contain the cluster CA.
+\`lockkeeper doctor\` names the members that have not restarted yet.`
+}

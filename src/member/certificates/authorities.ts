@@ -1,0 +1,165 @@
+/**
+ * Renews the CAs of a standalone member, and shares renewed ones through etcd. Any client can write that key, so its
+ * value counts only if the etcd CA's key has signed it, and only ever extends a CA that the member already has.
+ */
+import { existsSync } from 'node:fs'
+import type { EtcdResult, Store } from '../../admission/ports.ts'
+import { ok } from '../../admission/ports.ts'
+import { formatExpiry } from '../../lib/duration.ts'
+import { RefusedError, UsageError } from '../../lib/errors.ts'
+import { jsonParser, STRINGS, TEXT } from '../../lib/json.ts'
+import { formatName, isSameCa, parseBundle } from '../../pki/authority.ts'
+import { decideRenewal, findForeignCa, findLatestVersion, mergeBundles, readOfferedCas } from '../../pki/ca-renewal.ts'
+import type { InstalledCa, OfferedCa } from '../../pki/ca-renewal.ts'
+import { MEMBER_PROFILE, reissueCa } from '../../pki/certificates.ts'
+import { readFileIfExists, writePublic } from '../../pki/files.ts'
+import type { KeyPairPaths } from '../../pki/files.ts'
+import { clusterCaFiles } from '../../pki/layout.ts'
+import { expiresAfter, readValidity } from '../../pki/validity.ts'
+import { signFields, verifyFields } from '../fencing/notice.ts'
+import type { SignedFields } from '../fencing/notice.ts'
+import { clusterPkiPath, memberCaFiles } from '../state/certificates.ts'
+import { readMemberFile, writeMemberFile } from '../state/member-file.ts'
+
+const CAS_KEY = 'cas'
+const CALL_OPTIONS = { timeoutMs: 3_000 }
+
+/** The field in a member's report of its flags that holds its `runningCaExpiry`. */
+export const CA_EXPIRY_FIELD = 'ca-expiry'
+
+const parseRecord = jsonParser({
+  type: 'object', properties: { certs: STRINGS, signature: TEXT }, required: ['certs', 'signature']
+})
+
+/** One of a member's CAs. The cluster CA issues the certificates of the join API. */
+export interface MemberCa extends InstalledCa {
+  readonly name: 'etcd CA' | 'cluster CA'
+}
+
+/**
+ * Reads a member's CAs. One without the CA keys has the cluster CA only in its state file.
+ * @throws PkiError if a file cannot be read
+ */
+export async function readMemberCas (dataDir: string): Promise<MemberCa[]> {
+  const read = async (files: KeyPairPaths): Promise<Partial<Pick<MemberCa, 'cert' | 'key'>>> => {
+    const [cert, key] = await Promise.all([readFileIfExists(files.cert), readFileIfExists(files.key)])
+    return { ...cert !== undefined && { cert }, key }
+  }
+  const etcd = await read(memberCaFiles(dataDir))
+  const cluster = await read(clusterCaFiles(clusterPkiPath(dataDir)))
+  const clusterCert = cluster.cert ?? (await readMemberFile(dataDir))?.server?.ca
+  const cas: MemberCa[] = [
+    { name: 'etcd CA', cert: etcd.cert ?? '', key: etcd.key, usages: MEMBER_PROFILE.usages },
+    { name: 'cluster CA', cert: clusterCert ?? '', key: cluster.key, usages: ['server'] }
+  ]
+  return cas.filter(({ cert }) => parseBundle(cert).length > 0)
+}
+
+/** Returns the RFC 3339 time at which the first of a member's CAs expires, or undefined if none can be read. */
+export async function readCaExpiry (dataDir: string): Promise<string | undefined> {
+  const cas = await readMemberCas(dataDir).catch(() => [])
+  const expiryMs = Math.min(...cas.map(({ cert }) => readValidity(cert).notAfterMs))
+  return cas.length === 0 ? undefined : new Date(expiryMs).toISOString()
+}
+
+/** Names a CA by its role and its subject, as in `etcd CA "CN=etcd-ca"`. */
+export function formatCa ({ name, cert }: { readonly name: string, readonly cert: string }): string {
+  return `${name} "${formatName(parseBundle(cert)[0]?.subject)}"`
+}
+
+/** Says when a CA expires, or has expired. Follows an article. */
+export function describeCaExpiry (ca: { readonly name: string, readonly cert: string }, nowMs: number): string {
+  const { notAfterMs } = readValidity(ca.cert)
+  const expiry = formatExpiry(new Date(notAfterMs).toISOString(), nowMs)
+  return `${formatCa(ca)} ${notAfterMs < nowMs ? 'expired' : 'expires'} on ${expiry}`
+}
+
+/**
+ * Renews a member's CAs on its own disk. Changes nothing unless all of them can be renewed or kept. Idempotent.
+ * @param offered the files in `--pki-dir`, if that is given
+ * @throws RefusedError with the code `CaNotRenewable`
+ */
+export async function renewCas (dataDir: string, offered: readonly OfferedCa[] | undefined): Promise<void> {
+  const cas = await readMemberCas(dataDir)
+  const foreign = findForeignCa(cas, offered ?? [])
+  if (foreign !== undefined) {
+    throw new RefusedError(`cannot renew the CA: ${foreign.file} has another key or subject than the ` +
+      `${cas.map(formatCa).join(' and the ')}. To replace a CA, see "Lock out a compromised host" in docs/backup.md`,
+    { code: 'CaNotRenewable' })
+  }
+  const renewed: string[] = []
+  for (const ca of cas) {
+    const renewal = decideRenewal(ca, offered, Date.now())
+    if (renewal.kind === 'refuse') {
+      throw new RefusedError(`cannot renew the ${formatCa(ca)}: ${renewal.cause}`, { code: 'CaNotRenewable' })
+    }
+    if (renewal.kind === 'install') renewed.push(renewal.cert)
+    if (renewal.kind === 'reissue') renewed.push(mergeBundles([await reissueCa({ ...ca, ...renewal }), ca.cert]))
+  }
+  await installLaterVersions(dataDir, renewed)
+}
+
+/** Reads the CAs in the `--pki-dir` of a bootstrap that is repeated. The operator may have deleted it since. */
+export async function readCasIfPresent (pkiDir: string | undefined): Promise<OfferedCa[]> {
+  return pkiDir === undefined || !existsSync(pkiDir) ? [] : readOfferedCas(pkiDir)
+}
+
+/**
+ * Checks that an existing member has the CAs in `--pki-dir`, or later versions, because that option changes nothing.
+ * @throws UsageError otherwise
+ */
+export async function requireCasInstalled (dataDir: string, offered: readonly OfferedCa[]): Promise<void> {
+  const cas = await readMemberCas(dataDir)
+  const problem = '--pki-dir applies only to a new cluster'
+  const foreign = findForeignCa(cas, offered)
+  if (foreign !== undefined) throw new UsageError(`${problem}, and ${foreign.file} is not a CA of this one. Omit it`)
+  const isRenewed = cas.some(({ cert }) =>
+    offered.some(({ bundle }) => expiresAfter(findLatestVersion(cert, bundle) ?? cert, cert)))
+  if (isRenewed) throw new UsageError(`${problem}. To install the renewed CA, pass it to \`lockkeeper cert renew-ca\``)
+}
+
+/** Replaces each of the member's copies of a CA for which `bundles` have a version that expires later. */
+async function installLaterVersions (dataDir: string, bundles: readonly string[]): Promise<void> {
+  const findLater = (cert = ''): string | undefined =>
+    bundles.find(bundle => isSameCa(bundle, cert) && expiresAfter(bundle, cert))
+  for (const { cert: file } of [memberCaFiles(dataDir), clusterCaFiles(clusterPkiPath(dataDir))]) {
+    const later = findLater(await readFileIfExists(file))
+    if (later !== undefined) await writePublic(file, later)
+  }
+  const member = await readMemberFile(dataDir)
+  const ca = findLater(member?.server?.ca)
+  if (member?.server === undefined || ca === undefined) return
+  await writeMemberFile(dataDir, { ...member, server: { ...member.server, ca } })
+}
+
+/**
+ * Installs the CAs that another node has renewed, and publishes those that this one has. Idempotent.
+ * @returns true if etcd now has no older version than this member. That needs quorum only after a renewal.
+ */
+export async function syncCas (dataDir: string, store: Store): Promise<EtcdResult<boolean>> {
+  const read = await store.readLocal([{ op: 'get', key: CAS_KEY }], CALL_OPTIONS)
+  if (!read.ok) return read
+  const pair = read.value.reads[0]?.[0]
+  const etcdCa = (await readMemberCas(dataDir)).find(({ name }) => name === 'etcd CA')
+  const record = parseRecord(pair?.value ?? '')
+  const isAuthentic = record !== undefined && etcdCa !== undefined &&
+    verifyFields(listFields(record.certs), record.signature, etcdCa.cert)
+  const published = isAuthentic ? record.certs : []
+  await installLaterVersions(dataDir, published)
+
+  const certs = (await readMemberCas(dataDir)).map(({ cert }) => cert)
+  const isPublished = (cert: string): boolean =>
+    published.some(other => isSameCa(other, cert) && !expiresAfter(cert, other))
+  if (certs.every(isPublished)) return ok(true)
+  if (etcdCa?.key === undefined) return ok(false)
+  const value = JSON.stringify({ certs, signature: signFields(listFields(certs), etcdCa.key) })
+  const written = await store.txn({
+    compare: [{ key: CAS_KEY, modRevision: pair?.modRevision ?? 0n }],
+    success: [{ op: 'put', key: CAS_KEY, value }]
+  }, CALL_OPTIONS)
+  return written.ok ? ok(written.value.succeeded) : written
+}
+
+function listFields (certs: readonly string[]): SignedFields {
+  return ['lockkeeper CAs v1', certs]
+}

@@ -1,0 +1,122 @@
+/**
+ * Decides how a CA is renewed. A renewed CA has the same key and subject, so every certificate that it has issued stays
+ * valid, and the old and the new version can be in use at the same time.
+ */
+import { X509Certificate } from 'node:crypto'
+import { join } from 'node:path'
+import { AsnConvert } from '@peculiar/asn1-schema'
+import { Certificate } from '@peculiar/asn1-x509'
+import { UsageError } from '../lib/errors.ts'
+import { isSameCa, isSignedBy, parseBundle, subjectKeyId, validateCa } from './authority.ts'
+import type { Usage } from './authority.ts'
+import { findCaBundle, findPair } from './discovery.ts'
+import { readFileIfExists } from './files.ts'
+import { expiresAfter, isCaRenewalDue, readValidity } from './validity.ts'
+
+/** The subjects of the CAs that Lockkeeper generates. */
+const OWN_SUBJECTS = ['CN=etcd-ca', 'CN=kubernetes-ca']
+
+/** A CA that a node has. */
+export interface InstalledCa {
+  /** A PEM bundle that begins with the CA. */
+  readonly cert: string
+  /** In PEM. Undefined on a node without the CA keys. */
+  readonly key: string | undefined
+  /** What the CA must be allowed to certify. */
+  readonly usages: readonly Usage[]
+}
+
+/** A certificate file in `--pki-dir`. */
+export interface OfferedCa {
+  readonly file: string
+  /** In PEM, in any order. */
+  readonly bundle: string
+}
+
+export type CaRenewal =
+  | { readonly kind: 'keep' }
+  | { readonly kind: 'reissue', readonly key: string }
+  | { readonly kind: 'install', readonly cert: string }
+  /** `cause` completes the sentence "cannot renew the CA: …". */
+  | { readonly kind: 'refuse', readonly cause: string }
+
+/**
+ * Reads the CAs in a directory that has the layout of k0s, or that of a member. It need not have their keys.
+ * @throws UsageError if there is none
+ */
+export async function readOfferedCas (pkiDir: string): Promise<OfferedCa[]> {
+  const offered: OfferedCa[] = []
+  for (const directory of [pkiDir, join(pkiDir, 'etcd'), join(pkiDir, 'cluster')]) {
+    const file = findPair(directory, 'ca')?.cert ?? findCaBundle(directory)
+    const bundle = await readFileIfExists(file)
+    if (bundle !== undefined) offered.push({ file, bundle })
+  }
+  if (offered.length > 0) return offered
+  throw new UsageError(`--pki-dir: no CA certificate (ca.crt or ca.pem) found in ${pkiDir}`)
+}
+
+/** Returns a file that has none of the installed CAs, if there is one. */
+export function findForeignCa (
+  installed: readonly InstalledCa[], offered: readonly OfferedCa[]
+): OfferedCa | undefined {
+  return offered.find(({ bundle }) => installed.every(({ cert }) => findLatestVersion(cert, bundle) === undefined))
+}
+
+/**
+ * Decides what `cert renew-ca` does with one CA.
+ * @param offered undefined without `--pki-dir`
+ */
+export function decideRenewal (ca: InstalledCa, offered: readonly OfferedCa[] | undefined, nowMs: number): CaRenewal {
+  for (const { file, bundle } of offered ?? []) {
+    const version = findLatestVersion(ca.cert, bundle)
+    if (version !== undefined) return decideInstall(ca, version, { file, bundle })
+  }
+  const key = isOwnCa(ca.cert) ? ca.key : undefined
+  if (offered !== undefined) {
+    const isDue = isCaRenewalDue(readValidity(ca.cert), nowMs)
+    return key !== undefined && isDue ? { kind: 'reissue', key } : { kind: 'keep' }
+  }
+  if (key !== undefined) return { kind: 'reissue', key }
+  const cause = isOwnCa(ca.cert)
+    ? 'this node does not have its key. Run this command on a node that has, or pass that node\'s CAs with --pki-dir'
+    : 'Lockkeeper did not create it. Have its issuer renew it with the same key and subject, and pass it with --pki-dir'
+  return { kind: 'refuse', cause }
+}
+
+function decideInstall (ca: InstalledCa, version: string, { file, bundle }: OfferedCa): CaRenewal {
+  const refuse = (problem: string): CaRenewal => ({ kind: 'refuse', cause: `${file}: ${problem}` })
+  if (expiresAfter(ca.cert, version)) return refuse('it expires before the installed version')
+  if (!expiresAfter(version, ca.cert)) return { kind: 'keep' }
+  if (!isNamedAlike(ca.cert, version)) {
+    return refuse('its key identifier or the encoding of its subject differs, so existing certificates would not be ' +
+      'accepted. Renew it from the installed certificate, as `openssl x509 -x509toreq` does')
+  }
+  const problem = validateCa(version, ca.usages)
+  return problem === undefined ? { kind: 'install', cert: mergeBundles([version, bundle, ca.cert]) } : refuse(problem)
+}
+
+/** Returns the version of a CA in a PEM bundle that expires last. */
+export function findLatestVersion (ca: string, bundle: string): string | undefined {
+  const versions = parseBundle(bundle).map(String).filter(cert => isSameCa(cert, ca))
+  return versions.find(version => !versions.some(other => expiresAfter(other, version)))
+}
+
+function isOwnCa (cert: string): boolean {
+  const ca = new X509Certificate(cert)
+  return OWN_SUBJECTS.includes(ca.subject) && isSignedBy(ca, ca)
+}
+
+/** Go finds an issuer by the bytes of its subject, and OpenSSL also compares the key identifier, if there is one. */
+function isNamedAlike (cert: string, otherCert: string): boolean {
+  const [ca, other] = [new X509Certificate(cert), new X509Certificate(otherCert)]
+  const encodeSubject = ({ raw }: X509Certificate): Buffer =>
+    Buffer.from(AsnConvert.serialize(AsnConvert.parse(raw, Certificate).tbsCertificate.subject))
+  const keyIds = new Set([subjectKeyId(ca), subjectKeyId(other)].filter(id => id !== undefined))
+  return encodeSubject(ca).equals(encodeSubject(other)) && keyIds.size <= 1
+}
+
+/** Joins PEM bundles, with only the first version of each CA. A bundle may also have the CAs of clients. */
+export function mergeBundles (bundles: readonly string[]): string {
+  const certs = bundles.flatMap(parseBundle).map(String)
+  return certs.filter((cert, index) => certs.findIndex(other => isSameCa(other, cert)) === index).join('')
+}

@@ -1,0 +1,44 @@
+import t from 'tap'
+import type { Test } from 'tap'
+import { readCaExpiry, renewCas, syncCas } from '../../../../src/member/certificates/authorities.ts'
+import { storeCas } from '../../../../src/member/state/certificates.ts'
+import { createCa, reissueCa } from '../../../../src/pki/certificates.ts'
+import { createFakeCluster } from '../../../support/fake-cluster.ts'
+import { temporaryDirectory } from '../../../support/server.ts'
+
+const OPTIONS = { timeoutMs: 1_000 }
+const ca = await createCa('etcd-ca', new Date(Date.now() - 3_640 * 24 * 3_600_000))
+
+async function createNode (t: Test, key: string | undefined): Promise<string> {
+  const dataDir = await temporaryDirectory(t)
+  await storeCas(dataDir, { ca: { cert: ca.cert, key }, clusterCa: undefined })
+  return dataDir
+}
+
+t.test('a renewed CA reaches the other nodes, and no client can undo or forge a renewal', async t => {
+  const { store } = createFakeCluster([])
+  const [first, second] = [await createNode(t, ca.key), await createNode(t, ca.key)]
+  const keyless = await createNode(t, undefined)
+  const put = async (value: string): Promise<unknown> =>
+    store.txn({ compare: [], success: [{ op: 'put', key: 'cas', value }] }, OPTIONS)
+  const oldExpiry = await readCaExpiry(first)
+  await syncCas(first, store)
+  const read = await store.readLocal([{ op: 'get', key: 'cas' }], OPTIONS)
+  const oldRecord = read.ok ? read.value.reads[0]![0]!.value : ''
+
+  await put(JSON.stringify({ ...JSON.parse(oldRecord) as object, certs: [await reissueCa(ca)] }))
+  await syncCas(keyless, store)
+  t.equal(await readCaExpiry(keyless), oldExpiry, 'a record with a wrong signature is ignored')
+
+  await renewCas(first, undefined)
+  const newExpiry = await readCaExpiry(first)
+  t.not(newExpiry, oldExpiry)
+  await syncCas(first, store)
+  await syncCas(second, store)
+  t.equal(await readCaExpiry(second), newExpiry)
+
+  await put(oldRecord)
+  await syncCas(second, store)
+  await syncCas(keyless, store)
+  t.strictSame([await readCaExpiry(second), await readCaExpiry(keyless)], [newExpiry, newExpiry], 'after a replay')
+})

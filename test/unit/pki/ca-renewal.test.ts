@@ -1,0 +1,58 @@
+import t from 'tap'
+import { isIssuedBy, isSameCa, parseBundle } from '../../../src/pki/authority.ts'
+import { decideRenewal, findForeignCa } from '../../../src/pki/ca-renewal.ts'
+import type { InstalledCa } from '../../../src/pki/ca-renewal.ts'
+import { createCa, fingerprint, issueCertificate, MEMBER_PROFILE, reissueCa } from '../../../src/pki/certificates.ts'
+import type { CertifiedKey } from '../../../src/pki/certificates.ts'
+import { expiresAfter } from '../../../src/pki/validity.ts'
+
+const DAY_MS = 24 * 3_600_000
+const daysAgo = (days: number): Date => new Date(Date.now() - days * DAY_MS)
+const install = (ca: CertifiedKey): InstalledCa => ({ ...ca, usages: MEMBER_PROFILE.usages })
+
+const own = await createCa('etcd-ca', daysAgo(3_640))
+const company = await createCa('company', daysAgo(3_640))
+const renewed = await reissueCa(company)
+
+t.test('a reissued CA verifies the certificates that it issued before', async t => {
+  const { cert } = await issueCertificate(company, { ...MEMBER_PROFILE, names: [] })
+  t.ok(isIssuedBy(cert, renewed))
+  t.ok(expiresAfter(renewed, company.cert))
+  t.ok(isSameCa(renewed, company.cert))
+  t.equal(fingerprint(renewed), fingerprint(company.cert))
+})
+
+t.test('only our own CA is reissued, and any other needs a later, valid version from its issuer', async t => {
+  const young = await createCa('etcd-ca', daysAgo(10))
+  const expired = await createCa('company', daysAgo(5_000))
+  const cases: Record<string, [InstalledCa, offered: string | undefined, string]> = {
+    'our own': [install(own), undefined, 'reissue'],
+    'our own, without its key': [{ ...install(own), key: undefined }, undefined, 'refuse'],
+    'our own, beside another that is offered': [install(young), renewed, 'keep'],
+    'likewise, but it is due': [install(own), renewed, 'reissue'],
+    'a company\'s': [install(company), undefined, 'refuse'],
+    'its renewed version': [install(company), renewed, 'install'],
+    'on a node without its key': [{ ...install(company), key: undefined }, renewed, 'install'],
+    'in a bundle with the old one': [install(company), company.cert + renewed, 'install'],
+    'the installed version': [install(company), company.cert, 'keep'],
+    'an earlier version': [install({ ...company, cert: renewed }), company.cert, 'refuse'],
+    'a version that is not valid yet': [install(company), await reissueCa(company, daysAgo(-2)), 'refuse'],
+    'a version that has expired too': [install(expired), await reissueCa(expired, daysAgo(4_000)), 'refuse']
+  }
+  for (const [name, [ca, bundle, expected]] of Object.entries(cases)) {
+    const offered = bundle === undefined ? undefined : [{ file: 'ca.crt', bundle }]
+    t.equal(decideRenewal(ca, offered, Date.now()).kind, expected, name)
+  }
+})
+
+t.test('a renewal keeps the other CAs in the installed bundle', async t => {
+  const ca = install({ ...company, cert: company.cert + own.cert })
+  const renewal = decideRenewal(ca, [{ file: 'ca.crt', bundle: renewed }], Date.now())
+  t.strictSame(renewal, { kind: 'install', cert: parseBundle(renewed + own.cert).join('') })
+})
+
+t.test('a CA with the same name and another key is foreign', async t => {
+  const offered = { file: 'ca.crt', bundle: (await createCa('company')).cert }
+  t.equal(findForeignCa([install(company)], [offered]), offered)
+  t.equal(findForeignCa([install(company)], [{ file: 'ca.crt', bundle: renewed }]), undefined)
+})
