@@ -2,17 +2,21 @@
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
+import type { Test } from 'tap'
+import { createCa, reissueCa } from '../../src/pki/certificates.ts'
 import type { Teardown } from '../support/etcd.ts'
 import { buildEtcd, buildEtcdTools } from '../support/etcd-releases.ts'
 import { buildExecutable, REPO_ROOT } from '../support/executable.ts'
 import {
-  bootMachines, copyBinaries, hasFinding, installFakeK0s, readMachineStatus, waitForVoters
+  bootMachines, copyBinaries, hasFinding, installFakeK0s, readFindings, readMachineStatus, waitForVoters
 } from '../support/machines.ts'
 import type { Machine } from '../support/machines.ts'
 import { until } from '../support/until.ts'
 import { createToken, transfer } from './restore/helpers.ts'
 
 buildExecutable()
+
+const DAY_MS = 24 * 3_600_000
 
 type Machines = [first: Machine, second: Machine, third: Machine]
 
@@ -27,12 +31,20 @@ async function bootWithTools (t: Teardown): Promise<Machines> {
   return machines
 }
 
+/** Returns an unused address in the machine's network. */
+function toNewAddress ({ address }: Machine): string {
+  return address.replace(/\d+$/, last => String(Number(last) + 100))
+}
+
 /**
  * Runs a page's shell blocks in order, substituting the placeholders. The comment on the first line of each block
  * selects the machines to run it on.
  * @param heading runs only the section whose heading starts with this text
+ * @param level matches the headings that delimit sections
  */
-async function runCodeBlocks (page: string, machines: [Machine, ...Machine[]], heading?: string): Promise<void> {
+async function runCodeBlocks (
+  page: string, machines: [Machine, ...Machine[]], heading?: string, level = /^## /m
+): Promise<void> {
   const [first, ...rest] = machines
   const machinesByComment: Record<string, readonly Machine[]> = {
     'On the first host': [first],
@@ -56,7 +68,7 @@ async function runCodeBlocks (page: string, machines: [Machine, ...Machine[]], h
     'On one or more nodes, with the public key in $AGE_RECIPIENT': []
   }
   const text = readFileSync(join(REPO_ROOT, 'docs', page), 'utf8')
-  const section = heading === undefined ? text : text.split(/^## /m).find(part => part.startsWith(heading))
+  const section = heading === undefined ? text : text.split(level).find(part => part.startsWith(heading))
   if (section === undefined) throw new Error(`${page} has no section "${heading}"`)
   let token = ''
   for (const [, comment = '', commands = ''] of section.matchAll(/^```sh\n# (.*)\n([^]*?)^```$/gm)) {
@@ -66,6 +78,7 @@ async function runCodeBlocks (page: string, machines: [Machine, ...Machine[]], h
       const script = commands.replace(/^.* --token-file -$/gm, `echo ${token} | $&`)
         .replace(/\bNAME\b/, rest.at(-1)?.name ?? '')
         .replace('$PASSWORD', 'secret')
+        .replace('$ADDRESS', toNewAddress(machine))
         .replace('lockkeeper restore', '$& --yes --assume-lost') // There is no terminal for the prompt.
       const output = await machine.mustRun(`set -e; ${script}`)
       if (commands.includes('token create')) token = output.trim().split('\n').at(-1) ?? ''
@@ -153,6 +166,86 @@ t.test('the recovery runbooks each end with three voters that survive a reboot',
   await first.mustRun('lockkeeper uninstall member; rm -r /var/lib/etcd')
   await runCodeBlocks('backup.md', machines, 'Test a backup')
   await t.resolves(waitForVoters(second, 2), 'a drill leaves the cluster running')
+})
+
+t.test('a member, a CA or an address that has gone bad is reported, and repaired by its runbook', async t => {
+  const machines = await bootWithTools(t)
+  const [first, second, third] = machines
+  const ca = await createCa('etcd-ca', new Date(Date.now() - 3_600 * DAY_MS))
+  await first.mustRun(`mkdir pki; echo '${ca.cert}' > pki/ca.crt; echo '${ca.key}' > pki/ca.key`)
+  await first.mustRun('./lockkeeper install member --init --pki-dir /root/pki')
+  const token = await createToken(first)
+  await Promise.all([second, third].map(async machine => machine.mustRun(`./lockkeeper install member ${token}`)))
+  const etcdctl = 'rm -rf test; lockkeeper cert issue test --out test > /dev/null; . test/etcdctl.env; etcdctl'
+  await first.mustRun(`${etcdctl} put balance AAAAAAAAAAAAAAAA`)
+  const runOnAll = async (command: string): Promise<unknown> =>
+    Promise.all(machines.map(async machine => machine.mustRun(command)))
+
+  async function checkRepaired (t: Test): Promise<void> {
+    await Promise.all(machines.map(async machine => machine.reboot()))
+    await waitForVoters(first, 3)
+    await until('doctor finds no error', async () => third.mustRun('lockkeeper doctor'))
+    const read = 'etcdctl --endpoints=https://127.0.0.1:2379 get balance'
+    t.match(await third.mustRun(`${etcdctl} version; unset ETCDCTL_ENDPOINTS; ${read}`), 'AAAAAAAAAAAAAAAA')
+  }
+  async function replaceThird (t: Test): Promise<void> {
+    await runCodeBlocks('runbooks.md', machines, 'A member\'s data is corrupt')
+    await runCodeBlocks('runbooks.md', machines, 'A member was fenced or removed')
+    await checkRepaired(t)
+  }
+
+  await t.test('a CA that is about to expire', async t => {
+    t.match(await readFindings(second), [{ code: 'CaExpiring', message: 'etcd CA "CN=etcd-ca"' }])
+    await first.mustRun('lockkeeper cert renew-ca')
+    t.ok(await hasFinding(first, 'CaNotLoaded'))
+    await runCodeBlocks('runbooks.md', machines, 'A CA is about to expire', /^###? /m)
+    await until('all have loaded it', async () => !await hasFinding(second, 'CaNotLoaded'))
+    t.notOk(await hasFinding(second, 'CaExpiring'))
+  })
+  await t.test('a CA that has expired', async t => {
+    const expired = await reissueCa(ca, new Date(Date.now() - 3_660 * DAY_MS))
+    await runOnAll(`echo '${expired}' > /var/lib/etcd/pki/ca.crt; systemctl restart --no-block etcd`)
+    t.match(await readFindings(second), [{ code: 'CaExpiring', message: 'expired' }])
+    t.match(await second.run('lockkeeper member sync'), { code: 1, output: 'cert renew-ca' })
+    await runCodeBlocks('runbooks.md', machines, 'If it has already expired', /^### /m)
+    await waitForVoters(first, 3)
+    await checkRepaired(t)
+  })
+  await t.test('a member with other data', async t => {
+    await third.mustRun(`systemctl stop etcd
+      LC_ALL=C sed -i s/AAAAAAAAAAAAAAAA/BBBBBBBBBBBBBBBB/g /var/lib/etcd/etcd/member/snap/db; systemctl start etcd`)
+    await until('doctor names it', async () =>
+      (await readFindings(first)).some(({ code, message }) => code === 'DataDiverged' && message.startsWith('host-3')))
+    t.match(await third.run('lockkeeper backup bad.tgz'), { code: 1, output: 'other data than the majority' })
+    await first.mustRun('lockkeeper backup good.tgz')
+    await replaceThird(t)
+  })
+  await t.test('a member whose disk snapshot is later than those of the others', async t => {
+    await runOnAll('systemctl stop etcd lockkeeper; cp -a /var/lib/etcd/etcd/member /root/member')
+    await runOnAll('systemctl start etcd')
+    await first.mustRun(`${etcdctl} version; for i in $(seq 60); do etcdctl put k $i; done`)
+    await runOnAll('systemctl stop etcd')
+    for (const machine of [first, second]) {
+      await machine.mustRun(`rm -r /var/lib/etcd/etcd/member; mv member /var/lib/etcd/etcd
+        systemctl start --no-block etcd lockkeeper`)
+    }
+    await until('two members serve', async () => first.mustRun(`${etcdctl} put k later`))
+    await third.mustRun('systemctl start --no-block etcd lockkeeper')
+    await until('doctor names it', async () => hasFinding(first, 'MemberStalled'))
+    t.equal((await readMachineStatus(first)).failureTolerance, 0)
+    await replaceThird(t)
+  })
+  await t.test('hosts that all have new addresses', async t => {
+    for (const machine of machines) {
+      await machine.cutPower()
+      await machine.exec(['ip', 'address', 'delete', `${machine.address}/24`, 'dev', 'eth0'])
+      await machine.exec(['ip', 'address', 'add', `${toNewAddress(machine)}/24`, 'dev', 'eth0'])
+    }
+    await Promise.all(machines.map(async machine => machine.boot()))
+    t.match(await first.run('lockkeeper doctor'), { code: 1, output: 'The hosts have new addresses' })
+    await runCodeBlocks('runbooks.md', machines, 'The hosts have new addresses')
+    await checkRepaired(t)
+  })
 })
 
 t.test('backup.md: staging is refreshed twice, and production keeps serving', async t => {
