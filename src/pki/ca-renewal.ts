@@ -57,7 +57,7 @@ export async function readOfferedCas (pkiDir: string): Promise<OfferedCa[]> {
 
 /** Returns a file that has none of the installed CAs, if there is one. */
 export function findForeignCa (
-  installed: readonly InstalledCa[], offered: readonly OfferedCa[]
+  installed: ReadonlyArray<Pick<InstalledCa, 'cert'>>, offered: readonly OfferedCa[]
 ): OfferedCa | undefined {
   return offered.find(({ bundle }) => installed.every(({ cert }) => findLatestVersion(cert, bundle) === undefined))
 }

@@ -13,7 +13,6 @@ import { decideRenewal, findForeignCa, findLatestVersion, mergeBundles, readOffe
 import type { InstalledCa, OfferedCa } from '../../pki/ca-renewal.ts'
 import { MEMBER_PROFILE, reissueCa } from '../../pki/certificates.ts'
 import { readFileIfExists, writePublic } from '../../pki/files.ts'
-import type { KeyPairPaths } from '../../pki/files.ts'
 import { clusterCaFiles } from '../../pki/layout.ts'
 import { expiresAfter, readValidity } from '../../pki/validity.ts'
 import { signFields, verifyFields } from '../fencing/notice.ts'
@@ -32,25 +31,24 @@ const parseRecord = jsonParser({
 })
 
 /** One of a member's CAs. The cluster CA issues the certificates of the join API. */
-export interface MemberCa extends InstalledCa {
+export interface MemberCa extends Omit<InstalledCa, 'key'> {
   readonly name: 'etcd CA' | 'cluster CA'
+  /** It exists only if the member has the CA keys. */
+  readonly keyFile: string
 }
 
 /**
- * Reads a member's CAs. One without the CA keys has the cluster CA only in its state file.
+ * Reads a member's CA certificates. One without the CA keys has the cluster CA only in its state file.
  * @throws PkiError if a file cannot be read
  */
 export async function readMemberCas (dataDir: string): Promise<MemberCa[]> {
-  const read = async (files: KeyPairPaths): Promise<Partial<Pick<MemberCa, 'cert' | 'key'>>> => {
-    const [cert, key] = await Promise.all([readFileIfExists(files.cert), readFileIfExists(files.key)])
-    return { ...cert !== undefined && { cert }, key }
-  }
-  const etcd = await read(memberCaFiles(dataDir))
-  const cluster = await read(clusterCaFiles(clusterPkiPath(dataDir)))
-  const clusterCert = cluster.cert ?? (await readMemberFile(dataDir))?.server?.ca
+  const etcd = memberCaFiles(dataDir)
+  const cluster = clusterCaFiles(clusterPkiPath(dataDir))
+  const etcdCert = await readFileIfExists(etcd.cert)
+  const clusterCert = await readFileIfExists(cluster.cert) ?? (await readMemberFile(dataDir))?.server?.ca
   const cas: MemberCa[] = [
-    { name: 'etcd CA', cert: etcd.cert ?? '', key: etcd.key, usages: MEMBER_PROFILE.usages },
-    { name: 'cluster CA', cert: clusterCert ?? '', key: cluster.key, usages: ['server'] }
+    { name: 'etcd CA', cert: etcdCert ?? '', keyFile: etcd.key, usages: MEMBER_PROFILE.usages },
+    { name: 'cluster CA', cert: clusterCert ?? '', keyFile: cluster.key, usages: ['server'] }
   ]
   return cas.filter(({ cert }) => parseBundle(cert).length > 0)
 }
@@ -89,7 +87,7 @@ export async function renewCas (dataDir: string, offered: readonly OfferedCa[] |
   }
   const renewed: string[] = []
   for (const ca of cas) {
-    const renewal = decideRenewal(ca, offered, Date.now())
+    const renewal = decideRenewal({ ...ca, key: await readFileIfExists(ca.keyFile) }, offered, Date.now())
     if (renewal.kind === 'refuse') {
       throw new RefusedError(`cannot renew the ${formatCa(ca)}: ${renewal.cause}`, { code: 'CaNotRenewable' })
     }
@@ -151,8 +149,9 @@ export async function syncCas (dataDir: string, store: Store): Promise<EtcdResul
   const isPublished = (cert: string): boolean =>
     published.some(other => isSameCa(other, cert) && !expiresAfter(cert, other))
   if (certs.every(isPublished)) return ok(true)
-  if (etcdCa?.key === undefined) return ok(false)
-  const value = JSON.stringify({ certs, signature: signFields(listFields(certs), etcdCa.key) })
+  const caKey = await readFileIfExists(memberCaFiles(dataDir).key)
+  if (caKey === undefined) return ok(false)
+  const value = JSON.stringify({ certs, signature: signFields(listFields(certs), caKey) })
   const written = await store.txn({
     compare: [{ key: CAS_KEY, modRevision: pair?.modRevision ?? 0n }],
     success: [{ op: 'put', key: CAS_KEY, value }]
