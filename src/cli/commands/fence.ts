@@ -18,7 +18,7 @@ import type { PreparedOrder } from '../../member/fencing/orders.ts'
 import { deleteConflict, putFenceRecord, signRecord } from '../../member/fencing/records.ts'
 import type { ClusterAddresses } from '../../member/fencing/records.ts'
 import { confirmQuorum } from '../../member/fencing/state.ts'
-import { otherCaError, requireStopped, stopCluster, toPeerUrls } from '../../member/fencing/stop.ts'
+import { requireStopped, stopCluster, toPeerUrls } from '../../member/fencing/stop.ts'
 import type { UnfenceRequest } from '../../member/platform.ts'
 import { memberCaFiles, readCaKey } from '../../member/state/certificates.ts'
 import { readKnownServers } from '../../member/state/cluster-cache.ts'
@@ -99,7 +99,7 @@ async function fence (cluster: Cluster, clusterId: string, options: StopOptions)
   const { isAssumedLost, otherCaKey } = options
   const keeper = await readKeeper(cluster)
   const { dataDir, member, ownKey } = keeper
-  const { isKnown, ...addresses } = await locateTarget(cluster, keeper, clusterId, options)
+  const { isKnown, previous, ...addresses } = await locateTarget(cluster, keeper, clusterId, options)
   const location = addresses.peerUrls.join(', ')
   await options.confirm(`Stop cluster ${clusterId} (${location})? Its data is kept, but not merged.`)
   await requireQuorum(cluster)
@@ -107,7 +107,9 @@ async function fence (cluster: Cluster, clusterId: string, options: StopOptions)
   const { remedies, recordChoice } = choosePlatform(dataDir)
   const sign = (atMs: number): PreparedOrder =>
     prepareOrder({ clusterId, caKey: otherCaKey ?? ownKey }, { ...member, caKey: ownKey }, atMs)
-  const choice = await recordChoice(member.clusterId, atMs => sign(atMs).notice)
+  // Either key may be the wrong one, until a server has accepted it.
+  const kept = previous !== undefined && !isSignedByCa(previous, otherCaKey ?? ownKey) ? previous : undefined
+  const choice = await recordChoice(member.clusterId, atMs => kept ?? sign(atMs).notice)
   // On hosts, each notice has a later time, which no member has served beyond.
   const signNow = (): PreparedOrder => sign(choice?.atMs ?? Date.now())
   const result = await stopCluster({
@@ -123,7 +125,8 @@ async function fence (cluster: Cluster, clusterId: string, options: StopOptions)
   })
   // Even after a failure, so that the servers keep looking for the members that this command has learned of. But a
   // notice also makes the two clusters related for a restore, so a mistyped ID or host must not leave one.
-  if (isKnown || result.verdict.kind !== 'unreached') await publishNotice(cluster, keeper, signNow().notice, result)
+  const mayPublish = result.hasReceipt || (kept === undefined && (isKnown || result.hasMemberList))
+  if (mayPublish) await publishNotice(cluster, keeper, signNow().notice, result)
   const outcome = requireStopped(result, remedies)
   const cleared = await deleteConflict(cluster.deps.store, clusterId)
   if (!cleared.ok) {
@@ -160,16 +163,22 @@ async function readKeeper (cluster: Cluster): Promise<Keeper> {
   return { dataDir, ownKey, member: { ...stored, clusterId: hexId(memberId(view.clusterId)) } }
 }
 
+/** The cluster to stop. */
+interface Target extends ClusterAddresses {
+  /** False if only the operator has named it. */
+  readonly isKnown: boolean
+  /** The notice that this cluster already publishes against it. */
+  readonly previous: FenceNotice | undefined
+}
+
 /** Lists every address at which this cluster or the operator has seen the other one. */
 async function locateTarget (
-  cluster: Cluster, { dataDir, member, ownKey }: Keeper, clusterId: string, { hosts, otherCaKey }: StopOptions
-): Promise<ClusterAddresses & { readonly isKnown: boolean }> {
+  cluster: Cluster, { dataDir, member }: Keeper, clusterId: string, { hosts }: StopOptions
+): Promise<Target> {
   const ownId = member.clusterId
   if (clusterId === ownId) throw new UsageError(`cannot fence ${ownId}: it is this cluster. Run this on the other one`)
   const state = await readClusterFences(cluster, ownId)
   const previous = state.records.find(({ notice }) => notice.clusterId === clusterId)
-  // With a wrong key, this command would replace a notice that works with one that does not.
-  if (previous !== undefined && !isSignedByCa(previous.notice, otherCaKey ?? ownKey)) throw otherCaError(clusterId)
 
   const { members } = await requireView(cluster)
   const { notices } = await pollPeers(dataDir, member)
@@ -185,7 +194,7 @@ async function locateTarget (
   // The other cluster probably uses the same port as this one's servers.
   const onSamePorts = listPeerApiUrls(peerUrls, await readKnownServers(dataDir, member))
   const servers = listOrigins([...sightings.flatMap(each => each.servers), ...onSamePorts])
-  return { peerUrls, servers, isKnown: sightings.length > 0 || namedUrls.length > 0 }
+  return { peerUrls, servers, isKnown: sightings.length > 0 || namedUrls.length > 0, previous: previous?.notice }
 }
 
 /** Creates the `member unfence` subcommand. */

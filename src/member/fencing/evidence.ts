@@ -36,7 +36,7 @@ export type StopVerdict =
   | { readonly kind: 'running', readonly urls: readonly string[] }
   /** The cluster could have quorum with the members at `urls`, which did not respond. */
   | { readonly kind: 'silent', readonly urls: readonly string[] }
-  /** No member responded, so the membership is unknown. */
+  /** Too few members responded to show what the membership is. */
   | { readonly kind: 'unreached' }
 
 /**
@@ -54,11 +54,17 @@ export function judgeStop (facts: StopFacts, isAssumedLost: boolean): StopVerdic
 
   const isServing = couldServe(isRunning) || servingUrls.length > 0
   if (isServing) return { kind: 'running', urls: [...runningUrls, ...servingUrls] }
-  if (memberLists.length === 0) return isAssumedLost ? { kind: 'declared-lost', urls: [] } : { kind: 'unreached' }
+  const unknown: StopVerdict = isAssumedLost ? { kind: 'declared-lost', urls: [] } : { kind: 'unreached' }
+  if (memberLists.length === 0) return unknown
   const urls = [...new Set(memberLists.flat())].filter(mayRun)
   // A reassigned host cannot reveal that a list is outdated, so it does not count toward the majority.
   const isUnconfirmed = (url: string): boolean => isRunning(url) || !stoppedUrls.includes(url)
-  if (urls.length === 0 || !couldServe(isUnconfirmed)) return { kind: 'stopped', urls }
+  if (!couldServe(isUnconfirmed)) return { kind: 'stopped', urls }
+  if (urls.length === 0) {
+    // A release has no members outside its pods, whereas a host may have joined anywhere.
+    const areAllPodsGone = podUrls.length > 0 && !podUrls.some(mayRun)
+    return areAllPodsGone ? { kind: 'stopped', urls } : unknown
+  }
   const silentUrls = urls.filter(url => !isRunning(url))
   if (silentUrls.length === 0) return { kind: 'running', urls }
   return isAssumedLost ? { kind: 'declared-lost', urls } : { kind: 'silent', urls: silentUrls }

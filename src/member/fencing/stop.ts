@@ -36,6 +36,10 @@ export interface StopRequest extends ClusterAddresses {
 export interface StopResult extends ClusterAddresses {
   readonly clusterId: string
   readonly verdict: StopVerdict
+  /** Whether any member has given a verified response. */
+  readonly hasMemberList: boolean
+  /** Whether any server has proved that it obeyed, which shows that the key is right. */
+  readonly hasReceipt: boolean
 }
 
 /**
@@ -49,7 +53,8 @@ export async function stopCluster (request: StopRequest): Promise<StopResult> {
     const verdict = judgeStop(await search.orderAll(), request.isAssumedLost)
     return { ok: hasStopped(verdict), verdict }
   }, { intervalMs: POLL_INTERVAL_MS, timeoutMs })
-  return { clusterId: request.clusterId, peerUrls: search.peerUrls, servers: request.servers, verdict }
+  const { peerUrls, hasMemberList, hasReceipt } = search
+  return { clusterId: request.clusterId, peerUrls, servers: request.servers, verdict, hasMemberList, hasReceipt }
 }
 
 /** Accumulates what the members have said, because one that has stopped may not respond again. */
@@ -66,6 +71,14 @@ class Search {
   get peerUrls (): string[] {
     const { peerUrls, podUrls = [] } = this.#request
     return listOrigins([...peerUrls, ...podUrls, ...this.#memberLists.flat()])
+  }
+
+  get hasMemberList (): boolean {
+    return this.#memberLists.length > 0
+  }
+
+  get hasReceipt (): boolean {
+    return this.#stoppedUrls.size > 0
   }
 
   /** Sends the orders and checks their effect, until no response reveals another member. */
@@ -89,7 +102,7 @@ class Search {
       this.#addList(members)
     }
     const isRejected = results.some(({ outcome }) => outcome === 'bad-signature')
-    if (isRejected && this.#stoppedUrls.size === 0) throw otherCaError(this.#request.clusterId)
+    if (isRejected && !this.hasReceipt) throw otherCaError(this.#request.clusterId)
   }
 
   async #observe (peerUrls: readonly string[], servers: readonly string[]): Promise<StopFacts> {
@@ -124,7 +137,7 @@ export function toPeerUrls (hosts: readonly string[]): string[] {
 }
 
 /** Returns the error for a cluster that does not accept this one's key. */
-export function otherCaError (clusterId: string): UsageError {
+function otherCaError (clusterId: string): UsageError {
   return new UsageError(`cannot fence ${clusterId}: its CA has another key. Pass that with --ca-key. It is ` +
     'pki/ca.key in a backup of that cluster, or on a host that still has one of its members', { code: 'CaKeysMissing' })
 }
@@ -135,7 +148,7 @@ export function otherCaError (clusterId: string): UsageError {
  * @throws LockkeeperError if it was not seen to have stopped
  */
 export function requireStopped (result: StopResult, remedies: Remedies, rerun = 'run this command again'): string {
-  const { clusterId, peerUrls, verdict } = result
+  const { clusterId, peerUrls, verdict, hasMemberList } = result
   const unconfirmed = `cannot confirm that cluster ${clusterId} has stopped`
   const assumeLost = `If you have made sure that they are down and will stay down, ${rerun} with --assume-lost`
   switch (verdict.kind) {
@@ -145,10 +158,11 @@ export function requireStopped (result: StopResult, remedies: Remedies, rerun = 
     case 'silent':
       throw new LockkeeperError(`${unconfirmed}: its members on ${formatHosts(verdict.urls)} did not respond, and ` +
         `may still be serving. Once they are reachable, ${rerun}. ${assumeLost}`, { code: 'MembersSilent' })
-    case 'unreached':
-      throw new LockkeeperError(`${unconfirmed}: none of its members responded on ${formatHosts(peerUrls)}, and it ` +
-        `may have members elsewhere. To reach them, ${rerun} with --host and the address of one. ${assumeLost}`,
-      { code: 'MembersSilent' })
+    case 'unreached': {
+      const responses = `${hasMemberList ? 'too few' : 'none'} of its members responded on ${formatHosts(peerUrls)}`
+      throw new LockkeeperError(`${unconfirmed}: ${responses}, and it may have members elsewhere. To reach them, ` +
+        `${rerun} with --host and the address of one. ${assumeLost}`, { code: 'MembersSilent' })
+    }
     case 'declared-lost':
       if (verdict.urls.length === 0) return `Assuming that cluster ${clusterId} is lost. Keep its members stopped.`
       return `Assuming that the members of cluster ${clusterId} on ${formatHosts(verdict.urls)} are lost. ${CAVEAT}`

@@ -127,6 +127,7 @@ t.test('a restore that could not reach a serving cluster', async t => {
     await second.mustRun(`echo '${(await createCa('other')).key}' > other.key`)
     t.match(await second.run(`lockkeeper fence --yes --ca-key other.key ${copyId}`), { code: 2, output: 'another key' })
     t.match(await second.run('lockkeeper fence --yes --host 192.0.2.1 abc'), { code: 1, output: 'none of its members' })
+    await second.mustRun('lockkeeper fence --yes --assume-lost --host 192.0.2.1 abc')
     t.same((await fetchReport(second)).notices, notices)
   })
 

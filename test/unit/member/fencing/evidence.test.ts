@@ -10,7 +10,10 @@ const verdict = (kind: Exclude<StopVerdict['kind'], 'unreached'>, ...urls: strin
 const TABLE: Record<string, [Partial<StopFacts>, StopVerdict, StopVerdict?]> = {
   'every member has stopped': [{ stoppedUrls: ['1', '2', '3'] }, verdict('stopped')],
   'a majority has stopped': [{ stoppedUrls: ['1', '2'] }, verdict('stopped', '3')],
-  'the other hosts run another cluster': [{ stoppedUrls: ['1'], reassignedUrls: ['2', '3'] }, verdict('stopped')],
+  'a retired member does not know who has replaced the hosts that run another cluster':
+    [{ stoppedUrls: ['1'], reassignedUrls: ['2', '3'] }, { kind: 'unreached' }, verdict('declared-lost')],
+  'a release has no other hosts':
+    [{ podUrls: ['1', '2', '3'], stoppedUrls: ['1'], reassignedUrls: ['2', '3'] }, verdict('stopped')],
   'a silent member may know a later list than a retired one':
     [{ stoppedUrls: ['1'], reassignedUrls: ['2'] }, verdict('silent', '3'), verdict('declared-lost', '3')],
   'if the last member is running, it is named':
