@@ -204,7 +204,7 @@ export function unfenceCommand (): Command {
     .description('Fences the cluster that replaced this member\'s own, as `lockkeeper fence` does, and then lifts ' +
       'the fence on this host. Run it on every host of the fenced cluster, or in any one of its pods. Fencing ' +
       'changes no data, so the cluster resumes where it stopped.')
-    .option('--force', 'stop the other cluster while it is serving, even if this one may not regain its quorum')
+    .option('--force', 'stop the other cluster even if this one may not regain its quorum')
   return withOptions(addStopOptions(command), memberOptions()).action(async (flags: UnfenceFlags) => {
     const request = { ...await readStopOptions(flags), isForced: flags.force === true }
     await unfence(await selectMemberDir(flags), request)

@@ -103,13 +103,16 @@ export async function deliverFenceNotice (serverUrl: string, notice: FenceNotice
  * Orders a server to stop its member even if it is serving. Only a command may call this. The order includes the
  * server's nonce, so it cannot be replayed later.
  * @param caKey the PEM key that signed the notice
+ * @param beforeStop awaited before the order stops a member that is not fenced yet. It may throw to prevent that.
  */
 export async function deliverFenceOrder (
-  serverUrl: string, notice: FenceNotice, caKey: string
+  serverUrl: string, notice: FenceNotice, caKey: string, beforeStop?: () => Promise<void>
 ): Promise<OrderResult> {
   for (let attempt = 0; attempt < ORDER_ATTEMPTS; attempt++) {
-    const { nonce } = await fetchFenceReport(serverUrl)
+    const { nonce, clusterId, notices } = await fetchFenceReport(serverUrl)
     if (nonce === undefined) break
+    const isFenced = notices.some(other => other.clusterId === clusterId)
+    if (clusterId === notice.clusterId && !isFenced) await beforeStop?.()
     const order = signOrder(notice, nonce, caKey)
     const response = await send(serverUrl, ORDERS_PATH, DELIVERY_TIMEOUT_MS, order)
     const receipt = parseReceipt(response?.text ?? '')

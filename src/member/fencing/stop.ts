@@ -30,6 +30,8 @@ export interface StopRequest extends ClusterAddresses {
   readonly isAssumedLost: boolean
   /** Called before each attempt, which it may prevent by throwing. Returns undefined on a host without the CA key. */
   readonly prepareOrder: () => Promise<PreparedOrder | undefined>
+  /** Awaited before an order stops a member that is not fenced yet. It may throw to prevent that. */
+  readonly beforeStop?: () => Promise<void>
 }
 
 /** Includes the addresses that the members have revealed. */
@@ -96,7 +98,9 @@ class Search {
     const order = await this.#request.prepareOrder()
     if (order === undefined) return
     const { notice, caKey } = order
-    const results = await Promise.all(servers.map(async url => httpFenceClient.deliverOrder(url, notice, caKey)))
+    const results = await Promise.all(servers.map(async url => {
+      return httpFenceClient.deliverOrder(url, notice, caKey, this.#request.beforeStop)
+    }))
     for (const { peerUrl, members } of results.flatMap(({ receipt }) => receipt ?? [])) {
       this.#stoppedUrls.add(peerUrl)
       this.#addList(members)

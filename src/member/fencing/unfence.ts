@@ -48,11 +48,16 @@ export async function unfenceHost (
   const isSuperseded = notices.some(notice => notice.clusterId === clusterId && issueTimeMs(notice) > servedAtMs)
   if (fence === undefined && !isSuperseded) return undefined
 
-  if (claimedIds.length > 0) await requireConsent(undo, claimedIds)
+  // A successor that is silent or has no quorum now may be back by the time that an order reaches it.
+  let consent = claimedIds.length > 0 ? requireConsent(undo, claimedIds) : undefined
+  await consent
   const nowMs = Date.now()
   const atMs = timeAfter(notices.filter(notice => !isInFuture(issueTimeMs(notice), nowMs)), nowMs)
   const stopped = []
-  for (const notice of listCurrentSuccessors(notices, claimedIds)) stopped.push(await stopSuccessor(undo, notice, atMs))
+  for (const notice of listCurrentSuccessors(notices, claimedIds)) {
+    const beforeStop = async (): Promise<void> => consent ??= requireConsent(undo, [notice.supersededBy])
+    stopped.push(await stopSuccessor(undo, notice, atMs, beforeStop))
+  }
   // Only now, because either record lets the peers that a notice has fenced start again.
   await saveRecords(dataDir, member, stopped.flatMap(({ record }) => record ?? []))
   await recordService(dataDir, member, atMs)
@@ -60,22 +65,22 @@ export async function unfenceHost (
   return [...stopped.map(({ outcome }) => outcome), `${member.node} is no longer fenced. ${nextStep}.`].join(' ')
 }
 
-/** Asks before a cluster that is serving is stopped, and refuses if that could leave none. */
-async function requireConsent (undo: Undo, claimedIds: readonly string[]): Promise<void> {
+/** Asks before a cluster is stopped, and refuses if that could leave none. */
+async function requireConsent (undo: Undo, successorIds: readonly string[]): Promise<void> {
   const { member, peers, isForced, confirm } = undo
-  const successors = claimedIds.join(' and ')
+  const successors = successorIds.join(' and ')
   const members = [member.peerUrl, ...peers.peerUrls]
   // Without its data, this member does not even know how many others there are.
   const stored = await readLocalMember(findEtcdDataDir(undo.dataDir)).catch(ignoreUnreadableData)
   const presentUrls = stored === undefined ? [] : [member.peerUrl, ...await findPresentPeers(undo)]
   if (!isForced && !canRegainQuorum(members, presentUrls)) {
     const missingHosts = members.filter(url => !presentUrls.includes(url)).map(urlHost)
-    throw new RefusedError(`refusing to unfence: that would stop cluster ${successors}, which is serving, but ` +
+    throw new RefusedError(`refusing to unfence: that would stop cluster ${successors}, which is running, but ` +
       `cluster ${member.clusterId} needs data that was not found on ${missingHosts.join(', ')}. Boot those ` +
       'hosts if they are off. If they have the data, but run no server while they are fenced, use --force',
     { code: 'ClusterHasQuorum' })
   }
-  await confirm(`Stop cluster ${successors}, which is serving? Its data is kept, but not merged.`)
+  await confirm(`Stop cluster ${successors}, which is running? Its data is kept, but not merged.`)
 }
 
 /** Lists the peers whose host says that it still has the data of this cluster. */
@@ -89,7 +94,8 @@ async function findPresentPeers ({ member, peers: { peerUrls, servers } }: Undo)
 
 /** @returns no record without the keys of both clusters. */
 async function stopSuccessor (
-  undo: Undo, { supersededBy: clusterId, peerUrl, hasNewCa }: FenceNotice, atMs: number
+  undo: Undo, { supersededBy: clusterId, peerUrl, hasNewCa }: FenceNotice, atMs: number,
+  beforeStop: () => Promise<void>
 ): Promise<{ readonly outcome: string, readonly record: FenceRecord | undefined }> {
   const { dataDir, remedies, member, peers, hosts, isAssumedLost, otherCaKey } = undo
   // This cluster may once have replaced the successor, and the new record takes the place of that one.
@@ -102,7 +108,8 @@ async function stopSuccessor (
   const ownKey = await readFileIfExists(memberCaFiles(dataDir).key)
   const caKey = otherCaKey ?? ownKey
   const order = caKey === undefined ? undefined : prepareOrder({ clusterId, caKey }, { ...member, caKey: ownKey }, atMs)
-  const result = await stopCluster({ clusterId, ...addresses, member, isAssumedLost, prepareOrder: async () => order })
+  const request = { clusterId, ...addresses, member, isAssumedLost, beforeStop }
+  const result = await stopCluster({ ...request, prepareOrder: async () => order })
   const outcome = requireStopped(result, remedies)
   const hasWrongKey = hasNewCa === true && otherCaKey === undefined
   if (order === undefined || ownKey === undefined || hasWrongKey) return { outcome, record: undefined }

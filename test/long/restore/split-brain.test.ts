@@ -159,7 +159,7 @@ t.test('a restore that could not reach a serving cluster', async t => {
     await Promise.all(production.map(waitUntilFenced))
     forcedNotice = await fetchNotice(third, productionId)
     t.match(await first.run('lockkeeper status'), { output: 'lockkeeper member unfence' })
-    t.match(await first.run('lockkeeper member unfence'), { code: 2, output: 'which is serving' })
+    t.match(await first.run('lockkeeper member unfence'), { code: 2, output: 'which is running' })
     // The third member keeps handing the notice back.
     t.match(await first.mustRun('lockkeeper member unfence --yes'), /^Fenced cluster/)
     await waitUntilFenced(spare)

@@ -46,9 +46,10 @@ function createClient (hosts: Hosts): Omit<FenceClient, 'deliverNotice'> {
         return { clusterId, responses, peerUrls: [] } as never
       })
     },
-    async deliverOrder (url, { clusterId }, caKey) {
+    async deliverOrder (url, { clusterId }, caKey, beforeStop) {
       const host = hosts[urlHost(url)]
       if (host?.clusterId !== clusterId || host.server === 'none') return { outcome: 'undecided' }
+      if (host.isStopped !== true) await beforeStop?.()
       if (caKey !== (host.caKey ?? ca.key)) return { outcome: 'bad-signature' }
       host.isStopped = true
       if (host.server === 'unsigned') return { outcome: 'fenced' }
