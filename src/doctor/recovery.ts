@@ -19,6 +19,7 @@ import { errorFinding, unavailableFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
 import type { DoctorContext } from './context.ts'
 import { diagnoseFencing, surveyFencing } from './fencing.ts'
+import type { FencingSurvey } from './fencing.ts'
 import { diagnoseSilentEtcd, probePeerUrls } from './silent-etcd.ts'
 
 /** Explains why etcd is unavailable. A member that was fenced or removed is down on purpose. */
@@ -87,13 +88,13 @@ export async function diagnoseRecovery (
 ): Promise<Finding[]> {
   const local = await readLocalState(cluster)
   const survey = local && await surveyFencing(local.dataDir, local.member)
-  const splitBrains = await diagnoseSplitBrain(cluster, view, peerClient, survey?.notices ?? [])
+  const splitBrains = await diagnoseSplitBrain(cluster, view, peerClient, survey)
   return survey === undefined ? splitBrains : [...splitBrains, ...diagnoseFencing(survey)]
 }
 
-/** @param notices point to successors that a cluster without servers has not recorded */
+/** @param survey points to successors that a cluster without servers has not recorded */
 async function diagnoseSplitBrain (
-  cluster: DoctorContext, view: ClusterView | undefined, peerClient: EtcdHttpClient, notices: readonly FenceNotice[]
+  cluster: DoctorContext, view: ClusterView | undefined, peerClient: EtcdHttpClient, survey: FencingSurvey | undefined
 ): Promise<Finding[]> {
   const local = await readLocalState(cluster)
   const ownId = view === undefined ? local?.member.clusterId : hexId(memberId(view.clusterId))
@@ -103,8 +104,16 @@ async function diagnoseSplitBrain (
   let members: ReadonlyArray<Pick<ClusterAddresses, 'peerUrls'>> = []
   if (view !== undefined) members = view.members
   else if (local !== undefined) members = [await readKnownPeers(local.dataDir, local.member)]
+  const { notices = [], servingIds = [] } = survey ?? {}
   const successors = { peerUrls: notices.map(({ peerUrl }) => peerUrl) }
   const rivals = await findRivals(ownId, [...members, successors], state, peerClient)
+  // A successor with a new CA cannot be verified at its peer port.
+  for (const notice of notices) {
+    const { supersededBy: clusterId, peerUrl, hasNewCa } = notice
+    const isUnlisted = hasNewCa === true && !rivals.some(rival => rival.clusterId === clusterId)
+    if (!isUnlisted || !servingIds.includes(clusterId)) continue
+    rivals.push({ clusterId, peerUrls: [peerUrl], servers: [], notice })
+  }
   return rivals.map(rival => splitBrainFinding(cluster, ownId, rival))
 }
 

@@ -32,6 +32,8 @@ import type { AddressDecision } from './rules.ts'
 /** Signing is retried because a server replica may not yet have seen a member that another replica just admitted. */
 const MAX_SIGN_ATTEMPTS = 5
 const SIGN_RETRY_DELAY_MS = 1_000
+const UNKNOWN_MEMBER_HINT = 'If the servers no longer know this member, as after `etcdutl snapshot restore`, remove ' +
+  'it with `lockkeeper member remove`, and rejoin it'
 
 interface CertificateContext {
   readonly platform: Platform
@@ -251,7 +253,8 @@ async function submitCsr (credentials: JoinToken, csr: CertificateRequestBody): 
     const response = await postCsr(credentials, csr)
     const { certificate, ca } = response.body
     if (certificate !== undefined && ca !== undefined) return { ok: true, cert: certificate, ca }
-    return { ok: false, message: describeResponse(response) }
+    const hint = response.status === 401 ? `. ${UNKNOWN_MEMBER_HINT}` : ''
+    return { ok: false, message: describeResponse(response) + hint }
   } catch (error) {
     return { ok: false, message: errorMessage(error) }
   }

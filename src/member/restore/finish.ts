@@ -1,13 +1,16 @@
 /** The idempotent steps that follow the commit of a restore. They end with one cluster: this one, or another. */
 import assert from 'node:assert'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { withEtcd } from '../../etcd/connect.ts'
 import { errorMessage, LockkeeperError, RefusedError } from '../../lib/errors.ts'
 import { backUpNow } from '../backup/schedule.ts'
 import { JoinError } from '../errors.ts'
-import { fenceMember } from '../fencing/files.ts'
+import { loadMemberOptions } from '../etcd/access.ts'
+import { fenceMember, readPublishedNotices } from '../fencing/files.ts'
 import { describeNotice } from '../fencing/messages.ts'
 import { signNotice, UNKNOWN_CLUSTER_ID } from '../fencing/notice.ts'
 import { supersede } from '../fencing/orders.ts'
+import { putConflict } from '../fencing/records.ts'
 import { readRestoreRecord, removeRestoreRecord } from '../fencing/restore-record.ts'
 import type { PlanContext } from '../plan/context.ts'
 import type { Plan } from '../plan/plan.ts'
@@ -174,9 +177,20 @@ async function ensureSoleCluster (
     if (decision.kind === 'yield') return yieldTo(decision.rival, restored, transaction)
     await warnOfUnfenced(restored, survey, fencedHosts, transaction)
     await markFinished(restored.host, transaction)
-    if (decision.kind === 'report') throw splitBrainError(decision.rival)
-    return
+    if (decision.kind !== 'report') return
+    await raiseAlert(restored, decision.rival)
+    throw splitBrainError(decision.rival)
   }
+}
+
+/** Records the conflict, because under a new CA, the server cannot see the rival. Best effort. */
+async function raiseAlert ({ host: { dataDir }, local: { member } }: Restored, { clusterId }: Rival): Promise<void> {
+  await asMemberOwner(dataDir, async () => {
+    const notice = (await readPublishedNotices(dataDir, member)).find(each => each.clusterId === clusterId)
+    if (notice === undefined || member.etcd === undefined) return
+    const options = await loadMemberOptions(member.etcd)
+    await withEtcd(options, async ({ store }) => putConflict(store, notice.clusterId, notice))
+  }).catch(() => undefined)
 }
 
 function assessSurvey (restored: Restored, survey: Survey, waitedMs: number): FinishDecision {
@@ -221,7 +235,8 @@ function failAsStopped (reason: string, { host, local }: Restored, { checkpoint 
 
 function splitBrainError (rival: Rival): LockkeeperError {
   return new LockkeeperError(`${describeRival(rival)}, so there are two clusters, and each may get writes that the ` +
-    'other lacks. Stop etcd on its remaining members', { code: 'SplitBrain' })
+    'other lacks. Stop etcd on its remaining members, and then run `lockkeeper fence` to clear the alert',
+  { code: 'SplitBrain' })
 }
 
 function describeRival ({ clusterId, url }: Rival): string {

@@ -73,12 +73,12 @@ export async function syncMember (platform: Platform): Promise<SyncResult> {
     throw await fencedError(platform, member, decision.fence.notice)
   }
 
-  const previousCertificate = await readPeerCertificate(dataDir)
+  const previousCertificates = await readCertificates(dataDir)
   const startedAtMs = Date.now()
   let exchange = await syncWithEtcd(dataDir, member)
   const { certificate, renewalError } = await renewIfManaged(platform, member)
   // etcd may have rejected the previous certificate.
-  const shouldRetry = exchange.etcdError !== undefined && await readPeerCertificate(dataDir) !== previousCertificate
+  const shouldRetry = exchange.etcdError !== undefined && await readCertificates(dataDir) !== previousCertificates
   if (shouldRetry) exchange = await syncWithEtcd(dataDir, member)
 
   // Every start is followed by a sync, as soon as etcd is ready. Best effort, because the disk may be full.
@@ -90,9 +90,10 @@ export async function syncMember (platform: Platform): Promise<SyncResult> {
   return { node: member.node, etcdError: exchange.etcdError, renewalError, certificate }
 }
 
-/** Returns an empty string if the certificate is missing or unreadable. */
-async function readPeerCertificate (dataDir: string): Promise<string> {
-  return readFile(memberLeafFiles(dataDir).cert, 'utf8').catch(() => '')
+/** Returns the text of both certificates, without any that is missing or unreadable. */
+async function readCertificates (dataDir: string): Promise<string> {
+  const files = [memberLeafFiles(dataDir), memberLeafFiles(dataDir, 'client')]
+  return (await Promise.all(files.map(async ({ cert }) => readFile(cert, 'utf8').catch(() => '')))).join()
 }
 
 /** Renews the member's certificates if Lockkeeper manages them, and they are due. */

@@ -1,7 +1,7 @@
 /** Restores from a survivor's data, and interrupts restores. Requires root, systemd, iproute2 and Go. */
 import t from 'tap'
 import { buildExecutable } from '../../support/executable.ts'
-import { waitForVoters } from '../../support/machines.ts'
+import { hasFinding, waitForVoters } from '../../support/machines.ts'
 import { until } from '../../support/until.ts'
 import { bootCluster, createToken, ETCDCTL, killAtStep, readKey, rejoin, waitUntilFenced, writeKey } from './helpers.ts'
 
@@ -46,7 +46,8 @@ t.test('--new-ca fences members that have no server, and an old alarm does not b
   const oldId = (await first.mustRun('grep -oP \'"clusterId": *"\\K\\w+\' /var/lib/etcd/member.json')).trim()
   await first.mustRun('lockkeeper restore --from-local-data --new-ca --assume-lost --yes')
   const withNewKey = await first.run(`lockkeeper fence --yes --ca-key /var/lib/etcd/pki/ca.key ${oldId}`)
-  t.match(withNewKey, { code: 2, output: 'another key' }, 'a wrong key does not replace the notice')
+  t.match(withNewKey, { code: 1, output: 'none of its members' })
+  // The wrong key has not replaced the notice.
   await Promise.all([second.boot(), third.boot()])
   await Promise.all([second, third].map(waitUntilFenced))
   await rejoin(first, [second, third])
@@ -72,4 +73,13 @@ t.test('a restore that is killed at any step can be run again', async t => {
   t.match(await first.run(`${restore} --json`), { output: '"ClusterHasQuorum"' }, 'a finished one is not repeated')
   await Promise.all([second.boot(), third.boot()])
   await Promise.all([second, third].map(waitUntilFenced))
+})
+
+t.test('a lock-out that cannot stop members without a server is reported on both sides', async t => {
+  const [first, second] = await bootCluster(t, { etcdVersion: '3.6.17', tokenOptions: '--no-ca-keys' })
+  await until('the members have served for a minute', async () =>
+    Number(await second.mustRun('ps -C etcd -o etimes=')) > 60, 120_000)
+  await second.mustRun('lockkeeper member sync')
+  t.match(await first.run('lockkeeper restore --from-local-data --new-ca --force --yes'), { output: 'two clusters' })
+  for (const machine of [first, second]) t.ok(await hasFinding(machine, 'SplitBrain'), machine.name)
 })

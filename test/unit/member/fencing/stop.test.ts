@@ -145,6 +145,14 @@ t.test('a member without data does not stop a successor, even if only its server
   t.notOk(hosts['m9']!.isStopped)
 })
 
+t.test('a member without data does not stop a successor that returns only after the first poll', async t => {
+  const hosts = createCluster('b', ['m9'])
+  const dataDir = await createFenced(t, hosts)
+  t.intercept(httpFenceClient, 'listQuorumIds', { value: async () => [] })
+  await t.rejects(unfence(dataDir, { isForced: false }), { code: 'ClusterHasQuorum' })
+  t.notOk(hosts['m9']!.isStopped)
+})
+
 t.test('a member stays fenced while its successor is silent, and nothing lets its peers start', async t => {
   const dataDir = await createFenced(t, {})
   await t.rejects(unfence(dataDir), { code: 'MembersSilent' })
