@@ -57,10 +57,10 @@ export function requiresAllVoters (text: string): boolean {
 }
 
 /** The patch release that every member needs before an upgrade to a minor version, from etcd's upgrade guides. */
-const UPGRADE_PREREQUISITES: Readonly<Record<string, string>> = { '3.6': '3.5.26', '3.7': '3.6.11' }
+const UPGRADE_PREREQUISITES = new Map([['3.6', '3.5.26'], ['3.7', '3.6.11']])
 
 /** Returns the release that a member must run before any member upgrades to `minorVersion`, unless it already does. */
 export function findMissingPatch (running: EtcdVersion, minorVersion: string): string | undefined {
-  const required = UPGRADE_PREREQUISITES[minorVersion]
+  const required = UPGRADE_PREREQUISITES.get(minorVersion)
   return required !== undefined && running.compare(required) < 0 ? required : undefined
 }

@@ -70,7 +70,8 @@ export function isIssuedBy (cert: string, bundle: string): boolean {
 
 /** Reports whether two PEM bundles begin with the same CA, which either may have renewed. */
 export function isSameCa (bundle: string, otherBundle: string): boolean {
-  const [[ca], [other]] = [parseBundle(bundle), parseBundle(otherBundle)]
+  const [ca] = parseBundle(bundle)
+  const [other] = parseBundle(otherBundle)
   if (ca === undefined || other === undefined) return bundle === otherBundle
   return ca.subject === other.subject && ca.publicKey.equals(other.publicKey)
 }

@@ -108,7 +108,8 @@ function isOwnCa (cert: string): boolean {
 
 /** Go finds an issuer by the bytes of its subject, and OpenSSL also compares the key identifier, if there is one. */
 function isNamedAlike (cert: string, otherCert: string): boolean {
-  const [ca, other] = [new X509Certificate(cert), new X509Certificate(otherCert)]
+  const ca = new X509Certificate(cert)
+  const other = new X509Certificate(otherCert)
   const encodeSubject = ({ raw }: X509Certificate): Buffer =>
     Buffer.from(AsnConvert.serialize(AsnConvert.parse(raw, Certificate).tbsCertificate.subject))
   const keyIds = new Set([subjectKeyId(ca), subjectKeyId(other)].filter(id => id !== undefined))

@@ -92,7 +92,9 @@ export async function renewCas (dataDir: string, offered: readonly OfferedCa[] |
       throw new RefusedError(`cannot renew the ${formatCa(ca)}: ${renewal.cause}`, { code: 'CaNotRenewable' })
     }
     if (renewal.kind === 'install') renewed.push(renewal.cert)
-    if (renewal.kind === 'reissue') renewed.push(mergeBundles([await reissueCa({ ...ca, ...renewal }), ca.cert]))
+    if (renewal.kind !== 'reissue') continue
+    const reissued = await reissueCa({ cert: ca.cert, key: renewal.key })
+    renewed.push(mergeBundles([reissued, ca.cert]))
   }
   await installLaterVersions(dataDir, renewed)
 }
