@@ -109,7 +109,11 @@ t.test('the volumes of a release', async t => {
   await t.test('can also be restored where they are', async t => {
     await swapFirstVolumes(production)
     await production.waitUntilIdle('etcd-1')
-    await followEvent(production, 'etcd-0', 'VolumeOfAnotherPod')
+    await followEvent(production, 'etcd-0', 'VolumeOfAnotherPod').catch(async (error: unknown) => {
+      // The clients were writing while the pods stopped, so the pod that has its own volume may be ahead.
+      t.match(String(error), /etcd-2\S+ has newer data .* Run this command on that host/)
+      await production.lockkeeper('etcd-2', 'restore --yes --from-local-data')
+    })
     t.not(await production.waitUntilWhole(), productionId)
     t.equal(await readValue(production, 'etcd-2'), 'production')
   })
