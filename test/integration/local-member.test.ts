@@ -48,6 +48,18 @@ t.test('reads the identity, peers and etcd version of a joined member from its d
   t.equal(await readDataVersion(first.dataDir), minorVersion, 'reads the cluster version')
 })
 
+t.test('the data of a cluster in which one member has never started has no version', async t => {
+  const peerUrls = await Promise.all([freeUrl(), freeUrl(), freeUrl()])
+  const initialCluster = peerUrls.map((url, index) => `m${index}=${url}`)
+  const members = await Promise.all(peerUrls.slice(0, 2).map(async (peerUrl, index) => {
+    return startMember(t, { name: `m${index}`, peerUrl, initialCluster })
+  }))
+  const first = members[0]!
+  await first.waitForLog(/set initial cluster version/)
+  await first.stop()
+  t.equal(await readDataVersion(first.dataDir), undefined)
+})
+
 t.test('reads the other members\' peer URLs from a running etcd', async t => {
   const { first } = await startCluster(t)
   const etcd = createRawClient(t, first.clientUrl)

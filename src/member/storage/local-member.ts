@@ -237,7 +237,9 @@ export async function readSnapshotCluster (
 }
 
 function parseVersion (cluster: ReadonlyMap<string, Buffer>): string | undefined {
-  return /^\d{1,2}\.\d{1,2}/.exec(cluster.get('clusterVersion')?.toString() ?? '')?.[0]
+  const version = /^\d{1,2}\.\d{1,2}/.exec(cluster.get('clusterVersion')?.toString() ?? '')?.[0]
+  // etcd records this placeholder until its leader has heard from every member.
+  return version === '3.0' ? undefined : version
 }
 
 /** Returns the path of the database in an etcd data directory. */
