@@ -30,4 +30,7 @@ spec:
         - { name: client, mountPath: /etc/etcd, readOnly: true }
   volumes:
     - name: client
-      secret: { secretName: {{ $name }}-client }
+      # A member fills the Secret just after it becomes ready. Naming the keys makes the kubelet wait for them.
+      secret:
+        secretName: {{ $name }}-client
+        items: [{ key: ca.crt, path: ca.crt }, { key: tls.crt, path: tls.crt }, { key: tls.key, path: tls.key }]
