@@ -2,7 +2,7 @@
 import { X509Certificate } from 'node:crypto'
 import { join } from 'node:path'
 import { UsageError } from '../lib/errors.ts'
-import { isIssuedBy, parseBundle } from './authority.ts'
+import { isIssuedBy, isSameCa, parseBundle } from './authority.ts'
 import { issueCertificate } from './certificates.ts'
 import type { CertifiedKey } from './certificates.ts'
 import { readFileIfExists, writePair, writePublic } from './files.ts'
@@ -49,7 +49,7 @@ export async function writeClientBundle (directory: string, spec: ClientBundleSp
   const cert = join(directory, 'client.crt')
   const key = join(directory, 'client.key')
   const [oldCa = trustBundle, oldCert, oldKey] = await Promise.all([caFile, cert, key].map(readFileIfExists))
-  const conflict = oldCa === trustBundle ? findConflict(oldCert, oldKey, spec) : 'ca.crt from a different CA'
+  const conflict = isSameCa(oldCa, trustBundle) ? findConflict(oldCert, oldKey, spec) : 'ca.crt from a different CA'
   if (conflict !== undefined) {
     throw new UsageError(`cannot write to ${directory}: it contains a ${conflict}. Choose another directory`)
   }

@@ -4,7 +4,7 @@ import { readFileSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
 import { allowsUsage } from '../../../src/pki/authority.ts'
-import { createCa } from '../../../src/pki/certificates.ts'
+import { createCa, reissueCa } from '../../../src/pki/certificates.ts'
 import { writeClientBundle } from '../../../src/pki/client-bundle.ts'
 
 const ca = await createCa('etcd-ca')
@@ -20,6 +20,14 @@ t.test('writes a client-only certificate and an environment file that a shell ca
   const script = '. "$0"; printenv ETCDCTL_ENDPOINTS ETCDCTL_CACERT ETCDCTL_CERT ETCDCTL_KEY'
   t.same(execFileSync('sh', ['-c', script, bundle.env], { encoding: 'utf8' }).trim().split('\n'),
     ['https://a:2379,https://b:2379', bundle.ca, bundle.cert, bundle.key])
+})
+
+t.test('renews a client after its CA was renewed', async t => {
+  const directory = t.testdir()
+  await writeClientBundle(directory, spec)
+  const trustBundle = await reissueCa(spec.ca)
+  const { ca } = await writeClientBundle(directory, { ...spec, trustBundle })
+  t.equal(readFileSync(ca, 'utf8'), trustBundle)
 })
 
 t.test('renews the same client, but overwrites neither another client nor another CA', async t => {
