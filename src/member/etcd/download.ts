@@ -42,9 +42,8 @@ export async function downloadRelease (
   try {
     const expected = release.sha256[platform]
     if (expected === undefined) throw new Error(`no release archive is known for ${platform}`)
-    const response = await fetch(url, { signal: signal ?? null })
-    if (!response.ok) throw new Error(`status ${response.status}`)
-    const archive = Buffer.from(await response.arrayBuffer())
+    const { fetchFile } = await import('../../lib/fetch-file.ts')
+    const archive = await fetchFile(url, signal)
     const actual = createHash('sha256').update(archive).digest('hex')
     if (actual !== expected) {
       throw new LockkeeperError(`checksum mismatch: expected ${expected}, got ${actual}`, { code: 'ChecksumMismatch' })
@@ -52,10 +51,8 @@ export async function downloadRelease (
     await unpack(archive, name, join(cacheDir, release.version))
     return join(cacheDir, release.version, 'etcd')
   } catch (cause) {
-    // fetch reports every network error as "fetch failed", with the details in its cause.
-    const detail = cause instanceof TypeError && cause.cause !== undefined ? cause.cause : cause
     const code = cause instanceof LockkeeperError ? cause.code : 'DownloadFailed'
-    throw new LockkeeperError(`cannot download ${url}: ${errorMessage(detail)}`, { code, cause })
+    throw new LockkeeperError(`cannot download ${url}: ${errorMessage(cause)}`, { code, cause })
   }
 }
 
