@@ -28,7 +28,8 @@ export async function prepareEnvironment ({ withExecutable }: { withExecutable: 
   }
   for (const name of [...CA_BUNDLE_VARIABLES, 'TEST_EXECUTABLE']) Reflect.deleteProperty(process.env, name)
 
-  const found = await findEtcd({ preferredVersion: PREFERRED_ETCD, preferredPath: findBuiltEtcd() })
+  const preferredPaths = [findBuiltEtcd()].filter(path => path !== undefined)
+  const found = await findEtcd({ preferredVersion: PREFERRED_ETCD, preferredPaths })
   if (!found.ok) throw new Error(found.message)
   process.env[ETCD_BINARY_VARIABLE] = found.etcd.path
   const description = {

@@ -40,6 +40,7 @@ const SERVICE_LISTEN = ':9443'
 
 interface InstallFlags extends InstallerFlags {
   readonly dataDir?: string
+  readonly binDir?: string
   readonly defaults?: true
 }
 
@@ -63,13 +64,15 @@ export function installCommand (): Command {
 function createSubcommand (role: ServiceRole, defaultDir: string, defaultTimeout: string): Command {
   return addInstallerOptions(new Command(role), defaultTimeout)
     .option('--data-dir <dir>', `store the data in this directory, and make ${defaultDir} a symlink to it`, path)
+    .option('--bin-dir <dir>', 'directory for programs (default: that of the last install, or /usr/local/bin, or ' +
+      '/opt/bin if that is read-only)', path)
     .option('--defaults', 'reset the options of an installed service to their defaults')
 }
 
 function installServerCommand (): Command {
   const command = createSubcommand('server', '/var/lib/lockkeeper', '5m')
     .summary('install the join API')
-    .description('Copies Lockkeeper to /usr/local/bin, starts a systemd service that runs `lockkeeper serve` with ' +
+    .description('Copies Lockkeeper to --bin-dir, starts a systemd service that runs `lockkeeper serve` with ' +
       'the given options, and waits until the join API is ready. Never bootstraps a cluster: without --k0s or ' +
       '--etcd-endpoints, the API uses the member on this host. With --k0s, also guards the start of k0s, disables ' +
       'its built-in join API, and restarts it if necessary. Run it before `k0s start` to avoid that restart: the ' +
@@ -85,7 +88,8 @@ Examples:
   const getGivenOptions = addServiceOptions(command, options)
   return command.action(async (flags: InstallFlags) => runInstaller(flags, async context => {
     const config = await chooseConfig('server', getGivenOptions(), [], flags, context)
-    return planServerInstall({ config, flags: await parseServeFlags(config), dataDir: flags.dataDir }, context)
+    const { dataDir, binDir } = flags
+    return planServerInstall({ config, flags: await parseServeFlags(config), dataDir, binDir }, context)
   }))
 }
 
@@ -108,7 +112,7 @@ export async function parseMemberConfig (
 function installMemberCommand (): Command {
   const command = createSubcommand('member', '/var/lib/etcd', '30m')
     .summary('install an etcd member that joins a cluster, or bootstraps one with --init')
-    .description('Copies Lockkeeper to /usr/local/bin, downloads etcd if this host has none, starts a systemd ' +
+    .description('Copies Lockkeeper to --bin-dir, downloads etcd if this host has none, starts a systemd ' +
       'service that runs etcd, and waits until the member is a voter. Before each start, Lockkeeper checks the ' +
       'membership and joins the cluster if necessary. In a standalone cluster, also installs the join API. ' +
       COMMON_HELP)
@@ -139,14 +143,14 @@ Examples:
     // Hide the token from `ps`.
     process.title = 'lockkeeper install'
     await runInstaller(flags, async context => {
-      const { tokenFile, dataDir, etcdVersion, moveAside, rejoin = false, dryRun = false } = flags
+      const { tokenFile, dataDir, binDir, etcdVersion, moveAside, rejoin = false, dryRun = false } = flags
       const operands = parseOperands(command)
       const hasToken = (operands.tokenArgument ?? tokenFile ?? process.env['LOCKKEEPER_TOKEN']) !== undefined
       const { init, etcdFlags } = await parseInit(flags, operands.etcdFlags, hasToken)
       const token = hasToken ? await readToken(operands.tokenArgument, tokenFile, context.signal) : undefined
       const given = { ...getGivenOptions(), 'token-file': undefined }
       const config = await chooseConfig('member', given, etcdFlags, flags, context)
-      const request = { ...await parseMemberConfig(config), dataDir, token, dryRun }
+      const request = { ...await parseMemberConfig(config), dataDir, binDir, token, dryRun }
       const server = await readMemberServerOptions()
       return planMemberInstall({ ...request, init, rejoin, moveAside, etcdVersion, server }, context)
     })

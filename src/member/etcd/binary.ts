@@ -35,8 +35,8 @@ export interface FindEtcdOptions {
   readonly preferredVersion?: string | undefined
   /** Takes the place of LOCKKEEPER_ETCD_BINARY. */
   readonly path?: string | undefined
-  /** A binary to try before those on PATH. */
-  readonly preferredPath?: string | undefined
+  /** Binaries to try before those on PATH. */
+  readonly preferredPaths?: readonly string[]
 }
 
 /**
@@ -46,7 +46,7 @@ export interface FindEtcdOptions {
  * @throws JoinError with the code `Timeout`
  */
 export async function findEtcd (options: FindEtcdOptions = {}): Promise<FindEtcdResult> {
-  const { env = process.env, readVersion = readBinaryVersion, preferredVersion, preferredPath } = options
+  const { env = process.env, readVersion = readBinaryVersion, preferredVersion, preferredPaths = [] } = options
 
   const override = options.path ?? env[ETCD_BINARY_VARIABLE] ?? ''
   if (override !== '') {
@@ -63,7 +63,7 @@ export async function findEtcd (options: FindEtcdOptions = {}): Promise<FindEtcd
   }
 
   let first: EtcdBinary | undefined
-  for await (const etcd of findCandidates(env, preferredPath, readVersion)) {
+  for await (const etcd of findCandidates(env, preferredPaths, readVersion)) {
     const isPreferred = preferredVersion === undefined || preferredVersion === formatMinorVersion(etcd.version)
     if (isPreferred) return { ok: true, etcd }
     first ??= etcd
@@ -73,11 +73,10 @@ export async function findEtcd (options: FindEtcdOptions = {}): Promise<FindEtcd
 
 /** Yields the supported binaries on PATH and in the cache, in order of preference. */
 async function * findCandidates (
-  env: Environment, preferredPath: string | undefined, readVersion: typeof readBinaryVersion
+  env: Environment, preferredPaths: readonly string[], readVersion: typeof readBinaryVersion
 ): AsyncGenerator<EtcdBinary> {
-  const paths = listPathDirectories(env).map(directory => resolve(directory, 'etcd'))
-  if (preferredPath !== undefined) paths.unshift(preferredPath)
-  for (const path of paths) {
+  const onPath = listPathDirectories(env).map(directory => resolve(directory, 'etcd'))
+  for (const path of new Set([...preferredPaths, ...onPath])) {
     if (!await isExecutable(path)) continue
     const version = await readVersion(path)
     if (version !== undefined && !isTooOld(version)) yield { path, version, source: 'path' }

@@ -5,7 +5,8 @@ import { normalizePeerUrl } from '../../admission/rules/peer-url.ts'
 import type { JoinFlags } from '../../config/options.ts'
 import { loadEtcdOptions } from '../../etcd/connect.ts'
 import type { EtcdOptions } from '../../etcd/connect.ts'
-import type { Result } from '../../lib/result.ts'
+import { UsageError } from '../../lib/errors.ts'
+import { formatSize } from '../../lib/size.ts'
 import { asServerOwner, readServerFile } from '../../server/server-file.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
 import { MemberUsageError } from '../errors.ts'
@@ -21,6 +22,7 @@ import { findEtcdDataDir } from '../state/directory.ts'
 import { asMemberOwner, isActive, isAdmitted, readMemberFile, readMoveAsideId } from '../state/member-file.ts'
 import type { ActiveMember } from '../state/member-file.ts'
 import { hasWal } from '../storage/data-dir.ts'
+import { findExistingAncestor, MIN_FREE_BYTES, readFreeSpace } from '../storage/disk.ts'
 import { isCaRestartPending, listPendingFlags, syncMember } from '../sync/sync.ts'
 import { hasFallenBack, requireNoFallback } from './fallback.ts'
 import { systemdPlatform } from './platform.ts'
@@ -67,7 +69,9 @@ export interface MemberRequest extends EtcdBinaryRequest {
   /** `etcdFlags`, parsed. */
   readonly extraFlags: ExtraFlags
   readonly dataDir: string | undefined
-  /** Replaces the installed token. */
+  /** The directory for programs. */
+  readonly binDir?: string | undefined
+  /** Replaces the installed token if the member is started. */
   readonly token: JoinToken | undefined
   /** Set with --init. */
   readonly init: InitRequest | undefined
@@ -96,10 +100,10 @@ interface Host {
 export async function planMemberInstall (given: MemberRequest, context: PlanContext): Promise<Plan> {
   const dataDir = await resolveDataDir('member', given.dataDir, SERVICE_USER)
   const request = given.rejoin ? await prepareRejoin(given, dataDir, context) : given
-  const program = await planProgram(SERVICE_USER)
+  const program = await planProgram(SERVICE_USER, request.binDir)
   const existing = await inspectMemberData(dataDir, request.moveAside)
   await checkHost(request, dataDir, existing, context)
-  const etcd = await planEtcdBinary(request, existing.dataVersion, context)
+  const etcd = await planEtcdBinary(request, existing.dataVersion, program.binDir, context)
   if (etcd.upgrade !== undefined) await checkUpgrade(dataDir, existing, etcd.upgrade, context)
   await checkCluster(request, existing, etcd.sourcePath, context)
   return planSteps(request, { dataDir, extraFlags: request.extraFlags, existing, program, etcd }, context)
@@ -271,12 +275,21 @@ async function checkHost (
     async () => checkData(request, dataDir, existing, context),
     ...await listHostChecks(dataDir, request, requireStopped)
   ]
+  if (existing.isEmpty) checks.push(async () => requireSpaceForEtcd(dataDir))
   if (init !== undefined && server !== undefined) checks.push(async () => checkMemberServer(server))
   await runChecks(checks)
   if (existing.state === undefined && await entryExists(DEBIAN_PURGE_SCRIPT)) {
     const message = `do not purge the etcd-server package: that stops etcd and deletes ${SERVICES.member.dataDir}`
     context.onEvent({ kind: 'warning', code: 'PackageOwnsDataDir', message })
   }
+}
+
+async function requireSpaceForEtcd (dataDir: string): Promise<void> {
+  const { freeBytes } = await readFreeSpace(findExistingAncestor(dataDir))
+  if (freeBytes >= MIN_FREE_BYTES) return
+  throw new UsageError(`etcd needs ${formatSize(MIN_FREE_BYTES)} to start, but ${dataDir} has only ` +
+    `${formatSize(freeBytes)} available. Free up disk space, or use a different --data-dir`,
+  { code: 'InsufficientDiskSpace' })
 }
 
 /** Checks that the options fit the data that is already on this host. */

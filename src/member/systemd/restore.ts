@@ -39,9 +39,9 @@ export async function openSystemdHost (member: MemberRequest & { server: ServerR
     hasMember: async () => isInstalled('member'),
     isStopped: async () => (await readServiceState(SERVICES.member.name)).status === 'stopped',
     async planTools (etcdVersion, context) {
-      const program = await planProgram(SERVICE_USER)
-      const etcd = await planEtcdBinary(member, etcdVersion, context)
-      const etcdutl = await planEtcdutl(etcd.sourcePath, context)
+      const program = await planProgram(SERVICE_USER, member.binDir)
+      const etcd = await planEtcdBinary(member, etcdVersion, program.binDir, context)
+      const etcdutl = await planEtcdutl(etcd.sourcePath, program.binDir, context)
       const steps = [
         ...await ensureUser(SERVICE_USER), ...program.steps, ...etcd.steps, ...etcdutl.steps,
         ...await ensureDataDir('member', dataDir, SERVICE_USER), ...await ensurePrivate(dataDir)

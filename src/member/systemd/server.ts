@@ -60,6 +60,8 @@ export interface ServerRequest {
   /** `config`, as the service will parse it. */
   readonly flags: ServeFlags
   readonly dataDir: string | undefined
+  /** The directory for programs. */
+  readonly binDir?: string | undefined
 }
 
 /**
@@ -78,7 +80,7 @@ export async function planServerInstall (request: ServerRequest, context: PlanCo
       '`lockkeeper install member --init`. To join one, run `lockkeeper install member --token-file -`. ' +
       'To attach to an existing etcd, specify --k0s or --etcd-endpoints', { code: 'MemberNotFound' })
   }
-  const program = await planProgram(SERVICE_USER)
+  const program = await planProgram(SERVICE_USER, request.binDir)
   return {
     steps: [...program.steps, ...await planMemberServer(request, program)],
     summarize: async () => summarize(SERVICES.server.dataDir, request.flags)
@@ -156,11 +158,11 @@ async function planK0s (
   const controller = await inspectController(config)
   await requireGuardable(controller)
   const joinApi = await planK0sJoinApi(config, false)
-  const { dataDir, prepare, start } = await planAttachedService(request, {
+  const { dataDir, program, prepare, start } = await planAttachedService(request, {
     releasedPort: joinApi.isRestart ? config.apiPort : undefined,
     pendingDir: controller.isMemberRunning ? undefined : k0sDir
   })
-  const guard = await planGuard(controller, dataDir)
+  const guard = await planGuard(controller, dataDir, program.path)
   if (!controller.isMemberRunning) {
     return {
       // k0s comes last, because a rollback would restart it without the guard.
@@ -182,6 +184,7 @@ async function planK0s (
 
 interface AttachedService {
   readonly dataDir: string
+  readonly program: ProgramPlan
   /** Installs and enables the service. */
   readonly prepare: readonly Step[]
   readonly start: readonly Step[]
@@ -202,7 +205,7 @@ interface ExpectedChanges {
 async function planAttachedService (request: ServerRequest, expected: ExpectedChanges = {}): Promise<AttachedService> {
   const { flags } = request
   const dataDir = await resolveDataDir('server', request.dataDir, 'root')
-  const program = await planProgram('root')
+  const program = await planProgram('root', request.binDir)
   const commonChecks = await listCommonChecks(flags, dataDir, 'root', expected)
   await runChecks([() => { requireRootOwnedState(dataDir) }, ...commonChecks])
   const forceRestart = await isAttachedServerStale(dataDir, flags, expected.pendingDir !== undefined)
@@ -214,7 +217,7 @@ async function planAttachedService (request: ServerRequest, expected: ExpectedCh
     ...await ensurePrivate(dataDir),
     ...service.configure
   ]
-  return { dataDir, prepare, start: service.start }
+  return { dataDir, program, prepare, start: service.start }
 }
 
 async function loadAttachedEtcdOptions (flags: ServeFlags, access: EtcdAccess): Promise<EtcdOptions> {

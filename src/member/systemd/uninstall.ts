@@ -23,7 +23,7 @@ import { loadServerEtcdOptions } from './server.ts'
 import { ensureAbsent } from './steps/files.ts'
 import { checkK0sUsable, planK0sJoinApi } from './steps/k0s.ts'
 import { planGuardRemoval } from './steps/k0s-guard.ts'
-import { INSTALLED_PROGRAM } from './steps/program.ts'
+import { planProgramRemoval } from './steps/program.ts'
 import { enablementLinkPath, ensureStopped, reloadStep } from './steps/service.ts'
 import { readServiceState, unitFilePath } from './systemctl.ts'
 import { checksumPath, configPath, dropInPath, isInstalled, SERVICES, TOKEN_FILE } from './units.ts'
@@ -94,7 +94,7 @@ export async function planMemberUninstall (force: boolean, timeoutMs: number, wi
   }
   if (await isInstalled('sync')) steps.push(...await planUnitRemoval('sync'))
   steps.push(...await planUnitRemoval('member', await ensureAbsent(TOKEN_FILE)), reloadStep())
-  if (withServer || !await isInstalled('server')) steps.push(...await ensureAbsent(INSTALLED_PROGRAM))
+  if (withServer || !await isInstalled('server')) steps.push(...await planProgramRemoval())
   return { steps, summarize: async () => outcomes.join(' ') }
 }
 
@@ -136,7 +136,7 @@ function leaveStep (node: string, dataDir: string, timeoutMs: number): Step {
 export async function planServerRemoval (whileStopped: readonly Step[] = []): Promise<Step[]> {
   await requireInstalled('server')
   const steps = [...await planUnitRemoval('server', [...whileStopped, ...await planGuardRemoval()]), reloadStep()]
-  if (!await isInstalled('member')) steps.push(...await ensureAbsent(INSTALLED_PROGRAM))
+  if (!await isInstalled('member')) steps.push(...await planProgramRemoval())
   return steps
 }
 

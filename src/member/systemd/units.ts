@@ -13,8 +13,8 @@ export type UnitRole = ServiceRole | 'sync'
 export const SERVICE_USER = 'lockkeeper'
 export const CONFIG_DIR = '/etc/lockkeeper'
 export const TOKEN_FILE = `${CONFIG_DIR}/token`
-/** Holds the scripts that the units run. */
-export const SCRIPT_DIR = '/usr/local/lib/lockkeeper'
+/** Holds the scripts that the units run. It is in /etc because /usr may be read-only. */
+export const SCRIPT_DIR = `${CONFIG_DIR}/scripts`
 
 interface Service {
   /** The unit name, without the `.service` suffix. */

@@ -77,7 +77,7 @@ END`)
  */
 export async function snapshotHost (machine: Machine): Promise<string> {
   const snapshot = await machine.mustRun(`
-    find /etc/systemd/system /etc/lockkeeper /usr/local/bin /usr/local/lib/lockkeeper \\
+    find /etc/systemd/system /etc/lockkeeper /usr/local/bin /opt/bin \\
       /var/lib/etcd* /var/lib/lockkeeper* /srv \\
       -path '*/member/*/*' -prune -o -name '.lock-*' -o -name served.json -o -printf '%p %y %U:%G %m %l\\n' \\
       -type f ! -name next-sync \\

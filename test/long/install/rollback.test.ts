@@ -126,7 +126,8 @@ t.test('in a standalone cluster', async t => {
   })
 
   await t.test('a full disk leaves no partial file', async t => {
-    await third.mustRun('mount -t tmpfs -o size=1m,mode=755 tmpfs /usr/local/bin')
+    // Preflight would notice a lack of blocks.
+    await third.mustRun('mount -t tmpfs -o nr_inodes=1,mode=755 tmpfs /usr/local/bin')
     await expectUnchanged(t, third, async () => {
       t.match(await install(third, `member ${token}`), { code: 1, last: { message: /ENOSPC/ } })
     })

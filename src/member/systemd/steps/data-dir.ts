@@ -18,7 +18,7 @@ import { readInstalledPath } from '../service-config.ts'
 import { readProperties, runCommand } from '../systemctl.ts'
 import { SERVICES } from '../units.ts'
 import type { ServiceRole } from '../units.ts'
-import { createDirectories, createSymlink, entryExists } from './files.ts'
+import { createDirectories, createSymlink, entryExists, isReadOnly, requireWritable } from './files.ts'
 import { transferOwnership } from './ownership.ts'
 import { findUser, requireUser } from './user.ts'
 
@@ -58,6 +58,7 @@ async function findLocationProblem (
   // Starting the service would mount it, and reveal data that preflight has not seen.
   const mountPoint = await findUnmounted(dataDir)
   if (mountPoint !== undefined) return `${mountPoint} is not mounted. Mount it first`
+  if (await isReadOnly(dataDir)) return 'it is read-only. Make it writable, or choose another one with --data-dir'
   // The owner of a parent directory could redirect root's changes to any other directory.
   if (findPathOwner(join(dirname(dataDir), '.probe')).kind !== 'root') {
     return `another user controls ${dirname(dataDir)}. Use a directory whose parents only root can modify`
@@ -95,6 +96,7 @@ export async function ensureDataDir (role: ServiceRole, dataDir: string, user: s
     }))
   }
   if (await resolvePath(defaultDir) === dataDir) return steps
+  await requireWritable(defaultDir)
   if (await entryExists(defaultDir)) {
     const asidePath = defaultDir + asideSuffix()
     steps.push(applyStep(`rename the unused ${defaultDir} to ${asidePath}`, async ({ onRollback }) => {

@@ -17,10 +17,7 @@ import type { Upgrade } from '../preflight/upgrade.ts'
 import { readInstalledPath } from '../service-config.ts'
 import { readServiceState } from '../systemctl.ts'
 import { SERVICE_USER, SERVICES } from '../units.ts'
-import { ensureFile } from './files.ts'
-import { BIN_DIR } from './program.ts'
-
-const RELEASE_HINT = `Install it from https://github.com/etcd-io/etcd/releases into ${BIN_DIR}`
+import { ensureProgram } from './bin-dir.ts'
 
 export interface EtcdBinaryRequest {
   /** The minor version of etcd to install or upgrade to. */
@@ -41,19 +38,20 @@ export interface EtcdBinaryPlan {
 }
 
 /**
- * Finds or downloads a suitable etcd, and plans to copy it to /usr/local/bin if the service cannot access it.
+ * Finds or downloads a suitable etcd, and plans to copy it to `binDir` if the service cannot access it.
  * @param dataVersion the cluster version in the member's data, if there is any data
  * @throws UsageError if there is no such binary, it cannot use the data, or it rejects `etcdFlags`
  */
 export async function planEtcdBinary (
   { etcdVersion: requestedVersion, etcdFlags }: EtcdBinaryRequest,
   dataVersion: string | undefined,
+  binDir: string,
   context: PlanContext
 ): Promise<EtcdBinaryPlan> {
   const currentPath = await readInstalledPath('member', 'etcd-binary')
   if (requestedVersion !== undefined) requireSupportedUpgrade(dataVersion, requestedVersion)
   const wantedVersion = requestedVersion ?? await chooseVersion(currentPath, dataVersion)
-  const { path: sourcePath, version, source } = await obtainEtcd(wantedVersion, currentPath, context)
+  const { path: sourcePath, version, source } = await obtainEtcd(wantedVersion, currentPath, binDir, context)
   const minorVersion = formatMinorVersion(version)
   if (requestedVersion !== undefined && requestedVersion !== minorVersion) {
     throw new UsageError(`cannot use --etcd-version ${requestedVersion}: ${ETCD_BINARY_VARIABLE} selects ` +
@@ -65,18 +63,18 @@ export async function planEtcdBinary (
   if (flagError !== undefined) throw new UsageError(`invalid etcd flags: ${flagError}`, { code: 'EtcdFlagInvalid' })
 
   const isAhead = dataVersion !== undefined && dataVersion !== minorVersion
-  const upgrade = isAhead ? await describeUpgrade(minorVersion, currentPath, requestedVersion) : undefined
+  const upgrade = isAhead ? await describeUpgrade(minorVersion, currentPath, binDir, requestedVersion) : undefined
   if (source !== 'cache' && await findAccessError(sourcePath, SERVICE_USER) === undefined) {
     const needsRestart = requestedVersion !== undefined && !await isRunningBinary(sourcePath)
     return { steps: [], sourcePath, path: sourcePath, needsRestart, upgrade }
   }
-  const path = join(BIN_DIR, 'etcd')
-  const steps = await ensureFile(path, await readFile(sourcePath), 0o755)
+  const path = join(binDir, 'etcd')
+  const steps = await ensureProgram(binDir, 'etcd', await readFile(sourcePath))
   const needsRestart = steps.length > 0
   if (source === 'cache') {
     for (const tool of ETCD_TOOLS) {
       const toolPath = join(dirname(sourcePath), tool)
-      if (existsSync(toolPath)) steps.push(...await ensureFile(join(BIN_DIR, tool), await readFile(toolPath), 0o755))
+      if (existsSync(toolPath)) steps.push(...await ensureProgram(binDir, tool, await readFile(toolPath)))
     }
   }
   return { steps, sourcePath, path, needsRestart, upgrade }
@@ -84,12 +82,12 @@ export async function planEtcdBinary (
 
 /** Returns undefined if an earlier command has made the upgrade, so that this one can still repair the member. */
 async function describeUpgrade (
-  minorVersion: string, currentPath: string | undefined, requestedVersion: string | undefined
+  minorVersion: string, currentPath: string | undefined, binDir: string, requestedVersion: string | undefined
 ): Promise<Upgrade | undefined> {
   const currentVersion = currentPath === undefined ? undefined : await readBinaryVersion(currentPath)
   const isMade = currentVersion !== undefined && formatMinorVersion(currentVersion) === minorVersion
   if (isMade && requestedVersion === undefined) return undefined
-  return { minorVersion, currentPath: currentPath ?? join(BIN_DIR, 'etcd'), currentVersion }
+  return { minorVersion, currentPath: currentPath ?? join(binDir, 'etcd'), currentVersion }
 }
 
 /**
@@ -97,13 +95,12 @@ async function describeUpgrade (
  * @throws UsageError if there is none, and the download fails
  */
 export async function planEtcdutl (
-  etcdPath: string, context: PlanContext
+  etcdPath: string, binDir: string, context: PlanContext
 ): Promise<Pick<EtcdBinaryPlan, 'steps' | 'path'>> {
-  const remedy = `A restore needs etcdutl 3.5.10 or newer. ${RELEASE_HINT}, or set ${ETCD_MIRROR_VARIABLE}`
+  const remedy = `A restore needs etcdutl 3.5.10 or newer. ${releaseHint(binDir)}, or set ${ETCD_MIRROR_VARIABLE}`
   const sourcePath = await findEtcdutl(etcdPath) ?? await download('etcdutl', remedy, context)
   if (await findAccessError(sourcePath, SERVICE_USER) === undefined) return { steps: [], path: sourcePath }
-  const path = join(BIN_DIR, 'etcdutl')
-  return { steps: await ensureFile(path, await readFile(sourcePath), 0o755), path }
+  return { steps: await ensureProgram(binDir, 'etcdutl', await readFile(sourcePath)), path: join(binDir, 'etcdutl') }
 }
 
 function requireSupportedUpgrade (dataVersion: string | undefined, version: string): void {
@@ -124,9 +121,11 @@ async function chooseVersion (
 }
 
 async function obtainEtcd (
-  wanted: string | undefined, currentPath: string | undefined, context: PlanContext
+  wanted: string | undefined, currentPath: string | undefined, binDir: string, context: PlanContext
 ): Promise<EtcdBinary> {
-  const find = async (): Promise<FindEtcdResult> => findEtcd({ preferredVersion: wanted, preferredPath: currentPath })
+  // That directory need not be on the PATH.
+  const preferredPaths = [...currentPath === undefined ? [] : [currentPath], join(binDir, 'etcd')]
+  const find = async (): Promise<FindEtcdResult> => findEtcd({ preferredVersion: wanted, preferredPaths })
   const found = await find()
   const foundVersion = found.ok ? formatMinorVersion(found.etcd.version) : undefined
   const isConfigured = process.env[ETCD_BINARY_VARIABLE] !== undefined
@@ -135,7 +134,7 @@ async function obtainEtcd (
 
   const isPinned = wanted === undefined || PINNED_RELEASE.version.startsWith(`${wanted}.`)
   const missing = `This host needs etcd ${wanted ?? '3.4 or newer'}`
-  const remedy = `${RELEASE_HINT}, or from a package (Debian and Ubuntu: etcd-server and etcd-client)`
+  const remedy = `${releaseHint(binDir)}, or from a package (Debian and Ubuntu: etcd-server and etcd-client)`
   if (!isPinned) {
     const canUpgrade = foundVersion !== undefined && isUpgradeSupported(wanted, foundVersion)
     const upgradeHint = canUpgrade ? `. To upgrade instead, add --etcd-version ${foundVersion}` : ''
@@ -158,6 +157,10 @@ async function download (program: string, remedy: string, { signal, onEvent }: P
     signal.throwIfAborted()
     throw notFound(`${errorMessage(cause)}. ${remedy}`)
   }
+}
+
+function releaseHint (binDir: string): string {
+  return `Install it from https://github.com/etcd-io/etcd/releases into ${binDir}`
 }
 
 function notFound (message: string): UsageError {

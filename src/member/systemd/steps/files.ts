@@ -1,17 +1,21 @@
 /** Reversible changes to files. The `ensure` functions return no steps if the host is already in the desired state. */
 import {
-  chown, link, lstat, mkdir, readdir, readFile, rename, rm, rmdir, stat, symlink, unlink, writeFile
+  access, chown, constants, link, lstat, mkdir, readdir, readFile, rename, rm, rmdir, stat, statfs, symlink, unlink,
+  writeFile
 } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { isLockFile } from '../../../lib/directory-lock.ts'
-import { ignoreNotFound } from '../../../lib/errors.ts'
+import { hasErrorCode, ignoreNotFound, UsageError } from '../../../lib/errors.ts'
+import { formatSize } from '../../../lib/size.ts'
 import { applyStep } from '../../plan/transaction.ts'
 import type { Step, Transaction } from '../../plan/transaction.ts'
+import { findExistingAncestor } from '../../storage/disk.ts'
 import { findUser, requireUser } from './user.ts'
 
 /**
  * Plans to give a file the desired content, mode and owner. The file is replaced atomically, so processes that are
  * executing it are unaffected. A symlink is replaced rather than followed.
+ * @throws UsageError if the file has to be written, but its directory is read-only or too full
  */
 export async function ensureFile (
   path: string, content: string | Buffer, mode: number, owner = 'root'
@@ -20,6 +24,8 @@ export async function ensureFile (
   const hasAttributes = stats?.isFile() === true && (stats.mode & 0o777) === mode &&
     stats.uid === (await findUser(owner))?.uid
   if (hasAttributes && (await readFile(path)).equals(Buffer.from(content))) return []
+  await requireWritable(path)
+  await requireSpace(path, Buffer.byteLength(content))
   return [applyStep(`write ${path}`, async transaction => {
     const { uid, gid } = await requireUser(owner)
     const tempPath = `${path}.lockkeeper-new`
@@ -39,10 +45,40 @@ export async function ensureFile (
 /** Plans to remove a file or a symlink. */
 export async function ensureAbsent (path: string): Promise<Step[]> {
   if (!await entryExists(path)) return []
+  await requireWritable(path)
   return [applyStep(`remove ${path}`, async transaction => {
     await backUp(path, transaction)
     await rm(path)
   })]
+}
+
+/** Reports whether not even root can create files in a directory, or create the directory if it is missing. */
+export async function isReadOnly (directory: string): Promise<boolean> {
+  try {
+    await access(findExistingAncestor(directory), constants.W_OK)
+    return false
+  } catch (error) {
+    // An immutable directory causes EPERM.
+    return hasErrorCode(error, 'EROFS', 'EPERM')
+  }
+}
+
+/**
+ * Checks that an entry can be created or removed, so that a dry run fails where the step would.
+ * @throws UsageError otherwise
+ */
+export async function requireWritable (path: string): Promise<void> {
+  const directory = findExistingAncestor(dirname(path))
+  if (!await isReadOnly(directory)) return
+  throw new UsageError(`cannot change ${path}: ${directory} is read-only. Make it writable`, { code: 'NotWritable' })
+}
+
+async function requireSpace (path: string, sizeBytes: number): Promise<void> {
+  // Root may also use the reserved blocks.
+  const { bfree, bsize } = await statfs(findExistingAncestor(dirname(path)))
+  if (bfree * bsize >= sizeBytes) return
+  throw new UsageError(`cannot write ${path}: it needs ${formatSize(sizeBytes)}, but its disk has only ` +
+    `${formatSize(bfree * bsize)} free. Free up disk space`, { code: 'InsufficientDiskSpace' })
 }
 
 /** Creates a symlink and its missing parent directories. */

@@ -11,8 +11,8 @@ import { findRenamedCaKey } from '../k0s-guard/markers.ts'
 import { findPathFiles, listGuardFiles } from '../k0s-guard/state.ts'
 import type { K0sController } from '../preflight/k0s.ts'
 import { SERVICES } from '../units.ts'
+import { DEFAULT_BIN_DIR } from './bin-dir.ts'
 import { ensureAbsent, ensureFile, entryExists } from './files.ts'
-import { BIN_DIR, INSTALLED_PROGRAM } from './program.ts'
 import { reloadStep } from './service.ts'
 
 const DROP_IN_PATH = `${UNIT_DIR}/${K0S_SERVICE}.service.d/zz-lockkeeper.conf`
@@ -20,8 +20,11 @@ const DROP_IN_PATH = `${UNIT_DIR}/${K0S_SERVICE}.service.d/zz-lockkeeper.conf`
 /**
  * Plans to install the guard. systemd applies the drop-in once k0s's unit exists. k0s need not restart.
  * @param serverDir the server's data directory
+ * @param programPath the file that runs Lockkeeper
  */
-export async function planGuard ({ paths, hasWal, state }: K0sController, serverDir: string): Promise<Step[]> {
+export async function planGuard (
+  { paths, hasWal, state }: K0sController, serverDir: string, programPath: string
+): Promise<Step[]> {
   const steps: Step[] = []
   // The guard itself writes these at each start, but the next one may already be without the data.
   if (hasWal && paths !== undefined) {
@@ -30,7 +33,7 @@ export async function planGuard ({ paths, hasWal, state }: K0sController, server
     const { walDir, usedWalDir } = findPathFiles(serverDir)
     for (const file of [walDir, usedWalDir]) steps.push(...await ensureFile(file, `${paths.walDir}\n`, 0o600))
   }
-  const dropIn = K0S_GUARD_DROP_IN.replace(`${BIN_DIR}/lockkeeper`, INSTALLED_PROGRAM)
+  const dropIn = K0S_GUARD_DROP_IN.replace(`${DEFAULT_BIN_DIR}/lockkeeper`, programPath)
   const dropInSteps = await ensureFile(DROP_IN_PATH, dropIn, 0o644)
   if (dropInSteps.length > 0 || state.needsReload) steps.push(...dropInSteps, reloadStep())
   return [...steps, verifyStep('confirm that the start guard applies', requireGuardInEffect)]

@@ -14,7 +14,7 @@ import { checksumPath, configPath, dropInPath, formatDropIn, SERVICES } from '..
 import type { DropInSpec } from '../units.ts'
 import { waitForService } from '../wait.ts'
 import type { Check } from '../wait.ts'
-import { createSymlink, ensureAbsent, ensureFile, entryExists } from './files.ts'
+import { createSymlink, ensureAbsent, ensureFile, entryExists, requireWritable } from './files.ts'
 
 export interface ServiceSpec extends DropInSpec {
   readonly config?: ServiceConfig
@@ -96,6 +96,7 @@ export function enablementLinkPath (name: string): string {
 async function ensureEnabled (name: string): Promise<Step[]> {
   const path = enablementLinkPath(name)
   if (await entryExists(path)) return []
+  await requireWritable(path)
   return [applyStep(`enable ${name}.service`, async transaction => {
     await createSymlink(unitFilePath(name), path, transaction)
   })]
