@@ -235,7 +235,8 @@ export function initOptions (): Option[] {
     option('--name <name>', 'name of the first member (default: the host name, or "lockkeeper" on loopback)', anyText),
     option('--peer-url <url>', 'peer URL of the first member (default: the address of --listen, or of this host)',
       peerUrl),
-    option('--pki-dir <dir>', 'directory with existing CAs to use (default: generate them)', path),
+    option('--pki-dir <dir>', 'directory with existing CAs, and with any tokens from `lockkeeper token pre-shared` ' +
+    '(default: generate the CAs)', path),
     ...helpGroup('Cluster settings (stored in etcd; see also `lockkeeper settings`):', Object.values(settingOptions()))
   ]
 }

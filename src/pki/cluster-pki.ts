@@ -1,16 +1,17 @@
 /** The keys that all nodes of a standalone cluster share. */
 import { createPrivateKey, createPublicKey, generateKeyPair } from 'node:crypto'
 import { existsSync } from 'node:fs'
+import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { validateCa } from './authority.ts'
 import type { Usage } from './authority.ts'
 import type { ClusterCa } from './ca-files.ts'
 import { createCa, MEMBER_PROFILE } from './certificates.ts'
 import type { CertifiedKey } from './certificates.ts'
+import { findCaBundle, findPair } from './discovery.ts'
 import { PkiError, readFileIfExists, readPair } from './files.ts'
 import type { KeyPairPaths } from './files.ts'
-import { clusterCaFiles, etcdCaFiles, locateCas, serviceAccountFiles } from './layout.ts'
-import type { CaLocations } from './layout.ts'
+import { clusterCaFiles, ensureCa, etcdCaFiles, locateCas, serviceAccountFiles } from './layout.ts'
 
 export interface ClusterPki {
   /** Issues member and client certificates. */
@@ -21,7 +22,8 @@ export interface ClusterPki {
 
 /**
  * Generates the keys for a new cluster, without writing any files.
- * @param pkiDir a directory with existing keys to use instead. If it has a single CA, that becomes the etcd CA.
+ * @param pkiDir a directory with existing keys to use instead. If it has a single CA, that becomes the etcd CA,
+ *   and the cluster CA may be in its subdirectory `cluster`.
  * @throws UsageError if `pkiDir` has no CA key
  * @throws PkiError if a file in `pkiDir` is unusable
  */
@@ -39,10 +41,24 @@ export async function createClusterPki (pkiDir?: string): Promise<ClusterPki> {
   }
 }
 
+/**
+ * Creates those CAs in a directory that {@link createClusterPki} would otherwise generate, and returns the cluster CA.
+ * @throws UsageError if the directory has a CA without its key
+ * @throws PkiError if a file is unusable
+ */
+export async function ensureClusterCas (pkiDir: string): Promise<CertifiedKey> {
+  const hasCa = (dir: string): boolean => findPair(dir, 'ca') !== undefined || existsSync(findCaBundle(dir))
+  // The etcd CA comes first. After a crash, a cluster CA on its own would be taken for it.
+  if (!hasCa(pkiDir) && !hasCa(join(pkiDir, 'etcd'))) await ensureCa(etcdCaFiles(pkiDir), 'etcd-ca')
+  const { cluster, etcd } = await locateBootstrapCas(pkiDir)
+  await loadCa(etcd, MEMBER_PROFILE.usages)
+  return await loadCa(cluster, ['server']) ?? ensureCa(cluster, 'kubernetes-ca')
+}
+
 /** Falls back to the standard paths, so that a certificate without its key is an error rather than being ignored. */
-async function locateBootstrapCas (pkiDir: string): Promise<CaLocations> {
+async function locateBootstrapCas (pkiDir: string): Promise<Record<'cluster' | 'etcd', KeyPairPaths>> {
   const { cluster = clusterCaFiles(pkiDir), etcd = etcdCaFiles(pkiDir) } = await locateCas(pkiDir, undefined)
-  return existsSync(etcd.cert) ? { cluster, etcd } : { cluster: undefined, etcd: cluster }
+  return existsSync(etcd.cert) ? { cluster, etcd } : { cluster: clusterCaFiles(join(pkiDir, 'cluster')), etcd: cluster }
 }
 
 async function loadCa (files: KeyPairPaths | undefined, usages: readonly Usage[]): Promise<CertifiedKey | undefined> {

@@ -1,5 +1,5 @@
 /** Stores tokens in etcd under `tokens/<id>`. Secrets are hashed, and leases enforce expiry. */
-import { isOutcomeUnknown, ok } from '../admission/ports.ts'
+import { fail, isOutcomeUnknown, ok } from '../admission/ports.ts'
 import type { Compare, EtcdFailure, EtcdResult, KeyValue, Op, Store, TxnReply } from '../admission/ports.ts'
 import { createDecoder } from '../admission/state/codec.ts'
 import type { Decoder } from '../admission/state/codec.ts'
@@ -7,12 +7,14 @@ import type { Clock } from '../lib/clock.ts'
 import type { Logger } from '../lib/logger.ts'
 import { createTokenCache } from './cache.ts'
 import type { TokenCache } from './cache.ts'
-import { computeSeal, decodeToken, hashJoiner, SEALED_VERSION, TOKENS_PREFIX, toTokenInfo } from './record.ts'
+import {
+  computeSeal, createRecord, decodeToken, hashJoiner, SEALED_VERSION, TOKENS_PREFIX, toTokenInfo
+} from './record.ts'
 import type { StoredToken, TokenRecord } from './record.ts'
 import type {
   Authentication, CreateTokenResult, ListTokensResult, RedeemResult, RevokeTokenResult, TokenSpec, TokenStore
 } from './store.ts'
-import { formatToken, generateToken, hashSecret, isTokenId, parseToken, secretMatches } from './token.ts'
+import { formatToken, generateToken, isTokenId, parseToken, secretMatches } from './token.ts'
 
 const CALL_TIMEOUT_MS = 2_000
 /** Limits retries after token ID collisions and write conflicts. */
@@ -105,7 +107,7 @@ async function create (
   let written: EtcdResult<StoredToken | undefined> = ok(undefined)
   for (let attempt = 0; attempt < MAX_ATTEMPTS && written.ok; attempt++) {
     const parts = generateToken()
-    const record = createRecord(parts.id, hashSecret(parts.secret), spec, clock)
+    const record = createRecord(parts, spec, clock)
     written = spec.caKeys === true && caKey !== undefined
       ? await putSealed(store, record, leaseId, caKey)
       : await compareAndPut(store, record, leaseId, 0n)
@@ -115,6 +117,27 @@ async function create (
   }
   if (leaseId !== undefined) await store.leaseRevoke(leaseId, { timeoutMs: CALL_TIMEOUT_MS })
   return { ok: false, message: written.ok ? 'cannot generate a unique token ID' : formatFailure(written.failure) }
+}
+
+/**
+ * Stores a token that was made before the cluster. This is idempotent, but forgets the token's uses, so it is only for
+ * a cluster that no joiner can reach yet.
+ * @param caKey the PEM-encoded CA private key, if the token grants it
+ */
+export async function importToken (
+  store: Store, record: TokenRecord, caKey: string | undefined, nowMs: number
+): Promise<EtcdResult<unknown>> {
+  const deleted = await runTxn(store, [{ op: 'delete', key: TOKENS_PREFIX + record.id }])
+  const ttlMs = record.expiresAt === undefined ? undefined : Date.parse(record.expiresAt) - nowMs
+  const hasExpired = ttlMs !== undefined && ttlMs <= 0
+  if (!deleted.ok || hasExpired) return deleted
+  const lease = ttlMs === undefined ? ok(undefined) : await store.leaseGrant(ttlMs, { timeoutMs: CALL_TIMEOUT_MS })
+  if (!lease.ok) return lease
+  const written = caKey === undefined
+    ? await compareAndPut(store, record, lease.value, 0n)
+    : await putSealed(store, record, lease.value, caKey)
+  const isOvertaken = written.ok && written.value === undefined
+  return isOvertaken ? fail('ambiguous', 'a write of an earlier attempt arrived late') : written
 }
 
 async function list (store: Store, decode: Decoder, caKey: string | undefined): Promise<ListTokensResult> {
@@ -188,13 +211,6 @@ async function removeSeal (store: Store, { record, leaseId, modRevision, version
   const next = isFinal ? { ...record, caKeySeal: undefined } : record
   const written = await compareAndPut(store, next, leaseId, modRevision)
   if (!isFinal && written.ok && written.value !== undefined) await removeSeal(store, written.value)
-}
-
-function createRecord (id: string, hash: string, spec: TokenSpec, clock: Clock): TokenRecord {
-  const { role, ttlMs, node, uses, description } = spec
-  const createdAt = clock.date()
-  const expiresAt = ttlMs === undefined ? undefined : new Date(Date.parse(createdAt) + ttlMs).toISOString()
-  return { id, hash, role, node, uses, usedBy: [], createdAt, expiresAt, description }
 }
 
 function isExpired ({ expiresAt, caKeySeal }: TokenRecord, clock: Clock): boolean {

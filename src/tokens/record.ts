@@ -1,14 +1,16 @@
 /** The format of token records in etcd, and the seal that protects access to the CA keys. */
 import { createHash, createHmac } from 'node:crypto'
 import type { KeyValue } from '../admission/ports.ts'
+import type { Clock } from '../lib/clock.ts'
 import { FLAT_OBJECT, jsonParser, NUMBER, STRING, STRINGS } from '../lib/json.ts'
 import type { FromSchema } from '../lib/json.ts'
-import type { Redeemer, TokenInfo } from './store.ts'
-import { constantTimeEqual } from './token.ts'
+import type { Redeemer, TokenInfo, TokenSpec } from './store.ts'
+import { constantTimeEqual, hashSecret } from './token.ts'
+import type { TokenParts } from './token.ts'
 
 export const TOKENS_PREFIX = 'tokens/'
 
-const TOKEN_RECORD = {
+export const TOKEN_RECORD = {
   type: 'object',
   properties: {
     id: { ...STRING, pattern: '^[a-z0-9]{6}$' },
@@ -37,6 +39,14 @@ export interface StoredToken extends KeyValue {
 }
 
 const parseTokenRecord: (text: string) => TokenRecord | undefined = jsonParser({ ...FLAT_OBJECT, ...TOKEN_RECORD })
+
+/** Returns the record of a new token, without a seal. */
+export function createRecord ({ id, secret }: TokenParts, spec: TokenSpec, clock: Clock): TokenRecord {
+  const { role, ttlMs, node, uses, description } = spec
+  const createdAt = clock.date()
+  const expiresAt = ttlMs === undefined ? undefined : new Date(Date.parse(createdAt) + ttlMs).toISOString()
+  return { id, hash: hashSecret(secret), role, node, uses, usedBy: [], createdAt, expiresAt, description }
+}
 
 /** Decodes a token. Returns undefined if it is malformed, or stored under a key that revocation would not delete. */
 export function decodeToken (pair: KeyValue): StoredToken | undefined {

@@ -79,7 +79,7 @@ async function init (flags: InitFlags, remedies: Remedies): Promise<boolean> {
     if (!interrupt.signal.aborted) throw cause
     throw new LockkeeperError('interrupted before the cluster was created', { code: 'Interrupted', cause })
   })
-  if (result.kind === 'kept' && result.warning !== undefined) report(`warning: ${result.warning}`)
+  if (result.kind === 'kept') for (const warning of result.warnings) report(`warning: ${warning}`)
   return result.kind === 'created'
 }
 

@@ -135,7 +135,8 @@ Examples:
   lockkeeper install member --etcd-version 3.6
 `)
   const getGivenOptions = addServiceOptions(command, joinOptions())
-  const pkiDirOption = new Option('--pki-dir <dir>', 'directory with existing CAs to use (default: generate them)')
+  const pkiDirOption = new Option('--pki-dir <dir>', 'directory with existing CAs, and with any tokens from ' +
+    '`lockkeeper token pre-shared` (default: generate the CAs)')
   for (const option of [pkiDirOption.argParser(path), ...Object.values(settingOptions())]) {
     command.addOption(option.helpGroup('Options for --init (see also `lockkeeper settings`):'))
   }

@@ -2,8 +2,10 @@ import { Command, Option } from 'commander'
 import { cancelJoins } from '../../admission/removal.ts'
 import { clusterOptions } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
+import { httpsUrl, path } from '../../config/parse.ts'
 import { UsageError } from '../../lib/errors.ts'
 import { encodeJoinToken } from '../../tokens/join-token.ts'
+import { createPreShared } from '../../tokens/pre-shared.ts'
 import { toJoinToken } from '../../tokens/servers.ts'
 import { DEFAULT_TTL, parseTokenRequest } from '../../tokens/spec.ts'
 import type { Role, TokenInfo, TokenSpec } from '../../tokens/store.ts'
@@ -18,46 +20,80 @@ import type { TokenAccess } from '../token-store.ts'
 
 type TokenFormat = 'join' | 'bearer'
 
-interface CreateFlags extends ClusterFlags {
-  readonly role: Role
+/** Covers the time from rendering the hosts' user-data to their first boot. */
+const PRE_SHARED_TTL = '24h'
+
+/** The options that limit a new token. */
+interface LimitFlags {
   readonly ttl: string
-  readonly format?: TokenFormat
   readonly uses?: string
   readonly node?: string
-  readonly withCaKeys?: true
   /** False with --no-ca-keys. */
   readonly caKeys: boolean
   readonly description?: string
+}
+
+interface CreateFlags extends ClusterFlags, LimitFlags {
+  readonly role: Role
+  readonly format?: TokenFormat
+  readonly withCaKeys?: true
+}
+
+interface PreSharedFlags extends LimitFlags {
+  readonly pkiDir: string
+  readonly externalUrl: string
 }
 
 /** Creates the `lockkeeper token` command and its subcommands. */
 export function tokenCommand (): Command {
   const command = new Command('token').summary('create, list and revoke tokens')
     .description('Manages tokens, which are stored in etcd with their secrets hashed. ' +
-      'Run these commands on any node of a standalone cluster, or on a host that runs a server.')
+      'Except for pre-shared, run these commands on any node of a standalone cluster, or on a host that runs a server.')
   for (const subcommand of [createCommand(), listCommand(), revokeCommand()]) {
     command.addCommand(withOptions(subcommand, clusterOptions()))
   }
+  return command.addCommand(preSharedCommand())
+}
+
+/** Adds the options for {@link LimitFlags}. */
+function addLimitOptions (command: Command, defaultTtl: string): Command {
   return command
+    .option('--ttl <duration>', 'time until the token expires, such as 30m or 12h; 0 means never', defaultTtl)
+    .option('--uses <n>', 'maximum number of members that can join with the token (default: unlimited)')
+    .option('--node <name>', 'restrict the token to this node (default: any node)')
+    .option('--no-ca-keys', 'withhold the CA keys; the member runs no join API, and a server signs its certificate')
+    .option('--description <text>', 'description to show in `token list`')
+}
+
+function preSharedCommand (): Command {
+  const command = new Command('pre-shared').summary('create a token for a cluster that does not exist yet')
+    .description('Creates a join token, and prints it to stdout. Needs neither root nor etcd. Creates the CAs in ' +
+      '--pki-dir if there are none, and records the token there. The cluster accepts the token if it is ' +
+      'created afterward, by `init` or `install member --init` with that directory.')
+    .requiredOption('--pki-dir <dir>', 'directory for the CAs and the hashed tokens', path)
+    .requiredOption('--external-url <url>', 'URL at which joiners will reach the join API', httpsUrl)
+    .addHelpText('after', `
+Example:
+  lockkeeper token pre-shared --pki-dir pki --external-url https://etcd.example.com:9443 > token
+`)
+  return addLimitOptions(command, PRE_SHARED_TTL).action(async (flags: PreSharedFlags) => {
+    const token = await createPreShared(flags.pkiDir, flags.externalUrl, parseLimitFlags(flags))
+    process.stdout.write(`${encodeJoinToken(token)}\n`)
+  })
 }
 
 function createCommand (): Command {
-  return new Command('create').summary('create a token')
+  const command = new Command('create').summary('create a token')
     .description('Creates a token and prints it to stdout. The token cannot be displayed again.')
     .addOption(new Option('--role <role>', 'role to grant: a controller can join, a viewer can read, ' +
     'and an admin can make changes')
       .choices(['controller', 'viewer', 'admin']).default('controller'))
-    .option('--ttl <duration>', 'time until the token expires, such as 30m or 12h; 0 means never', DEFAULT_TTL)
     .addOption(new Option('--format <format>', '"join" for `lockkeeper join` and `k0s controller`, or "bearer" ' +
     '(id.secret) for the Authorization header (default: join for controllers, otherwise bearer)')
       .choices(['join', 'bearer']))
-    .option('--uses <n>', 'maximum number of members that can join with the token (default: unlimited)')
-    .option('--node <name>', 'restrict the token to this node (default: any node)')
     .addOption(new Option('--with-ca-keys', 'grant the CA keys, which are needed to run a k0s controller or the ' +
     'join API (default for controller tokens in a standalone cluster); an admin token needs this to pass them on')
       .conflicts('caKeys'))
-    .option('--no-ca-keys', 'withhold the CA keys; the member runs no join API, and a server signs its certificate')
-    .option('--description <text>', 'description to show in `token list`')
     .addHelpText('after', `
 Examples:
   # Create a controller token that is valid for one hour
@@ -69,20 +105,20 @@ Examples:
   # Create a read-only token, and pass it to curl on stdin
   echo "Authorization: Bearer $(lockkeeper token create --role viewer)" | curl --header @- …
 `)
-    .action(async (flags: CreateFlags) => {
-      const spec = parseCreateFlags(flags)
-      const format = flags.format ?? (flags.role === 'controller' ? 'join' : 'bearer')
-      if (format === 'join' && flags.role !== 'controller') {
-        throw new UsageError(`--format join requires --role controller. Use --format bearer for ${flags.role} tokens`)
-      }
-      await withTokens(flags, async access => {
-        const token = await createToken(access, { ...spec, caKeys: grantsCaKeys(flags, access) }, format)
-        process.stdout.write(`${token}\n`)
-      })
+  return addLimitOptions(command, DEFAULT_TTL).action(async (flags: CreateFlags) => {
+    const spec = parseLimitFlags(flags)
+    const format = flags.format ?? (flags.role === 'controller' ? 'join' : 'bearer')
+    if (format === 'join' && flags.role !== 'controller') {
+      throw new UsageError(`--format join requires --role controller. Use --format bearer for ${flags.role} tokens`)
+    }
+    await withTokens(flags, async access => {
+      const token = await createToken(access, { ...spec, caKeys: grantsCaKeys(flags, access) }, format)
+      process.stdout.write(`${token}\n`)
     })
+  })
 }
 
-function parseCreateFlags ({ uses, ...flags }: CreateFlags): TokenSpec {
+function parseLimitFlags ({ uses, ...flags }: LimitFlags & { readonly role?: Role }): TokenSpec {
   const useLimit = uses === undefined ? {} : { uses: /^\d+$/.test(uses) ? Number(uses) : NaN }
   const parsed = parseTokenRequest({ ...flags, ...useLimit })
   if ('field' in parsed) throw new UsageError(`--${parsed.field}: ${parsed.message}`)

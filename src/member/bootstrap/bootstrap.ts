@@ -17,6 +17,8 @@ import { urlHost } from '../../lib/net.ts'
 import { MEMBER_PROFILE } from '../../pki/certificates.ts'
 import type { ClusterPki } from '../../pki/cluster-pki.ts'
 import { ensureLeaf, localPeerNames } from '../../pki/leaf.ts'
+import { importToken } from '../../tokens/etcd-store.ts'
+import type { PreSharedToken } from '../../tokens/pre-shared.ts'
 import { selectBinary } from '../etcd/binary.ts'
 import type { EtcdBinary } from '../etcd/binary.ts'
 import { stopOrphan } from '../etcd/spawn.ts'
@@ -40,6 +42,7 @@ export interface BootstrapSpec {
   readonly peerUrl: string
   readonly settings: Settings
   readonly pki: ClusterPki
+  readonly tokens?: readonly PreSharedToken[]
   /** Enables etcd's authentication with this password, before any client can connect. */
   readonly rootPassword?: string | undefined
   readonly etcdBinary?: string | undefined
@@ -110,11 +113,11 @@ export async function bootstrapCluster (spec: BootstrapSpec, signal: AbortSignal
   }
 }
 
-/** Runs etcd in the staging directory until it has its users and settings. */
+/** Runs etcd in the staging directory until it has its users, settings and tokens. */
 async function createData (
   spec: BootstrapSpec, identity: MemberIdentity, binary: EtcdBinary, signal: AbortSignal
 ): Promise<MemberIds> {
-  const { dataDir, settings, pki, rootPassword } = spec
+  const { dataDir, settings, pki, tokens = [], rootPassword } = spec
   // etcd derives the cluster ID from this token and the peer URL. Successive clusters must not share an ID.
   const args = ['--initial-cluster-state=new', `--initial-cluster-token=lockkeeper-${randomUUID()}`]
   const paths = { etcdDir: stagingPath(dataDir), pidFile: etcdPidPath(dataDir), certsFrom: dataDir }
@@ -124,6 +127,10 @@ async function createData (
     if (!provisioned.ok) return provisioned
     const stored = await updateSettings(store, () => settings)
     if (!stored.ok) return stored
+    for (const { record, caKeys } of tokens) {
+      const imported = await importToken(store, record, caKeys ? pki.etcdCa.key : undefined, Date.now())
+      if (!imported.ok) return imported
+    }
     if (rootPassword === undefined) return ok(ids)
     const enabled = await enableAuth(endpoint, pki.etcdCa, rootPassword)
     return enabled.ok ? ok(ids) : enabled

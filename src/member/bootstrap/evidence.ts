@@ -1,7 +1,9 @@
 /** Gathers the facts for `decideBootstrap`. Changes nothing. */
 import { existsSync } from 'node:fs'
 import { dirname } from 'node:path'
+import { identifyApi } from '../../api/identify.ts'
 import { formatUrl, isLoopback, urlHost } from '../../lib/net.ts'
+import { pollUntil } from '../../lib/poll.ts'
 import { asServerOwner, readServerFile, serverFilePath } from '../../server/server-file.ts'
 import type { MemberConfig } from '../etcd/config.ts'
 import { listenForFormerPeers } from '../etcd/former-peers.ts'
@@ -13,6 +15,9 @@ import { asMemberOwner, isMemberDirReserved, readMemberFile } from '../state/mem
 import { hasWal } from '../storage/data-dir.ts'
 import { canBootstrapIn } from './bootstrap.ts'
 import type { HostEvidence } from './rules.ts'
+
+/** A load balancer may still send some connections to the host that this one replaces. */
+const SERVER_POLLING = { intervalMs: 500, timeoutMs: 4_000 }
 
 /**
  * Lists the traces of a cluster in this host's files, starting with those in `memberDir`.
@@ -84,4 +89,15 @@ export async function findFormerPeers (
   return [{ peerUrl: fallbackUrl, addresses: peersAtFallback }, { peerUrl, addresses: peers }]
     .filter(({ addresses }) => addresses.length > 0)
     .map(dialed => ({ kind: 'former-peers', node, ...dialed }))
+}
+
+/** Looks for a join API at `url` with a certificate from the PEM cluster CA `ca`. Takes a few seconds without one. */
+export async function findRunningServer (url: string, ca: string, signal: AbortSignal): Promise<HostEvidence[]> {
+  const isRunning = await pollUntil(async () => {
+    const identity = await identifyApi(url, ca)
+    // A company's CA may also have certified the load balancer itself.
+    return identity.ok && identity.responder !== 'other'
+  }, { ...SERVER_POLLING, signal })
+  signal.throwIfAborted()
+  return isRunning ? [{ kind: 'running-server', url }] : []
 }

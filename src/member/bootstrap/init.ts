@@ -3,8 +3,8 @@ import { hostname } from 'node:os'
 import { settingsFromFlags } from '../../config/options.ts'
 import type { InitFlags } from '../../config/options.ts'
 import { parseSettings } from '../../config/settings.ts'
+import type { Settings } from '../../config/settings.ts'
 import { isLoopback, urlHost } from '../../lib/net.ts'
-import { createClusterPki } from '../../pki/cluster-pki.ts'
 import { checkListenAddress, chooseAdvertiseHost } from '../../server/address.ts'
 import { readCasIfPresent, requireCasInstalled } from '../certificates/authorities.ts'
 import { parseExtraFlags } from '../etcd/config.ts'
@@ -14,6 +14,7 @@ import { readTrustedMember, serverMemberDir } from '../state/discovery.ts'
 import { bootstrapCluster, splitSharedFlags } from './bootstrap.ts'
 import { describeIgnoredSettings } from './messages.ts'
 import type { BootstrapRemedies } from './messages.ts'
+import { describeLateTokens, readTokensIfPresent } from './pki-dir.ts'
 import { prepareBootstrap } from './preflight.ts'
 import type { BootstrapRequest, FirstMember } from './preflight.ts'
 
@@ -28,8 +29,8 @@ export interface InitOptions extends Pick<BootstrapRequest, 'otherEvidence' | 's
 
 export type InitResult =
   | { readonly kind: 'created' }
-  /** `warning` is set if the cluster does not have the given settings. */
-  | { readonly kind: 'kept', readonly warning: string | undefined }
+  /** `warnings` name the given settings and tokens that the cluster does not have. */
+  | { readonly kind: 'kept', readonly warnings: readonly string[] }
 
 /**
  * Bootstraps a cluster in the node's member directory, unless that already has a member. Does not start the member.
@@ -42,21 +43,27 @@ export async function initNode (options: InitOptions): Promise<InitResult> {
   const settings = parseSettings({ ...splitSharedFlags(flags.etcdFlags).shared, ...settingsFromFlags(flags) })
   const extraFlags = parseExtraFlags(flags.etcdFlags)
 
-  async function chooseMember (): Promise<FirstMember> {
+  async function chooseMember ({ 'external-url': externalUrl }: Settings): Promise<FirstMember> {
     // The peer URL is derived from --listen, so a mistake in it must not leave a cluster behind.
     await checkListenAddress(flags)
-    const peerUrl = flags.peerUrl ?? await chooseFirstPeerUrl(await chooseAdvertiseHost(flags), memberDir)
+    const host = await chooseAdvertiseHost({ listen: flags.listen, externalUrl })
+    const peerUrl = flags.peerUrl ?? await chooseFirstPeerUrl(host, memberDir)
     const name = flags.name ?? (isLoopback(urlHost(peerUrl)) ? LOOPBACK_MEMBER_NAME : hostname())
-    const member = { dataDir: memberDir, name, peerUrl, settings }
+    const member = { dataDir: memberDir, name, peerUrl }
     onPreflight(member)
     return member
   }
 
-  const first = await prepareBootstrap({ ...options, memberDir, serverDir: flags.dataDir, extraFlags, chooseMember })
-  if (first === undefined) {
-    await requireCasInstalled(memberDir, await readCasIfPresent(flags.pkiDir))
-    return { kind: 'kept', warning: describeIgnoredSettings(settings, (await readClusterCache(memberDir)).settings) }
+  const { dataDir: serverDir, pkiDir } = flags
+  const spec = await prepareBootstrap({ ...options, memberDir, serverDir, pkiDir, settings, extraFlags, chooseMember })
+  if (spec === undefined) {
+    await requireCasInstalled(memberDir, await readCasIfPresent(pkiDir))
+    const warnings = [
+      describeIgnoredSettings(settings, (await readClusterCache(memberDir)).settings),
+      await describeLateTokens(memberDir, await readTokensIfPresent(pkiDir))
+    ]
+    return { kind: 'kept', warnings: warnings.filter(warning => warning !== undefined) }
   }
-  await bootstrapCluster({ ...first, pki: await createClusterPki(flags.pkiDir) }, signal)
+  await bootstrapCluster(spec, signal)
   return { kind: 'created' }
 }

@@ -14,7 +14,7 @@ interface Explanation {
 
 /** Returns the error code of a refusal. `ExistingCluster` means that the cluster is known to be running. */
 export function refusalCode ({ evidence }: BootstrapRefusal<HostEvidence>): string {
-  if (evidence.some(({ kind }) => kind === 'former-peers')) return 'ExistingCluster'
+  if (evidence.some(({ kind }) => kind === 'former-peers' || kind === 'running-server')) return 'ExistingCluster'
   return evidence.some(({ kind }) => kind === 'foreign-data') ? 'ForeignDataFound' : 'PreviousClusterFound'
 }
 
@@ -112,6 +112,12 @@ function explain (evidence: HostEvidence, { remedies, remediesFor }: BootstrapRe
         finding: `${evidence.path} holds the token of an earlier join`,
         remediation: rejoin(remedies),
         removal: `move ${evidence.path} aside`
+      }
+    case 'running-server':
+      return {
+        finding: `a cluster with this CA is running at ${evidence.url}`,
+        remediation: rejoin(remedies),
+        removal: 'stop that cluster\'s members and servers'
       }
     case 'former-peers':
       return {

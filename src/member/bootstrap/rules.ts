@@ -28,6 +28,8 @@ export type HostEvidence =
   | { readonly kind: 'service-installed', readonly removal: string }
   /** The token with which the installed service joins. */
   | { readonly kind: 'service-token', readonly path: string }
+  /** A server at `url` has a certificate from the CA that the new cluster would use. */
+  | { readonly kind: 'running-server', readonly url: string }
   /** Members at `addresses` keep dialing `peerUrl`, where the new member `node` would listen. */
   | {
     readonly kind: 'former-peers'

@@ -42,7 +42,7 @@ import type { ServerRequest } from './server.ts'
 import { mergeConfig } from './service-config.ts'
 import type { ServiceConfig } from './service-config.ts'
 import { planBootstrap } from './steps/bootstrap.ts'
-import type { InitRequest } from './steps/bootstrap.ts'
+import type { BootstrapPlan, InitRequest } from './steps/bootstrap.ts'
 import { ensureDataDir, ensurePrivate, resolveDataDir } from './steps/data-dir.ts'
 import { planEtcdBinary } from './steps/etcd-binary.ts'
 import type { EtcdBinaryPlan, EtcdBinaryRequest } from './steps/etcd-binary.ts'
@@ -129,7 +129,7 @@ async function prepareRejoin (
 async function planSteps (request: MemberRequest, host: Host, context: PlanContext): Promise<Plan> {
   const { flags: { name, peerUrl }, token, init } = request
   const { dataDir, extraFlags, existing, program, etcd } = host
-  const bootstrapSteps = init === undefined ? [] : await planBootstrap({ ...init, ...host, name, peerUrl }, context)
+  const bootstrap = init && await planBootstrap({ ...init, ...host, name, peerUrl }, context)
   const dataSteps = [...await ensureDataDir('member', dataDir, SERVICE_USER), ...linkPackageData(dataDir, existing)]
   const service = await planEtcdService(request.config, host, dataSteps.length > 0, context)
   const sync = await planService({ role: 'sync', dataDir, searchPath: program.searchPath, forceRestart: false })
@@ -143,8 +143,8 @@ async function planSteps (request: MemberRequest, host: Host, context: PlanConte
     ...etcd.steps,
     ...dataSteps,
     ...await ensurePrivate(dataDir),
-    ...await ensureToken(token),
-    ...bootstrapSteps,
+    ...await ensureToken(willStart ? token : undefined),
+    ...bootstrap === undefined ? [] : [bootstrap.step],
     ...sync.configure,
     ...service.configure
   ]
@@ -152,6 +152,7 @@ async function planSteps (request: MemberRequest, host: Host, context: PlanConte
   steps.push(...service.start, verifyVoterStep(host))
   if (isMove) steps.push(verifyMoveStep(dataDir, peerUrl, extraFlags))
   steps.push(...sync.start, verifySyncStep())
+  if (bootstrap?.hasTokens === true) steps.push(keepClusterStep())
 
   const planServer = async (): Promise<Step[]> => planServerIfWanted(request.server, host, isMove)
   // Starting the service may change the member's identity and its CAs.
@@ -162,7 +163,7 @@ async function planSteps (request: MemberRequest, host: Host, context: PlanConte
   return {
     steps,
     restartGuard: affectsQuorum ? guardRestart(async () => loadMemberEtcdOptions(host)) : undefined,
-    summarize: async () => summarize(dataDir, bootstrapSteps.length > 0)
+    summarize: async () => summarize(dataDir, bootstrap, isWaitingForPeers())
   }
 }
 
@@ -246,7 +247,10 @@ async function planServerIfWanted (
   return hasServer ? planServerRemoval() : []
 }
 
-async function summarize (dataDir: string, isNewCluster: boolean): Promise<string> {
+async function summarize (
+  dataDir: string, bootstrap: BootstrapPlan | undefined, isWaitingForPeers: boolean
+): Promise<string> {
+  if (isWaitingForPeers) return 'The member is running, but serves no clients until enough of its peers have started.'
   const sentences: string[] = []
   const member = await asMemberOwner(dataDir, async () => readMemberFile(dataDir))
   if (isAdmitted(member)) {
@@ -257,7 +261,7 @@ async function summarize (dataDir: string, isNewCluster: boolean): Promise<strin
     const server = await asServerOwner(serverDir, async () => readServerFile(serverDir))
     if (server?.memberDir !== undefined) sentences.push(`The join API is ready at ${server.url}.`)
   }
-  if (isNewCluster) {
+  if (bootstrap?.hasTokens === false) {
     sentences.push('To add nodes, run `lockkeeper token create`, then `lockkeeper install member --token-file -` ' +
       'on each host.')
   }

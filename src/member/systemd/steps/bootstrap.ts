@@ -4,18 +4,18 @@ import { join } from 'node:path'
 import type { Settings } from '../../../config/settings.ts'
 import { UsageError } from '../../../lib/errors.ts'
 import { releasePreferredPorts } from '../../../lib/free-port.ts'
-import { createClusterPki } from '../../../pki/cluster-pki.ts'
 import { chooseAdvertiseHost } from '../../../server/address.ts'
 import { BootstrapRefusedError } from '../../bootstrap/bootstrap.ts'
 import type { BootstrapSpec } from '../../bootstrap/bootstrap.ts'
 import { describeIgnoredSettings } from '../../bootstrap/messages.ts'
 import type { BootstrapRemedies } from '../../bootstrap/messages.ts'
+import { describeLateTokens, readTokensIfPresent } from '../../bootstrap/pki-dir.ts'
 import { prepareBootstrap } from '../../bootstrap/preflight.ts'
 import type { FirstMember } from '../../bootstrap/preflight.ts'
 import type { HostEvidence } from '../../bootstrap/rules.ts'
+import { readCasIfPresent, requireCasInstalled } from '../../certificates/authorities.ts'
 import type { ExtraFlags } from '../../etcd/config.ts'
 import { chooseFirstPeerUrl } from '../../etcd/urls.ts'
-import { readCasIfPresent, requireCasInstalled } from '../../certificates/authorities.ts'
 import type { PlanContext } from '../../plan/context.ts'
 import { applyStep } from '../../plan/transaction.ts'
 import type { Step, Transaction } from '../../plan/transaction.ts'
@@ -35,7 +35,7 @@ const UNINSTALL = 'run `lockkeeper uninstall member --force`'
 
 export interface InitRequest extends Pick<BootstrapRemedies, 'remediesFor'> {
   readonly settings: Settings
-  /** A directory with existing CAs to use. */
+  /** A directory with existing CAs, and perhaps pre-shared tokens. */
   readonly pkiDir: string | undefined
 }
 
@@ -49,39 +49,52 @@ interface BootstrapOptions extends InitRequest {
   readonly etcd: EtcdBinaryPlan
 }
 
+export interface BootstrapPlan {
+  readonly step: Step
+  /** Whether other hosts may join as soon as the server runs. */
+  readonly hasTokens: boolean
+}
+
 /**
- * Plans to bootstrap a cluster. Returns no steps if this host already has a member, so that `--init` can be rerun.
+ * Plans to bootstrap a cluster. Returns undefined if this host already has a member, so that `--init` can be rerun.
  * @throws UsageError if there is evidence that this host belongs to an existing cluster
  */
-export async function planBootstrap (options: BootstrapOptions, context: PlanContext): Promise<Step[]> {
-  return planSteps(options, context).catch((cause: unknown) => {
+export async function planBootstrap (
+  options: BootstrapOptions, context: PlanContext
+): Promise<BootstrapPlan | undefined> {
+  return planStep(options, context).catch((cause: unknown) => {
     throw cause instanceof BootstrapRefusedError ? new UsageError(cause.message, { code: cause.code, cause }) : cause
   })
 }
 
-async function planSteps (options: BootstrapOptions, context: PlanContext): Promise<Step[]> {
-  const { dataDir, extraFlags, etcd } = options
-  const first = await prepareBootstrap({
+async function planStep (options: BootstrapOptions, context: PlanContext): Promise<BootstrapPlan | undefined> {
+  const { dataDir, extraFlags, pkiDir, etcd } = options
+  const spec = await prepareBootstrap({
     memberDir: dataDir,
     serverDir: SERVICES.server.dataDir,
     otherEvidence: await gatherServiceEvidence(options),
     remedies: SYSTEMD_REMEDIES,
     remediesFor: options.remediesFor,
     extraFlags,
-    chooseMember: async () => chooseMember(options, context),
+    pkiDir,
+    settings: options.settings,
+    chooseMember: async settings => chooseMember({ ...options, settings }, context),
     signal: context.signal
   }).finally(releasePreferredPorts)
-  if (first === undefined) {
+  if (spec === undefined) {
     await reportExistingMember(options, context)
-    return []
+    return undefined
   }
 
-  const pki = await createClusterPki(options.pkiDir)
-  return [applyStep(`bootstrap a cluster with ${first.name} as its first member`, async transaction => {
+  const tokenIds = (spec.tokens ?? []).map(({ record }) => record.id)
+  const hasTokens = tokenIds.length > 0
+  if (hasTokens) context.onEvent({ kind: 'progress', message: `pre-shared tokens: ${tokenIds.join(', ')}` })
+  const step = applyStep(`bootstrap a cluster with ${spec.name} as its first member`, async transaction => {
     await restoreOnRollback(dataDir, transaction)
-    const input: BootstrapSpec = { ...first, pki, etcdBinary: etcd.path }
+    const input: BootstrapSpec = { ...spec, etcdBinary: etcd.path }
     await runAsServiceUser({ program: options.program.command, args: ['bootstrap'], input }, transaction)
-  })]
+  })
+  return { step, hasTokens }
 }
 
 /** Lists the traces of a cluster that only a host with systemd can have. */
@@ -101,7 +114,7 @@ async function chooseMember (options: BootstrapOptions, { onEvent }: PlanContext
   const peerUrl = options.peerUrl ?? await chooseFirstPeerUrl(host, dataDir)
   const message = `check that no existing cluster expects this host at ${peerUrl}`
   onEvent({ kind: 'step', phase: 'preflight', message })
-  return { dataDir, name: options.name ?? hostname(), peerUrl, settings, etcdBinary: etcd.sourcePath }
+  return { dataDir, name: options.name ?? hostname(), peerUrl, etcdBinary: etcd.sourcePath }
 }
 
 async function reportExistingMember (
@@ -110,9 +123,14 @@ async function reportExistingMember (
   const offered = await readCasIfPresent(pkiDir)
   await asMemberOwner(dataDir, async () => requireCasInstalled(dataDir, offered))
   onEvent({ kind: 'progress', message: 'this host already has a member, so --init creates no cluster' })
-  const cache = await asMemberOwner(dataDir, async () => readClusterCache(dataDir))
-  const message = describeIgnoredSettings(settings, cache.settings)
-  if (message !== undefined) onEvent({ kind: 'warning', code: 'OptionIgnored', message })
+  const tokens = await readTokensIfPresent(pkiDir)
+  const warnings = await asMemberOwner(dataDir, async () => [
+    describeIgnoredSettings(settings, (await readClusterCache(dataDir)).settings),
+    await describeLateTokens(dataDir, tokens)
+  ])
+  for (const message of warnings) {
+    if (message !== undefined) onEvent({ kind: 'warning', code: 'OptionIgnored', message })
+  }
 }
 
 async function restoreOnRollback (dataDir: string, { onRollback }: Transaction): Promise<void> {

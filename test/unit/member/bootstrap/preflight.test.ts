@@ -42,6 +42,8 @@ async function check (serverDir: string): Promise<'bootstrap' | 'keep'> {
     remedies: processPlatform(serverMemberDir(serverDir), 'run', []).remedies,
     remediesFor,
     extraFlags: parseExtraFlags([]),
+    settings: {},
+    pkiDir: undefined,
     chooseMember: async () => Promise.reject(allowed),
     signal: new AbortController().signal
   }

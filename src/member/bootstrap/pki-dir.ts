@@ -1,0 +1,55 @@
+/** What `--pki-dir` gives to a new cluster: its CAs, and the tokens from `lockkeeper token pre-shared`. */
+import { stat } from 'node:fs/promises'
+import { parseSettings } from '../../config/settings.ts'
+import type { Settings } from '../../config/settings.ts'
+import { ignoreNotFound, UsageError } from '../../lib/errors.ts'
+import { createClusterPki } from '../../pki/cluster-pki.ts'
+import type { ClusterPki } from '../../pki/cluster-pki.ts'
+import { listUnexpired, preSharedPath, readPreShared, requireSameCluster } from '../../tokens/pre-shared.ts'
+import type { PreSharedToken } from '../../tokens/pre-shared.ts'
+import { memberCaFiles } from '../state/certificates.ts'
+
+/** The parts of a new cluster that do not depend on its first host. */
+export interface ClusterSeed {
+  readonly pki: ClusterPki
+  readonly settings: Settings
+  readonly tokens: readonly PreSharedToken[]
+}
+
+/**
+ * Reads or generates the CAs of a new cluster. If there are pre-shared tokens, their URL becomes its `external-url`, so
+ * that the servers' certificates are valid for it.
+ * @throws UsageError if no joiner could use the tokens
+ */
+export async function readSeed (pkiDir: string | undefined, given: Settings): Promise<ClusterSeed> {
+  const pki = await createClusterPki(pkiDir)
+  const file = pkiDir === undefined ? undefined : await readPreShared(pkiDir)
+  if (pkiDir === undefined || file === undefined) return { pki, settings: given, tokens: [] }
+
+  const externalUrl = given['external-url'] ?? file.externalUrl
+  requireSameCluster(pkiDir, file, externalUrl, pki.clusterCa.cert)
+  const tokens = listUnexpired(file, Date.now())
+  if (tokens.length === 0) {
+    throw new UsageError(`refusing to bootstrap: every token in ${preSharedPath(pkiDir)} has expired. If this host ` +
+      'replaces another, join with a token from `lockkeeper token create` instead. If the cluster has never existed, ' +
+      'run `lockkeeper token pre-shared` again', { code: 'TokenExpired' })
+  }
+  return { pki, settings: parseSettings({ ...given, 'external-url': externalUrl }), tokens }
+}
+
+/** Reads the unexpired tokens for a bootstrap that is repeated. The operator may have deleted the directory since. */
+export async function readTokensIfPresent (pkiDir: string | undefined): Promise<PreSharedToken[]> {
+  const file = pkiDir === undefined ? undefined : await readPreShared(pkiDir)
+  return file === undefined ? [] : listUnexpired(file, Date.now())
+}
+
+/** Returns a warning if any of the tokens is newer than the member's CA key, which is never rewritten. */
+export async function describeLateTokens (
+  memberDir: string, tokens: readonly PreSharedToken[]
+): Promise<string | undefined> {
+  const createdAtMs = (await stat(memberCaFiles(memberDir).key).catch(ignoreNotFound))?.mtimeMs ?? Infinity
+  const ids = tokens.filter(({ record }) => Date.parse(record.createdAt) > createdAtMs).map(({ record }) => record.id)
+  if (ids.length === 0) return undefined
+  return `the cluster does not accept tokens that were pre-shared after its creation: ${ids.join(', ')}. ` +
+    'Use `lockkeeper token create` instead'
+}

@@ -1,0 +1,116 @@
+/**
+ * Tokens that are made before their cluster. They wait beside its CAs, with their secrets hashed, until the bootstrap
+ * stores them in etcd. Nothing reads the file after that, so it cannot bring back a token that was revoked.
+ */
+import { mkdir } from 'node:fs/promises'
+import { join } from 'node:path'
+import { systemClock } from '../lib/clock.ts'
+import { tryLockDirectory } from '../lib/directory-lock.ts'
+import { LockkeeperError, UsageError } from '../lib/errors.ts'
+import { BOOLEAN, jsonParser, STRING } from '../lib/json.ts'
+import type { FromSchema } from '../lib/json.ts'
+import { urlHost } from '../lib/net.ts'
+import { retryUntilOk } from '../lib/poll.ts'
+import { validateNameConstraints } from '../pki/authority.ts'
+import { fingerprint } from '../pki/certificates.ts'
+import { ensureClusterCas } from '../pki/cluster-pki.ts'
+import { readFileIfExists, writeSecret } from '../pki/files.ts'
+import type { JoinToken } from './join-token.ts'
+import { createRecord, TOKEN_RECORD } from './record.ts'
+import type { TokenSpec } from './store.ts'
+import { formatToken, generateToken } from './token.ts'
+
+const LOCK_POLLING = { intervalMs: 100, timeoutMs: 30_000 }
+
+const PRE_SHARED_FILE = {
+  type: 'object',
+  properties: {
+    /** The server that the tokens name. */
+    externalUrl: STRING,
+    /** Identifies the cluster CA that the tokens contain. */
+    caFingerprint: STRING,
+    tokens: {
+      type: 'array',
+      items: { type: 'object', properties: { record: TOKEN_RECORD, caKeys: BOOLEAN }, required: ['record', 'caKeys'] }
+    }
+  },
+  required: ['externalUrl', 'caFingerprint', 'tokens']
+} as const
+
+export type PreSharedFile = FromSchema<typeof PRE_SHARED_FILE>
+export type PreSharedToken = PreSharedFile['tokens'][number]
+
+const parseFile: (text: string) => PreSharedFile | undefined = jsonParser(PRE_SHARED_FILE)
+
+/** Returns the path of the file with a directory's pre-shared tokens. */
+export function preSharedPath (pkiDir: string): string {
+  return join(pkiDir, 'pre-shared-tokens.json')
+}
+
+/**
+ * Reads a directory's pre-shared tokens. Returns undefined if it has none.
+ * @throws UsageError if the file is malformed
+ */
+export async function readPreShared (pkiDir: string): Promise<PreSharedFile | undefined> {
+  const path = preSharedPath(pkiDir)
+  const text = await readFileIfExists(path)
+  if (text === undefined) return undefined
+  const file = parseFile(text)
+  if (file !== undefined) return file
+  throw new UsageError(`cannot use ${path}: it is malformed. Copy it again, or delete it and create new tokens`)
+}
+
+/** Returns the tokens that have not expired. */
+export function listUnexpired ({ tokens }: PreSharedFile, nowMs: number): PreSharedToken[] {
+  return tokens.filter(({ record: { expiresAt } }) => expiresAt === undefined || Date.parse(expiresAt) > nowMs)
+}
+
+/**
+ * Adds a token to a directory, and first creates the CAs that it lacks. Several processes may do so at once.
+ * @throws UsageError if the directory has tokens for another URL or CA, or its CA may not certify the URL's host
+ * @throws PkiError if a file is unusable
+ */
+export async function createPreShared (pkiDir: string, externalUrl: string, spec: TokenSpec): Promise<JoinToken> {
+  const release = await lockDirectory(pkiDir)
+  try {
+    const existing = await readPreShared(pkiDir)
+    const earlier = existing === undefined ? [] : listUnexpired(existing, Date.now())
+    const { cert: ca } = await ensureClusterCas(pkiDir)
+    const nameError = validateNameConstraints(ca, urlHost(externalUrl), '--external-url')
+    if (nameError !== undefined) throw new UsageError(`cannot use the cluster CA in ${pkiDir}: ${nameError}`)
+    if (existing !== undefined && earlier.length > 0) requireSameCluster(pkiDir, existing, externalUrl, ca)
+
+    const parts = generateToken()
+    const token = { record: createRecord(parts, spec, systemClock), caKeys: spec.caKeys === true }
+    const file: PreSharedFile = { externalUrl, caFingerprint: fingerprint(ca), tokens: [...earlier, token] }
+    await writeSecret(preSharedPath(pkiDir), `${JSON.stringify(file, undefined, 2)}\n`)
+    return { server: externalUrl, ca, bearer: formatToken(parts) }
+  } finally {
+    release()
+  }
+}
+
+/**
+ * Checks that the tokens would lead their joiners to a cluster with this URL and cluster CA.
+ * @throws UsageError otherwise
+ */
+export function requireSameCluster (pkiDir: string, file: PreSharedFile, externalUrl: string, ca: string): void {
+  const tokens = `the tokens in ${preSharedPath(pkiDir)}`
+  const startOver = 'delete that file and create new tokens'
+  if (file.externalUrl !== externalUrl) {
+    throw new UsageError(`${tokens} are for ${file.externalUrl}, not ${externalUrl}. Use that URL, or ${startOver}`)
+  }
+  if (file.caFingerprint !== fingerprint(ca)) {
+    throw new UsageError(`${tokens} are for another cluster CA. Copy the whole directory, or ${startOver}`)
+  }
+}
+
+async function lockDirectory (pkiDir: string): Promise<() => void> {
+  await mkdir(pkiDir, { recursive: true, mode: 0o700 })
+  const { release } = await retryUntilOk(async () => {
+    const release = await tryLockDirectory(pkiDir)
+    return { ok: release !== undefined, release }
+  }, LOCK_POLLING)
+  if (release === undefined) throw new LockkeeperError(`another process is using ${pkiDir}. Wait for it to finish`)
+  return release
+}
