@@ -1,6 +1,8 @@
 /** The `lockkeeper uninstall` command. */
 import { Command } from 'commander'
-import { planK0sUninstall, planMemberUninstall, planServerUninstall } from '../../member/systemd/uninstall.ts'
+import {
+  planK0sUninstall, planMemberUninstall, planNoUninstall, planServerUninstall
+} from '../../member/systemd/uninstall.ts'
 import { isInstalled } from '../../member/systemd/units.ts'
 import { addInstallerOptions, runInstaller } from '../installer.ts'
 import type { InstallerFlags } from '../installer.ts'
@@ -21,6 +23,7 @@ function uninstallServerCommand (): Command {
       'also removes the start guard and its record of the cluster, and restarts k0s with its built-in join API ' +
       'enabled. A k0s that has lost its etcd data is stopped instead.')
     .action(async (flags: InstallerFlags) => runInstaller(flags, async () => {
+      if (!await isInstalled('server')) return planNoUninstall('server')
       return (await readServerFlags()).k0s ? planK0sUninstall() : planServerUninstall()
     }))
 }
@@ -33,6 +36,7 @@ function uninstallMemberCommand (): Command {
       'To stop the member temporarily, use `systemctl stop etcd` instead.')
     .option('--force', 'uninstall the service without leaving the cluster')
     .action(async (flags: InstallerFlags & { readonly force?: true }) => runInstaller(flags, async () => {
+      if (!await isInstalled('member')) return planNoUninstall('member')
       const withServer = await isInstalled('server') && !await hasAttachedServer()
       return planMemberUninstall(flags.force === true, flags.timeout, withServer)
     }))

@@ -27,13 +27,16 @@ export interface LocalStatus {
   readonly otherVoters: PeerUrlLists
 }
 
+/** `otherVoters` is set only if the member is running as a voter, but has no leader. */
+export type VoterCheck = Result & { readonly otherVoters?: PeerUrlLists }
+
 /**
  * Checks once that the local member is running as a voter and has a leader.
  * @throws JoinError if etcd is not in the cluster that admitted the member
  */
 export async function checkVoter (
   { dataDir, remedies }: Platform, extraFlags: ExtraFlags, timeoutMs = PROBE_TIMEOUT_MS
-): Promise<Result> {
+): Promise<VoterCheck> {
   const member = await readRecordedMember(dataDir)
   if (!isAdmitted(member) || member.etcd === undefined) {
     return { ok: false, message: `no member has started from ${dataDir}` }
@@ -44,7 +47,8 @@ export async function checkVoter (
     if (status === undefined) return { ok: false, message: `etcd is not responding at ${member.peerUrl}` }
     if (!status.isVoter) return { ok: false, message: await describeLearner(client, member, config) }
     if (await hasLeader(client, config, timeoutMs)) return { ok: true }
-    return { ok: false, message: await describeNoLeader(client, member, status, remedies) }
+    const message = await describeNoLeader(client, member, status, remedies)
+    return { ok: false, message, otherVoters: status.otherVoters }
   })
 }
 

@@ -11,7 +11,6 @@ import { asServerOwner, readServerFile } from '../../server/server-file.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
 import { MemberUsageError } from '../errors.ts'
 import type { ExtraFlags } from '../etcd/config.ts'
-import { checkVoter } from '../etcd/local-status.ts'
 import { isLocalPeerUrl } from '../join/address-change.ts'
 import type { PlanContext } from '../plan/context.ts'
 import type { Plan } from '../plan/plan.ts'
@@ -24,7 +23,7 @@ import type { ActiveMember } from '../state/member-file.ts'
 import { hasWal } from '../storage/data-dir.ts'
 import { findExistingAncestor, MIN_FREE_BYTES, readFreeSpace } from '../storage/disk.ts'
 import { isCaRestartPending, listPendingFlags, syncMember } from '../sync/sync.ts'
-import { hasFallenBack, requireNoFallback } from './fallback.ts'
+import { hasFallenBack } from './fallback.ts'
 import { systemdPlatform } from './platform.ts'
 import { listAccessChecks } from './preflight/access.ts'
 import { runChecks } from './preflight/checks.ts'
@@ -38,7 +37,7 @@ import { listUnitChecks } from './preflight/unit.ts'
 import { checkUpgrade } from './preflight/upgrade.ts'
 import { guardRestart } from './quorum.ts'
 import { checkMemberServer, planMemberServer } from './server.ts'
-import type { ServerRequest } from './server.ts'
+import type { MemberOutcome, ServerRequest } from './server.ts'
 import { mergeConfig } from './service-config.ts'
 import type { ServiceConfig } from './service-config.ts'
 import { planBootstrap } from './steps/bootstrap.ts'
@@ -55,11 +54,11 @@ import { planService } from './steps/service.ts'
 import type { ServicePlan } from './steps/service.ts'
 import { ensureToken } from './steps/token.ts'
 import { ensureUser } from './steps/user.ts'
+import { planMemberVerification } from './steps/verify-member.ts'
 import { planServerRemoval } from './uninstall.ts'
 import { isInstalled, SERVICE_USER, SERVICES, TOKEN_FILE } from './units.ts'
-import { waitForService, waitUntilRunning } from './wait.ts'
+import { waitUntilRunning } from './wait.ts'
 
-const { name: SERVICE } = SERVICES.member
 const DEBIAN_PURGE_SCRIPT = '/var/lib/dpkg/info/etcd-server.postrm'
 
 export interface MemberRequest extends EtcdBinaryRequest {
@@ -134,6 +133,13 @@ async function planSteps (request: MemberRequest, host: Host, context: PlanConte
   const service = await planEtcdService(request.config, host, dataSteps.length > 0, context)
   const sync = await planService({ role: 'sync', dataDir, searchPath: program.searchPath, forceRestart: false })
   const isMove = peerUrl !== undefined && isMoving(existing, peerUrl)
+  const isEstablished = existing.stored !== undefined && existing.state?.phase === 'joined' && !isMove
+  const { step: verifyMember, isWaitingForPeers } = planMemberVerification({ dataDir, extraFlags, isEstablished })
+  // The service reads its token only when it starts.
+  const willStart = service.start.length > 0
+  if (token !== undefined && !willStart) {
+    context.onEvent({ kind: 'progress', message: 'the member is already running, so the token is not needed' })
+  }
 
   const steps = [
     ...service.stop,
@@ -149,14 +155,15 @@ async function planSteps (request: MemberRequest, host: Host, context: PlanConte
     ...service.configure
   ]
   if (existing.willMoveAside) steps.push(moveAsideStep(dataDir, extraFlags))
-  steps.push(...service.start, verifyVoterStep(host))
+  steps.push(...service.start, verifyMember)
   if (isMove) steps.push(verifyMoveStep(dataDir, peerUrl, extraFlags))
   steps.push(...sync.start, verifySyncStep())
   if (bootstrap?.hasTokens === true) steps.push(keepClusterStep())
 
-  const planServer = async (): Promise<Step[]> => planServerIfWanted(request.server, host, isMove)
+  const outcome = { hasMoved: isMove, isWaitingForPeers }
+  const planServer = async (): Promise<Step[]> => planServerIfWanted(request.server, host, outcome)
   // Starting the service may change the member's identity and its CAs.
-  if (service.start.length > 0) steps.push(deferredStep('set up the join API if this node has the CA keys', planServer))
+  if (willStart) steps.push(deferredStep('set up the join API if this node has the CA keys', planServer))
   else steps.push(...await planServer())
 
   const affectsQuorum = service.isRestart && !(isMove && hasLostAddress(host))
@@ -165,6 +172,13 @@ async function planSteps (request: MemberRequest, host: Host, context: PlanConte
     restartGuard: affectsQuorum ? guardRestart(async () => loadMemberEtcdOptions(host)) : undefined,
     summarize: async () => summarize(dataDir, bootstrap, isWaitingForPeers())
   }
+}
+
+/** Hosts with a pre-shared token join as soon as the server runs, and a rollback would then take their quorum. */
+function keepClusterStep (): Step {
+  return applyStep('keep the new cluster from now on', async ({ checkpoint }) => {
+    checkpoint('The new cluster was kept, because other hosts may have joined it. Rerun this command to finish')
+  })
 }
 
 /** No peer can connect to a member that has lost its address, so quorum does not depend on it. */
@@ -176,14 +190,6 @@ function verifySyncStep (): Step {
   return verifyStep('confirm that certificate renewal is running', async transaction => {
     await waitUntilRunning(SERVICES.sync.name, transaction)
   })
-}
-
-function verifyVoterStep ({ dataDir, extraFlags }: Host): Step {
-  const check = async (): Promise<Result> => {
-    await requireNoFallback()
-    return asMemberOwner(dataDir, async () => checkVoter(systemdPlatform(dataDir), extraFlags))
-  }
-  return verifyStep('confirm that the member is a voter', async context => waitForService(SERVICE, check, context))
 }
 
 function isMoving ({ state, stored }: ExistingData, peerUrl: string): boolean {
@@ -234,7 +240,7 @@ async function listPendingChanges (dataDir: string, member: ActiveMember, extraF
 
 /** Plans the join API. A standalone node runs it only if it has the CA keys; any other keeps it if it is installed. */
 async function planServerIfWanted (
-  server: ServerRequest | undefined, { dataDir, program }: Host, hasMoved: boolean
+  server: ServerRequest | undefined, { dataDir, program }: Host, outcome: MemberOutcome
 ): Promise<Step[]> {
   if (server === undefined) return []
   const hasServer = await isInstalled('server')
@@ -243,7 +249,7 @@ async function planServerIfWanted (
     if (member?.standalone !== true) return hasServer
     return findMemberCas(dataDir) !== undefined || server.flags.pkiDir !== undefined
   })
-  if (isWanted) return planMemberServer(server, program, hasMoved)
+  if (isWanted) return planMemberServer(server, program, outcome)
   return hasServer ? planServerRemoval() : []
 }
 

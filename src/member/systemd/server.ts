@@ -98,13 +98,20 @@ export async function checkMemberServer ({ flags, dataDir: requestedDir }: Serve
   return dataDir
 }
 
+/** What the install of the member means for its server. */
+export interface MemberOutcome {
+  /** Whether the member has just changed its address. A move back to the installed one changes no file. */
+  readonly hasMoved?: boolean
+  /** Is called once the member has been verified. */
+  readonly isWaitingForPeers?: () => boolean
+}
+
 /**
  * Plans the service that serves the local member's cluster. The caller installs the program and the user.
- * @param hasMoved whether the member has just changed its address. A move back to the installed one changes no file.
  * @throws LockkeeperError if a preflight check fails
  */
 export async function planMemberServer (
-  request: ServerRequest, program: ProgramPlan, hasMoved = false
+  request: ServerRequest, program: ProgramPlan, { hasMoved = false, isWaitingForPeers }: MemberOutcome = {}
 ): Promise<Step[]> {
   const { dataDir: memberDir } = SERVICES.member
   const dataDir = await checkMemberServer(request)
@@ -121,13 +128,18 @@ export async function planMemberServer (
     return current?.memberId === member?.memberId ? checkReady(dataDir) : { ok: true }
   }
   const service = await planServerService(request, program, { dataDir, restartTriggers, forceRestart, checkRecovered })
+  const verifyReady = planVerification(dataDir)
+  const verify = verifyStep(verifyReady.description, async transaction => {
+    const step = isWaitingForPeers?.() === true ? verifyWaitingServerStep() : verifyReady
+    await step.run(transaction)
+  })
   return [
     ...service.stop,
     ...dataSteps,
     ...await ensurePrivate(dataDir),
     ...service.configure,
     ...service.start,
-    planVerification(dataDir)
+    verify
   ]
 }
 
@@ -225,7 +237,7 @@ async function loadAttachedEtcdOptions (flags: ServeFlags, access: EtcdAccess): 
   return loadEtcdOptions(access, peer)
 }
 
-/** A server that is waiting for k0s cannot be ready. It must only keep running. */
+/** A server that is waiting for k0s, or for a quorum, cannot be ready. It must only keep running. */
 function verifyWaitingServerStep (): Step {
   return verifyStep(`confirm that ${SERVICE}.service is running`, async context => {
     await waitForService(SERVICE, async () => ({ ok: true }), context)

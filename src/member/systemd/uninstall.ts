@@ -37,17 +37,14 @@ const FLAG_HINT = `If k0sctl or another tool starts k0s, remove ${DISABLE_JOIN_A
   'too, or this controller will be left without a join API.'
 const STOP_HINT = 'k0s has no etcd data, so it was stopped. Its next start, also at boot, can create a new cluster.'
 
-/**
- * Plans to remove a server that does not replace k0s's join API.
- * @throws UsageError if no server is installed
- */
+/** Plans to remove a server that does not replace k0s's join API. */
 export async function planServerUninstall (): Promise<Plan> {
   return { steps: await planServerRemoval(), summarize: async () => describeRemoval('server') }
 }
 
 /**
  * Plans to remove the server from a k0s controller, and to enable k0s's join API regardless of what disabled it.
- * @throws UsageError if no server is installed, or the k0s unit cannot be edited
+ * @throws UsageError if the k0s unit cannot be edited
  */
 export async function planK0sUninstall (): Promise<Plan> {
   const { dataDir } = SERVICES.server
@@ -76,11 +73,10 @@ export async function planK0sUninstall (): Promise<Plan> {
  * @param force skips leaving the cluster
  * @param timeoutMs limits the wait for the cluster to allow the removal
  * @param withServer also removes the installed join API, because it serves this member
- * @throws UsageError if no member is installed, or its state file is missing
+ * @throws UsageError if the member's state file is missing
  */
 export async function planMemberUninstall (force: boolean, timeoutMs: number, withServer: boolean): Promise<Plan> {
   const { dataDir } = SERVICES.member
-  await requireInstalled('member')
   const steps: Step[] = []
   const outcomes = [describeRemoval('member')]
   const node = force ? undefined : await asMemberOwner(dataDir, async () => findNodeToRemove(dataDir))
@@ -131,10 +127,8 @@ function leaveStep (node: string, dataDir: string, timeoutMs: number): Step {
 /**
  * Plans to remove the server's service, any start guard, and the program unless a member needs it.
  * @param whileStopped see {@link planUnitRemoval}
- * @throws UsageError if no server is installed
  */
 export async function planServerRemoval (whileStopped: readonly Step[] = []): Promise<Step[]> {
-  await requireInstalled('server')
   const steps = [...await planUnitRemoval('server', [...whileStopped, ...await planGuardRemoval()]), reloadStep()]
   if (!await isInstalled('member')) steps.push(...await planProgramRemoval())
   return steps
@@ -150,8 +144,9 @@ async function planUnitRemoval (role: UnitRole, whileStopped: readonly Step[] = 
   return steps
 }
 
-async function requireInstalled (role: ServiceRole): Promise<void> {
-  if (!await isInstalled(role)) throw new UsageError(`no ${role} is installed on this host`, { code: 'NotInstalled' })
+/** Returns the plan for a service that is not installed, so that an uninstall can be repeated. */
+export function planNoUninstall (role: ServiceRole): Plan {
+  return { steps: [], summarize: async () => `No ${role} is installed on this host.` }
 }
 
 function describeRemoval (role: ServiceRole): string {

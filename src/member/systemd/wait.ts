@@ -12,7 +12,8 @@ import type { ServiceStatus } from './systemctl.ts'
 const MIN_READY_MS = 2_000
 const MAX_RECOVERABLE_EXITS = 2
 
-export type Check = () => Promise<Result>
+/** `mayBeStarting` accepts a service whose process runs, but has not told systemd that it is ready. */
+export type Check = () => Promise<Result<{ mayBeStarting?: true }>>
 
 /**
  * Waits until a service is active and `check` succeeds, without a restart in between.
@@ -47,10 +48,11 @@ export async function waitForService (name: string, check: Check, context: PlanC
     if (status === 'preparing') return { ok: false, message: joinerStatus ?? starting.message }
     const result = await check()
     if (!result.ok) return result
-    if (status !== 'running') return starting
+    const accepted: readonly ServiceStatus[] = result.mayBeStarting === true ? ['running', 'starting'] : ['running']
+    if (!accepted.includes(status)) return starting
     await sleep(MIN_READY_MS)
     const later = await readServiceState(name)
-    return later.status === 'running' && later.invocationId === invocationId ? check() : starting
+    return accepted.includes(later.status) && later.invocationId === invocationId ? check() : starting
   }, { ...context, onEvent: report })
 }
 

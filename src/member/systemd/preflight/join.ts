@@ -6,6 +6,7 @@ import { join } from 'node:path'
 import { ApiConnectionError } from '../../../api/client.ts'
 import { hasErrorCode } from '../../../lib/errors.ts'
 import { releasePreferredPorts } from '../../../lib/free-port.ts'
+import { isSameCa } from '../../../pki/authority.ts'
 import type { JoinToken } from '../../../tokens/join-token.ts'
 import { JoinError, MemberUsageError } from '../../errors.ts'
 import type { JoinErrorCode } from '../../errors.ts'
@@ -74,7 +75,7 @@ export async function checkSameCluster (
   const request = { node: stored.name, peerAddress: stored.peerUrls[0] ?? '' }
   const { clusterId } = await describeCluster({ token: async () => token, signal }, request)
   // A rerun may use a token that has since expired. Its CA still identifies the cluster.
-  const hasSameCa = state?.server === undefined || state.server.ca === token.ca
+  const hasSameCa = state?.server === undefined || isSameCa(state.server.ca, token.ca)
   if (clusterId === stored.clusterId || (clusterId === undefined && hasSameCa)) return
   const tokenCluster = clusterId === undefined ? 'a server with a different CA' : `cluster ${clusterId}`
   throw new MemberUsageError('DataForeign', `this host has the data of ${stored.name}, a member of cluster ` +

@@ -48,7 +48,9 @@ export async function planService (spec: ServiceSpec): Promise<ServicePlan> {
   const { steps: configure, checksumVariable, hasDrifted } = await planFiles(spec, state.needsReload)
   // An earlier install may have been killed after it wrote the files, but before the restart.
   const isCurrent = !hasDrifted && (await readProcessInfo(state, 'environ')).includes(checksumVariable)
-  if (isRunning && isCurrent && !forceRestart) return { stop: [], configure, start: [], isRestart: false }
+  // Until etcd has a leader, systemd considers it to be starting.
+  const isUp = isRunning || (state.status === 'starting' && !forceStop)
+  if (isUp && isCurrent && !forceRestart) return { stop: [], configure, start: [], isRestart: false }
 
   const start = applyStep(`${isRunning ? 'restart' : 'start'} ${name}.service`, async transaction => {
     if (isRunning) restartAfterRollback(name, state, transaction, checkRecovered)
