@@ -55,7 +55,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        suite: [compose, docs, doctor, executable, hosts, install, joiner, k0s, k0s-protection, nodes, operator, pki, privileges, readme, rejoin, standalone]
+        suite: [compose, docs, doctor, executable, hosts, install, joiner, k0s, k0s-protection, nodes, operator, pki, privileges, provisioning, readme, rejoin, standalone]
     steps:
       - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
         with: { persist-credentials: false }
@@ -64,4 +64,7 @@ jobs:
       - name: Install nftables
         if: matrix.suite == 'hosts'
         run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends nftables
+      - name: Install Ansible and cloud-init
+        if: matrix.suite == 'provisioning'
+        run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends ansible-core cloud-init
       - run: sudo --preserve-env env "PATH=$PATH" npm run test:long ${{ matrix.suite }}

@@ -25,6 +25,8 @@ export interface Machine
   readonly cpuGroup: CpuGroup | undefined
   /** Runs a shell command as root. `output` combines stdout and stderr. */
   run: (command: string) => Promise<{ readonly code: number, readonly output: string }>
+  /** Returns the command line that runs its further arguments on the machine, until the next boot. */
+  enter: () => string[]
   /** Like {@link run}, but throws if the command fails. */
   mustRun: (command: string) => Promise<string>
   /** Runs a test such as `pgrep`, which exits with 0 for yes and 1 for no. Throws if it gives neither answer. */
@@ -74,9 +76,10 @@ async function bootMachine (t: Teardown, host: Host, cpuGroup: CpuGroup | undefi
   /** Set only while systemd runs. Before and after, that PID would lead to the real root file system. */
   let systemdPid: string | undefined
 
+  const enter = (): string[] => [...nsenter, `--target=${systemdPid}`, ...NSENTER_FLAGS]
   const run: Machine['run'] = async command => {
     if (systemdPid === undefined) return { code: 255, output: `${name} is off` }
-    return capture([...nsenter, `--target=${systemdPid}`, ...NSENTER_FLAGS, 'sh', '-c', `cd; exec 2>&1; ${command}`])
+    return capture([...enter(), 'sh', '-c', `cd; exec 2>&1; ${command}`])
   }
   async function boot (targetState = /^(starting|running|degraded)/): Promise<void> {
     // --pdeathsig stops the machine even if the test process crashes.
@@ -108,6 +111,7 @@ async function bootMachine (t: Teardown, host: Host, cpuGroup: CpuGroup | undefi
     name,
     address,
     run,
+    enter,
     async mustRun (command) {
       const { code, output } = await run(command)
       if (code !== 0) throw new Error(`\`${command}\` exited with code ${code} on ${name}:\n${output}`)

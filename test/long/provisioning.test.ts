@@ -1,0 +1,165 @@
+/**
+ * Runs the examples in docs/provisioning.md on hosts. Requires root, systemd, iproute2, curl, ansible-core and
+ * cloud-init.
+ */
+import { execFile } from 'node:child_process'
+import { readFile, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { promisify } from 'node:util'
+import t from 'tap'
+import { parse } from 'yaml'
+import { findTestEtcd } from '../support/etcd.ts'
+import { buildExecutable, EXECUTABLE, REPO_ROOT } from '../support/executable.ts'
+import { bootMachines, readMachineStatus, waitForVoters } from '../support/machines.ts'
+import type { Machine } from '../support/machines.ts'
+import { temporaryDirectory } from '../support/server.ts'
+import { until } from '../support/until.ts'
+import { createToken, SERVICES } from './install/helpers.ts'
+
+const run = promisify(execFile)
+
+type Machines = [first: Machine, second: Machine, third: Machine]
+
+interface CloudConfig {
+  readonly write_files: ReadonlyArray<{ path: string, permissions: string, content: string, encoding?: string }>
+  readonly runcmd: readonly string[]
+}
+
+t.before(buildExecutable)
+
+/** Fills in a file's variables, and checks the result against cloud-init's schema. */
+async function render (directory: string, name: string, values: Readonly<Record<string, string>>): Promise<CloudConfig> {
+  const template = await readFile(join(REPO_ROOT, 'deploy', 'cloud-init', name), 'utf8')
+  const text = template.replace(/\$\{(\w+)\}/g, (_match, variable: string) => {
+    const value = values[variable]
+    if (value === undefined) throw new Error(`${name} has the unknown variable ${variable}`)
+    return value
+  })
+  await writeFile(join(directory, name), text)
+  await run('cloud-init', ['schema', '--config-file', join(directory, name)])
+  return parse(text) as CloudConfig
+}
+
+/** Does what cloud-init does with a file. Like it, runs the commands without a home directory. */
+async function applyUserData (machine: Machine, config: CloudConfig): ReturnType<Machine['run']> {
+  for (const { path, permissions, content, encoding } of config.write_files) {
+    const decode = encoding === 'b64' ? 'base64 --decode' : 'cat'
+    await machine.mustRun(`printf %s '${content}' | ${decode} | install -D --mode=${permissions} /dev/stdin ${path}`)
+  }
+  return machine.run(['unset HOME', ...config.runcmd].join('\n'))
+}
+
+/** Gives a machine etcd, and the file that its user-data downloads. */
+async function prepareImage (machine: Machine): Promise<void> {
+  await machine.copy(await findTestEtcd(), '/usr/bin/etcd')
+  await machine.copy(EXECUTABLE, '/srv/lockkeeper')
+}
+
+t.test('cloud-init', async t => {
+  const machines = await bootMachines(t, 3) as Machines
+  const [first, second, third] = machines
+  for (const machine of machines) await prepareImage(machine)
+  const directory = await temporaryDirectory(t)
+  const guide = await readFile(join(REPO_ROOT, 'docs', 'provisioning.md'), 'utf8')
+  const commands = (/# On your workstation\n([^`]+)/.exec(guide)?.[1] ?? '')
+    .replace('lockkeeper', EXECUTABLE).replace('etcd.example.com', first.address)
+  await run('sh', ['-ec', commands], { cwd: directory })
+  const values = {
+    executable_url: 'file:///srv/lockkeeper',
+    executable_sha256: (await run('sha256sum', [EXECUTABLE])).stdout.slice(0, 64),
+    pki_archive: await readFile(join(directory, 'pki.b64'), 'utf8'),
+    token: (await readFile(join(directory, 'token'), 'utf8')).trim()
+  }
+  const firstHost = await render(directory, 'first-host.yaml', values)
+
+  await t.test('joiners that boot before the first host wait for it', async t => {
+    const joiner = await render(directory, 'joiner.yaml', values)
+    const joins = Promise.all([second, third].map(async machine => applyUserData(machine, joiner)))
+    for (const machine of [second, third]) {
+      await until(`${machine.name} is waiting`, async () => machine.check('pgrep -f "[l]ockkeeper join"'))
+    }
+    t.match(await applyUserData(first, firstHost), { code: 0 })
+    t.match(await joins, [{ code: 0 }, { code: 0 }])
+    await waitForVoters(first, 3)
+    t.match(await third.run('lockkeeper doctor'), { code: 0 })
+  })
+
+  await t.test('a replacement of the first host creates no cluster, and joins as the guide says', async t => {
+    const { clusterId } = await readMachineStatus(second)
+    await first.wipe()
+    await first.boot()
+    await prepareImage(first)
+    t.match(await applyUserData(first, firstHost), { code: 2, output: /refusing to bootstrap.*token create/ })
+
+    await second.mustRun(`lockkeeper settings set external-url=https://${second.address}:9443`)
+    const joiner = await render(directory, 'joiner.yaml', { ...values, token: await createToken(second) })
+    t.match(await applyUserData(first, joiner), { code: 0 })
+    await Promise.all(machines.map(async machine => machine.reboot()))
+    await waitForVoters(first, 3)
+    t.equal((await readMachineStatus(first)).clusterId, clusterId)
+  })
+})
+
+/** Writes an inventory whose `ssh` enters the machine instead. */
+async function writeInventory (directory: string, machines: readonly Machine[]): Promise<string> {
+  const lines = ['[etcd]']
+  for (const machine of machines) {
+    const ssh = join(directory, `ssh-${machine.name}`)
+    const script = `#!/bin/sh\nfor command; do :; done\nexec ${machine.enter().join(' ')} sh -c "$command"\n`
+    await writeFile(ssh, script, { mode: 0o755 })
+    lines.push(`${machine.name} ansible_ssh_executable=${ssh}`)
+  }
+  lines.push('[etcd:vars]', 'ansible_user=root', 'ansible_ssh_transfer_method=piped', 'ansible_pipelining=true')
+  lines.push('ansible_python_interpreter=/usr/bin/python3', `lockkeeper_executable=${EXECUTABLE}`)
+  await writeFile(join(directory, 'hosts'), `${lines.join('\n')}\n`)
+  return join(directory, 'hosts')
+}
+
+t.test('Ansible', async t => {
+  const machines = await bootMachines(t, 3) as Machines
+  const [first] = machines
+  for (const machine of machines) await machine.copy(await findTestEtcd(), '/usr/bin/etcd')
+  const inventory = await writeInventory(await temporaryDirectory(t), machines)
+  /** Returns the number of tasks that changed each host. */
+  async function play (...args: readonly string[]): Promise<number[]> {
+    const playbook = join(REPO_ROOT, 'deploy', 'ansible', 'etcd.yml')
+    // Ansible rejects the nonblocking pipes that Node gives to a child.
+    const script = 'set -o pipefail; ansible-playbook "$@" < /dev/null 2>&1 | cat'
+    const { stdout } = await run('bash', ['-c', script, 'bash', playbook, `--inventory=${inventory}`, ...args], {
+      env: { ...process.env, LC_ALL: 'C.UTF-8' }
+    }).catch((error: unknown) => { throw new Error((error as { readonly stdout: string }).stdout) })
+    return [...stdout.matchAll(/ changed=(\d+)/g)].map(([, count]) => Number(count))
+  }
+  const readStarts = async (): Promise<string[]> =>
+    Promise.all(machines.map(async machine => machine.mustRun(`systemctl show --property=InvocationID ${SERVICES}`)))
+  const bootstrap = '--extra-vars=lockkeeper_bootstrap=true'
+  const newFlag = '--extra-vars={"etcd_flags": ["--metrics=extensive"]}'
+
+  await t.test('creates a cluster only if asked to, and not in check mode', async t => {
+    await t.rejects(play('--check'), /lockkeeper_bootstrap=true/)
+    t.same(await play('--check', bootstrap), [1, 2, 2])
+    t.notOk(await first.check('test -e /root/lockkeeper'))
+    await play(bootstrap)
+    await waitForVoters(first, 3)
+  })
+
+  await t.test('a second run changes nothing, and check mode only reports a new flag', async t => {
+    const starts = await readStarts()
+    t.same(await play(bootstrap), [0, 0, 0])
+    t.same(await play('--check'), [0, 0, 0])
+    t.same(await play('--check', newFlag), [1, 1, 1])
+    t.same(await readStarts(), starts)
+  })
+
+  await t.test('applies a new flag once', async t => {
+    t.same(await play(newFlag), [1, 1, 1])
+    for (const machine of machines) t.match(await machine.mustRun('cat /run/etcd/etcd.env'), /METRICS=.?extensive/)
+    t.same(await play(newFlag), [0, 0, 0])
+  })
+
+  await t.test('starts a stopped cluster, one host at a time', async t => {
+    for (const machine of machines) await machine.mustRun(`systemctl stop ${SERVICES}`)
+    t.same(await play(newFlag, '--forks=1'), [1, 1, 1])
+    await waitForVoters(first, 3)
+  })
+})
