@@ -9,6 +9,7 @@ import * as asn1 from '@peculiar/asn1-x509'
 import { createAddressSet, containsAddress, normalizeHost } from '../lib/net.ts'
 import { hasSupportedKey, MIN_RSA_BITS } from './key-types.ts'
 import { decodePem } from './pem.ts'
+import { expiresAfter } from './validity.ts'
 
 export type Usage = 'server' | 'client'
 
@@ -74,6 +75,12 @@ export function isSameCa (bundle: string, otherBundle: string): boolean {
   const [other] = parseBundle(otherBundle)
   if (ca === undefined || other === undefined) return bundle === otherBundle
   return ca.subject === other.subject && ca.publicKey.equals(other.publicKey)
+}
+
+/** Returns the PEM bundle `given`, unless `known` is a renewed version of its CA. */
+export function preferRenewed (known: string | undefined, given: string): string {
+  if (known === undefined || known === given) return given
+  return isSameCa(known, given) && expiresAfter(known, given) ? known : given
 }
 
 /** Returns the CA in a bundle that signed a PEM certificate. Of several, returns the one that expires last. */

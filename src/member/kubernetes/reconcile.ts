@@ -11,12 +11,11 @@ import { toAdmissionDeps, withEtcd } from '../../etcd/connect.ts'
 import type { EtcdConnection } from '../../etcd/connect.ts'
 import { systemClock } from '../../lib/clock.ts'
 import { errorMessage, LockkeeperError } from '../../lib/errors.ts'
-import { isSameCa } from '../../pki/authority.ts'
+import { preferRenewed } from '../../pki/authority.ts'
 import { renewalCause } from '../../pki/certificates.ts'
 import type { CertifiedKey } from '../../pki/certificates.ts'
 import { issueClientCertificate } from '../../pki/client-bundle.ts'
 import { readPair } from '../../pki/files.ts'
-import { expiresAfter } from '../../pki/validity.ts'
 import { createEtcdTokenStore } from '../../tokens/etcd-store.ts'
 import type { TokenSpec, TokenStore } from '../../tokens/store.ts'
 import { loadMemberOptions } from '../etcd/access.ts'
@@ -120,18 +119,13 @@ async function publishClientCertificate (
   const { value, write } = await objects.readSecret(secret)
   const published = { cert: value['tls.crt'] ?? '', key: value['tls.key'] ?? '' }
   const ttlMs = certTtlMs((await readClusterCache(dataDir)).settings)
-  const publishedCa = chooseCa(value['ca.crt'], ca.cert)
+  // Another pod may have published a renewed CA, which this one has yet to get.
+  const publishedCa = preferRenewed(value['ca.crt'], ca.cert)
   const isCurrent = value['ca.crt'] === publishedCa &&
     renewalCause(published, publishedCa, { names: [], ttlMs }) === undefined
   if (isCurrent) return
   const issued = await issueClientCertificate({ ...CLIENT_SUBJECTS[secret], ttlMs, ca })
   await write({ 'ca.crt': publishedCa, 'tls.crt': issued.cert, 'tls.key': issued.key })
-}
-
-/** Returns the CA for a Secret. Another pod may have put a renewed one there, which this one has yet to get. */
-function chooseCa (published: string | undefined, own: string): string {
-  const isRenewed = published !== undefined && own !== '' && isSameCa(published, own) && expiresAfter(published, own)
-  return isRenewed ? published : own
 }
 
 /** Replaces the token in a Secret unless it works, and then revokes its predecessors. */
@@ -145,7 +139,7 @@ async function publishToken (
   const known = await tokens.authenticate(value['token'] ?? '')
   if (known.kind === 'unavailable') return
   const isUsable = known.kind === 'known' && known.token.caKeys === caKeys
-  const ca = chooseCa(value['ca.crt'], server?.ca ?? '')
+  const ca = preferRenewed(value['ca.crt'], server?.ca ?? '')
   if (isUsable) {
     if (ca !== value['ca.crt']) await write({ ...value, 'ca.crt': ca })
     return

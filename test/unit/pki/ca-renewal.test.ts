@@ -1,5 +1,5 @@
 import t from 'tap'
-import { isIssuedBy, isSameCa, parseBundle } from '../../../src/pki/authority.ts'
+import { isIssuedBy, isSameCa, parseBundle, preferRenewed } from '../../../src/pki/authority.ts'
 import { decideRenewal, findForeignCa } from '../../../src/pki/ca-renewal.ts'
 import type { InstalledCa } from '../../../src/pki/ca-renewal.ts'
 import { createCa, fingerprint, issueCertificate, MEMBER_PROFILE, reissueCa } from '../../../src/pki/certificates.ts'
@@ -55,4 +55,11 @@ t.test('a CA with the same name and another key is foreign', async t => {
   const offered = { file: 'ca.crt', bundle: (await createCa('company')).cert }
   t.equal(findForeignCa([install(company)], [offered]), offered)
   t.equal(findForeignCa([install(company)], [{ file: 'ca.crt', bundle: renewed }]), undefined)
+})
+
+t.test('an old token does not undo a renewal, but one for another CA takes effect', async t => {
+  t.equal(preferRenewed(renewed, company.cert), renewed)
+  t.equal(preferRenewed(company.cert, renewed), renewed)
+  t.equal(preferRenewed(renewed, own.cert), own.cert)
+  t.equal(preferRenewed(undefined, own.cert), own.cert)
 })

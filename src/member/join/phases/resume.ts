@@ -7,6 +7,7 @@ import { loadEtcdOptions, withEtcd } from '../../../etcd/connect.ts'
 import type { PortTls } from '../../../etcd/flags.ts'
 import { isLoopback, toTlsUrls, urlHost } from '../../../lib/net.ts'
 import { pollUntil } from '../../../lib/poll.ts'
+import { preferRenewed } from '../../../pki/authority.ts'
 import { listServers } from '../../../tokens/join-token.ts'
 import { describeUnrecognized } from '../../certificates/addresses.ts'
 import { assessStart } from '../../certificates/copies.ts'
@@ -46,7 +47,9 @@ export async function resumeMember (context: JoinContext, previous: AdmittedMemb
   }
   const stored = await readLocalMember(findEtcdDataDir(dataDir)).catch(ignoreUnreadableData)
   const token = await context.token().catch(() => undefined)
-  const server = token === undefined ? previous.server : { urls: listServers(token), ca: token.ca }
+  const server = token === undefined
+    ? previous.server
+    : { urls: listServers(token), ca: preferRenewed(previous.server?.ca, token.ca) }
   let member: AdmittedMember = { ...previous, server }
   // The data outranks the state file, for example after an operator has replaced it with `etcdutl snapshot restore`.
   if (stored !== undefined && isEstablished(dataDir, member)) {
