@@ -5,9 +5,11 @@
 import { X509Certificate } from 'node:crypto'
 import { join } from 'node:path'
 import { AsnConvert } from '@peculiar/asn1-schema'
-import { Certificate } from '@peculiar/asn1-x509'
+import { Certificate, id_ce_nameConstraints } from '@peculiar/asn1-x509'
 import { UsageError } from '../lib/errors.ts'
-import { isSameCa, isSignedBy, parseBundle, subjectKeyId, validateCa } from './authority.ts'
+import {
+  isSameCa, isSignedBy, parseBundle, parseExtensions, preferRenewed, subjectKeyId, validateCa
+} from './authority.ts'
 import type { Usage } from './authority.ts'
 import { findCaBundle, findPair } from './discovery.ts'
 import { readFileIfExists } from './files.ts'
@@ -91,8 +93,23 @@ function decideInstall (ca: InstalledCa, version: string, { file, bundle }: Offe
     return refuse('its key identifier or the encoding of its subject differs, so existing certificates would not be ' +
       'accepted. Renew it from the installed certificate, as `openssl x509 -x509toreq` does')
   }
+  if (hasNewConstraints(version, ca.cert)) {
+    return refuse('its name constraints differ, so it could reject the existing certificates')
+  }
   const problem = validateCa(version, ca.usages)
-  return problem === undefined ? { kind: 'install', cert: mergeBundles([version, bundle, ca.cert]) } : refuse(problem)
+  if (problem !== undefined) return refuse(problem)
+  // etcd accepts the clients of every CA in the file, so one that is only in the offered bundle must not get there.
+  const versions = parseBundle(ca.cert).map(String).map(cert => preferRenewed(findLatestVersion(cert, bundle), cert))
+  return { kind: 'install', cert: mergeBundles(versions) }
+}
+
+function hasNewConstraints (version: string, installed: string): boolean {
+  const readConstraints = (cert: string): string | undefined => {
+    const extension = parseExtensions(new X509Certificate(cert)).find(({ extnID }) => extnID === id_ce_nameConstraints)
+    return extension && Buffer.from(extension.extnValue.buffer).toString('hex')
+  }
+  const constraints = readConstraints(version)
+  return constraints !== undefined && constraints !== readConstraints(installed)
 }
 
 /** Returns the version of a CA in a PEM bundle that expires last. */

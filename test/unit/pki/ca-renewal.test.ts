@@ -1,3 +1,6 @@
+import { execFileSync } from 'node:child_process'
+import { writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
 import t from 'tap'
 import { isIssuedBy, isSameCa, parseBundle, preferRenewed } from '../../../src/pki/authority.ts'
 import { decideRenewal, findForeignCa } from '../../../src/pki/ca-renewal.ts'
@@ -49,6 +52,19 @@ t.test('a renewal keeps the other CAs in the installed bundle', async t => {
   const ca = install({ ...company, cert: company.cert + own.cert })
   const renewal = decideRenewal(ca, [{ file: 'ca.crt', bundle: renewed }], Date.now())
   t.strictSame(renewal, { kind: 'install', cert: parseBundle(renewed + own.cert).join('') })
+})
+
+t.test('a renewal trusts no CA that comes with the renewed one', async t => {
+  const renewal = decideRenewal(install(company), [{ file: 'ca.crt', bundle: renewed + own.cert }], Date.now())
+  t.strictSame(renewal, { kind: 'install', cert: parseBundle(renewed).join('') })
+})
+
+t.test('a renewal must not add name constraints', async t => {
+  const directory = t.testdir({ 'ca.crt': company.cert, 'ca.key': company.key })
+  await writeFile(join(directory, 'extensions'), 'nameConstraints=critical,permitted;DNS:example.com')
+  const args = ['x509', '-in', 'ca.crt', '-signkey', 'ca.key', '-days', '900', '-extfile', 'extensions']
+  const bundle = execFileSync('openssl', args, { cwd: directory, stdio: 'pipe' }).toString()
+  t.match(decideRenewal(install(company), [{ file: 'ca.crt', bundle }], Date.now()), { cause: /name constraints/ })
 })
 
 t.test('a CA with the same name and another key is foreign', async t => {
