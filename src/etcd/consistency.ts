@@ -23,6 +23,7 @@ export type Comparison =
 /** Returns a member's hash at a revision, or at its latest. Never rejects. */
 export type HashReader = (member: Member, revision: bigint | undefined) => Promise<HashResponse>
 
+type Hash = Extract<HashResponse, { kind: 'hash' }>
 type Round = ReadonlyMap<Member, HashResponse>
 
 export interface ComparisonRequest {
@@ -69,13 +70,23 @@ export async function compareHashes (
 /** Reads one member at a time, so that the others keep serving. The first that responds sets the revision. */
 async function readRound (read: HashReader, members: readonly Member[]): Promise<Round> {
   const round = new Map<Member, HashResponse>()
-  let revision: bigint | undefined
+  let reference: Hash | undefined
   for (const member of members) {
-    const response = await read(member, revision)
-    if (response.kind === 'hash') revision ??= response.currentRevision
+    const response = reference === undefined ? await read(member, undefined) : await readLike(read, member, reference)
+    if (response.kind === 'hash') reference ??= response
     round.set(member, response)
   }
   return round
+}
+
+/** Reads a member's hash at the revision of another's. */
+async function readLike (read: HashReader, member: Member, reference: Hash): Promise<HashResponse> {
+  const { currentRevision, compactRevision } = reference
+  if (compactRevision !== currentRevision) return read(member, currentRevision)
+  // The cluster is idle. For this revision, etcd would return the hash that it stored when it compacted (3.5 to 3.7).
+  const response = await read(member, undefined)
+  if (response.kind !== 'hash' || response.currentRevision === currentRevision) return response
+  return { kind: response.currentRevision < currentRevision ? 'behind' : 'compacted' }
 }
 
 /** Puts the members that were behind first, and drops those that did not respond. */

@@ -18,6 +18,8 @@ async function compare (states: readonly States[], voterCount = states.length): 
     const hashed = requested ?? revision
     if (hashed > revision) return { kind: 'behind' }
     if (hashed < compacted) return { kind: 'compacted' }
+    // etcd has stored a hash from just before the compaction.
+    if (requested === compacted) return { kind: 'hash', hash: 'good', currentRevision: revision, compactRevision: -1n }
     const hash = `${data} from ${compacted} to ${hashed}`
     return { kind: 'hash', hash, currentRevision: revision, compactRevision: compacted }
   }
@@ -28,6 +30,7 @@ async function compare (states: readonly States[], voterCount = states.length): 
 t.test('a member is named only if its hash differs twice from a majority\'s, at the same revision', async t => {
   const [good, bad] = [[{}], [{ data: 'bad' }]]
   const compacted = { revision: 30n, compacted: 20n }
+  const idle = { compacted: 10n }
   const cases: Record<string, [readonly States[], string]> = {
     'all agree': [[good, good, good], 'same m1 m2 m3'],
     'one differs': [[good, good, bad], 'minority m3'],
@@ -38,6 +41,9 @@ t.test('a member is named only if its hash differs twice from a majority\'s, at 
     'one lags behind a compaction': [[[compacted], [compacted], good], 'same m1 m2'],
     'a compaction passes the revision': [[[{}, compacted], [compacted], [compacted]], 'same m1 m2 m3'],
     'one has compacted first': [[[{ compacted: 5n }], [{}, { compacted: 5n }], [{ compacted: 5n }]], 'same m1 m2 m3'],
+    'all are compacted up to their revision': [[[idle], [idle], [idle]], 'same m1 m2 m3'],
+    'likewise, and the first differs': [[[{ ...idle, data: 'bad' }], [idle], [idle]], 'minority m1'],
+    'a write ends that': [[[idle, { ...idle, revision: 11n }], [{ ...idle, revision: 11n }]], 'same m1 m2'],
     'one differs only once': [[good, good, [{ data: 'bad' }, {}]], 'same m1 m2 m3'],
     'one differs once, and then is silent': [[good, good, [{ data: 'bad' }, 'silent']], 'same m1 m2'],
     'one is silent': [[['silent'], good, good], 'same m2 m3'],
