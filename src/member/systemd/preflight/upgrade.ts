@@ -12,11 +12,15 @@ import type { PlanContext } from '../../plan/context.ts'
 import { findEtcdDataDir } from '../../state/directory.ts'
 import { lastGoodPath, readEnvFile } from '../../state/env-file.ts'
 import { asMemberOwner } from '../../state/member-file.ts'
+import { configPath } from '../units.ts'
 import type { ExistingData } from './data.ts'
 
 const GUIDE = 'https://etcd.io/docs/latest/upgrades/'
 /** The first minor version that cannot start with keys in the v2 store. */
 const WITHOUT_V2 = '3.6'
+/** etcd 3.6 also rejects the v2 requests in the log since the last Raft snapshot. */
+const FORGET_V2 = 'Then run `lockkeeper install member -- --snapshot-count=1` on every node, remove that flag from ' +
+  `${configPath('member')}, and try again`
 
 const parseVersions = jsonParser({ type: 'object', properties: { etcdserver: STRING }, required: ['etcdserver'] })
 
@@ -49,10 +53,9 @@ export function findUpgradeBlocker (facts: UpgradeFacts): string | undefined {
       'later patch release'
   }
   if (minorVersion !== WITHOUT_V2) return undefined
-  if (hasV2Data === true) return 'the v2 store has data. Migrate or delete it, until `etcdutl check v2store` finds none'
+  if (hasV2Data === true) return `the v2 store has data. Migrate or delete it. ${FORGET_V2}`
   if (!isV2Enabled) return undefined
-  return 'this member serves the v2 API. Migrate its data, restart every member without --enable-v2, and check that ' +
-    '`etcdutl check v2store` finds none'
+  return `this member serves the v2 API. Migrate its data, and restart every member without --enable-v2. ${FORGET_V2}`
 }
 
 /**
@@ -81,7 +84,7 @@ export async function checkUpgrade (
   }
   if (v2.hasV2Data === undefined) {
     warn('cannot check the v2 store without the etcdutl of 3.5. If this cluster has ever run with --enable-v2, ' +
-      'etcd 3.6 may not start')
+      'etcd 3.6 may not start. In that case, put etcd 3.5 and its etcdutl back, and run this command again')
   }
 }
 
