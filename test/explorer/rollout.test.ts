@@ -41,7 +41,7 @@ t.test('the explorer finds the faults of simpler rules', async t => {
     [STOPS_NO_MEMBER, { selectPodsToReplace: ({ pods }) => pods.filter(({ revision }) => revision === 'old') }]
   ]
   for (const [promise, rules] of faults) {
-    const { broken } = exploreRollouts(THREE_PODS, { ...PRODUCTION_RULES, ...rules })
+    const { broken } = exploreRollouts(THREE_PODS, { ...PRODUCTION_RULES, ...rules }, promise)
     t.ok(broken.has(promise), promise)
   }
 })

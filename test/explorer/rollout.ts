@@ -210,9 +210,12 @@ function isStalled ({ replicas, revision, pods, voters, away }: World): boolean 
   return !pods.every((pod, ordinal) => ordinal < replicas ? isUpdated(pod) : pod === null)
 }
 
-/** Visits every state breadth first. Returns the shortest history that breaks each broken promise. */
+/**
+ * Visits every state breadth first. Returns the shortest history that breaks each broken promise.
+ * @param goal ends the exploration as soon as this promise is broken
+ */
 export function exploreRollouts (
-  scope: RolloutScope, rules: RolloutRules = PRODUCTION_RULES
+  scope: RolloutScope, rules: RolloutRules = PRODUCTION_RULES, goal?: string
 ): { stateCount: number, broken: Map<string, string[]> } {
   const [replicas] = scope.replicas
   const ordinals = Array.from({ length: Math.max(...scope.replicas) }, (_, ordinal) => ordinal)
@@ -230,6 +233,7 @@ export function exploreRollouts (
   // A Map's iterator also visits the entries that are added on the way.
   const histories = new Map<string, string[]>([[JSON.stringify(start), []]])
   for (const [key, history] of histories) {
+    if (goal !== undefined && broken.has(goal)) break
     const world = JSON.parse(key) as World
     const automaticSteps = listAutomaticSteps(world, rules)
     if (automaticSteps.length === 0 && isStalled(world)) record(COMPLETES, history)
