@@ -28,7 +28,7 @@ interface CloudConfig {
 t.before(buildExecutable)
 
 /** Fills in a file's variables, and checks the result against cloud-init's schema. */
-async function render (directory: string, name: string, values: Readonly<Record<string, string>>): Promise<CloudConfig> {
+async function render (directory: string, name: string, values: Record<string, string>): Promise<CloudConfig> {
   const template = await readFile(join(REPO_ROOT, 'deploy', 'cloud-init', name), 'utf8')
   const text = template.replace(/\$\{(\w+)\}/g, (_match, variable: string) => {
     const value = values[variable]
@@ -105,8 +105,8 @@ async function writeInventory (directory: string, machines: readonly Machine[]):
   const lines = ['[etcd]']
   for (const machine of machines) {
     const ssh = join(directory, `ssh-${machine.name}`)
-    const script = `#!/bin/sh\nfor command; do :; done\nexec ${machine.enter().join(' ')} sh -c "$command"\n`
-    await writeFile(ssh, script, { mode: 0o755 })
+    const enter = `env -i HOME=/root PATH=/usr/local/bin:/usr/sbin:/usr/bin ${machine.enter().join(' ')}`
+    await writeFile(ssh, `#!/bin/sh\nfor command; do :; done\nexec ${enter} sh -c "$command"\n`, { mode: 0o755 })
     lines.push(`${machine.name} ansible_ssh_executable=${ssh}`)
   }
   lines.push('[etcd:vars]', 'ansible_user=root', 'ansible_ssh_transfer_method=piped', 'ansible_pipelining=true')

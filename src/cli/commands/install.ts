@@ -65,7 +65,7 @@ function createSubcommand (role: ServiceRole, defaultDir: string, defaultTimeout
   return addInstallerOptions(new Command(role), defaultTimeout)
     .option('--data-dir <dir>', `store the data in this directory, and make ${defaultDir} a symlink to it`, path)
     .option('--bin-dir <dir>', 'directory for programs (default: that of the last install, or /usr/local/bin, or ' +
-      '/opt/bin if that is read-only)', path)
+    '/opt/bin if that is read-only)', path)
     .option('--defaults', 'reset the options of an installed service to their defaults')
 }
 

@@ -9,12 +9,10 @@ import { checkListenAddress, chooseAdvertiseHost } from '../../server/address.ts
 import { readCasIfPresent, requireCasInstalled } from '../certificates/authorities.ts'
 import { parseExtraFlags } from '../etcd/config.ts'
 import { chooseFirstPeerUrl } from '../etcd/urls.ts'
-import { readClusterCache } from '../state/cluster-cache.ts'
 import { readTrustedMember, serverMemberDir } from '../state/discovery.ts'
 import { bootstrapCluster, splitSharedFlags } from './bootstrap.ts'
-import { describeIgnoredSettings } from './messages.ts'
 import type { BootstrapRemedies } from './messages.ts'
-import { describeLateTokens, readTokensIfPresent } from './pki-dir.ts'
+import { listIgnored, readTokensIfPresent } from './pki-dir.ts'
 import { prepareBootstrap } from './preflight.ts'
 import type { BootstrapRequest, FirstMember } from './preflight.ts'
 
@@ -58,11 +56,7 @@ export async function initNode (options: InitOptions): Promise<InitResult> {
   const spec = await prepareBootstrap({ ...options, memberDir, serverDir, pkiDir, settings, extraFlags, chooseMember })
   if (spec === undefined) {
     await requireCasInstalled(memberDir, await readCasIfPresent(pkiDir))
-    const warnings = [
-      describeIgnoredSettings(settings, (await readClusterCache(memberDir)).settings),
-      await describeLateTokens(memberDir, await readTokensIfPresent(pkiDir))
-    ]
-    return { kind: 'kept', warnings: warnings.filter(warning => warning !== undefined) }
+    return { kind: 'kept', warnings: await listIgnored(memberDir, settings, await readTokensIfPresent(pkiDir)) }
   }
   await bootstrapCluster(spec, signal)
   return { kind: 'created' }

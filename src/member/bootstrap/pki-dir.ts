@@ -8,6 +8,8 @@ import type { ClusterPki } from '../../pki/cluster-pki.ts'
 import { listUnexpired, preSharedPath, readPreShared, requireSameCluster } from '../../tokens/pre-shared.ts'
 import type { PreSharedToken } from '../../tokens/pre-shared.ts'
 import { memberCaFiles } from '../state/certificates.ts'
+import { readClusterCache } from '../state/cluster-cache.ts'
+import { describeIgnoredSettings } from './messages.ts'
 
 /** The parts of a new cluster that do not depend on its first host. */
 export interface ClusterSeed {
@@ -43,10 +45,17 @@ export async function readTokensIfPresent (pkiDir: string | undefined): Promise<
   return file === undefined ? [] : listUnexpired(file, Date.now())
 }
 
+/** Returns warnings about the settings and tokens that a repeated bootstrap was given, but the cluster lacks. */
+export async function listIgnored (
+  memberDir: string, settings: Settings, tokens: readonly PreSharedToken[]
+): Promise<string[]> {
+  const settingsWarning = describeIgnoredSettings(settings, (await readClusterCache(memberDir)).settings)
+  const tokensWarning = await describeLateTokens(memberDir, tokens)
+  return [settingsWarning, tokensWarning].filter(warning => warning !== undefined)
+}
+
 /** Returns a warning if any of the tokens is newer than the member's CA key, which is never rewritten. */
-export async function describeLateTokens (
-  memberDir: string, tokens: readonly PreSharedToken[]
-): Promise<string | undefined> {
+async function describeLateTokens (memberDir: string, tokens: readonly PreSharedToken[]): Promise<string | undefined> {
   const createdAtMs = (await stat(memberCaFiles(memberDir).key).catch(ignoreNotFound))?.mtimeMs ?? Infinity
   const ids = tokens.filter(({ record }) => Date.parse(record.createdAt) > createdAtMs).map(({ record }) => record.id)
   if (ids.length === 0) return undefined

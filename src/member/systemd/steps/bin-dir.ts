@@ -44,7 +44,8 @@ async function findProblem (binDir: string): Promise<string | undefined> {
   // Root already trusts the default directory, which older Debian releases share with the group `staff`.
   const isTrusted = binDir === DEFAULT_BIN_DIR || findPathOwner(join(binDir, 'lockkeeper')).kind === 'root'
   if (!isTrusted) return 'another user can modify it'
-  const mounts = await runCommand('findmnt', '--noheadings', '--output=OPTIONS', '--target', findExistingAncestor(binDir))
+  const target = findExistingAncestor(binDir)
+  const mounts = await runCommand('findmnt', '--noheadings', '--output=OPTIONS', `--target=${target}`)
   // The last of several mounts at one path is in effect.
   const options = mounts.split('\n').at(-1)?.split(',') ?? []
   return options.includes('noexec') ? 'its file system is mounted with noexec' : undefined

@@ -7,9 +7,8 @@ import { releasePreferredPorts } from '../../../lib/free-port.ts'
 import { chooseAdvertiseHost } from '../../../server/address.ts'
 import { BootstrapRefusedError } from '../../bootstrap/bootstrap.ts'
 import type { BootstrapSpec } from '../../bootstrap/bootstrap.ts'
-import { describeIgnoredSettings } from '../../bootstrap/messages.ts'
 import type { BootstrapRemedies } from '../../bootstrap/messages.ts'
-import { describeLateTokens, readTokensIfPresent } from '../../bootstrap/pki-dir.ts'
+import { listIgnored, readTokensIfPresent } from '../../bootstrap/pki-dir.ts'
 import { prepareBootstrap } from '../../bootstrap/preflight.ts'
 import type { FirstMember } from '../../bootstrap/preflight.ts'
 import type { HostEvidence } from '../../bootstrap/rules.ts'
@@ -19,7 +18,6 @@ import { chooseFirstPeerUrl } from '../../etcd/urls.ts'
 import type { PlanContext } from '../../plan/context.ts'
 import { applyStep } from '../../plan/transaction.ts'
 import type { Step, Transaction } from '../../plan/transaction.ts'
-import { readClusterCache } from '../../state/cluster-cache.ts'
 import { asMemberOwner } from '../../state/member-file.ts'
 import { SYSTEMD_REMEDIES } from '../platform.ts'
 import type { ExistingData } from '../preflight/data.ts'
@@ -124,13 +122,8 @@ async function reportExistingMember (
   await asMemberOwner(dataDir, async () => requireCasInstalled(dataDir, offered))
   onEvent({ kind: 'progress', message: 'this host already has a member, so --init creates no cluster' })
   const tokens = await readTokensIfPresent(pkiDir)
-  const warnings = await asMemberOwner(dataDir, async () => [
-    describeIgnoredSettings(settings, (await readClusterCache(dataDir)).settings),
-    await describeLateTokens(dataDir, tokens)
-  ])
-  for (const message of warnings) {
-    if (message !== undefined) onEvent({ kind: 'warning', code: 'OptionIgnored', message })
-  }
+  const warnings = await asMemberOwner(dataDir, async () => listIgnored(dataDir, settings, tokens))
+  for (const message of warnings) onEvent({ kind: 'warning', code: 'OptionIgnored', message })
 }
 
 async function restoreOnRollback (dataDir: string, { onRollback }: Transaction): Promise<void> {

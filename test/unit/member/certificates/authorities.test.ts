@@ -1,6 +1,8 @@
 import t from 'tap'
 import type { Test } from 'tap'
-import { readCaExpiry, renewCas, syncCas } from '../../../../src/member/certificates/authorities.ts'
+import {
+  readCaExpiry, renewCas, requireCasInstalled, syncCas
+} from '../../../../src/member/certificates/authorities.ts'
 import { storeCas } from '../../../../src/member/state/certificates.ts'
 import { createCa, reissueCa } from '../../../../src/pki/certificates.ts'
 import { createFakeCluster } from '../../../support/fake-cluster.ts'
@@ -41,4 +43,14 @@ t.test('a renewed CA reaches the other nodes, and no client can undo or forge a 
   await syncCas(second, store)
   await syncCas(keyless, store)
   t.strictSame([await readCaExpiry(second), await readCaExpiry(keyless)], [newExpiry, newExpiry], 'after a replay')
+})
+
+t.test('a repeated bootstrap rejects a --pki-dir that it would ignore', async t => {
+  const dataDir = await createNode(t, ca.key)
+  const offer = async (bundle: string): Promise<void> => requireCasInstalled(dataDir, [{ file: 'ca.crt', bundle }])
+  await t.resolves(offer(ca.cert))
+  await t.rejects(offer(await reissueCa(ca, new Date(Date.now() - 3_600_000))), /cert renew-ca/)
+  await t.rejects(offer((await createCa('etcd-ca')).cert), /not a CA of this one/)
+  await renewCas(dataDir, undefined)
+  await t.resolves(offer(ca.cert), 'the original directory still works after a renewal')
 })
