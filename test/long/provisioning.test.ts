@@ -17,6 +17,8 @@ import { until } from '../support/until.ts'
 import { createToken, SERVICES } from './install/helpers.ts'
 
 const run = promisify(execFile)
+/** It resolves only once a test has added it to a host's /etc/hosts. */
+const SERVER_NAME = 'etcd.example.test'
 
 type Machines = [first: Machine, second: Machine, third: Machine]
 
@@ -62,7 +64,7 @@ t.test('cloud-init', async t => {
   const directory = await temporaryDirectory(t)
   const guide = await readFile(join(REPO_ROOT, 'docs', 'provisioning.md'), 'utf8')
   const commands = (/# On your workstation\n([^`]+)/.exec(guide)?.[1] ?? '')
-    .replace('lockkeeper', EXECUTABLE).replace('etcd.example.com', first.address)
+    .replace('lockkeeper', EXECUTABLE).replace('etcd.example.com', SERVER_NAME)
   await run('sh', ['-ec', commands], { cwd: directory })
   const values = {
     executable_url: 'file:///srv/lockkeeper',
@@ -72,12 +74,13 @@ t.test('cloud-init', async t => {
   }
   const firstHost = await render(directory, 'first-host.yaml', values)
 
-  await t.test('joiners that boot before the first host wait for it', async t => {
+  await t.test('joiners that boot before the first host wait for it, and for its name', async t => {
     const joiner = await render(directory, 'joiner.yaml', values)
     const joins = Promise.all([second, third].map(async machine => applyUserData(machine, joiner)))
     for (const machine of [second, third]) {
-      await until(`${machine.name} is waiting`, async () => machine.check('pgrep -f "[l]ockkeeper join"'))
+      await until(`${machine.name} is waiting`, async () => machine.check('journalctl -u etcd | grep "cannot resolve"'))
     }
+    for (const machine of machines) await machine.mustRun(`echo ${first.address} ${SERVER_NAME} >> /etc/hosts`)
     t.match(await applyUserData(first, firstHost), { code: 0 })
     t.match(await joins, [{ code: 0 }, { code: 0 }])
     await waitForVoters(first, 3)

@@ -1,5 +1,6 @@
 /** Chooses a member's default URLs, either on a dedicated host or on the server's host (`npm start`). */
 import { createSocket } from 'node:dgram'
+import { lookup } from 'node:dns/promises'
 import { once } from 'node:events'
 import { isIPv6 } from 'node:net'
 import { resolve } from 'node:path'
@@ -7,7 +8,7 @@ import { dial } from '../../lib/dial.ts'
 import { errorMessage } from '../../lib/errors.ts'
 import { derivePort, findFreePort, preferPort } from '../../lib/free-port.ts'
 import { formatUrl, hostAddresses, isLocalAddress, isLoopback, replaceHost, urlHost } from '../../lib/net.ts'
-import { MemberUsageError } from '../errors.ts'
+import { JoinError, MemberUsageError } from '../errors.ts'
 import type { MemberFile } from '../state/member-file.ts'
 
 export const PEER_PORT = 2380
@@ -66,6 +67,7 @@ export function fallbackPeerPort (dataDir: string): number {
  * @param serverUrls the join servers' URLs. The route to a server is assumed to reach the other members too.
  * @param previousUrl the URL from an earlier attempt, preferred in case that attempt succeeded but its response was
  *   lost
+ * @throws JoinError with the code `ServerUnreachable` if no server's name resolves
  * @throws MemberUsageError if there is no route to any server
  */
 export async function listCandidatePeerUrls (
@@ -102,9 +104,10 @@ async function findRoute (
 /** Returns the local address of the route to a URL. Connecting a UDP socket selects a route without sending packets. */
 async function findSourceAddress (url: string): Promise<string> {
   const host = urlHost(url)
-  const socket = createSocket(isIPv6(host) ? 'udp6' : 'udp4')
+  const address = await resolveServer(host)
+  const socket = createSocket(isIPv6(address) ? 'udp6' : 'udp4')
   try {
-    socket.connect(Number(new URL(url).port || 443), host)
+    socket.connect(Number(new URL(url).port || 443), address)
     await once(socket, 'connect')
     return socket.address().address
   } catch (cause) {
@@ -112,5 +115,15 @@ async function findSourceAddress (url: string): Promise<string> {
       `${errorMessage(cause)}. Set --peer-url, for example https://10.0.0.2:2380`, { cause })
   } finally {
     socket.close()
+  }
+}
+
+/** Returns an address of a server, preferably of IPv4. Its name may be published only after this host has booted. */
+async function resolveServer (host: string): Promise<string> {
+  try {
+    const records = await lookup(host, { all: true })
+    return (records.find(({ family }) => family === 4) ?? records[0])?.address ?? host
+  } catch (cause) {
+    throw new JoinError('ServerUnreachable', `cannot resolve the server's name: ${errorMessage(cause)}`, { cause })
   }
 }

@@ -10,7 +10,7 @@ import type { JoinEventListener, WaitingEvent } from '../events.ts'
 /** Load balancers close idle connections after 30 to 60 seconds by default. */
 const LONG_POLL_SECONDS = 25
 /** The backoff applies only if there is no Retry-After header. */
-const MAX_BACKOFF_MS = 5_000
+export const MAX_BACKOFF_MS = 5_000
 const RETRYABLE_CLIENT_ERRORS = [408, 425, 429]
 
 export interface PollOptions {

@@ -2,11 +2,13 @@
  * The preflight phase: verifies that this host can run a member before a membership is requested. An admitted member
  * that cannot start would block all other joiners.
  */
+import { setTimeout as sleep } from 'node:timers/promises'
 import { describeResponse, postDryRun } from '../../../api/client.ts'
 import type { DryRunBody } from '../../../api/decode.ts'
 import type { JoinRequestBody } from '../../../api/schemas.ts'
 import { filterSettings, pickEtcdSettings } from '../../../config/settings.ts'
-import { errorMessage } from '../../../lib/errors.ts'
+import { errorMessage, hasErrorCode } from '../../../lib/errors.ts'
+import { backoffMs } from '../../../lib/poll.ts'
 import { listServers } from '../../../tokens/join-token.ts'
 import type { JoinToken } from '../../../tokens/join-token.ts'
 import { generateMemberSecret } from '../../../tokens/member-secret.ts'
@@ -20,7 +22,7 @@ import type { ClusterCache } from '../../state/cluster-cache.ts'
 import { isAdmitted, writeMemberFile } from '../../state/member-file.ts'
 import type { MemberFile } from '../../state/member-file.ts'
 import type { JoinContext } from '../context.ts'
-import { pollServer, throwIfRefused } from '../poll.ts'
+import { MAX_BACKOFF_MS, pollServer, throwIfRefused } from '../poll.ts'
 import { checkCompatibility, findInheritanceWarning } from '../preflight/compatibility.ts'
 import { choosePeerUrl, startChallengeListener } from '../preflight/reachability.ts'
 import type { ChallengeListener } from '../preflight/reachability.ts'
@@ -51,7 +53,7 @@ export async function awaitPreflight (
   context: JoinContext, local: EmptyLocalState, deadlineMs: number
 ): Promise<PreflightResult> {
   const { dataDir, extraFlags, giveUpOn, signal, onEvent } = context
-  const candidate = await prepareCandidate(context, local)
+  const candidate = await awaitCandidate(context, local, deadlineMs)
   const { token, member, params, config } = candidate
   // Persist the secret before the server sees it, so that a restarted joiner can resume the same membership.
   await writeMemberFile(dataDir, member)
@@ -110,6 +112,22 @@ export async function runPreflightOnce (context: JoinContext, local: EmptyLocalS
     context.onEvent({ kind: 'preflight-passed', node, peerUrl, message, canServe })
   } finally {
     await listener.close()
+  }
+}
+
+/** Waits until the server's name resolves, because the default peer URL depends on the route to it. */
+async function awaitCandidate (context: JoinContext, local: EmptyLocalState, deadlineMs: number): Promise<Candidate> {
+  const { giveUpOn, signal, onEvent } = context
+  const reason = 'ServerUnreachable'
+  for (let failures = 1; ; failures++) {
+    try {
+      return await prepareCandidate(context, local)
+    } catch (error) {
+      const mayWait = giveUpOn?.has(reason) !== true && performance.now() < deadlineMs
+      if (!hasErrorCode(error, reason) || !mayWait) throw error
+      onEvent({ kind: 'waiting', reason, detail: errorMessage(error) })
+    }
+    await sleep(backoffMs(failures, MAX_BACKOFF_MS), undefined, { signal })
   }
 }
 
