@@ -18,7 +18,9 @@ import { applyStep, deferredStep, verifyStep } from '../plan/transaction.ts'
 import type { Step } from '../plan/transaction.ts'
 import { findCertificates, findMemberCas } from '../state/certificates.ts'
 import { findEtcdDataDir } from '../state/directory.ts'
-import { asMemberOwner, isActive, isAdmitted, readMemberFile, readMoveAsideId } from '../state/member-file.ts'
+import {
+  asMemberOwner, isActive, isAdmitted, isEstablished, readMemberFile, readMoveAsideId
+} from '../state/member-file.ts'
 import type { ActiveMember } from '../state/member-file.ts'
 import { hasWal } from '../storage/data-dir.ts'
 import { findExistingAncestor, MIN_FREE_BYTES, readFreeSpace } from '../storage/disk.ts'
@@ -133,8 +135,8 @@ async function planSteps (request: MemberRequest, host: Host, context: PlanConte
   const service = await planEtcdService(request.config, host, dataSteps.length > 0, context)
   const sync = await planService({ role: 'sync', dataDir, searchPath: program.searchPath, forceRestart: false })
   const isMove = peerUrl !== undefined && isMoving(existing, peerUrl)
-  const isEstablished = existing.stored !== undefined && existing.state?.phase === 'joined' && !isMove
-  const { step: verifyMember, isWaitingForPeers } = planMemberVerification({ dataDir, extraFlags, isEstablished })
+  const established = isMove ? undefined : await findEstablishedMember(host)
+  const { step: verifyMember, isWaitingForPeers } = planMemberVerification({ dataDir, extraFlags, established })
   // The service reads its token only when it starts.
   const willStart = service.start.length > 0
   if (token !== undefined && !willStart) {
@@ -172,6 +174,13 @@ async function planSteps (request: MemberRequest, host: Host, context: PlanConte
     restartGuard: affectsQuorum ? guardRestart(async () => loadMemberEtcdOptions(host)) : undefined,
     summarize: async () => summarize(dataDir, bootstrap, isWaitingForPeers())
   }
+}
+
+/** Returns the member if it has run before, and keeps its data. */
+async function findEstablishedMember ({ dataDir, existing }: Host): Promise<ActiveMember | undefined> {
+  const { state, stored } = existing
+  if (stored === undefined || !isActive(state)) return undefined
+  return await asMemberOwner(dataDir, async () => isEstablished(dataDir, state)) ? state : undefined
 }
 
 /** Hosts with a pre-shared token join as soon as the server runs, and a rollback would then take their quorum. */

@@ -62,14 +62,20 @@ t.test('on a three-host cluster', async t => {
 
   await t.test('starts a stopped cluster host by host, and says when it has no quorum yet', async t => {
     for (const machine of machines) await machine.mustRun(`systemctl stop ${SERVICES}`)
-    t.match(await install(first, 'member'), { code: 0, output: /"NoQuorum"/, last: { changed: true } })
-    const pid = await first.mustRun(ETCD_PID)
-    t.match(await install(first, 'member'), { code: 0, output: /"NoQuorum"/, last: { changed: false } })
-    for (const machine of [second, third]) {
-      t.match(await install(machine, `member ${token}`), { code: 0, last: { message: /is a voter/ } })
+    const deaf = await install(third, 'member --timeout=25s -- --listen-peer-urls=https://0.0.0.0:2390')
+    t.match(deaf, { code: 1, last: { message: /rolled back/ } }, 'a member that its peers could not reach')
+
+    // The member that created the cluster has another state than those that joined.
+    for (const machine of [first, third]) {
+      t.match(await install(machine, 'member'), { code: 0, output: /"NoQuorum"/, last: { changed: true } })
+      if (machine === first) await first.mustRun(`systemctl stop ${SERVICES}`)
     }
+    const pid = await third.mustRun(ETCD_PID)
+    t.match(await install(third, 'member'), { code: 0, output: /"NoQuorum"/, last: { changed: false } })
+    t.match(await install(second, `member ${token}`), { code: 0, last: { message: /is a voter/ } })
+    t.match(await install(first, 'member --init'), { code: 0, last: { message: /is a voter/ } })
     await waitForVoters(first, 3)
-    t.equal(await first.mustRun(ETCD_PID), pid)
+    t.equal(await third.mustRun(ETCD_PID), pid)
   })
 
   await t.test('fails if the peers are silent, but leaves the member running', async t => {

@@ -7,6 +7,8 @@ import type { ExtraFlags } from '../../etcd/config.ts'
 import { checkVoter } from '../../etcd/local-status.ts'
 import { PROBE_TIMEOUT_MS } from '../../etcd/peers.ts'
 import type { PeerUrlLists } from '../../etcd/peers.ts'
+import { isListening } from '../../etcd/urls.ts'
+import type { PeerAddress } from '../../etcd/urls.ts'
 import { verifyStep } from '../../plan/transaction.ts'
 import type { Step } from '../../plan/transaction.ts'
 import { asMemberOwner } from '../../state/member-file.ts'
@@ -38,8 +40,8 @@ export function assessPeers (ports: ReadonlyArray<DialResult['port']>): PeerStat
 export interface MemberSpec {
   readonly dataDir: string
   readonly extraFlags: ExtraFlags
-  /** Whether the member had its data, at this address, before the install. */
-  readonly isEstablished: boolean
+  /** Set if the member has run before, with this data and at this address. */
+  readonly established: PeerAddress | undefined
 }
 
 export interface MemberVerification {
@@ -52,14 +54,15 @@ export interface MemberVerification {
  * Plans to wait until the member is a voter that has a leader. An established member need only be running if its peers
  * are stopped, because their installs may have to wait for this one.
  */
-export function planMemberVerification ({ dataDir, extraFlags, isEstablished }: MemberSpec): MemberVerification {
+export function planMemberVerification ({ dataDir, extraFlags, established }: MemberSpec): MemberVerification {
   /** Undefined unless the latest check found an established member without a leader. */
   let peers: PeerState | undefined
   const check: Check = async () => {
     await requireNoFallback()
     const result = await asMemberOwner(dataDir, async () => checkVoter(systemdPlatform(dataDir), extraFlags))
     const { otherVoters } = result
-    peers = isEstablished && otherVoters !== undefined ? assessPeers(await dialPeers(otherVoters)) : undefined
+    const isWaiting = otherVoters !== undefined && established !== undefined && await acceptsPeers(established)
+    peers = isWaiting ? assessPeers(await dialPeers(otherVoters)) : undefined
     return peers === 'stopped' ? { ok: true, mayBeStarting: true } : result
   }
   const step = verifyStep('confirm that the member is a voter', async transaction => {
@@ -76,6 +79,11 @@ export function planMemberVerification ({ dataDir, extraFlags, isEstablished }: 
     transaction.onEvent({ kind: 'warning', code: 'NoQuorum', message })
   })
   return { step, isWaitingForPeers: () => peers === 'stopped' }
+}
+
+/** If a flag has moved every member's listener, each would take the others for stopped. NAT hides the outcome. */
+async function acceptsPeers ({ peerUrl, isBehindNat }: PeerAddress): Promise<boolean> {
+  return isBehindNat === true || isListening(peerUrl)
 }
 
 async function dialPeers (voters: PeerUrlLists): Promise<Array<DialResult['port']>> {
