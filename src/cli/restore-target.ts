@@ -44,6 +44,7 @@ export interface TargetFlags {
   readonly name?: string
   readonly peerUrl?: string
   readonly etcdVersion?: string
+  readonly binDir?: string
 }
 
 export interface TargetRequest {
@@ -124,8 +125,8 @@ function findRunOption ({ flags, etcdFlags }: TargetRequest): string | undefined
 }
 
 function podTarget (request: TargetRequest, pod: Pod): RestoreTarget {
-  const runOption = findRunOption(request)
-  if (runOption !== undefined) throw new UsageError(`cannot use ${runOption} in a pod: the chart configures the node`)
+  const option = request.flags.binDir === undefined ? findRunOption(request) : '--bin-dir'
+  if (option !== undefined) throw new UsageError(`cannot use ${option} in a pod: the chart configures the node`)
   return { scope: { needsSystemd: false, lockDir: podVolumeDir() }, openHost: async () => openPodHost(pod) }
 }
 
@@ -140,13 +141,13 @@ function systemdTarget (request: TargetRequest, { isDefaultDir }: HostFacts): Re
 }
 
 async function openInstalledHost ({ flags, getServiceOptions }: TargetRequest): Promise<RestoreHost> {
-  const { dataDir, etcdVersion } = flags
+  const { dataDir, binDir, etcdVersion } = flags
   const given = getServiceOptions()
   const server = await readMemberServerOptions()
   if (server === undefined || await readK0sUnit() !== undefined) throw notStandalone('this host is part of')
   // The restored member issues its own certificates.
   const config = mergeConfig(await readServiceConfig('member'), { ...given, 'cert-dir': undefined })
-  const options = { ...await parseMemberConfig(config), dataDir, etcdVersion, server }
+  const options = { ...await parseMemberConfig(config), dataDir, binDir, etcdVersion, server }
   return openSystemdHost({ ...options, token: undefined, init: undefined, rejoin: false, dryRun: false })
 }
 
@@ -154,6 +155,7 @@ async function processTarget (request: TargetRequest, run: Command): Promise<Res
   if (request.flags.etcdVersion !== undefined) {
     throw new UsageError('cannot use --etcd-version for `lockkeeper run`. Set LOCKKEEPER_ETCD_BINARY for both commands')
   }
+  if (request.flags.binDir !== undefined) throw new UsageError('cannot use --bin-dir for `lockkeeper run`. Omit it')
   // Import lazily, so that the help appears without first loading Fastify.
   const { openProcessHost } = await import('../member/process/restore.ts')
   const configured = run.opts<Omit<RunFlags, 'etcdFlags'> & Partial<Pick<RunFlags, 'etcdFlags'>>>()

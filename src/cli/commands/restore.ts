@@ -83,6 +83,7 @@ function describeCommand (): Command {
     .option('--no-systemd', 'restore for `lockkeeper run`, even as root on a host with systemd')
     .option('--data-dir <dir>', 'the directory of `run`; for the services, store the data in this directory, and ' +
     'make /var/lib/etcd a symlink to it', path)
+    .option('--bin-dir <dir>', 'for the services, the directory for programs, as in `lockkeeper install`', path)
     .option('--config <file>', 'the config file of `run`')
     .option('--listen <host:port>', 'the address on which `run` serves the HTTPS API')
     .option('--etcd-version <minor>', 'for the services, run the data on this minor version of etcd, such as 3.6',

@@ -31,15 +31,15 @@ export interface SnapshotRestore {
  * Finds an etcdutl that can bump the revision (3.5.10 or newer): next to etcd, on PATH, or in the cache.
  * @throws JoinError with the code `Timeout`
  */
-export async function findEtcdutl (etcdBinary: string): Promise<string | undefined> {
-  return findWithOption(etcdBinary, ['snapshot', 'restore'], '--bump-revision')
+export async function findEtcdutl (etcdBinary: string, ...otherDirs: string[]): Promise<string | undefined> {
+  return findWithOption([dirname(etcdBinary), ...otherDirs], ['snapshot', 'restore'], '--bump-revision')
 }
 
 async function findWithOption (
-  etcdBinary: string, command: readonly string[], option: string
+  preferredDirs: readonly string[], command: readonly string[], option: string
 ): Promise<string | undefined> {
   const onPath = listPathDirectories(process.env)
-  for (const directory of [dirname(etcdBinary), ...onPath, join(etcdCacheDir(), PINNED_RELEASE.version)]) {
+  for (const directory of [...preferredDirs, ...onPath, join(etcdCacheDir(), PINNED_RELEASE.version)]) {
     const path = resolve(directory, 'etcdutl')
     const timeout = AbortSignal.timeout(QUERY_TIMEOUT_MS)
     const help = await run(path, [...command, '--help'], timeout)
@@ -59,7 +59,7 @@ export async function hasV2Data (
   etcdBinary: string, etcdDir: string, signal: AbortSignal
 ): Promise<boolean | undefined> {
   const command = ['check', 'v2store']
-  const etcdutl = await findWithOption(etcdBinary, command, '--wal-dir')
+  const etcdutl = await findWithOption([dirname(etcdBinary)], command, '--wal-dir')
   if (etcdutl === undefined) return undefined
   // etcdutl cleans up the directory with the snapshots, so it gets a copy.
   const copyDir = await mkdtemp(join(tmpdir(), 'lockkeeper-v2-'))

@@ -30,6 +30,7 @@ t.test('on a three-host cluster', async t => {
       '--bin-dir /mnt/full': /Free up disk space.*--bin-dir/,
       '--bin-dir /mnt/noexec': /noexec/,
       '--bin-dir /root/bin': /hides it/,
+      '--bin-dir /run/bin': /reboot/,
       '--data-dir /usr/share/etcd': /read-only/,
       '--data-dir /mnt/full': /etcd needs/
     }

@@ -41,6 +41,7 @@ async function findProblem (binDir: string): Promise<string | undefined> {
   // The path goes into PATH and into shell code in the units.
   if (!/^\/[\w./+-]+$/.test(binDir)) return 'its path has characters other than letters, digits and . / + - _'
   if (isHiddenFromServices(binDir)) return 'systemd hides it from the services'
+  if (/^\/(run|dev)(\/|$)/.test(binDir)) return 'it does not survive a reboot'
   // Root already trusts the default directory, which older Debian releases share with the group `staff`.
   const isTrusted = binDir === DEFAULT_BIN_DIR || findPathOwner(join(binDir, 'lockkeeper')).kind === 'root'
   if (!isTrusted) return 'another user can modify it'

@@ -98,7 +98,7 @@ export async function planEtcdutl (
   etcdPath: string, binDir: string, context: PlanContext
 ): Promise<Pick<EtcdBinaryPlan, 'steps' | 'path'>> {
   const remedy = `A restore needs etcdutl 3.5.10 or newer. ${releaseHint(binDir)}, or set ${ETCD_MIRROR_VARIABLE}`
-  const sourcePath = await findEtcdutl(etcdPath) ?? await download('etcdutl', remedy, context)
+  const sourcePath = await findEtcdutl(etcdPath, binDir) ?? await download('etcdutl', remedy, context)
   if (await findAccessError(sourcePath, SERVICE_USER) === undefined) return { steps: [], path: sourcePath }
   return { steps: await ensureProgram(binDir, 'etcdutl', await readFile(sourcePath)), path: join(binDir, 'etcdutl') }
 }

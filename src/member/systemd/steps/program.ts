@@ -12,7 +12,7 @@ import { findExistingAncestor } from '../../storage/disk.ts'
 import { findAccessError, requireAccess } from '../preflight/access.ts'
 import { SCRIPT_DIR } from '../units.ts'
 import { chooseBinDir, DEFAULT_BIN_DIR, ensureProgram, readInstalledBinDir, recordBinDir } from './bin-dir.ts'
-import { ensureAbsent, ensureFile } from './files.ts'
+import { ensureAbsent, ensureFile, isReadOnly } from './files.ts'
 
 const SYSTEMD_PATH = `/usr/local/sbin:${DEFAULT_BIN_DIR}:/usr/sbin:/usr/bin:/sbin:/bin`
 
@@ -72,9 +72,12 @@ async function planLauncher (launcherPath: string, user: string): Promise<Step[]
   return ensureFile(launcherPath, `#!/bin/sh\nexec ${SELF_COMMAND.map(quoteShellArg).join(' ')} "$@"\n`, 0o755)
 }
 
-/** Plans to remove the installed program, unless it is the one that is running, so that the command can be repeated. */
+/** Plans to remove the installed program, unless its directory has become read-only, or it is the one that runs. */
 export async function planProgramRemoval (): Promise<Step[]> {
-  const path = join(findProgramDir(await readInstalledBinDir() ?? DEFAULT_BIN_DIR), 'lockkeeper')
+  const directory = findProgramDir(await readInstalledBinDir() ?? DEFAULT_BIN_DIR)
+  const path = join(directory, 'lockkeeper')
+  // Otherwise this command could not be repeated.
   const isRunning = await realpath(path).catch(ignoreNotFound) === process.execPath
-  return [...isRunning ? [] : await ensureAbsent(path), ...await recordBinDir(undefined)]
+  const isKept = isRunning || await isReadOnly(directory)
+  return [...isKept ? [] : await ensureAbsent(path), ...await recordBinDir(undefined)]
 }
