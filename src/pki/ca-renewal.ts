@@ -93,8 +93,8 @@ function decideInstall (ca: InstalledCa, version: string, { file, bundle }: Offe
     return refuse('its key identifier or the encoding of its subject differs, so existing certificates would not be ' +
       'accepted. Renew it from the installed certificate, as `openssl x509 -x509toreq` does')
   }
-  if (hasNewConstraints(version, ca.cert)) {
-    return refuse('its name constraints differ, so it could reject the existing certificates')
+  if (readNameConstraints(version) !== readNameConstraints(ca.cert)) {
+    return refuse('its name constraints differ, which would change whose certificates are accepted')
   }
   const problem = validateCa(version, ca.usages)
   if (problem !== undefined) return refuse(problem)
@@ -103,13 +103,10 @@ function decideInstall (ca: InstalledCa, version: string, { file, bundle }: Offe
   return { kind: 'install', cert: mergeBundles(versions) }
 }
 
-function hasNewConstraints (version: string, installed: string): boolean {
-  const readConstraints = (cert: string): string | undefined => {
-    const extension = parseExtensions(new X509Certificate(cert)).find(({ extnID }) => extnID === id_ce_nameConstraints)
-    return extension && Buffer.from(extension.extnValue.buffer).toString('hex')
-  }
-  const constraints = readConstraints(version)
-  return constraints !== undefined && constraints !== readConstraints(installed)
+/** Returns the encoded extension in hexadecimal, or undefined if there is none. */
+function readNameConstraints (cert: string): string | undefined {
+  const extension = parseExtensions(new X509Certificate(cert)).find(({ extnID }) => extnID === id_ce_nameConstraints)
+  return extension && Buffer.from(extension.extnValue.buffer).toString('hex')
 }
 
 /** Returns the version of a CA in a PEM bundle that expires last. */

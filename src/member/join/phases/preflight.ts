@@ -9,6 +9,7 @@ import type { JoinRequestBody } from '../../../api/schemas.ts'
 import { filterSettings, pickEtcdSettings } from '../../../config/settings.ts'
 import { errorMessage, hasErrorCode } from '../../../lib/errors.ts'
 import { backoffMs } from '../../../lib/poll.ts'
+import { preferRenewed } from '../../../pki/authority.ts'
 import { listServers } from '../../../tokens/join-token.ts'
 import type { JoinToken } from '../../../tokens/join-token.ts'
 import { generateMemberSecret } from '../../../tokens/member-secret.ts'
@@ -146,7 +147,7 @@ async function prepareCandidate (context: JoinContext, local: EmptyLocalState): 
     ...identity,
     clientUrl: await chooseClientUrl(peerUrl, previous?.peerUrl === peerUrl ? previous.clientUrl : undefined),
     secret: previous?.secret ?? generateMemberSecret(),
-    server: { urls: listServers(token), ca: token.ca }
+    server: { urls: listServers(token), ca: preferRenewed(previous?.server?.ca, token.ca) }
   }
   const tls = context.certDir === undefined ? undefined : findCertificates(context.certDir)
   const config = buildMemberConfig(context, member, tls, { initialCluster: [`${node}=${peerUrl}`] })
