@@ -8,10 +8,12 @@ type Environment = Readonly<Record<string, string | undefined>>
  * @throws Error with the underlying cause as its message
  */
 export async function fetchFile (url: string, signal?: AbortSignal, env: Environment = process.env): Promise<Buffer> {
+  const exceptions = readVariable(env, 'NO_PROXY').split(/[\s,]+/)
   const dispatcher = new EnvHttpProxyAgent({
     httpProxy: readProxy(env, 'HTTP_PROXY'),
     httpsProxy: readProxy(env, 'HTTPS_PROXY'),
-    noProxy: readVariable(env, 'NO_PROXY'),
+    // undici takes an asterisk as a wildcard only if it stands alone.
+    noProxy: exceptions.includes('*') ? '*' : exceptions.join(','),
     // Proxies usually allow a tunnel only to port 443, so a plain HTTP request must not ask for one.
     proxyTunnel: false
   })

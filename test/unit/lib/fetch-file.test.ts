@@ -20,6 +20,7 @@ t.test('uses HTTP_PROXY, except for the hosts in NO_PROXY', async t => {
   t.equal(await fetchWith({ HTTP_PROXY: `http://${proxy}` }), `proxied ${url}`)
   t.equal(await fetchWith({ http_proxy: proxy }), `proxied ${url}`, 'in lower case, and without a scheme')
   t.equal(await fetchWith({ HTTP_PROXY: proxy, NO_PROXY: 'example.com,127.0.0.1' }), 'direct')
+  t.equal(await fetchWith({ HTTP_PROXY: proxy, NO_PROXY: 'example.com, *' }), 'direct')
 })
 
 t.test('asks HTTPS_PROXY for a tunnel, and reports its refusal', async t => {
