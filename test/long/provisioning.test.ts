@@ -10,7 +10,7 @@ import t from 'tap'
 import { parse } from 'yaml'
 import { findTestEtcd } from '../support/etcd.ts'
 import { buildExecutable, EXECUTABLE, REPO_ROOT } from '../support/executable.ts'
-import { bootMachines, readMachineStatus, waitForVoters } from '../support/machines.ts'
+import { bootMachines, waitForVoters } from '../support/machines.ts'
 import type { Machine } from '../support/machines.ts'
 import { temporaryDirectory } from '../support/server.ts'
 import { until } from '../support/until.ts'
@@ -88,7 +88,8 @@ t.test('cloud-init', async t => {
   })
 
   await t.test('a replacement of the first host creates no cluster, and joins as the guide says', async t => {
-    const { clusterId } = await readMachineStatus(second)
+    const readClusterId = async (): Promise<string> => first.mustRun('grep clusterId /var/lib/etcd/member.json')
+    const clusterId = await readClusterId()
     await first.wipe()
     await first.boot()
     await prepareImage(first)
@@ -99,7 +100,7 @@ t.test('cloud-init', async t => {
     t.match(await applyUserData(first, joiner), { code: 0 })
     await Promise.all(machines.map(async machine => machine.reboot()))
     await waitForVoters(first, 3)
-    t.equal((await readMachineStatus(first)).clusterId, clusterId)
+    t.equal(await readClusterId(), clusterId)
   })
 })
 
