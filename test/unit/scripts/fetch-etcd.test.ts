@@ -1,4 +1,7 @@
+import { once } from 'node:events'
 import { readdirSync } from 'node:fs'
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import t from 'tap'
 import { addToCache, fetchEtcd } from '../../../scripts/fetch-etcd.ts'
@@ -10,11 +13,16 @@ t.test('does not cache a binary that fails to run', async t => {
 })
 
 t.test('falls back to Debian if the release is unavailable, but not if its checksum differs', async t => {
+  let status: number
+  const mirror = createServer((_request, response) => response.writeHead(status).end('not the release'))
+  await once(mirror.listen(0, '127.0.0.1'), 'listening')
+  t.teardown(() => mirror.close())
+  const mirrorUrl = `http://127.0.0.1:${(mirror.address() as AddressInfo).port}`
   // Without a PATH, the fallback cannot run apt.
-  t.intercept(process, 'env', { value: { HOME: t.testdir(), PATH: '/nonexistent' } })
+  t.intercept(process, 'env', { value: { HOME: t.testdir(), PATH: '/nonexistent', LOCKKEEPER_ETCD_MIRROR: mirrorUrl } })
   const log = t.capture(console, 'error')
-  for (const [status, fallsBack] of [[404, true], [200, false]] as const) {
-    t.capture(globalThis, 'fetch', async () => new Response('not the release', { status }))
+  for (const [response, fallsBack] of [[404, true], [200, false]] as const) {
+    status = response
     t.equal(await fetchEtcd(), false)
     t.equal(log.args().join().includes('from Debian'), fallsBack, `status ${status}`)
   }
