@@ -5,7 +5,12 @@ import { join } from 'node:path'
 import t from 'tap'
 import { findFreePort } from '../../../src/lib/free-port.ts'
 import { formatUrl, hostAddresses } from '../../../src/lib/net.ts'
-import { readMemberFile } from '../../../src/member/state/member-file.ts'
+import { clusterPkiPath } from '../../../src/member/state/certificates.ts'
+import { serverMemberDir } from '../../../src/member/state/discovery.ts'
+import { readMemberFile, writeMemberFile } from '../../../src/member/state/member-file.ts'
+import { reissueCa } from '../../../src/pki/certificates.ts'
+import { readPair } from '../../../src/pki/files.ts'
+import { clusterCaFiles } from '../../../src/pki/layout.ts'
 import { findTestEtcd } from '../../support/etcd.ts'
 import {
   asJoiner, createJoinToken, lockkeeper, readStatus, startCommand, startJoiner, startServer, startVoter,
@@ -70,6 +75,20 @@ t.test('a member restarted with a new token stores the server\'s new URL', async
   t.match(JSON.parse(await readFile(join(dataDir, 'member.json'), 'utf8')), {
     server: { urls: [`https://127.0.0.1:${moved.port}`] }
   })
+})
+
+t.test('a member restarted with its old token keeps a renewed cluster CA', async t => {
+  const server = await startServer(t)
+  const dataDir = await temporaryDirectory(t)
+  const token = await createJoinToken(server)
+  await (await startVoter(t, `--data-dir=${dataDir}`, token)).stop()
+  const ca = await readPair(clusterCaFiles(clusterPkiPath(serverMemberDir(server.dataDir))))
+  const renewed = await reissueCa(ca!, new Date(Date.now() + 48 * 3_600_000))
+  const member = (await readMemberFile(dataDir))!
+  await writeMemberFile(dataDir, { ...member, server: { urls: [], ca: renewed } })
+
+  await startJoiner(t, `--data-dir=${dataDir}`, token).waitForEvent('voter')
+  t.equal((await readMemberFile(dataDir))?.server?.ca, renewed)
 })
 
 t.test('a member starts with the only etcd available, even if it has another minor version', async t => {
