@@ -9,6 +9,8 @@ import { VOLUME_ID_FILE } from '../../src/member/kubernetes/volume.ts'
 import { readDataIds } from '../../src/member/state/directory.ts'
 import { serverMemberDir } from '../../src/member/state/discovery.ts'
 import { reserveMemberDir } from '../../src/member/state/member-file.ts'
+import { encodeJoinToken } from '../../src/tokens/join-token.ts'
+import { createPreShared } from '../../src/tokens/pre-shared.ts'
 import { FakeKubernetes, step } from '../support/fake-kubernetes.ts'
 import { freeUrl } from '../support/free-url.ts'
 import { lockkeeper, startCommand, temporaryDirectory } from '../support/server.ts'
@@ -16,12 +18,18 @@ import type { StatusOutput } from '../support/server.ts'
 
 t.test('only `init` creates a cluster; `run` starts or joins it, and restarts without a token', async t => {
   const [first, second] = [await temporaryDirectory(t), await temporaryDirectory(t)]
-  const listFlags = async (name: string, dataDir: string): Promise<string[]> => [
-    `--name=${name}`, `--data-dir=${dataDir}`, `--listen=127.0.0.1:${await findFreePort()}`,
-    `--peer-url=${await freeUrl('https')}`
+  const listFlags = async (name: string, dataDir: string, port: number): Promise<string[]> => [
+    `--name=${name}`, `--data-dir=${dataDir}`, `--listen=127.0.0.1:${port}`, `--peer-url=${await freeUrl('https')}`
   ]
-  const [firstFlags, secondFlags] = [await listFlags('a', first), ['run', ...await listFlags('b', second)]]
-  const init = await lockkeeper('init', '--json', ...firstFlags, '--max-members=5', '--', '--metrics=extensive')
+  const port = await findFreePort()
+  const firstFlags = await listFlags('a', first, port)
+  const secondFlags = ['run', ...await listFlags('b', second, await findFreePort())]
+  // The second node's token is older than the cluster. It needs the CA keys to become ready.
+  const pkiDir = await temporaryDirectory(t)
+  const spec = { role: 'controller', ttlMs: 3_600_000, caKeys: true } as const
+  const token = await createPreShared(pkiDir, `https://127.0.0.1:${port}`, spec)
+  const initFlags = [...firstFlags, `--pki-dir=${pkiDir}`, '--max-members=5']
+  const init = await lockkeeper('init', '--json', ...initFlags, '--', '--metrics=extensive')
   const { created, clusterId, runCommand } = JSON.parse(init.stdout) as InitOutput
   t.ok(created)
   t.match(runCommand, / run --data-dir \S+ --listen 127\.0\.0\.1:\d+ -- --metrics=extensive$/)
@@ -33,7 +41,7 @@ t.test('only `init` creates a cluster; `run` starts or joins it, and restarts wi
   t.has(JSON.parse(rerun.stdout), { created: false, clusterId })
 
   const tokenFile = join(second, 'token')
-  await writeFile(tokenFile, (await lockkeeper('token', 'create', `--data-dir=${first}`)).stdout)
+  await writeFile(tokenFile, encodeJoinToken(token))
   const joiner = startCommand(t, [...secondFlags, `--token-file=${tokenFile}`])
   await joiner.waitForLog({ event: 'ready' })
   t.equal(await joiner.stop(), 0)
