@@ -11,10 +11,9 @@ export type ServiceRole = 'server' | 'member'
 export type UnitRole = ServiceRole | 'sync'
 
 export const SERVICE_USER = 'lockkeeper'
+/** Also holds the scripts that the units run, because /usr may be read-only. */
 export const CONFIG_DIR = '/etc/lockkeeper'
 export const TOKEN_FILE = `${CONFIG_DIR}/token`
-/** Holds the scripts that the units run. It is in /etc because /usr may be read-only. */
-export const SCRIPT_DIR = `${CONFIG_DIR}/scripts`
 
 interface Service {
   /** The unit name, without the `.service` suffix. */
@@ -32,7 +31,7 @@ export const SERVICES: Readonly<Record<UnitRole, Service>> = {
   sync: {
     name: 'lockkeeper-sync',
     unit: SYNC_UNIT,
-    script: { path: `${SCRIPT_DIR}/sync-loop.sh`, text: SYNC_SCRIPT },
+    script: { path: `${CONFIG_DIR}/sync-loop.sh`, text: SYNC_SCRIPT },
     dataDir: '/var/lib/etcd'
   }
 }

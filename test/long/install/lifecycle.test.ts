@@ -205,8 +205,9 @@ t.test('on a three-host cluster', async t => {
 
   await t.test('uninstall member leaves the cluster, removes all services, and preserves the data', async t => {
     t.match(await third.mustRun('lockkeeper uninstall member'), /left the cluster.*\/var\/lib\/etcd/s)
+    // The executable stays, because it is the one that ran.
     t.match(await third.run('ls /var/lib/etcd/etcd/member; which lockkeeper; systemctl cat etcd'), {
-      code: 1, output: /^snap\nwal\nNo files found for etcd/
+      code: 1, output: /^snap\nwal\n\/usr\/local\/bin\/lockkeeper\nNo files found for etcd/
     })
     t.equal(await third.mustRun('find /etc/systemd/system -name "etcd*" -o -name "lockkeeper*"'), '')
     t.equal(await third.mustRun('ls /etc/lockkeeper'), '')

@@ -10,7 +10,7 @@ import { quoteShellArg } from '../../../lib/sanitize.ts'
 import type { Step } from '../../plan/transaction.ts'
 import { findExistingAncestor } from '../../storage/disk.ts'
 import { findAccessError, requireAccess } from '../preflight/access.ts'
-import { SCRIPT_DIR } from '../units.ts'
+import { CONFIG_DIR } from '../units.ts'
 import { chooseBinDir, DEFAULT_BIN_DIR, ensureProgram, readInstalledBinDir, recordBinDir } from './bin-dir.ts'
 import { ensureAbsent, ensureFile, isReadOnly } from './files.ts'
 
@@ -54,7 +54,7 @@ export async function planProgram (user: string, requestedDir: string | undefine
 
 /** npm may own the name in the directory for programs, so its launcher goes elsewhere. */
 function findProgramDir (binDir: string): string {
-  return isSea() ? binDir : SCRIPT_DIR
+  return isSea() ? binDir : CONFIG_DIR
 }
 
 async function planCopy (binDir: string, content: Buffer, user: string): Promise<Step[]> {
