@@ -79,7 +79,7 @@ t.test('on three controllers', async t => {
     await first.mustRun('lockkeeper uninstall server')
     t.match(await first.mustRun('systemctl cat k0scontroller'), /controller --disable-components=helm$/m)
     t.match(await first.mustRun(PROBE_API), '404')
-    t.equal((await first.run('which lockkeeper')).code, 1)
+    t.match(await first.mustRun('lockkeeper uninstall server --json'), '"changed":false', 'it can be repeated')
     t.notMatch(await first.mustRun('systemctl cat k0scontroller; ls /var/lib/lockkeeper'), /lockkeeper guard|k0s\.json/)
   })
 
