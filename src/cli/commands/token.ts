@@ -68,8 +68,8 @@ function addLimitOptions (command: Command, defaultTtl: string): Command {
 function preSharedCommand (): Command {
   const command = new Command('pre-shared').summary('create a token for a cluster that does not exist yet')
     .description('Creates a join token, and prints it to stdout. Needs neither root nor etcd. Creates the CAs in ' +
-      '--pki-dir if there are none, and records the token there. The cluster accepts the token if it is ' +
-      'created afterward, by `init` or `install member --init` with that directory.')
+      '--pki-dir if there are none, and records the token there. Only a cluster that is created later ' +
+      'accepts the token. Pass the directory to `init` or `install member --init`.')
     .requiredOption('--pki-dir <dir>', 'directory for the CAs and the hashed tokens', path)
     .requiredOption('--external-url <url>', 'URL at which joiners will reach the join API', httpsUrl)
     .addHelpText('after', `
