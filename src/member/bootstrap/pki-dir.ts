@@ -56,9 +56,11 @@ export async function listIgnored (
 
 /** Returns a warning if any of the tokens is newer than the member's CA key, which is never rewritten. */
 async function describeLateTokens (memberDir: string, tokens: readonly PreSharedToken[]): Promise<string | undefined> {
-  const createdAtMs = (await stat(memberCaFiles(memberDir).key).catch(ignoreNotFound))?.mtimeMs ?? Infinity
-  const ids = tokens.filter(({ record }) => Date.parse(record.createdAt) > createdAtMs).map(({ record }) => record.id)
-  if (ids.length === 0) return undefined
+  const caKey = await stat(memberCaFiles(memberDir).key).catch(ignoreNotFound)
+  if (caKey === undefined) return undefined
+  const lateTokens = tokens.filter(({ record }) => Date.parse(record.createdAt) > caKey.mtimeMs)
+  if (lateTokens.length === 0) return undefined
+  const ids = lateTokens.map(({ record }) => record.id)
   return `the cluster does not accept tokens that were pre-shared after its creation: ${ids.join(', ')}. ` +
     'Use `lockkeeper token create` instead'
 }
