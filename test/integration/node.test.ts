@@ -40,6 +40,10 @@ t.test('only `init` creates a cluster; `run` starts or joins it, and restarts wi
   t.match(rerun, { code: 0, stderr: 'settings set max-members=3' })
   t.has(JSON.parse(rerun.stdout), { created: false, clusterId })
 
+  const replacementFlags = await listFlags('c', await temporaryDirectory(t), await findFreePort())
+  const replacement = await lockkeeper('init', `--pki-dir=${pkiDir}`, ...replacementFlags)
+  t.match(replacement, { code: 3, stderr: 'a cluster with this CA is running' }, 'another host with the same CAs')
+
   const tokenFile = join(second, 'token')
   await writeFile(tokenFile, encodeJoinToken(token))
   const joiner = startCommand(t, [...secondFlags, `--token-file=${tokenFile}`])
