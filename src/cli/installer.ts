@@ -10,7 +10,7 @@ import type { PlanEvent } from '../member/plan/context.ts'
 import { executePlan } from '../member/plan/plan.ts'
 import type { Planner } from '../member/plan/plan.ts'
 import { HOST_LOCK_DIR } from '../member/state/directory.ts'
-import { requireSystemd } from '../member/systemd/systemctl.ts'
+import { requireSystemd } from '../platforms/systemd/systemctl.ts'
 import { confirm } from './confirm.ts'
 import { printErrorEvent } from './output/progress.ts'
 

@@ -35,7 +35,7 @@ async function main (): Promise<void> {
     })
     .hook('preAction', async (_program, command) => {
       if (currentPod !== undefined && !COMMANDS_FOR_ANY_VOLUME.includes(command.name())) {
-        await (await import('../member/kubernetes/other-data.ts')).requireOwnVolume(currentPod)
+        await (await import('../platforms/kubernetes/other-data.ts')).requireOwnVolume(currentPod)
       }
       // These resolve the options of the node themselves. To install services, they need root throughout.
       if (command.parent?.name() === 'install' || command.name() === 'restore') return

@@ -1,13 +1,13 @@
 /** Chooses the platform of the member that a command applies to. No other module asks where it runs. */
 import { basename, dirname } from 'node:path'
-import { podPlatform } from '../member/kubernetes/platform.ts'
 import type { Platform } from '../member/platform.ts'
-import { processPlatform, START_SERVE } from '../member/process/platform.ts'
 import type { Remedies } from '../member/remedies.ts'
 import { serverMemberDir } from '../member/state/discovery.ts'
-import { isServiceDir, SYSTEMD_REMEDIES, systemdPlatform } from '../member/systemd/platform.ts'
-import type { ServiceFailure } from '../member/systemd/systemctl.ts'
-import { isInstalled } from '../member/systemd/units.ts'
+import { podPlatform } from '../platforms/kubernetes/platform.ts'
+import { processPlatform, START_SERVE } from '../platforms/process/platform.ts'
+import { isServiceDir, SYSTEMD_REMEDIES, systemdPlatform } from '../platforms/systemd/platform.ts'
+import type { ServiceFailure } from '../platforms/systemd/systemctl.ts'
+import { isInstalled } from '../platforms/systemd/units.ts'
 import { currentPod } from './current-pod.ts'
 
 /**

@@ -13,19 +13,19 @@ import { findPathOwner } from '../lib/path-owner.ts'
 import { dropPrivilegesFor, isRoot } from '../lib/privileges.ts'
 import { commandName } from '../lib/program.ts'
 import { quoteShellArg } from '../lib/sanitize.ts'
-import type { Pod } from '../member/kubernetes/pod.ts'
-import { openPodHost } from '../member/kubernetes/restore.ts'
-import { podVolumeDir } from '../member/kubernetes/volume.ts'
-import { RUN_LOCK } from '../member/process/hold.ts'
-import { processPlatform } from '../member/process/platform.ts'
-import type { RestoreHost } from '../member/restore/host.ts'
-import { notStandalone } from '../member/restore/source.ts'
 import { ignoreInaccessible, serverMemberDir } from '../member/state/discovery.ts'
 import { isMemberDirReserved } from '../member/state/member-file.ts'
-import { openSystemdHost } from '../member/systemd/restore.ts'
-import { mergeConfig, readServiceConfig } from '../member/systemd/service-config.ts'
-import { hasSystemd } from '../member/systemd/systemctl.ts'
-import { isInstalled } from '../member/systemd/units.ts'
+import type { Pod } from '../platforms/kubernetes/pod.ts'
+import { openPodHost } from '../platforms/kubernetes/restore.ts'
+import { podVolumeDir } from '../platforms/kubernetes/volume.ts'
+import { RUN_LOCK } from '../platforms/process/hold.ts'
+import { processPlatform } from '../platforms/process/platform.ts'
+import { openSystemdHost } from '../platforms/systemd/restore.ts'
+import { mergeConfig, readServiceConfig } from '../platforms/systemd/service-config.ts'
+import { hasSystemd } from '../platforms/systemd/systemctl.ts'
+import { isInstalled } from '../platforms/systemd/units.ts'
+import type { RestoreHost } from '../restore/host.ts'
+import { notStandalone } from '../restore/source.ts'
 import { serverFilePath } from '../server/server-file.ts'
 import { listRunOptions } from './commands/init.ts'
 import { parseMemberConfig, readMemberServerOptions } from './commands/install.ts'
@@ -157,7 +157,7 @@ async function processTarget (request: TargetRequest, run: Command): Promise<Res
   }
   if (request.flags.binDir !== undefined) throw new UsageError('cannot use --bin-dir for `lockkeeper run`. Omit it')
   // Import lazily, so that the help appears without first loading Fastify.
-  const { openProcessHost } = await import('../member/process/restore.ts')
+  const { openProcessHost } = await import('../platforms/process/restore.ts')
   const configured = run.opts<Omit<RunFlags, 'etcdFlags'> & Partial<Pick<RunFlags, 'etcdFlags'>>>()
   const flags = { ...configured, etcdFlags: [...configured.etcdFlags ?? [], ...request.etcdFlags] }
   const openedFile = await becomeOwner(flags.dataDir, request.file)

@@ -1,5 +1,5 @@
 /** What can happen to the nodes, and what they do in response. */
-import { closeClaim } from '../../src/member/kubernetes/rules.ts'
+import { closeClaim } from '../../src/platforms/kubernetes/rules.ts'
 import { listRejoinCommands, listServerSteps } from './fencing.ts'
 import { listPodSteps, renewPodUid, renewVolumeId } from './pods.ts'
 import { listRerunCommands, listRestoreCommands, listRestoreSteps, RESTORE_MODES } from './restore.ts'

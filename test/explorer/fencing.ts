@@ -4,7 +4,7 @@ import {
   followNotices, latestPastMs, listIssueTimesMs, MIN_SERVING_MS, timeAfter
 } from '../../src/member/fencing/rules.ts'
 import type { QuorumHistory } from '../../src/member/fencing/rules.ts'
-import { closeClaim, listNotices } from '../../src/member/kubernetes/rules.ts'
+import { closeClaim, listNotices } from '../../src/platforms/kubernetes/rules.ts'
 import type { Rules } from './rules.ts'
 import {
   advanceTime, createMember, findNode, findTruth, hasMember, listPeers, listQuorumIds, listReachable, publish,

@@ -3,10 +3,10 @@
  * comments name the original functions. The bootstrap, `member unfence` and `fence` in a pod are not transcribed.
  */
 import type { FenceNotice } from '../../src/api/schemas.ts'
-import { closeClaim, decidePodStart } from '../../src/member/kubernetes/rules.ts'
-import type { PodStart } from '../../src/member/kubernetes/rules.ts'
-import { decideFinish } from '../../src/member/restore/rules.ts'
-import type { RestoreBlocker, RestoreFacts } from '../../src/member/restore/rules.ts'
+import { closeClaim, decidePodStart } from '../../src/platforms/kubernetes/rules.ts'
+import type { PodStart } from '../../src/platforms/kubernetes/rules.ts'
+import { decideFinish } from '../../src/restore/rules.ts'
+import type { RestoreBlocker, RestoreFacts } from '../../src/restore/rules.ts'
 import { PRODUCTION_RULES } from './rules.ts'
 import type { Rules } from './rules.ts'
 import type { Notice } from './world.ts'

@@ -1,8 +1,8 @@
-/** Models the loop of a pod in src/member/kubernetes/. A step reads and writes the claim at once: compare-and-swap. */
+/** Models the loop of a pod in src/platforms/kubernetes/. A step reads and writes the claim at once: compare-and-swap. */
 import type { Fence } from '../../src/member/fencing/rules.ts'
-import type { Claim, IdlePod } from '../../src/member/kubernetes/claim.ts'
-import { listIdlePods, listNotices } from '../../src/member/kubernetes/rules.ts'
-import type { NoticeFacts, Release, Volume } from '../../src/member/kubernetes/rules.ts'
+import type { Claim, IdlePod } from '../../src/platforms/kubernetes/claim.ts'
+import { listIdlePods, listNotices } from '../../src/platforms/kubernetes/rules.ts'
+import type { NoticeFacts, Release, Volume } from '../../src/platforms/kubernetes/rules.ts'
 import { describeNotice, findMember, joinCluster } from './fencing.ts'
 import type { Rules } from './rules.ts'
 import { CURRENT_UID, toPod } from './volumes.ts'

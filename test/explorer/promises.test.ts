@@ -1,11 +1,12 @@
 /** Shows that a promise can fail, for those that former-rules.test.ts does not break. */
 import t from 'tap'
-import type { Volume } from '../../src/member/kubernetes/rules.ts'
+import type { Volume } from '../../src/platforms/kubernetes/rules.ts'
 import { explore } from './explore.ts'
 import type { Scope } from './explore.ts'
 import {
   A_REMEDY_WORKS, ALERT_ENDS_WITH_QUORUM, COPY_NEVER_PASSES, IDLE_PODS_JOIN, MISPLACED_DATA_STAYS, NO_SECOND_BOOTSTRAP,
-  NOTICE_LEAVES_A_CLUSTER, ONE_RESTORE_WINS, OUTDATED_IMPORT_WAITS, OWN_BACKUP_REPLACES, SUPERSEDED_STOPS, UNFENCE_WORKS
+  NOTICE_LEAVES_A_CLUSTER, ONE_RESTORE_WINS, OUTDATED_IMPORT_WAITS, OWN_BACKUP_REPLACES, SUPERSEDED_STOPS,
+  UNFENCE_WORKS
 } from './promises.ts'
 import type { Guarantee } from './promises.ts'
 import { PRODUCTION_RULES } from './rules.ts'

@@ -3,11 +3,13 @@ import type { FenceNotice } from '../../src/api/schemas.ts'
 import { judgeStop } from '../../src/member/fencing/evidence.ts'
 import { assessService, decideFence, supersedeEarlierRestore } from '../../src/member/fencing/rules.ts'
 import type { FenceDecision, FenceFacts } from '../../src/member/fencing/rules.ts'
-import { canTakeClaim } from '../../src/member/kubernetes/restore-rules.ts'
-import { decideClaimFence, decidePodStart, decideRunningPod, isOwnMember } from '../../src/member/kubernetes/rules.ts'
-import type { PodStart, PodStartFacts, RunningPodFacts, RunningPodStep } from '../../src/member/kubernetes/rules.ts'
-import { decideCopy } from '../../src/member/restore/copy-rules.ts'
-import { decideFinish, decideRestore, findRivals } from '../../src/member/restore/rules.ts'
+import { canTakeClaim } from '../../src/platforms/kubernetes/restore-rules.ts'
+import {
+  decideClaimFence, decidePodStart, decideRunningPod, isOwnMember
+} from '../../src/platforms/kubernetes/rules.ts'
+import type { PodStart, PodStartFacts, RunningPodFacts, RunningPodStep } from '../../src/platforms/kubernetes/rules.ts'
+import { decideCopy } from '../../src/restore/copy-rules.ts'
+import { decideFinish, decideRestore, findRivals } from '../../src/restore/rules.ts'
 
 /** The facts and decisions that only the former rules had. */
 interface Former {

@@ -1,5 +1,5 @@
 /** The parts of the state space that the tests explore. Their product is far too large. */
-import { closeClaim } from '../../src/member/kubernetes/rules.ts'
+import { closeClaim } from '../../src/platforms/kubernetes/rules.ts'
 import { MINUTE } from './events.ts'
 import type { Scope } from './explore.ts'
 import {

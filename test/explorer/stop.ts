@@ -2,7 +2,7 @@
 import { canRegainQuorum, hasStopped } from '../../src/member/fencing/evidence.ts'
 import type { StopVerdict } from '../../src/member/fencing/evidence.ts'
 import { listCurrentSuccessors } from '../../src/member/fencing/rules.ts'
-import { listNotices, listRivalIds } from '../../src/member/kubernetes/rules.ts'
+import { listNotices, listRivalIds } from '../../src/platforms/kubernetes/rules.ts'
 import { chooseCluster, findMember, issueNotices, pollPeers, sendOrders } from './fencing.ts'
 import type { Rules } from './rules.ts'
 import {

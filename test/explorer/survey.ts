@@ -1,7 +1,7 @@
-/** Models src/member/restore/survey.ts: what a restore can find out from the node on which it runs. */
+/** Models src/restore/survey.ts: what a restore can find out from the node on which it runs. */
 import type { FenceNotice } from '../../src/api/schemas.ts'
-import { findSupersedingNotice, listNotices } from '../../src/member/kubernetes/rules.ts'
-import type { SurveyedCluster } from '../../src/member/restore/survey.ts'
+import { findSupersedingNotice, listNotices } from '../../src/platforms/kubernetes/rules.ts'
+import type { SurveyedCluster } from '../../src/restore/survey.ts'
 import { reportNotices } from './fencing.ts'
 import { listReachable, toUrl, union } from './world.ts'
 import type { Node, NodeWithMember, Target, World } from './world.ts'

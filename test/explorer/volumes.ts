@@ -1,5 +1,5 @@
 /** Models volumes that do not hold a pod's own member: copies, volumes bound to the wrong pod, and another chart's. */
-import type { Pod } from '../../src/member/kubernetes/pod.ts'
+import type { Pod } from '../../src/platforms/kubernetes/pod.ts'
 import { createMember, signNotice, toUrl } from './world.ts'
 import type { Data, Misplaced, Node } from './world.ts'
 

@@ -6,7 +6,7 @@
 import type { FenceNotice } from '../../src/api/schemas.ts'
 import { latestPastMs, MAX_CLOCK_SKEW_MS, NEVER } from '../../src/member/fencing/rules.ts'
 import type { Fence } from '../../src/member/fencing/rules.ts'
-import type { Claim } from '../../src/member/kubernetes/claim.ts'
+import type { Claim } from '../../src/platforms/kubernetes/claim.ts'
 
 const START_MS = 1_000_000
 /** Leaves room for the millisecond that `timeAfter` adds. */

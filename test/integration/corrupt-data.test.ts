@@ -13,7 +13,7 @@ import {
   hasParticipated, isMarkedRemoved, readDataVersion, readLocalMember, readOtherPeerUrls, verifyData
 } from '../../src/member/storage/local-member.ts'
 import { readLastRole, readWalMetadata } from '../../src/member/storage/wal.ts'
-import { inspectMemberData } from '../../src/member/systemd/preflight/data.ts'
+import { inspectMemberData } from '../../src/platforms/systemd/preflight/data.ts'
 import { rootPage } from '../support/bbolt.ts'
 import { startCluster } from '../support/etcd.ts'
 import { freeUrl } from '../support/free-url.ts'

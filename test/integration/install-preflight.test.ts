@@ -1,8 +1,8 @@
 /** Tests the installer's preflight checks that need an etcd binary. */
 import t from 'tap'
 import type { PlanEvent } from '../../src/member/plan/context.ts'
-import { checkCanJoin } from '../../src/member/systemd/preflight/join.ts'
 import { createCa } from '../../src/pki/certificates.ts'
+import { checkCanJoin } from '../../src/platforms/systemd/preflight/join.ts'
 import { findTestEtcd } from '../support/etcd.ts'
 import { freeUrl } from '../support/free-url.ts'
 

@@ -1,4 +1,4 @@
-import type { Pod } from '../../src/member/kubernetes/pod.ts'
+import type { Pod } from '../../src/platforms/kubernetes/pod.ts'
 
 /** Returns a pod of the StatefulSet `etcd`. */
 export function describePod (name: string, uid = `uid-${name}`): Pod {

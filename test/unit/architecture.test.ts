@@ -5,20 +5,21 @@ import t from 'tap'
 
 const ROOT = join(import.meta.dirname, '..', '..')
 
-/** The server's layers. Each may import only from itself and from those before it. */
-const SERVER_LAYERS = [
+/** The join API. Each layer may import only from itself and from those before it. */
+const CORE_LAYERS = [
   'src/lib/', 'src/pki/', 'src/admission/', 'src/config/', 'src/etcd/', 'src/tokens/', 'src/api/', 'src/status/',
-  'src/plugins/', 'routes/', 'src/app.ts', 'src/server/'
+  'src/plugins/', 'routes/', 'src/app.ts', 'src/server/', 'src/k0s/'
 ]
 /** The parts of `member/`, in the same sense. */
 const MEMBER_LAYERS = [
   'errors.ts', 'events.ts', 'remedies.ts', 'storage/', 'state/', 'platform.ts', 'etcd/',
-  'fencing/', 'certificates/', 'backup/', 'sync/', 'bootstrap/', 'join/', 'node/',
-  'plan/', 'restore/',
-  'systemd/', 'process/', 'kubernetes/'
+  'fencing/', 'identity/', 'certificates/', 'backup/', 'sync/', 'bootstrap/', 'join/', 'node/', 'plan/'
 ].map(part => `src/member/${part}`)
-/** These come last, so the server can be read without them. */
-const LAYERS = [...SERVER_LAYERS, 'src/k0s/', ...MEMBER_LAYERS, 'src/defrag/', 'src/doctor/', 'src/cli/']
+const PLATFORMS = ['systemd/', 'process/', 'kubernetes/'].map(platform => `src/platforms/${platform}`)
+/** The core comes first, so it can be read without the rest. */
+const LAYERS = [
+  ...CORE_LAYERS, ...MEMBER_LAYERS, 'src/restore/', ...PLATFORMS, 'src/defrag/', 'src/doctor/', 'src/cli/'
+]
 
 const files = ['src', 'routes']
   .flatMap(dir => readdirSync(join(ROOT, dir), { recursive: true, encoding: 'utf8' }).map(name => join(dir, name)))
@@ -79,8 +80,8 @@ t.test('only the CLI asks where it runs, and only once', async t => {
 t.test('only a platform names its own commands', async t => {
   // Help texts describe all platforms, and k0s always runs beside systemd.
   const anywhere = ['src/cli/commands/', 'src/cli/program.ts']
-  const systemd = [...anywhere, 'src/member/systemd/', 'src/k0s/']
+  const systemd = [...anywhere, 'src/platforms/systemd/', 'src/k0s/']
   t.same(listFilesMatching(/systemctl |journalctl |install member/, systemd), [])
-  t.same(listFilesMatching(/kubectl |helm /, [...anywhere, 'src/member/kubernetes/']), [])
+  t.same(listFilesMatching(/kubectl |helm /, [...anywhere, 'src/platforms/kubernetes/']), [])
   t.same(listFilesMatching(/lockkeeper (join|run) --(data-dir|move-aside|token-file)/, anywhere), [])
 })

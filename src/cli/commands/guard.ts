@@ -4,8 +4,8 @@ import { DEFAULT_DATA_DIR } from '../../k0s/config.ts'
 import { formatRefusal } from '../../k0s/refusals.ts'
 import { ERROR_PREFIX } from '../../lib/errors.ts'
 import { sanitizeLines } from '../../lib/sanitize.ts'
-import { guardStart, readPendingLaunch } from '../../member/systemd/k0s-guard/guard.ts'
-import { SERVICES } from '../../member/systemd/units.ts'
+import { guardStart, readPendingLaunch } from '../../platforms/systemd/k0s-guard/guard.ts'
+import { SERVICES } from '../../platforms/systemd/units.ts'
 
 /** Creates the command that deploy/systemd/k0s-guard.conf runs. */
 export function guardCommand (): Command {

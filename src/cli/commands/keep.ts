@@ -1,8 +1,8 @@
 /** The `lockkeeper member keep` command. */
 import { Command } from 'commander'
 import { UsageError } from '../../lib/errors.ts'
-import { keepMember } from '../../member/kubernetes/imports.ts'
-import { podMemberDir } from '../../member/kubernetes/volume.ts'
+import { keepMember } from '../../platforms/kubernetes/imports.ts'
+import { podMemberDir } from '../../platforms/kubernetes/volume.ts'
 import { currentPod } from '../current-pod.ts'
 
 /** Creates the `member keep` subcommand. */

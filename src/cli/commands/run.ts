@@ -7,10 +7,10 @@ import { EXIT, UsageError } from '../../lib/errors.ts'
 import { onInterrupt } from '../../lib/signals.ts'
 import { findExposedAddress } from '../../member/bootstrap/dev.ts'
 import { MemberUsageError } from '../../member/errors.ts'
-import { processPlatform } from '../../member/process/platform.ts'
 import { findEtcdDataDir } from '../../member/state/directory.ts'
 import { readTrustedMember, serverMemberDir } from '../../member/state/discovery.ts'
 import { hasWal } from '../../member/storage/data-dir.ts'
+import { processPlatform } from '../../platforms/process/platform.ts'
 import { checkListenAddress } from '../../server/address.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
 import { setOptionIfUnset } from '../config-file.ts'
@@ -59,12 +59,12 @@ async function run (flags: RunFlags, signal: AbortSignal): Promise<void> {
   const logger = createLogger(flags.logLevel, flags.logFormat)
   if (flags.dev === true) await prepareDevNode(flags, logger, signal)
   if (currentPod === undefined) return runProcess(flags, logger, signal)
-  const { runPod } = await import('../../member/kubernetes/run.ts')
+  const { runPod } = await import('../../platforms/kubernetes/run.ts')
   await runPod({ pod: currentPod, flags, logger, signal })
 }
 
 async function runProcess (flags: RunFlags, logger: FastifyBaseLogger, signal: AbortSignal): Promise<void> {
-  const { runNodeProcess } = await import('../../member/process/run.ts')
+  const { runNodeProcess } = await import('../../platforms/process/run.ts')
   // etcd's log is useful in a service's journal, but on a terminal it would bury the banner.
   const isInteractive = flags.dev === true || process.stderr.isTTY
   const etcdLogger = logger.child({ from: 'etcd' })

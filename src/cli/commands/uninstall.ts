@@ -2,8 +2,8 @@
 import { Command } from 'commander'
 import {
   planK0sUninstall, planMemberUninstall, planNoUninstall, planServerUninstall
-} from '../../member/systemd/uninstall.ts'
-import { isInstalled } from '../../member/systemd/units.ts'
+} from '../../platforms/systemd/uninstall.ts'
+import { isInstalled } from '../../platforms/systemd/units.ts'
 import { addInstallerOptions, runInstaller } from '../installer.ts'
 import type { InstallerFlags } from '../installer.ts'
 import { hasAttachedServer, readServerFlags } from '../service-options.ts'

@@ -20,14 +20,16 @@ import { ensureLeaf, findReusableKey, localNames, localPeerNames } from '../../p
 import type { JoinToken } from '../../tokens/join-token.ts'
 import { JoinError } from '../errors.ts'
 import type { JoinEventListener } from '../events.ts'
+import {
+  assessAddresses, assessAddressesLocally, describeUnrecognized, readCertifiedNames
+} from '../identity/addresses.ts'
+import type { AddressDecision } from '../identity/rules.ts'
 import type { Platform } from '../platform.ts'
 import { replaceHint } from '../remedies.ts'
 import { findCertificates, memberCaFiles, memberLeafFiles } from '../state/certificates.ts'
 import { readClusterCache } from '../state/cluster-cache.ts'
 import { memberCredentials } from '../state/member-file.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
-import { assessAddresses, assessAddressesLocally, describeUnrecognized, readCertifiedNames } from './addresses.ts'
-import type { AddressDecision } from './rules.ts'
 
 /** Signing is retried because a server replica may not yet have seen a member that another replica just admitted. */
 const MAX_SIGN_ATTEMPTS = 5

@@ -1,9 +1,9 @@
 /** Checks which stops of `lockkeeper run` hand over leadership. */
 import { readFile } from 'node:fs/promises'
 import t from 'tap'
-import { Hold } from '../../../src/member/process/hold.ts'
 import { etcdPidPath } from '../../../src/member/state/directory.ts'
 import { serverMemberDir } from '../../../src/member/state/discovery.ts'
+import { Hold } from '../../../src/platforms/process/hold.ts'
 import { connectTo, isLeader, openWatch, planListeners } from '../../support/clients.ts'
 import { RunNode } from '../../support/run-node.ts'
 import { until } from '../../support/until.ts'

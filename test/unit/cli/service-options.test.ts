@@ -5,8 +5,8 @@ import type { Test } from 'tap'
 import { addServiceOptions, parseServiceOptions } from '../../../src/cli/service-options.ts'
 import { readConfigFile } from '../../../src/config/file.ts'
 import { serveOptions } from '../../../src/config/options.ts'
-import { emptyConfig, formatConfig, mergeConfig } from '../../../src/member/systemd/service-config.ts'
-import type { ServiceConfig } from '../../../src/member/systemd/service-config.ts'
+import { emptyConfig, formatConfig, mergeConfig } from '../../../src/platforms/systemd/service-config.ts'
+import type { ServiceConfig } from '../../../src/platforms/systemd/service-config.ts'
 
 async function load (t: Test, text: string): Promise<ServiceConfig> {
   return readConfigFile(join(t.testdir({ 'config.yaml': text }), 'config.yaml'))

@@ -7,7 +7,7 @@ import {
   diagnoseAddress, diagnoseDisk, diagnoseExit, diagnoseReachability, omitExplainedExit
 } from '../../../src/doctor/host.ts'
 import type { TcpConnection } from '../../../src/lib/tcp-table.ts'
-import { SYSTEMD_REMEDIES } from '../../../src/member/systemd/platform.ts'
+import { SYSTEMD_REMEDIES } from '../../../src/platforms/systemd/platform.ts'
 import { errorFinding } from '../../../src/status/findings.ts'
 import { REPO_ROOT } from '../../support/executable.ts'
 import { voter } from '../../support/views.ts'

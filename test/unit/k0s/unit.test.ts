@@ -2,7 +2,7 @@ import t from 'tap'
 import {
   expandVariables, isJoinApiEnabled, parseLoadedCommand, readK0sUnit, setJoinApiEnabled
 } from '../../../src/k0s/unit.ts'
-import { K0S_GUARD_DROP_IN } from '../../../src/member/systemd/assets.ts'
+import { K0S_GUARD_DROP_IN } from '../../../src/platforms/systemd/assets.ts'
 
 const FLAG = '--disable-components=control-api'
 const edit = (text: string, enabled: boolean): string | undefined => setJoinApiEnabled({ path: '', text }, enabled)

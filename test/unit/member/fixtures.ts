@@ -4,11 +4,11 @@ import { dirname, join } from 'node:path'
 import type { FenceNotice, ServiceRecord } from '../../../src/api/schemas.ts'
 import { signNotice, signServiceRecord } from '../../../src/member/fencing/notice.ts'
 import type { Platform } from '../../../src/member/platform.ts'
-import { processPlatform } from '../../../src/member/process/platform.ts'
 import { storeCas } from '../../../src/member/state/certificates.ts'
 import { writeMemberFile } from '../../../src/member/state/member-file.ts'
 import type { AdmittedMember } from '../../../src/member/state/member-file.ts'
 import { createCa } from '../../../src/pki/certificates.ts'
+import { processPlatform } from '../../../src/platforms/process/platform.ts'
 import { replaced } from './notices.ts'
 
 export const [ca, otherCa] = [await createCa('etcd-ca'), await createCa('etcd-ca')]

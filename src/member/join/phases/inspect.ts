@@ -1,10 +1,10 @@
 /** The inspect phase: reads the member directory, decides how to proceed, and selects an etcd binary. */
-import { isUnrecognized } from '../../certificates/addresses.ts'
 import { MemberUsageError } from '../../errors.ts'
 import { selectBinary } from '../../etcd/binary.ts'
 import type { EtcdBinary } from '../../etcd/binary.ts'
 import { isListening, toLocalPeerUrl } from '../../etcd/urls.ts'
 import { checkRestoreComplete } from '../../fencing/restore-record.ts'
+import { isUnrecognized } from '../../identity/addresses.ts'
 import { rejoinHint } from '../../remedies.ts'
 import { findEtcdDataDir, moveEtcdDataAside } from '../../state/directory.ts'
 import {

@@ -4,13 +4,13 @@ import t from 'tap'
 import { remediesFor } from '../../../../src/cli/platform.ts'
 import { prepareBootstrap } from '../../../../src/member/bootstrap/preflight.ts'
 import { parseExtraFlags } from '../../../../src/member/etcd/config.ts'
-import { processPlatform } from '../../../../src/member/process/platform.ts'
 import { lockMemberDir } from '../../../../src/member/state/directory.ts'
 import { serverMemberDir } from '../../../../src/member/state/discovery.ts'
 import {
   memberFilePath, reserveMemberDir, withoutMembership, writeMemberFile
 } from '../../../../src/member/state/member-file.ts'
 import type { AdmittedMember } from '../../../../src/member/state/member-file.ts'
+import { processPlatform } from '../../../../src/platforms/process/platform.ts'
 import { writeServerFile } from '../../../../src/server/server-file.ts'
 import { temporaryDirectory } from '../../../support/server.ts'
 

@@ -11,7 +11,7 @@ import { NEVER } from '../../../../src/member/fencing/rules.ts'
 import { requireStopped, stopCluster, toPeerUrls } from '../../../../src/member/fencing/stop.ts'
 import { unfenceHost } from '../../../../src/member/fencing/unfence.ts'
 import type { UnfenceRequest } from '../../../../src/member/platform.ts'
-import { SYSTEMD_REMEDIES } from '../../../../src/member/systemd/platform.ts'
+import { SYSTEMD_REMEDIES } from '../../../../src/platforms/systemd/platform.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
 import { ca, createMember, joinPlatform, member, notice, otherCa, signed } from '../fixtures.ts'
 

@@ -1,0 +1,65 @@
+/**
+ * Remembers how far another chart's etcd had come on this volume when the pod got its member. If that etcd runs again,
+ * the operator has gone back to it, and the member lacks its writes.
+ *
+ * A pod that joins remembers this too, or else those pods would serve the old import without the one that made it.
+ */
+import { mkdir } from 'node:fs/promises'
+import { dirname, join } from 'node:path'
+import { jsonParser, TEXT, UINT64 } from '../../lib/json.ts'
+import { readJsonFile, writeStateFile } from '../../lib/state-file.ts'
+import { findForeignEtcdDirs } from '../../member/state/foreign-data.ts'
+import { isAdmitted, readMemberFile } from '../../member/state/member-file.ts'
+import { readAppliedIndex } from '../../member/storage/local-member.ts'
+import { hasSourceChanged } from './rules.ts'
+
+const parseRecord = jsonParser({
+  type: 'object',
+  properties: {
+    sources: {
+      type: 'array',
+      items: { type: 'object', properties: { etcdDir: TEXT, raftIndex: UINT64 }, required: ['etcdDir', 'raftIndex'] }
+    }
+  },
+  required: ['sources']
+})
+
+/** Each cluster has its own file, so that a restore that is rolled back leaves the current member's as it is. */
+function recordPath (dataDir: string, clusterId: string): string {
+  return join(dataDir, `import-${clusterId}.json`)
+}
+
+/** Records the current state of the other etcd's data, if the volume has any, for this pod's member of a cluster. */
+export async function rememberSources (dataDir: string, clusterId: string): Promise<void> {
+  const etcdDirs = await findForeignEtcdDirs(dirname(dataDir))
+  if (etcdDirs.length === 0) return
+  const sources = []
+  for (const etcdDir of etcdDirs) {
+    const raftIndex = await readAppliedIndex(etcdDir)
+    if (raftIndex !== undefined) sources.push({ etcdDir, raftIndex: String(raftIndex) })
+  }
+  await mkdir(dataDir, { recursive: true, mode: 0o700 })
+  await writeStateFile(recordPath(dataDir, clusterId), { sources })
+}
+
+/** Lists the other etcd's data directories that have changed since {@link rememberSources} for the current member. */
+export async function listChangedSources (dataDir: string): Promise<string[]> {
+  const member = await readMemberFile(dataDir)
+  if (!isAdmitted(member)) return []
+  // A record that cannot be read is no reason to keep a member down.
+  const record = await readJsonFile(recordPath(dataDir, member.clusterId), parseRecord).catch(() => undefined)
+  const changedDirs: string[] = []
+  for (const { etcdDir, raftIndex } of record?.sources ?? []) {
+    if (hasSourceChanged(BigInt(raftIndex), await readAppliedIndex(etcdDir))) changedDirs.push(etcdDir)
+  }
+  return changedDirs
+}
+
+/** Lets the member run although its sources have changed, until they change again. Returns false if none had. */
+export async function keepMember (dataDir: string): Promise<boolean> {
+  const member = await readMemberFile(dataDir)
+  const changedDirs = await listChangedSources(dataDir)
+  if (!isAdmitted(member) || changedDirs.length === 0) return false
+  await rememberSources(dataDir, member.clusterId)
+  return true
+}

@@ -1,0 +1,72 @@
+/** A member whose etcd is a child of `lockkeeper run` or `lockkeeper join`, in a terminal or a container. */
+import { dirname } from 'node:path'
+import { quoteShellArg } from '../../lib/sanitize.ts'
+import { readStateFile } from '../../lib/state-file.ts'
+import { unfenceHost } from '../../member/fencing/unfence.ts'
+import type { LastStart, Platform } from '../../member/platform.ts'
+import { UNKNOWN_MEMBER_ID } from '../../member/remedies.ts'
+import type { Remedies } from '../../member/remedies.ts'
+import { etcdExitPath } from '../../member/state/directory.ts'
+
+/** The remedy that starts a server that has no service, and no `run` around it. */
+export const START_SERVE = 'run `lockkeeper serve`, with the same options as before'
+
+/** `run` serves the join API too. Beside `join`, that takes `serve`. */
+export type ProcessCommand = 'run' | 'join'
+
+/**
+ * Returns the platform of a member that a command runs in the foreground.
+ * @param options that command's options, quoted for a shell. By default, only the one that selects the member.
+ */
+export function processPlatform (
+  dataDir: string, command: ProcessCommand, options = [formatDataDirOption(dataDir, command)]
+): Platform {
+  const remedies = createRemedies(dataDir, command, options)
+  return {
+    dataDir,
+    remedies,
+    hasStableIdentity: false,
+    serviceNames: [],
+    hasDeclaredFlags: false,
+    readLastStart: async () => readChildStart(dataDir),
+    recordChoice: async () => undefined,
+    async unfence (member, request) {
+      return unfenceHost({ dataDir, remedies }, member, request, `To start it, ${remedies.start}`)
+    }
+  }
+}
+
+/** Reports how the last start of an etcd child process went. */
+export async function readChildStart (dataDir: string): Promise<LastStart> {
+  return { exitError: await readStateFile(etcdExitPath(dataDir)), isConfigIgnored: false }
+}
+
+/** Without this option, the command might create another member. `run` keeps its member in a subdirectory. */
+function formatDataDirOption (dataDir: string, command: ProcessCommand): string {
+  return `--data-dir ${quoteShellArg(command === 'run' ? dirname(dataDir) : dataDir)}`
+}
+
+function createRemedies (dataDir: string, command: ProcessCommand, options: readonly string[]): Remedies {
+  const runWith = (...more: string[]): string => `run \`${['lockkeeper', command, ...options, ...more].join(' ')}\``
+  // The option names the member, because a service manager may repeat it at every start.
+  const replace = (memberId = UNKNOWN_MEMBER_ID): string => `${runWith('--move-aside', memberId, '--token-file -')} ` +
+    '(with its other options too; the old data is renamed, not deleted)'
+  const start = `${runWith()}, with the same options as before`
+  return {
+    start,
+    restart: start,
+    readLog: `read the output of \`lockkeeper ${command}\``,
+    startServer: command === 'run' ? start : START_SERVE,
+    checkSync: `check that \`lockkeeper ${command}\` is running, and read its output`,
+    move: runWith('--peer-url URL'),
+    unfence: `run \`lockkeeper member unfence --data-dir ${quoteShellArg(dataDir)}\``,
+    join: more => more === undefined ? runWith('--token-file -') : runWith(more, '--token-file -'),
+    rejoin: replace,
+    replace,
+    recoverQuorum: 'restore it (docs/backup.md)',
+    restartMembers: `restart \`lockkeeper ${command}\` on each host, one at a time`,
+    stopNodes: 'stop `lockkeeper` there, and whatever restarts it',
+    addFencedNodes: `run \`lockkeeper token create ${formatDataDirOption(dataDir, command)}\`. Then run ` +
+      `\`lockkeeper ${command} --move-aside ID --token-file -\` on each, with its usual options and the ID that it logs`
+  }
+}

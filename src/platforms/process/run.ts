@@ -1,0 +1,51 @@
+/** Runs `lockkeeper run` in a terminal or a container. */
+import { mkdir } from 'node:fs/promises'
+import { JoinError, UrgentStop } from '../../member/errors.ts'
+import { runNode } from '../../member/node/node.ts'
+import type { NodeOptions } from '../../member/node/node.ts'
+import { HOLD_LOCK, HOLD_POLL_MS, openNodeLocks, RUN_LOCK, tryUseNode } from './hold.ts'
+import type { NodeLocks } from './hold.ts'
+
+/**
+ * Like {@link runNode}, but stops the node for as long as `lockkeeper restore` needs its files.
+ * @throws JoinError if another `run` is using the directory
+ */
+export async function runNodeProcess (options: NodeOptions): Promise<void> {
+  const { flags: { dataDir: nodeDir }, signal } = options
+  await mkdir(nodeDir, { recursive: true, mode: 0o700 })
+  const locks = openNodeLocks(nodeDir)
+  const unlock = await locks.tryLock(RUN_LOCK)
+  if (unlock === undefined) {
+    throw new JoinError('DataDirLocked',
+      `cannot lock ${nodeDir}: another \`lockkeeper run\` is using it. Stop that one, or change --data-dir`)
+  }
+  try {
+    while (!signal.aborted) {
+      if (await runUntilHeld(locks, options) === 'ended') return
+      await waitForRestore(locks, options)
+    }
+  } finally {
+    unlock()
+  }
+}
+
+async function runUntilHeld (locks: NodeLocks, options: NodeOptions): Promise<'held' | 'ended'> {
+  const held = new AbortController()
+  const release = await tryUseNode(locks, () => { held.abort(new UrgentStop()) })
+  if (release === undefined) return 'held'
+  try {
+    await runNode({ ...options, signal: AbortSignal.any([options.signal, held.signal]) })
+  } catch (error) {
+    if (!held.signal.aborted) throw error
+  } finally {
+    release()
+  }
+  return held.signal.aborted ? 'held' : 'ended'
+}
+
+async function waitForRestore (locks: NodeLocks, { logger, signal }: NodeOptions): Promise<void> {
+  logger.warn({ event: 'restoring' }, '`lockkeeper restore` has stopped the node; it starts again afterward')
+  do {
+    await locks.clock.sleep(HOLD_POLL_MS, signal)
+  } while (!signal.aborted && await locks.isLocked(HOLD_LOCK))
+}

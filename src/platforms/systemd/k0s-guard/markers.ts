@@ -1,0 +1,56 @@
+/** Arranges the files from which k0s infers that it has joined, so that they agree with etcd's data. */
+import { createHash } from 'node:crypto'
+import { existsSync } from 'node:fs'
+import { mkdir, readFile, rename, writeFile } from 'node:fs/promises'
+import { dirname, join } from 'node:path'
+import { ignoreNotFound } from '../../../lib/errors.ts'
+import { moveDataAside } from '../../../member/storage/data-dir.ts'
+import { databasePath } from '../../../member/storage/local-member.ts'
+import { defaultEtcdDir, listEtcdDirs } from './facts.ts'
+import type { DataPaths } from './facts.ts'
+import { findPathFiles, readPath, savePath } from './state.ts'
+
+/**
+ * Renames the leftovers of an earlier join, so that any version of k0s uses its token. Nothing is deleted.
+ * @param serverDir the server's data directory
+ * @returns the new paths
+ */
+export async function markAsNotJoined (paths: DataPaths, serverDir: string): Promise<string[]> {
+  const newPaths: Array<string | undefined> = []
+  for (const etcdDir of listEtcdDirs(paths)) newPaths.push(await moveDataAside(etcdDir))
+  newPaths.push(await moveCaKeyAside(paths, serverDir))
+  return newPaths.filter(path => path !== undefined)
+}
+
+/** The drop-in moves the key back afterward, unless k0s has downloaded it again. */
+async function moveCaKeyAside ({ k0sDir }: DataPaths, serverDir: string): Promise<string | undefined> {
+  const path = join(k0sDir, 'pki', 'ca.key')
+  const key = await readFile(path).catch(ignoreNotFound)
+  if (key === undefined) return undefined
+  // Named after its content, so that repeated attempts leave one copy, and never overwrite another key.
+  const newPath = `${path}.aside-${createHash('sha256').update(key).digest('hex').slice(0, 16)}`
+  await savePath(findPathFiles(serverDir).renamedKey, newPath)
+  await rename(path, newPath)
+  return newPath
+}
+
+/** Returns the two names of a CA key that was renamed, and that has been neither put back nor downloaded again. */
+export async function findRenamedCaKey (
+  serverDir: string
+): Promise<{ readonly path: string, readonly newPath: string } | undefined> {
+  const newPath = await readPath(findPathFiles(serverDir).renamedKey)
+  if (newPath === undefined) return undefined
+  const path = join(dirname(newPath), 'ca.key')
+  return existsSync(newPath) && !existsSync(path) ? { path, newPath } : undefined
+}
+
+/**
+ * Creates an empty database file where k0s looks for one, if there is none. k0s ignores etcd's `data-dir` when it
+ * decides whether to join. A member that asked to join again would be replaced, as one that has lost its data.
+ */
+export async function markAsJoined (paths: DataPaths): Promise<void> {
+  const path = databasePath(defaultEtcdDir(paths))
+  if (existsSync(path)) return
+  await mkdir(dirname(path), { recursive: true, mode: 0o700 })
+  await writeFile(path, '', { flag: 'wx', mode: 0o600 })
+}

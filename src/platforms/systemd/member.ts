@@ -1,0 +1,387 @@
+/** Plans `lockkeeper install member`. */
+import { rm, symlink } from 'node:fs/promises'
+import { join } from 'node:path'
+import { normalizePeerUrl } from '../../admission/rules/peer-url.ts'
+import type { JoinFlags } from '../../config/options.ts'
+import { loadEtcdOptions } from '../../etcd/connect.ts'
+import type { EtcdOptions } from '../../etcd/connect.ts'
+import { UsageError } from '../../lib/errors.ts'
+import { formatSize } from '../../lib/size.ts'
+import { MemberUsageError } from '../../member/errors.ts'
+import type { ExtraFlags } from '../../member/etcd/config.ts'
+import { isLocalPeerUrl } from '../../member/join/address-change.ts'
+import type { PlanContext } from '../../member/plan/context.ts'
+import type { Plan } from '../../member/plan/plan.ts'
+import { applyStep, deferredStep, verifyStep } from '../../member/plan/transaction.ts'
+import type { Step } from '../../member/plan/transaction.ts'
+import { findCertificates, findMemberCas } from '../../member/state/certificates.ts'
+import { findEtcdDataDir } from '../../member/state/directory.ts'
+import {
+  asMemberOwner, isActive, isAdmitted, isEstablished, readMemberFile, readMoveAsideId
+} from '../../member/state/member-file.ts'
+import type { ActiveMember } from '../../member/state/member-file.ts'
+import { hasWal } from '../../member/storage/data-dir.ts'
+import { findExistingAncestor, MIN_FREE_BYTES, readFreeSpace } from '../../member/storage/disk.ts'
+import { isCaRestartPending, listPendingFlags, syncMember } from '../../member/sync/sync.ts'
+import { asServerOwner, readServerFile } from '../../server/server-file.ts'
+import type { JoinToken } from '../../tokens/join-token.ts'
+import { hasFallenBack } from './fallback.ts'
+import { systemdPlatform } from './platform.ts'
+import { listAccessChecks } from './preflight/access.ts'
+import { runChecks } from './preflight/checks.ts'
+import type { PreflightCheck } from './preflight/checks.ts'
+import { inspectMemberData } from './preflight/data.ts'
+import type { ExistingData } from './preflight/data.ts'
+import { checkAdoptable, checkCanJoin, checkSameCluster, checkSameIdentity } from './preflight/join.ts'
+import { checkCanRejoin } from './preflight/rejoin.ts'
+import { requireDataNotInUse } from './preflight/running.ts'
+import { listUnitChecks } from './preflight/unit.ts'
+import { checkUpgrade } from './preflight/upgrade.ts'
+import { guardRestart } from './quorum.ts'
+import { checkMemberServer, planMemberServer } from './server.ts'
+import type { MemberOutcome, ServerRequest } from './server.ts'
+import { mergeConfig } from './service-config.ts'
+import type { ServiceConfig } from './service-config.ts'
+import { planBootstrap } from './steps/bootstrap.ts'
+import type { BootstrapPlan, InitRequest } from './steps/bootstrap.ts'
+import { ensureDataDir, ensurePrivate, resolveDataDir } from './steps/data-dir.ts'
+import { planEtcdBinary } from './steps/etcd-binary.ts'
+import type { EtcdBinaryPlan, EtcdBinaryRequest } from './steps/etcd-binary.ts'
+import { entryExists } from './steps/files.ts'
+import { guardMemberStart, moveAsideStep } from './steps/membership.ts'
+import { verifyMoveStep } from './steps/move.ts'
+import { planProgram } from './steps/program.ts'
+import type { ProgramPlan } from './steps/program.ts'
+import { planService } from './steps/service.ts'
+import type { ServicePlan } from './steps/service.ts'
+import { ensureToken } from './steps/token.ts'
+import { ensureUser } from './steps/user.ts'
+import { planMemberVerification } from './steps/verify-member.ts'
+import { planServerRemoval } from './uninstall.ts'
+import { isInstalled, SERVICE_USER, SERVICES, TOKEN_FILE } from './units.ts'
+import { waitUntilRunning } from './wait.ts'
+
+const DEBIAN_PURGE_SCRIPT = '/var/lib/dpkg/info/etcd-server.postrm'
+
+export interface MemberRequest extends EtcdBinaryRequest {
+  readonly config: ServiceConfig
+  /** `config`, as the service will parse it. */
+  readonly flags: Pick<JoinFlags, 'name' | 'peerUrl' | 'certDir'>
+  /** `etcdFlags`, parsed. */
+  readonly extraFlags: ExtraFlags
+  readonly dataDir: string | undefined
+  /** The directory for programs. */
+  readonly binDir?: string | undefined
+  /** Replaces the installed token if the member is started. */
+  readonly token: JoinToken | undefined
+  /** Set with --init. */
+  readonly init: InitRequest | undefined
+  /** Replaces the existing member, unless it is healthy. Requires `token`. */
+  readonly rejoin: boolean
+  /** The ID of a stopped member whose data is to be moved aside. */
+  readonly moveAside?: string | undefined
+  /** The options of the join API beside the member. Undefined if this host has a server for another etcd. */
+  readonly server: ServerRequest | undefined
+  readonly dryRun: boolean
+}
+
+/** What preflight has learned about this host. */
+interface Host {
+  readonly dataDir: string
+  readonly extraFlags: ExtraFlags
+  readonly existing: ExistingData
+  readonly program: ProgramPlan
+  readonly etcd: EtcdBinaryPlan
+}
+
+/**
+ * Plans the steps that make this host a voter: in a new cluster, the token's cluster, or that of its existing data.
+ * @throws LockkeeperError if a preflight check fails
+ */
+export async function planMemberInstall (given: MemberRequest, context: PlanContext): Promise<Plan> {
+  const dataDir = await resolveDataDir('member', given.dataDir, SERVICE_USER)
+  const request = given.rejoin ? await prepareRejoin(given, dataDir, context) : given
+  const program = await planProgram(SERVICE_USER, request.binDir)
+  const existing = await inspectMemberData(dataDir, request.moveAside)
+  await checkHost(request, dataDir, existing, context)
+  const etcd = await planEtcdBinary(request, existing.dataVersion, program.binDir, context)
+  if (etcd.upgrade !== undefined) await checkUpgrade(dataDir, existing, etcd.upgrade, context)
+  await checkCluster(request, existing, etcd.sourcePath, context)
+  return planSteps(request, { dataDir, extraFlags: request.extraFlags, existing, program, etcd }, context)
+}
+
+/** Turns --rejoin into --move-aside with the member's ID. */
+async function prepareRejoin (
+  request: MemberRequest, dataDir: string, context: PlanContext
+): Promise<MemberRequest> {
+  const { token, extraFlags } = request
+  if (token === undefined) {
+    throw new MemberUsageError('TokenMissing', '--rejoin requires a token. Run `lockkeeper token create` on a node')
+  }
+  const member = await asMemberOwner(dataDir, async () => readMemberFile(dataDir))
+  const hasData = await asMemberOwner(dataDir, async () => hasWal(findEtcdDataDir(dataDir)))
+  if (member === undefined && !hasData) return request
+  if (member !== undefined) await checkCanRejoin(dataDir, member, extraFlags, token, context)
+  const moveAside = await asMemberOwner(dataDir, async () => readMoveAsideId(dataDir))
+  // Without a state file the member's health is unknown, so it must be stopped, as for --move-aside.
+  return { ...request, rejoin: member !== undefined, moveAside }
+}
+
+async function planSteps (request: MemberRequest, host: Host, context: PlanContext): Promise<Plan> {
+  const { flags: { name, peerUrl }, token, init } = request
+  const { dataDir, extraFlags, existing, program, etcd } = host
+  const bootstrap = init && await planBootstrap({ ...init, ...host, name, peerUrl }, context)
+  const dataSteps = [...await ensureDataDir('member', dataDir, SERVICE_USER), ...linkPackageData(dataDir, existing)]
+  const service = await planEtcdService(request.config, host, dataSteps.length > 0, context)
+  const sync = await planService({ role: 'sync', dataDir, searchPath: program.searchPath, forceRestart: false })
+  const isMove = peerUrl !== undefined && isMoving(existing, peerUrl)
+  const established = isMove ? undefined : await findEstablishedMember(host)
+  const { step: verifyMember, isWaitingForPeers } = planMemberVerification({ dataDir, extraFlags, established })
+  // The service reads its token only when it starts.
+  const willStart = service.start.length > 0
+  if (token !== undefined && !willStart) {
+    context.onEvent({ kind: 'progress', message: 'the member is already running, so the token is not needed' })
+  }
+
+  const steps = [
+    ...service.stop,
+    ...sync.stop,
+    ...await ensureUser(SERVICE_USER),
+    ...program.steps,
+    ...etcd.steps,
+    ...dataSteps,
+    ...await ensurePrivate(dataDir),
+    ...await ensureToken(willStart ? token : undefined),
+    ...bootstrap === undefined ? [] : [bootstrap.step],
+    ...sync.configure,
+    ...service.configure
+  ]
+  if (existing.willMoveAside) steps.push(moveAsideStep(dataDir, extraFlags))
+  steps.push(...service.start, verifyMember)
+  if (isMove) steps.push(verifyMoveStep(dataDir, peerUrl, extraFlags))
+  steps.push(...sync.start, verifySyncStep())
+  if (bootstrap?.hasTokens === true) steps.push(keepClusterStep())
+
+  const outcome = { hasMoved: isMove, isWaitingForPeers }
+  const planServer = async (): Promise<Step[]> => planServerIfWanted(request.server, host, outcome)
+  // Starting the service may change the member's identity and its CAs.
+  if (willStart) steps.push(deferredStep('set up the join API if this node has the CA keys', planServer))
+  else steps.push(...await planServer())
+
+  const affectsQuorum = service.isRestart && !(isMove && hasLostAddress(host))
+  return {
+    steps,
+    restartGuard: affectsQuorum ? guardRestart(async () => loadMemberEtcdOptions(host)) : undefined,
+    summarize: async () => summarize(dataDir, bootstrap, isWaitingForPeers())
+  }
+}
+
+/** Returns the member if it has run before, and keeps its data. */
+async function findEstablishedMember ({ dataDir, existing }: Host): Promise<ActiveMember | undefined> {
+  const { state, stored } = existing
+  if (stored === undefined || !isActive(state)) return undefined
+  return await asMemberOwner(dataDir, async () => isEstablished(dataDir, state)) ? state : undefined
+}
+
+/** Hosts with a pre-shared token join as soon as the server runs, and a rollback would then take their quorum. */
+function keepClusterStep (): Step {
+  return applyStep('keep the new cluster from now on', async ({ checkpoint }) => {
+    checkpoint('The new cluster was kept, because other hosts may have joined it. Rerun this command to finish')
+  })
+}
+
+/** No peer can connect to a member that has lost its address, so quorum does not depend on it. */
+function hasLostAddress ({ existing: { state }, extraFlags }: Host): boolean {
+  return state !== undefined && !isLocalPeerUrl(state, extraFlags)
+}
+
+function verifySyncStep (): Step {
+  return verifyStep('confirm that certificate renewal is running', async transaction => {
+    await waitUntilRunning(SERVICES.sync.name, transaction)
+  })
+}
+
+function isMoving ({ state, stored }: ExistingData, peerUrl: string): boolean {
+  if (state === undefined || stored === undefined) return false
+  return normalizePeerUrl(peerUrl) !== normalizePeerUrl(state.peerUrl)
+}
+
+async function loadMemberEtcdOptions ({ dataDir, existing: { state } }: Host): Promise<EtcdOptions | undefined> {
+  const local = state?.etcd
+  if (local === undefined) return undefined
+  return asMemberOwner(dataDir, async () => loadEtcdOptions({ ...local, endpoints: [local.endpoint] }))
+}
+
+/** Plans etcd.service. A new Lockkeeper version needs no restart, because it runs there only while etcd starts. */
+async function planEtcdService (
+  config: ServiceConfig, host: Host, hasNewDataDir: boolean, { onEvent }: PlanContext
+): Promise<ServicePlan> {
+  const { dataDir, extraFlags, existing: { state, stored, willMoveAside }, program, etcd } = host
+  const pendingChanges = stored !== undefined && isActive(state)
+    ? await asMemberOwner(dataDir, async () => listPendingChanges(dataDir, state, extraFlags))
+    : []
+  if (pendingChanges.length > 0) {
+    onEvent({ kind: 'progress', message: `etcd must restart to apply: ${pendingChanges.join(', ')}` })
+  }
+  const isOnFallback = state?.failedFlags !== undefined || await hasFallenBack()
+  // A missing state file is recreated only when the service starts.
+  const lacksStateFile = state === undefined
+  return planService({
+    role: 'member',
+    dataDir,
+    config: mergeConfig(config, { 'etcd-binary': etcd.path }),
+    searchPath: program.searchPath,
+    forceRestart: hasNewDataDir || etcd.needsRestart || lacksStateFile || pendingChanges.length > 0 || isOnFallback,
+    forceStop: willMoveAside,
+    async guardStart (transaction, start) {
+      // The joiner's own poll for the settings is brief, and may miss them.
+      if (pendingChanges.length > 0) await asMemberOwner(dataDir, async () => syncMember(systemdPlatform(dataDir)))
+      await guardMemberStart(dataDir, transaction, start)
+    }
+  })
+}
+
+/** Names what the member would load if it restarted now. */
+async function listPendingChanges (dataDir: string, member: ActiveMember, extraFlags: ExtraFlags): Promise<string[]> {
+  const flags = await listPendingFlags(dataDir, member, extraFlags)
+  return await isCaRestartPending(dataDir, member) ? [...flags, 'the renewed CA'] : flags
+}
+
+/** Plans the join API. A standalone node runs it only if it has the CA keys; any other keeps it if it is installed. */
+async function planServerIfWanted (
+  server: ServerRequest | undefined, { dataDir, program }: Host, outcome: MemberOutcome
+): Promise<Step[]> {
+  if (server === undefined) return []
+  const hasServer = await isInstalled('server')
+  const isWanted = await asMemberOwner(dataDir, async () => {
+    const member = await readMemberFile(dataDir)
+    if (member?.standalone !== true) return hasServer
+    return findMemberCas(dataDir) !== undefined || server.flags.pkiDir !== undefined
+  })
+  if (isWanted) return planMemberServer(server, program, outcome)
+  return hasServer ? planServerRemoval() : []
+}
+
+async function summarize (
+  dataDir: string, bootstrap: BootstrapPlan | undefined, isWaitingForPeers: boolean
+): Promise<string> {
+  if (isWaitingForPeers) return 'The member is running, but serves no clients until enough of its peers have started.'
+  const sentences: string[] = []
+  const member = await asMemberOwner(dataDir, async () => readMemberFile(dataDir))
+  if (isAdmitted(member)) {
+    sentences.push(`${member.node} is a voter in cluster ${member.clusterId}, serving clients at ${member.clientUrl}.`)
+  }
+  if (await isInstalled('server')) {
+    const { dataDir: serverDir } = SERVICES.server
+    const server = await asServerOwner(serverDir, async () => readServerFile(serverDir))
+    if (server?.memberDir !== undefined) sentences.push(`The join API is ready at ${server.url}.`)
+  }
+  if (bootstrap?.hasTokens === false) {
+    sentences.push('To add nodes, run `lockkeeper token create`, then `lockkeeper install member --token-file -` ' +
+      'on each host.')
+  }
+  return sentences.join(' ')
+}
+
+/** Runs the checks that need no etcd binary, so that they fail before one is downloaded. */
+async function checkHost (
+  request: MemberRequest, dataDir: string, existing: ExistingData, context: PlanContext
+): Promise<void> {
+  const { init, server, rejoin } = request
+  // --rejoin has already established that the cluster does not depend on a running member.
+  const requireStopped = existing.willMoveAside && !rejoin
+  const checks: PreflightCheck[] = [
+    async () => checkData(request, dataDir, existing, context),
+    ...await listHostChecks(dataDir, request, requireStopped)
+  ]
+  if (existing.isEmpty) checks.push(async () => requireSpaceForEtcd(dataDir))
+  if (init !== undefined && server !== undefined) checks.push(async () => checkMemberServer(server))
+  await runChecks(checks)
+  if (existing.state === undefined && await entryExists(DEBIAN_PURGE_SCRIPT)) {
+    const message = `do not purge the etcd-server package: that stops etcd and deletes ${SERVICES.member.dataDir}`
+    context.onEvent({ kind: 'warning', code: 'PackageOwnsDataDir', message })
+  }
+}
+
+async function requireSpaceForEtcd (dataDir: string): Promise<void> {
+  const { freeBytes } = await readFreeSpace(findExistingAncestor(dataDir))
+  if (freeBytes >= MIN_FREE_BYTES) return
+  throw new UsageError(`etcd needs ${formatSize(MIN_FREE_BYTES)} to start, but ${dataDir} has only ` +
+    `${formatSize(freeBytes)} available. Free up disk space, or use a different --data-dir`,
+  { code: 'InsufficientDiskSpace' })
+}
+
+/** Checks that the options fit the data that is already on this host. */
+async function checkData (
+  request: MemberRequest, dataDir: string, existing: ExistingData, context: PlanContext
+): Promise<void> {
+  const { flags: { name, peerUrl, certDir }, extraFlags, token, init } = request
+  const isBootstrap = init !== undefined
+  if (token !== undefined) await checkSameCluster(existing, token, context)
+  else if (!isBootstrap) await requireDataOrToken(existing)
+  checkSameIdentity({ dataDir, name, peerUrl, extraFlags }, existing)
+  if (isBootstrap) return
+  const hasCertificates = listFiles(certDir, extraFlags).length > 0
+  checkAdoptable(dataDir, existing, hasCertificates)
+}
+
+/** Returns the checks that the member's services can be installed and started, regardless of their data. */
+export async function listHostChecks (
+  dataDir: string, { flags, extraFlags }: MemberRequest, requireStopped = false
+): Promise<PreflightCheck[]> {
+  // The service will own the files in its data directory.
+  const outsideFiles = listFiles(flags.certDir, extraFlags)
+    .filter(path => ![dataDir, SERVICES.member.dataDir].some(dir => path.startsWith(`${dir}/`)))
+  return [
+    ...await listAccessChecks('member', outsideFiles, SERVICE_USER),
+    ...await listUnitChecks(['member', 'sync'], SERVICE_USER),
+    async () => requireDataNotInUse(dataDir, requireStopped)
+  ]
+}
+
+/** Checks that a new member can join the token's cluster, and then run the join API if it will have to. */
+async function checkCluster (
+  request: MemberRequest, { isEmpty }: ExistingData, etcdBinary: string, context: PlanContext
+): Promise<void> {
+  const { flags: { name, peerUrl, certDir }, etcdFlags, token, server, dryRun } = request
+  if (token === undefined || !isEmpty) return
+  // An installed service may be in the middle of joining, in which case it holds the peer port.
+  if (await isInstalled('member')) return
+  const options = { token: async () => token, name, peerUrl, certDir, etcdFlags, etcdBinary }
+  const willServe = await checkCanJoin(options, !dryRun, context)
+  if (willServe && server !== undefined) await checkMemberServer(server)
+}
+
+async function requireDataOrToken ({ stored }: ExistingData): Promise<void> {
+  if (stored !== undefined || await entryExists(TOKEN_FILE)) return
+  throw new MemberUsageError('TokenMissing', 'a join token is required. Run `lockkeeper token create` on a node of ' +
+    'the cluster. To bootstrap a new cluster instead, use --init')
+}
+
+/** Lists the certificates and keys that the options refer to. */
+function listFiles (certDir: string | undefined, { values }: ExtraFlags): string[] {
+  const tls = certDir === undefined ? undefined : findCertificates(certDir)
+  const flags = new Map(Object.entries({
+    'trusted-ca-file': tls?.ca,
+    'cert-file': tls?.server.cert,
+    'key-file': tls?.server.key,
+    'peer-cert-file': tls?.peer.cert,
+    'peer-key-file': tls?.peer.key,
+    ...Object.fromEntries(values)
+  }))
+  const paths = new Set<string>()
+  for (const [flag, path] of flags) {
+    if (flag.endsWith('-file') && path !== undefined && path !== '') paths.add(path)
+  }
+  return [...paths]
+}
+
+/** Links a package's data instead of moving it: the package's etcd would bootstrap a cluster in an empty directory. */
+function linkPackageData (dataDir: string, { packageDir }: ExistingData): Step[] {
+  if (packageDir === undefined) return []
+  const path = join(dataDir, 'etcd')
+  return [applyStep(`adopt the member in ${join(dataDir, packageDir)}`, async ({ onRollback }) => {
+    await symlink(packageDir, path)
+    onRollback(`remove ${path}`, async () => rm(path, { force: true }))
+  })]
+}

@@ -1,0 +1,58 @@
+/** A member that etcd.service runs, beside lockkeeper.service and lockkeeper-sync.service. */
+import { existsSync, realpathSync } from 'node:fs'
+import { unfenceHost } from '../../member/fencing/unfence.ts'
+import type { Platform } from '../../member/platform.ts'
+import type { Remedies } from '../../member/remedies.ts'
+import { hasFallenBack } from './fallback.ts'
+import type { ServiceFailure } from './systemctl.ts'
+import { SERVICES } from './units.ts'
+
+const NEXT_START = 'etcd.service retries every few seconds, unless you stopped it'
+const REPLACE = 'run `lockkeeper install member --rejoin --token-file -` (the old data is renamed, not deleted)'
+
+/** The installer keeps the options that a command does not repeat. */
+export const SYSTEMD_REMEDIES: Remedies = {
+  start: 'run `lockkeeper install member`',
+  restart: 'run `systemctl restart etcd`',
+  readLog: 'run `journalctl -u etcd`',
+  startServer: 'run `systemctl start lockkeeper`',
+  checkSync: 'run `systemctl status lockkeeper-sync`',
+  move: 'run `lockkeeper install member --peer-url URL`',
+  unfence: 'run `lockkeeper member unfence`',
+  join: options => `run \`lockkeeper install member ${options === undefined ? '' : `${options} `}--token-file -\``,
+  rejoin: () => REPLACE,
+  replace: () => REPLACE,
+  recoverQuorum: 'restore it (docs/backup.md)',
+  restartMembers: 'run `lockkeeper install member` on each host, one at a time',
+  stopNodes: 'run `systemctl disable --now etcd` there, and the same for lockkeeper if it is installed',
+  addFencedNodes: 'run `lockkeeper token create`, then `lockkeeper install member --rejoin --token-file -` on each'
+}
+
+/** Reports whether this host runs systemd, and a directory is the one that etcd.service uses. */
+export function isServiceDir (dataDir: string): boolean {
+  const serviceDir = SERVICES.member.dataDir
+  const allExist = ['/run/systemd/system', serviceDir, dataDir].every(path => existsSync(path))
+  return allExist && realpathSync(serviceDir) === realpathSync(dataDir)
+}
+
+/**
+ * Returns the platform of the member that etcd.service runs.
+ * @param lastFailure from the journal, which only root may read
+ */
+export function systemdPlatform (dataDir: string, lastFailure?: ServiceFailure): Platform {
+  const remedies = SYSTEMD_REMEDIES
+  return {
+    dataDir,
+    remedies,
+    hasStableIdentity: false,
+    serviceNames: [],
+    hasDeclaredFlags: false,
+    async readLastStart () {
+      // In a crash loop, the process that systemd listed has usually exited by now.
+      const hasExited = lastFailure !== undefined && !existsSync(`/proc/${lastFailure.pid}`)
+      return { exitError: hasExited ? lastFailure.message : undefined, isConfigIgnored: await hasFallenBack() }
+    },
+    recordChoice: async () => undefined,
+    unfence: async (member, request) => unfenceHost({ dataDir, remedies }, member, request, NEXT_START)
+  }
+}

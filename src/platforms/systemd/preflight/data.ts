@@ -1,0 +1,84 @@
+/** Inspects the etcd data that a member's service would use. */
+import { join } from 'node:path'
+import { hasErrorCode, UsageError } from '../../../lib/errors.ts'
+import { isLoopback, urlHost } from '../../../lib/net.ts'
+import { withOwnerOf } from '../../../lib/privileges.ts'
+import { MemberUsageError } from '../../../member/errors.ts'
+import { corruptDataHint, rejoinHint } from '../../../member/remedies.ts'
+import { findEtcdDataDir } from '../../../member/state/directory.ts'
+import { asMemberOwner, readMemberFile, readMoveAsideId } from '../../../member/state/member-file.ts'
+import type { MemberFile } from '../../../member/state/member-file.ts'
+import { hasWal } from '../../../member/storage/data-dir.ts'
+import { withRemediation } from '../../../member/storage/data-file.ts'
+import { readDataVersion, readLocalMember, verifyData } from '../../../member/storage/local-member.ts'
+import type { LocalMember } from '../../../member/storage/local-member.ts'
+import { SYSTEMD_REMEDIES } from '../platform.ts'
+import { entryExists } from '../steps/files.ts'
+
+/** The subdirectories of /var/lib/etcd in which the Debian and Fedora packages store etcd's data. */
+export const PACKAGE_DATA_DIRS = ['default', 'default.etcd']
+
+export interface ExistingData {
+  readonly state: MemberFile | undefined
+  /** The value of --move-aside that selects this data. */
+  readonly moveAsideId: string
+  readonly willMoveAside: boolean
+  /** The member that the service will resume or adopt. Undefined if there is no data, or it will be moved aside. */
+  readonly stored: LocalMember | undefined
+  /** The cluster version in the data of `stored`. */
+  readonly dataVersion?: string | undefined
+  /** Set if the data is in one of the {@link PACKAGE_DATA_DIRS}. */
+  readonly packageDir: string | undefined
+  /** Whether the directory has neither a state file nor a member's data. */
+  readonly isEmpty: boolean
+}
+
+/**
+ * Reads a member directory as its owner, and checks that the data is intact unless it will be moved aside.
+ * @throws UsageError if the member has left its cluster, or its files are inaccessible
+ * @throws EtcdDataError with recovery instructions
+ */
+export async function inspectMemberData (dataDir: string, moveAside: string | undefined): Promise<ExistingData> {
+  return asMemberOwner(dataDir, async () => {
+    const state = await readMemberFile(dataDir)
+    const moveAsideId = await readMoveAsideId(dataDir)
+    if (moveAside === moveAsideId) {
+      return { state, moveAsideId, willMoveAside: true, stored: undefined, packageDir: undefined, isEmpty: false }
+    }
+    if (state?.phase === 'left') {
+      throw new MemberUsageError('MemberRemoved', `cannot use the data in ${dataDir}: ${state.node} left its cluster ` +
+        `or was removed from it. ${rejoinHint(moveAsideId, SYSTEMD_REMEDIES)}`)
+    }
+    try {
+      const hasOwnData = state !== undefined || hasWal(dataDir) || await entryExists(join(dataDir, 'etcd'))
+      const packageDir = hasOwnData ? undefined : await findPackageMember(dataDir)
+      const etcdDir = packageDir === undefined ? findEtcdDataDir(dataDir) : join(dataDir, packageDir)
+      await verifyData(etcdDir)
+      const isEmpty = state === undefined && !hasWal(etcdDir)
+      const stored = await readLocalMember(etcdDir)
+      const dataVersion = stored && await readDataVersion(etcdDir)
+      return { state, moveAsideId, willMoveAside: false, stored, dataVersion, packageDir, isEmpty }
+    } catch (error) {
+      if (error instanceof Error && hasErrorCode(error.cause, 'EACCES')) {
+        const message = `${error.message}. Give that file the same owner as ${dataDir}`
+        throw new UsageError(message, { code: 'FileUnreadable', cause: error })
+      }
+      throw withRemediation(error, corruptDataHint(moveAsideId, SYSTEMD_REMEDIES))
+    }
+  })
+}
+
+/**
+ * Returns the subdirectory in which a distribution's etcd service stored a member, if any. Ignores the throwaway
+ * cluster on localhost that Debian's package starts when it is installed.
+ */
+export async function findPackageMember (dataDir: string): Promise<string | undefined> {
+  for (const name of PACKAGE_DATA_DIRS) {
+    const etcdDir = join(dataDir, name)
+    const member = await withOwnerOf(join(etcdDir, 'member'), async () => {
+      return hasWal(etcdDir) ? readLocalMember(etcdDir) : undefined
+    })
+    if (member?.peerUrls.some(url => !isLoopback(urlHost(url))) === true) return name
+  }
+  return undefined
+}

@@ -1,0 +1,118 @@
+/** Checks a member's token and existing data against the cluster, before the installer changes anything. */
+import { existsSync } from 'node:fs'
+import { mkdtemp, rm } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { ApiConnectionError } from '../../../api/client.ts'
+import { hasErrorCode } from '../../../lib/errors.ts'
+import { releasePreferredPorts } from '../../../lib/free-port.ts'
+import { JoinError, MemberUsageError } from '../../../member/errors.ts'
+import type { JoinErrorCode } from '../../../member/errors.ts'
+import type { JoinEvent } from '../../../member/events.ts'
+import { findMoveBlocker } from '../../../member/join/address-change.ts'
+import type { JoinContext, JoinOptions } from '../../../member/join/context.ts'
+import { joinCluster } from '../../../member/join/join.ts'
+import { checkHasPeerCertificate, checkIdentity, describeCluster } from '../../../member/join/phases/adopt.ts'
+import type { PlanContext } from '../../../member/plan/context.ts'
+import { rejoinHint } from '../../../member/remedies.ts'
+import { memberCaFiles } from '../../../member/state/certificates.ts'
+import { isSameCa } from '../../../pki/authority.ts'
+import type { JoinToken } from '../../../tokens/join-token.ts'
+import { SYSTEMD_REMEDIES, systemdPlatform } from '../platform.ts'
+import type { ExistingData } from './data.ts'
+
+/** Conditions that the service waits out. Hosts that are provisioned in parallel may start before their server. */
+const TRANSIENT_CODES: readonly JoinErrorCode[] = [
+  'ServerUnreachable', 'ServerUnavailable', 'UnexpectedResponse', 'JoinerUnreachable', 'PeerUnreachable',
+  'PeerUnresolvable', 'LatencyTooHigh'
+]
+
+/**
+ * Runs the checks of `lockkeeper join --check` for a new member.
+ * @param canWait turns transient failures into warnings
+ * @returns true if the member is known to receive the CA keys of a standalone cluster
+ * @throws LockkeeperError if this host cannot join
+ */
+export async function checkCanJoin (
+  options: Pick<JoinOptions, 'token' | 'name' | 'peerUrl' | 'certDir' | 'etcdFlags' | 'etcdBinary'>,
+  canWait: boolean,
+  { signal, onEvent }: PlanContext
+): Promise<boolean> {
+  const dataDir = await mkdtemp(join(tmpdir(), 'lockkeeper-check-'))
+  let canServe = false
+  const onJoinEvent = (event: JoinEvent): void => {
+    if (event.kind === 'preflight-passed') canServe = event.canServe
+    // Otherwise the service repeats the warning.
+    if (event.kind === 'warning' && !canWait) onEvent(event)
+  }
+  try {
+    await joinCluster({
+      ...options, dataDir, platformFor: systemdPlatform, checkOnly: true, signal, onEvent: onJoinEvent
+    })
+  } catch (error) {
+    signal.throwIfAborted()
+    // The scratch directory may be on another disk. The service checks the real one.
+    if (hasErrorCode(error, 'InsufficientDiskSpace')) return false
+    const isJoinFailure = error instanceof JoinError || error instanceof ApiConnectionError
+    if (!canWait || !isJoinFailure || !TRANSIENT_CODES.includes(error.code)) throw error
+    onEvent({ kind: 'warning', code: error.code, message: `${error.message}. Retrying until --timeout expires` })
+  } finally {
+    releasePreferredPorts() // Otherwise the service would avoid 2379 and 2380.
+    await rm(dataDir, { recursive: true, force: true })
+  }
+  return canServe
+}
+
+/**
+ * Checks that existing data belongs to the token's cluster. Otherwise the service would restart the old member, and
+ * the operator would believe that it had joined the new cluster.
+ * @throws MemberUsageError
+ */
+export async function checkSameCluster (
+  { state, stored, moveAsideId }: ExistingData, token: JoinToken, { signal }: PlanContext
+): Promise<void> {
+  if (stored === undefined) return
+  const request = { node: stored.name, peerAddress: stored.peerUrls[0] ?? '' }
+  const { clusterId } = await describeCluster({ token: async () => token, signal }, request)
+  // A rerun may use a token that has since expired. Its CA still identifies the cluster.
+  const hasSameCa = state?.server === undefined || isSameCa(state.server.ca, token.ca)
+  if (clusterId === stored.clusterId || (clusterId === undefined && hasSameCa)) return
+  const tokenCluster = clusterId === undefined ? 'a server with a different CA' : `cluster ${clusterId}`
+  throw new MemberUsageError('DataForeign', `this host has the data of ${stored.name}, a member of cluster ` +
+    `${stored.clusterId}, but the token is for ${tokenCluster}. To keep the member, omit the token. ` +
+    'Otherwise remove it from that cluster first, for example with `lockkeeper uninstall member`. ' +
+    rejoinHint(moveAsideId, SYSTEMD_REMEDIES))
+}
+
+/**
+ * Checks that --name matches the existing member, and that --peer-url matches it too or is a URL that it can move to.
+ * @throws MemberUsageError
+ */
+export function checkSameIdentity (
+  options: Pick<JoinContext, 'dataDir' | 'name' | 'peerUrl' | 'extraFlags'>, { state, stored }: ExistingData
+): void {
+  if (stored === undefined) return
+  const { peerUrl, extraFlags } = options
+  // A member that is being adopted cannot move at the same time.
+  checkIdentity({ ...options, peerUrl: state === undefined ? peerUrl : undefined }, stored)
+  if (state === undefined || peerUrl === undefined || peerUrl === state.peerUrl) return
+  const blocker = findMoveBlocker(state, stored, peerUrl, extraFlags)
+  if (blocker === undefined) return
+  throw new MemberUsageError('IdentityMismatch', `cannot move ${stored.name} from ${state.peerUrl} to ${peerUrl}: ` +
+    `${blocker}. Correct --peer-url`)
+}
+
+/**
+ * Checks that a member created by another tool can be adopted. The member may still be running.
+ * @param hasCertificates whether the options name any certificates
+ * @throws MemberUsageError
+ */
+export function checkAdoptable (dataDir: string, { state, stored }: ExistingData, hasCertificates: boolean): void {
+  if (state !== undefined || stored === undefined) return
+  // Adopting a cluster's only member requires a server to confirm the cluster ID, which fails once that member stops.
+  if (stored.otherPeerUrls.length === 0) {
+    throw new MemberUsageError('ClusterUnconfirmed', `cannot adopt ${stored.name}: it is the only member of its ` +
+      'cluster. Keep it running, and first add members on other hosts (see docs/existing-etcd.md)')
+  }
+  checkHasPeerCertificate(stored, hasCertificates || existsSync(memberCaFiles(dataDir).cert))
+}

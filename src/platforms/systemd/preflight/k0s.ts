@@ -1,0 +1,94 @@
+/** Inspects the k0s controller on this host, and checks that the start guard would not keep a healthy one down. */
+import type { ClusterView } from '../../../admission/rules/types.ts'
+import type { K0sConfig } from '../../../k0s/config.ts'
+import { readIdentity } from '../../../k0s/identity.ts'
+import { REBOOTSTRAPPED_REMEDIATION } from '../../../k0s/protection.ts'
+import { readRunningCommand } from '../../../k0s/status.ts'
+import { K0S_SERVICE, readK0sUnit } from '../../../k0s/unit.ts'
+import type { K0sUnit } from '../../../k0s/unit.ts'
+import { RefusedError, UsageError } from '../../../lib/errors.ts'
+import { hasWal } from '../../../member/storage/data-dir.ts'
+import { EtcdDataError } from '../../../member/storage/data-file.ts'
+import type { K0sAttachment } from '../../../server/server-file.ts'
+import { findDataPaths, predictLaunch } from '../k0s-guard/facts.ts'
+import type { DataPaths } from '../k0s-guard/facts.ts'
+import { readProcessInfo, readServiceState } from '../systemctl.ts'
+import type { ServiceState } from '../systemctl.ts'
+
+export interface K0sController {
+  readonly unit: K0sUnit | undefined
+  readonly state: ServiceState
+  /** That of the running k0s. Empty if it is stopped. */
+  readonly environment: NodeJS.ProcessEnv
+  /** Undefined if k0s runs no etcd. */
+  readonly paths: DataPaths | undefined
+  readonly hasWal: boolean
+  /** Whether k0s responds at its status socket, which it opens once etcd and Kubernetes are ready. */
+  readonly isResponding: boolean
+  /** False if k0s is stopped, has not been installed, or is still joining. */
+  readonly isMemberRunning: boolean
+}
+
+/** Returns the state of the k0s controller, which need not exist. */
+export async function inspectController (config: K0sConfig): Promise<K0sController> {
+  const [unit, state] = await Promise.all([readK0sUnit(), readServiceState(K0S_SERVICE)])
+  const isResponding = await readRunningCommand(config) !== undefined
+  const environment = parseEnvironment(await readProcessInfo(state, 'environ'))
+  const paths = findDataPaths(config, environment)
+  const isWalPresent = hasReadableWal(paths)
+  const isMemberRunning = isResponding || (state.status === 'running' && isWalPresent)
+  return { unit, state, environment, paths, hasWal: isWalPresent, isResponding, isMemberRunning }
+}
+
+function parseEnvironment (entries: readonly string[]): NodeJS.ProcessEnv {
+  return Object.fromEntries(entries.map(entry => {
+    const [name = '', ...value] = entry.split('=')
+    return [name, value.join('=')]
+  }))
+}
+
+function hasReadableWal (paths: DataPaths | undefined): boolean {
+  try {
+    return paths !== undefined && hasWal(paths.etcdDir, paths.walDir)
+  } catch (error) {
+    if (error instanceof EtcdDataError) return false
+    throw error
+  }
+}
+
+/**
+ * Checks that the guard will look for the data where it is.
+ * @throws UsageError otherwise
+ */
+export async function requireGuardable (controller: K0sController): Promise<void> {
+  const { unit, paths, environment, isResponding } = controller
+  if (isResponding && !controller.hasWal) {
+    throw unguardable(`k0s is running, but ${paths?.walDir} has no WAL. If etcd keeps it elsewhere, set data-dir or ` +
+      'wal-dir under spec.storage.etcd.extraArgs instead, and restart k0s')
+  }
+  // The variables of a stopped k0s are unknown, and may supply its arguments.
+  const hasUnknownVariables = controller.state.pid === 0 && unit?.command.some(arg => arg.includes('$')) === true
+  if (unit === undefined || hasUnknownVariables) return
+
+  const launch = await predictLaunch(unit.command, environment)
+  if (!launch.ok) throw unguardable(`the guard could not tell which data k0s would start with. ${launch.message}`)
+  const isElsewhere = launch.paths?.k0sDir !== paths?.k0sDir || controller.hasWal
+  if (!isElsewhere || hasReadableWal(launch.paths)) return
+  throw unguardable(`the WAL is expected in ${paths?.walDir}, but the next start of k0s would not use it. Correct ` +
+    `--k0s, or --data-dir and --config in ${unit.file.path}, or spec.storage in the k0s configuration`)
+}
+
+function unguardable (cause: string): UsageError {
+  return new UsageError(`cannot guard the start of k0s: ${cause}`, { code: 'K0sUnitUnsupported' })
+}
+
+/**
+ * Checks that the controller has not bootstrapped again. Its server would admit no joiners.
+ * @throws RefusedError if it has
+ */
+export async function requireSameCluster (attachment: K0sAttachment, view: ClusterView): Promise<void> {
+  const identity = await readIdentity(attachment, async () => view)
+  if (identity.kind !== 'rebootstrapped') return
+  throw new RefusedError('cannot install the join API: this controller has left its cluster and bootstrapped a new ' +
+    `one. ${REBOOTSTRAPPED_REMEDIATION}`, { code: 'ClusterUnconfirmed' })
+}

@@ -1,0 +1,64 @@
+/** The checks of `install member --rejoin`, which replaces this host's member with a new one. */
+import { setTimeout as sleep } from 'node:timers/promises'
+import { describeResponse, postDryRun } from '../../../api/client.ts'
+import { JoinError, MemberUsageError } from '../../../member/errors.ts'
+import type { ExtraFlags } from '../../../member/etcd/config.ts'
+import { checkVoter } from '../../../member/etcd/local-status.ts'
+import { assessFence, observeStopped, pollPeers } from '../../../member/fencing/fence.ts'
+import { throwIfRefused } from '../../../member/join/poll.ts'
+import { findRemovalEvidence } from '../../../member/join/removal.ts'
+import type { PlanContext } from '../../../member/plan/context.ts'
+import { asMemberOwner, isAdmitted } from '../../../member/state/member-file.ts'
+import type { MemberFile } from '../../../member/state/member-file.ts'
+import { listServers } from '../../../tokens/join-token.ts'
+import type { JoinToken } from '../../../tokens/join-token.ts'
+import { systemdPlatform } from '../platform.ts'
+import { findDirInUse } from './running.ts'
+
+/** One per attempt. A check can fall into an election, and a slow member must not be taken for a broken one. */
+const HEALTH_CHECK_TIMEOUTS_MS = [1_000, 1_000, 8_000]
+const HEALTH_CHECK_INTERVAL_MS = 1_000
+
+/**
+ * Checks that the token's cluster can admit a replacement, and that the local member is of no use to its own cluster.
+ * @throws MemberUsageError with the code `MemberHealthy`
+ * @throws LockkeeperError if the token is refused, or its cluster is unavailable
+ */
+export async function checkCanRejoin (
+  dataDir: string, member: MemberFile, extraFlags: ExtraFlags, token: JoinToken, { signal }: PlanContext
+): Promise<void> {
+  // Without quorum there is no cluster to rejoin, and this member's data may be needed to restore one.
+  const { node, peerUrl: peerAddress, memberId: dataLost, secret: memberSecret, clusterId = 'unknown' } = member
+  const dryRun = await postDryRun(token, { node, peerAddress, dataLost, memberSecret }, signal)
+  if (dryRun.status === 401) throwIfRefused(dryRun)
+  if (dryRun.status >= 500) {
+    throw new JoinError('ServerUnavailable', `cannot rejoin: ${describeResponse(dryRun)}. ` +
+      'If the cluster has lost quorum, see docs/runbooks.md')
+  }
+  // A superseded member looks healthy for as long as no notice has reached it.
+  if (await asMemberOwner(dataDir, async () => isSuperseded(dataDir, member, token))) return
+  // So does a removed member that has not applied its removal yet.
+  if (await asMemberOwner(dataDir, async () => isRemoved(dataDir, member))) return
+  for (const timeoutMs of HEALTH_CHECK_TIMEOUTS_MS) {
+    if (await findDirInUse(dataDir) === undefined) return
+    if ((await asMemberOwner(dataDir, async () => checkVoter(systemdPlatform(dataDir), extraFlags, timeoutMs))).ok) {
+      throw new MemberUsageError('MemberHealthy', `refusing to rejoin: ${node} is a healthy voter in cluster ` +
+        `${clusterId}. If you keep another cluster instead, stop etcd on this host first. ` +
+        'Otherwise, to replace it anyway, run `lockkeeper uninstall member` first')
+    }
+    await sleep(HEALTH_CHECK_INTERVAL_MS)
+  }
+}
+
+async function isRemoved (dataDir: string, { etcd: tls }: MemberFile): Promise<boolean> {
+  if (tls === undefined) return false
+  // A rejoin also repairs a member whose certificates or data are unreadable.
+  return await findRemovalEvidence(dataDir, tls).catch(() => 'none') === 'verified'
+}
+
+/** Reports whether the member is fenced, or a notice would keep it from starting. */
+async function isSuperseded (dataDir: string, member: MemberFile, token: JoinToken): Promise<boolean> {
+  if (!isAdmitted(member)) return false
+  const evidence = await pollPeers(dataDir, member, { extraServers: listServers(token) })
+  return (await assessFence(dataDir, member, evidence, observeStopped())).kind === 'stop'
+}

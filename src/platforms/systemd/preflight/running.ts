@@ -1,0 +1,58 @@
+/** Keeps the installer from taking data away from a running etcd. */
+import { constants } from 'node:fs'
+import { open } from 'node:fs/promises'
+import { join } from 'node:path'
+import { hasErrorCode } from '../../../lib/errors.ts'
+import { withOwnerOf } from '../../../lib/privileges.ts'
+import { MemberUsageError } from '../../../member/errors.ts'
+import { readServiceState, runCommand } from '../systemctl.ts'
+import { isInstalled, SERVICES } from '../units.ts'
+import { PACKAGE_DATA_DIRS } from './data.ts'
+
+const { name: SERVICE } = SERVICES.member
+
+/**
+ * Checks that a member directory is idle, or is in use by the installed service and keeps its data. Another etcd would
+ * crash when the files change owner, and a member whose data is moved aside remains a voter in its cluster.
+ * @throws MemberUsageError with the code `MemberRunning`
+ */
+export async function requireDataNotInUse (dataDir: string, willMoveAside: boolean): Promise<void> {
+  const etcdDir = await findDirInUse(dataDir)
+  if (etcdDir === undefined) return
+  if ((await readServiceState(SERVICE)).pid === 0) {
+    throw new MemberUsageError('MemberRunning', `cannot use ${etcdDir}: an etcd outside ${SERVICE}.service is ` +
+      'running on that data. Stop it, and disable the service, container or static pod that starts it')
+  }
+  // `requireOwnUnit` reports an etcd.service that belongs to another program.
+  if (!willMoveAside || !await isInstalled('member')) return
+  throw new MemberUsageError('MemberRunning', 'cannot move the data aside: the member is running, and would still ' +
+    'count toward its cluster\'s quorum. Run `lockkeeper uninstall member` to leave that cluster first. ' +
+    `If the cluster is permanently lost, run \`systemctl stop ${SERVICE}\` instead`)
+}
+
+/** Returns the etcd data directory within a member directory on which an etcd is running, if any. */
+export async function findDirInUse (dataDir: string): Promise<string | undefined> {
+  for (const name of ['etcd', '.', ...PACKAGE_DATA_DIRS]) {
+    if (await isLocked(join(dataDir, name, 'member', 'snap', 'db'))) return join(dataDir, name)
+  }
+  return undefined
+}
+
+/** etcd holds an exclusive flock(2) on its database. Unlike a port probe, this also detects an etcd in a container. */
+async function isLocked (path: string): Promise<boolean> {
+  const file = await withOwnerOf(path, async () => open(path, constants.O_RDONLY | constants.O_NONBLOCK))
+    .catch((error: unknown) => {
+      // `inspectMemberData` reports unreadable data, unless it will be moved aside.
+      if (hasErrorCode(error, 'ENOENT', 'ENOTDIR', 'EACCES', 'EIO')) return undefined
+      throw error
+    })
+  if (file === undefined) return false
+  try {
+    if (!(await file.stat()).isFile()) return false
+    // flock(1) runs as root, so give it the open file rather than a path that the owner could redirect.
+    const args = ['--shared', '--nonblock', '--conflict-exit-code=0', `/proc/${process.pid}/fd/${file.fd}`]
+    return await runCommand('flock', ...args, 'echo', 'acquired') !== 'acquired'
+  } finally {
+    await file.close()
+  }
+}

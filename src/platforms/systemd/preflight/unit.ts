@@ -1,0 +1,85 @@
+/** Detects units and drop-ins that conflict with Lockkeeper's, typically left over from an earlier etcd. */
+import { readFile } from 'node:fs/promises'
+import { ignoreNotFound, UsageError } from '../../../lib/errors.ts'
+import {
+  effectiveValues, listAssignments, readDropIns, readUnitFile, splitCommandLine
+} from '../../../lib/unit-file.ts'
+import type { UnitFile } from '../../../lib/unit-file.ts'
+import { findUnsafeVariable } from '../../../member/etcd/config.ts'
+import { readServiceState, unitFilePath } from '../systemctl.ts'
+import { CONFIG_DIR, dropInPath, isInstalled, SERVICES } from '../units.ts'
+import type { UnitRole } from '../units.ts'
+import type { PreflightCheck } from './checks.ts'
+
+/** Returns the checks that no unit or drop-in conflicts with these services, which run as `user`. */
+export async function listUnitChecks (roles: readonly UnitRole[], user: string): Promise<PreflightCheck[]> {
+  const checks: PreflightCheck[] = []
+  for (const role of roles) {
+    for (const dropIn of await readOperatorDropIns(role)) checks.push(async () => checkDropIn(role, dropIn, user))
+  }
+  for (const role of roles) checks.push(async () => requireOwnUnit(role))
+  return checks
+}
+
+/**
+ * Checks that a service's name is free, or is used by Lockkeeper.
+ * @throws UsageError if the unit is masked or belongs to another program
+ */
+async function requireOwnUnit (role: UnitRole): Promise<void> {
+  const { name } = SERVICES[role]
+  const unit = await readUnitFile(name)
+  if (unit?.text === '') throw conflict(`${name}.service is masked. Run \`systemctl unmask ${name}\` first`)
+  if (await isInstalled(role)) return
+  const isLocalUnit = unit?.path === unitFilePath(name)
+  // Distribution packages ship a unit even if the service is never used.
+  if (!isLocalUnit && (await readServiceState(name)).status === 'stopped') return
+  throw conflict(`${name}.service already exists and is not managed by Lockkeeper. To replace it, ` +
+    `run \`systemctl disable --now ${name}\`${isLocalUnit ? ` and move ${unit.path} aside` : ''}`)
+}
+
+/** Returns a service's drop-ins, except for the installer's. */
+export async function readOperatorDropIns (role: UnitRole): Promise<UnitFile[]> {
+  return (await readDropIns(SERVICES[role].name)).filter(({ path }) => path !== dropInPath(role))
+}
+
+/**
+ * Checks that a drop-in keeps the service's commands, options and user, and cannot make etcd bootstrap a cluster.
+ * @throws UsageError with the name of the drop-in
+ */
+export async function checkDropIn (role: UnitRole, dropIn: UnitFile, user: string): Promise<void> {
+  const valuesOf = (directive: string): string[] => listAssignments(dropIn.text, directive)
+  const overrides: string[] = []
+  if (valuesOf('ExecStart').length > 0) overrides.push('ExecStart=')
+  // An empty value removes the unit's own commands.
+  for (const directive of ['ExecCondition', 'ExecStartPre']) {
+    if (valuesOf(directive).includes('')) overrides.push(`${directive}=`)
+  }
+  for (const directive of ['User', 'Group']) {
+    if (valuesOf(directive).some(value => value !== user)) overrides.push(`${directive}=`)
+  }
+  const environment = await readEnvironment(dropIn)
+  if (Object.keys(environment).some(name => name.startsWith('LOCKKEEPER_'))) {
+    overrides.push(`the options in ${CONFIG_DIR} with a LOCKKEEPER_* variable`)
+  }
+  const unsafeVariable = role === 'member' ? findUnsafeVariable(environment) : undefined
+  const problem = overrides.length > 0 ? `it overrides ${overrides.join(' and ')}` : unsafeVariable
+  if (problem === undefined) return
+  throw conflict(`cannot install ${SERVICES[role].name}.service with the drop-in ${dropIn.path}: ${problem}. ` +
+    'Remove that setting, or move the drop-in aside')
+}
+
+/** As in systemd, EnvironmentFile= takes precedence over Environment=. */
+async function readEnvironment (file: UnitFile): Promise<Record<string, string>> {
+  const assignments = effectiveValues([file], 'Environment').flatMap(splitCommandLine)
+  for (const path of effectiveValues([file], 'EnvironmentFile')) {
+    assignments.push(...(await readFile(path.replace(/^-/, ''), 'utf8').catch(ignoreNotFound))?.split('\n') ?? [])
+  }
+  return Object.fromEntries(assignments.flatMap(assignment => {
+    const [, variable, , value = ''] = /^(\w+)\s*=\s*(?!\s)(["']?)(.*)\2$/.exec(assignment.trim()) ?? []
+    return variable === undefined ? [] : [[variable, value]]
+  }))
+}
+
+function conflict (message: string): UsageError {
+  return new UsageError(message, { code: 'UnitConflict' })
+}

@@ -1,0 +1,138 @@
+/** Protects quorum while the installer restarts the local etcd member. */
+import { hostname } from 'node:os'
+import { readConfirmedView } from '../../admission/confirm.ts'
+import type { AdmissionDeps, EtcdFailure, FailureKind } from '../../admission/ports.ts'
+import { describeOutage } from '../../admission/responses.ts'
+import {
+  explainStaleView, formatMember, missingVoters, quorum, readyVoters, voters
+} from '../../admission/rules/quorum.ts'
+import type { ClusterView } from '../../admission/rules/types.ts'
+import { createLeasedKey } from '../../admission/state/lease.ts'
+import type { HeldLease } from '../../admission/state/lease.ts'
+import { startViewCache } from '../../admission/view.ts'
+import { toAdmissionDeps, withEtcd } from '../../etcd/connect.ts'
+import type { EtcdOptions } from '../../etcd/connect.ts'
+import { hostAddresses } from '../../lib/net.ts'
+import type { Result } from '../../lib/result.ts'
+import type { PlanContext } from '../../member/plan/context.ts'
+import type { QuorumRisk, RestartGuard } from '../../member/plan/plan.ts'
+import { waitUntil } from '../../member/plan/wait.ts'
+
+const RESTART_LOCK_KEY = 'restart-lock'
+/** The holder cannot renew its lease while its etcd is down, so the TTL must outlast a restart. */
+const RESTART_LOCK_TTL_MS = 120_000
+/** Outlasts the election, or in a two-voter cluster the outage, that another host's restart may cause. */
+const MAX_OUTAGE_MS = 20_000
+const LASTING_FAILURES: readonly FailureKind[] = ['auth', 'no-space', 'corrupt', 'learner-endpoint']
+const CALL_OPTIONS = { timeoutMs: 2_000 }
+const ACTION = 'this command restarts the local etcd member'
+
+/** The outcome of waiting for the restart lock. Empty in a dry run. */
+interface RestartLock {
+  readonly lease?: HeldLease
+  readonly failure?: EtcdFailure
+  /** Whether another host held the lock in the meantime. */
+  readonly hasWaited?: boolean
+}
+
+/** Returns a view of the cluster, which is stale without quorum. Fails if etcd is unreachable or denies access. */
+export async function readCluster (deps: AdmissionDeps): Promise<Result<{ view: ClusterView }>> {
+  const views = startViewCache(deps)
+  try {
+    const view = await readConfirmedView(views)
+    return view === undefined ? { ok: false, message: describeOutage(views).detail } : { ok: true, view }
+  } finally {
+    await views.close()
+  }
+}
+
+/** Waits for the cluster-wide restart lock, so that installs that run in parallel restart one member at a time. */
+export async function acquireRestartLock (deps: AdmissionDeps, context: PlanContext): Promise<RestartLock> {
+  const holder = `${hostname()} (${hostAddresses().join(', ')})`
+  await clearStaleLock(deps, holder)
+  let hasWaited = false
+  let lastResponseMs = deps.clock.now()
+  return waitUntil<RestartLock>(async () => {
+    const created = await createLeasedKey(deps, RESTART_LOCK_KEY, holder, RESTART_LOCK_TTL_MS)
+    if (created.ok) {
+      if (created.value !== undefined) return { ok: true, lease: created.value, hasWaited }
+      hasWaited = true
+      lastResponseMs = deps.clock.now()
+      return { ok: false, message: `waiting for another host's restart (/lockkeeper/${RESTART_LOCK_KEY} in etcd)` }
+    }
+    const { failure } = created
+    const isFinal = LASTING_FAILURES.includes(failure.kind) || deps.clock.now() - lastResponseMs >= MAX_OUTAGE_MS
+    return isFinal ? { ok: true, failure, hasWaited } : { ok: false, message: 'waiting for etcd' }
+  }, context)
+}
+
+/**
+ * Deletes a lock that a killed installer left behind. Only one installer runs per host, so this host's lock is stale.
+ * Best effort: otherwise the lock expires.
+ */
+async function clearStaleLock ({ store }: AdmissionDeps, holder: string): Promise<void> {
+  const key = RESTART_LOCK_KEY
+  const read = await store.txn({ compare: [], success: [{ op: 'get', key }] }, CALL_OPTIONS)
+  const lock = read.ok ? read.value.reads[0]?.[0] : undefined
+  if (lock?.value !== holder) return
+  const compare = [{ key, createRevision: lock.createRevision }]
+  await store.txn({ compare, success: [{ op: 'delete', key }] }, CALL_OPTIONS)
+}
+
+/**
+ * Returns the risk of restarting the local member, or undefined if the other voters keep quorum. Without the lock,
+ * other hosts may be restarting too, so `--yes` suffices only if etcd itself reports that it needs repair.
+ */
+export function assessRestart (
+  cluster: Result<{ view: ClusterView }>, { failure, hasWaited = false }: RestartLock = {}
+): QuorumRisk | undefined {
+  if (failure?.kind === 'learner-endpoint') return undefined
+  if (!cluster.ok) return refuse(`cannot check the other voters: ${cluster.message}`)
+  const { view } = cluster
+  const missing = missingVoters(view).map(formatMember).join(', ')
+  const voterCount = voters(view).length
+  const keepsQuorum = readyVoters(view).length > quorum(voterCount)
+  // Otherwise a change that breaks one member would go on to break them all.
+  if (hasWaited && !keepsQuorum && missing !== '') return refuse(`another host's restart left ${missing} unavailable`)
+  if (failure !== undefined || view.stale) {
+    const statuses = view.members.flatMap(({ status }) => status ?? [])
+    const isLeaderless = statuses.length > 0 && statuses.every(({ leader }) => leader === undefined)
+    const problem = `etcd cannot store the restart lock (${failure?.message ?? explainStaleView(view).detail})`
+    if (!isLeaderless && view.alarms.length === 0) return refuse(problem)
+    return { message: `${ACTION}, and ${problem}. Make sure that no other member is restarting`, requiresConsent: true }
+  }
+  if (keepsQuorum) return undefined
+  const message = `${ACTION}. The cluster loses quorum during the restart`
+  return missing === ''
+    ? { message: `${message}, because it has ${voterCount === 1 ? 'one voter' : 'two voters'}`, requiresConsent: false }
+    : { message: `${message}. To avoid that, first restore the unavailable voters: ${missing}`, requiresConsent: true }
+}
+
+function refuse (problem: string): QuorumRisk {
+  const message = `${ACTION}, but ${problem}. To continue anyway, make sure that the cluster can tolerate it, stop ` +
+    'the member (`systemctl stop etcd`, or `k0s stop`), and run this command again'
+  return { message, requiresConsent: true, isRefused: true }
+}
+
+/**
+ * Returns the guard for a plan that restarts the local member.
+ * @param loadOptions loads the options for connecting to that member
+ */
+export function guardRestart (loadOptions: () => Promise<EtcdOptions | undefined>): RestartGuard {
+  return async (apply, options) => {
+    options.onEvent({ kind: 'step', phase: 'preflight', message: 'check that the cluster can tolerate a restart' })
+    const etcd = await loadOptions().catch(() => undefined)
+    if (etcd === undefined) {
+      return apply(assessRestart({ ok: false, message: 'the state file or the certificates are unreadable' }))
+    }
+    return withEtcd(etcd, async connection => {
+      const deps = toAdmissionDeps(connection)
+      const lock = options.dryRun ? {} : await acquireRestartLock(deps, options)
+      try {
+        await apply(assessRestart(await readCluster(deps), lock))
+      } finally {
+        await lock.lease?.release()
+      }
+    })
+  }
+}

@@ -1,0 +1,72 @@
+/** Restores onto a host with systemd, and installs its services. */
+import { runSteps } from '../../member/plan/transaction.ts'
+import type { Step } from '../../member/plan/transaction.ts'
+import { PLAIN_HOST } from '../../restore/host.ts'
+import type { RestoreHost, RestoreTools } from '../../restore/host.ts'
+import { listHostChecks, planMemberInstall } from './member.ts'
+import type { MemberRequest } from './member.ts'
+import { systemdPlatform } from './platform.ts'
+import { runChecks } from './preflight/checks.ts'
+import { checkMemberServer } from './server.ts'
+import type { ServerRequest } from './server.ts'
+import { ensureDataDir, ensurePrivate, resolveDataDir } from './steps/data-dir.ts'
+import { planEtcdBinary, planEtcdutl } from './steps/etcd-binary.ts'
+import { ensureAbsent } from './steps/files.ts'
+import { planProgram } from './steps/program.ts'
+import { ensureStopped } from './steps/service.ts'
+import { runAsServiceUser } from './steps/subcommand.ts'
+import { ensureUser } from './steps/user.ts'
+import { readServiceState } from './systemctl.ts'
+import { isInstalled, SERVICE_USER, SERVICES, TOKEN_FILE } from './units.ts'
+
+/** Returns the host on which a restore installs the given services. */
+export async function openSystemdHost (member: MemberRequest & { server: ServerRequest }): Promise<RestoreHost> {
+  const dataDir = await resolveDataDir('member', member.dataDir, SERVICE_USER)
+  return {
+    ...systemdPlatform(dataDir),
+    ...PLAIN_HOST,
+    flags: member.flags,
+    etcdFlags: member.etcdFlags,
+    // /tmp is often in memory.
+    spoolDir: '/var/tmp',
+    wording: {
+      destination: 'Run it as systemd services. To restore for `lockkeeper run` instead, use --no-systemd.',
+      restart: '`systemctl restart --no-block etcd`',
+      endDrill: 'run `lockkeeper uninstall member --force`'
+    },
+    check: async () =>
+      runChecks([...await listHostChecks(dataDir, member), async () => checkMemberServer(member.server)]),
+    hasMember: async () => isInstalled('member'),
+    isStopped: async () => (await readServiceState(SERVICES.member.name)).status === 'stopped',
+    async planTools (etcdVersion, context) {
+      const program = await planProgram(SERVICE_USER, member.binDir)
+      const etcd = await planEtcdBinary(member, etcdVersion, program.binDir, context)
+      const etcdutl = await planEtcdutl(etcd.sourcePath, program.binDir, context)
+      const steps = [
+        ...await ensureUser(SERVICE_USER), ...program.steps, ...etcd.steps, ...etcdutl.steps,
+        ...await ensureDataDir('member', dataDir, SERVICE_USER), ...await ensurePrivate(dataDir)
+      ]
+      const stage: RestoreTools['stage'] = async (input, backup, stageContext) =>
+        runAsServiceUser({ program: program.command, args: ['stage-restore'], input, file: backup?.fd }, stageContext)
+      return { steps, etcd, etcdutl: etcdutl.path, stage }
+    },
+    async planStop () {
+      const steps: Step[] = []
+      // etcd comes first, because a rollback restarts the services in the same order.
+      for (const { name } of [SERVICES.member, SERVICES.server, SERVICES.sync]) {
+        // The member may have no quorum to return to, so a rollback does not wait for it.
+        steps.push(...ensureStopped(name, await readServiceState(name), { awaitsRecovery: false }))
+      }
+      return steps
+    },
+    async start (_record, transaction) {
+      // The token is no longer valid, and it would override the member's CA and server list.
+      await runSteps(await ensureAbsent(TOKEN_FILE), transaction)
+      transaction.signal.throwIfAborted()
+      transaction.onEvent({ kind: 'step', phase: 'apply', message: 'set up the services' })
+      const install = await planMemberInstall(member, transaction)
+      await runSteps(install.steps, transaction)
+      return install
+    }
+  }
+}

@@ -1,0 +1,40 @@
+/** Copies the etcd flags that joiners cannot read over the network into the cluster settings. */
+import { selectCopy } from '../../../admission/rules/settings.ts'
+import { hexId, memberId } from '../../../admission/rules/types.ts'
+import type { ClusterView } from '../../../admission/rules/types.ts'
+import { updateSettings } from '../../../admission/state/stored-settings.ts'
+import { withEtcd } from '../../../etcd/connect.ts'
+import type { EtcdOptions } from '../../../etcd/connect.ts'
+import { LockkeeperError } from '../../../lib/errors.ts'
+import { readLocalSettings } from '../../../member/etcd/processes.ts'
+import { applyStep } from '../../../member/plan/transaction.ts'
+import type { Step } from '../../../member/plan/transaction.ts'
+import { readSettingsFile } from '../../../server/settings-file.ts'
+
+/**
+ * Plans to store the flags of a local member that is configured through the environment or a YAML file. Existing
+ * settings are kept. The quota is left out, because etcd exposes it as a metric.
+ * @param dataDir the server's data directory
+ */
+export async function importLocalSettings (view: ClusterView, etcd: EtcdOptions, dataDir: string): Promise<Step[]> {
+  const local = [...(await readLocalSettings(view)).values()].findLast(({ hasHiddenFlags }) => hasHiddenFlags)
+  if (local === undefined) return []
+  const copy = selectCopy(await readSettingsFile(dataDir), hexId(memberId(view.clusterId)))
+  const existing = (view.settingsSource.version ?? copy)?.settings ?? {}
+  const imported = Object.fromEntries(Object.entries(local.settings)
+    .filter(([name]) => name !== 'quota-backend-bytes' && !(name in existing)))
+  const assignments = Object.entries(imported).map(([name, value]) => `${name}=${value}`)
+  if (assignments.length === 0) return []
+
+  const update = async (change: Parameters<typeof updateSettings>[1]): Promise<void> => {
+    const result = await withEtcd(etcd, async ({ store }) => updateSettings(store, change, copy))
+    if (!result.ok) throw new LockkeeperError(result.failure.message, { code: 'EtcdUnavailable' })
+  }
+  const description = `store the local member's flags as cluster settings (${assignments.join(', ')})`
+  return [applyStep(description, async transaction => {
+    transaction.onRollback('remove those cluster settings', async () => update(current => {
+      return Object.fromEntries(Object.entries(current).filter(([name, value]) => imported[name] !== value))
+    }))
+    await update(current => ({ ...imported, ...current }))
+  })]
+}

@@ -1,0 +1,166 @@
+/** Replaces a member, and undoes the changes that its service makes to the cluster and to its data directory. */
+import { mkdir, readdir, readFile, rename, rm, stat } from 'node:fs/promises'
+import { dirname, join } from 'node:path'
+import writeFileAtomic from 'write-file-atomic'
+import { errorMessage, ignoreNotFound } from '../../../lib/errors.ts'
+import { BACKUP_DIR } from '../../../member/backup/schedule.ts'
+import type { ExtraFlags } from '../../../member/etcd/config.ts'
+import type { JoinEventListener } from '../../../member/events.ts'
+import { FENCING_FILES } from '../../../member/fencing/files.ts'
+import { leaveCluster } from '../../../member/join/leave.ts'
+import { moveMemberAside } from '../../../member/join/phases/inspect.ts'
+import { findRemovalEvidence } from '../../../member/join/removal.ts'
+import { requestRemoval } from '../../../member/join/rollback.ts'
+import { applyStep, RollbackHaltedError } from '../../../member/plan/transaction.ts'
+import type { Step, Transaction } from '../../../member/plan/transaction.ts'
+import { CLUSTER_CACHE_FILE } from '../../../member/state/cluster-cache.ts'
+import { findEtcdDataDir } from '../../../member/state/directory.ts'
+import { LAST_GOOD_FILE } from '../../../member/state/env-file.ts'
+import {
+  asMemberOwner, memberCredentials, readMemberFile, readRecordedMember
+} from '../../../member/state/member-file.ts'
+import type { MemberFile } from '../../../member/state/member-file.ts'
+import { hasWal } from '../../../member/storage/data-dir.ts'
+import { SCHEDULE_FILE } from '../../../member/sync/sync.ts'
+import { systemdPlatform } from '../platform.ts'
+import { pinDirectory } from './data-dir.ts'
+
+/** The joiner's entries in the member directory, apart from etcd's data. */
+const STATE_ENTRIES = ['member.json', CLUSTER_CACHE_FILE, SCHEDULE_FILE, LAST_GOOD_FILE, ...FENCING_FILES, 'pki']
+/** Allows for other joiners that hold the join lock, and for etcd's five-second pause after a membership change. */
+const LEAVE_TIMEOUT_MS = 30_000
+
+export interface MemberSnapshot {
+  readonly memberId: string | undefined
+  readonly entries: readonly string[]
+  readonly files: ReadonlyMap<string, { readonly content: Buffer, readonly mode: number }>
+  readonly etcdDir: string
+  /** Identifies etcd's `member` directory, even after the joiner has moved it aside. */
+  readonly dataInode: bigint | undefined
+}
+
+/** Returns a step that renames the stopped member's data, so that its service joins as a new member. */
+export function moveAsideStep (dataDir: string, extraFlags: ExtraFlags): Step {
+  return applyStep(`move the member's data in ${dataDir} aside`, async transaction => {
+    const onEvent: JoinEventListener = event => {
+      if (event.kind === 'data-moved-aside') transaction.onEvent({ kind: 'progress', message: `kept ${event.path}` })
+    }
+    await guardMemberStart(dataDir, transaction, async () => {
+      const platform = systemdPlatform(dataDir)
+      await asMemberOwner(dataDir, async () => moveMemberAside({ dataDir, platform, extraFlags, onEvent }))
+    })
+  })
+}
+
+/** Runs `start`, and arranges for a rollback to remove a new membership and restore the member directory. */
+export async function guardMemberStart (
+  dataDir: string, transaction: Transaction, start: () => Promise<void>
+): Promise<void> {
+  const snapshot = await asMemberOwner(dataDir, async () => snapshotMemberDir(dataDir))
+  const requireSameDirectory = await pinDirectory(dataDir)
+  const settledIds = new Set([snapshot.memberId])
+  const removeNewMember = async (): Promise<boolean> => {
+    await requireSameDirectory()
+    return asMemberOwner(dataDir, async () => removeMembership(dataDir, settledIds)).catch((cause: unknown) => {
+      throw new RollbackHaltedError(`${errorMessage(cause)}. etcd.service was left installed, because quorum may ` +
+        'depend on this member. Rerun this command to finish, or run `lockkeeper uninstall member`', { cause })
+    })
+  }
+  transaction.onRollback(`restore the contents of ${dataDir}`, async ({ onEvent }) => {
+    // The joiner may have been admitted just before it was stopped.
+    if (!await removeNewMember()) {
+      const message = 'the server did not confirm that the new member was removed. Its etcd never started, so it ' +
+        'does not count toward quorum. If it is still listed, the server evicts it after --start-timeout'
+      onEvent({ kind: 'warning', code: 'RemovalUnconfirmed', message })
+    }
+    await asMemberOwner(dataDir, async () => restoreMemberDir(dataDir, snapshot))
+  })
+  try {
+    await start()
+  } finally {
+    // Registered last, so that it runs before etcd is stopped: stopping a new voter first could break quorum.
+    transaction.onRollback('roll back this host\'s cluster membership', removeNewMember)
+  }
+}
+
+/**
+ * Removes the local member from its cluster, unless it was adopted or is in `settledIds`, and adds it to that set.
+ * @returns false if the removal is unconfirmed, but the member has no data and so was never promoted
+ */
+async function removeMembership (dataDir: string, settledIds: Set<string | undefined>): Promise<boolean> {
+  const member = await readRecordedMember(dataDir)
+  const credentials = member && memberCredentials(member)
+  if (member?.memberId === undefined || credentials === undefined || settledIds.has(member.memberId)) return true
+  // The server removes only pending members. A voter must leave through its own etcd.
+  if (!await requestRemoval(credentials, member.memberId) && !await isRemoved(dataDir, member)) {
+    if (!hasWal(findEtcdDataDir(dataDir))) return false
+    const result = await leaveCluster(systemdPlatform(dataDir), LEAVE_TIMEOUT_MS)
+    if (result.kind === 'not-found') throw new Error(`the server did not confirm the removal`)
+    if (result.kind !== 'left' && !await isRemoved(dataDir, member)) throw new Error(result.detail)
+  }
+  settledIds.add(member.memberId)
+  return true
+}
+
+/** Checks with the peers whether the member was removed, because the server rejects a removed member's credentials. */
+async function isRemoved (dataDir: string, member: MemberFile): Promise<boolean> {
+  return await findRemovalEvidence(dataDir, member.etcd ?? {}) !== 'none'
+}
+
+/** Records the joiner's state files and the location of etcd's data. The data itself is not copied. */
+export async function snapshotMemberDir (dataDir: string): Promise<MemberSnapshot> {
+  const etcdDir = findEtcdDataDir(dataDir)
+  const files = await Promise.all((await listStateFiles(dataDir)).map(async path => {
+    return [path, { content: await readFile(path), mode: (await stat(path)).mode }] as const
+  }))
+  return {
+    memberId: (await readMemberFile(dataDir))?.memberId,
+    entries: await readdir(dataDir),
+    files: new Map(files),
+    etcdDir,
+    dataInode: await readInode(join(etcdDir, 'member'))
+  }
+}
+
+/**
+ * Restores a member directory. etcd must be stopped, and any new member must have been removed from the cluster,
+ * because its data is deleted. Data that existed before the snapshot is never deleted.
+ */
+export async function restoreMemberDir (dataDir: string, snapshot: MemberSnapshot): Promise<void> {
+  const { memberId, entries, files, etcdDir, dataInode } = snapshot
+  const dataPath = join(etcdDir, 'member')
+  const currentPath = join(findEtcdDataDir(dataDir), 'member')
+  const currentInode = await readInode(currentPath)
+  if (currentInode !== undefined && currentInode !== dataInode) {
+    // An earlier, interrupted join has resumed. Its member is still in the cluster, and needs this data.
+    if (memberId !== undefined && (await readMemberFile(dataDir))?.memberId === memberId) return
+    await rm(currentPath, { recursive: true })
+  }
+  if (dataInode !== undefined) {
+    for (const name of await readdir(etcdDir)) {
+      const path = join(etcdDir, name)
+      if (name.startsWith('member.aside-') && await readInode(path) === dataInode) await rename(path, dataPath)
+    }
+  }
+  for (const name of [...STATE_ENTRIES, 'etcd', BACKUP_DIR].filter(name => !entries.includes(name))) {
+    await rm(join(dataDir, name), { recursive: true, force: true })
+  }
+  for (const path of await listStateFiles(dataDir)) if (!files.has(path)) await rm(path)
+  for (const [path, { content, mode }] of files) {
+    if ((await readFile(path).catch(ignoreNotFound))?.equals(content) === true) continue
+    await mkdir(dirname(path), { recursive: true, mode: 0o700 })
+    await writeFileAtomic(path, content, { mode })
+  }
+}
+
+async function listStateFiles (dataDir: string): Promise<string[]> {
+  const entries = [
+    ...(await readdir(dataDir, { withFileTypes: true })).filter(({ name }) => STATE_ENTRIES.includes(name)),
+    ...await readdir(join(dataDir, 'pki'), { withFileTypes: true, recursive: true }).catch(ignoreNotFound) ?? []
+  ]
+  return entries.filter(entry => entry.isFile()).map(({ parentPath, name }) => join(parentPath, name))
+}
+
+async function readInode (path: string): Promise<bigint | undefined> {
+  return (await stat(path, { bigint: true }).catch(ignoreNotFound))?.ino
+}

@@ -1,0 +1,32 @@
+/** Verifies that the other members can connect to a member that has moved to another peer URL. */
+import { LockkeeperError } from '../../../lib/errors.ts'
+import { isLocalAddress, urlPort } from '../../../lib/net.ts'
+import { readTcpConnections } from '../../../lib/tcp-table.ts'
+import type { ExtraFlags } from '../../../member/etcd/config.ts'
+import { verifyStep } from '../../../member/plan/transaction.ts'
+import type { Step } from '../../../member/plan/transaction.ts'
+import { waitUntil } from '../../../member/plan/wait.ts'
+import { findEtcdDataDir } from '../../../member/state/directory.ts'
+import { asMemberOwner } from '../../../member/state/member-file.ts'
+import { readLocalMember } from '../../../member/storage/local-member.ts'
+
+/** Peers redial several times per second once they have learned the new URL. */
+const CONNECT_TIMEOUT_MS = 20_000
+
+/** Returns a step that waits for a peer's connection. The move is kept either way, because the cluster has its URL. */
+export function verifyMoveStep (dataDir: string, peerUrl: string, { values }: ExtraFlags): Step {
+  const ports = (values.get('listen-peer-urls')?.split(',') ?? [peerUrl]).filter(url => URL.canParse(url)).map(urlPort)
+  return verifyStep(`confirm that the other members can reach ${peerUrl}`, async transaction => {
+    transaction.checkpoint(`The member has moved to ${peerUrl}. To move it again, rerun with another --peer-url`)
+    const stored = await asMemberOwner(dataDir, async () => readLocalMember(findEtcdDataDir(dataDir)))
+    if (stored?.otherPeerUrls.length === 0) return
+    const deadlineMs = performance.now() + CONNECT_TIMEOUT_MS
+    await waitUntil(async () => {
+      const inbound = (await readTcpConnections()).filter(({ localPort }) => ports.includes(localPort))
+      if (inbound.some(({ remoteAddress }) => !isLocalAddress(remoteAddress))) return { ok: true }
+      const message = 'no member has connected. Check the routes and firewalls'
+      if (performance.now() >= deadlineMs) throw new LockkeeperError(message, { code: 'MoveUnverified' })
+      return { ok: false, message }
+    }, transaction)
+  })
+}

@@ -1,0 +1,52 @@
+/** Transfers a directory tree to the service's user, and back on rollback. */
+import { constants } from 'node:fs'
+import type { Stats } from 'node:fs'
+import { open, readdir, stat } from 'node:fs/promises'
+import type { FileHandle } from 'node:fs/promises'
+import { hasErrorCode } from '../../../lib/errors.ts'
+import type { UserIdentity } from '../../../lib/privileges.ts'
+import type { Transaction } from '../../../member/plan/transaction.ts'
+
+type Visitor = (file: FileHandle, stats: Stats) => Promise<void>
+
+/** Makes a directory private to `user`. On rollback, files created in the meantime get the directory's old owner. */
+export async function transferOwnership (
+  directory: string, user: UserIdentity, { onRollback }: Pick<Transaction, 'onRollback'>
+): Promise<void> {
+  const root = await stat(directory)
+  const originals = new Map<number, Stats>()
+  onRollback(`restore the ownership of ${directory}`, async () => walk(directory, async (file, { ino, uid }) => {
+    const original = originals.get(ino) ?? root
+    if (uid === user.uid) await file.chown(original.uid, original.gid)
+    if (ino === root.ino) await file.chmod(root.mode)
+  }))
+  await walk(directory, async (file, stats) => {
+    // The previous owner could have planted a hard link to another user's file.
+    if (stats.isFile() && stats.nlink > 1 && stats.uid !== root.uid) return
+    if (!originals.has(stats.ino)) originals.set(stats.ino, stats)
+    await file.chown(user.uid, user.gid)
+    if (stats.ino === root.ino) await file.chmod(0o700)
+  })
+}
+
+/**
+ * Visits a tree bottom-up, so that the top directory changes owner last and a rerun detects an interrupted transfer.
+ * Entries are opened relative to their parent's descriptor and symlinks are skipped, so the tree's owner cannot
+ * redirect the walk by renaming a directory.
+ */
+async function walk (path: string, visit: Visitor): Promise<void> {
+  const flags = constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK
+  const file = await open(path, flags).catch((error: unknown) => {
+    if (hasErrorCode(error, 'ELOOP', 'ENOENT', 'ENXIO')) return undefined // A symlink, a deleted file or a socket.
+    throw error
+  })
+  if (file === undefined) return
+  try {
+    const stats = await file.stat()
+    const pinnedPath = `/proc/self/fd/${file.fd}`
+    if (stats.isDirectory()) for (const name of await readdir(pinnedPath)) await walk(`${pinnedPath}/${name}`, visit)
+    await visit(file, stats)
+  } finally {
+    await file.close()
+  }
+}

@@ -1,0 +1,68 @@
+/** Runs hidden `install` subcommands as the service's user, so that root never runs etcd in its directory. */
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { createInterface } from 'node:readline'
+import type { Readable, Writable } from 'node:stream'
+import { text } from 'node:stream/consumers'
+import { ERROR_PREFIX, LockkeeperError } from '../../../lib/errors.ts'
+import { jsonParser, STRING } from '../../../lib/json.ts'
+import { etcdEnvironment } from '../../../member/etcd/spawn.ts'
+import type { PlanContext } from '../../../member/plan/context.ts'
+import { SERVICE_USER } from '../units.ts'
+import { requireUser } from './user.ts'
+
+/** The descriptor on which a subcommand receives {@link Subcommand.file}. */
+export const INHERITED_FD = 3
+
+const parseReport = jsonParser({ type: 'object', properties: { code: STRING, message: STRING }, required: ['message'] })
+
+export interface Subcommand {
+  /** The command that runs Lockkeeper. */
+  readonly program: readonly string[]
+  readonly args: readonly string[]
+  /** Sent as JSON on stdin, because it holds CA keys, which must not appear on a command line. */
+  readonly input: unknown
+  /** The descriptor of a file that the service's user could not open itself. */
+  readonly file?: number | undefined
+}
+
+/**
+ * Runs a subcommand, and relays its events. It is unprivileged, so they count only as progress or as warnings.
+ * @throws LockkeeperError with the subcommand's error message
+ */
+export async function runAsServiceUser (
+  { program: [command = '', ...programArgs], args, input, file }: Subcommand, { signal, onEvent }: PlanContext
+): Promise<void> {
+  const { uid, gid } = await requireUser(SERVICE_USER)
+  const child = spawn(command, [...programArgs, 'install', ...args], {
+    uid, gid, cwd: '/', env: etcdEnvironment(), detached: true, stdio: ['pipe', 'pipe', 'pipe', file ?? 'ignore']
+  })
+  const [stdin, stdout, stderr] = child.stdio as unknown as [Writable, Readable, Readable]
+  const terminate = (): void => { child.kill() }
+  signal.addEventListener('abort', terminate)
+  // stdin stays open, so that the child notices if this process is killed. If the child exits early, it reports why.
+  stdin.on('error', () => undefined).write(`${JSON.stringify(input)}\n`)
+  createInterface(stdout).on('line', line => {
+    const { code, message } = parseReport(line) ?? { message: line }
+    onEvent(code === undefined ? { kind: 'progress', message } : { kind: 'warning', code, message })
+  })
+  const [output] = await Promise.all([text(stderr), once(child, 'close')])
+    .finally(() => { signal.removeEventListener('abort', terminate) })
+  signal.throwIfAborted()
+  if (child.exitCode === 0) return
+  throw new LockkeeperError(output.replace(ERROR_PREFIX, '').trim() || `killed by ${child.signalCode ?? 'a signal'}`)
+}
+
+/** Reads the input in a subcommand. Its signal aborts on SIGTERM, or when the installer has exited. */
+export async function receiveInput (): Promise<PlanContext & { readonly input: unknown }> {
+  const interrupted = new AbortController()
+  const abort = (): void => { interrupted.abort() }
+  process.on('SIGTERM', abort)
+  const lines = createInterface(process.stdin).on('close', abort)
+  const [line] = await once(lines, 'line', { signal: interrupted.signal }) as [string]
+  return {
+    input: JSON.parse(line),
+    signal: interrupted.signal,
+    onEvent: event => process.stdout.write(`${JSON.stringify(event)}\n`)
+  }
+}

@@ -1,0 +1,32 @@
+/** Stores the join token, and lets the services read their files in /etc/lockkeeper. */
+import { chmod, chown, readFile, stat } from 'node:fs/promises'
+import { ignoreNotFound } from '../../../lib/errors.ts'
+import { applyStep } from '../../../member/plan/transaction.ts'
+import type { Step } from '../../../member/plan/transaction.ts'
+import { encodeJoinToken } from '../../../tokens/join-token.ts'
+import type { JoinToken } from '../../../tokens/join-token.ts'
+import { findAccessError } from '../preflight/access.ts'
+import { CONFIG_DIR, SERVICE_USER, TOKEN_FILE } from '../units.ts'
+import { ensureFile } from './files.ts'
+import { requireUser } from './user.ts'
+
+/**
+ * Plans to store a new token, or to repair the permissions of the installed one and of its directory.
+ * `readServiceConfig` must have checked that only root controls that directory. Another user could replace the token
+ * with a link to any file, and receive a copy of that file.
+ */
+export async function ensureToken (token: JoinToken | undefined): Promise<Step[]> {
+  const content = token === undefined ? await readFile(TOKEN_FILE).catch(ignoreNotFound) : `${encodeJoinToken(token)}\n`
+  const steps = content === undefined ? [] : await ensureFile(TOKEN_FILE, content, 0o600, SERVICE_USER)
+  const stats = await stat(CONFIG_DIR).catch(ignoreNotFound)
+  if (stats === undefined || await findAccessError(CONFIG_DIR, SERVICE_USER) === undefined) return steps
+  // The directory may hold other secrets, so open it to the service's group only.
+  return [...steps, applyStep(`allow user ${SERVICE_USER} to enter ${CONFIG_DIR}`, async ({ onRollback }) => {
+    onRollback(`restore the permissions of ${CONFIG_DIR}`, async () => {
+      await chown(CONFIG_DIR, stats.uid, stats.gid)
+      await chmod(CONFIG_DIR, stats.mode)
+    })
+    await chmod(CONFIG_DIR, (stats.mode & ~0o070) | 0o010)
+    await chown(CONFIG_DIR, stats.uid, (await requireUser(SERVICE_USER)).gid)
+  })]
+}

@@ -1,0 +1,36 @@
+/** The account that the services run as. */
+import { LockkeeperError } from '../../../lib/errors.ts'
+import type { UserIdentity } from '../../../lib/privileges.ts'
+import { applyStep } from '../../../member/plan/transaction.ts'
+import type { Step } from '../../../member/plan/transaction.ts'
+import { runCommand } from '../systemctl.ts'
+
+/** Returns an account's IDs, or undefined if the account does not exist. */
+export async function findUser (name: string): Promise<UserIdentity | undefined> {
+  // `id` has no distinct exit code for an unknown user.
+  const uid = await runCommand('id', '-u', name).catch(() => undefined)
+  if (uid === undefined) return undefined
+  const groups = (await runCommand('id', '-G', name)).split(' ').map(Number)
+  return { uid: Number(uid), gid: Number(await runCommand('id', '-g', name)), groups }
+}
+
+/**
+ * Returns an account's IDs.
+ * @throws LockkeeperError if the account does not exist
+ */
+export async function requireUser (name: string): Promise<UserIdentity> {
+  const user = await findUser(name)
+  if (user === undefined) throw new LockkeeperError(`user ${name} does not exist`)
+  return user
+}
+
+/** Plans to create a system account, unless it exists. */
+export async function ensureUser (name: string): Promise<Step[]> {
+  if (await findUser(name) !== undefined) return []
+  return [applyStep(`create user ${name}`, async ({ onRollback }) => {
+    onRollback(`remove user ${name}`, async () => {
+      if (await findUser(name) !== undefined) await runCommand('userdel', name)
+    })
+    await runCommand('systemd-sysusers', '--inline', `u ${name} -`)
+  })]
+}

@@ -1,0 +1,154 @@
+/** Plans `lockkeeper uninstall`. Data directories and the service user are kept. */
+import { readK0sConfig } from '../../k0s/config.ts'
+import { mayHaveRecord, recordPath } from '../../k0s/record.ts'
+import { mustStopBeforeUninstall } from '../../k0s/start-rules.ts'
+import { DISABLE_JOIN_API_FLAG, K0S_SERVICE } from '../../k0s/unit.ts'
+import { LockkeeperError, RefusedError, UsageError } from '../../lib/errors.ts'
+import { formatUrl } from '../../lib/net.ts'
+import { isListening } from '../../member/etcd/urls.ts'
+import { readFence } from '../../member/fencing/files.ts'
+import { decideNextStep } from '../../member/join/decide.ts'
+import { leaveCluster } from '../../member/join/leave.ts'
+import type { Plan } from '../../member/plan/plan.ts'
+import { applyStep, RollbackHaltedError, verifyStep } from '../../member/plan/transaction.ts'
+import type { Step } from '../../member/plan/transaction.ts'
+import { waitUntil } from '../../member/plan/wait.ts'
+import { findEtcdDataDir } from '../../member/state/directory.ts'
+import { asMemberOwner, isMemberDirReserved, memberFilePath, readMemberFile } from '../../member/state/member-file.ts'
+import { hasWal } from '../../member/storage/data-dir.ts'
+import { systemdPlatform } from './platform.ts'
+import { inspectController } from './preflight/k0s.ts'
+import { guardRestart } from './quorum.ts'
+import { loadServerEtcdOptions } from './server.ts'
+import { ensureAbsent } from './steps/files.ts'
+import { planGuardRemoval } from './steps/k0s-guard.ts'
+import { checkK0sUsable, planK0sJoinApi } from './steps/k0s.ts'
+import { planProgramRemoval } from './steps/program.ts'
+import { enablementLinkPath, ensureStopped, reloadStep } from './steps/service.ts'
+import { readServiceState, unitFilePath } from './systemctl.ts'
+import { checksumPath, configPath, dropInPath, isInstalled, SERVICES, TOKEN_FILE } from './units.ts'
+import type { ServiceRole, UnitRole } from './units.ts'
+
+/** Matches the default of `lockkeeper leave --timeout`. */
+const LEAVE_TIMEOUT_MS = 60_000
+const FORCE_HINT = 'To uninstall anyway, use --force. The member then counts toward quorum until you run ' +
+  '`lockkeeper member remove`'
+const FLAG_HINT = `If k0sctl or another tool starts k0s, remove ${DISABLE_JOIN_API_FLAG} from its configuration ` +
+  'too, or this controller will be left without a join API.'
+const STOP_HINT = 'k0s has no etcd data, so it was stopped. Its next start, also at boot, can create a new cluster.'
+
+/** Plans to remove a server that does not replace k0s's join API. */
+export async function planServerUninstall (): Promise<Plan> {
+  return { steps: await planServerRemoval(), summarize: async () => describeRemoval('server') }
+}
+
+/**
+ * Plans to remove the server from a k0s controller, and to enable k0s's join API regardless of what disabled it.
+ * @throws UsageError if the k0s unit cannot be edited
+ */
+export async function planK0sUninstall (): Promise<Plan> {
+  const { dataDir } = SERVICES.server
+  const config = await readK0sConfig()
+  const controller = await inspectController(config)
+  const mustStopK0s = mustStopBeforeUninstall({ ...controller, hasPast: mayHaveRecord(recordPath(dataDir)) })
+  const stopSteps = mustStopK0s ? ensureStopped(K0S_SERVICE, controller.state, { awaitsRecovery: false }) : []
+  const k0s = await planK0sJoinApi(config, true, { mayRestart: !mustStopK0s })
+  const url = formatUrl('https', config.bindAddress ?? '127.0.0.1', config.apiPort)
+  const verifyApi = verifyStep('confirm that the built-in join API is listening', async transaction => {
+    const message = `nothing is listening at ${url}`
+    await waitUntil(async () => await isListening(url) ? { ok: true } : { ok: false, message }, transaction)
+  })
+  const k0sSteps = [...stopSteps, ...k0s.steps]
+  // A controller that is already broken must not prevent uninstalling.
+  if (k0s.isRestart && (await checkK0sUsable(config)).ok) k0sSteps.push(k0s.verify, verifyApi)
+  return {
+    steps: await planServerRemoval(k0sSteps),
+    restartGuard: k0s.isRestart ? guardRestart(async () => loadServerEtcdOptions(dataDir)) : undefined,
+    summarize: async () => [describeRemoval('server'), FLAG_HINT, ...stopSteps.length > 0 ? [STOP_HINT] : []].join(' ')
+  }
+}
+
+/**
+ * Plans to remove the member from its cluster, and then to remove its services.
+ * @param force skips leaving the cluster
+ * @param timeoutMs limits the wait for the cluster to allow the removal
+ * @param withServer also removes the installed join API, because it serves this member
+ * @throws UsageError if the member's state file is missing
+ */
+export async function planMemberUninstall (force: boolean, timeoutMs: number, withServer: boolean): Promise<Plan> {
+  const { dataDir } = SERVICES.member
+  const steps: Step[] = []
+  const outcomes = [describeRemoval('member')]
+  const node = force ? undefined : await asMemberOwner(dataDir, async () => findNodeToRemove(dataDir))
+  if (node !== undefined) {
+    steps.push(leaveStep(node, dataDir, Math.min(timeoutMs, LEAVE_TIMEOUT_MS)))
+    outcomes.unshift(`${node} left the cluster.`)
+  }
+  if (withServer) {
+    steps.push(...await planUnitRemoval('server'))
+    outcomes.push('The join API was removed too.')
+  }
+  if (await isInstalled('sync')) steps.push(...await planUnitRemoval('sync'))
+  steps.push(...await planUnitRemoval('member', await ensureAbsent(TOKEN_FILE)), reloadStep())
+  if (withServer || !await isInstalled('server')) steps.push(...await planProgramRemoval())
+  return { steps, summarize: async () => outcomes.join(' ') }
+}
+
+/** Returns the name of the local member, or undefined if it has never started, has left, is fenced or is a copy. */
+async function findNodeToRemove (dataDir: string): Promise<string | undefined> {
+  const member = await readMemberFile(dataDir)
+  // The service creates the file when it first starts, so a missing file does not prove that it never joined.
+  if (!isMemberDirReserved(dataDir) || decideNextStep(hasWal(findEtcdDataDir(dataDir)), member).kind === 'adopt') {
+    throw new UsageError(`cannot leave the cluster: ${memberFilePath(dataDir)} is missing or incomplete. Run ` +
+      `\`lockkeeper install member\` to repair it, with --data-dir if the data was moved. ${FORCE_HINT}`,
+    { code: 'DataUnidentified' })
+  }
+  if (await readFence(dataDir, member) !== undefined) return undefined
+  if (member?.original !== undefined) return undefined
+  return member?.phase === 'started' || member?.phase === 'joined' ? member.node : undefined
+}
+
+function leaveStep (node: string, dataDir: string, timeoutMs: number): Step {
+  return applyStep(`remove ${node} from the cluster`, async ({ onRollback }) => {
+    const result = await asMemberOwner(dataDir, async () => leaveCluster(systemdPlatform(dataDir), timeoutMs))
+    if (result.kind === 'refuse' || result.kind === 'wait') {
+      const startHint = result.reason === 'EtcdUnreachable' ? 'If the member is stopped, start it first. ' : ''
+      const message = `${result.detail}. ${startHint}${FORCE_HINT}`
+      throw result.kind === 'refuse'
+        ? new RefusedError(message, { code: result.reason })
+        : new LockkeeperError(message, { code: result.reason })
+    }
+    onRollback(`restore the membership of ${node}`, async () => {
+      throw new RollbackHaltedError('leaving a cluster is permanent. Rerun this command to finish uninstalling')
+    })
+  })
+}
+
+/**
+ * Plans to remove the server's service, any start guard, and the program unless a member needs it.
+ * @param whileStopped see {@link planUnitRemoval}
+ */
+export async function planServerRemoval (whileStopped: readonly Step[] = []): Promise<Step[]> {
+  const steps = [...await planUnitRemoval('server', [...whileStopped, ...await planGuardRemoval()]), reloadStep()]
+  if (!await isInstalled('member')) steps.push(...await planProgramRemoval())
+  return steps
+}
+
+/** @param whileStopped steps that run before the unit is removed, so that an interrupted uninstall can be rerun */
+async function planUnitRemoval (role: UnitRole, whileStopped: readonly Step[] = []): Promise<Step[]> {
+  const { name, script } = SERVICES[role]
+  const steps = [...ensureStopped(name, await readServiceState(name)), ...whileStopped]
+  if (script !== undefined) steps.push(...await ensureAbsent(script.path))
+  const paths = [enablementLinkPath(name), checksumPath(role), dropInPath(role), unitFilePath(name), configPath(role)]
+  for (const path of paths) steps.push(...await ensureAbsent(path))
+  return steps
+}
+
+/** Returns the plan for a service that is not installed, so that an uninstall can be repeated. */
+export function planNoUninstall (role: ServiceRole): Plan {
+  return { steps: [], summarize: async () => `No ${role} is installed on this host.` }
+}
+
+function describeRemoval (role: ServiceRole): string {
+  return `Removed ${SERVICES[role].name}.service. Its data remains in ${SERVICES[role].dataDir}.`
+}

@@ -1,0 +1,121 @@
+/** Chooses what a restore fences and keeps, and describes that to the operator. These functions perform no I/O. */
+import { fallbackValue, filterSettings, isEtcdSettingName } from '../config/settings.ts'
+import type { Settings } from '../config/settings.ts'
+import { formatUrl, urlHost, urlPort } from '../lib/net.ts'
+import type { FenceTarget } from '../member/fencing/records.ts'
+import type { CopyReason } from './copy-rules.ts'
+import { compareSurvivors, describeMemberList } from './rules.ts'
+import type { RestoreFacts, Survey } from './rules.ts'
+import type { RestoreSource } from './source.ts'
+
+/**
+ * Lists the clusters that can be fenced, and the addresses to which the servers will keep sending their notices.
+ * @param trustedUrls if set, omits the other peer URLs unless a member responded there. A host that is being locked out
+ *   can list any URL.
+ */
+export function listTargets ({ clusters }: Survey, trustedUrls?: readonly string[]): FenceTarget[] {
+  return clusters.flatMap(({ clusterId, ca: { cert, key }, peerUrls: listedUrls, servers, running }) => {
+    if (key === undefined) return []
+    const isRunning = (url: string): boolean => running.some(member => member.url === url)
+    const peerUrls = listedUrls.filter(url => trustedUrls === undefined || trustedUrls.includes(url) || isRunning(url))
+    // Any etcd client can register a server URL. Unless it served this cluster, use only its port, on a member's host.
+    const confirmed = servers.filter(isRunning)
+    const ports = new Set(servers.map(urlPort))
+    const onMember = peerUrls.slice(0, 1).flatMap(url => [...ports].map(port => formatUrl('https', urlHost(url), port)))
+    return [{ clusterId, ca: { cert, key }, peerUrls, servers: [...confirmed, ...onMember] }]
+  })
+}
+
+/** Returns the settings of the restored cluster. */
+export function chooseSettings (
+  { settings, databaseBytes }: Pick<RestoreSource, 'settings' | 'databaseBytes'>,
+  { hasNewCa, isDrill }: { readonly hasNewCa: boolean, readonly isDrill: boolean }
+): Settings {
+  const kept = new Map(Object.entries(settings))
+  for (const name of kept.keys()) {
+    // The host that is being locked out could write these. Applications may depend on etcd's flags, so those stay.
+    if (hasNewCa && !isEtcdSettingName(name)) kept.delete(name)
+  }
+  // Otherwise the drill's tokens would point to the original cluster.
+  if (isDrill) kept.delete('external-url')
+  // A full database would reject the writes of the restore itself. A negative quota is unlimited.
+  const quotaBytes = Number(kept.get('quota-backend-bytes') ?? fallbackValue('quota-backend-bytes'))
+  if (quotaBytes > 0 && databaseBytes > 0.9 * quotaBytes) kept.set('quota-backend-bytes', String(2 * databaseBytes))
+  return filterSettings(Object.fromEntries(kept))
+}
+
+export interface RestoreChoices {
+  readonly node: string
+  readonly peerUrl: string
+  /** What runs the member. */
+  readonly destination: string
+  readonly settings: Settings
+  readonly hasNewCa: boolean
+  readonly isDrill: boolean
+  readonly isForced: boolean
+  /** True if the old members are stopped even if they are serving. */
+  readonly stopsServing: boolean
+}
+
+type DescribedFacts = RestoreFacts & {
+  readonly source: Pick<RestoreSource, 'description' | 'dataLoss' | 'settings' | 'copyReason'>
+}
+
+/** Describes the restore to the operator, one sentence per line. */
+export function describeRestore (facts: DescribedFacts, choices: RestoreChoices): string[] {
+  const { source, local } = facts
+  const lines = [`Restore ${source.description}.`, source.dataLoss, ...describeCopy(facts, choices)]
+  const { ownRevision, others } = compareSurvivors(facts)
+  for (const { url, revision } of others) {
+    if (revision === undefined || ownRevision !== undefined || choices.isForced) continue
+    lines.push(`Refuse if the data here turns out to be older than revision ${revision}, which ${url} has.`)
+  }
+  lines.push(`Start a new cluster with ${choices.node} at ${choices.peerUrl} as its only member.`, choices.destination)
+  if (local !== undefined) lines.push('Stop the member on this host. Its data is renamed, not deleted.')
+  lines.push(...describeFencing(facts, choices))
+  if (choices.hasNewCa) {
+    lines.push('Use new CAs, and disable etcd\'s authentication. All members and clients need new certificates.')
+  }
+  const kept = formatSettings(choices.settings)
+  const dropped = formatSettings(source.settings).filter(setting => !kept.includes(setting))
+  lines.push(kept.length === 0 ? 'Use the default settings.' : `Use these settings: ${kept.join(' ')}`)
+  if (dropped.length > 0) lines.push(`Discard these settings: ${dropped.join(' ')}`)
+  lines.push('Delete all join tokens. Bump the revision and mark it compacted, so that watching clients resync.')
+  return lines
+}
+
+const COPY_REASONS: Readonly<Record<CopyReason, string>> = {
+  'other-release': 'the data comes from outside this release',
+  'unrelated': 'nothing shows that the data comes from this node\'s cluster'
+}
+
+function describeCopy ({ source: { copyReason, cas } }: DescribedFacts, { hasNewCa }: RestoreChoices): string[] {
+  if (copyReason === undefined) return []
+  const outcome = `The result is a copy, because ${COPY_REASONS[copyReason]}. ` +
+    'Do not contact or fence the original cluster.'
+  const sharesCas = cas.ca !== undefined && !hasNewCa
+  if (!sharesCas) return [outcome]
+  return [outcome, 'Keep the original\'s CAs, so each cluster accepts the other\'s clients. --new-ca avoids that.']
+}
+
+function describeFencing ({ source, clusters }: DescribedFacts, { isDrill, stopsServing }: RestoreChoices): string[] {
+  if (isDrill) return ['Do not fence the original cluster. Keep its clients away from this one.']
+  const lines = clusters.map(({ clusterId, ca, peerUrls }) => {
+    const members = peerUrls.join(', ')
+    if (ca.key === undefined) return `Cluster ${clusterId} cannot be fenced without its CA key. First stop: ${members}.`
+    const condition = stopsServing ? ', even if it is serving' : ' unless it is serving'
+    return `Fence cluster ${clusterId}${condition}: ${members}.`
+  })
+  if (source.copyReason !== undefined) return lines
+  if (source.format !== 'local') lines.push(`${describeMemberList(source)}.`)
+  if (source.clusterId === undefined) {
+    lines.push('This data does not identify its cluster, so members that are down now will not be fenced.')
+  } else if (source.format !== 'local') {
+    lines.push('If this backup was restored before, that cluster is fenced only if it uses one of these addresses.')
+  }
+  return lines
+}
+
+function formatSettings (settings: Settings): string[] {
+  return Object.entries(settings).map(([name, value]) => `${name}=${value}`)
+}

@@ -1,0 +1,69 @@
+/**
+ * Replaces a member directory with a staged one. That takes several renames, so `restore.json` serves as a write-ahead
+ * record: once it exists, the restore can only be completed, and the member cannot start until its files are in place.
+ */
+import { existsSync } from 'node:fs'
+import { mkdir, readdir, readFile, rename, rm, stat } from 'node:fs/promises'
+import { dirname, join, relative } from 'node:path'
+import writeFileAtomic from 'write-file-atomic'
+import { ignoreNotFound } from '../lib/errors.ts'
+import {
+  isHalfApplied, readRestoreRecord, removeRestoreRecord, stagingPath, writeRestoreRecord
+} from '../member/fencing/restore-record.ts'
+import { CLUSTER_CACHE_FILE } from '../member/state/cluster-cache.ts'
+import { findEtcdDataDir } from '../member/state/directory.ts'
+import { discardLastGood } from '../member/state/env-file.ts'
+import { asideSuffix, moveDataAside } from '../member/storage/data-dir.ts'
+
+/** The subdirectory of the staging directory that holds a copy of the previous member's state. */
+const PREVIOUS_STATE = 'previous'
+
+/**
+ * Commits to the staged restore. The member must be stopped. Call {@link completeRestore} next.
+ * @throws Error if nothing is staged, or the disk is full. The member is then unchanged.
+ */
+export async function commitRestore (dataDir: string): Promise<void> {
+  const stagingDir = stagingPath(dataDir)
+  const record = await readRestoreRecord(stagingDir)
+  if (record === undefined) throw new Error(`${stagingDir} does not contain a restored member`)
+  await copyState(dataDir, join(stagingDir, PREVIOUS_STATE))
+  await discardLastGood(dataDir)
+  await writeRestoreRecord(dataDir, record)
+}
+
+/**
+ * Moves the files of a committed restore into place, and keeps the previous ones. Idempotent.
+ * @returns the paths to which this call moved the previous files
+ */
+export async function completeRestore (dataDir: string): Promise<string[]> {
+  if (!await isHalfApplied(dataDir)) return []
+  const stagingDir = stagingPath(dataDir)
+  const stagedData = join(stagingDir, 'etcd', 'member')
+  const previousState = join(stagingDir, PREVIOUS_STATE)
+  const asidePaths: string[] = []
+  if (existsSync(stagedData)) {
+    const asidePath = await moveDataAside(findEtcdDataDir(dataDir))
+    if (asidePath !== undefined) asidePaths.push(asidePath)
+    await rename(stagedData, join(dataDir, 'etcd', 'member'))
+  }
+  await copyState(stagingDir, dataDir)
+  if (existsSync(previousState)) {
+    const asidePath = join(dataDir, 'etcd', `state${asideSuffix()}`)
+    await rename(previousState, asidePath)
+    asidePaths.push(asidePath)
+  }
+  await removeRestoreRecord(stagingDir)
+  await rm(stagingDir, { recursive: true })
+  return asidePaths
+}
+
+/** Copies the state file, the cluster cache and the certificates. */
+async function copyState (from: string, to: string): Promise<void> {
+  const pki = await readdir(join(from, 'pki'), { withFileTypes: true, recursive: true }).catch(ignoreNotFound) ?? []
+  const paths = pki.filter(entry => entry.isFile()).map(({ parentPath, name }) => join(parentPath, name))
+  for (const path of [...paths, join(from, CLUSTER_CACHE_FILE), join(from, 'member.json')].filter(existsSync)) {
+    const target = join(to, relative(from, path))
+    await mkdir(dirname(target), { recursive: true, mode: 0o700 })
+    await writeFileAtomic(target, await readFile(path), { mode: (await stat(path)).mode })
+  }
+}

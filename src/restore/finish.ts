@@ -1,0 +1,260 @@
+/** The idempotent steps that follow the commit of a restore. They end with one cluster: this one, or another. */
+import assert from 'node:assert'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { withEtcd } from '../etcd/connect.ts'
+import { errorMessage, LockkeeperError, RefusedError } from '../lib/errors.ts'
+import { backUpNow } from '../member/backup/schedule.ts'
+import { JoinError } from '../member/errors.ts'
+import { loadMemberOptions } from '../member/etcd/access.ts'
+import { fenceMember, readPublishedNotices } from '../member/fencing/files.ts'
+import { describeNotice } from '../member/fencing/messages.ts'
+import { signNotice, UNKNOWN_CLUSTER_ID } from '../member/fencing/notice.ts'
+import { supersede } from '../member/fencing/orders.ts'
+import { putConflict } from '../member/fencing/records.ts'
+import { readRestoreRecord, removeRestoreRecord } from '../member/fencing/restore-record.ts'
+import type { PlanContext } from '../member/plan/context.ts'
+import type { Plan } from '../member/plan/plan.ts'
+import { applyStep, verifyStep } from '../member/plan/transaction.ts'
+import type { Step, Transaction } from '../member/plan/transaction.ts'
+import { asMemberOwner } from '../member/state/member-file.ts'
+import type { Contender } from './arbiter.ts'
+import { completeRestore } from './commit.ts'
+import type { RestoreHost, StartedMember } from './host.ts'
+import { fenceOldMembers, surveyOthers, warnOfUnfenced } from './old-members.ts'
+import type { FinishOptions, Restored } from './old-members.ts'
+import { decideFinish, findRivals } from './rules.ts'
+import type { FinishDecision, Rival, Survey } from './rules.ts'
+import { readLocalCluster } from './source.ts'
+
+/** The restored member may have started by itself, and served clients, long before the command was repeated. */
+export const RESUME_NOTE = 'The data is from the interrupted run, with any writes since. To discard those, restore ' +
+  'once more after this has finished.'
+
+export const RERUN_HINT = 'The data was restored, which cannot be rolled back. Run the same command again to finish'
+
+const POLL_INTERVAL_MS = 1_000
+
+/** Plans the steps after the commit. An order stops the old members before the new one serves, and a notice after. */
+export function planFinish (options: FinishOptions): Plan {
+  const { host, isDrill } = options
+  const finish = new FinishSteps(options)
+  const summarize = async (): Promise<string> => finish.summarize()
+  const decide = host.arbiter.planDecision(finish.toContender())
+  if (isDrill) return { steps: [finish.moveIntoPlace(), ...decide, finish.start(), finish.endDrill()], summarize }
+
+  const steps = [
+    finish.moveIntoPlace(),
+    ...decide,
+    finish.fence(),
+    finish.start(),
+    finish.confirm(),
+    applyStep('back up the restored cluster', async context => backUp(host.dataDir, context))
+  ]
+  return { steps, summarize }
+}
+
+/** Creates the steps, and carries the results of the earlier ones to the later ones. */
+class FinishSteps {
+  readonly #options: FinishOptions
+  readonly #fencedHosts = new Set<string>()
+  #restored: Restored | undefined
+  #started: StartedMember | undefined
+
+  constructor (options: FinishOptions) {
+    this.#options = options
+  }
+
+  moveIntoPlace (): Step {
+    const { dataDir } = this.#options.host
+    return applyStep('move the restored data into place', async transaction => {
+      transaction.checkpoint(RERUN_HINT)
+      this.#restored = await asMemberOwner(dataDir, async () => moveIntoPlace(this.#options, transaction))
+    })
+  }
+
+  toContender (): Contender {
+    const { isDrill, isForced, isResumed } = this.#options
+    return {
+      mayBeOutdated: isResumed && !isForced && !isDrill,
+      getRecord: () => this.#getRestored().record,
+      signNotices: atMs => {
+        const { record, successor } = this.#getRestored()
+        return record.targets.map(target => supersede(target, successor, atMs).notice)
+      },
+      onChosen: chosenAtMs => { this.#restored = { ...this.#getRestored(), chosenAtMs } },
+      yieldToRivals: async transaction => {
+        const restored = this.#getRestored()
+        const [rival] = findRivals(await surveyOthers(restored), restored.record.clusterId, false)
+        if (rival !== undefined) await yieldTo(rival, restored, transaction)
+      }
+    }
+  }
+
+  fence (): Step {
+    return applyStep('fence the old members', async context => { await this.#fenceOldMembers(context) })
+  }
+
+  start (): Step {
+    return applyStep('start the restored member', async transaction => {
+      const { host, record } = this.#getRestored()
+      this.#started = await host.start(record, transaction)
+    })
+  }
+
+  confirm (): Step {
+    return verifyStep('confirm that no other cluster has quorum', async transaction => {
+      transaction.checkpoint(RERUN_HINT)
+      await ensureSoleCluster(this.#getRestored(), async () => this.#fenceOldMembers(transaction), transaction)
+    })
+  }
+
+  endDrill (): Step {
+    return verifyStep('finish the drill', async transaction => {
+      transaction.checkpoint(RERUN_HINT)
+      await markFinished(this.#options.host, transaction)
+    })
+  }
+
+  async summarize (): Promise<string> {
+    const { host: { wording, remedies }, isDrill, isResumed, record } = this.#getRestored()
+    assert(this.#started !== undefined)
+    const nextSteps = isDrill ? `To end the drill, ${wording.endDrill}.` : `To add nodes, ${remedies.addFencedNodes}.`
+    const outcome = `Restored revision ${record.revision}.${isResumed ? ` ${RESUME_NOTE}` : ''}`
+    return `${outcome} ${await this.#started.summarize()} ${nextSteps}`
+  }
+
+  /** Returns every host that has confirmed so far, because a fenced `lockkeeper run` exits, and responds only once. */
+  async #fenceOldMembers ({ onEvent }: PlanContext): Promise<string[]> {
+    for (const host of await fenceOldMembers(this.#getRestored())) {
+      if (!this.#fencedHosts.has(host)) onEvent({ kind: 'progress', message: `fenced the member at ${host}` })
+      this.#fencedHosts.add(host)
+    }
+    return [...this.#fencedHosts]
+  }
+
+  #getRestored (): Restored {
+    assert(this.#restored !== undefined)
+    return this.#restored
+  }
+}
+
+async function moveIntoPlace (options: FinishOptions, { onEvent }: PlanContext): Promise<Restored> {
+  const { dataDir } = options.host
+  for (const path of await completeRestore(dataDir)) onEvent({ kind: 'progress', message: `kept ${path}` })
+  const record = await readRestoreRecord(dataDir)
+  const local = await readLocalCluster(dataDir)
+  if (record === undefined || local?.ca.key === undefined) {
+    throw new JoinError('RestoreIncomplete', `the restored files are missing from ${dataDir}`)
+  }
+  const successor = { clusterId: record.clusterId, peerUrl: local.member.peerUrl, caKey: local.ca.key }
+  return { ...options, record, local, successor }
+}
+
+/**
+ * Waits for the other clusters to stop, or stops this one. Every restore is running before it gets here, so of two that
+ * can reach each other, at least one sees the other.
+ * @throws RefusedError if this member was stopped
+ * @throws LockkeeperError if both clusters keep running
+ */
+async function ensureSoleCluster (
+  restored: Restored, fence: () => Promise<string[]>, transaction: Transaction
+): Promise<void> {
+  const startedAtMs = performance.now()
+  for (;;) {
+    // A cluster that has lost must not stop another.
+    await requireNotFenced(restored, transaction)
+    // Delivery is idempotent, and a host may have returned since the previous attempt.
+    const fencedHosts = await fence()
+    const survey = await surveyOthers(restored)
+    await requireNotFenced(restored, transaction)
+
+    const waitedMs = transaction.signal.aborted ? Infinity : performance.now() - startedAtMs
+    const decision = assessSurvey(restored, survey, waitedMs)
+    if (decision.kind === 'wait') {
+      await sleep(POLL_INTERVAL_MS)
+      continue
+    }
+    if (decision.kind === 'yield') return yieldTo(decision.rival, restored, transaction)
+    await warnOfUnfenced(restored, survey, fencedHosts, transaction)
+    await markFinished(restored.host, transaction)
+    if (decision.kind !== 'report') return
+    await raiseAlert(restored, decision.rival)
+    throw splitBrainError(decision.rival)
+  }
+}
+
+/** Records the conflict, because under a new CA, the server cannot see the rival. Best effort. */
+async function raiseAlert ({ host: { dataDir }, local: { member } }: Restored, { clusterId }: Rival): Promise<void> {
+  await asMemberOwner(dataDir, async () => {
+    const notice = (await readPublishedNotices(dataDir, member)).find(each => each.clusterId === clusterId)
+    if (notice === undefined || member.etcd === undefined) return
+    const options = await loadMemberOptions(member.etcd)
+    await withEtcd(options, async ({ store }) => putConflict(store, notice.clusterId, notice))
+  }).catch(() => undefined)
+}
+
+function assessSurvey (restored: Restored, survey: Survey, waitedMs: number): FinishDecision {
+  const { host, record, local, isForced, hasNewCa } = restored
+  return decideFinish({
+    rivals: findRivals(survey, record.clusterId, isForced),
+    ownPeerUrl: local.member.peerUrl,
+    fencedIds: record.targets.map(({ clusterId }) => clusterId),
+    waitedMs,
+    isForced,
+    hasNewCa,
+    isChosen: host.arbiter.isBinding
+  })
+}
+
+async function requireNotFenced (restored: Restored, transaction: Transaction): Promise<void> {
+  const { dataDir } = restored.host
+  const current = await asMemberOwner(dataDir, async () => readLocalCluster(dataDir))
+  if (current?.notice !== undefined) failAsStopped(describeNotice(current.notice), restored, transaction)
+}
+
+/** Fences the restored member, so that it also stays stopped after a reboot. */
+async function yieldTo (rival: Rival, restored: Restored, transaction: Transaction): Promise<never> {
+  const { host: { dataDir }, local, successor } = restored
+  const supersededBy = rival.clusterId ?? UNKNOWN_CLUSTER_ID
+  const statement = { clusterId: local.clusterId, supersededBy, peerUrl: rival.url, issuedAt: new Date().toISOString() }
+  const notice = signNotice(statement, successor.caKey)
+  await asMemberOwner(dataDir, async () => {
+    await fenceMember(dataDir, local.member, { notice, cause: 'command' })
+    await removeRestoreRecord(dataDir)
+  })
+  failAsStopped(`${describeRival(rival)}, and may have newer data`, restored, transaction)
+}
+
+function failAsStopped (reason: string, { host, local }: Restored, { checkpoint }: Transaction): never {
+  const outcome = 'The restored member was stopped, to prevent a split brain. To join the other cluster, ' +
+    host.remedies.rejoin(local.member.memberId)
+  const alternative = 'To replace it instead, stop its members and restore again'
+  checkpoint(host.arbiter.isBinding ? outcome : `${outcome}. ${alternative}`)
+  throw new RefusedError(reason, { code: 'ClusterHasQuorum' })
+}
+
+function splitBrainError (rival: Rival): LockkeeperError {
+  return new LockkeeperError(`${describeRival(rival)}, so there are two clusters, and each may get writes that the ` +
+    'other lacks. Stop etcd on its remaining members, and then run `lockkeeper fence` to clear the alert',
+  { code: 'SplitBrain' })
+}
+
+function describeRival ({ clusterId, url }: Rival): string {
+  return `${clusterId === undefined ? 'another cluster' : `cluster ${clusterId}`} is serving at ${url}`
+}
+
+async function markFinished ({ dataDir }: RestoreHost, { checkpoint }: Transaction): Promise<void> {
+  await asMemberOwner(dataDir, async () => removeRestoreRecord(dataDir))
+  checkpoint('The restored cluster was kept; do not repeat the restore')
+}
+
+/** The earlier backups name the old cluster, so restoring one of those would not reliably fence this one. */
+async function backUp (dataDir: string, { signal, onEvent }: PlanContext): Promise<void> {
+  await import('../member/backup/create.ts') // The service's user may not be allowed to load this module.
+  try {
+    const path = await asMemberOwner(dataDir, async () => backUpNow(dataDir, signal))
+    onEvent({ kind: 'progress', message: `saved ${path ?? 'a backup'}; copy it to another host` })
+  } catch (error) {
+    onEvent({ kind: 'warning', code: 'BackupFailed', message: errorMessage(error) })
+  }
+}

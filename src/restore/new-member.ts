@@ -1,0 +1,124 @@
+/** Chooses the CAs and the addresses of the restored member, and checks that this host can run it. */
+import { hostname } from 'node:os'
+import { join } from 'node:path'
+import { listOrigins } from '../etcd/probe/clusters.ts'
+import { UsageError } from '../lib/errors.ts'
+import { isLoopback, urlHost } from '../lib/net.ts'
+import { formatSize } from '../lib/size.ts'
+import type { MemberIdentity } from '../member/bootstrap/staging.ts'
+import { JoinError } from '../member/errors.ts'
+import { checkEtcdConfig } from '../member/etcd/check-config.ts'
+import { buildMemberConfig, parseExtraFlags } from '../member/etcd/config.ts'
+import { chooseClientUrl, chooseFirstPeerUrl, listCandidatePeerUrls, toPeerAddress } from '../member/etcd/urls.ts'
+import type { PeerAddress } from '../member/etcd/urls.ts'
+import { isHalfApplied, stagingPath } from '../member/fencing/restore-record.ts'
+import type { GrantedCas } from '../member/state/certificates.ts'
+import { findEtcdDataDir } from '../member/state/directory.ts'
+import { asMemberOwner, isAdmitted, readMemberFile } from '../member/state/member-file.ts'
+import { ignoreUnreadableData } from '../member/storage/data-file.ts'
+import { findExistingAncestor, readFreeSpace, WAL_RESERVE_BYTES } from '../member/storage/disk.ts'
+import { readLocalMember } from '../member/storage/local-member.ts'
+import { isSameCa } from '../pki/authority.ts'
+import { createClusterPki } from '../pki/cluster-pki.ts'
+import type { ClusterPki } from '../pki/cluster-pki.ts'
+import { expiresAfter } from '../pki/validity.ts'
+import { chooseAdvertiseHost } from '../server/address.ts'
+import { hasAddress, resolveAddress } from './address.ts'
+import type { RestoreHost } from './host.ts'
+import type { Restore } from './request.ts'
+
+/**
+ * Returns the CAs of the restored cluster.
+ * @throws UsageError if their keys are not available
+ */
+export async function choosePki (restore: Restore): Promise<ClusterPki> {
+  const { request: { newCa, pkiDir }, source } = restore
+  if (newCa || pkiDir !== undefined) return createClusterPki(pkiDir)
+  const { ca, clusterCa } = chooseCas(restore)
+  if (ca?.key !== undefined && clusterCa !== undefined) return { etcdCa: { cert: ca.cert, key: ca.key }, clusterCa }
+  const cause = source.cas.ca === undefined
+    ? 'etcd\'s own data does not include the CAs'
+    : 'the data is from a node without the CA keys'
+  throw new UsageError(`cannot restore: ${cause}. To keep the clients' certificates, pass the CAs with --pki-dir, or ` +
+    'restore on a node that has the keys. Otherwise add --new-ca', { code: 'CaKeysMissing' })
+}
+
+/**
+ * A plain snapshot, or a backup from a node without the CA keys, can be restored on a node that has them. That node may
+ * also have renewed them since.
+ */
+function chooseCas ({ source, local }: Restore): GrantedCas {
+  const { ca } = source.cas
+  if (local === undefined) return source.cas
+  if (ca === undefined) return local.cas
+  if (!isSameCa(ca.cert, local.ca.cert)) return source.cas
+  const isRenewedHere = local.ca.key !== undefined && expiresAfter(local.ca.cert, ca.cert)
+  return ca.key === undefined || isRenewedHere ? local.cas : source.cas
+}
+
+/**
+ * Chooses the name and the URLs of the restored member. It keeps those of the member on this host, if there is one.
+ * @throws RefusedError if this host lacks that member's address, and `--peer-url` gives no other
+ */
+export async function chooseIdentity ({ request: { host }, source, local }: Restore): Promise<MemberIdentity> {
+  const { dataDir, flags } = host
+  const recorded = await asMemberOwner(dataDir, async () => readMemberFile(dataDir))
+  const previous = isAdmitted(recorded) ? recorded : await readAddressInData(host)
+  const address = await resolveAddress(host, previous) ?? toPeerAddress(await choosePeerUrl(source.peerUrls, host))
+  // A joiner that still waits for admission has also recorded a client port, and keeps it reserved.
+  const isSameHost = recorded !== undefined && urlHost(recorded.peerUrl) === urlHost(address.peerUrl)
+  const clientUrl = isSameHost ? recorded.clientUrl : await chooseClientUrl(address.peerUrl)
+  // At another address, this host may be a clone, whose original will rejoin under that name.
+  const keepsName = local !== undefined && await hasAddress(host, local.member)
+  const defaultName = keepsName ? local.member.node : hostname()
+  return { node: flags.name ?? defaultName, ...address, clientUrl }
+}
+
+/** Stands in for a lost state file. The data does not show whether it was behind NAT, so any option outranks it. */
+async function readAddressInData ({ dataDir, flags }: RestoreHost): Promise<PeerAddress | undefined> {
+  if (flags.peerUrl !== undefined) return undefined
+  const stored = await asMemberOwner(dataDir, async () => readLocalMember(findEtcdDataDir(dataDir)))
+    .catch(ignoreUnreadableData)
+  const peerUrl = listOrigins(stored?.peerUrls ?? []).find(url => url.startsWith('https:'))
+  return peerUrl === undefined ? undefined : { peerUrl }
+}
+
+/**
+ * Checks that the member of an interrupted restore could start, before its predecessors are told to stop.
+ * @throws RefusedError in the same case as {@link chooseIdentity}
+ */
+export async function checkResumedAddress (host: RestoreHost): Promise<void> {
+  const { dataDir } = host
+  const restored = await asMemberOwner(dataDir, async () => {
+    return readMemberFile(await isHalfApplied(dataDir) ? stagingPath(dataDir) : dataDir)
+  })
+  await resolveAddress(host, restored)
+}
+
+/** Prefers this host's address on the old members' network, because their replacements are likely to be there too. */
+async function choosePeerUrl (oldPeerUrls: readonly string[], { dataDir, flags }: RestoreHost): Promise<string> {
+  if (flags.listen?.host !== undefined) return chooseFirstPeerUrl(flags.listen.host, dataDir) // As `init` does.
+  const [routed] = await listCandidatePeerUrls(oldPeerUrls.filter(url => !isLoopback(urlHost(url)))).catch(() => [])
+  const listen = { host: undefined, port: 0 }
+  return chooseFirstPeerUrl(routed === undefined ? await chooseAdvertiseHost({ listen }) : urlHost(routed), dataDir)
+}
+
+/** Checks what the trial start cannot: the real ports and the files that the member's own flags name. */
+export async function checkMemberConfig (
+  { dataDir, etcdFlags }: RestoreHost, identity: MemberIdentity, etcdBinary: string
+): Promise<void> {
+  const extraFlags = parseExtraFlags(etcdFlags)
+  const initialCluster = [`${identity.node}=${identity.peerUrl}`]
+  const member = { ...identity, phase: 'intended' } as const
+  await checkEtcdConfig(etcdBinary, buildMemberConfig({ dataDir, extraFlags }, member, undefined, { initialCluster }))
+}
+
+/** Checks that there is room for the snapshot and for the data directory that is made from it. */
+export async function checkDiskSpace ({ request: { host: { dataDir } }, source }: Restore): Promise<void> {
+  const directory = findExistingAncestor(join(dataDir, 'etcd'))
+  const { freeBytes } = await asMemberOwner(dataDir, async () => readFreeSpace(directory))
+  const requiredBytes = 2 * source.databaseBytes + WAL_RESERVE_BYTES
+  if (freeBytes >= requiredBytes) return
+  throw new JoinError('InsufficientDiskSpace', `cannot restore: this needs ${formatSize(requiredBytes)}, but ` +
+    `${directory} has only ${formatSize(freeBytes)} available. Free up disk space`)
+}

@@ -1,0 +1,233 @@
+/** Plans `lockkeeper restore`: checks that it is safe, stages the new member, and commits to it. See also finish.ts. */
+import { rm, rmdir } from 'node:fs/promises'
+import { dirname } from 'node:path'
+import { UsageError } from '../lib/errors.ts'
+import { releasePreferredPorts } from '../lib/free-port.ts'
+import type { MemberIdentity } from '../member/bootstrap/staging.ts'
+import { stagingPath } from '../member/fencing/restore-record.ts'
+import type { RestoreRecord } from '../member/fencing/restore-record.ts'
+import type { PlanContext } from '../member/plan/context.ts'
+import type { Plan } from '../member/plan/plan.ts'
+import { applyStep, verifyStep } from '../member/plan/transaction.ts'
+import type { Step } from '../member/plan/transaction.ts'
+import { asMemberOwner } from '../member/state/member-file.ts'
+import { isSameCa } from '../pki/authority.ts'
+import type { ClusterPki } from '../pki/cluster-pki.ts'
+import { chooseSettings, describeRestore, listTargets } from './choices.ts'
+import { checkOldClusters, clearDrill, listKnownClusters } from './clearance.ts'
+import type { Clearance } from './clearance.ts'
+import { commitRestore, completeRestore } from './commit.ts'
+import { selectHistory } from './copy-rules.ts'
+import { admitBackup, isCopiedMember, openCopiedMember } from './copy.ts'
+import { listSnapshotPeerUrls } from './facts.ts'
+import type { SourceCluster } from './facts.ts'
+import { planFinish, RERUN_HINT, RESUME_NOTE } from './finish.ts'
+import type { RestoreHost, RestoreTools } from './host.ts'
+import { checkDiskSpace, checkMemberConfig, checkResumedAddress, chooseIdentity, choosePki } from './new-member.ts'
+import type { Restore, RestoreRequest } from './request.ts'
+import {
+  findUnfinishedRestore, LOCAL_DATA_ID, openBackup, openLocalData, readLocalCluster, rejectLocalData
+} from './source.ts'
+import type { LocalCluster, RestoreSource } from './source.ts'
+import type { RestoreSpec } from './stage.ts'
+import type { KnownCluster } from './survey.ts'
+
+/** The member whose files are on this host. At most one field is set. */
+interface StoredMember {
+  readonly local?: LocalCluster | undefined
+  /** A member from outside this platform's nodes, whose cluster the restore leaves alone. */
+  readonly copy?: LocalCluster | undefined
+}
+
+/** What preflight has chosen and learned. */
+interface Preflight {
+  readonly pki: ClusterPki
+  readonly tools: RestoreTools
+  readonly identity: MemberIdentity
+  /** The old clusters as this host's files and the source record them, before any member was asked. */
+  readonly known: readonly KnownCluster[]
+  readonly clearance: Clearance
+}
+
+/** The source of a resumed restore, if it is a copy, or is the local data, which is already the new cluster's. */
+const NO_SOURCE: SourceCluster = {
+  format: 'database', clusterId: undefined, cas: { ca: undefined, clusterCa: undefined }, members: [], peerUrls: []
+}
+
+/**
+ * Plans a restore, or the rest of one that was interrupted.
+ * @throws LockkeeperError if a preflight check fails
+ */
+export async function planRestore (request: RestoreRequest, context: PlanContext): Promise<Plan> {
+  const { file, openedFile, isDrill, host } = request
+  const { dataDir, spoolDir } = host
+  const backup = file === undefined ? undefined : await openBackup({ path: file, openedFile, spoolDir }, context)
+  await host.check()
+  const stored = await asMemberOwner(dataDir, async () => readStoredMember(host))
+
+  const mayRepeatImport = backup === undefined && stored.local !== undefined
+  const newerImport = mayRepeatImport ? await host.openImport(true) : undefined
+  const interrupted = await asMemberOwner(dataDir, async () => findInterruptedRun(request, backup, stored))
+  // An interrupted import is not worth finishing once its source has changed.
+  if (interrupted !== undefined && newerImport === undefined) {
+    await backup?.file?.close()
+    await checkResumedAddress(host)
+    const wasCopy = interrupted.request === identifyRun(request, backup, true)
+    return planResume(request, wasCopy ? NO_SOURCE : backup ?? NO_SOURCE, interrupted, context)
+  }
+
+  if (isDrill) await requireSpareHost(host)
+  const source = backup === undefined
+    ? newerImport ?? await asMemberOwner(dataDir, async () => openLocalSource(host, stored))
+    : await admitBackup(host, backup, stored.local)
+  const id = identifyRun(request, backup, source.copyReason !== undefined)
+  const restore = { request, id, source, local: stored.local }
+  return planNewRestore(restore, await runPreflight(restore, context))
+}
+
+async function readStoredMember (host: RestoreHost): Promise<StoredMember> {
+  const stored = await readLocalCluster(host.dataDir)
+  const isCopy = stored !== undefined && isCopiedMember(host, stored)
+  return isCopy ? { copy: stored } : { local: stored }
+}
+
+/** Includes whether the result is a copy, because a rerun no longer has the member from which that was decided. */
+function identifyRun (request: RestoreRequest, backup: RestoreSource | undefined, isCopy: boolean): string {
+  const { newCa, pkiDir, isDrill, isForced } = request
+  return JSON.stringify([backup?.id ?? LOCAL_DATA_ID, newCa, pkiDir, isDrill, isForced, isCopy])
+}
+
+/** Returns the record of an earlier run of the same command that did not finish. */
+async function findInterruptedRun (
+  request: RestoreRequest, backup: RestoreSource | undefined, { copy }: StoredMember
+): Promise<RestoreRecord | undefined> {
+  const record = await findUnfinishedRestore(request.host.dataDir)
+  const ids = [identifyRun(request, backup, false), identifyRun(request, backup, true)]
+  if (record === undefined || !ids.includes(record.request)) return undefined
+  const cameWithCopy = record.clusterId === copy?.clusterId
+  return cameWithCopy ? undefined : record
+}
+
+async function requireSpareHost (host: RestoreHost): Promise<void> {
+  if (!await host.hasMember()) return
+  throw new UsageError('cannot use --no-fence: this host has a member, and a drill would replace it. Use a spare ' +
+    `host. If that member is from a drill, ${host.wording.endDrill}`, { code: 'DataExists' })
+}
+
+async function openLocalSource (host: RestoreHost, { local, copy }: StoredMember): Promise<RestoreSource> {
+  const { dataDir, wording } = host
+  if (copy !== undefined) return openCopiedMember(dataDir, copy)
+  if (local !== undefined) return openLocalData(dataDir, local)
+  return await host.openImport(false) ?? rejectLocalData(dataDir, wording.restart)
+}
+
+async function runPreflight (restore: Restore, context: PlanContext): Promise<Preflight> {
+  const { request, source, local } = restore
+  const { host, isDrill } = request
+  const pki = await choosePki(restore)
+  const tools = await host.planTools(source.etcdVersion, context)
+  const identity = await chooseIdentity(restore).finally(releasePreferredPorts)
+  await checkDiskSpace(restore)
+
+  const subject = { host, source, local, peerUrl: identity.peerUrl }
+  const known = isDrill ? [] : await listKnownClusters(restore, pki, identity.peerUrl, context.signal)
+  const clearance = isDrill ? clearDrill(subject) : await checkOldClusters(request, known, subject, context)
+  // A running member holds the ports until it is stopped.
+  if (await host.isStopped()) await checkMemberConfig(host, identity, tools.etcd.sourcePath)
+  return { pki, tools, identity, known, clearance }
+}
+
+async function planNewRestore (restore: Restore, preflight: Preflight): Promise<Plan> {
+  const { request: { host, isDrill, isForced }, source } = restore
+  const { tools, identity, clearance: { facts, question, recheckSteps } } = preflight
+  const spec = await buildSpec(restore, preflight)
+  const { hasNewCa, settings } = spec
+
+  const stage = stageStep(tools, source, spec)
+  const stop = await host.planStop()
+  // A backup is staged while the old member still runs. Local data can be copied only once it has stopped.
+  const stageAndStop = source.format === 'local' ? [...stop, stage] : [stage, ...stop]
+  const snapshotPeerUrls = listSnapshotPeerUrls(source)
+  const finish =
+    planFinish({ host, isDrill, isForced, hasNewCa, known: facts.clusters, snapshotPeerUrls, isResumed: false })
+  const steps = [
+    ...tools.steps,
+    ...stageAndStop,
+    verifyStep('check etcd\'s ports and files', async () => checkMemberConfig(host, identity, tools.etcd.path)),
+    ...recheckSteps,
+    commitStep(host.dataDir),
+    ...finish.steps
+  ]
+  const stopsServing = isForced || host.arbiter.isBinding
+  const { destination } = host.wording
+  const choices = { ...identity, settings, hasNewCa, isDrill, isForced, stopsServing, destination }
+  const preview = describeRestore({ ...facts, source }, choices)
+  return { preview, question, steps, summarize: finish.summarize }
+}
+
+/** Plans the rest of a restore that was interrupted after its commit. */
+async function planResume (
+  request: RestoreRequest, source: SourceCluster, record: RestoreRecord, context: PlanContext
+): Promise<Plan> {
+  const { host, isDrill, isForced, newCa: hasNewCa } = request
+  const { peerUrl } = host.flags
+  const known = record.targets.map(target => ({ ...target, memberLists: [target.peerUrls] }))
+  const snapshotPeerUrls = listSnapshotPeerUrls(source)
+  const action = `Finish the interrupted restore of cluster ${record.clusterId}.`
+  const preview = [action, RESUME_NOTE, host.wording.destination]
+  const finish = planFinish({ host, isDrill, isForced, hasNewCa, known, snapshotPeerUrls, isResumed: true })
+
+  const needsEvidence = await host.arbiter.isPending(record) && !isDrill
+  if (!needsEvidence || peerUrl === undefined) return { preview, ...finish }
+  const subject = { host, source, local: undefined, peerUrl }
+  const { question, recheckSteps } = await checkOldClusters(request, known, subject, context)
+  return { preview, question, steps: [...recheckSteps, ...finish.steps], summarize: finish.summarize }
+}
+
+/** Describes the member to stage. */
+async function buildSpec ({ request, id, source, local }: Restore, preflight: Preflight): Promise<RestoreSpec> {
+  const { host: { dataDir, etcdFlags }, newCa, isDrill } = request
+  const { pki, tools, identity, known, clearance: { facts } } = preflight
+  const replacesSourceCa = source.cas.ca !== undefined && !isSameCa(source.cas.ca.cert, pki.etcdCa.cert)
+  const hasNewCa = newCa || replacesSourceCa
+  const trustedUrls = hasNewCa ? known.flatMap(({ peerUrls }) => peerUrls) : undefined
+  const replacesLocalCluster = facts.clusters.some(({ clusterId }) => clusterId === local?.clusterId)
+  const localHistory = local !== undefined && replacesLocalCluster ? local.history : []
+  return {
+    dataDir,
+    request: id,
+    predecessorId: facts.arbiter.chosenId,
+    format: source.format,
+    sourceDir: source.etcdDir,
+    identity,
+    pki,
+    settings: chooseSettings(source, { hasNewCa, isDrill }),
+    etcdFlags,
+    targets: listTargets(facts, trustedUrls),
+    history: isDrill ? [] : selectHistory([...source.history, ...localHistory]),
+    hasNewCa,
+    isIndependent: isDrill || source.copyReason !== undefined,
+    etcdBinary: tools.etcd.path,
+    etcdutl: tools.etcdutl
+  }
+}
+
+function stageStep (tools: RestoreTools, source: RestoreSource, spec: RestoreSpec): Step {
+  const { dataDir } = spec
+  return applyStep('prepare the restored member', async transaction => {
+    // An interrupted restore from another source leaves a member that cannot start, and that staging would corrupt.
+    await asMemberOwner(dataDir, async () => completeRestore(dataDir))
+    transaction.onRollback('discard the restored member', async () => asMemberOwner(dataDir, async () => {
+      await rm(stagingPath(dataDir), { recursive: true, force: true })
+      await rmdir(dirname(stagingPath(dataDir))).catch(() => undefined) // This succeeds only on a new host.
+    }))
+    await tools.stage(spec, source.file, transaction)
+  })
+}
+
+function commitStep (dataDir: string): Step {
+  return applyStep('commit to the restore', async ({ checkpoint }) => {
+    await asMemberOwner(dataDir, async () => commitRestore(dataDir))
+    checkpoint(RERUN_HINT)
+  })
+}

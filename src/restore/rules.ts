@@ -1,0 +1,366 @@
+/** Decides whether a restore may proceed, and whether it must yield to another cluster. These perform no I/O. */
+import { urlHost } from '../lib/net.ts'
+import { couldHaveQuorum } from '../member/fencing/evidence.ts'
+import { describeNotice } from '../member/fencing/messages.ts'
+import { isSameCa } from '../pki/authority.ts'
+import type { LocalCluster, RestoreSource } from './source.ts'
+import type { KnownCluster, SurveyedCluster } from './survey.ts'
+
+/** The time for a superseded cluster to obey its notice. */
+const FENCE_TIMEOUT_MS = 10_000
+/** The time for a concurrent restore on another host to notice this one, and to yield. */
+const YIELD_TIMEOUT_MS = 60_000
+
+/** What is running at the old members' addresses. Empty for a drill. */
+export interface Survey {
+  /** The clusters that the restore supersedes. */
+  readonly clusters: readonly SurveyedCluster[]
+  /** The peer URLs from a plain snapshot at which an unverified server responds. */
+  readonly unverifiedUrls: readonly string[]
+}
+
+/** What an arbiter adds to the survey. See arbiter.ts. */
+export interface ArbiterFacts {
+  /** The peer URLs of the nodes that may be members, whatever any member list says. */
+  readonly nodeUrls: readonly string[]
+  /** The peer URLs of the nodes that have stated that they have no member to run. */
+  readonly idleUrls: readonly string[]
+  /** The cluster that it has chosen so far. */
+  readonly chosenId: string | undefined
+  /** Its own sign of a working cluster. This applies if the survey has found none. */
+  readonly quorumBlocker: RestoreBlocker | undefined
+  /** A refusal that --force does not override. */
+  readonly veto: RestoreBlocker | undefined
+}
+
+export const NO_ARBITER_FACTS: ArbiterFacts =
+  { nodeUrls: [], idleUrls: [], chosenId: undefined, quorumBlocker: undefined, veto: undefined }
+
+export interface RestoreFacts extends Survey {
+  readonly source: Pick<RestoreSource, 'format' | 'clusterId' | 'cas' | 'memberListAge' | 'copyReason'>
+  readonly local: Pick<LocalCluster, 'clusterId' | 'ca' | 'peerUrls' | 'lacksMemberList'> | undefined
+  /** The revision of the local data, if it is known although the local member does not respond. */
+  readonly localRevision?: bigint | undefined
+  /** The members that a plain snapshot lists. */
+  readonly snapshotMembers: readonly string[]
+  /** The peer URLs that lead to this member's port on this host. The restore replaces whatever member is there. */
+  readonly ownUrls: readonly string[]
+  /** Set if the member on this host is a copy. Its peer URL may lead here, but the original is at this client URL. */
+  readonly original?: { readonly url: string, readonly isResponding: boolean } | undefined
+  readonly arbiter: ArbiterFacts
+  /** True if this host has no member, and so could run a drill instead. */
+  readonly isSpare: boolean
+  /** The instruction with which this host joins a working cluster instead. */
+  readonly rejoinRemedy: string
+}
+
+/** What the operator has allowed. */
+export interface RestoreConsent {
+  /** Overrides the blockers, and implies that all silent members are lost. */
+  readonly isForced: boolean
+  /** The peer URLs of the silent members that the operator has declared lost. */
+  readonly assumedLost: 'all' | readonly string[]
+}
+
+export interface RestoreBlocker {
+  readonly code:
+    | 'ClusterHasQuorum' | 'QuorumUnknown' | 'AlreadyRestored' | 'DataForeign' | 'NewerMemberExists' | 'MembersSilent'
+    | 'CannotFence' | 'DataCloned' | 'RevisionUnknown'
+  readonly message: string
+}
+
+export type RestoreDecision =
+  | ({ readonly kind: 'refuse' } & RestoreBlocker)
+  /** `silentUrls` are the members on whose loss the restore relies. */
+  | { readonly kind: 'proceed', readonly overridden: readonly RestoreBlocker[], readonly silentUrls: readonly string[] }
+
+/** Decides whether a restore may proceed. It needs evidence that the old cluster has no quorum, or consent. */
+export function decideRestore (facts: RestoreFacts, { isForced, assumedLost }: RestoreConsent): RestoreDecision {
+  const blockers = findBlockers(facts)
+  const [first] = blockers
+  if (first !== undefined && !isForced) {
+    // They are reported together, because --force overrides them together.
+    const reasons = blockers.map(({ message }) => message).join('.\nAlso, ')
+    return { kind: 'refuse', code: first.code, message: `${reasons}. ${describeDrill(facts)}${describeForce(facts)}` }
+  }
+  const { veto } = facts.arbiter
+  if (veto !== undefined) return { kind: 'refuse', ...veto }
+
+  const silentUrls = findSilentQuorum(facts)
+  const areAllLost = isForced || assumedLost === 'all' || silentUrls.every(url => assumedLost.includes(url))
+  if (areAllLost) return { kind: 'proceed', overridden: blockers, silentUrls }
+  const message = `${describeSilence(silentUrls, facts)}. Start them or repair the network, which loses nothing. ` +
+    `${describeDrill(facts)}If you have made sure that they are down and will stay down, add --assume-lost`
+  return { kind: 'refuse', code: 'MembersSilent', message }
+}
+
+/** On an empty host, nothing shows whether the operator wants to recover a cluster, or to copy it. */
+function describeDrill ({ isSpare, source }: RestoreFacts): string {
+  const canDrill = isSpare && source.format !== 'local' && source.copyReason === undefined
+  return canDrill ? 'To make a copy, and leave the original alone, use --no-fence. ' : ''
+}
+
+/** Names every cluster that --force would stop, because a blocker may concern only one of them. */
+function describeForce ({ clusters, source }: RestoreFacts): string {
+  const stopped = clusters.filter(({ ca }) => ca.key !== undefined).map(({ clusterId, peerUrls }) => {
+    return `cluster ${clusterId} (on ${[...new Set(peerUrls.map(urlHost))].join(', ')})`
+  })
+  const effect = stopped.length === 0 ? '' : `, which stops ${stopped.join(' and ')}`
+  const limit = source.copyReason === undefined ? '' : '. The result is a copy, so the original is left alone'
+  return `To restore anyway, use --force${effect}${limit}`
+}
+
+/** Explains the risk of restoring while these members are silent. */
+export function describeSilence (silentUrls: readonly string[], { source, ownUrls }: RestoreFacts): string {
+  const hosts = [...new Set(silentUrls.map(urlHost))].join(', ')
+  const risk = 'They may be cut off, and still be serving newer data'
+  const isOnlyThisHost = silentUrls.every(url => ownUrls.includes(url))
+  if (isOnlyThisHost) {
+    return `the backup lists only this host (${hosts}), which has no data to confirm that. ` +
+      `${describeMemberList(source)}. ${risk}`
+  }
+  const silence = `the state of the members on ${hosts} is unknown. ${risk}`
+  const reliesOnBackup = source.format !== 'local' && source.copyReason === undefined
+  return reliesOnBackup ? `${silence}. ${describeMemberList(source)}` : silence
+}
+
+/** States the age of a backup's member list, in a sentence without its period. */
+export function describeMemberList ({ memberListAge }: RestoreFacts['source']): string {
+  const age = memberListAge === undefined ? 'of unknown age' : `${memberListAge} old`
+  return `The backup's member list is ${age}, and lacks any members that have joined since`
+}
+
+/** Returns the members that could form a quorum without this host's knowledge. */
+function findSilentQuorum (facts: RestoreFacts): string[] {
+  const { clusters, snapshotMembers, original, arbiter } = facts
+  const silentUrls = new Set(findUnconfirmedSoleMember(facts))
+  if (original?.isResponding === false) silentUrls.add(original.url)
+  const check = (clusterId: string | undefined, members: readonly string[]): void => {
+    const silent = members.filter(url => !isAccountedFor(url, clusterId, facts))
+    if (couldHaveQuorum(silent, members)) for (const url of silent) silentUrls.add(url)
+  }
+  for (const { clusterId, memberLists } of clusters) for (const members of memberLists) check(clusterId, members)
+  check(undefined, snapshotMembers)
+  check(undefined, arbiter.nodeUrls)
+  return [...silentUrls]
+}
+
+/**
+ * Returns the URLs of a backup's only member, if that is on this host and has lost its data. The cluster may have grown
+ * since, and then has quorum without this host.
+ */
+function findUnconfirmedSoleMember (facts: RestoreFacts): readonly string[] {
+  const { source, local, clusters, snapshotMembers, ownUrls, arbiter } = facts
+  const hasOwnList = local !== undefined && local.clusterId === source.clusterId && local.lacksMemberList !== true
+  const knowsAllNodes = arbiter.nodeUrls.length > 0
+  if (source.format === 'local' || hasOwnList || knowsAllNodes) return []
+  const memberLists = clusters.find(({ clusterId }) => clusterId === source.clusterId)?.memberLists
+  const listedUrls = memberLists?.flat() ?? snapshotMembers
+  return listedUrls.every(url => ownUrls.includes(url)) ? listedUrls : []
+}
+
+/**
+ * Reports whether there is evidence that the member at a peer URL is not part of a cluster's quorum.
+ * @param clusterId undefined if it could be any cluster
+ */
+function isAccountedFor (url: string, clusterId: string | undefined, facts: RestoreFacts): boolean {
+  if (facts.ownUrls.includes(url)) return true
+  if (facts.arbiter.idleUrls.includes(url)) return true
+  return facts.clusters.some(cluster => {
+    const member = cluster.running.find(member => member.url === url)
+    if (member === undefined) return false
+    const isOfOtherCluster = clusterId !== undefined && cluster.clusterId !== clusterId
+    return isOfOtherCluster || member.isLeaderless
+  })
+}
+
+function findBlockers (facts: RestoreFacts): RestoreBlocker[] {
+  const finders = [
+    findQuorumBlockers, findOriginal, findSuccessors, findForeignData, findNewerMembers, findUnknownRevisions
+  ]
+  return finders.flatMap(find => find(facts))
+}
+
+function findOriginal ({ original }: RestoreFacts): RestoreBlocker[] {
+  if (original?.isResponding !== true) return []
+  const message = `this host has a copy of the member that is running at ${original.url}, and the restore would stop ` +
+    'that member. If its cluster needs a restore, run this command on that host'
+  return [{ code: 'DataCloned', message }]
+}
+
+/** Lists the clusters that are working, or may be. Restoring would discard their latest writes. */
+function findQuorumBlockers ({ clusters, unverifiedUrls, arbiter, rejoinRemedy }: RestoreFacts): RestoreBlocker[] {
+  const blockers: RestoreBlocker[] = []
+  for (const { clusterId, quorum, running } of clusters) {
+    if (quorum === 'unknown') {
+      const message = `cannot check whether cluster ${clusterId} has quorum, because its CA key is not available here`
+      blockers.push({ code: 'QuorumUnknown', message })
+    } else if (quorum !== 'not-found') {
+      const message = `cluster ${clusterId} has quorum (running: ${running.map(({ url }) => url).join(', ')}), so it ` +
+        `has the newest data. To replace a failed member, or to add this host, ${rejoinRemedy}`
+      blockers.push({ code: 'ClusterHasQuorum', message })
+    }
+  }
+  if (unverifiedUrls.length > 0) {
+    const message = `the snapshot's cluster may still be running at ${unverifiedUrls.join(', ')}, and cannot be ` +
+      'fenced. Stop and disable those members first'
+    blockers.push({ code: 'QuorumUnknown', message })
+  }
+  if (blockers.length === 0 && arbiter.quorumBlocker !== undefined) blockers.push(arbiter.quorumBlocker)
+  return blockers
+}
+
+/** Lists the clusters that an earlier restore created, that seem to be down, and that the operator may not know of. */
+function findSuccessors ({ source, local, clusters }: RestoreFacts): RestoreBlocker[] {
+  const blockers: RestoreBlocker[] = []
+  for (const { notice } of clusters) {
+    if (notice === undefined) continue
+    const successor = clusters.find(({ clusterId }) => clusterId === notice.supersededBy)
+    // `findQuorumBlockers` reports a successor that has quorum, or may have.
+    if (successor?.quorum !== 'not-found') continue
+    const isSuperseded = successor.notice !== undefined
+    const isKnown = successor.clusterId === local?.clusterId || successor.clusterId === source.clusterId
+    if (isSuperseded || isKnown) continue
+    const message = `${describeNotice(notice)}, which has any writes since then. To keep those, start that cluster. ` +
+      `If it is gone, \`lockkeeper member unfence\` starts the members of ${notice.clusterId} again, with their data`
+    blockers.push({ code: 'AlreadyRestored', message })
+  }
+  return blockers
+}
+
+function findForeignData ({ source: { cas: { ca }, copyReason }, local }: RestoreFacts): RestoreBlocker[] {
+  if (local === undefined || ca === undefined || isSameCa(local.ca.cert, ca.cert)) return []
+  const risk = copyReason === undefined
+    ? 'If that CA was replaced to lock out a host, restoring without --new-ca gives that host access again'
+    : 'Its clients will need new certificates'
+  const message = `this host is a member of cluster ${local.clusterId}, which has a different CA than the backup. ` +
+    risk
+  return [{ code: 'DataForeign', message }]
+}
+
+/** If the local member is not running, this finds nothing until the restore has staged its data, and checks again. */
+function findNewerMembers (facts: RestoreFacts): RestoreBlocker[] {
+  const { ownRevision, others } = compareSurvivors(facts)
+  if (ownRevision === undefined) return []
+  const blockers: RestoreBlocker[] = []
+  for (const { url, revision } of others) {
+    if (revision === undefined || revision <= ownRevision) continue
+    const message = `the member at ${url} has newer data (revision ${revision}, against ${ownRevision} here). ` +
+      'Run this command on that host'
+    blockers.push({ code: 'NewerMemberExists', message })
+  }
+  return blockers
+}
+
+/** A cluster that may have quorum is reported as that, and its members are no survivors. */
+function findUnknownRevisions (facts: RestoreFacts): RestoreBlocker[] {
+  const localCluster = facts.clusters.find(({ clusterId }) => clusterId === facts.local?.clusterId)
+  const urls = compareSurvivors(facts).others.filter(({ revision }) => revision === undefined).map(({ url }) => url)
+  if (localCluster?.quorum !== 'not-found' || urls.length === 0) return []
+  const message = `the members at ${urls.join(', ')} may have newer data, but did not report their revisions. Try ` +
+    'again. Otherwise stop etcd there and here, run `etcdutl snapshot status` on member/snap/db in each data ' +
+    'directory, and restore on the host with the highest revision'
+  return [{ code: 'RevisionUnknown', message }]
+}
+
+/** Compares the survivors. In a cluster of five, two can lack quorum, and one of them may have more of the data. */
+export function compareSurvivors (
+  { source, local, localRevision, clusters }: RestoreFacts
+): { readonly ownRevision: bigint | undefined, readonly others: SurveyedCluster['running'] } {
+  if (source.format !== 'local' || local === undefined) return { ownRevision: undefined, others: [] }
+  const running = clusters.find(({ clusterId }) => clusterId === local.clusterId)?.running ?? []
+  const own = running.find(({ url }) => url === local.peerUrls[0])
+  return { ownRevision: own?.revision ?? localRevision, others: running.filter(member => member !== own) }
+}
+
+export interface DeliveryFacts {
+  readonly isForced: boolean
+  /** When a binding arbiter chose the restore. Like the times below, it is in milliseconds since the epoch. */
+  readonly chosenAtMs: number | undefined
+  readonly stagedAtMs: number
+  readonly nowMs: number
+}
+
+/** An order stops even a member that is serving. A notice does not. `atMs` is the time that either states. */
+export interface Delivery {
+  readonly kind: 'order' | 'notice'
+  readonly atMs: number
+}
+
+/** Decides how the old members are told to stop. */
+export function chooseDelivery ({ isForced, chosenAtMs, stagedAtMs, nowMs }: DeliveryFacts): Delivery {
+  if (chosenAtMs !== undefined) return { kind: 'order', atMs: chosenAtMs }
+  // A cluster that is stopped by force has served since the data was staged, which would refute that notice.
+  if (isForced) return { kind: 'order', atMs: nowMs }
+  return { kind: 'notice', atMs: stagedAtMs }
+}
+
+/** Divides the peer URLs of the superseded members by whether the restore can sign a notice against them. */
+export function classifyOldMembers (
+  { clusters }: Survey, known: readonly KnownCluster[], snapshotPeerUrls: readonly string[]
+): { readonly fenceableUrls: readonly string[], readonly unfenceableUrls: readonly string[] } {
+  const knownIds = known.map(({ clusterId }) => clusterId)
+  const superseded = clusters.filter(({ clusterId }) => knownIds.includes(clusterId))
+  const fenceableUrls = superseded.filter(({ ca }) => ca.key !== undefined).flatMap(({ peerUrls }) => peerUrls)
+  const allUrls = [...superseded.flatMap(({ peerUrls }) => peerUrls), ...snapshotPeerUrls]
+  return { fenceableUrls, unfenceableUrls: allUrls.filter(url => !fenceableUrls.includes(url)) }
+}
+
+/** Another cluster that serves the same data as a restored member. */
+export interface Rival {
+  /** Undefined if it cannot be verified. */
+  readonly clusterId: string | undefined
+  readonly url: string
+}
+
+/** Lists the clusters that a restored member must not run beside, by URL. With --force, they must be verified. */
+export function findRivals ({ clusters, unverifiedUrls }: Survey, ownClusterId: string, isForced: boolean): Rival[] {
+  const rivals: Rival[] = []
+  if (!isForced) rivals.push(...unverifiedUrls.map(url => ({ clusterId: undefined, url })))
+  for (const { clusterId, quorum, running: [member], peerUrls: [namedUrl] } of clusters) {
+    if (clusterId === ownClusterId || member === undefined) continue
+    // Another restore with --new-ca cannot be verified, but its notice is signed by the old CA.
+    const isSuccessor = clusters.some(({ notice }) => notice?.supersededBy === clusterId)
+    if (quorum === 'present') rivals.push({ clusterId, url: member.url })
+    else if (quorum === 'reported' && isSuccessor && !isForced) rivals.push({ clusterId, url: namedUrl ?? member.url })
+  }
+  return rivals.sort((a, b) => a.url < b.url ? -1 : 1)
+}
+
+/** What a restore knows once its member is running. */
+export interface FinishFacts {
+  /** From {@link findRivals}. */
+  readonly rivals: readonly Rival[]
+  readonly ownPeerUrl: string
+  /** The clusters that this restore has sent a notice. */
+  readonly fencedIds: readonly string[]
+  /** For how long the restore has waited for its rivals to stop. */
+  readonly waitedMs: number
+  readonly isForced: boolean
+  readonly hasNewCa: boolean
+  /** True if a binding arbiter has chosen this restore. */
+  readonly isChosen: boolean
+}
+
+export type FinishDecision =
+  | { readonly kind: 'finish' }
+  /** Give the rival time to stop, and decide again. */
+  | { readonly kind: 'wait' }
+  /** Stop the restored member. */
+  | { readonly kind: 'yield', readonly rival: Rival }
+  /** Keep the restored member running, and fail. */
+  | { readonly kind: 'report', readonly rival: Rival }
+
+/** Decides how a restore ends. Of two concurrent restores, the one with the lower peer URL outwaits the other. */
+export function decideFinish (facts: FinishFacts): FinishDecision {
+  const { rivals: [rival], ownPeerUrl, fencedIds, waitedMs, isForced, hasNewCa, isChosen } = facts
+  if (rival === undefined) return { kind: 'finish' }
+  const isFenced = fencedIds.some(id => id === rival.clusterId)
+  const yieldAfterMs = ownPeerUrl < rival.url ? YIELD_TIMEOUT_MS : 0
+  if (waitedMs < (isFenced ? FENCE_TIMEOUT_MS : yieldAfterMs)) return { kind: 'wait' }
+  // Some of the rival's members have been told to stop whatever they served, so yielding could leave no cluster.
+  const hasOrderedStop = isChosen || (isForced && isFenced)
+  // A host that is being locked out can pose as a verified rival.
+  const isLockOut = isForced && hasNewCa
+  return { kind: hasOrderedStop || isLockOut ? 'report' : 'yield', rival }
+}

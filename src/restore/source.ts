@@ -1,0 +1,289 @@
+/** Reads what a restore starts from: the backup or the local data, and the member that it will replace. */
+import { stat } from 'node:fs/promises'
+import type { FileHandle } from 'node:fs/promises'
+import type { FenceNotice } from '../api/schemas.ts'
+import type { Settings } from '../config/settings.ts'
+import { listOrigins } from '../etcd/probe/clusters.ts'
+import { formatDuration } from '../lib/duration.ts'
+import { ignoreNotFound, UsageError } from '../lib/errors.ts'
+import { reportPercent } from '../lib/progress.ts'
+import { formatSize } from '../lib/size.ts'
+import { readArchive, readSnapshot } from '../member/backup/archive.ts'
+import type { ReadOptions } from '../member/backup/archive.ts'
+import { readKnownPeers } from '../member/fencing/fence.ts'
+import { readFence, readPublishedNotices } from '../member/fencing/files.ts'
+import type { ClusterAddresses } from '../member/fencing/records.ts'
+import { isHalfApplied, readRestoreRecord } from '../member/fencing/restore-record.ts'
+import type { RestoreRecord } from '../member/fencing/restore-record.ts'
+import type { PlanContext } from '../member/plan/context.ts'
+import { clusterPkiPath, memberCaFiles, memberLeafFiles } from '../member/state/certificates.ts'
+import type { GrantedCas } from '../member/state/certificates.ts'
+import { readClusterCache } from '../member/state/cluster-cache.ts'
+import { findEtcdDataDir } from '../member/state/directory.ts'
+import { describeRecency } from '../member/state/foreign-data.ts'
+import { isAdmitted, readMemberFile } from '../member/state/member-file.ts'
+import type { AdmittedMember } from '../member/state/member-file.ts'
+import { EtcdDataError } from '../member/storage/data-file.ts'
+import { readDatabaseSize } from '../member/storage/database.ts'
+import { databasePath, readDataVersion, readOwnPeerUrls, readSnapshotCluster } from '../member/storage/local-member.ts'
+import { openCaFiles } from '../pki/ca-files.ts'
+import { PkiError, readFileIfExists, readPair } from '../pki/files.ts'
+import { clusterCaFiles } from '../pki/layout.ts'
+import type { CopyReason } from './copy-rules.ts'
+import { describePath, detectFormat, invalidBackup, openBackupFile } from './formats.ts'
+import type { BackupFormat, BackupInput } from './formats.ts'
+import { withRestoreUrls } from './survey.ts'
+import type { KnownCluster } from './survey.ts'
+
+export interface RestoreSource extends ClusterAddresses {
+  readonly format: BackupFormat | 'local'
+  /** The same for every read of the same backup. */
+  readonly id: string
+  /** A noun phrase for the plan. */
+  readonly description: string
+  /** A sentence on the data that the restored cluster will lack. */
+  readonly dataLoss: string
+  /** Undefined if that cluster is not fenced: a plain snapshot, the data of another etcd, or a copy. */
+  readonly clusterId: string | undefined
+  /** The notices that its cluster published, which name the clusters that it had replaced. */
+  readonly history: readonly FenceNotice[]
+  /** The members that the source lists. `peerUrls` may add other places to look. */
+  readonly members: readonly string[]
+  /** The age of that list, such as `3h`. Only an archive records it. */
+  readonly memberListAge?: string
+  readonly cas: GrantedCas
+  readonly settings: Settings
+  /** The minor version of etcd that wrote the data, if known. */
+  readonly etcdVersion: string | undefined
+  readonly databaseBytes: number
+  /** The verified backup. It stays open, so that it cannot be replaced before it is restored. */
+  readonly file: FileHandle | undefined
+  /** The etcd data directory, if the format is `local`. */
+  readonly etcdDir?: string
+  /** Set if the original cluster keeps running, and the restored one must have nothing to do with it. */
+  readonly copyReason?: CopyReason
+}
+
+/** A member of a standalone cluster, whose data may be missing or corrupt. */
+export interface LocalCluster extends KnownCluster {
+  readonly clusterId: string
+  readonly member: AdmittedMember
+  /** True if its data is missing or unreadable, so that `peerUrls` may lack the other members. */
+  readonly lacksMemberList?: boolean
+  /** The notices that its cluster publishes. */
+  readonly history: readonly FenceNotice[]
+  readonly cas: GrantedCas
+}
+
+export const LOCAL_DATA_ID = 'local data'
+
+/**
+ * Verifies a whole backup.
+ * @throws UsageError if it is unreadable, damaged, in an unknown format, or an archive of an attached cluster
+ */
+export async function openBackup (input: BackupInput, { signal, onEvent }: PlanContext): Promise<RestoreSource> {
+  onEvent({ kind: 'step', phase: 'preflight', message: `verify ${describePath(input.path)}` })
+  const file = await openBackupFile(input, signal)
+  const format = await detectFormat(file)
+  const progress = reportPercent(message => { onEvent({ kind: 'progress', message }) })
+  const options: ReadOptions = { signal, onProgress: (...counts) => progress('verifying', ...counts) }
+  return format === 'archive' ? openArchive(file, options) : openSnapshot(file, format, options)
+}
+
+async function openArchive (file: FileHandle, options: ReadOptions): Promise<RestoreSource> {
+  const { manifest, cas } = await readArchive(file.createReadStream({ autoClose: false, start: 0 }), options)
+  const { clusterId, node, createdAt, members, settings } = manifest
+  if (!manifest.standalone || cas.ca === undefined) {
+    throw notStandalone('this is a backup of', '. To move the data to Lockkeeper, extract snapshot.db and restore that')
+  }
+  // The load balancer may be the only address that has not changed since the backup.
+  const externalUrl = settings['external-url']
+  const age = formatDuration(Math.max(1, Math.round((Date.now() - Date.parse(createdAt)) / 60_000)) * 60_000)
+  const peerUrls = listOrigins(members.flatMap(member => member.peerUrls))
+  return {
+    format: 'archive',
+    id: `${clusterId}@${createdAt}`,
+    description: `the backup of cluster ${clusterId} that was taken on ${node} at ${createdAt} (${age} ago)`,
+    dataLoss: `All writes after revision ${manifest.revision} are lost.`,
+    clusterId,
+    history: manifest.notices ?? [],
+    members: peerUrls,
+    memberListAge: age,
+    peerUrls,
+    servers: externalUrl === undefined ? manifest.servers : [externalUrl, ...manifest.servers],
+    cas,
+    settings,
+    etcdVersion: /^\d+\.\d+/.exec(manifest.etcdVersion)?.[0],
+    databaseBytes: manifest.snapshotBytes,
+    file
+  }
+}
+
+async function openSnapshot (file: FileHandle, format: BackupFormat, options: ReadOptions): Promise<RestoreSource> {
+  const { size } = await file.stat()
+  const stream = file.createReadStream({ autoClose: false, start: 0 })
+  const digest = await readSnapshot(stream, size, format === 'snapshot', options)
+  // The file may have no name.
+  const path = `/proc/self/fd/${file.fd}`
+  const databaseBytes = await readDatabaseSize(path).catch(describeDamage)
+  if (databaseBytes > size) throw invalidBackup('the snapshot is truncated. Use another backup')
+  const { peerUrls, version } = await readSnapshotCluster(path).catch(describeDamage)
+  return {
+    format,
+    id: digest,
+    description: `an etcd ${format} of ${formatSize(databaseBytes)}`,
+    dataLoss: format === 'snapshot'
+      ? 'All writes after the snapshot are lost.'
+      : 'A copied database has no checksum, and lacks the writes that were only in the WAL.',
+    clusterId: undefined,
+    history: [],
+    members: listOrigins(peerUrls),
+    peerUrls: await withRestoreUrls(listOrigins(peerUrls)),
+    servers: [],
+    cas: { ca: undefined, clusterCa: undefined },
+    settings: {},
+    etcdVersion: version,
+    databaseBytes,
+    file
+  }
+}
+
+/**
+ * Describes the data of the local member as a source.
+ * @throws UsageError if there is none
+ */
+export async function openLocalData (dataDir: string, local: LocalCluster): Promise<RestoreSource> {
+  const data = await inspectEtcdDir(findEtcdDataDir(dataDir))
+  const { member: { node }, clusterId, history, peerUrls, servers, cas } = local
+  return {
+    ...data,
+    description: `the data of ${node}, a member of cluster ${clusterId}`,
+    dataLoss: `Writes that the other members committed are lost if ${node} did not receive them. ` +
+      'If it was down or disconnected before they failed, a recent backup may have more.',
+    clusterId,
+    history,
+    members: peerUrls,
+    peerUrls,
+    servers,
+    cas,
+    settings: (await readClusterCache(dataDir)).settings
+  }
+}
+
+/**
+ * Explains why a directory without a member cannot be restored from.
+ * @param restart a noun phrase for restarting the member
+ * @throws UsageError always
+ */
+export async function rejectLocalData (dataDir: string, restart: string): Promise<never> {
+  await inspectEtcdDir(findEtcdDataDir(dataDir)) // Without a database, that is the error to report.
+  throw new UsageError(`cannot restore from local data: member.json or pki/ca.crt is missing from ${dataDir}. The ` +
+    `former is recreated by ${restart}; copy the latter from another node or a backup`, { code: 'DataUnidentified' })
+}
+
+/**
+ * Describes the data directory of another etcd as a source. Like a plain snapshot, it has no CAs or settings.
+ * @param isOutside selects the members to account for. The platform's own nodes speak for themselves.
+ * @throws UsageError if there are several directories, or the database is damaged
+ */
+export async function openForeignData (
+  etcdDirs: readonly [string, ...string[]], isOutside: (peerUrl: string) => boolean
+): Promise<RestoreSource> {
+  const [etcdDir, ...otherDirs] = etcdDirs
+  if (otherDirs.length > 0) {
+    throw new UsageError(`cannot choose between these data directories: ${etcdDirs.join(', ')}. ` +
+      'Restore the file member/snap/db of one of them', { code: 'DataUnidentified' })
+  }
+  const data = await inspectEtcdDir(etcdDir)
+  const { peerUrls } = await readSnapshotCluster(databasePath(etcdDir)).catch(describeDamage)
+  const members = listOrigins(peerUrls).filter(isOutside)
+  return {
+    ...data,
+    description: `the etcd data in ${etcdDir} (${await describeRecency(etcdDir) ?? 'of unknown age'})`,
+    dataLoss: 'Those files stay as they are. Writes that only the other members had received are not imported.',
+    clusterId: undefined,
+    history: [],
+    members,
+    peerUrls: await withRestoreUrls(members),
+    servers: [],
+    cas: { ca: undefined, clusterCa: undefined },
+    settings: {}
+  }
+}
+
+type EtcdDirSource = Pick<RestoreSource, 'format' | 'id' | 'etcdDir' | 'etcdVersion' | 'databaseBytes' | 'file'>
+
+async function inspectEtcdDir (etcdDir: string): Promise<EtcdDirSource> {
+  const path = databasePath(etcdDir)
+  const database = await stat(path).catch(ignoreNotFound)
+  if (database === undefined) {
+    throw new UsageError(`cannot restore from local data: ${etcdDir} has no database. ` +
+      'Run this command on a surviving node, or restore a backup', { code: 'MemberNotFound' })
+  }
+  return {
+    format: 'local',
+    id: LOCAL_DATA_ID,
+    etcdDir,
+    etcdVersion: await readDataVersion(etcdDir).catch(ignoreDamage),
+    databaseBytes: await readDatabaseSize(path).catch(ignoreDamage) ?? database.size,
+    file: undefined
+  }
+}
+
+function describeDamage (cause: unknown): never {
+  if (!(cause instanceof EtcdDataError)) throw cause
+  throw invalidBackup('the database is damaged or truncated. Use another backup', cause)
+}
+
+/**
+ * Reads the local member's cluster, tolerating damage. Returns undefined if no member has been admitted.
+ * @throws UsageError if the member belongs to an attached cluster
+ */
+export async function readLocalCluster (dataDir: string): Promise<LocalCluster | undefined> {
+  const member = await readMemberFile(dataDir)
+  if (!isAdmitted(member)) return undefined
+  if (member.standalone !== true) throw notStandalone(`the member in ${dataDir} belongs to`)
+  const caFiles = memberCaFiles(dataDir)
+  const pkiDir = clusterPkiPath(dataDir)
+  const cert = await readFileIfExists(caFiles.cert)
+  if (cert === undefined) return undefined
+  const ca = { cert, key: (await readPair(caFiles).catch(ignoreDamage))?.key }
+  const clusterCa = await openCaFiles(pkiDir, { cluster: clusterCaFiles(pkiDir), etcd: undefined }).readClusterCa()
+    .catch(ignoreDamage)
+  const { peerUrls: otherUrls, servers } = await readKnownPeers(dataDir, member)
+  const peerUrls = listOrigins([member.peerUrl, ...otherUrls])
+  const ownUrls = await readOwnPeerUrls(findEtcdDataDir(dataDir), member.memberId).catch(ignoreDamage) ?? []
+  return {
+    member,
+    lacksMemberList: ownUrls.length === 0,
+    clusterId: member.clusterId,
+    ca,
+    cas: { ca, clusterCa },
+    leaf: await readPair(memberLeafFiles(dataDir)).catch(ignoreDamage),
+    memberLists: [peerUrls],
+    peerUrls,
+    servers,
+    history: await readPublishedNotices(dataDir, member),
+    notice: (await readFence(dataDir, member))?.notice
+  }
+}
+
+/** Returns the record of an unfinished restore, unless the host has since rejoined, was fenced, or has gained peers. */
+export async function findUnfinishedRestore (dataDir: string): Promise<RestoreRecord | undefined> {
+  const record = await readRestoreRecord(dataDir)
+  if (record === undefined || await isHalfApplied(dataDir)) return record
+  const local = await readLocalCluster(dataDir)
+  const isUnchanged = local?.clusterId === record.clusterId && local.peerUrls.length === 1 && local.notice === undefined
+  return isUnchanged ? record : undefined
+}
+
+function ignoreDamage (error: unknown): undefined {
+  if (error instanceof PkiError || error instanceof EtcdDataError) return undefined
+  throw error
+}
+
+/** Returns the error for a cluster that Lockkeeper did not bootstrap. `subject` ends with a preposition. */
+export function notStandalone (subject: string, hint = ''): UsageError {
+  return new UsageError(`cannot restore: ${subject} a cluster that another tool manages. Restore it with that tool ` +
+    `(on k0s: \`k0s restore\`), or with \`etcdutl snapshot restore\`${hint}`, { code: 'NotStandalone' })
+}

@@ -1,0 +1,254 @@
+/**
+ * Builds a complete member directory from a backup or from the local data, without touching the existing member.
+ * The restored etcd runs once on private ports, so data that cannot start is rejected before anything is replaced.
+ */
+import { createWriteStream, existsSync } from 'node:fs'
+import { cp, mkdir, rm } from 'node:fs/promises'
+import { join } from 'node:path'
+import type { Readable } from 'node:stream'
+import { pipeline } from 'node:stream/promises'
+import { ok } from '../admission/ports.ts'
+import type { EtcdResult } from '../admission/ports.ts'
+import { SETTINGS_KEY, updateSettings } from '../admission/state/stored-settings.ts'
+import type { FenceNotice } from '../api/schemas.ts'
+import type { Settings } from '../config/settings.ts'
+import type { ClusterClient } from '../etcd/client/cluster-client.ts'
+import { KEY_PREFIX, prefixRangeEnd } from '../etcd/client/txn-codec.ts'
+import { formatFlags, parseFlags } from '../etcd/flags.ts'
+import { errorMessage, hasErrorCode } from '../lib/errors.ts'
+import { urlHost } from '../lib/net.ts'
+import { reportPercent } from '../lib/progress.ts'
+import { readArchive } from '../member/backup/archive.ts'
+import { disableAuth, enableAuth, provisionMemberUser } from '../member/bootstrap/auth.ts'
+import { describeFirstMember, withStagingEtcd } from '../member/bootstrap/staging.ts'
+import type { MemberIdentity, StagingEtcd, StagingOptions } from '../member/bootstrap/staging.ts'
+import { restoreSnapshot } from '../member/etcd/etcdutl.ts'
+import { stopOrphan } from '../member/etcd/spawn.ts'
+import { supersede } from '../member/fencing/orders.ts'
+import { putFenceRecord, readFenceState, signRecord } from '../member/fencing/records.ts'
+import type { FenceRecord, FenceTarget } from '../member/fencing/records.ts'
+import { stagingPath, writeRestoreRecord } from '../member/fencing/restore-record.ts'
+import type { PlanContext } from '../member/plan/context.ts'
+import { memberLeafFiles, storeCas } from '../member/state/certificates.ts'
+import { selectSharedFlags, writeClusterCache } from '../member/state/cluster-cache.ts'
+import { etcdPidPath, findEtcdDataDir } from '../member/state/directory.ts'
+import { writeMemberFile } from '../member/state/member-file.ts'
+import { createCa, MEMBER_PROFILE } from '../pki/certificates.ts'
+import type { CertifiedKey } from '../pki/certificates.ts'
+import type { ClusterPki } from '../pki/cluster-pki.ts'
+import { ensureLeaf, localPeerNames } from '../pki/leaf.ts'
+import type { BackupFormat } from './formats.ts'
+
+/** etcd indexes all keys before it serves, which takes minutes for a large database on a slow disk. */
+const START_TIMEOUT_MS = 15 * 60_000
+const CALL_OPTIONS = { timeoutMs: 10_000 }
+/** The trial start has its own ports and certificates. Preflight checks the real ones. */
+const ADDRESS_OR_TLS_FLAG = /^listen-|-file$|-allowed-(cn|hostname)$/
+
+export interface RestoreSpec {
+  readonly dataDir: string
+  /** This and `predecessorId` are copied to the `RestoreRecord`. */
+  readonly request: string
+  readonly predecessorId?: string | undefined
+  readonly format: BackupFormat | 'local'
+  /** If the format is `local`, the data directory of an etcd that is stopped. Defaults to that in `dataDir`. */
+  readonly sourceDir?: string | undefined
+  readonly identity: MemberIdentity
+  readonly pki: ClusterPki
+  readonly settings: Settings
+  /** The member's own etcd flags. */
+  readonly etcdFlags: readonly string[]
+  readonly targets: readonly FenceTarget[]
+  /** Earlier notices that the restored cluster publishes, but does not deliver. They record its lineage. */
+  readonly history: readonly FenceNotice[]
+  readonly hasNewCa: boolean
+  /** Enables etcd's authentication with this password, whatever the restored data says. */
+  readonly rootPassword?: string | undefined
+  /** Removes the fences that are in the restored data, through which the restored cluster could reach other hosts. */
+  readonly isIndependent: boolean
+  readonly etcdBinary: string
+  readonly etcdutl: string
+}
+
+export interface StageOptions extends PlanContext {
+  readonly openBackup: () => Readable
+}
+
+/**
+ * Prepares the restored member in the staging directory, replacing the leftovers of any earlier attempt.
+ * Needs free space for two copies of the database.
+ * @throws LockkeeperError if the source is damaged, or etcd cannot start on it
+ */
+export async function stageRestore (spec: RestoreSpec, options: StageOptions): Promise<void> {
+  const { dataDir, request, predecessorId, format, identity, pki, settings, targets } = spec
+  const { signal, onEvent } = options
+  const stagingDir = stagingPath(dataDir)
+  const sourceDir = join(stagingDir, 'source')
+  for (const dir of [sourceDir, stagingDir]) await stopOrphan(etcdPidPath(dir), join(dir, 'etcd'))
+  await rm(stagingDir, { recursive: true, force: true })
+  await mkdir(sourceDir, { recursive: true, mode: 0o700 })
+
+  const snapshotFile = format === 'local'
+    ? await copyLocalData(spec, sourceDir, options)
+    : await extractSnapshot(format, sourceDir, options)
+  onEvent({ kind: 'progress', message: 'creating the data directory' })
+  const hasChecksum = format === 'archive' || format === 'snapshot'
+  const { node: name, peerUrl } = identity
+  const restore = { snapshotFile, hasChecksum, etcdDir: join(stagingDir, 'etcd'), name, peerUrl }
+  const { from: revision } = await restoreSnapshot(spec.etcdutl, restore, signal)
+  await rm(sourceDir, { recursive: true })
+
+  onEvent({ kind: 'progress', message: 'checking that etcd starts' })
+  await issueCertificates(stagingDir, identity, pki)
+  const issuedAtMs = Date.now()
+  const ids = await runTrial(spec, stagingDir, issuedAtMs, signal)
+  await writeClusterCache(stagingDir, { settings, servers: [], standalone: true })
+  await writeMemberFile(stagingDir, describeFirstMember(dataDir, identity, ids, pki.clusterCa.cert))
+  const { clusterId } = ids
+  await writeRestoreRecord(stagingDir, { request, clusterId, revision, targets, issuedAtMs, predecessorId })
+}
+
+/** Starts etcd with the flags of the real start, and replaces Lockkeeper's keys. */
+async function runTrial (
+  spec: RestoreSpec, stagingDir: string, issuedAtMs: number, signal: AbortSignal
+): Promise<StagingEtcd['ids']> {
+  const { identity: { peerUrl }, pki: { etcdCa }, settings, targets, isIndependent, rootPassword } = spec
+  // A repeated attempt must not read these again, because the first one may have deleted them.
+  let inherited: readonly FenceRecord[] | undefined = isIndependent ? [] : undefined
+  return withStagingEtcd(stagingOptions(spec, stagingDir, signal, listTrialFlags(spec)), async etcd => {
+    const writable = await makeWritable(etcd, spec)
+    if (!writable.ok) return writable
+    inherited ??= await readEarlierFences(etcd, etcdCa.cert)
+    const successor = { clusterId: etcd.ids.clusterId, peerUrl, caKey: etcdCa.key }
+    const fences = targets.map(target => supersede(target, successor, issuedAtMs))
+    const history = spec.history.map(notice => signRecord(notice, { peerUrls: [], servers: [] }, etcdCa.key))
+    // A later record replaces an earlier one against the same cluster.
+    const replaced = await replaceOwnKeys(etcd, [...history, ...inherited, ...fences], settings)
+    if (!replaced.ok) return replaced
+    // Restored users that prevent this must not prevent the restore. The pod tries again, and reports a failure.
+    if (rootPassword !== undefined) await enableAuth(etcd.endpoint, etcdCa, rootPassword)
+    return ok(etcd.ids)
+  })
+}
+
+function listTrialFlags ({ etcdFlags, settings }: RestoreSpec): string[] {
+  const ownFlags = [...parseFlags(etcdFlags)].filter(([name]) => !ADDRESS_OR_TLS_FLAG.test(name))
+  const sharedFlags = selectSharedFlags({ standalone: true }, settings, Object.fromEntries(ownFlags))
+  return formatFlags(new Map([...Object.entries(sharedFlags), ...ownFlags]))
+}
+
+/** Removes whatever in the restored data would reject the member's writes. */
+async function makeWritable (etcd: StagingEtcd, { pki, hasNewCa }: RestoreSpec): Promise<EtcdResult<unknown>> {
+  if (hasNewCa) {
+    // The host that is being locked out may have set root's password.
+    const unlocked = await disableAuth(etcd.endpoint, pki.etcdCa)
+    if (!unlocked.ok) return unlocked
+  }
+  const provisioned = await provisionMemberUser(etcd.endpoint, pki.etcdCa)
+  if (!provisioned.ok) return provisioned
+  return disarmAlarms(etcd.client)
+}
+
+/** A client could make this read fail by planting huge values, which must not prevent the restore. */
+async function readEarlierFences ({ store, ids }: StagingEtcd, caCert: string): Promise<readonly FenceRecord[]> {
+  const read = await readFenceState(store, ids.clusterId, caCert)
+  return read.ok ? read.value.records : []
+}
+
+async function replaceOwnKeys (
+  { client, store }: StagingEtcd, fences: readonly FenceRecord[], settings: Settings
+): Promise<EtcdResult<unknown>> {
+  const cleared = await deleteOwnKeys(client)
+  if (!cleared.ok) return cleared
+  for (const record of fences) {
+    const stored = await putFenceRecord(store, record)
+    if (!stored.ok) return stored
+  }
+  return updateSettings(store, () => settings)
+}
+
+async function extractSnapshot (format: BackupFormat, directory: string, options: StageOptions): Promise<string> {
+  const { openBackup, signal, onEvent } = options
+  const path = join(directory, 'snapshot.db')
+  const snapshot = createWriteStream(path, { mode: 0o600 })
+  if (format === 'archive') {
+    const progress = reportPercent(message => { onEvent({ kind: 'progress', message }) })
+    await readArchive(openBackup(), { snapshot, signal, onProgress: (...counts) => progress('extracting', ...counts) })
+  } else {
+    await pipeline(openBackup(), snapshot, { signal })
+  }
+  return path
+}
+
+/**
+ * Copies the local data, and lets etcd apply its log to the copy. After a crash, the database alone can lack writes
+ * that this member acknowledged.
+ * @returns the path of the database
+ */
+async function copyLocalData (spec: RestoreSpec, directory: string, options: StageOptions): Promise<string> {
+  const { signal, onEvent } = options
+  const original = join(spec.sourceDir ?? findEtcdDataDir(spec.dataDir), 'member')
+  const copy = join(directory, 'etcd', 'member')
+  const database = join('snap', 'db')
+  onEvent({ kind: 'progress', message: 'copying the local data' })
+  // If another etcd had the whole volume, its `member` directory is ours too, and contains the copy.
+  for (const name of ['snap', 'wal'].filter(name => existsSync(join(original, name)))) {
+    await cp(join(original, name), join(copy, name), { recursive: true, dereference: true })
+  }
+  // The copy still lists the old members, and must never pass for one of them.
+  await issueCertificates(directory, spec.identity, { etcdCa: await createCa('lockkeeper-restore') })
+  try {
+    const staging = stagingOptions(spec, directory, signal, ['--force-new-cluster', '--quota-backend-bytes=-1'])
+    await withStagingEtcd(staging, async ({ store }) => {
+      // A linearizable read completes only after etcd has applied its whole log. So does a permission check.
+      const read = await store.txn({ compare: [], success: [{ op: 'get', key: SETTINGS_KEY }] }, CALL_OPTIONS)
+      return !read.ok && ['auth', 'corrupt'].includes(read.failure.kind) ? ok(undefined) : read
+    })
+  } catch (error) {
+    if (!hasErrorCode(error, 'EtcdExited')) throw error
+    const message = `cannot replay the WAL, so the latest writes may be missing: ${errorMessage(error)}`
+    onEvent({ kind: 'warning', code: 'WalNotReplayed', message })
+    await cp(join(original, database), join(copy, database), { dereference: true })
+  }
+  return join(copy, database)
+}
+
+async function issueCertificates (
+  directory: string, { peerUrl }: MemberIdentity, { etcdCa, clusterCa }: Partial<ClusterPki> & { etcdCa: CertifiedKey }
+): Promise<void> {
+  await storeCas(directory, { ca: etcdCa, clusterCa })
+  const names = localPeerNames([urlHost(peerUrl)])
+  await ensureLeaf(memberLeafFiles(directory), etcdCa, { ...MEMBER_PROFILE, names })
+}
+
+function stagingOptions (
+  { etcdBinary: binary, identity }: RestoreSpec, directory: string, signal: AbortSignal, args: readonly string[]
+): StagingOptions {
+  return {
+    binary,
+    etcdDir: join(directory, 'etcd'),
+    pidFile: etcdPidPath(directory),
+    certsFrom: directory,
+    identity,
+    args: ['--initial-cluster-state=existing', ...args],
+    timeoutMs: START_TIMEOUT_MS,
+    signal
+  }
+}
+
+/** This includes the tokens, because one that was revoked or spent after the backup would be valid again. */
+async function deleteOwnKeys (client: ClusterClient): Promise<EtcdResult<unknown>> {
+  const range = { key: Buffer.from(KEY_PREFIX), range_end: prefixRangeEnd(KEY_PREFIX) }
+  return client.unary('KV.Txn', { success: [{ request_delete_range: range }] }, CALL_OPTIONS)
+}
+
+/** A snapshot includes the old members' alarms, which would block writes. etcd raises NOSPACE again if it applies. */
+async function disarmAlarms (client: ClusterClient): Promise<EtcdResult<unknown>> {
+  const list = await client.unary('Maintenance.Alarm', { action: 'Get' }, CALL_OPTIONS)
+  if (!list.ok) return list
+  for (const alarm of list.value.alarms) {
+    const disarmed = await client.unary('Maintenance.Alarm', { ...alarm, action: 'Deactivate' }, CALL_OPTIONS)
+    if (!disarmed.ok) return disarmed
+  }
+  return list
+}

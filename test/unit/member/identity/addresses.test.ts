@@ -1,0 +1,169 @@
+/** Tests how renewal, `--move-aside` and `leave` treat a host whose addresses are not in the member's certificate. */
+import { once } from 'node:events'
+import { existsSync } from 'node:fs'
+import { readFile, rm, writeFile } from 'node:fs/promises'
+import { createServer } from 'node:https'
+import type { AddressInfo } from 'node:net'
+import { json } from 'node:stream/consumers'
+import t from 'tap'
+import type { Test } from 'tap'
+import { probeSourceCheck } from '../../../../src/etcd/probe/source-check.ts'
+import { parseExtraFlags } from '../../../../src/member/etcd/config.ts'
+import { memberCaFiles, memberLeafFiles, storeCas } from '../../../../src/member/state/certificates.ts'
+import { lastGoodPath } from '../../../../src/member/state/env-file.ts'
+import { readMemberFile, writeMemberFile } from '../../../../src/member/state/member-file.ts'
+import type { AdmittedMember } from '../../../../src/member/state/member-file.ts'
+import {
+  createCa, issueCertificate, MEMBER_PROFILE, signCertificate, subjectAltNames, validatePeerCertificate
+} from '../../../../src/pki/certificates.ts'
+import { parseCsr } from '../../../../src/pki/csr.ts'
+import { writePair } from '../../../../src/pki/files.ts'
+import { localPeerNames } from '../../../../src/pki/leaf.ts'
+import { podPlatform } from '../../../../src/platforms/kubernetes/platform.ts'
+import { describePod } from '../../../support/pod.ts'
+import { joinPlatform } from '../fixtures.ts'
+import * as localMember from '../../../../src/member/storage/local-member.ts'
+import type * as Leave from '../../../../src/member/join/leave.ts'
+import type * as Certificates from '../../../../src/member/certificates/renewal.ts'
+import type * as Inspect from '../../../../src/member/join/phases/inspect.ts'
+
+const DAY_MS = 24 * 3_600_000
+const SRC = '../../../../src/member'
+/** Documentation addresses, which no host has. */
+const [PEER_HOST, OTHER_ADDRESS] = ['203.0.113.3', '203.0.113.4']
+const LOOPBACK = ['localhost', '127.0.0.1', '::1']
+const ORIGINAL_NAMES = [...LOOPBACK, OTHER_ADDRESS, PEER_HOST]
+const ca = await createCa('etcd-ca', new Date(Date.now() - 500 * DAY_MS))
+const serverPair = await issueCertificate(ca, { ...MEMBER_PROFILE, names: LOOPBACK })
+
+async function issue (ageDays: number) {
+  return issueCertificate(ca, { ...MEMBER_PROFILE, names: ORIGINAL_NAMES }, new Date(Date.now() - ageDays * DAY_MS))
+}
+
+/** Starts a server that signs any request, and that hangs up after the handshake, like etcd, unless it `accepts`. */
+async function listen (t: Test, accepts: (source?: string) => boolean): Promise<string> {
+  const server = createServer({ ...serverPair, ca: ca.cert, requestCert: true, rejectUnauthorized: false })
+  server.on('secureConnection', socket => { if (!accepts(socket.remoteAddress)) socket.destroy() })
+  server.on('request', (request, response) => {
+    void json(request).then(async body => {
+      const csr = await parseCsr((body as { request: string }).request)
+      const certificate = csr.ok && await signCertificate(ca, csr.publicKey, { ...MEMBER_PROFILE, names: csr.names })
+      response.end(JSON.stringify({ certificate, ca: ca.cert }))
+    }, () => response.end())
+  })
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  t.teardown(() => server.close())
+  return `https://127.0.0.1:${(server.address() as AddressInfo).port}`
+}
+
+t.test('only a verified peer accepts or rejects a source address', async t => {
+  const url = await listen(t, source => source === '127.0.0.2')
+  const credentials = { ...await issue(0), ca: ca.cert }
+  t.equal(await probeSourceCheck(url, credentials, 10_000), 'rejected')
+  t.equal(await probeSourceCheck(url, credentials, 10_000, '127.0.0.2'), 'accepted')
+  const distrustful = { ...credentials, ca: (await createCa('other-ca')).cert }
+  t.equal(await probeSourceCheck(url, distrustful, 10_000), 'unknown')
+  t.equal(await probeSourceCheck(url, distrustful, 10_000, '127.0.0.2'), 'unknown')
+  t.equal(await probeSourceCheck('https://127.0.0.1:1', credentials, 10_000), 'unknown')
+})
+
+t.test('a host whose addresses are not in the certificate', async t => {
+  let peerUrls: string[] = []
+  const mocks = {
+    [`${SRC}/storage/local-member.ts`]: { ...localMember, readOtherPeerUrls: async () => [peerUrls] }
+  }
+  const { renewCertificate } = await t.mockImport<typeof Certificates>(`${SRC}/certificates/renewal.ts`, mocks)
+  const { moveMemberAside } = await t.mockImport<typeof Inspect>(`${SRC}/join/phases/inspect.ts`, mocks)
+  const { leaveCluster } = await t.mockImport<typeof Leave>(`${SRC}/join/leave.ts`, mocks)
+  const [accepting, rejecting] = [await listen(t, () => true), await listen(t, () => false)]
+  const allNames = localPeerNames([PEER_HOST])
+
+  async function setUp (t: Test, peers: string[], { hasCaKey = true, ageDays = 0 } = {}) {
+    peerUrls = peers
+    const dataDir = t.testdir()
+    const files = memberLeafFiles(dataDir)
+    await storeCas(dataDir, { ca: { cert: ca.cert, key: hasCaKey ? ca.key : undefined }, clusterCa: undefined })
+    await writePair(files, await issue(ageDays))
+    const member: AdmittedMember = {
+      node: 'm3',
+      peerUrl: `https://${PEER_HOST}:1`,
+      clientUrl: `https://${PEER_HOST}:2379`,
+      isBehindNat: true,
+      phase: 'joined',
+      memberId: '3',
+      clusterId: 'c',
+      secret: 'secret',
+      server: { urls: [accepting], ca: ca.cert },
+      etcd: { endpoint: `https://${PEER_HOST}:2379`, ca: memberCaFiles(dataDir).cert, ...files }
+    }
+    await writeMemberFile(dataDir, member)
+    const readCert = async (): Promise<string> => readFile(files.cert, 'utf8')
+    return { dataDir, files, member, readCert, readNames: async () => subjectAltNames(await readCert()) }
+  }
+
+  for (const hasCaKey of [true, false]) {
+    const signer = hasCaKey ? 'with the CA key' : 'through a server'
+    await t.test(`adds nothing if a peer rejects it, and reports that it may be a copy, ${signer}`, async t => {
+      const { dataDir, member, readNames } = await setUp(t, [rejecting], { hasCaKey })
+      const failure = await renewCertificate(joinPlatform(dataDir), member, 'first-sync')
+      t.match(failure, { message: /copy of m3.*--move-aside 3/ })
+      t.same(await readNames(), ORIGINAL_NAMES)
+    })
+
+    await t.test(`renews an expired certificate with the names that it has, ${signer}`, async t => {
+      const { dataDir, member, readCert, readNames } = await setUp(t, [], { hasCaKey, ageDays: 400 })
+      t.equal(await renewCertificate(joinPlatform(dataDir), member, 'startup'), undefined)
+      t.equal(validatePeerCertificate(await readCert(), PEER_HOST), undefined)
+      t.same(await readNames(), ORIGINAL_NAMES)
+    })
+
+    await t.test(`replaces a missing certificate with one for the peer URL alone, ${signer}`, async t => {
+      const { dataDir, files, member, readNames } = await setUp(t, [accepting], { hasCaKey })
+      await rm(files.cert)
+      await renewCertificate(joinPlatform(dataDir), member, 'startup')
+      t.same(await readNames(), [...LOOPBACK, PEER_HOST])
+    })
+
+    await t.test(`adds them at any sync once a peer accepts it, if another rejects it, ${signer}`, async t => {
+      const { dataDir, member, readNames } = await setUp(t, [accepting, rejecting], { hasCaKey })
+      t.equal(await renewCertificate(joinPlatform(dataDir), member, 'periodic'), undefined)
+      t.same(await readNames(), allNames)
+    })
+  }
+
+  await t.test('adds them at startup in a pod', async t => {
+    const { dataDir, member, readNames } = await setUp(t, [rejecting])
+    await renewCertificate(podPlatform(dataDir, describePod('m3')), member, 'startup')
+    t.same(await readNames(), allNames)
+  })
+
+  await t.test('forgets the member and its secret on --move-aside only if a peer rejects it', async t => {
+    const { dataDir } = await setUp(t, [])
+    const context = {
+      dataDir, platform: joinPlatform(dataDir), extraFlags: parseExtraFlags([]), onEvent: () => undefined
+    }
+    await moveMemberAside(context)
+    t.has(await readMemberFile(dataDir), { memberId: '3', secret: 'secret' })
+    peerUrls = [rejecting]
+    await moveMemberAside(context)
+    t.equal(await readMemberFile(dataDir), undefined)
+  })
+
+  await t.test('does not leave through the original\'s etcd', async t => {
+    const { dataDir } = await setUp(t, [rejecting])
+    await t.rejects(leaveCluster(joinPlatform(dataDir), 0), { code: 'DataCloned' })
+  })
+})
+
+t.test('a known copy loses the configuration with which etcd.service would start it anyway', async t => {
+  const dataDir = t.testdir()
+  const url = `https://${PEER_HOST}:2379`
+  const etcd = { endpoint: url, ca: undefined, cert: undefined, key: undefined }
+  const member: AdmittedMember =
+    { node: 'm3', peerUrl: url, clientUrl: url, phase: 'joined', memberId: '3', clusterId: 'c', etcd }
+  await writeFile(lastGoodPath(dataDir), '')
+  await writeMemberFile(dataDir, member)
+  t.ok(existsSync(lastGoodPath(dataDir)))
+  await writeMemberFile(dataDir, { ...member, original: { url, raftIndex: 1 } })
+  t.notOk(existsSync(lastGoodPath(dataDir)))
+})

@@ -1,0 +1,226 @@
+/** Tests the guard on directories, and its drop-in in a shell. test/integration/k0s-guard.test.ts adds real data. */
+import { spawnSync } from 'node:child_process'
+import { mkdirSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { dirname, join } from 'node:path'
+import t from 'tap'
+import type { Test } from 'tap'
+import { formatRefusal } from '../../../../src/k0s/refusals.ts'
+import type { StartDecision } from '../../../../src/k0s/start-rules.ts'
+import { ERROR_PREFIX } from '../../../../src/lib/errors.ts'
+import { effectiveValues, splitCommandLine } from '../../../../src/lib/unit-file.ts'
+import { createCa } from '../../../../src/pki/certificates.ts'
+import { K0S_GUARD_DROP_IN } from '../../../../src/platforms/systemd/assets.ts'
+import { predictLaunch } from '../../../../src/platforms/systemd/k0s-guard/facts.ts'
+import { guardStart } from '../../../../src/platforms/systemd/k0s-guard/guard.ts'
+import { findRenamedCaKey } from '../../../../src/platforms/systemd/k0s-guard/markers.ts'
+import { requireGuardable } from '../../../../src/platforms/systemd/preflight/k0s.ts'
+import { encodeJoinToken } from '../../../../src/tokens/join-token.ts'
+import { scratchDirectory } from '../../../support/scratch.ts'
+
+const { cert: ca } = await createCa('kubernetes-ca')
+const TOKEN = encodeJoinToken({ server: 'https://10.0.0.1:9443', ca, bearer: 'abcdef.0123456789abcdef' })
+const WAL = 'k0s/etcd/member/wal/0.wal'
+const CA_FILES = { 'k0s/pki/ca.crt': 'certificate', 'k0s/pki/ca.key': 'key' }
+
+interface Host {
+  readonly root: string
+  readonly write: (files: Readonly<Record<string, string>>) => void
+  readonly remove: (path: string) => void
+  readonly list: (path: string) => string[]
+  /** Runs the guard for `k0s controller` with these arguments. */
+  readonly start: (args?: readonly string[], environment?: NodeJS.ProcessEnv) => Promise<StartDecision>
+}
+
+function createHost (t: Test, initialFiles: Readonly<Record<string, string>> = {}): Host {
+  const root = scratchDirectory(t)
+  const host: Host = {
+    root,
+    write (files) {
+      for (const [name, content] of Object.entries(files)) {
+        mkdirSync(dirname(join(root, name)), { recursive: true })
+        writeFileSync(join(root, name), content, { mode: 0o755 })
+      }
+    },
+    remove: path => rmSync(join(root, path), { recursive: true }),
+    list: path => readdirSync(join(root, path)).sort(),
+    async start (args = [], environment = {}) {
+      const command = [`${root}/bin/k0s`, 'controller', `--data-dir=${root}/k0s`, `--config=${root}/k0s.yaml`, ...args]
+      const launch = await predictLaunch(command, environment)
+      return guardStart(launch, { serverDir: `${root}/server`, log: () => undefined })
+    }
+  }
+  host.write(initialFiles)
+  return host
+}
+
+t.test('a first controller keeps its own CA files, and may fail to start any number of times', async t => {
+  const host = createHost(t, CA_FILES)
+  for (let attempt = 0; attempt < 2; attempt++) t.same(await host.start(), { kind: 'bootstrap' })
+  t.same(host.list('k0s/pki'), ['ca.crt', 'ca.key'])
+})
+
+t.test('renames the leftovers of a failed join, and keeps one copy of the CA key', async t => {
+  const host = createHost(t, { 'k0s/etcd/member/snap/db': '' })
+  for (let attempt = 0; attempt < 2; attempt++) {
+    host.write(CA_FILES)
+    t.same(await host.start([TOKEN]), { kind: 'join' })
+  }
+  t.match(host.list('k0s/pki').join(' '), /^ca\.crt ca\.key\.aside-\w+$/)
+  t.match(host.list('k0s/etcd').join(' '), /^member\.aside-\S+$/)
+})
+
+t.test('the drop-in puts the CA key back without Lockkeeper, because k0s would generate another CA', async t => {
+  for (const directive of ['ExecStartPre', 'ExecStopPost']) {
+    const host = createHost(t, CA_FILES)
+    await host.start([TOKEN])
+    runDirective(host, directive)
+    t.same(host.list('k0s/pki'), ['ca.crt', 'ca.key'])
+
+    await host.start([TOKEN])
+    host.write({ 'k0s/pki/ca.key': 'downloaded' })
+    runDirective(host, directive)
+    t.equal(readFileSync(`${host.root}/k0s/pki/ca.key`, 'utf8'), 'downloaded')
+  }
+})
+
+t.test('a new data-dir does not make the existing data a leftover', async t => {
+  const host = createHost(t, { [WAL]: '', 'k0s/etcd/member/snap/db': 'data' })
+  host.write({ 'k0s.yaml': `spec: { storage: { etcd: { extraArgs: { data-dir: ${host.root}/data } } } }` })
+  t.has(await host.start([TOKEN]), { reason: 'WalMissing', path: `${host.root}/k0s/etcd/member` })
+  t.equal(runDropIn(host, undefined), false, 'nor does the shell test accept its WAL')
+})
+
+t.test('a member with another data-dir does not join again', async t => {
+  const host = createHost(t, { 'data/member/wal/0.wal': '' })
+  host.write({ 'k0s.yaml': `spec: { storage: { etcd: { extraArgs: { data-dir: ${host.root}/data } } } }` })
+  t.same(await host.start([TOKEN]), { kind: 'restart' })
+  t.same(host.list('k0s/etcd/member/snap'), ['db'])
+})
+
+t.test('a joiner whose token is dropped from the unit does not bootstrap', async t => {
+  const host = createHost(t)
+  await host.start([TOKEN])
+  t.has(await host.start(), { reason: 'DataLost' })
+})
+
+t.test('a member does not bootstrap after it has lost all of k0s\'s files, or on kine', async t => {
+  const host = createHost(t, { [WAL]: '' })
+  t.same(await host.start(), { kind: 'restart' })
+  t.has(await host.start(['--single']), { reason: 'StorageChanged' })
+  host.remove('k0s')
+  t.has(await host.start(), { reason: 'DataLost' })
+})
+
+t.test('a member neither bootstraps nor rejoins in another directory, however often systemd retries', async t => {
+  const host = createHost(t, { [WAL]: '' })
+  await host.start()
+  const flag = `--data-dir=${host.root}/other`
+  for (const args of [[flag], [flag, TOKEN]]) t.has(await host.start(args), { reason: 'WalElsewhere' })
+  host.remove('k0s/etcd/member/wal')
+  t.same(await host.start([flag, TOKEN]), { kind: 'join' })
+})
+
+t.test('a disk that is not mounted is not taken for a new host', async t => {
+  for (const [link, reason] of [['server', 'DataLost'], ['k0s/etcd', 'DataUnknown']] as const) {
+    const host = createHost(t, CA_FILES)
+    symlinkSync(`${host.root}/unmounted`, join(host.root, link))
+    t.has(await host.start(), { reason })
+  }
+})
+
+t.test('a member starts even if the guard cannot save its state', async t => {
+  t.same(await createHost(t, { [WAL]: '', server: 'not a directory' }).start(), { kind: 'restart' })
+})
+
+t.test('a controller without data does not start if the guard cannot save its state', async t => {
+  for (const args of [[], [TOKEN]]) await t.rejects(createHost(t, { server: 'not a directory' }).start(args))
+})
+
+t.test('an uninstall finds a renamed CA key, unless k0s has downloaded it again', async t => {
+  const host = createHost(t, CA_FILES)
+  await host.start([TOKEN])
+  t.has(await findRenamedCaKey(`${host.root}/server`), { path: `${host.root}/k0s/pki/ca.key` })
+  host.write(CA_FILES)
+  t.equal(await findRenamedCaKey(`${host.root}/server`), undefined)
+})
+
+t.test('the installer refuses a controller whose next start the guard would not understand', async t => {
+  const { root } = createHost(t, { [WAL]: '', 'k0s.yaml': '' })
+  const running = ['k0s', 'controller', `--data-dir=${root}/k0s`, `--config=${root}/k0s.yaml`]
+  const check = async (command: string[], hasWal = true): Promise<void> => requireGuardable({
+    unit: { file: { path: 'k0scontroller.service', text: '' }, command, isGuarded: false },
+    state: { status: 'running', invocationId: 'a', pid: 1, needsReload: false },
+    environment: {},
+    paths: { k0sDir: `${root}/k0s`, etcdDir: `${root}/k0s/etcd`, walDir: `${root}/k0s/etcd/member/wal` },
+    hasWal,
+    isResponding: true,
+    isMemberRunning: true
+  })
+  await t.resolves(check(running))
+  await t.rejects(check(running, false), /k0s is running, but .* has no WAL/)
+  await t.rejects(check([...running, `--data-dir=${root}/other`]), /the next start of k0s would not use it/)
+  await t.rejects(check(['/opt/start-k0s']), /without a script/)
+})
+
+t.test('finds a WAL outside the data directory, and records it for the shell test', async t => {
+  const host = createHost(t, { 'wal/0.wal': '', 'k0s/etcd/member/snap/db': 'data' })
+  t.has(await host.start([TOKEN]), { reason: 'WalMissing' })
+  host.write({ 'k0s.yaml': `spec: { storage: { etcd: { extraArgs: { wal-dir: ${host.root}/wal } } } }` })
+  t.same(await host.start([TOKEN]), { kind: 'restart' })
+  t.equal(readFileSync(`${host.root}/server/k0s-wal-dir`, 'utf8'), `${host.root}/wal\n`)
+})
+
+t.test('with an unreadable configuration, only a member starts', async t => {
+  const host = createHost(t, { [WAL]: '' })
+  await host.start()
+  host.write({ 'k0s.yaml': 'spec: {' })
+  t.same(await host.start(), { kind: 'restart' })
+  host.remove(WAL)
+  t.has(await host.start([TOKEN]), { reason: 'DataUnknown' })
+})
+
+t.test('finds a token wherever k0s does, and only there', async t => {
+  const host = createHost(t, { token: `${TOKEN}\n`, blanked: '# overwritten by k0sctl after join\n' })
+  t.has(await host.start(['--token-file', `${host.root}/token`]), { kind: 'join' })
+  t.has(await host.start(['$FLAGS'], { FLAGS: `--token-file=${host.root}/token` }), { kind: 'join' })
+  t.has(await host.start([`--token-file=${host.root}/blanked`]), { reason: 'TokenUnusable' })
+  t.has(await host.start([`--token-file=${host.root}/missing`]), { reason: 'TokenUnusable' })
+  host.write({ 'bin/k0s': '#!/bin/sh\necho "K0S_TOKEN=[token] k0s controller"' })
+  t.has(await host.start([], { K0S_TOKEN: TOKEN }), { kind: 'join' })
+  host.write({ 'bin/k0s': '#!/bin/sh\necho "k0s controller [join-token]"' })
+  t.has(await host.start([], { K0S_TOKEN: TOKEN }), { reason: 'TokenIgnored' })
+})
+
+/** Runs the drop-in's commands for a directive, and reports whether they all succeed. */
+function runDirective (host: Host, directive: string): boolean {
+  const text = K0S_GUARD_DROP_IN
+    .replaceAll('/usr/local/bin', `${host.root}/bin`)
+    .replaceAll('/var/lib/lockkeeper', `${host.root}/server`)
+    .replaceAll('/var/lib/k0s', `${host.root}/k0s`)
+  return effectiveValues([{ path: '', text }], directive).every(line => {
+    const [program = '', ...args] = splitCommandLine(line.replace(/^-/, ''))
+    return spawnSync(program, args, { stdio: 'ignore' }).status === 0
+  })
+}
+
+/** Runs the drop-in with another Lockkeeper, and reports whether k0s would start. */
+function runDropIn (host: Host, lockkeeper: string | undefined): boolean {
+  if (lockkeeper !== undefined) host.write({ 'bin/lockkeeper': lockkeeper })
+  return runDirective(host, 'ExecStartPre')
+}
+
+t.test('the drop-in follows a verdict', async t => {
+  const refusal = ERROR_PREFIX + formatRefusal({ kind: 'refuse', reason: 'DataLost' }, '/var/lib/k0s')
+  t.equal(runDropIn(createHost(t), '#!/bin/sh\necho allow'), true)
+  t.equal(runDropIn(createHost(t, { [WAL]: '' }), `#!/bin/sh\necho '${refusal}'`), false)
+})
+
+t.test('with a damaged Lockkeeper, k0s starts exactly if it has a WAL', async t => {
+  for (const lockkeeper of [undefined, '', '#!/bin/sh\nexit 3', '#!/bin/sh\nkill -KILL $$']) {
+    t.equal(runDropIn(createHost(t, { 'k0s/etcd/member/snap/db': '' }), lockkeeper), false)
+    t.equal(runDropIn(createHost(t, { [WAL]: '' }), lockkeeper), true)
+    const host = createHost(t, { 'my wal/0.wal': '' })
+    host.write({ 'server/k0s-wal-dir': `${host.root}/my wal\n` })
+    t.equal(runDropIn(host, lockkeeper), true)
+  }
+})

@@ -1,0 +1,62 @@
+import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { dirname, join, relative } from 'node:path'
+import t from 'tap'
+import { moveDataAside } from '../../../../src/member/storage/data-dir.ts'
+import { restoreMemberDir, snapshotMemberDir } from '../../../../src/platforms/systemd/steps/membership.ts'
+
+type Files = Record<string, string>
+
+function memberFiles (memberId: string): Files {
+  const urls = { peerUrl: 'https://a:2380', clientUrl: 'https://a:2379' }
+  const state = { node: 'a', ...urls, phase: 'started', memberId, clusterId: 'c' }
+  return { 'member.json': JSON.stringify(state), 'pki/ca.crt': memberId, [`pki/${memberId}.key`]: '' }
+}
+
+function write (directory: string, files: Files): void {
+  for (const [name, content] of Object.entries(files)) {
+    mkdirSync(dirname(join(directory, name)), { recursive: true })
+    writeFileSync(join(directory, name), content)
+  }
+}
+
+function read (directory: string): Files {
+  return Object.fromEntries(readdirSync(directory, { recursive: true, withFileTypes: true })
+    .filter(entry => entry.isFile())
+    .map(({ parentPath, name }) => join(parentPath, name))
+    .map(path => [relative(directory, path), readFileSync(path, 'utf8')]))
+}
+
+const LAYOUTS: Record<string, Files> = {
+  'a directory with unrelated files': { 'snapshot.db': 'old' },
+  'a member that was moved aside': { ...memberFiles('1'), 'etcd/member/wal/0.wal': 'old' },
+  'another tool\'s member that was moved aside': { 'member/wal/0.wal': 'old' }
+}
+
+for (const [name, files] of Object.entries(LAYOUTS)) {
+  t.test(`deletes a new member's files and restores ${name}`, async t => {
+    const directory = t.testdir()
+    write(directory, files)
+    const snapshot = await snapshotMemberDir(directory)
+    await moveDataAside(snapshot.etcdDir)
+    write(directory, { ...memberFiles('2'), 'etcd.env': '', 'backups/new': '', 'etcd/member/wal/0.wal': 'new' })
+    await restoreMemberDir(directory, snapshot)
+    t.same(read(directory), files)
+  })
+}
+
+t.test('keeps existing backups', async t => {
+  const directory = t.testdir({ backups: { old: 'saved' } })
+  await restoreMemberDir(directory, await snapshotMemberDir(directory))
+  t.same(read(directory), { 'backups/old': 'saved' })
+})
+
+t.test('keeps the data that an existing member wrote in the meantime', async t => {
+  for (const data of [{}, { 'etcd/member/wal/0.wal': 'old' }]) {
+    const directory = t.testdir()
+    write(directory, { ...memberFiles('1'), ...data })
+    const snapshot = await snapshotMemberDir(directory)
+    write(directory, { 'etcd/member/wal/0.wal': 'new' })
+    await restoreMemberDir(directory, snapshot)
+    t.same(read(directory), { ...memberFiles('1'), 'etcd/member/wal/0.wal': 'new' })
+  }
+})

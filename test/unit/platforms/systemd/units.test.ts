@@ -1,0 +1,47 @@
+import t from 'tap'
+import { checksumPath, configPath, formatDropIn, SERVICES } from '../../../../src/platforms/systemd/units.ts'
+
+const ROLES = ['server', 'member', 'sync'] as const
+
+t.test('a default installation needs no drop-in', async t => {
+  for (const role of ROLES) t.equal(formatDropIn({ role, dataDir: SERVICES[role].dataDir }), undefined, role)
+})
+
+t.test('the units read the files that the installer writes', async t => {
+  for (const role of ROLES) t.match(SERVICES[role].unit, `\nEnvironmentFile=-${checksumPath(role)}\n`)
+  for (const role of ['server', 'member'] as const) t.match(SERVICES[role].unit, ` --config=${configPath(role)}`)
+})
+
+t.test('runs only an attached server as root, limited to CAP_DAC_READ_SEARCH', async t => {
+  t.match(formatDropIn({ role: 'server', dataDir: SERVICES.server.dataDir, isAttached: true }),
+    /^User=root$[^]*^CapabilityBoundingSet=CAP_DAC_READ_SEARCH$/m)
+  t.match(SERVICES.server.unit, /^User=lockkeeper$[^]*^CapabilityBoundingSet=$/m)
+  t.notMatch(formatDropIn({ role: 'server', dataDir: '/srv/lockkeeper' }), 'User=')
+})
+
+t.test('leaves the listen address to the config file and to k0s', async t => {
+  t.notMatch(SERVICES.server.unit, /LOCKKEEPER_LISTEN=|--listen/)
+})
+
+t.test('requires the mount of a relocated data directory, and does not use StateDirectory=', async t => {
+  const dropIn = formatDropIn({ role: 'member', dataDir: '/srv/my etcd' })
+  t.match(dropIn, /^RequiresMountsFor="\/srv\/my etcd"$[^]*^\[Service\]$[^]*^ReadWritePaths="\/srv\/my etcd"$/m)
+  t.match(dropIn, /^StateDirectory=$/m)
+})
+
+t.test('an attached server can write to its relocated data directory', async t => {
+  t.match(formatDropIn({ role: 'server', dataDir: '/srv/data', isAttached: true }),
+    /^ReadWritePaths=$[^]*^ReadWritePaths=\/srv\/data$/m)
+})
+
+t.test('never makes systemd open a file in a state directory as root', async t => {
+  for (const role of ROLES) {
+    const lines = SERVICES[role].unit.replaceAll('\\\n', ' ').split('\n')
+      .filter(line => /\/(var\/lib|run)\//.test(line))
+    // A command without a prefix such as `+` runs as the service user. Only root can replace a state directory itself.
+    const allowed = /^(#|Environment=|Exec(Start|Stop)(Pre|Post)?=-?\/|ReadWritePaths=-\/var\/lib\/etcd$)/
+    // This command only searches the output of systemctl for the path.
+    const isQuery = (line: string): boolean => /^ExecCondition=\+\/bin\/sh -c ' +case "\$\$\(systemctl show/.test(line)
+    t.same(lines.filter(line => !allowed.test(line) && !isQuery(line)), [], role)
+  }
+})

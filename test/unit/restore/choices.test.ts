@@ -1,0 +1,60 @@
+import t from 'tap'
+import { chooseSettings, describeRestore, listTargets } from '../../../src/restore/choices.ts'
+import type { RestoreChoices } from '../../../src/restore/choices.ts'
+import type { RestoreFacts } from '../../../src/restore/rules.ts'
+import { CA, cluster, FACTS, M1, M2, M3, responding } from './facts.ts'
+
+const ETCD_SETTINGS = { 'quota-backend-bytes': '10000000' }
+const SETTINGS = { ...ETCD_SETTINGS, 'external-url': 'https://join', 'max-members': '1' }
+const withoutKey = [cluster({ ca: { ...CA, key: undefined } })]
+
+t.test('only a cluster whose CA key is available is a target', async t => {
+  t.strictSame(listTargets(FACTS), [{ clusterId: 'a', ca: CA, peerUrls: [M1, M2, M3], servers: [] }])
+  t.strictSame(listTargets({ ...FACTS, clusters: withoutKey }), [])
+})
+
+t.test('a notice is not sent to a server URL that a client has planted', async t => {
+  const [planted, balancer] = ['https://planted:8443', 'https://balancer:443']
+  const clusters = [cluster({ servers: [planted, balancer], running: [responding(balancer)] })]
+  t.same(listTargets({ ...FACTS, clusters })[0]?.servers, [balancer, 'https://m1:8443', 'https://m1:443'])
+})
+
+t.test('a notice is not sent to a peer URL that only a locked-out host lists', async t => {
+  t.same(listTargets({ ...FACTS, clusters: [cluster({ running: [responding(M3)] })] }, [M2])[0]?.peerUrls, [M2, M3])
+})
+
+t.test('the restored cluster keeps the settings that are safe to keep', async t => {
+  const choose = (choices: object, databaseBytes = 1_000): unknown =>
+    chooseSettings({ settings: SETTINGS, databaseBytes }, { hasNewCa: false, isDrill: false, ...choices })
+  t.same(choose({}), SETTINGS)
+  t.same(choose({ hasNewCa: true }), ETCD_SETTINGS, 'a locked-out host may have planted the others')
+  t.same(choose({ isDrill: true }), { ...ETCD_SETTINGS, 'max-members': '1' })
+  t.same(choose({}, 9_000_000), SETTINGS)
+  t.match(choose({}, 10_000_000), { 'quota-backend-bytes': '20000000' }, 'a full database gets room')
+})
+
+t.test('the plan states each consequence only where it applies', async t => {
+  const described = { description: '', dataLoss: '', settings: SETTINGS }
+  const member = { node: 'm1', peerUrl: M1, destination: '', settings: SETTINGS }
+  const describe = (facts: Partial<RestoreFacts>, choices: Partial<RestoreChoices>): string => describeRestore(
+    { ...FACTS, ...facts, source: { ...FACTS.source, ...facts.source, ...described } },
+    { ...member, hasNewCa: false, isDrill: false, isForced: false, stopsServing: false, ...choices }
+  ).join('\n')
+  const cases: Record<string, [Partial<RestoreFacts>, Partial<RestoreChoices>, RegExp]> = {
+    'a comparison that must wait': [{ clusters: [cluster({ running: [responding(M2)] })] }, {}, /revision 1,.*m2/],
+    '--force, or a pod': [{}, { stopsServing: true }, /even if it is serving/],
+    'a drill': [{}, { isDrill: true }, /Do not fence/],
+    'no CA key': [{ clusters: withoutKey }, {}, /cannot be fenced/],
+    'a backup': [{ source: { ...FACTS.source, format: 'archive' } }, {}, /restored before/],
+    'a member list': [{ source: { ...FACTS.source, format: 'archive', memberListAge: '3h' } }, {}, /list is 3h old/],
+    'a plain snapshot': [{ source: { ...FACTS.source, clusterId: undefined } }, {}, /will not be fenced/],
+    'a copy': [{ source: { ...FACTS.source, copyReason: 'unrelated' } }, { hasNewCa: true }, /result is a copy/],
+    'a copy with the same CAs': [{ source: { ...FACTS.source, copyReason: 'unrelated' } }, {}, /other's clients/],
+    '--new-ca': [{}, { hasNewCa: true }, /new certificates/],
+    'discarded settings': [{}, { settings: ETCD_SETTINGS }, /Discard.*external-url=.* max-members=1/]
+  }
+  for (const [name, [facts, choices, expected]] of Object.entries(cases)) {
+    t.match(describe(facts, choices), expected, name)
+    t.notMatch(describe({}, {}), expected, `only for ${name}`)
+  }
+})

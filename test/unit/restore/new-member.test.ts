@@ -1,0 +1,23 @@
+import t from 'tap'
+import type { GrantedCas } from '../../../src/member/state/certificates.ts'
+import { createCa, reissueCa } from '../../../src/pki/certificates.ts'
+import { choosePki } from '../../../src/restore/new-member.ts'
+import type { Restore } from '../../../src/restore/request.ts'
+
+const DAY_MS = 24 * 3_600_000
+
+t.test('a restore does not undo the renewal of a CA, whichever side has it', async t => {
+  const old = await createCa('etcd-ca', new Date(Date.now() - 3_640 * DAY_MS))
+  const renewed = { ...old, cert: await reissueCa(old) }
+  const other = await createCa('etcd-ca')
+  const clusterCa = { ...other, saKey: '', saPub: '' }
+  async function choose (backupCa: GrantedCas['ca'], localCa: GrantedCas['ca']): Promise<string> {
+    const source = { cas: { ca: backupCa, clusterCa } }
+    const local = { ca: localCa, cas: { ca: localCa, clusterCa } }
+    const { etcdCa } = await choosePki({ request: { newCa: false }, source, local } as unknown as Restore)
+    return etcdCa.cert
+  }
+  t.equal(await choose(old, renewed), renewed.cert)
+  t.equal(await choose(renewed, old), renewed.cert)
+  t.equal(await choose(old, other), old.cert, 'another CA is no renewal')
+})

@@ -1,0 +1,402 @@
+/** The steps of a restore, with real files, but with a fake host and a fake network. */
+import { rm } from 'node:fs/promises'
+import t from 'tap'
+import type { Test } from 'tap'
+import { chooseOnSilence } from '../../../src/cli/commands/restore.ts'
+import { fenceMember, readFence, saveRecords } from '../../../src/member/fencing/files.ts'
+import { signRecord } from '../../../src/member/fencing/records.ts'
+import { readRestoreRecord, stagingPath, writeRestoreRecord } from '../../../src/member/fencing/restore-record.ts'
+import type { PlanContext } from '../../../src/member/plan/context.ts'
+import type { Plan } from '../../../src/member/plan/plan.ts'
+import { applyStep, runTransaction } from '../../../src/member/plan/transaction.ts'
+import { memberCaFiles } from '../../../src/member/state/certificates.ts'
+import { writeClusterCache } from '../../../src/member/state/cluster-cache.ts'
+import { readMemberFile } from '../../../src/member/state/member-file.ts'
+import { claimArbiter } from '../../../src/platforms/kubernetes/arbiter.ts'
+import type { RestoreClaim } from '../../../src/platforms/kubernetes/arbiter.ts'
+import { isOutsideRelease } from '../../../src/platforms/kubernetes/pod.ts'
+import { SYSTEMD_REMEDIES } from '../../../src/platforms/systemd/platform.ts'
+import { PLAIN_HOST } from '../../../src/restore/host.ts'
+import type { RestoreHost, RestoreTools } from '../../../src/restore/host.ts'
+import type { RestoreRequest } from '../../../src/restore/request.ts'
+import type { RestoreSpec } from '../../../src/restore/stage.ts'
+import type { KnownCluster, SurveyedCluster } from '../../../src/restore/survey.ts'
+import { scratchDirectory } from '../../support/scratch.ts'
+import { ca, createMember, member, signed, writeData } from '../member/fixtures.ts'
+import { cluster, M1, M2, M3, RELEASE, responding } from './facts.ts'
+import * as errors from '../../../src/lib/errors.ts'
+import * as disk from '../../../src/member/storage/disk.ts'
+import * as orders from '../../../src/member/fencing/orders.ts'
+import * as source from '../../../src/restore/source.ts'
+
+type Planner = typeof import('../../../src/restore/plan.ts')
+
+/** Loaded by the first test that needs it. */
+let planner: Planner | undefined
+
+const CONTEXT: PlanContext = { signal: new AbortController().signal, onEvent: () => undefined }
+const RESTORED = { ...member, clusterId: 'b' }
+/** No host has an address in this range (RFC 5737). */
+const MISSING_URL = 'https://203.0.113.7:2380'
+const SILENT = cluster({ ca })
+const LEADERLESS = cluster({ ca, running: [responding(M2)] })
+const SERVING = cluster({ ca, running: [responding(M2)], quorum: 'present' })
+/** A concurrent restore, whose peer URL is lower. */
+const RIVAL = cluster({ ca, clusterId: 'c', running: [responding('https://m0:2380')], quorum: 'present' })
+const BACKUP = {
+  format: 'archive', id: 'backup', clusterId: 'a', members: [M1, M2, M3], peerUrls: [M1, M2, M3], servers: [],
+  cas: { ca, clusterCa: {} }, settings: {}, databaseBytes: 0, history: []
+}
+const PRODUCTION = 'https://production:2380'
+/** A backup of another cluster with the same CA. */
+const UNRELATED = {
+  clusterId: 'f', members: [PRODUCTION], peerUrls: [PRODUCTION], servers: [PRODUCTION],
+  history: [{ ...signed('e', 'f', 1), peerUrl: PRODUCTION }], settings: { 'external-url': 'https://production' }
+}
+
+/** A host with a member of cluster `a`, on which a backup of that cluster is restored as cluster `b`. */
+class Site {
+  /** What the next survey finds. */
+  clusters = [LEADERLESS]
+  /** What has been done to this member and to the others, in order. */
+  readonly actions: string[] = []
+  /** How the backup differs from {@link BACKUP}. */
+  backup = {}
+  hasMember = true
+  /** The data of another etcd, if it has changed since it was imported. */
+  newerImport: object | undefined
+  claim: RestoreClaim | undefined
+  peerDomain: string | undefined
+  flags: RestoreHost['flags'] = { peerUrl: M1 }
+  /** The clusters that the last survey was given, and what the last restore staged. */
+  surveyed: readonly KnownCluster[] = []
+  staged: RestoreSpec | undefined
+  onStart = async (): Promise<unknown> => undefined
+  readonly dataDir: string
+
+  constructor (dataDir: string) {
+    this.dataDir = dataDir
+  }
+
+  async plan (request: Partial<RestoreRequest> = {}): Promise<Plan> {
+    const { dataDir, actions, claim, peerDomain } = this
+    const stage: RestoreTools['stage'] = async spec => {
+      const { request, targets, predecessorId } = spec
+      this.staged = spec
+      await writeData(await createMember(stagingPath(dataDir), RESTORED), 'new')
+      const record = { request, targets, predecessorId, clusterId: 'b', revision: 1, issuedAtMs: 0 }
+      await writeRestoreRecord(stagingPath(dataDir), record)
+    }
+    const start = async (): Promise<void> => {
+      actions.push('start')
+      await this.onStart()
+    }
+    const host = {
+      ...PLAIN_HOST,
+      ...claim && { arbiter: claimArbiter(claim, 'peers') },
+      ...peerDomain !== undefined && { isOutside: (url: string) => isOutsideRelease(peerDomain, url) },
+      dataDir,
+      wording: {},
+      remedies: SYSTEMD_REMEDIES,
+      flags: this.flags,
+      etcdFlags: [],
+      check: async () => undefined,
+      openImport: async () => this.newerImport,
+      hasMember: async () => this.hasMember,
+      isStopped: async () => false,
+      planTools: async () => ({ steps: [], etcd: {}, stage }),
+      planStop: async () => [applyStep('stop', async () => { actions.push('stop') })],
+      start
+    } as unknown as RestoreHost
+    const defaults = { newCa: false, pkiDir: undefined, isDrill: false, isForced: false, onSilence: 'refuse' } as const
+    return planner!.planRestore({ ...defaults, file: 'backup', host, ...request }, CONTEXT)
+  }
+
+  async restore (request: Partial<RestoreRequest> = {}): Promise<void> {
+    await apply(await this.plan(request))
+  }
+
+  /** Makes this host a pod. */
+  useClaim (take: RestoreClaim['take'] = async () => 1, idleUrls: readonly string[] = []): void {
+    this.claim = { read: async () => ({ ...RELEASE, idleUrls, caCert: ca.cert, notices: [] }), take }
+  }
+}
+
+let site: Site
+
+async function createSite (t: Test, ...clusters: SurveyedCluster[]): Promise<void> {
+  planner ??= await loadPlanner(t)
+  site = new Site(await createMember(scratchDirectory(t)))
+  if (clusters.length > 0) site.clusters = clusters
+}
+
+async function apply ({ steps }: Plan): Promise<void> {
+  await runTransaction(steps, CONTEXT)
+}
+
+async function fail (): Promise<never> {
+  throw new Error('interrupted')
+}
+
+/** Records a delivery, unless it repeats an earlier one. */
+const deliver = (action: string) => async (): Promise<never[]> => {
+  if (!site.actions.includes(action)) site.actions.push(action)
+  return []
+}
+
+/** Takes a subtest, because a mock on the root test would end the process that the unit test files share. */
+async function loadPlanner (t: Test): Promise<Planner> {
+  return t.mockImport<Planner>('../../../../src/restore/plan.ts', {
+    // Every other module is loaded again, but error classes must keep their identity.
+    '../../../../src/lib/errors.ts': { ...errors },
+    '../../../../src/restore/source.ts':
+      { ...source, openBackup: async () => ({ ...BACKUP, ...site.backup }) },
+    '../../../../src/restore/survey.ts': {
+      async surveyClusters (known: readonly KnownCluster[]) {
+        site.surveyed = known
+        return site.clusters
+      },
+      findUnverifiedMembers: async () => [],
+      selectOwnUrls: async () => [M1]
+    },
+    '../../../../src/member/fencing/orders.ts':
+      { ...orders, sendNotice: deliver('notice'), orderStop: deliver('order') },
+    '../../../../src/member/etcd/check-config.ts': { checkEtcdConfig: async () => undefined },
+    '../../../../src/member/storage/disk.ts': { ...disk, readFreeSpace: async () => ({ freeBytes: Infinity }) },
+    '../../../../src/member/backup/schedule.ts': { backUpNow: async () => undefined },
+    '../../../../src/member/backup/create.ts': {}
+  })
+}
+
+t.test('--yes does not imply --assume-lost', async t => {
+  t.equal(chooseOnSilence({ yes: true }), 'refuse')
+  t.equal(chooseOnSilence({ assumeLost: true }), 'assume-lost')
+  t.equal(chooseOnSilence({ force: true }), 'assume-lost')
+})
+
+t.test('a restore sends a notice, and no order, before its member starts', async t => {
+  await createSite(t)
+  await site.restore()
+  t.same(site.actions, ['stop', 'notice', 'start'])
+  t.equal(await readRestoreRecord(site.dataDir), undefined)
+})
+
+t.test('a serving cluster refuses a restore at preflight', async t => {
+  await createSite(t, SERVING)
+  await t.rejects(site.plan({ onSilence: 'assume-lost' }), { code: 'ClusterHasQuorum' })
+})
+
+t.test('a cluster that returns after preflight refuses it before the commit', async t => {
+  await createSite(t)
+  const plan = await site.plan()
+  site.clusters = [SERVING]
+  await t.rejects(apply(plan), { code: 'ClusterHasQuorum' })
+  t.has(await readMemberFile(site.dataDir), { clusterId: 'a' })
+})
+
+t.test('silent members refuse a restore unless they are declared lost', async t => {
+  await createSite(t, SILENT)
+  await t.rejects(site.plan(), { code: 'MembersSilent' })
+  await t.resolves(site.restore({ onSilence: 'assume-lost' }))
+})
+
+t.test('the prompt names the silent members', async t => {
+  await createSite(t, SILENT)
+  const plan = await site.plan({ onSilence: 'prompt' })
+  t.match(plan.question, 'm2, m3')
+  await t.resolves(apply(plan))
+})
+
+t.test('the prompt does not cover a member that falls silent later', async t => {
+  await createSite(t)
+  const plan = await site.plan({ onSilence: 'prompt' })
+  site.clusters = [SILENT]
+  await t.rejects(apply(plan), { code: 'MembersSilent' })
+})
+
+t.test('a restore keeps the peer URL of the local member, even one without certificates', async t => {
+  await createSite(t)
+  site.flags = {}
+  await rm(memberCaFiles(site.dataDir).cert)
+  await site.restore()
+  t.has(site.staged?.identity, { peerUrl: M1 })
+})
+
+t.test('not even a forced restore picks another address if the host lacks that of its member', async t => {
+  await createSite(t)
+  await createMember(site.dataDir, { peerUrl: MISSING_URL })
+  site.flags = {}
+  await t.rejects(site.plan({ isForced: true }), { code: 'AddressMissing', message: '--peer-url' })
+  site.flags = { peerUrl: M1 }
+  await site.restore()
+  t.has(site.staged?.identity, { peerUrl: M1 })
+})
+
+t.test('a restore is not resumed while the host lacks the address of the restored member', async t => {
+  await createSite(t)
+  site.flags = {}
+  site.onStart = fail
+  await t.rejects(site.restore())
+  await createMember(site.dataDir, { ...RESTORED, peerUrl: MISSING_URL })
+  await t.rejects(site.plan(), { code: 'AddressMissing' })
+})
+
+t.test('the data of a stopped member is compared with the other survivors before the commit', async t => {
+  await createSite(t, cluster({ ca, running: [responding(M2, { revision: 2n })] }))
+  await writeData(site.dataDir, 'old')
+  const plan = await site.plan({ file: undefined, newCa: true })
+  await t.rejects(apply(plan), { code: 'NewerMemberExists' })
+  t.has(await readMemberFile(site.dataDir), { clusterId: 'a' })
+})
+
+t.test('a drill never replaces a member', async t => {
+  await createSite(t)
+  await t.rejects(site.plan({ isDrill: true }), { code: 'DataExists' })
+})
+
+t.test('a forced restore sends orders', async t => {
+  await createSite(t, SILENT)
+  await site.restore({ isForced: true })
+  t.same(site.actions, ['stop', 'order', 'start'])
+})
+
+t.test('a restore that yields fences its own member', async t => {
+  await createSite(t)
+  site.onStart = async () => site.clusters.push(RIVAL)
+  await t.rejects(site.restore(), { code: 'ClusterHasQuorum' })
+  t.has(await readFence(site.dataDir, RESTORED), { cause: 'command', notice: { supersededBy: 'c' } })
+})
+
+t.test('a restore whose member has been fenced fails', async t => {
+  await createSite(t)
+  site.onStart = async () => fenceMember(site.dataDir, RESTORED, { notice: signed('b', 'c', 1), cause: 'notice' })
+  await t.rejects(site.restore(), { code: 'ClusterHasQuorum' })
+})
+
+t.test('a resumed restore does not start beside a cluster that has recovered', async t => {
+  await createSite(t)
+  site.onStart = fail
+  await t.rejects(site.restore())
+  site.clusters = [SERVING]
+  site.actions.length = 0
+  await t.rejects(site.restore(), { code: 'ClusterHasQuorum' })
+  t.same(site.actions, [])
+})
+
+t.test('a forced restore of an unrelated backup replaces only the local cluster', async t => {
+  await createSite(t, SERVING, cluster({ ca, clusterId: 'f', peerUrls: [PRODUCTION], quorum: 'present' }))
+  site.backup = UNRELATED
+  await t.rejects(site.plan(), { code: 'ClusterHasQuorum', message: /--force, which stops cluster a \([^)]*\)\. The/ })
+  const plan = await site.plan({ isForced: true })
+  t.match(plan.preview?.join('\n'), 'The result is a copy')
+  t.notMatch(JSON.stringify(site.surveyed), 'production')
+  site.onStart = async () => { site.clusters = [SILENT] }
+  await apply(plan)
+  t.has(site.staged, { isIndependent: true, targets: [{ clusterId: 'a' }] })
+  t.notMatch(JSON.stringify(site.staged), 'production')
+})
+
+t.test('a resumed copy does not contact the members of its snapshot', async t => {
+  await createSite(t)
+  site.backup = { ...UNRELATED, format: 'snapshot', clusterId: undefined, history: [], cas: {} }
+  site.onStart = fail
+  await t.rejects(site.restore({ newCa: true }), { message: /interrupted|cannot be rolled back/ })
+  site.onStart = async () => undefined
+  const plan = await site.plan({ newCa: true })
+  t.match(plan.preview?.[0], 'Finish the interrupted restore')
+  await apply(plan)
+  t.notMatch(JSON.stringify(site.surveyed), 'production')
+})
+
+t.test('the files of a member that was uninstalled do not make a restore a copy', async t => {
+  await createSite(t)
+  site.backup = UNRELATED
+  site.hasMember = false
+  await site.plan()
+  t.has(site.surveyed[0], { clusterId: 'f' })
+})
+
+t.test('a restore under new CAs keeps the lineage of the backup and of the local cluster', async t => {
+  await createSite(t)
+  const own = signed('e', 'a', 2)
+  await saveRecords(site.dataDir, member, [signRecord(own, { peerUrls: [], servers: [] }, ca.key)])
+  const inBackup = signed('d', 'e', 1)
+  site.backup = { ...UNRELATED, clusterId: 'e', history: [inBackup] }
+  await site.restore({ newCa: true })
+  t.has(site.staged, { isIndependent: false, history: [own, inBackup] })
+})
+
+t.test('an interrupted restore is related to the cluster that it was about to fence', async t => {
+  await createSite(t)
+  const targets = [{ clusterId: 'f', ca, peerUrls: [], servers: [] }]
+  await writeRestoreRecord(site.dataDir, { request: 'other', clusterId: 'a', revision: 1, issuedAtMs: 0, targets })
+  site.backup = UNRELATED
+  await site.plan()
+  t.has(site.surveyed[0], { clusterId: 'f' })
+})
+
+t.test('in a pod, a restore takes the claim from its predecessor, and then sends orders', async t => {
+  await createSite(t)
+  site.useClaim(async ({ predecessorId }) => site.actions.push(`claim from ${String(predecessorId)}`))
+  const plan = await site.plan()
+  t.match(plan.preview?.join('\n'), 'even if it is serving')
+  await apply(plan)
+  t.same(site.actions, ['stop', 'claim from a', 'order', 'start'])
+})
+
+t.test('in a pod, the restore of a copy keeps neither the ID nor any address of the original', async t => {
+  await createSite(t)
+  site.useClaim(undefined, [M2, M3])
+  site.peerDomain = 'staging'
+  await writeData(site.dataDir, 'copy')
+  const settings = { 'external-url': 'https://production', 'etcd-san': 'production', 'max-members': '3' }
+  await writeClusterCache(site.dataDir, { settings, servers: ['https://production'] })
+  const plan = await site.plan({ file: undefined, isForced: true, newCa: true })
+  t.same(site.surveyed.flatMap(({ clusterId = [], peerUrls, servers }) => [clusterId, peerUrls, servers].flat()), [])
+  t.match(plan.preview?.join('\n'), 'Do not contact or fence the original')
+  await apply(plan)
+  t.has(site.staged, { isIndependent: true })
+  t.same(site.staged?.targets, [])
+  t.notMatch(JSON.stringify(site.staged?.settings), 'production')
+})
+
+t.test('in a pod, an import whose source has changed is repeated, even if it was interrupted', async t => {
+  await createSite(t)
+  site.useClaim(fail)
+  await writeData(site.dataDir, 'first import')
+  await t.rejects(site.restore({ file: undefined }))
+  site.useClaim()
+  site.newerImport = { ...BACKUP, format: 'local', etcdDir: '/data', clusterId: undefined, members: [], peerUrls: [] }
+  await site.restore({ file: undefined })
+  t.has(site.staged, { sourceDir: '/data', targets: [{ clusterId: 'a' }] })
+})
+
+t.test('in a pod, a restore reports a rival instead of yielding', async t => {
+  await createSite(t)
+  site.useClaim()
+  site.onStart = async () => site.clusters.push(RIVAL)
+  await t.rejects(site.restore(), { code: 'SplitBrain' })
+  t.equal(await readFence(site.dataDir, RESTORED), undefined)
+})
+
+t.test('in a pod, a resumed restore that lacks the claim needs its evidence again', async t => {
+  await createSite(t)
+  site.useClaim(fail)
+  await t.rejects(site.restore())
+  site.clusters = [SILENT]
+  await t.rejects(site.plan(), { code: 'MembersSilent' })
+})
+
+t.test('in a pod, a resumed restore checks again after the prompt, before it takes the claim', async t => {
+  await createSite(t)
+  site.useClaim(fail)
+  await t.rejects(site.restore())
+  site.useClaim(async () => site.actions.push('claim'))
+  site.clusters = [SILENT]
+  const plan = await site.plan({ onSilence: 'prompt' })
+  site.clusters = [SERVING]
+  // Like the real members, these obey the claim.
+  site.onStart = async () => { site.clusters = [SILENT] }
+  await t.rejects(apply(plan), { code: 'ClusterHasQuorum' })
+  t.notOk(site.actions.includes('claim'))
+})
