@@ -1,9 +1,9 @@
 /** POST /v1beta1/certificates: signs member certificates, so that members do not need the etcd CA key. */
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import { approveNames } from '../src/admission/certificate-names.ts'
-import { hexId } from '../src/admission/rules/types.ts'
 import { CertificateRequestBody, CertificateResponse } from '../src/api/schemas.ts'
 import { certTtlMs, listEtcdSans } from '../src/config/settings.ts'
+import { hexId } from '../src/lib/etcd/member.ts'
 import { chainsTo, extractIntermediates, validateCa, validateNameConstraints } from '../src/pki/authority.ts'
 import { MEMBER_PROFILE, PROFILES, signCertificate, subjectAltNames } from '../src/pki/certificates.ts'
 import { parseCsr } from '../src/pki/csr.ts'

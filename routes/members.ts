@@ -1,9 +1,9 @@
 /** /v1beta1/etcd/members: lists, inspects and removes members. */
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import { retryAfterSeconds } from '../src/admission/rules/estimate.ts'
-import { hexId, isPending, memberIdFromHex } from '../src/admission/rules/types.ts'
 import type { ClusterView, ObservedMember } from '../src/admission/rules/types.ts'
-import { MemberParams, MemberSummary, MembershipStatus, NoContent } from '../src/api/schemas.ts'
+import { MemberParams, MembershipStatus, MemberSummary, NoContent } from '../src/api/schemas.ts'
+import { hexId, isPending, memberIdFromHex } from '../src/lib/etcd/member.ts'
 import { requireToken } from '../src/plugins/auth.ts'
 import { Problem, requireView } from '../src/plugins/problems.ts'
 import { reportMember, reportMembers } from '../src/status/report.ts'

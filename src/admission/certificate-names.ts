@@ -1,10 +1,11 @@
 /** Decides which names a member's certificate may carry. A member must not be able to impersonate another host. */
 import { isIP } from 'node:net'
+import { isPending } from '../lib/etcd/member.ts'
+import type { Member } from '../lib/etcd/member.ts'
 import { isLoopback, normalizeHost, urlHost } from '../lib/net.ts'
 import type { HostResolver } from './ports.ts'
 import { validatePeerAddresses } from './rules/peer-url.ts'
-import { isPending } from './rules/types.ts'
-import type { Member, Roster } from './rules/types.ts'
+import type { Roster } from './rules/types.ts'
 
 export interface NamingContext {
   readonly roster: Roster

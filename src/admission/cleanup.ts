@@ -4,8 +4,10 @@
  * Every server replica keeps its own countdowns, and the first one to acquire the join lock removes the voter.
  */
 import { formatDuration } from '../lib/duration.ts'
+import { isOutcomeUnknown } from '../lib/etcd/call.ts'
+import { hexId, primaryPeerUrl } from '../lib/etcd/member.ts'
+import type { MemberId } from '../lib/etcd/member.ts'
 import type { AdmissionContext, RequestContext } from './context.ts'
-import { isOutcomeUnknown } from './ports.ts'
 import { checkJoinerAddress } from './reachability.ts'
 import { tryLockForRemoval } from './removal.ts'
 import {
@@ -15,8 +17,7 @@ import type { Countdowns } from './rules/cleanup.ts'
 import { PROBE_TTL_MS } from './rules/observe.ts'
 import { deadVoters } from './rules/quorum.ts'
 import { probeTtlMs } from './rules/timing.ts'
-import { hexId, primaryPeerUrl } from './rules/types.ts'
-import type { ClusterView, JoinRecord, LeaderTraffic, MemberId, ObservedMember, Refusal, Wait } from './rules/types.ts'
+import type { ClusterView, JoinRecord, LeaderTraffic, ObservedMember, Refusal, Wait } from './rules/types.ts'
 import { createCleanupPublisher } from './state/cleanup.ts'
 import type { CleanupPublisher } from './state/cleanup.ts'
 import type { JoinLock } from './state/join-lock.ts'

@@ -1,9 +1,10 @@
 /** Reads a view for a command, which must not conclude anything from one missed deadline. */
 import { systemClock } from '../lib/clock.ts'
 import type { Clock } from '../lib/clock.ts'
+import type { MemberId } from '../lib/etcd/member.ts'
 import { STALL_TIMEOUT_MS } from './rules/observe.ts'
 import { assessQuorum, missingVoters } from './rules/quorum.ts'
-import type { ClusterView, MemberId } from './rules/types.ts'
+import type { ClusterView } from './rules/types.ts'
 import type { ViewCache } from './view.ts'
 
 /** Allows 2.8 s for a probe. A read gets 8 s, which outlasts etcd's own request timeout of 7 s. */

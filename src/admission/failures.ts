@@ -1,5 +1,5 @@
 /** Translates etcd failures and lost races into the responses that clients receive. */
-import type { EtcdFailure, FailureKind } from './ports.ts'
+import type { EtcdFailure, FailureKind } from '../lib/etcd/call.ts'
 import { mustWait } from './rules/types.ts'
 import type { Refusal, Wait, WaitReason } from './rules/types.ts'
 import type { Verdict } from './rules/verdict.ts'

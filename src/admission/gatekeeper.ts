@@ -3,6 +3,7 @@
  * after every refresh of the shared view.
  */
 import { startTimer } from '../lib/clock.ts'
+import type { MemberId } from '../lib/etcd/member.ts'
 import { admit } from './admit.ts'
 import { offerSuccessor } from './cleanup.ts'
 import type { AdmissionContext, RequestContext } from './context.ts'
@@ -15,7 +16,7 @@ import { recordOwner } from './record-owner.ts'
 import { buildJoinResult, describeOutage, omitReleasedLock } from './responses.ts'
 import type { Gatekeeper, HoldOptions, JoinResult, Outcome } from './responses.ts'
 import { mustWait } from './rules/types.ts'
-import type { ClusterView, JoinRecord, JoinRequest, MemberId, Refusal, Wait, WaitReason } from './rules/types.ts'
+import type { ClusterView, JoinRecord, JoinRequest, Refusal, Wait, WaitReason } from './rules/types.ts'
 import { decideJoin } from './rules/verdict.ts'
 import type { Verdict } from './rules/verdict.ts'
 import { LOCK_KEY } from './state/join-lock.ts'

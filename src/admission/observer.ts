@@ -1,10 +1,11 @@
 /** Probes the members for the view, and accumulates their health history. */
+import { isPending } from '../lib/etcd/member.ts'
+import type { Member, MemberId } from '../lib/etcd/member.ts'
 import type { AdmissionDeps, Prober, ProbeTargets } from './ports.ts'
 import { observe, toObservedMembers } from './rules/observe.ts'
 import type { Observations } from './rules/observe.ts'
 import { chooseProbeTimeoutMs, parseElectionTimeoutMs, probeTtlMs } from './rules/timing.ts'
-import { isPending } from './rules/types.ts'
-import type { ClusterView, Member, MemberId, StoredSettings } from './rules/types.ts'
+import type { ClusterView, StoredSettings } from './rules/types.ts'
 
 /** The minimum time between background probes of a voter. Pending members are probed on every refresh. */
 const VOTER_PROBE_INTERVAL_MS = 300

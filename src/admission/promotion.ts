@@ -8,12 +8,13 @@
  * We therefore commit a marker to the Raft log, confirm that the learner has applied it, and send MemberPromote before
  * that confirmation expires. This narrows the race but cannot close it: the learner can still die after its last probe.
  */
+import type { EtcdFailure } from '../lib/etcd/call.ts'
+import type { MemberId } from '../lib/etcd/member.ts'
 import type { AdmissionContext } from './context.ts'
-import type { EtcdFailure } from './ports.ts'
 import { canReachPeerPorts, isReady } from './rules/observe.ts'
 import { promotionBlocker, voters } from './rules/quorum.ts'
 import { probeTtlMs } from './rules/timing.ts'
-import type { ClusterView, MemberId, ObservedMember, Probe } from './rules/types.ts'
+import type { ClusterView, ObservedMember, Probe } from './rules/types.ts'
 import type { JoinLock } from './state/join-lock.ts'
 
 /** Attempts within this window share one marker, which gives the learner time to apply it and limits writes to etcd. */

@@ -2,11 +2,13 @@
  * Verifies a joiner's peer URL before admission. A learner with the wrong peer URL never starts, and blocks all other
  * joins until it is evicted.
  */
+import { memberId } from '../lib/etcd/member.ts'
+import type { Member } from '../lib/etcd/member.ts'
 import { replaceHost, urlHost } from '../lib/net.ts'
 import type { AdmissionDeps } from './ports.ts'
 import { probeTtlMs } from './rules/timing.ts'
-import { memberId, mustWait, refuse } from './rules/types.ts'
-import type { ClusterView, JoinRequest, Member, Refusal, Wait } from './rules/types.ts'
+import { mustWait, refuse } from './rules/types.ts'
+import type { ClusterView, JoinRequest, Refusal, Wait } from './rules/types.ts'
 import { recordUnreachable } from './state/notices.ts'
 
 /** Used to probe a joiner as if it were a member. etcd never assigns this ID. */

@@ -4,6 +4,8 @@
  * Every server replica runs a reconciler, but only the holder of the join lock acts. If that replica crashes, its lock
  * expires and another replica adopts the member. All steps are idempotent, so the new holder can safely repeat them.
  */
+import { hexId, isStarted, primaryPeerUrl } from '../lib/etcd/member.ts'
+import type { MemberId } from '../lib/etcd/member.ts'
 import type { AdmissionContext } from './context.ts'
 import { tryPromote } from './promotion.ts'
 import type { PromotionState } from './promotion.ts'
@@ -11,8 +13,7 @@ import { PROBE_TTL_MS } from './rules/observe.ts'
 import { findPendingOwner } from './rules/ownership.ts'
 import { planNextStep } from './rules/plan.ts'
 import { canRemoveSafely, displayName, pendingMembers } from './rules/quorum.ts'
-import { hexId, isStarted, primaryPeerUrl } from './rules/types.ts'
-import type { ClusterView, JoinRecord, LockValue, MemberId, ObservedMember } from './rules/types.ts'
+import type { ClusterView, JoinRecord, LockValue, ObservedMember } from './rules/types.ts'
 import { DELETE_PENDING_OWNER, tryAcquireLock } from './state/join-lock.ts'
 import type { JoinLock } from './state/join-lock.ts'
 import { createAdoptedRecord, pruneRecords, recordEviction, updateRecord } from './state/records.ts'

@@ -1,10 +1,11 @@
 /** Records the owner of an existing membership when a joiner resumes it. */
+import type { MemberId } from '../lib/etcd/member.ts'
 import type { AdmissionContext, RequestContext } from './context.ts'
 import { failureToWait } from './failures.ts'
 import { runChallenge } from './reachability.ts'
 import { findPendingOwner } from './rules/ownership.ts'
 import { probeTtlMs } from './rules/timing.ts'
-import type { ClusterView, JoinRecord, MemberId, Refusal, Wait } from './rules/types.ts'
+import type { ClusterView, JoinRecord, Refusal, Wait } from './rules/types.ts'
 import { createAdoptedRecord, updateRecord } from './state/records.ts'
 
 /**

@@ -2,9 +2,11 @@
  * Removes members on request. Removals hold the join lock, because two concurrent membership changes could each pass
  * the quorum check but together break quorum.
  */
+import type { EtcdFailure, EtcdResult } from '../lib/etcd/call.ts'
+import { hexId, isStarted, primaryPeerUrl } from '../lib/etcd/member.ts'
+import type { MemberId } from '../lib/etcd/member.ts'
 import type { AdmissionContext } from './context.ts'
 import { failureToWait } from './failures.ts'
-import type { EtcdFailure, EtcdResult } from './ports.ts'
 import { describeOutage } from './responses.ts'
 import { PROBE_TTL_MS } from './rules/observe.ts'
 import { findOwner } from './rules/ownership.ts'
@@ -12,8 +14,8 @@ import { chooseProposer } from './rules/proposer.ts'
 import { explainStaleView } from './rules/quorum.ts'
 import { decideRemoval } from './rules/removal.ts'
 import { chooseTransferee } from './rules/transferee.ts'
-import { hexId, isStarted, mustWait, primaryPeerUrl } from './rules/types.ts'
-import type { ClusterView, MemberId, ObservedMember, Refusal, Wait } from './rules/types.ts'
+import { mustWait } from './rules/types.ts'
+import type { ClusterView, ObservedMember, Refusal, Wait } from './rules/types.ts'
 import { tryAcquireLock } from './state/join-lock.ts'
 import type { JoinLock } from './state/join-lock.ts'
 import { revokeLease } from './state/lease.ts'

@@ -1,12 +1,14 @@
 /** The interface between admission and the HTTP routes, and the functions that build its results. */
+import { primaryPeerUrl } from '../lib/etcd/member.ts'
+import type { MemberId } from '../lib/etcd/member.ts'
 import type { EtcdSettings } from './ports.ts'
 import { estimateWaitSeconds, retryAfterSeconds } from './rules/estimate.ts'
 import { initialCluster } from './rules/initial-cluster.ts'
 import type { Policy } from './rules/policy.ts'
 import { countWaiting, holdsJoinLock } from './rules/queue-order.ts'
 import { displayName, findMembershipLock, missingVoters, pendingMembers } from './rules/quorum.ts'
-import { mustWait, primaryPeerUrl } from './rules/types.ts'
-import type { ClusterView, JoinRequest, MemberId, Refusal, Wait } from './rules/types.ts'
+import { mustWait } from './rules/types.ts'
+import type { ClusterView, JoinRequest, Refusal, Wait } from './rules/types.ts'
 import type { Verdict } from './rules/verdict.ts'
 
 /** Retry-After during shutdown. It is short because another replica or the restarted server can serve the retry. */

@@ -2,17 +2,20 @@
  * Maintains the cluster view that all requests share: the member list, probe results and Lockkeeper's keys. A single
  * loop performs all refreshes, so the read load on etcd does not depend on the number of waiting joiners.
  */
+import type { EtcdFailure } from '../lib/etcd/call.ts'
+import { hexId, isPending, memberId } from '../lib/etcd/member.ts'
+import type { MemberId } from '../lib/etcd/member.ts'
 import { failureToWait } from './failures.ts'
 import { createMemberObserver } from './observer.ts'
 import type { MemberObserver, ProbeOptions } from './observer.ts'
-import type { AdmissionDeps, EtcdFailure, ProbeTargets } from './ports.ts'
+import type { AdmissionDeps, ProbeTargets } from './ports.ts'
 import type { ViewSource } from './responses.ts'
 import { explainStaleView, missingVoters } from './rules/quorum.ts'
 import { selectCopy } from './rules/settings.ts'
 import type { SavedSettings } from './rules/settings.ts'
 import { MIN_PROBE_TIMEOUT_MS } from './rules/timing.ts'
-import { ALARMS, hexId, isPending, memberId, mustWait } from './rules/types.ts'
-import type { Alarm, ClusterView, MemberId, ObservedMember, Wait } from './rules/types.ts'
+import { ALARMS, mustWait } from './rules/types.ts'
+import type { Alarm, ClusterView, ObservedMember, Wait } from './rules/types.ts'
 import { createDecoder } from './state/codec.ts'
 import { LOCK_KEY } from './state/join-lock.ts'
 import { buildStateReads, decodeState, EMPTY_STATE, findNewestLease } from './state/read.ts'

@@ -1,9 +1,9 @@
 /** The etcd calls behind `lockkeeper defrag`. Except for alarms, they act only on the member that receives them. */
-import { fail, ok } from '../admission/ports.ts'
-import { memberId } from '../admission/rules/types.ts'
 import { LOCK_KEY } from '../admission/state/join-lock.ts'
 import { decodeTxn, encodeTxn } from '../etcd/client/txn-codec.ts'
 import type { EtcdConnection } from '../etcd/connect.ts'
+import { fail, ok } from '../lib/etcd/call.ts'
+import { memberId } from '../lib/etcd/member.ts'
 import type { Defragmenter } from './ports.ts'
 
 const UNVERIFIED = fail('never-sent', 'none of the member\'s client URLs is known to reach it')

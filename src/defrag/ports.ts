@@ -1,7 +1,8 @@
 /** The etcd calls and other inputs that defragmentation needs, in addition to those of admission. */
-import type { AdmissionDeps, CallOptions, EtcdResult } from '../admission/ports.ts'
-import type { Member, MemberId } from '../admission/rules/types.ts'
+import type { AdmissionDeps } from '../admission/ports.ts'
 import type { ViewCache } from '../admission/view.ts'
+import type { CallOptions, EtcdResult } from '../lib/etcd/call.ts'
+import type { Member, MemberId } from '../lib/etcd/member.ts'
 
 /** The timeout of the calls that a healthy member answers at once. */
 export const QUICK_CALL: CallOptions = { timeoutMs: 3_000 }

@@ -1,8 +1,9 @@
 /** Defragments the voters one at a time, leader last. docs/protocol.md describes what this guarantees. */
 import { formatMember, voters } from '../admission/rules/quorum.ts'
-import { hexId } from '../admission/rules/types.ts'
-import type { MemberId, ObservedMember } from '../admission/rules/types.ts'
+import type { ObservedMember } from '../admission/rules/types.ts'
 import { formatDuration } from '../lib/duration.ts'
+import { hexId } from '../lib/etcd/member.ts'
+import type { MemberId } from '../lib/etcd/member.ts'
 import { clearNoSpaceAlarm } from './alarm.ts'
 import { awaitHealthyCluster, DefragError, lockTtlMs, RETRY_INTERVAL_MS } from './guard.ts'
 import type { Run, Survey } from './guard.ts'

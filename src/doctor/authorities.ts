@@ -1,10 +1,10 @@
 /** Checks when the CAs expire, and whether the members have loaded renewed ones. */
 import { X509Certificate } from 'node:crypto'
 import { formatMember } from '../admission/rules/quorum.ts'
-import { hexId } from '../admission/rules/types.ts'
 import type { ClusterView } from '../admission/rules/types.ts'
 import { readFlagReports } from '../admission/state/stored-settings.ts'
 import { formatExpiry } from '../lib/duration.ts'
+import { hexId } from '../lib/etcd/member.ts'
 import { CA_EXPIRY_FIELD, describeCaExpiry, readMemberCas } from '../member/certificates/authorities.ts'
 import type { Platform } from '../member/platform.ts'
 import { findIssuer } from '../pki/authority.ts'

@@ -1,9 +1,9 @@
 /** The checks behind `lockkeeper doctor`. They perform no I/O; cluster-survey.ts collects their inputs. */
 import type { Policy } from '../admission/rules/policy.ts'
 import { voters } from '../admission/rules/quorum.ts'
-import { hexId } from '../admission/rules/types.ts'
 import type { ClusterView, Slowdown } from '../admission/rules/types.ts'
 import { compareVersions, MIN_ETCD_VERSION, parseVersion, requiresAllVoters } from '../etcd/version.ts'
+import { hexId } from '../lib/etcd/member.ts'
 import { formatSize } from '../lib/size.ts'
 import { collectFindings, errorFinding, warningFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'

@@ -1,10 +1,11 @@
 /** Checks that the voters have the same data. */
 import { formatMember, readyVoters, voters } from '../admission/rules/quorum.ts'
-import { hexId, memberId } from '../admission/rules/types.ts'
-import type { ClusterView, Member } from '../admission/rules/types.ts'
+import type { ClusterView } from '../admission/rules/types.ts'
 import { compareData, MAX_HASHED_BYTES } from '../etcd/consistency.ts'
 import type { Comparison } from '../etcd/consistency.ts'
 import type { PeerCredentials } from '../etcd/probe/http-client.ts'
+import { hexId, memberId } from '../lib/etcd/member.ts'
+import type { Member } from '../lib/etcd/member.ts'
 import { formatSize } from '../lib/size.ts'
 import { errorFinding, formatReplacement, warningFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'

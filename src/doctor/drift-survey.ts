@@ -1,11 +1,11 @@
 /** Collects the etcd flags that each member is running with, for `doctor` and `settings show`. */
 import { displayName } from '../admission/rules/quorum.ts'
-import { hexId } from '../admission/rules/types.ts'
 import type { ClusterView } from '../admission/rules/types.ts'
 import { readFlagReports } from '../admission/state/stored-settings.ts'
 import { pickEtcdSettings, resolveSettings } from '../config/settings.ts'
 import { createEtcdHttpClient } from '../etcd/probe/http-client.ts'
 import { fetchSettings } from '../etcd/probe/member-settings.ts'
+import { hexId } from '../lib/etcd/member.ts'
 import { readLocalSettings } from '../member/etcd/processes.ts'
 import type { DoctorContext } from './context.ts'
 import { diagnoseLostSettings, findDrift } from './drift.ts'

@@ -1,8 +1,8 @@
 /** Gathers the inputs for the checks in src/doctor/host.ts. */
 import { existsSync } from 'node:fs'
-import { isStarted } from '../admission/rules/types.ts'
 import type { ClusterView } from '../admission/rules/types.ts'
 import { resolveHost } from '../lib/dns.ts'
+import { isStarted } from '../lib/etcd/member.ts'
 import { isLocalAddress, urlHost, urlPort } from '../lib/net.ts'
 import { readTcpConnections } from '../lib/tcp-table.ts'
 import { describeUnrecognized, isUnrecognized } from '../member/identity/addresses.ts'

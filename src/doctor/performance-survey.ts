@@ -1,10 +1,11 @@
 /** Measures the members' disks, CPU waits and distances now, for src/status/slowdowns.ts. */
-import { primaryPeerUrl } from '../admission/rules/types.ts'
-import type { ClusterView, MemberId, ObservedMember } from '../admission/rules/types.ts'
+import type { ClusterView, ObservedMember } from '../admission/rules/types.ts'
 import type { EtcdConnection } from '../etcd/connect.ts'
 import type { EtcdHttpClient } from '../etcd/probe/http-client.ts'
 import { systemClock } from '../lib/clock.ts'
 import { dial } from '../lib/dial.ts'
+import { primaryPeerUrl } from '../lib/etcd/member.ts'
+import type { MemberId } from '../lib/etcd/member.ts'
 import { pollUntil } from '../lib/poll.ts'
 import type { Measurement, Sample } from '../status/slowdowns.ts'
 

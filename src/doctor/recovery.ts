@@ -1,10 +1,10 @@
 /** Findings about the aftermath of a restore or a removal, which etcd's own state does not show. */
 import { describeOutage } from '../admission/responses.ts'
-import { hexId, memberId } from '../admission/rules/types.ts'
 import type { ClusterView } from '../admission/rules/types.ts'
 import type { FenceNotice } from '../api/schemas.ts'
 import { findRunningClusters } from '../etcd/probe/clusters.ts'
 import type { EtcdHttpClient } from '../etcd/probe/http-client.ts'
+import { hexId, memberId } from '../lib/etcd/member.ts'
 import { explainFence, readKnownPeers } from '../member/fencing/fence.ts'
 import { readFence } from '../member/fencing/files.ts'
 import { NO_FENCES, readFenceState } from '../member/fencing/records.ts'

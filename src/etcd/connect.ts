@@ -1,9 +1,10 @@
 /** Implements the admission core's etcd interfaces (src/admission/ports.ts) for a real cluster. */
 import { NOOP_LOGGER } from '../admission/ports.ts'
-import type { AdmissionDeps, MembershipApi, Prober, Store } from '../admission/ports.ts'
+import type { AdmissionDeps, MembershipApi, Prober } from '../admission/ports.ts'
 import type { EtcdAccess } from '../config/etcd-access.ts'
 import { systemClock } from '../lib/clock.ts'
 import { resolveHost } from '../lib/dns.ts'
+import type { Store } from '../lib/etcd/store.ts'
 import type { KeyPairPaths } from '../pki/files.ts'
 import { createClusterClient } from './client/cluster-client.ts'
 import type { ClusterClient } from './client/cluster-client.ts'

@@ -1,6 +1,6 @@
 /** Finds members whose data differs from the others', by comparing their hashes at one revision. */
-import { primaryPeerUrl } from '../admission/rules/types.ts'
-import type { Member } from '../admission/rules/types.ts'
+import { primaryPeerUrl } from '../lib/etcd/member.ts'
+import type { Member } from '../lib/etcd/member.ts'
 import { fetchHash } from './probe/hash.ts'
 import type { HashResponse } from './probe/hash.ts'
 import { createEtcdHttpClient } from './probe/http-client.ts'

@@ -5,8 +5,9 @@
  * So a cluster is identified by the UID of its kube-system namespace, as in k0sctl. `k0s restore` preserves that UID.
  */
 import { createHash } from 'node:crypto'
-import type { ClusterView, MemberId } from '../admission/rules/types.ts'
+import type { ClusterView } from '../admission/rules/types.ts'
 import { errorMessage } from '../lib/errors.ts'
+import type { MemberId } from '../lib/etcd/member.ts'
 import { connectKubernetes } from '../lib/kubernetes.ts'
 import type { Result } from '../lib/result.ts'
 import type { K0sAttachment } from '../server/server-file.ts'

@@ -2,9 +2,10 @@
  * Decides whether a k0s controller is protected: no joiner can bypass admission through it, and it cannot create a
  * second cluster. survey.ts collects the inputs.
  */
-import { hexId, mustWait } from '../admission/rules/types.ts'
+import { mustWait } from '../admission/rules/types.ts'
 import type { ClusterView } from '../admission/rules/types.ts'
 import type { ProtectionReason, ProtectionState, ProtectionStatus } from '../api/schemas.ts'
+import { hexId } from '../lib/etcd/member.ts'
 import type { K0sAttachment } from '../server/server-file.ts'
 import { errorFinding, warningFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'

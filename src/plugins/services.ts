@@ -1,10 +1,10 @@
 /** Decorates the app with the services that routes and plugins use. */
 import fp from 'fastify-plugin'
-import type { Store } from '../admission/ports.ts'
 import type { Policy } from '../admission/rules/policy.ts'
 import type { ClusterView, Roster } from '../admission/rules/types.ts'
 import type { AdmissionService } from '../admission/start.ts'
 import type { Settings } from '../config/settings.ts'
+import type { Store } from '../lib/etcd/store.ts'
 import type { CaFiles } from '../pki/ca-files.ts'
 import type { CertifiedKey } from '../pki/certificates.ts'
 import type { IssuerCheck } from '../status/issuer.ts'

@@ -2,10 +2,10 @@
 import { explainCleanup } from '../admission/rules/cleanup.ts'
 import type { Policy } from '../admission/rules/policy.ts'
 import { deadVoters } from '../admission/rules/quorum.ts'
-import { hexId } from '../admission/rules/types.ts'
 import type { ClusterView } from '../admission/rules/types.ts'
 import type { CleanupStatus } from '../api/schemas.ts'
 import { formatDuration } from '../lib/duration.ts'
+import { hexId } from '../lib/etcd/member.ts'
 import { secondsLeft } from './replacements.ts'
 
 /**

@@ -8,11 +8,12 @@ import {
   areDisconnected, assessQuorum, displayName, explainPending, formatMember, lacksQuorum, missingVoters, pendingMembers
 } from '../admission/rules/quorum.ts'
 import { REASONS } from '../admission/rules/reasons.ts'
-import { hexId, isEvictionRequested, isStarted } from '../admission/rules/types.ts'
+import { isEvictionRequested } from '../admission/rules/types.ts'
 import type { Alarm, ClusterView, ObservedMember, Slowdown, Wait } from '../admission/rules/types.ts'
 import { admissionBlocker } from '../admission/rules/verdict.ts'
 import type { FindingCode } from '../api/finding-codes.ts'
 import { formatDuration, formatExpiry } from '../lib/duration.ts'
+import { hexId, isStarted } from '../lib/etcd/member.ts'
 import { isRenewalOverdue } from '../pki/validity.ts'
 import type { Validity } from '../pki/validity.ts'
 import { formatCleanup, reportCleanups } from './cleanup.ts'

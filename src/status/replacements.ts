@@ -1,8 +1,8 @@
 /** Reports the joiners that are waiting to replace a voter. */
-import { hexId } from '../admission/rules/types.ts'
 import type { ClusterView, WaitingReplacement } from '../admission/rules/types.ts'
 import type { ReplacementStatus } from '../api/schemas.ts'
 import { formatDuration } from '../lib/duration.ts'
+import { hexId } from '../lib/etcd/member.ts'
 
 /**
  * Returns the earliest replacement of each voter that is still down.

@@ -9,10 +9,11 @@ import {
   voters
 } from '../admission/rules/quorum.ts'
 import { REASONS } from '../admission/rules/reasons.ts'
-import { hexId, isStarted } from '../admission/rules/types.ts'
-import type { ClusterView, LockValue, MemberId, ObservedMember, Wait } from '../admission/rules/types.ts'
+import type { ClusterView, LockValue, ObservedMember, Wait } from '../admission/rules/types.ts'
 import { admissionBlocker } from '../admission/rules/verdict.ts'
 import type { AdmissionStatus, JoinHistory, MembershipStatus, MemberSummary, ProtectionStatus } from '../api/schemas.ts'
+import { hexId, isStarted } from '../lib/etcd/member.ts'
+import type { MemberId } from '../lib/etcd/member.ts'
 import { formatSize } from '../lib/size.ts'
 import { reportCleanups } from './cleanup.ts'
 import { collectFindings } from './findings.ts'

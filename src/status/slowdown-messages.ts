@@ -1,7 +1,8 @@
 /** Words a slowdown: the member, the recent figure, etcd's guidance and the remedy. */
 import { displayName } from '../admission/rules/quorum.ts'
-import type { ClusterView, MemberId, Slowdown } from '../admission/rules/types.ts'
+import type { ClusterView, Slowdown } from '../admission/rules/types.ts'
 import type { FindingCode } from '../api/finding-codes.ts'
+import type { MemberId } from '../lib/etcd/member.ts'
 import { ROUND_TRIPS_PER_ELECTION } from './slowdowns.ts'
 
 const DISK_REMEDIATION = 'Move etcd\'s data to a dedicated SSD, raise the volume\'s IOPS limit, or stop what else ' +

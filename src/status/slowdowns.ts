@@ -5,7 +5,8 @@
  * etcd's FAQ and tuning guide. The thresholds are several times higher, so that a modest disk is not reported.
  */
 import { SLOWDOWN_CAUSES } from '../admission/rules/types.ts'
-import type { ClusterView, MemberId, PerformanceCounters, Probe, Slowdown } from '../admission/rules/types.ts'
+import type { ClusterView, PerformanceCounters, Probe, Slowdown } from '../admission/rules/types.ts'
+import type { MemberId } from '../lib/etcd/member.ts'
 
 const RECENT_MS = 60_000
 /** Elections are too rare to be counted over a shorter period. No older sample is used. */

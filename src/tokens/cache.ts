@@ -4,10 +4,11 @@
  * A cache miss triggers a coalesced, rate-limited read, because the token may have just been created. A wrong secret is
  * treated as a miss too; otherwise response times would reveal which token IDs exist.
  */
-import { ok } from '../admission/ports.ts'
-import type { EtcdFailure, EtcdResult, Store } from '../admission/ports.ts'
 import type { Decoder } from '../admission/state/codec.ts'
 import type { Clock } from '../lib/clock.ts'
+import { ok } from '../lib/etcd/call.ts'
+import type { EtcdFailure, EtcdResult } from '../lib/etcd/call.ts'
+import type { Store } from '../lib/etcd/store.ts'
 import { coalesceReads } from './coalesce.ts'
 import { decodeToken, TOKENS_PREFIX } from './record.ts'
 import type { StoredToken, TokenRecord } from './record.ts'

@@ -1,9 +1,10 @@
 /** Stores tokens in etcd under `tokens/<id>`. Secrets are hashed, and leases enforce expiry. */
-import { fail, isOutcomeUnknown, ok } from '../admission/ports.ts'
-import type { Compare, EtcdFailure, EtcdResult, KeyValue, Op, Store, TxnReply } from '../admission/ports.ts'
 import { createDecoder } from '../admission/state/codec.ts'
 import type { Decoder } from '../admission/state/codec.ts'
 import type { Clock } from '../lib/clock.ts'
+import { fail, isOutcomeUnknown, ok } from '../lib/etcd/call.ts'
+import type { EtcdFailure, EtcdResult } from '../lib/etcd/call.ts'
+import type { Compare, KeyValue, Op, Store, TxnReply } from '../lib/etcd/store.ts'
 import type { Logger } from '../lib/logger.ts'
 import { createTokenCache } from './cache.ts'
 import type { TokenCache } from './cache.ts'

@@ -2,8 +2,8 @@
  * Member secrets prove that a node owns a member. The joiner generates the secret, so that it survives a lost response,
  * and later presents it as the bearer token `<member ID>.<secret>`. The join record stores its hash.
  */
-import { hexId, memberIdFromHex } from '../admission/rules/types.ts'
 import type { Roster } from '../admission/rules/types.ts'
+import { hexId, memberIdFromHex } from '../lib/etcd/member.ts'
 import type { Authentication } from './store.ts'
 import { randomText, secretMatches } from './token.ts'
 

@@ -21,9 +21,9 @@
  * At a concurrency of 32, with two idle cores and TMPDIR in memory, 1,000 sequences take 12 minutes.
  */
 import t from 'tap'
-import type { Member } from '../../src/admission/rules/types.ts'
 import { formatVersion, requiresAllVoters } from '../../src/etcd/version.ts'
 import { errorMessage } from '../../src/lib/errors.ts'
+import type { Member } from '../../src/lib/etcd/member.ts'
 import { findEtcd } from '../../src/member/etcd/binary.ts'
 import { Random } from '../sim/engine.ts'
 import { ClusterPair, UNKNOWN_OUTCOME } from '../support/differential.ts'

@@ -4,16 +4,15 @@
  */
 import type { JoinResult } from '../../src/admission/responses.ts'
 import type { Policy } from '../../src/admission/rules/policy.ts'
-import { hexId, isPending, isStarted } from '../../src/admission/rules/types.ts'
-import type {
-  JoinRecord, LockValue, Member, MemberId, QueueEntry, RefusalReason
-} from '../../src/admission/rules/types.ts'
+import type { JoinRecord, LockValue, QueueEntry, RefusalReason } from '../../src/admission/rules/types.ts'
 import { LOCK_KEY } from '../../src/admission/state/join-lock.ts'
 import { PAUSE_KEY } from '../../src/admission/state/pause.ts'
 import { QUEUE_PREFIX } from '../../src/admission/state/queue.ts'
 import { RECORDS_PREFIX } from '../../src/admission/state/records.ts'
 import type { UnaryCalls } from '../../src/etcd/client/endpoint.ts'
 import { KEY_PREFIX } from '../../src/etcd/client/txn-codec.ts'
+import { hexId, isPending, isStarted } from '../../src/lib/etcd/member.ts'
+import type { Member, MemberId } from '../../src/lib/etcd/member.ts'
 import type { Environment } from './endpoint.ts'
 import { parseTimestamp } from './engine.ts'
 import type { Simulation } from './engine.ts'

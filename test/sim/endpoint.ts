@@ -1,9 +1,9 @@
 /** A simulated gRPC connection from a server to one etcd node, with latency, partitions and fault injection. */
 import { EventEmitter } from 'node:events'
-import { fail } from '../../src/admission/ports.ts'
-import type { CallOptions, EtcdResult } from '../../src/admission/ports.ts'
 import type { DuplexStream, Endpoint, UnaryCalls } from '../../src/etcd/client/endpoint.ts'
 import { classifyGrpcError } from '../../src/etcd/client/errors.ts'
+import { fail } from '../../src/lib/etcd/call.ts'
+import type { CallOptions, EtcdResult } from '../../src/lib/etcd/call.ts'
 import type { Random, SimulatedProcess, Simulation } from './engine.ts'
 import type { EtcdCluster, EtcdNode } from './etcd.ts'
 import type { Network } from './network.ts'

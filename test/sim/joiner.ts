@@ -3,8 +3,9 @@
  * only on the state on disk, so the host can crash at any point.
  */
 import type { JoinResult } from '../../src/admission/responses.ts'
-import { hexId, memberIdFromHex } from '../../src/admission/rules/types.ts'
-import type { JoinRequest, MemberId } from '../../src/admission/rules/types.ts'
+import type { JoinRequest } from '../../src/admission/rules/types.ts'
+import { hexId, memberIdFromHex } from '../../src/lib/etcd/member.ts'
+import type { MemberId } from '../../src/lib/etcd/member.ts'
 import { urlHost } from '../../src/lib/net.ts'
 import { decideNextStep, planRecovery } from '../../src/member/join/decide.ts'
 import { isAdmitted, withoutMembership } from '../../src/member/state/member-file.ts'

@@ -2,10 +2,9 @@
  * An in-memory `Store` with etcd's semantics for revisions, transactions, leases and watches. Leases have no TTL and
  * expire only through `expire`.
  */
-import { fail, ok } from '../../src/admission/ports.ts'
-import type {
-  Compare, EtcdFailure, EtcdResult, KeyValue, Op, Store, Txn, TxnReply, WatchEvent
-} from '../../src/admission/ports.ts'
+import { fail, ok } from '../../src/lib/etcd/call.ts'
+import type { EtcdFailure, EtcdResult } from '../../src/lib/etcd/call.ts'
+import type { Compare, KeyValue, Op, Store, Txn, TxnReply, WatchEvent } from '../../src/lib/etcd/store.ts'
 
 export interface MemoryStore extends Store {
   /** Expires a lease and deletes its keys. */

@@ -3,8 +3,9 @@ import { createHash } from 'node:crypto'
 import { normalizePeerUrl } from '../../src/admission/rules/peer-url.ts'
 import { DEFAULT_POLICY } from '../../src/admission/rules/policy.ts'
 import type { Policy } from '../../src/admission/rules/policy.ts'
-import { memberId } from '../../src/admission/rules/types.ts'
-import type { ClusterView, JoinRecord, JoinRequest, MemberId, ObservedMember } from '../../src/admission/rules/types.ts'
+import type { ClusterView, JoinRecord, JoinRequest, ObservedMember } from '../../src/admission/rules/types.ts'
+import { memberId } from '../../src/lib/etcd/member.ts'
+import type { MemberId } from '../../src/lib/etcd/member.ts'
 
 export const policy: Policy = DEFAULT_POLICY
 

@@ -2,11 +2,12 @@
  * Decides when to remove a dead voter (--dead-member-timeout), without side effects. Modeled on the dead server cleanup
  * of Consul's autopilot. See "Dead-member cleanup" in docs/protocol.md.
  */
+import type { MemberId } from '../../lib/etcd/member.ts'
 import { MAX_PROBE_GAP_MS } from './observe.ts'
 import type { Policy } from './policy.ts'
 import { deadVoters, voters } from './quorum.ts'
 import { decideRemoval } from './removal.ts'
-import type { ClusterView, LeaderTraffic, MemberId, ObservedMember, Wait } from './types.ts'
+import type { ClusterView, LeaderTraffic, ObservedMember, Wait } from './types.ts'
 
 /** Samples are normally closer together than this. The rest of a longer interval was not observed. */
 const MAX_SAMPLE_INTERVAL_MS = 2_000

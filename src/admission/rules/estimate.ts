@@ -6,11 +6,11 @@
  *
  * `nowMs` is always wall-clock time. All other times are in milliseconds from now, and are negative if they are past.
  */
+import { isStarted } from '../../lib/etcd/member.ts'
 import { parseTimestamp } from '../../lib/timestamp.ts'
 import type { Policy } from './policy.ts'
 import { clusterRequiresAllVoters, findMembershipLock, pendingMembers, quorum, readyVoters, voters } from './quorum.ts'
 import { REASONS } from './reasons.ts'
-import { isStarted } from './types.ts'
 import type { ClusterView, WaitReason } from './types.ts'
 import { admissionBlocker } from './verdict.ts'
 

@@ -1,6 +1,7 @@
 /** Detects members that were added without admission, for example by the built-in k0s join API or by etcdctl. */
+import type { MemberId } from '../../lib/etcd/member.ts'
 import { findPendingOwner } from './ownership.ts'
-import type { ClusterView, MemberId, ObservedMember } from './types.ts'
+import type { ClusterView, ObservedMember } from './types.ts'
 
 /**
  * Returns a function that takes successive views and returns each externally added member once. The members of the

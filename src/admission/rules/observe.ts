@@ -2,10 +2,11 @@
  * Tracks member health over time by folding probe results into observations. All timestamps are on this server
  * replica's monotonic clock, so timeouts start over when another replica takes over a join.
  */
+import { isPending, isStarted } from '../../lib/etcd/member.ts'
+import type { Member, MemberId } from '../../lib/etcd/member.ts'
 import { normalizePeerUrl } from './peer-url.ts'
 import { MIN_PROBE_TIMEOUT_MS, probeTtlMs } from './timing.ts'
-import { isPending, isStarted } from './types.ts'
-import type { Health, Member, MemberId, ObservedMember, Probe } from './types.ts'
+import type { Health, ObservedMember, Probe } from './types.ts'
 
 /** How long a successful probe stays valid at etcd's default election timeout: one second. */
 export const PROBE_TTL_MS = probeTtlMs(MIN_PROBE_TIMEOUT_MS)

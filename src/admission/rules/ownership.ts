@@ -1,6 +1,6 @@
 /** Derives member ownership and token usage from the join records. */
+import { isPending } from '../../lib/etcd/member.ts'
 import { normalizePeerUrl } from './peer-url.ts'
-import { isPending } from './types.ts'
 import type { ClusterView, HostProof, JoinerIdentity, JoinRequest, ObservedMember, Owner, TokenScope } from './types.ts'
 
 /**

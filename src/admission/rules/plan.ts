@@ -1,9 +1,11 @@
 /** Plans the reconciler's next step for a pending member, without side effects. */
+import { isPending, isStarted } from '../../lib/etcd/member.ts'
+import type { MemberId } from '../../lib/etcd/member.ts'
 import { explainForeignLearner, explainNoContact, hasNoContact, noContactRemediation } from './diagnosis.ts'
 import type { Policy } from './policy.ts'
 import { canRemoveSafely, explainStaleView, promotionBlocker } from './quorum.ts'
-import { isEvictionRequested, isPending, isStarted } from './types.ts'
-import type { ClusterView, MemberId, ObservedMember } from './types.ts'
+import { isEvictionRequested } from './types.ts'
+import type { ClusterView, ObservedMember } from './types.ts'
 
 /** k0s may send its join request shortly before it stops an etcd that is left over from an earlier run. */
 export const FOREIGN_PEER_GRACE_MS = 30_000

@@ -1,6 +1,7 @@
 /** Chooses the member that receives a membership change. */
+import type { MemberId } from '../../lib/etcd/member.ts'
 import { areDisconnected, readyVoters } from './quorum.ts'
-import type { ClusterView, MemberId, ObservedMember } from './types.ts'
+import type { ClusterView, ObservedMember } from './types.ts'
 
 /**
  * Returns the voter to send a MemberAdd or MemberRemove to, or undefined if the configured endpoint will do.

@@ -1,8 +1,8 @@
 /** Defines the order of the queue, and which of its entries are reported as waiting. */
+import { isPending } from '../../lib/etcd/member.ts'
 import { summarizeFailedJoins } from './ownership.ts'
 import { normalizePeerUrl } from './peer-url.ts'
 import { displayName, findMembershipLock } from './quorum.ts'
-import { isPending } from './types.ts'
 import type { ClusterView, JoinerIdentity } from './types.ts'
 
 interface QueueRank {

@@ -1,7 +1,9 @@
 /** Quorum arithmetic, the safety checks built on it, and member descriptions for messages. */
+import { hexId, isPending, isStarted } from '../../lib/etcd/member.ts'
+import type { Member } from '../../lib/etcd/member.ts'
 import { explainForeignLearner, explainNoContact } from './diagnosis.ts'
-import { hexId, isPending, isStarted, mustWait } from './types.ts'
-import type { ClusterView, LockValue, Member, ObservedMember, Wait } from './types.ts'
+import { mustWait } from './types.ts'
+import type { ClusterView, LockValue, ObservedMember, Wait } from './types.ts'
 
 /** The promotion blocker of a learner that is running but does not have the data yet. */
 export const LOADING_MESSAGE = 'the member is still loading the cluster\'s data'

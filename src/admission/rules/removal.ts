@@ -1,8 +1,9 @@
 /** Decides member removal requests from a cluster view, without side effects. */
+import { isPending } from '../../lib/etcd/member.ts'
 import {
   canRemoveSafely, explainStaleView, formatMember, missingVotersSuffix, pendingMembers, voters
 } from './quorum.ts'
-import { isPending, mustWait, refuse } from './types.ts'
+import { mustWait, refuse } from './types.ts'
 import type { ClusterView, ObservedMember, Refusal, Wait } from './types.ts'
 import { checkDefragInProgress } from './verdict.ts'
 

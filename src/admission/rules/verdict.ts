@@ -8,6 +8,8 @@
  * unstarted member. Otherwise the server could be used as a port scanner.
  */
 import { formatDuration } from '../../lib/duration.ts'
+import { hexId, isPending, isStarted } from '../../lib/etcd/member.ts'
+import type { MemberId } from '../../lib/etcd/member.ts'
 import { evaluateOwnership, findOwner, isTokenExhausted } from './ownership.ts'
 import type { Ownership } from './ownership.ts'
 import { normalizePeerUrl, validatePeerAddresses, validatePeerUrlForCluster } from './peer-url.ts'
@@ -17,8 +19,8 @@ import {
   missingVotersSuffix, pendingMembers, quorum, readyVoters, voters
 } from './quorum.ts'
 import { REASONS } from './reasons.ts'
-import { hexId, isPending, isStarted, mustWait, refuse } from './types.ts'
-import type { ClusterView, HostProof, JoinRequest, MemberId, ObservedMember, Refusal, Wait } from './types.ts'
+import { mustWait, refuse } from './types.ts'
+import type { ClusterView, HostProof, JoinRequest, ObservedMember, Refusal, Wait } from './types.ts'
 
 /** How long a member must be unreachable before its owner can replace it. Longer than an etcd restart. */
 const OWNER_REPLACE_AFTER_MS = 10_000

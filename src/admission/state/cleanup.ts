@@ -1,7 +1,8 @@
 /** Publishes each server's countdowns to the removal of dead voters. */
+import { hexId } from '../../lib/etcd/member.ts'
+import type { MemberId } from '../../lib/etcd/member.ts'
 import type { AdmissionDeps } from '../ports.ts'
-import { hexId } from '../rules/types.ts'
-import type { MemberId, PendingCleanup } from '../rules/types.ts'
+import type { PendingCleanup } from '../rules/types.ts'
 import { createLeasedKey } from './lease.ts'
 import type { HeldLease } from './lease.ts'
 

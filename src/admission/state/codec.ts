@@ -1,9 +1,10 @@
 /** Decodes the values under Lockkeeper's prefix. Any etcd client can write there, so every field is validated. */
+import type { MemberId } from '../../lib/etcd/member.ts'
+import type { KeyValue } from '../../lib/etcd/store.ts'
 import { BOOLEAN, FLAT_OBJECT, jsonParser, NUMBER, STRING, STRINGS, UINT64 } from '../../lib/json.ts'
 import type { Logger } from '../../lib/logger.ts'
-import type { KeyValue } from '../ports.ts'
 import type {
-  JoinerIdentity, JoinRecord, LockValue, MemberId, Pause, PendingCleanup, ReplicaInfo, Slowdown, StoredSettings,
+  JoinerIdentity, JoinRecord, LockValue, Pause, PendingCleanup, ReplicaInfo, Slowdown, StoredSettings,
   WaitingReplacement
 } from '../rules/types.ts'
 

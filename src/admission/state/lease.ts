@@ -5,8 +5,10 @@
  * #155). Here a lease is valid for 0.8 × TTL from when the last acknowledged keep-alive was *sent*. etcd restarts the
  * TTL when it *receives* the keep-alive, so the local deadline comes first regardless of network delay.
  */
-import { ok } from '../ports.ts'
-import type { AdmissionDeps, EtcdResult, Op } from '../ports.ts'
+import { ok } from '../../lib/etcd/call.ts'
+import type { EtcdResult } from '../../lib/etcd/call.ts'
+import type { Op } from '../../lib/etcd/store.ts'
+import type { AdmissionDeps } from '../ports.ts'
 
 /** The remainder of the TTL is a safety margin for clock drift and in-flight calls. */
 const VALID_TTL_FRACTION = 0.8

@@ -4,11 +4,13 @@
  *
  * The writers ignore etcd failures and never reject. Only successors affect decisions; the rest are shown to operators.
  */
-import type { AdmissionDeps, KeyValue, Store } from '../ports.ts'
+import { hexId } from '../../lib/etcd/member.ts'
+import type { MemberId } from '../../lib/etcd/member.ts'
+import type { KeyValue, Store } from '../../lib/etcd/store.ts'
+import type { AdmissionDeps } from '../ports.ts'
 import type { Policy } from '../rules/policy.ts'
-import { hexId } from '../rules/types.ts'
 import type {
-  ClusterView, JoinerIdentity, JoinRequest, MemberId, UnreachableJoiner, Wait, WaitingReplacement
+  ClusterView, JoinerIdentity, JoinRequest, UnreachableJoiner, Wait, WaitingReplacement
 } from '../rules/types.ts'
 import { parseJoiner } from './codec.ts'
 

@@ -1,6 +1,7 @@
 /** The pause key. No server replica admits new joiners while it exists. */
-import { ok } from '../ports.ts'
-import type { EtcdResult, Op, Store } from '../ports.ts'
+import { ok } from '../../lib/etcd/call.ts'
+import type { EtcdResult } from '../../lib/etcd/call.ts'
+import type { Op, Store } from '../../lib/etcd/store.ts'
 import type { Pause } from '../rules/types.ts'
 
 export const PAUSE_KEY = 'pause'

@@ -8,7 +8,9 @@
  * order. With plain FIFO, one token could block admission for hours by queuing joiners that never start.
  */
 import { hash } from 'node:crypto'
-import type { AdmissionDeps, EtcdResult, KeyValue, TxnReply } from '../ports.ts'
+import type { EtcdResult } from '../../lib/etcd/call.ts'
+import type { KeyValue, TxnReply } from '../../lib/etcd/store.ts'
+import type { AdmissionDeps } from '../ports.ts'
 import { summarizeFailedJoins } from '../rules/ownership.ts'
 import type { Policy } from '../rules/policy.ts'
 import { createQueueComparator, listWaiting } from '../rules/queue-order.ts'

@@ -1,6 +1,7 @@
 /** Builds and decodes the transaction that reads all admission state at a single revision. */
-import type { ReadOp, TxnReply } from '../ports.ts'
-import type { ClusterView, LockValue, Member, Pause, SettingsVersion } from '../rules/types.ts'
+import type { Member } from '../../lib/etcd/member.ts'
+import type { ReadOp, TxnReply } from '../../lib/etcd/store.ts'
+import type { ClusterView, LockValue, Pause, SettingsVersion } from '../rules/types.ts'
 import { CLEANUPS_PREFIX } from './cleanup.ts'
 import {
   parseCleanup, parseJoiner, parseLockValue, parsePause, parseReplacement, parseReplica, parseSuccessor

@@ -1,8 +1,11 @@
 /** Stores one join record per membership, keyed by member ID. A record holds the owner and the history of the join. */
-import { fail, ok } from '../ports.ts'
-import type { AdmissionDeps, Compare, EtcdResult, KeyValue, Op } from '../ports.ts'
-import { hexId, primaryPeerUrl } from '../rules/types.ts'
-import type { JoinRecord, Member, MemberId } from '../rules/types.ts'
+import { fail, ok } from '../../lib/etcd/call.ts'
+import type { EtcdResult } from '../../lib/etcd/call.ts'
+import { hexId, primaryPeerUrl } from '../../lib/etcd/member.ts'
+import type { Member, MemberId } from '../../lib/etcd/member.ts'
+import type { Compare, KeyValue, Op } from '../../lib/etcd/store.ts'
+import type { AdmissionDeps } from '../ports.ts'
+import type { JoinRecord } from '../rules/types.ts'
 import { parseJoinRecord } from './codec.ts'
 
 export const RECORDS_PREFIX = 'joins/'

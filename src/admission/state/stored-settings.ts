@@ -1,7 +1,8 @@
 /** The keys for the cluster settings, and for each member's report of the etcd flags that it is running with. */
 import { isDeepStrictEqual } from 'node:util'
-import { fail, isOutcomeUnknown, ok } from '../ports.ts'
-import type { EtcdResult, KeyValue, Op, Store, TxnReply } from '../ports.ts'
+import { fail, isOutcomeUnknown, ok } from '../../lib/etcd/call.ts'
+import type { EtcdResult } from '../../lib/etcd/call.ts'
+import type { KeyValue, Op, Store, TxnReply } from '../../lib/etcd/store.ts'
 import { decideSettings } from '../rules/settings.ts'
 import type { SettingsRecord } from '../rules/settings.ts'
 import type { ClusterView, SettingsVersion, StoredSettings } from '../rules/types.ts'

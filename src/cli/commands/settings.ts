@@ -1,6 +1,5 @@
 /** The `lockkeeper settings` command. */
 import { Command } from 'commander'
-import { isOutcomeUnknown } from '../../admission/ports.ts'
 import { explainStaleView } from '../../admission/rules/quorum.ts'
 import type { ClusterView, StoredSettings } from '../../admission/rules/types.ts'
 import { updateSettings } from '../../admission/state/stored-settings.ts'
@@ -10,10 +9,11 @@ import {
   fallbackValue, filterSettings, isEtcdSettingName, parseSettings, requireSettingName, resolveSettings, SETTING_NAMES
 } from '../../config/settings.ts'
 import type { SettingName, Settings } from '../../config/settings.ts'
+import { readDrift } from '../../doctor/drift-survey.ts'
 import { diagnoseLostSettings, formatDriftingMembers, restartHint } from '../../doctor/drift.ts'
 import type { Drift } from '../../doctor/drift.ts'
-import { readDrift } from '../../doctor/drift-survey.ts'
 import { LockkeeperError, UsageError } from '../../lib/errors.ts'
+import { isOutcomeUnknown } from '../../lib/etcd/call.ts'
 import { formatOutput } from '../../lib/sanitize.ts'
 import { formatSize } from '../../lib/size.ts'
 import { syncMember } from '../../member/sync/sync.ts'

@@ -2,9 +2,9 @@
  * Combines several endpoints into one client. It prefers the endpoint that last succeeded, hedges reads, and fails over
  * only if there is no risk of applying a request twice.
  */
-import { ok } from '../../admission/ports.ts'
-import type { CallOptions, EtcdFailure, EtcdResult } from '../../admission/ports.ts'
 import type { Clock } from '../../lib/clock.ts'
+import { ok } from '../../lib/etcd/call.ts'
+import type { CallOptions, EtcdFailure, EtcdResult } from '../../lib/etcd/call.ts'
 import type { Endpoint, EtcdCredentials } from './endpoint.ts'
 
 /** A read with no response after this delay is also sent to the next endpoint. */

@@ -27,9 +27,9 @@ import type {
   IStatusRequest, IStatusResponse,
   ITxnRequest, ITxnResponse
 } from 'etcd3'
-import { fail, ok } from '../../admission/ports.ts'
-import type { CallOptions, EtcdResult, FailureKind } from '../../admission/ports.ts'
 import { errorMessage } from '../../lib/errors.ts'
+import { fail, ok } from '../../lib/etcd/call.ts'
+import type { CallOptions, EtcdResult, FailureKind } from '../../lib/etcd/call.ts'
 import { urlHost } from '../../lib/net.ts'
 import { createChannelCredentials } from './channel-credentials.ts'
 import { classifyGrpcError } from './errors.ts'

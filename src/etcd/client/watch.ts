@@ -2,8 +2,8 @@
  * Watches the keys under Lockkeeper's prefix. This uses a raw stream because etcd3's Watcher throws from its stream
  * handler, loses the compact revision, and keeps emitting errors after it is closed (etcd3 #84, #72).
  */
-import type { WatchEvent } from '../../admission/ports.ts'
 import type { Clock } from '../../lib/clock.ts'
+import type { WatchEvent } from '../../lib/etcd/store.ts'
 import type { ClusterClient } from './cluster-client.ts'
 import type { DuplexStream } from './endpoint.ts'
 import { decodeKey, KEY_PREFIX, prefixRangeEnd } from './txn-codec.ts'

@@ -4,7 +4,8 @@
  * snapshot to almost every new member.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Member, MemberId, Probe } from '../../admission/rules/types.ts'
+import type { Probe } from '../../admission/rules/types.ts'
+import type { Member, MemberId } from '../../lib/etcd/member.ts'
 import type { MemberClients } from './member-clients.ts'
 import type { StatusReply } from './status.ts'
 

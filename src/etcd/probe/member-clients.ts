@@ -7,10 +7,12 @@
  * A joiner can advertise a URL that harvests passwords, so the password is sent only to configured endpoints. The
  * client certificate is safe to present anywhere, because TLS does not reveal the private key.
  */
-import { fail, ok } from '../../admission/ports.ts'
-import type { CallOptions, EtcdResult, EtcdSettings } from '../../admission/ports.ts'
-import { memberId } from '../../admission/rules/types.ts'
-import type { LeaderTraffic, Member, MemberId } from '../../admission/rules/types.ts'
+import type { EtcdSettings } from '../../admission/ports.ts'
+import type { LeaderTraffic } from '../../admission/rules/types.ts'
+import { fail, ok } from '../../lib/etcd/call.ts'
+import type { CallOptions, EtcdResult } from '../../lib/etcd/call.ts'
+import { memberId } from '../../lib/etcd/member.ts'
+import type { Member, MemberId } from '../../lib/etcd/member.ts'
 import { toTlsUrls } from '../../lib/net.ts'
 import type { ClusterClient } from '../client/cluster-client.ts'
 import { createEndpoint } from '../client/endpoint.ts'
@@ -18,9 +20,9 @@ import type { Endpoint, EtcdCredentials } from '../client/endpoint.ts'
 import type { MemberEndpoints } from '../client/membership.ts'
 import { createEtcdHttpClient } from './http-client.ts'
 import { createSettingsReader } from './member-settings.ts'
+import { createMetricsCache } from './metrics-cache.ts'
 import { fetchMetrics } from './metrics.ts'
 import type { EtcdMetrics } from './metrics.ts'
-import { createMetricsCache } from './metrics-cache.ts'
 import { readStatus } from './status.ts'
 import type { StatusReply } from './status.ts'
 

@@ -1,6 +1,7 @@
 /** Reads etcd's Prometheus metrics. The metrics used here are the same in etcd 3.4 to 3.7. */
-import { memberId } from '../../admission/rules/types.ts'
-import type { MemberId, PerformanceCounters } from '../../admission/rules/types.ts'
+import type { PerformanceCounters } from '../../admission/rules/types.ts'
+import { memberId } from '../../lib/etcd/member.ts'
+import type { MemberId } from '../../lib/etcd/member.ts'
 import { trustedPayload } from './http-client.ts'
 import type { EtcdHttpClient } from './http-client.ts'
 

@@ -1,9 +1,10 @@
 /** Probes members at both their client URLs and their peer URLs, since either can be reachable without the other. */
 import type { ProbeMode, Prober } from '../../admission/ports.ts'
-import { isPending, isStarted, memberId, primaryPeerUrl } from '../../admission/rules/types.ts'
-import type { Member, MemberStatus, PeerPortState, Probe } from '../../admission/rules/types.ts'
+import type { MemberStatus, PeerPortState, Probe } from '../../admission/rules/types.ts'
 import { dial } from '../../lib/dial.ts'
 import { resolvesElsewhere } from '../../lib/dns.ts'
+import { isPending, isStarted, memberId, primaryPeerUrl } from '../../lib/etcd/member.ts'
+import type { Member } from '../../lib/etcd/member.ts'
 import { replaceHost, urlHost } from '../../lib/net.ts'
 import { parseVersion, requiresAllVoters } from '../version.ts'
 import { verifyChallenge } from './challenge.ts'

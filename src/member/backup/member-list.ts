@@ -3,8 +3,8 @@
  * that list, so it would neither find nor fence the members that have joined since.
  */
 import { createReadStream } from 'node:fs'
-import type { Member } from '../../admission/rules/types.ts'
 import { withEtcd } from '../../etcd/connect.ts'
+import type { Member } from '../../lib/etcd/member.ts'
 import { loadMemberOptions } from '../etcd/access.ts'
 import type { ActiveMember } from '../state/member-file.ts'
 import { readManifest } from './archive.ts'

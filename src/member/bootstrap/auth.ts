@@ -2,9 +2,9 @@
  * Prepares a standalone cluster for `etcdctl auth enable`. etcd takes the user from a client certificate's common name,
  * so Lockkeeper keeps working if the name in the members' peer certificates has the root role.
  */
-import type { EtcdResult } from '../../admission/ports.ts'
 import { withEtcd } from '../../etcd/connect.ts'
 import type { EtcdConnection } from '../../etcd/connect.ts'
+import type { EtcdResult } from '../../lib/etcd/call.ts'
 import { issueCertificate, MEMBER_PROFILE } from '../../pki/certificates.ts'
 import type { CertifiedKey } from '../../pki/certificates.ts'
 import { toEtcdOptions } from '../etcd/access.ts'

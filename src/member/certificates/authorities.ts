@@ -3,10 +3,11 @@
  * value counts only if the etcd CA's key has signed it, and only ever extends a CA that the member already has.
  */
 import { existsSync } from 'node:fs'
-import type { EtcdResult, Store } from '../../admission/ports.ts'
-import { ok } from '../../admission/ports.ts'
 import { formatExpiry } from '../../lib/duration.ts'
 import { RefusedError, UsageError } from '../../lib/errors.ts'
+import { ok } from '../../lib/etcd/call.ts'
+import type { EtcdResult } from '../../lib/etcd/call.ts'
+import type { Store } from '../../lib/etcd/store.ts'
 import { jsonParser, STRINGS, TEXT } from '../../lib/json.ts'
 import { formatName, isSameCa, parseBundle } from '../../pki/authority.ts'
 import { decideRenewal, findForeignCa, findLatestVersion, mergeBundles, readOfferedCas } from '../../pki/ca-renewal.ts'

@@ -1,10 +1,11 @@
 /** Observes the local etcd: its cluster, its role, and whether it has a leader. */
 import { join } from 'node:path'
-import { ALARMS, memberIdFromHex } from '../../admission/rules/types.ts'
+import { ALARMS } from '../../admission/rules/types.ts'
 import type { Alarm } from '../../admission/rules/types.ts'
 import { fetchPeerMembers, fetchUnverifiedMembers, unverifiedPayload } from '../../etcd/probe/http-client.ts'
 import type { EtcdHttpClient, PeerMembers } from '../../etcd/probe/http-client.ts'
 import { parseMetrics } from '../../etcd/probe/metrics.ts'
+import { memberIdFromHex } from '../../lib/etcd/member.ts'
 import type { Result } from '../../lib/result.ts'
 import { JoinError } from '../errors.ts'
 import type { Platform } from '../platform.ts'

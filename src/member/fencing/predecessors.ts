@@ -1,8 +1,8 @@
 /** A server's part in fencing the clusters that its own has superseded, and in reporting a split brain. */
 import type { FastifyBaseLogger } from 'fastify'
-import type { Store } from '../../admission/ports.ts'
 import type { FenceNotice } from '../../api/schemas.ts'
 import type { Clock } from '../../lib/clock.ts'
+import type { Store } from '../../lib/etcd/store.ts'
 import { readFileIfExists } from '../../pki/files.ts'
 import { memberCaFiles } from '../state/certificates.ts'
 import type { AdmittedMember } from '../state/member-file.ts'

@@ -3,9 +3,10 @@
  * - `fences/<cluster ID>`: a notice that this cluster publishes, and where to deliver it. Backups include these.
  * - `conflicts/<cluster ID>`: a notice between this cluster and that one, which either of them refused. Only an alert.
  */
-import { ok } from '../../admission/ports.ts'
-import type { EtcdResult, Op, Store } from '../../admission/ports.ts'
 import type { FenceNotice } from '../../api/schemas.ts'
+import { ok } from '../../lib/etcd/call.ts'
+import type { EtcdResult } from '../../lib/etcd/call.ts'
+import type { Op, Store } from '../../lib/etcd/store.ts'
 import { HEX_ID, jsonParser, STRING, TEXT, TEXTS } from '../../lib/json.ts'
 import type { FromSchema } from '../../lib/json.ts'
 import { FENCE_NOTICE, isSignedByCa, signFields, verifyFields } from './notice.ts'

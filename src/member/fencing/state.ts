@@ -1,6 +1,6 @@
 /** Mirrors the fencing state between etcd and this host, so that it survives both an outage and a hostile client. */
-import { isOutcomeUnknown } from '../../admission/ports.ts'
-import type { Store } from '../../admission/ports.ts'
+import { isOutcomeUnknown } from '../../lib/etcd/call.ts'
+import type { Store } from '../../lib/etcd/store.ts'
 import { readMemberFile } from '../state/member-file.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
 import { readCaCert } from './fence.ts'

@@ -1,11 +1,11 @@
 /** Gathers the facts for `decideStart`, by looking for this host's member on other hosts. */
 import { isIP } from 'node:net'
-import { hexId, memberId } from '../../admission/rules/types.ts'
 import { loadEtcdOptions, withEtcd } from '../../etcd/connect.ts'
 import type { PortTls } from '../../etcd/flags.ts'
 import { fetchPeerMembers } from '../../etcd/probe/http-client.ts'
 import type { EtcdHttpClient } from '../../etcd/probe/http-client.ts'
 import { resolvesElsewhere } from '../../lib/dns.ts'
+import { hexId, memberId } from '../../lib/etcd/member.ts'
 import { isLoopback, replaceHost, urlHost } from '../../lib/net.ts'
 import { localPeerNames } from '../../pki/leaf.ts'
 import { PROBE_TIMEOUT_MS, withPeerClient } from '../etcd/peers.ts'

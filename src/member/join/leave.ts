@@ -1,10 +1,10 @@
 /** Removes this host's member from its cluster. */
 import { removeMember } from '../../admission/removal.ts'
 import { DEFAULT_POLICY } from '../../admission/rules/policy.ts'
-import { memberIdFromHex } from '../../admission/rules/types.ts'
 import type { Refusal, Wait } from '../../admission/rules/types.ts'
 import { startViewCache } from '../../admission/view.ts'
 import { toAdmissionDeps, withEtcd } from '../../etcd/connect.ts'
+import { memberIdFromHex } from '../../lib/etcd/member.ts'
 import { isLoopback, urlHost } from '../../lib/net.ts'
 import { MemberUsageError } from '../errors.ts'
 import { loadMemberOptions } from '../etcd/access.ts'

@@ -1,7 +1,7 @@
 /** Protects quorum while the installer restarts the local etcd member. */
 import { hostname } from 'node:os'
 import { readConfirmedView } from '../../admission/confirm.ts'
-import type { AdmissionDeps, EtcdFailure, FailureKind } from '../../admission/ports.ts'
+import type { AdmissionDeps } from '../../admission/ports.ts'
 import { describeOutage } from '../../admission/responses.ts'
 import {
   explainStaleView, formatMember, missingVoters, quorum, readyVoters, voters
@@ -12,6 +12,7 @@ import type { HeldLease } from '../../admission/state/lease.ts'
 import { startViewCache } from '../../admission/view.ts'
 import { toAdmissionDeps, withEtcd } from '../../etcd/connect.ts'
 import type { EtcdOptions } from '../../etcd/connect.ts'
+import type { EtcdFailure, FailureKind } from '../../lib/etcd/call.ts'
 import { hostAddresses } from '../../lib/net.ts'
 import type { Result } from '../../lib/result.ts'
 import type { PlanContext } from '../../member/plan/context.ts'

@@ -1,9 +1,9 @@
 /** Tests adding a learner, replacing a dead voter, and the peer URL checks that precede both. */
 import t from 'tap'
-import { fail, ok } from '../../../src/admission/ports.ts'
 import { PLACEHOLDER_ID } from '../../../src/admission/reachability.ts'
 import type { JoinRequest } from '../../../src/admission/rules/types.ts'
 import { QUEUE_PREFIX } from '../../../src/admission/state/queue.ts'
+import { fail, ok } from '../../../src/lib/etcd/call.ts'
 import { findLock, listKeys, requireMemberId, setUp, setUpThreeVoters } from '../../support/admission.ts'
 import type { Teardown } from '../../support/etcd.ts'
 import { insertLearner, markStarted } from '../../support/fake-cluster.ts'

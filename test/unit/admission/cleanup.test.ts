@@ -1,11 +1,11 @@
 /** Tests dead-member cleanup, from the probes to the status report. */
 import t from 'tap'
 import type { Test } from 'tap'
-import { fail } from '../../../src/admission/ports.ts'
 import { advanceCountdowns } from '../../../src/admission/rules/cleanup.ts'
 import type { Policy } from '../../../src/admission/rules/policy.ts'
-import { hexId } from '../../../src/admission/rules/types.ts'
 import type { CleanupStatus, JoinHistoryEntry } from '../../../src/api/schemas.ts'
+import { fail } from '../../../src/lib/etcd/call.ts'
+import { hexId } from '../../../src/lib/etcd/member.ts'
 import { reportAdmission, reportJoins } from '../../../src/status/report.ts'
 import { findLock, setUp } from '../../support/admission.ts'
 import type { AdmissionFixture } from '../../support/admission.ts'

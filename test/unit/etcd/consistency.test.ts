@@ -1,7 +1,7 @@
 import t from 'tap'
-import type { Member } from '../../../src/admission/rules/types.ts'
 import { compareHashes } from '../../../src/etcd/consistency.ts'
 import type { HashResponse } from '../../../src/etcd/probe/hash.ts'
+import type { Member } from '../../../src/lib/etcd/member.ts'
 import { voter } from '../../support/views.ts'
 
 /** A member's state at each request. The last one stays. */

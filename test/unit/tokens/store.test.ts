@@ -1,9 +1,10 @@
 /** Contract tests that every token store must pass. */
 import { join } from 'node:path'
 import t from 'tap'
-import { fail, NOOP_LOGGER } from '../../../src/admission/ports.ts'
+import { NOOP_LOGGER } from '../../../src/admission/ports.ts'
 import { systemClock } from '../../../src/lib/clock.ts'
 import type { Clock } from '../../../src/lib/clock.ts'
+import { fail } from '../../../src/lib/etcd/call.ts'
 import { createCa } from '../../../src/pki/certificates.ts'
 import { openTokenStore } from '../../../src/tokens/open.ts'
 import type { TokenSpec, TokenStore } from '../../../src/tokens/store.ts'

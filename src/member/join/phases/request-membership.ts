@@ -1,8 +1,8 @@
 /** The request phase: waits until the server admits the joiner, and persists the membership. */
-import { memberIdFromHex } from '../../../admission/rules/types.ts'
 import { postJoin } from '../../../api/client.ts'
 import type { JoinBody } from '../../../api/decode.ts'
 import type { JoinRequestBody } from '../../../api/schemas.ts'
+import { memberIdFromHex } from '../../../lib/etcd/member.ts'
 import type { JoinToken } from '../../../tokens/join-token.ts'
 import { storeCas } from '../../state/certificates.ts'
 import type { GrantedCas } from '../../state/certificates.ts'

@@ -1,11 +1,11 @@
 /** Copies the etcd flags that joiners cannot read over the network into the cluster settings. */
 import { selectCopy } from '../../../admission/rules/settings.ts'
-import { hexId, memberId } from '../../../admission/rules/types.ts'
 import type { ClusterView } from '../../../admission/rules/types.ts'
 import { updateSettings } from '../../../admission/state/stored-settings.ts'
 import { withEtcd } from '../../../etcd/connect.ts'
 import type { EtcdOptions } from '../../../etcd/connect.ts'
 import { LockkeeperError } from '../../../lib/errors.ts'
+import { hexId, memberId } from '../../../lib/etcd/member.ts'
 import { readLocalSettings } from '../../../member/etcd/processes.ts'
 import { applyStep } from '../../../member/plan/transaction.ts'
 import type { Step } from '../../../member/plan/transaction.ts'

@@ -4,7 +4,6 @@ import {
   clusterRequiresAllVoters, deadVoters, displayName, explainPending, findMembershipLock, formatMember, missingVoters,
   pendingMembers, quorum, readyVoters, voters
 } from '../../../../src/admission/rules/quorum.ts'
-import { hexId, isStarted, memberId, memberIdFromHex } from '../../../../src/admission/rules/types.ts'
 import type {
   ClusterView, JoinRequest, ObservedMember, RefusalReason, WaitReason
 } from '../../../../src/admission/rules/types.ts'
@@ -12,6 +11,7 @@ import {
   admissionBlocker, decideJoin, isPersistentBlocker, persistentBlocker
 } from '../../../../src/admission/rules/verdict.ts'
 import type { Verdict, VerdictContext } from '../../../../src/admission/rules/verdict.ts'
+import { hexId, isStarted, memberId, memberIdFromHex } from '../../../../src/lib/etcd/member.ts'
 import {
   dead, fakeMemberId, fakePeerUrl, learner, lockHeldFor, policy, records, request, unstarted, view, voter
 } from '../../../support/views.ts'

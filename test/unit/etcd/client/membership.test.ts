@@ -1,9 +1,9 @@
 import t from 'tap'
-import { fail, ok } from '../../../../src/admission/ports.ts'
-import type { EtcdResult } from '../../../../src/admission/ports.ts'
 import type { ClusterClient } from '../../../../src/etcd/client/cluster-client.ts'
 import type { Endpoint } from '../../../../src/etcd/client/endpoint.ts'
 import { createMembershipApi } from '../../../../src/etcd/client/membership.ts'
+import { fail, ok } from '../../../../src/lib/etcd/call.ts'
+import type { EtcdResult } from '../../../../src/lib/etcd/call.ts'
 import { fakeMemberId, voter } from '../../../support/views.ts'
 import { createVirtualClock } from '../../../support/virtual-clock.ts'
 

@@ -1,12 +1,12 @@
 import t from 'tap'
 import { observe, toObservedMembers } from '../../../../src/admission/rules/observe.ts'
-import { memberId } from '../../../../src/admission/rules/types.ts'
 import type { ObservedMember } from '../../../../src/admission/rules/types.ts'
 import type { EtcdHttpClient, EtcdHttpResult } from '../../../../src/etcd/probe/http-client.ts'
 import type { MemberClients } from '../../../../src/etcd/probe/member-clients.ts'
 import { fetchSettings } from '../../../../src/etcd/probe/member-settings.ts'
 import { fetchMetrics } from '../../../../src/etcd/probe/metrics.ts'
 import { createProber } from '../../../../src/etcd/probe/prober.ts'
+import { memberId } from '../../../../src/lib/etcd/member.ts'
 
 const status: MemberClients['status'] = async () => ({ ok: false, failure: { kind: 'never-sent', message: '' } })
 const cachedMetrics: MemberClients['cachedMetrics'] = async () => undefined
