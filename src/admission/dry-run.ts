@@ -1,5 +1,6 @@
 /** Predicts the outcome of a join request without acquiring the join lock or entering the queue. */
 import { isLoopback, unmapIPv4, urlHost } from '../lib/net.ts'
+import { PROBE_TIMEOUT_MS } from '../lib/timeouts.ts'
 import { resolvesToAddress } from './address-aliases.ts'
 import type { AdmissionContext } from './context.ts'
 import { evaluateLatest } from './evaluate.ts'
@@ -13,8 +14,6 @@ import { displayName, voters } from './rules/quorum.ts'
 import type { JoinRequest, Refusal, Wait } from './rules/types.ts'
 import { decideJoin, isPersistentBlocker, persistentBlocker } from './rules/verdict.ts'
 
-const SETTINGS_TIMEOUT_MS = 1_000
-
 /** Returns the verdict that a request would get now, and the cluster details that the joiner's preflight needs. */
 export async function dryRun (context: AdmissionContext, unresolved: JoinRequest): Promise<DryRunResult> {
   const { deps, views, policy } = context
@@ -27,7 +26,7 @@ export async function dryRun (context: AdmissionContext, unresolved: JoinRequest
   const mayAddMember = view?.stale === false && ruleVerdict.kind !== 'refuse' && ruleVerdict.kind !== 'resume'
   const [reachability, settings] = await Promise.all([
     mayAddMember ? checkJoinerAddress(deps, request, view) : undefined,
-    deps.prober.readSettings(SETTINGS_TIMEOUT_MS)
+    deps.prober.readSettings(PROBE_TIMEOUT_MS)
   ])
   const verdict = reachability === undefined || reachability.kind === 'passed' ? ruleVerdict : reachability
   const reachableMembers = view?.members.filter(({ peer }) => peer !== 'unreachable') ?? []

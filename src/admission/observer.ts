@@ -1,6 +1,7 @@
 /** Probes the members for the view, and accumulates their health history. */
 import { isPending } from '../lib/etcd/member.ts'
 import type { Member, MemberId } from '../lib/etcd/member.ts'
+import { PROBE_TIMEOUT_MS } from '../lib/timeouts.ts'
 import type { AdmissionDeps, Prober, ProbeTargets } from './ports.ts'
 import { observe, toObservedMembers } from './rules/observe.ts'
 import type { Observations } from './rules/observe.ts'
@@ -13,7 +14,6 @@ const VOTER_PROBE_INTERVAL_MS = 300
 const ROUND_GRACE_MS = 200
 /** The election timeout changes only when etcd restarts, and reading it is expensive. */
 const FLAGS_TTL_MS = 60_000
-const FLAGS_TIMEOUT_MS = 1_000
 
 export interface ProbeOptions {
   /** Disables the reuse of recent probes, for callers that are about to act on the view. */
@@ -72,7 +72,7 @@ function createElectionTimeoutReader ({ clock, prober }: AdmissionDeps): () => P
   return async () => {
     if (clock.now() - readAtMs < FLAGS_TTL_MS) return value
     readAtMs = clock.now()
-    value = (await prober.readSettings(FLAGS_TIMEOUT_MS)).flags['election-timeout']
+    value = (await prober.readSettings(PROBE_TIMEOUT_MS)).flags['election-timeout']
     return value
   }
 }

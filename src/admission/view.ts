@@ -5,6 +5,7 @@
 import type { EtcdFailure } from '../lib/etcd/call.ts'
 import { hexId, isPending, memberId } from '../lib/etcd/member.ts'
 import type { MemberId } from '../lib/etcd/member.ts'
+import { PROBE_TIMEOUT_MS, READ_TIMEOUT_MS } from '../lib/timeouts.ts'
 import { failureToWait } from './failures.ts'
 import { createMemberObserver } from './observer.ts'
 import type { MemberObserver, ProbeOptions } from './observer.ts'
@@ -34,9 +35,6 @@ const NORMAL_POLL_MS = 1_000
  * for 5 s (rafthttp.DefaultConnReadTimeout), so at a longer interval, every probe would need a TLS handshake.
  */
 const IDLE_POLL_MS = 4_000
-/** The timeout for a linearizable read. An election takes 1 to 2 s, and anything slower is reported to joiners. */
-const READ_TIMEOUT_MS = 2_000
-const LOCAL_READ_TIMEOUT_MS = 1_000
 /** The idle poll interval plus the slowest refresh. An older view is reported as an outage. */
 const MAX_VIEW_AGE_MS = 9_000
 
@@ -199,7 +197,7 @@ function createViewReader (deps: AdmissionDeps, savedSettings: readonly SavedSet
     const outage = failureToWait(failure)
     // Falling back to a stale view would misreport an authentication failure as a loss of quorum.
     if (failure.kind === 'auth') return { view: undefined, outage }
-    const local = await membership.readLocal({ timeoutMs: LOCAL_READ_TIMEOUT_MS * options.timeoutFactor, signal })
+    const local = await membership.readLocal({ timeoutMs: PROBE_TIMEOUT_MS * options.timeoutFactor, signal })
     if (!local.ok) return { view: undefined, outage }
     const observed = await observeMembers(local.value, options)
     const knownAlarm = failure.kind === 'corrupt' ? 'CORRUPT' : undefined

@@ -5,6 +5,7 @@ import type { ClusterFlags } from '../config/options.ts'
 import { resolveSettings } from '../config/settings.ts'
 import { systemClock } from '../lib/clock.ts'
 import { hasErrorCode, LockkeeperError } from '../lib/errors.ts'
+import { READ_TIMEOUT_MS } from '../lib/timeouts.ts'
 import { openTokenStore } from '../tokens/open.ts'
 import type { TokenLocation } from '../tokens/open.ts'
 import { listServerUrls, omitUnsafeUrl } from '../tokens/servers.ts'
@@ -14,8 +15,6 @@ import type { ClusterAccess } from './cluster.ts'
 import { findLocalNode } from './node.ts'
 import type { LocalNode } from './node.ts'
 import { WARNINGS_ONLY } from './output/warnings.ts'
-
-const READ_TIMEOUT_MS = 2_000
 
 /** The cluster's token store, and the connection details that go into a join token. */
 export interface TokenAccess {

@@ -3,9 +3,10 @@ import type { AdmissionDeps } from '../admission/ports.ts'
 import type { ViewCache } from '../admission/view.ts'
 import type { CallOptions, EtcdResult } from '../lib/etcd/call.ts'
 import type { Member, MemberId } from '../lib/etcd/member.ts'
+import { COMMAND_TIMEOUT_MS } from '../lib/timeouts.ts'
 
 /** The timeout of the calls that a healthy member answers at once. */
-export const QUICK_CALL: CallOptions = { timeoutMs: 3_000 }
+export const QUICK_CALL: CallOptions = { timeoutMs: COMMAND_TIMEOUT_MS }
 
 /** One member's database. */
 export interface Database {

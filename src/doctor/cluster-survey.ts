@@ -12,6 +12,7 @@ import { fetchMetrics } from '../etcd/probe/metrics.ts'
 import { readProtection } from '../k0s/local-survey.ts'
 import { diagnoseProtection } from '../k0s/protection.ts'
 import { errorMessage } from '../lib/errors.ts'
+import { READ_TIMEOUT_MS } from '../lib/timeouts.ts'
 import { readBackupStatus } from '../member/backup/schedule.ts'
 import { diagnoseBackups } from '../member/backup/status.ts'
 import type { BackupStatus } from '../member/backup/status.ts'
@@ -32,14 +33,12 @@ import { diagnoseCluster, diagnoseDowngrade, diagnoseFlags, diagnoseMembers, dia
 import type { MemberFacts } from './cluster.ts'
 import { checkConsistency } from './consistency.ts'
 import type { DoctorContext } from './context.ts'
-import { diagnoseDrift, diagnoseLostSettings, diagnoseOverrides } from './drift.ts'
 import { readDrift } from './drift-survey.ts'
-import { diagnoseDisk } from './host.ts'
+import { diagnoseDrift, diagnoseLostSettings, diagnoseOverrides } from './drift.ts'
 import { checkReachability } from './host-survey.ts'
+import { diagnoseDisk } from './host.ts'
 import { samplePerformance } from './performance-survey.ts'
 import { diagnoseOutage, diagnoseRecovery } from './recovery.ts'
-
-const REQUEST_TIMEOUT_MS = 2_000
 
 export interface Report {
   readonly findings: readonly Finding[]
@@ -176,11 +175,11 @@ async function inspectMember (
   const [peerUrl = ''] = member.peerUrls
   const [clientUrl = ''] = member.clientUrls
   const sentAtMs = Date.now()
-  const peerResponse = await peerHttp.get(peerUrl, '/version', REQUEST_TIMEOUT_MS)
+  const peerResponse = await peerHttp.get(peerUrl, '/version', READ_TIMEOUT_MS)
   const receivedAtMs = Date.now()
   // All k0s members advertise the same client URL. Only a Status response proves that the URL reaches this member.
-  const metrics = member.status && await fetchMetrics(clientHttp, clientUrl, REQUEST_TIMEOUT_MS)
-  const downgrade = member.ready ? await peerHttp.get(peerUrl, '/downgrade/enabled', REQUEST_TIMEOUT_MS) : undefined
+  const metrics = member.status && await fetchMetrics(clientHttp, clientUrl, READ_TIMEOUT_MS)
+  const downgrade = member.ready ? await peerHttp.get(peerUrl, '/downgrade/enabled', READ_TIMEOUT_MS) : undefined
   return {
     name: formatMember(member),
     isDowngrading: verifiedPayload(downgrade)?.text === 'true',

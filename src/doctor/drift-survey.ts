@@ -6,12 +6,11 @@ import { pickEtcdSettings, resolveSettings } from '../config/settings.ts'
 import { createEtcdHttpClient } from '../etcd/probe/http-client.ts'
 import { fetchSettings } from '../etcd/probe/member-settings.ts'
 import { hexId } from '../lib/etcd/member.ts'
+import { READ_TIMEOUT_MS } from '../lib/timeouts.ts'
 import { readLocalSettings } from '../member/etcd/processes.ts'
 import type { DoctorContext } from './context.ts'
 import { diagnoseLostSettings, findDrift } from './drift.ts'
 import type { Drift } from './drift.ts'
-
-const REQUEST_TIMEOUT_MS = 2_000
 
 /**
  * Compares the members' flags with the cluster settings. The flags come from the members' own reports, from their
@@ -27,7 +26,7 @@ export async function readDrift ({ deps, credentials, node }: DoctorContext, vie
   try {
     const members = await Promise.all(view.members.map(async member => {
       // All k0s members advertise the same client URL. Only a Status response proves that the URL reaches this member.
-      const exposed = member.status && await fetchSettings(client, member.clientUrls[0] ?? '', REQUEST_TIMEOUT_MS)
+      const exposed = member.status && await fetchSettings(client, member.clientUrls[0] ?? '', READ_TIMEOUT_MS)
       // A member that is down takes the current settings when it starts.
       const reported = reports.ok && member.alive ? reports.value.get(hexId(member.id)) : undefined
       const flags = pickEtcdSettings({ ...reported, ...local.get(member.id)?.settings, ...exposed?.flags })

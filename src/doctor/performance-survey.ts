@@ -9,7 +9,8 @@ import type { MemberId } from '../lib/etcd/member.ts'
 import { pollUntil } from '../lib/poll.ts'
 import type { Measurement, Sample } from '../status/slowdowns.ts'
 
-const REQUEST_TIMEOUT_MS = 5_000
+/** A slow response is what is being measured, so it must not time out. */
+const MEASUREMENT_TIMEOUT_MS = 5_000
 /** Enough that one slow fsync does not dominate the mean. */
 const PROPOSAL_COUNT = 10
 /** After this time, no further proposal is made, and no further sample is taken. */
@@ -37,7 +38,7 @@ export async function samplePerformance (
     samples.push({ atMs: performance.now(), members: new Map(measured) })
   }
   const readCounters = async (member: ObservedMember): Promise<Measurement> =>
-    ({ counters: (await connection.memberClients.metrics(member, REQUEST_TIMEOUT_MS))?.counters })
+    ({ counters: (await connection.memberClients.metrics(member, MEASUREMENT_TIMEOUT_MS))?.counters })
 
   async function pingRepeatedly (): Promise<void> {
     const deadlineMs = performance.now() + PING_STAGE_TIMEOUT_MS
@@ -80,7 +81,7 @@ async function propose ({ client }: EtcdConnection): Promise<boolean> {
   const deadlineMs = performance.now() + STAGE_TIMEOUT_MS
   let committed = 0
   while (committed < PROPOSAL_COUNT && performance.now() < deadlineMs) {
-    const result = await client.unary('Maintenance.Alarm', { action: 'Get' }, { timeoutMs: REQUEST_TIMEOUT_MS })
+    const result = await client.unary('Maintenance.Alarm', { action: 'Get' }, { timeoutMs: MEASUREMENT_TIMEOUT_MS })
     if (!result.ok) break
     committed++
     await systemClock.sleep(PING_INTERVAL_MS)

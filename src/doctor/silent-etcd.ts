@@ -3,10 +3,9 @@ import type { Wait } from '../admission/rules/types.ts'
 import { createEtcdHttpClient } from '../etcd/probe/http-client.ts'
 import type { PeerCredentials } from '../etcd/probe/http-client.ts'
 import { timePeerPort } from '../etcd/probe/peer-timing.ts'
+import { COMMAND_TIMEOUT_MS } from '../lib/timeouts.ts'
 import { unavailableFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
-
-const TIMEOUT_MS = 3_000
 
 export interface PeerState {
   readonly url: string
@@ -17,8 +16,8 @@ export interface PeerState {
 export async function probePeerUrls (urls: readonly string[], credentials: PeerCredentials): Promise<PeerState[]> {
   const client = createEtcdHttpClient(credentials)
   async function probe (url: string): Promise<PeerState> {
-    const hasResponded = client.get(url, '/raft/probing', TIMEOUT_MS, { isStrict: true }).then(Boolean)
-    const { responseMs, peerFailure } = await timePeerPort(url, hasResponded, TIMEOUT_MS)
+    const hasResponded = client.get(url, '/raft/probing', COMMAND_TIMEOUT_MS, { isStrict: true }).then(Boolean)
+    const { responseMs, peerFailure } = await timePeerPort(url, hasResponded, COMMAND_TIMEOUT_MS)
     if (responseMs !== undefined) return { url, state: 'running' }
     if (peerFailure === undefined) return { url, state: 'unreachable' }
     return { url, state: peerFailure === 'stalled' ? 'slow' : 'down' }

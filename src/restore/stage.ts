@@ -41,6 +41,7 @@ import type { BackupFormat } from './formats.ts'
 
 /** etcd indexes all keys before it serves, which takes minutes for a large database on a slow disk. */
 const START_TIMEOUT_MS = 15 * 60_000
+/** The staged etcd shares its disk with the copy of the database that has just been written. */
 const CALL_OPTIONS = { timeoutMs: 10_000 }
 /** The trial start has its own ports and certificates. Preflight checks the real ones. */
 const ADDRESS_OR_TLS_FLAG = /^listen-|-file$|-allowed-(cn|hostname)$/

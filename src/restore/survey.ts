@@ -11,6 +11,7 @@ import { createEtcdHttpClient, verifiedPayload } from '../etcd/probe/http-client
 import type { EtcdHttpClient } from '../etcd/probe/http-client.ts'
 import { resolveHost } from '../lib/dns.ts'
 import { formatUrl, isLocalAddress, replaceHost, toTlsUrls, urlHost } from '../lib/net.ts'
+import { READ_TIMEOUT_MS } from '../lib/timeouts.ts'
 import { toEtcdOptions } from '../member/etcd/access.ts'
 import { PEER_PORT } from '../member/etcd/urls.ts'
 import { fetchFenceReport } from '../member/fencing/client.ts'
@@ -22,7 +23,7 @@ import { issueCertificate, MEMBER_PROFILE } from '../pki/certificates.ts'
 import type { CertifiedKey } from '../pki/certificates.ts'
 import { expiresAfter } from '../pki/validity.ts'
 
-const CALL_OPTIONS = { timeoutMs: 2_000 }
+const CALL_OPTIONS = { timeoutMs: READ_TIMEOUT_MS }
 const MAX_CLUSTERS = 8
 /** Each round follows the addresses that the previous one revealed. */
 const MAX_ROUNDS = 3

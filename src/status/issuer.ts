@@ -4,12 +4,12 @@ import { voters } from '../admission/rules/quorum.ts'
 import type { ClusterView, ObservedMember } from '../admission/rules/types.ts'
 import { createEtcdHttpClient } from '../etcd/probe/http-client.ts'
 import type { EtcdHttpResult } from '../etcd/probe/http-client.ts'
+import { PROBE_TIMEOUT_MS } from '../lib/timeouts.ts'
 import { chainsTo, formatName, validateCa, validateNameConstraints } from '../pki/authority.ts'
 import { issueCertificate, MEMBER_PROFILE } from '../pki/certificates.ts'
 import type { CertifiedKey } from '../pki/certificates.ts'
 import { localNames } from '../pki/leaf.ts'
 
-const PROBE_TIMEOUT_MS = 1_000
 /** Results are cached because waiting joiners repeat their dry runs, which would otherwise put load on etcd. */
 const CACHE_TTL_MS = 5_000
 

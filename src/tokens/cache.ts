@@ -9,14 +9,14 @@ import type { Clock } from '../lib/clock.ts'
 import { ok } from '../lib/etcd/call.ts'
 import type { EtcdFailure, EtcdResult } from '../lib/etcd/call.ts'
 import type { Store } from '../lib/etcd/store.ts'
+import { PROBE_TIMEOUT_MS } from '../lib/timeouts.ts'
 import { coalesceReads } from './coalesce.ts'
 import { decodeToken, TOKENS_PREFIX } from './record.ts'
 import type { StoredToken, TokenRecord } from './record.ts'
 
 const MIN_READ_INTERVAL_MS = 100
 /** A healthy etcd responds within milliseconds, and k0s allows only 10 s for a whole join attempt. */
-const READ_TIMEOUT_MS = 1_500
-const FALLBACK_TIMEOUT_MS = 1_000
+const REFRESH_TIMEOUT_MS = 1_500
 /** After a linearizable read fails, cache hits are served for this long without waiting for another read. */
 const DEGRADED_TTL_MS = 2_000
 /**
@@ -76,8 +76,8 @@ export function createTokenCache (store: Store, clock: Clock, decode: Decoder): 
   async function read (): Promise<EtcdResult<Consistency>> {
     const startGeneration = generation
     const range = { op: 'range', prefix: TOKENS_PREFIX } as const
-    const linearizable = await store.txn({ compare: [], success: [range] }, { timeoutMs: READ_TIMEOUT_MS })
-    const response = linearizable.ok ? linearizable : await store.readLocal([range], { timeoutMs: FALLBACK_TIMEOUT_MS })
+    const linearizable = await store.txn({ compare: [], success: [range] }, { timeoutMs: REFRESH_TIMEOUT_MS })
+    const response = linearizable.ok ? linearizable : await store.readLocal([range], { timeoutMs: PROBE_TIMEOUT_MS })
     isEtcdUnreachable = !response.ok
     if (response.ok) {
       tokens = new Map(decode(response.value.reads[0] ?? [], decodeToken).map(token => [token.record.id, token]))

@@ -6,6 +6,7 @@ import { fail, isOutcomeUnknown, ok } from '../lib/etcd/call.ts'
 import type { EtcdFailure, EtcdResult } from '../lib/etcd/call.ts'
 import type { Compare, KeyValue, Op, Store, TxnReply } from '../lib/etcd/store.ts'
 import type { Logger } from '../lib/logger.ts'
+import { WRITE_TIMEOUT_MS } from '../lib/timeouts.ts'
 import { createTokenCache } from './cache.ts'
 import type { TokenCache } from './cache.ts'
 import {
@@ -17,7 +18,6 @@ import type {
 } from './store.ts'
 import { formatToken, generateToken, isTokenId, parseToken, secretMatches } from './token.ts'
 
-const CALL_TIMEOUT_MS = 2_000
 /** Limits retries after token ID collisions and write conflicts. */
 const MAX_ATTEMPTS = 5
 /**
@@ -101,7 +101,7 @@ async function create (
   }
   let leaseId: string | undefined
   if (spec.ttlMs !== undefined) {
-    const granted = await store.leaseGrant(spec.ttlMs, { timeoutMs: CALL_TIMEOUT_MS })
+    const granted = await store.leaseGrant(spec.ttlMs, { timeoutMs: WRITE_TIMEOUT_MS })
     if (!granted.ok) return { ok: false, message: formatFailure(granted.failure) }
     leaseId = granted.value
   }
@@ -116,7 +116,7 @@ async function create (
       return { ok: true, token: formatToken(parts), info: toTokenInfo(written.value, caKey) }
     }
   }
-  if (leaseId !== undefined) await store.leaseRevoke(leaseId, { timeoutMs: CALL_TIMEOUT_MS })
+  if (leaseId !== undefined) await store.leaseRevoke(leaseId, { timeoutMs: WRITE_TIMEOUT_MS })
   return { ok: false, message: written.ok ? 'cannot generate a unique token ID' : formatFailure(written.failure) }
 }
 
@@ -132,7 +132,7 @@ export async function importToken (
   const ttlMs = record.expiresAt === undefined ? undefined : Date.parse(record.expiresAt) - nowMs
   const hasExpired = ttlMs !== undefined && ttlMs <= 0
   if (!deleted.ok || hasExpired) return deleted
-  const lease = ttlMs === undefined ? ok(undefined) : await store.leaseGrant(ttlMs, { timeoutMs: CALL_TIMEOUT_MS })
+  const lease = ttlMs === undefined ? ok(undefined) : await store.leaseGrant(ttlMs, { timeoutMs: WRITE_TIMEOUT_MS })
   if (!lease.ok) return lease
   const written = caKey === undefined
     ? await compareAndPut(store, record, lease.value, 0n)
@@ -155,13 +155,13 @@ async function revoke (store: Store, id: string): Promise<RevokeTokenResult> {
   const [found] = deleted.value.reads[0] ?? []
   // Revoke the lease too, because it may not expire for a long time.
   if (found !== undefined && found.leaseId !== '0') {
-    await store.leaseRevoke(found.leaseId, { timeoutMs: CALL_TIMEOUT_MS })
+    await store.leaseRevoke(found.leaseId, { timeoutMs: WRITE_TIMEOUT_MS })
   }
   return { ok: true, existed: found !== undefined }
 }
 
 async function runTxn (store: Store, success: readonly Op[], guard?: Compare): Promise<EtcdResult<TxnReply>> {
-  return store.txn({ compare: guard === undefined ? [] : [guard], success }, { timeoutMs: CALL_TIMEOUT_MS })
+  return store.txn({ compare: guard === undefined ? [] : [guard], success }, { timeoutMs: WRITE_TIMEOUT_MS })
 }
 
 async function get (store: Store, id: string): Promise<EtcdResult<KeyValue | undefined>> {

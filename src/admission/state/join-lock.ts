@@ -24,7 +24,7 @@ export const PENDING_OWNER_KEY = 'pending-owner'
 export const DELETE_PENDING_OWNER: Op = { op: 'delete', key: PENDING_OWNER_KEY }
 
 /** While another membership change is pending, etcd may block a call for its full request timeout of 7 s. */
-const CALL_TIMEOUT_MS = 3_000
+const LOCKED_CALL_TIMEOUT_MS = 3_000
 
 export interface JoinLock extends HeldLease {
   readonly leaseId: string
@@ -80,7 +80,7 @@ export async function tryAcquireLock (
       const updated: LockValue = { ...value, memberId, message }
       return { op: 'put', key: LOCK_KEY, value: JSON.stringify(updated), leaseId: lease.leaseId }
     },
-    callOptions (maxTimeoutMs = CALL_TIMEOUT_MS) {
+    callOptions (maxTimeoutMs = LOCKED_CALL_TIMEOUT_MS) {
       return { timeoutMs: Math.max(1, Math.min(maxTimeoutMs, lease.remainingMs())) }
     },
     async changeMembership (call, maxTimeoutMs) {

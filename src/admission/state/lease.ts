@@ -8,6 +8,7 @@
 import { ok } from '../../lib/etcd/call.ts'
 import type { EtcdResult } from '../../lib/etcd/call.ts'
 import type { Op } from '../../lib/etcd/store.ts'
+import { WRITE_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import type { AdmissionDeps } from '../ports.ts'
 
 /** The remainder of the TTL is a safety margin for clock drift and in-flight calls. */
@@ -15,7 +16,7 @@ const VALID_TTL_FRACTION = 0.8
 /** Leaves time to retry a lost keep-alive. */
 const KEEPALIVES_PER_TTL = 3
 const RETRY_INTERVAL_MS = 200
-const CALL_TIMEOUT_MS = 2_000
+/** A lease that is not revoked in time expires by itself. */
 const REVOKE_TIMEOUT_MS = 1_000
 const MAX_REVOKE_ATTEMPTS = 3
 
@@ -50,13 +51,13 @@ export async function createLeasedKey (
   deps: AdmissionDeps, key: string, value: string, ttlMs: number, extraOps: readonly Op[] = []
 ): Promise<EtcdResult<LeasedKey | undefined>> {
   const grantSentAtMs = deps.clock.now()
-  const granted = await deps.store.leaseGrant(ttlMs, { timeoutMs: CALL_TIMEOUT_MS })
+  const granted = await deps.store.leaseGrant(ttlMs, { timeoutMs: WRITE_TIMEOUT_MS })
   if (!granted.ok) return granted
   const leaseId = granted.value
   const written = await deps.store.txn({
     compare: [{ key, createRevision: 0n }],
     success: [{ op: 'put', key, value, leaseId }, ...extraOps]
-  }, { timeoutMs: CALL_TIMEOUT_MS })
+  }, { timeoutMs: WRITE_TIMEOUT_MS })
   if (written.ok && written.value.succeeded) {
     return ok({ ...holdLease(deps, leaseId, grantSentAtMs, ttlMs), leaseId, revision: written.value.revision })
   }

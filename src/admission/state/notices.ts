@@ -7,6 +7,7 @@
 import { hexId } from '../../lib/etcd/member.ts'
 import type { MemberId } from '../../lib/etcd/member.ts'
 import type { KeyValue, Store } from '../../lib/etcd/store.ts'
+import { WRITE_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import type { AdmissionDeps } from '../ports.ts'
 import type { Policy } from '../rules/policy.ts'
 import type {
@@ -24,7 +25,7 @@ const MAX_UNREACHABLE_JOINERS = 16
 /** The minimum time between writes of a replacement's notice, however many requests are waiting. */
 const REPLACEMENT_INTERVAL_MS = 5_000
 const SUCCESSOR_TTL_MS = 10_000
-const CALL_OPTIONS = { timeoutMs: 2_000 }
+const CALL_OPTIONS = { timeoutMs: WRITE_TIMEOUT_MS }
 
 async function putNotice (store: Store, key: string, notice: object, ttlMs: number): Promise<void> {
   const granted = await store.leaseGrant(ttlMs, CALL_OPTIONS)

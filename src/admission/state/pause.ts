@@ -2,16 +2,16 @@
 import { ok } from '../../lib/etcd/call.ts'
 import type { EtcdResult } from '../../lib/etcd/call.ts'
 import type { Op, Store } from '../../lib/etcd/store.ts'
+import { COMMAND_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import type { Pause } from '../rules/types.ts'
 
 export const PAUSE_KEY = 'pause'
-const CALL_TIMEOUT_MS = 3_000
 
 /** Pauses admission, or resumes it if `pause` is undefined. Idempotent. */
 export async function setPause (store: Store, pause: Pause | undefined): Promise<EtcdResult<void>> {
   const op: Op = pause === undefined
     ? { op: 'delete', key: PAUSE_KEY }
     : { op: 'put', key: PAUSE_KEY, value: JSON.stringify(pause) }
-  const written = await store.txn({ compare: [], success: [op] }, { timeoutMs: CALL_TIMEOUT_MS })
+  const written = await store.txn({ compare: [], success: [op] }, { timeoutMs: COMMAND_TIMEOUT_MS })
   return written.ok ? ok(undefined) : written
 }

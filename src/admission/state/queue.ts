@@ -10,6 +10,7 @@
 import { hash } from 'node:crypto'
 import type { EtcdResult } from '../../lib/etcd/call.ts'
 import type { KeyValue, TxnReply } from '../../lib/etcd/store.ts'
+import { WRITE_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import type { AdmissionDeps } from '../ports.ts'
 import { summarizeFailedJoins } from '../rules/ownership.ts'
 import type { Policy } from '../rules/policy.ts'
@@ -20,7 +21,6 @@ import { revokeLease } from './lease.ts'
 
 export const QUEUE_PREFIX = 'queue/'
 
-const CALL_TIMEOUT_MS = 2_000
 /** Limits the keep-alives for an entry, however often its joiner retries. */
 const MAX_RENEWALS_PER_TTL = 3
 /** How long to pause entry creation after a write fails, for example during an election or a NOSPACE alarm. */
@@ -208,7 +208,7 @@ function isFull ({ policy, entries, pendingWrites }: QueueState, tokenId: string
 
 async function renewEntry ({ deps, entries }: QueueState, key: string, entry: CachedEntry): Promise<void> {
   entry.renewedAtMs = deps.clock.now()
-  const renewed = await deps.store.leaseKeepAlive(entry.leaseId, { timeoutMs: CALL_TIMEOUT_MS })
+  const renewed = await deps.store.leaseKeepAlive(entry.leaseId, { timeoutMs: WRITE_TIMEOUT_MS })
   if (!renewed.ok && renewed.failure.kind === 'lease-not-found') entries.delete(key)
 }
 
@@ -218,7 +218,7 @@ async function createEntry (state: QueueState, key: string, request: JoinRequest
   const joiner = { node: request.node, peerAddress: request.peerAddress, tokenId: request.token?.id }
   pendingWrites.set(key, joiner)
   const renewedAtMs = clock.now()
-  const granted = await store.leaseGrant(policy().queueTtlMs, { timeoutMs: CALL_TIMEOUT_MS })
+  const granted = await store.leaseGrant(policy().queueTtlMs, { timeoutMs: WRITE_TIMEOUT_MS })
   const written = granted.ok ? await putIfAbsent(state, key, request, granted.value) : granted
   // The joiner may have been admitted or refused while the write was in flight.
   const wasDequeued = !pendingWrites.has(key)
@@ -250,5 +250,5 @@ async function putIfAbsent (
     compare: [{ key, createRevision: 0n }],
     success: [{ op: 'put', key, value: JSON.stringify(entry), leaseId }],
     failure: [{ op: 'get', key }]
-  }, { timeoutMs: CALL_TIMEOUT_MS })
+  }, { timeoutMs: WRITE_TIMEOUT_MS })
 }

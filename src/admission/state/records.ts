@@ -4,6 +4,7 @@ import type { EtcdResult } from '../../lib/etcd/call.ts'
 import { hexId, primaryPeerUrl } from '../../lib/etcd/member.ts'
 import type { Member, MemberId } from '../../lib/etcd/member.ts'
 import type { Compare, KeyValue, Op } from '../../lib/etcd/store.ts'
+import { WRITE_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import type { AdmissionDeps } from '../ports.ts'
 import type { JoinRecord } from '../rules/types.ts'
 import { parseJoinRecord } from './codec.ts'
@@ -16,7 +17,6 @@ const MAX_FAILED_RECORDS_PER_TOKEN = 10
 /** By default, etcd allows 128 operations per transaction (--max-txn-ops). */
 const MAX_DELETES_PER_TXN = 100
 const MAX_UPDATE_ATTEMPTS = 5
-const CALL_TIMEOUT_MS = 2_000
 
 /** Decodes a join record. Returns undefined if it is malformed or stored under another member's key. */
 export function decodeRecord ({ key, value }: KeyValue): JoinRecord | undefined {
@@ -70,7 +70,7 @@ export async function updateRecord (
 ): Promise<EtcdResult<JoinRecord | undefined>> {
   const key = recordKey(id)
   const guards = guard === undefined ? [] : [guard]
-  const options = { timeoutMs: CALL_TIMEOUT_MS }
+  const options = { timeoutMs: WRITE_TIMEOUT_MS }
   for (let attempt = 0; attempt < MAX_UPDATE_ATTEMPTS; attempt++) {
     const read = await store.txn({ compare: guards, success: [{ op: 'get', key }] }, options)
     if (!read.ok) return read
@@ -102,7 +102,7 @@ export async function recordEviction (
 
 /** Deletes records that exceed the retention limits. Failures are ignored, because pruning runs after every join. */
 export async function pruneRecords ({ store }: AdmissionDeps, members: readonly Member[]): Promise<void> {
-  const options = { timeoutMs: CALL_TIMEOUT_MS }
+  const options = { timeoutMs: WRITE_TIMEOUT_MS }
   const read = await store.txn({ compare: [], success: [{ op: 'range', prefix: RECORDS_PREFIX }] }, options)
   if (!read.ok) return
   const records = sortByModRevision(read.value.reads[0] ?? []).flatMap(pair => decodeRecord(pair) ?? [])

@@ -4,6 +4,7 @@
  */
 import { once } from 'node:events'
 import { isDeepStrictEqual } from 'node:util'
+import { WRITE_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import type { AdmissionDeps } from '../ports.ts'
 import type { ClusterView, ReplicaInfo, ReplicaReport } from '../rules/types.ts'
 import { createLeasedKey } from './lease.ts'
@@ -13,7 +14,6 @@ export const REPLICAS_PREFIX = 'replicas/'
 /** How long a crashed replica stays registered. */
 const TTL_MS = 30_000
 const RETRY_INTERVAL_MS = 2_000
-const CALL_TIMEOUT_MS = 2_000
 
 export interface Registration {
   /** Logs one warning for each replica that serves the same address with a different CA. */
@@ -40,7 +40,7 @@ export function registerReplica (deps: AdmissionDeps, local: ReplicaInfo): Regis
       if (!created.ok || created.value === undefined) {
         // Only this replica uses the key. Its previous lease never expires while elections keep extending it.
         const remove = { compare: [], success: [{ op: 'delete', key }] } as const
-        if (created.ok) await deps.store.txn(remove, { timeoutMs: CALL_TIMEOUT_MS })
+        if (created.ok) await deps.store.txn(remove, { timeoutMs: WRITE_TIMEOUT_MS })
         await deps.clock.sleep(RETRY_INTERVAL_MS, closed.signal)
         continue
       }
@@ -69,7 +69,7 @@ export function registerReplica (deps: AdmissionDeps, local: ReplicaInfo): Regis
       if (leaseId === undefined || view.stale || view.replicas.some(({ id }) => id === local.id)) return
       const put = { op: 'put', key, value: JSON.stringify(local), leaseId } as const
       // The view may predate the registration. If this write fails, the next view prompts another.
-      await deps.store.txn({ compare: [{ key, createRevision: 0n }], success: [put] }, { timeoutMs: CALL_TIMEOUT_MS })
+      await deps.store.txn({ compare: [{ key, createRevision: 0n }], success: [put] }, { timeoutMs: WRITE_TIMEOUT_MS })
     },
     async publishReport (report, view) {
       reported = { ...reported, ...report }
@@ -79,7 +79,7 @@ export function registerReplica (deps: AdmissionDeps, local: ReplicaInfo): Regis
       if (isDeepStrictEqual(stored, JSON.parse(value))) return
       const put = { op: 'put', key, value, leaseId } as const
       // If this write is lost or applied late, the next call sees the difference and repeats it.
-      await deps.store.txn({ compare: [], success: [put] }, { timeoutMs: CALL_TIMEOUT_MS })
+      await deps.store.txn({ compare: [], success: [put] }, { timeoutMs: WRITE_TIMEOUT_MS })
     },
     async close () {
       closed.abort()

@@ -3,6 +3,7 @@ import { isDeepStrictEqual } from 'node:util'
 import { fail, isOutcomeUnknown, ok } from '../../lib/etcd/call.ts'
 import type { EtcdResult } from '../../lib/etcd/call.ts'
 import type { KeyValue, Op, Store, TxnReply } from '../../lib/etcd/store.ts'
+import { COMMAND_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import { decideSettings } from '../rules/settings.ts'
 import type { SettingsRecord } from '../rules/settings.ts'
 import type { ClusterView, SettingsVersion, StoredSettings } from '../rules/types.ts'
@@ -17,7 +18,7 @@ export const SETTINGS_READS = [{ op: 'get', key: SETTINGS_KEY }, { op: 'get', ke
 /** Followed by the hexadecimal member ID. */
 const REPORTS_PREFIX = 'member-flags/'
 
-const CALL_OPTIONS = { timeoutMs: 3_000 }
+const CALL_OPTIONS = { timeoutMs: COMMAND_TIMEOUT_MS }
 const MAX_UPDATE_ATTEMPTS = 5
 
 /** What a node needs to know about its cluster in order to start etcd and to find a server. */

@@ -9,6 +9,7 @@ import { formatDuration, formatExpiry } from '../../lib/duration.ts'
 import { LockkeeperError, UsageError } from '../../lib/errors.ts'
 import { isLoopback, toTlsUrls, urlHost } from '../../lib/net.ts'
 import { withOwnerOf } from '../../lib/privileges.ts'
+import { COMMAND_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import { validateCa } from '../../pki/authority.ts'
 import { writeClientBundle } from '../../pki/client-bundle.ts'
 import type { ClientBundle, ClientBundleSpec } from '../../pki/client-bundle.ts'
@@ -23,7 +24,6 @@ import { printResult } from '../output/result.ts'
 import { findStateFile, skipUnusedDataDir } from '../state-owner.ts'
 import { renewCaCommand } from './renew-ca.ts'
 
-const LIST_TIMEOUT_MS = 3_000
 /** RFC 5280 limits a common name to 64 characters. */
 const CLIENT_NAME = /^[\w.:@-]{1,64}$/
 
@@ -84,7 +84,7 @@ async function readIssuer (access: ClusterAccess): Promise<Pick<ClientBundleSpec
 
 /** Lists the voters' client URLs. Loopback URLs are included only if there are no others. */
 async function listEndpoints ({ deps, endpoints: localEndpoints }: ClusterAccess): Promise<readonly string[]> {
-  const list = await deps.membership.readLocal({ timeoutMs: LIST_TIMEOUT_MS })
+  const list = await deps.membership.readLocal({ timeoutMs: COMMAND_TIMEOUT_MS })
   if (!list.ok) {
     process.stderr.write('warning: etcd is not responding, so etcdctl.env lists only this host\'s endpoint\n')
     return localEndpoints

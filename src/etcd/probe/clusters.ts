@@ -1,9 +1,9 @@
 /** Discovers which clusters are running at a set of peer URLs. */
 import { quorum } from '../../admission/rules/quorum.ts'
+import { READ_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import { fetchPeerMembers } from './http-client.ts'
 import type { EtcdHttpClient, PeerMember, PeerMembers } from './http-client.ts'
 
-const REQUEST_TIMEOUT_MS = 2_000
 /** Far more than any real cluster has. A compromised member can list any number of URLs. */
 const MAX_URLS = 32
 /** Fits the longest DNS name. */
@@ -30,7 +30,7 @@ export async function findRunningClusters (
   async function query (url: string): Promise<void> {
     if (queried.has(url)) return
     queried.add(url)
-    const report = await fetchPeerMembers(client, url, REQUEST_TIMEOUT_MS)
+    const report = await fetchPeerMembers(client, url, READ_TIMEOUT_MS)
     if (report !== undefined) reports.push({ ...report, url })
   }
   await Promise.all(peerUrls.map(query))

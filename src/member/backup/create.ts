@@ -30,7 +30,8 @@ import { MIN_FREE_BYTES, readFreeSpace } from '../storage/disk.ts'
 import { readArchive, writeArchive } from './archive.ts'
 import type { BackupManifest } from './archive.ts'
 
-const CALL_TIMEOUT_MS = 5_000
+/** A backup is needed most when the cluster is slow. */
+const BACKUP_CALL_TIMEOUT_MS = 5_000
 /** Flushing gigabytes at once would stall etcd's own fsync calls on the same disk, and could cause an election. */
 const FLUSH_BYTES = 8 * 1024 ** 2
 
@@ -178,7 +179,7 @@ async function readState (
 ): Promise<SourceState> {
   const { memberDir, savedSettings = [] } = source
   const endpoint = etcd.client.preferred()
-  const options = { timeoutMs: CALL_TIMEOUT_MS, signal }
+  const options = { timeoutMs: BACKUP_CALL_TIMEOUT_MS, signal }
   const unwrap = <T> (result: EtcdResult<T>): T => {
     if (result.ok) return result.value
     const message = `etcd at ${endpoint.url} is unavailable: ${result.failure.message}`

@@ -5,12 +5,13 @@
 import { createReadStream } from 'node:fs'
 import { withEtcd } from '../../etcd/connect.ts'
 import type { Member } from '../../lib/etcd/member.ts'
+import { READ_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import { loadMemberOptions } from '../etcd/access.ts'
 import type { ActiveMember } from '../state/member-file.ts'
 import { readManifest } from './archive.ts'
 import type { BackupManifest } from './archive.ts'
 
-const CALL_OPTIONS = { timeoutMs: 2_000 }
+const CALL_OPTIONS = { timeoutMs: READ_TIMEOUT_MS }
 
 /** Decides whether the membership has changed and settled. While a learner is catching up, it is still changing. */
 export function hasNewMembership (

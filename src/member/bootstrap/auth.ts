@@ -9,6 +9,7 @@ import { issueCertificate, MEMBER_PROFILE } from '../../pki/certificates.ts'
 import type { CertifiedKey } from '../../pki/certificates.ts'
 import { toEtcdOptions } from '../etcd/access.ts'
 
+/** etcd hashes a password with bcrypt, which takes seconds on a busy host. */
 const CALL_OPTIONS = { timeoutMs: 10_000 }
 const USER_EXISTS_ERROR = 'etcdserver: user name already exists'
 

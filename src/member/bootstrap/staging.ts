@@ -9,6 +9,7 @@ import { hexId, memberId } from '../../lib/etcd/member.ts'
 import { findFreePort } from '../../lib/free-port.ts'
 import { formatUrl, replaceHost } from '../../lib/net.ts'
 import { retryUntilOk } from '../../lib/poll.ts'
+import { PROBE_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import { JoinError } from '../errors.ts'
 import { loadMemberOptions } from '../etcd/access.ts'
 import { describeExit, spawnEtcd } from '../etcd/spawn.ts'
@@ -16,7 +17,6 @@ import { memberCaFiles, memberLeafFiles } from '../state/certificates.ts'
 import type { ActiveMember, MemberFile } from '../state/member-file.ts'
 import type { MemberIds } from '../storage/wal.ts'
 
-const CALL_TIMEOUT_MS = 1_000
 const POLL_INTERVAL_MS = 50
 const PERMANENT_FAILURES: readonly FailureKind[] = ['invalid', 'no-space', 'corrupt', 'auth']
 /**
@@ -73,7 +73,7 @@ export async function withStagingEtcd<T> (
   try {
     const etcdOptions = await loadMemberOptions({ endpoint, ca, ...leaf })
     return await withEtcd(etcdOptions, async etcd => retryUntilReady(timeoutMs, signal, async () => {
-      const list = await etcd.membership.readLocal({ timeoutMs: CALL_TIMEOUT_MS, signal })
+      const list = await etcd.membership.readLocal({ timeoutMs: PROBE_TIMEOUT_MS, signal })
       if (!list.ok) return list
       const { clusterId, members: [self] } = list.value
       if (self === undefined) return fail('no-quorum', 'the member list is empty')

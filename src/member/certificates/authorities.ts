@@ -9,6 +9,7 @@ import { ok } from '../../lib/etcd/call.ts'
 import type { EtcdResult } from '../../lib/etcd/call.ts'
 import type { Store } from '../../lib/etcd/store.ts'
 import { jsonParser, STRINGS, TEXT } from '../../lib/json.ts'
+import { COMMAND_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import { formatName, isSameCa, parseBundle } from '../../pki/authority.ts'
 import { decideRenewal, findForeignCa, findLatestVersion, mergeBundles, readOfferedCas } from '../../pki/ca-renewal.ts'
 import type { InstalledCa, OfferedCa } from '../../pki/ca-renewal.ts'
@@ -22,7 +23,7 @@ import { clusterPkiPath, memberCaFiles } from '../state/certificates.ts'
 import { readMemberFile, writeMemberFile } from '../state/member-file.ts'
 
 const CAS_KEY = 'cas'
-const CALL_OPTIONS = { timeoutMs: 3_000 }
+const CALL_OPTIONS = { timeoutMs: COMMAND_TIMEOUT_MS }
 
 /** The field in a member's report of its flags that holds its `runningCaExpiry`. */
 export const CA_EXPIRY_FIELD = 'ca-expiry'

@@ -11,13 +11,14 @@ import { readClusterConfig } from '../../admission/state/stored-settings.ts'
 import { toAdmissionDeps, withEtcd } from '../../etcd/connect.ts'
 import type { EtcdConnection } from '../../etcd/connect.ts'
 import { errorMessage } from '../../lib/errors.ts'
+import { READ_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import type { JoinEventListener } from '../events.ts'
 import { isActive, readMemberFile } from '../state/member-file.ts'
 import { loadMemberOptions } from './access.ts'
 
 /** The longest that a handover delays a stop. ExecStop= in etcd.service must allow for it. */
 const HANDOVER_TIMEOUT_MS = 4_000
-const CALL_OPTIONS = { timeoutMs: 2_000 }
+const CALL_OPTIONS = { timeoutMs: READ_TIMEOUT_MS }
 
 type Outcome =
   | { readonly kind: 'not-needed' }

@@ -3,9 +3,8 @@ import { readFile } from 'node:fs/promises'
 import type { PortTls } from '../../etcd/flags.ts'
 import { createEtcdHttpClient } from '../../etcd/probe/http-client.ts'
 import type { EtcdHttpClient } from '../../etcd/probe/http-client.ts'
+import { PROBE_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import { JoinError } from '../errors.ts'
-
-export const PROBE_TIMEOUT_MS = 1_000
 
 /** One list of peer URLs per member. */
 export type PeerUrlLists = ReadonlyArray<readonly string[]>

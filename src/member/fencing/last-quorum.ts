@@ -1,12 +1,10 @@
 /** Finds out, just before a member is stopped, whether clients could have written to it. */
 import { withEtcd } from '../../etcd/connect.ts'
+import { PROBE_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import { loadMemberOptions } from '../etcd/access.ts'
 import { findEtcdDataDir } from '../state/directory.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
 import { readHolderUptimeMs } from '../storage/holder.ts'
-
-/** This delays the stop only of an etcd that does not respond to clients. */
-const STATUS_TIMEOUT_MS = 1_000
 
 /**
  * Reports whether the local etcd shows that it has had quorum since a time. False also means that this is unknown.
@@ -16,7 +14,7 @@ export async function hasHadQuorumSince (dataDir: string, { etcd }: AdmittedMemb
   const uptimeMs = await readHolderUptimeMs(findEtcdDataDir(dataDir))
   if (uptimeMs === undefined || etcd === undefined) return false
   const status = await withEtcd(await loadMemberOptions(etcd), async ({ client }) => {
-    return client.unary('Maintenance.Status', {}, { timeoutMs: STATUS_TIMEOUT_MS })
+    return client.unary('Maintenance.Status', {}, { timeoutMs: PROBE_TIMEOUT_MS })
   })
   if (!status.ok) return false
   const hasLeader = status.value.leader !== '0'

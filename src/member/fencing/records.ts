@@ -9,13 +9,14 @@ import type { EtcdResult } from '../../lib/etcd/call.ts'
 import type { Op, Store } from '../../lib/etcd/store.ts'
 import { HEX_ID, jsonParser, STRING, TEXT, TEXTS } from '../../lib/json.ts'
 import type { FromSchema } from '../../lib/json.ts'
+import { WRITE_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import { FENCE_NOTICE, isSignedByCa, signFields, verifyFields } from './notice.ts'
 import type { SignedFields } from './notice.ts'
 
 const FENCES_PREFIX = 'fences/'
 const CONFLICTS_PREFIX = 'conflicts/'
 const PREFIXES = [FENCES_PREFIX, CONFLICTS_PREFIX]
-const CALL_OPTIONS = { timeoutMs: 2_000 }
+const CALL_OPTIONS = { timeoutMs: WRITE_TIMEOUT_MS }
 
 /** The addresses of a cluster's nodes. */
 export interface ClusterAddresses {

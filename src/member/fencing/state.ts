@@ -1,6 +1,7 @@
 /** Mirrors the fencing state between etcd and this host, so that it survives both an outage and a hostile client. */
 import { isOutcomeUnknown } from '../../lib/etcd/call.ts'
 import type { Store } from '../../lib/etcd/store.ts'
+import { READ_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import { readMemberFile } from '../state/member-file.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
 import { readCaCert } from './fence.ts'
@@ -8,8 +9,6 @@ import { readSavedRecords, saveRecords, selectLatest } from './files.ts'
 import { putFenceRecord, readFenceState } from './records.ts'
 import type { FenceState } from './records.ts'
 
-/** Outlasts an election. */
-const QUORUM_CHECK_TIMEOUT_MS = 2_000
 /** At default settings, etcd itself fails a read after 7 s. Until then, the cluster is slow, but is serving. */
 const SLOW_QUORUM_CHECK_TIMEOUT_MS = 7_000
 
@@ -39,7 +38,7 @@ export async function syncFenceState (
 /** Checks for quorum with a linearizable read that no client can make large. False also means no response. */
 export async function confirmQuorum (store: Store): Promise<boolean> {
   const read = { compare: [], success: [{ op: 'get', key: '' }] } as const
-  let result = await store.txn(read, { timeoutMs: QUORUM_CHECK_TIMEOUT_MS })
+  let result = await store.txn(read, { timeoutMs: READ_TIMEOUT_MS })
   const mayBeSlow = !result.ok && isOutcomeUnknown(result.failure)
   if (mayBeSlow) result = await store.txn(read, { timeoutMs: SLOW_QUORUM_CHECK_TIMEOUT_MS, requiresLeader: true })
   // etcd checks permissions only after it has confirmed its leader.

@@ -20,7 +20,7 @@ import { decideAddresses } from './rules.ts'
 import type { AddressDecision, AddressFacts, PeerResponse } from './rules.ts'
 
 /** Allows for the peer's DNS lookups. */
-const PROBE_TIMEOUT_MS = 3_000
+const SOURCE_CHECK_TIMEOUT_MS = 3_000
 const MAX_SOURCE_ADDRESSES = 8
 
 /** Decides without the network, so that a start waits for neither DNS nor peers. */
@@ -110,13 +110,13 @@ async function probePeers (dataDir: string, { memberId, peerUrl, etcd }: Admitte
 
 /** @param ownHost the host of this member's peer URL */
 async function probePeer (url: string, credentials: ClientCredentials, ownHost: string): Promise<PeerResponse> {
-  const check = await probeSourceCheck(url, credentials, PROBE_TIMEOUT_MS)
+  const check = await probeSourceCheck(url, credentials, SOURCE_CHECK_TIMEOUT_MS)
   if (check !== 'rejected') return check
   // The local resolver only suggests an address to try. The peer's resolver decides.
   const resolved = (await resolveHost(ownHost)).filter(address => isLocalAddress(address) && !isLoopback(address))
   const sources = [...new Set([...resolved, ...hostAddresses()])].slice(0, MAX_SOURCE_ADDRESSES)
   const checks = await Promise.all(sources.map(async source => {
-    return probeSourceCheck(url, credentials, PROBE_TIMEOUT_MS, source)
+    return probeSourceCheck(url, credentials, SOURCE_CHECK_TIMEOUT_MS, source)
   }))
   return checks.includes('accepted') ? 'accepted-other-address' : 'rejected'
 }

@@ -12,6 +12,7 @@ import type { EtcdConnection } from '../../etcd/connect.ts'
 import { systemClock } from '../../lib/clock.ts'
 import { errorMessage } from '../../lib/errors.ts'
 import { hexId } from '../../lib/etcd/member.ts'
+import { READ_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import { isRenewalOverdue, readValidity, renewalTimeMs } from '../../pki/validity.ts'
 import type { Validity } from '../../pki/validity.ts'
 import { backUpIfDue } from '../backup/schedule.ts'
@@ -42,7 +43,6 @@ const SYNC_INTERVAL_MS = 5 * 60_000
 const RETRY_INTERVAL_MS = 60_000
 const MIN_INTERVAL_MS = 5_000
 const SCHEDULE_POLL_MS = 10_000
-const ETCD_TIMEOUT_MS = 2_000
 const UPDATE_TIMEOUT_MS = 5_000
 
 export interface SyncResult {
@@ -143,7 +143,7 @@ interface Exchange {
 async function syncWithEtcd (dataDir: string, member: ActiveMember): Promise<Exchange> {
   try {
     return await withEtcd(await loadMemberOptions(member.etcd), async (etcd): Promise<Exchange> => {
-      const refreshed = await refreshClusterCache(dataDir, member, etcd, ETCD_TIMEOUT_MS)
+      const refreshed = await refreshClusterCache(dataDir, member, etcd, READ_TIMEOUT_MS)
       if (!refreshed.ok) return { etcdError: refreshed.failure.message, isPublished: false }
       await syncFenceState(dataDir, member, etcd.store)
       // If this fails, the next sync retries.
@@ -161,7 +161,7 @@ async function syncWithEtcd (dataDir: string, member: ActiveMember): Promise<Exc
 /** Publishes the member's new peer URL, if any, and its flags. Returns false unless it is a voter with quorum. */
 async function publishMember (dataDir: string, member: ActiveMember, etcd: EtcdConnection): Promise<boolean> {
   const { memberId, peerUrl, previousPeerUrl, runningFlags, runningCaExpiry } = member
-  const list = await etcd.membership.readLocal({ timeoutMs: ETCD_TIMEOUT_MS })
+  const list = await etcd.membership.readLocal({ timeoutMs: READ_TIMEOUT_MS })
   if (!list.ok) return false
   const { members } = list.value
   const self = members.find(({ id }) => hexId(id) === memberId)
@@ -269,7 +269,7 @@ export async function listPendingFlags (
   const { runningFlags } = member
   const copy = await readSettingsCopy(dataDir, member)
   const read = await loadMemberOptions(member.etcd)
-    .then(async options => withEtcd(options, async ({ store }) => readClusterConfig(store, ETCD_TIMEOUT_MS, copy)))
+    .then(async options => withEtcd(options, async ({ store }) => readClusterConfig(store, READ_TIMEOUT_MS, copy)))
     .catch(() => undefined) // The certificate is unreadable. A restart reissues it and fetches the settings.
   if (read?.ok !== true || runningFlags === undefined) return []
   // A standalone cluster always stores its settings, so their absence is a loss, not a change.

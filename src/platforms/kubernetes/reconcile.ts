@@ -11,6 +11,7 @@ import type { EtcdConnection } from '../../etcd/connect.ts'
 import { systemClock } from '../../lib/clock.ts'
 import { errorMessage, LockkeeperError } from '../../lib/errors.ts'
 import { primaryPeerUrl } from '../../lib/etcd/member.ts'
+import { READ_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import { loadMemberOptions } from '../../member/etcd/access.ts'
 import { confirmQuorum } from '../../member/fencing/state.ts'
 import { leaveCluster } from '../../member/join/leave.ts'
@@ -166,7 +167,7 @@ async function storeChartSettings (context: PodContext, { store }: EtcdConnectio
 
 /** Removes the member of a pod that was scaled away but could not leave by itself. */
 async function removeSurplusMember ({ pod, objects, logger }: PodContext, etcd: EtcdConnection): Promise<void> {
-  const list = await etcd.membership.readLocal({ timeoutMs: 2_000 })
+  const list = await etcd.membership.readLocal({ timeoutMs: READ_TIMEOUT_MS })
   const { replicas } = await objects.countPods()
   if (!list.ok) return
   const surplus = list.value.members.find(member => {

@@ -15,6 +15,7 @@ import type { EtcdOptions } from '../../etcd/connect.ts'
 import type { EtcdFailure, FailureKind } from '../../lib/etcd/call.ts'
 import { hostAddresses } from '../../lib/net.ts'
 import type { Result } from '../../lib/result.ts'
+import { WRITE_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import type { PlanContext } from '../../member/plan/context.ts'
 import type { QuorumRisk, RestartGuard } from '../../member/plan/plan.ts'
 import { waitUntil } from '../../member/plan/wait.ts'
@@ -25,7 +26,7 @@ const RESTART_LOCK_TTL_MS = 120_000
 /** Outlasts the election, or in a two-voter cluster the outage, that another host's restart may cause. */
 const MAX_OUTAGE_MS = 20_000
 const LASTING_FAILURES: readonly FailureKind[] = ['auth', 'no-space', 'corrupt', 'learner-endpoint']
-const CALL_OPTIONS = { timeoutMs: 2_000 }
+const CALL_OPTIONS = { timeoutMs: WRITE_TIMEOUT_MS }
 const ACTION = 'this command restarts the local etcd member'
 
 /** The outcome of waiting for the restart lock. Empty in a dry run. */

@@ -7,6 +7,7 @@ import { loadEtcdOptions, withEtcd } from '../../../etcd/connect.ts'
 import type { PortTls } from '../../../etcd/flags.ts'
 import { isLoopback, toTlsUrls, urlHost } from '../../../lib/net.ts'
 import { pollUntil } from '../../../lib/poll.ts'
+import { COMMAND_TIMEOUT_MS } from '../../../lib/timeouts.ts'
 import { preferRenewed } from '../../../pki/authority.ts'
 import { listServers } from '../../../tokens/join-token.ts'
 import { MemberUsageError } from '../../errors.ts'
@@ -30,7 +31,6 @@ import type { JoinContext } from '../context.ts'
 /** The delay that peers add to a start if they are down. The server and the sync repeat both polls after the start. */
 const POLL_IDLE_MS = 400
 const IDLE_CHECK_INTERVAL_MS = 20
-const SETTINGS_TIMEOUT_MS = 3_000
 
 /**
  * Returns the member's state, with the peer URL that an operator last chose. If a token is available, its servers and
@@ -121,6 +121,6 @@ async function refreshSettings (
   })
   if (endpoints.length === 0) return
   await withEtcd(await loadEtcdOptions({ endpoints, ca, cert, key }), async etcd => Promise.all([
-    refreshClusterCache(dataDir, member, etcd, SETTINGS_TIMEOUT_MS), syncFenceState(dataDir, member, etcd.store)
+    refreshClusterCache(dataDir, member, etcd, COMMAND_TIMEOUT_MS), syncFenceState(dataDir, member, etcd.store)
   ]))
 }

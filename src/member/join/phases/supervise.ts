@@ -1,9 +1,9 @@
 /** The supervise phase: monitors a running etcd through promotion until it exits. */
 import { fetchUnverifiedMembers } from '../../../etcd/probe/http-client.ts'
+import { PROBE_TIMEOUT_MS } from '../../../lib/timeouts.ts'
 import { UrgentStop } from '../../errors.ts'
 import { renderFlags } from '../../etcd/config.ts'
 import { handOverLeadership } from '../../etcd/handover.ts'
-import { PROBE_TIMEOUT_MS } from '../../etcd/peers.ts'
 import type { EtcdExit } from '../../etcd/spawn.ts'
 import { findEtcdDataDir, moveEtcdDataAside } from '../../state/directory.ts'
 import { lastGoodPath, writeEnvFile } from '../../state/env-file.ts'
