@@ -32,6 +32,15 @@ export default tseslint.config(
     }
   },
   {
+    // Wait through the injectable clock, whose `sleep` never rejects.
+    files: ['src/**/*.ts', 'routes/**/*.ts'],
+    rules: {
+      'no-restricted-imports': ['error', {
+        paths: [{ name: 'node:timers/promises', importNames: ['setTimeout'], message: 'Use lib/poll.ts or a Clock.' }]
+      }]
+    }
+  },
+  {
     // Keep functions short enough to read without scrolling.
     files: ['src/**/*.ts', 'routes/**/*.ts', 'demo/**/*.ts'],
     rules: { 'max-lines-per-function': ['error', { max: 60, skipBlankLines: true, skipComments: true }] }

@@ -1,10 +1,10 @@
 /** Applies `--k0s`, which takes the values of other options from the local k0s controller. */
-import { setTimeout as sleep } from 'node:timers/promises'
 import type { Command } from 'commander'
 import { readK0sConfig } from '../k0s/config.ts'
 import type { K0sConfig } from '../k0s/config.ts'
 import { findMissingK0sFile, listK0sDefaults } from '../k0s/defaults.ts'
 import type { OptionGroup } from '../k0s/defaults.ts'
+import { pollUntil } from '../lib/poll.ts'
 import { isOptionSet, setOptionIfUnset } from './config-file.ts'
 
 const POLL_INTERVAL_MS = 1_000
@@ -15,15 +15,15 @@ const POLL_INTERVAL_MS = 1_000
  */
 export async function waitForK0sFiles (command: Command): Promise<void> {
   let reported: string | undefined
-  for (;;) {
+  await pollUntil(async () => {
     // Read it every time, because k0s's unit may not exist yet, and can name another data directory.
     const config = await readRequestedConfig(command)
     const missing = config && await findMissingK0sFile(config, selectDefaults(command, config))
-    if (missing === undefined) return
+    if (missing === undefined) return true
     if (missing !== reported) process.stderr.write(`waiting for k0s to start and create ${missing}\n`)
     reported = missing
-    await sleep(POLL_INTERVAL_MS)
-  }
+    return false
+  }, { intervalMs: POLL_INTERVAL_MS })
 }
 
 /**

@@ -2,9 +2,9 @@
 import { existsSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { setTimeout as sleep } from 'node:timers/promises'
 import type { SavedSettings } from '../admission/rules/settings.ts'
 import type { ClusterFlags } from '../config/options.ts'
+import { poll } from '../lib/poll.ts'
 import { findMemberCas } from '../member/state/certificates.ts'
 import { readClusterCache, readSavedSettings } from '../member/state/cluster-cache.ts'
 import { findHostMember, serverMemberDir } from '../member/state/discovery.ts'
@@ -64,14 +64,13 @@ export async function findLocalNode (flags: ClusterFlags): Promise<LocalNode | u
 
 /** Returns the local server's state file, if any. Waits for the file if the server is starting for the first time. */
 async function findServer ({ dataDir, etcdEndpoints }: ClusterFlags): Promise<ServerFile | undefined> {
-  for (let attempt = 0; ; attempt++) {
-    const server = await readServerFile(dataDir)
-    // A server creates its CA or its member first, and writes the state file only once it is listening.
-    const hasBegun = [join(dataDir, 'pki'), serverMemberDir(dataDir)].some(path => existsSync(path))
-    const isStarting = server === undefined && etcdEndpoints === undefined && hasBegun && !isMemberDirReserved(dataDir)
-    // The timeout counts from process start, because a command may call this function several times.
-    if (!isStarting || performance.now() >= FIRST_START_TIMEOUT_MS) return server
-    if (attempt === 0) process.stderr.write('waiting for the server to start…\n')
-    await sleep(POLL_INTERVAL_MS)
-  }
+  const server = await readServerFile(dataDir)
+  // A server creates its CA or its member first, and writes the state file only once it is listening.
+  const hasBegun = [join(dataDir, 'pki'), serverMemberDir(dataDir)].some(path => existsSync(path))
+  const isStarting = server === undefined && etcdEndpoints === undefined && hasBegun && !isMemberDirReserved(dataDir)
+  // The timeout counts from process start, because a command may call this function several times.
+  const timeoutMs = FIRST_START_TIMEOUT_MS - performance.now()
+  if (!isStarting || timeoutMs <= 0) return server
+  process.stderr.write('waiting for the server to start…\n')
+  return poll(async () => readServerFile(dataDir), Boolean, { intervalMs: POLL_INTERVAL_MS, timeoutMs })
 }

@@ -13,7 +13,7 @@ import {
   chmodSync, closeSync, constants, fstatSync, openSync, readdirSync, renameSync, statSync, unlinkSync
 } from 'node:fs'
 import { connect, createServer } from 'node:net'
-import { setTimeout as sleep } from 'node:timers/promises'
+import { systemClock } from './clock.ts'
 import { errorMessage, hasErrorCode, LockkeeperError } from './errors.ts'
 
 type Release = () => void
@@ -51,7 +51,8 @@ export async function tryLockDirectory (directory: string, name = DEFAULT_NAME):
 async function lockEventually (directory: string, name: string, released: AbortSignal): Promise<void> {
   let release: Release | undefined
   while (release === undefined) {
-    await sleep(RETRY_INTERVAL_MS, undefined, { ref: false })
+    // Unlike the clock's timer, this one does not keep the process alive.
+    await new Promise(resolve => setTimeout(resolve, RETRY_INTERVAL_MS).unref())
     if (released.aborted) return
     release = await tryLock(directory, name).catch(() => undefined)
   }
@@ -69,7 +70,7 @@ export async function tryLock (directory: string, name: string): Promise<Release
   while (!await isLocked(directory, name)) {
     const release = await contend(directory, name)
     if (release !== undefined) return release
-    await sleep(randomInt(MAX_JITTER_MS))
+    await systemClock.sleep(randomInt(MAX_JITTER_MS))
   }
   return undefined
 }

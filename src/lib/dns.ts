@@ -1,9 +1,9 @@
 /** Cached, time-limited host name resolution through the system resolver (getaddrinfo). */
 import { lookup } from 'node:dns/promises'
 import { isIP } from 'node:net'
-import { setTimeout as sleep } from 'node:timers/promises'
 import { hasErrorCode } from './errors.ts'
 import { isLocalAddress } from './net.ts'
+import { waitAtMost } from './poll.ts'
 
 /** Bounds how long an unresponsive name server can delay a request. */
 const TIMEOUT_MS = 1_000
@@ -37,7 +37,7 @@ export async function resolveHost (host: string): Promise<readonly string[]> {
     entry.lookup = refresh(host, entry)
   }
   // A lookup that outlasts the timeout still fills the cache for the next caller.
-  if (entry.staleAtMs === Infinity) await Promise.race([entry.lookup, sleep(TIMEOUT_MS, undefined, { ref: false })])
+  if (entry.staleAtMs === Infinity) await waitAtMost(TIMEOUT_MS, entry.lookup)
   return entry.addresses
 }
 

@@ -1,8 +1,8 @@
 /** Server-sent event streams that poll a snapshot and emit the parts that changed. */
 import { setMaxListeners } from 'node:events'
 import { Readable } from 'node:stream'
-import { setTimeout as sleep } from 'node:timers/promises'
 import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
+import { systemClock } from '../lib/clock.ts'
 import { getBearerToken, requireToken } from './auth.ts'
 import { Problem } from './problems.ts'
 
@@ -51,8 +51,7 @@ export function createEventStreamHandler (
         sentAtMs = performance.now()
         yield chunk === '' ? ': keep-alive\n\n' : chunk
       }
-      // The sleep rejects only on shutdown, which also ends the loop.
-      await sleep(POLL_INTERVAL_MS, undefined, { signal: closing.signal }).catch(() => undefined)
+      await systemClock.sleep(POLL_INTERVAL_MS, closing.signal)
     }
   }
 

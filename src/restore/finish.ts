@@ -1,8 +1,8 @@
 /** The idempotent steps that follow the commit of a restore. They end with one cluster: this one, or another. */
 import assert from 'node:assert'
-import { setTimeout as sleep } from 'node:timers/promises'
 import { withEtcd } from '../etcd/connect.ts'
 import { errorMessage, LockkeeperError, RefusedError } from '../lib/errors.ts'
+import { poll } from '../lib/poll.ts'
 import { backUpNow } from '../member/backup/schedule.ts'
 import { JoinError } from '../member/errors.ts'
 import { loadMemberOptions } from '../member/etcd/access.ts'
@@ -160,27 +160,23 @@ async function ensureSoleCluster (
   restored: Restored, fence: () => Promise<string[]>, transaction: Transaction
 ): Promise<void> {
   const startedAtMs = performance.now()
-  for (;;) {
+  const { decision, survey, fencedHosts } = await poll(async () => {
     // A cluster that has lost must not stop another.
     await requireNotFenced(restored, transaction)
     // Delivery is idempotent, and a host may have returned since the previous attempt.
     const fencedHosts = await fence()
     const survey = await surveyOthers(restored)
     await requireNotFenced(restored, transaction)
-
     const waitedMs = transaction.signal.aborted ? Infinity : performance.now() - startedAtMs
-    const decision = assessSurvey(restored, survey, waitedMs)
-    if (decision.kind === 'wait') {
-      await sleep(POLL_INTERVAL_MS)
-      continue
-    }
-    if (decision.kind === 'yield') return yieldTo(decision.rival, restored, transaction)
-    await warnOfUnfenced(restored, survey, fencedHosts, transaction)
-    await markFinished(restored.host, transaction)
-    if (decision.kind !== 'report') return
-    await raiseAlert(restored, decision.rival)
-    throw splitBrainError(decision.rival)
-  }
+    return { decision: assessSurvey(restored, survey, waitedMs), survey, fencedHosts }
+  }, ({ decision }) => decision.kind !== 'wait', { intervalMs: POLL_INTERVAL_MS })
+
+  if (decision.kind === 'yield') return yieldTo(decision.rival, restored, transaction)
+  await warnOfUnfenced(restored, survey, fencedHosts, transaction)
+  await markFinished(restored.host, transaction)
+  if (decision.kind !== 'report') return
+  await raiseAlert(restored, decision.rival)
+  throw splitBrainError(decision.rival)
 }
 
 /** Records the conflict, because under a new CA, the server cannot see the rival. Best effort. */

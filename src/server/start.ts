@@ -12,6 +12,7 @@ import { systemClock } from '../lib/clock.ts'
 import { resolveHost } from '../lib/dns.ts'
 import type { Store } from '../lib/etcd/store.ts'
 import { formatUrl } from '../lib/net.ts'
+import { waitAtMost } from '../lib/poll.ts'
 import type { Result } from '../lib/result.ts'
 import { VERSION } from '../lib/version.ts'
 import { fingerprint } from '../pki/certificates.ts'
@@ -169,7 +170,7 @@ async function openAdmission (
   const admission = await startAdmission(deps, settings.policy, identity, savedSettings)
   let closed: Promise<void> | undefined
   const close = async (): Promise<void> => {
-    await (closed ??= Promise.race([admission.close(), systemClock.sleep(ADMISSION_CLOSE_TIMEOUT_MS)]))
+    await (closed ??= waitAtMost(ADMISSION_CLOSE_TIMEOUT_MS, admission.close()))
   }
   onClose(close)
   settings.follow(admission.views)

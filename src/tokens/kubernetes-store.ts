@@ -2,6 +2,7 @@
 import type { Clock } from '../lib/clock.ts'
 import { errorMessage } from '../lib/errors.ts'
 import type { Logger } from '../lib/logger.ts'
+import { repeatEvery } from '../lib/poll.ts'
 import type { Result } from '../lib/result.ts'
 import { decodeSecret, encodeSecret, secretName } from './bootstrap-secret.ts'
 import type { HashedToken } from './bootstrap-secret.ts'
@@ -48,13 +49,7 @@ export function createKubernetesTokenStore (secrets: SecretsClient, clock: Clock
     return lastError
   }, MIN_READ_INTERVAL_MS, clock, closed.signal)
 
-  async function poll (): Promise<void> {
-    while (!closed.signal.aborted) {
-      await refresh()
-      await clock.sleep(POLL_INTERVAL_MS, closed.signal)
-    }
-  }
-  void poll()
+  void repeatEvery(POLL_INTERVAL_MS, closed.signal, refresh, clock)
 
   return {
     async authenticate (bearer) {

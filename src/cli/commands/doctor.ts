@@ -1,6 +1,5 @@
 /** The `lockkeeper doctor` command. */
 import { existsSync } from 'node:fs'
-import { setTimeout as sleep } from 'node:timers/promises'
 import { Command } from 'commander'
 import { clusterOptions } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
@@ -10,6 +9,7 @@ import { checkHost } from '../../doctor/host-survey.ts'
 import { omitExplainedExit } from '../../doctor/host.ts'
 import { diagnoseMissingMember, diagnoseVolume } from '../../doctor/recovery.ts'
 import { formatProtection } from '../../k0s/protection.ts'
+import { systemClock } from '../../lib/clock.ts'
 import { LockkeeperError } from '../../lib/errors.ts'
 import { formatBackupStatus } from '../../member/backup/status.ts'
 import { serverMemberDir } from '../../member/state/discovery.ts'
@@ -68,7 +68,7 @@ function formatFindings (findings: readonly Finding[]): string {
 
 async function diagnose (requested: ClusterFlags): Promise<Report> {
   // Only root may read the journal. Best effort: this host may have no systemd, or one that hangs.
-  const timeout = sleep(JOURNAL_TIMEOUT_MS, undefined)
+  const timeout = systemClock.sleep(JOURNAL_TIMEOUT_MS).then(() => undefined)
   const serviceFailure = await Promise.race([readLastFailure('etcd').catch(() => undefined), timeout])
   const refusal = await Promise.race([diagnoseLastStart().catch(() => undefined), timeout])
   // Any other finding would be a consequence, and its remedy could mislead.

@@ -3,9 +3,9 @@
  * new member that starts from a snapshot takes part in Raft for up to 7 s before it serves clients. etcd 3.6 sends a
  * snapshot to almost every new member.
  */
-import { setTimeout as sleep } from 'node:timers/promises'
 import type { Probe } from '../../admission/rules/types.ts'
 import type { Member, MemberId } from '../../lib/etcd/member.ts'
+import { waitAtMost } from '../../lib/poll.ts'
 import type { MemberClients } from './member-clients.ts'
 import type { StatusReply } from './status.ts'
 
@@ -53,7 +53,7 @@ export function createClientPortQuery (clients: MemberClients): (member: Member,
     const isStalled = awaited.has(member.id)
     const response = query(member, timeoutMs)
     async function prompt (): Promise<ClientPortResponse> {
-      if (!responsive.has(member.id) && !isStalled) await Promise.race([response, sleep(GRACE_MS)])
+      if (!responsive.has(member.id) && !isStalled) await waitAtMost(GRACE_MS, response)
       return responsive.has(member.id) ? response : NO_RESPONSE
     }
     return { wasResponsive: responsive.has(member.id), response, prompt }

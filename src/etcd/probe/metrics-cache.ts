@@ -1,5 +1,5 @@
 /** Keeps a recent copy of each member's metrics, for its peer connections and its performance counters. */
-import { setTimeout as sleep } from 'node:timers/promises'
+import { waitAtMost } from '../../lib/poll.ts'
 import type { EtcdHttpClient } from './http-client.ts'
 import { fetchMetrics } from './metrics.ts'
 import type { EtcdMetrics } from './metrics.ts'
@@ -31,7 +31,7 @@ export function createMetricsCache (httpClient: EtcdHttpClient, initialDelayMs =
     if (nowMs < entry.dueAtMs) return entry.metrics
     entry.dueAtMs = nowMs + CACHE_TTL_MS
     const fetched = fetchMetrics(httpClient, clientUrl, FETCH_TIMEOUT_MS).then(metrics => { entry.metrics = metrics })
-    if (isFirst) await Promise.race([fetched, sleep(timeoutMs, undefined, { ref: false })])
+    if (isFirst) await waitAtMost(timeoutMs, fetched)
     return entry.metrics
   }
 }

@@ -3,13 +3,13 @@
  * member that has the etcd CA key signs the certificate itself, and any other sends a signing request to a server.
  */
 import { existsSync } from 'node:fs'
-import { setTimeout as sleep } from 'node:timers/promises'
 import { describeResponse, postCsr } from '../../api/client.ts'
 import type { CertificateRequestBody } from '../../api/schemas.ts'
 import { certTtlMs, listEtcdSans } from '../../config/settings.ts'
 import type { MemberTls } from '../../etcd/flags.ts'
 import { errorMessage } from '../../lib/errors.ts'
 import { isLoopback, urlHost } from '../../lib/net.ts'
+import { poll } from '../../lib/poll.ts'
 import type { Result } from '../../lib/result.ts'
 import { chainsTo } from '../../pki/authority.ts'
 import { createCsr, isValidForHost, PROFILES, renewalCause, validatePeerCertificate } from '../../pki/certificates.ts'
@@ -238,11 +238,12 @@ async function requestCertificate (
   credentials: JoinToken | undefined, csr: CertificateRequestBody, caCert: string | undefined, maxAttempts: number
 ): Promise<SignResult> {
   if (credentials === undefined) return { ok: false, message: 'member.json has no credentials for a join server' }
-  let result = await submitCsr(credentials, csr)
-  for (let attempts = 1; !result.ok && attempts < maxAttempts; attempts++) {
-    await sleep(SIGN_RETRY_DELAY_MS)
-    result = await submitCsr(credentials, csr)
-  }
+  let attempts = 0
+  const result = await poll(
+    async () => submitCsr(credentials, csr),
+    ({ ok }) => ok || ++attempts >= maxAttempts,
+    { intervalMs: SIGN_RETRY_DELAY_MS }
+  )
   // The member may have been restarted with a token for a different cluster.
   if (result.ok && !chainsTo(result.cert, caCert ?? result.ca)) {
     return { ok: false, message: 'the server uses a different etcd CA' }

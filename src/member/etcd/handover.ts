@@ -4,13 +4,13 @@
  * etcd does so too, but only after it has drained its client listeners, one after another. An open watch holds each for
  * 7 s (embed.Etcd.Close, 3.5 and 3.6). A leader that is killed meanwhile leaves the cluster to an election.
  */
-import { setTimeout as sleep } from 'node:timers/promises'
 import { createMemberObserver } from '../../admission/observer.ts'
 import { chooseTransferee } from '../../admission/rules/transferee.ts'
 import { readClusterConfig } from '../../admission/state/stored-settings.ts'
 import { toAdmissionDeps, withEtcd } from '../../etcd/connect.ts'
 import type { EtcdConnection } from '../../etcd/connect.ts'
 import { errorMessage } from '../../lib/errors.ts'
+import { waitAtMost } from '../../lib/poll.ts'
 import { READ_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import type { JoinEventListener } from '../events.ts'
 import { isActive, readMemberFile } from '../state/member-file.ts'
@@ -39,8 +39,9 @@ export async function handOverLeadership (dataDir: string, onEvent: JoinEventLis
 async function connectAndTransfer (dataDir: string): Promise<Outcome> {
   const member = await readMemberFile(dataDir)
   if (!isActive(member)) return { kind: 'not-needed' }
-  const timeout = sleep(HANDOVER_TIMEOUT_MS, unconfirmed('timed out'), { ref: false })
-  return withEtcd(await loadMemberOptions(member.etcd), async etcd => Promise.race([transfer(etcd), timeout]))
+  const options = await loadMemberOptions(member.etcd)
+  const outcome = await withEtcd(options, async etcd => waitAtMost(HANDOVER_TIMEOUT_MS, transfer(etcd)))
+  return outcome ?? unconfirmed('timed out')
 }
 
 async function transfer (etcd: EtcdConnection): Promise<Outcome> {

@@ -1,7 +1,7 @@
 /** Repeats a request to the join server until it succeeds, is refused or times out. */
-import { setTimeout as sleep } from 'node:timers/promises'
 import { ApiConnectionError, describeResponse } from '../../api/client.ts'
 import type { ApiResponse } from '../../api/client.ts'
+import { systemClock } from '../../lib/clock.ts'
 import { errorMessage, LockkeeperError, RefusedError } from '../../lib/errors.ts'
 import { backoffMs } from '../../lib/poll.ts'
 import { JoinError } from '../errors.ts'
@@ -59,7 +59,8 @@ export async function pollServer<Body, Value> (
       throw new JoinError('Timeout', `not admitted within --timeout: ${event.detail}`)
     }
     onEvent(event)
-    await sleep(delayMs, undefined, { signal })
+    await systemClock.sleep(delayMs, signal)
+    signal.throwIfAborted()
     waitSeconds = Math.min(LONG_POLL_SECONDS, Math.ceil(Math.max(0, deadlineMs - performance.now()) / 1_000))
   }
 }

@@ -2,9 +2,9 @@
  * Rolls back incomplete joins. A pending member that is not running blocks all other joiners until the server evicts
  * it, which takes minutes. Rollback requests are best effort, because eviction remains as the fallback.
  */
-import { setTimeout as sleep } from 'node:timers/promises'
 import { deleteMember, postDryRun, postJoin } from '../../api/client.ts'
 import type { JoinRequestBody } from '../../api/schemas.ts'
+import { systemClock } from '../../lib/clock.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
 import { memberCredentials, readMemberFile, withoutMembership, writeMemberFile } from '../state/member-file.ts'
 import type { AdmittedMember, MemberFile } from '../state/member-file.ts'
@@ -49,7 +49,7 @@ export async function rollBackAbortedRequest (
   context: JoinContext, token: JoinToken, member: MemberFile, params: JoinRequestBody
 ): Promise<void> {
   const signal = AbortSignal.timeout(ROLLBACK_TIMEOUT_MS)
-  await sleep(MEMBER_ADD_GRACE_MS)
+  await systemClock.sleep(MEMBER_ADD_GRACE_MS)
   // Repeating the request returns the member ID, but would add the member if it did not exist yet, so check with a dry
   // run first.
   const dryRun = await bestEffort(postDryRun(token, params, signal))

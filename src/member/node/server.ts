@@ -1,10 +1,9 @@
 /** Runs the join API in the process that also supervises its member. */
-import { setTimeout as sleep } from 'node:timers/promises'
 import type { FastifyBaseLogger } from 'fastify'
 import type { ServeFlags } from '../../config/options.ts'
 import { systemClock } from '../../lib/clock.ts'
 import { errorMessage } from '../../lib/errors.ts'
-import { retryUntilOk } from '../../lib/poll.ts'
+import { retryUntilOk, waitAtMost } from '../../lib/poll.ts'
 import type { Backend } from '../../server/backend.ts'
 import type { Lifecycle } from '../../server/context.ts'
 import { startServer } from '../../server/start.ts'
@@ -49,7 +48,7 @@ export class NodeServer {
   async stop (): Promise<void> {
     this.#stopped.abort()
     const closed = this.#server?.then(async running => running?.close()).catch(() => undefined)
-    await Promise.race([closed, sleep(STOP_TIMEOUT_MS, undefined, { ref: false })])
+    await waitAtMost(STOP_TIMEOUT_MS, closed)
   }
 
   /** Retries until the server runs, or has been stopped. */

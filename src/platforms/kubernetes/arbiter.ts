@@ -3,6 +3,7 @@ import type { FenceNotice } from '../../api/schemas.ts'
 import { systemClock } from '../../lib/clock.ts'
 import type { Clock } from '../../lib/clock.ts'
 import { errorCode, RefusedError } from '../../lib/errors.ts'
+import { poll } from '../../lib/poll.ts'
 import { PEER_PORT } from '../../member/etcd/urls.ts'
 import type { RestoreRecord } from '../../member/fencing/restore-record.ts'
 import { applyStep } from '../../member/plan/transaction.ts'
@@ -55,12 +56,10 @@ export function claimArbiter (claim: RestoreClaim, peerDomain: string): Arbiter 
 
 /** Retries until the outcome is known, because the claim decides whether this restore has happened. */
 async function takeClaim (claim: RestoreClaim, contender: Contender, signal: AbortSignal): Promise<number> {
-  for (;;) {
-    const claimedAtMs = await claim.take(contender.getRecord(), contender.signNotices)
-    if (claimedAtMs !== undefined) return claimedAtMs
-    await systemClock.sleep(TAKE_RETRY_MS, signal)
-    signal.throwIfAborted()
-  }
+  const take = async (): Promise<number | undefined> => claim.take(contender.getRecord(), contender.signNotices)
+  const claimedAtMs = await poll(take, atMs => atMs !== undefined, { intervalMs: TAKE_RETRY_MS, signal })
+  if (claimedAtMs === undefined) throw signal.reason
+  return claimedAtMs
 }
 
 /** Returns the claim of a pod's release, as a restore uses it. */
@@ -108,13 +107,10 @@ async function renewStatements (objects: ReleaseObjects, skipped: readonly strin
   if (claim === undefined || names.length === 0) return []
   const idlePods = claim.idlePods.filter(({ name }) => !names.includes(name))
   if (!await write({ ...claim, idlePods })) return renewStatements(objects, skipped, clock)
-  const deadlineMs = clock.now() + RESTATE_TIMEOUT_MS
-  for (;;) {
+  return poll(async () => {
     const restated = await listIdleNames(objects, (await objects.readClaim()).value)
-    const renewed = names.filter(name => restated.includes(name))
-    if (renewed.length === names.length || clock.now() >= deadlineMs) return renewed
-    await clock.sleep(RESTATE_POLL_MS)
-  }
+    return names.filter(name => restated.includes(name))
+  }, renewed => renewed.length === names.length, { intervalMs: RESTATE_POLL_MS, timeoutMs: RESTATE_TIMEOUT_MS, clock })
 }
 
 async function listIdleNames (objects: ReleaseObjects, claim: Claim | undefined): Promise<string[]> {

@@ -1,5 +1,6 @@
 /** Runs `lockkeeper run` in a terminal or a container. */
 import { mkdir } from 'node:fs/promises'
+import { pollUntil } from '../../lib/poll.ts'
 import { JoinError, UrgentStop } from '../../member/errors.ts'
 import { runNode } from '../../member/node/node.ts'
 import type { NodeOptions } from '../../member/node/node.ts'
@@ -45,7 +46,7 @@ async function runUntilHeld (locks: NodeLocks, options: NodeOptions): Promise<'h
 
 async function waitForRestore (locks: NodeLocks, { logger, signal }: NodeOptions): Promise<void> {
   logger.warn({ event: 'restoring' }, '`lockkeeper restore` has stopped the node; it starts again afterward')
-  do {
-    await locks.clock.sleep(HOLD_POLL_MS, signal)
-  } while (!signal.aborted && await locks.isLocked(HOLD_LOCK))
+  const { clock } = locks
+  await clock.sleep(HOLD_POLL_MS, signal)
+  await pollUntil(async () => !await locks.isLocked(HOLD_LOCK), { intervalMs: HOLD_POLL_MS, signal, clock })
 }

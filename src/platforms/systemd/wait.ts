@@ -1,5 +1,5 @@
 /** Waits for a service, and relays what it logs for the operator. */
-import { setTimeout as sleep } from 'node:timers/promises'
+import { systemClock } from '../../lib/clock.ts'
 import { LockkeeperError } from '../../lib/errors.ts'
 import type { Result } from '../../lib/result.ts'
 import { findExitCause } from '../../member/join/decide.ts'
@@ -50,7 +50,7 @@ export async function waitForService (name: string, check: Check, context: PlanC
     if (!result.ok) return result
     const accepted: readonly ServiceStatus[] = result.mayBeStarting === true ? ['running', 'starting'] : ['running']
     if (!accepted.includes(status)) return starting
-    await sleep(MIN_READY_MS)
+    await systemClock.sleep(MIN_READY_MS)
     const later = await readServiceState(name)
     return accepted.includes(later.status) && later.invocationId === invocationId ? check() : starting
   }, { ...context, onEvent: report })

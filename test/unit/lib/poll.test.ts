@@ -1,5 +1,6 @@
 import t from 'tap'
-import { backoffMs, pollUntil, repeatEvery, retryUntilOk } from '../../../src/lib/poll.ts'
+import { systemClock } from '../../../src/lib/clock.ts'
+import { backoffMs, poll, pollUntil, repeatEvery, retryUntilOk, waitAtMost } from '../../../src/lib/poll.ts'
 
 const HOUR_MS = 3_600_000
 
@@ -20,6 +21,19 @@ t.test('returns the last failure as soon as the signal aborts', async t => {
   const outcome = retryUntilOk(async () => ({ ok: false, count: ++count }), options)
   setImmediate(() => { controller.abort() })
   t.same(await outcome, { ok: false, count: 1 })
+})
+
+t.test('polls on the given clock, and returns the last result once time has run out', async t => {
+  let nowMs = 0
+  const clock = { ...systemClock, now: () => nowMs, sleep: async (ms: number) => { nowMs += ms } }
+  t.equal(await poll(() => nowMs, () => false, { intervalMs: HOUR_MS, timeoutMs: 2.5 * HOUR_MS, clock }), 3 * HOUR_MS)
+})
+
+t.test('stops waiting for work that takes too long, and leaves no timer behind otherwise', async t => {
+  t.equal(await waitAtMost<unknown>(1, new Promise(() => undefined)), undefined)
+  // A timer that was left running would keep this test from exiting.
+  t.equal(await waitAtMost(HOUR_MS, Promise.resolve('done')), 'done')
+  await t.rejects(waitAtMost(HOUR_MS, Promise.reject(new Error('failed'))), /failed/)
 })
 
 t.test('repeats an action until the signal aborts', async t => {

@@ -2,11 +2,11 @@
  * The preflight phase: verifies that this host can run a member before a membership is requested. An admitted member
  * that cannot start would block all other joiners.
  */
-import { setTimeout as sleep } from 'node:timers/promises'
 import { describeResponse, postDryRun } from '../../../api/client.ts'
 import type { DryRunBody } from '../../../api/decode.ts'
 import type { JoinRequestBody } from '../../../api/schemas.ts'
 import { filterSettings, pickEtcdSettings } from '../../../config/settings.ts'
+import { systemClock } from '../../../lib/clock.ts'
 import { errorMessage, hasErrorCode } from '../../../lib/errors.ts'
 import { backoffMs } from '../../../lib/poll.ts'
 import { preferRenewed } from '../../../pki/authority.ts'
@@ -128,7 +128,8 @@ async function awaitCandidate (context: JoinContext, local: EmptyLocalState, dea
       if (!hasErrorCode(error, reason) || !mayWait) throw error
       onEvent({ kind: 'waiting', reason, detail: errorMessage(error) })
     }
-    await sleep(backoffMs(failures, MAX_BACKOFF_MS), undefined, { signal })
+    await systemClock.sleep(backoffMs(failures, MAX_BACKOFF_MS), signal)
+    signal.throwIfAborted()
   }
 }
 

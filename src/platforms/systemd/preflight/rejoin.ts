@@ -1,6 +1,6 @@
 /** The checks of `install member --rejoin`, which replaces this host's member with a new one. */
-import { setTimeout as sleep } from 'node:timers/promises'
 import { describeResponse, postDryRun } from '../../../api/client.ts'
+import { systemClock } from '../../../lib/clock.ts'
 import { JoinError, MemberUsageError } from '../../../member/errors.ts'
 import type { ExtraFlags } from '../../../member/etcd/config.ts'
 import { checkVoter } from '../../../member/etcd/local-status.ts'
@@ -46,7 +46,7 @@ export async function checkCanRejoin (
         `${clusterId}. If you keep another cluster instead, stop etcd on this host first. ` +
         'Otherwise, to replace it anyway, run `lockkeeper uninstall member` first')
     }
-    await sleep(HEALTH_CHECK_INTERVAL_MS)
+    await systemClock.sleep(HEALTH_CHECK_INTERVAL_MS)
   }
 }
 
