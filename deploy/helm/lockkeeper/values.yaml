@@ -30,8 +30,8 @@ storage:
 etcdFlags: {}
 
 # The name of a Secret whose key `password` becomes the password of etcd's root user. This enables etcd's
-# authentication, and opens port 2479 for TLS clients that have a password but no certificate. If there are clients
-# already, first read "Enable passwords" in the guide: those of etcd's JSON gateway, such as Patroni, need a change.
+# authentication. If there are clients already, first read "Enable passwords" in the guide: those of etcd's JSON
+# gateway, such as Patroni, need a change.
 rootPasswordSecret: ""
 
 # Whether port 2379 also accepts plain HTTP, for clients that cannot use TLS. Without `rootPasswordSecret`, such a

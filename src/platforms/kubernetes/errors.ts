@@ -10,7 +10,6 @@ export type PodErrorCode =
   | 'RolloutWaiting' // A rollout is stopping this pod, but the quorum needs its member.
   | 'PasswordMissing' // The root password's Secret or key does not exist, or is empty.
   | 'PasswordNotSet' // etcd did not accept the root password.
-  | 'AuthDisabled' // Authentication was disabled while the password port was open.
 
 /** A failure that the pod reports, and then retries. */
 export class PodError extends LockkeeperError {

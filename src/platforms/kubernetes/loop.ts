@@ -13,7 +13,7 @@ import type { PodContext } from './context.ts'
 import { PodError } from './errors.ts'
 import { enforceClaim } from './notices.ts'
 import { readToken } from './offer.ts'
-import { checkExposure, PasswordPort } from './passwords.ts'
+import { checkExposure, createPasswordTask } from './passwords.ts'
 import { prepareStop, replaceBlockingPods } from './rollout.ts'
 import { prepareStart } from './start.ts'
 import type { NextAction } from './start.ts'
@@ -23,8 +23,6 @@ const MAX_RETRY_MS = 4_000
 const CLAIM_INTERVAL_MS = 3_000
 const RECONCILE_INTERVAL_MS = 10_000
 const RECONCILE_RETRY_MS = 2_000
-/** The pod is ready as soon as etcd is, so the password port must follow quickly. */
-const PASSWORD_RETRY_MS = 500
 const ROLLOUT_INTERVAL_MS = 10_000
 /**
  * Kubernetes takes a pod out of its Services while it sends SIGTERM, not before, and kube-proxy syncs once a second.
@@ -146,9 +144,8 @@ async function watchClaim (context: PodContext): Promise<void> {
 
 /** Reconciles until the context's signal aborts. No task depends on another. */
 async function maintain (context: PodContext): Promise<void> {
-  const { pod, dataDir, deps, signal } = context
-  const passwordPort = pod.passwordFile === undefined ? undefined : new PasswordPort(pod, dataDir)
-  async function repeat (retryMs: number, task: (isFirst: boolean) => Promise<boolean>): Promise<void> {
+  const { pod, deps, signal } = context
+  async function repeat (task: (isFirst: boolean) => Promise<boolean>): Promise<void> {
     let hasSucceeded = false
     while (!signal.aborted) {
       const isDone: boolean = await task(!hasSucceeded).catch((error: unknown) => {
@@ -156,13 +153,12 @@ async function maintain (context: PodContext): Promise<void> {
         return false
       })
       hasSucceeded ||= isDone
-      await deps.clock.sleep(isDone ? RECONCILE_INTERVAL_MS : retryMs, signal)
+      await deps.clock.sleep(isDone ? RECONCILE_INTERVAL_MS : RECONCILE_RETRY_MS, signal)
     }
   }
   await Promise.all([
-    repeat(RECONCILE_RETRY_MS, async isFirst => deps.reconcile(context, isFirst)),
+    repeat(async isFirst => deps.reconcile(context, isFirst)),
     repeatEvery(ROLLOUT_INTERVAL_MS, signal, async () => unblockRollout(context, { isStuck: false }), deps.clock),
-    passwordPort && repeat(PASSWORD_RETRY_MS, async () => passwordPort.reconcile())
+    pod.passwordFile === undefined ? undefined : repeat(createPasswordTask(context))
   ])
-  passwordPort?.close()
 }

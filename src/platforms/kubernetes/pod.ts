@@ -17,7 +17,7 @@ export interface Pod {
   readonly peerDomain: string
   /** The chart's `bootstrap` value. If false, the pods only ever join or restore. */
   readonly mayBootstrap: boolean
-  /** The file with the password of etcd's root user, if clients may connect without a certificate. */
+  /** The file with the password of etcd's root user, if the chart enables passwords. */
   readonly passwordFile: string | undefined
   /** The chart's `plainHttp` value. If true, the client port also accepts connections without TLS. */
   readonly servesPlainHttp: boolean

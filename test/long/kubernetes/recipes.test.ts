@@ -178,14 +178,17 @@ t.test('a client elsewhere', async t => {
   await release.install({ ...policy, rootPasswordSecret: 'root' })
   await release.helm('test', 'etcd')
   const client = { ...IDLE, labels: { role: 'client' } }
-  const put = async (pod: string, port: number, flags: string): Promise<string> =>
-    app.kubectl(`exec ${pod} -- etcdctl put k v --dial-timeout=15s --cacert=/files/ca.crt ${flags}`,
-      [`--endpoints=https://etcd.${release.namespace}.svc:${port}`])
+  const put = async (pod: string, flags = ''): Promise<string> =>
+    app.kubectl(`exec ${pod} -- etcdctl put k v --dial-timeout=15s${flags}`, [
+      `--endpoints=https://etcd.${release.namespace}.svc:2379`,
+      '--cacert=/files/ca.crt', '--cert=/files/tls.crt', '--key=/files/tls.key'
+    ])
 
   await t.test('connects from another namespace with a password', async t => {
-    await release.follow('configmap etcd-ca', toApp)
-    await startPod(app, 'password', { ...client, files: { configMap: { name: 'etcd-ca' } } })
-    t.equal(await put('password', 2479, '--user=root:secret'), 'OK\n')
+    await release.follow('apply --server-side', text => toApp(text).replace('etcd-client', 'etcd-password-client'))
+    await startPod(app, 'password', { ...client, files: { secret: { secretName: 'etcd-password-client' } } })
+    t.equal(await put('password', ' --user=root:secret'), 'OK\n')
+    await t.rejects(put('password'), /user name is empty|permission denied/)
   })
 
   await t.test('connects from another namespace with a copy of the Secret, which the same command renews', async t => {
@@ -197,7 +200,7 @@ t.test('a client elsewhere', async t => {
     await release.follow('apply --server-side', toApp)
     t.equal(await readCertificate(app), await readCertificate(release))
     await startPod(app, 'certificate', { ...client, files: { secret: { secretName: 'etcd-client' } } })
-    t.equal(await put('certificate', 2379, '--cert=/files/tls.crt --key=/files/tls.key'), 'OK\n')
+    t.equal(await put('certificate'), 'OK\n')
   })
 
   await t.test('connects from outside once the certificate has the address', async t => {

@@ -51,14 +51,6 @@ labels:
   helm.sh/chart: {{ printf "%s-%s" $root.Chart.Name $root.Chart.Version | replace "+" "_" | trunc 63 | quote }}
 {{- end }}
 
-{{/* The ports to which clients connect. By its name, a port leads only to the pods that a rollout has given it. */}}
-{{- define "lockkeeper.clientPorts" -}}
-- { name: client, port: 2379, targetPort: client, appProtocol: tcp }
-{{- if .Values.rootPasswordSecret }}
-- { name: password, port: 2479, targetPort: password, appProtocol: tcp }
-{{- end }}
-{{- end }}
-
 {{/* The part of a pod's spec that the members and the test share. */}}
 {{- define "lockkeeper.pod" -}}
 # A Service named etcd would set ETCD_* variables, which etcd reads as flags.

@@ -17,7 +17,6 @@ spec:
     # The clients, and `helm test`.
     - ports:
         - { port: 2379, protocol: TCP }
-        - { port: 2479, protocol: TCP }
       from:
         - podSelector:
             matchLabels:

@@ -6,7 +6,7 @@ spec:
   selector:
     {{- include "lockkeeper.selector" . | nindent 4 }}
   ports:
-    {{- include "lockkeeper.clientPorts" . | nindent 4 }}
+    - { name: client, port: 2379, targetPort: client, appProtocol: tcp }
 ---
 apiVersion: v1
 kind: Service
@@ -19,7 +19,7 @@ spec:
   selector:
     {{- include "lockkeeper.selector" . | nindent 4 }}
   ports:
-    {{- include "lockkeeper.clientPorts" . | nindent 4 }}
+    - { name: client, port: 2379, targetPort: client, appProtocol: tcp }
     - { name: peer, port: 2380, appProtocol: tcp }
     - { name: metrics, port: 2381 }
     - { name: api, port: 9443, appProtocol: tcp }

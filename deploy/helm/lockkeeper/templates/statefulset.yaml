@@ -85,9 +85,6 @@ spec:
             - { name: peer, containerPort: 2380 }
             - { name: metrics, containerPort: 2381 }
             - { name: api, containerPort: 9443 }
-            {{- if .Values.rootPasswordSecret }}
-            - { name: password, containerPort: 2479 }
-            {{- end }}
           # /readyz can succeed up to 7 s before etcd serves its client port, if its first proposal is lost. This probe
           # holds back the other until that port responds. It never gives up, because that would restart the container.
           startupProbe:

@@ -14,7 +14,6 @@ function listUrls (flag: string, options: Partial<Pod>): string[] {
 t.test('plain HTTP leaves the pod only if the chart asks for it', async t => {
   const listen = (options: Partial<Pod>): string[] => listUrls('listen-client-urls', options)
   t.same(listen({}), ['https://0.0.0.0:2379'])
-  t.same(listen({ passwordFile: 'password' }), ['https://0.0.0.0:2379', 'http://127.0.0.1:2378'])
   t.same(listen({ servesPlainHttp: true }), ['https://0.0.0.0:2379', 'http://0.0.0.0:2379'])
 })
 

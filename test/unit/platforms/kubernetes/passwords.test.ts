@@ -1,17 +1,19 @@
 import t from 'tap'
-import { decidePasswordPort, wouldExposeData } from '../../../../src/platforms/kubernetes/passwords.ts'
+import { decidePassword, wouldExposeData } from '../../../../src/platforms/kubernetes/passwords.ts'
 import type { ExposureFacts } from '../../../../src/platforms/kubernetes/passwords.ts'
 
-t.test('the password port is open only while etcd rejects anonymous clients', async t => {
+t.test('the password is applied once, and again if it changes or authentication is disabled', async t => {
   const cases = {
-    'a new cluster': [{ access: 'allowed', isOpen: false }, 'enable-auth'],
-    'an operator has disabled authentication': [{ access: 'allowed', isOpen: true }, 'close'],
-    'a restarted pod': [{ access: 'denied', isOpen: false }, 'open'],
-    'a running pod, whose certificate may have been renewed': [{ access: 'denied', isOpen: true }, 'open'],
-    'silence does not open it': [{ access: 'unknown', isOpen: false }, 'wait'],
-    'silence does not close it': [{ access: 'unknown', isOpen: true }, 'wait']
+    'a cluster without authentication': [{ isAuthEnabled: false, applied: 'none' }, 'apply'],
+    'a restarted pod, whose Secret may have changed': [{ isAuthEnabled: true, applied: 'none' }, 'apply'],
+    'a running pod': [{ isAuthEnabled: true, applied: 'current' }, 'keep'],
+    'a changed Secret': [{ isAuthEnabled: true, applied: 'earlier' }, 'apply'],
+    'an operator has disabled authentication': [{ isAuthEnabled: false, applied: 'current' }, 'reapply'],
+    'and has also changed the Secret': [{ isAuthEnabled: false, applied: 'earlier' }, 'reapply'],
+    'unreadable data is no evidence': [{ isAuthEnabled: undefined, applied: 'current' }, 'keep'],
+    'nor does it keep the password from being set': [{ isAuthEnabled: undefined, applied: 'none' }, 'apply']
   } as const
-  for (const [name, [facts, expected]] of Object.entries(cases)) t.equal(decidePasswordPort(facts), expected, name)
+  for (const [name, [facts, expected]] of Object.entries(cases)) t.equal(decidePassword(facts), expected, name)
 })
 
 t.test('a missing password keeps a member from starting only if anonymous clients would get in', async t => {
