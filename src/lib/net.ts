@@ -13,6 +13,11 @@ export function urlHost (url: string | URL): string {
   return stripBrackets(new URL(url).hostname)
 }
 
+/** Formats the distinct hosts of some URLs as a list for a message. */
+export function formatHosts (urls: readonly string[]): string {
+  return [...new Set(urls.map(urlHost))].join(', ')
+}
+
 /** Returns the port of an HTTP or HTTPS URL. Unlike `URL.port`, it also returns the scheme's default port. */
 export function urlPort (url: string): number {
   const { port, protocol } = new URL(url)

@@ -1,5 +1,5 @@
 /** Checks, before a restore has any effect, that the clusters that it would supersede have no quorum. */
-import { formatUrl, urlHost, urlPort } from '../lib/net.ts'
+import { formatHosts, formatUrl, urlPort } from '../lib/net.ts'
 import { listenForFormerPeers } from '../member/etcd/former-peers.ts'
 import { listApiUrls } from '../member/fencing/fence.ts'
 import { readRestoreRecord, stagingPath } from '../member/fencing/restore-record.ts'
@@ -89,7 +89,6 @@ async function readLocalRevision (preflight: RestoreFacts, { host }: RestoreSubj
 
 function formatQuestion (silentUrls: readonly string[], { source }: RestoreFacts): string | undefined {
   if (silentUrls.length === 0) return undefined
-  const hosts = [...new Set(silentUrls.map(urlHost))].join(', ')
   const unlisted = source.format === 'local' ? '' : ', and any that joined after the backup,'
-  return `Are the members on ${hosts}${unlisted} down, and will they stay down?`
+  return `Are the members on ${formatHosts(silentUrls)}${unlisted} down, and will they stay down?`
 }

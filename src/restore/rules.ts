@@ -1,5 +1,5 @@
 /** Decides whether a restore may proceed, and whether it must yield to another cluster. These perform no I/O. */
-import { urlHost } from '../lib/net.ts'
+import { formatHosts } from '../lib/net.ts'
 import { couldHaveQuorum } from '../member/fencing/evidence.ts'
 import { describeNotice } from '../member/fencing/messages.ts'
 import { isSameCa } from '../pki/authority.ts'
@@ -102,9 +102,8 @@ function describeDrill ({ isSpare, source }: RestoreFacts): string {
 
 /** Names every cluster that --force would stop, because a blocker may concern only one of them. */
 function describeForce ({ clusters, source }: RestoreFacts): string {
-  const stopped = clusters.filter(({ ca }) => ca.key !== undefined).map(({ clusterId, peerUrls }) => {
-    return `cluster ${clusterId} (on ${[...new Set(peerUrls.map(urlHost))].join(', ')})`
-  })
+  const stopped = clusters.filter(({ ca }) => ca.key !== undefined)
+    .map(({ clusterId, peerUrls }) => `cluster ${clusterId} (on ${formatHosts(peerUrls)})`)
   const effect = stopped.length === 0 ? '' : `, which stops ${stopped.join(' and ')}`
   const limit = source.copyReason === undefined ? '' : '. The result is a copy, so the original is left alone'
   return `To restore anyway, use --force${effect}${limit}`
@@ -112,7 +111,7 @@ function describeForce ({ clusters, source }: RestoreFacts): string {
 
 /** Explains the risk of restoring while these members are silent. */
 export function describeSilence (silentUrls: readonly string[], { source, ownUrls }: RestoreFacts): string {
-  const hosts = [...new Set(silentUrls.map(urlHost))].join(', ')
+  const hosts = formatHosts(silentUrls)
   const risk = 'They may be cut off, and still be serving newer data'
   const isOnlyThisHost = silentUrls.every(url => ownUrls.includes(url))
   if (isOnlyThisHost) {

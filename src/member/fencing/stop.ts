@@ -1,7 +1,7 @@
 /** Stops another cluster for `fence` and `member unfence`, and verifies that it has stopped. */
 import { listOrigins } from '../../etcd/probe/clusters.ts'
 import { LockkeeperError, UsageError } from '../../lib/errors.ts'
-import { formatUrl, urlHost } from '../../lib/net.ts'
+import { formatHosts, formatUrl } from '../../lib/net.ts'
 import { retryUntilOk } from '../../lib/poll.ts'
 import { PEER_PORT } from '../etcd/urls.ts'
 import type { Remedies } from '../remedies.ts'
@@ -174,8 +174,4 @@ export function requireStopped (result: StopResult, remedies: Remedies, rerun = 
       if (verdict.urls.length === 0) return `Fenced cluster ${clusterId}.`
       return `Cluster ${clusterId} has no quorum. Its members on ${formatHosts(verdict.urls)} are not fenced. ${CAVEAT}`
   }
-}
-
-function formatHosts (urls: readonly string[]): string {
-  return [...new Set(urls.map(urlHost))].join(', ')
 }

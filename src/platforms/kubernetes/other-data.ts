@@ -4,6 +4,7 @@ import { dirname } from 'node:path'
 import { RefusedError } from '../../lib/errors.ts'
 import { isInDomain, urlHost } from '../../lib/net.ts'
 import { sanitize } from '../../lib/sanitize.ts'
+import type { Explanation } from '../../member/fencing/messages.ts'
 import { findEtcdDataDir } from '../../member/state/directory.ts'
 import { describeRecency, listForeignEntries, searchVolume } from '../../member/state/foreign-data.ts'
 import { isMemberDirReserved } from '../../member/state/member-file.ts'
@@ -14,11 +15,6 @@ import type { Pod } from './pod.ts'
 import { findOtherOwner, podMemberDir } from './volume.ts'
 
 const MAX_LISTED_ENTRIES = 5
-
-export interface Explanation {
-  readonly message: string
-  readonly remediation: string
-}
 
 /** Explains a volume that holds the member of another pod. Returns undefined if it does not. */
 export async function explainMisplacedMember (pod: Pod, dataDir: string): Promise<Explanation | undefined> {

@@ -3,11 +3,11 @@ import { rm, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { normalizePeerUrl } from '../../admission/rules/peer-url.ts'
 import type { JoinFlags } from '../../config/options.ts'
-import { loadEtcdOptions } from '../../etcd/connect.ts'
 import type { EtcdOptions } from '../../etcd/connect.ts'
 import { UsageError } from '../../lib/errors.ts'
 import { formatSize } from '../../lib/size.ts'
 import { MemberUsageError } from '../../member/errors.ts'
+import { loadMemberOptions } from '../../member/etcd/access.ts'
 import type { ExtraFlags } from '../../member/etcd/config.ts'
 import { isLocalPeerUrl } from '../../member/join/address-change.ts'
 import type { PlanContext } from '../../member/plan/context.ts'
@@ -209,7 +209,7 @@ function isMoving ({ state, stored }: ExistingData, peerUrl: string): boolean {
 async function loadMemberEtcdOptions ({ dataDir, existing: { state } }: Host): Promise<EtcdOptions | undefined> {
   const local = state?.etcd
   if (local === undefined) return undefined
-  return asMemberOwner(dataDir, async () => loadEtcdOptions({ ...local, endpoints: [local.endpoint] }))
+  return asMemberOwner(dataDir, async () => loadMemberOptions(local))
 }
 
 /** Plans etcd.service. A new Lockkeeper version needs no restart, because it runs there only while etcd starts. */

@@ -4,6 +4,7 @@ import { unfenceHost } from '../../member/fencing/unfence.ts'
 import type { Platform } from '../../member/platform.ts'
 import type { Remedies } from '../../member/remedies.ts'
 import { hasFallenBack } from './fallback.ts'
+import { hasSystemd } from './systemctl.ts'
 import type { ServiceFailure } from './systemctl.ts'
 import { SERVICES } from './units.ts'
 
@@ -31,7 +32,7 @@ export const SYSTEMD_REMEDIES: Remedies = {
 /** Reports whether this host runs systemd, and a directory is the one that etcd.service uses. */
 export function isServiceDir (dataDir: string): boolean {
   const serviceDir = SERVICES.member.dataDir
-  const allExist = ['/run/systemd/system', serviceDir, dataDir].every(path => existsSync(path))
+  const allExist = hasSystemd() && existsSync(serviceDir) && existsSync(dataDir)
   return allExist && realpathSync(serviceDir) === realpathSync(dataDir)
 }
 

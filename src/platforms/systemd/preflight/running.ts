@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import { hasErrorCode } from '../../../lib/errors.ts'
 import { withOwnerOf } from '../../../lib/privileges.ts'
 import { MemberUsageError } from '../../../member/errors.ts'
+import { databasePath } from '../../../member/storage/local-member.ts'
 import { readServiceState, runCommand } from '../systemctl.ts'
 import { isInstalled, SERVICES } from '../units.ts'
 import { PACKAGE_DATA_DIRS } from './data.ts'
@@ -33,7 +34,7 @@ export async function requireDataNotInUse (dataDir: string, willMoveAside: boole
 /** Returns the etcd data directory within a member directory on which an etcd is running, if any. */
 export async function findDirInUse (dataDir: string): Promise<string | undefined> {
   for (const name of ['etcd', '.', ...PACKAGE_DATA_DIRS]) {
-    if (await isLocked(join(dataDir, name, 'member', 'snap', 'db'))) return join(dataDir, name)
+    if (await isLocked(databasePath(join(dataDir, name)))) return join(dataDir, name)
   }
   return undefined
 }
