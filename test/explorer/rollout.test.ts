@@ -24,7 +24,7 @@ for (const [name, scope] of Object.entries(SCOPES)) {
 t.test('the explorer finds the faults of simpler rules', async t => {
   const faults: Array<[string, Partial<RolloutRules>]> = [
     [KEEPS_QUORUM, { decideStop: () => ({ kind: 'stop', cause: 'spared' }) }],
-    [KEEPS_QUORUM, { decideStop: facts => PRODUCTION_RULES.decideStop({ ...facts, wasHeld: false }) }],
+    [KEEPS_QUORUM, { decideStop: facts => PRODUCTION_RULES.decideStop({ ...facts, wasDelayed: false }) }],
     [COMPLETES, { selectPodsToReplace: () => [] }],
     [SPARES_WORKING_PODS, {
       selectPodsToReplace (facts) {

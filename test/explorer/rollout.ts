@@ -25,7 +25,7 @@ interface ModelPod {
   isRunning: boolean
   hasRun: boolean
   isTerminating: boolean
-  wasHeld: boolean
+  wasDelayed: boolean
 }
 
 interface World {
@@ -57,7 +57,7 @@ interface Step {
 const toName = (ordinal: number): string => `etcd-${ordinal}`
 
 function createPod (revision: string, isRunning = false): ModelPod {
-  return { revision, isRunning, hasRun: isRunning, isTerminating: false, wasHeld: false }
+  return { revision, isRunning, hasRun: isRunning, isTerminating: false, wasDelayed: false }
 }
 
 function runsMember (pod: ModelPod | null | undefined): boolean {
@@ -138,10 +138,10 @@ function listStopSteps (world: World, pod: ModelPod, ordinal: number, rules: Rol
     voters: isServing ? voters : undefined,
     withoutQuorumMs: isServing ? 0 : MAX_WITHOUT_QUORUM_MS,
     elapsedMs: 0,
-    wasHeld: pod.wasHeld
+    wasDelayed: pod.wasDelayed
   })
   if (decision.kind !== 'stop') {
-    return pod.wasHeld ? [] : [{ label: `${name} holds`, apply: next => { next.pods[ordinal]!.wasHeld = true } }]
+    return pod.wasDelayed ? [] : [{ label: `${name} delays`, apply: next => { next.pods[ordinal]!.wasDelayed = true } }]
   }
   const costsQuorum = isServing && world.voters.length >= 3 && !hasQuorum(world, ordinal)
   const breaks = costsQuorum ? KEEPS_QUORUM : undefined
@@ -175,7 +175,7 @@ function listAutomaticSteps (world: World, rules: RolloutRules): Step[] {
 
 function listUpgrades (world: World, scope: RolloutScope): Step[] {
   // A pod decides within a second of its deletion, which is faster than an operator.
-  const isDeciding = world.pods.some(pod => pod !== null && pod.isTerminating && pod.isRunning && !pod.wasHeld)
+  const isDeciding = world.pods.some(pod => pod !== null && pod.isTerminating && pod.isRunning && !pod.wasDelayed)
   if (world.upgradesLeft === 0 || isDeciding) return []
   return REVISIONS.flatMap(revision => scope.replicas.map(replicas => ({
     label: `an operator applies the ${revision} template, with ${replicas} replicas`,

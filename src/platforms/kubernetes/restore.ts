@@ -11,7 +11,7 @@ import { findEtcdDataDir } from '../../member/state/directory.ts'
 import { findForeignEtcdDirs } from '../../member/state/foreign-data.ts'
 import type { RestoreHost, RestoreTools } from '../../restore/host.ts'
 import { openForeignData } from '../../restore/source.ts'
-import { Hold } from '../process/hold.ts'
+import { Suspension } from '../process/suspension.ts'
 import { findTools } from '../process/tools.ts'
 import { claimArbiter, openClaim } from './arbiter.ts'
 import { listClientFlags } from './client-port.ts'
@@ -29,7 +29,7 @@ export function openPodHost (pod: Pod): RestoreHost {
   const platform = podPlatform(dataDir, pod)
   const claim = openClaim(pod, new ReleaseObjects(pod))
   const etcdFlags = listClientFlags(pod)
-  const hold = new Hold(podVolumeDir())
+  const suspension = new Suspension(podVolumeDir())
   const isOutside = (peerUrl: string): boolean => isOutsideRelease(pod.peerDomain, peerUrl)
   return {
     ...platform,
@@ -58,15 +58,15 @@ export function openPodHost (pod: Pod): RestoreHost {
     isStopped: async () => false,
     planTools: async etcdVersion => adaptTools(pod, await findTools(etcdVersion)),
     planStop: async () => [applyStep('stop the member', async ({ onRollback, signal }) => {
-      onRollback('start the member', async () => { hold.release() })
-      await hold.take(signal)
+      onRollback('start the member', async () => { suspension.release() })
+      await suspension.take(signal)
     })],
     async start ({ clusterId }, transaction) {
       transaction.onEvent({ kind: 'step', phase: 'verify', message: 'wait until the member serves' })
       await forgetServer(dataDir)
       await removeVolumeId(dataDir)
       await markClaimed(dataDir)
-      hold.release()
+      suspension.release()
       await waitUntil(async () => checkVoter(platform, parseExtraFlags(etcdFlags)), transaction)
       return { summarize: async () => `${pod.name} serves cluster ${clusterId}.` }
     }

@@ -78,8 +78,8 @@ export interface StopFacts {
   readonly deniedForMs: number
   /** The time since the pod was told to stop. */
   readonly elapsedMs: number
-  /** Whether an earlier decision was `hold`. A rollback makes the pod's template current, but it is still deleted. */
-  readonly wasHeld: boolean
+  /** Whether an earlier decision was `delay`. A rollback makes the pod's template current, but it is still deleted. */
+  readonly wasDelayed: boolean
 }
 
 export type StopDecision =
@@ -87,11 +87,11 @@ export type StopDecision =
   /** The StatefulSet's status is out of date. Decide again. */
   | { readonly kind: 'undecided' }
   /** Keep the member running, and decide again. `waitsFor` is empty if no other pod is known to be missing. */
-  | { readonly kind: 'hold', readonly waitsFor: readonly string[], readonly remainingMs: number }
+  | { readonly kind: 'delay', readonly waitsFor: readonly string[], readonly remainingMs: number }
 
 /** Decides whether a pod that has been told to stop does so now. Only a rollout or a scale-down is delayed. */
 export function decideStop (facts: StopFacts): StopDecision {
-  const { pod, rollout, pods, voters, withoutQuorumMs, deniedForMs, elapsedMs, wasHeld } = facts
+  const { pod, rollout, pods, voters, withoutQuorumMs, deniedForMs, elapsedMs, wasDelayed } = facts
   const self = pods.find(({ uid }) => uid === pod.uid)
   const isClusterStopping = rollout === undefined || rollout.replicas === 0 || deniedForMs >= MAX_DENIED_MS
   // Without a grace period, the node is shutting down, or the pod was deleted by force.
@@ -101,9 +101,9 @@ export function decideStop (facts: StopFacts): StopDecision {
   // There is no quorum to protect, and the rollout may be what repairs it.
   if (withoutQuorumMs >= MAX_WITHOUT_QUORUM_MS) return { kind: 'stop', cause: 'no-quorum' }
   const isScaledAway = isSurplus(pod, pod.name, rollout.replicas)
-  const mayHold = wasHeld || isScaledAway || isOutdated(self, rollout)
-  if (!mayHold) return rollout.isObserved ? { kind: 'stop', cause: 'not-a-rollout' } : { kind: 'undecided' }
-  if (voters === undefined) return { kind: 'hold', waitsFor: [], remainingMs }
+  const mayDelay = wasDelayed || isScaledAway || isOutdated(self, rollout)
+  if (!mayDelay) return rollout.isObserved ? { kind: 'stop', cause: 'not-a-rollout' } : { kind: 'undecided' }
+  if (voters === undefined) return { kind: 'delay', waitsFor: [], remainingMs }
 
   const staying = voters.filter(voter => voter.isUp && staysAfter(self, voter, facts, rollout)).map(({ name }) => name)
   const expected = new Set([...listPodNames(pod, rollout.replicas), ...voters.map(({ name }) => name)])
@@ -111,7 +111,7 @@ export function decideStop (facts: StopFacts): StopDecision {
   // With fewer than three voters, every restart interrupts the cluster. Only a removal is worth waiting for.
   const isUnavoidable = waitsFor.length === 0 && !isScaledAway
   if (staying.length >= quorum(voters.length) || isUnavoidable) return { kind: 'stop', cause: 'spared' }
-  return { kind: 'hold', waitsFor, remainingMs }
+  return { kind: 'delay', waitsFor, remainingMs }
 }
 
 /** Reports whether another voter's pod keeps running after this one has stopped. */
@@ -119,11 +119,11 @@ function staysAfter (self: PodState, voter: Voter, { pods }: StopFacts, rollout:
   const other = pods.find(({ name }) => name === voter.name)
   if (other === undefined || other === self) return false
   if (!isTerminating(other)) return true
-  // Two pods that hold must not wait for each other, so the higher one goes first, unless both are scaled away.
+  // Two terminating pods must not wait for each other, so the higher one goes first, unless both are scaled away.
   return other.ordinal < Math.min(self.ordinal, rollout.replicas)
 }
 
-// Pods that hold up a rollout
+// Pods that block a rollout
 
 export interface ReplacementFacts {
   readonly pod: Pod

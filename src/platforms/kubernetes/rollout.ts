@@ -30,13 +30,13 @@ async function waitUntilSpared (context: PodContext, startMs: number): Promise<v
   const { clock } = deps
   let lastQuorumMs = clock.now()
   let deniedSinceMs: number | undefined
-  let wasHeld = false
+  let wasDelayed = false
   let known = await readKubernetesFacts(context)
   const decide = (voters: StopFacts['voters']): StopDecision => {
     const nowMs = clock.now()
     const durations = { elapsedMs: nowMs - startMs, withoutQuorumMs: nowMs - lastQuorumMs }
     const deniedForMs = nowMs - (deniedSinceMs ?? nowMs)
-    return decideStop({ ...known, ...durations, deniedForMs, pod, voters, wasHeld })
+    return decideStop({ ...known, ...durations, deniedForMs, pod, voters, wasDelayed })
   }
   // Most stops are not a rollout's, and must not wait for a probe of the voters.
   if (decide(undefined).kind === 'stop') return
@@ -46,12 +46,12 @@ async function waitUntilSpared (context: PodContext, startMs: number): Promise<v
     if (voters !== undefined) lastQuorumMs = clock.now()
     const decision = decide(voters)
     if (decision.kind === 'stop') {
-      if (wasHeld) logger.info({ event: 'rollout-resumed', cause: decision.cause }, 'stopping the member')
+      if (wasDelayed) logger.info({ event: 'rollout-resumed', cause: decision.cause }, 'stopping the member')
       return
     }
-    if (decision.kind === 'hold') {
-      wasHeld = true
-      if (decision.waitsFor.length > 0) report('RolloutWaiting', describeHold(pod, decision))
+    if (decision.kind === 'delay') {
+      wasDelayed = true
+      if (decision.waitsFor.length > 0) report('RolloutWaiting', describeDelay(pod, decision))
     }
     await clock.sleep(POLL_INTERVAL_MS, signal)
     try {
@@ -70,7 +70,7 @@ async function readKubernetesFacts ({ pod, objects }: PodContext): Promise<Kuber
   return { rollout, pods: await objects.readPods(Math.max(rollout?.replicas ?? 0, ownOrdinal + 1)) }
 }
 
-function describeHold (pod: Pod, { waitsFor, remainingMs }: Extract<StopDecision, { kind: 'hold' }>): string {
+function describeDelay (pod: Pod, { waitsFor, remainingMs }: Extract<StopDecision, { kind: 'delay' }>): string {
   const [first = ''] = waitsFor
   return `the quorum needs this member, so this pod waits for ${waitsFor.join(', ')}. It keeps serving for up to ` +
     `${Math.ceil(remainingMs / MINUTE_MS)} more minutes, and then stops regardless. Find the cause with ` +

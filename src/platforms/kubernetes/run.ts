@@ -2,7 +2,7 @@
 import { PEER_PORT } from '../../member/etcd/urls.ts'
 import { runNode } from '../../member/node/node.ts'
 import { serverMemberDir } from '../../member/state/discovery.ts'
-import { openNodeLocks } from '../process/hold.ts'
+import { openNodeLocks } from '../process/suspension.ts'
 import { listClientFlags } from './client-port.ts'
 import { createReporter } from './context.ts'
 import type { PodContext, PodDeps } from './context.ts'

@@ -25,7 +25,7 @@ import { RERUN_HINT } from '../../restore/finish.ts'
 import { PLAIN_HOST } from '../../restore/host.ts'
 import type { RestoreHost } from '../../restore/host.ts'
 import { checkListenAddress } from '../../server/address.ts'
-import { Hold, RUN_LOCK } from './hold.ts'
+import { RUN_LOCK, Suspension } from './suspension.ts'
 import { findTools } from './tools.ts'
 
 export interface ProcessHostOptions {
@@ -37,7 +37,7 @@ export interface ProcessHostOptions {
 }
 
 interface ProcessNode extends ProcessHostOptions {
-  readonly hold: Hold
+  readonly suspension: Suspension
 }
 
 /** Returns a directory of `lockkeeper run` as the host of a restore. This process must run as its owner. */
@@ -45,7 +45,7 @@ export function openProcessHost (options: ProcessHostOptions): RestoreHost {
   const { platform, flags, runCommand } = options
   const { dataDir } = platform
   const nodeDir = flags.dataDir
-  const node = { ...options, hold: new Hold(nodeDir) }
+  const node = { ...options, suspension: new Suspension(nodeDir) }
   return {
     ...platform,
     ...PLAIN_HOST,
@@ -91,17 +91,17 @@ async function checkNodeDir (node: ProcessNode): Promise<void> {
   await checkListenAddress(flags)
 }
 
-/** `lockkeeper join` can run the same member, and knows nothing of the hold. */
+/** `lockkeeper join` can run the same member, and knows nothing of the suspension. */
 async function requireMemberUnused ({ dataDir }: Platform): Promise<void> {
   if (!await isMemberDirLocked(dataDir)) return
   throw new JoinError('DataDirLocked', `another \`lockkeeper\` command is using ${dataDir}. Stop it first`)
 }
 
-function stopStep ({ platform, hold }: ProcessNode): Step {
+function stopStep ({ platform, suspension }: ProcessNode): Step {
   const { dataDir } = platform
   return applyStep('stop the member', async ({ onRollback, signal }) => {
-    onRollback('let the member start again', async () => { hold.release() })
-    await hold.take(signal)
+    onRollback('let the member start again', async () => { suspension.release() })
+    await suspension.take(signal)
     await requireMemberUnused(platform)
     await stopOrphan(etcdPidPath(dataDir), findEtcdDataDir(dataDir))
   })
@@ -115,7 +115,7 @@ async function checkServing ({ platform, flags }: ProcessNode): Promise<Result> 
 }
 
 async function handBackToRun (node: ProcessNode, transaction: Transaction): Promise<void> {
-  node.hold.release()
+  node.suspension.release()
   await waitUntil(async () => {
     if (await isRunAlive(node)) return checkServing(node)
     throw new LockkeeperError('`lockkeeper run` has exited. Its output says why', { code: 'EtcdExited' })
@@ -125,12 +125,12 @@ async function handBackToRun (node: ProcessNode, transaction: Transaction): Prom
 /** Starts the node in this process, and waits until it serves. It stops when the restore ends, in success or not. */
 async function runUntilFinished (node: ProcessNode, transaction: Transaction): Promise<void> {
   // A resumed restore has had no step that stops the member.
-  await node.hold.take(transaction.signal)
+  await node.suspension.take(transaction.signal)
   const running = startNode(node)
   transaction.onCommit(async () => {
     transaction.onEvent({ kind: 'step', phase: 'apply', message: 'stop the node' })
     await running.stop()
-    node.hold.release()
+    node.suspension.release()
   })
   // After a failure, only the cleanups from before a checkpoint run.
   transaction.checkpoint(RERUN_HINT)

@@ -4,8 +4,8 @@ import { pollUntil } from '../../lib/poll.ts'
 import { JoinError, UrgentStop } from '../../member/errors.ts'
 import { runNode } from '../../member/node/node.ts'
 import type { NodeOptions } from '../../member/node/node.ts'
-import { HOLD_LOCK, HOLD_POLL_MS, openNodeLocks, RUN_LOCK, tryUseNode } from './hold.ts'
-import type { NodeLocks } from './hold.ts'
+import { SUSPEND_POLL_MS, openNodeLocks, RUN_LOCK, SUSPEND_LOCK, tryUseNode } from './suspension.ts'
+import type { NodeLocks } from './suspension.ts'
 
 /**
  * Like {@link runNode}, but stops the node for as long as `lockkeeper restore` needs its files.
@@ -22,7 +22,7 @@ export async function runNodeProcess (options: NodeOptions): Promise<void> {
   }
   try {
     while (!signal.aborted) {
-      if (await runUntilHeld(locks, options) === 'ended') return
+      if (await runUntilSuspended(locks, options) === 'ended') return
       await waitForRestore(locks, options)
     }
   } finally {
@@ -30,23 +30,23 @@ export async function runNodeProcess (options: NodeOptions): Promise<void> {
   }
 }
 
-async function runUntilHeld (locks: NodeLocks, options: NodeOptions): Promise<'held' | 'ended'> {
-  const held = new AbortController()
-  const release = await tryUseNode(locks, () => { held.abort(new UrgentStop()) })
-  if (release === undefined) return 'held'
+async function runUntilSuspended (locks: NodeLocks, options: NodeOptions): Promise<'suspended' | 'ended'> {
+  const suspended = new AbortController()
+  const release = await tryUseNode(locks, () => { suspended.abort(new UrgentStop()) })
+  if (release === undefined) return 'suspended'
   try {
-    await runNode({ ...options, signal: AbortSignal.any([options.signal, held.signal]) })
+    await runNode({ ...options, signal: AbortSignal.any([options.signal, suspended.signal]) })
   } catch (error) {
-    if (!held.signal.aborted) throw error
+    if (!suspended.signal.aborted) throw error
   } finally {
     release()
   }
-  return held.signal.aborted ? 'held' : 'ended'
+  return suspended.signal.aborted ? 'suspended' : 'ended'
 }
 
 async function waitForRestore (locks: NodeLocks, { logger, signal }: NodeOptions): Promise<void> {
   logger.warn({ event: 'restoring' }, '`lockkeeper restore` has stopped the node; it starts again afterward')
   const { clock } = locks
-  await clock.sleep(HOLD_POLL_MS, signal)
-  await pollUntil(async () => !await locks.isLocked(HOLD_LOCK), { intervalMs: HOLD_POLL_MS, signal, clock })
+  await clock.sleep(SUSPEND_POLL_MS, signal)
+  await pollUntil(async () => !await locks.isLocked(SUSPEND_LOCK), { intervalMs: SUSPEND_POLL_MS, signal, clock })
 }

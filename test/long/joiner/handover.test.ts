@@ -3,7 +3,7 @@ import { readFile } from 'node:fs/promises'
 import t from 'tap'
 import { etcdPidPath } from '../../../src/member/state/directory.ts'
 import { serverMemberDir } from '../../../src/member/state/discovery.ts'
-import { Hold } from '../../../src/platforms/process/hold.ts'
+import { Suspension } from '../../../src/platforms/process/suspension.ts'
 import { connectTo, isLeader, openWatch, planListeners } from '../../support/clients.ts'
 import { RunNode } from '../../support/run-node.ts'
 import { until } from '../../support/until.ts'
@@ -46,9 +46,9 @@ t.test('a cluster of three with authentication enabled', async t => {
 
   await t.test('a restore does not wait for a handover', async t => {
     const leader = await findLeader()
-    const hold = new Hold(leader.dataDir)
-    t.teardown(() => { hold.release() })
-    await hold.take(new AbortController().signal)
+    const suspension = new Suspension(leader.dataDir)
+    t.teardown(() => { suspension.release() })
+    await suspension.take(new AbortController().signal)
     await leader.process!.waitForLog({ event: 'restoring' })
     t.same(leader.process!.logs(TRANSFERRED), [])
   })

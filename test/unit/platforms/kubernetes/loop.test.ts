@@ -25,7 +25,7 @@ import type { Voter } from '../../../../src/platforms/kubernetes/rollout-rules.t
 import { prepareStart } from '../../../../src/platforms/kubernetes/start.ts'
 import { unfencePods } from '../../../../src/platforms/kubernetes/unfence.ts'
 import { saveVolumeId, VOLUME_ID_FILE } from '../../../../src/platforms/kubernetes/volume.ts'
-import { HOLD_LOCK } from '../../../../src/platforms/process/hold.ts'
+import { SUSPEND_LOCK } from '../../../../src/platforms/process/suspension.ts'
 import { serverFilePath } from '../../../../src/server/server-file.ts'
 import { FakeKubernetes, step } from '../../../support/fake-kubernetes.ts'
 import { serveReport } from '../../../support/fence-server.ts'
@@ -280,7 +280,7 @@ t.test('a restore stops the node for as long as it holds its lock', async t => {
   const locks = new Set<string>()
   const { pod } = await createPod(t, closed('a'), { isLocked: async name => locks.has(name) })
   const { clock, runs } = await runLoop(t, pod)
-  locks.add(HOLD_LOCK)
+  locks.add(SUSPEND_LOCK)
   await clock.advance(500)
   t.same(runs.map(({ signal }) => signal.reason instanceof UrgentStop), [true])
   locks.clear()
@@ -307,7 +307,7 @@ t.test('the loop leaves a volume alone that another process has locked', async t
 })
 
 t.test('a pod that a rollout stops while another is down', async t => {
-  async function startHolding (
+  async function startDelayedStop (
     t: Test
   ): Promise<{ api: FakeKubernetes, up: Set<string>, isServingAfter: (ms: number) => Promise<boolean> }> {
     const up = new Set(['etcd-0', 'etcd-1'])
@@ -327,7 +327,7 @@ t.test('a pod that a rollout stops while another is down', async t => {
   }
 
   await t.test('serves through a rollback and an outage of the API, until the other is back', async t => {
-    const { api, isServingAfter, up } = await startHolding(t)
+    const { api, isServingAfter, up } = await startDelayedStop(t)
     t.ok(api.events.includes('RolloutWaiting'))
     api.revision = 'old'
     t.ok(await isServingAfter(2_000))
@@ -339,21 +339,21 @@ t.test('a pod that a rollout stops while another is down', async t => {
 
   for (const object of ['namespace', 'statefulSet'] as const) {
     await t.test(`does not hold up the deletion of its ${object}`, async t => {
-      const { api, isServingAfter } = await startHolding(t)
+      const { api, isServingAfter } = await startDelayedStop(t)
       api.terminating = object
       t.notOk(await isServingAfter(2_000))
     })
   }
 
   await t.test('stops once the release is uninstalled, which revokes its access to the API', async t => {
-    const { api, isServingAfter } = await startHolding(t)
+    const { api, isServingAfter } = await startDelayedStop(t)
     api.mode = 'denying'
     t.ok(await isServingAfter(5_000))
     t.notOk(await isServingAfter(15_000))
   })
 
   await t.test('stops in time to shut down before the kubelet kills it', async t => {
-    const { isServingAfter } = await startHolding(t)
+    const { isServingAfter } = await startDelayedStop(t)
     t.ok(await isServingAfter(25_000))
     t.notOk(await isServingAfter(5_000))
   })

@@ -31,8 +31,8 @@ function stop (cause: Extract<StopDecision, { kind: 'stop' }>['cause']): StopDec
   return { kind: 'stop', cause }
 }
 
-function hold (...waitsFor: string[]): StopDecision {
-  return { kind: 'hold', waitsFor, remainingMs: GRACE_PERIOD_MS - SHUTDOWN_MS }
+function delay (...waitsFor: string[]): StopDecision {
+  return { kind: 'delay', waitsFor, remainingMs: GRACE_PERIOD_MS - SHUTDOWN_MS }
 }
 
 t.test('a pod delays its stop only while a rollout would cost the quorum', async t => {
@@ -44,17 +44,17 @@ t.test('a pod delays its stop only while a rollout would cost the quorum', async
     withoutQuorumMs: 0,
     deniedForMs: 0,
     elapsedMs: 0,
-    wasHeld: false
+    wasDelayed: false
   }
   const allUp = listVoters('up', 'up', 'up')
   const current = { ...ROLLOUT, revision: 'old' }
   const twoPods = { pod: describePod('etcd-1'), pods: listPods({}, DELETED), voters: listVoters('up', 'up') }
   const cases: Record<string, [Partial<StopFacts>, StopDecision]> = {
-    'another pod is down': [{}, hold('etcd-0')],
+    'another pod is down': [{}, delay('etcd-0')],
     'all are up': [{ voters: allUp }, stop('spared')],
-    'another pod is being replaced, and is no voter yet': [{ voters: allUp.slice(1) }, hold('etcd-0')],
+    'another pod is being replaced, and is no voter yet': [{ voters: allUp.slice(1) }, delay('etcd-0')],
     'a higher pod is up, but about to stop': [
-      { pod: describePod('etcd-1'), voters: allUp, pods: listPods({}, DELETED, DELETED) }, hold('etcd-2')
+      { pod: describePod('etcd-1'), voters: allUp, pods: listPods({}, DELETED, DELETED) }, delay('etcd-2')
     ],
     'the higher pods stay': [
       { pod: describePod('etcd-0'), voters: allUp, pods: listPods(DELETED, {}, {}) }, stop('spared')
@@ -67,29 +67,29 @@ t.test('a pod delays its stop only while a rollout would cost the quorum', async
       },
       stop('spared')
     ],
-    'a lower pod holds too': [{ voters: allUp, pods: listPods(DELETED, DELETED, DELETED) }, stop('spared')],
+    'a lower pod delays its stop too': [{ voters: allUp, pods: listPods(DELETED, DELETED, DELETED) }, stop('spared')],
     'two voters cannot do better': [{ ...twoPods, rollout: { ...ROLLOUT, replicas: 2 } }, stop('spared')],
-    'a voter that is scaled away has not left yet': [{ ...twoPods, rollout: { ...current, replicas: 1 } }, hold()],
+    'a voter that is scaled away has not left yet': [{ ...twoPods, rollout: { ...current, replicas: 1 } }, delay()],
     'a pod that was scaled away is still a voter': [
-      { ...twoPods, voters: allUp, rollout: { ...ROLLOUT, replicas: 2 } }, hold('etcd-2')
+      { ...twoPods, voters: allUp, rollout: { ...ROLLOUT, replicas: 2 } }, delay('etcd-2')
     ],
-    'an election': [{ voters: undefined, withoutQuorumMs: 2_000 }, hold()],
+    'an election': [{ voters: undefined, withoutQuorumMs: 2_000 }, delay()],
     'a lasting loss of quorum': [{ voters: undefined, withoutQuorumMs: MAX_WITHOUT_QUORUM_MS }, stop('no-quorum')],
     'an operator deletes an up-to-date pod': [{ rollout: current }, stop('not-a-rollout')],
     'the controller has not reported on the upgrade': [
       { rollout: { ...current, isObserved: false } }, { kind: 'undecided' }
     ],
-    'a rollback while it holds': [{ rollout: current, wasHeld: true }, hold('etcd-0')],
+    'a rollback while it delays its stop': [{ rollout: current, wasDelayed: true }, delay('etcd-0')],
     'the strategy is OnDelete': [{ rollout: { ...ROLLOUT, revision: undefined } }, stop('not-a-rollout')],
     'the pod is below the partition': [{ rollout: { ...ROLLOUT, partition: 3 } }, stop('not-a-rollout')],
     'the node is shutting down': [{ pods: listPods(DOWN, {}, {}) }, stop('not-a-rollout')],
     'the pod was deleted by force': [
-      { pods: listPods(DOWN, {}, { ...DELETED, uid: 'successor' }), wasHeld: true }, stop('not-a-rollout')
+      { pods: listPods(DOWN, {}, { ...DELETED, uid: 'successor' }), wasDelayed: true }, stop('not-a-rollout')
     ],
-    'the release was uninstalled': [{ rollout: undefined, wasHeld: true }, stop('not-a-rollout')],
+    'the release was uninstalled': [{ rollout: undefined, wasDelayed: true }, stop('not-a-rollout')],
     'its service account went with it': [{ deniedForMs: MAX_DENIED_MS }, stop('not-a-rollout')],
-    'the API server has just restarted': [{ deniedForMs: 3_000 }, hold('etcd-0')],
-    'the release was scaled to zero': [{ rollout: { ...ROLLOUT, replicas: 0 }, wasHeld: true }, stop('not-a-rollout')],
+    'the API server has just restarted': [{ deniedForMs: 3_000 }, delay('etcd-0')],
+    'the release was scaled to zero': [{ rollout: { ...ROLLOUT, replicas: 0 }, wasDelayed: true }, stop('not-a-rollout')],
     'the grace period ends': [{ elapsedMs: GRACE_PERIOD_MS - SHUTDOWN_MS }, stop('grace-period-over')],
     'an operator shortens it': [{ pods: listPods(DOWN, {}, { gracePeriodMs: 1_000 }) }, stop('grace-period-over')]
   }

@@ -1,25 +1,25 @@
 import t from 'tap'
-import { Hold, HOLD_POLL_MS, openNodeLocks, tryUseNode } from '../../../../src/platforms/process/hold.ts'
+import { SUSPEND_POLL_MS, openNodeLocks, Suspension, tryUseNode } from '../../../../src/platforms/process/suspension.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
 import { createVirtualClock } from '../../../support/virtual-clock.ts'
 
 const NEVER = new AbortController().signal
 
-t.test('a hold is granted only once the node has stopped, and keeps it stopped', async t => {
+t.test('a suspension is granted only once the node has stopped, and keeps it stopped', async t => {
   const nodeDir = scratchDirectory(t)
   const locks = openNodeLocks(nodeDir)
-  const hold = new Hold(nodeDir)
-  t.teardown(() => { hold.release() })
+  const suspension = new Suspension(nodeDir)
+  t.teardown(() => { suspension.release() })
   let hasStopped = false
   const release = await tryUseNode(locks, () => {
     hasStopped = true
     release?.()
   })
-  await hold.take(NEVER)
+  await suspension.take(NEVER)
   t.ok(hasStopped)
   t.equal(await tryUseNode(locks, () => undefined), undefined)
 
-  hold.release()
+  suspension.release()
   const releaseAgain = await tryUseNode(locks, () => undefined)
   t.ok(releaseAgain)
   releaseAgain?.()
@@ -33,7 +33,7 @@ t.test('a lock that cannot be read does not stop a running node', async t => {
     throw new Error('EMFILE')
   }
   const release = await tryUseNode({ clock, isLocked, tryLock: async () => () => undefined }, () => t.fail('stopped'))
-  await clock.advance(HOLD_POLL_MS)
+  await clock.advance(SUSPEND_POLL_MS)
   release?.()
   t.ok(reads > 2, 'it keeps looking')
 })

@@ -11,21 +11,21 @@ import { errorCode, errorMessage, LockkeeperError } from '../../lib/errors.ts'
 import { pollUntil, repeatEvery } from '../../lib/poll.ts'
 
 /** `restore` has this lock for as long as the node must stay stopped. */
-export const HOLD_LOCK = 'hold'
+export const SUSPEND_LOCK = 'hold'
 /** `run` has this lock while it uses the node's files. */
 const NODE_LOCK = 'node'
 /** Outside a pod, `run` has this lock until it exits, so a restore knows whether it will start the node again. */
 export const RUN_LOCK = 'run'
 
-export const HOLD_POLL_MS = 500
+export const SUSPEND_POLL_MS = 500
 const STOP_POLL_MS = 200
 
-type Release = () => void
+type Unlock = () => void
 
 /** The locks of a node's directory, as `run` uses them. See src/lib/directory-lock.ts. */
 export interface NodeLocks {
   readonly clock: Clock
-  readonly tryLock: (name: string) => Promise<Release | undefined>
+  readonly tryLock: (name: string) => Promise<Unlock | undefined>
   readonly isLocked: (name: string) => Promise<boolean>
 }
 
@@ -39,10 +39,10 @@ export function openNodeLocks (nodeDir: string): NodeLocks {
 }
 
 /**
- * Reserves the node's files for `run`, unless they are on hold or in use.
- * @param onHold called once a restore needs the files. The caller must then stop the node, and release them.
+ * Reserves the node's files for `run`, unless the node is suspended or they are in use.
+ * @param onSuspend called once a restore needs the files. The caller must then stop the node, and release them.
  */
-export async function tryUseNode (locks: NodeLocks, onHold: () => void): Promise<Release | undefined> {
+export async function tryUseNode (locks: NodeLocks, onSuspend: () => void): Promise<Unlock | undefined> {
   const unlock = await locks.tryLock(NODE_LOCK)
   if (unlock === undefined) return undefined
   const released = new AbortController()
@@ -51,24 +51,24 @@ export async function tryUseNode (locks: NodeLocks, onHold: () => void): Promise
     unlock?.()
   }
 
-  let isHeld = true
+  let isSuspended = true
   try {
-    isHeld = await locks.isLocked(HOLD_LOCK)
+    isSuspended = await locks.isLocked(SUSPEND_LOCK)
   } finally {
-    if (isHeld) release()
+    if (isSuspended) release()
   }
-  if (isHeld) return undefined
-  void repeatEvery(HOLD_POLL_MS, released.signal, async () => {
+  if (isSuspended) return undefined
+  void repeatEvery(SUSPEND_POLL_MS, released.signal, async () => {
     // An error is no reason to stop a member. The restore waits until this side has seen its lock.
-    if (await locks.isLocked(HOLD_LOCK).catch(() => false)) onHold()
+    if (await locks.isLocked(SUSPEND_LOCK).catch(() => false)) onSuspend()
   }, locks.clock)
   return release
 }
 
-/** The side of `restore`. The hold ends with this process at the latest. */
-export class Hold {
+/** The side of `restore`. The suspension ends with this process at the latest. */
+export class Suspension {
   readonly #nodeDir: string
-  #unlock: Release | undefined
+  #unlock: Unlock | undefined
 
   constructor (nodeDir: string) {
     this.#nodeDir = nodeDir
@@ -77,7 +77,7 @@ export class Hold {
   /** Resolves once `run` has stopped the node, if it was running. Idempotent. */
   async take (signal: AbortSignal): Promise<void> {
     await pollUntil(async () => {
-      this.#unlock ??= await tryLock(this.#nodeDir, HOLD_LOCK)
+      this.#unlock ??= await tryLock(this.#nodeDir, SUSPEND_LOCK)
       if (this.#unlock === undefined) return false
       return !await isLocked(this.#nodeDir, NODE_LOCK)
     }, { intervalMs: STOP_POLL_MS, signal })
