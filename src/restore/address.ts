@@ -11,14 +11,14 @@ import type { PeerAddress } from '../member/etcd/urls.ts'
 import { isLocalPeerUrl } from '../member/join/address-change.ts'
 import type { RestoreHost } from './host.ts'
 
-export interface AddressFacts {
+export interface RestoreAddressFacts {
   /** The value of `--peer-url`, which may come from the member's own config file. */
   readonly option: string | undefined
   /** The member whose files are on this host. `isLocal` is true if its peer URL may lead here now. */
   readonly previous: { readonly address: PeerAddress, readonly isLocal: boolean } | undefined
 }
 
-export type AddressDecision =
+export type RestoreAddressDecision =
   | { readonly kind: 'keep', readonly address: PeerAddress }
   | { readonly kind: 'use-option', readonly peerUrl: string }
   /** This host has had no member, so there is no address to keep. */
@@ -26,7 +26,7 @@ export type AddressDecision =
   | { readonly kind: 'refuse', readonly peerUrl: string }
 
 /** Decides where the restored member listens. An option that repeats a missing address is no evidence of NAT. */
-export function decideAddress ({ option, previous }: AddressFacts): AddressDecision {
+export function decideAddress ({ option, previous }: RestoreAddressFacts): RestoreAddressDecision {
   const previousUrl = previous && normalizePeerUrl(previous.address.peerUrl)
   const isNewUrl = option !== undefined && normalizePeerUrl(option) !== previousUrl
   if (isNewUrl) return { kind: 'use-option', peerUrl: option }

@@ -48,7 +48,7 @@ export function planFinish (options: FinishOptions): Plan {
     finish.fence(),
     finish.start(),
     finish.confirm(),
-    applyStep('back up the restored cluster', async context => backUp(host.dataDir, context))
+    applyStep('back up the restored cluster', async context => backUpRestored(host.dataDir, context))
   ]
   return { steps, summarize }
 }
@@ -245,7 +245,7 @@ async function markFinished ({ dataDir }: RestoreHost, { checkpoint }: Transacti
 }
 
 /** The earlier backups name the old cluster, so restoring one of those would not reliably fence this one. */
-async function backUp (dataDir: string, { signal, onEvent }: PlanContext): Promise<void> {
+async function backUpRestored (dataDir: string, { signal, onEvent }: PlanContext): Promise<void> {
   await import('../member/backup/create.ts') // The service's user may not be allowed to load this module.
   try {
     const path = await asMemberOwner(dataDir, async () => backUpNow(dataDir, signal))

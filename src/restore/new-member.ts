@@ -60,11 +60,12 @@ function chooseCas ({ source, local }: Restore): GrantedCas {
  * Chooses the name and the URLs of the restored member. It keeps those of the member on this host, if there is one.
  * @throws RefusedError if this host lacks that member's address, and `--peer-url` gives no other
  */
-export async function chooseIdentity ({ request: { host }, source, local }: Restore): Promise<MemberIdentity> {
+export async function chooseRestoredIdentity ({ request: { host }, source, local }: Restore): Promise<MemberIdentity> {
   const { dataDir, flags } = host
   const recorded = await asMemberOwner(dataDir, async () => readMemberFile(dataDir))
   const previous = isAdmitted(recorded) ? recorded : await readAddressInData(host)
-  const address = await resolveAddress(host, previous) ?? toPeerAddress(await choosePeerUrl(source.peerUrls, host))
+  const address = await resolveAddress(host, previous) ??
+    toPeerAddress(await chooseDefaultPeerUrl(source.peerUrls, host))
   // A joiner that still waits for admission has also recorded a client port, and keeps it reserved.
   const isSameHost = recorded !== undefined && urlHost(recorded.peerUrl) === urlHost(address.peerUrl)
   const clientUrl = isSameHost ? recorded.clientUrl : await chooseClientUrl(address.peerUrl)
@@ -85,7 +86,7 @@ async function readAddressInData ({ dataDir, flags }: RestoreHost): Promise<Peer
 
 /**
  * Checks that the member of an interrupted restore could start, before its predecessors are told to stop.
- * @throws RefusedError in the same case as {@link chooseIdentity}
+ * @throws RefusedError in the same case as {@link chooseRestoredIdentity}
  */
 export async function checkResumedAddress (host: RestoreHost): Promise<void> {
   const { dataDir } = host
@@ -96,7 +97,7 @@ export async function checkResumedAddress (host: RestoreHost): Promise<void> {
 }
 
 /** Prefers this host's address on the old members' network, because their replacements are likely to be there too. */
-async function choosePeerUrl (oldPeerUrls: readonly string[], { dataDir, flags }: RestoreHost): Promise<string> {
+async function chooseDefaultPeerUrl (oldPeerUrls: readonly string[], { dataDir, flags }: RestoreHost): Promise<string> {
   if (flags.listen?.host !== undefined) return chooseFirstPeerUrl(flags.listen.host, dataDir) // As `init` does.
   const [routed] = await listCandidatePeerUrls(oldPeerUrls.filter(url => !isLoopback(urlHost(url)))).catch(() => [])
   const listen = { host: undefined, port: 0 }

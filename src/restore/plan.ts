@@ -23,7 +23,9 @@ import { listSnapshotPeerUrls } from './facts.ts'
 import type { SourceCluster } from './facts.ts'
 import { planFinish, RERUN_HINT, RESUME_NOTE } from './finish.ts'
 import type { RestoreHost, RestoreTools } from './host.ts'
-import { checkDiskSpace, checkMemberConfig, checkResumedAddress, chooseIdentity, choosePki } from './new-member.ts'
+import {
+  checkDiskSpace, checkMemberConfig, checkResumedAddress, choosePki, chooseRestoredIdentity
+} from './new-member.ts'
 import type { Restore, RestoreRequest } from './request.ts'
 import {
   findUnfinishedRestore, LOCAL_DATA_ID, openBackup, openLocalData, readLocalCluster, rejectLocalData
@@ -33,7 +35,7 @@ import type { RestoreSpec } from './stage.ts'
 import type { KnownCluster } from './survey.ts'
 
 /** The member whose files are on this host. At most one field is set. */
-interface StoredMember {
+interface MemberOnDisk {
   readonly local?: LocalCluster | undefined
   /** A member from outside this platform's nodes, whose cluster the restore leaves alone. */
   readonly copy?: LocalCluster | undefined
@@ -85,7 +87,7 @@ export async function planRestore (request: RestoreRequest, context: PlanContext
   return planNewRestore(restore, await runPreflight(restore, context))
 }
 
-async function readStoredMember (host: RestoreHost): Promise<StoredMember> {
+async function readStoredMember (host: RestoreHost): Promise<MemberOnDisk> {
   const stored = await readLocalCluster(host.dataDir)
   const isCopy = stored !== undefined && isCopiedMember(host, stored)
   return isCopy ? { copy: stored } : { local: stored }
@@ -99,7 +101,7 @@ function identifyRun (request: RestoreRequest, backup: RestoreSource | undefined
 
 /** Returns the record of an earlier run of the same command that did not finish. */
 async function findInterruptedRun (
-  request: RestoreRequest, backup: RestoreSource | undefined, { copy }: StoredMember
+  request: RestoreRequest, backup: RestoreSource | undefined, { copy }: MemberOnDisk
 ): Promise<RestoreRecord | undefined> {
   const record = await findUnfinishedRestore(request.host.dataDir)
   const ids = [identifyRun(request, backup, false), identifyRun(request, backup, true)]
@@ -114,7 +116,7 @@ async function requireSpareHost (host: RestoreHost): Promise<void> {
     `host. If that member is from a drill, ${host.wording.endDrill}`, { code: 'DataExists' })
 }
 
-async function openLocalSource (host: RestoreHost, { local, copy }: StoredMember): Promise<RestoreSource> {
+async function openLocalSource (host: RestoreHost, { local, copy }: MemberOnDisk): Promise<RestoreSource> {
   const { dataDir, wording } = host
   if (copy !== undefined) return openCopiedMember(dataDir, copy)
   if (local !== undefined) return openLocalData(dataDir, local)
@@ -126,7 +128,7 @@ async function runPreflight (restore: Restore, context: PlanContext): Promise<Pr
   const { host, isDrill } = request
   const pki = await choosePki(restore)
   const tools = await host.planTools(source.etcdVersion, context)
-  const identity = await chooseIdentity(restore).finally(releasePreferredPorts)
+  const identity = await chooseRestoredIdentity(restore).finally(releasePreferredPorts)
   await checkDiskSpace(restore)
 
   const subject = { host, source, local, peerUrl: identity.peerUrl }

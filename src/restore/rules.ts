@@ -175,7 +175,7 @@ function isAccountedFor (url: string, clusterId: string | undefined, facts: Rest
 
 function findBlockers (facts: RestoreFacts): RestoreBlocker[] {
   const finders = [
-    findQuorumBlockers, findOriginal, findSuccessors, findForeignData, findNewerMembers, findUnknownRevisions
+    findQuorumBlockers, findOriginal, findSuccessors, findCaMismatch, findNewerMembers, findUnknownRevisions
   ]
   return finders.flatMap(find => find(facts))
 }
@@ -227,7 +227,7 @@ function findSuccessors ({ source, local, clusters }: RestoreFacts): RestoreBloc
   return blockers
 }
 
-function findForeignData ({ source: { cas: { ca }, copyReason }, local }: RestoreFacts): RestoreBlocker[] {
+function findCaMismatch ({ source: { cas: { ca }, copyReason }, local }: RestoreFacts): RestoreBlocker[] {
   if (local === undefined || ca === undefined || isSameCa(local.ca.cert, ca.cert)) return []
   const risk = copyReason === undefined
     ? 'If that CA was replaced to lock out a host, restoring without --new-ca gives that host access again'
@@ -281,13 +281,13 @@ export interface DeliveryFacts {
 }
 
 /** An order stops even a member that is serving. A notice does not. `atMs` is the time that either states. */
-export interface Delivery {
+export interface DeliveryDecision {
   readonly kind: 'order' | 'notice'
   readonly atMs: number
 }
 
 /** Decides how the old members are told to stop. */
-export function chooseDelivery ({ isForced, chosenAtMs, stagedAtMs, nowMs }: DeliveryFacts): Delivery {
+export function chooseDelivery ({ isForced, chosenAtMs, stagedAtMs, nowMs }: DeliveryFacts): DeliveryDecision {
   if (chosenAtMs !== undefined) return { kind: 'order', atMs: chosenAtMs }
   // A cluster that is stopped by force has served since the data was staged, which would refute that notice.
   if (isForced) return { kind: 'order', atMs: nowMs }

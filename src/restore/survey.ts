@@ -56,11 +56,11 @@ export interface SurveyedCluster extends IdentifiedCluster {
    */
   readonly quorum: 'present' | 'reported' | 'not-found' | 'unknown'
   readonly memberLists: ReadonlyArray<readonly string[]>
-  readonly running: readonly RunningMember[]
+  readonly running: readonly RespondingMember[]
 }
 
 /** A member that has responded. One that has not had quorum since it started serves no client, and reveals little. */
-export interface RunningMember {
+export interface RespondingMember {
   /** Its peer URL, or else its server's URL. */
   readonly url: string
   readonly revision: bigint | undefined

@@ -2,7 +2,7 @@
 import type { Fence } from '../../src/member/fencing/rules.ts'
 import type { Claim, IdlePod } from '../../src/platforms/kubernetes/claim.ts'
 import { listIdlePods, listNotices } from '../../src/platforms/kubernetes/rules.ts'
-import type { NoticeFacts, Release, Volume } from '../../src/platforms/kubernetes/rules.ts'
+import type { NoticeFacts, ReleaseState, Volume } from '../../src/platforms/kubernetes/rules.ts'
 import { describeNotice, findMember, joinCluster } from './fencing.ts'
 import type { Rules } from './rules.ts'
 import { CURRENT_UID, toPod } from './volumes.ts'
@@ -122,7 +122,7 @@ function readVolume (rules: Rules, node: Node): Volume {
   return member.isOutdated === true ? { kind: 'outdated' } : { kind: 'member' }
 }
 
-function readRelease (world: World, offeredId: string | undefined): Release {
+function readRelease (world: World, offeredId: string | undefined): ReleaseState {
   const { claim, nodes, secretId } = world
   return {
     claim,

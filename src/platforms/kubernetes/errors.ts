@@ -1,9 +1,9 @@
 /** Why a pod waits, or needs attention. These are the reasons of its Events, so they are stable. */
 import { LockkeeperError } from '../../lib/errors.ts'
-import type { WaitReason } from './rules.ts'
+import type { PodWaitReason } from './rules.ts'
 
 export type PodErrorCode =
-  | WaitReason // From `decidePodStart`.
+  | PodWaitReason // From `decidePodStart`.
   | 'WaitingForToken' // No member has published a join token yet.
   | 'Restoring' // `lockkeeper restore` has stopped the member.
   | 'ClaimMalformed' // The claim cannot be parsed.

@@ -13,7 +13,7 @@ import { isAdmitted, readMemberFile } from '../../member/state/member-file.ts'
 import { readAppliedIndex } from '../../member/storage/local-member.ts'
 import { hasSourceChanged } from './rules.ts'
 
-const parseRecord = jsonParser({
+const parseSources = jsonParser({
   type: 'object',
   properties: {
     sources: {
@@ -25,7 +25,7 @@ const parseRecord = jsonParser({
 })
 
 /** Each cluster has its own file, so that a restore that is rolled back leaves the current member's as it is. */
-function recordPath (dataDir: string, clusterId: string): string {
+function sourcesPath (dataDir: string, clusterId: string): string {
   return join(dataDir, `import-${clusterId}.json`)
 }
 
@@ -39,7 +39,7 @@ export async function rememberSources (dataDir: string, clusterId: string): Prom
     if (raftIndex !== undefined) sources.push({ etcdDir, raftIndex: String(raftIndex) })
   }
   await mkdir(dataDir, { recursive: true, mode: 0o700 })
-  await writeStateFile(recordPath(dataDir, clusterId), { sources })
+  await writeStateFile(sourcesPath(dataDir, clusterId), { sources })
 }
 
 /** Lists the other etcd's data directories that have changed since {@link rememberSources} for the current member. */
@@ -47,7 +47,7 @@ export async function listChangedSources (dataDir: string): Promise<string[]> {
   const member = await readMemberFile(dataDir)
   if (!isAdmitted(member)) return []
   // A record that cannot be read is no reason to keep a member down.
-  const record = await readJsonFile(recordPath(dataDir, member.clusterId), parseRecord).catch(() => undefined)
+  const record = await readJsonFile(sourcesPath(dataDir, member.clusterId), parseSources).catch(() => undefined)
   const changedDirs: string[] = []
   for (const { etcdDir, raftIndex } of record?.sources ?? []) {
     if (hasSourceChanged(BigInt(raftIndex), await readAppliedIndex(etcdDir))) changedDirs.push(etcdDir)

@@ -12,11 +12,11 @@ import { QUORUM_REASONS } from './context.ts'
 import type { PodContext } from './context.ts'
 import { PodError } from './errors.ts'
 import { enforceClaim } from './notices.ts'
-import { readToken } from './offer.ts'
+import { readPublishedToken } from './offer.ts'
 import { checkExposure, createPasswordTask } from './passwords.ts'
 import { prepareStop, replaceBlockingPods } from './rollout.ts'
 import { prepareStart } from './start.ts'
-import type { NextAction } from './start.ts'
+import type { PodAction } from './start.ts'
 
 const MAX_RETRY_MS = 4_000
 /** Bounds how long a superseded member keeps serving, if the restore cannot reach it. */
@@ -60,13 +60,13 @@ function reportError ({ report, signal }: PodContext, error: unknown): void {
   if (!signal.aborted) report(errorCode(error), errorMessage(error))
 }
 
-type Outcome = Extract<NextAction, { kind: 'wait' | 'decide-again' }>
+type AttemptOutcome = Extract<PodAction, { kind: 'wait' | 'decide-again' }>
 
 /**
  * Takes one step, or runs the node until it fails, a restore needs the volume, or the pod is stopped.
  * @param onVoter called once the member serves
  */
-async function runAttempt (podContext: PodContext, onVoter: () => void): Promise<Outcome> {
+async function runAttempt (podContext: PodContext, onVoter: () => void): Promise<AttemptOutcome> {
   const { pod, dataDir, deps, logger, signal: podSignal } = podContext
   const stop = new AbortController()
   const release = await tryUseNode(deps, () => { stop.abort(new UrgentStop()) })
@@ -106,7 +106,7 @@ async function runAttempt (podContext: PodContext, onVoter: () => void): Promise
 }
 
 async function runMember (
-  context: PodContext, action: Exclude<NextAction, Outcome>, onVoter: () => void
+  context: PodContext, action: Exclude<PodAction, AttemptOutcome>, onVoter: () => void
 ): Promise<void> {
   const { platform, flags, deps, logger, report, signal } = context
   const isRestart = action.kind === 'start'
@@ -118,7 +118,7 @@ async function runMember (
   // A restart must not wait for Kubernetes. If the member turns out to need a token, the next attempt joins.
   const token = async (): Promise<JoinToken> => {
     if (isRestart) throw new PodError('WaitingForToken', 'this member has to join again')
-    return readToken(context)
+    return readPublishedToken(context)
   }
   const onEvent = (event: JoinEvent): void => {
     if (event.kind === 'warning' || event.kind === 'retrying') report(event.code, event.message)

@@ -17,7 +17,7 @@ const OFFER_TIMEOUT_MS = 20_000
  * Reads the token that the members publish. It lists every other pod as a server.
  * @throws PodError with the code `WaitingForToken` if there is none
  */
-export async function readToken ({ pod, flags, objects }: PodContext): Promise<JoinToken> {
+export async function readPublishedToken ({ pod, flags, objects }: PodContext): Promise<JoinToken> {
   const { token, 'ca.crt': ca } = (await objects.readSecret('join')).value
   if (token === undefined || ca === undefined) {
     throw new PodError('WaitingForToken', 'no member has published a join token yet')
@@ -33,7 +33,7 @@ export async function readToken ({ pod, flags, objects }: PodContext): Promise<J
  */
 export async function requestOffer (context: PodContext): Promise<string> {
   const { pod, dataDir, signal } = context
-  const token = await readToken(context)
+  const token = await readPublishedToken(context)
   // The credentials of another pod's member must never be used.
   const member = await findOtherOwner(pod, dataDir) === undefined ? await readMemberFile(dataDir) : undefined
   const peerAddress = podUrl(pod, PEER_PORT)

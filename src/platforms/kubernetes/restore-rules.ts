@@ -19,7 +19,7 @@ export interface ReleaseFacts {
   readonly readyPods: number
 }
 
-type Survey = Pick<RestoreFacts, 'clusters' | 'ownUrls'>
+type SurveyResult = Pick<RestoreFacts, 'clusters' | 'ownUrls'>
 
 const POD_IS_READY: RestoreBlocker = {
   code: 'ClusterHasQuorum',
@@ -27,7 +27,7 @@ const POD_IS_READY: RestoreBlocker = {
 }
 
 /** Returns what the release adds to the survey of the old members. */
-export function assessRelease (release: ReleaseFacts, survey: Survey): ArbiterFacts {
+export function assessRelease (release: ReleaseFacts, survey: SurveyResult): ArbiterFacts {
   return {
     // Whatever the claim says, a cluster may have grown onto every pod since any list was recorded.
     nodeUrls: release.podUrls,
@@ -39,7 +39,9 @@ export function assessRelease (release: ReleaseFacts, survey: Survey): ArbiterFa
 }
 
 /** Only a signed notice stops a pod. Without one, the pods with data could keep serving behind the same Service. */
-function findUnfenceableClaimant (release: ReleaseFacts, { clusters, ownUrls }: Survey): RestoreBlocker | undefined {
+function findUnfenceableClaimant (
+  release: ReleaseFacts, { clusters, ownUrls }: SurveyResult
+): RestoreBlocker | undefined {
   const { caCert, podUrls, idleUrls } = release
   const claimedId = release.claimedId ?? release.secretId
   if (claimedId === undefined) return undefined

@@ -64,7 +64,7 @@ function isTerminating ({ gracePeriodMs }: PodState): boolean {
 
 // A pod that is being stopped
 
-export interface StopFacts {
+export interface TerminationFacts {
   readonly pod: Pod
   /** Undefined once the deletion of the StatefulSet, or of its namespace, has begun. */
   readonly rollout: Rollout | undefined
@@ -90,7 +90,7 @@ export type StopDecision =
   | { readonly kind: 'delay', readonly waitsFor: readonly string[], readonly remainingMs: number }
 
 /** Decides whether a pod that has been told to stop does so now. Only a rollout or a scale-down is delayed. */
-export function decideStop (facts: StopFacts): StopDecision {
+export function decideStop (facts: TerminationFacts): StopDecision {
   const { pod, rollout, pods, voters, withoutQuorumMs, deniedForMs, elapsedMs, wasDelayed } = facts
   const self = pods.find(({ uid }) => uid === pod.uid)
   const isClusterStopping = rollout === undefined || rollout.replicas === 0 || deniedForMs >= MAX_DENIED_MS
@@ -115,7 +115,7 @@ export function decideStop (facts: StopFacts): StopDecision {
 }
 
 /** Reports whether another voter's pod keeps running after this one has stopped. */
-function staysAfter (self: PodState, voter: Voter, { pods }: StopFacts, rollout: Rollout): boolean {
+function staysAfter (self: PodState, voter: Voter, { pods }: TerminationFacts, rollout: Rollout): boolean {
   const other = pods.find(({ name }) => name === voter.name)
   if (other === undefined || other === self) return false
   if (!isTerminating(other)) return true

@@ -5,12 +5,12 @@ import { formatKubectl, parseOrdinal } from './pod.ts'
 import type { Pod } from './pod.ts'
 import { leaveIfSurplus } from './reconcile.ts'
 import { decideStop, selectPodsToReplace } from './rollout-rules.ts'
-import type { StopDecision, StopFacts } from './rollout-rules.ts'
+import type { StopDecision, TerminationFacts } from './rollout-rules.ts'
 
 const POLL_INTERVAL_MS = 1_000
 const MINUTE_MS = 60_000
 
-type KubernetesFacts = Pick<StopFacts, 'rollout' | 'pods'>
+type KubernetesFacts = Pick<TerminationFacts, 'rollout' | 'pods'>
 
 /**
  * Does what must precede the stop of a pod's member, once Kubernetes has told the pod to stop.
@@ -32,7 +32,7 @@ async function waitUntilSpared (context: PodContext, startMs: number): Promise<v
   let deniedSinceMs: number | undefined
   let wasDelayed = false
   let known = await readKubernetesFacts(context)
-  const decide = (voters: StopFacts['voters']): StopDecision => {
+  const decide = (voters: TerminationFacts['voters']): StopDecision => {
     const nowMs = clock.now()
     const durations = { elapsedMs: nowMs - startMs, withoutQuorumMs: nowMs - lastQuorumMs }
     const deniedForMs = nowMs - (deniedSinceMs ?? nowMs)

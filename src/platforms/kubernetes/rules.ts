@@ -190,7 +190,7 @@ type VolumeOfKind<Kind> = Extract<Volume, { kind: Kind }>
 type IdleVolume = VolumeOfKind<'empty' | 'foreign' | 'misplaced'>
 
 /** What the Kubernetes API and the other pods say. */
-export interface Release {
+export interface ReleaseState {
   /** Undefined if it does not exist. */
   readonly claim: Claim | undefined
   /** The notices in the claim that this volume's CA signed. */
@@ -208,10 +208,10 @@ export interface PodStartFacts {
   readonly pod: Pod
   readonly volume: Volume
   /** Undefined if the Kubernetes API is unavailable. */
-  readonly release: Release | undefined
+  readonly release: ReleaseState | undefined
 }
 
-export type WaitReason =
+export type PodWaitReason =
   | 'KubernetesUnavailable' | 'ScaledDown' | 'RestoreIncomplete' | 'ClusterSuperseded' | 'WaitingForCluster'
   | 'BootstrapDisabled' | 'PreviousClusterFound' | 'WaitingForPods' | 'WaitingForFounder'
   | 'VolumeOfAnotherPod' | 'ForeignDataFound' | 'OtherVolumeNotEmpty' | 'ImportOutdated'
@@ -230,7 +230,7 @@ export type PodStart =
   | { readonly kind: 'set-aside' }
   /** Write this claim, and decide again. */
   | { readonly kind: 'write', readonly claim: Claim }
-  | { readonly kind: 'wait', readonly reason: WaitReason }
+  | { readonly kind: 'wait', readonly reason: PodWaitReason }
 
 /** Decides what a pod does next, while it runs no member. */
 export function decidePodStart ({ pod, volume, release }: PodStartFacts): PodStart {
@@ -253,7 +253,7 @@ export function decidePodStart ({ pod, volume, release }: PodStartFacts): PodSta
   }
 }
 
-function wait (reason: WaitReason): PodStart {
+function wait (reason: PodWaitReason): PodStart {
   return { kind: 'wait', reason }
 }
 
@@ -262,13 +262,13 @@ function namesCluster (claim: Claim | undefined, clusterId: string): boolean {
 }
 
 /** Until another cluster has agreed to take the pod, its data may be the last copy. */
-function isTakenByOtherCluster ({ offeredId, claimed }: Release, ownId: string | undefined): boolean {
+function isTakenByOtherCluster ({ offeredId, claimed }: ReleaseState, ownId: string | undefined): boolean {
   if (offeredId === undefined || offeredId === ownId) return false
   // A superseded cluster stops as soon as it can read the claim.
   return findSupersedingNotice(offeredId, claimed) === undefined
 }
 
-function replaceOrWait (release: Release, ownId: string | undefined, reason: WaitReason): PodStart {
+function replaceOrWait (release: ReleaseState, ownId: string | undefined, reason: PodWaitReason): PodStart {
   return isTakenByOtherCluster(release, ownId) ? { kind: 'replace' } : wait(reason)
 }
 
@@ -290,29 +290,29 @@ function toVolumeId (volume: IdleVolume): string {
   return volume.kind === 'empty' ? volume.volumeId : NO_VOLUME_ID
 }
 
-function openClaim (pod: Pod, volume: IdleVolume): OpenClaim {
+function createOpenClaim (pod: Pod, volume: IdleVolume): OpenClaim {
   return { state: 'open', founder: pod.name, volumeId: toVolumeId(volume), idlePods: [toStatement(pod, volume)] }
 }
 
-function isStated (pod: Pod, volume: IdleVolume, { idlePods }: Release): boolean {
+function isStated (pod: Pod, volume: IdleVolume, { idlePods }: ReleaseState): boolean {
   const { isEmpty } = toStatement(pod, volume)
   return idlePods.some(other => other.name === pod.name && other.isEmpty === isEmpty)
 }
 
 function writeStatement (pod: Pod, volume: IdleVolume, claim: Claim | undefined): PodStart {
-  if (claim === undefined) return { kind: 'write', claim: openClaim(pod, volume) }
+  if (claim === undefined) return { kind: 'write', claim: createOpenClaim(pod, volume) }
   return { kind: 'write', claim: withStatement(claim, toStatement(pod, volume)) }
 }
 
 /** The pod waits until an operator has made a new cluster, of this data or of any other. */
-function decideMisplaced (pod: Pod, volume: VolumeOfKind<'misplaced'>, release: Release): PodStart {
+function decideMisplaced (pod: Pod, volume: VolumeOfKind<'misplaced'>, release: ReleaseState): PodStart {
   if (isTakenByOtherCluster(release, volume.clusterId)) return { kind: 'set-aside' }
   if (!isStated(pod, volume, release)) return writeStatement(pod, volume, release.claim)
   return wait('VolumeOfAnotherPod')
 }
 
 /** Foreign files forbid only a bootstrap. A join leaves them as they are. */
-function decideWithoutMember (pod: Pod, volume: VolumeOfKind<'empty' | 'foreign'>, release: Release): PodStart {
+function decideWithoutMember (pod: Pod, volume: VolumeOfKind<'empty' | 'foreign'>, release: ReleaseState): PodStart {
   const { claim, offeredId } = release
   if (claim?.state === 'closed' && offeredId !== undefined) {
     // A restore relies on the statement, so it must be gone before the pod can get any data.
@@ -327,14 +327,14 @@ function decideWithoutMember (pod: Pod, volume: VolumeOfKind<'empty' | 'foreign'
   return electFounder(pod, volume, claim, release)
 }
 
-const REFUSAL_REASONS: Readonly<Record<ReleaseEvidence['kind'], WaitReason>> = {
+const REFUSAL_REASONS: Readonly<Record<ReleaseEvidence['kind'], PodWaitReason>> = {
   'foreign-files': 'ForeignDataFound',
   'other-volume': 'OtherVolumeNotEmpty',
   'release-trace': 'PreviousClusterFound'
 }
 
 /** Lists the signs of an existing cluster, starting with the nearest. */
-function listEvidence (volume: IdleVolume, { idlePods, trace }: Release): ReleaseEvidence[] {
+function listEvidence (volume: IdleVolume, { idlePods, trace }: ReleaseState): ReleaseEvidence[] {
   const evidence: ReleaseEvidence[] = []
   if (volume.kind === 'foreign') evidence.push({ kind: 'foreign-files' })
   if (idlePods.some(({ isEmpty }) => !isEmpty)) evidence.push({ kind: 'other-volume' })
@@ -343,7 +343,7 @@ function listEvidence (volume: IdleVolume, { idlePods, trace }: Release): Releas
 }
 
 /** Only the volume that the claim names is bootstrapped, and only once every pod has stated that it is empty. */
-function electFounder (pod: Pod, volume: IdleVolume, claim: OpenClaim, release: Release): PodStart {
+function electFounder (pod: Pod, volume: IdleVolume, claim: OpenClaim, release: ReleaseState): PodStart {
   const { idlePods } = release
   const volumeId = toVolumeId(volume)
   const podNames = listPodNames(pod, release.replicas)
@@ -352,7 +352,7 @@ function electFounder (pod: Pod, volume: IdleVolume, claim: OpenClaim, release: 
   const isFounderGone = !podNames.includes(claim.founder)
   const isVolumeGone = claim.founder === pod.name && claim.volumeId !== volumeId
   // The claim may be a copy from before the pods had data, so a new founder needs new statements.
-  if (isFounderGone || isVolumeGone) return { kind: 'write', claim: openClaim(pod, volume) }
+  if (isFounderGone || isVolumeGone) return { kind: 'write', claim: createOpenClaim(pod, volume) }
   if (listSilentPods(podNames, idlePods).length > 0) return wait('WaitingForPods')
   return claim.volumeId === volumeId ? { kind: 'bootstrap' } : wait('WaitingForFounder')
 }

@@ -15,14 +15,14 @@ import type { Versioned } from './objects.ts'
 import { explainForeignData, explainMisplacedMember, explainOutdatedImport } from './other-data.ts'
 import { formatDeleteVolumes, formatKubectl, listPodNames } from './pod.ts'
 import { decidePodStart, listNotices, listSilentPods } from './rules.ts'
-import type { PodStart, Release, Volume, WaitReason } from './rules.ts'
+import type { PodStart, PodWaitReason, ReleaseState, Volume } from './rules.ts'
 import {
   bootstrapVolume, discardBootstrap, findOtherOwner, markClaimed, readVolume, removeVolumeId, saveVolumeId,
   setMemberDirAside
 } from './volume.ts'
 
 /** What the pod's loop does next. */
-export type NextAction =
+export type PodAction =
   | { readonly kind: 'start' }
   /** `moveAside` is the ID of the member that the new one replaces. */
   | { readonly kind: 'join', readonly moveAside: string | undefined }
@@ -31,7 +31,7 @@ export type NextAction =
 
 /** What the pod has found out about its release. */
 interface Inquiry {
-  readonly release?: Release
+  readonly release?: ReleaseState
   readonly writeClaim?: Versioned<Claim | undefined>['write']
   /** Why there is no release, or else why there is no offer. */
   readonly failure?: unknown
@@ -48,7 +48,7 @@ interface Findings {
  * Takes one step toward running a member.
  * @throws Error if the volume or the claim cannot be changed
  */
-export async function prepareStart (context: PodContext): Promise<NextAction> {
+export async function prepareStart (context: PodContext): Promise<PodAction> {
   const { pod, dataDir } = context
   const member = await readMemberFile(dataDir)
   if (isAdmitted(member)) await refreshFence(context, member)
@@ -69,7 +69,7 @@ async function refreshFence ({ pod, dataDir, objects }: PodContext, member: Admi
   await updateFence(dataDir, member, claim?.value)
 }
 
-async function applyDecision (context: PodContext, step: PodStart, findings: Findings): Promise<NextAction> {
+async function applyDecision (context: PodContext, step: PodStart, findings: Findings): Promise<PodAction> {
   const { dataDir } = context
   const { member, volume, inquiry } = findings
   switch (step.kind) {
@@ -128,7 +128,7 @@ async function inquire (context: PodContext): Promise<Inquiry> {
 
 async function readRelease (
   context: PodContext, claim: Claim | undefined, offeredId: string | undefined
-): Promise<Release> {
+): Promise<ReleaseState> {
   const { dataDir, objects } = context
   const { replicas } = await objects.countPods()
   return {
@@ -150,7 +150,9 @@ async function findTrace ({ pod, dataDir, objects }: PodContext, replicas: numbe
   return retained && `the volume ${retained.name} has no pod, and may have data`
 }
 
-async function explainWait (context: PodContext, reason: WaitReason, { release, failure }: Inquiry): Promise<unknown> {
+async function explainWait (
+  context: PodContext, reason: PodWaitReason, { release, failure }: Inquiry
+): Promise<unknown> {
   const { pod, dataDir } = context
   const { replicas = 0, idlePods = [] } = release ?? {}
   const explain = (message: string): PodError => new PodError(reason, message)

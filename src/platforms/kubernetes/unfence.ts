@@ -29,19 +29,19 @@ export interface PodUnfence extends Pick<UnfenceRequest, 'isForced' | 'otherCaKe
 export async function unfencePods (objects: ReleaseObjects, request: PodUnfence): Promise<PreparedOrder[]> {
   const { dataDir, member, caKey, otherCaKey, isForced, confirm } = request
   const { clusterId } = member
-  const findRivals = async (claim: Claim | undefined): Promise<{ rivalIds: string[], earliestMs: number }> => {
+  const readRivalIds = async (claim: Claim | undefined): Promise<{ rivalIds: string[], earliestMs: number }> => {
     const { fence, claimed } = await readNoticeFacts(dataDir, member, claim)
     const notices = fence === undefined ? claimed : [...claimed, fence.notice]
     return { rivalIds: listRivalIds(clusterId, notices), earliestMs: timeAfter(notices, 0) }
   }
-  const { rivalIds } = await findRivals((await objects.readClaim()).value)
+  const { rivalIds } = await readRivalIds((await objects.readClaim()).value)
   if (rivalIds.length === 0) return []
   if (isForced && (await objects.countPods()).ready > 0) {
     await confirm(`Stop cluster ${rivalIds.join(' and ')}, which is serving? Its data is kept, but not merged.`)
   }
   let orders: PreparedOrder[] = []
   await chooseCluster(objects, clusterId, async (claim, atMs) => {
-    const { rivalIds, earliestMs } = await findRivals(claim)
+    const { rivalIds, earliestMs } = await readRivalIds(claim)
     if (!isForced) await checkNoPodReady(objects, rivalIds)
     const sign = (key: string): PreparedOrder[] =>
       rivalIds.map(id => prepareOrder({ clusterId: id, caKey: key }, { ...member, caKey }, Math.max(atMs, earliestMs)))

@@ -103,10 +103,10 @@ export async function planMemberInstall (given: MemberRequest, context: PlanCont
   const request = given.rejoin ? await prepareRejoin(given, dataDir, context) : given
   const program = await planProgram(SERVICE_USER, request.binDir)
   const existing = await inspectMemberData(dataDir, request.moveAside)
-  await checkHost(request, dataDir, existing, context)
+  await checkLocalPrerequisites(request, dataDir, existing, context)
   const etcd = await planEtcdBinary(request, existing.dataVersion, program.binDir, context)
   if (etcd.upgrade !== undefined) await checkUpgrade(dataDir, existing, etcd.upgrade, context)
-  await checkCluster(request, existing, etcd.sourcePath, context)
+  await checkNewMemberCanJoin(request, existing, etcd.sourcePath, context)
   return planSteps(request, { dataDir, extraFlags: request.extraFlags, existing, program, etcd }, context)
 }
 
@@ -284,7 +284,7 @@ async function summarize (
 }
 
 /** Runs the checks that need no etcd binary, so that they fail before one is downloaded. */
-async function checkHost (
+async function checkLocalPrerequisites (
   request: MemberRequest, dataDir: string, existing: ExistingData, context: PlanContext
 ): Promise<void> {
   const { init, server, rejoin } = request
@@ -321,7 +321,7 @@ async function checkData (
   else if (!isBootstrap) await requireDataOrToken(existing)
   checkSameIdentity({ dataDir, name, peerUrl, extraFlags }, existing)
   if (isBootstrap) return
-  const hasCertificates = listFiles(certDir, extraFlags).length > 0
+  const hasCertificates = listTlsFiles(certDir, extraFlags).length > 0
   checkAdoptable(dataDir, existing, hasCertificates)
 }
 
@@ -330,7 +330,7 @@ export async function listHostChecks (
   dataDir: string, { flags, extraFlags }: MemberRequest, requireStopped = false
 ): Promise<PreflightCheck[]> {
   // The service will own the files in its data directory.
-  const outsideFiles = listFiles(flags.certDir, extraFlags)
+  const outsideFiles = listTlsFiles(flags.certDir, extraFlags)
     .filter(path => ![dataDir, SERVICES.member.dataDir].some(dir => path.startsWith(`${dir}/`)))
   return [
     ...await listAccessChecks('member', outsideFiles, SERVICE_USER),
@@ -340,7 +340,7 @@ export async function listHostChecks (
 }
 
 /** Checks that a new member can join the token's cluster, and then run the join API if it will have to. */
-async function checkCluster (
+async function checkNewMemberCanJoin (
   request: MemberRequest, { isEmpty }: ExistingData, etcdBinary: string, context: PlanContext
 ): Promise<void> {
   const { flags: { name, peerUrl, certDir }, etcdFlags, token, server, dryRun } = request
@@ -359,7 +359,7 @@ async function requireDataOrToken ({ stored }: ExistingData): Promise<void> {
 }
 
 /** Lists the certificates and keys that the options refer to. */
-function listFiles (certDir: string | undefined, { values }: ExtraFlags): string[] {
+function listTlsFiles (certDir: string | undefined, { values }: ExtraFlags): string[] {
   const tls = certDir === undefined ? undefined : findCertificates(certDir)
   const flags = new Map(Object.entries({
     'trusted-ca-file': tls?.ca,

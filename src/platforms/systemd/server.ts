@@ -34,7 +34,7 @@ import { listGuardFiles } from './k0s-guard/state.ts'
 import { isHiddenFromServices, listAccessChecks } from './preflight/access.ts'
 import { runChecks } from './preflight/checks.ts'
 import type { PreflightCheck } from './preflight/checks.ts'
-import { inspectController, requireGuardable, requireSameCluster } from './preflight/k0s.ts'
+import { inspectController, requireGuardable, requireNotRebootstrapped } from './preflight/k0s.ts'
 import { listUnitChecks } from './preflight/unit.ts'
 import { guardRestart, readCluster } from './quorum.ts'
 import type { ServiceConfig } from './service-config.ts'
@@ -185,7 +185,7 @@ async function planK0s (
 
   const etcd = await loadAttachedEtcdOptions(flags, access)
   const view = await requireEtcd(etcd, context)
-  await requireSameCluster(describeAttachment(config, { ...flags, dataDir }), view)
+  await requireNotRebootstrapped(describeAttachment(config, { ...flags, dataDir }), view)
   return {
     // Enable the service before editing k0s, so that the host has a join API even after a power failure in between.
     steps: [...prepare, ...guard, ...joinApi.steps, joinApi.verify, ...start, planVerification(dataDir)],
@@ -315,13 +315,13 @@ async function listCommonChecks (
   return [
     () => requireBothOrNeither(['--tls-cert', flags.tlsCert], ['--tls-key', flags.tlsKey]),
     ...await listAccessChecks('server', paths, user),
-    async () => checkCanListen(flags, dataDir, releasedPort),
+    async () => checkServerPort(flags, dataDir, releasedPort),
     ...await listUnitChecks(['server'], user)
   ]
 }
 
 /** Checks the listen address. Its port may be in use by a process that the installer will stop. */
-async function checkCanListen (
+async function checkServerPort (
   flags: Pick<ServeFlags, 'listen' | 'k0s'>, dataDir: string, releasedPort: number | undefined
 ): Promise<void> {
   try {
@@ -380,11 +380,11 @@ export async function loadServerEtcdOptions (dataDir: string): Promise<EtcdOptio
 function planVerification (dataDir: string): Step {
   return verifyServerStep({
     checkReady: async () => checkReady(dataDir),
-    confirmQuorum: async () => confirmQuorum(dataDir)
+    confirmQuorum: async () => hasServerQuorum(dataDir)
   })
 }
 
-async function confirmQuorum (dataDir: string): Promise<boolean> {
+async function hasServerQuorum (dataDir: string): Promise<boolean> {
   const etcd = await loadServerEtcdOptions(dataDir)
   if (etcd === undefined) return false
   const read = await withEtcd(etcd, async connection => readCluster(toAdmissionDeps(connection)))

@@ -55,7 +55,7 @@ export function requireSystemd (): void {
  * Runs a program and returns its trimmed output.
  * @throws LockkeeperError with the first line of stderr if the program fails
  */
-export async function runCommand (program: string, ...args: readonly string[]): Promise<string> {
+export async function runSystemTool (program: string, ...args: readonly string[]): Promise<string> {
   const command = [program, ...args].join(' ')
   // A separate session shields the child from Ctrl-C and hangups, which could abort a rollback while etcd is stopped.
   const child = spawn(program, args, { detached: true, stdio: ['ignore', 'pipe', 'pipe'] })
@@ -66,9 +66,9 @@ export async function runCommand (program: string, ...args: readonly string[]): 
   throw new LockkeeperError(`${command}: ${summary || (child.signalCode ?? `exit status ${child.exitCode}`)}`)
 }
 
-/** Runs systemctl; see {@link runCommand}. */
+/** Runs systemctl; see {@link runSystemTool}. */
 export async function systemctl (...args: readonly string[]): Promise<string> {
-  return runCommand('systemctl', ...args)
+  return runSystemTool('systemctl', ...args)
 }
 
 /** Returns properties of a unit as systemd has loaded it. Multiple values are separated by newlines. */
@@ -81,14 +81,14 @@ export async function readProperties<Key extends string> (name: string, ...keys:
 export async function readServiceState (name: string): Promise<ServiceState> {
   const unit = await readProperties(name, 'SubState', 'Job', 'InvocationID', 'MainPID', 'NeedDaemonReload')
   return {
-    status: toStatus(unit.SubState, unit.Job !== ''),
+    status: toServiceStatus(unit.SubState, unit.Job !== ''),
     invocationId: unit.InvocationID,
     pid: Number(unit.MainPID),
     needsReload: unit.NeedDaemonReload === 'yes'
   }
 }
 
-function toStatus (subState: string, hasJob: boolean): ServiceStatus {
+function toServiceStatus (subState: string, hasJob: boolean): ServiceStatus {
   if (subState.includes('auto-restart')) return 'restart-pending'
   if (subState === 'start') return 'starting'
   if (hasJob) return 'preparing'
@@ -115,7 +115,7 @@ export async function readJournal (
   const fromSystemd = ['_PID=1', `INVOCATION_ID=${invocationId}`]
   const filter = [...fromService, '+', ...fromSystemd]
   // Best effort: a journalctl error must not mask the service failure that is being reported.
-  const output = await runCommand('journalctl', ...filter, '--output=cat', '--quiet', `--lines=${limit}`)
+  const output = await runSystemTool('journalctl', ...filter, '--output=cat', '--quiet', `--lines=${limit}`)
     .catch(() => '')
   return output.split('\n').filter(line => line !== '')
 }
@@ -141,7 +141,7 @@ export interface ServiceFailure {
  */
 export async function readLastFailure (name: string): Promise<ServiceFailure | undefined> {
   const filter = ['_PID=1', `UNIT=${name}.service`, UNIT_SUCCEEDED, UNIT_FAILED]
-  const entry = await runCommand('journalctl', ...filter, '--boot', '--lines=1', '--output=export', '--quiet')
+  const entry = await runSystemTool('journalctl', ...filter, '--boot', '--lines=1', '--output=export', '--quiet')
   const [invocationId] = listAssignments(entry, 'INVOCATION_ID')
   if (invocationId === undefined || !entry.includes(UNIT_FAILED)) return undefined
   const [lines, { pid }] = await Promise.all([readJournal(name, invocationId), readServiceState(name)])

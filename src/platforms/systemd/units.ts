@@ -15,7 +15,7 @@ export const SERVICE_USER = 'lockkeeper'
 export const CONFIG_DIR = '/etc/lockkeeper'
 export const TOKEN_FILE = `${CONFIG_DIR}/token`
 
-interface Service {
+interface ServiceDefinition {
   /** The unit name, without the `.service` suffix. */
   readonly name: string
   readonly unit: string
@@ -25,7 +25,7 @@ interface Service {
   readonly dataDir: string
 }
 
-export const SERVICES: Readonly<Record<UnitRole, Service>> = {
+export const SERVICES: Readonly<Record<UnitRole, ServiceDefinition>> = {
   server: { name: 'lockkeeper', unit: SERVER_UNIT, dataDir: '/var/lib/lockkeeper' },
   member: { name: 'etcd', unit: MEMBER_UNIT, dataDir: '/var/lib/etcd' },
   sync: {

@@ -1,13 +1,13 @@
 import t from 'tap'
 import { decideAddress } from '../../../src/restore/address.ts'
-import type { AddressDecision, AddressFacts } from '../../../src/restore/address.ts'
+import type { RestoreAddressDecision, RestoreAddressFacts } from '../../../src/restore/address.ts'
 import { M1, M2 } from './facts.ts'
 
 t.test('only an option gives the restored member another address than its predecessor had', async t => {
   const address = { peerUrl: M1, isBehindNat: undefined }
   const [present, missing] = [{ address, isLocal: true }, { address, isLocal: false }]
   const behindNat = { address: { peerUrl: M1, isBehindNat: true }, isLocal: true }
-  const cases: Record<string, [Partial<AddressFacts>, AddressDecision]> = {
+  const cases: Record<string, [Partial<RestoreAddressFacts>, RestoreAddressDecision]> = {
     'a new host': [{}, { kind: 'use-default' }],
     'a new host, with an option': [{ option: M2 }, { kind: 'use-option', peerUrl: M2 }],
     'a former node': [{ previous: present }, { kind: 'keep', address }],

@@ -1,14 +1,14 @@
 /** Facts for the table tests of a restore: cluster `a` had three members, and this host is the first. */
 import { NO_ARBITER_FACTS } from '../../../src/restore/rules.ts'
 import type { RestoreFacts } from '../../../src/restore/rules.ts'
-import type { RunningMember, SurveyedCluster } from '../../../src/restore/survey.ts'
+import type { RespondingMember, SurveyedCluster } from '../../../src/restore/survey.ts'
 
 export const [M1, M2, M3, M4, M5] =
   ['https://m1:2380', 'https://m2:2380', 'https://m3:2380', 'https://m4:2380', 'https://m5:2380'] as const
 export const CA = { cert: 'cert', key: 'key' }
 
 /** Returns a member that has responded, by default that it has no leader. */
-export function responding (url: string, fields: Partial<RunningMember> = {}): RunningMember {
+export function responding (url: string, fields: Partial<RespondingMember> = {}): RespondingMember {
   return { url, revision: 1n, isLeaderless: true, ...fields }
 }
 

@@ -14,7 +14,7 @@ import { EtcdDataError, ignoreUnreadableData } from '../../../member/storage/dat
 import { isDatabaseEmpty, isListedAsVoter } from '../../../member/storage/local-member.ts'
 import { readWalMetadata, wasNeverPromoted } from '../../../member/storage/wal.ts'
 import { decodeJoinToken } from '../../../tokens/join-token.ts'
-import { runCommand } from '../systemctl.ts'
+import { runSystemTool } from '../systemctl.ts'
 
 /** k0s has no setting for this port. */
 const PEER_PORT = 2380
@@ -46,7 +46,7 @@ export async function predictLaunch (
   }
   try {
     const config = await readStartupConfig(command)
-    return { ok: true, paths: findDataPaths(config, environment), token: await readToken(command, environment) }
+    return { ok: true, paths: findDataPaths(config, environment), token: await readTokenState(command, environment) }
   } catch (error) {
     if (error instanceof UsageError) return { ok: false, message: `Fix this error: ${error.message}.` }
     throw error
@@ -69,24 +69,24 @@ export function listEtcdDirs (paths: DataPaths): string[] {
 }
 
 /** Follows `GetTokenData` in k0s's cmd/internal. */
-async function readToken (command: readonly string[], environment: NodeJS.ProcessEnv): Promise<JoinTokenState> {
+async function readTokenState (command: readonly string[], environment: NodeJS.ProcessEnv): Promise<JoinTokenState> {
   const file = listFlagValues(command, '--token-file').at(-1)
-  if (file) return parseToken(await readFile(file, 'utf8').catch(() => ''), file)
+  if (file) return toTokenState(await readFile(file, 'utf8').catch(() => ''), file)
   // Which flags take a value differs between k0s versions, so a token argument is recognized by its content.
-  const argument = command.map(arg => parseToken(arg, 'the command')).find(({ kind }) => kind === 'usable')
+  const argument = command.map(arg => toTokenState(arg, 'the command')).find(({ kind }) => kind === 'usable')
   if (argument !== undefined) return argument
   const variable = environment['K0S_TOKEN']
   if (!variable) return { kind: 'none' }
-  return await readsTokenVariable(command) ? parseToken(variable, 'the variable K0S_TOKEN') : { kind: 'ignored' }
+  return await readsTokenVariable(command) ? toTokenState(variable, 'the variable K0S_TOKEN') : { kind: 'ignored' }
 }
 
 /** The versions of k0s that read K0S_TOKEN say so in their help. */
 async function readsTokenVariable (command: readonly string[]): Promise<boolean> {
   const [program = '', ...args] = command.slice(0, command.indexOf('controller') + 1)
-  return (await runCommand(program, ...args, '--help')).includes('K0S_TOKEN')
+  return (await runSystemTool(program, ...args, '--help')).includes('K0S_TOKEN')
 }
 
-function parseToken (text: string, source: string): JoinTokenState {
+function toTokenState (text: string, source: string): JoinTokenState {
   const decoded = decodeJoinToken(text)
   return decoded.ok ? { kind: 'usable', server: decoded.token.server } : { kind: 'unusable', source }
 }
@@ -98,7 +98,7 @@ function parseToken (text: string, source: string): JoinTokenState {
 export async function inspectData ({ paths, token }: Launch, usedWalDir?: string): Promise<EtcdData> {
   if (paths === undefined) return { kind: 'unused' }
   try {
-    if (hasWal(paths.etcdDir, paths.walDir)) return await inspectMember(paths, token)
+    if (hasWal(paths.etcdDir, paths.walDir)) return await inspectMemberWithWal(paths, token)
     if (usedWalDir !== undefined && containsWal(usedWalDir)) return { kind: 'elsewhere', path: usedWalDir }
     return await inspectDatabases(paths)
   } catch (error) {
@@ -123,7 +123,7 @@ async function inspectDatabases (paths: DataPaths): Promise<EtcdData> {
   return { kind: 'none' }
 }
 
-async function inspectMember (paths: DataPaths, token: JoinTokenState): Promise<EtcdData> {
+async function inspectMemberWithWal (paths: DataPaths, token: JoinTokenState): Promise<EtcdData> {
   // Unreadable data or certificates prove nothing, and only etcd may reject them.
   const isEvicted = token.kind === 'usable' && await isEvictedLearner(paths, token.server).catch(() => false)
   return isEvicted ? { kind: 'evicted' } : { kind: 'member' }

@@ -58,7 +58,7 @@ export async function guardStart (launch: Result<Launch>, context: GuardContext)
   const data = await inspectData(launch, await readPath(files.usedWalDir))
   const decision = decideStart({ data, token, hasPast })
   if (paths === undefined) return decision
-  await saveState(decision, paths, serverDir).catch((error: unknown) => {
+  await saveGuardState(decision, paths, serverDir).catch((error: unknown) => {
     // A full or read-only disk must not keep a member down. But a joiner that left no record could bootstrap later.
     if (decision.kind === 'join' || decision.kind === 'bootstrap') throw error
     log(`warning: cannot save the start guard's state: ${errorMessage(error)}`)
@@ -70,7 +70,7 @@ export async function guardStart (launch: Result<Launch>, context: GuardContext)
   return decision
 }
 
-async function saveState ({ kind }: StartDecision, { walDir }: DataPaths, serverDir: string): Promise<void> {
+async function saveGuardState ({ kind }: StartDecision, { walDir }: DataPaths, serverDir: string): Promise<void> {
   const files = findPathFiles(serverDir)
   // Even after a refusal, so that the drop-in's own test is not satisfied by a WAL that k0s would no longer use.
   await savePath(files.walDir, walDir)

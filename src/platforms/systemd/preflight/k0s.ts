@@ -33,14 +33,14 @@ export interface K0sController {
 export async function inspectController (config: K0sConfig): Promise<K0sController> {
   const [unit, state] = await Promise.all([readK0sUnit(), readServiceState(K0S_SERVICE)])
   const isResponding = await readRunningCommand(config) !== undefined
-  const environment = parseEnvironment(await readProcessInfo(state, 'environ'))
+  const environment = parseProcessEnvironment(await readProcessInfo(state, 'environ'))
   const paths = findDataPaths(config, environment)
   const isWalPresent = hasReadableWal(paths)
   const isMemberRunning = isResponding || (state.status === 'running' && isWalPresent)
   return { unit, state, environment, paths, hasWal: isWalPresent, isResponding, isMemberRunning }
 }
 
-function parseEnvironment (entries: readonly string[]): NodeJS.ProcessEnv {
+function parseProcessEnvironment (entries: readonly string[]): NodeJS.ProcessEnv {
   return Object.fromEntries(entries.map(entry => {
     const [name = '', ...value] = entry.split('=')
     return [name, value.join('=')]
@@ -86,7 +86,7 @@ function unguardable (cause: string): UsageError {
  * Checks that the controller has not bootstrapped again. Its server would admit no joiners.
  * @throws RefusedError if it has
  */
-export async function requireSameCluster (attachment: K0sAttachment, view: ClusterView): Promise<void> {
+export async function requireNotRebootstrapped (attachment: K0sAttachment, view: ClusterView): Promise<void> {
   const identity = await readIdentity(attachment, async () => view)
   if (identity.kind !== 'rebootstrapped') return
   throw new RefusedError('cannot install the join API: this controller has left its cluster and bootstrapped a new ' +

@@ -38,7 +38,7 @@ export async function checkCanRejoin (
   // A superseded member looks healthy for as long as no notice has reached it.
   if (await asMemberOwner(dataDir, async () => isSuperseded(dataDir, member, token))) return
   // So does a removed member that has not applied its removal yet.
-  if (await asMemberOwner(dataDir, async () => isRemoved(dataDir, member))) return
+  if (await asMemberOwner(dataDir, async () => hasVerifiedRemoval(dataDir, member))) return
   for (const timeoutMs of HEALTH_CHECK_TIMEOUTS_MS) {
     if (await findDirInUse(dataDir) === undefined) return
     if ((await asMemberOwner(dataDir, async () => checkVoter(systemdPlatform(dataDir), extraFlags, timeoutMs))).ok) {
@@ -50,7 +50,7 @@ export async function checkCanRejoin (
   }
 }
 
-async function isRemoved (dataDir: string, { etcd: tls }: MemberFile): Promise<boolean> {
+async function hasVerifiedRemoval (dataDir: string, { etcd: tls }: MemberFile): Promise<boolean> {
   if (tls === undefined) return false
   // A rejoin also repairs a member whose certificates or data are unreadable.
   return await findRemovalEvidence(dataDir, tls).catch(() => 'none') === 'verified'

@@ -6,7 +6,7 @@ import { hasErrorCode } from '../../../lib/errors.ts'
 import { withOwnerOf } from '../../../lib/privileges.ts'
 import { MemberUsageError } from '../../../member/errors.ts'
 import { databasePath } from '../../../member/storage/local-member.ts'
-import { readServiceState, runCommand } from '../systemctl.ts'
+import { readServiceState, runSystemTool } from '../systemctl.ts'
 import { isInstalled, SERVICES } from '../units.ts'
 import { PACKAGE_DATA_DIRS } from './data.ts'
 
@@ -34,13 +34,13 @@ export async function requireDataNotInUse (dataDir: string, willMoveAside: boole
 /** Returns the etcd data directory within a member directory on which an etcd is running, if any. */
 export async function findDirInUse (dataDir: string): Promise<string | undefined> {
   for (const name of ['etcd', '.', ...PACKAGE_DATA_DIRS]) {
-    if (await isLocked(databasePath(join(dataDir, name)))) return join(dataDir, name)
+    if (await isDatabaseLocked(databasePath(join(dataDir, name)))) return join(dataDir, name)
   }
   return undefined
 }
 
 /** etcd holds an exclusive flock(2) on its database. Unlike a port probe, this also detects an etcd in a container. */
-async function isLocked (path: string): Promise<boolean> {
+async function isDatabaseLocked (path: string): Promise<boolean> {
   const file = await withOwnerOf(path, async () => open(path, constants.O_RDONLY | constants.O_NONBLOCK))
     .catch((error: unknown) => {
       // `inspectMemberData` reports unreadable data, unless it will be moved aside.
@@ -52,7 +52,7 @@ async function isLocked (path: string): Promise<boolean> {
     if (!(await file.stat()).isFile()) return false
     // flock(1) runs as root, so give it the open file rather than a path that the owner could redirect.
     const args = ['--shared', '--nonblock', '--conflict-exit-code=0', `/proc/${process.pid}/fd/${file.fd}`]
-    return await runCommand('flock', ...args, 'echo', 'acquired') !== 'acquired'
+    return await runSystemTool('flock', ...args, 'echo', 'acquired') !== 'acquired'
   } finally {
     await file.close()
   }

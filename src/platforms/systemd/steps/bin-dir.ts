@@ -6,7 +6,7 @@ import { findPathOwner } from '../../../lib/path-owner.ts'
 import type { Step } from '../../../member/plan/transaction.ts'
 import { findExistingAncestor } from '../../../member/storage/disk.ts'
 import { isHiddenFromServices } from '../preflight/access.ts'
-import { runCommand } from '../systemctl.ts'
+import { runSystemTool } from '../systemctl.ts'
 import { CONFIG_DIR } from '../units.ts'
 import { ensureAbsent, ensureFile, isReadOnly } from './files.ts'
 
@@ -46,7 +46,7 @@ async function findProblem (binDir: string): Promise<string | undefined> {
   const isTrusted = binDir === DEFAULT_BIN_DIR || findPathOwner(join(binDir, 'lockkeeper')).kind === 'root'
   if (!isTrusted) return 'another user can modify it'
   const target = findExistingAncestor(binDir)
-  const mounts = await runCommand('findmnt', '--noheadings', '--output=OPTIONS', `--target=${target}`)
+  const mounts = await runSystemTool('findmnt', '--noheadings', '--output=OPTIONS', `--target=${target}`)
   // The last of several mounts at one path is in effect.
   const options = mounts.split('\n').at(-1)?.split(',') ?? []
   return options.includes('noexec') ? 'its file system is mounted with noexec' : undefined

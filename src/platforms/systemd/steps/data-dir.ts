@@ -15,7 +15,7 @@ import { findExistingAncestor } from '../../../member/storage/disk.ts'
 import { isHiddenFromServices, requireAccess } from '../preflight/access.ts'
 import { findPackageMember, PACKAGE_DATA_DIRS } from '../preflight/data.ts'
 import { readInstalledPath } from '../service-config.ts'
-import { readProperties, runCommand } from '../systemctl.ts'
+import { readProperties, runSystemTool } from '../systemctl.ts'
 import { SERVICES } from '../units.ts'
 import type { ServiceRole } from '../units.ts'
 import { createDirectories, createSymlink, entryExists, isReadOnly, requireWritable } from './files.ts'
@@ -78,7 +78,7 @@ async function findLocationProblem (
 /** Returns the closest directory, starting with `path`, that has an inactive mount unit or fstab entry. */
 async function findUnmounted (path: string): Promise<string | undefined> {
   if (path === '/') return undefined
-  const name = await runCommand('systemd-escape', '--path', '--suffix=mount', path)
+  const name = await runSystemTool('systemd-escape', '--path', '--suffix=mount', path)
   const unit = await readProperties(name, 'FragmentPath', 'ActiveState')
   return unit.FragmentPath !== '' && unit.ActiveState !== 'active' ? path : findUnmounted(dirname(path))
 }

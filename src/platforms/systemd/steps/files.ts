@@ -25,7 +25,7 @@ export async function ensureFile (
     stats.uid === (await findUser(owner))?.uid
   if (hasAttributes && (await readFile(path)).equals(Buffer.from(content))) return []
   await requireWritable(path)
-  await requireSpace(path, Buffer.byteLength(content))
+  await requireSpaceForFile(path, Buffer.byteLength(content))
   return [applyStep(`write ${path}`, async transaction => {
     const { uid, gid } = await requireUser(owner)
     const tempPath = `${path}.lockkeeper-new`
@@ -34,7 +34,7 @@ export async function ensureFile (
       await rm(tempPath, { force: true })
       await writeFile(tempPath, content, { mode, flag: 'wx', flush: true })
       await chown(tempPath, uid, gid)
-      await backUp(path, transaction)
+      await keepForRollback(path, transaction)
       await rename(tempPath, path)
     } finally {
       await rm(tempPath, { force: true })
@@ -47,7 +47,7 @@ export async function ensureAbsent (path: string): Promise<Step[]> {
   if (!await entryExists(path)) return []
   await requireWritable(path)
   return [applyStep(`remove ${path}`, async transaction => {
-    await backUp(path, transaction)
+    await keepForRollback(path, transaction)
     await rm(path)
   })]
 }
@@ -73,7 +73,7 @@ export async function requireWritable (path: string): Promise<void> {
   throw new UsageError(`cannot change ${path}: ${directory} is read-only. Make it writable`, { code: 'NotWritable' })
 }
 
-async function requireSpace (path: string, sizeBytes: number): Promise<void> {
+async function requireSpaceForFile (path: string, sizeBytes: number): Promise<void> {
   // Root may also use the reserved blocks.
   const { bfree, bsize } = await statfs(findExistingAncestor(dirname(path)))
   if (bfree * bsize >= sizeBytes) return
@@ -109,7 +109,7 @@ export async function entryExists (path: string): Promise<boolean> {
 }
 
 /** Keeps the current file as a hard link, which preserves its attributes and can be restored on a full disk. */
-async function backUp (path: string, transaction: Transaction): Promise<void> {
+async function keepForRollback (path: string, transaction: Transaction): Promise<void> {
   if (!await entryExists(path)) {
     transaction.onRollback(`remove ${path}`, async () => rm(path, { force: true }))
     return

@@ -14,7 +14,9 @@ import { requireUser } from './user.ts'
 /** The descriptor on which a subcommand receives {@link Subcommand.file}. */
 export const INHERITED_FD = 3
 
-const parseReport = jsonParser({ type: 'object', properties: { code: STRING, message: STRING }, required: ['message'] })
+const parseEventLine = jsonParser({
+  type: 'object', properties: { code: STRING, message: STRING }, required: ['message']
+})
 
 export interface Subcommand {
   /** The command that runs Lockkeeper. */
@@ -43,7 +45,7 @@ export async function runAsServiceUser (
   // stdin stays open, so that the child notices if this process is killed. If the child exits early, it reports why.
   stdin.on('error', () => undefined).write(`${JSON.stringify(input)}\n`)
   createInterface(stdout).on('line', line => {
-    const { code, message } = parseReport(line) ?? { message: line }
+    const { code, message } = parseEventLine(line) ?? { message: line }
     onEvent(code === undefined ? { kind: 'progress', message } : { kind: 'warning', code, message })
   })
   const [output] = await Promise.all([text(stderr), once(child, 'close')])

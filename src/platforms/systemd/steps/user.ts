@@ -3,15 +3,15 @@ import { LockkeeperError } from '../../../lib/errors.ts'
 import type { UserIdentity } from '../../../lib/privileges.ts'
 import { applyStep } from '../../../member/plan/transaction.ts'
 import type { Step } from '../../../member/plan/transaction.ts'
-import { runCommand } from '../systemctl.ts'
+import { runSystemTool } from '../systemctl.ts'
 
 /** Returns an account's IDs, or undefined if the account does not exist. */
 export async function findUser (name: string): Promise<UserIdentity | undefined> {
   // `id` has no distinct exit code for an unknown user.
-  const uid = await runCommand('id', '-u', name).catch(() => undefined)
+  const uid = await runSystemTool('id', '-u', name).catch(() => undefined)
   if (uid === undefined) return undefined
-  const groups = (await runCommand('id', '-G', name)).split(' ').map(Number)
-  return { uid: Number(uid), gid: Number(await runCommand('id', '-g', name)), groups }
+  const groups = (await runSystemTool('id', '-G', name)).split(' ').map(Number)
+  return { uid: Number(uid), gid: Number(await runSystemTool('id', '-g', name)), groups }
 }
 
 /**
@@ -29,8 +29,8 @@ export async function ensureUser (name: string): Promise<Step[]> {
   if (await findUser(name) !== undefined) return []
   return [applyStep(`create user ${name}`, async ({ onRollback }) => {
     onRollback(`remove user ${name}`, async () => {
-      if (await findUser(name) !== undefined) await runCommand('userdel', name)
+      if (await findUser(name) !== undefined) await runSystemTool('userdel', name)
     })
-    await runCommand('systemd-sysusers', '--inline', `u ${name} -`)
+    await runSystemTool('systemd-sysusers', '--inline', `u ${name} -`)
   })]
 }

@@ -26,10 +26,10 @@ const KEPT_OUTCOME = 'etcd was left running, because it only waits for its peers
  * - stopped: no quorum is possible anywhere until one is started whose host refuses connections.
  * - unknown: too few are reachable, but the silent ones may be running.
  */
-export type PeerState = 'reachable' | 'stopped' | 'unknown'
+export type PeerReachability = 'reachable' | 'stopped' | 'unknown'
 
 /** Judges the other voters by the state of their peer ports. */
-export function assessPeers (ports: ReadonlyArray<DialResult['port']>): PeerState {
+export function assessPeers (ports: ReadonlyArray<DialResult['port']>): PeerReachability {
   const count = (state: DialResult['port']): number => ports.filter(port => port === state).length
   const requiredVotes = quorum(ports.length + 1)
   if (1 + count('open') >= requiredVotes) return 'reachable'
@@ -37,7 +37,7 @@ export function assessPeers (ports: ReadonlyArray<DialResult['port']>): PeerStat
   return count('closed') > 0 && !mayHaveQuorumElsewhere ? 'stopped' : 'unknown'
 }
 
-export interface MemberSpec {
+export interface VerificationSpec {
   readonly dataDir: string
   readonly extraFlags: ExtraFlags
   /** Set if the member has run before, with this data and at this address. */
@@ -54,9 +54,9 @@ export interface MemberVerification {
  * Plans to wait until the member is a voter that has a leader. An established member need only be running if its peers
  * are stopped, because their installs may have to wait for this one.
  */
-export function planMemberVerification ({ dataDir, extraFlags, established }: MemberSpec): MemberVerification {
+export function planMemberVerification ({ dataDir, extraFlags, established }: VerificationSpec): MemberVerification {
   /** Undefined unless the latest check found an established member without a leader. */
-  let peers: PeerState | undefined
+  let peers: PeerReachability | undefined
   const check: Check = async () => {
     await requireNoFallback()
     const result = await asMemberOwner(dataDir, async () => checkVoter(systemdPlatform(dataDir), extraFlags))

@@ -4,7 +4,7 @@ import {
   decideStop, MAX_DENIED_MS, MAX_WITHOUT_QUORUM_MS, selectPodsToReplace, SHUTDOWN_MS
 } from '../../../../src/platforms/kubernetes/rollout-rules.ts'
 import type {
-  PodState, ReplacementFacts, Rollout, StopDecision, StopFacts, Voter
+  PodState, ReplacementFacts, Rollout, StopDecision, TerminationFacts, Voter
 } from '../../../../src/platforms/kubernetes/rollout-rules.ts'
 import { describePod } from '../../../support/pod.ts'
 
@@ -36,7 +36,7 @@ function delay (...waitsFor: string[]): StopDecision {
 }
 
 t.test('a pod delays its stop only while a rollout would cost the quorum', async t => {
-  const needed: StopFacts = {
+  const needed: TerminationFacts = {
     pod: describePod('etcd-2'),
     rollout: ROLLOUT,
     pods: listPods(DOWN, {}, DELETED),
@@ -49,7 +49,7 @@ t.test('a pod delays its stop only while a rollout would cost the quorum', async
   const allUp = listVoters('up', 'up', 'up')
   const current = { ...ROLLOUT, revision: 'old' }
   const twoPods = { pod: describePod('etcd-1'), pods: listPods({}, DELETED), voters: listVoters('up', 'up') }
-  const cases: Record<string, [Partial<StopFacts>, StopDecision]> = {
+  const cases: Record<string, [Partial<TerminationFacts>, StopDecision]> = {
     'another pod is down': [{}, delay('etcd-0')],
     'all are up': [{ voters: allUp }, stop('spared')],
     'another pod is being replaced, and is no voter yet': [{ voters: allUp.slice(1) }, delay('etcd-0')],
@@ -89,7 +89,9 @@ t.test('a pod delays its stop only while a rollout would cost the quorum', async
     'the release was uninstalled': [{ rollout: undefined, wasDelayed: true }, stop('not-a-rollout')],
     'its service account went with it': [{ deniedForMs: MAX_DENIED_MS }, stop('not-a-rollout')],
     'the API server has just restarted': [{ deniedForMs: 3_000 }, delay('etcd-0')],
-    'the release was scaled to zero': [{ rollout: { ...ROLLOUT, replicas: 0 }, wasDelayed: true }, stop('not-a-rollout')],
+    'the release was scaled to zero': [
+      { rollout: { ...ROLLOUT, replicas: 0 }, wasDelayed: true }, stop('not-a-rollout')
+    ],
     'the grace period ends': [{ elapsedMs: GRACE_PERIOD_MS - SHUTDOWN_MS }, stop('grace-period-over')],
     'an operator shortens it': [{ pods: listPods(DOWN, {}, { gracePeriodMs: 1_000 }) }, stop('grace-period-over')]
   }

@@ -8,7 +8,7 @@ import {
   listIdlePods, listNotices, listRivalIds
 } from '../../../../src/platforms/kubernetes/rules.ts'
 import type {
-  ClaimFenceDecision, NoticeFacts, PodStart, Release, RunningPodFacts, RunningPodStep, Volume, WaitReason
+  ClaimFenceDecision, NoticeFacts, PodStart, ReleaseState, RunningPodFacts, RunningPodStep, Volume, PodWaitReason
 } from '../../../../src/platforms/kubernetes/rules.ts'
 import { describePod } from '../../../support/pod.ts'
 import { replaced } from '../../member/notices.ts'
@@ -132,16 +132,17 @@ t.test('a statement lapses with the UID of its pod', async t => {
 
 // A starting pod
 
-const RELEASE: Release =
+const RELEASE: ReleaseState =
   { claim: OPEN, claimed: [], replicas: 3, idlePods: OPEN.idlePods, trace: undefined, offeredId: undefined }
 const EMPTY: Volume = { kind: 'empty', volumeId: 'v' }
 const [START, JOIN, REPLACE, DISCARD] =
   [{ kind: 'start' }, { kind: 'join' }, { kind: 'replace' }, { kind: 'discard' }] as const
-const wait = (reason: WaitReason): PodStart => ({ kind: 'wait', reason })
+const wait = (reason: PodWaitReason): PodStart => ({ kind: 'wait', reason })
 
 /** Each case is about etcd-1, with its changes to the release, or with `no API`. */
 function testStart (
-  title: string, volume: Volume, cases: Record<string, [Partial<Release> | 'no API', PodStart]>, mayBootstrap = true
+  title: string, volume: Volume, cases: Record<string, [Partial<ReleaseState> | 'no API', PodStart]>,
+  mayBootstrap = true
 ): void {
   t.test(title, async t => {
     for (const [name, [changes, expected]] of Object.entries(cases)) {
@@ -259,7 +260,7 @@ testStart('an open claim passes on, without its statements, if its volume or its
 
 const NOT_EMPTY: IdlePod = { name: 'etcd-1', uid: 'uid-etcd-1', isEmpty: false }
 const STATED = { claim: { ...OPEN, idlePods: [NOT_EMPTY] }, idlePods: [NOT_EMPTY] }
-const STATEMENT_CASES: Record<string, [Partial<Release> | 'no API', PodStart]> = {
+const STATEMENT_CASES: Record<string, [Partial<ReleaseState> | 'no API', PodStart]> = {
   'it opens a claim that no volume can use': [
     { claim: undefined, idlePods: [] }, write({ ...OPEN, volumeId: 'none', idlePods: [NOT_EMPTY] })
   ],

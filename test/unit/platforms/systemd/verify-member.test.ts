@@ -1,9 +1,9 @@
 import t from 'tap'
 import type { DialResult } from '../../../../src/lib/dial.ts'
 import { assessPeers } from '../../../../src/platforms/systemd/steps/verify-member.ts'
-import type { PeerState } from '../../../../src/platforms/systemd/steps/verify-member.ts'
+import type { PeerReachability } from '../../../../src/platforms/systemd/steps/verify-member.ts'
 
-const CASES: Readonly<Record<string, readonly [Array<DialResult['port']>, PeerState]>> = {
+const CASES: Readonly<Record<string, readonly [Array<DialResult['port']>, PeerReachability]>> = {
   'a sole voter depends on no peer': [[], 'reachable'],
   'one of two peers is enough': [['open', 'closed'], 'reachable'],
   'both peers are stopped': [['closed', 'closed'], 'stopped'],
