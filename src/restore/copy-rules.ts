@@ -21,7 +21,7 @@ const MAX_HISTORY = 32
 export interface ClusterTraits {
   /** Its own ID, and those of the clusters that it has replaced, or that have replaced it. */
   readonly lineage: readonly string[]
-  /** Their peer URLs. */
+  /** The peer URLs of its members. */
   readonly members: readonly string[]
   /** The PEM etcd CA. */
   readonly caCert: string | undefined

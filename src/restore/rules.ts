@@ -8,7 +8,7 @@ import type { KnownCluster, SurveyedCluster } from './survey.ts'
 
 /** The time for a superseded cluster to obey its notice. */
 const FENCE_TIMEOUT_MS = 10_000
-/** The time for a concurrent restore on another host to notice this one, and to yield. */
+/** The time for a concurrent restore on another host to detect this one, and to yield. */
 const YIELD_TIMEOUT_MS = 60_000
 
 /** What is running at the old members' addresses. Empty for a drill. */
@@ -251,7 +251,7 @@ function findNewerMembers (facts: RestoreFacts): RestoreBlocker[] {
   return blockers
 }
 
-/** A cluster that may have quorum is reported as that, and its members are no survivors. */
+/** Lists the survivors that did not report a revision. `findQuorumBlockers` covers a cluster that may have quorum. */
 function findUnknownRevisions (facts: RestoreFacts): RestoreBlocker[] {
   const localCluster = facts.clusters.find(({ clusterId }) => clusterId === facts.local?.clusterId)
   const urls = compareSurvivors(facts).others.filter(({ revision }) => revision === undefined).map(({ url }) => url)

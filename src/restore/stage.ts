@@ -237,7 +237,7 @@ function stagingOptions (
   }
 }
 
-/** This includes the tokens, because one that was revoked or spent after the backup would be valid again. */
+/** Deletes Lockkeeper's keys. That includes the tokens: one revoked or spent after the backup would be valid again. */
 async function deleteOwnKeys (client: ClusterClient): Promise<EtcdResult<unknown>> {
   const range = { key: Buffer.from(KEY_PREFIX), range_end: prefixRangeEnd(KEY_PREFIX) }
   return client.unary('KV.Txn', { success: [{ request_delete_range: range }] }, CALL_OPTIONS)

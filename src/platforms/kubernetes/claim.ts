@@ -54,10 +54,13 @@ export type Claim = OpenClaim | ClosedClaim
  */
 export type IdlePod = FromSchema<typeof IDLE_POD>
 
-/** No client has been served yet. */
+/** The claim while the pods elect a founder. No cluster has served a client yet. */
 export type OpenClaim = FromSchema<typeof OPEN_CLAIM>
 
-/** From now on, pods can only join. {@link parseClaim} fills in what the ConfigMap may omit. */
+/**
+ * The claim once it names a cluster, which pods can only join.
+ * {@link parseClaim} fills in what the ConfigMap may omit.
+ */
 export interface ClosedClaim extends FromSchema<typeof CLOSED_CLAIM> {
   readonly state: 'closed'
   readonly notices: readonly FenceNotice[]

@@ -30,7 +30,7 @@ export async function readNoticeFacts (
 
 /** Fences a member that is not running, or lifts its fence, according to its peers and then to the claim. */
 export async function updateFence (dataDir: string, member: AdmittedMember, claim: Claim | undefined): Promise<void> {
-  // The joiner polls the peers of a member that is not fenced.
+  // Only a fenced member needs this poll. For any other, the joiner polls the peers when it starts the member.
   if ((await readFence(dataDir, member))?.cause === 'notice') {
     await enforceFence(dataDir, member, await pollPeers(dataDir, member), observeStopped())
   }

@@ -1,4 +1,4 @@
-/** Keeps the Secrets and the membership in line with the cluster and the StatefulSet. Every voter does. */
+/** Runs in every voter's pod, to keep the Secrets and the membership in line with the cluster and the StatefulSet. */
 import { confirmProgress, LONG_TIMEOUT_FACTOR } from '../../admission/confirm.ts'
 import { removeMember } from '../../admission/removal.ts'
 import { DEFAULT_POLICY } from '../../admission/rules/policy.ts'

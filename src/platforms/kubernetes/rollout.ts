@@ -14,7 +14,7 @@ type KubernetesFacts = Pick<TerminationFacts, 'rollout' | 'pods'>
 
 /**
  * Does what must precede the stop of a pod's member, once Kubernetes has told the pod to stop.
- * @throws PodError if the Kubernetes API is unavailable at first. Nothing then speaks against stopping.
+ * @throws PodError if the Kubernetes API is unavailable at first. The caller then stops without a delay.
  */
 export async function prepareStop (
   context: PodContext, { runsMember }: { readonly runsMember: boolean }

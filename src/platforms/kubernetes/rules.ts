@@ -62,7 +62,7 @@ export interface NoticeFacts {
 export type ClaimFenceDecision =
   | { readonly kind: 'keep' }
   | { readonly kind: 'stop', readonly fence: Fence }
-  /** Lift the fence, and publish the notice that withdrew it from now on. */
+  /** Lift the fence. From now on, the member publishes `notice`, which withdrew the fence. */
   | { readonly kind: 'lift', readonly notice: FenceNotice }
 
 /** Decides whether the claim fences a member, or lifts its fence. A claim without notices does neither. */

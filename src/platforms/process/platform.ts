@@ -11,7 +11,7 @@ import { etcdExitPath } from '../../member/state/directory.ts'
 /** The remedy that starts a server that has no service, and no `run` around it. */
 export const START_SERVE = 'run `lockkeeper serve`, with the same options as before'
 
-/** `run` serves the join API too. Beside `join`, that takes `serve`. */
+/** The command that runs the member. `run` also serves the join API, whereas `join` needs a separate `serve`. */
 export type ProcessCommand = 'run' | 'join'
 
 /**

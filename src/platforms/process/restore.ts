@@ -30,7 +30,7 @@ import { findTools } from './tools.ts'
 
 export interface ProcessHostOptions {
   readonly platform: Platform
-  /** Those of `lockkeeper run`. */
+  /** The options of `lockkeeper run`. */
   readonly flags: NodeFlags
   /** The command line that starts the node. */
   readonly runCommand: string

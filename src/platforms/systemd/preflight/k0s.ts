@@ -18,7 +18,7 @@ import type { ServiceState } from '../systemctl.ts'
 export interface K0sController {
   readonly unit: K0sUnit | undefined
   readonly state: ServiceState
-  /** That of the running k0s. Empty if it is stopped. */
+  /** The environment of the k0s process. Empty if k0s is stopped. */
   readonly environment: NodeJS.ProcessEnv
   /** Undefined if k0s runs no etcd. */
   readonly paths: DataPaths | undefined

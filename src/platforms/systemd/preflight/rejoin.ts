@@ -37,7 +37,7 @@ export async function checkCanRejoin (
   }
   // A superseded member looks healthy for as long as no notice has reached it.
   if (await asMemberOwner(dataDir, async () => isSuperseded(dataDir, member, token))) return
-  // So does a removed member that has not applied its removal yet.
+  // A removed member looks healthy until it has applied its removal.
   if (await asMemberOwner(dataDir, async () => hasVerifiedRemoval(dataDir, member))) return
   for (const timeoutMs of HEALTH_CHECK_TIMEOUTS_MS) {
     if (await findDirInUse(dataDir) === undefined) return

@@ -42,7 +42,7 @@ export async function runAsServiceUser (
   const [stdin, stdout, stderr] = child.stdio as unknown as [Writable, Readable, Readable]
   const terminate = (): void => { child.kill() }
   signal.addEventListener('abort', terminate)
-  // stdin stays open, so that the child notices if this process is killed. If the child exits early, it reports why.
+  // stdin stays open, so that the child detects if this process is killed. If the child exits early, it reports why.
   stdin.on('error', () => undefined).write(`${JSON.stringify(input)}\n`)
   createInterface(stdout).on('line', line => {
     const { code, message } = parseEventLine(line) ?? { message: line }

@@ -81,7 +81,10 @@ export function planMemberVerification ({ dataDir, extraFlags, established }: Ve
   return { step, isWaitingForPeers: () => peers === 'stopped' }
 }
 
-/** If a flag has moved every member's listener, each would take the others for stopped. NAT hides the outcome. */
+/**
+ * Reports whether the member listens at its own peer URL, which cannot be tested behind NAT. Without this check, a flag
+ * that moves every member's listener would make each of them take the others for stopped.
+ */
 async function acceptsPeers ({ peerUrl, isBehindNat }: PeerAddress): Promise<boolean> {
   return isBehindNat === true || isListening(peerUrl)
 }
