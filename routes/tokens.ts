@@ -4,7 +4,6 @@ import { CreateTokenRequestBody, CreateTokenResponse, NoContent, TokenList, Toke
 import { isEntitledToCaKeys, requireToken } from '../src/plugins/auth.ts'
 import { Problem } from '../src/plugins/problems.ts'
 import { parseTokenRequest } from '../src/tokens/spec.ts'
-import { isTokenId } from '../src/tokens/token.ts'
 
 const routes: FastifyPluginAsyncTypebox = async app => {
   const { tokens, cluster: { isStandalone, toJoinToken } } = app
@@ -48,7 +47,7 @@ const routes: FastifyPluginAsyncTypebox = async app => {
       response: { 204: NoContent }
     }
   }, async ({ params: { id } }, reply) => {
-    const revoked = isTokenId(id) ? await tokens.revoke(id) : { ok: true as const, existed: false }
+    const revoked = await tokens.revoke(id)
     if (!revoked.ok) throw storeUnavailable(revoked.message)
     // Do not echo the ID: the caller may have sent a full token, including the secret.
     if (!revoked.existed) throw new Problem('NotFound', 'token not found')

@@ -2,7 +2,7 @@
 import { isIP } from 'node:net'
 import { isPending } from '../lib/etcd/member.ts'
 import type { Member } from '../lib/etcd/member.ts'
-import { isLoopback, normalizeHost, urlHost } from '../lib/net.ts'
+import { isLoopback, listHosts, normalizeHost } from '../lib/net.ts'
 import type { HostResolver } from './ports.ts'
 import { validatePeerAddresses } from './rules/peer-url.ts'
 import type { Roster } from './rules/types.ts'
@@ -100,7 +100,7 @@ async function listOtherHosts (member: Member, context: NamingContext): Promise<
 }
 
 function extractHosts (urls: readonly string[]): string[] {
-  return urls.filter(url => URL.canParse(url)).map(url => normalizeHost(urlHost(url))).filter(isValidHost)
+  return listHosts(urls).map(normalizeHost).filter(isValidHost)
 }
 
 /** etcd accepts URLs whose host is empty or a wildcard. */

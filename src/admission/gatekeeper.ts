@@ -170,26 +170,21 @@ async function processOnce (state: GatekeeperState, joiner: HeldRequest): Promis
   const { view, verdict } = evaluation
   switch (verdict.kind) {
     case 'refuse':
-      waiter.dequeue(view)
-      return verdict
+      return updateQueue(waiter, view, verdict)
     case 'resume':
       return resume(state, joiner, view)
     case 'wait': {
       if (triggersEviction(verdict, view)) await markDataLost(state, verdict.evict, joiner.request)
       void state.reportReplacement(verdict)
       const blocker = await offerSuccessor(state, joiner, view, verdict) ?? verdict
-      if (blocker.kind === 'wait') return updateQueue(waiter, view, blocker)
-      waiter.dequeue(view)
-      return blocker
+      return updateQueue(waiter, view, blocker)
     }
     case 'admit':
     case 'replace': {
       const blocker = await tryAdmit(state, joiner, view, verdict)
       // `resume` dequeues the joiner. Revoking its lease twice would make every etcd member log a warning.
       if (blocker === undefined) return resume(state, joiner)
-      if (blocker.kind === 'wait') return updateQueue(waiter, view, blocker)
-      waiter.dequeue(view)
-      return blocker
+      return updateQueue(waiter, view, blocker)
     }
   }
 }
@@ -254,14 +249,14 @@ async function resume (context: AdmissionContext, joiner: HeldRequest, cached?: 
   return { kind: 'member', view, id: verdict.member }
 }
 
-/** Enqueues or dequeues a joiner that must wait. Returns `wait`, or `QueueFull` if there is no room. */
-function updateQueue (waiter: Waiter, view: ClusterView, wait: Wait): Wait {
+/** Enqueues or dequeues a joiner that was not admitted. Returns `blocker`, or `QueueFull` if there is no room. */
+function updateQueue (waiter: Waiter, view: ClusterView, blocker: Wait | Refusal): Wait | Refusal {
   // A joiner that cannot take its turn must not delay the joiners behind it.
-  if (wait.isJoinerSpecific === true || FAIL_FAST_REASONS.has(wait.reason)) {
+  if (blocker.kind === 'refuse' || blocker.isJoinerSpecific === true || FAIL_FAST_REASONS.has(blocker.reason)) {
     waiter.dequeue(view)
-    return wait
+    return blocker
   }
-  if (view.stale || waiter.enqueue(view)) return wait
+  if (view.stale || waiter.enqueue(view)) return blocker
   return mustWait('QueueFull', `the queue is full: ${view.queue.length} joiners are already waiting`)
 }
 

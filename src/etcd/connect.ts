@@ -63,7 +63,7 @@ export async function withEtcd<T> (options: EtcdOptions, action: (etcd: EtcdConn
   }
 }
 
-/** Returns the dependencies with which a command runs the admission core on a connection. */
+/** Returns the dependencies with which the admission core runs on a connection. */
 export function toAdmissionDeps ({ store, membership, prober }: EtcdConnection, logger = NOOP_LOGGER): AdmissionDeps {
   return { store, membership, prober, clock: systemClock, resolveHost, logger }
 }

@@ -18,15 +18,15 @@ export function formatHosts (urls: readonly string[]): string {
   return [...new Set(urls.map(urlHost))].join(', ')
 }
 
+/** Returns the hosts of those URLs that are valid. */
+export function listHosts (urls: readonly string[]): string[] {
+  return urls.filter(url => URL.canParse(url)).map(urlHost)
+}
+
 /** Returns the port of an HTTP or HTTPS URL. Unlike `URL.port`, it also returns the scheme's default port. */
 export function urlPort (url: string): number {
   const { port, protocol } = new URL(url)
   return Number(port || (protocol === 'https:' ? 443 : 80))
-}
-
-/** Removes the trailing dot from a fully qualified name. Go's TLS servers reject a server name that has one. */
-export function stripTrailingDot (host: string): string {
-  return host.replace(/\.$/, '')
 }
 
 /**
@@ -66,7 +66,7 @@ export function toTlsUrls (clientUrls: readonly string[]): string[] {
 export function isLoopback (host: string): boolean {
   // Every join request checks each member's address, and a BlockList lookup allocates a native object.
   if (isIPv4(host)) return host.startsWith('127.')
-  const name = stripTrailingDot(host)
+  const name = host.replace(/\.$/, '')
   return name === 'localhost' || name.endsWith('.localhost') || containsAddress(LOOPBACK, host)
 }
 

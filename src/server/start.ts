@@ -8,8 +8,8 @@ import type { AdmissionService } from '../admission/start.ts'
 import { buildApp } from '../app.ts'
 import { settingsFromFlags } from '../config/options.ts'
 import type { ServeFlags } from '../config/options.ts'
+import { toAdmissionDeps } from '../etcd/connect.ts'
 import { systemClock } from '../lib/clock.ts'
-import { resolveHost } from '../lib/dns.ts'
 import type { Store } from '../lib/etcd/store.ts'
 import { formatUrl } from '../lib/net.ts'
 import { waitAtMost } from '../lib/poll.ts'
@@ -165,7 +165,7 @@ async function openAdmission (
   replica: Pick<ReplicaInfo, 'address' | 'caFingerprint'>
 ): Promise<AdmissionService> {
   const { flags, logger, metrics, onClose } = context
-  const deps = { ...connection, clock: systemClock, resolveHost, logger: createAdmissionLogger(logger, metrics) }
+  const deps = toAdmissionDeps(connection, createAdmissionLogger(logger, metrics))
   const identity = { ...replica, id: randomUUID(), version: VERSION }
   const admission = await startAdmission(deps, settings.policy, identity, savedSettings)
   let closed: Promise<void> | undefined

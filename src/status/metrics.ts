@@ -10,6 +10,7 @@ import { ALARMS, HEALTH_STATES } from '../admission/rules/types.ts'
 import type { ClusterView } from '../admission/rules/types.ts'
 import { ETCD_CALL_CHANNEL } from '../etcd/client/endpoint.ts'
 import type { EtcdCall } from '../etcd/client/endpoint.ts'
+import { parseTimestamp } from '../lib/timestamp.ts'
 import { lifetimeMs, readValidity } from '../pki/validity.ts'
 import type { Validity } from '../pki/validity.ts'
 import { reportMembers } from './report.ts'
@@ -222,6 +223,5 @@ export function registerClusterMetrics (registry: Registry, views: Pick<ViewSour
 
 /** Converts an RFC 3339 timestamp to the value of a gauge, which is 0 if the timestamp is missing or malformed. */
 export function toUnixSeconds (timestamp: string | undefined): number {
-  const timeMs = timestamp === undefined ? 0 : Date.parse(timestamp)
-  return Number.isNaN(timeMs) ? 0 : timeMs / 1_000
+  return (parseTimestamp(timestamp) ?? 0) / 1_000
 }

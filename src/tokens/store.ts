@@ -1,18 +1,13 @@
 /** The token store interface, implemented for etcd and Kubernetes. */
+import type { TokenScope } from '../admission/rules/types.ts'
 import type { Result } from '../lib/result.ts'
 
 export type Role = 'controller' | 'viewer' | 'admin'
 
 /** A token's metadata. It never includes the secret. */
-export interface TokenInfo {
-  /** The public part of the token, `[a-z0-9]{6}`. Safe to display and log. */
-  readonly id: string
+export interface TokenInfo extends TokenScope {
   /** `worker` is a Kubernetes bootstrap token with no Lockkeeper role. `member` is a member secret. */
   readonly role: Role | 'worker' | 'member'
-  /** The node that the token is bound to, if any. */
-  readonly node: string | undefined
-  /** The maximum number of members that can join with the token, or undefined if unlimited. */
-  readonly uses: number | undefined
   /** The number of uses so far. Tracked only if `uses` is set. */
   readonly used: number | undefined
   /** Whether the token grants the CA keys, and therefore full control of the cluster. k0s controllers need them. */

@@ -325,6 +325,7 @@ export interface Roster extends Pick<ClusterView, 'records' | 'replicas'> {
 
 /** The ID and limits of the token that a joiner presented. */
 export interface TokenScope {
+  /** The public part of the token. Safe to display and log. */
   readonly id: string
   /** The node that the token is bound to, if any. */
   readonly node: string | undefined

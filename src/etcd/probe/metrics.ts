@@ -1,6 +1,6 @@
 /** Reads etcd's Prometheus metrics. The metrics used here are the same in etcd 3.4 to 3.7. */
 import type { PerformanceCounters } from '../../admission/rules/types.ts'
-import { memberId } from '../../lib/etcd/member.ts'
+import { memberIdFromHex } from '../../lib/etcd/member.ts'
 import type { MemberId } from '../../lib/etcd/member.ts'
 import { trustedPayload } from './http-client.ts'
 import type { EtcdHttpClient } from './http-client.ts'
@@ -105,5 +105,5 @@ function findLabel ({ labels }: Sample, label: string): string | undefined {
 }
 
 function parseMemberIds (hexIds: readonly string[]): MemberId[] {
-  return hexIds.filter(id => /^[0-9a-f]{1,16}$/.test(id)).map(id => memberId(BigInt(`0x${id}`).toString()))
+  return hexIds.flatMap(id => memberIdFromHex(id) ?? [])
 }
