@@ -34,6 +34,11 @@ export function formatDuration (ms: number): string {
   return text
 }
 
+/** Formats a measured time in seconds, with one decimal below ten seconds: `0.7 s`, `300 s`. */
+export function formatSeconds (ms: number): string {
+  return ms < 10_000 ? `${(ms / 1_000).toFixed(1)} s` : `${Math.round(ms / 1_000)} s`
+}
+
 /** Formats an RFC 3339 UTC timestamp as a date, with the time only if it is less than a day away. */
 export function formatExpiry (timestamp: string, nowMs = Date.now()): string {
   const isNear = Math.abs(Date.parse(timestamp) - nowMs) < 24 * 3_600_000

@@ -12,7 +12,7 @@ import { isEvictionRequested } from '../admission/rules/types.ts'
 import type { Alarm, ClusterView, ObservedMember, Slowdown, Wait } from '../admission/rules/types.ts'
 import { admissionBlocker } from '../admission/rules/verdict.ts'
 import type { FindingCode } from '../api/finding-codes.ts'
-import { formatDuration, formatExpiry } from '../lib/duration.ts'
+import { formatDuration, formatExpiry, formatSeconds } from '../lib/duration.ts'
 import { hexId, isStarted } from '../lib/etcd/member.ts'
 import { isRenewalOverdue } from '../pki/validity.ts'
 import type { Validity } from '../pki/validity.ts'
@@ -237,10 +237,6 @@ function describeAbsence (
       'from this host.',
     fix: `Check its host, and the network to ${peerUrls}.`
   }
-}
-
-function formatSeconds (ms: number): string {
-  return `${(ms / 1_000).toFixed(1)} s`
 }
 
 /**

@@ -1,4 +1,5 @@
 /** Plans the reconciler's next step for a pending member, without side effects. */
+import { formatSeconds } from '../../lib/duration.ts'
 import { isPending, isStarted } from '../../lib/etcd/member.ts'
 import type { MemberId } from '../../lib/etcd/member.ts'
 import { explainForeignLearner, explainNoContact, hasNoContact, noContactRemediation } from './diagnosis.ts'
@@ -111,8 +112,4 @@ function checkCatchUpTimeouts (learner: ObservedMember, elapsedMs: number, polic
     return `the member did not catch up within ${formatSeconds(elapsedMs)}`
   }
   return undefined
-}
-
-function formatSeconds (ms: number): string {
-  return `${Math.round(ms / 1000)} s`
 }

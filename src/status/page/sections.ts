@@ -4,7 +4,7 @@ import type { Policy } from '../../admission/rules/policy.ts'
 import { displayName, pendingMembers } from '../../admission/rules/quorum.ts'
 import type { ClusterView, Wait } from '../../admission/rules/types.ts'
 import type { AdmissionStatus, JoinHistoryEntry, MembershipStatus, MemberSummary } from '../../api/schemas.ts'
-import { formatExpiry } from '../../lib/duration.ts'
+import { formatExpiry, formatSeconds } from '../../lib/duration.ts'
 import { hexId } from '../../lib/etcd/member.ts'
 import { formatSize } from '../../lib/size.ts'
 import { unavailableFinding } from '../findings.ts'
@@ -276,8 +276,4 @@ function renderServers ({ replicas }: AdmissionStatus): string {
   const items = replicas.map(({ address, version }) =>
     html`<li>${address} <span class="details">${version}</span></li>`)
   return html`<ul>!${items}</ul>`
-}
-
-function formatSeconds (ms: number): string {
-  return ms < 10_000 ? `${(ms / 1_000).toFixed(1)} s` : `${Math.round(ms / 1_000)} s`
 }
