@@ -26,7 +26,10 @@ import { createAdoptedRecord, updateRecord } from './state/records.ts'
 
 /** Limits the requests for the leader's metrics, because the view is refreshed many times per second during a join. */
 const MIN_STEP_INTERVAL_MS = 500
-/** In probe lifetimes: one for the sample, and two for refreshes that wait for the dead voter's probe to time out. */
+/**
+ * How old the sample of the leader's traffic may be at a removal, in probe lifetimes: one for the sample, and two for
+ * refreshes that wait for the dead voter's probe to time out.
+ */
 const MAX_EVIDENCE_AGE = 3
 
 interface CleanupState extends AdmissionContext {

@@ -52,7 +52,7 @@ function listUndecided ({ members }: ClusterView): MemberId[] {
   return members.filter(({ ready, behindForMs }) => ready && behindForMs !== undefined).map(({ id }) => id)
 }
 
-/** Reports whether the view rests on something other than responses and refused connections. */
+/** Reports whether a probe or the read may have timed out, so that longer timeouts could change the view. */
 function hasTimeout (view: ClusterView): boolean {
   const missing = missingVoters(view)
   const hasSilentVoter = missing.some(({ health }) => health !== 'down' && health !== 'stalled')

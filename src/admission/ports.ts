@@ -18,11 +18,11 @@ export interface MembershipApi {
   read: (txn: Txn, options: CallOptions) => Promise<EtcdResult<{ readonly reply: TxnReply, readonly list: MemberList }>>
   /** Lists the members from one endpoint's local state, which works without quorum but may be stale. */
   readLocal: (options: CallOptions) => Promise<EtcdResult<MemberList>>
-  /** Calls `proposer` if its client URL is verified and needs no login, or else the configured endpoint. */
+  /** Adds a learner through `proposer` if its client URL is verified and needs no login, or a configured endpoint. */
   addLearner: (peerUrl: string, options: CallOptions, proposer?: Member) => Promise<EtcdResult<MemberId>>
   /** Promotes a learner. Calls `leader` directly if its client URL is verified, since forwarding hides most errors. */
   promote: (id: MemberId, leader: Member | undefined, options: CallOptions) => Promise<EtcdResult<void>>
-  /** `proposer` is as for `addLearner`. */
+  /** Removes a member. Routes the call like `addLearner`. */
   remove: (id: MemberId, options: CallOptions, proposer?: Member) => Promise<EtcdResult<void>>
   /** Transfers leadership. Only the leader serves this call, so an unverified client URL results in `never-sent`. */
   moveLeader: (leader: Member, to: MemberId, options: CallOptions) => Promise<EtcdResult<void>>

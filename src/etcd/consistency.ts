@@ -12,7 +12,7 @@ const HASH_TIMEOUT_MS = 10_000
 /** Allows for a member that is behind, a compaction, and the confirmation of a difference. */
 const MAX_ROUNDS = 4
 
-/** The lists name the members that were compared. Any other did not respond, or was too far behind. */
+/** The result of a comparison. A member that is in none of its lists did not respond, or was too far behind. */
 export type Comparison =
   | { readonly kind: 'same', readonly members: readonly Member[] }
   /** `majority` are more than half of all voters, and have the same data. `members` have other data. */

@@ -49,7 +49,7 @@ export const REBOOTSTRAPPED_REMEDIATION = [
   'executable.'
 ].join(' ')
 
-/** These are normal while k0s starts. */
+/** The reasons that are only warnings, because they are normal while k0s starts. */
 const WARNING_REASONS: readonly string[] = ['K0sStatusUnknown', 'ClusterUnconfirmed']
 
 const PROBLEMS: Readonly<Record<Exclude<ProtectionReason, 'Verified'>, Problem>> = {

@@ -1,11 +1,11 @@
-/** Words the start guard's refusals, for the journal and for `doctor`. */
+/** Formats the start guard's refusals, for the journal and for `doctor`. */
 import { quoteShellArg } from '../lib/sanitize.ts'
 import { errorFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
 import type { StartRefusal } from './start-rules.ts'
 import { K0S_SERVICE } from './unit.ts'
 
-/** deploy/systemd/k0s-guard.conf recognizes a refusal by this, and begins its own with it. */
+/** deploy/systemd/k0s-guard.conf recognizes a refusal by this prefix, and uses it for its own refusal too. */
 const REFUSAL_PREFIX = 'refusing to start k0s: '
 
 const CHECK_LOCATION = 'If the data is on a disk that is not mounted, mount it. If you changed the location of the ' +

@@ -1,5 +1,5 @@
 /**
- * Decides whether a k0s controller may start. src/platforms/systemd/k0s-guard/ collects the facts and acts on the result.
+ * Decides whether a k0s controller may start. src/platforms/systemd/k0s-guard/ gathers the facts and then acts.
  *
  * k0s takes etcd's `member/snap/db` as proof that it has joined. Up to 1.28, 1.29.12, 1.30.8 and 1.31.4, the CA files
  * suffice. Both exist before a join is complete. Unless k0s decides to join, it starts etcd with the defaults, and an

@@ -3,7 +3,7 @@
 export interface Clock {
   /** Returns monotonic time in milliseconds. Only differences between values are meaningful. */
   now: () => number
-  /** Returns wall-clock time in RFC 3339 format. Admission decisions never depend on it. */
+  /** Returns wall-clock time in RFC 3339 format. It can jump, so measure timeouts with `now`. */
   date: () => string
   /** Schedules `callback` to run after `ms`, and returns a function that cancels it. */
   after: (ms: number, callback: () => void) => () => void

@@ -2,7 +2,7 @@
 import type { FastifyInstance } from 'fastify'
 
 /**
- * Listens, but holds all requests until `announce` has finished. A script that waits for `/readyz` can then run a
+ * Listens, but delays all requests until `announce` has finished. A script that waits for `/readyz` can then run a
  * command at once, which finds the server through its state file.
  */
 export async function listenAndAnnounce (

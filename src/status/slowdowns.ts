@@ -12,7 +12,7 @@ const RECENT_MS = 60_000
 /** Elections are too rare to be counted over a shorter period. No older sample is used. */
 export const HISTORY_MS = 5 * 60_000
 
-/** etcd's guidance is a p99 of 10 ms. This mean is half of its default heartbeat interval. */
+/** Limits the mean, at half of etcd's default heartbeat interval. etcd's guidance is a p99 of 10 ms. */
 const MAX_WAL_FSYNC_MS = 50
 /** etcd's guidance is a p99 of 25 ms. A commit syncs twice. */
 const MAX_COMMIT_MS = 100
@@ -22,7 +22,7 @@ const MAX_CPU_WAIT_MS = 200
 const MAX_ROUND_TRIPS_PER_PING = 4
 /** A few large list requests are normal in a Kubernetes cluster. */
 const MAX_SLOW_APPLIES = 9
-/** etcd's own alert fires at four. */
+/** etcd's own alert fires at four leader changes. */
 const MAX_LEADER_CHANGES = 3
 /** etcd's guidance is an election timeout of at least this many round trips. */
 export const ROUND_TRIPS_PER_ELECTION = 10

@@ -54,7 +54,7 @@ export interface TokenStore {
   redeem: (id: string, joiner: Redeemer, isDryRun: boolean) => Promise<RedeemResult>
   create: (spec: TokenSpec) => Promise<CreateTokenResult>
   list: () => Promise<ListTokensResult>
-  /** Deletes a token. Succeeds even if the token does not exist. */
+  /** Deletes a token. Succeeds even if the token does not exist, or `id` is malformed. */
   revoke: (id: string) => Promise<RevokeTokenResult>
   /** Permanently revokes exhausted tokens' access to the CA keys. Idempotent; the next call retries a failed write. */
   retire: (isExhausted: (token: TokenInfo) => boolean) => Promise<void>

@@ -47,19 +47,19 @@ export interface Probe {
   /** Undefined if no client URL returned a Status response from this member. */
   readonly status: MemberStatus | undefined
   readonly peer: PeerPortState
-  /** Undefined if the peer port responded, or if the cause is unknown. It is reported, and decides nothing. */
+  /** Undefined if the peer port responded, or if the cause is unknown. `health` derives from it. */
   readonly peerFailure?: PeerPortFailure | undefined
   /** How long the peer port took to respond, including the time to connect. */
   readonly responseMs?: number | undefined
   /** Like `responseMs`, for a request that does not wait for the disk. It may be set although the probe failed. */
   readonly roundTripMs?: number | undefined
-  /** Set if any host could have sent `peer`. That is enough to keep the member, but not to rely on its vote. */
+  /** Set if the peer port's response is unauthenticated. It can then show that the member is alive, but not ready. */
   readonly isUnverified?: boolean | undefined
   /** Set if the member has no Status, and has said that it does not know a lease that the cluster has granted. */
   readonly lacksLease?: boolean | undefined
   /** The peers that the member reports as disconnected, or undefined if unknown. */
   readonly disconnectedPeers?: readonly MemberId[] | undefined
-  /** They may be several seconds older than the probe. */
+  /** From the member's cached metrics, so they may be several seconds older than the probe. */
   readonly counters?: PerformanceCounters | undefined
   /** The member's etcd version, if known. */
   readonly version?: string | undefined
@@ -91,11 +91,11 @@ export interface ObservedMember extends Member, Probe {
   /** Whether the member responded to a probe that is still valid. A live member is never replaced. */
   readonly alive: boolean
   /**
-   * Whether the member counts toward quorum: in such a probe, it had the cluster's data and responded at its peer URL,
-   * and it is not stalled.
+   * Whether the member counts toward quorum: in a probe that is still valid, it had the cluster's data and responded at
+   * its peer URL, and it is not stalled.
    */
   readonly ready: boolean
-  /** How long every probe has found that; 0 if the last one did not. A stall does not reset it. */
+  /** How long every probe has found the member ready; 0 if the last one did not. A stall does not reset it. */
   readonly readyForMs: number
   /** How long the member has been unresponsive; 0 while it is alive. */
   readonly unreachableForMs: number
@@ -105,7 +105,7 @@ export interface ObservedMember extends Member, Probe {
   readonly observedForMs: number
   /** The time since the member last showed progress, for a learner's eviction. 0 if it is alive without a Status. */
   readonly stalledForMs: number
-  /** How long a voter has been seen to lack committed entries, and to apply none. Undefined unless it was. */
+  /** How long a voter has lacked committed entries without applying any. Undefined if it is not seen to be behind. */
   readonly behindForMs?: number | undefined
 }
 
@@ -198,7 +198,7 @@ export interface Pause {
   readonly since: string
 }
 
-/** The history of one membership. Timestamps are RFC 3339; decisions depend only on whether they are set. */
+/** The history of one membership. Timestamps are RFC 3339; verdicts depend only on whether they are set. */
 export interface JoinRecord extends Owner {
   readonly memberId: MemberId
   readonly peerAddress: string
@@ -247,7 +247,7 @@ export interface Slowdown {
   readonly windowMs: number
 }
 
-/** What a server shares with the other servers and with commands. Admission decisions never depend on it. */
+/** What a server shares with other servers and with commands. Slowdowns affect the choice of a new leader. */
 export interface ReplicaReport {
   readonly slowdowns?: readonly Slowdown[] | undefined
   /** With --k0s, the etcd member on the same host. */

@@ -93,7 +93,7 @@ const KEEPALIVE_INTERVAL_MS = 10_000
 const KEEPALIVE_TIMEOUT_MS = 3_000
 /** gRPC's default backoff grows to two minutes, which is too slow to notice that a host has recovered. */
 const MAX_RECONNECT_BACKOFF_MS = 1_000
-/** A login outlives the call that prompted it, so that a slow one still serves the next. It hashes and commits. */
+/** A login hashes a password and commits an entry. It outlives its call, so that a slow one still serves the next. */
 const AUTHENTICATE_TIMEOUT_MS = 8_000
 /** A replaced client stays open long enough for its in-flight calls to finish. */
 const DRAIN_TIMEOUT_MS = 10_000

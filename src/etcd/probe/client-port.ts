@@ -9,7 +9,7 @@ import { waitAtMost } from '../../lib/poll.ts'
 import type { MemberClients } from './member-clients.ts'
 import type { StatusReply } from './status.ts'
 
-/** Lets a port that works connect and respond. */
+/** How long to wait for a port that has not responded before. Enough for a working one to connect and respond. */
 const GRACE_MS = 30
 
 export interface ClientPortResponse extends Pick<Probe, 'disconnectedPeers'> {
@@ -21,7 +21,7 @@ export interface ClientPortQuery {
   readonly wasResponsive: boolean
   /** Resolves within the timeout. */
   readonly response: Promise<ClientPortResponse>
-  /** Waits for `response` only if the port responded to its previous query. */
+  /** Like `response`, but waits at most briefly for a port that did not respond to its previous query. */
   readonly prompt: () => Promise<ClientPortResponse>
 }
 

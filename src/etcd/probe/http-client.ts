@@ -90,7 +90,7 @@ export interface EtcdHttpClient {
 const MAX_RESPONSE_LENGTH = 1024 * 1024
 /** Per host. Requests that overlap must not queue, because that would multiply the round trip to a distant member. */
 const MAX_SOCKETS = 8
-/** TLS 1.3 needs only one. */
+/** The round trips of a TLS 1.2 handshake. TLS 1.3 needs only one. */
 const HANDSHAKE_ROUND_TRIPS = 2
 const MAX_CONNECTION_AGE_MS = 5 * 60_000
 /** Replaces {@link MAX_CONNECTION_AGE_MS} while the server's certificate is due for renewal. */

@@ -6,7 +6,7 @@ import type { EtcdMetrics } from './metrics.ts'
 
 /** The metrics response is large, and connectivity rarely changes. */
 const CACHE_TTL_MS = 10_000
-/** It takes several round trips to transfer. */
+/** The metrics response takes several round trips to transfer. */
 const FETCH_TIMEOUT_MS = 5_000
 
 /** Returns the metrics at a client URL, or undefined if it does not respond. */

@@ -46,7 +46,7 @@ export function createProber (clients: MemberClients, peerClient: EtcdHttpClient
   async function queryMember (
     member: Member, leaseId: string | undefined, timeoutMs: number, mode: ProbeMode
   ): Promise<MemberResponses> {
-    // A command reads only one view, so it must wait for everything.
+    // A command reads only one view, so the first round waits for the client port even if the peer port responds.
     const mustWait = isFirstRound || mode === 'strict'
     const clientPort = queryClientPort(member, timeoutMs)
     const queries = Promise.all(member.peerUrls.slice(0, MAX_URLS_PER_MEMBER).map(async url => {
