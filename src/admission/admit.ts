@@ -41,7 +41,7 @@ const ID_COLLISION_DELAY_MS = 1_100
 const STABILIZING = mustWait('Stabilizing', 'etcd rejects new members until its voters have been connected for 5 s')
 
 /** An admission attempt that holds the join lock. */
-interface Attempt {
+interface AdmissionAttempt {
   readonly context: AdmissionContext
   readonly joiner: RequestContext
   readonly lock: JoinLock
@@ -73,7 +73,7 @@ export async function admit (context: AdmissionContext, joiner: RequestContext):
   }
 }
 
-async function admitLocked (attempt: Attempt): Promise<MemberId | Wait | Refusal> {
+async function admitLocked (attempt: AdmissionAttempt): Promise<MemberId | Wait | Refusal> {
   const { context: { deps, views }, joiner, lock } = attempt
   const tokenBlocker = await joiner.redeemToken?.(/* isDryRun */ true)
   if (tokenBlocker !== undefined) return tokenBlocker
@@ -102,7 +102,7 @@ async function admitLocked (attempt: Attempt): Promise<MemberId | Wait | Refusal
  * Returns an attempt that outlives its request. A replacement takes two membership changes, and stopping between them
  * because the client disconnected would leave the cluster one member short.
  */
-function detachFromClient (attempt: Attempt): Attempt {
+function detachFromClient (attempt: AdmissionAttempt): AdmissionAttempt {
   const { context: { deps: { clock } }, joiner } = attempt
   const deadlineMs = clock.now() + REPLACEMENT_TIMEOUT_MS
   const canWait = (): boolean => !joiner.isDraining() && clock.now() < deadlineMs
@@ -110,7 +110,9 @@ function detachFromClient (attempt: Attempt): Attempt {
 }
 
 /** Removes the voter that the joiner replaces. Returns undefined once its peer URL can be added again. */
-async function removeDeadVoter ({ context, joiner, lock }: Attempt, id: MemberId): Promise<Wait | Refusal | undefined> {
+async function removeDeadVoter (
+  { context, joiner, lock }: AdmissionAttempt, id: MemberId
+): Promise<Wait | Refusal | undefined> {
   const { deps: { clock, logger, membership }, views } = context
   // The reachability challenge takes up to a second. In that time, the dead voter may have recovered, or a voter that
   // is needed for quorum after the removal may have failed.
@@ -143,7 +145,7 @@ async function removeDeadVoter ({ context, joiner, lock }: Attempt, id: MemberId
 
 /** Adds the learner, redeems the token and writes the join record. */
 async function addAndRecord (
-  attempt: Attempt, view: ClusterView, details: Pick<JoinRecord, 'verifiedAddresses' | 'replaces'>
+  attempt: AdmissionAttempt, view: ClusterView, details: Pick<JoinRecord, 'verifiedAddresses' | 'replaces'>
 ): Promise<MemberId | Wait | Refusal> {
   const { context: { deps }, joiner, lock } = attempt
   const result = await awaitStabilization(attempt) ?? await addLearner(attempt)
@@ -181,7 +183,7 @@ async function addAndRecord (
  * as `Unavailable`, and its standard alerts page if 5% of a method's calls fail.
  * @returns a blocker, or undefined if the joiner can still be admitted
  */
-async function awaitStabilization ({ context, joiner, lock }: Attempt): Promise<Wait | Refusal | undefined> {
+async function awaitStabilization ({ context, joiner, lock }: AdmissionAttempt): Promise<Wait | Refusal | undefined> {
   const { deps: { clock }, views } = context
   let view = views.latest()
   while (view !== undefined) {
@@ -202,7 +204,7 @@ async function awaitStabilization ({ context, joiner, lock }: Attempt): Promise<
  * Calls MemberAdd until it succeeds or the attempt is blocked. MemberAdd is not idempotent, so it is retried only if
  * etcd rejected it or a fresh member list shows that it has not been applied.
  */
-async function addLearner ({ context, joiner, lock }: Attempt): Promise<MemberId | Wait | Refusal> {
+async function addLearner ({ context, joiner, lock }: AdmissionAttempt): Promise<MemberId | Wait | Refusal> {
   const { deps: { clock, membership }, views } = context
   const { peerUrl } = joiner.request
   const startedAtMs = clock.now()

@@ -21,7 +21,7 @@ import type { ClusterView, JoinRecord, LeaderTraffic, ObservedMember, Refusal, W
 import { createCleanupPublisher } from './state/cleanup.ts'
 import type { CleanupPublisher } from './state/cleanup.ts'
 import type { JoinLock } from './state/join-lock.ts'
-import { recordSuccessor } from './state/notices.ts'
+import { recordSuccessor } from './state/joiner-reports.ts'
 import { createAdoptedRecord, updateRecord } from './state/records.ts'
 
 /** Limits the requests for the leader's metrics, because the view is refreshed many times per second during a join. */

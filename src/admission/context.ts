@@ -1,6 +1,6 @@
 /** The per-server and per-request state that the admission modules share. */
 import type { AdmissionDeps } from './ports.ts'
-import type { HoldOptions } from './responses.ts'
+import type { JoinRequestOptions } from './responses.ts'
 import type { Policy } from './rules/policy.ts'
 import type { ClusterView, JoinRequest } from './rules/types.ts'
 import type { Verdict } from './rules/verdict.ts'
@@ -16,7 +16,7 @@ export interface AdmissionContext {
 }
 
 /** A join request in progress. */
-export interface RequestContext extends Pick<HoldOptions, 'redeemToken'> {
+export interface RequestContext extends Pick<JoinRequestOptions, 'redeemToken'> {
   request: JoinRequest
   /** The arrival time in RFC 3339 format. */
   readonly requestedAt: string

@@ -40,13 +40,13 @@ export async function dryRun (context: AdmissionContext, unresolved: JoinRequest
     etcd: {
       versions: [...new Set(reachableMembers.flatMap(({ version }) => version ?? []))],
       databaseBytes: Math.max(0, ...reachableMembers.map(({ status }) => status?.dbSizeBytes ?? 0)),
-      servesRemoteClients: reachableMembers.some(({ clientUrls }) => clientUrls.some(isRemoteUrl)),
+      servesRemoteClients: reachableMembers.some(({ clientUrls }) => clientUrls.some(isRemoteClientUrl)),
       ...settings
     }
   }
 }
 
-function isRemoteUrl (url: string): boolean {
+function isRemoteClientUrl (url: string): boolean {
   return URL.canParse(url) && url.startsWith('http') && !isLoopback(urlHost(url))
 }
 

@@ -1,13 +1,13 @@
 /** Translates etcd failures and lost races into the responses that clients receive. */
 import type { EtcdFailure, FailureKind } from '../lib/etcd/call.ts'
 import { mustWait } from './rules/types.ts'
-import type { Refusal, Wait, WaitReason } from './rules/types.ts'
+import type { Refusal, Wait, RetryableReason } from './rules/types.ts'
 import type { Verdict } from './rules/verdict.ts'
 
 export const LOCK_LOST = mustWait('JoinInProgress', 'the server lost the join lock')
 export const REQUEST_CANCELED = mustWait('JoinInProgress', 'the request was canceled')
 
-const WAITS_BY_FAILURE: Readonly<Partial<Record<FailureKind, readonly [reason: WaitReason, summary: string]>>> = {
+const WAITS_BY_FAILURE: Readonly<Partial<Record<FailureKind, readonly [reason: RetryableReason, summary: string]>>> = {
   'no-quorum': ['NoQuorum', 'etcd has no quorum'],
   'timed-out': ['QuorumUnknown', 'etcd timed out'],
   'ambiguous': ['EtcdUnreachable', 'etcd did not respond'],

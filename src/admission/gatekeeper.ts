@@ -14,14 +14,14 @@ import { identifyJoiner } from './host-proof.ts'
 import type { Reconciler } from './reconciler.ts'
 import { recordOwner } from './record-owner.ts'
 import { buildJoinResult, describeOutage, omitReleasedLock } from './responses.ts'
-import type { Gatekeeper, HoldOptions, JoinResult, Outcome } from './responses.ts'
+import type { Gatekeeper, JoinRequestOptions, JoinResult, JoinOutcome } from './responses.ts'
 import { mustWait } from './rules/types.ts'
-import type { ClusterView, JoinRecord, JoinRequest, Refusal, Wait, WaitReason } from './rules/types.ts'
+import type { ClusterView, JoinRecord, JoinRequest, Refusal, Wait, RetryableReason } from './rules/types.ts'
 import { decideJoin } from './rules/verdict.ts'
 import type { Verdict } from './rules/verdict.ts'
 import { LOCK_KEY } from './state/join-lock.ts'
-import { createReplacementReporter } from './state/notices.ts'
-import type { ReplacementReporter } from './state/notices.ts'
+import { createReplacementReporter } from './state/joiner-reports.ts'
+import type { ReplacementReporter } from './state/joiner-reports.ts'
 import type { JoinQueue, Waiter } from './state/queue.ts'
 import { createAdoptedRecord, updateRecord } from './state/records.ts'
 
@@ -35,11 +35,11 @@ const RESPONSE_GRACE_MS = 1_000
  * failures must be shorter than the queue's head start. Otherwise another server replica would admit a later joiner
  * while this replica is still backing off.
  */
-const BACKOFF_MS: Readonly<Partial<Record<WaitReason, number>>> = {
+const BACKOFF_MS: Readonly<Partial<Record<RetryableReason, number>>> = {
   Stabilizing: 100, EtcdBusy: 400, MemberDown: 400, EtcdPermissionDenied: 5_000
 }
 /** Requests that are blocked for these reasons are neither held nor queued. */
-const FAIL_FAST_REASONS: ReadonlySet<WaitReason> = new Set(['QueueFull', 'JoinerUnreachable'])
+const FAIL_FAST_REASONS: ReadonlySet<RetryableReason> = new Set(['QueueFull', 'JoinerUnreachable'])
 
 /** The state shared by all requests to this server replica. */
 interface GatekeeperState extends AdmissionContext {
@@ -58,7 +58,7 @@ interface GatekeeperState extends AdmissionContext {
   cancelHeadStartTimer: () => void
 }
 
-interface HeldRequest extends RequestContext, Pick<HoldOptions, 'prepare'> {
+interface HeldRequest extends RequestContext, Pick<JoinRequestOptions, 'prepare'> {
   readonly waiter: Waiter
 }
 
@@ -101,7 +101,7 @@ export function createGatekeeper (context: AdmissionContext, reconciler: Reconci
   }
 }
 
-async function join (state: GatekeeperState, request: JoinRequest, options: HoldOptions): Promise<JoinResult> {
+async function join (state: GatekeeperState, request: JoinRequest, options: JoinRequestOptions): Promise<JoinResult> {
   const { holdMs, signal: clientSignal, prepare, redeemToken } = options
   const { deps: { clock }, views, policy } = state
   const waiter = state.queue.attach(request)
@@ -151,7 +151,7 @@ async function join (state: GatekeeperState, request: JoinRequest, options: Hold
 }
 
 /** Processes the request repeatedly until its outcome is final or its hold expires. */
-async function hold (state: GatekeeperState, joiner: HeldRequest, holdExpired: Promise<void>): Promise<Outcome> {
+async function hold (state: GatekeeperState, joiner: HeldRequest, holdExpired: Promise<void>): Promise<JoinOutcome> {
   await joiner.identify(await state.views.recent())
   for (;;) {
     // Subscribe first, so that a notification sent during `processOnce` is not lost.
@@ -163,7 +163,7 @@ async function hold (state: GatekeeperState, joiner: HeldRequest, holdExpired: P
 }
 
 /** Evaluates the request and acts on the verdict. */
-async function processOnce (state: GatekeeperState, joiner: HeldRequest): Promise<Outcome> {
+async function processOnce (state: GatekeeperState, joiner: HeldRequest): Promise<JoinOutcome> {
   const { waiter } = joiner
   const evaluation = await evaluateLatest(state.views, joiner.evaluate)
   if (evaluation === undefined) return describeOutage(state.views)
@@ -236,7 +236,7 @@ function startBackoff (state: GatekeeperState, wait: Wait): void {
  * Returns the joiner's existing membership with a fresh member list, because etcd refuses to start with an outdated
  * `--initial-cluster`. If `cached` shows that quorum is lost, the list cannot change and the refresh is skipped.
  */
-async function resume (context: AdmissionContext, joiner: HeldRequest, cached?: ClusterView): Promise<Outcome> {
+async function resume (context: AdmissionContext, joiner: HeldRequest, cached?: ClusterView): Promise<JoinOutcome> {
   const { views } = context
   const view = cached?.stale === true ? cached : await views.refresh()
   if (view === undefined) return describeOutage(views)

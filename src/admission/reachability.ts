@@ -9,7 +9,7 @@ import type { AdmissionDeps } from './ports.ts'
 import { probeTtlMs } from './rules/timing.ts'
 import { mustWait, refuse } from './rules/types.ts'
 import type { ClusterView, JoinRequest, Refusal, Wait } from './rules/types.ts'
-import { recordUnreachable } from './state/notices.ts'
+import { recordUnreachable } from './state/joiner-reports.ts'
 
 /** Used to probe a joiner as if it were a member. etcd never assigns this ID. */
 export const PLACEHOLDER_ID = memberId('0')

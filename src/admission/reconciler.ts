@@ -53,7 +53,7 @@ interface TrackedJoin extends ActiveJoin, PromotionState {
 }
 
 /** After a step, the loop waits for the next view, refreshes the view immediately, or stops tracking the join. */
-type NextAction = 'wait' | 'refresh' | 'done'
+type LoopAction = 'wait' | 'refresh' | 'done'
 
 /** Starts the reconcile loop, which runs after every refresh of the view. */
 export function startReconciler (context: AdmissionContext): Reconciler {
@@ -76,7 +76,7 @@ export function startReconciler (context: AdmissionContext): Reconciler {
   }
 
   async function run (): Promise<void> {
-    let next: NextAction = 'wait'
+    let next: LoopAction = 'wait'
     while (!isClosed) {
       if (next === 'wait') await new Promise<void>(resolve => { wake = resolve })
       const view: ClusterView | undefined = next === 'wait' ? views.latest() : await views.refresh()
@@ -84,7 +84,7 @@ export function startReconciler (context: AdmissionContext): Reconciler {
     }
   }
 
-  async function reconcile (view: ClusterView): Promise<NextAction> {
+  async function reconcile (view: ClusterView): Promise<LoopAction> {
     if (isClosed) return 'wait'
     const join = current
     if (join === undefined) {
@@ -150,13 +150,13 @@ async function adoptOrphan (context: AdmissionContext, view: ClusterView): Promi
   return { lock, memberId, node: orphan.name || (owner ?? record)?.node, peerUrl }
 }
 
-function handleLostLock ({ deps: { logger } }: AdmissionContext, { lock, memberId }: ActiveJoin): NextAction {
+function handleLostLock ({ deps: { logger } }: AdmissionContext, { lock, memberId }: ActiveJoin): LoopAction {
   logger.warn({ member: hexId(memberId) }, 'join lock may have expired; the next lock holder will continue the join')
   void lock.release()
   return 'done'
 }
 
-async function applyNextStep (context: AdmissionContext, join: TrackedJoin, view: ClusterView): Promise<NextAction> {
+async function applyNextStep (context: AdmissionContext, join: TrackedJoin, view: ClusterView): Promise<LoopAction> {
   const nowMs = context.deps.clock.now()
   if (!view.stale) join.reconciledForMs += Math.min(nowMs - join.lastStepMs, MAX_STEP_INTERVAL_MS)
   join.lastStepMs = nowMs

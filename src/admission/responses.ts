@@ -16,7 +16,7 @@ const DRAINING_RETRY_AFTER_SECONDS = 1
 
 export interface Gatekeeper {
   /** Admits a joiner, waiting up to `holdMs` for its turn. Idempotent: a retry returns the same membership. */
-  join: (request: JoinRequest, options: HoldOptions) => Promise<JoinResult>
+  join: (request: JoinRequest, options: JoinRequestOptions) => Promise<JoinResult>
   /** Evaluates a request without changing the membership or entering the queue. */
   dryRun: (request: JoinRequest) => Promise<DryRunResult>
   /**
@@ -34,7 +34,7 @@ export interface UnnamedClient extends Pick<JoinRequest, 'token' | 'sourceAddres
   readonly address: string
 }
 
-export interface HoldOptions {
+export interface JoinRequestOptions {
   /** How long to hold a request that must wait. 0 disables holding. */
   readonly holdMs: number
   /** Aborts when the client disconnects. */
@@ -114,7 +114,8 @@ export interface ViewSource {
 }
 
 /** The outcome of a join request, before response details are added. */
-export type Outcome = Wait | Refusal | { readonly kind: 'member', readonly view: ClusterView, readonly id: MemberId }
+export type JoinOutcome =
+  Wait | Refusal | { readonly kind: 'member', readonly view: ClusterView, readonly id: MemberId }
 
 interface ResponseContext {
   /** Undefined if etcd is unavailable. */
@@ -134,7 +135,7 @@ export function describeOutage (views: ViewSource): Wait {
 
 /** Hides a join lock that a failed admission has just released, but that the cached view still shows. */
 export function omitReleasedLock (
-  view: ClusterView | undefined, request: JoinRequest, outcome: Outcome
+  view: ClusterView | undefined, request: JoinRequest, outcome: JoinOutcome
 ): ClusterView | undefined {
   const mayStillHoldLock = outcome.kind === 'wait' && outcome.reason === 'JoinInProgress'
   return view === undefined || mayStillHoldLock || !holdsJoinLock(view, request) ? view : { ...view, lock: undefined }
@@ -142,7 +143,9 @@ export function omitReleasedLock (
 
 /** Completes an outcome with the initial cluster for a member, or with the join status for a wait or a refusal. */
 export function buildJoinResult (
-  outcome: Outcome, { node, peerAddress }: JoinRequest, { view, position, isDraining, policy, nowMs }: ResponseContext
+  outcome: JoinOutcome,
+  { node, peerAddress }: JoinRequest,
+  { view, position, isDraining, policy, nowMs }: ResponseContext
 ): JoinResult {
   if (outcome.kind === 'refuse') return { ...outcome, joinStatus: buildJoinStatus(view, position) }
   if (outcome.kind === 'wait') {

@@ -59,7 +59,7 @@ interface RefreshResult {
   readonly outage: Wait | undefined
 }
 
-interface Waiter {
+interface PendingRefresh {
   readonly timeoutFactor: number
   readonly resolve: (view: ClusterView | undefined) => void
 }
@@ -76,7 +76,7 @@ export function startViewCache (deps: AdmissionDeps, savedSettings: readonly Sav
   const readView = createViewReader(deps, savedSettings)
   const closed = new AbortController()
   const listeners: Array<() => void> = []
-  let waiters: Waiter[] = []
+  let waiters: PendingRefresh[] = []
   let sleepAbort = new AbortController()
   // Reads do not share `closed.signal`, because AbortSignal.any leaks memory into long-lived signals on Node 20.
   let readAbort = new AbortController()
@@ -140,7 +140,7 @@ export function startViewCache (deps: AdmissionDeps, savedSettings: readonly Sav
   }
 }
 
-function chooseProbeOptions (waiters: readonly Waiter[]): ProbeOptions {
+function chooseProbeOptions (waiters: readonly PendingRefresh[]): ProbeOptions {
   const timeoutFactor = waiters.reduce((longest, waiter) => Math.max(longest, waiter.timeoutFactor), 1)
   return { probeAll: waiters.length > 0, timeoutFactor }
 }

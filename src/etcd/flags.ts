@@ -13,7 +13,7 @@ export interface MemberTls {
 }
 
 /** The inputs from which a member's default settings are derived. Both URLs are the advertised ones. */
-export interface MemberSpec {
+export interface EtcdMemberSpec {
   readonly name: string
   readonly dataDir: string
   readonly peerUrl: string
@@ -44,7 +44,7 @@ export interface MemberSettings {
 }
 
 /** Derives a member's listen URLs and per-port TLS settings. */
-export function defaultMemberSettings (spec: MemberSpec): MemberSettings {
+export function defaultMemberSettings (spec: EtcdMemberSpec): MemberSettings {
   const { name, dataDir, peerUrl, clientUrl, isBehindNat = false, tls } = spec
   return {
     name,
@@ -104,7 +104,7 @@ export function formatFlags (flags: EtcdFlags): string[] {
 }
 
 /** Returns the command-line arguments for a member with default settings. */
-export function buildMemberArgs (spec: MemberSpec): string[] {
+export function buildMemberArgs (spec: EtcdMemberSpec): string[] {
   return formatFlags(buildMemberFlags(defaultMemberSettings(spec)))
 }
 

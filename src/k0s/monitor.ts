@@ -21,7 +21,7 @@ import { readIdentity } from './identity.ts'
 import type { ClusterIdentity } from './identity.ts'
 import { findLocalMember } from './local-member.ts'
 import { diagnoseProtection, formatProtection, REBOOTSTRAPPED_DETAIL, reportProtection } from './protection.ts'
-import { createRecord, readRecordedUid, recordUid } from './record.ts'
+import { ensureRecord, readRecordedUid, recordUid } from './record.ts'
 import { surveyControllers } from './survey.ts'
 
 /** A survey parses YAML and may open TLS connections, which is a large share of an idle server's work. */
@@ -81,7 +81,7 @@ function createMonitor (attachment: K0sAttachment): FastifyPluginAsync {
 async function trackIdentity (app: FastifyInstance, attachment: K0sAttachment): Promise<ClusterIdentity> {
   const { views } = app.admission
   // etcd serves well before Kubernetes does, and the start guard needs to know only that there is a cluster.
-  if (views.latest()?.stale === false) await createRecord(attachment.recordFile)
+  if (views.latest()?.stale === false) await ensureRecord(attachment.recordFile)
   const identity = await readIdentity(attachment, async () => views.refresh())
   if (identity.kind !== 'new') return identity
   await recordUid(attachment.recordFile, identity.uid)

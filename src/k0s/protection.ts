@@ -28,7 +28,7 @@ export interface LocalFacts {
   readonly isServerRunning: boolean
 }
 
-interface Problem {
+interface ProtectionProblem {
   readonly state: Exclude<ProtectionState, 'protected'>
   readonly describe: (hosts: string) => string
   readonly remediation: string
@@ -52,7 +52,7 @@ export const REBOOTSTRAPPED_REMEDIATION = [
 /** The reasons that are only warnings, because they are normal while k0s starts. */
 const WARNING_REASONS: readonly string[] = ['K0sStatusUnknown', 'ClusterUnconfirmed']
 
-const PROBLEMS: Readonly<Record<Exclude<ProtectionReason, 'Verified'>, Problem>> = {
+const PROBLEMS: Readonly<Record<Exclude<ProtectionReason, 'Verified'>, ProtectionProblem>> = {
   Rebootstrapped: {
     state: 'unprotected',
     describe: hosts => `k0s on ${hosts} has left its cluster and bootstrapped a new one. Its server admits no joiners.`,

@@ -27,7 +27,7 @@ export function mayHaveRecord (path: string): boolean {
 }
 
 /** Creates the record, unless it exists. */
-export async function createRecord (path: string): Promise<void> {
+export async function ensureRecord (path: string): Promise<void> {
   await mkdir(dirname(path), { recursive: true, mode: 0o700 })
   try {
     await writeFile(path, EMPTY_RECORD, { flag: 'wx', mode: 0o600, flush: true })

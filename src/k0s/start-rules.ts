@@ -30,7 +30,7 @@ export type JoinTokenState =
   /** The token is in K0S_TOKEN, which k0s reads only since 1.35.1. */
   | { readonly kind: 'ignored' }
 
-export interface StartFacts {
+export interface K0sStartFacts {
   readonly data: EtcdData
   readonly token: JoinTokenState
   /** Whether this controller has been seen in a cluster, or has tried to join one. */
@@ -43,7 +43,7 @@ export type StartRefusal =
   | { readonly kind: 'refuse', readonly reason: 'DataUnknown', readonly message: string }
   | { readonly kind: 'refuse', readonly reason: 'TokenUnusable', readonly source: string }
 
-export type StartDecision =
+export type K0sStartDecision =
   /** k0s starts as the member that it was. */
   | { readonly kind: 'restart' }
   /** k0s joins, once the leftovers of any earlier attempt have been renamed. */
@@ -53,7 +53,7 @@ export type StartDecision =
   | StartRefusal
 
 /** Returns what must happen at this start of k0s. The table is in docs/k0s.md. */
-export function decideStart ({ data, token, hasPast }: StartFacts): StartDecision {
+export function decideK0sStart ({ data, token, hasPast }: K0sStartFacts): K0sStartDecision {
   switch (data.kind) {
     case 'member':
       return { kind: 'restart' }
@@ -73,7 +73,7 @@ export function decideStart ({ data, token, hasPast }: StartFacts): StartDecisio
   }
 }
 
-function decideWithoutData (token: JoinTokenState, hasPast: boolean): StartDecision {
+function decideWithoutData (token: JoinTokenState, hasPast: boolean): K0sStartDecision {
   if (token.kind === 'usable') return { kind: 'join' }
   if (token.kind === 'ignored') return { kind: 'refuse', reason: 'TokenIgnored' }
   // Older versions do not read the token if they have the CA files.

@@ -16,7 +16,7 @@ import { connect, createServer } from 'node:net'
 import { systemClock } from './clock.ts'
 import { errorMessage, hasErrorCode, LockkeeperError } from './errors.ts'
 
-type Release = () => void
+type Unlock = () => void
 
 const FILE_PREFIX = '.lock-'
 /** Marks a socket that may not be listening yet. */
@@ -37,7 +37,7 @@ export function isLockFile (name: string): boolean {
  * Like {@link tryLock}, but a full or read-only disk does not stop the caller: if the lock is free and its file cannot
  * be created, the caller proceeds, and takes the lock as soon as that becomes possible.
  */
-export async function tryLockDirectory (directory: string, name = DEFAULT_NAME): Promise<Release | undefined> {
+export async function tryLockDirectory (directory: string, name = DEFAULT_NAME): Promise<Unlock | undefined> {
   try {
     return await tryLock(directory, name)
   } catch (error) {
@@ -49,7 +49,7 @@ export async function tryLockDirectory (directory: string, name = DEFAULT_NAME):
 }
 
 async function lockEventually (directory: string, name: string, released: AbortSignal): Promise<void> {
-  let release: Release | undefined
+  let release: Unlock | undefined
   while (release === undefined) {
     // Unlike the clock's timer, this one does not keep the process alive.
     await new Promise(resolve => setTimeout(resolve, RETRY_INTERVAL_MS).unref())
@@ -65,7 +65,7 @@ async function lockEventually (directory: string, name: string, released: AbortS
  * @returns a function that releases the lock, or undefined if the lock is already held
  * @throws LockkeeperError with the code `LockNotCreated` if the lock is free, but its file cannot be created
  */
-export async function tryLock (directory: string, name: string): Promise<Release | undefined> {
+export async function tryLock (directory: string, name: string): Promise<Unlock | undefined> {
   // Contenders that see each other all withdraw and look again, so the last one to look finds the lock free.
   while (!await isLocked(directory, name)) {
     const release = await contend(directory, name)
@@ -86,7 +86,7 @@ export async function isLocked (directory: string, name = DEFAULT_NAME): Promise
 }
 
 /** Makes one attempt to take a lock. Returns undefined if it met another contender. */
-async function contend (directory: string, name: string): Promise<Release | undefined> {
+async function contend (directory: string, name: string): Promise<Unlock | undefined> {
   // The descriptor follows the directory if it is renamed, and keeps socket paths within their limit of 108 bytes.
   const fd = openSync(directory, constants.O_RDONLY | constants.O_DIRECTORY)
   const pinned = toPath(fd)

@@ -84,7 +84,7 @@ export async function isTrustedServer (socket: TLSSocket, host: string, { ca }: 
 }
 
 /** Reports whether the CA signed the server's chain. This explains a failed verification, and does not replace it. */
-export async function isSignedByCa (socket: TLSSocket, { ca }: ClientCredentials): Promise<boolean> {
+export async function serverChainsToCa (socket: TLSSocket, { ca }: ClientCredentials): Promise<boolean> {
   if (ca === undefined || socket.destroyed) return false
   const chain = listPeerChain(socket).join('')
   const { chainsTo } = await import('./authority.ts')

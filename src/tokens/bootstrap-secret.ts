@@ -4,7 +4,7 @@
  */
 import type { Result } from '../lib/result.ts'
 import { parseTimestamp } from '../lib/timestamp.ts'
-import type { Role, TokenInfo } from './store.ts'
+import type { TokenRole, TokenInfo } from './store.ts'
 import { hashSecret, isTokenId, parseToken } from './token.ts'
 import type { TokenParts } from './token.ts'
 
@@ -19,7 +19,7 @@ export interface BootstrapSecret {
 }
 
 /** Maps usage keys to roles. The first key that is set to "true" determines the role. */
-const USAGES: ReadonlyArray<readonly [key: string, role: Role]> = [
+const USAGES: ReadonlyArray<readonly [key: string, role: TokenRole]> = [
   ['usage-bootstrap-controller-join', 'controller'],
   // The only usage key written by k0s up to 1.32.0, and by k0smotron.
   ['usage-controller-join', 'controller'],
@@ -71,7 +71,7 @@ export function decodeSecret ({ name, createdAt, data }: BootstrapSecret): Resul
 
 /** Builds the Secret for a token. For controllers, it matches what `k0s token create --role controller` writes. */
 export function encodeSecret (
-  { id, secret }: TokenParts, role: Role, expiresAtMs: number | undefined, description: string
+  { id, secret }: TokenParts, role: TokenRole, expiresAtMs: number | undefined, description: string
 ): Omit<BootstrapSecret, 'createdAt'> {
   return {
     name: secretName(id),

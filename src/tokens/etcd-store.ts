@@ -10,7 +10,7 @@ import { WRITE_TIMEOUT_MS } from '../lib/timeouts.ts'
 import { createTokenCache } from './cache.ts'
 import type { TokenCache } from './cache.ts'
 import {
-  computeSeal, createRecord, decodeToken, hashJoiner, SEALED_VERSION, TOKENS_PREFIX, toTokenInfo
+  computeSeal, createTokenRecord, decodeToken, hashJoiner, SEALED_VERSION, TOKENS_PREFIX, toTokenInfo
 } from './record.ts'
 import type { StoredToken, TokenRecord } from './record.ts'
 import type {
@@ -108,7 +108,7 @@ async function create (
   let written: EtcdResult<StoredToken | undefined> = ok(undefined)
   for (let attempt = 0; attempt < MAX_ATTEMPTS && written.ok; attempt++) {
     const parts = generateToken()
-    const record = createRecord(parts, spec, clock)
+    const record = createTokenRecord(parts, spec, clock)
     written = spec.caKeys === true && caKey !== undefined
       ? await putSealed(store, record, leaseId, caKey)
       : await compareAndPut(store, record, leaseId, 0n)

@@ -16,7 +16,7 @@ import { fingerprint } from '../pki/certificates.ts'
 import { ensureClusterCas } from '../pki/cluster-pki.ts'
 import { readFileIfExists, writeSecret } from '../pki/files.ts'
 import type { JoinToken } from './join-token.ts'
-import { createRecord, TOKEN_RECORD } from './record.ts'
+import { createTokenRecord, TOKEN_RECORD } from './record.ts'
 import type { TokenSpec } from './store.ts'
 import { formatToken, generateToken } from './token.ts'
 
@@ -78,10 +78,10 @@ export async function createPreShared (pkiDir: string, externalUrl: string, spec
     const { cert: ca } = await ensureClusterCas(pkiDir)
     const nameError = validateNameConstraints(ca, urlHost(externalUrl), '--external-url')
     if (nameError !== undefined) throw new UsageError(`cannot use the cluster CA in ${pkiDir}: ${nameError}`)
-    if (existing !== undefined && earlier.length > 0) requireSameCluster(pkiDir, existing, externalUrl, ca)
+    if (existing !== undefined && earlier.length > 0) requireMatchingTokens(pkiDir, existing, externalUrl, ca)
 
     const parts = generateToken()
-    const token = { record: createRecord(parts, spec, systemClock), caKeys: spec.caKeys === true }
+    const token = { record: createTokenRecord(parts, spec, systemClock), caKeys: spec.caKeys === true }
     const file: PreSharedFile = { externalUrl, caFingerprint: fingerprint(ca), tokens: [...earlier, token] }
     await writeSecret(preSharedPath(pkiDir), `${JSON.stringify(file, undefined, 2)}\n`)
     return { server: externalUrl, ca, bearer: formatToken(parts) }
@@ -94,7 +94,7 @@ export async function createPreShared (pkiDir: string, externalUrl: string, spec
  * Checks that the tokens would lead their joiners to a cluster with this URL and cluster CA.
  * @throws UsageError otherwise
  */
-export function requireSameCluster (pkiDir: string, file: PreSharedFile, externalUrl: string, ca: string): void {
+export function requireMatchingTokens (pkiDir: string, file: PreSharedFile, externalUrl: string, ca: string): void {
   const tokens = `the tokens in ${preSharedPath(pkiDir)}`
   const startOver = 'delete that file and create new tokens'
   if (file.externalUrl !== externalUrl) {

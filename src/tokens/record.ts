@@ -41,7 +41,7 @@ export interface StoredToken extends KeyValue {
 const parseTokenRecord: (text: string) => TokenRecord | undefined = jsonParser({ ...FLAT_OBJECT, ...TOKEN_RECORD })
 
 /** Returns the record of a new token, without a seal. */
-export function createRecord ({ id, secret }: TokenParts, spec: TokenSpec, clock: Clock): TokenRecord {
+export function createTokenRecord ({ id, secret }: TokenParts, spec: TokenSpec, clock: Clock): TokenRecord {
   const { role, ttlMs, node, uses, description } = spec
   const createdAt = clock.date()
   const expiresAt = ttlMs === undefined ? undefined : new Date(Date.parse(createdAt) + ttlMs).toISOString()

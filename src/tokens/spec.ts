@@ -1,7 +1,7 @@
 /** Validates token creation requests from the CLI and the API. */
 import { validateNodeName } from '../admission/rules/peer-url.ts'
 import { formatDuration, parseDuration } from '../lib/duration.ts'
-import type { Role, TokenSpec } from './store.ts'
+import type { TokenRole, TokenSpec } from './store.ts'
 
 /** Long enough to bring up a few controllers, and short enough to limit the damage from a leaked token. */
 export const DEFAULT_TTL = '1h'
@@ -11,7 +11,7 @@ const MIN_TTL_MS = 10_000
 const MAX_TTL_MS = 365 * 24 * 3_600_000
 
 export interface TokenRequest {
-  readonly role?: Role
+  readonly role?: TokenRole
   /** A duration such as `1h30m`, or `0` for no expiry. */
   readonly ttl?: string
   readonly uses?: number

@@ -2,12 +2,12 @@
 import type { TokenScope } from '../admission/rules/types.ts'
 import type { Result } from '../lib/result.ts'
 
-export type Role = 'controller' | 'viewer' | 'admin'
+export type TokenRole = 'controller' | 'viewer' | 'admin'
 
 /** A token's metadata. It never includes the secret. */
 export interface TokenInfo extends TokenScope {
   /** `worker` is a Kubernetes bootstrap token with no Lockkeeper role. `member` is a member secret. */
-  readonly role: Role | 'worker' | 'member'
+  readonly role: TokenRole | 'worker' | 'member'
   /** The number of uses so far. Tracked only if `uses` is set. */
   readonly used: number | undefined
   /** Whether the token grants the CA keys, and therefore full control of the cluster. k0s controllers need them. */
@@ -35,7 +35,7 @@ export type ListTokensResult = Result<{ tokens: readonly TokenInfo[] }>
 export type RevokeTokenResult = Result<{ existed: boolean }>
 
 export interface TokenSpec {
-  readonly role: Role
+  readonly role: TokenRole
   /** Undefined if the token does not expire. */
   readonly ttlMs: number | undefined
   readonly node?: string | undefined

@@ -1,20 +1,20 @@
 import t from 'tap'
-import { decideStart } from '../../src/k0s/start-rules.ts'
-import type { StartFacts } from '../../src/k0s/start-rules.ts'
+import { decideK0sStart } from '../../src/k0s/start-rules.ts'
+import type { K0sStartFacts } from '../../src/k0s/start-rules.ts'
 import { exploreStarts, FIRST_STARTS, JOINS, KEEPS_DATA, MEMBER_STARTS, ONE_CLUSTER } from './k0s-start.ts'
 import type { Decide } from './k0s-start.ts'
 
 for (const version of ['1.28', '1.36'] as const) {
   t.test(`the start guard keeps its promises on k0s ${version}`, async t => {
-    const { stateCount, broken } = exploreStarts(version, decideStart)
+    const { stateCount, broken } = exploreStarts(version, decideK0sStart)
     t.comment(`${stateCount} states`)
     t.same(Object.fromEntries(broken), {})
   })
 }
 
 /** Returns rules that mistake some facts for others. */
-function mistake (applies: (facts: StartFacts) => boolean, change: Partial<StartFacts>): Decide {
-  return facts => decideStart(applies(facts) ? { ...facts, ...change } : facts)
+function mistake (applies: (facts: K0sStartFacts) => boolean, change: Partial<K0sStartFacts>): Decide {
+  return facts => decideK0sStart(applies(facts) ? { ...facts, ...change } : facts)
 }
 
 t.test('the explorer finds the faults of simpler rules', async t => {

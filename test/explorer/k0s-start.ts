@@ -3,7 +3,7 @@
  * unmounted disks, `k0s reset`, `k0s restore`, and any change of its token. The model of k0s follows `needToJoin` and
  * `Etcd.Start` in versions 1.28 and 1.36. Only the guard's decision is production code.
  */
-import type { EtcdData, JoinTokenState, StartDecision, StartFacts } from '../../src/k0s/start-rules.ts'
+import type { EtcdData, JoinTokenState, K0sStartDecision, K0sStartFacts } from '../../src/k0s/start-rules.ts'
 
 export const ONE_CLUSTER = 'the controller never creates a second cluster'
 export const KEEPS_DATA = 'the data of a voter is never moved or overwritten'
@@ -11,7 +11,7 @@ export const MEMBER_STARTS = 'a voter that has its data starts'
 export const FIRST_STARTS = 'a first controller bootstraps'
 export const JOINS = 'a controller that has a token and no data to lose joins at its next start'
 
-export type Decide = (facts: StartFacts) => StartDecision
+export type Decide = (facts: K0sStartFacts) => K0sStartDecision
 /** 1.28 takes the CA files or the database as proof of a join, and 1.36 only the database. */
 export type K0sVersion = '1.28' | '1.36'
 

@@ -1,6 +1,6 @@
 /** Counts how often each rule fires (see instrument.ts), and how often joiners receive each reason to wait. */
 import { REASONS } from '../../src/admission/rules/reasons.ts'
-import type { WaitReason } from '../../src/admission/rules/types.ts'
+import type { RetryableReason } from '../../src/admission/rules/types.ts'
 
 /** The rules that the simulation cannot reach, by the start of their name. Unit tests cover them. */
 export const EXCLUSIONS: Readonly<Record<string, string>> = {
@@ -60,7 +60,7 @@ const responseCounters = new Map(Object.entries(REASONS).filter(([, { status }])
   .map(([reason]) => [reason, defineRule(`response: ${reason}`)]))
 
 /** Counts a response. Some reasons come from the queue or from etcd rather than from a rule. */
-export function countResponse (reason: WaitReason): void { responseCounters.get(reason)?.(reason) }
+export function countResponse (reason: RetryableReason): void { responseCounters.get(reason)?.(reason) }
 
 /** Attributes the rules that fire from now on to a seed. */
 export function startCounting (seed: number): void { currentSeed = seed }

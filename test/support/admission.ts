@@ -1,5 +1,5 @@
 /** Runs the admission service against a fake cluster on a virtual clock. */
-import type { HoldOptions, JoinResult } from '../../src/admission/responses.ts'
+import type { JoinRequestOptions, JoinResult } from '../../src/admission/responses.ts'
 import type { Policy } from '../../src/admission/rules/policy.ts'
 import type { JoinRequest } from '../../src/admission/rules/types.ts'
 import { startAdmission } from '../../src/admission/start.ts'
@@ -21,7 +21,7 @@ export interface JoinCall {
 export interface AdmissionFixture extends AdmissionService {
   readonly cluster: FakeCluster
   /** Sends a join request in the background, with a default hold of 8 s. Advance the clock to get its result. */
-  join: (joiner: string | JoinRequest, options?: Partial<HoldOptions>) => JoinCall
+  join: (joiner: string | JoinRequest, options?: Partial<JoinRequestOptions>) => JoinCall
 }
 
 interface FixtureOptions {

@@ -2,7 +2,7 @@
 import { randomUUID } from 'node:crypto'
 import { NOOP_LOGGER } from '../../src/admission/ports.ts'
 import type { AdmissionDeps } from '../../src/admission/ports.ts'
-import type { HoldOptions, JoinResult } from '../../src/admission/responses.ts'
+import type { JoinRequestOptions, JoinResult } from '../../src/admission/responses.ts'
 import { parsePeerUrl } from '../../src/admission/rules/peer-url.ts'
 import { DEFAULT_POLICY } from '../../src/admission/rules/policy.ts'
 import type { Policy } from '../../src/admission/rules/policy.ts'
@@ -20,7 +20,7 @@ export interface Replica extends AdmissionService {
   join: (
     node: string,
     peerAddress: string,
-    options?: Partial<HoldOptions> & { dataLost?: MemberId }
+    options?: Partial<JoinRequestOptions> & { dataLost?: MemberId }
   ) => Promise<JoinResult>
   /** Repeats the request until the joiner is admitted or refused. */
   joinWithRetry: (node: string, peerAddress: string, options?: { dataLost?: MemberId }) => Promise<JoinResult>

@@ -11,7 +11,7 @@ import { parseTimestamp } from '../../lib/timestamp.ts'
 import type { Policy } from './policy.ts'
 import { clusterRequiresAllVoters, findMembershipLock, pendingMembers, quorum, readyVoters, voters } from './quorum.ts'
 import { REASONS } from './reasons.ts'
-import type { ClusterView, WaitReason } from './types.ts'
+import type { ClusterView, RetryableReason } from './types.ts'
 import { admissionBlocker } from './verdict.ts'
 
 /** etcd counts a voter as connected only after this long (HealthInterval, etcd 3.4 to 3.7). */
@@ -87,7 +87,7 @@ export function estimateWaitSeconds (
  * @param position as for {@link estimateWaitSeconds}. A joiner without one is treated as first.
  */
 export function retryAfterSeconds (
-  reason: WaitReason, view: ClusterView | undefined, position: number | undefined, nowMs: number
+  reason: RetryableReason, view: ClusterView | undefined, position: number | undefined, nowMs: number
 ): number {
   const { retryAfter } = REASONS[reason]
   if (retryAfter !== 'computed') return retryAfter

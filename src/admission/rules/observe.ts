@@ -28,7 +28,7 @@ interface Liveness {
   readonly unreachableSinceMs: number | undefined
 }
 
-interface Readiness {
+interface VoteReadiness {
   /** When a probe last found the member ready. */
   readonly lastReadyMs: number | undefined
   /** The start of the current run of probes that found the member ready. */
@@ -43,7 +43,7 @@ interface PeerContact {
 }
 
 /** The accumulated probe history of one member. */
-export interface Observation extends Liveness, Readiness, PeerContact {
+export interface ProbeHistory extends Liveness, VoteReadiness, PeerContact {
   readonly firstSeenMs: number
   readonly lastProbeMs: number
   /** Whether any probe has confirmed that the member had the cluster's data. */
@@ -56,7 +56,7 @@ export interface Observation extends Liveness, Readiness, PeerContact {
   readonly probe: Probe
 }
 
-export type Observations = ReadonlyMap<MemberId, Observation>
+export type Observations = ReadonlyMap<MemberId, ProbeHistory>
 
 /** Inputs shared by all probes in one round. */
 interface ProbeRound {
@@ -83,7 +83,7 @@ export function observe (
   }))
 }
 
-function createObservation (nowMs: number): Observation {
+function createObservation (nowMs: number): ProbeHistory {
   return {
     firstSeenMs: nowMs,
     lastProbeMs: Number.NEGATIVE_INFINITY,
@@ -102,13 +102,13 @@ function createObservation (nowMs: number): Observation {
 }
 
 /** Resets the failure timers after a gap in probing, because the member may have been healthy during the gap. */
-function resetTimersAfterGap (previous: Observation, nowMs: number): Observation {
+function resetTimersAfterGap (previous: ProbeHistory, nowMs: number): ProbeHistory {
   if (nowMs - previous.lastProbeMs <= MAX_PROBE_GAP_MS) return previous
   const timers = { unreachableSinceMs: undefined, peerUnreachableSinceMs: undefined, behindSinceMs: undefined }
   return { ...previous, ...timers, lastProgressMs: nowMs }
 }
 
-function applyProbe (previous: Observation, probe: Probe, round: ProbeRound): Observation {
+function applyProbe (previous: ProbeHistory, probe: Probe, round: ProbeRound): ProbeHistory {
   return {
     firstSeenMs: previous.firstSeenMs,
     lastProbeMs: round.nowMs,
@@ -122,7 +122,7 @@ function applyProbe (previous: Observation, probe: Probe, round: ProbeRound): Ob
   }
 }
 
-function updateLiveness (previous: Observation, probe: Probe, { nowMs }: ProbeRound): Liveness {
+function updateLiveness (previous: ProbeHistory, probe: Probe, { nowMs }: ProbeRound): Liveness {
   const { lastContactMs, unreachableSinceMs } = previous
   if (!isAlive(probe, previous.hadData)) {
     return { lastContactMs, aliveSinceMs: undefined, unreachableSinceMs: unreachableSinceMs ?? nowMs }
@@ -133,13 +133,13 @@ function updateLiveness (previous: Observation, probe: Probe, { nowMs }: ProbeRo
   return { lastContactMs: nowMs, aliveSinceMs, unreachableSinceMs: hasRecovered ? undefined : unreachableSinceMs }
 }
 
-function updateReadiness (previous: Observation, probe: Probe, round: ProbeRound): Readiness {
+function updateReadiness (previous: ProbeHistory, probe: Probe, round: ProbeRound): VoteReadiness {
   return isReady(probe, round.arePeerPortsReachable)
     ? { lastReadyMs: round.nowMs, readySinceMs: previous.readySinceMs ?? round.nowMs }
     : { lastReadyMs: previous.lastReadyMs, readySinceMs: undefined }
 }
 
-function updatePeerContact (previous: Observation, probe: Probe, round: ProbeRound): PeerContact {
+function updatePeerContact (previous: ProbeHistory, probe: Probe, round: ProbeRound): PeerContact {
   const { lastPeerContactMs, peerUnreachableSinceMs } = previous
   if (respondsOnPeerPort(probe)) return { lastPeerContactMs: round.nowMs, peerUnreachableSinceMs: undefined }
   if (isReady(probe, round.arePeerPortsReachable)) return { lastPeerContactMs, peerUnreachableSinceMs: undefined }
@@ -148,7 +148,7 @@ function updatePeerContact (previous: Observation, probe: Probe, round: ProbeRou
   return { lastPeerContactMs, peerUnreachableSinceMs: peerUnreachableSinceMs ?? round.nowMs }
 }
 
-function hasProgressed (previous: Observation, probe: Probe, { leaderIndex }: ProbeRound): boolean {
+function hasProgressed (previous: ProbeHistory, probe: Probe, { leaderIndex }: ProbeRound): boolean {
   if (!isAlive(probe, previous.hadData)) return false
   const index = probe.status?.raftAppliedIndex
   const previousIndex = previous.probe.status?.raftAppliedIndex
@@ -160,7 +160,7 @@ function hasProgressed (previous: Observation, probe: Probe, { leaderIndex }: Pr
  * Reports whether a probe shows that the member lacks a committed entry, and has applied none since the previous probe.
  * A member that cannot apply the log when it starts never serves clients, so only a lease can show that.
  */
-function isStuckBehind (previous: Observation, { status, lacksLease }: Probe, { leaderIndex }: ProbeRound): boolean {
+function isStuckBehind (previous: ProbeHistory, { status, lacksLease }: Probe, { leaderIndex }: ProbeRound): boolean {
   if (status === undefined) return lacksLease === true
   const committedIndex = leaderIndex ?? status.raftIndex
   const previousIndex = previous.probe.status?.raftAppliedIndex
@@ -231,7 +231,7 @@ export function toObservedMembers (
 }
 
 function toObservedMember (
-  member: Member, observation: Observation, nowMs: number, ttlMs: number, slowAfterMs: number
+  member: Member, observation: ProbeHistory, nowMs: number, ttlMs: number, slowAfterMs: number
 ): ObservedMember {
   const alive = isRecent(observation.lastContactMs, nowMs, ttlMs)
   const canVote = isRecent(observation.lastReadyMs, nowMs, ttlMs)

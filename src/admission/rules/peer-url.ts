@@ -43,7 +43,7 @@ export function parsePeerUrl (text: string): Result<{ url: string }> {
   const port = Number(rawPort)
   if (port < 1 || port > MAX_PORT) return { ok: false, message: `port ${rawPort} is not between 1 and ${MAX_PORT}` }
 
-  const host = normalizeHost(rawHost)
+  const host = parsePeerHost(rawHost)
   if (host === undefined) return { ok: false, message: `"${rawHost}" is neither a host name nor an IP address` }
   if (containsAddress(FORBIDDEN_ADDRESSES, host)) {
     return { ok: false, message: `${host} is a forbidden address: ${FORBIDDEN_ADDRESS_HINT}` }
@@ -114,7 +114,7 @@ export function validateNodeName (node: string): string | undefined {
   return undefined
 }
 
-function normalizeHost (raw: string): string | undefined {
+function parsePeerHost (raw: string): string | undefined {
   if (raw.startsWith('[')) {
     const address = raw.slice(1, -1)
     // A zone ID, as in "fe80::1%eth0", is meaningless on other hosts.

@@ -1,5 +1,5 @@
 /** The catalog of API error reasons. `npm run docs` generates the table in docs/reference.md from it. */
-import type { WaitReason } from './types.ts'
+import type { RetryableReason } from './types.ts'
 
 export interface Reason {
   readonly status: number
@@ -13,7 +13,7 @@ export interface Reason {
 }
 
 /** Makes the compiler check that every wait reason has a Retry-After. */
-type WaitReasons = Readonly<Record<WaitReason, Required<Reason>>>
+type RetryableReasons = Readonly<Record<RetryableReason, Required<Reason>>>
 
 const RETRIED_AUTOMATICALLY = 'No action is needed. Joiners retry automatically.'
 
@@ -301,6 +301,6 @@ export const REASONS = {
     meaning: 'The server hit a bug. Search its log for the request ID to find the details.',
     remediation: 'Report the bug and attach the log.'
   }
-} as const satisfies Record<string, Reason> & WaitReasons
+} as const satisfies Record<string, Reason> & RetryableReasons
 
 export type ReasonCode = keyof typeof REASONS

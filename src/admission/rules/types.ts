@@ -371,7 +371,7 @@ export interface JoinRequest {
 }
 
 /** Retryable reasons, returned as 503 with Retry-After. */
-export type WaitReason =
+export type RetryableReason =
   | 'JoinInProgress' | 'Queued' | 'JoinerUnreachable' | 'Stabilizing' | 'MemberDown' | 'NoQuorum' | 'Alarm'
   | 'EtcdUnreachable' | 'EtcdPermissionDenied' | 'EtcdBusy' | 'Paused' | 'QueueFull' | 'TokenStoreUnavailable'
   | 'ReplacementDelayed' | 'Defragmenting' | 'QuorumUnknown' | 'ClusterUnconfirmed'
@@ -383,7 +383,7 @@ export type RefusalReason =
 
 export interface Wait {
   readonly kind: 'wait'
-  readonly reason: WaitReason
+  readonly reason: RetryableReason
   readonly detail: string
   /** Set if the cause affects only this joiner, which therefore must not hold up the queue. */
   readonly isJoinerSpecific?: true
@@ -398,7 +398,7 @@ export interface Refusal {
 }
 
 /** Creates a retryable verdict. */
-export function mustWait (reason: WaitReason, detail: string): Wait {
+export function mustWait (reason: RetryableReason, detail: string): Wait {
   return { kind: 'wait', reason, detail }
 }
 

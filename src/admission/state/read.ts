@@ -8,10 +8,10 @@ import {
 } from './codec.ts'
 import type { Decoder } from './codec.ts'
 import { LOCK_KEY, PENDING_OWNER_KEY } from './join-lock.ts'
-import { decodeUnreachable, REPLACEMENTS_PREFIX, SUCCESSORS_PREFIX, UNREACHABLE_PREFIX } from './notices.ts'
+import { decodeUnreachable, REPLACEMENTS_PREFIX, SUCCESSORS_PREFIX, UNREACHABLE_PREFIX } from './joiner-reports.ts'
 import { PAUSE_KEY } from './pause.ts'
 import { decodeQueueEntry, QUEUE_PREFIX } from './queue.ts'
-import { decodeRecord, mergeRecords, RECORDS_PREFIX, sortByModRevision } from './records.ts'
+import { decodeJoinRecord, mergeRecords, RECORDS_PREFIX, sortByModRevision } from './records.ts'
 import { REPLICAS_PREFIX } from './replicas.ts'
 import { decodeSettings, resolveRecord, SETTINGS_READS } from './stored-settings.ts'
 
@@ -83,7 +83,7 @@ export function decodeState (
     pause: pause[0] && pauseValue,
     replicas: decode(replicas, ({ value }) => parseReplica(value)),
     ...resolveRecord(settingsRecord, cached.settings),
-    records: mergeRecords(cached.records, decode(sortByModRevision(records), decodeRecord), members)
+    records: mergeRecords(cached.records, decode(sortByModRevision(records), decodeJoinRecord), members)
   }
 }
 

@@ -19,7 +19,7 @@ const MAX_DELETES_PER_TXN = 100
 const MAX_UPDATE_ATTEMPTS = 5
 
 /** Decodes a join record. Returns undefined if it is malformed or stored under another member's key. */
-export function decodeRecord ({ key, value }: KeyValue): JoinRecord | undefined {
+export function decodeJoinRecord ({ key, value }: KeyValue): JoinRecord | undefined {
   const record = parseJoinRecord(value)
   return record !== undefined && key === recordKey(record.memberId) ? record : undefined
 }
@@ -76,7 +76,7 @@ export async function updateRecord (
     if (!read.ok) return read
     if (!read.value.succeeded) return fail('invalid', 'the server lost the join lock')
     const [pair] = read.value.reads[0] ?? []
-    const current = pair === undefined ? undefined : decodeRecord(pair)
+    const current = pair === undefined ? undefined : decodeJoinRecord(pair)
     const updated = update(current)
     if (updated === undefined) return ok(current)
     const written = await store.txn({
@@ -105,7 +105,7 @@ export async function pruneRecords ({ store }: AdmissionDeps, members: readonly 
   const options = { timeoutMs: WRITE_TIMEOUT_MS }
   const read = await store.txn({ compare: [], success: [{ op: 'range', prefix: RECORDS_PREFIX }] }, options)
   if (!read.ok) return
-  const records = sortByModRevision(read.value.reads[0] ?? []).flatMap(pair => decodeRecord(pair) ?? [])
+  const records = sortByModRevision(read.value.reads[0] ?? []).flatMap(pair => decodeJoinRecord(pair) ?? [])
   const deletes = findPrunable(records, members)
     .slice(0, MAX_DELETES_PER_TXN)
     .map(({ memberId }): Op => ({ op: 'delete', key: recordKey(memberId) }))

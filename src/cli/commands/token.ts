@@ -8,7 +8,7 @@ import { encodeJoinToken } from '../../tokens/join-token.ts'
 import { createPreShared } from '../../tokens/pre-shared.ts'
 import { toJoinToken } from '../../tokens/servers.ts'
 import { DEFAULT_TTL, parseTokenRequest } from '../../tokens/spec.ts'
-import type { Role, TokenInfo, TokenSpec } from '../../tokens/store.ts'
+import type { TokenRole, TokenInfo, TokenSpec } from '../../tokens/store.ts'
 import { isTokenId } from '../../tokens/token.ts'
 import { withCluster } from '../cluster.ts'
 import { jsonOption, withOptions } from '../options.ts'
@@ -34,7 +34,7 @@ interface LimitFlags {
 }
 
 interface CreateFlags extends ClusterFlags, LimitFlags {
-  readonly role: Role
+  readonly role: TokenRole
   readonly format?: TokenFormat
   readonly withCaKeys?: true
 }
@@ -118,7 +118,7 @@ Examples:
   })
 }
 
-function parseLimitFlags ({ uses, ...flags }: LimitFlags & { readonly role?: Role }): TokenSpec {
+function parseLimitFlags ({ uses, ...flags }: LimitFlags & { readonly role?: TokenRole }): TokenSpec {
   const useLimit = uses === undefined ? {} : { uses: /^\d+$/.test(uses) ? Number(uses) : NaN }
   const parsed = parseTokenRequest({ ...flags, ...useLimit })
   if ('field' in parsed) throw new UsageError(`--${parsed.field}: ${parsed.message}`)

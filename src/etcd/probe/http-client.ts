@@ -8,7 +8,7 @@ import type { Socket } from 'node:net'
 import { TLSSocket } from 'node:tls'
 import { BOOLEAN, jsonParser, STRINGS, UINT64 } from '../../lib/json.ts'
 import { urlHost } from '../../lib/net.ts'
-import { checkHostName, clientContext, expectHost, isSignedByCa, isTrustedServer } from '../../pki/tls.ts'
+import { checkHostName, clientContext, expectHost, serverChainsToCa, isTrustedServer } from '../../pki/tls.ts'
 import type { ClientCredentials } from '../../pki/tls.ts'
 import { renewalTimeMs } from '../../pki/validity.ts'
 import type { Validity } from '../../pki/validity.ts'
@@ -67,7 +67,7 @@ interface GetOptions extends RequestMode {
   readonly body?: Buffer
 }
 
-interface RequestOptions extends GetOptions {
+interface SendOptions extends GetOptions {
   readonly method: 'GET' | 'POST'
   readonly timeoutMs: number
 }
@@ -119,7 +119,7 @@ export function createEtcdHttpClient (initialCredentials: PeerCredentials): Etcd
     // The context is reused, because an unstarted member is dialed several times per second.
     secureContext: clientContext(credentials)
   })
-  async function request (baseUrl: string, path: string, options: RequestOptions): Promise<EtcdHttpResult> {
+  async function request (baseUrl: string, path: string, options: SendOptions): Promise<EtcdHttpResult> {
     if (!/^https?:/.test(baseUrl) || !URL.canParse(path, baseUrl)) return undefined
     // Use only the origin, because http.request throws on user info with invalid percent-encoding.
     const url = new URL(path, new URL(baseUrl).origin)
@@ -141,7 +141,7 @@ export function createEtcdHttpClient (initialCredentials: PeerCredentials): Etcd
 }
 
 function send (
-  url: URL, agent: http.Agent, credentials: PeerCredentials, options: RequestOptions
+  url: URL, agent: http.Agent, credentials: PeerCredentials, options: SendOptions
 ): Promise<EtcdHttpResult> {
   const { method, timeoutMs, headers, body, isStrict } = options
   return new Promise(resolve => {
@@ -199,7 +199,7 @@ async function inspectServer (socket: Socket, url: URL, credentials: PeerCredent
   if (await isTrustedServer(socket, urlHost(url), credentials)) return { isVerified: true, validity }
   const defect = describeDefect(String(socket.authorizationError), url.hostname)
   // OpenSSL reports only its last error, so an expired certificate may also be from an unknown CA.
-  const hasUnknownCa = defect === undefined || !await isSignedByCa(socket, credentials)
+  const hasUnknownCa = defect === undefined || !await serverChainsToCa(socket, credentials)
   const tlsError = hasUnknownCa ? 'is signed by an unknown CA' : defect
   return { isVerified: false, cert, validity, tlsError, hasUnknownCa }
 }

@@ -24,7 +24,7 @@ export interface EtcdMetrics {
   readonly counters: PerformanceCounters | undefined
 }
 
-interface Sample {
+interface MetricSample {
   readonly name: string
   /** The text between the braces, such as `Local="a",Remote="b"`. */
   readonly labels: string
@@ -78,7 +78,7 @@ export function parseMetrics (text: string): EtcdMetrics {
   }
 }
 
-function toCounters (samples: readonly Sample[]): PerformanceCounters | undefined {
+function toCounters (samples: readonly MetricSample[]): PerformanceCounters | undefined {
   const read = (name: string): number => samples.find(sample => sample.name === name)?.value ?? NaN
   const counters = {
     walFsyncs: read('etcd_disk_wal_fsync_duration_seconds_count'),
@@ -92,14 +92,14 @@ function toCounters (samples: readonly Sample[]): PerformanceCounters | undefine
 }
 
 /** Parses a sample of a plausible size. etcd writes large integers in exponent notation, such as `1.234567e+06`. */
-function parseSample (line: string): Sample | undefined {
+function parseSample (line: string): MetricSample | undefined {
   const [, name, labels = '', valueText] = SAMPLE_LINE.exec(line) ?? []
   const value = Number(valueText)
   return name !== undefined && Math.abs(value) <= Number.MAX_SAFE_INTEGER ? { name, labels, value } : undefined
 }
 
 /** Returns the value of a label. The IDs and versions read here contain no commas or escape sequences. */
-function findLabel ({ labels }: Sample, label: string): string | undefined {
+function findLabel ({ labels }: MetricSample, label: string): string | undefined {
   const prefix = `${label}="`
   return labels.split(',').find(pair => pair.startsWith(prefix) && pair.endsWith('"'))?.slice(prefix.length, -1)
 }

@@ -5,7 +5,7 @@ import type { Settings } from '../../config/settings.ts'
 import { ignoreNotFound, UsageError } from '../../lib/errors.ts'
 import { createClusterPki } from '../../pki/cluster-pki.ts'
 import type { ClusterPki } from '../../pki/cluster-pki.ts'
-import { listUnexpired, preSharedPath, readPreShared, requireSameCluster } from '../../tokens/pre-shared.ts'
+import { listUnexpired, preSharedPath, readPreShared, requireMatchingTokens } from '../../tokens/pre-shared.ts'
 import type { PreSharedToken } from '../../tokens/pre-shared.ts'
 import { memberCaFiles } from '../state/certificates.ts'
 import { readClusterCache } from '../state/cluster-cache.ts'
@@ -29,7 +29,7 @@ export async function readSeed (pkiDir: string | undefined, given: Settings): Pr
   if (pkiDir === undefined || file === undefined) return { pki, settings: given, tokens: [] }
 
   const externalUrl = given['external-url'] ?? file.externalUrl
-  requireSameCluster(pkiDir, file, externalUrl, pki.clusterCa.cert)
+  requireMatchingTokens(pkiDir, file, externalUrl, pki.clusterCa.cert)
   const tokens = listUnexpired(file, Date.now())
   if (tokens.length === 0) {
     throw new UsageError(`refusing to bootstrap: every token in ${preSharedPath(pkiDir)} has expired. If this host ` +

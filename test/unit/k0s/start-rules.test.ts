@@ -1,7 +1,7 @@
 import t from 'tap'
 import { diagnoseRefusal, formatRefusal } from '../../../src/k0s/refusals.ts'
-import { decideStart, mustStopBeforeUninstall } from '../../../src/k0s/start-rules.ts'
-import type { EtcdData, JoinTokenState, StartDecision } from '../../../src/k0s/start-rules.ts'
+import { decideK0sStart, mustStopBeforeUninstall } from '../../../src/k0s/start-rules.ts'
+import type { EtcdData, JoinTokenState, K0sStartDecision } from '../../../src/k0s/start-rules.ts'
 
 const NONE = { kind: 'none' } as const
 const USABLE = { kind: 'usable', server: 'https://10.0.0.1:9443' } as const
@@ -10,7 +10,7 @@ const IGNORED = { kind: 'ignored' } as const
 const ANY_TOKEN = [NONE, USABLE, UNUSABLE, IGNORED]
 const ANY_PAST = [false, true]
 
-type Row = readonly [EtcdData, tokens: readonly JoinTokenState[], pasts: readonly boolean[], StartDecision]
+type Row = readonly [EtcdData, tokens: readonly JoinTokenState[], pasts: readonly boolean[], K0sStartDecision]
 
 const TABLE: Readonly<Record<string, Row>> = {
   'a member restarts': [{ kind: 'member' }, ANY_TOKEN, ANY_PAST, { kind: 'restart' }],
@@ -37,7 +37,7 @@ const TABLE: Readonly<Record<string, Row>> = {
 for (const [name, [data, tokens, pasts, expected]] of Object.entries(TABLE)) {
   t.test(name, async t => {
     for (const token of tokens) {
-      for (const hasPast of pasts) t.strictSame(decideStart({ data, token, hasPast }), expected)
+      for (const hasPast of pasts) t.strictSame(decideK0sStart({ data, token, hasPast }), expected)
     }
   })
 }

@@ -1,6 +1,6 @@
 import { Ajv2020 } from 'ajv/dist/2020.js'
 import t from 'tap'
-import type { Role } from '../../../src/tokens/store.ts'
+import type { TokenRole } from '../../../src/tokens/store.ts'
 import { createTestApp } from '../../support/app.ts'
 import { WITH_CLUSTER_CA } from '../../support/requests.ts'
 
@@ -43,7 +43,7 @@ t.test('responses to the example requests conform to the OpenAPI document', asyn
   const checkOperation = async (path: string, method: string): Promise<void> => {
     const operation = document.paths[path]?.[method]
     if (operation === undefined) { t.fail(`${method} ${path} is not described`); return }
-    const role = /role (\w+)/.exec(operation.description ?? '')?.[1] as Role | undefined
+    const role = /role (\w+)/.exec(operation.description ?? '')?.[1] as TokenRole | undefined
     const body = Object.values(operation.requestBody?.content ?? {})[0]?.schema
     const list = await app.inject({ url: '/v1beta1/etcd/members', headers: await authorize({ role: 'viewer' }) })
     const { members: [first] } = list.json<{ members: Array<{ id: string }> }>()

@@ -1,9 +1,9 @@
 /** The start guard, which deploy/systemd/k0s-guard.conf runs before each start of k0s. */
 import { DEFAULT_DATA_DIR, readK0sConfig } from '../../../k0s/config.ts'
-import { createRecord, mayHaveRecord, recordPath } from '../../../k0s/record.ts'
+import { ensureRecord, mayHaveRecord, recordPath } from '../../../k0s/record.ts'
 import { diagnoseRefusal } from '../../../k0s/refusals.ts'
-import { decideStart } from '../../../k0s/start-rules.ts'
-import type { StartDecision } from '../../../k0s/start-rules.ts'
+import { decideK0sStart } from '../../../k0s/start-rules.ts'
+import type { K0sStartDecision } from '../../../k0s/start-rules.ts'
 import { readRunningCommand } from '../../../k0s/status.ts'
 import { K0S_SERVICE, parseLoadedCommand, readK0sUnit } from '../../../k0s/unit.ts'
 import { errorMessage, UsageError } from '../../../lib/errors.ts'
@@ -43,7 +43,7 @@ export async function readPendingLaunch (environment: NodeJS.ProcessEnv): Promis
  * Decides whether k0s may start, and prepares its files for that start.
  * @throws if a join or a bootstrap cannot be recorded
  */
-export async function guardStart (launch: Result<Launch>, context: GuardContext): Promise<StartDecision> {
+export async function guardStart (launch: Result<Launch>, context: GuardContext): Promise<K0sStartDecision> {
   const { serverDir, log } = context
   const hasPast = mayHaveRecord(recordPath(serverDir))
   const files = findPathFiles(serverDir)
@@ -51,12 +51,12 @@ export async function guardStart (launch: Result<Launch>, context: GuardContext)
     // The drop-in makes the same test if Lockkeeper fails.
     const isMember = containsWal(await readPath(files.walDir) ?? DEFAULT_WAL_DIR)
     const data = isMember ? { kind: 'member' } as const : { kind: 'unknown', message: launch.message } as const
-    return decideStart({ data, token: { kind: 'none' }, hasPast })
+    return decideK0sStart({ data, token: { kind: 'none' }, hasPast })
   }
 
   const { paths, token } = launch
   const data = await inspectData(launch, await readPath(files.usedWalDir))
-  const decision = decideStart({ data, token, hasPast })
+  const decision = decideK0sStart({ data, token, hasPast })
   if (paths === undefined) return decision
   await saveGuardState(decision, paths, serverDir).catch((error: unknown) => {
     // A full or read-only disk must not keep a member down. But a joiner that left no record could bootstrap later.
@@ -70,14 +70,14 @@ export async function guardStart (launch: Result<Launch>, context: GuardContext)
   return decision
 }
 
-async function saveGuardState ({ kind }: StartDecision, { walDir }: DataPaths, serverDir: string): Promise<void> {
+async function saveGuardState ({ kind }: K0sStartDecision, { walDir }: DataPaths, serverDir: string): Promise<void> {
   const files = findPathFiles(serverDir)
   // Even after a refusal, so that the drop-in's own test is not satisfied by a WAL that k0s would no longer use.
   await savePath(files.walDir, walDir)
   if (kind === 'refuse') return
   await savePath(files.usedWalDir, walDir)
   // A bootstrap can fail before there is a cluster, so the server creates the record once it sees one.
-  if (kind !== 'bootstrap') await createRecord(recordPath(serverDir))
+  if (kind !== 'bootstrap') await ensureRecord(recordPath(serverDir))
 }
 
 /**

@@ -5,7 +5,7 @@ import {
   pendingMembers, quorum, readyVoters, voters
 } from '../../../../src/admission/rules/quorum.ts'
 import type {
-  ClusterView, JoinRequest, ObservedMember, RefusalReason, WaitReason
+  ClusterView, JoinRequest, ObservedMember, RefusalReason, RetryableReason
 } from '../../../../src/admission/rules/types.ts'
 import {
   admissionBlocker, decideJoin, isPersistentBlocker, persistentBlocker
@@ -39,7 +39,7 @@ const conflictingRequest = request('other', { peerUrl: fakePeerUrl('n') })
 const dataLossRequest = (node: string) => request(node, { dataLost: fakeMemberId(node), ...boundToken(node) })
 
 const resumed: Partial<Verdict> = { kind: 'resume', member: fakeMemberId('n') }
-const waits = (reason: WaitReason): Partial<Verdict> => ({ kind: 'wait', reason })
+const waits = (reason: RetryableReason): Partial<Verdict> => ({ kind: 'wait', reason })
 const refused = (reason: RefusalReason): Partial<Verdict> => ({ kind: 'refuse', reason })
 
 const withPeerCidr = { policy: { ...policy, peerCidr: ['10.0.0.0/8'] } }

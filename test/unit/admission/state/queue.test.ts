@@ -1,7 +1,7 @@
 /** Tests queue order and limits through the gatekeeper. */
 import t from 'tap'
 import { listWaiting } from '../../../../src/admission/rules/queue-order.ts'
-import type { JoinRequest, WaitReason } from '../../../../src/admission/rules/types.ts'
+import type { JoinRequest, RetryableReason } from '../../../../src/admission/rules/types.ts'
 import { QUEUE_PREFIX } from '../../../../src/admission/state/queue.ts'
 import { fail } from '../../../../src/lib/etcd/call.ts'
 import { reportAdmission } from '../../../../src/status/report.ts'
@@ -209,7 +209,7 @@ t.test('bounds lease calls by the queue limit when 1,000 joiners poll', async t 
   const before = countLeaseCalls()
   const calls = Array.from({ length: 1_000 }, (_, index) => join(`n${index}`, { holdMs: 0 }))
   await cluster.clock.advance(1)
-  const countWaits = (reason: WaitReason): number =>
+  const countWaits = (reason: RetryableReason): number =>
     calls.filter(({ result }) => result?.kind === 'wait' && result.reason === reason).length
   t.equal(countWaits('JoinInProgress'), policy.maxQueueLength)
   t.equal(countWaits('QueueFull'), 1_000 - policy.maxQueueLength)

@@ -5,7 +5,7 @@ import { dirname, join } from 'node:path'
 import t from 'tap'
 import type { Test } from 'tap'
 import { formatRefusal } from '../../../../src/k0s/refusals.ts'
-import type { StartDecision } from '../../../../src/k0s/start-rules.ts'
+import type { K0sStartDecision } from '../../../../src/k0s/start-rules.ts'
 import { ERROR_PREFIX } from '../../../../src/lib/errors.ts'
 import { effectiveValues, splitCommandLine } from '../../../../src/lib/unit-file.ts'
 import { createCa } from '../../../../src/pki/certificates.ts'
@@ -28,7 +28,7 @@ interface Host {
   readonly remove: (path: string) => void
   readonly list: (path: string) => string[]
   /** Runs the guard for `k0s controller` with these arguments. */
-  readonly start: (args?: readonly string[], environment?: NodeJS.ProcessEnv) => Promise<StartDecision>
+  readonly start: (args?: readonly string[], environment?: NodeJS.ProcessEnv) => Promise<K0sStartDecision>
 }
 
 function createHost (t: Test, initialFiles: Readonly<Record<string, string>> = {}): Host {

@@ -1,6 +1,6 @@
 /**
- * Notices: keys through which a server tells the others about a joiner that only it can see. A notice is written under
- * a lease that nothing renews in the background, so it disappears once the joiner stops retrying.
+ * Keys through which a server reports a joiner that only it can see to the other servers. A report is written under a
+ * lease that nothing renews in the background, so it disappears once the joiner stops retrying.
  *
  * The writers ignore etcd failures and never reject. Only successors affect decisions; the rest are shown to operators.
  */
@@ -19,25 +19,25 @@ export const UNREACHABLE_PREFIX = 'unreachable/'
 export const REPLACEMENTS_PREFIX = 'replacements/'
 export const SUCCESSORS_PREFIX = 'successors/'
 
-/** An unreachable joiner retries every 5 s, which renews its notice. */
+/** An unreachable joiner retries every 5 s, which renews its report. */
 const UNREACHABLE_TTL_MS = 15_000
 const MAX_UNREACHABLE_JOINERS = 16
-/** The minimum time between writes of a replacement's notice, however many requests are waiting. */
+/** The minimum time between writes of a replacement's report, however many requests are waiting. */
 const REPLACEMENT_INTERVAL_MS = 5_000
 const SUCCESSOR_TTL_MS = 10_000
 const CALL_OPTIONS = { timeoutMs: WRITE_TIMEOUT_MS }
 
-async function putNotice (store: Store, key: string, notice: object, ttlMs: number): Promise<void> {
+async function putReport (store: Store, key: string, report: object, ttlMs: number): Promise<void> {
   const granted = await store.leaseGrant(ttlMs, CALL_OPTIONS)
   if (!granted.ok) return
-  const put = { op: 'put', key, value: JSON.stringify(notice), leaseId: granted.value } as const
+  const put = { op: 'put', key, value: JSON.stringify(report), leaseId: granted.value } as const
   await store.txn({ compare: [], success: [put] }, CALL_OPTIONS)
 }
 
-/** Allows one new notice per view. Otherwise concurrent requests would all see the same count and exceed the limit. */
+/** Allows one new report per view. Otherwise concurrent requests would all see the same count and exceed the limit. */
 const usedViews = new WeakSet<ClusterView>()
 
-/** Creates or renews the notice of a joiner that failed the reachability challenge. */
+/** Creates or renews the report of a joiner that failed the reachability challenge. */
 export async function recordUnreachable (
   { store }: AdmissionDeps, view: ClusterView, { node, peerAddress }: JoinRequest
 ): Promise<void> {
@@ -48,16 +48,16 @@ export async function recordUnreachable (
   }
   if (view.stale || usedViews.has(view) || view.unreachable.length >= MAX_UNREACHABLE_JOINERS) return
   usedViews.add(view)
-  await putNotice(store, UNREACHABLE_PREFIX + node, { node, peerAddress } satisfies JoinerIdentity, UNREACHABLE_TTL_MS)
+  await putReport(store, UNREACHABLE_PREFIX + node, { node, peerAddress } satisfies JoinerIdentity, UNREACHABLE_TTL_MS)
 }
 
-/** Decodes the notice of an unreachable joiner. Returns undefined if it is malformed. */
+/** Decodes the report of an unreachable joiner. Returns undefined if it is malformed. */
 export function decodeUnreachable ({ value, leaseId }: KeyValue): UnreachableJoiner | undefined {
   const joiner = parseJoiner(value)
   return joiner && { node: joiner.node, peerAddress: joiner.peerAddress, leaseId }
 }
 
-/** Logs a wait and writes a notice, if the wait delays the replacement of a voter. */
+/** Logs a wait and writes a report, if the wait delays the replacement of a voter. */
 export type ReplacementReporter = (wait: Wait) => Promise<void>
 
 /** Creates a server replica's reporter. Only the joiner's server knows how long the voter has been down. */
@@ -67,7 +67,7 @@ export function createReplacementReporter (deps: AdmissionDeps, policy: () => Po
   return async ({ replacement, detail }) => {
     if (replacement === undefined) return
     const { memberId, isVerified } = replacement
-    // Separate keys prevent an impostor from overwriting the notice of the member's own host.
+    // Separate keys prevent an impostor from overwriting the report of the member's own host.
     const key = `${REPLACEMENTS_PREFIX}${hexId(memberId)}/${isVerified ? 'verified' : 'unverified'}`
     const ageMs = clock.now() - (writtenAtMs.get(key) ?? -Infinity)
     if (ageMs < REPLACEMENT_INTERVAL_MS) return
@@ -77,11 +77,11 @@ export function createReplacementReporter (deps: AdmissionDeps, policy: () => Po
       const fields = { event: 'replacement-delayed', member: hexId(memberId), detail }
       logger.warn(fields, 'joiner is waiting to replace a voter')
     }
-    await putNotice(store, key, { ...replacement, recordedAt: clock.date() } satisfies WaitingReplacement, queueTtlMs)
+    await putReport(store, key, { ...replacement, recordedAt: clock.date() } satisfies WaitingReplacement, queueTtlMs)
   }
 }
 
 /** Records that a joiner is ready to take a dead voter's place. */
 export async function recordSuccessor ({ store }: AdmissionDeps, memberId: MemberId, node: string): Promise<void> {
-  await putNotice(store, SUCCESSORS_PREFIX + hexId(memberId), { memberId, node }, SUCCESSOR_TTL_MS)
+  await putReport(store, SUCCESSORS_PREFIX + hexId(memberId), { memberId, node }, SUCCESSOR_TTL_MS)
 }
