@@ -120,14 +120,14 @@ async function removeDeadVoter (
   if (viewBefore === undefined) return describeOutage(views)
   const verdict = joiner.evaluate(viewBefore, lock.revision)
   if (verdict.kind !== 'replace' || verdict.remove !== id) return verdictToBlocker(verdict)
-  if (!lock.isHeld()) return LOCK_LOST
+  if (!lock.isActive()) return LOCK_LOST
 
   const { node, peerUrl, hostProof } = joiner.request
   logger.step('replaced', { node, peerUrl, member: id, message: hostProof && `host verified by ${hostProof.kind}` })
   const removed = await lock.changeMembership(async options => membership.remove(id, options), PROBE_TTL_MS)
 
   const deadlineMs = clock.now() + REMOVAL_TIMEOUT_MS
-  while (lock.isHeld()) {
+  while (lock.isActive()) {
     const view = await views.refresh()
     if (view !== undefined && !view.stale && !view.members.some(member => member.id === id)) {
       lock.confirmChange()
@@ -189,7 +189,7 @@ async function awaitStabilization ({ context, joiner, lock }: AdmissionAttempt):
   while (view !== undefined) {
     const remainingMs = remainingStabilizationMs(view, Date.parse(clock.date()))
     if (remainingMs === 0) return undefined
-    if (!lock.isHeld()) return LOCK_LOST
+    if (!lock.isActive()) return LOCK_LOST
     if (!joiner.canWait()) return STABILIZING
     await clock.sleep(Math.min(remainingMs, RETRY_INTERVAL_MS), lock.signal)
 
@@ -210,7 +210,7 @@ async function addLearner ({ context, joiner, lock }: AdmissionAttempt): Promise
   const startedAtMs = clock.now()
   for (;;) {
     if (joiner.isDone()) return REQUEST_CANCELED
-    if (!lock.isHeld()) return LOCK_LOST
+    if (!lock.isActive()) return LOCK_LOST
     const latest = views.latest()
     const proposer = latest && chooseProposer(latest)
     const added = await lock.changeMembership(async options => membership.addLearner(peerUrl, options, proposer))

@@ -136,7 +136,7 @@ async function removeLocked (
   const traffic = await sampleLeader(state, cached)
   const view = await views.refresh()
   const isExpired = clock.now() - sampledAtMs > MAX_EVIDENCE_AGE * probeTtlMs(cached.probeTimeoutMs)
-  if (view === undefined || isExpired || !lock.isHeld()) return
+  if (view === undefined || isExpired || !lock.isActive()) return
   state.countdowns = advanceCountdowns(state.countdowns, view, traffic, sampledAtMs)
   if (selectDeadVoter(view, state.countdowns, sampledAtMs, policy(), lock.revision)?.id !== voter.id) return
 

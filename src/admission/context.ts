@@ -29,5 +29,5 @@ export interface RequestContext extends Pick<JoinRequestOptions, 'redeemToken'> 
   /** Updates `request` by matching the joiner against the members in `view`. See `identifyJoiner`. */
   identify: (view: ClusterView | undefined) => Promise<void>
   /** Returns the verdict on the request. The lock holder passes its lock revision so that it does not block itself. */
-  evaluate: (view: ClusterView, heldLockRevision?: bigint) => Verdict
+  evaluate: (view: ClusterView, ownLockRevision?: bigint) => Verdict
 }

@@ -121,9 +121,9 @@ async function join (state: GatekeeperState, request: JoinRequest, options: Join
     canWait: () => !state.isDraining && !isDone && !isHoldExpired,
     isDraining: () => state.isDraining,
     async identify (view) { joiner.request = await identifyJoiner(state.deps, request, view) },
-    evaluate: (view, heldLockRevision) => {
-      const mustYield = waiter.mustYield(view, heldLockRevision)
-      return decideJoin(view, joiner.request, { policy: policy(), mustYield, heldLockRevision })
+    evaluate: (view, ownLockRevision) => {
+      const mustYield = waiter.mustYield(view, ownLockRevision)
+      return decideJoin(view, joiner.request, { policy: policy(), mustYield, ownLockRevision })
     }
   }
 

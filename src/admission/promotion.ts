@@ -85,7 +85,7 @@ export async function tryPromote (
   // If this process was suspended after sending the probes, the learner may have died in the meantime.
   const probeValidForMs = probedAtMs + probeTtlMs(view.probeTimeoutMs) - clock.now()
   if (probeValidForMs <= 0) return 'the health check expired before promotion; check the server\'s load and latency'
-  if (!lock.isHeld()) return undefined
+  if (!lock.isActive()) return undefined
   const leader = view.members.find(({ id }) => id === view.leader)
   // The timeout stops the client from sending the call late, after it reconnects or fails over to another endpoint.
   const promoted = await membership.promote(learner.id, leader, lock.callOptions(probeValidForMs))

@@ -67,7 +67,7 @@ export function startReconciler (context: AdmissionContext): Reconciler {
   function track (join: ActiveJoin): boolean {
     // An admission that stalled past its lease can arrive after this loop has adopted the member under a new lock.
     // Overwriting `current` would leak that lock, whose lease would be renewed forever.
-    if (isClosed || !join.lock.isHeld() || current?.lock.isHeld() === true) {
+    if (isClosed || !join.lock.isActive() || current?.lock.isActive() === true) {
       void join.lock.release()
       return false
     }
@@ -96,7 +96,7 @@ export function startReconciler (context: AdmissionContext): Reconciler {
     // A refresh that started before MemberAdd can finish after it. The resulting view lacks the new member, so the
     // reconciler would assume that the member was removed and release the lock.
     if (view.readAtMs <= join.trackedSinceMs) return 'wait'
-    const next = join.lock.isHeld() ? await applyNextStep(context, join, view) : handleLostLock(context, join)
+    const next = join.lock.isActive() ? await applyNextStep(context, join, view) : handleLostLock(context, join)
     // The step may have released the lock, so `current` may already be the next join.
     if (next === 'done' && current === join) current = undefined
     return next
@@ -221,7 +221,7 @@ async function tryEvict (
   // never evict a voter that has started or that is needed for quorum.
   const view = await views.refresh()
   const member = view?.members.find(({ id }) => id === pending.id)
-  if (view === undefined || view.stale || member === undefined || !lock.isHeld()) return false
+  if (view === undefined || view.stale || member === undefined || !lock.isActive()) return false
   if (!member.isLearner && (isStarted(member) || !canRemoveSafely(view, member))) return false
 
   // etcd may reject the removal for several seconds, so log only the first attempt.

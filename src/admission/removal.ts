@@ -57,7 +57,7 @@ export async function removeMember (
         blocker = verdict
       } else if (verdict.kind === 'evict') {
         blocker = await requestEviction(context, member, message)
-      } else if (lock?.isHeld() !== true) {
+      } else if (lock?.isActive() !== true) {
         await lock?.release()
         const acquired = await tryLockForRemoval(context, member)
         if (acquired.ok) lock = acquired.value

@@ -5,7 +5,7 @@ import type { EtcdSettings } from './ports.ts'
 import { estimateWaitSeconds, retryAfterSeconds } from './rules/estimate.ts'
 import { initialCluster } from './rules/initial-cluster.ts'
 import type { Policy } from './rules/policy.ts'
-import { countWaiting, holdsJoinLock } from './rules/queue-order.ts'
+import { countWaiting, ownsJoinLock } from './rules/queue-order.ts'
 import { displayName, findMembershipLock, missingVoters, pendingMembers } from './rules/quorum.ts'
 import { mustWait } from './rules/types.ts'
 import type { ClusterView, JoinRequest, Refusal, Wait } from './rules/types.ts'
@@ -137,8 +137,8 @@ export function describeOutage (views: ViewSource): Wait {
 export function omitReleasedLock (
   view: ClusterView | undefined, request: JoinRequest, outcome: JoinOutcome
 ): ClusterView | undefined {
-  const mayStillHoldLock = outcome.kind === 'wait' && outcome.reason === 'JoinInProgress'
-  return view === undefined || mayStillHoldLock || !holdsJoinLock(view, request) ? view : { ...view, lock: undefined }
+  const mayStillOwnLock = outcome.kind === 'wait' && outcome.reason === 'JoinInProgress'
+  return view === undefined || mayStillOwnLock || !ownsJoinLock(view, request) ? view : { ...view, lock: undefined }
 }
 
 /** Completes an outcome with the initial cluster for a member, or with the join status for a wait or a refusal. */

@@ -89,7 +89,7 @@ async function checkCluster (run: Run): Promise<Survey | Wait> {
   const view = await run.views.refresh()
   if (view === undefined) return describeOutage(run.views)
   const { lock } = run
-  if (lock !== undefined && (!lock.isHeld() || (!view.stale && view.lock?.createRevision !== lock.revision))) {
+  if (lock !== undefined && (!lock.isActive() || (!view.stale && view.lock?.createRevision !== lock.revision))) {
     throw new DefragError('the join lock was lost', { code: 'LockLost' })
   }
   // Another defragmentation makes the cluster look degraded, so report it first.

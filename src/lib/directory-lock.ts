@@ -133,20 +133,20 @@ function listLockFiles (directory: string, name: string): string[] {
 async function hasListener (directory: string, files: readonly string[]): Promise<boolean> {
   const { mode, uid: ownerUid } = statSync(directory)
   // In a directory such as /tmp, the right to create a file says nothing about the right to use the others.
-  const mayHoldLock = (uid: number): boolean =>
+  const mayOwnLock = (uid: number): boolean =>
     (mode & STICKY) === 0 || [0, ownerUid, process.geteuid?.()].includes(uid)
   for (const file of files.filter(file => !file.endsWith(TEMP_SUFFIX))) {
-    if (await isListening(`${directory}/${file}`, mayHoldLock)) return true
+    if (await isListening(`${directory}/${file}`, mayOwnLock)) return true
   }
   return false
 }
 
-async function isListening (path: string, mayHoldLock: (uid: number) => boolean): Promise<boolean> {
+async function isListening (path: string, mayOwnLock: (uid: number) => boolean): Promise<boolean> {
   let fd: number | undefined
   try {
     fd = openEntry(path)
     const stats = fstatSync(fd)
-    if (!stats.isSocket() || !mayHoldLock(stats.uid)) return false
+    if (!stats.isSocket() || !mayOwnLock(stats.uid)) return false
     const socket = connect(toPath(fd))
     await once(socket, 'connect').finally(() => socket.destroy())
     return true

@@ -50,17 +50,17 @@ export function advanceCountdowns (
 /**
  * Returns the voter to remove now, if any.
  * @param sampledAtMs the time of the latest attempt to sample the leader. No voter is removed unless it succeeded.
- * @param heldLockRevision the create revision of the join lock, if the caller holds it
+ * @param ownLockRevision the create revision of the join lock, if the caller holds it
  */
 export function selectDeadVoter (
-  view: ClusterView, countdowns: Countdowns, sampledAtMs: number, policy: Policy, heldLockRevision?: bigint
+  view: ClusterView, countdowns: Countdowns, sampledAtMs: number, policy: Policy, ownLockRevision?: bigint
 ): ObservedMember | undefined {
   if (policy.deadMemberTimeoutMs === 0) return undefined
   return deadVoters(view).find(voter => {
     const countdown = countdowns.get(voter.id)
     if (countdown?.sampledAtMs !== sampledAtMs || countdown.deadForMs < policy.deadMemberTimeoutMs) return false
     if (needsSuccessor(view, policy) && !view.successors.includes(voter.id)) return false
-    return cleanupBlocker(view, voter, heldLockRevision) === undefined
+    return cleanupBlocker(view, voter, ownLockRevision) === undefined
   })
 }
 
@@ -70,10 +70,10 @@ export function needsSuccessor (view: ClusterView, { minVoters }: Policy): boole
 }
 
 /** Returns the condition that prevents the removal of a dead voter under any policy, or undefined if there is none. */
-function cleanupBlocker (view: ClusterView, voter: ObservedMember, heldLockRevision?: bigint): string | undefined {
+function cleanupBlocker (view: ClusterView, voter: ObservedMember, ownLockRevision?: bigint): string | undefined {
   if (view.pause !== undefined) return 'admission is paused'
   if (view.alarms.length > 0) return `etcd has an active ${view.alarms.join(' and ')} alarm`
-  const verdict = decideRemoval(view, voter, heldLockRevision)
+  const verdict = decideRemoval(view, voter, ownLockRevision)
   return 'detail' in verdict ? verdict.detail : undefined
 }
 

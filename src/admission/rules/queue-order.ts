@@ -39,11 +39,11 @@ export function countWaiting (view: ClusterView): number {
 
 function filterWaiting<Entry extends Joiner> (view: ClusterView, entries: readonly Entry[]): Entry[] {
   const isAdmitted = createAdmittedFilter(view)
-  return entries.filter(entry => !holdsJoinLock(view, entry) && !isAdmitted(entry))
+  return entries.filter(entry => !ownsJoinLock(view, entry) && !isAdmitted(entry))
 }
 
 /** Reports whether the join lock is held on behalf of the joiner. */
-export function holdsJoinLock (view: ClusterView, { node, peerAddress }: Joiner): boolean {
+export function ownsJoinLock (view: ClusterView, { node, peerAddress }: Joiner): boolean {
   const lock = findMembershipLock(view)
   return lock?.node === node && normalizePeerUrl(lock.peerAddress) === normalizePeerUrl(peerAddress)
 }

@@ -17,9 +17,9 @@ export type RemovalVerdict =
 
 /**
  * Returns the verdict on a request to remove `member`.
- * @param heldLockRevision the create revision of the join lock, if the caller holds it
+ * @param ownLockRevision the create revision of the join lock, if the caller holds it
  */
-export function decideRemoval (view: ClusterView, member: ObservedMember, heldLockRevision?: bigint): RemovalVerdict {
+export function decideRemoval (view: ClusterView, member: ObservedMember, ownLockRevision?: bigint): RemovalVerdict {
   if (view.stale) {
     const { reason, detail } = explainStaleView(view)
     return mustWait(reason, `cannot remove a member: ${detail}`)
@@ -39,7 +39,7 @@ export function decideRemoval (view: ClusterView, member: ObservedMember, heldLo
   if (pending !== undefined) {
     return mustWait('JoinInProgress', `members join and leave one at a time, and ${formatMember(pending)} is joining`)
   }
-  if (view.lock !== undefined && view.lock.createRevision !== heldLockRevision) {
+  if (view.lock !== undefined && view.lock.createRevision !== ownLockRevision) {
     const { node } = view.lock.value
     return checkDefragInProgress(view) ??
       mustWait('JoinInProgress', `members join and leave one at a time, and ${node} is joining or leaving`)

@@ -48,7 +48,7 @@ export interface VerdictContext {
   /** Whether another joiner is ahead of this one in the queue. */
   readonly mustYield: boolean
   /** The create revision of the join lock, if this request holds it. */
-  readonly heldLockRevision?: bigint | undefined
+  readonly ownLockRevision?: bigint | undefined
 }
 
 /** The member that already has the requested peer URL, and the joiner's relationship to it. */
@@ -78,7 +78,7 @@ function decideNewMember (view: ClusterView, request: JoinRequest, context: Verd
     checkNameConflict(view, request) ??
     checkPeerUrlAllowed(view, request, context.policy) ??
     checkAdmissionOpen(view) ??
-    checkChangeInProgress(view, context.heldLockRevision) ??
+    checkChangeInProgress(view, context.ownLockRevision) ??
     checkReadyToGrow(view, context.policy) ??
     checkQueuePosition(context) ??
     { kind: 'admit' }
@@ -96,7 +96,7 @@ function decideExistingMember (
     checkNameConflict(view, request, existing) ??
     checkAdmissionOpen(view) ??
     checkPendingDataLoss(request, existing) ??
-    checkChangeInProgress(view, context.heldLockRevision) ??
+    checkChangeInProgress(view, context.ownLockRevision) ??
     checkReadyToReplace(view, existing) ??
     { kind: 'replace', remove: existing.member.id }
 }
@@ -262,7 +262,7 @@ function checkPendingDataLoss (
 }
 
 /** Row 9: allows only one membership change at a time. */
-function checkChangeInProgress (view: ClusterView, heldLockRevision?: bigint): Wait | undefined {
+function checkChangeInProgress (view: ClusterView, ownLockRevision?: bigint): Wait | undefined {
   const [pending] = pendingMembers(view)
   if (pending?.isLearner === false) {
     return mustWait('JoinInProgress', `${formatMember(pending)} was added as a voter but has not started. ` +
@@ -274,7 +274,7 @@ function checkChangeInProgress (view: ClusterView, heldLockRevision?: bigint): W
     const detail = `controllers join one at a time, and ${displayName(view, pending)} is joining`
     return mustWait('JoinInProgress', status === undefined ? detail : `${detail} (${status})`)
   }
-  if (view.lock !== undefined && view.lock.createRevision !== heldLockRevision) {
+  if (view.lock !== undefined && view.lock.createRevision !== ownLockRevision) {
     const { node } = view.lock.value
     return checkDefragInProgress(view) ??
       mustWait('JoinInProgress', `controllers join one at a time, and ${node} is joining or leaving`)

@@ -4,7 +4,7 @@ import type { MemberId } from '../../lib/etcd/member.ts'
 import type { AdmissionDeps } from '../ports.ts'
 import type { PendingCleanup } from '../rules/types.ts'
 import { createLeasedKey } from './lease.ts'
-import type { HeldLease } from './lease.ts'
+import type { ActiveLease } from './lease.ts'
 
 export const CLEANUPS_PREFIX = 'cleanups/'
 
@@ -21,14 +21,14 @@ export type CleanupPublisher = (cleanups: readonly Cleanup[]) => Promise<void>
 /** Creates a publisher. It writes only changes, because a removal can wait for a joiner indefinitely. */
 export function createCleanupPublisher (deps: AdmissionDeps, replicaId: string): CleanupPublisher {
   const { clock } = deps
-  const published = new Map<MemberId, Cleanup & { readonly atMs: number, readonly lease: HeldLease }>()
+  const published = new Map<MemberId, Cleanup & { readonly atMs: number, readonly lease: ActiveLease }>()
   return async cleanups => {
     for (const [id, { remainingMs, needsSuccessor, atMs, lease }] of published) {
       const current = cleanups.find(({ memberId }) => memberId === id)
       const shownMs = Math.max(0, remainingMs - (clock.now() - atMs))
       const isAccurate = current?.needsSuccessor === needsSuccessor &&
         (current.remainingMs === 0) === (remainingMs === 0) && Math.abs(current.remainingMs - shownMs) <= MAX_DRIFT_MS
-      if (isAccurate && lease.isHeld()) continue
+      if (isAccurate && lease.isActive()) continue
       published.delete(id)
       await lease.release()
     }

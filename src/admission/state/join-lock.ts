@@ -2,7 +2,7 @@
  * The join lock: a leased key that serializes membership changes across server replicas.
  *
  * Key-value writes are fenced by comparing the lock's create revision. etcd's membership calls accept no such
- * condition, so they rely on timing instead: see `isHeld`, `callOptions` and `changeMembership`.
+ * condition, so they rely on timing instead: see `isActive`, `callOptions` and `changeMembership`.
  */
 import { isOutcomeUnknown, ok } from '../../lib/etcd/call.ts'
 import type { CallOptions, EtcdResult } from '../../lib/etcd/call.ts'
@@ -11,7 +11,7 @@ import type { Compare, Op } from '../../lib/etcd/store.ts'
 import type { AdmissionDeps } from '../ports.ts'
 import type { JoinerIdentity, LockValue } from '../rules/types.ts'
 import { createLeasedKey } from './lease.ts'
-import type { HeldLease } from './lease.ts'
+import type { ActiveLease } from './lease.ts'
 
 export const LOCK_KEY = 'lock'
 /**
@@ -26,7 +26,7 @@ export const DELETE_PENDING_OWNER: Op = { op: 'delete', key: PENDING_OWNER_KEY }
 /** While another membership change is pending, etcd may block a call for its full request timeout of 7 s. */
 const LOCKED_CALL_TIMEOUT_MS = 3_000
 
-export interface JoinLock extends HeldLease {
+export interface JoinLock extends ActiveLease {
   readonly leaseId: string
   /** The key's create revision, which is unique to this acquisition. */
   readonly revision: bigint

@@ -20,15 +20,15 @@ const RETRY_INTERVAL_MS = 200
 const REVOKE_TIMEOUT_MS = 1_000
 const MAX_REVOKE_ATTEMPTS = 3
 
-export interface HeldLease {
+export interface ActiveLease {
   /** Aborts when the lease is released or lost, or its local deadline passes. */
   readonly signal: AbortSignal
   /**
    * Reports whether the lease is still valid. Check this rather than `signal` before acting: after the process has been
    * suspended, other callbacks can run before the timer that aborts `signal`.
    */
-  isHeld: () => boolean
-  /** Returns the time until the local deadline, or 0 if the lease is no longer held. */
+  isActive: () => boolean
+  /** Returns the time until the local deadline, or 0 if the lease is no longer active. */
   remainingMs: () => number
   /** Stops the keep-alives and revokes the lease. If revoking fails, the lease is left to expire. */
   release: () => Promise<void>
@@ -36,7 +36,7 @@ export interface HeldLease {
   abandon: () => void
 }
 
-interface LeasedKey extends HeldLease {
+interface LeasedKey extends ActiveLease {
   readonly leaseId: string
   /** The key's create revision. */
   readonly revision: bigint
@@ -59,7 +59,7 @@ export async function createLeasedKey (
     success: [{ op: 'put', key, value, leaseId }, ...extraOps]
   }, { timeoutMs: WRITE_TIMEOUT_MS })
   if (written.ok && written.value.succeeded) {
-    return ok({ ...holdLease(deps, leaseId, grantSentAtMs, ttlMs), leaseId, revision: written.value.revision })
+    return ok({ ...keepLeaseAlive(deps, leaseId, grantSentAtMs, ttlMs), leaseId, revision: written.value.revision })
   }
   // Revoking also resolves an unknown outcome. If the transaction was applied, the key is deleted with the lease. If it
   // is still in flight, it fails because its lease no longer exists.
@@ -77,7 +77,7 @@ export async function revokeLease ({ clock, store, logger }: AdmissionDeps, leas
   logger.warn({ leaseId }, 'cannot revoke lease; leaving it to expire')
 }
 
-function holdLease (deps: AdmissionDeps, leaseId: string, grantSentAtMs: number, ttlMs: number): HeldLease {
+function keepLeaseAlive (deps: AdmissionDeps, leaseId: string, grantSentAtMs: number, ttlMs: number): ActiveLease {
   const { clock, store } = deps
   const stopped = new AbortController()
   const { signal } = stopped
@@ -101,7 +101,7 @@ function holdLease (deps: AdmissionDeps, leaseId: string, grantSentAtMs: number,
 
   return {
     signal,
-    isHeld: () => remainingMs() > 0,
+    isActive: () => remainingMs() > 0,
     remainingMs,
     abandon () { stopped.abort() },
     async release () {

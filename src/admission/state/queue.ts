@@ -48,9 +48,9 @@ export interface Waiter {
   position: (view: ClusterView) => number | undefined
   /**
    * Reports whether another joiner must be admitted first.
-   * @param heldLockRevision set if the joiner holds the join lock. It serves as the position of a joiner with no entry.
+   * @param ownLockRevision set if the joiner holds the join lock. It serves as the position of a joiner with no entry.
    */
-  mustYield: (view: ClusterView, heldLockRevision?: bigint) => boolean
+  mustYield: (view: ClusterView, ownLockRevision?: bigint) => boolean
   /** Returns how long the join lock must have been free before this joiner may try to acquire it. */
   headStartMs: (view: ClusterView) => number
   /** Unregisters the request. The entry remains, so the joiner retains its position when it retries. */
@@ -112,9 +112,9 @@ function attach (state: QueueState, request: JoinRequest): Waiter {
   openRequests.set(key, (openRequests.get(key) ?? 0) + 1)
 
   /** Returns a predicate that matches the keys of the entries ahead of this joiner. */
-  function createAheadFilter (view: ClusterView, heldLockRevision?: bigint): (otherKey: string) => boolean {
+  function createAheadFilter (view: ClusterView, ownLockRevision?: bigint): (otherKey: string) => boolean {
     syncWithView(state, view)
-    const own = { tokenId: request.token?.id, createRevision: entries.get(key)?.createRevision ?? heldLockRevision }
+    const own = { tokenId: request.token?.id, createRevision: entries.get(key)?.createRevision ?? ownLockRevision }
     const compare = createQueueComparator(view)
     return otherKey => {
       const other = entries.get(otherKey)
@@ -137,11 +137,11 @@ function attach (state: QueueState, request: JoinRequest): Waiter {
       const position = listWaiting(view, [...new Map([...pendingWrites, ...entries]).values()]).indexOf(own)
       return position === -1 ? undefined : position
     },
-    mustYield (view, heldLockRevision) {
+    mustYield (view, ownLockRevision) {
       // A joiner whose last join failed yields to every entry ahead. If it retried immediately after each eviction, it
       // would otherwise starve joiners that sleep for up to a minute between requests.
       // Other joiners yield only to open requests, so that an abandoned entry does not block the queue.
-      const isAhead = createAheadFilter(view, heldLockRevision)
+      const isAhead = createAheadFilter(view, ownLockRevision)
       const rivals = summarizeFailedJoins(view).peerUrls.has(request.peerUrl) ? entries : openRequests
       return [...rivals.keys()].some(isAhead)
     },

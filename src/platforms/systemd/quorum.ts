@@ -8,7 +8,7 @@ import {
 } from '../../admission/rules/quorum.ts'
 import type { ClusterView } from '../../admission/rules/types.ts'
 import { createLeasedKey } from '../../admission/state/lease.ts'
-import type { HeldLease } from '../../admission/state/lease.ts'
+import type { ActiveLease } from '../../admission/state/lease.ts'
 import { startViewCache } from '../../admission/view.ts'
 import { toAdmissionDeps, withEtcd } from '../../etcd/connect.ts'
 import type { EtcdOptions } from '../../etcd/connect.ts'
@@ -31,7 +31,7 @@ const ACTION = 'this command restarts the local etcd member'
 
 /** The outcome of waiting for the restart lock. Empty in a dry run. */
 interface RestartLock {
-  readonly lease?: HeldLease
+  readonly lease?: ActiveLease
   readonly failure?: EtcdFailure
   /** Whether another host held the lock in the meantime. */
   readonly hasWaited?: boolean

@@ -295,7 +295,7 @@ const rows: Record<string, Record<string, Case>> = {
       joinRequest,
       { kind: 'admit' },
       undefined,
-      { heldLockRevision: 7n }
+      { ownLockRevision: 7n }
     ]
   },
   'row 10: dead voter with the same name and peer URL': {

@@ -1,13 +1,13 @@
 import t from 'tap'
 import { createLeasedKey } from '../../../../src/admission/state/lease.ts'
-import type { HeldLease } from '../../../../src/admission/state/lease.ts'
+import type { ActiveLease } from '../../../../src/admission/state/lease.ts'
 import { createFakeCluster } from '../../../support/fake-cluster.ts'
 import type { FakeCluster } from '../../../support/fake-cluster.ts'
 
 const TTL_MS = 10_000
 const TIMEOUT = { failure: { kind: 'ambiguous', message: 'timed out' } } as const
 
-async function acquireLease (cluster: FakeCluster): Promise<HeldLease> {
+async function acquireLease (cluster: FakeCluster): Promise<ActiveLease> {
   const created = await createLeasedKey(cluster, 'key', 'value', TTL_MS)
   if (!created.ok || created.value === undefined) throw new Error('cannot create the leased key')
   return created.value
@@ -20,7 +20,7 @@ t.test('expires locally 0.8 × TTL after the grant was sent if keep-alives fail'
   await cluster.clock.advance(7_999)
   t.equal(lease.remainingMs(), 1)
   await cluster.clock.advance(1)
-  t.notOk(lease.isHeld())
+  t.notOk(lease.isActive())
   t.ok(lease.signal.aborted)
 })
 
@@ -29,7 +29,7 @@ t.test('detects expiry after a process suspension, before any timer fires', asyn
   const lease = await acquireLease(cluster)
   cluster.clock.freeze(60_000)
   t.notOk(lease.signal.aborted)
-  t.notOk(lease.isHeld())
+  t.notOk(lease.isActive())
 })
 
 t.test('aborts as soon as a keep-alive reports that the lease is not found', async t => {
