@@ -1,5 +1,5 @@
 /**
- * Keys through which a server reports a joiner that only it can see to the other servers. A report is written under a
+ * Reports through which a server tells the others about a joiner that only it can see. Each is a key under a
  * lease that nothing renews in the background, so it disappears once the joiner stops retrying.
  *
  * The writers ignore etcd failures and never reject. Only successors affect decisions; the rest are shown to operators.
