@@ -60,3 +60,9 @@ export function ignoreNotFound (error: unknown): undefined {
   if (hasErrorCode(error, 'ENOENT')) return undefined
   throw error
 }
+
+/** A rejection handler for paths that may vanish or be hidden, such as a process's entries in /proc. */
+export function ignoreExitedOrHidden (error: unknown): undefined {
+  if (hasErrorCode(error, 'ENOENT', 'ESRCH', 'EACCES', 'EPERM')) return undefined
+  throw error
+}

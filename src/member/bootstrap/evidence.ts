@@ -2,13 +2,14 @@
 import { existsSync } from 'node:fs'
 import { dirname } from 'node:path'
 import { identifyApi } from '../../api/identify.ts'
+import { isLocked } from '../../lib/directory-lock.ts'
 import { formatUrl, isLoopback, urlHost } from '../../lib/net.ts'
 import { pollUntil } from '../../lib/poll.ts'
 import { asServerOwner, readServerFile, serverFilePath } from '../../server/server-file.ts'
 import type { MemberConfig } from '../etcd/config.ts'
 import { listenForFormerPeers } from '../etcd/former-peers.ts'
 import { fallbackPeerPort } from '../etcd/urls.ts'
-import { findEtcdDataDir, isMemberDirLocked } from '../state/directory.ts'
+import { findEtcdDataDir } from '../state/directory.ts'
 import { ignoreInaccessible, listMemberDirs, serviceMemberDir } from '../state/discovery.ts'
 import { findForeignEtcdDirs } from '../state/foreign-data.ts'
 import { asMemberOwner, isMemberDirReserved, readMemberFile } from '../state/member-file.ts'
@@ -56,8 +57,8 @@ export async function findNeighboringData (serverDir: string): Promise<HostEvide
 
 async function inspectMemberDir (dir: string): Promise<HostEvidence | undefined> {
   if (canBootstrapIn(dir)) {
-    const isLocked = await isMemberDirLocked(dir).catch(ignoreInaccessible)
-    return isLocked === true ? { kind: 'locked', dir } : undefined
+    const hasLock = await isLocked(dir).catch(ignoreInaccessible)
+    return hasLock === true ? { kind: 'locked', dir } : undefined
   }
   const member = await readMemberFile(dir)
   if (member?.phase === 'left') return { kind: 'member-left', dir, node: member.node, memberId: member.memberId }

@@ -63,7 +63,7 @@ export async function readCaExpiry (dataDir: string): Promise<string | undefined
 }
 
 /** Names a CA by its role and its subject, as in `etcd CA "CN=etcd-ca"`. */
-export function formatCa ({ name, cert }: { readonly name: string, readonly cert: string }): string {
+function formatCa ({ name, cert }: { readonly name: string, readonly cert: string }): string {
   return `${name} "${formatName(parseBundle(cert)[0]?.subject)}"`
 }
 

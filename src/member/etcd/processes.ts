@@ -5,13 +5,13 @@ import { basename, join, resolve } from 'node:path'
 import { parse } from 'yaml'
 import { normalizePeerUrl } from '../../admission/rules/peer-url.ts'
 import type { ClusterView, ObservedMember } from '../../admission/rules/types.ts'
-import { completeEtcdSettings, pickEtcdSettings } from '../../config/settings.ts'
 import type { Settings } from '../../config/settings.ts'
 import { parseFlags } from '../../etcd/flags.ts'
-import { hasErrorCode } from '../../lib/errors.ts'
+import { hasErrorCode, ignoreExitedOrHidden } from '../../lib/errors.ts'
 import type { MemberId } from '../../lib/etcd/member.ts'
 import { withIdentity } from '../../lib/privileges.ts'
 import type { UserIdentity } from '../../lib/privileges.ts'
+import { selectSettings } from './config.ts'
 
 /** The service accounts that run etcd in Lockkeeper's systemd units, k0s and distribution packages. */
 const ETCD_ACCOUNTS = ['lockkeeper', 'etcd']
@@ -33,7 +33,7 @@ type LocalSettings = Pick<LocalEtcd, 'hasHiddenFlags'> & { readonly settings: Se
 
 /** Returns the users whose etcd processes are trusted: root, the current user and the etcd service accounts. */
 async function trustedUids (): Promise<number[]> {
-  const passwd = await readFile('/etc/passwd', 'utf8').catch(ignoreInaccessible) ?? ''
+  const passwd = await readFile('/etc/passwd', 'utf8').catch(ignoreExitedOrHidden) ?? ''
   const accounts = passwd.split('\n').map(line => line.split(':')).filter(([name = '']) => ETCD_ACCOUNTS.includes(name))
   return [0, process.geteuid?.() ?? 0, ...accounts.map(([, , uid]) => Number(uid))]
 }
@@ -48,10 +48,10 @@ export async function inspectEtcdProcesses (
 ): Promise<string[]> {
   const trusted = uids ?? await trustedUids()
   const skipped: string[] = []
-  const entries = await readdir(procDir).catch(ignoreInaccessible) ?? []
+  const entries = await readdir(procDir).catch(ignoreExitedOrHidden) ?? []
   for (const pid of entries.filter(name => /^\d+$/.test(name))) {
     // The descriptor pins the process, in case another user's process reuses the PID after the check.
-    const handle = await open(join(procDir, pid)).catch(ignoreInaccessible)
+    const handle = await open(join(procDir, pid)).catch(ignoreExitedOrHidden)
     if (handle === undefined) continue
     try {
       const directory = `/proc/self/fd/${handle.fd}`
@@ -81,12 +81,6 @@ export async function inspectEtcdProcesses (
 /** A setuid program runs as root with the name and arguments that its caller chose. */
 async function isSetuid (program: string): Promise<boolean> {
   return ((await stat(program)).mode & SETUID) !== 0
-}
-
-/** A rejection handler for paths that may be missing or hidden, such as /proc entries of exited processes. */
-function ignoreInaccessible (error: unknown): undefined {
-  if (hasErrorCode(error, 'ENOENT', 'ESRCH', 'EACCES', 'EPERM')) return undefined
-  throw error
 }
 
 /** Parses the real user and group IDs from proc_pid_status(5). */
@@ -127,8 +121,7 @@ export async function readLocalSettings (view: ClusterView): Promise<ReadonlyMap
     if (flags === undefined) return
     const member = findMemberOf(flags, view)
     if (member === undefined) return
-    const settings = completeEtcdSettings(pickEtcdSettings(Object.fromEntries(flags)))
-    settingsById.set(member.id, { settings, hasHiddenFlags: etcd.hasHiddenFlags })
+    settingsById.set(member.id, { settings: selectSettings(flags), hasHiddenFlags: etcd.hasHiddenFlags })
   })
   return settingsById
 }

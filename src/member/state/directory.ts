@@ -2,7 +2,7 @@
 import { mkdir } from 'node:fs/promises'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
-import { isLocked, tryLockDirectory } from '../../lib/directory-lock.ts'
+import { tryLockDirectory } from '../../lib/directory-lock.ts'
 import { UsageError } from '../../lib/errors.ts'
 import { JoinError } from '../errors.ts'
 import type { JoinEventListener } from '../events.ts'
@@ -87,9 +87,4 @@ export async function lockMemberDir ({ name, dataDir, membersDir }: MemberDirOpt
         `cannot lock ${directory}: another joiner is using it. Stop that joiner, or change --name or --data-dir`)
     }
   }
-}
-
-/** Reports whether a running joiner has locked a directory. */
-export async function isMemberDirLocked (directory: string): Promise<boolean> {
-  return isLocked(directory)
 }

@@ -1,7 +1,7 @@
 /** Finds the etcd that runs on a data directory, whichever process or service manager started it. */
 import { readdir, readFile, readlink, stat } from 'node:fs/promises'
 import { join } from 'node:path'
-import { hasErrorCode, ignoreNotFound } from '../../lib/errors.ts'
+import { ignoreExitedOrHidden, ignoreNotFound } from '../../lib/errors.ts'
 
 const DATABASE = '/member/snap/db'
 /** /proc reports times in units of USER_HZ, which is 100 on all supported architectures. */
@@ -16,14 +16,14 @@ export async function killDataDirHolder (etcdDir: string): Promise<void> {
   try {
     if (pid !== undefined) process.kill(Number(pid), 'SIGKILL')
   } catch (error) {
-    ignoreExited(error)
+    ignoreExitedOrHidden(error)
   }
 }
 
 /** Returns for how long the etcd on a data directory has been running, or undefined if there is none. */
 export async function readHolderUptimeMs (etcdDir: string): Promise<number | undefined> {
   const pid = await findHolder(etcdDir)
-  const startMs = pid === undefined ? undefined : await readStartMs(pid).catch(ignoreExited)
+  const startMs = pid === undefined ? undefined : await readStartMs(pid).catch(ignoreExitedOrHidden)
   // This process serves as the reference, because some container runtimes virtualize /proc/uptime.
   return startMs === undefined ? undefined : await readStartMs('self') + process.uptime() * 1_000 - startMs
 }
@@ -49,14 +49,8 @@ async function findHolder (etcdDir: string): Promise<string | undefined> {
         if (isLocked && dev === database.dev && ino === database.ino) return pid
       }
     } catch (error) {
-      ignoreExited(error)
+      ignoreExitedOrHidden(error)
     }
   }
   return undefined
-}
-
-/** Ignores the errors for a process that has exited, or is not dumpable. */
-function ignoreExited (error: unknown): undefined {
-  if (hasErrorCode(error, 'ENOENT', 'ESRCH', 'EACCES', 'EPERM')) return undefined
-  throw error
 }

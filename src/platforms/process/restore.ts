@@ -17,7 +17,7 @@ import { applyStep } from '../../member/plan/transaction.ts'
 import type { Step, Transaction } from '../../member/plan/transaction.ts'
 import { waitUntil } from '../../member/plan/wait.ts'
 import type { Platform } from '../../member/platform.ts'
-import { etcdPidPath, findEtcdDataDir, isMemberDirLocked } from '../../member/state/directory.ts'
+import { etcdPidPath, findEtcdDataDir } from '../../member/state/directory.ts'
 import { lastGoodPath, readEnvFile } from '../../member/state/env-file.ts'
 import { isMemberDirReserved } from '../../member/state/member-file.ts'
 import { hasWal } from '../../member/storage/data-dir.ts'
@@ -93,7 +93,7 @@ async function checkNodeDir (node: ProcessNode): Promise<void> {
 
 /** `lockkeeper join` can run the same member, and knows nothing of the suspension. */
 async function requireMemberUnused ({ dataDir }: Platform): Promise<void> {
-  if (!await isMemberDirLocked(dataDir)) return
+  if (!await isLocked(dataDir)) return
   throw new JoinError('DataDirLocked', `another \`lockkeeper\` command is using ${dataDir}. Stop it first`)
 }
 
