@@ -16,7 +16,7 @@ import { toEtcdOptions } from '../member/etcd/access.ts'
 import { PEER_PORT } from '../member/etcd/urls.ts'
 import { fetchFenceReport } from '../member/fencing/client.ts'
 import { listApiUrls } from '../member/fencing/fence.ts'
-import { isSignedByCa } from '../member/fencing/notice.ts'
+import { isAuthenticNotice } from '../member/fencing/notice.ts'
 import type { ClusterAddresses } from '../member/fencing/records.ts'
 import { isSameCa } from '../pki/authority.ts'
 import { issueCertificate, MEMBER_PROFILE } from '../pki/certificates.ts'
@@ -161,7 +161,7 @@ function listDiscovered (
     found.map(({ clusterId, peerUrls }) => ({ clusterId, peerUrls, servers: [] }))
   const published = [...extraNotices, ...reports.flatMap(({ notices }) => notices)]
   for (const { clusterId, ca, notice: stored } of clusters) {
-    const notices = published.filter(notice => notice.clusterId === clusterId && isSignedByCa(notice, ca.cert))
+    const notices = published.filter(notice => notice.clusterId === clusterId && isAuthenticNotice(notice, ca.cert))
     if (stored !== undefined) notices.push(stored)
     for (const notice of notices) {
       discovered.push({ clusterId, peerUrls: [], servers: [], notice })

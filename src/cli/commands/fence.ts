@@ -12,12 +12,12 @@ import { hexId, memberId } from '../../lib/etcd/member.ts'
 import { sanitize } from '../../lib/sanitize.ts'
 import { listPeerApiUrls, pollPeers } from '../../member/fencing/fence.ts'
 import { saveRecords } from '../../member/fencing/files.ts'
-import { isSignedByCa } from '../../member/fencing/notice.ts'
+import { isAuthenticNotice } from '../../member/fencing/notice.ts'
 import { prepareOrder } from '../../member/fencing/orders.ts'
 import type { PreparedOrder } from '../../member/fencing/orders.ts'
 import { deleteConflict, putFenceRecord, signRecord } from '../../member/fencing/records.ts'
 import type { ClusterAddresses } from '../../member/fencing/records.ts'
-import { confirmQuorum } from '../../member/fencing/state.ts'
+import { probeQuorum } from '../../member/fencing/state.ts'
 import { requireStopped, stopCluster, toPeerUrls } from '../../member/fencing/stop.ts'
 import type { UnfenceRequest } from '../../member/platform.ts'
 import { memberCaFiles, readCaKey } from '../../member/state/certificates.ts'
@@ -108,7 +108,7 @@ async function fence (cluster: Cluster, clusterId: string, options: StopOptions)
   const sign = (atMs: number): PreparedOrder =>
     prepareOrder({ clusterId, caKey: otherCaKey ?? ownKey }, { ...member, caKey: ownKey }, atMs)
   // Either key may be the wrong one, until a server has accepted it.
-  const kept = previous !== undefined && !isSignedByCa(previous, otherCaKey ?? ownKey) ? previous : undefined
+  const kept = previous !== undefined && !isAuthenticNotice(previous, otherCaKey ?? ownKey) ? previous : undefined
   const choice = await recordChoice(member.clusterId, atMs => kept ?? sign(atMs).notice)
   // On hosts, each notice has a later time, which no member has served beyond.
   const signNow = (): PreparedOrder => sign(choice?.atMs ?? Date.now())
@@ -137,7 +137,7 @@ async function fence (cluster: Cluster, clusterId: string, options: StopOptions)
 
 /** A cluster that has been fenced in turn, even during the prompt or between two attempts, must not stop another. */
 async function requireQuorum ({ deps }: Cluster): Promise<void> {
-  if (await confirmQuorum(deps.store)) return
+  if (await probeQuorum(deps.store)) return
   throw new RefusedError('refusing to fence: cannot confirm that this cluster has quorum. Run `lockkeeper status`')
 }
 

@@ -83,7 +83,9 @@ const CHECKSUM_BYTES = 32
 /** Each chunk is a round trip to zlib's thread. Larger chunks are faster, but pile up between garbage collections. */
 const ZLIB_CHUNK_BYTES = 64 * 1024
 
-const parseVersion = jsonParser({ type: 'object', properties: { formatVersion: NUMBER }, required: ['formatVersion'] })
+const parseFormatVersion = jsonParser({
+  type: 'object', properties: { formatVersion: NUMBER }, required: ['formatVersion']
+})
 const parseFields = jsonParser(BACKUP_MANIFEST)
 
 /**
@@ -239,7 +241,7 @@ function parseManifest (text: string | undefined): BackupManifest {
       'If it contains an etcd snapshot, as an archive from `k0s backup` does, extract that with `tar` and restore it',
     { code: 'BackupInvalid' })
   }
-  const version = parseVersion(text)?.formatVersion
+  const version = parseFormatVersion(text)?.formatVersion
   if (version !== undefined && version !== FORMAT_VERSION) {
     throw new UsageError(`cannot read the backup: its format version is ${version}, and this version of Lockkeeper ` +
       `supports only ${FORMAT_VERSION}. Upgrade Lockkeeper`, { code: 'BackupInvalid' })

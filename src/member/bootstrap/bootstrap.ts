@@ -66,7 +66,7 @@ export function splitSharedFlags (args: readonly string[]): { shared: Record<str
 
 /** Reports whether a directory is free of members. The leftovers of an interrupted bootstrap do not count. */
 export function canBootstrapIn (dataDir: string): boolean {
-  return !hasWal(findEtcdDataDir(dataDir)) && (!isMemberDirReserved(dataDir) || hasWal(stagingPath(dataDir)))
+  return !hasWal(findEtcdDataDir(dataDir)) && (!isMemberDirReserved(dataDir) || hasWal(bootstrapStagingPath(dataDir)))
 }
 
 /** Chooses the client URL that goes with a first member's name and peer URL. */
@@ -75,7 +75,7 @@ export async function createIdentity (node: string, peerUrl: string): Promise<Me
 }
 
 /** Within etcd's data directory, because that may be a mount point. */
-function stagingPath (dataDir: string): string {
+function bootstrapStagingPath (dataDir: string): string {
   return join(dataDir, 'etcd', 'bootstrap')
 }
 
@@ -90,7 +90,7 @@ export async function bootstrapCluster (spec: BootstrapSpec, signal: AbortSignal
   const { release } = await lockMemberDir({ dataDir })
   try {
     if (!canBootstrapIn(dataDir)) throw new BootstrapRefusedError('DataExists', `${dataDir} already contains a member`)
-    const stagingDir = stagingPath(dataDir)
+    const stagingDir = bootstrapStagingPath(dataDir)
     await stopOrphan(etcdPidPath(dataDir), stagingDir)
     await removeMemberFile(dataDir)
     await rm(stagingDir, { recursive: true, force: true })
@@ -120,7 +120,7 @@ async function createData (
   const { dataDir, settings, pki, tokens = [], rootPassword } = spec
   // etcd derives the cluster ID from this token and the peer URL. Successive clusters must not share an ID.
   const args = ['--initial-cluster-state=new', `--initial-cluster-token=lockkeeper-${randomUUID()}`]
-  const paths = { etcdDir: stagingPath(dataDir), pidFile: etcdPidPath(dataDir), certsFrom: dataDir }
+  const paths = { etcdDir: bootstrapStagingPath(dataDir), pidFile: etcdPidPath(dataDir), certsFrom: dataDir }
   const options = { ...paths, binary: binary.path, identity, args, timeoutMs: START_TIMEOUT_MS, signal }
   return withStagingEtcd(options, async ({ endpoint, store, ids }) => {
     const provisioned = await provisionMemberUser(endpoint, pki.etcdCa)

@@ -23,7 +23,7 @@ import type { JoinEventListener } from '../events.ts'
 import {
   assessAddresses, assessAddressesLocally, describeUnrecognized, readCertifiedNames
 } from '../identity/addresses.ts'
-import type { AddressDecision } from '../identity/rules.ts'
+import type { CertAddressDecision } from '../identity/rules.ts'
 import type { Platform } from '../platform.ts'
 import { replaceHint } from '../remedies.ts'
 import { findCertificates, memberCaFiles, memberLeafFiles } from '../state/certificates.ts'
@@ -111,7 +111,7 @@ export async function renewCertificate (
  */
 async function choosePeerNames (
   platform: Platform, member: AdmittedMember, trigger: Trigger
-): Promise<{ readonly names: readonly string[], readonly decision: AddressDecision }> {
+): Promise<{ readonly names: readonly string[], readonly decision: CertAddressDecision }> {
   const local = localPeerNames([])
   const kept = [...local.filter(isLoopback), ...await readCertifiedNames(memberLeafFiles(platform.dataDir).cert)]
   const hasNewName = local.some(name => !kept.includes(name))

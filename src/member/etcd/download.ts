@@ -5,20 +5,20 @@ import { mkdir, mkdtemp, rename, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { errorMessage, LockkeeperError } from '../../lib/errors.ts'
 
-/** The environment variable that replaces {@link Release.baseUrl}. The checksum is verified regardless. */
+/** The environment variable that replaces {@link EtcdRelease.baseUrl}. The checksum is verified regardless. */
 export const ETCD_MIRROR_VARIABLE = 'LOCKKEEPER_ETCD_MIRROR'
 
 /** The programs in a release besides etcd itself. */
 export const ETCD_TOOLS = ['etcdctl', 'etcdutl']
 
-export interface Release {
+export interface EtcdRelease {
   readonly version: string
   readonly baseUrl: string
   /** The checksum of each archive, by `<platform>-<arch>` as Node names them. */
   readonly sha256: Readonly<Record<string, string>>
 }
 
-export const PINNED_RELEASE: Release = {
+export const PINNED_RELEASE: EtcdRelease = {
   version: '3.6.14',
   baseUrl: 'https://github.com/etcd-io/etcd/releases/download',
   sha256: {

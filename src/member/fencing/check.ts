@@ -9,8 +9,8 @@ import { readHolderUptimeMs } from '../storage/holder.ts'
 import { fetchFenceReport } from './client.ts'
 import { enforceFence, listPeerApiUrls, pollPeers } from './fence.ts'
 import { assessService, MIN_SERVING_MS, quorumLossTimeoutMs } from './rules.ts'
-import type { FenceDecision, Service } from './rules.ts'
-import { confirmQuorum } from './state.ts'
+import type { FenceDecision, ServingState } from './rules.ts'
+import { probeQuorum } from './state.ts'
 
 const QUORUM_POLL_MS = 500
 
@@ -25,7 +25,7 @@ export interface EtcdProbes {
 const ETCD_PROBES: EtcdProbes = {
   readUptimeMs: async dataDir => await readHolderUptimeMs(findEtcdDataDir(dataDir)) ?? 0,
   awaitQuorum: async (member, timeoutMs) => withEtcd(await loadMemberOptions(member.etcd), async ({ store }) => {
-    return pollUntil(async () => confirmQuorum(store), { intervalMs: QUORUM_POLL_MS, timeoutMs })
+    return pollUntil(async () => probeQuorum(store), { intervalMs: QUORUM_POLL_MS, timeoutMs })
   })
 }
 
@@ -48,7 +48,7 @@ export async function pollAndEnforceFence (
 /** A sync has no history, so etcd's uptime stands in for the time that the cluster has had quorum. */
 async function observeService (
   dataDir: string, member: ActiveMember, timeoutMs: number, { readUptimeMs, awaitQuorum }: EtcdProbes
-): Promise<Service> {
+): Promise<ServingState> {
   const etcdUptimeMs = await readUptimeMs(dataDir)
   if (etcdUptimeMs < MIN_SERVING_MS) return 'not-serving'
   // A server does have a history, so the decision and the service record are left to it.

@@ -9,7 +9,7 @@ export function couldHaveQuorum (some: readonly string[], members: readonly stri
 }
 
 /** What a command has seen of a cluster that it has ordered to stop. Members are identified by their peer URLs. */
-export interface StopFacts {
+export interface StopEvidence {
   /**
    * The membership according to each member that gave a verified response. A stored list will not do, because the
    * cluster may have grown since. If a majority of an outdated list has stopped, one of them reports a later list.
@@ -43,7 +43,7 @@ export type StopVerdict =
  * Decides whether a cluster has stopped.
  * @param isAssumedLost true if the operator has declared the silent members lost. That never covers a running one.
  */
-export function judgeStop (facts: StopFacts, isAssumedLost: boolean): StopVerdict {
+export function judgeStop (facts: StopEvidence, isAssumedLost: boolean): StopVerdict {
   const { podUrls = [], stoppedUrls, reassignedUrls, runningUrls, servingUrls } = facts
   const memberLists = facts.memberLists.length > 0 ? facts.memberLists : podUrls.map(url => [url])
   const isRunning = (url: string): boolean => runningUrls.includes(url)

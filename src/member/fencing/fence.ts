@@ -17,11 +17,11 @@ import { httpFenceClient } from './client.ts'
 import type { FenceClient } from './client.ts'
 import { fenceMember, liftFence, readFence, readServedAtMs, recordService } from './files.ts'
 import { describeLateWrites, describeNotice, describeService } from './messages.ts'
-import type { Explanation } from './messages.ts'
-import { isAuthenticServiceRecord, isSignedByCa } from './notice.ts'
+import type { FenceExplanation } from './messages.ts'
+import { isAuthenticNotice, isAuthenticServiceRecord } from './notice.ts'
 import type { ClusterAddresses } from './records.ts'
 import { decideFence, followNotices, latestPastMs, NEVER } from './rules.ts'
-import type { FenceDecision, Service } from './rules.ts'
+import type { FenceDecision, ServingState } from './rules.ts'
 
 const DEFAULT_API_PORT = 9443
 
@@ -41,7 +41,7 @@ export interface PeerEvidence {
 export const NO_EVIDENCE: PeerEvidence =
   { notices: [], quorumIds: [], claimedIds: [], servedAtMs: NEVER, isPeerServing: false }
 
-export interface PollOptions {
+export interface PeerPollOptions {
   /** More server URLs to query. */
   readonly extraServers?: readonly string[]
   /** Authentic notices that the caller already has. */
@@ -65,7 +65,7 @@ export async function readCaCert (dataDir: string): Promise<string | undefined> 
 /** Returns the notices that the etcd CA of the member in a directory has signed. */
 export async function selectAuthentic (dataDir: string, notices: readonly FenceNotice[]): Promise<FenceNotice[]> {
   const caCert = await readCaCert(dataDir)
-  return notices.filter(notice => caCert !== undefined && isSignedByCa(notice, caCert))
+  return notices.filter(notice => caCert !== undefined && isAuthenticNotice(notice, caCert))
 }
 
 /** Reports whether the etcd CA of the member in a directory has signed a notice. */
@@ -78,7 +78,7 @@ export async function isAuthentic (dataDir: string, notice: FenceNotice): Promis
  * also checks whether the successor is serving. Changes nothing. Each step takes two seconds if a host is down.
  */
 export async function pollPeers (
-  dataDir: string, member: AdmittedMember, options: PollOptions = {}
+  dataDir: string, member: AdmittedMember, options: PeerPollOptions = {}
 ): Promise<PeerEvidence> {
   const { extraServers = [], notices: known = [], onNotice, client = httpFenceClient } = options
   const { clusterId } = member
@@ -88,7 +88,7 @@ export async function pollPeers (
   const urls = new Set([...servers, ...listPeerApiUrls(known.map(({ peerUrl }) => peerUrl), servers)])
   const responses = await Promise.all([...urls].map(async url => {
     const report = await client.fetchReport(url)
-    const authentic = report.notices.filter(notice => isSignedByCa(notice, caCert))
+    const authentic = report.notices.filter(notice => isAuthenticNotice(notice, caCert))
     if (authentic.some(notice => notice.clusterId === clusterId)) onNotice?.()
     return { url, report: { ...report, notices: authentic } }
   }))
@@ -111,7 +111,7 @@ export async function pollPeers (
 /** Lists the clusters that have quorum where the notices point, or on the hosts whose servers claim to have it. */
 async function probeSuccessors (
   member: AdmittedMember, notices: readonly FenceNotice[], responses: readonly Response[],
-  client: NonNullable<PollOptions['client']>
+  client: NonNullable<PeerPollOptions['client']>
 ): Promise<string[]> {
   const peerUrls = notices.flatMap(({ supersededBy, peerUrl }) => {
     const claimants = responses.filter(({ report }) => report.servingClusterId === supersededBy)
@@ -136,20 +136,20 @@ async function listServersToPoll (dataDir: string, member: AdmittedMember): Prom
 }
 
 /** What a process has observed of the local member. */
-export interface Observation {
-  readonly service: Service
+export interface SelfObservation {
+  readonly service: ServingState
   /** In milliseconds since the epoch. */
   readonly nowMs: number
 }
 
 /** Returns the observation of a member whose etcd is not running. */
-export function observeStopped (): Observation {
+export function observeStopped (): SelfObservation {
   return { service: 'not-serving', nowMs: Date.now() }
 }
 
 /** Decides whether a member may run, from its own files and the evidence of its peers. Changes nothing. */
 export async function assessFence (
-  dataDir: string, member: AdmittedMember, evidence: PeerEvidence, observation: Observation
+  dataDir: string, member: AdmittedMember, evidence: PeerEvidence, observation: SelfObservation
 ): Promise<FenceDecision> {
   return decideFence({
     ...observation,
@@ -167,7 +167,7 @@ export async function assessFence (
  * @throws Error if a fence cannot be stored. etcd is killed regardless.
  */
 export async function enforceFence (
-  dataDir: string, member: AdmittedMember, evidence: PeerEvidence, observation: Observation
+  dataDir: string, member: AdmittedMember, evidence: PeerEvidence, observation: SelfObservation
 ): Promise<FenceDecision> {
   // The host may have rejoined while the evidence was gathered.
   const current = await readMemberFile(dataDir)
@@ -209,7 +209,7 @@ export function listPeerApiUrls (peerUrls: readonly string[], servers: readonly 
 /** Explains a fence. The remedies that keep the member's data come first. */
 export async function explainFence (
   { dataDir, remedies }: Platform, member: AdmittedMember, notice: FenceNotice
-): Promise<Explanation> {
+): Promise<FenceExplanation> {
   const cause = `${member.node} is fenced: ${describeNotice(notice)}`
   const keep = `To keep cluster ${notice.clusterId}, ${remedies.unfence}, which stops cluster ${notice.supersededBy}`
   const remediation = `Its data is intact. ${keep}. ${rejoinHint(member.memberId, remedies)}`

@@ -13,7 +13,7 @@ import { ignoreUnreadableData } from '../storage/data-file.ts'
 import { readLocalMember } from '../storage/local-member.ts'
 import type { NoticeOutcome, OrderResult } from './client.ts'
 import { assessFence, enforceFence, isAuthentic, listPeerApiUrls, NO_EVIDENCE, pollPeers, readCaCert } from './fence.ts'
-import type { Observation, PeerEvidence } from './fence.ts'
+import type { PeerEvidence, SelfObservation } from './fence.ts'
 import { fenceMember, readFence, readServedAtMs, recordService } from './files.ts'
 import { describeNotice } from './messages.ts'
 import { Nonces } from './nonces.ts'
@@ -23,7 +23,7 @@ import type { PredecessorDeps, PredecessorOptions } from './predecessors.ts'
 import { QuorumTracker } from './quorum-tracker.ts'
 import { assessService, issueTimeMs, latestPastMs, MIN_SERVING_MS, NEVER, quorumLossTimeoutMs } from './rules.ts'
 import type { FenceDecision } from './rules.ts'
-import { confirmQuorum } from './state.ts'
+import { probeQuorum } from './state.ts'
 
 /** Bounds how long superseded members that return can serve clients. */
 const INTERVAL_MS = 2_000
@@ -154,11 +154,11 @@ export class Fencer {
   }
 
   /** Checks for quorum, and advances the service record if the cluster is serving. */
-  async #trackService (): Promise<Observation> {
+  async #trackService (): Promise<SelfObservation> {
     const { store, readEtcdUptimeMs } = this.#deps
     // The check proves only that there was quorum at some time after it began.
     const nowMs = this.#wallTimeMs()
-    this.#quorum.record(await confirmQuorum(store))
+    this.#quorum.record(await probeQuorum(store))
     // Finding the process is expensive, and its age matters only while the server is younger.
     const isServerNew = this.#quorum.history(0).observedForMs < MIN_SERVING_MS
     const etcdUptimeMs = isServerNew ? await readEtcdUptimeMs() : 0
@@ -222,7 +222,9 @@ export class Fencer {
     return { ...evidence, servedAtMs: Math.max(evidence.servedAtMs, this.#servedAtMs) }
   }
 
-  async #enforce (member: AdmittedMember, evidence: PeerEvidence, observation: Observation): Promise<FenceDecision> {
+  async #enforce (
+    member: AdmittedMember, evidence: PeerEvidence, observation: SelfObservation
+  ): Promise<FenceDecision> {
     const { dataDir } = this.#options
     const wasFenced = await readFence(dataDir, member) !== undefined
     const decision = await enforceFence(dataDir, member, this.#withOwnRecord(evidence), observation)

@@ -8,7 +8,7 @@ export function describeNotice ({ clusterId, supersededBy, peerUrl, issuedAt }: 
 }
 
 /** A problem, and what to do about it. Neither part ends with a period. */
-export interface Explanation {
+export interface FenceExplanation {
   readonly message: string
   readonly remediation: string
 }
@@ -27,7 +27,7 @@ export function describeService (notice: FenceNotice, servedAtMs: number): strin
 }
 
 /** Explains that a member had quorum between a notice and its fence. */
-export function describeLateWrites ({ clusterId, supersededBy }: FenceNotice, etcdDir: string): Explanation {
+export function describeLateWrites ({ clusterId, supersededBy }: FenceNotice, etcdDir: string): FenceExplanation {
   return {
     message: `Cluster ${clusterId} had quorum after it was superseded, so clients may have written to it. Cluster ` +
       `${supersededBy} does not have those writes`,

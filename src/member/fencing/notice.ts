@@ -38,7 +38,7 @@ export function signNotice (statement: FenceStatement, caKey: string): FenceNoti
 }
 
 /** Reports whether a notice was signed by a CA, given its PEM certificate or key. */
-export function isSignedByCa (notice: FenceNotice, certOrKey: string): boolean {
+export function isAuthenticNotice (notice: FenceNotice, certOrKey: string): boolean {
   return verifyFields(listNoticeFields(notice), notice.signature, certOrKey)
 }
 
@@ -71,7 +71,7 @@ export function signOrder (notice: FenceNotice, nonce: string, caKey: string): F
 
 /** Reports whether an order and its notice were signed with the key of the PEM certificate `caCert`. */
 export function isAuthenticOrder (order: FenceOrder, caCert: string): boolean {
-  return isSignedByCa(order.notice, caCert) && verifyFields(listOrderFields(order), order.signature, caCert)
+  return isAuthenticNotice(order.notice, caCert) && verifyFields(listOrderFields(order), order.signature, caCert)
 }
 
 function listOrderFields ({ notice, nonce }: Omit<FenceOrder, 'signature'>): SignedFields {

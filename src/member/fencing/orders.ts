@@ -50,20 +50,20 @@ export function supersede (target: KeyedCluster, successor: Successor, atMs: num
 }
 
 /** One server's unverified response. */
-export interface Delivery {
+export interface HostOutcome {
   readonly host: string
   readonly outcome: NoticeOutcome
 }
 
 /** Sends a notice to every server of a cluster. Never rejects. */
-export async function sendNotice (target: ClusterAddresses, notice: FenceNotice): Promise<Delivery[]> {
+export async function sendNotice (target: ClusterAddresses, notice: FenceNotice): Promise<HostOutcome[]> {
   return Promise.all(listApiUrls(target).map(async url => {
     return { host: urlHost(url), outcome: await deliverFenceNotice(url, notice) }
   }))
 }
 
 /** Orders every server of a cluster to stop its member. Never rejects. */
-export async function orderStop (target: KeyedCluster, notice: FenceNotice): Promise<Delivery[]> {
+export async function orderStop (target: KeyedCluster, notice: FenceNotice): Promise<HostOutcome[]> {
   return Promise.all(listApiUrls(target).map(async url => {
     const { outcome } = await deliverFenceOrder(url, notice, target.ca.key)
     return { host: urlHost(url), outcome }
@@ -71,6 +71,6 @@ export async function orderStop (target: KeyedCluster, notice: FenceNotice): Pro
 }
 
 /** Returns the hosts that have confirmed that their member is stopped. */
-export function listFencedHosts (deliveries: readonly Delivery[]): string[] {
+export function listFencedHosts (deliveries: readonly HostOutcome[]): string[] {
   return [...new Set(deliveries.filter(({ outcome }) => outcome === 'fenced').map(({ host }) => host))]
 }

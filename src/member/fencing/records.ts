@@ -10,7 +10,7 @@ import type { Op, Store } from '../../lib/etcd/store.ts'
 import { HEX_ID, jsonParser, STRING, TEXT, TEXTS } from '../../lib/json.ts'
 import type { FromSchema } from '../../lib/json.ts'
 import { WRITE_TIMEOUT_MS } from '../../lib/timeouts.ts'
-import { FENCE_NOTICE, isSignedByCa, signFields, verifyFields } from './notice.ts'
+import { FENCE_NOTICE, isAuthenticNotice, signFields, verifyFields } from './notice.ts'
 import type { SignedFields } from './notice.ts'
 
 const FENCES_PREFIX = 'fences/'
@@ -126,7 +126,7 @@ export async function readFenceState (
   const conflicts = refusals.flatMap(({ key, value }): Conflict[] => {
     const rivalId = key.slice(CONFLICTS_PREFIX.length)
     const notice = parseNotice(value)
-    if (notice?.clusterId === clusterId && notice.supersededBy === rivalId && isSignedByCa(notice, caCert)) {
+    if (notice?.clusterId === clusterId && notice.supersededBy === rivalId && isAuthenticNotice(notice, caCert)) {
       return [{ clusterId: rivalId, notice, peerUrls: [notice.peerUrl], servers: [] }]
     }
     // The refused notice need not be the current one, because a `fence` that fails replaces it too.

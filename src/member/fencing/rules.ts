@@ -35,10 +35,10 @@ export interface QuorumHistory {
  * - interrupted: it was serving until a moment ago, and may only be in an election.
  * - not-serving: it has lost quorum, or has only just gained it.
  */
-export type Service = 'serving' | 'interrupted' | 'not-serving'
+export type ServingState = 'serving' | 'interrupted' | 'not-serving'
 
 /** Determines whether the local member's cluster is serving. */
-export function assessService ({ quorum, observedForMs, sinceLostMs, etcdUptimeMs }: QuorumHistory): Service {
+export function assessService ({ quorum, observedForMs, sinceLostMs, etcdUptimeMs }: QuorumHistory): ServingState {
   if (quorum === 'lost') return 'not-serving'
   // Either process can restart without the other, so the older one tells the cluster's age.
   const runningForMs = Math.max(etcdUptimeMs, observedForMs)
@@ -65,7 +65,7 @@ export interface FenceFacts {
   readonly quorumIds: readonly string[]
   /** The latest time at which the cluster is known to have served, from the member's disk or a verified peer. */
   readonly servedAtMs: number
-  readonly service: Service
+  readonly service: ServingState
   /** True if a verified peer has just said that it is serving. */
   readonly isPeerServing: boolean
   /** By the member's own clock. Like `servedAtMs`, in milliseconds since the epoch. */

@@ -36,7 +36,7 @@ export async function syncFenceState (
 }
 
 /** Checks for quorum with a linearizable read that no client can make large. False also means no response. */
-export async function confirmQuorum (store: Store): Promise<boolean> {
+export async function probeQuorum (store: Store): Promise<boolean> {
   const read = { compare: [], success: [{ op: 'get', key: '' }] } as const
   let result = await store.txn(read, { timeoutMs: READ_TIMEOUT_MS })
   const mayBeSlow = !result.ok && isOutcomeUnknown(result.failure)

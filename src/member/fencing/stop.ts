@@ -8,7 +8,7 @@ import type { Remedies } from '../remedies.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
 import { httpFenceClient } from './client.ts'
 import { hasStopped, judgeStop } from './evidence.ts'
-import type { StopFacts, StopVerdict } from './evidence.ts'
+import type { StopEvidence, StopVerdict } from './evidence.ts'
 import { listApiUrls } from './fence.ts'
 import type { PreparedOrder } from './orders.ts'
 import type { ClusterAddresses } from './records.ts'
@@ -84,7 +84,7 @@ class Search {
   }
 
   /** Sends the orders and checks their effect, until no response reveals another member. */
-  async orderAll (): Promise<StopFacts> {
+  async orderAll (): Promise<StopEvidence> {
     for (;;) {
       const { peerUrls } = this
       const servers = listApiUrls({ peerUrls, servers: this.#request.servers })
@@ -109,7 +109,7 @@ class Search {
     if (isRejected && !this.hasReceipt) throw otherCaError(this.#request.clusterId)
   }
 
-  async #observe (peerUrls: readonly string[], servers: readonly string[]): Promise<StopFacts> {
+  async #observe (peerUrls: readonly string[], servers: readonly string[]): Promise<StopEvidence> {
     const { clusterId, member, podUrls } = this.#request
     const [clusters, reports] = await Promise.all([
       httpFenceClient.findClusters(member, peerUrls),

@@ -9,7 +9,7 @@ import { subjectAltNames } from '../../pki/certificates.ts'
 import { readFileIfExists } from '../../pki/files.ts'
 import type { ClientCredentials } from '../../pki/tls.ts'
 import { loadMemberOptions } from '../etcd/access.ts'
-import { confirmQuorum } from '../fencing/state.ts'
+import { probeQuorum } from '../fencing/state.ts'
 import type { Platform } from '../platform.ts'
 import type { Remedies } from '../remedies.ts'
 import { findEtcdDataDir } from '../state/directory.ts'
@@ -17,19 +17,19 @@ import type { AdmittedMember } from '../state/member-file.ts'
 import { ignoreUnreadableData } from '../storage/data-file.ts'
 import { readOtherPeerUrls } from '../storage/local-member.ts'
 import { decideAddresses } from './rules.ts'
-import type { AddressDecision, AddressFacts, PeerResponse } from './rules.ts'
+import type { CertAddressDecision, CertAddressFacts, PeerResponse } from './rules.ts'
 
 /** Allows for the peer's DNS lookups. */
 const SOURCE_CHECK_TIMEOUT_MS = 3_000
 const MAX_SOURCE_ADDRESSES = 8
 
 /** Decides without the network, so that a start waits for neither DNS nor peers. */
-export function assessAddressesLocally (platform: Platform, member: AdmittedMember): AddressDecision {
+export function assessAddressesLocally (platform: Platform, member: AdmittedMember): CertAddressDecision {
   return decideAddresses(readLocalFacts(platform, member))
 }
 
 /** Decides after querying the local etcd and the peers, which takes a few seconds if one of them is silent. */
-export async function assessAddresses (platform: Platform, member: AdmittedMember): Promise<AddressDecision> {
+export async function assessAddresses (platform: Platform, member: AdmittedMember): Promise<CertAddressDecision> {
   const [hasQuorum, peers] = await Promise.all([hasLocalQuorum(member), probePeers(platform.dataDir, member)])
   return decideAddresses({ ...readLocalFacts(platform, member), hasQuorum, peers })
 }
@@ -73,7 +73,7 @@ export async function readCertifiedNames (certFile: string): Promise<string[]> {
   return readFile(certFile, 'utf8').then(subjectAltNames).catch(() => [])
 }
 
-function readLocalFacts (platform: Platform, { phase, peerUrl, original }: AdmittedMember): AddressFacts {
+function readLocalFacts (platform: Platform, { phase, peerUrl, original }: AdmittedMember): CertAddressFacts {
   return {
     isKnownCopy: original !== undefined,
     isNewMember: phase === 'admitted',
@@ -93,7 +93,7 @@ async function hasLocalQuorum ({ etcd }: AdmittedMember): Promise<boolean> {
   // On a copy, any other endpoint leads to the original.
   if (etcd === undefined || !isOwnAddress(urlHost(etcd.endpoint))) return false
   try {
-    return await withEtcd(await loadMemberOptions(etcd), async ({ store }) => confirmQuorum(store))
+    return await withEtcd(await loadMemberOptions(etcd), async ({ store }) => probeQuorum(store))
   } catch {
     return false // The certificate is unreadable, which its renewal reports.
   }

@@ -1,4 +1,4 @@
-/** Gathers the facts for `decideStart`, by looking for this host's member on other hosts. */
+/** Gathers the facts for `decideClone`, by looking for this host's member on other hosts. */
 import { isIP } from 'node:net'
 import { loadEtcdOptions, withEtcd } from '../../etcd/connect.ts'
 import type { PortTls } from '../../etcd/flags.ts'
@@ -17,8 +17,8 @@ import { readHolderUptimeMs } from '../storage/holder.ts'
 import { readAppliedIndex } from '../storage/local-member.ts'
 import type { LocalMember } from '../storage/local-member.ts'
 import { readCertifiedNames } from './addresses.ts'
-import { decideStart } from './rules.ts'
-import type { RunningMember, StartDecision } from './rules.ts'
+import { decideClone } from './rules.ts'
+import type { CloneDecision, SightedMember } from './rules.ts'
 
 /** Bounds the probes, whatever the peers list. */
 const MAX_PROBED_URLS = 16
@@ -28,10 +28,10 @@ const MAX_PROBED_URLS = 16
  * @param stored undefined if etcd's data is unreadable
  * @param timeout ends the wait for DNS and the peers. Probing another host takes up to one second more.
  */
-export async function assessStart (
+export async function assessClone (
   { dataDir, hasStableIdentity }: Platform, member: AdmittedMember, stored: LocalMember | undefined,
   timeout: Promise<void>
-): Promise<StartDecision> {
+): Promise<CloneDecision> {
   const etcdDir = findEtcdDataDir(dataDir)
   const isRunning = async (): Promise<boolean> => await readHolderUptimeMs(etcdDir) !== undefined
   const mayRunElsewhere = stored !== undefined && !hasStableIdentity
@@ -42,7 +42,7 @@ export async function assessStart (
   const isRunningHere = wasRunning || (responders.length > 0 && await isRunning())
   const { memberId, clusterId, original } = member
   const appliedIndex = original === undefined ? 0 : Number(await readAppliedIndex(etcdDir) ?? 0)
-  return decideStart({ memberId, clusterId, appliedIndex, original, responders, isRunningHere })
+  return decideClone({ memberId, clusterId, appliedIndex, original, responders, isRunningHere })
 }
 
 /** Lists the client URLs on other hosts at which the member may be running. For most starts, there is none. */
@@ -92,7 +92,7 @@ async function selectRemote (pending: string[] | Promise<string[]>): Promise<str
 /** Identifies the members that respond at the given client URLs. */
 export async function fetchRunningMembers (
   endpoints: readonly string[], { ca, cert, key }: PortTls
-): Promise<RunningMember[]> {
+): Promise<SightedMember[]> {
   if (endpoints.length === 0) return []
   return withEtcd(await loadEtcdOptions({ endpoints, ca, cert, key }), async ({ client }) => {
     const responders = await Promise.all(client.endpoints.map(async endpoint => {

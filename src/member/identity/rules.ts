@@ -17,8 +17,8 @@ import type { Sighting } from '../state/member-file.ts'
  */
 export type PeerResponse = 'accepted' | 'accepted-other-address' | 'rejected' | 'unknown'
 
-export interface AddressFacts {
-  /** An earlier start found the member running on another host. See {@link decideStart}. */
+export interface CertAddressFacts {
+  /** An earlier start found the member running on another host. See {@link decideClone}. */
   readonly isKnownCopy: boolean
   /** The server has just admitted this host, and etcd has yet to start. */
   readonly isNewMember: boolean
@@ -31,7 +31,7 @@ export interface AddressFacts {
   readonly peers: readonly PeerResponse[]
 }
 
-export type AddressDecision =
+export type CertAddressDecision =
   /** `isUrgent` is set if a peer rejects the member's connections until then. */
   | { readonly kind: 'add', readonly isUrgent: boolean }
   /** Keep the current names, because nothing is known yet. */
@@ -40,7 +40,7 @@ export type AddressDecision =
   | { readonly kind: 'unrecognized' }
 
 /** Decides whether to add this host's addresses. No outcome keeps etcd from starting, or a certificate from renewal. */
-export function decideAddresses (facts: AddressFacts): AddressDecision {
+export function decideAddresses (facts: CertAddressFacts): CertAddressDecision {
   const { isKnownCopy, isNewMember, hasStableIdentity, hasPeerAddress, hasQuorum, peers } = facts
   if (isKnownCopy) return { kind: 'unrecognized' }
   const isAccepted = peers.includes('accepted') || peers.includes('accepted-other-address')
@@ -51,12 +51,12 @@ export function decideAddresses (facts: AddressFacts): AddressDecision {
 }
 
 /** A verified etcd that has just responded. The IDs are hexadecimal. */
-export interface RunningMember extends Sighting {
+export interface SightedMember extends Sighting {
   readonly memberId: string
   readonly clusterId: string
 }
 
-export interface StartFacts {
+export interface CloneFacts {
   /** The IDs in this host's data. */
   readonly memberId: string
   readonly clusterId: string
@@ -65,12 +65,12 @@ export interface StartFacts {
   /** What an earlier start found. */
   readonly original: Sighting | undefined
   /** The members that respond on other hosts on which this one may be. */
-  readonly responders: readonly RunningMember[]
+  readonly responders: readonly SightedMember[]
   /** Whether an etcd is running on this host's data, and so may be what responded. */
   readonly isRunningHere: boolean
 }
 
-export type StartDecision = { readonly kind: 'start' } | { readonly kind: 'copy', readonly original: Sighting }
+export type CloneDecision = { readonly kind: 'start' } | { readonly kind: 'copy', readonly original: Sighting }
 
 /**
  * Decides whether the data is a copy. The only proof of that is the same member, running somewhere else.
@@ -78,7 +78,7 @@ export type StartDecision = { readonly kind: 'start' } | { readonly kind: 'copy'
  * Once that member is down, the proof holds only if this data lacks entries that it had acknowledged. If not, the other
  * host was the copy, or what responded was this host's own etcd.
  */
-export function decideStart (facts: StartFacts): StartDecision {
+export function decideClone (facts: CloneFacts): CloneDecision {
   const { memberId, clusterId, appliedIndex, original, responders, isRunningHere } = facts
   const running = responders.find(other => other.memberId === memberId && other.clusterId === clusterId)
   if (running !== undefined && !isRunningHere) {

@@ -74,7 +74,7 @@ export function findMoveBlocker (
 export async function reconcileAddress (
   context: JoinContext, member: AdmittedMember, stored: LocalMember
 ): Promise<AdmittedMember> {
-  const peerUrl = choosePeerUrl(context, member, stored)
+  const peerUrl = applyPeerUrlOption(context, member, stored)
   const [registeredUrl] = stored.peerUrls
   if (registeredUrl === undefined || isRegistered(stored, peerUrl)) {
     return { ...withPeerUrl(member, peerUrl), previousPeerUrl: undefined }
@@ -91,7 +91,7 @@ export async function reconcileAddress (
   return { ...withPeerUrl(member, peerUrl), previousPeerUrl: registeredUrl }
 }
 
-function choosePeerUrl (context: JoinContext, member: AdmittedMember, stored: LocalMember): string {
+function applyPeerUrlOption (context: JoinContext, member: AdmittedMember, stored: LocalMember): string {
   const { peerUrl: option, extraFlags, onEvent } = context
   const localUrl = stored.peerUrls.find(peerUrl => isLocalPeerUrl({ ...member, peerUrl }, extraFlags))
   // The registered URL differs from the state file after `etcdctl member update`, or after a move that failed.

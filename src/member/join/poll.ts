@@ -13,7 +13,7 @@ const LONG_POLL_SECONDS = 25
 export const MAX_BACKOFF_MS = 5_000
 const RETRYABLE_CLIENT_ERRORS = [408, 425, 429]
 
-export interface PollOptions {
+export interface ServerPollOptions {
   /** The deadline on the `performance.now()` clock. */
   readonly deadlineMs: number
   /** The reasons to wait that end the polling instead. */
@@ -42,7 +42,7 @@ export interface PollRequest<Body, Value> {
  * @throws LockkeeperError whose code is the reason, if that is in `giveUpOn`
  */
 export async function pollServer<Body, Value> (
-  request: PollRequest<Body, Value>, { deadlineMs, giveUpOn, signal, onEvent }: PollOptions
+  request: PollRequest<Body, Value>, { deadlineMs, giveUpOn, signal, onEvent }: ServerPollOptions
 ): Promise<Value> {
   // The first request returns immediately, so that the queue position can be shown without delay.
   let waitSeconds = 0

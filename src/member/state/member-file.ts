@@ -83,20 +83,20 @@ const parseJson = jsonParser(MEMBER_FILE)
 export type Sighting = FromSchema<typeof SIGHTING>
 
 /** The file as it is on disk, where an admitted member may lack its IDs. */
-type StoredMember = FromSchema<typeof MEMBER_FILE>
+type MemberJson = FromSchema<typeof MEMBER_FILE>
 
-export type MemberPhase = StoredMember['phase']
+export type MemberPhase = MemberJson['phase']
 
 export type MemberFile = IntendedMember | AdmittedMember
 
-interface IntendedMember extends StoredMember {
+interface IntendedMember extends MemberJson {
   readonly phase: 'intended'
   readonly memberId?: never
   readonly clusterId?: never
 }
 
 /** A member in any phase from its admission on. */
-export interface AdmittedMember extends StoredMember {
+export interface AdmittedMember extends MemberJson {
   readonly phase: Exclude<MemberPhase, 'intended'>
   readonly memberId: string
   readonly clusterId: string
@@ -104,7 +104,7 @@ export interface AdmittedMember extends StoredMember {
 
 /** A member that has started and has not left its cluster. */
 export interface ActiveMember extends AdmittedMember {
-  readonly etcd: NonNullable<StoredMember['etcd']>
+  readonly etcd: NonNullable<MemberJson['etcd']>
 }
 
 /** Reports whether a member has been admitted, even if it has left since. */
@@ -176,12 +176,12 @@ export async function readRecordedMember (dataDir: string): Promise<MemberFile |
   return isComplete(repaired) ? repaired : undefined
 }
 
-function parseMemberFile (text: string): StoredMember | undefined {
+function parseMemberFile (text: string): MemberJson | undefined {
   const member = parseJson(text)
   return member !== undefined && URL.canParse(member.peerUrl) && URL.canParse(member.clientUrl) ? member : undefined
 }
 
-function isComplete (member: StoredMember): member is MemberFile {
+function isComplete (member: MemberJson): member is MemberFile {
   return member.phase === 'intended' || (member.memberId !== undefined && member.clusterId !== undefined)
 }
 

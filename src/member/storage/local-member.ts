@@ -34,7 +34,7 @@ interface Attributes {
   readonly clientURLs?: readonly string[]
 }
 
-type StoredMember = Attributes & { readonly peerURLs?: readonly string[], readonly isLearner?: boolean }
+type MemberRecord = Attributes & { readonly peerURLs?: readonly string[], readonly isLearner?: boolean }
 
 /** Bounds the number of members for which a file is searched. Far more than any real cluster has. */
 const MAX_SEARCHES = 64
@@ -141,7 +141,7 @@ export async function isAuthEnabled (etcdDir: string): Promise<boolean> {
  */
 async function readMembersWithAttributes (
   etcdDir: string, localId: string
-): Promise<ReadonlyMap<string, StoredMember>> {
+): Promise<ReadonlyMap<string, MemberRecord>> {
   const members = new Map(await readMembers(etcdDir))
   const missingIds = new Set([localId, ...members.keys()].filter(id => {
     return members.has(id) && members.get(id)?.clientURLs === undefined
@@ -174,7 +174,7 @@ const SEARCH_WINDOW_BYTES = 4_096
  * Searches a WAL segment or snapshot for the attributes stored under a key. This is a plain text search, so a malformed
  * match does not prove corruption: it may be a torn write or user data.
  */
-function searchAttributes (file: string, content: Buffer, key: string): StoredMember | undefined {
+function searchAttributes (file: string, content: Buffer, key: string): MemberRecord | undefined {
   // In a snapshot, the first match is the current value. The change history after it may hold older values.
   const offset = file.endsWith('.snap') ? content.indexOf(key) : content.lastIndexOf(key)
   if (offset === -1) return undefined
@@ -185,23 +185,23 @@ function searchAttributes (file: string, content: Buffer, key: string): StoredMe
 }
 
 /** Parses a member record. Returns undefined if the JSON is malformed or a field has the wrong type. */
-const parseMember: (json: string) => StoredMember | undefined = jsonParser({
+const parseMember: (json: string) => MemberRecord | undefined = jsonParser({
   type: 'object',
   properties: { name: STRING, peerURLs: STRINGS, clientURLs: STRINGS, isLearner: BOOLEAN }
 })
 
 function listOtherPeerUrls (
-  members: ReadonlyMap<string, StoredMember>, memberId: string
+  members: ReadonlyMap<string, MemberRecord>, memberId: string
 ): ReadonlyArray<readonly string[]> {
   return listOthers(members, memberId).map(({ peerURLs }) => peerURLs).filter(urls => urls !== undefined)
 }
 
-function listOthers (members: ReadonlyMap<string, StoredMember>, memberId: string): StoredMember[] {
+function listOthers (members: ReadonlyMap<string, MemberRecord>, memberId: string): MemberRecord[] {
   return [...members].filter(([id]) => id !== memberId).map(([, member]) => member)
 }
 
 /** Reads the `members` bucket, keyed by hexadecimal member ID. */
-async function readMembers (etcdDir: string): Promise<ReadonlyMap<string, StoredMember>> {
+async function readMembers (etcdDir: string): Promise<ReadonlyMap<string, MemberRecord>> {
   return new Map([...await readItems(etcdDir, 'members')].map(([id, value]) => {
     const member = parseMember(value.toString())
     if (member?.peerURLs === undefined || !/^[0-9a-f]{1,16}$/.test(id)) {
@@ -221,7 +221,7 @@ async function readItems (etcdDir: string, bucket: string): Promise<ReadonlyMap<
  * once all members are upgraded, and lowers it on `etcdctl downgrade enable`.
  */
 export async function readDataVersion (etcdDir: string): Promise<string | undefined> {
-  return parseVersion(await readItems(etcdDir, 'cluster'))
+  return parseClusterVersion(await readItems(etcdDir, 'cluster'))
 }
 
 /**
@@ -232,11 +232,11 @@ export async function readSnapshotCluster (
   path: string
 ): Promise<{ readonly peerUrls: readonly string[], readonly version: string | undefined }> {
   const members = [...(await readBucket(path, 'members')).values()].map(value => parseMember(value.toString()))
-  const version = parseVersion(await readBucket(path, 'cluster'))
+  const version = parseClusterVersion(await readBucket(path, 'cluster'))
   return { peerUrls: members.flatMap(member => member?.peerURLs ?? []), version }
 }
 
-function parseVersion (cluster: ReadonlyMap<string, Buffer>): string | undefined {
+function parseClusterVersion (cluster: ReadonlyMap<string, Buffer>): string | undefined {
   const version = /^\d{1,2}\.\d{1,2}/.exec(cluster.get('clusterVersion')?.toString() ?? '')?.[0]
   // etcd records this placeholder until its leader has heard from every member.
   return version === '3.0' ? undefined : version

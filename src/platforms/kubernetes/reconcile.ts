@@ -13,7 +13,7 @@ import { errorMessage, LockkeeperError } from '../../lib/errors.ts'
 import { primaryPeerUrl } from '../../lib/etcd/member.ts'
 import { READ_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import { loadMemberOptions } from '../../member/etcd/access.ts'
-import { confirmQuorum } from '../../member/fencing/state.ts'
+import { probeQuorum } from '../../member/fencing/state.ts'
 import { leaveCluster } from '../../member/join/leave.ts'
 import { memberCaFiles } from '../../member/state/certificates.ts'
 import { readClusterCache, readSavedSettings } from '../../member/state/cluster-cache.ts'
@@ -54,7 +54,7 @@ export async function reconcile (context: PodContext, isFirst: boolean): Promise
   const ca = await readPair(memberCaFiles(dataDir))
   if (!isActive(member) || ca === undefined) return false
   return withEtcd(await loadMemberOptions(member.etcd), async etcd => {
-    if (!await confirmQuorum(etcd.store)) return false
+    if (!await probeQuorum(etcd.store)) return false
     const tokens = createEtcdTokenStore(etcd.store, systemClock, logger, ca.key)
     const firstPass = isFirst ? runFirstPass(context, etcd) : Promise.resolve(true)
     try {
@@ -89,7 +89,7 @@ async function runFirstPass (context: PodContext, etcd: EtcdConnection): Promise
 
 /** Implements `PodDeps.hasQuorum`. */
 export async function hasQuorum (member: ActiveMember): Promise<boolean> {
-  return withEtcd(await loadMemberOptions(member.etcd), async ({ store }) => confirmQuorum(store))
+  return withEtcd(await loadMemberOptions(member.etcd), async ({ store }) => probeQuorum(store))
 }
 
 /** Implements `PodDeps.readVoters`. Each call connects again, because a pod may have a new address since the last. */

@@ -43,7 +43,7 @@ export async function adoptMember (context: JoinContext, binary: EtcdBinary): Pr
   }
   checkIdentity(context, stored)
   const cluster = await describeCluster(context, { node: stored.name, peerAddress: peerUrl })
-  checkCluster(context, stored, cluster.clusterId)
+  checkExpectedCluster(context, stored, cluster.clusterId)
 
   // Only a URL that the operator passed can be behind NAT. Otherwise a missing address may just be late.
   const address = context.peerUrl === undefined ? { peerUrl } : toPeerAddress(peerUrl)
@@ -65,11 +65,11 @@ export async function adoptMember (context: JoinContext, binary: EtcdBinary): Pr
   const tls = { ...config.peerTls, ca: config.clientTls.ca }
   await syncWithPeers(platform, { ...member, standalone }, tls, stored)
   const etcd = cluster.etcd?.flags ? cluster.etcd : await fetchFromOthers(tls, stored)
-  return inherit(context, member, { ...cluster, etcd }, standalone)
+  return inheritSharedFlags(context, member, { ...cluster, etcd }, standalone)
 }
 
 /** Takes the shared flags from the cluster, because the configuration with which the member last ran is unknown. */
-async function inherit (
+async function inheritSharedFlags (
   { dataDir, extraFlags, onEvent }: JoinContext, member: AdmittedMember, cluster: DryRunBody, standalone = false
 ): Promise<AdmittedMember> {
   const { etcd } = cluster
@@ -119,7 +119,9 @@ export function checkHasPeerCertificate ({ name, peerUrls: [peerUrl] }: LocalMem
     'Set --cert-dir to the directory with its certificates, such as /etc/kubernetes/pki/etcd')
 }
 
-function checkCluster ({ dataDir, platform }: JoinContext, stored: LocalMember, expectedId: string | undefined): void {
+function checkExpectedCluster (
+  { dataDir, platform }: JoinContext, stored: LocalMember, expectedId: string | undefined
+): void {
   const hint = replaceHint(stored.id, platform.remedies)
   if (expectedId !== undefined && expectedId !== stored.clusterId) {
     throw new MemberUsageError('DataForeign', `cannot adopt the etcd data in ${dataDir}: ${stored.name} belongs to ` +
@@ -140,6 +142,6 @@ export async function describeCluster (
   try {
     return (await postDryRun(await token(), params, signal)).body
   } catch {
-    return {} // Adoption needs neither a token nor a server, except in the case that `checkCluster` rejects.
+    return {} // Adoption needs neither a token nor a server, except in the case that `checkExpectedCluster` rejects.
   }
 }

@@ -25,7 +25,7 @@ import type { MemberFile } from '../../state/member-file.ts'
 import type { JoinContext } from '../context.ts'
 import { MAX_BACKOFF_MS, pollServer, throwIfRefused } from '../poll.ts'
 import { checkCompatibility, findInheritanceWarning } from '../preflight/compatibility.ts'
-import { choosePeerUrl, startChallengeListener } from '../preflight/reachability.ts'
+import { findReachablePeerUrl, startChallengeListener } from '../preflight/reachability.ts'
 import type { ChallengeListener } from '../preflight/reachability.ts'
 import { findPreflightBlocker } from '../preflight/readiness.ts'
 import type { EmptyLocalState } from './inspect.ts'
@@ -141,7 +141,7 @@ async function prepareCandidate (context: JoinContext, local: EmptyLocalState): 
       `${context.dataDir}, and rejoining requires a token: ${errorMessage(cause)}. Restore the data, or create a ` +
       `token on another node and ${context.platform.remedies.join()}`, { cause })
   })
-  const identity = await chooseIdentity(context, previous, token)
+  const identity = await chooseNameAndPeerUrl(context, previous, token)
   const { node, peerUrl } = identity
   const member: MemberFile = {
     ...previous ?? { phase: 'intended' },
@@ -157,14 +157,14 @@ async function prepareCandidate (context: JoinContext, local: EmptyLocalState): 
 }
 
 /** Chooses the name and peer URL. Neither may change after admission, because together they identify the member. */
-async function chooseIdentity (
+async function chooseNameAndPeerUrl (
   context: JoinContext, previous: MemberFile | undefined, token: JoinToken
 ): Promise<Pick<MemberFile, 'node' | 'peerUrl' | 'isBehindNat'>> {
   const node = context.name ?? previous?.node ?? context.defaultName
   if (!isAdmitted(previous)) {
     // This host cannot find an address behind NAT by itself.
     if (context.peerUrl === undefined && previous?.isBehindNat === true) return { node, peerUrl: previous.peerUrl }
-    return { node, ...toPeerAddress(context.peerUrl ?? await choosePeerUrl(token, node, previous?.peerUrl)) }
+    return { node, ...toPeerAddress(context.peerUrl ?? await findReachablePeerUrl(token, node, previous?.peerUrl)) }
   }
   const peerUrl = context.peerUrl ?? previous.peerUrl
   if (node === previous.node && peerUrl === previous.peerUrl) return { node, peerUrl }

@@ -60,7 +60,7 @@ export async function recoverFromExit (
   const current = await readMemberFile(dataDir)
   const member = isAdmitted(current) ? current : prepared.member
   const flags = renderFlags(prepared.config)
-  const diagnosis = await diagnoseExit(context, member, flags)
+  const diagnosis = await diagnoseAndRepair(context, member, flags)
   if (diagnosis.kind === 'left') {
     onEvent({ kind: 'left', node: member.node })
     return 'done'
@@ -94,7 +94,7 @@ export async function recoverService (
   const { dataDir, remedies } = platform
   const [member, flags] = await Promise.all([readMemberFile(dataDir), readEnvFile(etcdEnvFile)])
   if (!isAdmitted(member) || flags === undefined) return
-  const diagnosis = await diagnoseExit({ dataDir, platform, onEvent }, member, flags)
+  const diagnosis = await diagnoseAndRepair({ dataDir, platform, onEvent }, member, flags)
   switch (diagnosis.kind) {
     case 'left':
       throw new MemberUsageError('MemberRemoved',
@@ -112,7 +112,9 @@ export async function recoverService (
 }
 
 /** @param flags the flags that etcd ran with */
-async function diagnoseExit (context: RecoveryContext, member: AdmittedMember, flags: EtcdFlags): Promise<Diagnosis> {
+async function diagnoseAndRepair (
+  context: RecoveryContext, member: AdmittedMember, flags: EtcdFlags
+): Promise<Diagnosis> {
   const { dataDir, platform } = context
   const fence = await readFence(dataDir, member)
   if (fence !== undefined) throw await fencedError(platform, member, fence.notice)

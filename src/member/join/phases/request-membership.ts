@@ -12,7 +12,7 @@ import type { AdmittedMember } from '../../state/member-file.ts'
 import type { MemberIds } from '../../storage/wal.ts'
 import type { JoinContext, Membership } from '../context.ts'
 import { pollServer } from '../poll.ts'
-import type { PollOptions } from '../poll.ts'
+import type { ServerPollOptions } from '../poll.ts'
 import { rollBackAbortedRequest, rollBackMembership } from '../rollback.ts'
 import type { PreflightResult } from './preflight.ts'
 
@@ -59,7 +59,7 @@ export async function requestMembership (
  * @throws RefusedError or JoinError in the same cases as {@link pollServer}
  */
 export async function awaitGrant (
-  token: JoinToken, params: JoinRequestBody, options: PollOptions
+  token: JoinToken, params: JoinRequestBody, options: ServerPollOptions
 ): Promise<MembershipGrant> {
   return pollServer<JoinBody, MembershipGrant>({
     isLongPoll: true,

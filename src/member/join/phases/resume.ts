@@ -16,7 +16,7 @@ import type { PeerEvidence } from '../../fencing/fence.ts'
 import { readFence } from '../../fencing/files.ts'
 import { syncFenceState } from '../../fencing/state.ts'
 import { describeUnrecognized } from '../../identity/addresses.ts'
-import { assessStart } from '../../identity/copies.ts'
+import { assessClone } from '../../identity/copies.ts'
 import type { Platform } from '../../platform.ts'
 import { refreshClusterCache } from '../../state/cluster-cache.ts'
 import { findEtcdDataDir } from '../../state/directory.ts'
@@ -70,7 +70,7 @@ export async function resumeMember (context: JoinContext, previous: AdmittedMemb
 async function rejectCopy (
   platform: Platform, member: AdmittedMember, stored: LocalMember | undefined
 ): Promise<void> {
-  const decision = await assessStart(platform, member, stored, waitUntilIdleFor(POLL_IDLE_MS))
+  const decision = await assessClone(platform, member, stored, waitUntilIdleFor(POLL_IDLE_MS))
   if (decision.kind === 'start') return
   const copy = { ...member, original: decision.original }
   // The decision holds even if the disk is too full to store it.
@@ -90,7 +90,7 @@ export async function syncWithPeers (
   const { dataDir } = platform
   const timeout = waitUntilIdleFor(POLL_IDLE_MS)
   const refreshed = refreshSettings(dataDir, member, tls ?? {}, stored?.otherClientUrls ?? []).catch(() => undefined)
-  const evidence = await gatherEvidence(dataDir, member, timeout)
+  const evidence = await awaitPeerEvidence(dataDir, member, timeout)
   await Promise.race([refreshed, timeout])
   const decision = await assessFence(dataDir, member, evidence, observeStopped())
   // The decision holds even if the disk is too full to store it.
@@ -99,7 +99,9 @@ export async function syncWithPeers (
 }
 
 /** Gives up on silent peers at the timeout, unless there is a notice that one of them might refute. */
-async function gatherEvidence (dataDir: string, member: AdmittedMember, timeout: Promise<void>): Promise<PeerEvidence> {
+async function awaitPeerEvidence (
+  dataDir: string, member: AdmittedMember, timeout: Promise<void>
+): Promise<PeerEvidence> {
   let hasNotice = await readFence(dataDir, member) !== undefined
   const polled = pollPeers(dataDir, member, { onNotice: () => { hasNotice = true } })
   return Promise.race([polled, timeout.then(async () => hasNotice ? polled : NO_EVIDENCE)])

@@ -32,7 +32,9 @@ export async function startChallengeListener (listenUrls: readonly string[]): Pr
  * the cluster can use, so that preflight reports the real blocker instead of an unsuitable URL.
  * @param previousUrl the peer URL of an earlier attempt
  */
-export async function choosePeerUrl (token: JoinToken, node: string, previousUrl: string | undefined): Promise<string> {
+export async function findReachablePeerUrl (
+  token: JoinToken, node: string, previousUrl: string | undefined
+): Promise<string> {
   const candidates = await listCandidatePeerUrls(listServers(token), previousUrl)
   // Try both schemes, because only the server can determine whether the cluster uses peer TLS.
   const plainCandidates = candidates.map(url => url.replace(/^https:/, 'http:'))

@@ -7,7 +7,7 @@ import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import t from 'tap'
 import { downloadRelease } from '../../../../src/member/etcd/download.ts'
-import type { Release } from '../../../../src/member/etcd/download.ts'
+import type { EtcdRelease } from '../../../../src/member/etcd/download.ts'
 
 t.test('caches etcd and its tools only if the checksum matches', async t => {
   const directory = t.testdir({ cache: {} })
@@ -22,7 +22,7 @@ t.test('caches etcd and its tools only if the checksum matches', async t => {
   }).listen(0, '127.0.0.1')
   await once(server, 'listening')
   t.teardown(() => server.close())
-  const release = (checksum: string): Release => ({
+  const release = (checksum: string): EtcdRelease => ({
     version: '9.9.9',
     baseUrl: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
     sha256: { [`${process.platform}-${process.arch}`]: checksum }

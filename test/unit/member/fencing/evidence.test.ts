@@ -1,13 +1,13 @@
 import t from 'tap'
 import { canRegainQuorum, judgeStop } from '../../../../src/member/fencing/evidence.ts'
-import type { StopFacts, StopVerdict } from '../../../../src/member/fencing/evidence.ts'
+import type { StopEvidence, StopVerdict } from '../../../../src/member/fencing/evidence.ts'
 
-const THREE: StopFacts =
+const THREE: StopEvidence =
   { memberLists: [['1', '2', '3']], stoppedUrls: [], reassignedUrls: [], runningUrls: [], servingUrls: [] }
 const verdict = (kind: Exclude<StopVerdict['kind'], 'unreached'>, ...urls: string[]): StopVerdict => ({ kind, urls })
 
 /** The last column is the verdict with --assume-lost, if that differs. */
-const TABLE: Record<string, [Partial<StopFacts>, StopVerdict, StopVerdict?]> = {
+const TABLE: Record<string, [Partial<StopEvidence>, StopVerdict, StopVerdict?]> = {
   'every member has stopped': [{ stoppedUrls: ['1', '2', '3'] }, verdict('stopped')],
   'a majority has stopped': [{ stoppedUrls: ['1', '2'] }, verdict('stopped', '3')],
   'a retired member does not know who has replaced the hosts that run another cluster':

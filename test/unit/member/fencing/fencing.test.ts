@@ -14,7 +14,7 @@ import {
   discardStaleFence, fenceMember, readFence, readPublishedNotices, readServedAtMs, readServiceTimesMs, recordQuorum,
   recordService, saveRecords
 } from '../../../../src/member/fencing/files.ts'
-import { isSignedByCa, signNotice } from '../../../../src/member/fencing/notice.ts'
+import { isAuthenticNotice, signNotice } from '../../../../src/member/fencing/notice.ts'
 import { NO_FENCES, readFenceState, signRecord } from '../../../../src/member/fencing/records.ts'
 import { NEVER } from '../../../../src/member/fencing/rules.ts'
 import { syncFenceState } from '../../../../src/member/fencing/state.ts'
@@ -32,16 +32,16 @@ t.test('a notice does not apply to the server of an attached cluster', async t =
 })
 
 t.test('a signature covers every field of a notice', async t => {
-  t.ok(isSignedByCa(notice, ca.cert))
-  t.notOk(isSignedByCa(notice, otherCa.cert))
-  for (const field of Object.keys(notice)) t.notOk(isSignedByCa({ ...notice, [field]: 'c' }, ca.cert), field)
+  t.ok(isAuthenticNotice(notice, ca.cert))
+  t.notOk(isAuthenticNotice(notice, otherCa.cert))
+  for (const field of Object.keys(notice)) t.notOk(isAuthenticNotice({ ...notice, [field]: 'c' }, ca.cert), field)
 })
 
 t.test('an RSA CA can sign a notice', async t => {
   const key = generateKeyPairSync('rsa', { modulusLength: 2048 }).privateKey.export({ type: 'pkcs1', format: 'pem' })
   const keyFile = join(t.testdir({ key: key.toString() }), 'key')
   const { stdout } = await promisify(execFile)('openssl', ['req', '-x509', '-key', keyFile, '-subj', '/CN=ca'])
-  t.ok(isSignedByCa(signNotice(statement, key.toString()), stdout))
+  t.ok(isAuthenticNotice(signNotice(statement, key.toString()), stdout))
 })
 
 /** Returns a store with the given JSON values, which supports range reads and puts. */

@@ -3,7 +3,9 @@ import {
   assessService, decideFence, findLatest, lastIssueTimeMs, latestPastMs, listServingSuccessors, NEVER,
   quorumLossTimeoutMs, supersedeEarlierRestore, timeAfter
 } from '../../../../src/member/fencing/rules.ts'
-import type { Fence, FenceDecision, FenceFacts, QuorumHistory, Service } from '../../../../src/member/fencing/rules.ts'
+import type {
+  Fence, FenceDecision, FenceFacts, QuorumHistory, ServingState
+} from '../../../../src/member/fencing/rules.ts'
 import { replaced } from '../notices.ts'
 
 const HOUR_MS = 3_600_000
@@ -11,7 +13,7 @@ const HOUR_MS = 3_600_000
 t.test('a cluster is serving once it has had quorum for a minute', async t => {
   const steady: QuorumHistory =
     { quorum: 'present', observedForMs: HOUR_MS, sinceLostMs: Infinity, etcdUptimeMs: HOUR_MS }
-  const cases: Record<string, [Partial<QuorumHistory>, Service]> = {
+  const cases: Record<string, [Partial<QuorumHistory>, ServingState]> = {
     'steady': [{}, 'serving'],
     'rebooted 59 s ago': [{ observedForMs: 58_000, etcdUptimeMs: 59_999 }, 'not-serving'],
     'rebooted a minute ago': [{ observedForMs: 58_000, etcdUptimeMs: 60_000 }, 'serving'],

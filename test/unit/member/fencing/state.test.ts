@@ -2,7 +2,7 @@ import t from 'tap'
 import { fail, ok } from '../../../../src/lib/etcd/call.ts'
 import type { CallOptions, FailureKind } from '../../../../src/lib/etcd/call.ts'
 import type { Store } from '../../../../src/lib/etcd/store.ts'
-import { confirmQuorum } from '../../../../src/member/fencing/state.ts'
+import { probeQuorum } from '../../../../src/member/fencing/state.ts'
 
 /** Checks a member whose reads take `latencyMs`. Returns the result, and how long the check waited. */
 async function check (latencyMs: number, failure: FailureKind, hasLeader: boolean): Promise<[boolean, number]> {
@@ -12,7 +12,7 @@ async function check (latencyMs: number, failure: FailureKind, hasLeader: boolea
     waitedMs += Math.min(latencyMs, timeoutMs)
     return latencyMs <= timeoutMs ? ok({ revision: 1n, succeeded: true, reads: [] }) : fail(failure, 'no response')
   }
-  return [await confirmQuorum({ txn } as Store), waitedMs]
+  return [await probeQuorum({ txn } as Store), waitedMs]
 }
 
 t.test('a cluster that reads slowly has quorum, so that no notice stops it', async t => {

@@ -1,15 +1,17 @@
 import t from 'tap'
-import { decideAddresses, decideStart } from '../../../../src/member/identity/rules.ts'
-import type { AddressDecision, AddressFacts, StartDecision, StartFacts } from '../../../../src/member/identity/rules.ts'
+import { decideAddresses, decideClone } from '../../../../src/member/identity/rules.ts'
+import type {
+  CertAddressDecision, CertAddressFacts, CloneDecision, CloneFacts
+} from '../../../../src/member/identity/rules.ts'
 
-const NO_EVIDENCE: AddressFacts = {
+const NO_EVIDENCE: CertAddressFacts = {
   isKnownCopy: false, isNewMember: false, hasStableIdentity: false, hasPeerAddress: false, hasQuorum: false, peers: []
 }
-const ADD: AddressDecision = { kind: 'add', isUrgent: false }
-const ADD_NOW: AddressDecision = { kind: 'add', isUrgent: true }
+const ADD: CertAddressDecision = { kind: 'add', isUrgent: false }
+const ADD_NOW: CertAddressDecision = { kind: 'add', isUrgent: true }
 
 t.test('a member adds an address only on evidence that its peer URL leads to this host', async t => {
-  const cases: Record<string, [Partial<AddressFacts>, AddressDecision]> = {
+  const cases: Record<string, [Partial<CertAddressFacts>, CertAddressDecision]> = {
     'a new member': [{ isNewMember: true }, ADD],
     'a pod, before DNS has its address': [{ hasStableIdentity: true }, ADD],
     'a host that has the address of its peer URL': [{ hasPeerAddress: true }, ADD],
@@ -38,9 +40,9 @@ t.test('only the same member, running elsewhere, proves that the data is a copy'
   const sighting = { url: 'https://10.0.0.4:2379', raftIndex: 50 }
   const original = { ...ids, ...sighting }
   const otherMember = { ...original, memberId: 'b', url: 'https://10.0.0.3:2379' }
-  const start: StartDecision = { kind: 'start' }
-  const copy: StartDecision = { kind: 'copy', original: sighting }
-  const cases: Record<string, [Partial<StartFacts>, StartDecision]> = {
+  const start: CloneDecision = { kind: 'start' }
+  const copy: CloneDecision = { kind: 'copy', original: sighting }
+  const cases: Record<string, [Partial<CloneFacts>, CloneDecision]> = {
     'no response': [{}, start],
     'another member has the old address': [{ responders: [otherMember] }, start],
     'another cluster has a member with the same ID': [{ responders: [{ ...original, clusterId: 'd' }] }, start],
@@ -53,6 +55,6 @@ t.test('only the same member, running elsewhere, proves that the data is a copy'
   }
   const ordinary = { ...ids, appliedIndex: 40, original: undefined, responders: [], isRunningHere: false }
   for (const [name, [facts, expected]] of Object.entries(cases)) {
-    t.strictSame(decideStart({ ...ordinary, ...facts }), expected, name)
+    t.strictSame(decideClone({ ...ordinary, ...facts }), expected, name)
   }
 })

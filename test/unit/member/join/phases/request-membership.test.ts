@@ -4,7 +4,7 @@ import { JoinError } from '../../../../../src/member/errors.ts'
 import type { JoinEvent } from '../../../../../src/member/events.ts'
 import { awaitGrant } from '../../../../../src/member/join/phases/request-membership.ts'
 import type { MembershipGrant } from '../../../../../src/member/join/phases/request-membership.ts'
-import type { PollOptions } from '../../../../../src/member/join/poll.ts'
+import type { ServerPollOptions } from '../../../../../src/member/join/poll.ts'
 import { createCa } from '../../../../../src/pki/certificates.ts'
 import type { JoinToken } from '../../../../../src/tokens/join-token.ts'
 import { startStubServer } from '../../../../support/joiner.ts'
@@ -18,7 +18,7 @@ const GRANT = {
 }
 const RETRY_NOW = { 'retry-after': '0' }
 
-async function requestGrant (token: JoinToken, options: Partial<PollOptions> = {}): Promise<MembershipGrant> {
+async function requestGrant (token: JoinToken, options: Partial<ServerPollOptions> = {}): Promise<MembershipGrant> {
   return awaitGrant(token, { node: 'm2', peerAddress: 'https://m2:2380' }, {
     deadlineMs: performance.now() + 60_000,
     signal: new AbortController().signal,

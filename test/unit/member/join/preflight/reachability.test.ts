@@ -5,7 +5,7 @@ import t from 'tap'
 import { verifyChallenge } from '../../../../../src/etcd/probe/challenge.ts'
 import { createEtcdHttpClient } from '../../../../../src/etcd/probe/http-client.ts'
 import { findFreePort } from '../../../../../src/lib/free-port.ts'
-import { choosePeerUrl, startChallengeListener } from '../../../../../src/member/join/preflight/reachability.ts'
+import { findReachablePeerUrl, startChallengeListener } from '../../../../../src/member/join/preflight/reachability.ts'
 import { startStubServer } from '../../../../support/joiner.ts'
 
 const client = createEtcdHttpClient({})
@@ -39,5 +39,5 @@ t.test('a web server with a predictable response does not pass the challenge', a
 
 t.test('keeps the scheme that the cluster uses when the join is blocked for another reason', async t => {
   const { token } = await startStubServer(t, [[400, { reason: 'BadPeerAddress' }], [409, { reason: 'ClusterFull' }]])
-  t.match(await choosePeerUrl(token, 'm2', undefined), /^http:/)
+  t.match(await findReachablePeerUrl(token, 'm2', undefined), /^http:/)
 })
