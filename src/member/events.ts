@@ -7,7 +7,7 @@ export type ExitCause =
 
 export interface WaitingEvent {
   readonly kind: 'waiting'
-  /** The server's reason, a `TransientCode` (see errors.ts), or `NoLeader` if etcd is running without a leader. */
+  /** The server's reason, a `TransientCode` (see errors.ts), or, once etcd is running, `NoLeader` or `Alarm`. */
   readonly reason: string
   readonly detail: string
   /** The zero-based position in the queue. */

@@ -35,12 +35,12 @@ const parseRecord = jsonParser({
 /** One of a member's CAs. The cluster CA issues the certificates of the join API. */
 export interface MemberCa extends Omit<InstalledCa, 'key'> {
   readonly name: 'etcd CA' | 'cluster CA'
-  /** It exists only if the member has the CA keys. */
+  /** The file exists only if the member has the CA keys. */
   readonly keyFile: string
 }
 
 /**
- * Reads a member's CA certificates. One without the CA keys has the cluster CA only in its state file.
+ * Reads a member's CA certificates. A member without the CA keys has the cluster CA only in its state file.
  * @throws PkiError if a file cannot be read
  */
 export async function readMemberCas (dataDir: string): Promise<MemberCa[]> {
@@ -67,7 +67,7 @@ function formatCa ({ name, cert }: { readonly name: string, readonly cert: strin
   return `${name} "${formatName(parseBundle(cert)[0]?.subject)}"`
 }
 
-/** Says when a CA expires, or has expired. Follows an article. */
+/** Says when a CA expires, or has expired. The caller puts "the" in front. */
 export function describeCaExpiry (ca: { readonly name: string, readonly cert: string }, nowMs: number): string {
   const { notAfterMs } = readValidity(ca.cert)
   const expiry = formatExpiry(new Date(notAfterMs).toISOString(), nowMs)

@@ -22,7 +22,7 @@ export function toPeerAddress (peerUrl: string): PeerAddress {
   return { peerUrl, isBehindNat: isLocalAddress(urlHost(peerUrl)) ? undefined : true }
 }
 
-/** Returns the URL at which this host reaches its own member's peer port. Few routers reflect a public address. */
+/** Returns the URL at which this host reaches its own member's peer port. Few routers support hairpin NAT. */
 export function toLocalPeerUrl ({ peerUrl, isBehindNat }: PeerAddress): string {
   return isBehindNat === true ? replaceHost(peerUrl, '127.0.0.1') : peerUrl
 }

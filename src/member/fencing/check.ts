@@ -1,4 +1,4 @@
-/** The part of the periodic sync that does a server's fencing, for a member that may have none. */
+/** Fencing as part of the periodic sync, so that a member without a server also learns of a notice. */
 import { withEtcd } from '../../etcd/connect.ts'
 import { pollUntil } from '../../lib/poll.ts'
 import { loadMemberOptions } from '../etcd/access.ts'

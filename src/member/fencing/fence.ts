@@ -31,9 +31,9 @@ export interface PeerEvidence {
   readonly notices: readonly FenceNotice[]
   /** The successors that have quorum. */
   readonly quorumIds: readonly string[]
-  /** Those, and the successors for which only an unverified server claims it. That is enough to refuse or to ask. */
+  /** The successors that have quorum, or whose unverified servers claim it. A claim is enough to refuse or to ask. */
   readonly claimedIds: readonly string[]
-  /** The latest of their service records, in milliseconds since the epoch. */
+  /** The latest service record of the member's own cluster, in milliseconds since the epoch. */
   readonly servedAtMs: number
   readonly isPeerServing: boolean
 }

@@ -54,7 +54,7 @@ export class Fencer {
   #isServing = false
   /** Anyone can request a report, so each record is signed only once. */
   #signed: ServiceRecord | undefined
-  /** That of the last notice that was logged as ignored. It arrives again every few seconds. */
+  /** The signature of the last notice that was logged as ignored. That notice arrives again every few seconds. */
   #ignoredSignature: string | undefined
 
   constructor (options: FencingOptions, deps: FencerDeps) {

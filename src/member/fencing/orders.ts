@@ -1,4 +1,4 @@
-/** What a command does to another cluster. Any force lasts only as long as that command. */
+/** Signs notices, and sends them or orders to another cluster. An order is never stored for later delivery. */
 import type { FenceNotice } from '../../api/schemas.ts'
 import { urlHost } from '../../lib/net.ts'
 import { deliverFenceNotice, deliverFenceOrder } from './client.ts'

@@ -148,7 +148,7 @@ export function isInFuture (timeMs: number, nowMs: number): boolean {
   return timeMs > nowMs + MAX_CLOCK_SKEW_MS
 }
 
-/** Returns the latest time that is not in the future, or {@link NEVER}. One that is would refute every notice. */
+/** Returns the latest time that is not in the future, or {@link NEVER}. A future time would refute every notice. */
 export function latestPastMs (timesMs: readonly number[], nowMs: number): number {
   return Math.max(NEVER, ...timesMs.filter(timeMs => !isInFuture(timeMs, nowMs)))
 }

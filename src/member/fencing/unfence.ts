@@ -92,7 +92,7 @@ async function findPresentPeers ({ member, peers: { peerUrls, servers } }: Undo)
   return peerUrls.filter((_, index) => arePresent[index])
 }
 
-/** @returns no record without the keys of both clusters. */
+/** Stops one successor. Returns a record against it only if this host has the CA keys of both clusters. */
 async function stopSuccessor (
   undo: Undo, { supersededBy: clusterId, peerUrl, hasNewCa }: FenceNotice, atMs: number,
   beforeStop: () => Promise<void>

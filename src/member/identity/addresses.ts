@@ -1,4 +1,4 @@
-/** Gathers the facts for `decideAddresses`, and explains its refusal. */
+/** Gathers the facts for `decideAddresses`, and explains to the operator that a host is, or may be, a copy. */
 import { readFile } from 'node:fs/promises'
 import { isIP } from 'node:net'
 import { withEtcd } from '../../etcd/connect.ts'

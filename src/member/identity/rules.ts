@@ -1,5 +1,6 @@
 /**
- * Decides whether this host is its member's own, and so may add its addresses to the peer certificate.
+ * Tells a member's own host from a copy of it. `decideAddresses` decides whether this host may add its addresses to the
+ * peer certificate, and `decideClone` whether its data may start. These functions perform no I/O.
  *
  * etcd accepts a peer only from an address that its certificate names. That is all that tells a member from a clone of
  * its machine, which has the same data, keys and secret. So a certificate grows only on evidence that the peer URL

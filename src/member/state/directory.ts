@@ -14,7 +14,7 @@ import { discardLastGood } from './env-file.ts'
 
 /** The name of the lock that `install`, `uninstall` and `restore` hold while they run. */
 export const INSTALLER_LOCK = 'installer'
-/** Holds that lock for the services, which can read it. Only root can write to it. `run` has it in its directory. */
+/** Where {@link INSTALLER_LOCK} is under systemd: the services can read it, and only root can write to it. */
 export const HOST_LOCK_DIR = '/run'
 
 export interface MemberDirOptions {

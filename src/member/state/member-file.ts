@@ -54,7 +54,7 @@ const MEMBER_FILE = {
     /** Set if the last start was refused, because the member was running on another host. */
     original: SIGHTING,
     clientUrl: TEXT,
-    /** The size of the cluster's database when this member joined. Used only to display progress. */
+    /** The size of the cluster's database when this member joined. An estimate until it has its own database. */
     databaseBytes: NUMBER,
     /** True if Lockkeeper bootstrapped the cluster. */
     standalone: BOOLEAN,

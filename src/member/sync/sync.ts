@@ -113,7 +113,7 @@ async function renewIfManaged (
 /** No certificate outlives its CA, so a renewal does nothing once that is about to expire. */
 async function explainExpiringCa (dataDir: string, { standalone }: ActiveMember): Promise<string | undefined> {
   const nowMs = Date.now()
-  // The other tool also decides what verifies the servers of an attached cluster.
+  // In an attached cluster, the CA that verifies the servers belongs to the tool that runs etcd, so it is not checked.
   const cas = (await readMemberCas(dataDir)).filter(({ name }) => standalone === true || name === 'etcd CA')
   const ca = cas.find(({ cert }) => isRenewalOverdue(readValidity(cert), nowMs))
   if (ca === undefined) return undefined
