@@ -1,6 +1,6 @@
 /** Runs the join phases against a stub server. These tests never start an etcd member. */
 import { existsSync } from 'node:fs'
-import { readFile, writeFile } from 'node:fs/promises'
+import { mkdir, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
 import type { Test } from 'tap'
@@ -110,6 +110,18 @@ t.test('recommends rejoining in the same directory, which the installer does not
   const expected = { code: 'MemberRemoved', message: `lockkeeper join --data-dir ${dataDir} --move-aside ab ` }
   await t.rejects(joinCluster(options), expected)
   await t.rejects(joinCluster({ ...options, etcdEnvFile: undefined }), expected)
+})
+
+t.test('refuses to start data that is behind the original that an earlier start found', async t => {
+  const { options, dataDir, etcdEnvFile } = await setUp(t, [])
+  const walDir = join(dataDir, 'etcd', 'member', 'wal')
+  await mkdir(walDir, { recursive: true })
+  await writeFile(join(walDir, '0.wal'), '')
+  const ids = { memberId: 'ab', clusterId: 'cd' }
+  const original = { url: 'https://10.0.0.2:2379', raftIndex: 100 }
+  await writeMemberFile(dataDir, { node: 'm2', peerUrl, clientUrl: peerUrl, phase: 'joined', ...ids, original })
+  await t.rejects(joinCluster(options), { code: 'DataCloned', message: original.url })
+  t.equal(existsSync(etcdEnvFile), false)
 })
 
 t.test('--check sends one dry run and writes no state', async t => {
