@@ -85,7 +85,7 @@ export function pollPeers (
 }
 
 function * enforceFence (world: World, rules: Rules, node: NodeWithMember, notice: FenceNotice): Generator<Step> {
-  const { name, member, hasQuorum } = node
+  const { name, member } = node
   const peers = listPeers(world, node)
   const nowMs = readClock(world, node)
   const servedAtMs = Math.max(...peers.map(peer => readServedAtMs(peer.member, nowMs)))
@@ -96,9 +96,7 @@ function * enforceFence (world: World, rules: Rules, node: NodeWithMember, notic
     servedAtMs,
     service: rules.assessService(observeQuorum(node)),
     nowMs,
-    isPeerServing: peers.some(peer => peer !== node && peer.isServing),
-    hasQuorum,
-    dismissed: peers.filter(peer => peer === node || peer.hasQuorum).flatMap(peer => peer.member.dismissed)
+    isPeerServing: peers.some(peer => peer !== node && peer.isServing)
   })
   const change = (action: string, changes: Partial<Member>): Step => ({
     label: `${name} ${action} ${describeNotice(notice)}`,
@@ -112,8 +110,6 @@ function * enforceFence (world: World, rules: Rules, node: NodeWithMember, notic
     yield change('starts again, despite', { fence: undefined, servedAtMs })
   } else if (decision.kind === 'run' && servedAtMs > readServedAtMs(member, nowMs)) {
     yield change('saves a peer\'s service record, on receiving', { servedAtMs })
-  } else if (decision.kind === 'dismiss' && !member.dismissed.some(other => other.signature === notice.signature)) {
-    yield change('refuses', { dismissed: [...member.dismissed, decision.notice] })
   }
 }
 
@@ -124,7 +120,7 @@ function * fenceEarlierRestore (rules: Rules, node: NodeWithMember, other: Fence
   if (statement === undefined) return
   const own = published.find(notice => notice.clusterId === other.clusterId)!
   const recipients = union([toName(other.peerUrl)], own.recipients)
-  const notice = signNotice({ ...statement, recipients, isForced: false })
+  const notice = signNotice({ ...statement, recipients })
   yield {
     label: `${name} learns of an earlier restore, and publishes ${describeNotice(notice)}`,
     actor: 'server',
@@ -135,7 +131,7 @@ function * fenceEarlierRestore (rules: Rules, node: NodeWithMember, other: Fence
 // What commands have in common
 
 /** Returns the notices with which the cluster on a node supersedes others now. That counts as serving. */
-export function issueNotices (world: World, node: Node, targets: readonly Target[], isForced: boolean): Notice[] {
+export function issueNotices (world: World, node: Node, targets: readonly Target[]): Notice[] {
   const { clusterId: supersededBy, fence } = node.member!
   advanceTime(world)
   Object.assign(findTruth(world, supersededBy), { anyServedAtMs: world.nowMs, majorityServedAtMs: world.nowMs })
@@ -144,7 +140,7 @@ export function issueNotices (world: World, node: Node, targets: readonly Target
   const issuedAt = new Date(timeAfter(earlier, readClock(world, node))).toISOString()
   return targets.map(({ clusterId, peerUrls }) => {
     const recipients = union(peerUrls.map(toName))
-    return signNotice({ clusterId, supersededBy, peerUrl: toUrl(node.name), issuedAt, recipients, isForced })
+    return signNotice({ clusterId, supersededBy, peerUrl: toUrl(node.name), issuedAt, recipients })
   })
 }
 
@@ -154,8 +150,7 @@ export function chooseCluster (world: World, clusterId: string, notices: readonl
 }
 
 /** Stops the members that a command can reach now. */
-export function sendOrders (world: World, rules: Rules, from: Node, notices: readonly Notice[]): void {
-  if (rules.storesForce) return
+export function sendOrders (world: World, from: Node, notices: readonly Notice[]): void {
   for (const { name, member } of listReachable(world, from)) {
     const notice = notices.find(({ clusterId }) => clusterId === member.clusterId)
     if (notice?.recipients.includes(name) === true) fenceByCommand(member, notice)

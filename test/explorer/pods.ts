@@ -83,14 +83,13 @@ function readNoticeFacts ({ claim }: World, { clusterId, fence, published }: Mem
 }
 
 function findRunningStep (world: World, rules: Rules, node: NodeWithMember): Step | undefined {
-  const { name: podName, member, hasQuorum, isServing } = node
+  const { name: podName, member, hasQuorum } = node
   if (!node.reachesApi) return undefined
-  const facts = { ...readNoticeFacts(world, member), podName, claim: world.claim, hasQuorum, isServing }
+  const facts = { ...readNoticeFacts(world, member), podName, claim: world.claim, hasQuorum }
   const decision = rules.decideRunningPod(facts)
   if (decision.kind === 'stop') return obeyClaim(node, decision.fence)
   if (decision.kind === 'write') return writeClaim(node, decision.claim)
-  if (decision.kind === 'restart') return podStep(node, 'stops its member', (_, pod) => { pod.isRunning = false })
-  if (decision.kind === 'mismatch' || !hasQuorum || world.secretId === member.clusterId) return undefined
+  if (!hasQuorum || world.secretId === member.clusterId) return undefined
   return podStep(node, `publishes the join token of ${member.clusterId}`, next => { next.secretId = member.clusterId })
 }
 
@@ -141,9 +140,7 @@ function findStartStep (world: World, rules: Rules, node: Node): Step | undefine
   const decision = rules.decidePodStart({
     pod: toPod(node),
     volume: readVolume(rules, node),
-    release: node.reachesApi ? readRelease(world, server?.member.clusterId) : undefined,
-    clusterId: node.member?.clusterId,
-    secretId
+    release: node.reachesApi ? readRelease(world, server?.member.clusterId) : undefined
   })
   switch (decision.kind) {
     case 'wait':

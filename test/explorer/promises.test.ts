@@ -1,12 +1,13 @@
-/** Shows that a promise can fail, for those that former-rules.test.ts does not break. */
+/** Checks the explorer itself: for each promise, it must find a bug that is injected into the rules. */
 import t from 'tap'
 import type { Volume } from '../../src/platforms/kubernetes/rules.ts'
 import { explore } from './explore.ts'
 import type { Scope } from './explore.ts'
 import {
-  A_REMEDY_WORKS, ALERT_ENDS_WITH_QUORUM, COPY_NEVER_PASSES, IDLE_PODS_JOIN, MISPLACED_DATA_STAYS, NO_SECOND_BOOTSTRAP,
-  NOTICE_LEAVES_A_CLUSTER, ONE_RESTORE_WINS, OUTDATED_IMPORT_WAITS, OWN_BACKUP_REPLACES, SUPERSEDED_STOPS,
-  UNFENCE_WORKS
+  A_CLUSTER_SERVES, A_REMEDY_WORKS, ALERT_ENDS_WITH_QUORUM, COPY_NEVER_PASSES, IDLE_PODS_JOIN, LAST_COPY_STAYS,
+  MISPLACED_DATA_STAYS, NO_SECOND_BOOTSTRAP, NOT_KEPT_DOWN, NOTHING_UNSIGNED_STOPS, NOTICE_LEAVES_A_CLUSTER,
+  ONE_RESTORE_WINS, ONE_SERVICE, ONLY_COMMANDS_STOP, OUTDATED_IMPORT_WAITS, OWN_BACKUP_REPLACES,
+  RESTORE_NEEDS_EVIDENCE, SUPERSEDED_STOPS, UNFENCE_WORKS
 } from './promises.ts'
 import type { Guarantee } from './promises.ts'
 import { PRODUCTION_RULES } from './rules.ts'
@@ -20,6 +21,14 @@ const FENCED_PODS = {
   start: PODS,
   prelude: ['every disk is snapshotted', '`restore --force` on pod-0 creates B from a backup of A'],
   budget: { rollBack: 1 }
+}
+
+const SPLIT_BRAIN = [
+  'a partition cuts off spare', '`restore --assume-lost` on spare creates B from a backup of A', 'a minute passes'
+]
+
+const OBEY_EVERY_NOTICE: Partial<Rules> = {
+  decideFence: ({ fence, notices }) => ({ kind: 'stop', fence: fence ?? { notice: notices[0]!, cause: 'notice' } })
 }
 
 const COPY = { kind: 'copy', reason: 'unrelated' } as const
@@ -41,6 +50,33 @@ const BUGS: readonly Bug[] = [{
   prelude: ['host-0 loses power', 'host-1 loses power'],
   budget: { restore: 1 },
   breaks: SUPERSEDED_STOPS
+}, {
+  name: 'a notice stops a cluster that is serving',
+  rules: OBEY_EVERY_NOTICE,
+  start: HOSTS,
+  prelude: SPLIT_BRAIN,
+  budget: {},
+  breaks: ONLY_COMMANDS_STOP
+}, {
+  name: 'a service record refutes no notice',
+  rules: OBEY_EVERY_NOTICE,
+  start: HOSTS,
+  prelude: SPLIT_BRAIN,
+  budget: {},
+  breaks: NOT_KEPT_DOWN
+}, {
+  name: 'a cluster obeys the notice of one that it has fenced',
+  rules: OBEY_EVERY_NOTICE,
+  start: HOSTS,
+  prelude: SPLIT_BRAIN,
+  budget: { fence: 1 },
+  breaks: A_CLUSTER_SERVES
+}, {
+  name: 'a restore never refuses',
+  rules: { decideRestore: () => ({ kind: 'proceed', overridden: [], silentUrls: [] }) },
+  start: HOSTS,
+  budget: { restore: 1 },
+  breaks: RESTORE_NEEDS_EVIDENCE
 }, {
   name: 'a notice stops a member whether or not its successor serves',
   rules: {
@@ -71,6 +107,25 @@ const BUGS: readonly Bug[] = [{
   start: PODS,
   budget: { loseDisk: 1 },
   breaks: NO_SECOND_BOOTSTRAP
+}, {
+  name: 'a running pod ignores the claim',
+  rules: { decideRunningPod: () => ({ kind: 'continue' }) },
+  start: PODS,
+  restoreModes: ['restore --force'],
+  budget: { partition: 1, restore: 1 },
+  breaks: ONE_SERVICE
+}, {
+  name: 'a member needs the Kubernetes API to start',
+  rules: onVolume('member', ({ release }) =>
+    release === undefined ? { kind: 'wait', reason: 'KubernetesUnavailable' } : { kind: 'start' }),
+  start: PODS,
+  budget: { apiOutage: 1, restart: 1 },
+  breaks: NOTHING_UNSIGNED_STOPS
+}, {
+  name: 'a fenced pod sets its data aside at once',
+  rules: onVolume('fenced', () => ({ kind: 'replace' })),
+  ...FENCED_PODS,
+  breaks: LAST_COPY_STAYS
 }, {
   name: 'the claim never lifts a fence',
   rules: NEVER_LIFT,

@@ -145,7 +145,7 @@ export function * listRestoreCommands (
         ...mode === 'restore' && { supersedesOnEvidence: targets.map(({ clusterId }) => clusterId) },
         actsAsOriginal: fencedIds.includes(ORIGINAL_ID) || fencedIds.includes(ORIGINAL_PREDECESSOR_ID),
         sparesOwnCluster: source.isMistakenCopy === true,
-        apply: next => { stage(next, rules, findNode(next, name), { published, targets, isForced: consent.isForced }) }
+        apply: next => { stage(next, findNode(next, name), { published, targets, isForced: consent.isForced }) }
       }
     }
   }
@@ -167,14 +167,14 @@ interface Plan {
 }
 
 /** A host issues its notices now. A pod does when it takes the claim. */
-function stage (world: World, rules: Rules, node: Node, { published, targets, isForced }: Plan): void {
+function stage (world: World, node: Node, { published, targets, isForced }: Plan): void {
   const data = { clusterId: addCluster(world), voters: [node.name], published }
   node.misplaced = undefined
   node.member = createMember(data, world.platform === 'pods' ? 'restored' : 'member')
   node.member.record = { targets, predecessorId: readClaimedId(world) }
   node.command = { phase: 'staged', isForced }
   if (world.platform === 'pods') return
-  publish(node.member, issueNotices(world, node, targets, isForced && rules.storesForce))
+  publish(node.member, issueNotices(world, node, targets))
 }
 
 /** Lists the reruns of a restore that was interrupted in a pod before it had the claim. */
@@ -202,7 +202,7 @@ export function * listRestoreSteps (world: World, rules: Rules, waitedMs: number
   for (const node of world.nodes.filter(hasMember)) {
     if (node.command === undefined) continue
     if (node.command.phase === 'started') yield * finish(world, rules, node, waitedMs)
-    else if (world.platform === 'hosts') yield startOnHost(rules, node)
+    else if (world.platform === 'hosts') yield startOnHost(node)
     else if (node.reachesApi) yield takeClaim(world, rules, node)
   }
 }
@@ -212,17 +212,17 @@ function commandStep ({ name }: Node, action: string, apply: (next: World, node:
   return { label, actor: 'command', apply: next => { apply(next, findNode(next, name)) } }
 }
 
-function startOnHost (rules: Rules, restored: NodeWithMember): Step {
+function startOnHost (restored: NodeWithMember): Step {
   const { clusterId, record } = restored.member
   const { isForced } = restored.command!
   const action = isForced ? `stops the members that it reaches, and starts ${clusterId}` : `starts ${clusterId}`
   return commandStep(restored, action, (next, node) => {
     node.command = { phase: 'started', isForced }
-    if (!isForced || rules.storesForce) return
+    if (!isForced) return
     // The old cluster may have served since the data was staged.
-    const notices = issueNotices(next, node, record!.targets, false)
+    const notices = issueNotices(next, node, record!.targets)
     publish(findMember(next, node.name), notices)
-    sendOrders(next, rules, node, notices)
+    sendOrders(next, node, notices)
   })
 }
 
@@ -235,11 +235,11 @@ function takeClaim (world: World, rules: Rules, restored: NodeWithMember): Step 
     return commandStep(restored, 'fails, because the claim has moved on', (_, node) => { node.command = undefined })
   }
   return commandStep(restored, `takes the claim for ${clusterId}, and stops the pods that it reaches`, (next, node) => {
-    const notices = issueNotices(next, node, targets, isForced && rules.storesForce)
+    const notices = issueNotices(next, node, targets)
     publish(findMember(next, node.name), notices)
     chooseCluster(next, clusterId, notices)
     findMember(next, node.name).stage = 'member'
-    sendOrders(next, rules, node, notices)
+    sendOrders(next, node, notices)
     node.command = { phase: 'started', isForced }
   })
 }
@@ -267,7 +267,7 @@ function * finish (world: World, rules: Rules, restored: NodeWithMember, waitedM
     yield commandStep(restored, `fails, and reports ${decision.rival.clusterId!}`, endRestore)
   } else if (decision.kind === 'yield') {
     const { rival } = decision
-    yield commandStep(restored, `yields to ${rival.clusterId!}`, (next, node) => { yieldTo(next, rules, node, rival) })
+    yield commandStep(restored, `yields to ${rival.clusterId!}`, (next, node) => { yieldTo(next, node, rival) })
   }
 }
 
@@ -276,7 +276,7 @@ function endRestore (world: World, node: Node): void {
   node.command = undefined
 }
 
-function yieldTo (world: World, rules: Rules, node: Node, rival: Rival): void {
+function yieldTo (world: World, node: Node, rival: Rival): void {
   const member = findMember(world, node.name)
   advanceTime(world)
   fenceByCommand(member, signNotice({
@@ -284,8 +284,7 @@ function yieldTo (world: World, rules: Rules, node: Node, rival: Rival): void {
     supersededBy: rival.clusterId!,
     peerUrl: rival.url,
     issuedAt: new Date(readClock(world, node)).toISOString(),
-    recipients: [],
-    isForced: rules.storesForce
+    recipients: []
   }))
   endRestore(world, node)
 }

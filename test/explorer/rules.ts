@@ -1,45 +1,14 @@
 /** The decisions that the explorer takes as a parameter. */
-import type { FenceNotice } from '../../src/api/schemas.ts'
 import { judgeStop } from '../../src/member/fencing/evidence.ts'
 import { assessService, decideFence, supersedeEarlierRestore } from '../../src/member/fencing/rules.ts'
-import type { FenceDecision, FenceFacts } from '../../src/member/fencing/rules.ts'
 import { canTakeClaim } from '../../src/platforms/kubernetes/restore-rules.ts'
 import {
   decideClaimFence, decidePodStart, decideRunningPod, isOwnMember
 } from '../../src/platforms/kubernetes/rules.ts'
-import type { PodStart, PodStartFacts, RunningPodFacts, RunningPodStep } from '../../src/platforms/kubernetes/rules.ts'
 import { decideCopy } from '../../src/restore/copy-rules.ts'
 import { decideFinish, decideRestore, findRivals } from '../../src/restore/rules.ts'
 
-/** The facts and decisions that only the former rules had. */
-interface Former {
-  readonly fenceFacts: { readonly dismissed: readonly FenceNotice[], readonly hasQuorum: boolean }
-  readonly fenceDecision: { readonly kind: 'dismiss', readonly notice: FenceNotice }
-  readonly startFacts: { readonly clusterId: string | undefined, readonly secretId: string | undefined }
-  readonly runningFacts: { readonly isServing: boolean }
-  readonly runningStep: { readonly kind: 'restart' | 'mismatch' }
-}
-
-export interface Rules {
-  /** True if --force and `fence` mark their notices, instead of sending orders. */
-  readonly storesForce: boolean
-  readonly assessService: typeof assessService
-  readonly decideFence: (facts: FenceFacts & Former['fenceFacts']) => FenceDecision | Former['fenceDecision']
-  readonly judgeStop: typeof judgeStop
-  readonly supersedeEarlierRestore: typeof supersedeEarlierRestore
-  readonly decideRestore: typeof decideRestore
-  readonly canTakeClaim: typeof canTakeClaim
-  readonly findRivals: typeof findRivals
-  readonly decideFinish: typeof decideFinish
-  readonly decideCopy: typeof decideCopy
-  readonly isOwnMember: typeof isOwnMember
-  readonly decideClaimFence: typeof decideClaimFence
-  readonly decidePodStart: (facts: PodStartFacts & Former['startFacts']) => PodStart
-  readonly decideRunningPod: (facts: RunningPodFacts & Former['runningFacts']) => RunningPodStep | Former['runningStep']
-}
-
-export const PRODUCTION_RULES: Rules = {
-  storesForce: false,
+export const PRODUCTION_RULES = {
   assessService,
   decideFence,
   judgeStop,
@@ -54,6 +23,8 @@ export const PRODUCTION_RULES: Rules = {
   decidePodStart,
   decideRunningPod
 }
+
+export type Rules = Readonly<typeof PRODUCTION_RULES>
 
 /** Returns the same rules, which also add each of their decisions to a set, as in `decideRestore: MembersSilent`. */
 export function recordDecisions (rules: Rules, decisions: Set<string>): Rules {

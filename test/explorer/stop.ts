@@ -66,23 +66,23 @@ export function * listFenceCommands (world: World, rules: Rules): Generator<Step
     const keeper = candidates.find(({ member }) => member.clusterId === ownId)!
     for (const clusterId of existingIds.filter(id => id !== ownId)) {
       for (const peerUrls of listKnownAddresses(world, keeper, clusterId)) {
-        yield fence(rules, keeper, search(world, rules, keeper, { clusterId, peerUrls }, false))
+        yield fence(keeper, search(world, rules, keeper, { clusterId, peerUrls }, false))
       }
     }
   }
 }
 
-function fence (rules: Rules, { name, member: { clusterId: ownId } }: NodeWithMember, found: Search): Step {
+function fence ({ name, member: { clusterId: ownId } }: NodeWithMember, found: Search): Step {
   const outcome = hasStopped(found.verdict) ? 'ends the alert' : 'fails'
   return {
     label: `\`fence ${found.clusterId}\` on ${name} tries ${found.peerUrls.map(toName).join(', ')}, and ${outcome}`,
     claimsStopped: listClaims([found]),
     apply (next) {
       const node = findNode(next, name)
-      const notices = issueNotices(next, node, [found], rules.storesForce)
+      const notices = issueNotices(next, node, [found])
       publish(findMember(next, name), notices)
       if (next.platform === 'pods') chooseCluster(next, ownId, notices)
-      sendOrders(next, rules, node, notices)
+      sendOrders(next, node, notices)
     }
   }
 }
@@ -117,8 +117,8 @@ function * unfenceHost (world: World, rules: Rules, node: NodeWithMember, isAssu
     claimsStopped: succeeds ? listClaims(searches) : [],
     apply (next) {
       const truth = { ...findTruth(next, clusterId) }
-      const issued = issueNotices(next, findNode(next, name), searches, false)
-      sendOrders(next, rules, findNode(next, name), issued)
+      const issued = issueNotices(next, findNode(next, name), searches)
+      sendOrders(next, findNode(next, name), issued)
       next.hasUndo = true
       // Only the hosts on which it succeeds count the command as service.
       findTruth(next, clusterId).majorityServedAtMs = truth.majorityServedAtMs
@@ -134,6 +134,6 @@ function unfencePod (world: World, node: Node): void {
   const rivalIds = listRivalIds(clusterId, [...listNotices(world.claim), fence!.notice])
   if (rivalIds.length === 0) return
   const peerUrls = world.nodes.map(({ name }) => toUrl(name))
-  const notices = issueNotices(world, node, rivalIds.map(rivalId => ({ clusterId: rivalId, peerUrls })), false)
+  const notices = issueNotices(world, node, rivalIds.map(rivalId => ({ clusterId: rivalId, peerUrls })))
   chooseCluster(world, clusterId, notices)
 }

@@ -44,8 +44,7 @@ export const ORIGINAL_BACKUP: Readonly<Data> = {
     supersededBy: ORIGINAL_ID,
     peerUrl: toUrl(ORIGINAL_VOTER),
     issuedAt: new Date(1).toISOString(),
-    recipients: [ORIGINAL_VOTER],
-    isForced: false
+    recipients: [ORIGINAL_VOTER]
   })]
 }
 

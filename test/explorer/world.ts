@@ -18,8 +18,6 @@ export const SKEW_MS = 2 * MAX_CLOCK_SKEW_MS
 export interface Notice extends FenceNotice {
   /** The nodes to which servers send it. */
   readonly recipients: readonly string[]
-  /** Always false, except under the former rules. */
-  readonly isForced: boolean
 }
 
 /** What etcd replicates, and a backup contains. */
@@ -50,8 +48,6 @@ export interface Member extends Data {
   isOutdated?: boolean
   /** Kept until the restore has finished. */
   record: RestoreRecord | undefined
-  /** Always empty, except under the former rules. */
-  dismissed: readonly FenceNotice[]
 }
 
 /** The member of another pod, on this pod's volume. It never changes there. */
@@ -171,7 +167,7 @@ export function createWorld (platform: World['platform'], names: readonly string
 
 /** Returns a member that has not served yet. */
 export function createMember ({ clusterId, voters, published }: Data, stage: Member['stage'] = 'member'): Member {
-  return { clusterId, voters, published, stage, fence: undefined, servedAtMs: NEVER, record: undefined, dismissed: [] }
+  return { clusterId, voters, published, stage, fence: undefined, servedAtMs: NEVER, record: undefined }
 }
 
 /** Returns the ID of the next cluster: A, B, C and so on. */
@@ -188,9 +184,9 @@ export function addCluster (world: World): string {
 
 /** Returns a notice. All clusters share one CA, so every notice is authentic, and the signature only identifies it. */
 export function signNotice (unsigned: Omit<Notice, 'signature'>): Notice {
-  const { clusterId, supersededBy, peerUrl, issuedAt, recipients, isForced } = unsigned
-  const signature = [clusterId, supersededBy, Date.parse(issuedAt), peerUrl, ...recipients, isForced].join(' ')
-  return { clusterId, supersededBy, peerUrl, issuedAt, recipients, isForced, signature }
+  const { clusterId, supersededBy, peerUrl, issuedAt, recipients } = unsigned
+  const signature = [clusterId, supersededBy, Date.parse(issuedAt), peerUrl, ...recipients].join(' ')
+  return { clusterId, supersededBy, peerUrl, issuedAt, recipients, signature }
 }
 
 // Queries
@@ -336,10 +332,10 @@ function nodeKey (node: Node): string {
 
 function memberKey (member: Member | undefined): string {
   if (member === undefined) return ''
-  const { stage, fence, servedAtMs, record, dismissed, isOutdated = false } = member
+  const { stage, fence, servedAtMs, record, isOutdated = false } = member
   const fenceKey = fence === undefined ? '' : `${fence.cause} ${fence.notice.signature}`
   const recordKey = record === undefined ? '' : JSON.stringify(record)
-  return `${dataKey(member)}/${stage}/${fenceKey}/${servedAtMs}/${recordKey}/${noticesKey(dismissed)}/${isOutdated}`
+  return `${dataKey(member)}/${stage}/${fenceKey}/${servedAtMs}/${recordKey}/${isOutdated}`
 }
 
 function dataKey ({ clusterId, voters, published }: Data): string {
