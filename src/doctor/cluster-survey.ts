@@ -76,7 +76,7 @@ export async function checkCluster (
     const drift = view === undefined || view.stale ? [] : await readDrift(cluster, view)
     const { backups, findings: backupFindings } = await checkBackups(platform)
     const findings = view === undefined
-      ? [await diagnoseOutage(cluster, platform)]
+      ? [await diagnoseOutage(cluster, platform, { omitLateWrites: true })]
       : await checkView(cluster, view, peerHttp)
     // An expired CA causes most other findings, so it comes first.
     findings.unshift(...await checkCas(cluster, view, platform, api))

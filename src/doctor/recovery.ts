@@ -22,8 +22,13 @@ import { diagnoseFencing, surveyFencing } from './fencing.ts'
 import type { FencingSurvey } from './fencing.ts'
 import { diagnoseSilentEtcd, probePeerUrls } from './silent-etcd.ts'
 
-/** Explains why etcd is unavailable. A member that was fenced or removed is down on purpose. */
-export async function diagnoseOutage (cluster: DoctorContext, platform: Platform | undefined): Promise<Finding> {
+/**
+ * Explains why etcd is unavailable. A member that was fenced or removed is down on purpose.
+ * @param options set `omitLateWrites` beside {@link diagnoseRecovery}, which has a finding for them
+ */
+export async function diagnoseOutage (
+  cluster: DoctorContext, platform: Platform | undefined, options?: { readonly omitLateWrites: boolean }
+): Promise<Finding> {
   const local = await readLocalState(cluster)
   const outage = describeOutage(cluster.views)
   if (platform === undefined || local === undefined) return unavailableFinding(outage)
@@ -39,7 +44,7 @@ export async function diagnoseOutage (cluster: DoctorContext, platform: Platform
     return errorFinding('MemberRemoved', `${member.node} left its cluster or was removed from it.`,
       `${rejoinHint(member.memberId, platform.remedies)}.`)
   }
-  const { message, remediation } = await explainFence(platform, member, notice)
+  const { message, remediation } = await explainFence(platform, member, notice, options)
   return errorFinding('MemberFenced', `${message}.`, `${remediation}.`)
 }
 

@@ -206,9 +206,12 @@ export function listPeerApiUrls (peerUrls: readonly string[], servers: readonly 
   return hosts.flatMap(host => [...ports].map(port => formatUrl('https', host, port)))
 }
 
-/** Explains a fence. The remedies that keep the member's data come first. */
+/**
+ * Explains a fence. The remedies that keep the member's data come first.
+ * @param options `omitLateWrites` is for a caller that reports {@link describeLateWrites} separately
+ */
 export async function explainFence (
-  { dataDir, remedies }: Platform, member: AdmittedMember, notice: FenceNotice
+  { dataDir, remedies }: Platform, member: AdmittedMember, notice: FenceNotice, { omitLateWrites = false } = {}
 ): Promise<FenceExplanation> {
   const cause = `${member.node} is fenced: ${describeNotice(notice)}`
   const keep = `To keep cluster ${notice.clusterId}, ${remedies.unfence}, which stops cluster ${notice.supersededBy}`
@@ -216,6 +219,7 @@ export async function explainFence (
   if ((await readFence(dataDir, member))?.hadQuorum !== true) {
     return { message: `${cause}. ${describeService(notice, await readServedAtMs(dataDir, member))}`, remediation }
   }
+  if (omitLateWrites) return { message: cause, remediation }
   const lateWrites = describeLateWrites(notice, findEtcdDataDir(dataDir))
   return { message: `${cause}. ${lateWrites.message}`, remediation: `${lateWrites.remediation}. ${remediation}` }
 }
