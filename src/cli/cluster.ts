@@ -11,10 +11,8 @@ import type { ViewCache } from '../admission/view.ts'
 import { parseEtcdAccess } from '../config/etcd-access.ts'
 import type { ClusterFlags } from '../config/options.ts'
 import { resolveSettings, toPolicy } from '../config/settings.ts'
-import type { EtcdCredentials } from '../etcd/client/endpoint.ts'
 import { loadEtcdOptions, toAdmissionDeps, withEtcd } from '../etcd/connect.ts'
-import type { EtcdConnection } from '../etcd/connect.ts'
-import type { PeerCredentials } from '../etcd/probe/http-client.ts'
+import type { EtcdConnection, EtcdOptions } from '../etcd/connect.ts'
 import { isGuardInstalled, readK0sUnit } from '../k0s/unit.ts'
 import { LockkeeperError } from '../lib/errors.ts'
 import type { CallOptions } from '../lib/etcd/call.ts'
@@ -24,16 +22,13 @@ import { findLocalNode } from './node.ts'
 import type { LocalNode } from './node.ts'
 import { WARNINGS_ONLY } from './output/warnings.ts'
 
-export interface ClusterAccess {
+export interface ClusterAccess extends EtcdOptions {
   readonly deps: AdmissionDeps
   readonly connection: EtcdConnection
-  readonly endpoints: readonly string[]
   /** Undefined if this host has no state, and the cluster was specified with --etcd-endpoints. */
   readonly node: LocalNode | undefined
   /** Undefined if no server has run on this host. */
   readonly server: ServerFile | undefined
-  readonly credentials: EtcdCredentials
-  readonly peerCredentials: PeerCredentials
 }
 
 export interface Cluster extends ClusterAccess {

@@ -36,7 +36,7 @@ export function applyConfig (command: Command, config: Document, path: string, k
   }
   for (const [name, value] of Object.entries(options)) {
     try {
-      setOptionIfUnset(command, name, value, 'config')
+      setOptionIfUnset(command, name, value)
     } catch (cause) {
       if (!(cause instanceof InvalidArgumentError)) throw cause
       throw new UsageError(`invalid value for "${name}" in config file ${path}: ${cause.message}`, { cause })
@@ -52,16 +52,15 @@ export function isOptionSet (command: Command, option: Option): boolean {
 
 /**
  * Parses and sets an option. Does nothing if the option is already set, or if the command has no such option.
- * @param source the origin of the value, such as `config`
  * @throws InvalidArgumentError if the value is invalid
  */
-export function setOptionIfUnset (command: Command, name: string, value: unknown, source: string): void {
+export function setOptionIfUnset (command: Command, name: string, value: unknown): void {
   const option = command.options.find(candidate => candidate.name() === name)
   if (option === undefined || isOptionSet(command, option)) return
   const parse = option.parseArg as ((text: string) => unknown) | undefined
   // Parsers expect command-line syntax, in which lists are comma-separated.
   const parsed = parse === undefined ? value : parse([value].flat().join(','))
-  command.setOptionValueWithSource(option.attributeName(), parsed, source)
+  command.setOptionValueWithSource(option.attributeName(), parsed, 'config')
 }
 
 function findUnknownOption (config: Document, knownOptions: readonly Option[]): string | undefined {

@@ -35,7 +35,7 @@ export async function applyK0sDefaults (command: Command): Promise<void> {
   command.setOptionValue('k0s', config?.dataDir)
   if (config === undefined) return
   for (const [name, value] of Object.entries(selectDefaults(command, config))) {
-    setOptionIfUnset(command, name, value, 'k0s')
+    setOptionIfUnset(command, name, value)
   }
 }
 

@@ -11,8 +11,6 @@ import { isLocked } from '../lib/directory-lock.ts'
 import { UsageError } from '../lib/errors.ts'
 import { findPathOwner } from '../lib/path-owner.ts'
 import { dropPrivilegesFor, isRoot } from '../lib/privileges.ts'
-import { commandName } from '../lib/program.ts'
-import { quoteShellArg } from '../lib/sanitize.ts'
 import { ignoreInaccessible, serverMemberDir } from '../member/state/discovery.ts'
 import { isMemberDirReserved } from '../member/state/member-file.ts'
 import type { Pod } from '../platforms/kubernetes/pod.ts'
@@ -27,7 +25,7 @@ import { isInstalled } from '../platforms/systemd/units.ts'
 import type { RestoreHost } from '../restore/host.ts'
 import { notStandalone } from '../restore/source.ts'
 import { serverFilePath } from '../server/server-file.ts'
-import { listRunOptions } from './commands/init.ts'
+import { formatRunCommand, listRunOptions } from './commands/init.ts'
 import { parseMemberConfig, readMemberServerOptions } from './commands/install.ts'
 import { applyConfigFile } from './config-file.ts'
 import { currentPod } from './current-pod.ts'
@@ -163,10 +161,8 @@ async function processTarget (request: TargetRequest, run: Command): Promise<Res
   const openedFile = await becomeOwner(flags.dataDir, request.file)
   await mkdir(flags.dataDir, { recursive: true, mode: 0o700 })
 
-  const options = listRunOptions(run)
-  const platform = processPlatform(serverMemberDir(flags.dataDir), 'run', options)
-  const trailingArgs = request.etcdFlags.length > 0 ? ['--', ...request.etcdFlags.map(quoteShellArg)] : []
-  const runCommand = [commandName(), 'run', ...options, ...trailingArgs].join(' ')
+  const platform = processPlatform(serverMemberDir(flags.dataDir), 'run', listRunOptions(run))
+  const runCommand = formatRunCommand(run, request.etcdFlags)
   return {
     scope: { needsSystemd: false, lockDir: flags.dataDir },
     openHost: async () => openProcessHost({ platform, flags, runCommand }),

@@ -26,7 +26,7 @@ export async function checkConsistency (view: ClusterView, credentials: PeerCred
 }
 
 /** Reports the members whose data differs, or else those of `members` that were not compared. */
-export function diagnoseComparison (comparison: Comparison, members: readonly Member[]): Finding[] {
+function diagnoseComparison (comparison: Comparison, members: readonly Member[]): Finding[] {
   switch (comparison.kind) {
     case 'minority':
       return comparison.members.map(member => errorFinding('DataDiverged',

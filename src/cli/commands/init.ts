@@ -59,7 +59,8 @@ Examples:
     }
     const { remedies } = processPlatform(serverMemberDir(flags.dataDir), 'run', listRunOptions(command))
     const created = await init({ ...flags, etcdFlags }, remedies)
-    printResult({ created, ...await describeMember(flags), runCommand: formatRunCommand(command) }, flags, formatText)
+    const runCommand = formatRunCommand(command, splitSharedFlags(listTrailingArgs()).local)
+    printResult({ created, ...await describeMember(flags), runCommand }, flags, formatText)
   })
 }
 
@@ -91,8 +92,8 @@ async function describeMember ({ dataDir }: InitFlags): Promise<Omit<InitOutput,
   return { clusterId, node, peerUrl, clientUrl, memberDir }
 }
 
-function formatRunCommand (command: Command): string {
-  const { local: etcdFlags } = splitSharedFlags(listTrailingArgs())
+/** Returns the `lockkeeper run` command line for the node that `command` configures, quoted for a shell. */
+export function formatRunCommand (command: Command, etcdFlags: readonly string[]): string {
   const trailingArgs = etcdFlags.length > 0 ? ['--', ...etcdFlags.map(quoteShellArg)] : []
   return [commandName(), 'run', ...listRunOptions(command), ...trailingArgs].join(' ')
 }

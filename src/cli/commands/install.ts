@@ -96,7 +96,7 @@ Examples:
 async function parseServeFlags (config: ServiceConfig): Promise<ServeFlags> {
   const service = await parseServiceOptions('server', config)
   await applyK0sDefaults(service)
-  setOptionIfUnset(service, 'listen', SERVICE_LISTEN, 'env')
+  setOptionIfUnset(service, 'listen', SERVICE_LISTEN)
   return service.opts<ServeFlags>()
 }
 

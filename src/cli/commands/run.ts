@@ -42,7 +42,7 @@ Examples:
   return withOptions(command, runOptions()).action(async () => {
     const { tokenArgument, etcdFlags } = parseOperands(command)
     if (tokenArgument !== undefined) throw new UsageError('`run` takes no arguments. Use --token-file for the token')
-    if (command.opts<RunFlags>().dev === true) setOptionIfUnset(command, 'listen', DEV_LISTEN, 'implied')
+    if (command.opts<RunFlags>().dev === true) setOptionIfUnset(command, 'listen', DEV_LISTEN)
     const shutdown = new AbortController()
     onInterrupt(() => { shutdown.abort() })
     await run({ ...command.opts<RunFlags>(), etcdFlags }, shutdown.signal).catch((error: unknown) => {
