@@ -108,7 +108,7 @@ export async function readView ({ views }: Cluster): Promise<ClusterView | undef
  * Returns a view like {@link readView}.
  * @throws LockkeeperError if etcd is unavailable
  */
-export async function requireView (cluster: Cluster): Promise<ClusterView> {
+export async function readViewOrFail (cluster: Cluster): Promise<ClusterView> {
   const view = await readView(cluster)
   if (view === undefined) throw new LockkeeperError(describeOutage(cluster.views).detail)
   return view

@@ -58,7 +58,7 @@ export async function runInstaller (
       dryRun,
       lockDir,
       signal: controller.signal,
-      onEvent: event => process.stdout.write(`${formatOutput(event, json, formatEvent, 0)}\n`),
+      onEvent: event => process.stdout.write(`${formatOutput(event, json, formatPlanEvent, 0)}\n`),
       async confirm ({ requiresConsent }, question = 'Continue?') {
         if (requiresConsent || process.stdin.isTTY) await confirm(question, yes, controller.signal)
         timer.refresh()
@@ -72,7 +72,7 @@ export async function runInstaller (
   }
 }
 
-function formatEvent (event: PlanEvent): string {
+function formatPlanEvent (event: PlanEvent): string {
   switch (event.kind) {
     case 'step': return `[${event.phase}] ${event.message}`
     case 'preview': return `[plan] ${event.message}`

@@ -36,7 +36,7 @@ export function listTrailingArgs (): string[] {
  * @param localMembers the existing members to suggest restarting if there is no token
  * @throws UsageError unless exactly one source is set and holds a valid token
  */
-export async function readToken (
+export async function readJoinToken (
   argument: string | undefined, file: string | undefined, signal: AbortSignal, localMembers: readonly string[] = []
 ): Promise<JoinToken> {
   const [source, ...excess] = [argument, file, process.env['LOCKKEEPER_TOKEN']].filter(value => value !== undefined)

@@ -9,7 +9,7 @@ import { VERSION } from '../lib/version.ts'
 type CommandLoaders = Readonly<Record<string, (args: readonly string[]) => Promise<Command>>>
 
 const MEMBER_COMMANDS: CommandLoaders = {
-  list: async () => (await import('./commands/member.ts')).listCommand(),
+  list: async () => (await import('./commands/member.ts')).listMembersCommand(),
   remove: async () => (await import('./commands/member.ts')).removeCommand(),
   sync: async () => (await import('./commands/sync.ts')).syncCommand(),
   handover: async () => (await import('./commands/handover.ts')).handoverCommand(),
@@ -20,7 +20,7 @@ const MEMBER_COMMANDS: CommandLoaders = {
 
 const COMMANDS: CommandLoaders = {
   init: async () => (await import('./commands/init.ts')).initCommand(),
-  run: async () => (await import('./commands/run.ts')).runCommand(),
+  run: async () => (await import('./commands/run.ts')).runNodeCommand(),
   serve: async () => (await import('./commands/serve.ts')).serveCommand(),
   join: async () => (await import('./commands/join.ts')).joinCommand(),
   leave: async () => (await import('./commands/leave.ts')).leaveCommand(),

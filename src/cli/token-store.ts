@@ -50,7 +50,7 @@ export async function withTokens (flags: ClusterFlags, action: (access: TokenAcc
   }
   const kubeconfig = flags.kubeconfig ?? (flags.etcdEndpoints === undefined ? node?.server?.kubeconfig : undefined)
   if (kubeconfig !== undefined) return runWithStore({ kubeconfig })
-  const caKey = node?.caKeyFile === undefined ? undefined : await readCaKey(node.caKeyFile)
+  const caKey = node?.caKeyFile === undefined ? undefined : await readOptionalCaKey(node.caKeyFile)
   return withClusterAccess(flags, async cluster => {
     return runWithStore({ store: withLongTimeouts(cluster.deps.store), caKey }, cluster)
   })
@@ -79,7 +79,7 @@ async function findServers (flags: ClusterFlags, node: LocalNode | undefined): R
 }
 
 /** Returns the CA key, or undefined if it is missing or inaccessible. Only tokens that grant it depend on it. */
-async function readCaKey (path: string): Promise<string | undefined> {
+async function readOptionalCaKey (path: string): Promise<string | undefined> {
   try {
     return await readFile(path, 'utf8')
   } catch (error) {

@@ -5,7 +5,7 @@ import { hexId } from '../lib/etcd/member.ts'
 import type { MemberId } from '../lib/etcd/member.ts'
 import { formatSize } from '../lib/size.ts'
 import { DefragError } from './guard.ts'
-import type { Run, Survey } from './guard.ts'
+import type { HealthyCluster, Run } from './guard.ts'
 import { QUICK_CALL } from './ports.ts'
 
 /** Above this fraction of the quota, the alarm would soon return. etcd-operator uses the same limit. */
@@ -19,7 +19,7 @@ const TEST_LEASE_TTL_MS = 5_000
  * The alarm of an inaccessible voter is left for the run on its own host, which can see its size.
  * @throws DefragError `NoRoom`, `LearnerFull` or `AlarmActive` if etcd still rejects writes
  */
-export async function clearNoSpaceAlarm (run: Run, { view, accessible, inaccessible }: Survey): Promise<void> {
+export async function clearNoSpaceAlarm (run: Run, { view, accessible, inaccessible }: HealthyCluster): Promise<void> {
   const { deps, defragmenter } = run
   const full: string[] = []
   for (const { member, database: { sizeBytes, quotaBytes } } of accessible) {

@@ -50,7 +50,7 @@ interface Inaccessible {
 }
 
 /** A cluster whose voters are all healthy. Each voter is in one of the two lists. */
-export interface Survey {
+export interface HealthyCluster {
   readonly kind: 'healthy'
   readonly view: ClusterView
   readonly accessible: readonly Accessible[]
@@ -66,13 +66,13 @@ export function lockTtlMs ({ timeoutMs }: DefragOptions): number {
  * Waits until the run holds the join lock (unless etcd is too full to store it) and all voters are healthy.
  * @throws DefragError if the cluster stays degraded, the lock stays taken or is lost, or the run is interrupted
  */
-export async function awaitHealthyCluster (run: Run): Promise<Survey> {
+export async function awaitHealthyCluster (run: Run): Promise<HealthyCluster> {
   const { clock } = run.deps
   const deadlineMs = clock.now() + run.timeoutMs
   let degradedSinceMs: number | undefined
   let lastDetail: string | undefined
   for (;;) {
-    const result = await checkCluster(run)
+    const result = await lockAndSurvey(run)
     if (run.signal.aborted) throw new DefragError('interrupted', { code: 'Interrupted' })
     if (result.kind === 'healthy') return result
     const isBusy = result.reason === 'JoinInProgress' || result.reason === 'Defragmenting'
@@ -85,7 +85,7 @@ export async function awaitHealthyCluster (run: Run): Promise<Survey> {
   }
 }
 
-async function checkCluster (run: Run): Promise<Survey | Wait> {
+async function lockAndSurvey (run: Run): Promise<HealthyCluster | Wait> {
   const view = await run.views.refresh()
   if (view === undefined) return describeOutage(run.views)
   const { lock } = run
@@ -106,10 +106,10 @@ async function checkCluster (run: Run): Promise<Survey | Wait> {
   run.lock = acquired.value
   if (run.lock === undefined) return mustWait('JoinInProgress', 'another client acquired the join lock first')
   // Only a view that is read under the lock rules out a membership change since the checks above.
-  return checkCluster(run)
+  return lockAndSurvey(run)
 }
 
-async function surveyVoters (run: Run, view: ClusterView): Promise<Survey | Wait> {
+async function surveyVoters (run: Run, view: ClusterView): Promise<HealthyCluster | Wait> {
   const results = await Promise.all(voters(view).map(async (member): Promise<Accessible | Inaccessible | Wait> => {
     const result = await run.defragmenter.inspect(member, QUICK_CALL)
     if (result.ok) return { kind: 'accessible', member, database: result.value }

@@ -6,7 +6,7 @@ import { hexId } from '../lib/etcd/member.ts'
 import type { MemberId } from '../lib/etcd/member.ts'
 import { clearNoSpaceAlarm } from './alarm.ts'
 import { awaitHealthyCluster, DefragError, lockTtlMs, RETRY_INTERVAL_MS } from './guard.ts'
-import type { Run, Survey } from './guard.ts'
+import type { HealthyCluster, Run } from './guard.ts'
 import { QUICK_CALL } from './ports.ts'
 import type { Database, DefragContext, DefragOptions } from './ports.ts'
 
@@ -43,7 +43,7 @@ export async function defragmentCluster (context: DefragContext, options: Defrag
   const run: Run = { ...context, ...options }
   const report: DefragReport = { members: [], alarm: 'none' }
   try {
-    await runSteps(run, report)
+    await defragmentVoters(run, report)
   } catch (error) {
     if (!(error instanceof DefragError)) throw error
     report.error = { code: error.code, message: error.message }
@@ -54,14 +54,14 @@ export async function defragmentCluster (context: DefragContext, options: Defrag
   return report
 }
 
-async function runSteps (run: Run, report: DefragReport): Promise<void> {
+async function defragmentVoters (run: Run, report: DefragReport): Promise<void> {
   let survey = await awaitHealthyCluster(run)
   const remaining = new Set(survey.accessible.map(({ member }) => member.id))
   run.accessible = new Set(remaining)
   report.members = planMembers(survey)
   if (survey.view.alarms.includes('NOSPACE')) report.alarm = 'active'
   if (remaining.size === 0) throw new DefragError('cannot access any voter at its client URL', { code: 'NoAccess' })
-  for (const warning of listWarnings(survey)) run.onProgress(`warning: ${warning}`)
+  for (const warning of listDefragWarnings(survey)) run.onProgress(`warning: ${warning}`)
   if (run.dryRun) return
 
   if (run.compact) {
@@ -83,12 +83,12 @@ async function runSteps (run: Run, report: DefragReport): Promise<void> {
 }
 
 /** Picks a follower if one is left. Leadership can change during the run, so the order is not fixed in advance. */
-function pickNext ({ view }: Survey, remaining: ReadonlySet<MemberId>): ObservedMember | undefined {
+function pickNext ({ view }: HealthyCluster, remaining: ReadonlySet<MemberId>): ObservedMember | undefined {
   const candidates = view.members.filter(({ id }) => remaining.has(id))
   return candidates.find(({ id }) => id !== view.leader) ?? candidates[0]
 }
 
-function planMembers ({ view, accessible, inaccessible }: Survey): MemberReport[] {
+function planMembers ({ view, accessible, inaccessible }: HealthyCluster): MemberReport[] {
   const identify = ({ id, name }: ObservedMember): Pick<MemberReport, 'id' | 'name' | 'leader'> =>
     ({ id: hexId(id), name, leader: id === view.leader })
   return [
@@ -100,7 +100,7 @@ function planMembers ({ view, accessible, inaccessible }: Survey): MemberReport[
   ].sort((a, b) => Number(a.leader) - Number(b.leader))
 }
 
-function listWarnings ({ view }: Survey): string[] {
+function listDefragWarnings ({ view }: HealthyCluster): string[] {
   const warnings: string[] = []
   const voterCount = voters(view).length
   if (voterCount < 3) {
@@ -116,7 +116,7 @@ function listWarnings ({ view }: Survey): string[] {
 }
 
 /** Compacts to the current revision. Waits for each member, because defragmenting it earlier would free less. */
-async function compact (run: Run, { accessible }: Survey): Promise<bigint> {
+async function compact (run: Run, { accessible }: HealthyCluster): Promise<bigint> {
   const revision = accessible[0]?.database.revision ?? 0n
   run.onProgress(`compacting the history up to revision ${revision}`)
   for (const { member } of accessible) {

@@ -59,7 +59,7 @@ export interface LocalServices {
  * Runs the checks of the cluster, the local server and the local etcd processes.
  * @param view undefined if etcd is unavailable
  */
-export async function checkCluster (
+export async function runClusterChecks (
   cluster: DoctorContext, view: ClusterView | undefined, { platform, startServer }: LocalServices
 ): Promise<Report> {
   const { server, credentials, peerCredentials } = cluster
@@ -69,7 +69,7 @@ export async function checkCluster (
     const [api, protection, members] = await Promise.all([
       server === undefined ? undefined : probeApi(server),
       readProtection(server, view),
-      Promise.all((view?.members ?? []).map(async member => inspectMember(member, clientHttp, peerHttp)))
+      Promise.all((view?.members ?? []).map(async member => gatherMemberFacts(member, clientHttp, peerHttp)))
     ])
     // These checks change the effective user, so they must not overlap with the file reads above.
     const processFindings = await checkLocalProcesses(cluster)
@@ -169,7 +169,7 @@ function checkLocalCertificates (api: ApiProbeResult | undefined, { cert }: Etcd
   })
 }
 
-async function inspectMember (
+async function gatherMemberFacts (
   member: ObservedMember, clientHttp: EtcdHttpClient, peerHttp: EtcdHttpClient
 ): Promise<MemberFacts> {
   const [peerUrl = ''] = member.peerUrls

@@ -13,12 +13,12 @@ import { readFreeSpace } from '../member/storage/disk.ts'
 import { errorFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
 import {
-  diagnoseAddress, diagnoseDisk, diagnoseExit, diagnoseFailedSettings, diagnoseIgnoredConfig, diagnoseNat,
+  diagnoseAddress, diagnoseDisk, diagnoseFailedSettings, diagnoseIgnoredConfig, diagnoseLastExit, diagnoseNat,
   diagnoseReachability
 } from './host.ts'
 
 /** Checks the disk, the address and the last start of the local member. */
-export async function checkHost (platform: Platform): Promise<Finding[]> {
+export async function runHostChecks (platform: Platform): Promise<Finding[]> {
   const { dataDir: memberDir, remedies } = platform
   const member = await readMemberFile(memberDir)
   const { exitError, isConfigIgnored } = await platform.readLastStart()
@@ -36,7 +36,7 @@ export async function checkHost (platform: Platform): Promise<Finding[]> {
   if (member?.isBehindNat === true && exitError === undefined) {
     findings.push(...diagnoseNat(member.peerUrl, await readTcpConnections(), remedies))
   }
-  if (exitError !== undefined) findings.push(diagnoseExit(exitError, remedies))
+  if (exitError !== undefined) findings.push(diagnoseLastExit(exitError, remedies))
   if (member?.failedFlags !== undefined) findings.push(diagnoseFailedSettings(describeFallback(member.failedFlags)))
   if (isConfigIgnored) findings.push(diagnoseIgnoredConfig(remedies))
   return findings

@@ -67,7 +67,7 @@ export function diagnoseNat (
 }
 
 /** Reports the error with which the local etcd last exited, which may span several lines. */
-export function diagnoseExit (error: string, remedies: Remedies): Finding {
+export function diagnoseLastExit (error: string, remedies: Remedies): Finding {
   return errorFinding(
     'EtcdExited',
     `etcd is not running on this host. Last error: ${error.replace(/\s+/g, ' ').slice(0, MAX_EXIT_MESSAGE_LENGTH)}`,

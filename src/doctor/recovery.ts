@@ -63,7 +63,7 @@ export async function diagnoseVolume (pod: Pod, dataDir: string): Promise<Findin
 }
 
 /** Another cluster with a copy of this one's data. */
-export interface Rival extends ClusterAddresses {
+export interface OtherCluster extends ClusterAddresses {
   readonly clusterId: string
   /** The notice between the two clusters, if there is one. */
   readonly notice?: FenceNotice | undefined
@@ -111,7 +111,7 @@ async function diagnoseSplitBrain (
   else if (local !== undefined) members = [await readKnownPeers(local.dataDir, local.member)]
   const { notices = [], servingIds = [] } = survey ?? {}
   const successors = { peerUrls: notices.map(({ peerUrl }) => peerUrl) }
-  const rivals = await findRivals(ownId, [...members, successors], state, peerClient)
+  const rivals = await findOtherClusters(ownId, [...members, successors], state, peerClient)
   // A successor with a new CA cannot be verified at its peer port.
   for (const notice of notices) {
     const { supersededBy: clusterId, peerUrl, hasNewCa } = notice
@@ -123,13 +123,13 @@ async function diagnoseSplitBrain (
 }
 
 /** Finds the other clusters at the addresses of the members and of the fencing state. Adds the recorded conflicts. */
-export async function findRivals (
+export async function findOtherClusters (
   ownId: string,
   members: ReadonlyArray<Pick<ClusterAddresses, 'peerUrls'>>,
   { records, conflicts }: FenceState,
   peerClient: EtcdHttpClient
-): Promise<Rival[]> {
-  const rivals = new Map<string, Rival>(conflicts.map(conflict => [conflict.clusterId, conflict]))
+): Promise<OtherCluster[]> {
+  const rivals = new Map<string, OtherCluster>(conflicts.map(conflict => [conflict.clusterId, conflict]))
   const addresses = [...members, ...records, ...conflicts].flatMap(({ peerUrls }) => peerUrls)
   for (const { clusterId, peerUrls } of await findRunningClusters(peerClient, addresses)) {
     if (clusterId === ownId) continue
@@ -140,7 +140,7 @@ export async function findRivals (
   return [...rivals.values()]
 }
 
-function splitBrainFinding ({ node }: DoctorContext, ownId: string, { clusterId, peerUrls, notice }: Rival): Finding {
+function splitBrainFinding ({ node }: DoctorContext, ownId: string, { clusterId, peerUrls, notice }: OtherCluster): Finding {
   const history = notice === undefined
     ? ''
     : ` Cluster ${notice.supersededBy} was meant to replace ${notice.clusterId} at ${notice.issuedAt}.`

@@ -7,15 +7,15 @@ import { COMMAND_TIMEOUT_MS } from '../lib/timeouts.ts'
 import { unavailableFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
 
-export interface PeerState {
+export interface ProbedPeer {
   readonly url: string
   readonly state: 'running' | 'slow' | 'down' | 'unreachable'
 }
 
 /** Probes the peer URLs concurrently. Never rejects. */
-export async function probePeerUrls (urls: readonly string[], credentials: PeerCredentials): Promise<PeerState[]> {
+export async function probePeerUrls (urls: readonly string[], credentials: PeerCredentials): Promise<ProbedPeer[]> {
   const client = createEtcdHttpClient(credentials)
-  async function probe (url: string): Promise<PeerState> {
+  async function probe (url: string): Promise<ProbedPeer> {
     const hasResponded = client.get(url, '/raft/probing', COMMAND_TIMEOUT_MS, { isStrict: true }).then(Boolean)
     const { responseMs, peerFailure } = await timePeerPort(url, hasResponded, COMMAND_TIMEOUT_MS)
     if (responseMs !== undefined) return { url, state: 'running' }
@@ -26,7 +26,7 @@ export async function probePeerUrls (urls: readonly string[], credentials: PeerC
 }
 
 /** Adds the state of the local member and of its last known peers to an outage, and advises accordingly. */
-export function diagnoseSilentEtcd (outage: Wait, local: PeerState['state'], peers: readonly PeerState[]): Finding {
+export function diagnoseSilentEtcd (outage: Wait, local: ProbedPeer['state'], peers: readonly ProbedPeer[]): Finding {
   const finding = unavailableFinding(outage)
   const states = [`This member is ${local}`, ...peers.map(({ url, state }) => `${url} is ${state}`)]
   const message = `${finding.message} ${states.join(', ')}.`

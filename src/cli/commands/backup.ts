@@ -52,11 +52,11 @@ Examples:
     const interrupt = new AbortController()
     onInterrupt(() => { interrupt.abort() }, { once: true })
     const onProgress = reportPercent(message => process.stderr.write(`${message}\n`))
-    const report = await backUp(path, flags, { signal: interrupt.signal, onProgress })
+    const report = await createBackup(path, flags, { signal: interrupt.signal, onProgress })
       .catch((error: unknown) => { throw explainFailure(error, path, interrupt.signal) })
     for (const { message } of report.warnings) process.stderr.write(`warning: ${message}\n`)
     const output = file === STDOUT ? process.stderr : process.stdout
-    output.write(`${formatOutput(report, flags.json === true, formatReport)}\n`)
+    output.write(`${formatOutput(report, flags.json === true, formatBackupReport)}\n`)
   })
 }
 
@@ -72,7 +72,7 @@ async function checkDestination (file: string): Promise<void> {
   throw new UsageError(`cannot back up to ${file}: it is ${kind}. Specify a file name, or - for stdout`)
 }
 
-async function backUp (path: string, givenFlags: ClusterFlags, options: BackupOptions): Promise<BackupReport> {
+async function createBackup (path: string, givenFlags: ClusterFlags, options: BackupOptions): Promise<BackupReport> {
   const flags = { ...givenFlags, dataDir: skipUnusedDataDir(givenFlags.dataDir) }
   // The invoking user creates and renames the file. Everything in between runs as the owner of the member's state.
   const withSource = async (write: (source: BackupSource) => Promise<SourceState>): Promise<SourceState> =>
@@ -94,7 +94,7 @@ async function backUp (path: string, givenFlags: ClusterFlags, options: BackupOp
     : await withAtomicFile(path, async file => withSource(async source => writeBackup(file, source, options)))
   if (path !== STDOUT) sizeBytes = (await lstat(path)).size
   const { createdAt, node, clusterId, revision, etcdVersion } = state.manifest
-  return { path, sizeBytes, createdAt, node, clusterId, revision, etcdVersion, warnings: listWarnings(state) }
+  return { path, sizeBytes, createdAt, node, clusterId, revision, etcdVersion, warnings: listBackupWarnings(state) }
 }
 
 async function rejectK0s (flags: ClusterFlags): Promise<void> {
@@ -105,7 +105,7 @@ async function rejectK0s (flags: ClusterFlags): Promise<void> {
     'Run `k0s backup`, which includes everything that Lockkeeper needs')
 }
 
-function listWarnings ({ manifest, cas, hasQuorum, hasCorruptAlarm, consistency }: SourceState): BackupWarning[] {
+function listBackupWarnings ({ manifest, cas, hasQuorum, hasCorruptAlarm, consistency }: SourceState): BackupWarning[] {
   const warnings: BackupWarning[] = []
   const warn = (code: string, message: string): void => { warnings.push({ code, message }) }
   if (!hasQuorum) warn('NoQuorum', 'the member has no quorum or timed out, so the backup may lack recent writes')
@@ -142,7 +142,7 @@ function explainFailure (error: unknown, path: string, signal: AbortSignal): unk
   return new UsageError(`cannot back up to ${path}: ${dirname(path)} ${reason}. Use another directory`)
 }
 
-function formatReport ({ path, sizeBytes, node, revision }: BackupReport): string {
+function formatBackupReport ({ path, sizeBytes, node, revision }: BackupReport): string {
   const outcome = path === STDOUT ? 'Wrote the backup to stdout' : `Saved and verified ${path}`
   return `${outcome} (${formatSize(sizeBytes)}, revision ${revision}, from ${node}).`
 }

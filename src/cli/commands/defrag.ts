@@ -60,7 +60,7 @@ async function defrag (flags: DefragFlags): Promise<void> {
       onProgress
     })
   })
-  printResult(report, flags, sanitized => formatReport(sanitized, flags))
+  printResult(report, flags, sanitized => formatDefragReport(sanitized, flags))
   if (report.error === undefined) return
   const { code, message } = report.error
   const hasStarted = report.members.length > 0
@@ -89,7 +89,7 @@ function suggestFix ({ error, alarm }: DefragReport, flags: DefragFlags): string
   }
 }
 
-function formatReport ({ members, alarm, error }: DefragReport, flags: DefragFlags): string {
+function formatDefragReport ({ members, alarm, error }: DefragReport, flags: DefragFlags): string {
   if (members.length === 0) return ''
   const size = (bytes?: number): string => bytes === undefined ? '-' : formatSize(bytes)
   const rows = members.map(member => [

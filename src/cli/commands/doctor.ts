@@ -3,9 +3,9 @@ import { existsSync } from 'node:fs'
 import { Command } from 'commander'
 import { clusterOptions } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
-import { checkCluster } from '../../doctor/cluster-survey.ts'
+import { runClusterChecks } from '../../doctor/cluster-survey.ts'
 import type { Report } from '../../doctor/cluster-survey.ts'
-import { checkHost } from '../../doctor/host-survey.ts'
+import { runHostChecks } from '../../doctor/host-survey.ts'
 import { omitExplainedExit } from '../../doctor/host.ts'
 import { diagnoseMissingMember, diagnoseVolume } from '../../doctor/recovery.ts'
 import { formatProtection } from '../../k0s/protection.ts'
@@ -46,12 +46,12 @@ export function doctorCommand (): Command {
   return withOptions(command, clusterOptions()).action(async (flags: ClusterFlags & JsonFlag) => {
     const report = await diagnose(flags)
     const errorCount = report.findings.filter(({ severity }) => severity === 'error').length
-    printResult({ ok: errorCount === 0, ...report }, flags, formatReport)
+    printResult({ ok: errorCount === 0, ...report }, flags, formatDoctorReport)
     if (errorCount > 0) throw new LockkeeperError(`found ${errorCount} ${errorCount === 1 ? 'error' : 'errors'}`)
   })
 }
 
-function formatReport ({ findings, protection, backups }: Report): string {
+function formatDoctorReport ({ findings, protection, backups }: Report): string {
   const lines: string[] = []
   if (protection !== undefined) lines.push(formatProtection(protection))
   if (backups !== undefined) lines.push(formatBackupStatus(backups, Date.now()))
@@ -89,7 +89,7 @@ async function diagnose (requested: ClusterFlags): Promise<Report> {
   const platform = memberDir === undefined ? undefined : choosePlatform(memberDir, serviceFailure)
   const services = { platform, startServer: await chooseServerStart(platform) }
   const runChecks = async (cluster: Cluster): Promise<Report> =>
-    checkCluster(cluster, await readView(cluster), services)
+    runClusterChecks(cluster, await readView(cluster), services)
   if (platform === undefined || !existsSync(platform.dataDir)) return withCluster(flags, runChecks)
   const report = await withCluster(flags, runChecks).catch((error: unknown): Report => {
     const remediation = fileErrorRemediation(error, platform.dataDir) ??
@@ -97,7 +97,7 @@ async function diagnose (requested: ClusterFlags): Promise<Report> {
     const message = `Cannot check the cluster: ${describeError(error).message}.`
     return { findings: [errorFinding('CheckIncomplete', message, `${remediation}.`)] }
   })
-  const hostFindings = await asMemberOwner(platform.dataDir, async () => checkHost(platform))
+  const hostFindings = await asMemberOwner(platform.dataDir, async () => runHostChecks(platform))
   // A host that the others reject sees a cluster without quorum. The remedies for that would harm a healthy one.
   if (hostFindings.some(({ code }) => code === 'HostUnrecognized')) return { findings: hostFindings }
   return { ...report, findings: omitExplainedExit([...hostFindings, ...report.findings]) }

@@ -4,7 +4,7 @@ import type { FenceNotice } from '../../api/schemas.ts'
 import { clusterOptions, memberOptions } from '../../config/options.ts'
 import type { ClusterFlags, JoinFlags } from '../../config/options.ts'
 import { hostName, listOf, path, rejectValue } from '../../config/parse.ts'
-import { findRivals, readClusterFences } from '../../doctor/recovery.ts'
+import { findOtherClusters, readClusterFences } from '../../doctor/recovery.ts'
 import { listOrigins } from '../../etcd/probe/clusters.ts'
 import { createEtcdHttpClient } from '../../etcd/probe/http-client.ts'
 import { LockkeeperError, RefusedError, UsageError } from '../../lib/errors.ts'
@@ -24,7 +24,7 @@ import { memberCaFiles, readCaKey } from '../../member/state/certificates.ts'
 import { readKnownServers } from '../../member/state/cluster-cache.ts'
 import { isAdmitted, readMemberFile } from '../../member/state/member-file.ts'
 import type { AdmittedMember } from '../../member/state/member-file.ts'
-import { requireView, withCluster } from '../cluster.ts'
+import { readViewOrFail, withCluster } from '../cluster.ts'
 import type { Cluster } from '../cluster.ts'
 import { confirm } from '../confirm.ts'
 import { selectMemberDir } from '../member-dir.ts'
@@ -158,7 +158,7 @@ async function readKeeper (cluster: Cluster): Promise<Keeper> {
     throw new UsageError('cannot fence: run this command on a node of a standalone cluster', { code: 'NotStandalone' })
   }
   const ownKey = await readCaKey(memberCaFiles(dataDir).key)
-  const view = await requireView(cluster)
+  const view = await readViewOrFail(cluster)
   await requireQuorum(cluster)
   return { dataDir, ownKey, member: { ...stored, clusterId: hexId(memberId(view.clusterId)) } }
 }
@@ -180,11 +180,11 @@ async function locateTarget (
   const state = await readClusterFences(cluster, ownId)
   const previous = state.records.find(({ notice }) => notice.clusterId === clusterId)
 
-  const { members } = await requireView(cluster)
+  const { members } = await readViewOrFail(cluster)
   const { notices } = await pollPeers(dataDir, member)
   const namedUrls = notices.filter(({ supersededBy }) => supersededBy === clusterId).map(({ peerUrl }) => peerUrl)
   const peerClient = createEtcdHttpClient(cluster.peerCredentials)
-  const rivals = await findRivals(ownId, members, state, peerClient).finally(peerClient.close)
+  const rivals = await findOtherClusters(ownId, members, state, peerClient).finally(peerClient.close)
   const sightings = [rivals.find(rival => rival.clusterId === clusterId), previous].filter(each => each !== undefined)
   const peerUrls = listOrigins([...toPeerUrls(hosts), ...namedUrls, ...sightings.flatMap(each => each.peerUrls)])
   if (peerUrls.length === 0) {

@@ -28,7 +28,7 @@ import { setOptionIfUnset } from '../config-file.ts'
 import { addInstallerOptions, runInstaller } from '../installer.ts'
 import type { InstallerFlags } from '../installer.ts'
 import { applyK0sDefaults } from '../k0s.ts'
-import { parseOperands, readToken } from '../operands.ts'
+import { parseOperands, readJoinToken } from '../operands.ts'
 import { remediesFor } from '../platform.ts'
 import { addServiceOptions, hasAttachedServer, parseServiceOptions } from '../service-options.ts'
 
@@ -148,7 +148,7 @@ Examples:
       const operands = parseOperands(command)
       const hasToken = (operands.tokenArgument ?? tokenFile ?? process.env['LOCKKEEPER_TOKEN']) !== undefined
       const { init, etcdFlags } = await parseInit(flags, operands.etcdFlags, hasToken)
-      const token = hasToken ? await readToken(operands.tokenArgument, tokenFile, context.signal) : undefined
+      const token = hasToken ? await readJoinToken(operands.tokenArgument, tokenFile, context.signal) : undefined
       const given = { ...getGivenOptions(), 'token-file': undefined }
       const config = await chooseConfig('member', given, etcdFlags, flags, context)
       const request = { ...await parseMemberConfig(config), dataDir, binDir, token, dryRun }

@@ -11,7 +11,7 @@ import { joinCluster } from '../../member/join/join.ts'
 import { listLocalMembers } from '../../member/state/discovery.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
 import { dropPrivilegesForMember } from '../member-dir.ts'
-import { parseOperands, readToken } from '../operands.ts'
+import { parseOperands, readJoinToken } from '../operands.ts'
 import type { Operands } from '../operands.ts'
 import { withOptions } from '../options.ts'
 import { createProgressPrinter, printErrorEvent } from '../output/progress.ts'
@@ -33,10 +33,10 @@ Examples:
   lockkeeper join --token-file token --name m2 --peer-url https://10.0.0.2:2380
   lockkeeper join --token-file token -- --quota-backend-bytes=8589934592
 `)
-  return withOptions(command, joinOptions()).action(run)
+  return withOptions(command, joinOptions()).action(joinWithProgress)
 }
 
-async function run (_token: string | undefined, flags: JoinFlags, command: Command): Promise<void> {
+async function joinWithProgress (_token: string | undefined, flags: JoinFlags, command: Command): Promise<void> {
   // Hide the token from `ps`.
   process.title = 'lockkeeper join'
   const progress = createProgressPrinter(process.stdout, flags.json === true)
@@ -92,14 +92,14 @@ async function createTokenProvider (
   const shouldPreload = isRoot() && tokenFile !== undefined && isRegularFile(tokenFile)
   // A restart needs no token, so errors are deferred to the second read below.
   const preloadedToken = shouldPreload
-    ? await readToken(tokenArgument, tokenFile, signal).catch(() => undefined)
+    ? await readJoinToken(tokenArgument, tokenFile, signal).catch(() => undefined)
     : undefined
   return async () => {
     if (preloadedToken !== undefined && droppedUser() !== undefined) return preloadedToken
     const isMemberSelected = name !== undefined || dataDir !== undefined
     // Best effort: the names are only a hint in an error message.
     const localMembers = isMemberSelected ? [] : await listLocalMembers(parentDir).catch(() => [])
-    return readToken(tokenArgument, tokenFile, signal, localMembers)
+    return readJoinToken(tokenArgument, tokenFile, signal, localMembers)
   }
 }
 

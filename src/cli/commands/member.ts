@@ -8,7 +8,7 @@ import { LockkeeperError, RefusedError, UsageError } from '../../lib/errors.ts'
 import { hexId } from '../../lib/etcd/member.ts'
 import { sanitize } from '../../lib/sanitize.ts'
 import { formatFailureTolerance, reportMembers } from '../../status/report.ts'
-import { requireView, withCluster } from '../cluster.ts'
+import { readViewOrFail, withCluster } from '../cluster.ts'
 import type { Cluster } from '../cluster.ts'
 import { confirm } from '../confirm.ts'
 import { jsonOption, withOptions } from '../options.ts'
@@ -23,11 +23,11 @@ interface RemoveFlags extends ClusterFlags {
 }
 
 /** Creates the `member list` subcommand. */
-export function listCommand (): Command {
+export function listMembersCommand (): Command {
   const command = new Command('list').summary('list the members of the cluster')
     .addOption(jsonOption())
   return withOptions(command, clusterOptions()).action(async (flags: ClusterFlags & JsonFlag) => {
-    const view = await withCluster(flags, requireView)
+    const view = await withCluster(flags, readViewOrFail)
     printResult(reportMembers(view), flags, ({ members }) => formatMemberTable(members))
   })
 }
@@ -47,7 +47,7 @@ export function removeCommand (): Command {
 }
 
 async function confirmAndRemove (cluster: Cluster, nameOrId: string, { yes, timeout }: RemoveFlags): Promise<void> {
-  const member = findMember(await requireView(cluster), nameOrId)
+  const member = findMember(await readViewOrFail(cluster), nameOrId)
   const name = member.name === '' ? 'unstarted member' : member.name
   const label = sanitize(`${name} (${hexId(member.id)}, ${member.peerUrls.join(', ')})`)
   await confirm(`Remove ${label}${member.alive ? ', which is still running' : ''}?`, yes === true)
@@ -57,7 +57,7 @@ async function confirmAndRemove (cluster: Cluster, nameOrId: string, { yes, time
   if (blocker !== undefined) {
     throw new LockkeeperError(`member not removed: ${blocker.detail}`, { code: blocker.reason })
   }
-  process.stdout.write(`removed ${label}\n${formatFailureTolerance(reportMembers(await requireView(cluster)))}\n`)
+  process.stdout.write(`removed ${label}\n${formatFailureTolerance(reportMembers(await readViewOrFail(cluster)))}\n`)
 }
 
 /**

@@ -15,7 +15,7 @@ import { checkListenAddress } from '../../server/address.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
 import { setOptionIfUnset } from '../config-file.ts'
 import { currentPod } from '../current-pod.ts'
-import { parseOperands, readToken } from '../operands.ts'
+import { parseOperands, readJoinToken } from '../operands.ts'
 import { withOptions } from '../options.ts'
 import { buildBanner } from '../output/banner.ts'
 import { remediesFor } from '../platform.ts'
@@ -24,7 +24,7 @@ import { remediesFor } from '../platform.ts'
 const LEADER_TIMEOUT_MS = 10_000
 
 /** Creates the `run` command. */
-export function runCommand (): Command {
+export function runNodeCommand (): Command {
   const command = new Command('run')
     .summary('run a whole node: an etcd member and the join API')
     .description('Runs a node of a standalone cluster without systemd. The first start needs a token to join a ' +
@@ -45,7 +45,7 @@ Examples:
     if (command.opts<RunFlags>().dev === true) setOptionIfUnset(command, 'listen', DEV_LISTEN)
     const shutdown = new AbortController()
     onInterrupt(() => { shutdown.abort() })
-    await run({ ...command.opts<RunFlags>(), etcdFlags }, shutdown.signal).catch((error: unknown) => {
+    await runOnPlatform({ ...command.opts<RunFlags>(), etcdFlags }, shutdown.signal).catch((error: unknown) => {
       if (!shutdown.signal.aborted) throw error
     })
     // etcd has stopped. Calls that still wait for it, or for Kubernetes, must not delay the exit.
@@ -53,7 +53,7 @@ Examples:
   })
 }
 
-async function run (flags: RunFlags, signal: AbortSignal): Promise<void> {
+async function runOnPlatform (flags: RunFlags, signal: AbortSignal): Promise<void> {
   // Import lazily, so that the help and usage errors appear without first loading Fastify.
   const { createLogger } = await import('../../lib/logger.ts')
   const logger = createLogger(flags.logLevel, flags.logFormat)
@@ -83,7 +83,7 @@ async function runProcess (flags: RunFlags, logger: FastifyBaseLogger, signal: A
 
 async function readNodeToken (flags: RunFlags, signal: AbortSignal): Promise<JoinToken> {
   const memberDir = serverMemberDir(flags.dataDir)
-  if (hasToken(flags) || hasWal(findEtcdDataDir(memberDir))) return readToken(undefined, flags.tokenFile, signal)
+  if (hasToken(flags) || hasWal(findEtcdDataDir(memberDir))) return readJoinToken(undefined, flags.tokenFile, signal)
   throw new MemberUsageError('TokenMissing', `cannot run this node: ${memberDir} has no etcd data, and no token was ` +
     'given. To join a cluster, or to rejoin it after losing the disk, run `lockkeeper token create` on another node ' +
     'and pass the token with `--token-file -`. Only for the first node of a new cluster, run `lockkeeper init` once, ' +

@@ -18,7 +18,7 @@ import { formatOutput } from '../../lib/sanitize.ts'
 import { formatSize } from '../../lib/size.ts'
 import { syncMember } from '../../member/sync/sync.ts'
 import { omitUnsafeUrl } from '../../tokens/servers.ts'
-import { requireView, withCluster, withLongTimeouts } from '../cluster.ts'
+import { readViewOrFail, withCluster, withLongTimeouts } from '../cluster.ts'
 import type { Cluster } from '../cluster.ts'
 import type { LocalNode } from '../node.ts'
 import { jsonOption, withOptions } from '../options.ts'
@@ -52,7 +52,7 @@ export function settingsCommand (): Command {
   const show = new Command('show').summary('show the cluster settings, and the members that do not use them yet')
     .addOption(jsonOption())
     .action(async (flags: ClusterFlags & JsonFlag) => withCluster(flags, async cluster => {
-      printResult(await reportSettings(cluster), flags, settings => formatSettings(settings, cluster.node))
+      printResult(await reportSettings(cluster), flags, settings => formatSettingsTable(settings, cluster.node))
     }))
 
   const set = new Command('set').summary('change cluster settings')
@@ -93,7 +93,7 @@ function parseAssignment (text: string): [SettingName, string] {
 
 async function change (cluster: Cluster, update: (current: Settings) => StoredSettings): Promise<void> {
   const { deps, node } = cluster
-  const view = await requireView(cluster)
+  const view = await readViewOrFail(cluster)
   const omitUnsafe = await createUrlFilter(cluster)
   const result = await updateSettings(withLongTimeouts(deps.store), stored => {
     const current = filterSettings(omitUnsafe(stored))
@@ -153,7 +153,7 @@ function checkChange (current: Settings, updated: Settings, view: ClusterView, i
 }
 
 async function reportSettings (cluster: Cluster): Promise<SettingReport[]> {
-  const view = await requireView(cluster)
+  const view = await readViewOrFail(cluster)
   if (view.stale) throw new LockkeeperError(`cannot read the settings: ${explainStaleView(view).detail}`)
   const { standalone = false, overrides = {} } = cluster.node ?? {}
   for (const { message, remediation } of diagnoseLostSettings(view.settingsSource, standalone)) {
@@ -178,7 +178,7 @@ async function reportSettings (cluster: Cluster): Promise<SettingReport[]> {
   })
 }
 
-function formatSettings (settings: readonly SettingReport[], node: LocalNode | undefined): string {
+function formatSettingsTable (settings: readonly SettingReport[], node: LocalNode | undefined): string {
   const rows = settings.map(({ name, value, source, drift }) =>
     [name, value ?? '-', source, drift === null ? '' : formatDriftingMembers(drift)])
   const paragraphs = [formatColumns([['SETTING', 'VALUE', 'SOURCE', 'DIFFERS ON'], ...rows])]

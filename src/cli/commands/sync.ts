@@ -30,7 +30,7 @@ export function syncCommand (): Command {
     const platform = choosePlatform(await selectMemberDir(flags))
     const { node, etcdError, renewalError, certificate } = await syncMember(platform)
     // A failed renewal does not prevent the backup, and a failed backup does not hide a failed renewal.
-    const backupError = flags.backup && await backUp(platform, flags).then(() => undefined, errorMessage)
+    const backupError = flags.backup && await backUpWhileSyncing(platform, flags).then(() => undefined, errorMessage)
     const errors = [renewalError, backupError].filter(error => error !== undefined)
     if (errors.length > 0) throw new LockkeeperError(errors.join('\n'))
     if (flags.quiet === true) return
@@ -42,7 +42,7 @@ export function syncCommand (): Command {
   })
 }
 
-async function backUp (platform: Platform, { quiet }: SyncFlags): Promise<void> {
+async function backUpWhileSyncing (platform: Platform, { quiet }: SyncFlags): Promise<void> {
   const done = new AbortController()
   onInterrupt(() => { done.abort() }, { once: true })
   let syncing: Promise<void> | undefined

@@ -49,7 +49,7 @@ export function tokenCommand (): Command {
   const command = new Command('token').summary('create, list and revoke tokens')
     .description('Manages tokens, which are stored in etcd with their secrets hashed. ' +
       'Except for pre-shared, run these commands on any node of a standalone cluster, or on a host that runs a server.')
-  for (const subcommand of [createCommand(), listCommand(), revokeCommand()]) {
+  for (const subcommand of [createCommand(), listTokensCommand(), revokeCommand()]) {
     command.addCommand(withOptions(subcommand, clusterOptions()))
   }
   return command.addCommand(preSharedCommand())
@@ -142,7 +142,7 @@ async function createToken (access: TokenAccess, spec: TokenSpec, format: TokenF
   return encodeJoinToken(toJoinToken(servers.urls, servers.ca, created.token))
 }
 
-function listCommand (): Command {
+function listTokensCommand (): Command {
   return new Command('list').summary('list tokens, without their secrets')
     .addOption(jsonOption())
     .action(async (flags: ClusterFlags & JsonFlag) => withTokens(flags, async ({ tokens, toError }) => {

@@ -25,7 +25,7 @@ export function createProgressPrinter (stream: NodeJS.WriteStream, isJson: boole
   let previousLine = ''
   return {
     onEvent (event) {
-      const line = formatOutput(event, isJson, formatEvent, 0)
+      const line = formatOutput(event, isJson, formatJoinEvent, 0)
       if (line !== previousLine) stream.write(`${line}\n`)
       previousLine = line
     },
@@ -56,7 +56,7 @@ function createTerminalPrinter (stream: NodeJS.WriteStream): ProgressPrinter {
   return {
     onEvent (event) {
       if (step?.kind !== event.kind || !UPDATING_KINDS.includes(event.kind)) finishStep()
-      const text = formatOutput(event, false, formatEvent)
+      const text = formatOutput(event, false, formatJoinEvent)
       step = { kind: event.kind, text, startedAtMs: step?.startedAtMs ?? performance.now() }
       render()
       if (UNTIMED_KINDS.includes(event.kind)) finishStep()
@@ -100,7 +100,7 @@ const FORMATTERS: { readonly [Kind in EventKind]: (event: Extract<JoinEvent, { k
     'it blocks other joiners until it restarts or the server evicts it (--start-timeout)'
 }
 
-function formatEvent (event: JoinEvent): string {
+function formatJoinEvent (event: JoinEvent): string {
   const format = FORMATTERS[event.kind] as (event: JoinEvent) => string
   return format(event)
 }

@@ -4,7 +4,7 @@ import t from 'tap'
 import type { ObservedMember } from '../../../src/admission/rules/types.ts'
 import { FINDING_CODES } from '../../../src/api/finding-codes.ts'
 import {
-  diagnoseAddress, diagnoseDisk, diagnoseExit, diagnoseReachability, omitExplainedExit
+  diagnoseAddress, diagnoseDisk, diagnoseLastExit, diagnoseReachability, omitExplainedExit
 } from '../../../src/doctor/host.ts'
 import type { TcpConnection } from '../../../src/lib/tcp-table.ts'
 import { SYSTEMD_REMEDIES } from '../../../src/platforms/systemd/platform.ts'
@@ -37,7 +37,7 @@ t.test('a missing address names the command that moves the member', async t => {
 })
 
 t.test('etcd\'s last error is reported on one line of bounded length', async t => {
-  const { message } = diagnoseExit(`first\nsecond ${'x'.repeat(10_000)}`, SYSTEMD_REMEDIES)
+  const { message } = diagnoseLastExit(`first\nsecond ${'x'.repeat(10_000)}`, SYSTEMD_REMEDIES)
   t.match(message, 'first second')
   t.ok(message.length < 1_000)
 })
@@ -66,7 +66,7 @@ t.test('the reference lists exactly the codes of all findings', async t => {
 })
 
 t.test('a fenced or removed member is not advised to restart etcd', async t => {
-  const exit = diagnoseExit('killed', SYSTEMD_REMEDIES)
+  const exit = diagnoseLastExit('killed', SYSTEMD_REMEDIES)
   for (const code of ['MemberFenced', 'MemberRemoved'] as const) {
     t.same(omitExplainedExit([exit, errorFinding(code, '', '')]).map(finding => finding.code), [code])
   }

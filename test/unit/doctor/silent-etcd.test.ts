@@ -1,10 +1,10 @@
 import t from 'tap'
 import { mustWait } from '../../../src/admission/rules/types.ts'
 import { diagnoseSilentEtcd } from '../../../src/doctor/silent-etcd.ts'
-import type { PeerState } from '../../../src/doctor/silent-etcd.ts'
+import type { ProbedPeer } from '../../../src/doctor/silent-etcd.ts'
 
 t.test('a frozen member is told from one that waits for its peers', async t => {
-  type State = PeerState['state']
+  type State = ProbedPeer['state']
   const cases: ReadonlyArray<readonly [local: State, peers: readonly State[], remediation: RegExp]> = [
     ['slow', ['running', 'running'], /frozen.*may be serving/],
     ['slow', ['down', 'down'], /frozen.*disk\.$/],
