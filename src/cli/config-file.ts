@@ -18,7 +18,7 @@ export async function applyConfigFile (command: Command, loadProgram: () => Prom
   if (path === undefined) return
   const config = await readConfigFile(path)
   // All commands share one file, so it may contain options that do not apply to the current command.
-  // Loading all commands is slow, and a service's file does not need it.
+  // Loading all commands is slow, so first try the options of `serve` and `join`, which cover a service's file.
   const knownOptions = [...command.options, ...serveOptions(), ...joinOptions()]
   if (findUnknownOption(config, knownOptions) !== undefined) {
     knownOptions.push(...flattenCommands(await loadProgram()).flatMap(({ options }) => options))

@@ -1,4 +1,4 @@
-/** Chooses the platform of the member that a command applies to. No other module asks where it runs. */
+/** Chooses the platform of the member that a command applies to. Code below src/cli/ never asks where it runs. */
 import { basename, dirname } from 'node:path'
 import type { Platform } from '../member/platform.ts'
 import type { Remedies } from '../member/remedies.ts'
@@ -12,7 +12,7 @@ import { currentPod } from './current-pod.ts'
 
 /**
  * Returns the platform that runs the member in a directory, for a command that does not run the member itself.
- * @param lastFailure that of etcd.service, if the command has read it
+ * @param lastFailure the last failure of etcd.service, if the command has read it
  */
 export function choosePlatform (dataDir: string, lastFailure?: ServiceFailure): Platform {
   if (currentPod !== undefined) return podPlatform(dataDir, currentPod)
@@ -33,7 +33,7 @@ export function chooseJoinPlatform (dataDir: string, isService: boolean): Platfo
   return isService && isServiceDir(dataDir) ? systemdPlatform(dataDir) : processPlatform(dataDir, 'join')
 }
 
-/** Returns the remedy that starts the local server. That of an attached cluster has no member, and so no platform. */
+/** Returns the remedy that starts the local server. In an attached cluster, a server has no member or platform. */
 export async function chooseServerStart (platform: Platform | undefined): Promise<string> {
   if (platform !== undefined) return platform.remedies.startServer
   const isService = await isInstalled('server').catch(() => false)

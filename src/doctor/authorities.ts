@@ -27,7 +27,7 @@ export interface NamedCa {
   readonly cert: string
 }
 
-/** When the first of the CAs expires that a member has loaded, in milliseconds since the epoch. */
+/** The earliest expiry among the CAs that a member has loaded, in milliseconds since the epoch. */
 export interface LoadedCas {
   readonly member: string
   readonly expiryMs: number

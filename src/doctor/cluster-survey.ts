@@ -106,7 +106,7 @@ export async function runClusterChecks (
 }
 
 async function checkView (cluster: DoctorContext, view: ClusterView, peerHttp: EtcdHttpClient): Promise<Finding[]> {
-  // Whatever else is slow, the missing voters come first.
+  // Skip the measurements without quorum: the operator must first bring back the missing voters.
   const samples = lacksQuorum(view) ? [] : await samplePerformance(cluster.connection, peerHttp, view)
   return [
     ...await checkReachability(view),

@@ -1,4 +1,4 @@
-/** The checks behind `lockkeeper doctor`. They perform no I/O; cluster-survey.ts collects their inputs. */
+/** Findings about the cluster and etcd's processes. No I/O happens here; cluster-survey.ts collects the inputs. */
 import type { Policy } from '../admission/rules/policy.ts'
 import { voters } from '../admission/rules/quorum.ts'
 import type { ClusterView, Slowdown } from '../admission/rules/types.ts'

@@ -40,7 +40,7 @@ export async function surveyFencing (dataDir: string, member: AdmittedMember): P
   }
 }
 
-/** Reports what a fence came too late for, and what keeps a notice from working. */
+/** Reports writes that may have preceded the fence, a notice that is ignored, and times in the future. */
 export function diagnoseFencing (survey: FencingSurvey): Finding[] {
   const findings = [diagnoseLateWrites(survey), diagnoseIgnoredNotice(survey), diagnoseFutureTime(survey)]
   return findings.filter(finding => finding !== undefined)
@@ -52,7 +52,7 @@ function diagnoseLateWrites ({ fence, etcdDir }: FencingSurvey): Finding | undef
   return errorFinding('ServedAfterRestore', `${message}.`, `${remediation}.`)
 }
 
-/** A successor that is serving is reported as a split brain. */
+/** Reports a notice whose successor is not serving. One that is serving is reported as a split brain instead. */
 function diagnoseIgnoredNotice ({ fence, notices, servingIds, servedAtMs }: FencingSurvey): Finding | undefined {
   if (fence !== undefined) return undefined
   const unrefuted = notices.filter(notice => issueTimeMs(notice) > servedAtMs)

@@ -97,7 +97,7 @@ export async function diagnoseRecovery (
   return survey === undefined ? splitBrains : [...splitBrains, ...diagnoseFencing(survey)]
 }
 
-/** @param survey points to successors that a cluster without servers has not recorded */
+/** Reports the other clusters. The survey's notices reveal successors that no server of this one has recorded. */
 async function diagnoseSplitBrain (
   cluster: DoctorContext, view: ClusterView | undefined, peerClient: EtcdHttpClient, survey: FencingSurvey | undefined
 ): Promise<Finding[]> {
@@ -140,7 +140,9 @@ export async function findOtherClusters (
   return [...rivals.values()]
 }
 
-function splitBrainFinding ({ node }: DoctorContext, ownId: string, { clusterId, peerUrls, notice }: OtherCluster): Finding {
+function splitBrainFinding (
+  { node }: DoctorContext, ownId: string, { clusterId, peerUrls, notice }: OtherCluster
+): Finding {
   const history = notice === undefined
     ? ''
     : ` Cluster ${notice.supersededBy} was meant to replace ${notice.clusterId} at ${notice.issuedAt}.`

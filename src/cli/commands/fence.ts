@@ -32,7 +32,7 @@ import { withOptions } from '../options.ts'
 import { choosePlatform } from '../platform.ts'
 import { dropPrivilegesForNode } from '../state-owner.ts'
 
-/** The options of both commands, on the cluster to stop. */
+/** The options with which both commands describe the cluster to stop. */
 interface StopFlags {
   readonly host?: readonly string[]
   readonly caKey?: string
@@ -44,7 +44,7 @@ interface UnfenceFlags extends StopFlags, Pick<JoinFlags, 'name' | 'dataDir'> {
   readonly force?: true
 }
 
-/** What those options mean. */
+/** {@link StopFlags}, with the key read and the prompt prepared. */
 type StopOptions = Omit<UnfenceRequest, 'isForced'>
 
 function addStopOptions (command: Command): Command {
@@ -107,10 +107,10 @@ async function fence (cluster: Cluster, clusterId: string, options: StopOptions)
   const { remedies, recordChoice } = choosePlatform(dataDir)
   const sign = (atMs: number): PreparedOrder =>
     prepareOrder({ clusterId, caKey: otherCaKey ?? ownKey }, { ...member, caKey: ownKey }, atMs)
-  // Either key may be the wrong one, until a server has accepted it.
+  // Keep an earlier notice that another key signed: until a server accepts one, either key may be the wrong one.
   const kept = previous !== undefined && !isAuthenticNotice(previous, otherCaKey ?? ownKey) ? previous : undefined
   const choice = await recordChoice(member.clusterId, atMs => kept ?? sign(atMs).notice)
-  // On hosts, each notice has a later time, which no member has served beyond.
+  // Pods reuse the time in the claim. Hosts sign with the current time, so that no service record refutes the notice.
   const signNow = (): PreparedOrder => sign(choice?.atMs ?? Date.now())
   const result = await stopCluster({
     clusterId,
@@ -123,8 +123,8 @@ async function fence (cluster: Cluster, clusterId: string, options: StopOptions)
       return signNow()
     }
   })
-  // Even after a failure, so that the servers keep looking for the members that this command has learned of. But a
-  // notice also makes the two clusters related for a restore, so a mistyped ID or host must not leave one.
+  // Publish even after a failure, so that the servers keep looking for the members that this command has learned of.
+  // But a notice also makes the two clusters related for a restore, so a mistyped ID or host must not leave one.
   const mayPublish = result.hasReceipt || (kept === undefined && (isKnown || result.hasMemberList))
   if (mayPublish) await publishNotice(cluster, keeper, signNow().notice, result)
   const outcome = requireStopped(result, remedies)

@@ -35,7 +35,7 @@ export function renewCaCommand (): Command {
     .option('--pki-dir <dir>', 'directory with the renewed ca.crt, or etcd/ca.crt; the keys are not needed', path)
     .addOption(jsonOption())
   return withOptions(command, memberOptions()).action(async (flags: RenewFlags) => {
-    // The member's user may not be allowed to read that directory.
+    // Read --pki-dir before dropping privileges, because the member's user may have no access to it.
     const offered = flags.pkiDir === undefined ? undefined : await readOfferedCas(flags.pkiDir)
     const platform = choosePlatform(await selectMemberDir(flags))
     const { dataDir } = platform

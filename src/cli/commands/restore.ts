@@ -103,7 +103,7 @@ function parseSource (
   return { file, etcdFlags }
 }
 
-/** Returns what the options say about silent members. `--yes` says nothing. */
+/** Returns how to treat members that do not respond. `--yes` does not declare them lost. */
 export function chooseOnSilence (
   { assumeLost, force, yes }: Pick<RestoreFlags, 'assumeLost' | 'force' | 'yes'>
 ): RestoreRequest['onSilence'] {
