@@ -1,5 +1,5 @@
 /**
- * PEM (RFC 7468), parsed in linear time. @peculiar/x509 2.2 parses PEM with a regular expression that backtracks
+ * PEM (RFC 7468), parsed in linear time. @peculiar/x509 3.1 parses PEM with a regular expression that backtracks
  * exponentially, so it must only ever receive the DER returned here.
  */
 
