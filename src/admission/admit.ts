@@ -2,10 +2,8 @@
  * Admits one joiner: acquires the join lock, reevaluates the request, adds a learner and writes its join record.
  * See "Admitting a joiner" in docs/protocol.md.
  */
-import { isOutcomeUnknown } from '../lib/etcd/call.ts'
-import type { EtcdFailure } from '../lib/etcd/call.ts'
-import { hexId, isStarted } from '../lib/etcd/member.ts'
-import type { MemberId } from '../lib/etcd/member.ts'
+import { hexId, isOutcomeUnknown, isStarted } from '../lib/etcd.ts'
+import type { EtcdFailure, MemberId } from '../lib/etcd.ts'
 import type { AdmissionContext, RequestContext } from './context.ts'
 import { failureToWait, LOCK_LOST, REQUEST_CANCELED, verdictToBlocker } from './failures.ts'
 import { checkJoinerAddress } from './reachability.ts'

@@ -1,7 +1,7 @@
 /** Decides which names a member's certificate may carry. A member must not be able to impersonate another host. */
 import { isIP } from 'node:net'
-import { isPending } from '../lib/etcd/member.ts'
-import type { Member } from '../lib/etcd/member.ts'
+import { isPending } from '../lib/etcd.ts'
+import type { Member } from '../lib/etcd.ts'
 import { isLoopback, listHosts, normalizeHost } from '../lib/net.ts'
 import type { HostResolver } from './ports.ts'
 import { validatePeerAddresses } from './rules/peer-url.ts'

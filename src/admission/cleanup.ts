@@ -4,9 +4,8 @@
  * Every server replica keeps its own countdowns, and the first one to acquire the join lock removes the voter.
  */
 import { formatDuration } from '../lib/duration.ts'
-import { isOutcomeUnknown } from '../lib/etcd/call.ts'
-import { hexId, primaryPeerUrl } from '../lib/etcd/member.ts'
-import type { MemberId } from '../lib/etcd/member.ts'
+import { hexId, isOutcomeUnknown, primaryPeerUrl } from '../lib/etcd.ts'
+import type { MemberId } from '../lib/etcd.ts'
 import type { AdmissionContext, RequestContext } from './context.ts'
 import { checkJoinerAddress } from './reachability.ts'
 import { tryLockForRemoval } from './removal.ts'

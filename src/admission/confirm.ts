@@ -1,7 +1,7 @@
 /** Reads a view for a command, which must not conclude anything from one missed deadline. */
 import { systemClock } from '../lib/clock.ts'
 import type { Clock } from '../lib/clock.ts'
-import type { MemberId } from '../lib/etcd/member.ts'
+import type { MemberId } from '../lib/etcd.ts'
 import { STALL_TIMEOUT_MS } from './rules/observe.ts'
 import { assessQuorum, missingVoters } from './rules/quorum.ts'
 import type { ClusterView } from './rules/types.ts'

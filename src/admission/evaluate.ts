@@ -1,5 +1,5 @@
 /** Evaluates join requests against the cached view, and confirms irreversible verdicts against a fresh one. */
-import type { MemberId } from '../lib/etcd/member.ts'
+import type { MemberId } from '../lib/etcd.ts'
 import { isEvictionRequested } from './rules/types.ts'
 import type { ClusterView, Wait } from './rules/types.ts'
 import type { Verdict } from './rules/verdict.ts'

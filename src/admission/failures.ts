@@ -1,7 +1,7 @@
 /** Translates etcd failures and lost races into the responses that clients receive. */
-import type { EtcdFailure, FailureKind } from '../lib/etcd/call.ts'
+import type { EtcdFailure, FailureKind } from '../lib/etcd.ts'
 import { mustWait } from './rules/types.ts'
-import type { Refusal, Wait, RetryableReason } from './rules/types.ts'
+import type { Refusal, RetryableReason, Wait } from './rules/types.ts'
 import type { Verdict } from './rules/verdict.ts'
 
 export const LOCK_LOST = mustWait('JoinInProgress', 'the server lost the join lock')

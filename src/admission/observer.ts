@@ -1,6 +1,6 @@
 /** Probes the members for the view, and accumulates their health history. */
-import { isPending } from '../lib/etcd/member.ts'
-import type { Member, MemberId } from '../lib/etcd/member.ts'
+import { isPending } from '../lib/etcd.ts'
+import type { Member, MemberId } from '../lib/etcd.ts'
 import { PROBE_TIMEOUT_MS } from '../lib/timeouts.ts'
 import type { AdmissionDeps, Prober, ProbeTargets } from './ports.ts'
 import { observe, toObservedMembers } from './rules/observe.ts'

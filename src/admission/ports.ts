@@ -3,9 +3,7 @@
  * key-value store with leases and transactions.
  */
 import type { Clock } from '../lib/clock.ts'
-import type { CallOptions, EtcdResult } from '../lib/etcd/call.ts'
-import type { Member, MemberId, MemberList } from '../lib/etcd/member.ts'
-import type { Store, Txn, TxnReply } from '../lib/etcd/store.ts'
+import type { CallOptions, EtcdResult, Member, MemberId, MemberList, Store, Txn, TxnReply } from '../lib/etcd.ts'
 import type { Logger } from '../lib/logger.ts'
 import type { LeaderTraffic, Probe } from './rules/types.ts'
 

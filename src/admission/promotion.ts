@@ -8,8 +8,7 @@
  * We therefore commit a marker to the Raft log, confirm that the learner has applied it, and send MemberPromote before
  * that confirmation expires. This narrows the race but cannot close it: the learner can still die after its last probe.
  */
-import type { EtcdFailure } from '../lib/etcd/call.ts'
-import type { MemberId } from '../lib/etcd/member.ts'
+import type { EtcdFailure, MemberId } from '../lib/etcd.ts'
 import type { AdmissionContext } from './context.ts'
 import { canReachPeerPorts, isReady } from './rules/observe.ts'
 import { promotionBlocker, voters } from './rules/quorum.ts'

@@ -2,8 +2,8 @@
  * Verifies a joiner's peer URL before admission. A learner with the wrong peer URL never starts, and blocks all other
  * joins until it is evicted.
  */
-import { memberId } from '../lib/etcd/member.ts'
-import type { Member } from '../lib/etcd/member.ts'
+import { memberId } from '../lib/etcd.ts'
+import type { Member } from '../lib/etcd.ts'
 import { replaceHost, urlHost } from '../lib/net.ts'
 import type { AdmissionDeps } from './ports.ts'
 import { probeTtlMs } from './rules/timing.ts'

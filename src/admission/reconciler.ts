@@ -4,8 +4,8 @@
  * Every server replica runs a reconciler, but only the holder of the join lock acts. If that replica crashes, its lock
  * expires and another replica adopts the member. All steps are idempotent, so the new holder can safely repeat them.
  */
-import { hexId, isStarted, primaryPeerUrl } from '../lib/etcd/member.ts'
-import type { MemberId } from '../lib/etcd/member.ts'
+import { hexId, isStarted, primaryPeerUrl } from '../lib/etcd.ts'
+import type { MemberId } from '../lib/etcd.ts'
 import type { AdmissionContext } from './context.ts'
 import { tryPromote } from './promotion.ts'
 import type { PromotionState } from './promotion.ts'

@@ -1,5 +1,5 @@
 /** Records the owner of an existing membership when a joiner resumes it. */
-import type { MemberId } from '../lib/etcd/member.ts'
+import type { MemberId } from '../lib/etcd.ts'
 import type { AdmissionContext, RequestContext } from './context.ts'
 import { failureToWait } from './failures.ts'
 import { runChallenge } from './reachability.ts'

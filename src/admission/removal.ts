@@ -2,9 +2,8 @@
  * Removes members on request. Removals hold the join lock, because two concurrent membership changes could each pass
  * the quorum check but together break quorum.
  */
-import type { EtcdFailure, EtcdResult } from '../lib/etcd/call.ts'
-import { hexId, isStarted, primaryPeerUrl } from '../lib/etcd/member.ts'
-import type { MemberId } from '../lib/etcd/member.ts'
+import { hexId, isStarted, primaryPeerUrl } from '../lib/etcd.ts'
+import type { EtcdFailure, EtcdResult, MemberId } from '../lib/etcd.ts'
 import type { AdmissionContext } from './context.ts'
 import { failureToWait } from './failures.ts'
 import { describeOutage } from './responses.ts'

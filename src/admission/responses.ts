@@ -1,6 +1,6 @@
 /** The interface between admission and the HTTP routes, and the functions that build its results. */
-import { primaryPeerUrl } from '../lib/etcd/member.ts'
-import type { MemberId } from '../lib/etcd/member.ts'
+import { primaryPeerUrl } from '../lib/etcd.ts'
+import type { MemberId } from '../lib/etcd.ts'
 import type { EtcdSettings } from './ports.ts'
 import { estimateWaitSeconds, retryAfterSeconds } from './rules/estimate.ts'
 import { initialCluster } from './rules/initial-cluster.ts'

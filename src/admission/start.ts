@@ -1,6 +1,5 @@
 /** Wires together the view cache, reconciler and gatekeeper of one server replica. */
-import type { EtcdResult } from '../lib/etcd/call.ts'
-import type { MemberId } from '../lib/etcd/member.ts'
+import type { EtcdResult, MemberId } from '../lib/etcd.ts'
 import { startCleanup } from './cleanup.ts'
 import type { AdmissionContext } from './context.ts'
 import { createGatekeeper } from './gatekeeper.ts'

@@ -2,9 +2,8 @@
  * Maintains the cluster view that all requests share: the member list, probe results and Lockkeeper's keys. A single
  * loop performs all refreshes, so the read load on etcd does not depend on the number of waiting joiners.
  */
-import type { EtcdFailure } from '../lib/etcd/call.ts'
-import { hexId, isPending, memberId } from '../lib/etcd/member.ts'
-import type { MemberId } from '../lib/etcd/member.ts'
+import { hexId, isPending, memberId } from '../lib/etcd.ts'
+import type { EtcdFailure, MemberId } from '../lib/etcd.ts'
 import { PROBE_TIMEOUT_MS, READ_TIMEOUT_MS } from '../lib/timeouts.ts'
 import { failureToWait } from './failures.ts'
 import { createMemberObserver } from './observer.ts'

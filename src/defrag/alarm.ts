@@ -1,8 +1,8 @@
 /** Clears a NOSPACE alarm once the members have room again. */
 import { formatMember } from '../admission/rules/quorum.ts'
 import { revokeLease } from '../admission/state/lease.ts'
-import { hexId } from '../lib/etcd/member.ts'
-import type { MemberId } from '../lib/etcd/member.ts'
+import { hexId } from '../lib/etcd.ts'
+import type { MemberId } from '../lib/etcd.ts'
 import { formatSize } from '../lib/size.ts'
 import { DefragError } from './guard.ts'
 import type { HealthyCluster, Run } from './guard.ts'

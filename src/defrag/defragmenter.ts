@@ -2,8 +2,7 @@
 import { LOCK_KEY } from '../admission/state/join-lock.ts'
 import { decodeTxn, encodeTxn } from '../etcd/client/txn-codec.ts'
 import type { EtcdConnection } from '../etcd/connect.ts'
-import { fail, ok } from '../lib/etcd/call.ts'
-import { memberId } from '../lib/etcd/member.ts'
+import { fail, memberId, ok } from '../lib/etcd.ts'
 import type { Defragmenter } from './ports.ts'
 
 const UNVERIFIED = fail('never-sent', 'none of the member\'s client URLs is known to reach it')

@@ -1,8 +1,7 @@
 /** The etcd calls and other inputs that defragmentation needs, in addition to those of admission. */
 import type { AdmissionDeps } from '../admission/ports.ts'
 import type { ViewCache } from '../admission/view.ts'
-import type { CallOptions, EtcdResult } from '../lib/etcd/call.ts'
-import type { Member, MemberId } from '../lib/etcd/member.ts'
+import type { CallOptions, EtcdResult, Member, MemberId } from '../lib/etcd.ts'
 import { COMMAND_TIMEOUT_MS } from '../lib/timeouts.ts'
 
 /** The timeout of the calls that a healthy member answers at once. */

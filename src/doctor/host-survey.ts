@@ -2,7 +2,7 @@
 import { existsSync } from 'node:fs'
 import type { ClusterView } from '../admission/rules/types.ts'
 import { resolveHost } from '../lib/dns.ts'
-import { isStarted } from '../lib/etcd/member.ts'
+import { isStarted } from '../lib/etcd.ts'
 import { isLocalAddress, urlHost, urlPort } from '../lib/net.ts'
 import { readTcpConnections } from '../lib/tcp-table.ts'
 import { describeUnrecognized, isUnrecognized } from '../member/identity/addresses.ts'

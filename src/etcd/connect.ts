@@ -4,7 +4,7 @@ import type { AdmissionDeps, MembershipApi, Prober } from '../admission/ports.ts
 import type { EtcdAccess } from '../config/etcd-access.ts'
 import { systemClock } from '../lib/clock.ts'
 import { resolveHost } from '../lib/dns.ts'
-import type { Store } from '../lib/etcd/store.ts'
+import type { Store } from '../lib/etcd.ts'
 import type { KeyPairPaths } from '../pki/files.ts'
 import { createClusterClient } from './client/cluster-client.ts'
 import type { ClusterClient } from './client/cluster-client.ts'

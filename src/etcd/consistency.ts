@@ -1,6 +1,6 @@
 /** Finds members whose data differs from the others', by comparing their hashes at one revision. */
-import { primaryPeerUrl } from '../lib/etcd/member.ts'
-import type { Member } from '../lib/etcd/member.ts'
+import { primaryPeerUrl } from '../lib/etcd.ts'
+import type { Member } from '../lib/etcd.ts'
 import { fetchHash } from './probe/hash.ts'
 import type { HashResponse } from './probe/hash.ts'
 import { createEtcdHttpClient } from './probe/http-client.ts'

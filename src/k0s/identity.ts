@@ -7,7 +7,7 @@
 import { createHash } from 'node:crypto'
 import type { ClusterView } from '../admission/rules/types.ts'
 import { errorMessage } from '../lib/errors.ts'
-import type { MemberId } from '../lib/etcd/member.ts'
+import type { MemberId } from '../lib/etcd.ts'
 import { connectKubernetes } from '../lib/kubernetes.ts'
 import type { Result } from '../lib/result.ts'
 import type { K0sAttachment } from '../server/server-file.ts'

@@ -5,7 +5,7 @@
 import { mustWait } from '../admission/rules/types.ts'
 import type { ClusterView } from '../admission/rules/types.ts'
 import type { ProtectionReason, ProtectionState, ProtectionStatus } from '../api/schemas.ts'
-import { hexId } from '../lib/etcd/member.ts'
+import { hexId } from '../lib/etcd.ts'
 import type { K0sAttachment } from '../server/server-file.ts'
 import { errorFinding, warningFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'

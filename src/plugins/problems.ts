@@ -11,7 +11,7 @@ import { REASONS } from '../admission/rules/reasons.ts'
 import type { Reason, ReasonCode } from '../admission/rules/reasons.ts'
 import type { ClusterView } from '../admission/rules/types.ts'
 import type { EncodedJoinStatus, ProblemDetails } from '../api/schemas.ts'
-import { hexId, memberId } from '../lib/etcd/member.ts'
+import { hexId, memberId } from '../lib/etcd.ts'
 import { REQUEST_ID_HEADER } from './request-log.ts'
 import { SECURITY_HEADERS } from './security-headers.ts'
 

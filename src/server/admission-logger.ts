@@ -1,7 +1,7 @@
 import type { FastifyBaseLogger } from 'fastify'
 import { JOIN_STEPS } from '../admission/ports.ts'
 import type { AdmissionLogger } from '../admission/ports.ts'
-import { hexId } from '../lib/etcd/member.ts'
+import { hexId } from '../lib/etcd.ts'
 import type { Metrics } from '../status/metrics.ts'
 
 /** Creates the logger for the admission core, which also records each join step in the metrics. */

@@ -1,6 +1,6 @@
 import { createExternalMemberDetector } from '../admission/rules/external-members.ts'
 import type { ViewCache } from '../admission/view.ts'
-import { hexId } from '../lib/etcd/member.ts'
+import { hexId } from '../lib/etcd.ts'
 import type { StartupContext } from './context.ts'
 
 /** Logs and counts the members that are added from now on without passing through any server replica. */

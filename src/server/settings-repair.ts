@@ -1,7 +1,7 @@
 /** Writes the cluster settings back after an etcd client has deleted or damaged them. */
 import { repairSettings } from '../admission/state/stored-settings.ts'
 import type { ViewCache } from '../admission/view.ts'
-import type { Store } from '../lib/etcd/store.ts'
+import type { Store } from '../lib/etcd.ts'
 import type { Logger } from '../lib/logger.ts'
 
 /** Attempts a repair whenever a view shows that the settings are lost. */

@@ -5,7 +5,7 @@ import { deadVoters } from '../admission/rules/quorum.ts'
 import type { ClusterView } from '../admission/rules/types.ts'
 import type { CleanupStatus } from '../api/schemas.ts'
 import { formatDuration } from '../lib/duration.ts'
-import { hexId } from '../lib/etcd/member.ts'
+import { hexId } from '../lib/etcd.ts'
 import { secondsLeft } from './replacements.ts'
 
 /**

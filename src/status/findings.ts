@@ -13,7 +13,7 @@ import type { Alarm, ClusterView, ObservedMember, Slowdown, Wait } from '../admi
 import { admissionBlocker } from '../admission/rules/verdict.ts'
 import type { FindingCode } from '../api/finding-codes.ts'
 import { formatDuration, formatExpiry, formatSeconds } from '../lib/duration.ts'
-import { hexId, isStarted } from '../lib/etcd/member.ts'
+import { hexId, isStarted } from '../lib/etcd.ts'
 import { isRenewalOverdue } from '../pki/validity.ts'
 import type { Validity } from '../pki/validity.ts'
 import { formatCleanup, reportCleanups } from './cleanup.ts'

@@ -2,7 +2,7 @@
 import type { ClusterView, WaitingReplacement } from '../admission/rules/types.ts'
 import type { ReplacementStatus } from '../api/schemas.ts'
 import { formatDuration } from '../lib/duration.ts'
-import { hexId } from '../lib/etcd/member.ts'
+import { hexId } from '../lib/etcd.ts'
 
 /**
  * Returns the earliest replacement of each voter that is still down.

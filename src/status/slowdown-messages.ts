@@ -2,7 +2,7 @@
 import { displayName } from '../admission/rules/quorum.ts'
 import type { ClusterView, Slowdown } from '../admission/rules/types.ts'
 import type { FindingCode } from '../api/finding-codes.ts'
-import type { MemberId } from '../lib/etcd/member.ts'
+import type { MemberId } from '../lib/etcd.ts'
 import { ROUND_TRIPS_PER_ELECTION } from './slowdowns.ts'
 
 const DISK_REMEDIATION = 'Move etcd\'s data to a dedicated SSD, raise the volume\'s IOPS limit, or stop what else ' +

@@ -6,7 +6,7 @@
  */
 import { SLOWDOWN_CAUSES } from '../admission/rules/types.ts'
 import type { ClusterView, PerformanceCounters, Probe, Slowdown } from '../admission/rules/types.ts'
-import type { MemberId } from '../lib/etcd/member.ts'
+import type { MemberId } from '../lib/etcd.ts'
 
 const RECENT_MS = 60_000
 /** Elections are too rare to be counted over a shorter period. No older sample is used. */

@@ -6,9 +6,8 @@
  */
 import type { Decoder } from '../admission/state/codec.ts'
 import type { Clock } from '../lib/clock.ts'
-import { ok } from '../lib/etcd/call.ts'
-import type { EtcdFailure, EtcdResult } from '../lib/etcd/call.ts'
-import type { Store } from '../lib/etcd/store.ts'
+import { ok } from '../lib/etcd.ts'
+import type { EtcdFailure, EtcdResult, Store } from '../lib/etcd.ts'
 import { PROBE_TIMEOUT_MS } from '../lib/timeouts.ts'
 import { coalesceReads } from './coalesce.ts'
 import { decodeToken, TOKENS_PREFIX } from './record.ts'

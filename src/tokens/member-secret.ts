@@ -3,7 +3,7 @@
  * and later presents it as the bearer token `<member ID>.<secret>`. The join record stores its hash.
  */
 import type { Roster } from '../admission/rules/types.ts'
-import { hexId, memberIdFromHex } from '../lib/etcd/member.ts'
+import { hexId, memberIdFromHex } from '../lib/etcd.ts'
 import type { Authentication } from './store.ts'
 import { randomText, secretMatches } from './token.ts'
 

@@ -1,5 +1,5 @@
 import type { Clock } from '../lib/clock.ts'
-import type { Store } from '../lib/etcd/store.ts'
+import type { Store } from '../lib/etcd.ts'
 import type { Logger } from '../lib/logger.ts'
 import { createEtcdTokenStore } from './etcd-store.ts'
 import { createSecretsClient } from './kubernetes-api.ts'

@@ -1,7 +1,7 @@
 /** The format of token records in etcd, and the seal that protects access to the CA keys. */
 import { createHash, createHmac } from 'node:crypto'
 import type { Clock } from '../lib/clock.ts'
-import type { KeyValue } from '../lib/etcd/store.ts'
+import type { KeyValue } from '../lib/etcd.ts'
 import { FLAT_OBJECT, jsonParser, NUMBER, STRING, STRINGS } from '../lib/json.ts'
 import type { FromSchema } from '../lib/json.ts'
 import type { Redeemer, TokenInfo, TokenSpec } from './store.ts'

@@ -23,7 +23,7 @@
 import t from 'tap'
 import { formatVersion, requiresAllVoters } from '../../src/etcd/version.ts'
 import { errorMessage } from '../../src/lib/errors.ts'
-import type { Member } from '../../src/lib/etcd/member.ts'
+import type { Member } from '../../src/lib/etcd.ts'
 import { findEtcd } from '../../src/member/etcd/binary.ts'
 import { Random } from '../sim/engine.ts'
 import { ClusterPair, UNKNOWN_OUTCOME } from '../support/differential.ts'

@@ -4,8 +4,8 @@
  */
 import type { JoinResult } from '../../src/admission/responses.ts'
 import type { JoinRequest } from '../../src/admission/rules/types.ts'
-import { hexId, memberIdFromHex } from '../../src/lib/etcd/member.ts'
-import type { MemberId } from '../../src/lib/etcd/member.ts'
+import { hexId, memberIdFromHex } from '../../src/lib/etcd.ts'
+import type { MemberId } from '../../src/lib/etcd.ts'
 import { urlHost } from '../../src/lib/net.ts'
 import { decideNextStep, planRecovery } from '../../src/member/join/decide.ts'
 import { isAdmitted, withoutMembership } from '../../src/member/state/member-file.ts'

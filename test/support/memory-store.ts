@@ -2,9 +2,10 @@
  * An in-memory `Store` with etcd's semantics for revisions, transactions, leases and watches. Leases have no TTL and
  * expire only through `expire`.
  */
-import { fail, ok } from '../../src/lib/etcd/call.ts'
-import type { EtcdFailure, EtcdResult } from '../../src/lib/etcd/call.ts'
-import type { Compare, KeyValue, Op, Store, Txn, TxnReply, WatchEvent } from '../../src/lib/etcd/store.ts'
+import { fail, ok } from '../../src/lib/etcd.ts'
+import type {
+  Compare, EtcdFailure, EtcdResult, KeyValue, Op, Store, Txn, TxnReply, WatchEvent
+} from '../../src/lib/etcd.ts'
 
 export interface MemoryStore extends Store {
   /** Expires a lease and deletes its keys. */

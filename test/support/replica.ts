@@ -12,7 +12,7 @@ import type { AdmissionService } from '../../src/admission/start.ts'
 import { connectEtcd } from '../../src/etcd/connect.ts'
 import { systemClock } from '../../src/lib/clock.ts'
 import { resolveHost } from '../../src/lib/dns.ts'
-import type { MemberId } from '../../src/lib/etcd/member.ts'
+import type { MemberId } from '../../src/lib/etcd.ts'
 import type { Teardown } from './etcd.ts'
 
 export interface Replica extends AdmissionService {

@@ -1,7 +1,7 @@
 /** Fixtures and request helpers for tests that use `createTestApp`. */
 import type { FastifyInstance } from 'fastify'
 import type { JoinRequestBody, JoinResponse } from '../../src/api/schemas.ts'
-import { memberIdFromHex } from '../../src/lib/etcd/member.ts'
+import { memberIdFromHex } from '../../src/lib/etcd.ts'
 import { markStarted } from './fake-cluster.ts'
 import type { FakeCluster } from './fake-cluster.ts'
 import { fakePeerUrl } from './views.ts'

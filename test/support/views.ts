@@ -4,8 +4,8 @@ import { normalizePeerUrl } from '../../src/admission/rules/peer-url.ts'
 import { DEFAULT_POLICY } from '../../src/admission/rules/policy.ts'
 import type { Policy } from '../../src/admission/rules/policy.ts'
 import type { ClusterView, JoinRecord, JoinRequest, ObservedMember } from '../../src/admission/rules/types.ts'
-import { memberId } from '../../src/lib/etcd/member.ts'
-import type { MemberId } from '../../src/lib/etcd/member.ts'
+import { memberId } from '../../src/lib/etcd.ts'
+import type { MemberId } from '../../src/lib/etcd.ts'
 
 export const policy: Policy = DEFAULT_POLICY
 

@@ -2,7 +2,7 @@
  * Decides when to remove a dead voter (--dead-member-timeout), without side effects. Modeled on the dead server cleanup
  * of Consul's autopilot. See "Dead-member cleanup" in docs/protocol.md.
  */
-import type { MemberId } from '../../lib/etcd/member.ts'
+import type { MemberId } from '../../lib/etcd.ts'
 import { MAX_PROBE_GAP_MS } from './observe.ts'
 import type { Policy } from './policy.ts'
 import { deadVoters, voters } from './quorum.ts'

@@ -5,7 +5,7 @@
  * ports for two minutes. If the port is blocked in both directions, the server cannot tell that host from one that
  * never started etcd.
  */
-import { isStarted } from '../../lib/etcd/member.ts'
+import { isStarted } from '../../lib/etcd.ts'
 import type { ClusterView, ObservedMember } from './types.ts'
 
 /** A healthy joiner starts etcd within this time, so until then there is no reason to suspect the network. */

@@ -6,7 +6,7 @@
  *
  * `nowMs` is always wall-clock time. All other times are in milliseconds from now, and are negative if they are past.
  */
-import { isStarted } from '../../lib/etcd/member.ts'
+import { isStarted } from '../../lib/etcd.ts'
 import { parseTimestamp } from '../../lib/timestamp.ts'
 import type { Policy } from './policy.ts'
 import { clusterRequiresAllVoters, findMembershipLock, pendingMembers, quorum, readyVoters, voters } from './quorum.ts'

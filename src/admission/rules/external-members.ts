@@ -1,5 +1,5 @@
 /** Detects members that were added without admission, for example by the built-in k0s join API or by etcdctl. */
-import type { MemberId } from '../../lib/etcd/member.ts'
+import type { MemberId } from '../../lib/etcd.ts'
 import { findPendingOwner } from './ownership.ts'
 import type { ClusterView, ObservedMember } from './types.ts'
 

@@ -3,8 +3,8 @@
  * URLs with the current members. Duplicate names collapse into one entry, and etcd fails to start with "member count is
  * unequal" (3.4 to 3.7).
  */
-import { hexId } from '../../lib/etcd/member.ts'
-import type { Member, MemberId } from '../../lib/etcd/member.ts'
+import { hexId } from '../../lib/etcd.ts'
+import type { Member, MemberId } from '../../lib/etcd.ts'
 
 /** Matches names that need no escaping in a shell or in a `name=url,name=url` list. */
 const SAFE_NAME = /^[\w.-]+$/

@@ -2,8 +2,8 @@
  * Tracks member health over time by folding probe results into observations. All timestamps are on this server
  * replica's monotonic clock, so timeouts start over when another replica takes over a join.
  */
-import { isPending, isStarted } from '../../lib/etcd/member.ts'
-import type { Member, MemberId } from '../../lib/etcd/member.ts'
+import { isPending, isStarted } from '../../lib/etcd.ts'
+import type { Member, MemberId } from '../../lib/etcd.ts'
 import { normalizePeerUrl } from './peer-url.ts'
 import { MIN_PROBE_TIMEOUT_MS, probeTtlMs } from './timing.ts'
 import type { Health, ObservedMember, Probe } from './types.ts'

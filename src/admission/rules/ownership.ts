@@ -1,5 +1,5 @@
 /** Derives member ownership and token usage from the join records. */
-import { isPending } from '../../lib/etcd/member.ts'
+import { isPending } from '../../lib/etcd.ts'
 import { normalizePeerUrl } from './peer-url.ts'
 import type { ClusterView, HostProof, JoinerIdentity, JoinRequest, ObservedMember, Owner, TokenScope } from './types.ts'
 

@@ -1,7 +1,7 @@
 /** Plans the reconciler's next step for a pending member, without side effects. */
 import { formatSeconds } from '../../lib/duration.ts'
-import { isPending, isStarted } from '../../lib/etcd/member.ts'
-import type { MemberId } from '../../lib/etcd/member.ts'
+import { isPending, isStarted } from '../../lib/etcd.ts'
+import type { MemberId } from '../../lib/etcd.ts'
 import { explainForeignLearner, explainNoContact, hasNoContact, noContactRemediation } from './diagnosis.ts'
 import type { Policy } from './policy.ts'
 import { canRemoveSafely, explainStaleView, promotionBlocker } from './quorum.ts'

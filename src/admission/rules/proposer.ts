@@ -1,5 +1,5 @@
 /** Chooses the member that receives a membership change. */
-import type { MemberId } from '../../lib/etcd/member.ts'
+import type { MemberId } from '../../lib/etcd.ts'
 import { areDisconnected, readyVoters } from './quorum.ts'
 import type { ClusterView, ObservedMember } from './types.ts'
 

@@ -1,5 +1,5 @@
 /** Defines the order of the queue, and which of its entries are reported as waiting. */
-import { isPending } from '../../lib/etcd/member.ts'
+import { isPending } from '../../lib/etcd.ts'
 import { summarizeFailedJoins } from './ownership.ts'
 import { normalizePeerUrl } from './peer-url.ts'
 import { displayName, findMembershipLock } from './quorum.ts'

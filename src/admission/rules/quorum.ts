@@ -1,6 +1,6 @@
 /** Quorum arithmetic, the safety checks built on it, and member descriptions for messages. */
-import { hexId, isPending, isStarted } from '../../lib/etcd/member.ts'
-import type { Member } from '../../lib/etcd/member.ts'
+import { hexId, isPending, isStarted } from '../../lib/etcd.ts'
+import type { Member } from '../../lib/etcd.ts'
 import { explainForeignLearner, explainNoContact } from './diagnosis.ts'
 import { mustWait } from './types.ts'
 import type { ClusterView, LockValue, ObservedMember, Wait } from './types.ts'

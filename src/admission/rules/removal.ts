@@ -1,5 +1,5 @@
 /** Decides member removal requests from a cluster view, without side effects. */
-import { isPending } from '../../lib/etcd/member.ts'
+import { isPending } from '../../lib/etcd.ts'
 import {
   canRemoveSafely, explainStaleView, formatMember, missingVotersSuffix, pendingMembers, voters
 } from './quorum.ts'

@@ -1,5 +1,5 @@
 /** Chooses the member that takes over from a leader that is about to be stopped or removed. */
-import { isPending } from '../../lib/etcd/member.ts'
+import { isPending } from '../../lib/etcd.ts'
 import type { ObservedMember, ReplicaReport } from './types.ts'
 
 /** The members of a busy cluster are not probed at the same instant, so their indexes always differ a little. */

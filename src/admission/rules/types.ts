@@ -1,5 +1,5 @@
 /** The admission data model: the members' observed health, and the state that Lockkeeper stores in etcd. */
-import type { Member, MemberId } from '../../lib/etcd/member.ts'
+import type { Member, MemberId } from '../../lib/etcd.ts'
 
 /** A member's Status response. Its `member_id` was verified, because a client URL may point to another member. */
 export interface MemberStatus {

@@ -8,8 +8,8 @@
  * unstarted member. Otherwise the server could be used as a port scanner.
  */
 import { formatDuration } from '../../lib/duration.ts'
-import { hexId, isPending, isStarted } from '../../lib/etcd/member.ts'
-import type { MemberId } from '../../lib/etcd/member.ts'
+import { hexId, isPending, isStarted } from '../../lib/etcd.ts'
+import type { MemberId } from '../../lib/etcd.ts'
 import { evaluateOwnership, findOwner, isTokenExhausted } from './ownership.ts'
 import type { Ownership } from './ownership.ts'
 import { normalizePeerUrl, validatePeerAddresses, validatePeerUrlForCluster } from './peer-url.ts'

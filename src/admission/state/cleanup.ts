@@ -1,6 +1,6 @@
 /** Publishes each server's countdowns to the removal of dead voters. */
-import { hexId } from '../../lib/etcd/member.ts'
-import type { MemberId } from '../../lib/etcd/member.ts'
+import { hexId } from '../../lib/etcd.ts'
+import type { MemberId } from '../../lib/etcd.ts'
 import type { AdmissionDeps } from '../ports.ts'
 import type { PendingCleanup } from '../rules/types.ts'
 import { createLeasedKey } from './lease.ts'

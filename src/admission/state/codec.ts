@@ -1,6 +1,5 @@
 /** Decodes the values under Lockkeeper's prefix. Any etcd client can write there, so every field is validated. */
-import type { MemberId } from '../../lib/etcd/member.ts'
-import type { KeyValue } from '../../lib/etcd/store.ts'
+import type { KeyValue, MemberId } from '../../lib/etcd.ts'
 import { BOOLEAN, FLAT_OBJECT, jsonParser, NUMBER, STRING, STRINGS, UINT64 } from '../../lib/json.ts'
 import type { Logger } from '../../lib/logger.ts'
 import type {

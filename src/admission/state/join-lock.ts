@@ -4,10 +4,8 @@
  * Key-value writes are fenced by comparing the lock's create revision. etcd's membership calls accept no such
  * condition, so they rely on timing instead: see `isActive`, `callOptions` and `changeMembership`.
  */
-import { isOutcomeUnknown, ok } from '../../lib/etcd/call.ts'
-import type { CallOptions, EtcdResult } from '../../lib/etcd/call.ts'
-import type { MemberId } from '../../lib/etcd/member.ts'
-import type { Compare, Op } from '../../lib/etcd/store.ts'
+import { isOutcomeUnknown, ok } from '../../lib/etcd.ts'
+import type { CallOptions, Compare, EtcdResult, MemberId, Op } from '../../lib/etcd.ts'
 import type { AdmissionDeps } from '../ports.ts'
 import type { JoinerIdentity, LockValue } from '../rules/types.ts'
 import { createLeasedKey } from './lease.ts'

@@ -4,9 +4,8 @@
  *
  * The writers ignore etcd failures and never reject. Only successors affect decisions; the rest are shown to operators.
  */
-import { hexId } from '../../lib/etcd/member.ts'
-import type { MemberId } from '../../lib/etcd/member.ts'
-import type { KeyValue, Store } from '../../lib/etcd/store.ts'
+import { hexId } from '../../lib/etcd.ts'
+import type { KeyValue, MemberId, Store } from '../../lib/etcd.ts'
 import { WRITE_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import type { AdmissionDeps } from '../ports.ts'
 import type { Policy } from '../rules/policy.ts'

@@ -5,9 +5,8 @@
  * #155). Here a lease is valid for 0.8 × TTL from when the last acknowledged keep-alive was *sent*. etcd restarts the
  * TTL when it *receives* the keep-alive, so the local deadline comes first regardless of network delay.
  */
-import { ok } from '../../lib/etcd/call.ts'
-import type { EtcdResult } from '../../lib/etcd/call.ts'
-import type { Op } from '../../lib/etcd/store.ts'
+import { ok } from '../../lib/etcd.ts'
+import type { EtcdResult, Op } from '../../lib/etcd.ts'
 import { WRITE_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import type { AdmissionDeps } from '../ports.ts'
 

@@ -1,7 +1,6 @@
 /** The pause key. No server replica admits new joiners while it exists. */
-import { ok } from '../../lib/etcd/call.ts'
-import type { EtcdResult } from '../../lib/etcd/call.ts'
-import type { Op, Store } from '../../lib/etcd/store.ts'
+import { ok } from '../../lib/etcd.ts'
+import type { EtcdResult, Op, Store } from '../../lib/etcd.ts'
 import { COMMAND_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import type { Pause } from '../rules/types.ts'
 

@@ -8,8 +8,7 @@
  * order. With plain FIFO, one token could block admission for hours by queuing joiners that never start.
  */
 import { hash } from 'node:crypto'
-import type { EtcdResult } from '../../lib/etcd/call.ts'
-import type { KeyValue, TxnReply } from '../../lib/etcd/store.ts'
+import type { EtcdResult, KeyValue, TxnReply } from '../../lib/etcd.ts'
 import { WRITE_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import type { AdmissionDeps } from '../ports.ts'
 import { summarizeFailedJoins } from '../rules/ownership.ts'

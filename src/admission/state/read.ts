@@ -1,6 +1,5 @@
 /** Builds and decodes the transaction that reads all admission state at a single revision. */
-import type { Member } from '../../lib/etcd/member.ts'
-import type { ReadOp, TxnReply } from '../../lib/etcd/store.ts'
+import type { Member, ReadOp, TxnReply } from '../../lib/etcd.ts'
 import type { ClusterView, LockValue, Pause, SettingsVersion } from '../rules/types.ts'
 import { CLEANUPS_PREFIX } from './cleanup.ts'
 import {

@@ -1,9 +1,6 @@
 /** Stores one join record per membership, keyed by member ID. A record holds the owner and the history of the join. */
-import { fail, ok } from '../../lib/etcd/call.ts'
-import type { EtcdResult } from '../../lib/etcd/call.ts'
-import { hexId, primaryPeerUrl } from '../../lib/etcd/member.ts'
-import type { Member, MemberId } from '../../lib/etcd/member.ts'
-import type { Compare, KeyValue, Op } from '../../lib/etcd/store.ts'
+import { fail, hexId, ok, primaryPeerUrl } from '../../lib/etcd.ts'
+import type { Compare, EtcdResult, KeyValue, Member, MemberId, Op } from '../../lib/etcd.ts'
 import { WRITE_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import type { AdmissionDeps } from '../ports.ts'
 import type { JoinRecord } from '../rules/types.ts'

@@ -1,8 +1,7 @@
 /** The keys for the cluster settings, and for each member's report of the etcd flags that it is running with. */
 import { isDeepStrictEqual } from 'node:util'
-import { fail, isOutcomeUnknown, ok } from '../../lib/etcd/call.ts'
-import type { EtcdResult } from '../../lib/etcd/call.ts'
-import type { KeyValue, Op, Store, TxnReply } from '../../lib/etcd/store.ts'
+import { fail, isOutcomeUnknown, ok } from '../../lib/etcd.ts'
+import type { EtcdResult, KeyValue, Op, Store, TxnReply } from '../../lib/etcd.ts'
 import { COMMAND_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import { decideSettings } from '../rules/settings.ts'
 import type { SettingsRecord } from '../rules/settings.ts'

@@ -5,7 +5,7 @@ import type { ClusterView, ObservedMember } from '../../admission/rules/types.ts
 import { clusterOptions, removalTimeoutOption } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
 import { LockkeeperError, RefusedError, UsageError } from '../../lib/errors.ts'
-import { hexId } from '../../lib/etcd/member.ts'
+import { hexId } from '../../lib/etcd.ts'
 import { sanitize } from '../../lib/sanitize.ts'
 import { formatFailureTolerance, reportMembers } from '../../status/report.ts'
 import { readViewOrFail, withCluster } from '../cluster.ts'

@@ -3,8 +3,8 @@
  * only if there is no risk of applying a request twice.
  */
 import type { Clock } from '../../lib/clock.ts'
-import { ok } from '../../lib/etcd/call.ts'
-import type { CallOptions, EtcdFailure, EtcdResult } from '../../lib/etcd/call.ts'
+import { ok } from '../../lib/etcd.ts'
+import type { CallOptions, EtcdFailure, EtcdResult } from '../../lib/etcd.ts'
 import type { Endpoint, EtcdCredentials } from './endpoint.ts'
 
 /** A read with no response after this delay is also sent to the next endpoint. */

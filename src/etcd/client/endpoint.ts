@@ -28,8 +28,8 @@ import type {
   ITxnRequest, ITxnResponse
 } from 'etcd3'
 import { errorMessage } from '../../lib/errors.ts'
-import { fail, ok } from '../../lib/etcd/call.ts'
-import type { CallOptions, EtcdResult, FailureKind } from '../../lib/etcd/call.ts'
+import { fail, ok } from '../../lib/etcd.ts'
+import type { CallOptions, EtcdResult, FailureKind } from '../../lib/etcd.ts'
 import { urlHost } from '../../lib/net.ts'
 import { createChannelCredentials } from './channel-credentials.ts'
 import { classifyGrpcError } from './errors.ts'

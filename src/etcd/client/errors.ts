@@ -5,7 +5,7 @@
  * lists 9 (`toGRPCError`, etcd 3.4 to 3.7). Matches are exact, because "can only promote a learner member" is a prefix
  * of another message.
  */
-import type { EtcdFailure, FailureKind } from '../../lib/etcd/call.ts'
+import type { EtcdFailure, FailureKind } from '../../lib/etcd.ts'
 
 // gRPC status codes.
 const CANCELLED = 1

@@ -1,9 +1,8 @@
 /** Transactions, leases and change notifications for the keys under Lockkeeper's prefix. */
 import type { Clock } from '../../lib/clock.ts'
 import { errorMessage } from '../../lib/errors.ts'
-import { fail, ok } from '../../lib/etcd/call.ts'
-import type { CallOptions, EtcdResult } from '../../lib/etcd/call.ts'
-import type { ReadOp, Store, WatchEvent } from '../../lib/etcd/store.ts'
+import { fail, ok } from '../../lib/etcd.ts'
+import type { CallOptions, EtcdResult, ReadOp, Store, WatchEvent } from '../../lib/etcd.ts'
 import type { ClusterClient } from './cluster-client.ts'
 import type { Endpoint } from './endpoint.ts'
 import { decodeTxn, encodeTxn } from './txn-codec.ts'

@@ -1,6 +1,6 @@
 /** Converts transactions between the admission core's types and etcd's wire format. */
 import type { ICompare, IKeyValue, IRangeRequest, IRequestOp, IResponseOp, ITxnRequest, ITxnResponse } from 'etcd3'
-import type { Compare, KeyValue, Op, Txn, TxnReply } from '../../lib/etcd/store.ts'
+import type { Compare, KeyValue, Op, Txn, TxnReply } from '../../lib/etcd.ts'
 
 /** Not configurable, because servers with different prefixes would hold separate join locks. */
 export const KEY_PREFIX = '/lockkeeper/'

@@ -3,7 +3,7 @@
  * handler, loses the compact revision, and keeps emitting errors after it is closed (etcd3 #84, #72).
  */
 import type { Clock } from '../../lib/clock.ts'
-import type { WatchEvent } from '../../lib/etcd/store.ts'
+import type { WatchEvent } from '../../lib/etcd.ts'
 import type { ClusterClient } from './cluster-client.ts'
 import type { DuplexStream } from './endpoint.ts'
 import { decodeKey, KEY_PREFIX, prefixRangeEnd } from './txn-codec.ts'

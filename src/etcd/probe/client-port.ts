@@ -4,7 +4,7 @@
  * snapshot to almost every new member.
  */
 import type { Probe } from '../../admission/rules/types.ts'
-import type { Member, MemberId } from '../../lib/etcd/member.ts'
+import type { Member, MemberId } from '../../lib/etcd.ts'
 import { waitAtMost } from '../../lib/poll.ts'
 import type { MemberClients } from './member-clients.ts'
 import type { StatusReply } from './status.ts'

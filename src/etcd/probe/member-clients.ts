@@ -9,10 +9,8 @@
  */
 import type { EtcdSettings } from '../../admission/ports.ts'
 import type { LeaderTraffic } from '../../admission/rules/types.ts'
-import { fail, ok } from '../../lib/etcd/call.ts'
-import type { CallOptions, EtcdResult } from '../../lib/etcd/call.ts'
-import { memberId } from '../../lib/etcd/member.ts'
-import type { Member, MemberId } from '../../lib/etcd/member.ts'
+import { fail, memberId, ok } from '../../lib/etcd.ts'
+import type { CallOptions, EtcdResult, Member, MemberId } from '../../lib/etcd.ts'
 import { toTlsUrls } from '../../lib/net.ts'
 import type { ClusterClient } from '../client/cluster-client.ts'
 import { createEndpoint } from '../client/endpoint.ts'

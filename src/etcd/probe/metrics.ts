@@ -1,7 +1,7 @@
 /** Reads etcd's Prometheus metrics. The metrics used here are the same in etcd 3.4 to 3.7. */
 import type { PerformanceCounters } from '../../admission/rules/types.ts'
-import { memberIdFromHex } from '../../lib/etcd/member.ts'
-import type { MemberId } from '../../lib/etcd/member.ts'
+import { memberIdFromHex } from '../../lib/etcd.ts'
+import type { MemberId } from '../../lib/etcd.ts'
 import { trustedPayload } from './http-client.ts'
 import type { EtcdHttpClient } from './http-client.ts'
 

@@ -1,7 +1,7 @@
 /** Reads the Status of a single member. */
 import type { IStatusResponse } from 'etcd3'
-import { ok } from '../../lib/etcd/call.ts'
-import type { CallOptions, EtcdResult } from '../../lib/etcd/call.ts'
+import { ok } from '../../lib/etcd.ts'
+import type { CallOptions, EtcdResult } from '../../lib/etcd.ts'
 import type { ClusterClient } from '../client/cluster-client.ts'
 import type { Endpoint } from '../client/endpoint.ts'
 import type { EtcdHttpClient } from './http-client.ts'

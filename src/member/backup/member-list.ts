@@ -4,7 +4,7 @@
  */
 import { createReadStream } from 'node:fs'
 import { withEtcd } from '../../etcd/connect.ts'
-import type { Member } from '../../lib/etcd/member.ts'
+import type { Member } from '../../lib/etcd.ts'
 import { READ_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import { loadMemberOptions } from '../etcd/access.ts'
 import type { ActiveMember } from '../state/member-file.ts'

@@ -4,7 +4,7 @@
  */
 import { withEtcd } from '../../etcd/connect.ts'
 import type { EtcdConnection } from '../../etcd/connect.ts'
-import type { EtcdResult } from '../../lib/etcd/call.ts'
+import type { EtcdResult } from '../../lib/etcd.ts'
 import { issueCertificate, MEMBER_PROFILE } from '../../pki/certificates.ts'
 import type { CertifiedKey } from '../../pki/certificates.ts'
 import { toEtcdOptions } from '../etcd/access.ts'

@@ -8,7 +8,7 @@ import type { ClusterView, ObservedMember } from '../../admission/rules/types.ts
 import type { Settings } from '../../config/settings.ts'
 import { parseFlags } from '../../etcd/flags.ts'
 import { hasErrorCode, ignoreExitedOrHidden } from '../../lib/errors.ts'
-import type { MemberId } from '../../lib/etcd/member.ts'
+import type { MemberId } from '../../lib/etcd.ts'
 import { withIdentity } from '../../lib/privileges.ts'
 import type { UserIdentity } from '../../lib/privileges.ts'
 import { selectSettings } from './config.ts'

@@ -2,7 +2,7 @@
 import type { FastifyBaseLogger } from 'fastify'
 import type { FenceNotice } from '../../api/schemas.ts'
 import type { Clock } from '../../lib/clock.ts'
-import type { Store } from '../../lib/etcd/store.ts'
+import type { Store } from '../../lib/etcd.ts'
 import { readFileIfExists } from '../../pki/files.ts'
 import { memberCaFiles } from '../state/certificates.ts'
 import type { AdmittedMember } from '../state/member-file.ts'

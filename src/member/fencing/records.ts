@@ -4,9 +4,8 @@
  * - `conflicts/<cluster ID>`: a notice between this cluster and that one, which either of them refused. Only an alert.
  */
 import type { FenceNotice } from '../../api/schemas.ts'
-import { ok } from '../../lib/etcd/call.ts'
-import type { EtcdResult } from '../../lib/etcd/call.ts'
-import type { Op, Store } from '../../lib/etcd/store.ts'
+import { ok } from '../../lib/etcd.ts'
+import type { EtcdResult, Op, Store } from '../../lib/etcd.ts'
 import { HEX_ID, jsonParser, STRING, TEXT, TEXTS } from '../../lib/json.ts'
 import type { FromSchema } from '../../lib/json.ts'
 import { WRITE_TIMEOUT_MS } from '../../lib/timeouts.ts'

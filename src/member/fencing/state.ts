@@ -1,6 +1,6 @@
 /** Mirrors the fencing state between etcd and this host, so that it survives both an outage and a hostile client. */
-import { isOutcomeUnknown } from '../../lib/etcd/call.ts'
-import type { Store } from '../../lib/etcd/store.ts'
+import { isOutcomeUnknown } from '../../lib/etcd.ts'
+import type { Store } from '../../lib/etcd.ts'
 import { READ_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import { readMemberFile } from '../state/member-file.ts'
 import type { AdmittedMember } from '../state/member-file.ts'

@@ -2,7 +2,7 @@ import t from 'tap'
 import { confirmProgress, readConfirmedView } from '../../../src/admission/confirm.ts'
 import type { ClusterView } from '../../../src/admission/rules/types.ts'
 import { startViewCache } from '../../../src/admission/view.ts'
-import { memberId } from '../../../src/lib/etcd/member.ts'
+import { memberId } from '../../../src/lib/etcd.ts'
 import { createFakeCluster } from '../../support/fake-cluster.ts'
 import { dead, following, stalled, unreachable, view, voter } from '../../support/views.ts'
 

@@ -2,7 +2,7 @@
 import t from 'tap'
 import { LOCK_KEY } from '../../../src/admission/state/join-lock.ts'
 import { RECORDS_PREFIX } from '../../../src/admission/state/records.ts'
-import { fail, ok } from '../../../src/lib/etcd/call.ts'
+import { fail, ok } from '../../../src/lib/etcd.ts'
 import { findLock, listKeys, requireMemberId, setUp } from '../../support/admission.ts'
 import { insertLearner, markStarted } from '../../support/fake-cluster.ts'
 import type { FakeCluster } from '../../support/fake-cluster.ts'

@@ -1,7 +1,7 @@
 import t from 'tap'
 import { compareHashes } from '../../../src/etcd/consistency.ts'
 import type { HashResponse } from '../../../src/etcd/probe/hash.ts'
-import type { Member } from '../../../src/lib/etcd/member.ts'
+import type { Member } from '../../../src/lib/etcd.ts'
 import { voter } from '../../support/views.ts'
 
 /** A member's state at each request. The last one stays. */

@@ -1,7 +1,7 @@
 import t from 'tap'
 import { deriveClusterId, judgeIdentity } from '../../../src/k0s/identity.ts'
 import type { ClusterIdentity, IdentityFacts } from '../../../src/k0s/identity.ts'
-import { memberIdFromHex } from '../../../src/lib/etcd/member.ts'
+import { memberIdFromHex } from '../../../src/lib/etcd.ts'
 
 const current = { ok: true, uid: 'b' } as const
 

@@ -1,6 +1,6 @@
 import t from 'tap'
 import { RECORDS_PREFIX } from '../../../src/admission/state/records.ts'
-import { hexId } from '../../../src/lib/etcd/member.ts'
+import { hexId } from '../../../src/lib/etcd.ts'
 import { createTestApp } from '../../support/app.ts'
 import { buildJoinRequest, PAUSE_PATH } from '../../support/requests.ts'
 

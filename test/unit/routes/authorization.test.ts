@@ -1,6 +1,6 @@
 import type { FastifyPluginAsync } from 'fastify'
 import t from 'tap'
-import { hexId } from '../../../src/lib/etcd/member.ts'
+import { hexId } from '../../../src/lib/etcd.ts'
 import { createCa } from '../../../src/pki/certificates.ts'
 import { formatMemberToken } from '../../../src/tokens/member-secret.ts'
 import { createTestApp } from '../../support/app.ts'

@@ -1,7 +1,7 @@
 /** Access to the CA keys through GET /v1beta1/ca, join responses and token creation. */
 import t from 'tap'
 import { updateRecord } from '../../../src/admission/state/records.ts'
-import { memberIdFromHex } from '../../../src/lib/etcd/member.ts'
+import { memberIdFromHex } from '../../../src/lib/etcd.ts'
 import { createCa } from '../../../src/pki/certificates.ts'
 import { hashSecret } from '../../../src/tokens/token.ts'
 import { createTestApp } from '../../support/app.ts'

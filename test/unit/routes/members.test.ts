@@ -1,6 +1,6 @@
 import t from 'tap'
 import type { JoinResponse, MembershipStatus } from '../../../src/api/schemas.ts'
-import { hexId, memberIdFromHex } from '../../../src/lib/etcd/member.ts'
+import { hexId, memberIdFromHex } from '../../../src/lib/etcd.ts'
 import { formatMemberToken } from '../../../src/tokens/member-secret.ts'
 import { createTestApp } from '../../support/app.ts'
 import { markStarted } from '../../support/fake-cluster.ts'

@@ -1,5 +1,5 @@
 import t from 'tap'
-import { fail } from '../../../src/lib/etcd/call.ts'
+import { fail } from '../../../src/lib/etcd.ts'
 import { createTestApp } from '../../support/app.ts'
 import { buildJoinRequest } from '../../support/requests.ts'
 

@@ -1,6 +1,6 @@
 import t from 'tap'
 import type { AdmissionStatus, CreateTokenResponse, TokenList } from '../../../src/api/schemas.ts'
-import { memberIdFromHex } from '../../../src/lib/etcd/member.ts'
+import { memberIdFromHex } from '../../../src/lib/etcd.ts'
 import { decodeJoinToken } from '../../../src/tokens/join-token.ts'
 import { createTestApp } from '../../support/app.ts'
 import { sendJoin, splitToken } from '../../support/requests.ts'

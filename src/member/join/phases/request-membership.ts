@@ -2,7 +2,7 @@
 import { postJoin } from '../../../api/client.ts'
 import type { JoinBody } from '../../../api/decode.ts'
 import type { JoinRequestBody } from '../../../api/schemas.ts'
-import { memberIdFromHex } from '../../../lib/etcd/member.ts'
+import { memberIdFromHex } from '../../../lib/etcd.ts'
 import type { JoinToken } from '../../../tokens/join-token.ts'
 import { storeCas } from '../../state/certificates.ts'
 import type { GrantedCas } from '../../state/certificates.ts'

@@ -1,6 +1,6 @@
 import t from 'tap'
 import { initialCluster } from '../../../../src/admission/rules/initial-cluster.ts'
-import { hexId } from '../../../../src/lib/etcd/member.ts'
+import { hexId } from '../../../../src/lib/etcd.ts'
 import { unstarted, voter } from '../../../support/views.ts'
 
 const joiner = unstarted('n')

@@ -1,7 +1,7 @@
 import t from 'tap'
 import { canReachPeerPorts, observe, toObservedMembers } from '../../../../src/admission/rules/observe.ts'
 import type { Health, MemberStatus, ObservedMember, Probe } from '../../../../src/admission/rules/types.ts'
-import type { Member } from '../../../../src/lib/etcd/member.ts'
+import type { Member } from '../../../../src/lib/etcd.ts'
 import { learner, unstarted, voter } from '../../../support/views.ts'
 
 const leader = voter('m1')

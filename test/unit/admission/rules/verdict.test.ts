@@ -11,7 +11,7 @@ import {
   admissionBlocker, decideJoin, isPersistentBlocker, persistentBlocker
 } from '../../../../src/admission/rules/verdict.ts'
 import type { Verdict, VerdictContext } from '../../../../src/admission/rules/verdict.ts'
-import { hexId, isStarted, memberId, memberIdFromHex } from '../../../../src/lib/etcd/member.ts'
+import { hexId, isStarted, memberId, memberIdFromHex } from '../../../../src/lib/etcd.ts'
 import {
   dead, fakeMemberId, fakePeerUrl, learner, lockHeldFor, policy, records, request, unstarted, view, voter
 } from '../../../support/views.ts'

@@ -1,8 +1,8 @@
 import t from 'tap'
 import { tryAcquireLock } from '../../../../src/admission/state/join-lock.ts'
 import type { JoinLock } from '../../../../src/admission/state/join-lock.ts'
-import { fail, ok } from '../../../../src/lib/etcd/call.ts'
-import type { EtcdResult } from '../../../../src/lib/etcd/call.ts'
+import { fail, ok } from '../../../../src/lib/etcd.ts'
+import type { EtcdResult } from '../../../../src/lib/etcd.ts'
 import { createFakeCluster } from '../../../support/fake-cluster.ts'
 
 const VALUE = { node: 'n', peerAddress: 'https://n:2380', replica: 'r1', since: '' }

@@ -3,7 +3,7 @@ import type { SettingsVersion } from '../../../../src/admission/rules/types.ts'
 import {
   readClusterConfig, readFlagReports, repairSettings, reportFlags, updateSettings
 } from '../../../../src/admission/state/stored-settings.ts'
-import type { Store } from '../../../../src/lib/etcd/store.ts'
+import type { Store } from '../../../../src/lib/etcd.ts'
 import { createMemoryStore } from '../../../support/memory-store.ts'
 
 const LOST = { kind: 'ambiguous', message: 'deadline exceeded' } as const

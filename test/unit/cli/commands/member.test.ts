@@ -1,6 +1,6 @@
 import t from 'tap'
 import { findMember } from '../../../../src/cli/commands/member.ts'
-import { hexId } from '../../../../src/lib/etcd/member.ts'
+import { hexId } from '../../../../src/lib/etcd.ts'
 import { reportMembers } from '../../../../src/status/report.ts'
 import { records, unstarted, view, voter } from '../../../support/views.ts'
 

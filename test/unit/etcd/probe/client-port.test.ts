@@ -2,7 +2,7 @@ import t from 'tap'
 import { createClientPortQuery } from '../../../../src/etcd/probe/client-port.ts'
 import type { MemberClients } from '../../../../src/etcd/probe/member-clients.ts'
 import type { StatusReply } from '../../../../src/etcd/probe/status.ts'
-import { fail, ok } from '../../../../src/lib/etcd/call.ts'
+import { fail, ok } from '../../../../src/lib/etcd.ts'
 import { voter } from '../../../support/views.ts'
 
 t.test('a probe waits for a client port only if that port responded last time', async t => {

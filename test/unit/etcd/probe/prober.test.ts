@@ -6,7 +6,7 @@ import type { MemberClients } from '../../../../src/etcd/probe/member-clients.ts
 import { fetchSettings } from '../../../../src/etcd/probe/member-settings.ts'
 import { fetchMetrics } from '../../../../src/etcd/probe/metrics.ts'
 import { createProber } from '../../../../src/etcd/probe/prober.ts'
-import { memberId } from '../../../../src/lib/etcd/member.ts'
+import { memberId } from '../../../../src/lib/etcd.ts'
 
 const status: MemberClients['status'] = async () => ({ ok: false, failure: { kind: 'never-sent', message: '' } })
 const cachedMetrics: MemberClients['cachedMetrics'] = async () => undefined

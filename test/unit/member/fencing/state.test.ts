@@ -1,7 +1,6 @@
 import t from 'tap'
-import { fail, ok } from '../../../../src/lib/etcd/call.ts'
-import type { CallOptions, FailureKind } from '../../../../src/lib/etcd/call.ts'
-import type { Store } from '../../../../src/lib/etcd/store.ts'
+import { fail, ok } from '../../../../src/lib/etcd.ts'
+import type { CallOptions, FailureKind, Store } from '../../../../src/lib/etcd.ts'
 import { probeQuorum } from '../../../../src/member/fencing/state.ts'
 
 /** Checks a member whose reads take `latencyMs`. Returns the result, and how long the check waited. */
