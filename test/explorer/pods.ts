@@ -89,7 +89,7 @@ function findRunningStep (world: World, rules: Rules, node: NodeWithMember): Ste
   const decision = rules.decideRunningPod(facts)
   if (decision.kind === 'stop') return obeyClaim(node, decision.fence)
   if (decision.kind === 'write') return writeClaim(node, decision.claim)
-  if (!hasQuorum || world.secretId === member.clusterId) return undefined
+  if (!hasQuorum || !rules.replacesToken(world.secretId, member.clusterId)) return undefined
   return podStep(node, `publishes the join token of ${member.clusterId}`, next => { next.secretId = member.clusterId })
 }
 

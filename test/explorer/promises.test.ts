@@ -109,10 +109,12 @@ const BUGS: readonly Bug[] = [{
   breaks: NO_SECOND_BOOTSTRAP
 }, {
   name: 'a running pod ignores the claim',
-  rules: { decideRunningPod: () => ({ kind: 'continue' }) },
+  // Two clusters that keep replacing each other's token never settle, and this promise is checked only once they do.
+  rules: { decideRunningPod: () => ({ kind: 'continue' }), replacesToken: () => false },
   start: PODS,
-  restoreModes: ['restore --force'],
-  budget: { partition: 1, restore: 1 },
+  restoreOn: ['pod-0'],
+  prelude: ['a partition cuts off pod-0'],
+  budget: { restore: 1 },
   breaks: ONE_SERVICE
 }, {
   name: 'a member needs the Kubernetes API to start',

@@ -21,7 +21,9 @@ export const PRODUCTION_RULES = {
   isOwnMember,
   decideClaimFence,
   decidePodStart,
-  decideRunningPod
+  decideRunningPod,
+  /** Models `publishToken` in src/platforms/kubernetes/reconcile.ts. */
+  replacesToken: (secretId: string | undefined, clusterId: string): boolean => secretId !== clusterId
 }
 
 export type Rules = Readonly<typeof PRODUCTION_RULES>
