@@ -4,7 +4,7 @@ import { dirname } from 'node:path'
 import { RefusedError } from '../../lib/errors.ts'
 import { isInDomain, urlHost } from '../../lib/net.ts'
 import { sanitize } from '../../lib/sanitize.ts'
-import type { Explanation } from '../../member/fencing/messages.ts'
+import type { FenceExplanation } from '../../member/fencing/messages.ts'
 import { findEtcdDataDir } from '../../member/state/directory.ts'
 import { describeRecency, listForeignEntries, searchVolume } from '../../member/state/foreign-data.ts'
 import { isMemberDirReserved } from '../../member/state/member-file.ts'
@@ -17,7 +17,7 @@ import { findOtherOwner, podMemberDir } from './volume.ts'
 const MAX_LISTED_ENTRIES = 5
 
 /** Explains a volume that holds the member of another pod. Returns undefined if it does not. */
-export async function explainMisplacedMember (pod: Pod, dataDir: string): Promise<Explanation | undefined> {
+export async function explainMisplacedMember (pod: Pod, dataDir: string): Promise<FenceExplanation | undefined> {
   const owner = await findOtherOwner(pod, dataDir)
   if (owner === undefined) return undefined
   const message = `this volume belongs to ${sanitize(urlHost(owner.peerUrl))}, so this pod does not run its member`
@@ -40,7 +40,7 @@ export async function explainMisplacedMember (pod: Pod, dataDir: string): Promis
 }
 
 /** Explains a volume that has no member, but has files that Lockkeeper did not write. */
-export async function explainForeignData (pod: Pod, dataDir: string): Promise<Explanation> {
+export async function explainForeignData (pod: Pod, dataDir: string): Promise<FenceExplanation> {
   const serverDir = dirname(dataDir)
   const { etcdDirs: [etcdDir, ...otherDirs], unreadableDirs: [unreadableDir] } = await searchVolume(serverDir)
   if (etcdDir === undefined && unreadableDir !== undefined) return explainUnreadableDir(unreadableDir)
@@ -62,7 +62,7 @@ export async function explainForeignData (pod: Pod, dataDir: string): Promise<Ex
 }
 
 /** Offers no way to start over, because nothing is known about what that would delete. */
-async function explainUnreadableDir (directory: string): Promise<Explanation> {
+async function explainUnreadableDir (directory: string): Promise<FenceExplanation> {
   const { uid, gid } = await stat(directory)
   return {
     message: `this pod cannot read ${sanitize(directory)}, which may hold the data of another etcd`,
@@ -72,7 +72,7 @@ async function explainUnreadableDir (directory: string): Promise<Explanation> {
 }
 
 /** Explains a member whose import is older than its source. Returns undefined if it is not. */
-export async function explainOutdatedImport (pod: Pod, dataDir: string): Promise<Explanation | undefined> {
+export async function explainOutdatedImport (pod: Pod, dataDir: string): Promise<FenceExplanation | undefined> {
   const changedDirs = await listChangedSources(dataDir)
   const [etcdDir] = changedDirs
   if (etcdDir === undefined) return undefined
@@ -86,7 +86,7 @@ export async function explainOutdatedImport (pod: Pod, dataDir: string): Promise
 }
 
 /** Explains the etcd data on a volume that is not this pod's own. Returns undefined if it does not concern the pod. */
-export async function explainOtherData (pod: Pod, dataDir: string): Promise<Explanation | undefined> {
+export async function explainOtherData (pod: Pod, dataDir: string): Promise<FenceExplanation | undefined> {
   const misplaced = await explainMisplacedMember(pod, dataDir)
   if (misplaced !== undefined) return misplaced
   // Once the pod has had a member, the other etcd's data matters only if it changes.

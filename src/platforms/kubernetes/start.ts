@@ -3,7 +3,7 @@ import { errorMessage } from '../../lib/errors.ts'
 import { canBootstrapIn } from '../../member/bootstrap/bootstrap.ts'
 import { explainFence, selectAuthentic } from '../../member/fencing/fence.ts'
 import { readFence } from '../../member/fencing/files.ts'
-import type { Explanation } from '../../member/fencing/messages.ts'
+import type { FenceExplanation } from '../../member/fencing/messages.ts'
 import { isAdmitted, readMemberFile } from '../../member/state/member-file.ts'
 import type { AdmittedMember, MemberFile } from '../../member/state/member-file.ts'
 import type { Claim } from './claim.ts'
@@ -194,7 +194,7 @@ async function explainWait (
   }
 }
 
-function formatExplanation (explanation: Explanation | undefined): string {
+function formatExplanation (explanation: FenceExplanation | undefined): string {
   if (explanation === undefined) return 'the volume has just changed'
   return `${explanation.message}. ${explanation.remediation}`
 }
