@@ -6,8 +6,9 @@ import { membersDir } from '../config/options.ts'
 import { hasErrorCode } from '../lib/errors.ts'
 import { dropPrivilegesFor } from '../lib/privileges.ts'
 import { MemberUsageError } from '../member/errors.ts'
+import { MemberDir } from '../member/state/directory.ts'
 import { listLocalMembers, serverMemberDir, serviceMemberDir } from '../member/state/discovery.ts'
-import { isMemberDirReserved, memberFilePath, readMemberFile } from '../member/state/member-file.ts'
+import { isMemberDirReserved, readMemberFile } from '../member/state/member-file.ts'
 
 interface MemberSelector {
   readonly name?: string | undefined
@@ -19,19 +20,19 @@ interface MemberSelector {
  * only joiner on this host. If there are no joiners, selects the member of etcd.service or of `lockkeeper run`.
  * @throws MemberUsageError if this host has several joiners and none is selected
  */
-export async function selectMemberDir ({ name, dataDir }: MemberSelector): Promise<string> {
+export async function selectMemberDir ({ name, dataDir }: MemberSelector): Promise<MemberDir> {
   // The default directory depends on the user, so resolve it before dropping privileges.
   const parentDir = membersDir(process.env)
-  const nodeDir = [serviceMemberDir(dirname(parentDir)), serverMemberDir(dirname(parentDir))].find(isMemberDirReserved)
-  if (dataDir === undefined && nodeDir !== undefined) {
+  const ownDir = [serviceMemberDir(dirname(parentDir)), serverMemberDir(dirname(parentDir))].find(isMemberDirReserved)
+  if (dataDir === undefined && ownDir !== undefined) {
     // The member's user may not be allowed to list the joiners' directory, so do that before dropping privileges.
     const isOnlyMember = name === undefined && listSubdirectories(parentDir).length === 0
-    dropPrivilegesFor(memberFilePath(nodeDir))
-    const isSelected = name === undefined ? isOnlyMember : name === (await readMemberFile(nodeDir))?.node
-    if (isSelected) return nodeDir
+    dropPrivilegesFor(ownDir.stateFile)
+    const isSelected = name === undefined ? isOnlyMember : name === (await readMemberFile(ownDir))?.node
+    if (isSelected) return ownDir
   }
   dropPrivilegesForMember({ name, dataDir }, parentDir)
-  return dataDir ?? join(parentDir, name ?? await findOnlyJoiner(parentDir))
+  return new MemberDir(dataDir ?? join(parentDir, name ?? await findOnlyJoiner(parentDir)))
 }
 
 async function findOnlyJoiner (parentDir: string): Promise<string> {
@@ -46,10 +47,11 @@ async function findOnlyJoiner (parentDir: string): Promise<string> {
 
 /** Drops root privileges to the owner of the joiner's directory that a command is going to use. */
 export function dropPrivilegesForMember ({ name, dataDir }: MemberSelector, parentDir: string): void {
-  dropPrivilegesFor(memberFilePath(dataDir ?? join(parentDir, name ?? '')))
+  const dropFor = (path: string): void => { dropPrivilegesFor(new MemberDir(path).stateFile) }
+  dropFor(dataDir ?? join(parentDir, name ?? ''))
   if (dataDir !== undefined || name !== undefined) return
   // Without --name or --data-dir, the command may select any of the existing members.
-  for (const member of listSubdirectories(parentDir)) dropPrivilegesFor(memberFilePath(join(parentDir, member)))
+  for (const member of listSubdirectories(parentDir)) dropFor(join(parentDir, member))
 }
 
 function listSubdirectories (directory: string): string[] {

@@ -7,6 +7,7 @@ import type { ClusterFlags } from '../config/options.ts'
 import { poll } from '../lib/poll.ts'
 import { findMemberCas } from '../member/state/certificates.ts'
 import { readClusterCache, readSavedSettings } from '../member/state/cluster-cache.ts'
+import { MemberDir } from '../member/state/directory.ts'
 import { findHostMember, serverMemberDir } from '../member/state/discovery.ts'
 import { isMemberDirReserved } from '../member/state/member-file.ts'
 import { readServerFile } from '../server/server-file.ts'
@@ -19,7 +20,9 @@ const FIRST_START_TIMEOUT_MS = 15_000
 const POLL_INTERVAL_MS = 200
 
 export interface LocalNode
-  extends Pick<ServerFile, 'etcd' | 'peer' | 'caKeyFile' | 'etcdCaFile' | 'overrides' | 'memberDir' | 'standalone'> {
+  extends Pick<ServerFile, 'etcd' | 'peer' | 'caKeyFile' | 'etcdCaFile' | 'overrides' | 'standalone'> {
+  /** Undefined if this host's server is attached to an etcd that another tool runs. */
+  readonly memberDir: MemberDir | undefined
   /** Undefined if this host has a member but no server. */
   readonly server: ServerFile | undefined
   /** This host's copy of the cluster settings. */
@@ -38,25 +41,25 @@ export async function findLocalNode (flags: ClusterFlags): Promise<LocalNode | u
   // The member that a former server used may have rejoined without the CA keys.
   if (server !== undefined && (server.memberDir === undefined || existsSync(server.caFile))) {
     const readServerCa = async (): Promise<string> => readFile(server.caFile, 'utf8')
-    const savedSettings = server.memberDir === undefined
-      ? await readSettingsFile(flags.dataDir)
-      : await readSavedSettings(server.memberDir)
-    return { ...server, server, savedSettings, serverUrls: [server.url], configuredUrl: server.url, readServerCa }
+    const memberDir = server.memberDir === undefined ? undefined : new MemberDir(server.memberDir)
+    const savedSettings = await (memberDir ? readSavedSettings(memberDir) : readSettingsFile(flags.dataDir))
+    const { url } = server
+    return { ...server, memberDir, server, savedSettings, serverUrls: [url], configuredUrl: url, readServerCa }
   }
   const found = flags.etcdEndpoints === undefined ? await findHostMember(listCandidateDirs(flags.dataDir)) : undefined
   if (found === undefined) return undefined
-  const { dataDir, member: { etcd: { endpoint, ...files }, standalone = false, server: known } } = found
-  const ca = findMemberCas(dataDir)?.etcdCa
+  const { memberDir, member: { etcd: { endpoint, ...files }, standalone = false, server: known } } = found
+  const ca = findMemberCas(memberDir)?.etcdCa
   return {
     etcd: { endpoints: [endpoint], ...files },
     caKeyFile: ca?.key,
     etcdCaFile: ca?.cert,
     overrides: {},
-    memberDir: dataDir,
+    memberDir,
     standalone,
     server: undefined,
-    savedSettings: await readSavedSettings(dataDir),
-    serverUrls: [...(await readClusterCache(dataDir)).servers, ...known?.urls ?? []],
+    savedSettings: await readSavedSettings(memberDir),
+    serverUrls: [...(await readClusterCache(memberDir)).servers, ...known?.urls ?? []],
     configuredUrl: known?.urls[0],
     readServerCa: async () => known?.ca
   }
@@ -66,8 +69,9 @@ export async function findLocalNode (flags: ClusterFlags): Promise<LocalNode | u
 async function findServer ({ dataDir, etcdEndpoints }: ClusterFlags): Promise<ServerFile | undefined> {
   const server = await readServerFile(dataDir)
   // A server creates its CA or its member first, and writes the state file only once it is listening.
-  const hasBegun = [join(dataDir, 'pki'), serverMemberDir(dataDir)].some(path => existsSync(path))
-  const isStarting = server === undefined && etcdEndpoints === undefined && hasBegun && !isMemberDirReserved(dataDir)
+  const hasBegun = [join(dataDir, 'pki'), serverMemberDir(dataDir).path].some(path => existsSync(path))
+  const isMemberDir = isMemberDirReserved(new MemberDir(dataDir))
+  const isStarting = server === undefined && etcdEndpoints === undefined && hasBegun && !isMemberDir
   // The timeout counts from process start, because a command may call this function several times.
   const timeoutMs = FIRST_START_TIMEOUT_MS - performance.now()
   if (!isStarting || timeoutMs <= 0) return server

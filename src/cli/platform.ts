@@ -2,6 +2,7 @@
 import { basename, dirname } from 'node:path'
 import type { Platform } from '../member/platform.ts'
 import type { Remedies } from '../member/remedies.ts'
+import type { MemberDir } from '../member/state/directory.ts'
 import { serverMemberDir } from '../member/state/discovery.ts'
 import { podPlatform } from '../platforms/kubernetes/platform.ts'
 import { processPlatform, START_SERVE } from '../platforms/process/platform.ts'
@@ -14,23 +15,23 @@ import { currentPod } from './current-pod.ts'
  * Returns the platform that runs the member in a directory, for a command that does not run the member itself.
  * @param lastFailure the last failure of etcd.service, if the command has read it
  */
-export function choosePlatform (dataDir: string, lastFailure?: ServiceFailure): Platform {
-  if (currentPod !== undefined) return podPlatform(dataDir, currentPod)
-  if (isServiceDir(dataDir)) return systemdPlatform(dataDir, lastFailure)
-  return processPlatform(dataDir, isNodeMemberDir(dataDir) ? 'run' : 'join')
+export function choosePlatform (memberDir: MemberDir, lastFailure?: ServiceFailure): Platform {
+  if (currentPod !== undefined) return podPlatform(memberDir, currentPod)
+  if (isServiceDir(memberDir)) return systemdPlatform(memberDir, lastFailure)
+  return processPlatform(memberDir, isNodeMemberDir(memberDir) ? 'run' : 'join')
 }
 
 /** Returns the remedies for the member in a directory. */
-export function remediesFor (dataDir: string): Remedies {
-  return choosePlatform(dataDir).remedies
+export function remediesFor (memberDir: MemberDir): Remedies {
+  return choosePlatform(memberDir).remedies
 }
 
 /**
  * Returns the platform on which `lockkeeper join` runs.
  * @param isService true if it only prepares the start of etcd, as it does for etcd.service
  */
-export function chooseJoinPlatform (dataDir: string, isService: boolean): Platform {
-  return isService && isServiceDir(dataDir) ? systemdPlatform(dataDir) : processPlatform(dataDir, 'join')
+export function chooseJoinPlatform (memberDir: MemberDir, isService: boolean): Platform {
+  return isService && isServiceDir(memberDir) ? systemdPlatform(memberDir) : processPlatform(memberDir, 'join')
 }
 
 /** Returns the remedy that starts the local server. In an attached cluster, a server has no member or platform. */
@@ -41,7 +42,7 @@ export async function chooseServerStart (platform: Platform | undefined): Promis
 }
 
 /** `run` keeps its member in `member`. A joiner of that name is in `members/member`. */
-function isNodeMemberDir (dataDir: string): boolean {
-  const parentDir = dirname(dataDir)
-  return dataDir === serverMemberDir(parentDir) && basename(parentDir) !== 'members'
+function isNodeMemberDir (memberDir: MemberDir): boolean {
+  const parentDir = dirname(memberDir.path)
+  return memberDir.path === serverMemberDir(parentDir).path && basename(parentDir) !== 'members'
 }

@@ -2,8 +2,9 @@
 import { existsSync, statSync } from 'node:fs'
 import { hasErrorCode } from '../lib/errors.ts'
 import { dropPrivilegesFor, isRoot } from '../lib/privileges.ts'
+import { MemberDir } from '../member/state/directory.ts'
 import { listMemberDirs, serviceMemberDir } from '../member/state/discovery.ts'
-import { isMemberDirReserved, memberFilePath } from '../member/state/member-file.ts'
+import { isMemberDirReserved } from '../member/state/member-file.ts'
 import { serverFilePath } from '../server/server-file.ts'
 
 /** Switches to the user who controls the state that a command will trust, and returns the directory to use. */
@@ -17,7 +18,7 @@ export function dropPrivilegesForNode (requestedDir: string): string {
 export function findStateFile (dataDir: string): string {
   if (existsSync(serverFilePath(dataDir))) return serverFilePath(dataDir)
   const memberDir = listCandidateDirs(dataDir).find(isMemberDirReserved)
-  return memberDir === undefined ? serverFilePath(dataDir) : memberFilePath(memberDir)
+  return memberDir === undefined ? serverFilePath(dataDir) : memberDir.stateFile
 }
 
 /**
@@ -26,14 +27,14 @@ export function findStateFile (dataDir: string): string {
  */
 export function skipUnusedDataDir (dataDir: string): string {
   const memberDir = serviceMemberDir(dataDir)
-  if (!isRoot() || findStateFile(dataDir) !== memberFilePath(memberDir)) return dataDir
-  return existsSync(dataDir) && statSync(dataDir).uid === 0 ? memberDir : dataDir
+  if (!isRoot() || findStateFile(dataDir) !== memberDir.stateFile) return dataDir
+  return existsSync(dataDir) && statSync(dataDir).uid === 0 ? memberDir.path : dataDir
 }
 
 /** Lists the directories that may hold a member. The directory given to a command may be one of them. */
-export function listCandidateDirs (dataDir: string): string[] {
+export function listCandidateDirs (dataDir: string): MemberDir[] {
   try {
-    return [dataDir, ...listMemberDirs(dataDir)]
+    return [new MemberDir(dataDir), ...listMemberDirs(dataDir)]
   } catch (error) {
     if (hasErrorCode(error, 'EACCES', 'ENOTDIR')) return [] // Reading the server's state file reports the problem.
     throw error

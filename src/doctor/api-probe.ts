@@ -5,6 +5,7 @@ import { resolvesElsewhere } from '../lib/dns.ts'
 import { errorMessage } from '../lib/errors.ts'
 import { urlHost } from '../lib/net.ts'
 import type { Result } from '../lib/result.ts'
+import { MemberDir } from '../member/state/directory.ts'
 import { readMemberFile } from '../member/state/member-file.ts'
 import type { ServerFile } from '../server/server-file.ts'
 
@@ -28,7 +29,8 @@ export async function probeApi (
   } catch (error) {
     return { ok: false, message: `cannot read the CA certificate: ${errorMessage(error)}` }
   }
-  const member = memberDir === undefined ? undefined : await readMemberFile(memberDir).catch(() => undefined)
+  const dir = memberDir === undefined ? undefined : new MemberDir(memberDir)
+  const member = dir && await readMemberFile(dir).catch(() => undefined)
   const isOwnPublicUrl = member !== undefined && urlHost(url) === urlHost(member.peerUrl) &&
     await resolvesElsewhere(urlHost(url))
   const api = await identifyApi(isOwnPublicUrl ? localUrl : url, ca, TIMEOUT_MS)

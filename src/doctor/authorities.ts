@@ -41,7 +41,7 @@ export async function checkCas (
   if (cluster.node?.standalone !== true || platform === undefined) {
     return diagnoseCas(listTrustedCas(cluster, api), nowMs, RENEW_ELSEWHERE)
   }
-  const cas = await readMemberCas(platform.dataDir)
+  const cas = await readMemberCas(platform.memberDir)
   const loaded = view === undefined ? [] : await readLoadedCas(cluster, view)
   return [...diagnoseCas(cas, nowMs, RENEW_OWN), ...diagnoseLoadedCas(cas, loaded, nowMs, platform.remedies)]
 }

@@ -119,7 +119,7 @@ async function checkView (cluster: DoctorContext, view: ClusterView, peerHttp: E
 async function checkBackups (platform: Platform | undefined): Promise<Report> {
   if (platform === undefined) return { findings: [] }
   try {
-    const backups = await readBackupStatus(platform.dataDir)
+    const backups = await readBackupStatus(platform.memberDir)
     return { backups, findings: diagnoseBackups(backups, platform, Date.now()) }
   } catch (error) {
     const message = `Cannot check the scheduled backups: ${errorMessage(error)}.`

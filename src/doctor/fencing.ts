@@ -5,7 +5,7 @@ import { readFence, readServedAtMs, readServiceTimesMs } from '../member/fencing
 import { describeLateWrites, describeNotice } from '../member/fencing/messages.ts'
 import { findLatest, isInFuture, issueTimeMs, listServingSuccessors } from '../member/fencing/rules.ts'
 import type { Fence } from '../member/fencing/rules.ts'
-import { findEtcdDataDir } from '../member/state/directory.ts'
+import type { MemberDir } from '../member/state/directory.ts'
 import type { AdmittedMember } from '../member/state/member-file.ts'
 import { errorFinding, warningFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
@@ -26,16 +26,16 @@ export interface FencingSurvey {
 }
 
 /** Reads the local member's fencing state, and polls its peers. Changes nothing. */
-export async function surveyFencing (dataDir: string, member: AdmittedMember): Promise<FencingSurvey> {
+export async function surveyFencing (memberDir: MemberDir, member: AdmittedMember): Promise<FencingSurvey> {
   const { clusterId } = member
-  const evidence = await pollPeers(dataDir, member)
+  const evidence = await pollPeers(memberDir, member)
   return {
-    etcdDir: findEtcdDataDir(dataDir),
-    fence: await readFence(dataDir, member),
+    etcdDir: memberDir.findEtcdDir(),
+    fence: await readFence(memberDir, member),
     notices: evidence.notices.filter(notice => notice.clusterId === clusterId),
     servingIds: listServingSuccessors(clusterId, evidence.notices, evidence.quorumIds),
-    servedAtMs: Math.max(evidence.servedAtMs, await readServedAtMs(dataDir, member)),
-    recordedTimesMs: await readServiceTimesMs(dataDir, member),
+    servedAtMs: Math.max(evidence.servedAtMs, await readServedAtMs(memberDir, member)),
+    recordedTimesMs: await readServiceTimesMs(memberDir, member),
     nowMs: Date.now()
   }
 }

@@ -7,7 +7,7 @@ import { isLocalAddress, urlHost, urlPort } from '../lib/net.ts'
 import { readTcpConnections } from '../lib/tcp-table.ts'
 import { describeUnrecognized, isUnrecognized } from '../member/identity/addresses.ts'
 import type { Platform } from '../member/platform.ts'
-import { describeFallback, lastGoodPath, readEnvFile } from '../member/state/env-file.ts'
+import { describeFallback, readEnvFile } from '../member/state/env-file.ts'
 import { isActive, readMemberFile } from '../member/state/member-file.ts'
 import { readFreeSpace } from '../member/storage/disk.ts'
 import { errorFinding } from '../status/findings.ts'
@@ -19,13 +19,13 @@ import {
 
 /** Checks the disk, the address and the last start of the local member. */
 export async function runHostChecks (platform: Platform): Promise<Finding[]> {
-  const { dataDir: memberDir, remedies } = platform
+  const { memberDir, remedies } = platform
   const member = await readMemberFile(memberDir)
   const { exitError, isConfigIgnored } = await platform.readLastStart()
   // etcd's directory may be a mount point.
-  const etcdDir = existsSync(`${memberDir}/etcd`) ? `${memberDir}/etcd` : memberDir
+  const etcdDir = existsSync(memberDir.join('etcd')) ? memberDir.join('etcd') : memberDir.path
   // Behind NAT, etcd does not listen at the peer URL.
-  const listenUrls = (await readEnvFile(lastGoodPath(memberDir)).catch(() => undefined))?.get('listen-peer-urls')
+  const listenUrls = (await readEnvFile(memberDir.lastGoodFile).catch(() => undefined))?.get('listen-peer-urls')
   const isBound = member !== undefined && member.isBehindNat !== true && listenUrls?.includes(member.peerUrl) !== false
   const findings = diagnoseDisk(etcdDir, await readFreeSpace(etcdDir))
   if (isBound) findings.push(...diagnoseAddress(member.peerUrl, remedies))

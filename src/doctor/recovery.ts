@@ -11,6 +11,7 @@ import { NO_FENCES, readFenceState } from '../member/fencing/records.ts'
 import type { ClusterAddresses, FenceState } from '../member/fencing/records.ts'
 import type { Platform } from '../member/platform.ts'
 import { rejoinHint } from '../member/remedies.ts'
+import type { MemberDir } from '../member/state/directory.ts'
 import { isAdmitted, readMemberFile, readMoveAsideId } from '../member/state/member-file.ts'
 import type { AdmittedMember } from '../member/state/member-file.ts'
 import { explainOtherData } from '../platforms/kubernetes/other-data.ts'
@@ -32,11 +33,11 @@ export async function diagnoseOutage (
   const local = await readLocalState(cluster)
   const outage = describeOutage(cluster.views)
   if (platform === undefined || local === undefined) return unavailableFinding(outage)
-  const { dataDir, member, notice } = local
+  const { memberDir, member, notice } = local
   const isDownOnPurpose = notice !== undefined || member.phase === 'left'
   if (!isDownOnPurpose) {
     if (outage.reason !== 'EtcdUnreachable') return unavailableFinding(outage)
-    const { peerUrls } = await readKnownPeers(dataDir, member)
+    const { peerUrls } = await readKnownPeers(memberDir, member)
     const [own, ...peers] = await probePeerUrls([member.peerUrl, ...peerUrls], cluster.peerCredentials)
     return diagnoseSilentEtcd(outage, own?.state ?? 'unreachable', peers)
   }
@@ -49,16 +50,16 @@ export async function diagnoseOutage (
 }
 
 /** Reports a member directory without an active member, on a host that therefore knows no cluster. */
-export async function diagnoseMissingMember ({ dataDir, remedies }: Platform): Promise<Finding> {
-  const hint = rejoinHint(await readMoveAsideId(dataDir), remedies)
+export async function diagnoseMissingMember ({ memberDir, remedies }: Platform): Promise<Finding> {
+  const hint = rejoinHint(await readMoveAsideId(memberDir), remedies)
   return errorFinding('MemberMissing',
-    `The member in ${dataDir} has not joined yet, has left, or has lost its data.`,
+    `The member in ${memberDir.path} has not joined yet, has left, or has lost its data.`,
     `${hint}. If the cluster has permanently lost its quorum, ${remedies.recoverQuorum}.`)
 }
 
 /** Reports a pod that runs no member, because the data on its volume is not its own. */
-export async function diagnoseVolume (pod: Pod, dataDir: string): Promise<Finding | undefined> {
-  const found = await explainOtherData(pod, dataDir)
+export async function diagnoseVolume (pod: Pod, memberDir: MemberDir): Promise<Finding | undefined> {
+  const found = await explainOtherData(pod, memberDir)
   return found && errorFinding('ForeignData', `${found.message}.`, `${found.remediation}.`)
 }
 
@@ -92,7 +93,7 @@ export async function diagnoseRecovery (
   cluster: DoctorContext, view: ClusterView | undefined, peerClient: EtcdHttpClient
 ): Promise<Finding[]> {
   const local = await readLocalState(cluster)
-  const survey = local && await surveyFencing(local.dataDir, local.member)
+  const survey = local && await surveyFencing(local.memberDir, local.member)
   const splitBrains = await diagnoseSplitBrain(cluster, view, peerClient, survey)
   return survey === undefined ? splitBrains : [...splitBrains, ...diagnoseFencing(survey)]
 }
@@ -108,7 +109,7 @@ async function diagnoseSplitBrain (
   const state = view === undefined ? NO_FENCES : await readClusterFences(cluster, ownId)
   let members: ReadonlyArray<Pick<ClusterAddresses, 'peerUrls'>> = []
   if (view !== undefined) members = view.members
-  else if (local !== undefined) members = [await readKnownPeers(local.dataDir, local.member)]
+  else if (local !== undefined) members = [await readKnownPeers(local.memberDir, local.member)]
   const { notices = [], servingIds = [] } = survey ?? {}
   const successors = { peerUrls: notices.map(({ peerUrl }) => peerUrl) }
   const rivals = await findOtherClusters(ownId, [...members, successors], state, peerClient)
@@ -157,9 +158,9 @@ function splitBrainFinding (
 
 async function readLocalState (
   { node }: DoctorContext
-): Promise<{ dataDir: string, member: AdmittedMember, notice: FenceNotice | undefined } | undefined> {
-  const dataDir = node?.memberDir
-  if (dataDir === undefined) return undefined
-  const member = await readMemberFile(dataDir)
-  return isAdmitted(member) ? { dataDir, member, notice: (await readFence(dataDir, member))?.notice } : undefined
+): Promise<{ memberDir: MemberDir, member: AdmittedMember, notice: FenceNotice | undefined } | undefined> {
+  const memberDir = node?.memberDir
+  if (memberDir === undefined) return undefined
+  const member = await readMemberFile(memberDir)
+  return isAdmitted(member) ? { memberDir, member, notice: (await readFence(memberDir, member))?.notice } : undefined
 }

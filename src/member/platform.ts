@@ -4,11 +4,11 @@
  */
 import type { FenceNotice } from '../api/schemas.ts'
 import type { Remedies } from './remedies.ts'
+import type { MemberDir } from './state/directory.ts'
 import type { AdmittedMember } from './state/member-file.ts'
 
 export interface Platform {
-  /** The member directory. */
-  readonly dataDir: string
+  readonly memberDir: MemberDir
   readonly remedies: Remedies
   /**
    * True if the platform runs at most one process under the member's name, as a StatefulSet does. Any address of this

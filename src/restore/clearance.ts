@@ -2,7 +2,7 @@
 import { formatHosts, formatUrl, urlPort } from '../lib/net.ts'
 import { listenForFormerPeers } from '../member/etcd/former-peers.ts'
 import { listApiUrls } from '../member/fencing/fence.ts'
-import { readRestoreRecord, stagingPath } from '../member/fencing/restore-record.ts'
+import { readRestoreRecord } from '../member/fencing/restore-record.ts'
 import type { PlanContext } from '../member/plan/context.ts'
 import { verifyStep } from '../member/plan/transaction.ts'
 import type { Step } from '../member/plan/transaction.ts'
@@ -80,7 +80,7 @@ export async function checkOldClusters (
 /** Returns the revision of the local data once that is staged, and its member has been stopped. */
 async function readLocalRevision (preflight: RestoreFacts, { host }: RestoreSubject): Promise<bigint | undefined> {
   const { ownRevision: reported = 0n } = compareSurvivors(preflight)
-  const record = await asMemberOwner(host.dataDir, async () => readRestoreRecord(stagingPath(host.dataDir)))
+  const record = await asMemberOwner(host.memberDir, async () => readRestoreRecord(host.memberDir.restoreStagingDir()))
   if (record === undefined) return undefined
   // etcdutl returns the revision of the last key, which is lower if a compaction has removed the last deletion.
   const staged = BigInt(record.revision)

@@ -8,11 +8,11 @@ import { dirname, join, relative } from 'node:path'
 import writeFileAtomic from 'write-file-atomic'
 import { ignoreNotFound } from '../lib/errors.ts'
 import {
-  isHalfApplied, readRestoreRecord, removeRestoreRecord, stagingPath, writeRestoreRecord
+  isHalfApplied, readRestoreRecord, removeRestoreRecord, writeRestoreRecord
 } from '../member/fencing/restore-record.ts'
 import { CLUSTER_CACHE_FILE } from '../member/state/cluster-cache.ts'
-import { findEtcdDataDir } from '../member/state/directory.ts'
-import { discardLastGood } from '../member/state/env-file.ts'
+import { discardLastGood } from '../member/state/directory.ts'
+import type { MemberDir } from '../member/state/directory.ts'
 import { asideSuffix, moveDataAside } from '../member/storage/data-dir.ts'
 
 /** The subdirectory of the staging directory that holds a copy of the previous member's state. */
@@ -22,38 +22,38 @@ const PREVIOUS_STATE = 'previous'
  * Commits to the staged restore. The member must be stopped. Call {@link completeRestore} next.
  * @throws Error if nothing is staged, or the disk is full. The member is then unchanged.
  */
-export async function commitRestore (dataDir: string): Promise<void> {
-  const stagingDir = stagingPath(dataDir)
+export async function commitRestore (memberDir: MemberDir): Promise<void> {
+  const stagingDir = memberDir.restoreStagingDir()
   const record = await readRestoreRecord(stagingDir)
-  if (record === undefined) throw new Error(`${stagingDir} does not contain a restored member`)
-  await copyState(dataDir, join(stagingDir, PREVIOUS_STATE))
-  await discardLastGood(dataDir)
-  await writeRestoreRecord(dataDir, record)
+  if (record === undefined) throw new Error(`${stagingDir.path} does not contain a restored member`)
+  await copyState(memberDir.path, stagingDir.join(PREVIOUS_STATE))
+  await discardLastGood(memberDir)
+  await writeRestoreRecord(memberDir, record)
 }
 
 /**
  * Moves the files of a committed restore into place, and keeps the previous ones. Idempotent.
  * @returns the paths to which this call moved the previous files
  */
-export async function completeRestore (dataDir: string): Promise<string[]> {
-  if (!await isHalfApplied(dataDir)) return []
-  const stagingDir = stagingPath(dataDir)
-  const stagedData = join(stagingDir, 'etcd', 'member')
-  const previousState = join(stagingDir, PREVIOUS_STATE)
+export async function completeRestore (memberDir: MemberDir): Promise<string[]> {
+  if (!await isHalfApplied(memberDir)) return []
+  const stagingDir = memberDir.restoreStagingDir()
+  const stagedData = stagingDir.join('etcd', 'member')
+  const previousState = stagingDir.join(PREVIOUS_STATE)
   const asidePaths: string[] = []
   if (existsSync(stagedData)) {
-    const asidePath = await moveDataAside(findEtcdDataDir(dataDir))
+    const asidePath = await moveDataAside(memberDir.findEtcdDir())
     if (asidePath !== undefined) asidePaths.push(asidePath)
-    await rename(stagedData, join(dataDir, 'etcd', 'member'))
+    await rename(stagedData, memberDir.join('etcd', 'member'))
   }
-  await copyState(stagingDir, dataDir)
+  await copyState(stagingDir.path, memberDir.path)
   if (existsSync(previousState)) {
-    const asidePath = join(dataDir, 'etcd', `state${asideSuffix()}`)
+    const asidePath = memberDir.join('etcd', `state${asideSuffix()}`)
     await rename(previousState, asidePath)
     asidePaths.push(asidePath)
   }
   await removeRestoreRecord(stagingDir)
-  await rm(stagingDir, { recursive: true })
+  await rm(stagingDir.path, { recursive: true })
   return asidePaths
 }
 

@@ -2,6 +2,7 @@
 import type { Settings } from '../config/settings.ts'
 import { readRestoreRecord } from '../member/fencing/restore-record.ts'
 import { readClusterCache } from '../member/state/cluster-cache.ts'
+import type { MemberDir } from '../member/state/directory.ts'
 import { asMemberOwner } from '../member/state/member-file.ts'
 import { chooseCopySettings, decideCopy, listLineage } from './copy-rules.ts'
 import type { ClusterTraits, CopyReason } from './copy-rules.ts'
@@ -38,8 +39,8 @@ export function isCopiedMember ({ isOutside }: RestoreHost, { member, ca }: Loca
  * Describes a copied member as a source.
  * @throws UsageError if it has no data
  */
-export async function openCopiedMember (dataDir: string, copied: LocalCluster): Promise<RestoreSource> {
-  const copy = toCopy(await openLocalData(dataDir, copied), 'other-release', {})
+export async function openCopiedMember (memberDir: MemberDir, copied: LocalCluster): Promise<RestoreSource> {
+  const copy = toCopy(await openLocalData(memberDir, copied), 'other-release', {})
   return { ...copy, dataLoss: 'It lacks the writes that this member had not received when it was copied.' }
 }
 
@@ -62,17 +63,17 @@ function toCopy (original: RestoreSource, copyReason: CopyReason, ownSettings: S
 async function readOwnCluster (host: RestoreHost, local: LocalCluster | undefined): Promise<OwnCluster | undefined> {
   if (local === undefined || local.member.phase === 'left') return undefined
   if (!await host.hasMember()) return undefined
-  const { dataDir } = host
-  return asMemberOwner(dataDir, async () => {
-    const { settings } = await readClusterCache(dataDir)
+  const { memberDir } = host
+  return asMemberOwner(memberDir, async () => {
+    const { settings } = await readClusterCache(memberDir)
     const notices = local.notice === undefined ? local.history : [...local.history, local.notice]
-    const lineage = [...listLineage(local.clusterId, notices), ...await listPendingTargets(dataDir, local)]
+    const lineage = [...listLineage(local.clusterId, notices), ...await listPendingTargets(memberDir, local)]
     return { lineage, members: local.peerUrls, caCert: local.ca.cert, externalUrl: settings['external-url'], settings }
   })
 }
 
 /** An interrupted restore may not have saved its notices yet. */
-async function listPendingTargets (dataDir: string, local: LocalCluster): Promise<string[]> {
-  const record = await readRestoreRecord(dataDir)
+async function listPendingTargets (memberDir: MemberDir, local: LocalCluster): Promise<string[]> {
+  const record = await readRestoreRecord(memberDir)
   return record?.clusterId === local.clusterId ? record.targets.map(({ clusterId }) => clusterId) : []
 }

@@ -16,6 +16,7 @@ import type { PlanContext } from '../member/plan/context.ts'
 import type { Plan } from '../member/plan/plan.ts'
 import { applyStep, verifyStep } from '../member/plan/transaction.ts'
 import type { Step, Transaction } from '../member/plan/transaction.ts'
+import type { MemberDir } from '../member/state/directory.ts'
 import { asMemberOwner } from '../member/state/member-file.ts'
 import type { Contender } from './arbiter.ts'
 import { completeRestore } from './commit.ts'
@@ -48,7 +49,7 @@ export function planFinish (options: FinishOptions): Plan {
     finish.fence(),
     finish.start(),
     finish.confirm(),
-    applyStep('back up the restored cluster', async context => backUpRestored(host.dataDir, context))
+    applyStep('back up the restored cluster', async context => backUpRestored(host.memberDir, context))
   ]
   return { steps, summarize }
 }
@@ -65,10 +66,10 @@ class FinishSteps {
   }
 
   moveIntoPlace (): Step {
-    const { dataDir } = this.#options.host
+    const { memberDir } = this.#options.host
     return applyStep('move the restored data into place', async transaction => {
       transaction.checkpoint(RERUN_HINT)
-      this.#restored = await asMemberOwner(dataDir, async () => moveIntoPlace(this.#options, transaction))
+      this.#restored = await asMemberOwner(memberDir, async () => moveIntoPlace(this.#options, transaction))
     })
   }
 
@@ -139,12 +140,12 @@ class FinishSteps {
 }
 
 async function moveIntoPlace (options: FinishOptions, { onEvent }: PlanContext): Promise<Restored> {
-  const { dataDir } = options.host
-  for (const path of await completeRestore(dataDir)) onEvent({ kind: 'progress', message: `kept ${path}` })
-  const record = await readRestoreRecord(dataDir)
-  const local = await readLocalCluster(dataDir)
+  const { memberDir } = options.host
+  for (const path of await completeRestore(memberDir)) onEvent({ kind: 'progress', message: `kept ${path}` })
+  const record = await readRestoreRecord(memberDir)
+  const local = await readLocalCluster(memberDir)
   if (record === undefined || local?.ca.key === undefined) {
-    throw new JoinError('RestoreIncomplete', `the restored files are missing from ${dataDir}`)
+    throw new JoinError('RestoreIncomplete', `the restored files are missing from ${memberDir.path}`)
   }
   const successor = { clusterId: record.clusterId, peerUrl: local.member.peerUrl, caKey: local.ca.key }
   return { ...options, record, local, successor }
@@ -180,9 +181,9 @@ async function ensureSoleCluster (
 }
 
 /** Records the conflict, because under a new CA, the server cannot see the rival. Best effort. */
-async function raiseAlert ({ host: { dataDir }, local: { member } }: Restored, { clusterId }: Rival): Promise<void> {
-  await asMemberOwner(dataDir, async () => {
-    const notice = (await readPublishedNotices(dataDir, member)).find(each => each.clusterId === clusterId)
+async function raiseAlert ({ host: { memberDir }, local: { member } }: Restored, { clusterId }: Rival): Promise<void> {
+  await asMemberOwner(memberDir, async () => {
+    const notice = (await readPublishedNotices(memberDir, member)).find(each => each.clusterId === clusterId)
     if (notice === undefined || member.etcd === undefined) return
     const options = await loadMemberOptions(member.etcd)
     await withEtcd(options, async ({ store }) => putConflict(store, notice.clusterId, notice))
@@ -203,20 +204,20 @@ function assessSurvey (restored: Restored, survey: Survey, waitedMs: number): Fi
 }
 
 async function requireNotFenced (restored: Restored, transaction: Transaction): Promise<void> {
-  const { dataDir } = restored.host
-  const current = await asMemberOwner(dataDir, async () => readLocalCluster(dataDir))
+  const { memberDir } = restored.host
+  const current = await asMemberOwner(memberDir, async () => readLocalCluster(memberDir))
   if (current?.notice !== undefined) failAsStopped(describeNotice(current.notice), restored, transaction)
 }
 
 /** Fences the restored member, so that it also stays stopped after a reboot. */
 async function yieldTo (rival: Rival, restored: Restored, transaction: Transaction): Promise<never> {
-  const { host: { dataDir }, local, successor } = restored
+  const { host: { memberDir }, local, successor } = restored
   const supersededBy = rival.clusterId ?? UNKNOWN_CLUSTER_ID
   const statement = { clusterId: local.clusterId, supersededBy, peerUrl: rival.url, issuedAt: new Date().toISOString() }
   const notice = signNotice(statement, successor.caKey)
-  await asMemberOwner(dataDir, async () => {
-    await fenceMember(dataDir, local.member, { notice, cause: 'command' })
-    await removeRestoreRecord(dataDir)
+  await asMemberOwner(memberDir, async () => {
+    await fenceMember(memberDir, local.member, { notice, cause: 'command' })
+    await removeRestoreRecord(memberDir)
   })
   failAsStopped(`${describeRival(rival)}, and may have newer data`, restored, transaction)
 }
@@ -239,16 +240,16 @@ function describeRival ({ clusterId, url }: Rival): string {
   return `${clusterId === undefined ? 'another cluster' : `cluster ${clusterId}`} is serving at ${url}`
 }
 
-async function markFinished ({ dataDir }: RestoreHost, { checkpoint }: Transaction): Promise<void> {
-  await asMemberOwner(dataDir, async () => removeRestoreRecord(dataDir))
+async function markFinished ({ memberDir }: RestoreHost, { checkpoint }: Transaction): Promise<void> {
+  await asMemberOwner(memberDir, async () => removeRestoreRecord(memberDir))
   checkpoint('The restored cluster was kept; do not repeat the restore')
 }
 
 /** The earlier backups name the old cluster, so restoring one of those would not reliably fence this one. */
-async function backUpRestored (dataDir: string, { signal, onEvent }: PlanContext): Promise<void> {
+async function backUpRestored (memberDir: MemberDir, { signal, onEvent }: PlanContext): Promise<void> {
   await import('../member/backup/create.ts') // The service's user may not be allowed to load this module.
   try {
-    const path = await asMemberOwner(dataDir, async () => backUpNow(dataDir, signal))
+    const path = await asMemberOwner(memberDir, async () => backUpNow(memberDir, signal))
     onEvent({ kind: 'progress', message: `saved ${path ?? 'a backup'}; copy it to another host` })
   } catch (error) {
     onEvent({ kind: 'warning', code: 'BackupFailed', message: errorMessage(error) })

@@ -1,6 +1,5 @@
 /** Chooses the CAs and the addresses of the restored member, and checks that this host can run it. */
 import { hostname } from 'node:os'
-import { join } from 'node:path'
 import { listOrigins } from '../etcd/probe/clusters.ts'
 import { UsageError } from '../lib/errors.ts'
 import { isLoopback, urlHost } from '../lib/net.ts'
@@ -11,9 +10,8 @@ import { checkEtcdConfig } from '../member/etcd/check-config.ts'
 import { buildMemberConfig, parseExtraFlags } from '../member/etcd/config.ts'
 import { chooseClientUrl, chooseFirstPeerUrl, listCandidatePeerUrls, toPeerAddress } from '../member/etcd/urls.ts'
 import type { PeerAddress } from '../member/etcd/urls.ts'
-import { isHalfApplied, stagingPath } from '../member/fencing/restore-record.ts'
+import { isHalfApplied } from '../member/fencing/restore-record.ts'
 import type { GrantedCas } from '../member/state/certificates.ts'
-import { findEtcdDataDir } from '../member/state/directory.ts'
 import { asMemberOwner, isAdmitted, readMemberFile } from '../member/state/member-file.ts'
 import { ignoreUnreadableData } from '../member/storage/data-file.ts'
 import { findExistingAncestor, readFreeSpace, WAL_RESERVE_BYTES } from '../member/storage/disk.ts'
@@ -61,8 +59,8 @@ function chooseCas ({ source, local }: Restore): GrantedCas {
  * @throws RefusedError if this host lacks that member's address, and `--peer-url` gives no other
  */
 export async function chooseRestoredIdentity ({ request: { host }, source, local }: Restore): Promise<MemberIdentity> {
-  const { dataDir, flags } = host
-  const recorded = await asMemberOwner(dataDir, async () => readMemberFile(dataDir))
+  const { memberDir, flags } = host
+  const recorded = await asMemberOwner(memberDir, async () => readMemberFile(memberDir))
   const previous = isAdmitted(recorded) ? recorded : await readAddressInData(host)
   const address = await resolveAddress(host, previous) ??
     toPeerAddress(await chooseDefaultPeerUrl(source.peerUrls, host))
@@ -76,9 +74,9 @@ export async function chooseRestoredIdentity ({ request: { host }, source, local
 }
 
 /** Stands in for a lost state file. The data does not show whether it was behind NAT, so any option outranks it. */
-async function readAddressInData ({ dataDir, flags }: RestoreHost): Promise<PeerAddress | undefined> {
+async function readAddressInData ({ memberDir, flags }: RestoreHost): Promise<PeerAddress | undefined> {
   if (flags.peerUrl !== undefined) return undefined
-  const stored = await asMemberOwner(dataDir, async () => readLocalMember(findEtcdDataDir(dataDir)))
+  const stored = await asMemberOwner(memberDir, async () => readLocalMember(memberDir.findEtcdDir()))
     .catch(ignoreUnreadableData)
   const peerUrl = listOrigins(stored?.peerUrls ?? []).find(url => url.startsWith('https:'))
   return peerUrl === undefined ? undefined : { peerUrl }
@@ -89,35 +87,37 @@ async function readAddressInData ({ dataDir, flags }: RestoreHost): Promise<Peer
  * @throws RefusedError in the same case as {@link chooseRestoredIdentity}
  */
 export async function checkResumedAddress (host: RestoreHost): Promise<void> {
-  const { dataDir } = host
-  const restored = await asMemberOwner(dataDir, async () => {
-    return readMemberFile(await isHalfApplied(dataDir) ? stagingPath(dataDir) : dataDir)
+  const { memberDir } = host
+  const restored = await asMemberOwner(memberDir, async () => {
+    return readMemberFile(await isHalfApplied(memberDir) ? memberDir.restoreStagingDir() : memberDir)
   })
   await resolveAddress(host, restored)
 }
 
 /** Prefers this host's address on the old members' network, because their replacements are likely to be there too. */
-async function chooseDefaultPeerUrl (oldPeerUrls: readonly string[], { dataDir, flags }: RestoreHost): Promise<string> {
-  if (flags.listen?.host !== undefined) return chooseFirstPeerUrl(flags.listen.host, dataDir) // As `init` does.
+async function chooseDefaultPeerUrl (
+  oldPeerUrls: readonly string[], { memberDir, flags }: RestoreHost
+): Promise<string> {
+  if (flags.listen?.host !== undefined) return chooseFirstPeerUrl(flags.listen.host, memberDir) // As `init` does.
   const [routed] = await listCandidatePeerUrls(oldPeerUrls.filter(url => !isLoopback(urlHost(url)))).catch(() => [])
   const listen = { host: undefined, port: 0 }
-  return chooseFirstPeerUrl(routed === undefined ? await chooseAdvertiseHost({ listen }) : urlHost(routed), dataDir)
+  return chooseFirstPeerUrl(routed === undefined ? await chooseAdvertiseHost({ listen }) : urlHost(routed), memberDir)
 }
 
 /** Checks what the trial start cannot: the real ports and the files that the member's own flags name. */
 export async function checkMemberConfig (
-  { dataDir, etcdFlags }: RestoreHost, identity: MemberIdentity, etcdBinary: string
+  { memberDir, etcdFlags }: RestoreHost, identity: MemberIdentity, etcdBinary: string
 ): Promise<void> {
   const extraFlags = parseExtraFlags(etcdFlags)
   const initialCluster = [`${identity.node}=${identity.peerUrl}`]
   const member = { ...identity, phase: 'intended' } as const
-  await checkEtcdConfig(etcdBinary, buildMemberConfig({ dataDir, extraFlags }, member, undefined, { initialCluster }))
+  await checkEtcdConfig(etcdBinary, buildMemberConfig({ memberDir, extraFlags }, member, undefined, { initialCluster }))
 }
 
 /** Checks that there is room for the snapshot and for the data directory that is made from it. */
-export async function checkDiskSpace ({ request: { host: { dataDir } }, source }: Restore): Promise<void> {
-  const directory = findExistingAncestor(join(dataDir, 'etcd'))
-  const { freeBytes } = await asMemberOwner(dataDir, async () => readFreeSpace(directory))
+export async function checkDiskSpace ({ request: { host: { memberDir } }, source }: Restore): Promise<void> {
+  const directory = findExistingAncestor(memberDir.join('etcd'))
+  const { freeBytes } = await asMemberOwner(memberDir, async () => readFreeSpace(directory))
   const requiredBytes = 2 * source.databaseBytes + WAL_RESERVE_BYTES
   if (freeBytes >= requiredBytes) return
   throw new JoinError('InsufficientDiskSpace', `cannot restore: this needs ${formatSize(requiredBytes)}, but ` +

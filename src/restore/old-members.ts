@@ -41,10 +41,10 @@ export interface Restored extends FinishOptions {
 
 /** Contacts the old members' servers once, and returns the hosts that confirmed that their member is stopped. */
 export async function fenceOldMembers (restored: Restored): Promise<string[]> {
-  const { host: { dataDir }, record, local, successor, isForced, chosenAtMs } = restored
+  const { host: { memberDir }, record, local, successor, isForced, chosenAtMs } = restored
   const { kind, atMs } = chooseDelivery({ isForced, chosenAtMs, stagedAtMs: record.issuedAtMs, nowMs: Date.now() })
   const fences = record.targets.map(target => ({ target, signed: supersede(target, successor, atMs) }))
-  await asMemberOwner(dataDir, async () => saveRecords(dataDir, local.member, fences.map(({ signed }) => signed)))
+  await asMemberOwner(memberDir, async () => saveRecords(memberDir, local.member, fences.map(({ signed }) => signed)))
   const deliver = kind === 'order' ? orderStop : sendNotice
   const deliveries = await Promise.all(fences.map(async ({ target, signed }) => deliver(target, signed.notice)))
   return listFencedHosts(deliveries.flat())

@@ -1,15 +1,14 @@
 /** Plans `lockkeeper restore`: checks that it is safe, stages the new member, and commits to it. See also finish.ts. */
 import { rm, rmdir } from 'node:fs/promises'
-import { dirname } from 'node:path'
 import { UsageError } from '../lib/errors.ts'
 import { releasePreferredPorts } from '../lib/free-port.ts'
 import type { MemberIdentity } from '../member/bootstrap/staging.ts'
-import { stagingPath } from '../member/fencing/restore-record.ts'
 import type { RestoreRecord } from '../member/fencing/restore-record.ts'
 import type { PlanContext } from '../member/plan/context.ts'
 import type { Plan } from '../member/plan/plan.ts'
 import { applyStep, verifyStep } from '../member/plan/transaction.ts'
 import type { Step } from '../member/plan/transaction.ts'
+import type { MemberDir } from '../member/state/directory.ts'
 import { asMemberOwner } from '../member/state/member-file.ts'
 import { isSameCa } from '../pki/authority.ts'
 import type { ClusterPki } from '../pki/cluster-pki.ts'
@@ -62,14 +61,14 @@ const NO_SOURCE: SourceCluster = {
  */
 export async function planRestore (request: RestoreRequest, context: PlanContext): Promise<Plan> {
   const { file, openedFile, isDrill, host } = request
-  const { dataDir, spoolDir } = host
+  const { memberDir, spoolDir } = host
   const backup = file === undefined ? undefined : await openBackup({ path: file, openedFile, spoolDir }, context)
   await host.check()
-  const stored = await asMemberOwner(dataDir, async () => readStoredMember(host))
+  const stored = await asMemberOwner(memberDir, async () => readStoredMember(host))
 
   const mayRepeatImport = backup === undefined && stored.local !== undefined
   const newerImport = mayRepeatImport ? await host.openImport(true) : undefined
-  const interrupted = await asMemberOwner(dataDir, async () => findInterruptedRun(request, backup, stored))
+  const interrupted = await asMemberOwner(memberDir, async () => findInterruptedRun(request, backup, stored))
   // An interrupted import is not worth finishing once its source has changed.
   if (interrupted !== undefined && newerImport === undefined) {
     await backup?.file?.close()
@@ -80,7 +79,7 @@ export async function planRestore (request: RestoreRequest, context: PlanContext
 
   if (isDrill) await requireSpareHost(host)
   const source = backup === undefined
-    ? newerImport ?? await asMemberOwner(dataDir, async () => openLocalSource(host, stored))
+    ? newerImport ?? await asMemberOwner(memberDir, async () => openLocalSource(host, stored))
     : await admitBackup(host, backup, stored.local)
   const id = identifyRun(request, backup, source.copyReason !== undefined)
   const restore = { request, id, source, local: stored.local }
@@ -88,7 +87,7 @@ export async function planRestore (request: RestoreRequest, context: PlanContext
 }
 
 async function readStoredMember (host: RestoreHost): Promise<MemberOnDisk> {
-  const stored = await readLocalCluster(host.dataDir)
+  const stored = await readLocalCluster(host.memberDir)
   const isCopy = stored !== undefined && isCopiedMember(host, stored)
   return isCopy ? { copy: stored } : { local: stored }
 }
@@ -103,7 +102,7 @@ function identifyRun (request: RestoreRequest, backup: RestoreSource | undefined
 async function findInterruptedRun (
   request: RestoreRequest, backup: RestoreSource | undefined, { copy }: MemberOnDisk
 ): Promise<RestoreRecord | undefined> {
-  const record = await findUnfinishedRestore(request.host.dataDir)
+  const record = await findUnfinishedRestore(request.host.memberDir)
   const ids = [identifyRun(request, backup, false), identifyRun(request, backup, true)]
   if (record === undefined || !ids.includes(record.request)) return undefined
   const cameWithCopy = record.clusterId === copy?.clusterId
@@ -117,10 +116,10 @@ async function requireSpareHost (host: RestoreHost): Promise<void> {
 }
 
 async function openLocalSource (host: RestoreHost, { local, copy }: MemberOnDisk): Promise<RestoreSource> {
-  const { dataDir, wording } = host
-  if (copy !== undefined) return openCopiedMember(dataDir, copy)
-  if (local !== undefined) return openLocalData(dataDir, local)
-  return await host.openImport(false) ?? rejectLocalData(dataDir, wording.restart)
+  const { memberDir, wording } = host
+  if (copy !== undefined) return openCopiedMember(memberDir, copy)
+  if (local !== undefined) return openLocalData(memberDir, local)
+  return await host.openImport(false) ?? rejectLocalData(memberDir, wording.restart)
 }
 
 async function runPreflight (restore: Restore, context: PlanContext): Promise<Preflight> {
@@ -157,7 +156,7 @@ async function planNewRestore (restore: Restore, preflight: Preflight): Promise<
     ...stageAndStop,
     verifyStep('check etcd\'s ports and files', async () => checkMemberConfig(host, identity, tools.etcd.path)),
     ...recheckSteps,
-    commitStep(host.dataDir),
+    commitStep(host.memberDir),
     ...finish.steps
   ]
   const stopsServing = isForced || host.arbiter.isBinding
@@ -188,7 +187,7 @@ async function planResume (
 
 /** Describes the member to stage. */
 async function buildSpec ({ request, id, source, local }: Restore, preflight: Preflight): Promise<RestoreSpec> {
-  const { host: { dataDir, etcdFlags }, newCa, isDrill } = request
+  const { host: { memberDir, etcdFlags }, newCa, isDrill } = request
   const { pki, tools, identity, known, clearance: { facts } } = preflight
   const replacesSourceCa = source.cas.ca !== undefined && !isSameCa(source.cas.ca.cert, pki.etcdCa.cert)
   const hasNewCa = newCa || replacesSourceCa
@@ -196,7 +195,7 @@ async function buildSpec ({ request, id, source, local }: Restore, preflight: Pr
   const replacesLocalCluster = facts.clusters.some(({ clusterId }) => clusterId === local?.clusterId)
   const localHistory = local !== undefined && replacesLocalCluster ? local.history : []
   return {
-    dataDir,
+    memberDir,
     request: id,
     predecessorId: facts.arbiter.chosenId,
     format: source.format,
@@ -215,21 +214,21 @@ async function buildSpec ({ request, id, source, local }: Restore, preflight: Pr
 }
 
 function stageStep (tools: RestoreTools, source: RestoreSource, spec: RestoreSpec): Step {
-  const { dataDir } = spec
+  const { memberDir } = spec
   return applyStep('prepare the restored member', async transaction => {
     // An interrupted restore from another source leaves a member that cannot start, and that staging would corrupt.
-    await asMemberOwner(dataDir, async () => completeRestore(dataDir))
-    transaction.onRollback('discard the restored member', async () => asMemberOwner(dataDir, async () => {
-      await rm(stagingPath(dataDir), { recursive: true, force: true })
-      await rmdir(dirname(stagingPath(dataDir))).catch(() => undefined) // This succeeds only on a new host.
+    await asMemberOwner(memberDir, async () => completeRestore(memberDir))
+    transaction.onRollback('discard the restored member', async () => asMemberOwner(memberDir, async () => {
+      await rm(memberDir.restoreStagingDir().path, { recursive: true, force: true })
+      await rmdir(memberDir.join('etcd')).catch(() => undefined) // This succeeds only on a new host.
     }))
     await tools.stage(spec, source.file, transaction)
   })
 }
 
-function commitStep (dataDir: string): Step {
+function commitStep (memberDir: MemberDir): Step {
   return applyStep('commit to the restore', async ({ checkpoint }) => {
-    await asMemberOwner(dataDir, async () => commitRestore(dataDir))
+    await asMemberOwner(memberDir, async () => commitRestore(memberDir))
     checkpoint(RERUN_HINT)
   })
 }

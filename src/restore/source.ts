@@ -16,10 +16,9 @@ import type { ClusterAddresses } from '../member/fencing/records.ts'
 import { isHalfApplied, readRestoreRecord } from '../member/fencing/restore-record.ts'
 import type { RestoreRecord } from '../member/fencing/restore-record.ts'
 import type { PlanContext } from '../member/plan/context.ts'
-import { clusterPkiPath, memberCaFiles, memberLeafFiles } from '../member/state/certificates.ts'
 import type { GrantedCas } from '../member/state/certificates.ts'
 import { readClusterCache } from '../member/state/cluster-cache.ts'
-import { findEtcdDataDir } from '../member/state/directory.ts'
+import type { MemberDir } from '../member/state/directory.ts'
 import { describeRecency } from '../member/state/foreign-data.ts'
 import { isAdmitted, readMemberFile } from '../member/state/member-file.ts'
 import type { AdmittedMember } from '../member/state/member-file.ts'
@@ -152,8 +151,8 @@ async function openSnapshot (file: FileHandle, format: BackupFormat, options: Re
  * Describes the data of the local member as a source.
  * @throws UsageError if there is none
  */
-export async function openLocalData (dataDir: string, local: LocalCluster): Promise<RestoreSource> {
-  const data = await inspectEtcdDir(findEtcdDataDir(dataDir))
+export async function openLocalData (memberDir: MemberDir, local: LocalCluster): Promise<RestoreSource> {
+  const data = await inspectEtcdDir(memberDir.findEtcdDir())
   const { member: { node }, clusterId, history, peerUrls, servers, cas } = local
   return {
     ...data,
@@ -166,7 +165,7 @@ export async function openLocalData (dataDir: string, local: LocalCluster): Prom
     peerUrls,
     servers,
     cas,
-    settings: (await readClusterCache(dataDir)).settings
+    settings: (await readClusterCache(memberDir)).settings
   }
 }
 
@@ -175,10 +174,11 @@ export async function openLocalData (dataDir: string, local: LocalCluster): Prom
  * @param restart a noun phrase for restarting the member
  * @throws UsageError always
  */
-export async function rejectLocalData (dataDir: string, restart: string): Promise<never> {
-  await inspectEtcdDir(findEtcdDataDir(dataDir)) // Without a database, that is the error to report.
-  throw new UsageError(`cannot restore from local data: member.json or pki/ca.crt is missing from ${dataDir}. The ` +
-    `former is recreated by ${restart}; copy the latter from another node or a backup`, { code: 'DataUnidentified' })
+export async function rejectLocalData (memberDir: MemberDir, restart: string): Promise<never> {
+  await inspectEtcdDir(memberDir.findEtcdDir()) // Without a database, that is the error to report.
+  throw new UsageError(`cannot restore from local data: member.json or pki/ca.crt is missing from ` +
+    `${memberDir.path}. The former is recreated by ${restart}; copy the latter from another node or a backup`,
+  { code: 'DataUnidentified' })
 }
 
 /**
@@ -239,40 +239,40 @@ function describeDamage (cause: unknown): never {
  * Reads the local member's cluster, tolerating damage. Returns undefined if no member has been admitted.
  * @throws UsageError if the member belongs to an attached cluster
  */
-export async function readLocalCluster (dataDir: string): Promise<LocalCluster | undefined> {
-  const member = await readMemberFile(dataDir)
+export async function readLocalCluster (memberDir: MemberDir): Promise<LocalCluster | undefined> {
+  const member = await readMemberFile(memberDir)
   if (!isAdmitted(member)) return undefined
-  if (member.standalone !== true) throw notStandalone(`the member in ${dataDir} belongs to`)
-  const caFiles = memberCaFiles(dataDir)
-  const pkiDir = clusterPkiPath(dataDir)
+  if (member.standalone !== true) throw notStandalone(`the member in ${memberDir.path} belongs to`)
+  const caFiles = memberDir.caFiles
+  const pkiDir = memberDir.clusterPkiDir
   const cert = await readFileIfExists(caFiles.cert)
   if (cert === undefined) return undefined
   const ca = { cert, key: (await readPair(caFiles).catch(ignoreDamage))?.key }
   const clusterCa = await openCaFiles(pkiDir, { cluster: clusterCaFiles(pkiDir), etcd: undefined }).readClusterCa()
     .catch(ignoreDamage)
-  const { peerUrls: otherUrls, servers } = await readKnownPeers(dataDir, member)
+  const { peerUrls: otherUrls, servers } = await readKnownPeers(memberDir, member)
   const peerUrls = listOrigins([member.peerUrl, ...otherUrls])
-  const ownUrls = await readOwnPeerUrls(findEtcdDataDir(dataDir), member.memberId).catch(ignoreDamage) ?? []
+  const ownUrls = await readOwnPeerUrls(memberDir.findEtcdDir(), member.memberId).catch(ignoreDamage) ?? []
   return {
     member,
     lacksMemberList: ownUrls.length === 0,
     clusterId: member.clusterId,
     ca,
     cas: { ca, clusterCa },
-    leaf: await readPair(memberLeafFiles(dataDir)).catch(ignoreDamage),
+    leaf: await readPair(memberDir.leafFiles()).catch(ignoreDamage),
     memberLists: [peerUrls],
     peerUrls,
     servers,
-    history: await readPublishedNotices(dataDir, member),
-    notice: (await readFence(dataDir, member))?.notice
+    history: await readPublishedNotices(memberDir, member),
+    notice: (await readFence(memberDir, member))?.notice
   }
 }
 
 /** Returns the record of an unfinished restore, unless the host has since rejoined, was fenced, or has gained peers. */
-export async function findUnfinishedRestore (dataDir: string): Promise<RestoreRecord | undefined> {
-  const record = await readRestoreRecord(dataDir)
-  if (record === undefined || await isHalfApplied(dataDir)) return record
-  const local = await readLocalCluster(dataDir)
+export async function findUnfinishedRestore (memberDir: MemberDir): Promise<RestoreRecord | undefined> {
+  const record = await readRestoreRecord(memberDir)
+  if (record === undefined || await isHalfApplied(memberDir)) return record
+  const local = await readLocalCluster(memberDir)
   const isUnchanged = local?.clusterId === record.clusterId && local.peerUrls.length === 1 && local.notice === undefined
   return isUnchanged ? record : undefined
 }

@@ -27,11 +27,11 @@ import { stopOrphan } from '../member/etcd/spawn.ts'
 import { supersede } from '../member/fencing/orders.ts'
 import { putFenceRecord, readFenceState, signRecord } from '../member/fencing/records.ts'
 import type { FenceRecord, FenceTarget } from '../member/fencing/records.ts'
-import { stagingPath, writeRestoreRecord } from '../member/fencing/restore-record.ts'
+import { writeRestoreRecord } from '../member/fencing/restore-record.ts'
 import type { PlanContext } from '../member/plan/context.ts'
-import { memberLeafFiles, storeCas } from '../member/state/certificates.ts'
+import { storeCas } from '../member/state/certificates.ts'
 import { selectSharedFlags, writeClusterCache } from '../member/state/cluster-cache.ts'
-import { etcdPidPath, findEtcdDataDir } from '../member/state/directory.ts'
+import { MemberDir } from '../member/state/directory.ts'
 import { writeMemberFile } from '../member/state/member-file.ts'
 import { createCa, MEMBER_PROFILE } from '../pki/certificates.ts'
 import type { CertifiedKey } from '../pki/certificates.ts'
@@ -47,12 +47,12 @@ const CALL_OPTIONS = { timeoutMs: 10_000 }
 const ADDRESS_OR_TLS_FLAG = /^listen-|-file$|-allowed-(cn|hostname)$/
 
 export interface RestoreSpec {
-  readonly dataDir: string
+  readonly memberDir: MemberDir
   /** This and `predecessorId` are copied to the `RestoreRecord`. */
   readonly request: string
   readonly predecessorId?: string | undefined
   readonly format: BackupFormat | 'local'
-  /** If the format is `local`, the data directory of an etcd that is stopped. Defaults to that in `dataDir`. */
+  /** If the format is `local`, the data directory of an etcd that is stopped. Defaults to that in `memberDir`. */
   readonly sourceDir?: string | undefined
   readonly identity: MemberIdentity
   readonly pki: ClusterPki
@@ -81,13 +81,13 @@ export interface StageOptions extends PlanContext {
  * @throws LockkeeperError if the source is damaged, or etcd cannot start on it
  */
 export async function stageRestore (spec: RestoreSpec, options: StageOptions): Promise<void> {
-  const { dataDir, request, predecessorId, format, identity, pki, settings, targets } = spec
+  const { memberDir, request, predecessorId, format, identity, pki, settings, targets } = spec
   const { signal, onEvent } = options
-  const stagingDir = stagingPath(dataDir)
-  const sourceDir = join(stagingDir, 'source')
-  for (const dir of [sourceDir, stagingDir]) await stopOrphan(etcdPidPath(dir), join(dir, 'etcd'))
-  await rm(stagingDir, { recursive: true, force: true })
-  await mkdir(sourceDir, { recursive: true, mode: 0o700 })
+  const stagingDir = memberDir.restoreStagingDir()
+  const sourceDir = new MemberDir(stagingDir.join('source'))
+  for (const dir of [sourceDir, stagingDir]) await stopOrphan(dir.pidFile, dir.join('etcd'))
+  await rm(stagingDir.path, { recursive: true, force: true })
+  await mkdir(sourceDir.path, { recursive: true, mode: 0o700 })
 
   const snapshotFile = format === 'local'
     ? await copyLocalData(spec, sourceDir, options)
@@ -95,23 +95,23 @@ export async function stageRestore (spec: RestoreSpec, options: StageOptions): P
   onEvent({ kind: 'progress', message: 'creating the data directory' })
   const hasChecksum = format === 'archive' || format === 'snapshot'
   const { node: name, peerUrl } = identity
-  const restore = { snapshotFile, hasChecksum, etcdDir: join(stagingDir, 'etcd'), name, peerUrl }
+  const restore = { snapshotFile, hasChecksum, etcdDir: stagingDir.join('etcd'), name, peerUrl }
   const { from: revision } = await restoreSnapshot(spec.etcdutl, restore, signal)
-  await rm(sourceDir, { recursive: true })
+  await rm(sourceDir.path, { recursive: true })
 
   onEvent({ kind: 'progress', message: 'checking that etcd starts' })
   await issueCertificates(stagingDir, identity, pki)
   const issuedAtMs = Date.now()
   const ids = await runTrial(spec, stagingDir, issuedAtMs, signal)
   await writeClusterCache(stagingDir, { settings, servers: [], standalone: true })
-  await writeMemberFile(stagingDir, describeFirstMember(dataDir, identity, ids, pki.clusterCa.cert))
+  await writeMemberFile(stagingDir, describeFirstMember(memberDir, identity, ids, pki.clusterCa.cert))
   const { clusterId } = ids
   await writeRestoreRecord(stagingDir, { request, clusterId, revision, targets, issuedAtMs, predecessorId })
 }
 
 /** Starts etcd with the flags of the real start, and replaces Lockkeeper's keys. */
 async function runTrial (
-  spec: RestoreSpec, stagingDir: string, issuedAtMs: number, signal: AbortSignal
+  spec: RestoreSpec, stagingDir: MemberDir, issuedAtMs: number, signal: AbortSignal
 ): Promise<StagingEtcd['ids']> {
   const { identity: { peerUrl }, pki: { etcdCa }, settings, targets, isIndependent, rootPassword } = spec
   // A repeated attempt must not read these again, because the first one may have deleted them.
@@ -168,9 +168,9 @@ async function replaceOwnKeys (
   return updateSettings(store, () => settings)
 }
 
-async function extractSnapshot (format: BackupFormat, directory: string, options: StageOptions): Promise<string> {
+async function extractSnapshot (format: BackupFormat, directory: MemberDir, options: StageOptions): Promise<string> {
   const { openBackup, signal, onEvent } = options
-  const path = join(directory, 'snapshot.db')
+  const path = directory.join('snapshot.db')
   const snapshot = createWriteStream(path, { mode: 0o600 })
   if (format === 'archive') {
     const progress = reportPercent(message => { onEvent({ kind: 'progress', message }) })
@@ -186,10 +186,10 @@ async function extractSnapshot (format: BackupFormat, directory: string, options
  * that this member acknowledged.
  * @returns the path of the database
  */
-async function copyLocalData (spec: RestoreSpec, directory: string, options: StageOptions): Promise<string> {
+async function copyLocalData (spec: RestoreSpec, directory: MemberDir, options: StageOptions): Promise<string> {
   const { signal, onEvent } = options
-  const original = join(spec.sourceDir ?? findEtcdDataDir(spec.dataDir), 'member')
-  const copy = join(directory, 'etcd', 'member')
+  const original = join(spec.sourceDir ?? spec.memberDir.findEtcdDir(), 'member')
+  const copy = directory.join('etcd', 'member')
   const database = join('snap', 'db')
   onEvent({ kind: 'progress', message: 'copying the local data' })
   // If another etcd had the whole volume, its `member` directory is ours too, and contains the copy.
@@ -215,20 +215,21 @@ async function copyLocalData (spec: RestoreSpec, directory: string, options: Sta
 }
 
 async function issueCertificates (
-  directory: string, { peerUrl }: MemberIdentity, { etcdCa, clusterCa }: Partial<ClusterPki> & { etcdCa: CertifiedKey }
+  directory: MemberDir, { peerUrl }: MemberIdentity,
+  { etcdCa, clusterCa }: Partial<ClusterPki> & { etcdCa: CertifiedKey }
 ): Promise<void> {
   await storeCas(directory, { ca: etcdCa, clusterCa })
   const names = localPeerNames([urlHost(peerUrl)])
-  await ensureLeaf(memberLeafFiles(directory), etcdCa, { ...MEMBER_PROFILE, names })
+  await ensureLeaf(directory.leafFiles(), etcdCa, { ...MEMBER_PROFILE, names })
 }
 
 function stagingOptions (
-  { etcdBinary: binary, identity }: RestoreSpec, directory: string, signal: AbortSignal, args: readonly string[]
+  { etcdBinary: binary, identity }: RestoreSpec, directory: MemberDir, signal: AbortSignal, args: readonly string[]
 ): StagingOptions {
   return {
     binary,
-    etcdDir: join(directory, 'etcd'),
-    pidFile: etcdPidPath(directory),
+    etcdDir: directory.join('etcd'),
+    pidFile: directory.pidFile,
     certsFrom: directory,
     identity,
     args: ['--initial-cluster-state=existing', ...args],

@@ -28,7 +28,8 @@ export interface Backend {
 }
 
 export interface BackendMember {
-  readonly dataDir: string
+  /** The member directory. */
+  readonly path: string
   readonly peerUrl: string
   readonly clientUrl: string
   /** Rejects if the member has changed in a way that requires the server to restart. Resolves at shutdown. */

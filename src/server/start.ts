@@ -194,7 +194,7 @@ async function saveState (
     etcdCaFile: pki.etcdCa && pki.etcdCaFile,
     etcd: access,
     overrides: settingsFromFlags(flags),
-    memberDir: member?.dataDir,
+    memberDir: member?.path,
     standalone: isStandalone,
     kubeconfig: flags.kubeconfig,
     k0s

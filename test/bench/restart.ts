@@ -4,6 +4,7 @@ import { readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { isListening } from '../../src/member/etcd/urls.ts'
+import { MemberDir } from '../../src/member/state/directory.ts'
 import { readMemberFile } from '../../src/member/state/member-file.ts'
 import { startEtcdFromEnvFile } from '../support/etcd.ts'
 import type { Teardown } from '../support/etcd.ts'
@@ -64,7 +65,7 @@ async function addStoppedMember (scope: Teardown, token: string): Promise<Stoppe
   const args = [`--config=${configFile}`, `--data-dir=${dataDir}`, `--token-file=${tokenFile}`]
   const joiner = await startVoter(scope, ...args)
   await joiner.stop()
-  const { peerUrl } = (await readMemberFile(dataDir))!
+  const { peerUrl } = (await readMemberFile(new MemberDir(dataDir)))!
   return { peerUrl, envFile, joinArgs: [...args, `--etcd-env-file=${envFile}`] }
 }
 

@@ -2,7 +2,6 @@
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { serverMemberDir } from '../../src/member/state/discovery.ts'
-import { lastGoodPath } from '../../src/member/state/env-file.ts'
 import { connectTo, openWatch, planListeners } from '../support/clients.ts'
 import type { Listeners } from '../support/clients.ts'
 import { startEtcdFromEnvFile } from '../support/etcd.ts'
@@ -71,7 +70,7 @@ export const rollingRestart: Benchmark = {
 
 function startPlainEtcd (killAfterMs?: number): Starter {
   return async (scope, { node }) => {
-    const etcd = await startEtcdFromEnvFile(scope, lastGoodPath(serverMemberDir(node.dataDir)))
+    const etcd = await startEtcdFromEnvFile(scope, serverMemberDir(node.dataDir).lastGoodFile)
     return async () => {
       etcd.kill('SIGTERM')
       if (killAfterMs !== undefined) setTimeout(() => etcd.kill('SIGKILL'), killAfterMs).unref()

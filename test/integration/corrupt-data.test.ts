@@ -6,6 +6,7 @@ import type { FileHandle } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import fc from 'fast-check'
 import t from 'tap'
+import { MemberDir } from '../../src/member/state/directory.ts'
 import { hasWal } from '../../src/member/storage/data-dir.ts'
 import { EtcdDataError, listNewestFirst } from '../../src/member/storage/data-file.ts'
 import { readBucket } from '../../src/member/storage/database.ts'
@@ -33,8 +34,8 @@ await first.stop()
 const [walSource = ''] = await listNewestFirst(join(first.dataDir, 'member/wal'), '.wal')
 const { memberId } = await readWalMetadata(dirname(walSource))
 
-const dataDir = await temporaryDirectory(t)
-const etcdDir = join(dataDir, 'etcd')
+const memberDir = new MemberDir(await temporaryDirectory(t))
+const etcdDir = memberDir.join('etcd')
 
 function loadFixture (source: string): { readonly path: string, readonly content: Buffer } {
   // Drop most of the space that etcd preallocates.
@@ -192,16 +193,16 @@ t.test('an empty database counts as unused only if the WAL is also unused', asyn
 
 t.test('install refuses corrupt data unless --move-aside names its member', async t => {
   corrupt(db, copy => rootPage(copy).fill(0))
-  await t.rejects(inspectMemberData(dataDir, '1'), /install member --rejoin /)
-  await t.resolves(inspectMemberData(dataDir, memberId))
+  await t.rejects(inspectMemberData(memberDir, '1'), /install member --rejoin /)
+  await t.resolves(inspectMemberData(memberDir, memberId))
 })
 
 t.test('--move-aside=unknown selects only data that does not identify its member', async t => {
   corrupt(db, () => undefined)
-  t.match(await inspectMemberData(dataDir, 'unknown'), { stored: { id: memberId } })
+  t.match(await inspectMemberData(memberDir, 'unknown'), { stored: { id: memberId } })
   corrupt(wal, copy => copy.fill(0))
-  await t.rejects(inspectMemberData(dataDir, undefined), { code: 'DataCorrupt' })
-  t.equal((await inspectMemberData(dataDir, 'unknown')).stored, undefined)
+  await t.rejects(inspectMemberData(memberDir, undefined), { code: 'DataCorrupt' })
+  t.equal((await inspectMemberData(memberDir, 'unknown')).stored, undefined)
 })
 
 for (const [name, file] of Object.entries(files)) {

@@ -5,6 +5,7 @@ import { connectEtcd, loadEtcdOptions } from '../../src/etcd/connect.ts'
 import { createEtcdHttpClient } from '../../src/etcd/probe/http-client.ts'
 import { buildMemberConfig, parseExtraFlags } from '../../src/member/etcd/config.ts'
 import { findPreflightBlocker } from '../../src/member/join/preflight/readiness.ts'
+import { MemberDir } from '../../src/member/state/directory.ts'
 import type { MemberFile } from '../../src/member/state/member-file.ts'
 import { createCa, issueCertificate, MEMBER_PROFILE } from '../../src/pki/certificates.ts'
 import { writePair, writePublic } from '../../src/pki/files.ts'
@@ -53,7 +54,8 @@ t.test('etcd counts every lease keep-alive as successful', async t => {
 
 t.test('etcd rejects no connection from the preflight of a joiner that has no certificate yet', async t => {
   const joiner: MemberFile = { node: 'a', peerUrl: 'https://a:2380', clientUrl: 'https://a:2379', phase: 'intended' }
-  const config = buildMemberConfig({ dataDir: directory, extraFlags: parseExtraFlags([]) }, joiner, undefined)
+  const memberDir = new MemberDir(directory)
+  const config = buildMemberConfig({ memberDir, extraFlags: parseExtraFlags([]) }, joiner, undefined)
   t.equal(await findPreflightBlocker(dryRunResponse({ peerUrls: [[member.peerUrl]] }), config), undefined)
 
   // Provoke a different warning, to know that the log is complete up to this point.

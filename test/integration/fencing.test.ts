@@ -1,9 +1,10 @@
 /** Fences real members, to see what they report about writes after a notice. */
 import t from 'tap'
 import type { Test } from 'tap'
-import { fenceMember, readFence } from '../../src/member/fencing/files.ts'
-import type { AdmittedMember } from '../../src/member/state/member-file.ts'
 import { isListening } from '../../src/member/etcd/urls.ts'
+import { fenceMember, readFence } from '../../src/member/fencing/files.ts'
+import { MemberDir } from '../../src/member/state/directory.ts'
+import type { AdmittedMember } from '../../src/member/state/member-file.ts'
 import { startCluster } from '../support/etcd.ts'
 import type { TestMember } from '../support/etcd.ts'
 import { until } from '../support/until.ts'
@@ -15,11 +16,11 @@ async function fence (t: Test, etcd: TestMember, noticeMs: number): Promise<bool
   const member: AdmittedMember =
     { node, peerUrl, clientUrl, phase: 'joined', memberId: '1', clusterId: 'a', etcd: { endpoint: clientUrl } }
   const fence = { notice: replaced('a', 'b', noticeMs), cause: 'notice' } as const
-  await fenceMember(dataDir, member, fence)
+  await fenceMember(new MemberDir(dataDir), member, fence)
   t.has(await etcd.exited, { signal: 'SIGKILL' })
   // A server repeats this whenever the notice arrives again.
-  await fenceMember(dataDir, member, fence)
-  return (await readFence(dataDir, member))?.hadQuorum === true
+  await fenceMember(new MemberDir(dataDir), member, fence)
+  return (await readFence(new MemberDir(dataDir), member))?.hadQuorum === true
 }
 
 t.test('a returning majority reports that it had quorum, and a returning minority does not', async t => {

@@ -2,6 +2,7 @@
 import t from 'tap'
 import { handOverLeadership } from '../../src/member/etcd/handover.ts'
 import type { JoinEvent } from '../../src/member/events.ts'
+import { MemberDir } from '../../src/member/state/directory.ts'
 import { isLeader } from '../support/clients.ts'
 import { startCluster } from '../support/etcd.ts'
 import type { TestMember } from '../support/etcd.ts'
@@ -22,7 +23,8 @@ t.test('a handover among three voters', async t => {
   async function handOver ({ clientUrl: endpoint }: TestMember): Promise<JoinEvent[]> {
     const etcd = { endpoint, ca: undefined, cert: undefined, key: undefined }
     const events: JoinEvent[] = []
-    await handOverLeadership(await createMember(await temporaryDirectory(t), { etcd }), event => events.push(event))
+    const memberDir = await createMember(new MemberDir(await temporaryDirectory(t)), { etcd })
+    await handOverLeadership(memberDir, event => events.push(event))
     return events
   }
 

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import t from 'tap'
 import type { InitOutput } from '../../src/cli/commands/init.ts'
 import { findFreePort } from '../../src/lib/free-port.ts'
-import { readDataIds } from '../../src/member/state/directory.ts'
+import { MemberDir, readDataIds } from '../../src/member/state/directory.ts'
 import { serverMemberDir } from '../../src/member/state/discovery.ts'
 import { reserveMemberDir } from '../../src/member/state/member-file.ts'
 import { VOLUME_ID_FILE } from '../../src/platforms/kubernetes/volume.ts'
@@ -67,12 +67,12 @@ t.test('`run` and `serve` leave an empty node empty, and say what to do', async 
   t.match(await lockkeeper('serve', ...flags), { code: 2, stderr: /--etcd-endpoints.*`lockkeeper init`/ })
   t.same(await readdir(dataDir), [])
   t.match(await lockkeeper('run', ...flags), { code: 2, stderr: /--token-file -.*`lockkeeper init`/ })
-  t.equal(await readDataIds(join(dataDir, 'member')), undefined)
+  t.equal(await readDataIds(new MemberDir(join(dataDir, 'member'))), undefined)
 })
 
 t.test('doctor tells a node of `run` that has lost its data how to rejoin', async t => {
   const dataDir = await temporaryDirectory(t)
-  await mkdir(serverMemberDir(dataDir))
+  await mkdir(serverMemberDir(dataDir).path)
   await reserveMemberDir(serverMemberDir(dataDir))
   const { code, stdout } = await lockkeeper('doctor', '--json', `--data-dir=${dataDir}`)
   t.equal(code, 1)
@@ -88,8 +88,8 @@ t.test('one volume is bootstrapped, even if the response to every write is lost'
   t.same(await step(other, other, founder), ['KubernetesUnavailable', 'WaitingForFounder', 'decide-again'])
   t.same(await step(other), ['WaitingForFounder'], 'the claim is open until the founder closes it')
   t.same(await step(founder, founder), ['KubernetesUnavailable', 'start'])
-  t.has(api.claim, { state: 'closed', clusterId: (await readDataIds(founder.dataDir))!.clusterId })
-  t.equal(await readDataIds(other.dataDir), undefined)
+  t.has(api.claim, { state: 'closed', clusterId: (await readDataIds(founder.memberDir))!.clusterId })
+  t.equal(await readDataIds(other.memberDir), undefined)
 
   api.mode = 'down'
   t.same(await step(founder, other), ['start', 'KubernetesUnavailable'], 'only a pod without data needs the API')
@@ -100,7 +100,7 @@ t.test('a founder that returns after its claim has passed on never serves its ow
   const founder = api.createPod('etcd-0', await temporaryDirectory(t))
   const other = api.createPod('etcd-1', await temporaryDirectory(t))
   await step(founder, other, founder)
-  t.ok(await readDataIds(founder.dataDir), 'it has bootstrapped')
+  t.ok(await readDataIds(founder.memberDir), 'it has bootstrapped')
   api.mode = 'down'
   t.same(await step(founder), ['KubernetesUnavailable'], 'and does not start before it has closed the claim')
 
@@ -108,8 +108,8 @@ t.test('a founder that returns after its claim has passed on never serves its ow
   const successor = api.createPod('etcd-0', await temporaryDirectory(t))
   t.same(await step(successor, successor), ['decide-again', 'WaitingForPods'], 'a new founder needs new statements')
   t.same(await step(other, successor, successor), ['decide-again', 'decide-again', 'decide-again'])
-  api.offeredId = (await readDataIds(successor.dataDir))?.clusterId
+  api.offeredId = (await readDataIds(successor.memberDir))?.clusterId
   t.same(await step(founder, founder), ['decide-again', 'join'])
-  t.equal(await readDataIds(founder.dataDir), undefined)
-  t.notOk(existsSync(join(founder.dataDir, VOLUME_ID_FILE)))
+  t.equal(await readDataIds(founder.memberDir), undefined)
+  t.notOk(existsSync(founder.memberDir.join(VOLUME_ID_FILE)))
 })

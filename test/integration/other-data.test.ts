@@ -9,7 +9,8 @@ import type { Test } from 'tap'
 import { errorMessage } from '../../src/lib/errors.ts'
 import { ok } from '../../src/lib/etcd.ts'
 import { withStagingEtcd } from '../../src/member/bootstrap/staging.ts'
-import { memberLeafFiles, storeCas } from '../../src/member/state/certificates.ts'
+import { storeCas } from '../../src/member/state/certificates.ts'
+import { MemberDir } from '../../src/member/state/directory.ts'
 import { writeMemberFile } from '../../src/member/state/member-file.ts'
 import { databasePath, readLocalMember } from '../../src/member/storage/local-member.ts'
 import { createCa, MEMBER_PROFILE } from '../../src/pki/certificates.ts'
@@ -57,7 +58,7 @@ t.test('a pod says where it found the data of another etcd, how recent that is, 
   for (const path of ['.', 'data', 'server/db/etcd']) {
     const pod = await createPod(t, path)
     const message = await explain(pod)
-    t.match(message, `the data of another etcd, in ${join(dirname(pod.dataDir), path)}.`)
+    t.match(message, `the data of another etcd, in ${join(dirname(pod.memberDir.path), path)}.`)
     t.match(message, /exec etcd-0 -- lockkeeper restore --yes --from-local-data .*Raft index [1-9]/)
   }
 })
@@ -77,24 +78,24 @@ t.test('etcd\'s data names its owner, unless the state file is of the same membe
   const { id, clusterId } = (await readLocalMember(first.dataDir))!
   const peerUrl = `https://etcd-0.${pod.pod.peerDomain}:2380`
   const member = { node: 'etcd-0', peerUrl, clientUrl: peerUrl, phase: 'joined', clusterId } as const
-  await writeMemberFile(pod.dataDir, { ...member, memberId: '1' })
+  await writeMemberFile(pod.memberDir, { ...member, memberId: '1' })
   t.same(await step(pod), ['VolumeOfAnotherPod'], 'with that of another member')
-  await writeMemberFile(pod.dataDir, { ...member, memberId: id })
+  await writeMemberFile(pod.memberDir, { ...member, memberId: id })
   t.same(await step(pod), ['start'], 'after `etcdctl member update`')
 })
 
 t.test('a pod that has joined beside the data of another etcd', async t => {
   const api = new FakeKubernetes()
   const pod = await createPod(t, 'data', api)
-  const source = join(dirname(pod.dataDir), 'data')
+  const source = join(dirname(pod.memberDir.path), 'data')
   api.claim = { state: 'closed', clusterId: 'a', notices: [], idlePods: [] }
   api.offeredId = 'a'
   t.same(await step(pod), ['join'])
   const peerUrl = `https://etcd-0.${pod.pod.peerDomain}:2380`
-  await writeMemberFile(pod.dataDir,
+  await writeMemberFile(pod.memberDir,
     { node: 'etcd-0', peerUrl, clientUrl: peerUrl, phase: 'joined', clusterId: 'a', memberId: '1' })
-  await mkdir(join(pod.dataDir, 'etcd/member/wal'), { recursive: true })
-  await writeFile(join(pod.dataDir, 'etcd/member/wal/0.wal'), '')
+  await mkdir(pod.memberDir.join('etcd/member/wal'), { recursive: true })
+  await writeFile(pod.memberDir.join('etcd/member/wal/0.wal'), '')
 
   const { first: later } = await startCluster(t)
   const { client } = createRawClient(t, later.clientUrl)
@@ -107,29 +108,29 @@ t.test('a pod that has joined beside the data of another etcd', async t => {
   t.same(await step(pod), ['start'], 'or are unreadable')
   await rm(source, { recursive: true })
   t.same(await step(pod), ['start'], 'or are gone')
-  t.notOk(await keepMember(pod.dataDir))
+  t.notOk(await keepMember(pod.memberDir))
 
   await cp(later.dataDir, source, { recursive: true })
   t.same(await step(pod), ['ImportOutdated'], 'waits if that etcd has run')
-  t.match(await explainOtherData(pod.pod, pod.dataDir), { remediation: /--from-local-data .* member keep/ })
-  t.ok(await keepMember(pod.dataDir))
+  t.match(await explainOtherData(pod.pod, pod.memberDir), { remediation: /--from-local-data .* member keep/ })
+  t.ok(await keepMember(pod.memberDir))
   t.same(await step(pod), ['start'], 'until the operator keeps its member')
 })
 
 t.test('the etcd that replays a copy connects to none of its former peers', async t => {
-  const directory = await temporaryDirectory(t)
-  const etcdDir = join(directory, 'etcd')
+  const directory = new MemberDir(await temporaryDirectory(t))
+  const etcdDir = directory.join('etcd')
   await mkdir(etcdDir)
   await cp(first.dataDir, etcdDir, { recursive: true })
   const ca = await createCa('throwaway')
   await storeCas(directory, { ca, clusterCa: undefined })
-  await ensureLeaf(memberLeafFiles(directory), ca, { ...MEMBER_PROFILE, names: ['127.0.0.1'] })
+  await ensureLeaf(directory.leafFiles(), ca, { ...MEMBER_PROFILE, names: ['127.0.0.1'] })
   let connections = 0
   peer.on('connection', () => { connections++ })
   await withStagingEtcd({
     binary: await findTestEtcd(),
     etcdDir,
-    pidFile: join(directory, 'etcd.pid'),
+    pidFile: directory.join('etcd.pid'),
     certsFrom: directory,
     identity: { node: 'copy', peerUrl: 'https://127.0.0.1:1', clientUrl: 'https://127.0.0.1:2' },
     args: ['--force-new-cluster'],

@@ -4,6 +4,7 @@ import { createServer } from 'node:https'
 import { join } from 'node:path'
 import t from 'tap'
 import { findRemovalEvidence } from '../../src/member/join/removal.ts'
+import { MemberDir } from '../../src/member/state/directory.ts'
 import { readLocalMember } from '../../src/member/storage/local-member.ts'
 import { createCa, issueCertificate, MEMBER_PROFILE } from '../../src/pki/certificates.ts'
 import { writePair, writePublic } from '../../src/pki/files.ts'
@@ -24,7 +25,7 @@ for (const [peerTls, expected] of [[tls, 'verified'], [undefined, 'unauthenticat
   t.test(`one peer's confirmation of a removal is ${expected} ${peerTls ? 'with' : 'without'} TLS`, async t => {
     const { members } = await startCluster(t, { size: 3, ...peerTls && { tls: peerTls } })
     const [first, second, third] = members as [TestMember, TestMember, TestMember]
-    const findEvidence = async (): Promise<string> => findRemovalEvidence(third.dataDir, peerTls ?? {})
+    const findEvidence = async (): Promise<string> => findRemovalEvidence(new MemberDir(third.dataDir), peerTls ?? {})
     await third.stop()
     t.equal(await findEvidence(), 'none', 'before the removal')
 

@@ -5,6 +5,7 @@ import { dirname, join } from 'node:path'
 import t from 'tap'
 import { readArchive } from '../../src/member/backup/archive.ts'
 import { backUpIfDue, backUpNow, readBackupStatus } from '../../src/member/backup/schedule.ts'
+import { MemberDir } from '../../src/member/state/directory.ts'
 import { RunNode } from '../support/run-node.ts'
 import { createJoinToken } from '../support/server.ts'
 import { until } from '../support/until.ts'
@@ -13,7 +14,7 @@ t.test('a backup is taken early once the membership has changed, but not right a
   const { signal } = new AbortController()
   const first = await RunNode.create(t, 'a')
   await first.run(['--dev'])
-  const memberDir = join(first.dataDir, 'member')
+  const memberDir = new MemberDir(join(first.dataDir, 'member'))
   const { clusterId } = await first.readMember()
   const backdate = async (path: string, ageMinutes: number): Promise<string> => {
     const time = new Date(Date.now() - ageMinutes * 60_000).toISOString().replace(/[-:]|\.\d+/g, '')

@@ -8,6 +8,7 @@ import t from 'tap'
 import { readArchive } from '../../src/member/backup/archive.ts'
 import type { Backup } from '../../src/member/backup/archive.ts'
 import type { BackupStatus } from '../../src/member/backup/status.ts'
+import { MemberDir } from '../../src/member/state/directory.ts'
 import { readMemberFile } from '../../src/member/state/member-file.ts'
 import type { Finding } from '../../src/status/findings.ts'
 import { buildEtcdTools } from '../support/etcd-releases.ts'
@@ -42,7 +43,7 @@ await t.test('a standalone cluster, in which m3 has no CA keys', async t => {
   ]
   const memberDir = join(server.dataDir, 'member')
   const backupDir = join(memberDir, 'backups')
-  const { clusterId = '', clientUrl = '' } = await readMemberFile(memberDir) ?? {}
+  const { clusterId = '', clientUrl = '' } = await readMemberFile(new MemberDir(memberDir)) ?? {}
   const pki = (name: string): string => join(memberDir, 'pki', name)
   const { client } = createRawClient(t, clientUrl, { ca: pki('ca.crt'), cert: pki('etcd.crt'), key: pki('etcd.key') })
   const run = async (...args: string[]): Promise<CommandResult> => lockkeeper(...args, `--data-dir=${server.dataDir}`)

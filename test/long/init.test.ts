@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import t from 'tap'
 import { findFreePort } from '../../src/lib/free-port.ts'
 import { formatUrl, hostAddresses } from '../../src/lib/net.ts'
+import { MemberDir } from '../../src/member/state/directory.ts'
 import { readMemberFile } from '../../src/member/state/member-file.ts'
 import { freeUrl } from '../support/free-url.ts'
 import { lockkeeper, startCommand, startServer, startVoter, temporaryDirectory } from '../support/server.ts'
@@ -45,7 +46,7 @@ t.test('--dev prints the next command at every start, without etcd\'s log', asyn
 
 t.test('`init` reads the config file of `run`, and `serve` may start before the member that it created', async t => {
   const dataDir = await temporaryDirectory(t)
-  const memberDir = join(dataDir, 'member')
+  const memberDir = new MemberDir(join(dataDir, 'member'))
   const peerUrl = formatUrl('https', hostAddresses()[0]!, await findFreePort())
   const config = join(await temporaryDirectory(t), 'config.yaml')
   await writeFile(config, `data-dir: ${dataDir}\nlisten: 127.0.0.1:0\nname: first\npeer-url: ${peerUrl}\nhold: 5s\n`)
@@ -55,7 +56,7 @@ t.test('`init` reads the config file of `run`, and `serve` may start before the 
 
   const server = startCommand(t, ['serve', `--config=${config}`])
   await server.waitFor('that etcd is down', () => /cannot join yet/.exec(server.stdout())?.[0])
-  await startVoter(t, `--data-dir=${memberDir}`)
+  await startVoter(t, `--data-dir=${memberDir.path}`)
   await until('the server is ready', async () => (await lockkeeper('health', `--config=${config}`)).code === 0)
   t.same((await readMemberFile(memberDir))?.etcd, created?.etcd, 'the server has no reason to restart')
 })

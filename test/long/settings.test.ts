@@ -9,6 +9,7 @@ import { loadEtcdOptions, withEtcd } from '../../src/etcd/connect.ts'
 import type { EtcdOptions } from '../../src/etcd/connect.ts'
 import { readArchive } from '../../src/member/backup/archive.ts'
 import { readClusterCache } from '../../src/member/state/cluster-cache.ts'
+import { MemberDir } from '../../src/member/state/directory.ts'
 import { readServerFile } from '../../src/server/server-file.ts'
 import { startCluster } from '../support/etcd.ts'
 import { createJoinToken, lockkeeper, startServer, startVoter, temporaryDirectory } from '../support/server.ts'
@@ -92,7 +93,7 @@ t.test('while no server is running', async t => {
     await syncMember()
     await deleteAllKeys(t, etcd)
     await syncMember()
-    t.same((await readClusterCache(memberDir)).settings, { ...QUOTA, 'max-members': '5' })
+    t.same((await readClusterCache(new MemberDir(memberDir))).settings, { ...QUOTA, 'max-members': '5' })
     t.same((await waitForConfig(etcd, isStored)).settings, { ...QUOTA, 'max-members': '5' })
   })
 

@@ -9,6 +9,7 @@ import { connect } from 'node:tls'
 import t from 'tap'
 import { findFreePort } from '../../src/lib/free-port.ts'
 import { urlPort } from '../../src/lib/net.ts'
+import { MemberDir } from '../../src/member/state/directory.ts'
 import { readMemberFile } from '../../src/member/state/member-file.ts'
 import type { ClientBundle } from '../../src/pki/client-bundle.ts'
 import { lifetimeMs, readValidity } from '../../src/pki/validity.ts'
@@ -49,7 +50,7 @@ async function findDriftingMembers (setting: string): Promise<string[]> {
 
 t.test('the settings from the bootstrap reach every node', async t => {
   for (const dataDir of [secondMemberDir, thirdDir]) {
-    const { runningFlags } = await readMemberFile(dataDir) ?? {}
+    const { runningFlags } = await readMemberFile(new MemberDir(dataDir)) ?? {}
     t.match(runningFlags, { 'quota-backend-bytes': QUOTA, 'auto-compaction-retention': '1h' })
   }
   const { admission, members } = await readStatus(second)
@@ -115,7 +116,7 @@ t.test('with authentication enabled, Lockkeeper keeps working and a client stays
     t.match(await post('kv/put', { key: btoa('/lockkeeper/settings') }, token), 'permission denied')
     t.match(await post('kv/put', { key: btoa('/lockkeeper/settings') }), /permission denied|user name is empty/)
   }
-  const { peerUrl = '' } = await readMemberFile(thirdDir) ?? {}
+  const { peerUrl = '' } = await readMemberFile(new MemberDir(thirdDir)) ?? {}
   await t.rejects(once(https.get(`${peerUrl}/members`, tls), 'response'), 'the peer port rejects a client')
 })
 

@@ -110,7 +110,7 @@ export class FakeKubernetes {
       pod,
       platform: podPlatform(serverMemberDir(volumeDir), pod),
       flags: { etcdFlags: [], listen: { port: 9443 } } as unknown as RunFlags,
-      dataDir: serverMemberDir(volumeDir),
+      memberDir: serverMemberDir(volumeDir),
       objects: new ReleaseObjects(pod, this.#call),
       deps: {
         clock: createVirtualClock(),

@@ -5,6 +5,7 @@ import type { IRequestOp, ITxnResponse } from 'etcd3'
 import { withEtcd } from '../../src/etcd/connect.ts'
 import { findFreePort } from '../../src/lib/free-port.ts'
 import { loadMemberOptions } from '../../src/member/etcd/access.ts'
+import { MemberDir } from '../../src/member/state/directory.ts'
 import { isActive, readMemberFile } from '../../src/member/state/member-file.ts'
 import type { ActiveMember } from '../../src/member/state/member-file.ts'
 import type { Teardown } from './etcd.ts'
@@ -81,7 +82,7 @@ export class RunNode {
   }
 
   async readMember (): Promise<ActiveMember> {
-    const member = await readMemberFile(join(this.dataDir, 'member'))
+    const member = await readMemberFile(new MemberDir(join(this.dataDir, 'member')))
     if (!isActive(member)) throw new Error(`${this.dataDir} has no active member`)
     return member
   }

@@ -90,14 +90,14 @@ async function diagnose (requested: ClusterFlags): Promise<Report> {
   const services = { platform, startServer: await chooseServerStart(platform) }
   const runChecks = async (cluster: Cluster): Promise<Report> =>
     runClusterChecks(cluster, await readView(cluster), services)
-  if (platform === undefined || !existsSync(platform.dataDir)) return withCluster(flags, runChecks)
+  if (platform === undefined || !existsSync(platform.memberDir.path)) return withCluster(flags, runChecks)
   const report = await withCluster(flags, runChecks).catch((error: unknown): Report => {
-    const remediation = fileErrorRemediation(error, platform.dataDir) ??
+    const remediation = fileErrorRemediation(error, platform.memberDir.path) ??
       'If a certificate is missing or corrupt, restore it'
     const message = `Cannot check the cluster: ${describeError(error).message}.`
     return { findings: [errorFinding('CheckIncomplete', message, `${remediation}.`)] }
   })
-  const hostFindings = await asMemberOwner(platform.dataDir, async () => runHostChecks(platform))
+  const hostFindings = await asMemberOwner(platform.memberDir, async () => runHostChecks(platform))
   // A host that the others reject sees a cluster without quorum. The remedies for that would harm a healthy one.
   if (hostFindings.some(({ code }) => code === 'HostUnrecognized')) return { findings: hostFindings }
   return { ...report, findings: omitExplainedExit([...hostFindings, ...report.findings]) }

@@ -20,8 +20,9 @@ import type { ClusterAddresses } from '../../member/fencing/records.ts'
 import { probeQuorum } from '../../member/fencing/state.ts'
 import { requireStopped, stopCluster, toPeerUrls } from '../../member/fencing/stop.ts'
 import type { UnfenceRequest } from '../../member/platform.ts'
-import { memberCaFiles, readCaKey } from '../../member/state/certificates.ts'
+import { readCaKey } from '../../member/state/certificates.ts'
 import { readKnownServers } from '../../member/state/cluster-cache.ts'
+import type { MemberDir } from '../../member/state/directory.ts'
 import { isAdmitted, readMemberFile } from '../../member/state/member-file.ts'
 import type { AdmittedMember } from '../../member/state/member-file.ts'
 import { readViewOrFail, withCluster } from '../cluster.ts'
@@ -89,7 +90,7 @@ function parseClusterId (text: string): string {
 
 /** The member on this host, whose cluster the operator keeps. */
 interface Keeper {
-  readonly dataDir: string
+  readonly memberDir: MemberDir
   readonly member: AdmittedMember
   /** The PEM key of its etcd CA. */
   readonly ownKey: string
@@ -98,13 +99,13 @@ interface Keeper {
 async function fence (cluster: Cluster, clusterId: string, options: StopOptions): Promise<void> {
   const { isAssumedLost, otherCaKey } = options
   const keeper = await readKeeper(cluster)
-  const { dataDir, member, ownKey } = keeper
+  const { memberDir, member, ownKey } = keeper
   const { isKnown, previous, ...addresses } = await locateTarget(cluster, keeper, clusterId, options)
   const location = addresses.peerUrls.join(', ')
   await options.confirm(`Stop cluster ${clusterId} (${location})? Its data is kept, but not merged.`)
   await requireQuorum(cluster)
 
-  const { remedies, recordChoice } = choosePlatform(dataDir)
+  const { remedies, recordChoice } = choosePlatform(memberDir)
   const sign = (atMs: number): PreparedOrder =>
     prepareOrder({ clusterId, caKey: otherCaKey ?? ownKey }, { ...member, caKey: ownKey }, atMs)
   // Keep an earlier notice that another key signed: until a server accepts one, either key may be the wrong one.
@@ -142,25 +143,25 @@ async function requireQuorum ({ deps }: Cluster): Promise<void> {
 }
 
 async function publishNotice (
-  cluster: Cluster, { dataDir, member, ownKey }: Keeper, notice: FenceNotice, addresses: ClusterAddresses
+  cluster: Cluster, { memberDir, member, ownKey }: Keeper, notice: FenceNotice, addresses: ClusterAddresses
 ): Promise<void> {
   await requireQuorum(cluster)
   const record = signRecord(notice, addresses, ownKey)
-  await saveRecords(dataDir, member, [record])
+  await saveRecords(memberDir, member, [record])
   const stored = await putFenceRecord(cluster.deps.store, record)
   if (!stored.ok) throw new LockkeeperError(`cannot store the fence: ${stored.failure.message}. Run this command again`)
 }
 
 async function readKeeper (cluster: Cluster): Promise<Keeper> {
-  const dataDir = cluster.node?.memberDir
-  const stored = dataDir === undefined ? undefined : await readMemberFile(dataDir)
-  if (dataDir === undefined || !isAdmitted(stored) || stored.standalone !== true) {
+  const memberDir = cluster.node?.memberDir
+  const stored = memberDir === undefined ? undefined : await readMemberFile(memberDir)
+  if (memberDir === undefined || !isAdmitted(stored) || stored.standalone !== true) {
     throw new UsageError('cannot fence: run this command on a node of a standalone cluster', { code: 'NotStandalone' })
   }
-  const ownKey = await readCaKey(memberCaFiles(dataDir).key)
+  const ownKey = await readCaKey(memberDir.caFiles.key)
   const view = await readViewOrFail(cluster)
   await requireQuorum(cluster)
-  return { dataDir, ownKey, member: { ...stored, clusterId: hexId(memberId(view.clusterId)) } }
+  return { memberDir, ownKey, member: { ...stored, clusterId: hexId(memberId(view.clusterId)) } }
 }
 
 /** The cluster to stop. */
@@ -173,7 +174,7 @@ interface Target extends ClusterAddresses {
 
 /** Lists every address at which this cluster or the operator has seen the other one. */
 async function locateTarget (
-  cluster: Cluster, { dataDir, member }: Keeper, clusterId: string, { hosts }: StopOptions
+  cluster: Cluster, { memberDir, member }: Keeper, clusterId: string, { hosts }: StopOptions
 ): Promise<Target> {
   const ownId = member.clusterId
   if (clusterId === ownId) throw new UsageError(`cannot fence ${ownId}: it is this cluster. Run this on the other one`)
@@ -181,7 +182,7 @@ async function locateTarget (
   const previous = state.records.find(({ notice }) => notice.clusterId === clusterId)
 
   const { members } = await readViewOrFail(cluster)
-  const { notices } = await pollPeers(dataDir, member)
+  const { notices } = await pollPeers(memberDir, member)
   const namedUrls = notices.filter(({ supersededBy }) => supersededBy === clusterId).map(({ peerUrl }) => peerUrl)
   const peerClient = createEtcdHttpClient(cluster.peerCredentials)
   const rivals = await findOtherClusters(ownId, members, state, peerClient).finally(peerClient.close)
@@ -192,7 +193,7 @@ async function locateTarget (
       '`lockkeeper doctor`, or name one of its hosts with --host')
   }
   // The other cluster probably uses the same port as this one's servers.
-  const onSamePorts = listPeerApiUrls(peerUrls, await readKnownServers(dataDir, member))
+  const onSamePorts = listPeerApiUrls(peerUrls, await readKnownServers(memberDir, member))
   const servers = listOrigins([...sightings.flatMap(each => each.servers), ...onSamePorts])
   return { peerUrls, servers, isKnown: sightings.length > 0 || namedUrls.length > 0, previous: previous?.notice }
 }
@@ -211,9 +212,9 @@ export function unfenceCommand (): Command {
   })
 }
 
-async function unfence (dataDir: string, request: UnfenceRequest): Promise<void> {
-  const member = await readMemberFile(dataDir)
-  if (!isAdmitted(member)) throw new LockkeeperError(`cannot unfence: no member found in ${dataDir}`)
-  const outcome = await choosePlatform(dataDir).unfence(member, request)
+async function unfence (memberDir: MemberDir, request: UnfenceRequest): Promise<void> {
+  const member = await readMemberFile(memberDir)
+  if (!isAdmitted(member)) throw new LockkeeperError(`cannot unfence: no member found in ${memberDir.path}`)
+  const outcome = await choosePlatform(memberDir).unfence(member, request)
   process.stdout.write(`${sanitize(outcome ?? `${member.node} is not fenced.`)}\n`)
 }

@@ -2,6 +2,7 @@
 import { Command } from 'commander'
 import { path } from '../../config/parse.ts'
 import { handOverLeadership } from '../../member/etcd/handover.ts'
+import { MemberDir } from '../../member/state/directory.ts'
 import { createProgressPrinter } from '../output/progress.ts'
 
 /** Creates the `handover` subcommand, which etcd.service runs before it stops etcd. */
@@ -14,6 +15,6 @@ export function handoverCommand (): Command {
     .requiredOption('--data-dir <dir>', 'directory for the member\'s data and certificates', path)
     .action(async ({ dataDir }: { readonly dataDir: string }) => {
       const progress = createProgressPrinter(process.stdout, false)
-      await handOverLeadership(dataDir, progress.onEvent).finally(progress.close)
+      await handOverLeadership(new MemberDir(dataDir), progress.onEvent).finally(progress.close)
     })
 }

@@ -87,9 +87,9 @@ async function init (flags: InitFlags, remedies: Remedies): Promise<boolean> {
 async function describeMember ({ dataDir }: InitFlags): Promise<Omit<InitOutput, 'created' | 'runCommand'>> {
   const memberDir = serverMemberDir(dataDir)
   const member = await readMemberFile(memberDir)
-  if (member === undefined) throw new LockkeeperError(`the member in ${memberDir} was deleted while \`init\` ran`)
+  if (member === undefined) throw new LockkeeperError(`the member in ${memberDir.path} was deleted while \`init\` ran`)
   const { clusterId, node, peerUrl, clientUrl } = member
-  return { clusterId, node, peerUrl, clientUrl, memberDir }
+  return { clusterId, node, peerUrl, clientUrl, memberDir: memberDir.path }
 }
 
 /** Returns the `lockkeeper run` command line for the node that `command` configures, quoted for a shell. */

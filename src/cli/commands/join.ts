@@ -64,7 +64,7 @@ async function runJoiner (flags: JoinFlags, operands: Operands, onEvent: JoinEve
       peerUrl: flags.peerUrl,
       dataDir: flags.dataDir,
       membersDir: parentDir,
-      platformFor: dataDir => chooseJoinPlatform(dataDir, flags.etcdEnvFile !== undefined),
+      platformFor: memberDir => chooseJoinPlatform(memberDir, flags.etcdEnvFile !== undefined),
       token,
       etcdFlags: operands.etcdFlags,
       etcdBinary: flags.etcdBinary,

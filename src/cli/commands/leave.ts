@@ -29,17 +29,17 @@ export function leaveCommand (): Command {
  * @throws MemberUsageError if this host has several members and none is selected
  */
 async function leave (flags: LeaveFlags): Promise<void> {
-  const dataDir = await selectMemberDir(flags)
-  const result = await leaveCluster(choosePlatform(dataDir), flags.timeout)
+  const memberDir = await selectMemberDir(flags)
+  const result = await leaveCluster(choosePlatform(memberDir), flags.timeout)
   switch (result.kind) {
     case 'left': {
       const outcome = result.alreadyLeft ? 'already left the cluster' : 'left the cluster'
-      process.stdout.write(`${sanitize(`${result.member.node} ${outcome}; its data remains in ${dataDir}`)}\n`)
+      process.stdout.write(`${sanitize(`${result.member.node} ${outcome}; its data remains in ${memberDir.path}`)}\n`)
       return
     }
     case 'not-found':
-      throw new LockkeeperError(`cannot leave: no member was started from ${dataDir}. Select a member with --name or ` +
-        '--data-dir. If another tool runs it, use `lockkeeper member remove`',
+      throw new LockkeeperError(`cannot leave: no member was started from ${memberDir.path}. Select a member with ` +
+        '--name or --data-dir. If another tool runs it, use `lockkeeper member remove`',
       { code: 'MemberNotFound' satisfies JoinErrorCode })
     case 'refuse':
       throw new RefusedError(result.detail, { code: result.reason })

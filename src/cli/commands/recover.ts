@@ -2,6 +2,7 @@
 import { Command } from 'commander'
 import { path } from '../../config/parse.ts'
 import { recoverService } from '../../member/join/phases/recover.ts'
+import { MemberDir } from '../../member/state/directory.ts'
 import { createProgressPrinter } from '../output/progress.ts'
 import { chooseJoinPlatform } from '../platform.ts'
 
@@ -16,6 +17,7 @@ export function recoverCommand (): Command {
     .requiredOption('--etcd-env-file <file>', 'the environment file that etcd was started from', path)
     .action(async ({ dataDir, etcdEnvFile }: { readonly dataDir: string, readonly etcdEnvFile: string }) => {
       const progress = createProgressPrinter(process.stdout, false)
-      await recoverService(chooseJoinPlatform(dataDir, true), etcdEnvFile, progress.onEvent).finally(progress.close)
+      const platform = chooseJoinPlatform(new MemberDir(dataDir), true)
+    await recoverService(platform, etcdEnvFile, progress.onEvent).finally(progress.close)
     })
 }

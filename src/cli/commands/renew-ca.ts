@@ -10,7 +10,7 @@ import { describeCaExpiry, readMemberCas, renewCas, syncCas } from '../../member
 import { renewCertificate } from '../../member/certificates/renewal.ts'
 import { loadMemberOptions } from '../../member/etcd/access.ts'
 import type { Platform } from '../../member/platform.ts'
-import { memberCaFiles } from '../../member/state/certificates.ts'
+import type { MemberDir } from '../../member/state/directory.ts'
 import { isActive, readMemberFile } from '../../member/state/member-file.ts'
 import type { ActiveMember } from '../../member/state/member-file.ts'
 import { requestSync } from '../../member/sync/sync.ts'
@@ -38,20 +38,20 @@ export function renewCaCommand (): Command {
     // Read --pki-dir before dropping privileges, because the member's user may have no access to it.
     const offered = flags.pkiDir === undefined ? undefined : await readOfferedCas(flags.pkiDir)
     const platform = choosePlatform(await selectMemberDir(flags))
-    const { dataDir } = platform
-    const member = await requireStandaloneMember(dataDir)
-    await renewCas(dataDir, offered)
+    const { memberDir } = platform
+    const member = await requireStandaloneMember(memberDir)
+    await renewCas(memberDir, offered)
     // etcd rejects an expired certificate, so this comes before anything is published.
     await renewCertificate(platform, member, 'periodic')
-    await requestSync(dataDir)
+    await requestSync(memberDir)
 
-    const cas = await readMemberCas(dataDir)
+    const cas = await readMemberCas(memberDir)
     const nowMs = Date.now()
     const expiring = cas.find(({ cert }) => isRenewalOverdue(readValidity(cert), nowMs))
     if (expiring !== undefined) {
       throw new LockkeeperError(`the ${describeCaExpiry(expiring, nowMs)}, and --pki-dir has no later version of it`)
     }
-    await publish(dataDir, member)
+    await publish(memberDir, member)
     const expiries = cas.map(({ name, cert }) => {
       return { name, expiresAt: new Date(readValidity(cert).notAfterMs).toISOString() }
     })
@@ -60,15 +60,15 @@ export function renewCaCommand (): Command {
   })
 }
 
-async function requireStandaloneMember (dataDir: string): Promise<ActiveMember> {
-  const member = await readMemberFile(dataDir)
+async function requireStandaloneMember (memberDir: MemberDir): Promise<ActiveMember> {
+  const member = await readMemberFile(memberDir)
   if (isActive(member) && member.standalone === true) return member
   throw new UsageError('cannot renew the CA: run this command on a node of a standalone cluster. If another tool ' +
     'runs etcd, renew the CA with that tool', { code: 'NotStandalone' })
 }
 
-async function publish (dataDir: string, member: ActiveMember): Promise<void> {
-  const result = await withEtcd(await loadMemberOptions(member.etcd), async ({ store }) => syncCas(dataDir, store))
+async function publish (memberDir: MemberDir, member: ActiveMember): Promise<void> {
+  const result = await withEtcd(await loadMemberOptions(member.etcd), async ({ store }) => syncCas(memberDir, store))
   if (result.ok && result.value) return
   const cause = result.ok ? 'this node lacks the CA keys, or another wrote at the same time' : result.failure.message
   throw new LockkeeperError(`this node has the renewed CAs, but cannot pass them on through etcd: ${cause}. Run this ` +
@@ -76,11 +76,11 @@ async function publish (dataDir: string, member: ActiveMember): Promise<void> {
     'in docs/runbooks.md', { code: 'CaNotPublished' })
 }
 
-function formatNextSteps ({ dataDir, remedies }: Platform): string {
+function formatNextSteps ({ memberDir, remedies }: Platform): string {
   return `Before the old versions expire:
   1. Wait five minutes for the other nodes to get them, or run \`lockkeeper member sync\` on each.
   2. etcd and the servers load a CA only when they start, so ${remedies.restartMembers}.
-  3. Give every client ${memberCaFiles(dataDir).cert}, and a new certificate from \`lockkeeper cert issue\`.
+  3. Give every client ${memberDir.caFiles.cert}, and a new certificate from \`lockkeeper cert issue\`.
   4. Replace the join tokens that you still need, because they contain the cluster CA.
 \`lockkeeper doctor\` names the members that have not restarted yet.`
 }

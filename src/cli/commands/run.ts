@@ -7,7 +7,6 @@ import { EXIT, UsageError } from '../../lib/errors.ts'
 import { onInterrupt } from '../../lib/signals.ts'
 import { findExposedAddress } from '../../member/bootstrap/dev.ts'
 import { MemberUsageError } from '../../member/errors.ts'
-import { findEtcdDataDir } from '../../member/state/directory.ts'
 import { readTrustedMember, serverMemberDir } from '../../member/state/discovery.ts'
 import { hasWal } from '../../member/storage/data-dir.ts'
 import { processPlatform } from '../../platforms/process/platform.ts'
@@ -83,11 +82,11 @@ async function runProcess (flags: RunFlags, logger: FastifyBaseLogger, signal: A
 
 async function readNodeToken (flags: RunFlags, signal: AbortSignal): Promise<JoinToken> {
   const memberDir = serverMemberDir(flags.dataDir)
-  if (hasToken(flags) || hasWal(findEtcdDataDir(memberDir))) return readJoinToken(undefined, flags.tokenFile, signal)
-  throw new MemberUsageError('TokenMissing', `cannot run this node: ${memberDir} has no etcd data, and no token was ` +
-    'given. To join a cluster, or to rejoin it after losing the disk, run `lockkeeper token create` on another node ' +
-    'and pass the token with `--token-file -`. Only for the first node of a new cluster, run `lockkeeper init` once, ' +
-    'with the same --data-dir')
+  if (hasToken(flags) || hasWal(memberDir.findEtcdDir())) return readJoinToken(undefined, flags.tokenFile, signal)
+  throw new MemberUsageError('TokenMissing', `cannot run this node: ${memberDir.path} has no etcd data, and no ` +
+    'token was given. To join a cluster, or to rejoin it after losing the disk, run `lockkeeper token create` on ' +
+    'another node and pass the token with `--token-file -`. Only for the first node of a new cluster, ' +
+    'run `lockkeeper init` once, with the same --data-dir')
 }
 
 function hasToken ({ tokenFile }: RunFlags): boolean {

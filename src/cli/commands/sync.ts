@@ -48,7 +48,7 @@ async function backUpWhileSyncing (platform: Platform, { quiet }: SyncFlags): Pr
   let syncing: Promise<void> | undefined
   try {
     // lockkeeper-sync.service waits for this command, so the command must keep renewing during a long backup.
-    const path = await backUpIfDue(platform.dataDir, done.signal, () => {
+    const path = await backUpIfDue(platform.memberDir, done.signal, () => {
       syncing = syncPeriodically(platform, () => undefined, done.signal)
     })
     if (path !== undefined && quiet !== true) process.stdout.write(`Saved the backup ${sanitize(path)}.\n`)

@@ -21,9 +21,10 @@ import { openCaFiles } from '../../pki/ca-files.ts'
 import { readFileIfExists } from '../../pki/files.ts'
 import { clusterCaFiles } from '../../pki/layout.ts'
 import { readPublishedNotices } from '../fencing/files.ts'
-import { clusterPkiPath, findMemberCas, memberCaFiles } from '../state/certificates.ts'
+import { findMemberCas } from '../state/certificates.ts'
 import type { GrantedCas } from '../state/certificates.ts'
 import { readClusterCache } from '../state/cluster-cache.ts'
+import type { MemberDir } from '../state/directory.ts'
 import { readMemberFile } from '../state/member-file.ts'
 import { MIN_FREE_BYTES, readFreeSpace } from '../storage/disk.ts'
 import { readArchive, writeArchive } from './archive.ts'
@@ -37,7 +38,7 @@ const FLUSH_BYTES = 8 * 1024 ** 2
 /** The first endpoint that responds is used. */
 export interface BackupSource extends EtcdOptions {
   /** Provides the CAs and the server list, if its member belongs to the same cluster as the endpoint. */
-  readonly memberDir: string | undefined
+  readonly memberDir: MemberDir | undefined
   /** This host's copies of the settings, in case etcd has lost them. */
   readonly savedSettings?: readonly SavedSettings[] | undefined
 }
@@ -152,7 +153,7 @@ export async function writeBackup (
   return state
 }
 
-function createFlushingStream (file: FileHandle, memberDir: string | undefined): Writable {
+function createFlushingStream (file: FileHandle, memberDir: MemberDir | undefined): Writable {
   let unflushedBytes = 0
   const append = async (chunk: Buffer): Promise<void> => {
     await file.appendFile(chunk)
@@ -166,8 +167,8 @@ function createFlushingStream (file: FileHandle, memberDir: string | undefined):
 }
 
 /** Fails before `file` fills the member's file system, because etcd exits if it cannot write. */
-async function protectMemberDisk (file: FileHandle, memberDir: string): Promise<void> {
-  const [target, member, { freeBytes }] = await Promise.all([file.stat(), stat(memberDir), readFreeSpace(memberDir)])
+async function protectMemberDisk (file: FileHandle, { path }: MemberDir): Promise<void> {
+  const [target, member, { freeBytes }] = await Promise.all([file.stat(), stat(path), readFreeSpace(path)])
   if (target.dev !== member.dev || freeBytes >= MIN_FREE_BYTES) return
   throw new LockkeeperError('the archive would fill etcd\'s disk. Free up space, or use another disk',
     { code: 'InsufficientDiskSpace' })
@@ -227,18 +228,18 @@ async function compareWithPeers (
 }
 
 async function readMemberDir (
-  dataDir: string | undefined, clusterId: string
+  memberDir: MemberDir | undefined, clusterId: string
 ): Promise<Pick<BackupManifest, 'standalone' | 'servers' | 'notices'> & Pick<SourceState, 'cas'>> {
-  const member = dataDir === undefined ? undefined : await readMemberFile(dataDir)
-  if (dataDir === undefined || member?.clusterId !== clusterId) {
+  const member = memberDir === undefined ? undefined : await readMemberFile(memberDir)
+  if (memberDir === undefined || member?.clusterId !== clusterId) {
     return { standalone: false, servers: [], cas: { ca: undefined, clusterCa: undefined } }
   }
-  const pkiDir = clusterPkiPath(dataDir)
-  const files = openCaFiles(pkiDir, { cluster: clusterCaFiles(pkiDir), etcd: findMemberCas(dataDir)?.etcdCa })
-  const cert = await readFileIfExists(memberCaFiles(dataDir).cert)
+  const pkiDir = memberDir.clusterPkiDir
+  const files = openCaFiles(pkiDir, { cluster: clusterCaFiles(pkiDir), etcd: findMemberCas(memberDir)?.etcdCa })
+  const cert = await readFileIfExists(memberDir.caFiles.cert)
   const ca = await files.readEtcdCa() ?? (cert === undefined ? undefined : { cert, key: undefined })
-  const { servers } = await readClusterCache(dataDir)
-  const notices = await readPublishedNotices(dataDir, member)
+  const { servers } = await readClusterCache(memberDir)
+  const notices = await readPublishedNotices(memberDir, member)
   const cas = { ca, clusterCa: await files.readClusterCa() }
   return { standalone: member.standalone === true, servers, notices, cas }
 }

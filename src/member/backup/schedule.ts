@@ -12,7 +12,8 @@ import { formatSize } from '../../lib/size.ts'
 import { readStateFile } from '../../lib/state-file.ts'
 import { loadMemberOptions } from '../etcd/access.ts'
 import { readClusterCache, readSavedSettings } from '../state/cluster-cache.ts'
-import { isActive, memberFilePath, readMemberFile } from '../state/member-file.ts'
+import type { MemberDir } from '../state/directory.ts'
+import { isActive, readMemberFile } from '../state/member-file.ts'
 import type { ActiveMember } from '../state/member-file.ts'
 import { readFreeSpace, WAL_RESERVE_BYTES } from '../storage/disk.ts'
 import type { SourceState } from './create.ts'
@@ -39,15 +40,15 @@ const FLOOR_PERIOD_MS = 6 * 3_600_000
  * Returns the state of a member's scheduled backups, or undefined if it takes none.
  * @throws Error if the member directory cannot be read
  */
-export async function readBackupStatus (dataDir: string): Promise<BackupStatus | undefined> {
-  const member = await readMemberFile(dataDir)
+export async function readBackupStatus (memberDir: MemberDir): Promise<BackupStatus | undefined> {
+  const member = await readMemberFile(memberDir)
   if (!isActive(member) || member.standalone !== true) return undefined
-  const { intervalMs } = backupPolicy(resolveSettings((await readClusterCache(dataDir)).settings, true))
+  const { intervalMs } = backupPolicy(resolveSettings((await readClusterCache(memberDir)).settings, true))
   if (intervalMs === 0) return undefined
-  const directory = join(dataDir, BACKUP_DIR)
+  const directory = memberDir.join(BACKUP_DIR)
   const [newest] = await listBackups(directory, member.clusterId)
   const dueAtMs = newest === undefined
-    ? (await stat(memberFilePath(dataDir))).mtimeMs + Math.min(intervalMs, FIRST_BACKUP_DELAY_MS)
+    ? (await stat(memberDir.stateFile)).mtimeMs + Math.min(intervalMs, FIRST_BACKUP_DELAY_MS)
     : Date.parse(newest.createdAt) + intervalMs
   const lastError = await readStateFile(join(directory, ERROR_FILE))
   // The file is empty if the disk was too full to write it.
@@ -97,31 +98,31 @@ function readFloor (): number {
  * @throws Error if the backup failed or was skipped, with the reason and the fix
  */
 export async function backUpIfDue (
-  dataDir: string, signal: AbortSignal, onStart?: () => void
+  memberDir: MemberDir, signal: AbortSignal, onStart?: () => void
 ): Promise<string | undefined> {
-  return backUpIf(dataDir, signal, onStart, async () => isBackupDue(dataDir))
+  return backUpIf(memberDir, signal, onStart, async () => isBackupDue(memberDir))
 }
 
-async function isBackupDue (dataDir: string): Promise<boolean> {
-  const status = await readBackupStatus(dataDir)
+async function isBackupDue (memberDir: MemberDir): Promise<boolean> {
+  const status = await readBackupStatus(memberDir)
   if (status === undefined) return false
   const { dueAt, newest } = status
   if (Date.parse(dueAt) <= Date.now()) return true
   if (newest === undefined || Date.now() - Date.parse(newest.createdAt) < MIN_BACKUP_GAP_MS) return false
-  const member = await readMemberFile(dataDir)
+  const member = await readMemberFile(memberDir)
   const { isMemberListOutdated } = await import('./member-list.ts')
   return isActive(member) && await isMemberListOutdated(newest.path, member)
 }
 
 /** Like {@link backUpIfDue}, but regardless of the schedule. */
-export async function backUpNow (dataDir: string, signal: AbortSignal): Promise<string | undefined> {
-  return backUpIf(dataDir, signal, undefined, async () => true)
+export async function backUpNow (memberDir: MemberDir, signal: AbortSignal): Promise<string | undefined> {
+  return backUpIf(memberDir, signal, undefined, async () => true)
 }
 
 async function backUpIf (
-  dataDir: string, signal: AbortSignal, onStart: (() => void) | undefined, isDue: () => Promise<boolean>
+  memberDir: MemberDir, signal: AbortSignal, onStart: (() => void) | undefined, isDue: () => Promise<boolean>
 ): Promise<string | undefined> {
-  const directory = join(dataDir, BACKUP_DIR)
+  const directory = memberDir.join(BACKUP_DIR)
   let release: (() => void) | undefined
   try {
     if (!existsSync(directory) && !await isDue()) return undefined
@@ -130,11 +131,11 @@ async function backUpIf (
     if (release === undefined) return undefined
     // Writers hold the lock, so any temporary file is left over from a crash.
     for (const name of await readdir(directory)) if (TEMP_NAME.test(name)) await rm(join(directory, name))
-    const member = await readMemberFile(dataDir)
+    const member = await readMemberFile(memberDir)
     let path: string | undefined
     if (isActive(member) && await isDue()) {
       onStart?.()
-      path = await takeBackup(dataDir, member, signal)
+      path = await takeBackup(memberDir, member, signal)
     }
     await rm(join(directory, ERROR_FILE), { force: true })
     return path
@@ -148,9 +149,9 @@ async function backUpIf (
   }
 }
 
-async function takeBackup (dataDir: string, member: ActiveMember, signal: AbortSignal): Promise<string> {
+async function takeBackup (memberDir: MemberDir, member: ActiveMember, signal: AbortSignal): Promise<string> {
   const { withAtomicFile, writeBackup } = await import('./create.ts')
-  const directory = join(dataDir, BACKUP_DIR)
+  const directory = memberDir.join(BACKUP_DIR)
   const time = new Date().toISOString().replace(/[-:]|\.\d+/g, '')
   const path = join(directory, `${time}-${member.clusterId}.tar.gz`)
   // The count comes from etcd, because a damaged cache would fall back to the default and delete too many.
@@ -163,8 +164,8 @@ async function takeBackup (dataDir: string, member: ActiveMember, signal: AbortS
     await prune(state) // Lowering backup-keep must free up space even if this backup is skipped.
     await requireSpace(directory, state, member)
   }
-  const savedSettings = await readSavedSettings(dataDir)
-  const source = { ...await loadMemberOptions(member.etcd), memberDir: dataDir, savedSettings }
+  const savedSettings = await readSavedSettings(memberDir)
+  const source = { ...await loadMemberOptions(member.etcd), memberDir, savedSettings }
   await prune(await withAtomicFile(path, async file => writeBackup(file, source, { signal, beforeSnapshot })))
   return path
 }

@@ -31,11 +31,11 @@ export function formatBackupStatus ({ newest }: BackupStatus, nowMs: number): st
 
 /** Reports a scheduled backup that failed, was skipped or is overdue. */
 export function diagnoseBackups (
-  status: BackupStatus | undefined, { dataDir, remedies }: Platform, nowMs: number
+  status: BackupStatus | undefined, { memberDir, remedies }: Platform, nowMs: number
 ): Finding[] {
   if (status === undefined) return []
   const { dueAt, lastError } = status
-  const retry = `run \`lockkeeper member sync --backup --data-dir ${quoteShellArg(dataDir)}\``
+  const retry = `run \`lockkeeper member sync --backup --data-dir ${quoteShellArg(memberDir.path)}\``
   if (lastError !== undefined) {
     const message = `The last scheduled backup was not taken: ${lastError}.`
     return [warningFinding('BackupFailed', message, `To retry now, ${retry}.`)]

@@ -23,9 +23,10 @@ import { selectBinary } from '../etcd/binary.ts'
 import type { EtcdBinary } from '../etcd/binary.ts'
 import { stopOrphan } from '../etcd/spawn.ts'
 import { chooseClientUrl, toPeerAddress } from '../etcd/urls.ts'
-import { memberLeafFiles, storeCas } from '../state/certificates.ts'
+import { storeCas } from '../state/certificates.ts'
 import { writeClusterCache } from '../state/cluster-cache.ts'
-import { etcdPidPath, findEtcdDataDir, lockMemberDir } from '../state/directory.ts'
+import { lockMemberDir } from '../state/directory.ts'
+import type { MemberDir } from '../state/directory.ts'
 import { isMemberDirReserved, removeMemberFile, writeMemberFile } from '../state/member-file.ts'
 import { hasWal, moveDataAside } from '../storage/data-dir.ts'
 import type { MemberIds } from '../storage/wal.ts'
@@ -37,7 +38,7 @@ import type { MemberIdentity } from './staging.ts'
 const START_TIMEOUT_MS = 60_000
 
 export interface BootstrapSpec {
-  readonly dataDir: string
+  readonly memberDir: MemberDir
   readonly name: string
   readonly peerUrl: string
   readonly settings: Settings
@@ -65,8 +66,9 @@ export function splitSharedFlags (args: readonly string[]): { shared: Record<str
 }
 
 /** Reports whether a directory is free of members. The leftovers of an interrupted bootstrap do not count. */
-export function canBootstrapIn (dataDir: string): boolean {
-  return !hasWal(findEtcdDataDir(dataDir)) && (!isMemberDirReserved(dataDir) || hasWal(bootstrapStagingPath(dataDir)))
+export function canBootstrapIn (memberDir: MemberDir): boolean {
+  if (hasWal(memberDir.findEtcdDir())) return false
+  return !isMemberDirReserved(memberDir) || hasWal(bootstrapStagingPath(memberDir))
 }
 
 /** Chooses the client URL that goes with a first member's name and peer URL. */
@@ -75,8 +77,8 @@ export async function createIdentity (node: string, peerUrl: string): Promise<Me
 }
 
 /** Within etcd's data directory, because that may be a mount point. */
-function bootstrapStagingPath (dataDir: string): string {
-  return join(dataDir, 'etcd', 'bootstrap')
+function bootstrapStagingPath (memberDir: MemberDir): string {
+  return memberDir.join('etcd', 'bootstrap')
 }
 
 /**
@@ -86,27 +88,29 @@ function bootstrapStagingPath (dataDir: string): string {
  * @throws LockkeeperError if etcd fails to start
  */
 export async function bootstrapCluster (spec: BootstrapSpec, signal: AbortSignal): Promise<void> {
-  const { dataDir, peerUrl, settings, pki } = spec
-  const { release } = await lockMemberDir({ dataDir })
+  const { memberDir, peerUrl, settings, pki } = spec
+  const { release } = await lockMemberDir({ dataDir: memberDir.path })
   try {
-    if (!canBootstrapIn(dataDir)) throw new BootstrapRefusedError('DataExists', `${dataDir} already contains a member`)
-    const stagingDir = bootstrapStagingPath(dataDir)
-    await stopOrphan(etcdPidPath(dataDir), stagingDir)
-    await removeMemberFile(dataDir)
+    if (!canBootstrapIn(memberDir)) {
+      throw new BootstrapRefusedError('DataExists', `${memberDir.path} already contains a member`)
+    }
+    const stagingDir = bootstrapStagingPath(memberDir)
+    await stopOrphan(memberDir.pidFile, stagingDir)
+    await removeMemberFile(memberDir)
     await rm(stagingDir, { recursive: true, force: true })
     await mkdir(stagingDir, { recursive: true, mode: 0o700 })
 
-    await storeCas(dataDir, { ca: pki.etcdCa, clusterCa: pki.clusterCa })
+    await storeCas(memberDir, { ca: pki.etcdCa, clusterCa: pki.clusterCa })
     const profile = { ...MEMBER_PROFILE, names: localPeerNames([urlHost(peerUrl)]), ttlMs: certTtlMs(settings) }
-    await ensureLeaf(memberLeafFiles(dataDir), pki.etcdCa, profile)
+    await ensureLeaf(memberDir.leafFiles(), pki.etcdCa, profile)
     const binary = await selectBinary(spec.etcdBinary)
     const identity = await createIdentity(spec.name, peerUrl)
     const ids = await createData(spec, identity, binary, signal)
-    await writeClusterCache(dataDir, { settings, servers: [], standalone: true })
-    await writeMemberFile(dataDir, describeFirstMember(dataDir, identity, ids, pki.clusterCa.cert))
+    await writeClusterCache(memberDir, { settings, servers: [], standalone: true })
+    await writeMemberFile(memberDir, describeFirstMember(memberDir, identity, ids, pki.clusterCa.cert))
 
-    await moveDataAside(join(dataDir, 'etcd')) // A failed start can leave a database without a WAL.
-    await rename(join(stagingDir, 'member'), join(dataDir, 'etcd', 'member')) // This commits the bootstrap.
+    await moveDataAside(memberDir.join('etcd')) // A failed start can leave a database without a WAL.
+    await rename(join(stagingDir, 'member'), memberDir.join('etcd', 'member')) // This commits the bootstrap.
     await rm(stagingDir, { recursive: true })
   } finally {
     release()
@@ -117,10 +121,10 @@ export async function bootstrapCluster (spec: BootstrapSpec, signal: AbortSignal
 async function createData (
   spec: BootstrapSpec, identity: MemberIdentity, binary: EtcdBinary, signal: AbortSignal
 ): Promise<MemberIds> {
-  const { dataDir, settings, pki, tokens = [], rootPassword } = spec
+  const { memberDir, settings, pki, tokens = [], rootPassword } = spec
   // etcd derives the cluster ID from this token and the peer URL. Successive clusters must not share an ID.
   const args = ['--initial-cluster-state=new', `--initial-cluster-token=lockkeeper-${randomUUID()}`]
-  const paths = { etcdDir: bootstrapStagingPath(dataDir), pidFile: etcdPidPath(dataDir), certsFrom: dataDir }
+  const paths = { etcdDir: bootstrapStagingPath(memberDir), pidFile: memberDir.pidFile, certsFrom: memberDir }
   const options = { ...paths, binary: binary.path, identity, args, timeoutMs: START_TIMEOUT_MS, signal }
   return withStagingEtcd(options, async ({ endpoint, store, ids }) => {
     const provisioned = await provisionMemberUser(endpoint, pki.etcdCa)

@@ -9,7 +9,7 @@ import { asServerOwner, readServerFile, serverFilePath } from '../../server/serv
 import type { MemberConfig } from '../etcd/config.ts'
 import { listenForFormerPeers } from '../etcd/former-peers.ts'
 import { fallbackPeerPort } from '../etcd/urls.ts'
-import { findEtcdDataDir } from '../state/directory.ts'
+import type { MemberDir } from '../state/directory.ts'
 import { ignoreInaccessible, listMemberDirs, serviceMemberDir } from '../state/discovery.ts'
 import { findForeignEtcdDirs } from '../state/foreign-data.ts'
 import { asMemberOwner, isMemberDirReserved, readMemberFile } from '../state/member-file.ts'
@@ -26,11 +26,12 @@ const SERVER_POLLING = { intervalMs: 500, timeoutMs: 4_000 }
  * @param serverDir the server's data directory
  * @throws Error if a directory is unreadable, because it may hide a member
  */
-export async function gatherEvidence (memberDir: string, serverDir: string): Promise<HostEvidence[]> {
+export async function gatherEvidence (memberDir: MemberDir, serverDir: string): Promise<HostEvidence[]> {
   // Without our state file, the directory beside the server's belongs to another program, and may be unreadable.
-  const isOurs = (dir: string): boolean => dir !== serviceMemberDir(serverDir) || isMemberDirReserved(dir)
+  const isOurs = (dir: MemberDir): boolean => dir.path !== serviceMemberDir(serverDir).path || isMemberDirReserved(dir)
+  const otherDirs = listMemberDirs(serverDir).filter(dir => dir.path !== memberDir.path && isOurs(dir))
   const found: Array<HostEvidence | undefined> = []
-  for (const dir of new Set([memberDir, ...listMemberDirs(serverDir).filter(isOurs)])) {
+  for (const dir of [memberDir, ...otherDirs]) {
     found.push(await asMemberOwner(dir, async () => inspectMemberDir(dir)))
   }
   found.push(await asServerOwner(serverDir, async () => inspectServerDir(serverDir)))
@@ -40,7 +41,7 @@ export async function gatherEvidence (memberDir: string, serverDir: string): Pro
 
 async function findForeignData (serverDir: string): Promise<HostEvidence[]> {
   const memberDirs = listMemberDirs(serverDir)
-  const isOurs = (dir: string): boolean => memberDirs.includes(dirname(dir))
+  const isOurs = (dir: string): boolean => memberDirs.some(({ path }) => path === dirname(dir))
   const etcdDirs = existsSync(serverDir) ? await findForeignEtcdDirs(serverDir) : []
   return etcdDirs.filter(dir => !isOurs(dir)).map(dir => ({ kind: 'foreign-data', dir }))
 }
@@ -51,18 +52,19 @@ async function findForeignData (serverDir: string): Promise<HostEvidence[]> {
  */
 export async function findNeighboringData (serverDir: string): Promise<HostEvidence[]> {
   const dir = serviceMemberDir(serverDir)
-  if (!existsSync(dir) || isMemberDirReserved(dir)) return []
-  return (await findForeignEtcdDirs(dir)).map(etcdDir => ({ kind: 'foreign-data', dir: etcdDir }))
+  if (!existsSync(dir.path) || isMemberDirReserved(dir)) return []
+  return (await findForeignEtcdDirs(dir.path)).map(etcdDir => ({ kind: 'foreign-data', dir: etcdDir }))
 }
 
-async function inspectMemberDir (dir: string): Promise<HostEvidence | undefined> {
-  if (canBootstrapIn(dir)) {
+async function inspectMemberDir (memberDir: MemberDir): Promise<HostEvidence | undefined> {
+  const dir = memberDir.path
+  if (canBootstrapIn(memberDir)) {
     const hasLock = await isLocked(dir).catch(ignoreInaccessible)
     return hasLock === true ? { kind: 'locked', dir } : undefined
   }
-  const member = await readMemberFile(dir)
+  const member = await readMemberFile(memberDir)
   if (member?.phase === 'left') return { kind: 'member-left', dir, node: member.node, memberId: member.memberId }
-  if (!hasWal(findEtcdDataDir(dir))) return { kind: 'state-without-data', dir }
+  if (!hasWal(memberDir.findEtcdDir())) return { kind: 'state-without-data', dir }
   return { kind: member === undefined ? 'data-without-state' : 'member', dir }
 }
 
@@ -76,7 +78,7 @@ async function inspectServerDir (dir: string): Promise<HostEvidence | undefined>
 
 /** Listens for members that expect this host where the first member would listen. Takes a few seconds. */
 export async function findFormerPeers (
-  memberDir: string, { name: node, peerUrl, listenPeerUrls }: MemberConfig, signal: AbortSignal
+  memberDir: MemberDir, { name: node, peerUrl, listenPeerUrls }: MemberConfig, signal: AbortSignal
 ): Promise<HostEvidence[]> {
   const [listenUrl = peerUrl] = listenPeerUrls
   const fallbackUrl = formatUrl('https', urlHost(peerUrl), fallbackPeerPort(memberDir))

@@ -47,7 +47,7 @@ export async function initNode (options: InitOptions): Promise<InitResult> {
     const host = await chooseAdvertiseHost({ listen: flags.listen, externalUrl })
     const peerUrl = flags.peerUrl ?? await chooseFirstPeerUrl(host, memberDir)
     const name = flags.name ?? (isLoopback(urlHost(peerUrl)) ? LOOPBACK_MEMBER_NAME : hostname())
-    const member = { dataDir: memberDir, name, peerUrl }
+    const member = { memberDir, name, peerUrl }
     onPreflight(member)
     return member
   }

@@ -2,6 +2,7 @@
 import type { Settings } from '../../config/settings.ts'
 import { rejoinHint } from '../remedies.ts'
 import type { Remedies } from '../remedies.ts'
+import { MemberDir } from '../state/directory.ts'
 import type { BootstrapRefusal, HostEvidence, MemberDirEvidence } from './rules.ts'
 
 interface Explanation {
@@ -23,7 +24,7 @@ export interface BootstrapRemedies {
   /** For the member that was to be created. */
   readonly remedies: Remedies
   /** For a member that was found, which may belong to another platform. */
-  readonly remediesFor: (memberDir: string) => Remedies
+  readonly remediesFor: (memberDir: MemberDir) => Remedies
 }
 
 /** Explains a refusal: all that was found, how to return to the cluster, and how to start over. */
@@ -127,7 +128,7 @@ function explain (evidence: HostEvidence, { remedies, remediesFor }: BootstrapRe
         removal: 'stop those members'
       }
     default:
-      return explainMemberDir(evidence, remediesFor(evidence.dir))
+      return explainMemberDir(evidence, remediesFor(new MemberDir(evidence.dir)))
   }
 }
 

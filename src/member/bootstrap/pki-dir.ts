@@ -7,8 +7,8 @@ import { createClusterPki } from '../../pki/cluster-pki.ts'
 import type { ClusterPki } from '../../pki/cluster-pki.ts'
 import { listUnexpired, preSharedPath, readPreShared, requireMatchingTokens } from '../../tokens/pre-shared.ts'
 import type { PreSharedToken } from '../../tokens/pre-shared.ts'
-import { memberCaFiles } from '../state/certificates.ts'
 import { readClusterCache } from '../state/cluster-cache.ts'
+import type { MemberDir } from '../state/directory.ts'
 import { describeIgnoredSettings } from './messages.ts'
 
 /** The parts of a new cluster that do not depend on its first host. */
@@ -47,7 +47,7 @@ export async function readTokensIfPresent (pkiDir: string | undefined): Promise<
 
 /** Returns warnings about the settings and tokens that a repeated bootstrap was given, but the cluster lacks. */
 export async function listIgnored (
-  memberDir: string, settings: Settings, tokens: readonly PreSharedToken[]
+  memberDir: MemberDir, settings: Settings, tokens: readonly PreSharedToken[]
 ): Promise<string[]> {
   const settingsWarning = describeIgnoredSettings(settings, (await readClusterCache(memberDir)).settings)
   const tokensWarning = await describeLateTokens(memberDir, tokens)
@@ -55,8 +55,10 @@ export async function listIgnored (
 }
 
 /** Returns a warning if any of the tokens is newer than the member's CA key, which is never rewritten. */
-async function describeLateTokens (memberDir: string, tokens: readonly PreSharedToken[]): Promise<string | undefined> {
-  const caKey = await stat(memberCaFiles(memberDir).key).catch(ignoreNotFound)
+async function describeLateTokens (
+  memberDir: MemberDir, tokens: readonly PreSharedToken[]
+): Promise<string | undefined> {
+  const caKey = await stat(memberDir.caFiles.key).catch(ignoreNotFound)
   if (caKey === undefined) return undefined
   const lateTokens = tokens.filter(({ record }) => Date.parse(record.createdAt) > caKey.mtimeMs)
   if (lateTokens.length === 0) return undefined

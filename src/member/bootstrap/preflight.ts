@@ -5,6 +5,7 @@ import { checkEtcdConfig } from '../etcd/check-config.ts'
 import { buildMemberConfig } from '../etcd/config.ts'
 import type { ExtraFlags } from '../etcd/config.ts'
 import { selectSharedFlags } from '../state/cluster-cache.ts'
+import type { MemberDir } from '../state/directory.ts'
 import type { MemberFile } from '../state/member-file.ts'
 import { BootstrapRefusedError, createIdentity } from './bootstrap.ts'
 import type { BootstrapSpec } from './bootstrap.ts'
@@ -20,7 +21,7 @@ export type FirstMember = Omit<BootstrapSpec, keyof ClusterSeed>
 
 export interface BootstrapRequest extends BootstrapRemedies {
   /** The directory for the first member. */
-  readonly memberDir: string
+  readonly memberDir: MemberDir
   readonly serverDir: string
   /** What the caller has found outside those directories. */
   readonly otherEvidence?: readonly HostEvidence[]
@@ -44,16 +45,16 @@ export async function prepareBootstrap (request: BootstrapRequest): Promise<Boot
   if (!await shouldBootstrap(request, [])) return undefined
   const seed = await readSeed(pkiDir, request.settings)
   const spec = { ...await chooseMember(seed.settings), ...seed }
-  const { dataDir, name, peerUrl, settings, pki, etcdBinary } = spec
+  const { memberDir, name, peerUrl, settings, pki, etcdBinary } = spec
   const member: MemberFile = { ...await createIdentity(name, peerUrl), phase: 'intended' }
   const sharedFlags = selectSharedFlags({ standalone: true }, settings)
   const initialCluster = [`${name}=${peerUrl}`]
-  const config = buildMemberConfig({ dataDir, extraFlags }, member, undefined, { sharedFlags, initialCluster })
+  const config = buildMemberConfig({ memberDir, extraFlags }, member, undefined, { sharedFlags, initialCluster })
   await checkEtcdConfig((await selectBinary(etcdBinary)).path, config)
   // A CA that has just been generated cannot have a server.
   const externalUrl = pkiDir === undefined ? undefined : settings['external-url']
   const networkEvidence = await Promise.all([
-    findFormerPeers(dataDir, config, signal),
+    findFormerPeers(memberDir, config, signal),
     externalUrl === undefined ? [] : findRunningServer(externalUrl, pki.clusterCa.cert, signal)
   ])
   // This reads the files again, because a local joiner may have started in the meantime.
@@ -63,7 +64,7 @@ export async function prepareBootstrap (request: BootstrapRequest): Promise<Boot
 async function shouldBootstrap (request: BootstrapRequest, networkEvidence: readonly HostEvidence[]): Promise<boolean> {
   const { memberDir, serverDir, otherEvidence = [] } = request
   const evidence = [...await gatherEvidence(memberDir, serverDir), ...otherEvidence, ...networkEvidence]
-  const decision = decideBootstrap({ memberDir, evidence })
+  const decision = decideBootstrap({ memberDir: memberDir.path, evidence })
   if (decision.kind !== 'refuse') return decision.kind === 'bootstrap'
   throw new BootstrapRefusedError(refusalCode(decision), describeRefusal(decision, request))
 }

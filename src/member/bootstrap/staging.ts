@@ -12,7 +12,7 @@ import { PROBE_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import { JoinError } from '../errors.ts'
 import { loadMemberOptions } from '../etcd/access.ts'
 import { describeExit, spawnEtcd } from '../etcd/spawn.ts'
-import { memberCaFiles, memberLeafFiles } from '../state/certificates.ts'
+import type { MemberDir } from '../state/directory.ts'
 import type { ActiveMember, MemberFile } from '../state/member-file.ts'
 import type { MemberIds } from '../storage/wal.ts'
 
@@ -31,7 +31,7 @@ export interface StagingOptions {
   readonly etcdDir: string
   readonly pidFile: string
   /** The member directory whose certificates etcd uses. */
-  readonly certsFrom: string
+  readonly certsFrom: MemberDir
   /** The name and the URLs that etcd advertises. */
   readonly identity: MemberIdentity
   readonly args: readonly string[]
@@ -56,8 +56,8 @@ export async function withStagingEtcd<T> (
   const { binary, etcdDir, pidFile, certsFrom, identity: { node: name, peerUrl, clientUrl }, timeoutMs } = options
   const privateUrl = async (): Promise<string> => formatUrl('https', '127.0.0.1', await findFreePort())
   const endpoint = await privateUrl()
-  const { cert: ca } = memberCaFiles(certsFrom)
-  const leaf = memberLeafFiles(certsFrom)
+  const { cert: ca } = certsFrom.caFiles
+  const leaf = certsFrom.leafFiles()
   const args = [
     ...buildMemberArgs({ name, dataDir: etcdDir, peerUrl, clientUrl, tls: { ca, server: leaf, peer: leaf } }),
     ...options.args,
@@ -106,7 +106,7 @@ async function retryUntilReady<T> (
  * @param serverCa the PEM certificate of the cluster CA
  */
 export function describeFirstMember (
-  dataDir: string, identity: MemberIdentity, ids: MemberIds, serverCa: string
+  memberDir: MemberDir, identity: MemberIdentity, ids: MemberIds, serverCa: string
 ): ActiveMember {
   // The joiner records the same endpoint, so a server that starts before the member does not see it change.
   const endpoint = replaceHost(identity.clientUrl, '127.0.0.1')
@@ -116,6 +116,6 @@ export function describeFirstMember (
     phase: 'joined',
     standalone: true,
     server: { urls: [], ca: serverCa },
-    etcd: { endpoint, ca: memberCaFiles(dataDir).cert, ...memberLeafFiles(dataDir) }
+    etcd: { endpoint, ca: memberDir.caFiles.cert, ...memberDir.leafFiles() }
   }
 }

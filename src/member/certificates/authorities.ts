@@ -18,7 +18,7 @@ import { clusterCaFiles } from '../../pki/layout.ts'
 import { expiresAfter, readValidity } from '../../pki/validity.ts'
 import { signFields, verifyFields } from '../fencing/notice.ts'
 import type { SignedFields } from '../fencing/notice.ts'
-import { clusterPkiPath, memberCaFiles } from '../state/certificates.ts'
+import type { MemberDir } from '../state/directory.ts'
 import { readMemberFile, writeMemberFile } from '../state/member-file.ts'
 
 const CAS_KEY = 'cas'
@@ -42,11 +42,11 @@ export interface MemberCa extends Omit<InstalledCa, 'key'> {
  * Reads a member's CA certificates. A member without the CA keys has the cluster CA only in its state file.
  * @throws PkiError if a file cannot be read
  */
-export async function readMemberCas (dataDir: string): Promise<MemberCa[]> {
-  const etcd = memberCaFiles(dataDir)
-  const cluster = clusterCaFiles(clusterPkiPath(dataDir))
+export async function readMemberCas (memberDir: MemberDir): Promise<MemberCa[]> {
+  const etcd = memberDir.caFiles
+  const cluster = clusterCaFiles(memberDir.clusterPkiDir)
   const etcdCert = await readFileIfExists(etcd.cert)
-  const clusterCert = await readFileIfExists(cluster.cert) ?? (await readMemberFile(dataDir))?.server?.ca
+  const clusterCert = await readFileIfExists(cluster.cert) ?? (await readMemberFile(memberDir))?.server?.ca
   const cas: MemberCa[] = [
     { name: 'etcd CA', cert: etcdCert ?? '', keyFile: etcd.key, usages: MEMBER_PROFILE.usages },
     { name: 'cluster CA', cert: clusterCert ?? '', keyFile: cluster.key, usages: ['server'] }
@@ -55,8 +55,8 @@ export async function readMemberCas (dataDir: string): Promise<MemberCa[]> {
 }
 
 /** Returns the RFC 3339 time at which the first of a member's CAs expires, or undefined if none can be read. */
-export async function readCaExpiry (dataDir: string): Promise<string | undefined> {
-  const cas = await readMemberCas(dataDir).catch(() => [])
+export async function readCaExpiry (memberDir: MemberDir): Promise<string | undefined> {
+  const cas = await readMemberCas(memberDir).catch(() => [])
   const expiryMs = Math.min(...cas.map(({ cert }) => readValidity(cert).notAfterMs))
   return cas.length === 0 ? undefined : new Date(expiryMs).toISOString()
 }
@@ -78,8 +78,8 @@ export function describeCaExpiry (ca: { readonly name: string, readonly cert: st
  * @param offered the files in `--pki-dir`, if that is given
  * @throws RefusedError with the code `CaNotRenewable`
  */
-export async function renewCas (dataDir: string, offered: readonly OfferedCa[] | undefined): Promise<void> {
-  const cas = await readMemberCas(dataDir)
+export async function renewCas (memberDir: MemberDir, offered: readonly OfferedCa[] | undefined): Promise<void> {
+  const cas = await readMemberCas(memberDir)
   const foreign = findForeignCa(cas, offered ?? [])
   if (foreign !== undefined) {
     throw new RefusedError(`cannot renew the CA: ${foreign.file} has another key or subject than the ` +
@@ -97,7 +97,7 @@ export async function renewCas (dataDir: string, offered: readonly OfferedCa[] |
     const reissued = await reissueCa({ cert: ca.cert, key: renewal.key })
     renewed.push(mergeBundles([reissued, ca.cert]))
   }
-  await installLaterVersions(dataDir, renewed)
+  await installLaterVersions(memberDir, renewed)
 }
 
 /** Reads the CAs in the `--pki-dir` of a bootstrap that is repeated. The operator may have deleted it since. */
@@ -109,8 +109,8 @@ export async function readCasIfPresent (pkiDir: string | undefined): Promise<Off
  * Checks that an existing member has the CAs in `--pki-dir`, or later versions, because that option changes nothing.
  * @throws UsageError otherwise
  */
-export async function requireCasInstalled (dataDir: string, offered: readonly OfferedCa[]): Promise<void> {
-  const cas = await readMemberCas(dataDir)
+export async function requireCasInstalled (memberDir: MemberDir, offered: readonly OfferedCa[]): Promise<void> {
+  const cas = await readMemberCas(memberDir)
   const problem = '--pki-dir applies only to a new cluster'
   const foreign = findForeignCa(cas, offered)
   if (foreign !== undefined) throw new UsageError(`${problem}, and ${foreign.file} is not a CA of this one. Omit it`)
@@ -120,39 +120,39 @@ export async function requireCasInstalled (dataDir: string, offered: readonly Of
 }
 
 /** Replaces each of the member's copies of a CA for which `bundles` have a version that expires later. */
-async function installLaterVersions (dataDir: string, bundles: readonly string[]): Promise<void> {
+async function installLaterVersions (memberDir: MemberDir, bundles: readonly string[]): Promise<void> {
   const findLater = (cert = ''): string | undefined =>
     bundles.find(bundle => isSameCa(bundle, cert) && expiresAfter(bundle, cert))
-  for (const { cert: file } of [memberCaFiles(dataDir), clusterCaFiles(clusterPkiPath(dataDir))]) {
+  for (const { cert: file } of [memberDir.caFiles, clusterCaFiles(memberDir.clusterPkiDir)]) {
     const later = findLater(await readFileIfExists(file))
     if (later !== undefined) await writePublic(file, later)
   }
-  const member = await readMemberFile(dataDir)
+  const member = await readMemberFile(memberDir)
   const ca = findLater(member?.server?.ca)
   if (member?.server === undefined || ca === undefined) return
-  await writeMemberFile(dataDir, { ...member, server: { ...member.server, ca } })
+  await writeMemberFile(memberDir, { ...member, server: { ...member.server, ca } })
 }
 
 /**
  * Installs the CAs that another node has renewed, and publishes those that this one has. Idempotent.
  * @returns true if etcd now has no older version than this member. That needs quorum only after a renewal.
  */
-export async function syncCas (dataDir: string, store: Store): Promise<EtcdResult<boolean>> {
+export async function syncCas (memberDir: MemberDir, store: Store): Promise<EtcdResult<boolean>> {
   const read = await store.readLocal([{ op: 'get', key: CAS_KEY }], CALL_OPTIONS)
   if (!read.ok) return read
   const pair = read.value.reads[0]?.[0]
-  const etcdCa = (await readMemberCas(dataDir)).find(({ name }) => name === 'etcd CA')
+  const etcdCa = (await readMemberCas(memberDir)).find(({ name }) => name === 'etcd CA')
   const record = parseRecord(pair?.value ?? '')
   const isAuthentic = record !== undefined && etcdCa !== undefined &&
     verifyFields(listFields(record.certs), record.signature, etcdCa.cert)
   const published = isAuthentic ? record.certs : []
-  await installLaterVersions(dataDir, published)
+  await installLaterVersions(memberDir, published)
 
-  const certs = (await readMemberCas(dataDir)).map(({ cert }) => cert)
+  const certs = (await readMemberCas(memberDir)).map(({ cert }) => cert)
   const isPublished = (cert: string): boolean =>
     published.some(other => isSameCa(other, cert) && !expiresAfter(cert, other))
   if (certs.every(isPublished)) return ok(true)
-  const caKey = await readFileIfExists(memberCaFiles(dataDir).key)
+  const caKey = await readFileIfExists(memberDir.caFiles.key)
   if (caKey === undefined) return ok(false)
   const value = JSON.stringify({ certs, signature: signFields(listFields(certs), caKey) })
   const written = await store.txn({

@@ -26,8 +26,9 @@ import {
 import type { CertAddressDecision } from '../identity/rules.ts'
 import type { Platform } from '../platform.ts'
 import { replaceHint } from '../remedies.ts'
-import { findCertificates, memberCaFiles, memberLeafFiles } from '../state/certificates.ts'
+import { findCertificates } from '../state/certificates.ts'
 import { readClusterCache } from '../state/cluster-cache.ts'
+import type { MemberDir } from '../state/directory.ts'
 import { memberCredentials } from '../state/member-file.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
 
@@ -62,17 +63,17 @@ export async function ensureCertificates (
   context: CertificateContext, member: AdmittedMember
 ): Promise<MemberTls | undefined> {
   const { platform, certDir, onEvent } = context
-  const { dataDir } = platform
+  const { memberDir } = platform
   if (certDir !== undefined) return findCertificates(certDir)
-  const { cert: caFile } = memberCaFiles(dataDir)
+  const { cert: caFile } = memberDir.caFiles
   const hasCa = member.peerUrl.startsWith('https:') && await readFileIfExists(caFile) !== undefined
   // Continue if the member has lost a CA file that it used before: the server sends the CA with the new certificate.
   if (!hasCa && member.etcd?.ca !== caFile) return undefined
 
   const code = 'CertificateRenewalFailed'
   const failure = await renewCertificate(platform, member, 'startup')
-  const peer = memberLeafFiles(dataDir)
-  const server = memberLeafFiles(dataDir, 'client')
+  const peer = memberDir.leafFiles()
+  const server = memberDir.leafFiles('client')
   if (failure !== undefined) {
     const remedies = failure.isUsable ? [] : listRemedies(platform, member)
     const message = [failure.message, ...remedies].join('. ')
@@ -113,7 +114,7 @@ async function choosePeerNames (
   platform: Platform, member: AdmittedMember, trigger: Trigger
 ): Promise<{ readonly names: readonly string[], readonly decision: CertAddressDecision }> {
   const local = localPeerNames([])
-  const kept = [...local.filter(isLoopback), ...await readCertifiedNames(memberLeafFiles(platform.dataDir).cert)]
+  const kept = [...local.filter(isLoopback), ...await readCertifiedNames(platform.memberDir.leafFiles().cert)]
   const hasNewName = local.some(name => !kept.includes(name))
   const shouldProbe = hasNewName && trigger !== 'startup'
   const decision = shouldProbe ? await assessAddresses(platform, member) : assessAddressesLocally(platform, member)
@@ -130,11 +131,11 @@ interface Leaf {
 }
 
 async function renewLeaf (
-  { dataDir, serviceNames }: Platform, member: AdmittedMember, trigger: Trigger, { port, names, isUrgent }: Leaf
+  { memberDir, serviceNames }: Platform, member: AdmittedMember, trigger: Trigger, { port, names, isUrgent }: Leaf
 ): Promise<RenewalFailure | undefined> {
-  const caFiles = memberCaFiles(dataDir)
-  const leafFiles = memberLeafFiles(dataDir, port)
-  const { settings, servers } = await readClusterCache(dataDir)
+  const caFiles = memberDir.caFiles
+  const leafFiles = memberDir.leafFiles(port)
+  const { settings, servers } = await readClusterCache(memberDir)
   const peerHost = urlHost(member.peerUrl)
   const primaryNames = [peerHost]
   if (port === 'client') primaryNames.push(...serviceNames, ...listEtcdSans(settings))
@@ -153,7 +154,7 @@ async function renewLeaf (
     const signer = hasCaKey ? await readPair(caFiles) : undefined
     const maxAttempts = member.phase === 'admitted' ? MAX_SIGN_ATTEMPTS : 1
     result = signer === undefined
-      ? await renewThroughServer(dataDir, memberCredentials(member, servers), { ...request, port }, maxAttempts)
+      ? await renewThroughServer(memberDir, memberCredentials(member, servers), { ...request, port }, maxAttempts)
       : { ok: true, ...await ensureLeaf(leafFiles, signer, request) }
   } catch (error) {
     if (!(error instanceof PkiError)) throw error
@@ -175,13 +176,13 @@ async function findOmittedNames (certFile: string, names: readonly string[]): Pr
 }
 
 async function renewThroughServer (
-  dataDir: string,
+  memberDir: MemberDir,
   credentials: JoinToken | undefined,
   { names, port }: { readonly names: readonly string[], readonly port: EtcdPort },
   maxAttempts: number
 ): Promise<Result> {
-  const { cert: caFile } = memberCaFiles(dataDir)
-  const leafFiles = memberLeafFiles(dataDir, port)
+  const { cert: caFile } = memberDir.caFiles
+  const leafFiles = memberDir.leafFiles(port)
   const caCert = await readFileIfExists(caFile)
   // `assessRenewal` has already reported an unusable key pair.
   const existing = await readPair(leafFiles).catch(() => undefined)
@@ -263,11 +264,11 @@ async function submitCsr (credentials: JoinToken, csr: CertificateRequestBody): 
   }
 }
 
-function listRemedies ({ dataDir, remedies }: Platform, member: AdmittedMember): string[] {
+function listRemedies ({ memberDir, remedies }: Platform, member: AdmittedMember): string[] {
   // A newly admitted member needs no remedy: its membership is rolled back, and the next run requests a new one.
   if (member.phase === 'admitted') return []
   const borrowKey = 'copy the etcd CA key (pki/ca.key in the directory of a member that has it) to ' +
-    `${memberCaFiles(dataDir).key}, start this member, and delete the copy`
+    `${memberDir.caFiles.key}, start this member, and delete the copy`
   if (memberCredentials(member) === undefined) {
     return [`To keep this member, ${borrowKey}`, replaceHint(member.memberId, remedies)]
   }

@@ -8,7 +8,7 @@ import { buildMemberFlags, defaultMemberSettings, formatFlags, parseFlags } from
 import type { EtcdFlags, MemberSettings, MemberTls, PortTls } from '../../etcd/flags.ts'
 import { isLoopback, urlHost } from '../../lib/net.ts'
 import { MemberUsageError } from '../errors.ts'
-import { findEtcdDataDir } from '../state/directory.ts'
+import type { MemberDir } from '../state/directory.ts'
 import type { MemberFile } from '../state/member-file.ts'
 
 /** The etcd flags that the user passed after `--`. They take precedence over the joiner's settings. */
@@ -79,12 +79,12 @@ export function findUnsafeVariable (environment: Readonly<Record<string, string 
 
 /** Builds a member's configuration from its state, its certificates and the user's extra flags. */
 export function buildMemberConfig (
-  { dataDir, extraFlags }: { readonly dataDir: string, readonly extraFlags: ExtraFlags },
+  { memberDir, extraFlags }: { readonly memberDir: MemberDir, readonly extraFlags: ExtraFlags },
   member: MemberFile,
   tls: MemberTls | undefined,
   { sharedFlags = {}, initialCluster }: Partial<Pick<MemberConfig, 'sharedFlags' | 'initialCluster'>> = {}
 ): MemberConfig {
-  const defaults = defaultMemberSettings({ ...member, name: member.node, dataDir: findEtcdDataDir(dataDir), tls })
+  const defaults = defaultMemberSettings({ ...member, name: member.node, dataDir: memberDir.findEtcdDir(), tls })
   const overrides = extraFlags.values
   const getUrls = (flag: string): string[] | undefined => overrides.get(flag)?.split(',')
   const customListenUrls = getUrls('listen-client-urls')

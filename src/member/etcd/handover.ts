@@ -13,6 +13,7 @@ import { errorMessage } from '../../lib/errors.ts'
 import { waitAtMost } from '../../lib/poll.ts'
 import { READ_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import type { JoinEventListener } from '../events.ts'
+import type { MemberDir } from '../state/directory.ts'
 import { isActive, readMemberFile } from '../state/member-file.ts'
 import { loadMemberOptions } from './access.ts'
 
@@ -27,8 +28,8 @@ type Outcome =
   | { readonly kind: 'unconfirmed', readonly cause: string }
 
 /** Transfers leadership to another voter if the local member has it, and emits the outcome. Never rejects. */
-export async function handOverLeadership (dataDir: string, onEvent: JoinEventListener): Promise<void> {
-  const outcome = await connectAndTransfer(dataDir).catch((error: unknown) => unconfirmed(errorMessage(error)))
+export async function handOverLeadership (memberDir: MemberDir, onEvent: JoinEventListener): Promise<void> {
+  const outcome = await connectAndTransfer(memberDir).catch((error: unknown) => unconfirmed(errorMessage(error)))
   if (outcome.kind === 'transferred') onEvent({ kind: 'leadership-transferred', to: outcome.to })
   if (outcome.kind === 'unconfirmed') {
     const message = `cannot hand over leadership: ${outcome.cause}. If etcd is the leader, it tries again as it stops`
@@ -36,8 +37,8 @@ export async function handOverLeadership (dataDir: string, onEvent: JoinEventLis
   }
 }
 
-async function connectAndTransfer (dataDir: string): Promise<Outcome> {
-  const member = await readMemberFile(dataDir)
+async function connectAndTransfer (memberDir: MemberDir): Promise<Outcome> {
+  const member = await readMemberFile(memberDir)
   if (!isActive(member)) return { kind: 'not-needed' }
   const options = await loadMemberOptions(member.etcd)
   const outcome = await withEtcd(options, async etcd => waitAtMost(HANDOVER_TIMEOUT_MS, transfer(etcd)))

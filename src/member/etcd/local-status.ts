@@ -37,13 +37,13 @@ export type VoterCheck = Result & { readonly otherVoters?: PeerUrlLists }
  * @throws JoinError if etcd is not in the cluster that admitted the member
  */
 export async function checkVoter (
-  { dataDir, remedies }: Platform, extraFlags: ExtraFlags, timeoutMs = PROBE_TIMEOUT_MS
+  { memberDir, remedies }: Platform, extraFlags: ExtraFlags, timeoutMs = PROBE_TIMEOUT_MS
 ): Promise<VoterCheck> {
-  const member = await readRecordedMember(dataDir)
+  const member = await readRecordedMember(memberDir)
   if (!isAdmitted(member) || member.etcd === undefined) {
-    return { ok: false, message: `no member has started from ${dataDir}` }
+    return { ok: false, message: `no member has started from ${memberDir.path}` }
   }
-  const config = buildMemberConfig({ dataDir, extraFlags }, member, undefined)
+  const config = buildMemberConfig({ memberDir, extraFlags }, member, undefined)
   return withPeerClient({ ...member.etcd, ca: config.peerTls.ca ?? member.etcd.ca }, async client => {
     const status = await fetchLocalStatus(client, member, config, timeoutMs)
     if (status === undefined) return { ok: false, message: `etcd is not responding at ${member.peerUrl}` }

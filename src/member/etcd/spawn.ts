@@ -175,14 +175,14 @@ export function etcdEnvironment (env: NodeJS.ProcessEnv = process.env): NodeJS.P
  * An etcd whose parent is still alive is left running.
  * @throws Error if the PID file exists but cannot be read
  */
-export async function stopOrphan (pidFile: string, dataDir: string): Promise<void> {
+export async function stopOrphan (pidFile: string, etcdDir: string): Promise<void> {
   const [pid = NaN, parentPid = NaN] = (await readStateFile(pidFile) ?? '').trim().split(' ').map(Number)
-  if (!isEtcdRunning(pid, dataDir)) return
+  if (!isEtcdRunning(pid, etcdDir)) return
   // An orphan would have been reparented.
   if (readProcessStat(pid)?.parentPid === parentPid) return
   sendSignal(pid, 'SIGTERM')
   sendSignal(pid, 'SIGCONT') // A stopped process handles SIGTERM only after it resumes.
-  const hasExited = (): boolean => !isEtcdRunning(pid, dataDir)
+  const hasExited = (): boolean => !isEtcdRunning(pid, etcdDir)
   if (await pollUntil(hasExited, { intervalMs: POLL_INTERVAL_MS, timeoutMs: SIGTERM_GRACE_MS })) return
   sendSignal(pid, 'SIGKILL')
   await pollUntil(hasExited, { intervalMs: POLL_INTERVAL_MS })
@@ -206,13 +206,13 @@ function readProcessStat (
  * process has an empty command line, but holds its ports and locks until its last thread is gone. On a busy machine,
  * ignoring such a process has caused "address already in use".
  */
-function isEtcdRunning (pid: number, dataDir: string): boolean {
+function isEtcdRunning (pid: number, etcdDir: string): boolean {
   const stat = Number.isSafeInteger(pid) && pid > 1 ? readProcessStat(pid) : undefined
   if (stat === undefined) return false
   try {
     const isDead = /[ZX]/.test(stat.state) && readdirSync(`/proc/${pid}/task`).length <= 1
     const args = readFileSync(`/proc/${pid}/cmdline`, 'utf8')
-    return !isDead && (args.split('\0').includes(`--data-dir=${dataDir}`) || (args === '' && stat.name === 'etcd'))
+    return !isDead && (args.split('\0').includes(`--data-dir=${etcdDir}`) || (args === '' && stat.name === 'etcd'))
   } catch {
     return false // The process exited during the check, or /proc is restricted.
   }

@@ -9,6 +9,7 @@ import { errorMessage } from '../../lib/errors.ts'
 import { derivePort, findFreePort, preferPort } from '../../lib/free-port.ts'
 import { formatUrl, hostAddresses, isLocalAddress, isLoopback, replaceHost, urlHost } from '../../lib/net.ts'
 import { JoinError, MemberUsageError } from '../errors.ts'
+import type { MemberDir } from '../state/directory.ts'
 import type { MemberFile } from '../state/member-file.ts'
 
 export const PEER_PORT = 2380
@@ -49,17 +50,17 @@ export async function chooseClientUrl (
 }
 
 /** Returns the default peer URL of a cluster's first member. On loopback, the port need not be the standard one. */
-export async function chooseFirstPeerUrl (host: string, dataDir: string): Promise<string> {
+export async function chooseFirstPeerUrl (host: string, memberDir: MemberDir): Promise<string> {
   if (!isLoopback(host)) return formatUrl('https', host, PEER_PORT)
-  return formatUrl('https', host, await preferPort(PEER_PORT, fallbackPeerPort(dataDir)))
+  return formatUrl('https', host, await preferPort(PEER_PORT, fallbackPeerPort(memberDir)))
 }
 
 /**
  * Returns the peer port of a first member on loopback if the standard port is in use. It depends only on the path of
  * the member directory, so a member that has lost that directory still knows which port its former peers dial.
  */
-export function fallbackPeerPort (dataDir: string): number {
-  return derivePort(resolve(dataDir))
+export function fallbackPeerPort (memberDir: MemberDir): number {
+  return derivePort(resolve(memberDir.path))
 }
 
 /**

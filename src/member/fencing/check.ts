@@ -3,7 +3,7 @@ import { withEtcd } from '../../etcd/connect.ts'
 import { pollUntil } from '../../lib/poll.ts'
 import { loadMemberOptions } from '../etcd/access.ts'
 import { readKnownServers } from '../state/cluster-cache.ts'
-import { findEtcdDataDir } from '../state/directory.ts'
+import type { MemberDir } from '../state/directory.ts'
 import type { ActiveMember } from '../state/member-file.ts'
 import { readHolderUptimeMs } from '../storage/holder.ts'
 import { fetchFenceReport } from './client.ts'
@@ -17,13 +17,13 @@ const QUORUM_POLL_MS = 500
 /** How a sync examines the local etcd. */
 export interface EtcdProbes {
   /** Returns 0 if etcd is not running. */
-  readonly readUptimeMs: (dataDir: string) => Promise<number>
+  readonly readUptimeMs: (memberDir: MemberDir) => Promise<number>
   /** Returns false if there was no quorum within the timeout. */
   readonly awaitQuorum: (member: ActiveMember, timeoutMs: number) => Promise<boolean>
 }
 
 const ETCD_PROBES: EtcdProbes = {
-  readUptimeMs: async dataDir => await readHolderUptimeMs(findEtcdDataDir(dataDir)) ?? 0,
+  readUptimeMs: async memberDir => await readHolderUptimeMs(memberDir.findEtcdDir()) ?? 0,
   awaitQuorum: async (member, timeoutMs) => withEtcd(await loadMemberOptions(member.etcd), async ({ store }) => {
     return pollUntil(async () => probeQuorum(store), { intervalMs: QUORUM_POLL_MS, timeoutMs })
   })
@@ -34,31 +34,31 @@ const ETCD_PROBES: EtcdProbes = {
  * @throws Error if a fence cannot be stored, or the member's certificate cannot be read
  */
 export async function pollAndEnforceFence (
-  dataDir: string, member: ActiveMember, probes = ETCD_PROBES
+  memberDir: MemberDir, member: ActiveMember, probes = ETCD_PROBES
 ): Promise<FenceDecision> {
   if (member.standalone !== true) return { kind: 'run' }
-  const evidence = await pollPeers(dataDir, member)
+  const evidence = await pollPeers(memberDir, member)
   // Only a notice makes it worth telling an election from an outage.
   const timeoutMs = evidence.notices.length === 0 ? 0 : quorumLossTimeoutMs(member.runningFlags)
   const nowMs = Date.now()
-  const service = await observeService(dataDir, member, timeoutMs, probes)
-  return enforceFence(dataDir, member, evidence, { service, nowMs })
+  const service = await observeService(memberDir, member, timeoutMs, probes)
+  return enforceFence(memberDir, member, evidence, { service, nowMs })
 }
 
 /** A sync has no history, so etcd's uptime stands in for the time that the cluster has had quorum. */
 async function observeService (
-  dataDir: string, member: ActiveMember, timeoutMs: number, { readUptimeMs, awaitQuorum }: EtcdProbes
+  memberDir: MemberDir, member: ActiveMember, timeoutMs: number, { readUptimeMs, awaitQuorum }: EtcdProbes
 ): Promise<ServingState> {
-  const etcdUptimeMs = await readUptimeMs(dataDir)
+  const etcdUptimeMs = await readUptimeMs(memberDir)
   if (etcdUptimeMs < MIN_SERVING_MS) return 'not-serving'
   // A server does have a history, so the decision and the service record are left to it.
-  if (await hasLocalServer(dataDir, member)) return 'interrupted'
+  if (await hasLocalServer(memberDir, member)) return 'interrupted'
   const quorum = await awaitQuorum(member, timeoutMs) ? 'present' : 'lost'
   return assessService({ quorum, etcdUptimeMs, observedForMs: 0, sinceLostMs: Infinity })
 }
 
-async function hasLocalServer (dataDir: string, member: ActiveMember): Promise<boolean> {
-  const urls = listPeerApiUrls([member.peerUrl], await readKnownServers(dataDir, member))
+async function hasLocalServer (memberDir: MemberDir, member: ActiveMember): Promise<boolean> {
+  const urls = listPeerApiUrls([member.peerUrl], await readKnownServers(memberDir, member))
   const reports = await Promise.all(urls.map(fetchFenceReport))
   return reports.some(({ nonce }) => nonce !== undefined)
 }

@@ -6,9 +6,8 @@ import { readFileIfExists } from '../../pki/files.ts'
 import { JoinError } from '../errors.ts'
 import type { Platform } from '../platform.ts'
 import { rejoinHint } from '../remedies.ts'
-import { memberCaFiles } from '../state/certificates.ts'
 import { readClusterCache, readKnownServers } from '../state/cluster-cache.ts'
-import { findEtcdDataDir } from '../state/directory.ts'
+import type { MemberDir } from '../state/directory.ts'
 import { readMemberFile } from '../state/member-file.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
 import { ignoreUnreadableData } from '../storage/data-file.ts'
@@ -58,19 +57,19 @@ interface Response {
 }
 
 /** Returns the PEM etcd CA of the member in a directory. */
-export async function readCaCert (dataDir: string): Promise<string | undefined> {
-  return readFileIfExists(memberCaFiles(dataDir).cert)
+export async function readCaCert (memberDir: MemberDir): Promise<string | undefined> {
+  return readFileIfExists(memberDir.caFiles.cert)
 }
 
 /** Returns the notices that the etcd CA of the member in a directory has signed. */
-export async function selectAuthentic (dataDir: string, notices: readonly FenceNotice[]): Promise<FenceNotice[]> {
-  const caCert = await readCaCert(dataDir)
+export async function selectAuthentic (memberDir: MemberDir, notices: readonly FenceNotice[]): Promise<FenceNotice[]> {
+  const caCert = await readCaCert(memberDir)
   return notices.filter(notice => caCert !== undefined && isAuthenticNotice(notice, caCert))
 }
 
 /** Reports whether the etcd CA of the member in a directory has signed a notice. */
-export async function isAuthentic (dataDir: string, notice: FenceNotice): Promise<boolean> {
-  return (await selectAuthentic(dataDir, [notice])).length > 0
+export async function isAuthentic (memberDir: MemberDir, notice: FenceNotice): Promise<boolean> {
+  return (await selectAuthentic(memberDir, [notice])).length > 0
 }
 
 /**
@@ -78,13 +77,13 @@ export async function isAuthentic (dataDir: string, notice: FenceNotice): Promis
  * also checks whether the successor is serving. Changes nothing. Each step takes two seconds if a host is down.
  */
 export async function pollPeers (
-  dataDir: string, member: AdmittedMember, options: PeerPollOptions = {}
+  memberDir: MemberDir, member: AdmittedMember, options: PeerPollOptions = {}
 ): Promise<PeerEvidence> {
   const { extraServers = [], notices: known = [], onNotice, client = httpFenceClient } = options
   const { clusterId } = member
-  const caCert = await readCaCert(dataDir)
+  const caCert = await readCaCert(memberDir)
   if (member.standalone !== true || caCert === undefined) return NO_EVIDENCE
-  const servers = [...await listServersToPoll(dataDir, member), ...extraServers]
+  const servers = [...await listServersToPoll(memberDir, member), ...extraServers]
   const urls = new Set([...servers, ...listPeerApiUrls(known.map(({ peerUrl }) => peerUrl), servers)])
   const responses = await Promise.all([...urls].map(async url => {
     const report = await client.fetchReport(url)
@@ -127,10 +126,10 @@ async function probeSuccessors (
   return [...verifiedIds, ...lockOuts.map(({ supersededBy }) => supersededBy).filter(id => claimedIds.includes(id))]
 }
 
-async function listServersToPoll (dataDir: string, member: AdmittedMember): Promise<string[]> {
-  const { peerUrls, servers } = await readKnownPeers(dataDir, member)
+async function listServersToPoll (memberDir: MemberDir, member: AdmittedMember): Promise<string[]> {
+  const { peerUrls, servers } = await readKnownPeers(memberDir, member)
   const urls = listPeerApiUrls(peerUrls, servers)
-  const { settings } = await readClusterCache(dataDir)
+  const { settings } = await readClusterCache(memberDir)
   const externalUrl = settings['external-url']
   return externalUrl === undefined ? urls : [...urls, externalUrl]
 }
@@ -149,16 +148,16 @@ export function observeStopped (): SelfObservation {
 
 /** Decides whether a member may run, from its own files and the evidence of its peers. Changes nothing. */
 export async function assessFence (
-  dataDir: string, member: AdmittedMember, evidence: PeerEvidence, observation: SelfObservation
+  memberDir: MemberDir, member: AdmittedMember, evidence: PeerEvidence, observation: SelfObservation
 ): Promise<FenceDecision> {
   return decideFence({
     ...observation,
     clusterId: member.clusterId,
-    fence: await readFence(dataDir, member),
+    fence: await readFence(memberDir, member),
     notices: evidence.notices,
     quorumIds: evidence.quorumIds,
     isPeerServing: evidence.isPeerServing,
-    servedAtMs: Math.max(evidence.servedAtMs, await readServedAtMs(dataDir, member))
+    servedAtMs: Math.max(evidence.servedAtMs, await readServedAtMs(memberDir, member))
   })
 }
 
@@ -167,31 +166,31 @@ export async function assessFence (
  * @throws Error if a fence cannot be stored. etcd is killed regardless.
  */
 export async function enforceFence (
-  dataDir: string, member: AdmittedMember, evidence: PeerEvidence, observation: SelfObservation
+  memberDir: MemberDir, member: AdmittedMember, evidence: PeerEvidence, observation: SelfObservation
 ): Promise<FenceDecision> {
   // The host may have rejoined while the evidence was gathered.
-  const current = await readMemberFile(dataDir)
+  const current = await readMemberFile(memberDir)
   const isSameMember = current?.memberId === member.memberId && current.clusterId === member.clusterId
   if (!isSameMember) return { kind: 'undecided' }
 
-  const wasFenced = await readFence(dataDir, member) !== undefined
-  const decision = await assessFence(dataDir, member, evidence, observation)
+  const wasFenced = await readFence(memberDir, member) !== undefined
+  const decision = await assessFence(memberDir, member, evidence, observation)
   if (decision.kind === 'stop') {
-    await fenceMember(dataDir, member, decision.fence)
+    await fenceMember(memberDir, member, decision.fence)
     return decision
   }
   // Best effort: the member runs on a full disk too. With the record, it can also start while its peers are down.
   const servedAtMs = observation.service === 'serving' ? observation.nowMs : NEVER
-  await recordService(dataDir, member, Math.max(servedAtMs, evidence.servedAtMs)).catch(() => undefined)
-  if (wasFenced) await liftFence(dataDir)
+  await recordService(memberDir, member, Math.max(servedAtMs, evidence.servedAtMs)).catch(() => undefined)
+  if (wasFenced) await liftFence(memberDir)
   return decision
 }
 
 /** Returns the peer URLs of the other members and the server URLs, as far as a member's files record them. */
-export async function readKnownPeers (dataDir: string, member: AdmittedMember): Promise<ClusterAddresses> {
+export async function readKnownPeers (memberDir: MemberDir, member: AdmittedMember): Promise<ClusterAddresses> {
   // The data may be corrupt, or a running etcd may change it during the read.
-  const peers = await readOtherPeerUrls(findEtcdDataDir(dataDir), member.memberId).catch(ignoreUnreadableData) ?? []
-  return { peerUrls: peers.flat(), servers: await readKnownServers(dataDir, member) }
+  const peers = await readOtherPeerUrls(memberDir.findEtcdDir(), member.memberId).catch(ignoreUnreadableData) ?? []
+  return { peerUrls: peers.flat(), servers: await readKnownServers(memberDir, member) }
 }
 
 /** Lists the URLs at which a cluster may serve the join API. The known servers can be minutes out of date. */
@@ -211,16 +210,16 @@ export function listPeerApiUrls (peerUrls: readonly string[], servers: readonly 
  * @param options `omitLateWrites` is for a caller that reports {@link describeLateWrites} separately
  */
 export async function explainFence (
-  { dataDir, remedies }: Platform, member: AdmittedMember, notice: FenceNotice, { omitLateWrites = false } = {}
+  { memberDir, remedies }: Platform, member: AdmittedMember, notice: FenceNotice, { omitLateWrites = false } = {}
 ): Promise<FenceExplanation> {
   const cause = `${member.node} is fenced: ${describeNotice(notice)}`
   const keep = `To keep cluster ${notice.clusterId}, ${remedies.unfence}, which stops cluster ${notice.supersededBy}`
   const remediation = `Its data is intact. ${keep}. ${rejoinHint(member.memberId, remedies)}`
-  if ((await readFence(dataDir, member))?.hadQuorum !== true) {
-    return { message: `${cause}. ${describeService(notice, await readServedAtMs(dataDir, member))}`, remediation }
+  if ((await readFence(memberDir, member))?.hadQuorum !== true) {
+    return { message: `${cause}. ${describeService(notice, await readServedAtMs(memberDir, member))}`, remediation }
   }
   if (omitLateWrites) return { message: cause, remediation }
-  const lateWrites = describeLateWrites(notice, findEtcdDataDir(dataDir))
+  const lateWrites = describeLateWrites(notice, memberDir.findEtcdDir())
   return { message: `${cause}. ${lateWrites.message}`, remediation: `${lateWrites.remediation}. ${remediation}` }
 }
 

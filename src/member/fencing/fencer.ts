@@ -4,9 +4,8 @@ import { errorMessage } from '../../lib/errors.ts'
 import { replaceHost } from '../../lib/net.ts'
 import { repeatEvery } from '../../lib/poll.ts'
 import { readFileIfExists } from '../../pki/files.ts'
-import { memberCaFiles } from '../state/certificates.ts'
 import { readKnownServers } from '../state/cluster-cache.ts'
-import { findEtcdDataDir, readDataIds } from '../state/directory.ts'
+import { readDataIds } from '../state/directory.ts'
 import { isAdmitted, readMemberFile } from '../state/member-file.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
 import { ignoreUnreadableData } from '../storage/data-file.ts'
@@ -72,14 +71,14 @@ export class Fencer {
 
   /** Returns the notices against the clusters that this one superseded, or else the one against this cluster. */
   async report (): Promise<FenceReport> {
-    const { dataDir } = this.#options
+    const { memberDir } = this.#options
     const member = await this.#readOwnMember()
     if (member === undefined) return { notices: [] }
-    const data = await readDataIds(dataDir)
+    const data = await readDataIds(memberDir)
     const service = await this.#signServiceRecord(member)
     const common = { ...data && { clusterId: data.clusterId }, ...service, nonce: this.#nonces.issue() }
     // A fenced server passes its notice on, because the other cluster may not know all of the members.
-    const fence = await readFence(dataDir, member)
+    const fence = await readFence(memberDir, member)
     if (fence !== undefined) return { ...common, notices: [fence.notice] }
     const report = { ...common, notices: this.#predecessors.notices }
     return this.#quorum.hasQuorum ? { ...report, servingClusterId: member.clusterId } : report
@@ -90,13 +89,13 @@ export class Fencer {
    * @param sender the address from which the notice came. The successor may have moved there.
    */
   async receiveNotice (notice: FenceNotice, sender?: string): Promise<NoticeOutcome> {
-    const { dataDir } = this.#options
+    const { memberDir } = this.#options
     const member = await this.#readOwnMember()
     if (member?.clusterId !== notice.clusterId) {
       await this.#predecessors.fenceEarlierRestore(notice)
       return 'other-cluster'
     }
-    if (!await isAuthentic(dataDir, notice)) return 'bad-signature'
+    if (!await isAuthentic(memberDir, notice)) return 'bad-signature'
 
     const decision = await this.#applyNotice(member, notice, sender)
     if (decision.kind === 'stop') return 'fenced'
@@ -107,23 +106,23 @@ export class Fencer {
 
   /** Stops the local member, whatever it has served, because an operator's command is running now. */
   async receiveOrder (order: FenceOrder): Promise<OrderResult> {
-    const { dataDir } = this.#options
+    const { memberDir } = this.#options
     const { notice, nonce } = order
     const member = await this.#readOwnMember()
     if (member?.clusterId !== notice.clusterId) return { outcome: 'other-cluster' }
-    const caCert = await readCaCert(dataDir)
+    const caCert = await readCaCert(memberDir)
     if (caCert === undefined || !isAuthenticOrder(order, caCert)) return { outcome: 'bad-signature' }
     if (!this.#nonces.spend(nonce)) return { outcome: 'undecided' }
-    await fenceMember(dataDir, member, { notice, cause: 'command' })
+    await fenceMember(memberDir, member, { notice, cause: 'command' })
     this.#logFenced(notice)
-    const caKey = await readFileIfExists(memberCaFiles(dataDir).key)
+    const caKey = await readFileIfExists(memberDir.caFiles.key)
     if (caKey === undefined) return { outcome: 'fenced' }
     return { outcome: 'fenced', receipt: signReceipt(await this.#describeMembership(member), order, caKey) }
   }
 
   /** Reads the membership from the data, because etcd is stopped. Lists no members if that is unreadable. */
   async #describeMembership ({ peerUrl }: AdmittedMember): Promise<Omit<FenceReceipt, 'signature'>> {
-    const stored = await readLocalMember(findEtcdDataDir(this.#options.dataDir)).catch(ignoreUnreadableData)
+    const stored = await readLocalMember(this.#options.memberDir.findEtcdDir()).catch(ignoreUnreadableData)
     const [registeredUrl] = stored?.peerUrls ?? []
     if (stored === undefined || registeredUrl === undefined) return { peerUrl, members: [] }
     return { peerUrl: registeredUrl, members: [registeredUrl, ...stored.otherPeerUrls.flat()] }
@@ -143,14 +142,14 @@ export class Fencer {
 
   /** The server briefly outlives its member's move to another cluster, and must then act for neither. */
   async #readOwnMember (): Promise<AdmittedMember | undefined> {
-    const { dataDir, member: { clusterId } } = this.#options
-    const current = await readMemberFile(dataDir)
+    const { memberDir, member: { clusterId } } = this.#options
+    const current = await readMemberFile(memberDir)
     return isAdmitted(current) && current.clusterId === clusterId ? current : undefined
   }
 
   async #hasLost (): Promise<boolean> {
     const member = await this.#readOwnMember()
-    return member === undefined || await readFence(this.#options.dataDir, member) !== undefined
+    return member === undefined || await readFence(this.#options.memberDir, member) !== undefined
   }
 
   /** Checks for quorum, and advances the service record if the cluster is serving. */
@@ -174,13 +173,13 @@ export class Fencer {
 
   async #saveServiceRecord (): Promise<void> {
     const member = await this.#readOwnMember()
-    if (member !== undefined) await recordService(this.#options.dataDir, member, this.#servedAtMs)
+    if (member !== undefined) await recordService(this.#options.memberDir, member, this.#servedAtMs)
   }
 
   async #signServiceRecord (member: AdmittedMember): Promise<Pick<FenceReport, 'service'>> {
-    const { dataDir } = this.#options
-    const caKey = await readFileIfExists(memberCaFiles(dataDir).key)
-    const servedAtMs = Math.max(this.#servedAtMs, await readServedAtMs(dataDir, member))
+    const { memberDir } = this.#options
+    const caKey = await readFileIfExists(memberDir.caFiles.key)
+    const servedAtMs = Math.max(this.#servedAtMs, await readServedAtMs(memberDir, member))
     if (caKey === undefined || servedAtMs === NEVER) return {}
     const servedAt = new Date(servedAtMs).toISOString()
     const isServing = this.#isServing
@@ -193,28 +192,28 @@ export class Fencer {
   async #applyPeerNotices (): Promise<void> {
     const member = await this.#readOwnMember()
     if (member === undefined || this.#deps.areAllVotersAlive()) return
-    const evidence = await pollPeers(this.#options.dataDir, member, { client: this.#deps })
+    const evidence = await pollPeers(this.#options.memberDir, member, { client: this.#deps })
     if (evidence.notices.length === 0) return
     const observation = await this.#trackService()
     await this.#enforce(member, evidence, observation)
   }
 
   async #applyNotice (member: AdmittedMember, notice: FenceNotice, sender: string | undefined): Promise<FenceDecision> {
-    const { dataDir } = this.#options
+    const { memberDir } = this.#options
     const evidence: PeerEvidence = { ...NO_EVIDENCE, notices: [notice] }
     // Anyone can repeat a notice. If its outcome is already settled, it must not cause a query of etcd or the peers.
-    const isFenced = await readFence(dataDir, member) !== undefined
+    const isFenced = await readFence(memberDir, member) !== undefined
     if (isFenced) return this.#enforce(member, evidence, { service: 'not-serving', nowMs: this.#wallTimeMs() })
-    const hasServedSince = await readServedAtMs(dataDir, member) >= issueTimeMs(notice)
+    const hasServedSince = await readServedAtMs(memberDir, member) >= issueTimeMs(notice)
     if (hasServedSince) return { kind: 'run' }
 
     const observation = await this.#trackService()
-    const tentative = await assessFence(dataDir, member, this.#withOwnRecord(evidence), observation)
+    const tentative = await assessFence(memberDir, member, this.#withOwnRecord(evidence), observation)
     if (tentative.kind !== 'report') return this.#enforce(member, evidence, observation)
     // This member may have just joined, or have been down, while its peers served.
     const senderUrls = sender === undefined ? [] : [replaceHost(notice.peerUrl, sender)]
-    const extraServers = listPeerApiUrls(senderUrls, await readKnownServers(dataDir, member))
-    const polled = await pollPeers(dataDir, member, { notices: [notice], extraServers, client: this.#deps })
+    const extraServers = listPeerApiUrls(senderUrls, await readKnownServers(memberDir, member))
+    const polled = await pollPeers(memberDir, member, { notices: [notice], extraServers, client: this.#deps })
     return this.#enforce(member, polled, observation)
   }
 
@@ -225,9 +224,9 @@ export class Fencer {
   async #enforce (
     member: AdmittedMember, evidence: PeerEvidence, observation: SelfObservation
   ): Promise<FenceDecision> {
-    const { dataDir } = this.#options
-    const wasFenced = await readFence(dataDir, member) !== undefined
-    const decision = await enforceFence(dataDir, member, this.#withOwnRecord(evidence), observation)
+    const { memberDir } = this.#options
+    const wasFenced = await readFence(memberDir, member) !== undefined
+    const decision = await enforceFence(memberDir, member, this.#withOwnRecord(evidence), observation)
     if (decision.kind === 'stop' && !wasFenced) this.#logFenced(decision.fence.notice)
     if (decision.kind === 'report') this.#logIgnored(decision.notice)
     return decision

@@ -6,13 +6,12 @@
  * - `fence-records.json`: the notices that the cluster publishes, and where to deliver them.
  */
 import { rm } from 'node:fs/promises'
-import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import type { FenceNotice } from '../../api/schemas.ts'
 import { BOOLEAN, HEX_ID, jsonParser, NUMBER } from '../../lib/json.ts'
 import { readJsonFile, writeStateFile } from '../../lib/state-file.ts'
-import { findEtcdDataDir } from '../state/directory.ts'
-import { discardLastGood } from '../state/env-file.ts'
+import { discardLastGood } from '../state/directory.ts'
+import type { MemberDir } from '../state/directory.ts'
 import type { AdmittedMember, MemberFile } from '../state/member-file.ts'
 import { killDataDirHolder } from '../storage/holder.ts'
 import type { MemberIds } from '../storage/wal.ts'
@@ -49,8 +48,8 @@ const parseRecords = jsonParser({
  * Returns a member's fence, if it has one.
  * @throws Error if the file exists but cannot be read
  */
-export async function readFence (dataDir: string, member: MemberFile | undefined): Promise<Fence | undefined> {
-  const stored = await readJsonFile(join(dataDir, FENCE_FILE), parseFence)
+export async function readFence (memberDir: MemberDir, member: MemberFile | undefined): Promise<Fence | undefined> {
+  const stored = await readJsonFile(memberDir.join(FENCE_FILE), parseFence)
   if (stored === undefined || stored.memberId !== member?.memberId) return undefined
   const { notice, cause, hadQuorum } = stored
   if (notice.clusterId !== member.clusterId) return undefined
@@ -61,86 +60,92 @@ export async function readFence (dataDir: string, member: MemberFile | undefined
  * Kills a member's etcd, and keeps it from starting. Touches no data. Idempotent.
  * @throws Error if the fence cannot be stored. etcd is killed regardless.
  */
-export async function fenceMember (dataDir: string, member: AdmittedMember, { notice, cause }: Fence): Promise<void> {
+export async function fenceMember (
+  memberDir: MemberDir, member: AdmittedMember, { notice, cause }: Fence
+): Promise<void> {
   // This is only reported, so a failure must not prevent the stop.
-  const hadQuorum = await hasHadQuorum(dataDir, member, notice).catch(() => false)
+  const hadQuorum = await hasHadQuorum(memberDir, member, notice).catch(() => false)
   try {
-    const previous = await readFence(dataDir, member)
+    const previous = await readFence(memberDir, member)
     const fence = hadQuorum || previous?.hadQuorum === true ? { notice, cause, hadQuorum: true } : { notice, cause }
     const content = { memberId: member.memberId, ...fence }
-    if (!isDeepStrictEqual(previous, fence)) await writeStateFile(join(dataDir, FENCE_FILE), content)
+    if (!isDeepStrictEqual(previous, fence)) await writeStateFile(memberDir.join(FENCE_FILE), content)
   } catch (error) {
     // Even on a full disk, this keeps etcd.service from starting the member by itself.
-    await discardLastGood(dataDir)
+    await discardLastGood(memberDir)
     throw error
   } finally {
-    await killDataDirHolder(findEtcdDataDir(dataDir))
+    await killDataDirHolder(memberDir.findEtcdDir())
   }
 }
 
-async function hasHadQuorum (dataDir: string, member: AdmittedMember, notice: FenceNotice): Promise<boolean> {
-  const { quorumAtMs = NEVER } = await readServiceFile(dataDir, member)
+async function hasHadQuorum (memberDir: MemberDir, member: AdmittedMember, notice: FenceNotice): Promise<boolean> {
+  const { quorumAtMs = NEVER } = await readServiceFile(memberDir, member)
   if (latestPastMs([quorumAtMs], Date.now()) > issueTimeMs(notice)) return true
-  return hasHadQuorumSince(dataDir, member, issueTimeMs(notice))
+  return hasHadQuorumSince(memberDir, member, issueTimeMs(notice))
 }
 
 /** Lets a member start again. Idempotent. */
-export async function liftFence (dataDir: string): Promise<void> {
-  await rm(join(dataDir, FENCE_FILE), { force: true })
+export async function liftFence (memberDir: MemberDir): Promise<void> {
+  await rm(memberDir.join(FENCE_FILE), { force: true })
 }
 
 /** Deletes the fence of an earlier member, because etcd.service cannot check whose it is. */
-export async function discardStaleFence (dataDir: string, member: MemberFile): Promise<void> {
-  if (await readFence(dataDir, member) === undefined) await liftFence(dataDir)
+export async function discardStaleFence (memberDir: MemberDir, member: MemberFile): Promise<void> {
+  if (await readFence(memberDir, member) === undefined) await liftFence(memberDir)
 }
 
 async function readServiceFile (
-  dataDir: string, { clusterId }: MemberIds
+  memberDir: MemberDir, { clusterId }: MemberIds
 ): Promise<NonNullable<ReturnType<typeof parseService>>> {
-  const stored = await readJsonFile(join(dataDir, SERVICE_FILE), parseService)
+  const stored = await readJsonFile(memberDir.join(SERVICE_FILE), parseService)
   return stored?.clusterId === clusterId ? stored : { clusterId, servedAtMs: NEVER }
 }
 
 /** Records that the member had quorum at a time, so that a fence after its next restart can still report that. */
-export async function recordQuorum (dataDir: string, member: MemberIds, quorumAtMs: number): Promise<void> {
-  await writeStateFile(join(dataDir, SERVICE_FILE), { ...await readServiceFile(dataDir, member), quorumAtMs })
+export async function recordQuorum (memberDir: MemberDir, member: MemberIds, quorumAtMs: number): Promise<void> {
+  await writeStateFile(memberDir.join(SERVICE_FILE), { ...await readServiceFile(memberDir, member), quorumAtMs })
 }
 
 /** Lists the times at which this host has recorded that its cluster served, or issued a notice. */
-export async function readServiceTimesMs (dataDir: string, member: MemberIds): Promise<number[]> {
-  const { servedAtMs } = await readServiceFile(dataDir, member)
-  return [servedAtMs, ...listIssueTimesMs(member.clusterId, await readPublishedNotices(dataDir, member))]
+export async function readServiceTimesMs (memberDir: MemberDir, member: MemberIds): Promise<number[]> {
+  const { servedAtMs } = await readServiceFile(memberDir, member)
+  return [servedAtMs, ...listIssueTimesMs(member.clusterId, await readPublishedNotices(memberDir, member))]
 }
 
 /** Returns the service record, in milliseconds since the epoch, or {@link NEVER}. */
-export async function readServedAtMs (dataDir: string, member: MemberIds): Promise<number> {
-  return latestPastMs(await readServiceTimesMs(dataDir, member), Date.now())
+export async function readServedAtMs (memberDir: MemberDir, member: MemberIds): Promise<number> {
+  return latestPastMs(await readServiceTimesMs(memberDir, member), Date.now())
 }
 
 /** Advances the service record, or replaces one that is in the future. */
-export async function recordService (dataDir: string, member: MemberIds, servedAtMs: number): Promise<void> {
+export async function recordService (memberDir: MemberDir, member: MemberIds, servedAtMs: number): Promise<void> {
   if (isInFuture(servedAtMs, Date.now())) return
-  if (servedAtMs <= await readServedAtMs(dataDir, member)) return
-  await writeStateFile(join(dataDir, SERVICE_FILE), { ...await readServiceFile(dataDir, member), servedAtMs })
+  if (servedAtMs <= await readServedAtMs(memberDir, member)) return
+  await writeStateFile(memberDir.join(SERVICE_FILE), { ...await readServiceFile(memberDir, member), servedAtMs })
 }
 
 /** Returns this host's copy of the records that its cluster publishes. */
-export async function readSavedRecords (dataDir: string, { clusterId }: MemberIds): Promise<readonly FenceRecord[]> {
-  const saved = await readJsonFile(join(dataDir, RECORDS_FILE), parseRecords)
+export async function readSavedRecords (
+  memberDir: MemberDir, { clusterId }: MemberIds
+): Promise<readonly FenceRecord[]> {
+  const saved = await readJsonFile(memberDir.join(RECORDS_FILE), parseRecords)
   return saved?.clusterId === clusterId ? saved.records : []
 }
 
 /** Returns the notices in {@link readSavedRecords}. */
-export async function readPublishedNotices (dataDir: string, member: MemberIds): Promise<FenceNotice[]> {
-  return (await readSavedRecords(dataDir, member)).map(({ notice }) => notice)
+export async function readPublishedNotices (memberDir: MemberDir, member: MemberIds): Promise<FenceNotice[]> {
+  return (await readSavedRecords(memberDir, member)).map(({ notice }) => notice)
 }
 
 /** Adds to this host's copy of the records. The server and the sync copy them to etcd. Idempotent. */
-export async function saveRecords (dataDir: string, member: MemberIds, added: readonly FenceRecord[]): Promise<void> {
-  const saved = await readSavedRecords(dataDir, member)
+export async function saveRecords (
+  memberDir: MemberDir, member: MemberIds, added: readonly FenceRecord[]
+): Promise<void> {
+  const saved = await readSavedRecords(memberDir, member)
   const records = selectLatest([...saved, ...added])
   if (isDeepStrictEqual(records, saved)) return
-  await writeStateFile(join(dataDir, RECORDS_FILE), { clusterId: member.clusterId, records })
+  await writeStateFile(memberDir.join(RECORDS_FILE), { clusterId: member.clusterId, records })
 }
 
 /** Keeps the latest record against each cluster, or the first of a tie. One in the future counts as the oldest. */

@@ -2,7 +2,7 @@
 import { withEtcd } from '../../etcd/connect.ts'
 import { PROBE_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import { loadMemberOptions } from '../etcd/access.ts'
-import { findEtcdDataDir } from '../state/directory.ts'
+import type { MemberDir } from '../state/directory.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
 import { readHolderUptimeMs } from '../storage/holder.ts'
 
@@ -10,8 +10,10 @@ import { readHolderUptimeMs } from '../storage/holder.ts'
  * Reports whether the local etcd shows that it has had quorum since a time. False also means that this is unknown.
  * @param sinceMs in milliseconds since the epoch
  */
-export async function hasHadQuorumSince (dataDir: string, { etcd }: AdmittedMember, sinceMs: number): Promise<boolean> {
-  const uptimeMs = await readHolderUptimeMs(findEtcdDataDir(dataDir))
+export async function hasHadQuorumSince (
+  memberDir: MemberDir, { etcd }: AdmittedMember, sinceMs: number
+): Promise<boolean> {
+  const uptimeMs = await readHolderUptimeMs(memberDir.findEtcdDir())
   if (uptimeMs === undefined || etcd === undefined) return false
   const status = await withEtcd(await loadMemberOptions(etcd), async ({ client }) => {
     return client.unary('Maintenance.Status', {}, { timeoutMs: PROBE_TIMEOUT_MS })

@@ -9,7 +9,6 @@ import { ErrorResponse, FenceNotice, FenceOrder, FenceReceipt, FenceReport, NoCo
 import { systemClock } from '../../lib/clock.ts'
 import { unmapIPv4 } from '../../lib/net.ts'
 import { Problem } from '../../plugins/problems.ts'
-import { findEtcdDataDir } from '../state/directory.ts'
 import type { ActiveMember } from '../state/member-file.ts'
 import { readHolderUptimeMs } from '../storage/holder.ts'
 import { FENCES_PATH, httpFenceClient, NOTICE_REASONS, ORDERS_PATH } from './client.ts'
@@ -20,9 +19,9 @@ import { isRestoreRunning } from './restore-record.ts'
 
 /** Returns the plugin that runs a {@link Fencer}, and serves its routes and its metric. */
 export function createFencingPlugin (
-  options: Pick<FencingOptions, 'dataDir' | 'shutdownSignal'> & { readonly member: ActiveMember }
+  options: Pick<FencingOptions, 'memberDir' | 'shutdownSignal'> & { readonly member: ActiveMember }
 ): FastifyPluginAsync {
-  const { dataDir } = options
+  const { memberDir } = options
   return async app => {
     const { log: logger, admission: { views }, cluster: { store }, metrics } = app
     const deps: FencerDeps = {
@@ -34,8 +33,8 @@ export function createFencingPlugin (
         const view = views.latest()
         return view !== undefined && views.outage() === undefined && missingVoters(view).length === 0
       },
-      readEtcdUptimeMs: async () => await readHolderUptimeMs(findEtcdDataDir(dataDir)) ?? 0,
-      isRestoreRunning: async () => isRestoreRunning(dataDir)
+      readEtcdUptimeMs: async () => await readHolderUptimeMs(memberDir.findEtcdDir()) ?? 0,
+      isRestoreRunning: async () => isRestoreRunning(memberDir)
     }
     const conflicts = registerSplitBrainMetric(metrics.registry)
     const fencer = new Fencer({ ...options, onConflicts: count => { conflicts.set(count) } }, deps)

@@ -4,7 +4,7 @@ import type { FenceNotice } from '../../api/schemas.ts'
 import type { Clock } from '../../lib/clock.ts'
 import type { Store } from '../../lib/etcd.ts'
 import { readFileIfExists } from '../../pki/files.ts'
-import { memberCaFiles } from '../state/certificates.ts'
+import type { MemberDir } from '../state/directory.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
 import type { FenceClient } from './client.ts'
 import { isAuthentic, listApiUrls } from './fence.ts'
@@ -29,7 +29,7 @@ export interface PredecessorDeps extends Pick<FenceClient, 'fetchReport' | 'deli
 
 export interface PredecessorOptions {
   /** The directory of the local standalone member. */
-  readonly dataDir: string
+  readonly memberDir: MemberDir
   readonly member: AdmittedMember
   /** Receives the number of unresolved conflicts with other clusters. */
   readonly onConflicts: (count: number) => void
@@ -106,13 +106,13 @@ export class Predecessors {
 
   /** Publishes a notice against the cluster that issued `other`, if that was an earlier restore of a predecessor. */
   async fenceEarlierRestore (other: FenceNotice): Promise<void> {
-    const { dataDir, member, hasLost } = this.#options
+    const { memberDir, member, hasLost } = this.#options
     const { store, logger, isRestoreRunning } = this.#deps
     const statement = supersedeEarlierRestore(other, member.clusterId, this.notices)
     if (statement === undefined) return
-    if (!await isAuthentic(dataDir, other)) return
+    if (!await isAuthentic(memberDir, other)) return
     if (await hasLost()) return
-    const caKey = await readFileIfExists(memberCaFiles(dataDir).key)
+    const caKey = await readFileIfExists(memberDir.caFiles.key)
     if (caKey === undefined) return
     // A running restore yields to the other one instead. See src/restore/finish.ts.
     if (await isRestoreRunning()) return
@@ -135,13 +135,13 @@ export class Predecessors {
   /** Reads the records and conflicts from etcd if they may have changed. Without etcd, uses this host's copy. */
   async #refreshState (): Promise<void> {
     if (!this.#isStateStale) return
-    const { dataDir, member, onConflicts } = this.#options
+    const { memberDir, member, onConflicts } = this.#options
     // Clear the flag first, so that a change during the read sets it again.
     this.#isStateStale = false
-    const state = await syncFenceState(dataDir, member, this.#deps.store).catch(() => undefined)
+    const state = await syncFenceState(memberDir, member, this.#deps.store).catch(() => undefined)
     if (state === undefined) {
       this.#isStateStale = true
-      this.#state = { ...this.#state, records: await readSavedRecords(dataDir, member) }
+      this.#state = { ...this.#state, records: await readSavedRecords(memberDir, member) }
     } else {
       this.#state = state
     }

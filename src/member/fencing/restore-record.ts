@@ -3,13 +3,14 @@
  * clusters are mixed, and a server leaves the choice between two clusters to a restore that is still running.
  */
 import { rm } from 'node:fs/promises'
-import { dirname, join } from 'node:path'
+import { dirname } from 'node:path'
 import { isLocked } from '../../lib/directory-lock.ts'
 import { BOOLEAN, HEX_ID, jsonParser, NUMBER, TEXT } from '../../lib/json.ts'
 import type { FromSchema } from '../../lib/json.ts'
 import { readJsonFile, writeStateFile } from '../../lib/state-file.ts'
 import { JoinError } from '../errors.ts'
 import { HOST_LOCK_DIR, INSTALLER_LOCK } from '../state/directory.ts'
+import type { MemberDir } from '../state/directory.ts'
 import { FENCE_TARGET } from './records.ts'
 
 const RECORD_FILE = 'restore.json'
@@ -40,51 +41,47 @@ const parseRecord = jsonParser(RESTORE_RECORD)
 /** Describes a restore from the time that its data is staged until its outcome has been verified. */
 export type RestoreRecord = FromSchema<typeof RESTORE_RECORD>
 
-/** Returns the member directory in which a restore is prepared. It is inside etcd's, which may be a mount point. */
-export function stagingPath (dataDir: string): string {
-  return join(dataDir, 'etcd', 'restore')
-}
-
 /**
  * Reads the record of an unfinished restore from a member directory or a staging directory.
  * @throws JoinError if it is malformed, because the files may then come from two different clusters
  */
-export async function readRestoreRecord (directory: string): Promise<RestoreRecord | undefined> {
-  const path = join(directory, RECORD_FILE)
+export async function readRestoreRecord (memberDir: MemberDir): Promise<RestoreRecord | undefined> {
+  const path = memberDir.join(RECORD_FILE)
   return readJsonFile(path, parseRecord, () => {
     throw new JoinError('RestoreIncomplete', `cannot read ${path}: it is malformed. Delete it, and restore again`)
   })
 }
 
 /** Writes the record atomically. In a staging directory, it marks the contents as complete. */
-export async function writeRestoreRecord (directory: string, record: RestoreRecord): Promise<void> {
-  await writeStateFile(join(directory, RECORD_FILE), record)
+export async function writeRestoreRecord (memberDir: MemberDir, record: RestoreRecord): Promise<void> {
+  await writeStateFile(memberDir.join(RECORD_FILE), record)
 }
 
 /** Marks a restore as finished. */
-export async function removeRestoreRecord (directory: string): Promise<void> {
-  await rm(join(directory, RECORD_FILE), { force: true })
+export async function removeRestoreRecord (memberDir: MemberDir): Promise<void> {
+  await rm(memberDir.join(RECORD_FILE), { force: true })
 }
 
 /**
  * Checks that a member's files do not come from two different clusters.
  * @throws JoinError with the code `RestoreIncomplete`
  */
-export async function checkRestoreComplete (dataDir: string): Promise<void> {
-  if (!await isHalfApplied(dataDir)) return
-  throw new JoinError('RestoreIncomplete', `cannot start the member in ${dataDir}: a restore was interrupted. ` +
+export async function checkRestoreComplete (memberDir: MemberDir): Promise<void> {
+  if (!await isHalfApplied(memberDir)) return
+  throw new JoinError('RestoreIncomplete', `cannot start the member in ${memberDir.path}: a restore was interrupted. ` +
     'Run the same `lockkeeper restore` command again')
 }
 
 /** Reports whether a restore is unfinished, and its command is still running. */
-export async function isRestoreRunning (dataDir: string): Promise<boolean> {
-  if (await readRestoreRecord(dataDir) === undefined) return false
-  const nodeDir = dirname(dataDir)
+export async function isRestoreRunning (memberDir: MemberDir): Promise<boolean> {
+  if (await readRestoreRecord(memberDir) === undefined) return false
+  const nodeDir = dirname(memberDir.path)
   return await isLocked(HOST_LOCK_DIR, INSTALLER_LOCK) || await isLocked(nodeDir, INSTALLER_LOCK)
 }
 
 /** Reports whether a restore was committed, but its files are not all in place. */
-export async function isHalfApplied (dataDir: string): Promise<boolean> {
-  const committed = await readRestoreRecord(dataDir)
-  return committed !== undefined && committed.clusterId === (await readRestoreRecord(stagingPath(dataDir)))?.clusterId
+export async function isHalfApplied (memberDir: MemberDir): Promise<boolean> {
+  const committed = await readRestoreRecord(memberDir)
+  if (committed === undefined) return false
+  return committed.clusterId === (await readRestoreRecord(memberDir.restoreStagingDir()))?.clusterId
 }

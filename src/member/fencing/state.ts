@@ -2,6 +2,7 @@
 import { isOutcomeUnknown } from '../../lib/etcd.ts'
 import type { Store } from '../../lib/etcd.ts'
 import { READ_TIMEOUT_MS } from '../../lib/timeouts.ts'
+import type { MemberDir } from '../state/directory.ts'
 import { readMemberFile } from '../state/member-file.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
 import { readCaCert } from './fence.ts'
@@ -18,19 +19,19 @@ const SLOW_QUORUM_CHECK_TIMEOUT_MS = 7_000
  * @returns undefined if etcd's state is unavailable
  */
 export async function syncFenceState (
-  dataDir: string, member: AdmittedMember, store: Store
+  memberDir: MemberDir, member: AdmittedMember, store: Store
 ): Promise<FenceState | undefined> {
   const { standalone, clusterId } = member
-  const caCert = await readCaCert(dataDir)
+  const caCert = await readCaCert(memberDir)
   if (standalone !== true || caCert === undefined) return undefined
   const read = await readFenceState(store, clusterId, caCert)
   // A server briefly outlives a rejoin, and its store then reaches the new cluster, which may have the same CA.
-  const current = await readMemberFile(dataDir)
+  const current = await readMemberFile(memberDir)
   if (!read.ok || (current !== undefined && current.clusterId !== clusterId)) return undefined
 
   const stored = read.value.records
-  await saveRecords(dataDir, member, stored).catch(() => undefined)
-  const records = selectLatest([...stored, ...await readSavedRecords(dataDir, member)])
+  await saveRecords(memberDir, member, stored).catch(() => undefined)
+  const records = selectLatest([...stored, ...await readSavedRecords(memberDir, member)])
   for (const record of records) if (!stored.includes(record)) await putFenceRecord(store, record)
   return { ...read.value, records }
 }

@@ -5,8 +5,6 @@ import { RefusedError } from '../../lib/errors.ts'
 import { urlHost } from '../../lib/net.ts'
 import { readFileIfExists } from '../../pki/files.ts'
 import type { Platform, UnfenceRequest } from '../platform.ts'
-import { memberCaFiles } from '../state/certificates.ts'
-import { findEtcdDataDir } from '../state/directory.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
 import { ignoreUnreadableData } from '../storage/data-file.ts'
 import { readLocalMember } from '../storage/local-member.ts'
@@ -21,7 +19,7 @@ import { isInFuture, issueTimeMs, listCurrentSuccessors, timeAfter } from './rul
 import { requireStopped, stopCluster, toPeerUrls } from './stop.ts'
 
 /** A fenced member, and the operator's command. */
-interface Undo extends UnfenceRequest, Pick<Platform, 'dataDir' | 'remedies'> {
+interface Undo extends UnfenceRequest, Pick<Platform, 'memberDir' | 'remedies'> {
   readonly member: AdmittedMember
   readonly peers: ClusterAddresses
 }
@@ -34,17 +32,17 @@ interface Undo extends UnfenceRequest, Pick<Platform, 'dataDir' | 'remedies'> {
  * @throws LockkeeperError if one of those clusters was not seen to stop. The member stays fenced.
  */
 export async function unfenceHost (
-  { dataDir, remedies }: Pick<Platform, 'dataDir' | 'remedies'>, member: AdmittedMember, request: UnfenceRequest,
+  { memberDir, remedies }: Pick<Platform, 'memberDir' | 'remedies'>, member: AdmittedMember, request: UnfenceRequest,
   nextStep: string
 ): Promise<string | undefined> {
   const { clusterId } = member
-  const undo = { ...request, dataDir, remedies, member, peers: await readKnownPeers(dataDir, member) }
-  const fence = await readFence(dataDir, member)
+  const undo = { ...request, memberDir, remedies, member, peers: await readKnownPeers(memberDir, member) }
+  const fence = await readFence(memberDir, member)
   // The peers may hold other notices than this member, if several restores have superseded their cluster.
   const extraServers = listPeerApiUrls(toPeerUrls(request.hosts), undo.peers.servers)
   const { notices, claimedIds, ...evidence } =
-    await pollPeers(dataDir, member, { notices: fence && [fence.notice], extraServers })
-  const servedAtMs = Math.max(evidence.servedAtMs, await readServedAtMs(dataDir, member))
+    await pollPeers(memberDir, member, { notices: fence && [fence.notice], extraServers })
+  const servedAtMs = Math.max(evidence.servedAtMs, await readServedAtMs(memberDir, member))
   const isSuperseded = notices.some(notice => notice.clusterId === clusterId && issueTimeMs(notice) > servedAtMs)
   if (fence === undefined && !isSuperseded) return undefined
 
@@ -59,9 +57,9 @@ export async function unfenceHost (
     stopped.push(await stopSuccessor(undo, notice, atMs, beforeStop))
   }
   // Only now, because either record lets the peers that a notice has fenced start again.
-  await saveRecords(dataDir, member, stopped.flatMap(({ record }) => record ?? []))
-  await recordService(dataDir, member, atMs)
-  await liftFence(dataDir)
+  await saveRecords(memberDir, member, stopped.flatMap(({ record }) => record ?? []))
+  await recordService(memberDir, member, atMs)
+  await liftFence(memberDir)
   return [...stopped.map(({ outcome }) => outcome), `${member.node} is no longer fenced. ${nextStep}.`].join(' ')
 }
 
@@ -71,7 +69,7 @@ async function requireConsent (undo: Undo, successorIds: readonly string[]): Pro
   const successors = successorIds.join(' and ')
   const members = [member.peerUrl, ...peers.peerUrls]
   // Without its data, this member does not even know how many others there are.
-  const stored = await readLocalMember(findEtcdDataDir(undo.dataDir)).catch(ignoreUnreadableData)
+  const stored = await readLocalMember(undo.memberDir.findEtcdDir()).catch(ignoreUnreadableData)
   const presentUrls = stored === undefined ? [] : [member.peerUrl, ...await findPresentPeers(undo)]
   if (!isForced && !canRegainQuorum(members, presentUrls)) {
     const missingHosts = members.filter(url => !presentUrls.includes(url)).map(urlHost)
@@ -97,15 +95,15 @@ async function stopSuccessor (
   undo: Undo, { supersededBy: clusterId, peerUrl, hasNewCa }: FenceNotice, atMs: number,
   beforeStop: () => Promise<void>
 ): Promise<{ readonly outcome: string, readonly record: FenceRecord | undefined }> {
-  const { dataDir, remedies, member, peers, hosts, isAssumedLost, otherCaKey } = undo
+  const { memberDir, remedies, member, peers, hosts, isAssumedLost, otherCaKey } = undo
   // This cluster may once have replaced the successor, and the new record takes the place of that one.
-  const previous = (await readSavedRecords(dataDir, member)).find(({ notice }) => notice.clusterId === clusterId)
+  const previous = (await readSavedRecords(memberDir, member)).find(({ notice }) => notice.clusterId === clusterId)
   const addresses = {
     // The successor has probably reused the hosts of this cluster.
     peerUrls: [peerUrl, ...toPeerUrls(hosts), ...previous?.peerUrls ?? [], ...peers.peerUrls],
     servers: listOrigins([...previous?.servers ?? [], ...peers.servers])
   }
-  const ownKey = await readFileIfExists(memberCaFiles(dataDir).key)
+  const ownKey = await readFileIfExists(memberDir.caFiles.key)
   const caKey = otherCaKey ?? ownKey
   const order = caKey === undefined ? undefined : prepareOrder({ clusterId, caKey }, { ...member, caKey: ownKey }, atMs)
   const request = { clusterId, ...addresses, member, isAssumedLost, beforeStop }

@@ -12,7 +12,7 @@ import { loadMemberOptions } from '../etcd/access.ts'
 import { probeQuorum } from '../fencing/state.ts'
 import type { Platform } from '../platform.ts'
 import type { Remedies } from '../remedies.ts'
-import { findEtcdDataDir } from '../state/directory.ts'
+import type { MemberDir } from '../state/directory.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
 import { ignoreUnreadableData } from '../storage/data-file.ts'
 import { readOtherPeerUrls } from '../storage/local-member.ts'
@@ -30,7 +30,7 @@ export function assessAddressesLocally (platform: Platform, member: AdmittedMemb
 
 /** Decides after querying the local etcd and the peers, which takes a few seconds if one of them is silent. */
 export async function assessAddresses (platform: Platform, member: AdmittedMember): Promise<CertAddressDecision> {
-  const [hasQuorum, peers] = await Promise.all([hasLocalQuorum(member), probePeers(platform.dataDir, member)])
+  const [hasQuorum, peers] = await Promise.all([hasLocalQuorum(member), probePeers(platform.memberDir, member)])
   return decideAddresses({ ...readLocalFacts(platform, member), hasQuorum, peers })
 }
 
@@ -99,8 +99,8 @@ async function hasLocalQuorum ({ etcd }: AdmittedMember): Promise<boolean> {
   }
 }
 
-async function probePeers (dataDir: string, { memberId, peerUrl, etcd }: AdmittedMember): Promise<PeerResponse[]> {
-  const peerUrls = await readOtherPeerUrls(findEtcdDataDir(dataDir), memberId).catch(ignoreUnreadableData) ?? []
+async function probePeers (memberDir: MemberDir, { memberId, peerUrl, etcd }: AdmittedMember): Promise<PeerResponse[]> {
+  const peerUrls = await readOtherPeerUrls(memberDir.findEtcdDir(), memberId).catch(ignoreUnreadableData) ?? []
   const [ca, cert, key] = await Promise.all([etcd?.ca, etcd?.cert, etcd?.key].map(async path => {
     return path === undefined ? undefined : readFileIfExists(path).catch(() => undefined)
   }))

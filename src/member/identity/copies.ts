@@ -11,7 +11,6 @@ import { PROBE_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import { localPeerNames } from '../../pki/leaf.ts'
 import { withPeerClient } from '../etcd/peers.ts'
 import type { Platform } from '../platform.ts'
-import { findEtcdDataDir } from '../state/directory.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
 import { readHolderUptimeMs } from '../storage/holder.ts'
 import { readAppliedIndex } from '../storage/local-member.ts'
@@ -29,10 +28,10 @@ const MAX_PROBED_URLS = 16
  * @param timeout ends the wait for DNS and the peers. Probing another host takes up to one second more.
  */
 export async function assessClone (
-  { dataDir, hasStableIdentity }: Platform, member: AdmittedMember, stored: LocalMember | undefined,
+  { memberDir, hasStableIdentity }: Platform, member: AdmittedMember, stored: LocalMember | undefined,
   timeout: Promise<void>
 ): Promise<CloneDecision> {
-  const etcdDir = findEtcdDataDir(dataDir)
+  const etcdDir = memberDir.findEtcdDir()
   const isRunning = async (): Promise<boolean> => await readHolderUptimeMs(etcdDir) !== undefined
   const mayRunElsewhere = stored !== undefined && !hasStableIdentity
   // An unreadable certificate is no evidence, and is replaced before the start.

@@ -2,14 +2,14 @@
 import type { JoinToken } from '../../tokens/join-token.ts'
 import type { ExtraFlags } from '../etcd/config.ts'
 import type { Platform } from '../platform.ts'
-import type { MemberDirOptions } from '../state/directory.ts'
+import type { MemberDir, MemberDirOptions } from '../state/directory.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
 import type { Runner } from './runners/runner.ts'
 import type { RunnerOptions } from './runners/select.ts'
 
 export interface JoinOptions extends MemberDirOptions, RunnerOptions {
   /** Returns the platform, once the member directory is known. */
-  readonly platformFor: (dataDir: string) => Platform
+  readonly platformFor: (memberDir: MemberDir) => Platform
   /** Provides the join token. It may reject if there is none: restarting a member does not require a token. */
   readonly token: () => Promise<JoinToken>
   /** Defaults to an address of this host that the server can reach. */
@@ -36,7 +36,7 @@ export interface JoinContext extends Pick<
   JoinOptions, 'name' | 'token' | 'peerUrl' | 'certDir' | 'etcdBinary' | 'moveAside' | 'giveUpOn' | 'signal' | 'onEvent'
 > {
   /** The member directory, which this process has locked. */
-  readonly dataDir: string
+  readonly memberDir: MemberDir
   /** The member name to use if neither `name` nor the state file provides one. */
   readonly defaultName: string
   readonly extraFlags: ExtraFlags

@@ -9,7 +9,8 @@ import { MemberUsageError } from '../errors.ts'
 import { findUnsafeVariable, parseExtraFlags } from '../etcd/config.ts'
 import { stopOrphan } from '../etcd/spawn.ts'
 import { corruptDataHint } from '../remedies.ts'
-import { etcdPidPath, findEtcdDataDir, lockMemberDir, moveEtcdDataAside } from '../state/directory.ts'
+import { lockMemberDir, moveEtcdDataAside } from '../state/directory.ts'
+import type { MemberDir } from '../state/directory.ts'
 import { readMemberFile, readMoveAsideId, removeMemberFile } from '../state/member-file.ts'
 import { EtcdDataError, withRemediation } from '../storage/data-file.ts'
 import type { JoinContext, JoinOptions, Membership } from './context.ts'
@@ -37,17 +38,17 @@ export async function joinCluster (options: JoinOptions): Promise<void> {
   const { etcdFlags = [], checkOnly = false, timeoutMs = DEFAULT_TIMEOUT_MS } = options
   const extraFlags = parseExtraFlags(etcdFlags)
   if (options.etcdEnvFile !== undefined) checkServiceEnvironment()
-  const { dataDir, node, release } = await lockMemberDir(options)
-  const platform = options.platformFor(dataDir)
-  const runner = selectRunner(options, dataDir)
-  const context: JoinContext = { ...options, dataDir, defaultName: node, extraFlags, platform, runner }
+  const { memberDir, node, release } = await lockMemberDir(options)
+  const platform = options.platformFor(memberDir)
+  const runner = selectRunner(options, memberDir)
+  const context: JoinContext = { ...options, memberDir, defaultName: node, extraFlags, platform, runner }
   try {
     if (checkOnly) await runPreflightOnce(context, await inspectEmptyMemberDir(context))
     else await runUntilDone(context, timeoutMs)
   } finally {
     release()
     // Best effort: rmdir succeeds only if the join left the directory empty.
-    await rmdir(dataDir).catch(() => undefined)
+    await rmdir(memberDir.path).catch(() => undefined)
   }
 }
 
@@ -86,18 +87,18 @@ async function obtainMembership (context: JoinContext, local: LocalState, deadli
 
 /** Repeats the phases until no retry is needed, and cleans up after an incomplete join. */
 async function runUntilDone (context: JoinContext, timeoutMs: number): Promise<void> {
-  const { dataDir, platform, runner } = context
+  const { memberDir, platform, runner } = context
   try {
     await runner.reserveDirectory()
-    await stopOrphan(etcdPidPath(dataDir), findEtcdDataDir(dataDir))
+    await stopOrphan(memberDir.pidFile, memberDir.findEtcdDir())
     await applyMoveAside(context)
     const budget = new RetryBudget(timeoutMs)
     while (await runPhases(context, budget) === 'retry') continue
   } catch (error) {
     if (error instanceof EtcdDataError) {
-      throw withRemediation(error, corruptDataHint(await readMoveAsideId(dataDir), platform.remedies))
+      throw withRemediation(error, corruptDataHint(await readMoveAsideId(memberDir), platform.remedies))
     }
-    if (error instanceof RefusedError) await discardIntent(dataDir)
+    if (error instanceof RefusedError) await discardIntent(memberDir)
     // Removing the state file also removes the reservation. A failure to restore it must not mask the original error.
     await runner.reserveDirectory().catch(() => undefined)
     throw error
@@ -108,6 +109,6 @@ async function runUntilDone (context: JoinContext, timeoutMs: number): Promise<v
 }
 
 /** Removes the state file of a joiner that was never admitted. */
-async function discardIntent (dataDir: string): Promise<void> {
-  if ((await readMemberFile(dataDir))?.phase === 'intended') await removeMemberFile(dataDir)
+async function discardIntent (memberDir: MemberDir): Promise<void> {
+  if ((await readMemberFile(memberDir))?.phase === 'intended') await removeMemberFile(memberDir)
 }

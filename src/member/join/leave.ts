@@ -30,8 +30,8 @@ export type LeaveResult =
  * @throws MemberUsageError if this host may be a copy, and the request would remove the original
  */
 export async function leaveCluster (platform: Platform, timeoutMs: number): Promise<LeaveResult> {
-  const { dataDir } = platform
-  const member = await readMemberFile(dataDir)
+  const { memberDir } = platform
+  const member = await readMemberFile(memberDir)
   if (member?.phase === 'left') return { kind: 'left', member, alreadyLeft: true }
   if (!isAdmitted(member) || member.etcd === undefined) return { kind: 'not-found' }
   const memberId = memberIdFromHex(member.memberId)
@@ -54,9 +54,9 @@ export async function leaveCluster (platform: Platform, timeoutMs: number): Prom
       if (failure !== undefined) {
         // After removing itself, etcd may stop before it responds, or report no quorum ("server stopped" on 3.5.16).
         const isAmbiguous = ['EtcdUnreachable', 'NoQuorum', 'QuorumUnknown'].includes(failure.reason)
-        if (!isAmbiguous || await findRemovalEvidence(dataDir, tls) === 'none') return failure
+        if (!isAmbiguous || await findRemovalEvidence(memberDir, tls) === 'none') return failure
       }
-      await writeMemberFile(dataDir, { ...member, phase: 'left' })
+      await writeMemberFile(memberDir, { ...member, phase: 'left' })
       return { kind: 'left', member, alreadyLeft: false }
     } finally {
       await views.close()

@@ -4,7 +4,8 @@ import { unverifiedPayload, verifiedPayload } from '../../etcd/probe/http-client
 import { formatVersion, MIN_ETCD_VERSION } from '../../etcd/version.ts'
 import { PROBE_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import { withPeerClient } from '../etcd/peers.ts'
-import { findEtcdDataDir, readDataIds } from '../state/directory.ts'
+import { readDataIds } from '../state/directory.ts'
+import type { MemberDir } from '../state/directory.ts'
 import { ignoreUnreadableData } from '../storage/data-file.ts'
 import { isMarkedRemoved, readOtherPeerUrls } from '../storage/local-member.ts'
 import type { MemberIds } from '../storage/wal.ts'
@@ -25,10 +26,10 @@ export type RemovalEvidence = 'verified' | 'unauthenticated' | 'none'
  * @param extraPeerUrls peers to query besides those in the data, which has none until the member has replicated the log
  */
 export async function findRemovalEvidence (
-  dataDir: string, peerTls: PortTls, extraPeerUrls: readonly string[] = []
+  memberDir: MemberDir, peerTls: PortTls, extraPeerUrls: readonly string[] = []
 ): Promise<RemovalEvidence> {
-  const ids = await readDataIds(dataDir)
-  return ids === undefined ? 'none' : findRemovalEvidenceFor(findEtcdDataDir(dataDir), ids, peerTls, extraPeerUrls)
+  const ids = await readDataIds(memberDir)
+  return ids === undefined ? 'none' : findRemovalEvidenceFor(memberDir.findEtcdDir(), ids, peerTls, extraPeerUrls)
 }
 
 /** Like {@link findRemovalEvidence}, given etcd's own data directory and the IDs in its WAL. */

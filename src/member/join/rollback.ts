@@ -39,9 +39,9 @@ export async function requestRemoval (credentials: JoinToken | undefined, member
 
 /** Rolls back the membership in the state file if its etcd never started. */
 export async function rollBackIfNeverStarted (context: JoinContext): Promise<void> {
-  const member = await readMemberFile(context.dataDir)
+  const member = await readMemberFile(context.memberDir)
   if (member?.phase !== 'admitted') return
-  if (await rollBackMembership(context, member)) await writeMemberFile(context.dataDir, withoutMembership(member))
+  if (await rollBackMembership(context, member)) await writeMemberFile(context.memberDir, withoutMembership(member))
 }
 
 /** Rolls back the membership that an aborted join request may have created. */

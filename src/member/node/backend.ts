@@ -18,6 +18,7 @@ import { createFencingPlugin } from '../fencing/plugin.ts'
 import type { Platform } from '../platform.ts'
 import { findMemberCas } from '../state/certificates.ts'
 import { readClusterCache, readSavedSettings } from '../state/cluster-cache.ts'
+import type { MemberDir } from '../state/directory.ts'
 import { requestSync } from '../sync/sync.ts'
 import { openLocalMember } from './local-member.ts'
 
@@ -26,20 +27,20 @@ import { openLocalMember } from './local-member.ts'
  * @throws LockkeeperError with the code `CaKeysMissing` if a standalone member does not have the CA keys
  */
 export async function openMemberBackend (
-  lifecycle: Lifecycle, platformFor: (dataDir: string) => Platform
+  lifecycle: Lifecycle, platformFor: (memberDir: MemberDir) => Platform
 ): Promise<Backend> {
   const { flags, logger, shutdownSignal } = lifecycle
-  const { dataDir, member, changed } = await openLocalMember(lifecycle, platformFor)
+  const { memberDir, member, changed } = await openLocalMember(lifecycle, platformFor)
   const { etcd: { endpoint, ...files }, standalone: isStandalone = false, peerUrl, clientUrl } = member
-  const cas = isStandalone || flags.pkiDir === undefined ? findMemberCas(dataDir) : undefined
+  const cas = isStandalone || flags.pkiDir === undefined ? findMemberCas(memberDir) : undefined
   // A generated CA would split the servers into two groups, whose tokens do not work with each other.
   if (isStandalone && cas === undefined && flags.pkiDir === undefined) {
-    throw new LockkeeperError(`cannot run the join API: the member in ${dataDir} does not have the CA keys. ` +
+    throw new LockkeeperError(`cannot run the join API: the member in ${memberDir.path} does not have the CA keys. ` +
       'Use another node, or rejoin with a token that grants the keys', { code: 'CaKeysMissing' })
   }
   if (cas !== undefined) {
     // A member that has its data always starts.
-    await readCasIfPresent(flags.pkiDir).then(async offered => requireCasInstalled(dataDir, offered))
+    await readCasIfPresent(flags.pkiDir).then(async offered => requireCasInstalled(memberDir, offered))
       .catch((error: unknown) => { logger.warn({ event: 'option-ignored' }, errorMessage(error)) })
   }
   const pki = cas === undefined ? await loadServerPki(flags.dataDir, flags.pkiDir, files.ca) : await loadMemberPki(cas)
@@ -47,16 +48,16 @@ export async function openMemberBackend (
   const etcdCa = (await readOptionFile('--etcd-ca', files.ca))?.toString()
   const resolve = (stored: StoredSettings): Settings =>
     resolveSettings(omitUnsafeUrl(stored, pki.serverCa.cert, etcdCa), isStandalone)
-  const cache = await readClusterCache(dataDir)
+  const cache = await readClusterCache(memberDir)
   const settings = createLiveSettings(cache.settings, settingsFromFlags(flags), resolve, logger)
 
   const plugins: FastifyPluginAsync[] = [async app => {
-    settings.onChange(() => { void requestSync(dataDir) })
-    registerBackupMetrics(app.metrics.registry, async () => readBackupStatus(dataDir))
+    settings.onChange(() => { void requestSync(memberDir) })
+    registerBackupMetrics(app.metrics.registry, async () => readBackupStatus(memberDir))
   }]
-  if (isStandalone) plugins.push(createFencingPlugin({ dataDir, member, shutdownSignal }))
+  if (isStandalone) plugins.push(createFencingPlugin({ memberDir, member, shutdownSignal }))
   const access = { endpoints: [endpoint], ...files }
-  const savedSettings = await readSavedSettings(dataDir)
-  const served = { dataDir, peerUrl, clientUrl, changed }
+  const savedSettings = await readSavedSettings(memberDir)
+  const served = { path: memberDir.path, peerUrl, clientUrl, changed }
   return { access, pki, settings, savedSettings, isStandalone, plugins, member: served }
 }

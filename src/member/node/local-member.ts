@@ -8,6 +8,7 @@ import type { BackendMember } from '../../server/backend.ts'
 import type { Lifecycle } from '../../server/context.ts'
 import type { Platform } from '../platform.ts'
 import { rejoinHint } from '../remedies.ts'
+import { MemberDir } from '../state/directory.ts'
 import { findHostMember, ignoreInaccessible, listMemberDirs, readTrustedMember } from '../state/discovery.ts'
 import type { HostMember } from '../state/discovery.ts'
 import { isActive, readMoveAsideId } from '../state/member-file.ts'
@@ -20,11 +21,12 @@ const CHANGE_POLL_INTERVAL_MS = 5_000
  * @throws LockkeeperError with the code `MemberNotFound` if this host has none
  */
 export async function openLocalMember (
-  context: Lifecycle, platformFor: (dataDir: string) => Platform
+  context: Lifecycle, platformFor: (memberDir: MemberDir) => Platform
 ): Promise<HostMember & Pick<BackendMember, 'changed'>> {
-  const { dataDir, memberDir } = context.flags
+  const { flags } = context
+  const memberDir = flags.memberDir === undefined ? undefined : new MemberDir(flags.memberDir)
   // Reject another user's member first. Commands run as that user, and fail if root has created the server's directory.
-  const found = await findHostMember(memberDir === undefined ? listMemberDirs(dataDir) : [memberDir])
+  const found = await findHostMember(memberDir === undefined ? listMemberDirs(flags.dataDir) : [memberDir])
   if (found === undefined) throw await memberNotFoundError(memberDir === undefined ? undefined : platformFor(memberDir))
   await lockServerDir(context)
   const changed = watchForChange(found, context.shutdownSignal)
@@ -39,21 +41,21 @@ async function memberNotFoundError (platform: Platform | undefined): Promise<Loc
       'existing etcd, specify --etcd-endpoints or --k0s. To run a member as well, use `lockkeeper run`: with a token ' +
       'to join a cluster, or after `lockkeeper init` to create one', options)
   }
-  const { dataDir: memberDir, remedies } = platform
+  const { memberDir, remedies } = platform
   const hint = rejoinHint(await readMoveAsideId(memberDir).catch(ignoreInaccessible), remedies)
-  return new LockkeeperError(`cannot serve the member in ${memberDir}: it has not joined a cluster yet, or has left ` +
-    `it. ${hint}. To attach to an existing etcd, specify --etcd-endpoints`, options)
+  return new LockkeeperError(`cannot serve the member in ${memberDir.path}: it has not joined a cluster yet, or has ` +
+    `left it. ${hint}. To attach to an existing etcd, specify --etcd-endpoints`, options)
 }
 
 /** Rejects if the member moves to another address or cluster, since the server reads those only at startup. */
-async function watchForChange ({ dataDir, member }: HostMember, signal: AbortSignal): Promise<void> {
+async function watchForChange ({ memberDir, member }: HostMember, signal: AbortSignal): Promise<void> {
   const identify = ({ clusterId, peerUrl, etcd }: ActiveMember): unknown => [clusterId, peerUrl, etcd]
   await repeatEvery(CHANGE_POLL_INTERVAL_MS, signal, async () => {
     // A missing or unreadable member may come back unchanged. Meanwhile, the server reports that it is not ready.
-    const current = await readTrustedMember(dataDir).catch(() => undefined)
+    const current = await readTrustedMember(memberDir).catch(() => undefined)
     if (isActive(current) && !isDeepStrictEqual(identify(current), identify(member))) {
-      throw new LockkeeperError(`the member in ${dataDir} has moved to another address or cluster. Restart the server`,
-        { code: 'MemberChanged' })
+      throw new LockkeeperError(`the member in ${memberDir.path} has moved to another address or cluster. ` +
+        'Restart the server', { code: 'MemberChanged' })
     }
   })
 }

@@ -63,7 +63,7 @@ async function runMemberWithServer (options: NodeOptions, server: NodeServer, si
   await joinCluster({
     name, peerUrl, etcdFlags, token, moveAside, signal, onEvent,
     giveUpOn: options.giveUpOn,
-    dataDir: platform.dataDir,
+    dataDir: platform.memberDir.path,
     platformFor: () => platform,
     onEtcdLine: options.onEtcdLine ?? (line => process.stderr.write(`${line}\n`))
   })

@@ -35,7 +35,7 @@ export class NodeServer {
   /** Starts the server in the background, if the member has the CA keys. Idempotent. */
   start (): void {
     if (this.#stopped.signal.aborted) return
-    if (findMemberCas(this.#options.platform.dataDir) === undefined) return
+    if (findMemberCas(this.#options.platform.memberDir) === undefined) return
     this.#server ??= this.#keepStarting()
   }
 
@@ -65,7 +65,7 @@ export class NodeServer {
   async #tryStart (): Promise<{ readonly ok: boolean, readonly server?: RunningServer }> {
     const { platform, logger } = this.#options
     const { signal } = this.#stopped
-    const flags = { ...this.#options.flags, memberDir: platform.dataDir }
+    const flags = { ...this.#options.flags, memberDir: platform.memberDir.path }
     const openBackend = async (lifecycle: Lifecycle): Promise<Backend> => openMemberBackend(lifecycle, () => platform)
     try {
       return { ok: true, server: await startServer({ flags, logger, startupSignal: signal, openBackend }) }

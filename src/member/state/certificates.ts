@@ -1,17 +1,15 @@
-/** The layout of a member's certificate and CA files. */
+/** Finds and stores a member's certificates and CAs. */
 import { existsSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
-import { join } from 'node:path'
 import type { MemberTls } from '../../etcd/flags.ts'
 import { UsageError } from '../../lib/errors.ts'
 import { isSameCa } from '../../pki/authority.ts'
 import { writeClusterCa } from '../../pki/ca-files.ts'
 import type { ClusterCa } from '../../pki/ca-files.ts'
-import type { EtcdPort } from '../../pki/certificates.ts'
 import { findCaBundle, findPair, pairPaths } from '../../pki/discovery.ts'
 import { readFileIfExists, writePublic, writeSecret } from '../../pki/files.ts'
-import type { KeyPairPaths } from '../../pki/files.ts'
 import type { MemberCas } from '../../pki/server-pki.ts'
+import type { MemberDir } from './directory.ts'
 
 /** The PEM CAs from a join response. Private keys are included only if the token grants them. */
 export interface GrantedCas {
@@ -30,34 +28,19 @@ export function findCertificates (certDir: string): MemberTls {
   }
 }
 
-/** Returns the paths of the certificate and key that the joiner manages for etcd's peer port, or its client port. */
-export function memberLeafFiles (dataDir: string, port: EtcdPort = 'peer'): KeyPairPaths {
-  return pairPaths(join(dataDir, 'pki'), port === 'peer' ? 'etcd' : 'server')
-}
-
-/** Returns the paths of the member's copy of the etcd CA. The key exists only if the token granted CA keys. */
-export function memberCaFiles (dataDir: string): KeyPairPaths {
-  return pairPaths(join(dataDir, 'pki'), 'ca')
-}
-
-/** Returns the cluster CA directory for a server replica on this host. It exists only if the token granted CA keys. */
-export function clusterPkiPath (dataDir: string): string {
-  return join(dataDir, 'pki', 'cluster')
-}
-
 /**
  * Stores the CAs from a join response, replacing those of an earlier membership.
  * @param isRecovery true if the member is rejoining after data loss. An exhausted token grants no CA keys, so the
  * member keeps its existing keys unless the CA has changed.
  */
 export async function storeCas (
-  dataDir: string, { ca, clusterCa }: GrantedCas, { isRecovery = false } = {}
+  memberDir: MemberDir, { ca, clusterCa }: GrantedCas, { isRecovery = false } = {}
 ): Promise<void> {
   if (ca === undefined) return
-  const files = memberCaFiles(dataDir)
+  const files = memberDir.caFiles
   const keepsKeys = isRecovery && ca.key === undefined && isSameCa(await readFileIfExists(files.cert) ?? '', ca.cert)
   if (keepsKeys) return
-  const clusterPkiDir = clusterPkiPath(dataDir)
+  const clusterPkiDir = memberDir.clusterPkiDir
   await rm(clusterPkiDir, { recursive: true, force: true })
   if (ca.key === undefined) await rm(files.key, { force: true })
   else await writeSecret(files.key, ca.key)
@@ -66,9 +49,9 @@ export async function storeCas (
 }
 
 /** Returns the paths of a member's CAs, or undefined if it does not have their keys. */
-export function findMemberCas (dataDir: string): MemberCas | undefined {
-  const etcdCa = memberCaFiles(dataDir)
-  return existsSync(etcdCa.key) ? { etcdCa, clusterPkiDir: clusterPkiPath(dataDir) } : undefined
+export function findMemberCas (memberDir: MemberDir): MemberCas | undefined {
+  const etcdCa = memberDir.caFiles
+  return existsSync(etcdCa.key) ? { etcdCa, clusterPkiDir: memberDir.clusterPkiDir } : undefined
 }
 
 /**

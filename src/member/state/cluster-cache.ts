@@ -3,7 +3,6 @@
  * renew its certificate without quorum. It is separate from the state file because other processes update it.
  */
 import { readFile } from 'node:fs/promises'
-import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import { selectCopy } from '../../admission/rules/settings.ts'
 import type { SavedSettings } from '../../admission/rules/settings.ts'
@@ -20,7 +19,8 @@ import { sanitize } from '../../lib/sanitize.ts'
 import { readJsonFile, writeStateFile } from '../../lib/state-file.ts'
 import { MAX_FALLBACK_SERVERS } from '../../tokens/join-token.ts'
 import { listRegisteredUrls } from '../../tokens/servers.ts'
-import { lastGoodPath, readEnvFile } from './env-file.ts'
+import type { MemberDir } from './directory.ts'
+import { readEnvFile } from './env-file.ts'
 import { readMemberFile } from './member-file.ts'
 import type { MemberFile } from './member-file.ts'
 
@@ -53,31 +53,31 @@ export interface ClusterCache extends FromSchema<typeof CLUSTER_CACHE> {
  * Reads the cache. If it is missing or malformed, returns only the etcd settings that last worked.
  * @throws Error if the file exists but cannot be read
  */
-export async function readClusterCache (dataDir: string): Promise<ClusterCache> {
-  const cache = await readJsonFile(join(dataDir, CLUSTER_CACHE_FILE), parseCache)
-  const { settings, origin, servers, standalone } = cache ?? await recoverCache(dataDir)
+export async function readClusterCache (memberDir: MemberDir): Promise<ClusterCache> {
+  const cache = await readJsonFile(memberDir.join(CLUSTER_CACHE_FILE), parseCache)
+  const { settings, origin, servers, standalone } = cache ?? await recoverCache(memberDir)
   // The URLs come from etcd, where any client can write them, so an invalid one must not invalidate the settings.
   const validServers = servers.filter(isServerUrl).slice(0, MAX_FALLBACK_SERVERS)
   return { settings: filterSettings({ ...settings }), origin, servers: validServers, standalone }
 }
 
 /** Returns a member's copy of the settings, or none if it is missing or unreadable. */
-export async function readSavedSettings (dataDir: string): Promise<SavedSettings[]> {
-  const cache = await readJsonFile(join(dataDir, CLUSTER_CACHE_FILE), parseCache).catch(() => undefined)
+export async function readSavedSettings (memberDir: MemberDir): Promise<SavedSettings[]> {
+  const cache = await readJsonFile(memberDir.join(CLUSTER_CACHE_FILE), parseCache).catch(() => undefined)
   if (cache === undefined) return []
-  const { clusterId, revision = 0 } = { ...await readMemberFile(dataDir).catch(() => undefined), ...cache.origin }
+  const { clusterId, revision = 0 } = { ...await readMemberFile(memberDir).catch(() => undefined), ...cache.origin }
   return clusterId === undefined ? [] : [{ clusterId, revision, settings: filterSettings({ ...cache.settings }) }]
 }
 
 /** Like {@link readSavedSettings}, but ignores a copy from a cluster to which the member no longer belongs. */
 export async function readSettingsCopy (
-  dataDir: string, { clusterId = '' }: Pick<MemberFile, 'clusterId'>
+  memberDir: MemberDir, { clusterId = '' }: Pick<MemberFile, 'clusterId'>
 ): Promise<SettingsVersion | undefined> {
-  return selectCopy(await readSavedSettings(dataDir), clusterId)
+  return selectCopy(await readSavedSettings(memberDir), clusterId)
 }
 
-async function recoverCache (dataDir: string): Promise<ClusterCache> {
-  const lastGood = await readEnvFile(lastGoodPath(dataDir))
+async function recoverCache (memberDir: MemberDir): Promise<ClusterCache> {
+  const lastGood = await readEnvFile(memberDir.lastGoodFile)
   return { settings: pickEtcdSettings(Object.fromEntries(lastGood ?? [])), servers: [] }
 }
 
@@ -86,14 +86,14 @@ function isServerUrl (url: string): boolean {
 }
 
 /** Returns the server URLs that a member knows without etcd: those in the cache, then those from its token. */
-export async function readKnownServers (dataDir: string, { server }: MemberFile): Promise<string[]> {
-  return [...(await readClusterCache(dataDir)).servers, ...server?.urls ?? []]
+export async function readKnownServers (memberDir: MemberDir, { server }: MemberFile): Promise<string[]> {
+  return [...(await readClusterCache(memberDir)).servers, ...server?.urls ?? []]
 }
 
 /** Writes the cache atomically, unless it is unchanged. */
-export async function writeClusterCache (dataDir: string, cache: ClusterCache): Promise<void> {
-  if (isDeepStrictEqual(await readClusterCache(dataDir), cache)) return
-  await writeStateFile(join(dataDir, CLUSTER_CACHE_FILE), cache)
+export async function writeClusterCache (memberDir: MemberDir, cache: ClusterCache): Promise<void> {
+  if (isDeepStrictEqual(await readClusterCache(memberDir), cache)) return
+  await writeStateFile(memberDir.join(CLUSTER_CACHE_FILE), cache)
 }
 
 /**
@@ -101,20 +101,20 @@ export async function writeClusterCache (dataDir: string, cache: ClusterCache): 
  * @throws Error if the file cannot be written, or etcd's CA cannot be read
  */
 export async function refreshClusterCache (
-  dataDir: string, member: MemberFile, { store }: EtcdConnection, timeoutMs: number
+  memberDir: MemberDir, member: MemberFile, { store }: EtcdConnection, timeoutMs: number
 ): Promise<EtcdResult<ClusterConfig>> {
   const { server, standalone, etcd, clusterId } = member
-  const read = await readClusterConfig(store, timeoutMs, await readSettingsCopy(dataDir, member))
+  const read = await readClusterConfig(store, timeoutMs, await readSettingsCopy(memberDir, member))
   if (!read.ok) return read
   const etcdCa = etcd?.ca === undefined ? undefined : await readFile(etcd.ca, 'utf8')
   const running = server === undefined ? [] : listRegisteredUrls(read.value.replicas, server.ca, etcdCa)
   // Keep the servers that are down, because they may be the first to return after an outage.
-  const previous = await readClusterCache(dataDir)
+  const previous = await readClusterCache(memberDir)
   const servers = [...new Set([...running, ...previous.servers])]
   const { version } = read.value.settingsSource
   // A standalone cluster always stores settings. If the cache is lost too, the last flags that worked are all it has.
   const fallback = standalone === true ? previous.settings : {}
-  await writeClusterCache(dataDir, {
+  await writeClusterCache(memberDir, {
     settings: filterSettings(version?.settings ?? fallback),
     origin: version === undefined || clusterId === undefined ? undefined : { clusterId, revision: version.revision },
     servers: servers.slice(0, MAX_FALLBACK_SERVERS),

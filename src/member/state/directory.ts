@@ -1,21 +1,75 @@
-/** Selects and locks the member directory, which holds the state file, the certificates and etcd's data. */
-import { mkdir } from 'node:fs/promises'
+/** The member directory, which holds the state file, the certificates and etcd's data. */
+import { mkdir, rm } from 'node:fs/promises'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
 import { tryLockDirectory } from '../../lib/directory-lock.ts'
 import { UsageError } from '../../lib/errors.ts'
+import type { EtcdPort } from '../../pki/certificates.ts'
+import { pairPaths } from '../../pki/discovery.ts'
+import type { KeyPairPaths } from '../../pki/files.ts'
 import { JoinError } from '../errors.ts'
 import type { JoinEventListener } from '../events.ts'
 import { hasWal, moveDataAside } from '../storage/data-dir.ts'
 import { EtcdDataError } from '../storage/data-file.ts'
 import { readWalMetadata } from '../storage/wal.ts'
 import type { MemberIds } from '../storage/wal.ts'
-import { discardLastGood } from './env-file.ts'
 
 /** The name of the lock that `install`, `uninstall` and `restore` hold while they run. */
 export const INSTALLER_LOCK = 'installer'
 /** Where {@link INSTALLER_LOCK} is under systemd: the services can read it, and only root can write to it. */
 export const HOST_LOCK_DIR = '/run'
+export const LAST_GOOD_FILE = 'etcd.env'
+
+/**
+ * The directory of one member. It has its own type, because a node's directory and etcd's data directory are also
+ * called `--data-dir`. It caches nothing, since a restore or an operator can replace its contents at any time.
+ */
+export class MemberDir {
+  readonly path: string
+  /** See member-file.ts. */
+  readonly stateFile: string
+  /** The last configuration with which etcd became ready. See env-file.ts. */
+  readonly lastGoodFile: string
+  /** Has the PID of the etcd child process. */
+  readonly pidFile: string
+  /** Describes why the etcd child process failed. It exists until the next start. */
+  readonly exitFile: string
+  /** The member's copy of the etcd CA. The key exists only if the token granted CA keys. */
+  readonly caFiles: KeyPairPaths
+  /** The cluster CA, for a server on this host. It exists only if the token granted CA keys. */
+  readonly clusterPkiDir: string
+
+  constructor (path: string) {
+    this.path = path
+    this.stateFile = this.join('member.json')
+    this.lastGoodFile = this.join(LAST_GOOD_FILE)
+    this.pidFile = this.join('etcd.pid')
+    this.exitFile = this.join('last-exit')
+    this.caFiles = pairPaths(this.join('pki'), 'ca')
+    this.clusterPkiDir = this.join('pki', 'cluster')
+  }
+
+  /** Returns the path of a file or directory inside this one. */
+  join (...names: string[]): string {
+    return join(this.path, ...names)
+  }
+
+  /** Returns etcd's data directory: `etcd` inside this one, or this one if another tool ran etcd directly in it. */
+  findEtcdDir (): string {
+    const subdirectory = this.join('etcd')
+    return !hasWal(subdirectory) && hasWal(this.path) ? this.path : subdirectory
+  }
+
+  /** Returns the certificate and key that the joiner manages for etcd's peer port, or its client port. */
+  leafFiles (port: EtcdPort = 'peer'): KeyPairPaths {
+    return pairPaths(this.join('pki'), port === 'peer' ? 'etcd' : 'server')
+  }
+
+  /** Returns the member directory in which a restore is prepared. It is inside etcd's, which may be a mount point. */
+  restoreStagingDir (): MemberDir {
+    return new MemberDir(this.join('etcd', 'restore'))
+  }
+}
 
 export interface MemberDirOptions {
   /** The member name. Defaults to the host name. */
@@ -27,44 +81,33 @@ export interface MemberDirOptions {
 }
 
 export interface MemberDirLock {
-  readonly dataDir: string
+  readonly memberDir: MemberDir
   /** The requested or generated member name. */
   readonly node: string
   readonly release: () => void
 }
 
-/** Returns etcd's data directory: `<dataDir>/etcd`, or `dataDir` itself if another tool ran etcd directly in it. */
-export function findEtcdDataDir (dataDir: string): string {
-  const subdirectory = join(dataDir, 'etcd')
-  return !hasWal(subdirectory) && hasWal(dataDir) ? dataDir : subdirectory
-}
-
-/** Returns the path of the etcd child process's PID file. */
-export function etcdPidPath (dataDir: string): string {
-  return join(dataDir, 'etcd.pid')
-}
-
-/** Returns the path of the file that describes why the etcd child process failed. It exists until the next start. */
-export function etcdExitPath (dataDir: string): string {
-  return join(dataDir, 'last-exit')
-}
-
 /** Reads the IDs of the member that owns a directory's etcd data. Returns undefined if it is missing or unreadable. */
-export async function readDataIds (dataDir: string): Promise<MemberIds | undefined> {
+export async function readDataIds (memberDir: MemberDir): Promise<MemberIds | undefined> {
   try {
-    return await readWalMetadata(join(findEtcdDataDir(dataDir), 'member', 'wal'))
+    return await readWalMetadata(join(memberDir.findEtcdDir(), 'member', 'wal'))
   } catch (error) {
     if (error instanceof EtcdDataError) return undefined
     throw error
   }
 }
 
+/** Deletes the last configuration that worked, so that only the joiner can start etcd. Works on a full disk. */
+export async function discardLastGood (memberDir: MemberDir): Promise<void> {
+  await rm(memberDir.lastGoodFile, { force: true })
+}
+
 /** Renames etcd's data, if there is any, and emits `data-moved-aside`. Also discards the data's configuration. */
 export async function moveEtcdDataAside (
-  { dataDir, onEvent }: { readonly dataDir: string, readonly onEvent: JoinEventListener }
+  { memberDir, onEvent }: { readonly memberDir: MemberDir, readonly onEvent: JoinEventListener }
 ): Promise<void> {
-  await discardLastGood(dataDir)
-  const path = await moveDataAside(findEtcdDataDir(dataDir))
+  await discardLastGood(memberDir)
+  const path = await moveDataAside(memberDir.findEtcdDir())
   if (path !== undefined) onEvent({ kind: 'data-moved-aside', path })
 }
 
@@ -81,7 +124,7 @@ export async function lockMemberDir ({ name, dataDir, membersDir }: MemberDirOpt
     const directory = dataDir ?? join(parent, node)
     await mkdir(directory, { recursive: true, mode: 0o700 })
     const release = await tryLockDirectory(directory)
-    if (release !== undefined) return { dataDir: directory, node, release }
+    if (release !== undefined) return { memberDir: new MemberDir(directory), node, release }
     if (name !== undefined || dataDir !== undefined) {
       throw new JoinError('DataDirLocked',
         `cannot lock ${directory}: another joiner is using it. Stop that joiner, or change --name or --data-dir`)

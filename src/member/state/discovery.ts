@@ -6,23 +6,23 @@ import { hasErrorCode, ignoreNotFound, LockkeeperError } from '../../lib/errors.
 import { findPathOwner } from '../../lib/path-owner.ts'
 import { isRoot } from '../../lib/privileges.ts'
 import { hasWal } from '../storage/data-dir.ts'
-import { findEtcdDataDir } from './directory.ts'
-import { isActive, isMemberDirReserved, memberFilePath, readMemberFile } from './member-file.ts'
+import { MemberDir } from './directory.ts'
+import { isActive, isMemberDirReserved, readMemberFile } from './member-file.ts'
 import type { ActiveMember, MemberFile } from './member-file.ts'
 
 export interface HostMember {
-  readonly dataDir: string
+  readonly memberDir: MemberDir
   readonly member: ActiveMember
 }
 
 /** Returns the directory of the member that `lockkeeper init` creates and `lockkeeper run` runs. */
-export function serverMemberDir (serverDir: string): string {
-  return join(serverDir, 'member')
+export function serverMemberDir (serverDir: string): MemberDir {
+  return new MemberDir(join(serverDir, 'member'))
 }
 
 /** Returns the directory that the units in deploy/systemd use: /var/lib/etcd, next to /var/lib/lockkeeper. */
-export function serviceMemberDir (serverDir: string): string {
-  return join(dirname(serverDir), 'etcd')
+export function serviceMemberDir (serverDir: string): MemberDir {
+  return new MemberDir(join(dirname(serverDir), 'etcd'))
 }
 
 /**
@@ -30,11 +30,12 @@ export function serviceMemberDir (serverDir: string): string {
  * @param serverDir the server's data directory
  * @throws Error if the directory for joiners is unreadable, because it may hide a member
  */
-export function listMemberDirs (serverDir: string): string[] {
+export function listMemberDirs (serverDir: string): MemberDir[] {
   const membersDir = join(serverDir, 'members')
   const entries = existsSync(membersDir) ? readdirSync(membersDir, { withFileTypes: true }) : []
   const names = entries.filter(entry => !entry.isFile()).map(({ name }) => name)
-  return [serverMemberDir(serverDir), ...names.map(name => join(membersDir, name)), serviceMemberDir(serverDir)]
+  const joinerDirs = names.map(name => new MemberDir(join(membersDir, name)))
+  return [serverMemberDir(serverDir), ...joinerDirs, serviceMemberDir(serverDir)]
 }
 
 /**
@@ -45,7 +46,7 @@ export async function listLocalMembers (membersDir: string): Promise<string[]> {
   const entries = await readdir(membersDir, { withFileTypes: true }).catch(ignoreNotFound) ?? []
   const names: string[] = []
   for (const { name } of entries.filter(entry => !entry.isFile())) {
-    const member = await readMemberFile(join(membersDir, name))
+    const member = await readMemberFile(new MemberDir(join(membersDir, name)))
     if (member !== undefined && member.phase !== 'left') names.push(name)
   }
   return names
@@ -55,13 +56,13 @@ export async function listLocalMembers (membersDir: string): Promise<string[]> {
  * Returns the first active member in the given directories. Members that still have their data take precedence.
  * @throws LockkeeperError in the same case as {@link readTrustedMember}
  */
-export async function findHostMember (directories: readonly string[]): Promise<HostMember | undefined> {
+export async function findHostMember (directories: readonly MemberDir[]): Promise<HostMember | undefined> {
   let withoutData: HostMember | undefined
-  for (const dataDir of directories) {
-    const member = await readTrustedMember(dataDir)
+  for (const memberDir of directories) {
+    const member = await readTrustedMember(memberDir)
     if (!isActive(member)) continue
-    if (hasWal(findEtcdDataDir(dataDir))) return { dataDir, member }
-    withoutData ??= { dataDir, member }
+    if (hasWal(memberDir.findEtcdDir())) return { memberDir, member }
+    withoutData ??= { memberDir, member }
   }
   return withoutData
 }
@@ -71,10 +72,10 @@ export async function findHostMember (directories: readonly string[]): Promise<H
  * @throws LockkeeperError if root would have to trust another user's file. Skipping the member instead could
  *   bootstrap a second cluster.
  */
-export async function readTrustedMember (directory: string): Promise<MemberFile | undefined> {
+export async function readTrustedMember (directory: MemberDir): Promise<MemberFile | undefined> {
   if (!isMemberDirReserved(directory)) return undefined
-  if (isRoot() && findPathOwner(memberFilePath(directory)).kind !== 'root') {
-    throw new LockkeeperError(`cannot use the member in ${directory} as root: another user controls its files. ` +
+  if (isRoot() && findPathOwner(directory.stateFile).kind !== 'root') {
+    throw new LockkeeperError(`cannot use the member in ${directory.path} as root: another user controls its files. ` +
       'Run this command as that user, or specify --etcd-endpoints')
   }
   return await readMemberFile(directory).catch(ignoreInaccessible)

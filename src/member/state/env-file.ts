@@ -2,8 +2,6 @@
  * Reads and writes etcd's configuration as an environment file. The member directory keeps the last configuration that
  * worked in this format, so that deploy/systemd/etcd.service can start etcd without Lockkeeper.
  */
-import { rm } from 'node:fs/promises'
-import { join } from 'node:path'
 import writeFileAtomic from 'write-file-atomic'
 import { parseFlags } from '../../etcd/flags.ts'
 import type { EtcdFlags } from '../../etcd/flags.ts'
@@ -12,18 +10,6 @@ import { readStateFile } from '../../lib/state-file.ts'
 
 /** The environment variable that selects the etcd binary. It overrides PATH and the cache. */
 export const ETCD_BINARY_VARIABLE = 'LOCKKEEPER_ETCD_BINARY'
-
-export const LAST_GOOD_FILE = 'etcd.env'
-
-/** Returns the path of the last configuration with which etcd became ready. */
-export function lastGoodPath (dataDir: string): string {
-  return join(dataDir, LAST_GOOD_FILE)
-}
-
-/** Deletes the last configuration that worked, so that only the joiner can start etcd. Works on a full disk. */
-export async function discardLastGood (dataDir: string): Promise<void> {
-  await rm(lastGoodPath(dataDir), { force: true })
-}
 
 /** Writes the path of etcd and its flags to an environment file atomically. */
 export async function writeEnvFile (path: string, binary: string, flags: EtcdFlags): Promise<void> {

@@ -20,9 +20,9 @@ const MAX_SEARCHED_DIRS = 200
  */
 export async function listForeignEntries (serverDir: string): Promise<string[]> {
   const memberDir = serverMemberDir(serverDir)
-  const memberName = basename(memberDir)
+  const memberName = basename(memberDir.path)
   const names = await readdir(serverDir)
-  const inMemberDir = names.includes(memberName) ? await readdir(memberDir) : []
+  const inMemberDir = names.includes(memberName) ? await readdir(memberDir.path) : []
   const isForeign = (name: string): boolean =>
     name !== memberName && !FILE_SYSTEM_ENTRIES.includes(name) && !isLockFile(name)
   return [

@@ -1,7 +1,6 @@
 /** The joiner's state file, `member.json`, which is stored next to etcd's data. */
 import { existsSync } from 'node:fs'
 import { mkdir, rm, writeFile } from 'node:fs/promises'
-import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import { normalizePeerUrl } from '../../admission/rules/peer-url.ts'
 import { hasErrorCode, LockkeeperError } from '../../lib/errors.ts'
@@ -15,8 +14,8 @@ import { UNKNOWN_MEMBER_ID } from '../remedies.ts'
 import { ignoreUnreadableData } from '../storage/data-file.ts'
 import { readOwnPeerUrls } from '../storage/local-member.ts'
 import type { MemberIds } from '../storage/wal.ts'
-import { findEtcdDataDir, readDataIds } from './directory.ts'
-import { discardLastGood, lastGoodPath } from './env-file.ts'
+import { discardLastGood, readDataIds } from './directory.ts'
+import type { MemberDir } from './directory.ts'
 
 /** Where a member was found running, and how far its log was committed. */
 const SIGHTING = {
@@ -117,14 +116,9 @@ export function isActive (member: MemberFile | undefined): member is ActiveMembe
   return member?.etcd !== undefined && (member.phase === 'started' || member.phase === 'joined')
 }
 
-/** Returns the path of the state file in a member directory. */
-export function memberFilePath (dataDir: string): string {
-  return join(dataDir, 'member.json')
-}
-
 /** Runs `work` as the user who controls a member directory; see {@link withOwnerOf}. */
-export async function asMemberOwner<T> (dataDir: string, work: () => Promise<T>): Promise<T> {
-  return withOwnerOf(memberFilePath(dataDir), work)
+export async function asMemberOwner<T> (memberDir: MemberDir, work: () => Promise<T>): Promise<T> {
+  return withOwnerOf(memberDir.stateFile, work)
 }
 
 /**
@@ -134,13 +128,13 @@ export async function asMemberOwner<T> (dataDir: string, work: () => Promise<T>)
  *   member's identity from etcd's data.
  * @throws Error if the file exists but cannot be read
  */
-export async function readMemberFile (dataDir: string): Promise<MemberFile | undefined> {
-  const recorded = await readRecordedMember(dataDir)
-  if (!isAdmitted(recorded) || !isEstablished(dataDir, recorded)) return recorded
-  const ids = await readDataIds(dataDir)
+export async function readMemberFile (memberDir: MemberDir): Promise<MemberFile | undefined> {
+  const recorded = await readRecordedMember(memberDir)
+  if (!isAdmitted(recorded) || !isEstablished(memberDir, recorded)) return recorded
+  const ids = await readDataIds(memberDir)
   if (ids === undefined || hasIds(recorded, ids)) return recorded
   // Nothing else in the file applies to the data of another node. The next start decides what to do with that.
-  const peerUrls = await readOwnPeerUrls(findEtcdDataDir(dataDir), ids.memberId).catch(ignoreUnreadableData) ?? []
+  const peerUrls = await readOwnPeerUrls(memberDir.findEtcdDir(), ids.memberId).catch(ignoreUnreadableData) ?? []
   const hasRecordedUrl = peerUrls.map(normalizePeerUrl).includes(normalizePeerUrl(recorded.peerUrl))
   const isOfOtherNode = peerUrls.length > 0 && !hasRecordedUrl
   return isOfOtherNode ? recorded : withIds(recorded, ids)
@@ -150,9 +144,9 @@ export async function readMemberFile (dataDir: string): Promise<MemberFile | und
  * Reports whether a member has been seen to run, here or on another host. From then on, etcd's data outranks the
  * recorded IDs. Until then, other IDs mean that etcd has started in the wrong cluster.
  */
-export function isEstablished (dataDir: string, { phase, original }: AdmittedMember): boolean {
+export function isEstablished (memberDir: MemberDir, { phase, original }: AdmittedMember): boolean {
   // Under systemd, no joiner records the promotion, but the unit saves the configuration once etcd is ready.
-  if (phase === 'started') return original !== undefined || existsSync(lastGoodPath(dataDir))
+  if (phase === 'started') return original !== undefined || existsSync(memberDir.lastGoodFile)
   return phase === 'joined'
 }
 
@@ -169,10 +163,10 @@ function hasIds (member: AdmittedMember, { memberId, clusterId }: MemberIds): bo
  * Like {@link readMemberFile}, but takes only missing IDs from etcd's data. Use it to verify or to undo a join, which
  * needs the membership that the server granted.
  */
-export async function readRecordedMember (dataDir: string): Promise<MemberFile | undefined> {
-  const stored = await readJsonFile(memberFilePath(dataDir), parseMemberFile)
+export async function readRecordedMember (memberDir: MemberDir): Promise<MemberFile | undefined> {
+  const stored = await readJsonFile(memberDir.stateFile, parseMemberFile)
   if (stored === undefined || isComplete(stored)) return stored
-  const repaired = { ...await readDataIds(dataDir), ...stored }
+  const repaired = { ...await readDataIds(memberDir), ...stored }
   return isComplete(repaired) ? repaired : undefined
 }
 
@@ -189,42 +183,42 @@ function isComplete (member: MemberJson): member is MemberFile {
  * Returns the `--move-aside` argument that selects the member in a directory. Without a state file, the ID comes from
  * the WAL, so that an option left in a unit cannot match a later member.
  */
-export async function readMoveAsideId (dataDir: string): Promise<string> {
-  const member = await readMemberFile(dataDir)
+export async function readMoveAsideId (memberDir: MemberDir): Promise<string> {
+  const member = await readMemberFile(memberDir)
   if (isAdmitted(member)) return member.memberId
-  return (await readDataIds(dataDir))?.memberId ?? UNKNOWN_MEMBER_ID
+  return (await readDataIds(memberDir))?.memberId ?? UNKNOWN_MEMBER_ID
 }
 
 /**
  * Writes the state file atomically. Only a member that may start keeps its etcd configuration.
  * @throws LockkeeperError if the file could not be read back, because the member's identity would be lost
  */
-export async function writeMemberFile (dataDir: string, member: MemberFile): Promise<void> {
-  const path = memberFilePath(dataDir)
+export async function writeMemberFile (memberDir: MemberDir, member: MemberFile): Promise<void> {
+  const path = memberDir.stateFile
   const parsed = parseMemberFile(JSON.stringify(member))
   if (parsed === undefined) throw new LockkeeperError(`cannot write ${path}: a name, an ID, a URL or a path is invalid`)
-  if (!isActive(member) || member.original !== undefined) await discardLastGood(dataDir)
+  if (!isActive(member) || member.original !== undefined) await discardLastGood(memberDir)
   // Skip redundant writes, so that a member can restart on a full disk.
   if (isDeepStrictEqual(await readJsonFile(path, parseMemberFile), parsed)) return
-  await mkdir(dataDir, { recursive: true, mode: 0o700 })
+  await mkdir(memberDir.path, { recursive: true, mode: 0o700 })
   await writeStateFile(path, member)
 }
 
 /** Removes the state file if it exists. */
-export async function removeMemberFile (dataDir: string): Promise<void> {
-  await rm(memberFilePath(dataDir), { force: true })
+export async function removeMemberFile (memberDir: MemberDir): Promise<void> {
+  await rm(memberDir.stateFile, { force: true })
 }
 
 /** Creates a placeholder state file if there is none, so that this host does not bootstrap a cluster. */
-export async function reserveMemberDir (dataDir: string): Promise<void> {
-  await writeFile(memberFilePath(dataDir), '{}\n', { flag: 'wx', mode: 0o600 }).catch((error: unknown) => {
+export async function reserveMemberDir (memberDir: MemberDir): Promise<void> {
+  await writeFile(memberDir.stateFile, '{}\n', { flag: 'wx', mode: 0o600 }).catch((error: unknown) => {
     if (!hasErrorCode(error, 'EEXIST')) throw error
   })
 }
 
 /** Reports whether a directory has a state file or a placeholder. */
-export function isMemberDirReserved (dataDir: string): boolean {
-  return existsSync(memberFilePath(dataDir))
+export function isMemberDirReserved (memberDir: MemberDir): boolean {
+  return existsSync(memberDir.stateFile)
 }
 
 /** Returns the state of the same node before admission, keeping its name, URLs and secret. */

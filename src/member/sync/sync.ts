@@ -4,7 +4,6 @@
  */
 import { existsSync } from 'node:fs'
 import { readFile, rm, writeFile } from 'node:fs/promises'
-import { join } from 'node:path'
 import { readClusterConfig, repairSettings, reportFlags } from '../../admission/state/stored-settings.ts'
 import { completeEtcdSettings, ETCD_SETTING_NAMES, pickEtcdSettings } from '../../config/settings.ts'
 import { withEtcd } from '../../etcd/connect.ts'
@@ -27,8 +26,8 @@ import { fencedError } from '../fencing/fence.ts'
 import { recordQuorum } from '../fencing/files.ts'
 import { syncFenceState } from '../fencing/state.ts'
 import type { Platform } from '../platform.ts'
-import { memberCaFiles, memberLeafFiles } from '../state/certificates.ts'
 import { readSettingsCopy, refreshClusterCache, selectSharedFlags } from '../state/cluster-cache.ts'
+import type { MemberDir } from '../state/directory.ts'
 import { isActive, readMemberFile, writeMemberFile } from '../state/member-file.ts'
 import type { ActiveMember } from '../state/member-file.ts'
 
@@ -60,39 +59,39 @@ export interface SyncResult {
  * @throws JoinError if the directory has no member, or its member has left the cluster or is fenced
  */
 export async function syncMember (platform: Platform): Promise<SyncResult> {
-  const { dataDir } = platform
-  const member = await readMemberFile(dataDir)
+  const { memberDir } = platform
+  const member = await readMemberFile(memberDir)
   if (!isActive(member)) {
-    await scheduleSync(dataDir, SYNC_INTERVAL_MS)
-    throw new JoinError('MemberNotFound', `cannot sync: no active member found in ${dataDir}`)
+    await scheduleSync(memberDir, SYNC_INTERVAL_MS)
+    throw new JoinError('MemberNotFound', `cannot sync: no active member found in ${memberDir.path}`)
   }
   // This is how a member without a server learns that it was superseded. A failure must not prevent the renewal.
-  const decision = await pollAndEnforceFence(dataDir, member).catch(() => undefined)
+  const decision = await pollAndEnforceFence(memberDir, member).catch(() => undefined)
   if (decision?.kind === 'stop') {
-    await scheduleSync(dataDir, SYNC_INTERVAL_MS)
+    await scheduleSync(memberDir, SYNC_INTERVAL_MS)
     throw await fencedError(platform, member, decision.fence.notice)
   }
 
-  const previousCertificates = await readCertificates(dataDir)
+  const previousCertificates = await readCertificates(memberDir)
   const startedAtMs = Date.now()
-  let exchange = await syncWithEtcd(dataDir, member)
+  let exchange = await syncWithEtcd(memberDir, member)
   const { certificate, renewalError } = await renewIfManaged(platform, member)
   // etcd may have rejected the previous certificate.
-  const shouldRetry = exchange.etcdError !== undefined && await readCertificates(dataDir) !== previousCertificates
-  if (shouldRetry) exchange = await syncWithEtcd(dataDir, member)
+  const shouldRetry = exchange.etcdError !== undefined && await readCertificates(memberDir) !== previousCertificates
+  if (shouldRetry) exchange = await syncWithEtcd(memberDir, member)
 
   // Every start is followed by a sync, as soon as etcd is ready. Best effort, because the disk may be full.
   const hadQuorum = member.standalone === true && exchange.isPublished
-  if (hadQuorum) await recordQuorum(dataDir, member, startedAtMs).catch(() => undefined)
+  if (hadQuorum) await recordQuorum(memberDir, member, startedAtMs).catch(() => undefined)
 
   const isComplete = exchange.isPublished && renewalError === undefined
-  await scheduleSync(dataDir, nextSyncDelayMs(isComplete, certificate))
+  await scheduleSync(memberDir, nextSyncDelayMs(isComplete, certificate))
   return { node: member.node, etcdError: exchange.etcdError, renewalError, certificate }
 }
 
 /** Returns the text of both certificates, without any that is missing or unreadable. */
-async function readCertificates (dataDir: string): Promise<string> {
-  const files = [memberLeafFiles(dataDir), memberLeafFiles(dataDir, 'client')]
+async function readCertificates (memberDir: MemberDir): Promise<string> {
+  const files = [memberDir.leafFiles(), memberDir.leafFiles('client')]
   return (await Promise.all(files.map(async ({ cert }) => readFile(cert, 'utf8').catch(() => '')))).join()
 }
 
@@ -100,32 +99,32 @@ async function readCertificates (dataDir: string): Promise<string> {
 async function renewIfManaged (
   platform: Platform, member: ActiveMember
 ): Promise<Pick<SyncResult, 'certificate' | 'renewalError'>> {
-  const { dataDir } = platform
-  const { cert: certFile } = memberLeafFiles(dataDir)
+  const { memberDir } = platform
+  const { cert: certFile } = memberDir.leafFiles()
   const isManaged = member.etcd.cert === certFile || existsSync(certFile)
   if (!isManaged) return { certificate: undefined, renewalError: undefined }
-  const trigger = existsSync(join(dataDir, SCHEDULE_FILE)) ? 'periodic' : 'first-sync'
+  const trigger = existsSync(memberDir.join(SCHEDULE_FILE)) ? 'periodic' : 'first-sync'
   const failure = await renewCertificate(platform, member, trigger)
-  const renewalError = failure?.message ?? await explainExpiringCa(dataDir, member)
-  return { certificate: await readEarliestValidity(dataDir), renewalError }
+  const renewalError = failure?.message ?? await explainExpiringCa(memberDir, member)
+  return { certificate: await readEarliestValidity(memberDir), renewalError }
 }
 
 /** No certificate outlives its CA, so a renewal does nothing once that is about to expire. */
-async function explainExpiringCa (dataDir: string, { standalone }: ActiveMember): Promise<string | undefined> {
+async function explainExpiringCa (memberDir: MemberDir, { standalone }: ActiveMember): Promise<string | undefined> {
   const nowMs = Date.now()
   // In an attached cluster, the CA that verifies the servers belongs to the tool that runs etcd, so it is not checked.
-  const cas = (await readMemberCas(dataDir)).filter(({ name }) => standalone === true || name === 'etcd CA')
+  const cas = (await readMemberCas(memberDir)).filter(({ name }) => standalone === true || name === 'etcd CA')
   const ca = cas.find(({ cert }) => isRenewalOverdue(readValidity(cert), nowMs))
   if (ca === undefined) return undefined
   const remedy = standalone === true
     ? 'Run `lockkeeper cert renew-ca`'
-    : `Renew it with the tool that runs etcd, copy it to ${memberCaFiles(dataDir).cert}, and restart this member`
+    : `Renew it with the tool that runs etcd, copy it to ${memberDir.caFiles.cert}, and restart this member`
   return `cannot extend the certificates: the ${describeCaExpiry(ca, nowMs)}. ${remedy}`
 }
 
 /** Reports whether etcd has to restart, because it has loaded a CA that was renewed since. */
-export async function isCaRestartPending (dataDir: string, { runningCaExpiry }: ActiveMember): Promise<boolean> {
-  const caExpiry = await readCaExpiry(dataDir)
+export async function isCaRestartPending (memberDir: MemberDir, { runningCaExpiry }: ActiveMember): Promise<boolean> {
+  const caExpiry = await readCaExpiry(memberDir)
   return runningCaExpiry !== undefined && caExpiry !== undefined && caExpiry > runningCaExpiry
 }
 
@@ -140,18 +139,18 @@ interface Exchange {
  * Updates the member's copies of the cluster's state, and then publishes its own. Never throws: a problem with etcd or
  * with the cache must not prevent the renewal, which may be what repairs it.
  */
-async function syncWithEtcd (dataDir: string, member: ActiveMember): Promise<Exchange> {
+async function syncWithEtcd (memberDir: MemberDir, member: ActiveMember): Promise<Exchange> {
   try {
     return await withEtcd(await loadMemberOptions(member.etcd), async (etcd): Promise<Exchange> => {
-      const refreshed = await refreshClusterCache(dataDir, member, etcd, READ_TIMEOUT_MS)
+      const refreshed = await refreshClusterCache(memberDir, member, etcd, READ_TIMEOUT_MS)
       if (!refreshed.ok) return { etcdError: refreshed.failure.message, isPublished: false }
-      await syncFenceState(dataDir, member, etcd.store)
+      await syncFenceState(memberDir, member, etcd.store)
       // If this fails, the next sync retries.
-      if (member.standalone === true) await syncCas(dataDir, etcd.store)
+      if (member.standalone === true) await syncCas(memberDir, etcd.store)
       const { settingsSource } = refreshed.value
       // If this fails, the copy stays in force, `doctor` reports the loss, and the next sync retries.
       if (settingsSource.kind === 'lost') await repairSettings(etcd.store, settingsSource.version)
-      return { isPublished: await publishMember(dataDir, member, etcd) }
+      return { isPublished: await publishMember(memberDir, member, etcd) }
     })
   } catch (error) {
     return { etcdError: errorMessage(error), isPublished: false }
@@ -159,7 +158,7 @@ async function syncWithEtcd (dataDir: string, member: ActiveMember): Promise<Exc
 }
 
 /** Publishes the member's new peer URL, if any, and its flags. Returns false unless it is a voter with quorum. */
-async function publishMember (dataDir: string, member: ActiveMember, etcd: EtcdConnection): Promise<boolean> {
+async function publishMember (memberDir: MemberDir, member: ActiveMember, etcd: EtcdConnection): Promise<boolean> {
   const { memberId, peerUrl, previousPeerUrl, runningFlags, runningCaExpiry } = member
   const list = await etcd.membership.readLocal({ timeoutMs: READ_TIMEOUT_MS })
   if (!list.ok) return false
@@ -175,7 +174,7 @@ async function publishMember (dataDir: string, member: ActiveMember, etcd: EtcdC
     const updated = await etcd.client.unary('Cluster.MemberUpdate', request, { timeoutMs: UPDATE_TIMEOUT_MS })
     if (!updated.ok) return false
   }
-  await forgetMove(dataDir, peerUrl)
+  await forgetMove(memberDir, peerUrl)
 
   const report = { ...runningFlags, ...runningCaExpiry !== undefined && { [CA_EXPIRY_FIELD]: runningCaExpiry } }
   const reported = await reportFlags(etcd.store, memberId, report, members.map(({ id }) => hexId(id)))
@@ -183,17 +182,17 @@ async function publishMember (dataDir: string, member: ActiveMember, etcd: EtcdC
 }
 
 /** Forgets a published move, so that it cannot undo a later `etcdctl member update`. */
-async function forgetMove (dataDir: string, publishedUrl: string): Promise<void> {
+async function forgetMove (memberDir: MemberDir, publishedUrl: string): Promise<void> {
   // `leave` may have changed the file since this sync read it.
-  const current = await readMemberFile(dataDir)
+  const current = await readMemberFile(memberDir)
   if (current?.previousPeerUrl === undefined || current.peerUrl !== publishedUrl) return
-  await writeMemberFile(dataDir, { ...current, previousPeerUrl: undefined })
+  await writeMemberFile(memberDir, { ...current, previousPeerUrl: undefined })
 }
 
 /** Returns the validity of the member's certificate that expires first. */
-async function readEarliestValidity (dataDir: string): Promise<Validity | undefined> {
+async function readEarliestValidity (memberDir: MemberDir): Promise<Validity | undefined> {
   try {
-    const files = [memberLeafFiles(dataDir), memberLeafFiles(dataDir, 'client')]
+    const files = [memberDir.leafFiles(), memberDir.leafFiles('client')]
     const validities = await Promise.all(files.map(async ({ cert }) => readValidity(await readFile(cert, 'utf8'))))
     return validities.sort((a, b) => a.notAfterMs - b.notAfterMs)[0]
   } catch {
@@ -212,16 +211,16 @@ function renewalDelayMs (validity: Validity): number {
   return untilDueMs > 0 ? untilDueMs : Math.abs(validity.notAfterMs - Date.now()) / 4
 }
 
-async function scheduleSync (dataDir: string, delayMs: number): Promise<void> {
+async function scheduleSync (memberDir: MemberDir, delayMs: number): Promise<void> {
   // Best effort: without the file, the next sync runs early.
-  await writeFile(join(dataDir, SCHEDULE_FILE), `${Math.ceil((Date.now() + delayMs) / 1_000)}\n`, { mode: 0o600 })
+  await writeFile(memberDir.join(SCHEDULE_FILE), `${Math.ceil((Date.now() + delayMs) / 1_000)}\n`, { mode: 0o600 })
     .catch(() => undefined)
 }
 
 /** Makes the next sync due immediately. */
-export async function requestSync (dataDir: string): Promise<void> {
+export async function requestSync (memberDir: MemberDir): Promise<void> {
   // Best effort: a read-only disk must not stop a member.
-  await rm(join(dataDir, SCHEDULE_FILE)).catch(() => undefined)
+  await rm(memberDir.join(SCHEDULE_FILE)).catch(() => undefined)
 }
 
 /**
@@ -231,32 +230,32 @@ export async function requestSync (dataDir: string): Promise<void> {
 export async function syncPeriodically (
   platform: Platform, onEvent: JoinEventListener, signal: AbortSignal
 ): Promise<void> {
-  const { dataDir } = platform
+  const { memberDir } = platform
   const isStopped = (): boolean => signal.aborted
   while (!isStopped()) {
     const message = await syncMember(platform).then(({ renewalError }) => renewalError, errorMessage)
     if (isStopped()) return
     if (message !== undefined) onEvent({ kind: 'warning', code: 'CertificateRenewalFailed', message })
     // Not awaited, because a large backup must not delay the next renewal.
-    backUpIfDue(dataDir, signal).catch((error: unknown) => {
+    backUpIfDue(memberDir, signal).catch((error: unknown) => {
       if (!isStopped()) onEvent({ kind: 'warning', code: 'BackupFailed', message: errorMessage(error) })
     })
     await systemClock.sleep(MIN_INTERVAL_MS, signal)
-    await waitUntilDue(dataDir, signal)
+    await waitUntilDue(memberDir, signal)
   }
 }
 
 /** Sleeps in short steps, because another process may change the schedule. */
-async function waitUntilDue (dataDir: string, signal: AbortSignal): Promise<void> {
+async function waitUntilDue (memberDir: MemberDir, signal: AbortSignal): Promise<void> {
   while (!signal.aborted) {
-    const delayMs = await readDelayMs(dataDir)
+    const delayMs = await readDelayMs(memberDir)
     if (delayMs <= 0) return
     await systemClock.sleep(Math.min(delayMs, SCHEDULE_POLL_MS), signal)
   }
 }
 
-async function readDelayMs (dataDir: string): Promise<number> {
-  const text = await readFile(join(dataDir, SCHEDULE_FILE), 'utf8').catch(() => '0')
+async function readDelayMs (memberDir: MemberDir): Promise<number> {
+  const text = await readFile(memberDir.join(SCHEDULE_FILE), 'utf8').catch(() => '0')
   const delayMs = Number(text) * 1_000 - Date.now()
   // The schedule is rounded up to a second. Any longer delay means that the clock was set back.
   return delayMs <= SYNC_INTERVAL_MS + 1_000 ? delayMs : 0
@@ -264,10 +263,10 @@ async function readDelayMs (dataDir: string): Promise<number> {
 
 /** Lists the etcd flags that would change if the member restarted now. Empty if the local etcd does not respond. */
 export async function listPendingFlags (
-  dataDir: string, member: ActiveMember, { values }: ExtraFlags
+  memberDir: MemberDir, member: ActiveMember, { values }: ExtraFlags
 ): Promise<string[]> {
   const { runningFlags } = member
-  const copy = await readSettingsCopy(dataDir, member)
+  const copy = await readSettingsCopy(memberDir, member)
   const read = await loadMemberOptions(member.etcd)
     .then(async options => withEtcd(options, async ({ store }) => readClusterConfig(store, READ_TIMEOUT_MS, copy)))
     .catch(() => undefined) // The certificate is unreadable. A restart reissues it and fetches the settings.

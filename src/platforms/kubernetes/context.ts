@@ -7,6 +7,7 @@ import { redact } from '../../lib/redact.ts'
 import type { TransientCode } from '../../member/errors.ts'
 import type { NodeOptions } from '../../member/node/node.ts'
 import type { Platform } from '../../member/platform.ts'
+import type { MemberDir } from '../../member/state/directory.ts'
 import type { ActiveMember } from '../../member/state/member-file.ts'
 import type { NodeLocks } from '../process/suspension.ts'
 import type { PodErrorCode } from './errors.ts'
@@ -54,8 +55,7 @@ export interface PodContext {
   readonly pod: Pod
   readonly platform: Platform
   readonly flags: NodeFlags
-  /** The member directory. */
-  readonly dataDir: string
+  readonly memberDir: MemberDir
   readonly objects: ReleaseObjects
   readonly deps: PodDeps
   readonly logger: FastifyBaseLogger

@@ -5,9 +5,10 @@
  * A pod that joins remembers this too, or else those pods would serve the old import without the one that made it.
  */
 import { mkdir } from 'node:fs/promises'
-import { dirname, join } from 'node:path'
+import { dirname } from 'node:path'
 import { jsonParser, TEXT, UINT64 } from '../../lib/json.ts'
 import { readJsonFile, writeStateFile } from '../../lib/state-file.ts'
+import type { MemberDir } from '../../member/state/directory.ts'
 import { findForeignEtcdDirs } from '../../member/state/foreign-data.ts'
 import { isAdmitted, readMemberFile } from '../../member/state/member-file.ts'
 import { readAppliedIndex } from '../../member/storage/local-member.ts'
@@ -25,29 +26,29 @@ const parseSources = jsonParser({
 })
 
 /** Each cluster has its own file, so that a restore that is rolled back leaves the current member's as it is. */
-function sourcesPath (dataDir: string, clusterId: string): string {
-  return join(dataDir, `import-${clusterId}.json`)
+function sourcesPath (memberDir: MemberDir, clusterId: string): string {
+  return memberDir.join(`import-${clusterId}.json`)
 }
 
 /** Records the current state of the other etcd's data, if the volume has any, for this pod's member of a cluster. */
-export async function rememberSources (dataDir: string, clusterId: string): Promise<void> {
-  const etcdDirs = await findForeignEtcdDirs(dirname(dataDir))
+export async function rememberSources (memberDir: MemberDir, clusterId: string): Promise<void> {
+  const etcdDirs = await findForeignEtcdDirs(dirname(memberDir.path))
   if (etcdDirs.length === 0) return
   const sources = []
   for (const etcdDir of etcdDirs) {
     const raftIndex = await readAppliedIndex(etcdDir)
     if (raftIndex !== undefined) sources.push({ etcdDir, raftIndex: String(raftIndex) })
   }
-  await mkdir(dataDir, { recursive: true, mode: 0o700 })
-  await writeStateFile(sourcesPath(dataDir, clusterId), { sources })
+  await mkdir(memberDir.path, { recursive: true, mode: 0o700 })
+  await writeStateFile(sourcesPath(memberDir, clusterId), { sources })
 }
 
 /** Lists the other etcd's data directories that have changed since {@link rememberSources} for the current member. */
-export async function listChangedSources (dataDir: string): Promise<string[]> {
-  const member = await readMemberFile(dataDir)
+export async function listChangedSources (memberDir: MemberDir): Promise<string[]> {
+  const member = await readMemberFile(memberDir)
   if (!isAdmitted(member)) return []
   // A record that cannot be read is no reason to keep a member down.
-  const record = await readJsonFile(sourcesPath(dataDir, member.clusterId), parseSources).catch(() => undefined)
+  const record = await readJsonFile(sourcesPath(memberDir, member.clusterId), parseSources).catch(() => undefined)
   const changedDirs: string[] = []
   for (const { etcdDir, raftIndex } of record?.sources ?? []) {
     if (hasSourceChanged(BigInt(raftIndex), await readAppliedIndex(etcdDir))) changedDirs.push(etcdDir)
@@ -56,10 +57,10 @@ export async function listChangedSources (dataDir: string): Promise<string[]> {
 }
 
 /** Lets the member run although its sources have changed, until they change again. Returns false if none had. */
-export async function keepMember (dataDir: string): Promise<boolean> {
-  const member = await readMemberFile(dataDir)
-  const changedDirs = await listChangedSources(dataDir)
+export async function keepMember (memberDir: MemberDir): Promise<boolean> {
+  const member = await readMemberFile(memberDir)
+  const changedDirs = await listChangedSources(memberDir)
   if (!isAdmitted(member) || changedDirs.length === 0) return false
-  await rememberSources(dataDir, member.clusterId)
+  await rememberSources(memberDir, member.clusterId)
   return true
 }

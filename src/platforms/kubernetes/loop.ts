@@ -67,7 +67,7 @@ type AttemptOutcome = Extract<PodAction, { kind: 'wait' | 'decide-again' }>
  * @param onVoter called once the member serves
  */
 async function runAttempt (podContext: PodContext, onVoter: () => void): Promise<AttemptOutcome> {
-  const { pod, dataDir, deps, logger, signal: podSignal } = podContext
+  const { pod, memberDir, deps, logger, signal: podSignal } = podContext
   const stop = new AbortController()
   const release = await tryUseNode(deps, () => { stop.abort(new UrgentStop()) })
   if (release === undefined) {
@@ -87,7 +87,7 @@ async function runAttempt (podContext: PodContext, onVoter: () => void): Promise
   podSignal.addEventListener('abort', onPodStop)
   try {
     if (podSignal.aborted) return { kind: 'decide-again' }
-    await checkExposure(pod, dataDir)
+    await checkExposure(pod, memberDir)
     const action = await prepareStart(context)
     if (action.kind === 'wait' || action.kind === 'decide-again') return action
     runsMember = true

@@ -5,7 +5,7 @@ import { fenceMember, liftFence, readFence, readPublishedNotices, saveRecords } 
 import { describeNotice } from '../../member/fencing/messages.ts'
 import { signRecord } from '../../member/fencing/records.ts'
 import { timeAfter } from '../../member/fencing/rules.ts'
-import { memberCaFiles } from '../../member/state/certificates.ts'
+import type { MemberDir } from '../../member/state/directory.ts'
 import { isActive, readMemberFile } from '../../member/state/member-file.ts'
 import type { AdmittedMember } from '../../member/state/member-file.ts'
 import { readFileIfExists } from '../../pki/files.ts'
@@ -18,31 +18,33 @@ import type { NoticeFacts } from './rules.ts'
 
 /** Gathers what a member knows about the clusters that have replaced each other. */
 export async function readNoticeFacts (
-  dataDir: string, member: AdmittedMember, claim: Claim | undefined
+  memberDir: MemberDir, member: AdmittedMember, claim: Claim | undefined
 ): Promise<NoticeFacts> {
   return {
     clusterId: member.clusterId,
-    fence: await readFence(dataDir, member),
-    claimed: await selectAuthentic(dataDir, listNotices(claim)),
-    published: await readPublishedNotices(dataDir, member)
+    fence: await readFence(memberDir, member),
+    claimed: await selectAuthentic(memberDir, listNotices(claim)),
+    published: await readPublishedNotices(memberDir, member)
   }
 }
 
 /** Fences a member that is not running, or lifts its fence, according to its peers and then to the claim. */
-export async function updateFence (dataDir: string, member: AdmittedMember, claim: Claim | undefined): Promise<void> {
+export async function updateFence (
+  memberDir: MemberDir, member: AdmittedMember, claim: Claim | undefined
+): Promise<void> {
   // Only a fenced member needs this poll. For any other, the joiner polls the peers when it starts the member.
-  if ((await readFence(dataDir, member))?.cause === 'notice') {
-    await enforceFence(dataDir, member, await pollPeers(dataDir, member), observeStopped())
+  if ((await readFence(memberDir, member))?.cause === 'notice') {
+    await enforceFence(memberDir, member, await pollPeers(memberDir, member), observeStopped())
   }
-  const facts = await readNoticeFacts(dataDir, member, claim)
+  const facts = await readNoticeFacts(memberDir, member, claim)
   const decision = decideClaimFence(facts)
-  if (decision.kind === 'stop') await fenceMember(dataDir, member, decision.fence)
+  if (decision.kind === 'stop') await fenceMember(memberDir, member, decision.fence)
   if (decision.kind !== 'lift') return
   // With its own copy, the member ignores the withdrawn notice even if an older claim is put back.
-  const caKey = await readFileIfExists(memberCaFiles(dataDir).key)
+  const caKey = await readFileIfExists(memberDir.caFiles.key)
   const addresses = { peerUrls: facts.fence === undefined ? [] : [facts.fence.notice.peerUrl], servers: [] }
-  if (caKey !== undefined) await saveRecords(dataDir, member, [signRecord(decision.notice, addresses, caKey)])
-  await liftFence(dataDir)
+  if (caKey !== undefined) await saveRecords(memberDir, member, [signRecord(decision.notice, addresses, caKey)])
+  await liftFence(memberDir)
 }
 
 /**
@@ -50,11 +52,11 @@ export async function updateFence (dataDir: string, member: AdmittedMember, clai
  * @throws LockkeeperError if the claim cannot be read or written. The member keeps running.
  */
 export async function enforceClaim (context: PodContext): Promise<void> {
-  const { pod, dataDir, objects, deps, logger, report } = context
+  const { pod, memberDir, objects, deps, logger, report } = context
   const { value: claim, write } = await objects.readClaim()
-  const member = await readMemberFile(dataDir)
+  const member = await readMemberFile(memberDir)
   if (!isActive(member)) return
-  const facts = { ...await readNoticeFacts(dataDir, member, claim), podName: pod.name, claim }
+  const facts = { ...await readNoticeFacts(memberDir, member, claim), podName: pod.name, claim }
   // Quorum affects only what is written, and checking for it must not delay a stop.
   let step = decideRunningPod({ ...facts, hasQuorum: true })
   if (step.kind === 'write' && !await deps.hasQuorum(member)) step = decideRunningPod({ ...facts, hasQuorum: false })
@@ -63,7 +65,7 @@ export async function enforceClaim (context: PodContext): Promise<void> {
       return
     case 'stop':
       logger.error({ event: 'member-fenced' }, `stopping the local member: ${describeNotice(step.fence.notice)}`)
-      return fenceMember(dataDir, member, step.fence)
+      return fenceMember(memberDir, member, step.fence)
     case 'write':
       await write(step.claim)
       return

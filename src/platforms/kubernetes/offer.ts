@@ -32,10 +32,10 @@ export async function readPublishedToken ({ pod, flags, objects }: PodContext): 
  * nothing, because it outlives its cluster.
  */
 export async function requestOffer (context: PodContext): Promise<string> {
-  const { pod, dataDir, signal } = context
+  const { pod, memberDir, signal } = context
   const token = await readPublishedToken(context)
   // The credentials of another pod's member must never be used.
-  const member = await findOtherOwner(pod, dataDir) === undefined ? await readMemberFile(dataDir) : undefined
+  const member = await findOtherOwner(pod, memberDir) === undefined ? await readMemberFile(memberDir) : undefined
   const peerAddress = podUrl(pod, PEER_PORT)
   const request = { node: pod.name, peerAddress, dataLost: member?.memberId, memberSecret: member?.secret }
   const response = await postDryRun(token, request, AbortSignal.any([signal, AbortSignal.timeout(OFFER_TIMEOUT_MS)]))

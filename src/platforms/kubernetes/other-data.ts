@@ -5,7 +5,7 @@ import { RefusedError } from '../../lib/errors.ts'
 import { isInDomain, urlHost } from '../../lib/net.ts'
 import { sanitize } from '../../lib/sanitize.ts'
 import type { FenceExplanation } from '../../member/fencing/messages.ts'
-import { findEtcdDataDir } from '../../member/state/directory.ts'
+import type { MemberDir } from '../../member/state/directory.ts'
 import { describeRecency, listForeignEntries, searchVolume } from '../../member/state/foreign-data.ts'
 import { isMemberDirReserved } from '../../member/state/member-file.ts'
 import { hasWal } from '../../member/storage/data-dir.ts'
@@ -17,11 +17,11 @@ import { findOtherOwner, podMemberDir } from './volume.ts'
 const MAX_LISTED_ENTRIES = 5
 
 /** Explains a volume that holds the member of another pod. Returns undefined if it does not. */
-export async function explainMisplacedMember (pod: Pod, dataDir: string): Promise<FenceExplanation | undefined> {
-  const owner = await findOtherOwner(pod, dataDir)
+export async function explainMisplacedMember (pod: Pod, memberDir: MemberDir): Promise<FenceExplanation | undefined> {
+  const owner = await findOtherOwner(pod, memberDir)
   if (owner === undefined) return undefined
   const message = `this volume belongs to ${sanitize(urlHost(owner.peerUrl))}, so this pod does not run its member`
-  const etcdDir = findEtcdDataDir(dataDir)
+  const etcdDir = memberDir.findEtcdDir()
   if (!hasWal(etcdDir)) {
     const remediation = 'Bind it to its own pod again. It has no etcd data, so unless you need the backups on it, ' +
       `you can also run ${formatReplacePod(pod)}`
@@ -40,8 +40,8 @@ export async function explainMisplacedMember (pod: Pod, dataDir: string): Promis
 }
 
 /** Explains a volume that has no member, but has files that Lockkeeper did not write. */
-export async function explainForeignData (pod: Pod, dataDir: string): Promise<FenceExplanation> {
-  const serverDir = dirname(dataDir)
+export async function explainForeignData (pod: Pod, memberDir: MemberDir): Promise<FenceExplanation> {
+  const serverDir = dirname(memberDir.path)
   const { etcdDirs: [etcdDir, ...otherDirs], unreadableDirs: [unreadableDir] } = await searchVolume(serverDir)
   if (etcdDir === undefined && unreadableDir !== undefined) return explainUnreadableDir(unreadableDir)
   const startOver = `To start empty instead, ${formatReplacePod(pod)} deletes the volume`
@@ -72,8 +72,8 @@ async function explainUnreadableDir (directory: string): Promise<FenceExplanatio
 }
 
 /** Explains a member whose import is older than its source. Returns undefined if it is not. */
-export async function explainOutdatedImport (pod: Pod, dataDir: string): Promise<FenceExplanation | undefined> {
-  const changedDirs = await listChangedSources(dataDir)
+export async function explainOutdatedImport (pod: Pod, memberDir: MemberDir): Promise<FenceExplanation | undefined> {
+  const changedDirs = await listChangedSources(memberDir)
   const [etcdDir] = changedDirs
   if (etcdDir === undefined) return undefined
   const message = `the etcd in ${formatList(changedDirs)} has run since this pod got its member, which may lack its ` +
@@ -86,14 +86,14 @@ export async function explainOutdatedImport (pod: Pod, dataDir: string): Promise
 }
 
 /** Explains the etcd data on a volume that is not this pod's own. Returns undefined if it does not concern the pod. */
-export async function explainOtherData (pod: Pod, dataDir: string): Promise<FenceExplanation | undefined> {
-  const misplaced = await explainMisplacedMember(pod, dataDir)
+export async function explainOtherData (pod: Pod, memberDir: MemberDir): Promise<FenceExplanation | undefined> {
+  const misplaced = await explainMisplacedMember(pod, memberDir)
   if (misplaced !== undefined) return misplaced
   // Once the pod has had a member, the other etcd's data matters only if it changes.
-  if (isMemberDirReserved(dataDir)) return explainOutdatedImport(pod, dataDir)
-  const { etcdDirs, unreadableDirs } = await searchVolume(dirname(dataDir))
+  if (isMemberDirReserved(memberDir)) return explainOutdatedImport(pod, memberDir)
+  const { etcdDirs, unreadableDirs } = await searchVolume(dirname(memberDir.path))
   const mayHaveEtcdData = etcdDirs.length > 0 || unreadableDirs.length > 0
-  return mayHaveEtcdData ? explainForeignData(pod, dataDir) : undefined
+  return mayHaveEtcdData ? explainForeignData(pod, memberDir) : undefined
 }
 
 /**

@@ -1,7 +1,6 @@
 /** Applies the chart's root password, and keeps etcd's authentication enabled while the chart has one. */
 import { enableAuth } from '../../member/bootstrap/auth.ts'
-import { memberCaFiles } from '../../member/state/certificates.ts'
-import { findEtcdDataDir } from '../../member/state/directory.ts'
+import type { MemberDir } from '../../member/state/directory.ts'
 import { isActive, readMemberFile } from '../../member/state/member-file.ts'
 import { ignoreUnreadableData } from '../../member/storage/data-file.ts'
 import { isAuthEnabled } from '../../member/storage/local-member.ts'
@@ -39,13 +38,13 @@ export function wouldExposeData ({ servesPlainHttp, password, isAuthEnabled }: E
  * Checks that a missing Secret does not leave plain HTTP without a password.
  * @throws PodError with the code `PasswordMissing`
  */
-export async function checkExposure (pod: Pod, dataDir: string): Promise<void> {
+export async function checkExposure (pod: Pod, memberDir: MemberDir): Promise<void> {
   const { servesPlainHttp, passwordFile } = pod
   const given = await readRootPassword(pod) === undefined ? 'missing' : 'present'
   const facts: ExposureFacts = {
     servesPlainHttp,
     password: passwordFile === undefined ? 'unwanted' : given,
-    isAuthEnabled: await readAuthEnabled(dataDir)
+    isAuthEnabled: await readAuthEnabled(memberDir)
   }
   if (!wouldExposeData(facts)) return
   throw new PodError('PasswordMissing', `refusing to serve plain HTTP without authentication: ${MISSING_PASSWORD}`)
@@ -68,7 +67,7 @@ export function decidePassword ({ isAuthEnabled, applied }: PasswordFacts): 'kee
  * Returns a task that applies the password whenever it has changed, or authentication has been disabled. The task
  * returns false if it must be repeated, and throws a PodError if the password is missing or etcd rejects it.
  */
-export function createPasswordTask ({ pod, dataDir, deps, report }: PodContext): () => Promise<boolean> {
+export function createPasswordTask ({ pod, memberDir, deps, report }: PodContext): () => Promise<boolean> {
   let appliedPassword: string | undefined
   function compare (password: string): PasswordFacts['applied'] {
     if (appliedPassword === undefined) return 'none'
@@ -77,11 +76,11 @@ export function createPasswordTask ({ pod, dataDir, deps, report }: PodContext):
   return async () => {
     const password = await readRootPassword(pod)
     if (password === undefined) throw new PodError('PasswordMissing', MISSING_PASSWORD)
-    const decision = decidePassword({ isAuthEnabled: await readAuthEnabled(dataDir), applied: compare(password) })
+    const decision = decidePassword({ isAuthEnabled: await readAuthEnabled(memberDir), applied: compare(password) })
     if (decision === 'keep') return true
 
-    const member = await readMemberFile(dataDir)
-    const ca = await readPair(memberCaFiles(dataDir))
+    const member = await readMemberFile(memberDir)
+    const ca = await readPair(memberDir.caFiles)
     if (!isActive(member) || ca === undefined || !await deps.hasQuorum(member)) return false
     if (decision === 'reapply') report('AuthDisabled', AUTH_DISABLED)
     const enabled = await enableAuth(`https://127.0.0.1:${CLIENT_PORT}`, ca, password)
@@ -91,6 +90,6 @@ export function createPasswordTask ({ pod, dataDir, deps, report }: PodContext):
   }
 }
 
-async function readAuthEnabled (dataDir: string): Promise<boolean | undefined> {
-  return isAuthEnabled(findEtcdDataDir(dataDir)).catch(ignoreUnreadableData)
+async function readAuthEnabled (memberDir: MemberDir): Promise<boolean | undefined> {
+  return isAuthEnabled(memberDir.findEtcdDir()).catch(ignoreUnreadableData)
 }

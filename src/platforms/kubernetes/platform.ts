@@ -3,7 +3,8 @@ import { PEER_PORT } from '../../member/etcd/urls.ts'
 import { toPeerUrls } from '../../member/fencing/stop.ts'
 import type { Platform } from '../../member/platform.ts'
 import type { Remedies } from '../../member/remedies.ts'
-import { memberCaFiles, readCaKey } from '../../member/state/certificates.ts'
+import { readCaKey } from '../../member/state/certificates.ts'
+import type { MemberDir } from '../../member/state/directory.ts'
 import { readChildStart } from '../process/platform.ts'
 import { chooseCluster } from './notices.ts'
 import { ReleaseObjects } from './objects.ts'
@@ -12,15 +13,15 @@ import type { Pod } from './pod.ts'
 import { stopSuccessors, unfencePods } from './unfence.ts'
 
 /** Returns the platform of a pod's member. */
-export function podPlatform (dataDir: string, pod: Pod): Platform {
+export function podPlatform (memberDir: MemberDir, pod: Pod): Platform {
   const remedies = createRemedies(pod)
   return {
-    dataDir,
+    memberDir,
     remedies,
     hasStableIdentity: true,
     serviceNames: listServiceNames(pod),
     hasDeclaredFlags: true,
-    readLastStart: async () => readChildStart(dataDir),
+    readLastStart: async () => readChildStart(memberDir),
     async recordChoice (clusterId, issue) {
       const objects = new ReleaseObjects(pod)
       const podUrls = await listPodUrls(pod, objects)
@@ -28,9 +29,9 @@ export function podPlatform (dataDir: string, pod: Pod): Platform {
     },
     async unfence (member, request) {
       const objects = new ReleaseObjects(pod)
-      const caKey = await readCaKey(memberCaFiles(dataDir).key)
+      const caKey = await readCaKey(memberDir.caFiles.key)
       const podUrls = await listPodUrls(pod, objects)
-      const orders = await unfencePods(objects, { ...request, dataDir, member, caKey })
+      const orders = await unfencePods(objects, { ...request, memberDir, member, caKey })
       if (orders.length === 0) return undefined
       const { hosts, isAssumedLost } = request
       const search = { member, podUrls, peerUrls: toPeerUrls(hosts), servers: [], isAssumedLost }

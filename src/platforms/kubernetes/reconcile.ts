@@ -15,7 +15,6 @@ import { READ_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import { loadMemberOptions } from '../../member/etcd/access.ts'
 import { probeQuorum } from '../../member/fencing/state.ts'
 import { leaveCluster } from '../../member/join/leave.ts'
-import { memberCaFiles } from '../../member/state/certificates.ts'
 import { readClusterCache, readSavedSettings } from '../../member/state/cluster-cache.ts'
 import { isActive, readMemberFile } from '../../member/state/member-file.ts'
 import type { ActiveMember } from '../../member/state/member-file.ts'
@@ -49,9 +48,9 @@ const CLIENT_SUBJECTS = {
  * @throws LockkeeperError if a step failed. The next pass repeats it.
  */
 export async function reconcile (context: PodContext, isFirst: boolean): Promise<boolean> {
-  const { dataDir, logger } = context
-  const member = await readMemberFile(dataDir)
-  const ca = await readPair(memberCaFiles(dataDir))
+  const { memberDir, logger } = context
+  const member = await readMemberFile(memberDir)
+  const ca = await readPair(memberDir.caFiles)
   if (!isActive(member) || ca === undefined) return false
   return withEtcd(await loadMemberOptions(member.etcd), async etcd => {
     if (!await probeQuorum(etcd.store)) return false
@@ -93,8 +92,8 @@ export async function hasQuorum (member: ActiveMember): Promise<boolean> {
 }
 
 /** Implements `PodDeps.readVoters`. Each call connects again, because a pod may have a new address since the last. */
-export async function readVoters ({ pod, dataDir }: PodContext): Promise<Voter[] | undefined> {
-  const member = await readMemberFile(dataDir)
+export async function readVoters ({ pod, memberDir }: PodContext): Promise<Voter[] | undefined> {
+  const member = await readMemberFile(memberDir)
   if (!isActive(member)) return undefined
   return withEtcd(await loadMemberOptions(member.etcd), async etcd => {
     const views = startViewCache(toAdmissionDeps(etcd))
@@ -115,11 +114,11 @@ async function adoptClaim ({ objects }: PodContext): Promise<boolean> {
 }
 
 async function publishClientCertificate (
-  { dataDir, objects }: PodContext, ca: CertifiedKey, secret: keyof typeof CLIENT_SUBJECTS
+  { memberDir, objects }: PodContext, ca: CertifiedKey, secret: keyof typeof CLIENT_SUBJECTS
 ): Promise<void> {
   const { value, write } = await objects.readSecret(secret)
   const published = { cert: value['tls.crt'] ?? '', key: value['tls.key'] ?? '' }
-  const ttlMs = certTtlMs((await readClusterCache(dataDir)).settings)
+  const ttlMs = certTtlMs((await readClusterCache(memberDir)).settings)
   // Another pod may have published a renewed CA, which this one has yet to get.
   const publishedCa = preferRenewed(value['ca.crt'], ca.cert)
   const isCurrent = value['ca.crt'] === publishedCa &&
@@ -160,7 +159,7 @@ async function publishToken (
 }
 
 async function storeChartSettings (context: PodContext, { store }: EtcdConnection): Promise<boolean> {
-  const [copy] = await readSavedSettings(context.dataDir)
+  const [copy] = await readSavedSettings(context.memberDir)
   const { ok } = await updateSettings(store, stored => ({ ...stored, ...listChartSettings(context) }), copy)
   return ok
 }
@@ -188,9 +187,9 @@ async function removeSurplusMember ({ pod, objects, logger }: PodContext, etcd: 
  * @returns true if the member has left
  * @throws PodError with the code `KubernetesUnavailable`
  */
-export async function leaveIfSurplus ({ pod, platform, dataDir, objects, logger }: PodContext): Promise<boolean> {
+export async function leaveIfSurplus ({ pod, platform, memberDir, objects, logger }: PodContext): Promise<boolean> {
   if (!isSurplus(pod, pod.name, (await objects.countPods()).replicas)) return false
-  if (await findOtherOwner(pod, dataDir) !== undefined) return false
+  if (await findOtherOwner(pod, memberDir) !== undefined) return false
   const result = await leaveCluster(platform, REMOVAL_TIMEOUT_MS)
     .catch((error: unknown) => ({ detail: errorMessage(error) }))
   if ('detail' in result) {

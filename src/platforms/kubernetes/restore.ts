@@ -4,10 +4,10 @@ import { dirname } from 'node:path'
 import { parseExtraFlags } from '../../member/etcd/config.ts'
 import { checkVoter } from '../../member/etcd/local-status.ts'
 import { PEER_PORT } from '../../member/etcd/urls.ts'
-import { readRestoreRecord, stagingPath } from '../../member/fencing/restore-record.ts'
+import { readRestoreRecord } from '../../member/fencing/restore-record.ts'
 import { applyStep } from '../../member/plan/transaction.ts'
 import { waitUntil } from '../../member/plan/wait.ts'
-import { findEtcdDataDir } from '../../member/state/directory.ts'
+import type { MemberDir } from '../../member/state/directory.ts'
 import { findForeignEtcdDirs } from '../../member/state/foreign-data.ts'
 import type { RestoreHost, RestoreTools } from '../../restore/host.ts'
 import { openForeignData } from '../../restore/source.ts'
@@ -25,8 +25,8 @@ import { findOtherOwner, forgetServer, markClaimed, podMemberDir, podVolumeDir, 
 
 /** Returns this pod as the host of a restore. */
 export function openPodHost (pod: Pod): RestoreHost {
-  const dataDir = podMemberDir()
-  const platform = podPlatform(dataDir, pod)
+  const memberDir = podMemberDir()
+  const platform = podPlatform(memberDir, pod)
   const claim = openClaim(pod, new ReleaseObjects(pod))
   const etcdFlags = listClientFlags(pod)
   const suspension = new Suspension(podVolumeDir())
@@ -45,11 +45,11 @@ export function openPodHost (pod: Pod): RestoreHost {
     isOutside,
     async openImport (hasMember) {
       // A member that has lost its data never falls back to another etcd's, which is from before the migration.
-      const etcdDirs = hasMember ? await listChangedSources(dataDir) : await listForeignData(pod, dataDir)
+      const etcdDirs = hasMember ? await listChangedSources(memberDir) : await listForeignData(pod, memberDir)
       const [etcdDir, ...otherDirs] = etcdDirs
       return etcdDir === undefined ? undefined : openForeignData([etcdDir, ...otherDirs], isOutside)
     },
-    async check () { await mkdir(dataDir, { recursive: true, mode: 0o700 }) },
+    async check () { await mkdir(memberDir.path, { recursive: true, mode: 0o700 }) },
     async hasMember () {
       const { claimedId, readyPods } = await claim.read()
       return claimedId !== undefined || readyPods > 0
@@ -63,9 +63,9 @@ export function openPodHost (pod: Pod): RestoreHost {
     })],
     async start ({ clusterId }, transaction) {
       transaction.onEvent({ kind: 'step', phase: 'verify', message: 'wait until the member serves' })
-      await forgetServer(dataDir)
-      await removeVolumeId(dataDir)
-      await markClaimed(dataDir)
+      await forgetServer(memberDir)
+      await removeVolumeId(memberDir)
+      await markClaimed(memberDir)
       suspension.release()
       await waitUntil(async () => checkVoter(platform, parseExtraFlags(etcdFlags)), transaction)
       return { summarize: async () => `${pod.name} serves cluster ${clusterId}.` }
@@ -78,14 +78,14 @@ async function adaptTools (pod: Pod, tools: RestoreTools): Promise<RestoreTools>
   const rootPassword = await readRootPassword(pod)
   const stage: RestoreTools['stage'] = async (spec, backup, context) => {
     await tools.stage({ ...spec, rootPassword }, backup, context)
-    const staged = await readRestoreRecord(stagingPath(spec.dataDir))
-    if (staged !== undefined) await rememberSources(spec.dataDir, staged.clusterId)
+    const staged = await readRestoreRecord(spec.memberDir.restoreStagingDir())
+    if (staged !== undefined) await rememberSources(spec.memberDir, staged.clusterId)
   }
   return { ...tools, stage }
 }
 
-async function listForeignData (pod: Pod, dataDir: string): Promise<string[]> {
+async function listForeignData (pod: Pod, memberDir: MemberDir): Promise<string[]> {
   // Without its state file, the data of another pod is no different from that of another chart.
-  const isMisplaced = await findOtherOwner(pod, dataDir) !== undefined
-  return isMisplaced ? [findEtcdDataDir(dataDir)] : findForeignEtcdDirs(dirname(dataDir))
+  const isMisplaced = await findOtherOwner(pod, memberDir) !== undefined
+  return isMisplaced ? [memberDir.findEtcdDir()] : findForeignEtcdDirs(dirname(memberDir.path))
 }

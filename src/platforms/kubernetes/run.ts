@@ -21,6 +21,6 @@ export async function runPod (options: Pick<PodContext, 'pod' | 'flags' | 'logge
   const deps: PodDeps = { ...openNodeLocks(flags.dataDir), runNode, requestOffer, hasQuorum, readVoters, reconcile }
   const objects = new ReleaseObjects(pod)
   const report = createReporter(objects, logger, deps.clock)
-  const dataDir = serverMemberDir(flags.dataDir)
-  await runPodLoop({ ...options, platform: podPlatform(dataDir, pod), flags, objects, deps, report, dataDir })
+  const memberDir = serverMemberDir(flags.dataDir)
+  await runPodLoop({ ...options, platform: podPlatform(memberDir, pod), flags, objects, deps, report, memberDir })
 }

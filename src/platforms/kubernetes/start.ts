@@ -4,6 +4,7 @@ import { canBootstrapIn } from '../../member/bootstrap/bootstrap.ts'
 import { explainFence, selectAuthentic } from '../../member/fencing/fence.ts'
 import { readFence } from '../../member/fencing/files.ts'
 import type { FenceExplanation } from '../../member/fencing/messages.ts'
+import type { MemberDir } from '../../member/state/directory.ts'
 import { isAdmitted, readMemberFile } from '../../member/state/member-file.ts'
 import type { AdmittedMember, MemberFile } from '../../member/state/member-file.ts'
 import type { Claim } from './claim.ts'
@@ -49,10 +50,10 @@ interface Findings {
  * @throws Error if the volume or the claim cannot be changed
  */
 export async function prepareStart (context: PodContext): Promise<PodAction> {
-  const { pod, dataDir } = context
-  const member = await readMemberFile(dataDir)
+  const { pod, memberDir } = context
+  const member = await readMemberFile(memberDir)
   if (isAdmitted(member)) await refreshFence(context, member)
-  const volume = await readVolume(pod, dataDir)
+  const volume = await readVolume(pod, memberDir)
   // A member that may run needs neither the Kubernetes API nor another pod.
   const isDecidedLocally = volume.kind === 'member' || volume.kind === 'outdated'
   const inquiry: Inquiry = isDecidedLocally ? {} : await inquire(context)
@@ -61,40 +62,40 @@ export async function prepareStart (context: PodContext): Promise<PodAction> {
 }
 
 /** Fences the member or lifts its fence, according to the claim and its peers. */
-async function refreshFence ({ pod, dataDir, objects }: PodContext, member: AdmittedMember): Promise<void> {
+async function refreshFence ({ pod, memberDir, objects }: PodContext, member: AdmittedMember): Promise<void> {
   // The member of another pod makes no requests, not even about its fence.
-  if (await findOtherOwner(pod, dataDir) !== undefined) return
+  if (await findOtherOwner(pod, memberDir) !== undefined) return
   // A claim that cannot be read is no evidence.
   const claim = await objects.readClaim().catch(() => undefined)
-  await updateFence(dataDir, member, claim?.value)
+  await updateFence(memberDir, member, claim?.value)
 }
 
 async function applyDecision (context: PodContext, step: PodStart, findings: Findings): Promise<PodAction> {
-  const { dataDir } = context
+  const { memberDir } = context
   const { member, volume, inquiry } = findings
   switch (step.kind) {
     case 'start':
-      await removeVolumeId(dataDir)
-      if (volume.kind === 'restored') await markClaimed(dataDir)
+      await removeVolumeId(memberDir)
+      if (volume.kind === 'restored') await markClaimed(memberDir)
       return step
     case 'join':
-      await prepareJoin(dataDir, inquiry)
+      await prepareJoin(memberDir, inquiry)
       // The joiner refuses to run a member that has left, even without its data.
       return { kind: 'join', moveAside: member?.phase === 'left' ? member.memberId : undefined }
     case 'replace':
-      await prepareJoin(dataDir, inquiry)
+      await prepareJoin(memberDir, inquiry)
       return { kind: 'join', moveAside: member?.memberId }
     case 'bootstrap':
       await bootstrapVolume(context)
       return { kind: 'decide-again' }
     case 'discard':
-      await discardBootstrap(dataDir)
+      await discardBootstrap(memberDir)
       return { kind: 'decide-again' }
     case 'set-aside':
       await setMemberDirAside(context)
       return { kind: 'decide-again' }
     case 'write':
-      if (volume.kind === 'empty' && step.claim.state === 'open') await saveVolumeId(dataDir, volume.volumeId)
+      if (volume.kind === 'empty' && step.claim.state === 'open') await saveVolumeId(memberDir, volume.volumeId)
       await inquiry.writeClaim?.(step.claim)
       return { kind: 'decide-again' }
     case 'wait':
@@ -102,9 +103,9 @@ async function applyDecision (context: PodContext, step: PodStart, findings: Fin
   }
 }
 
-async function prepareJoin (dataDir: string, { release }: Inquiry): Promise<void> {
-  await removeVolumeId(dataDir)
-  if (release?.offeredId !== undefined) await rememberSources(dataDir, release.offeredId)
+async function prepareJoin (memberDir: MemberDir, { release }: Inquiry): Promise<void> {
+  await removeVolumeId(memberDir)
+  if (release?.offeredId !== undefined) await rememberSources(memberDir, release.offeredId)
 }
 
 /** Requests an offer from the other pods, and reads the release's objects. Changes nothing, and never throws. */
@@ -129,11 +130,11 @@ async function inquire (context: PodContext): Promise<Inquiry> {
 async function readRelease (
   context: PodContext, claim: Claim | undefined, offeredId: string | undefined
 ): Promise<ReleaseState> {
-  const { dataDir, objects } = context
+  const { memberDir, objects } = context
   const { replicas } = await objects.countPods()
   return {
     claim,
-    claimed: await selectAuthentic(dataDir, listNotices(claim)),
+    claimed: await selectAuthentic(memberDir, listNotices(claim)),
     replicas,
     idlePods: await objects.listIdlePods(claim),
     trace: claim?.state === 'open' ? await findTrace(context, replicas) : undefined,
@@ -142,8 +143,8 @@ async function readRelease (
 }
 
 /** Looks for traces of an earlier cluster that no pod would report. */
-async function findTrace ({ pod, dataDir, objects }: PodContext, replicas: number): Promise<string | undefined> {
-  if (!canBootstrapIn(dataDir)) return 'this volume has belonged to a cluster'
+async function findTrace ({ pod, memberDir, objects }: PodContext, replicas: number): Promise<string | undefined> {
+  if (!canBootstrapIn(memberDir)) return 'this volume has belonged to a cluster'
   const { clusterId } = (await objects.readSecret('join')).value
   if (clusterId !== undefined) return `the Secret ${pod.statefulSet}-join belongs to cluster ${clusterId}`
   const retained = (await objects.listVolumes()).find(({ ordinal }) => ordinal >= replicas)
@@ -153,7 +154,7 @@ async function findTrace ({ pod, dataDir, objects }: PodContext, replicas: numbe
 async function explainWait (
   context: PodContext, reason: PodWaitReason, { release, failure }: Inquiry
 ): Promise<unknown> {
-  const { pod, dataDir } = context
+  const { pod, memberDir } = context
   const { replicas = 0, idlePods = [] } = release ?? {}
   const explain = (message: string): PodError => new PodError(reason, message)
   const restore = `restore a backup with ${formatKubectl(pod, `exec -i ${pod.name} -- lockkeeper restore --yes -`)}`
@@ -181,11 +182,11 @@ async function explainWait (
     case 'WaitingForFounder':
       return explain('another pod is bootstrapping the cluster. If this persists, check the logs of the others')
     case 'VolumeOfAnotherPod':
-      return explain(formatExplanation(await explainMisplacedMember(pod, dataDir)))
+      return explain(formatExplanation(await explainMisplacedMember(pod, memberDir)))
     case 'ImportOutdated':
-      return explain(formatExplanation(await explainOutdatedImport(pod, dataDir)))
+      return explain(formatExplanation(await explainOutdatedImport(pod, memberDir)))
     case 'ForeignDataFound':
-      return explain(`refusing to bootstrap: ${formatExplanation(await explainForeignData(pod, dataDir))}`)
+      return explain(`refusing to bootstrap: ${formatExplanation(await explainForeignData(pod, memberDir))}`)
     case 'OtherVolumeNotEmpty': {
       const names = idlePods.filter(({ isEmpty }) => !isEmpty).map(({ name }) => name)
       return explain(`refusing to bootstrap: there is data on the volume of ${names.join(', ')}. ` +
@@ -199,9 +200,9 @@ function formatExplanation (explanation: FenceExplanation | undefined): string {
   return `${explanation.message}. ${explanation.remediation}`
 }
 
-async function describeFencedPod ({ platform, dataDir }: PodContext, offerFailure: unknown): Promise<string> {
-  const member = await readMemberFile(dataDir)
-  const fence = await readFence(dataDir, member)
+async function describeFencedPod ({ platform, memberDir }: PodContext, offerFailure: unknown): Promise<string> {
+  const member = await readMemberFile(memberDir)
+  const fence = await readFence(memberDir, member)
   if (!isAdmitted(member) || fence === undefined) return 'the fence has just been lifted'
   const { message, remediation } = await explainFence(platform, member, fence.notice)
   const cause = offerFailure === undefined ? '' : `. It cannot yet: ${errorMessage(offerFailure)}`

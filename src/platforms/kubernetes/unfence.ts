@@ -7,6 +7,7 @@ import { requireStopped, stopCluster } from '../../member/fencing/stop.ts'
 import type { StopRequest } from '../../member/fencing/stop.ts'
 import type { UnfenceRequest } from '../../member/platform.ts'
 import type { Remedies } from '../../member/remedies.ts'
+import type { MemberDir } from '../../member/state/directory.ts'
 import type { AdmittedMember } from '../../member/state/member-file.ts'
 import type { Claim } from './claim.ts'
 import { chooseCluster, readNoticeFacts, updateFence } from './notices.ts'
@@ -14,7 +15,7 @@ import type { ReleaseObjects } from './objects.ts'
 import { listRivalIds } from './rules.ts'
 
 export interface PodUnfence extends Pick<UnfenceRequest, 'isForced' | 'otherCaKey' | 'confirm'> {
-  readonly dataDir: string
+  readonly memberDir: MemberDir
   readonly member: AdmittedMember
   /** The PEM key of the member's etcd CA. */
   readonly caKey: string
@@ -27,10 +28,10 @@ export interface PodUnfence extends Pick<UnfenceRequest, 'isForced' | 'otherCaKe
  * @throws RefusedError if a pod is ready, unless the request is forced
  */
 export async function unfencePods (objects: ReleaseObjects, request: PodUnfence): Promise<PreparedOrder[]> {
-  const { dataDir, member, caKey, otherCaKey, isForced, confirm } = request
+  const { memberDir, member, caKey, otherCaKey, isForced, confirm } = request
   const { clusterId } = member
   const readRivalIds = async (claim: Claim | undefined): Promise<{ rivalIds: string[], earliestMs: number }> => {
-    const { fence, claimed } = await readNoticeFacts(dataDir, member, claim)
+    const { fence, claimed } = await readNoticeFacts(memberDir, member, claim)
     const notices = fence === undefined ? claimed : [...claimed, fence.notice]
     return { rivalIds: listRivalIds(clusterId, notices), earliestMs: timeAfter(notices, 0) }
   }
@@ -50,7 +51,7 @@ export async function unfencePods (objects: ReleaseObjects, request: PodUnfence)
     const signed = otherCaKey === undefined ? orders : [...orders, ...sign(caKey)]
     return signed.map(({ notice }) => notice)
   })
-  await updateFence(dataDir, member, (await objects.readClaim()).value)
+  await updateFence(memberDir, member, (await objects.readClaim()).value)
   return orders
 }
 

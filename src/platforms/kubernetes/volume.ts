@@ -2,7 +2,7 @@
 import { randomUUID } from 'node:crypto'
 import { existsSync } from 'node:fs'
 import { mkdir, rename, rm } from 'node:fs/promises'
-import { dirname, join } from 'node:path'
+import { dirname } from 'node:path'
 import writeFileAtomic from 'write-file-atomic'
 import { defaultDataDir } from '../../config/options.ts'
 import { parseSettings } from '../../config/settings.ts'
@@ -12,7 +12,8 @@ import { bootstrapCluster, canBootstrapIn, splitSharedFlags } from '../../member
 import { PEER_PORT } from '../../member/etcd/urls.ts'
 import { readFence } from '../../member/fencing/files.ts'
 import { isHalfApplied, writeRestoreRecord } from '../../member/fencing/restore-record.ts'
-import { findEtcdDataDir, moveEtcdDataAside, readDataIds } from '../../member/state/directory.ts'
+import { moveEtcdDataAside, readDataIds } from '../../member/state/directory.ts'
+import type { MemberDir } from '../../member/state/directory.ts'
 import { serverMemberDir } from '../../member/state/discovery.ts'
 import { listForeignEntries } from '../../member/state/foreign-data.ts'
 import { readMemberFile, removeMemberFile } from '../../member/state/member-file.ts'
@@ -39,37 +40,37 @@ export function podVolumeDir (): string {
 }
 
 /** Returns the member directory on {@link podVolumeDir}. */
-export function podMemberDir (): string {
+export function podMemberDir (): MemberDir {
   return serverMemberDir(podVolumeDir())
 }
 
 /** Classifies the content of a pod's volume, given the member directory on it. Changes nothing. */
-export async function readVolume (pod: Pod, dataDir: string): Promise<Volume> {
-  if (await isHalfApplied(dataDir)) return { kind: 'half-restored' }
-  const member = await readMemberFile(dataDir)
-  if (await findOtherOwner(pod, dataDir) !== undefined) {
-    const ids = member?.phase === 'left' ? undefined : await readDataIds(dataDir)
+export async function readVolume (pod: Pod, memberDir: MemberDir): Promise<Volume> {
+  if (await isHalfApplied(memberDir)) return { kind: 'half-restored' }
+  const member = await readMemberFile(memberDir)
+  if (await findOtherOwner(pod, memberDir) !== undefined) {
+    const ids = member?.phase === 'left' ? undefined : await readDataIds(memberDir)
     return { kind: 'misplaced', clusterId: ids?.clusterId }
   }
-  const volumeId = await readStateFile(join(dataDir, VOLUME_ID_FILE))
-  if (!hasWal(findEtcdDataDir(dataDir))) {
-    const hasForeignFiles = (await listForeignEntries(dirname(dataDir))).length > 0
+  const volumeId = await readStateFile(memberDir.join(VOLUME_ID_FILE))
+  if (!hasWal(memberDir.findEtcdDir())) {
+    const hasForeignFiles = (await listForeignEntries(dirname(memberDir.path))).length > 0
     return hasForeignFiles ? { kind: 'foreign' } : { kind: 'empty', volumeId: volumeId ?? randomUUID() }
   }
   if (member?.phase === 'left') return { kind: 'left' }
-  const fence = await readFence(dataDir, member)
+  const fence = await readFence(memberDir, member)
   if (fence !== undefined) return { kind: 'fenced', clusterId: fence.notice.clusterId }
-  const restore = await findUnfinishedRestore(dataDir)
+  const restore = await findUnfinishedRestore(memberDir)
   if (restore !== undefined && restore.hasClaimed !== true) return { kind: 'restored', clusterId: restore.clusterId }
-  if ((await listChangedSources(dataDir)).length > 0) return { kind: 'outdated' }
+  if ((await listChangedSources(memberDir)).length > 0) return { kind: 'outdated' }
   if (volumeId === undefined) return { kind: 'member' }
-  return { kind: 'bootstrapped', volumeId, clusterId: (await readDataIds(dataDir))?.clusterId }
+  return { kind: 'bootstrapped', volumeId, clusterId: (await readDataIds(memberDir))?.clusterId }
 }
 
 /** Returns the member whose files are in a directory, if it belongs to another pod. */
-export async function findOtherOwner (pod: Pod, dataDir: string): Promise<VolumeOwner | undefined> {
-  const etcdDir = findEtcdDataDir(dataDir)
-  const member = await readMemberFile(dataDir)
+export async function findOtherOwner (pod: Pod, memberDir: MemberDir): Promise<VolumeOwner | undefined> {
+  const etcdDir = memberDir.findEtcdDir()
+  const member = await readMemberFile(memberDir)
   const stored = await readLocalMember(etcdDir).catch(ignoreUnreadableData)
   // Any etcd client can change the peer URL in the data, so the state file decides if both have the same member.
   const hasOtherData = stored !== undefined && stored.id !== member?.memberId
@@ -80,10 +81,10 @@ export async function findOtherOwner (pod: Pod, dataDir: string): Promise<Volume
 }
 
 /** Renames the member directory of another pod, so that none of its credentials or addresses are used again. */
-export async function setMemberDirAside ({ dataDir, logger }: PodContext): Promise<void> {
-  await forgetServer(dataDir)
-  const path = dataDir + asideSuffix()
-  await rename(dataDir, path)
+export async function setMemberDirAside ({ memberDir, logger }: PodContext): Promise<void> {
+  await forgetServer(memberDir)
+  const path = memberDir.path + asideSuffix()
+  await rename(memberDir.path, path)
   logger.warn({ event: 'data-moved-aside', path }, 'another cluster takes this pod; renamed the other pod\'s member')
 }
 
@@ -91,44 +92,44 @@ export async function setMemberDirAside ({ dataDir, logger }: PodContext): Promi
  * Deletes the record of the last server that ran on the volume, whose URL may be that of another pod. Commands then
  * wait for this pod's server, which writes a new one.
  */
-export async function forgetServer (dataDir: string): Promise<void> {
-  await rm(serverFilePath(dirname(dataDir)), { force: true })
+export async function forgetServer (memberDir: MemberDir): Promise<void> {
+  await rm(serverFilePath(dirname(memberDir.path)), { force: true })
 }
 
 /** Stores the ID of an empty volume, before a claim names it. */
-export async function saveVolumeId (dataDir: string, volumeId: string): Promise<void> {
-  await mkdir(dataDir, { recursive: true, mode: 0o700 })
-  await writeFileAtomic(join(dataDir, VOLUME_ID_FILE), volumeId)
+export async function saveVolumeId (memberDir: MemberDir, volumeId: string): Promise<void> {
+  await mkdir(memberDir.path, { recursive: true, mode: 0o700 })
+  await writeFileAtomic(memberDir.join(VOLUME_ID_FILE), volumeId)
 }
 
 /** Ends the volume's part in a bootstrap. This must precede any data that a client could see. */
-export async function removeVolumeId (dataDir: string): Promise<void> {
-  const path = join(dataDir, VOLUME_ID_FILE)
+export async function removeVolumeId (memberDir: MemberDir): Promise<void> {
+  const path = memberDir.join(VOLUME_ID_FILE)
   if (!existsSync(path)) return
   // An interrupted bootstrap leaves a state file for a cluster that never existed.
-  if (canBootstrapIn(dataDir)) await removeMemberFile(dataDir)
+  if (canBootstrapIn(memberDir)) await removeMemberFile(memberDir)
   await rm(path)
 }
 
 /** Records that a restored cluster has had the claim, so that it can start without the Kubernetes API. */
-export async function markClaimed (dataDir: string): Promise<void> {
-  const restore = await findUnfinishedRestore(dataDir)
-  if (restore !== undefined) await writeRestoreRecord(dataDir, { ...restore, hasClaimed: true })
+export async function markClaimed (memberDir: MemberDir): Promise<void> {
+  const restore = await findUnfinishedRestore(memberDir)
+  if (restore !== undefined) await writeRestoreRecord(memberDir, { ...restore, hasClaimed: true })
 }
 
 /** Creates a cluster on the volume, without starting it. */
 export async function bootstrapVolume (context: PodContext): Promise<void> {
-  const { pod, flags, dataDir, logger, signal } = context
+  const { pod, flags, memberDir, logger, signal } = context
   logger.info({ event: 'bootstrapping', node: pod.name }, 'every volume is empty; bootstrapping a cluster')
-  const spec = { dataDir, name: pod.name, peerUrl: podUrl(pod, PEER_PORT), settings: listChartSettings(context) }
+  const spec = { memberDir, name: pod.name, peerUrl: podUrl(pod, PEER_PORT), settings: listChartSettings(context) }
   const rootPassword = await readRootPassword(pod)
   await bootstrapCluster({ ...spec, rootPassword, pki: await createClusterPki(flags.pkiDir) }, signal)
 }
 
 /** Renames the data of a cluster that has never served. */
-export async function discardBootstrap (dataDir: string): Promise<void> {
-  await removeMemberFile(dataDir)
-  await moveEtcdDataAside({ dataDir, onEvent: () => undefined })
+export async function discardBootstrap (memberDir: MemberDir): Promise<void> {
+  await removeMemberFile(memberDir)
+  await moveEtcdDataAside({ memberDir, onEvent: () => undefined })
 }
 
 /** Returns the cluster settings that the chart determines. */

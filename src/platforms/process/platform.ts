@@ -6,7 +6,7 @@ import { unfenceHost } from '../../member/fencing/unfence.ts'
 import type { LastStart, Platform } from '../../member/platform.ts'
 import { UNKNOWN_MEMBER_ID } from '../../member/remedies.ts'
 import type { Remedies } from '../../member/remedies.ts'
-import { etcdExitPath } from '../../member/state/directory.ts'
+import type { MemberDir } from '../../member/state/directory.ts'
 
 /** The remedy that starts a server that has no service, and no `run` around it. */
 export const START_SERVE = 'run `lockkeeper serve`, with the same options as before'
@@ -19,34 +19,34 @@ export type ProcessCommand = 'run' | 'join'
  * @param options that command's options, quoted for a shell. By default, only the one that selects the member.
  */
 export function processPlatform (
-  dataDir: string, command: ProcessCommand, options = [formatDataDirOption(dataDir, command)]
+  memberDir: MemberDir, command: ProcessCommand, options = [formatDataDirOption(memberDir, command)]
 ): Platform {
-  const remedies = createRemedies(dataDir, command, options)
+  const remedies = createRemedies(memberDir, command, options)
   return {
-    dataDir,
+    memberDir,
     remedies,
     hasStableIdentity: false,
     serviceNames: [],
     hasDeclaredFlags: false,
-    readLastStart: async () => readChildStart(dataDir),
+    readLastStart: async () => readChildStart(memberDir),
     recordChoice: async () => undefined,
     async unfence (member, request) {
-      return unfenceHost({ dataDir, remedies }, member, request, `To start it, ${remedies.start}`)
+      return unfenceHost({ memberDir, remedies }, member, request, `To start it, ${remedies.start}`)
     }
   }
 }
 
 /** Reports how the last start of an etcd child process went. */
-export async function readChildStart (dataDir: string): Promise<LastStart> {
-  return { exitError: await readStateFile(etcdExitPath(dataDir)), isConfigIgnored: false }
+export async function readChildStart (memberDir: MemberDir): Promise<LastStart> {
+  return { exitError: await readStateFile(memberDir.exitFile), isConfigIgnored: false }
 }
 
 /** Without this option, the command might create another member. `run` keeps its member in a subdirectory. */
-function formatDataDirOption (dataDir: string, command: ProcessCommand): string {
-  return `--data-dir ${quoteShellArg(command === 'run' ? dirname(dataDir) : dataDir)}`
+function formatDataDirOption (memberDir: MemberDir, command: ProcessCommand): string {
+  return `--data-dir ${quoteShellArg(command === 'run' ? dirname(memberDir.path) : memberDir.path)}`
 }
 
-function createRemedies (dataDir: string, command: ProcessCommand, options: readonly string[]): Remedies {
+function createRemedies (memberDir: MemberDir, command: ProcessCommand, options: readonly string[]): Remedies {
   const runWith = (...more: string[]): string => `run \`${['lockkeeper', command, ...options, ...more].join(' ')}\``
   // The option names the member, because a service manager may repeat it at every start.
   const replace = (memberId = UNKNOWN_MEMBER_ID): string => `${runWith('--move-aside', memberId, '--token-file -')} ` +
@@ -59,14 +59,14 @@ function createRemedies (dataDir: string, command: ProcessCommand, options: read
     startServer: command === 'run' ? start : START_SERVE,
     checkSync: `check that \`lockkeeper ${command}\` is running, and read its output`,
     move: runWith('--peer-url URL'),
-    unfence: `run \`lockkeeper member unfence --data-dir ${quoteShellArg(dataDir)}\``,
+    unfence: `run \`lockkeeper member unfence --data-dir ${quoteShellArg(memberDir.path)}\``,
     join: more => more === undefined ? runWith('--token-file -') : runWith(more, '--token-file -'),
     rejoin: replace,
     replace,
     recoverQuorum: 'restore it (docs/backup.md)',
     restartMembers: `restart \`lockkeeper ${command}\` on each host, one at a time`,
     stopNodes: 'stop `lockkeeper` there, and whatever restarts it',
-    addFencedNodes: `run \`lockkeeper token create ${formatDataDirOption(dataDir, command)}\`. Then run ` +
+    addFencedNodes: `run \`lockkeeper token create ${formatDataDirOption(memberDir, command)}\`. Then run ` +
       `\`lockkeeper ${command} --move-aside ID --token-file -\` on each, with its usual options and the ID that it logs`
   }
 }

@@ -17,8 +17,8 @@ import { applyStep } from '../../member/plan/transaction.ts'
 import type { Step, Transaction } from '../../member/plan/transaction.ts'
 import { waitUntil } from '../../member/plan/wait.ts'
 import type { Platform } from '../../member/platform.ts'
-import { etcdPidPath, findEtcdDataDir } from '../../member/state/directory.ts'
-import { lastGoodPath, readEnvFile } from '../../member/state/env-file.ts'
+import { MemberDir } from '../../member/state/directory.ts'
+import { readEnvFile } from '../../member/state/env-file.ts'
 import { isMemberDirReserved } from '../../member/state/member-file.ts'
 import { hasWal } from '../../member/storage/data-dir.ts'
 import { RERUN_HINT } from '../../restore/finish.ts'
@@ -43,7 +43,7 @@ interface ProcessNode extends ProcessHostOptions {
 /** Returns a directory of `lockkeeper run` as the host of a restore. This process must run as its owner. */
 export function openProcessHost (options: ProcessHostOptions): RestoreHost {
   const { platform, flags, runCommand } = options
-  const { dataDir } = platform
+  const { memberDir } = platform
   const nodeDir = flags.dataDir
   const node = { ...options, suspension: new Suspension(nodeDir) }
   return {
@@ -58,7 +58,7 @@ export function openProcessHost (options: ProcessHostOptions): RestoreHost {
       endDrill: `stop \`lockkeeper run\` if it is running, and delete ${nodeDir}`
     },
     check: async () => checkNodeDir(node),
-    hasMember: async () => isMemberDirReserved(dataDir) || hasWal(findEtcdDataDir(dataDir)),
+    hasMember: async () => isMemberDirReserved(memberDir) || hasWal(memberDir.findEtcdDir()),
     isStopped: async () => !await isRunAlive(node),
     planTools: findTools,
     planStop: async () => [stopStep(node)],
@@ -82,7 +82,7 @@ async function isRunAlive ({ flags }: ProcessNode): Promise<boolean> {
 
 async function checkNodeDir (node: ProcessNode): Promise<void> {
   const { platform, flags } = node
-  if (isMemberDirReserved(flags.dataDir)) {
+  if (isMemberDirReserved(new MemberDir(flags.dataDir))) {
     throw new UsageError(`cannot restore into ${flags.dataDir}: it is a member's directory. Use the --data-dir of ` +
       '`lockkeeper run`, which has the member in a subdirectory')
   }
@@ -92,24 +92,24 @@ async function checkNodeDir (node: ProcessNode): Promise<void> {
 }
 
 /** `lockkeeper join` can run the same member, and knows nothing of the suspension. */
-async function requireMemberUnused ({ dataDir }: Platform): Promise<void> {
-  if (!await isLocked(dataDir)) return
-  throw new JoinError('DataDirLocked', `another \`lockkeeper\` command is using ${dataDir}. Stop it first`)
+async function requireMemberUnused ({ memberDir }: Platform): Promise<void> {
+  if (!await isLocked(memberDir.path)) return
+  throw new JoinError('DataDirLocked', `another \`lockkeeper\` command is using ${memberDir.path}. Stop it first`)
 }
 
 function stopStep ({ platform, suspension }: ProcessNode): Step {
-  const { dataDir } = platform
+  const { memberDir } = platform
   return applyStep('stop the member', async ({ onRollback, signal }) => {
     onRollback('let the member start again', async () => { suspension.release() })
     await suspension.take(signal)
     await requireMemberUnused(platform)
-    await stopOrphan(etcdPidPath(dataDir), findEtcdDataDir(dataDir))
+    await stopOrphan(memberDir.pidFile, memberDir.findEtcdDir())
   })
 }
 
 /** `run` may have other flags than this command. It records them once its member has a leader. */
 async function checkServing ({ platform, flags }: ProcessNode): Promise<Result> {
-  const running = await readEnvFile(lastGoodPath(platform.dataDir))
+  const running = await readEnvFile(platform.memberDir.lastGoodFile)
   if (running === undefined) return checkVoter(platform, parseExtraFlags(flags.etcdFlags))
   return checkVoter(platform, { args: formatFlags(running), values: running })
 }

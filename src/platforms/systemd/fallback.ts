@@ -4,7 +4,7 @@ import { ERROR_PREFIX, ignoreNotFound, LockkeeperError } from '../../lib/errors.
 import { describeFallback } from '../../member/state/env-file.ts'
 import { asMemberOwner, readMemberFile } from '../../member/state/member-file.ts'
 import { findFailureMessage, readJournal, readLastFailure, readServiceState } from './systemctl.ts'
-import { SERVICES } from './units.ts'
+import { SERVICE_MEMBER_DIR, SERVICES } from './units.ts'
 
 /** See ExecStartPre= in deploy/systemd/etcd.service. */
 const ENV_FILE = '/run/etcd/etcd.env'
@@ -20,8 +20,8 @@ export async function hasFallenBack (): Promise<boolean> {
  * @throws LockkeeperError with the code `ServiceFailed` and the cause
  */
 export async function requireNoFallback (): Promise<void> {
-  const { name, dataDir } = SERVICES.member
-  const member = await asMemberOwner(dataDir, async () => readMemberFile(dataDir))
+  const { name } = SERVICES.member
+  const member = await asMemberOwner(SERVICE_MEMBER_DIR, async () => readMemberFile(SERVICE_MEMBER_DIR))
   if (member?.failedFlags !== undefined) {
     const cause = (await readLastFailure(name))?.message ?? `see \`journalctl -u ${name}\``
     throw new LockkeeperError(`${describeFallback(member.failedFlags)}: ${cause}`, { code: 'ServiceFailed' })

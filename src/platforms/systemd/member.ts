@@ -1,6 +1,5 @@
 /** Plans `lockkeeper install member`. */
 import { rm, symlink } from 'node:fs/promises'
-import { join } from 'node:path'
 import { normalizePeerUrl } from '../../admission/rules/peer-url.ts'
 import type { JoinFlags } from '../../config/options.ts'
 import type { EtcdOptions } from '../../etcd/connect.ts'
@@ -15,7 +14,7 @@ import type { Plan } from '../../member/plan/plan.ts'
 import { applyStep, deferredStep, verifyStep } from '../../member/plan/transaction.ts'
 import type { Step } from '../../member/plan/transaction.ts'
 import { findCertificates, findMemberCas } from '../../member/state/certificates.ts'
-import { findEtcdDataDir } from '../../member/state/directory.ts'
+import { MemberDir } from '../../member/state/directory.ts'
 import {
   asMemberOwner, isActive, isAdmitted, isEstablished, readMemberFile, readMoveAsideId
 } from '../../member/state/member-file.ts'
@@ -87,7 +86,7 @@ export interface MemberRequest extends EtcdBinaryRequest {
 
 /** What preflight has learned about this host. */
 interface Host {
-  readonly dataDir: string
+  readonly memberDir: MemberDir
   readonly extraFlags: ExtraFlags
   readonly existing: ExistingData
   readonly program: ProgramPlan
@@ -99,44 +98,45 @@ interface Host {
  * @throws LockkeeperError if a preflight check fails
  */
 export async function planMemberInstall (given: MemberRequest, context: PlanContext): Promise<Plan> {
-  const dataDir = await resolveDataDir('member', given.dataDir, SERVICE_USER)
-  const request = given.rejoin ? await prepareRejoin(given, dataDir, context) : given
+  const memberDir = new MemberDir(await resolveDataDir('member', given.dataDir, SERVICE_USER))
+  const request = given.rejoin ? await prepareRejoin(given, memberDir, context) : given
   const program = await planProgram(SERVICE_USER, request.binDir)
-  const existing = await inspectMemberData(dataDir, request.moveAside)
-  await checkLocalPrerequisites(request, dataDir, existing, context)
+  const existing = await inspectMemberData(memberDir, request.moveAside)
+  await checkLocalPrerequisites(request, memberDir, existing, context)
   const etcd = await planEtcdBinary(request, existing.dataVersion, program.binDir, context)
-  if (etcd.upgrade !== undefined) await checkUpgrade(dataDir, existing, etcd.upgrade, context)
+  if (etcd.upgrade !== undefined) await checkUpgrade(memberDir, existing, etcd.upgrade, context)
   await checkNewMemberCanJoin(request, existing, etcd.sourcePath, context)
-  return planSteps(request, { dataDir, extraFlags: request.extraFlags, existing, program, etcd }, context)
+  return planSteps(request, { memberDir, extraFlags: request.extraFlags, existing, program, etcd }, context)
 }
 
 /** Turns --rejoin into --move-aside with the member's ID. */
 async function prepareRejoin (
-  request: MemberRequest, dataDir: string, context: PlanContext
+  request: MemberRequest, memberDir: MemberDir, context: PlanContext
 ): Promise<MemberRequest> {
   const { token, extraFlags } = request
   if (token === undefined) {
     throw new MemberUsageError('TokenMissing', '--rejoin requires a token. Run `lockkeeper token create` on a node')
   }
-  const member = await asMemberOwner(dataDir, async () => readMemberFile(dataDir))
-  const hasData = await asMemberOwner(dataDir, async () => hasWal(findEtcdDataDir(dataDir)))
+  const member = await asMemberOwner(memberDir, async () => readMemberFile(memberDir))
+  const hasData = await asMemberOwner(memberDir, async () => hasWal(memberDir.findEtcdDir()))
   if (member === undefined && !hasData) return request
-  if (member !== undefined) await checkCanRejoin(dataDir, member, extraFlags, token, context)
-  const moveAside = await asMemberOwner(dataDir, async () => readMoveAsideId(dataDir))
+  if (member !== undefined) await checkCanRejoin(memberDir, member, extraFlags, token, context)
+  const moveAside = await asMemberOwner(memberDir, async () => readMoveAsideId(memberDir))
   // Without a state file the member's health is unknown, so it must be stopped, as for --move-aside.
   return { ...request, rejoin: member !== undefined, moveAside }
 }
 
 async function planSteps (request: MemberRequest, host: Host, context: PlanContext): Promise<Plan> {
   const { flags: { name, peerUrl }, token, init } = request
-  const { dataDir, extraFlags, existing, program, etcd } = host
+  const { memberDir, extraFlags, existing, program, etcd } = host
   const bootstrap = init && await planBootstrap({ ...init, ...host, name, peerUrl }, context)
-  const dataSteps = [...await ensureDataDir('member', dataDir, SERVICE_USER), ...linkPackageData(dataDir, existing)]
+  const dataDir = memberDir.path
+  const dataSteps = [...await ensureDataDir('member', dataDir, SERVICE_USER), ...linkPackageData(memberDir, existing)]
   const service = await planEtcdService(request.config, host, dataSteps.length > 0, context)
   const sync = await planService({ role: 'sync', dataDir, searchPath: program.searchPath, forceRestart: false })
   const isMove = peerUrl !== undefined && isMoving(existing, peerUrl)
   const established = isMove ? undefined : await findEstablishedMember(host)
-  const { step: verifyMember, isWaitingForPeers } = planMemberVerification({ dataDir, extraFlags, established })
+  const { step: verifyMember, isWaitingForPeers } = planMemberVerification({ memberDir, extraFlags, established })
   // The service reads its token only when it starts.
   const willStart = service.start.length > 0
   if (token !== undefined && !willStart) {
@@ -150,15 +150,15 @@ async function planSteps (request: MemberRequest, host: Host, context: PlanConte
     ...program.steps,
     ...etcd.steps,
     ...dataSteps,
-    ...await ensurePrivate(dataDir),
+    ...await ensurePrivate(memberDir.path),
     ...await ensureToken(willStart ? token : undefined),
     ...bootstrap === undefined ? [] : [bootstrap.step],
     ...sync.configure,
     ...service.configure
   ]
-  if (existing.willMoveAside) steps.push(moveAsideStep(dataDir, extraFlags))
+  if (existing.willMoveAside) steps.push(moveAsideStep(memberDir, extraFlags))
   steps.push(...service.start, verifyMember)
-  if (isMove) steps.push(verifyMoveStep(dataDir, peerUrl, extraFlags))
+  if (isMove) steps.push(verifyMoveStep(memberDir, peerUrl, extraFlags))
   steps.push(...sync.start, verifySyncStep())
   if (bootstrap?.hasTokens === true) steps.push(keepClusterStep())
 
@@ -172,15 +172,15 @@ async function planSteps (request: MemberRequest, host: Host, context: PlanConte
   return {
     steps,
     restartGuard: affectsQuorum ? guardRestart(async () => loadMemberEtcdOptions(host)) : undefined,
-    summarize: async () => summarize(dataDir, bootstrap, isWaitingForPeers())
+    summarize: async () => summarize(memberDir, bootstrap, isWaitingForPeers())
   }
 }
 
 /** Returns the member if it has run before, and keeps its data. */
-async function findEstablishedMember ({ dataDir, existing }: Host): Promise<ActiveMember | undefined> {
+async function findEstablishedMember ({ memberDir, existing }: Host): Promise<ActiveMember | undefined> {
   const { state, stored } = existing
   if (stored === undefined || !isActive(state)) return undefined
-  return await asMemberOwner(dataDir, async () => isEstablished(dataDir, state)) ? state : undefined
+  return await asMemberOwner(memberDir, async () => isEstablished(memberDir, state)) ? state : undefined
 }
 
 /** Hosts with a pre-shared token join as soon as the server runs, and a rollback would then take their quorum. */
@@ -206,19 +206,19 @@ function isMoving ({ state, stored }: ExistingData, peerUrl: string): boolean {
   return normalizePeerUrl(peerUrl) !== normalizePeerUrl(state.peerUrl)
 }
 
-async function loadMemberEtcdOptions ({ dataDir, existing: { state } }: Host): Promise<EtcdOptions | undefined> {
+async function loadMemberEtcdOptions ({ memberDir, existing: { state } }: Host): Promise<EtcdOptions | undefined> {
   const local = state?.etcd
   if (local === undefined) return undefined
-  return asMemberOwner(dataDir, async () => loadMemberOptions(local))
+  return asMemberOwner(memberDir, async () => loadMemberOptions(local))
 }
 
 /** Plans etcd.service. A new Lockkeeper version needs no restart, because it runs there only while etcd starts. */
 async function planEtcdService (
   config: ServiceConfig, host: Host, hasNewDataDir: boolean, { onEvent }: PlanContext
 ): Promise<ServicePlan> {
-  const { dataDir, extraFlags, existing: { state, stored, willMoveAside }, program, etcd } = host
+  const { memberDir, extraFlags, existing: { state, stored, willMoveAside }, program, etcd } = host
   const pendingChanges = stored !== undefined && isActive(state)
-    ? await asMemberOwner(dataDir, async () => listPendingChanges(dataDir, state, extraFlags))
+    ? await asMemberOwner(memberDir, async () => listPendingChanges(memberDir, state, extraFlags))
     : []
   if (pendingChanges.length > 0) {
     onEvent({ kind: 'progress', message: `etcd must restart to apply: ${pendingChanges.join(', ')}` })
@@ -228,46 +228,48 @@ async function planEtcdService (
   const lacksStateFile = state === undefined
   return planService({
     role: 'member',
-    dataDir,
+    dataDir: memberDir.path,
     config: mergeConfig(config, { 'etcd-binary': etcd.path }),
     searchPath: program.searchPath,
     forceRestart: hasNewDataDir || etcd.needsRestart || lacksStateFile || pendingChanges.length > 0 || isOnFallback,
     forceStop: willMoveAside,
     async guardStart (transaction, start) {
       // The joiner's own poll for the settings is brief, and may miss them.
-      if (pendingChanges.length > 0) await asMemberOwner(dataDir, async () => syncMember(systemdPlatform(dataDir)))
-      await guardMemberStart(dataDir, transaction, start)
+      if (pendingChanges.length > 0) await asMemberOwner(memberDir, async () => syncMember(systemdPlatform(memberDir)))
+      await guardMemberStart(memberDir, transaction, start)
     }
   })
 }
 
 /** Names what the member would load if it restarted now. */
-async function listPendingChanges (dataDir: string, member: ActiveMember, extraFlags: ExtraFlags): Promise<string[]> {
-  const flags = await listPendingFlags(dataDir, member, extraFlags)
-  return await isCaRestartPending(dataDir, member) ? [...flags, 'the renewed CA'] : flags
+async function listPendingChanges (
+  memberDir: MemberDir, member: ActiveMember, extraFlags: ExtraFlags
+): Promise<string[]> {
+  const flags = await listPendingFlags(memberDir, member, extraFlags)
+  return await isCaRestartPending(memberDir, member) ? [...flags, 'the renewed CA'] : flags
 }
 
 /** Plans the join API. A standalone node runs it only if it has the CA keys; any other keeps it if it is installed. */
 async function planServerIfWanted (
-  server: ServerRequest | undefined, { dataDir, program }: Host, outcome: MemberOutcome
+  server: ServerRequest | undefined, { memberDir, program }: Host, outcome: MemberOutcome
 ): Promise<Step[]> {
   if (server === undefined) return []
   const hasServer = await isInstalled('server')
-  const isWanted = await asMemberOwner(dataDir, async () => {
-    const member = await readMemberFile(dataDir)
+  const isWanted = await asMemberOwner(memberDir, async () => {
+    const member = await readMemberFile(memberDir)
     if (member?.standalone !== true) return hasServer
-    return findMemberCas(dataDir) !== undefined || server.flags.pkiDir !== undefined
+    return findMemberCas(memberDir) !== undefined || server.flags.pkiDir !== undefined
   })
   if (isWanted) return planMemberServer(server, program, outcome)
   return hasServer ? planServerRemoval() : []
 }
 
 async function summarize (
-  dataDir: string, bootstrap: BootstrapPlan | undefined, isWaitingForPeers: boolean
+  memberDir: MemberDir, bootstrap: BootstrapPlan | undefined, isWaitingForPeers: boolean
 ): Promise<string> {
   if (isWaitingForPeers) return 'The member is running, but serves no clients until enough of its peers have started.'
   const sentences: string[] = []
-  const member = await asMemberOwner(dataDir, async () => readMemberFile(dataDir))
+  const member = await asMemberOwner(memberDir, async () => readMemberFile(memberDir))
   if (isAdmitted(member)) {
     sentences.push(`${member.node} is a voter in cluster ${member.clusterId}, serving clients at ${member.clientUrl}.`)
   }
@@ -285,16 +287,16 @@ async function summarize (
 
 /** Runs the checks that need no etcd binary, so that they fail before one is downloaded. */
 async function checkLocalPrerequisites (
-  request: MemberRequest, dataDir: string, existing: ExistingData, context: PlanContext
+  request: MemberRequest, memberDir: MemberDir, existing: ExistingData, context: PlanContext
 ): Promise<void> {
   const { init, server, rejoin } = request
   // --rejoin has already established that the cluster does not depend on a running member.
   const requireStopped = existing.willMoveAside && !rejoin
   const checks: PreflightCheck[] = [
-    async () => checkData(request, dataDir, existing, context),
-    ...await listHostChecks(dataDir, request, requireStopped)
+    async () => checkData(request, memberDir, existing, context),
+    ...await listHostChecks(memberDir, request, requireStopped)
   ]
-  if (existing.isEmpty) checks.push(async () => requireSpaceForEtcd(dataDir))
+  if (existing.isEmpty) checks.push(async () => requireSpaceForEtcd(memberDir))
   if (init !== undefined && server !== undefined) checks.push(async () => checkMemberServer(server))
   await runChecks(checks)
   if (existing.state === undefined && await entryExists(DEBIAN_PURGE_SCRIPT)) {
@@ -303,39 +305,39 @@ async function checkLocalPrerequisites (
   }
 }
 
-async function requireSpaceForEtcd (dataDir: string): Promise<void> {
-  const { freeBytes } = await readFreeSpace(findExistingAncestor(dataDir))
+async function requireSpaceForEtcd (memberDir: MemberDir): Promise<void> {
+  const { freeBytes } = await readFreeSpace(findExistingAncestor(memberDir.path))
   if (freeBytes >= MIN_FREE_BYTES) return
-  throw new UsageError(`etcd needs ${formatSize(MIN_FREE_BYTES)} to start, but ${dataDir} has only ` +
+  throw new UsageError(`etcd needs ${formatSize(MIN_FREE_BYTES)} to start, but ${memberDir.path} has only ` +
     `${formatSize(freeBytes)} available. Free up disk space, or use a different --data-dir`,
   { code: 'InsufficientDiskSpace' })
 }
 
 /** Checks that the options fit the data that is already on this host. */
 async function checkData (
-  request: MemberRequest, dataDir: string, existing: ExistingData, context: PlanContext
+  request: MemberRequest, memberDir: MemberDir, existing: ExistingData, context: PlanContext
 ): Promise<void> {
   const { flags: { name, peerUrl, certDir }, extraFlags, token, init } = request
   const isBootstrap = init !== undefined
   if (token !== undefined) await checkSameCluster(existing, token, context)
   else if (!isBootstrap) await requireDataOrToken(existing)
-  checkSameIdentity({ dataDir, name, peerUrl, extraFlags }, existing)
+  checkSameIdentity({ memberDir, name, peerUrl, extraFlags }, existing)
   if (isBootstrap) return
   const hasCertificates = listTlsFiles(certDir, extraFlags).length > 0
-  checkAdoptable(dataDir, existing, hasCertificates)
+  checkAdoptable(memberDir, existing, hasCertificates)
 }
 
 /** Returns the checks that the member's services can be installed and started, regardless of their data. */
 export async function listHostChecks (
-  dataDir: string, { flags, extraFlags }: MemberRequest, requireStopped = false
+  memberDir: MemberDir, { flags, extraFlags }: MemberRequest, requireStopped = false
 ): Promise<PreflightCheck[]> {
   // The service will own the files in its data directory.
   const outsideFiles = listTlsFiles(flags.certDir, extraFlags)
-    .filter(path => ![dataDir, SERVICES.member.dataDir].some(dir => path.startsWith(`${dir}/`)))
+    .filter(path => ![memberDir.path, SERVICES.member.dataDir].some(dir => path.startsWith(`${dir}/`)))
   return [
     ...await listAccessChecks('member', outsideFiles, SERVICE_USER),
     ...await listUnitChecks(['member', 'sync'], SERVICE_USER),
-    async () => requireDataNotInUse(dataDir, requireStopped)
+    async () => requireDataNotInUse(memberDir, requireStopped)
   ]
 }
 
@@ -377,10 +379,10 @@ function listTlsFiles (certDir: string | undefined, { values }: ExtraFlags): str
 }
 
 /** Links a package's data instead of moving it: the package's etcd would bootstrap a cluster in an empty directory. */
-function linkPackageData (dataDir: string, { packageDir }: ExistingData): Step[] {
+function linkPackageData (memberDir: MemberDir, { packageDir }: ExistingData): Step[] {
   if (packageDir === undefined) return []
-  const path = join(dataDir, 'etcd')
-  return [applyStep(`adopt the member in ${join(dataDir, packageDir)}`, async ({ onRollback }) => {
+  const path = memberDir.join('etcd')
+  return [applyStep(`adopt the member in ${memberDir.join(packageDir)}`, async ({ onRollback }) => {
     await symlink(packageDir, path)
     onRollback(`remove ${path}`, async () => rm(path, { force: true }))
   })]

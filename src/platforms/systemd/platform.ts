@@ -3,6 +3,7 @@ import { existsSync, realpathSync } from 'node:fs'
 import { unfenceHost } from '../../member/fencing/unfence.ts'
 import type { Platform } from '../../member/platform.ts'
 import type { Remedies } from '../../member/remedies.ts'
+import type { MemberDir } from '../../member/state/directory.ts'
 import { hasFallenBack } from './fallback.ts'
 import { hasSystemd } from './systemctl.ts'
 import type { ServiceFailure } from './systemctl.ts'
@@ -30,20 +31,20 @@ export const SYSTEMD_REMEDIES: Remedies = {
 }
 
 /** Reports whether this host runs systemd, and a directory is the one that etcd.service uses. */
-export function isServiceDir (dataDir: string): boolean {
+export function isServiceDir (memberDir: MemberDir): boolean {
   const serviceDir = SERVICES.member.dataDir
-  const allExist = hasSystemd() && existsSync(serviceDir) && existsSync(dataDir)
-  return allExist && realpathSync(serviceDir) === realpathSync(dataDir)
+  const allExist = hasSystemd() && existsSync(serviceDir) && existsSync(memberDir.path)
+  return allExist && realpathSync(serviceDir) === realpathSync(memberDir.path)
 }
 
 /**
  * Returns the platform of the member that etcd.service runs.
  * @param lastFailure from the journal, which only root may read
  */
-export function systemdPlatform (dataDir: string, lastFailure?: ServiceFailure): Platform {
+export function systemdPlatform (memberDir: MemberDir, lastFailure?: ServiceFailure): Platform {
   const remedies = SYSTEMD_REMEDIES
   return {
-    dataDir,
+    memberDir,
     remedies,
     hasStableIdentity: false,
     serviceNames: [],
@@ -54,6 +55,6 @@ export function systemdPlatform (dataDir: string, lastFailure?: ServiceFailure):
       return { exitError: hasExited ? lastFailure.message : undefined, isConfigIgnored: await hasFallenBack() }
     },
     recordChoice: async () => undefined,
-    unfence: async (member, request) => unfenceHost({ dataDir, remedies }, member, request, NEXT_START)
+    unfence: async (member, request) => unfenceHost({ memberDir, remedies }, member, request, NEXT_START)
   }
 }

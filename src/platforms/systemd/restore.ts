@@ -1,6 +1,7 @@
 /** Restores onto a host with systemd, and installs its services. */
 import { runSteps } from '../../member/plan/transaction.ts'
 import type { Step } from '../../member/plan/transaction.ts'
+import { MemberDir } from '../../member/state/directory.ts'
 import { PLAIN_HOST } from '../../restore/host.ts'
 import type { RestoreHost, RestoreTools } from '../../restore/host.ts'
 import { listHostChecks, planMemberInstall } from './member.ts'
@@ -21,9 +22,9 @@ import { isInstalled, SERVICE_USER, SERVICES, TOKEN_FILE } from './units.ts'
 
 /** Returns the host on which a restore installs the given services. */
 export async function openSystemdHost (member: MemberRequest & { server: ServerRequest }): Promise<RestoreHost> {
-  const dataDir = await resolveDataDir('member', member.dataDir, SERVICE_USER)
+  const memberDir = new MemberDir(await resolveDataDir('member', member.dataDir, SERVICE_USER))
   return {
-    ...systemdPlatform(dataDir),
+    ...systemdPlatform(memberDir),
     ...PLAIN_HOST,
     flags: member.flags,
     etcdFlags: member.etcdFlags,
@@ -35,7 +36,7 @@ export async function openSystemdHost (member: MemberRequest & { server: ServerR
       endDrill: 'run `lockkeeper uninstall member --force`'
     },
     check: async () =>
-      runChecks([...await listHostChecks(dataDir, member), async () => checkMemberServer(member.server)]),
+      runChecks([...await listHostChecks(memberDir, member), async () => checkMemberServer(member.server)]),
     hasMember: async () => isInstalled('member'),
     isStopped: async () => (await readServiceState(SERVICES.member.name)).status === 'stopped',
     async planTools (etcdVersion, context) {
@@ -44,7 +45,7 @@ export async function openSystemdHost (member: MemberRequest & { server: ServerR
       const etcdutl = await planEtcdutl(etcd.sourcePath, program.binDir, context)
       const steps = [
         ...await ensureUser(SERVICE_USER), ...program.steps, ...etcd.steps, ...etcdutl.steps,
-        ...await ensureDataDir('member', dataDir, SERVICE_USER), ...await ensurePrivate(dataDir)
+        ...await ensureDataDir('member', memberDir.path, SERVICE_USER), ...await ensurePrivate(memberDir.path)
       ]
       const stage: RestoreTools['stage'] = async (input, backup, stageContext) =>
         runAsServiceUser({ program: program.command, args: ['stage-restore'], input, file: backup?.fd }, stageContext)

@@ -48,7 +48,7 @@ import { planService } from './steps/service.ts'
 import type { ServicePlan, ServiceSpec } from './steps/service.ts'
 import { verifyServerStep } from './steps/verify-server.ts'
 import { readServiceState } from './systemctl.ts'
-import { configPath, SERVICE_USER, SERVICES } from './units.ts'
+import { configPath, SERVICE_MEMBER_DIR, SERVICE_USER, SERVICES } from './units.ts'
 import { waitForService } from './wait.ts'
 
 const { name: SERVICE } = SERVICES.server
@@ -74,7 +74,7 @@ export async function planServerInstall (request: ServerRequest, context: PlanCo
     const { k0s: k0sDir } = request.flags
     return k0sDir === undefined ? planAttached(request, access, context) : planK0s(request, k0sDir, access, context)
   }
-  const { dataDir: memberDir } = SERVICES.member
+  const memberDir = SERVICE_MEMBER_DIR
   if (!isActive(await asMemberOwner(memberDir, async () => readMemberFile(memberDir)))) {
     throw new UsageError('cannot install the join API: this host has no member to serve. To bootstrap a cluster, run ' +
       '`lockkeeper install member --init`. To join one, run `lockkeeper install member --token-file -`. ' +
@@ -113,7 +113,7 @@ export interface MemberOutcome {
 export async function planMemberServer (
   request: ServerRequest, program: ProgramPlan, { hasMoved = false, isWaitingForPeers }: MemberOutcome = {}
 ): Promise<Step[]> {
-  const { dataDir: memberDir } = SERVICES.member
+  const memberDir = SERVICE_MEMBER_DIR
   const dataDir = await checkMemberServer(request)
   const readMember = async (): Promise<MemberFile | undefined> =>
     asMemberOwner(memberDir, async () => readMemberFile(memberDir))

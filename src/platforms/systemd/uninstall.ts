@@ -13,8 +13,8 @@ import type { Plan } from '../../member/plan/plan.ts'
 import { applyStep, RollbackHaltedError, verifyStep } from '../../member/plan/transaction.ts'
 import type { Step } from '../../member/plan/transaction.ts'
 import { waitUntil } from '../../member/plan/wait.ts'
-import { findEtcdDataDir } from '../../member/state/directory.ts'
-import { asMemberOwner, isMemberDirReserved, memberFilePath, readMemberFile } from '../../member/state/member-file.ts'
+import type { MemberDir } from '../../member/state/directory.ts'
+import { asMemberOwner, isMemberDirReserved, readMemberFile } from '../../member/state/member-file.ts'
 import { hasWal } from '../../member/storage/data-dir.ts'
 import { systemdPlatform } from './platform.ts'
 import { inspectController } from './preflight/k0s.ts'
@@ -26,7 +26,7 @@ import { checkK0sUsable, planK0sJoinApi } from './steps/k0s.ts'
 import { planProgramRemoval } from './steps/program.ts'
 import { enablementLinkPath, ensureStopped, reloadStep } from './steps/service.ts'
 import { readServiceState, unitFilePath } from './systemctl.ts'
-import { checksumPath, configPath, dropInPath, isInstalled, SERVICES, TOKEN_FILE } from './units.ts'
+import { checksumPath, configPath, dropInPath, isInstalled, SERVICE_MEMBER_DIR, SERVICES, TOKEN_FILE } from './units.ts'
 import type { ServiceRole, UnitRole } from './units.ts'
 
 /** Matches the default of `lockkeeper leave --timeout`. */
@@ -76,12 +76,12 @@ export async function planK0sUninstall (): Promise<Plan> {
  * @throws UsageError if the member's state file is missing
  */
 export async function planMemberUninstall (force: boolean, timeoutMs: number, withServer: boolean): Promise<Plan> {
-  const { dataDir } = SERVICES.member
+  const memberDir = SERVICE_MEMBER_DIR
   const steps: Step[] = []
   const outcomes = [describeRemoval('member')]
-  const node = force ? undefined : await asMemberOwner(dataDir, async () => findNodeToRemove(dataDir))
+  const node = force ? undefined : await asMemberOwner(memberDir, async () => findNodeToRemove(memberDir))
   if (node !== undefined) {
-    steps.push(leaveStep(node, dataDir, Math.min(timeoutMs, LEAVE_TIMEOUT_MS)))
+    steps.push(leaveStep(node, memberDir, Math.min(timeoutMs, LEAVE_TIMEOUT_MS)))
     outcomes.unshift(`${node} left the cluster.`)
   }
   if (withServer) {
@@ -95,22 +95,22 @@ export async function planMemberUninstall (force: boolean, timeoutMs: number, wi
 }
 
 /** Returns the name of the local member, or undefined if it has never started, has left, is fenced or is a copy. */
-async function findNodeToRemove (dataDir: string): Promise<string | undefined> {
-  const member = await readMemberFile(dataDir)
+async function findNodeToRemove (memberDir: MemberDir): Promise<string | undefined> {
+  const member = await readMemberFile(memberDir)
   // The service creates the file when it first starts, so a missing file does not prove that it never joined.
-  if (!isMemberDirReserved(dataDir) || decideNextStep(hasWal(findEtcdDataDir(dataDir)), member).kind === 'adopt') {
-    throw new UsageError(`cannot leave the cluster: ${memberFilePath(dataDir)} is missing or incomplete. Run ` +
+  if (!isMemberDirReserved(memberDir) || decideNextStep(hasWal(memberDir.findEtcdDir()), member).kind === 'adopt') {
+    throw new UsageError(`cannot leave the cluster: ${memberDir.stateFile} is missing or incomplete. Run ` +
       `\`lockkeeper install member\` to repair it, with --data-dir if the data was moved. ${FORCE_HINT}`,
     { code: 'DataUnidentified' })
   }
-  if (await readFence(dataDir, member) !== undefined) return undefined
+  if (await readFence(memberDir, member) !== undefined) return undefined
   if (member?.original !== undefined) return undefined
   return member?.phase === 'started' || member?.phase === 'joined' ? member.node : undefined
 }
 
-function leaveStep (node: string, dataDir: string, timeoutMs: number): Step {
+function leaveStep (node: string, memberDir: MemberDir, timeoutMs: number): Step {
   return applyStep(`remove ${node} from the cluster`, async ({ onRollback }) => {
-    const result = await asMemberOwner(dataDir, async () => leaveCluster(systemdPlatform(dataDir), timeoutMs))
+    const result = await asMemberOwner(memberDir, async () => leaveCluster(systemdPlatform(memberDir), timeoutMs))
     if (result.kind === 'refuse' || result.kind === 'wait') {
       const startHint = result.reason === 'EtcdUnreachable' ? 'If the member is stopped, start it first. ' : ''
       const message = `${result.detail}. ${startHint}${FORCE_HINT}`

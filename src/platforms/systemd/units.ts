@@ -3,6 +3,7 @@
  * A drop-in holds the few settings that only systemd can apply.
  */
 import { quotePath, readUnitFile, UNIT_DIR } from '../../lib/unit-file.ts'
+import { MemberDir } from '../../member/state/directory.ts'
 import { ATTACHED_DROP_IN, MEMBER_UNIT, SERVER_UNIT, SYNC_SCRIPT, SYNC_UNIT } from './assets.ts'
 import { unitFilePath } from './systemctl.ts'
 
@@ -35,6 +36,8 @@ export const SERVICES: Readonly<Record<UnitRole, ServiceDefinition>> = {
     dataDir: '/var/lib/etcd'
   }
 }
+
+export const SERVICE_MEMBER_DIR = new MemberDir(SERVICES.member.dataDir)
 
 /** Returns the path of the file that a service's unit passes to --config. */
 export function configPath (role: UnitRole): string {

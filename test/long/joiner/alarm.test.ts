@@ -6,6 +6,7 @@ import { formatMinorVersion } from '../../../src/etcd/version.ts'
 import { findEtcd } from '../../../src/member/etcd/binary.ts'
 import { parseExtraFlags } from '../../../src/member/etcd/config.ts'
 import { checkVoter } from '../../../src/member/etcd/local-status.ts'
+import { MemberDir } from '../../../src/member/state/directory.ts'
 import { processPlatform } from '../../../src/platforms/process/platform.ts'
 import { findTestEtcd, startCluster } from '../../support/etcd.ts'
 import { createRawClient } from '../../support/raw-client.ts'
@@ -39,7 +40,7 @@ t.test('a learner reports the alarm that blocks its promotion, and is promoted a
 
   const message = /learner cannot be promoted.*NOSPACE.*`lockkeeper defrag`/
   t.match(await joiner.waitForEvent('waiting', { reason: 'Alarm' }), { detail: message })
-  const platform = processPlatform(dataDir, 'join')
+  const platform = processPlatform(new MemberDir(dataDir), 'join')
   t.match(await checkVoter(platform, parseExtraFlags([])), { ok: false, message }, 'so does the installer')
 
   await maintenance.alarm({ ...alarm, action: 'Deactivate' })

@@ -4,8 +4,7 @@ import { join } from 'node:path'
 import t from 'tap'
 import { deliverFenceNotice } from '../../../src/member/fencing/client.ts'
 import { signNotice } from '../../../src/member/fencing/notice.ts'
-import { memberCaFiles, memberLeafFiles } from '../../../src/member/state/certificates.ts'
-import { readDataIds } from '../../../src/member/state/directory.ts'
+import { MemberDir, readDataIds } from '../../../src/member/state/directory.ts'
 import { readMemberFile } from '../../../src/member/state/member-file.ts'
 import { capture } from '../../support/capture.ts'
 import { startCluster, startMember } from '../../support/etcd.ts'
@@ -80,26 +79,26 @@ t.test('a fence notice stops child processes whose cluster has not yet served fo
   const server = await startServer(t)
   const token = await createJoinToken(server)
   const secondDir = await temporaryDirectory(t)
-  const thirdDir = await temporaryDirectory(t)
+  const thirdDir = new MemberDir(await temporaryDirectory(t))
   await startVoter(t, `--data-dir=${secondDir}`, '--name=m2', token)
-  const third = await startVoter(t, `--data-dir=${thirdDir}`, '--name=m3', token)
+  const third = await startVoter(t, `--data-dir=${thirdDir.path}`, '--name=m3', token)
   const { clusterId = '' } = await readMemberFile(thirdDir) ?? {}
-  const tls = { ca: memberCaFiles(thirdDir).cert, ...memberLeafFiles(thirdDir) }
+  const tls = { ca: thirdDir.caFiles.cert, ...thirdDir.leafFiles() }
   const successor = await startMember(t, { name: 'restored', tls })
   await successor.ready()
-  const { clusterId: supersededBy = '' } = await readDataIds(successor.dataDir) ?? {}
+  const { clusterId: supersededBy = '' } = await readDataIds(new MemberDir(successor.dataDir)) ?? {}
   const statement = { clusterId, supersededBy, peerUrl: successor.peerUrl }
-  const caKey = await readFile(join(thirdDir, 'pki', 'ca.key'), 'utf8')
+  const caKey = await readFile(thirdDir.join('pki', 'ca.key'), 'utf8')
   const notice = signNotice({ ...statement, issuedAt: new Date().toISOString() }, caKey)
 
-  const replica = await startServer(t, { flags: [`--member-dir=${thirdDir}`] })
+  const replica = await startServer(t, { flags: [`--member-dir=${thirdDir.path}`] })
   // The first node must know the replica's port.
   await lockkeeper('member', 'sync', `--data-dir=${join(server.dataDir, 'member')}`)
   t.equal(await deliverFenceNotice(`https://127.0.0.1:${replica.port}`, notice), 'fenced')
   t.equal(await third.exited, 1)
   t.match(third.events('error'),
     [{ code: 'ClusterSuperseded', message: /m3 is fenced.*--move-aside \w+ --token-file -/ }])
-  t.match(await runJoin(`--data-dir=${thirdDir}`), { code: 1, errorCode: 'ClusterSuperseded' })
+  t.match(await runJoin(`--data-dir=${thirdDir.path}`), { code: 1, errorCode: 'ClusterSuperseded' })
   t.equal(await server.exited, 1, 'the first server fetches the notice once it misses a voter')
   t.match(server.output(), 'is fenced')
 })

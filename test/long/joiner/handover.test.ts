@@ -1,7 +1,6 @@
 /** Checks which stops of `lockkeeper run` hand over leadership. */
 import { readFile } from 'node:fs/promises'
 import t from 'tap'
-import { etcdPidPath } from '../../../src/member/state/directory.ts'
 import { serverMemberDir } from '../../../src/member/state/discovery.ts'
 import { Suspension } from '../../../src/platforms/process/suspension.ts'
 import { connectTo, isLeader, openWatch, planListeners } from '../../support/clients.ts'
@@ -38,7 +37,7 @@ t.test('a cluster of three with authentication enabled', async t => {
 
   await t.test('a signal that also reaches etcd stops both cleanly', async t => {
     const leader = await findLeader()
-    process.kill(Number.parseInt(await readFile(etcdPidPath(serverMemberDir(leader.dataDir)), 'utf8')), 'SIGTERM')
+    process.kill(Number.parseInt(await readFile(serverMemberDir(leader.dataDir).pidFile, 'utf8')), 'SIGTERM')
     t.equal(await leader.process!.stop(), 0)
     t.equal(leader.process!.logs({ msg: 'leadership transfer finished' }).length, 1)
     await leader.run()

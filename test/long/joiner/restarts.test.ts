@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import t from 'tap'
 import { findFreePort } from '../../../src/lib/free-port.ts'
 import { formatUrl, hostAddresses } from '../../../src/lib/net.ts'
-import { clusterPkiPath } from '../../../src/member/state/certificates.ts'
+import { MemberDir } from '../../../src/member/state/directory.ts'
 import { serverMemberDir } from '../../../src/member/state/discovery.ts'
 import { readMemberFile, writeMemberFile } from '../../../src/member/state/member-file.ts'
 import { reissueCa } from '../../../src/pki/certificates.ts'
@@ -79,16 +79,16 @@ t.test('a member restarted with a new token stores the server\'s new URL', async
 
 t.test('a member restarted with its old token keeps a renewed cluster CA', async t => {
   const server = await startServer(t)
-  const dataDir = await temporaryDirectory(t)
+  const memberDir = new MemberDir(await temporaryDirectory(t))
   const token = await createJoinToken(server)
-  await (await startVoter(t, `--data-dir=${dataDir}`, token)).stop()
-  const ca = await readPair(clusterCaFiles(clusterPkiPath(serverMemberDir(server.dataDir))))
+  await (await startVoter(t, `--data-dir=${memberDir.path}`, token)).stop()
+  const ca = await readPair(clusterCaFiles(serverMemberDir(server.dataDir).clusterPkiDir))
   const renewed = await reissueCa(ca!, new Date(Date.now() + 48 * 3_600_000))
-  const member = (await readMemberFile(dataDir))!
-  await writeMemberFile(dataDir, { ...member, server: { urls: [], ca: renewed } })
+  const member = (await readMemberFile(memberDir))!
+  await writeMemberFile(memberDir, { ...member, server: { urls: [], ca: renewed } })
 
-  await startJoiner(t, `--data-dir=${dataDir}`, token).waitForEvent('voter')
-  t.equal((await readMemberFile(dataDir))?.server?.ca, renewed)
+  await startJoiner(t, `--data-dir=${memberDir.path}`, token).waitForEvent('voter')
+  t.equal((await readMemberFile(memberDir))?.server?.ca, renewed)
 })
 
 t.test('a member starts with the only etcd available, even if it has another minor version', async t => {
@@ -127,6 +127,6 @@ t.test('a member falls back to the last settings that worked, and tries the new 
   await joiner.stop()
 
   await startVoter(t, `--data-dir=${dataDir}`)
-  const member = await readMemberFile(dataDir)
+  const member = await readMemberFile(new MemberDir(dataDir))
   t.has(member, { runningFlags: { 'quota-backend-bytes': '34359738368' }, failedFlags: undefined })
 })

@@ -8,6 +8,7 @@ import { Etcd3 } from 'etcd3'
 import t from 'tap'
 import { parseExtraFlags } from '../../../src/member/etcd/config.ts'
 import { checkVoter } from '../../../src/member/etcd/local-status.ts'
+import { MemberDir } from '../../../src/member/state/directory.ts'
 import { processPlatform } from '../../../src/platforms/process/platform.ts'
 import { startCluster } from '../../support/etcd.ts'
 import type { Teardown } from '../../support/etcd.ts'
@@ -55,7 +56,7 @@ t.test('reports the bytes and percentage of a snapshot while it arrives', async 
 
   await joiner.waitForEvent('receiving-snapshot')
   const [installerCheck, status] = await Promise.all([
-    checkVoter(processPlatform(dataDir, 'join'), parseExtraFlags(etcdFlags)),
+    checkVoter(processPlatform(new MemberDir(dataDir), 'join'), parseExtraFlags(etcdFlags)),
     readStatus(server)
   ])
   t.match(installerCheck, { ok: false, message: /receiving a snapshot: .+B of about [\d.]+ MB \(\d+%\)/ })

@@ -5,6 +5,7 @@ import type { FenceNotice, ServiceRecord } from '../../../src/api/schemas.ts'
 import { signNotice, signServiceRecord } from '../../../src/member/fencing/notice.ts'
 import type { Platform } from '../../../src/member/platform.ts'
 import { storeCas } from '../../../src/member/state/certificates.ts'
+import type { MemberDir } from '../../../src/member/state/directory.ts'
 import { writeMemberFile } from '../../../src/member/state/member-file.ts'
 import type { AdmittedMember } from '../../../src/member/state/member-file.ts'
 import { createCa } from '../../../src/pki/certificates.ts'
@@ -29,11 +30,11 @@ export const member: AdmittedMember = {
 }
 
 export async function createMember (
-  dataDir: string, fields: Partial<AdmittedMember> = {}, { cert, key } = ca
-): Promise<string> {
-  await writeMemberFile(dataDir, { ...member, ...fields })
-  await storeCas(dataDir, { ca: { cert, key }, clusterCa: undefined })
-  return dataDir
+  memberDir: MemberDir, fields: Partial<AdmittedMember> = {}, { cert, key } = ca
+): Promise<MemberDir> {
+  await writeMemberFile(memberDir, { ...member, ...fields })
+  await storeCas(memberDir, { ca: { cert, key }, clusterCa: undefined })
+  return memberDir
 }
 
 export async function writeData (dataDir: string, content: string): Promise<string> {
@@ -54,6 +55,6 @@ export function served (clusterId: string, atMs: number, { key } = ca, isServing
 }
 
 /** Returns the platform of a member that `lockkeeper join` runs. */
-export function joinPlatform (dataDir: string): Platform {
-  return processPlatform(dataDir, 'join')
+export function joinPlatform (memberDir: MemberDir): Platform {
+  return processPlatform(memberDir, 'join')
 }

@@ -4,6 +4,7 @@ import t from 'tap'
 import { choosePlatform } from '../../../src/cli/platform.ts'
 import { loadProgram } from '../../../src/cli/program.ts'
 import type { Remedies } from '../../../src/member/remedies.ts'
+import { MemberDir } from '../../../src/member/state/directory.ts'
 import { podPlatform } from '../../../src/platforms/kubernetes/platform.ts'
 import { processPlatform } from '../../../src/platforms/process/platform.ts'
 import { systemdPlatform } from '../../../src/platforms/systemd/platform.ts'
@@ -19,19 +20,19 @@ interface Case {
 
 const CASES: Readonly<Record<string, Case>> = {
   systemd: {
-    remedies: systemdPlatform('/var/lib/etcd').remedies,
+    remedies: systemdPlatform(new MemberDir('/var/lib/etcd')).remedies,
     allowed: /^(systemctl|journalctl|lockkeeper (install member|member unfence|token create))\b/
   },
   run: {
-    remedies: processPlatform('/srv/node/member', 'run').remedies,
+    remedies: processPlatform(new MemberDir('/srv/node/member'), 'run').remedies,
     allowed: /^lockkeeper($| run| member unfence --data-dir \/srv\/node\/member$| token create --data-dir)/
   },
   join: {
-    remedies: processPlatform('/srv/m2', 'join').remedies,
+    remedies: processPlatform(new MemberDir('/srv/m2'), 'join').remedies,
     allowed: /^lockkeeper($| join| serve$| member unfence --data-dir \/srv\/m2$| token create --data-dir)/
   },
   pod: {
-    remedies: podPlatform('/data/member', POD).remedies,
+    remedies: podPlatform(new MemberDir('/data/member'), POD).remedies,
     allowed: new RegExp(`^kubectl --namespace ${POD.namespace} `)
   }
 }
@@ -76,13 +77,15 @@ for (const [platform, { remedies, allowed }] of Object.entries(CASES)) {
 }
 
 t.test('a remedy that starts a process selects the same member, and is safe to paste', async t => {
-  t.match(processPlatform('/srv/my etcd', 'join').remedies.start, '`lockkeeper join --data-dir \'/srv/my etcd\'`')
-  t.match(processPlatform('/srv/node/member', 'run').remedies.replace('1f'),
+  t.match(processPlatform(new MemberDir('/srv/my etcd'), 'join').remedies.start,
+    '`lockkeeper join --data-dir \'/srv/my etcd\'`')
+  t.match(processPlatform(new MemberDir('/srv/node/member'), 'run').remedies.replace('1f'),
     '`lockkeeper run --data-dir /srv/node --move-aside 1f --token-file -`')
 })
 
 t.test('a command that does not run the member infers from its directory what does', async t => {
-  t.match(choosePlatform('/srv/node/member').remedies.start, '`lockkeeper run --data-dir /srv/node`')
-  t.match(choosePlatform('/srv/node/members/m2').remedies.start, '`lockkeeper join --data-dir /srv/node/members/m2`')
-  t.match(choosePlatform('/srv/node/members/member').remedies.start, '`lockkeeper join ')
+  t.match(choosePlatform(new MemberDir('/srv/node/member')).remedies.start, '`lockkeeper run --data-dir /srv/node`')
+  t.match(choosePlatform(new MemberDir('/srv/node/members/m2')).remedies.start,
+    '`lockkeeper join --data-dir /srv/node/members/m2`')
+  t.match(choosePlatform(new MemberDir('/srv/node/members/member')).remedies.start, '`lockkeeper join ')
 })

@@ -5,12 +5,12 @@ import type { Test } from 'tap'
 import { chooseOnSilence } from '../../../src/cli/commands/restore.ts'
 import { fenceMember, readFence, saveRecords } from '../../../src/member/fencing/files.ts'
 import { signRecord } from '../../../src/member/fencing/records.ts'
-import { readRestoreRecord, stagingPath, writeRestoreRecord } from '../../../src/member/fencing/restore-record.ts'
+import { readRestoreRecord, writeRestoreRecord } from '../../../src/member/fencing/restore-record.ts'
 import type { PlanContext } from '../../../src/member/plan/context.ts'
 import type { Plan } from '../../../src/member/plan/plan.ts'
 import { applyStep, runTransaction } from '../../../src/member/plan/transaction.ts'
-import { memberCaFiles } from '../../../src/member/state/certificates.ts'
 import { writeClusterCache } from '../../../src/member/state/cluster-cache.ts'
+import { MemberDir } from '../../../src/member/state/directory.ts'
 import { readMemberFile } from '../../../src/member/state/member-file.ts'
 import { claimArbiter } from '../../../src/platforms/kubernetes/arbiter.ts'
 import type { RestoreClaim } from '../../../src/platforms/kubernetes/arbiter.ts'
@@ -83,9 +83,9 @@ class Site {
     const stage: RestoreTools['stage'] = async spec => {
       const { request, targets, predecessorId } = spec
       this.staged = spec
-      await writeData(await createMember(stagingPath(dataDir), RESTORED), 'new')
+      await writeData((await createMember(new MemberDir(dataDir).restoreStagingDir(), RESTORED)).path, 'new')
       const record = { request, targets, predecessorId, clusterId: 'b', revision: 1, issuedAtMs: 0 }
-      await writeRestoreRecord(stagingPath(dataDir), record)
+      await writeRestoreRecord(new MemberDir(dataDir).restoreStagingDir(), record)
     }
     const start = async (): Promise<void> => {
       actions.push('start')
@@ -126,7 +126,7 @@ let site: Site
 
 async function createSite (t: Test, ...clusters: SurveyedCluster[]): Promise<void> {
   planner ??= await loadPlanner(t)
-  site = new Site(await createMember(scratchDirectory(t)))
+  site = new Site((await createMember(new MemberDir(scratchDirectory(t)))).path)
   if (clusters.length > 0) site.clusters = clusters
 }
 
@@ -178,7 +178,7 @@ t.test('a restore sends a notice, and no order, before its member starts', async
   await createSite(t)
   await site.restore()
   t.same(site.actions, ['stop', 'notice', 'start'])
-  t.equal(await readRestoreRecord(site.dataDir), undefined)
+  t.equal(await readRestoreRecord(new MemberDir(site.dataDir)), undefined)
 })
 
 t.test('a serving cluster refuses a restore at preflight', async t => {
@@ -191,7 +191,7 @@ t.test('a cluster that returns after preflight refuses it before the commit', as
   const plan = await site.plan()
   site.clusters = [SERVING]
   await t.rejects(apply(plan), { code: 'ClusterHasQuorum' })
-  t.has(await readMemberFile(site.dataDir), { clusterId: 'a' })
+  t.has(await readMemberFile(new MemberDir(site.dataDir)), { clusterId: 'a' })
 })
 
 t.test('silent members refuse a restore unless they are declared lost', async t => {
@@ -217,14 +217,14 @@ t.test('the prompt does not cover a member that falls silent later', async t => 
 t.test('a restore keeps the peer URL of the local member, even one without certificates', async t => {
   await createSite(t)
   site.flags = {}
-  await rm(memberCaFiles(site.dataDir).cert)
+  await rm(new MemberDir(site.dataDir).caFiles.cert)
   await site.restore()
   t.has(site.staged?.identity, { peerUrl: M1 })
 })
 
 t.test('not even a forced restore picks another address if the host lacks that of its member', async t => {
   await createSite(t)
-  await createMember(site.dataDir, { peerUrl: MISSING_URL })
+  await createMember(new MemberDir(site.dataDir), { peerUrl: MISSING_URL })
   site.flags = {}
   await t.rejects(site.plan({ isForced: true }), { code: 'AddressMissing', message: '--peer-url' })
   site.flags = { peerUrl: M1 }
@@ -237,7 +237,7 @@ t.test('a restore is not resumed while the host lacks the address of the restore
   site.flags = {}
   site.onStart = fail
   await t.rejects(site.restore())
-  await createMember(site.dataDir, { ...RESTORED, peerUrl: MISSING_URL })
+  await createMember(new MemberDir(site.dataDir), { ...RESTORED, peerUrl: MISSING_URL })
   await t.rejects(site.plan(), { code: 'AddressMissing' })
 })
 
@@ -246,7 +246,7 @@ t.test('the data of a stopped member is compared with the other survivors before
   await writeData(site.dataDir, 'old')
   const plan = await site.plan({ file: undefined, newCa: true })
   await t.rejects(apply(plan), { code: 'NewerMemberExists' })
-  t.has(await readMemberFile(site.dataDir), { clusterId: 'a' })
+  t.has(await readMemberFile(new MemberDir(site.dataDir)), { clusterId: 'a' })
 })
 
 t.test('a drill never replaces a member', async t => {
@@ -264,12 +264,13 @@ t.test('a restore that yields fences its own member', async t => {
   await createSite(t)
   site.onStart = async () => site.clusters.push(RIVAL)
   await t.rejects(site.restore(), { code: 'ClusterHasQuorum' })
-  t.has(await readFence(site.dataDir, RESTORED), { cause: 'command', notice: { supersededBy: 'c' } })
+  t.has(await readFence(new MemberDir(site.dataDir), RESTORED), { cause: 'command', notice: { supersededBy: 'c' } })
 })
 
 t.test('a restore whose member has been fenced fails', async t => {
   await createSite(t)
-  site.onStart = async () => fenceMember(site.dataDir, RESTORED, { notice: signed('b', 'c', 1), cause: 'notice' })
+  site.onStart = async () => fenceMember(new MemberDir(site.dataDir), RESTORED,
+    { notice: signed('b', 'c', 1), cause: 'notice' })
   await t.rejects(site.restore(), { code: 'ClusterHasQuorum' })
 })
 
@@ -319,7 +320,7 @@ t.test('the files of a member that was uninstalled do not make a restore a copy'
 t.test('a restore under new CAs keeps the lineage of the backup and of the local cluster', async t => {
   await createSite(t)
   const own = signed('e', 'a', 2)
-  await saveRecords(site.dataDir, member, [signRecord(own, { peerUrls: [], servers: [] }, ca.key)])
+  await saveRecords(new MemberDir(site.dataDir), member, [signRecord(own, { peerUrls: [], servers: [] }, ca.key)])
   const inBackup = signed('d', 'e', 1)
   site.backup = { ...UNRELATED, clusterId: 'e', history: [inBackup] }
   await site.restore({ newCa: true })
@@ -329,7 +330,8 @@ t.test('a restore under new CAs keeps the lineage of the backup and of the local
 t.test('an interrupted restore is related to the cluster that it was about to fence', async t => {
   await createSite(t)
   const targets = [{ clusterId: 'f', ca, peerUrls: [], servers: [] }]
-  await writeRestoreRecord(site.dataDir, { request: 'other', clusterId: 'a', revision: 1, issuedAtMs: 0, targets })
+  await writeRestoreRecord(new MemberDir(site.dataDir),
+    { request: 'other', clusterId: 'a', revision: 1, issuedAtMs: 0, targets })
   site.backup = UNRELATED
   await site.plan()
   t.has(site.surveyed[0], { clusterId: 'f' })
@@ -350,7 +352,7 @@ t.test('in a pod, the restore of a copy keeps neither the ID nor any address of 
   site.peerDomain = 'staging'
   await writeData(site.dataDir, 'copy')
   const settings = { 'external-url': 'https://production', 'etcd-san': 'production', 'max-members': '3' }
-  await writeClusterCache(site.dataDir, { settings, servers: ['https://production'] })
+  await writeClusterCache(new MemberDir(site.dataDir), { settings, servers: ['https://production'] })
   const plan = await site.plan({ file: undefined, isForced: true, newCa: true })
   t.same(site.surveyed.flatMap(({ clusterId = [], peerUrls, servers }) => [clusterId, peerUrls, servers].flat()), [])
   t.match(plan.preview?.join('\n'), 'Do not contact or fence the original')
@@ -376,7 +378,7 @@ t.test('in a pod, a restore reports a rival instead of yielding', async t => {
   site.useClaim()
   site.onStart = async () => site.clusters.push(RIVAL)
   await t.rejects(site.restore(), { code: 'SplitBrain' })
-  t.equal(await readFence(site.dataDir, RESTORED), undefined)
+  t.equal(await readFence(new MemberDir(site.dataDir), RESTORED), undefined)
 })
 
 t.test('in a pod, a resumed restore that lacks the claim needs its evidence again', async t => {

@@ -12,7 +12,8 @@ import { listOrigins } from '../../../src/etcd/probe/clusters.ts'
 import { errorMessage } from '../../../src/lib/errors.ts'
 import { chooseRevision } from '../../../src/member/etcd/etcdutl.ts'
 import { signNotice } from '../../../src/member/fencing/notice.ts'
-import { checkRestoreComplete, stagingPath, writeRestoreRecord } from '../../../src/member/fencing/restore-record.ts'
+import { checkRestoreComplete, writeRestoreRecord } from '../../../src/member/fencing/restore-record.ts'
+import { MemberDir } from '../../../src/member/state/directory.ts'
 import { readMemberFile } from '../../../src/member/state/member-file.ts'
 import { issueCertificate, MEMBER_PROFILE } from '../../../src/pki/certificates.ts'
 import { localNames } from '../../../src/pki/leaf.ts'
@@ -89,31 +90,31 @@ t.test('a restored revision exceeds those of an earlier restore of the same snap
 
 t.test('committing a staged restore', async t => {
   async function stage (t: Test): Promise<string> {
-    const dataDir = await createMember(t.testdir())
-    await writeData(dataDir, 'old')
-    await writeData(await createMember(stagingPath(dataDir), { clusterId: 'b' }, otherCa), 'new')
+    const memberDir = await createMember(new MemberDir(t.testdir()))
+    await writeData(memberDir.path, 'old')
+    await writeData((await createMember(memberDir.restoreStagingDir(), { clusterId: 'b' }, otherCa)).path, 'new')
     const record = { request: '', clusterId: 'b', revision: 1, targets: [], issuedAtMs: 0 }
-    await writeRestoreRecord(stagingPath(dataDir), record)
-    return dataDir
+    await writeRestoreRecord(memberDir.restoreStagingDir(), record)
+    return memberDir.path
   }
-  async function readState (dataDir: string): Promise<object> {
-    const read = async (...names: string[]): Promise<string> => readFile(join(dataDir, ...names), 'utf8')
-    const names = await readdir(join(dataDir, 'etcd'))
+  async function readState (memberDir: MemberDir): Promise<object> {
+    const read = async (...names: string[]): Promise<string> => readFile(memberDir.join(...names), 'utf8')
+    const names = await readdir(memberDir.join('etcd'))
     const [data = '', state = ''] = names.filter(name => name.includes('.aside-')).sort()
-    const member = await readMemberFile(dataDir)
+    const member = await readMemberFile(memberDir)
     return {
       current: [await read('etcd/member/snap/db'), member?.clusterId, await read('pki/ca.key')],
       kept: [await read('etcd', data, 'snap/db'), await read('etcd', state, 'pki/ca.key')],
-      isStaged: existsSync(stagingPath(dataDir))
+      isStaged: existsSync(memberDir.restoreStagingDir().path)
     }
   }
   const restored = { current: ['new', 'b', otherCa.key], kept: ['old', ca.key], isStaged: false }
 
   await t.test('does nothing until the commit', async t => {
-    const dataDir = await stage(t)
-    await t.resolves(checkRestoreComplete(dataDir))
-    t.same(await completeRestore(dataDir), [])
-    t.equal((await readMemberFile(dataDir))?.clusterId, 'a')
+    const memberDir = new MemberDir(await stage(t))
+    await t.resolves(checkRestoreComplete(memberDir))
+    t.same(await completeRestore(memberDir), [])
+    t.equal((await readMemberFile(memberDir))?.clusterId, 'a')
   })
 
   const interruptions: Record<string, (dataDir: string) => Promise<void>> = {
@@ -121,20 +122,20 @@ t.test('committing a staged restore', async t => {
     'moving the old data': async dir => rename(join(dir, 'etcd/member'), join(dir, 'etcd/member.aside-0')),
     'copying some of the state': async dir => {
       await rename(join(dir, 'etcd/member'), join(dir, 'etcd/member.aside-0'))
-      await rename(join(stagingPath(dir), 'etcd/member'), join(dir, 'etcd/member'))
+      await rename(new MemberDir(dir).restoreStagingDir().join('etcd/member'), join(dir, 'etcd/member'))
       await rm(join(dir, 'pki/ca.key'))
     }
   }
   for (const [name, interrupt] of Object.entries(interruptions)) {
     await t.test(`blocks the member, and can be completed, after a crash that follows ${name}`, async t => {
-      const dataDir = await stage(t)
-      await commitRestore(dataDir)
-      await interrupt(dataDir)
-      await t.rejects(checkRestoreComplete(dataDir), { code: 'RestoreIncomplete' })
-      await completeRestore(dataDir)
-      await completeRestore(dataDir)
-      t.same(await readState(dataDir), restored)
-      await t.resolves(checkRestoreComplete(dataDir))
+      const memberDir = new MemberDir(await stage(t))
+      await commitRestore(memberDir)
+      await interrupt(memberDir.path)
+      await t.rejects(checkRestoreComplete(memberDir), { code: 'RestoreIncomplete' })
+      await completeRestore(memberDir)
+      await completeRestore(memberDir)
+      t.same(await readState(memberDir), restored)
+      await t.resolves(checkRestoreComplete(memberDir))
     })
   }
 })

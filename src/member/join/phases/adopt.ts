@@ -19,7 +19,6 @@ import { withPeerClient } from '../../etcd/peers.ts'
 import { chooseClientUrl, toPeerAddress } from '../../etcd/urls.ts'
 import { replaceHint } from '../../remedies.ts'
 import { readClusterCache, writeClusterCache } from '../../state/cluster-cache.ts'
-import { findEtcdDataDir } from '../../state/directory.ts'
 import { readMoveAsideId } from '../../state/member-file.ts'
 import type { AdmittedMember } from '../../state/member-file.ts'
 import { readLocalMember } from '../../storage/local-member.ts'
@@ -34,12 +33,12 @@ import { syncWithPeers } from './resume.ts'
  * @throws MemberUsageError if the data does not identify its member, or cannot be used safely
  */
 export async function adoptMember (context: JoinContext, binary: EtcdBinary): Promise<AdmittedMember> {
-  const { dataDir, platform } = context
-  const stored = await readLocalMember(findEtcdDataDir(dataDir))
+  const { memberDir, platform } = context
+  const stored = await readLocalMember(memberDir.findEtcdDir())
   const peerUrl = stored?.peerUrls[0]
   if (stored === undefined || peerUrl === undefined) {
-    throw new MemberUsageError('DataUnidentified', `cannot adopt the etcd data in ${dataDir}: it does not identify ` +
-      `its member. ${replaceHint(await readMoveAsideId(dataDir), platform.remedies)}`)
+    throw new MemberUsageError('DataUnidentified', `cannot adopt the etcd data in ${memberDir.path}: it does not ` +
+      `identify its member. ${replaceHint(await readMoveAsideId(memberDir), platform.remedies)}`)
   }
   checkIdentity(context, stored)
   const cluster = await describeCluster(context, { node: stored.name, peerAddress: peerUrl })
@@ -61,7 +60,7 @@ export async function adoptMember (context: JoinContext, binary: EtcdBinary): Pr
   // The port check also fails if the member's previous etcd process is still running.
   await checkEtcdConfig(binary.path, config)
   context.onEvent({ kind: 'adopted', node: stored.name, memberId: stored.id, peerUrl })
-  const standalone = cluster.standalone ?? (await readClusterCache(dataDir)).standalone
+  const standalone = cluster.standalone ?? (await readClusterCache(memberDir)).standalone
   const tls = { ...config.peerTls, ca: config.clientTls.ca }
   await syncWithPeers(platform, { ...member, standalone }, tls, stored)
   const etcd = cluster.etcd?.flags ? cluster.etcd : await fetchFromOthers(tls, stored)
@@ -70,12 +69,12 @@ export async function adoptMember (context: JoinContext, binary: EtcdBinary): Pr
 
 /** Takes the shared flags from the cluster, because the configuration with which the member last ran is unknown. */
 async function inheritSharedFlags (
-  { dataDir, extraFlags, onEvent }: JoinContext, member: AdmittedMember, cluster: DryRunBody, standalone = false
+  { memberDir, extraFlags, onEvent }: JoinContext, member: AdmittedMember, cluster: DryRunBody, standalone = false
 ): Promise<AdmittedMember> {
   const { etcd } = cluster
-  const cache = await readClusterCache(dataDir)
+  const cache = await readClusterCache(memberDir)
   const settings = cluster.settings === undefined ? cache.settings : filterSettings(cluster.settings)
-  await writeClusterCache(dataDir, { ...cache, settings })
+  await writeClusterCache(memberDir, { ...cache, settings })
   if (standalone) return { ...member, standalone }
   const warning = findInheritanceWarning(etcd?.unknownFlags ?? [], settings, extraFlags)
   if (warning !== undefined) onEvent(warning)
@@ -99,12 +98,12 @@ async function fetchFromOthers (tls: PortTls, { otherClientUrls }: LocalMember):
  * @throws MemberUsageError with the code `IdentityMismatch`
  */
 export function checkIdentity (
-  { dataDir, name, peerUrl }: Pick<JoinContext, 'dataDir' | 'name' | 'peerUrl'>, stored: LocalMember
+  { memberDir, name, peerUrl }: Pick<JoinContext, 'memberDir' | 'name' | 'peerUrl'>, stored: LocalMember
 ): void {
   const nameMatches = name === undefined || name === stored.name
   const urlMatches = peerUrl === undefined || isRegistered(stored, peerUrl)
   if (nameMatches && urlMatches) return
-  throw new MemberUsageError('IdentityMismatch', `cannot use the etcd data in ${dataDir}: ` +
+  throw new MemberUsageError('IdentityMismatch', `cannot use the etcd data in ${memberDir.path}: ` +
     `it belongs to ${stored.name} at ${stored.peerUrls.join(', ')}. ` +
     'Omit --name and --peer-url to run that member, or use a different --data-dir')
 }
@@ -120,17 +119,17 @@ export function checkHasPeerCertificate ({ name, peerUrls: [peerUrl] }: LocalMem
 }
 
 function checkExpectedCluster (
-  { dataDir, platform }: JoinContext, stored: LocalMember, expectedId: string | undefined
+  { memberDir, platform }: JoinContext, stored: LocalMember, expectedId: string | undefined
 ): void {
   const hint = replaceHint(stored.id, platform.remedies)
   if (expectedId !== undefined && expectedId !== stored.clusterId) {
-    throw new MemberUsageError('DataForeign', `cannot adopt the etcd data in ${dataDir}: ${stored.name} belongs to ` +
-      `cluster ${stored.clusterId}, but the token is for cluster ${expectedId}. ${hint}`)
+    throw new MemberUsageError('DataForeign', `cannot adopt the etcd data in ${memberDir.path}: ${stored.name} ` +
+      `belongs to cluster ${stored.clusterId}, but the token is for cluster ${expectedId}. ${hint}`)
   }
   // A single member has quorum on its own, so starting it could cause a split brain (k0s #5149).
   if (expectedId === undefined && stored.otherPeerUrls.length === 0) {
-    throw new MemberUsageError('ClusterUnconfirmed', `cannot adopt the etcd data in ${dataDir}: it belongs to a ` +
-      'single-member cluster, and no server confirmed that this is the cluster to join. ' +
+    throw new MemberUsageError('ClusterUnconfirmed', `cannot adopt the etcd data in ${memberDir.path}: it belongs to ` +
+      'a single-member cluster, and no server confirmed that this is the cluster to join. ' +
       `Provide a token and make sure that its server is reachable. ${hint}`)
   }
 }

@@ -16,8 +16,8 @@ import type { MemberConfig } from '../../etcd/config.ts'
 import { toPeerAddress } from '../../etcd/urls.ts'
 import { discardStaleFence } from '../../fencing/files.ts'
 import { readClusterCache, selectSharedFlags } from '../../state/cluster-cache.ts'
-import { findEtcdDataDir } from '../../state/directory.ts'
-import { diffFlags, lastGoodPath, readEnvFile } from '../../state/env-file.ts'
+import type { MemberDir } from '../../state/directory.ts'
+import { diffFlags, readEnvFile } from '../../state/env-file.ts'
 import { isActive, writeMemberFile } from '../../state/member-file.ts'
 import type { AdmittedMember } from '../../state/member-file.ts'
 import { ignoreUnreadableData } from '../../storage/data-file.ts'
@@ -31,32 +31,32 @@ import type { PreparedMember } from '../runners/runner.ts'
 export async function configureMember (
   context: JoinContext, membership: Membership, tls: MemberTls | undefined, binary: EtcdBinary
 ): Promise<PreparedMember> {
-  const { dataDir, runner } = context
+  const { memberDir, runner } = context
   const state = await runner.prepareState(membership.member)
   const sharedFlags = await chooseSharedFlags(context, state)
   const desired = buildMemberConfig(context, state, tls, { sharedFlags, initialCluster: membership.initialCluster })
-  const lastGood = await findFallback(dataDir, state, desired)
-  const config = lastGood === undefined ? desired : buildFallbackConfig(dataDir, state, lastGood)
+  const lastGood = await findFallback(memberDir, state, desired)
+  const config = lastGood === undefined ? desired : buildFallbackConfig(memberDir, state, lastGood)
   warnIfBehindNat(context, state)
 
-  const runningCaExpiry = state.standalone === true ? await readCaExpiry(dataDir) : undefined
+  const runningCaExpiry = state.standalone === true ? await readCaExpiry(memberDir) : undefined
   const member = await toStartingMember({ ...state, runningCaExpiry }, config, { isFallback: lastGood !== undefined })
-  await saveStartingMember(dataDir, member, { hasStartedBefore: isActive(state) })
-  await discardStaleFence(dataDir, member)
-  await requestSync(dataDir) // The certificate may have been reissued, or may be waiting for a server.
+  await saveStartingMember(memberDir, member, { hasStartedBefore: isActive(state) })
+  await discardStaleFence(memberDir, member)
+  await requestSync(memberDir) // The certificate may have been reissued, or may be waiting for a server.
   return { member, config, binary }
 }
 
 /** Returns the etcd flags that the member takes from its copy of the cluster settings. */
 async function chooseSharedFlags (context: JoinContext, state: AdmittedMember): Promise<Settings> {
-  const { settings } = await readClusterCache(context.dataDir)
+  const { settings } = await readClusterCache(context.memberDir)
   const requested = selectSharedFlags(state, settings, Object.fromEntries(context.extraFlags.values))
   return keepSufficientQuota(context, state, requested)
 }
 
 /** Warns until etcd has started once. */
-function warnIfBehindNat ({ dataDir, onEvent }: JoinContext, { isBehindNat, peerUrl }: AdmittedMember): void {
-  if (isBehindNat !== true || existsSync(lastGoodPath(dataDir))) return
+function warnIfBehindNat ({ memberDir, onEvent }: JoinContext, { isBehindNat, peerUrl }: AdmittedMember): void {
+  if (isBehindNat !== true || existsSync(memberDir.lastGoodFile)) return
   const message = `this host does not have the address in ${peerUrl}, so etcd listens on all interfaces. ` +
     'Unless NAT forwards that address to this host, correct --peer-url'
   onEvent({ kind: 'warning', code: 'AddressNotLocal', message })
@@ -82,10 +82,10 @@ async function toStartingMember (
 }
 
 async function saveStartingMember (
-  dataDir: string, member: AdmittedMember, { hasStartedBefore }: { readonly hasStartedBefore: boolean }
+  memberDir: MemberDir, member: AdmittedMember, { hasStartedBefore }: { readonly hasStartedBefore: boolean }
 ): Promise<void> {
   try {
-    await writeMemberFile(dataDir, member)
+    await writeMemberFile(memberDir, member)
   } catch (error) {
     // etcd preallocates its files, so an existing member may run on a full disk.
     const isDiskFull = hasErrorCode(error, 'ENOSPC', 'EDQUOT')
@@ -112,12 +112,12 @@ async function findLoopbackEndpoint ({ listenClientUrls, clientTls }: MemberConf
  * writes in the cluster, including the one that corrects the setting.
  */
 async function keepSufficientQuota (
-  { dataDir, onEvent }: JoinContext, { runningFlags, databaseBytes = 0 }: AdmittedMember, flags: Settings
+  { memberDir, onEvent }: JoinContext, { runningFlags, databaseBytes = 0 }: AdmittedMember, flags: Settings
 ): Promise<Settings> {
   const name = 'quota-backend-bytes'
   const previous = runningFlags?.[name] ?? fallbackValue(name) ?? ''
   const quotaBytes = Number(flags[name] ?? fallbackValue(name))
-  const path = databasePath(findEtcdDataDir(dataDir))
+  const path = databasePath(memberDir.findEtcdDir())
   const sizeBytes = await readDatabaseSize(path).catch(ignoreUnreadableData) ?? databaseBytes
   // A negative quota is unlimited.
   const previousBytes = Number(previous) < 0 ? Infinity : Number(previous)
@@ -134,10 +134,10 @@ async function keepSufficientQuota (
  * them again, because the failure may have had another cause.
  */
 async function findFallback (
-  dataDir: string, { failedFlags, hasFallenBack, peerUrl, previousPeerUrl }: AdmittedMember, desired: MemberConfig
+  memberDir: MemberDir, { failedFlags, hasFallenBack, peerUrl, previousPeerUrl }: AdmittedMember, desired: MemberConfig
 ): Promise<EtcdFlags | undefined> {
   if (failedFlags === undefined || hasFallenBack === true) return undefined
-  const lastGood = await readEnvFile(lastGoodPath(dataDir))
+  const lastGood = await readEnvFile(memberDir.lastGoodFile)
   if (lastGood === undefined) return undefined
   // After `etcdctl member update`, the peers no longer dial the old URL.
   const isRegistered = lastGood.get('initial-advertise-peer-urls') === (previousPeerUrl ?? peerUrl)
@@ -146,8 +146,8 @@ async function findFallback (
   return isSameChange ? lastGood : undefined
 }
 
-function buildFallbackConfig (dataDir: string, member: AdmittedMember, lastGood: EtcdFlags): MemberConfig {
+function buildFallbackConfig (memberDir: MemberDir, member: AdmittedMember, lastGood: EtcdFlags): MemberConfig {
   const peerUrl = lastGood.get('initial-advertise-peer-urls') ?? member.peerUrl
   const extraFlags = { args: formatFlags(lastGood), values: lastGood }
-  return buildMemberConfig({ dataDir, extraFlags }, { ...member, peerUrl }, undefined)
+  return buildMemberConfig({ memberDir, extraFlags }, { ...member, peerUrl }, undefined)
 }

@@ -6,7 +6,7 @@ import { isListening, toLocalPeerUrl } from '../../etcd/urls.ts'
 import { checkRestoreComplete } from '../../fencing/restore-record.ts'
 import { isUnrecognized } from '../../identity/addresses.ts'
 import { rejoinHint } from '../../remedies.ts'
-import { findEtcdDataDir, moveEtcdDataAside } from '../../state/directory.ts'
+import { moveEtcdDataAside } from '../../state/directory.ts'
 import {
   isAdmitted, readMemberFile, readMoveAsideId, removeMemberFile, withoutMembership, writeMemberFile
 } from '../../state/member-file.ts'
@@ -35,14 +35,14 @@ export type EmptyLocalState = Extract<LocalState, { kind: 'request' }>
  * @throws JoinError if a restore was interrupted
  */
 export async function prepareMemberDir (context: JoinContext): Promise<LocalState> {
-  const { dataDir, platform, runner } = context
-  await checkRestoreComplete(dataDir)
-  const previous = await readMemberFile(dataDir)
-  const etcdDataDir = findEtcdDataDir(dataDir)
+  const { memberDir, platform, runner } = context
+  await checkRestoreComplete(memberDir)
+  const previous = await readMemberFile(memberDir)
+  const etcdDataDir = memberDir.findEtcdDir()
   const step = decideNextStep(hasWal(etcdDataDir), previous)
   if (step.kind === 'refuse') {
-    throw new MemberUsageError('MemberRemoved', `cannot start the member in ${dataDir}: ${step.message}. ` +
-      rejoinHint(await readMoveAsideId(dataDir), platform.remedies))
+    throw new MemberUsageError('MemberRemoved', `cannot start the member in ${memberDir.path}: ${step.message}. ` +
+      rejoinHint(await readMoveAsideId(memberDir), platform.remedies))
   }
   if (step.kind === 'adopt') await verifyData(etcdDataDir)
   if (step.kind === 'start' && await runner.shouldDiscardData(step.member)) {
@@ -57,11 +57,11 @@ export async function prepareMemberDir (context: JoinContext): Promise<LocalStat
  * Reads the member directory for `--check`, without modifying it.
  * @throws MemberUsageError if the directory already holds a member
  */
-export async function inspectEmptyMemberDir ({ dataDir, etcdBinary }: JoinContext): Promise<EmptyLocalState> {
-  const previous = await readMemberFile(dataDir)
-  const step = decideNextStep(hasWal(findEtcdDataDir(dataDir)), previous)
+export async function inspectEmptyMemberDir ({ memberDir, etcdBinary }: JoinContext): Promise<EmptyLocalState> {
+  const previous = await readMemberFile(memberDir)
+  const step = decideNextStep(hasWal(memberDir.findEtcdDir()), previous)
   if (step.kind !== 'request') {
-    throw new MemberUsageError('DataExists', `cannot run --check: ${dataDir} already contains a member. ` +
+    throw new MemberUsageError('DataExists', `cannot run --check: ${memberDir.path} already contains a member. ` +
       'To check a new member, use a different --name or --data-dir')
   }
   return { ...step, previous, binary: await selectBinary(etcdBinary) }
@@ -73,8 +73,8 @@ export async function inspectEmptyMemberDir ({ dataDir, etcdBinary }: JoinContex
  * @throws MemberUsageError if the member is still running
  */
 export async function applyMoveAside (context: JoinContext): Promise<void> {
-  const { dataDir, moveAside } = context
-  if (moveAside === undefined || moveAside !== await readMoveAsideId(dataDir)) return
+  const { memberDir, moveAside } = context
+  if (moveAside === undefined || moveAside !== await readMoveAsideId(memberDir)) return
   await context.token() // If there is no token, fail before changing anything.
   await moveMemberAside(context)
 }
@@ -84,10 +84,10 @@ export async function applyMoveAside (context: JoinContext): Promise<void> {
  * @throws MemberUsageError if the member is still running
  */
 export async function moveMemberAside (
-  context: Pick<JoinContext, 'dataDir' | 'platform' | 'extraFlags' | 'onEvent'>
+  context: Pick<JoinContext, 'memberDir' | 'platform' | 'extraFlags' | 'onEvent'>
 ): Promise<void> {
-  const { dataDir, extraFlags } = context
-  const member = await readMemberFile(dataDir)
+  const { memberDir, extraFlags } = context
+  const member = await readMemberFile(memberDir)
   const mayBeCopy = isAdmitted(member) && await isUnrecognized(context.platform, member)
   const isLocal = member === undefined || (isLocalPeerUrl(member, extraFlags) && !mayBeCopy)
   if (member !== undefined && isLocal && await isListening(toLocalPeerUrl(member))) {
@@ -96,6 +96,6 @@ export async function moveMemberAside (
   }
   await moveEtcdDataAside(context)
   // The directory may be a copy from another host. Forget its identity so that the original is not reported as lost.
-  if (!isLocal) await removeMemberFile(dataDir)
-  if (member?.phase === 'left') await writeMemberFile(dataDir, withoutMembership(member))
+  if (!isLocal) await removeMemberFile(memberDir)
+  if (member?.phase === 'left') await writeMemberFile(memberDir, withoutMembership(member))
 }

@@ -53,11 +53,11 @@ export interface PreflightResult extends Candidate {
 export async function awaitPreflight (
   context: JoinContext, local: EmptyLocalState, deadlineMs: number
 ): Promise<PreflightResult> {
-  const { dataDir, extraFlags, giveUpOn, signal, onEvent } = context
+  const { memberDir, extraFlags, giveUpOn, signal, onEvent } = context
   const candidate = await awaitCandidate(context, local, deadlineMs)
   const { token, member, params, config } = candidate
   // Persist the secret before the server sees it, so that a restarted joiner can resume the same membership.
-  await writeMemberFile(dataDir, member)
+  await writeMemberFile(memberDir, member)
   const { node, peerUrl } = member
   onEvent({ kind: 'requesting', server: token.server, node, peerUrl, dataLost: local.dataLost })
   const listener = await startChallengeListener(config.listenPeerUrls)
@@ -138,8 +138,8 @@ async function prepareCandidate (context: JoinContext, local: EmptyLocalState): 
   const token = await context.token().catch((cause: unknown) => {
     if (dataLost === undefined) throw cause
     throw new MemberUsageError('TokenMissing', `the etcd data of ${previous?.node ?? ''} is missing from ` +
-      `${context.dataDir}, and rejoining requires a token: ${errorMessage(cause)}. Restore the data, or create a ` +
-      `token on another node and ${context.platform.remedies.join()}`, { cause })
+      `${context.memberDir.path}, and rejoining requires a token: ${errorMessage(cause)}. Restore the data, or ` +
+      `create a token on another node and ${context.platform.remedies.join()}`, { cause })
   })
   const identity = await chooseNameAndPeerUrl(context, previous, token)
   const { node, peerUrl } = identity

@@ -13,8 +13,8 @@ import { fencedError } from '../../fencing/fence.ts'
 import { readFence } from '../../fencing/files.ts'
 import type { Platform } from '../../platform.ts'
 import { corruptDataHint, rejoinHint } from '../../remedies.ts'
-import { findEtcdDataDir, moveEtcdDataAside } from '../../state/directory.ts'
-import { describeFallback, diffFlags, lastGoodPath, readEnvFile } from '../../state/env-file.ts'
+import { moveEtcdDataAside } from '../../state/directory.ts'
+import { describeFallback, diffFlags, readEnvFile } from '../../state/env-file.ts'
 import {
   isAdmitted, readMemberFile, readMoveAsideId, withoutMembership, writeMemberFile
 } from '../../state/member-file.ts'
@@ -34,7 +34,7 @@ import type { PreparedMember } from '../runners/runner.ts'
 const ADDRESS_POLL_INTERVAL_MS = 500
 const DISK_FULL_HINT = 'The disk is full. Enlarge it, or delete files that are not etcd\'s, such as old backups'
 
-type RecoveryContext = Pick<JoinContext, 'dataDir' | 'platform' | 'onEvent'>
+type RecoveryContext = Pick<JoinContext, 'memberDir' | 'platform' | 'onEvent'>
 
 /** The reason for an exit, as far as it can be established without etcd's log. */
 type Diagnosis =
@@ -55,9 +55,9 @@ type Diagnosis =
 export async function recoverFromExit (
   context: JoinContext, prepared: PreparedMember, exit: EtcdExit, budget: RetryBudget
 ): Promise<'done' | 'retry'> {
-  const { dataDir, signal, onEvent } = context
+  const { memberDir, signal, onEvent } = context
   // A promotion or `lockkeeper leave` may have changed the phase while etcd was running.
-  const current = await readMemberFile(dataDir)
+  const current = await readMemberFile(memberDir)
   const member = isAdmitted(current) ? current : prepared.member
   const flags = renderFlags(prepared.config)
   const diagnosis = await diagnoseAndRepair(context, member, flags)
@@ -91,10 +91,10 @@ export async function recoverFromExit (
 export async function recoverService (
   platform: Platform, etcdEnvFile: string, onEvent: JoinEventListener
 ): Promise<void> {
-  const { dataDir, remedies } = platform
-  const [member, flags] = await Promise.all([readMemberFile(dataDir), readEnvFile(etcdEnvFile)])
+  const { memberDir, remedies } = platform
+  const [member, flags] = await Promise.all([readMemberFile(memberDir), readEnvFile(etcdEnvFile)])
   if (!isAdmitted(member) || flags === undefined) return
-  const diagnosis = await diagnoseAndRepair({ dataDir, platform, onEvent }, member, flags)
+  const diagnosis = await diagnoseAndRepair({ memberDir, platform, onEvent }, member, flags)
   switch (diagnosis.kind) {
     case 'left':
       throw new MemberUsageError('MemberRemoved',
@@ -105,8 +105,8 @@ export async function recoverService (
       onEvent({ kind: 'retrying', code: diagnosis.cause, message: diagnosis.message })
       return
     case 'unknown':
-      await verifyData(findEtcdDataDir(dataDir)).catch(async (error: unknown) => {
-        throw withRemediation(error, corruptDataHint(await readMoveAsideId(dataDir), remedies))
+      await verifyData(memberDir.findEtcdDir()).catch(async (error: unknown) => {
+        throw withRemediation(error, corruptDataHint(await readMoveAsideId(memberDir), remedies))
       })
   }
 }
@@ -115,12 +115,12 @@ export async function recoverService (
 async function diagnoseAndRepair (
   context: RecoveryContext, member: AdmittedMember, flags: EtcdFlags
 ): Promise<Diagnosis> {
-  const { dataDir, platform } = context
-  const fence = await readFence(dataDir, member)
+  const { memberDir, platform } = context
+  const fence = await readFence(memberDir, member)
   if (fence !== undefined) throw await fencedError(platform, member, fence.notice)
   if (member.phase === 'left') return { kind: 'left' }
   // If the last flags that worked need a missing address too, a fallback cannot help.
-  const lastGood = await readEnvFile(lastGoodPath(dataDir)) ?? flags
+  const lastGood = await readEnvFile(memberDir.lastGoodFile) ?? flags
   const address = await findMissingAddress(flags)
   if (address !== undefined && await findMissingAddress(lastGood) !== undefined) {
     return { kind: 'address-missing', message: describeMissingAddress(address, platform.remedies) }
@@ -137,23 +137,23 @@ async function diagnoseAndRepair (
     const flagHint = `Check the flags that have changed since it last worked: ${changedOwnFlags.join(', ')}`
     return { kind: 'unknown', flagHint }
   }
-  await writeMemberFile(dataDir, { ...member, failedFlags })
+  await writeMemberFile(memberDir, { ...member, failedFlags })
   return { kind: 'repaired', cause: 'SettingsFailed', message: describeFallback(failedFlags) }
 }
 
 async function recordRemoval (
   context: RecoveryContext, member: AdmittedMember, flags: EtcdFlags
 ): Promise<Diagnosis | undefined> {
-  const { dataDir } = context
+  const { memberDir } = context
   const peerTls = {
     ca: flags.get('peer-trusted-ca-file'),
     cert: flags.get('peer-cert-file'),
     key: flags.get('peer-key-file')
   }
-  const evidence = await findRemovalEvidence(dataDir, peerTls, listInitialPeerUrls(flags))
+  const evidence = await findRemovalEvidence(memberDir, peerTls, listInitialPeerUrls(flags))
   if (evidence === 'none') return undefined
   const wasLearner = member.phase !== 'joined' &&
-    await wasNeverPromoted(findEtcdDataDir(dataDir), member.memberId).catch(ignoreUnreadableData) === true
+    await wasNeverPromoted(memberDir.findEtcdDir(), member.memberId).catch(ignoreUnreadableData) === true
   if (wasLearner) {
     await applyRecoveryPlan(context, member, planRecovery('MemberRemoved', 'started'))
     return { kind: 'repaired', cause: 'MemberRemoved', message: 'the learner was evicted, and will join again' }
@@ -193,7 +193,7 @@ async function applyRecoveryPlan (
 ): Promise<void> {
   // Move the data first. Otherwise a crash in between would leave data that the next run tries to adopt.
   if (moveDataAside) await moveEtcdDataAside(context)
-  await writeMemberFile(context.dataDir, phase === 'intended' ? withoutMembership(member) : { ...member, phase })
+  await writeMemberFile(context.memberDir, phase === 'intended' ? withoutMembership(member) : { ...member, phase })
 }
 
 function listInitialPeerUrls (flags: EtcdFlags): string[] {

@@ -31,7 +31,7 @@ export interface MembershipGrant extends GrantedCas, MemberIds {
 export async function requestMembership (
   context: JoinContext, preflight: PreflightResult, deadlineMs: number
 ): Promise<Membership> {
-  const { dataDir, giveUpOn, signal, onEvent } = context
+  const { memberDir, giveUpOn, signal, onEvent } = context
   const { token, params, listener, cache } = preflight
   const pollOptions = { deadlineMs, giveUpOn, signal, onEvent }
   const grant = await awaitGrant(token, { ...params, challenge: listener.challenge }, pollOptions)
@@ -43,10 +43,10 @@ export async function requestMembership (
   const { memberId, clusterId, initialCluster } = grant
   const member: AdmittedMember = { ...preflight.member, phase: 'admitted', memberId, clusterId }
   try {
-    await writeMemberFile(dataDir, member)
+    await writeMemberFile(memberDir, member)
     onEvent({ kind: 'admitted', memberId })
-    await storeCas(dataDir, grant, { isRecovery: params.dataLost !== undefined })
-    await writeClusterCache(dataDir, cache)
+    await storeCas(memberDir, grant, { isRecovery: params.dataLost !== undefined })
+    await writeClusterCache(memberDir, cache)
     return { member, initialCluster }
   } catch (error) {
     await rollBackMembership(context, member)

@@ -19,7 +19,7 @@ import { describeUnrecognized } from '../../identity/addresses.ts'
 import { assessClone } from '../../identity/copies.ts'
 import type { Platform } from '../../platform.ts'
 import { refreshClusterCache } from '../../state/cluster-cache.ts'
-import { findEtcdDataDir } from '../../state/directory.ts'
+import type { MemberDir } from '../../state/directory.ts'
 import { isEstablished, withIds, writeMemberFile } from '../../state/member-file.ts'
 import type { AdmittedMember } from '../../state/member-file.ts'
 import { ignoreUnreadableData } from '../../storage/data-file.ts'
@@ -39,20 +39,20 @@ const IDLE_CHECK_INTERVAL_MS = 20
  * @throws MemberUsageError if the data is a copy of a running member
  */
 export async function resumeMember (context: JoinContext, previous: AdmittedMember): Promise<AdmittedMember> {
-  const { dataDir, name, onEvent } = context
+  const { memberDir, name, onEvent } = context
   if (name !== undefined && name !== previous.node) {
     const message = `ignoring --name: this member is registered as ${previous.node}. ` +
       'To rename it, remove the member and join again'
     onEvent({ kind: 'warning', code: 'OptionIgnored', message })
   }
-  const stored = await readLocalMember(findEtcdDataDir(dataDir)).catch(ignoreUnreadableData)
+  const stored = await readLocalMember(memberDir.findEtcdDir()).catch(ignoreUnreadableData)
   const token = await context.token().catch(() => undefined)
   const server = token === undefined
     ? previous.server
     : { urls: listServers(token), ca: preferRenewed(previous.server?.ca, token.ca) }
   let member: AdmittedMember = { ...previous, server }
   // The data outranks the state file, for example after an operator has replaced it with `etcdutl snapshot restore`.
-  if (stored !== undefined && isEstablished(dataDir, member)) {
+  if (stored !== undefined && isEstablished(memberDir, member)) {
     member = withIds(member, { memberId: stored.id, clusterId: stored.clusterId })
   }
   await Promise.all([
@@ -74,7 +74,7 @@ async function rejectCopy (
   if (decision.kind === 'start') return
   const copy = { ...member, original: decision.original }
   // The decision holds even if the disk is too full to store it.
-  await writeMemberFile(platform.dataDir, copy).catch(() => undefined)
+  await writeMemberFile(platform.memberDir, copy).catch(() => undefined)
   const { message, remediation } = describeUnrecognized(platform, copy)
   throw new MemberUsageError('DataCloned', `refusing to start. ${message}. ${remediation}`)
 }
@@ -87,23 +87,23 @@ async function rejectCopy (
 export async function syncWithPeers (
   platform: Platform, member: AdmittedMember, tls: PortTls | undefined, stored: LocalMember | undefined
 ): Promise<void> {
-  const { dataDir } = platform
+  const { memberDir } = platform
   const timeout = waitUntilIdleFor(POLL_IDLE_MS)
-  const refreshed = refreshSettings(dataDir, member, tls ?? {}, stored?.otherClientUrls ?? []).catch(() => undefined)
-  const evidence = await awaitPeerEvidence(dataDir, member, timeout)
+  const refreshed = refreshSettings(memberDir, member, tls ?? {}, stored?.otherClientUrls ?? []).catch(() => undefined)
+  const evidence = await awaitPeerEvidence(memberDir, member, timeout)
   await Promise.race([refreshed, timeout])
-  const decision = await assessFence(dataDir, member, evidence, observeStopped())
+  const decision = await assessFence(memberDir, member, evidence, observeStopped())
   // The decision holds even if the disk is too full to store it.
-  await enforceFence(dataDir, member, evidence, observeStopped()).catch(() => undefined)
+  await enforceFence(memberDir, member, evidence, observeStopped()).catch(() => undefined)
   if (decision.kind === 'stop') throw await fencedError(platform, member, decision.fence.notice)
 }
 
 /** Gives up on silent peers at the timeout, unless there is a notice that one of them might refute. */
 async function awaitPeerEvidence (
-  dataDir: string, member: AdmittedMember, timeout: Promise<void>
+  memberDir: MemberDir, member: AdmittedMember, timeout: Promise<void>
 ): Promise<PeerEvidence> {
-  let hasNotice = await readFence(dataDir, member) !== undefined
-  const polled = pollPeers(dataDir, member, { onNotice: () => { hasNotice = true } })
+  let hasNotice = await readFence(memberDir, member) !== undefined
+  const polled = pollPeers(memberDir, member, { onNotice: () => { hasNotice = true } })
   return Promise.race([polled, timeout.then(async () => hasNotice ? polled : NO_EVIDENCE)])
 }
 
@@ -114,7 +114,7 @@ async function waitUntilIdleFor (idleMs: number): Promise<void> {
 }
 
 async function refreshSettings (
-  dataDir: string, member: AdmittedMember, { ca, cert, key }: PortTls, clientUrls: readonly string[]
+  memberDir: MemberDir, member: AdmittedMember, { ca, cert, key }: PortTls, clientUrls: readonly string[]
 ): Promise<void> {
   const { protocol, hostname } = new URL(member.peerUrl)
   const urls = protocol === 'https:' ? toTlsUrls(clientUrls) : clientUrls
@@ -123,6 +123,6 @@ async function refreshSettings (
   })
   if (endpoints.length === 0) return
   await withEtcd(await loadEtcdOptions({ endpoints, ca, cert, key }), async etcd => Promise.all([
-    refreshClusterCache(dataDir, member, etcd, COMMAND_TIMEOUT_MS), syncFenceState(dataDir, member, etcd.store)
+    refreshClusterCache(memberDir, member, etcd, COMMAND_TIMEOUT_MS), syncFenceState(memberDir, member, etcd.store)
   ]))
 }

@@ -5,8 +5,8 @@ import { UrgentStop } from '../../errors.ts'
 import { renderFlags } from '../../etcd/config.ts'
 import { handOverLeadership } from '../../etcd/handover.ts'
 import type { EtcdExit } from '../../etcd/spawn.ts'
-import { findEtcdDataDir, moveEtcdDataAside } from '../../state/directory.ts'
-import { lastGoodPath, writeEnvFile } from '../../state/env-file.ts'
+import { moveEtcdDataAside } from '../../state/directory.ts'
+import { writeEnvFile } from '../../state/env-file.ts'
 import { withoutMembership, writeMemberFile } from '../../state/member-file.ts'
 import type { AdmittedMember } from '../../state/member-file.ts'
 import { hasWal } from '../../storage/data-dir.ts'
@@ -33,7 +33,7 @@ const PLANNED_STOP_GRACE_MS = 90_000
 export async function superviseEtcd (
   context: JoinContext, prepared: PreparedMember, etcd: RunningEtcd
 ): Promise<EtcdExit> {
-  const { dataDir, signal } = context
+  const { memberDir, signal } = context
   const { member } = prepared
   let isVoter = member.phase === 'joined'
   let hasServed = false
@@ -42,7 +42,7 @@ export async function superviseEtcd (
   const onPromoted = async (): Promise<void> => {
     isVoter = true
     // Best effort: a full disk must not stop a voter. The phase only affects how a later removal is interpreted.
-    await writeMemberFile(dataDir, { ...member, phase: 'joined' }).catch(() => undefined)
+    await writeMemberFile(memberDir, { ...member, phase: 'joined' }).catch(() => undefined)
   }
   const onAbort = (): void => {
     if (!isVoter) rollback = rollBackRunningMember(context, member)
@@ -58,7 +58,7 @@ export async function superviseEtcd (
     if (hasServed) {
       // Both are best effort. Only a voter can publish its flags and its peer URL, and the periodic sync repeats that.
       const { binary, config } = prepared
-      await writeEnvFile(lastGoodPath(dataDir), binary.path, renderFlags(config)).catch(() => undefined)
+      await writeEnvFile(memberDir.lastGoodFile, binary.path, renderFlags(config)).catch(() => undefined)
       await syncMember(context.platform).catch(() => undefined)
     }
     await etcd.exited
@@ -89,23 +89,23 @@ async function rollBackRunningMember (context: JoinContext, member: AdmittedMemb
 
 /** @param hasServed false if etcd has not had a leader yet. Its client port would not respond. */
 async function stopEtcd (
-  { dataDir, signal, onEvent }: JoinContext, member: AdmittedMember, etcd: RunningEtcd,
+  { memberDir, signal, onEvent }: JoinContext, member: AdmittedMember, etcd: RunningEtcd,
   { hasServed }: { readonly hasServed: boolean }
 ): Promise<void> {
   const report = await fetchUnverifiedMembers(etcd.client, member.peerUrl, PROBE_TIMEOUT_MS)
   onEvent({ kind: 'stopping', voters: report?.members.filter(({ isLearner }) => isLearner !== true).length })
   const isPlanned = hasServed && !(signal.reason instanceof UrgentStop)
-  if (isPlanned) await handOverLeadership(dataDir, onEvent)
+  if (isPlanned) await handOverLeadership(memberDir, onEvent)
   etcd.terminate(isPlanned ? PLANNED_STOP_GRACE_MS : undefined)
 }
 
 async function recordExit (context: JoinContext, member: AdmittedMember, wasRolledBack: boolean): Promise<void> {
-  const { dataDir } = context
+  const { memberDir } = context
   if (wasRolledBack) {
     await moveEtcdDataAside(context)
-    await writeMemberFile(dataDir, withoutMembership(member))
-  } else if (member.phase === 'started' && !hasWal(findEtcdDataDir(dataDir))) {
+    await writeMemberFile(memberDir, withoutMembership(member))
+  } else if (member.phase === 'started' && !hasWal(memberDir.findEtcdDir())) {
     // Without a WAL, etcd cannot have participated in Raft, so the membership is still unused.
-    await writeMemberFile(dataDir, { ...member, phase: 'admitted' })
+    await writeMemberFile(memberDir, { ...member, phase: 'admitted' })
   }
 }

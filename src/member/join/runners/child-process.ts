@@ -6,12 +6,12 @@ import { describeExit, spawnEtcd } from '../../etcd/spawn.ts'
 import type { EtcdExit } from '../../etcd/spawn.ts'
 import { chooseClientUrl } from '../../etcd/urls.ts'
 import type { JoinEventListener } from '../../events.ts'
-import { etcdExitPath, etcdPidPath } from '../../state/directory.ts'
+import type { MemberDir } from '../../state/directory.ts'
 import type { Runner } from './runner.ts'
 
 /** Creates a runner that spawns etcd and passes each line of its log to `onLine`. */
 export function createChildProcessRunner (
-  dataDir: string, onEvent: JoinEventListener, onLine: (line: string) => void = () => undefined
+  memberDir: MemberDir, onEvent: JoinEventListener, onLine: (line: string) => void = () => undefined
 ): Runner {
   return {
     // The directory lock is sufficient, because the joiner holds it for as long as etcd runs.
@@ -34,10 +34,10 @@ export function createChildProcessRunner (
       const client = await createPeerClient(config.peerTls)
       try {
         const args = renderArgs(config)
-        await rm(etcdExitPath(dataDir)).catch(() => undefined)
-        const child = await spawnEtcd({ binary: binary.path, args, pidFile: etcdPidPath(dataDir), onLine })
-        onEvent({ kind: 'started', pid: child.pid, dataDir })
-        const exited = child.exited.then(async exit => recordFailure(dataDir, exit))
+        await rm(memberDir.exitFile).catch(() => undefined)
+        const child = await spawnEtcd({ binary: binary.path, args, pidFile: memberDir.pidFile, onLine })
+        onEvent({ kind: 'started', pid: child.pid, dataDir: memberDir.path })
+        const exited = child.exited.then(async exit => recordFailure(memberDir, exit))
         return { client, exited, terminate: child.terminate }
       } catch (error) {
         client.close()
@@ -48,8 +48,8 @@ export function createChildProcessRunner (
 }
 
 /** Persists a failure for `lockkeeper doctor`. Best effort, because the disk may be full. */
-async function recordFailure (dataDir: string, exit: EtcdExit): Promise<EtcdExit> {
+async function recordFailure (memberDir: MemberDir, exit: EtcdExit): Promise<EtcdExit> {
   if (exit.code === 0 || exit.signal === 'SIGTERM') return exit
-  await writeFile(etcdExitPath(dataDir), describeExit(exit), { mode: 0o600 }).catch(() => undefined)
+  await writeFile(memberDir.exitFile, describeExit(exit), { mode: 0o600 }).catch(() => undefined)
   return exit
 }

@@ -5,7 +5,7 @@
 import { renderFlags } from '../../etcd/config.ts'
 import { isListening, toLocalPeerUrl } from '../../etcd/urls.ts'
 import type { JoinEventListener } from '../../events.ts'
-import { findEtcdDataDir } from '../../state/directory.ts'
+import type { MemberDir } from '../../state/directory.ts'
 import { writeEnvFile } from '../../state/env-file.ts'
 import { reserveMemberDir } from '../../state/member-file.ts'
 import { ignoreUnreadableData } from '../../storage/data-file.ts'
@@ -13,15 +13,15 @@ import { hasParticipated } from '../../storage/local-member.ts'
 import type { Runner } from './runner.ts'
 
 /** Creates a runner that writes `etcdEnvFile` instead of starting etcd. */
-export function createEnvFileRunner (dataDir: string, onEvent: JoinEventListener, etcdEnvFile: string): Runner {
+export function createEnvFileRunner (memberDir: MemberDir, onEvent: JoinEventListener, etcdEnvFile: string): Runner {
   return {
-    reserveDirectory: async () => reserveMemberDir(dataDir),
+    reserveDirectory: async () => reserveMemberDir(memberDir),
 
     // A member that created a WAL but never participated may have been evicted since, and its etcd would then hang
     // without an error. A running etcd is left alone, because it may be about to participate.
     async shouldDiscardData (member) {
       if (member.phase === 'joined') return false
-      const isUnused = await hasParticipated(findEtcdDataDir(dataDir)).catch(ignoreUnreadableData) === false
+      const isUnused = await hasParticipated(memberDir.findEtcdDir()).catch(ignoreUnreadableData) === false
       return isUnused && !await isListening(toLocalPeerUrl(member))
     },
 

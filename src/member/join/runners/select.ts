@@ -1,4 +1,5 @@
 import type { JoinEventListener } from '../../events.ts'
+import type { MemberDir } from '../../state/directory.ts'
 import { createChildProcessRunner } from './child-process.ts'
 import { createEnvFileRunner } from './env-file.ts'
 import type { Runner } from './runner.ts'
@@ -12,8 +13,8 @@ export interface RunnerOptions {
 }
 
 /** Returns the runner that writes the environment file if one is configured, or else the one that spawns etcd. */
-export function selectRunner ({ etcdEnvFile, onEtcdLine, onEvent }: RunnerOptions, dataDir: string): Runner {
+export function selectRunner ({ etcdEnvFile, onEtcdLine, onEvent }: RunnerOptions, memberDir: MemberDir): Runner {
   return etcdEnvFile === undefined
-    ? createChildProcessRunner(dataDir, onEvent, onEtcdLine)
-    : createEnvFileRunner(dataDir, onEvent, etcdEnvFile)
+    ? createChildProcessRunner(memberDir, onEvent, onEtcdLine)
+    : createEnvFileRunner(memberDir, onEvent, etcdEnvFile)
 }

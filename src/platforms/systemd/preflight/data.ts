@@ -5,7 +5,7 @@ import { isLoopback, urlHost } from '../../../lib/net.ts'
 import { withOwnerOf } from '../../../lib/privileges.ts'
 import { MemberUsageError } from '../../../member/errors.ts'
 import { corruptDataHint, rejoinHint } from '../../../member/remedies.ts'
-import { findEtcdDataDir } from '../../../member/state/directory.ts'
+import type { MemberDir } from '../../../member/state/directory.ts'
 import { asMemberOwner, readMemberFile, readMoveAsideId } from '../../../member/state/member-file.ts'
 import type { MemberFile } from '../../../member/state/member-file.ts'
 import { hasWal } from '../../../member/storage/data-dir.ts'
@@ -38,21 +38,21 @@ export interface ExistingData {
  * @throws UsageError if the member has left its cluster, or its files are inaccessible
  * @throws EtcdDataError with recovery instructions
  */
-export async function inspectMemberData (dataDir: string, moveAside: string | undefined): Promise<ExistingData> {
-  return asMemberOwner(dataDir, async () => {
-    const state = await readMemberFile(dataDir)
-    const moveAsideId = await readMoveAsideId(dataDir)
+export async function inspectMemberData (memberDir: MemberDir, moveAside: string | undefined): Promise<ExistingData> {
+  return asMemberOwner(memberDir, async () => {
+    const state = await readMemberFile(memberDir)
+    const moveAsideId = await readMoveAsideId(memberDir)
     if (moveAside === moveAsideId) {
       return { state, moveAsideId, willMoveAside: true, stored: undefined, packageDir: undefined, isEmpty: false }
     }
     if (state?.phase === 'left') {
-      throw new MemberUsageError('MemberRemoved', `cannot use the data in ${dataDir}: ${state.node} left its cluster ` +
-        `or was removed from it. ${rejoinHint(moveAsideId, SYSTEMD_REMEDIES)}`)
+      throw new MemberUsageError('MemberRemoved', `cannot use the data in ${memberDir.path}: ${state.node} left its ` +
+        `cluster or was removed from it. ${rejoinHint(moveAsideId, SYSTEMD_REMEDIES)}`)
     }
     try {
-      const hasOwnData = state !== undefined || hasWal(dataDir) || await entryExists(join(dataDir, 'etcd'))
-      const packageDir = hasOwnData ? undefined : await findPackageMember(dataDir)
-      const etcdDir = packageDir === undefined ? findEtcdDataDir(dataDir) : join(dataDir, packageDir)
+      const hasOwnData = state !== undefined || hasWal(memberDir.path) || await entryExists(memberDir.join('etcd'))
+      const packageDir = hasOwnData ? undefined : await findPackageMember(memberDir)
+      const etcdDir = packageDir === undefined ? memberDir.findEtcdDir() : memberDir.join(packageDir)
       await verifyData(etcdDir)
       const isEmpty = state === undefined && !hasWal(etcdDir)
       const stored = await readLocalMember(etcdDir)
@@ -60,7 +60,7 @@ export async function inspectMemberData (dataDir: string, moveAside: string | un
       return { state, moveAsideId, willMoveAside: false, stored, dataVersion, packageDir, isEmpty }
     } catch (error) {
       if (error instanceof Error && hasErrorCode(error.cause, 'EACCES')) {
-        const message = `${error.message}. Give that file the same owner as ${dataDir}`
+        const message = `${error.message}. Give that file the same owner as ${memberDir.path}`
         throw new UsageError(message, { code: 'FileUnreadable', cause: error })
       }
       throw withRemediation(error, corruptDataHint(moveAsideId, SYSTEMD_REMEDIES))
@@ -72,9 +72,9 @@ export async function inspectMemberData (dataDir: string, moveAside: string | un
  * Returns the subdirectory in which a distribution's etcd service stored a member, if any. Ignores the throwaway
  * cluster on localhost that Debian's package starts when it is installed.
  */
-export async function findPackageMember (dataDir: string): Promise<string | undefined> {
+export async function findPackageMember (memberDir: MemberDir): Promise<string | undefined> {
   for (const name of PACKAGE_DATA_DIRS) {
-    const etcdDir = join(dataDir, name)
+    const etcdDir = memberDir.join(name)
     const member = await withOwnerOf(join(etcdDir, 'member'), async () => {
       return hasWal(etcdDir) ? readLocalMember(etcdDir) : undefined
     })

@@ -15,7 +15,7 @@ import { joinCluster } from '../../../member/join/join.ts'
 import { checkHasPeerCertificate, checkIdentity, describeCluster } from '../../../member/join/phases/adopt.ts'
 import type { PlanContext } from '../../../member/plan/context.ts'
 import { rejoinHint } from '../../../member/remedies.ts'
-import { memberCaFiles } from '../../../member/state/certificates.ts'
+import type { MemberDir } from '../../../member/state/directory.ts'
 import { isSameCa } from '../../../pki/authority.ts'
 import type { JoinToken } from '../../../tokens/join-token.ts'
 import { SYSTEMD_REMEDIES, systemdPlatform } from '../platform.ts'
@@ -89,7 +89,7 @@ export async function checkSameCluster (
  * @throws MemberUsageError
  */
 export function checkSameIdentity (
-  options: Pick<JoinContext, 'dataDir' | 'name' | 'peerUrl' | 'extraFlags'>, { state, stored }: ExistingData
+  options: Pick<JoinContext, 'memberDir' | 'name' | 'peerUrl' | 'extraFlags'>, { state, stored }: ExistingData
 ): void {
   if (stored === undefined) return
   const { peerUrl, extraFlags } = options
@@ -107,12 +107,12 @@ export function checkSameIdentity (
  * @param hasCertificates whether the options name any certificates
  * @throws MemberUsageError
  */
-export function checkAdoptable (dataDir: string, { state, stored }: ExistingData, hasCertificates: boolean): void {
+export function checkAdoptable (memberDir: MemberDir, { state, stored }: ExistingData, hasCertificates: boolean): void {
   if (state !== undefined || stored === undefined) return
   // Adopting a cluster's only member requires a server to confirm the cluster ID, which fails once that member stops.
   if (stored.otherPeerUrls.length === 0) {
     throw new MemberUsageError('ClusterUnconfirmed', `cannot adopt ${stored.name}: it is the only member of its ` +
       'cluster. Keep it running, and first add members on other hosts (see docs/existing-etcd.md)')
   }
-  checkHasPeerCertificate(stored, hasCertificates || existsSync(memberCaFiles(dataDir).cert))
+  checkHasPeerCertificate(stored, hasCertificates || existsSync(memberDir.caFiles.cert))
 }

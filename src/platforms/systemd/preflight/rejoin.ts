@@ -8,6 +8,7 @@ import { assessFence, observeStopped, pollPeers } from '../../../member/fencing/
 import { throwIfRefused } from '../../../member/join/poll.ts'
 import { findRemovalEvidence } from '../../../member/join/removal.ts'
 import type { PlanContext } from '../../../member/plan/context.ts'
+import type { MemberDir } from '../../../member/state/directory.ts'
 import { asMemberOwner, isAdmitted } from '../../../member/state/member-file.ts'
 import type { MemberFile } from '../../../member/state/member-file.ts'
 import { listServers } from '../../../tokens/join-token.ts'
@@ -25,7 +26,7 @@ const HEALTH_CHECK_INTERVAL_MS = 1_000
  * @throws LockkeeperError if the token is refused, or its cluster is unavailable
  */
 export async function checkCanRejoin (
-  dataDir: string, member: MemberFile, extraFlags: ExtraFlags, token: JoinToken, { signal }: PlanContext
+  memberDir: MemberDir, member: MemberFile, extraFlags: ExtraFlags, token: JoinToken, { signal }: PlanContext
 ): Promise<void> {
   // Without quorum there is no cluster to rejoin, and this member's data may be needed to restore one.
   const { node, peerUrl: peerAddress, memberId: dataLost, secret: memberSecret, clusterId = 'unknown' } = member
@@ -36,12 +37,14 @@ export async function checkCanRejoin (
       'If the cluster has lost quorum, see docs/runbooks.md')
   }
   // A superseded member looks healthy for as long as no notice has reached it.
-  if (await asMemberOwner(dataDir, async () => isSuperseded(dataDir, member, token))) return
+  if (await asMemberOwner(memberDir, async () => isSuperseded(memberDir, member, token))) return
   // A removed member looks healthy until it has applied its removal.
-  if (await asMemberOwner(dataDir, async () => hasVerifiedRemoval(dataDir, member))) return
+  if (await asMemberOwner(memberDir, async () => hasVerifiedRemoval(memberDir, member))) return
+  const platform = systemdPlatform(memberDir)
   for (const timeoutMs of HEALTH_CHECK_TIMEOUTS_MS) {
-    if (await findDirInUse(dataDir) === undefined) return
-    if ((await asMemberOwner(dataDir, async () => checkVoter(systemdPlatform(dataDir), extraFlags, timeoutMs))).ok) {
+    if (await findDirInUse(memberDir) === undefined) return
+    const voter = await asMemberOwner(memberDir, async () => checkVoter(platform, extraFlags, timeoutMs))
+    if (voter.ok) {
       throw new MemberUsageError('MemberHealthy', `refusing to rejoin: ${node} is a healthy voter in cluster ` +
         `${clusterId}. If you keep another cluster instead, stop etcd on this host first. ` +
         'Otherwise, to replace it anyway, run `lockkeeper uninstall member` first')
@@ -50,15 +53,15 @@ export async function checkCanRejoin (
   }
 }
 
-async function hasVerifiedRemoval (dataDir: string, { etcd: tls }: MemberFile): Promise<boolean> {
+async function hasVerifiedRemoval (memberDir: MemberDir, { etcd: tls }: MemberFile): Promise<boolean> {
   if (tls === undefined) return false
   // A rejoin also repairs a member whose certificates or data are unreadable.
-  return await findRemovalEvidence(dataDir, tls).catch(() => 'none') === 'verified'
+  return await findRemovalEvidence(memberDir, tls).catch(() => 'none') === 'verified'
 }
 
 /** Reports whether the member is fenced, or a notice would keep it from starting. */
-async function isSuperseded (dataDir: string, member: MemberFile, token: JoinToken): Promise<boolean> {
+async function isSuperseded (memberDir: MemberDir, member: MemberFile, token: JoinToken): Promise<boolean> {
   if (!isAdmitted(member)) return false
-  const evidence = await pollPeers(dataDir, member, { extraServers: listServers(token) })
-  return (await assessFence(dataDir, member, evidence, observeStopped())).kind === 'stop'
+  const evidence = await pollPeers(memberDir, member, { extraServers: listServers(token) })
+  return (await assessFence(memberDir, member, evidence, observeStopped())).kind === 'stop'
 }

@@ -1,10 +1,10 @@
 /** Keeps the installer from taking data away from a running etcd. */
 import { constants } from 'node:fs'
 import { open } from 'node:fs/promises'
-import { join } from 'node:path'
 import { hasErrorCode } from '../../../lib/errors.ts'
 import { withOwnerOf } from '../../../lib/privileges.ts'
 import { MemberUsageError } from '../../../member/errors.ts'
+import type { MemberDir } from '../../../member/state/directory.ts'
 import { databasePath } from '../../../member/storage/local-member.ts'
 import { readServiceState, runSystemTool } from '../systemctl.ts'
 import { isInstalled, SERVICES } from '../units.ts'
@@ -17,8 +17,8 @@ const { name: SERVICE } = SERVICES.member
  * crash when the files change owner, and a member whose data is moved aside remains a voter in its cluster.
  * @throws MemberUsageError with the code `MemberRunning`
  */
-export async function requireDataNotInUse (dataDir: string, willMoveAside: boolean): Promise<void> {
-  const etcdDir = await findDirInUse(dataDir)
+export async function requireDataNotInUse (memberDir: MemberDir, willMoveAside: boolean): Promise<void> {
+  const etcdDir = await findDirInUse(memberDir)
   if (etcdDir === undefined) return
   if ((await readServiceState(SERVICE)).pid === 0) {
     throw new MemberUsageError('MemberRunning', `cannot use ${etcdDir}: an etcd outside ${SERVICE}.service is ` +
@@ -32,9 +32,9 @@ export async function requireDataNotInUse (dataDir: string, willMoveAside: boole
 }
 
 /** Returns the etcd data directory within a member directory on which an etcd is running, if any. */
-export async function findDirInUse (dataDir: string): Promise<string | undefined> {
+export async function findDirInUse (memberDir: MemberDir): Promise<string | undefined> {
   for (const name of ['etcd', '.', ...PACKAGE_DATA_DIRS]) {
-    if (await isDatabaseLocked(databasePath(join(dataDir, name)))) return join(dataDir, name)
+    if (await isDatabaseLocked(databasePath(memberDir.join(name)))) return memberDir.join(name)
   }
   return undefined
 }

@@ -1,5 +1,4 @@
 /** Refuses an upgrade of etcd that its upgrade guide forbids, because the first member would panic. */
-import { join } from 'node:path'
 import { trustedPayload } from '../../../etcd/probe/http-client.ts'
 import { findMissingPatch, formatVersion, parseVersion } from '../../../etcd/version.ts'
 import type { EtcdVersion } from '../../../etcd/version.ts'
@@ -10,8 +9,8 @@ import { PROBE_TIMEOUT_MS } from '../../../lib/timeouts.ts'
 import { hasV2Data } from '../../../member/etcd/etcdutl.ts'
 import { withPeerClient } from '../../../member/etcd/peers.ts'
 import type { PlanContext } from '../../../member/plan/context.ts'
-import { findEtcdDataDir } from '../../../member/state/directory.ts'
-import { lastGoodPath, readEnvFile } from '../../../member/state/env-file.ts'
+import type { MemberDir } from '../../../member/state/directory.ts'
+import { readEnvFile } from '../../../member/state/env-file.ts'
 import { asMemberOwner } from '../../../member/state/member-file.ts'
 import { configPath } from '../units.ts'
 import type { ExistingData } from './data.ts'
@@ -64,13 +63,13 @@ export function findUpgradeBlocker (facts: UpgradeFacts): string | undefined {
  * @throws RefusedError with the code `UpgradeUnsafe`
  */
 export async function checkUpgrade (
-  dataDir: string, existing: ExistingData, upgrade: Upgrade, { signal, onEvent }: PlanContext
+  memberDir: MemberDir, existing: ExistingData, upgrade: Upgrade, { signal, onEvent }: PlanContext
 ): Promise<void> {
   const { minorVersion, currentPath, currentVersion } = upgrade
-  const etcdDir = existing.packageDir === undefined ? findEtcdDataDir(dataDir) : join(dataDir, existing.packageDir)
-  const { versions, ...v2 } = await asMemberOwner(dataDir, async () => ({
+  const etcdDir = existing.packageDir === undefined ? memberDir.findEtcdDir() : memberDir.join(existing.packageDir)
+  const { versions, ...v2 } = await asMemberOwner(memberDir, async () => ({
     versions: await fetchVersions(existing, currentVersion),
-    isV2Enabled: (await readEnvFile(lastGoodPath(dataDir)))?.get('enable-v2') === 'true',
+    isV2Enabled: (await readEnvFile(memberDir.lastGoodFile))?.get('enable-v2') === 'true',
     hasV2Data: minorVersion === WITHOUT_V2 && await hasV2Data(currentPath, etcdDir, signal)
   }))
   const members = versions.flatMap(({ host, version }) => version === undefined ? [] : { host, version })

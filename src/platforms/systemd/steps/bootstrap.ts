@@ -1,6 +1,5 @@
 /** The part of `install member --init` that creates the cluster, before the member's service is installed. */
 import { hostname } from 'node:os'
-import { join } from 'node:path'
 import type { Settings } from '../../../config/settings.ts'
 import { UsageError } from '../../../lib/errors.ts'
 import { releasePreferredPorts } from '../../../lib/free-port.ts'
@@ -17,6 +16,7 @@ import { chooseFirstPeerUrl } from '../../../member/etcd/urls.ts'
 import type { PlanContext } from '../../../member/plan/context.ts'
 import { applyStep } from '../../../member/plan/transaction.ts'
 import type { Step, Transaction } from '../../../member/plan/transaction.ts'
+import type { MemberDir } from '../../../member/state/directory.ts'
 import { asMemberOwner } from '../../../member/state/member-file.ts'
 import { chooseAdvertiseHost } from '../../../server/address.ts'
 import { SYSTEMD_REMEDIES } from '../platform.ts'
@@ -38,7 +38,7 @@ export interface InitRequest extends Pick<BootstrapRemedies, 'remediesFor'> {
 }
 
 interface BootstrapOptions extends InitRequest {
-  readonly dataDir: string
+  readonly memberDir: MemberDir
   readonly name: string | undefined
   readonly peerUrl: string | undefined
   readonly extraFlags: ExtraFlags
@@ -66,9 +66,9 @@ export async function planBootstrap (
 }
 
 async function planStep (options: BootstrapOptions, context: PlanContext): Promise<BootstrapPlan | undefined> {
-  const { dataDir, extraFlags, pkiDir, etcd } = options
+  const { memberDir, extraFlags, pkiDir, etcd } = options
   const spec = await prepareBootstrap({
-    memberDir: dataDir,
+    memberDir,
     serverDir: SERVICES.server.dataDir,
     otherEvidence: await gatherServiceEvidence(options),
     remedies: SYSTEMD_REMEDIES,
@@ -88,7 +88,7 @@ async function planStep (options: BootstrapOptions, context: PlanContext): Promi
   const hasTokens = tokenIds.length > 0
   if (hasTokens) context.onEvent({ kind: 'progress', message: `pre-shared tokens: ${tokenIds.join(', ')}` })
   const step = applyStep(`bootstrap a cluster with ${spec.name} as its first member`, async transaction => {
-    await restoreOnRollback(dataDir, transaction)
+    await restoreOnRollback(memberDir, transaction)
     const input: BootstrapSpec = { ...spec, etcdBinary: etcd.path }
     await runAsServiceUser({ program: options.program.command, args: ['bootstrap'], input }, transaction)
   })
@@ -96,41 +96,41 @@ async function planStep (options: BootstrapOptions, context: PlanContext): Promi
 }
 
 /** Lists the traces of a cluster that only a host with systemd can have. */
-async function gatherServiceEvidence ({ dataDir, existing }: BootstrapOptions): Promise<HostEvidence[]> {
+async function gatherServiceEvidence ({ memberDir, existing }: BootstrapOptions): Promise<HostEvidence[]> {
   const { packageDir } = existing
   const evidence: HostEvidence[] = []
-  if (packageDir !== undefined) evidence.push({ kind: 'package-data', dir: join(dataDir, packageDir) })
+  if (packageDir !== undefined) evidence.push({ kind: 'package-data', dir: memberDir.join(packageDir) })
   if (await isInstalled('member')) evidence.push({ kind: 'service-installed', removal: UNINSTALL })
   if (await entryExists(TOKEN_FILE)) evidence.push({ kind: 'service-token', path: TOKEN_FILE })
   return evidence
 }
 
 async function chooseMember (options: BootstrapOptions, { onEvent }: PlanContext): Promise<FirstMember> {
-  const { dataDir, settings, etcd } = options
+  const { memberDir, settings, etcd } = options
   const listen = { host: undefined, port: 0 }
   const host = await chooseAdvertiseHost({ listen, externalUrl: settings['external-url'] })
-  const peerUrl = options.peerUrl ?? await chooseFirstPeerUrl(host, dataDir)
+  const peerUrl = options.peerUrl ?? await chooseFirstPeerUrl(host, memberDir)
   const message = `check that no existing cluster expects this host at ${peerUrl}`
   onEvent({ kind: 'step', phase: 'preflight', message })
-  return { dataDir, name: options.name ?? hostname(), peerUrl, etcdBinary: etcd.sourcePath }
+  return { memberDir, name: options.name ?? hostname(), peerUrl, etcdBinary: etcd.sourcePath }
 }
 
 async function reportExistingMember (
-  { dataDir, settings, pkiDir }: BootstrapOptions, { onEvent }: PlanContext
+  { memberDir, settings, pkiDir }: BootstrapOptions, { onEvent }: PlanContext
 ): Promise<void> {
   const offered = await readCasIfPresent(pkiDir)
-  await asMemberOwner(dataDir, async () => requireCasInstalled(dataDir, offered))
+  await asMemberOwner(memberDir, async () => requireCasInstalled(memberDir, offered))
   onEvent({ kind: 'progress', message: 'this host already has a member, so --init creates no cluster' })
   const tokens = await readTokensIfPresent(pkiDir)
-  const warnings = await asMemberOwner(dataDir, async () => listIgnored(dataDir, settings, tokens))
+  const warnings = await asMemberOwner(memberDir, async () => listIgnored(memberDir, settings, tokens))
   for (const message of warnings) onEvent({ kind: 'warning', code: 'OptionIgnored', message })
 }
 
-async function restoreOnRollback (dataDir: string, { onRollback }: Transaction): Promise<void> {
-  const snapshot = await asMemberOwner(dataDir, async () => snapshotMemberDir(dataDir))
-  const requireSameDirectory = await pinDirectory(dataDir)
+async function restoreOnRollback (memberDir: MemberDir, { onRollback }: Transaction): Promise<void> {
+  const snapshot = await asMemberOwner(memberDir, async () => snapshotMemberDir(memberDir))
+  const requireSameDirectory = await pinDirectory(memberDir.path)
   onRollback('discard the new cluster', async () => {
     await requireSameDirectory()
-    await asMemberOwner(dataDir, async () => restoreMemberDir(dataDir, snapshot))
+    await asMemberOwner(memberDir, async () => restoreMemberDir(memberDir, snapshot))
   })
 }

@@ -10,6 +10,7 @@ import { ignoreNotFound, UsageError } from '../../../lib/errors.ts'
 import { findPathOwner } from '../../../lib/path-owner.ts'
 import { applyStep, RollbackHaltedError } from '../../../member/plan/transaction.ts'
 import type { Step } from '../../../member/plan/transaction.ts'
+import { MemberDir } from '../../../member/state/directory.ts'
 import { asideSuffix } from '../../../member/storage/data-dir.ts'
 import { findExistingAncestor } from '../../../member/storage/disk.ts'
 import { isHiddenFromServices, requireAccess } from '../preflight/access.ts'
@@ -69,7 +70,7 @@ async function findLocationProblem (
     return 'it contains unrelated files, and the service would become their owner. Use a new or empty directory'
   }
   const isInUse = (await listEntries(currentDir)).some(name => !PACKAGE_DATA_DIRS.includes(name)) ||
-    await findPackageMember(currentDir) !== undefined
+    await findPackageMember(new MemberDir(currentDir)) !== undefined
   if (!isInUse) return undefined
   return `${currentDir} already contains data. To relocate it, stop the service, move the contents of ${currentDir} ` +
     `to ${dataDir}, and rerun this command`

@@ -14,8 +14,8 @@ import { requestRemoval } from '../../../member/join/rollback.ts'
 import { applyStep, RollbackHaltedError } from '../../../member/plan/transaction.ts'
 import type { Step, Transaction } from '../../../member/plan/transaction.ts'
 import { CLUSTER_CACHE_FILE } from '../../../member/state/cluster-cache.ts'
-import { findEtcdDataDir } from '../../../member/state/directory.ts'
-import { LAST_GOOD_FILE } from '../../../member/state/env-file.ts'
+import { LAST_GOOD_FILE } from '../../../member/state/directory.ts'
+import type { MemberDir } from '../../../member/state/directory.ts'
 import {
   asMemberOwner, memberCredentials, readMemberFile, readRecordedMember
 } from '../../../member/state/member-file.ts'
@@ -40,40 +40,40 @@ export interface MemberSnapshot {
 }
 
 /** Returns a step that renames the stopped member's data, so that its service joins as a new member. */
-export function moveAsideStep (dataDir: string, extraFlags: ExtraFlags): Step {
-  return applyStep(`move the member's data in ${dataDir} aside`, async transaction => {
+export function moveAsideStep (memberDir: MemberDir, extraFlags: ExtraFlags): Step {
+  return applyStep(`move the member's data in ${memberDir.path} aside`, async transaction => {
     const onEvent: JoinEventListener = event => {
       if (event.kind === 'data-moved-aside') transaction.onEvent({ kind: 'progress', message: `kept ${event.path}` })
     }
-    await guardMemberStart(dataDir, transaction, async () => {
-      const platform = systemdPlatform(dataDir)
-      await asMemberOwner(dataDir, async () => moveMemberAside({ dataDir, platform, extraFlags, onEvent }))
+    await guardMemberStart(memberDir, transaction, async () => {
+      const platform = systemdPlatform(memberDir)
+      await asMemberOwner(memberDir, async () => moveMemberAside({ memberDir, platform, extraFlags, onEvent }))
     })
   })
 }
 
 /** Runs `start`, and arranges for a rollback to remove a new membership and restore the member directory. */
 export async function guardMemberStart (
-  dataDir: string, transaction: Transaction, start: () => Promise<void>
+  memberDir: MemberDir, transaction: Transaction, start: () => Promise<void>
 ): Promise<void> {
-  const snapshot = await asMemberOwner(dataDir, async () => snapshotMemberDir(dataDir))
-  const requireSameDirectory = await pinDirectory(dataDir)
+  const snapshot = await asMemberOwner(memberDir, async () => snapshotMemberDir(memberDir))
+  const requireSameDirectory = await pinDirectory(memberDir.path)
   const settledIds = new Set([snapshot.memberId])
   const removeNewMember = async (): Promise<boolean> => {
     await requireSameDirectory()
-    return asMemberOwner(dataDir, async () => removeMembership(dataDir, settledIds)).catch((cause: unknown) => {
+    return asMemberOwner(memberDir, async () => removeMembership(memberDir, settledIds)).catch((cause: unknown) => {
       throw new RollbackHaltedError(`${errorMessage(cause)}. etcd.service was left installed, because quorum may ` +
         'depend on this member. Rerun this command to finish, or run `lockkeeper uninstall member`', { cause })
     })
   }
-  transaction.onRollback(`restore the contents of ${dataDir}`, async ({ onEvent }) => {
+  transaction.onRollback(`restore the contents of ${memberDir.path}`, async ({ onEvent }) => {
     // The joiner may have been admitted just before it was stopped.
     if (!await removeNewMember()) {
       const message = 'the server did not confirm that the new member was removed. Its etcd never started, so it ' +
         'does not count toward quorum. If it is still listed, the server evicts it after --start-timeout'
       onEvent({ kind: 'warning', code: 'RemovalUnconfirmed', message })
     }
-    await asMemberOwner(dataDir, async () => restoreMemberDir(dataDir, snapshot))
+    await asMemberOwner(memberDir, async () => restoreMemberDir(memberDir, snapshot))
   })
   try {
     await start()
@@ -87,35 +87,35 @@ export async function guardMemberStart (
  * Removes the local member from its cluster, unless it was adopted or is in `settledIds`, and adds it to that set.
  * @returns false if the removal is unconfirmed, but the member has no data and so was never promoted
  */
-async function removeMembership (dataDir: string, settledIds: Set<string | undefined>): Promise<boolean> {
-  const member = await readRecordedMember(dataDir)
+async function removeMembership (memberDir: MemberDir, settledIds: Set<string | undefined>): Promise<boolean> {
+  const member = await readRecordedMember(memberDir)
   const credentials = member && memberCredentials(member)
   if (member?.memberId === undefined || credentials === undefined || settledIds.has(member.memberId)) return true
   // The server removes only pending members. A voter must leave through its own etcd.
-  if (!await requestRemoval(credentials, member.memberId) && !await isRemoved(dataDir, member)) {
-    if (!hasWal(findEtcdDataDir(dataDir))) return false
-    const result = await leaveCluster(systemdPlatform(dataDir), LEAVE_TIMEOUT_MS)
+  if (!await requestRemoval(credentials, member.memberId) && !await isRemoved(memberDir, member)) {
+    if (!hasWal(memberDir.findEtcdDir())) return false
+    const result = await leaveCluster(systemdPlatform(memberDir), LEAVE_TIMEOUT_MS)
     if (result.kind === 'not-found') throw new Error(`the server did not confirm the removal`)
-    if (result.kind !== 'left' && !await isRemoved(dataDir, member)) throw new Error(result.detail)
+    if (result.kind !== 'left' && !await isRemoved(memberDir, member)) throw new Error(result.detail)
   }
   settledIds.add(member.memberId)
   return true
 }
 
 /** Checks with the peers whether the member was removed, because the server rejects a removed member's credentials. */
-async function isRemoved (dataDir: string, member: MemberFile): Promise<boolean> {
-  return await findRemovalEvidence(dataDir, member.etcd ?? {}) !== 'none'
+async function isRemoved (memberDir: MemberDir, member: MemberFile): Promise<boolean> {
+  return await findRemovalEvidence(memberDir, member.etcd ?? {}) !== 'none'
 }
 
 /** Records the joiner's state files and the location of etcd's data. The data itself is not copied. */
-export async function snapshotMemberDir (dataDir: string): Promise<MemberSnapshot> {
-  const etcdDir = findEtcdDataDir(dataDir)
-  const files = await Promise.all((await listStateFiles(dataDir)).map(async path => {
+export async function snapshotMemberDir (memberDir: MemberDir): Promise<MemberSnapshot> {
+  const etcdDir = memberDir.findEtcdDir()
+  const files = await Promise.all((await listStateFiles(memberDir)).map(async path => {
     return [path, { content: await readFile(path), mode: (await stat(path)).mode }] as const
   }))
   return {
-    memberId: (await readMemberFile(dataDir))?.memberId,
-    entries: await readdir(dataDir),
+    memberId: (await readMemberFile(memberDir))?.memberId,
+    entries: await readdir(memberDir.path),
     files: new Map(files),
     etcdDir,
     dataInode: await readInode(join(etcdDir, 'member'))
@@ -126,14 +126,14 @@ export async function snapshotMemberDir (dataDir: string): Promise<MemberSnapsho
  * Restores a member directory. etcd must be stopped, and any new member must have been removed from the cluster,
  * because its data is deleted. Data that existed before the snapshot is never deleted.
  */
-export async function restoreMemberDir (dataDir: string, snapshot: MemberSnapshot): Promise<void> {
+export async function restoreMemberDir (memberDir: MemberDir, snapshot: MemberSnapshot): Promise<void> {
   const { memberId, entries, files, etcdDir, dataInode } = snapshot
   const dataPath = join(etcdDir, 'member')
-  const currentPath = join(findEtcdDataDir(dataDir), 'member')
+  const currentPath = join(memberDir.findEtcdDir(), 'member')
   const currentInode = await readInode(currentPath)
   if (currentInode !== undefined && currentInode !== dataInode) {
     // An earlier, interrupted join has resumed. Its member is still in the cluster, and needs this data.
-    if (memberId !== undefined && (await readMemberFile(dataDir))?.memberId === memberId) return
+    if (memberId !== undefined && (await readMemberFile(memberDir))?.memberId === memberId) return
     await rm(currentPath, { recursive: true })
   }
   if (dataInode !== undefined) {
@@ -143,9 +143,9 @@ export async function restoreMemberDir (dataDir: string, snapshot: MemberSnapsho
     }
   }
   for (const name of [...STATE_ENTRIES, 'etcd', BACKUP_DIR].filter(name => !entries.includes(name))) {
-    await rm(join(dataDir, name), { recursive: true, force: true })
+    await rm(memberDir.join(name), { recursive: true, force: true })
   }
-  for (const path of await listStateFiles(dataDir)) if (!files.has(path)) await rm(path)
+  for (const path of await listStateFiles(memberDir)) if (!files.has(path)) await rm(path)
   for (const [path, { content, mode }] of files) {
     if ((await readFile(path).catch(ignoreNotFound))?.equals(content) === true) continue
     await mkdir(dirname(path), { recursive: true, mode: 0o700 })
@@ -153,10 +153,10 @@ export async function restoreMemberDir (dataDir: string, snapshot: MemberSnapsho
   }
 }
 
-async function listStateFiles (dataDir: string): Promise<string[]> {
+async function listStateFiles (memberDir: MemberDir): Promise<string[]> {
   const entries = [
-    ...(await readdir(dataDir, { withFileTypes: true })).filter(({ name }) => STATE_ENTRIES.includes(name)),
-    ...await readdir(join(dataDir, 'pki'), { withFileTypes: true, recursive: true }).catch(ignoreNotFound) ?? []
+    ...(await readdir(memberDir.path, { withFileTypes: true })).filter(({ name }) => STATE_ENTRIES.includes(name)),
+    ...await readdir(memberDir.join('pki'), { withFileTypes: true, recursive: true }).catch(ignoreNotFound) ?? []
   ]
   return entries.filter(entry => entry.isFile()).map(({ parentPath, name }) => join(parentPath, name))
 }

@@ -6,7 +6,7 @@ import type { ExtraFlags } from '../../../member/etcd/config.ts'
 import { verifyStep } from '../../../member/plan/transaction.ts'
 import type { Step } from '../../../member/plan/transaction.ts'
 import { waitUntil } from '../../../member/plan/wait.ts'
-import { findEtcdDataDir } from '../../../member/state/directory.ts'
+import type { MemberDir } from '../../../member/state/directory.ts'
 import { asMemberOwner } from '../../../member/state/member-file.ts'
 import { readLocalMember } from '../../../member/storage/local-member.ts'
 
@@ -14,11 +14,11 @@ import { readLocalMember } from '../../../member/storage/local-member.ts'
 const CONNECT_TIMEOUT_MS = 20_000
 
 /** Returns a step that waits for a peer's connection. The move is kept either way, because the cluster has its URL. */
-export function verifyMoveStep (dataDir: string, peerUrl: string, { values }: ExtraFlags): Step {
+export function verifyMoveStep (memberDir: MemberDir, peerUrl: string, { values }: ExtraFlags): Step {
   const ports = (values.get('listen-peer-urls')?.split(',') ?? [peerUrl]).filter(url => URL.canParse(url)).map(urlPort)
   return verifyStep(`confirm that the other members can reach ${peerUrl}`, async transaction => {
     transaction.checkpoint(`The member has moved to ${peerUrl}. To move it again, rerun with another --peer-url`)
-    const stored = await asMemberOwner(dataDir, async () => readLocalMember(findEtcdDataDir(dataDir)))
+    const stored = await asMemberOwner(memberDir, async () => readLocalMember(memberDir.findEtcdDir()))
     if (stored?.otherPeerUrls.length === 0) return
     const deadlineMs = performance.now() + CONNECT_TIMEOUT_MS
     await waitUntil(async () => {

@@ -11,6 +11,7 @@ import { isListening } from '../../../member/etcd/urls.ts'
 import type { PeerAddress } from '../../../member/etcd/urls.ts'
 import { verifyStep } from '../../../member/plan/transaction.ts'
 import type { Step } from '../../../member/plan/transaction.ts'
+import type { MemberDir } from '../../../member/state/directory.ts'
 import { asMemberOwner } from '../../../member/state/member-file.ts'
 import { requireNoFallback } from '../fallback.ts'
 import { systemdPlatform } from '../platform.ts'
@@ -38,7 +39,7 @@ export function assessPeers (ports: ReadonlyArray<DialResult['port']>): PeerReac
 }
 
 export interface VerificationSpec {
-  readonly dataDir: string
+  readonly memberDir: MemberDir
   readonly extraFlags: ExtraFlags
   /** Set if the member has run before, with this data and at this address. */
   readonly established: PeerAddress | undefined
@@ -54,12 +55,12 @@ export interface MemberVerification {
  * Plans to wait until the member is a voter that has a leader. An established member need only be running if its peers
  * are stopped, because their installs may have to wait for this one.
  */
-export function planMemberVerification ({ dataDir, extraFlags, established }: VerificationSpec): MemberVerification {
+export function planMemberVerification ({ memberDir, extraFlags, established }: VerificationSpec): MemberVerification {
   /** Undefined unless the latest check found an established member without a leader. */
   let peers: PeerReachability | undefined
   const check: Check = async () => {
     await requireNoFallback()
-    const result = await asMemberOwner(dataDir, async () => checkVoter(systemdPlatform(dataDir), extraFlags))
+    const result = await asMemberOwner(memberDir, async () => checkVoter(systemdPlatform(memberDir), extraFlags))
     const { otherVoters } = result
     const isWaiting = otherVoters !== undefined && established !== undefined && await acceptsPeers(established)
     peers = isWaiting ? assessPeers(await dialPeers(otherVoters)) : undefined

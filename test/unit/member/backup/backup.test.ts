@@ -15,6 +15,7 @@ import type { Backup, ReadOptions } from '../../../../src/member/backup/archive.
 import { hasNewMembership } from '../../../../src/member/backup/member-list.ts'
 import { backUpIfDue, readBackupStatus, selectExpired } from '../../../../src/member/backup/schedule.ts'
 import { diagnoseBackups } from '../../../../src/member/backup/status.ts'
+import { MemberDir } from '../../../../src/member/state/directory.ts'
 import { joinPlatform } from '../fixtures.ts'
 
 const DATABASE = randomBytes(600 * 1024)
@@ -221,26 +222,26 @@ function memberDirFiles (
 
 t.test('the next backup is due an interval after this cluster\'s newest, ignoring those from the future', async t => {
   const names = ['20200101T000000Z-c1', '20200102T030405Z-c1', '20210101T000000Z-c2', '29990101T000000Z-c1']
-  const status = await readBackupStatus(t.testdir(memberDirFiles(names.map(name => `${name}.tar.gz`))))
+  const status = await readBackupStatus(new MemberDir(t.testdir(memberDirFiles(names.map(name => `${name}.tar.gz`)))))
   t.match(status, { newest: { createdAt: '2020-01-02T03:04:05Z' }, dueAt: '2020-01-02T09:04:05.000Z' })
 })
 
 t.test('a member without backups is overdue only once it is no longer new', async t => {
-  const dataDir = t.testdir(memberDirFiles([]))
-  t.same(diagnoseBackups(await readBackupStatus(dataDir), joinPlatform(dataDir), Date.now()), [])
-  utimesSync(join(dataDir, 'member.json'), 0, Date.now() / 1_000 - 3_600)
-  t.match(diagnoseBackups(await readBackupStatus(dataDir), joinPlatform(dataDir), Date.now()),
-    [{ severity: 'warning', remediation: `--backup --data-dir ${dataDir}\`` }])
+  const memberDir = new MemberDir(t.testdir(memberDirFiles([])))
+  t.same(diagnoseBackups(await readBackupStatus(memberDir), joinPlatform(memberDir), Date.now()), [])
+  utimesSync(memberDir.join('member.json'), 0, Date.now() / 1_000 - 3_600)
+  t.match(diagnoseBackups(await readBackupStatus(memberDir), joinPlatform(memberDir), Date.now()),
+    [{ severity: 'warning', remediation: `--backup --data-dir ${memberDir.path}\`` }])
 })
 
 t.test('an attached member takes no backups', async t => {
-  t.equal(await readBackupStatus(t.testdir(memberDirFiles([], {}, false))), undefined)
+  t.equal(await readBackupStatus(new MemberDir(t.testdir(memberDirFiles([], {}, false)))), undefined)
 })
 
 t.test('with backups disabled, a sync removes only the leftovers of earlier attempts', async t => {
   const kept = ['20200101T000000Z-c1.tar.gz', 'manual.tar.gz.0a0a0a0a.tmp']
   const leftovers = ['20200102T000000Z-c1.tar.gz.0a0a0a0a.tmp', 'last-error']
   const dataDir = t.testdir(memberDirFiles([...kept, ...leftovers], { 'backup-interval': '0' }))
-  t.equal(await backUpIfDue(dataDir, new AbortController().signal), undefined)
+  t.equal(await backUpIfDue(new MemberDir(dataDir), new AbortController().signal), undefined)
   t.same(readdirSync(join(dataDir, 'backups')), kept)
 })

@@ -2,6 +2,7 @@ import { mkdir, readdir, rename } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
 import { bootstrapCluster, canBootstrapIn, splitSharedFlags } from '../../../../src/member/bootstrap/bootstrap.ts'
+import { MemberDir } from '../../../../src/member/state/directory.ts'
 import { readMemberFile } from '../../../../src/member/state/member-file.ts'
 import { readLocalMember } from '../../../../src/member/storage/local-member.ts'
 import { createClusterPki } from '../../../../src/pki/cluster-pki.ts'
@@ -19,22 +20,22 @@ t.test('separates cluster settings from the flags of the first member', async t 
 })
 
 t.test('bootstraps once, and starts over only if it was interrupted before the commit', async t => {
-  const dataDir = await temporaryDirectory(t)
-  const etcdDir = join(dataDir, 'etcd')
+  const memberDir = new MemberDir(await temporaryDirectory(t))
+  const etcdDir = memberDir.join('etcd')
   // The peer URL is not a local address: the temporary etcd must listen only on loopback.
   const identity = { name: 'm1', peerUrl: 'https://192.0.2.1:2380' }
-  const spec = { ...identity, dataDir, settings: {}, pki: await createClusterPki(), etcdBinary: await findTestEtcd() }
+  const spec = { ...identity, memberDir, settings: {}, pki: await createClusterPki(), etcdBinary: await findTestEtcd() }
   await bootstrapCluster(spec, signal)
-  const first = await readMemberFile(dataDir)
+  const first = await readMemberFile(memberDir)
   t.match(await readLocalMember(etcdDir), { id: first?.memberId, clusterId: first?.clusterId, name: 'm1' })
   t.same(await readdir(etcdDir), ['member'])
   await t.rejects(bootstrapCluster(spec, signal), { code: 'DataExists' })
 
-  await rename(join(etcdDir, 'member'), join(dataDir, 'lost'))
-  t.notOk(canBootstrapIn(dataDir), 'missing data is not an invitation to bootstrap')
+  await rename(join(etcdDir, 'member'), memberDir.join('lost'))
+  t.notOk(canBootstrapIn(memberDir), 'missing data is not an invitation to bootstrap')
 
   await mkdir(join(etcdDir, 'bootstrap'))
-  await rename(join(dataDir, 'lost'), join(etcdDir, 'bootstrap', 'member'))
+  await rename(memberDir.join('lost'), join(etcdDir, 'bootstrap', 'member'))
   await bootstrapCluster(spec, signal)
-  t.not((await readMemberFile(dataDir))?.clusterId, first?.clusterId)
+  t.not((await readMemberFile(memberDir))?.clusterId, first?.clusterId)
 })

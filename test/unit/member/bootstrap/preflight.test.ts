@@ -4,11 +4,9 @@ import t from 'tap'
 import { remediesFor } from '../../../../src/cli/platform.ts'
 import { prepareBootstrap } from '../../../../src/member/bootstrap/preflight.ts'
 import { parseExtraFlags } from '../../../../src/member/etcd/config.ts'
-import { lockMemberDir } from '../../../../src/member/state/directory.ts'
+import { lockMemberDir, MemberDir } from '../../../../src/member/state/directory.ts'
 import { serverMemberDir } from '../../../../src/member/state/discovery.ts'
-import {
-  memberFilePath, reserveMemberDir, withoutMembership, writeMemberFile
-} from '../../../../src/member/state/member-file.ts'
+import { reserveMemberDir, withoutMembership, writeMemberFile } from '../../../../src/member/state/member-file.ts'
 import type { AdmittedMember } from '../../../../src/member/state/member-file.ts'
 import { processPlatform } from '../../../../src/platforms/process/platform.ts'
 import { writeServerFile } from '../../../../src/server/server-file.ts'
@@ -37,7 +35,7 @@ const server = {
 async function check (serverDir: string): Promise<'bootstrap' | 'keep'> {
   const allowed = new Error('the files allow a bootstrap')
   const request = {
-    memberDir: join(serverDir, 'member'),
+    memberDir: serverMemberDir(serverDir),
     serverDir,
     remedies: processPlatform(serverMemberDir(serverDir), 'run', []).remedies,
     remediesFor,
@@ -63,7 +61,7 @@ async function createWal (memberDir: string): Promise<void> {
 t.test('bootstraps an empty node, keeps its own member, and refuses once that has lost its data', async t => {
   const dataDir = await temporaryDirectory(t)
   t.equal(await check(dataDir), 'bootstrap')
-  await writeMemberFile(join(dataDir, 'member'), member)
+  await writeMemberFile(new MemberDir(join(dataDir, 'member')), member)
   await t.rejects(check(dataDir), refusal(/has lost its data.*--token-file -/))
   await createWal(join(dataDir, 'member'))
   t.equal(await check(dataDir), 'keep')
@@ -71,7 +69,7 @@ t.test('bootstraps an empty node, keeps its own member, and refuses once that ha
 
 t.test('refuses to bootstrap beside a joiner\'s member, and says how to start that', async t => {
   const dataDir = await temporaryDirectory(t)
-  await writeMemberFile(join(dataDir, 'members', 'm2'), member)
+  await writeMemberFile(new MemberDir(join(dataDir, 'members', 'm2')), member)
   await createWal(join(dataDir, 'members', 'm2'))
   await t.rejects(check(dataDir), refusal(/`lockkeeper join --data-dir \S+m2`/))
 })
@@ -93,14 +91,14 @@ t.test('refuses to bootstrap beside the data of another etcd, wherever in the di
 
 t.test('refuses to bootstrap if a local member has left its cluster', async t => {
   const dataDir = await temporaryDirectory(t)
-  await writeMemberFile(join(dataDir, 'members', 'm2'), { ...member, phase: 'left' })
+  await writeMemberFile(new MemberDir(join(dataDir, 'members', 'm2')), { ...member, phase: 'left' })
   await t.rejects(check(dataDir), refusal(/m2 left .*--data-dir \S+m2 --move-aside abc --token-file -/))
 })
 
 t.test('refuses to bootstrap while a local member is joining', async t => {
   const dataDir = await temporaryDirectory(t)
-  const memberDir = join(dataDir, 'members', 'm2')
-  const { release } = await lockMemberDir({ dataDir: memberDir })
+  const memberDir = new MemberDir(join(dataDir, 'members', 'm2'))
+  const { release } = await lockMemberDir({ dataDir: memberDir.path })
   await t.rejects(check(dataDir), refusal(/another process/), 'a joiner is running')
   release()
   t.equal(await check(dataDir), 'bootstrap', 'it stopped before its first request')
@@ -114,7 +112,7 @@ t.test('counts the systemd member\'s directory as soon as it is reserved', async
   const root = await temporaryDirectory(t)
   await createWal(join(root, 'etcd'))
   await t.resolves(check(join(root, 'lockkeeper')), 'another program\'s directory is ignored')
-  await reserveMemberDir(join(root, 'etcd'))
+  await reserveMemberDir(new MemberDir(join(root, 'etcd')))
   await t.rejects(check(join(root, 'lockkeeper')), refusal(/etcd has etcd data/))
 })
 
@@ -127,7 +125,7 @@ t.test('refuses to bootstrap if the members directory cannot be read', async t =
 
 t.test('refuses to bootstrap if reading a member\'s state file fails unexpectedly', async t => {
   const dataDir = await temporaryDirectory(t)
-  await mkdir(memberFilePath(join(dataDir, 'members', 'm2')), { recursive: true })
+  await mkdir(new MemberDir(join(dataDir, 'members', 'm2')).stateFile, { recursive: true })
   await t.rejects(check(dataDir), { code: 'EISDIR' })
 })
 

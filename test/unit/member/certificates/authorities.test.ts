@@ -4,6 +4,7 @@ import {
   readCaExpiry, renewCas, requireCasInstalled, syncCas
 } from '../../../../src/member/certificates/authorities.ts'
 import { storeCas } from '../../../../src/member/state/certificates.ts'
+import { MemberDir } from '../../../../src/member/state/directory.ts'
 import { createCa, reissueCa } from '../../../../src/pki/certificates.ts'
 import { createFakeCluster } from '../../../support/fake-cluster.ts'
 import { temporaryDirectory } from '../../../support/server.ts'
@@ -11,10 +12,10 @@ import { temporaryDirectory } from '../../../support/server.ts'
 const OPTIONS = { timeoutMs: 1_000 }
 const ca = await createCa('etcd-ca', new Date(Date.now() - 3_640 * 24 * 3_600_000))
 
-async function createNode (t: Test, key: string | undefined): Promise<string> {
-  const dataDir = await temporaryDirectory(t)
-  await storeCas(dataDir, { ca: { cert: ca.cert, key }, clusterCa: undefined })
-  return dataDir
+async function createNode (t: Test, key: string | undefined): Promise<MemberDir> {
+  const memberDir = new MemberDir(await temporaryDirectory(t))
+  await storeCas(memberDir, { ca: { cert: ca.cert, key }, clusterCa: undefined })
+  return memberDir
 }
 
 t.test('a renewed CA reaches the other nodes, and no client can undo or forge a renewal', async t => {
@@ -46,11 +47,11 @@ t.test('a renewed CA reaches the other nodes, and no client can undo or forge a 
 })
 
 t.test('a repeated bootstrap rejects a --pki-dir that it would ignore', async t => {
-  const dataDir = await createNode(t, ca.key)
-  const offer = async (bundle: string): Promise<void> => requireCasInstalled(dataDir, [{ file: 'ca.crt', bundle }])
+  const memberDir = await createNode(t, ca.key)
+  const offer = async (bundle: string): Promise<void> => requireCasInstalled(memberDir, [{ file: 'ca.crt', bundle }])
   await t.resolves(offer(ca.cert))
   await t.rejects(offer(await reissueCa(ca, new Date(Date.now() - 3_600_000))), /cert renew-ca/)
   await t.rejects(offer((await createCa('etcd-ca')).cert), /not a CA of this one/)
-  await renewCas(dataDir, undefined)
+  await renewCas(memberDir, undefined)
   await t.resolves(offer(ca.cert), 'the original directory still works after a renewal')
 })

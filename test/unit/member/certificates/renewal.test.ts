@@ -8,7 +8,8 @@ import t from 'tap'
 import type { Test } from 'tap'
 import { ensureCertificates, renewCertificate } from '../../../../src/member/certificates/renewal.ts'
 import type { JoinEvent } from '../../../../src/member/events.ts'
-import { memberLeafFiles, storeCas } from '../../../../src/member/state/certificates.ts'
+import { storeCas } from '../../../../src/member/state/certificates.ts'
+import { MemberDir } from '../../../../src/member/state/directory.ts'
 import type { AdmittedMember } from '../../../../src/member/state/member-file.ts'
 import { createCa, issueCertificate, signCertificate } from '../../../../src/pki/certificates.ts'
 import { parseCsr } from '../../../../src/pki/csr.ts'
@@ -33,12 +34,12 @@ async function setUp (t: Test, ageDays: number) {
   await once(server, 'listening')
   t.teardown(() => server.close())
 
-  const dataDir = t.testdir()
-  const pkiDir = join(dataDir, 'pki')
+  const memberDir = new MemberDir(t.testdir())
+  const pkiDir = memberDir.join('pki')
   const files = { cert: join(pkiDir, 'etcd.crt'), key: join(pkiDir, 'etcd.key') }
-  await storeCas(dataDir, { ca: { cert: ca.cert, key: undefined }, clusterCa: undefined })
+  await storeCas(memberDir, { ca: { cert: ca.cert, key: undefined }, clusterCa: undefined })
   const issued = await issueCertificate(ca, profile, new Date(Date.now() - ageDays * DAY_MS))
-  for (const pair of [files, memberLeafFiles(dataDir, 'client')]) await writePair(pair, issued)
+  for (const pair of [files, memberDir.leafFiles('client')]) await writePair(pair, issued)
   const member: AdmittedMember = {
     node: 'a',
     peerUrl: `https://${HOST}:2380`,
@@ -52,7 +53,7 @@ async function setUp (t: Test, ageDays: number) {
   }
   const events: JoinEvent[] = []
   const onEvent = (event: JoinEvent): void => { events.push(event) }
-  const context = { dataDir, onEvent, platform: joinPlatform(dataDir) }
+  const context = { memberDir, onEvent, platform: joinPlatform(memberDir) }
   return { server, pkiDir, files, member, events, context }
 }
 
@@ -78,7 +79,7 @@ t.test('a member starts with an expired certificate, and explains how to replace
   const withoutSecret = { ...member, secret: undefined }
   t.ok(await ensureCertificates(context, withoutSecret))
   t.match(events, [{ code: 'CertificateRenewalFailed', message: /CA key.*pki\/ca\.key.*--move-aside a / }])
-  await storeCas(context.dataDir, { ca, clusterCa: undefined })
+  await storeCas(context.memberDir, { ca, clusterCa: undefined })
   await ensureCertificates(context, withoutSecret)
   t.equal(events.length, 1, 'signs locally once the CA key is copied')
 })

@@ -2,9 +2,10 @@ import t from 'tap'
 import { parseFlags } from '../../../../src/etcd/flags.ts'
 import { buildMemberConfig, parseExtraFlags, renderArgs, renderFlags } from '../../../../src/member/etcd/config.ts'
 import type { MemberConfig } from '../../../../src/member/etcd/config.ts'
+import { MemberDir } from '../../../../src/member/state/directory.ts'
 import type { MemberFile } from '../../../../src/member/state/member-file.ts'
 
-const dataDir = '/var/lib/member'
+const memberDir = new MemberDir('/var/lib/member')
 const MEMBER: MemberFile = {
   node: 'm2',
   peerUrl: 'https://10.0.0.2:2380',
@@ -15,13 +16,13 @@ const TLS = { ca: 'ca.crt', server: { cert: 's.crt', key: 's.key' }, peer: { cer
 
 function configure (...args: string[]): MemberConfig {
   const sharedFlags = { 'quota-backend-bytes': '100' }
-  return buildMemberConfig({ dataDir, extraFlags: parseExtraFlags(args) }, MEMBER, TLS, { sharedFlags })
+  return buildMemberConfig({ memberDir, extraFlags: parseExtraFlags(args) }, MEMBER, TLS, { sharedFlags })
 }
 
 t.test('renders --initial-cluster-state=existing even without an initial cluster', async t => {
   t.strictSame(renderArgs(configure()), [
     '--name=m2',
-    `--data-dir=${dataDir}/etcd`,
+    `--data-dir=${memberDir.path}/etcd`,
     '--listen-peer-urls=https://10.0.0.2:2380',
     '--initial-advertise-peer-urls=https://10.0.0.2:2380',
     '--listen-client-urls=https://10.0.0.2:2379,https://127.0.0.1:2379',

@@ -1,6 +1,7 @@
 import { createSocket } from 'node:dgram'
 import t from 'tap'
 import { chooseFirstPeerUrl, fallbackPeerPort } from '../../../../src/member/etcd/urls.ts'
+import { MemberDir } from '../../../../src/member/state/directory.ts'
 
 t.test('the first member on loopback falls back to the port that its directory determines', async t => {
   // Reserve the port as another Lockkeeper process would, because binding it could break a concurrent test.
@@ -9,11 +10,12 @@ t.test('the first member on loopback falls back to the port that its directory d
   await new Promise(resolve => { reservation.on('listening', resolve).on('error', resolve) })
   t.teardown(() => { reservation.close() })
 
-  t.equal(await chooseFirstPeerUrl('127.0.0.1', '/srv/a'), `https://127.0.0.1:${fallbackPeerPort('/srv/a')}`)
-  t.equal(await chooseFirstPeerUrl('10.0.0.1', '/srv/a'), 'https://10.0.0.1:2380', 'never on a network address')
+  const dir = new MemberDir('/srv/a')
+  t.equal(await chooseFirstPeerUrl('127.0.0.1', dir), `https://127.0.0.1:${fallbackPeerPort(dir)}`)
+  t.equal(await chooseFirstPeerUrl('10.0.0.1', dir), 'https://10.0.0.1:2380', 'never on a network address')
 })
 
 t.test('the fallback port depends on the directory, not on how its path is written', async t => {
-  t.equal(fallbackPeerPort('data'), fallbackPeerPort(`${process.cwd()}/./data/`))
-  t.not(fallbackPeerPort('/srv/a'), fallbackPeerPort('/srv/b'))
+  t.equal(fallbackPeerPort(new MemberDir('data')), fallbackPeerPort(new MemberDir(`${process.cwd()}/./data/`)))
+  t.not(fallbackPeerPort(new MemberDir('/srv/a')), fallbackPeerPort(new MemberDir('/srv/b')))
 })

@@ -9,6 +9,7 @@ import { enforceFence, NO_EVIDENCE, observeStopped, pollPeers } from '../../../.
 import { fenceMember, readFence, readServedAtMs, readServiceTimesMs } from '../../../../src/member/fencing/files.ts'
 import { NEVER } from '../../../../src/member/fencing/rules.ts'
 import { syncWithPeers } from '../../../../src/member/join/phases/resume.ts'
+import { MemberDir } from '../../../../src/member/state/directory.ts'
 import { serveReport } from '../../../support/fence-server.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
 import { createMember, joinPlatform, member, notice, NOTICE_MS, served } from '../fixtures.ts'
@@ -18,42 +19,42 @@ const fence = { notice, cause: 'notice' } as const
 const SERVED_SINCE = { notices: [], service: served('a', NOTICE_MS + 1) }
 
 /** Creates a member whose peer has this report. By default, its successor has quorum. */
-async function createBeside (t: Test, report: FenceReport, quorumIds = ['b']): Promise<string> {
+async function createBeside (t: Test, report: FenceReport, quorumIds = ['b']): Promise<MemberDir> {
   t.intercept(httpFenceClient, 'listQuorumIds', { value: async () => quorumIds })
-  const dataDir = await createMember(scratchDirectory(t))
-  await serveReport(t, dataDir, report)
-  return dataDir
+  const memberDir = await createMember(new MemberDir(scratchDirectory(t)))
+  await serveReport(t, memberDir, report)
+  return memberDir
 }
 
 /** Polls as a starting member does. The timeout for silent peers either never passes, or has passed already. */
-async function start (t: Test, dataDir: string, timeout: 'never' | 'passed' = 'never'): Promise<void> {
+async function start (t: Test, memberDir: MemberDir, timeout: 'never' | 'passed' = 'never'): Promise<void> {
   t.intercept(performance, 'eventLoopUtilization', { value: () => ({ idle: timeout === 'never' ? 0 : Infinity }) })
-  return syncWithPeers(joinPlatform(dataDir), member, {}, undefined)
+  return syncWithPeers(joinPlatform(memberDir), member, {}, undefined)
 }
 
 t.test('a member does not start if a peer has a notice, nor later without that peer', async t => {
-  const dataDir = await createBeside(t, { notices: [notice] })
-  await t.rejects(start(t, dataDir), { code: 'ClusterSuperseded' })
-  t.same(await readFence(dataDir, member), fence)
+  const memberDir = await createBeside(t, { notices: [notice] })
+  await t.rejects(start(t, memberDir), { code: 'ClusterSuperseded' })
+  t.same(await readFence(memberDir, member), fence)
 })
 
 t.test('a member starts despite a notice if its successor is down', async t => {
-  const dataDir = await createBeside(t, { notices: [notice] }, [])
-  await start(t, dataDir)
-  t.equal(await readFence(dataDir, member), undefined)
+  const memberDir = await createBeside(t, { notices: [notice] }, [])
+  await start(t, memberDir)
+  t.equal(await readFence(memberDir, member), undefined)
 })
 
 t.test('a fenced member waits for a slow peer, whose service record lets it start', async t => {
-  const dataDir = await createBeside(t, SERVED_SINCE)
-  await fenceMember(dataDir, member, fence)
-  await start(t, dataDir, 'passed')
-  t.same([await readFence(dataDir, member), await readServedAtMs(dataDir, member)], [undefined, NOTICE_MS + 1])
+  const memberDir = await createBeside(t, SERVED_SINCE)
+  await fenceMember(memberDir, member, fence)
+  await start(t, memberDir, 'passed')
+  t.same([await readFence(memberDir, member), await readServedAtMs(memberDir, member)], [undefined, NOTICE_MS + 1])
 })
 
 t.test('a sync fences a member that is not serving, but never one of an attached cluster', async t => {
-  const dataDir = await createBeside(t, { notices: [notice] })
-  t.same(await pollAndEnforceFence(dataDir, { ...active, standalone: false }), { kind: 'run' })
-  t.same(await pollAndEnforceFence(dataDir, active), { kind: 'stop', fence })
+  const memberDir = await createBeside(t, { notices: [notice] })
+  t.same(await pollAndEnforceFence(memberDir, { ...active, standalone: false }), { kind: 'run' })
+  t.same(await pollAndEnforceFence(memberDir, active), { kind: 'stop', fence })
 })
 
 function runningForAnHour (hasQuorum: boolean): EtcdProbes {
@@ -69,15 +70,15 @@ t.test('without a server, a sync records that the cluster is serving, and stops 
 })
 
 t.test('beside a server, a sync does not take the uptime of etcd for service', async t => {
-  const dataDir = await createBeside(t, { notices: [], nonce: 'from the local server' })
-  await pollAndEnforceFence(dataDir, { ...active, peerUrl: 'https://127.0.0.1:2380' }, runningForAnHour(true))
-  t.equal(await readServedAtMs(dataDir, member), NEVER)
+  const memberDir = await createBeside(t, { notices: [], nonce: 'from the local server' })
+  await pollAndEnforceFence(memberDir, { ...active, peerUrl: 'https://127.0.0.1:2380' }, runningForAnHour(true))
+  t.equal(await readServedAtMs(memberDir, member), NEVER)
 })
 
 t.test('a peer\'s service record from the future is neither obeyed nor copied', async t => {
-  const dataDir = await createBeside(t, { notices: [notice], service: served('a', 4e12) })
-  t.same(await pollAndEnforceFence(dataDir, active), { kind: 'stop', fence })
-  t.same(await readServiceTimesMs(dataDir, member), [NEVER])
+  const memberDir = await createBeside(t, { notices: [notice], service: served('a', 4e12) })
+  t.same(await pollAndEnforceFence(memberDir, active), { kind: 'stop', fence })
+  t.same(await readServiceTimesMs(memberDir, member), [NEVER])
 })
 
 t.test('a poll reports a notice as soon as it arrives', async t => {
@@ -87,13 +88,14 @@ t.test('a poll reports a notice as soon as it arrives', async t => {
 })
 
 t.test('a serving member records that, instead of obeying', async t => {
-  const dataDir = await createMember(scratchDirectory(t))
-  await enforceFence(dataDir, member, { ...NO_EVIDENCE, notices: [notice] }, { service: 'serving', nowMs: 7 })
-  t.same([await readFence(dataDir, member), await readServedAtMs(dataDir, member)], [undefined, 7])
+  const memberDir = await createMember(new MemberDir(scratchDirectory(t)))
+  await enforceFence(memberDir, member, { ...NO_EVIDENCE, notices: [notice] }, { service: 'serving', nowMs: 7 })
+  t.same([await readFence(memberDir, member), await readServedAtMs(memberDir, member)], [undefined, 7])
 })
 
 t.test('a notice does not stop the member that has since taken over the directory', async t => {
-  const dataDir = await createMember(scratchDirectory(t), { memberId: '2' })
-  t.same(await enforceFence(dataDir, member, { ...NO_EVIDENCE, notices: [notice], quorumIds: ['b'] }, observeStopped()),
+  const memberDir = await createMember(new MemberDir(scratchDirectory(t)), { memberId: '2' })
+  t.same(await enforceFence(memberDir, member, { ...NO_EVIDENCE, notices: [notice], quorumIds: ['b'] },
+    observeStopped()),
     { kind: 'undecided' })
 })

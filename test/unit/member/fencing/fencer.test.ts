@@ -12,6 +12,7 @@ import { signNotice, signOrder } from '../../../../src/member/fencing/notice.ts'
 import { fenceRoutes } from '../../../../src/member/fencing/plugin.ts'
 import { signRecord } from '../../../../src/member/fencing/records.ts'
 import { writeClusterCache } from '../../../../src/member/state/cluster-cache.ts'
+import { MemberDir } from '../../../../src/member/state/directory.ts'
 import { createTestApp } from '../../../support/app.ts'
 import { createMemoryStore } from '../../../support/memory-store.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
@@ -41,10 +42,11 @@ class Server {
   }
 
   static async start (t: Test, deps: Partial<FencerDeps> = {}, published: FenceNotice[] = []): Promise<Server> {
-    const server = new Server(await createMember(scratchDirectory(t)))
+    const server = new Server((await createMember(new MemberDir(scratchDirectory(t)))).path)
     const addresses = { peerUrls: ['https://old:2380'], servers: [] }
-    await writeClusterCache(server.dataDir, { settings: { 'external-url': 'https://peer' }, servers: [] })
-    await saveRecords(server.dataDir, member, published.map(each => signRecord(each, addresses, ca.key)))
+    await writeClusterCache(new MemberDir(server.dataDir),
+      { settings: { 'external-url': 'https://peer' }, servers: [] })
+    await saveRecords(new MemberDir(server.dataDir), member, published.map(each => signRecord(each, addresses, ca.key)))
     t.teardown(() => { server.#shutdown.abort() })
     await server.restart(deps)
     return server
@@ -55,7 +57,8 @@ class Server {
     this.#shutdown = new AbortController()
     const { dataDir, clock, store } = this
     const onConflicts = (count: number): void => { this.conflicts = count }
-    this.fencer = new Fencer({ dataDir, member, shutdownSignal: this.#shutdown.signal, onConflicts }, {
+    const memberDir = new MemberDir(dataDir)
+    this.fencer = new Fencer({ memberDir, member, shutdownSignal: this.#shutdown.signal, onConflicts }, {
       clock,
       store,
       logger: pino({ enabled: false }),
@@ -80,7 +83,7 @@ class Server {
   }
 
   async readCause (): Promise<string | undefined> {
-    return (await readFence(this.dataDir, member))?.cause
+    return (await readFence(new MemberDir(this.dataDir), member))?.cause
   }
 
   async createOrder (ordered = notice, { key } = ca): Promise<FenceOrder> {
@@ -154,7 +157,7 @@ t.test('a member that has lost quorum obeys only the notices that follow its las
 t.test('before it stops, a member asks whether its peers have served', async t => {
   const server = await Server.start(t)
   const receiveBeside = async (clusterId: string, signer = ca): Promise<NoticeOutcome> => {
-    await liftFence(server.dataDir)
+    await liftFence(new MemberDir(server.dataDir))
     server.peerReport = { notices: [], service: served(clusterId, NOTICE_MS + 1, signer) }
     return server.fencer.receiveNotice(notice)
   }
@@ -195,7 +198,7 @@ t.test('a fenced server relays its notice instead', async t => {
 
 t.test('a server whose member has rejoined acts for neither cluster', async t => {
   const server = await Server.start(t, {}, [issued])
-  await createMember(server.dataDir, { clusterId: 'c' })
+  await createMember(new MemberDir(server.dataDir), { clusterId: 'c' })
   t.same(await server.fencer.report(), { notices: [] })
   t.equal(await server.fencer.receiveNotice(signed('c', 'b', NOTICE_MS)), 'other-cluster')
 })
@@ -236,7 +239,7 @@ t.test('an order cannot be replayed after an unfence', async t => {
   const server = await Server.start(t)
   const order = await server.createOrder()
   t.has(await server.fencer.receiveOrder(order), { outcome: 'fenced' })
-  await liftFence(server.dataDir)
+  await liftFence(new MemberDir(server.dataDir))
   t.has(await server.fencer.receiveOrder(order), { outcome: 'undecided' })
   t.equal(await server.readCause(), undefined)
 })
@@ -252,7 +255,7 @@ t.test('a notice is repeated soon only until the host has responded', async t =>
 
 t.test('a fenced cluster delivers nothing', async t => {
   const server = await Server.start(t, {}, [issued])
-  await fenceMember(server.dataDir, member, { notice, cause: 'command' })
+  await fenceMember(new MemberDir(server.dataDir), member, { notice, cause: 'command' })
   await server.jump(2_000)
   t.equal(server.delivered.length, 1)
 })
@@ -296,8 +299,8 @@ t.test('an earlier restore of the same cluster is fenced too', async t => {
   t.notOk(await isFencedBy(earlier), 'not while this restore is running')
   await server.restart()
   t.notOk(await isFencedBy(signed('e', 'd', 1_000, otherCa)), 'not for a forged notice')
-  await fenceMember(server.dataDir, member, { notice, cause: 'command' })
+  await fenceMember(new MemberDir(server.dataDir), member, { notice, cause: 'command' })
   t.notOk(await isFencedBy(earlier), 'not by a fenced cluster')
-  await liftFence(server.dataDir)
+  await liftFence(new MemberDir(server.dataDir))
   t.ok(await isFencedBy(earlier))
 })

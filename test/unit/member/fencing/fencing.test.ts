@@ -18,6 +18,7 @@ import { isAuthenticNotice, signNotice } from '../../../../src/member/fencing/no
 import { NO_FENCES, readFenceState, signRecord } from '../../../../src/member/fencing/records.ts'
 import { NEVER } from '../../../../src/member/fencing/rules.ts'
 import { syncFenceState } from '../../../../src/member/fencing/state.ts'
+import { MemberDir } from '../../../../src/member/state/directory.ts'
 import { readHolderUptimeMs } from '../../../../src/member/storage/holder.ts'
 import { createTestApp } from '../../../support/app.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
@@ -61,11 +62,11 @@ function createStore (values: Readonly<Record<string, unknown>>): Store {
 }
 
 t.test('only records that the cluster\'s CA signed are delivered', async t => {
-  const dataDir = await createMember(scratchDirectory(t), { clusterId: 'b' })
+  const memberDir = await createMember(new MemberDir(scratchDirectory(t)), { clusterId: 'b' })
   const addresses = { peerUrls: ['https://m1:2380'], servers: [] }
   const record = signRecord(notice, addresses, ca.key)
   const read = async (values: Record<string, unknown>): Promise<unknown> =>
-    syncFenceState(dataDir, { ...member, clusterId: 'b' }, createStore(values))
+    syncFenceState(memberDir, { ...member, clusterId: 'b' }, createStore(values))
   t.same(await read({ 'fences/a': { ...record, servers: ['https://victim'] } }), NO_FENCES)
   t.same(await read({ 'fences/a': signRecord(notice, addresses, otherCa.key), 'conflicts/a': notice }), NO_FENCES)
   t.same(await read({ 'fences/a': record, 'fences/copy': record }), { ...NO_FENCES, records: [record] })
@@ -80,32 +81,32 @@ t.test('an alert outlasts a `fence` that has replaced the notice, but has failed
 
 t.test('a record that a client has deleted or replaced with an older one is restored', async t => {
   const restored = { ...member, clusterId: 'b' }
-  const dataDir = await createMember(scratchDirectory(t), restored)
+  const memberDir = await createMember(new MemberDir(scratchDirectory(t)), restored)
   const [older, record] = [notice, later].map(each => signRecord(each, { peerUrls: [], servers: [] }, ca.key))
-  await syncFenceState(dataDir, restored, createStore({ 'fences/a': record }))
+  await syncFenceState(memberDir, restored, createStore({ 'fences/a': record }))
   for (const store of [createStore({}), createStore({ 'fences/a': older })]) {
-    await syncFenceState(dataDir, restored, store)
+    await syncFenceState(memberDir, restored, store)
     t.match(await readFenceState(store, 'b', ca.cert), { value: { records: [record] } })
   }
 })
 
 t.test('a rejoin does not carry the records of the loser into the winner', async t => {
   const loser = { ...member, clusterId: 'b' }
-  const dataDir = await createMember(scratchDirectory(t), loser)
+  const memberDir = await createMember(new MemberDir(scratchDirectory(t)), loser)
   const values = { 'fences/a': signRecord(notice, { peerUrls: [], servers: [] }, ca.key) }
-  await syncFenceState(dataDir, loser, createStore(values))
-  await createMember(dataDir)
+  await syncFenceState(memberDir, loser, createStore(values))
+  await createMember(memberDir)
   const winner = createStore({})
-  await syncFenceState(dataDir, loser, winner) // The old server is still running.
+  await syncFenceState(memberDir, loser, winner) // The old server is still running.
   t.same(await winner.readLocal([{ op: 'range', prefix: '' }], { timeoutMs: 0 }),
     ok({ revision: 1n, succeeded: true, reads: [[]] }))
-  t.same(await syncFenceState(dataDir, member, createStore(values)), NO_FENCES, 'nor would it publish one')
+  t.same(await syncFenceState(memberDir, member, createStore(values)), NO_FENCES, 'nor would it publish one')
 })
 
 t.test('fencing kills the process that has locked the database, and no other', async t => {
   const root = scratchDirectory(t)
   const [dataDir, otherDir] = [join(root, 'own'), join(root, 'other')]
-  await createMember(dataDir)
+  await createMember(new MemberDir(dataDir))
   const start = async (script: string, path: string): Promise<ReturnType<typeof spawn>> => {
     const child = spawn('sh', ['-c', `exec 9< "$0"; ${script}; echo; exec cat`, path])
     t.teardown(() => child.kill())
@@ -118,7 +119,7 @@ t.test('fencing kills the process that has locked the database, and no other', a
   const exited = once(etcd, 'exit')
   const uptimeMs = await readHolderUptimeMs(join(dataDir, 'etcd')) ?? NaN
   t.ok(uptimeMs > -1_000 && uptimeMs < process.uptime() * 1_000, 'the holder started after this process')
-  await fenceMember(dataDir, member, fence)
+  await fenceMember(new MemberDir(dataDir), member, fence)
   t.same(await exited, [null, 'SIGKILL'])
   for (const child of bystanders) {
     child.stdin?.end()
@@ -132,60 +133,60 @@ t.test('the join API is also tried on the hosts of the peers', async t => {
 })
 
 t.test('a fence applies only to the member and the cluster that it names', async t => {
-  const dataDir = scratchDirectory(t)
-  await fenceMember(dataDir, member, fence)
-  t.same(await readFence(dataDir, member), fence)
-  t.equal(await readFence(dataDir, { ...member, clusterId: 'b' }), undefined)
-  t.equal(await readFence(dataDir, { ...member, memberId: '2' }), undefined)
+  const memberDir = new MemberDir(scratchDirectory(t))
+  await fenceMember(memberDir, member, fence)
+  t.same(await readFence(memberDir, member), fence)
+  t.equal(await readFence(memberDir, { ...member, clusterId: 'b' }), undefined)
+  t.equal(await readFence(memberDir, { ...member, memberId: '2' }), undefined)
 })
 
 t.test('only the fence of an earlier member is discarded', async t => {
-  const dataDir = scratchDirectory(t)
-  await fenceMember(dataDir, member, fence)
-  await discardStaleFence(dataDir, member)
-  t.ok(existsSync(join(dataDir, 'fenced.json')))
-  await discardStaleFence(dataDir, { ...member, memberId: '2' })
-  t.notOk(existsSync(join(dataDir, 'fenced.json')))
+  const memberDir = new MemberDir(scratchDirectory(t))
+  await fenceMember(memberDir, member, fence)
+  await discardStaleFence(memberDir, member)
+  t.ok(existsSync(memberDir.join('fenced.json')))
+  await discardStaleFence(memberDir, { ...member, memberId: '2' })
+  t.notOk(existsSync(memberDir.join('fenced.json')))
 })
 
 t.test('the service record never goes back, and belongs to one cluster', async t => {
-  const dataDir = scratchDirectory(t)
-  for (const servedAtMs of [200, 100]) await recordService(dataDir, member, servedAtMs)
-  t.equal(await readServedAtMs(dataDir, member), 200)
-  t.equal(await readServedAtMs(dataDir, { ...member, clusterId: 'b' }), NEVER)
+  const memberDir = new MemberDir(scratchDirectory(t))
+  for (const servedAtMs of [200, 100]) await recordService(memberDir, member, servedAtMs)
+  t.equal(await readServedAtMs(memberDir, member), 200)
+  t.equal(await readServedAtMs(memberDir, { ...member, clusterId: 'b' }), NEVER)
 })
 
 t.test('issuing a notice counts as serving', async t => {
   const [dataDir, restored] = [scratchDirectory(t), { ...member, clusterId: 'b' }]
-  await saveRecords(dataDir, restored, [signRecord(notice, { peerUrls: [], servers: [] }, ca.key)])
-  t.equal(await readServedAtMs(dataDir, restored), NOTICE_MS)
+  await saveRecords(new MemberDir(dataDir), restored, [signRecord(notice, { peerUrls: [], servers: [] }, ca.key)])
+  t.equal(await readServedAtMs(new MemberDir(dataDir), restored), NOTICE_MS)
 })
 
 t.test('a service record from a clock that was ahead is ignored, and then replaced', async t => {
-  const dataDir = scratchDirectory(t)
-  writeFileSync(join(dataDir, 'served.json'), JSON.stringify({ clusterId: 'a', servedAtMs: 4e12 }))
-  t.equal(await readServedAtMs(dataDir, member), NEVER)
-  await recordService(dataDir, member, 100)
-  await recordService(dataDir, member, 4e12)
-  t.same(await readServiceTimesMs(dataDir, member), [100])
+  const memberDir = new MemberDir(scratchDirectory(t))
+  writeFileSync(memberDir.join('served.json'), JSON.stringify({ clusterId: 'a', servedAtMs: 4e12 }))
+  t.equal(await readServedAtMs(memberDir, member), NEVER)
+  await recordService(memberDir, member, 100)
+  await recordService(memberDir, member, 4e12)
+  t.same(await readServiceTimesMs(memberDir, member), [100])
 })
 
 t.test('a notice from a clock that was ahead does not count as serving, and a new one replaces it', async t => {
   const [dataDir, restored] = [scratchDirectory(t), { ...member, clusterId: 'b' }]
   const addresses = { peerUrls: [], servers: [] }
-  await saveRecords(dataDir, restored, [signRecord(signed('a', 'b', 4e12), addresses, ca.key)])
-  t.equal(await readServedAtMs(dataDir, restored), NEVER)
-  await saveRecords(dataDir, restored, [signRecord(notice, addresses, ca.key)])
-  t.same(await readPublishedNotices(dataDir, restored), [notice])
+  await saveRecords(new MemberDir(dataDir), restored, [signRecord(signed('a', 'b', 4e12), addresses, ca.key)])
+  t.equal(await readServedAtMs(new MemberDir(dataDir), restored), NEVER)
+  await saveRecords(new MemberDir(dataDir), restored, [signRecord(notice, addresses, ca.key)])
+  t.same(await readPublishedNotices(new MemberDir(dataDir), restored), [notice])
 })
 
 t.test('a member that is fenced before it starts reports a quorum from its previous run', async t => {
   const cases = [[NOTICE_MS - 1, undefined], [NOTICE_MS + 1, true], [4e12, undefined]] as const
   for (const [quorumAtMs, hadQuorum] of cases) {
-    const dataDir = scratchDirectory(t)
-    await recordQuorum(dataDir, member, quorumAtMs)
-    await recordService(dataDir, member, 100)
-    await fenceMember(dataDir, member, fence)
-    t.equal((await readFence(dataDir, member))?.hadQuorum, hadQuorum)
+    const memberDir = new MemberDir(scratchDirectory(t))
+    await recordQuorum(memberDir, member, quorumAtMs)
+    await recordService(memberDir, member, 100)
+    await fenceMember(memberDir, member, fence)
+    t.equal((await readFence(memberDir, member))?.hadQuorum, hadQuorum)
   }
 })

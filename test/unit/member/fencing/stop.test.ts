@@ -11,6 +11,7 @@ import { NEVER } from '../../../../src/member/fencing/rules.ts'
 import { requireStopped, stopCluster, toPeerUrls } from '../../../../src/member/fencing/stop.ts'
 import { unfenceHost } from '../../../../src/member/fencing/unfence.ts'
 import type { UnfenceRequest } from '../../../../src/member/platform.ts'
+import { MemberDir } from '../../../../src/member/state/directory.ts'
 import { SYSTEMD_REMEDIES } from '../../../../src/platforms/systemd/platform.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
 import { ca, createMember, joinPlatform, member, notice, otherCa, signed } from '../fixtures.ts'
@@ -108,69 +109,70 @@ t.test('asks for the key of a cluster with another CA', async t => {
 })
 
 /** Creates a member of cluster `a` that a notice has fenced in favor of cluster `b` on m9. */
-async function createFenced (t: Test, hosts: Hosts, cause = notice): Promise<string> {
+async function createFenced (t: Test, hosts: Hosts, cause = notice): Promise<MemberDir> {
   simulate(t, hosts)
-  const dataDir = await createMember(scratchDirectory(t))
-  await fenceMember(dataDir, member, { notice: cause, cause: 'command' })
-  return dataDir
+  const memberDir = await createMember(new MemberDir(scratchDirectory(t)))
+  await fenceMember(memberDir, member, { notice: cause, cause: 'command' })
+  return memberDir
 }
 
-async function unfence (dataDir: string, request: Partial<UnfenceRequest> = {}): Promise<string | undefined> {
+async function unfence (memberDir: MemberDir, request: Partial<UnfenceRequest> = {}): Promise<string | undefined> {
   const defaults = { isForced: true, isAssumedLost: false, hosts: [], otherCaKey: undefined, confirm: async () => {} }
-  return unfenceHost(joinPlatform(dataDir), member, { ...defaults, ...request }, 'It starts')
+  return unfenceHost(joinPlatform(memberDir), member, { ...defaults, ...request }, 'It starts')
 }
 
 t.test('an unfence stops the successor, publishes a notice against it, and can be repeated', async t => {
   const hosts = createCluster('b', ['m9', 'm8'])
-  const dataDir = await createFenced(t, hosts)
-  t.match(await unfence(dataDir), /^Fenced cluster b\. m1 is no longer fenced/)
+  const memberDir = await createFenced(t, hosts)
+  t.match(await unfence(memberDir), /^Fenced cluster b\. m1 is no longer fenced/)
   t.ok(Object.values(hosts).every(({ isStopped }) => isStopped))
-  t.match(await readSavedRecords(dataDir, member), [{ notice: { clusterId: 'b' }, peerUrls: toPeerUrls(['m9', 'm8']) }])
-  t.equal(await unfence(dataDir), undefined)
+  t.match(await readSavedRecords(memberDir, member),
+    [{ notice: { clusterId: 'b' }, peerUrls: toPeerUrls(['m9', 'm8']) }])
+  t.equal(await unfence(memberDir), undefined)
 })
 
 t.test('an unfence changes nothing if the operator declines', async t => {
   const hosts = createCluster('b', ['m9'])
-  const dataDir = await createFenced(t, hosts)
-  await t.rejects(unfence(dataDir, { confirm: async () => { throw new Error('aborted') } }), /aborted/)
+  const memberDir = await createFenced(t, hosts)
+  await t.rejects(unfence(memberDir, { confirm: async () => { throw new Error('aborted') } }), /aborted/)
   t.notOk(hosts['m9']!.isStopped)
 })
 
 t.test('a member without data does not stop a successor, even if only its server says that it serves', async t => {
   const hosts = createCluster('b', ['m9'])
-  const dataDir = await createFenced(t, hosts)
+  const memberDir = await createFenced(t, hosts)
   t.intercept(httpFenceClient, 'listQuorumIds', { value: async () => [] })
   t.intercept(httpFenceClient, 'fetchReport', { value: async () => ({ notices: [], servingClusterId: 'b' }) })
-  await t.rejects(unfence(dataDir, { isForced: false }), { code: 'ClusterHasQuorum' })
+  await t.rejects(unfence(memberDir, { isForced: false }), { code: 'ClusterHasQuorum' })
   t.notOk(hosts['m9']!.isStopped)
 })
 
 t.test('a member without data does not stop a successor that returns only after the first poll', async t => {
   const hosts = createCluster('b', ['m9'])
-  const dataDir = await createFenced(t, hosts)
+  const memberDir = await createFenced(t, hosts)
   t.intercept(httpFenceClient, 'listQuorumIds', { value: async () => [] })
-  await t.rejects(unfence(dataDir, { isForced: false }), { code: 'ClusterHasQuorum' })
+  await t.rejects(unfence(memberDir, { isForced: false }), { code: 'ClusterHasQuorum' })
   t.notOk(hosts['m9']!.isStopped)
 })
 
 t.test('a member stays fenced while its successor is silent, and nothing lets its peers start', async t => {
-  const dataDir = await createFenced(t, {})
-  await t.rejects(unfence(dataDir), { code: 'MembersSilent' })
-  t.ok(await readFence(dataDir, member))
-  t.equal(await readServedAtMs(dataDir, member), NEVER)
-  await unfence(dataDir, { isAssumedLost: true })
-  t.equal(await readFence(dataDir, member), undefined)
+  const memberDir = await createFenced(t, {})
+  await t.rejects(unfence(memberDir), { code: 'MembersSilent' })
+  t.ok(await readFence(memberDir, member))
+  t.equal(await readServedAtMs(memberDir, member), NEVER)
+  await unfence(memberDir, { isAssumedLost: true })
+  t.equal(await readFence(memberDir, member), undefined)
 })
 
 t.test('an unfence stops the cluster that has replaced the successor', async t => {
   const hosts = createCluster('c', ['m9'], { notices: [notice, { ...signed('b', 'c', 1e6) }] })
-  const dataDir = await createFenced(t, hosts)
-  t.match(await unfence(dataDir, { hosts: ['m9'] }), /^Fenced cluster c\./)
+  const memberDir = await createFenced(t, hosts)
+  t.match(await unfence(memberDir, { hosts: ['m9'] }), /^Fenced cluster c\./)
 })
 
 t.test('an unfence keeps no time from the future', async t => {
-  const dataDir = await createFenced(t, {}, signed('a', 'c', 4e12))
-  await unfence(dataDir, { isAssumedLost: true })
-  const servedAtMs = await readServedAtMs(dataDir, member)
+  const memberDir = await createFenced(t, {}, signed('a', 'c', 4e12))
+  await unfence(memberDir, { isAssumedLost: true })
+  const servedAtMs = await readServedAtMs(memberDir, member)
   t.ok(servedAtMs > NEVER && servedAtMs <= Date.now())
 })

@@ -9,8 +9,8 @@ import t from 'tap'
 import type { Test } from 'tap'
 import { probeSourceCheck } from '../../../../src/etcd/probe/source-check.ts'
 import { parseExtraFlags } from '../../../../src/member/etcd/config.ts'
-import { memberCaFiles, memberLeafFiles, storeCas } from '../../../../src/member/state/certificates.ts'
-import { lastGoodPath } from '../../../../src/member/state/env-file.ts'
+import { storeCas } from '../../../../src/member/state/certificates.ts'
+import { MemberDir } from '../../../../src/member/state/directory.ts'
 import { readMemberFile, writeMemberFile } from '../../../../src/member/state/member-file.ts'
 import type { AdmittedMember } from '../../../../src/member/state/member-file.ts'
 import {
@@ -80,9 +80,9 @@ t.test('a host whose addresses are not in the certificate', async t => {
 
   async function setUp (t: Test, peers: string[], { hasCaKey = true, ageDays = 0 } = {}) {
     peerUrls = peers
-    const dataDir = t.testdir()
-    const files = memberLeafFiles(dataDir)
-    await storeCas(dataDir, { ca: { cert: ca.cert, key: hasCaKey ? ca.key : undefined }, clusterCa: undefined })
+    const memberDir = new MemberDir(t.testdir())
+    const files = memberDir.leafFiles()
+    await storeCas(memberDir, { ca: { cert: ca.cert, key: hasCaKey ? ca.key : undefined }, clusterCa: undefined })
     await writePair(files, await issue(ageDays))
     const member: AdmittedMember = {
       node: 'm3',
@@ -94,76 +94,76 @@ t.test('a host whose addresses are not in the certificate', async t => {
       clusterId: 'c',
       secret: 'secret',
       server: { urls: [accepting], ca: ca.cert },
-      etcd: { endpoint: `https://${PEER_HOST}:2379`, ca: memberCaFiles(dataDir).cert, ...files }
+      etcd: { endpoint: `https://${PEER_HOST}:2379`, ca: memberDir.caFiles.cert, ...files }
     }
-    await writeMemberFile(dataDir, member)
+    await writeMemberFile(memberDir, member)
     const readCert = async (): Promise<string> => readFile(files.cert, 'utf8')
-    return { dataDir, files, member, readCert, readNames: async () => subjectAltNames(await readCert()) }
+    return { memberDir, files, member, readCert, readNames: async () => subjectAltNames(await readCert()) }
   }
 
   for (const hasCaKey of [true, false]) {
     const signer = hasCaKey ? 'with the CA key' : 'through a server'
     await t.test(`adds nothing if a peer rejects it, and reports that it may be a copy, ${signer}`, async t => {
-      const { dataDir, member, readNames } = await setUp(t, [rejecting], { hasCaKey })
-      const failure = await renewCertificate(joinPlatform(dataDir), member, 'first-sync')
+      const { memberDir, member, readNames } = await setUp(t, [rejecting], { hasCaKey })
+      const failure = await renewCertificate(joinPlatform(memberDir), member, 'first-sync')
       t.match(failure, { message: /copy of m3.*--move-aside 3/ })
       t.same(await readNames(), ORIGINAL_NAMES)
     })
 
     await t.test(`renews an expired certificate with the names that it has, ${signer}`, async t => {
-      const { dataDir, member, readCert, readNames } = await setUp(t, [], { hasCaKey, ageDays: 400 })
-      t.equal(await renewCertificate(joinPlatform(dataDir), member, 'startup'), undefined)
+      const { memberDir, member, readCert, readNames } = await setUp(t, [], { hasCaKey, ageDays: 400 })
+      t.equal(await renewCertificate(joinPlatform(memberDir), member, 'startup'), undefined)
       t.equal(validatePeerCertificate(await readCert(), PEER_HOST), undefined)
       t.same(await readNames(), ORIGINAL_NAMES)
     })
 
     await t.test(`replaces a missing certificate with one for the peer URL alone, ${signer}`, async t => {
-      const { dataDir, files, member, readNames } = await setUp(t, [accepting], { hasCaKey })
+      const { memberDir, files, member, readNames } = await setUp(t, [accepting], { hasCaKey })
       await rm(files.cert)
-      await renewCertificate(joinPlatform(dataDir), member, 'startup')
+      await renewCertificate(joinPlatform(memberDir), member, 'startup')
       t.same(await readNames(), [...LOOPBACK, PEER_HOST])
     })
 
     await t.test(`adds them at any sync once a peer accepts it, if another rejects it, ${signer}`, async t => {
-      const { dataDir, member, readNames } = await setUp(t, [accepting, rejecting], { hasCaKey })
-      t.equal(await renewCertificate(joinPlatform(dataDir), member, 'periodic'), undefined)
+      const { memberDir, member, readNames } = await setUp(t, [accepting, rejecting], { hasCaKey })
+      t.equal(await renewCertificate(joinPlatform(memberDir), member, 'periodic'), undefined)
       t.same(await readNames(), allNames)
     })
   }
 
   await t.test('adds them at startup in a pod', async t => {
-    const { dataDir, member, readNames } = await setUp(t, [rejecting])
-    await renewCertificate(podPlatform(dataDir, describePod('m3')), member, 'startup')
+    const { memberDir, member, readNames } = await setUp(t, [rejecting])
+    await renewCertificate(podPlatform(memberDir, describePod('m3')), member, 'startup')
     t.same(await readNames(), allNames)
   })
 
   await t.test('forgets the member and its secret on --move-aside only if a peer rejects it', async t => {
-    const { dataDir } = await setUp(t, [])
+    const { memberDir } = await setUp(t, [])
     const context = {
-      dataDir, platform: joinPlatform(dataDir), extraFlags: parseExtraFlags([]), onEvent: () => undefined
+      memberDir, platform: joinPlatform(memberDir), extraFlags: parseExtraFlags([]), onEvent: () => undefined
     }
     await moveMemberAside(context)
-    t.has(await readMemberFile(dataDir), { memberId: '3', secret: 'secret' })
+    t.has(await readMemberFile(memberDir), { memberId: '3', secret: 'secret' })
     peerUrls = [rejecting]
     await moveMemberAside(context)
-    t.equal(await readMemberFile(dataDir), undefined)
+    t.equal(await readMemberFile(memberDir), undefined)
   })
 
   await t.test('does not leave through the original\'s etcd', async t => {
-    const { dataDir } = await setUp(t, [rejecting])
-    await t.rejects(leaveCluster(joinPlatform(dataDir), 0), { code: 'DataCloned' })
+    const { memberDir } = await setUp(t, [rejecting])
+    await t.rejects(leaveCluster(joinPlatform(memberDir), 0), { code: 'DataCloned' })
   })
 })
 
 t.test('a known copy loses the configuration with which etcd.service would start it anyway', async t => {
-  const dataDir = t.testdir()
+  const memberDir = new MemberDir(t.testdir())
   const url = `https://${PEER_HOST}:2379`
   const etcd = { endpoint: url, ca: undefined, cert: undefined, key: undefined }
   const member: AdmittedMember =
     { node: 'm3', peerUrl: url, clientUrl: url, phase: 'joined', memberId: '3', clusterId: 'c', etcd }
-  await writeFile(lastGoodPath(dataDir), '')
-  await writeMemberFile(dataDir, member)
-  t.ok(existsSync(lastGoodPath(dataDir)))
-  await writeMemberFile(dataDir, { ...member, original: { url, raftIndex: 1 } })
-  t.notOk(existsSync(lastGoodPath(dataDir)))
+  await writeFile(memberDir.lastGoodFile, '')
+  await writeMemberFile(memberDir, member)
+  t.ok(existsSync(memberDir.lastGoodFile))
+  await writeMemberFile(memberDir, { ...member, original: { url, raftIndex: 1 } })
+  t.notOk(existsSync(memberDir.lastGoodFile))
 })

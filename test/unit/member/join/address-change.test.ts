@@ -4,6 +4,7 @@ import type { JoinEvent } from '../../../../src/member/events.ts'
 import { findMissingAddress, reconcileAddress } from '../../../../src/member/join/address-change.ts'
 import type { JoinContext } from '../../../../src/member/join/context.ts'
 import { selectRunner } from '../../../../src/member/join/runners/select.ts'
+import { MemberDir } from '../../../../src/member/state/directory.ts'
 import type { AdmittedMember } from '../../../../src/member/state/member-file.ts'
 import type { LocalMember } from '../../../../src/member/storage/local-member.ts'
 import { joinPlatform } from '../fixtures.ts'
@@ -18,13 +19,13 @@ async function reconcile (registered: string, state: Partial<AdmittedMember>, op
   const events: JoinEvent[] = []
   const onEvent = (event: JoinEvent): void => { events.push(event) }
   const context: JoinContext = {
-    dataDir: '',
+    memberDir: new MemberDir(''),
     defaultName: 'm1',
     peerUrl: option,
     token: async () => Promise.reject(new Error('no token')),
     extraFlags: parseExtraFlags([]),
-    platform: joinPlatform(''),
-    runner: selectRunner({ onEvent }, ''),
+    platform: joinPlatform(new MemberDir('')),
+    runner: selectRunner({ onEvent }, new MemberDir('')),
     signal: new AbortController().signal,
     onEvent
   }

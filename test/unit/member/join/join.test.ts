@@ -9,6 +9,7 @@ import { isListening } from '../../../../src/member/etcd/urls.ts'
 import type { JoinEvent } from '../../../../src/member/events.ts'
 import type { JoinOptions } from '../../../../src/member/join/context.ts'
 import { joinCluster } from '../../../../src/member/join/join.ts'
+import { MemberDir } from '../../../../src/member/state/directory.ts'
 import { isMemberDirReserved, readMemberFile, writeMemberFile } from '../../../../src/member/state/member-file.ts'
 import { startStubServer } from '../../../support/joiner.ts'
 import type { StubResponse } from '../../../support/joiner.ts'
@@ -55,15 +56,15 @@ t.test('configures etcd for the existing cluster and releases the peer port', as
   t.match(environment, 'ETCD_INITIAL_CLUSTER_STATE=existing\n')
   t.match(environment, `ETCD_INITIAL_CLUSTER=${GRANT.initialCluster.join(',')}\n`)
   t.match(environment, 'ETCD_HEARTBEAT_INTERVAL=200\n')
-  t.match(await readMemberFile(dataDir), { phase: 'started', memberId: 'ab' })
+  t.match(await readMemberFile(new MemberDir(dataDir)), { phase: 'started', memberId: 'ab' })
   t.equal(await isListening(peerUrl), false)
 })
 
 t.test('keeps the directory reserved after a refusal', async t => {
   const { options, dataDir } = await setUp(t, [[409, { reason: 'NameInUse' }]])
   await t.rejects(joinCluster(options), { code: 'NameInUse' })
-  t.equal(await readMemberFile(dataDir), undefined)
-  t.equal(isMemberDirReserved(dataDir), true)
+  t.equal(await readMemberFile(new MemberDir(dataDir)), undefined)
+  t.equal(isMemberDirReserved(new MemberDir(dataDir)), true)
 })
 
 t.test('sends no further requests after an abort during preflight', async t => {
@@ -92,7 +93,7 @@ t.test('rolls back the membership if the CA cannot be stored', async t => {
   await writeFile(join(dataDir, 'pki'), 'not a directory')
   await t.rejects(joinCluster(options), { message: /\/pki\// })
   t.same(events.at(-1), { kind: 'rolled-back', memberId: 'ab' })
-  t.match(await readMemberFile(dataDir), { phase: 'intended' })
+  t.match(await readMemberFile(new MemberDir(dataDir)), { phase: 'intended' })
   t.equal(existsSync(etcdEnvFile), false)
 })
 
@@ -106,7 +107,7 @@ t.test('refuses to write the environment file if the service\'s environment woul
 t.test('recommends rejoining in the same directory, which the installer does not manage', async t => {
   const { options, dataDir } = await setUp(t, [])
   const ids = { memberId: 'ab', clusterId: 'c' }
-  await writeMemberFile(dataDir, { node: 'm2', peerUrl, clientUrl: peerUrl, phase: 'left', ...ids })
+  await writeMemberFile(new MemberDir(dataDir), { node: 'm2', peerUrl, clientUrl: peerUrl, phase: 'left', ...ids })
   const expected = { code: 'MemberRemoved', message: `lockkeeper join --data-dir ${dataDir} --move-aside ab ` }
   await t.rejects(joinCluster(options), expected)
   await t.rejects(joinCluster({ ...options, etcdEnvFile: undefined }), expected)
@@ -119,7 +120,8 @@ t.test('refuses to start data that is behind the original that an earlier start 
   await writeFile(join(walDir, '0.wal'), '')
   const ids = { memberId: 'ab', clusterId: 'cd' }
   const original = { url: 'https://10.0.0.2:2379', raftIndex: 100 }
-  await writeMemberFile(dataDir, { node: 'm2', peerUrl, clientUrl: peerUrl, phase: 'joined', ...ids, original })
+  await writeMemberFile(new MemberDir(dataDir),
+    { node: 'm2', peerUrl, clientUrl: peerUrl, phase: 'joined', ...ids, original })
   await t.rejects(joinCluster(options), { code: 'DataCloned', message: original.url })
   t.equal(existsSync(etcdEnvFile), false)
 })
@@ -129,5 +131,5 @@ t.test('--check sends one dry run and writes no state', async t => {
   await joinCluster({ ...options, checkOnly: true })
   t.same(requests, ['dry-run'])
   t.match(events, [{ kind: 'preflight-passed', node: 'm2', peerUrl }])
-  t.equal(isMemberDirReserved(dataDir), false)
+  t.equal(isMemberDirReserved(new MemberDir(dataDir)), false)
 })

@@ -1,20 +1,20 @@
 import { existsSync, statSync } from 'node:fs'
-import { join } from 'node:path'
 import t from 'tap'
-import { findMemberCas, memberCaFiles, storeCas } from '../../../../src/member/state/certificates.ts'
+import { findMemberCas, storeCas } from '../../../../src/member/state/certificates.ts'
+import { MemberDir } from '../../../../src/member/state/directory.ts'
 import { createCa } from '../../../../src/pki/certificates.ts'
 import { createClusterPki } from '../../../../src/pki/cluster-pki.ts'
 import { readPair } from '../../../../src/pki/files.ts'
 import { loadMemberPki } from '../../../../src/pki/server-pki.ts'
 
 t.test('a server loads the cluster\'s CAs from a member that received the CA keys', async t => {
-  const memberDir = t.testdir()
+  const memberDir = new MemberDir(t.testdir())
   const { etcdCa, clusterCa } = await createClusterPki()
   t.equal(findMemberCas(memberDir), undefined)
 
   await storeCas(memberDir, { ca: etcdCa, clusterCa })
   for (const key of ['ca.key', 'cluster/ca.key', 'cluster/sa.key']) {
-    t.equal(statSync(join(memberDir, 'pki', key)).mode & 0o777, 0o600, key)
+    t.equal(statSync(memberDir.join('pki', key)).mode & 0o777, 0o600, key)
   }
   const pki = await loadMemberPki(findMemberCas(memberDir)!)
   t.same(pki.serverCa, clusterCa, 'one token works with all servers')
@@ -26,14 +26,14 @@ t.test('a server loads the cluster\'s CAs from a member that received the CA key
 })
 
 t.test('keeps the CA key during recovery from data loss, but not on a new join', async t => {
-  const dataDir = t.testdir()
-  const files = memberCaFiles(dataDir)
+  const memberDir = new MemberDir(t.testdir())
+  const files = memberDir.caFiles
   const ca = await createCa('etcd-ca')
   const withoutKey = { ca: { cert: ca.cert, key: undefined }, clusterCa: undefined }
-  await storeCas(dataDir, { ca, clusterCa: undefined })
-  await storeCas(dataDir, withoutKey, { isRecovery: true })
+  await storeCas(memberDir, { ca, clusterCa: undefined })
+  await storeCas(memberDir, withoutKey, { isRecovery: true })
   t.same(await readPair(files), ca)
-  await storeCas(dataDir, withoutKey)
+  await storeCas(memberDir, withoutKey)
   t.equal(existsSync(files.cert), true)
   t.equal(existsSync(files.key), false)
 })

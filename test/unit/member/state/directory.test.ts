@@ -2,7 +2,7 @@ import { hostname } from 'node:os'
 import { join } from 'node:path'
 import t from 'tap'
 import type { Test } from 'tap'
-import { lockMemberDir } from '../../../../src/member/state/directory.ts'
+import { lockMemberDir, MemberDir } from '../../../../src/member/state/directory.ts'
 import type { MemberDirLock, MemberDirOptions } from '../../../../src/member/state/directory.ts'
 import { listLocalMembers } from '../../../../src/member/state/discovery.ts'
 import { writeMemberFile } from '../../../../src/member/state/member-file.ts'
@@ -31,8 +31,8 @@ t.test('rejects a directory that another joiner has locked', async t => {
 t.test('lists only members that have a state file and have not left', async t => {
   const membersDir = t.testdir({ emptyDirectory: {}, file: '' })
   const member = { node: 'm', peerUrl: 'https://m:2380', clientUrl: 'https://m:2379', memberId: 'a', clusterId: 'c' }
-  await writeMemberFile(join(membersDir, 'a'), { ...member, phase: 'joined' })
-  await writeMemberFile(join(membersDir, 'b'), { ...member, phase: 'left' })
+  await writeMemberFile(new MemberDir(join(membersDir, 'a')), { ...member, phase: 'joined' })
+  await writeMemberFile(new MemberDir(join(membersDir, 'b')), { ...member, phase: 'left' })
   t.same(await listLocalMembers(membersDir), ['a'])
   t.same(await listLocalMembers(join(membersDir, 'missing')), [])
 })

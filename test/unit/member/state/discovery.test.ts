@@ -1,6 +1,7 @@
 import { mkdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
+import { MemberDir } from '../../../../src/member/state/directory.ts'
 import { findHostMember, listMemberDirs } from '../../../../src/member/state/discovery.ts'
 import { writeMemberFile } from '../../../../src/member/state/member-file.ts'
 import type { AdmittedMember } from '../../../../src/member/state/member-file.ts'
@@ -19,7 +20,7 @@ const member: AdmittedMember = {
 t.test('finds a member in the server\'s, the default or the systemd data directory', async t => {
   for (const memberDir of ['lockkeeper/member', 'lockkeeper/members/m2', 'etcd']) {
     const root = await temporaryDirectory(t)
-    await writeMemberFile(join(root, memberDir), { ...member, phase: 'started' })
+    await writeMemberFile(new MemberDir(join(root, memberDir)), { ...member, phase: 'started' })
     t.match(await findHostMember(listMemberDirs(join(root, 'lockkeeper'))), { dataDir: join(root, memberDir) })
   }
 })
@@ -27,9 +28,9 @@ t.test('finds a member in the server\'s, the default or the systemd data directo
 t.test('prefers a member that has rejoined to one that has lost its data', async t => {
   const dataDir = await temporaryDirectory(t)
   const rejoinedDir = join(dataDir, 'members', 'm2')
-  for (const memberDir of [join(dataDir, 'member'), rejoinedDir]) await writeMemberFile(memberDir, member)
+  for (const dir of [join(dataDir, 'member'), rejoinedDir]) await writeMemberFile(new MemberDir(dir), member)
   const walDir = join(rejoinedDir, 'etcd', 'member', 'wal')
   await mkdir(walDir, { recursive: true })
   await writeFile(join(walDir, '0.wal'), '')
-  t.equal((await findHostMember(listMemberDirs(dataDir)))?.dataDir, rejoinedDir)
+  t.equal((await findHostMember(listMemberDirs(dataDir)))?.memberDir.path, rejoinedDir)
 })

@@ -10,7 +10,7 @@ import { errorMessage, LockkeeperError } from '../../../../src/lib/errors.ts'
 import { UrgentStop } from '../../../../src/member/errors.ts'
 import { fenceMember, readFence, saveRecords } from '../../../../src/member/fencing/files.ts'
 import { signRecord } from '../../../../src/member/fencing/records.ts'
-import { readRestoreRecord, stagingPath, writeRestoreRecord } from '../../../../src/member/fencing/restore-record.ts'
+import { readRestoreRecord, writeRestoreRecord } from '../../../../src/member/fencing/restore-record.ts'
 import type { NodeOptions } from '../../../../src/member/node/node.ts'
 import { openClaim } from '../../../../src/platforms/kubernetes/arbiter.ts'
 import type { Claim, IdlePod } from '../../../../src/platforms/kubernetes/claim.ts'
@@ -51,8 +51,8 @@ async function createPod (
   const api = new FakeKubernetes()
   api.claim = claim
   const pod = api.createPod('etcd-0', scratchDirectory(t), deps)
-  await createMember(pod.dataDir, OWN)
-  const walDir = join(pod.dataDir, 'etcd', 'member', 'wal')
+  await createMember(pod.memberDir, OWN)
+  const walDir = pod.memberDir.join('etcd', 'member', 'wal')
   await mkdir(walDir, { recursive: true })
   await writeFile(join(walDir, '0.wal'), '')
   return { api, pod }
@@ -66,7 +66,7 @@ async function runLoop (
   const runs: NodeOptions[] = []
   const runNode = async (options: NodeOptions): Promise<void> => {
     runs.push(options)
-    options.onEvent?.({ kind: 'started', pid: 0, dataDir: pod.dataDir })
+    options.onEvent?.({ kind: 'started', pid: 0, dataDir: pod.memberDir.path })
     if (!options.signal.aborted) await once(options.signal, 'abort')
   }
   const loop = runPodLoop({ ...pod, signal: stop.signal, deps: { ...pod.deps, clock, runNode } })
@@ -102,32 +102,33 @@ t.test('a superseded pod moves its data aside only for a cluster that is not sup
 
 t.test('a member that has left waits for an offer', async t => {
   const { pod } = await createPod(t, closed('a'))
-  await createMember(pod.dataDir, { ...OWN, phase: 'left' })
+  await createMember(pod.memberDir, { ...OWN, phase: 'left' })
   t.same(await step(pod), ['NoQuorum'])
 })
 
 t.test('a peer\'s service record lifts a fence that did not come from the claim', async t => {
   const { pod } = await createPod(t, closed('a'))
-  await fenceMember(pod.dataDir, member, { notice, cause: 'notice' })
-  await serveReport(t, pod.dataDir, { notices: [], service: served('a', NOTICE_MS + 1) })
+  await fenceMember(pod.memberDir, member, { notice, cause: 'notice' })
+  await serveReport(t, pod.memberDir, { notices: [], service: served('a', NOTICE_MS + 1) })
   t.same(await step(pod), ['start'])
 })
 
 t.test('an unfinished restore serves only once it has the claim, and then needs no API', async t => {
   const { api, pod } = await createPod(t, closed('e'))
-  await writeRestoreRecord(pod.dataDir, RECORD)
-  await saveVolumeId(pod.dataDir, 'from an earlier wait for a bootstrap')
+  await writeRestoreRecord(pod.memberDir, RECORD)
+  await saveVolumeId(pod.memberDir, 'from an earlier wait for a bootstrap')
   t.same(await step(pod), ['RestoreIncomplete'])
   api.claim = closed('a')
   t.same(await step(pod), ['start'])
   api.mode = 'down'
   t.same(await step(pod), ['start'])
-  t.has(await readRestoreRecord(pod.dataDir), { clusterId: 'a' }, 'a rerun still resumes, instead of restoring again')
+  t.has(await readRestoreRecord(pod.memberDir), { clusterId: 'a' }, 'a rerun still resumes, instead of restoring again')
 })
 
 t.test('a half-restored volume does not start', async t => {
   const { pod } = await createPod(t, closed('a'))
-  for (const dir of [pod.dataDir, await createMember(stagingPath(pod.dataDir))]) await writeRestoreRecord(dir, RECORD)
+  const staged = await createMember(pod.memberDir.restoreStagingDir())
+  for (const dir of [pod.memberDir, staged]) await writeRestoreRecord(dir, RECORD)
   t.same(await step(pod), ['RestoreIncomplete'])
 })
 
@@ -142,18 +143,18 @@ t.test('each trace of an earlier cluster prevents a bootstrap', async t => {
   api.volumes = ['data-etcd-2']
   t.same(await step(pod), ['PreviousClusterFound'], 'a retained volume')
   api.volumes = []
-  await createMember(pod.dataDir, OWN)
+  await createMember(pod.memberDir, OWN)
   t.same(await step(pod), ['PreviousClusterFound'], 'a state file')
 })
 
 t.test('a volume gives up its ID before it joins, so that its data is never taken for a bootstrap', async t => {
   const api = new FakeKubernetes()
   const pod = api.createPod('etcd-0', scratchDirectory(t))
-  await saveVolumeId(pod.dataDir, 'v')
+  await saveVolumeId(pod.memberDir, 'v')
   api.claim = closed('a')
   api.offeredId = 'a'
   t.same(await step(pod), ['join'])
-  t.notOk(existsSync(join(pod.dataDir, VOLUME_ID_FILE)))
+  t.notOk(existsSync(pod.memberDir.join(VOLUME_ID_FILE)))
 })
 
 t.test('anything on a volume but our own files and those of the file system forbids a bootstrap', async t => {
@@ -175,11 +176,11 @@ t.test('anything on a volume but our own files and those of the file system forb
 
 t.test('a pod does not offer to delete a volume that it cannot read', async t => {
   const pod = new FakeKubernetes().createPod('etcd-0', scratchDirectory(t))
-  const directory = join(dirname(pod.dataDir), 'data')
+  const directory = join(dirname(pod.memberDir.path), 'data')
   await mkdir(directory)
   // Permissions would not stop root, but a link to itself does.
   await symlink('member', join(directory, 'member'))
-  const { message, remediation } = await explainOtherData(pod.pod, pod.dataDir) ?? {}
+  const { message, remediation } = await explainOtherData(pod.pod, pod.memberDir) ?? {}
   t.match(message, `cannot read ${directory}`)
   t.match(remediation, 'podSecurityContext')
   t.notMatch(remediation, 'delete')
@@ -187,7 +188,7 @@ t.test('a pod does not offer to delete a volume that it cannot read', async t =>
 
 t.test('a copy waits, and says how to make a cluster of it', async t => {
   const { pod } = await createPod(t, closed('a'))
-  await createMember(pod.dataDir, COPY)
+  await createMember(pod.memberDir, COPY)
   t.same(await step(pod, pod), ['decide-again', 'VolumeOfAnotherPod'])
   const action = await prepareStart(pod)
   const command = 'kubectl --namespace db exec etcd-0 -- lockkeeper restore --yes --from-local-data --new-ca'
@@ -195,34 +196,34 @@ t.test('a copy waits, and says how to make a cluster of it', async t => {
 })
 
 t.test('the remedy for the volume of another pod in the release is to bind it again', async t => {
-  const { pod: { pod, dataDir } } = await createPod(t, closed('a'))
-  t.equal(await explainOtherData(pod, dataDir), undefined)
-  await createMember(dataDir, { peerUrl: OWN.peerUrl.replace('etcd-0', 'etcd-1') })
-  t.match(await explainOtherData(pod, dataDir), { message: 'belongs to etcd-1.', remediation: /^Bind each volume/ })
+  const { pod: { pod, memberDir } } = await createPod(t, closed('a'))
+  t.equal(await explainOtherData(pod, memberDir), undefined)
+  await createMember(memberDir, { peerUrl: OWN.peerUrl.replace('etcd-0', 'etcd-1') })
+  t.match(await explainOtherData(pod, memberDir), { message: 'belongs to etcd-1.', remediation: /^Bind each volume/ })
 })
 
 t.test('a copy neither polls the original\'s peers nor leaves its cluster', async t => {
   const { api, pod } = await createPod(t, closed('a'))
-  await createMember(pod.dataDir, COPY)
-  await fenceMember(pod.dataDir, member, { notice, cause: 'notice' })
-  await serveReport(t, pod.dataDir, { notices: [], service: served('a', NOTICE_MS + 1) })
+  await createMember(pod.memberDir, COPY)
+  await fenceMember(pod.memberDir, member, { notice, cause: 'notice' })
+  await serveReport(t, pod.memberDir, { notices: [], service: served('a', NOTICE_MS + 1) })
   await step(pod)
-  t.ok(await readFence(pod.dataDir, member))
+  t.ok(await readFence(pod.memberDir, member))
   api.replicas = 1
   await t.resolves(leaveIfSurplus({ ...pod, pod: describePod('etcd-2') }))
 })
 
 t.test('a copy joins another cluster without any file of the original, and keeps those', async t => {
   const { api, pod } = await createPod(t, closed('b'))
-  await createMember(pod.dataDir, COPY)
-  const serverFile = serverFilePath(dirname(pod.dataDir))
+  await createMember(pod.memberDir, COPY)
+  const serverFile = serverFilePath(dirname(pod.memberDir.path))
   await writeFile(serverFile, '{}')
   api.offeredId = 'b'
   t.same(await step(pod), ['decide-again'])
   t.notOk(existsSync(serverFile), 'commands would find the original\'s URL there')
   t.same(await prepareStart(pod), { kind: 'join', moveAside: undefined })
-  t.notOk(existsSync(join(pod.dataDir, 'member.json')))
-  const paths = readdirSync(dirname(pod.dataDir), { recursive: true, encoding: 'utf8' })
+  t.notOk(existsSync(pod.memberDir.join('member.json')))
+  const paths = readdirSync(dirname(pod.memberDir.path), { recursive: true, encoding: 'utf8' })
   t.match(paths.filter(path => path.endsWith('.wal')), [/^member\.aside-/])
 })
 
@@ -235,10 +236,10 @@ t.test('a Secret alone is no offer', async t => {
 t.test('a running member reports a stale claim, and stops for a signed notice', async t => {
   const { api, pod } = await createPod(t, closed('b', signed('a', 'b', NOTICE_MS, otherCa)))
   const { clock } = await runLoop(t, pod)
-  t.same([api.events, await readFence(pod.dataDir, member)], [['ClusterIdMismatch'], undefined])
+  t.same([api.events, await readFence(pod.memberDir, member)], [['ClusterIdMismatch'], undefined])
   api.claim = closed('b', notice)
   await clock.advance(3_000)
-  t.same(await readFence(pod.dataDir, member), { notice, cause: 'command' })
+  t.same(await readFence(pod.memberDir, member), { notice, cause: 'command' })
 })
 
 t.test('a restart never joins', async t => {
@@ -415,7 +416,7 @@ t.test('only a member with quorum publishes its notices', async t => {
   let hasQuorum = false
   const { api, pod } = await createPod(t, closed('e'), { hasQuorum: async () => hasQuorum })
   const issued = signed('e', 'a', NOTICE_MS)
-  await saveRecords(pod.dataDir, member, [signRecord(issued, { peerUrls: [], servers: [] }, ca.key)])
+  await saveRecords(pod.memberDir, member, [signRecord(issued, { peerUrls: [], servers: [] }, ca.key)])
   await enforceClaim(pod)
   t.same(api.claim, closed('e'))
   hasQuorum = true
@@ -433,15 +434,15 @@ const UNFENCE = { member, caKey: ca.key, otherCaKey: undefined, isForced: false,
 t.test('an unfence withdraws the notice, even if the older claim is put back', async t => {
   const { api, pod } = await createPod(t, closed('b', notice))
   await step(pod)
-  t.has(await unfencePods(pod.objects, { ...UNFENCE, dataDir: pod.dataDir }), [{ notice: { clusterId: 'b' } }])
+  t.has(await unfencePods(pod.objects, { ...UNFENCE, memberDir: pod.memberDir }), [{ notice: { clusterId: 'b' } }])
   t.has(api.claim, { clusterId: 'a', notices: [notice, { clusterId: 'b', supersededBy: 'a' }] })
   api.claim = closed('b', notice)
   t.same(await step(pod), ['start'])
 })
 
 t.test('an unfence stops a cluster that has a ready pod only if forced', async t => {
-  const { api, pod: { objects, dataDir } } = await createPod(t, closed('b', notice))
-  const request = { ...UNFENCE, dataDir }
+  const { api, pod: { objects, memberDir } } = await createPod(t, closed('b', notice))
+  const request = { ...UNFENCE, memberDir }
   api.readyReplicas = 1
   await t.rejects(unfencePods(objects, { ...request, isForced: false }), { code: 'ClusterHasQuorum' })
   t.same(api.claim, closed('b', notice))

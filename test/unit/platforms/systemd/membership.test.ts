@@ -1,6 +1,7 @@
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
 import t from 'tap'
+import { MemberDir } from '../../../../src/member/state/directory.ts'
 import { moveDataAside } from '../../../../src/member/storage/data-dir.ts'
 import { restoreMemberDir, snapshotMemberDir } from '../../../../src/platforms/systemd/steps/membership.ts'
 
@@ -34,29 +35,29 @@ const LAYOUTS: Record<string, Files> = {
 
 for (const [name, files] of Object.entries(LAYOUTS)) {
   t.test(`deletes a new member's files and restores ${name}`, async t => {
-    const directory = t.testdir()
-    write(directory, files)
+    const directory = new MemberDir(t.testdir())
+    write(directory.path, files)
     const snapshot = await snapshotMemberDir(directory)
     await moveDataAside(snapshot.etcdDir)
-    write(directory, { ...memberFiles('2'), 'etcd.env': '', 'backups/new': '', 'etcd/member/wal/0.wal': 'new' })
+    write(directory.path, { ...memberFiles('2'), 'etcd.env': '', 'backups/new': '', 'etcd/member/wal/0.wal': 'new' })
     await restoreMemberDir(directory, snapshot)
-    t.same(read(directory), files)
+    t.same(read(directory.path), files)
   })
 }
 
 t.test('keeps existing backups', async t => {
-  const directory = t.testdir({ backups: { old: 'saved' } })
+  const directory = new MemberDir(t.testdir({ backups: { old: 'saved' } }))
   await restoreMemberDir(directory, await snapshotMemberDir(directory))
-  t.same(read(directory), { 'backups/old': 'saved' })
+  t.same(read(directory.path), { 'backups/old': 'saved' })
 })
 
 t.test('keeps the data that an existing member wrote in the meantime', async t => {
   for (const data of [{}, { 'etcd/member/wal/0.wal': 'old' }]) {
-    const directory = t.testdir()
-    write(directory, { ...memberFiles('1'), ...data })
+    const directory = new MemberDir(t.testdir())
+    write(directory.path, { ...memberFiles('1'), ...data })
     const snapshot = await snapshotMemberDir(directory)
-    write(directory, { 'etcd/member/wal/0.wal': 'new' })
+    write(directory.path, { 'etcd/member/wal/0.wal': 'new' })
     await restoreMemberDir(directory, snapshot)
-    t.same(read(directory), { ...memberFiles('1'), 'etcd/member/wal/0.wal': 'new' })
+    t.same(read(directory.path), { ...memberFiles('1'), 'etcd/member/wal/0.wal': 'new' })
   }
 })

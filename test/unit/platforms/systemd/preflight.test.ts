@@ -3,6 +3,7 @@ import type { ObservedMember } from '../../../../src/admission/rules/types.ts'
 import { UsageError } from '../../../../src/lib/errors.ts'
 import type { FailureKind, MemberId } from '../../../../src/lib/etcd.ts'
 import { parseExtraFlags } from '../../../../src/member/etcd/config.ts'
+import { MemberDir } from '../../../../src/member/state/directory.ts'
 import { runChecks } from '../../../../src/platforms/systemd/preflight/checks.ts'
 import { checkAdoptable, checkSameIdentity } from '../../../../src/platforms/systemd/preflight/join.ts'
 import { checkDropIn } from '../../../../src/platforms/systemd/preflight/unit.ts'
@@ -38,7 +39,7 @@ t.test('rejects an adoption that would fail only after the old etcd has been sto
   const adopt = (otherPeerUrls: string[][], hasCertificates: boolean) => (): void => {
     const stored = { ...STORED, peerUrls: ['https://a:2380'], otherPeerUrls }
     const existing = { state: undefined, stored, ...KEPT_DATA }
-    checkAdoptable('/missing', existing, hasCertificates)
+    checkAdoptable(new MemberDir('/missing'), existing, hasCertificates)
   }
   t.throws(adopt([], true), { code: 'ClusterUnconfirmed' })
   t.throws(adopt([['https://b:2380']], false), { code: 'CertificateRequired' })
@@ -50,7 +51,7 @@ t.test('rejects another --name, and a --peer-url that the existing member cannot
     const stored = { ...STORED, peerUrls: [url], otherPeerUrls: [] }
     const state = { node: 'a', peerUrl: url, clientUrl: url, phase: 'joined', memberId: '1', clusterId: 'c' } as const
     const existing = { state, stored, ...KEPT_DATA }
-    checkSameIdentity({ dataDir: '/missing', extraFlags: parseExtraFlags([]), ...options }, existing)
+    checkSameIdentity({ memberDir: new MemberDir('/missing'), extraFlags: parseExtraFlags([]), ...options }, existing)
   }
   const localUrl = 'https://127.0.0.1:2380'
   await t.rejects(check(localUrl, { name: 'other' }), { code: 'IdentityMismatch' })

@@ -1,7 +1,6 @@
 import { once } from 'node:events'
 import { truncate } from 'node:fs/promises'
 import { createServer } from 'node:net'
-import { join } from 'node:path'
 import t from 'tap'
 import type { Test } from 'tap'
 import type { Settings } from '../../../../../src/config/settings.ts'
@@ -11,7 +10,8 @@ import { configureMember } from '../../../../../src/member/join/phases/configure
 import { recoverService } from '../../../../../src/member/join/phases/recover.ts'
 import { selectRunner } from '../../../../../src/member/join/runners/select.ts'
 import { CLUSTER_CACHE_FILE, writeClusterCache } from '../../../../../src/member/state/cluster-cache.ts'
-import { lastGoodPath, writeEnvFile } from '../../../../../src/member/state/env-file.ts'
+import { MemberDir } from '../../../../../src/member/state/directory.ts'
+import { writeEnvFile } from '../../../../../src/member/state/env-file.ts'
 import { readMemberFile, writeMemberFile } from '../../../../../src/member/state/member-file.ts'
 import type { AdmittedMember } from '../../../../../src/member/state/member-file.ts'
 import { startMember } from '../../../../support/etcd.ts'
@@ -25,41 +25,41 @@ const onEvent = (): void => undefined
 
 /** Sets up a service's member that has run with the given settings. */
 async function setUp (t: Test, settings: Settings) {
-  const dataDir = t.testdir()
-  const etcdEnvFile = join(dataDir, 'start.env')
-  const store = async (stored: Settings) => writeClusterCache(dataDir, { settings: stored, servers: [] })
+  const memberDir = new MemberDir(t.testdir())
+  const etcdEnvFile = memberDir.join('start.env')
+  const store = async (stored: Settings) => writeClusterCache(memberDir, { settings: stored, servers: [] })
   async function start (...args: string[]) {
     const context = {
-      dataDir,
+      memberDir,
       defaultName: 'm1',
       token: async () => Promise.reject(new Error('no token')),
       extraFlags: parseExtraFlags(args),
-      platform: joinPlatform(dataDir),
-      runner: selectRunner({ etcdEnvFile, onEvent }, dataDir),
+      platform: joinPlatform(memberDir),
+      runner: selectRunner({ etcdEnvFile, onEvent }, memberDir),
       signal: new AbortController().signal,
       onEvent
     }
-    const member = await readMemberFile(dataDir) as AdmittedMember
+    const member = await readMemberFile(memberDir) as AdmittedMember
     const prepared = await configureMember(context, { member }, undefined, BINARY)
     await context.runner.start(prepared)
     return renderFlags(prepared.config)
   }
   const urls = { peerUrl: await freeUrl(), clientUrl: await freeUrl() }
-  await writeMemberFile(dataDir, { node: 'm1', ...urls, phase: 'joined', memberId: 'a', clusterId: 'c' })
+  await writeMemberFile(memberDir, { node: 'm1', ...urls, phase: 'joined', memberId: 'a', clusterId: 'c' })
   await store(settings)
   const lastGood = await start()
-  await writeEnvFile(lastGoodPath(dataDir), BINARY.path, lastGood)
-  const fail = async (): Promise<void> => recoverService(joinPlatform(dataDir), etcdEnvFile, onEvent)
-  return { dataDir, lastGood, store, start, fail }
+  await writeEnvFile(memberDir.lastGoodFile, BINARY.path, lastGood)
+  const fail = async (): Promise<void> => recoverService(joinPlatform(memberDir), etcdEnvFile, onEvent)
+  return { memberDir, lastGood, store, start, fail }
 }
 
 t.test('after a failure with new flags, starts once with the last ones that worked', async t => {
-  const { dataDir, lastGood, store, start, fail } = await setUp(t, { [QUOTA]: '4294967296' })
+  const { memberDir, lastGood, store, start, fail } = await setUp(t, { [QUOTA]: '4294967296' })
   await store({ [QUOTA]: '8589934592' })
   await start('--snapshot-count=10k')
   await fail()
   t.same(await start('--snapshot-count=10k'), lastGood)
-  t.same((await readMemberFile(dataDir))?.failedFlags, { [QUOTA]: '8589934592', 'snapshot-count': '10k' })
+  t.same((await readMemberFile(memberDir))?.failedFlags, { [QUOTA]: '8589934592', 'snapshot-count': '10k' })
   t.equal((await start('--snapshot-count=10k')).get(QUOTA), '8589934592')
 })
 
@@ -82,14 +82,14 @@ t.test('does not blame new flags for a port conflict', async t => {
 })
 
 t.test('keeps the settings that last worked if the cache is damaged', async t => {
-  const { dataDir, lastGood, start } = await setUp(t, { [QUOTA]: '8589934592', 'election-timeout': '3000' })
-  await truncate(join(dataDir, CLUSTER_CACHE_FILE))
+  const { memberDir, lastGood, start } = await setUp(t, { [QUOTA]: '8589934592', 'election-timeout': '3000' })
+  await truncate(memberDir.join(CLUSTER_CACHE_FILE))
   t.same(await start(), lastGood)
 })
 
 t.test('does not lower the quota below the size of the database', async t => {
-  const { dataDir, store, start } = await setUp(t, { [QUOTA]: '4294967296' })
-  const etcd = await startMember(t, { name: 'm1', dataDir: join(dataDir, 'etcd') })
+  const { memberDir, store, start } = await setUp(t, { [QUOTA]: '4294967296' })
+  const etcd = await startMember(t, { name: 'm1', dataDir: memberDir.join('etcd') })
   await etcd.ready()
   await createRawClient(t, etcd.clientUrl).client.put('key').value(Buffer.alloc(1_200_000))
   await etcd.stop()

@@ -7,14 +7,15 @@ import { findFreePort } from '../../../../../src/lib/free-port.ts'
 import { buildMemberConfig, parseExtraFlags } from '../../../../../src/member/etcd/config.ts'
 import { findPreflightBlocker } from '../../../../../src/member/join/preflight/readiness.ts'
 import type { PreflightBlocker } from '../../../../../src/member/join/preflight/readiness.ts'
+import { MemberDir } from '../../../../../src/member/state/directory.ts'
 import type { MemberFile } from '../../../../../src/member/state/member-file.ts'
 import { dryRunResponse } from '../../../../support/joiner.ts'
 
-const dataDir = tmpdir()
+const memberDir = new MemberDir(tmpdir())
 const MEMBER: MemberFile = { node: 'a', peerUrl: 'https://a:2380', clientUrl: 'https://a:2379', phase: 'intended' }
 
 async function findBlocker (dryRunFields: object, flags: string[] = []): Promise<PreflightBlocker | undefined> {
-  const config = buildMemberConfig({ dataDir, extraFlags: parseExtraFlags(flags) }, MEMBER, undefined)
+  const config = buildMemberConfig({ memberDir, extraFlags: parseExtraFlags(flags) }, MEMBER, undefined)
   return findPreflightBlocker(dryRunResponse(dryRunFields), config)
 }
 
@@ -53,6 +54,6 @@ t.test('blocks if the server cannot reach the joiner', async t => {
 t.test('blocks if the database does not fit on the disk', async t => {
   const blocker = await findBlocker({ etcd: { databaseBytes: 1e15 } })
   t.match(blocker, { reason: 'InsufficientDiskSpace', detail: /1 PB .* [\d.]+ .B / })
-  t.match(blocker?.detail, dataDir)
+  t.match(blocker?.detail, memberDir.path)
   t.equal(await findBlocker({ etcd: {} }), undefined)
 })
