@@ -12,7 +12,6 @@ import pageRoutes from '../routes/page.ts'
 import tokenRoutes from '../routes/tokens.ts'
 import { serverTlsOptions } from './pki/tls.ts'
 import auth from './plugins/auth.ts'
-import { handleClientError } from './plugins/client-error.ts'
 import draining from './plugins/draining.ts'
 import hold from './plugins/hold.ts'
 import type { HoldOptions } from './plugins/hold.ts'
@@ -73,7 +72,6 @@ export async function buildApp (services: Services, options: AppOptions): Promis
     return503OnClosing: false,
     routerOptions: { ignoreDuplicateSlashes: true },
     ajv: { customOptions: { coerceTypes: false, removeAdditional: false } },
-    clientErrorHandler: handleClientError,
     frameworkErrors: (error, request, reply) => { sendBadUrl(request, reply, error.message) }
   })
   await app.register(servicesPlugin, services)

@@ -1,13 +1,12 @@
 import { once } from 'node:events'
-import { createServer } from 'node:https'
 import { connect } from 'node:net'
 import type { AddressInfo, Socket } from 'node:net'
 import { text } from 'node:stream/consumers'
 import { connect as connectTls } from 'node:tls'
+import Fastify from 'fastify'
 import t from 'tap'
 import { createCa } from '../../../src/pki/certificates.ts'
 import { serverTlsOptions } from '../../../src/pki/tls.ts'
-import { handleClientError } from '../../../src/plugins/client-error.ts'
 import { limitConnections } from '../../../src/plugins/connections.ts'
 import type { ConnectionLimits } from '../../../src/plugins/connections.ts'
 import { rejectPipelining } from '../../../src/plugins/pipelining.ts'
@@ -23,11 +22,12 @@ interface Clients {
 
 /** Starts a server that responds to every request immediately, but never responds to `/held`. */
 async function serve (t: Teardown, limits: ConnectionLimits): Promise<Clients> {
-  const server = createServer(serverTlsOptions(tls), ({ url }, response) => {
-    if (url !== '/held') response.end('hello')
-  })
+  const app = Fastify({ https: serverTlsOptions(tls) })
+  app.get('/', (_request, reply) => { reply.hijack().raw.end('hello') })
+  app.get('/held', (_request, reply) => { void reply.hijack() })
+  await app.ready()
+  const { server } = app
   rejectPipelining(server)
-  server.on('clientError', handleClientError)
   const { destroyAll } = limitConnections(server, limits)
   t.teardown(() => { server.close(); destroyAll() })
   server.listen(0, '127.0.0.1')
