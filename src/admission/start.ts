@@ -46,12 +46,7 @@ export async function startAdmission (
   const context: AdmissionContext = { deps, views, policy, replicaId: replica.id }
   const registration = registerReplica(deps, replica)
   logOutages(context)
-  views.onRefresh(() => {
-    const view = views.latest()
-    if (view === undefined) return
-    registration.warnOnCaMismatch(view)
-    void registration.restoreIfDeleted(view)
-  })
+  views.onRefresh(() => { void registration.restoreIfDeleted(views.latest()) })
   const reconciler = startReconciler(context)
   const cleanup = startCleanup(context)
   const gatekeeper = createGatekeeper(context, reconciler, createQueue(deps, policy, replica.id))

@@ -16,10 +16,8 @@ const TTL_MS = 30_000
 const RETRY_INTERVAL_MS = 2_000
 
 export interface Registration {
-  /** Logs one warning for each replica that serves the same address with a different CA. */
-  warnOnCaMismatch: (view: ClusterView) => void
   /** Registers the replica again if `view` lacks it. An etcd client can delete the key without ending its lease. */
-  restoreIfDeleted: (view: ClusterView) => Promise<void>
+  restoreIfDeleted: (view: ClusterView | undefined) => Promise<void>
   /** Adds the report to the earlier ones and stores them in the registration, unless `view` has them. */
   publishReport: (report: ReplicaReport, view: ClusterView | undefined) => Promise<void>
   /** Deregisters the replica. */
@@ -29,7 +27,6 @@ export interface Registration {
 /** Registers this replica under a lease in the background, and registers it again whenever the lease is lost. */
 export function registerReplica (deps: AdmissionDeps, local: ReplicaInfo): Registration {
   const closed = new AbortController()
-  const reportedIds = new Set<string>()
   const key = REPLICAS_PREFIX + local.id
   let leaseId: string | undefined
   let reported: ReplicaReport = {}
@@ -56,17 +53,8 @@ export function registerReplica (deps: AdmissionDeps, local: ReplicaInfo): Regis
   const running = run()
 
   return {
-    warnOnCaMismatch (view) {
-      for (const { id, address, caFingerprint } of view.replicas) {
-        // A server at a different address may use a different CA, because its join tokens embed that address and CA.
-        if (address !== local.address || caFingerprint === local.caFingerprint || reportedIds.has(id)) continue
-        reportedIds.add(id)
-        const fields = { replica: id, address, remoteCa: caFingerprint, localCa: local.caFingerprint }
-        deps.logger.warn(fields, 'another server replica has a different CA; use the same --pki-dir on all replicas')
-      }
-    },
     async restoreIfDeleted (view) {
-      if (leaseId === undefined || view.stale || view.replicas.some(({ id }) => id === local.id)) return
+      if (leaseId === undefined || view?.stale !== false || view.replicas.some(({ id }) => id === local.id)) return
       const put = { op: 'put', key, value: JSON.stringify(local), leaseId } as const
       // The view may predate the registration. If this write fails, the next view prompts another.
       await deps.store.txn({ compare: [{ key, createRevision: 0n }], success: [put] }, { timeoutMs: WRITE_TIMEOUT_MS })
