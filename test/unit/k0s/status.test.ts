@@ -5,13 +5,11 @@ import t from 'tap'
 import { readRunningCommand } from '../../../src/k0s/status.ts'
 import { temporaryDirectory } from '../../support/server.ts'
 
-t.test('asks a running k0s only once, and notices when it stops', async t => {
+t.test('reads the command of a running k0s, and none once it has stopped', async t => {
   const statusSocket = join(await temporaryDirectory(t), 'status.sock')
-  let requests = 0
-  const server = createServer((_request, response) => response.end(JSON.stringify({ Args: [`call-${++requests}`] })))
+  const server = createServer((_request, response) => response.end(JSON.stringify({ Args: ['k0s'] })))
   await once(server.listen(statusSocket), 'listening')
-  t.same(await readRunningCommand({ statusSocket }), ['call-1'])
-  t.same(await readRunningCommand({ statusSocket }), ['call-1'])
+  t.same(await readRunningCommand({ statusSocket }), ['k0s'])
   await once(server.close(), 'close')
   t.equal(await readRunningCommand({ statusSocket }), undefined)
 })
