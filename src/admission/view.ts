@@ -51,6 +51,18 @@ export interface ViewCache extends ViewSource {
   close: () => Promise<void>
 }
 
+export type ViewFeed = Pick<ViewCache, 'latest' | 'onRefresh'>
+
+/** Calls `listener` now and after every refresh, unless the view is missing or stale. */
+export function followViews (views: ViewFeed, listener: (view: ClusterView) => void): void {
+  function notify (): void {
+    const view = views.latest()
+    if (view?.stale === false) listener(view)
+  }
+  notify()
+  views.onRefresh(notify)
+}
+
 interface RefreshResult {
   /** Undefined if etcd is unavailable. */
   readonly view: ClusterView | undefined

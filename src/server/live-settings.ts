@@ -2,6 +2,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import type { Policy } from '../admission/rules/policy.ts'
 import type { StoredSettings } from '../admission/rules/types.ts'
+import { followViews } from '../admission/view.ts'
 import type { ViewCache } from '../admission/view.ts'
 import { toPolicy } from '../config/settings.ts'
 import type { Settings } from '../config/settings.ts'
@@ -35,17 +36,14 @@ export function createLiveSettings (
     policy: () => policy,
     onChange: listener => { listeners.push(listener) },
     follow (views) {
-      function apply (): void {
-        const view = views.latest()
-        if (view?.stale !== false || isDeepStrictEqual(view.settings, stored)) return
+      followViews(views, view => {
+        if (isDeepStrictEqual(view.settings, stored)) return
         stored = view.settings
         current = { ...resolve(view.settings), ...overrides }
         policy = toPolicy(current)
         logger.info({ event: 'settings-applied', settings: current }, 'applied the cluster settings')
         for (const listener of listeners) listener()
-      }
-      apply()
-      views.onRefresh(apply)
+      })
     }
   }
 }

@@ -6,6 +6,7 @@ import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import type { JoinRecord, Roster } from '../admission/rules/types.ts'
 import { parseJoinRecord } from '../admission/state/codec.ts'
+import { followViews } from '../admission/view.ts'
 import type { ViewCache } from '../admission/view.ts'
 import { errorMessage } from '../lib/errors.ts'
 import { memberId } from '../lib/etcd.ts'
@@ -45,9 +46,7 @@ export async function trackRoster (
   const path = join(dataDir, 'roster.json')
   // A missing or unreadable file only means that this server cannot sign until it has seen the cluster.
   let saved = await readRosterFile(path).catch(() => undefined)
-  function saveIfChanged (): void {
-    const view = views.latest()
-    if (view?.stale !== false) return
+  followViews(views, view => {
     const current: RosterFile = {
       members: view.members.map(({ id, name, peerUrls, clientUrls, isLearner }) =>
         ({ id, name, peerUrls, clientUrls, isLearner })),
@@ -58,9 +57,7 @@ export async function trackRoster (
     writeStateFile(path, current).catch((error: unknown) => {
       logger.warn({ event: 'roster-not-saved', detail: errorMessage(error) }, `cannot write ${path}`)
     })
-  }
-  saveIfChanged()
-  views.onRefresh(saveIfChanged)
+  })
   return async () => {
     const view = await views.recent()
     if (view?.stale === false) return view

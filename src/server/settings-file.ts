@@ -2,7 +2,8 @@
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import type { SavedSettings } from '../admission/rules/settings.ts'
-import type { ViewCache } from '../admission/view.ts'
+import { followViews } from '../admission/view.ts'
+import type { ViewFeed } from '../admission/view.ts'
 import { errorMessage } from '../lib/errors.ts'
 import { hexId, memberId } from '../lib/etcd.ts'
 import { HEX_ID, jsonParser, NUMBER, STRING } from '../lib/json.ts'
@@ -24,19 +25,16 @@ export async function readSettingsFile (dataDir: string): Promise<SavedSettings[
 }
 
 /** Saves the settings that are in force whenever they change. */
-export function trackSettings (dataDir: string, views: Pick<ViewCache, 'latest' | 'onRefresh'>, logger: Logger): void {
+export function trackSettings (dataDir: string, views: ViewFeed, logger: Logger): void {
   const path = join(dataDir, FILE_NAME)
   let saved: SavedSettings | undefined
-  function saveIfChanged (): void {
-    const view = views.latest()
-    if (view?.stale !== false || view.settingsSource.kind === 'unset') return
+  followViews(views, view => {
+    if (view.settingsSource.kind === 'unset') return
     const current = { clusterId: hexId(memberId(view.clusterId)), ...view.settingsSource.version }
     if (isDeepStrictEqual(current, saved)) return
     saved = current
     writeStateFile(path, current).catch((error: unknown) => {
       logger.warn({ event: 'settings-not-saved', detail: errorMessage(error) }, `cannot write ${path}`)
     })
-  }
-  saveIfChanged()
-  views.onRefresh(saveIfChanged)
+  })
 }

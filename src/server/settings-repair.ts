@@ -1,20 +1,19 @@
 /** Writes the cluster settings back after an etcd client has deleted or damaged them. */
+import type { ClusterView } from '../admission/rules/types.ts'
 import { repairSettings } from '../admission/state/stored-settings.ts'
-import type { ViewCache } from '../admission/view.ts'
+import { followViews } from '../admission/view.ts'
+import type { ViewFeed } from '../admission/view.ts'
 import type { Store } from '../lib/etcd.ts'
 import type { Logger } from '../lib/logger.ts'
 
 /** Attempts a repair whenever a view shows that the settings are lost. */
-export function repairLostSettings (
-  views: Pick<ViewCache, 'latest' | 'onRefresh'>, store: Store, logger: Logger
-): void {
+export function repairLostSettings (views: ViewFeed, store: Store, logger: Logger): void {
   let isRepairing = false
   let hasReportedFailure = false
-  async function repair (): Promise<void> {
-    const view = views.latest()
-    if (isRepairing || view?.stale !== false || view.settingsSource.kind !== 'lost') return
+  async function repair ({ settingsSource }: ClusterView): Promise<void> {
+    if (isRepairing || settingsSource.kind !== 'lost') return
     isRepairing = true
-    const repaired = await repairSettings(store, view.settingsSource.version)
+    const repaired = await repairSettings(store, settingsSource.version)
     isRepairing = false
     if (repaired.ok && repaired.value) {
       logger.warn({ event: 'settings-repaired' }, 'an etcd client deleted or damaged the cluster settings; ' +
@@ -26,6 +25,5 @@ export function repairLostSettings (
     }
     hasReportedFailure = !repaired.ok
   }
-  void repair()
-  views.onRefresh(() => { void repair() })
+  followViews(views, view => { void repair(view) })
 }

@@ -1,4 +1,5 @@
 import { isTokenExhausted } from '../admission/rules/ownership.ts'
+import { followViews } from '../admission/view.ts'
 import type { ViewCache } from '../admission/view.ts'
 import type { TokenStore } from './store.ts'
 
@@ -8,9 +9,7 @@ import type { TokenStore } from './store.ts'
  */
 export function retireExhaustedTokens (views: ViewCache, tokens: TokenStore): void {
   let running: Promise<void> | undefined
-  views.onRefresh(() => {
-    const view = views.latest()
-    if (view === undefined || view.stale) return
+  followViews(views, view => {
     running ??= tokens.retire(token => isTokenExhausted(view, token)).finally(() => { running = undefined })
   })
 }
