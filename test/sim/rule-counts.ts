@@ -6,7 +6,7 @@ import type { RetryableReason } from '../../src/admission/rules/types.ts'
 export const EXCLUSIONS: Readonly<Record<string, string>> = {
   'validateNodeName:': 'the HTTP API validates the request',
   'validatePeerAddresses:': 'simulated hosts have no IP addresses',
-  'normalizeHost:': 'parses URLs, and simulated hosts have no IP addresses',
+  'parsePeerHost:': 'parses URLs, and simulated hosts have no IP addresses',
   'checkPeerUrlAllowed: mustWait': 'simulated hosts have no IP addresses, so --peer-cidr is never set',
   'validatePeerUrlForCluster: \'the members': 'no simulated cluster runs on loopback',
   'checkLearnerReady: \'the server cannot verify': 'simulated members have no certificates',

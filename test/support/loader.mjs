@@ -56,6 +56,8 @@ export function compile (path) {
 /** @type {import('node:module').ResolveHook} */
 export function resolve (specifier, context, nextResolve) {
   const { parentURL = '', conditions } = context
+  // t.mockImport loads ES modules again, but these packages share a registry of schemas.
+  if (specifier.startsWith('@peculiar/')) return nextResolve(specifier, { ...context, parentURL: import.meta.url })
   // t.mockImport marks its modules with a query string, and must see their imports.
   const isPlainImport = /^file:[^?]*$/.test(parentURL) && [...conditions].includes('import')
   if (!isPlainImport || !/^\.\.?\/.*\.(ts|m?js)$/.test(specifier)) return nextResolve(specifier, context)

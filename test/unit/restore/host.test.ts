@@ -7,14 +7,14 @@ import * as wait from '../../../src/platforms/systemd/wait.ts'
 t.test('a rollback on systemd restarts the services, and does not wait for quorum', async t => {
   const calls: string[] = []
   const { openSystemdHost } = await t.mockImport<{ openSystemdHost: (member: object) => Promise<RestoreHost> }>(
-    '../../../../src/platforms/systemd/restore.ts', {
-      '../../../../src/platforms/systemd/member.ts': { listHostChecks: fail, planMemberInstall: fail },
-      '../../../../src/platforms/systemd/server.ts': { checkMemberServer: fail },
-      '../../../../src/platforms/systemd/steps/data-dir.ts':
+    '../../../src/platforms/systemd/restore.ts', {
+      '../../../src/platforms/systemd/member.ts': { listHostChecks: fail, planMemberInstall: fail },
+      '../../../src/platforms/systemd/server.ts': { checkMemberServer: fail },
+      '../../../src/platforms/systemd/steps/data-dir.ts':
         { resolveDataDir: async () => '', ensureDataDir: fail, ensurePrivate: fail },
-      '../../../../src/member/plan/wait.ts': { waitUntil: async () => undefined },
-      '../../../../src/platforms/systemd/wait.ts': { ...wait, waitForService: fail },
-      '../../../../src/platforms/systemd/systemctl.ts': {
+      '../../../src/member/plan/wait.ts': { waitUntil: async () => undefined },
+      '../../../src/platforms/systemd/wait.ts': { ...wait, waitForService: fail },
+      '../../../src/platforms/systemd/systemctl.ts': {
         ...systemd,
         readServiceState: async () => ({ status: 'running' }),
         systemctl: async (...args: string[]) => calls.push(args.join(' '))

@@ -146,12 +146,12 @@ const deliver = (action: string) => async (): Promise<never[]> => {
 
 /** Takes a subtest, because a mock on the root test would end the process that the unit test files share. */
 async function loadPlanner (t: Test): Promise<Planner> {
-  return t.mockImport<Planner>('../../../../src/restore/plan.ts', {
+  return t.mockImport<Planner>('../../../src/restore/plan.ts', {
     // Every other module is loaded again, but error classes must keep their identity.
-    '../../../../src/lib/errors.ts': { ...errors },
-    '../../../../src/restore/source.ts':
+    '../../../src/lib/errors.ts': { ...errors },
+    '../../../src/restore/source.ts':
       { ...source, openBackup: async () => ({ ...BACKUP, ...site.backup }) },
-    '../../../../src/restore/survey.ts': {
+    '../../../src/restore/survey.ts': {
       async surveyClusters (known: readonly KnownCluster[]) {
         site.surveyed = known
         return site.clusters
@@ -159,12 +159,12 @@ async function loadPlanner (t: Test): Promise<Planner> {
       findUnverifiedMembers: async () => [],
       selectOwnUrls: async () => [M1]
     },
-    '../../../../src/member/fencing/orders.ts':
+    '../../../src/member/fencing/orders.ts':
       { ...orders, sendNotice: deliver('notice'), orderStop: deliver('order') },
-    '../../../../src/member/etcd/check-config.ts': { checkEtcdConfig: async () => undefined },
-    '../../../../src/member/storage/disk.ts': { ...disk, readFreeSpace: async () => ({ freeBytes: Infinity }) },
-    '../../../../src/member/backup/schedule.ts': { backUpNow: async () => undefined },
-    '../../../../src/member/backup/create.ts': {}
+    '../../../src/member/etcd/check-config.ts': { checkEtcdConfig: async () => undefined },
+    '../../../src/member/storage/disk.ts': { ...disk, readFreeSpace: async () => ({ freeBytes: Infinity }) },
+    '../../../src/member/backup/schedule.ts': { backUpNow: async () => undefined },
+    '../../../src/member/backup/create.ts': {}
   })
 }
 

@@ -21,7 +21,8 @@ t.test('finds a member in the server\'s, the default or the systemd data directo
   for (const memberDir of ['lockkeeper/member', 'lockkeeper/members/m2', 'etcd']) {
     const root = await temporaryDirectory(t)
     await writeMemberFile(new MemberDir(join(root, memberDir)), { ...member, phase: 'started' })
-    t.match(await findHostMember(listMemberDirs(join(root, 'lockkeeper'))), { dataDir: join(root, memberDir) })
+    t.match(await findHostMember(listMemberDirs(join(root, 'lockkeeper'))),
+      { memberDir: { path: join(root, memberDir) } })
   }
 })
 
