@@ -1,4 +1,3 @@
-/** Assembles the HTTP API from its plugins and routes. */
 import fastify, { LogController } from 'fastify'
 import type { FastifyBaseLogger, FastifyInstance, FastifyPluginAsync } from 'fastify'
 import admissionRoutes from '../routes/admission.ts'

@@ -1,4 +1,3 @@
-/** Locates the state through which operator commands reach the cluster: that of the local server or member. */
 import { existsSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'

@@ -1,4 +1,3 @@
-/** Access to the token store for operator commands. */
 import { readFile } from 'node:fs/promises'
 import { readClusterConfig } from '../admission/state/stored-settings.ts'
 import type { ClusterFlags } from '../config/options.ts'

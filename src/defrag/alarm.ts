@@ -1,4 +1,3 @@
-/** Clears a NOSPACE alarm once the members have room again. */
 import { formatMember } from '../admission/rules/quorum.ts'
 import { revokeLease } from '../admission/state/lease.ts'
 import { hexId } from '../lib/etcd.ts'

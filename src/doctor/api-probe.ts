@@ -1,4 +1,3 @@
-/** Checks that joiners can connect to a server's API. */
 import { readFile } from 'node:fs/promises'
 import { FOREIGN_RESPONDER_MESSAGES, identifyApi } from '../api/identify.ts'
 import { resolvesElsewhere } from '../lib/dns.ts'

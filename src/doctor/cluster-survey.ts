@@ -1,4 +1,3 @@
-/** Gathers the inputs for the checks that need a connection to the cluster. */
 import { X509Certificate } from 'node:crypto'
 import { formatMember, lacksQuorum } from '../admission/rules/quorum.ts'
 import type { ClusterView, ObservedMember } from '../admission/rules/types.ts'

@@ -1,4 +1,3 @@
-/** Checks that the voters have the same data. */
 import { formatMember, readyVoters, voters } from '../admission/rules/quorum.ts'
 import type { ClusterView } from '../admission/rules/types.ts'
 import { compareData, MAX_HASHED_BYTES } from '../etcd/consistency.ts'

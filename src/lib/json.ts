@@ -1,4 +1,3 @@
-/** Schema-validated parsing of untrusted JSON. */
 import type { Static } from 'typebox'
 import { Compile } from 'typebox/schema'
 import type { XSchema } from 'typebox/schema'

@@ -1,4 +1,3 @@
-/** Determines which unprivileged user, if any, can change what a path resolves to. */
 import { lstatSync, readlinkSync } from 'node:fs'
 import type { Stats } from 'node:fs'
 import { isAbsolute, join, resolve } from 'node:path'

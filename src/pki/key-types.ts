@@ -1,4 +1,3 @@
-/** The public keys that Go's crypto/x509, and therefore etcd, accepts. */
 import type { X509Certificate } from 'node:crypto'
 
 /** Maps the OpenSSL name of each supported curve to its WebCrypto name. */

@@ -1,4 +1,3 @@
-/** Server-sent event streams that poll a snapshot and emit the parts that changed. */
 import { setMaxListeners } from 'node:events'
 import { Readable } from 'node:stream'
 import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'

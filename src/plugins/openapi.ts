@@ -1,4 +1,3 @@
-/** The OpenAPI document, generated from the route schemas, and Swagger UI. */
 import swagger from '@fastify/swagger'
 import type { FastifySchema, RouteOptions } from 'fastify'
 import fp from 'fastify-plugin'

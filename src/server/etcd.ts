@@ -1,4 +1,3 @@
-/** The server's connection to etcd. */
 import { requireBothOrNeither } from '../config/etcd-access.ts'
 import type { EtcdAccess } from '../config/etcd-access.ts'
 import { listClientCertificates, readCredentials } from '../etcd/client/credentials.ts'

@@ -1,4 +1,3 @@
-/** Opens a server's port. */
 import type { FastifyInstance } from 'fastify'
 
 /**

@@ -1,4 +1,3 @@
-/** Writes the cluster settings back after an etcd client has deleted or damaged them. */
 import type { ClusterView } from '../admission/rules/types.ts'
 import { repairSettings } from '../admission/state/stored-settings.ts'
 import { followViews } from '../admission/view.ts'

@@ -1,4 +1,3 @@
-/** Describes a slowdown: the member, the recent figure, etcd's guidance and the remedy. */
 import { displayName } from '../admission/rules/quorum.ts'
 import type { ClusterView, Slowdown } from '../admission/rules/types.ts'
 import type { FindingCode } from '../api/finding-codes.ts'

@@ -1,4 +1,3 @@
-/** A minimal Kubernetes client for bootstrap token Secrets. */
 import type { V1Secret } from '@kubernetes/client-node'
 import { LockkeeperError } from '../lib/errors.ts'
 import { connectKubernetes, decodeSecretData } from '../lib/kubernetes.ts'

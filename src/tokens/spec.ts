@@ -1,4 +1,3 @@
-/** Validates token creation requests from the CLI and the API. */
 import { validateNodeName } from '../admission/rules/peer-url.ts'
 import { formatDuration, parseDuration } from '../lib/duration.ts'
 import type { TokenRole, TokenSpec } from './store.ts'

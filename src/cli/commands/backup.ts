@@ -1,4 +1,3 @@
-/** The `lockkeeper backup` command. */
 import { lstat } from 'node:fs/promises'
 import { dirname, resolve } from 'node:path'
 import { Writable } from 'node:stream'

@@ -1,4 +1,3 @@
-/** The `lockkeeper cert` command. */
 import { join } from 'node:path'
 import { Command, Option } from 'commander'
 import { clusterOptions } from '../../config/options.ts'

@@ -1,4 +1,3 @@
-/** The `lockkeeper defrag` command. */
 import { hostname } from 'node:os'
 import { Command } from 'commander'
 import { clusterOptions, defragTimeoutOption } from '../../config/options.ts'

@@ -1,4 +1,3 @@
-/** The `lockkeeper doctor` command. */
 import { existsSync } from 'node:fs'
 import { Command } from 'commander'
 import { clusterOptions } from '../../config/options.ts'

@@ -1,4 +1,3 @@
-/** The `lockkeeper guard` command. */
 import { Command } from 'commander'
 import { DEFAULT_DATA_DIR } from '../../k0s/config.ts'
 import { formatRefusal } from '../../k0s/refusals.ts'

@@ -1,4 +1,3 @@
-/** The `lockkeeper member handover` command. */
 import { Command } from 'commander'
 import { path } from '../../config/parse.ts'
 import { handOverLeadership } from '../../member/etcd/handover.ts'

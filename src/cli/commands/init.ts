@@ -1,4 +1,3 @@
-/** The `lockkeeper init` command. */
 import { Command } from 'commander'
 import { initOptions } from '../../config/options.ts'
 import type { InitFlags } from '../../config/options.ts'

@@ -1,4 +1,3 @@
-/** The `lockkeeper install` command. */
 import { createReadStream } from 'node:fs'
 import type { ReadStream } from 'node:fs'
 import { Command, Option } from 'commander'

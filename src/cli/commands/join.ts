@@ -1,4 +1,3 @@
-/** The `lockkeeper join` command. */
 import { statSync } from 'node:fs'
 import { Command } from 'commander'
 import { joinOptions, membersDir } from '../../config/options.ts'

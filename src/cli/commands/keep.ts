@@ -1,4 +1,3 @@
-/** The `lockkeeper member keep` command. */
 import { Command } from 'commander'
 import { UsageError } from '../../lib/errors.ts'
 import { keepMember } from '../../platforms/kubernetes/imports.ts'

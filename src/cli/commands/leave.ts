@@ -1,4 +1,3 @@
-/** The `lockkeeper leave` command. */
 import { Command } from 'commander'
 import { memberOptions, removalTimeoutOption } from '../../config/options.ts'
 import type { JoinFlags } from '../../config/options.ts'

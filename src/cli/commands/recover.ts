@@ -1,4 +1,3 @@
-/** The `lockkeeper member recover` command. */
 import { Command } from 'commander'
 import { path } from '../../config/parse.ts'
 import { recoverService } from '../../member/join/phases/recover.ts'

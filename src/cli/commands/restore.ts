@@ -1,4 +1,3 @@
-/** The `lockkeeper restore` command. */
 import { Command, Option } from 'commander'
 import { joinOptions } from '../../config/options.ts'
 import { minorVersion, path } from '../../config/parse.ts'

@@ -1,4 +1,3 @@
-/** The `lockkeeper run` command. */
 import { Command } from 'commander'
 import type { FastifyBaseLogger } from 'fastify'
 import { DEV_LISTEN, runOptions } from '../../config/options.ts'

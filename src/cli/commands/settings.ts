@@ -1,4 +1,3 @@
-/** The `lockkeeper settings` command. */
 import { Command } from 'commander'
 import { explainStaleView } from '../../admission/rules/quorum.ts'
 import type { ClusterView, StoredSettings } from '../../admission/rules/types.ts'

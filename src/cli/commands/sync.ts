@@ -1,4 +1,3 @@
-/** The `lockkeeper member sync` command. */
 import { Command } from 'commander'
 import { memberOptions } from '../../config/options.ts'
 import type { JoinFlags } from '../../config/options.ts'

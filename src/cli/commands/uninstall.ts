@@ -1,4 +1,3 @@
-/** The `lockkeeper uninstall` command. */
 import { Command } from 'commander'
 import {
   planK0sUninstall, planMemberUninstall, planNoUninstall, planServerUninstall

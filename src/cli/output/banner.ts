@@ -1,4 +1,3 @@
-/** The text that `serve` and `run` print once the join API is listening. */
 import { isIP } from 'node:net'
 import { defaultDataDir } from '../../config/options.ts'
 import type { ServeFlags } from '../../config/options.ts'

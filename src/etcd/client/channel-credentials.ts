@@ -1,4 +1,3 @@
-/** TLS for gRPC connections to etcd. */
 import { once } from 'node:events'
 import type { Socket } from 'node:net'
 import { connect } from 'node:tls'

@@ -1,4 +1,3 @@
-/** Reads the Status of a single member. */
 import type { IStatusResponse } from 'etcd3'
 import { ok } from '../../lib/etcd.ts'
 import type { CallOptions, EtcdResult } from '../../lib/etcd.ts'

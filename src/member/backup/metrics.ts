@@ -1,4 +1,3 @@
-/** The Prometheus metrics of the scheduled local backups. */
 import { Gauge } from 'prom-client'
 import type { Registry } from 'prom-client'
 import { toUnixSeconds } from '../../status/metrics.ts'

@@ -1,4 +1,3 @@
-/** Creates the cluster for a node that `lockkeeper run` runs. */
 import { hostname } from 'node:os'
 import { settingsFromFlags } from '../../config/options.ts'
 import type { InitFlags } from '../../config/options.ts'

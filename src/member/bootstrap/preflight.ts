@@ -1,4 +1,3 @@
-/** The checks that precede a bootstrap on a host. They change nothing. */
 import type { Settings } from '../../config/settings.ts'
 import { selectBinary } from '../etcd/binary.ts'
 import { checkEtcdConfig } from '../etcd/check-config.ts'

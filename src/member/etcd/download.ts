@@ -1,4 +1,3 @@
-/** Downloads the pinned etcd release into the cache that `findEtcd` searches. */
 import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import { mkdir, mkdtemp, rename, rm } from 'node:fs/promises'

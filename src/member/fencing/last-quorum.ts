@@ -1,4 +1,3 @@
-/** Finds out, just before a member is stopped, whether clients could have written to it. */
 import { withEtcd } from '../../etcd/connect.ts'
 import { PROBE_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import { loadMemberOptions } from '../etcd/access.ts'

@@ -1,4 +1,3 @@
-/** Follows the local member's quorum over time. */
 import type { Clock } from '../../lib/clock.ts'
 import type { QuorumHistory } from './rules.ts'
 

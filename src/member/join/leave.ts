@@ -1,4 +1,3 @@
-/** Removes this host's member from its cluster. */
 import { removeMember } from '../../admission/removal.ts'
 import { DEFAULT_POLICY } from '../../admission/rules/policy.ts'
 import type { Refusal, Wait } from '../../admission/rules/types.ts'

@@ -1,4 +1,3 @@
-/** The deadline and backoff for restarting etcd. */
 import { systemClock } from '../../lib/clock.ts'
 import { backoffMs } from '../../lib/poll.ts'
 

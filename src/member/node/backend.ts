@@ -1,4 +1,3 @@
-/** The backend of a server whose etcd is a member that Lockkeeper runs. */
 import type { FastifyPluginAsync } from 'fastify'
 import type { StoredSettings } from '../../admission/rules/types.ts'
 import { settingsFromFlags } from '../../config/options.ts'

@@ -1,4 +1,3 @@
-/** Waits for a condition, and reports the reason for a long wait. */
 import { errorMessage, LockkeeperError } from '../../lib/errors.ts'
 import { retryUntilOk } from '../../lib/poll.ts'
 import type { Result } from '../../lib/result.ts'

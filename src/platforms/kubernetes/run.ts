@@ -1,4 +1,3 @@
-/** Runs `lockkeeper run` as the main process of a pod. */
 import { PEER_PORT } from '../../member/etcd/urls.ts'
 import { runNode } from '../../member/node/node.ts'
 import { serverMemberDir } from '../../member/state/discovery.ts'

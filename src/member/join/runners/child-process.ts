@@ -1,4 +1,3 @@
-/** Runs etcd as a child process of the joiner. */
 import { rm, writeFile } from 'node:fs/promises'
 import { renderArgs } from '../../etcd/config.ts'
 import { createPeerClient } from '../../etcd/peers.ts'

@@ -1,4 +1,3 @@
-/** Verifies that the other members can connect to a member that has moved to another peer URL. */
 import { LockkeeperError } from '../../../lib/errors.ts'
 import { isLocalAddress, urlPort } from '../../../lib/net.ts'
 import { readTcpConnections } from '../../../lib/tcp-table.ts'

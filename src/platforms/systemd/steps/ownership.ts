@@ -1,4 +1,3 @@
-/** Transfers a directory tree to the service's user, and back on rollback. */
 import { constants } from 'node:fs'
 import type { Stats } from 'node:fs'
 import { open, readdir, stat } from 'node:fs/promises'
