@@ -72,20 +72,20 @@ class Site {
   surveyed: readonly KnownCluster[] = []
   staged: RestoreSpec | undefined
   onStart = async (): Promise<unknown> => undefined
-  readonly dataDir: string
+  readonly memberDir: MemberDir
 
-  constructor (dataDir: string) {
-    this.dataDir = dataDir
+  constructor (path: string) {
+    this.memberDir = new MemberDir(path)
   }
 
   async plan (request: Partial<RestoreRequest> = {}): Promise<Plan> {
-    const { dataDir, actions, claim, peerDomain } = this
+    const { memberDir, actions, claim, peerDomain } = this
     const stage: RestoreTools['stage'] = async spec => {
       const { request, targets, predecessorId } = spec
       this.staged = spec
-      await writeData((await createMember(new MemberDir(dataDir).restoreStagingDir(), RESTORED)).path, 'new')
+      await writeData((await createMember(memberDir.restoreStagingDir(), RESTORED)).path, 'new')
       const record = { request, targets, predecessorId, clusterId: 'b', revision: 1, issuedAtMs: 0 }
-      await writeRestoreRecord(new MemberDir(dataDir).restoreStagingDir(), record)
+      await writeRestoreRecord(memberDir.restoreStagingDir(), record)
     }
     const start = async (): Promise<void> => {
       actions.push('start')
@@ -95,7 +95,7 @@ class Site {
       ...PLAIN_HOST,
       ...claim && { arbiter: claimArbiter(claim, 'peers') },
       ...peerDomain !== undefined && { isOutside: (url: string) => isOutsideRelease(peerDomain, url) },
-      dataDir,
+      memberDir,
       wording: {},
       remedies: SYSTEMD_REMEDIES,
       flags: this.flags,
@@ -178,7 +178,7 @@ t.test('a restore sends a notice, and no order, before its member starts', async
   await createSite(t)
   await site.restore()
   t.same(site.actions, ['stop', 'notice', 'start'])
-  t.equal(await readRestoreRecord(new MemberDir(site.dataDir)), undefined)
+  t.equal(await readRestoreRecord(site.memberDir), undefined)
 })
 
 t.test('a serving cluster refuses a restore at preflight', async t => {
@@ -191,7 +191,7 @@ t.test('a cluster that returns after preflight refuses it before the commit', as
   const plan = await site.plan()
   site.clusters = [SERVING]
   await t.rejects(apply(plan), { code: 'ClusterHasQuorum' })
-  t.has(await readMemberFile(new MemberDir(site.dataDir)), { clusterId: 'a' })
+  t.has(await readMemberFile(site.memberDir), { clusterId: 'a' })
 })
 
 t.test('silent members refuse a restore unless they are declared lost', async t => {
@@ -217,14 +217,14 @@ t.test('the prompt does not cover a member that falls silent later', async t => 
 t.test('a restore keeps the peer URL of the local member, even one without certificates', async t => {
   await createSite(t)
   site.flags = {}
-  await rm(new MemberDir(site.dataDir).caFiles.cert)
+  await rm(site.memberDir.caFiles.cert)
   await site.restore()
   t.has(site.staged?.identity, { peerUrl: M1 })
 })
 
 t.test('not even a forced restore picks another address if the host lacks that of its member', async t => {
   await createSite(t)
-  await createMember(new MemberDir(site.dataDir), { peerUrl: MISSING_URL })
+  await createMember(site.memberDir, { peerUrl: MISSING_URL })
   site.flags = {}
   await t.rejects(site.plan({ isForced: true }), { code: 'AddressMissing', message: '--peer-url' })
   site.flags = { peerUrl: M1 }
@@ -237,16 +237,16 @@ t.test('a restore is not resumed while the host lacks the address of the restore
   site.flags = {}
   site.onStart = fail
   await t.rejects(site.restore())
-  await createMember(new MemberDir(site.dataDir), { ...RESTORED, peerUrl: MISSING_URL })
+  await createMember(site.memberDir, { ...RESTORED, peerUrl: MISSING_URL })
   await t.rejects(site.plan(), { code: 'AddressMissing' })
 })
 
 t.test('the data of a stopped member is compared with the other survivors before the commit', async t => {
   await createSite(t, cluster({ ca, running: [responding(M2, { revision: 2n })] }))
-  await writeData(site.dataDir, 'old')
+  await writeData(site.memberDir.path, 'old')
   const plan = await site.plan({ file: undefined, newCa: true })
   await t.rejects(apply(plan), { code: 'NewerMemberExists' })
-  t.has(await readMemberFile(new MemberDir(site.dataDir)), { clusterId: 'a' })
+  t.has(await readMemberFile(site.memberDir), { clusterId: 'a' })
 })
 
 t.test('a drill never replaces a member', async t => {
@@ -264,12 +264,12 @@ t.test('a restore that yields fences its own member', async t => {
   await createSite(t)
   site.onStart = async () => site.clusters.push(RIVAL)
   await t.rejects(site.restore(), { code: 'ClusterHasQuorum' })
-  t.has(await readFence(new MemberDir(site.dataDir), RESTORED), { cause: 'command', notice: { supersededBy: 'c' } })
+  t.has(await readFence(site.memberDir, RESTORED), { cause: 'command', notice: { supersededBy: 'c' } })
 })
 
 t.test('a restore whose member has been fenced fails', async t => {
   await createSite(t)
-  site.onStart = async () => fenceMember(new MemberDir(site.dataDir), RESTORED,
+  site.onStart = async () => fenceMember(site.memberDir, RESTORED,
     { notice: signed('b', 'c', 1), cause: 'notice' })
   await t.rejects(site.restore(), { code: 'ClusterHasQuorum' })
 })
@@ -320,7 +320,7 @@ t.test('the files of a member that was uninstalled do not make a restore a copy'
 t.test('a restore under new CAs keeps the lineage of the backup and of the local cluster', async t => {
   await createSite(t)
   const own = signed('e', 'a', 2)
-  await saveRecords(new MemberDir(site.dataDir), member, [signRecord(own, { peerUrls: [], servers: [] }, ca.key)])
+  await saveRecords(site.memberDir, member, [signRecord(own, { peerUrls: [], servers: [] }, ca.key)])
   const inBackup = signed('d', 'e', 1)
   site.backup = { ...UNRELATED, clusterId: 'e', history: [inBackup] }
   await site.restore({ newCa: true })
@@ -330,7 +330,7 @@ t.test('a restore under new CAs keeps the lineage of the backup and of the local
 t.test('an interrupted restore is related to the cluster that it was about to fence', async t => {
   await createSite(t)
   const targets = [{ clusterId: 'f', ca, peerUrls: [], servers: [] }]
-  await writeRestoreRecord(new MemberDir(site.dataDir),
+  await writeRestoreRecord(site.memberDir,
     { request: 'other', clusterId: 'a', revision: 1, issuedAtMs: 0, targets })
   site.backup = UNRELATED
   await site.plan()
@@ -350,9 +350,9 @@ t.test('in a pod, the restore of a copy keeps neither the ID nor any address of 
   await createSite(t)
   site.useClaim(undefined, [M2, M3])
   site.peerDomain = 'staging'
-  await writeData(site.dataDir, 'copy')
+  await writeData(site.memberDir.path, 'copy')
   const settings = { 'external-url': 'https://production', 'etcd-san': 'production', 'max-members': '3' }
-  await writeClusterCache(new MemberDir(site.dataDir), { settings, servers: ['https://production'] })
+  await writeClusterCache(site.memberDir, { settings, servers: ['https://production'] })
   const plan = await site.plan({ file: undefined, isForced: true, newCa: true })
   t.same(site.surveyed.flatMap(({ clusterId = [], peerUrls, servers }) => [clusterId, peerUrls, servers].flat()), [])
   t.match(plan.preview?.join('\n'), 'Do not contact or fence the original')
@@ -365,7 +365,7 @@ t.test('in a pod, the restore of a copy keeps neither the ID nor any address of 
 t.test('in a pod, an import whose source has changed is repeated, even if it was interrupted', async t => {
   await createSite(t)
   site.useClaim(fail)
-  await writeData(site.dataDir, 'first import')
+  await writeData(site.memberDir.path, 'first import')
   await t.rejects(site.restore({ file: undefined }))
   site.useClaim()
   site.newerImport = { ...BACKUP, format: 'local', etcdDir: '/data', clusterId: undefined, members: [], peerUrls: [] }
@@ -378,7 +378,7 @@ t.test('in a pod, a restore reports a rival instead of yielding', async t => {
   site.useClaim()
   site.onStart = async () => site.clusters.push(RIVAL)
   await t.rejects(site.restore(), { code: 'SplitBrain' })
-  t.equal(await readFence(new MemberDir(site.dataDir), RESTORED), undefined)
+  t.equal(await readFence(site.memberDir, RESTORED), undefined)
 })
 
 t.test('in a pod, a resumed restore that lacks the claim needs its evidence again', async t => {
