@@ -16,6 +16,7 @@ export default tseslint.config(
       '@stylistic/space-before-function-paren': ['error', 'always'],
       '@stylistic/max-statements-per-line': 'off',
       '@stylistic/arrow-parens': ['error', 'as-needed'],
+      '@stylistic/list-style': 'off',
       '@stylistic/multiline-ternary': 'off',
       '@stylistic/type-generic-spacing': 'off',
       '@stylistic/member-delimiter-style': 'off',
