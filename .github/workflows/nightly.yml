@@ -3,6 +3,7 @@ name: Nightly
 on:
   schedule: [{ cron: "23 2 * * *" }]
   workflow_dispatch:
+  workflow_call:
 permissions: { contents: read }
 
 jobs:
@@ -89,6 +90,8 @@ jobs:
         with: { name: coverage, path: coverage/, if-no-files-found: error }
 
   benchmark:
+    # A shared runner's timings must not block a release, which calls this workflow for a pushed tag.
+    if: github.event_name != 'push'
     runs-on: ubuntu-24.04
     timeout-minutes: 45
     steps:

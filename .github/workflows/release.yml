@@ -1,4 +1,4 @@
-# Pushing a tag such as v0.2.0 runs the tests, then publishes the executables, the npm package, the image and the chart.
+# Pushing a tag such as v0.2.0 runs every suite, then publishes the executables, npm package, image and chart.
 #
 # Build jobs run dependency code, so they get a read-only token. Publish jobs hold the write permissions, so they never
 # check out, install or build. test/unit/workflows.test.ts enforces this.
@@ -11,8 +11,11 @@ jobs:
   test:
     uses: ./.github/workflows/ci.yml
 
+  nightly:
+    uses: ./.github/workflows/nightly.yml
+
   build:
-    needs: test
+    needs: [test, nightly]
     runs-on: ubuntu-24.04
     steps:
       - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
@@ -55,7 +58,7 @@ jobs:
             notes.md
 
   build-image:
-    needs: test
+    needs: [test, nightly]
     runs-on: ${{ matrix.runner }}
     strategy:
       matrix:

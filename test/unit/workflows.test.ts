@@ -1,10 +1,11 @@
 import t from 'tap'
 import { readdirSync, readFileSync } from 'node:fs'
-import { join } from 'node:path'
+import { basename, join } from 'node:path'
 import { parse } from 'yaml'
 
 interface Job {
   readonly permissions?: unknown
+  readonly needs?: string | readonly string[]
   readonly uses?: string
   readonly strategy?: { readonly matrix: { readonly suite?: readonly string[], readonly etcd?: readonly string[] } }
   readonly steps?: ReadonlyArray<{ readonly uses?: string, readonly run?: string, readonly with?: { path?: string } }>
@@ -57,11 +58,29 @@ t.test('actions are pinned by commit SHA', async t => {
   t.same(actions.filter(action => !/@[0-9a-f]{40}$/.test(action)), [])
 })
 
-t.test('each long suite runs in exactly one workflow', async t => {
-  const suites = allJobs
+function listLongSuites (candidates: readonly Job[]): string[] {
+  return candidates
     .filter(({ steps = [] }) => steps.some(({ run = '' }) => run.includes('npm run test:long ${{ matrix.suite }}')))
     .flatMap(({ strategy }) => strategy?.matrix.suite ?? [])
-  t.same(suites.sort(), longSuites)
+    .sort()
+}
+
+/** Lists the jobs that must have passed before a release job starts, including those of the workflows it calls. */
+function listPrerequisites ({ needs = [] }: Job): Job[] {
+  return [needs].flat().map(name => jobs[name]!).flatMap(job => {
+    const called = job.uses === undefined ? [] : Object.values(readWorkflow(basename(job.uses)).jobs)
+    return [job, ...called, ...listPrerequisites(job)]
+  })
+}
+
+t.test('each long suite runs in exactly one workflow', async t => {
+  t.same(listLongSuites(allJobs), longSuites)
+})
+
+t.test('nothing is published before every long suite has passed', async t => {
+  for (const [name, job] of Object.entries(jobs).filter(([, job]) => isPrivileged(job))) {
+    t.same([...new Set(listLongSuites(listPrerequisites(job)))], longSuites, name)
+  }
 })
 
 t.test('the table in CONTRIBUTING.md lists each long suite', async t => {
