@@ -8,7 +8,7 @@ import * as schemas from './assets.ts'
 type Lenient<T> =
   T extends string ? string
     : T extends number | boolean | readonly unknown[] ? T
-      : { readonly [Key in keyof T]?: Lenient<NonNullable<T[Key]>> | undefined }
+    : { readonly [Key in keyof T]?: Lenient<NonNullable<T[Key]>> | undefined }
 
 export type ProblemBody = Lenient<schemas.ProblemDetails>
 export type JoinBody = Lenient<schemas.JoinResponse>

@@ -9,9 +9,9 @@ import type { XSchema } from 'typebox/schema'
 export type FromSchema<Schema extends XSchema & object> = Immutable<Static<Schema>>
 
 type Immutable<T> =
-  T extends ReadonlyArray<infer Item> ? ReadonlyArray<Immutable<Item>> :
-    T extends object ? { readonly [Key in keyof T]: Immutable<T[Key]> | UndefinedIfOptional<T[Key]> } :
-      T
+  T extends ReadonlyArray<infer Item> ? ReadonlyArray<Immutable<Item>>
+    : T extends object ? { readonly [Key in keyof T]: Immutable<T[Key]> | UndefinedIfOptional<T[Key]> }
+    : T
 
 type UndefinedIfOptional<Value> = undefined extends Value ? undefined : never
 

@@ -137,6 +137,6 @@ function firstEntry (parent: unknown, listName: string): unknown {
 }
 
 function findEntry (parent: unknown, listName: string, name: unknown): unknown {
-  const entries: unknown = field(parent, listName)
+  const entries = field(parent, listName)
   return Array.isArray(entries) ? entries.find(entry => field(entry, 'name') === name) : undefined
 }

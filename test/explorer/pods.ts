@@ -1,4 +1,4 @@
-/** Models the loop of a pod in src/platforms/kubernetes/. A step reads and writes the claim at once: compare-and-swap. */
+/** Models a pod's loop in src/platforms/kubernetes/. A step reads and writes the claim at once: compare-and-swap. */
 import type { Fence } from '../../src/member/fencing/rules.ts'
 import type { Claim, IdlePod } from '../../src/platforms/kubernetes/claim.ts'
 import { listIdlePods, listNotices } from '../../src/platforms/kubernetes/rules.ts'

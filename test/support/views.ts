@@ -2,12 +2,11 @@
 import { createHash } from 'node:crypto'
 import { normalizePeerUrl } from '../../src/admission/rules/peer-url.ts'
 import { DEFAULT_POLICY } from '../../src/admission/rules/policy.ts'
-import type { Policy } from '../../src/admission/rules/policy.ts'
 import type { ClusterView, JoinRecord, JoinRequest, ObservedMember } from '../../src/admission/rules/types.ts'
 import { memberId } from '../../src/lib/etcd.ts'
 import type { MemberId } from '../../src/lib/etcd.ts'
 
-export const policy: Policy = DEFAULT_POLICY
+export const policy = DEFAULT_POLICY
 
 /** Derives a peer URL from a node name. */
 export function fakePeerUrl (node: string): string {

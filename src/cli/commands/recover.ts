@@ -17,6 +17,6 @@ export function recoverCommand (): Command {
     .action(async ({ dataDir, etcdEnvFile }: { readonly dataDir: string, readonly etcdEnvFile: string }) => {
       const progress = createProgressPrinter(process.stdout, false)
       const platform = chooseJoinPlatform(new MemberDir(dataDir), true)
-    await recoverService(platform, etcdEnvFile, progress.onEvent).finally(progress.close)
+      await recoverService(platform, etcdEnvFile, progress.onEvent).finally(progress.close)
     })
 }

@@ -95,7 +95,6 @@ t.test('a serving member records that, instead of obeying', async t => {
 
 t.test('a notice does not stop the member that has since taken over the directory', async t => {
   const memberDir = await createMember(new MemberDir(scratchDirectory(t)), { memberId: '2' })
-  t.same(await enforceFence(memberDir, member, { ...NO_EVIDENCE, notices: [notice], quorumIds: ['b'] },
-    observeStopped()),
-    { kind: 'undecided' })
+  const evidence = { ...NO_EVIDENCE, notices: [notice], quorumIds: ['b'] }
+  t.same(await enforceFence(memberDir, member, evidence, observeStopped()), { kind: 'undecided' })
 })

@@ -1,12 +1,12 @@
 import t from 'tap'
 import { fail, ok } from '../../../../src/lib/etcd.ts'
-import type { CallOptions, FailureKind, Store } from '../../../../src/lib/etcd.ts'
+import type { FailureKind, Store } from '../../../../src/lib/etcd.ts'
 import { probeQuorum } from '../../../../src/member/fencing/state.ts'
 
 /** Checks a member whose reads take `latencyMs`. Returns the result, and how long the check waited. */
 async function check (latencyMs: number, failure: FailureKind, hasLeader: boolean): Promise<[boolean, number]> {
   let waitedMs = 0
-  const txn: Store['txn'] = async (_txn, { timeoutMs, requiresLeader }: CallOptions) => {
+  const txn: Store['txn'] = async (_txn, { timeoutMs, requiresLeader }) => {
     if (requiresLeader === true && !hasLeader) return fail('no-quorum', 'etcdserver: no leader')
     waitedMs += Math.min(latencyMs, timeoutMs)
     return latencyMs <= timeoutMs ? ok({ revision: 1n, succeeded: true, reads: [] }) : fail(failure, 'no response')
