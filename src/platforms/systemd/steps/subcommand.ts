@@ -8,6 +8,7 @@ import { ERROR_PREFIX, LockkeeperError } from '../../../lib/errors.ts'
 import { jsonParser, STRING } from '../../../lib/json.ts'
 import { etcdEnvironment } from '../../../member/etcd/spawn.ts'
 import type { PlanContext } from '../../../member/plan/context.ts'
+import { MemberDir } from '../../../member/state/directory.ts'
 import { SERVICE_USER } from '../units.ts'
 import { requireUser } from './user.ts'
 
@@ -18,12 +19,17 @@ const parseEventLine = jsonParser({
   type: 'object', properties: { code: STRING, message: STRING }, required: ['message']
 })
 
+/** Apart from the member directory, it must consist of plain data. */
+interface SubcommandInput {
+  readonly memberDir: MemberDir
+}
+
 export interface Subcommand {
   /** The command that runs Lockkeeper. */
   readonly program: readonly string[]
   readonly args: readonly string[]
   /** Sent as JSON on stdin, because it holds CA keys, which must not appear on a command line. */
-  readonly input: unknown
+  readonly input: SubcommandInput
   /** The descriptor of a file that the service's user could not open itself. */
   readonly file?: number | undefined
 }
@@ -56,14 +62,15 @@ export async function runAsServiceUser (
 }
 
 /** Reads the input in a subcommand. Its signal aborts on SIGTERM, or when the installer has exited. */
-export async function receiveInput (): Promise<PlanContext & { readonly input: unknown }> {
+export async function receiveInput (): Promise<PlanContext & { readonly input: SubcommandInput }> {
   const interrupted = new AbortController()
   const abort = (): void => { interrupted.abort() }
   process.on('SIGTERM', abort)
   const lines = createInterface(process.stdin).on('close', abort)
   const [line] = await once(lines, 'line', { signal: interrupted.signal }) as [string]
+  const input = JSON.parse(line) as { readonly memberDir: { readonly path: string } }
   return {
-    input: JSON.parse(line),
+    input: { ...input, memberDir: new MemberDir(input.memberDir.path) },
     signal: interrupted.signal,
     onEvent: event => process.stdout.write(`${JSON.stringify(event)}\n`)
   }

@@ -1,5 +1,7 @@
+import { execFile } from 'node:child_process'
 import { mkdir, readdir, rename } from 'node:fs/promises'
 import { join } from 'node:path'
+import { promisify } from 'node:util'
 import t from 'tap'
 import { bootstrapCluster, canBootstrapIn, splitSharedFlags } from '../../../../src/member/bootstrap/bootstrap.ts'
 import { MemberDir } from '../../../../src/member/state/directory.ts'
@@ -7,7 +9,7 @@ import { readMemberFile } from '../../../../src/member/state/member-file.ts'
 import { readLocalMember } from '../../../../src/member/storage/local-member.ts'
 import { createClusterPki } from '../../../../src/pki/cluster-pki.ts'
 import { findTestEtcd } from '../../../support/etcd.ts'
-import { temporaryDirectory } from '../../../support/server.ts'
+import { commandLine, temporaryDirectory } from '../../../support/server.ts'
 
 const { signal } = new AbortController()
 
@@ -38,4 +40,15 @@ t.test('bootstraps once, and starts over only if it was interrupted before the c
   await rename(memberDir.join('lost'), join(etcdDir, 'bootstrap', 'member'))
   await bootstrapCluster(spec, signal)
   t.not((await readMemberFile(memberDir))?.clusterId, first?.clusterId)
+})
+
+t.test('the installer\'s subcommand bootstraps from what it receives as JSON', async t => {
+  const memberDir = new MemberDir(await temporaryDirectory(t))
+  const identity = { name: 'm1', peerUrl: 'https://192.0.2.1:2380' }
+  const spec = { ...identity, memberDir, settings: {}, pki: await createClusterPki(), etcdBinary: await findTestEtcd() }
+  const [file = '', ...args] = commandLine(['install', 'bootstrap'])
+  const finished = promisify(execFile)(file, args)
+  finished.child.stdin?.write(`${JSON.stringify(spec)}\n`)
+  await finished
+  t.has(await readMemberFile(memberDir), { node: 'm1', phase: 'joined' })
 })
