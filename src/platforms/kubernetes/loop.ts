@@ -23,6 +23,8 @@ const MAX_RETRY_MS = 4_000
 const CLAIM_INTERVAL_MS = 3_000
 const RECONCILE_INTERVAL_MS = 10_000
 const RECONCILE_RETRY_MS = 2_000
+/** The pod is ready as soon as etcd is, so authentication must follow quickly. */
+const PASSWORD_RETRY_MS = 500
 const ROLLOUT_INTERVAL_MS = 10_000
 /**
  * Kubernetes takes a pod out of its Services while it sends SIGTERM, not before, and kube-proxy syncs once a second.
@@ -145,7 +147,7 @@ async function watchClaim (context: PodContext): Promise<void> {
 /** Reconciles until the context's signal aborts. No task depends on another. */
 async function maintain (context: PodContext): Promise<void> {
   const { pod, deps, signal } = context
-  async function repeat (task: (isFirst: boolean) => Promise<boolean>): Promise<void> {
+  async function repeat (retryMs: number, task: (isFirst: boolean) => Promise<boolean>): Promise<void> {
     let hasSucceeded = false
     while (!signal.aborted) {
       const isDone: boolean = await task(!hasSucceeded).catch((error: unknown) => {
@@ -153,12 +155,12 @@ async function maintain (context: PodContext): Promise<void> {
         return false
       })
       hasSucceeded ||= isDone
-      await deps.clock.sleep(isDone ? RECONCILE_INTERVAL_MS : RECONCILE_RETRY_MS, signal)
+      await deps.clock.sleep(isDone ? RECONCILE_INTERVAL_MS : retryMs, signal)
     }
   }
   await Promise.all([
-    repeat(async isFirst => deps.reconcile(context, isFirst)),
+    repeat(RECONCILE_RETRY_MS, async isFirst => deps.reconcile(context, isFirst)),
     repeatEvery(ROLLOUT_INTERVAL_MS, signal, async () => unblockRollout(context, { isStuck: false }), deps.clock),
-    pod.passwordFile === undefined ? undefined : repeat(createPasswordTask(context))
+    pod.passwordFile === undefined ? undefined : repeat(PASSWORD_RETRY_MS, createPasswordTask(context))
   ])
 }

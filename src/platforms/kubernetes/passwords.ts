@@ -60,7 +60,7 @@ export interface PasswordFacts {
 /** Decides whether to apply the password. `reapply` means that authentication was disabled after this pod did so. */
 export function decidePassword ({ isAuthEnabled, applied }: PasswordFacts): 'keep' | 'apply' | 'reapply' {
   if (isAuthEnabled === false && applied !== 'none') return 'reapply'
-  return applied === 'current' ? 'keep' : 'apply'
+  return applied === 'current' && isAuthEnabled === true ? 'keep' : 'apply'
 }
 
 /**

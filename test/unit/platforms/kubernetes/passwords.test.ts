@@ -10,8 +10,8 @@ t.test('the password is applied once, and again if it changes or authentication 
     'a changed Secret': [{ isAuthEnabled: true, applied: 'earlier' }, 'apply'],
     'an operator has disabled authentication': [{ isAuthEnabled: false, applied: 'current' }, 'reapply'],
     'and has also changed the Secret': [{ isAuthEnabled: false, applied: 'earlier' }, 'reapply'],
-    'unreadable data is no evidence': [{ isAuthEnabled: undefined, applied: 'current' }, 'keep'],
-    'nor does it keep the password from being set': [{ isAuthEnabled: undefined, applied: 'none' }, 'apply']
+    'unreadable data may hide that': [{ isAuthEnabled: undefined, applied: 'current' }, 'apply'],
+    'unreadable data in a new pod': [{ isAuthEnabled: undefined, applied: 'none' }, 'apply']
   } as const
   for (const [name, [facts, expected]] of Object.entries(cases)) t.equal(decidePassword(facts), expected, name)
 })
