@@ -17,7 +17,8 @@ import { Test } from './tap.ts'
 
 const UNIT_DIR = 'test/unit'
 /** The other tests there exercise the code around the rules, and would make each survivor several times slower. */
-const UNIT_TESTS = /^(?:admission\/(?:rules\/.*|cleanup|host-proof|state\/queue)|member\/\w+\/[\w-]*rules)\.test\.ts$/
+const UNIT_TESTS =
+  /^(?:admission\/(?:rules\/.*|cleanup|host-proof|state\/queue)|(?:member|restore|platforms)\/.*rules)\.test\.ts$/
 const MAX_PROPERTY_RUNS = 300
 const DEADLOCK = 'deadlock'
 const SEEDS_PER_MUTANT = Number(process.env['MUTATE_SEEDS'] ?? 20)
