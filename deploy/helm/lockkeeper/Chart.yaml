@@ -1,6 +1,6 @@
 apiVersion: v2
 name: lockkeeper
-description: An etcd cluster that admits members one at a time, and never bootstraps twice
+description: (Experimental) An etcd cluster that admits members one at a time, and never bootstraps twice
 type: application
 version: 0.1.0
 appVersion: 0.1.0
