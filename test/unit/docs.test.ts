@@ -48,6 +48,13 @@ t.test('the alert rules and dashboard reference only existing metrics', async t 
   }
 })
 
+t.test('the reference lists every route of the join API', async t => {
+  const sources = readdirSync(join(ROOT, 'routes')).map(name => readText(`routes/${name}`))
+  const paths = sources.flatMap(source => findAll(source, /app\.\w+\('(\/v1beta1[^':]*[^':/])/g))
+  t.ok(paths.length > 10)
+  t.same(paths.filter(path => !readText('docs/reference.md').includes(`${path}\``)), [])
+})
+
 t.test('the documentation refers only to source files that exist', async t => {
   const paths = ALL_PAGES.flatMap(page => findAll(readText(page), /`((?:src|routes|scripts|test)\/[\w./-]+)/g))
   t.ok(paths.length > 0)
