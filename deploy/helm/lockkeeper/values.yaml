@@ -39,7 +39,7 @@ rootPasswordSecret: ""
 plainHttp: false
 
 networkPolicy:
-  # Who may connect to the client ports, as the `from` list of a NetworkPolicy. It may use templates. If it is empty,
+  # Who may connect to the client port, as the `from` list of a NetworkPolicy. It may use templates. If it is empty,
   # there is no policy. For example:
   #   - podSelector: { matchLabels: { app.kubernetes.io/instance: "{{ .Release.Name }}" } }
   clients: []
