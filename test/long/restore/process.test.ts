@@ -148,7 +148,9 @@ t.test('a backup is restored into an empty directory', async t => {
     await second.stop()
     await waitUntilLeaderless(third)
     const restore = await spare.restore('--assume-lost', backup)
-    t.match(restore, { code: 0, stdout: /fenced the member at.*is stopped now/s })
+    t.match(restore, { code: 0, stdout: 'is stopped now' })
+    // The command reports this only if its notice arrives before the restored server's, after which the node exits.
+    await third.process!.waitForLog({ event: 'member-fenced' })
     await t.rejects(spare.read(), 'the command leaves no etcd behind')
     await spare.run()
     t.equal(await spare.read(), 'saved')
