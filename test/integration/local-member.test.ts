@@ -55,7 +55,7 @@ t.test('the data of a cluster in which one member has never started has no versi
     return startMember(t, { name: `m${index}`, peerUrl, initialCluster })
   }))
   const first = members[0]!
-  await first.waitForLog(/set initial cluster version/)
+  await first.waitForLog(/set (the )?initial cluster version/)
   await first.stop()
   t.equal(await readDataVersion(first.dataDir), undefined)
 })
