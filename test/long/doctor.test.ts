@@ -73,11 +73,12 @@ t.test('quotes etcd\'s fatal error, even without certificates, until etcd has ru
   await third.mustRun('systemctl daemon-reload; systemctl restart --no-block etcd')
   await waitForError(third, 'EtcdExited', /ETCD_MAX_WALS/)
 
-  await third.mustRun('systemctl stop etcd; mv /srv/etcd/pki /srv/etcd/pki.hidden')
-  t.ok((await diagnose(third)).some(({ code }) => code === 'CheckIncomplete'))
+  // The sync service would fetch new certificates.
+  await third.mustRun('systemctl stop etcd lockkeeper-sync; mv /srv/etcd/pki /srv/etcd/pki.hidden')
+  t.match(await diagnose(third), [{ code: 'EtcdExited', message: /ETCD_MAX_WALS/ }, { code: 'CheckIncomplete' }])
 
   await third.mustRun(`mv /srv/etcd/pki.hidden /srv/etcd/pki; rm ${dropIn}; systemctl daemon-reload`)
-  await third.mustRun('systemctl start etcd')
+  await third.mustRun('systemctl start etcd lockkeeper-sync')
   t.notOk((await diagnose(third)).some(({ code }) => code === 'EtcdExited'), 'not while etcd runs')
   await third.mustRun('systemctl stop etcd')
   t.notOk((await diagnose(third)).some(({ code }) => code === 'EtcdExited'), 'not after a clean stop')
