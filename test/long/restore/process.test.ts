@@ -149,7 +149,7 @@ t.test('a backup is restored into an empty directory', async t => {
     await waitUntilLeaderless(third)
     const restore = await spare.restore('--assume-lost', backup)
     t.match(restore, { code: 0, stdout: 'is stopped now' })
-    // The command reports this only if its notice arrives before the restored server's, after which the node exits.
+    // The command may not report the fence. The restored server's notice can arrive first, and the node then exits.
     await third.process!.waitForLog({ event: 'member-fenced' })
     await t.rejects(spare.read(), 'the command leaves no etcd behind')
     await spare.run()

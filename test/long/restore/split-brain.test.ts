@@ -155,7 +155,8 @@ t.test('a restore that could not reach a serving cluster', async t => {
 
   let forcedNotice: FenceNotice
   await t.test('a forced restore stops production, which can be undone', async t => {
-    await spare.mustRun('lockkeeper restore --force --yes backup.tgz')
+    const output = await spare.mustRun('lockkeeper restore --force --yes backup.tgz')
+    for (const { address } of production) t.match(output, `fenced the member at ${address}`)
     await Promise.all(production.map(waitUntilFenced))
     forcedNotice = await fetchNotice(third, productionId)
     t.match(await first.run('lockkeeper status'), { output: 'lockkeeper member unfence' })
