@@ -1,4 +1,4 @@
-/** Runs the integration, standalone and fault tests on each supported etcd version, in about 8 minutes each. */
+/** Runs the integration, standalone and fault tests on each supported etcd version. */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import t from 'tap'
