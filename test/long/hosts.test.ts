@@ -72,7 +72,12 @@ function startWriteLoad (host: Host): { readonly stop: () => Promise<readonly st
 
 /** Copies a host's state. Node cannot copy the socket files of locks. */
 async function cloneDisk (original: Host, clone: Host): Promise<void> {
-  await cp(original.varLibDir, clone.varLibDir, { recursive: true, filter: path => !isLockFile(basename(path)) })
+  const filter = (path: string): boolean => !isLockFile(basename(path))
+  // A running member renames its temporary files, which fails a copy that has already listed them.
+  await until('the disk is copied', async () => {
+    await cp(original.varLibDir, clone.varLibDir, { recursive: true, filter })
+    return true
+  })
 }
 
 t.test('three hosts join concurrently, and status reports on every member', async t => {
