@@ -32,8 +32,11 @@ export const bareLoop: JoinMethod = async (scope, first) => {
       const peerUrl = await freeUrl()
       const { id } = await retry(async () => client.addLearner(peerUrl))
       initialCluster.push(`${name}=${peerUrl}`)
-      members.push(await startMember(scope, { name, peerUrl, initialCluster: [...initialCluster], state: 'existing' }))
-      await retry(async () => client.promote(id))
+      const member = await startMember(scope, { name, peerUrl, initialCluster: [...initialCluster], state: 'existing' })
+      members.push(member)
+      // If etcd exits, `ready` rejects with its log. Otherwise, the promotion would time out and hide the cause.
+      const promoted = retry(async () => client.promote(id))
+      await Promise.race([promoted, member.ready().then(async () => promoted)])
     }
     await Promise.all(members.map(async member => member.ready()))
   }
