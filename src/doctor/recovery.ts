@@ -16,6 +16,7 @@ import { isAdmitted, readMemberFile, readMoveAsideId } from '../member/state/mem
 import type { AdmittedMember } from '../member/state/member-file.ts'
 import { explainOtherData } from '../platforms/kubernetes/other-data.ts'
 import type { Pod } from '../platforms/kubernetes/pod.ts'
+import { diagnoseRemoval } from '../platforms/systemd/k0s-guard/diagnosis.ts'
 import { errorFinding, unavailableFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
 import type { DoctorContext } from './context.ts'
@@ -30,6 +31,8 @@ import { diagnoseSilentEtcd, probePeerUrls } from './silent-etcd.ts'
 export async function diagnoseOutage (
   cluster: DoctorContext, platform: Platform | undefined, options?: { readonly omitLateWrites: boolean }
 ): Promise<Finding> {
+  const k0sRemoval = cluster.server?.k0s === undefined ? undefined : await diagnoseRemoval()
+  if (k0sRemoval !== undefined) return k0sRemoval
   const local = await readLocalState(cluster)
   const outage = describeOutage(cluster.views)
   if (platform === undefined || local === undefined) return unavailableFinding(outage)

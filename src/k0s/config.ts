@@ -2,9 +2,11 @@
 import { readFile, stat } from 'node:fs/promises'
 import { isIP } from 'node:net'
 import { join, resolve } from 'node:path'
+import { parseFlags } from '../etcd/flags.ts'
 import { errorMessage, hasErrorCode, UsageError } from '../lib/errors.ts'
 import { formatUrl, isLoopback, normalizeHost } from '../lib/net.ts'
-import { listFlagValues, readK0sUnit } from './unit.ts'
+import { nonEmptyString, parseControllerFlags } from './command.ts'
+import { readK0sUnit } from './unit.ts'
 
 export const DEFAULT_DATA_DIR = '/var/lib/k0s'
 export const DEFAULT_API_PORT = 9443
@@ -15,6 +17,8 @@ export interface K0sEtcd {
   readonly dataDir: string
   /** Set if the configuration moves the WAL out of the data directory. See {@link findWalDir}. */
   readonly walDir: string | undefined
+  /** Whether etcd is given a configuration file, which makes it ignore all flags. */
+  readonly hasConfigFile: boolean
 }
 
 export interface K0sConfig {
@@ -29,6 +33,8 @@ export interface K0sConfig {
   readonly bindAddress: string | undefined
   /** `spec.api.externalAddress`, which may include a port. */
   readonly externalAddress: string | undefined
+  /** The file from which the API server takes its client CA. */
+  readonly clientCaFile: string
   /** Known only while k0s is running. */
   readonly statusSocket: string | undefined
 }
@@ -67,17 +73,19 @@ export async function readK0sConfig (dataDir?: string, paths = SYSTEM_PATHS): Pr
 
 /**
  * Returns the configuration that a `k0s controller` command starts with.
- * @throws UsageError if its configuration file is unreadable
+ * @throws UsageError if its configuration file is missing, unreadable or ambiguous
  */
 export async function readStartupConfig (
   command: readonly string[], { defaultConfig }: Pick<K0sPaths, 'defaultConfig'> = SYSTEM_PATHS
 ): Promise<K0sConfig> {
-  const flag = (name: string): string | undefined => listFlagValues(command, name).at(-1)
-  const clusterConfig = await readYaml(flag('--config') ?? flag('-c') ?? defaultConfig)
-  const dataDir = flag('--data-dir') ?? DEFAULT_DATA_DIR
-  const isSingleNode = command.includes('--single') || command.includes('--single=true')
-  const etcd = parseStorageSpec(clusterConfig, dataDir, isSingleNode ? 'kine' : 'etcd')
-  return { ...parseApiSpec(clusterConfig), dataDir, etcd, statusSocket: undefined }
+  const flags = parseControllerFlags(command)
+  const configFile = flags.configFile ?? defaultConfig
+  const clusterConfig = await readYaml(configFile, { isOptional: configFile === defaultConfig })
+  const dataDir = resolve(flags.dataDir ?? DEFAULT_DATA_DIR)
+  // --single only changes the default. Any spec.storage replaces that default, even one without a type.
+  const usesKineByDefault = flags.isSingleNode && lookup(clusterConfig, 'spec', 'storage') === undefined
+  const etcd = usesKineByDefault ? undefined : parseStorageSpec(clusterConfig, dataDir)
+  return { ...parseApiSpec(clusterConfig, dataDir), dataDir, etcd, statusSocket: undefined }
 }
 
 /**
@@ -118,41 +126,56 @@ async function readRuntimeConfig (path: string): Promise<K0sConfig | undefined> 
   if (dataDir === undefined) return undefined
   const statusSocket = lookupString(spec, 'k0sVars', 'StatusSocketPath')
   const nodeConfig = lookup(spec, 'nodeConfig')
-  return { ...parseApiSpec(nodeConfig), dataDir, etcd: parseStorageSpec(nodeConfig, dataDir, 'etcd'), statusSocket }
+  return { ...parseApiSpec(nodeConfig, dataDir), dataDir, etcd: parseStorageSpec(nodeConfig, dataDir), statusSocket }
 }
 
 /** Follows `Etcd.Start` in k0s's pkg/component/controller/etcd.go. */
-function parseStorageSpec (clusterConfig: unknown, k0sDir: string, defaultType: string): K0sEtcd | undefined {
+function parseStorageSpec (clusterConfig: unknown, k0sDir: string): K0sEtcd | undefined {
   const storage = lookup(clusterConfig, 'spec', 'storage')
-  const type = lookupString(storage, 'type') ?? defaultType
+  const type = lookupString(storage, 'type') ?? 'etcd'
   const isExternal = lookup(storage, 'etcd', 'externalCluster') instanceof Object
   if (type !== 'etcd' || isExternal) return undefined
 
-  const rawArgs = [lookup(storage, 'etcd', 'rawArgs') ?? []].flat().map(String)
-  function findPath (flag: string): string | undefined {
-    const path = listFlagValues(rawArgs, `--${flag}`).at(-1) ?? lookupString(storage, 'etcd', 'extraArgs', flag)
-    // k0s runs etcd in its own data directory.
-    return path === undefined ? undefined : resolve(k0sDir, path)
+  const etcd = lookup(storage, 'etcd')
+  const findPath = (flag: string): string | undefined => findPathArg(etcd, flag, k0sDir)
+  return {
+    dataDir: findPath('data-dir') ?? join(k0sDir, 'etcd'),
+    walDir: findPath('wal-dir'),
+    hasConfigFile: findPath('config-file') !== undefined
   }
-  return { dataDir: findPath('data-dir') ?? join(k0sDir, 'etcd'), walDir: findPath('wal-dir') }
+}
+
+/** Returns the path that a component's `rawArgs` or `extraArgs` give for a flag. */
+function findPathArg (componentSpec: unknown, flag: string, k0sDir: string): string | undefined {
+  const rawArgs = [lookup(componentSpec, 'rawArgs') ?? []].flat().map(String)
+  const path = parseFlags(rawArgs).get(flag) ?? findExtraArg(componentSpec, flag)
+  // k0s runs its components in its own data directory.
+  return path ? resolve(k0sDir, path) : undefined
+}
+
+/** `extraArgs` is a map, so its keys are case-sensitive. */
+function findExtraArg (componentSpec: unknown, flag: string): string | undefined {
+  const extraArgs = lookup(componentSpec, 'extraArgs')
+  return extraArgs instanceof Object ? nonEmptyString(Reflect.get(extraArgs, flag)) : undefined
 }
 
 /** Follows `buildServer` in k0s's cmd/api/api.go. */
-function parseApiSpec (clusterConfig: unknown): Omit<K0sConfig, 'dataDir' | 'etcd' | 'statusSocket'> {
+function parseApiSpec (clusterConfig: unknown, k0sDir: string): Omit<K0sConfig, 'dataDir' | 'etcd' | 'statusSocket'> {
   const api = lookup(clusterConfig, 'spec', 'api')
   const address = lookupString(api, 'address')
-  const bindAddress = lookupString(api, 'extraArgs', 'bind-address') ??
+  const bindAddress = findExtraArg(api, 'bind-address') ??
     (lookup(api, 'onlyBindToAddress') === true ? address : undefined)
   return {
     apiPort: Number(lookup(api, 'k0sApiPort')) || DEFAULT_API_PORT,
     address,
     bindAddress: bindAddress === undefined || WILDCARD_ADDRESSES.includes(bindAddress) ? undefined : bindAddress,
-    externalAddress: lookupString(api, 'externalAddress')
+    externalAddress: lookupString(api, 'externalAddress'),
+    clientCaFile: findPathArg(api, 'client-ca-file', k0sDir) ?? join(k0sDir, 'pki', 'ca.crt')
   }
 }
 
-/** Returns the first document of a YAML file, as k0s does, or undefined if the file does not exist. */
-async function readYaml (path: string): Promise<unknown> {
+/** Returns the first document of a YAML file, as k0s does, or undefined if an optional file does not exist. */
+async function readYaml (path: string, { isOptional = true } = {}): Promise<unknown> {
   try {
     const text = await readFile(path, 'utf8')
     const [document] = (await import('../lib/yaml.ts')).parseAllDocuments(text, { version: '1.1' })
@@ -160,8 +183,11 @@ async function readYaml (path: string): Promise<unknown> {
     if (syntaxError !== undefined) throw syntaxError
     return document?.toJS()
   } catch (cause) {
-    if (hasErrorCode(cause, 'ENOENT')) return undefined
     const prefix = `cannot read the k0s configuration ${path}`
+    if (hasErrorCode(cause, 'ENOENT')) {
+      if (isOptional) return undefined
+      throw new UsageError(`${prefix}: no such file. Create it, or correct --config in the k0s unit`, { cause })
+    }
     if (hasErrorCode(cause, 'EACCES')) {
       const message = `${prefix}: permission denied. Run this command as root`
       throw new UsageError(message, { code: 'InsufficientPrivileges', cause })
@@ -171,13 +197,27 @@ async function readYaml (path: string): Promise<unknown> {
   }
 }
 
-function lookup (root: unknown, ...keys: readonly string[]): unknown {
-  return keys.reduce((value, key): unknown => value instanceof Object ? Reflect.get(value, key) : undefined, root)
+function lookup (root: unknown, ...fields: readonly string[]): unknown {
+  return fields.reduce(lookupField, root)
 }
 
-function lookupString (root: unknown, ...keys: readonly string[]): string | undefined {
-  const value = lookup(root, ...keys)
-  return typeof value === 'string' && value !== '' ? value : undefined
+/**
+ * Returns a field, whose name matches in any letter case, as in Go's encoding/json.
+ * @throws UsageError if several keys match
+ */
+function lookupField (parent: unknown, field: string): unknown {
+  if (!(parent instanceof Object)) return undefined
+  // Both conversions are needed for the two letters outside ASCII that Go matches with `k` and `s`.
+  const fold = (name: string): string => name.toUpperCase().toLowerCase()
+  const keys = Object.keys(parent).filter(key => fold(key) === fold(field))
+  if (keys.length > 1) {
+    throw new UsageError(`the k0s configuration sets one field as both ${keys.join(' and ')}. Keep only one of them`)
+  }
+  return keys[0] === undefined ? undefined : Reflect.get(parent, keys[0])
+}
+
+function lookupString (root: unknown, ...fields: readonly string[]): string | undefined {
+  return nonEmptyString(lookup(root, ...fields))
 }
 
 /** Compares inodes, so that symlinks and bind mounts match. */

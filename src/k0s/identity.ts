@@ -18,25 +18,25 @@ export interface IdentityFacts {
   readonly recordedUid: string | undefined
   /** `uid` is undefined if Kubernetes reports that there is no such namespace, as in an etcd that has just begun. */
   readonly current: Result<{ uid: string | undefined }>
-  /** Whether the local member created its current cluster. Undefined if that is unknown. */
-  readonly isFounder: boolean | undefined
+  /** How the local member came to be in its current cluster. Undefined if that is unknown. */
+  readonly origin: 'joined' | 'restored' | 'bootstrapped' | undefined
 }
 
 export type ClusterIdentity =
   /** This is the recorded cluster. */
   | { readonly kind: 'confirmed' }
-  /** This is the controller's first cluster, or another one that it has joined. The server records `uid`. */
+  /** This is the controller's first cluster, or another that it has joined or restored. The server records `uid`. */
   | { readonly kind: 'new', readonly uid: string }
   | { readonly kind: 'rebootstrapped' }
   | { readonly kind: 'unknown', readonly message: string }
 
 /** Compares the controller's current cluster with the recorded one. */
-export function judgeIdentity ({ recordedUid, current, isFounder }: IdentityFacts): ClusterIdentity {
+export function judgeIdentity ({ recordedUid, current, origin }: IdentityFacts): ClusterIdentity {
   if (!current.ok) return { kind: 'unknown', message: current.message }
   const { uid } = current
   if (hasChanged(recordedUid, current)) {
-    if (isFounder === undefined) return { kind: 'unknown', message: 'etcd did not identify the local member' }
-    if (isFounder) return { kind: 'rebootstrapped' }
+    if (origin === undefined) return { kind: 'unknown', message: 'etcd did not identify the local member' }
+    if (origin === 'bootstrapped') return { kind: 'rebootstrapped' }
   }
   if (uid === undefined) return { kind: 'unknown', message: 'the kube-system namespace does not exist yet' }
   return uid === recordedUid ? { kind: 'confirmed' } : { kind: 'new', uid }
@@ -51,15 +51,23 @@ function hasChanged (recordedUid: string | undefined, current: IdentityFacts['cu
  * @param readView returns the membership. A cached view will not do, because it may be of the previous cluster.
  */
 export async function readIdentity (
-  { kubeconfig, recordFile }: Pick<K0sAttachment, 'kubeconfig' | 'recordFile'>,
+  { kubeconfig, recordDir }: Pick<K0sAttachment, 'kubeconfig' | 'recordDir'>,
   readView: () => Promise<ClusterView | undefined>
 ): Promise<ClusterIdentity> {
-  const recordedUid = await readRecordedUid(recordFile)
+  const recordedUid = await readRecordedUid(recordDir)
   const current = await readClusterUid(kubeconfig)
   const view = hasChanged(recordedUid, current) ? await readView() : undefined
-  const local = view?.stale === false ? findLocalMember(view) : undefined
-  const isFounder = view && local && deriveClusterId(local.id) === view.clusterId
-  return judgeIdentity({ recordedUid, current, isFounder })
+  return judgeIdentity({ recordedUid, current, origin: view && findOrigin(view) })
+}
+
+/** Determines how the local member came to be in its cluster. Returns undefined if the view does not show that. */
+export function findOrigin (view: ClusterView): IdentityFacts['origin'] {
+  const local = view.stale ? undefined : findLocalMember(view)
+  if (local === undefined) return undefined
+  if (deriveClusterId(local.id) !== view.clusterId) return 'joined'
+  if (local.status?.revision === undefined) return undefined
+  // Each revision takes a log entry. Only a restore, which keeps the revision and starts a new log, puts it ahead.
+  return local.status.revision > local.status.raftIndex ? 'restored' : 'bootstrapped'
 }
 
 /**

@@ -21,8 +21,9 @@ import { readIdentity } from './identity.ts'
 import type { ClusterIdentity } from './identity.ts'
 import { findLocalMember } from './local-member.ts'
 import { diagnoseProtection, formatProtection, REBOOTSTRAPPED_DETAIL, reportProtection } from './protection.ts'
-import { ensureRecord, readRecordedUid, recordUid } from './record.ts'
+import { readRecordedUid, recordUid } from './record.ts'
 import { surveyControllers } from './survey.ts'
+import { isLocalVoterServing, trackVoter } from './voter.ts'
 
 /** A survey parses YAML and may open TLS connections, which is a large share of an idle server's work. */
 const SURVEY_INTERVAL_MS = 30_000
@@ -48,10 +49,15 @@ function createMonitor (attachment: K0sAttachment): FastifyPluginAsync {
 
     async function surveyIfDue (): Promise<void> {
       const view = views.latest()
-      const inputs = JSON.stringify([view?.members.map(({ id, isLearner }) => [id, isLearner]), view?.replicas])
+      const roles = view?.members.map(({ id, isLearner }) => [id, isLearner])
+      const inputs = JSON.stringify([roles, view?.replicas, isLocalVoterServing(view)])
       if (isSurveying || (inputs === lastInputs && performance.now() < dueAtMs)) return
       isSurveying = true
       lastInputs = inputs
+      // This comes first, because etcd serves well before Kubernetes does.
+      await trackVoter(attachment.recordDir, views).catch((error: unknown) => {
+        app.log.warn({ event: 'voter-unrecorded', detail: errorMessage(error) }, 'cannot record this voter')
+      })
       try {
         const identity = await trackIdentity(app, attachment)
         latest = await surveyControllers(attachment, view, { isServerRunning: true, identity: identity.kind })
@@ -80,11 +86,9 @@ function createMonitor (attachment: K0sAttachment): FastifyPluginAsync {
 /** Identifies the controller's cluster, and records it unless the controller has bootstrapped again. */
 async function trackIdentity (app: FastifyInstance, attachment: K0sAttachment): Promise<ClusterIdentity> {
   const { views } = app.admission
-  // etcd serves well before Kubernetes does, and the start guard needs to know only that there is a cluster.
-  if (views.latest()?.stale === false) await ensureRecord(attachment.recordFile)
   const identity = await readIdentity(attachment, async () => views.refresh())
   if (identity.kind !== 'new') return identity
-  await recordUid(attachment.recordFile, identity.uid)
+  await recordUid(attachment.recordDir, identity.uid)
   app.log.info({ event: 'cluster-recorded', uid: identity.uid }, 'recorded the cluster of this controller')
   return { kind: 'confirmed' }
 }
@@ -95,7 +99,7 @@ async function trackIdentity (app: FastifyInstance, attachment: K0sAttachment): 
  * @throws Problem
  */
 async function confirmCluster (app: FastifyInstance, attachment: K0sAttachment): Promise<void> {
-  const hasKnownCluster = await readRecordedUid(attachment.recordFile) !== undefined
+  const hasKnownCluster = await readRecordedUid(attachment.recordDir) !== undefined
   if (!hasKnownCluster) return
   const identity = await readIdentity(attachment, async () => app.admission.views.refresh())
   if (identity.kind === 'rebootstrapped') throw new Problem('ClusterUnconfirmed', REBOOTSTRAPPED_DETAIL)

@@ -10,10 +10,14 @@ import type { K0sAttachment } from '../server/server-file.ts'
 import { errorFinding, warningFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
 import type { ProtectionReport } from '../status/report.ts'
+import { CA_CONFIG_MAP } from './cluster-ca.ts'
+import type { CaState } from './cluster-ca.ts'
+import { isControllerCommand, isJoinApiEnabled } from './command.ts'
 import { validateK0sListen } from './config.ts'
 import type { K0sConfig } from './config.ts'
 import type { ClusterIdentity } from './identity.ts'
-import { DISABLE_JOIN_API_FLAG, isControllerCommand, isJoinApiEnabled, K0S_SERVICE } from './unit.ts'
+import { GUARD_DIR } from './record.ts'
+import { DISABLE_JOIN_API_FLAG, K0S_SERVICE } from './unit.ts'
 import type { K0sUnit } from './unit.ts'
 
 /** What can be observed on a controller's own host. */
@@ -23,7 +27,12 @@ export interface LocalFacts {
   readonly runningCommand: readonly string[] | undefined
   /** Undefined if k0s has no systemd unit. */
   readonly unit: Pick<K0sUnit, 'command' | 'isGuarded'> | undefined
+  /** Whether the unit and the configuration could be interpreted, and lead to the data that k0s uses now. */
+  readonly isNextStartKnown: boolean
+  /** Whether the guard's record shows that this controller has been a voter. */
+  readonly isVoterRecorded: boolean
   readonly identity: ClusterIdentity['kind']
+  readonly ca: CaState
   readonly isBuiltInApiServing: boolean
   readonly isServerRunning: boolean
 }
@@ -57,6 +66,15 @@ const PROBLEMS: Readonly<Record<Exclude<ProtectionReason, 'Verified'>, Protectio
     state: 'unprotected',
     describe: hosts => `k0s on ${hosts} has left its cluster and bootstrapped a new one. Its server admits no joiners.`,
     remediation: REBOOTSTRAPPED_REMEDIATION
+  },
+  CaMismatch: {
+    state: 'unprotected',
+    describe: hosts => `k0s on ${hosts} does not have the cluster's CA. k0s generates a new CA if it starts without ` +
+      'ca.crt or ca.key.',
+    remediation: 'Copy pki/ca.crt and pki/ca.key into k0s\'s data directory there, from a protected controller or ' +
+      `from a backup, and run \`systemctl restart ${K0S_SERVICE}\`. If you have replaced the CA on every controller ` +
+      `on purpose, run \`k0s kubectl --namespace kube-system delete configmap ${CA_CONFIG_MAP}\` instead. ` +
+      'Kubernetes then recreates it without the old CA.'
   },
   BuiltInApiServing: {
     state: 'unprotected',
@@ -92,17 +110,30 @@ const PROBLEMS: Readonly<Record<Exclude<ProtectionReason, 'Verified'>, Protectio
       '(spec.api.address and spec.api.k0sApiPort).',
     remediation: `Remove any \`listen\` option from /etc/lockkeeper/server.yaml there, and run ${INSTALL}.`
   },
+  ConfigUnknown: {
+    state: 'unverified',
+    describe: hosts => `Lockkeeper cannot confirm that the next start of k0s on ${hosts} will use its current data.`,
+    remediation: 'Run `lockkeeper install server --k0s --dry-run` there, which names the setting to correct.'
+  },
   K0sStatusUnknown: {
     state: 'unverified',
     describe: hosts => `Lockkeeper is running on ${hosts}, but has not confirmed that the built-in k0s join API is ` +
       'disabled.',
-    remediation: 'This is expected while k0s starts. If it persists, check `k0s status` there, ' +
-      'and that the server runs with `--k0s`.'
+    remediation: `This is expected while k0s starts. If it persists, check \`journalctl -u ${K0S_SERVICE}\` there, ` +
+      'and that the server runs with `--k0s`. With --enable-worker, k0s responds only once its kubelet has credentials.'
   },
   ClusterUnconfirmed: {
     state: 'unverified',
-    describe: hosts => `Lockkeeper has not confirmed that k0s on ${hosts} is still in its original cluster.`,
+    describe: hosts => `Lockkeeper has not confirmed that k0s on ${hosts} is still in its original cluster, with ` +
+      'that cluster\'s CA.',
     remediation: 'This is expected while k0s starts. If it persists, check that the Kubernetes API responds there.'
+  },
+  VoterUnrecorded: {
+    state: 'unverified',
+    describe: hosts => `The start guard on ${hosts} has not recorded that this controller is a voter, so it may not ` +
+      'hold k0s back if the data goes missing.',
+    remediation: `This is expected just after a join. If it persists, make sure that ${GUARD_DIR} is writable there, ` +
+      `and run ${INSTALL}.`
   },
   NoJoinApi: {
     state: 'unverified',
@@ -113,22 +144,23 @@ const PROBLEMS: Readonly<Record<Exclude<ProtectionReason, 'Verified'>, Protectio
 
 /** Returns the most urgent problem of the local controller, or `Verified` if it has none. */
 export function assessLocalController ({ listen, apiPort }: K0sAttachment, facts: LocalFacts): ProtectionReason {
-  const { config, runningCommand, unit, identity } = facts
+  const { config, runningCommand, unit, identity, ca } = facts
   const unitCommand = unit?.command ?? []
   if (identity === 'rebootstrapped') return 'Rebootstrapped'
+  if (ca === 'mismatch') return 'CaMismatch'
   if (facts.isBuiltInApiServing) return 'BuiltInApiServing'
   if (runningCommand !== undefined && isJoinApiEnabled(runningCommand)) return 'BuiltInApiEnabled'
-  // A variable may supply the flag. In that case, only the running command is conclusive.
-  const isLiteral = isControllerCommand(unitCommand) && !unitCommand.some(arg => arg.includes('$'))
-  if (isLiteral && isJoinApiEnabled(unitCommand)) return 'UnitFlagMissing'
+  if (isControllerCommand(unitCommand) && isJoinApiEnabled(unitCommand)) return 'UnitFlagMissing'
   // The guard cannot see which data directory a wrapper script gives to k0s.
   if (unit?.isGuarded !== true || !isControllerCommand(unitCommand)) return 'GuardMissing'
   if (!facts.isServerRunning) return 'ServerDown'
   // Unlike `validateK0sListen`, this also applies behind a load balancer.
   const isOnFormerPort = listen.port === apiPort && config.apiPort !== apiPort
   if (isOnFormerPort || validateK0sListen(config, listen) !== undefined) return 'ListenMismatch'
+  if (!facts.isNextStartKnown) return 'ConfigUnknown'
   if (runningCommand === undefined) return 'K0sStatusUnknown'
-  return identity === 'confirmed' ? 'Verified' : 'ClusterUnconfirmed'
+  if (identity !== 'confirmed' || ca !== 'confirmed') return 'ClusterUnconfirmed'
+  return facts.isVoterRecorded ? 'Verified' : 'VoterUnrecorded'
 }
 
 /** Returns the state that a reason implies. */

@@ -1,16 +1,24 @@
-/** Formats the start guard's refusals, for the journal and for `doctor`. */
+/** Explains why a k0s controller does not run: a refusal of the start guard, or the removal of its member. */
+import { join } from 'node:path'
 import { quoteShellArg } from '../lib/sanitize.ts'
 import { errorFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
-import type { StartRefusal } from './start-rules.ts'
+import type { DataPaths } from './launch.ts'
+import { GUARD_DIR } from './record.ts'
+import type { JoinTokenState, StartRefusal } from './start-rules.ts'
 import { K0S_SERVICE } from './unit.ts'
 
 /** deploy/systemd/k0s-guard.conf recognizes a refusal by this prefix, and uses it for its own refusal too. */
 const REFUSAL_PREFIX = 'refusing to start k0s: '
 
+const DATA_MISSING = 'this controller belongs to a cluster, but has neither etcd data nor a join token. ' +
+  'It would create a second cluster.'
+const TOKEN_UNCHANGED = 'this controller has been an etcd member, but its data is missing. It is waiting for the ' +
+  'data, because joining again with its old token would replace that member.'
 const CHECK_LOCATION = 'If the data is on a disk that is not mounted, mount it. If you changed the location of the ' +
   'data, change it back.'
-const CREATE_TOKEN = 'To rejoin, run `k0s token create --role controller` on a healthy controller'
+const IF_DATA_IS_LOST = 'If the data is lost, rejoin:'
+const CREATE_TOKEN = 'run `k0s token create --role controller` on a healthy controller'
 const USE_TOKEN_FILE = 'Add --token-file=/etc/k0s/token to ExecStart= with ' +
   `\`systemctl edit --full ${K0S_SERVICE}\`.`
 const START_OVER = 'To create a new, empty cluster instead, run `lockkeeper uninstall server`, then ' +
@@ -28,31 +36,34 @@ export function formatRefusal (refusal: StartRefusal, k0sDir: string): string {
   return [REFUSAL_PREFIX + cause, ...remedies].join('\n')
 }
 
-function explain (refusal: StartRefusal, k0sDir: string): readonly [cause: string, ...remedies: string[]] {
-  const restore = `If no controller has the data, run \`systemctl stop ${K0S_SERVICE}\`, move any files out of ` +
-    `${k0sDir}/etcd, and run \`k0s restore --data-dir ${quoteShellArg(k0sDir)} FILE\` and ` +
-    `\`systemctl start ${K0S_SERVICE}\`.`
+type Explanation = readonly [cause: string, ...remedies: string[]]
+
+function explain (refusal: StartRefusal, k0sDir: string): Explanation {
+  const restore = describeRestore(k0sDir)
   switch (refusal.reason) {
-    case 'DataLost':
+    case 'DataMissing':
+      return [DATA_MISSING, CHECK_LOCATION, `${IF_DATA_IS_LOST} ${describeNewToken(undefined)}`, restore, START_OVER]
+    case 'TokenUnchanged':
+      return [TOKEN_UNCHANGED, CHECK_LOCATION, `${IF_DATA_IS_LOST} ${describeNewToken(refusal.source)}`, restore]
+    case 'RecordMissing':
       return [
-        'this controller belongs to a cluster, but has neither etcd data nor a join token. ' +
-        'It would create a second cluster.',
+        `this controller has no etcd data, and the record of its past in ${GUARD_DIR} is missing or damaged.`,
         CHECK_LOCATION,
-        `${CREATE_TOKEN}, and save the output here as /etc/k0s/token. ${USE_TOKEN_FILE}`,
-        restore,
-        START_OVER
+        'Otherwise, run `lockkeeper install server --k0s`, which records a new controller. k0s then joins if it has ' +
+        'a token, and creates a new cluster if it has none.'
       ]
     case 'TokenUnusable':
       return [
         `this controller has no etcd data, and ${refusal.source} has no controller join token.`,
         CHECK_LOCATION,
-        `${CREATE_TOKEN}, and put the output in ${refusal.source}.`,
+        `To join, ${describeNewToken(refusal.source)}`,
         restore
       ]
     case 'TokenIgnored':
       return [
         'this controller has no etcd data, and its k0s is too old to read K0S_TOKEN. It would create a second cluster.',
-        `Save the token as /etc/k0s/token. ${USE_TOKEN_FILE}`
+        CHECK_LOCATION,
+        `To join, remove that variable, and ${describeNewToken(undefined)}`
       ]
     case 'WalMissing':
       return [
@@ -78,6 +89,38 @@ function explain (refusal: StartRefusal, k0sDir: string): readonly [cause: strin
     case 'DataUnknown':
       return ['cannot tell whether this controller has its etcd data.', refusal.message]
   }
+}
+
+function describeRestore (k0sDir: string): string {
+  return `If no controller has the data, run \`systemctl stop ${K0S_SERVICE}\`, move any files out of ` +
+    `${k0sDir}/etcd, and run \`k0s restore --data-dir ${quoteShellArg(k0sDir)} FILE\` and ` +
+    `\`systemctl start ${K0S_SERVICE}\`.`
+}
+
+/** @param source where k0s takes its token from, if it has one */
+function describeNewToken (source: string | undefined): string {
+  if (source !== undefined) return `${CREATE_TOKEN}, and put the output in ${source}.`
+  return `${CREATE_TOKEN}, and save the output here as /etc/k0s/token. ${USE_TOKEN_FILE}`
+}
+
+/**
+ * Returns the finding for a controller whose member was removed. Its etcd can never start on that data again.
+ * @param memberId in hexadecimal
+ */
+export function removalFinding (memberId: string, { etcdDir, walDir }: DataPaths, token: JoinTokenState): Finding {
+  const memberDir = join(etcdDir, 'member')
+  const move = `mv ${quoteShellArg(memberDir)} ${quoteShellArg(`${memberDir}.removed-${memberId}`)}`
+  const hasSeparateWal = walDir !== join(memberDir, 'wal')
+  const remediation = [
+    `To rejoin, run \`systemctl stop ${K0S_SERVICE}\` and \`${move}\`.`,
+    ...hasSeparateWal ? [`Move the files out of ${walDir} too.`] : [],
+    `Then ${describeNewToken('source' in token ? token.source : undefined)}`,
+    `Finally, run \`systemctl start ${K0S_SERVICE}\`.`,
+    'To retire this controller instead, stop k0s, and run `lockkeeper uninstall server` and `k0s reset`.'
+  ]
+  const message = `The etcd member of this controller (${memberId}) has left its cluster or was removed from it, so ` +
+    'k0s cannot start.'
+  return errorFinding('MemberRemoved', message, remediation.join(' '))
 }
 
 /** Returns a finding if the error with which k0s's unit failed is a refusal of the start guard. */

@@ -4,6 +4,9 @@
  * k0s takes etcd's `member/snap/db` as proof that it has joined. Up to 1.28, 1.29.12, 1.30.8 and 1.31.4, the CA files
  * suffice. Both exist before a join is complete. Unless k0s decides to join, it starts etcd with the defaults, and an
  * etcd without a WAL then bootstraps a cluster.
+ *
+ * A missing WAL does not prove that the data is lost, because its disk may be mounted a moment later. So a former voter
+ * joins again only at the operator's request.
  */
 
 export type EtcdData =
@@ -24,24 +27,57 @@ export type EtcdData =
 
 export type JoinTokenState =
   | { readonly kind: 'none' }
-  | { readonly kind: 'usable', readonly server: string }
+  /** `source` names the file or the setting that holds the token. `hash` identifies its secret. */
+  | { readonly kind: 'usable', readonly source: string, readonly server: string, readonly hash: string }
   /** k0s is configured with a token, but it is missing or malformed. k0sctl overwrites the file after the join. */
   | { readonly kind: 'unusable', readonly source: string }
   /** The token is in K0S_TOKEN, which k0s reads only since 1.35.1. */
   | { readonly kind: 'ignored' }
 
-export interface K0sStartFacts {
-  readonly data: EtcdData
+/**
+ * Identifies one run of `k0s install`, by when it wrote the unit and the link that enables it. Editing the unit changes
+ * only the first time, and enabling it only the second.
+ */
+export interface Installation {
+  readonly unitTime: string
+  readonly linkTime: string
+}
+
+/** The controller's past. The installer creates this record, and the guard and the server update it. */
+export interface StartRecord {
+  /**
+   * - none: it has never had data or tried to join.
+   * - joiner: it has begun a join, and has not been seen with data since.
+   * - voter: it has been seen with data. A learner that restarts counts too, because it may be promoted at any time.
+   */
+  readonly role: 'none' | 'joiner' | 'voter'
+  /** The last token that it was seen with in that role. */
+  readonly tokenHash?: string | undefined
+  readonly installation?: Installation | undefined
+  /** Where etcd kept its WAL when k0s last ran. */
+  readonly walDir?: string | undefined
+}
+
+/** How k0s is set up at some moment. */
+export interface K0sSetup {
   readonly token: JoinTokenState
-  /** Whether this controller has been seen in a cluster, or has tried to join one. */
-  readonly hasPast: boolean
+  /** Undefined if the unit is missing or disabled. */
+  readonly installation: Installation | undefined
+}
+
+export interface K0sStartFacts extends K0sSetup {
+  readonly data: EtcdData
+  /** Whether k0s's data directory has a CA certificate. */
+  readonly hasCa: boolean
+  /** Undefined if the record is missing or damaged. */
+  readonly record: StartRecord | undefined
 }
 
 export type StartRefusal =
-  | { readonly kind: 'refuse', readonly reason: 'DataLost' | 'StorageChanged' | 'TokenIgnored' }
+  | { readonly kind: 'refuse', readonly reason: 'DataMissing' | 'RecordMissing' | 'StorageChanged' | 'TokenIgnored' }
   | { readonly kind: 'refuse', readonly reason: 'WalMissing' | 'WalElsewhere', readonly path: string }
   | { readonly kind: 'refuse', readonly reason: 'DataUnknown', readonly message: string }
-  | { readonly kind: 'refuse', readonly reason: 'TokenUnusable', readonly source: string }
+  | { readonly kind: 'refuse', readonly reason: 'TokenUnchanged' | 'TokenUnusable', readonly source: string }
 
 export type K0sStartDecision =
   /** k0s starts as the member that it was. */
@@ -53,7 +89,8 @@ export type K0sStartDecision =
   | StartRefusal
 
 /** Returns what must happen at this start of k0s. The table is in docs/k0s.md. */
-export function decideK0sStart ({ data, token, hasPast }: K0sStartFacts): K0sStartDecision {
+export function decideK0sStart (facts: K0sStartFacts): K0sStartDecision {
+  const { data, token, record } = facts
   switch (data.kind) {
     case 'member':
       return { kind: 'restart' }
@@ -67,31 +104,102 @@ export function decideK0sStart ({ data, token, hasPast }: K0sStartFacts): K0sSta
     case 'unknown':
       return { kind: 'refuse', reason: 'DataUnknown', message: data.message }
     case 'unused':
-      return hasPast ? { kind: 'refuse', reason: 'StorageChanged' } : { kind: 'bootstrap' }
+      return hasPast(record) ? { kind: 'refuse', reason: 'StorageChanged' } : { kind: 'bootstrap' }
     case 'none':
-      return decideWithoutData(token, hasPast)
+      return decideWithoutData(facts)
   }
 }
 
-function decideWithoutData (token: JoinTokenState, hasPast: boolean): K0sStartDecision {
-  if (token.kind === 'usable') return { kind: 'join' }
-  if (token.kind === 'ignored') return { kind: 'refuse', reason: 'TokenIgnored' }
-  // Older versions do not read the token if they have the CA files.
-  if (token.kind === 'unusable') return { kind: 'refuse', reason: 'TokenUnusable', source: token.source }
-  return hasPast ? { kind: 'refuse', reason: 'DataLost' } : { kind: 'bootstrap' }
+function decideWithoutData (facts: K0sStartFacts): K0sStartDecision {
+  const { token, record } = facts
+  if (record === undefined) return { kind: 'refuse', reason: 'RecordMissing' }
+  switch (token.kind) {
+    case 'none':
+      return hasPast(record) ? { kind: 'refuse', reason: 'DataMissing' } : { kind: 'bootstrap' }
+    case 'ignored':
+      return { kind: 'refuse', reason: 'TokenIgnored' }
+    case 'unusable':
+      // Older versions do not read the token if they have the CA files.
+      return { kind: 'refuse', reason: 'TokenUnusable', source: token.source }
+    case 'usable': {
+      const isRejoinRequested = token.hash !== record.tokenHash || wasReset(facts)
+      const mayJoin = record.role !== 'voter' || isRejoinRequested
+      return mayJoin ? { kind: 'join' } : { kind: 'refuse', reason: 'TokenUnchanged', source: token.source }
+    }
+  }
+}
+
+/** Reports whether the controller may have been in a cluster, or have tried to join one. */
+function hasPast (record: StartRecord | undefined): boolean {
+  return record?.role !== 'none'
+}
+
+/** `k0s reset` leaves no trace of its own. But it deletes the CA, and the unit, which `k0s install` recreates. */
+function wasReset ({ hasCa, installation, record }: K0sStartFacts): boolean {
+  const previous = record?.installation
+  if (hasCa || installation === undefined || previous === undefined) return false
+  return installation.unitTime !== previous.unitTime && installation.linkTime !== previous.linkTime
+}
+
+/** Returns the record of a controller that has been seen with its data. */
+export function recordVoter (record: StartRecord | undefined, setup: K0sSetup): StartRecord {
+  return updateRecord(record, 'voter', setup)
+}
+
+/** Returns the record that must be stored before k0s starts. */
+export function recordStart ({ kind }: Exclude<K0sStartDecision, StartRefusal>, facts: K0sStartFacts): StartRecord {
+  switch (kind) {
+    case 'restart':
+      return recordVoter(facts.record, facts)
+    case 'join':
+      return updateRecord(facts.record, 'joiner', facts)
+    case 'bootstrap':
+      // A bootstrap can fail before there is a cluster, so the server records the voter once it sees one.
+      return { role: 'none' }
+  }
+}
+
+/** Keeps what cannot be observed now. A token file that is missing today may be back at the next boot. */
+function updateRecord (
+  record: StartRecord | undefined, role: StartRecord['role'], { token, installation }: K0sSetup
+): StartRecord {
+  return {
+    role,
+    tokenHash: token.kind === 'usable' ? token.hash : record?.tokenHash,
+    installation: installation ?? record?.installation,
+    walDir: record?.walDir
+  }
+}
+
+/** For each minor version of k0s 1, the first patch release that has k0s #5151. */
+const FIRST_FIXED_PATCH: Readonly<Record<number, number>> = { 29: 13, 30: 9, 31: 5, 32: 1 }
+const FIRST_FIXED_MINOR = 33
+
+/**
+ * Reports whether a version of k0s may take its CA files as proof that it has joined.
+ * @param version the output of `k0s version`, such as `v1.28.14+k0s.0`
+ * @returns true if the version is unknown, because an old one would bootstrap a cluster instead of joining
+ */
+export function takesCaAsProofOfJoin (version: string): boolean {
+  const match = /^v(\d+)\.(\d+)\.(\d+)/.exec(version)
+  if (match === null) return true
+  const [major = 0, minor = 0, patch = 0] = match.slice(1).map(Number)
+  if (major > 1 || minor >= FIRST_FIXED_MINOR) return false
+  const firstFixedPatch = FIRST_FIXED_PATCH[minor]
+  return firstFixedPatch === undefined || patch < firstFixedPatch
 }
 
 export interface UninstallFacts {
   readonly hasWal: boolean
   /** Whether k0s responds at its status socket, which shows that its etcd has data. */
   readonly isResponding: boolean
-  readonly hasPast: boolean
+  readonly record: StartRecord | undefined
 }
 
 /**
  * Reports whether k0s must be stopped before its guard is removed. systemd restarts k0s by itself, and a controller
  * that the guard was holding back would then create a cluster.
  */
-export function mustStopBeforeUninstall ({ hasWal, isResponding, hasPast }: UninstallFacts): boolean {
-  return hasPast && !hasWal && !isResponding
+export function mustStopBeforeUninstall ({ hasWal, isResponding, record }: UninstallFacts): boolean {
+  return hasPast(record) && !hasWal && !isResponding
 }

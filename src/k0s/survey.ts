@@ -4,6 +4,7 @@
  */
 import { hostname } from 'node:os'
 import { join } from 'node:path'
+import { isDeepStrictEqual } from 'node:util'
 import type { ClusterView, ObservedMember } from '../admission/rules/types.ts'
 import { identifyApi } from '../api/identify.ts'
 import type { Responder } from '../api/identify.ts'
@@ -14,13 +15,18 @@ import { hexId, isPending } from '../lib/etcd.ts'
 import { formatUrl, listHosts } from '../lib/net.ts'
 import { readFileIfExists } from '../pki/files.ts'
 import type { K0sAttachment } from '../server/server-file.ts'
+import { readCaState } from './cluster-ca.ts'
+import { isJoinApiEnabled } from './command.ts'
 import { DEFAULT_API_PORT, readK0sConfig } from './config.ts'
 import type { K0sConfig } from './config.ts'
+import { findDataPaths, predictDataPaths } from './launch.ts'
 import { findLocalMember } from './local-member.ts'
 import { assessLocalController, toProtectionState } from './protection.ts'
 import type { LocalFacts } from './protection.ts'
+import { GUARD_DIR, readStartRecord } from './record.ts'
 import { readRunningCommand } from './status.ts'
-import { isJoinApiEnabled, readK0sUnit } from './unit.ts'
+import { readK0sUnit } from './unit.ts'
+import type { K0sUnit } from './unit.ts'
 
 /** Identifies the servers on a host's join API ports. */
 type HostProbe = (host: string) => Promise<Responder[]>
@@ -37,12 +43,33 @@ export async function surveyControllers (
     throw error
   })
   const probe = createHostProbe(attachment, config ?? attachment)
-  if (config === undefined) return surveyMembers(view, isServerRunning ? 'K0sStatusUnknown' : 'ServerDown', probe)
-  const [runningCommand, unit] = await Promise.all([readRunningCommand(config), readK0sUnit()])
+  if (config === undefined) return surveyMembers(view, isServerRunning ? 'ConfigUnknown' : 'ServerDown', probe)
+  const [runningCommand, unit, ca, record] = await Promise.all([
+    readRunningCommand(config),
+    readK0sUnit(),
+    readCaState(attachment.kubeconfig, config.clientCaFile),
+    readStartRecord(GUARD_DIR)
+  ])
   const mayBeServing = runningCommand === undefined || isJoinApiEnabled(runningCommand)
   const isBuiltInApiServing = mayBeServing && (await probe(config.bindAddress ?? '127.0.0.1')).includes('k0s')
-  const facts = { config, runningCommand, unit, identity, isBuiltInApiServing, isServerRunning }
-  return surveyMembers(view, assessLocalController(attachment, facts), probe)
+  const reason = assessLocalController(attachment, {
+    config,
+    runningCommand,
+    unit,
+    isNextStartKnown: unit !== undefined && await leadsToSameData(unit, config),
+    isVoterRecorded: record?.role === 'voter',
+    identity,
+    ca,
+    isBuiltInApiServing,
+    isServerRunning
+  })
+  return surveyMembers(view, reason, probe)
+}
+
+/** Tests the guard's reading of the unit against the running k0s, which exposes a wrapper that adds flags. */
+async function leadsToSameData (unit: K0sUnit, running: K0sConfig): Promise<boolean> {
+  const next = await predictDataPaths(unit)
+  return next.ok && isDeepStrictEqual(next.paths, findDataPaths(running, unit.environment))
 }
 
 /** Combines the result for the local controller with the other servers' registrations, and probes the remainder. */

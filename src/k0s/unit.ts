@@ -1,23 +1,32 @@
 /** Reads the k0s controller's systemd unit, and edits the flag that decides whether k0s runs its built-in join API. */
-import { effectiveValues, listAssignments, readDropIns, readUnitFile, splitCommandLine } from '../lib/unit-file.ts'
+import { lstat } from 'node:fs/promises'
+import {
+  effectiveValues, listAssignments, readDropIns, readEnvironment, readUnitFile, selectSection, splitCommandLine,
+  UNIT_DIR
+} from '../lib/unit-file.ts'
 import type { UnitFile } from '../lib/unit-file.ts'
+import { isJoinApiEnabled, JOIN_API_COMPONENT } from './command.ts'
+import type { Installation } from './start-rules.ts'
 
 export const K0S_SERVICE = 'k0scontroller'
-const JOIN_API_COMPONENT = 'control-api'
 export const DISABLE_JOIN_API_FLAG = `--disable-components=${JOIN_API_COMPONENT}`
 
 /** An ExecStart directive, including its continuation lines. */
 const EXEC_START = /^[ \t]*ExecStart[ \t]*=(?:.*\\\n)*.*$/gm
-/** Identifies the ExecStartPre directive of deploy/systemd/k0s-guard.conf. */
-const GUARD_COMMAND = '/lockkeeper guard'
+/** The ExecStartPre directive of deploy/systemd/k0s-guard.conf. With the prefix `-`, a refusal would be ignored. */
+const GUARD_DIRECTIVE = /^\/bin\/sh .*\/lockkeeper guard/
 const SUBCOMMAND = /\s(["']?)controller\1(?=\s|$)/
 const DISABLED_COMPONENTS = /([ \t]?["']?--disable-components(?:=|["']?[ \t]+)["']?)([\w,-]+)(["']?)/g
 
 export interface K0sUnit {
   /** The unit file or drop-in that sets the effective ExecStart. */
   readonly file: UnitFile
+  /** The command in ExecStart, before its variables are expanded. */
+  readonly template: readonly string[]
   /** The command that k0s will run with at its next start. */
   readonly command: readonly string[]
+  /** The variables that the unit sets. */
+  readonly environment: NodeJS.ProcessEnv
   /** Whether the start guard runs before that command. */
   readonly isGuarded: boolean
 }
@@ -27,8 +36,23 @@ export async function readK0sUnit (searchPath?: string[]): Promise<K0sUnit | und
   const unit = await readUnitFile(K0S_SERVICE, searchPath)
   if (unit === undefined) return undefined
   const files = [unit, ...await readDropIns(K0S_SERVICE, searchPath)]
-  const file = files.findLast(({ text }) => listAssignments(text, 'ExecStart').length > 0)
-  return file && { file, command: parseCommand(file), isGuarded: runsGuard(files) }
+  const file = files.findLast(file => listAssignments(serviceSection(file).text, 'ExecStart').length > 0)
+  if (file === undefined) return undefined
+  const template = parseCommand(file)
+  const environment = await readEnvironment(files.map(serviceSection))
+  const command = expandVariables(template, environment)
+  return { file, template, command, environment, isGuarded: runsGuard(files) }
+}
+
+/** Identifies the last run of `k0s install`. Returns undefined if the unit is missing or disabled. */
+export async function readInstallation (unitDir = UNIT_DIR): Promise<Installation | undefined> {
+  async function readTime (path: string): Promise<string | undefined> {
+    const stats = await lstat(path).catch(() => undefined)
+    return stats?.mtime.toISOString()
+  }
+  const unitTime = await readTime(`${unitDir}/${K0S_SERVICE}.service`)
+  const linkTime = await readTime(`${unitDir}/multi-user.target.wants/${K0S_SERVICE}.service`)
+  return unitTime === undefined || linkTime === undefined ? undefined : { unitTime, linkTime }
 }
 
 /** Reports whether the start guard is installed. k0s's unit need not exist yet. */
@@ -37,11 +61,15 @@ export async function isGuardInstalled (): Promise<boolean> {
 }
 
 function runsGuard (files: readonly UnitFile[]): boolean {
-  return effectiveValues(files, 'ExecStartPre').some(line => line.includes(GUARD_COMMAND))
+  return effectiveValues(files.map(serviceSection), 'ExecStartPre').some(line => GUARD_DIRECTIVE.test(line))
+}
+
+function serviceSection (file: UnitFile): UnitFile {
+  return selectSection(file, 'Service')
 }
 
 function parseCommand (file: UnitFile): string[] {
-  return splitCommandLine(effectiveValues([file], 'ExecStart').at(-1) ?? '')
+  return splitCommandLine(effectiveValues([serviceSection(file)], 'ExecStart').at(-1) ?? '')
 }
 
 /**
@@ -54,11 +82,6 @@ export function parseLoadedCommand (property: string, onDisk: readonly string[])
   return line === onDisk.join(' ') ? onDisk : line.split(' ')
 }
 
-/** Reports whether a unit's command shows the arguments of `k0s controller`, rather than hiding them in a script. */
-export function isControllerCommand (command: readonly string[]): boolean {
-  return command.includes('controller')
-}
-
 /** Substitutes environment variables as systemd does: `$NAME` yields any number of arguments, and `${NAME}` text. */
 export function expandVariables (command: readonly string[], environment: NodeJS.ProcessEnv): string[] {
   return command.flatMap(arg => {
@@ -67,27 +90,20 @@ export function expandVariables (command: readonly string[], environment: NodeJS
   })
 }
 
-/** Returns all values of a flag, given as `--flag=value` or `--flag value`. */
-export function listFlagValues (command: readonly string[], flag: string): string[] {
-  return command.flatMap((arg, index) => {
-    if (arg === flag) return command[index + 1] ?? []
-    return arg.startsWith(`${flag}=`) ? arg.slice(flag.length + 1) : []
-  })
-}
-
-/** Reports whether a `k0s controller` command runs the built-in join API. */
-export function isJoinApiEnabled (command: readonly string[]): boolean {
-  return !listFlagValues(command, '--disable-components').some(list => list.split(',').includes(JOIN_API_COMPONENT))
-}
-
 /**
  * Returns the text of a k0s unit with the built-in join API enabled or disabled. Other components are unaffected.
- * @returns undefined if the command is not recognized, for example because it runs a wrapper script
+ * @returns undefined if editing the text cannot achieve that, for example because it runs a wrapper script
  */
-export function setJoinApiEnabled (file: UnitFile, enabled: boolean): string | undefined {
-  if (isJoinApiEnabled(parseCommand(file)) === enabled) return file.text
+export function setJoinApiEnabled (
+  { file, environment }: Pick<K0sUnit, 'file' | 'environment'>, enabled: boolean
+): string | undefined {
+  function hasDesiredState (text: string): boolean {
+    const command = expandVariables(parseCommand({ ...file, text }), environment)
+    return isJoinApiEnabled(command) === enabled
+  }
+  if (hasDesiredState(file.text)) return file.text
   const text = file.text.replace(EXEC_START, enabled ? removeDisableFlag : addDisableFlag)
-  return isJoinApiEnabled(parseCommand({ ...file, text })) === enabled ? text : undefined
+  return hasDesiredState(text) ? text : undefined
 }
 
 function addDisableFlag (directive: string): string {

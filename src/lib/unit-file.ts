@@ -44,17 +44,44 @@ async function readExisting (paths: readonly string[]): Promise<UnitFile[]> {
 
 /** Returns every value that is assigned to a directive, including the empty values that reset a list. */
 export function listAssignments (text: string, directive: string): string[] {
-  const lines = text.replace(/^[ \t]*[#;].*\r?\n?/gm, '').replace(/\\\r?\n/g, ' ').split('\n')
-  return lines.flatMap(line => {
+  return splitLines(text, ' ').flatMap(line => {
     const [, name, value = ''] = /^(\w+)\s*=(.*)$/.exec(line.trim()) ?? []
     return name === directive ? [value.trim()] : []
   })
+}
+
+/** Splits text into lines, after removing the comments and joining each continuation line with `separator`. */
+function splitLines (text: string, separator: string): string[] {
+  return text.replace(/^[ \t]*[#;].*\r?\n?/gm, '').replace(/\\\r?\n/g, separator).split('\n')
 }
 
 /** Returns the values of a list directive, such as ExecStart, that remain after the last reset. */
 export function effectiveValues (files: readonly UnitFile[], directive: string): string[] {
   const values = files.flatMap(({ text }) => listAssignments(text, directive))
   return values.slice(values.lastIndexOf('') + 1)
+}
+
+/** Returns a file with only the lines of one section. systemd ignores a directive that is in another, or in none. */
+export function selectSection ({ path, text }: UnitFile, section: string): UnitFile {
+  const parts = text.split(/^[ \t]*(?=\[[\w-]+\][ \t\r]*$)/m)
+  return { path, text: parts.filter(part => part.startsWith(`[${section}]`)).join('') }
+}
+
+/**
+ * Returns the variables that a unit's files set. As in systemd, EnvironmentFile= takes precedence over Environment=.
+ * An environment file that cannot be read sets none.
+ */
+export async function readEnvironment (files: readonly UnitFile[]): Promise<Record<string, string>> {
+  const assignments = effectiveValues(files, 'Environment').flatMap(splitCommandLine)
+  for (const path of effectiveValues(files, 'EnvironmentFile')) {
+    const text = await readFile(path.replace(/^-/, ''), 'utf8').catch(() => '')
+    assignments.push(...splitLines(text, ''))
+  }
+  const unsetNames = effectiveValues(files, 'UnsetEnvironment').flatMap(splitCommandLine)
+  return Object.fromEntries(assignments.flatMap(assignment => {
+    const [, name, , value = ''] = /^(\w+)\s*=\s*(?!\s)(["']?)(.*)\2$/.exec(assignment.trim()) ?? []
+    return name === undefined || unsetNames.includes(name) ? [] : [[name, value]]
+  }))
 }
 
 /** Quotes a path for a directive such as ReadWritePaths=, which expands `%` specifiers but not `$` variables. */

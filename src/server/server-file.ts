@@ -18,10 +18,10 @@ const K0S_ATTACHMENT = {
     apiPort: NUMBER,
     listen: { type: 'object', properties: { host: TEXT, port: NUMBER }, required: ['port'] },
     kubeconfig: TEXT,
-    /** Path to the record of the controller's cluster. */
-    recordFile: TEXT
+    /** The directory with the records of the controller's past. */
+    recordDir: TEXT
   },
-  required: ['dataDir', 'apiPort', 'listen', 'kubeconfig', 'recordFile']
+  required: ['dataDir', 'apiPort', 'listen', 'kubeconfig', 'recordDir']
 } as const
 
 const SERVER_FILE = {

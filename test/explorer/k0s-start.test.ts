@@ -1,33 +1,42 @@
 import t from 'tap'
-import { decideK0sStart } from '../../src/k0s/start-rules.ts'
 import type { K0sStartFacts } from '../../src/k0s/start-rules.ts'
-import { exploreStarts, FIRST_STARTS, JOINS, KEEPS_DATA, MEMBER_STARTS, ONE_CLUSTER } from './k0s-start.ts'
-import type { Decide } from './k0s-start.ts'
+import {
+  exploreStarts, FIRST_STARTS, JOINS, KEEPS_CA, KEEPS_DATA, KEEPS_MEMBER, MEMBER_STARTS, ONE_CLUSTER, RULES
+} from './k0s-start.ts'
+import type { K0sVersion, Rules } from './k0s-start.ts'
 
-for (const version of ['1.28', '1.36'] as const) {
+for (const version of ['v1.28.14', 'v1.36.3'] as const) {
   t.test(`the start guard keeps its promises on k0s ${version}`, async t => {
-    const { stateCount, broken } = exploreStarts(version, decideK0sStart)
+    const { stateCount, broken } = exploreStarts(version, RULES)
     t.comment(`${stateCount} states`)
     t.same(Object.fromEntries(broken), {})
   })
 }
 
 /** Returns rules that mistake some facts for others. */
-function mistake (applies: (facts: K0sStartFacts) => boolean, change: Partial<K0sStartFacts>): Decide {
-  return facts => decideK0sStart(applies(facts) ? { ...facts, ...change } : facts)
+function mistake (applies: (facts: K0sStartFacts) => boolean, change: Partial<K0sStartFacts>): Partial<Rules> {
+  return { decideK0sStart: facts => RULES.decideK0sStart(applies(facts) ? { ...facts, ...change } : facts) }
 }
 
 t.test('the explorer finds the faults of simpler rules', async t => {
   const none = { kind: 'none' } as const
-  const faults: Array<[string, Decide]> = [
-    [ONE_CLUSTER, mistake(() => true, { hasPast: false })],
+  const usable = { kind: 'usable', source: '', server: '', hash: '' } as const
+  const faults: Array<[promise: string, Partial<Rules>, K0sVersion?]> = [
+    [ONE_CLUSTER, mistake(() => true, { record: { role: 'none' } })],
     [ONE_CLUSTER, mistake(({ token }) => token.kind === 'unusable', { token: none })],
-    [ONE_CLUSTER, mistake(({ token }) => token.kind === 'ignored', { token: { kind: 'usable', server: '' } })],
-    [FIRST_STARTS, mistake(() => true, { hasPast: true })],
+    [ONE_CLUSTER, mistake(({ token }) => token.kind === 'ignored', { token: usable })],
+    [FIRST_STARTS, mistake(() => true, { record: { role: 'joiner' } })],
     [KEEPS_DATA, mistake(({ data }) => data.kind === 'database-only', { data: none })],
+    [KEEPS_MEMBER, mistake(({ record }) => record?.role === 'voter', { record: { role: 'joiner' } })],
+    [KEEPS_MEMBER, { recordVoter: record => record ?? { role: 'none' } }],
+    [KEEPS_CA, { takesCaAsProofOfJoin: () => true }, 'v1.36.3'],
+    [JOINS, { takesCaAsProofOfJoin: () => false }],
+    [JOINS, mistake(() => true, { installation: undefined })],
     [JOINS, mistake(({ token }) => token.kind === 'usable', { data: { kind: 'member' } })],
     [JOINS, mistake(({ data }) => data.kind === 'evicted', { data: { kind: 'member' } })],
     [MEMBER_STARTS, mistake(({ token }) => token.kind === 'unusable', { data: none })]
   ]
-  for (const [promise, decide] of faults) t.ok(exploreStarts('1.28', decide).broken.has(promise), promise)
+  for (const [promise, faultyRules, version = 'v1.28.14'] of faults) {
+    t.ok(exploreStarts(version, { ...RULES, ...faultyRules }).broken.has(promise), promise)
+  }
 })

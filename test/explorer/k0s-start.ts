@@ -1,31 +1,44 @@
 /**
- * Explores every history of one k0s controller under the start guard: starts that fail at each stage, lost and
- * unmounted disks, `k0s reset`, `k0s restore`, and any change of its token. The model of k0s follows `needToJoin` and
- * `Etcd.Start` in versions 1.28 and 1.36. Only the guard's decision is production code.
+ * Explores every history of one k0s controller under the start guard: starts that fail at each stage, lost disks, disks
+ * that are mounted before, during or after a start, `k0s reset`, `k0s restore`, and any change of its token. The model
+ * of k0s follows `needToJoin`, `EnsureCA` and `Etcd.Start` in versions 1.28 and 1.36. The guard's decisions and records
+ * are production code.
  */
-import type { EtcdData, JoinTokenState, K0sStartDecision, K0sStartFacts } from '../../src/k0s/start-rules.ts'
+import { decideK0sStart, recordStart, recordVoter, takesCaAsProofOfJoin } from '../../src/k0s/start-rules.ts'
+import type { EtcdData, JoinTokenState, K0sSetup, K0sStartFacts, StartRecord } from '../../src/k0s/start-rules.ts'
 
 export const ONE_CLUSTER = 'the controller never creates a second cluster'
 export const KEEPS_DATA = 'the data of a voter is never moved or overwritten'
+export const KEEPS_MEMBER = 'a voter whose disk is late is not replaced, unless the operator has asked for that'
+export const KEEPS_CA = 'the guard never makes k0s generate a new CA, unless an old k0s has been asked to rejoin'
 export const MEMBER_STARTS = 'a voter that has its data starts'
 export const FIRST_STARTS = 'a first controller bootstraps'
-export const JOINS = 'a controller that has a token and no data to lose joins at its next start'
+export const JOINS = 'a controller that is meant to join, and has no data to lose, joins at its next start'
 
-export type Decide = (facts: K0sStartFacts) => K0sStartDecision
+export const RULES = { decideK0sStart, recordStart, recordVoter, takesCaAsProofOfJoin }
+export type Rules = typeof RULES
+
 /** 1.28 takes the CA files or the database as proof of a join, and 1.36 only the database. */
-export type K0sVersion = '1.28' | '1.36'
+export type K0sVersion = 'v1.28.14' | 'v1.36.3'
 
 type Disk = 'nothing' | 'empty database' | 'learner' | 'evicted learner' | 'voter' | 'database without WAL'
+type TokenName = 'none' | 'A' | 'B' | 'unusable' | 'ignored'
 
 interface World {
   readonly disk: Disk
-  /** If false, k0s sees an empty directory. */
+  /** If false, k0s sees an empty etcd directory. */
   readonly isMounted: boolean
-  readonly hasCaKey: boolean
-  readonly token: JoinTokenState['kind']
-  readonly hasRecord: boolean
+  readonly hasCa: boolean
+  readonly token: TokenName
+  readonly record: StartRecord
+  /** Whether k0s has been reset and installed since the record was written. */
+  readonly isReinstalled: boolean
   /** Whether there is a cluster that this controller has created, or has begun to join. */
   readonly hasCluster: boolean
+  /** The truth that the record should reflect: whether the controller has had data since it last began a join. */
+  readonly hasHadData: boolean
+  /** The last usable token that it had when it began a join or had data. */
+  readonly usedToken: TokenName
 }
 
 interface Transition {
@@ -34,9 +47,10 @@ interface Transition {
   readonly broken?: string
 }
 
-const TOKENS: Readonly<Record<World['token'], JoinTokenState>> = {
+const TOKENS: Readonly<Record<TokenName, JoinTokenState>> = {
   none: { kind: 'none' },
-  usable: { kind: 'usable', server: 'https://10.0.0.1:9443' },
+  A: { kind: 'usable', source: '/etc/k0s/token', server: 'https://10.0.0.1:9443', hash: 'A' },
+  B: { kind: 'usable', source: '/etc/k0s/token', server: 'https://10.0.0.1:9443', hash: 'B' },
   unusable: { kind: 'unusable', source: '/etc/k0s/token' },
   ignored: { kind: 'ignored' }
 }
@@ -50,22 +64,33 @@ const OBSERVED: Readonly<Record<Disk, EtcdData>> = {
   'database without WAL': { kind: 'database-only', path: '/var/lib/k0s/etcd/member' }
 }
 
+const RECORDED_INSTALLATION = { unitTime: 'before', linkTime: 'before' }
+const NEW_INSTALLATION = { unitTime: 'after', linkTime: 'after' }
+
 const NEW_HOST: World = {
-  disk: 'nothing', isMounted: true, hasCaKey: false, token: 'none', hasRecord: false, hasCluster: false
+  disk: 'nothing',
+  isMounted: true,
+  hasCa: false,
+  token: 'none',
+  record: { role: 'none' },
+  isReinstalled: false,
+  hasCluster: false,
+  hasHadData: false,
+  usedToken: 'none'
 }
 
 /** Returns the number of reachable states, and a shortest history for each broken promise. */
 export function exploreStarts (
-  version: K0sVersion, decide: Decide
+  version: K0sVersion, rules: Rules
 ): { readonly stateCount: number, readonly broken: ReadonlyMap<string, readonly string[]> } {
   const queue = [
     { world: NEW_HOST, history: ['a new host'] },
-    { world: { ...NEW_HOST, hasCaKey: true }, history: ['a new host with its own CA files'] }
+    { world: { ...NEW_HOST, hasCa: true }, history: ['a new host with its own CA files'] }
   ]
   const seen = new Set(queue.map(({ world }) => JSON.stringify(world)))
   const broken = new Map<string, readonly string[]>()
   for (const { world, history } of queue) {
-    for (const next of [...listIncidents(world), ...listStarts(world, version, decide)]) {
+    for (const next of [...listIncidents(world, rules), ...listStarts(world, version, rules)]) {
       const nextHistory = [...history, next.event]
       if (next.broken !== undefined && !broken.has(next.broken)) broken.set(next.broken, nextHistory)
       const key = JSON.stringify(next.world)
@@ -77,43 +102,91 @@ export function exploreStarts (
   return { stateCount: seen.size, broken }
 }
 
-function listIncidents (world: World): Transition[] {
+function listIncidents (world: World, rules: Rules): Transition[] {
   const changes: Record<string, Partial<World>> = {
     'the data is lost': { disk: 'nothing' },
-    'k0s reset': { disk: 'nothing', hasCaKey: false, token: 'none' },
+    'k0s reset and k0s install': { disk: 'nothing', hasCa: false, isReinstalled: true },
     'the disk is mounted or unmounted': { isMounted: !world.isMounted }
   }
-  for (const { kind } of Object.values(TOKENS)) changes[`the token becomes ${kind}`] = { token: kind }
+  for (const token of Object.keys(TOKENS) as TokenName[]) changes[`the token becomes ${token}`] = { token }
   if (world.disk === 'voter') changes['the WAL is lost'] = { disk: 'database without WAL' }
+  if (world.disk === 'voter' && world.isMounted) changes['the server sees the voter'] = observeVoter(world, rules)
   if (world.disk === 'learner') changes['the learner is evicted'] = { disk: 'evicted learner' }
-  if (world.disk === 'nothing' && world.hasCluster) changes['k0s restore'] = { disk: 'voter', hasCaKey: true }
+  if (world.disk === 'nothing' && world.hasCluster) changes['k0s restore'] = { disk: 'voter', hasCa: true }
   return Object.entries(changes).map(([event, change]) => ({ event, world: { ...world, ...change } }))
 }
 
-/** Runs the guard, and then k0s if it may start. */
-function listStarts (world: World, version: K0sVersion, decide: Decide): Transition[] {
-  const disk = world.isMounted ? world.disk : 'nothing'
-  const { kind } = decide({ data: OBSERVED[disk], token: TOKENS[world.token], hasPast: world.hasRecord })
-  const event = `the guard decides to ${kind}`
-  const hasVoterData = disk === 'voter' || disk === 'database without WAL'
-  if (kind === 'join' && hasVoterData) return [{ event, world, broken: KEEPS_DATA }]
-  if (kind === 'refuse' && disk === 'voter') return [{ event, world, broken: MEMBER_STARTS }]
-  const isFirstStart = !world.hasCluster && world.token === 'none'
-  if (kind === 'refuse' && isFirstStart) return [{ event, world, broken: FIRST_STARTS }]
+function describeSetup ({ token, isReinstalled }: World): K0sSetup {
+  return { token: TOKENS[token], installation: isReinstalled ? NEW_INSTALLATION : RECORDED_INSTALLATION }
+}
 
-  const seenByK0s = kind === 'join'
-    ? { ...world, disk: 'nothing', hasCaKey: false } as const
-    : { ...world, disk }
-  const outcomes = kind === 'refuse' ? [] : runK0s(seenByK0s, version)
-  const mustJoin = world.token === 'usable' && !hasVoterData && disk !== 'learner'
-  const canJoin = outcomes.some(outcome => outcome.event === 'k0s joins')
-  if (mustJoin && !canJoin) return [{ event, world, broken: JOINS }]
+function hasUsableToken ({ token }: World): boolean {
+  return TOKENS[token].kind === 'usable'
+}
+
+/** Stores a record. The current installation becomes the recorded one, which keeps the number of states finite. */
+function store (world: World, record: StartRecord, hasHadData: boolean): World {
+  const isCurrent = record.installation === describeSetup(world).installation
+  return {
+    ...world,
+    record: isCurrent ? { ...record, installation: RECORDED_INSTALLATION } : record,
+    isReinstalled: world.isReinstalled && !isCurrent,
+    hasHadData,
+    usedToken: hasUsableToken(world) ? world.token : world.usedToken
+  }
+}
+
+function observeVoter (world: World, rules: Rules): World {
+  return store(world, rules.recordVoter(world.record, describeSetup(world)), true)
+}
+
+/** Reports whether the operator wants the controller to join. */
+function isMeantToJoin (world: World): boolean {
+  const wasReset = world.isReinstalled && !world.hasCa
+  return hasUsableToken(world) && (!world.hasHadData || world.token !== world.usedToken || wasReset)
+}
+
+/** Runs the guard, and then k0s if it may start. */
+function listStarts (world: World, version: K0sVersion, rules: Rules): Transition[] {
+  const disk = world.isMounted ? world.disk : 'nothing'
+  const { hasCa, record } = world
+  const facts: K0sStartFacts = { ...describeSetup(world), data: OBSERVED[disk], hasCa, record }
+  const decision = rules.decideK0sStart(facts)
+  const { kind } = decision
+  const event = `the guard decides to ${kind}`
+  const breaks = (broken: string): Transition[] => [{ event, world, broken }]
+
+  const hasVoterData = disk === 'voter' || disk === 'database without WAL'
+  const isVoterLate = world.disk === 'voter' && !world.isMounted
+  const isFirstStart = !world.hasCluster && world.token === 'none'
+  const hasNothingToLose = !hasVoterData && disk !== 'learner'
+  const mustJoin = hasNothingToLose && (isMeantToJoin(world) || (disk === 'evicted learner' && hasUsableToken(world)))
+  if (kind === 'join' && hasVoterData) return breaks(KEEPS_DATA)
+  if (kind === 'join' && isVoterLate && !isMeantToJoin(world)) return breaks(KEEPS_MEMBER)
+  if (decision.kind === 'refuse') {
+    if (disk === 'voter') return breaks(MEMBER_STARTS)
+    if (isFirstStart) return breaks(FIRST_STARTS)
+    return mustJoin ? breaks(JOINS) : []
+  }
+
+  const isKeyRenamed = kind === 'join' && hasCa && rules.takesCaAsProofOfJoin(version)
+  // If the disk arrives right after the guard has run, k0s finds its database but no CA key.
+  if (isKeyRenamed && isVoterLate && version !== 'v1.28.14') return breaks(KEEPS_CA)
+
+  const recorded = store(world, rules.recordStart(decision, facts), kind === 'restart')
+  const seenByK0s: World = { ...recorded, disk: kind === 'join' ? 'nothing' : disk, hasCa: hasCa && !isKeyRenamed }
+  const outcomes = runK0s(seenByK0s, version)
+  if (mustJoin && !outcomes.some(outcome => outcome.event === 'k0s joins')) return breaks(JOINS)
 
   return outcomes.map(outcome => {
-    const hasRecord = outcome.world.hasRecord || kind !== 'bootstrap'
-    // What k0s writes to the mount point is hidden once the disk is mounted.
-    const diskAfter = world.isMounted ? outcome.world.disk : world.disk
-    const worldAfter = { ...outcome.world, hasRecord, disk: diskAfter }
+    const observed = outcome.world.disk === 'voter' ? observeVoter(outcome.world, rules) : outcome.world
+    const worldAfter = {
+      ...observed,
+      // What k0s writes to the mount point is hidden once the disk is mounted.
+      disk: world.isMounted ? observed.disk : world.disk,
+      // The drop-in puts a renamed key back.
+      hasCa: observed.hasCa || isKeyRenamed
+    }
     return { ...outcome, event: `${event}, and ${outcome.event}`, world: worldAfter }
   })
 }
@@ -122,10 +195,10 @@ function listStarts (world: World, version: K0sVersion, decide: Decide): Transit
 function runK0s (world: World, version: K0sVersion): Transition[] {
   const { disk, token } = world
   const outcome = (event: string, change: Partial<World>): Transition => ({ event, world: { ...world, ...change } })
-  const believesItHasJoined = disk !== 'nothing' || (version === '1.28' && world.hasCaKey)
+  const believesItHasJoined = disk !== 'nothing' || (version === 'v1.28.14' && world.hasCa)
   if (!believesItHasJoined && token === 'unusable') return [outcome('k0s rejects the token', {})]
-  if (!believesItHasJoined && token === 'usable') {
-    const withCa = { hasCluster: true, hasCaKey: true }
+  if (!believesItHasJoined && hasUsableToken(world)) {
+    const withCa = { hasCluster: true, hasCa: true }
     return [
       outcome('k0s cannot reach the join API', { hasCluster: true }),
       outcome('k0s gets only the CA files', withCa),
@@ -137,9 +210,8 @@ function runK0s (world: World, version: K0sVersion): Transition[] {
   if (disk === 'learner') return [outcome('the learner is promoted', { disk: 'voter' })]
   if (disk === 'voter' || disk === 'evicted learner') return [outcome('etcd restarts', {})]
 
-  // The server creates the record once it sees the new cluster.
-  const created = outcome('etcd bootstraps', { disk: 'voter', hasCaKey: true, hasCluster: true, hasRecord: true })
+  const created = outcome('etcd bootstraps', { disk: 'voter', hasCa: true, hasCluster: true })
   const wasMeantToJoin = token !== 'none'
   if (world.hasCluster || wasMeantToJoin) return [{ ...created, broken: ONE_CLUSTER }]
-  return [created, outcome('k0s fails before it starts etcd', { hasCaKey: true })]
+  return [created, outcome('k0s fails before it starts etcd', { hasCa: true })]
 }

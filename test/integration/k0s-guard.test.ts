@@ -33,7 +33,8 @@ async function createEtcdDir (t: Test): Promise<string> {
 
 async function inspect ({ dataDir }: TestMember): Promise<string> {
   const paths = { k0sDir: dirname(dataDir), etcdDir: dataDir, walDir: join(dataDir, 'member', 'wal') }
-  return (await inspectData({ paths, token: { kind: 'usable', server: 'https://127.0.0.1:9443' } })).kind
+  const token = { kind: 'usable', source: 'token', server: 'https://127.0.0.1:9443', hash: '' } as const
+  return (await inspectData({ paths, token })).kind
 }
 
 interface Joined {

@@ -1,4 +1,6 @@
 import t from 'tap'
+import { readStartRecord } from '../../src/k0s/record.ts'
+import { createCa } from '../../src/pki/certificates.ts'
 import { decodeJoinToken } from '../../src/tokens/join-token.ts'
 import { freeUrl } from '../support/free-url.ts'
 import { joinAsK0s, startK0s, startK0sServer } from '../support/k0s.ts'
@@ -50,6 +52,19 @@ t.test('a controller that has bootstrapped again admits no joiners, even with a 
   // As after `k0s restore`.
   k0s.kubernetes.clusterUid = originalUid
   t.equal(await requestCa(), 200)
+})
+
+t.test('the server records a voter, and reports a CA that is not the cluster\'s', async t => {
+  const k0s = await startK0s(t)
+  const server = await startK0sServer(t, k0s)
+  t.has(await until('there is a record', async () => readStartRecord(server.dataDir)), { role: 'voter' })
+
+  const readReason = async (): Promise<unknown> =>
+    (await readStatus(server)).admission.protection?.controllers[0]?.reason
+  t.not(await readReason(), 'CaMismatch')
+  const olderCa = await createCa('kubernetes-ca')
+  k0s.kubernetes.clientCas = olderCa.cert + k0s.kubernetes.clientCas
+  t.equal(await readReason(), 'CaMismatch')
 })
 
 t.test('serve --k0s waits until k0s has created its files', async t => {

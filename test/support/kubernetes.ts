@@ -1,4 +1,4 @@
-/** A fake Kubernetes API server that serves Secrets and the kube-system namespace over mutual TLS. */
+/** A fake Kubernetes API server that serves Secrets, the kube-system namespace and the client CA over mutual TLS. */
 import { randomUUID } from 'node:crypto'
 import { once } from 'node:events'
 import { writeFile } from 'node:fs/promises'
@@ -15,6 +15,8 @@ export interface TestKubernetes {
   readonly secrets: Map<string, Readonly<Record<string, string>>>
   /** The UID of the kube-system namespace, which identifies a cluster. */
   clusterUid: string
+  /** The CA certificates that the cluster's API servers have published. */
+  clientCas: string
   /** The method and URL of each request received. */
   readonly calls: readonly string[]
   /** Injects faults: 200 serves requests normally, 0 makes them hang, and any other status makes them fail. */
@@ -28,6 +30,7 @@ export interface KubernetesOptions {
 
 const NAMESPACE_PATH = '/api/v1/namespaces/kube-system'
 const SECRETS_PATH = `${NAMESPACE_PATH}/secrets`
+const CLIENT_CA_PATH = `${NAMESPACE_PATH}/configmaps/extension-apiserver-authentication`
 const TOKEN_TYPE = 'bootstrap.kubernetes.io/token'
 
 /** Starts the fake API server with a certificate from `ca`, and stops it on teardown. */
@@ -38,6 +41,7 @@ export async function startKubernetes (
   const kubernetes: TestKubernetes = {
     secrets: new Map(),
     clusterUid,
+    clientCas: ca.cert,
     calls,
     responseStatus: 200,
     async writeKubeconfig (file) {
@@ -99,11 +103,15 @@ interface NewSecret {
   readonly stringData: Readonly<Record<string, string>>
 }
 
-function serve ({ secrets, clusterUid }: TestKubernetes, method: string, url: URL, body: string): ApiResponse {
+function serve (kubernetes: TestKubernetes, method: string, url: URL, body: string): ApiResponse {
+  const { secrets, clusterUid, clientCas } = kubernetes
   const { pathname, searchParams } = url
   if (method === 'GET' && pathname === NAMESPACE_PATH) {
     const metadata = { name: 'kube-system', uid: clusterUid }
     return { status: 200, content: { apiVersion: 'v1', kind: 'Namespace', metadata } }
+  }
+  if (method === 'GET' && pathname === CLIENT_CA_PATH) {
+    return { status: 200, content: { apiVersion: 'v1', kind: 'ConfigMap', data: { 'client-ca-file': clientCas } } }
   }
   if (method === 'GET' && pathname === SECRETS_PATH && searchParams.get('fieldSelector') === `type=${TOKEN_TYPE}`) {
     const items = [...secrets].map(([name, data]) => secretObject(name, data))

@@ -82,6 +82,6 @@ t.test('only a platform names its own commands', async t => {
   const anywhere = ['src/cli/commands/', 'src/cli/program.ts']
   const systemd = [...anywhere, 'src/platforms/systemd/', 'src/k0s/']
   t.same(listFilesMatching(/systemctl |journalctl |install member/, systemd), [])
-  t.same(listFilesMatching(/kubectl |helm /, [...anywhere, 'src/platforms/kubernetes/']), [])
+  t.same(listFilesMatching(/(?<!k0s )kubectl |helm /, [...anywhere, 'src/platforms/kubernetes/']), [])
   t.same(listFilesMatching(/lockkeeper (join|run) --(data-dir|move-aside|token-file)/, anywhere), [])
 })

@@ -8,6 +8,8 @@ export interface MemberStatus {
   readonly leader: MemberId | undefined
   readonly raftIndex: bigint
   readonly raftAppliedIndex: bigint
+  /** The revision of the key space. Absent if the status was built from metrics. */
+  readonly revision?: bigint | undefined
   /** Errors reported by etcd: alarms ("memberID:… alarm:NOSPACE") and "etcdserver: no leader". */
   readonly errors: readonly string[]
 }

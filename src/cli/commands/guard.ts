@@ -1,10 +1,9 @@
 import { Command } from 'commander'
-import { DEFAULT_DATA_DIR } from '../../k0s/config.ts'
+import { GUARD_DIR } from '../../k0s/record.ts'
 import { formatRefusal } from '../../k0s/refusals.ts'
 import { ERROR_PREFIX } from '../../lib/errors.ts'
 import { sanitizeLines } from '../../lib/sanitize.ts'
-import { guardStart, readPendingLaunch } from '../../platforms/systemd/k0s-guard/guard.ts'
-import { SERVICES } from '../../platforms/systemd/units.ts'
+import { guardStart, readPendingStart } from '../../platforms/systemd/k0s-guard/guard.ts'
 
 /** Creates the command that deploy/systemd/k0s-guard.conf runs. */
 export function guardCommand (): Command {
@@ -15,9 +14,8 @@ export function guardCommand (): Command {
       'the refusal. See docs/k0s.md.')
     .action(async () => {
       const log = (message: string): void => { process.stderr.write(`${message}\n`) }
-      const launch = await readPendingLaunch(process.env)
-      const decision = await guardStart(launch, { serverDir: SERVICES.server.dataDir, log })
-      const k0sDir = (launch.ok ? launch.paths?.k0sDir : undefined) ?? DEFAULT_DATA_DIR
+      const start = await readPendingStart(process.env)
+      const { decision, k0sDir } = await guardStart(start, { recordDir: GUARD_DIR, log })
       const verdict = decision.kind === 'refuse' ? ERROR_PREFIX + formatRefusal(decision, k0sDir) : 'allow'
       process.stdout.write(`${sanitizeLines(verdict)}\n`)
     })

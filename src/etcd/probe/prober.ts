@@ -185,6 +185,7 @@ function toStatus (reply: StatusReply): MemberStatus {
     leader: reply.leader === '0' ? undefined : memberId(reply.leader),
     raftIndex: BigInt(reply.raftIndex),
     raftAppliedIndex: BigInt(reply.raftAppliedIndex),
+    revision: reply.header.revision === undefined ? undefined : BigInt(reply.header.revision),
     errors: reply.errors
   }
 }

@@ -14,6 +14,7 @@ import { describeAttachment } from '../../k0s/attachment.ts'
 import { readK0sConfig, validateK0sListen } from '../../k0s/config.ts'
 import type { K0sConfig } from '../../k0s/config.ts'
 import { requireK0sEtcd } from '../../k0s/defaults.ts'
+import { GUARD_DIR } from '../../k0s/record.ts'
 import { errorMessage, hasErrorCode, LockkeeperError, UsageError } from '../../lib/errors.ts'
 import { formatUrl } from '../../lib/net.ts'
 import { findPathOwner } from '../../lib/path-owner.ts'
@@ -30,7 +31,6 @@ import { checkListenAddress } from '../../server/address.ts'
 import { checkServerReady } from '../../server/health.ts'
 import type { Readiness } from '../../server/health.ts'
 import { asServerOwner, readServerFile, serverFilePath } from '../../server/server-file.ts'
-import { listGuardFiles } from './k0s-guard/state.ts'
 import { isHiddenFromServices, listAccessChecks } from './preflight/access.ts'
 import { runChecks } from './preflight/checks.ts'
 import type { PreflightCheck } from './preflight/checks.ts'
@@ -174,7 +174,7 @@ async function planK0s (
     releasedPort: joinApi.isRestart ? config.apiPort : undefined,
     pendingDir: controller.isMemberRunning ? undefined : k0sDir
   })
-  const guard = await planGuard(controller, dataDir, program.path)
+  const guard = await planGuard(controller, program.path)
   if (!controller.isMemberRunning) {
     return {
       // k0s comes last, because a rollback would restart it without the guard.
@@ -220,7 +220,9 @@ async function planAttachedService (request: ServerRequest, expected: ExpectedCh
   const program = await planProgram('root', request.binDir)
   const commonChecks = await listCommonChecks(flags, dataDir, 'root', expected)
   await runChecks([() => { requireRootOwnedState(dataDir) }, ...commonChecks])
-  const forceRestart = await isAttachedServerStale(dataDir, flags, expected.pendingDir !== undefined)
+  // systemd makes the guard's directory writable for the server only if it exists when the server starts.
+  const lacksGuardDir = flags.k0s !== undefined && !existsSync(GUARD_DIR)
+  const forceRestart = lacksGuardDir || await isAttachedServerStale(dataDir, flags, expected.pendingDir !== undefined)
   const service = await planServerService(request, program, { dataDir, isAttached: true, forceRestart })
   const prepare = [
     ...service.stop,
@@ -283,20 +285,17 @@ async function planServerService (
 async function restoreStateOnRollback (dataDir: string, { onRollback }: Transaction): Promise<void> {
   const path = serverFilePath(dataDir)
   const requireSameDirectory = await pinDirectory(dataDir)
-  const existing = await listPaths(dataDir)
-  const isFirstUse = existing.every(entry => listGuardFiles(dataDir).includes(entry))
+  const isFirstUse = (await listPaths(dataDir)).length === 0
   const content = await asServerOwner(dataDir, async () => readStateFile(path))
   onRollback(`restore the contents of ${dataDir}`, async () => asServerOwner(dataDir, async () => {
     await requireSameDirectory()
-    if (isFirstUse) await removeEntriesExcept(dataDir, existing)
+    if (isFirstUse) await removeEntries(dataDir)
     if (content !== undefined) await writeFileAtomic(path, content)
   }))
 }
 
-async function removeEntriesExcept (directory: string, kept: readonly string[]): Promise<void> {
-  for (const path of await listPaths(directory)) {
-    if (!kept.includes(path)) await rm(path, { recursive: true })
-  }
+async function removeEntries (directory: string): Promise<void> {
+  for (const path of await listPaths(directory)) await rm(path, { recursive: true })
 }
 
 async function listPaths (directory: string): Promise<string[]> {

@@ -1,10 +1,14 @@
 /** Plans `lockkeeper uninstall`. Data directories and the service user are kept. */
+import { formatMember } from '../../admission/rules/quorum.ts'
+import { toAdmissionDeps, withEtcd } from '../../etcd/connect.ts'
 import { readK0sConfig } from '../../k0s/config.ts'
-import { mayHaveRecord, recordPath } from '../../k0s/record.ts'
+import { GUARD_DIR, readStartRecord } from '../../k0s/record.ts'
 import { mustStopBeforeUninstall } from '../../k0s/start-rules.ts'
 import { DISABLE_JOIN_API_FLAG, K0S_SERVICE } from '../../k0s/unit.ts'
 import { LockkeeperError, RefusedError, UsageError } from '../../lib/errors.ts'
+import { hexId, isPending } from '../../lib/etcd.ts'
 import { formatUrl } from '../../lib/net.ts'
+import type { Result } from '../../lib/result.ts'
 import { isListening } from '../../member/etcd/urls.ts'
 import { readFence } from '../../member/fencing/files.ts'
 import { decideNextStep } from '../../member/join/decide.ts'
@@ -18,7 +22,7 @@ import { asMemberOwner, isMemberDirReserved, readMemberFile } from '../../member
 import { hasWal } from '../../member/storage/data-dir.ts'
 import { systemdPlatform } from './platform.ts'
 import { inspectController } from './preflight/k0s.ts'
-import { guardRestart } from './quorum.ts'
+import { guardRestart, readCluster } from './quorum.ts'
 import { loadServerEtcdOptions } from './server.ts'
 import { ensureAbsent } from './steps/files.ts'
 import { planGuardRemoval } from './steps/k0s-guard.ts'
@@ -35,7 +39,9 @@ const FORCE_HINT = 'To uninstall anyway, use --force. The member then counts tow
   '`lockkeeper member remove`'
 const FLAG_HINT = `If k0sctl or another tool starts k0s, remove ${DISABLE_JOIN_API_FLAG} from its configuration ` +
   'too, or this controller will be left without a join API.'
-const STOP_HINT = 'k0s has no etcd data, so it was stopped. Its next start, also at boot, can create a new cluster.'
+const STOP_HINT = 'k0s has no etcd data, so it was stopped. Its next start, also at boot, can create a new cluster. ' +
+  'If its data is on a disk that is not mounted, mount that first. To join a cluster without Lockkeeper, run ' +
+  '`k0s reset`, `k0s install controller` with a token, and `k0s start`.'
 
 /** Plans to remove a server that does not replace k0s's join API. */
 export async function planServerUninstall (): Promise<Plan> {
@@ -50,7 +56,7 @@ export async function planK0sUninstall (): Promise<Plan> {
   const { dataDir } = SERVICES.server
   const config = await readK0sConfig()
   const controller = await inspectController(config)
-  const mustStopK0s = mustStopBeforeUninstall({ ...controller, hasPast: mayHaveRecord(recordPath(dataDir)) })
+  const mustStopK0s = mustStopBeforeUninstall({ ...controller, record: await readStartRecord(GUARD_DIR) })
   const stopSteps = mustStopK0s ? ensureStopped(K0S_SERVICE, controller.state, { awaitsRecovery: false }) : []
   const k0s = await planK0sJoinApi(config, true, { mayRestart: !mustStopK0s })
   const url = formatUrl('https', config.bindAddress ?? '127.0.0.1', config.apiPort)
@@ -62,10 +68,33 @@ export async function planK0sUninstall (): Promise<Plan> {
   // A controller that is already broken must not prevent uninstalling.
   if (k0s.isRestart && (await checkK0sUsable(config)).ok) k0sSteps.push(k0s.verify, verifyApi)
   return {
-    steps: await planServerRemoval(k0sSteps),
+    steps: [awaitJoinStep(dataDir), ...await planServerRemoval(k0sSteps)],
     restartGuard: k0s.isRestart ? guardRestart(async () => loadServerEtcdOptions(dataDir)) : undefined,
     summarize: async () => [describeRemoval('server'), FLAG_HINT, ...stopSteps.length > 0 ? [STOP_HINT] : []].join(' ')
   }
+}
+
+/** k0s never evicts a learner, and before 1.35.5 never promotes one. So the last server must not leave one behind. */
+function awaitJoinStep (dataDir: string): Step {
+  return verifyStep('confirm that no join is in progress', async transaction => {
+    await waitUntil(async () => checkNoJoinInProgress(dataDir), transaction)
+  })
+}
+
+async function checkNoJoinInProgress (dataDir: string): Promise<Result> {
+  // A server that is stopped or cannot reach etcd is completing no join, and must not prevent uninstalling.
+  const { status } = await readServiceState(SERVICES.server.name)
+  const etcd = status === 'running' ? await loadServerEtcdOptions(dataDir).catch(() => undefined) : undefined
+  if (etcd === undefined) return { ok: true }
+  const cluster = await withEtcd(etcd, async connection => readCluster(toAdmissionDeps(connection)))
+  if (!cluster.ok || cluster.view.stale) return { ok: true }
+
+  const { lock, members } = cluster.view
+  const joiner = members.find(member => member.id === lock?.value.memberId && isPending(member))
+  if (joiner === undefined) return { ok: true }
+  const message = `waiting until ${formatMember(joiner)} has been promoted or evicted. To cancel its join, run ` +
+    `\`lockkeeper member remove ${hexId(joiner.id)}\``
+  return { ok: false, message }
 }
 
 /**

@@ -5,11 +5,12 @@ import type { K0sConfig, K0sPaths } from '../../../src/k0s/config.ts'
 
 const DEFAULTS: K0sConfig = {
   dataDir: '/var/lib/k0s',
-  etcd: { dataDir: '/var/lib/k0s/etcd', walDir: undefined },
+  etcd: { dataDir: '/var/lib/k0s/etcd', walDir: undefined, hasConfigFile: false },
   apiPort: 9443,
   address: undefined,
   bindAddress: undefined,
   externalAddress: undefined,
+  clientCaFile: '/var/lib/k0s/pki/ca.crt',
   statusSocket: undefined
 }
 const RUNTIME_CONFIG = `spec:
@@ -56,7 +57,9 @@ t.test('finds the WAL wherever the configuration or the environment puts it', as
     ['{ extraArgs: { data-dir: /data } }', {}, '/data/member/wal'],
     ['{ extraArgs: { data-dir: /data, wal-dir: /wal } }', {}, '/wal'],
     ['{ extraArgs: { wal-dir: relative } }', {}, '/k0s/relative'],
-    ['{ extraArgs: { wal-dir: /wal }, rawArgs: [--wal-dir, /raw] }', {}, '/raw']
+    ['{ extraArgs: { wal-dir: /wal }, rawArgs: [--wal-dir, /raw] }', {}, '/raw'],
+    ['{ rawArgs: [-wal-dir=/raw] }', {}, '/raw'],
+    ['{ EXTRAARGS: { data-dir: /data, Wal-Dir: /not-a-flag } }', {}, '/data/member/wal']
   ]
   for (const [etcdSpec, environment, walDir] of cases) {
     const paths = pathsIn(t.testdir({ 'k0s.yaml': `spec: { storage: { etcd: ${etcdSpec} } }` }))
@@ -69,13 +72,36 @@ t.test('knows when k0s runs no etcd', async t => {
   const cases: Array<[storageSpec: string, flags: string[], runsEtcd: boolean]> = [
     ['{ type: kine }', [], false],
     ['{ etcd: { externalCluster: { endpoints: [https://etcd] } } }', [], false],
-    ['{}', ['--single=true'], false],
+    ['{ Type: kine }', [], false],
+    ['{}', ['--single=true'], true],
     ['{ type: etcd }', ['--single'], true],
     ['{ etcd: { externalCluster: null } }', ['--single=false'], true]
   ]
   for (const [storageSpec, flags, runsEtcd] of cases) {
     const paths = pathsIn(t.testdir({ 'k0s.yaml': `spec: { storage: ${storageSpec} }` }))
     t.equal((await readStartupConfig(['k0s', 'controller', ...flags], paths)).etcd !== undefined, runsEtcd, storageSpec)
+  }
+})
+
+t.test('--single selects kine unless the configuration has a storage section', async t => {
+  t.equal((await readStartupConfig(['k0s', 'controller', '--single'], pathsIn(t.testdir()))).etcd, undefined)
+})
+
+t.test('matches fields in any letter case, as k0s does', async t => {
+  const config = 'Spec: { API: { K0SAPIPORT: 9444 }, Storage: { Etcd: { extraargs: { data-dir: /data } } } }'
+  const paths = pathsIn(t.testdir({ 'k0s.yaml': config }))
+  t.has(await readK0sConfig(undefined, paths), { apiPort: 9444, etcd: { dataDir: '/data' } })
+})
+
+t.test('does not guess between two spellings of a field', async t => {
+  const paths = pathsIn(t.testdir({ 'k0s.yaml': 'spec: { storage: {}, Storage: { type: kine } }' }))
+  await t.rejects(readK0sConfig(undefined, paths), /both storage and Storage/)
+})
+
+t.test('does not take the defaults for a configuration file that is missing or on stdin', async t => {
+  const dir = t.testdir()
+  for (const file of [join(dir, 'missing.yaml'), '-']) {
+    await t.rejects(readStartupConfig(['k0s', 'controller', `--config=${file}`], pathsIn(dir)), /no such file/)
   }
 })
 

@@ -11,7 +11,7 @@ const ENABLED = ['k0s', 'controller']
 const DISABLED = [...ENABLED, '--disable-components=helm,control-api']
 const config = {
   dataDir: '/k0s', apiPort: 9443, address: '10.0.0.1', bindAddress: undefined, externalAddress: undefined,
-  etcd: undefined, statusSocket: undefined
+  etcd: undefined, statusSocket: undefined, clientCaFile: ''
 }
 const local = voter('a', { peerUrls: ['https://127.0.0.1:2380'] })
 const members = [local, voter('b'), voter('c')]
@@ -33,7 +33,10 @@ t.test('a controller is verified only if k0s, its unit, its cluster and the list
     config,
     runningCommand: DISABLED,
     unit: guarded(DISABLED),
+    isNextStartKnown: true,
+    isVoterRecorded: true,
     identity: 'confirmed',
+    ca: 'confirmed',
     isBuiltInApiServing: false,
     isServerRunning: true
   }
@@ -42,7 +45,10 @@ t.test('a controller is verified only if k0s, its unit, its cluster and the list
     [{ unit: undefined }, 'GuardMissing'],
     [{ unit: { command: DISABLED, isGuarded: false } }, 'GuardMissing'],
     [{ unit: guarded(['/opt/start-k0s']) }, 'GuardMissing'],
-    [{ unit: guarded([...ENABLED, '$K0S_FLAGS']) }, 'Verified'],
+    [{ isNextStartKnown: false }, 'ConfigUnknown'],
+    [{ isVoterRecorded: false }, 'VoterUnrecorded'],
+    [{ ca: 'mismatch' }, 'CaMismatch'],
+    [{ ca: 'unknown' }, 'ClusterUnconfirmed'],
     [{ unit: guarded(ENABLED) }, 'UnitFlagMissing'],
     [{ identity: 'rebootstrapped', unit: undefined, isBuiltInApiServing: true }, 'Rebootstrapped'],
     [{ identity: 'unknown' }, 'ClusterUnconfirmed'],
@@ -54,7 +60,7 @@ t.test('a controller is verified only if k0s, its unit, its cluster and the list
     [{ config: { ...config, address: '10.0.0.2' } }, 'ListenMismatch'],
     [{ config: { ...config, apiPort: 9444, externalAddress: 'lb' } }, 'ListenMismatch']
   ]
-  const attachment = { ...config, listen: { host: '10.0.0.1', port: 9443 }, kubeconfig: '', recordFile: '' }
+  const attachment = { ...config, listen: { host: '10.0.0.1', port: 9443 }, kubeconfig: '', recordDir: '' }
   for (const [facts, reason] of cases) t.equal(assessLocalController(attachment, { ...healthy, ...facts }), reason)
 })
 

@@ -1,11 +1,18 @@
+import { lutimesSync, rmSync, utimesSync } from 'node:fs'
 import t from 'tap'
+import { isJoinApiEnabled } from '../../../src/k0s/command.ts'
 import {
-  expandVariables, isJoinApiEnabled, parseLoadedCommand, readK0sUnit, setJoinApiEnabled
+  expandVariables, parseLoadedCommand, readInstallation, readK0sUnit, setJoinApiEnabled
 } from '../../../src/k0s/unit.ts'
 import { K0S_GUARD_DROP_IN } from '../../../src/platforms/systemd/assets.ts'
 
 const FLAG = '--disable-components=control-api'
-const edit = (text: string, enabled: boolean): string | undefined => setJoinApiEnabled({ path: '', text }, enabled)
+const HEADER = '[Service]\n'
+
+function edit (directives: string, enabled: boolean, environment = {}): string | undefined {
+  const file = { path: '', text: HEADER + directives }
+  return setJoinApiEnabled({ file, environment }, enabled)?.slice(HEADER.length)
+}
 
 t.test('disables and restores the join API for each ExecStart syntax', async t => {
   const units = {
@@ -41,24 +48,67 @@ t.test('does not edit a command that runs a wrapper', async t => {
 
 t.test('reads the command from a drop-in that overrides the unit', async t => {
   const directory = t.testdir({
-    'k0scontroller.service': `ExecStart=k0s controller ${FLAG}\n`,
-    'k0scontroller.service.d': { 'a.conf': 'ExecStart=\nExecStart=k0s controller\n', 'b.conf': 'Nice=1\n' }
+    'k0scontroller.service': `${HEADER}ExecStart=k0s controller ${FLAG}\n`,
+    'k0scontroller.service.d': {
+      'a.conf': `${HEADER}ExecStart=\nExecStart=k0s controller\n`,
+      'b.conf': `${HEADER}Nice=1\n`,
+      // systemd ignores these two.
+      'c.conf': `ExecStart=\nExecStart=k0s controller ${FLAG}\n`,
+      'd.conf': `${HEADER}[Unit]\nExecStart=\nExecStart=k0s controller ${FLAG}\n`
+    }
   })
   const unit = await readK0sUnit([directory])
   t.match(unit, { file: { path: /a\.conf$/ }, command: ['k0s', 'controller'] })
   t.ok(isJoinApiEnabled(unit?.command ?? []))
 })
 
-t.test('a unit is guarded unless the drop-in is missing, or a later one resets it', async t => {
+t.test('a unit is guarded unless the drop-in is missing, is reset by a later one, or may fail', async t => {
   const cases: Array<[Record<string, string>, boolean]> = [
-    [{ 'a.conf': 'ExecStartPre=/bin/true\n' }, false],
-    [{ 'a.conf': 'ExecStartPre=\n', 'b.conf': K0S_GUARD_DROP_IN }, true],
-    [{ 'b.conf': K0S_GUARD_DROP_IN, 'c.conf': 'ExecStartPre=\n' }, false]
+    [{ 'a.conf': `${HEADER}ExecStartPre=/bin/true\n` }, false],
+    [{ 'a.conf': `${HEADER}ExecStartPre=\n`, 'b.conf': K0S_GUARD_DROP_IN }, true],
+    [{ 'b.conf': K0S_GUARD_DROP_IN, 'c.conf': `${HEADER}ExecStartPre=\n` }, false],
+    [{ 'b.conf': K0S_GUARD_DROP_IN.replace('ExecStartPre=/', 'ExecStartPre=-/') }, false]
   ]
   for (const [dropIns, isGuarded] of cases) {
-    const directory = t.testdir({ 'k0scontroller.service': 'ExecStart=k0s\n', 'k0scontroller.service.d': dropIns })
+    const directory = t.testdir({
+      'k0scontroller.service': `${HEADER}ExecStart=k0s\n`, 'k0scontroller.service.d': dropIns
+    })
     t.equal((await readK0sUnit([directory]))?.isGuarded, isGuarded)
   }
+})
+
+t.test('a variable supplies the flag only if its value has it', async t => {
+  const cases: Array<[directives: string, envFile: string, isEnabled: boolean]> = [
+    ['', '', true],
+    ['Environment=FLAGS=--debug', '', true],
+    [`Environment="FLAGS=--debug ${FLAG}"`, '', false],
+    [`Environment=FLAGS=${FLAG}\nUnsetEnvironment=FLAGS`, '', true],
+    [`Environment=FLAGS=${FLAG}`, 'FLAGS=--debug', true],
+    ['', `# FLAGS=${FLAG}`, true],
+    ['', `FLAGS="--debug \\\n  ${FLAG}"`, false]
+  ]
+  for (const [directives, env, isEnabled] of cases) {
+    const text = `${HEADER}ExecStart=k0s controller $FLAGS\nEnvironmentFile=-${t.testdirName}/env\n${directives}\n`
+    const unit = await readK0sUnit([t.testdir({ 'k0scontroller.service': text, env })])
+    t.equal(isJoinApiEnabled(unit?.command ?? []), isEnabled, directives + env)
+  }
+})
+
+t.test('does not claim to enable a join API that a variable disables', async t => {
+  t.equal(edit('ExecStart=k0s controller $FLAGS\n', true, { FLAGS: FLAG }), undefined)
+})
+
+t.test('identifies an installation by the unit and by the link itself', async t => {
+  const directory = t.testdir({
+    'k0scontroller.service': '',
+    'multi-user.target.wants': { 'k0scontroller.service': t.fixture('symlink', '../k0scontroller.service') }
+  })
+  const link = `${directory}/multi-user.target.wants/k0scontroller.service`
+  utimesSync(`${directory}/k0scontroller.service`, 1, 1)
+  lutimesSync(link, 2, 2)
+  t.match(await readInstallation(directory), { unitTime: '00:00:01', linkTime: '00:00:02' })
+  rmSync(link)
+  t.equal(await readInstallation(directory), undefined)
 })
 
 t.test('expands variables as systemd does', async t => {

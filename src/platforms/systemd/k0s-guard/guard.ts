@@ -1,95 +1,95 @@
 /** The start guard, which deploy/systemd/k0s-guard.conf runs before each start of k0s. */
-import { DEFAULT_DATA_DIR, readK0sConfig } from '../../../k0s/config.ts'
-import { ensureRecord, mayHaveRecord, recordPath } from '../../../k0s/record.ts'
-import { diagnoseRefusal } from '../../../k0s/refusals.ts'
-import { decideK0sStart } from '../../../k0s/start-rules.ts'
-import type { K0sStartDecision } from '../../../k0s/start-rules.ts'
-import { readRunningCommand } from '../../../k0s/status.ts'
-import { K0S_SERVICE, parseLoadedCommand, readK0sUnit } from '../../../k0s/unit.ts'
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
+import { DEFAULT_DATA_DIR } from '../../../k0s/config.ts'
+import type { DataPaths, Invocation } from '../../../k0s/launch.ts'
+import { findRecordFiles, readStartRecord, saveStartRecord } from '../../../k0s/record.ts'
+import { decideK0sStart, recordStart } from '../../../k0s/start-rules.ts'
+import type { EtcdData, Installation, K0sStartDecision, K0sStartFacts } from '../../../k0s/start-rules.ts'
+import { expandVariables, K0S_SERVICE, parseLoadedCommand, readInstallation, readK0sUnit } from '../../../k0s/unit.ts'
 import { errorMessage, UsageError } from '../../../lib/errors.ts'
-import type { Result } from '../../../lib/result.ts'
-import type { Finding } from '../../../status/findings.ts'
-import { readLastFailure, readProperties } from '../systemctl.ts'
+import { readProperties } from '../systemctl.ts'
 import { containsWal, inspectData, predictLaunch } from './facts.ts'
-import type { DataPaths, Launch } from './facts.ts'
 import { markAsJoined, markAsNotJoined } from './markers.ts'
-import { findPathFiles, readPath, savePath } from './state.ts'
+import { readPath, savePath } from './path-files.ts'
 
 const DEFAULT_WAL_DIR = `${DEFAULT_DATA_DIR}/etcd/member/wal`
 
+/** The start of k0s that systemd is preparing. */
+export interface PendingStart extends Invocation {
+  readonly installation: Installation | undefined
+}
+
 export interface GuardContext {
-  /** The server's data directory. */
-  readonly serverDir: string
+  readonly recordDir: string
   readonly log: (message: string) => void
 }
 
+export interface Verdict {
+  readonly decision: K0sStartDecision
+  /** k0s's data directory, for the remedies. */
+  readonly k0sDir: string
+}
+
 /**
- * Predicts the start of k0s that systemd is preparing.
+ * Reads the start of k0s that systemd is preparing.
  * @param environment that of this process, which systemd also gives to k0s
  * @throws UsageError unless this process is part of that start
  */
-export async function readPendingLaunch (environment: NodeJS.ProcessEnv): Promise<Result<Launch>> {
+export async function readPendingStart (environment: NodeJS.ProcessEnv): Promise<PendingStart> {
   const loaded = await readProperties(K0S_SERVICE, 'InvocationID', 'ExecStart')
   if (loaded.InvocationID === '' || loaded.InvocationID !== environment['INVOCATION_ID']) {
     throw new UsageError(`only ${K0S_SERVICE}.service may run this command. To see its last refusal, run ` +
       '`lockkeeper doctor`')
   }
   // systemd runs the command that it has loaded, even if the unit has been edited since.
-  const command = parseLoadedCommand(loaded.ExecStart, (await readK0sUnit())?.command ?? [])
-  return predictLaunch(command, environment)
+  const template = parseLoadedCommand(loaded.ExecStart, (await readK0sUnit())?.template ?? [])
+  return { command: expandVariables(template, environment), environment, installation: await readInstallation() }
 }
 
 /**
- * Decides whether k0s may start, and prepares its files for that start.
+ * Decides whether k0s may start, and prepares its files for that start. A refusal changes none of k0s's files.
  * @throws if a join or a bootstrap cannot be recorded
  */
-export async function guardStart (launch: Result<Launch>, context: GuardContext): Promise<K0sStartDecision> {
-  const { serverDir, log } = context
-  const hasPast = mayHaveRecord(recordPath(serverDir))
-  const files = findPathFiles(serverDir)
-  if (!launch.ok) {
-    // The drop-in makes the same test if Lockkeeper fails.
-    const isMember = containsWal(await readPath(files.walDir) ?? DEFAULT_WAL_DIR)
-    const data = isMember ? { kind: 'member' } as const : { kind: 'unknown', message: launch.message } as const
-    return decideK0sStart({ data, token: { kind: 'none' }, hasPast })
+export async function guardStart (start: PendingStart, { recordDir, log }: GuardContext): Promise<Verdict> {
+  const launch = await predictLaunch(start)
+  const record = await readStartRecord(recordDir)
+  const paths = launch.ok ? launch.paths : undefined
+  const k0sDir = paths?.k0sDir ?? DEFAULT_DATA_DIR
+  const facts: K0sStartFacts = {
+    data: launch.ok ? await inspectData(launch, record?.walDir) : await inspectLastWalDir(recordDir, launch.message),
+    token: launch.ok ? launch.token : { kind: 'none' },
+    installation: start.installation,
+    hasCa: existsSync(join(k0sDir, 'pki', 'ca.crt')),
+    record
   }
+  const decision = decideK0sStart(facts)
+  if (paths === undefined) return { decision, k0sDir }
 
-  const { paths, token } = launch
-  const data = await inspectData(launch, await readPath(files.usedWalDir))
-  const decision = decideK0sStart({ data, token, hasPast })
-  if (paths === undefined) return decision
-  await saveGuardState(decision, paths, serverDir).catch((error: unknown) => {
+  await saveRecords(decision, facts, paths, recordDir).catch((error: unknown) => {
     // A full or read-only disk must not keep a member down. But a joiner that left no record could bootstrap later.
     if (decision.kind === 'join' || decision.kind === 'bootstrap') throw error
-    log(`warning: cannot save the start guard's state: ${errorMessage(error)}`)
+    log(`warning: cannot save the start guard's record: ${errorMessage(error)}`)
   })
   if (decision.kind === 'restart') await markAsJoined(paths)
   if (decision.kind === 'join') {
-    for (const path of await markAsNotJoined(paths, serverDir)) log(`moved a leftover to ${path}, so that k0s joins`)
+    const newPaths = await markAsNotJoined(paths, start, recordDir)
+    for (const path of newPaths) log(`moved a leftover to ${path}, so that k0s joins`)
   }
-  return decision
+  return { decision, k0sDir }
 }
 
-async function saveGuardState ({ kind }: K0sStartDecision, { walDir }: DataPaths, serverDir: string): Promise<void> {
-  const files = findPathFiles(serverDir)
+/** Looks for the WAL where the last start did. The drop-in makes the same test if Lockkeeper fails. */
+async function inspectLastWalDir (recordDir: string, message: string): Promise<EtcdData> {
+  const walDir = await readPath(findRecordFiles(recordDir).walDir) ?? DEFAULT_WAL_DIR
+  return containsWal(walDir) ? { kind: 'member' } : { kind: 'unknown', message }
+}
+
+async function saveRecords (
+  decision: K0sStartDecision, facts: K0sStartFacts, { walDir }: DataPaths, recordDir: string
+): Promise<void> {
   // Even after a refusal, so that the drop-in's own test is not satisfied by a WAL that k0s would no longer use.
-  await savePath(files.walDir, walDir)
-  if (kind === 'refuse') return
-  await savePath(files.usedWalDir, walDir)
-  // A bootstrap can fail before there is a cluster, so the server creates the record once it sees one.
-  if (kind !== 'bootstrap') await ensureRecord(recordPath(serverDir))
-}
-
-/**
- * Returns a finding if the guard refused the last start of k0s.
- * @throws if systemd or the journal is unavailable
- */
-export async function diagnoseLastStart (): Promise<Finding | undefined> {
-  if ((await readK0sUnit())?.isGuarded !== true) return undefined
-  const failure = await readLastFailure(K0S_SERVICE)
-  if (failure === undefined) return undefined
-  // k0s may also have been started by hand. A refusal must be reported even if the configuration is its cause.
-  const runningCommand = await readK0sConfig().then(readRunningCommand, () => undefined)
-  const hasStartedSince = failure.pid !== 0 || runningCommand !== undefined
-  return hasStartedSince ? undefined : diagnoseRefusal(failure.message)
+  await savePath(findRecordFiles(recordDir).walDir, walDir)
+  if (decision.kind === 'refuse') return
+  await saveStartRecord(recordDir, { ...recordStart(decision, facts), walDir })
 }

@@ -3,42 +3,48 @@ import { createHash } from 'node:crypto'
 import { existsSync } from 'node:fs'
 import { mkdir, readFile, rename, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
+import { defaultEtcdDir, listEtcdDirs } from '../../../k0s/launch.ts'
+import type { DataPaths, Invocation } from '../../../k0s/launch.ts'
+import { findRecordFiles } from '../../../k0s/record.ts'
+import { takesCaAsProofOfJoin } from '../../../k0s/start-rules.ts'
 import { ignoreNotFound } from '../../../lib/errors.ts'
 import { moveDataAside } from '../../../member/storage/data-dir.ts'
 import { databasePath } from '../../../member/storage/local-member.ts'
-import { defaultEtcdDir, listEtcdDirs } from './facts.ts'
-import type { DataPaths } from './facts.ts'
-import { findPathFiles, readPath, savePath } from './state.ts'
+import { readK0sVersion } from './facts.ts'
+import { readPath, savePath } from './path-files.ts'
 
 /**
- * Renames the leftovers of an earlier join, so that any version of k0s uses its token. Nothing is deleted.
- * @param serverDir the server's data directory
+ * Renames the leftovers of an earlier join, so that k0s uses its token. Nothing is deleted.
  * @returns the new paths
  */
-export async function markAsNotJoined (paths: DataPaths, serverDir: string): Promise<string[]> {
+export async function markAsNotJoined (paths: DataPaths, invocation: Invocation, recordDir: string): Promise<string[]> {
   const newPaths: Array<string | undefined> = []
   for (const etcdDir of listEtcdDirs(paths)) newPaths.push(await moveDataAside(etcdDir))
-  newPaths.push(await moveCaKeyAside(paths, serverDir))
+  newPaths.push(await moveCaKeyAside(paths, invocation, recordDir))
   return newPaths.filter(path => path !== undefined)
 }
 
 /** The drop-in moves the key back afterward, unless k0s has downloaded it again. */
-async function moveCaKeyAside ({ k0sDir }: DataPaths, serverDir: string): Promise<string | undefined> {
+async function moveCaKeyAside (
+  { k0sDir }: DataPaths, invocation: Invocation, recordDir: string
+): Promise<string | undefined> {
   const path = join(k0sDir, 'pki', 'ca.key')
   const key = await readFile(path).catch(ignoreNotFound)
   if (key === undefined) return undefined
+  // Renaming has a risk: if the data appears before k0s looks for it, k0s does not join, and generates a new CA.
+  if (!takesCaAsProofOfJoin(await readK0sVersion(invocation))) return undefined
   // Named after its content, so that repeated attempts leave one copy, and never overwrite another key.
   const newPath = `${path}.aside-${createHash('sha256').update(key).digest('hex').slice(0, 16)}`
-  await savePath(findPathFiles(serverDir).renamedKey, newPath)
+  await savePath(findRecordFiles(recordDir).renamedKey, newPath)
   await rename(path, newPath)
   return newPath
 }
 
 /** Returns the two names of a CA key that was renamed, and that has been neither put back nor downloaded again. */
 export async function findRenamedCaKey (
-  serverDir: string
+  recordDir: string
 ): Promise<{ readonly path: string, readonly newPath: string } | undefined> {
-  const newPath = await readPath(findPathFiles(serverDir).renamedKey)
+  const newPath = await readPath(findRecordFiles(recordDir).renamedKey)
   if (newPath === undefined) return undefined
   const path = join(dirname(newPath), 'ca.key')
   return existsSync(newPath) && !existsSync(path) ? { path, newPath } : undefined

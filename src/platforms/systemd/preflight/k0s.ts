@@ -1,7 +1,10 @@
 /** Inspects the k0s controller on this host, and checks that the start guard would not keep a healthy one down. */
+import { isDeepStrictEqual } from 'node:util'
 import type { ClusterView } from '../../../admission/rules/types.ts'
 import type { K0sConfig } from '../../../k0s/config.ts'
 import { readIdentity } from '../../../k0s/identity.ts'
+import { findDataPaths, predictDataPaths } from '../../../k0s/launch.ts'
+import type { DataPaths } from '../../../k0s/launch.ts'
 import { REBOOTSTRAPPED_REMEDIATION } from '../../../k0s/protection.ts'
 import { readRunningCommand } from '../../../k0s/status.ts'
 import { K0S_SERVICE, readK0sUnit } from '../../../k0s/unit.ts'
@@ -10,16 +13,12 @@ import { RefusedError, UsageError } from '../../../lib/errors.ts'
 import { hasWal } from '../../../member/storage/data-dir.ts'
 import { EtcdDataError } from '../../../member/storage/data-file.ts'
 import type { K0sAttachment } from '../../../server/server-file.ts'
-import { findDataPaths, predictLaunch } from '../k0s-guard/facts.ts'
-import type { DataPaths } from '../k0s-guard/facts.ts'
 import { readProcessInfo, readServiceState } from '../systemctl.ts'
 import type { ServiceState } from '../systemctl.ts'
 
 export interface K0sController {
   readonly unit: K0sUnit | undefined
   readonly state: ServiceState
-  /** The environment of the k0s process. Empty if k0s is stopped. */
-  readonly environment: NodeJS.ProcessEnv
   /** Undefined if k0s runs no etcd. */
   readonly paths: DataPaths | undefined
   readonly hasWal: boolean
@@ -33,11 +32,12 @@ export interface K0sController {
 export async function inspectController (config: K0sConfig): Promise<K0sController> {
   const [unit, state] = await Promise.all([readK0sUnit(), readServiceState(K0S_SERVICE)])
   const isResponding = await readRunningCommand(config) !== undefined
-  const environment = parseProcessEnvironment(await readProcessInfo(state, 'environ'))
+  const processEnvironment = parseProcessEnvironment(await readProcessInfo(state, 'environ'))
+  const environment = state.pid === 0 ? unit?.environment ?? {} : processEnvironment
   const paths = findDataPaths(config, environment)
   const isWalPresent = hasReadableWal(paths)
   const isMemberRunning = isResponding || (state.status === 'running' && isWalPresent)
-  return { unit, state, environment, paths, hasWal: isWalPresent, isResponding, isMemberRunning }
+  return { unit, state, paths, hasWal: isWalPresent, isResponding, isMemberRunning }
 }
 
 function parseProcessEnvironment (entries: readonly string[]): NodeJS.ProcessEnv {
@@ -61,19 +61,20 @@ function hasReadableWal (paths: DataPaths | undefined): boolean {
  * @throws UsageError otherwise
  */
 export async function requireGuardable (controller: K0sController): Promise<void> {
-  const { unit, paths, environment, isResponding } = controller
+  const { unit, paths, isResponding } = controller
   if (isResponding && !controller.hasWal) {
     throw unguardable(`k0s is running, but ${paths?.walDir} has no WAL. If etcd keeps it elsewhere, set data-dir or ` +
       'wal-dir under spec.storage.etcd.extraArgs instead, and restart k0s')
   }
-  // The variables of a stopped k0s are unknown, and may supply its arguments.
-  const hasUnknownVariables = controller.state.pid === 0 && unit?.command.some(arg => arg.includes('$')) === true
-  if (unit === undefined || hasUnknownVariables) return
+  if (unit === undefined) return
 
-  const launch = await predictLaunch(unit.command, environment)
-  if (!launch.ok) throw unguardable(`the guard could not tell which data k0s would start with. ${launch.message}`)
-  const isElsewhere = launch.paths?.k0sDir !== paths?.k0sDir || controller.hasWal
-  if (!isElsewhere || hasReadableWal(launch.paths)) return
+  const next = await predictDataPaths(unit)
+  if (!next.ok) throw unguardable(`the guard could not tell which data k0s would start with. ${next.message}`)
+  if (isDeepStrictEqual(next.paths, paths)) return
+  // While k0s runs, a WAL in another directory can only be a copy.
+  const hasMovedData = !isResponding && hasReadableWal(next.paths)
+  const hasNoData = !controller.hasWal && next.paths?.k0sDir === paths?.k0sDir
+  if (hasMovedData || hasNoData) return
   throw unguardable(`the WAL is expected in ${paths?.walDir}, but the next start of k0s would not use it. Correct ` +
     `--k0s, or --data-dir and --config in ${unit.file.path}, or spec.storage in the k0s configuration`)
 }

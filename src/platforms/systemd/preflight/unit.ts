@@ -1,9 +1,6 @@
 /** Detects units and drop-ins that conflict with Lockkeeper's, typically left over from an earlier etcd. */
-import { readFile } from 'node:fs/promises'
-import { ignoreNotFound, UsageError } from '../../../lib/errors.ts'
-import {
-  effectiveValues, listAssignments, readDropIns, readUnitFile, splitCommandLine
-} from '../../../lib/unit-file.ts'
+import { UsageError } from '../../../lib/errors.ts'
+import { listAssignments, readDropIns, readEnvironment, readUnitFile } from '../../../lib/unit-file.ts'
 import type { UnitFile } from '../../../lib/unit-file.ts'
 import { findUnsafeVariable } from '../../../member/etcd/config.ts'
 import { readServiceState, unitFilePath } from '../systemctl.ts'
@@ -57,7 +54,7 @@ export async function checkDropIn (role: UnitRole, dropIn: UnitFile, user: strin
   for (const directive of ['User', 'Group']) {
     if (valuesOf(directive).some(value => value !== user)) overrides.push(`${directive}=`)
   }
-  const environment = await readEnvironment(dropIn)
+  const environment = await readEnvironment([dropIn])
   if (Object.keys(environment).some(name => name.startsWith('LOCKKEEPER_'))) {
     overrides.push(`the options in ${CONFIG_DIR} with a LOCKKEEPER_* variable`)
   }
@@ -66,18 +63,6 @@ export async function checkDropIn (role: UnitRole, dropIn: UnitFile, user: strin
   if (problem === undefined) return
   throw conflict(`cannot install ${SERVICES[role].name}.service with the drop-in ${dropIn.path}: ${problem}. ` +
     'Remove that setting, or move the drop-in aside')
-}
-
-/** As in systemd, EnvironmentFile= takes precedence over Environment=. */
-async function readEnvironment (file: UnitFile): Promise<Record<string, string>> {
-  const assignments = effectiveValues([file], 'Environment').flatMap(splitCommandLine)
-  for (const path of effectiveValues([file], 'EnvironmentFile')) {
-    assignments.push(...(await readFile(path.replace(/^-/, ''), 'utf8').catch(ignoreNotFound))?.split('\n') ?? [])
-  }
-  return Object.fromEntries(assignments.flatMap(assignment => {
-    const [, variable, , value = ''] = /^(\w+)\s*=\s*(?!\s)(["']?)(.*)\2$/.exec(assignment.trim()) ?? []
-    return variable === undefined ? [] : [[variable, value]]
-  }))
 }
 
 function conflict (message: string): UsageError {

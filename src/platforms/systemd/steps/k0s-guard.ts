@@ -1,42 +1,60 @@
-/** Installs and removes the start guard of k0s, and its files in the server's data directory. */
-import { rename } from 'node:fs/promises'
-import { EMPTY_RECORD, recordPath } from '../../../k0s/record.ts'
+/** Installs and removes the start guard of k0s, and its records. */
+import { mkdir, rename, rm } from 'node:fs/promises'
+import { dirname } from 'node:path'
+import { findRecordFiles, GUARD_DIR, readStartRecord } from '../../../k0s/record.ts'
+import { recordVoter } from '../../../k0s/start-rules.ts'
+import type { StartRecord } from '../../../k0s/start-rules.ts'
 import { DISABLE_JOIN_API_FLAG, K0S_SERVICE, readK0sUnit } from '../../../k0s/unit.ts'
+import { readSetup } from '../../../k0s/voter.ts'
 import { LockkeeperError } from '../../../lib/errors.ts'
 import { UNIT_DIR } from '../../../lib/unit-file.ts'
 import { applyStep, deferredStep, verifyStep } from '../../../member/plan/transaction.ts'
 import type { Step } from '../../../member/plan/transaction.ts'
 import { K0S_GUARD_DROP_IN } from '../assets.ts'
 import { findRenamedCaKey } from '../k0s-guard/markers.ts'
-import { findPathFiles, listGuardFiles } from '../k0s-guard/state.ts'
 import type { K0sController } from '../preflight/k0s.ts'
-import { SERVICES } from '../units.ts'
 import { DEFAULT_BIN_DIR } from './bin-dir.ts'
-import { ensureAbsent, ensureFile, entryExists } from './files.ts'
+import { createDirectories, ensureAbsent, ensureFile, entryExists } from './files.ts'
 import { reloadStep } from './service.ts'
 
 const DROP_IN_PATH = `${UNIT_DIR}/${K0S_SERVICE}.service.d/zz-lockkeeper.conf`
 
 /**
  * Plans to install the guard. systemd applies the drop-in once k0s's unit exists. k0s need not restart.
- * @param serverDir the server's data directory
  * @param programPath the file that runs Lockkeeper
  */
-export async function planGuard (
-  { paths, hasWal, state }: K0sController, serverDir: string, programPath: string
-): Promise<Step[]> {
-  const steps: Step[] = []
-  // The guard itself writes these at each start, but the next one may already be without the data.
-  if (hasWal && paths !== undefined) {
-    const record = recordPath(serverDir)
-    if (!await entryExists(record)) steps.push(...await ensureFile(record, EMPTY_RECORD, 0o600))
-    const { walDir, usedWalDir } = findPathFiles(serverDir)
-    for (const file of [walDir, usedWalDir]) steps.push(...await ensureFile(file, `${paths.walDir}\n`, 0o600))
-  }
+export async function planGuard (controller: K0sController, programPath: string): Promise<Step[]> {
+  const steps = [...await ensureGuardDir(), ...await planRecords(controller)]
   const dropIn = K0S_GUARD_DROP_IN.replace(`${DEFAULT_BIN_DIR}/lockkeeper`, programPath)
   const dropInSteps = await ensureFile(DROP_IN_PATH, dropIn, 0o644)
-  if (dropInSteps.length > 0 || state.needsReload) steps.push(...dropInSteps, reloadStep())
+  if (dropInSteps.length > 0 || controller.state.needsReload) steps.push(...dropInSteps, reloadStep())
   return [...steps, verifyStep('confirm that the start guard applies', requireGuardInEffect)]
+}
+
+/** Plans to create the record. The guard and the server update it, but the next start may be without the data. */
+async function planRecords ({ unit, paths, hasWal }: K0sController): Promise<Step[]> {
+  const files = findRecordFiles(GUARD_DIR)
+  const record = await readStartRecord(GUARD_DIR)
+  const ensureRecord = async (content: StartRecord): Promise<Step[]> =>
+    ensureFile(files.start, `${JSON.stringify(content)}\n`, 0o600)
+  if (!hasWal || paths === undefined) return record === undefined ? ensureRecord({ role: 'none' }) : []
+
+  const { walDir } = paths
+  const steps = await ensureFile(files.walDir, `${walDir}\n`, 0o600)
+  const isRecorded = record?.role === 'voter' && record.walDir === walDir
+  if (isRecorded) return steps
+  const voterRecord = recordVoter(record, await readSetup(unit))
+  return [...steps, ...await ensureRecord({ ...voterRecord, walDir })]
+}
+
+async function ensureGuardDir (): Promise<Step[]> {
+  if (await entryExists(GUARD_DIR)) return []
+  return [applyStep(`create ${GUARD_DIR}`, async transaction => {
+    await createDirectories(dirname(GUARD_DIR), transaction)
+    await mkdir(GUARD_DIR, { mode: 0o700 })
+    // The guard and the server may have added files by then.
+    transaction.onRollback(`remove ${GUARD_DIR}`, async () => removeDirectory(GUARD_DIR))
+  })]
 }
 
 async function requireGuardInEffect (): Promise<void> {
@@ -60,17 +78,30 @@ export function describeNextK0sStep ({ unit, state }: K0sController): string {
 /** Plans to remove the guard and what it has recorded. The caller must stop the server first, and reload systemd. */
 export async function planGuardRemoval (): Promise<Step[]> {
   async function plan (): Promise<Step[]> {
-    const paths = [DROP_IN_PATH, ...listGuardFiles(SERVICES.server.dataDir)]
-    const removals = await Promise.all(paths.map(ensureAbsent))
-    return [...await ensureCaKeyInPlace(), ...removals.flat()]
+    return [...await ensureCaKeyInPlace(), ...await ensureAbsent(DROP_IN_PATH), ...await ensureRecordsAbsent()]
   }
-  // If an earlier step restarts k0s, the guard may create its files in between.
+  // If an earlier step stops or restarts k0s, the guard may rename the key in between.
   return (await plan()).length === 0 ? [] : [deferredStep('remove the start guard', plan)]
+}
+
+async function ensureRecordsAbsent (): Promise<Step[]> {
+  if (!await entryExists(GUARD_DIR)) return []
+  return [applyStep(`remove ${GUARD_DIR}`, async ({ onCommit, onRollback }) => {
+    const backupDir = `${GUARD_DIR}.lockkeeper-backup`
+    await removeDirectory(backupDir)
+    await rename(GUARD_DIR, backupDir)
+    onCommit(async () => removeDirectory(backupDir))
+    onRollback(`restore ${GUARD_DIR}`, async () => rename(backupDir, GUARD_DIR))
+  })]
+}
+
+async function removeDirectory (path: string): Promise<void> {
+  await rm(path, { recursive: true, force: true })
 }
 
 /** Plans to put back a CA key that a power failure left renamed. k0s would otherwise generate a new CA. */
 async function ensureCaKeyInPlace (): Promise<Step[]> {
-  const key = await findRenamedCaKey(SERVICES.server.dataDir)
+  const key = await findRenamedCaKey(GUARD_DIR)
   if (key === undefined) return []
   // The guard renames it again if necessary, so a rollback need not.
   return [applyStep(`restore ${key.path}`, async () => rename(key.newPath, key.path))]

@@ -2,11 +2,10 @@
 import { stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { NOOP_LOGGER } from '../../../admission/ports.ts'
+import { isJoinApiEnabled } from '../../../k0s/command.ts'
 import type { K0sConfig } from '../../../k0s/config.ts'
 import { readRunningCommand } from '../../../k0s/status.ts'
-import {
-  DISABLE_JOIN_API_FLAG, isJoinApiEnabled, K0S_SERVICE, readK0sUnit, setJoinApiEnabled
-} from '../../../k0s/unit.ts'
+import { DISABLE_JOIN_API_FLAG, K0S_SERVICE, readK0sUnit, setJoinApiEnabled } from '../../../k0s/unit.ts'
 import { systemClock } from '../../../lib/clock.ts'
 import { UsageError } from '../../../lib/errors.ts'
 import { pollUntil } from '../../../lib/poll.ts'
@@ -47,7 +46,7 @@ export async function planK0sJoinApi (
   if (unit === undefined) return { steps: [], verify, isRestart: false }
   const { file } = unit
   const state = await readServiceState(K0S_SERVICE)
-  const text = setJoinApiEnabled(file, enabled)
+  const text = setJoinApiEnabled(unit, enabled)
   const runningCommand = await readRunningCommand(config) ?? await readProcessInfo(state, 'cmdline')
   const isRestart = mayRestart && state.status === 'running' && isJoinApiEnabled(runningCommand) !== enabled
   // A wrapper script may set the flag, and a package upgrade would overwrite a unit outside /etc.

@@ -1,16 +1,17 @@
 /** Tests the guard on directories, and its drop-in in a shell. test/integration/k0s-guard.test.ts adds real data. */
 import { spawnSync } from 'node:child_process'
-import { mkdirSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import t from 'tap'
 import type { Test } from 'tap'
+import { GUARD_DIR } from '../../../../src/k0s/record.ts'
 import { formatRefusal } from '../../../../src/k0s/refusals.ts'
 import type { K0sStartDecision } from '../../../../src/k0s/start-rules.ts'
+import { expandVariables } from '../../../../src/k0s/unit.ts'
 import { ERROR_PREFIX } from '../../../../src/lib/errors.ts'
 import { effectiveValues, splitCommandLine } from '../../../../src/lib/unit-file.ts'
 import { createCa } from '../../../../src/pki/certificates.ts'
 import { K0S_GUARD_DROP_IN } from '../../../../src/platforms/systemd/assets.ts'
-import { predictLaunch } from '../../../../src/platforms/systemd/k0s-guard/facts.ts'
 import { guardStart } from '../../../../src/platforms/systemd/k0s-guard/guard.ts'
 import { findRenamedCaKey } from '../../../../src/platforms/systemd/k0s-guard/markers.ts'
 import { requireGuardable } from '../../../../src/platforms/systemd/preflight/k0s.ts'
@@ -19,8 +20,13 @@ import { scratchDirectory } from '../../../support/scratch.ts'
 
 const { cert: ca } = await createCa('kubernetes-ca')
 const TOKEN = encodeJoinToken({ server: 'https://10.0.0.1:9443', ca, bearer: 'abcdef.0123456789abcdef' })
+const NEW_TOKEN = encodeJoinToken({ server: 'https://10.0.0.1:9443', ca, bearer: 'ghijkl.0123456789abcdef' })
 const WAL = 'k0s/etcd/member/wal/0.wal'
 const CA_FILES = { 'k0s/pki/ca.crt': 'certificate', 'k0s/pki/ca.key': 'key' }
+const OLD_K0S = { 'bin/k0s': '#!/bin/sh\necho v1.28.14+k0s.0' }
+const NEW_K0S = { 'bin/k0s': '#!/bin/sh\necho v1.36.3+k0s.2' }
+/** What the installer leaves on a new host. */
+const INSTALLED_FILES = { 'records/last-start.json': '{ "role": "none" }', 'k0s.yaml': '', ...OLD_K0S }
 
 interface Host {
   readonly root: string
@@ -45,11 +51,12 @@ function createHost (t: Test, initialFiles: Readonly<Record<string, string>> = {
     list: path => readdirSync(join(root, path)).sort(),
     async start (args = [], environment = {}) {
       const command = [`${root}/bin/k0s`, 'controller', `--data-dir=${root}/k0s`, `--config=${root}/k0s.yaml`, ...args]
-      const launch = await predictLaunch(command, environment)
-      return guardStart(launch, { serverDir: `${root}/server`, log: () => undefined })
+      const start = { command: expandVariables(command, environment), environment, installation: undefined }
+      const verdict = await guardStart(start, { recordDir: `${root}/records`, log: () => undefined })
+      return verdict.decision
     }
   }
-  host.write(initialFiles)
+  host.write({ ...INSTALLED_FILES, ...initialFiles })
   return host
 }
 
@@ -69,17 +76,69 @@ t.test('renames the leftovers of a failed join, and keeps one copy of the CA key
   t.match(host.list('k0s/etcd').join(' '), /^member\.aside-\S+$/)
 })
 
+t.test('leaves the CA key in place on a version that does not take it as proof of a join', async t => {
+  const host = createHost(t, { ...CA_FILES, ...NEW_K0S })
+  t.same(await host.start([TOKEN]), { kind: 'join' })
+  t.same(host.list('k0s/pki'), ['ca.crt', 'ca.key'])
+})
+
+t.test('a voter whose disk is late is left untouched, and starts once the disk is there', async t => {
+  const host = createHost(t, { ...CA_FILES, [WAL]: '' })
+  await host.start([TOKEN])
+  host.remove('k0s/etcd/member')
+  for (let attempt = 0; attempt < 2; attempt++) t.has(await host.start([TOKEN]), { reason: 'TokenUnchanged' })
+  t.same(host.list('k0s/pki'), ['ca.crt', 'ca.key'])
+  host.write({ [WAL]: '' })
+  t.same(await host.start([TOKEN]), { kind: 'restart' })
+})
+
+t.test('a voter that has lost its data rejoins with a new token, however many attempts that takes', async t => {
+  const host = createHost(t, { [WAL]: '' })
+  await host.start([TOKEN])
+  host.remove('k0s')
+  for (let attempt = 0; attempt < 2; attempt++) t.same(await host.start([NEW_TOKEN]), { kind: 'join' })
+})
+
+t.test('the old token is not new in another file, or with the address of another controller', async t => {
+  const token = encodeJoinToken({ server: 'https://10.0.0.2:9443', ca, bearer: 'abcdef.0123456789abcdef' })
+  const host = createHost(t, { [WAL]: '', token })
+  await host.start([TOKEN])
+  host.remove('k0s')
+  t.has(await host.start([`--token-file=${host.root}/token`]), { reason: 'TokenUnchanged' })
+})
+
+t.test('the drop-in keeps its pointer until the key is back, and follows no link', async t => {
+  const host = createHost(t, CA_FILES)
+  await host.start([TOKEN])
+  const pointer = `${host.root}/records/renamed-key`
+  const renamedKey = readFileSync(pointer, 'utf8').trim()
+  rmSync(renamedKey)
+  runDirective(host, 'ExecStopPost')
+  t.ok(existsSync(pointer), 'the disk may not be mounted')
+
+  host.write({ 'elsewhere/file': '', [renamedKey.slice(host.root.length)]: 'key' })
+  symlinkSync(`${host.root}/elsewhere`, `${host.root}/k0s/pki/ca.key`)
+  runDirective(host, 'ExecStopPost')
+  t.same(host.list('elsewhere'), ['file'])
+
+  host.write({ 'records/renamed-key': `${host.root}/elsewhere/file\n` })
+  runDirective(host, 'ExecStopPost')
+  t.same(host.list('elsewhere'), ['file'], 'it moves only a renamed CA key')
+})
+
 t.test('the drop-in puts the CA key back without Lockkeeper, because k0s would generate another CA', async t => {
   for (const directive of ['ExecStartPre', 'ExecStopPost']) {
     const host = createHost(t, CA_FILES)
     await host.start([TOKEN])
     runDirective(host, directive)
     t.same(host.list('k0s/pki'), ['ca.crt', 'ca.key'])
+    t.notOk(host.list('records').includes('renamed-key'))
 
     await host.start([TOKEN])
     host.write({ 'k0s/pki/ca.key': 'downloaded' })
     runDirective(host, directive)
     t.equal(readFileSync(`${host.root}/k0s/pki/ca.key`, 'utf8'), 'downloaded')
+    t.notOk(host.list('records').includes('renamed-key'))
   }
 })
 
@@ -100,7 +159,7 @@ t.test('a member with another data-dir does not join again', async t => {
 t.test('a joiner whose token is dropped from the unit does not bootstrap', async t => {
   const host = createHost(t)
   await host.start([TOKEN])
-  t.has(await host.start(), { reason: 'DataLost' })
+  t.has(await host.start(), { reason: 'DataMissing' })
 })
 
 t.test('a member does not bootstrap after it has lost all of k0s\'s files, or on kine', async t => {
@@ -108,7 +167,7 @@ t.test('a member does not bootstrap after it has lost all of k0s\'s files, or on
   t.same(await host.start(), { kind: 'restart' })
   t.has(await host.start(['--single']), { reason: 'StorageChanged' })
   host.remove('k0s')
-  t.has(await host.start(), { reason: 'DataLost' })
+  t.has(await host.start(), { reason: 'DataMissing' })
 })
 
 t.test('a member neither bootstraps nor rejoins in another directory, however often systemd retries', async t => {
@@ -121,36 +180,38 @@ t.test('a member neither bootstraps nor rejoins in another directory, however of
 })
 
 t.test('a disk that is not mounted is not taken for a new host', async t => {
-  for (const [link, reason] of [['server', 'DataLost'], ['k0s/etcd', 'DataUnknown']] as const) {
-    const host = createHost(t, CA_FILES)
+  for (const [link, reason] of [['records', 'RecordMissing'], ['k0s/etcd', 'DataUnknown']] as const) {
+    const host = createHost(t, { ...CA_FILES, 'k0s/etcd/file': '' })
+    host.remove(link)
     symlinkSync(`${host.root}/unmounted`, join(host.root, link))
     t.has(await host.start(), { reason })
   }
 })
 
+const UNWRITABLE = { 'records/wal-dir/in-the-way': '' }
+
 t.test('a member starts even if the guard cannot save its state', async t => {
-  t.same(await createHost(t, { [WAL]: '', server: 'not a directory' }).start(), { kind: 'restart' })
+  t.same(await createHost(t, { [WAL]: '', ...UNWRITABLE }).start(), { kind: 'restart' })
 })
 
 t.test('a controller without data does not start if the guard cannot save its state', async t => {
-  for (const args of [[], [TOKEN]]) await t.rejects(createHost(t, { server: 'not a directory' }).start(args))
+  for (const args of [[], [TOKEN]]) await t.rejects(createHost(t, UNWRITABLE).start(args))
 })
 
 t.test('an uninstall finds a renamed CA key, unless k0s has downloaded it again', async t => {
   const host = createHost(t, CA_FILES)
   await host.start([TOKEN])
-  t.has(await findRenamedCaKey(`${host.root}/server`), { path: `${host.root}/k0s/pki/ca.key` })
+  t.has(await findRenamedCaKey(`${host.root}/records`), { path: `${host.root}/k0s/pki/ca.key` })
   host.write(CA_FILES)
-  t.equal(await findRenamedCaKey(`${host.root}/server`), undefined)
+  t.equal(await findRenamedCaKey(`${host.root}/records`), undefined)
 })
 
 t.test('the installer refuses a controller whose next start the guard would not understand', async t => {
   const { root } = createHost(t, { [WAL]: '', 'k0s.yaml': '' })
   const running = ['k0s', 'controller', `--data-dir=${root}/k0s`, `--config=${root}/k0s.yaml`]
   const check = async (command: string[], hasWal = true): Promise<void> => requireGuardable({
-    unit: { file: { path: 'k0scontroller.service', text: '' }, command, isGuarded: false },
+    unit: { file: { path: 'unit', text: '' }, template: command, command, environment: {}, isGuarded: false },
     state: { status: 'running', invocationId: 'a', pid: 1, needsReload: false },
-    environment: {},
     paths: { k0sDir: `${root}/k0s`, etcdDir: `${root}/k0s/etcd`, walDir: `${root}/k0s/etcd/member/wal` },
     hasWal,
     isResponding: true,
@@ -160,6 +221,8 @@ t.test('the installer refuses a controller whose next start the guard would not 
   await t.rejects(check(running, false), /k0s is running, but .* has no WAL/)
   await t.rejects(check([...running, `--data-dir=${root}/other`]), /the next start of k0s would not use it/)
   await t.rejects(check(['/opt/start-k0s']), /without a script/)
+  writeFileSync(`${root}/k0s.yaml`, 'spec: { storage: { etcd: { extraArgs: { config-file: /etc/etcd.yaml } } } }')
+  await t.rejects(check(running), /without its config-file flag/)
 })
 
 t.test('finds a WAL outside the data directory, and records it for the shell test', async t => {
@@ -167,7 +230,7 @@ t.test('finds a WAL outside the data directory, and records it for the shell tes
   t.has(await host.start([TOKEN]), { reason: 'WalMissing' })
   host.write({ 'k0s.yaml': `spec: { storage: { etcd: { extraArgs: { wal-dir: ${host.root}/wal } } } }` })
   t.same(await host.start([TOKEN]), { kind: 'restart' })
-  t.equal(readFileSync(`${host.root}/server/k0s-wal-dir`, 'utf8'), `${host.root}/wal\n`)
+  t.equal(readFileSync(`${host.root}/records/wal-dir`, 'utf8'), `${host.root}/wal\n`)
 })
 
 t.test('with an unreadable configuration, only a member starts', async t => {
@@ -195,7 +258,7 @@ t.test('finds a token wherever k0s does, and only there', async t => {
 function runDirective (host: Host, directive: string): boolean {
   const text = K0S_GUARD_DROP_IN
     .replaceAll('/usr/local/bin', `${host.root}/bin`)
-    .replaceAll('/var/lib/lockkeeper', `${host.root}/server`)
+    .replaceAll(GUARD_DIR, `${host.root}/records`)
     .replaceAll('/var/lib/k0s', `${host.root}/k0s`)
   return effectiveValues([{ path: '', text }], directive).every(line => {
     const [program = '', ...args] = splitCommandLine(line.replace(/^-/, ''))
@@ -210,7 +273,7 @@ function runDropIn (host: Host, lockkeeper: string | undefined): boolean {
 }
 
 t.test('the drop-in follows a verdict', async t => {
-  const refusal = ERROR_PREFIX + formatRefusal({ kind: 'refuse', reason: 'DataLost' }, '/var/lib/k0s')
+  const refusal = ERROR_PREFIX + formatRefusal({ kind: 'refuse', reason: 'DataMissing' }, '/var/lib/k0s')
   t.equal(runDropIn(createHost(t), '#!/bin/sh\necho allow'), true)
   t.equal(runDropIn(createHost(t, { [WAL]: '' }), `#!/bin/sh\necho '${refusal}'`), false)
 })
@@ -220,7 +283,7 @@ t.test('with a damaged Lockkeeper, k0s starts exactly if it has a WAL', async t 
     t.equal(runDropIn(createHost(t, { 'k0s/etcd/member/snap/db': '' }), lockkeeper), false)
     t.equal(runDropIn(createHost(t, { [WAL]: '' }), lockkeeper), true)
     const host = createHost(t, { 'my wal/0.wal': '' })
-    host.write({ 'server/k0s-wal-dir': `${host.root}/my wal\n` })
+    host.write({ 'records/wal-dir': `${host.root}/my wal\n` })
     t.equal(runDropIn(host, lockkeeper), true)
   }
 })

@@ -39,7 +39,8 @@ t.test('never makes systemd open a file in a state directory as root', async t =
     const lines = SERVICES[role].unit.replaceAll('\\\n', ' ').split('\n')
       .filter(line => /\/(var\/lib|run)\//.test(line))
     // A command without a prefix such as `+` runs as the service user. Only root can replace a state directory itself.
-    const allowed = /^(#|Environment=|Exec(Start|Stop)(Pre|Post)?=-?\/|ReadWritePaths=-\/var\/lib\/etcd$)/
+    const allowed =
+      /^(#|Environment=|Exec(Start|Stop)(Pre|Post)?=-?\/|ReadWritePaths=-\/(var\/lib\/etcd|etc\/lockkeeper\/k0s)$)/
     // This command only searches the output of systemctl for the path.
     const isQuery = (line: string): boolean => /^ExecCondition=\+\/bin\/sh -c ' +case "\$\$\(systemctl show/.test(line)
     t.same(lines.filter(line => !allowed.test(line) && !isQuery(line)), [], role)

@@ -1,0 +1,40 @@
+/** Records that the local controller is a voter. The guard cannot, because it runs before a join or a bootstrap. */
+import { rm } from 'node:fs/promises'
+import type { ClusterView } from '../admission/rules/types.ts'
+import type { ViewCache } from '../admission/view.ts'
+import { readJoinToken } from './launch.ts'
+import { findLocalMember } from './local-member.ts'
+import { findRecordFiles, isSameRecord, readStartRecord, saveStartRecord } from './record.ts'
+import { recordVoter } from './start-rules.ts'
+import type { K0sSetup } from './start-rules.ts'
+import { readInstallation, readK0sUnit } from './unit.ts'
+import type { K0sUnit } from './unit.ts'
+
+/** Reports whether the local member is a voter that responds, in a cluster that has quorum. */
+export function isLocalVoterServing (view: ClusterView | undefined): boolean {
+  const local = view?.stale === false ? findLocalMember(view) : undefined
+  return local?.status !== undefined && !local.isLearner
+}
+
+/** Returns the token and the installation that k0s's unit has now. */
+export async function readSetup (unit: K0sUnit | undefined): Promise<K0sSetup> {
+  if (unit === undefined) return { token: { kind: 'none' }, installation: undefined }
+  return { token: await readJoinToken(unit), installation: await readInstallation() }
+}
+
+/**
+ * Keeps the guard's record current while the local member serves. Configuration management may replace the token or
+ * the unit of a healthy controller. That is no request to rejoin, and must not become one if a disk is late at boot.
+ * @throws if the record cannot be written
+ */
+export async function trackVoter (recordDir: string, views: Pick<ViewCache, 'latest' | 'refresh'>): Promise<void> {
+  if (!isLocalVoterServing(views.latest())) return
+  const record = await readStartRecord(recordDir)
+  const updated = recordVoter(record, await readSetup(await readK0sUnit()))
+  if (isSameRecord(updated, record)) return
+  // The member must be seen after the token was read. A token that was set once k0s had stopped is a request.
+  if (!isLocalVoterServing(await views.refresh())) return
+  await saveStartRecord(recordDir, updated)
+  // The join is over, so the drop-in must never put that key back.
+  await rm(findRecordFiles(recordDir).renamedKey, { force: true })
+}

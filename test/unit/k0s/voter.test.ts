@@ -1,0 +1,31 @@
+import { readdirSync } from 'node:fs'
+import t from 'tap'
+import type { ClusterView } from '../../../src/admission/rules/types.ts'
+import { readStartRecord } from '../../../src/k0s/record.ts'
+import { trackVoter } from '../../../src/k0s/voter.ts'
+import { view, voter } from '../../support/views.ts'
+
+const status = { dbSizeBytes: 1, leader: undefined, raftIndex: 1n, raftAppliedIndex: 1n, errors: [] }
+const local = voter('a', { clientUrls: ['https://127.0.0.1:2379'], status })
+const SERVING = view([local])
+const DURING_JOIN = { 'last-start.json': '{ "role": "joiner", "tokenHash": "t" }', 'renamed-key': '/ca.key.aside-0' }
+
+t.test('a join ends with the controller recorded as a voter, with its token, and without the pointer', async t => {
+  const recordDir = t.testdir(DURING_JOIN)
+  await trackVoter(recordDir, { latest: () => SERVING, refresh: async () => SERVING })
+  t.has(await readStartRecord(recordDir), { role: 'voter', tokenHash: 't' })
+  t.same(readdirSync(recordDir), ['last-start.json'])
+})
+
+t.test('nothing is recorded unless the voter is still serving once the token has been read', async t => {
+  const laterViews: Record<string, ClusterView | undefined> = {
+    'etcd has stopped': undefined,
+    'there is no quorum': view([local], { stale: true }),
+    'the member is a learner': view([{ ...local, isLearner: true }])
+  }
+  for (const [situation, later] of Object.entries(laterViews)) {
+    const recordDir = t.testdir(DURING_JOIN)
+    await trackVoter(recordDir, { latest: () => SERVING, refresh: async () => later })
+    t.has(await readStartRecord(recordDir), { role: 'joiner' }, situation)
+  }
+})
