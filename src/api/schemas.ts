@@ -289,9 +289,9 @@ export type ProtectionState = typeof PROTECTION_STATES[number]
 
 /** Most urgent first. See "Verify the protection" in docs/k0s.md. */
 export const PROTECTION_REASONS = [
-  'Rebootstrapped', 'CaMismatch', 'BuiltInApiServing', 'BuiltInApiEnabled', 'UnitFlagMissing', 'GuardMissing',
-  'ServerDown', 'ListenMismatch', 'ConfigUnknown', 'K0sStatusUnknown', 'ClusterUnconfirmed', 'VoterUnrecorded',
-  'NoJoinApi', 'Verified'
+  'Rebootstrapped', 'CaMismatch', 'NewClusterForced', 'BuiltInApiServing', 'BuiltInApiEnabled', 'UnitFlagMissing',
+  'GuardMissing', 'ServerDown', 'ListenMismatch', 'ConfigUnknown', 'K0sStatusUnknown', 'ClusterUnconfirmed',
+  'VoterUnrecorded', 'NoJoinApi', 'Verified'
 ] as const
 export type ProtectionReason = typeof PROTECTION_REASONS[number]
 

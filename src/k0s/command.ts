@@ -3,9 +3,6 @@ import { parseArgs } from 'node:util'
 
 export const JOIN_API_COMPONENT = 'control-api'
 
-/** The values that Go parses as true. */
-const GO_TRUE = ['1', 't', 'T', 'true', 'TRUE', 'True']
-
 /** The flags that Lockkeeper reads, and those whose value could be mistaken for one of them. */
 const OPTIONS = {
   'config': { type: 'string', short: 'c' },
@@ -38,10 +35,15 @@ export function parseControllerFlags (command: readonly string[]): ControllerFla
     configFile: nonEmptyString(values.config),
     dataDir: nonEmptyString(values['data-dir']),
     tokenFile: nonEmptyString(values['token-file']),
-    isSingleNode: GO_TRUE.includes(String(values.single)),
+    isSingleNode: isGoTrue(values.single),
     disabledComponents: componentLists.flatMap(list => String(list).split(',')),
     positionals
   }
+}
+
+/** Reports whether Go parses the value of a flag as true. */
+export function isGoTrue (value: unknown): boolean {
+  return ['1', 't', 'T', 'true', 'TRUE', 'True'].includes(String(value))
 }
 
 /** Returns a setting's value. k0s treats an empty one as unset. */

@@ -5,7 +5,7 @@ import { join, resolve } from 'node:path'
 import { parseFlags } from '../etcd/flags.ts'
 import { errorMessage, hasErrorCode, UsageError } from '../lib/errors.ts'
 import { formatUrl, isLoopback, normalizeHost } from '../lib/net.ts'
-import { nonEmptyString, parseControllerFlags } from './command.ts'
+import { isGoTrue, nonEmptyString, parseControllerFlags } from './command.ts'
 import { readK0sUnit } from './unit.ts'
 
 export const DEFAULT_DATA_DIR = '/var/lib/k0s'
@@ -19,6 +19,8 @@ export interface K0sEtcd {
   readonly walDir: string | undefined
   /** Whether etcd is given a configuration file, which makes it ignore all flags. */
   readonly hasConfigFile: boolean
+  /** Whether etcd is given --force-new-cluster, which drops all other members at each start. */
+  readonly forcesNewCluster: boolean
 }
 
 export interface K0sConfig {
@@ -141,29 +143,34 @@ function parseStorageSpec (clusterConfig: unknown, k0sDir: string): K0sEtcd | un
   return {
     dataDir: findPath('data-dir') ?? join(k0sDir, 'etcd'),
     walDir: findPath('wal-dir'),
-    hasConfigFile: findPath('config-file') !== undefined
+    hasConfigFile: findPath('config-file') !== undefined,
+    forcesNewCluster: isGoTrue(findArg(etcd, 'force-new-cluster'))
   }
 }
 
-/** Returns the path that a component's `rawArgs` or `extraArgs` give for a flag. */
-function findPathArg (componentSpec: unknown, flag: string, k0sDir: string): string | undefined {
+/** Returns the value that a component's `rawArgs` or `extraArgs` give for a flag. */
+function findArg (componentSpec: unknown, flag: string): unknown {
   const rawArgs = [lookup(componentSpec, 'rawArgs') ?? []].flat().map(String)
-  const path = parseFlags(rawArgs).get(flag) ?? findExtraArg(componentSpec, flag)
+  return parseFlags(rawArgs).get(flag) ?? findExtraArg(componentSpec, flag)
+}
+
+function findPathArg (componentSpec: unknown, flag: string, k0sDir: string): string | undefined {
+  const path = nonEmptyString(findArg(componentSpec, flag))
   // k0s runs its components in its own data directory.
-  return path ? resolve(k0sDir, path) : undefined
+  return path === undefined ? undefined : resolve(k0sDir, path)
 }
 
 /** `extraArgs` is a map, so its keys are case-sensitive. */
-function findExtraArg (componentSpec: unknown, flag: string): string | undefined {
+function findExtraArg (componentSpec: unknown, flag: string): unknown {
   const extraArgs = lookup(componentSpec, 'extraArgs')
-  return extraArgs instanceof Object ? nonEmptyString(Reflect.get(extraArgs, flag)) : undefined
+  return extraArgs instanceof Object ? Reflect.get(extraArgs, flag) : undefined
 }
 
 /** Follows `buildServer` in k0s's cmd/api/api.go. */
 function parseApiSpec (clusterConfig: unknown, k0sDir: string): Omit<K0sConfig, 'dataDir' | 'etcd' | 'statusSocket'> {
   const api = lookup(clusterConfig, 'spec', 'api')
   const address = lookupString(api, 'address')
-  const bindAddress = findExtraArg(api, 'bind-address') ??
+  const bindAddress = nonEmptyString(findExtraArg(api, 'bind-address')) ??
     (lookup(api, 'onlyBindToAddress') === true ? address : undefined)
   return {
     apiPort: Number(lookup(api, 'k0sApiPort')) || DEFAULT_API_PORT,

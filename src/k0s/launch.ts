@@ -1,11 +1,12 @@
 /** Predicts the next start of k0s from its command: which data it will use, and which join token. */
 import { createHash } from 'node:crypto'
 import { join } from 'node:path'
+import { isDeepStrictEqual } from 'node:util'
 import { UsageError } from '../lib/errors.ts'
 import type { Result } from '../lib/result.ts'
 import { readStateFile } from '../lib/state-file.ts'
 import { decodeJoinToken } from '../tokens/join-token.ts'
-import { isControllerCommand, parseControllerFlags } from './command.ts'
+import { isControllerCommand, isGoTrue, parseControllerFlags } from './command.ts'
 import { findWalDir, readStartupConfig } from './config.ts'
 import type { K0sConfig } from './config.ts'
 import type { JoinTokenState } from './start-rules.ts'
@@ -28,11 +29,11 @@ export interface Invocation {
 
 /**
  * Predicts where k0s will keep its data. The message of a failure includes its remedy.
- * @returns `paths`, which is undefined if k0s will run no etcd
+ * @returns `paths`, which is undefined if k0s will run no etcd, and the configuration that they follow from
  */
 export async function predictDataPaths (
   { command, environment }: Invocation
-): Promise<Result<{ paths: DataPaths | undefined }>> {
+): Promise<Result<{ paths: DataPaths | undefined, config: K0sConfig }>> {
   if (!isControllerCommand(command)) {
     return { ok: false, message: `Make ExecStart= in ${K0S_SERVICE}.service run \`k0s controller\` without a script.` }
   }
@@ -42,11 +43,25 @@ export async function predictDataPaths (
     if (usesEtcdConfigFile) {
       return { ok: false, message: 'Configure etcd under spec.storage.etcd.extraArgs, without its config-file flag.' }
     }
-    return { ok: true, paths: findDataPaths(config, environment) }
+    return { ok: true, paths: findDataPaths(config, environment), config }
   } catch (error) {
     if (error instanceof UsageError) return { ok: false, message: `Fix this error: ${error.message}.` }
     throw error
   }
+}
+
+/** What the next start of etcd will do. It is `unknown` unless it demonstrably uses the current data. */
+export type NextStart = 'same-data' | 'forces-new-cluster' | 'unknown'
+
+/** Tests a prediction against the running k0s, which exposes a wrapper that adds flags, or a misread unit. */
+export async function assessNextStart (invocation: Invocation, running: K0sConfig): Promise<NextStart> {
+  const { environment } = invocation
+  const next = await predictDataPaths(invocation)
+  // A running k0s restarts etcd with the flags that it began with.
+  const configs = next.ok ? [running, next.config] : [running]
+  const isForcedByFlag = configs.some(({ etcd }) => etcd?.forcesNewCluster === true)
+  if (isForcedByFlag || isGoTrue(environment['ETCD_FORCE_NEW_CLUSTER'])) return 'forces-new-cluster'
+  return next.ok && isDeepStrictEqual(next.paths, findDataPaths(running, environment)) ? 'same-data' : 'unknown'
 }
 
 /** Returns where k0s keeps its data, or undefined if it runs no etcd. */

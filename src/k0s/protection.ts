@@ -16,9 +16,10 @@ import { isControllerCommand, isJoinApiEnabled } from './command.ts'
 import { validateK0sListen } from './config.ts'
 import type { K0sConfig } from './config.ts'
 import type { ClusterIdentity } from './identity.ts'
+import type { NextStart } from './launch.ts'
 import { GUARD_DIR } from './record.ts'
 import { DISABLE_JOIN_API_FLAG, K0S_SERVICE } from './unit.ts'
-import type { K0sUnit } from './unit.ts'
+import type { UnitProtection } from './unit.ts'
 
 /** What can be observed on a controller's own host. */
 export interface LocalFacts {
@@ -26,9 +27,10 @@ export interface LocalFacts {
   /** Undefined if k0s did not respond on its status socket. */
   readonly runningCommand: readonly string[] | undefined
   /** Undefined if k0s has no systemd unit. */
-  readonly unit: Pick<K0sUnit, 'command' | 'isGuarded'> | undefined
-  /** Whether the unit and the configuration could be interpreted, and lead to the data that k0s uses now. */
-  readonly isNextStartKnown: boolean
+  readonly unit: UnitProtection | undefined
+  /** Undefined if there is no unit, or systemd did not respond. */
+  readonly loadedUnit: UnitProtection | undefined
+  readonly nextStart: NextStart
   /** Whether the guard's record shows that this controller has been a voter. */
   readonly isVoterRecorded: boolean
   readonly identity: ClusterIdentity['kind']
@@ -75,6 +77,13 @@ const PROBLEMS: Readonly<Record<Exclude<ProtectionReason, 'Verified'>, Protectio
       `from a backup, and run \`systemctl restart ${K0S_SERVICE}\`. If you have replaced the CA on every controller ` +
       `on purpose, run \`k0s kubectl --namespace kube-system delete configmap ${CA_CONFIG_MAP}\` instead. ` +
       'Kubernetes then recreates it without the old CA.'
+  },
+  NewClusterForced: {
+    state: 'unprotected',
+    describe: hosts => `etcd on ${hosts} is configured with force-new-cluster, so it drops all other members at its ` +
+      'next start.',
+    remediation: 'Remove force-new-cluster from spec.storage.etcd in the k0s configuration there, and any ' +
+      `ETCD_FORCE_NEW_CLUSTER from k0s's unit. Then run \`systemctl restart ${K0S_SERVICE}\`.`
   },
   BuiltInApiServing: {
     state: 'unprotected',
@@ -144,23 +153,29 @@ const PROBLEMS: Readonly<Record<Exclude<ProtectionReason, 'Verified'>, Protectio
 
 /** Returns the most urgent problem of the local controller, or `Verified` if it has none. */
 export function assessLocalController ({ listen, apiPort }: K0sAttachment, facts: LocalFacts): ProtectionReason {
-  const { config, runningCommand, unit, identity, ca } = facts
-  const unitCommand = unit?.command ?? []
+  const { config, runningCommand, unit, loadedUnit, identity, ca } = facts
   if (identity === 'rebootstrapped') return 'Rebootstrapped'
   if (ca === 'mismatch') return 'CaMismatch'
+  if (facts.nextStart === 'forces-new-cluster') return 'NewClusterForced'
   if (facts.isBuiltInApiServing) return 'BuiltInApiServing'
   if (runningCommand !== undefined && isJoinApiEnabled(runningCommand)) return 'BuiltInApiEnabled'
-  if (isControllerCommand(unitCommand) && isJoinApiEnabled(unitCommand)) return 'UnitFlagMissing'
-  // The guard cannot see which data directory a wrapper script gives to k0s.
-  if (unit?.isGuarded !== true || !isControllerCommand(unitCommand)) return 'GuardMissing'
+  const unitProblem = findUnitProblem(unit) ?? (loadedUnit && findUnitProblem(loadedUnit))
+  if (unitProblem !== undefined) return unitProblem
   if (!facts.isServerRunning) return 'ServerDown'
   // Unlike `validateK0sListen`, this also applies behind a load balancer.
   const isOnFormerPort = listen.port === apiPort && config.apiPort !== apiPort
   if (isOnFormerPort || validateK0sListen(config, listen) !== undefined) return 'ListenMismatch'
-  if (!facts.isNextStartKnown) return 'ConfigUnknown'
+  if (loadedUnit === undefined || facts.nextStart === 'unknown') return 'ConfigUnknown'
   if (runningCommand === undefined) return 'K0sStatusUnknown'
   if (identity !== 'confirmed' || ca !== 'confirmed') return 'ClusterUnconfirmed'
   return facts.isVoterRecorded ? 'Verified' : 'VoterUnrecorded'
+}
+
+function findUnitProblem (unit: UnitProtection | undefined): ProtectionReason | undefined {
+  // The guard cannot see which data directory a wrapper script gives to k0s.
+  if (unit === undefined || !isControllerCommand(unit.command)) return 'GuardMissing'
+  if (isJoinApiEnabled(unit.command)) return 'UnitFlagMissing'
+  return unit.isGuarded ? undefined : 'GuardMissing'
 }
 
 /** Returns the state that a reason implies. */

@@ -23,6 +23,8 @@ const USE_TOKEN_FILE = 'Add --token-file=/etc/k0s/token to ExecStart= with ' +
   `\`systemctl edit --full ${K0S_SERVICE}\`.`
 const START_OVER = 'To create a new, empty cluster instead, run `lockkeeper uninstall server`, then ' +
   `\`systemctl start ${K0S_SERVICE}\`.`
+const MAKE_WRITABLE = 'Make that directory writable, and free up space on its disk. If k0s\'s unit sets ' +
+  `ProtectSystem=, add ReadWritePaths=${GUARD_DIR} under [Service] with \`systemctl edit ${K0S_SERVICE}\`.`
 /** For the drop-in's own refusal, which is a single line. */
 const REPAIR_GUARD = `Look for the error in \`journalctl -u ${K0S_SERVICE}\`. If the executable is damaged, run ` +
   '`lockkeeper install server --k0s` from a new copy.'
@@ -52,6 +54,8 @@ function explain (refusal: StartRefusal, k0sDir: string): Explanation {
         'Otherwise, run `lockkeeper install server --k0s`, which records a new controller. k0s then joins if it has ' +
         'a token, and creates a new cluster if it has none.'
       ]
+    case 'RecordUnwritable':
+      return [`cannot record this start in ${GUARD_DIR}: ${refusal.message}.`, MAKE_WRITABLE]
     case 'TokenUnusable':
       return [
         `this controller has no etcd data, and ${refusal.source} has no controller join token.`,
@@ -100,7 +104,7 @@ function describeRestore (k0sDir: string): string {
 /** @param source where k0s takes its token from, if it has one */
 function describeNewToken (source: string | undefined): string {
   if (source !== undefined) return `${CREATE_TOKEN}, and put the output in ${source}.`
-  return `${CREATE_TOKEN}, and save the output here as /etc/k0s/token. ${USE_TOKEN_FILE}`
+  return `${CREATE_TOKEN}. Here, run \`mkdir -p /etc/k0s\`, and save the output as /etc/k0s/token. ${USE_TOKEN_FILE}`
 }
 
 /**

@@ -76,7 +76,7 @@ export interface K0sStartFacts extends K0sSetup {
 export type StartRefusal =
   | { readonly kind: 'refuse', readonly reason: 'DataMissing' | 'RecordMissing' | 'StorageChanged' | 'TokenIgnored' }
   | { readonly kind: 'refuse', readonly reason: 'WalMissing' | 'WalElsewhere', readonly path: string }
-  | { readonly kind: 'refuse', readonly reason: 'DataUnknown', readonly message: string }
+  | { readonly kind: 'refuse', readonly reason: 'DataUnknown' | 'RecordUnwritable', readonly message: string }
   | { readonly kind: 'refuse', readonly reason: 'TokenUnchanged' | 'TokenUnusable', readonly source: string }
 
 export type K0sStartDecision =

@@ -4,7 +4,6 @@
  */
 import { hostname } from 'node:os'
 import { join } from 'node:path'
-import { isDeepStrictEqual } from 'node:util'
 import type { ClusterView, ObservedMember } from '../admission/rules/types.ts'
 import { identifyApi } from '../api/identify.ts'
 import type { Responder } from '../api/identify.ts'
@@ -19,14 +18,13 @@ import { readCaState } from './cluster-ca.ts'
 import { isJoinApiEnabled } from './command.ts'
 import { DEFAULT_API_PORT, readK0sConfig } from './config.ts'
 import type { K0sConfig } from './config.ts'
-import { findDataPaths, predictDataPaths } from './launch.ts'
+import { assessNextStart } from './launch.ts'
 import { findLocalMember } from './local-member.ts'
 import { assessLocalController, toProtectionState } from './protection.ts'
 import type { LocalFacts } from './protection.ts'
 import { GUARD_DIR, readStartRecord } from './record.ts'
 import { readRunningCommand } from './status.ts'
-import { readK0sUnit } from './unit.ts'
-import type { K0sUnit } from './unit.ts'
+import { readK0sUnit, readLoadedUnit } from './unit.ts'
 
 /** Identifies the servers on a host's join API ports. */
 type HostProbe = (host: string) => Promise<Responder[]>
@@ -56,7 +54,8 @@ export async function surveyControllers (
     config,
     runningCommand,
     unit,
-    isNextStartKnown: unit !== undefined && await leadsToSameData(unit, config),
+    loadedUnit: unit && await readLoadedUnit(unit),
+    nextStart: unit === undefined ? 'unknown' : await assessNextStart(unit, config),
     isVoterRecorded: record?.role === 'voter',
     identity,
     ca,
@@ -64,12 +63,6 @@ export async function surveyControllers (
     isServerRunning
   })
   return surveyMembers(view, reason, probe)
-}
-
-/** Tests the guard's reading of the unit against the running k0s, which exposes a wrapper that adds flags. */
-async function leadsToSameData (unit: K0sUnit, running: K0sConfig): Promise<boolean> {
-  const next = await predictDataPaths(unit)
-  return next.ok && isDeepStrictEqual(next.paths, findDataPaths(running, unit.environment))
 }
 
 /** Combines the result for the local controller with the other servers' registrations, and probes the remainder. */

@@ -1,5 +1,7 @@
 /** Reads the k0s controller's systemd unit, and edits the flag that decides whether k0s runs its built-in join API. */
+import { execFile } from 'node:child_process'
 import { lstat } from 'node:fs/promises'
+import { promisify } from 'node:util'
 import {
   effectiveValues, listAssignments, readDropIns, readEnvironment, readUnitFile, selectSection, splitCommandLine,
   UNIT_DIR
@@ -15,6 +17,7 @@ export const DISABLE_JOIN_API_FLAG = `--disable-components=${JOIN_API_COMPONENT}
 const EXEC_START = /^[ \t]*ExecStart[ \t]*=(?:.*\\\n)*.*$/gm
 /** The ExecStartPre directive of deploy/systemd/k0s-guard.conf. With the prefix `-`, a refusal would be ignored. */
 const GUARD_DIRECTIVE = /^\/bin\/sh .*\/lockkeeper guard/
+const SYSTEMCTL_TIMEOUT_MS = 5_000
 const SUBCOMMAND = /\s(["']?)controller\1(?=\s|$)/
 const DISABLED_COMPONENTS = /([ \t]?["']?--disable-components(?:=|["']?[ \t]+)["']?)([\w,-]+)(["']?)/g
 
@@ -42,6 +45,31 @@ export async function readK0sUnit (searchPath?: string[]): Promise<K0sUnit | und
   const environment = await readEnvironment(files.map(serviceSection))
   const command = expandVariables(template, environment)
   return { file, template, command, environment, isGuarded: runsGuard(files) }
+}
+
+/** The parts of a unit that protect a controller. */
+export type UnitProtection = Pick<K0sUnit, 'command' | 'isGuarded'>
+
+/**
+ * Returns the unit as systemd has loaded it, which applies until the next reload or boot, whatever its files say.
+ * @returns undefined if systemd does not respond
+ */
+export async function readLoadedUnit (onDisk: K0sUnit): Promise<UnitProtection | undefined> {
+  const args = ['show', '--property=ExecStart,ExecStartPre', K0S_SERVICE]
+  const result = await promisify(execFile)('systemctl', args, { timeout: SYSTEMCTL_TIMEOUT_MS }).catch(() => undefined)
+  return result && parseLoadedUnit(result.stdout, onDisk)
+}
+
+/** Parses the properties ExecStart and ExecStartPre, as `systemctl show` prints them. */
+export function parseLoadedUnit (
+  properties: string, { template, environment }: Pick<K0sUnit, 'template' | 'environment'>
+): UnitProtection {
+  const [execStart = ''] = listAssignments(properties, 'ExecStart')
+  const isGuard = (property: string): boolean => GUARD_DIRECTIVE.test(parseLoadedCommand(property, []).join(' '))
+  return {
+    command: expandVariables(parseLoadedCommand(execStart, template), environment),
+    isGuarded: listAssignments(properties, 'ExecStartPre').some(isGuard)
+  }
 }
 
 /** Identifies the last run of `k0s install`. Returns undefined if the unit is missing or disabled. */

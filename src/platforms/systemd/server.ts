@@ -220,10 +220,11 @@ async function planAttachedService (request: ServerRequest, expected: ExpectedCh
   const program = await planProgram('root', request.binDir)
   const commonChecks = await listCommonChecks(flags, dataDir, 'root', expected)
   await runChecks([() => { requireRootOwnedState(dataDir) }, ...commonChecks])
+  const isK0s = flags.k0s !== undefined
   // systemd makes the guard's directory writable for the server only if it exists when the server starts.
-  const lacksGuardDir = flags.k0s !== undefined && !existsSync(GUARD_DIR)
+  const lacksGuardDir = isK0s && !existsSync(GUARD_DIR)
   const forceRestart = lacksGuardDir || await isAttachedServerStale(dataDir, flags, expected.pendingDir !== undefined)
-  const service = await planServerService(request, program, { dataDir, isAttached: true, forceRestart })
+  const service = await planServerService(request, program, { dataDir, isAttached: true, isK0s, forceRestart })
   const prepare = [
     ...service.stop,
     ...program.steps,

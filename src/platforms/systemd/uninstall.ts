@@ -41,7 +41,7 @@ const FLAG_HINT = `If k0sctl or another tool starts k0s, remove ${DISABLE_JOIN_A
   'too, or this controller will be left without a join API.'
 const STOP_HINT = 'k0s has no etcd data, so it was stopped. Its next start, also at boot, can create a new cluster. ' +
   'If its data is on a disk that is not mounted, mount that first. To join a cluster without Lockkeeper, run ' +
-  '`k0s reset`, `k0s install controller` with a token, and `k0s start`.'
+  `\`k0s reset\`, \`k0s install controller\` with a token, and \`systemctl start ${K0S_SERVICE}\`.`
 
 /** Plans to remove a server that does not replace k0s's join API. */
 export async function planServerUninstall (): Promise<Plan> {

@@ -4,7 +4,7 @@
  */
 import { quotePath, readUnitFile, UNIT_DIR } from '../../lib/unit-file.ts'
 import { MemberDir } from '../../member/state/directory.ts'
-import { ATTACHED_DROP_IN, MEMBER_UNIT, SERVER_UNIT, SYNC_SCRIPT, SYNC_UNIT } from './assets.ts'
+import { ATTACHED_DROP_IN, K0S_SERVER_DROP_IN, MEMBER_UNIT, SERVER_UNIT, SYNC_SCRIPT, SYNC_UNIT } from './assets.ts'
 import { unitFilePath } from './systemctl.ts'
 
 export type ServiceRole = 'server' | 'member'
@@ -63,12 +63,16 @@ export interface DropInSpec {
   readonly searchPath?: string | undefined
   /** Set for a server whose etcd is managed by k0s or by another tool. */
   readonly isAttached?: boolean
+  /** Set, in addition, if that tool is k0s. */
+  readonly isK0s?: boolean
 }
 
 /** Returns the text of a service's drop-in, or undefined if it needs none. */
-export function formatDropIn ({ role, dataDir, searchPath, isAttached = false }: DropInSpec): string | undefined {
+export function formatDropIn (spec: DropInSpec): string | undefined {
+  const { role, dataDir, searchPath, isAttached = false, isK0s = false } = spec
   const sections: string[] = []
   if (isAttached) sections.push(ATTACHED_DROP_IN)
+  if (isK0s) sections.push(K0S_SERVER_DROP_IN)
   if (dataDir !== SERVICES[role].dataDir) {
     const path = quotePath(dataDir)
     // StateDirectory= fails on a symlink (status 238).

@@ -5,7 +5,7 @@ import type { K0sConfig, K0sPaths } from '../../../src/k0s/config.ts'
 
 const DEFAULTS: K0sConfig = {
   dataDir: '/var/lib/k0s',
-  etcd: { dataDir: '/var/lib/k0s/etcd', walDir: undefined, hasConfigFile: false },
+  etcd: { dataDir: '/var/lib/k0s/etcd', walDir: undefined, hasConfigFile: false, forcesNewCluster: false },
   apiPort: 9443,
   address: undefined,
   bindAddress: undefined,

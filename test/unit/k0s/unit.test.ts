@@ -2,7 +2,7 @@ import { lutimesSync, rmSync, utimesSync } from 'node:fs'
 import t from 'tap'
 import { isJoinApiEnabled } from '../../../src/k0s/command.ts'
 import {
-  expandVariables, parseLoadedCommand, readInstallation, readK0sUnit, setJoinApiEnabled
+  expandVariables, parseLoadedCommand, parseLoadedUnit, readInstallation, readK0sUnit, setJoinApiEnabled
 } from '../../../src/k0s/unit.ts'
 import { K0S_GUARD_DROP_IN } from '../../../src/platforms/systemd/assets.ts'
 
@@ -117,6 +117,14 @@ t.test('expands variables as systemd does', async t => {
     expandVariables(['$FLAGS', '--data-dir=${DIR}', '$UNSET', 'a$DIR'], environment),
     ['--debug', '-c', '/a', '--data-dir=/my dir', 'a$DIR']
   )
+})
+
+t.test('a guard counts as loaded only if systemd shows it', async t => {
+  const onDisk = { template: [], environment: { FLAGS: FLAG } }
+  const start = 'ExecStart={ path=/k0s ; argv[]=/k0s controller $FLAGS ; ignore_errors=no }\n'
+  const guard = 'ExecStartPre={ path=/bin/sh ; argv[]=/bin/sh -c v=$$(/opt/lockkeeper guard) ; ignore_errors=no }\n'
+  t.same(parseLoadedUnit(start, onDisk), { command: ['/k0s', 'controller', FLAG], isGuarded: false })
+  t.has(parseLoadedUnit(guard + start, onDisk), { isGuarded: true })
 })
 
 t.test('the command that systemd has loaded outranks an edited unit', async t => {

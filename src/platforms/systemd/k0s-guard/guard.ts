@@ -47,10 +47,7 @@ export async function readPendingStart (environment: NodeJS.ProcessEnv): Promise
   return { command: expandVariables(template, environment), environment, installation: await readInstallation() }
 }
 
-/**
- * Decides whether k0s may start, and prepares its files for that start. A refusal changes none of k0s's files.
- * @throws if a join or a bootstrap cannot be recorded
- */
+/** Decides whether k0s may start, and prepares its files for that start. A refusal changes none of k0s's files. */
 export async function guardStart (start: PendingStart, { recordDir, log }: GuardContext): Promise<Verdict> {
   const launch = await predictLaunch(start)
   const record = await readStartRecord(recordDir)
@@ -66,11 +63,15 @@ export async function guardStart (start: PendingStart, { recordDir, log }: Guard
   const decision = decideK0sStart(facts)
   if (paths === undefined) return { decision, k0sDir }
 
-  await saveRecords(decision, facts, paths, recordDir).catch((error: unknown) => {
+  try {
+    await saveRecords(decision, facts, paths, recordDir)
+  } catch (error) {
+    const message = errorMessage(error)
     // A full or read-only disk must not keep a member down. But a joiner that left no record could bootstrap later.
-    if (decision.kind === 'join' || decision.kind === 'bootstrap') throw error
-    log(`warning: cannot save the start guard's record: ${errorMessage(error)}`)
-  })
+    const needsRecord = decision.kind === 'join' || decision.kind === 'bootstrap'
+    if (needsRecord) return { decision: { kind: 'refuse', reason: 'RecordUnwritable', message }, k0sDir }
+    log(`warning: cannot save the start guard's record: ${message}`)
+  }
   if (decision.kind === 'restart') await markAsJoined(paths)
   if (decision.kind === 'join') {
     const newPaths = await markAsNotJoined(paths, start, recordDir)

@@ -195,7 +195,7 @@ t.test('a member starts even if the guard cannot save its state', async t => {
 })
 
 t.test('a controller without data does not start if the guard cannot save its state', async t => {
-  for (const args of [[], [TOKEN]]) await t.rejects(createHost(t, UNWRITABLE).start(args))
+  for (const args of [[], [TOKEN]]) t.has(await createHost(t, UNWRITABLE).start(args), { reason: 'RecordUnwritable' })
 })
 
 t.test('an uninstall finds a renamed CA key, unless k0s has downloaded it again', async t => {

@@ -29,6 +29,13 @@ t.test('requires the mount of a relocated data directory, and does not use State
   t.match(dropIn, /^StateDirectory=$/m)
 })
 
+t.test('only a server on a k0s controller can write the guard\'s records, and read a token in /root', async t => {
+  const spec = { role: 'server', dataDir: '/var/lib/lockkeeper', isAttached: true } as const
+  t.match(formatDropIn({ ...spec, isK0s: true }),
+    /^ReadWritePaths=$[^]*^ReadWritePaths=-\/etc\/lockkeeper\/k0s$[^]*^ProtectHome=read-only$/m)
+  t.notMatch(formatDropIn(spec), /^(ReadWritePaths=.|ProtectHome)/m)
+})
+
 t.test('an attached server can write to its relocated data directory', async t => {
   t.match(formatDropIn({ role: 'server', dataDir: '/srv/data', isAttached: true }),
     /^ReadWritePaths=$[^]*^ReadWritePaths=\/srv\/data$/m)
@@ -39,8 +46,7 @@ t.test('never makes systemd open a file in a state directory as root', async t =
     const lines = SERVICES[role].unit.replaceAll('\\\n', ' ').split('\n')
       .filter(line => /\/(var\/lib|run)\//.test(line))
     // A command without a prefix such as `+` runs as the service user. Only root can replace a state directory itself.
-    const allowed =
-      /^(#|Environment=|Exec(Start|Stop)(Pre|Post)?=-?\/|ReadWritePaths=-\/(var\/lib\/etcd|etc\/lockkeeper\/k0s)$)/
+    const allowed = /^(#|Environment=|Exec(Start|Stop)(Pre|Post)?=-?\/|ReadWritePaths=-\/var\/lib\/etcd$)/
     // This command only searches the output of systemctl for the path.
     const isQuery = (line: string): boolean => /^ExecCondition=\+\/bin\/sh -c ' +case "\$\$\(systemctl show/.test(line)
     t.same(lines.filter(line => !allowed.test(line) && !isQuery(line)), [], role)
