@@ -7,8 +7,11 @@
  */
 import { X509Certificate } from 'node:crypto'
 import type { KeyObject } from 'node:crypto'
-import { readFile } from 'node:fs/promises'
+import { readFile, stat } from 'node:fs/promises'
+import { join } from 'node:path'
+import { ignoreNotFound } from '../lib/errors.ts'
 import { connectKubernetes } from '../lib/kubernetes.ts'
+import type { K0sAttachment } from '../server/server-file.ts'
 
 export const CA_CONFIG_MAP = 'extension-apiserver-authentication'
 const PEM_CERTIFICATE = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g
@@ -32,15 +35,22 @@ function listPublicKeys (pem: string): KeyObject[] {
 }
 
 /**
- * Reads both CAs and compares them. The result is `unknown` if either is unavailable.
- * @param clientCaFile the file from which the local API server takes its client CA
+ * Reads both CAs and compares them. The result is `unknown` if Kubernetes does not respond, or a file is unreadable.
+ * @param clientCaFile the file from which the local API server takes its client CA, if that is not k0s's own CA
  */
-export async function readCaState (kubeconfig: string, clientCaFile: string): Promise<CaState> {
+export async function readCaState (
+  { kubeconfig, dataDir }: Pick<K0sAttachment, 'kubeconfig' | 'dataDir'>, clientCaFile: string | undefined
+): Promise<CaState> {
   const call = connectKubernetes(kubeconfig)
+  const certFile = join(dataDir, 'pki', 'ca.crt')
+  const keyFile = join(dataDir, 'pki', 'ca.key')
   try {
     const configMap = await call(async api =>
       api.readNamespacedConfigMap({ namespace: 'kube-system', name: CA_CONFIG_MAP }))
-    return compareCas(await readFile(clientCaFile, 'utf8'), configMap?.data?.['client-ca-file'] ?? '')
+    // A controller that has lost either file keeps running, but gets a new CA at its next start.
+    const files = await Promise.all([certFile, keyFile].map(async file => stat(file).catch(ignoreNotFound)))
+    if (files.includes(undefined)) return 'mismatch'
+    return compareCas(await readFile(clientCaFile ?? certFile, 'utf8'), configMap?.data?.['client-ca-file'] ?? '')
   } catch {
     return 'unknown'
   }

@@ -35,8 +35,8 @@ export interface K0sConfig {
   readonly bindAddress: string | undefined
   /** `spec.api.externalAddress`, which may include a port. */
   readonly externalAddress: string | undefined
-  /** The file from which the API server takes its client CA. */
-  readonly clientCaFile: string
+  /** Set if the API server takes its client CA from another file than pki/ca.crt. */
+  readonly clientCaFile: string | undefined
   /** Known only while k0s is running. */
   readonly statusSocket: string | undefined
 }
@@ -177,7 +177,7 @@ function parseApiSpec (clusterConfig: unknown, k0sDir: string): Omit<K0sConfig, 
     address,
     bindAddress: bindAddress === undefined || WILDCARD_ADDRESSES.includes(bindAddress) ? undefined : bindAddress,
     externalAddress: lookupString(api, 'externalAddress'),
-    clientCaFile: findPathArg(api, 'client-ca-file', k0sDir) ?? join(k0sDir, 'pki', 'ca.crt')
+    clientCaFile: findPathArg(api, 'client-ca-file', k0sDir)
   }
 }
 

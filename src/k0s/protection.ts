@@ -104,7 +104,8 @@ const PROBLEMS: Readonly<Record<Exclude<ProtectionReason, 'Verified'>, Protectio
   },
   GuardMissing: {
     state: 'unprotected',
-    describe: hosts => `k0s on ${hosts} has no start guard, so it can create a second cluster if it loses its data.`,
+    describe: hosts => `k0s on ${hosts} has no start guard, or runs another command after it. It can create a ` +
+      'second cluster if it loses its data.',
     remediation: `Run ${INSTALL} there. The guard needs a systemd unit that runs \`k0s controller\` without a ` +
       'script, as `k0s install controller` creates.'
   },

@@ -23,6 +23,7 @@ const USE_TOKEN_FILE = 'Add --token-file=/etc/k0s/token to ExecStart= with ' +
   `\`systemctl edit --full ${K0S_SERVICE}\`.`
 const START_OVER = 'To create a new, empty cluster instead, run `lockkeeper uninstall server`, then ' +
   `\`systemctl start ${K0S_SERVICE}\`.`
+const NEXT_START_SAYS_HOW = 'This controller can then rejoin or be restored, and its next start says how.'
 const MAKE_WRITABLE = 'Make that directory writable, and free up space on its disk. If k0s\'s unit sets ' +
   `ProtectSystem=, add ReadWritePaths=${GUARD_DIR} under [Service] with \`systemctl edit ${K0S_SERVICE}\`.`
 /** For the drop-in's own refusal, which is a single line. */
@@ -40,6 +41,18 @@ export function formatRefusal (refusal: StartRefusal, k0sDir: string): string {
 
 type Explanation = readonly [cause: string, ...remedies: string[]]
 
+const STORAGE_CHANGED: Explanation = [
+  'this controller belongs to an etcd cluster, but is now configured for kine or an external etcd.',
+  'Restore the previous spec.storage, and remove any --single flag.',
+  'If the change is intended, run `lockkeeper uninstall server`.'
+]
+const RECORD_MISSING: Explanation = [
+  `this controller has no etcd data, and the record of its past in ${GUARD_DIR} is missing or damaged.`,
+  CHECK_LOCATION,
+  'Otherwise, run `lockkeeper install server --k0s`, which records a new controller. k0s then joins if it has a ' +
+  'token, and creates a new cluster if it has none.'
+]
+
 function explain (refusal: StartRefusal, k0sDir: string): Explanation {
   const restore = describeRestore(k0sDir)
   switch (refusal.reason) {
@@ -48,12 +61,7 @@ function explain (refusal: StartRefusal, k0sDir: string): Explanation {
     case 'TokenUnchanged':
       return [TOKEN_UNCHANGED, CHECK_LOCATION, `${IF_DATA_IS_LOST} ${describeNewToken(refusal.source)}`, restore]
     case 'RecordMissing':
-      return [
-        `this controller has no etcd data, and the record of its past in ${GUARD_DIR} is missing or damaged.`,
-        CHECK_LOCATION,
-        'Otherwise, run `lockkeeper install server --k0s`, which records a new controller. k0s then joins if it has ' +
-        'a token, and creates a new cluster if it has none.'
-      ]
+      return RECORD_MISSING
     case 'RecordUnwritable':
       return [`cannot record this start in ${GUARD_DIR}: ${refusal.message}.`, MAKE_WRITABLE]
     case 'TokenUnusable':
@@ -69,14 +77,20 @@ function explain (refusal: StartRefusal, k0sDir: string): Explanation {
         CHECK_LOCATION,
         `To join, remove that variable, and ${describeNewToken(undefined)}`
       ]
+    case 'WalAlone':
+      return [
+        `etcd has a WAL in ${refusal.path}, but its database or the certificates in ${k0sDir}/pki are missing.`,
+        CHECK_LOCATION,
+        'If only the certificates are lost, copy that directory from a backup or from another controller.',
+        `Otherwise, as after \`k0s reset\`, move the files in ${refusal.path} to a safe place. ${NEXT_START_SAYS_HOW}`
+      ]
     case 'WalMissing':
       return [
         `etcd would find no WAL, but the database in ${refusal.path} may be the last copy of the cluster's data.`,
         'If the WAL is on a disk that is not mounted, mount it. If you changed etcd\'s data-dir or wal-dir, change ' +
         'it back, or move the data there and run `chown -R etcd` on it. Do so after `k0s restore` too, which ' +
         'ignores both settings.',
-        `Otherwise, move ${refusal.path} to a safe place. This controller can then rejoin or be restored, and its ` +
-        'next start says how.'
+        `Otherwise, move ${refusal.path} to a safe place. ${NEXT_START_SAYS_HOW}`
       ]
     case 'WalElsewhere':
       return [
@@ -85,11 +99,7 @@ function explain (refusal: StartRefusal, k0sDir: string): Explanation {
         `To start without that data, move ${refusal.path} to a safe place.`
       ]
     case 'StorageChanged':
-      return [
-        'this controller belongs to an etcd cluster, but is now configured for kine or an external etcd.',
-        'Restore the previous spec.storage, and remove any --single flag.',
-        'If the change is intended, run `lockkeeper uninstall server`.'
-      ]
+      return STORAGE_CHANGED
     case 'DataUnknown':
       return ['cannot tell whether this controller has its etcd data.', refusal.message]
   }

@@ -14,6 +14,8 @@ export type EtcdData =
   | { readonly kind: 'member' }
   /** The WAL belongs to a learner that was never promoted, and whose removal has been verified. */
   | { readonly kind: 'evicted' }
+  /** The WAL is in `path`, outside k0s's data directory, but etcd's database or k0s's CA is missing. */
+  | { readonly kind: 'wal-only', readonly path: string }
   /** There is no WAL, but the database in the directory `path` has members or keys, or is unreadable. */
   | { readonly kind: 'database-only', readonly path: string }
   /** There is no WAL, but the directory `path`, which the last run used, has one. */
@@ -75,7 +77,7 @@ export interface K0sStartFacts extends K0sSetup {
 
 export type StartRefusal =
   | { readonly kind: 'refuse', readonly reason: 'DataMissing' | 'RecordMissing' | 'StorageChanged' | 'TokenIgnored' }
-  | { readonly kind: 'refuse', readonly reason: 'WalMissing' | 'WalElsewhere', readonly path: string }
+  | { readonly kind: 'refuse', readonly reason: 'WalAlone' | 'WalMissing' | 'WalElsewhere', readonly path: string }
   | { readonly kind: 'refuse', readonly reason: 'DataUnknown' | 'RecordUnwritable', readonly message: string }
   | { readonly kind: 'refuse', readonly reason: 'TokenUnchanged' | 'TokenUnusable', readonly source: string }
 
@@ -97,6 +99,8 @@ export function decideK0sStart (facts: K0sStartFacts): K0sStartDecision {
     case 'evicted':
       // Without a token, etcd exits and reports its removal.
       return token.kind === 'usable' ? { kind: 'join' } : { kind: 'restart' }
+    case 'wal-only':
+      return { kind: 'refuse', reason: 'WalAlone', path: data.path }
     case 'database-only':
       return { kind: 'refuse', reason: 'WalMissing', path: data.path }
     case 'elsewhere':

@@ -45,7 +45,7 @@ export async function surveyControllers (
   const [runningCommand, unit, ca, record] = await Promise.all([
     readRunningCommand(config),
     readK0sUnit(),
-    readCaState(attachment.kubeconfig, config.clientCaFile),
+    readCaState(attachment, config.clientCaFile),
     readStartRecord(GUARD_DIR)
   ])
   const mayBeServing = runningCommand === undefined || isJoinApiEnabled(runningCommand)

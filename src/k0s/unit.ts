@@ -30,7 +30,7 @@ export interface K0sUnit {
   readonly command: readonly string[]
   /** The variables that the unit sets. */
   readonly environment: NodeJS.ProcessEnv
-  /** Whether the start guard runs before that command. */
+  /** Whether the start guard runs directly before that command, and so sees the disks that k0s will see. */
   readonly isGuarded: boolean
 }
 
@@ -44,7 +44,7 @@ export async function readK0sUnit (searchPath?: string[]): Promise<K0sUnit | und
   const template = parseCommand(file)
   const environment = await readEnvironment(files.map(serviceSection))
   const command = expandVariables(template, environment)
-  return { file, template, command, environment, isGuarded: runsGuard(files) }
+  return { file, template, command, environment, isGuarded: isGuard(listPreCommands(files).at(-1)) }
 }
 
 /** The parts of a unit that protect a controller. */
@@ -65,10 +65,10 @@ export function parseLoadedUnit (
   properties: string, { template, environment }: Pick<K0sUnit, 'template' | 'environment'>
 ): UnitProtection {
   const [execStart = ''] = listAssignments(properties, 'ExecStart')
-  const isGuard = (property: string): boolean => GUARD_DIRECTIVE.test(parseLoadedCommand(property, []).join(' '))
+  const lastPreCommand = listAssignments(properties, 'ExecStartPre').at(-1) ?? ''
   return {
     command: expandVariables(parseLoadedCommand(execStart, template), environment),
-    isGuarded: listAssignments(properties, 'ExecStartPre').some(isGuard)
+    isGuarded: isGuard(parseLoadedCommand(lastPreCommand, []).join(' '))
   }
 }
 
@@ -85,11 +85,15 @@ export async function readInstallation (unitDir = UNIT_DIR): Promise<Installatio
 
 /** Reports whether the start guard is installed. k0s's unit need not exist yet. */
 export async function isGuardInstalled (): Promise<boolean> {
-  return runsGuard(await readDropIns(K0S_SERVICE))
+  return listPreCommands(await readDropIns(K0S_SERVICE)).some(isGuard)
 }
 
-function runsGuard (files: readonly UnitFile[]): boolean {
-  return effectiveValues(files.map(serviceSection), 'ExecStartPre').some(line => GUARD_DIRECTIVE.test(line))
+function listPreCommands (files: readonly UnitFile[]): string[] {
+  return effectiveValues(files.map(serviceSection), 'ExecStartPre')
+}
+
+function isGuard (commandLine: string | undefined): boolean {
+  return commandLine !== undefined && GUARD_DIRECTIVE.test(commandLine)
 }
 
 function serviceSection (file: UnitFile): UnitFile {

@@ -1,3 +1,5 @@
+import { rename } from 'node:fs/promises'
+import { join } from 'node:path'
 import t from 'tap'
 import { readStartRecord } from '../../src/k0s/record.ts'
 import { createCa } from '../../src/pki/certificates.ts'
@@ -62,6 +64,11 @@ t.test('the server records a voter, and reports a CA that is not the cluster\'s'
   const readReason = async (): Promise<unknown> =>
     (await readStatus(server)).admission.protection?.controllers[0]?.reason
   t.not(await readReason(), 'CaMismatch')
+  const keyFile = join(k0s.dir, 'pki', 'ca.key')
+  await rename(keyFile, `${keyFile}.saved`)
+  t.equal(await readReason(), 'CaMismatch', 'the key is missing')
+  await rename(`${keyFile}.saved`, keyFile)
+
   const olderCa = await createCa('kubernetes-ca')
   k0s.kubernetes.clientCas = olderCa.cert + k0s.kubernetes.clientCas
   t.equal(await readReason(), 'CaMismatch')

@@ -10,7 +10,7 @@ const DEFAULTS: K0sConfig = {
   address: undefined,
   bindAddress: undefined,
   externalAddress: undefined,
-  clientCaFile: '/var/lib/k0s/pki/ca.crt',
+  clientCaFile: undefined,
   statusSocket: undefined
 }
 const RUNTIME_CONFIG = `spec:

@@ -33,6 +33,8 @@ const TABLE: Readonly<Record<string, Row>> = {
   'an evicted learner joins again': [{ kind: 'evicted' }, USABLE, ANY_PAST, { kind: 'join' }],
   'an evicted learner keeps its data if it cannot join':
     [{ kind: 'evicted' }, [NONE, UNUSABLE, IGNORED], ANY_PAST, { kind: 'restart' }],
+  'a WAL without the rest of the data is never started or moved':
+    [{ kind: 'wal-only', path: '/w' }, ANY_TOKEN, ANY_PAST, { kind: 'refuse', reason: 'WalAlone', path: '/w' }],
   'a database without a WAL is never started or moved':
     [{ kind: 'database-only', path: '/d' }, ANY_TOKEN, ANY_PAST, { kind: 'refuse', reason: 'WalMissing', path: '/d' }],
   'a member whose configuration no longer leads to its data is not replaced':

@@ -62,11 +62,12 @@ t.test('reads the command from a drop-in that overrides the unit', async t => {
   t.ok(isJoinApiEnabled(unit?.command ?? []))
 })
 
-t.test('a unit is guarded unless the drop-in is missing, is reset by a later one, or may fail', async t => {
+t.test('a unit is guarded unless the drop-in is missing, is not the last command, or may fail', async t => {
   const cases: Array<[Record<string, string>, boolean]> = [
     [{ 'a.conf': `${HEADER}ExecStartPre=/bin/true\n` }, false],
     [{ 'a.conf': `${HEADER}ExecStartPre=\n`, 'b.conf': K0S_GUARD_DROP_IN }, true],
     [{ 'b.conf': K0S_GUARD_DROP_IN, 'c.conf': `${HEADER}ExecStartPre=\n` }, false],
+    [{ 'b.conf': K0S_GUARD_DROP_IN, 'c.conf': `${HEADER}ExecStartPre=/bin/mount /var/lib/k0s\n` }, false],
     [{ 'b.conf': K0S_GUARD_DROP_IN.replace('ExecStartPre=/', 'ExecStartPre=-/') }, false]
   ]
   for (const [dropIns, isGuarded] of cases) {

@@ -3,7 +3,7 @@ import { readK0sConfig } from '../../../k0s/config.ts'
 import { findDataPaths, readJoinToken } from '../../../k0s/launch.ts'
 import { diagnoseRefusal, removalFinding } from '../../../k0s/refusals.ts'
 import { readRunningCommand } from '../../../k0s/status.ts'
-import { K0S_SERVICE, readK0sUnit } from '../../../k0s/unit.ts'
+import { isGuardInstalled, K0S_SERVICE, readK0sUnit } from '../../../k0s/unit.ts'
 import { readWalMetadata } from '../../../member/storage/wal.ts'
 import type { Finding } from '../../../status/findings.ts'
 import { readLastFailure } from '../systemctl.ts'
@@ -14,7 +14,7 @@ import { isVerifiablyRemoved } from './facts.ts'
  * @throws if systemd or the journal is unavailable
  */
 export async function diagnoseLastStart (): Promise<Finding | undefined> {
-  if ((await readK0sUnit())?.isGuarded !== true) return undefined
+  if (await readK0sUnit() === undefined || !await isGuardInstalled()) return undefined
   const failure = await readLastFailure(K0S_SERVICE)
   if (failure === undefined) return undefined
   // k0s may also have been started by hand. A refusal must be reported even if the configuration is its cause.

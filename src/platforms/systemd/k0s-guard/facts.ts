@@ -1,4 +1,5 @@
 /** Collects the facts from which the start guard decides. Changes nothing. */
+import { existsSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import {
   defaultEtcdDir, listEtcdDirs, predictDataPaths, readJoinToken, TOKEN_VARIABLE_SOURCE
@@ -11,7 +12,7 @@ import type { Result } from '../../../lib/result.ts'
 import { findRemovalEvidenceFor } from '../../../member/join/removal.ts'
 import { hasWal } from '../../../member/storage/data-dir.ts'
 import { EtcdDataError, ignoreUnreadableData } from '../../../member/storage/data-file.ts'
-import { isDatabaseEmpty, isListedAsVoter } from '../../../member/storage/local-member.ts'
+import { databasePath, isDatabaseEmpty, isListedAsVoter } from '../../../member/storage/local-member.ts'
 import { readWalMetadata, wasNeverPromoted } from '../../../member/storage/wal.ts'
 import type { MemberIds } from '../../../member/storage/wal.ts'
 import { runSystemTool } from '../systemctl.ts'
@@ -76,6 +77,11 @@ export function containsWal (walDir: string): boolean {
   return hasWal(dirname(walDir), walDir)
 }
 
+/** Reports whether k0s's data directory has a CA certificate. */
+export function hasCa (k0sDir: string): boolean {
+  return existsSync(join(k0sDir, 'pki', 'ca.crt'))
+}
+
 async function inspectDatabases (paths: DataPaths): Promise<EtcdData> {
   for (const etcdDir of listEtcdDirs(paths)) {
     const isEmpty = await isDatabaseEmpty(etcdDir).catch(ignoreUnreadableData)
@@ -85,6 +91,10 @@ async function inspectDatabases (paths: DataPaths): Promise<EtcdData> {
 }
 
 async function inspectMemberWithWal (paths: DataPaths, token: JoinTokenState): Promise<EtcdData> {
+  // With this layout, k0s would ask to join or generate new CAs, although the missing disk may only be late.
+  const isWalOutside = paths.walDir !== join(defaultEtcdDir(paths), 'member', 'wal')
+  const isComplete = hasCa(paths.k0sDir) && existsSync(databasePath(paths.etcdDir))
+  if (isWalOutside && !isComplete) return { kind: 'wal-only', path: paths.walDir }
   // Unreadable data or certificates prove nothing, and only etcd may reject them.
   const isEvicted = token.kind === 'usable' && await isEvictedLearner(paths, token.server).catch(() => false)
   return isEvicted ? { kind: 'evicted' } : { kind: 'member' }

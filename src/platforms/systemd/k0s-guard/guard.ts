@@ -1,6 +1,4 @@
 /** The start guard, which deploy/systemd/k0s-guard.conf runs before each start of k0s. */
-import { existsSync } from 'node:fs'
-import { join } from 'node:path'
 import { DEFAULT_DATA_DIR } from '../../../k0s/config.ts'
 import type { DataPaths, Invocation } from '../../../k0s/launch.ts'
 import { findRecordFiles, readStartRecord, saveStartRecord } from '../../../k0s/record.ts'
@@ -9,7 +7,7 @@ import type { EtcdData, Installation, K0sStartDecision, K0sStartFacts } from '..
 import { expandVariables, K0S_SERVICE, parseLoadedCommand, readInstallation, readK0sUnit } from '../../../k0s/unit.ts'
 import { errorMessage, UsageError } from '../../../lib/errors.ts'
 import { readProperties } from '../systemctl.ts'
-import { containsWal, inspectData, predictLaunch } from './facts.ts'
+import { containsWal, hasCa, inspectData, predictLaunch } from './facts.ts'
 import { markAsJoined, markAsNotJoined } from './markers.ts'
 import { readPath, savePath } from './path-files.ts'
 
@@ -57,7 +55,7 @@ export async function guardStart (start: PendingStart, { recordDir, log }: Guard
     data: launch.ok ? await inspectData(launch, record?.walDir) : await inspectLastWalDir(recordDir, launch.message),
     token: launch.ok ? launch.token : { kind: 'none' },
     installation: start.installation,
-    hasCa: existsSync(join(k0sDir, 'pki', 'ca.crt')),
+    hasCa: hasCa(k0sDir),
     record
   }
   const decision = decideK0sStart(facts)

@@ -60,7 +60,7 @@ async function ensureGuardDir (): Promise<Step[]> {
 async function requireGuardInEffect (): Promise<void> {
   const unit = await readK0sUnit()
   if (unit === undefined || unit.isGuarded) return
-  throw new LockkeeperError(`a drop-in after ${DROP_IN_PATH} resets ExecStartPre=. Rename it so that it sorts earlier`)
+  throw new LockkeeperError(`a drop-in after ${DROP_IN_PATH} sets ExecStartPre=. Rename it so that it sorts earlier`)
 }
 
 /** Returns the outcome of an install on a controller whose member is not running. */

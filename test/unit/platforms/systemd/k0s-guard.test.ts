@@ -150,7 +150,7 @@ t.test('a new data-dir does not make the existing data a leftover', async t => {
 })
 
 t.test('a member with another data-dir does not join again', async t => {
-  const host = createHost(t, { 'data/member/wal/0.wal': '' })
+  const host = createHost(t, { ...CA_FILES, 'data/member/wal/0.wal': '', 'data/member/snap/db': 'data' })
   host.write({ 'k0s.yaml': `spec: { storage: { etcd: { extraArgs: { data-dir: ${host.root}/data } } } }` })
   t.same(await host.start([TOKEN]), { kind: 'restart' })
   t.same(host.list('k0s/etcd/member/snap'), ['db'])
@@ -226,11 +226,21 @@ t.test('the installer refuses a controller whose next start the guard would not 
 })
 
 t.test('finds a WAL outside the data directory, and records it for the shell test', async t => {
-  const host = createHost(t, { 'wal/0.wal': '', 'k0s/etcd/member/snap/db': 'data' })
+  const host = createHost(t, { ...CA_FILES, 'wal/0.wal': '', 'k0s/etcd/member/snap/db': 'data' })
   t.has(await host.start([TOKEN]), { reason: 'WalMissing' })
   host.write({ 'k0s.yaml': `spec: { storage: { etcd: { extraArgs: { wal-dir: ${host.root}/wal } } } }` })
   t.same(await host.start([TOKEN]), { kind: 'restart' })
   t.equal(readFileSync(`${host.root}/records/wal-dir`, 'utf8'), `${host.root}/wal\n`)
+})
+
+t.test('a separate WAL does not make k0s start without its database or its CA', async t => {
+  for (const files of [CA_FILES, { 'k0s/etcd/member/snap/db': 'data' }]) {
+    const host = createHost(t, { ...files, 'wal/0.wal': '' })
+    host.write({ 'k0s.yaml': `spec: { storage: { etcd: { extraArgs: { wal-dir: ${host.root}/wal } } } }` })
+    const before = host.list('k0s')
+    t.has(await host.start([TOKEN]), { reason: 'WalAlone', path: `${host.root}/wal` })
+    t.same(host.list('k0s'), before)
+  }
 })
 
 t.test('with an unreadable configuration, only a member starts', async t => {
