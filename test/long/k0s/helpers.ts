@@ -1,0 +1,227 @@
+/**
+ * Runs real k0s controllers on simulated machines.
+ *
+ * - `K0S_BINARY` (required) is the k0s executable, such as an official release.
+ * - `K0S_BIN_DIR` (optional) has etcd, kube-apiserver and other programs for a k0s that embeds none. It must be on the
+ *   root file system and readable by all users.
+ */
+import { execFileSync } from 'node:child_process'
+import { resolve } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { FindingCode } from '../../../src/api/finding-codes.ts'
+import type { ProtectionReason, ProtectionStatus } from '../../../src/api/schemas.ts'
+import type { Finding } from '../../../src/status/findings.ts'
+import type { Teardown } from '../../support/etcd.ts'
+import { EXECUTABLE } from '../../support/executable.ts'
+import { bootMachines } from '../../support/machines.ts'
+import type { Machine } from '../../support/machines.ts'
+import { until } from '../../support/until.ts'
+
+export interface ControllerOptions {
+  /** k0s's data directory. */
+  readonly dataDir: string
+  readonly disabledComponents: readonly string[]
+  /** Further flags for `k0s install controller`. */
+  readonly flags: string
+}
+
+/** To give one controller other options, copy it: `{ ...controller, dataDir }`. */
+export interface Controller extends Machine, ControllerOptions {}
+
+export interface EtcdMember {
+  readonly ID: string
+  /** Missing until the member has started. */
+  readonly name?: string
+  readonly isLearner?: boolean
+}
+
+export interface DoctorReport {
+  readonly exitCode: number
+  readonly findings: readonly Finding[]
+  readonly protection?: ProtectionStatus
+}
+
+export const TOKEN_FILE = '/etc/k0s/token'
+export const UNIT_FILE = '/etc/systemd/system/k0scontroller.service'
+export const INSTALL_LOCKKEEPER = './lockkeeper install server --k0s --yes'
+
+/** Leaves only etcd and kube-apiserver, so that several controllers fit on two cores. */
+export const UNUSED_COMPONENTS = [
+  'autopilot', 'coredns', 'csr-approver', 'endpoint-reconciler', 'helm', 'konnectivity-server',
+  'kube-controller-manager', 'kube-proxy', 'kube-scheduler', 'metrics-server', 'network-provider', 'node-role',
+  'system-rbac'
+]
+
+const DEFAULT_OPTIONS: ControllerOptions = {
+  dataDir: '/var/lib/k0s', disabledComponents: UNUSED_COMPONENTS, flags: ''
+}
+/** Covers a k0s that retries a join for four minutes, exits, and is restarted. */
+const TIMEOUT_MS = 360_000
+const POLL_INTERVAL_MS = 1_000
+/** `doctor` takes CPU time that the controllers need. */
+const DOCTOR_INTERVAL_MS = 3_000
+
+const K0S_BINARY = findK0s()
+/** Such as `v1.36.3+k0s.2`. */
+export const K0S_VERSION = execFileSync(K0S_BINARY, ['version'], { encoding: 'utf8' }).trim()
+
+function findK0s (): string {
+  const path = process.env['K0S_BINARY'] ?? ''
+  if (path === '') {
+    throw new Error('cannot run the k0s suite: K0S_BINARY is not set. ' +
+      'Set it to an executable from https://github.com/k0sproject/k0s/releases.')
+  }
+  return resolve(path)
+}
+
+/** Like {@link until}, but polls less often and waits as long as k0s may need. */
+export async function eventually <T> (
+  description: string, check: () => Promise<T | undefined | false>, intervalMs = POLL_INTERVAL_MS
+): Promise<T> {
+  let isFirstAttempt = true
+  return until(description, async () => {
+    if (!isFirstAttempt) await sleep(intervalMs)
+    isFirstAttempt = false
+    return check()
+  }, TIMEOUT_MS)
+}
+
+/** Boots machines that have `k0s` on the PATH and Lockkeeper at /root/lockkeeper. Call `buildExecutable` first. */
+export async function bootControllers (
+  t: Teardown, count: number, options: Partial<ControllerOptions> = {}
+): Promise<Controller[]> {
+  const machines = await bootMachines(t, count)
+  const binDir = process.env['K0S_BIN_DIR'] ?? ''
+  for (const machine of machines) {
+    await machine.copy(EXECUTABLE, '/root/lockkeeper')
+    await machine.copy(K0S_BINARY, '/usr/local/bin/k0s')
+    if (binDir !== '') await machine.mustRun(`ln -s '${resolve(binDir)}'/* /usr/local/bin/`)
+  }
+  return machines.map(machine => ({ ...machine, ...DEFAULT_OPTIONS, ...options }))
+}
+
+export async function createToken (controller: Controller): Promise<string> {
+  const command = `k0s token create --role=controller --data-dir=${controller.dataDir} 2> /dev/null`
+  const output = await eventually(`${controller.name} creates a token`, async () => controller.mustRun(command))
+  return output.trim()
+}
+
+export async function saveToken (controller: Controller, token: string): Promise<void> {
+  await controller.mustRun(`mkdir -p /etc/k0s && echo ${token} > ${TOKEN_FILE}`)
+}
+
+/**
+ * Writes k0s's unit, without starting it.
+ * @param token the join token. Default: bootstrap a cluster
+ */
+export async function installK0s (controller: Controller, token?: string): Promise<void> {
+  const { dataDir, disabledComponents, flags } = controller
+  const args = [`--data-dir=${dataDir}`, flags]
+  if (disabledComponents.length > 0) args.push(`--disable-components=${disabledComponents.join(',')}`)
+  if (token !== undefined) {
+    await saveToken(controller, token)
+    args.push(`--token-file=${TOKEN_FILE}`)
+  }
+  await controller.mustRun(`k0s install controller ${args.join(' ')}`)
+}
+
+/** Installs k0s and then Lockkeeper, as docs/k0s.md describes, without starting k0s. */
+export async function installProtected (controller: Controller, token?: string): Promise<void> {
+  await installK0s(controller, token)
+  await controller.mustRun(INSTALL_LOCKKEEPER)
+}
+
+/** Starts k0s's unit. Does not wait for k0s, nor for the start guard. */
+export async function startK0s (controller: Controller): Promise<void> {
+  await controller.mustRun('systemctl start --no-block k0scontroller')
+}
+
+export async function stopK0s (controller: Controller): Promise<void> {
+  await controller.mustRun('systemctl stop k0scontroller')
+}
+
+/**
+ * Bootstraps a cluster on the first controller, joins the others concurrently, and waits until all are protected.
+ * @returns the token with which they joined
+ */
+export async function startCluster (first: Controller, ...joiners: readonly Controller[]): Promise<string> {
+  await installProtected(first)
+  await startK0s(first)
+  await waitForKubernetes(first)
+  const token = await createToken(first)
+  await Promise.all(joiners.map(async joiner => installProtected(joiner, token)))
+  await Promise.all(joiners.map(startK0s))
+  await waitForProtection(first, ...joiners)
+  return token
+}
+
+/** Waits until the controller serves Kubernetes. Returns the UID of `kube-system`, which identifies the cluster. */
+export async function waitForKubernetes (controller: Controller): Promise<string> {
+  const pki = `${controller.dataDir}/pki`
+  const tls = `--cacert ${pki}/ca.crt --cert ${pki}/admin.crt --key ${pki}/admin.key`
+  const command = `curl -sSf -m 5 ${tls} https://localhost:6443/api/v1/namespaces/kube-system`
+  const body = await eventually(`${controller.name} serves Kubernetes`, async () => controller.mustRun(command))
+  return (JSON.parse(body) as { metadata: { uid: string } }).metadata.uid
+}
+
+/** Lists the members that the controller's own etcd knows. Throws if that etcd is not serving. */
+export async function listMembers (controller: Controller): Promise<EtcdMember[]> {
+  const pki = `${controller.dataDir}/pki`
+  const client = `${pki}/apiserver-etcd-client`
+  const tls = `--cacert ${pki}/etcd/ca.crt --cert ${client}.crt --key ${client}.key`
+  const body = await controller.mustRun(`curl -sSf -m 5 ${tls} -d {} https://127.0.0.1:2379/v3/cluster/member/list`)
+  return (JSON.parse(body) as { members: EtcdMember[] }).members
+}
+
+/** Returns the member ID of each voter that `observer` knows, by name. */
+export async function readVoterIds (observer: Controller): Promise<Record<string, string>> {
+  const members = await eventually(`etcd responds on ${observer.name}`, async () => listMembers(observer))
+  const voters = members.filter(({ isLearner }) => isLearner !== true)
+  return Object.fromEntries(voters.map(({ name = '', ID }) => [name, ID]))
+}
+
+/** Returns the checksums of the cluster CA's certificate and key. */
+export async function hashCa (controller: Controller): Promise<string> {
+  return controller.mustRun(`cd ${controller.dataDir}/pki && sha256sum ca.crt ca.key`)
+}
+
+export async function runDoctor (controller: Controller): Promise<DoctorReport> {
+  const { code, output } = await controller.run('./lockkeeper doctor --json 2> /dev/null')
+  return { ...JSON.parse(output) as DoctorReport, exitCode: code }
+}
+
+/** Runs `doctor` until `select` returns a value. A timeout shows the last report. */
+export async function waitForDoctor <T> (
+  controller: Controller, description: string, select: (report: DoctorReport) => T | undefined | false
+): Promise<T> {
+  return eventually(`doctor on ${controller.name} reports ${description}`, async () => {
+    const report = await runDoctor(controller)
+    const value = select(report)
+    if (value !== undefined && value !== false) return value
+    throw new Error(JSON.stringify({ findings: report.findings, protection: report.protection }))
+  }, DOCTOR_INTERVAL_MS)
+}
+
+export async function waitForFinding (controller: Controller, code: FindingCode): Promise<Finding> {
+  return waitForDoctor(controller, code, ({ findings }) => findings.find(finding => finding.code === code))
+}
+
+/** Waits until `doctor` on `observer` reports `reason` for `subject`. */
+export async function waitForReason (
+  observer: Controller, subject: Controller, reason: ProtectionReason
+): Promise<DoctorReport> {
+  return waitForDoctor(observer, `${reason} for ${subject.name}`, report => {
+    const status = report.protection?.controllers.find(({ name }) => name === subject.name)
+    return status?.reason === reason && report
+  })
+}
+
+/** Waits until all serve Kubernetes, and `doctor` on the first one passes with exactly that many protected. */
+export async function waitForProtection (first: Controller, ...others: readonly Controller[]): Promise<void> {
+  const cluster = [first, ...others]
+  for (const controller of cluster) await waitForKubernetes(controller)
+  await waitForDoctor(first, `${cluster.length} protected controllers`, ({ exitCode, protection }) => {
+    const states = protection?.controllers.map(({ state }) => state) ?? []
+    return exitCode === 0 && states.length === cluster.length && states.every(state => state === 'protected')
+  })
+}
