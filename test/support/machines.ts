@@ -52,9 +52,11 @@ const NSENTER_FLAGS = ['--mount', '--uts', '--ipc', '--pid', '--cgroup', '--root
  * Boots `count` machines on a shared network. They are powered off at teardown.
  * @param diskSize the size limit of each disk, such as `1G`. Default: no limit
  * @param options.hasCpuGroup whether each machine gets a {@link Machine.cpuGroup}
+ * @param options.canRunKubelet whether each machine gets cgroup controllers, and its services are kept from setting
+ *   host-wide sysctls and loading modules. Cannot be combined with `hasCpuGroup`.
  */
 export async function bootMachines (
-  t: Teardown, count: number, diskSize?: string, { hasCpuGroup = false } = {}
+  t: Teardown, count: number, diskSize?: string, { hasCpuGroup = false, canRunKubelet = false } = {}
 ): Promise<Machine[]> {
   const hosts = await createHosts(t, count)
   return await Promise.all(hosts.map(async host => {
@@ -62,11 +64,14 @@ export async function bootMachines (
       await promisify(execFile)('mount', ['-t', 'tmpfs', '-o', `size=${diskSize}`, 'tmpfs', host.varLibDir])
       t.teardown(async () => promisify(execFile)('umount', ['--lazy', host.varLibDir]))
     }
-    return await bootMachine(t, host, hasCpuGroup ? await createCpuGroup(host.namespace) : undefined)
+    const cpuGroup = hasCpuGroup ? await createCpuGroup(host.namespace) : undefined
+    return await bootMachine(t, host, cpuGroup, canRunKubelet)
   }))
 }
 
-async function bootMachine (t: Teardown, host: Host, cpuGroup: CpuGroup | undefined): Promise<Machine> {
+async function bootMachine (
+  t: Teardown, host: Host, cpuGroup: CpuGroup | undefined, canRunKubelet: boolean
+): Promise<Machine> {
   const { name, address, varLibDir, namespace, exec, addLatency, moveBehindNat } = host
   const diskDir = join(varLibDir, 'changes')
   const nsenter = [...cpuGroup?.wrapper ?? [], 'nsenter', `--net=/run/netns/${namespace}`]
@@ -84,6 +89,7 @@ async function bootMachine (t: Teardown, host: Host, cpuGroup: CpuGroup | undefi
   async function boot (targetState = /^(starting|running|degraded)/): Promise<void> {
     // --pdeathsig stops the machine even if the test process crashes.
     const args = ['--pdeathsig=KILL', ...nsenter, 'sh', BOOT_SCRIPT, varLibDir, name, address, cgroup]
+    if (canRunKubelet) args.push('kubelet')
     launcher = spawn('setpriv', args, { stdio: 'ignore' })
     // The launcher eventually execs `unshare`, whose only child execs systemd.
     const childrenFile = `/proc/${launcher.pid}/task/${launcher.pid}/children`
