@@ -1,9 +1,10 @@
 /**
  * `npm run test:long [SUITE…]` runs the tests that are slow or need root, Docker or a browser. A suite is a file or
- * directory in test/long/. Without arguments, all suites run sequentially.
+ * directory in test/long/. `SUITE/NAME` selects one file of a directory. Without arguments, all suites run
+ * sequentially.
  */
 import { spawnSync } from 'node:child_process'
-import { readdirSync } from 'node:fs'
+import { existsSync, readdirSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 
@@ -13,8 +14,14 @@ const suites = new Map(entries.map(entry => entry.isDirectory()
   ? [entry.name, `test/long/${entry.name}/*.test.ts`]
   : [entry.name.replace(/\.test\.ts$/, ''), `test/long/${entry.name}`]))
 
+/** @param {string} name */
+function findTests (name) {
+  const file = `test/long/${name}.test.ts`
+  return existsSync(join(root, file)) ? file : suites.get(name)
+}
+
 const requested = process.argv.slice(2)
-const unknown = requested.find(name => !suites.has(name))
+const unknown = requested.find(name => findTests(name) === undefined)
 if (unknown !== undefined) {
   console.error(`unknown suite ${unknown}. Available suites: ${[...suites.keys()].join(', ')}`)
   process.exit(2)
@@ -23,7 +30,7 @@ if (unknown !== undefined) {
 const failed = []
 for (const name of requested.length > 0 ? requested : suites.keys()) {
   console.log(`\n=== ${name}`)
-  const args = ['tap', '--timeout=7200', '--jobs=1', suites.get(name) ?? '']
+  const args = ['tap', '--timeout=7200', '--jobs=1', findTests(name) ?? '']
   const { status } = spawnSync('npx', args, { cwd: root, stdio: 'inherit' })
   if (status !== 0) failed.push(name)
 }
