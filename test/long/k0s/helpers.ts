@@ -60,6 +60,7 @@ const TIMEOUT_MS = 360_000
 const POLL_INTERVAL_MS = 1_000
 /** `doctor` takes CPU time that the controllers need. */
 const DOCTOR_INTERVAL_MS = 3_000
+const PEER_PORT_RULE = 'ipproto tcp dport 2380 prohibit'
 
 const K0S_BINARY = findK0s()
 /** Such as `v1.36.3+k0s.2`. */
@@ -138,6 +139,27 @@ export async function startK0s (controller: Controller): Promise<void> {
 
 export async function stopK0s (controller: Controller): Promise<void> {
   await controller.mustRun('systemctl stop k0scontroller')
+}
+
+/** Restarts k0s, and waits until it serves Kubernetes. */
+export async function restartK0s (controller: Controller): Promise<void> {
+  await controller.mustRun('systemctl restart k0scontroller')
+  await waitForKubernetes(controller)
+}
+
+/** Keeps the controller from connecting to any etcd peer, even across reboots. Its requests to join still succeed. */
+export async function blockPeerPort (controller: Controller): Promise<void> {
+  await controller.mustRun(`ip rule add ${PEER_PORT_RULE}`)
+}
+
+export async function unblockPeerPort (controller: Controller): Promise<void> {
+  await controller.mustRun(`ip rule delete ${PEER_PORT_RULE}`)
+}
+
+/** Waits until a blocked joiner has the CA files and an empty database, which k0s takes as proof of a join. */
+export async function waitForEtcdStart (joiner: Controller): Promise<void> {
+  await eventually(`etcd has started on ${joiner.name}`, async () =>
+    joiner.check(`test -e ${joiner.dataDir}/etcd/member/snap/db`))
 }
 
 /**
@@ -224,4 +246,53 @@ export async function waitForProtection (first: Controller, ...others: readonly 
     const states = protection?.controllers.map(({ state }) => state) ?? []
     return exitCode === 0 && states.length === cluster.length && states.every(state => state === 'protected')
   })
+}
+
+/** Waits until `doctor` reports that the start guard has refused for this cause. */
+export async function waitForRefusal (controller: Controller, cause: RegExp): Promise<Finding> {
+  return waitForDoctor(controller, `a refusal that matches ${String(cause)}`, ({ findings }) =>
+    findings.find(({ code, message }) => code === 'K0sStartRefused' && cause.test(message)))
+}
+
+/** Returns the first command in a remedy's backticks that starts with `prefix`. Throws if there is none. */
+export function findCommand (remedy: string, prefix: string): string {
+  const commands = [...remedy.matchAll(/`([^`]+)`/g)].map(([, command = '']) => command)
+  const found = commands.find(command => command.startsWith(prefix))
+  if (found === undefined) throw new Error(`the remedy has no command that starts with "${prefix}": ${remedy}`)
+  return found
+}
+
+/** Runs a remedy's command for a token on `healthy`, and saves the output in the token file of `subject`. */
+export async function renewToken (subject: Controller, healthy: Controller, remedy: string): Promise<void> {
+  const token = await healthy.mustRun(`${findCommand(remedy, 'k0s token create')} 2> /dev/null`)
+  await saveToken(subject, token.trim())
+}
+
+/** Adds the token file to k0s's command line, as `systemctl edit --full` would, but without reloading systemd. */
+export async function addTokenFlag (controller: Controller): Promise<void> {
+  await controller.mustRun(`sed -i '/^ExecStart=/s,$, --token-file=${TOKEN_FILE},' ${UNIT_FILE}`)
+}
+
+/** Waits until `doctor` on an unprotected controller fails for `reason`, and returns the remedy. */
+export async function waitForRemedy (controller: Controller, reason: ProtectionReason): Promise<string> {
+  const { exitCode, findings } = await waitForReason(controller, controller, reason)
+  const finding = findings.find(({ code }) => code === 'ControllerUnprotected')
+  if (exitCode !== 1 || finding === undefined) throw new Error(`doctor does not report ${reason} as an error`)
+  return finding.remediation
+}
+
+export async function removeGuard (controller: Controller): Promise<void> {
+  await controller.mustRun(`rm -r ${UNIT_FILE}.d && systemctl daemon-reload`)
+}
+
+export async function writeConfig (controller: Controller, yaml: string): Promise<void> {
+  await controller.mustRun(`mkdir -p /etc/k0s && echo '${yaml}' > /etc/k0s/k0s.yaml`)
+}
+
+/** Runs `k0s backup`, and returns the path of the archive on the controller. */
+export async function createBackup (controller: Controller): Promise<string> {
+  // `k0s backup` fails if there is no configuration file.
+  await writeConfig(controller, 'spec: {}')
+  await controller.mustRun(`mkdir /root/backups && k0s backup --data-dir=${controller.dataDir} --save-path=backups`)
+  return (await controller.mustRun('ls /root/backups/*')).trim()
 }

@@ -1,0 +1,161 @@
+/** Removes a k0s controller's protection in every known way. `doctor` must fail, and its remedy must work. */
+import t from 'tap'
+import type { Test } from 'tap'
+import type { ProtectionReason } from '../../../src/api/schemas.ts'
+import { decodeJoinToken, listServers } from '../../../src/tokens/join-token.ts'
+import { buildExecutable } from '../../support/executable.ts'
+import { readMachineStatus } from '../../support/machines.ts'
+import {
+  bootControllers, createToken, eventually, INSTALL_LOCKKEEPER, installK0s, removeGuard, restartK0s, startK0s,
+  UNIT_FILE, waitForKubernetes, waitForProtection, waitForReason
+} from './helpers.ts'
+import type { Controller } from './helpers.ts'
+
+const REMEDY = 'lockkeeper install server --k0s'
+
+buildExecutable()
+const controllers = await bootControllers(t, 3) as [Controller, Controller, Controller]
+const [first, second, third] = controllers
+
+async function expectError (
+  t: Test, observer: Controller, subject: Controller, reason: ProtectionReason
+): Promise<void> {
+  const { exitCode, findings } = await waitForReason(observer, subject, reason)
+  t.equal(exitCode, 1, `doctor fails on ${observer.name}`)
+  t.ok(findings.some(({ severity, message, remediation }) =>
+    severity === 'error' && message.includes(subject.name) && remediation.includes(`\`${REMEDY}\``)))
+}
+
+async function applyRemedy (subject: Controller): Promise<void> {
+  await subject.mustRun(`./${REMEDY}`)
+  for (const observer of [subject, first]) await waitForReason(observer, subject, 'Verified')
+}
+
+/** Checks that a bypass on the second controller is visible there and elsewhere, and that the remedy removes it. */
+async function expectDetectionAndRepair (t: Test, reason: ProtectionReason): Promise<void> {
+  for (const observer of [second, first]) await expectError(t, observer, second, reason)
+  await applyRemedy(second)
+  await waitForProtection(...controllers)
+}
+
+/** Rewrites k0s's unit as k0sctl does, which drops the flag that Lockkeeper has added. */
+async function rewriteUnit (controller: Controller, flags = ''): Promise<void> {
+  await installK0s({ ...controller, flags: `--force ${flags}` })
+}
+
+async function startUnprotected (controller: Controller, joinThrough?: Controller): Promise<void> {
+  const token = joinThrough === undefined ? undefined : await createToken(joinThrough)
+  await installK0s(controller, token)
+  await startK0s(controller)
+  await waitForKubernetes(controller)
+}
+
+t.before(async () => {
+  await startUnprotected(first)
+  await first.mustRun(INSTALL_LOCKKEEPER)
+  await startUnprotected(second, first)
+  await startUnprotected(third, second)
+})
+
+t.test('logs only the controller that joined through a built-in API', async t => {
+  const log = await eventually('the member is logged', async () =>
+    first.mustRun('journalctl -u lockkeeper -o cat | grep member-added-externally'))
+  t.match(log.trim().split('\n'), { length: 1, 0: third.address })
+})
+
+t.test('status, the page and the metrics count the controllers that run the built-in API', async t => {
+  await waitForReason(first, third, 'BuiltInApiServing')
+  t.match(await first.mustRun('lockkeeper status'), /Protected: 1 of 3 controllers\n.*install server --k0s/s)
+  const states = [{ state: 'protected' }, { state: 'unprotected' }, { state: 'unprotected' }]
+  t.match(await readMachineStatus(first), { admission: { protection: { controllers: states } } })
+
+  const { origin, hash } = new URL(await first.mustRun('lockkeeper status --open 2> /dev/null'))
+  const get = async (path: string): Promise<string> =>
+    (await first.run(`curl -skm 5 -H 'Authorization: Bearer ${hash.slice(1)}' ${origin}${path}`)).output
+  await eventually('the gauge is set', async () =>
+    (await get('/metrics')).includes('controllers{state="unprotected"} 2'))
+  t.match(await get('/metrics'), /^lockkeeper_members_added_externally_total 1$/m)
+  t.match(await get('/page'), /banner warning.*Protected: 1 of 3 controllers.*install server --k0s/)
+})
+
+t.test('detects and repairs controllers without Lockkeeper', async t => {
+  t.match(await second.run('./lockkeeper doctor'), { code: 1, output: REMEDY })
+  for (const controller of [second, third]) {
+    await expectError(t, first, controller, 'BuiltInApiServing')
+    await applyRemedy(controller)
+  }
+  await waitForProtection(...controllers)
+})
+
+t.test('a token lists the servers on all controllers', async t => {
+  const decoded = decodeJoinToken(await first.mustRun('lockkeeper token create --with-ca-keys 2> /dev/null'))
+  t.same(decoded.ok && listServers(decoded.token), controllers.map(({ address }) => `https://${address}:9443`))
+})
+
+t.test('detects and repairs a unit that lost the flag', async t => {
+  await rewriteUnit(second)
+  await expectDetectionAndRepair(t, 'UnitFlagMissing')
+})
+
+t.test('detects and repairs a unit that has a variable in place of the flag', async t => {
+  await rewriteUnit(second)
+  await second.mustRun(`sed -i '/^ExecStart=/s/$/ $K0S_FLAGS/' ${UNIT_FILE} && systemctl daemon-reload`)
+  await expectDetectionAndRepair(t, 'UnitFlagMissing')
+})
+
+t.test('detects and repairs a k0s that runs without the flag although its unit has it', async t => {
+  await rewriteUnit(second)
+  await restartK0s(second)
+  await rewriteUnit(second, '--disable-components=control-api')
+  await expectDetectionAndRepair(t, 'BuiltInApiEnabled')
+})
+
+t.test('detects and repairs a k0s that holds the port while the server crash-loops', async t => {
+  await rewriteUnit(second)
+  await second.mustRun('systemctl stop lockkeeper')
+  await restartK0s(second)
+  await second.mustRun('systemctl start lockkeeper')
+  t.match(await second.run('lockkeeper health'), { code: 1, output: /built-in k0s join API/ })
+  await expectDetectionAndRepair(t, 'BuiltInApiServing')
+})
+
+t.test('detects and repairs a change of the k0s port and bind address', async t => {
+  const config = 'spec: { api: { k0sApiPort: 9444, onlyBindToAddress: true } }'
+  await second.mustRun(`mkdir -p /etc/k0s && echo '${config}' > /etc/k0s/k0s.yaml`)
+  await restartK0s(second)
+  await expectDetectionAndRepair(t, 'ListenMismatch')
+  t.match(await second.mustRun('ss -ltn'), `${second.address}:9444`)
+  t.match(await second.mustRun('lockkeeper status --open'), `https://${second.address}:9444/`)
+})
+
+t.test('detects and repairs a unit without the start guard', async t => {
+  await removeGuard(second)
+  await expectDetectionAndRepair(t, 'GuardMissing')
+})
+
+t.test('a controller that has its data starts although Lockkeeper hangs', async t => {
+  const program = '/usr/local/bin/lockkeeper'
+  await third.mustRun(`rm ${program} && printf '#!/bin/sh\\nsleep infinity\\n' > ${program} && chmod +x ${program}`)
+  await t.resolves(restartK0s(third))
+  await applyRemedy(third)
+  await waitForProtection(...controllers)
+})
+
+t.test('a controller without any join API is an error, both there and elsewhere', async t => {
+  await third.mustRun('systemctl stop lockkeeper')
+  await expectError(t, third, third, 'ServerDown')
+  await expectError(t, first, third, 'NoJoinApi')
+  await applyRemedy(third)
+  await waitForProtection(...controllers)
+})
+
+t.test('servers that were installed or restarted later report no external members', async t => {
+  for (const controller of [second, third]) {
+    t.notMatch(await controller.mustRun('journalctl -u lockkeeper'), /member-added-externally/)
+  }
+})
+
+t.test('doctor explains how to protect a controller again after k0s reset', async t => {
+  await third.mustRun('systemctl stop k0scontroller && k0s reset')
+  t.match(await third.run('lockkeeper doctor'), { code: 1, output: /k0s reset.*install server --k0s/ })
+})

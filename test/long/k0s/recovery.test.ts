@@ -1,0 +1,131 @@
+/** Takes away a controller's data, membership or CA. `doctor` must name the fault, and its remedy must work. */
+import { join } from 'node:path'
+import t from 'tap'
+import type { Test } from 'tap'
+import { buildExecutable } from '../../support/executable.ts'
+import {
+  addTokenFlag, bootControllers, createBackup, createToken, findCommand, hashCa, installProtected, readVoterIds,
+  removeGuard, renewToken, saveToken, startCluster, startK0s, stopK0s, TOKEN_FILE, UNIT_FILE, waitForFinding,
+  waitForKubernetes, waitForProtection, waitForRefusal, waitForRemedy
+} from './helpers.ts'
+import type { Controller } from './helpers.ts'
+
+const ETCD_DIR = '/var/lib/k0s/etcd'
+
+buildExecutable()
+const controllers = await bootControllers(t, 3) as [Controller, Controller, Controller]
+const [first, second, third] = controllers
+await startCluster(...controllers)
+const clusterUid = await waitForKubernetes(first)
+
+async function loseData (controller: Controller): Promise<void> {
+  await stopK0s(controller)
+  await controller.mustRun(`rm -r ${ETCD_DIR}`)
+  await startK0s(controller)
+}
+
+/** Checks that the controller is back in the original cluster, and that it also returns after a power cut. */
+async function expectRecovery (t: Test, controller: Controller): Promise<void> {
+  const others = controllers.filter(other => other !== controller)
+  t.equal(await waitForKubernetes(controller), clusterUid)
+  await waitForProtection(controller, ...others)
+  const voterIds = await readVoterIds(controller)
+  await controller.reboot()
+  await waitForProtection(controller, ...others)
+  t.strictSame(await readVoterIds(controller), voterIds, 'the voters are the same after a power cut')
+}
+
+t.test('a joiner that has lost its data waits, and rejoins with a new token', async t => {
+  const voterIds = await readVoterIds(first)
+  await loseData(second)
+  const { remediation } = await waitForRefusal(second, /old token/)
+  t.strictSame(await readVoterIds(first), voterIds, 'its old token does not replace its member')
+  await renewToken(second, first, remediation)
+  await expectRecovery(t, second)
+})
+
+t.test('the first controller does not bootstrap after losing its data, and rejoins with a token', async t => {
+  await loseData(first)
+  const { remediation } = await waitForRefusal(first, /neither etcd data nor a join token/)
+  await renewToken(first, second, remediation)
+  t.match(remediation, `--token-file=${TOKEN_FILE}`)
+  await addTokenFlag(first)
+  t.not((await first.run('systemctl restart k0scontroller')).code, 0, 'a token that systemd has not loaded is ignored')
+  t.notOk(await first.check(`test -e ${ETCD_DIR}`), 'etcd has not run')
+  await first.mustRun('systemctl daemon-reload')
+  await expectRecovery(t, first)
+})
+
+t.test('a controller whose token file k0sctl has overwritten rejoins with a new token', async t => {
+  await third.mustRun(`echo '# overwritten by k0sctl after join' > ${TOKEN_FILE}`)
+  await loseData(third)
+  const { remediation } = await waitForRefusal(third, /has no controller join token/)
+  await renewToken(third, first, remediation)
+  await expectRecovery(t, third)
+})
+
+t.test('a controller whose member was removed is told so, and rejoins', async t => {
+  await third.mustRun('k0s etcd leave')
+  const { remediation } = await waitForFinding(third, 'MemberRemoved')
+  await third.mustRun(findCommand(remediation, 'systemctl stop'))
+  await third.mustRun(findCommand(remediation, 'mv '))
+  await renewToken(third, first, remediation)
+  await third.mustRun(findCommand(remediation, 'systemctl start'))
+  await expectRecovery(t, third)
+})
+
+t.test('a controller that has left rejoins with the same token after k0s reset', async t => {
+  const token = await third.mustRun(`cat ${TOKEN_FILE}`)
+  await third.mustRun('k0s etcd leave')
+  await stopK0s(third)
+  await third.mustRun('k0s reset')
+  await installProtected(third, token.trim())
+  await startK0s(third)
+  await expectRecovery(t, third)
+})
+
+t.test('a controller that has generated another CA is unprotected until it has the cluster\'s CA', async t => {
+  await stopK0s(second)
+  await second.mustRun('rm /var/lib/k0s/pki/ca.key')
+  await startK0s(second)
+  const remediation = await waitForRemedy(second, 'CaMismatch')
+  t.not(await hashCa(second), await hashCa(first))
+  t.match(remediation, 'Copy pki/ca.crt and pki/ca.key')
+  for (const file of ['/var/lib/k0s/pki/ca.crt', '/var/lib/k0s/pki/ca.key']) {
+    await second.copy(join(first.diskDir, file), file)
+  }
+  await second.mustRun(findCommand(remediation, 'systemctl restart'))
+  await expectRecovery(t, second)
+  t.equal(await hashCa(second), await hashCa(first))
+})
+
+t.test('a controller that has bootstrapped again without its guard returns to its cluster', async t => {
+  await second.mustRun(`sed -i -E 's, "?--token-file=[^ ]+,,' ${UNIT_FILE}`)
+  await removeGuard(second)
+  await loseData(second)
+  const remediation = await waitForRemedy(second, 'Rebootstrapped')
+  await second.mustRun(findCommand(remediation, 'systemctl stop'))
+  t.match(remediation, 'Move the directories etcd and pki')
+  await second.mustRun('mv /var/lib/k0s/etcd /var/lib/k0s/pki /root/')
+  await saveToken(second, await createToken(first))
+  await addTokenFlag(second)
+  await second.mustRun(findCommand(remediation, 'lockkeeper install'))
+  await second.mustRun(findCommand(remediation, 'systemctl start'))
+  await expectRecovery(t, second)
+})
+
+t.test('a backup restores the cluster after all controllers have lost their data', async t => {
+  const backup = await createBackup(first)
+  await Promise.all(controllers.map(stopK0s))
+  await Promise.all(controllers.map(loseData))
+  const { remediation } = await waitForRefusal(first, /old token/)
+  await first.mustRun(findCommand(remediation, 'systemctl stop'))
+  await first.mustRun(findCommand(remediation, 'k0s restore').replace('FILE', backup))
+  await first.mustRun(findCommand(remediation, 'systemctl start'))
+  await waitForProtection(first)
+  for (const joiner of [second, third]) {
+    const refusal = await waitForRefusal(joiner, /old token/)
+    await renewToken(joiner, first, refusal.remediation)
+  }
+  await expectRecovery(t, first)
+})

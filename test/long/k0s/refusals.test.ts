@@ -1,0 +1,122 @@
+/** Causes the start guard's refusals that need no peers, and carries out their remedies. */
+import { join } from 'node:path'
+import t from 'tap'
+import type { Test } from 'tap'
+import { buildExecutable } from '../../support/executable.ts'
+import {
+  bootControllers, createBackup, eventually, findCommand, INSTALL_LOCKKEEPER, installProtected, removeGuard,
+  startCluster, startK0s, stopK0s, waitForKubernetes, waitForProtection, waitForRefusal, waitForRemedy, writeConfig
+} from './helpers.ts'
+import type { Controller } from './helpers.ts'
+
+const ETCD_DIR = '/var/lib/k0s/etcd'
+
+buildExecutable()
+const [controller, other] = await bootControllers(t, 2) as [Controller, Controller]
+await startCluster(controller)
+const clusterUid = await waitForKubernetes(controller)
+
+/** Runs a shell command while k0s is stopped. */
+async function restartAfter (command: string): Promise<void> {
+  await stopK0s(controller)
+  await controller.mustRun(command)
+  await startK0s(controller)
+}
+
+async function restartWithConfig (yaml: string): Promise<void> {
+  await stopK0s(controller)
+  await writeConfig(controller, yaml)
+  await startK0s(controller)
+}
+
+/** Checks that systemd's next attempt brings back the original cluster. */
+async function expectRecovery (t: Test): Promise<void> {
+  t.equal(await waitForKubernetes(controller), clusterUid)
+  await waitForProtection(controller)
+}
+
+t.test('a data-dir under keys in another letter case is refused until the data is there', async t => {
+  await restartWithConfig('spec: { Storage: { Etcd: { ExtraArgs: { data-dir: /srv/etcd } } } }')
+  const { remediation } = await waitForRefusal(controller, /no longer configured to use/)
+  t.match(remediation, 'move the data to the new location')
+  await controller.mustRun(`mv ${ETCD_DIR} /srv/etcd`)
+  await expectRecovery(t)
+  await controller.reboot()
+  await expectRecovery(t)
+
+  await restartAfter(`rm -r /etc/k0s/k0s.yaml ${ETCD_DIR} && mv /srv/etcd ${ETCD_DIR}`)
+  await expectRecovery(t)
+})
+
+t.test('a change to kine is refused until it is undone', async t => {
+  await restartWithConfig('spec: { storage: { type: kine } }')
+  const { remediation } = await waitForRefusal(controller, /kine|no longer configured to use/)
+  t.match(remediation, /Restore the previous .*spec\.storage/)
+  await writeConfig(controller, 'spec: {}')
+  await expectRecovery(t)
+})
+
+t.test('a database without its WAL is refused until the WAL is back', async t => {
+  await restartAfter(`mv ${ETCD_DIR}/member/wal /srv/wal`)
+  await waitForRefusal(controller, /may be the last copy/)
+  await controller.mustRun(`mv -T /srv/wal ${ETCD_DIR}/member/wal`)
+  await expectRecovery(t)
+})
+
+t.test('a damaged guard holds back a controller without data, and a new copy repairs it', async t => {
+  await restartAfter(`mv ${ETCD_DIR} /srv/etcd && install /dev/null /usr/local/bin/lockkeeper`)
+  const { remediation } = await waitForRefusal(controller, /the guard failed/)
+  await controller.mustRun(`./${findCommand(remediation, 'lockkeeper install')}`)
+  await waitForRefusal(controller, /neither etcd data nor a join token/)
+  t.ok(await eventually('systemctl status shows the remedy', async () =>
+    controller.check('systemctl status k0scontroller | grep -q "k0s token create"')))
+  await controller.mustRun(`mv -T /srv/etcd ${ETCD_DIR}`)
+  await expectRecovery(t)
+})
+
+t.test('a controller that has lost its data creates a new cluster once Lockkeeper is uninstalled', async t => {
+  await restartAfter(`rm -r ${ETCD_DIR}`)
+  const { remediation } = await waitForRefusal(controller, /neither etcd data nor a join token/)
+  await controller.mustRun(findCommand(remediation, 'lockkeeper uninstall'))
+  t.match(await controller.mustRun('systemctl show --property=SubState k0scontroller'), /dead|failed/)
+  t.notOk(await controller.check(`test -e ${ETCD_DIR}`), 'the uninstall alone creates no cluster')
+  await controller.mustRun(findCommand(remediation, 'systemctl start'))
+  t.not(await waitForKubernetes(controller), clusterUid)
+  await controller.mustRun(INSTALL_LOCKKEEPER)
+  await waitForProtection(controller)
+})
+
+t.test('a controller without data or a record creates a new cluster once the installer has run', async t => {
+  const previousUid = await waitForKubernetes(controller)
+  await restartAfter(`rm -r ${ETCD_DIR} /etc/lockkeeper/k0s`)
+  const { remediation } = await waitForRefusal(controller, /record of its past/)
+  await controller.mustRun(findCommand(remediation, 'lockkeeper install'))
+  t.not(await waitForKubernetes(controller), previousUid)
+  await waitForProtection(controller)
+})
+
+t.test('a controller that has bootstrapped again is an error until the operator uninstalls', async t => {
+  await removeGuard(controller)
+  await restartAfter(`rm -r ${ETCD_DIR}`)
+  const remediation = await waitForRemedy(controller, 'Rebootstrapped')
+  t.equal((await controller.run(INSTALL_LOCKKEEPER)).code, 3, 'a rerun of the installer does not accept the cluster')
+  await controller.mustRun(findCommand(remediation, 'lockkeeper uninstall'))
+  await controller.mustRun(`./${findCommand(remediation, 'lockkeeper install')}`)
+  await waitForProtection(controller)
+})
+
+t.test('k0s reset and a restore of another cluster\'s backup are not a second bootstrap', async t => {
+  await startCluster(other)
+  const otherUid = await waitForKubernetes(other)
+  await controller.copy(join(other.diskDir, await createBackup(other)), '/root/backup.tar.gz')
+  await other.cutPower()
+
+  await stopK0s(controller)
+  await controller.mustRun('k0s reset && k0s restore backup.tar.gz')
+  await installProtected(controller)
+  await startK0s(controller)
+  t.equal(await waitForKubernetes(controller), otherUid)
+  await waitForProtection(controller)
+  await controller.reboot()
+  await waitForProtection(controller)
+})
