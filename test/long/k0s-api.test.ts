@@ -1,4 +1,4 @@
-/** Tests Lockkeeper as a replacement for the built-in join API of a k0s controller. */
+/** Tests the join API beside a stand-in for k0s, under faults that are impractical to cause on real k0s. */
 import t from 'tap'
 import { startMember } from '../support/etcd.ts'
 import { freeUrl } from '../support/free-url.ts'
@@ -8,7 +8,6 @@ import type { RawClient } from '../support/raw-client.ts'
 import { lockkeeper, MEMBERS_PATH } from '../support/server.ts'
 import { until } from '../support/until.ts'
 
-const K0S_PROMOTE_INTERVAL_MS = 10_000
 const YEAR_MS = 365 * 24 * 3_600_000
 /** The bearer token inside the first join token that a test controller creates. */
 const FIRST_BEARER_TOKEN = 'ctrl01.0123456789abcdef'
@@ -19,25 +18,6 @@ async function waitForStartedVoters (etcd: RawClient, count: number): Promise<vo
     return members.length === count && members.every(({ isLearner, name }) => !isLearner && name !== '')
   })
 }
-
-t.test('five concurrent controllers each join within three attempts while k0s also promotes learners', async t => {
-  const k0s = await startK0s(t)
-  const server = await startK0sServer(t, k0s)
-  const etcd = createRawClient(t, k0s.etcd.clientUrl, k0s.etcdTls)
-  const promoteLearners = async (): Promise<void> => {
-    const started = (await etcd.list()).filter(({ isLearner, name }) => isLearner && name !== '')
-    await Promise.all(started.map(async ({ id }) => etcd.promote(id)))
-  }
-  // Errors are expected: the learner may not be in sync yet, or Lockkeeper may promote it first.
-  const promoter = setInterval(() => { void promoteLearners().catch(() => undefined) }, K0S_PROMOTE_INTERVAL_MS)
-  t.teardown(() => { clearInterval(promoter) })
-  const token = k0s.createToken(`https://127.0.0.1:${server.port}`)
-  const joiners = await Promise.all([2, 3, 4, 5, 6].map(async id => joinAsK0s(t, k0s, token, `controller-${id}`)))
-  await waitForStartedVoters(etcd, 6)
-  const attempts = joiners.map(joiner => joiner.attempts)
-  t.comment(`attempts: ${attempts.join(', ')}; Kubernetes API calls: ${k0s.kubernetes.calls.length}`)
-  t.ok(attempts.every(count => count <= 3))
-})
 
 t.test('admits a controller after k0s restarts with new certificates', async t => {
   const k0s = await startK0s(t)

@@ -4,7 +4,6 @@
  * - `controller [--config FILE] [--data-dir DIR] [--token-file FILE] [--disable-components LIST]`
  * - `install controller [--force] FLAGS`, which writes the unit with exactly these flags
  * - `status` and `token create`, which fail until the controller is ready. All controllers accept the same token.
- * - `join` (not a real k0s command), which joins a second controller on the same machine
  */
 import { execFileSync } from 'node:child_process'
 import { randomUUID } from 'node:crypto'
@@ -18,7 +17,7 @@ import { json } from 'node:stream/consumers'
 import { parseArgs } from 'node:util'
 import { parse, stringify } from 'yaml'
 import { formatUrl, hostAddresses } from '../../src/lib/net.ts'
-import { joinAsK0s, requestK0sMembership, startK0s } from './k0s.ts'
+import { requestK0sMembership, startK0s } from './k0s.ts'
 import type { K0sController } from './k0s.ts'
 import { createRawClient } from './raw-client.ts'
 
@@ -162,8 +161,7 @@ const commands: Readonly<Record<string, () => Promise<unknown>>> = {
   controller: runController,
   install: installUnit,
   status: async () => process.stdout.write(`${JSON.stringify(await readStatus())}\n`),
-  token: async () => process.stdout.write(`${await readToken()}\n`),
-  join: async () => joinAsK0s(t, { etcd: { clientUrl: CLIENT_URL } }, await readToken(), 'controller-2')
+  token: async () => process.stdout.write(`${await readToken()}\n`)
 }
 const command = commands[args[0] ?? '']
 if (command === undefined) throw new Error(`unsupported command: k0s ${args.join(' ')}`)

@@ -92,12 +92,6 @@ export async function startK0sServer (t: Teardown, k0s: K0sController): Promise<
 const REQUEST_TIMEOUT_MS = 10_000
 const MAX_ATTEMPTS = 10
 
-export interface K0sJoiner {
-  readonly member: TestMember
-  /** The number of join requests sent, including the successful one. */
-  readonly attempts: number
-}
-
 /**
  * Joins like `k0s controller --token-file`: requests membership, issues certificates from the CA in the response,
  * starts etcd and waits until it is ready.
@@ -107,9 +101,9 @@ export async function joinAsK0s (
   controller: { readonly etcd: Pick<TestMember, 'clientUrl'> },
   joinToken: string,
   node: string
-): Promise<K0sJoiner> {
+): Promise<TestMember> {
   const peerUrl = await freeUrl('https')
-  const { response, attempts } = await requestK0sMembership(joinToken, node, peerUrl)
+  const { response } = await requestK0sMembership(joinToken, node, peerUrl)
   const decodeBase64 = (base64: string): string => Buffer.from(base64, 'base64').toString()
   const dir = await temporaryDirectory(t)
   const files = { cert: join(dir, 'server.crt'), key: join(dir, 'server.key') }
@@ -129,10 +123,10 @@ export async function joinAsK0s (
     advertiseClientUrl: controller.etcd.clientUrl
   })
   await member.ready()
-  return { member, attempts }
+  return member
 }
 
-interface K0sMembership extends Pick<K0sJoiner, 'attempts'> {
+interface K0sMembership {
   /** All keys and certificates are in base64. */
   readonly clusterCa: CertifiedKey
   readonly response: { readonly ca: CertifiedKey, readonly initialCluster: string[] }
@@ -150,11 +144,11 @@ export async function requestK0sMembership (joinToken: string, node: string, pee
     return text
   }
   const caResponse = await withRetries(async () => request('GET', '/v1beta1/ca'), 100, Number.POSITIVE_INFINITY)
-  if (!caResponse.result.includes('saKey')) throw new Error('the response has no service account key')
+  if (!caResponse.includes('saKey')) throw new Error('the response has no service account key')
   const requestJoin = async (): Promise<string> => request('POST', MEMBERS_PATH, { node, peerAddress: peerUrl })
-  const { result, attempts } = await withRetries(requestJoin, 1_000, 60_000)
-  const response = JSON.parse(result) as K0sMembership['response']
-  return { clusterCa: JSON.parse(caResponse.result) as CertifiedKey, response, attempts }
+  const joinResponse = await withRetries(requestJoin, 1_000, 60_000)
+  const response = JSON.parse(joinResponse) as K0sMembership['response']
+  return { clusterCa: JSON.parse(caResponse) as CertifiedKey, response }
 }
 
 /** Retries with exponential backoff. Like k0s, it ignores Retry-After. */
@@ -162,10 +156,10 @@ async function withRetries (
   operation: () => Promise<string>,
   initialDelayMs: number,
   maxDelayMs: number
-): Promise<{ result: string, attempts: number }> {
+): Promise<string> {
   for (let attempts = 1; ; attempts++) {
     try {
-      return { result: await operation(), attempts }
+      return await operation()
     } catch (error) {
       if (attempts === MAX_ATTEMPTS) throw error
       await sleep(Math.min(maxDelayMs, initialDelayMs * 2 ** (attempts - 1)))

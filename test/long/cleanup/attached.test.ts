@@ -52,8 +52,8 @@ t.test('on k0s, the server on the leader\'s host makes room for a new controller
   const etcd = createRawClient(t, k0s.etcd.clientUrl, k0s.etcdTls)
   const waitForVoters = async (...names: string[]): Promise<unknown> => until(`${names.join()} are voters`, async () =>
     (await etcd.list()).map(({ name, isLearner }) => isLearner ? '' : name).sort().join() === names.join())
-  const { member: second } = await joinAsK0s(t, k0s, token, 'controller-2')
-  const { member: third } = await joinAsK0s(t, k0s, token, 'controller-3')
+  const second = await joinAsK0s(t, k0s, token, 'controller-2')
+  const third = await joinAsK0s(t, k0s, token, 'controller-3')
   await waitForVoters('controller-1', 'controller-2', 'controller-3')
   const output = await run(server, 'settings', 'set', 'dead-member-timeout=10s', 'max-request-bytes=2097152')
   t.match(output, 'spec.storage.etcd.extraArgs', 'an etcd flag does not apply to k0s')

@@ -1,6 +1,5 @@
-/** Installs and uninstalls the server on k0s controllers. */
+/** Tests the installer's own checks and steps, beside a stand-in for k0s. test/long/k0s/ runs real k0s. */
 import t from 'tap'
-import type { Test } from 'tap'
 import { buildExecutable } from '../../support/executable.ts'
 import {
   bootMachines, copyBinaries, installFakeK0s, startFakeK0s, waitForK0s, waitForVoters
@@ -83,14 +82,6 @@ t.test('on three controllers', async t => {
     t.notMatch(await first.mustRun('systemctl cat k0scontroller; ls /var/lib/lockkeeper'), /lockkeeper guard|k0s\.json/)
   })
 
-  await t.test('uninstall stops a controller that would bootstrap without the guard', async t => {
-    await second.mustRun('systemctl stop k0scontroller; rm -r /var/lib/k0s/etcd; k0s install controller --force')
-    await second.run('systemctl daemon-reload; systemctl start k0scontroller')
-    await second.mustRun('lockkeeper uninstall server')
-    t.match(await second.mustRun('systemctl show --property=SubState k0scontroller'), /dead|failed/)
-    t.equal((await second.run('test -e /var/lib/k0s/etcd')).code, 1)
-  })
-
   await t.test('uninstall works after k0s has been removed', async t => {
     await third.mustRun('systemctl disable --now k0scontroller; rm -r /etc/systemd/system/k0s* /var/lib/k0s')
     t.match(await third.run('lockkeeper uninstall server'), { code: 0 })
@@ -98,15 +89,9 @@ t.test('on three controllers', async t => {
 })
 
 t.test('before the first start of k0s', async t => {
-  const [first, second] = await bootMachines(t, 2) as [Machine, Machine]
-  for (const machine of [first, second]) {
-    await copyBinaries(machine)
-    await installFakeK0s(machine)
-  }
-  async function expectProtected (t: Test, count: number): Promise<void> {
-    const summary = `Protected: ${count} of ${count}`
-    t.ok(await until(summary, async () => (await first.mustRun('lockkeeper doctor')).includes(summary)))
-  }
+  const [first] = await bootMachines(t, 1) as [Machine]
+  await copyBinaries(first)
+  await installFakeK0s(first)
 
   await t.test('install works without a unit, and the server follows the data directory that k0s gets', async t => {
     t.match(await install(first, 'server --k0s'), { code: 0, last: { changed: true } })
@@ -114,15 +99,7 @@ t.test('before the first start of k0s', async t => {
     t.equal((await first.run('lockkeeper doctor')).code, 1, 'nothing is protected yet')
     await first.mustRun('k0s install controller --data-dir=/srv/k0s --disable-components=control-api')
     await first.mustRun('systemctl start k0scontroller')
-    await expectProtected(t, 1)
-  })
-
-  await t.test('install edits the unit of a joiner, which then needs no restart', async t => {
-    await second.mustRun(`echo ${(await first.mustRun('k0s token create')).trim()} > /root/token`)
-    await second.mustRun('k0s install controller --token-file=/root/token')
-    t.match(await install(second, 'server --k0s'), { code: 0 })
-    await second.mustRun('systemctl start k0scontroller')
-    await expectProtected(t, 2)
+    t.match(await until('doctor passes', async () => first.mustRun('lockkeeper doctor')), 'Protected: 1 of 1')
   })
 
   await t.test('install refuses if the next start of k0s would not use the data', async t => {
