@@ -54,6 +54,34 @@ jobs:
         uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
         with: { name: soak, path: coverage/soak/ }
 
+  # The oldest and the newest supported release. On the oldest, only the case that k0s's issue 5149 reported there.
+  k0s:
+    name: ${{ matrix.suite }} on ${{ matrix.k0s }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - { k0s: v1.28.14+k0s.0, suite: k0s/original-report }
+          - { k0s: v1.36.3+k0s.2, suite: k0s }
+    steps:
+      - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
+        with: { persist-credentials: false }
+      - uses: actions/setup-node@a0853c24544627f65ddf259abe73b1d18a591444 # v5.0.0
+        with: { node-version: 24 }
+      - name: Fetch k0s
+        env: { VERSION: "${{ matrix.k0s }}" }
+        run: |
+          name=k0s-$VERSION-amd64
+          url=https://github.com/k0sproject/k0s/releases/download/$VERSION
+          cd "$RUNNER_TEMP"
+          curl --fail --location --remote-name "$url/$name" --remote-name "$url/sha256sums.txt"
+          sha256sum --check --ignore-missing sha256sums.txt
+          chmod 755 "$name"
+          echo "K0S_BINARY=$RUNNER_TEMP/$name" >> "$GITHUB_ENV"
+      - run: sudo --preserve-env env "PATH=$PATH" npm run test:long ${{ matrix.suite }}
+
   simulation:
     runs-on: ubuntu-24.04
     timeout-minutes: 60

@@ -1,13 +1,19 @@
 import t from 'tap'
-import { readdirSync, readFileSync } from 'node:fs'
+import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { parse } from 'yaml'
+
+interface Matrix {
+  readonly suite?: readonly string[]
+  readonly etcd?: readonly string[]
+  readonly include?: ReadonlyArray<{ readonly suite?: string }>
+}
 
 interface Job {
   readonly permissions?: unknown
   readonly needs?: string | readonly string[]
   readonly uses?: string
-  readonly strategy?: { readonly matrix: { readonly suite?: readonly string[], readonly etcd?: readonly string[] } }
+  readonly strategy?: { readonly matrix: Matrix }
   readonly steps?: ReadonlyArray<{ readonly uses?: string, readonly run?: string, readonly with?: { path?: string } }>
 }
 
@@ -58,11 +64,20 @@ t.test('actions are pinned by commit SHA', async t => {
   t.same(actions.filter(action => !/@[0-9a-f]{40}$/.test(action)), [])
 })
 
-function listLongSuites (candidates: readonly Job[]): string[] {
+/** Lists the arguments with which the jobs run `npm run test:long`. */
+function listLongRuns (candidates: readonly Job[]): string[] {
   return candidates
     .filter(({ steps = [] }) => steps.some(({ run = '' }) => run.includes('npm run test:long ${{ matrix.suite }}')))
-    .flatMap(({ strategy }) => strategy?.matrix.suite ?? [])
-    .sort()
+    .flatMap(({ strategy }) => strategy?.matrix ?? [])
+    .flatMap(({ suite = [], include = [] }) => [...suite, ...include.flatMap(entry => entry.suite ?? [])])
+}
+
+function isSingleFile (run: string): boolean {
+  return run.includes('/')
+}
+
+function listLongSuites (candidates: readonly Job[]): string[] {
+  return listLongRuns(candidates).filter(run => !isSingleFile(run)).sort()
 }
 
 /** Lists the jobs that must have passed before a release job starts, including those of the workflows it calls. */
@@ -75,6 +90,12 @@ function listPrerequisites ({ needs = [] }: Job): Job[] {
 
 t.test('each long suite runs in exactly one workflow', async t => {
   t.same(listLongSuites(allJobs), longSuites)
+})
+
+t.test('each single file that a workflow runs exists', async t => {
+  const files = listLongRuns(allJobs).filter(isSingleFile).map(run => `test/long/${run}.test.ts`)
+  t.ok(files.length > 0)
+  t.same(files.filter(file => !existsSync(join(ROOT, file))), [])
 })
 
 t.test('nothing is published before every long suite has passed', async t => {
