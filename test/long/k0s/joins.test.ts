@@ -3,8 +3,8 @@ import t from 'tap'
 import type { Test } from 'tap'
 import { buildExecutable } from '../../support/executable.ts'
 import {
-  blockPeerPort, bootControllers, createToken, eventually, INSTALL_LOCKKEEPER, installProtected, startCluster, startK0s,
-  unblockPeerPort, waitForEtcdStart, waitForKubernetes, waitForProtection
+  blockPeerPort, bootControllers, createToken, eventually, findCommand, INSTALL_LOCKKEEPER, installK0s,
+  installProtected, startCluster, startK0s, unblockPeerPort, waitForEtcdStart, waitForKubernetes, waitForProtection
 } from './helpers.ts'
 import type { Controller } from './helpers.ts'
 
@@ -58,20 +58,23 @@ t.test('a join survives an upgrade on the joiner and on the admitting controller
   await expectJoin(t, third)
 })
 
-t.test('an uninstall on the joiner stops k0s, which can join later', async t => {
+t.test('an uninstall on the joiner stops k0s, and says how to join without Lockkeeper', async t => {
   await startBlockedJoin(fourth)
-  await fourth.mustRun('lockkeeper uninstall server')
+  const hint = await fourth.mustRun('lockkeeper uninstall server')
   t.match(await readProperty(fourth, 'k0scontroller', 'SubState'), /dead|failed/)
   await unblockPeerPort(fourth)
+  await fourth.mustRun(findCommand(hint, 'k0s reset'))
+  await installK0s(fourth, await createToken(first))
+  await fourth.mustRun(findCommand(hint, 'k0s start'))
+  t.equal(await waitForKubernetes(fourth), clusterUid)
   await fourth.mustRun(INSTALL_LOCKKEEPER)
-  await startK0s(fourth)
   await expectJoin(t, fourth)
 })
 
 t.test('an uninstall on the admitting controller waits for the join', async t => {
   await startBlockedJoin(fifth)
   const uninstall = first.run('lockkeeper uninstall server > uninstall.log 2>&1')
-  await eventually('the uninstall is waiting', async () => first.check(`grep -q ${fifth.name} uninstall.log`))
+  await eventually('the uninstall is waiting', async () => first.check('grep -q "member remove" uninstall.log'))
   t.equal(await readProperty(first, 'lockkeeper', 'SubState'), 'running')
   await unblockPeerPort(fifth)
   t.match(await uninstall, { code: 0 })
