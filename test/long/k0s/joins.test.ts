@@ -65,7 +65,7 @@ t.test('an uninstall on the joiner stops k0s, and says how to join without Lockk
   await unblockPeerPort(fourth)
   await fourth.mustRun(findCommand(hint, 'k0s reset'))
   await installK0s(fourth, await createToken(first))
-  await fourth.mustRun(findCommand(hint, 'k0s start'))
+  await fourth.mustRun(findCommand(hint, 'systemctl start'))
   t.equal(await waitForKubernetes(fourth), clusterUid)
   await fourth.mustRun(INSTALL_LOCKKEEPER)
   await expectJoin(t, fourth)

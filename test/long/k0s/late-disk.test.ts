@@ -3,7 +3,7 @@ import t from 'tap'
 import type { Test } from 'tap'
 import { buildExecutable } from '../../support/executable.ts'
 import {
-  bootControllers, createToken, eventually, hashCa, readVoterIds, saveToken, startCluster, waitForKubernetes,
+  bootControllers, createToken, eventually, hashCa, readVoterIds, startCluster, TOKEN_FILE, waitForKubernetes,
   waitForProtection, waitForRefusal
 } from './helpers.ts'
 import type { Controller } from './helpers.ts'
@@ -61,7 +61,8 @@ t.test('all of /var/lib, on the first controller', async t => {
 t.test('the data directory of a controller whose token was replaced while it was serving', async t => {
   const readRecord = async (): Promise<string> => second.mustRun(`cat ${GUARD_DIR}/*`)
   const oldRecord = await readRecord()
-  await saveToken(second, await createToken(first))
+  // The server's sandbox must not hide a token in a home directory.
+  await second.mustRun(`echo ${await createToken(first)} > /root/token && ln -sf /root/token ${TOKEN_FILE}`)
   await eventually('the server has recorded the new token', async () => await readRecord() !== oldRecord)
   await expectReturnAfterLateMount(t, second)
 })

@@ -6,8 +6,8 @@ import { decodeJoinToken, listServers } from '../../../src/tokens/join-token.ts'
 import { buildExecutable } from '../../support/executable.ts'
 import { readMachineStatus } from '../../support/machines.ts'
 import {
-  bootControllers, createToken, eventually, INSTALL_LOCKKEEPER, installK0s, removeGuard, restartK0s, startK0s,
-  UNIT_FILE, waitForKubernetes, waitForProtection, waitForReason
+  bootControllers, createToken, eventually, findCommand, INSTALL_LOCKKEEPER, installK0s, removeGuard, restartK0s,
+  startK0s, UNIT_FILE, waitForKubernetes, waitForProtection, waitForReason, waitForRemedy, writeConfig
 } from './helpers.ts'
 import type { Controller } from './helpers.ts'
 
@@ -103,6 +103,13 @@ t.test('detects and repairs a unit that has a variable in place of the flag', as
   await expectDetectionAndRepair(t, 'UnitFlagMissing')
 })
 
+t.test('detects and repairs a unit whose flag systemd has not loaded', async t => {
+  await second.mustRun(`cp ${UNIT_FILE} unit.saved`)
+  await rewriteUnit(second)
+  await second.mustRun(`cp unit.saved ${UNIT_FILE}`)
+  await expectDetectionAndRepair(t, 'UnitFlagMissing')
+})
+
 t.test('detects and repairs a k0s that runs without the flag although its unit has it', async t => {
   await rewriteUnit(second)
   await restartK0s(second)
@@ -131,6 +138,38 @@ t.test('detects and repairs a change of the k0s port and bind address', async t 
 t.test('detects and repairs a unit without the start guard', async t => {
   await removeGuard(second)
   await expectDetectionAndRepair(t, 'GuardMissing')
+})
+
+t.test('a command after the start guard leaves a controller unprotected until its drop-in is renamed', async t => {
+  const dropIn = `${UNIT_FILE}.d/zz-mount.conf`
+  await second.mustRun(`printf '[Service]\\nExecStartPre=/bin/true\\n' > ${dropIn} && systemctl daemon-reload`)
+  await expectError(t, second, second, 'GuardMissing')
+  t.match(await second.run(`./${REMEDY}`), { code: 1, output: /Rename it/ })
+  await second.mustRun(`mv ${dropIn} ${UNIT_FILE}.d/10-mount.conf`)
+  await applyRemedy(second)
+})
+
+t.test('force-new-cluster leaves a controller unprotected until it is removed', async t => {
+  await writeConfig(third, 'spec: { storage: { etcd: { extraArgs: { force-new-cluster: "true" } } } }')
+  const remediation = await waitForRemedy(third, 'NewClusterForced')
+  await writeConfig(third, 'spec: {}')
+  await third.mustRun(findCommand(remediation, 'systemctl restart'))
+  await t.resolves(waitForProtection(...controllers))
+})
+
+t.test('an ambiguous configuration is unverified, and a dry run names the setting', async t => {
+  await writeConfig(third, 'spec: { storage: {}, Storage: {} }')
+  const { exitCode, findings } = await waitForReason(third, third, 'ConfigUnknown')
+  t.equal(exitCode, 1)
+  const remediation = findings.find(({ code }) => code === 'ControllerUnverified')?.remediation ?? ''
+  t.match(await third.run(findCommand(remediation, 'lockkeeper install')), { output: /storage and Storage/ })
+  await writeConfig(third, 'spec: {}')
+  await waitForReason(third, third, 'Verified')
+})
+
+t.test('detects and repairs a start guard that has lost its record', async t => {
+  await second.mustRun('rm -r /etc/lockkeeper/k0s')
+  await expectDetectionAndRepair(t, 'VoterUnrecorded')
 })
 
 t.test('a controller that has its data starts although Lockkeeper hangs', async t => {

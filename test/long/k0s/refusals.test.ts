@@ -5,7 +5,8 @@ import type { Test } from 'tap'
 import { buildExecutable } from '../../support/executable.ts'
 import {
   bootControllers, createBackup, eventually, findCommand, INSTALL_LOCKKEEPER, installProtected, removeGuard,
-  startCluster, startK0s, stopK0s, waitForKubernetes, waitForProtection, waitForRefusal, waitForRemedy, writeConfig
+  startCluster, startK0s, stopK0s, UNIT_FILE, waitForKubernetes, waitForProtection, waitForRefusal, waitForRemedy,
+  writeConfig
 } from './helpers.ts'
 import type { Controller } from './helpers.ts'
 
@@ -63,6 +64,37 @@ t.test('a database without its WAL is refused until the WAL is back', async t =>
   await expectRecovery(t)
 })
 
+t.test('a separate WAL is refused while k0s\'s data directory is missing', async t => {
+  await stopK0s(controller)
+  await controller.mustRun(`mv ${ETCD_DIR}/member/wal /srv/wal && mv /var/lib/k0s /srv/k0s`)
+  await restartWithConfig('spec: { storage: { etcd: { extraArgs: { wal-dir: /srv/wal } } } }')
+  await waitForRefusal(controller, /its database or the certificates/)
+  t.notOk(await controller.check('test -e /var/lib/k0s'), 'k0s has generated no CA')
+  await controller.mustRun('mv -T /srv/k0s /var/lib/k0s')
+  await expectRecovery(t)
+
+  await restartAfter(`rm /etc/k0s/k0s.yaml && mv /srv/wal ${ETCD_DIR}/member/wal`)
+  await expectRecovery(t)
+})
+
+t.test('a link to a disk that is not mounted is refused until the disk is there', async t => {
+  await restartAfter(`mv ${ETCD_DIR} /srv/etcd && ln -s /srv/late ${ETCD_DIR}`)
+  const { remediation } = await waitForRefusal(controller, /cannot tell whether/)
+  t.match(remediation, 'Mount that disk')
+  await controller.mustRun('mv /srv/etcd /srv/late')
+  await expectRecovery(t)
+
+  await restartAfter(`rm ${ETCD_DIR} && mv /srv/late ${ETCD_DIR}`)
+  await expectRecovery(t)
+})
+
+t.test('a CA that was replaced on purpose is accepted once Kubernetes has forgotten the old one', async t => {
+  await restartAfter('rm /var/lib/k0s/pki/ca.crt /var/lib/k0s/pki/ca.key')
+  const remediation = await waitForRemedy(controller, 'CaMismatch')
+  await controller.mustRun(findCommand(remediation, 'k0s kubectl'))
+  await expectRecovery(t)
+})
+
 t.test('a damaged guard holds back a controller without data, and a new copy repairs it', async t => {
   await restartAfter(`mv ${ETCD_DIR} /srv/etcd && install /dev/null /usr/local/bin/lockkeeper`)
   const { remediation } = await waitForRefusal(controller, /the guard failed/)
@@ -105,8 +137,18 @@ t.test('a controller that has bootstrapped again is an error until the operator 
   await waitForProtection(controller)
 })
 
+t.test('a new controller in a sandbox starts once the guard can write its record', async t => {
+  const dropIn = `${UNIT_FILE}.d/override.conf`
+  await installProtected(other)
+  await other.mustRun(`printf '[Service]\\nProtectSystem=full\\n' > ${dropIn} && systemctl daemon-reload`)
+  await startK0s(other)
+  const { remediation } = await waitForRefusal(other, /cannot record this start/)
+  const [directive] = /ReadWritePaths=\S+/.exec(remediation) ?? []
+  await other.mustRun(`echo ${directive} >> ${dropIn} && systemctl daemon-reload`)
+  await t.resolves(waitForProtection(other))
+})
+
 t.test('k0s reset and a restore of another cluster\'s backup are not a second bootstrap', async t => {
-  await startCluster(other)
   const otherUid = await waitForKubernetes(other)
   await controller.copy(join(other.diskDir, await createBackup(other)), '/root/backup.tar.gz')
   await other.cutPower()
