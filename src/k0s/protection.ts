@@ -107,7 +107,8 @@ const PROBLEMS: Readonly<Record<Exclude<ProtectionReason, 'Verified'>, Protectio
     describe: hosts => `k0s on ${hosts} has no start guard, or runs another command after it. It can create a ` +
       'second cluster if it loses its data.',
     remediation: `Run ${INSTALL} there. The guard needs a systemd unit that runs \`k0s controller\` without a ` +
-      'script, as `k0s install controller` creates.'
+      'script, as `k0s install controller` creates. If a drop-in of that unit has ExecStartPre=, first rename it so ' +
+      'that it sorts before zz-lockkeeper.conf.'
   },
   ServerDown: {
     state: 'unprotected',

@@ -25,7 +25,7 @@ const START_OVER = 'To create a new, empty cluster instead, run `lockkeeper unin
   `\`systemctl start ${K0S_SERVICE}\`.`
 const NEXT_START_SAYS_HOW = 'This controller can then rejoin or be restored, and its next start says how.'
 const MAKE_WRITABLE = 'Make that directory writable, and free up space on its disk. If k0s\'s unit sets ' +
-  `ProtectSystem=, add ReadWritePaths=${GUARD_DIR} under [Service] with \`systemctl edit ${K0S_SERVICE}\`.`
+  `ProtectSystem=, add ReadWritePaths=-${GUARD_DIR} under [Service] with \`systemctl edit ${K0S_SERVICE}\`.`
 /** For the drop-in's own refusal, which is a single line. */
 const REPAIR_GUARD = `Look for the error in \`journalctl -u ${K0S_SERVICE}\`. If the executable is damaged, run ` +
   '`lockkeeper install server --k0s` from a new copy.'

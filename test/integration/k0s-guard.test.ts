@@ -1,13 +1,14 @@
 /** The start guard's view of data directories that a real etcd has left behind. */
 import { existsSync } from 'node:fs'
-import { mkdir, rm, symlink } from 'node:fs/promises'
+import { mkdir, rename, rm, symlink } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import t from 'tap'
 import type { Test } from 'tap'
 import { readLocalMember } from '../../src/member/storage/local-member.ts'
+import { readWalMetadata } from '../../src/member/storage/wal.ts'
 import { createCa, issueCertificate, MEMBER_PROFILE } from '../../src/pki/certificates.ts'
 import { writePair, writePublic } from '../../src/pki/files.ts'
-import { inspectData } from '../../src/platforms/systemd/k0s-guard/facts.ts'
+import { inspectData, isVerifiablyRemoved } from '../../src/platforms/systemd/k0s-guard/facts.ts'
 import { startCluster, startMember } from '../support/etcd.ts'
 import type { TestMember } from '../support/etcd.ts'
 import { freeUrl } from '../support/free-url.ts'
@@ -77,6 +78,17 @@ t.test('a learner counts as evicted only once a peer confirms it', async t => {
   await until('the peer confirms the removal', async () => await inspect(learner) === 'evicted')
   await first.kill9()
   t.equal(await inspect(learner), 'member', 'silence is not evidence')
+})
+
+t.test('a removal is recognized if the WAL has a directory of its own', async t => {
+  const { client, learner, id } = await joinLearner(t)
+  await learner.stop()
+  const paths = { k0sDir: dirname(learner.dataDir), etcdDir: learner.dataDir, walDir: `${learner.dataDir}-wal` }
+  await rename(join(learner.dataDir, 'member', 'wal'), paths.walDir)
+  const ids = await readWalMetadata(paths.walDir)
+  t.equal(await isVerifiablyRemoved(paths, ids), false)
+  await client.remove(id)
+  t.ok(await until('the peer confirms the removal', async () => isVerifiablyRemoved(paths, ids)))
 })
 
 t.test('a former voter keeps its data after its removal, and after losing its WAL', async t => {

@@ -32,13 +32,16 @@ export async function findRemovalEvidence (
   return ids === undefined ? 'none' : findRemovalEvidenceFor(memberDir.findEtcdDir(), ids, peerTls, extraPeerUrls)
 }
 
-/** Like {@link findRemovalEvidence}, given etcd's own data directory and the IDs in its WAL. */
+/**
+ * Like {@link findRemovalEvidence}, given etcd's own data directory and the IDs in its WAL.
+ * @param walDir set if etcd has a --wal-dir
+ */
 export async function findRemovalEvidenceFor (
-  etcdDir: string, ids: MemberIds, peerTls: PortTls, extraPeerUrls: readonly string[]
+  etcdDir: string, ids: MemberIds, peerTls: PortTls, extraPeerUrls: readonly string[], walDir?: string
 ): Promise<RemovalEvidence> {
-  if (await isMarkedRemoved(etcdDir, ids.memberId).catch(ignoreUnreadableData) === true) return 'verified'
+  if (await isMarkedRemoved(etcdDir, ids.memberId, walDir).catch(ignoreUnreadableData) === true) return 'verified'
 
-  const peers = await readOtherPeerUrls(etcdDir, ids.memberId).catch(ignoreUnreadableData) ?? []
+  const peers = await readOtherPeerUrls(etcdDir, ids.memberId, walDir).catch(ignoreUnreadableData) ?? []
   const urls = [...new Set([...peers.flat(), ...extraPeerUrls])]
   const path = `/raft/stream/message/${ids.memberId}`
   const headers = { 'x-etcd-cluster-id': ids.clusterId, 'x-server-version': formatVersion(MIN_ETCD_VERSION) }

@@ -73,11 +73,12 @@ export async function readLocalMember (etcdDir: string): Promise<LocalMember | u
  * Reads the peer URLs of the other members, one list per member. Unlike {@link readLocalMember}, this also works if
  * etcd exited before it published its name.
  * @param memberId the local member's hexadecimal ID
+ * @param walDir set if etcd has a --wal-dir
  */
 export async function readOtherPeerUrls (
-  etcdDir: string, memberId: string
+  etcdDir: string, memberId: string, walDir?: string
 ): Promise<ReadonlyArray<readonly string[]>> {
-  return listOtherPeerUrls(await readMembers(etcdDir), memberId)
+  return listOtherPeerUrls(await readMembers(etcdDir, walDir), memberId)
 }
 
 /**
@@ -101,9 +102,10 @@ export async function hasParticipated (etcdDir: string): Promise<boolean> {
 /**
  * Reports whether the database lists a member as removed. Removal is permanent.
  * @param memberId the member ID in hexadecimal
+ * @param walDir set if etcd has a --wal-dir
  */
-export async function isMarkedRemoved (etcdDir: string, memberId: string): Promise<boolean> {
-  return (await readItems(etcdDir, 'members_removed')).has(memberId)
+export async function isMarkedRemoved (etcdDir: string, memberId: string, walDir?: string): Promise<boolean> {
+  return (await readItems(etcdDir, 'members_removed', walDir)).has(memberId)
 }
 
 /**
@@ -201,8 +203,8 @@ function listOthers (members: ReadonlyMap<string, MemberRecord>, memberId: strin
 }
 
 /** Reads the `members` bucket, keyed by hexadecimal member ID. */
-async function readMembers (etcdDir: string): Promise<ReadonlyMap<string, MemberRecord>> {
-  return new Map([...await readItems(etcdDir, 'members')].map(([id, value]) => {
+async function readMembers (etcdDir: string, walDir?: string): Promise<ReadonlyMap<string, MemberRecord>> {
+  return new Map([...await readItems(etcdDir, 'members', walDir)].map(([id, value]) => {
     const member = parseMember(value.toString())
     if (member?.peerURLs === undefined || !/^[0-9a-f]{1,16}$/.test(id)) {
       throw new EtcdDataError('DataCorrupt', databasePath(etcdDir), 'invalid record in the "members" bucket')
@@ -212,8 +214,8 @@ async function readMembers (etcdDir: string): Promise<ReadonlyMap<string, Member
 }
 
 /** etcd initializes its database before it creates the WAL, so the database must be readable once a WAL exists. */
-async function readItems (etcdDir: string, bucket: string): Promise<ReadonlyMap<string, Buffer>> {
-  return hasWal(etcdDir) ? readBucket(databasePath(etcdDir), bucket) : new Map()
+async function readItems (etcdDir: string, bucket: string, walDir?: string): Promise<ReadonlyMap<string, Buffer>> {
+  return hasWal(etcdDir, walDir) ? readBucket(databasePath(etcdDir), bucket) : new Map()
 }
 
 /**

@@ -25,7 +25,7 @@ import { inspectController } from './preflight/k0s.ts'
 import { guardRestart, readCluster } from './quorum.ts'
 import { loadServerEtcdOptions } from './server.ts'
 import { ensureAbsent } from './steps/files.ts'
-import { planGuardRemoval } from './steps/k0s-guard.ts'
+import { planGuardRemoval, planMarkerRemoval } from './steps/k0s-guard.ts'
 import { checkK0sUsable, planK0sJoinApi } from './steps/k0s.ts'
 import { planProgramRemoval } from './steps/program.ts'
 import { enablementLinkPath, ensureStopped, reloadStep } from './steps/service.ts'
@@ -42,6 +42,8 @@ const FLAG_HINT = `If k0sctl or another tool starts k0s, remove ${DISABLE_JOIN_A
 const STOP_HINT = 'k0s has no etcd data, so it was stopped. Its next start, also at boot, can create a new cluster. ' +
   'If its data is on a disk that is not mounted, mount that first. To join a cluster without Lockkeeper, run ' +
   `\`k0s reset\`, \`k0s install controller\` with a token, and \`systemctl start ${K0S_SERVICE}\`.`
+const DATA_DIR_HINT = 'etcd has its own data-dir, so k0s may ask to join again at its next start. To prevent that, ' +
+  'remove the token from its unit.'
 
 /** Plans to remove a server that does not replace k0s's join API. */
 export async function planServerUninstall (): Promise<Plan> {
@@ -67,10 +69,14 @@ export async function planK0sUninstall (): Promise<Plan> {
   const k0sSteps = [...stopSteps, ...k0s.steps]
   // A controller that is already broken must not prevent uninstalling.
   if (k0s.isRestart && (await checkK0sUsable(config)).ok) k0sSteps.push(k0s.verify, verifyApi)
+  const markerSteps = planMarkerRemoval(controller.paths)
+  const outcomes = [describeRemoval('server'), FLAG_HINT]
+  if (stopSteps.length > 0) outcomes.push(STOP_HINT)
+  if (markerSteps.length > 0 && controller.hasWal) outcomes.push(DATA_DIR_HINT)
   return {
-    steps: [awaitJoinStep(dataDir), ...await planServerRemoval(k0sSteps)],
+    steps: [awaitJoinStep(dataDir), ...await planServerRemoval([...k0sSteps, ...markerSteps])],
     restartGuard: k0s.isRestart ? guardRestart(async () => loadServerEtcdOptions(dataDir)) : undefined,
-    summarize: async () => [describeRemoval('server'), FLAG_HINT, ...stopSteps.length > 0 ? [STOP_HINT] : []].join(' ')
+    summarize: async () => outcomes.join(' ')
   }
 }
 

@@ -121,6 +121,7 @@ t.test('detects and repairs a k0s that holds the port while the server crash-loo
   await rewriteUnit(second)
   await second.mustRun('systemctl stop lockkeeper')
   await restartK0s(second)
+  await eventually('k0s listens on the port', async () => second.check('ss -ltn | grep -q :9443'))
   await second.mustRun('systemctl start lockkeeper')
   t.match(await second.run('lockkeeper health'), { code: 1, output: /built-in k0s join API/ })
   await expectDetectionAndRepair(t, 'BuiltInApiServing')

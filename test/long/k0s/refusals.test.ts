@@ -5,8 +5,8 @@ import type { Test } from 'tap'
 import { buildExecutable } from '../../support/executable.ts'
 import {
   bootControllers, createBackup, eventually, findCommand, INSTALL_LOCKKEEPER, installProtected, removeGuard,
-  startCluster, startK0s, stopK0s, UNIT_FILE, waitForKubernetes, waitForProtection, waitForRefusal, waitForRemedy,
-  writeConfig
+  restartK0s, startCluster, startK0s, stopK0s, UNIT_FILE, waitForKubernetes, waitForProtection, waitForRefusal,
+  waitForRemedy, writeConfig
 } from './helpers.ts'
 import type { Controller } from './helpers.ts'
 
@@ -44,6 +44,12 @@ t.test('a data-dir under keys in another letter case is refused until the data i
   await expectRecovery(t)
   await controller.reboot()
   await expectRecovery(t)
+
+  const hasMarker = async (): Promise<boolean> => controller.check(`test -e ${ETCD_DIR}/member/snap/db`)
+  t.ok(await hasMarker())
+  t.match(await controller.mustRun('lockkeeper uninstall server'), 'remove the token from its unit')
+  t.notOk(await hasMarker(), 'the uninstall leaves nothing that k0s would take as proof of a join')
+  await controller.mustRun(INSTALL_LOCKKEEPER)
 
   await restartAfter(`rm -r /etc/k0s/k0s.yaml ${ETCD_DIR} && mv /srv/etcd ${ETCD_DIR}`)
   await expectRecovery(t)
@@ -145,7 +151,10 @@ t.test('a new controller in a sandbox starts once the guard can write its record
   const { remediation } = await waitForRefusal(other, /cannot record this start/)
   const [directive] = /ReadWritePaths=\S+/.exec(remediation) ?? []
   await other.mustRun(`echo ${directive} >> ${dropIn} && systemctl daemon-reload`)
-  await t.resolves(waitForProtection(other))
+  await waitForProtection(other)
+
+  await other.mustRun('lockkeeper uninstall server')
+  await t.resolves(restartK0s(other), 'the directive does no harm once the directory is gone')
 })
 
 t.test('k0s reset and a restore of another cluster\'s backup are not a second bootstrap', async t => {

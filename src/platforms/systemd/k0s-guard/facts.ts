@@ -115,9 +115,9 @@ async function isEvictedLearner (paths: DataPaths, joinServer: string): Promise<
 
 /** Reports whether the member's own database or an authenticated peer confirms that it was removed. */
 export async function isVerifiablyRemoved (
-  { k0sDir, etcdDir }: DataPaths, ids: MemberIds, extraPeerUrls: readonly string[] = []
+  { k0sDir, etcdDir, walDir }: DataPaths, ids: MemberIds, extraPeerUrls: readonly string[] = []
 ): Promise<boolean> {
   const certDir = join(k0sDir, 'pki', 'etcd')
   const peerTls = { ca: join(certDir, 'ca.crt'), cert: join(certDir, 'peer.crt'), key: join(certDir, 'peer.key') }
-  return await findRemovalEvidenceFor(etcdDir, ids, peerTls, extraPeerUrls) === 'verified'
+  return await findRemovalEvidenceFor(etcdDir, ids, peerTls, extraPeerUrls, walDir) === 'verified'
 }

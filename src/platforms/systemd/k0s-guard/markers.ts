@@ -1,7 +1,7 @@
 /** Arranges the files from which k0s infers that it has joined, so that they agree with etcd's data. */
 import { createHash } from 'node:crypto'
 import { existsSync } from 'node:fs'
-import { mkdir, readFile, rename, writeFile } from 'node:fs/promises'
+import { mkdir, readFile, rename, stat, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { defaultEtcdDir, listEtcdDirs } from '../../../k0s/launch.ts'
 import type { DataPaths, Invocation } from '../../../k0s/launch.ts'
@@ -59,4 +59,12 @@ export async function markAsJoined (paths: DataPaths): Promise<void> {
   if (existsSync(path)) return
   await mkdir(dirname(path), { recursive: true, mode: 0o700 })
   await writeFile(path, '', { flag: 'wx', mode: 0o600 })
+}
+
+/** Returns the empty database file that {@link markAsJoined} has left beside etcd's own data-dir, if there is one. */
+export async function findJoinMarker (paths: DataPaths): Promise<string | undefined> {
+  if (paths.etcdDir === defaultEtcdDir(paths)) return undefined
+  const path = databasePath(defaultEtcdDir(paths))
+  const stats = await stat(path).catch(ignoreNotFound)
+  return stats?.size === 0 ? path : undefined
 }

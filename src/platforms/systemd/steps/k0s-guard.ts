@@ -1,6 +1,8 @@
 /** Installs and removes the start guard of k0s, and its records. */
 import { mkdir, rename, rm } from 'node:fs/promises'
 import { dirname } from 'node:path'
+import { defaultEtcdDir } from '../../../k0s/launch.ts'
+import type { DataPaths } from '../../../k0s/launch.ts'
 import { findRecordFiles, GUARD_DIR, readStartRecord } from '../../../k0s/record.ts'
 import { recordVoter } from '../../../k0s/start-rules.ts'
 import type { StartRecord } from '../../../k0s/start-rules.ts'
@@ -11,7 +13,7 @@ import { UNIT_DIR } from '../../../lib/unit-file.ts'
 import { applyStep, deferredStep, verifyStep } from '../../../member/plan/transaction.ts'
 import type { Step } from '../../../member/plan/transaction.ts'
 import { K0S_GUARD_DROP_IN } from '../assets.ts'
-import { findRenamedCaKey } from '../k0s-guard/markers.ts'
+import { findJoinMarker, findRenamedCaKey } from '../k0s-guard/markers.ts'
 import type { K0sController } from '../preflight/k0s.ts'
 import { DEFAULT_BIN_DIR } from './bin-dir.ts'
 import { createDirectories, ensureAbsent, ensureFile, entryExists } from './files.ts'
@@ -82,6 +84,16 @@ export async function planGuardRemoval (): Promise<Step[]> {
   }
   // If an earlier step stops or restarts k0s, the guard may rename the key in between.
   return (await plan()).length === 0 ? [] : [deferredStep('remove the start guard', plan)]
+}
+
+/** Plans to remove the guard's marker. With it, an unguarded k0s that lacks its data would ignore its token. */
+export function planMarkerRemoval (paths: DataPaths | undefined): Step[] {
+  if (paths === undefined || paths.etcdDir === defaultEtcdDir(paths)) return []
+  // If an earlier step restarts k0s, the guard may create the marker in between.
+  return [deferredStep('remove the start guard\'s marker', async () => {
+    const marker = await findJoinMarker(paths)
+    return marker === undefined ? [] : ensureAbsent(marker)
+  })]
 }
 
 async function ensureRecordsAbsent (): Promise<Step[]> {
