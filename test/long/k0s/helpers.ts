@@ -181,7 +181,7 @@ export async function startCluster (first: Controller, ...joiners: readonly Cont
 export async function waitForKubernetes (controller: Controller): Promise<string> {
   const pki = `${controller.dataDir}/pki`
   const tls = `--cacert ${pki}/ca.crt --cert ${pki}/admin.crt --key ${pki}/admin.key`
-  const command = `curl -sSf -m 5 ${tls} https://localhost:6443/api/v1/namespaces/kube-system`
+  const command = `curl -sSf -m 5 ${tls} https://${controller.address}:6443/api/v1/namespaces/kube-system`
   const body = await eventually(`${controller.name} serves Kubernetes`, async () => controller.mustRun(command))
   return (JSON.parse(body) as { metadata: { uid: string } }).metadata.uid
 }
