@@ -291,7 +291,8 @@ export async function writeConfig (controller: Controller, yaml: string): Promis
 
 /** Runs `k0s backup`, and returns the path of the archive on the controller. */
 export async function createBackup (controller: Controller): Promise<string> {
-  // `k0s backup` fails if there is no configuration file.
+  // `k0s backup` needs the status socket, and a configuration file.
+  await eventually(`k0s responds on ${controller.name}`, async () => controller.mustRun('k0s status'))
   await writeConfig(controller, 'spec: {}')
   await controller.mustRun(`mkdir /root/backups && k0s backup --data-dir=${controller.dataDir} --save-path=backups`)
   return (await controller.mustRun('ls /root/backups/*')).trim()
