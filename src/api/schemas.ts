@@ -290,8 +290,8 @@ export type ProtectionState = typeof PROTECTION_STATES[number]
 /** Most urgent first. See "Verify the protection" in docs/k0s.md. */
 export const PROTECTION_REASONS = [
   'Rebootstrapped', 'CaMismatch', 'NewClusterForced', 'BuiltInApiServing', 'BuiltInApiEnabled', 'UnitFlagMissing',
-  'GuardMissing', 'ServerDown', 'ListenMismatch', 'ConfigUnknown', 'K0sStatusUnknown', 'ClusterUnconfirmed',
-  'VoterUnrecorded', 'NoJoinApi', 'Verified'
+  'GuardMissing', 'ServerDown', 'ListenMismatch', 'ConfigUnknown', 'K0sStatusUnknown', 'VoterUnrecorded',
+  'ClusterUnconfirmed', 'NoJoinApi', 'Verified'
 ] as const
 export type ProtectionReason = typeof PROTECTION_REASONS[number]
 

@@ -88,7 +88,13 @@ async function trackIdentity (app: FastifyInstance, attachment: K0sAttachment): 
   const { views } = app.admission
   const identity = await readIdentity(attachment, async () => views.refresh())
   if (identity.kind !== 'new') return identity
-  await recordUid(attachment.recordDir, identity.uid)
+  try {
+    await recordUid(attachment.recordDir, identity.uid)
+  } catch (error) {
+    // The survey must continue, so that the other controllers learn of the problem.
+    app.log.warn({ event: 'cluster-unrecorded', detail: errorMessage(error) }, 'cannot record the cluster')
+    return identity
+  }
   app.log.info({ event: 'cluster-recorded', uid: identity.uid }, 'recorded the cluster of this controller')
   return { kind: 'confirmed' }
 }

@@ -169,8 +169,9 @@ export function assessLocalController ({ listen, apiPort }: K0sAttachment, facts
   if (isOnFormerPort || validateK0sListen(config, listen) !== undefined) return 'ListenMismatch'
   if (loadedUnit === undefined || facts.nextStart === 'unknown') return 'ConfigUnknown'
   if (runningCommand === undefined) return 'K0sStatusUnknown'
-  if (identity !== 'confirmed' || ca !== 'confirmed') return 'ClusterUnconfirmed'
-  return facts.isVoterRecorded ? 'Verified' : 'VoterUnrecorded'
+  // A server that cannot write its records cannot confirm the cluster either, so the cause comes first.
+  if (!facts.isVoterRecorded) return 'VoterUnrecorded'
+  return identity === 'confirmed' && ca === 'confirmed' ? 'Verified' : 'ClusterUnconfirmed'
 }
 
 function findUnitProblem (unit: UnitProtection | undefined): ProtectionReason | undefined {

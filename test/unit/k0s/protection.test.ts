@@ -52,6 +52,7 @@ t.test('a controller is verified only if k0s, its unit, its cluster and the list
     [{ nextStart: 'unknown' }, 'ConfigUnknown'],
     [{ nextStart: 'forces-new-cluster' }, 'NewClusterForced'],
     [{ isVoterRecorded: false }, 'VoterUnrecorded'],
+    [{ isVoterRecorded: false, identity: 'new' }, 'VoterUnrecorded'],
     [{ ca: 'mismatch' }, 'CaMismatch'],
     [{ ca: 'unknown' }, 'ClusterUnconfirmed'],
     [{ unit: guarded(ENABLED) }, 'UnitFlagMissing'],
