@@ -1,6 +1,6 @@
 /** Chooses the platform that `lockkeeper restore` restores onto, and gives up root where that platform needs none. */
 import { existsSync } from 'node:fs'
-import { mkdir, open } from 'node:fs/promises'
+import { open } from 'node:fs/promises'
 import type { FileHandle } from 'node:fs/promises'
 import { Command } from 'commander'
 import type { ConfigValues } from '../config/file.ts'
@@ -8,6 +8,7 @@ import { defaultDataDir, runOptions } from '../config/options.ts'
 import type { RunFlags } from '../config/options.ts'
 import { readK0sUnit } from '../k0s/unit.ts'
 import { isLocked } from '../lib/directory-lock.ts'
+import * as durable from '../lib/durable.ts'
 import { UsageError } from '../lib/errors.ts'
 import { findPathOwner } from '../lib/path-owner.ts'
 import { dropPrivilegesFor, isRoot } from '../lib/privileges.ts'
@@ -159,7 +160,7 @@ async function processTarget (request: TargetRequest, run: Command): Promise<Res
   const configured = run.opts<Omit<RunFlags, 'etcdFlags'> & Partial<Pick<RunFlags, 'etcdFlags'>>>()
   const flags = { ...configured, etcdFlags: [...configured.etcdFlags ?? [], ...request.etcdFlags] }
   const openedFile = await becomeOwner(flags.dataDir, request.file)
-  await mkdir(flags.dataDir, { recursive: true, mode: 0o700 })
+  await durable.mkdir(flags.dataDir, 0o700)
 
   const platform = processPlatform(serverMemberDir(flags.dataDir), 'run', listRunOptions(run))
   const runCommand = formatRunCommand(run, request.etcdFlags)

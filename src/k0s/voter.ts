@@ -1,7 +1,7 @@
 /** Records that the local controller is a voter. The guard cannot, because it runs before a join or a bootstrap. */
-import { rm } from 'node:fs/promises'
 import type { ClusterView } from '../admission/rules/types.ts'
 import type { ViewCache } from '../admission/view.ts'
+import * as durable from '../lib/durable.ts'
 import { readJoinToken } from './launch.ts'
 import { findLocalMember } from './local-member.ts'
 import { findRecordFiles, isSameRecord, readStartRecord, saveStartRecord } from './record.ts'
@@ -36,5 +36,5 @@ export async function trackVoter (recordDir: string, views: Pick<ViewCache, 'lat
   if (!isLocalVoterServing(await views.refresh())) return
   await saveStartRecord(recordDir, updated)
   // The join is over, so the drop-in must never put that key back.
-  await rm(findRecordFiles(recordDir).renamedKey, { force: true })
+  await durable.remove(findRecordFiles(recordDir).renamedKey)
 }

@@ -4,7 +4,7 @@
  */
 import { constants } from 'node:fs'
 import { open } from 'node:fs/promises'
-import writeFileAtomic from 'write-file-atomic'
+import * as durable from './durable.ts'
 import { ignoreNotFound } from './errors.ts'
 
 const MAX_BYTES = 2 ** 20
@@ -47,5 +47,5 @@ export async function readJsonFile<T> (
 
 /** Writes a JSON state file atomically. Only its owner can read it. */
 export async function writeStateFile (path: string, value: object): Promise<void> {
-  await writeFileAtomic(path, `${JSON.stringify(value, undefined, 2)}\n`, { mode: 0o600 })
+  await durable.writeFile(path, `${JSON.stringify(value, undefined, 2)}\n`, 0o600)
 }

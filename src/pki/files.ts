@@ -1,9 +1,9 @@
 /** Certificates and keys on disk. Files are written atomically; only the owner can read keys. */
 import { createPrivateKey } from 'node:crypto'
 import type { KeyObject } from 'node:crypto'
-import { mkdir, readFile } from 'node:fs/promises'
+import { readFile } from 'node:fs/promises'
 import { dirname } from 'node:path'
-import writeFileAtomic from 'write-file-atomic'
+import * as durable from '../lib/durable.ts'
 import { errorMessage, hasErrorCode, LockkeeperError } from '../lib/errors.ts'
 import { parseBundle } from './authority.ts'
 import { validateKeyPair } from './certificates.ts'
@@ -92,8 +92,8 @@ export async function writePublic (path: string, text: string): Promise<void> {
 
 async function write (path: string, text: string, mode: number): Promise<void> {
   try {
-    await mkdir(dirname(path), { recursive: true, mode: DIR_MODE })
-    await writeFileAtomic(path, text, { mode })
+    await durable.mkdir(dirname(path), DIR_MODE)
+    await durable.writeFile(path, text, mode)
   } catch (error) {
     throw new PkiError(`cannot write ${path}: ${errorMessage(error)}`, { cause: error })
   }

@@ -3,9 +3,9 @@
  * record: once it exists, the restore can only be completed, and the member cannot start until its files are in place.
  */
 import { existsSync } from 'node:fs'
-import { mkdir, readdir, readFile, rename, rm, stat } from 'node:fs/promises'
+import { readdir, readFile, stat } from 'node:fs/promises'
 import { dirname, join, relative } from 'node:path'
-import writeFileAtomic from 'write-file-atomic'
+import * as durable from '../lib/durable.ts'
 import { ignoreNotFound } from '../lib/errors.ts'
 import {
   isHalfApplied, readRestoreRecord, removeRestoreRecord, writeRestoreRecord
@@ -44,16 +44,16 @@ export async function completeRestore (memberDir: MemberDir): Promise<string[]> 
   if (existsSync(stagedData)) {
     const asidePath = await moveDataAside(memberDir.findEtcdDir())
     if (asidePath !== undefined) asidePaths.push(asidePath)
-    await rename(stagedData, memberDir.join('etcd', 'member'))
+    await durable.rename(stagedData, memberDir.join('etcd', 'member'))
   }
   await copyState(stagingDir.path, memberDir.path)
   if (existsSync(previousState)) {
     const asidePath = memberDir.join('etcd', `state${asideSuffix()}`)
-    await rename(previousState, asidePath)
+    await durable.rename(previousState, asidePath)
     asidePaths.push(asidePath)
   }
   await removeRestoreRecord(stagingDir)
-  await rm(stagingDir.path, { recursive: true })
+  await durable.removeTree(stagingDir.path)
   return asidePaths
 }
 
@@ -63,7 +63,7 @@ async function copyState (from: string, to: string): Promise<void> {
   const paths = pki.filter(entry => entry.isFile()).map(({ parentPath, name }) => join(parentPath, name))
   for (const path of [...paths, join(from, CLUSTER_CACHE_FILE), join(from, 'member.json')].filter(existsSync)) {
     const target = join(to, relative(from, path))
-    await mkdir(dirname(target), { recursive: true, mode: 0o700 })
-    await writeFileAtomic(target, await readFile(path), { mode: (await stat(path)).mode })
+    await durable.mkdir(dirname(target), 0o700)
+    await durable.writeFile(target, await readFile(path), (await stat(path)).mode)
   }
 }

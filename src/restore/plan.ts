@@ -1,5 +1,5 @@
 /** Plans `lockkeeper restore`: checks that it is safe, stages the new member, and commits to it. See also finish.ts. */
-import { rm, rmdir } from 'node:fs/promises'
+import * as durable from '../lib/durable.ts'
 import { UsageError } from '../lib/errors.ts'
 import { releasePreferredPorts } from '../lib/free-port.ts'
 import type { MemberIdentity } from '../member/bootstrap/staging.ts'
@@ -219,8 +219,8 @@ function stageStep (tools: RestoreTools, source: RestoreSource, spec: RestoreSpe
     // An interrupted restore from another source leaves a member that cannot start, and that staging would corrupt.
     await asMemberOwner(memberDir, async () => completeRestore(memberDir))
     transaction.onRollback('discard the restored member', async () => asMemberOwner(memberDir, async () => {
-      await rm(memberDir.restoreStagingDir().path, { recursive: true, force: true })
-      await rmdir(memberDir.join('etcd')).catch(() => undefined) // This succeeds only on a new host.
+      await durable.removeTree(memberDir.restoreStagingDir().path)
+      await durable.rmdir(memberDir.join('etcd')).catch(() => undefined) // This succeeds only on a new host.
     }))
     await tools.stage(spec, source.file, transaction)
   })

@@ -3,7 +3,7 @@
  * The restored etcd runs once on private ports, so data that cannot start is rejected before anything is replaced.
  */
 import { createWriteStream, existsSync } from 'node:fs'
-import { cp, mkdir, rm } from 'node:fs/promises'
+import { cp } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
@@ -13,6 +13,7 @@ import type { Settings } from '../config/settings.ts'
 import type { ClusterClient } from '../etcd/client/cluster-client.ts'
 import { KEY_PREFIX, prefixRangeEnd } from '../etcd/client/txn-codec.ts'
 import { formatFlags, parseFlags } from '../etcd/flags.ts'
+import * as durable from '../lib/durable.ts'
 import { errorMessage, hasErrorCode } from '../lib/errors.ts'
 import { ok } from '../lib/etcd.ts'
 import type { EtcdResult } from '../lib/etcd.ts'
@@ -86,8 +87,8 @@ export async function stageRestore (spec: RestoreSpec, options: StageOptions): P
   const stagingDir = memberDir.restoreStagingDir()
   const sourceDir = new MemberDir(stagingDir.join('source'))
   for (const dir of [sourceDir, stagingDir]) await stopOrphan(dir.pidFile, dir.join('etcd'))
-  await rm(stagingDir.path, { recursive: true, force: true })
-  await mkdir(sourceDir.path, { recursive: true, mode: 0o700 })
+  await durable.removeTree(stagingDir.path)
+  await durable.mkdir(sourceDir.path, 0o700)
 
   const snapshotFile = format === 'local'
     ? await copyLocalData(spec, sourceDir, options)
@@ -97,7 +98,7 @@ export async function stageRestore (spec: RestoreSpec, options: StageOptions): P
   const { node: name, peerUrl } = identity
   const restore = { snapshotFile, hasChecksum, etcdDir: stagingDir.join('etcd'), name, peerUrl }
   const { from: revision } = await restoreSnapshot(spec.etcdutl, restore, signal)
-  await rm(sourceDir.path, { recursive: true })
+  await durable.removeTree(sourceDir.path)
 
   onEvent({ kind: 'progress', message: 'checking that etcd starts' })
   await issueCertificates(stagingDir, identity, pki)
@@ -105,6 +106,8 @@ export async function stageRestore (spec: RestoreSpec, options: StageOptions): P
   const ids = await runTrial(spec, stagingDir, issuedAtMs, signal)
   await writeClusterCache(stagingDir, { settings, servers: [], standalone: true })
   await writeMemberFile(stagingDir, describeFirstMember(memberDir, identity, ids, pki.clusterCa.cert))
+  // Neither etcdutl nor etcd flushes every directory that it creates.
+  await durable.flushTree(stagingDir.path)
   const { clusterId } = ids
   await writeRestoreRecord(stagingDir, { request, clusterId, revision, targets, issuedAtMs, predecessorId })
 }

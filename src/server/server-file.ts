@@ -2,8 +2,8 @@
  * The server's state file, `server.json`. Local commands such as `lockkeeper token` read it to connect to etcd
  * directly, so losing every token does not lock the operator out.
  */
-import { mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
+import * as durable from '../lib/durable.ts'
 import { hasErrorCode, UsageError } from '../lib/errors.ts'
 import { BOOLEAN, jsonParser, NUMBER, TEXT, TEXT_MAP, TEXTS } from '../lib/json.ts'
 import type { FromSchema } from '../lib/json.ts'
@@ -76,7 +76,7 @@ export async function asServerOwner<T> (dataDir: string, work: () => Promise<T>)
 
 /** Writes `server.json` atomically, creating the data directory if necessary. */
 export async function writeServerFile (dataDir: string, file: ServerFile): Promise<void> {
-  await mkdir(dataDir, { recursive: true, mode: 0o700 })
+  await durable.mkdir(dataDir, 0o700)
   await writeStateFile(serverFilePath(dataDir), file)
 }
 

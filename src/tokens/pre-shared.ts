@@ -2,10 +2,10 @@
  * Tokens that are made before their cluster. They wait beside its CAs, with their secrets hashed, until the bootstrap
  * stores them in etcd. Nothing reads the file after that, so it cannot bring back a token that was revoked.
  */
-import { mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { systemClock } from '../lib/clock.ts'
 import { tryLockDirectory } from '../lib/directory-lock.ts'
+import * as durable from '../lib/durable.ts'
 import { LockkeeperError, UsageError } from '../lib/errors.ts'
 import { BOOLEAN, jsonParser, STRING } from '../lib/json.ts'
 import type { FromSchema } from '../lib/json.ts'
@@ -106,7 +106,7 @@ export function requireMatchingTokens (pkiDir: string, file: PreSharedFile, exte
 }
 
 async function lockDirectory (pkiDir: string): Promise<() => void> {
-  await mkdir(pkiDir, { recursive: true, mode: 0o700 })
+  await durable.mkdir(pkiDir, 0o700)
   const { release } = await retryUntilOk(async () => {
     const release = await tryLockDirectory(pkiDir)
     return { ok: release !== undefined, release }

@@ -10,7 +10,7 @@ import type { Test } from 'tap'
 import { createJoinToken, startCommand, startServer, startVoter, temporaryDirectory } from '../support/server.ts'
 
 /** The packages that every command may initialize. Those that consist of ES modules count only toward the size. */
-const BASE_PACKAGES = ['commander', 'long', 'protobufjs', 'signal-exit', 'write-file-atomic']
+const BASE_PACKAGES = ['commander', 'long', 'protobufjs']
 const JOINER_PACKAGES = [...BASE_PACKAGES, 'reflect-metadata', 'semver', 'yaml']
 const ETCD_CLIENT_PACKAGES = ['@grpc/grpc-js', '@js-sdsl/ordered-map', 'bignumber.js', 'cockatiel', 'etcd3']
 

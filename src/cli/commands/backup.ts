@@ -5,13 +5,14 @@ import { Command } from 'commander'
 import { clusterOptions } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
 import { readK0sUnit } from '../../k0s/unit.ts'
+import * as durable from '../../lib/durable.ts'
 import { errorMessage, hasErrorCode, LockkeeperError, UsageError } from '../../lib/errors.ts'
 import { withOwnerOf } from '../../lib/privileges.ts'
 import { reportPercent } from '../../lib/progress.ts'
 import { formatOutput } from '../../lib/sanitize.ts'
 import { onInterrupt } from '../../lib/signals.ts'
 import { formatSize } from '../../lib/size.ts'
-import { streamBackup, withAtomicFile, writeBackup } from '../../member/backup/create.ts'
+import { streamBackup, writeBackup } from '../../member/backup/create.ts'
 import type { BackupOptions, BackupSource, SourceState } from '../../member/backup/create.ts'
 import { withClusterAccess } from '../cluster.ts'
 import { findLocalNode } from '../node.ts'
@@ -90,7 +91,7 @@ async function createBackup (path: string, givenFlags: ClusterFlags, options: Ba
   })
   const state = path === STDOUT
     ? await withSource(async source => streamBackup(stdout, source, options))
-    : await withAtomicFile(path, async file => withSource(async source => writeBackup(file, source, options)))
+    : await durable.streamFile(path, async file => withSource(async source => writeBackup(file, source, options)))
   if (path !== STDOUT) sizeBytes = (await lstat(path)).size
   const { createdAt, node, clusterId, revision, etcdVersion } = state.manifest
   return { path, sizeBytes, createdAt, node, clusterId, revision, etcdVersion, warnings: listBackupWarnings(state) }

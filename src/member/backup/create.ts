@@ -1,9 +1,7 @@
 /** Creates a verified backup of a running member. */
-import { randomBytes } from 'node:crypto'
-import { open, rename, rm, stat } from 'node:fs/promises'
+import { stat } from 'node:fs/promises'
 import type { FileHandle } from 'node:fs/promises'
 import { hostname } from 'node:os'
-import { dirname } from 'node:path'
 import { Writable } from 'node:stream'
 import { selectCopy } from '../../admission/rules/settings.ts'
 import type { SavedSettings } from '../../admission/rules/settings.ts'
@@ -61,26 +59,6 @@ export interface BackupOptions {
   readonly beforeSnapshot?: (state: SourceState) => Promise<void>
   /** Counts bytes of the uncompressed snapshot. */
   readonly onProgress?: (phase: 'saving' | 'verifying', bytes: number, totalBytes: number) => void
-}
-
-/**
- * Creates or replaces a file with mode 0600, durably and atomically. `write` receives `<path>.<random>.tmp`, open for
- * reading and writing, which is removed on failure. It may change the effective user while it runs.
- */
-export async function withAtomicFile<T> (path: string, write: (file: FileHandle) => Promise<T>): Promise<T> {
-  const tempPath = `${path}.${randomBytes(4).toString('hex')}.tmp`
-  const file = await open(tempPath, 'wx+', 0o600)
-  try {
-    const result = await write(file)
-    await file.sync()
-    await rename(tempPath, path)
-    // Best effort: the user may not be allowed to read the directory, and some file systems cannot sync one.
-    await open(dirname(path)).then(async dir => dir.sync().finally(async () => dir.close())).catch(() => undefined)
-    return result
-  } finally {
-    await rm(tempPath, { force: true })
-    await file.close()
-  }
 }
 
 /**

@@ -3,10 +3,11 @@
  * shared between processes.
  */
 import { existsSync } from 'node:fs'
-import { mkdir, readdir, rm, stat, writeFile } from 'node:fs/promises'
+import { readdir, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { backupPolicy, fallbackValue, resolveSettings } from '../../config/settings.ts'
 import { tryLockDirectory } from '../../lib/directory-lock.ts'
+import * as durable from '../../lib/durable.ts'
 import { errorMessage, ignoreNotFound } from '../../lib/errors.ts'
 import { formatSize } from '../../lib/size.ts'
 import { readStateFile } from '../../lib/state-file.ts'
@@ -25,7 +26,6 @@ export const BACKUP_DIR = 'backups'
 const ERROR_FILE = 'last-error'
 /** The time in ISO 8601's basic format, then the cluster ID. */
 const FILE_NAME = /^(\d{4})(\d\d)(\d\dT\d\d)(\d\d)(\d\dZ)-([0-9a-f]+)\.tar\.gz$/
-const TEMP_NAME = /^\d{8}T\d{6}Z-[0-9a-f]+\.tar\.gz\.\w+\.tmp$/
 /** A new cluster has nothing to save, and a new member is busy catching up. */
 const FIRST_BACKUP_DELAY_MS = 10 * 60_000
 /** Limits the backups that changes of the membership cause, as while a cluster grows or replaces its hosts. */
@@ -126,23 +126,23 @@ async function backUpIf (
   let release: (() => void) | undefined
   try {
     if (!existsSync(directory) && !await isDue()) return undefined
-    await mkdir(directory, { recursive: true, mode: 0o700 })
+    await durable.mkdir(directory, 0o700)
     release = await tryLockDirectory(directory)
     if (release === undefined) return undefined
     // Writers hold the lock, so any temporary file is left over from a crash.
-    for (const name of await readdir(directory)) if (TEMP_NAME.test(name)) await rm(join(directory, name))
+    await durable.removeLeftovers(directory, name => FILE_NAME.test(name))
     const member = await readMemberFile(memberDir)
     let path: string | undefined
     if (isActive(member) && await isDue()) {
       onStart?.()
       path = await takeBackup(memberDir, member, signal)
     }
-    await rm(join(directory, ERROR_FILE), { force: true })
+    await durable.remove(join(directory, ERROR_FILE))
     return path
   } catch (cause) {
     const reason = errorMessage(cause)
     // Best effort: without the file, `doctor` still reports that the backup is overdue.
-    if (!signal.aborted) await writeFile(join(directory, ERROR_FILE), reason, { mode: 0o600 }).catch(() => undefined)
+    if (!signal.aborted) await durable.writeFile(join(directory, ERROR_FILE), reason, 0o600).catch(() => undefined)
     throw new Error(`cannot take the scheduled backup: ${reason}`, { cause })
   } finally {
     release?.()
@@ -150,14 +150,15 @@ async function backUpIf (
 }
 
 async function takeBackup (memberDir: MemberDir, member: ActiveMember, signal: AbortSignal): Promise<string> {
-  const { withAtomicFile, writeBackup } = await import('./create.ts')
+  const { writeBackup } = await import('./create.ts')
   const directory = memberDir.join(BACKUP_DIR)
   const time = new Date().toISOString().replace(/[-:]|\.\d+/g, '')
   const path = join(directory, `${time}-${member.clusterId}.tar.gz`)
   // The count comes from etcd, because a damaged cache would fall back to the default and delete too many.
   const prune = async ({ manifest }: SourceState): Promise<void> => {
     const backups = await listBackups(directory, member.clusterId)
-    for (const backup of selectExpired(backups, backupPolicy(manifest.settings), readFloor())) await rm(backup.path)
+    const expired = selectExpired(backups, backupPolicy(manifest.settings), readFloor())
+    for (const backup of expired) await durable.remove(backup.path)
   }
   const beforeSnapshot = async (state: SourceState): Promise<void> => {
     requireHealthy(state, member)
@@ -166,7 +167,7 @@ async function takeBackup (memberDir: MemberDir, member: ActiveMember, signal: A
   }
   const savedSettings = await readSavedSettings(memberDir)
   const source = { ...await loadMemberOptions(member.etcd), memberDir, savedSettings }
-  await prune(await withAtomicFile(path, async file => writeBackup(file, source, { signal, beforeSnapshot })))
+  await prune(await durable.streamFile(path, async file => writeBackup(file, source, { signal, beforeSnapshot })))
   return path
 }
 

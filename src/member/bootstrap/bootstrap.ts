@@ -5,12 +5,12 @@
  * and is stopped again before the directory is committed. The joiner then starts the member like any other.
  */
 import { randomUUID } from 'node:crypto'
-import { mkdir, rename, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { updateSettings } from '../../admission/state/stored-settings.ts'
 import { certTtlMs, isEtcdSettingName } from '../../config/settings.ts'
 import type { Settings } from '../../config/settings.ts'
 import { parseFlags } from '../../etcd/flags.ts'
+import * as durable from '../../lib/durable.ts'
 import { RefusedError } from '../../lib/errors.ts'
 import { ok } from '../../lib/etcd.ts'
 import { urlHost } from '../../lib/net.ts'
@@ -97,8 +97,8 @@ export async function bootstrapCluster (spec: BootstrapSpec, signal: AbortSignal
     const stagingDir = bootstrapStagingPath(memberDir)
     await stopOrphan(memberDir.pidFile, stagingDir)
     await removeMemberFile(memberDir)
-    await rm(stagingDir, { recursive: true, force: true })
-    await mkdir(stagingDir, { recursive: true, mode: 0o700 })
+    await durable.removeTree(stagingDir)
+    await durable.mkdir(stagingDir, 0o700)
 
     await storeCas(memberDir, { ca: pki.etcdCa, clusterCa: pki.clusterCa })
     const profile = { ...MEMBER_PROFILE, names: localPeerNames([urlHost(peerUrl)]), ttlMs: certTtlMs(settings) }
@@ -110,8 +110,10 @@ export async function bootstrapCluster (spec: BootstrapSpec, signal: AbortSignal
     await writeMemberFile(memberDir, describeFirstMember(memberDir, identity, ids, pki.clusterCa.cert))
 
     await moveDataAside(memberDir.join('etcd')) // A failed start can leave a database without a WAL.
-    await rename(join(stagingDir, 'member'), memberDir.join('etcd', 'member')) // This commits the bootstrap.
-    await rm(stagingDir, { recursive: true })
+    await durable.flushTree(stagingDir)
+    // This commits the bootstrap.
+    await durable.rename(join(stagingDir, 'member'), memberDir.join('etcd', 'member'))
+    await durable.removeTree(stagingDir)
   } finally {
     release()
   }

@@ -1,7 +1,8 @@
 import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
-import { mkdir, mkdtemp, rename, rm } from 'node:fs/promises'
+import { mkdtemp } from 'node:fs/promises'
 import { join } from 'node:path'
+import * as durable from '../../lib/durable.ts'
 import { errorMessage, LockkeeperError } from '../../lib/errors.ts'
 
 /** The environment variable that replaces {@link EtcdRelease.baseUrl}. The checksum is verified regardless. */
@@ -56,7 +57,7 @@ export async function downloadRelease (
 }
 
 async function unpack (archive: Buffer, name: string, directory: string): Promise<void> {
-  await mkdir(directory, { recursive: true })
+  await durable.mkdir(directory, 0o755)
   const stagingDir = await mkdtemp(join(directory, 'unpack-'))
   // etcd is moved last, because its presence marks the directory as complete.
   const programs = [...ETCD_TOOLS, 'etcd']
@@ -64,8 +65,9 @@ async function unpack (archive: Buffer, name: string, directory: string): Promis
     const members = programs.map(program => `${name}/${program}`)
     const options = { cwd: stagingDir, input: archive, stdio: 'pipe' } as const
     execFileSync('tar', ['-xzf', '-', '--no-same-owner', ...members], options)
-    for (const program of programs) await rename(join(stagingDir, name, program), join(directory, program))
+    await durable.flushTree(stagingDir)
+    for (const program of programs) await durable.rename(join(stagingDir, name, program), join(directory, program))
   } finally {
-    await rm(stagingDir, { recursive: true, force: true })
+    await durable.removeTree(stagingDir)
   }
 }

@@ -5,9 +5,9 @@
  *   last time at which a sync saw any quorum, however brief.
  * - `fence-records.json`: the notices that the cluster publishes, and where to deliver them.
  */
-import { rm } from 'node:fs/promises'
 import { isDeepStrictEqual } from 'node:util'
 import type { FenceNotice } from '../../api/schemas.ts'
+import * as durable from '../../lib/durable.ts'
 import { BOOLEAN, HEX_ID, jsonParser, NUMBER } from '../../lib/json.ts'
 import { readJsonFile, writeStateFile } from '../../lib/state-file.ts'
 import { discardLastGood } from '../state/directory.ts'
@@ -87,7 +87,7 @@ async function hasHadQuorum (memberDir: MemberDir, member: AdmittedMember, notic
 
 /** Lets a member start again. Idempotent. */
 export async function liftFence (memberDir: MemberDir): Promise<void> {
-  await rm(memberDir.join(FENCE_FILE), { force: true })
+  await durable.remove(memberDir.join(FENCE_FILE))
 }
 
 /** Deletes the fence of an earlier member, because etcd.service cannot check whose it is. */

@@ -2,9 +2,9 @@
  * `restore.json`, the record of a restore that has not finished. A member must not start while the files of two
  * clusters are mixed, and a server leaves the choice between two clusters to a restore that is still running.
  */
-import { rm } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { isLocked } from '../../lib/directory-lock.ts'
+import * as durable from '../../lib/durable.ts'
 import { BOOLEAN, HEX_ID, jsonParser, NUMBER, TEXT } from '../../lib/json.ts'
 import type { FromSchema } from '../../lib/json.ts'
 import { readJsonFile, writeStateFile } from '../../lib/state-file.ts'
@@ -59,7 +59,7 @@ export async function writeRestoreRecord (memberDir: MemberDir, record: RestoreR
 
 /** Marks a restore as finished. */
 export async function removeRestoreRecord (memberDir: MemberDir): Promise<void> {
-  await rm(memberDir.join(RECORD_FILE), { force: true })
+  await durable.remove(memberDir.join(RECORD_FILE))
 }
 
 /**

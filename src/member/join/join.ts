@@ -2,7 +2,7 @@
  * Joins this host to an existing etcd cluster and runs its member. The joiner cannot bootstrap a cluster, because etcd
  * always starts with `--initial-cluster-state=existing`.
  */
-import { rmdir } from 'node:fs/promises'
+import * as durable from '../../lib/durable.ts'
 import { RefusedError } from '../../lib/errors.ts'
 import { ensureCertificates } from '../certificates/renewal.ts'
 import { MemberUsageError } from '../errors.ts'
@@ -48,7 +48,7 @@ export async function joinCluster (options: JoinOptions): Promise<void> {
   } finally {
     release()
     // Best effort: rmdir succeeds only if the join left the directory empty.
-    await rmdir(memberDir.path).catch(() => undefined)
+    await durable.rmdir(memberDir.path).catch(() => undefined)
   }
 }
 

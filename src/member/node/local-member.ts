@@ -1,7 +1,7 @@
 /** Connects a server to the member on its host, which the server neither creates nor runs. */
-import { mkdir } from 'node:fs/promises'
 import { isDeepStrictEqual } from 'node:util'
 import { tryLockDirectory } from '../../lib/directory-lock.ts'
+import * as durable from '../../lib/durable.ts'
 import { LockkeeperError, UsageError } from '../../lib/errors.ts'
 import { repeatEvery } from '../../lib/poll.ts'
 import type { BackendMember } from '../../server/backend.ts'
@@ -61,7 +61,7 @@ async function watchForChange ({ memberDir, member }: HostMember, signal: AbortS
 }
 
 async function lockServerDir ({ flags: { dataDir }, onClose }: Lifecycle): Promise<void> {
-  await mkdir(dataDir, { recursive: true, mode: 0o700 })
+  await durable.mkdir(dataDir, 0o700)
   const release = await tryLockDirectory(dataDir)
   if (release === undefined) {
     throw new LockkeeperError(`cannot use ${dataDir}: another server is using it. ` +

@@ -1,7 +1,7 @@
 /** Finds and stores a member's certificates and CAs. */
 import { existsSync } from 'node:fs'
-import { rm } from 'node:fs/promises'
 import type { MemberTls } from '../../etcd/flags.ts'
+import * as durable from '../../lib/durable.ts'
 import { UsageError } from '../../lib/errors.ts'
 import { isSameCa } from '../../pki/authority.ts'
 import { writeClusterCa } from '../../pki/ca-files.ts'
@@ -41,8 +41,8 @@ export async function storeCas (
   const keepsKeys = isRecovery && ca.key === undefined && isSameCa(await readFileIfExists(files.cert) ?? '', ca.cert)
   if (keepsKeys) return
   const clusterPkiDir = memberDir.clusterPkiDir
-  await rm(clusterPkiDir, { recursive: true, force: true })
-  if (ca.key === undefined) await rm(files.key, { force: true })
+  await durable.removeTree(clusterPkiDir)
+  if (ca.key === undefined) await durable.remove(files.key)
   else await writeSecret(files.key, ca.key)
   await writePublic(files.cert, ca.cert)
   if (clusterCa !== undefined) await writeClusterCa(clusterPkiDir, clusterCa)

@@ -1,8 +1,8 @@
 /** The member directory, which holds the state file, the certificates and etcd's data. */
-import { mkdir, rm } from 'node:fs/promises'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
 import { tryLockDirectory } from '../../lib/directory-lock.ts'
+import * as durable from '../../lib/durable.ts'
 import { UsageError } from '../../lib/errors.ts'
 import type { EtcdPort } from '../../pki/certificates.ts'
 import { pairPaths } from '../../pki/discovery.ts'
@@ -99,7 +99,7 @@ export async function readDataIds (memberDir: MemberDir): Promise<MemberIds | un
 
 /** Deletes the last configuration that worked, so that only the joiner can start etcd. Works on a full disk. */
 export async function discardLastGood (memberDir: MemberDir): Promise<void> {
-  await rm(memberDir.lastGoodFile, { force: true })
+  await durable.remove(memberDir.lastGoodFile)
 }
 
 /** Renames etcd's data, if there is any, and emits `data-moved-aside`. Also discards the data's configuration. */
@@ -122,7 +122,7 @@ export async function lockMemberDir ({ name, dataDir, membersDir }: MemberDirOpt
   for (let suffix = 1; ; suffix++) {
     const node = (name ?? hostname()) + (suffix === 1 ? '' : `-${suffix}`)
     const directory = dataDir ?? join(parent, node)
-    await mkdir(directory, { recursive: true, mode: 0o700 })
+    await durable.mkdir(directory, 0o700)
     const release = await tryLockDirectory(directory)
     if (release !== undefined) return { memberDir: new MemberDir(directory), node, release }
     if (name !== undefined || dataDir !== undefined) {

@@ -1,8 +1,8 @@
 /** The joiner's state file, `member.json`, which is stored next to etcd's data. */
 import { existsSync } from 'node:fs'
-import { mkdir, rm, writeFile } from 'node:fs/promises'
 import { isDeepStrictEqual } from 'node:util'
 import { normalizePeerUrl } from '../../admission/rules/peer-url.ts'
+import * as durable from '../../lib/durable.ts'
 import { hasErrorCode, LockkeeperError } from '../../lib/errors.ts'
 import { BOOLEAN, HEX_ID, jsonParser, NUMBER, STRING, TEXT, TEXT_MAP, TEXTS } from '../../lib/json.ts'
 import type { FromSchema } from '../../lib/json.ts'
@@ -200,18 +200,18 @@ export async function writeMemberFile (memberDir: MemberDir, member: MemberFile)
   if (!isActive(member) || member.original !== undefined) await discardLastGood(memberDir)
   // Skip redundant writes, so that a member can restart on a full disk.
   if (isDeepStrictEqual(await readJsonFile(path, parseMemberFile), parsed)) return
-  await mkdir(memberDir.path, { recursive: true, mode: 0o700 })
+  await durable.mkdir(memberDir.path, 0o700)
   await writeStateFile(path, member)
 }
 
 /** Removes the state file if it exists. */
 export async function removeMemberFile (memberDir: MemberDir): Promise<void> {
-  await rm(memberDir.stateFile, { force: true })
+  await durable.remove(memberDir.stateFile)
 }
 
 /** Creates a placeholder state file if there is none, so that this host does not bootstrap a cluster. */
 export async function reserveMemberDir (memberDir: MemberDir): Promise<void> {
-  await writeFile(memberDir.stateFile, '{}\n', { flag: 'wx', mode: 0o600 }).catch((error: unknown) => {
+  await durable.createFile(memberDir.stateFile, '{}\n').catch((error: unknown) => {
     if (!hasErrorCode(error, 'EEXIST')) throw error
   })
 }

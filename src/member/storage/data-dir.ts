@@ -1,7 +1,8 @@
 /** Inspects the member data in an etcd data directory, and moves it aside. */
 import { existsSync, lstatSync, readdirSync } from 'node:fs'
-import { readdir, rename, stat } from 'node:fs/promises'
+import { readdir, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
+import * as durable from '../../lib/durable.ts'
 import { errorMessage, hasErrorCode } from '../../lib/errors.ts'
 import { EtcdDataError } from './data-file.ts'
 
@@ -49,7 +50,7 @@ export async function moveDataAside (etcdDir: string): Promise<string | undefine
   const memberDir = join(etcdDir, 'member')
   if (!existsSync(memberDir)) return undefined
   const newPath = memberDir + asideSuffix()
-  await rename(memberDir, newPath)
+  await durable.rename(memberDir, newPath)
   return newPath
 }
 

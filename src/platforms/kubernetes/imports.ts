@@ -4,8 +4,8 @@
  *
  * A pod that joins remembers this too, or else those pods would serve the old import without the one that made it.
  */
-import { mkdir } from 'node:fs/promises'
 import { dirname } from 'node:path'
+import * as durable from '../../lib/durable.ts'
 import { jsonParser, TEXT, UINT64 } from '../../lib/json.ts'
 import { readJsonFile, writeStateFile } from '../../lib/state-file.ts'
 import type { MemberDir } from '../../member/state/directory.ts'
@@ -39,7 +39,7 @@ export async function rememberSources (memberDir: MemberDir, clusterId: string):
     const raftIndex = await readAppliedIndex(etcdDir)
     if (raftIndex !== undefined) sources.push({ etcdDir, raftIndex: String(raftIndex) })
   }
-  await mkdir(memberDir.path, { recursive: true, mode: 0o700 })
+  await durable.mkdir(memberDir.path, 0o700)
   await writeStateFile(sourcesPath(memberDir, clusterId), { sources })
 }
 

@@ -1,6 +1,6 @@
 /** Lets `kubectl exec POD -- lockkeeper restore` replace the member that the pod's main process runs. */
-import { mkdir } from 'node:fs/promises'
 import { dirname } from 'node:path'
+import * as durable from '../../lib/durable.ts'
 import { parseExtraFlags } from '../../member/etcd/config.ts'
 import { checkVoter } from '../../member/etcd/local-status.ts'
 import { PEER_PORT } from '../../member/etcd/urls.ts'
@@ -49,7 +49,7 @@ export function openPodHost (pod: Pod): RestoreHost {
       const [etcdDir, ...otherDirs] = etcdDirs
       return etcdDir === undefined ? undefined : openForeignData([etcdDir, ...otherDirs], isOutside)
     },
-    async check () { await mkdir(memberDir.path, { recursive: true, mode: 0o700 }) },
+    async check () { await durable.mkdir(memberDir.path, 0o700) },
     async hasMember () {
       const { claimedId, readyPods } = await claim.read()
       return claimedId !== undefined || readyPods > 0

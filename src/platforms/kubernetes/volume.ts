@@ -1,12 +1,11 @@
 /** Reads and changes what is on a pod's volume. */
 import { randomUUID } from 'node:crypto'
 import { existsSync } from 'node:fs'
-import { mkdir, rename, rm } from 'node:fs/promises'
 import { dirname } from 'node:path'
-import writeFileAtomic from 'write-file-atomic'
 import { defaultDataDir } from '../../config/options.ts'
 import { parseSettings } from '../../config/settings.ts'
 import type { Settings } from '../../config/settings.ts'
+import * as durable from '../../lib/durable.ts'
 import { readStateFile } from '../../lib/state-file.ts'
 import { bootstrapCluster, canBootstrapIn, splitSharedFlags } from '../../member/bootstrap/bootstrap.ts'
 import { PEER_PORT } from '../../member/etcd/urls.ts'
@@ -84,7 +83,7 @@ export async function findOtherOwner (pod: Pod, memberDir: MemberDir): Promise<V
 export async function setMemberDirAside ({ memberDir, logger }: PodContext): Promise<void> {
   await forgetServer(memberDir)
   const path = memberDir.path + asideSuffix()
-  await rename(memberDir.path, path)
+  await durable.rename(memberDir.path, path)
   logger.warn({ event: 'data-moved-aside', path }, 'another cluster takes this pod; renamed the other pod\'s member')
 }
 
@@ -93,13 +92,13 @@ export async function setMemberDirAside ({ memberDir, logger }: PodContext): Pro
  * wait for this pod's server, which writes a new one.
  */
 export async function forgetServer (memberDir: MemberDir): Promise<void> {
-  await rm(serverFilePath(dirname(memberDir.path)), { force: true })
+  await durable.remove(serverFilePath(dirname(memberDir.path)))
 }
 
 /** Stores the ID of an empty volume, before a claim names it. */
 export async function saveVolumeId (memberDir: MemberDir, volumeId: string): Promise<void> {
-  await mkdir(memberDir.path, { recursive: true, mode: 0o700 })
-  await writeFileAtomic(memberDir.join(VOLUME_ID_FILE), volumeId)
+  await durable.mkdir(memberDir.path, 0o700)
+  await durable.writeFile(memberDir.join(VOLUME_ID_FILE), volumeId, 0o600)
 }
 
 /** Ends the volume's part in a bootstrap. This must precede any data that a client could see. */
@@ -108,7 +107,7 @@ export async function removeVolumeId (memberDir: MemberDir): Promise<void> {
   if (!existsSync(path)) return
   // An interrupted bootstrap leaves a state file for a cluster that never existed.
   if (canBootstrapIn(memberDir)) await removeMemberFile(memberDir)
-  await rm(path)
+  await durable.remove(path)
 }
 
 /** Records that a restored cluster has had the claim, so that it can start without the Kubernetes API. */

@@ -1,5 +1,5 @@
 /** Runs `lockkeeper run` in a terminal or a container. */
-import { mkdir } from 'node:fs/promises'
+import * as durable from '../../lib/durable.ts'
 import { pollUntil } from '../../lib/poll.ts'
 import { JoinError, UrgentStop } from '../../member/errors.ts'
 import { runNode } from '../../member/node/node.ts'
@@ -13,7 +13,7 @@ import type { NodeLocks } from './suspension.ts'
  */
 export async function runNodeProcess (options: NodeOptions): Promise<void> {
   const { flags: { dataDir: nodeDir }, signal } = options
-  await mkdir(nodeDir, { recursive: true, mode: 0o700 })
+  await durable.mkdir(nodeDir, 0o700)
   const locks = openNodeLocks(nodeDir)
   const unlock = await locks.tryLock(RUN_LOCK)
   if (unlock === undefined) {

@@ -1,8 +1,8 @@
 /** Plans `lockkeeper install member`. */
-import { rm, symlink } from 'node:fs/promises'
 import { normalizePeerUrl } from '../../admission/rules/peer-url.ts'
 import type { JoinFlags } from '../../config/options.ts'
 import type { EtcdOptions } from '../../etcd/connect.ts'
+import * as durable from '../../lib/durable.ts'
 import { UsageError } from '../../lib/errors.ts'
 import { formatSize } from '../../lib/size.ts'
 import { MemberUsageError } from '../../member/errors.ts'
@@ -383,7 +383,7 @@ function linkPackageData (memberDir: MemberDir, { packageDir }: ExistingData): S
   if (packageDir === undefined) return []
   const path = memberDir.join('etcd')
   return [applyStep(`adopt the member in ${memberDir.join(packageDir)}`, async ({ onRollback }) => {
-    await symlink(packageDir, path)
-    onRollback(`remove ${path}`, async () => rm(path, { force: true }))
+    await durable.symlink(packageDir, path)
+    onRollback(`remove ${path}`, async () => durable.remove(path))
   })]
 }

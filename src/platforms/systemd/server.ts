@@ -1,8 +1,6 @@
 /** Plans `lockkeeper install server`. */
 import { existsSync } from 'node:fs'
-import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
-import writeFileAtomic from 'write-file-atomic'
 import { explainStaleView } from '../../admission/rules/quorum.ts'
 import type { ClusterView } from '../../admission/rules/types.ts'
 import { parseEtcdAccess, requireBothOrNeither } from '../../config/etcd-access.ts'
@@ -15,6 +13,7 @@ import { readK0sConfig, validateK0sListen } from '../../k0s/config.ts'
 import type { K0sConfig } from '../../k0s/config.ts'
 import { requireK0sEtcd } from '../../k0s/defaults.ts'
 import { GUARD_DIR } from '../../k0s/record.ts'
+import * as durable from '../../lib/durable.ts'
 import { errorMessage, hasErrorCode, LockkeeperError, UsageError } from '../../lib/errors.ts'
 import { formatUrl } from '../../lib/net.ts'
 import { findPathOwner } from '../../lib/path-owner.ts'
@@ -291,12 +290,12 @@ async function restoreStateOnRollback (dataDir: string, { onRollback }: Transact
   onRollback(`restore the contents of ${dataDir}`, async () => asServerOwner(dataDir, async () => {
     await requireSameDirectory()
     if (isFirstUse) await removeEntries(dataDir)
-    if (content !== undefined) await writeFileAtomic(path, content)
+    if (content !== undefined) await durable.writeFile(path, content, 0o600)
   }))
 }
 
 async function removeEntries (directory: string): Promise<void> {
-  for (const path of await listPaths(directory)) await rm(path, { recursive: true })
+  for (const path of await listPaths(directory)) await durable.removeTree(path)
 }
 
 async function listPaths (directory: string): Promise<string[]> {

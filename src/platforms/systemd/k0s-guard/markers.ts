@@ -1,12 +1,13 @@
 /** Arranges the files from which k0s infers that it has joined, so that they agree with etcd's data. */
 import { createHash } from 'node:crypto'
 import { existsSync } from 'node:fs'
-import { mkdir, readFile, rename, stat, writeFile } from 'node:fs/promises'
+import { readFile, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { defaultEtcdDir, listEtcdDirs } from '../../../k0s/launch.ts'
 import type { DataPaths, Invocation } from '../../../k0s/launch.ts'
 import { findRecordFiles } from '../../../k0s/record.ts'
 import { takesCaAsProofOfJoin } from '../../../k0s/start-rules.ts'
+import * as durable from '../../../lib/durable.ts'
 import { ignoreNotFound } from '../../../lib/errors.ts'
 import { moveDataAside } from '../../../member/storage/data-dir.ts'
 import { databasePath } from '../../../member/storage/local-member.ts'
@@ -36,7 +37,7 @@ async function moveCaKeyAside (
   // Named after its content, so that repeated attempts leave one copy, and never overwrite another key.
   const newPath = `${path}.aside-${createHash('sha256').update(key).digest('hex').slice(0, 16)}`
   await savePath(findRecordFiles(recordDir).renamedKey, newPath)
-  await rename(path, newPath)
+  await durable.rename(path, newPath)
   return newPath
 }
 
@@ -57,8 +58,8 @@ export async function findRenamedCaKey (
 export async function markAsJoined (paths: DataPaths): Promise<void> {
   const path = databasePath(defaultEtcdDir(paths))
   if (existsSync(path)) return
-  await mkdir(dirname(path), { recursive: true, mode: 0o700 })
-  await writeFile(path, '', { flag: 'wx', mode: 0o600 })
+  await durable.mkdir(dirname(path), 0o700)
+  await durable.createFile(path, '')
 }
 
 /** Returns the empty database file that {@link markAsJoined} has left beside etcd's own data-dir, if there is one. */

@@ -3,9 +3,10 @@
  * commands, and the guard against bootstrapping next to an existing member, find it without options.
  */
 import { existsSync, realpathSync } from 'node:fs'
-import { chmod, readdir, readlink, rename, stat } from 'node:fs/promises'
+import { readdir, readlink, stat } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
 import { isLockFile } from '../../../lib/directory-lock.ts'
+import * as durable from '../../../lib/durable.ts'
 import { ignoreNotFound, UsageError } from '../../../lib/errors.ts'
 import { findPathOwner } from '../../../lib/path-owner.ts'
 import { applyStep, RollbackHaltedError } from '../../../member/plan/transaction.ts'
@@ -101,8 +102,8 @@ export async function ensureDataDir (role: ServiceRole, dataDir: string, user: s
   if (await entryExists(defaultDir)) {
     const asidePath = defaultDir + asideSuffix()
     steps.push(applyStep(`rename the unused ${defaultDir} to ${asidePath}`, async ({ onRollback }) => {
-      await rename(defaultDir, asidePath)
-      onRollback(`restore ${defaultDir}`, async () => rename(asidePath, defaultDir))
+      await durable.rename(defaultDir, asidePath)
+      onRollback(`restore ${defaultDir}`, async () => durable.rename(asidePath, defaultDir))
     }))
   }
   steps.push(applyStep(`link ${defaultDir} to ${dataDir}`, async transaction => {
@@ -116,8 +117,8 @@ export async function ensurePrivate (dataDir: string): Promise<Step[]> {
   const stats = await stat(dataDir).catch(ignoreNotFound)
   if (stats === undefined || (stats.mode & 0o777) === 0o700) return []
   return [applyStep(`change the mode of ${dataDir} to 0700`, async ({ onRollback }) => {
-    await chmod(dataDir, 0o700)
-    onRollback(`restore the mode of ${dataDir}`, async () => chmod(dataDir, stats.mode))
+    await durable.chmod(dataDir, 0o700)
+    onRollback(`restore the mode of ${dataDir}`, async () => durable.chmod(dataDir, stats.mode))
   })]
 }
 

@@ -1,10 +1,8 @@
 /** Reversible changes to files. The `ensure` functions return no steps if the host is already in the desired state. */
-import {
-  access, chown, constants, link, lstat, mkdir, readdir, readFile, rename, rm, rmdir, stat, statfs, symlink, unlink,
-  writeFile
-} from 'node:fs/promises'
+import { access, constants, lstat, readdir, readFile, stat, statfs } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { isLockFile } from '../../../lib/directory-lock.ts'
+import * as durable from '../../../lib/durable.ts'
 import { hasErrorCode, ignoreNotFound, UsageError } from '../../../lib/errors.ts'
 import { formatSize } from '../../../lib/size.ts'
 import { applyStep } from '../../../member/plan/transaction.ts'
@@ -27,18 +25,10 @@ export async function ensureFile (
   await requireWritable(path)
   await requireSpaceForFile(path, Buffer.byteLength(content))
   return [applyStep(`write ${path}`, async transaction => {
-    const { uid, gid } = await requireUser(owner)
-    const tempPath = `${path}.lockkeeper-new`
+    const user = await requireUser(owner)
     await createDirectories(dirname(path), transaction)
-    try {
-      await rm(tempPath, { force: true })
-      await writeFile(tempPath, content, { mode, flag: 'wx', flush: true })
-      await chown(tempPath, uid, gid)
-      await keepForRollback(path, transaction)
-      await rename(tempPath, path)
-    } finally {
-      await rm(tempPath, { force: true })
-    }
+    await keepForRollback(path, transaction)
+    await durable.installFile(path, content, mode, user)
   })]
 }
 
@@ -48,7 +38,7 @@ export async function ensureAbsent (path: string): Promise<Step[]> {
   await requireWritable(path)
   return [applyStep(`remove ${path}`, async transaction => {
     await keepForRollback(path, transaction)
-    await rm(path)
+    await durable.remove(path)
   })]
 }
 
@@ -84,23 +74,23 @@ async function requireSpaceForFile (path: string, sizeBytes: number): Promise<vo
 /** Creates a symlink and its missing parent directories. */
 export async function createSymlink (target: string, path: string, transaction: Transaction): Promise<void> {
   await createDirectories(dirname(path), transaction)
-  await symlink(target, path)
-  transaction.onRollback(`remove ${path}`, async () => rm(path, { force: true }))
+  await durable.symlink(target, path)
+  transaction.onRollback(`remove ${path}`, async () => durable.remove(path))
 }
 
 /** Creates a directory and its missing parents. */
 export async function createDirectories (path: string, transaction: Transaction): Promise<void> {
   if (await stat(path).catch(ignoreNotFound) !== undefined) return
   await createDirectories(dirname(path), transaction)
-  await mkdir(path, { mode: 0o755 })
+  await durable.mkdir(path, 0o755)
   transaction.onRollback(`remove ${path}`, async () => removeEmptyDirectory(path).catch(ignoreNotFound))
 }
 
 /** Removes a directory that contains at most the locks of a service that was killed. */
 async function removeEmptyDirectory (path: string): Promise<void> {
   const names = await readdir(path)
-  if (names.every(isLockFile)) for (const name of names) await unlink(join(path, name))
-  await rmdir(path)
+  if (names.every(isLockFile)) for (const name of names) await durable.remove(join(path, name))
+  await durable.rmdir(path)
 }
 
 /** Reports whether a directory entry exists, even if it is a dangling symlink. */
@@ -111,14 +101,14 @@ export async function entryExists (path: string): Promise<boolean> {
 /** Keeps the current file as a hard link, which preserves its attributes and can be restored on a full disk. */
 async function keepForRollback (path: string, transaction: Transaction): Promise<void> {
   if (!await entryExists(path)) {
-    transaction.onRollback(`remove ${path}`, async () => rm(path, { force: true }))
+    transaction.onRollback(`remove ${path}`, async () => durable.remove(path))
     return
   }
   const backupPath = `${path}.lockkeeper-backup`
-  const discard = async (): Promise<void> => rm(backupPath, { force: true })
+  const discard = async (): Promise<void> => durable.remove(backupPath)
   await discard()
-  await link(path, backupPath)
+  await durable.link(path, backupPath)
   transaction.onCommit(discard)
   // If the file was never replaced, both names refer to one inode, and rename(2) leaves both in place.
-  transaction.onRollback(`restore ${path}`, async () => rename(backupPath, path).then(discard))
+  transaction.onRollback(`restore ${path}`, async () => durable.rename(backupPath, path).then(discard))
 }

@@ -1,5 +1,4 @@
 /** Installs and removes the start guard of k0s, and its records. */
-import { mkdir, rename, rm } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { defaultEtcdDir } from '../../../k0s/launch.ts'
 import type { DataPaths } from '../../../k0s/launch.ts'
@@ -8,6 +7,7 @@ import { recordVoter } from '../../../k0s/start-rules.ts'
 import type { StartRecord } from '../../../k0s/start-rules.ts'
 import { DISABLE_JOIN_API_FLAG, K0S_SERVICE, readK0sUnit } from '../../../k0s/unit.ts'
 import { readSetup } from '../../../k0s/voter.ts'
+import * as durable from '../../../lib/durable.ts'
 import { LockkeeperError } from '../../../lib/errors.ts'
 import { UNIT_DIR } from '../../../lib/unit-file.ts'
 import { applyStep, deferredStep, verifyStep } from '../../../member/plan/transaction.ts'
@@ -53,7 +53,7 @@ async function ensureGuardDir (): Promise<Step[]> {
   if (await entryExists(GUARD_DIR)) return []
   return [applyStep(`create ${GUARD_DIR}`, async transaction => {
     await createDirectories(dirname(GUARD_DIR), transaction)
-    await mkdir(GUARD_DIR, { mode: 0o700 })
+    await durable.mkdir(GUARD_DIR, 0o700)
     // The guard and the server may have added files by then.
     transaction.onRollback(`remove ${GUARD_DIR}`, async () => removeDirectory(GUARD_DIR))
   })]
@@ -101,14 +101,14 @@ async function ensureRecordsAbsent (): Promise<Step[]> {
   return [applyStep(`remove ${GUARD_DIR}`, async ({ onCommit, onRollback }) => {
     const backupDir = `${GUARD_DIR}.lockkeeper-backup`
     await removeDirectory(backupDir)
-    await rename(GUARD_DIR, backupDir)
+    await durable.rename(GUARD_DIR, backupDir)
     onCommit(async () => removeDirectory(backupDir))
-    onRollback(`restore ${GUARD_DIR}`, async () => rename(backupDir, GUARD_DIR))
+    onRollback(`restore ${GUARD_DIR}`, async () => durable.rename(backupDir, GUARD_DIR))
   })]
 }
 
 async function removeDirectory (path: string): Promise<void> {
-  await rm(path, { recursive: true, force: true })
+  await durable.removeTree(path)
 }
 
 /** Plans to put back a CA key that a power failure left renamed. k0s would otherwise generate a new CA. */
@@ -116,5 +116,5 @@ async function ensureCaKeyInPlace (): Promise<Step[]> {
   const key = await findRenamedCaKey(GUARD_DIR)
   if (key === undefined) return []
   // The guard renames it again if necessary, so a rollback need not.
-  return [applyStep(`restore ${key.path}`, async () => rename(key.newPath, key.path))]
+  return [applyStep(`restore ${key.path}`, async () => durable.rename(key.newPath, key.path))]
 }

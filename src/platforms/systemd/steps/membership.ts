@@ -1,7 +1,7 @@
 /** Replaces a member, and undoes the changes that its service makes to the cluster and to its data directory. */
-import { mkdir, readdir, readFile, rename, rm, stat } from 'node:fs/promises'
+import { readdir, readFile, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
-import writeFileAtomic from 'write-file-atomic'
+import * as durable from '../../../lib/durable.ts'
 import { errorMessage, ignoreNotFound } from '../../../lib/errors.ts'
 import { BACKUP_DIR } from '../../../member/backup/schedule.ts'
 import type { ExtraFlags } from '../../../member/etcd/config.ts'
@@ -134,22 +134,22 @@ export async function restoreMemberDir (memberDir: MemberDir, snapshot: MemberSn
   if (currentInode !== undefined && currentInode !== dataInode) {
     // An earlier, interrupted join has resumed. Its member is still in the cluster, and needs this data.
     if (memberId !== undefined && (await readMemberFile(memberDir))?.memberId === memberId) return
-    await rm(currentPath, { recursive: true })
+    await durable.removeTree(currentPath)
   }
   if (dataInode !== undefined) {
     for (const name of await readdir(etcdDir)) {
       const path = join(etcdDir, name)
-      if (name.startsWith('member.aside-') && await readInode(path) === dataInode) await rename(path, dataPath)
+      if (name.startsWith('member.aside-') && await readInode(path) === dataInode) await durable.rename(path, dataPath)
     }
   }
   for (const name of [...STATE_ENTRIES, 'etcd', BACKUP_DIR].filter(name => !entries.includes(name))) {
-    await rm(memberDir.join(name), { recursive: true, force: true })
+    await durable.removeTree(memberDir.join(name))
   }
-  for (const path of await listStateFiles(memberDir)) if (!files.has(path)) await rm(path)
+  for (const path of await listStateFiles(memberDir)) if (!files.has(path)) await durable.remove(path)
   for (const [path, { content, mode }] of files) {
     if ((await readFile(path).catch(ignoreNotFound))?.equals(content) === true) continue
-    await mkdir(dirname(path), { recursive: true, mode: 0o700 })
-    await writeFileAtomic(path, content, { mode })
+    await durable.mkdir(dirname(path), 0o700)
+    await durable.writeFile(path, content, mode)
   }
 }
 

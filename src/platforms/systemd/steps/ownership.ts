@@ -2,6 +2,7 @@ import { constants } from 'node:fs'
 import type { Stats } from 'node:fs'
 import { open, readdir, stat } from 'node:fs/promises'
 import type { FileHandle } from 'node:fs/promises'
+import * as durable from '../../../lib/durable.ts'
 import { hasErrorCode } from '../../../lib/errors.ts'
 import type { UserIdentity } from '../../../lib/privileges.ts'
 import type { Transaction } from '../../../member/plan/transaction.ts'
@@ -45,6 +46,7 @@ async function walk (path: string, visit: Visitor): Promise<void> {
     const pinnedPath = `/proc/self/fd/${file.fd}`
     if (stats.isDirectory()) for (const name of await readdir(pinnedPath)) await walk(`${pinnedPath}/${name}`, visit)
     await visit(file, stats)
+    await durable.flushHandle(file)
   } finally {
     await file.close()
   }

@@ -1,5 +1,6 @@
 /** Stores the join token, and lets the services read their files in /etc/lockkeeper. */
-import { chmod, chown, readFile, stat } from 'node:fs/promises'
+import { readFile, stat } from 'node:fs/promises'
+import * as durable from '../../../lib/durable.ts'
 import { ignoreNotFound } from '../../../lib/errors.ts'
 import { applyStep } from '../../../member/plan/transaction.ts'
 import type { Step } from '../../../member/plan/transaction.ts'
@@ -23,10 +24,11 @@ export async function ensureToken (token: JoinToken | undefined): Promise<Step[]
   // The directory may hold other secrets, so open it to the service's group only.
   return [...steps, applyStep(`allow user ${SERVICE_USER} to enter ${CONFIG_DIR}`, async ({ onRollback }) => {
     onRollback(`restore the permissions of ${CONFIG_DIR}`, async () => {
-      await chown(CONFIG_DIR, stats.uid, stats.gid)
-      await chmod(CONFIG_DIR, stats.mode)
+      await durable.chown(CONFIG_DIR, stats)
+      await durable.chmod(CONFIG_DIR, stats.mode)
     })
-    await chmod(CONFIG_DIR, (stats.mode & ~0o070) | 0o010)
-    await chown(CONFIG_DIR, stats.uid, (await requireUser(SERVICE_USER)).gid)
+    await durable.chmod(CONFIG_DIR, (stats.mode & ~0o070) | 0o010)
+    const { gid } = await requireUser(SERVICE_USER)
+    await durable.chown(CONFIG_DIR, { uid: stats.uid, gid })
   })]
 }
