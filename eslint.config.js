@@ -2,6 +2,15 @@ import stylistic from '@stylistic/eslint-plugin'
 import regexp from 'eslint-plugin-regexp'
 import tseslint from 'typescript-eslint'
 
+const READ_FUNCTIONS = ['access', 'lstat', 'open', 'readdir', 'readFile', 'readlink', 'realpath', 'stat', 'statfs']
+/** The exports of node:fs that change no file. `open` is limited to reading by a separate rule. */
+const READ_ONLY_FS = [
+  ...READ_FUNCTIONS, ...READ_FUNCTIONS.map(name => `${name}Sync`),
+  'closeSync', 'constants', 'createReadStream', 'existsSync', 'fstatSync', 'readSync',
+  'FileHandle', 'ReadStream', 'Stats'
+]
+const DURABLE_HINT = 'Use lib/durable.ts, so that the change survives a power failure.'
+
 export default tseslint.config(
   { ignores: ['dist/', 'release/', 'node_modules/', '.tap/', 'coverage/'] },
   stylistic.configs.customize({
@@ -33,11 +42,16 @@ export default tseslint.config(
     }
   },
   {
-    // Wait through the injectable clock, whose `sleep` never rejects.
     files: ['src/**/*.ts', 'routes/**/*.ts'],
     rules: {
       'no-restricted-imports': ['error', {
-        paths: [{ name: 'node:timers/promises', importNames: ['setTimeout'], message: 'Use lib/poll.ts or a Clock.' }]
+        paths: [
+          // Wait through the injectable clock, whose `sleep` never rejects.
+          { name: 'node:timers/promises', importNames: ['setTimeout'], message: 'Use lib/poll.ts or a Clock.' },
+          ...['node:fs', 'node:fs/promises', 'fs', 'fs/promises']
+            .map(name => ({ name, allowImportNames: READ_ONLY_FS, message: DURABLE_HINT })),
+          { name: 'write-file-atomic', message: DURABLE_HINT }
+        ]
       }]
     }
   },
@@ -47,7 +61,6 @@ export default tseslint.config(
     rules: { 'max-lines-per-function': ['error', { max: 60, skipBlankLines: true, skipComments: true }] }
   },
   {
-    // One idea per statement.
     files: ['src/**/*.ts', 'routes/**/*.ts'],
     rules: {
       'no-restricted-syntax': ['error', {
@@ -56,6 +69,13 @@ export default tseslint.config(
       }, {
         selector: 'ArrayExpression[elements.length>1] > AwaitExpression',
         message: 'This looks concurrent, but is not. Await it in its own statement, or use Promise.all().'
+      }, {
+        selector: 'CallExpression:matches([callee.name=/^open(Sync)?$/], [callee.property.name="open"])' +
+          '[arguments.1.value=/[wa+]/]',
+        message: DURABLE_HINT
+      }, {
+        selector: 'Identifier[name=/^O_(WRONLY|RDWR|CREAT|TRUNC)$/], ImportExpression[source.value=/^(node:)?fs/]',
+        message: DURABLE_HINT
       }]
     }
   },

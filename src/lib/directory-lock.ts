@@ -9,9 +9,11 @@
  */
 import { randomBytes, randomInt } from 'node:crypto'
 import { once } from 'node:events'
+/* eslint-disable no-restricted-imports -- a lock means nothing after a power failure */
 import {
   chmodSync, closeSync, constants, fstatSync, openSync, readdirSync, renameSync, statSync, unlinkSync
 } from 'node:fs'
+/* eslint-enable no-restricted-imports */
 import { connect, createServer } from 'node:net'
 import { systemClock } from './clock.ts'
 import { errorMessage, hasErrorCode, LockkeeperError } from './errors.ts'

@@ -9,6 +9,7 @@
  */
 import { randomBytes } from 'node:crypto'
 import { constants } from 'node:fs'
+// eslint-disable-next-line no-restricted-imports -- this is the module that the others must use
 import * as fs from 'node:fs/promises'
 import type { FileHandle } from 'node:fs/promises'
 import { basename, dirname, join, resolve } from 'node:path'
@@ -196,6 +197,7 @@ async function replaceUntilDone (path: string, write: (file: FileHandle) => Prom
 
 async function replace<T> (path: string, write: (file: FileHandle) => Promise<T>): Promise<T> {
   const tempPath = `${path}.lockkeeper-new-${randomBytes(4).toString('hex')}`
+  // eslint-disable-next-line no-restricted-syntax -- it is flushed below
   const file = await fs.open(tempPath, 'wx+', 0o600)
   try {
     const result = await write(file)

@@ -5,6 +5,7 @@
  * of check and the time of use (TOCTOU). Instead of validating these references, the process switches to the user who
  * controls the state and lets the kernel enforce permissions.
  */
+// eslint-disable-next-line no-restricted-imports -- an empty directory holds no state
 import { mkdirSync } from 'node:fs'
 import { userInfo } from 'node:os'
 import { errorMessage, UsageError } from './errors.ts'

@@ -1,6 +1,8 @@
 /** Opens the file that a restore starts from, and determines its format from its content. */
 import { randomUUID } from 'node:crypto'
+// eslint-disable-next-line no-restricted-imports -- writes the spool
 import { createReadStream, createWriteStream } from 'node:fs'
+// eslint-disable-next-line no-restricted-imports -- the spool is deleted as soon as it is open
 import { open, rm, stat } from 'node:fs/promises'
 import type { FileHandle } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -71,6 +73,7 @@ export async function openBackupFile (input: BackupInput, signal: AbortSignal): 
 
 async function spool (source: Readable, spoolDir: string, signal: AbortSignal): Promise<FileHandle> {
   const path = join(process.env['TMPDIR'] ?? spoolDir, `lockkeeper-${randomUUID()}`)
+  // eslint-disable-next-line no-restricted-syntax -- see the import of `rm`
   const file = await open(path, 'wx+', 0o600)
   await rm(path)
   await pipeline(source, createWriteStream('', { fd: file.fd, autoClose: false }), { signal })

@@ -2,7 +2,9 @@
  * Builds a complete member directory from a backup or from the local data, without touching the existing member.
  * The restored etcd runs once on private ports, so data that cannot start is rejected before anything is replaced.
  */
+// eslint-disable-next-line no-restricted-imports -- writes the source, which is deleted before the commit
 import { createWriteStream, existsSync } from 'node:fs'
+// eslint-disable-next-line no-restricted-imports -- copies the source, which is deleted before the commit
 import { cp } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Readable } from 'node:stream'

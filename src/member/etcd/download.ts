@@ -1,6 +1,5 @@
 import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
-import { mkdtemp } from 'node:fs/promises'
 import { join } from 'node:path'
 import * as durable from '../../lib/durable.ts'
 import { errorMessage, LockkeeperError } from '../../lib/errors.ts'
@@ -58,16 +57,10 @@ export async function downloadRelease (
 
 async function unpack (archive: Buffer, name: string, directory: string): Promise<void> {
   await durable.mkdir(directory, 0o755)
-  const stagingDir = await mkdtemp(join(directory, 'unpack-'))
-  // etcd is moved last, because its presence marks the directory as complete.
-  const programs = [...ETCD_TOOLS, 'etcd']
-  try {
-    const members = programs.map(program => `${name}/${program}`)
-    const options = { cwd: stagingDir, input: archive, stdio: 'pipe' } as const
-    execFileSync('tar', ['-xzf', '-', '--no-same-owner', ...members], options)
-    await durable.flushTree(stagingDir)
-    for (const program of programs) await durable.rename(join(stagingDir, name, program), join(directory, program))
-  } finally {
-    await durable.removeTree(stagingDir)
+  // etcd is written last, because its presence marks the directory as complete.
+  for (const program of [...ETCD_TOOLS, 'etcd']) {
+    const options = { input: archive, stdio: 'pipe', maxBuffer: Infinity } as const
+    const content = execFileSync('tar', ['-xzOf', '-', `${name}/${program}`], options)
+    await durable.writeFile(join(directory, program), content, 0o755)
   }
 }

@@ -1,6 +1,7 @@
 /** Locates and runs `etcdutl`, which writes restored data so that Lockkeeper need not know etcd's storage format. */
 import { execFile } from 'node:child_process'
 import { randomUUID } from 'node:crypto'
+// eslint-disable-next-line no-restricted-imports -- the copy is temporary
 import { cp, mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { dirname, join, resolve } from 'node:path'

@@ -4,6 +4,7 @@
  * exited.
  */
 import { randomUUID } from 'node:crypto'
+// eslint-disable-next-line no-restricted-imports -- the spool is deleted as soon as it is open
 import { closeSync, ftruncateSync, openSync, readSync, statfsSync, unlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import { StringDecoder } from 'node:string_decoder'
@@ -27,6 +28,7 @@ export function openSpool (directories: readonly string[]): number {
   for (const directory of [...directories.filter(hasFreeSpace), ...directories]) {
     const path = join(directory, `lockkeeper-${randomUUID()}.log`)
     try {
+      // eslint-disable-next-line no-restricted-syntax -- see the import of `unlinkSync`
       const fd = openSync(path, 'ax+', 0o600)
       unlinkSync(path)
       return fd

@@ -3,12 +3,14 @@
  * certificate, and publishes the member's etcd flags and any new address. None of this restarts etcd.
  */
 import { existsSync } from 'node:fs'
-import { readFile, rm, writeFile } from 'node:fs/promises'
+// eslint-disable-next-line no-restricted-imports -- the schedule is only a hint, and is updated on a full disk too
+import { readFile, writeFile } from 'node:fs/promises'
 import { readClusterConfig, repairSettings, reportFlags } from '../../admission/state/stored-settings.ts'
 import { completeEtcdSettings, ETCD_SETTING_NAMES, pickEtcdSettings } from '../../config/settings.ts'
 import { withEtcd } from '../../etcd/connect.ts'
 import type { EtcdConnection } from '../../etcd/connect.ts'
 import { systemClock } from '../../lib/clock.ts'
+import * as durable from '../../lib/durable.ts'
 import { errorMessage } from '../../lib/errors.ts'
 import { hexId } from '../../lib/etcd.ts'
 import { READ_TIMEOUT_MS } from '../../lib/timeouts.ts'
@@ -220,7 +222,7 @@ async function scheduleSync (memberDir: MemberDir, delayMs: number): Promise<voi
 /** Makes the next sync due immediately. */
 export async function requestSync (memberDir: MemberDir): Promise<void> {
   // Best effort: a read-only disk must not stop a member.
-  await rm(memberDir.join(SCHEDULE_FILE)).catch(() => undefined)
+  await durable.remove(memberDir.join(SCHEDULE_FILE)).catch(() => undefined)
 }
 
 /**

@@ -1,4 +1,4 @@
-import { rm, writeFile } from 'node:fs/promises'
+import * as durable from '../../../lib/durable.ts'
 import { renderArgs } from '../../etcd/config.ts'
 import { createPeerClient } from '../../etcd/peers.ts'
 import { describeExit, spawnEtcd } from '../../etcd/spawn.ts'
@@ -33,7 +33,7 @@ export function createChildProcessRunner (
       const client = await createPeerClient(config.peerTls)
       try {
         const args = renderArgs(config)
-        await rm(memberDir.exitFile).catch(() => undefined)
+        await durable.remove(memberDir.exitFile).catch(() => undefined)
         const child = await spawnEtcd({ binary: binary.path, args, pidFile: memberDir.pidFile, onLine })
         onEvent({ kind: 'started', pid: child.pid, dataDir: memberDir.path })
         const exited = child.exited.then(async exit => recordFailure(memberDir, exit))
@@ -49,6 +49,6 @@ export function createChildProcessRunner (
 /** Persists a failure for `lockkeeper doctor`. Best effort, because the disk may be full. */
 async function recordFailure (memberDir: MemberDir, exit: EtcdExit): Promise<EtcdExit> {
   if (exit.code === 0 || exit.signal === 'SIGTERM') return exit
-  await writeFile(memberDir.exitFile, describeExit(exit), { mode: 0o600 }).catch(() => undefined)
+  await durable.writeFile(memberDir.exitFile, describeExit(exit), 0o600).catch(() => undefined)
   return exit
 }

@@ -1,5 +1,6 @@
 /** Checks a member's token and existing data against the cluster, before the installer changes anything. */
 import { existsSync } from 'node:fs'
+// eslint-disable-next-line no-restricted-imports -- the directory of the check is temporary
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
