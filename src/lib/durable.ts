@@ -140,11 +140,13 @@ export async function flush (path: string): Promise<void> {
 }
 
 /** Like {@link flush}, but includes everything in a directory. Does not follow the symlinks in it. */
-export async function flushTree (directory: string): Promise<void> {
-  for (const entry of await fs.readdir(directory, { withFileTypes: true, recursive: true })) {
+export async function flushTree (path: string): Promise<void> {
+  const isDirectory = (await fs.stat(path).catch(ignoreNotFound))?.isDirectory() === true
+  const entries = isDirectory ? await fs.readdir(path, { withFileTypes: true, recursive: true }) : []
+  for (const entry of entries) {
     if (entry.isFile() || entry.isDirectory()) await flushPath(join(entry.parentPath, entry.name))
   }
-  await flush(directory)
+  await flush(path)
 }
 
 /** Flushes an open file or directory, with its owner and mode. */

@@ -69,7 +69,10 @@ export async function fenceMember (
     const previous = await readFence(memberDir, member)
     const fence = hadQuorum || previous?.hadQuorum === true ? { notice, cause, hadQuorum: true } : { notice, cause }
     const content = { memberId: member.memberId, ...fence }
-    if (!isDeepStrictEqual(previous, fence)) await writeStateFile(memberDir.join(FENCE_FILE), content)
+    const path = memberDir.join(FENCE_FILE)
+    // A concurrent call may have written the same fence, but not flushed it yet.
+    if (isDeepStrictEqual(previous, fence)) await durable.flush(path)
+    else await writeStateFile(path, content)
   } catch (error) {
     // Even on a full disk, this keeps etcd.service from starting the member by itself.
     await discardLastGood(memberDir)

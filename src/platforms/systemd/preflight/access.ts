@@ -1,6 +1,7 @@
 /** Checks that a service, which runs in a sandbox and usually not as root, can read the files that it needs. */
 import { constants } from 'node:fs'
 import { open, realpath, stat } from 'node:fs/promises'
+import * as durable from '../../../lib/durable.ts'
 import { errorMessage, hasErrorCode, UsageError } from '../../../lib/errors.ts'
 import { withIdentity } from '../../../lib/privileges.ts'
 import type { UserIdentity } from '../../../lib/privileges.ts'
@@ -24,14 +25,20 @@ export function isHiddenFromServices (path: string): boolean {
   return /^\/(home|root|tmp|var\/tmp|run\/user)(\/|$)/.test(path)
 }
 
-/** Returns a check for each file that a service must read, unless its drop-ins may grant access that these miss. */
+/**
+ * Returns a check for each file that a service must read, unless its drop-ins may grant access that these miss.
+ * The checks also flush the files, which the operator may just have copied.
+ */
 export async function listAccessChecks (
   role: UnitRole, paths: readonly string[], user: string
 ): Promise<PreflightCheck[]> {
   for (const { text } of await readOperatorDropIns(role)) {
     if (ACCESS_DIRECTIVES.some(directive => listAssignments(text, directive).length > 0)) return []
   }
-  return paths.map(path => async () => requireAccess(path, user))
+  return paths.map(path => async () => {
+    await requireAccess(path, user)
+    await durable.flushTree(path)
+  })
 }
 
 /** Explains why a service that runs as `user` cannot read a file or enter a directory. Undefined if it can. */

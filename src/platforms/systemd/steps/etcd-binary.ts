@@ -3,6 +3,7 @@ import { existsSync } from 'node:fs'
 import { readFile, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { formatMinorVersion, formatVersion, isUpgradeSupported } from '../../../etcd/version.ts'
+import * as durable from '../../../lib/durable.ts'
 import { errorMessage, ignoreNotFound, UsageError } from '../../../lib/errors.ts'
 import { etcdCacheDir, findEtcd, readBinaryVersion } from '../../../member/etcd/binary.ts'
 import type { EtcdBinary, FindEtcdResult } from '../../../member/etcd/binary.ts'
@@ -65,6 +66,8 @@ export async function planEtcdBinary (
   const isAhead = dataVersion !== undefined && dataVersion !== minorVersion
   const upgrade = isAhead ? await describeUpgrade(minorVersion, currentPath, binDir, requestedVersion) : undefined
   if (source !== 'cache' && await findAccessError(sourcePath, SERVICE_USER) === undefined) {
+    // The operator may just have copied it.
+    await durable.flush(sourcePath)
     const needsRestart = requestedVersion !== undefined && !await isRunningBinary(sourcePath)
     return { steps: [], sourcePath, path: sourcePath, needsRestart, upgrade }
   }

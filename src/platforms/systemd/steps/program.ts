@@ -3,6 +3,7 @@ import { createHash } from 'node:crypto'
 import { readFile, realpath } from 'node:fs/promises'
 import { join } from 'node:path'
 import { isSea } from 'node:sea'
+import * as durable from '../../../lib/durable.ts'
 import { ignoreNotFound, UsageError } from '../../../lib/errors.ts'
 import { findPathOwner } from '../../../lib/path-owner.ts'
 import { SELF_COMMAND } from '../../../lib/program.ts'
@@ -65,9 +66,11 @@ async function planCopy (binDir: string, content: Buffer, user: string): Promise
 async function planLauncher (launcherPath: string, user: string): Promise<Step[]> {
   for (const path of SELF_COMMAND.filter(arg => arg.startsWith('/'))) {
     // An attached server runs this program as root.
-    if (findPathOwner(path).kind === 'root' && await findAccessError(path, user) === undefined) continue
-    throw new UsageError(`cannot install from ${path}: the service cannot read it, or another user can modify it. ` +
-      'Use the standalone executable instead (`npm run executable`)')
+    if (findPathOwner(path).kind !== 'root' || await findAccessError(path, user) !== undefined) {
+      throw new UsageError(`cannot install from ${path}: the service cannot read it, or another user can modify it. ` +
+        'Use the standalone executable instead (`npm run executable`)')
+    }
+    await durable.flush(path)
   }
   return ensureFile(launcherPath, `#!/bin/sh\nexec ${SELF_COMMAND.map(quoteShellArg).join(' ')} "$@"\n`, 0o755)
 }

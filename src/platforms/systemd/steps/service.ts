@@ -1,5 +1,6 @@
 /** Installs, enables and restarts a systemd service, and returns it to its previous state on rollback. */
 import { createHash } from 'node:crypto'
+import * as durable from '../../../lib/durable.ts'
 import { errorMessage } from '../../../lib/errors.ts'
 import { UNIT_DIR } from '../../../lib/unit-file.ts'
 import type { PlanContext } from '../../../member/plan/context.ts'
@@ -97,7 +98,11 @@ export function enablementLinkPath (name: string): string {
 
 async function ensureEnabled (name: string): Promise<Step[]> {
   const path = enablementLinkPath(name)
-  if (await entryExists(path)) return []
+  if (await entryExists(path)) {
+    // `systemctl enable` flushes nothing.
+    await durable.flush(path)
+    return []
+  }
   await requireWritable(path)
   return [applyStep(`enable ${name}.service`, async transaction => {
     await createSymlink(unitFilePath(name), path, transaction)

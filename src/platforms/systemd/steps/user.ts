@@ -1,9 +1,12 @@
 /** The account that the services run as. */
+import * as durable from '../../../lib/durable.ts'
 import { LockkeeperError } from '../../../lib/errors.ts'
 import type { UserIdentity } from '../../../lib/privileges.ts'
 import { applyStep } from '../../../member/plan/transaction.ts'
 import type { Step } from '../../../member/plan/transaction.ts'
 import { runSystemTool } from '../systemctl.ts'
+
+const ACCOUNT_FILES = ['/etc/passwd', '/etc/shadow', '/etc/group', '/etc/gshadow']
 
 /** Returns an account's IDs, or undefined if the account does not exist. */
 export async function findUser (name: string): Promise<UserIdentity | undefined> {
@@ -29,8 +32,14 @@ export async function ensureUser (name: string): Promise<Step[]> {
   if (await findUser(name) !== undefined) return []
   return [applyStep(`create user ${name}`, async ({ onRollback }) => {
     onRollback(`remove user ${name}`, async () => {
-      if (await findUser(name) !== undefined) await runSystemTool('userdel', name)
+      if (await findUser(name) !== undefined) await editAccounts('userdel', name)
     })
-    await runSystemTool('systemd-sysusers', '--inline', `u ${name} -`)
+    await editAccounts('systemd-sysusers', '--inline', `u ${name} -`)
   })]
+}
+
+/** Runs a tool that replaces the account files. systemd-sysusers does not flush their directory. */
+async function editAccounts (program: string, ...args: readonly string[]): Promise<void> {
+  await runSystemTool(program, ...args)
+  for (const path of ACCOUNT_FILES) await durable.flush(path)
 }
