@@ -10,6 +10,7 @@ import type { PlanEvent } from '../member/plan/context.ts'
 import { executePlan } from '../member/plan/plan.ts'
 import type { Planner } from '../member/plan/plan.ts'
 import { HOST_LOCK_DIR } from '../member/state/directory.ts'
+import { planLeftoverRemoval } from '../platforms/systemd/steps/leftovers.ts'
 import { requireSystemd } from '../platforms/systemd/systemctl.ts'
 import { confirm } from './confirm.ts'
 import { printErrorEvent } from './output/progress.ts'
@@ -54,7 +55,7 @@ export async function runInstaller (
   const timer = setTimeout(() => { abort('Timeout', `timed out after ${formatDuration(timeout)}`) }, timeout)
   try {
     if (needsSystemd) requireSystemd()
-    await executePlan(planner, {
+    await executePlan(needsSystemd ? withLeftoverRemoval(planner) : planner, {
       dryRun,
       lockDir,
       signal: controller.signal,
@@ -69,6 +70,13 @@ export async function runInstaller (
     throw error
   } finally {
     clearTimeout(timer)
+  }
+}
+
+function withLeftoverRemoval (planner: Planner): Planner {
+  return async context => {
+    const plan = await planner(context)
+    return { ...plan, steps: [...plan.steps, ...await planLeftoverRemoval()] }
   }
 }
 

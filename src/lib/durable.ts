@@ -157,6 +157,11 @@ export async function flushHandle (file: FileHandle): Promise<void> {
   })
 }
 
+/** Reports whether a directory entry is the temporary file of a write. */
+export function isTempFile (name: string): boolean {
+  return TEMP_NAME.test(name)
+}
+
 /**
  * Removes the temporary files that interrupted writes have left in a directory. Best effort, because the disk may
  * be read-only. A {@link writeFile} that is still running starts over.

@@ -13,6 +13,7 @@ import {
 import { CLUSTER_CACHE_FILE } from '../member/state/cluster-cache.ts'
 import { discardLastGood } from '../member/state/directory.ts'
 import type { MemberDir } from '../member/state/directory.ts'
+import { removeMemberFile } from '../member/state/member-file.ts'
 import { asideSuffix, moveDataAside } from '../member/storage/data-dir.ts'
 
 /** The subdirectory of the staging directory that holds a copy of the previous member's state. */
@@ -52,6 +53,9 @@ export async function completeRestore (memberDir: MemberDir): Promise<string[]> 
     await durable.rename(previousState, asidePath)
     asidePaths.push(asidePath)
   }
+  // The record goes last, so that a rerun still removes the staged keys.
+  await durable.removeTree(stagingDir.join('pki'))
+  await removeMemberFile(stagingDir)
   await removeRestoreRecord(stagingDir)
   await durable.removeTree(stagingDir.path)
   return asidePaths

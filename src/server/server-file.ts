@@ -74,9 +74,10 @@ export async function asServerOwner<T> (dataDir: string, work: () => Promise<T>)
   return withOwnerOf(serverFilePath(dataDir), work)
 }
 
-/** Writes `server.json` atomically, creating the data directory if necessary. */
+/** Writes `server.json` when a server starts. Creates the data directory, or removes the temporary files in it. */
 export async function writeServerFile (dataDir: string, file: ServerFile): Promise<void> {
   await durable.mkdir(dataDir, 0o700)
+  await durable.removeLeftovers(dataDir)
   await writeStateFile(serverFilePath(dataDir), file)
 }
 

@@ -102,6 +102,13 @@ export async function discardLastGood (memberDir: MemberDir): Promise<void> {
   await durable.remove(memberDir.lastGoodFile)
 }
 
+/** Removes the temporary files that a power failure has left beside the member's state and keys. */
+export async function removeLeftovers (memberDir: MemberDir): Promise<void> {
+  for (const directory of [memberDir.path, memberDir.join('pki'), memberDir.clusterPkiDir]) {
+    await durable.removeLeftovers(directory)
+  }
+}
+
 /** Renames etcd's data, if there is any, and emits `data-moved-aside`. Also discards the data's configuration. */
 export async function moveEtcdDataAside (
   { memberDir, onEvent }: { readonly memberDir: MemberDir, readonly onEvent: JoinEventListener }

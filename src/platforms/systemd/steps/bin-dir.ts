@@ -22,6 +22,11 @@ export async function readInstalledBinDir (): Promise<string | undefined> {
   return (await readFile(RECORD_FILE, 'utf8').catch(ignoreNotFound))?.trim()
 }
 
+/** Lists the directories in which an earlier install may have put programs, even if it did not get to record that. */
+export async function listBinDirs (): Promise<string[]> {
+  return [...new Set([await readInstalledBinDir() ?? DEFAULT_BIN_DIR, DEFAULT_BIN_DIR, FALLBACK_BIN_DIR])]
+}
+
 /**
  * Returns the directory for programs, which need not exist yet.
  * @param requested the value of --bin-dir

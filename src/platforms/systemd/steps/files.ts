@@ -10,6 +10,9 @@ import type { Step, Transaction } from '../../../member/plan/transaction.ts'
 import { findExistingAncestor } from '../../../member/storage/disk.ts'
 import { findUser, requireUser } from './user.ts'
 
+/** Marks the previous version of a file, which is kept until the command has succeeded. */
+export const BACKUP_SUFFIX = '.lockkeeper-backup'
+
 /**
  * Plans to give a file the desired content, mode and owner. The file is replaced atomically, so processes that are
  * executing it are unaffected. A symlink is replaced rather than followed.
@@ -108,7 +111,7 @@ async function keepForRollback (path: string, transaction: Transaction): Promise
     transaction.onRollback(`remove ${path}`, async () => durable.remove(path))
     return
   }
-  const backupPath = `${path}.lockkeeper-backup`
+  const backupPath = path + BACKUP_SUFFIX
   const discard = async (): Promise<void> => durable.remove(backupPath)
   await discard()
   await durable.link(path, backupPath)

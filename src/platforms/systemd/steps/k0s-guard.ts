@@ -16,7 +16,7 @@ import { K0S_GUARD_DROP_IN } from '../assets.ts'
 import { findJoinMarker, findRenamedCaKey } from '../k0s-guard/markers.ts'
 import type { K0sController } from '../preflight/k0s.ts'
 import { DEFAULT_BIN_DIR } from './bin-dir.ts'
-import { createDirectories, ensureAbsent, ensureFile, entryExists } from './files.ts'
+import { BACKUP_SUFFIX, createDirectories, ensureAbsent, ensureFile, entryExists } from './files.ts'
 import { reloadStep } from './service.ts'
 
 const DROP_IN_PATH = `${UNIT_DIR}/${K0S_SERVICE}.service.d/zz-lockkeeper.conf`
@@ -55,7 +55,7 @@ async function ensureGuardDir (): Promise<Step[]> {
     await createDirectories(dirname(GUARD_DIR), transaction)
     await durable.mkdir(GUARD_DIR, 0o700)
     // The guard and the server may have added files by then.
-    transaction.onRollback(`remove ${GUARD_DIR}`, async () => removeDirectory(GUARD_DIR))
+    transaction.onRollback(`remove ${GUARD_DIR}`, async () => durable.removeTree(GUARD_DIR))
   })]
 }
 
@@ -99,16 +99,12 @@ export function planMarkerRemoval (paths: DataPaths | undefined): Step[] {
 async function ensureRecordsAbsent (): Promise<Step[]> {
   if (!await entryExists(GUARD_DIR)) return []
   return [applyStep(`remove ${GUARD_DIR}`, async ({ onCommit, onRollback }) => {
-    const backupDir = `${GUARD_DIR}.lockkeeper-backup`
-    await removeDirectory(backupDir)
+    const backupDir = GUARD_DIR + BACKUP_SUFFIX
+    await durable.removeTree(backupDir)
     await durable.rename(GUARD_DIR, backupDir)
-    onCommit(async () => removeDirectory(backupDir))
+    onCommit(async () => durable.removeTree(backupDir))
     onRollback(`restore ${GUARD_DIR}`, async () => durable.rename(backupDir, GUARD_DIR))
   })]
-}
-
-async function removeDirectory (path: string): Promise<void> {
-  await durable.removeTree(path)
 }
 
 /** Plans to put back a CA key that a power failure left renamed. k0s would otherwise generate a new CA. */

@@ -1,0 +1,33 @@
+/** Removes the temporary files and backups of an installer that was killed. They may hold a token, or a program. */
+import { readdir } from 'node:fs/promises'
+import { join } from 'node:path'
+import { GUARD_DIR } from '../../../k0s/record.ts'
+import * as durable from '../../../lib/durable.ts'
+import { UNIT_DIR } from '../../../lib/unit-file.ts'
+import { applyStep } from '../../../member/plan/transaction.ts'
+import type { Step } from '../../../member/plan/transaction.ts'
+import { CONFIG_DIR } from '../units.ts'
+import { listBinDirs } from './bin-dir.ts'
+import { BACKUP_SUFFIX, isReadOnly } from './files.ts'
+
+/** Plans to remove the leftovers once the command has succeeded. Until then, its own backups may have their names. */
+export async function planLeftoverRemoval (): Promise<Step[]> {
+  const unitSubdirs = (await listNames(UNIT_DIR)).filter(name => /\.(d|wants)$/.test(name))
+  const unitDirs = [UNIT_DIR, ...unitSubdirs.map(name => join(UNIT_DIR, name))]
+  const directories = [CONFIG_DIR, GUARD_DIR, ...unitDirs, ...await listBinDirs()]
+  const paths = (await Promise.all(directories.map(listLeftovers))).flat()
+  return paths.map(path => applyStep(`remove the leftover ${path}`, async ({ onCommit }) => {
+    onCommit(async () => durable.removeTree(path))
+  }))
+}
+
+async function listLeftovers (directory: string): Promise<string[]> {
+  if (await isReadOnly(directory)) return []
+  const names = (await listNames(directory)).filter(name => durable.isTempFile(name) || name.endsWith(BACKUP_SUFFIX))
+  return names.map(name => join(directory, name))
+}
+
+/** A directory that cannot be read is for the command's own checks to report. */
+async function listNames (directory: string): Promise<string[]> {
+  return readdir(directory).catch(() => [])
+}
