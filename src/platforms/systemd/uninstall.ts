@@ -124,8 +124,9 @@ export async function planMemberUninstall (force: boolean, timeoutMs: number, wi
     outcomes.push('The join API was removed too.')
   }
   if (await isInstalled('sync')) steps.push(...await planUnitRemoval('sync'))
-  steps.push(...await planUnitRemoval('member', await ensureAbsent(TOKEN_FILE)), reloadStep())
-  if (withServer || !await isInstalled('server')) steps.push(...await planProgramRemoval())
+  const isProgramUnused = withServer || !await isInstalled('server')
+  const onceDisabled = [...await ensureAbsent(TOKEN_FILE), ...isProgramUnused ? await planProgramRemoval() : []]
+  steps.push(...await planUnitRemoval('member', [], onceDisabled), reloadStep())
   return { steps, summarize: async () => outcomes.join(' ') }
 }
 
@@ -164,18 +165,30 @@ function leaveStep (node: string, memberDir: MemberDir, timeoutMs: number): Step
  * @param whileStopped see {@link planUnitRemoval}
  */
 export async function planServerRemoval (whileStopped: readonly Step[] = []): Promise<Step[]> {
-  const steps = [...await planUnitRemoval('server', [...whileStopped, ...await planGuardRemoval()]), reloadStep()]
-  if (!await isInstalled('member')) steps.push(...await planProgramRemoval())
-  return steps
+  const onceDisabled = await isInstalled('member') ? [] : await planProgramRemoval()
+  const steps = await planUnitRemoval('server', [...whileStopped, ...await planGuardRemoval()], onceDisabled)
+  return [...steps, reloadStep()]
 }
 
-/** @param whileStopped steps that run before the unit is removed, so that an interrupted uninstall can be rerun */
-async function planUnitRemoval (role: UnitRole, whileStopped: readonly Step[] = []): Promise<Step[]> {
+/**
+ * Plans to remove a service. Its unit goes last, because a rerun finishes an interrupted uninstall only if that exists.
+ * @param whileStopped steps before the service is disabled. After a power failure in between, it starts again.
+ * @param onceDisabled steps that remove what the service needs in order to start
+ */
+async function planUnitRemoval (
+  role: UnitRole, whileStopped: readonly Step[] = [], onceDisabled: readonly Step[] = []
+): Promise<Step[]> {
   const { name, script } = SERVICES[role]
-  const steps = [...ensureStopped(name, await readServiceState(name)), ...whileStopped]
+  const steps = [
+    ...ensureStopped(name, await readServiceState(name)),
+    ...whileStopped,
+    ...await ensureAbsent(enablementLinkPath(name)),
+    ...onceDisabled
+  ]
   if (script !== undefined) steps.push(...await ensureAbsent(script.path))
-  const paths = [enablementLinkPath(name), checksumPath(role), dropInPath(role), unitFilePath(name), configPath(role)]
-  for (const path of paths) steps.push(...await ensureAbsent(path))
+  for (const path of [checksumPath(role), dropInPath(role), configPath(role), unitFilePath(name)]) {
+    steps.push(...await ensureAbsent(path))
+  }
   return steps
 }
 

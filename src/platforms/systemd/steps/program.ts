@@ -77,7 +77,10 @@ async function planLauncher (launcherPath: string, user: string): Promise<Step[]
 
 /** Plans to remove the installed program, unless its directory has become read-only, or it is the one that runs. */
 export async function planProgramRemoval (): Promise<Step[]> {
-  const directory = findProgramDir(await readInstalledBinDir() ?? DEFAULT_BIN_DIR)
+  const binDir = await readInstalledBinDir()
+  // An interrupted uninstall has removed the program already. One in the default directory would be the operator's.
+  if (binDir === undefined) return []
+  const directory = findProgramDir(binDir)
   const path = join(directory, 'lockkeeper')
   // Otherwise this command could not be repeated.
   const isRunning = await realpath(path).catch(ignoreNotFound) === process.execPath
