@@ -5,7 +5,7 @@ import { UsageError } from '../lib/errors.ts'
 import { isIssuedBy, isSameCa, parseBundle } from './authority.ts'
 import { issueCertificate } from './certificates.ts'
 import type { CertifiedKey } from './certificates.ts'
-import { readFileIfExists, writePair, writePublic } from './files.ts'
+import { readFileIfExists, writePublic, writeSecret } from './files.ts'
 import { readValidity } from './validity.ts'
 
 /**
@@ -55,7 +55,9 @@ export async function writeClientBundle (directory: string, spec: ClientBundleSp
   }
   const issued = await issueClientCertificate(spec)
   await writePublic(caFile, trustBundle)
-  await writePair({ cert, key }, issued)
+  // The certificate comes first. After a power failure, it shows a rerun that it may replace the key.
+  await writePublic(cert, issued.cert)
+  await writeSecret(key, issued.key)
   const variables = { ENDPOINTS: endpoints.join(','), CACERT: caFile, CERT: cert, KEY: key }
   await writePublic(env, Object.entries(variables).map(([suffix, value]) => {
     return `export ETCDCTL_${suffix}='${value.replaceAll('\'', '\'\\\'\'')}'\n`

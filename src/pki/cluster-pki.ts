@@ -11,7 +11,7 @@ import type { CertifiedKey } from './certificates.ts'
 import { findCaBundle, findPair } from './discovery.ts'
 import { PkiError, readFileIfExists, readPair } from './files.ts'
 import type { KeyPairPaths } from './files.ts'
-import { clusterCaFiles, ensureCa, etcdCaFiles, locateCas, serviceAccountFiles } from './layout.ts'
+import { clusterCaFiles, ensureCa, etcdCaFiles, finishCreatingCa, locateCas, serviceAccountFiles } from './layout.ts'
 
 export interface ClusterPki {
   /** Issues member and client certificates. */
@@ -47,6 +47,9 @@ export async function createClusterPki (pkiDir?: string): Promise<ClusterPki> {
  * @throws PkiError if a file is unusable
  */
 export async function ensureClusterCas (pkiDir: string): Promise<CertifiedKey> {
+  for (const files of [etcdCaFiles(pkiDir), clusterCaFiles(pkiDir), clusterCaFiles(join(pkiDir, 'cluster'))]) {
+    await finishCreatingCa(files)
+  }
   const hasCa = (dir: string): boolean => findPair(dir, 'ca') !== undefined || existsSync(findCaBundle(dir))
   // The etcd CA comes first. After a crash, a cluster CA on its own would be taken for it.
   if (!hasCa(pkiDir) && !hasCa(join(pkiDir, 'etcd'))) await ensureCa(etcdCaFiles(pkiDir), 'etcd-ca')

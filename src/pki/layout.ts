@@ -2,14 +2,16 @@
  * The CA files that a cluster shares, in k0s's layout: `ca.{crt,key}` (the cluster CA, which also issues the API
  * certificate), `sa.{key,pub}` (the service account key pair) and `etcd/ca.{crt,key}` (the etcd CA).
  */
+import { existsSync } from 'node:fs'
 import { stat } from 'node:fs/promises'
 import { join } from 'node:path'
+import * as durable from '../lib/durable.ts'
 import { errorMessage, hasErrorCode, UsageError } from '../lib/errors.ts'
 import { chainsTo } from './authority.ts'
 import { createCa } from './certificates.ts'
 import type { CertifiedKey } from './certificates.ts'
 import { findPair, pairPaths } from './discovery.ts'
-import { PkiError, readFileIfExists, readPair, writePair } from './files.ts'
+import { PkiError, readFileIfExists, readPair, writePublic, writeSecret } from './files.ts'
 import type { KeyPairPaths } from './files.ts'
 
 /** Returns the paths of the cluster CA. */
@@ -59,11 +61,26 @@ export async function locateCas (pkiDir: string, etcdBundleFile: string | undefi
  * @throws PkiError if the pair is incomplete or mismatched, or a file cannot be read or written
  */
 export async function ensureCa (files: KeyPairPaths, commonName: string): Promise<CertifiedKey> {
+  await finishCreatingCa(files)
   const found = await readPair(files)
   if (found !== undefined) return found
   const created = await createCa(commonName)
-  await writePair(files, created)
+  // Two files cannot appear at once. Writing the key is the commit, so its certificate must be on disk by then.
+  await writePublic(pendingCertPath(files), created.cert)
+  await writeSecret(files.key, created.key)
+  await finishCreatingCa(files)
   return created
+}
+
+/** Puts the certificate in place that an interrupted {@link ensureCa} has left beside its key. */
+export async function finishCreatingCa (files: KeyPairPaths): Promise<void> {
+  const pendingPath = pendingCertPath(files)
+  const isUnfinished = existsSync(pendingPath) && existsSync(files.key) && !existsSync(files.cert)
+  if (isUnfinished) await durable.rename(pendingPath, files.cert)
+}
+
+function pendingCertPath ({ cert }: KeyPairPaths): string {
+  return `${cert}.pending`
 }
 
 async function pathExists (path: string): Promise<boolean> {
