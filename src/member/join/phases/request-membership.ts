@@ -42,10 +42,12 @@ export async function requestMembership (
     })
   const { memberId, clusterId, initialCluster } = grant
   const member: AdmittedMember = { ...preflight.member, phase: 'admitted', memberId, clusterId }
+  // The state file forgets a data loss on admission. If the joiner restarts after that, it has stored the CAs already.
+  const isRecovery = params.dataLost !== undefined || preflight.member.phase === 'admitted'
   try {
+    await storeCas(memberDir, grant, { isRecovery })
     await writeMemberFile(memberDir, member)
     onEvent({ kind: 'admitted', memberId })
-    await storeCas(memberDir, grant, { isRecovery: params.dataLost !== undefined })
     await writeClusterCache(memberDir, cache)
     return { member, initialCluster }
   } catch (error) {

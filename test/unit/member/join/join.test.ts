@@ -9,8 +9,11 @@ import { isListening } from '../../../../src/member/etcd/urls.ts'
 import type { JoinEvent } from '../../../../src/member/events.ts'
 import type { JoinOptions } from '../../../../src/member/join/context.ts'
 import { joinCluster } from '../../../../src/member/join/join.ts'
+import { storeCas } from '../../../../src/member/state/certificates.ts'
 import { MemberDir } from '../../../../src/member/state/directory.ts'
 import { isMemberDirReserved, readMemberFile, writeMemberFile } from '../../../../src/member/state/member-file.ts'
+import { createCa } from '../../../../src/pki/certificates.ts'
+import { interceptFlushes, listCrashStates, listTempFiles } from '../../../support/flushes.ts'
 import { startStubServer } from '../../../support/joiner.ts'
 import type { StubResponse } from '../../../support/joiner.ts'
 import { joinPlatform } from '../fixtures.ts'
@@ -132,4 +135,35 @@ t.test('--check sends one dry run and writes no state', async t => {
   t.same(requests, ['dry-run'])
   t.match(events, [{ kind: 'preflight-passed', node: 'm2', peerUrl }])
   t.equal(isMemberDirReserved(new MemberDir(dataDir)), false)
+})
+
+t.test('has its secret on disk before the first request, and flushes nothing while it waits', async t => {
+  const queued: StubResponse = [503, { reason: 'Queued' }, { 'retry-after': '0' }]
+  const responses: StubResponse[] = [queued, ADMIT, queued, queued, [200, GRANT]]
+  const { options, dataDir, requests } = await setUp(t, responses)
+  const flushes: Array<{ readonly path: string, readonly requestCount: number }> = []
+  await interceptFlushes(dataDir, async () => joinCluster(options), path => {
+    flushes.push({ path, requestCount: requests.length })
+  })
+  t.same([...new Set(flushes.map(({ requestCount }) => requestCount))], [0, responses.length])
+  const earlyPaths = flushes.filter(({ requestCount }) => requestCount === 0).map(({ path }) => path)
+  t.match(earlyPaths.slice(-2), [/^member\.json/, /^\.$/])
+})
+
+t.test('a member that rejoins after data loss keeps its CA key through a power failure', async t => {
+  const ca = await createCa('etcd-ca')
+  // The token is exhausted by now, so the server sends no key.
+  const responses: StubResponse[] = [ADMIT, [200, { ...GRANT, ca: { cert: btoa(ca.cert) } }]]
+  const { options, dataDir } = await setUp(t, responses)
+  const memberDir = new MemberDir(dataDir)
+  await storeCas(memberDir, { ca, clusterCa: undefined })
+  const lostMember = { node: 'm2', peerUrl, clientUrl: 'http://127.0.0.1:1', memberId: 'aa', clusterId: 'cd' }
+  await writeMemberFile(memberDir, { ...lostMember, phase: 'joined' })
+
+  for (const path of await listCrashStates(t, dataDir, async () => joinCluster(options))) {
+    const { token } = await startStubServer(t, responses)
+    await joinCluster({ ...options, dataDir: path, etcdEnvFile: join(path, 'etcd.env'), token: async () => token })
+    t.equal(await readFile(new MemberDir(path).caFiles.key, 'utf8'), ca.key)
+    t.same(listTempFiles(path), [])
+  }
 })
