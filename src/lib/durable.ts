@@ -23,7 +23,7 @@ export interface Owner {
   readonly gid: number
 }
 
-/** The end of this process's last write to each path, so that concurrent writes take effect in the order of the calls. */
+/** The end of the last write to each path, so that concurrent writes take effect in the order of the calls. */
 const lastWrites = new Map<string, Promise<unknown>>()
 
 class TempFileRemovedError extends LockkeeperError {}
@@ -189,7 +189,7 @@ async function inTurn (path: string, write: () => Promise<void>): Promise<void> 
   return result
 }
 
-/** Another writer cannot tell our temporary file from a leftover. Each removes those only once, so all of them finish. */
+/** Another writer may take our temporary file for a leftover. Each removes those only once, so all writers finish. */
 async function replaceUntilDone (path: string, write: (file: FileHandle) => Promise<void>): Promise<void> {
   await removeLeftoversOf(path)
   for (;;) {

@@ -6,6 +6,9 @@ import t from 'tap'
 import { allowsUsage } from '../../../src/pki/authority.ts'
 import { createCa, reissueCa } from '../../../src/pki/certificates.ts'
 import { writeClientBundle } from '../../../src/pki/client-bundle.ts'
+import { readPair } from '../../../src/pki/files.ts'
+import { listCrashStates, listTree } from '../../support/flushes.ts'
+import { scratchDirectory } from '../../support/scratch.ts'
 
 const ca = await createCa('etcd-ca')
 const endpoints = ['https://a:2379', 'https://b:2379']
@@ -39,4 +42,12 @@ t.test('renews the same client, but overwrites neither another client nor anothe
   t.equal(readFileSync(join(directory, 'kubernetes', 'ca.crt'), 'utf8'), 'the Kubernetes CA')
   await writeClientBundle(join(directory, 'app'), spec)
   t.not(readFileSync(cert, 'utf8'), first)
+})
+
+t.test('a rerun finishes a bundle that a power failure has interrupted', async t => {
+  const directory = scratchDirectory(t)
+  for (const crashed of await listCrashStates(t, directory, async () => writeClientBundle(directory, spec))) {
+    t.ok(await readPair(await writeClientBundle(crashed, spec)))
+    t.same(listTree(crashed), ['ca.crt', 'client.crt', 'client.key', 'etcdctl.env'])
+  }
 })

@@ -12,7 +12,9 @@ import { createClusterPki } from '../../../src/pki/cluster-pki.ts'
 import { locateCas } from '../../../src/pki/layout.ts'
 import { ensureLeaf, localNames } from '../../../src/pki/leaf.ts'
 import { loadServerPki } from '../../../src/pki/server-pki.ts'
+import { listCrashStates, listTree } from '../../support/flushes.ts'
 import { ensurePkiDir } from '../../support/pki-dir.ts'
+import { scratchDirectory } from '../../support/scratch.ts'
 
 const SERVER = { commonName: 'lockkeeper', names: ['localhost', '127.0.0.1', '::1'], usages: ['server'] } as const
 const DAY_MS = 24 * 3_600_000
@@ -207,3 +209,12 @@ async function createRsaCa (): Promise<{ cert: string, key: string }> {
   const key = KeyObject.from(keys.privateKey).export({ type: 'pkcs1', format: 'pem' })
   return { cert: cert.toString('pem'), key: key.toString() }
 }
+
+t.test('a server starts after a power failure during the creation of its CA', async t => {
+  const load = async (dataDir: string): Promise<unknown> => loadServerPki(dataDir, undefined, undefined)
+  const directory = scratchDirectory(t)
+  for (const crashed of await listCrashStates(t, directory, async () => load(directory))) {
+    await load(crashed)
+    t.same(listTree(crashed), ['pki', 'pki/ca.crt', 'pki/ca.key'])
+  }
+})

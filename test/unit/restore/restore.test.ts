@@ -20,6 +20,7 @@ import { localNames } from '../../../src/pki/leaf.ts'
 import { commitRestore, completeRestore } from '../../../src/restore/commit.ts'
 import { detectFormat } from '../../../src/restore/formats.ts'
 import { surveyClusters } from '../../../src/restore/survey.ts'
+import { listCrashStates, listTree } from '../../support/flushes.ts'
 import { ca, createMember, otherCa, statement, writeData } from '../member/fixtures.ts'
 
 const peerUrls = ['https://m1:2380', 'https://m2:2380']
@@ -138,4 +139,15 @@ t.test('committing a staged restore', async t => {
       await t.resolves(checkRestoreComplete(memberDir))
     })
   }
+
+  await t.test('can be completed after a power failure at any point, and leaves no staged key', async t => {
+    const original = new MemberDir(await stage(t))
+    await commitRestore(original)
+    for (const path of await listCrashStates(t, original.path, async () => completeRestore(original))) {
+      const memberDir = new MemberDir(path)
+      await completeRestore(memberDir)
+      t.has(await readState(memberDir), { current: restored.current, kept: restored.kept })
+      t.same(listTree(path).filter(name => /^etcd\/restore\/.*(key|member\.json)$|lockkeeper-new/.test(name)), [])
+    }
+  })
 })

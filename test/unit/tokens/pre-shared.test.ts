@@ -6,6 +6,8 @@ import { createCa } from '../../../src/pki/certificates.ts'
 import { writePair } from '../../../src/pki/files.ts'
 import { clusterCaFiles } from '../../../src/pki/layout.ts'
 import { createPreShared, preSharedPath } from '../../../src/tokens/pre-shared.ts'
+import { listCrashStates, listTree } from '../../support/flushes.ts'
+import { scratchDirectory } from '../../support/scratch.ts'
 import { temporaryDirectory } from '../../support/server.ts'
 
 const URL = 'https://etcd.example.com:9443'
@@ -56,4 +58,13 @@ t.test('refuses to bootstrap once every token has expired', async t => {
   await t.rejects(readSeed(pkiDir, {}), { code: 'TokenExpired' })
   await createPreShared(pkiDir, URL, SPEC)
   t.equal((await readSeed(pkiDir, {})).tokens.length, 1)
+})
+
+t.test('a rerun finishes the CAs that a power failure has interrupted', async t => {
+  const create = async (pkiDir: string): Promise<unknown> => createPreShared(pkiDir, URL, SPEC)
+  const directory = scratchDirectory(t)
+  for (const crashed of await listCrashStates(t, directory, async () => create(directory))) {
+    await create(crashed)
+    t.same(listTree(crashed), listTree(directory))
+  }
 })

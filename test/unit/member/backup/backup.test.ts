@@ -239,8 +239,8 @@ t.test('an attached member takes no backups', async t => {
 })
 
 t.test('with backups disabled, a sync removes only the leftovers of earlier attempts', async t => {
-  const kept = ['20200101T000000Z-c1.tar.gz', 'manual.tar.gz.0a0a0a0a.tmp']
-  const leftovers = ['20200102T000000Z-c1.tar.gz.0a0a0a0a.tmp', 'last-error']
+  const kept = ['20200101T000000Z-c1.tar.gz', 'manual.tar.gz.lockkeeper-new-0a0a0a0a']
+  const leftovers = ['20200102T000000Z-c1.tar.gz.lockkeeper-new-0a0a0a0a', 'last-error']
   const dataDir = t.testdir(memberDirFiles([...kept, ...leftovers], { 'backup-interval': '0' }))
   t.equal(await backUpIfDue(new MemberDir(dataDir), new AbortController().signal), undefined)
   t.same(readdirSync(join(dataDir, 'backups')), kept)

@@ -21,6 +21,7 @@ import { syncFenceState } from '../../../../src/member/fencing/state.ts'
 import { MemberDir } from '../../../../src/member/state/directory.ts'
 import { readHolderUptimeMs } from '../../../../src/member/storage/holder.ts'
 import { createTestApp } from '../../../support/app.ts'
+import { listFlushes } from '../../../support/flushes.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
 import { ca, createMember, member, notice, NOTICE_MS, otherCa, signed, statement, writeData } from '../fixtures.ts'
 
@@ -138,6 +139,12 @@ t.test('a fence applies only to the member and the cluster that it names', async
   t.same(await readFence(memberDir, member), fence)
   t.equal(await readFence(memberDir, { ...member, clusterId: 'b' }), undefined)
   t.equal(await readFence(memberDir, { ...member, memberId: '2' }), undefined)
+})
+
+t.test('a fence that is stored already is flushed, because its writer may not have finished', async t => {
+  const memberDir = new MemberDir(scratchDirectory(t))
+  await fenceMember(memberDir, member, fence)
+  t.same(await listFlushes(memberDir.path, async () => fenceMember(memberDir, member, fence)), ['fenced.json', '.'])
 })
 
 t.test('only the fence of an earlier member is discarded', async t => {
