@@ -102,7 +102,11 @@ export async function planEtcdutl (
 ): Promise<Pick<EtcdBinaryPlan, 'steps' | 'path'>> {
   const remedy = `A restore needs etcdutl 3.5.10 or newer. ${releaseHint(binDir)}, or set ${ETCD_MIRROR_VARIABLE}`
   const sourcePath = await findEtcdutl(etcdPath, binDir) ?? await download('etcdutl', remedy, context)
-  if (await findAccessError(sourcePath, SERVICE_USER) === undefined) return { steps: [], path: sourcePath }
+  if (await findAccessError(sourcePath, SERVICE_USER) === undefined) {
+    // A rerun after a power failure needs it again.
+    await durable.flush(sourcePath)
+    return { steps: [], path: sourcePath }
+  }
   return { steps: await ensureProgram(binDir, 'etcdutl', await readFile(sourcePath)), path: join(binDir, 'etcdutl') }
 }
 
