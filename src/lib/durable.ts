@@ -56,11 +56,13 @@ export async function installFile (path: string, content: string | Buffer, mode:
 /**
  * Creates or replaces a file with mode 0600 atomically, for content that does not fit in memory.
  * @param write receives a temporary file that is open for reading and writing
- * @throws LockkeeperError if another process has begun to write the same path in the meantime
+ * @throws LockkeeperError if another process has written the same path in the meantime
  */
 export async function streamFile<T> (path: string, write: (file: FileHandle) => Promise<T>): Promise<T> {
+  const result = await replace(path, write)
+  // Not earlier, because a stream cannot start over. Of writers that overlap, one must finish.
   await removeLeftoversOf(path)
-  return replace(path, write)
+  return result
 }
 
 /**
@@ -152,8 +154,8 @@ export async function flushTree (path: string): Promise<void> {
 /** Flushes an open file or directory, with its owner and mode. */
 export async function flushHandle (file: FileHandle): Promise<void> {
   await file.sync().catch((error: unknown) => {
-    // The file system is read-only, or cannot flush this kind of entry. PostgreSQL tolerates that too.
-    if (!hasErrorCode(error, 'EINVAL', 'EROFS')) throw error
+    // The file system cannot flush this kind of entry. EROFS is a failure: ext4 returns it once it has aborted.
+    if (!hasErrorCode(error, 'EINVAL')) throw error
   })
 }
 

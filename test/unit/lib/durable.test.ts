@@ -79,7 +79,7 @@ t.test('a failed flush fails the write, unless the file system cannot flush', as
   await t.rejects(interceptFlushes(at('.'), write, () => failWith('EIO')), { code: 'EIO' })
   t.equal(readFileSync(at('a/file'), 'utf8'), 'old')
   t.same(listTempFiles(at('.')), [])
-  await t.rejects(interceptFlushes(at('.'), write, path => path === 'a' && failWith('EIO')), { code: 'EIO' })
+  await t.rejects(interceptFlushes(at('.'), write, path => path === 'a' && failWith('EROFS')), { code: 'EROFS' })
   await t.resolves(interceptFlushes(at('.'), write, () => failWith('EINVAL')))
 })
 
@@ -107,6 +107,17 @@ t.test('a write starts over if another process takes its temporary file for a le
   const stream = durable.streamFile(at('a/file'), async () => durable.removeLeftovers(at('a')))
   await t.rejects(stream, { message: /another process has removed/ }, 'a stream cannot, and says so')
   t.equal(readFileSync(at('a/file'), 'utf8'), 'new')
+})
+
+t.test('a stream removes its leftovers, but disturbs no other stream until it has finished', async t => {
+  const at = setUp(t)
+  writeFileSync(at(LEFTOVER), 'a key')
+  await durable.streamFile(at('a/file'), async file => {
+    await t.rejects(durable.streamFile(at('a/file'), async () => failWith('ENOSPC')))
+    await file.write('first')
+  })
+  t.equal(readFileSync(at('a/file'), 'utf8'), 'first')
+  t.same(listTempFiles(at('.')), [])
 })
 
 t.test('concurrent writes take effect in the order of the calls, even after a failure', async t => {
