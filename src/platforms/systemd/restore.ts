@@ -58,11 +58,10 @@ export async function openSystemdHost (member: MemberRequest & { server: ServerR
         // The member may have no quorum to return to, so a rollback does not wait for it.
         steps.push(...ensureStopped(name, await readServiceState(name), { awaitsRecovery: false }))
       }
-      return steps
+      // The token would override the restored member's CA and server list, even at a boot right after the commit.
+      return [...steps, ...await ensureAbsent(TOKEN_FILE)]
     },
     async start (_record, transaction) {
-      // The token is no longer valid, and it would override the member's CA and server list.
-      await runSteps(await ensureAbsent(TOKEN_FILE), transaction)
       transaction.signal.throwIfAborted()
       transaction.onEvent({ kind: 'step', phase: 'apply', message: 'set up the services' })
       const install = await planMemberInstall(member, transaction)
