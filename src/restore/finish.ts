@@ -43,14 +43,7 @@ export function planFinish (options: FinishOptions): Plan {
   const decide = host.arbiter.planDecision(finish.toContender())
   if (isDrill) return { steps: [finish.moveIntoPlace(), ...decide, finish.start(), finish.endDrill()], summarize }
 
-  const steps = [
-    finish.moveIntoPlace(),
-    ...decide,
-    finish.fence(),
-    finish.start(),
-    finish.confirm(),
-    applyStep('back up the restored cluster', async context => backUpRestored(host.memberDir, context))
-  ]
+  const steps = [finish.moveIntoPlace(), ...decide, finish.fence(), finish.start(), finish.confirm(), finish.backUp()]
   return { steps, summarize }
 }
 
@@ -106,6 +99,15 @@ class FinishSteps {
     return verifyStep('confirm that no other cluster has quorum', async transaction => {
       transaction.checkpoint(RERUN_HINT)
       await ensureSoleCluster(this.#getRestored(), async () => this.#fenceOldMembers(transaction), transaction)
+    })
+  }
+
+  backUp (): Step {
+    const { host } = this.#options
+    return applyStep('back up the restored cluster', async transaction => {
+      await backUpRestored(host.memberDir, transaction)
+      // This comes last. From now on, a rerun is a new restore, and with --force would discard any writes since.
+      await markFinished(host, transaction)
     })
   }
 
@@ -174,8 +176,8 @@ async function ensureSoleCluster (
 
   if (decision.kind === 'yield') return yieldTo(decision.rival, restored, transaction)
   await warnOfUnfenced(restored, survey, fencedHosts, transaction)
-  await markFinished(restored.host, transaction)
   if (decision.kind !== 'report') return
+  await markFinished(restored.host, transaction)
   await raiseAlert(restored, decision.rival)
   throw splitBrainError(decision.rival)
 }
