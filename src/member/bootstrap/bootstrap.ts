@@ -106,11 +106,12 @@ export async function bootstrapCluster (spec: BootstrapSpec, signal: AbortSignal
     const binary = await selectBinary(spec.etcdBinary)
     const identity = await createIdentity(spec.name, peerUrl)
     const ids = await createData(spec, identity, binary, signal)
+    // Only the staged WAL tells a rerun that the state file is that of an interrupted bootstrap.
+    await durable.flushTree(stagingDir)
     await writeClusterCache(memberDir, { settings, servers: [], standalone: true })
     await writeMemberFile(memberDir, describeFirstMember(memberDir, identity, ids, pki.clusterCa.cert))
 
     await moveDataAside(memberDir.join('etcd')) // A failed start can leave a database without a WAL.
-    await durable.flushTree(stagingDir)
     // This commits the bootstrap.
     await durable.rename(join(stagingDir, 'member'), memberDir.join('etcd', 'member'))
     await durable.removeTree(stagingDir)

@@ -38,10 +38,12 @@ export async function storeCas (
 ): Promise<void> {
   if (ca === undefined) return
   const files = memberDir.caFiles
-  const keepsKeys = isRecovery && ca.key === undefined && isSameCa(await readFileIfExists(files.cert) ?? '', ca.cert)
+  const hasSameCa = isSameCa(await readFileIfExists(files.cert) ?? '', ca.cert)
+  const keepsKeys = isRecovery && ca.key === undefined && hasSameCa
   if (keepsKeys) return
   const clusterPkiDir = memberDir.clusterPkiDir
-  await durable.removeTree(clusterPkiDir)
+  // Keys that are granted again stay in place, so that a power failure cannot lose them.
+  if (clusterCa === undefined || !hasSameCa) await durable.removeTree(clusterPkiDir)
   if (ca.key === undefined) await durable.remove(files.key)
   else await writeSecret(files.key, ca.key)
   await writePublic(files.cert, ca.cert)

@@ -42,7 +42,7 @@ export async function requestMembership (
     })
   const { memberId, clusterId, initialCluster } = grant
   const member: AdmittedMember = { ...preflight.member, phase: 'admitted', memberId, clusterId }
-  // The state file forgets a data loss on admission. If the joiner restarts after that, it has stored the CAs already.
+  // An admitted joiner that asks again has stored its CAs already, and must keep them.
   const isRecovery = params.dataLost !== undefined || preflight.member.phase === 'admitted'
   try {
     await storeCas(memberDir, grant, { isRecovery })

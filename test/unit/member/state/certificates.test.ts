@@ -6,6 +6,7 @@ import { createCa } from '../../../../src/pki/certificates.ts'
 import { createClusterPki } from '../../../../src/pki/cluster-pki.ts'
 import { readPair } from '../../../../src/pki/files.ts'
 import { loadMemberPki } from '../../../../src/pki/server-pki.ts'
+import { listCrashStates } from '../../../support/flushes.ts'
 
 t.test('a server loads the cluster\'s CAs from a member that received the CA keys', async t => {
   const memberDir = new MemberDir(t.testdir())
@@ -36,4 +37,15 @@ t.test('keeps the CA key during recovery from data loss, but not on a new join',
   await storeCas(memberDir, withoutKey)
   t.equal(existsSync(files.cert), true)
   t.equal(existsSync(files.key), false)
+})
+
+t.test('a power failure loses no key that is being granted again', async t => {
+  const memberDir = new MemberDir(t.testdir())
+  const { etcdCa, clusterCa } = await createClusterPki()
+  const store = async (): Promise<void> => storeCas(memberDir, { ca: etcdCa, clusterCa })
+  await store()
+  for (const path of await listCrashStates(t, memberDir.path, store)) {
+    const { caFiles } = await loadMemberPki(findMemberCas(new MemberDir(path))!)
+    t.same(await caFiles.readClusterCa(), clusterCa)
+  }
 })
