@@ -26,17 +26,17 @@ export function isHiddenFromServices (path: string): boolean {
 }
 
 /**
- * Returns a check for each file that a service must read, unless its drop-ins may grant access that these miss.
- * The checks also flush the files, which the operator may just have copied.
+ * Returns a check for each file that a service must read. It passes if a drop-in may grant access that it would miss.
+ * The check also flushes the file, which the operator may just have copied.
  */
 export async function listAccessChecks (
   role: UnitRole, paths: readonly string[], user: string
 ): Promise<PreflightCheck[]> {
-  for (const { text } of await readOperatorDropIns(role)) {
-    if (ACCESS_DIRECTIVES.some(directive => listAssignments(text, directive).length > 0)) return []
-  }
+  const dropIns = await readOperatorDropIns(role)
+  const mayHaveMoreAccess = dropIns.some(({ text }) =>
+    ACCESS_DIRECTIVES.some(directive => listAssignments(text, directive).length > 0))
   return paths.map(path => async () => {
-    await requireAccess(path, user)
+    if (!mayHaveMoreAccess) await requireAccess(path, user)
     await durable.flushTree(path)
   })
 }

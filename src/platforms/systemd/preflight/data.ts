@@ -3,6 +3,7 @@ import { join } from 'node:path'
 import { hasErrorCode, UsageError } from '../../../lib/errors.ts'
 import { isLoopback, urlHost } from '../../../lib/net.ts'
 import { withOwnerOf } from '../../../lib/privileges.ts'
+import { quoteShellArg } from '../../../lib/sanitize.ts'
 import { MemberUsageError } from '../../../member/errors.ts'
 import { corruptDataHint, rejoinHint } from '../../../member/remedies.ts'
 import type { MemberDir } from '../../../member/state/directory.ts'
@@ -60,7 +61,9 @@ export async function inspectMemberData (memberDir: MemberDir, moveAside: string
       return { state, moveAsideId, willMoveAside: false, stored, dataVersion, packageDir, isEmpty }
     } catch (error) {
       if (error instanceof Error && hasErrorCode(error.cause, 'EACCES')) {
-        const message = `${error.message}. Give that file the same owner as ${memberDir.path}`
+        const directory = quoteShellArg(memberDir.path)
+        const message = `${error.message}. Give all files the same owner as their directory, with ` +
+          `\`chown -R --reference=${directory} ${directory}\`, and run this command again`
         throw new UsageError(message, { code: 'FileUnreadable', cause: error })
       }
       throw withRemediation(error, corruptDataHint(moveAsideId, SYSTEMD_REMEDIES))

@@ -15,12 +15,12 @@ export async function transferOwnership (
 ): Promise<void> {
   const root = await stat(directory)
   const originals = new Map<number, Stats>()
-  onRollback(`restore the ownership of ${directory}`, async () => walk(directory, async (file, { ino, uid }) => {
+  onRollback(`restore the ownership of ${directory}`, async () => changeTree(directory, async (file, { ino, uid }) => {
     const original = originals.get(ino) ?? root
     if (uid === user.uid) await file.chown(original.uid, original.gid)
     if (ino === root.ino) await file.chmod(root.mode)
   }))
-  await walk(directory, async (file, stats) => {
+  await changeTree(directory, async (file, stats) => {
     // The previous owner could have planted a hard link to another user's file.
     if (stats.isFile() && stats.nlink > 1 && stats.uid !== root.uid) return
     if (!originals.has(stats.ino)) originals.set(stats.ino, stats)
@@ -29,24 +29,29 @@ export async function transferOwnership (
   })
 }
 
+/** Flushes only at the end, so that a power failure is unlikely to leave a tree with two owners. */
+async function changeTree (directory: string, change: Visitor): Promise<void> {
+  await walk(directory, change)
+  await walk(directory, durable.flushHandle)
+}
+
 /**
- * Visits a tree bottom-up, so that the top directory changes owner last and a rerun detects an interrupted transfer.
+ * Visits a tree bottom-up, so that an interrupted transfer never looks complete.
  * Entries are opened relative to their parent's descriptor and symlinks are skipped, so the tree's owner cannot
  * redirect the walk by renaming a directory.
  */
 async function walk (path: string, visit: Visitor): Promise<void> {
-  const flags = constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK
-  const file = await open(path, flags).catch((error: unknown) => {
-    if (hasErrorCode(error, 'ELOOP', 'ENOENT', 'ENXIO')) return undefined // A symlink, a deleted file or a socket.
-    throw error
-  })
+  const file = await open(path, constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK)
+    .catch((error: unknown) => {
+      if (hasErrorCode(error, 'ELOOP', 'ENOENT', 'ENXIO')) return undefined // A symlink, a deleted file or a socket.
+      throw error
+    })
   if (file === undefined) return
   try {
     const stats = await file.stat()
     const pinnedPath = `/proc/self/fd/${file.fd}`
     if (stats.isDirectory()) for (const name of await readdir(pinnedPath)) await walk(`${pinnedPath}/${name}`, visit)
     await visit(file, stats)
-    await durable.flushHandle(file)
   } finally {
     await file.close()
   }
