@@ -71,7 +71,7 @@ export default tseslint.config(
         message: 'This looks concurrent, but is not. Await it in its own statement, or use Promise.all().'
       }, {
         selector: 'CallExpression:matches([callee.name=/^open(Sync)?$/], [callee.property.name="open"])' +
-          '[arguments.1.value=/[wa+]/]',
+          '[arguments.length>1]:not([arguments.1.value="r"], [arguments.1.type=/^(Binary|Member)Expression$/])',
         message: DURABLE_HINT
       }, {
         selector: 'Identifier[name=/^O_(WRONLY|RDWR|CREAT|TRUNC)$/], ImportExpression[source.value=/^(node:)?fs/]',

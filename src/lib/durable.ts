@@ -229,12 +229,12 @@ async function flushParent (path: string): Promise<void> {
 }
 
 async function flushPath (path: string): Promise<void> {
-  const flags = constants.O_RDONLY | constants.O_NONBLOCK | constants.O_NOCTTY
-  const file = await fs.open(path, flags).catch((error: unknown) => {
-    // A user may be allowed to write to a directory, but not to open it. Nothing lets that user flush it.
-    if (hasErrorCode(error, 'ENOENT', 'EACCES')) return undefined
-    throw error
-  })
+  const file = await fs.open(path, constants.O_RDONLY | constants.O_NONBLOCK | constants.O_NOCTTY)
+    .catch((error: unknown) => {
+      // A user may be allowed to write to a directory, but not to open it. Nothing lets that user flush it.
+      if (hasErrorCode(error, 'ENOENT', 'EACCES')) return undefined
+      throw error
+    })
   if (file === undefined) return
   try {
     await flushHandle(file)

@@ -5,7 +5,7 @@
  * of check and the time of use (TOCTOU). Instead of validating these references, the process switches to the user who
  * controls the state and lets the kernel enforce permissions.
  */
-// eslint-disable-next-line no-restricted-imports -- an empty directory holds no state
+// eslint-disable-next-line no-restricted-imports -- ext4 and XFS persist a new directory with its first flushed file
 import { mkdirSync } from 'node:fs'
 import { userInfo } from 'node:os'
 import { errorMessage, UsageError } from './errors.ts'

@@ -19,6 +19,7 @@ t.test('the linter rejects changes to files that bypass the durable module', asy
     'import writeFileAtomic from "write-file-atomic"',
     'await import("node:fs/promises")',
     'await open(path, "r+")',
+    'await open(path, flags)',
     'openSync(path, constants.O_WRONLY)'
   ]
   for (const code of bypasses) t.ok(isRejected(code), code)

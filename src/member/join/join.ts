@@ -9,7 +9,7 @@ import { MemberUsageError } from '../errors.ts'
 import { findUnsafeVariable, parseExtraFlags } from '../etcd/config.ts'
 import { stopOrphan } from '../etcd/spawn.ts'
 import { corruptDataHint } from '../remedies.ts'
-import { lockMemberDir, moveEtcdDataAside, removeLeftovers } from '../state/directory.ts'
+import { lockMemberDir, moveEtcdDataAside, removeMemberLeftovers } from '../state/directory.ts'
 import type { MemberDir } from '../state/directory.ts'
 import { readMemberFile, readMoveAsideId, removeMemberFile } from '../state/member-file.ts'
 import { EtcdDataError, withRemediation } from '../storage/data-file.ts'
@@ -91,7 +91,7 @@ async function runUntilDone (context: JoinContext, timeoutMs: number): Promise<v
   try {
     await runner.reserveDirectory()
     await stopOrphan(memberDir.pidFile, memberDir.findEtcdDir())
-    await removeLeftovers(memberDir)
+    await removeMemberLeftovers(memberDir)
     await applyMoveAside(context)
     const budget = new RetryBudget(timeoutMs)
     while (await runPhases(context, budget) === 'retry') continue

@@ -103,7 +103,7 @@ export async function discardLastGood (memberDir: MemberDir): Promise<void> {
 }
 
 /** Removes the temporary files that a power failure has left beside the member's state and keys. */
-export async function removeLeftovers (memberDir: MemberDir): Promise<void> {
+export async function removeMemberLeftovers (memberDir: MemberDir): Promise<void> {
   for (const directory of [memberDir.path, memberDir.join('pki'), memberDir.clusterPkiDir]) {
     await durable.removeLeftovers(directory)
   }
