@@ -72,6 +72,7 @@ class Site {
   surveyed: readonly KnownCluster[] = []
   staged: RestoreSpec | undefined
   onStart = async (): Promise<unknown> => undefined
+  onBackup = async (): Promise<unknown> => undefined
   readonly memberDir: MemberDir
 
   constructor (path: string) {
@@ -163,7 +164,7 @@ async function loadPlanner (t: Test): Promise<Planner> {
       { ...orders, sendNotice: deliver('notice'), orderStop: deliver('order') },
     '../../../src/member/etcd/check-config.ts': { checkEtcdConfig: async () => undefined },
     '../../../src/member/storage/disk.ts': { ...disk, readFreeSpace: async () => ({ freeBytes: Infinity }) },
-    '../../../src/member/backup/schedule.ts': { backUpNow: async () => undefined },
+    '../../../src/member/backup/schedule.ts': { backUpNow: async () => site.onBackup() },
     '../../../src/member/backup/create.ts': {}
   })
 }
@@ -179,6 +180,14 @@ t.test('a restore sends a notice, and no order, before its member starts', async
   await site.restore()
   t.same(site.actions, ['stop', 'notice', 'start'])
   t.equal(await readRestoreRecord(site.memberDir), undefined)
+})
+
+t.test('a rerun after a power failure during the final backup resumes the restore', async t => {
+  await createSite(t)
+  let rerun: Plan | undefined
+  site.onBackup = async () => { rerun = await site.plan({ isForced: true }) }
+  await site.restore({ isForced: true })
+  t.match(rerun?.preview?.[0], /^Finish the interrupted restore/)
 })
 
 t.test('a serving cluster refuses a restore at preflight', async t => {
