@@ -1,5 +1,6 @@
 # Boots a machine for machines.ts: runs systemd as PID 1 on an overlay of the real root file system.
 # Usage: boot.sh DIRECTORY HOSTNAME ADDRESS CGROUP_NAME [kubelet] (the cgroup name must be unique)
+# The machine's disk is mounted at DIRECTORY/disks/system. A disk at DIRECTORY/disks/data becomes its /var/lib.
 # With `kubelet`, the machine gets cgroup controllers, and its services cannot set host-wide sysctls or load modules.
 set -e
 cgroup_root=/sys/fs/cgroup/unified
@@ -33,8 +34,8 @@ exec unshare --cgroup sh -ec 'echo $$ > "$0/cgroup.procs"; exec "$@"' "$launcher
   role=$4
   v1_controllers=$5
   hostname "$2"
-  mkdir -p "$1/changes" "$1/work" "$1/root"
-  mount -t overlay overlay -o "lowerdir=/,upperdir=$1/changes,workdir=$1/work" "$1/root"
+  mkdir -p "$1/disks/system/changes" "$1/disks/system/work" "$1/log" "$1/root"
+  mount -t overlay overlay -o "lowerdir=/,upperdir=$1/disks/system/changes,workdir=$1/disks/system/work" "$1/root"
   cd "$1/root"
   if [ ! -e etc/booted ]; then
     # Remove the services, the Node installation and the state inherited from the real host.
@@ -52,6 +53,11 @@ exec unshare --cgroup sh -ec 'echo $$ > "$0/cgroup.procs"; exec "$@"' "$launcher
     printf "127.0.0.1 localhost\n%s %s\n" "$3" "$2" > etc/hosts
     touch etc/booted
   fi
+  # Flush the set-up above, and whatever the test has changed while the machine was off.
+  sync --file-system "$1/disks/system"
+  [ ! -d "$1/disks/data" ] || mount --bind "$1/disks/data" var/lib
+  # The log stays off the disks. A power cut would lose its end, and each fsync of journald would flush other changes.
+  mount --bind "$1/log" var/log/journal
   mount -t proc proc proc
   mount -t sysfs sysfs sys
   if [ -z "$v1_controllers" ]; then

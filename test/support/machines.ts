@@ -1,14 +1,20 @@
-/** Simulates machines that run systemd, have their own disk and can lose power. Requires root, systemd and iproute2. */
+/**
+ * Simulates machines that run systemd, have their own disk and can lose power. Requires root, systemd, iproute2,
+ * e2fsprogs and xfsprogs.
+ */
 import { execFile, spawn } from 'node:child_process'
 import type { ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
+import { closeSync, openSync } from 'node:fs'
 import { readFile, rm } from 'node:fs/promises'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { promisify } from 'node:util'
 import type { FindingCode } from '../../src/api/finding-codes.ts'
 import type { Finding } from '../../src/status/findings.ts'
 import { createCpuGroup } from './cpu-group.ts'
 import type { CpuGroup } from './cpu-group.ts'
+import { chooseFileSystem, createDisks } from './disk.ts'
+import type { Disks, FileSystem, PowerCutOptions } from './disk.ts'
 import { findTestEtcd } from './etcd.ts'
 import type { Teardown } from './etcd.ts'
 import { EXECUTABLE, REPO_ROOT } from './executable.ts'
@@ -19,8 +25,14 @@ import { until } from './until.ts'
 
 export interface Machine
   extends Pick<Host, 'name' | 'address' | 'namespace' | 'exec' | 'addLatency' | 'moveBehindNat'> {
-  /** The overlay directory with all files that the machine has written. Readable even while the machine is off. */
+  readonly fileSystem: FileSystem
+  /**
+   * The overlay directory with all files that the machine has written, except those on a data disk. Readable even
+   * while the machine is off, but not during a power cut.
+   */
   readonly diskDir: string
+  /** The directory with the files of journald. It is on none of the disks, so a power cut loses no log entries. */
+  readonly logDir: string
   /** Contains all services and commands of the machine, if it was booted with `hasCpuGroup`. */
   readonly cpuGroup: CpuGroup | undefined
   /** Runs a shell command as root. `output` combines stdout and stderr. */
@@ -31,16 +43,42 @@ export interface Machine
   mustRun: (command: string) => Promise<string>
   /** Runs a test such as `pgrep`, which exits with 0 for yes and 1 for no. Throws if it gives neither answer. */
   check: (command: string) => Promise<boolean>
-  /** Copies a local file to the machine. */
+  /** Copies a local file to the machine, and flushes it. */
   copy: (source: string, destination: string) => Promise<void>
-  /** Kills all processes without a clean shutdown. Commands fail until the next {@link boot}. */
-  cutPower: () => Promise<void>
+  /**
+   * Flushes files or directories that the test has set up, and their parents. This also commits the journal of their
+   * disk, which can hide a missing flush. So never call it between a command under test and a power cut.
+   */
+  flush: (...paths: readonly string[]) => Promise<void>
+  /** Kills all processes and drops all unflushed writes. Commands fail until the next {@link boot}. */
+  cutPower: (options?: PowerCutOptions) => Promise<void>
   /** Boots the machine and waits for systemd. Services may still be starting. */
   boot: () => Promise<void>
   /** Cuts the power and boots the machine again. */
-  reboot: () => Promise<void>
-  /** Cuts the power and replaces the disk with an empty one. */
+  reboot: (options?: PowerCutOptions) => Promise<void>
+  /** Cuts the power and replaces the disks with empty ones. */
   wipe: () => Promise<void>
+}
+
+export interface MachineOptions {
+  /** Whether each machine gets a {@link Machine.cpuGroup}. */
+  readonly hasCpuGroup?: boolean
+  /**
+   * Whether each machine gets cgroup controllers, and its services are kept from setting host-wide sysctls and loading
+   * modules. Cannot be combined with `hasCpuGroup`.
+   */
+  readonly canRunKubelet?: boolean
+  /** Whether /var/lib is on a second disk, so that a flush there does not flush /etc or /usr. */
+  readonly hasDataDisk?: boolean
+  /** The file system of all disks. Default: `TEST_DISK`, or else the machines alternate between ext4 and XFS */
+  readonly fileSystem?: FileSystem
+}
+
+interface Hardware {
+  readonly fileSystem: FileSystem
+  readonly disks: Disks
+  readonly cpuGroup: CpuGroup | undefined
+  readonly canRunKubelet: boolean
 }
 
 const BOOT_SCRIPT = join(import.meta.dirname, 'boot.sh')
@@ -50,36 +88,36 @@ const NSENTER_FLAGS = ['--mount', '--uts', '--ipc', '--pid', '--cgroup', '--root
 
 /**
  * Boots `count` machines on a shared network. They are powered off at teardown.
- * @param diskSize the size limit of each disk, such as `1G`. Default: no limit
- * @param options.hasCpuGroup whether each machine gets a {@link Machine.cpuGroup}
- * @param options.canRunKubelet whether each machine gets cgroup controllers, and its services are kept from setting
- *   host-wide sysctls and loading modules. Cannot be combined with `hasCpuGroup`.
+ * @param diskSize makes disks of this size, such as `1G`, and keeps them in memory. Default: large disks
  */
 export async function bootMachines (
-  t: Teardown, count: number, diskSize?: string, { hasCpuGroup = false, canRunKubelet = false } = {}
+  t: Teardown, count: number, diskSize?: string, options: MachineOptions = {}
 ): Promise<Machine[]> {
+  const { hasCpuGroup = false, canRunKubelet = false, hasDataDisk = false } = options
+  // boot.sh looks for these names.
+  const names = hasDataDisk ? ['system', 'data'] : ['system']
   const hosts = await createHosts(t, count)
-  return await Promise.all(hosts.map(async host => {
-    if (diskSize !== undefined) {
-      await promisify(execFile)('mount', ['-t', 'tmpfs', '-o', `size=${diskSize}`, 'tmpfs', host.varLibDir])
-      t.teardown(async () => promisify(execFile)('umount', ['--lazy', host.varLibDir]))
-    }
+  return await Promise.all(hosts.map(async (host, index) => {
+    const fileSystem = options.fileSystem ?? chooseFileSystem(index)
+    const disks = await createDisks(t, join(host.varLibDir, 'disks'), { fileSystem, names, size: diskSize })
     const cpuGroup = hasCpuGroup ? await createCpuGroup(host.namespace) : undefined
-    return await bootMachine(t, host, cpuGroup, canRunKubelet)
+    return await bootMachine(t, host, { fileSystem, disks, cpuGroup, canRunKubelet })
   }))
 }
 
 async function bootMachine (
-  t: Teardown, host: Host, cpuGroup: CpuGroup | undefined, canRunKubelet: boolean
+  t: Teardown, host: Host, { fileSystem, disks, cpuGroup, canRunKubelet }: Hardware
 ): Promise<Machine> {
   const { name, address, varLibDir, namespace, exec, addLatency, moveBehindNat } = host
-  const diskDir = join(varLibDir, 'changes')
+  const diskDir = join(disks.directory, 'system', 'changes')
+  const logDir = join(varLibDir, 'log')
   const nsenter = [...cpuGroup?.wrapper ?? [], 'nsenter', `--net=/run/netns/${namespace}`]
   // With cgroup v2, systemd must not manage the cgroup that has the quota.
   const cgroup = cpuGroup === undefined ? namespace : `${namespace}/system`
   let launcher: ChildProcess
   /** Set only while systemd runs. Before and after, that PID would lead to the real root file system. */
   let systemdPid: string | undefined
+  let lastPowerCut = Promise.resolve()
 
   const enter = (): string[] => [...nsenter, `--target=${systemdPid}`, ...NSENTER_FLAGS]
   const run: Machine['run'] = async command => {
@@ -87,8 +125,10 @@ async function bootMachine (
     return capture([...enter(), 'sh', '-c', `cd; exec 2>&1; ${command}`])
   }
   async function boot (targetState = /^(starting|running|degraded)/): Promise<void> {
+    await lastPowerCut
+    const script = ['sh', BOOT_SCRIPT, varLibDir, name, address, cgroup]
     // --pdeathsig stops the machine even if the test process crashes.
-    const args = ['--pdeathsig=KILL', ...nsenter, 'sh', BOOT_SCRIPT, varLibDir, name, address, cgroup]
+    const args = ['--pdeathsig=KILL', ...nsenter, disks.nsenterOption, ...script]
     if (canRunKubelet) args.push('kubelet')
     launcher = spawn('setpriv', args, { stdio: 'ignore' })
     // The launcher eventually execs `unshare`, whose only child execs systemd.
@@ -99,12 +139,35 @@ async function bootMachine (
       return targetState.test((await run('systemctl is-system-running')).output)
     })
   }
-  async function cutPower (): Promise<void> {
-    if (systemdPid === undefined || launcher.exitCode !== null || launcher.signalCode !== null) return
-    const exited = once(launcher, 'exit')
-    process.kill(Number(systemdPid), 'SIGKILL')
+  /**
+   * Kills the processes before it stops the disks. So no process sees an I/O error, and reacts to it on the network or
+   * on another disk.
+   */
+  async function killAndDropWrites (pid: string, options: PowerCutOptions): Promise<void> {
+    // The mount namespace must outlive its processes, because unmounting the overlay would flush the disk.
+    const mountNamespace = openSync(`/proc/${pid}/ns/mnt`, 'r')
+    try {
+      const exited = once(launcher, 'exit')
+      process.kill(Number(pid), 'SIGKILL')
+      await exited
+      await disks.shutDown(options)
+    } finally {
+      closeSync(mountNamespace)
+    }
+    await disks.remount()
+  }
+  async function cutPower (options: PowerCutOptions = {}): Promise<void> {
+    const hasExited = launcher.exitCode !== null || launcher.signalCode !== null
+    if (systemdPid !== undefined && !hasExited) lastPowerCut = killAndDropWrites(systemdPid, options)
     systemdPid = undefined
-    await exited
+    await lastPowerCut
+  }
+  function toLocalPath (path: string): string {
+    if (systemdPid === undefined) throw new Error(`${name} is off`)
+    return `/proc/${systemdPid}/root${path}`
+  }
+  async function flush (...paths: readonly string[]): Promise<void> {
+    await promisify(execFile)('sync', paths.flatMap(path => [path, dirname(path)]).map(toLocalPath))
   }
   await boot(/^running/)
   t.teardown(async () => {
@@ -129,24 +192,28 @@ async function bootMachine (
       return code === 0
     },
     async copy (source, destination) {
-      if (systemdPid === undefined) throw new Error(`${name} is off`)
-      await promisify(execFile)('cp', [source, `/proc/${systemdPid}/root${destination}`])
+      await promisify(execFile)('cp', [source, toLocalPath(destination)])
+      await flush(destination)
     },
-    async reboot () {
-      await cutPower()
+    async reboot (options) {
+      await cutPower(options)
       await boot()
     },
     async wipe () {
       await cutPower()
-      await rm(diskDir, { recursive: true })
+      await disks.replace()
+      await rm(logDir, { recursive: true })
     },
+    flush,
     cutPower,
     boot: async () => boot(),
     namespace,
     exec,
     addLatency,
     moveBehindNat,
+    fileSystem,
     diskDir,
+    logDir,
     cpuGroup
   }
 }
