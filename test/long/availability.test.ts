@@ -1,4 +1,5 @@
 /** Checks on systemd hosts that a member starts whenever plain etcd would, and never without its data. */
+import { dirname } from 'node:path'
 import t from 'tap'
 import { buildEtcd } from '../support/etcd-releases.ts'
 import { buildExecutable } from '../support/executable.ts'
@@ -22,6 +23,8 @@ buildExecutable()
 
 async function damageProgram (machine: Machine, command: string): Promise<void> {
   await machine.mustRun(`rm -f ${PROGRAM}; ${command}; chmod -f 755 ${PROGRAM} || true`)
+  const exists = await machine.check(`test -e ${PROGRAM}`)
+  await machine.flush(exists ? PROGRAM : dirname(PROGRAM))
 }
 
 async function repairProgram (machine: Machine): Promise<void> {

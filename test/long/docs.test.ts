@@ -8,7 +8,7 @@ import type { Teardown } from '../support/etcd.ts'
 import { buildEtcd, buildEtcdTools } from '../support/etcd-releases.ts'
 import { buildExecutable, REPO_ROOT } from '../support/executable.ts'
 import {
-  bootMachines, copyBinaries, hasFinding, installFakeK0s, readFindings, readMachineStatus, waitForVoters
+  bootMachines, copyBinaries, flushTree, hasFinding, installFakeK0s, readFindings, readMachineStatus, waitForVoters
 } from '../support/machines.ts'
 import type { Machine } from '../support/machines.ts'
 import { until } from '../support/until.ts'
@@ -173,6 +173,7 @@ t.test('a member, a CA or an address that has gone bad is reported, and repaired
   const [first, second, third] = machines
   const ca = await createCa('etcd-ca', new Date(Date.now() - 3_600 * DAY_MS))
   await first.mustRun(`mkdir pki; echo '${ca.cert}' > pki/ca.crt; echo '${ca.key}' > pki/ca.key`)
+  await flushTree(first, 'pki')
   await first.mustRun('./lockkeeper install member --init --pki-dir /root/pki')
   const token = await createToken(first)
   await Promise.all([second, third].map(async machine => machine.mustRun(`./lockkeeper install member ${token}`)))
@@ -222,6 +223,7 @@ t.test('a member, a CA or an address that has gone bad is reported, and repaired
   })
   await t.test('a member whose disk snapshot is later than those of the others', async t => {
     await runOnAll('systemctl stop etcd lockkeeper; cp -a /var/lib/etcd/etcd/member /root/member')
+    for (const machine of machines) await flushTree(machine, '/root/member')
     await runOnAll('systemctl start etcd')
     await first.mustRun(`${etcdctl} version; for i in $(seq 60); do etcdctl put k $i; done`)
     await runOnAll('systemctl stop etcd')

@@ -80,7 +80,10 @@ t.test('cloud-init', async t => {
     for (const machine of [second, third]) {
       await until(`${machine.name} is waiting`, async () => machine.check('journalctl -u etcd | grep "cannot resolve"'))
     }
-    for (const machine of machines) await machine.mustRun(`echo ${first.address} ${SERVER_NAME} >> /etc/hosts`)
+    for (const machine of machines) {
+      await machine.mustRun(`echo ${first.address} ${SERVER_NAME} >> /etc/hosts`)
+      await machine.flush('/etc/hosts')
+    }
     t.match(await applyUserData(first, firstHost), { code: 0 })
     t.match(await joins, [{ code: 0 }, { code: 0 }])
     await waitForVoters(first, 3)

@@ -56,7 +56,7 @@ const COMMANDS = {
 
 /** Returns the file system that `TEST_DISK` names. Without it, consecutive indexes alternate. */
 export function chooseFileSystem (index: number): FileSystem {
-  const requested = process.env.TEST_DISK ?? ''
+  const requested = process.env['TEST_DISK'] ?? ''
   if (requested === '') return index % 2 === 0 ? 'ext4' : 'xfs'
   const fileSystem = FILE_SYSTEMS.find(name => name === requested)
   if (fileSystem === undefined) throw new Error(`TEST_DISK must be ${FILE_SYSTEMS.join(' or ')}, not ${requested}`)

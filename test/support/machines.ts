@@ -28,7 +28,7 @@ export interface Machine
   readonly fileSystem: FileSystem
   /**
    * The overlay directory with all files that the machine has written, except those on a data disk. Readable even
-   * while the machine is off, but not during a power cut.
+   * while the machine is off, except during a power cut or a wipe: see {@link waitForDisk}.
    */
   readonly diskDir: string
   /** The directory with the files of journald. It is on none of the disks, so a power cut loses no log entries. */
@@ -58,6 +58,8 @@ export interface Machine
   reboot: (options?: PowerCutOptions) => Promise<void>
   /** Cuts the power and replaces the disks with empty ones. */
   wipe: () => Promise<void>
+  /** Waits until a power cut or a wipe that is in progress has made {@link diskDir} readable again. */
+  waitForDisk: () => Promise<void>
 }
 
 export interface MachineOptions {
@@ -117,7 +119,7 @@ async function bootMachine (
   let launcher: ChildProcess
   /** Set only while systemd runs. Before and after, that PID would lead to the real root file system. */
   let systemdPid: string | undefined
-  let lastPowerCut = Promise.resolve()
+  let diskReady = Promise.resolve()
 
   const enter = (): string[] => [...nsenter, `--target=${systemdPid}`, ...NSENTER_FLAGS]
   const run: Machine['run'] = async command => {
@@ -125,7 +127,7 @@ async function bootMachine (
     return capture([...enter(), 'sh', '-c', `cd; exec 2>&1; ${command}`])
   }
   async function boot (targetState = /^(starting|running|degraded)/): Promise<void> {
-    await lastPowerCut
+    await diskReady
     const script = ['sh', BOOT_SCRIPT, varLibDir, name, address, cgroup]
     // --pdeathsig stops the machine even if the test process crashes.
     const args = ['--pdeathsig=KILL', ...nsenter, disks.nsenterOption, ...script]
@@ -158,16 +160,17 @@ async function bootMachine (
   }
   async function cutPower (options: PowerCutOptions = {}): Promise<void> {
     const hasExited = launcher.exitCode !== null || launcher.signalCode !== null
-    if (systemdPid !== undefined && !hasExited) lastPowerCut = killAndDropWrites(systemdPid, options)
+    if (systemdPid !== undefined && !hasExited) diskReady = killAndDropWrites(systemdPid, options)
     systemdPid = undefined
-    await lastPowerCut
+    await diskReady
   }
-  function toLocalPath (path: string): string {
-    if (systemdPid === undefined) throw new Error(`${name} is off`)
-    return `/proc/${systemdPid}/root${path}`
+  async function mustRun (command: string): Promise<string> {
+    const { code, output } = await run(command)
+    if (code !== 0) throw new Error(`\`${command}\` exited with code ${code} on ${name}:\n${output}`)
+    return output
   }
   async function flush (...paths: readonly string[]): Promise<void> {
-    await promisify(execFile)('sync', paths.flatMap(path => [path, dirname(path)]).map(toLocalPath))
+    await mustRun(`sync ${paths.flatMap(path => [path, dirname(path)]).join(' ')}`)
   }
   await boot(/^running/)
   t.teardown(async () => {
@@ -181,18 +184,15 @@ async function bootMachine (
     address,
     run,
     enter,
-    async mustRun (command) {
-      const { code, output } = await run(command)
-      if (code !== 0) throw new Error(`\`${command}\` exited with code ${code} on ${name}:\n${output}`)
-      return output
-    },
+    mustRun,
     async check (command) {
       const { code, output } = await run(command)
       if (code !== 0 && code !== 1) throw new Error(`\`${command}\` exited with code ${code} on ${name}:\n${output}`)
       return code === 0
     },
     async copy (source, destination) {
-      await promisify(execFile)('cp', [source, toLocalPath(destination)])
+      if (systemdPid === undefined) throw new Error(`${name} is off`)
+      await promisify(execFile)('cp', [source, `/proc/${systemdPid}/root${destination}`])
       await flush(destination)
     },
     async reboot (options) {
@@ -200,10 +200,11 @@ async function bootMachine (
       await boot()
     },
     async wipe () {
-      await cutPower()
-      await disks.replace()
+      diskReady = cutPower().then(disks.replace)
+      await diskReady
       await rm(logDir, { recursive: true })
     },
+    waitForDisk: async () => diskReady,
     flush,
     cutPower,
     boot: async () => boot(),
@@ -227,6 +228,11 @@ async function capture ([program = '', ...args]: readonly string[]): ReturnType<
       return { code: code ?? KILLED_EXIT_CODE, output: stdout }
     }
   )
+}
+
+/** Like {@link Machine.flush}, but also flushes everything below the path. */
+export async function flushTree (machine: Machine, path: string): Promise<void> {
+  await machine.mustRun(`find ${path} -type f,d -exec sync ${dirname(path)} {} +`)
 }
 
 /** Copies the Lockkeeper executable to /root/lockkeeper and etcd to /usr/bin/etcd. */

@@ -24,6 +24,7 @@ WantedBy=multi-user.target
 Alias=etcd2.service
 END
 systemctl enable --now etcd`)
+  await machine.flush('/lib/systemd/system/etcd.service')
 }
 
 t.test('in a standalone cluster', async t => {

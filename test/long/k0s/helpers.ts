@@ -109,6 +109,7 @@ export async function createToken (controller: Controller): Promise<string> {
 
 export async function saveToken (controller: Controller, token: string): Promise<void> {
   await controller.mustRun(`mkdir -p /etc/k0s && echo ${token} > ${TOKEN_FILE}`)
+  await controller.flush(TOKEN_FILE)
 }
 
 /**
@@ -124,6 +125,7 @@ export async function installK0s (controller: Controller, token?: string): Promi
     args.push(`--token-file=${TOKEN_FILE}`)
   }
   await controller.mustRun(`k0s install controller ${args.join(' ')}`)
+  await controller.flush(UNIT_FILE, '/etc/systemd/system/multi-user.target.wants')
 }
 
 /** Installs k0s and then Lockkeeper, as docs/k0s.md describes, without starting k0s. */
@@ -271,6 +273,7 @@ export async function renewToken (subject: Controller, healthy: Controller, reme
 /** Adds the token file to k0s's command line, as `systemctl edit --full` would, but without reloading systemd. */
 export async function addTokenFlag (controller: Controller): Promise<void> {
   await controller.mustRun(`sed -i '/^ExecStart=/s,$, --token-file=${TOKEN_FILE},' ${UNIT_FILE}`)
+  await controller.flush(UNIT_FILE)
 }
 
 /** Waits until `doctor` on an unprotected controller fails for `reason`, and returns the remedy. */
@@ -287,6 +290,7 @@ export async function removeGuard (controller: Controller): Promise<void> {
 
 export async function writeConfig (controller: Controller, yaml: string): Promise<void> {
   await controller.mustRun(`mkdir -p /etc/k0s && echo '${yaml}' > /etc/k0s/k0s.yaml`)
+  await controller.flush('/etc/k0s/k0s.yaml')
 }
 
 /** Runs `k0s backup`, and returns the path of the archive on the controller. */

@@ -18,6 +18,7 @@ const mountPoints = new Map([[first, '/var/lib'], [second, '/var/lib/k0s'], [thi
 async function mountDisk (controller: Controller): Promise<void> {
   const mountPoint = mountPoints.get(controller)
   await controller.mustRun(`mkdir -p /srv/disk ${mountPoint} && mount --bind /srv/disk ${mountPoint}`)
+  await controller.flush('/srv/disk')
 }
 
 async function expectReturnAfterLateMount (t: Test, controller: Controller): Promise<void> {
@@ -63,6 +64,7 @@ t.test('the data directory of a controller whose token was replaced while it was
   const oldRecord = await readRecord()
   // The server's sandbox must not hide a token in a home directory.
   await second.mustRun(`echo ${await createToken(first)} > /root/token && ln -sf /root/token ${TOKEN_FILE}`)
+  await second.flush('/root/token', TOKEN_FILE)
   await eventually('the server has recorded the new token', async () => await readRecord() !== oldRecord)
   await expectReturnAfterLateMount(t, second)
 })

@@ -3,6 +3,7 @@ import { join } from 'node:path'
 import t from 'tap'
 import type { Test } from 'tap'
 import { buildExecutable } from '../../support/executable.ts'
+import { flushTree } from '../../support/machines.ts'
 import {
   addTokenFlag, bootControllers, createBackup, createToken, findCommand, hashCa, installProtected, readVoterIds,
   removeGuard, renewToken, saveToken, startCluster, startK0s, stopK0s, TOKEN_FILE, UNIT_FILE, waitForFinding,
@@ -121,6 +122,7 @@ t.test('a backup restores the cluster after all controllers have lost their data
   const { remediation } = await waitForRefusal(first, /old token/)
   await first.mustRun(findCommand(remediation, 'systemctl stop'))
   await first.mustRun(findCommand(remediation, 'k0s restore').replace('FILE', backup))
+  await flushTree(first, `${first.dataDir}/pki`)
   await first.mustRun(findCommand(remediation, 'systemctl start'))
   await waitForProtection(first)
   for (const joiner of [second, third]) {

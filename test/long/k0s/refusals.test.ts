@@ -3,6 +3,7 @@ import { join } from 'node:path'
 import t from 'tap'
 import type { Test } from 'tap'
 import { buildExecutable } from '../../support/executable.ts'
+import { flushTree } from '../../support/machines.ts'
 import {
   bootControllers, createBackup, eventually, findCommand, INSTALL_LOCKKEEPER, installProtected, removeGuard,
   restartK0s, startCluster, startK0s, stopK0s, UNIT_FILE, waitForKubernetes, waitForProtection, waitForRefusal,
@@ -164,6 +165,7 @@ t.test('k0s reset and a restore of another cluster\'s backup are not a second bo
 
   await stopK0s(controller)
   await controller.mustRun('k0s reset && k0s restore backup.tar.gz')
+  await flushTree(controller, `${controller.dataDir}/pki`)
   await installProtected(controller)
   await startK0s(controller)
   t.equal(await waitForKubernetes(controller), otherUid)

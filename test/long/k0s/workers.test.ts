@@ -38,6 +38,7 @@ async function prepareController (machine: Machine): Promise<Controller> {
   await machine.copy(K0S_BINARY, '/usr/local/bin/k0s')
   if (K0S_BIN_DIR !== '') await machine.mustRun(`ln -s '${resolve(K0S_BIN_DIR)}'/* /usr/local/bin/`)
   await machine.mustRun(`mkdir -p /etc/cni/net.d && echo '${CNI_CONFIG}' > /etc/cni/net.d/10-pods.conflist`)
+  await machine.flush('/etc/cni/net.d/10-pods.conflist')
   return { ...machine, ...OPTIONS }
 }
 

@@ -1,7 +1,7 @@
 import { join } from 'node:path'
 import { buildEtcd, buildEtcdTools } from '../../support/etcd-releases.ts'
 import type { Teardown } from '../../support/etcd.ts'
-import { bootMachines, copyBinaries, waitForVoters } from '../../support/machines.ts'
+import { bootMachines, copyBinaries, flushTree, waitForVoters } from '../../support/machines.ts'
 import type { Machine } from '../../support/machines.ts'
 import { until } from '../../support/until.ts'
 
@@ -49,6 +49,7 @@ export async function transfer (from: Machine, to: Machine, name: string): Promi
   await from.mustRun(`tar -cf transfer.tar ${name}`)
   await to.copy(join(from.diskDir, 'root', 'transfer.tar'), '/root/transfer.tar')
   await to.mustRun('tar -xf transfer.tar')
+  await flushTree(to, name)
 }
 
 export async function readKey (machine: Machine, key = 'k'): Promise<string> {

@@ -15,6 +15,7 @@ t.test('--from-local-data keeps writes that are only in the log, and --new-ca lo
   // A follower persists the commit index along with later entries.
   await writeKey(second, 'other', 'x')
   await second.mustRun('systemctl disable etcd')
+  await second.flush('/etc/systemd/system/multi-user.target.wants')
   await Promise.all([first, second, third].map(async machine => machine.cutPower()))
   await second.boot()
   t.notOk(await second.check('grep -q unflushed /var/lib/etcd/etcd/member/snap/db'), 'the database lacks it')
