@@ -77,11 +77,10 @@ function writeReport ({ history, machines }: Testbed, directory: string): void {
   for (const host of machines) writeFileSync(join(directory, `${host.name}.log`), readJournal(host))
 }
 
-/** Reads the journal from the host's disk. Its timestamps are from the same clock as those of the history. */
-function readJournal ({ diskDir }: Machine): string {
-  const directory = join(diskDir, 'var/log/journal')
-  if (!existsSync(directory)) return ''
-  const args = [`--directory=${directory}`, '--quiet', '--all', '--output=short-monotonic']
+/** Reads the host's journal. Its timestamps are from the same clock as those of the history. */
+function readJournal ({ logDir }: Machine): string {
+  if (!existsSync(logDir)) return ''
+  const args = [`--directory=${logDir}`, '--quiet', '--all', '--output=short-monotonic']
   return execFileSync('journalctl', args, { encoding: 'utf8', maxBuffer: 1e9, stdio: 'pipe' })
 }
 

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { errorMessage } from '../../src/lib/errors.ts'
 import type { Machine } from '../support/machines.ts'
 import { nowMs } from './history.ts'
-import { isInstalled } from './observe.ts'
+import { listMemberHosts } from './observe.ts'
 import type { Random } from './random.ts'
 import { ETCDCTL, INSTALLER_TIMEOUT } from './testbed.ts'
 import type { Operator } from './testbed.ts'
@@ -24,7 +24,8 @@ type Command = (operator: Operator, host: Machine, random: Random) => Promise<un
 export const COMMANDS = {
   /** Joins every host that has no member, and this one, all at once. */
   async join (operator, host, random) {
-    const joiners = operator.testbed.hosts.filter(other => other === host || !isInstalled(other, 'etcd'))
+    const members = await listMemberHosts(operator.testbed)
+    const joiners = operator.testbed.hosts.filter(other => other === host || !members.includes(other))
     const tokenFlags = random.oneIn(4) ? '--no-ca-keys' : ''
     await Promise.all(joiners.map(async joiner => operator.join(joiner, { tokenFlags })))
   },
@@ -79,6 +80,7 @@ export const COMMANDS = {
     const path = join(testbed.directory, `${name}.tgz`)
     const startMs = nowMs()
     try {
+      await host.waitForDisk()
       await copyFile(join(host.diskDir, 'root', `${name}.tgz`), path)
       testbed.backups.push({ path, marker: mustHaveMarker ? `/soak/${name}` : undefined })
     } catch (error) {
@@ -109,7 +111,7 @@ function chooseConsent (random: Random): string {
 
 /** Reruns the installer on every member, in turn or all at once. */
 async function reinstallAll (operator: Operator, random: Random, flags = ''): Promise<void> {
-  const members = operator.testbed.hosts.filter(host => isInstalled(host, 'etcd'))
+  const members = await listMemberHosts(operator.testbed)
   const command = `lockkeeper install member ${flags} ${INSTALLER_TIMEOUT}`
   if (random.oneIn(2)) {
     await Promise.all(members.map(async host => operator.run(host, command)))

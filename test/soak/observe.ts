@@ -25,13 +25,23 @@ export interface Replica {
   readonly memberId: string
 }
 
-/** Reports whether a service starts when the host boots. Works while the host is off. */
+/** Reports whether a service starts when the host boots. Works while the host is off, but not while it loses power. */
 export function isInstalled ({ diskDir }: Machine, unit: 'etcd' | 'lockkeeper'): boolean {
   const directory = join(diskDir, 'etc/systemd/system/multi-user.target.wants')
   // In the overlay, a deleted file or directory is a device.
   const isDirectory = lstatSync(directory, { throwIfNoEntry: false })?.isDirectory() === true
   const link = isDirectory ? lstatSync(join(directory, `${unit}.service`), { throwIfNoEntry: false }) : undefined
   return link?.isSymbolicLink() === true
+}
+
+/** Lists the hosts on which etcd is installed. Unlike {@link isInstalled}, it may overlap with a power cut. */
+export async function listMemberHosts ({ hosts }: Testbed): Promise<Machine[]> {
+  const members: Machine[] = []
+  for (const host of hosts) {
+    await host.waitForDisk()
+    if (isInstalled(host, 'etcd')) members.push(host)
+  }
+  return members
 }
 
 /** A rejection handler for a file on a host's disk that may not exist. Any other error is no evidence of that. */

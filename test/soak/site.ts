@@ -3,7 +3,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { pollUntil } from '../../src/lib/poll.ts'
 import type { Machine } from '../support/machines.ts'
 import { COMMANDS } from './commands.ts'
-import { FAULTS } from './faults.ts'
+import { cutPower, FAULTS } from './faults.ts'
 import { nowMs } from './history.ts'
 import { isInstalled } from './observe.ts'
 import type { Random } from './random.ts'
@@ -31,9 +31,9 @@ export const SITE_EVENTS = {
     const startMs = nowMs()
     const { heal } = await FAULTS.partition(spare)
     await operator.restore(spare, testbed.backups.at(-1)!, flags)
-    await spare.cutPower()
+    const cut = await cutPower(spare, random)
     await heal()
-    testbed.record('fault', 'partition', [spare], 'then switched off', startMs)
+    testbed.record('fault', 'partition', [spare], `then switched off: ${cut}`, startMs)
     // Until the cluster has served since the notice, the spare may rightly stop it.
     const hasWitness = await pollUntil(() => listServiceWitnesses(testbed.history).size > 0,
       { intervalMs: 1_000, timeoutMs: FORGET_TIMEOUT_MS })
@@ -55,11 +55,11 @@ export const SITE_EVENTS = {
   async sitePowerCut (testbed, random) {
     const startMs = nowMs()
     const { hosts, machines } = testbed
-    await Promise.all(machines.map(async host => host.cutPower()))
+    const cuts = await Promise.all(machines.map(async host => cutPower(host, random)))
     await sleep(random.between(5_000, 15_000))
     hosts.push(...machines.filter(host => !hosts.includes(host)))
     await Promise.all(machines.map(async host => host.boot()))
-    testbed.record('fault', 'sitePowerCut', machines, '', startMs)
+    testbed.record('fault', 'sitePowerCut', machines, cuts.join(', '), startMs)
     await sleep(MEETING_MS)
   },
 

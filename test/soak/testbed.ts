@@ -13,7 +13,7 @@ import type { Plan } from './plan.ts'
 import { formatEvent } from './timeline.ts'
 import { startClient, WORKLOAD } from './workload.ts'
 
-export const DISK_SIZE = '4G'
+const DISK_SIZE = '4G'
 /** The name `root` keeps the certificate working once etcd's authentication is enabled. */
 const ISSUE_CERTIFICATE = './lockkeeper cert issue root --out /root/client'
 export const ETCDCTL = 'etcdctl --endpoints=https://127.0.0.1:2379 --command-timeout=10s ' +
