@@ -61,6 +61,8 @@ jobs:
         with: { persist-credentials: false }
       - uses: actions/setup-node@a0853c24544627f65ddf259abe73b1d18a591444 # v5.0.0
         with: { node-version: 24 }
+      - name: Install xfsprogs
+        run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends xfsprogs
       - name: Install nftables
         if: matrix.suite == 'hosts'
         run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends nftables

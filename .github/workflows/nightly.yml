@@ -22,6 +22,8 @@ jobs:
         with: { persist-credentials: false }
       - uses: actions/setup-node@a0853c24544627f65ddf259abe73b1d18a591444 # v5.0.0
         with: { node-version: 24 }
+      - name: Install xfsprogs
+        run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends xfsprogs
       - name: Install Prometheus and promtool
         if: matrix.suite == 'metrics'
         run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends prometheus
@@ -70,6 +72,8 @@ jobs:
         with: { persist-credentials: false }
       - uses: actions/setup-node@a0853c24544627f65ddf259abe73b1d18a591444 # v5.0.0
         with: { node-version: 24 }
+      - name: Install xfsprogs
+        run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends xfsprogs
       - name: Fetch k0s
         env: { VERSION: "${{ matrix.k0s }}" }
         run: |
