@@ -5,8 +5,9 @@ import { REPO_ROOT } from '../support/executable.ts'
 const RULES = ['no-restricted-imports', 'no-restricted-syntax']
 
 t.test('the linter rejects changes to files that bypass the durable module', async t => {
-  const config = await new ESLint({ cwd: REPO_ROOT }).calculateConfigForFile('src/example.ts') as Linter.Config
-  const rules = Object.fromEntries(RULES.map(name => [name, config.rules?.[name] ?? 'off']))
+  const config = await new ESLint({ cwd: REPO_ROOT }).calculateConfigForFile('src/example.ts')
+  const rules: Linter.RulesRecord = {}
+  for (const name of RULES) rules[name] = config?.rules?.[name] ?? 'off'
   const isRejected = (code: string): boolean =>
     new Linter().verify(code, { rules }).some(({ message }) => message.includes('lib/durable.ts'))
 

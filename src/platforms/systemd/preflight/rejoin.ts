@@ -46,7 +46,7 @@ export async function checkCanRejoin (
     const voter = await asMemberOwner(memberDir, async () => checkVoter(platform, extraFlags, timeoutMs))
     if (voter.ok) {
       throw new MemberUsageError('MemberHealthy', `refusing to rejoin: ${node} is a healthy voter in cluster ` +
-        `${clusterId}. If an interrupted run has replaced it already, finish that with \`lockkeeper install member\`. ` +
+        `${clusterId}. If an interrupted run has replaced it, finish that with \`lockkeeper install member\`. ` +
         'If you keep another cluster instead, stop etcd on this host first. ' +
         'Otherwise, to replace it anyway, run `lockkeeper uninstall member` first')
     }
