@@ -16,6 +16,7 @@ import {
   diagnoseAddress, diagnoseDisk, diagnoseFailedSettings, diagnoseIgnoredConfig, diagnoseLastExit, diagnoseNat,
   diagnoseReachability
 } from './host.ts'
+import { diagnoseInterruption, surveyInterruption } from './interruption.ts'
 
 /** Checks the disk, the address and the last start of the local member. */
 export async function runHostChecks (platform: Platform): Promise<Finding[]> {
@@ -27,7 +28,10 @@ export async function runHostChecks (platform: Platform): Promise<Finding[]> {
   // Behind NAT, etcd does not listen at the peer URL.
   const listenUrls = (await readEnvFile(memberDir.lastGoodFile).catch(() => undefined))?.get('listen-peer-urls')
   const isBound = member !== undefined && member.isBehindNat !== true && listenUrls?.includes(member.peerUrl) !== false
-  const findings = diagnoseDisk(etcdDir, await readFreeSpace(etcdDir))
+  // A damaged record must not hide the other findings. It keeps the member from starting, which is reported below.
+  const interruption = await surveyInterruption(platform).catch(() => undefined)
+  const findings = interruption === undefined ? [] : diagnoseInterruption(interruption, remedies)
+  findings.push(...diagnoseDisk(etcdDir, await readFreeSpace(etcdDir)))
   if (isBound) findings.push(...diagnoseAddress(member.peerUrl, remedies))
   if (isActive(member) && await isUnrecognized(platform, member)) {
     const { message, remediation } = describeUnrecognized(platform, member)

@@ -24,6 +24,8 @@ export interface Platform {
   readonly hasDeclaredFlags: boolean
   /** Reports how etcd's last start went, for `doctor`. */
   readLastStart: () => Promise<LastStart>
+  /** For `doctor`. Only a platform that installs services has this. */
+  findMissingService?: () => Promise<MissingService | undefined>
   /**
    * Records that an operator has chosen this member's cluster over another, before that one's members are stopped.
    * @param issue signs the notice against the other cluster, for a time in milliseconds since the epoch
@@ -37,6 +39,9 @@ export interface Platform {
    */
   unfence: (member: AdmittedMember, request: UnfenceRequest) => Promise<string | undefined>
 }
+
+/** A service that the member needs, and that the installer has not set up. */
+export type MissingService = 'member' | 'server'
 
 export interface RecordedChoice {
   /** The time of the notice, in milliseconds since the epoch. */

@@ -5,6 +5,7 @@ import type { Platform } from '../../member/platform.ts'
 import type { Remedies } from '../../member/remedies.ts'
 import type { MemberDir } from '../../member/state/directory.ts'
 import { hasFallenBack } from './fallback.ts'
+import { findMissingService } from './missing-service.ts'
 import { hasSystemd } from './systemctl.ts'
 import type { ServiceFailure } from './systemctl.ts'
 import { SERVICES } from './units.ts'
@@ -54,6 +55,7 @@ export function systemdPlatform (memberDir: MemberDir, lastFailure?: ServiceFail
       const hasExited = lastFailure !== undefined && !existsSync(`/proc/${lastFailure.pid}`)
       return { exitError: hasExited ? lastFailure.message : undefined, isConfigIgnored: await hasFallenBack() }
     },
+    findMissingService: async () => findMissingService(memberDir),
     recordChoice: async () => undefined,
     unfence: async (member, request) => unfenceHost({ memberDir, remedies }, member, request, NEXT_START)
   }

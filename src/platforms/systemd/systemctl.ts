@@ -34,6 +34,11 @@ export function unitFilePath (name: string): string {
   return `${UNIT_DIR}/${name}.service`
 }
 
+/** Returns the symlink that `systemctl enable` creates. Managing it directly keeps a package's aliases intact. */
+export function enablementLinkPath (name: string): string {
+  return `${UNIT_DIR}/multi-user.target.wants/${name}.service`
+}
+
 /** Reports whether this host runs systemd. See sd_booted(3). */
 export function hasSystemd (): boolean {
   return existsSync('/run/systemd/system')

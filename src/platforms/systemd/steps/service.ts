@@ -2,14 +2,13 @@
 import { createHash } from 'node:crypto'
 import * as durable from '../../../lib/durable.ts'
 import { errorMessage } from '../../../lib/errors.ts'
-import { UNIT_DIR } from '../../../lib/unit-file.ts'
 import type { PlanContext } from '../../../member/plan/context.ts'
 import { applyStep, RollbackHaltedError } from '../../../member/plan/transaction.ts'
 import type { Step, Transaction } from '../../../member/plan/transaction.ts'
 import { waitUntil } from '../../../member/plan/wait.ts'
 import { formatConfig, mergeConfig } from '../service-config.ts'
 import type { ServiceConfig } from '../service-config.ts'
-import { readProcessInfo, readServiceState, systemctl, unitFilePath } from '../systemctl.ts'
+import { enablementLinkPath, readProcessInfo, readServiceState, systemctl, unitFilePath } from '../systemctl.ts'
 import type { ServiceState } from '../systemctl.ts'
 import { checksumPath, configPath, dropInPath, formatDropIn, SERVICES } from '../units.ts'
 import type { DropInSpec } from '../units.ts'
@@ -89,11 +88,6 @@ async function planFiles (
   // This comes last, because systemd may restart the service at any time.
   steps.push(...await ensureFile(checksumPath(role), `${checksumVariable}\n`, 0o644))
   return { steps, checksumVariable, hasDrifted: unitSteps.length > 0 }
-}
-
-/** Returns the symlink that `systemctl enable` creates. Managing it directly keeps a package's aliases intact. */
-export function enablementLinkPath (name: string): string {
-  return `${UNIT_DIR}/multi-user.target.wants/${name}.service`
 }
 
 async function ensureEnabled (name: string): Promise<Step[]> {
