@@ -7,12 +7,14 @@
  *
  * All functions reject with the error of the system call that failed. If that was a flush, the change may be visible.
  */
+import { execFile } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
-import { constants } from 'node:fs'
+import { constants, existsSync, realpathSync, statSync } from 'node:fs'
 // eslint-disable-next-line no-restricted-imports -- this is the module that the others must use
 import * as fs from 'node:fs/promises'
 import type { FileHandle } from 'node:fs/promises'
 import { basename, dirname, join, resolve } from 'node:path'
+import { promisify } from 'node:util'
 import { hasErrorCode, ignoreNotFound, LockkeeperError } from './errors.ts'
 
 /** Captures the name of the file that a temporary file will replace. */
@@ -142,13 +144,27 @@ export async function flush (path: string): Promise<void> {
 }
 
 /** Like {@link flush}, but includes everything in a directory. Does not follow the symlinks in it. */
-export async function flushTree (path: string): Promise<void> {
-  const isDirectory = (await fs.stat(path).catch(ignoreNotFound))?.isDirectory() === true
-  const entries = isDirectory ? await fs.readdir(path, { withFileTypes: true, recursive: true }) : []
-  for (const entry of entries) {
+export async function flushTree (directory: string): Promise<void> {
+  for (const entry of await fs.readdir(directory, { withFileTypes: true, recursive: true })) {
     if (entry.isFile() || entry.isDirectory()) await flushPath(join(entry.parentPath, entry.name))
   }
-  await flush(path)
+  await flush(directory)
+}
+
+/**
+ * Flushes everything on the file systems of those paths that exist, in order. Node has no syncfs(2), so this needs the
+ * program `sync`.
+ */
+export async function flushFileSystems (paths: readonly string[]): Promise<void> {
+  // Another user may replace a path with a link to a device. With this suffix, `sync` can only open a directory.
+  const directories = paths.filter(existsSync).map(path => `${findDirectory(path)}/.`)
+  // Without operands, `sync` would wait for every file system, even one whose server is gone.
+  if (directories.length > 0) await promisify(execFile)('sync', ['-f', ...directories])
+}
+
+function findDirectory (path: string): string {
+  const target = realpathSync(path)
+  return statSync(target).isDirectory() ? target : dirname(target)
 }
 
 /** Flushes an open file or directory, with its owner and mode. */

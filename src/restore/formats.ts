@@ -9,6 +9,7 @@ import { join } from 'node:path'
 import type { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { constants, gunzipSync } from 'node:zlib'
+import * as durable from '../lib/durable.ts'
 import { errorMessage, UsageError } from '../lib/errors.ts'
 import { readAt } from '../member/storage/data-file.ts'
 
@@ -64,6 +65,8 @@ export async function openBackupFile (input: BackupInput, signal: AbortSignal): 
     if (stats.isFIFO()) return await spool(createReadStream(path), spoolDir, signal)
     if (stats.isDirectory()) throw new Error('it is a directory. If it is etcd\'s, restore its file member/snap/db')
     if (!stats.isFile()) throw new Error('it is not a regular file')
+    // It has probably just been copied here, and a rerun after a power failure needs it.
+    await durable.flush(path)
     return await open(path)
   } catch (cause) {
     signal.throwIfAborted()

@@ -60,6 +60,7 @@ export interface RestoreWording {
 export interface RestoreTools {
   /** Put the programs in place. */
   readonly steps: readonly Step[]
+  readonly inputs?: Plan['inputs']
   readonly etcd: { readonly sourcePath: string, readonly path: string }
   readonly etcdutl: string
   /** Runs `stageRestore` as the member's user. */

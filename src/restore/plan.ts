@@ -163,7 +163,7 @@ async function planNewRestore (restore: Restore, preflight: Preflight): Promise<
   const { destination } = host.wording
   const choices = { ...identity, settings, hasNewCa, isDrill, isForced, stopsServing, destination }
   const preview = describeRestore({ ...facts, source }, choices)
-  return { preview, question, steps, summarize: finish.summarize }
+  return { preview, question, inputs: tools.inputs, steps, summarize: finish.summarize }
 }
 
 /** Plans the rest of a restore that was interrupted after its commit. */

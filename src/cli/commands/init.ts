@@ -1,6 +1,7 @@
 import { Command } from 'commander'
 import { initOptions } from '../../config/options.ts'
 import type { InitFlags } from '../../config/options.ts'
+import * as durable from '../../lib/durable.ts'
 import { LockkeeperError, UsageError } from '../../lib/errors.ts'
 import { commandName } from '../../lib/program.ts'
 import { quoteShellArg, sanitize } from '../../lib/sanitize.ts'
@@ -57,6 +58,9 @@ Examples:
         'themselves. If they have not, their events say why')
     }
     const { remedies } = processPlatform(serverMemberDir(flags.dataDir), 'run', listRunOptions(command))
+    // After a power failure, `run` would take an empty file for the defaults, and not find the cluster.
+    const { config } = command.opts<{ config?: string }>()
+    if (config !== undefined) await durable.flush(config)
     const created = await init({ ...flags, etcdFlags }, remedies)
     const runCommand = formatRunCommand(command, splitSharedFlags(listTrailingArgs()).local)
     printResult({ created, ...await describeMember(flags), runCommand }, flags, formatText)

@@ -1,5 +1,6 @@
 /** The flow shared by `install`, `uninstall` and `restore`: preflight, confirm, apply, verify, or roll back. */
 import { tryLockDirectory } from '../../lib/directory-lock.ts'
+import * as durable from '../../lib/durable.ts'
 import { LockkeeperError } from '../../lib/errors.ts'
 import { INSTALLER_LOCK } from '../state/directory.ts'
 import type { PlanContext } from './context.ts'
@@ -25,6 +26,11 @@ export interface Plan {
   readonly question?: string | undefined
   /** The changes that the host still needs, and the checks of their outcome. */
   readonly steps: readonly Step[]
+  /**
+   * Paths that the outcome or a rerun depends on, and that the operator may just have written. Their file systems are
+   * flushed before the first step. Data comes first, because the flush of another disk may commit its removal there.
+   */
+  readonly inputs?: readonly string[] | undefined
   /** Set if the steps restart the local etcd member. */
   readonly restartGuard?: RestartGuard | undefined
   /** Describes the outcome, after all steps have succeeded. */
@@ -67,7 +73,7 @@ export async function executePlan (planner: Planner, options: ExecuteOptions): P
 }
 
 async function applyPlan (plan: Plan, options: ExecuteOptions, risk?: QuorumRisk): Promise<void> {
-  const { preview, steps, summarize } = plan
+  const { preview, inputs = [], steps, summarize } = plan
   const { dryRun, confirm, signal, onEvent } = options
   const changes = steps.filter(({ phase }) => phase === 'apply')
   const changed = changes.length > 0
@@ -81,6 +87,7 @@ async function applyPlan (plan: Plan, options: ExecuteOptions, risk?: QuorumRisk
   }
   if (preview !== undefined) await confirm({ requiresConsent: true }, plan.question)
   else if (risk !== undefined) await confirm(risk)
+  await durable.flushFileSystems(inputs)
   await runTransaction(steps, { signal, onEvent })
   onEvent({ kind: 'done', changed, message: `${changed ? '' : 'Already up to date. '}${await summarize()}` })
 }

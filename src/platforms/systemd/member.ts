@@ -170,10 +170,20 @@ async function planSteps (request: MemberRequest, host: Host, context: PlanConte
 
   const affectsQuorum = service.isRestart && !(isMove && hasLostAddress(host))
   return {
+    inputs: [...listMemberInputs(request, host), ...init?.pkiDir === undefined ? [] : [init.pkiDir]],
     steps,
     restartGuard: affectsQuorum ? guardRestart(async () => loadMemberEtcdOptions(host)) : undefined,
     summarize: async () => summarize(memberDir, bootstrap, isWaitingForPeers())
   }
+}
+
+/** Lists what the member's services need and the installer does not write, for {@link Plan.inputs}. */
+export function listMemberInputs (
+  { flags, extraFlags }: MemberRequest, { memberDir, program, etcd }: Pick<Host, 'memberDir' | 'program' | 'etcd'>
+): string[] {
+  // etcd's directory may be a mount point.
+  const dataDirs = [memberDir.join('etcd'), memberDir.path, SERVICES.server.dataDir]
+  return [...dataDirs, ...program.inputs, etcd.sourcePath, ...listTlsFiles(flags.certDir, extraFlags)]
 }
 
 /** Returns the member if it has run before, and keeps its data. */

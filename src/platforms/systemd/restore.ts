@@ -4,7 +4,7 @@ import type { Step } from '../../member/plan/transaction.ts'
 import { MemberDir } from '../../member/state/directory.ts'
 import { PLAIN_HOST } from '../../restore/host.ts'
 import type { RestoreHost, RestoreTools } from '../../restore/host.ts'
-import { listHostChecks, planMemberInstall } from './member.ts'
+import { listHostChecks, listMemberInputs, planMemberInstall } from './member.ts'
 import type { MemberRequest } from './member.ts'
 import { systemdPlatform } from './platform.ts'
 import { runChecks } from './preflight/checks.ts'
@@ -49,7 +49,8 @@ export async function openSystemdHost (member: MemberRequest & { server: ServerR
       ]
       const stage: RestoreTools['stage'] = async (input, backup, stageContext) =>
         runAsServiceUser({ program: program.command, args: ['stage-restore'], input, file: backup?.fd }, stageContext)
-      return { steps, etcd, etcdutl: etcdutl.path, stage }
+      const inputs = [...listMemberInputs(member, { memberDir, program, etcd }), etcdutl.path]
+      return { steps, inputs, etcd, etcdutl: etcdutl.path, stage }
     },
     async planStop () {
       const steps: Step[] = []

@@ -81,6 +81,7 @@ export async function planServerInstall (request: ServerRequest, context: PlanCo
   }
   const program = await planProgram(SERVICE_USER, request.binDir)
   return {
+    inputs: listInputs(request, program),
     steps: [...program.steps, ...await planMemberServer(request, program)],
     summarize: async () => summarize(SERVICES.server.dataDir, request.flags)
   }
@@ -144,10 +145,11 @@ export async function planMemberServer (
 
 /** Plans a server for an etcd that another tool manages. */
 async function planAttached (request: ServerRequest, access: EtcdAccess, context: PlanContext): Promise<Plan> {
-  const { dataDir, prepare, start } = await planAttachedService(request)
+  const { dataDir, program, prepare, start } = await planAttachedService(request)
   const etcd = await loadAttachedEtcdOptions(request.flags, access)
   const view = await requireEtcd(etcd, context)
   return {
+    inputs: listInputs(request, program),
     steps: [
       ...prepare,
       ...await importLocalSettings(view, etcd, dataDir),
@@ -174,8 +176,10 @@ async function planK0s (
     pendingDir: controller.isMemberRunning ? undefined : k0sDir
   })
   const guard = await planGuard(controller, program.path)
+  const inputs = [k0sDir, ...listInputs(request, program)]
   if (!controller.isMemberRunning) {
     return {
+      inputs,
       // k0s comes last, because a rollback would restart it without the guard.
       steps: [...prepare, ...guard, ...start, verifyWaitingServerStep(), ...joinApi.steps],
       summarize: async () => describeNextK0sStep(controller)
@@ -186,6 +190,7 @@ async function planK0s (
   const view = await requireEtcd(etcd, context)
   await requireNotRebootstrapped(describeAttachment(config, { ...flags, dataDir }), view)
   return {
+    inputs,
     // Enable the service before editing k0s, so that the host has a join API even after a power failure in between.
     steps: [...prepare, ...guard, ...joinApi.steps, joinApi.verify, ...start, planVerification(dataDir)],
     restartGuard: joinApi.isRestart ? guardRestart(async () => etcd) : undefined,
@@ -302,15 +307,24 @@ async function listPaths (directory: string): Promise<string[]> {
   return (await listEntries(directory)).map(name => join(directory, name))
 }
 
+/** Lists what the service needs and the installer does not write, for {@link Plan.inputs}. */
+function listInputs ({ flags, dataDir = SERVICES.server.dataDir }: ServerRequest, program: ProgramPlan): string[] {
+  return [dataDir, ...listFileOptions(flags), ...program.inputs]
+}
+
+function listFileOptions (flags: ServeFlags): string[] {
+  return [
+    flags.pkiDir, flags.tlsCert, flags.tlsKey, flags.kubeconfig, flags.etcdCa, flags.etcdCert, flags.etcdKey,
+    flags.etcdPeerCert, flags.etcdPeerKey, flags.etcdPasswordFile
+  ].filter(path => path !== undefined)
+}
+
 async function listCommonChecks (
   flags: ServeFlags, dataDir: string, user: string, { releasedPort, pendingDir }: ExpectedChanges = {}
 ): Promise<PreflightCheck[]> {
   const isPending = (path: string): boolean =>
     pendingDir !== undefined && path.startsWith(join(pendingDir, '/')) && !isHiddenFromServices(path)
-  const paths = [
-    flags.pkiDir, flags.tlsCert, flags.tlsKey, flags.kubeconfig, flags.etcdCa, flags.etcdCert, flags.etcdKey,
-    flags.etcdPeerCert, flags.etcdPeerKey, flags.etcdPasswordFile
-  ].filter(path => path !== undefined).filter(path => !isPending(path))
+  const paths = listFileOptions(flags).filter(path => !isPending(path))
   return [
     () => requireBothOrNeither(['--tls-cert', flags.tlsCert], ['--tls-key', flags.tlsKey]),
     ...await listAccessChecks('server', paths, user),

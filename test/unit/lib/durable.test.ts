@@ -156,3 +156,16 @@ t.test('remove deletes a dangling symlink, but no directory', async t => {
   await t.rejects(durable.remove(at('a')))
   t.ok(existsSync(at('a/file')))
 })
+
+t.test('a file system is flushed through a directory, and never all of them at once', async t => {
+  const at = setUp(t)
+  const binDir = t.testdir()
+  writeFileSync(join(binDir, 'sync'), `#!/bin/sh\necho "$@" >> ${at('calls')}\n`, { mode: 0o755 })
+  symlinkSync(at('a/file'), at('b/link'))
+  const { PATH = '' } = process.env
+  process.env['PATH'] = binDir
+  t.teardown(() => { process.env['PATH'] = PATH })
+  await durable.flushFileSystems([at('missing')])
+  await durable.flushFileSystems([at('b'), at('missing'), at('b/link')])
+  t.equal(readFileSync(at('calls'), 'utf8'), `-f ${at('b')}/. ${at('a')}/.\n`)
+})

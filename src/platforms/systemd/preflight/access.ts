@@ -1,7 +1,6 @@
 /** Checks that a service, which runs in a sandbox and usually not as root, can read the files that it needs. */
 import { constants } from 'node:fs'
 import { open, realpath, stat } from 'node:fs/promises'
-import * as durable from '../../../lib/durable.ts'
 import { errorMessage, hasErrorCode, UsageError } from '../../../lib/errors.ts'
 import { withIdentity } from '../../../lib/privileges.ts'
 import type { UserIdentity } from '../../../lib/privileges.ts'
@@ -25,20 +24,14 @@ export function isHiddenFromServices (path: string): boolean {
   return /^\/(home|root|tmp|var\/tmp|run\/user)(\/|$)/.test(path)
 }
 
-/**
- * Returns a check for each file that a service must read. It passes if a drop-in may grant access that it would miss.
- * The check also flushes the file, which the operator may just have copied.
- */
+/** Returns a check for each file that a service must read, unless its drop-ins may grant access that these miss. */
 export async function listAccessChecks (
   role: UnitRole, paths: readonly string[], user: string
 ): Promise<PreflightCheck[]> {
-  const dropIns = await readOperatorDropIns(role)
-  const mayHaveMoreAccess = dropIns.some(({ text }) =>
-    ACCESS_DIRECTIVES.some(directive => listAssignments(text, directive).length > 0))
-  return paths.map(path => async () => {
-    if (!mayHaveMoreAccess) await requireAccess(path, user)
-    await durable.flushTree(path)
-  })
+  for (const { text } of await readOperatorDropIns(role)) {
+    if (ACCESS_DIRECTIVES.some(directive => listAssignments(text, directive).length > 0)) return []
+  }
+  return paths.map(path => async () => requireAccess(path, user))
 }
 
 /** Explains why a service that runs as `user` cannot read a file or enter a directory. Undefined if it can. */

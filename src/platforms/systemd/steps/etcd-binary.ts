@@ -3,7 +3,6 @@ import { existsSync } from 'node:fs'
 import { readFile, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { formatMinorVersion, formatVersion, isUpgradeSupported } from '../../../etcd/version.ts'
-import * as durable from '../../../lib/durable.ts'
 import { errorMessage, ignoreNotFound, UsageError } from '../../../lib/errors.ts'
 import { etcdCacheDir, findEtcd, readBinaryVersion } from '../../../member/etcd/binary.ts'
 import type { EtcdBinary, FindEtcdResult } from '../../../member/etcd/binary.ts'
@@ -66,8 +65,6 @@ export async function planEtcdBinary (
   const isAhead = dataVersion !== undefined && dataVersion !== minorVersion
   const upgrade = isAhead ? await describeUpgrade(minorVersion, currentPath, binDir, requestedVersion) : undefined
   if (source !== 'cache' && await findAccessError(sourcePath, SERVICE_USER) === undefined) {
-    // The operator may just have copied it.
-    await durable.flush(sourcePath)
     const needsRestart = requestedVersion !== undefined && !await isRunningBinary(sourcePath)
     return { steps: [], sourcePath, path: sourcePath, needsRestart, upgrade }
   }
@@ -102,11 +99,7 @@ export async function planEtcdutl (
 ): Promise<Pick<EtcdBinaryPlan, 'steps' | 'path'>> {
   const remedy = `A restore needs etcdutl 3.5.10 or newer. ${releaseHint(binDir)}, or set ${ETCD_MIRROR_VARIABLE}`
   const sourcePath = await findEtcdutl(etcdPath, binDir) ?? await download('etcdutl', remedy, context)
-  if (await findAccessError(sourcePath, SERVICE_USER) === undefined) {
-    // A rerun after a power failure needs it again.
-    await durable.flush(sourcePath)
-    return { steps: [], path: sourcePath }
-  }
+  if (await findAccessError(sourcePath, SERVICE_USER) === undefined) return { steps: [], path: sourcePath }
   return { steps: await ensureProgram(binDir, 'etcdutl', await readFile(sourcePath)), path: join(binDir, 'etcdutl') }
 }
 

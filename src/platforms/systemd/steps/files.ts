@@ -24,11 +24,7 @@ export async function ensureFile (
   const stats = await lstat(path).catch(ignoreNotFound)
   const hasAttributes = stats?.isFile() === true && (stats.mode & 0o777) === mode &&
     stats.uid === (await findUser(owner))?.uid
-  if (hasAttributes && (await readFile(path)).equals(Buffer.from(content))) {
-    // The operator may just have copied or edited it.
-    await durable.flush(path)
-    return []
-  }
+  if (hasAttributes && (await readFile(path)).equals(Buffer.from(content))) return []
   await requireWritable(path)
   await requireSpaceForFile(path, Buffer.byteLength(content))
   return [applyStep(`write ${path}`, async transaction => {

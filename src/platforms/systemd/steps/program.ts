@@ -3,7 +3,6 @@ import { createHash } from 'node:crypto'
 import { readFile, realpath } from 'node:fs/promises'
 import { join } from 'node:path'
 import { isSea } from 'node:sea'
-import * as durable from '../../../lib/durable.ts'
 import { ignoreNotFound, UsageError } from '../../../lib/errors.ts'
 import { findPathOwner } from '../../../lib/path-owner.ts'
 import { SELF_COMMAND } from '../../../lib/program.ts'
@@ -19,6 +18,8 @@ const SYSTEMD_PATH = `/usr/local/sbin:${DEFAULT_BIN_DIR}:/usr/sbin:/usr/bin:/sbi
 
 export interface ProgramPlan {
   readonly steps: readonly Step[]
+  /** The programs, and /etc with the units and their configuration. See `Plan.inputs`. */
+  readonly inputs: readonly string[]
   /** The directory for programs. */
   readonly binDir: string
   /** The file through which the units run Lockkeeper. */
@@ -45,6 +46,7 @@ export async function planProgram (user: string, requestedDir: string | undefine
   const programSteps = isSea() ? await planCopy(binDir, content, user) : await planLauncher(path, user)
   return {
     steps: [...programSteps, ...await recordBinDir(binDir)],
+    inputs: ['/etc', binDir, ...SELF_COMMAND.filter(arg => arg.startsWith('/'))],
     binDir,
     path,
     command: isSea() ? [path] : SELF_COMMAND,
@@ -66,11 +68,9 @@ async function planCopy (binDir: string, content: Buffer, user: string): Promise
 async function planLauncher (launcherPath: string, user: string): Promise<Step[]> {
   for (const path of SELF_COMMAND.filter(arg => arg.startsWith('/'))) {
     // An attached server runs this program as root.
-    if (findPathOwner(path).kind !== 'root' || await findAccessError(path, user) !== undefined) {
-      throw new UsageError(`cannot install from ${path}: the service cannot read it, or another user can modify it. ` +
-        'Use the standalone executable instead (`npm run executable`)')
-    }
-    await durable.flush(path)
+    if (findPathOwner(path).kind === 'root' && await findAccessError(path, user) === undefined) continue
+    throw new UsageError(`cannot install from ${path}: the service cannot read it, or another user can modify it. ` +
+      'Use the standalone executable instead (`npm run executable`)')
   }
   return ensureFile(launcherPath, `#!/bin/sh\nexec ${SELF_COMMAND.map(quoteShellArg).join(' ')} "$@"\n`, 0o755)
 }

@@ -1,6 +1,5 @@
 /** Installs, enables and restarts a systemd service, and returns it to its previous state on rollback. */
 import { createHash } from 'node:crypto'
-import * as durable from '../../../lib/durable.ts'
 import { errorMessage } from '../../../lib/errors.ts'
 import type { PlanContext } from '../../../member/plan/context.ts'
 import { applyStep, RollbackHaltedError } from '../../../member/plan/transaction.ts'
@@ -92,11 +91,7 @@ async function planFiles (
 
 async function ensureEnabled (name: string): Promise<Step[]> {
   const path = enablementLinkPath(name)
-  if (await entryExists(path)) {
-    // `systemctl enable` flushes nothing.
-    await durable.flush(path)
-    return []
-  }
+  if (await entryExists(path)) return []
   await requireWritable(path)
   return [applyStep(`enable ${name}.service`, async transaction => {
     await createSymlink(unitFilePath(name), path, transaction)
