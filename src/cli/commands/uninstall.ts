@@ -1,6 +1,6 @@
 import { Command } from 'commander'
 import {
-  planK0sUninstall, planMemberUninstall, planNoUninstall, planServerUninstall
+  planK0sUninstall, planMemberUninstall, planNoUninstall, planPartialUninstall, planServerUninstall
 } from '../../platforms/systemd/uninstall.ts'
 import { isInstalled } from '../../platforms/systemd/units.ts'
 import { addInstallerOptions, runInstaller } from '../installer.ts'
@@ -35,7 +35,7 @@ function uninstallMemberCommand (): Command {
       'To stop the member temporarily, use `systemctl stop etcd` instead.')
     .option('--force', 'uninstall the service without leaving the cluster')
     .action(async (flags: InstallerFlags & { readonly force?: true }) => runInstaller(flags, async () => {
-      if (!await isInstalled('member')) return planNoUninstall('member')
+      if (!await isInstalled('member')) return planPartialUninstall()
       const withServer = await isInstalled('server') && !await hasAttachedServer()
       return planMemberUninstall(flags.force === true, flags.timeout, withServer)
     }))

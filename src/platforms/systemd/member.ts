@@ -151,9 +151,10 @@ async function planSteps (request: MemberRequest, host: Host, context: PlanConte
     ...etcd.steps,
     ...dataSteps,
     ...await ensurePrivate(memberDir.path),
-    ...await ensureToken(willStart ? token : undefined),
     ...bootstrap === undefined ? [] : [bootstrap.step],
     ...sync.configure,
+    // If this run is interrupted, `uninstall` removes the token only together with a unit.
+    ...await ensureToken(willStart ? token : undefined),
     ...service.configure
   ]
   if (existing.willMoveAside) steps.push(moveAsideStep(memberDir, extraFlags))

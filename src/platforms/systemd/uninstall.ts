@@ -192,6 +192,21 @@ async function planUnitRemoval (
   return steps
 }
 
+/** Plans to remove what an interrupted install has set up before it got to etcd.service. */
+export async function planPartialUninstall (): Promise<Plan> {
+  // A member whose unit was deleted by hand may still be running, and needs its other files.
+  const isPartial = await isInstalled('sync') && (await readServiceState(SERVICES.member.name)).status === 'stopped'
+  if (!isPartial) return planNoUninstall('member')
+  const onceDisabled = await isInstalled('server') ? [] : await planProgramRemoval()
+  for (const path of [TOKEN_FILE, dropInPath('member'), configPath('member')]) {
+    onceDisabled.push(...await ensureAbsent(path))
+  }
+  return {
+    steps: [...await planUnitRemoval('sync', [], onceDisabled), reloadStep()],
+    summarize: async () => `Removed an interrupted install. Any data remains in ${SERVICE_MEMBER_DIR.path}.`
+  }
+}
+
 /** Returns the plan for a service that is not installed, so that an uninstall can be repeated. */
 export function planNoUninstall (role: ServiceRole): Plan {
   return { steps: [], summarize: async () => `No ${role} is installed on this host.` }
