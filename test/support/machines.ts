@@ -7,7 +7,7 @@ import type { ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
 import { closeSync, openSync } from 'node:fs'
 import { readFile, rm } from 'node:fs/promises'
-import { dirname, join } from 'node:path'
+import { dirname, join, relative } from 'node:path'
 import { promisify } from 'node:util'
 import type { FindingCode } from '../../src/api/finding-codes.ts'
 import type { Finding } from '../../src/status/findings.ts'
@@ -33,6 +33,8 @@ export interface Machine
   readonly diskDir: string
   /** The directory with the files of journald. It is on none of the disks, so a power cut loses no log entries. */
   readonly logDir: string
+  /** Returns where a file that the machine has written is on its disks. Readable whenever {@link diskDir} is. */
+  toDiskPath: (path: string) => string
   /** Contains all services and commands of the machine, if it was booted with `hasCpuGroup`. */
   readonly cpuGroup: CpuGroup | undefined
   /** Runs a shell command as root. `output` combines stdout and stderr. */
@@ -77,13 +79,17 @@ export interface MachineOptions {
 }
 
 interface Hardware {
+  readonly hasDataDisk: boolean
   readonly fileSystem: FileSystem
   readonly disks: Disks
   readonly cpuGroup: CpuGroup | undefined
   readonly canRunKubelet: boolean
 }
 
+/** The environment of commands on a machine. */
+export const COMMAND_ENV = { PATH: '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin', HOME: '/root' }
 const BOOT_SCRIPT = join(import.meta.dirname, 'boot.sh')
+const DATA_MOUNT_POINT = '/var/lib'
 /** What a shell reports for SIGKILL, which a power cut sends. */
 const KILLED_EXIT_CODE = 137
 const NSENTER_FLAGS = ['--mount', '--uts', '--ipc', '--pid', '--cgroup', '--root', '--wd', '--']
@@ -103,12 +109,12 @@ export async function bootMachines (
     const fileSystem = options.fileSystem ?? chooseFileSystem(index)
     const disks = await createDisks(t, join(host.varLibDir, 'disks'), { fileSystem, names, size: diskSize })
     const cpuGroup = hasCpuGroup ? await createCpuGroup(host.namespace) : undefined
-    return await bootMachine(t, host, { fileSystem, disks, cpuGroup, canRunKubelet })
+    return await bootMachine(t, host, { hasDataDisk, fileSystem, disks, cpuGroup, canRunKubelet })
   }))
 }
 
 async function bootMachine (
-  t: Teardown, host: Host, { fileSystem, disks, cpuGroup, canRunKubelet }: Hardware
+  t: Teardown, host: Host, { hasDataDisk, fileSystem, disks, cpuGroup, canRunKubelet }: Hardware
 ): Promise<Machine> {
   const { name, address, varLibDir, namespace, exec, addLatency, moveBehindNat } = host
   const diskDir = join(disks.directory, 'system', 'changes')
@@ -205,6 +211,10 @@ async function bootMachine (
       await rm(logDir, { recursive: true })
     },
     waitForDisk: async () => diskReady,
+    toDiskPath (path) {
+      const isOnDataDisk = hasDataDisk && `${path}/`.startsWith(`${DATA_MOUNT_POINT}/`)
+      return isOnDataDisk ? join(disks.directory, 'data', relative(DATA_MOUNT_POINT, path)) : join(diskDir, path)
+    },
     flush,
     cutPower,
     boot: async () => boot(),
@@ -220,8 +230,7 @@ async function bootMachine (
 }
 
 async function capture ([program = '', ...args]: readonly string[]): ReturnType<Machine['run']> {
-  const env = { PATH: '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin', HOME: '/root' }
-  return await promisify(execFile)(program, args, { env, maxBuffer: 1e8 }).then(
+  return await promisify(execFile)(program, args, { env: COMMAND_ENV, maxBuffer: 1e8 }).then(
     ({ stdout }) => ({ code: 0, output: stdout }),
     (error: unknown) => {
       const { code, stdout } = error as { readonly code: number | null, readonly stdout: string }
