@@ -16,7 +16,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        suite: [availability, backup, checker, cleanup, defrag, demo, etcd-client, faults, helpers, init, kubernetes, locks, metrics, model, page, restore, settings, slow, soak, versions]
+        suite: [availability, backup, checker, cleanup, defrag, demo, etcd-client, faults, helpers, init, kubernetes, locks, metrics, model, page, power-loss, restore, settings, slow, soak, versions]
     steps:
       - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
         with: { persist-credentials: false }
