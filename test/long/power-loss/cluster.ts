@@ -41,7 +41,8 @@ export async function reimage (machine: Machine): Promise<void> {
   await copyPrograms(machine)
 }
 
-async function copyPrograms (machine: Machine): Promise<void> {
+/** Copies Lockkeeper, etcd and its tools to a machine. */
+export async function copyPrograms (machine: Machine): Promise<void> {
   await copyBinaries(machine)
   await machine.copy(await buildEtcdTools(), '/usr/bin/etcdctl')
   await machine.mustRun('ln /usr/bin/etcdctl /usr/bin/etcdutl && sync /usr/bin')

@@ -1,0 +1,73 @@
+/** Cuts the power on an operator who flushes nothing, or who changes their mind after the cut. */
+import t from 'tap'
+import { buildExecutable } from '../../support/executable.ts'
+import { bootMachines, readFindings } from '../../support/machines.ts'
+import type { Machine } from '../../support/machines.ts'
+import { createToken } from '../restore/helpers.ts'
+import { copyPrograms, Ledger, listInstalledFiles, reimage } from './cluster.ts'
+import { runUntil } from './moments.ts'
+
+buildExecutable()
+
+/** Runs a command, cuts the power as soon as a file appears, and boots the machine. */
+async function cutWhenWritten (machine: Machine, command: string, path: string): Promise<void> {
+  const moment = { triggers: [`host:${path} (1)`], delayMs: 0, fault: 'power cut that keeps the journal' } as const
+  const { fault, output } = await runUntil([machine], command, moment)
+  if (fault === undefined) throw new Error(`\`${command}\` has not written ${path}:\n${output}`)
+  await machine.boot()
+}
+
+t.test('an operator who flushes nothing', async t => {
+  const machines = await bootMachines(t, 2)
+  const [first, second] = machines as [Machine, Machine]
+  for (const machine of machines) await copyPrograms(machine)
+  await first.mustRun('./lockkeeper install member --init')
+  const ledger = new Ledger()
+  await ledger.audit(first)
+
+  await t.test('keeps the CA keys of data that was just moved to --data-dir', async t => {
+    await first.mustRun('systemctl stop lockkeeper lockkeeper-sync etcd')
+    // This is what mv does between two disks.
+    await first.mustRun('cp -a --reflink=never /var/lib/etcd /srv/etcd && find /var/lib/etcd -mindepth 1 -delete')
+    await first.mustRun('./lockkeeper install member --data-dir=/srv/etcd')
+    await first.reboot()
+    await t.resolves(ledger.auditMembers([first]))
+  })
+
+  await t.test('can uninstall a join that was interrupted before it had etcd.service', async t => {
+    await cutWhenWritten(second, `./lockkeeper install member ${await createToken(first)}`, '/etc/lockkeeper/token')
+    t.match(await second.mustRun('./lockkeeper uninstall member'), 'Removed an interrupted install')
+    t.equal(await listInstalledFiles(second), '')
+  })
+
+  await t.test('is told to finish a restore, and still has the backup that was just copied', async t => {
+    await reimage(second)
+    await first.mustRun('./lockkeeper backup backup.tgz')
+    const copy = ledger.fork()
+    const backup = await first.mustRun('base64 --wrap=0 backup.tgz')
+    await second.mustRun(`echo ${backup} | base64 --decode > backup.tgz`)
+    const restore = './lockkeeper restore --yes --no-fence backup.tgz'
+    await cutWhenWritten(second, restore, '/etc/lockkeeper/sync-loop.sh')
+    t.match((await readFindings(second, './lockkeeper'))[0], { code: 'RestoreIncomplete', severity: 'error' })
+    t.match(await second.mustRun(restore), 'Finish the interrupted restore')
+    await copy.auditMembers([second])
+  })
+
+  await t.test('is told to finish a bootstrap, until the host has all of its services', async t => {
+    await reimage(second)
+    const init = './lockkeeper install member --init'
+    await cutWhenWritten(second, init, '/etc/lockkeeper/sync-loop.sh')
+    t.match((await readFindings(second, './lockkeeper'))[0], { code: 'InstallIncomplete', severity: 'error' })
+
+    await cutWhenWritten(second, './lockkeeper install member', '/etc/lockkeeper/server.yaml')
+    const own = new Ledger()
+    await own.audit(second)
+    t.match((await readFindings(second))[0], { code: 'InstallIncomplete', severity: 'warning' })
+
+    await second.mustRun('./lockkeeper install member')
+    await own.auditMembers([second])
+    await second.mustRun('systemctl disable --now etcd')
+    const codes = (await readFindings(second)).map(({ code }) => code)
+    t.notOk(codes.includes('InstallIncomplete'), 'a member that was disabled on purpose is not to be started again')
+  })
+})
