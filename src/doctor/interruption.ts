@@ -17,7 +17,8 @@ export function diagnoseInterruption ({ restore, missingService }: InterruptionF
   if (restore !== 'none') {
     const keepsMemberDown = restore === 'half-applied' || missingService === 'member'
     const createFinding = keepsMemberDown ? errorFinding : warningFinding
-    const remediation = 'Run the same `lockkeeper restore` command again.'
+    const remediation = 'To finish it, run the same `lockkeeper restore` command again. If you have chosen another ' +
+      'cluster since, join that one instead.'
     return [createFinding('RestoreIncomplete', 'A restore on this host was interrupted.', remediation)]
   }
   const remediation = `If an install was interrupted, ${remedies.start} again, with the same options.`

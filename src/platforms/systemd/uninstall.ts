@@ -24,7 +24,7 @@ import { systemdPlatform } from './platform.ts'
 import { inspectController } from './preflight/k0s.ts'
 import { guardRestart, readCluster } from './quorum.ts'
 import { loadServerEtcdOptions } from './server.ts'
-import { ensureAbsent } from './steps/files.ts'
+import { ensureAbsent, entryExists } from './steps/files.ts'
 import { planGuardRemoval, planMarkerRemoval } from './steps/k0s-guard.ts'
 import { checkK0sUsable, planK0sJoinApi } from './steps/k0s.ts'
 import { planProgramRemoval } from './steps/program.ts'
@@ -194,9 +194,11 @@ async function planUnitRemoval (
 
 /** Plans to remove what an interrupted install has set up before it got to etcd.service. */
 export async function planPartialUninstall (): Promise<Plan> {
-  // A member whose unit was deleted by hand may still be running, and needs its other files.
-  const isPartial = await isInstalled('sync') && (await readServiceState(SERVICES.member.name)).status === 'stopped'
-  if (!isPartial) return planNoUninstall('member')
+  const { name } = SERVICES.member
+  // A member whose unit was edited, masked or deleted by hand still needs its other files.
+  const hasUnit = await entryExists(unitFilePath(name)) || await entryExists(enablementLinkPath(name))
+  const isStopped = (await readServiceState(name)).status === 'stopped'
+  if (hasUnit || !isStopped || !await isInstalled('sync')) return planNoUninstall('member')
   const onceDisabled = await isInstalled('server') ? [] : await planProgramRemoval()
   for (const path of [TOKEN_FILE, dropInPath('member'), configPath('member')]) {
     onceDisabled.push(...await ensureAbsent(path))

@@ -15,6 +15,8 @@ export const SERVICE_USER = 'lockkeeper'
 /** Also holds the scripts that the units run, because /usr may be read-only. */
 export const CONFIG_DIR = '/etc/lockkeeper'
 export const TOKEN_FILE = `${CONFIG_DIR}/token`
+/** Names the directory for programs, from the first steps of an install until the last service is uninstalled. */
+export const BIN_DIR_FILE = `${CONFIG_DIR}/bin-dir`
 
 interface ServiceDefinition {
   /** The unit name, without the `.service` suffix. */

@@ -1,4 +1,5 @@
 /** Cuts the power on an operator who flushes nothing, or who changes their mind after the cut. */
+import assert from 'node:assert/strict'
 import t from 'tap'
 import { buildExecutable } from '../../support/executable.ts'
 import { bootMachines, readFindings } from '../../support/machines.ts'
@@ -66,8 +67,30 @@ t.test('an operator who flushes nothing', async t => {
 
     await second.mustRun('./lockkeeper install member')
     await own.auditMembers([second])
+  })
+
+  await t.test('does not take a member that is down on purpose for an interrupted install', async t => {
+    const isReported = async (): Promise<boolean> =>
+      (await readFindings(second, './lockkeeper')).some(({ code }) => code === 'InstallIncomplete')
     await second.mustRun('systemctl disable --now etcd')
-    const codes = (await readFindings(second)).map(({ code }) => code)
-    t.notOk(codes.includes('InstallIncomplete'), 'a member that was disabled on purpose is not to be started again')
+    t.notOk(await isReported(), 'if it is disabled')
+
+    const unit = '/etc/systemd/system/etcd.service'
+    await second.mustRun(`mv ${unit} unit && systemctl mask etcd`)
+    t.match(await second.mustRun('./lockkeeper uninstall member'), 'No member is installed', 'if it is masked')
+
+    await second.mustRun(`systemctl unmask etcd && mv unit ${unit} && ./lockkeeper uninstall member --force`)
+    t.notOk(await isReported(), 'if it is uninstalled')
+  })
+
+  await t.test('is told how to finish a change of owner that was interrupted', async t => {
+    await first.mustRun('systemctl stop lockkeeper lockkeeper-sync etcd')
+    // Only etcd's data has its new owner.
+    await first.mustRun('chown -R daemon /srv/etcd && chown -R lockkeeper /srv/etcd/etcd')
+    const { output } = await first.run('./lockkeeper install member')
+    await first.mustRun(/`(chown .*?)`/.exec(output)?.[1] ?? assert.fail(output))
+    await first.mustRun('./lockkeeper install member')
+    await first.reboot()
+    await t.resolves(ledger.auditMembers([first]))
   })
 })

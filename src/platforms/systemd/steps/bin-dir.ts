@@ -7,19 +7,17 @@ import type { Step } from '../../../member/plan/transaction.ts'
 import { findExistingAncestor } from '../../../member/storage/disk.ts'
 import { isHiddenFromServices } from '../preflight/access.ts'
 import { runSystemTool } from '../systemctl.ts'
-import { CONFIG_DIR } from '../units.ts'
+import { BIN_DIR_FILE } from '../units.ts'
 import { ensureAbsent, ensureFile, isReadOnly } from './files.ts'
 
 /** It is on systemd's default PATH. */
 export const DEFAULT_BIN_DIR = '/usr/local/bin'
 /** Where systems with a read-only /usr, such as Flatcar, keep programs. */
 const FALLBACK_BIN_DIR = '/opt/bin'
-/** Remembers the choice for later runs. */
-const RECORD_FILE = `${CONFIG_DIR}/bin-dir`
 
 /** Returns the directory that an earlier install has chosen. */
 export async function readInstalledBinDir (): Promise<string | undefined> {
-  return (await readFile(RECORD_FILE, 'utf8').catch(ignoreNotFound))?.trim()
+  return (await readFile(BIN_DIR_FILE, 'utf8').catch(ignoreNotFound))?.trim()
 }
 
 /** Lists the directories in which an earlier install may have put programs, even if it did not get to record that. */
@@ -70,5 +68,5 @@ export async function ensureProgram (binDir: string, name: string, content: Buff
 
 /** Plans to remember the directory, or to forget it. */
 export async function recordBinDir (binDir: string | undefined): Promise<Step[]> {
-  return binDir === undefined ? ensureAbsent(RECORD_FILE) : ensureFile(RECORD_FILE, `${binDir}\n`, 0o644)
+  return binDir === undefined ? ensureAbsent(BIN_DIR_FILE) : ensureFile(BIN_DIR_FILE, `${binDir}\n`, 0o644)
 }
