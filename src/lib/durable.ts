@@ -155,11 +155,12 @@ export async function flushTree (directory: string): Promise<void> {
  * Flushes everything on the file systems of those paths that exist, in order. Node has no syncfs(2), so this needs the
  * program `sync`.
  */
-export async function flushFileSystems (paths: readonly string[]): Promise<void> {
+export async function flushFileSystems (paths: readonly string[], signal: AbortSignal): Promise<void> {
   // Another user may replace a path with a link to a device. With this suffix, `sync` can only open a directory.
   const directories = paths.filter(existsSync).map(path => `${findDirectory(path)}/.`)
   // Without operands, `sync` would wait for every file system, even one whose server is gone.
-  if (directories.length > 0) await promisify(execFile)('sync', ['-f', ...directories])
+  if (directories.length === 0) return
+  await promisify(execFile)('sync', ['-f', ...directories], { signal }).finally(() => { signal.throwIfAborted() })
 }
 
 function findDirectory (path: string): string {

@@ -65,8 +65,8 @@ export async function openBackupFile (input: BackupInput, signal: AbortSignal): 
     if (stats.isFIFO()) return await spool(createReadStream(path), spoolDir, signal)
     if (stats.isDirectory()) throw new Error('it is a directory. If it is etcd\'s, restore its file member/snap/db')
     if (!stats.isFile()) throw new Error('it is not a regular file')
-    // It has probably just been copied here, and a rerun after a power failure needs it.
-    await durable.flush(path)
+    // A rerun after a power failure needs it. Best effort, because it may be on a disk that has just failed.
+    await durable.flush(path).catch(() => undefined)
     return await open(path)
   } catch (cause) {
     signal.throwIfAborted()

@@ -64,6 +64,8 @@ export async function executePlan (planner: Planner, options: ExecuteOptions): P
   try {
     options.onEvent({ kind: 'step', phase: 'preflight', message: 'check this host' })
     const plan = await planner(options)
+    // This can take long, so it must not come between the guard's verdict and the restart.
+    if (!options.dryRun) await durable.flushFileSystems(plan.inputs ?? [], options.signal)
     if (plan.restartGuard === undefined) await applyPlan(plan, options)
     else await plan.restartGuard(async risk => applyPlan(plan, options, risk), options)
   } finally {
@@ -73,7 +75,7 @@ export async function executePlan (planner: Planner, options: ExecuteOptions): P
 }
 
 async function applyPlan (plan: Plan, options: ExecuteOptions, risk?: QuorumRisk): Promise<void> {
-  const { preview, inputs = [], steps, summarize } = plan
+  const { preview, steps, summarize } = plan
   const { dryRun, confirm, signal, onEvent } = options
   const changes = steps.filter(({ phase }) => phase === 'apply')
   const changed = changes.length > 0
@@ -87,7 +89,6 @@ async function applyPlan (plan: Plan, options: ExecuteOptions, risk?: QuorumRisk
   }
   if (preview !== undefined) await confirm({ requiresConsent: true }, plan.question)
   else if (risk !== undefined) await confirm(risk)
-  await durable.flushFileSystems(inputs)
   await runTransaction(steps, { signal, onEvent })
   onEvent({ kind: 'done', changed, message: `${changed ? '' : 'Already up to date. '}${await summarize()}` })
 }

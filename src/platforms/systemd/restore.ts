@@ -1,4 +1,5 @@
 /** Restores onto a host with systemd, and installs its services. */
+import * as durable from '../../lib/durable.ts'
 import { runSteps } from '../../member/plan/transaction.ts'
 import type { Step } from '../../member/plan/transaction.ts'
 import { MemberDir } from '../../member/state/directory.ts'
@@ -66,6 +67,8 @@ export async function openSystemdHost (member: MemberRequest & { server: ServerR
       transaction.signal.throwIfAborted()
       transaction.onEvent({ kind: 'step', phase: 'apply', message: 'set up the services' })
       const install = await planMemberInstall(member, transaction)
+      // A resumed restore has not flushed these yet.
+      await durable.flushFileSystems(install.inputs ?? [], transaction.signal)
       await runSteps(install.steps, transaction)
       return install
     }

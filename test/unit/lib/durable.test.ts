@@ -165,7 +165,8 @@ t.test('a file system is flushed through a directory, and never all of them at o
   const { PATH = '' } = process.env
   process.env['PATH'] = binDir
   t.teardown(() => { process.env['PATH'] = PATH })
-  await durable.flushFileSystems([at('missing')])
-  await durable.flushFileSystems([at('b'), at('missing'), at('b/link')])
+  const { signal } = new AbortController()
+  await durable.flushFileSystems([at('missing')], signal)
+  await durable.flushFileSystems([at('b'), at('missing'), at('b/link')], signal)
   t.equal(readFileSync(at('calls'), 'utf8'), `-f ${at('b')}/. ${at('a')}/.\n`)
 })
