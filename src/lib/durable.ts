@@ -61,8 +61,12 @@ export async function installFile (path: string, content: string | Buffer, mode:
  * @throws LockkeeperError if another process has written the same path in the meantime
  */
 export async function streamFile<T> (path: string, write: (file: FileHandle) => Promise<T>): Promise<T> {
-  const result = await replace(path, write)
-  // Not earlier, because a stream cannot start over. Of writers that overlap, one must finish.
+  // Leftovers are removed at the end, because a stream cannot start over. Of writers that overlap, one must finish.
+  const result = await replace(path, write).catch(async (error: unknown) => {
+    // They may be what has filled the disk.
+    if (!(error instanceof TempFileRemovedError)) await removeLeftoversOf(path)
+    throw error
+  })
   await removeLeftoversOf(path)
   return result
 }

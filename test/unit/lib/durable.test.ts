@@ -109,15 +109,25 @@ t.test('a write starts over if another process takes its temporary file for a le
   t.equal(readFileSync(at('a/file'), 'utf8'), 'new')
 })
 
-t.test('a stream removes its leftovers, but disturbs no other stream until it has finished', async t => {
+t.test('a stream removes its leftovers only at its end, and even if it fails', async t => {
   const at = setUp(t)
   writeFileSync(at(LEFTOVER), 'a key')
-  await durable.streamFile(at('a/file'), async file => {
-    await t.rejects(durable.streamFile(at('a/file'), async () => failWith('ENOSPC')))
-    await file.write('first')
-  })
-  t.equal(readFileSync(at('a/file'), 'utf8'), 'first')
+  const wasKept = await durable.streamFile(at('a/file'), async () => existsSync(at(LEFTOVER)))
+  t.ok(wasKept, 'it could be that of another stream')
   t.same(listTempFiles(at('.')), [])
+
+  writeFileSync(at(LEFTOVER), 'a key')
+  await t.rejects(durable.streamFile(at('a/file'), async () => failWith('ENOSPC')), { code: 'ENOSPC' })
+  t.same(listTempFiles(at('.')), [])
+})
+
+t.test('a stream that was overtaken leaves the later ones alone', async t => {
+  const at = setUp(t)
+  await t.rejects(durable.streamFile(at('a/file'), async () => {
+    await durable.removeLeftovers(at('a'))
+    writeFileSync(at(LEFTOVER), 'a later stream')
+  }))
+  t.same(listTempFiles(at('.')), [LEFTOVER])
 })
 
 t.test('concurrent writes take effect in the order of the calls, even after a failure', async t => {
