@@ -182,8 +182,9 @@ async function bootMachine (
   t.teardown(async () => {
     await cpuGroup?.unlimit()
     await cutPower()
-    const deleteCgroupArgs = ['/sys/fs/cgroup', '-depth', '-path', `*/${namespace}*`, '-type', 'd', '-delete']
-    await promisify(execFile)('find', deleteCgroupArgs)
+    const deleteOwnCgroups = ['-depth', '-path', `*/${namespace}*`, '-type', 'd', '-delete']
+    // Other machines delete their cgroups at the same time.
+    await promisify(execFile)('find', ['/sys/fs/cgroup', '-ignore_readdir_race', ...deleteOwnCgroups])
   })
   return {
     name,
