@@ -2,13 +2,17 @@ import t from 'tap'
 import * as systemd from '../../../src/platforms/systemd/systemctl.ts'
 import { applyStep, runTransaction } from '../../../src/member/plan/transaction.ts'
 import type { RestoreHost } from '../../../src/restore/host.ts'
+import * as files from '../../../src/platforms/systemd/steps/files.ts'
 import * as wait from '../../../src/platforms/systemd/wait.ts'
 
 t.test('a rollback on systemd restarts the services, and does not wait for quorum', async t => {
   const calls: string[] = []
   const { openSystemdHost } = await t.mockImport<{ openSystemdHost: (member: object) => Promise<RestoreHost> }>(
     '../../../src/platforms/systemd/restore.ts', {
-      '../../../src/platforms/systemd/member.ts': { listHostChecks: fail, planMemberInstall: fail },
+      '../../../src/platforms/systemd/member.ts':
+        { listHostChecks: fail, listMemberInputs: fail, planMemberInstall: fail },
+      // The step would remove this machine's token.
+      '../../../src/platforms/systemd/steps/files.ts': { ...files, ensureAbsent: async () => [] },
       '../../../src/platforms/systemd/server.ts': { checkMemberServer: fail },
       '../../../src/platforms/systemd/steps/data-dir.ts':
         { resolveDataDir: async () => '', ensureDataDir: fail, ensurePrivate: fail },
