@@ -20,6 +20,7 @@ import { waitUntil } from '../../member/plan/wait.ts'
 import type { MemberDir } from '../../member/state/directory.ts'
 import { asMemberOwner, isMemberDirReserved, readMemberFile } from '../../member/state/member-file.ts'
 import { hasWal } from '../../member/storage/data-dir.ts'
+import { isPartialInstall } from './partial-install-rules.ts'
 import { systemdPlatform } from './platform.ts'
 import { inspectController } from './preflight/k0s.ts'
 import { guardRestart, readCluster } from './quorum.ts'
@@ -195,10 +196,13 @@ async function planUnitRemoval (
 /** Plans to remove what an interrupted install has set up before it got to etcd.service. */
 export async function planPartialUninstall (): Promise<Plan> {
   const { name } = SERVICES.member
-  // A member whose unit was edited, masked or deleted by hand still needs its other files.
-  const hasUnit = await entryExists(unitFilePath(name)) || await entryExists(enablementLinkPath(name))
-  const isStopped = (await readServiceState(name)).status === 'stopped'
-  if (hasUnit || !isStopped || !await isInstalled('sync')) return planNoUninstall('member')
+  const isPartial = isPartialInstall({
+    hasSyncUnit: await isInstalled('sync'),
+    hasMemberUnit: await entryExists(unitFilePath(name)),
+    isMemberEnabled: await entryExists(enablementLinkPath(name)),
+    memberStatus: (await readServiceState(name)).status
+  })
+  if (!isPartial) return planNoUninstall('member')
   const onceDisabled = await isInstalled('server') ? [] : await planProgramRemoval()
   for (const path of [TOKEN_FILE, dropInPath('member'), configPath('member')]) {
     onceDisabled.push(...await ensureAbsent(path))
