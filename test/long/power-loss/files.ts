@@ -12,7 +12,7 @@ const FOREIGN = /\/(wal|snap)\/.|^\/var\/lib\/(k0s|systemd)|\/(systemd-private-|
 /** What the services write on their own schedule, and so may be writing when a command exits. */
 const PERIODIC = /\/(next-sync|served\.json|cluster\.json|backups)\b/
 /** Our temporary files and staging directory, and the temporary files of systemd's tools. */
-const TEMPORARY = /\.lockkeeper-(new|backup)|\.(new|tmp|\d{6,})$|\/etcd\/restore$/
+const TEMPORARY = /\.lockkeeper-(new|old)|\.(new|tmp|\d{6,})$|\/etcd\/restore$/
 /** Larger files are programs. Hashing them would delay the power cut. */
 const MAX_HASHED_BYTES = 1e6
 

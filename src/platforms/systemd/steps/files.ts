@@ -1,4 +1,5 @@
 /** Reversible changes to files. The `ensure` functions return no steps if the host is already in the desired state. */
+import { randomBytes } from 'node:crypto'
 import { access, constants, lstat, readdir, readFile, stat, statfs } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { isLockFile } from '../../../lib/directory-lock.ts'
@@ -10,8 +11,17 @@ import type { Step, Transaction } from '../../../member/plan/transaction.ts'
 import { findExistingAncestor } from '../../../member/storage/disk.ts'
 import { findUser, requireUser } from './user.ts'
 
-/** Marks the previous version of a file, which is kept until the command has succeeded. */
-export const BACKUP_SUFFIX = '.lockkeeper-backup'
+const ROLLBACK_COPY_NAME = /\.lockkeeper-old-[0-9a-f]{16}$/
+
+/** Returns a new path for the previous version of a file, which is kept until the command has succeeded. */
+export function createRollbackPath (path: string): string {
+  return `${path}.lockkeeper-old-${randomBytes(8).toString('hex')}`
+}
+
+/** Reports whether {@link createRollbackPath} has generated a name. Its suffix is too long to be an operator's date. */
+export function isRollbackCopy (name: string): boolean {
+  return ROLLBACK_COPY_NAME.test(name)
+}
 
 /**
  * Plans to give a file the desired content, mode and owner. The file is replaced atomically, so processes that are
@@ -107,9 +117,8 @@ async function keepForRollback (path: string, transaction: Transaction): Promise
     transaction.onRollback(`remove ${path}`, async () => durable.remove(path))
     return
   }
-  const backupPath = path + BACKUP_SUFFIX
+  const backupPath = createRollbackPath(path)
   const discard = async (): Promise<void> => durable.remove(backupPath)
-  await discard()
   await durable.link(path, backupPath)
   transaction.onCommit(discard)
   // If the file was never replaced, both names refer to one inode, and rename(2) leaves both in place.

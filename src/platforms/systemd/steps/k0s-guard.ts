@@ -16,7 +16,7 @@ import { K0S_GUARD_DROP_IN } from '../assets.ts'
 import { findJoinMarker, findRenamedCaKey } from '../k0s-guard/markers.ts'
 import type { K0sController } from '../preflight/k0s.ts'
 import { DEFAULT_BIN_DIR } from './bin-dir.ts'
-import { BACKUP_SUFFIX, createDirectories, ensureAbsent, ensureFile, entryExists } from './files.ts'
+import { createDirectories, createRollbackPath, ensureAbsent, ensureFile, entryExists } from './files.ts'
 import { reloadStep } from './service.ts'
 
 const DROP_IN_PATH = `${UNIT_DIR}/${K0S_SERVICE}.service.d/zz-lockkeeper.conf`
@@ -99,8 +99,7 @@ export function planMarkerRemoval (paths: DataPaths | undefined): Step[] {
 async function ensureRecordsAbsent (): Promise<Step[]> {
   if (!await entryExists(GUARD_DIR)) return []
   return [applyStep(`remove ${GUARD_DIR}`, async ({ onCommit, onRollback }) => {
-    const backupDir = GUARD_DIR + BACKUP_SUFFIX
-    await durable.removeTree(backupDir)
+    const backupDir = createRollbackPath(GUARD_DIR)
     await durable.rename(GUARD_DIR, backupDir)
     onCommit(async () => durable.removeTree(backupDir))
     onRollback(`restore ${GUARD_DIR}`, async () => durable.rename(backupDir, GUARD_DIR))

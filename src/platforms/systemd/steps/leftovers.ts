@@ -1,4 +1,4 @@
-/** Removes the temporary files and backups of an installer that was killed. They may hold a token, or a program. */
+/** Removes the temporary files and rollback copies of an interrupted installer. They may hold a token, or a program. */
 import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { GUARD_DIR } from '../../../k0s/record.ts'
@@ -8,9 +8,9 @@ import { applyStep } from '../../../member/plan/transaction.ts'
 import type { Step } from '../../../member/plan/transaction.ts'
 import { CONFIG_DIR } from '../units.ts'
 import { listBinDirs } from './bin-dir.ts'
-import { BACKUP_SUFFIX, isReadOnly } from './files.ts'
+import { isReadOnly, isRollbackCopy } from './files.ts'
 
-/** Plans to remove the leftovers once the command has succeeded. Until then, its own backups may have their names. */
+/** Plans to remove the leftovers once the command has succeeded. Until then, an operator may need a previous version. */
 export async function planLeftoverRemoval (): Promise<Step[]> {
   const unitSubdirs = (await listNames(UNIT_DIR)).filter(name => /\.(d|wants)$/.test(name))
   const unitDirs = [UNIT_DIR, ...unitSubdirs.map(name => join(UNIT_DIR, name))]
@@ -23,7 +23,7 @@ export async function planLeftoverRemoval (): Promise<Step[]> {
 
 async function listLeftovers (directory: string): Promise<string[]> {
   if (await isReadOnly(directory)) return []
-  const names = (await listNames(directory)).filter(name => durable.isTempFile(name) || name.endsWith(BACKUP_SUFFIX))
+  const names = (await listNames(directory)).filter(name => durable.isTempFile(name) || isRollbackCopy(name))
   return names.map(name => join(directory, name))
 }
 
