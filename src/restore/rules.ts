@@ -202,7 +202,7 @@ function findQuorumBlockers ({ clusters, unverifiedUrls, arbiter, rejoinRemedy }
   }
   if (unverifiedUrls.length > 0) {
     const message = `the snapshot's cluster may still be running at ${unverifiedUrls.join(', ')}, and cannot be ` +
-      'fenced. Stop and disable those members first'
+      'fenced. Stop and disable those members first, and run `sync -f /etc` there, so that this survives a power cut'
     blockers.push({ code: 'QuorumUnknown', message })
   }
   if (blockers.length === 0 && arbiter.quorumBlocker !== undefined) blockers.push(arbiter.quorumBlocker)

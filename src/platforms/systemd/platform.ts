@@ -27,7 +27,7 @@ export const SYSTEMD_REMEDIES: Remedies = {
   replace: () => REPLACE,
   recoverQuorum: 'restore it (docs/backup.md)',
   restartMembers: 'run `lockkeeper install member` on each host, one at a time',
-  stopNodes: 'run `systemctl disable --now etcd && sync` there, and the same for lockkeeper if it is installed',
+  stopNodes: 'run `systemctl disable --now etcd && sync -f /etc` there, and the same for lockkeeper if it is installed',
   addFencedNodes: 'run `lockkeeper token create`, then `lockkeeper install member --rejoin --token-file -` on each'
 }
 

@@ -1,4 +1,5 @@
 /** Tests how two clusters with the same data become one again. Requires root, systemd, iproute2 and Go. */
+import assert from 'node:assert/strict'
 import t from 'tap'
 import type { FenceNotice, FenceReport } from '../../../src/api/schemas.ts'
 import { FENCES_PATH, ORDERS_PATH } from '../../../src/member/fencing/client.ts'
@@ -221,8 +222,14 @@ t.test('old members without a server that revive their cluster are reported', as
   await spare.mustRun('./lockkeeper restore --assume-lost --yes backup.tgz')
   await Promise.all([second, third].map(async machine => machine.boot()))
   await waitForMetric(spare, 1)
-  t.match(await spare.run(`lockkeeper fence --yes ${oldId}`), { code: 1, output: 'systemctl disable --now etcd' })
-  for (const machine of [second, third]) await machine.mustRun('systemctl disable --now etcd')
+  const refusal = await spare.run(`lockkeeper fence --yes ${oldId}`)
+  t.equal(refusal.code, 1)
+  const remedy = /`(systemctl disable .*?)`/.exec(refusal.output)?.[1] ?? assert.fail(refusal.output)
+  for (const machine of [second, third]) {
+    await machine.mustRun(remedy)
+    await machine.reboot()
+    t.notOk(await machine.check('systemctl is-enabled etcd'), `the remedy survives a power cut on ${machine.name}`)
+  }
   t.match(await spare.run(`lockkeeper fence --yes ${oldId}`), { code: 1, output: '--assume-lost' })
   await waitForMetric(spare, 1)
   await spare.mustRun(`lockkeeper fence --yes --assume-lost ${oldId}`)
