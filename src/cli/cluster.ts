@@ -64,10 +64,16 @@ export async function withClusterAccess<T> (
 
 /** Returns the remedy for a host on which no server has run. */
 async function suggestSetup (): Promise<string> {
-  if (await isGuardInstalled()) return 'The server is waiting for k0s. Start k0s, or check its log'
-  return await readK0sUnit() === undefined
-    ? 'Run this command on a node of the cluster, or specify its --data-dir or the cluster\'s --etcd-endpoints'
-    : 'To protect this k0s controller, run `lockkeeper install server --k0s` as root'
+  if (await isGuardInstalled()) {
+    return 'The server is waiting for k0s. Start k0s, or check its log. ' +
+      'If `lockkeeper install server --k0s` was interrupted, run it again'
+  }
+  if (await readK0sUnit() !== undefined) {
+    return 'To protect this k0s controller, run `lockkeeper install server --k0s` as root'
+  }
+  // A command that was interrupted early has left no trace.
+  return 'Run this command on a node of the cluster, or specify its --data-dir or the cluster\'s --etcd-endpoints. ' +
+    'If `lockkeeper install` or `lockkeeper restore` was interrupted on this host, run the same command again'
 }
 
 /** Runs `action` like {@link withClusterAccess}, and also provides a view cache and the admission policy. */

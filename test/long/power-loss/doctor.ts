@@ -5,9 +5,8 @@ import type { Job } from './cuts.ts'
 
 /** The commands in a finding that repair this host. Others only inspect it, or give a member up for lost. */
 const REMEDY = /(?<=`)(lockkeeper (install|uninstall|restore|fence|member (sync|unfence))|systemctl (re)?start)[^`]*/g
-/** A finding's message and its remediation. */
-const ERROR_FINDING = /^ERROR .*(\n .*)*/gm
-const NOTHING_INSTALLED = 'no server or member found'
+/** A finding's message and its remediation, or the error on a host that has nothing to examine. */
+const ERROR = /^ERROR .*(\n .*)*|cannot locate etcd: .*/gm
 
 type Log = (text: string) => void
 
@@ -39,9 +38,7 @@ async function readRemedies ({ host, lacksQuorum }: Job, log: Log): Promise<stri
   const { code, output } = await host.run('./lockkeeper doctor')
   if (code === 0) return []
   log(`doctor exited with code ${code}\n${output}`)
-  const hasRunningService = (await host.run('systemctl is-active etcd lockkeeper')).code === 0
-  if (output.includes(NOTHING_INSTALLED) && !hasRunningService) return []
-  const remedies = output.match(ERROR_FINDING)?.join().match(REMEDY) ?? []
+  const remedies = output.match(ERROR)?.join().match(REMEDY) ?? []
   if (remedies.length === 0) throw new Error(`doctor names no remedy: ${output}`)
   return remedies
 }
