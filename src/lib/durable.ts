@@ -162,7 +162,7 @@ export async function flushTree (directory: string): Promise<void> {
 export async function flushFileSystems (paths: readonly string[], signal: AbortSignal): Promise<void> {
   // Another user may replace a path with a link to a device. With this suffix, `sync` can only open a directory.
   const directories = paths.filter(existsSync).map(path => `${findDirectory(path)}/.`)
-  // Without operands, `sync` would wait for every file system, even one whose server is gone.
+  // Never run `sync` without operands: it would wait for every file system, even a dead network mount.
   if (directories.length === 0) return
   await promisify(execFile)('sync', ['-f', ...directories], { signal }).finally(() => { signal.throwIfAborted() })
 }
