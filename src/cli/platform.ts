@@ -36,9 +36,10 @@ export function chooseJoinPlatform (memberDir: MemberDir, isService: boolean): P
 
 /** Returns the remedy that starts the local server. In an attached cluster, a server has no member or platform. */
 export async function chooseServerStart (platform: Platform | undefined): Promise<string> {
-  if (platform !== undefined) return platform.remedies.startServer
   const isService = await isInstalled('server').catch(() => false)
-  return isService ? SYSTEMD_REMEDIES.startServer : START_SERVE
+  if (platform === undefined) return isService ? SYSTEMD_REMEDIES.startServer : START_SERVE
+  const isUninstalled = isServiceDir(platform.memberDir) && !isService
+  return isUninstalled ? 'run `lockkeeper install server`' : platform.remedies.startServer
 }
 
 /** `run` keeps its member in `member`. A joiner of that name is in `members/member`. */

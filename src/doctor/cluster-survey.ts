@@ -80,9 +80,10 @@ export async function runClusterChecks (
     // An expired CA causes most other findings, so it comes first.
     findings.unshift(...await checkCas(cluster, view, platform, api))
     findings.push(...await diagnoseRecovery(cluster, view, peerHttp), ...diagnoseProtection(protection, view))
-    // An unprotected local controller has a more specific finding.
-    const isExplained = protection?.controllers[0]?.state === 'unprotected'
-    if (server !== undefined && api?.ok === false && !isExplained) {
+    // These two have more specific findings, and starting the server would not help.
+    const isUnprotected = protection?.controllers[0]?.state === 'unprotected'
+    const isRemoved = findings.some(({ code }) => code === 'MemberRemoved')
+    if (server !== undefined && api?.ok === false && !isUnprotected && !isRemoved) {
       findings.push(apiFinding(server, api.message, startServer))
     }
     findings.push(

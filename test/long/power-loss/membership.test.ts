@@ -1,5 +1,6 @@
 /** Cuts the power while a host joins a cluster, leaves it, rejoins it, and is uninstalled. */
 import assert from 'node:assert/strict'
+import { readFindings } from '../../support/machines.ts'
 import { createToken } from '../restore/helpers.ts'
 import { bootHosts, installCluster, listInstalledFiles, reimage } from './cluster.ts'
 import type { Trio } from './cluster.ts'
@@ -38,6 +39,8 @@ testPowerLoss('changes of membership', async (t, cuts) => {
       async checkFinished () {
         await ledger.auditMembers(others)
         assert.equal(await listInstalledFiles(host), '')
+        const errors = (await readFindings(host, './lockkeeper')).filter(({ severity }) => severity === 'error')
+        assert.deepEqual(errors.map(({ code }) => code), ['MemberRemoved'])
       }
     })
     await reimage(host)

@@ -35,6 +35,14 @@ t.test('an operator who flushes nothing', async t => {
     await t.resolves(ledger.auditMembers([first]))
   })
 
+  await t.test('is told how to get back a server that was uninstalled', async t => {
+    await first.mustRun('./lockkeeper uninstall server')
+    const { remediation = '' } = (await readFindings(first)).find(({ code }) => code === 'JoinApiUnreachable') ?? {}
+    await first.mustRun(/`(.*?)`/.exec(remediation)?.[1] ?? assert.fail('doctor names no command'))
+    await first.reboot()
+    await t.resolves(ledger.auditMembers([first]))
+  })
+
   await t.test('can uninstall a join that was interrupted before it had etcd.service', async t => {
     await cutWhenWritten(second, `./lockkeeper install member ${await createToken(first)}`, '/etc/lockkeeper/token')
     t.match(await second.mustRun('./lockkeeper uninstall member'), 'Removed an interrupted install')
