@@ -10,7 +10,7 @@ import type { PlanEvent } from '../member/plan/context.ts'
 import { executePlan } from '../member/plan/plan.ts'
 import type { Planner } from '../member/plan/plan.ts'
 import { HOST_LOCK_DIR } from '../member/state/directory.ts'
-import { planLeftoverRemoval } from '../platforms/systemd/steps/leftovers.ts'
+import { listInstallerDirs, planLeftoverRemoval } from '../platforms/systemd/steps/leftovers.ts'
 import { requireSystemd } from '../platforms/systemd/systemctl.ts'
 import { confirm } from './confirm.ts'
 import { printErrorEvent } from './output/progress.ts'
@@ -76,7 +76,8 @@ export async function runInstaller (
 function withLeftoverRemoval (planner: Planner): Planner {
   return async context => {
     const plan = await planner(context)
-    return { ...plan, steps: [...plan.steps, ...await planLeftoverRemoval()] }
+    const removal = await planLeftoverRemoval(await listInstallerDirs())
+    return { ...plan, steps: [...plan.steps, ...removal] }
   }
 }
 

@@ -1,4 +1,5 @@
 /** Cuts the power while the only survivor of three members restores a backup, or its own data. */
+import assert from 'node:assert/strict'
 import { rejoin, waitUntilFenced } from '../restore/helpers.ts'
 import { bootHosts, findRunningCluster, installCluster } from './cluster.ts'
 import type { Trio } from './cluster.ts'
@@ -27,7 +28,9 @@ testPowerLoss('a lost quorum', async (t, cuts) => {
       async checkInterrupted () {
         // A restored member that starts at boot takes writes, so the rerun must keep its cluster.
         const clusterId = await findRunningCluster(host)
-        if (clusterId !== undefined && clusterId !== oldId) await restored.audit(host)
+        if (clusterId === undefined || clusterId === oldId) return
+        await restored.audit(host)
+        assert(!await host.check('test -e /etc/lockkeeper/token'), 'the restored member has the old cluster\'s token')
       },
       checkFinished: async () => restored.auditMembers([host])
     })

@@ -1,4 +1,4 @@
-/** Removes the temporary files and rollback copies of an interrupted installer. They may hold a token, or a program. */
+/** Removes the temporary files and rollback copies of an interrupted installer. They may hold a token. */
 import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { GUARD_DIR } from '../../../k0s/record.ts'
@@ -10,11 +10,15 @@ import { CONFIG_DIR } from '../units.ts'
 import { listBinDirs } from './bin-dir.ts'
 import { isReadOnly, isRollbackCopy } from './files.ts'
 
-/** Plans to remove the leftovers once the command has succeeded. Until then, an operator may need a previous version. */
-export async function planLeftoverRemoval (): Promise<Step[]> {
+/** Lists the directories in which the installer replaces and removes files. */
+export async function listInstallerDirs (): Promise<string[]> {
   const unitSubdirs = (await listNames(UNIT_DIR)).filter(name => /\.(d|wants)$/.test(name))
   const unitDirs = [UNIT_DIR, ...unitSubdirs.map(name => join(UNIT_DIR, name))]
-  const directories = [CONFIG_DIR, GUARD_DIR, ...unitDirs, ...await listBinDirs()]
+  return [CONFIG_DIR, GUARD_DIR, ...unitDirs, ...await listBinDirs()]
+}
+
+/** Plans to remove the leftovers once the command has succeeded. Until then, an operator may need an old version. */
+export async function planLeftoverRemoval (directories: readonly string[]): Promise<Step[]> {
   const paths = (await Promise.all(directories.map(listLeftovers))).flat()
   return paths.map(path => applyStep(`remove the leftover ${path}`, async ({ onCommit }) => {
     onCommit(async () => durable.removeTree(path))

@@ -1,0 +1,29 @@
+import t from 'tap'
+import * as durable from '../../../../src/lib/durable.ts'
+import type * as PlanModule from '../../../../src/member/plan/plan.ts'
+import { applyStep } from '../../../../src/member/plan/transaction.ts'
+import { scratchDirectory } from '../../../support/scratch.ts'
+
+t.test('the inputs of a plan are flushed before its restart is approved, except in a dry run', async t => {
+  const calls: string[] = []
+  const { executePlan } = await t.mockImport<typeof PlanModule>('../../../../src/member/plan/plan.ts', {
+    '../../../../src/lib/durable.ts':
+      { ...durable, flushFileSystems: async (paths: readonly string[]) => calls.push(`flush ${paths.join(' ')}`) }
+  })
+  const plan: PlanModule.Plan = {
+    inputs: ['/srv/etcd', '/etc'],
+    steps: [applyStep('restart', async () => { calls.push('restart') })],
+    async restartGuard (apply) {
+      calls.push('approve')
+      await apply(undefined)
+    },
+    summarize: async () => ''
+  }
+  const { signal } = new AbortController()
+  const options = { lockDir: scratchDirectory(t), signal, onEvent: () => undefined, confirm: async () => undefined }
+
+  await executePlan(async () => plan, { ...options, dryRun: true })
+  t.same(calls.splice(0), ['approve'])
+  await executePlan(async () => plan, { ...options, dryRun: false })
+  t.same(calls, ['flush /srv/etcd /etc', 'approve', 'restart'])
+})
