@@ -67,6 +67,7 @@ jobs:
         include:
           - { k0s: v1.28.14+k0s.0, suite: k0s/original-report }
           - { k0s: v1.36.3+k0s.2, suite: k0s }
+          - { k0s: v1.36.3+k0s.2, suite: power-loss/k0s }
     steps:
       - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
         with: { persist-credentials: false }
