@@ -138,10 +138,13 @@ async function bootMachine (
     // --pdeathsig stops the machine even if the test process crashes.
     const args = ['--pdeathsig=KILL', ...nsenter, disks.nsenterOption, ...script]
     if (canRunKubelet) args.push('kubelet')
-    launcher = spawn('setpriv', args, { stdio: 'ignore' })
+    launcher = spawn('setpriv', args, { stdio: ['ignore', 'ignore', 'pipe'] })
+    let stderr = ''
+    launcher.stderr!.on('data', chunk => { stderr += String(chunk) })
     // The launcher eventually execs `unshare`, whose only child execs systemd.
     const childrenFile = `/proc/${launcher.pid}/task/${launcher.pid}/children`
     await until(`${name} has booted`, async () => {
+      if (launcher.exitCode !== null) throw new Error(`boot.sh exited with code ${launcher.exitCode}: ${stderr}`)
       const pid = (await readFile(childrenFile, 'utf8')).trim()
       if (await readFile(`/proc/${pid}/comm`, 'utf8') === 'systemd\n') systemdPid = pid
       return targetState.test((await run('systemctl is-system-running')).output)
