@@ -1,25 +1,30 @@
 /** Reports an install or a restore that was interrupted, as by a power failure, and that nothing else will finish. */
-import { isHalfApplied, isRestoreRunning } from '../member/fencing/restore-record.ts'
+import { HALF_APPLIED_HINT, isHalfApplied, isRestoreRunning } from '../member/fencing/restore-record.ts'
 import type { MissingService, Platform } from '../member/platform.ts'
+import { unfinishedRestoreHint } from '../member/remedies.ts'
 import type { Remedies } from '../member/remedies.ts'
+import { readMoveAsideId } from '../member/state/member-file.ts'
 import { findUnfinishedRestore } from '../restore/source.ts'
 import { errorFinding, warningFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
+
+const RESTORE_MESSAGE = 'A restore on this host was interrupted.'
 
 export interface InterruptionFacts {
   /** `half-applied` if the member cannot start, because its files are those of two clusters. */
   readonly restore: 'none' | 'unfinished' | 'half-applied'
   readonly missingService: MissingService | undefined
+  /** The value of --move-aside that selects the local member. */
+  readonly memberId: string
 }
 
 /** Names the command that finishes the work. A restore also installs the services, so it takes precedence. */
-export function diagnoseInterruption ({ restore, missingService }: InterruptionFacts, remedies: Remedies): Finding[] {
-  if (restore !== 'none') {
-    const keepsMemberDown = restore === 'half-applied' || missingService === 'member'
-    const createFinding = keepsMemberDown ? errorFinding : warningFinding
-    const remediation = 'To finish it, run the same `lockkeeper restore` command again. If you have chosen another ' +
-      'cluster since, join that one instead.'
-    return [createFinding('RestoreIncomplete', 'A restore on this host was interrupted.', remediation)]
+export function diagnoseInterruption (facts: InterruptionFacts, remedies: Remedies): Finding[] {
+  const { restore, missingService, memberId } = facts
+  if (restore === 'half-applied') return [errorFinding('RestoreIncomplete', RESTORE_MESSAGE, `${HALF_APPLIED_HINT}.`)]
+  if (restore === 'unfinished') {
+    const createFinding = missingService === 'member' ? errorFinding : warningFinding
+    return [createFinding('RestoreIncomplete', RESTORE_MESSAGE, `${unfinishedRestoreHint(memberId, remedies)}.`)]
   }
   const remediation = `If an install was interrupted, ${remedies.start} again, with the same options.`
   switch (missingService) {
@@ -36,7 +41,7 @@ export async function surveyInterruption (
   { memberDir, findMissingService }: Pick<Platform, 'memberDir' | 'findMissingService'>
 ): Promise<InterruptionFacts | undefined> {
   if (await isRestoreRunning(memberDir)) return undefined
-  const missingService = await findMissingService?.()
-  if (await isHalfApplied(memberDir)) return { restore: 'half-applied', missingService }
-  return { restore: await findUnfinishedRestore(memberDir) === undefined ? 'none' : 'unfinished', missingService }
+  const facts = { missingService: await findMissingService?.(), memberId: await readMoveAsideId(memberDir) }
+  if (await isHalfApplied(memberDir)) return { ...facts, restore: 'half-applied' }
+  return { ...facts, restore: await findUnfinishedRestore(memberDir) === undefined ? 'none' : 'unfinished' }
 }

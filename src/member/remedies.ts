@@ -65,3 +65,9 @@ export function moveHint (remedies: Remedies): string {
   return `To move the member to another address, ${remedies.move}. That needs quorum, so if most hosts have new ` +
     'addresses, see "The hosts have new addresses" in docs/runbooks.md instead'
 }
+
+/** Says how to finish or abandon a restore that was interrupted after its files were in place. */
+export function unfinishedRestoreHint (memberId: string, remedies: Remedies): string {
+  return 'To finish it, run the same `lockkeeper restore` command again. If you have chosen another cluster since, ' +
+    `${remedies.rejoin(memberId)} instead`
+}

@@ -7,6 +7,7 @@ import type { CopyReason } from './copy-rules.ts'
 import { compareSurvivors, describeMemberList } from './rules.ts'
 import type { RestoreFacts, Survey } from './rules.ts'
 import type { RestoreSource } from './source.ts'
+import type { SurveyedCluster } from './survey.ts'
 
 /**
  * Lists the clusters that can be fenced, and the addresses to which the servers will keep sending their notices.
@@ -100,12 +101,7 @@ function describeCopy ({ source: { copyReason, cas } }: DescribedFacts, { hasNew
 
 function describeFencing ({ source, clusters }: DescribedFacts, { isDrill, stopsServing }: RestoreChoices): string[] {
   if (isDrill) return ['Do not fence the original cluster. Keep its clients away from this one.']
-  const lines = clusters.map(({ clusterId, ca, peerUrls }) => {
-    const members = peerUrls.join(', ')
-    if (ca.key === undefined) return `Cluster ${clusterId} cannot be fenced without its CA key. First stop: ${members}.`
-    const condition = stopsServing ? ', even if it is serving' : ' unless it is serving'
-    return `Fence cluster ${clusterId}${condition}: ${members}.`
-  })
+  const lines = clusters.map(cluster => describeTarget(cluster, stopsServing))
   if (source.copyReason !== undefined) return lines
   if (source.format !== 'local') lines.push(`${describeMemberList(source)}.`)
   if (source.clusterId === undefined) {
@@ -114,6 +110,16 @@ function describeFencing ({ source, clusters }: DescribedFacts, { isDrill, stops
     lines.push('If this backup was restored before, that cluster is fenced only if it uses one of these addresses.')
   }
   return lines
+}
+
+/** Says what the restore does to a cluster that it supersedes. */
+export function describeTarget (
+  { clusterId, ca, peerUrls }: Pick<SurveyedCluster, 'clusterId' | 'ca' | 'peerUrls'>, stopsServing: boolean
+): string {
+  const members = peerUrls.join(', ')
+  if (ca.key === undefined) return `Cluster ${clusterId} cannot be fenced without its CA key. First stop: ${members}.`
+  const condition = stopsServing ? ', even if it is serving' : ' unless it is serving'
+  return `Fence cluster ${clusterId}${condition}: ${members}.`
 }
 
 function formatSettings (settings: Settings): string[] {

@@ -3,6 +3,7 @@ import * as durable from '../lib/durable.ts'
 import { UsageError } from '../lib/errors.ts'
 import { releasePreferredPorts } from '../lib/free-port.ts'
 import type { MemberIdentity } from '../member/bootstrap/staging.ts'
+import { isHalfApplied } from '../member/fencing/restore-record.ts'
 import type { RestoreRecord } from '../member/fencing/restore-record.ts'
 import type { PlanContext } from '../member/plan/context.ts'
 import type { Plan } from '../member/plan/plan.ts'
@@ -12,7 +13,7 @@ import type { MemberDir } from '../member/state/directory.ts'
 import { asMemberOwner } from '../member/state/member-file.ts'
 import { isSameCa } from '../pki/authority.ts'
 import type { ClusterPki } from '../pki/cluster-pki.ts'
-import { chooseSettings, describeRestore, listTargets } from './choices.ts'
+import { chooseSettings, describeRestore, describeTarget, listTargets } from './choices.ts'
 import { checkOldClusters, clearDrill, listKnownClusters } from './clearance.ts'
 import type { Clearance } from './clearance.ts'
 import { commitRestore, completeRestore } from './commit.ts'
@@ -38,6 +39,12 @@ interface MemberOnDisk {
   readonly local?: LocalCluster | undefined
   /** A member from outside this platform's nodes, whose cluster the restore leaves alone. */
   readonly copy?: LocalCluster | undefined
+}
+
+interface InterruptedRun {
+  readonly record: RestoreRecord
+  /** True if its result is a copy of the source's cluster. */
+  readonly isCopy: boolean
 }
 
 /** What preflight has chosen and learned. */
@@ -73,8 +80,8 @@ export async function planRestore (request: RestoreRequest, context: PlanContext
   if (interrupted !== undefined && newerImport === undefined) {
     await backup?.file?.close()
     await checkResumedAddress(host)
-    const wasCopy = interrupted.request === identifyRun(request, backup, true)
-    return planResume(request, wasCopy ? NO_SOURCE : backup ?? NO_SOURCE, interrupted, context)
+    const { record, isCopy } = interrupted
+    return planResume(request, isCopy ? NO_SOURCE : backup ?? NO_SOURCE, record, context)
   }
 
   if (isDrill) await requireSpareHost(host)
@@ -98,15 +105,21 @@ function identifyRun (request: RestoreRequest, backup: RestoreSource | undefined
   return JSON.stringify([backup?.id ?? LOCAL_DATA_ID, newCa, pkiDir, isDrill, isForced, isCopy])
 }
 
-/** Returns the record of an earlier run of the same command that did not finish. */
+/** Returns an earlier run of the same command that did not finish. */
 async function findInterruptedRun (
   request: RestoreRequest, backup: RestoreSource | undefined, { copy }: MemberOnDisk
-): Promise<RestoreRecord | undefined> {
-  const record = await findUnfinishedRestore(request.host.memberDir)
-  const ids = [identifyRun(request, backup, false), identifyRun(request, backup, true)]
-  if (record === undefined || !ids.includes(record.request)) return undefined
+): Promise<InterruptedRun | undefined> {
+  const { memberDir } = request.host
+  const record = await findUnfinishedRestore(memberDir)
+  if (record === undefined) return undefined
   const cameWithCopy = record.clusterId === copy?.clusterId
-  return cameWithCopy ? undefined : record
+  if (cameWithCopy) return undefined
+  // A half-applied restore has stopped no other member yet, so the operator may still withdraw --force.
+  const requests = await isHalfApplied(memberDir) ? [request, { ...request, isForced: true }] : [request]
+  for (const isCopy of [false, true]) {
+    if (requests.some(each => identifyRun(each, backup, isCopy) === record.request)) return { record, isCopy }
+  }
+  return undefined
 }
 
 async function requireSpareHost (host: RestoreHost): Promise<void> {
@@ -159,7 +172,7 @@ async function planNewRestore (restore: Restore, preflight: Preflight): Promise<
     commitStep(host.memberDir),
     ...finish.steps
   ]
-  const stopsServing = isForced || host.arbiter.isBinding
+  const stopsServing = stopsServingClusters(restore.request)
   const { destination } = host.wording
   const choices = { ...identity, settings, hasNewCa, isDrill, isForced, stopsServing, destination }
   const preview = describeRestore({ ...facts, source }, choices)
@@ -175,7 +188,8 @@ async function planResume (
   const known = record.targets.map(target => ({ ...target, memberLists: [target.peerUrls] }))
   const snapshotPeerUrls = listSnapshotPeerUrls(source)
   const action = `Finish the interrupted restore of cluster ${record.clusterId}.`
-  const preview = [action, RESUME_NOTE, host.wording.destination]
+  const fencing = record.targets.map(target => describeTarget(target, stopsServingClusters(request)))
+  const preview = [action, RESUME_NOTE, host.wording.destination, ...fencing]
   const finish = planFinish({ host, isDrill, isForced, hasNewCa, known, snapshotPeerUrls, isResumed: true })
 
   const needsEvidence = await host.arbiter.isPending(record) && !isDrill
@@ -183,6 +197,10 @@ async function planResume (
   const subject = { host, source, local: undefined, peerUrl }
   const { question, recheckSteps } = await checkOldClusters(request, known, subject, context)
   return { preview, question, steps: [...recheckSteps, ...finish.steps], summarize: finish.summarize }
+}
+
+function stopsServingClusters ({ isForced, host }: RestoreRequest): boolean {
+  return isForced || host.arbiter.isBinding
 }
 
 /** Describes the member to stage. */

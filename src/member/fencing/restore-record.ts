@@ -15,6 +15,10 @@ import { FENCE_TARGET } from './records.ts'
 
 const RECORD_FILE = 'restore.json'
 
+/** The remedy for a half-applied restore. Only `restore` can put such files in order, even to abandon them. */
+export const HALF_APPLIED_HINT = 'Run the same `lockkeeper restore` command again. If you have chosen another ' +
+  'cluster since, omit any --force: the restore then yields if it finds that one serving, and says how to join it'
+
 const RESTORE_RECORD = {
   type: 'object',
   properties: {
@@ -69,7 +73,7 @@ export async function removeRestoreRecord (memberDir: MemberDir): Promise<void> 
 export async function checkRestoreComplete (memberDir: MemberDir): Promise<void> {
   if (!await isHalfApplied(memberDir)) return
   throw new JoinError('RestoreIncomplete', `cannot start the member in ${memberDir.path}: a restore was interrupted. ` +
-    'Run the same `lockkeeper restore` command again')
+    HALF_APPLIED_HINT)
 }
 
 /** Reports whether a restore is unfinished, and its command is still running. */

@@ -21,7 +21,7 @@ t.test('an interruption is an error only if it keeps the member down', async t =
     ['half-applied', undefined, 'error RestoreIncomplete']
   ]
   for (const [restore, missingService, expected] of cases) {
-    const [finding] = diagnoseInterruption({ restore, missingService }, SYSTEMD_REMEDIES)
+    const [finding] = diagnoseInterruption({ restore, missingService, memberId: '1' }, SYSTEMD_REMEDIES)
     t.equal(finding && `${finding.severity} ${finding.code}`, expected, `${restore}, ${missingService ?? 'installed'}`)
   }
 })

@@ -293,6 +293,32 @@ t.test('a resumed restore does not start beside a cluster that has recovered', a
   t.same(site.actions, [])
 })
 
+t.test('a forced restore that was interrupted right after its commit', async t => {
+  await createSite(t, SILENT)
+  const plan = await site.plan({ isForced: true })
+  const commitIndex = plan.steps.findIndex(({ description }) => description === 'commit to the restore')
+  await apply({ ...plan, steps: plan.steps.slice(0, commitIndex + 1) })
+  site.clusters = [SERVING]
+
+  await t.test('names the cluster that a rerun would stop', async t => {
+    t.match((await site.plan({ isForced: true })).preview?.join('\n'), 'Fence cluster a, even if it is serving')
+  })
+
+  await t.test('yields to that cluster if the rerun omits --force', async t => {
+    await t.rejects(site.restore(), { code: 'ClusterHasQuorum' })
+    t.same(site.actions, ['stop'])
+    t.has(await readFence(site.memberDir, RESTORED), { cause: 'command', notice: { supersededBy: 'a' } })
+    t.equal(await readRestoreRecord(site.memberDir), undefined)
+  })
+})
+
+t.test('a restore that has sent its orders is not resumed without --force', async t => {
+  await createSite(t, SERVING)
+  site.onStart = fail
+  await t.rejects(site.restore({ isForced: true }))
+  await t.rejects(site.plan(), { code: 'ClusterHasQuorum' })
+})
+
 t.test('a forced restore of an unrelated backup replaces only the local cluster', async t => {
   await createSite(t, SERVING, cluster({ ca, clusterId: 'f', peerUrls: [PRODUCTION], quorum: 'present' }))
   site.backup = UNRELATED
