@@ -19,7 +19,8 @@ export interface FenceExplanation {
  */
 export function describeService (notice: FenceNotice, servedAtMs: number): string {
   const { clusterId, supersededBy } = notice
-  const caveat = `Cluster ${supersededBy} has only the data that it was restored from, and its own writes`
+  // A notice does not say which cluster is the original. A restored one may have yielded to it.
+  const caveat = `If cluster ${supersededBy} comes from a restore, it has only that data and its own writes`
   if (servedAtMs === NEVER) return caveat
   const servedAt = new Date(servedAtMs).toISOString()
   if (servedAtMs < issueTimeMs(notice)) return `Cluster ${clusterId} last served at about ${servedAt}. ${caveat}`

@@ -1,5 +1,6 @@
 import { existsSync } from 'node:fs'
 import { isListening, toLocalPeerUrl } from '../../member/etcd/urls.ts'
+import { readFence } from '../../member/fencing/files.ts'
 import type { MissingService } from '../../member/platform.ts'
 import { findMemberCas } from '../../member/state/certificates.ts'
 import type { MemberDir } from '../../member/state/directory.ts'
@@ -17,6 +18,7 @@ export async function findMissingService (memberDir: MemberDir): Promise<Missing
   return decideMissingService({
     isManagedByInstaller: existsSync(BIN_DIR_FILE),
     member: {
+      isFenced: await readFence(memberDir, member) !== undefined,
       isEnabled: isEnabled('member'),
       hasChecksum: existsSync(checksumPath('member')),
       isListening: await isListening(toLocalPeerUrl(member))

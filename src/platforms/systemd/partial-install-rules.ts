@@ -6,6 +6,7 @@ export interface SetupFacts {
   /** False if the operator has uninstalled the services, or manages them by hand. */
   readonly isManagedByInstaller: boolean
   readonly member: {
+    readonly isFenced: boolean
     readonly isEnabled: boolean
     /** The installer writes the checksum last, so a member that an operator has disabled still has one. */
     readonly hasChecksum: boolean
@@ -23,7 +24,7 @@ export interface SetupFacts {
 /** Returns the service that an active member needs, and that an interrupted install did not set up. */
 export function decideMissingService (facts: SetupFacts): MissingService | undefined {
   const { isManagedByInstaller, member, server } = facts
-  if (!isManagedByInstaller) return undefined
+  if (!isManagedByInstaller || member.isFenced) return undefined
   const isMemberSetUp = member.isEnabled || member.hasChecksum
   if (!isMemberSetUp) return member.isListening ? undefined : 'member'
   const wasServerSetUp = server.isEnabled || server.hasRun

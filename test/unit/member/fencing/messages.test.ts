@@ -10,7 +10,7 @@ t.test('a notice is described with both clusters, the new one\'s address and the
 })
 
 t.test('the successor is never said to have the writes of the old cluster', async t => {
-  t.match(describeService(notice, NEVER), /^Cluster b2 has only [^\d]*$/, 'an unknown time is omitted')
-  t.match(describeService(notice, 1_000), /a1 .*T00:00:01.* b2 has only /)
+  t.match(describeService(notice, NEVER), /^If cluster b2 .* has only [^\d]*$/, 'an unknown time is omitted')
+  t.match(describeService(notice, 1_000), /a1 .*T00:00:01.* b2 .* has only /)
   t.match(describeService(notice, 2_000), /a1 .*T00:00:02.* each /)
 })

@@ -4,15 +4,16 @@ import { decideMissingService, isPartialInstall } from '../../../../src/platform
 import type { SetupFacts, UnitFacts } from '../../../../src/platforms/systemd/partial-install-rules.ts'
 
 t.test('a service is missing only if the installer never set it up', async t => {
-  const member = { isEnabled: false, hasChecksum: false, isListening: false }
+  const member = { isFenced: false, isEnabled: false, hasChecksum: false, isListening: false }
   const server = { isExpected: true, isEnabled: false, hasRun: false }
-  const running = { isEnabled: true, hasChecksum: true, isListening: true }
+  const running = { isFenced: false, isEnabled: true, hasChecksum: true, isListening: true }
   const formerServer = { ...server, hasRun: true }
   const cases: ReadonlyArray<readonly [string, Partial<SetupFacts>, MissingService | undefined]> = [
     ['interrupted before etcd.service', {}, 'member'],
     ['interrupted before the checksum', { member: { ...member, isEnabled: true } }, 'server'],
     ['interrupted before the server', { member: running }, 'server'],
     ['uninstalled, or managed by hand', { isManagedByInstaller: false }, undefined],
+    ['a restore has yielded', { member: { ...member, isFenced: true } }, undefined],
     ['another process runs the member', { member: { ...member, isListening: true } }, undefined],
     ['both services were disabled', { member: { ...member, hasChecksum: true }, server: formerServer }, undefined],
     ['the server has yet to start', { member: running, server: { ...server, isEnabled: true } }, undefined],
