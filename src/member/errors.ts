@@ -62,7 +62,7 @@ export type JoinErrorCode =
   | 'PeerUntrusted' // The other members' certificates fail verification.
   | 'ClusterIdMismatch' // The local etcd is not in the cluster that admitted it.
   | 'ClusterSuperseded' // A restore fenced the member.
-  | 'RestoreIncomplete' // `restore` was interrupted while it was replacing the member's files.
+  | 'RestoreIncomplete' // `restore` was interrupted after its commit.
   | 'MemberNotFound' // `leave` or `member sync` found no member that was started from the data directory.
 
 /** A usage error of `join` or `leave`. */

@@ -33,6 +33,7 @@ import { inspectMemberData } from './preflight/data.ts'
 import type { ExistingData } from './preflight/data.ts'
 import { checkAdoptable, checkCanJoin, checkSameCluster, checkSameIdentity } from './preflight/join.ts'
 import { checkCanRejoin } from './preflight/rejoin.ts'
+import { checkInterruptedRestore } from './preflight/restore.ts'
 import { requireDataNotInUse } from './preflight/running.ts'
 import { listUnitChecks } from './preflight/unit.ts'
 import { checkUpgrade } from './preflight/upgrade.ts'
@@ -82,6 +83,8 @@ export interface MemberRequest extends EtcdBinaryRequest {
   /** The options of the join API beside the member. Undefined if this host has a server for another etcd. */
   readonly server: ServerRequest | undefined
   readonly dryRun: boolean
+  /** Set if `restore` is installing the member that it has created. */
+  readonly isRestoring?: true
 }
 
 /** What preflight has learned about this host. */
@@ -99,6 +102,7 @@ interface Host {
  */
 export async function planMemberInstall (given: MemberRequest, context: PlanContext): Promise<Plan> {
   const memberDir = new MemberDir(await resolveDataDir('member', given.dataDir, SERVICE_USER))
+  if (given.isRestoring !== true) await checkInterruptedRestore(memberDir, given)
   const request = given.rejoin ? await prepareRejoin(given, memberDir, context) : given
   const program = await planProgram(SERVICE_USER, request.binDir)
   const existing = await inspectMemberData(memberDir, request.moveAside)

@@ -46,3 +46,18 @@ export function isPartialInstall ({ hasSyncUnit, hasMemberUnit, isMemberEnabled,
   const mayHaveMember = hasMemberUnit || isMemberEnabled || memberStatus !== 'stopped'
   return hasSyncUnit && !mayHaveMember
 }
+
+export interface RestoreTakeoverFacts {
+  /** True if an interrupted restore has put its files in place. */
+  readonly hasUnfinishedRestore: boolean
+  readonly isMemberEnabled: boolean
+  readonly willMoveAside: boolean
+}
+
+/**
+ * Reports whether an install would start a restored cluster that nothing else starts. Only `restore` may do that,
+ * because it first checks that the old cluster has not recovered.
+ */
+export function wouldStartRestoredCluster (facts: RestoreTakeoverFacts): boolean {
+  return facts.hasUnfinishedRestore && !facts.isMemberEnabled && !facts.willMoveAside
+}

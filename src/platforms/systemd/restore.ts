@@ -66,7 +66,7 @@ export async function openSystemdHost (member: MemberRequest & { server: ServerR
     async start (_record, transaction) {
       transaction.signal.throwIfAborted()
       transaction.onEvent({ kind: 'step', phase: 'apply', message: 'set up the services' })
-      const install = await planMemberInstall(member, transaction)
+      const install = await planMemberInstall({ ...member, isRestoring: true }, transaction)
       // A resumed restore has not flushed these yet.
       await durable.flushFileSystems(install.inputs ?? [], transaction.signal)
       await runSteps(install.steps, transaction)

@@ -1,6 +1,8 @@
 import t from 'tap'
 import type { MissingService } from '../../../../src/member/platform.ts'
-import { decideMissingService, isPartialInstall } from '../../../../src/platforms/systemd/partial-install-rules.ts'
+import {
+  decideMissingService, isPartialInstall, wouldStartRestoredCluster
+} from '../../../../src/platforms/systemd/partial-install-rules.ts'
 import type { SetupFacts, UnitFacts } from '../../../../src/platforms/systemd/partial-install-rules.ts'
 
 t.test('a service is missing only if the installer never set it up', async t => {
@@ -37,4 +39,17 @@ t.test('an install is partial only if there is no sign of etcd.service', async t
     ['the unit was deleted, but is waiting for quorum', { memberStatus: 'starting' }, false]
   ]
   for (const [name, facts, expected] of cases) t.equal(isPartialInstall({ ...partial, ...facts }), expected, name)
+})
+
+t.test('an install would start a restored cluster only if it keeps the data, and no boot would start it', async t => {
+  const interrupted = { hasUnfinishedRestore: true, isMemberEnabled: false, willMoveAside: false }
+  const cases = [
+    ['on a spare host', {}, true],
+    ['without a restore', { hasUnfinishedRestore: false }, false],
+    ['an upgrade of a restored member that starts at boot', { isMemberEnabled: true }, false],
+    ['a rejoin', { willMoveAside: true }, false]
+  ] as const
+  for (const [name, facts, expected] of cases) {
+    t.equal(wouldStartRestoredCluster({ ...interrupted, ...facts }), expected, name)
+  }
 })

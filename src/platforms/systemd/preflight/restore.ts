@@ -1,0 +1,30 @@
+import { JoinError } from '../../../member/errors.ts'
+import { checkRestoreComplete } from '../../../member/fencing/restore-record.ts'
+import { unfinishedRestoreHint } from '../../../member/remedies.ts'
+import type { MemberDir } from '../../../member/state/directory.ts'
+import { asMemberOwner, readMoveAsideId } from '../../../member/state/member-file.ts'
+import { findUnfinishedRestore } from '../../../restore/source.ts'
+import { wouldStartRestoredCluster } from '../partial-install-rules.ts'
+import { SYSTEMD_REMEDIES } from '../platform.ts'
+import { entryExists } from '../steps/files.ts'
+import { enablementLinkPath } from '../systemctl.ts'
+import { SERVICES } from '../units.ts'
+
+/**
+ * Checks that `install member` would not take over from an interrupted restore.
+ * @throws JoinError with the code `RestoreIncomplete`
+ */
+export async function checkInterruptedRestore (
+  memberDir: MemberDir, { rejoin, moveAside }: { readonly rejoin: boolean, readonly moveAside?: string | undefined }
+): Promise<void> {
+  const isMemberEnabled = await entryExists(enablementLinkPath(SERVICES.member.name))
+  await asMemberOwner(memberDir, async () => {
+    await checkRestoreComplete(memberDir)
+    const hasUnfinishedRestore = await findUnfinishedRestore(memberDir) !== undefined
+    const memberId = await readMoveAsideId(memberDir)
+    const willMoveAside = rejoin || moveAside === memberId
+    if (!wouldStartRestoredCluster({ hasUnfinishedRestore, isMemberEnabled, willMoveAside })) return
+    throw new JoinError('RestoreIncomplete', `cannot install the member in ${memberDir.path}: it is from a restore ` +
+      `that was interrupted, and could be a second cluster. ${unfinishedRestoreHint(memberId, SYSTEMD_REMEDIES)}`)
+  })
+}
