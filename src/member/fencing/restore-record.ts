@@ -13,7 +13,7 @@ import { HOST_LOCK_DIR, INSTALLER_LOCK } from '../state/directory.ts'
 import type { MemberDir } from '../state/directory.ts'
 import { FENCE_TARGET } from './records.ts'
 
-const RECORD_FILE = 'restore.json'
+export const RESTORE_RECORD_FILE = 'restore.json'
 
 /** The remedy for a half-applied restore. Only `restore` can put such files in order, even to abandon them. */
 export const HALF_APPLIED_HINT = 'Run the same `lockkeeper restore` command again. If you have chosen another ' +
@@ -50,7 +50,7 @@ export type RestoreRecord = FromSchema<typeof RESTORE_RECORD>
  * @throws JoinError if it is malformed, because the files may then come from two different clusters
  */
 export async function readRestoreRecord (memberDir: MemberDir): Promise<RestoreRecord | undefined> {
-  const path = memberDir.join(RECORD_FILE)
+  const path = memberDir.join(RESTORE_RECORD_FILE)
   return readJsonFile(path, parseRecord, () => {
     throw new JoinError('RestoreIncomplete', `cannot read ${path}: it is malformed. Delete it, and restore again`)
   })
@@ -58,12 +58,12 @@ export async function readRestoreRecord (memberDir: MemberDir): Promise<RestoreR
 
 /** Writes the record atomically. In a staging directory, it marks the contents as complete. */
 export async function writeRestoreRecord (memberDir: MemberDir, record: RestoreRecord): Promise<void> {
-  await writeStateFile(memberDir.join(RECORD_FILE), record)
+  await writeStateFile(memberDir.join(RESTORE_RECORD_FILE), record)
 }
 
 /** Marks a restore as finished. */
 export async function removeRestoreRecord (memberDir: MemberDir): Promise<void> {
-  await durable.remove(memberDir.join(RECORD_FILE))
+  await durable.remove(memberDir.join(RESTORE_RECORD_FILE))
 }
 
 /**

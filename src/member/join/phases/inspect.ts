@@ -3,7 +3,7 @@ import { MemberUsageError } from '../../errors.ts'
 import { selectBinary } from '../../etcd/binary.ts'
 import type { EtcdBinary } from '../../etcd/binary.ts'
 import { isListening, toLocalPeerUrl } from '../../etcd/urls.ts'
-import { checkRestoreComplete } from '../../fencing/restore-record.ts'
+import { checkRestoreComplete, removeRestoreRecord } from '../../fencing/restore-record.ts'
 import { isUnrecognized } from '../../identity/addresses.ts'
 import { rejoinHint } from '../../remedies.ts'
 import { moveEtcdDataAside } from '../../state/directory.ts'
@@ -82,11 +82,13 @@ export async function applyMoveAside (context: JoinContext): Promise<void> {
 /**
  * Moves a member's data aside, so that the next start joins as a new member.
  * @throws MemberUsageError if the member is still running
+ * @throws JoinError if a restore is half applied
  */
 export async function moveMemberAside (
   context: Pick<JoinContext, 'memberDir' | 'platform' | 'extraFlags' | 'onEvent'>
 ): Promise<void> {
   const { memberDir, extraFlags } = context
+  await checkRestoreComplete(memberDir)
   const member = await readMemberFile(memberDir)
   const mayBeCopy = isAdmitted(member) && await isUnrecognized(context.platform, member)
   const isLocal = member === undefined || (isLocalPeerUrl(member, extraFlags) && !mayBeCopy)
@@ -95,6 +97,8 @@ export async function moveMemberAside (
       `cannot apply --move-aside: a process is listening at ${member.peerUrl}. Stop etcd first`)
   }
   await moveEtcdDataAside(context)
+  // This abandons any unfinished restore. Its record holds CA keys, which the new member may not be granted.
+  await removeRestoreRecord(memberDir)
   // The directory may be a copy from another host. Forget its identity so that the original is not reported as lost.
   if (!isLocal) await removeMemberFile(memberDir)
   if (member?.phase === 'left') await writeMemberFile(memberDir, withoutMembership(member))

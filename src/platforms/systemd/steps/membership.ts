@@ -7,6 +7,7 @@ import { BACKUP_DIR } from '../../../member/backup/schedule.ts'
 import type { ExtraFlags } from '../../../member/etcd/config.ts'
 import type { JoinEventListener } from '../../../member/events.ts'
 import { FENCING_FILES } from '../../../member/fencing/files.ts'
+import { RESTORE_RECORD_FILE } from '../../../member/fencing/restore-record.ts'
 import { leaveCluster } from '../../../member/join/leave.ts'
 import { moveMemberAside } from '../../../member/join/phases/inspect.ts'
 import { findRemovalEvidence } from '../../../member/join/removal.ts'
@@ -26,7 +27,9 @@ import { systemdPlatform } from '../platform.ts'
 import { pinDirectory } from './data-dir.ts'
 
 /** The joiner's entries in the member directory, apart from etcd's data. */
-const STATE_ENTRIES = ['member.json', CLUSTER_CACHE_FILE, SCHEDULE_FILE, LAST_GOOD_FILE, ...FENCING_FILES, 'pki']
+const STATE_ENTRIES = [
+  'member.json', CLUSTER_CACHE_FILE, SCHEDULE_FILE, LAST_GOOD_FILE, ...FENCING_FILES, RESTORE_RECORD_FILE, 'pki'
+]
 /** Allows for other joiners that hold the join lock, and for etcd's five-second pause after a membership change. */
 const LEAVE_TIMEOUT_MS = 30_000
 
