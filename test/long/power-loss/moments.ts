@@ -85,6 +85,14 @@ export async function runUntil (machines: readonly Machine[], command: string, m
   return { fault, code, output: await output, changes }
 }
 
+/** Runs a command, cuts the power as soon as a file appears, and boots the machine. */
+export async function cutWhenWritten (machine: Machine, command: string, path: string): Promise<void> {
+  const moment = { triggers: [`host:${path} (1)`], delayMs: 0, fault: 'power cut that keeps the journal' } as const
+  const { fault, output } = await runUntil([machine], command, moment)
+  if (fault === undefined) throw new Error(`\`${command}\` has not written ${path}:\n${output}`)
+  await machine.boot()
+}
+
 /**
  * Names each change after its machine, its file, and how often that file has changed so far.
  * @returns a function that stops watching

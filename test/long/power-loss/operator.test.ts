@@ -6,17 +6,9 @@ import { bootMachines, readFindings } from '../../support/machines.ts'
 import type { Machine } from '../../support/machines.ts'
 import { createToken } from '../restore/helpers.ts'
 import { copyPrograms, Ledger, listInstalledFiles, reimage } from './cluster.ts'
-import { runUntil } from './moments.ts'
+import { cutWhenWritten } from './moments.ts'
 
 buildExecutable()
-
-/** Runs a command, cuts the power as soon as a file appears, and boots the machine. */
-async function cutWhenWritten (machine: Machine, command: string, path: string): Promise<void> {
-  const moment = { triggers: [`host:${path} (1)`], delayMs: 0, fault: 'power cut that keeps the journal' } as const
-  const { fault, output } = await runUntil([machine], command, moment)
-  if (fault === undefined) throw new Error(`\`${command}\` has not written ${path}:\n${output}`)
-  await machine.boot()
-}
 
 t.test('an operator who flushes nothing', async t => {
   const machines = await bootMachines(t, 2)
