@@ -159,9 +159,8 @@ async function planSteps (request: MemberRequest, host: Host, context: PlanConte
     ...sync.configure,
     // If this run is interrupted, `uninstall` removes the token only together with a unit.
     ...await ensureToken(willStart ? token : undefined),
-    ...service.configure
+    ...withMoveAside(service, host)
   ]
-  if (existing.willMoveAside) steps.push(moveAsideStep(memberDir, extraFlags))
   steps.push(...service.start, verifyMember)
   if (isMove) steps.push(verifyMoveStep(memberDir, peerUrl, extraFlags))
   steps.push(...sync.start, verifySyncStep())
@@ -180,6 +179,16 @@ async function planSteps (request: MemberRequest, host: Host, context: PlanConte
     restartGuard: affectsQuorum ? guardRestart(async () => loadMemberEtcdOptions(host)) : undefined,
     summarize: async () => summarize(memberDir, bootstrap, isWaitingForPeers())
   }
+}
+
+/** Returns the steps that configure etcd.service and replace its member, in an order that is safe to interrupt. */
+function withMoveAside ({ configure, isEnabled }: ServicePlan, { memberDir, extraFlags, existing }: Host): Step[] {
+  if (!existing.willMoveAside) return [...configure]
+  const moveAside = moveAsideStep(memberDir, extraFlags)
+  // A boot must not join with the previous options.
+  if (isEnabled) return [...configure, moveAside]
+  // A boot must not start the old member, which may be down because its cluster was replaced.
+  return [moveAside, ...configure]
 }
 
 /** Lists what the member's services need and the installer does not write, for {@link Plan.inputs}. */

@@ -36,6 +36,8 @@ export interface ServicePlan {
   readonly start: readonly Step[]
   /** Whether `start` interrupts a running service. */
   readonly isRestart: boolean
+  /** Whether a boot starts the service even before `configure`. */
+  readonly isEnabled: boolean
 }
 
 /** Plans the steps that enable a service and run it with the given configuration. */
@@ -43,13 +45,14 @@ export async function planService (spec: ServiceSpec): Promise<ServicePlan> {
   const { role, forceRestart, forceStop = false, guardStart, checkRecovered } = spec
   const { name } = SERVICES[role]
   const state = await readServiceState(name)
+  const isEnabled = await entryExists(enablementLinkPath(name))
   const isRunning = state.status === 'running' && !forceStop
   const { steps: configure, checksumVariable, hasDrifted } = await planFiles(spec, state.needsReload)
   // An earlier install may have been killed after it wrote the files, but before the restart.
   const isCurrent = !hasDrifted && (await readProcessInfo(state, 'environ')).includes(checksumVariable)
   // Until etcd has a leader, systemd considers it to be starting.
   const isUp = isRunning || (state.status === 'starting' && !forceStop)
-  if (isUp && isCurrent && !forceRestart) return { stop: [], configure, start: [], isRestart: false }
+  if (isUp && isCurrent && !forceRestart) return { stop: [], configure, start: [], isRestart: false, isEnabled }
 
   const start = applyStep(`${isRunning ? 'restart' : 'start'} ${name}.service`, async transaction => {
     if (isRunning) restartAfterRollback(name, state, transaction, checkRecovered)
@@ -60,7 +63,8 @@ export async function planService (spec: ServiceSpec): Promise<ServicePlan> {
     if (guardStart === undefined) await run()
     else await guardStart(transaction, run)
   })
-  return { stop: isRunning ? [] : ensureStopped(name, state), configure, start: [start], isRestart: isRunning }
+  const stop = isRunning ? [] : ensureStopped(name, state)
+  return { stop, configure, start: [start], isRestart: isRunning, isEnabled }
 }
 
 /** Plans a service's files. Only a process that was started from these files has `checksumVariable`. */
