@@ -26,6 +26,7 @@ import type { FinishOptions, Restored } from './old-members.ts'
 import { decideFinish, findRivals } from './rules.ts'
 import type { FinishDecision, Rival, Survey } from './rules.ts'
 import { readLocalCluster } from './source.ts'
+import { findUnverifiedMembers, surveyClusters } from './survey.ts'
 
 /** The restored member may have started by itself, and served clients, long before the command was repeated. */
 export const RESUME_NOTE = 'The data is from the interrupted run, with any writes since. To discard those, restore ' +
@@ -45,6 +46,30 @@ export function planFinish (options: FinishOptions): Plan {
 
   const steps = [finish.moveIntoPlace(), ...decide, finish.fence(), finish.start(), finish.confirm(), finish.backUp()]
   return { steps, summarize }
+}
+
+/**
+ * Plans to yield to a serving cluster, for a forced restore that is half applied and is rerun without --force. That run
+ * must never finish the restore, because the checks that --force overrode have not passed.
+ * @param clusterId that of the restored cluster
+ * @throws RefusedError if no other cluster is seen to serve
+ */
+export async function planAbandon (options: FinishOptions, clusterId: string): Promise<Plan> {
+  const clusters = await surveyClusters(options.known)
+  const unverifiedUrls = await findUnverifiedMembers(options.snapshotPeerUrls, clusters)
+  const [rival] = findRivals({ clusters, unverifiedUrls }, clusterId, false)
+  if (rival === undefined) {
+    throw new RefusedError('cannot abandon the interrupted restore: no other cluster was seen to serve. Start the ' +
+      'old members or repair the network, and run this command again. If they have no quorum without this host, ' +
+      'first run `lockkeeper restore --from-local-data` on one of them. To finish this restore instead, add --force',
+    { code: 'RestoreIncomplete' })
+  }
+  const finish = new FinishSteps(options)
+  return {
+    preview: [`Abandon the interrupted restore, because ${describeRival(rival)}. No data is deleted.`],
+    steps: [finish.moveIntoPlace(), finish.yieldTo(rival)],
+    summarize: async () => assert.fail('a restore that yields ends with a refusal')
+  }
 }
 
 /** Creates the steps, and carries the results of the earlier ones to the later ones. */
@@ -82,6 +107,10 @@ class FinishSteps {
         if (rival !== undefined) await yieldTo(rival, restored, transaction)
       }
     }
+  }
+
+  yieldTo (rival: Rival): Step {
+    return applyStep('finish the restore', async transaction => yieldTo(rival, this.#getRestored(), transaction))
   }
 
   fence (): Step {

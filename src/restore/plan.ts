@@ -21,11 +21,12 @@ import { selectHistory } from './copy-rules.ts'
 import { admitBackup, isCopiedMember, openCopiedMember } from './copy.ts'
 import { listSnapshotPeerUrls } from './facts.ts'
 import type { SourceCluster } from './facts.ts'
-import { planFinish, RERUN_HINT, RESUME_NOTE } from './finish.ts'
+import { planAbandon, planFinish, RERUN_HINT, RESUME_NOTE } from './finish.ts'
 import type { RestoreHost, RestoreTools } from './host.ts'
 import {
   checkDiskSpace, checkMemberConfig, checkResumedAddress, choosePki, chooseRestoredIdentity
 } from './new-member.ts'
+import type { FinishOptions } from './old-members.ts'
 import type { Restore, RestoreRequest } from './request.ts'
 import {
   findUnfinishedRestore, LOCAL_DATA_ID, openBackup, openLocalData, readLocalCluster, rejectLocalData
@@ -45,6 +46,8 @@ interface InterruptedRun {
   readonly record: RestoreRecord
   /** True if its result is a copy of the source's cluster. */
   readonly isCopy: boolean
+  /** True if it had --force, and this run does not. */
+  readonly isForceWithdrawn: boolean
 }
 
 /** What preflight has chosen and learned. */
@@ -79,9 +82,11 @@ export async function planRestore (request: RestoreRequest, context: PlanContext
   // An interrupted import is not worth finishing once its source has changed.
   if (interrupted !== undefined && newerImport === undefined) {
     await backup?.file?.close()
+    const { record, isCopy, isForceWithdrawn } = interrupted
+    const resumedSource = isCopy ? NO_SOURCE : backup ?? NO_SOURCE
+    if (isForceWithdrawn) return planAbandon(toResumeOptions(request, resumedSource, record), record.clusterId)
     await checkResumedAddress(host)
-    const { record, isCopy } = interrupted
-    return planResume(request, isCopy ? NO_SOURCE : backup ?? NO_SOURCE, record, context)
+    return planResume(request, resumedSource, record, context)
   }
 
   if (isDrill) await requireSpareHost(host)
@@ -109,15 +114,17 @@ function identifyRun (request: RestoreRequest, backup: RestoreSource | undefined
 async function findInterruptedRun (
   request: RestoreRequest, backup: RestoreSource | undefined, { copy }: MemberOnDisk
 ): Promise<InterruptedRun | undefined> {
-  const { memberDir } = request.host
+  const { memberDir, arbiter } = request.host
   const record = await findUnfinishedRestore(memberDir)
   if (record === undefined) return undefined
   const cameWithCopy = record.clusterId === copy?.clusterId
   if (cameWithCopy) return undefined
-  // A half-applied restore has stopped no other member yet, so the operator may still withdraw --force.
-  const requests = await isHalfApplied(memberDir) ? [request, { ...request, isForced: true }] : [request]
+  // A half-applied restore has stopped no other member yet. A drill never yields, and nor does an arbiter's choice.
+  const mayWithdrawForce = await isHalfApplied(memberDir) && !request.isDrill && !arbiter.isBinding
   for (const isCopy of [false, true]) {
-    if (requests.some(each => identifyRun(each, backup, isCopy) === record.request)) return { record, isCopy }
+    if (record.request === identifyRun(request, backup, isCopy)) return { record, isCopy, isForceWithdrawn: false }
+    const wasForced = record.request === identifyRun({ ...request, isForced: true }, backup, isCopy)
+    if (wasForced && mayWithdrawForce) return { record, isCopy, isForceWithdrawn: true }
   }
   return undefined
 }
@@ -183,20 +190,25 @@ async function planNewRestore (restore: Restore, preflight: Preflight): Promise<
 async function planResume (
   request: RestoreRequest, source: SourceCluster, record: RestoreRecord, context: PlanContext
 ): Promise<Plan> {
-  const { host, isDrill, isForced, newCa: hasNewCa } = request
+  const { host, isDrill } = request
   const { peerUrl } = host.flags
-  const known = record.targets.map(target => ({ ...target, memberLists: [target.peerUrls] }))
-  const snapshotPeerUrls = listSnapshotPeerUrls(source)
+  const options = toResumeOptions(request, source, record)
   const action = `Finish the interrupted restore of cluster ${record.clusterId}.`
   const fencing = record.targets.map(target => describeTarget(target, stopsServingClusters(request)))
   const preview = [action, RESUME_NOTE, host.wording.destination, ...fencing]
-  const finish = planFinish({ host, isDrill, isForced, hasNewCa, known, snapshotPeerUrls, isResumed: true })
+  const finish = planFinish(options)
 
   const needsEvidence = await host.arbiter.isPending(record) && !isDrill
   if (!needsEvidence || peerUrl === undefined) return { preview, ...finish }
   const subject = { host, source, local: undefined, peerUrl }
-  const { question, recheckSteps } = await checkOldClusters(request, known, subject, context)
+  const { question, recheckSteps } = await checkOldClusters(request, options.known, subject, context)
   return { preview, question, steps: [...recheckSteps, ...finish.steps], summarize: finish.summarize }
+}
+
+function toResumeOptions (request: RestoreRequest, source: SourceCluster, record: RestoreRecord): FinishOptions {
+  const { host, isDrill, isForced, newCa: hasNewCa } = request
+  const known = record.targets.map(target => ({ ...target, memberLists: [target.peerUrls] }))
+  return { host, isDrill, isForced, hasNewCa, known, snapshotPeerUrls: listSnapshotPeerUrls(source), isResumed: true }
 }
 
 function stopsServingClusters ({ isForced, host }: RestoreRequest): boolean {

@@ -16,8 +16,9 @@ import { FENCE_TARGET } from './records.ts'
 export const RESTORE_RECORD_FILE = 'restore.json'
 
 /** The remedy for a half-applied restore. Only `restore` can put such files in order, even to abandon them. */
-export const HALF_APPLIED_HINT = 'Run the same `lockkeeper restore` command again. If you have chosen another ' +
-  'cluster since, omit any --force: the restore then yields if it finds that one serving, and says how to join it'
+export const HALF_APPLIED_HINT = 'To finish it, run the same `lockkeeper restore` command again. To keep the old ' +
+  'cluster instead, first make sure that it is serving and reachable from here, and omit any --force. The restore ' +
+  'then leaves that cluster alone'
 
 const RESTORE_RECORD = {
   type: 'object',

@@ -18,17 +18,25 @@ async function readRemedy (machine: Machine): Promise<string> {
   return findings.find(({ code }) => code === 'RestoreIncomplete')?.remediation ?? assert.fail(JSON.stringify(findings))
 }
 
+/** Leaves a member with a half-applied restore, and cuts its power. */
+async function interruptForcedRestore (member: Machine): Promise<void> {
+  // A mount point cannot be renamed, so the restore stops right after its commit.
+  await member.mustRun('mount --bind /var/lib/etcd/etcd/member /var/lib/etcd/etcd/member')
+  assert.match((await member.run(`${RESTORE} --force`)).output, /cannot move the restored data into place/)
+  await member.reboot()
+}
+
 t.test('an interrupted restore can be abandoned', async t => {
   const machines = await bootMachines(t, 4)
   const [first, second, third, spare] = machines as [...Trio, Machine]
   for (const machine of machines) await copyPrograms(machine)
   const members: Trio = [first, second, third]
-  const ledger = await installCluster(members)
+  let ledger = await installCluster(members)
   await third.mustRun('lockkeeper backup backup.tgz')
   await transfer(third, spare, 'backup.tgz')
   // This writes a key that the backup lacks.
   await ledger.audit(first)
-  const token = await createToken(first)
+  let token = await createToken(first)
 
   function findRejoin (message: string): string {
     const command = /`(lockkeeper install member --rejoin .*?)`/.exec(message)?.[1] ?? assert.fail(message)
@@ -36,17 +44,36 @@ t.test('an interrupted restore can be abandoned', async t => {
   }
 
   await t.test('on a member, although it was forced and is half applied', async t => {
-    // A mount point cannot be renamed, so the restore stops right after its commit.
-    await third.mustRun('mount --bind /var/lib/etcd/etcd/member /var/lib/etcd/etcd/member')
-    t.match(await third.run(`${RESTORE} --force`), { code: 1, output: 'cannot move the restored data into place' })
-    await third.reboot()
+    await interruptForcedRestore(third)
     t.match(await readRemedy(third), 'omit any --force')
+
+    await second.cutPower()
+    t.match(await third.run(RESTORE), { code: 3, output: 'cannot abandon' }, 'the old cluster must have quorum first')
+    await second.boot()
+    await ledger.audit(second)
 
     const { code, output } = await third.run(RESTORE)
     t.equal(code, 3, 'the rerun yields')
     await third.reboot()
     await third.mustRun(findRejoin(output))
     await third.reboot()
+    await t.resolves(ledger.auditMembers(members))
+  })
+
+  await t.test('on a member that the old cluster needs for its quorum', async t => {
+    await second.cutPower()
+    await interruptForcedRestore(third)
+    const { output: refusal } = await third.run(RESTORE)
+    const remedy = /`(lockkeeper restore .*?)`/.exec(refusal)?.[1] ?? assert.fail(refusal)
+    await first.mustRun(`${remedy} --yes --assume-lost`)
+    ledger = ledger.fork()
+    token = await createToken(first)
+
+    const rejoin = findRejoin((await third.run(RESTORE)).output)
+    await third.mustRun(rejoin)
+    await third.reboot()
+    await second.boot()
+    await second.mustRun(rejoin)
     await t.resolves(ledger.auditMembers(members))
   })
 

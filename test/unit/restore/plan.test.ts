@@ -304,8 +304,18 @@ t.test('a forced restore that was interrupted right after its commit', async t =
     t.match((await site.plan({ isForced: true })).preview?.join('\n'), 'Fence cluster a, even if it is serving')
   })
 
-  await t.test('yields to that cluster if the rerun omits --force', async t => {
-    await t.rejects(site.restore(), { code: 'ClusterHasQuorum' })
+  await t.test('is never finished by a rerun without --force', async t => {
+    for (const old of [SILENT, LEADERLESS]) {
+      site.clusters = [old]
+      await t.rejects(site.plan({ onSilence: 'assume-lost' }), { code: 'RestoreIncomplete' })
+    }
+  })
+
+  await t.test('yields to a serving cluster if the rerun omits --force, even if that then falls silent', async t => {
+    site.clusters = [SERVING]
+    const rerun = await site.plan()
+    site.clusters = [SILENT]
+    await t.rejects(apply(rerun), { code: 'ClusterHasQuorum' })
     t.same(site.actions, ['stop'])
     t.has(await readFence(site.memberDir, RESTORED), { cause: 'command', notice: { supersededBy: 'a' } })
     t.equal(await readRestoreRecord(site.memberDir), undefined)
