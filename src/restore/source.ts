@@ -1,6 +1,8 @@
 /** Reads what a restore starts from: the backup or the local data, and the member that it will replace. */
+import { existsSync } from 'node:fs'
 import { stat } from 'node:fs/promises'
 import type { FileHandle } from 'node:fs/promises'
+import { join } from 'node:path'
 import type { FenceNotice } from '../api/schemas.ts'
 import type { Settings } from '../config/settings.ts'
 import { listOrigins } from '../etcd/probe/clusters.ts'
@@ -272,6 +274,8 @@ export async function readLocalCluster (memberDir: MemberDir): Promise<LocalClus
 export async function findUnfinishedRestore (memberDir: MemberDir): Promise<RestoreRecord | undefined> {
   const record = await readRestoreRecord(memberDir)
   if (record === undefined || await isHalfApplied(memberDir)) return record
+  // A rejoin moves the data aside before it removes the record. Resuming would then stop the only cluster with data.
+  if (!existsSync(join(memberDir.findEtcdDir(), 'member'))) return undefined
   const local = await readLocalCluster(memberDir)
   const isUnchanged = local?.clusterId === record.clusterId && local.peerUrls.length === 1 && local.notice === undefined
   return isUnchanged ? record : undefined

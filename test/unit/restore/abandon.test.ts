@@ -5,6 +5,7 @@ import { parseExtraFlags } from '../../../src/member/etcd/config.ts'
 import { readRestoreRecord, writeRestoreRecord } from '../../../src/member/fencing/restore-record.ts'
 import { moveMemberAside } from '../../../src/member/join/phases/inspect.ts'
 import { MemberDir } from '../../../src/member/state/directory.ts'
+import { moveDataAside } from '../../../src/member/storage/data-dir.ts'
 import type * as Preflight from '../../../src/platforms/systemd/preflight/restore.ts'
 import * as platform from '../../../src/platforms/systemd/platform.ts'
 import { restoreMemberDir, snapshotMemberDir } from '../../../src/platforms/systemd/steps/membership.ts'
@@ -43,6 +44,13 @@ t.test('moving the member aside abandons an unfinished restore, unless that is r
   t.equal(await readRestoreRecord(memberDir), undefined)
   await restoreMemberDir(memberDir, snapshot)
   t.same(await readRestoreRecord(memberDir), RECORD)
+})
+
+t.test('a restore cannot be resumed once an interrupted rejoin has moved its data', async t => {
+  const memberDir = await createUnfinished(t)
+  t.same(await source.findUnfinishedRestore(memberDir), RECORD)
+  await moveDataAside(memberDir.findEtcdDir())
+  t.equal(await source.findUnfinishedRestore(memberDir), undefined)
 })
 
 t.test('the files of a half-applied restore are not moved aside', async t => {
