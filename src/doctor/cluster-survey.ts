@@ -80,7 +80,7 @@ export async function runClusterChecks (
     // An expired CA causes most other findings, so it comes first.
     findings.unshift(...await checkCas(cluster, view, platform, api))
     findings.push(...await diagnoseRecovery(cluster, view, peerHttp), ...diagnoseProtection(protection, view))
-    // These two have more specific findings, and starting the server would not help.
+    // An unprotected controller and a removed member have more specific findings.
     const isUnprotected = protection?.controllers[0]?.state === 'unprotected'
     const isRemoved = findings.some(({ code }) => code === 'MemberRemoved')
     if (server !== undefined && api?.ok === false && !isUnprotected && !isRemoved) {

@@ -51,23 +51,30 @@ export function planFinish (options: FinishOptions): Plan {
 /**
  * Plans to yield to a serving cluster, for a forced restore that is half applied and is rerun without --force. That run
  * must never finish the restore, because the checks that --force overrode have not passed.
- * @param clusterId that of the restored cluster
  * @throws RefusedError if no other cluster is seen to serve
  */
-export async function planAbandon (options: FinishOptions, clusterId: string): Promise<Plan> {
+export async function planAbandon (options: FinishOptions, restoredClusterId: string): Promise<Plan> {
   const clusters = await surveyClusters(options.known)
   const unverifiedUrls = await findUnverifiedMembers(options.snapshotPeerUrls, clusters)
-  const [rival] = findRivals({ clusters, unverifiedUrls }, clusterId, false)
+  const [rival] = findRivals({ clusters, unverifiedUrls }, restoredClusterId, false)
   if (rival === undefined) {
     throw new RefusedError('cannot abandon the interrupted restore: no other cluster was seen to serve. Start the ' +
       'old members or repair the network, and run this command again. If they have no quorum without this host, ' +
       'first run `lockkeeper restore --from-local-data` on one of them. To finish this restore instead, add --force',
     { code: 'RestoreIncomplete' })
   }
-  const finish = new FinishSteps(options)
+  // This is one step, because a signal between two would leave a member that can start.
+  const abandon = applyStep('resume the restore', async transaction => {
+    transaction.checkpoint(RERUN_HINT)
+    const restored = await asMemberOwner(options.host.memberDir, async () => moveIntoPlace(options, transaction))
+    await yieldTo(rival, restored, transaction)
+  })
+  const evidence = rival.clusterId === undefined
+    ? `an unverified server responds at ${rival.url}`
+    : describeRival(rival)
   return {
-    preview: [`Abandon the interrupted restore, because ${describeRival(rival)}. No data is deleted.`],
-    steps: [finish.moveIntoPlace(), finish.yieldTo(rival)],
+    preview: [`Abandon the interrupted restore, because ${evidence}. To finish it instead, add --force.`],
+    steps: [abandon],
     summarize: async () => assert.fail('a restore that yields ends with a refusal')
   }
 }
@@ -107,10 +114,6 @@ class FinishSteps {
         if (rival !== undefined) await yieldTo(rival, restored, transaction)
       }
     }
-  }
-
-  yieldTo (rival: Rival): Step {
-    return applyStep('finish the restore', async transaction => yieldTo(rival, this.#getRestored(), transaction))
   }
 
   fence (): Step {

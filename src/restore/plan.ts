@@ -119,8 +119,9 @@ async function findInterruptedRun (
   if (record === undefined) return undefined
   const cameWithCopy = record.clusterId === copy?.clusterId
   if (cameWithCopy) return undefined
-  // A half-applied restore has stopped no other member yet. A drill never yields, and nor does an arbiter's choice.
-  const mayWithdrawForce = await isHalfApplied(memberDir) && !request.isDrill && !arbiter.isBinding
+  const canYield = !request.isDrill && !arbiter.isBinding
+  // A half-applied restore has stopped no other member yet.
+  const mayWithdrawForce = canYield && await isHalfApplied(memberDir)
   for (const isCopy of [false, true]) {
     if (record.request === identifyRun(request, backup, isCopy)) return { record, isCopy, isForceWithdrawn: false }
     const wasForced = record.request === identifyRun({ ...request, isForced: true }, backup, isCopy)

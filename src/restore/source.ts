@@ -270,7 +270,7 @@ export async function readLocalCluster (memberDir: MemberDir): Promise<LocalClus
   }
 }
 
-/** Returns the record of an unfinished restore, unless the host has since rejoined, was fenced, or has gained peers. */
+/** Returns the record of an unfinished restore, unless its member was since moved aside, fenced or given peers. */
 export async function findUnfinishedRestore (memberDir: MemberDir): Promise<RestoreRecord | undefined> {
   const record = await readRestoreRecord(memberDir)
   if (record === undefined || await isHalfApplied(memberDir)) return record

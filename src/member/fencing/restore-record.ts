@@ -18,7 +18,7 @@ export const RESTORE_RECORD_FILE = 'restore.json'
 /** The remedy for a half-applied restore. Only `restore` can put such files in order, even to abandon them. */
 export const HALF_APPLIED_HINT = 'To finish it, run the same `lockkeeper restore` command again. To keep the old ' +
   'cluster instead, first make sure that it is serving and reachable from here, and omit any --force. The restore ' +
-  'then leaves that cluster alone'
+  'then leaves that cluster alone, and this host can rejoin it'
 
 const RESTORE_RECORD = {
   type: 'object',
@@ -73,7 +73,7 @@ export async function removeRestoreRecord (memberDir: MemberDir): Promise<void> 
  */
 export async function checkRestoreComplete (memberDir: MemberDir): Promise<void> {
   if (!await isHalfApplied(memberDir)) return
-  throw new JoinError('RestoreIncomplete', `cannot start the member in ${memberDir.path}: a restore was interrupted. ` +
+  throw new JoinError('RestoreIncomplete', `cannot use the member in ${memberDir.path}: a restore was interrupted. ` +
     HALF_APPLIED_HINT)
 }
 

@@ -69,6 +69,7 @@ t.test('an interrupted restore can be abandoned', async t => {
     ledger = ledger.fork()
     token = await createToken(first)
 
+    await third.mustRun('systemctl disable --now etcd && sync -f /etc')
     const rejoin = findRejoin((await third.run(RESTORE)).output)
     await third.mustRun(rejoin)
     await third.reboot()

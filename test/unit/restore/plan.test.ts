@@ -311,11 +311,13 @@ t.test('a forced restore that was interrupted right after its commit', async t =
     }
   })
 
-  await t.test('yields to a serving cluster if the rerun omits --force, even if that then falls silent', async t => {
+  await t.test('yields to a serving cluster if the rerun omits --force, whatever happens next', async t => {
     site.clusters = [SERVING]
     const rerun = await site.plan()
     site.clusters = [SILENT]
-    await t.rejects(apply(rerun), { code: 'ClusterHasQuorum' })
+    const interrupt = new AbortController()
+    const context = { signal: interrupt.signal, onEvent: () => { interrupt.abort() } }
+    await t.rejects(runTransaction(rerun.steps, context), { code: 'ClusterHasQuorum' })
     t.same(site.actions, ['stop'])
     t.has(await readFence(site.memberDir, RESTORED), { cause: 'command', notice: { supersededBy: 'a' } })
     t.equal(await readRestoreRecord(site.memberDir), undefined)
