@@ -47,7 +47,7 @@ async function interruptRestore (release: Release, pod: string, snapshot: Buffer
   let progress = ''
   stdout.on('data', chunk => { progress += String(chunk) })
   await until('the restore waits for the claim', () => progress.includes('record the new cluster in the claim'))
-  await release.kubectl(`delete pod ${pod}`)
+  await release.deletePods(pod)
 }
 
 async function waitForOutage (release: ChartRelease): Promise<void> {
@@ -131,7 +131,7 @@ t.test('a running release', async t => {
     await release.apply({ replicas: 4 })
     await release.waitUntilWhole(4)
     await release.withPodSpec(NO_API, async () => {
-      await release.kubectl('delete pod etcd-3')
+      await release.deletePods('etcd-3')
       await release.apply()
     })
     await release.waitUntilWhole()
@@ -151,7 +151,7 @@ t.test('a running release', async t => {
     const data = { 'claim.json': JSON.stringify({ clusterId: 'abc', notices: [forged] }) }
     await release.kubectl('patch configmap/etcd-claim --patch', [JSON.stringify({ data })])
     for (const restarted of [['etcd-2'], ['etcd-1'], listPods(3)]) {
-      await release.kubectl('delete pod', restarted)
+      await release.deletePods(...restarted)
       for (const pod of listPods(3)) await release.waitForReason(pod, 'ClusterIdMismatch')
       t.equal(await release.waitUntilWhole(), clusterId, `after restarting ${restarted.join(', ')}`)
     }
@@ -178,7 +178,7 @@ t.test('a release that has lost two volumes', async t => {
 
   await t.test('refuses a restore while the pods are silent, although their predecessors were empty', async t => {
     await release.withPodSpec(UNSCHEDULABLE, async () => {
-      await release.kubectl('delete pod etcd-0 etcd-2')
+      await release.deletePods('etcd-0', 'etcd-2')
       await until('the pods exist', async () => release.kubectl('get pod etcd-0 etcd-2'))
       const claim = await release.readClaim()
       const refusal = await restore().catch(String)
@@ -217,7 +217,7 @@ t.test('a release with a backup', async t => {
       await t.rejects(release.lockkeeper('etcd-0', 'restore --yes -', backup), /a pod is ready/)
       await t.rejects(release.lockkeeper('etcd-0', 'restore --yes --no-fence -', backup), /cannot use --no-fence/)
     })
-    await release.kubectl('delete pod etcd-0')
+    await release.deletePods('etcd-0')
     await release.waitUntilWhole()
   })
 
@@ -263,7 +263,7 @@ t.test('a release that has lost all volumes does not start over, until it is rei
   await release.waitForReason('etcd-0', 'PreviousClusterFound|ServerUnreachable')
   await release.waitUntilIdle(...listPods(3))
   await release.kubectl('delete configmap/etcd-claim')
-  await release.kubectl('delete pod', listPods(3))
+  await release.deletePods(...listPods(3))
   await release.waitUntilIdle(...listPods(3))
   for (const pod of listPods(3)) await release.waitForReason(pod, 'PreviousClusterFound')
   const claimUid = await release.readUid('configmap/etcd-claim')
@@ -292,7 +292,7 @@ t.test('a cluster that a forced restore has fenced', async t => {
   await t.test('stops for the claim alone, and `unfence --force` in one pod stops its successor instead', async t => {
     await etcdctl(release, 'etcd-1', 'put k latest')
     await release.withPodSpec(release.withoutRouteTo('etcd-1', 'etcd-2'), async () => {
-      await release.kubectl('delete pod etcd-0')
+      await release.deletePods('etcd-0')
       // After this long, a member ignores a notice from anywhere but the claim.
       await sleep(MIN_SERVING_MS)
       await supersede()
@@ -315,7 +315,7 @@ t.test('a cluster that a forced restore has fenced', async t => {
     await supersede()
     await release.loseVolumes('etcd-0')
     await release.apply()
-    await release.kubectl('delete pod etcd-1 etcd-2')
+    await release.deletePods('etcd-1', 'etcd-2')
     await waitUntilFenced(release, 'etcd-1', 'etcd-2')
     await waitUntilNoPodIsReady(release)
     await release.lockkeeper('etcd-2', 'member unfence')

@@ -189,7 +189,22 @@ export abstract class Release {
 
   /** Deletes pods together with their volumes. */
   async loseVolumes (...pods: readonly string[]): Promise<void> {
-    await this.kubectl('delete', pods.flatMap(pod => [`pvc/data-${pod}`, `pod/${pod}`]))
+    await this.#deleteAndWait(pods.flatMap(pod => [`pvc/data-${pod}`, `pod/${pod}`]))
+  }
+
+  /** Deletes pods, and waits until they are gone or have been replaced. */
+  async deletePods (...pods: readonly string[]): Promise<void> {
+    await this.#deleteAndWait(pods.map(pod => `pod/${pod}`))
+  }
+
+  /** kubectl's own wait can hang if a StatefulSet recreates an object at once. */
+  async #deleteAndWait (objects: readonly string[]): Promise<void> {
+    const uids = await Promise.all(objects.map(async object => this.readUid(object)))
+    await this.kubectl('delete --wait=false', objects)
+    await until(`${objects.join(', ')} are deleted`, async () => {
+      const remaining = await this.kubectl('get pods,pvc --output=jsonpath={.items[*].metadata.uid}')
+      return !uids.some(uid => remaining.includes(uid))
+    }, RECOVERY_TIMEOUT_MS)
   }
 
   /** Returns the part of a pod spec with which it cannot connect to these pods. They can still connect to it. */

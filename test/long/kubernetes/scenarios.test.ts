@@ -17,7 +17,7 @@ async function startEmpty (release: Release, spec: object, reason: string): Prom
     if (release instanceof ChartRelease) await release.waitForReason('etcd-0', reason, { hasEvent: spec !== NO_API })
     else await until('etcd-0 has run', async () => await release.kubectl('logs etcd-0') !== '')
   })
-  await release.kubectl('delete pod etcd-0')
+  await release.deletePods('etcd-0')
 }
 
 const BEFORE_UPGRADE = { image: OLD_IMAGE, snapshotCount: 20_000 }
@@ -27,14 +27,14 @@ type Scenario = (release: Release) => Promise<unknown>
 /** Each starts and ends with three pods. */
 const SCENARIOS: Record<string, Scenario> = {
   'rolling upgrade': async release => release.apply(),
-  'delete one pod': async release => release.kubectl('delete pod etcd-1'),
-  'delete all pods': async release => release.kubectl('delete pod', listPods(3)),
+  'delete one pod': async release => release.deletePods('etcd-1'),
+  'delete all pods': async release => release.deletePods(...listPods(3)),
   'restart a pod without the Kubernetes API': async release => {
     await release.withPodSpec(NO_API, async () => {
-      await release.kubectl('delete pod etcd-0')
+      await release.deletePods('etcd-0')
       await until('etcd-0 is ready', async () => release.kubectl('wait pod/etcd-0 --for=condition=Ready'))
     })
-    await release.kubectl('delete pod etcd-0')
+    await release.deletePods('etcd-0')
   },
   'uninstall, and reinstall over the volumes': async release => {
     await release.uninstall()
@@ -65,10 +65,10 @@ const SCENARIOS: Record<string, Scenario> = {
       await release.kubectl('scale statefulset/etcd --replicas=3')
       await until('the pods exist', async () => release.kubectl('get pod', listPods(3)))
     })
-    await release.kubectl('delete pod etcd-0')
+    await release.deletePods('etcd-0')
     if (release instanceof ChartRelease) await release.waitForReason('etcd-0', 'WaitingForPods')
     await release.kubectl('patch statefulset/etcd --patch', ['{"spec": {"updateStrategy": {"type": "RollingUpdate"}}}'])
-    await release.kubectl('delete pod etcd-1 etcd-2')
+    await release.deletePods('etcd-1', 'etcd-2')
   }
 }
 
