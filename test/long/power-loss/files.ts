@@ -8,7 +8,7 @@ import type { Machine } from '../../support/machines.ts'
 
 const ROOTS = ['/etc', '/opt', '/root', '/usr/local/bin', '/var/lib', '/var/tmp']
 /** The files of etcd, k0s and systemd, whose tools begin temporary names with `.#`, and locks. */
-const FOREIGN = /\/(wal|snap)\/.|^\/var\/lib\/(k0s|systemd)|\/(systemd-private-|\.#|\.lock-|\.pwd\.lock)/
+const FOREIGN = /\/(wal|snap)\/.|\/wal\.tmp\b|^\/var\/lib\/(k0s|systemd)|\/(systemd-private-|\.#|\.lock-|\.pwd\.lock)/
 /** What the services write on their own schedule, and so may be writing when a command exits. */
 const PERIODIC = /\/(next-sync|served\.json|cluster\.json|backups)\b/
 /** Our temporary files and staging directory, and the temporary files of systemd's tools. */
