@@ -33,7 +33,7 @@ export function parseBundle (bundle: string): X509Certificate[] {
 }
 
 /** Returns the first certificate of a PEM file, followed by as many of its issuers as the file contains. */
-function buildChain (bundle: string): X509Certificate[] {
+export function buildChain (bundle: string): X509Certificate[] {
   const [first, ...rest] = parseBundle(bundle)
   const chain: X509Certificate[] = []
   for (let next = first; next !== undefined && chain.length < MAX_CHAIN_LENGTH;) {
@@ -94,6 +94,17 @@ export function findIssuer (cert: string, bundle: string): string | undefined {
 export function subjectKeyId (ca: X509Certificate): string | undefined {
   const id = parseExtension(ca, asn1.id_ce_subjectKeyIdentifier, asn1.SubjectKeyIdentifier)
   return id && Buffer.from(id.buffer).toString('hex')
+}
+
+/** Returns the key ID of a certificate's issuer in hexadecimal, or undefined if the certificate does not state it. */
+export function authorityKeyId (cert: X509Certificate): string | undefined {
+  const id = parseExtension(cert, asn1.id_ce_authorityKeyIdentifier, asn1.AuthorityKeyIdentifier)?.keyIdentifier
+  return id && Buffer.from(id.buffer).toString('hex')
+}
+
+/** Returns how many intermediates a CA allows below itself, or Infinity. */
+export function maxPathLength (ca: X509Certificate): number {
+  return parseExtension(ca, asn1.id_ce_basicConstraints, asn1.BasicConstraints)?.pathLenConstraint ?? Infinity
 }
 
 /** Reports whether a certificate's extended key usage allows `usage`. Without the extension, all are allowed. */

@@ -8,7 +8,8 @@ import { AsnConvert } from '@peculiar/asn1-schema'
 import { Certificate, id_ce_nameConstraints } from '@peculiar/asn1-x509'
 import { UsageError } from '../lib/errors.ts'
 import {
-  isSameCa, isSignedBy, parseBundle, parseExtensions, preferRenewed, subjectKeyId, validateCa
+  allowsUsage, authorityKeyId, buildChain, formatName, isIssuedBy, isSameCa, isSignedBy, maxPathLength, parseBundle,
+  parseExtensions, preferRenewed, subjectKeyId, validateCa
 } from './authority.ts'
 import type { Usage } from './authority.ts'
 import { findCaBundle, findPair } from './discovery.ts'
@@ -88,19 +89,59 @@ export function decideRenewal (ca: InstalledCa, offered: readonly OfferedCa[] | 
 function decideInstall (ca: InstalledCa, version: string, { file, bundle }: OfferedCa): CaRenewal {
   const refuse = (problem: string): CaRenewal => ({ kind: 'refuse', cause: `${file}: ${problem}` })
   if (expiresAfter(ca.cert, version)) return refuse('it expires before the installed version')
-  if (!expiresAfter(version, ca.cert)) return { kind: 'keep' }
-  if (!isNamedAlike(ca.cert, version)) {
-    return refuse('its key identifier or the encoding of its subject differs, so existing certificates would not be ' +
-      'accepted. Renew it from the installed certificate, as `openssl x509 -x509toreq` does')
+  if (!expiresAfter(version, ca.cert)) {
+    if (!hasRenewedIssuer(ca.cert, bundle)) return { kind: 'keep' }
+    // The nodes compare bundles by their first certificate.
+    return refuse('only an issuer of the CA is renewed. Have the CA itself signed again, with a later expiry')
   }
-  if (readNameConstraints(version) !== readNameConstraints(ca.cert)) {
-    return refuse('its name constraints differ, which would change whose certificates are accepted')
-  }
-  const problem = validateCa(version, ca.usages)
-  if (problem !== undefined) return refuse(problem)
+
   // etcd accepts the clients of every CA in the file, so one that is only in the offered bundle must not get there.
-  const versions = parseBundle(ca.cert).map(String).map(cert => preferRenewed(findLatestVersion(cert, bundle), cert))
+  const versions: string[] = []
+  for (const installed of parseBundle(ca.cert).map(String)) {
+    const latest = preferRenewed(findLatestVersion(installed, bundle), installed)
+    const problem = latest === installed ? undefined : validateReplacement(installed, latest, ca)
+    if (problem !== undefined) return refuse(problem)
+    versions.push(latest)
+  }
   return { kind: 'install', cert: mergeBundles(versions) }
+}
+
+function hasRenewedIssuer (installed: string, offered: string): boolean {
+  const issuers = buildChain(installed).slice(1).map(String)
+  return issuers.some(issuer => expiresAfter(findLatestVersion(issuer, offered) ?? issuer, issuer))
+}
+
+/** Checks that a later version of a certificate in a CA's bundle can take its place. A renewal cannot be undone. */
+function validateReplacement (installed: string, renewed: string, ca: InstalledCa): string | undefined {
+  const before = new X509Certificate(installed)
+  const { subject, issuer } = before
+  const name = `"${formatName(subject)}"`
+  if (!hasSameIssuer(installed, renewed, ca.cert)) {
+    return `${name} has another issuer than the installed version, so it would not chain to the root that members ` +
+      `and clients trust. Have it signed with the original key of "${formatName(issuer)}"`
+  }
+  if (!isNamedAlike(installed, renewed)) {
+    return `the key identifier of ${name} or the encoding of its subject differs, so existing certificates would not ` +
+      'be accepted. Renew it from the installed certificate, as `openssl x509 -x509toreq` does'
+  }
+  if (readNameConstraints(renewed) !== readNameConstraints(installed)) {
+    return `the name constraints of ${name} differ, which would change whose certificates are accepted`
+  }
+  const intermediatesBelow = buildChain(ca.cert).findIndex(link => link.raw.equals(before.raw))
+  if (maxPathLength(new X509Certificate(renewed)) < intermediatesBelow) {
+    return `the path length of ${name} does not allow the CAs below it`
+  }
+  return validateCa(renewed, ca.usages.filter(usage => allowsUsage(before, usage)))
+}
+
+/** An issuer that is not in the bundle can be compared only by its name and key ID. */
+function hasSameIssuer (installed: string, renewed: string, bundle: string): boolean {
+  const before = new X509Certificate(installed)
+  const after = new X509Certificate(renewed)
+  const issuer = parseBundle(bundle).find(candidate => isSignedBy(before, candidate))
+  if (issuer !== undefined) return isIssuedBy(renewed, String(issuer))
+  const keyId = authorityKeyId(before)
+  return after.issuer === before.issuer && (keyId === undefined || keyId === authorityKeyId(after))
 }
 
 /** Returns the encoded extension in hexadecimal, or undefined if there is none. */

@@ -79,3 +79,37 @@ t.test('an old token does not undo a renewal, but one for another CA takes effec
   t.equal(preferRenewed(renewed, own.cert), own.cert)
   t.equal(preferRenewed(undefined, own.cert), own.cert)
 })
+
+t.test('a renewed intermediate must chain to the installed root', async t => {
+  const namesake = await createCa('company')
+  const intermediate = await createCa('intermediate')
+  const directory = t.testdir({ 'ca.crt': intermediate.cert, 'extensions': 'authorityKeyIdentifier=keyid' })
+  async function signWith (root: CertifiedKey, days: number): Promise<string> {
+    await writeFile(join(directory, 'root.pem'), root.cert + root.key)
+    const args = ['x509', '-in', 'ca.crt', '-CA', 'root.pem', '-set_serial', String(days), '-days', String(days)]
+    return execFileSync('openssl', [...args, '-extfile', 'extensions'], { cwd: directory, stdio: 'pipe' }).toString()
+  }
+  const current = await signWith(company, 5)
+  const later = await signWith(company, 900)
+  await writeFile(join(directory, 'limit'), 'basicConstraints=critical,CA:TRUE,pathlen:0')
+  const limitArgs = ['x509', '-in', 'root.pem', '-signkey', 'root.pem', '-days', '900', '-extfile', 'limit']
+  const limitedRoot = execFileSync('openssl', limitArgs, { cwd: directory, stdio: 'pipe' }).toString()
+  const chain = current + company.cert
+  const cases: Record<string, [installed: string, offered: string, string]> = {
+    'the same root': [chain, later, 'install'],
+    'the same root, renewed too': [chain, later + renewed, 'install'],
+    'the same root, renewed alone': [chain, current + renewed, 'refuse'],
+    'the same root, which now forbids intermediates': [chain, later + limitedRoot, 'refuse'],
+    'a root that becomes an intermediate': [intermediate.cert, await signWith(company, 4_000), 'refuse'],
+    'the same root, which is not installed': [current, later, 'install'],
+    'another root': [chain, await signWith(own, 900) + own.cert, 'refuse'],
+    'another root, and none is installed': [current, await signWith(own, 900), 'refuse'],
+    'another root with the same name': [chain, await signWith(namesake, 900) + namesake.cert, 'refuse'],
+    'likewise, and none is installed': [current, await signWith(namesake, 900), 'refuse'],
+    'itself': [chain, intermediate.cert, 'refuse']
+  }
+  for (const [name, [cert, bundle, expected]] of Object.entries(cases)) {
+    const renewal = decideRenewal(install({ ...intermediate, cert }), [{ file: 'ca.crt', bundle }], Date.now())
+    t.equal(renewal.kind, expected, name)
+  }
+})
