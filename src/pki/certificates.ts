@@ -83,7 +83,7 @@ export async function createCa (commonName: string, now: Date = new Date()): Pro
  */
 export async function reissueCa (ca: CertifiedKey, now: Date = new Date()): Promise<string> {
   const der = new Uint8Array(new X509Certificate(ca.cert).raw)
-  const { subjectName, publicKey, extensions } = new x509.X509Certificate(der)
+  const { subjectName, publicKey, notBefore, extensions } = new x509.X509Certificate(der)
   const signer = await importSigningKey(ca.key)
   const todayMs = now.getTime() - now.getTime() % DAY_MS
   return certificateToPem(await x509.X509CertificateGenerator.create({
@@ -91,7 +91,8 @@ export async function reissueCa (ca: CertifiedKey, now: Date = new Date()): Prom
     issuer: subjectName,
     publicKey,
     signingKey: signer,
-    notBefore: new Date(now.getTime() - CLOCK_SKEW_MS),
+    // This host's clock may be ahead, and every node installs the result.
+    notBefore,
     notAfter: new Date(todayMs + CA_LIFETIME_MS),
     signingAlgorithm: { ...signer.algorithm, hash: 'SHA-256' },
     extensions

@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process'
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
-import { isIssuedBy, isSameCa, parseBundle, preferRenewed } from '../../../src/pki/authority.ts'
+import { isIssuedBy, isSameCa, parseBundle, preferRenewed, validateCa } from '../../../src/pki/authority.ts'
 import { decideRenewal, findForeignCa } from '../../../src/pki/ca-renewal.ts'
 import type { InstalledCa } from '../../../src/pki/ca-renewal.ts'
 import { createCa, fingerprint, issueCertificate, MEMBER_PROFILE, reissueCa } from '../../../src/pki/certificates.ts'
@@ -25,8 +25,13 @@ t.test('a reissued CA verifies the certificates that it issued before', async t 
   t.equal(fingerprint(renewed), fingerprint(company.cert))
 })
 
+t.test('a CA that is reissued on a host whose clock is ahead is valid on the others', async t => {
+  t.equal(validateCa(await reissueCa(own, daysAgo(-2)), MEMBER_PROFILE.usages), undefined)
+})
+
 t.test('only our own CA is reissued, and any other needs a later, valid version from its issuer', async t => {
   const young = await createCa('etcd-ca', daysAgo(10))
+  const future = await createCa('company', daysAgo(-2))
   const expired = await createCa('company', daysAgo(5_000))
   const cases: Record<string, [InstalledCa, offered: string | undefined, string]> = {
     'our own': [install(own), undefined, 'reissue'],
@@ -39,7 +44,7 @@ t.test('only our own CA is reissued, and any other needs a later, valid version 
     'in a bundle with the old one': [install(company), company.cert + renewed, 'install'],
     'the installed version': [install(company), company.cert, 'keep'],
     'an earlier version': [install({ ...company, cert: renewed }), company.cert, 'refuse'],
-    'a version that is not valid yet': [install(company), await reissueCa(company, daysAgo(-2)), 'refuse'],
+    'a version that is not valid yet': [install(future), await reissueCa(future, daysAgo(-4)), 'refuse'],
     'a version that has expired too': [install(expired), await reissueCa(expired, daysAgo(4_000)), 'refuse']
   }
   for (const [name, [ca, bundle, expected]] of Object.entries(cases)) {
