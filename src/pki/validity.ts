@@ -13,7 +13,7 @@ const RENEWAL_FRACTION = 1 / 3
 /** A renewal is overdue once the remaining time is below both of these thresholds. */
 const OVERDUE_FRACTION = 1 / 4
 const OVERDUE_MS = 30 * DAY_MS
-/** Replaces {@link OVERDUE_MS} for the first warning about a CA, whose renewal involves its owner and every client. */
+/** How long before its expiry a CA is reported. Its renewal involves its owner and every client. */
 const CA_DUE_MS = 90 * DAY_MS
 
 /** A validity period in milliseconds since the epoch. */
@@ -46,7 +46,7 @@ export function isRenewalOverdue (validity: Validity, nowMs: number): boolean {
 
 /** Reports whether it is time for an operator to renew a CA. */
 export function isCaRenewalDue (validity: Validity, nowMs: number): boolean {
-  return validity.notAfterMs - nowMs < Math.min(CA_DUE_MS, lifetimeMs(validity) * OVERDUE_FRACTION)
+  return validity.notAfterMs - nowMs < CA_DUE_MS
 }
 
 /** Reports whether one PEM certificate expires after another. */

@@ -21,6 +21,8 @@ import type { StartupContext } from './context.ts'
 export interface TrustAnchor {
   readonly file: string
   readonly pem: string
+  /** False if it is the API certificate itself. */
+  readonly isCa: boolean
 }
 
 /**
@@ -79,8 +81,8 @@ export function chooseTrustAnchor (
   { cert }: CertifiedKey, { tlsCert }: Pick<ServeFlags, 'tlsCert'>, pki: ServerPki
 ): TrustAnchor {
   return tlsCert === undefined || isIssuedBy(cert, pki.serverCa.cert)
-    ? { file: pki.serverCaFile, pem: pki.serverCa.cert }
-    : { file: tlsCert, pem: cert }
+    ? { file: pki.serverCaFile, pem: pki.serverCa.cert, isCa: true }
+    : { file: tlsCert, pem: cert, isCa: false }
 }
 
 /** Returns a warning for each reason that joiners would reject the API certificate. */

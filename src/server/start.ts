@@ -140,7 +140,7 @@ async function startComponents (
     await saveState(flags, backend, { url: advertiseUrl(boundPort()), localUrl, caFile: anchor.file, peer: etcd.peer })
   })
 
-  metrics.recordCertificate('ca', anchor.pem)
+  if (anchor.isCa) metrics.recordCertificate('ca', anchor.pem)
   watchApiCertificate(context, pki, app.server, tls)
   const outage = views.outage()
   return {

@@ -79,7 +79,7 @@ const cases: readonly AlertCase[] = [
   }],
   ['LockkeeperCaExpiringSoon', 'firing', 1, {
     'lockkeeper_certificate_expiry_timestamp_seconds{certificate="etcd-ca"}': `${80 * 86_400}x1`,
-    'lockkeeper_certificate_lifetime_seconds{certificate="etcd-ca"}': `${365 * 86_400}x1`
+    'lockkeeper_certificate_lifetime_seconds{certificate="etcd-ca"}': `${81 * 86_400}x1`
   }],
   ['LockkeeperCertificateExpiringSoon', 'firing', 1, {
     'lockkeeper_certificate_expiry_timestamp_seconds{certificate="api"}': '86400x10',

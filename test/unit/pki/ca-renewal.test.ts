@@ -7,7 +7,7 @@ import { decideRenewal, findForeignCa } from '../../../src/pki/ca-renewal.ts'
 import type { InstalledCa } from '../../../src/pki/ca-renewal.ts'
 import { createCa, fingerprint, issueCertificate, MEMBER_PROFILE, reissueCa } from '../../../src/pki/certificates.ts'
 import type { CertifiedKey } from '../../../src/pki/certificates.ts'
-import { expiresAfter } from '../../../src/pki/validity.ts'
+import { expiresAfter, isCaRenewalDue } from '../../../src/pki/validity.ts'
 
 const DAY_MS = 24 * 3_600_000
 const daysAgo = (days: number): Date => new Date(Date.now() - days * DAY_MS)
@@ -117,4 +117,9 @@ t.test('a renewed intermediate must chain to the installed root', async t => {
     const renewal = decideRenewal(install({ ...intermediate, cert }), [{ file: 'ca.crt', bundle }], Date.now())
     t.equal(renewal.kind, expected, name)
   }
+})
+
+t.test('a CA is due 90 days before it expires, even if it is new', async t => {
+  t.ok(isCaRenewalDue({ notBeforeMs: 0, notAfterMs: 30 * DAY_MS }, 0))
+  t.notOk(isCaRenewalDue({ notBeforeMs: 0, notAfterMs: 91 * DAY_MS }, 0))
 })

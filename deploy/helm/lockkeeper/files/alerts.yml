@@ -97,7 +97,7 @@ groups:
           description: Obtain a new certificate from its issuer. The server picks up the new file without a restart. Certificates issued by Lockkeeper are renewed automatically, but never outlive their CA. For `ca` and `etcd-ca`, see LockkeeperCaExpiringSoon.
 
       - alert: LockkeeperCaExpiringSoon
-        expr: (lockkeeper_certificate_expiry_timestamp_seconds{certificate=~"ca|etcd-ca"} - time() < 90 * 86400) and (lockkeeper_certificate_expiry_timestamp_seconds - time()) / lockkeeper_certificate_lifetime_seconds < 0.25
+        expr: lockkeeper_certificate_expiry_timestamp_seconds{certificate=~"ca|etcd-ca"} - time() < 90 * 86400
         labels: { severity: warning }
         annotations:
           summary: The CA `{{ $labels.certificate }}` that {{ $labels.instance }} has loaded expires in {{ $value | humanizeDuration }}
