@@ -12,7 +12,7 @@ import { runProgram } from './run.ts'
 import { dropPrivilegesForNode } from './state-owner.ts'
 
 /** These commands drop privileges themselves, because they select a member directory or first need root. */
-const SELF_MANAGED_COMMANDS = ['join', 'leave', 'sync', 'unfence', 'issue', 'backup', 'fence', 'doctor']
+const SELF_MANAGED_COMMANDS = ['join', 'leave', 'sync', 'unfence', 'issue', 'renew-ca', 'backup', 'fence', 'doctor']
 /** These commands create the state in --data-dir, instead of looking for existing state. */
 const NODE_COMMANDS = ['init', 'run', 'serve']
 /** These commands report errors and progress on stdout. Others print data there, such as a new token. */

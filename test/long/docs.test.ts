@@ -197,7 +197,8 @@ t.test('a member, a CA or an address that has gone bad is reported, and repaired
 
   await t.test('a CA that is about to expire', async t => {
     t.match(await readFindings(second), [{ code: 'CaExpiring', message: 'etcd CA "CN=etcd-ca"' }])
-    await first.mustRun('lockkeeper cert renew-ca')
+    await first.mustRun(`mkdir --mode=700 private; echo '${await reissueCa(ca)}' > private/ca.crt
+      lockkeeper cert renew-ca --data-dir /var/lib/etcd --pki-dir private`)
     t.ok(await hasFinding(first, 'CaNotLoaded'))
     await runCodeBlocks('runbooks.md', machines, 'A CA is about to expire', /^###? /m)
     await until('all have loaded it', async () => !await hasFinding(second, 'CaNotLoaded'))
