@@ -20,8 +20,11 @@ import type { TokenAccess } from '../token-store.ts'
 
 type TokenFormat = 'join' | 'bearer'
 
-/** Covers the time from rendering the hosts' user-data to their first boot. */
-const PRE_SHARED_TTL = '24h'
+/**
+ * Covers the time from rendering the hosts' user-data to their first boot. It is short, because a repeated bootstrap
+ * accepts the token until it expires, even if it was revoked.
+ */
+const PRE_SHARED_TTL = '2h'
 
 /** The options that limit a new token. */
 interface LimitFlags {
