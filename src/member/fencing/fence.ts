@@ -1,5 +1,5 @@
 /** Gathers what a member and its peers know about its cluster, and applies {@link decideFence}. */
-import type { FenceNotice, FenceReport } from '../../api/schemas.ts'
+import type { FenceNotice, FenceReport, ServiceRecord } from '../../api/schemas.ts'
 import { listOrigins } from '../../etcd/probe/clusters.ts'
 import { formatUrl, replaceHost, urlHost, urlPort } from '../../lib/net.ts'
 import { readFileIfExists } from '../../pki/files.ts'
@@ -14,12 +14,12 @@ import { ignoreUnreadableData } from '../storage/data-file.ts'
 import { readOtherPeerUrls } from '../storage/local-member.ts'
 import { httpFenceClient } from './client.ts'
 import type { FenceClient } from './client.ts'
-import { fenceMember, liftFence, readFence, readServedAtMs, recordService } from './files.ts'
+import { fenceMember, liftNoticeFence, readFence, readServedAtMs, recordService } from './files.ts'
 import { describeLateWrites, describeNotice, describeService } from './messages.ts'
 import type { FenceExplanation } from './messages.ts'
 import { isAuthenticNotice, isAuthenticServiceRecord } from './notice.ts'
 import type { ClusterAddresses } from './records.ts'
-import { decideFence, followNotices, latestPastMs, NEVER } from './rules.ts'
+import { decideFence, followNotices, isServingNow, latestPastMs, NEVER } from './rules.ts'
 import type { FenceDecision, ServingState } from './rules.ts'
 
 const DEFAULT_API_PORT = 9443
@@ -34,6 +34,7 @@ export interface PeerEvidence {
   readonly claimedIds: readonly string[]
   /** The latest service record of the member's own cluster, in milliseconds since the epoch. */
   readonly servedAtMs: number
+  /** Checked only if there is a notice. */
   readonly isPeerServing: boolean
 }
 
@@ -47,7 +48,7 @@ export interface PeerPollOptions {
   readonly notices?: readonly FenceNotice[] | undefined
   /** Called as soon as any server has sent a notice, while others may still be silent. */
   readonly onNotice?: () => void
-  readonly client?: Pick<FenceClient, 'fetchReport' | 'listQuorumIds'>
+  readonly client?: Pick<FenceClient, 'fetchReport' | 'findClusters' | 'listQuorumIds'>
 }
 
 /** A server's response to a poll. */
@@ -94,7 +95,7 @@ export async function pollPeers (
 
   const notices = followNotices(clusterId, [...known, ...responses.flatMap(({ report }) => report.notices)])
   const quorumIds = notices.length === 0 ? [] : await probeSuccessors(member, notices, responses, client)
-  const records = responses.flatMap(({ report }) => report.service ?? [])
+  const records = responses.flatMap(({ url, report: { service } }) => service === undefined ? [] : { ...service, url })
     .filter(record => record.clusterId === clusterId && isAuthenticServiceRecord(record, caCert))
   const successorIds = [...new Set(notices.map(({ supersededBy }) => supersededBy))]
   const claims = [...quorumIds, ...responses.map(({ report }) => report.servingClusterId)]
@@ -103,8 +104,24 @@ export async function pollPeers (
     quorumIds: successorIds.filter(id => quorumIds.includes(id)),
     claimedIds: successorIds.filter(id => claims.includes(id)),
     servedAtMs: latestPastMs(records.map(({ servedAt }) => Date.parse(servedAt)), Date.now()),
-    isPeerServing: records.some(({ isServing }) => isServing)
+    isPeerServing: notices.length > 0 && await hasServingPeer(member, records, client)
   }
+}
+
+/**
+ * Reports whether an authentic record shows a serving peer. One that is not current is either a replay, or from a peer
+ * whose clock is wrong. Only that peer's host also runs a verified member.
+ */
+async function hasServingPeer (
+  member: AdmittedMember, records: ReadonlyArray<ServiceRecord & Pick<Response, 'url'>>,
+  client: Pick<FenceClient, 'findClusters'>
+): Promise<boolean> {
+  if (records.some(record => isServingNow(record, Date.now()))) return true
+  const hosts = records.filter(({ isServing }) => isServing).map(({ url }) => urlHost(url))
+  if (hosts.length === 0) return false
+  const clusters = await client.findClusters(member, hosts.map(host => replaceHost(member.peerUrl, host)))
+  const running = clusters.find(({ clusterId }) => clusterId === member.clusterId)?.responses ?? []
+  return running.some(({ url }) => hosts.includes(urlHost(url)))
 }
 
 /** Lists the clusters that have quorum where the notices point, or on the hosts whose servers claim to have it. */
@@ -182,7 +199,7 @@ export async function enforceFence (
   // Best effort: the member runs on a full disk too. With the record, it can also start while its peers are down.
   const servedAtMs = observation.service === 'serving' ? observation.nowMs : NEVER
   await recordService(memberDir, member, Math.max(servedAtMs, evidence.servedAtMs)).catch(() => undefined)
-  if (wasFenced) await liftFence(memberDir)
+  if (wasFenced) await liftNoticeFence(memberDir, member)
   return decision
 }
 

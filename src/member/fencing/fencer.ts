@@ -10,7 +10,7 @@ import { isAdmitted, readMemberFile } from '../state/member-file.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
 import { ignoreUnreadableData } from '../storage/data-file.ts'
 import { readLocalMember } from '../storage/local-member.ts'
-import type { NoticeOutcome, OrderResult } from './client.ts'
+import type { FenceClient, NoticeOutcome, OrderResult } from './client.ts'
 import { assessFence, enforceFence, isAuthentic, listPeerApiUrls, NO_EVIDENCE, pollPeers, readCaCert } from './fence.ts'
 import type { PeerEvidence, SelfObservation } from './fence.ts'
 import { fenceMember, readFence, readServedAtMs, recordService } from './files.ts'
@@ -30,7 +30,7 @@ const INTERVAL_MS = 2_000
 const RECORD_INTERVAL_MS = 10_000
 
 /** What a {@link Fencer} needs from its host and the network. */
-export interface FencerDeps extends PredecessorDeps {
+export interface FencerDeps extends PredecessorDeps, Pick<FenceClient, 'findClusters'> {
   /** Reports whether the server sees every voter. */
   readonly areAllVotersAlive: () => boolean
   /** Returns 0 if the local etcd is not running. */

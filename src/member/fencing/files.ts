@@ -19,7 +19,7 @@ import { hasHadQuorumSince } from './last-quorum.ts'
 import { FENCE_NOTICE } from './notice.ts'
 import { FENCE_RECORD } from './records.ts'
 import type { FenceRecord } from './records.ts'
-import { isInFuture, issueTimeMs, latestPastMs, listIssueTimesMs, NEVER } from './rules.ts'
+import { chooseFence, isInFuture, issueTimeMs, latestPastMs, listIssueTimesMs, NEVER } from './rules.ts'
 import type { Fence } from './rules.ts'
 
 const FENCE_FILE = 'fenced.json'
@@ -60,19 +60,11 @@ export async function readFence (memberDir: MemberDir, member: MemberFile | unde
  * Kills a member's etcd, and keeps it from starting. Touches no data. Idempotent.
  * @throws Error if the fence cannot be stored. etcd is killed regardless.
  */
-export async function fenceMember (
-  memberDir: MemberDir, member: AdmittedMember, { notice, cause }: Fence
-): Promise<void> {
+export async function fenceMember (memberDir: MemberDir, member: AdmittedMember, fence: Fence): Promise<void> {
   // This is only reported, so a failure must not prevent the stop.
-  const hadQuorum = await hasHadQuorum(memberDir, member, notice).catch(() => false)
+  const hadQuorum = await hasHadQuorum(memberDir, member, fence.notice).catch(() => false)
   try {
-    const previous = await readFence(memberDir, member)
-    const fence = hadQuorum || previous?.hadQuorum === true ? { notice, cause, hadQuorum: true } : { notice, cause }
-    const content = { memberId: member.memberId, ...fence }
-    const path = memberDir.join(FENCE_FILE)
-    // A concurrent call may have written the same fence, but not flushed it yet.
-    if (isDeepStrictEqual(previous, fence)) await durable.flush(path)
-    else await writeStateFile(path, content)
+    await serialize(async () => storeFence(memberDir, member, fence, hadQuorum))
   } catch (error) {
     // Even on a full disk, this keeps etcd.service from starting the member by itself.
     await discardLastGood(memberDir)
@@ -80,6 +72,27 @@ export async function fenceMember (
   } finally {
     await killDataDirHolder(memberDir.findEtcdDir())
   }
+}
+
+async function storeFence (
+  memberDir: MemberDir, member: AdmittedMember, added: Fence, hadQuorum: boolean
+): Promise<void> {
+  const previous = await readFence(memberDir, member)
+  const { notice, cause } = chooseFence(previous, added)
+  const fence = hadQuorum || previous?.hadQuorum === true ? { notice, cause, hadQuorum: true } : { notice, cause }
+  const path = memberDir.join(FENCE_FILE)
+  // Another process may have written the same fence, but not flushed it yet.
+  if (isDeepStrictEqual(previous, fence)) await durable.flush(path)
+  else await writeStateFile(path, { memberId: member.memberId, ...fence })
+}
+
+let lastUpdate: Promise<unknown> = Promise.resolve()
+
+/** Runs one update of the fence at a time, because a server receives notices and orders concurrently. */
+async function serialize (update: () => Promise<void>): Promise<void> {
+  const result = lastUpdate.then(update)
+  lastUpdate = result.catch(() => undefined)
+  return result
 }
 
 async function hasHadQuorum (memberDir: MemberDir, member: AdmittedMember, notice: FenceNotice): Promise<boolean> {
@@ -91,6 +104,14 @@ async function hasHadQuorum (memberDir: MemberDir, member: AdmittedMember, notic
 /** Lets a member start again. Idempotent. */
 export async function liftFence (memberDir: MemberDir): Promise<void> {
   await durable.remove(memberDir.join(FENCE_FILE))
+}
+
+/** Like {@link liftFence}, but keeps a fence that a command has caused since the caller decided. */
+export async function liftNoticeFence (memberDir: MemberDir, member: MemberFile): Promise<void> {
+  await serialize(async () => {
+    const fence = await readFence(memberDir, member)
+    if (fence?.cause === 'notice') await liftFence(memberDir)
+  })
 }
 
 /** Deletes the fence of an earlier member, because etcd.service cannot check whose it is. */

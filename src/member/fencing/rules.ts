@@ -5,7 +5,7 @@
  * the two holds. Even then, A's members stop only while B is serving, so that a notice never stops the last cluster.
  * Only an operator's command stops a member regardless, and no command is ever stored for later.
  */
-import type { FenceNotice } from '../../api/schemas.ts'
+import type { FenceNotice, ServiceRecord } from '../../api/schemas.ts'
 
 /** An old majority that has just booted is not yet serving. That leaves time for a notice to reach it. */
 export const MIN_SERVING_MS = 60_000
@@ -146,6 +146,16 @@ export function listCurrentSuccessors (notices: readonly FenceNotice[], quorumId
 /** Reports whether a time can only have come from a wrong clock. Both are in milliseconds since the epoch. */
 export function isInFuture (timeMs: number, nowMs: number): boolean {
   return timeMs > nowMs + MAX_CLOCK_SKEW_MS
+}
+
+/** Reports whether an authentic record shows that its cluster is serving now. Anyone can replay an older one. */
+export function isServingNow ({ isServing, servedAt }: Omit<ServiceRecord, 'signature'>, nowMs: number): boolean {
+  return isServing && Math.abs(nowMs - Date.parse(servedAt)) <= MAX_CLOCK_SKEW_MS
+}
+
+/** Returns the fence to store. An order can arrive while a notice is being decided, and must outlast it. */
+export function chooseFence (stored: Fence | undefined, added: Fence): Fence {
+  return stored?.cause === 'command' && added.cause === 'notice' ? stored : added
 }
 
 /** Returns the latest time that is not in the future, or {@link NEVER}. A future time would refute every notice. */

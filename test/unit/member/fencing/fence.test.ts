@@ -6,13 +6,15 @@ import { pollAndEnforceFence } from '../../../../src/member/fencing/check.ts'
 import type { EtcdProbes } from '../../../../src/member/fencing/check.ts'
 import { httpFenceClient } from '../../../../src/member/fencing/client.ts'
 import { enforceFence, NO_EVIDENCE, observeStopped, pollPeers } from '../../../../src/member/fencing/fence.ts'
-import { fenceMember, readFence, readServedAtMs, readServiceTimesMs } from '../../../../src/member/fencing/files.ts'
+import {
+  fenceMember, liftNoticeFence, readFence, readServedAtMs, readServiceTimesMs
+} from '../../../../src/member/fencing/files.ts'
 import { NEVER } from '../../../../src/member/fencing/rules.ts'
 import { syncWithPeers } from '../../../../src/member/join/phases/resume.ts'
 import { MemberDir } from '../../../../src/member/state/directory.ts'
 import { serveReport } from '../../../support/fence-server.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
-import { createMember, joinPlatform, member, notice, NOTICE_MS, served } from '../fixtures.ts'
+import { ca, createMember, joinPlatform, member, notice, NOTICE_MS, served } from '../fixtures.ts'
 
 const active = { ...member, etcd: { endpoint: member.clientUrl, ca: undefined, cert: undefined, key: undefined } }
 const fence = { notice, cause: 'notice' } as const
@@ -97,4 +99,23 @@ t.test('a notice does not stop the member that has since taken over the director
   const memberDir = await createMember(new MemberDir(scratchDirectory(t)), { memberId: '2' })
   const evidence = { ...NO_EVIDENCE, notices: [notice], quorumIds: ['b'] }
   t.same(await enforceFence(memberDir, member, evidence, observeStopped()), { kind: 'undecided' })
+})
+
+t.test('a fence by command outlasts a notice that was decided at the same time', async t => {
+  const memberDir = await createMember(new MemberDir(scratchDirectory(t)))
+  const ordered = { notice, cause: 'command' } as const
+  await Promise.all([ordered, fence, fence, fence].map(async each => fenceMember(memberDir, member, each)))
+  t.same(await readFence(memberDir, member), ordered, 'it is not overwritten')
+  await liftNoticeFence(memberDir, member)
+  t.same(await readFence(memberDir, member), ordered, 'it is not lifted')
+})
+
+t.test('an old service record shows a serving peer only if its host runs a verified member', async t => {
+  const memberDir = await createBeside(t, { notices: [notice], service: served('a', NOTICE_MS - 1, ca, true) })
+  let url = 'https://127.0.0.1:2380'
+  const findClusters = async (): Promise<unknown> => [{ clusterId: 'a', responses: [{ url }] }]
+  t.intercept(httpFenceClient, 'findClusters', { value: findClusters })
+  t.same(await pollAndEnforceFence(memberDir, active), { kind: 'undecided' }, 'a peer whose clock is wrong')
+  url = 'https://elsewhere:2380'
+  t.same(await pollAndEnforceFence(memberDir, active), { kind: 'stop', fence }, 'a replay')
 })

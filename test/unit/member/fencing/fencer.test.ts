@@ -65,6 +65,7 @@ class Server {
       areAllVotersAlive: () => true,
       readEtcdUptimeMs: async () => 0,
       listQuorumIds: async () => ['b'],
+      findClusters: async () => [],
       isRestoreRunning: async () => false,
       fetchReport: async () => this.peerReport,
       deliverNotice: async (_url, sent) => {
@@ -170,6 +171,7 @@ t.test('a member does not stop while a peer is serving, even if that peer\'s clo
   const peer = await Server.start(t, SERVING)
   t.has((await peer.fencer.report()).service, { isServing: true })
   const server = await Server.start(t)
+  t.intercept(Date, 'now', { value: () => NOTICE_MS })
   server.peerReport = { notices: [], service: served('a', NOTICE_MS - 1, ca, true) }
   t.equal(await server.fencer.receiveNotice(notice), 'undecided')
 })
