@@ -35,7 +35,8 @@ function search (world: World, rules: Rules, from: Node, target: Target, isAssum
       reassignedUrls.push(url)
     }
   }
-  const facts = { memberLists, podUrls, stoppedUrls, reassignedUrls, runningUrls: [], servingUrls: [] }
+  const facts =
+    { memberLists, podUrls, stoppedUrls, reassignedUrls, runningUrls: [], servingUrls: [], claimingUrls: [] }
   return { clusterId, peerUrls: [...urls], verdict: rules.judgeStop(facts, isAssumedLost) }
 }
 

@@ -23,8 +23,10 @@ export interface StopEvidence {
   readonly reassignedUrls: readonly string[]
   /** The members that are still running. */
   readonly runningUrls: readonly string[]
-  /** The servers that say that the cluster has quorum. That is unverified, so it is enough only to refuse. */
+  /** The servers that have just signed that the cluster is serving. */
   readonly servingUrls: readonly string[]
+  /** The servers that say that the cluster has quorum. Any host can say that, so the operator may overrule it. */
+  readonly claimingUrls: readonly string[]
 }
 
 export type StopVerdict =
@@ -36,6 +38,8 @@ export type StopVerdict =
   | { readonly kind: 'running', readonly urls: readonly string[] }
   /** The cluster could have quorum with the members at `urls`, which did not respond. */
   | { readonly kind: 'silent', readonly urls: readonly string[] }
+  /** An unverified server says that the cluster has quorum. `urls` has that server, and the silent members. */
+  | { readonly kind: 'claimed', readonly urls: readonly string[] }
   /** Too few members responded to show what the membership is. */
   | { readonly kind: 'unreached' }
 
@@ -44,7 +48,7 @@ export type StopVerdict =
  * @param isAssumedLost true if the operator has declared the silent members lost. That never covers a running one.
  */
 export function judgeStop (facts: StopEvidence, isAssumedLost: boolean): StopVerdict {
-  const { podUrls = [], stoppedUrls, reassignedUrls, runningUrls, servingUrls } = facts
+  const { podUrls = [], stoppedUrls, reassignedUrls, runningUrls, servingUrls, claimingUrls } = facts
   const memberLists = facts.memberLists.length > 0 ? facts.memberLists : podUrls.map(url => [url])
   const isRunning = (url: string): boolean => runningUrls.includes(url)
   const isGone = (url: string): boolean => stoppedUrls.includes(url) || reassignedUrls.includes(url)
@@ -54,9 +58,14 @@ export function judgeStop (facts: StopEvidence, isAssumedLost: boolean): StopVer
 
   const isServing = couldServe(isRunning) || servingUrls.length > 0
   if (isServing) return { kind: 'running', urls: [...runningUrls, ...servingUrls] }
+  const urls = [...new Set(memberLists.flat())].filter(mayRun)
+  if (claimingUrls.length > 0) {
+    // A verified member that runs makes the claim credible.
+    if (runningUrls.length > 0) return { kind: 'running', urls: [...runningUrls, ...claimingUrls] }
+    return { kind: isAssumedLost ? 'declared-lost' : 'claimed', urls: [...claimingUrls, ...urls] }
+  }
   const unknown: StopVerdict = isAssumedLost ? { kind: 'declared-lost', urls: [] } : { kind: 'unreached' }
   if (memberLists.length === 0) return unknown
-  const urls = [...new Set(memberLists.flat())].filter(mayRun)
   // A reassigned host cannot reveal that a list is outdated, so it does not count toward the majority.
   const isUnconfirmed = (url: string): boolean => isRunning(url) || !stoppedUrls.includes(url)
   if (!couldServe(isUnconfirmed)) return { kind: 'stopped', urls }

@@ -1,8 +1,9 @@
 /** Signs and verifies what fencing relies on: notices, service records, orders and their receipts. */
 import { createPrivateKey, createPublicKey, sign, verify } from 'node:crypto'
 import type { KeyObject } from 'node:crypto'
-import type { FenceNotice, FenceOrder, FenceReceipt, ServiceRecord } from '../../api/schemas.ts'
+import type { FenceNotice, FenceOrder, FenceReceipt, FenceReport, ServiceRecord } from '../../api/schemas.ts'
 import { BOOLEAN, HEX_ID, TEXT } from '../../lib/json.ts'
+import { isServingNow } from './rules.ts'
 import type { FenceStatement } from './rules.ts'
 
 /** The `supersededBy` of a member that has yielded to a cluster that it could not identify. */
@@ -54,6 +55,17 @@ export function signServiceRecord (record: Omit<ServiceRecord, 'signature'>, caK
 /** Reports whether a service record was signed with the key of the PEM certificate `caCert`. */
 export function isAuthenticServiceRecord (record: ServiceRecord, caCert: string): boolean {
   return verifyFields(listServiceFields(record), record.signature, caCert)
+}
+
+/**
+ * Reports whether a server's report proves that a cluster is serving now.
+ * @param certOrKey the PEM certificate or key of that cluster's CA, if this host has it
+ */
+export function provesService (
+  { service }: FenceReport, clusterId: string, certOrKey: string | undefined, nowMs: number
+): boolean {
+  if (service?.clusterId !== clusterId || certOrKey === undefined) return false
+  return isServingNow(service, nowMs) && isAuthenticServiceRecord(service, certOrKey)
 }
 
 function listServiceFields ({ clusterId, servedAt, isServing }: Omit<ServiceRecord, 'signature'>): SignedFields {

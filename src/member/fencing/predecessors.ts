@@ -3,13 +3,14 @@ import type { FastifyBaseLogger } from 'fastify'
 import type { FenceNotice } from '../../api/schemas.ts'
 import type { Clock } from '../../lib/clock.ts'
 import type { Store } from '../../lib/etcd.ts'
+import { replaceHost, urlHost } from '../../lib/net.ts'
 import { readFileIfExists } from '../../pki/files.ts'
 import type { MemberDir } from '../state/directory.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
 import type { FenceClient } from './client.ts'
-import { isAuthentic, listApiUrls } from './fence.ts'
+import { isAuthentic, listApiUrls, readCaCert } from './fence.ts'
 import { readSavedRecords } from './files.ts'
-import { signNotice } from './notice.ts'
+import { provesService, signNotice } from './notice.ts'
 import { isFenceKey, NO_FENCES, putConflict, putFenceRecord, signRecord } from './records.ts'
 import type { FenceRecord, FenceState } from './records.ts'
 import { issueTimeMs, supersedeEarlierRestore } from './rules.ts'
@@ -68,8 +69,8 @@ export class Predecessors {
     const { records } = this.#state
     if (records.length === 0) return
     if (await this.#options.hasLost()) return
-    const deliveries = records.flatMap(record => listApiUrls(record).map(url => ({ url, notice: record.notice })))
-    await Promise.all(deliveries.map(async ({ url, notice }) => this.#deliver(notice, url)))
+    const deliveries = records.flatMap(record => listApiUrls(record).map(url => ({ url, record })))
+    await Promise.all(deliveries.map(async ({ url, record }) => this.#deliver(record, url)))
   }
 
   /**
@@ -148,7 +149,8 @@ export class Predecessors {
     onConflicts(this.#state.conflicts.length)
   }
 
-  async #deliver (notice: FenceNotice, server: string): Promise<void> {
+  async #deliver (record: FenceRecord, server: string): Promise<void> {
+    const { notice } = record
     const { clock, deliverNotice, fetchReport } = this.#deps
     const key = `${notice.signature} ${server}`
     const dueAtMs = this.#nextDeliveryAtMs.get(key) ?? 0
@@ -159,10 +161,23 @@ export class Predecessors {
     const isUrgent = outcome === 'undecided' && isRecent
     if (!isUrgent) this.#nextDeliveryAtMs.set(key, clock.now() + SLOW_INTERVAL_MS)
 
-    if (outcome === 'refused') await this.recordConflict(notice.clusterId, notice)
+    const isConflict = outcome === 'refused' && await this.#confirmRefusal(record, server)
+    if (isConflict) await this.recordConflict(notice.clusterId, notice)
     if (outcome === 'other-cluster') {
       const report = await fetchReport(server)
       for (const other of report.notices) await this.fenceEarlierRestore(other)
     }
+  }
+
+  /** Checks that the superseded cluster is serving, because any host at one of its addresses can refuse a notice. */
+  async #confirmRefusal ({ notice, peerUrls }: FenceRecord, server: string): Promise<boolean> {
+    const { clock, fetchReport } = this.#deps
+    const { clusterId, hasNewCa } = notice
+    const report = await fetchReport(server)
+    // After --new-ca, nothing here can verify the old cluster. A missed split brain is worse than a false alert.
+    if (hasNewCa === true) return report.servingClusterId === clusterId
+    const caCert = await readCaCert(this.#options.memberDir)
+    if (provesService(report, clusterId, caCert, Date.parse(clock.date()))) return true
+    return this.#hasVerifiedMajority(clusterId, [...peerUrls, replaceHost(notice.peerUrl, urlHost(server))])
   }
 }

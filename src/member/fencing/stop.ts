@@ -10,6 +10,7 @@ import { httpFenceClient } from './client.ts'
 import { hasStopped, judgeStop } from './evidence.ts'
 import type { StopEvidence, StopVerdict } from './evidence.ts'
 import { listApiUrls } from './fence.ts'
+import { provesService } from './notice.ts'
 import type { PreparedOrder } from './orders.ts'
 import type { ClusterAddresses } from './records.ts'
 
@@ -88,16 +89,14 @@ class Search {
     for (;;) {
       const { peerUrls } = this
       const servers = listApiUrls({ peerUrls, servers: this.#request.servers })
-      await this.#sendOrders(servers)
-      const facts = await this.#observe(peerUrls, servers)
+      const order = await this.#request.prepareOrder()
+      if (order !== undefined) await this.#sendOrders(order, servers)
+      const facts = await this.#observe(peerUrls, servers, order?.caKey)
       if (this.peerUrls.length === peerUrls.length) return facts
     }
   }
 
-  async #sendOrders (servers: readonly string[]): Promise<void> {
-    const order = await this.#request.prepareOrder()
-    if (order === undefined) return
-    const { notice, caKey } = order
+  async #sendOrders ({ notice, caKey }: PreparedOrder, servers: readonly string[]): Promise<void> {
     const results = await Promise.all(servers.map(async url => {
       return httpFenceClient.deliverOrder(url, notice, caKey, this.#request.beforeStop)
     }))
@@ -109,22 +108,27 @@ class Search {
     if (isRejected && !this.hasReceipt) throw otherCaError(this.#request.clusterId)
   }
 
-  async #observe (peerUrls: readonly string[], servers: readonly string[]): Promise<StopEvidence> {
+  async #observe (
+    peerUrls: readonly string[], servers: readonly string[], caKey: string | undefined
+  ): Promise<StopEvidence> {
     const { clusterId, member, podUrls } = this.#request
     const [clusters, reports] = await Promise.all([
       httpFenceClient.findClusters(member, peerUrls),
-      Promise.all(servers.map(httpFenceClient.fetchReport))
+      Promise.all(servers.map(async url => ({ url, report: await httpFenceClient.fetchReport(url) })))
     ])
     const running = clusters.find(cluster => cluster.clusterId === clusterId)?.responses ?? []
     const others = clusters.filter(cluster => cluster.clusterId !== clusterId).flatMap(({ responses }) => responses)
     for (const { members } of running) this.#addList(members.flatMap(({ peerURLs }) => peerURLs))
+    const claims = reports.filter(({ report }) => report.servingClusterId === clusterId)
+    const proofs = claims.filter(({ report }) => provesService(report, clusterId, caKey, Date.now()))
     return {
       memberLists: this.#memberLists,
       podUrls,
       stoppedUrls: [...this.#stoppedUrls],
       reassignedUrls: [member.peerUrl, ...others.map(({ url }) => url)],
       runningUrls: running.map(({ url }) => url),
-      servingUrls: servers.filter((_, index) => reports[index]?.servingClusterId === clusterId)
+      servingUrls: proofs.map(({ url }) => url),
+      claimingUrls: claims.map(({ url }) => url)
     }
   }
 
@@ -159,6 +163,9 @@ export function requireStopped (result: StopResult, remedies: Remedies, rerun = 
     case 'running':
       throw new LockkeeperError(`members of cluster ${clusterId} are still running. Stop them on ` +
         `${formatHosts(verdict.urls)}: ${remedies.stopNodes}. Then ${rerun} with --assume-lost`, { code: 'SplitBrain' })
+    case 'claimed':
+      throw new LockkeeperError(`${unconfirmed}: an unverified server says that it is serving. If it has members ` +
+        `on ${formatHosts(verdict.urls)}, ${remedies.stopNodes}. ${assumeLost}`, { code: 'SplitBrain' })
     case 'silent':
       throw new LockkeeperError(`${unconfirmed}: its members on ${formatHosts(verdict.urls)} did not respond, and ` +
         `may still be serving. Once they are reachable, ${rerun}. ${assumeLost}`, { code: 'MembersSilent' })

@@ -2,8 +2,14 @@ import t from 'tap'
 import { canRegainQuorum, judgeStop } from '../../../../src/member/fencing/evidence.ts'
 import type { StopEvidence, StopVerdict } from '../../../../src/member/fencing/evidence.ts'
 
-const THREE: StopEvidence =
-  { memberLists: [['1', '2', '3']], stoppedUrls: [], reassignedUrls: [], runningUrls: [], servingUrls: [] }
+const THREE: StopEvidence = {
+  memberLists: [['1', '2', '3']],
+  stoppedUrls: [],
+  reassignedUrls: [],
+  runningUrls: [],
+  servingUrls: [],
+  claimingUrls: []
+}
 const verdict = (kind: Exclude<StopVerdict['kind'], 'unreached'>, ...urls: string[]): StopVerdict => ({ kind, urls })
 
 /** The last column is the verdict with --assume-lost, if that differs. */
@@ -28,7 +34,12 @@ const TABLE: Record<string, [Partial<StopEvidence>, StopVerdict, StopVerdict?]> 
   'a running majority is never lost': [{ stoppedUrls: ['1'], runningUrls: ['2', '3'] }, verdict('running', '2', '3')],
   'a member that runs again has not stopped':
     [{ stoppedUrls: ['1', '2', '3'], runningUrls: ['2', '3'] }, verdict('running', '2', '3')],
-  'a server that reports quorum outweighs the lists':
+  'the operator can overrule an unverified claim': [
+    { stoppedUrls: ['1', '2'], claimingUrls: ['s'] },
+    verdict('claimed', 's', '3'), verdict('declared-lost', 's', '3')
+  ],
+  'but not while a verified member runs': [{ runningUrls: ['3'], claimingUrls: ['s'] }, verdict('running', '3', 's')],
+  'a server that proves quorum outweighs the lists':
     [{ stoppedUrls: ['1', '2', '3'], servingUrls: ['s'] }, verdict('running', 's')],
   'without a list, any silent pod may be the whole cluster': [
     { memberLists: [], podUrls: ['1', '2', '3'], reassignedUrls: ['1', '2'] },

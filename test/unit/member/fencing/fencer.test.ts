@@ -2,7 +2,7 @@
 import { pino } from 'pino'
 import t from 'tap'
 import type { Test } from 'tap'
-import type { FenceNotice, FenceOrder, FenceReport } from '../../../../src/api/schemas.ts'
+import type { FenceNotice, FenceOrder, FenceReport, ServiceRecord } from '../../../../src/api/schemas.ts'
 import { deliverFenceNotice, deliverFenceOrder } from '../../../../src/member/fencing/client.ts'
 import type { NoticeOutcome } from '../../../../src/member/fencing/client.ts'
 import { Fencer } from '../../../../src/member/fencing/fencer.ts'
@@ -262,11 +262,25 @@ t.test('a fenced cluster delivers nothing', async t => {
   t.equal(server.delivered.length, 1)
 })
 
-t.test('a refused delivery is a conflict', async t => {
-  const server = await Server.start(t, {}, [issued])
-  server.peerOutcome = 'refused'
-  await server.clock.advance(4_000)
-  t.equal(server.conflicts, 1)
+t.test('a refused delivery is a conflict only if the old cluster is seen serving', async t => {
+  const nowMs = Date.parse(createVirtualClock().date())
+  const lockOut = signNotice({ ...issued, hasNewCa: true }, ca.key)
+  const cases: Record<string, [{ service?: ServiceRecord, quorumIds?: string[], sent?: FenceNotice }, number]> = {
+    'a stranger at an old address': [{}, 0],
+    'with a forged record': [{ service: served('e', nowMs, otherCa, true) }, 0],
+    'with a replayed record': [{ service: served('e', nowMs - 61_000, ca, true) }, 0],
+    'with the record of this cluster': [{ service: served('a', nowMs, ca, true) }, 0],
+    'a server with a current record': [{ service: served('e', nowMs, ca, true) }, 1],
+    'a verified majority': [{ quorumIds: ['e'] }, 1],
+    'a cluster that cannot be verified, because it was locked out': [{ sent: lockOut }, 1]
+  }
+  for (const [name, [{ quorumIds = [], sent = issued, ...record }, conflicts]] of Object.entries(cases)) {
+    const server = await Server.start(t, { listQuorumIds: async () => quorumIds }, [sent])
+    server.peerOutcome = 'refused'
+    server.peerReport = { notices: [], servingClusterId: 'e', ...record }
+    await server.clock.advance(4_000)
+    t.equal(server.conflicts, conflicts, name)
+  }
 })
 
 t.test('a superseded majority is a conflict at the second check', async t => {
