@@ -108,22 +108,54 @@ export async function findBindError (host: string | undefined, port: number): Pr
 
 /** Interfaces that connect only to local containers and virtual machines. */
 const VIRTUAL_INTERFACE = /^(docker|podman|br-[0-9a-f]{12}|veth|virbr|vnet|cni|flannel|cali|cilium|kube|lxc|lxd|weave)/
+/** The interfaces that keepalived creates with `use_vmac`. */
+const VRRP_INTERFACE = /^vrrp\./
+
+/** An address of this host. */
+export interface InterfaceAddress {
+  readonly address: string
+  /** The interface, without a label such as the `:1` in `eth0:1`. */
+  readonly device: string
+  /** True for an IPv4 address that was added to a subnet in which its interface already had one. */
+  readonly isSecondary: boolean
+  /** False for a /32 or /128 address. */
+  readonly hasSubnet: boolean
+}
 
 /**
- * Returns the addresses at which other hosts can probably reach this host, IPv4 first.
- *
- * Addresses that may not last are returned only if there are no others, which is the case on some clouds. A /32 or /128
- * address may be a virtual IP that keepalived later moves to another host.
+ * Returns the addresses at which other hosts can probably reach this host, IPv4 first. Addresses that expire are
+ * returned only if there are no others.
  * @param ipv6Table the content of /proc/net/if_inet6
  */
-export function hostAddresses (interfaces = networkInterfaces(), ipv6Table = readIpv6Table()): string[] {
-  const external = Object.entries(interfaces).flatMap(([name, list = []]) => VIRTUAL_INTERFACE.test(name) ? [] : list)
+export function listInterfaceAddresses (
+  interfaces = networkInterfaces(), ipv6Table = readIpv6Table()
+): InterfaceAddress[] {
+  const external = Object.entries(interfaces)
+    .filter(([name]) => !VIRTUAL_INTERFACE.test(name) && !VRRP_INTERFACE.test(name))
+    .flatMap(([name, list = []]) => list.map(info => ({ ...info, device: name.replace(/:.*/, '') })))
     .filter(({ internal, address }) => !internal && !/^(fe80:|169\.254\.)/.test(address))
   const expiring = listExpiringAddresses(ipv6Table)
-  const stable = external.filter(({ address, cidr }) => !/\/(32|128)$/.test(cidr ?? '') && !expiring.includes(address))
+  const stable = external.filter(({ address }) => !expiring.includes(address))
   const usable = stable.length > 0 ? stable : external
-  return [...usable.filter(({ family }) => family === 'IPv4'), ...usable.filter(({ family }) => family === 'IPv6')]
-    .map(({ address }) => address)
+  const all = usable.map(({ address, device, cidr }, index) => {
+    // The kernel lists a primary address before its secondaries.
+    const earlier = usable.slice(0, index).filter(other => other.device === device)
+    const subnets = createAddressSet(earlier.flatMap(other => other.cidr ?? []))
+    const isSecondary = isIPv4(address) && containsAddress(subnets, address)
+    return { address, device, isSecondary, hasSubnet: !/\/(32|128)$/.test(cidr ?? '') }
+  })
+  return [...all.filter(({ address }) => isIPv4(address)), ...all.filter(({ address }) => isIPv6(address))]
+}
+
+/** Omits /32 and /128 addresses, which are often virtual, unless there are no others, as on some clouds. */
+export function preferSubnets (all: readonly InterfaceAddress[]): readonly InterfaceAddress[] {
+  const withSubnet = all.filter(({ hasSubnet }) => hasSubnet)
+  return withSubnet.length > 0 ? withSubnet : all
+}
+
+/** Returns the addresses from {@link listInterfaceAddresses} that {@link preferSubnets} keeps. */
+export function hostAddresses (interfaces = networkInterfaces(), ipv6Table = readIpv6Table()): string[] {
+  return preferSubnets(listInterfaceAddresses(interfaces, ipv6Table)).map(({ address }) => address)
 }
 
 function readIpv6Table (): string {

@@ -8,6 +8,7 @@ import type { MemberIdentity } from '../member/bootstrap/staging.ts'
 import { JoinError } from '../member/errors.ts'
 import { checkEtcdConfig } from '../member/etcd/check-config.ts'
 import { buildMemberConfig, parseExtraFlags } from '../member/etcd/config.ts'
+import { chooseOwnAddress } from '../member/etcd/own-addresses.ts'
 import { chooseClientUrl, chooseFirstPeerUrl, listCandidatePeerUrls, toPeerAddress } from '../member/etcd/urls.ts'
 import type { PeerAddress } from '../member/etcd/urls.ts'
 import { isHalfApplied } from '../member/fencing/restore-record.ts'
@@ -20,7 +21,6 @@ import { isSameCa } from '../pki/authority.ts'
 import { createClusterPki } from '../pki/cluster-pki.ts'
 import type { ClusterPki } from '../pki/cluster-pki.ts'
 import { expiresAfter } from '../pki/validity.ts'
-import { chooseAdvertiseHost } from '../server/address.ts'
 import { hasAddress, resolveAddress } from './address.ts'
 import type { RestoreHost } from './host.ts'
 import type { Restore } from './request.ts'
@@ -63,7 +63,7 @@ export async function chooseRestoredIdentity ({ request: { host }, source, local
   const recorded = await asMemberOwner(memberDir, async () => readMemberFile(memberDir))
   const previous = isAdmitted(recorded) ? recorded : await readAddressInData(host)
   const address = await resolveAddress(host, previous) ??
-    toPeerAddress(await chooseDefaultPeerUrl(source.peerUrls, host))
+    toPeerAddress(await chooseDefaultPeerUrl(source, host))
   // A joiner that still waits for admission has also recorded a client port, and keeps it reserved.
   const isSameHost = recorded !== undefined && urlHost(recorded.peerUrl) === urlHost(address.peerUrl)
   const clientUrl = isSameHost ? recorded.clientUrl : await chooseClientUrl(address.peerUrl)
@@ -96,12 +96,13 @@ export async function checkResumedAddress (host: RestoreHost): Promise<void> {
 
 /** Prefers this host's address on the old members' network, because their replacements are likely to be there too. */
 async function chooseDefaultPeerUrl (
-  oldPeerUrls: readonly string[], { memberDir, flags }: RestoreHost
+  { peerUrls, settings }: Restore['source'], { memberDir, flags }: RestoreHost
 ): Promise<string> {
   if (flags.listen?.host !== undefined) return chooseFirstPeerUrl(flags.listen.host, memberDir) // As `init` does.
-  const [routed] = await listCandidatePeerUrls(oldPeerUrls.filter(url => !isLoopback(urlHost(url)))).catch(() => [])
-  const listen = { host: undefined, port: 0 }
-  return chooseFirstPeerUrl(routed === undefined ? await chooseAdvertiseHost({ listen }) : urlHost(routed), memberDir)
+  const externalUrl = settings['external-url']
+  const remoteUrls = peerUrls.filter(url => !isLoopback(urlHost(url)))
+  const [routed] = await listCandidatePeerUrls(remoteUrls, externalUrl).catch(() => [])
+  return chooseFirstPeerUrl(routed === undefined ? await chooseOwnAddress(externalUrl) : urlHost(routed), memberDir)
 }
 
 /** Checks what the trial start cannot: the real ports and the files that the member's own flags name. */

@@ -3,22 +3,17 @@ import { once } from 'node:events'
 import { createServer } from 'node:net'
 import type { AddressInfo } from 'node:net'
 import type { ServeFlags } from '../config/options.ts'
-import { resolveHost } from '../lib/dns.ts'
 import { errorMessage, hasErrorCode, UsageError } from '../lib/errors.ts'
 import { hostAddresses, isLoopback, urlHost } from '../lib/net.ts'
 
 /**
  * Returns the host to advertise for the server. In order of preference: the --listen host, the host of the local
- * member, a local address that --external-url resolves to (if it is not a load balancer), or the first local address.
+ * member, or the first local address. The external URL plays no part, because it is shared with other hosts.
  */
-export async function chooseAdvertiseHost (
-  { listen, externalUrl }: Pick<ServeFlags, 'listen' | 'externalUrl'>, memberPeerUrl?: string
-): Promise<string> {
+export function chooseAdvertiseHost ({ listen }: Pick<ServeFlags, 'listen'>, memberPeerUrl?: string): string {
   if (listen.host !== undefined) return listen.host
   if (memberPeerUrl !== undefined && !isLoopback(urlHost(memberPeerUrl))) return urlHost(memberPeerUrl)
-  const localAddresses = hostAddresses()
-  const externalAddresses = externalUrl === undefined ? [] : await resolveHost(urlHost(externalUrl))
-  return externalAddresses.find(address => localAddresses.includes(address)) ?? localAddresses[0] ?? '127.0.0.1'
+  return hostAddresses()[0] ?? '127.0.0.1'
 }
 
 /**

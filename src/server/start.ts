@@ -82,7 +82,7 @@ export async function startServer (options: ServerOptions): Promise<RunningServe
     const bindAddress = await checkListenAddress(flags)
     const lifecycle = { flags, logger, startupSignal, shutdownSignal: shutdown.signal, onClose }
     const backend = await openBackend(lifecycle)
-    const host = await chooseAdvertiseHost(flags, backend.member?.peerUrl)
+    const host = chooseAdvertiseHost(flags, backend.member?.peerUrl)
     const context = { ...lifecycle, metrics, host, settings: backend.settings.current }
     return { ...await startComponents(context, backend, bindAddress), close }
   } catch (error) {

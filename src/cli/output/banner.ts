@@ -1,10 +1,11 @@
 import { isIP } from 'node:net'
 import { defaultDataDir } from '../../config/options.ts'
 import type { ServeFlags } from '../../config/options.ts'
-import { formatUrl, hostAddresses, isLoopback, urlHost } from '../../lib/net.ts'
+import { formatUrl, isLoopback, urlHost } from '../../lib/net.ts'
 import { commandName } from '../../lib/program.ts'
 import { quoteShellArg, sanitize } from '../../lib/sanitize.ts'
 import { VERSION } from '../../lib/version.ts'
+import { listAlternativeAddresses } from '../../member/etcd/own-addresses.ts'
 import { PEER_PORT } from '../../member/etcd/urls.ts'
 import type { RunningServer } from '../../server/start.ts'
 
@@ -63,7 +64,8 @@ async function buildJoinInstructions (
 function formatAddressHint (
   { listen, externalUrl, memberDir }: ServeFlags, advertised: string, command: ServerCommand
 ): string {
-  const alternative = hostAddresses().find(address => address !== advertised && isIP(address) === isIP(advertised))
+  const alternative = listAlternativeAddresses()
+    .find(address => address !== advertised && isIP(address) === isIP(advertised))
   if ((listen.host ?? externalUrl ?? memberDir) !== undefined || alternative === undefined) return ''
   // A node's server follows the address of its member.
   const option = command === 'run'

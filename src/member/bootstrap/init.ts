@@ -4,9 +4,10 @@ import type { InitFlags } from '../../config/options.ts'
 import { parseSettings } from '../../config/settings.ts'
 import type { Settings } from '../../config/settings.ts'
 import { isLoopback, urlHost } from '../../lib/net.ts'
-import { checkListenAddress, chooseAdvertiseHost } from '../../server/address.ts'
+import { checkListenAddress } from '../../server/address.ts'
 import { readCasIfPresent, requireCasInstalled } from '../certificates/authorities.ts'
 import { parseExtraFlags } from '../etcd/config.ts'
+import { chooseOwnAddress } from '../etcd/own-addresses.ts'
 import { chooseFirstPeerUrl } from '../etcd/urls.ts'
 import { readTrustedMember, serverMemberDir } from '../state/discovery.ts'
 import { bootstrapCluster, splitSharedFlags } from './bootstrap.ts'
@@ -43,8 +44,8 @@ export async function initNode (options: InitOptions): Promise<InitResult> {
   async function chooseMember ({ 'external-url': externalUrl }: Settings): Promise<FirstMember> {
     // The peer URL is derived from --listen, so a mistake in it must not leave a cluster behind.
     await checkListenAddress(flags)
-    const host = await chooseAdvertiseHost({ listen: flags.listen, externalUrl })
-    const peerUrl = flags.peerUrl ?? await chooseFirstPeerUrl(host, memberDir)
+    const peerUrl = flags.peerUrl ??
+      await chooseFirstPeerUrl(flags.listen.host ?? await chooseOwnAddress(externalUrl), memberDir)
     const name = flags.name ?? (isLoopback(urlHost(peerUrl)) ? LOOPBACK_MEMBER_NAME : hostname())
     const member = { memberDir, name, peerUrl }
     onPreflight(member)

@@ -7,10 +7,11 @@ import { resolve } from 'node:path'
 import { dial } from '../../lib/dial.ts'
 import { errorMessage } from '../../lib/errors.ts'
 import { derivePort, findFreePort, preferPort } from '../../lib/free-port.ts'
-import { formatUrl, hostAddresses, isLocalAddress, isLoopback, replaceHost, urlHost } from '../../lib/net.ts'
+import { formatUrl, isLocalAddress, isLoopback, replaceHost, urlHost } from '../../lib/net.ts'
 import { JoinError, MemberUsageError } from '../errors.ts'
 import type { MemberDir } from '../state/directory.ts'
 import type { MemberFile } from '../state/member-file.ts'
+import { listOwnAddresses } from './own-addresses.ts'
 
 export const PEER_PORT = 2380
 const CLIENT_PORT = 2379
@@ -66,25 +67,32 @@ export function fallbackPeerPort (memberDir: MemberDir): number {
 /**
  * Lists the possible peer URLs of this host, best candidate first.
  * @param serverUrls the join servers' URLs. The route to a server is assumed to reach the other members too.
+ * @param externalUrl a URL that may be shared with other hosts
  * @param previousUrl the URL from an earlier attempt, preferred in case that attempt succeeded but its response was
  *   lost
  * @throws JoinError with the code `ServerUnreachable` if no server's name resolves
- * @throws MemberUsageError if there is no route to any server
+ * @throws MemberUsageError if there is no route to any server, or this host's own address is ambiguous
  */
 export async function listCandidatePeerUrls (
-  serverUrls: readonly string[], previousUrl?: string
+  serverUrls: readonly string[], externalUrl: string | undefined, previousUrl?: string
 ): Promise<readonly string[]> {
-  const { serverUrl, sourceAddress } = await findRoute(serverUrls)
+  const { serverUrl, serverAddress, sourceAddress } = await findRoute(serverUrls)
   if (isLoopback(sourceAddress)) {
     if (previousUrl !== undefined && isLoopback(urlHost(previousUrl))) return [previousUrl]
     return [formatUrl('https', sourceAddress, await findFreePort())]
   }
-  // Firewall rules expect the standard port. Another port is acceptable only in a test setup on the server's host.
-  const port = sourceAddress === urlHost(serverUrl) ? await preferPort(PEER_PORT) : PEER_PORT
-  // The source address itself may not last, as is the case for a temporary IPv6 address.
   const isSameFamily = (address: string): boolean => isIPv6(address) === isIPv6(sourceAddress)
-  const addresses = hostAddresses().sort((a, b) => Number(isSameFamily(b)) - Number(isSameFamily(a)))
-  const hosts = addresses.includes(sourceAddress) ? [sourceAddress, ...addresses] : [...addresses, sourceAddress]
+  const hosts = (await listOwnAddresses(externalUrl))
+    .toSorted((a, b) => Number(isSameFamily(b)) - Number(isSameFamily(a)))
+  const isOwnSource = hosts.includes(sourceAddress)
+  if (isOwnSource) hosts.unshift(sourceAddress)
+  // If this host holds the server's virtual address, the route to it may start there.
+  const isVirtualSource = !isOwnSource && sourceAddress === serverAddress && hosts.length > 0
+  // Any other source address, such as a temporary one, is the last resort.
+  if (!isVirtualSource) hosts.push(sourceAddress)
+  // Firewall rules expect the standard port. Another port is acceptable only in a test setup on the server's host.
+  const isOnServerHost = isOwnSource && sourceAddress === urlHost(serverUrl)
+  const port = isOnServerHost ? await preferPort(PEER_PORT) : PEER_PORT
   const urls = hosts.map(host => formatUrl('https', host, port))
   if (previousUrl !== undefined) urls.unshift(previousUrl)
   return [...new Set(urls)]
@@ -93,9 +101,10 @@ export async function listCandidatePeerUrls (
 /** Returns the first server to which there is a route. The name of a server that is gone may no longer resolve. */
 async function findRoute (
   [serverUrl = '', ...rest]: readonly string[]
-): Promise<{ readonly serverUrl: string, readonly sourceAddress: string }> {
+): Promise<{ readonly serverUrl: string, readonly serverAddress: string, readonly sourceAddress: string }> {
   try {
-    return { serverUrl, sourceAddress: await findSourceAddress(serverUrl) }
+    const serverAddress = await resolveServer(urlHost(serverUrl))
+    return { serverUrl, serverAddress, sourceAddress: await findSourceAddress(serverUrl, serverAddress) }
   } catch (error) {
     if (rest.length === 0) throw error
     return findRoute(rest)
@@ -103,9 +112,8 @@ async function findRoute (
 }
 
 /** Returns the local address of the route to a URL. Connecting a UDP socket selects a route without sending packets. */
-async function findSourceAddress (url: string): Promise<string> {
+async function findSourceAddress (url: string, address: string): Promise<string> {
   const host = urlHost(url)
-  const address = await resolveServer(host)
   const socket = createSocket(isIPv6(address) ? 'udp6' : 'udp4')
   try {
     socket.connect(Number(new URL(url).port || 443), address)

@@ -35,7 +35,8 @@ export async function startChallengeListener (listenUrls: readonly string[]): Pr
 export async function findReachablePeerUrl (
   token: JoinToken, node: string, previousUrl: string | undefined
 ): Promise<string> {
-  const candidates = await listCandidatePeerUrls(listServers(token), previousUrl)
+  // A token lists the external URL first, if the cluster has one.
+  const candidates = await listCandidatePeerUrls(listServers(token), token.server, previousUrl)
   // Try both schemes, because only the server can determine whether the cluster uses peer TLS.
   const plainCandidates = candidates.map(url => url.replace(/^https:/, 'http:'))
   const allowedUrls = new Set([...candidates, ...plainCandidates])

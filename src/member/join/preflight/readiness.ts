@@ -7,11 +7,12 @@ import type { DryRunBody } from '../../../api/decode.ts'
 import type { EtcdHttpClient } from '../../../etcd/probe/http-client.ts'
 import { dial } from '../../../lib/dial.ts'
 import { resolveHost } from '../../../lib/dns.ts'
-import { hostAddresses, isLocalAddress, urlHost } from '../../../lib/net.ts'
+import { isLocalAddress, urlHost } from '../../../lib/net.ts'
 import { formatSize } from '../../../lib/size.ts'
 import { JoinError } from '../../errors.ts'
 import type { TransientCode } from '../../errors.ts'
 import type { MemberConfig } from '../../etcd/config.ts'
+import { listAlternativeAddresses } from '../../etcd/own-addresses.ts'
 import { checkPeerTls, withPeerClient } from '../../etcd/peers.ts'
 import { MIN_FREE_BYTES, readFreeSpace } from '../../storage/disk.ts'
 import { REACHABILITY_TIMEOUT_MS } from './reachability.ts'
@@ -75,7 +76,7 @@ async function measureRoundTripMs (url: string, limitMs: number): Promise<number
 }
 
 function unreachableHint (peerUrl: string): string {
-  const otherAddresses = hostAddresses().filter(address => !peerUrl.includes(address))
+  const otherAddresses = listAlternativeAddresses().filter(address => !peerUrl.includes(address))
   const alternatives = otherAddresses.length === 0 ? '' : ` (this host also has ${otherAddresses.join(', ')})`
   const fix = isLocalAddress(urlHost(peerUrl))
     ? 'Open the peer port in the firewall'

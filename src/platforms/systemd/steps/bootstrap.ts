@@ -12,13 +12,13 @@ import type { FirstMember } from '../../../member/bootstrap/preflight.ts'
 import type { HostEvidence } from '../../../member/bootstrap/rules.ts'
 import { readCasIfPresent, requireCasInstalled } from '../../../member/certificates/authorities.ts'
 import type { ExtraFlags } from '../../../member/etcd/config.ts'
+import { chooseOwnAddress } from '../../../member/etcd/own-addresses.ts'
 import { chooseFirstPeerUrl } from '../../../member/etcd/urls.ts'
 import type { PlanContext } from '../../../member/plan/context.ts'
 import { applyStep } from '../../../member/plan/transaction.ts'
 import type { Step, Transaction } from '../../../member/plan/transaction.ts'
 import type { MemberDir } from '../../../member/state/directory.ts'
 import { asMemberOwner } from '../../../member/state/member-file.ts'
-import { chooseAdvertiseHost } from '../../../server/address.ts'
 import { SYSTEMD_REMEDIES } from '../platform.ts'
 import type { ExistingData } from '../preflight/data.ts'
 import { isInstalled, SERVICES, TOKEN_FILE } from '../units.ts'
@@ -106,10 +106,8 @@ async function gatherServiceEvidence ({ memberDir, existing }: BootstrapOptions)
 }
 
 async function chooseMember (options: BootstrapOptions, { onEvent }: PlanContext): Promise<FirstMember> {
-  const { memberDir, settings, etcd } = options
-  const listen = { host: undefined, port: 0 }
-  const host = await chooseAdvertiseHost({ listen, externalUrl: settings['external-url'] })
-  const peerUrl = options.peerUrl ?? await chooseFirstPeerUrl(host, memberDir)
+  const { memberDir, settings: { 'external-url': externalUrl }, etcd } = options
+  const peerUrl = options.peerUrl ?? await chooseFirstPeerUrl(await chooseOwnAddress(externalUrl), memberDir)
   const message = `check that no existing cluster expects this host at ${peerUrl}`
   onEvent({ kind: 'step', phase: 'preflight', message })
   return { memberDir, name: options.name ?? hostname(), peerUrl, etcdBinary: etcd.sourcePath }
