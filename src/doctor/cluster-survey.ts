@@ -112,7 +112,7 @@ async function checkView (cluster: DoctorContext, view: ClusterView, peerHttp: E
     ...await checkReachability(view),
     ...diagnoseCluster(view, cluster.policy(), combineSlowdowns(samples, view)),
     // Hashing slows the members down, so it must follow the measurements.
-    ...await checkConsistency(view, cluster.peerCredentials)
+    ...await checkConsistency(cluster, view)
   ]
 }
 

@@ -1,50 +1,46 @@
-import { formatMember, readyVoters, voters } from '../admission/rules/quorum.ts'
+import { formatMember, readyVoters } from '../admission/rules/quorum.ts'
 import type { ClusterView } from '../admission/rules/types.ts'
 import { compareData, MAX_HASHED_BYTES } from '../etcd/consistency.ts'
-import type { Comparison } from '../etcd/consistency.ts'
-import type { PeerCredentials } from '../etcd/probe/http-client.ts'
 import { hexId, memberId } from '../lib/etcd.ts'
 import type { Member } from '../lib/etcd.ts'
 import { formatSize } from '../lib/size.ts'
-import { errorFinding, formatReplacement, warningFinding } from '../status/findings.ts'
+import { errorFinding, warningFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
+import type { DoctorContext } from './context.ts'
 
 const COMPARE_MANUALLY = 'To compare it yourself, run `etcdctl endpoint hashkv --cluster --rev REVISION` with a ' +
   'recent revision. Each member delays its clients meanwhile.'
 
 /** Compares the data of the ready voters. The others have findings of their own. */
-export async function checkConsistency (view: ClusterView, credentials: PeerCredentials): Promise<Finding[]> {
+export async function checkConsistency (
+  { peerCredentials, node }: DoctorContext, view: ClusterView
+): Promise<Finding[]> {
   const members = readyVoters(view)
   if (view.stale || members.length < 2) return []
   if (members.some(({ status }) => (status?.dbSizeBytes ?? 0) > MAX_HASHED_BYTES)) {
     const message = `The members' data was not compared, because a database exceeds ${formatSize(MAX_HASHED_BYTES)}.`
     return [warningFinding('CheckIncomplete', message, COMPARE_MANUALLY)]
   }
-  const request = { clusterId: hexId(memberId(view.clusterId)), members, voterCount: voters(view).length }
-  return diagnoseComparison(await compareData(credentials, request), members)
+  const comparison = await compareData(peerCredentials, hexId(memberId(view.clusterId)), members)
+  if (comparison.kind === 'diverged') return [diagnoseDivergence(comparison.groups, node?.standalone === true)]
+  const skipped = members.filter(member => !comparison.members.includes(member))
+  if (skipped.length === 0) return []
+  return [warningFinding('CheckIncomplete', `The data of ${formatMembers(skipped)} was not compared.`,
+    `That needs a verified response from the peer port. If the cluster is busy, try again. ${COMPARE_MANUALLY}`)]
 }
 
-/** Reports the members whose data differs, or else those of `members` that were not compared. */
-function diagnoseComparison (comparison: Comparison, members: readonly Member[]): Finding[] {
-  switch (comparison.kind) {
-    case 'minority':
-      return comparison.members.map(member => errorFinding('DataDiverged',
-        `${formatMember(member)} has other data than the majority, and serves it to clients.`,
-        `Check its disk and memory. Then ${formatReplacement(member)}.`))
-    case 'disputed':
-      return [errorFinding('DataDiverged',
-        `The data of ${formatMembers(comparison.members)} differs, and no majority of the voters agrees.`,
-        'Start any voter that is down, and run this command again. Otherwise run `lockkeeper backup` on each node, ' +
-        'and see "A member\'s data is corrupt" in docs/runbooks.md.')]
-    case 'same': {
-      const skipped = members.filter(member => !comparison.members.includes(member))
-      if (skipped.length === 0) return []
-      return [warningFinding('CheckIncomplete', `The data of ${formatMembers(skipped)} was not compared.`,
-        `That needs a verified response from the peer port. If the cluster is busy, try again. ${COMPARE_MANUALLY}`)]
-    }
-  }
+/** Reports which members agree. The groups are in the order of their names, because none is known to be right. */
+export function diagnoseDivergence (groups: ReadonlyArray<readonly Member[]>, isStandalone: boolean): Finding {
+  const [first = '', ...others] = groups.map(group => `[${formatMembers(group)}]`).sort()
+  const message = `The data has diverged: clients of ${first} get other data than those of ${others.join(' or ')}. ` +
+    'The members within brackets agree. A majority is no proof, because a new member copies the leader\'s data.'
+  const save = isStandalone ? 'lockkeeper backup --no-compare FILE' : 'etcdctl snapshot save FILE'
+  const remediation = `Do not add or remove a member yet. First save each version: run \`${save}\` on one member of ` +
+    'each group. To see which keys differ, run `etcdctl get "" --prefix` against each, and compare the output. ' +
+    '"The members\' data has diverged" in docs/runbooks.md has the commands, and the repair.'
+  return errorFinding('DataDiverged', message, remediation)
 }
 
 function formatMembers (members: readonly Member[]): string {
-  return members.map(formatMember).join(', ')
+  return members.map(formatMember).sort().join(', ')
 }

@@ -1,4 +1,5 @@
 /** Finds members whose data differs from the others', by comparing their hashes at one revision. */
+import type { MemberStatus } from '../admission/rules/types.ts'
 import { primaryPeerUrl } from '../lib/etcd.ts'
 import type { Member } from '../lib/etcd.ts'
 import { fetchHash } from './probe/hash.ts'
@@ -12,13 +13,16 @@ const HASH_TIMEOUT_MS = 10_000
 /** Allows for a member that is behind, a compaction, and the confirmation of a difference. */
 const MAX_ROUNDS = 4
 
-/** The result of a comparison. A member that is in none of its lists did not respond, or was too far behind. */
+/** A voter, with the Status that it returned before the comparison, if any. */
+export interface ComparedMember extends Member {
+  readonly status?: MemberStatus | undefined
+}
+
+/** The result of a comparison. A member that it does not list did not respond, or was too far behind. */
 export type Comparison =
   | { readonly kind: 'same', readonly members: readonly Member[] }
-  /** `majority` are more than half of all voters, and have the same data. `members` have other data. */
-  | { readonly kind: 'minority', readonly members: readonly Member[], readonly majority: readonly Member[] }
-  /** The data differs, and nothing shows which is right. */
-  | { readonly kind: 'disputed', readonly members: readonly Member[] }
+  /** The members of a group agree. The largest group need not be right, because a new member copies the leader. */
+  | { readonly kind: 'diverged', readonly groups: ReadonlyArray<readonly Member[]> }
 
 /** Returns a member's hash at a revision, or at its latest. Never rejects. */
 export type HashReader = (member: Member, revision: bigint | undefined) => Promise<HashResponse>
@@ -26,33 +30,60 @@ export type HashReader = (member: Member, revision: bigint | undefined) => Promi
 type Hash = Extract<HashResponse, { kind: 'hash' }>
 type Round = ReadonlyMap<Member, HashResponse>
 
-export interface ComparisonRequest {
-  /** In hexadecimal. */
-  readonly clusterId: string
-  /** The voters to compare. */
-  readonly members: readonly Member[]
-  readonly voterCount: number
-}
-
-/** Runs {@link compareHashes} against the members' peer ports. Changes nothing. */
-export async function compareData (credentials: PeerCredentials, request: ComparisonRequest): Promise<Comparison> {
-  const { clusterId, members, voterCount } = request
+/**
+ * Runs {@link compareMembers} against the members' peer ports. Changes nothing.
+ * @param clusterId in hexadecimal
+ */
+export async function compareData (
+  credentials: PeerCredentials, clusterId: string, members: readonly ComparedMember[]
+): Promise<Comparison> {
   const client = createEtcdHttpClient(credentials)
   const read: HashReader = async (member, revision) =>
     fetchHash(client, { peerUrl: primaryPeerUrl(member), clusterId, revision, timeoutMs: HASH_TIMEOUT_MS })
-  return compareHashes(read, members, voterCount).finally(client.close)
+  return compareMembers(read, members).finally(client.close)
 }
 
-/** Compares the members' data. A difference counts only if two rounds show it. */
-export async function compareHashes (
-  read: HashReader, members: readonly Member[], voterCount: number
-): Promise<Comparison> {
+/** Compares the members' data. One that has lost its last writes differs, although its older hashes are the same. */
+export async function compareMembers (read: HashReader, members: readonly ComparedMember[]): Promise<Comparison> {
+  const incomplete: Member[] = []
+  for (const member of members) {
+    if (await hasLostWrites(read, member, members)) incomplete.push(member)
+  }
+  if (incomplete.length === 0) return compareHashes(read, members)
+  const complete = members.filter(member => !incomplete.includes(member))
+  return { kind: 'diverged', groups: [...await groupByData(read, complete), ...await groupByData(read, incomplete)] }
+}
+
+/** Reports whether a member has applied every entry that another had committed, and yet lacks that one's revision. */
+async function hasLostWrites (
+  read: HashReader, member: ComparedMember, members: readonly ComparedMember[]
+): Promise<boolean> {
+  if (member.status?.revision === undefined) return false
+  const { revision, raftAppliedIndex } = member.status
+  const ahead = members.find(({ status }) => {
+    return status?.revision !== undefined && status.raftIndex <= raftAppliedIndex && status.revision > revision
+  })
+  if (ahead === undefined) return false
+  // A Status is not atomic: etcd reads the revision before the indexes, so it may have caught up in between.
+  const response = await read(member, ahead.status?.revision)
+  return response.kind === 'behind'
+}
+
+/** Returns at least one group. If no two members can be compared, that has only the first. */
+async function groupByData (read: HashReader, members: readonly Member[]): Promise<ReadonlyArray<readonly Member[]>> {
+  const comparison = await compareHashes(read, members)
+  if (comparison.kind === 'diverged') return comparison.groups
+  return [comparison.members.length > 0 ? comparison.members : members.slice(0, 1)]
+}
+
+/** A difference counts only if two rounds show it. */
+async function compareHashes (read: HashReader, members: readonly Member[]): Promise<Comparison> {
   let order = members
   let agreeing: readonly Member[] = []
   let hasDiffered = false
   for (let count = 0; count < MAX_ROUNDS && order.length > 1; count++) {
     const round = await readRound(read, order)
-    const comparison = judgeRound(round, voterCount)
+    const comparison = judgeRound(round)
     if (comparison.kind === 'same') {
       const isComplete = comparison.members.length === order.length
       if (isComplete) return comparison
@@ -97,19 +128,16 @@ function chooseOrder (round: Round): Member[] {
 }
 
 /** Judges the largest group of members that have compacted their history at the same revision. */
-function judgeRound (round: Round, voterCount: number): Comparison {
+function judgeRound (round: Round): Comparison {
   const hashes = [...round].flatMap(([member, response]) => response.kind === 'hash' ? { member, ...response } : [])
-  const comparable = findLargestGroup(hashes, ({ compactRevision }) => compactRevision)
-  const agreeing = findLargestGroup(comparable, ({ hash }) => hash)
-  const members = comparable.map(({ member }) => member)
-  if (agreeing.length === comparable.length) return { kind: 'same', members: members.length > 1 ? members : [] }
-  const isMajority = 2 * agreeing.length > voterCount
-  if (!isMajority) return { kind: 'disputed', members }
-  const majority = agreeing.map(({ member }) => member)
-  return { kind: 'minority', members: members.filter(member => !majority.includes(member)), majority }
+  const [comparable = []] = groupBy(hashes, ({ compactRevision }) => compactRevision)
+  const groups = groupBy(comparable, ({ hash }) => hash).map(group => group.map(({ member }) => member))
+  if (groups.length > 1) return { kind: 'diverged', groups }
+  return { kind: 'same', members: comparable.length > 1 ? groups.flat() : [] }
 }
 
-function findLargestGroup<T> (items: readonly T[], keyOf: (item: T) => unknown): readonly T[] {
-  const groups = items.map(item => items.filter(other => keyOf(other) === keyOf(item)))
-  return groups.sort((a, b) => b.length - a.length)[0] ?? []
+/** Returns the largest group first. */
+function groupBy<T> (items: readonly T[], keyOf: (item: T) => unknown): T[][] {
+  const groups = [...new Set(items.map(keyOf))].map(key => items.filter(item => keyOf(item) === key))
+  return groups.sort((a, b) => b.length - a.length)
 }

@@ -198,15 +198,10 @@ function diagnoseStall (voter: ObservedMember): Finding {
     `${formatMember(voter)} responds, but is behind the cluster and applies nothing. It does not count toward the ` +
     'failure tolerance.',
     'Do not stop another member. Check its disk, its connection to the leader, and its log. If it is receiving a ' +
-    'snapshot or being defragmented, wait. If its data came from a disk snapshot, it cannot catch up, so ' +
-    `${formatReplacement(voter)}.`
+    'snapshot or being defragmented, wait. If its data came from a disk snapshot, it cannot catch up, so replace it: ' +
+    `run \`lockkeeper member remove ${hexId(voter.id)}\` on another node, and rejoin it, as in ` +
+    '"A member\'s data is corrupt" in docs/runbooks.md.'
   )
-}
-
-/** Returns the instruction to give a running member a new copy of the data. Its old data is kept. */
-export function formatReplacement ({ id }: Pick<ObservedMember, 'id'>): string {
-  return `replace it: run \`lockkeeper member remove ${hexId(id)}\` on another node, and rejoin it, as in ` +
-    '"A member\'s data is corrupt" in docs/runbooks.md'
 }
 
 /** Says no more about a voter that does not respond than the probes show. */

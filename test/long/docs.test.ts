@@ -41,10 +41,11 @@ function toNewAddress ({ address }: Machine): string {
  * selects the machines to run it on.
  * @param heading runs only the section whose heading starts with this text
  * @param level matches the headings that delimit sections
+ * @returns the output of the last command to finish
  */
 async function runCodeBlocks (
   page: string, machines: [Machine, ...Machine[]], heading?: string, level = /^## /m
-): Promise<void> {
+): Promise<string> {
   const [first, ...rest] = machines
   const machinesByComment: Record<string, readonly Machine[]> = {
     'On the first host': [first],
@@ -71,6 +72,7 @@ async function runCodeBlocks (
   const section = heading === undefined ? text : text.split(level).find(part => part.startsWith(heading))
   if (section === undefined) throw new Error(`${page} has no section "${heading}"`)
   let token = ''
+  let output = ''
   for (const [, comment = '', commands = ''] of section.matchAll(/^```sh\n# (.*)\n([^]*?)^```$/gm)) {
     const targets = machinesByComment[comment]
     if (targets === undefined) throw new Error(`${page} has a shell block with an unknown target: "${comment}"`)
@@ -80,10 +82,11 @@ async function runCodeBlocks (
         .replace('$PASSWORD', 'secret')
         .replace('$ADDRESS', toNewAddress(machine))
         .replace('lockkeeper restore', '$& --yes --assume-lost') // There is no terminal for the prompt.
-      const output = await machine.mustRun(`set -e; ${script}`)
+      output = await machine.mustRun(`set -e; ${script}`)
       if (commands.includes('token create')) token = output.trim().split('\n').at(-1) ?? ''
     }))
   }
+  return output
 }
 
 t.test('cluster.md: bootstraps, connects a client, changes settings, upgrades and removes the first host', async t => {
@@ -213,14 +216,23 @@ t.test('a member, a CA or an address that has gone bad is reported, and repaired
     await waitForVoters(first, 3)
     await checkRepaired(t)
   })
-  await t.test('a member with other data', async t => {
-    await third.mustRun(`systemctl stop etcd
-      LC_ALL=C sed -i s/AAAAAAAAAAAAAAAA/BBBBBBBBBBBBBBBB/g /var/lib/etcd/etcd/member/snap/db; systemctl start etcd`)
-    await until('doctor names it', async () =>
-      (await readFindings(first)).some(({ code, message }) => code === 'DataDiverged' && message.startsWith('host-3')))
-    t.match(await third.run('lockkeeper backup bad.tgz'), { code: 1, output: 'other data than the majority' })
-    await first.mustRun('lockkeeper backup good.tgz')
-    await replaceThird(t)
+  await t.test('a majority with damaged data', async t => {
+    for (const machine of [second, third]) {
+      await machine.mustRun(`systemctl stop etcd
+        LC_ALL=C sed -i s/AAAAAAAAAAAAAAAA/BBBBBBBBBBBBBBBB/g /var/lib/etcd/etcd/member/snap/db; systemctl start etcd`)
+    }
+    await until('doctor says which members agree', async () =>
+      (await readFindings(first)).some(({ message }) => /\[host-1[^,]*\] .* \[host-2.*, host-3/.test(message)))
+    t.match(await first.run('lockkeeper backup good.tgz'), { code: 1, output: '--no-compare' })
+    t.match(await third.run('lockkeeper backup bad.tgz'), { code: 0, output: 'may be the damaged version' })
+
+    const differences = await runCodeBlocks('runbooks.md', machines, 'The members\' data has diverged')
+    t.match(differences, /^-.*"balance".*AAAA.*\n\+.*"balance".*BBBB/m)
+    t.ok(await first.check('zgrep --quiet --text AAAAAAAAAAAAAAAA diverged.tgz'), 'the good version is saved')
+    for (const heading of ['A member\'s data is corrupt', 'A member was fenced or removed']) {
+      for (const machine of [second, third]) await runCodeBlocks('runbooks.md', [first, machine], heading)
+    }
+    await checkRepaired(t)
   })
   await t.test('a member whose disk snapshot is later than those of the others', async t => {
     await runOnAll('systemctl stop etcd lockkeeper; cp -a /var/lib/etcd/etcd/member /root/member')

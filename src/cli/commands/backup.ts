@@ -24,6 +24,11 @@ const STDOUT = '-'
 const SELF_EXPLAINING_CODES =
   ['EtcdUnreachable', 'SnapshotFailed', 'InsufficientDiskSpace', 'VerificationFailed', 'DataDiverged']
 
+interface BackupFlags extends ClusterFlags, JsonFlag {
+  /** False with --no-compare. */
+  readonly compare: boolean
+}
+
 type BackupWarning = Readonly<Record<'code' | 'message', string>>
 
 type BackupReport = Pick<SourceState['manifest'], 'createdAt' | 'node' | 'clusterId' | 'revision' | 'etcdVersion'> & {
@@ -40,19 +45,20 @@ export function backupCommand (): Command {
       'mode 0600. The file appears, or is replaced, only after it has been verified. Works without quorum. ' +
       'The file grants full access to the cluster, so store it securely, on another host.')
     .argument('<file>', 'the archive to write, or - for stdout')
+    .option('--no-compare', 'save the data without comparing it with the other members\', which stalls each briefly')
     .addOption(jsonOption())
     .addHelpText('after', `
 Examples:
   lockkeeper backup /root/etcd-$(date +%F).tar.gz
   lockkeeper backup - | age --recipients-file recipients > backup.age
 `)
-  return withOptions(command, clusterOptions()).action(async (file: string, flags: ClusterFlags & JsonFlag) => {
+  return withOptions(command, clusterOptions()).action(async (file: string, flags: BackupFlags) => {
     const path = file === STDOUT ? file : resolve(file)
     await checkDestination(file)
     const interrupt = new AbortController()
     onInterrupt(() => { interrupt.abort() }, { once: true })
     const onProgress = reportPercent(message => process.stderr.write(`${message}\n`))
-    const report = await createBackup(path, flags, { signal: interrupt.signal, onProgress })
+    const report = await createBackup(path, flags, { signal: interrupt.signal, compare: flags.compare, onProgress })
       .catch((error: unknown) => { throw explainFailure(error, path, interrupt.signal) })
     for (const { message } of report.warnings) process.stderr.write(`warning: ${message}\n`)
     const output = file === STDOUT ? process.stderr : process.stdout
@@ -94,7 +100,8 @@ async function createBackup (path: string, givenFlags: ClusterFlags, options: Ba
     : await durable.streamFile(path, async file => withSource(async source => writeBackup(file, source, options)))
   if (path !== STDOUT) sizeBytes = (await lstat(path)).size
   const { createdAt, node, clusterId, revision, etcdVersion } = state.manifest
-  return { path, sizeBytes, createdAt, node, clusterId, revision, etcdVersion, warnings: listBackupWarnings(state) }
+  const warnings = listBackupWarnings(state, options)
+  return { path, sizeBytes, createdAt, node, clusterId, revision, etcdVersion, warnings }
 }
 
 async function rejectK0s (flags: ClusterFlags): Promise<void> {
@@ -105,17 +112,20 @@ async function rejectK0s (flags: ClusterFlags): Promise<void> {
     'Run `k0s backup`, which includes everything that Lockkeeper needs')
 }
 
-function listBackupWarnings ({ manifest, cas, hasQuorum, hasCorruptAlarm, consistency }: SourceState): BackupWarning[] {
+function listBackupWarnings (
+  { manifest, cas, hasQuorum, hasCorruptAlarm, consistency }: SourceState, { compare }: BackupOptions
+): BackupWarning[] {
   const warnings: BackupWarning[] = []
   const warn = (code: string, message: string): void => { warnings.push({ code, message }) }
   if (!hasQuorum) warn('NoQuorum', 'the member has no quorum or timed out, so the backup may lack recent writes')
   if (hasCorruptAlarm) {
     warn('CorruptAlarm', 'etcd has a CORRUPT alarm, so the data may be inconsistent. Keep older backups')
   }
-  if (consistency === 'disputed') {
-    warn('DataDiverged', 'the members\' data differs, and no majority agrees. Keep older backups')
+  if (consistency === 'diverged') {
+    warn('DataDiverged', 'the members\' data differs, and this may be the damaged version. Keep older backups, and ' +
+    'run `lockkeeper doctor`')
   }
-  if (consistency === 'not-compared' && hasQuorum) {
+  if (consistency === 'not-compared' && compare && hasQuorum) {
     warn('NotCompared', 'the data was not compared with the other members\'. `lockkeeper doctor` says why')
   }
   if (!manifest.standalone) {

@@ -3,6 +3,7 @@ import { stat } from 'node:fs/promises'
 import type { FileHandle } from 'node:fs/promises'
 import { hostname } from 'node:os'
 import { Writable } from 'node:stream'
+import type { IResponseHeader } from 'etcd3'
 import { selectCopy } from '../../admission/rules/settings.ts'
 import type { SavedSettings } from '../../admission/rules/settings.ts'
 import { decodeSettings, resolveRecord, SETTINGS_READS } from '../../admission/state/stored-settings.ts'
@@ -15,6 +16,7 @@ import { compareData, MAX_HASHED_BYTES } from '../../etcd/consistency.ts'
 import { errorMessage, hasErrorCode, LockkeeperError } from '../../lib/errors.ts'
 import { hexId, memberId } from '../../lib/etcd.ts'
 import type { EtcdResult, Member } from '../../lib/etcd.ts'
+import { READ_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import { openCaFiles } from '../../pki/ca-files.ts'
 import { readFileIfExists } from '../../pki/files.ts'
 import { clusterCaFiles } from '../../pki/layout.ts'
@@ -50,11 +52,13 @@ export interface SourceState {
   readonly hasQuorum: boolean
   readonly hasCorruptAlarm: boolean
   /** How the member's data compares with that of the other voters. A sole voter counts as `same`. */
-  readonly consistency: 'same' | 'differs-from-majority' | 'disputed' | 'not-compared'
+  readonly consistency: 'same' | 'differs-from-majority' | 'diverged' | 'not-compared'
 }
 
 export interface BackupOptions {
   readonly signal: AbortSignal
+  /** Whether to compare the voters' data first, which stalls each of them in turn. */
+  readonly compare: boolean
   /** Called before anything is written. May throw to cancel the backup. */
   readonly beforeSnapshot?: (state: SourceState) => Promise<void>
   /** Counts bytes of the uncompressed snapshot. */
@@ -74,7 +78,7 @@ export async function streamBackup (
   for (const url of source.endpoints) {
     try {
       return await withEtcd({ ...source, endpoints: [url] }, async etcd => {
-        const state = await readState(etcd, source, options.signal)
+        const state = await readState(etcd, source, options)
         if (state.consistency === 'differs-from-majority') throw divergedError(state)
         await options.beforeSnapshot?.(state)
         await streamArchive(destination, etcd.client.preferred(), state, options)
@@ -90,8 +94,8 @@ export async function streamBackup (
 }
 
 function divergedError ({ manifest }: SourceState): LockkeeperError {
-  return new LockkeeperError(`${manifest.node} has other data than the majority. Back up another node, and run ` +
-    '`lockkeeper doctor`', { code: 'DataDiverged' })
+  return new LockkeeperError(`${manifest.node} has other data than the majority. Either may be right, so save ` +
+    'this version under a new name with --no-compare, and run `lockkeeper doctor`', { code: 'DataDiverged' })
 }
 
 async function streamArchive (
@@ -153,7 +157,7 @@ async function protectMemberDisk (file: FileHandle, { path }: MemberDir): Promis
 }
 
 async function readState (
-  etcd: EtcdConnection, source: BackupSource, signal: AbortSignal
+  etcd: EtcdConnection, source: BackupSource, { signal, compare }: BackupOptions
 ): Promise<SourceState> {
   const { memberDir, savedSettings = [] } = source
   const endpoint = etcd.client.preferred()
@@ -183,26 +187,25 @@ async function readState (
   const hasCorruptAlarm = errors.some(error => error.includes('CORRUPT'))
   const dbSizeBytes = Number(dbSize)
   // Without quorum, no majority could outvote this member, and the missing ones would delay the backup.
-  const consistency = barrier.ok && dbSizeBytes <= MAX_HASHED_BYTES
-    ? await compareWithPeers(source, clusterId, members, header.member_id)
-    : 'not-compared'
+  const shouldCompare = compare && barrier.ok && dbSizeBytes <= MAX_HASHED_BYTES
+  const consistency = shouldCompare ? await compareWithPeers(etcd, source, members, header) : 'not-compared'
   return { manifest, cas, dbSizeBytes, hasQuorum: barrier.ok, hasCorruptAlarm, consistency }
 }
 
 async function compareWithPeers (
-  { peerCredentials }: BackupSource, clusterId: string, members: readonly Member[], ownId: string
+  { prober }: EtcdConnection, { peerCredentials }: BackupSource, members: readonly Member[],
+  { cluster_id: clusterId, member_id: ownId }: Pick<IResponseHeader, 'cluster_id' | 'member_id'>
 ): Promise<SourceState['consistency']> {
   const voters = members.filter(({ isLearner }) => !isLearner)
   if (voters.length === 1) return 'same'
-  const comparison = await compareData(peerCredentials, { clusterId, members: voters, voterCount: voters.length })
-  const isListed = comparison.members.some(({ id }) => id === ownId)
-  switch (comparison.kind) {
-    case 'same': return isListed ? 'same' : 'not-compared'
-    case 'disputed': return 'disputed'
-    case 'minority':
-      if (isListed) return 'differs-from-majority'
-      return comparison.majority.some(({ id }) => id === ownId) ? 'same' : 'not-compared'
-  }
+  const probes = await prober.probe({ members: voters, clusterId }, READ_TIMEOUT_MS)
+  const probed = voters.map(voter => ({ ...voter, status: probes.get(voter.id)?.status }))
+  const comparison = await compareData(peerCredentials, hexId(memberId(clusterId)), probed)
+  const hasOwnMember = (group: readonly Member[]): boolean => group.some(({ id }) => id === ownId)
+  if (comparison.kind === 'same') return hasOwnMember(comparison.members) ? 'same' : 'not-compared'
+  const wasCompared = comparison.groups.some(hasOwnMember)
+  const isOutvoted = comparison.groups.some(group => 2 * group.length > voters.length && !hasOwnMember(group))
+  return wasCompared && isOutvoted ? 'differs-from-majority' : 'diverged'
 }
 
 async function readMemberDir (

@@ -167,7 +167,9 @@ async function takeBackup (memberDir: MemberDir, member: ActiveMember, signal: A
   }
   const savedSettings = await readSavedSettings(memberDir)
   const source = { ...await loadMemberOptions(member.etcd), memberDir, savedSettings }
-  await prune(await durable.streamFile(path, async file => writeBackup(file, source, { signal, beforeSnapshot })))
+  // Every node runs this, and each comparison would stall every voter.
+  const options = { signal, beforeSnapshot, compare: false }
+  await prune(await durable.streamFile(path, async file => writeBackup(file, source, options)))
   return path
 }
 
@@ -182,10 +184,9 @@ function requireHealthy (state: SourceState, member: ActiveMember): void {
     'Repair the cluster, or save the data as it is with `lockkeeper backup FILE`')
 }
 
-function findBlocker ({ hasQuorum, hasCorruptAlarm, consistency }: SourceState): string | undefined {
+function findBlocker ({ hasQuorum, hasCorruptAlarm }: SourceState): string | undefined {
   if (!hasQuorum) return 'the member has no quorum or timed out'
-  if (hasCorruptAlarm) return 'etcd has a CORRUPT alarm'
-  return consistency === 'disputed' ? 'the members\' data differs' : undefined
+  return hasCorruptAlarm ? 'etcd has a CORRUPT alarm' : undefined
 }
 
 async function requireSpace (directory: string, { dbSizeBytes }: SourceState, member: ActiveMember): Promise<void> {
