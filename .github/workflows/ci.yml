@@ -55,7 +55,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        suite: [compose, docs, doctor, executable, hosts, install, joiner, k0s-api, nodes, operator, pki, pre-shared, privileges, provisioning, readme, rejoin, standalone]
+        suite: [balancer, compose, docs, doctor, executable, hosts, install, joiner, k0s-api, nodes, operator, pki, pre-shared, privileges, provisioning, readme, rejoin, standalone]
     steps:
       - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
         with: { persist-credentials: false }
@@ -66,6 +66,9 @@ jobs:
       - name: Install nftables
         if: matrix.suite == 'hosts'
         run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends nftables
+      - name: Install keepalived, HAProxy and nftables
+        if: matrix.suite == 'balancer'
+        run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends keepalived haproxy nftables
       - name: Install Ansible and cloud-init
         if: matrix.suite == 'provisioning'
         run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends ansible-core cloud-init

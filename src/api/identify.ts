@@ -1,6 +1,5 @@
 /** Distinguishes Lockkeeper from k0s's built-in join API. They share a certificate, so a handshake is not enough. */
-import { errorMessage } from '../lib/errors.ts'
-import type { Result } from '../lib/result.ts'
+import { errorMessage, hasErrorCode } from '../lib/errors.ts'
 import { requestUnverified, requestVerified } from './http.ts'
 import type { HttpResponse } from './http.ts'
 
@@ -9,6 +8,10 @@ export const SERVER_NAME = 'lockkeeper'
 /** The header in which a failed health check gives its reason code. */
 export const REASON_HEADER = 'lockkeeper-reason'
 const TIMEOUT_MS = 2_000
+const NETWORK_ERRORS = [
+  'EACCES', 'EADDRNOTAVAIL', 'EAI_AGAIN', 'ECONNREFUSED', 'ECONNRESET', 'EHOSTUNREACH', 'ENETUNREACH', 'ENOTFOUND',
+  'EPERM', 'EPIPE', 'ETIMEDOUT'
+]
 
 export type Responder = 'lockkeeper' | 'k0s' | 'other'
 
@@ -17,11 +20,11 @@ export const FOREIGN_RESPONDER_MESSAGES = {
   other: 'another server responded instead of Lockkeeper'
 } as const
 
-export type ApiIdentity = Result<{
-  responder: Responder
-  /** The certificate that the API presented, in DER format. */
-  cert: Buffer
-}>
+export type ApiIdentity =
+  /** `cert` is the certificate that the API presented, in DER format. */
+  | { readonly ok: true, readonly responder: Responder, readonly cert: Buffer }
+  /** `hasResponded` is true if something is there, but has the wrong certificate or protocol. */
+  | { readonly ok: false, readonly message: string, readonly hasResponded: boolean }
 
 /** Identifies the server from its response to a health check. */
 export function identifyResponder ({ status, headers, cert }: HttpResponse): Responder {
@@ -38,10 +41,12 @@ export async function identifyApi (url: string, ca?: string | Buffer, timeoutMs 
     const response = ca === undefined
       ? (await requestUnverified(livez, options)).unverified
       : await requestVerified(livez, ca, options)
-    if (response.cert.raw === undefined) return { ok: false, message: 'the server presented no certificate' }
+    if (response.cert.raw === undefined) {
+      return { ok: false, message: 'the server presented no certificate', hasResponded: true }
+    }
     return { ok: true, responder: identifyResponder(response), cert: response.cert.raw }
   } catch (error) {
     const message = options.signal.aborted ? `no response within ${timeoutMs / 1_000} s` : errorMessage(error)
-    return { ok: false, message }
+    return { ok: false, message, hasResponded: !options.signal.aborted && !hasErrorCode(error, ...NETWORK_ERRORS) }
   }
 }

@@ -9,7 +9,7 @@ import { readMemberFile } from '../member/state/member-file.ts'
 import type { ServerFile } from '../server/server-file.ts'
 
 /** Leaves an overloaded server time to respond. */
-const TIMEOUT_MS = 8_000
+export const API_TIMEOUT_MS = 8_000
 
 export type ApiProbeResult = Result<{
   /** The certificate that the API presented, in DER format. */
@@ -32,7 +32,7 @@ export async function probeApi (
   const member = dir && await readMemberFile(dir).catch(() => undefined)
   const isOwnPublicUrl = member !== undefined && urlHost(url) === urlHost(member.peerUrl) &&
     await resolvesElsewhere(urlHost(url))
-  const api = await identifyApi(isOwnPublicUrl ? localUrl : url, ca, TIMEOUT_MS)
+  const api = await identifyApi(isOwnPublicUrl ? localUrl : url, ca, API_TIMEOUT_MS)
   if (!api.ok) return api
   if (api.responder !== 'lockkeeper') return { ok: false, message: FOREIGN_RESPONDER_MESSAGES[api.responder] }
   return { ok: true, cert: api.cert, ca }

@@ -25,6 +25,7 @@ import { diagnoseCertificate, errorFinding, warningFinding } from '../status/fin
 import type { Finding } from '../status/findings.ts'
 import { createIssuerCheck } from '../status/issuer.ts'
 import { combineSlowdowns } from '../status/slowdowns.ts'
+import { BALANCER_HINT, checkClientUrls, checkJoinUrls } from './access.ts'
 import { probeApi } from './api-probe.ts'
 import type { ApiProbeResult } from './api-probe.ts'
 import { checkCas, omitCaConsequences } from './authorities.ts'
@@ -108,9 +109,11 @@ export async function runClusterChecks (
 async function checkView (cluster: DoctorContext, view: ClusterView, peerHttp: EtcdHttpClient): Promise<Finding[]> {
   // Skip the measurements without quorum: the operator must first bring back the missing voters.
   const samples = lacksQuorum(view) ? [] : await samplePerformance(cluster.connection, peerHttp, view)
+  const accessFindings = await Promise.all([checkClientUrls(view), checkJoinUrls(cluster, view)])
   return [
     ...await checkReachability(view),
     ...diagnoseCluster(view, cluster.policy(), combineSlowdowns(samples, view)),
+    ...accessFindings.flat(),
     // Hashing slows the members down, so it must follow the measurements.
     ...await checkConsistency(cluster, view)
   ]
@@ -131,7 +134,7 @@ async function checkBackups (platform: Platform | undefined): Promise<Report> {
 function apiFinding ({ url, k0s }: ServerFile, cause: string, startServer: string): Finding {
   const remediation = k0s === undefined
     ? `If the server is stopped, ${startServer}. ` +
-    'Otherwise check its certificate, `--external-url`, the network, and the load on this host.'
+    `Otherwise check its certificate, the network, and the load on this host. ${BALANCER_HINT}`
     : 'Tokens point to this URL. Check spec.api.externalAddress and spec.api.address in the k0s configuration, ' +
       'and that every controller behind that address runs Lockkeeper.'
   return errorFinding('JoinApiUnreachable', `Cannot connect to the join API at ${url}: ${cause}.`, remediation)

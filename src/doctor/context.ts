@@ -6,8 +6,10 @@ import type { MemberDir } from '../member/state/directory.ts'
 import type { ServerFile } from '../server/server-file.ts'
 
 /** The connection to the cluster, and this host's state, from which the checks collect their inputs. */
-interface NodeState extends Pick<ServerFile, 'caKeyFile' | 'etcdCaFile' | 'standalone'> {
+interface NodeState extends Pick<ServerFile, 'caKeyFile' | 'etcdCaFile' | 'standalone' | 'overrides'> {
   readonly memberDir: MemberDir | undefined
+  /** Returns the PEM CA that verifies the servers, if known. */
+  readonly readServerCa: () => Promise<string | undefined>
 }
 
 export interface DoctorContext extends EtcdOptions {

@@ -37,6 +37,7 @@ export function doctorCommand (): Command {
     .summary('diagnose problems and suggest fixes')
     .description('Checks this host\'s disk, address and connections, why its etcd last failed, ' +
       'the local server, its certificates, the etcd version and flags, and every member. ' +
+      'Tries the URLs that joiners and clients use. ' +
       'Measures the members\' disks and round trips, compares their data, ' +
       'and reports flags that differ from the cluster settings. ' +
       'On k0s, also checks that every controller is protected, and why the start guard refused a start. ' +

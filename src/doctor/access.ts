@@ -1,0 +1,96 @@
+/** Tries the URLs that clients and joiners use. The members can be healthy while those are blocked. */
+import { formatMember, readyVoters } from '../admission/rules/quorum.ts'
+import type { ClusterView, ObservedMember } from '../admission/rules/types.ts'
+import { FOREIGN_RESPONDER_MESSAGES, identifyApi } from '../api/identify.ts'
+import { resolveSettings } from '../config/settings.ts'
+import { listOrigins } from '../etcd/probe/clusters.ts'
+import { dial } from '../lib/dial.ts'
+import { isLoopback, listHosts, urlHost } from '../lib/net.ts'
+import { errorFinding, warningFinding } from '../status/findings.ts'
+import type { Finding } from '../status/findings.ts'
+import { listRegisteredUrls, omitUnsafeUrl } from '../tokens/servers.ts'
+import { API_TIMEOUT_MS } from './api-probe.ts'
+import type { DoctorContext } from './context.ts'
+
+/** Allows for two lost packets. */
+const CONNECT_TIMEOUT_MS = 4_000
+
+export const BALANCER_HINT = 'A load balancer must pass TLS through. See "Load balancers" in docs/cluster.md.'
+
+interface ApiFailure {
+  readonly cause: string
+  readonly hasResponded: boolean
+}
+
+/** Reports the other voters whose client port this host cannot reach. That may be intended, so it is a warning. */
+export async function checkClientUrls (view: ClusterView): Promise<Finding[]> {
+  const unconfirmed = listRemoteVoters(view).filter(({ status }) => status === undefined)
+  return (await Promise.all(unconfirmed.map(checkClientPort))).flat()
+}
+
+async function checkClientPort (member: ObservedMember): Promise<Finding[]> {
+  // k0s serves clients only on loopback.
+  const urls = listOrigins(member.clientUrls).filter(url => !isLoopback(urlHost(url)))
+  const results = await Promise.all(urls.map(isOpen))
+  if (urls.length === 0 || results.includes(true)) return []
+  return [warningFinding('ClientUrlUnreachable',
+    `${formatMember(member)} is running, but this host cannot connect to its client URL ${urls.join(', ')}.`,
+    'Open that port to the clients and the other nodes. A client that cannot reach it cannot fail over to it.')]
+}
+
+/** Checks the URLs that a new token of a standalone cluster lists, apart from that of the local server. */
+export async function checkJoinUrls (
+  { node, server, credentials }: Pick<DoctorContext, 'node' | 'server' | 'credentials'>, view: ClusterView
+): Promise<Finding[]> {
+  // The URL of an attached server is already the external one.
+  if (node?.standalone !== true) return []
+  // Without quorum, a load balancer has no ready server.
+  if (view.stale) return []
+  const ca = await node.readServerCa()
+  if (ca === undefined) return []
+  const etcdCa = credentials.ca?.toString()
+  const externalUrl = node.overrides['external-url'] ??
+    resolveSettings(omitUnsafeUrl(view.settings, ca, etcdCa), node.standalone)['external-url']
+  // A host that is down has a finding of its own.
+  const hosts = listHosts(listRemoteVoters(view).flatMap(({ peerUrls }) => peerUrls))
+  const serverUrls = listOrigins(listRegisteredUrls(view.replicas, ca, etcdCa))
+    .filter(url => hosts.includes(urlHost(url)) && url !== server?.url && url !== externalUrl)
+  const checks = serverUrls.map(async url => checkServer(url, ca))
+  if (externalUrl !== undefined && externalUrl !== server?.url) checks.unshift(checkExternalUrl(externalUrl, ca))
+  return (await Promise.all(checks)).flat()
+}
+
+async function checkServer (url: string, ca: string): Promise<Finding[]> {
+  const failure = await findApiFailure(url, ca)
+  if (failure === undefined) return []
+  return [warningFinding('JoinApiUnreachable', `Cannot connect to the join API at ${url}: ${failure.cause}.`,
+    'Open that port to joiners and the other nodes. If it is open, run `lockkeeper doctor` on that node.')]
+}
+
+async function checkExternalUrl (url: string, ca: string): Promise<Finding[]> {
+  const failure = await findApiFailure(url, ca)
+  if (failure === undefined) return []
+  const message = `Cannot connect to the join API at the external URL ${url}: ${failure.cause}.`
+  const correctUrl = 'If the URL is wrong, run `lockkeeper settings set external-url=URL`.'
+  if (failure.hasResponded) {
+    const wait = 'If you have just changed the URL, give the servers a minute to renew their certificates.'
+    return [errorFinding('JoinApiUnreachable', message, `${wait} ${BALANCER_HINT} ${correctUrl}`)]
+  }
+  // Some load balancers cannot be reached from their own backends.
+  return [warningFinding('JoinApiUnreachable', message, `Check that new hosts can reach it. ${correctUrl}`)]
+}
+
+async function findApiFailure (url: string, ca: string): Promise<ApiFailure | undefined> {
+  const api = await identifyApi(url, ca, API_TIMEOUT_MS)
+  if (!api.ok) return { cause: api.message, hasResponded: api.hasResponded }
+  if (api.responder === 'lockkeeper') return undefined
+  return { cause: FOREIGN_RESPONDER_MESSAGES[api.responder], hasResponded: true }
+}
+
+function listRemoteVoters (view: ClusterView): ObservedMember[] {
+  return readyVoters(view).filter(({ localUrl }) => localUrl === undefined)
+}
+
+async function isOpen (url: string): Promise<boolean> {
+  return (await dial(url, CONNECT_TIMEOUT_MS)).port === 'open'
+}

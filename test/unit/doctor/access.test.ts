@@ -1,0 +1,58 @@
+import { once } from 'node:events'
+import { createServer } from 'node:https'
+import type { AddressInfo } from 'node:net'
+import t from 'tap'
+import type { Test } from 'tap'
+import type { ObservedMember } from '../../../src/admission/rules/types.ts'
+import { checkClientUrls, checkJoinUrls } from '../../../src/doctor/access.ts'
+import { createCa, fingerprint, issueCertificate } from '../../../src/pki/certificates.ts'
+import type { CertifiedKey } from '../../../src/pki/certificates.ts'
+import { dead, view, voter } from '../../support/views.ts'
+
+/** Linux connects this address to the local host, but it is not a loopback address. */
+const HOST = '0.0.0.0'
+const CLOSED_URL = `https://${HOST}:1`
+const ca = await createCa('cluster')
+const node = { standalone: true, overrides: {}, memberDir: undefined, readServerCa: async () => ca.cert }
+const context = { node, server: undefined, credentials: {} }
+
+async function serve (t: Test, issuer: CertifiedKey, name = 'lockkeeper'): Promise<string> {
+  const pair = await issueCertificate(issuer, { commonName: name, names: [HOST], usages: ['server'] })
+  const server = createServer(pair, (_request, response) => response.setHeader('server', name).end())
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  t.teardown(() => { server.close() })
+  return `https://${HOST}:${(server.address() as AddressInfo).port}`
+}
+
+t.test('a running voter whose client port is closed is reported', async t => {
+  const at = (...clientUrls: string[]): ObservedMember => voter('m1', { clientUrls, status: undefined })
+  const cases: Record<string, [ObservedMember, string[]]> = {
+    'closed': [at(CLOSED_URL), ['ClientUrlUnreachable']],
+    'one of two is open': [at(CLOSED_URL, await serve(t, ca)), []],
+    'it serves only on loopback': [at('https://127.0.0.1:1'), []],
+    'it is down': [dead(at(CLOSED_URL)), []]
+  }
+  for (const [name, [member, codes]] of Object.entries(cases)) {
+    t.same((await checkClientUrls(view([member]))).map(({ code }) => code), codes, name)
+  }
+})
+
+t.test('the external URL is verified as a joiner would verify it', async t => {
+  const cases: Record<string, [string, string[]]> = {
+    'a server': [await serve(t, ca), []],
+    'a load balancer that terminates TLS': [await serve(t, await createCa('public')), ['error']],
+    'another service': [await serve(t, ca, 'nginx'), ['error']],
+    'nothing that this host can reach': [CLOSED_URL, ['warning']]
+  }
+  for (const [name, [url, severities]] of Object.entries(cases)) {
+    const findings = await checkJoinUrls(context, view([voter('m1')], { settings: { 'external-url': url } }))
+    t.same(findings.map(({ severity }) => severity), severities, name)
+  }
+})
+
+t.test('the server of another node is tried, unless that node is down', async t => {
+  const member = voter('m1', { peerUrls: [`https://${HOST}:2380`] })
+  const replicas = [{ id: 'r', version: '0.1.0', address: CLOSED_URL, caFingerprint: fingerprint(ca.cert) }]
+  t.match(await checkJoinUrls(context, view([member], { replicas })), [{ code: 'JoinApiUnreachable' }])
+  t.same(await checkJoinUrls(context, view([dead(member)], { replicas })), [])
+})
