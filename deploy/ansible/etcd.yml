@@ -9,7 +9,6 @@
   hosts: etcd
   become: true
   gather_facts: false
-  # A host that is unreachable may have the only member, so nothing may be decided without it.
   any_errors_fatal: true
   vars:
     program: /root/lockkeeper
@@ -18,9 +17,13 @@
       {{ [program, 'install', 'member', '--json', '--defaults'] + lockkeeper_options | default([])
          + (['--dry-run'] if ansible_check_mode else []) }}
     flags: "{{ ['--'] + etcd_flags | default([]) }}"
-    members: "{{ ansible_play_hosts | map('extract', hostvars) | selectattr('state_file.stat.exists')
-                 | map(attribute='inventory_hostname') | list }}"
-    first_member: "{{ (members or ansible_play_hosts) | first }}"
+    # These cover the whole group, because --limit may leave out every member.
+    answers: "{{ state_files.results | selectattr('stat', 'defined') | list }}"
+    silent_hosts: "{{ groups['etcd'] | difference(answers | map(attribute='item') | list) }}"
+    members: "{{ answers | selectattr('stat.exists') | map(attribute='item') | list }}"
+    is_member: "{{ inventory_hostname in members }}"
+    founders: "{{ [] if members else ansible_play_hosts[:1] }}"
+    is_founder: "{{ inventory_hostname in founders }}"
     # In check mode, a new executable has not been copied.
     can_run: "{{ not (ansible_check_mode and executable.changed) }}"
 
@@ -35,37 +38,74 @@
     - name: Find the hosts that have a member
       ansible.builtin.stat:
         path: /var/lib/etcd/member.json
-      register: state_file
+      loop: "{{ groups['etcd'] }}"
+      delegate_to: "{{ item }}"
+      # With run_once or any_errors_fatal, an unreachable host ends the play even if it is ignored (Ansible 2.14).
+      any_errors_fatal: false
+      ignore_unreachable: true
+      register: state_files
+
+    - name: Require a member, or an answer from every host
+      ansible.builtin.assert:
+        that: members | length > 0 or silent_hosts | length == 0
+        fail_msg: >-
+          Cannot reach {{ silent_hosts | join(', ') }}, which may have the only members.
+          Run the playbook again once they respond.
+        quiet: true
 
     - name: Require a member, or the wish for a new cluster
       ansible.builtin.assert:
         that: members | length > 0 or lockkeeper_bootstrap | default(false) | bool
-        fail_msg: No host in this run has a member. To create a new cluster, add `-e lockkeeper_bootstrap=true`.
+        fail_msg: >-
+          No host in the group etcd has a member. To join an existing cluster, add its hosts to that group.
+          Only to create a new one, add `-e lockkeeper_bootstrap=true`.
         quiet: true
       run_once: true
 
     - name: Create the cluster
       ansible.builtin.command:
         argv: "{{ install + ['--init'] }}"
-      when: can_run and members | length == 0 and inventory_hostname == first_member
+      when: can_run and is_founder
       check_mode: false
       changed_when: true
 
     - name: Start, upgrade or reconfigure the members
       ansible.builtin.command:
         argv: "{{ install + flags }}"
-      when: can_run and (state_file.stat.exists or (inventory_hostname == first_member and not ansible_check_mode))
+      when: can_run and (is_member or (is_founder and not ansible_check_mode))
       check_mode: false
       register: result
       changed_when: result.rc == 0 and (result.stdout_lines | last | from_json).changed
 
     - name: Add the other hosts
-      when: not state_file.stat.exists and inventory_hostname != first_member
+      when: not is_member and not is_founder
+      vars:
+        # This playbook may never have run on a member outside --limit.
+        installed: [env, "PATH=/usr/local/bin:/opt/bin:/usr/bin:/bin:{{ program | dirname }}", lockkeeper]
+        issuers: >-
+          {{ quorum.results | selectattr('rc', 'defined') | selectattr('rc', '==', 0) | map(attribute='item') | list }}
       block:
+        # A member outside --limit may be stopped, fenced or removed.
+        - name: Find the members that have quorum
+          ansible.builtin.command:
+            argv: "{{ installed + ['status'] }}"
+          loop: "{{ members or founders }}"
+          delegate_to: "{{ item }}"
+          register: quorum
+          changed_when: false
+          failed_when: false
+
+        - name: Require a member that has quorum
+          ansible.builtin.assert:
+            that: ansible_check_mode or issuers | length > 0
+            fail_msg: >-
+              `lockkeeper status` fails on {{ (members or founders) | join(', ') }}. Run `lockkeeper doctor` there.
+            quiet: true
+
         - name: Create a token
           ansible.builtin.command:
-            argv: ["{{ program }}", token, create, --uses=1]
-          delegate_to: "{{ first_member }}"
+            argv: "{{ installed + ['token', 'create', '--uses=1'] }}"
+          delegate_to: "{{ issuers | first | default(inventory_hostname) }}"
           register: token
           changed_when: true
           no_log: true

@@ -3,7 +3,7 @@
  * cloud-init.
  */
 import { execFile } from 'node:child_process'
-import { readFile, writeFile } from 'node:fs/promises'
+import { readFile, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import t from 'tap'
@@ -107,13 +107,17 @@ t.test('cloud-init', async t => {
   })
 })
 
-/** Writes an inventory whose `ssh` enters the machine instead. */
+/** Writes an inventory whose `ssh` enters the machine instead, unless the file `ssh-NAME.down` exists. */
 async function writeInventory (directory: string, machines: readonly Machine[]): Promise<string> {
   const lines = ['[etcd]']
   for (const machine of machines) {
     const ssh = join(directory, `ssh-${machine.name}`)
     const enter = `env -i HOME=/root PATH=/usr/local/bin:/usr/sbin:/usr/bin ${machine.enter().join(' ')}`
-    await writeFile(ssh, `#!/bin/sh\nfor command; do :; done\nexec ${enter} sh -c "$command"\n`, { mode: 0o755 })
+    const script = `#!/bin/sh
+      [ ! -e "$0.down" ] || exit 255
+      for command; do :; done
+      exec ${enter} sh -c "$command"\n`
+    await writeFile(ssh, script, { mode: 0o755 })
     lines.push(`${machine.name} ansible_ssh_executable=${ssh}`)
   }
   lines.push('[etcd:vars]', 'ansible_user=root', 'ansible_ssh_transfer_method=piped', 'ansible_pipelining=true')
@@ -124,9 +128,10 @@ async function writeInventory (directory: string, machines: readonly Machine[]):
 
 t.test('Ansible', async t => {
   const machines = await bootMachines(t, 3) as Machines
-  const [first] = machines
+  const [first, second, third] = machines
   for (const machine of machines) await machine.copy(await findTestEtcd(), '/usr/bin/etcd')
-  const inventory = await writeInventory(await temporaryDirectory(t), machines)
+  const directory = await temporaryDirectory(t)
+  const inventory = await writeInventory(directory, machines)
   /** Returns the number of tasks that changed each host. */
   async function play (...args: readonly string[]): Promise<number[]> {
     const playbook = join(REPO_ROOT, 'deploy', 'ansible', 'etcd.yml')
@@ -146,8 +151,20 @@ t.test('Ansible', async t => {
     await t.rejects(play('--check'), /lockkeeper_bootstrap=true/)
     t.same(await play('--check', bootstrap), [1, 2, 2])
     t.notOk(await first.check('test -e /root/lockkeeper'))
-    await play(bootstrap)
+    await play(bootstrap, `--limit=${first.name},${second.name}`)
+    await waitForVoters(first, 2)
+  })
+
+  await t.test('with --limit, a new host joins, and creates no cluster while the members are silent', async t => {
+    const downFile = ({ name }: Machine): string => join(directory, `ssh-${name}.down`)
+    const limit = `--limit=${third.name}`
+    for (const machine of [first, second]) await writeFile(downFile(machine), '')
+    await t.rejects(play(limit, bootstrap), /may have the only members/)
+    t.notOk(await third.check('test -e /var/lib/etcd/member.json'))
+    await rm(downFile(second))
+    await play(limit, bootstrap)
     await waitForVoters(first, 3)
+    await rm(downFile(first))
   })
 
   await t.test('a second run changes nothing, and check mode only reports a new flag', async t => {
