@@ -41,6 +41,13 @@ t.test('the chart passes helm lint', async t => {
   for (const flags of [[], ALL_OPTIONS]) await t.resolves(run('helm', ['lint', '--strict', CHART, ...flags]))
 })
 
+t.test('the terms that spread the members are added to the given affinity', async t => {
+  const affinity = { podAntiAffinity: { requiredDuringSchedulingIgnoredDuringExecution: [{ topologyKey: 'rack' }] } }
+  const flags = ['--set=nodeSpread=DoNotSchedule', `--set-json=affinity=${JSON.stringify(affinity)}`]
+  const manifest = String(await run('helm', ['template', CHART, '--show-only=templates/statefulset.yaml', ...flags]))
+  t.match(manifest, /"preferred.*zone".*"required.*"rack".*hostname"/)
+})
+
 t.test('the chart rejects bad values before it installs anything', async t => {
   const cases: Record<string, RegExp> = {
     'replica=5': /schema/,

@@ -81,3 +81,26 @@ securityContext:
   readOnlyRootFilesystem: true
   capabilities: { drop: [ALL] }
 {{- end }}
+
+{{/*
+The value `affinity`, with terms that keep the members on different nodes and in different zones. Topology spread
+constraints cannot do that: the soft ones are all void on a node without a zone label, and a hard one lets members
+share a node if there are too few.
+*/}}
+{{- define "lockkeeper.affinity" -}}
+{{- $selector := dict "matchLabels" (include "lockkeeper.selector" . | fromYaml) }}
+{{- $node := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $selector }}
+{{- $zone := dict "topologyKey" "topology.kubernetes.io/zone" "labelSelector" $selector }}
+{{- $affinity := deepCopy (.Values.affinity | default dict) }}
+{{- $terms := $affinity.podAntiAffinity | default dict }}
+{{- $preferred := $terms.preferredDuringSchedulingIgnoredDuringExecution | default list }}
+{{- $preferred = append $preferred (dict "weight" 50 "podAffinityTerm" $zone) }}
+{{- if eq .Values.nodeSpread "DoNotSchedule" }}
+{{- $required := $terms.requiredDuringSchedulingIgnoredDuringExecution | default list }}
+{{- $_ := set $terms "requiredDuringSchedulingIgnoredDuringExecution" (append $required $node) }}
+{{- else }}
+{{- $preferred = append $preferred (dict "weight" 100 "podAffinityTerm" $node) }}
+{{- end }}
+{{- $_ := set $terms "preferredDuringSchedulingIgnoredDuringExecution" $preferred }}
+{{- set $affinity "podAntiAffinity" $terms | toJson }}
+{{- end }}

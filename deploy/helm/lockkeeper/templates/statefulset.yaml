@@ -33,22 +33,7 @@ spec:
       {{- with .Values.priorityClassName }}
       priorityClassName: {{ quote . }}
       {{- end }}
-      {{- with .Values.affinity }}
-      affinity: {{ toJson . }}
-      {{- end }}
-      topologySpreadConstraints:
-        - topologyKey: kubernetes.io/hostname
-          whenUnsatisfiable: {{ .Values.nodeSpread }}
-          maxSkew: 1
-          labelSelector:
-            matchLabels:
-              {{- include "lockkeeper.selector" . | nindent 14 }}
-        - topologyKey: topology.kubernetes.io/zone
-          whenUnsatisfiable: ScheduleAnyway
-          maxSkew: 1
-          labelSelector:
-            matchLabels:
-              {{- include "lockkeeper.selector" . | nindent 14 }}
+      affinity: {{ include "lockkeeper.affinity" . }}
       containers:
         - name: etcd
           {{- include "lockkeeper.container" . | nindent 10 }}
