@@ -77,7 +77,7 @@ export async function runClusterChecks (
     const { backups, findings: backupFindings } = await checkBackups(platform)
     const findings = view === undefined
       ? [await diagnoseOutage(cluster, platform, { omitLateWrites: true })]
-      : await checkView(cluster, view, peerHttp)
+      : await checkView(cluster, view, peerHttp, platform)
     // An expired CA causes most other findings, so it comes first.
     findings.unshift(...await checkCas(cluster, view, platform, api))
     findings.push(...await diagnoseRecovery(cluster, view, peerHttp), ...diagnoseProtection(protection, view))
@@ -106,13 +106,17 @@ export async function runClusterChecks (
   }
 }
 
-async function checkView (cluster: DoctorContext, view: ClusterView, peerHttp: EtcdHttpClient): Promise<Finding[]> {
+async function checkView (
+  cluster: DoctorContext, view: ClusterView, peerHttp: EtcdHttpClient, platform: Platform | undefined
+): Promise<Finding[]> {
   // Skip the measurements without quorum: the operator must first bring back the missing voters.
   const samples = lacksQuorum(view) ? [] : await samplePerformance(cluster.connection, peerHttp, view)
+  const slowdowns = combineSlowdowns(samples, view)
   const accessFindings = await Promise.all([checkClientUrls(view), checkJoinUrls(cluster, view)])
   return [
     ...await checkReachability(view),
-    ...diagnoseCluster(view, cluster.policy(), combineSlowdowns(samples, view)),
+    ...diagnoseCluster(view, cluster.policy(), { slowdowns, adviseOnAbsence: platform?.adviseOnAbsence }),
+    ...await platform?.checkPlacement?.(view) ?? [],
     ...accessFindings.flat(),
     // Hashing slows the members down, so it must follow the measurements.
     ...await checkConsistency(cluster, view)

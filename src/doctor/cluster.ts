@@ -1,12 +1,12 @@
 /** Findings about the cluster and etcd's processes. No I/O happens here; cluster-survey.ts collects the inputs. */
 import type { Policy } from '../admission/rules/policy.ts'
 import { voters } from '../admission/rules/quorum.ts'
-import type { ClusterView, Slowdown } from '../admission/rules/types.ts'
+import type { ClusterView } from '../admission/rules/types.ts'
 import { compareVersions, MIN_ETCD_VERSION, parseVersion, requiresAllVoters } from '../etcd/version.ts'
 import { hexId } from '../lib/etcd.ts'
 import { formatSize } from '../lib/size.ts'
 import { collectFindings, errorFinding, warningFinding } from '../status/findings.ts'
-import type { Finding } from '../status/findings.ts'
+import type { Finding, FindingOptions } from '../status/findings.ts'
 
 /** Data collected from one member. A field is absent if it could not be read. */
 export interface MemberFacts {
@@ -47,8 +47,8 @@ const QUOTA_USAGE_THRESHOLD = 0.8
 const MAX_RECOMMENDED_VOTERS = 7
 
 /** Returns the findings from {@link collectFindings}, plus those on cluster size, member names and etcd versions. */
-export function diagnoseCluster (view: ClusterView, policy: Policy, slowdowns: readonly Slowdown[] = []): Finding[] {
-  const findings = collectFindings(view, policy, Date.now(), slowdowns)
+export function diagnoseCluster (view: ClusterView, policy: Policy, options: FindingOptions = {}): Finding[] {
+  const findings = collectFindings(view, policy, Date.now(), options)
   const voterCount = voters(view).length
   if (voterCount === 1) {
     findings.push(warningFinding(

@@ -2,7 +2,9 @@
  * The system that runs a member: systemd, a plain process or a pod. `cli/platform.ts` chooses one and passes it down,
  * so no other module asks where it runs.
  */
+import type { ClusterView } from '../admission/rules/types.ts'
 import type { FenceNotice } from '../api/schemas.ts'
+import type { AbsenceAdvisor, Finding } from '../status/findings.ts'
 import type { Remedies } from './remedies.ts'
 import type { MemberDir } from './state/directory.ts'
 import type { AdmittedMember } from './state/member-file.ts'
@@ -26,6 +28,10 @@ export interface Platform {
   readLastStart: () => Promise<LastStart>
   /** For `doctor`. Only a platform that installs services has this. */
   findMissingService?: () => Promise<MissingService | undefined>
+  /** For `doctor`. Only a platform that schedules its members has this. Never rejects. */
+  checkPlacement?: (view: ClusterView) => Promise<Finding[]>
+  /** Only a platform whose members are not hosts has this. */
+  readonly adviseOnAbsence?: AbsenceAdvisor
   /**
    * Records that an operator has chosen this member's cluster over another, before that one's members are stopped.
    * @param issue signs the notice against the other cluster, for a time in milliseconds since the epoch

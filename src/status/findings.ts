@@ -46,6 +46,15 @@ export interface Finding {
   readonly remediation: string
 }
 
+/** Returns the remediation for a voter that is down or unreachable, or undefined to use the one for hosts. */
+export type AbsenceAdvisor = (view: ClusterView, voter: ObservedMember) => string | undefined
+
+export interface FindingOptions {
+  /** By default, those that the servers have published. */
+  readonly slowdowns?: readonly Slowdown[]
+  readonly adviseOnAbsence?: AbsenceAdvisor | undefined
+}
+
 /** Creates a finding for something that is broken or about to break. */
 export function errorFinding (code: FindingCode, message: string, remediation: string): Finding {
   return { code, severity: 'error', message, remediation }
@@ -66,15 +75,16 @@ export function unavailableFinding ({ reason, detail }: Wait): Finding {
  * @param nowMs the wall-clock time, which is accurate enough because findings never affect admission
  */
 export function collectFindings (
-  view: ClusterView, policy: Policy, nowMs = Date.now(), slowdowns: readonly Slowdown[] = listPublishedSlowdowns(view)
+  view: ClusterView, policy: Policy, nowMs = Date.now(), options: FindingOptions = {}
 ): Finding[] {
+  const { slowdowns = listPublishedSlowdowns(view), adviseOnAbsence } = options
   const blocker = admissionBlocker(view, policy)
   const missing = missingVoters(view)
   const findings = view.alarms.map(alarm =>
     errorFinding('AlarmActive', `etcd has an active ${alarm} alarm.`, ALARM_REMEDIATIONS[alarm]))
   findings.push(
     ...diagnoseQuorum(view),
-    ...missing.map(voter => diagnoseMissingVoter(view, voter, policy, blocker?.reason === 'MemberDown', nowMs)),
+    ...missing.map(voter => diagnoseMissingVoter(view, voter, policy, nowMs, adviseOnAbsence)),
     ...diagnoseLateResponses(view),
     ...slowdowns.map(slowdown => diagnoseSlowdown(view, slowdown)),
     ...diagnosePeerConnections(view),
@@ -143,11 +153,12 @@ export function diagnoseSlowdown (view: ClusterView, slowdown: Slowdown): Findin
 }
 
 function diagnoseMissingVoter (
-  view: ClusterView, voter: ObservedMember, policy: Policy, blocksAdmission: boolean, nowMs: number
+  view: ClusterView, voter: ObservedMember, policy: Policy, nowMs: number, adviseOnAbsence: AbsenceAdvisor | undefined
 ): Finding {
   const label = formatMember(voter)
   const cleanup = reportCleanups(view, policy, nowMs).find(({ memberId }) => memberId === hexId(voter.id))
   const cleanupSuffix = cleanup === undefined ? '' : ` ${formatCleanup(cleanup)}`
+  const blocksAdmission = admissionBlocker(view, policy)?.reason === 'MemberDown'
   const impact = blocksAdmission ? ' Admission is blocked until then.' : ''
   if (voter.health === 'slow') {
     const message = `${label} accepts connections, but did not respond within ${formatSeconds(view.probeTimeoutMs)}. ` +
@@ -173,7 +184,10 @@ function diagnoseMissingVoter (
     return errorFinding('ForeignMember', message, remediation)
   }
   const { code, message, fix } = describeAbsence(view, voter)
-  if (view.stale) return errorFinding(code, message, `${fix} It cannot be removed without quorum.${quorumHint}`)
+  const advice = adviseOnAbsence?.(view, voter)
+  if (view.stale) {
+    return errorFinding(code, message, advice ?? `${fix} It cannot be removed without quorum.${quorumHint}`)
+  }
   const replacement = reportReplacements(view, nowMs).find(({ memberId }) => memberId === hexId(voter.id))
   if (replacement !== undefined) {
     return errorFinding(
@@ -189,7 +203,7 @@ function diagnoseMissingVoter (
     ? 'If the member is permanently lost, add a replacement. ' +
     `To keep it, start it or run \`lockkeeper pause\`. To remove it now, run ${removeCommand}.`
     : `${fix} If it is permanently lost, run ${removeCommand} and add a replacement.${impact}`
-  return errorFinding(code, message + cleanupSuffix, remediation)
+  return errorFinding(code, message + cleanupSuffix, advice === undefined ? remediation : advice + impact)
 }
 
 function diagnoseStall (voter: ObservedMember): Finding {

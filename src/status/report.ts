@@ -17,7 +17,7 @@ import type { MemberId } from '../lib/etcd.ts'
 import { formatSize } from '../lib/size.ts'
 import { reportCleanups } from './cleanup.ts'
 import { collectFindings } from './findings.ts'
-import type { Finding } from './findings.ts'
+import type { AbsenceAdvisor, Finding } from './findings.ts'
 import { reportReplacements } from './replacements.ts'
 import { describeSlowdown } from './slowdown-messages.ts'
 import { listPublishedSlowdowns } from './slowdowns.ts'
@@ -82,7 +82,9 @@ export function formatFailureTolerance (status: MembershipStatus): string {
 }
 
 /** Returns the join in progress, the queue, and any condition that blocks new joiners. */
-export function reportAdmission (view: ClusterView, policy: Policy, protection?: ProtectionReport): AdmissionStatus {
+export function reportAdmission (
+  view: ClusterView, policy: Policy, protection?: ProtectionReport, adviseOnAbsence?: AbsenceAdvisor
+): AdmissionStatus {
   const lock = findMembershipLock(view)
   const blocker = protection?.blocker ?? admissionBlocker(view, policy)
   const queue = listWaiting(view, view.queue)
@@ -114,7 +116,7 @@ export function reportAdmission (view: ClusterView, policy: Policy, protection?:
       detail: blocker.detail,
       remediation: REASONS[blocker.reason].remediation
     },
-    findings: [...collectFindings(view, policy), ...protection?.findings ?? []],
+    findings: [...collectFindings(view, policy, nowMs, { adviseOnAbsence }), ...protection?.findings ?? []],
     protection: protection?.status,
     policy,
     estimate: {

@@ -60,7 +60,8 @@ async function printStatus (cluster: Cluster, flags: StatusFlags): Promise<void>
       return formatOutput(await diagnoseOutage(cluster, platform), false, formatFinding)
     }
     const protection = await readProtection(server, view)
-    const admission = reportAdmission(view, policy(), protection && reportProtection(protection, view))
+    const protectionReport = protection && reportProtection(protection, view)
+    const admission = reportAdmission(view, policy(), protectionReport, platform?.adviseOnAbsence)
     const findings = [...await diagnoseConflicts(cluster, view), ...admission.findings]
     const report: StatusReport = { ...reportMembers(view), admission: { ...admission, findings } }
     return formatOutput(report, isJson, formatStatus, flags.watch === true ? 0 : 2)

@@ -121,6 +121,13 @@ export class ReleaseObjects {
     return pods.flat()
   }
 
+  /** Returns the node of a pod, or undefined if the pod does not exist or is not scheduled. */
+  async readNodeName (name: string): Promise<string | undefined> {
+    const { namespace } = this.#pod
+    const stored = await this.#call(async core => core.readNamespacedPod({ namespace, name }), NOT_FOUND)
+    return stored?.spec?.nodeName
+  }
+
   /** Deletes a pod, unless it has changed or been replaced since it was read. Returns false in that case. */
   async deletePod ({ name, uid, resourceVersion }: PodState): Promise<boolean> {
     const request = { namespace: this.#pod.namespace, name, body: { preconditions: { uid, resourceVersion } } }

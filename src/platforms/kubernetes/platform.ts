@@ -6,6 +6,7 @@ import type { Remedies } from '../../member/remedies.ts'
 import { readCaKey } from '../../member/state/certificates.ts'
 import type { MemberDir } from '../../member/state/directory.ts'
 import { readChildStart } from '../process/platform.ts'
+import { adviseOnAbsentPod, checkPlacement } from './nodes.ts'
 import { chooseCluster } from './notices.ts'
 import { ReleaseObjects } from './objects.ts'
 import { formatKubectl, formatReplacePod, listPodNames, listServiceNames, podUrl } from './pod.ts'
@@ -22,6 +23,8 @@ export function podPlatform (memberDir: MemberDir, pod: Pod): Platform {
     serviceNames: listServiceNames(pod),
     hasDeclaredFlags: true,
     readLastStart: async () => readChildStart(memberDir),
+    checkPlacement: async view => checkPlacement(pod, view),
+    adviseOnAbsence: (view, voter) => adviseOnAbsentPod(pod, view, voter),
     async recordChoice (clusterId, issue) {
       const objects = new ReleaseObjects(pod)
       const podUrls = await listPodUrls(pod, objects)

@@ -48,9 +48,10 @@ async function postToGateway (release: ChartRelease, path: string, body: object)
 async function isHealthy (release: ChartRelease): Promise<boolean> {
   const run = async (command: string): Promise<unknown> =>
     JSON.parse(String(await release.lockkeeper('etcd-0', `${command} --json`)))
-  const { findings } = await run('doctor') as { findings: unknown[] }
+  const { findings } = await run('doctor') as { findings: Array<{ code: string }> }
   const status = await run('status') as { failureTolerance: number }
-  return findings.length === 0 && status.failureTolerance === 1
+  // This suite has one node.
+  return findings.every(({ code }) => code === 'VotersShareNode') && status.failureTolerance === 1
 }
 
 buildWorkload()
