@@ -16,7 +16,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        suite: [availability, backup, checker, cleanup, defrag, demo, etcd-client, faults, helpers, init, kubernetes, locks, metrics, model, page, power-loss, restore, settings, slow, soak, versions]
+        suite: [availability, backup, checker, cleanup, defrag, demo, etcd-client, faults, helpers, init, kubernetes, kubernetes-nodes, locks, metrics, model, page, power-loss, restore, settings, slow, soak, versions]
     steps:
       - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
         with: { persist-credentials: false }
@@ -37,10 +37,15 @@ jobs:
         if: matrix.suite == 'soak'
         run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends strace
       - name: Start a kind cluster with the image
-        if: matrix.suite == 'kubernetes'
+        if: startsWith(matrix.suite, 'kubernetes')
         run: |
           docker build --tag lockkeeper:nightly .
-          kind create cluster --kubeconfig "$RUNNER_TEMP/kubeconfig"
+          printf 'apiVersion: kind.x-k8s.io/v1alpha4\nkind: Cluster\nnodes:\n- role: control-plane\n' > "$RUNNER_TEMP/kind.yaml"
+          if [ ${{ matrix.suite }} = kubernetes-nodes ]; then
+            for _ in 1 2 3 4; do echo '- role: worker'; done >> "$RUNNER_TEMP/kind.yaml"
+            echo "KUBERNETES_NODE_SWITCH=$PWD/test/support/kind-node.sh" >> "$GITHUB_ENV"
+          fi
+          kind create cluster --config "$RUNNER_TEMP/kind.yaml" --kubeconfig "$RUNNER_TEMP/kubeconfig"
           kind load docker-image lockkeeper:nightly
           printf 'KUBECONFIG=%s\nKUBERNETES_IMAGE=lockkeeper:nightly\n' "$RUNNER_TEMP/kubeconfig" >> "$GITHUB_ENV"
       # scripts/fetch-etcd.ts looks for a mirror in apt's sources. As a comment, the entry does not affect Ubuntu's apt.

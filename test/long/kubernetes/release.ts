@@ -66,6 +66,8 @@ export abstract class Release {
   readonly namespace: string
   readonly peerDomain: string
   readonly operations: Operation[] = []
+  /** The node for the clients' pod. By default, the scheduler chooses. */
+  clientNode: string | undefined
 
   constructor (namespace = `lockkeeper-${randomBytes(3).toString('hex')}`) {
     this.namespace = namespace
@@ -111,6 +113,7 @@ export abstract class Release {
     const items = [['ca.crt', 'ca.crt'], ['tls.crt', 'client.crt'], ['tls.key', 'client.key']]
       .map(([key, path]) => ({ key, path }))
     const spec = {
+      nodeName: this.clientNode,
       terminationGracePeriodSeconds: 0,
       securityContext: { runAsNonRoot: true, runAsUser: 65532, seccompProfile: { type: 'RuntimeDefault' } },
       containers: [{
