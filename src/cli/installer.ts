@@ -88,6 +88,7 @@ function formatPlanEvent (event: PlanEvent): string {
     case 'planned': return `[dry-run] would ${event.message}`
     case 'progress': return `  ${event.message}`
     case 'warning': return `warning: ${event.message}`
+    case 'failed': return `[failed] ${event.message}`
     case 'done': return event.message
   }
 }

@@ -13,6 +13,8 @@ export type PlanEvent =
   /** Output from the service, or the reason that the current step is waiting. */
   | { readonly kind: 'progress', readonly message: string }
   | { readonly kind: 'warning', readonly code: string, readonly message: string }
+  /** A step has failed, and the rollback, which can take minutes, is about to begin. */
+  | { readonly kind: 'failed', readonly message: string }
   /** The command succeeded. With `--dry-run`, `changed` reports whether it would change anything. */
   | { readonly kind: 'done', readonly changed: boolean, readonly message: string }
 

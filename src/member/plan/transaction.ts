@@ -85,6 +85,7 @@ export async function runTransaction (steps: readonly Step[], context: PlanConte
       await runStep(step, transaction)
     } catch (cause) {
       const message = `cannot ${step.description}: ${errorMessage(cause)}`
+      if (rollbackActions.length > 0) context.onEvent({ kind: 'failed', message })
       const failures = await rollBack(rollbackActions, context)
       await cleanUp(cleanups.slice(0, kept?.cleanupCount ?? 0))
       // A refusal keeps its exit code.

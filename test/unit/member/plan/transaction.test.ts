@@ -58,3 +58,14 @@ t.test('a checkpoint keeps the earlier steps, and explains that in the error', a
   await t.rejects(run([step('a'), checkpoint, step('b'), failure]), { message: 'cannot verify: crashed\nRun it again' })
   t.same(calls, ['a', 'b', 'undo b', 'restart b', 'commit a'])
 })
+
+t.test('the cause of a failure is reported before the rollback', async t => {
+  const messages: string[] = []
+  const step = applyStep('start', async ({ onRollback }) => {
+    onRollback('stop', async () => {})
+    throw new Error('bad flag')
+  })
+  const { signal } = new AbortController()
+  await t.rejects(runTransaction([step], { signal, onEvent: ({ message }) => { messages.push(message) } }))
+  t.same(messages, ['start', 'cannot start: bad flag', 'stop'])
+})
