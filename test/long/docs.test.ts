@@ -89,7 +89,7 @@ async function runCodeBlocks (
   return output
 }
 
-t.test('cluster.md: bootstraps, connects a client, changes settings, upgrades and removes the first host', async t => {
+t.test('cluster.md: bootstraps, connects a client, changes settings, upgrades, shrinks and starts over', async t => {
   const machines = await bootWithTools(t)
   const [first, second, third] = machines
   for (const machine of machines) await machine.copy(await buildEtcd('3.5.33'), '/usr/bin/etcd')
@@ -110,6 +110,14 @@ t.test('cluster.md: bootstraps, connects a client, changes settings, upgrades an
 
   await runCodeBlocks('cluster.md', reversed, 'Remove a member')
   t.same((await readMachineStatus(second)).members.map(({ name }) => name).sort(), ['host-2', 'host-3'])
+
+  const readClusterId = async (): Promise<string> => second.mustRun('grep clusterId /var/lib/etcd/member.json')
+  const clusterId = await readClusterId()
+  await runCodeBlocks('cluster.md', machines, 'Start over')
+  await Promise.all(machines.map(async machine => machine.reboot()))
+  await runCodeBlocks('cluster.md', machines, 'Bootstrap')
+  await waitForVoters(first, 3)
+  t.not(await readClusterId(), clusterId)
 })
 
 t.test('the recovery runbooks each end with three voters that survive a reboot', async t => {
