@@ -15,7 +15,7 @@ const WAITS_BY_FAILURE: Readonly<Partial<Record<FailureKind, readonly [reason: R
   'no-space': ['Alarm', 'etcd is out of space (NOSPACE) and rejects writes (see `lockkeeper defrag`)'],
   'corrupt': ['Alarm', 'etcd has an active CORRUPT alarm'],
   'overloaded': ['EtcdBusy', 'etcd is overloaded'],
-  'auth': ['EtcdPermissionDenied', 'etcd denied access (grant the root role, or set --etcd-username)']
+  'auth': ['EtcdPermissionDenied', 'etcd denied access (grant the root role, or set a server\'s --etcd-username)']
 }
 
 /** Converts a failed etcd call to a wait. The reason defaults to `EtcdUnreachable`. */

@@ -1,6 +1,6 @@
 /** The server's listen address and advertised address. */
 import { once } from 'node:events'
-import { createServer } from 'node:net'
+import { createServer, isIPv6 } from 'node:net'
 import type { AddressInfo } from 'node:net'
 import type { ServeFlags } from '../config/options.ts'
 import { errorMessage, hasErrorCode, UsageError } from '../lib/errors.ts'
@@ -32,11 +32,11 @@ export async function checkListenAddress (
     server.close()
     return address
   } catch (error) {
-    throw toListenError(error, port, k0s !== undefined)
+    throw toListenError(error, { host, port }, k0s !== undefined)
   }
 }
 
-function toListenError (cause: unknown, port: number, isK0s: boolean): UsageError {
+function toListenError (cause: unknown, { host = '', port }: ServeFlags['listen'], isK0s: boolean): UsageError {
   const prefix = `cannot listen on port ${port}`
   if (hasErrorCode(cause, 'EACCES')) {
     const message = `${prefix}: permission denied. Run as root, or set --listen to a port above 1023`
@@ -46,7 +46,7 @@ function toListenError (cause: unknown, port: number, isK0s: boolean): UsageErro
     const remediation = isK0s
       ? 'If the built-in k0s join API is using it, run `lockkeeper install server --k0s`, ' +
       'or start k0s with --disable-components=control-api'
-      : `Choose a different port, such as --listen 127.0.0.1:${port + 1}`
+      : `Choose a different port, such as --listen ${isIPv6(host) ? `[${host}]` : host}:${port + 1}`
     return new UsageError(`${prefix}: address already in use. ${remediation}`, { cause })
   }
   return new UsageError(`${prefix}: ${errorMessage(cause)}. Check --listen`, { cause })

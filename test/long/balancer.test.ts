@@ -89,3 +89,17 @@ await t.test('doctor reports a load balancer that terminates TLS', async t => {
   await moveAddressTo(third)
   t.same(await readAccessFindings(first), [])
 })
+
+await t.test('a node whose API port is in use is installed as the error says', async t => {
+  await second.mustRun(`./lockkeeper uninstall member
+    printf 'listen other\\nbind :9443\\n' > other.cfg; systemd-run haproxy -f /root/other.cfg`)
+  await until('the port is in use', async () => second.check('ss -ltn | grep :9443'))
+  const install = `./lockkeeper install member --rejoin ${await createToken(first)}`
+  const { output } = await second.run(install)
+  const [, show = 'false', line = '', file = ''] = /`(ss .*?)`.*`(listen: .*?)` in (\S+),/.exec(output) ?? []
+  t.match(await second.mustRun(show), 'haproxy')
+  await second.mustRun(`mkdir -p /etc/lockkeeper; echo '${line}' >> ${file}; ${install}`)
+  await second.reboot()
+  await waitForVoters(first, 3)
+  await t.resolves(until('its server is ready', async () => second.mustRun('lockkeeper health')))
+})

@@ -52,7 +52,7 @@ function describeFailure (code: string, host: string): string {
   switch (code) {
     case 'CERT_HAS_EXPIRED': return 'etcd\'s certificate has expired, or its CA has expired. Renew the expired one'
     case 'CERT_NOT_YET_VALID': return 'etcd\'s certificate is not yet valid. Check the clocks'
-    case 'ERR_TLS_CERT_ALTNAME_INVALID': return `etcd's certificate is not valid for ${host}. Check --etcd-endpoints`
-    default: return `cannot verify etcd's certificate (${code}). Check that --etcd-ca contains its direct issuer`
+    case 'ERR_TLS_CERT_ALTNAME_INVALID': return `etcd's certificate is not valid for ${host}. Use a name that it has`
+    default: return `cannot verify etcd's certificate (${code}). The CA file must contain its direct issuer`
   }
 }

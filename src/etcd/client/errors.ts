@@ -65,7 +65,7 @@ const TIMESTAMP = /\([^()]*Z\)$/
 /** Shortens the verbose messages of grpc-js 1.14 and adds a hint for common misconfigurations. */
 function simplifyMessage (details: string): string {
   if (/alert (certificate required|bad certificate|unknown ca)/.test(details)) {
-    return 'etcd requires a trusted client certificate. Check --etcd-cert and --etcd-key'
+    return 'etcd requires a trusted client certificate. For an attached cluster, check --etcd-cert and --etcd-key'
   }
   const lastError = NO_CONNECTION.exec(details)?.[1]?.replace(TIMESTAMP, '').trim().replace(/\.$/, '')
   if (lastError === 'Failed to connect') return 'cannot connect. Check whether etcd uses https rather than http'

@@ -76,7 +76,7 @@ export async function readTrustedMember (directory: MemberDir): Promise<MemberFi
   if (!isMemberDirReserved(directory)) return undefined
   if (isRoot() && findPathOwner(directory.stateFile).kind !== 'root') {
     throw new LockkeeperError(`cannot use the member in ${directory.path} as root: another user controls its files. ` +
-      'Run this command as that user, or specify --etcd-endpoints')
+      'Run this command as that user')
   }
   return await readMemberFile(directory).catch(ignoreInaccessible)
 }

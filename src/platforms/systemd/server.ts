@@ -15,7 +15,7 @@ import { requireK0sEtcd } from '../../k0s/defaults.ts'
 import { GUARD_DIR } from '../../k0s/record.ts'
 import * as durable from '../../lib/durable.ts'
 import { errorMessage, hasErrorCode, LockkeeperError, UsageError } from '../../lib/errors.ts'
-import { formatUrl } from '../../lib/net.ts'
+import { findBindError, formatUrl } from '../../lib/net.ts'
 import { findPathOwner } from '../../lib/path-owner.ts'
 import type { Result } from '../../lib/result.ts'
 import { readStateFile } from '../../lib/state-file.ts'
@@ -94,7 +94,7 @@ export async function planServerInstall (request: ServerRequest, context: PlanCo
  */
 export async function checkMemberServer ({ flags, dataDir: requestedDir }: ServerRequest): Promise<string> {
   const dataDir = await resolveDataDir('server', requestedDir, SERVICE_USER)
-  await runChecks(await listCommonChecks(flags, dataDir, SERVICE_USER))
+  await runChecks(await listCommonChecks(flags, SERVICE_USER, async () => checkMemberServerPort(flags, dataDir)))
   return dataDir
 }
 
@@ -222,7 +222,8 @@ async function planAttachedService (request: ServerRequest, expected: ExpectedCh
   const { flags } = request
   const dataDir = await resolveDataDir('server', request.dataDir, 'root')
   const program = await planProgram('root', request.binDir)
-  const commonChecks = await listCommonChecks(flags, dataDir, 'root', expected)
+  const checkPort = async (): Promise<void> => checkAttachedServerPort(flags, dataDir, expected.releasedPort)
+  const commonChecks = await listCommonChecks(flags, 'root', checkPort, expected.pendingDir)
   await runChecks([() => { requireRootOwnedState(dataDir) }, ...commonChecks])
   const isK0s = flags.k0s !== undefined
   // systemd makes the guard's directory writable for the server only if it exists when the server starts.
@@ -320,7 +321,7 @@ function listFileOptions (flags: ServeFlags): string[] {
 }
 
 async function listCommonChecks (
-  flags: ServeFlags, dataDir: string, user: string, { releasedPort, pendingDir }: ExpectedChanges = {}
+  flags: ServeFlags, user: string, checkPort: PreflightCheck, pendingDir?: string
 ): Promise<PreflightCheck[]> {
   const isPending = (path: string): boolean =>
     pendingDir !== undefined && path.startsWith(join(pendingDir, '/')) && !isHiddenFromServices(path)
@@ -328,13 +329,13 @@ async function listCommonChecks (
   return [
     () => requireBothOrNeither(['--tls-cert', flags.tlsCert], ['--tls-key', flags.tlsKey]),
     ...await listAccessChecks('server', paths, user),
-    async () => checkServerPort(flags, dataDir, releasedPort),
+    checkPort,
     ...await listUnitChecks(['server'], user)
   ]
 }
 
 /** Checks the listen address. Its port may be in use by a process that the installer will stop. */
-async function checkServerPort (
+async function checkAttachedServerPort (
   flags: Pick<ServeFlags, 'listen' | 'k0s'>, dataDir: string, releasedPort: number | undefined
 ): Promise<void> {
   try {
@@ -346,6 +347,18 @@ async function checkServerPort (
     const willBeFree = port === releasedPort || port === await readCurrentPort(dataDir)
     if (!willBeFree) throw error
   }
+}
+
+/** Checks the listen address. The remedy names the config file, because `install member` has no server options. */
+async function checkMemberServerPort ({ listen: { host, port } }: ServeFlags, dataDir: string): Promise<void> {
+  const code = await findBindError(host, port)
+  if (code === undefined) return
+  const failure = `the join API cannot listen on port ${port}`
+  const file = configPath('server')
+  if (code !== 'EADDRINUSE') throw new UsageError(`${failure}: ${code}. Correct its listen address, as kept in ${file}`)
+  if (port === await readCurrentPort(dataDir)) return
+  throw new UsageError(`${failure}: address already in use. Stop the program that \`ss -ltnp sport = ${port}\` ` +
+    `shows, or choose another port with the line \`listen: ":${port + 1}"\` in ${file}, which you may have to create`)
 }
 
 /** Returns the port of the running service, if any. Without a state file, assumes the default port. */

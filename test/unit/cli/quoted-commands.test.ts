@@ -3,16 +3,66 @@ import { join } from 'node:path'
 import t from 'tap'
 import type { Command } from 'commander'
 import { loadProgram } from '../../../src/cli/program.ts'
+import { flattenCommands } from '../../../src/cli/run.ts'
 import { REPO_ROOT } from '../../support/executable.ts'
+import { listReachable, readDeclarations } from '../../support/messages.ts'
 
-/** Matches a command in backticks, in a <code> element, or on a line of a help example. */
-const QUOTED_COMMAND = /(?:`|<code>|^ {2}|\| |\$\()lockkeeper ([a-z][^`<|&)\n]*)/gm
+/** Matches a command in backticks, in a <code> element, on a line of its own, in a pipe or after `kubectl exec`. */
+const QUOTED_COMMAND = /(?:`|<code>|\n *|\| |\$\(|-- |\.\/|npx )lockkeeper ([a-z][^`<|&);#\n]*)/g
+
+/** The options of other programs that messages name outside a quoted command. */
+const FOREIGN_OPTIONS = Object.values({
+  'etcd': '--enable-v2 --force-new-cluster --initial-cluster --initial-cluster-state --listen-peer-urls ' +
+    '--max-learners --peer-cert-allowed-cn --peer-trusted-ca-file --quota-backend-bytes --strict-reconfig-check',
+  'k0s': '--disable-components --enable-worker --single',
+  'kube-apiserver': '--etcd-cafile --etcd-certfile --etcd-keyfile --etcd-servers',
+  'kubectl': '--for --now --output --selector --stdin',
+  'age': '--decrypt --identity --recipients-file',
+  'curl': '--header',
+  'systemd-sysusers': '--inline'
+}).flatMap(options => options.split(' '))
+
+/** The functions that create the commands with which a host is set up. */
+const SETUP_COMMANDS = {
+  'install member': 'src/cli/commands/install.ts#installMemberCommand',
+  'install server': 'src/cli/commands/install.ts#installServerCommand',
+  'init': 'src/cli/commands/init.ts#initCommand',
+  'join': 'src/cli/commands/join.ts#joinCommand'
+}
+
+/** Declarations that may name an option of another command. Read a message before you add it here. */
+const EXEMPT = [
+  // The message says to which command or program the option belongs.
+  '#FORMATTERS', '#HALF_APPLIED_HINT', '#REBOOTSTRAPPED_REMEDIATION', '#WAITS_BY_FAILURE', '#createRemedies',
+  '#locateCas', '#parseExtraFlags', '#readYaml', '#requireGuardable', '#simplifyMessage', '#throwIfRefused',
+  'bootstrap/messages.ts#explain', 'systemd/server.ts#summarize',
+  // Only a command that has the option gets there.
+  '#checkPeerCertificate', '#inspectEmptyMemberDir', '#readK0sConfig', 'config/options.ts', 'fencing/stop.ts',
+  'kubernetes-store.ts#create', 'unfence.ts'
+]
+
+const program = await loadProgram()
+const declarations = readDeclarations()
+const allOptions = flattenCommands(program).flatMap(listOptions)
+
+function listOptions ({ options }: Command): string[] {
+  return options.flatMap(({ long }) => long ?? [])
+}
+
+/** Lists the options that a declaration's messages name outside quoted commands. */
+function listNamedOptions (key: string): string[] {
+  const prose = declarations.get(key)?.messages.map(message => {
+    return message.replace(/`[^`]*`/g, quoted => quoted.startsWith('`--') ? quoted : '')
+  })
+  return prose?.join(' ').match(/--[a-z][a-z\d-]+/g) ?? []
+}
 
 /** Returns the first subcommand or option that does not exist. Interpolated values and etcd's flags are skipped. */
 function findUnknownWord (program: Command, line: string): string | undefined {
   let command = program
   for (const word of line.replace(/ -- .*/, '').match(/\$\{.*?\}|[^\s\\$]+/g) ?? []) {
     if (word.startsWith('${') && command.commands.length > 0) return undefined
+    if (word === '--help') continue
     if (word.startsWith('--')) {
       if (!command.options.some(({ long }) => long === word.split('=')[0])) return word
     } else if (command.commands.length > 0) {
@@ -25,14 +75,28 @@ function findUnknownWord (program: Command, line: string): string | undefined {
 }
 
 t.test('every quoted command has an existing subcommand and options', async t => {
-  const program = await loadProgram()
-  const lines = ['src', 'routes', 'deploy']
+  const files = ['deploy', 'docs']
     .flatMap(directory => readdirSync(join(REPO_ROOT, directory), { recursive: true, withFileTypes: true }))
     .filter(entry => entry.isFile())
-    // A message may be split across several string literals.
-    .map(({ parentPath, name }) => readFileSync(join(parentPath, name), 'utf8').replace(/['`] \+\n\s*['`]/g, ''))
+    .map(({ parentPath, name }) => readFileSync(join(parentPath, name), 'utf8'))
+  const lines = [...files, ...[...declarations.values()].flatMap(({ messages }) => messages)]
     .flatMap(text => [...text.matchAll(QUOTED_COMMAND)].map(([, line = '']) => line))
   t.ok(lines.length > 100)
   t.same(lines.filter(line => findUnknownWord(program, line) !== undefined), [])
   t.same(['member evict', 'leave --force'].map(line => findUnknownWord(program, line)), ['evict', '--force'])
+})
+
+t.test('every option that a message names exists', async t => {
+  const named = new Set([...declarations.keys()].flatMap(listNamedOptions))
+  t.ok(named.size > 50)
+  t.same([...named].filter(option => !allOptions.includes(option) && !FOREIGN_OPTIONS.includes(option)), [])
+})
+
+t.test('a command that sets up a host advises only its own options', async t => {
+  for (const [name, root] of Object.entries(SETUP_COMMANDS)) {
+    const keys = listReachable(declarations, root).filter(key => !EXEMPT.some(part => key.includes(part)))
+    const isMissing = (option: string): boolean =>
+      allOptions.includes(option) && findUnknownWord(program, `${name} ${option}`) !== undefined
+    t.same(keys.flatMap(key => listNamedOptions(key).filter(isMissing).map(option => `${key} ${option}`)), [], name)
+  }
 })
