@@ -26,6 +26,8 @@ for (const [peerTls, expected] of [[tls, 'verified'], [undefined, 'unauthenticat
     const { members } = await startCluster(t, { size: 3, ...peerTls && { tls: peerTls } })
     const [first, second, third] = members as [TestMember, TestMember, TestMember]
     const findEvidence = async (): Promise<string> => findRemovalEvidence(new MemberDir(third.dataDir), peerTls ?? {})
+    // An etcd that is stopped just after its first start may not have committed its database yet.
+    await until('its peers are stored', async () => (await readLocalMember(third.dataDir))?.otherPeerUrls.length === 2)
     await third.stop()
     t.equal(await findEvidence(), 'none', 'before the removal')
 
