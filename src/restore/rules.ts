@@ -195,7 +195,9 @@ function findQuorumBlockers ({ clusters, unverifiedUrls, arbiter, rejoinRemedy }
       const message = `cannot check whether cluster ${clusterId} has quorum, because its CA key is not available here`
       blockers.push({ code: 'QuorumUnknown', message })
     } else if (quorum !== 'not-found') {
-      const message = `cluster ${clusterId} has quorum (running: ${running.map(({ url }) => url).join(', ')}), so it ` +
+      const source = quorum === 'reported' ? 'according to an unverified server, ' : ''
+      const urls = running.map(({ url }) => url).join(', ')
+      const message = `${source}cluster ${clusterId} has quorum (running: ${urls}), so it ` +
         `has the newest data. To replace a failed member, or to add this host, ${rejoinRemedy}`
       blockers.push({ code: 'ClusterHasQuorum', message })
     }
