@@ -246,6 +246,9 @@ t.test('a member, a CA or an address that has gone bad is reported, and repaired
     await runOnAll('systemctl stop etcd lockkeeper; cp -a /var/lib/etcd/etcd/member /root/member')
     for (const machine of machines) await flushTree(machine, '/root/member')
     await runOnAll('systemctl start etcd')
+    // Raft notices the conflict only if the lost entries have a later term than those that replace them.
+    await runOnAll('systemctl stop etcd')
+    await runOnAll('systemctl start etcd')
     await first.mustRun(`${etcdctl} version; for i in $(seq 60); do etcdctl put k $i; done`)
     await runOnAll('systemctl stop etcd')
     for (const machine of [first, second]) {
@@ -254,7 +257,11 @@ t.test('a member, a CA or an address that has gone bad is reported, and repaired
     }
     await until('two members serve', async () => first.mustRun(`${etcdctl} put k later`))
     await third.mustRun('systemctl start --no-block etcd lockkeeper')
-    await until('doctor names it', async () => hasFinding(first, 'MemberStalled'))
+    await until('doctor names it', async () => {
+      const findings = await readFindings(first)
+      if (findings.some(({ code }) => code === 'MemberStalled')) return true
+      throw new Error(JSON.stringify(findings))
+    })
     t.equal((await readMachineStatus(first)).failureTolerance, 0)
     await replaceThird(t)
   })
