@@ -246,9 +246,6 @@ t.test('a member, a CA or an address that has gone bad is reported, and repaired
     await runOnAll('systemctl stop etcd lockkeeper; cp -a /var/lib/etcd/etcd/member /root/member')
     for (const machine of machines) await flushTree(machine, '/root/member')
     await runOnAll('systemctl start etcd')
-    // Raft notices the conflict only if the lost entries have a later term than those that replace them.
-    await runOnAll('systemctl stop etcd')
-    await runOnAll('systemctl start etcd')
     await first.mustRun(`${etcdctl} version; for i in $(seq 60); do etcdctl put k $i; done`)
     await runOnAll('systemctl stop etcd')
     for (const machine of [first, second]) {
@@ -256,6 +253,12 @@ t.test('a member, a CA or an address that has gone bad is reported, and repaired
         systemctl start --no-block etcd lockkeeper`)
     }
     await until('two members serve', async () => first.mustRun(`${etcdctl} put k later`))
+    // These two need a later term than the third. It would diverge with the same term, and be elected with a later one.
+    for (let election = 0; election < 3; election++) {
+      for (const action of ['stop', 'start']) {
+        await Promise.all([first, second].map(async machine => machine.mustRun(`systemctl ${action} etcd`)))
+      }
+    }
     await third.mustRun('systemctl start --no-block etcd lockkeeper')
     await until('doctor names it', async () => {
       const findings = await readFindings(first)
