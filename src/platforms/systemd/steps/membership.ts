@@ -148,6 +148,8 @@ export async function restoreMemberDir (memberDir: MemberDir, snapshot: MemberSn
   for (const name of [...STATE_ENTRIES, 'etcd', BACKUP_DIR].filter(name => !entries.includes(name))) {
     await durable.removeTree(memberDir.join(name))
   }
+  // The rollback may have stopped a service in the middle of a write.
+  await durable.removeLeftovers(memberDir.path)
   for (const path of await listStateFiles(memberDir)) if (!files.has(path)) await durable.remove(path)
   for (const [path, { content, mode }] of files) {
     if ((await readFile(path).catch(ignoreNotFound))?.equals(content) === true) continue

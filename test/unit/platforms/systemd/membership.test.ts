@@ -61,3 +61,11 @@ t.test('keeps the data that an existing member wrote in the meantime', async t =
     t.same(read(directory.path), { ...memberFiles('1'), 'etcd/member/wal/0.wal': 'new' })
   }
 })
+
+t.test('a rollback removes the temporary file of a write that it has interrupted', async t => {
+  const directory = new MemberDir(t.testdir())
+  const snapshot = await snapshotMemberDir(directory)
+  writeFileSync(directory.join('served.json.lockkeeper-new-352f30a8'), '')
+  await restoreMemberDir(directory, snapshot)
+  t.same((await snapshotMemberDir(directory)).entries, [])
+})
