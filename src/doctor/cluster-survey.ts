@@ -113,14 +113,16 @@ async function checkView (
   const samples = lacksQuorum(view) ? [] : await samplePerformance(cluster.connection, peerHttp, view)
   const slowdowns = combineSlowdowns(samples, view)
   const accessFindings = await Promise.all([checkClientUrls(view), checkJoinUrls(cluster, view)])
-  return [
+  const findings = [
     ...await checkReachability(view),
     ...diagnoseCluster(view, cluster.policy(), { slowdowns, adviseOnAbsence: platform?.adviseOnAbsence }),
-    ...await platform?.checkPlacement?.(view) ?? [],
     ...accessFindings.flat(),
     // Hashing slows the members down, so it must follow the measurements.
     ...await checkConsistency(cluster, view)
   ]
+  // Moving a member may delete its volume, which could have the only good data while anything else is wrong.
+  if (findings.some(({ severity }) => severity === 'error')) return findings
+  return [...findings, ...await platform?.checkPlacement?.(view) ?? []]
 }
 
 async function checkBackups (platform: Platform | undefined): Promise<Report> {

@@ -18,8 +18,6 @@ export interface Placement {
 
 /** Reads the nodes of the voters' pods, and applies {@link diagnosePlacement}. Never rejects. */
 export async function checkPlacement (pod: Pod, view: ClusterView): Promise<Finding[]> {
-  // The remedy restarts a member, which is safe only while all others work.
-  if (view.stale || voters(view).some(({ ready }) => !ready)) return []
   try {
     const objects = new ReleaseObjects(pod)
     const placements = await Promise.all(voters(view).map(async ({ name }) => {
