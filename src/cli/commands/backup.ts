@@ -45,7 +45,7 @@ export function backupCommand (): Command {
       'mode 0600. The file appears, or is replaced, only after it has been verified. Works without quorum. ' +
       'The file grants full access to the cluster, so store it securely, on another host.')
     .argument('<file>', 'the archive to write, or - for stdout')
-    .option('--no-compare', 'save the data without comparing it with the other members\', which stalls each briefly')
+    .option('--no-compare', 'skip the comparison with the other voters, and save the data even if it has diverged')
     .addOption(jsonOption())
     .addHelpText('after', `
 Examples:

@@ -110,7 +110,7 @@ export async function pollPeers (
 
 /**
  * Reports whether an authentic record shows a serving peer. One that is not current is either a replay, or from a peer
- * whose clock is wrong. Only that peer's host also runs a verified member.
+ * whose clock is wrong. So it counts only if its host also runs a verified member.
  */
 async function hasServingPeer (
   member: AdmittedMember, records: ReadonlyArray<ServiceRecord & Pick<Response, 'url'>>,

@@ -266,7 +266,7 @@ t.test('a refused delivery is a conflict only if the old cluster is seen serving
   const nowMs = Date.parse(createVirtualClock().date())
   const lockOut = signNotice({ ...issued, hasNewCa: true }, ca.key)
   const cases: Record<string, [{ service?: ServiceRecord, quorumIds?: string[], sent?: FenceNotice }, number]> = {
-    'a stranger at an old address': [{}, 0],
+    'an impostor at an old address': [{}, 0],
     'with a forged record': [{ service: served('e', nowMs, otherCa, true) }, 0],
     'with a replayed record': [{ service: served('e', nowMs - 61_000, ca, true) }, 0],
     'with the record of this cluster': [{ service: served('a', nowMs, ca, true) }, 0],
