@@ -9,7 +9,7 @@ import { decodeJoinToken } from '../tokens/join-token.ts'
 import { isControllerCommand, isGoTrue, parseControllerFlags } from './command.ts'
 import { findWalDir, readStartupConfig } from './config.ts'
 import type { K0sConfig } from './config.ts'
-import type { JoinTokenState } from './start-rules.ts'
+import type { JoinTokenState } from './record-rules.ts'
 import { K0S_SERVICE } from './unit.ts'
 
 export const TOKEN_VARIABLE_SOURCE = 'the variable K0S_TOKEN'

@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import { jsonParser, TEXT } from '../lib/json.ts'
 import { readJsonFile, writeStateFile } from '../lib/state-file.ts'
-import type { StartRecord } from './start-rules.ts'
+import type { StartRecord } from './record-rules.ts'
 
 /**
  * The installer creates this directory. It is in /etc, like the guard's drop-in, because a host that boots without

@@ -4,8 +4,9 @@ import { quoteShellArg } from '../lib/sanitize.ts'
 import { errorFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
 import type { DataPaths } from './launch.ts'
+import type { JoinTokenState } from './record-rules.ts'
 import { GUARD_DIR } from './record.ts'
-import type { JoinTokenState, StartRefusal } from './start-rules.ts'
+import type { StartRefusal } from './start-rules.ts'
 import { K0S_SERVICE } from './unit.ts'
 
 /** deploy/systemd/k0s-guard.conf recognizes a refusal by this prefix, and uses it for its own refusal too. */

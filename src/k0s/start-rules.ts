@@ -1,5 +1,5 @@
 /**
- * Decides whether a k0s controller may start. src/platforms/systemd/k0s-guard/ gathers the facts and then acts.
+ * Decides whether a k0s controller may start. guard.ts gathers the facts and then acts.
  *
  * k0s takes etcd's `member/snap/db` as proof that it has joined. Up to 1.28, 1.29.12, 1.30.8 and 1.31.4, the CA files
  * suffice. Both exist before a join is complete. Unless k0s decides to join, it starts etcd with the defaults, and an
@@ -8,6 +8,8 @@
  * A missing WAL does not prove that the data is lost, because its disk may be mounted a moment later. So a former voter
  * joins again only at the operator's request.
  */
+import { hasPast, recordJoiner, recordVoter } from './record-rules.ts'
+import type { K0sSetup, StartRecord } from './record-rules.ts'
 
 export type EtcdData =
   /** etcd has a WAL, so it restarts as the member that it was. */
@@ -26,46 +28,6 @@ export type EtcdData =
   | { readonly kind: 'unknown', readonly message: string }
   /** k0s is configured for kine or an external etcd. */
   | { readonly kind: 'unused' }
-
-export type JoinTokenState =
-  | { readonly kind: 'none' }
-  /** `source` names the file or the setting that holds the token. `hash` identifies its secret. */
-  | { readonly kind: 'usable', readonly source: string, readonly server: string, readonly hash: string }
-  /** k0s is configured with a token, but it is missing or malformed. k0sctl overwrites the file after the join. */
-  | { readonly kind: 'unusable', readonly source: string }
-  /** The token is in K0S_TOKEN, which k0s reads only since 1.35.1. */
-  | { readonly kind: 'ignored' }
-
-/**
- * Identifies one run of `k0s install`, by when it wrote the unit and the link that enables it. Editing the unit changes
- * only the first time, and enabling it only the second.
- */
-export interface Installation {
-  readonly unitTime: string
-  readonly linkTime: string
-}
-
-/** The controller's past. The installer creates this record, and the guard and the server update it. */
-export interface StartRecord {
-  /**
-   * - none: it has never had data or tried to join.
-   * - joiner: it has begun a join, and has not been seen with data since.
-   * - voter: it has been seen with data. A learner that restarts counts too, because it may be promoted at any time.
-   */
-  readonly role: 'none' | 'joiner' | 'voter'
-  /** The last token that it was seen with in that role. */
-  readonly tokenHash?: string | undefined
-  readonly installation?: Installation | undefined
-  /** Where etcd kept its WAL when k0s last ran. */
-  readonly walDir?: string | undefined
-}
-
-/** How k0s is set up at some moment. */
-export interface K0sSetup {
-  readonly token: JoinTokenState
-  /** Undefined if the unit is missing or disabled. */
-  readonly installation: Installation | undefined
-}
 
 export interface K0sStartFacts extends K0sSetup {
   readonly data: EtcdData
@@ -133,21 +95,11 @@ function decideWithoutData (facts: K0sStartFacts): K0sStartDecision {
   }
 }
 
-/** Reports whether the controller may have been in a cluster, or have tried to join one. */
-function hasPast (record: StartRecord | undefined): boolean {
-  return record?.role !== 'none'
-}
-
 /** `k0s reset` leaves no trace of its own. But it deletes the CA, and the unit, which `k0s install` recreates. */
 function wasReset ({ hasCa, installation, record }: K0sStartFacts): boolean {
   const previous = record?.installation
   if (hasCa || installation === undefined || previous === undefined) return false
   return installation.unitTime !== previous.unitTime && installation.linkTime !== previous.linkTime
-}
-
-/** Returns the record of a controller that has been seen with its data. */
-export function recordVoter (record: StartRecord | undefined, setup: K0sSetup): StartRecord {
-  return updateRecord(record, 'voter', setup)
 }
 
 /** Returns the record that must be stored before k0s starts. */
@@ -156,22 +108,10 @@ export function recordStart ({ kind }: Exclude<K0sStartDecision, StartRefusal>, 
     case 'restart':
       return recordVoter(facts.record, facts)
     case 'join':
-      return updateRecord(facts.record, 'joiner', facts)
+      return recordJoiner(facts.record, facts)
     case 'bootstrap':
       // A bootstrap can fail before there is a cluster, so the server records the voter once it sees one.
       return { role: 'none' }
-  }
-}
-
-/** Keeps what cannot be observed now. A token file that is missing today may be back at the next boot. */
-function updateRecord (
-  record: StartRecord | undefined, role: StartRecord['role'], { token, installation }: K0sSetup
-): StartRecord {
-  return {
-    role,
-    tokenHash: token.kind === 'usable' ? token.hash : record?.tokenHash,
-    installation: installation ?? record?.installation,
-    walDir: record?.walDir
   }
 }
 
@@ -191,19 +131,4 @@ export function takesCaAsProofOfJoin (version: string): boolean {
   if (major > 1 || minor >= FIRST_FIXED_MINOR) return false
   const firstFixedPatch = FIRST_FIXED_PATCH[minor]
   return firstFixedPatch === undefined || patch < firstFixedPatch
-}
-
-export interface UninstallFacts {
-  readonly hasWal: boolean
-  /** Whether k0s responds at its status socket, which shows that its etcd has data. */
-  readonly isResponding: boolean
-  readonly record: StartRecord | undefined
-}
-
-/**
- * Reports whether k0s must be stopped before its guard is removed. systemd restarts k0s by itself, and a controller
- * that the guard was holding back would then create a cluster.
- */
-export function mustStopBeforeUninstall ({ hasWal, isResponding, record }: UninstallFacts): boolean {
-  return hasPast(record) && !hasWal && !isResponding
 }

@@ -8,7 +8,7 @@ import {
 } from '../lib/unit-file.ts'
 import type { UnitFile } from '../lib/unit-file.ts'
 import { isJoinApiEnabled, JOIN_API_COMPONENT } from './command.ts'
-import type { Installation } from './start-rules.ts'
+import type { Installation } from './record-rules.ts'
 
 export const K0S_SERVICE = 'k0scontroller'
 export const DISABLE_JOIN_API_FLAG = `--disable-components=${JOIN_API_COMPONENT}`

@@ -1,11 +1,9 @@
 import t from 'tap'
+import { mustStopBeforeUninstall, recordVoter } from '../../../src/k0s/record-rules.ts'
+import type { JoinTokenState, StartRecord } from '../../../src/k0s/record-rules.ts'
 import { diagnoseRefusal, formatRefusal } from '../../../src/k0s/refusals.ts'
-import {
-  decideK0sStart, mustStopBeforeUninstall, recordStart, recordVoter, takesCaAsProofOfJoin
-} from '../../../src/k0s/start-rules.ts'
-import type {
-  EtcdData, JoinTokenState, K0sStartDecision, K0sStartFacts, StartRecord
-} from '../../../src/k0s/start-rules.ts'
+import { decideK0sStart, recordStart, takesCaAsProofOfJoin } from '../../../src/k0s/start-rules.ts'
+import type { EtcdData, K0sStartDecision, K0sStartFacts } from '../../../src/k0s/start-rules.ts'
 
 const NONE = { kind: 'none' } as const
 const SOURCE = '/etc/k0s/token'

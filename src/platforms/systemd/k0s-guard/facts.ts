@@ -5,7 +5,8 @@ import {
   defaultEtcdDir, listEtcdDirs, predictDataPaths, readJoinToken, TOKEN_VARIABLE_SOURCE
 } from '../../../k0s/launch.ts'
 import type { DataPaths, Invocation } from '../../../k0s/launch.ts'
-import type { EtcdData, JoinTokenState } from '../../../k0s/start-rules.ts'
+import type { JoinTokenState } from '../../../k0s/record-rules.ts'
+import type { EtcdData } from '../../../k0s/start-rules.ts'
 import { errorMessage } from '../../../lib/errors.ts'
 import { formatUrl, urlHost } from '../../../lib/net.ts'
 import type { Result } from '../../../lib/result.ts'

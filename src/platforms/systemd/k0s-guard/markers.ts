@@ -1,10 +1,11 @@
 /** Arranges the files from which k0s infers that it has joined, so that they agree with etcd's data. */
 import { createHash } from 'node:crypto'
 import { existsSync } from 'node:fs'
-import { readFile, stat } from 'node:fs/promises'
+import { readFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { defaultEtcdDir, listEtcdDirs } from '../../../k0s/launch.ts'
 import type { DataPaths, Invocation } from '../../../k0s/launch.ts'
+import { savePath } from '../../../k0s/path-files.ts'
 import { findRecordFiles } from '../../../k0s/record.ts'
 import { takesCaAsProofOfJoin } from '../../../k0s/start-rules.ts'
 import * as durable from '../../../lib/durable.ts'
@@ -12,7 +13,6 @@ import { ignoreNotFound } from '../../../lib/errors.ts'
 import { moveDataAside } from '../../../member/storage/data-dir.ts'
 import { databasePath } from '../../../member/storage/local-member.ts'
 import { readK0sVersion } from './facts.ts'
-import { readPath, savePath } from './path-files.ts'
 
 /**
  * Renames the leftovers of an earlier join, so that k0s uses its token. Nothing is deleted.
@@ -41,16 +41,6 @@ async function moveCaKeyAside (
   return newPath
 }
 
-/** Returns the two names of a CA key that was renamed, and that has been neither put back nor downloaded again. */
-export async function findRenamedCaKey (
-  recordDir: string
-): Promise<{ readonly path: string, readonly newPath: string } | undefined> {
-  const newPath = await readPath(findRecordFiles(recordDir).renamedKey)
-  if (newPath === undefined) return undefined
-  const path = join(dirname(newPath), 'ca.key')
-  return existsSync(newPath) && !existsSync(path) ? { path, newPath } : undefined
-}
-
 /**
  * Creates an empty database file where k0s looks for one, if there is none. k0s ignores etcd's `data-dir` when it
  * decides whether to join. A member that asked to join again would be replaced, as one that has lost its data.
@@ -60,12 +50,4 @@ export async function markAsJoined (paths: DataPaths): Promise<void> {
   if (existsSync(path)) return
   await durable.mkdir(dirname(path), 0o700)
   await durable.createFile(path, '')
-}
-
-/** Returns the empty database file that {@link markAsJoined} has left beside etcd's own data-dir, if there is one. */
-export async function findJoinMarker (paths: DataPaths): Promise<string | undefined> {
-  if (paths.etcdDir === defaultEtcdDir(paths)) return undefined
-  const path = databasePath(defaultEtcdDir(paths))
-  const stats = await stat(path).catch(ignoreNotFound)
-  return stats?.size === 0 ? path : undefined
 }

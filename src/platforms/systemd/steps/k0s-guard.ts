@@ -1,19 +1,22 @@
 /** Installs and removes the start guard of k0s, and its records. */
-import { dirname } from 'node:path'
+import { existsSync } from 'node:fs'
+import { stat } from 'node:fs/promises'
+import { dirname, join } from 'node:path'
 import { defaultEtcdDir } from '../../../k0s/launch.ts'
 import type { DataPaths } from '../../../k0s/launch.ts'
+import { readPath } from '../../../k0s/path-files.ts'
+import { recordVoter } from '../../../k0s/record-rules.ts'
+import type { StartRecord } from '../../../k0s/record-rules.ts'
 import { findRecordFiles, GUARD_DIR, readStartRecord } from '../../../k0s/record.ts'
-import { recordVoter } from '../../../k0s/start-rules.ts'
-import type { StartRecord } from '../../../k0s/start-rules.ts'
 import { DISABLE_JOIN_API_FLAG, K0S_SERVICE, readK0sUnit } from '../../../k0s/unit.ts'
 import { readSetup } from '../../../k0s/voter.ts'
 import * as durable from '../../../lib/durable.ts'
-import { LockkeeperError } from '../../../lib/errors.ts'
+import { ignoreNotFound, LockkeeperError } from '../../../lib/errors.ts'
 import { UNIT_DIR } from '../../../lib/unit-file.ts'
 import { applyStep, deferredStep, verifyStep } from '../../../member/plan/transaction.ts'
 import type { Step } from '../../../member/plan/transaction.ts'
+import { databasePath } from '../../../member/storage/local-member.ts'
 import { K0S_GUARD_DROP_IN } from '../assets.ts'
-import { findJoinMarker, findRenamedCaKey } from '../k0s-guard/markers.ts'
 import type { K0sController } from '../preflight/k0s.ts'
 import { DEFAULT_BIN_DIR } from './bin-dir.ts'
 import { createDirectories, createRollbackPath, ensureAbsent, ensureFile, entryExists } from './files.ts'
@@ -112,4 +115,22 @@ async function ensureCaKeyInPlace (): Promise<Step[]> {
   if (key === undefined) return []
   // The guard renames it again if necessary, so a rollback need not.
   return [applyStep(`restore ${key.path}`, async () => durable.rename(key.newPath, key.path))]
+}
+
+/** Returns the two names of a CA key that was renamed, and that has been neither put back nor downloaded again. */
+async function findRenamedCaKey (
+  recordDir: string
+): Promise<{ readonly path: string, readonly newPath: string } | undefined> {
+  const newPath = await readPath(findRecordFiles(recordDir).renamedKey)
+  if (newPath === undefined) return undefined
+  const path = join(dirname(newPath), 'ca.key')
+  return existsSync(newPath) && !existsSync(path) ? { path, newPath } : undefined
+}
+
+/** Returns the empty database file that the guard has left beside etcd's own data-dir, if there is one. */
+async function findJoinMarker (paths: DataPaths): Promise<string | undefined> {
+  if (paths.etcdDir === defaultEtcdDir(paths)) return undefined
+  const path = databasePath(defaultEtcdDir(paths))
+  const stats = await stat(path).catch(ignoreNotFound)
+  return stats?.size === 0 ? path : undefined
 }

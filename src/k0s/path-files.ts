@@ -1,6 +1,6 @@
 /** Files that hold one path as plain text, so that deploy/systemd/k0s-guard.conf can read them. */
-import * as durable from '../../../lib/durable.ts'
-import { readStateFile } from '../../../lib/state-file.ts'
+import * as durable from '../lib/durable.ts'
+import { readStateFile } from '../lib/state-file.ts'
 
 /** Returns the path in a file, or undefined if the file is missing, unreadable or damaged. */
 export async function readPath (file: string): Promise<string | undefined> {
