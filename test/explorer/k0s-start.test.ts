@@ -1,5 +1,5 @@
 import t from 'tap'
-import type { K0sStartFacts } from '../../src/k0s/start-rules.ts'
+import type { K0sStartFacts } from '../../src/guard/rules.ts'
 import {
   exploreStarts, FIRST_STARTS, JOINS, KEEPS_CA, KEEPS_DATA, KEEPS_MEMBER, MEMBER_STARTS, ONE_CLUSTER, RULES
 } from './k0s-start.ts'

@@ -4,10 +4,10 @@
  * of k0s follows `needToJoin`, `EnsureCA` and `Etcd.Start` in versions 1.28 and 1.36. The guard's decisions and records
  * are production code.
  */
+import { decideK0sStart, recordStart, takesCaAsProofOfJoin } from '../../src/guard/rules.ts'
+import type { EtcdData, K0sStartFacts } from '../../src/guard/rules.ts'
 import { recordVoter } from '../../src/k0s/record-rules.ts'
 import type { JoinTokenState, K0sSetup, StartRecord } from '../../src/k0s/record-rules.ts'
-import { decideK0sStart, recordStart, takesCaAsProofOfJoin } from '../../src/k0s/start-rules.ts'
-import type { EtcdData, K0sStartFacts } from '../../src/k0s/start-rules.ts'
 
 export const ONE_CLUSTER = 'the controller never creates a second cluster'
 export const KEEPS_DATA = 'the data of a voter is never moved or overwritten'

@@ -18,7 +18,8 @@ const MEMBER_LAYERS = [
 const PLATFORMS = ['systemd/', 'process/', 'kubernetes/'].map(platform => `src/platforms/${platform}`)
 /** The core comes first, so it can be read without the rest. */
 const LAYERS = [
-  ...CORE_LAYERS, ...MEMBER_LAYERS, 'src/restore/', ...PLATFORMS, 'src/defrag/', 'src/doctor/', 'src/cli/'
+  ...CORE_LAYERS, ...MEMBER_LAYERS, 'src/restore/', ...PLATFORMS, 'src/guard/', 'src/defrag/', 'src/doctor/',
+  'src/cli/'
 ]
 
 const files = ['src', 'routes']
@@ -80,7 +81,7 @@ t.test('only the CLI asks where it runs, and only once', async t => {
 t.test('only a platform names its own commands', async t => {
   // Help texts describe all platforms, and k0s always runs beside systemd.
   const anywhere = ['src/cli/commands/', 'src/cli/program.ts']
-  const systemd = [...anywhere, 'src/platforms/systemd/', 'src/k0s/']
+  const systemd = [...anywhere, 'src/platforms/systemd/', 'src/k0s/', 'src/guard/']
   t.same(listFilesMatching(/systemctl |journalctl |install member/, systemd), [])
   t.same(listFilesMatching(/(?<!k0s )kubectl |helm /, [...anywhere, 'src/platforms/kubernetes/']), [])
   t.same(listFilesMatching(/lockkeeper (join|run) --(data-dir|move-aside|token-file)/, anywhere), [])

@@ -1,9 +1,9 @@
 import { Command } from 'commander'
+import { guardStart, readPendingStart } from '../../guard/guard.ts'
+import { formatRefusal } from '../../guard/refusals.ts'
 import { GUARD_DIR } from '../../k0s/record.ts'
-import { formatRefusal } from '../../k0s/refusals.ts'
 import { ERROR_PREFIX } from '../../lib/errors.ts'
 import { sanitizeLines } from '../../lib/sanitize.ts'
-import { guardStart, readPendingStart } from '../../platforms/systemd/k0s-guard/guard.ts'
 
 /** Creates the command that deploy/systemd/k0s-guard.conf runs. */
 export function guardCommand (): Command {

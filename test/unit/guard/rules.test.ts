@@ -1,9 +1,9 @@
 import t from 'tap'
+import { diagnoseRefusal, formatRefusal } from '../../../src/guard/refusals.ts'
+import { decideK0sStart, recordStart, takesCaAsProofOfJoin } from '../../../src/guard/rules.ts'
+import type { EtcdData, K0sStartDecision, K0sStartFacts } from '../../../src/guard/rules.ts'
 import { mustStopBeforeUninstall, recordVoter } from '../../../src/k0s/record-rules.ts'
 import type { JoinTokenState, StartRecord } from '../../../src/k0s/record-rules.ts'
-import { diagnoseRefusal, formatRefusal } from '../../../src/k0s/refusals.ts'
-import { decideK0sStart, recordStart, takesCaAsProofOfJoin } from '../../../src/k0s/start-rules.ts'
-import type { EtcdData, K0sStartDecision, K0sStartFacts } from '../../../src/k0s/start-rules.ts'
 
 const NONE = { kind: 'none' } as const
 const SOURCE = '/etc/k0s/token'

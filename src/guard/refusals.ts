@@ -1,13 +1,13 @@
 /** Explains why a k0s controller does not run: a refusal of the start guard, or the removal of its member. */
 import { join } from 'node:path'
+import type { DataPaths } from '../k0s/launch.ts'
+import type { JoinTokenState } from '../k0s/record-rules.ts'
+import { GUARD_DIR } from '../k0s/record.ts'
+import { K0S_SERVICE } from '../k0s/unit.ts'
 import { quoteShellArg } from '../lib/sanitize.ts'
 import { errorFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
-import type { DataPaths } from './launch.ts'
-import type { JoinTokenState } from './record-rules.ts'
-import { GUARD_DIR } from './record.ts'
-import type { StartRefusal } from './start-rules.ts'
-import { K0S_SERVICE } from './unit.ts'
+import type { StartRefusal } from './rules.ts'
 
 /** deploy/systemd/k0s-guard.conf recognizes a refusal by this prefix, and uses it for its own refusal too. */
 const REFUSAL_PREFIX = 'refusing to start k0s: '

@@ -1,22 +1,20 @@
 /** Collects the facts from which the start guard decides. Changes nothing. */
 import { existsSync } from 'node:fs'
 import { dirname, join } from 'node:path'
-import {
-  defaultEtcdDir, listEtcdDirs, predictDataPaths, readJoinToken, TOKEN_VARIABLE_SOURCE
-} from '../../../k0s/launch.ts'
-import type { DataPaths, Invocation } from '../../../k0s/launch.ts'
-import type { JoinTokenState } from '../../../k0s/record-rules.ts'
-import type { EtcdData } from '../../../k0s/start-rules.ts'
-import { errorMessage } from '../../../lib/errors.ts'
-import { formatUrl, urlHost } from '../../../lib/net.ts'
-import type { Result } from '../../../lib/result.ts'
-import { findRemovalEvidenceFor } from '../../../member/join/removal.ts'
-import { hasWal } from '../../../member/storage/data-dir.ts'
-import { EtcdDataError, ignoreUnreadableData } from '../../../member/storage/data-file.ts'
-import { databasePath, isDatabaseEmpty, isListedAsVoter } from '../../../member/storage/local-member.ts'
-import { readWalMetadata, wasNeverPromoted } from '../../../member/storage/wal.ts'
-import type { MemberIds } from '../../../member/storage/wal.ts'
-import { runSystemTool } from '../systemctl.ts'
+import { defaultEtcdDir, listEtcdDirs, predictDataPaths, readJoinToken, TOKEN_VARIABLE_SOURCE } from '../k0s/launch.ts'
+import type { DataPaths, Invocation } from '../k0s/launch.ts'
+import type { JoinTokenState } from '../k0s/record-rules.ts'
+import { errorMessage } from '../lib/errors.ts'
+import { formatUrl, urlHost } from '../lib/net.ts'
+import type { Result } from '../lib/result.ts'
+import { findRemovalEvidenceFor } from '../member/join/removal.ts'
+import { hasWal } from '../member/storage/data-dir.ts'
+import { EtcdDataError, ignoreUnreadableData } from '../member/storage/data-file.ts'
+import { databasePath, isDatabaseEmpty, isListedAsVoter } from '../member/storage/local-member.ts'
+import { readWalMetadata, wasNeverPromoted } from '../member/storage/wal.ts'
+import type { MemberIds } from '../member/storage/wal.ts'
+import { runSystemTool } from '../platforms/systemd/systemctl.ts'
+import type { EtcdData } from './rules.ts'
 
 /** k0s has no setting for this port. */
 const PEER_PORT = 2380

@@ -1,16 +1,16 @@
 /** The start guard, which deploy/systemd/k0s-guard.conf runs before each start of k0s. */
-import { DEFAULT_DATA_DIR } from '../../../k0s/config.ts'
-import type { DataPaths, Invocation } from '../../../k0s/launch.ts'
-import { readPath, savePath } from '../../../k0s/path-files.ts'
-import type { Installation } from '../../../k0s/record-rules.ts'
-import { findRecordFiles, readStartRecord, saveStartRecord } from '../../../k0s/record.ts'
-import { decideK0sStart, recordStart } from '../../../k0s/start-rules.ts'
-import type { EtcdData, K0sStartDecision, K0sStartFacts } from '../../../k0s/start-rules.ts'
-import { expandVariables, K0S_SERVICE, parseLoadedCommand, readInstallation, readK0sUnit } from '../../../k0s/unit.ts'
-import { errorMessage, UsageError } from '../../../lib/errors.ts'
-import { readProperties } from '../systemctl.ts'
+import { DEFAULT_DATA_DIR } from '../k0s/config.ts'
+import type { DataPaths, Invocation } from '../k0s/launch.ts'
+import { readPath, savePath } from '../k0s/path-files.ts'
+import type { Installation } from '../k0s/record-rules.ts'
+import { findRecordFiles, readStartRecord, saveStartRecord } from '../k0s/record.ts'
+import { expandVariables, K0S_SERVICE, parseLoadedCommand, readInstallation, readK0sUnit } from '../k0s/unit.ts'
+import { errorMessage, UsageError } from '../lib/errors.ts'
+import { readProperties } from '../platforms/systemd/systemctl.ts'
 import { containsWal, hasCa, inspectData, predictLaunch } from './facts.ts'
 import { markAsJoined, markAsNotJoined } from './markers.ts'
+import { decideK0sStart, recordStart } from './rules.ts'
+import type { EtcdData, K0sStartDecision, K0sStartFacts } from './rules.ts'
 
 const DEFAULT_WAL_DIR = `${DEFAULT_DATA_DIR}/etcd/member/wal`
 

@@ -1,13 +1,13 @@
 /** Finds out why the local k0s controller does not run. Changes nothing. */
-import { readK0sConfig } from '../../../k0s/config.ts'
-import { findDataPaths, readJoinToken } from '../../../k0s/launch.ts'
-import { diagnoseRefusal, removalFinding } from '../../../k0s/refusals.ts'
-import { readRunningCommand } from '../../../k0s/status.ts'
-import { isGuardInstalled, K0S_SERVICE, readK0sUnit } from '../../../k0s/unit.ts'
-import { readWalMetadata } from '../../../member/storage/wal.ts'
-import type { Finding } from '../../../status/findings.ts'
-import { readLastFailure } from '../systemctl.ts'
+import { readK0sConfig } from '../k0s/config.ts'
+import { findDataPaths, readJoinToken } from '../k0s/launch.ts'
+import { readRunningCommand } from '../k0s/status.ts'
+import { isGuardInstalled, K0S_SERVICE, readK0sUnit } from '../k0s/unit.ts'
+import { readWalMetadata } from '../member/storage/wal.ts'
+import { readLastFailure } from '../platforms/systemd/systemctl.ts'
+import type { Finding } from '../status/findings.ts'
 import { isVerifiablyRemoved } from './facts.ts'
+import { diagnoseRefusal, removalFinding } from './refusals.ts'
 
 /**
  * Returns a finding if the guard refused the last start of k0s.

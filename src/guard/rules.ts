@@ -8,8 +8,8 @@
  * A missing WAL does not prove that the data is lost, because its disk may be mounted a moment later. So a former voter
  * joins again only at the operator's request.
  */
-import { hasPast, recordJoiner, recordVoter } from './record-rules.ts'
-import type { K0sSetup, StartRecord } from './record-rules.ts'
+import { hasPast, recordJoiner, recordVoter } from '../k0s/record-rules.ts'
+import type { K0sSetup, StartRecord } from '../k0s/record-rules.ts'
 
 export type EtcdData =
   /** etcd has a WAL, so it restarts as the member that it was. */
