@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { buildMemberArgs } from '../src/etcd/flags.ts'
 import { fetchUnverifiedMembers } from '../src/etcd/probe/http-client.ts'
 import type { EtcdHttpClient } from '../src/etcd/probe/http-client.ts'
-import { findFreePort } from '../src/lib/free-port.ts'
+import { findFreePort } from '../src/member/etcd/free-port.ts'
 import type { EtcdExit } from '../src/member/etcd/spawn.ts'
 import type { Sandbox } from './sandbox.ts'
 

@@ -15,17 +15,17 @@ const nullable = <T extends TSchema & { type: string }>(schema: T) =>
   Type.Unsafe<Static<T> | null>({ ...schema, type: [schema.type, 'null'] })
 /** Like Type.Optional, but the static type also accepts an explicit undefined, which JSON.stringify omits. */
 const optional = <T extends TSchema>(schema: T) => Type.Optional(Type.Unsafe<Static<T> | undefined>(schema))
-const readonlyArray = <T extends TSchema>(items: T, options: TArrayOptions = {}) =>
+export const readonlyArray = <T extends TSchema>(items: T, options: TArrayOptions = {}) =>
   Type.Unsafe<ReadonlyArray<Static<T>>>(Type.Array(items, options))
 const stringEnum = <const T extends string>(values: readonly T[], options: TSchemaOptions = {}) =>
   Type.Unsafe<T>(Type.String({ ...options, enum: values }))
 
-const HEX_ID_PATTERN = '^[0-9a-fA-F]{1,16}$'
+export const HEX_ID_PATTERN = '^[0-9a-fA-F]{1,16}$'
 
 const Text = Type.String()
 const Unsigned = Type.Integer({ minimum: 0 })
 const Seconds = Type.Number({ description: 'A duration in seconds' })
-const Timestamp = Type.String({ description: 'An RFC 3339 timestamp' })
+export const Timestamp = Type.String({ description: 'An RFC 3339 timestamp' })
 const HexId = Type.String({ description: 'An etcd member or cluster ID, in hex', examples: ['8e9e05c52164694d'] })
 const Base64Pem = Type.String({ description: 'A base64-encoded PEM file' })
 const MemberRole = stringEnum(['learner', 'voter'])
@@ -176,50 +176,6 @@ export const CertificateResponse = Type.Object({
   ca: Type.String({ description: 'The etcd CA certificate, PEM-encoded' })
 })
 export type CertificateResponse = Static<typeof CertificateResponse>
-
-// Fencing
-
-export const FenceNotice = Type.Object({
-  clusterId: Type.String({ pattern: HEX_ID_PATTERN, description: 'The ID of the superseded cluster, in hex' }),
-  supersededBy: Type.String({ pattern: HEX_ID_PATTERN, description: 'The ID of the cluster to keep, in hex' }),
-  peerUrl: Type.String({ description: 'The peer URL of a member of the cluster to keep' }),
-  issuedAt: Timestamp,
-  hasNewCa: Type.Optional(Type.Unsafe<boolean | undefined>(
-    Type.Boolean({ description: 'True if the cluster to keep has another CA' }))),
-  signature: Type.String({ maxLength: 4_096, description: "The base64 signature by the superseded cluster's etcd CA" })
-}, { additionalProperties: false })
-export type FenceNotice = Static<typeof FenceNotice>
-
-export const ServiceRecord = Type.Object({
-  clusterId: Type.String({ pattern: HEX_ID_PATTERN, description: "The ID of the server's cluster, in hex" }),
-  servedAt: Timestamp,
-  isServing: Type.Boolean({ description: 'Whether it still is, which holds even if the clocks disagree' }),
-  signature: Type.String({ description: "The base64 signature by that cluster's etcd CA" })
-}, { description: 'The last time at which the cluster is known to have served. It refutes any earlier notice' })
-export type ServiceRecord = Static<typeof ServiceRecord>
-
-export const FenceOrder = Type.Object({
-  notice: FenceNotice,
-  nonce: Type.String({ maxLength: 64, description: "The nonce from this server's report" }),
-  signature: Type.String({ maxLength: 4_096, description: 'The base64 signature of both, by the same CA' })
-}, { additionalProperties: false })
-export type FenceOrder = Static<typeof FenceOrder>
-
-export const FenceReceipt = Type.Object({
-  peerUrl: Type.String({ description: 'The peer URL of the member that was fenced' }),
-  members: readonlyArray(Type.String({ description: "A peer URL in that member's list of its cluster" })),
-  signature: Type.String({ description: "The base64 signature of both and of the order, by the cluster's etcd CA" })
-})
-export type FenceReceipt = Static<typeof FenceReceipt>
-
-export const FenceReport = Type.Object({
-  clusterId: Type.Optional(Type.String({ description: "The cluster ID in the data of the server's member" })),
-  servingClusterId: Type.Optional(Type.String({ description: "The ID of the server's cluster, if it has quorum" })),
-  notices: readonlyArray(FenceNotice),
-  service: Type.Optional(ServiceRecord),
-  nonce: Type.Optional(Type.String({ description: 'Valid for one order, for at least ten seconds' }))
-})
-export type FenceReport = Static<typeof FenceReport>
 
 // Members
 

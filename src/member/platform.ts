@@ -3,8 +3,8 @@
  * so no other module asks where it runs.
  */
 import type { ClusterView } from '../admission/rules/types.ts'
-import type { FenceNotice } from '../api/schemas.ts'
 import type { AbsenceAdvisor, Finding } from '../status/findings.ts'
+import type { FenceNotice } from './fencing/schemas.ts'
 import type { Remedies } from './remedies.ts'
 import type { MemberDir } from './state/directory.ts'
 import type { AdmittedMember } from './state/member-file.ts'

@@ -5,10 +5,10 @@
  * and a restore can change it. The notices do, because each links a cluster to the one that replaced it, and a copy
  * issues none against its original.
  */
-import type { FenceNotice } from '../api/schemas.ts'
 import { filterSettings } from '../config/settings.ts'
 import type { Settings } from '../config/settings.ts'
 import { issueTimeMs } from '../member/fencing/rules.ts'
+import type { FenceNotice } from '../member/fencing/schemas.ts'
 import { isSameCa } from '../pki/authority.ts'
 import type { SurveyedCluster } from './survey.ts'
 

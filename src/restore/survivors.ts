@@ -1,6 +1,6 @@
 /** Finds out how much data each survivor of a cluster has, so that a restore from local data can use the newest. */
-import { fetchHash } from '../etcd/probe/hash.ts'
 import { createEtcdHttpClient } from '../etcd/probe/http-client.ts'
+import { fetchHash } from '../member/etcd/hash.ts'
 import type { SurveyedCluster } from './survey.ts'
 
 /** etcd reads its whole database for this request. */

@@ -114,7 +114,7 @@ t.test('a full disk does not stop the caller, who takes the lock once there is s
 })
 
 t.test('a free port is found even if a local user has locked them all', async t => {
-  const source = JSON.stringify(join(import.meta.dirname, '../../src/lib/free-port.ts'))
+  const source = JSON.stringify(join(import.meta.dirname, '../../src/member/etcd/free-port.ts'))
   // One process may not be allowed enough file descriptors for the whole range.
   const script = `
     import { execFileSync } from 'node:child_process'

@@ -1,6 +1,6 @@
+import { createClusterPki } from '../../src/member/certificates/cluster-pki.ts'
+import type { ClusterPki } from '../../src/member/certificates/cluster-pki.ts'
 import { writeClusterCa } from '../../src/pki/ca-files.ts'
-import { createClusterPki } from '../../src/pki/cluster-pki.ts'
-import type { ClusterPki } from '../../src/pki/cluster-pki.ts'
 import { readPair, writePair } from '../../src/pki/files.ts'
 import { etcdCaFiles } from '../../src/pki/layout.ts'
 

@@ -12,7 +12,7 @@ const CORE_LAYERS = [
 ]
 /** The parts of `member/`, in the same sense. */
 const MEMBER_LAYERS = [
-  'errors.ts', 'events.ts', 'remedies.ts', 'storage/', 'state/', 'platform.ts', 'etcd/',
+  'errors.ts', 'events.ts', 'remedies.ts', 'api/', 'storage/', 'state/', 'platform.ts', 'etcd/',
   'fencing/', 'identity/', 'certificates/', 'backup/', 'sync/', 'bootstrap/', 'join/', 'node/', 'plan/'
 ].map(part => `src/member/${part}`)
 const PLATFORMS = ['systemd/', 'process/', 'kubernetes/'].map(platform => `src/platforms/${platform}`)

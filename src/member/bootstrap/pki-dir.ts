@@ -3,13 +3,13 @@ import { stat } from 'node:fs/promises'
 import { parseSettings } from '../../config/settings.ts'
 import type { Settings } from '../../config/settings.ts'
 import { ignoreNotFound, UsageError } from '../../lib/errors.ts'
-import { createClusterPki } from '../../pki/cluster-pki.ts'
-import type { ClusterPki } from '../../pki/cluster-pki.ts'
-import { listUnexpired, preSharedPath, readPreShared, requireMatchingTokens } from '../../tokens/pre-shared.ts'
-import type { PreSharedToken } from '../../tokens/pre-shared.ts'
+import { createClusterPki } from '../certificates/cluster-pki.ts'
+import type { ClusterPki } from '../certificates/cluster-pki.ts'
 import { readClusterCache } from '../state/cluster-cache.ts'
 import type { MemberDir } from '../state/directory.ts'
 import { describeIgnoredSettings } from './messages.ts'
+import { listUnexpired, preSharedPath, readPreShared, requireMatchingTokens } from './pre-shared.ts'
+import type { PreSharedToken } from './pre-shared.ts'
 
 /** The parts of a new cluster that do not depend on its first host. */
 export interface ClusterSeed {

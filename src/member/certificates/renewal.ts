@@ -3,7 +3,6 @@
  * member that has the etcd CA key signs the certificate itself, and any other sends a signing request to a server.
  */
 import { existsSync } from 'node:fs'
-import { describeResponse, postCsr } from '../../api/client.ts'
 import type { CertificateRequestBody } from '../../api/schemas.ts'
 import { certTtlMs, listEtcdSans } from '../../config/settings.ts'
 import type { MemberTls } from '../../etcd/flags.ts'
@@ -18,6 +17,7 @@ import { PkiError, readFileIfExists, readPair, writePair, writePublic } from '..
 import type { KeyPairPaths } from '../../pki/files.ts'
 import { ensureLeaf, findReusableKey, localNames, localPeerNames } from '../../pki/leaf.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
+import { describeResponse, postCsr } from '../api/client.ts'
 import { JoinError } from '../errors.ts'
 import type { JoinEventListener } from '../events.ts'
 import {

@@ -41,7 +41,7 @@ export async function downloadRelease (
   try {
     const expected = release.sha256[platform]
     if (expected === undefined) throw new Error(`no release archive is known for ${platform}`)
-    const { fetchFile } = await import('../../lib/fetch-file.ts')
+    const { fetchFile } = await import('./fetch-file.ts')
     const archive = await fetchFile(url, signal)
     const actual = createHash('sha256').update(archive).digest('hex')
     if (actual !== expected) {

@@ -6,11 +6,11 @@ import { isIPv6 } from 'node:net'
 import { resolve } from 'node:path'
 import { dial } from '../../lib/dial.ts'
 import { errorMessage } from '../../lib/errors.ts'
-import { derivePort, findFreePort, preferPort } from '../../lib/free-port.ts'
 import { formatUrl, isLocalAddress, isLoopback, replaceHost, urlHost } from '../../lib/net.ts'
 import { JoinError, MemberUsageError } from '../errors.ts'
 import type { MemberDir } from '../state/directory.ts'
 import type { MemberFile } from '../state/member-file.ts'
+import { derivePort, findFreePort, preferPort } from './free-port.ts'
 import { listOwnAddresses } from './own-addresses.ts'
 
 export const PEER_PORT = 2380

@@ -1,5 +1,4 @@
 /** A server's part in fencing: it stops its own member if superseded, and runs {@link Predecessors}. */
-import type { FenceNotice, FenceOrder, FenceReceipt, FenceReport, ServiceRecord } from '../../api/schemas.ts'
 import { errorMessage } from '../../lib/errors.ts'
 import { replaceHost } from '../../lib/net.ts'
 import { repeatEvery } from '../../lib/poll.ts'
@@ -22,6 +21,7 @@ import type { PredecessorDeps, PredecessorOptions } from './predecessors.ts'
 import { QuorumTracker } from './quorum-tracker.ts'
 import { assessService, issueTimeMs, latestPastMs, MIN_SERVING_MS, NEVER, quorumLossTimeoutMs } from './rules.ts'
 import type { FenceDecision } from './rules.ts'
+import type { FenceNotice, FenceOrder, FenceReceipt, FenceReport, ServiceRecord } from './schemas.ts'
 import { probeQuorum } from './state.ts'
 
 /** Bounds how long superseded members that return can serve clients. */

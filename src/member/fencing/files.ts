@@ -6,7 +6,6 @@
  * - `fence-records.json`: the notices that the cluster publishes, and where to deliver them.
  */
 import { isDeepStrictEqual } from 'node:util'
-import type { FenceNotice } from '../../api/schemas.ts'
 import * as durable from '../../lib/durable.ts'
 import { BOOLEAN, HEX_ID, jsonParser, NUMBER } from '../../lib/json.ts'
 import { readJsonFile, writeStateFile } from '../../lib/state-file.ts'
@@ -21,6 +20,7 @@ import { FENCE_RECORD } from './records.ts'
 import type { FenceRecord } from './records.ts'
 import { chooseFence, isInFuture, issueTimeMs, latestPastMs, listIssueTimesMs, NEVER } from './rules.ts'
 import type { Fence } from './rules.ts'
+import type { FenceNotice } from './schemas.ts'
 
 const FENCE_FILE = 'fenced.json'
 const SERVICE_FILE = 'served.json'

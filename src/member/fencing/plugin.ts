@@ -5,7 +5,7 @@ import { Gauge } from 'prom-client'
 import type { Registry } from 'prom-client'
 import { missingVoters } from '../../admission/rules/quorum.ts'
 import { REASONS } from '../../admission/rules/reasons.ts'
-import { ErrorResponse, FenceNotice, FenceOrder, FenceReceipt, FenceReport, NoContent } from '../../api/schemas.ts'
+import { ErrorResponse, NoContent } from '../../api/schemas.ts'
 import { systemClock } from '../../lib/clock.ts'
 import { unmapIPv4 } from '../../lib/net.ts'
 import { Problem } from '../../plugins/problems.ts'
@@ -16,6 +16,7 @@ import type { NoticeOutcome } from './client.ts'
 import { Fencer } from './fencer.ts'
 import type { FencerDeps, FencingOptions } from './fencer.ts'
 import { isRestoreRunning } from './restore-record.ts'
+import { FenceNotice, FenceOrder, FenceReceipt, FenceReport } from './schemas.ts'
 
 /** Returns the plugin that runs a {@link Fencer}, and serves its routes and its metric. */
 export function createFencingPlugin (

@@ -1,6 +1,5 @@
 /** A server's part in fencing the clusters that its own has superseded, and in reporting a split brain. */
 import type { FastifyBaseLogger } from 'fastify'
-import type { FenceNotice } from '../../api/schemas.ts'
 import type { Clock } from '../../lib/clock.ts'
 import type { Store } from '../../lib/etcd.ts'
 import { replaceHost, urlHost } from '../../lib/net.ts'
@@ -14,6 +13,7 @@ import { provesService, signNotice } from './notice.ts'
 import { isFenceKey, NO_FENCES, putConflict, putFenceRecord, signRecord } from './records.ts'
 import type { FenceRecord, FenceState } from './records.ts'
 import { issueTimeMs, supersedeEarlierRestore } from './rules.ts'
+import type { FenceNotice } from './schemas.ts'
 import { syncFenceState } from './state.ts'
 
 /** Applies to hosts that have responded, and to those that are still down a week after the restore. */

@@ -3,7 +3,6 @@
  * - `fences/<cluster ID>`: a notice that this cluster publishes, and where to deliver it. Backups include these.
  * - `conflicts/<cluster ID>`: a notice between this cluster and that one, which either of them refused. Only an alert.
  */
-import type { FenceNotice } from '../../api/schemas.ts'
 import { ok } from '../../lib/etcd.ts'
 import type { EtcdResult, Op, Store } from '../../lib/etcd.ts'
 import { HEX_ID, jsonParser, STRING, TEXT, TEXTS } from '../../lib/json.ts'
@@ -11,6 +10,7 @@ import type { FromSchema } from '../../lib/json.ts'
 import { WRITE_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import { FENCE_NOTICE, isAuthenticNotice, signFields, verifyFields } from './notice.ts'
 import type { SignedFields } from './notice.ts'
+import type { FenceNotice } from './schemas.ts'
 
 const FENCES_PREFIX = 'fences/'
 const CONFLICTS_PREFIX = 'conflicts/'

@@ -2,7 +2,6 @@
 import { readFile } from 'node:fs/promises'
 import { isIP } from 'node:net'
 import { withEtcd } from '../../etcd/connect.ts'
-import { probeSourceCheck } from '../../etcd/probe/source-check.ts'
 import { resolveHost } from '../../lib/dns.ts'
 import { hostAddresses, isLocalAddress, isLoopback, urlHost } from '../../lib/net.ts'
 import { subjectAltNames } from '../../pki/certificates.ts'
@@ -18,6 +17,7 @@ import { ignoreUnreadableData } from '../storage/data-file.ts'
 import { readOtherPeerUrls } from '../storage/local-member.ts'
 import { decideAddresses } from './rules.ts'
 import type { CertAddressDecision, CertAddressFacts, PeerResponse } from './rules.ts'
+import { probeSourceCheck } from './source-check.ts'
 
 /** Allows for the peer's DNS lookups. */
 const SOURCE_CHECK_TIMEOUT_MS = 3_000

@@ -1,9 +1,9 @@
 /** Repeats a request to the join server until it succeeds, is refused or times out. */
-import { ApiConnectionError, describeResponse } from '../../api/client.ts'
-import type { ApiResponse } from '../../api/client.ts'
 import { systemClock } from '../../lib/clock.ts'
 import { errorMessage, LockkeeperError, RefusedError } from '../../lib/errors.ts'
 import { backoffMs } from '../../lib/poll.ts'
+import { ApiConnectionError, describeResponse } from '../api/client.ts'
+import type { ApiResponse } from '../api/client.ts'
 import { JoinError } from '../errors.ts'
 import type { JoinEventListener, WaitingEvent } from '../events.ts'
 

@@ -2,10 +2,10 @@
  * Rolls back incomplete joins. A pending member that is not running blocks all other joiners until the server evicts
  * it, which takes minutes. Rollback requests are best effort, because eviction remains as the fallback.
  */
-import { deleteMember, postDryRun, postJoin } from '../../api/client.ts'
 import type { JoinRequestBody } from '../../api/schemas.ts'
 import { systemClock } from '../../lib/clock.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
+import { deleteMember, postDryRun, postJoin } from '../api/client.ts'
 import { memberCredentials, readMemberFile, withoutMembership, writeMemberFile } from '../state/member-file.ts'
 import type { AdmittedMember, MemberFile } from '../state/member-file.ts'
 import type { JoinContext } from './context.ts'

@@ -1,11 +1,11 @@
 /** Lets the claim decide between the restores in a release. */
-import type { FenceNotice } from '../../api/schemas.ts'
 import { systemClock } from '../../lib/clock.ts'
 import type { Clock } from '../../lib/clock.ts'
 import { errorCode, RefusedError } from '../../lib/errors.ts'
 import { poll } from '../../lib/poll.ts'
 import { PEER_PORT } from '../../member/etcd/urls.ts'
 import type { RestoreRecord } from '../../member/fencing/restore-record.ts'
+import type { FenceNotice } from '../../member/fencing/schemas.ts'
 import { applyStep } from '../../member/plan/transaction.ts'
 import type { Arbiter, Contender } from '../../restore/arbiter.ts'
 import type { Claim } from './claim.ts'

@@ -2,10 +2,10 @@
  * The claim: a ConfigMap in which the pods of a release agree on one cluster. rules.ts decides what they write there.
  * Backup tools and GitOps copy, reset and delete it, so only its signed notices can stop a member.
  */
-import type { FenceNotice } from '../../api/schemas.ts'
 import { BOOLEAN, HEX_ID, jsonParser, TEXT } from '../../lib/json.ts'
 import type { FromSchema } from '../../lib/json.ts'
 import { FENCE_NOTICE } from '../../member/fencing/notice.ts'
+import type { FenceNotice } from '../../member/fencing/schemas.ts'
 
 const IDLE_POD = {
   type: 'object',

@@ -1,6 +1,6 @@
 /** Finds out whether a cluster of this release would take the pod. */
-import { describeResponse, postDryRun } from '../../api/client.ts'
 import { LockkeeperError } from '../../lib/errors.ts'
+import { describeResponse, postDryRun } from '../../member/api/client.ts'
 import { PEER_PORT } from '../../member/etcd/urls.ts'
 import { readMemberFile } from '../../member/state/member-file.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'

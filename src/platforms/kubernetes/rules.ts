@@ -4,12 +4,12 @@
  * One Service must never lead to two clusters. So unlike a host, a pod obeys a signed notice in the claim at once,
  * whatever it has served. Only a later notice in its cluster's favor withdraws it.
  */
-import type { FenceNotice } from '../../api/schemas.ts'
 import { urlHost } from '../../lib/net.ts'
 import { decideBootstrap } from '../../member/bootstrap/rules.ts'
 import type { ReleaseEvidence } from '../../member/bootstrap/rules.ts'
 import { findLatest, issueTimeMs, lastIssueTimeMs } from '../../member/fencing/rules.ts'
 import type { Fence } from '../../member/fencing/rules.ts'
+import type { FenceNotice } from '../../member/fencing/schemas.ts'
 import type { Claim, ClosedClaim, IdlePod, OpenClaim } from './claim.ts'
 import { isSurplus, listPodNames } from './pod.ts'
 import type { Pod } from './pod.ts'

@@ -4,11 +4,11 @@ import { createPublicKey, KeyObject, webcrypto, X509Certificate } from 'node:cry
 import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { BasicConstraintsExtension, X509CertificateGenerator } from '@peculiar/x509'
+import { createClusterPki } from '../../../src/member/certificates/cluster-pki.ts'
 import { openCaFiles } from '../../../src/pki/ca-files.ts'
 import {
   createCa, issueCertificate, MEMBER_PROFILE, validateKeyPair, renewalCause, validatePeerCertificate
 } from '../../../src/pki/certificates.ts'
-import { createClusterPki } from '../../../src/pki/cluster-pki.ts'
 import { locateCas } from '../../../src/pki/layout.ts'
 import { ensureLeaf, localNames } from '../../../src/pki/leaf.ts'
 import { loadServerPki } from '../../../src/pki/server-pki.ts'

@@ -3,13 +3,13 @@
  * Either another tool ran the member, or the state file was lost.
  */
 import type { EtcdSettings } from '../../../admission/ports.ts'
-import { postDryRun } from '../../../api/client.ts'
-import type { DryRunBody } from '../../../api/decode.ts'
 import type { JoinRequestBody } from '../../../api/schemas.ts'
 import { filterSettings, pickEtcdSettings } from '../../../config/settings.ts'
 import type { PortTls } from '../../../etcd/flags.ts'
 import { fetchSettings, UNKNOWN_SETTINGS } from '../../../etcd/probe/member-settings.ts'
 import { PROBE_TIMEOUT_MS } from '../../../lib/timeouts.ts'
+import { postDryRun } from '../../api/client.ts'
+import type { DryRunBody } from '../../api/responses.ts'
 import { ensureCertificates } from '../../certificates/renewal.ts'
 import { MemberUsageError } from '../../errors.ts'
 import type { EtcdBinary } from '../../etcd/binary.ts'

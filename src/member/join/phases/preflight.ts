@@ -2,8 +2,6 @@
  * The preflight phase: verifies that this host can run a member before a membership is requested. An admitted member
  * that cannot start would block all other joiners.
  */
-import { describeResponse, postDryRun } from '../../../api/client.ts'
-import type { DryRunBody } from '../../../api/decode.ts'
 import type { JoinRequestBody } from '../../../api/schemas.ts'
 import { filterSettings, pickEtcdSettings } from '../../../config/settings.ts'
 import { systemClock } from '../../../lib/clock.ts'
@@ -13,6 +11,8 @@ import { preferRenewed } from '../../../pki/authority.ts'
 import { listServers } from '../../../tokens/join-token.ts'
 import type { JoinToken } from '../../../tokens/join-token.ts'
 import { generateMemberSecret } from '../../../tokens/member-secret.ts'
+import { describeResponse, postDryRun } from '../../api/client.ts'
+import type { DryRunBody } from '../../api/responses.ts'
 import { JoinError, MemberUsageError } from '../../errors.ts'
 import { checkEtcdConfig } from '../../etcd/check-config.ts'
 import { buildMemberConfig } from '../../etcd/config.ts'

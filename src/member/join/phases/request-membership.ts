@@ -1,9 +1,9 @@
 /** The request phase: waits until the server admits the joiner, and persists the membership. */
-import { postJoin } from '../../../api/client.ts'
-import type { JoinBody } from '../../../api/decode.ts'
 import type { JoinRequestBody } from '../../../api/schemas.ts'
 import { memberIdFromHex } from '../../../lib/etcd.ts'
 import type { JoinToken } from '../../../tokens/join-token.ts'
+import { postJoin } from '../../api/client.ts'
+import type { JoinBody } from '../../api/responses.ts'
 import { storeCas } from '../../state/certificates.ts'
 import type { GrantedCas } from '../../state/certificates.ts'
 import { writeClusterCache } from '../../state/cluster-cache.ts'

@@ -1,11 +1,11 @@
 /** Checks that this host's clock, etcd version and etcd settings are compatible with the cluster. */
-import type { ApiResponse } from '../../../api/client.ts'
-import type { DryRunBody } from '../../../api/decode.ts'
 import { completeEtcdSettings, fallbackValue, pickEtcdSettings } from '../../../config/settings.ts'
 import type { EtcdSettingName, Settings } from '../../../config/settings.ts'
 import { compareVersions, formatMinorVersion, formatVersion, parseVersion } from '../../../etcd/version.ts'
 import type { EtcdVersion } from '../../../etcd/version.ts'
 import { CLOCK_SKEW_MS } from '../../../pki/validity.ts'
+import type { ApiResponse } from '../../api/client.ts'
+import type { DryRunBody } from '../../api/responses.ts'
 import { JoinError } from '../../errors.ts'
 import type { ExtraFlags } from '../../etcd/config.ts'
 import type { JoinEvent } from '../../events.ts'

@@ -1,10 +1,10 @@
 /** Proves to the server that the joiner is reachable at its peer URL. */
 import { randomUUID } from 'node:crypto'
-import { postDryRun } from '../../../api/client.ts'
 import { serveChallenge } from '../../../etcd/probe/challenge.ts'
 import { hasErrorCode } from '../../../lib/errors.ts'
 import { listServers } from '../../../tokens/join-token.ts'
 import type { JoinToken } from '../../../tokens/join-token.ts'
+import { postDryRun } from '../../api/client.ts'
 import { listCandidatePeerUrls } from '../../etcd/urls.ts'
 
 /** Allows for slow DNS servers, and for Node resolving only two names at a time. */

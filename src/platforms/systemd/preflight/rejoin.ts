@@ -1,6 +1,6 @@
 /** The checks of `install member --rejoin`, which replaces this host's member with a new one. */
-import { describeResponse, postDryRun } from '../../../api/client.ts'
 import { systemClock } from '../../../lib/clock.ts'
+import { describeResponse, postDryRun } from '../../../member/api/client.ts'
 import { JoinError, MemberUsageError } from '../../../member/errors.ts'
 import type { ExtraFlags } from '../../../member/etcd/config.ts'
 import { checkVoter } from '../../../member/etcd/local-status.ts'

@@ -4,10 +4,10 @@ import https from 'node:https'
 import type { AddressInfo } from 'node:net'
 import t from 'tap'
 import type { Test } from 'tap'
-import { findRunningClusters } from '../../../../src/etcd/probe/clusters.ts'
 import {
   createEtcdHttpClient, fetchPeerMembers, fetchUnverifiedMembers
 } from '../../../../src/etcd/probe/http-client.ts'
+import { findRunningClusters } from '../../../../src/member/etcd/clusters.ts'
 import { createCa, issueCertificate } from '../../../../src/pki/certificates.ts'
 import type { CertifiedKey } from '../../../../src/pki/certificates.ts'
 

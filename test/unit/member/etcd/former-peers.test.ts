@@ -1,8 +1,8 @@
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import t from 'tap'
-import { findFreePort } from '../../../../src/lib/free-port.ts'
 import { listenForFormerPeers } from '../../../../src/member/etcd/former-peers.ts'
+import { findFreePort } from '../../../../src/member/etcd/free-port.ts'
 
 t.test('stops listening on time even if garbage collection runs', async t => {
   setFlagsFromString('--expose-gc')

@@ -4,7 +4,7 @@ import type { AddressInfo } from 'node:net'
 import t from 'tap'
 import { verifyChallenge } from '../../../../../src/etcd/probe/challenge.ts'
 import { createEtcdHttpClient } from '../../../../../src/etcd/probe/http-client.ts'
-import { findFreePort } from '../../../../../src/lib/free-port.ts'
+import { findFreePort } from '../../../../../src/member/etcd/free-port.ts'
 import { findReachablePeerUrl, startChallengeListener } from '../../../../../src/member/join/preflight/reachability.ts'
 import { startStubServer } from '../../../../support/joiner.ts'
 

@@ -3,15 +3,15 @@
  * does not follow redirects.
  */
 import type { Socket } from 'node:net'
-import { LockkeeperError } from '../lib/errors.ts'
-import { parseTimestamp } from '../lib/timestamp.ts'
-import { listServers } from '../tokens/join-token.ts'
-import type { JoinToken } from '../tokens/join-token.ts'
-import { decodeCertificate, decodeDryRun, decodeJoin, decodeProblem } from './decode.ts'
-import type { CertificateBody, DryRunBody, JoinBody, ProblemBody } from './decode.ts'
-import { requestVerified } from './http.ts'
-import type { HttpResponse } from './http.ts'
-import type { CertificateRequestBody, JoinRequestBody } from './schemas.ts'
+import { requestVerified } from '../../api/http.ts'
+import type { HttpResponse } from '../../api/http.ts'
+import type { CertificateRequestBody, JoinRequestBody } from '../../api/schemas.ts'
+import { LockkeeperError } from '../../lib/errors.ts'
+import { parseTimestamp } from '../../lib/timestamp.ts'
+import { listServers } from '../../tokens/join-token.ts'
+import type { JoinToken } from '../../tokens/join-token.ts'
+import { decodeCertificate, decodeDryRun, decodeJoin, decodeProblem } from './responses.ts'
+import type { CertificateBody, DryRunBody, JoinBody, ProblemBody } from './responses.ts'
 
 const MEMBERS_PATH = '/etcd/members'
 /** Added to the long-poll duration, because the server queries etcd before it responds. */

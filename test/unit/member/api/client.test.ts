@@ -2,10 +2,10 @@ import { once } from 'node:events'
 import { createServer } from 'node:net'
 import type { AddressInfo } from 'node:net'
 import t from 'tap'
-import { describeResponse, parseRetryAfterMs, postDryRun } from '../../../src/api/client.ts'
-import { createCa } from '../../../src/pki/certificates.ts'
-import { freeUrl } from '../../support/free-url.ts'
-import { startStubServer } from '../../support/joiner.ts'
+import { describeResponse, parseRetryAfterMs, postDryRun } from '../../../../src/member/api/client.ts'
+import { createCa } from '../../../../src/pki/certificates.ts'
+import { freeUrl } from '../../../support/free-url.ts'
+import { startStubServer } from '../../../support/joiner.ts'
 
 const PARAMS = { node: 'm2', peerAddress: 'https://m2:2380' }
 const { signal } = new AbortController()

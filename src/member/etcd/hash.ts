@@ -1,6 +1,6 @@
 /** Queries the hash of a member's keys at its peer port, as etcd's own corruption check does (etcd 3.4 to 3.7). */
-import { trustedPayload } from './http-client.ts'
-import type { EtcdHttpClient } from './http-client.ts'
+import { trustedPayload } from '../../etcd/probe/http-client.ts'
+import type { EtcdHttpClient } from '../../etcd/probe/http-client.ts'
 
 export interface HashRequest {
   readonly peerUrl: string

@@ -13,8 +13,8 @@ import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { createServer } from 'node:net'
 import type { AddressInfo } from 'node:net'
-import { hasErrorCode } from './errors.ts'
-import { findBindError } from './net.ts'
+import { hasErrorCode } from '../../lib/errors.ts'
+import { findBindError } from '../../lib/net.ts'
 
 const FIRST_PORT = 12_000
 const END_PORT = 32_000

@@ -1,5 +1,5 @@
 import t from 'tap'
-import { decodeDryRun, decodeJoin } from '../../../src/api/decode.ts'
+import { decodeDryRun, decodeJoin } from '../../../../src/member/api/responses.ts'
 
 t.test('decodes a join response from k0s, which has null keys and no IDs', async t => {
   const ca = { cert: 'Y2VydA==', key: null, saKey: null, saPub: null }

@@ -2,7 +2,7 @@
  * Decoders for the bodies of join API responses. A response may come from a proxy, from k0s's API or from a newer
  * server, so each field is checked separately: a missing or mistyped field becomes undefined, and the rest stay usable.
  */
-import * as schemas from './assets.ts'
+import * as schemas from '../../api/assets.ts'
 
 /** A schema type in which every field is optional and every enum accepts unknown values. */
 type Lenient<T> =

@@ -1,8 +1,8 @@
 /** Streams a member's database with etcd's Snapshot call, which needs no quorum. */
 import { addAbortSignal } from 'node:stream'
 import type { ISnapshotResponse } from 'etcd3'
+import type { Endpoint } from '../../etcd/client/endpoint.ts'
 import { errorMessage, LockkeeperError } from '../../lib/errors.ts'
-import type { Endpoint } from './endpoint.ts'
 
 /** etcd follows the database with its SHA-256 digest, which `remaining_bytes` does not count (etcd 3.4 to 3.6). */
 const CHECKSUM_BYTES = 32

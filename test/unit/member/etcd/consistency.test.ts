@@ -1,10 +1,10 @@
 import t from 'tap'
-import type { MemberStatus } from '../../../src/admission/rules/types.ts'
-import { diagnoseDivergence } from '../../../src/doctor/consistency.ts'
-import { compareMembers } from '../../../src/etcd/consistency.ts'
-import type { HashResponse } from '../../../src/etcd/probe/hash.ts'
-import type { Member } from '../../../src/lib/etcd.ts'
-import { voter } from '../../support/views.ts'
+import type { MemberStatus } from '../../../../src/admission/rules/types.ts'
+import { diagnoseDivergence } from '../../../../src/doctor/consistency.ts'
+import type { Member } from '../../../../src/lib/etcd.ts'
+import { compareMembers } from '../../../../src/member/etcd/consistency.ts'
+import type { HashResponse } from '../../../../src/member/etcd/hash.ts'
+import { voter } from '../../../support/views.ts'
 
 /** A member's state at each request. The last one stays. */
 type States = ReadonlyArray<{ data?: string, revision?: bigint, compacted?: bigint } | 'silent'>

@@ -1,8 +1,8 @@
 /** Discovers which clusters are running at a set of peer URLs. */
 import { quorum } from '../../admission/rules/quorum.ts'
+import { fetchPeerMembers } from '../../etcd/probe/http-client.ts'
+import type { EtcdHttpClient, PeerMember, PeerMembers } from '../../etcd/probe/http-client.ts'
 import { READ_TIMEOUT_MS } from '../../lib/timeouts.ts'
-import { fetchPeerMembers } from './http-client.ts'
-import type { EtcdHttpClient, PeerMember, PeerMembers } from './http-client.ts'
 
 /** Far more than any real cluster has. A compromised member can list any number of URLs. */
 const MAX_URLS = 32

@@ -6,15 +6,15 @@ import { X509Certificate } from 'node:crypto'
 import { join } from 'node:path'
 import { AsnConvert } from '@peculiar/asn1-schema'
 import { Certificate, id_ce_nameConstraints } from '@peculiar/asn1-x509'
-import { UsageError } from '../lib/errors.ts'
+import { UsageError } from '../../lib/errors.ts'
 import {
   allowsUsage, authorityKeyId, buildChain, formatName, isIssuedBy, isSameCa, isSignedBy, maxPathLength, parseBundle,
   parseExtensions, preferRenewed, subjectKeyId, validateCa
-} from './authority.ts'
-import type { Usage } from './authority.ts'
-import { findCaBundle, findPair } from './discovery.ts'
-import { readFileIfExists } from './files.ts'
-import { expiresAfter, isCaRenewalDue, readValidity } from './validity.ts'
+} from '../../pki/authority.ts'
+import type { Usage } from '../../pki/authority.ts'
+import { findCaBundle, findPair } from '../../pki/discovery.ts'
+import { readFileIfExists } from '../../pki/files.ts'
+import { expiresAfter, isCaRenewalDue, readValidity } from '../../pki/validity.ts'
 
 /** The subjects of the CAs that Lockkeeper generates. */
 const OWN_SUBJECTS = ['CN=etcd-ca', 'CN=kubernetes-ca']

@@ -4,7 +4,7 @@ import type { Server } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import t from 'tap'
 import type { Test } from 'tap'
-import { fetchFile } from '../../../src/lib/fetch-file.ts'
+import { fetchFile } from '../../../../src/member/etcd/fetch-file.ts'
 
 async function listen (t: Test, server: Server): Promise<string> {
   await once(server.listen(0, '127.0.0.1'), 'listening')

@@ -1,12 +1,12 @@
 /** The files with which a client, such as etcdctl or kube-apiserver, connects to etcd. */
 import { X509Certificate } from 'node:crypto'
 import { join } from 'node:path'
-import { UsageError } from '../lib/errors.ts'
-import { isIssuedBy, isSameCa, parseBundle } from './authority.ts'
-import { issueCertificate } from './certificates.ts'
-import type { CertifiedKey } from './certificates.ts'
-import { readFileIfExists, writePublic, writeSecret } from './files.ts'
-import { readValidity } from './validity.ts'
+import { UsageError } from '../../lib/errors.ts'
+import { isIssuedBy, isSameCa, parseBundle } from '../../pki/authority.ts'
+import { issueCertificate } from '../../pki/certificates.ts'
+import type { CertifiedKey } from '../../pki/certificates.ts'
+import { readFileIfExists, writePublic, writeSecret } from '../../pki/files.ts'
+import { readValidity } from '../../pki/validity.ts'
 
 /**
  * etcd's peer port has no users, and accepts Raft messages from any certificate of the CA. It rejects a certificate

@@ -5,7 +5,7 @@ import { execFile } from 'node:child_process'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { createServer } from 'node:net'
-import { findFreePort, preferPort } from '../../../src/lib/free-port.ts'
+import { findFreePort, preferPort } from '../../../../src/member/etcd/free-port.ts'
 
 t.test('allocates each port once, below the ephemeral range, and keeps it locked', async t => {
   const ports = await Promise.all(Array.from({ length: 400 }, findFreePort))
@@ -20,7 +20,7 @@ t.test('reserves a preferred port for one process, and falls back while the port
   const preferred = await findFreePort()
   t.equal(await preferPort(preferred), preferred)
   t.equal(await preferPort(preferred), preferred, 'the same process gets it again, as on an etcd restart')
-  const source = JSON.stringify(join(import.meta.dirname, '../../../src/lib/free-port.ts'))
+  const source = JSON.stringify(join(import.meta.dirname, '../../../../src/member/etcd/free-port.ts'))
   const script = `import { preferPort } from ${source}; console.log(await preferPort(${preferred}))`
   const flags = ['--import=tsx', '--input-type=module', '--eval', script]
   const { stdout } = await promisify(execFile)(process.execPath, flags)

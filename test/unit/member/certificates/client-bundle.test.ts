@@ -3,12 +3,12 @@ import { X509Certificate } from 'node:crypto'
 import { readFileSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
-import { allowsUsage } from '../../../src/pki/authority.ts'
-import { createCa, reissueCa } from '../../../src/pki/certificates.ts'
-import { writeClientBundle } from '../../../src/pki/client-bundle.ts'
-import { readPair } from '../../../src/pki/files.ts'
-import { listCrashStates, listTree } from '../../support/flushes.ts'
-import { scratchDirectory } from '../../support/scratch.ts'
+import { writeClientBundle } from '../../../../src/member/certificates/client-bundle.ts'
+import { allowsUsage } from '../../../../src/pki/authority.ts'
+import { createCa, reissueCa } from '../../../../src/pki/certificates.ts'
+import { readPair } from '../../../../src/pki/files.ts'
+import { listCrashStates, listTree } from '../../../support/flushes.ts'
+import { scratchDirectory } from '../../../support/scratch.ts'
 
 const ca = await createCa('etcd-ca')
 const endpoints = ['https://a:2379', 'https://b:2379']

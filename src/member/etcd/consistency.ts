@@ -1,11 +1,11 @@
 /** Finds members whose data differs from the others', by comparing their hashes at one revision. */
-import type { MemberStatus } from '../admission/rules/types.ts'
-import { primaryPeerUrl } from '../lib/etcd.ts'
-import type { Member } from '../lib/etcd.ts'
-import { fetchHash } from './probe/hash.ts'
-import type { HashResponse } from './probe/hash.ts'
-import { createEtcdHttpClient } from './probe/http-client.ts'
-import type { PeerCredentials } from './probe/http-client.ts'
+import type { MemberStatus } from '../../admission/rules/types.ts'
+import { createEtcdHttpClient } from '../../etcd/probe/http-client.ts'
+import type { PeerCredentials } from '../../etcd/probe/http-client.ts'
+import { primaryPeerUrl } from '../../lib/etcd.ts'
+import type { Member } from '../../lib/etcd.ts'
+import { fetchHash } from './hash.ts'
+import type { HashResponse } from './hash.ts'
 
 /** etcd's default quota. Hashing takes up to a second per GiB, and the member's clients wait meanwhile. */
 export const MAX_HASHED_BYTES = 2 * 1024 ** 3

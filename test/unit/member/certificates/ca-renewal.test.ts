@@ -2,12 +2,12 @@ import { execFileSync } from 'node:child_process'
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
-import { isIssuedBy, isSameCa, parseBundle, preferRenewed, validateCa } from '../../../src/pki/authority.ts'
-import { decideRenewal, findForeignCa } from '../../../src/pki/ca-renewal.ts'
-import type { InstalledCa } from '../../../src/pki/ca-renewal.ts'
-import { createCa, fingerprint, issueCertificate, MEMBER_PROFILE, reissueCa } from '../../../src/pki/certificates.ts'
-import type { CertifiedKey } from '../../../src/pki/certificates.ts'
-import { expiresAfter, isCaRenewalDue } from '../../../src/pki/validity.ts'
+import { decideRenewal, findForeignCa } from '../../../../src/member/certificates/ca-renewal.ts'
+import type { InstalledCa } from '../../../../src/member/certificates/ca-renewal.ts'
+import { isIssuedBy, isSameCa, parseBundle, preferRenewed, validateCa } from '../../../../src/pki/authority.ts'
+import { createCa, fingerprint, issueCertificate, MEMBER_PROFILE, reissueCa } from '../../../../src/pki/certificates.ts'
+import type { CertifiedKey } from '../../../../src/pki/certificates.ts'
+import { expiresAfter, isCaRenewalDue } from '../../../../src/pki/validity.ts'
 
 const DAY_MS = 24 * 3_600_000
 const daysAgo = (days: number): Date => new Date(Date.now() - days * DAY_MS)
