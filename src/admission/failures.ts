@@ -1,7 +1,8 @@
 /** Translates etcd failures and lost races into the responses that clients receive. */
 import type { EtcdFailure, FailureKind } from '../lib/etcd.ts'
+import type { RetryableReason } from '../lib/reasons.ts'
 import { mustWait } from './rules/types.ts'
-import type { Refusal, RetryableReason, Wait } from './rules/types.ts'
+import type { Refusal, Wait } from './rules/types.ts'
 import type { Verdict } from './rules/verdict.ts'
 
 export const LOCK_LOST = mustWait('JoinInProgress', 'the server lost the join lock')

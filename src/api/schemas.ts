@@ -5,9 +5,9 @@
 import { Type } from 'typebox'
 import type { Static, TArrayOptions, TSchema, TSchemaOptions } from 'typebox'
 import { QUORUM_STATES } from '../admission/rules/quorum.ts'
-import { REASONS } from '../admission/rules/reasons.ts'
-import type { ReasonCode } from '../admission/rules/reasons.ts'
 import { HEALTH_STATES } from '../admission/rules/types.ts'
+import { REASONS } from '../lib/reasons.ts'
+import type { ReasonCode } from '../lib/reasons.ts'
 import { FINDING_CODES } from './finding-codes.ts'
 
 /** Unlike a union, a list of types does not make Fastify validate the value in order to serialize it. */

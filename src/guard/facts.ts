@@ -5,6 +5,7 @@ import { defaultEtcdDir, listEtcdDirs, predictDataPaths, readJoinToken, TOKEN_VA
 import type { DataPaths, Invocation } from '../k0s/launch.ts'
 import type { JoinTokenState } from '../k0s/record-rules.ts'
 import { errorMessage } from '../lib/errors.ts'
+import { PEER_PORT } from '../lib/etcd.ts'
 import { formatUrl, urlHost } from '../lib/net.ts'
 import type { Result } from '../lib/result.ts'
 import { findRemovalEvidenceFor } from '../member/join/removal.ts'
@@ -17,7 +18,6 @@ import { runSystemTool } from '../platforms/systemd/systemctl.ts'
 import type { EtcdData } from './rules.ts'
 
 /** k0s has no setting for this port. */
-const PEER_PORT = 2380
 
 /** How k0s is about to start. */
 export interface Launch {

@@ -1,5 +1,8 @@
 /** The etcd types that every layer uses: members, the results of calls, and the interface to the key-value store. */
 
+/** etcd's default port for connections between members. */
+export const PEER_PORT = 2380
+
 declare const memberIdBrand: unique symbol
 
 /** An etcd member ID: a uint64 as a decimal string. A JS number would lose digits above 2^53. */

@@ -8,12 +8,12 @@ import {
   assessQuorum, displayName, explainPending, findMembershipLock, LOADING_MESSAGE, pendingMembers, quorum, readyVoters,
   voters
 } from '../admission/rules/quorum.ts'
-import { REASONS } from '../admission/rules/reasons.ts'
 import type { ClusterView, LockValue, ObservedMember, Wait } from '../admission/rules/types.ts'
 import { admissionBlocker } from '../admission/rules/verdict.ts'
 import type { AdmissionStatus, JoinHistory, MembershipStatus, MemberSummary, ProtectionStatus } from '../api/schemas.ts'
 import { hexId, isStarted } from '../lib/etcd.ts'
 import type { MemberId } from '../lib/etcd.ts'
+import { REASONS } from '../lib/reasons.ts'
 import { formatSize } from '../lib/size.ts'
 import { reportCleanups } from './cleanup.ts'
 import { collectFindings } from './findings.ts'

@@ -2,7 +2,7 @@
 import { fork } from 'node:child_process'
 import type { ChildProcess } from 'node:child_process'
 import { on } from 'node:events'
-import { REASONS } from '../../src/admission/rules/reasons.ts'
+import { REASONS } from '../../src/lib/reasons.ts'
 import { createCa, issueCertificate } from '../../src/pki/certificates.ts'
 import { serverTlsOptions } from '../../src/pki/tls.ts'
 import { startCluster } from '../support/etcd.ts'

@@ -5,7 +5,7 @@
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
-import { REASONS } from '../../src/admission/rules/reasons.ts'
+import { REASONS } from '../../src/lib/reasons.ts'
 import { BUGS } from './bugs.ts'
 import { applyMutation } from './build.ts'
 import { DECISION_TYPES, listFunctions, REPORTING_FUNCTIONS } from './instrument.ts'

@@ -1,6 +1,6 @@
 /** Counts how often each rule fires (see instrument.ts), and how often joiners receive each reason to wait. */
-import { REASONS } from '../../src/admission/rules/reasons.ts'
-import type { RetryableReason } from '../../src/admission/rules/types.ts'
+import { REASONS } from '../../src/lib/reasons.ts'
+import type { RetryableReason } from '../../src/lib/reasons.ts'
 
 /** The rules that the simulation cannot reach, by the start of their name. Unit tests cover them. */
 export const EXCLUSIONS: Readonly<Record<string, string>> = {

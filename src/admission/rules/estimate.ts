@@ -7,11 +7,12 @@
  * `nowMs` is always wall-clock time. All other times are in milliseconds from now, and are negative if they are past.
  */
 import { isStarted } from '../../lib/etcd.ts'
+import { REASONS } from '../../lib/reasons.ts'
+import type { RetryableReason } from '../../lib/reasons.ts'
 import { parseTimestamp } from '../../lib/timestamp.ts'
 import type { Policy } from './policy.ts'
 import { clusterRequiresAllVoters, findMembershipLock, pendingMembers, quorum, readyVoters, voters } from './quorum.ts'
-import { REASONS } from './reasons.ts'
-import type { ClusterView, RetryableReason } from './types.ts'
+import type { ClusterView } from './types.ts'
 import { admissionBlocker } from './verdict.ts'
 
 /** etcd counts a voter as connected only after this long (HealthInterval, etcd 3.4 to 3.7). */

@@ -1,5 +1,6 @@
 /** The admission data model: the members' observed health, and the state that Lockkeeper stores in etcd. */
 import type { Member, MemberId } from '../../lib/etcd.ts'
+import type { RetryableReason } from '../../lib/reasons.ts'
 
 /** A member's Status response. Its `member_id` was verified, because a client URL may point to another member. */
 export interface MemberStatus {
@@ -371,12 +372,6 @@ export interface JoinRequest {
   /** Whether the joiner retries until it is admitted. Only such joiners are listed as unreachable in `status`. */
   readonly isWaiting?: boolean
 }
-
-/** Retryable reasons, returned as 503 with Retry-After. */
-export type RetryableReason =
-  | 'JoinInProgress' | 'Queued' | 'JoinerUnreachable' | 'Stabilizing' | 'MemberDown' | 'NoQuorum' | 'Alarm'
-  | 'EtcdUnreachable' | 'EtcdPermissionDenied' | 'EtcdBusy' | 'Paused' | 'QueueFull' | 'TokenStoreUnavailable'
-  | 'ReplacementDelayed' | 'Defragmenting' | 'QuorumUnknown' | 'ClusterUnconfirmed'
 
 /** Non-retryable reasons. */
 export type RefusalReason =

@@ -10,6 +10,7 @@
 import { formatDuration } from '../../lib/duration.ts'
 import { hexId, isPending, isStarted } from '../../lib/etcd.ts'
 import type { MemberId } from '../../lib/etcd.ts'
+import { REASONS } from '../../lib/reasons.ts'
 import { evaluateOwnership, findOwner, isTokenExhausted } from './ownership.ts'
 import type { Ownership } from './ownership.ts'
 import { normalizePeerUrl, validatePeerAddresses, validatePeerUrlForCluster } from './peer-url.ts'
@@ -18,7 +19,6 @@ import {
   canRemoveSafely, clusterRequiresAllVoters, deadVoters, displayName, explainPending, explainStaleView, formatMember,
   missingVotersSuffix, pendingMembers, quorum, readyVoters, voters
 } from './quorum.ts'
-import { REASONS } from './reasons.ts'
 import { mustWait, refuse } from './types.ts'
 import type { ClusterView, HostProof, JoinRequest, ObservedMember, Refusal, Wait } from './types.ts'
 

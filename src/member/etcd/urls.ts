@@ -6,6 +6,7 @@ import { isIPv6 } from 'node:net'
 import { resolve } from 'node:path'
 import { dial } from '../../lib/dial.ts'
 import { errorMessage } from '../../lib/errors.ts'
+import { PEER_PORT } from '../../lib/etcd.ts'
 import { formatUrl, isLocalAddress, isLoopback, replaceHost, urlHost } from '../../lib/net.ts'
 import { JoinError, MemberUsageError } from '../errors.ts'
 import type { MemberDir } from '../state/directory.ts'
@@ -13,7 +14,6 @@ import type { MemberFile } from '../state/member-file.ts'
 import { derivePort, findFreePort, preferPort } from './free-port.ts'
 import { listOwnAddresses } from './own-addresses.ts'
 
-export const PEER_PORT = 2380
 const CLIENT_PORT = 2379
 const LOCAL_CONNECT_TIMEOUT_MS = 1_000
 

@@ -1,9 +1,9 @@
 /** Stops another cluster for `fence` and `member unfence`, and verifies that it has stopped. */
 import { LockkeeperError, UsageError } from '../../lib/errors.ts'
+import { PEER_PORT } from '../../lib/etcd.ts'
 import { formatHosts, formatUrl } from '../../lib/net.ts'
 import { retryUntilOk } from '../../lib/poll.ts'
 import { listOrigins } from '../etcd/clusters.ts'
-import { PEER_PORT } from '../etcd/urls.ts'
 import type { Remedies } from '../remedies.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
 import { httpFenceClient } from './client.ts'

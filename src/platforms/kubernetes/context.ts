@@ -1,8 +1,8 @@
 /** What the parts of a pod share. */
 import type { FastifyBaseLogger } from 'fastify'
-import type { ReasonCode } from '../../admission/rules/reasons.ts'
 import type { NodeFlags } from '../../config/options.ts'
 import type { Clock } from '../../lib/clock.ts'
+import type { ReasonCode } from '../../lib/reasons.ts'
 import { redact } from '../../lib/redact.ts'
 import type { TransientCode } from '../../member/errors.ts'
 import type { NodeOptions } from '../../member/node/node.ts'

@@ -1,7 +1,7 @@
 /** Finds out whether a cluster of this release would take the pod. */
 import { LockkeeperError } from '../../lib/errors.ts'
+import { PEER_PORT } from '../../lib/etcd.ts'
 import { describeResponse, postDryRun } from '../../member/api/client.ts'
-import { PEER_PORT } from '../../member/etcd/urls.ts'
 import { readMemberFile } from '../../member/state/member-file.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
 import { toJoinToken } from '../../tokens/servers.ts'

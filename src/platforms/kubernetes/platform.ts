@@ -1,5 +1,5 @@
 /** A member in a pod of the Helm chart. The pod's main process retries by itself, so many remedies are to wait. */
-import { PEER_PORT } from '../../member/etcd/urls.ts'
+import { PEER_PORT } from '../../lib/etcd.ts'
 import { toPeerUrls } from '../../member/fencing/stop.ts'
 import type { Platform } from '../../member/platform.ts'
 import type { Remedies } from '../../member/remedies.ts'

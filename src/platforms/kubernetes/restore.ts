@@ -1,9 +1,9 @@
 /** Lets `kubectl exec POD -- lockkeeper restore` replace the member that the pod's main process runs. */
 import { dirname } from 'node:path'
 import * as durable from '../../lib/durable.ts'
+import { PEER_PORT } from '../../lib/etcd.ts'
 import { parseExtraFlags } from '../../member/etcd/config.ts'
 import { checkVoter } from '../../member/etcd/local-status.ts'
-import { PEER_PORT } from '../../member/etcd/urls.ts'
 import { readRestoreRecord } from '../../member/fencing/restore-record.ts'
 import { applyStep } from '../../member/plan/transaction.ts'
 import { waitUntil } from '../../member/plan/wait.ts'

@@ -1,4 +1,4 @@
-import { PEER_PORT } from '../../member/etcd/urls.ts'
+import { PEER_PORT } from '../../lib/etcd.ts'
 import { runNode } from '../../member/node/node.ts'
 import { serverMemberDir } from '../../member/state/discovery.ts'
 import { openNodeLocks } from '../process/suspension.ts'

@@ -1,10 +1,9 @@
 /** Installs and removes the start guard of k0s, and its records. */
-import { existsSync } from 'node:fs'
 import { stat } from 'node:fs/promises'
-import { dirname, join } from 'node:path'
+import { dirname } from 'node:path'
 import { defaultEtcdDir } from '../../../k0s/launch.ts'
 import type { DataPaths } from '../../../k0s/launch.ts'
-import { readPath } from '../../../k0s/path-files.ts'
+import { findRenamedCaKey } from '../../../k0s/path-files.ts'
 import { recordVoter } from '../../../k0s/record-rules.ts'
 import type { StartRecord } from '../../../k0s/record-rules.ts'
 import { findRecordFiles, GUARD_DIR, readStartRecord } from '../../../k0s/record.ts'
@@ -115,16 +114,6 @@ async function ensureCaKeyInPlace (): Promise<Step[]> {
   if (key === undefined) return []
   // The guard renames it again if necessary, so a rollback need not.
   return [applyStep(`restore ${key.path}`, async () => durable.rename(key.newPath, key.path))]
-}
-
-/** Returns the two names of a CA key that was renamed, and that has been neither put back nor downloaded again. */
-async function findRenamedCaKey (
-  recordDir: string
-): Promise<{ readonly path: string, readonly newPath: string } | undefined> {
-  const newPath = await readPath(findRecordFiles(recordDir).renamedKey)
-  if (newPath === undefined) return undefined
-  const path = join(dirname(newPath), 'ca.key')
-  return existsSync(newPath) && !existsSync(path) ? { path, newPath } : undefined
 }
 
 /** Returns the empty database file that the guard has left beside etcd's own data-dir, if there is one. */

@@ -4,14 +4,13 @@ import {
   clusterRequiresAllVoters, deadVoters, displayName, explainPending, findMembershipLock, formatMember, missingVoters,
   pendingMembers, quorum, readyVoters, voters
 } from '../../../../src/admission/rules/quorum.ts'
-import type {
-  ClusterView, JoinRequest, ObservedMember, RefusalReason, RetryableReason
-} from '../../../../src/admission/rules/types.ts'
+import type { ClusterView, JoinRequest, ObservedMember, RefusalReason } from '../../../../src/admission/rules/types.ts'
 import {
   admissionBlocker, decideJoin, isPersistentBlocker, persistentBlocker
 } from '../../../../src/admission/rules/verdict.ts'
 import type { Verdict, VerdictContext } from '../../../../src/admission/rules/verdict.ts'
 import { hexId, isStarted, memberId, memberIdFromHex } from '../../../../src/lib/etcd.ts'
+import type { RetryableReason } from '../../../../src/lib/reasons.ts'
 import {
   dead, fakeMemberId, fakePeerUrl, learner, lockHeldFor, policy, records, request, unstarted, view, voter
 } from '../../../support/views.ts'

@@ -1,9 +1,10 @@
 /** Tests queue order and limits through the gatekeeper. */
 import t from 'tap'
 import { listWaiting } from '../../../../src/admission/rules/queue-order.ts'
-import type { JoinRequest, RetryableReason } from '../../../../src/admission/rules/types.ts'
+import type { JoinRequest } from '../../../../src/admission/rules/types.ts'
 import { QUEUE_PREFIX } from '../../../../src/admission/state/queue.ts'
 import { fail } from '../../../../src/lib/etcd.ts'
+import type { RetryableReason } from '../../../../src/lib/reasons.ts'
 import { reportAdmission } from '../../../../src/status/report.ts'
 import { listKeys, requireMemberId, setUp, setUpThreeVoters } from '../../../support/admission.ts'
 import { markStarted } from '../../../support/fake-cluster.ts'

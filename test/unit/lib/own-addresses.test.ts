@@ -1,7 +1,7 @@
 import type { NetworkInterfaceInfo } from 'node:os'
 import t from 'tap'
-import { listInterfaceAddresses } from '../../../../src/lib/net.ts'
-import { selectOwnAddresses } from '../../../../src/member/etcd/own-addresses.ts'
+import { listInterfaceAddresses } from '../../../src/lib/net.ts'
+import { selectOwnAddresses } from '../../../src/lib/own-addresses.ts'
 
 const OWN = '10.0.0.5/24'
 const VIRTUAL = '10.0.0.50/24'

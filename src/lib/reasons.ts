@@ -1,5 +1,4 @@
 /** The catalog of API error reasons. `npm run docs` generates the table in docs/reference.md from it. */
-import type { RetryableReason } from './types.ts'
 
 export interface Reason {
   readonly status: number
@@ -11,6 +10,12 @@ export interface Reason {
   /** Seconds, or `computed` if the delay depends on the queue. Absent if the error is not retryable. */
   readonly retryAfter?: number | 'computed'
 }
+
+/** Retryable reasons, returned as 503 with Retry-After. */
+export type RetryableReason =
+  | 'JoinInProgress' | 'Queued' | 'JoinerUnreachable' | 'Stabilizing' | 'MemberDown' | 'NoQuorum' | 'Alarm'
+  | 'EtcdUnreachable' | 'EtcdPermissionDenied' | 'EtcdBusy' | 'Paused' | 'QueueFull' | 'TokenStoreUnavailable'
+  | 'ReplacementDelayed' | 'Defragmenting' | 'QuorumUnknown' | 'ClusterUnconfirmed'
 
 /** Makes the compiler check that every wait reason has a Retry-After. */
 type RetryableReasons = Readonly<Record<RetryableReason, Required<Reason>>>
