@@ -1,8 +1,8 @@
 /**
  * Decides join requests from a cluster view, without side effects.
  *
- * Each `check` function implements part of the decision table in docs/protocol.md. It returns a verdict if one of its
- * rows matches, and undefined to defer to the next check.
+ * Each `check` function returns a verdict, or undefined to defer to the next check. docs/protocol.md lists them by
+ * name, in the order in which they run.
  *
  * Joiners choose their own peer URL, so a response must never reveal whether anything listens at the peer URL of an
  * unstarted member. Otherwise the server could be used as a port scanner.
@@ -148,7 +148,7 @@ function isMarkedForRemoval (view: ClusterView, member: ObservedMember): boolean
 }
 
 /**
- * Row 0: refuses an exhausted token, unless the joiner proves that it owns a member admitted with that token.
+ * Refuses an exhausted token, unless the joiner proves that it owns a member admitted with that token.
  * Runs first so that an exhausted token reveals nothing about the cluster.
  */
 function checkTokenUses (
@@ -159,7 +159,7 @@ function checkTokenUses (
   return refuse('TokenExhausted', `token ${token.id} has reached its use limit. Create a new token`)
 }
 
-/** Row 3: refuses an alias with another scheme, because the member would keep a URL that the joiner does not serve. */
+/** Refuses an alias with another scheme, because the member would keep a URL that the joiner does not serve. */
 function checkSameScheme (request: JoinRequest, { member }: ExistingMembership): Refusal | undefined {
   const usesTls = (url: string): boolean => normalizePeerUrl(url).startsWith('https:')
   if (usesTls(request.peerAddress) === usesTls(request.peerUrl)) return undefined
@@ -167,7 +167,7 @@ function checkSameScheme (request: JoinRequest, { member }: ExistingMembership):
     `member ${hexId(member.id)}. Use the same scheme. To change it, first run ${formatRemoveCommand(member)}`)
 }
 
-/** Row 1: resumes an unstarted member, unless it belongs to another joiner. */
+/** Resumes an unstarted member, unless it belongs to another joiner. */
 function checkUnstartedMember (
   view: ClusterView, request: JoinRequest, { member, ownership, isResumable }: ExistingMembership
 ): Verdict | undefined {
@@ -186,7 +186,7 @@ function checkUnstartedMember (
   return view.stale && member.isLearner ? undefined : { kind: 'resume', member: member.id }
 }
 
-/** Row 2: resumes a live learner that belongs to the joiner. */
+/** Resumes a live learner that belongs to the joiner. */
 function checkRunningLearner (
   view: ClusterView, { node }: JoinRequest, { member, ownership, isResumable }: ExistingMembership
 ): Verdict | undefined {
@@ -195,14 +195,14 @@ function checkRunningLearner (
   return isRunningLearner && isOwner && isResumable ? { kind: 'resume', member: member.id } : undefined
 }
 
-/** Row 3: refuses a peer URL that belongs to a started member with a different name. */
+/** Refuses a peer URL that belongs to a started member with a different name. */
 function checkPeerUrlConflict (request: JoinRequest, { member }: ExistingMembership): Refusal | undefined {
   if (!isStarted(member) || member.name === request.node) return undefined
   const hint = formatConflictHint(member, 'peer URL')
   return refuse('PeerURLInUse', `${formatRequestedUrl(request)} belongs to ${formatMember(member)}. ${hint}`)
 }
 
-/** Row 3: refuses a name that belongs to a member with a different peer URL. */
+/** Refuses a name that belongs to a member with a different peer URL. */
 function checkNameConflict (
   view: ClusterView, { node }: JoinRequest, existing?: ExistingMembership
 ): Refusal | undefined {
@@ -212,7 +212,7 @@ function checkNameConflict (
     `at ${holder.peerUrls.join(', ')}. ${formatConflictHint(holder, 'name')}`)
 }
 
-/** Row 3: refuses a peer URL that the policy forbids or the cluster cannot use. */
+/** Refuses a peer URL that the policy forbids or the cluster cannot use. */
 function checkPeerUrlAllowed (
   view: ClusterView, { peerUrl, addresses = [] }: JoinRequest, { peerCidr }: Policy
 ): Wait | Refusal | undefined {
@@ -226,7 +226,7 @@ function checkPeerUrlAllowed (
   return error === undefined ? undefined : refuse('BadPeerAddress', error)
 }
 
-/** Row 4: refuses a joiner that is already a running voter, even if another member has the same name. */
+/** Refuses a joiner that is already a running voter, even if another member has the same name. */
 function checkRunningVoter ({ node }: JoinRequest, { member, isDataLost }: ExistingMembership): Refusal | undefined {
   // `ready` stays true for a second after the process exits, whereas `readyForMs` resets on the first failed probe.
   const isRunningVoter = !member.isLearner && member.readyForMs > 0
@@ -234,7 +234,7 @@ function checkRunningVoter ({ node }: JoinRequest, { member, isDataLost }: Exist
   return refuse('AlreadyMember', `${node} is already a voter (${hexId(member.id)}) and is running`)
 }
 
-/** Rows 5 to 7: blocks all joiners during quorum loss, a pause or an alarm. */
+/** Blocks all joiners during quorum loss, a pause or an alarm. */
 function checkAdmissionOpen (view: ClusterView): Wait | undefined {
   const { alarms, pause } = view
   // Under a CORRUPT alarm even reads fail, which would otherwise be reported as quorum loss.
@@ -246,7 +246,7 @@ function checkAdmissionOpen (view: ClusterView): Wait | undefined {
 }
 
 /**
- * Row 8: evicts the joiner's pending member if its data is reported or presumed lost. etcd usually panics when it
+ * Evicts the joiner's pending member if its data is reported or presumed lost. etcd usually panics when it
  * restarts under its old ID with an empty data directory, so promoting such a member could break quorum.
  */
 function checkPendingDataLoss (
@@ -261,7 +261,7 @@ function checkPendingDataLoss (
   return member.alive ? wait : { ...wait, evict: member.id }
 }
 
-/** Row 9: allows only one membership change at a time. */
+/** Allows only one membership change at a time. */
 function checkChangeInProgress (view: ClusterView, ownLockRevision?: bigint): Wait | undefined {
   const [pending] = pendingMembers(view)
   if (pending?.isLearner === false) {
@@ -288,7 +288,7 @@ export function checkDefragInProgress ({ lock }: ClusterView): Wait | undefined 
   return mustWait('Defragmenting', `\`lockkeeper defrag\` on ${lock.value.node} holds the join lock`)
 }
 
-/** Row 10: delays replacing a voter until it is confirmed dead and can be removed without losing quorum. */
+/** Delays replacing a voter until it is confirmed dead and can be removed without losing quorum. */
 function checkReadyToReplace (view: ClusterView, existing: ExistingMembership): Wait | undefined {
   const { member, replaceAfterMs } = existing
   const cannotReplace = (cause: string): Wait =>
@@ -313,37 +313,50 @@ function delayReplacement ({ member, replaceAfterMs, isVerified }: ExistingMembe
   return { ...mustWait('ReplacementDelayed', detail), isJoinerSpecific: true, replacement }
 }
 
-/** Rows 11 and 12: requires room for another member, and enough healthy voters to add it safely. */
-function checkReadyToGrow (view: ClusterView, { maxMembers, deadMemberTimeoutMs }: Policy): Wait | Refusal | undefined {
-  const removableCount = deadMemberTimeoutMs === 0 ? 0 : deadVoters(view).length
-  const memberDown = (cause: string): Wait => {
-    const hint = removableCount === 0
-      ? ''
-      : `. Dead-member cleanup removes a voter that stays unreachable for ${formatDuration(deadMemberTimeoutMs)}`
-    return mustWait('MemberDown', `${cause}${missingVotersSuffix(view)}${hint}`)
-  }
+/** Requires room for another member, and enough healthy voters to add it safely. */
+function checkReadyToGrow (view: ClusterView, policy: Policy): Wait | Refusal | undefined {
+  return checkMemberLimit(view, policy) ?? checkQuorumAfterJoin(view, policy)
+}
+
+function checkMemberLimit (view: ClusterView, policy: Policy): Wait | Refusal | undefined {
+  const { maxMembers } = policy
   const memberCount = view.members.length
-  if (memberCount >= maxMembers) {
-    const detail = `the cluster has ${memberCount} members, and --max-members is ${maxMembers}`
-    // A refusal is final, and cleanup may need this joiner to keep waiting.
-    return memberCount - removableCount < maxMembers ? memberDown(detail) : refuse('ClusterFull', detail)
-  }
+  if (memberCount < maxMembers) return undefined
+  const detail = `the cluster has ${memberCount} members, and --max-members is ${maxMembers}`
+  // A refusal is final, and cleanup may need this joiner to keep waiting.
+  const canMakeRoom = memberCount - countRemovableVoters(view, policy) < maxMembers
+  return canMakeRoom ? waitForVoters(view, policy, detail) : refuse('ClusterFull', detail)
+}
+
+function checkQuorumAfterJoin (view: ClusterView, policy: Policy): Wait | undefined {
   const voterCount = voters(view).length
   const readyCount = readyVoters(view).length
   const newQuorum = quorum(voterCount + 1)
   if (voterCount > 1 && readyCount < newQuorum) {
-    return memberDown(`only ${readyCount} of ${voterCount} voters are ready, ` +
+    return waitForVoters(view, policy, `only ${readyCount} of ${voterCount} voters are ready, ` +
       `and quorum would be ${newQuorum} after adding a voter`)
   }
   // Tests `alive` rather than `ready`: a voter whose peer URL this server cannot reach may still be connected to its
   // peers. If it is not, etcd rejects the MemberAdd call.
   if (voters(view).some(voter => !voter.alive) && clusterRequiresAllVoters(view)) {
-    return memberDown('this version of etcd rejects new members while any voter is down')
+    return waitForVoters(view, policy, 'this version of etcd rejects new members while any voter is down')
   }
   return undefined
 }
 
-/** Row 13: admits joiners in queue order. */
+/** Counts the voters that dead-member cleanup would remove. */
+function countRemovableVoters (view: ClusterView, { deadMemberTimeoutMs }: Policy): number {
+  return deadMemberTimeoutMs === 0 ? 0 : deadVoters(view).length
+}
+
+function waitForVoters (view: ClusterView, policy: Policy, cause: string): Wait {
+  const hint = countRemovableVoters(view, policy) === 0
+    ? ''
+    : `. Dead-member cleanup removes a voter that stays unreachable for ${formatDuration(policy.deadMemberTimeoutMs)}`
+  return mustWait('MemberDown', `${cause}${missingVotersSuffix(view)}${hint}`)
+}
+
+/** Admits joiners in queue order. */
 function checkQueuePosition ({ mustYield }: VerdictContext): Wait | undefined {
   return mustYield ? mustWait('Queued', 'another joiner is ahead in the queue') : undefined
 }

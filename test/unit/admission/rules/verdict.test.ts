@@ -68,7 +68,7 @@ type Case = readonly [
 
 /** Test cases, grouped by row of the decision table in docs/protocol.md. */
 const rows: Record<string, Record<string, Case>> = {
-  'row 0: exhausted token': {
+  'exhausted token': {
     'refuses a new joiner': [exhaustedBy(m3), request('n', singleUseToken), refused('TokenExhausted')],
     'reveals nothing about other members': [exhaustedBy(m3), request('m2', singleUseToken), refused('TokenExhausted')],
     'refuses to replace the voter that used the token':
@@ -98,7 +98,7 @@ const rows: Record<string, Record<string, Case>> = {
       resumed
     ]
   },
-  'row 1: unstarted member with the same peer URL': {
+  'unstarted member with the same peer URL': {
     'resumes a learner': [view(withUnstarted), joinRequest, resumed],
     'resumes an unowned member for any node': [view(withUnstarted), conflictingRequest, resumed],
     'waits if the member belongs to another node': [
@@ -153,7 +153,7 @@ const rows: Record<string, Record<string, Case>> = {
     'ignores a data loss report for a previous member ID':
       [view(withUnstarted), request('n', { dataLost: fakeMemberId('previous') }), resumed]
   },
-  'row 2: running learner with the same name and peer URL': {
+  'running learner with the same name and peer URL': {
     'resumes with the same token': [view([...threeVoters, learner('n')], ownedByK0s), request('n', sameToken), resumed],
     'resumes while the learner is loading data':
       [view([...threeVoters, learner('n', { ready: false })], ownedByK0s), request('n', sameToken), resumed],
@@ -177,7 +177,7 @@ const rows: Record<string, Record<string, Case>> = {
     'waits if the learner just died':
       [view([...threeVoters, dead(learner('n'), 500)]), joinRequest, waits('JoinInProgress')]
   },
-  'row 3: peer URL or name in use': {
+  'peer URL or name in use': {
     'refuses the peer URL of a live member':
       [view(threeVoters), request('n', { peerUrl: fakePeerUrl('m2') }), refused('PeerURLInUse'), /m2 .*alive/],
     'suggests removing a dead member that has the peer URL': [
@@ -195,7 +195,7 @@ const rows: Record<string, Record<string, Case>> = {
     'refuses even without quorum':
       [view(threeVoters, { stale: true }), request('n', { peerUrl: fakePeerUrl('m2') }), refused('PeerURLInUse')]
   },
-  'row 3: unusable peer URL': {
+  'unusable peer URL': {
     'refuses a different scheme':
       [view(threeVoters), request('n', { peerUrl: 'http://n.example:2380' }), refused('BadPeerAddress'), /https/],
     'refuses an alias with a different scheme':
@@ -215,7 +215,7 @@ const rows: Record<string, Record<string, Case>> = {
     'refuses a loopback joiner if the cluster is remote':
       [view(threeVoters), request('n', { peerUrl: 'https://127.0.0.1:2380' }), refused('BadPeerAddress'), /loopback/]
   },
-  'row 4: running voter with the same name and peer URL': {
+  'running voter with the same name and peer URL': {
     'does not mistake an unstarted voter for a running one': [
       view([...threeVoters, voter('n', { name: '', clientUrls: [] })], evicting), joinRequest, waits('JoinInProgress')
     ],
@@ -229,7 +229,7 @@ const rows: Record<string, Record<string, Case>> = {
     'waits for the old process to exit after a data loss report':
       [view(threeVoters), dataLossRequest('m2'), waits('MemberDown'), /still responding/]
   },
-  'rows 5 to 7: cluster-wide blockers': {
+  'cluster-wide blockers': {
     'lists the missing voters during quorum loss':
       [view([m1, dead(m2), dead(m3)], { stale: true }), joinRequest, waits('NoQuorum'), /m2 .*m3 /],
     'lists no voters if all of them respond':
@@ -242,7 +242,7 @@ const rows: Record<string, Record<string, Case>> = {
     'reports a CORRUPT alarm rather than quorum loss':
       [view(threeVoters, { stale: true, alarms: ['CORRUPT'] }), joinRequest, waits('Alarm')]
   },
-  'row 8: pending member with lost data': {
+  'pending member with lost data': {
     'evicts if the owner reports data loss': [
       view([...threeVoters, dead(learner('n'), 500)]),
       dataLossRequest('n'),
@@ -272,7 +272,7 @@ const rows: Record<string, Record<string, Case>> = {
       /is joining/
     ]
   },
-  'row 9: membership change in progress': {
+  'membership change in progress': {
     'waits while another learner is pending':
       [view([...threeVoters, learner('x')]), joinRequest, waits('JoinInProgress'), /x is joining$/],
     'reports what blocks the pending learner': [
@@ -297,7 +297,7 @@ const rows: Record<string, Record<string, Case>> = {
       { ownLockRevision: 7n }
     ]
   },
-  'row 10: dead voter with the same name and peer URL': {
+  'dead voter with the same name and peer URL': {
     'replaces the voter after --replace-after':
       [view([m1, m2, longDead(m3)]), request('m3'), { kind: 'replace', remove: fakeMemberId('m3') }],
     'waits until --replace-after has elapsed': [
@@ -350,7 +350,7 @@ const rows: Record<string, Record<string, Case>> = {
     'replaces even if the cluster is full':
       [view([...sevenVoters.slice(0, 6), longDead(voter('g'))]), request('g'), { kind: 'replace' }]
   },
-  'rows 11 to 14: new member': {
+  'new member': {
     'refuses if the cluster is full': [view(sevenVoters), joinRequest, refused('ClusterFull')],
     'refuses if the cluster is full and cleanup is disabled':
       [view([...sevenVoters.slice(1), dead(m1)]), joinRequest, refused('ClusterFull')],
