@@ -45,11 +45,15 @@ interface AdmissionAttempt {
   readonly lock: JoinLock
 }
 
+export type AdmissionResult = { readonly kind: 'admitted', readonly join: ActiveJoin } | Wait | Refusal
+
+type AddResult = { readonly kind: 'added', readonly memberId: MemberId } | Wait | Refusal
+
 /**
  * Adds the joiner to the cluster as a learner, first removing its former member if the verdict is `replace`.
  * @returns the join or a blocker. Only a join holds the lock, and the caller must hand it to the reconciler.
  */
-export async function admit (context: AdmissionContext, joiner: RequestContext): Promise<ActiveJoin | Wait | Refusal> {
+export async function admit (context: AdmissionContext, joiner: RequestContext): Promise<AdmissionResult> {
   const { deps, policy, replicaId } = context
   const admittedAtMs = deps.clock.now()
   const identity = toIdentity(joiner.request)
@@ -59,19 +63,21 @@ export async function admit (context: AdmissionContext, joiner: RequestContext):
   const lock = acquired.value
   if (lock === undefined) return mustWait('JoinInProgress', 'another controller acquired the join lock first')
 
-  let result: MemberId | Wait | Refusal | undefined
-  try {
-    result = await admitLocked({ context, joiner, lock })
-    if (!isMemberId(result)) return result
-    const { node, peerUrl } = joiner.request
-    deps.logger.step('admitted', { node, peerUrl, member: result })
-    return { lock, memberId: result, node, peerUrl, admittedAtMs }
-  } finally {
-    if (!isMemberId(result)) await lock.release()
+  const result = await admitLocked({ context, joiner, lock }).catch(async (error: unknown) => {
+    await lock.release()
+    throw error
+  })
+  if (result.kind !== 'added') {
+    await lock.release()
+    return result
   }
+  const { memberId } = result
+  const { node, peerUrl } = joiner.request
+  deps.logger.step('admitted', { node, peerUrl, member: memberId })
+  return { kind: 'admitted', join: { lock, memberId, node, peerUrl, admittedAtMs } }
 }
 
-async function admitLocked (attempt: AdmissionAttempt): Promise<MemberId | Wait | Refusal> {
+async function admitLocked (attempt: AdmissionAttempt): Promise<AddResult> {
   const { context: { deps, views }, joiner, lock } = attempt
   const tokenBlocker = await joiner.redeemToken?.(/* isDryRun */ true)
   if (tokenBlocker !== undefined) return tokenBlocker
@@ -144,11 +150,11 @@ async function removeDeadVoter (
 /** Adds the learner, redeems the token and writes the join record. */
 async function addAndRecord (
   attempt: AdmissionAttempt, view: ClusterView, details: Pick<JoinRecord, 'verifiedAddresses' | 'replaces'>
-): Promise<MemberId | Wait | Refusal> {
+): Promise<AddResult> {
   const { context: { deps }, joiner, lock } = attempt
   const result = await awaitStabilization(attempt) ?? await addLearner(attempt)
-  if (!isMemberId(result)) return result
-  const memberId = result
+  if (result.kind !== 'added') return result
+  const { memberId } = result
 
   // Redeem after MemberAdd, so that a rejected call does not consume a use of the token. The lock prevents another
   // admission from consuming that use between the dry run and now.
@@ -173,7 +179,7 @@ async function addAndRecord (
     ...details,
     ...eviction
   }), lock.guard, [lock.progressOp(memberId), DELETE_PENDING_OWNER])
-  return memberId
+  return result
 }
 
 /**
@@ -202,7 +208,7 @@ async function awaitStabilization ({ context, joiner, lock }: AdmissionAttempt):
  * Calls MemberAdd until it succeeds or the attempt is blocked. MemberAdd is not idempotent, so it is retried only if
  * etcd rejected it or a fresh member list shows that it has not been applied.
  */
-async function addLearner ({ context, joiner, lock }: AdmissionAttempt): Promise<MemberId | Wait | Refusal> {
+async function addLearner ({ context, joiner, lock }: AdmissionAttempt): Promise<AddResult> {
   const { deps: { clock, membership }, views } = context
   const { peerUrl } = joiner.request
   const startedAtMs = clock.now()
@@ -212,7 +218,7 @@ async function addLearner ({ context, joiner, lock }: AdmissionAttempt): Promise
     const latest = views.latest()
     const proposer = latest && chooseProposer(latest)
     const added = await lock.changeMembership(async options => membership.addLearner(peerUrl, options, proposer))
-    if (added.ok) return added.value
+    if (added.ok) return { kind: 'added', memberId: added.value }
 
     const { kind, message } = added.failure
     if (kind === 'invalid') return refuse('BadPeerAddress', `etcd rejected peer URL ${peerUrl}: ${message}`)
@@ -229,7 +235,7 @@ async function addLearner ({ context, joiner, lock }: AdmissionAttempt): Promise
     if (verdict.kind === 'resume' && isUnstartedLearner(view, verdict.member)) {
       // An earlier call was applied, and only its response was lost.
       lock.confirmChange()
-      return verdict.member
+      return { kind: 'added', memberId: verdict.member }
     }
     if (verdict.kind !== 'admit') return verdictToBlocker(verdict)
     // Do not hold the lock while waiting for a missing voter: its node may need the lock to rejoin.
@@ -258,10 +264,6 @@ function isHealthRejection ({ kind }: EtcdFailure): boolean {
 
 function isUnstartedLearner (view: ClusterView, id: MemberId): boolean {
   return view.members.some(member => member.id === id && member.isLearner && !isStarted(member))
-}
-
-function isMemberId (result: MemberId | Wait | Refusal | undefined): result is MemberId {
-  return typeof result === 'string'
 }
 
 function toIdentity ({ node, token, secretHash, peerAddress }: JoinRequest): JoinerIdentity {

@@ -213,8 +213,8 @@ async function tryAdmit (
     await joiner.prepare?.()
     if (joiner.isDone()) return REQUEST_CANCELED
     const result = await admit(state, joiner)
-    if ('lock' in result) {
-      state.reconciler.track(result)
+    if (result.kind === 'admitted') {
+      state.reconciler.track(result.join)
       return undefined
     }
     if (result.kind === 'wait') startBackoff(state, result)
