@@ -2,12 +2,12 @@
  * The entry point for join requests. A request that cannot be served yet is held, as in long polling, and reevaluated
  * after every refresh of the shared view.
  */
-import { startTimer } from '../lib/clock.ts'
 import type { MemberId } from '../lib/etcd.ts'
 import type { RetryableReason } from '../lib/reasons.ts'
 import { admit } from './admit.ts'
 import { offerSuccessor } from './cleanup.ts'
 import type { AdmissionContext, RequestContext } from './context.ts'
+import { RequestDeadline } from './deadline.ts'
 import { dryRun, findPersistentBlocker } from './dry-run.ts'
 import { evaluateLatest, triggersEviction } from './evaluate.ts'
 import { REQUEST_CANCELED, verdictToBlocker } from './failures.ts'
@@ -26,11 +26,6 @@ import type { ReplacementReporter } from './state/joiner-reports.ts'
 import type { JoinQueue, Waiter } from './state/queue.ts'
 import { createAdoptedRecord, updateRecord } from './state/records.ts'
 
-/**
- * A request gets its response at most this long after its hold expires, even if a call to etcd hangs. k0s times out
- * after 10 s, and the default hold is 8 s.
- */
-const RESPONSE_GRACE_MS = 1_000
 /**
  * How long to back off after a failed admission, so that held requests do not overload etcd. Backoffs for transient
  * failures must be shorter than the queue's head start. Otherwise another server replica would admit a later joiner
@@ -59,8 +54,11 @@ interface GatekeeperState extends AdmissionContext {
   cancelHeadStartTimer: () => void
 }
 
-interface HeldRequest extends RequestContext, Pick<JoinRequestOptions, 'prepare'> {
+/** What the gatekeeper knows about one joiner, for the duration of one request. */
+interface HeldRequest<Prepared = unknown> extends RequestContext, Pick<JoinRequestOptions<Prepared>, 'prepare'> {
   readonly waiter: Waiter
+  /** The result of the last call to `prepare`. */
+  prepared: Prepared | undefined
 }
 
 /** Creates the gatekeeper of a server replica. Admitted joiners are handed to `reconciler` for promotion. */
@@ -102,64 +100,64 @@ export function createGatekeeper (context: AdmissionContext, reconciler: Reconci
   }
 }
 
-async function join (state: GatekeeperState, request: JoinRequest, options: JoinRequestOptions): Promise<JoinResult> {
-  const { holdMs, signal: clientSignal, prepare, redeemToken } = options
-  const { deps: { clock }, views, policy } = state
-  const waiter = state.queue.attach(request)
-  let isDone = false
-  // Use a flag, not a time comparison. A timer can fire just before the clock reaches its deadline, and `hold` would
-  // then spin on the resolved promise.
-  let isHoldExpired = holdMs <= 0
-  const holdTimer = startTimer(clock, holdMs)
-  const holdExpired = holdTimer.ended.then(() => { isHoldExpired = true })
-  const joiner: HeldRequest = {
+async function join<Prepared> (
+  state: GatekeeperState, request: JoinRequest, options: JoinRequestOptions<Prepared>
+): Promise<JoinResult<Prepared>> {
+  const deadline = new RequestDeadline(state.deps.clock, options.holdMs)
+  const joiner = attachJoiner(state, request, options, deadline)
+  // If the request is interrupted while MemberAdd is in flight, the admission completes in the background. The joiner's
+  // next request then resumes the membership.
+  const outcome = await deadline.race(hold(state, joiner, deadline), options.signal).finally(joiner.waiter.detach)
+  if (outcome.kind === 'disconnected') return outcome
+  if (outcome.kind === 'timeout') return respond(state, joiner, explainTimeout(state, joiner.request))
+  return respond(state, joiner, outcome)
+}
+
+/** Attaches a request to the joiner's queue entry. The caller must detach its waiter. */
+function attachJoiner<Prepared> (
+  state: GatekeeperState, request: JoinRequest, options: JoinRequestOptions<Prepared>, deadline: RequestDeadline
+): HeldRequest<Prepared> {
+  const joiner: HeldRequest<Prepared> = {
     request,
-    requestedAt: clock.date(),
-    waiter,
-    prepare,
-    redeemToken,
-    isDone: () => isDone,
-    canWait: () => !state.isDraining && !isDone && !isHoldExpired,
+    requestedAt: state.deps.clock.date(),
+    waiter: state.queue.attach(request),
+    prepare: options.prepare,
+    prepared: undefined,
+    redeemToken: options.redeemToken,
+    isDone: () => deadline.hasEnded,
+    canWait: () => deadline.canWait && !state.isDraining,
     isDraining: () => state.isDraining,
-    async identify (view) { joiner.request = await identifyJoiner(state.deps, request, view) },
-    evaluate: (view, ownLockRevision) => {
-      const mustYield = waiter.mustYield(view, ownLockRevision)
-      return decideJoin(view, joiner.request, { policy: policy(), mustYield, ownLockRevision })
+    async identify (view) {
+      joiner.request = await identifyJoiner(state.deps, request, view)
+    },
+    evaluate (view, ownLockRevision) {
+      const mustYield = joiner.waiter.mustYield(view, ownLockRevision)
+      return decideJoin(view, joiner.request, { policy: state.policy(), mustYield, ownLockRevision })
     }
   }
+  return joiner
+}
 
-  const disconnected = new Promise<'disconnected'>(resolve => {
-    if (clientSignal.aborted) resolve('disconnected')
-    else clientSignal.addEventListener('abort', () => resolve('disconnected'), { once: true })
-  })
-  const responseTimer = startTimer(clock, holdMs + RESPONSE_GRACE_MS)
-  const timedOut = responseTimer.ended.then(() => 'timeout' as const)
-  // If `hold` loses this race while MemberAdd is in flight, the admission completes in the background, and the joiner's
-  // next request resumes the membership.
-  const result = await Promise.race([hold(state, joiner, holdExpired), disconnected, timedOut]).finally(() => {
-    isDone = true
-    holdTimer.stop()
-    responseTimer.stop()
-    waiter.detach()
-  })
-  if (result === 'disconnected') return { kind: 'disconnected' }
-
-  const outcome = result === 'timeout' ? explainTimeout(state, joiner.request, views.latest()) : result
+function respond<Prepared> (
+  state: GatekeeperState, { request, waiter, prepared }: HeldRequest<Prepared>, outcome: JoinOutcome
+): JoinResult<Prepared> {
+  const { deps: { clock }, views, policy, isDraining } = state
   const view = omitReleasedLock(views.latest(), request, outcome)
-  const position = view === undefined ? undefined : waiter.position(view)
+  const position = view && waiter.position(view)
   const nowMs = Date.parse(clock.date())
-  return buildJoinResult(outcome, request, { view, position, isDraining: state.isDraining, policy: policy(), nowMs })
+  const result = buildJoinResult(outcome, request, { view, position, isDraining, policy: policy(), nowMs })
+  return result.kind === 'member' ? { ...result, prepared } : result
 }
 
 /** Processes the request repeatedly until its outcome is final or its hold expires. */
-async function hold (state: GatekeeperState, joiner: HeldRequest, holdExpired: Promise<void>): Promise<JoinOutcome> {
+async function hold (state: GatekeeperState, joiner: HeldRequest, deadline: RequestDeadline): Promise<JoinOutcome> {
   await joiner.identify(await state.views.recent())
   for (;;) {
     // Subscribe first, so that a notification sent during `processOnce` is not lost.
     const notified = state.notifier.next()
     const outcome = await processOnce(state, joiner)
     if (outcome.kind !== 'wait' || FAIL_FAST_REASONS.has(outcome.reason) || !joiner.canWait()) return outcome
-    await Promise.race([notified, holdExpired])
+    await Promise.race([notified, deadline.holdExpired])
   }
 }
 
@@ -210,7 +208,7 @@ async function tryAdmit (
   state.isAdmitting = true
   try {
     // Prepare before acquiring the lock, so that a hung file system cannot block joins on other replicas.
-    await joiner.prepare?.()
+    joiner.prepared = await joiner.prepare?.()
     if (joiner.isDone()) return REQUEST_CANCELED
     const result = await admit(state, joiner)
     if (result.kind === 'admitted') {
@@ -270,7 +268,8 @@ async function markDataLost ({ deps }: AdmissionContext, id: MemberId, request: 
   }))
 }
 
-function explainTimeout ({ policy, views }: AdmissionContext, request: JoinRequest, view?: ClusterView): Wait {
+function explainTimeout ({ policy, views }: AdmissionContext, request: JoinRequest): Wait {
+  const view = views.latest()
   const isOwnAdmission = view?.stale === false && view.lock?.value.node === request.node
   if (isOwnAdmission) return mustWait('JoinInProgress', `the server is still admitting ${request.node}`)
   if (view === undefined) return describeOutage(views)

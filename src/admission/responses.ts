@@ -16,7 +16,7 @@ const DRAINING_RETRY_AFTER_SECONDS = 1
 
 export interface Gatekeeper {
   /** Admits a joiner, waiting up to `holdMs` for its turn. Idempotent: a retry returns the same membership. */
-  join: (request: JoinRequest, options: JoinRequestOptions) => Promise<JoinResult>
+  join: <Prepared>(request: JoinRequest, options: JoinRequestOptions<Prepared>) => Promise<JoinResult<Prepared>>
   /** Evaluates a request without changing the membership or entering the queue. */
   dryRun: (request: JoinRequest) => Promise<DryRunResult>
   /**
@@ -34,18 +34,18 @@ export interface UnnamedClient extends Pick<JoinRequest, 'token' | 'sourceAddres
   readonly address: string
 }
 
-export interface JoinRequestOptions {
+export interface JoinRequestOptions<Prepared = unknown> {
   /** How long to hold a request that must wait. 0 disables holding. */
   readonly holdMs: number
   /** Aborts when the client disconnects. */
   readonly signal: AbortSignal
   /** Bounded work that may fail, such as reading CA files. It precedes MemberAdd, so a failure leaves no member. */
-  readonly prepare?: (() => Promise<void>) | undefined
+  readonly prepare?: (() => Promise<Prepared>) | undefined
   /** Consumes one use of the token, or in a dry run checks that one is available. Returns undefined on success. */
   readonly redeemToken?: ((isDryRun: boolean) => Promise<Wait | Refusal | undefined>) | undefined
 }
 
-export type JoinResult =
+export type JoinResult<Prepared = unknown> =
   | {
     readonly kind: 'member'
     readonly memberId: MemberId
@@ -54,6 +54,8 @@ export type JoinResult =
     readonly role: 'learner' | 'voter'
     /** One `name=url` entry per member, with unique names. The joiner's URL appears exactly as it was sent. */
     readonly initialCluster: readonly string[]
+    /** The result of `prepare`, which does not run for a request that only resumes a membership. */
+    readonly prepared?: Prepared | undefined
   }
   | Wait & { readonly retryAfterSeconds: number, readonly joinStatus: JoinStatus }
   | Refusal & { readonly joinStatus: JoinStatus }
