@@ -4,17 +4,18 @@ import type { FastifyInstance, FastifyReply } from 'fastify'
 import { Type } from 'typebox'
 import { parsePeerUrl, validateNodeName } from '../src/admission/rules/peer-url.ts'
 import { mustWait, refuse } from '../src/admission/rules/types.ts'
-import type { JoinRequest } from '../src/admission/rules/types.ts'
+import type { JoinRequest, Refusal, Wait } from '../src/admission/rules/types.ts'
 import { encodeBase64, encodeClusterCa } from '../src/api/encoded-ca.ts'
 import { DryRunResponse, JoinQuery, JoinRequestBody, JoinResponse } from '../src/api/schemas.ts'
 import { filterSettings } from '../src/config/settings.ts'
 import { hexId, memberId, memberIdFromHex } from '../src/lib/etcd.ts'
 import { urlHost } from '../src/lib/net.ts'
-import type { CaFiles } from '../src/pki/ca-files.ts'
+import type { CaFiles, ClusterCa } from '../src/pki/ca-files.ts'
+import type { CertifiedKey } from '../src/pki/certificates.ts'
 import { isEntitledToCaKeys, requireToken } from '../src/plugins/auth.ts'
 import { createDisconnectSignal } from '../src/plugins/hold.ts'
 import { encodeJoinStatus, Problem } from '../src/plugins/problems.ts'
-import type { TokenInfo } from '../src/tokens/store.ts'
+import type { TokenInfo, TokenStore } from '../src/tokens/store.ts'
 import { hashSecret } from '../src/tokens/token.ts'
 
 const routes: FastifyPluginAsyncTypebox = async app => {
@@ -52,27 +53,21 @@ const routes: FastifyPluginAsyncTypebox = async app => {
 async function handleJoin (
   joiner: JoinRequest, token: TokenInfo, reply: FastifyReply
 ): Promise<JoinResponse | FastifyReply> {
-  const { request, server: { admission, tokens, pki, metrics } } = reply
-  let caMaterial: CaMaterial | undefined
-  const result = await admission.gatekeeper.join(joiner, {
+  const { request, server: app } = reply
+  const result = await app.admission.gatekeeper.join(joiner, {
     holdMs: reply.negotiateHoldMs(),
     signal: createDisconnectSignal(reply),
     async prepare () {
-      await reply.server.confirmCluster?.()
+      await app.confirmCluster?.()
       // Read the files before adding the member. k0s reads them afterward, and orphans the member if the read fails.
-      caMaterial = await readCaMaterial(joiner, token, pki)
+      return readCas(app.pki, joiner, token)
     },
-    async redeemToken (isDryRun) {
-      const redemption = await tokens.redeem(token.id, joiner, isDryRun)
-      if (redemption.kind === 'redeemed') return undefined
-      if (redemption.kind === 'unavailable') return mustWait('TokenStoreUnavailable', redemption.message)
-      return refuse('TokenExhausted', `token ${token.id} has reached its use limit, has expired, or was revoked`)
-    }
+    redeemToken: async isDryRun => redeemToken(app.tokens, joiner, token, isDryRun)
   })
   switch (result.kind) {
     case 'disconnected':
       // No response is sent, so the onResponse hook does not run.
-      metrics.recordJoinRequest('disconnected', reply.elapsedTime)
+      app.metrics.recordJoinRequest('disconnected', reply.elapsedTime)
       request.log.info({ durationMs: Math.round(reply.elapsedTime) }, 'joiner disconnected')
       return reply.hijack()
     case 'refuse':
@@ -82,35 +77,56 @@ async function handleJoin (
         retryAfterSeconds: result.retryAfterSeconds,
         joinStatus: result.joinStatus
       })
-    case 'member':
-      caMaterial ??= await readCaMaterial(joiner, token, pki)
+    case 'member': {
+      const cas = result.prepared ?? await readCas(app.pki, joiner, token)
+      // Check this last, because the token may have been revoked while the request was held.
+      const maySendKeys = await isEntitledToCaKeys(request)
+      const encodedCas = maySendKeys ? encodeWithKeys(cas) : encodeWithoutKeys(cas)
       return {
-        ...await isEntitledToCaKeys(request) ? caMaterial : { ca: { ...caMaterial.ca, key: null } },
+        ...encodedCas,
         initialCluster: result.initialCluster,
         memberId: hexId(result.memberId),
         clusterId: hexId(memberId(result.clusterId)),
         role: result.role
       }
+    }
   }
 }
 
-type CaMaterial = Pick<JoinResponse, 'ca' | 'clusterCa'>
+async function redeemToken (
+  tokens: TokenStore, joiner: JoinRequest, token: TokenInfo, isDryRun: boolean
+): Promise<Wait | Refusal | undefined> {
+  const redemption = await tokens.redeem(token.id, joiner, isDryRun)
+  if (redemption.kind === 'redeemed') return undefined
+  if (redemption.kind === 'unavailable') return mustWait('TokenStoreUnavailable', redemption.message)
+  return refuse('TokenExhausted', `token ${token.id} has reached its use limit, has expired, or was revoked`)
+}
 
-async function readCaMaterial (
-  { secretHash }: JoinRequest, { caKeys: grantsCaKeys }: TokenInfo, { readEtcdCa, readClusterCa }: CaFiles
-): Promise<CaMaterial> {
-  const etcdCa = await readEtcdCa()
+/** The CAs for a joiner, with their keys. Each is undefined if the server lacks it, or the joiner does not need it. */
+interface Cas {
+  readonly etcd: CertifiedKey | undefined
+  readonly cluster: ClusterCa | undefined
+}
+
+type EncodedCas = Pick<JoinResponse, 'ca' | 'clusterCa'>
+
+async function readCas (files: CaFiles, joiner: JoinRequest, token: TokenInfo): Promise<Cas> {
   // k0s sends no member secret, and fetches the cluster CA from /v1beta1/ca instead.
-  const clusterCa = grantsCaKeys && secretHash !== undefined ? await readClusterCa() : undefined
-  return {
-    ca: {
-      key: grantsCaKeys && etcdCa !== undefined ? encodeBase64(etcdCa.key) : null,
-      cert: etcdCa === undefined ? null : encodeBase64(etcdCa.cert),
-      saKey: null,
-      saPub: null
-    },
-    clusterCa: clusterCa && encodeClusterCa(clusterCa)
-  }
+  const needsClusterCa = token.caKeys && joiner.secretHash !== undefined
+  const etcd = await files.readEtcdCa()
+  const cluster = needsClusterCa ? await files.readClusterCa() : undefined
+  return { etcd, cluster }
+}
+
+function encodeWithoutKeys ({ etcd }: Cas): EncodedCas {
+  const cert = etcd === undefined ? null : encodeBase64(etcd.cert)
+  return { ca: { key: null, cert, saKey: null, saPub: null } }
+}
+
+function encodeWithKeys (cas: Cas): EncodedCas {
+  const { ca } = encodeWithoutKeys(cas)
+  const key = cas.etcd === undefined ? null : encodeBase64(cas.etcd.key)
+  return { ca: { ...ca, key }, clusterCa: cas.cluster && encodeClusterCa(cas.cluster) }
 }
 
 /** Returns the verdict and the data for the preflight checks, without adding a member. */
