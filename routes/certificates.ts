@@ -10,13 +10,14 @@ import { parseCsr } from '../src/pki/csr.ts'
 import { localNames } from '../src/pki/leaf.ts'
 import { requireToken } from '../src/plugins/auth.ts'
 import { Problem } from '../src/plugins/problems.ts'
+import { SIGNING_LIMIT } from '../src/plugins/rate-limit.ts'
 
 const routes: FastifyPluginAsyncTypebox = async app => {
   const { policy, settings, readRoster } = app.cluster
   const { readEtcdCa, tls } = app.pki
 
   app.post('/v1beta1/certificates', {
-    config: { roles: ['member'] },
+    config: { roles: ['member'], rateLimit: SIGNING_LIMIT },
     schema: {
       summary: 'Issue a member certificate',
       body: CertificateRequestBody,

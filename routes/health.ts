@@ -8,7 +8,7 @@ const routes: FastifyPluginAsyncTypebox = async app => {
     const summary = checksEtcd ? 'Check that etcd is reachable and has quorum' : 'Check that the process is running'
     const schema = { summary, querystring: HealthQuery, response: { 200: PlainText, 503: PlainText } }
     // A full queue, a pause or an alarm does not affect readiness: joiners must reach the server to get the reason.
-    app.get(url, { config: { roles: 'public', isPolled: true }, schema }, async (request, reply) => {
+    app.get(url, { config: { roles: 'public', isPolled: true, rateLimit: false }, schema }, async (request, reply) => {
       const outage = checksEtcd ? app.admission.views.outage() : undefined
       const etcdError = outage?.detail
       if (outage !== undefined) void reply.header(REASON_HEADER, outage.reason)

@@ -1,6 +1,6 @@
 /** POST /v1beta1/etcd/members: the join endpoint. Implements the k0s wire contract, plus optional extensions. */
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
-import type { FastifyInstance, FastifyReply } from 'fastify'
+import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
 import { Type } from 'typebox'
 import { parsePeerUrl, validateNodeName } from '../src/admission/rules/peer-url.ts'
 import { mustWait, refuse } from '../src/admission/rules/types.ts'
@@ -15,6 +15,7 @@ import type { CertifiedKey } from '../src/pki/certificates.ts'
 import { isEntitledToCaKeys, requireToken } from '../src/plugins/auth.ts'
 import { createDisconnectSignal } from '../src/plugins/hold.ts'
 import { encodeJoinStatus, Problem } from '../src/plugins/problems.ts'
+import { limitConnections } from '../src/plugins/rate-limit.ts'
 import type { TokenInfo, TokenStore } from '../src/tokens/store.ts'
 import { hashSecret } from '../src/tokens/token.ts'
 
@@ -24,7 +25,7 @@ const routes: FastifyPluginAsyncTypebox = async app => {
   app.addContentTypeParser('*', { parseAs: 'string' }, app.getDefaultJsonParser('error', 'error'))
 
   app.post('/v1beta1/etcd/members', {
-    config: { roles: ['controller'] },
+    config: { roles: ['controller'], rateLimit: limitConnections(findConnectionTarget) },
     schema: {
       summary: 'Join the cluster',
       body: JoinRequestBody,
@@ -159,6 +160,18 @@ async function handleDryRun (joiner: JoinRequest, token: TokenInfo, app: Fastify
 function isDryRunRequest ({ query }: { readonly query: unknown }): boolean {
   const { dryRun = 'false' } = query as JoinQuery
   return dryRun !== 'false'
+}
+
+/** Returns the address to which a request can make the server connect repeatedly, if any. */
+function findConnectionTarget (request: FastifyRequest): string | undefined {
+  const { peerAddress, challenge } = request.body as JoinRequestBody
+  const isDryRun = isDryRunRequest(request)
+  // Such a joiner, like k0s, is probed only when its turn comes.
+  if (!isDryRun && challenge === undefined) return undefined
+  const parsed = parsePeerUrl(peerAddress)
+  if (!parsed.ok) return undefined
+  // A dry run connects at once, without the join lock, so all ports of a host share its limit.
+  return isDryRun ? urlHost(parsed.url) : parsed.url
 }
 
 function parseJoinRequest (body: JoinRequestBody, token: TokenInfo, sourceAddress: string | undefined): JoinRequest {

@@ -3,13 +3,14 @@ import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import { CreateTokenRequestBody, CreateTokenResponse, NoContent, TokenList, TokenParams } from '../src/api/schemas.ts'
 import { isEntitledToCaKeys, requireToken } from '../src/plugins/auth.ts'
 import { Problem } from '../src/plugins/problems.ts'
+import { SIGNING_LIMIT } from '../src/plugins/rate-limit.ts'
 import { parseTokenRequest } from '../src/tokens/spec.ts'
 
 const routes: FastifyPluginAsyncTypebox = async app => {
   const { tokens, cluster: { isStandalone, toJoinToken } } = app
 
   app.post('/v1beta1/tokens', {
-    config: { roles: ['admin'] },
+    config: { roles: ['admin'], rateLimit: SIGNING_LIMIT },
     schema: { summary: 'Create a token', body: CreateTokenRequestBody, response: { 201: CreateTokenResponse } }
   }, async (request, reply) => {
     const spec = parseTokenRequest(request.body)

@@ -156,10 +156,10 @@ export const REASONS = {
   TooManyRequests: {
     status: 429,
     title: 'Too many requests',
-    meaning: 'The client address sent too many invalid tokens (valid tokens still work), or the token has too many ' +
+    meaning: 'The token, or the address of a client without a valid one, has exceeded a rate limit or has too many ' +
       'open event streams.',
     retryAfter: 'computed',
-    remediation: 'Check the token or close some streams, then retry after the Retry-After delay.'
+    remediation: 'Retry after the Retry-After delay. The error detail names the limit.'
   },
   JoinInProgress: {
     status: 503,

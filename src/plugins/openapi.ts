@@ -3,6 +3,7 @@ import type { FastifySchema, RouteOptions } from 'fastify'
 import fp from 'fastify-plugin'
 import { ErrorResponse } from '../api/schemas.ts'
 import { VERSION } from '../lib/version.ts'
+import { PAGE_LIMIT } from './rate-limit.ts'
 
 /** Allows only the Swagger UI assets and its "Try it out" requests to this server. */
 const DOCS_CSP = [
@@ -72,7 +73,7 @@ export default fp(async app => {
       }
     }
   })
-  const options = { config: { roles: 'public' }, schema: { hide: true } } as const
+  const options = { config: { roles: 'public', rateLimit: PAGE_LIMIT }, schema: { hide: true } } as const
   app.get('/openapi.json', options, async () => app.swagger())
   for (const [path, type, readContent] of DOCS_FILES) {
     app.get(path, options, async (_request, reply) => reply

@@ -156,8 +156,11 @@ t.test('a malformed request body never causes a 500', async t => {
     ['/v1beta1/etcd/members?dryRun=true', 'controller', joinBody],
     ['/v1beta1/tokens', 'admin', { role: 'viewer', ttl: '1h', uses: 1, node: 'a', caKeys: false, description: '' }]
   ] as const) {
-    const headers = { ...await authorize({ role, ttlMs: undefined }), 'content-type': 'application/json' }
+    const headers = { 'content-type': 'application/json' }
+    let requestCount = 0
     await t.resolves(fuzz(fc.oneof(mutatedJson(body), mutatedText(JSON.stringify(body))), async payload => {
+      // Change the token before a rate limit keeps the requests from the handler.
+      if (requestCount++ % 100 === 0) Object.assign(headers, await authorize({ role, ttlMs: undefined }))
       const { statusCode } = await app.inject({ method: 'POST', url, headers, payload })
       if (![200, 201, 400, 403, 413].includes(statusCode)) throw new Error(`status ${statusCode}`)
     }, JSON.stringify({ ...body, peerAddress: 'https://xn--a:2380' })), url)

@@ -9,6 +9,7 @@ import { systemClock } from '../../lib/clock.ts'
 import { unmapIPv4 } from '../../lib/net.ts'
 import { REASONS } from '../../lib/reasons.ts'
 import { Problem } from '../../plugins/problems.ts'
+import { PEER_LIMIT } from '../../plugins/rate-limit.ts'
 import type { ActiveMember } from '../state/member-file.ts'
 import { readHolderUptimeMs } from '../storage/holder.ts'
 import { FENCES_PATH, httpFenceClient, NOTICE_REASONS, ORDERS_PATH } from './client.ts'
@@ -59,12 +60,12 @@ export interface FenceRoutesOptions {
 /** The routes under /v1beta1/fences. They take no token, because two clusters share none. Each body is signed. */
 export const fenceRoutes: FastifyPluginAsyncTypebox<FenceRoutesOptions> = async (app, { fencer }) => {
   app.get(FENCES_PATH, {
-    config: { roles: 'public', isPolled: true },
+    config: { roles: 'public', rateLimit: PEER_LIMIT, isPolled: true },
     schema: { summary: 'List the notices against superseded clusters', response: { 200: FenceReport } }
   }, async () => fencer.report())
 
   app.post(FENCES_PATH, {
-    config: { roles: 'public' },
+    config: { roles: 'public', rateLimit: PEER_LIMIT },
     schema: {
       summary: 'Stop this server\'s member, if a signed notice applies and the successor is serving',
       body: FenceNotice,
@@ -76,7 +77,7 @@ export const fenceRoutes: FastifyPluginAsyncTypebox<FenceRoutesOptions> = async 
   })
 
   app.post(ORDERS_PATH, {
-    config: { roles: 'public' },
+    config: { roles: 'public', rateLimit: PEER_LIMIT },
     schema: {
       summary: 'Stop this server\'s member even if it is serving, given a signed order with a current nonce',
       body: FenceOrder,

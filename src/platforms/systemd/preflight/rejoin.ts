@@ -32,7 +32,8 @@ export async function checkCanRejoin (
   const { node, peerUrl: peerAddress, memberId: dataLost, secret: memberSecret, clusterId = 'unknown' } = member
   const dryRun = await postDryRun(token, { node, peerAddress, dataLost, memberSecret }, signal)
   if (dryRun.status === 401) throwIfRefused(dryRun)
-  if (dryRun.status >= 500) {
+  // A rate limit says nothing about the cluster.
+  if (dryRun.status >= 500 || dryRun.status === 429) {
     throw new JoinError('ServerUnavailable', `cannot rejoin: ${describeResponse(dryRun)}. ` +
       'If the cluster has lost quorum, see docs/runbooks.md')
   }
