@@ -10,7 +10,7 @@ const ROOT = join(import.meta.dirname, '..')
 const DIST = join(ROOT, 'dist')
 
 /** Returns etcd3's rpc.proto as JSON. */
-export function readEtcdSchema (): protobuf.INamespace {
+function readEtcdSchema (): protobuf.INamespace {
   return new protobuf.Root().loadSync(join(ROOT, 'node_modules/etcd3/proto/rpc.proto'), { keepCase: true }).toJSON()
 }
 
@@ -18,7 +18,7 @@ export function readEtcdSchema (): protobuf.INamespace {
 const inlineAssets: Plugin = {
   name: 'inline-assets',
   setup (builder) {
-    // These modules only read files or export JSON constants, so they can be evaluated at build time.
+    // These modules only read files, so they can be evaluated at build time.
     builder.onLoad({ filter: /\/src\/(.+\/assets|lib\/version)\.ts$/ }, async ({ path }) => {
       const values = Object.entries(await import(path) as Record<string, unknown>)
       return { contents: values.map(([name, value]) => `export const ${name} = ${JSON.stringify(value)}`).join('\n') }
@@ -29,31 +29,6 @@ const inlineAssets: Plugin = {
       if (!text.includes(loadCall)) throw new Error('cannot inline rpc.proto: etcd3 has changed how it loads the file')
       return { contents: text.replace(loadCall, () => `fromJSON)(${JSON.stringify(readEtcdSchema())}`) }
     })
-  }
-}
-
-/** Packages that take milliseconds to initialize, and that some commands import without using them. */
-const DEFERRED_PACKAGES = [
-  '@grpc/grpc-js', '@peculiar/asn1-schema', '@peculiar/asn1-x509', '@peculiar/x509', 'etcd3', 'log-update',
-  'tar-stream', 'yaml'
-]
-
-/**
- * Initializes each of these packages when one of its exports is first read, as `import defer` will. Unlike `import()`,
- * this is synchronous, and reads no file after a command has dropped its privileges.
- */
-const deferPackages: Plugin = {
-  name: 'defer-packages',
-  setup (builder) {
-    builder.onResolve({ filter: new RegExp(`^(${DEFERRED_PACKAGES.join('|')})$`) }, ({ path, importer, namespace }) => {
-      const isOurImport = namespace === 'file' && !relative(ROOT, importer).includes('node_modules/')
-      return isOurImport ? { path, namespace: 'deferred' } : undefined
-    })
-    // esbuild reads an export of a CommonJS module where it is used. It copies own properties, but keeps the prototype.
-    builder.onLoad({ filter: /./, namespace: 'deferred' }, ({ path }) => ({
-      contents: `module.exports = Object.create(new Proxy({}, { get: (_, name) => require('${path}')[name] }))`,
-      resolveDir: ROOT
-    }))
   }
 }
 
@@ -68,8 +43,7 @@ const options = {
   // Reduces the size by a third.
   minifyWhitespace: true,
   legalComments: 'none',
-  alias: { '@grpc/proto-loader': './scripts/embedded/proto-loader.ts' },
-  plugins: [inlineAssets, deferPackages],
+  plugins: [inlineAssets],
   metafile: true,
   logLevel: 'warning'
 } satisfies BuildOptions

@@ -11,8 +11,12 @@ import { createJoinToken, startCommand, startServer, startVoter, temporaryDirect
 
 /** The packages that every command may initialize. Those that consist of ES modules count only toward the size. */
 const BASE_PACKAGES = ['commander', 'long', 'protobufjs']
-const JOINER_PACKAGES = [...BASE_PACKAGES, 'reflect-metadata', 'semver', 'yaml']
-const ETCD_CLIENT_PACKAGES = ['@grpc/grpc-js', '@js-sdsl/ordered-map', 'bignumber.js', 'cockatiel', 'etcd3']
+const ETCD_CLIENT_PACKAGES = [
+  '@grpc/grpc-js', '@grpc/proto-loader', '@js-sdsl/ordered-map', 'bignumber.js', 'cockatiel', 'etcd3',
+  'lodash.camelcase'
+]
+const X509_PACKAGES = ['reflect-metadata', 'tslib', 'tsyringe']
+const JOINER_PACKAGES = [...BASE_PACKAGES, ...ETCD_CLIENT_PACKAGES, ...X509_PACKAGES, 'semver', 'yaml']
 
 interface Budget {
   readonly kilobytes: number
@@ -56,6 +60,6 @@ t.test('commands load only what they need', { skip: process.env['TEST_FROM_SOURC
     const joiner = await startVoter(t, ...joinArgs)
     await joiner.stop()
     const args = ['join', ...joinArgs, `--etcd-env-file=${join(dataDir, 'start.env')}`]
-    await checkLoading(t, args, { kilobytes: 2_600, packages: [...JOINER_PACKAGES, ...ETCD_CLIENT_PACKAGES] })
+    await checkLoading(t, args, { kilobytes: 2_600, packages: JOINER_PACKAGES })
   })
 })
