@@ -98,7 +98,7 @@ const EstimatedWait = Type.Integer({
     'is overdue, or if the cluster will be full first. To schedule a retry, use Retry-After instead'
 })
 
-const QueuePosition = Type.Object({
+export const QueuePosition = Type.Object({
   position: optional(Type.Integer({ minimum: 0, description: 'Zero-based. Absent if the joiner is not queued' })),
   length: Unsigned,
   estimatedWaitSeconds: optional(EstimatedWait)

@@ -4,7 +4,7 @@ import { createServer } from 'node:https'
 import type { AddressInfo } from 'node:net'
 import type { Test } from 'tap'
 import type { ApiResponse } from '../../src/member/api/client.ts'
-import { decodeDryRun, decodeProblem } from '../../src/member/api/responses.ts'
+import { parseDryRun, parseProblem } from '../../src/member/api/responses.ts'
 import type { DryRunBody } from '../../src/member/api/responses.ts'
 import { createCa, issueCertificate } from '../../src/pki/certificates.ts'
 import type { JoinToken } from '../../src/tokens/join-token.ts'
@@ -52,6 +52,6 @@ export async function startStubServer (
 
 /** Returns the decoded response to a successful dry run with the given JSON fields. */
 export function dryRunResponse (fields: object, clockOffsetMs = 0): ApiResponse<DryRunBody> {
-  const json = { verdict: 'admit', ...fields }
-  return { status: 200, body: decodeDryRun(json), problem: decodeProblem(json), retryAfterMs: undefined, clockOffsetMs }
+  const json = JSON.stringify({ verdict: 'admit', ...fields })
+  return { status: 200, body: parseDryRun(json), problem: parseProblem(json), retryAfterMs: undefined, clockOffsetMs }
 }

@@ -10,7 +10,7 @@ import { LockkeeperError } from '../../lib/errors.ts'
 import { parseTimestamp } from '../../lib/timestamp.ts'
 import { listServers } from '../../tokens/join-token.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
-import { decodeCertificate, decodeDryRun, decodeJoin, decodeProblem } from './responses.ts'
+import { parseCertificate, parseDryRun, parseJoin, parseProblem } from './responses.ts'
 import type { CertificateBody, DryRunBody, JoinBody, ProblemBody } from './responses.ts'
 
 const MEMBERS_PATH = '/etcd/members'
@@ -66,7 +66,7 @@ export class ApiConnectionError extends LockkeeperError {
 export async function postJoin (
   token: JoinToken, params: JoinRequestBody, options: RequestOptions
 ): Promise<ApiResponse<JoinBody>> {
-  return send(token, { ...options, method: 'POST', path: MEMBERS_PATH, payload: params }, decodeJoin)
+  return send(token, { ...options, method: 'POST', path: MEMBERS_PATH, payload: params }, parseJoin)
 }
 
 /**
@@ -76,7 +76,7 @@ export async function postJoin (
 export async function postDryRun (
   token: JoinToken, params: JoinRequestBody, signal: AbortSignal
 ): Promise<ApiResponse<DryRunBody>> {
-  return send(token, { signal, method: 'POST', path: `${MEMBERS_PATH}?dryRun=true`, payload: params }, decodeDryRun)
+  return send(token, { signal, method: 'POST', path: `${MEMBERS_PATH}?dryRun=true`, payload: params }, parseDryRun)
 }
 
 /**
@@ -94,11 +94,11 @@ export async function deleteMember (token: JoinToken, memberId: string, options:
 export async function postCsr (
   credentials: JoinToken, payload: CertificateRequestBody
 ): Promise<ApiResponse<CertificateBody>> {
-  return send(credentials, { method: 'POST', path: '/certificates', payload }, decodeCertificate)
+  return send(credentials, { method: 'POST', path: '/certificates', payload }, parseCertificate)
 }
 
 /** Formats a response as `Reason: detail`. The detail is truncated and reduced to one line of printable text. */
-export function describeResponse ({ status, problem: { reason, detail = '' } }: ApiResponse): string {
+export function describeResponse ({ status, problem: { reason, title = '', detail = title } }: ApiResponse): string {
   const line = detail.replace(/[\p{Cc}\p{Cs}\s]+/gu, ' ').trim().slice(0, MAX_DETAIL_LENGTH)
   return `${reason ?? `server returned HTTP ${status}`}: ${line === '' ? 'no details' : line}`
 }
@@ -127,14 +127,14 @@ const failedAtMs = new Map<string, number>()
  * @throws ApiConnectionError if no server responds. The code is `ServerUntrusted` only if it applies to all servers.
  */
 async function send<Body> (
-  token: JoinToken, request: ApiRequest, decode: (json: unknown) => Body
+  token: JoinToken, request: ApiRequest, parse: (text: string) => Body
 ): Promise<ApiResponse<Body>> {
   const servers = listServers(token).sort((a, b) => (failedAtMs.get(a) ?? 0) - (failedAtMs.get(b) ?? 0))
   const errors = new Map<string, ApiConnectionError>()
   let errorResponse: ApiResponse<Body> | undefined
   for (const server of servers) {
     try {
-      const response = await sendTo({ ...token, server }, request, decode, servers.length > 1)
+      const response = await sendTo({ ...token, server }, request, parse, servers.length > 1)
       if (!isServerSpecific(response)) return response
       errorResponse ??= response
     } catch (error) {
@@ -160,7 +160,7 @@ function combineErrors (errors: readonly ApiConnectionError[]): ApiConnectionErr
 async function sendTo<Body> (
   { server, ca, bearer }: JoinToken,
   { method, path, payload, waitSeconds = 0, signal = AbortSignal.timeout(ATTEMPT_TIMEOUT_MS) }: ApiRequest,
-  decode: (json: unknown) => Body,
+  parse: (text: string) => Body,
   canFailOver: boolean
 ): Promise<ApiResponse<Body>> {
   const url = new URL(`${server.replace(/(?<!\/)\/+$/, '')}/v1beta1${path}`)
@@ -177,7 +177,7 @@ async function sendTo<Body> (
       idleTimeoutMs: waitSeconds * 1_000 + RESPONSE_TIMEOUT_MS,
       onSocket: socket => { monitorConnection(socket, canFailOver) }
     })
-    return toApiResponse(response, decode)
+    return toApiResponse(response, parse)
   } catch (error) {
     throw toConnectionError(error, url.host)
   }
@@ -191,25 +191,15 @@ function monitorConnection (socket: Socket, canFailOver: boolean): void {
 }
 
 function toApiResponse<Body> (
-  { status, headers, text }: HttpResponse, decode: (json: unknown) => Body
+  { status, headers, text }: HttpResponse, parse: (text: string) => Body
 ): ApiResponse<Body> {
-  const json = parseJsonObject(text)
   const serverTimeMs = parseTimestamp(headers.date)
   return {
     status,
-    body: decode(json),
-    problem: json === undefined ? { detail: text } : decodeProblem(json),
+    body: parse(text),
+    problem: parseProblem(text),
     retryAfterMs: parseRetryAfterMs(headers['retry-after']),
     clockOffsetMs: serverTimeMs === undefined ? 0 : serverTimeMs - Date.now()
-  }
-}
-
-function parseJsonObject (text: string): object | undefined {
-  try {
-    const value: unknown = JSON.parse(text)
-    return typeof value === 'object' && value !== null ? value : undefined
-  } catch {
-    return undefined // Proxies and k0s report errors as HTML or plain text.
   }
 }
 

@@ -1,74 +1,64 @@
 /**
- * Decoders for the bodies of join API responses. A response may come from a proxy, from k0s's API or from a newer
- * server, so each field is checked separately: a missing or mistyped field becomes undefined, and the rest stay usable.
+ * Parses the bodies of join API responses. A response may come from a proxy, from k0s's API or from another version of
+ * the server. So every field is optional, and unknown fields, reasons and verdicts are allowed. A body with a mistyped
+ * field counts as empty.
  */
-import * as schemas from '../../api/assets.ts'
+import { Type } from 'typebox'
+import type { Static } from 'typebox'
+import { CertificateResponse, DryRunResponse, JoinResponse, ProblemDetails, QueuePosition } from '../../api/schemas.ts'
+import { jsonParser } from '../../lib/json.ts'
 
-/** A schema type in which every field is optional and every enum accepts unknown values. */
-type Lenient<T> =
-  T extends string ? string
-    : T extends number | boolean | readonly unknown[] ? T
-    : { readonly [Key in keyof T]?: Lenient<NonNullable<T[Key]>> | undefined }
+const ProblemBody = Type.Partial(Type.Object({
+  ...Type.Pick(ProblemDetails, ['title', 'detail']).properties,
+  reason: Type.String(),
+  queue: Type.Partial(QueuePosition)
+}))
+export type ProblemBody = Static<typeof ProblemBody>
 
-export type ProblemBody = Lenient<schemas.ProblemDetails>
-export type JoinBody = Lenient<schemas.JoinResponse>
-export type DryRunBody = Lenient<schemas.DryRunResponse>
-export type CertificateBody = Lenient<schemas.CertificateResponse>
+const JoinBody = Type.Partial(Type.Object({
+  ...JoinResponse.properties,
+  ca: Type.Partial(Type.Pick(JoinResponse.properties.ca, ['cert', 'key'])),
+  role: Type.String()
+}))
+export type JoinBody = Static<typeof JoinBody>
 
-/** Decodes the fields that explain an error, or the `wait` verdict of a dry run. */
-export function decodeProblem (json: unknown): ProblemBody {
-  const problem: ProblemBody = decodeObject(schemas.ProblemDetails, json)
-  return { ...problem, detail: problem.detail ?? problem.title }
+const DryRunBody = Type.Partial(Type.Object({
+  ...DryRunResponse.properties,
+  ...ProblemBody.properties,
+  verdict: Type.String(),
+  etcd: Type.Partial(DryRunResponse.properties.etcd)
+}))
+export type DryRunBody = Static<typeof DryRunBody>
+
+const CertificateBody = Type.Partial(CertificateResponse)
+export type CertificateBody = Static<typeof CertificateBody>
+
+const parsers = {
+  problem: jsonParser(ProblemBody),
+  join: jsonParser(JoinBody),
+  dryRun: jsonParser(DryRunBody),
+  certificate: jsonParser(CertificateBody)
 }
 
-/** Decodes the response to a join request. */
-export function decodeJoin (json: unknown): JoinBody {
-  return decodeObject(schemas.JoinResponse, json)
+/** Parses the fields that explain an error, or the `wait` verdict of a dry run. */
+export function parseProblem (text: string): ProblemBody {
+  const problem = parsers.problem(text)
+  if (problem !== undefined) return problem
+  // Proxies and k0s report errors as HTML or plain text. JSON is never quoted, because it may contain keys.
+  return text.trimStart().startsWith('{') ? {} : { detail: text }
 }
 
-/** Decodes the response to a dry run. */
-export function decodeDryRun (json: unknown): DryRunBody {
-  return decodeObject(schemas.DryRunResponse, json)
+/** Parses the response to a join request. */
+export function parseJoin (text: string): JoinBody {
+  return parsers.join(text) ?? {}
 }
 
-/** Decodes the response to a certificate signing request. */
-export function decodeCertificate (json: unknown): CertificateBody {
-  return decodeObject(schemas.CertificateResponse, json)
+/** Parses the response to a dry run. */
+export function parseDryRun (text: string): DryRunBody {
+  return parsers.dryRun(text) ?? {}
 }
 
-/** The JSON Schema keywords that determine a value's type. Constraints such as `enum` and `required` are ignored. */
-interface Shape {
-  /** A list if the value can be null. */
-  readonly type?: string | readonly string[]
-  readonly items?: object
-  readonly properties?: Readonly<Record<string, object>>
-  readonly additionalProperties?: object
-}
-
-/** Returns the parts of `value` that have the type that the schema specifies. Null counts as missing. */
-function decodeValue (schema: Shape, value: unknown): unknown {
-  const type = [schema.type].flat().find(name => name !== 'null')
-  switch (type) {
-    case 'string':
-    case 'number':
-    case 'boolean':
-      return typeof value === type ? value : undefined
-    case 'integer':
-      return typeof value === 'number' ? value : undefined
-    case 'array':
-      if (!Array.isArray(value)) return undefined
-      return value.map(item => decodeValue(schema.items ?? {}, item)).filter(item => item !== undefined)
-    case 'object':
-      return typeof value === 'object' && value !== null ? decodeObject(schema, value) : undefined
-    default:
-      return undefined
-  }
-}
-
-function decodeObject ({ properties = {}, additionalProperties = {} }: Shape, json: unknown): object {
-  const fields = Object.entries(json ?? {}).map(([name, value]) => {
-    const schema = Object.hasOwn(properties, name) ? properties[name] : undefined
-    return [name, decodeValue(schema ?? additionalProperties, value)] as const
-  })
-  return Object.fromEntries(fields.filter(([, value]) => value !== undefined))
+/** Parses the response to a certificate signing request. */
+export function parseCertificate (text: string): CertificateBody {
+  return parsers.certificate(text) ?? {}
 }

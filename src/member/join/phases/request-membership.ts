@@ -85,13 +85,14 @@ function isHexId (value: string | undefined): value is string {
   return value !== undefined && memberIdFromHex(value) !== undefined
 }
 
-function parseEtcdCa ({ cert, key }: JoinBody['ca'] = {}): GrantedCas['ca'] {
-  if (cert === undefined) return undefined
-  return { cert: fromBase64(cert), key: key === undefined ? undefined : fromBase64(key) }
+function parseEtcdCa ({ cert = null, key = null }: JoinBody['ca'] = {}): GrantedCas['ca'] {
+  if (cert === null) return undefined
+  return { cert: fromBase64(cert), key: key === null ? undefined : fromBase64(key) }
 }
 
-function parseClusterCa ({ cert, key, saKey, saPub }: JoinBody['clusterCa'] = {}): GrantedCas['clusterCa'] {
-  if (cert === undefined || key === undefined || saKey === undefined || saPub === undefined) return undefined
+function parseClusterCa (encoded: JoinBody['clusterCa']): GrantedCas['clusterCa'] {
+  if (encoded === undefined) return undefined
+  const { cert, key, saKey, saPub } = encoded
   return { cert: fromBase64(cert), key: fromBase64(key), saKey: fromBase64(saKey), saPub: fromBase64(saPub) }
 }
 

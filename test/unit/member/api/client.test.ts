@@ -17,11 +17,11 @@ t.test('parses Retry-After as seconds or as a date', async t => {
   t.equal(parseRetryAfterMs(undefined), undefined)
 })
 
-t.test('drops mistyped fields and keeps the rest, including unknown enum values', async t => {
-  const etcd = { versions: 3, databaseBytes: '1', flags: { a: 1, b: '2' } }
-  const { token } = await startStubServer(t, [[200, { verdict: 'new', reason: 'New', queue: null, ca: 0, etcd }]])
+t.test('accepts the unknown fields, verdicts and reasons of a newer server', async t => {
+  const sent = { verdict: 'new', reason: 'New', added: 1, etcd: { flags: { b: '2' }, added: 1 } }
+  const { token } = await startStubServer(t, [[200, sent]])
   const { body, problem } = await postDryRun(token, PARAMS, signal)
-  t.strictSame(body, { verdict: 'new', reason: 'New', etcd: { flags: { b: '2' } } })
+  t.strictSame(body, sent)
   t.equal(problem.reason, 'New')
 })
 

@@ -1,17 +1,16 @@
 import t from 'tap'
-import { decodeDryRun, decodeJoin } from '../../../../src/member/api/responses.ts'
+import { parseDryRun, parseJoin, parseProblem } from '../../../../src/member/api/responses.ts'
 
-t.test('decodes a join response from k0s, which has null keys and no IDs', async t => {
-  const ca = { cert: 'Y2VydA==', key: null, saKey: null, saPub: null }
-  t.strictSame(decodeJoin({ ca, initialCluster: ['m1=https://m1:2380'] }),
-    { ca: { cert: 'Y2VydA==' }, initialCluster: ['m1=https://m1:2380'] })
+t.test('parses a join response from k0s, which has null keys and no IDs', async t => {
+  const body = { ca: { cert: 'Y2VydA==', key: null, saKey: null, saPub: null }, initialCluster: ['m1=https://m1:2380'] }
+  t.strictSame(parseJoin(JSON.stringify(body)), body)
 })
 
-t.test('drops unknown fields and mistyped array items', async t => {
-  const json: unknown = JSON.parse('{"new":1,"constructor":{},"__proto__":{"ca":true},"peerUrls":[["a",1],"b"]}')
-  t.strictSame(decodeDryRun(json), { peerUrls: [['a']] })
+t.test('a body that is mistyped, or is not a JSON object, counts as empty', async t => {
+  const mistyped = ['{"verdict":"admit","peerUrls":[["a",1]]}', '{"etcd":{"flags":{"a":1}}}', '{"clusterId":5}']
+  for (const text of [...mistyped, '', 'null', '1', '["a"]']) t.strictSame(parseDryRun(text), {}, text)
 })
 
-t.test('decodes a body that is not a JSON object as empty', async t => {
-  for (const json of [undefined, null, 1, ['a']]) t.strictSame(decodeJoin(json), {})
+t.test('a truncated response is not quoted, because it may contain keys', async t => {
+  t.strictSame(parseProblem('{"ca":{"key":"c2VjcmV0'), {})
 })
