@@ -15,7 +15,7 @@ if (spawnSync('promtool', ['--version']).error !== undefined) {
 }
 
 const DEPLOY_DIR = join(import.meta.dirname, '..', '..', 'deploy')
-const ALERTS_FILE = join(DEPLOY_DIR, 'prometheus', 'alerts.yml')
+const ALERTS_FILE = join(DEPLOY_DIR, 'helm', 'lockkeeper', 'files', 'alerts.yml')
 
 /** Series values use promtool's notation, in which `a+bxn` expands to a, a+b, …, a+nb. */
 type AlertCase = readonly [

@@ -41,7 +41,7 @@ t.test('the generated tables are up to date (run `npm run docs`)', async t => {
 
 t.test('the alert rules and dashboard reference only existing metrics', async t => {
   const documented = readFileSync(join(ROOT, 'docs', 'metrics.md'), 'utf8')
-  for (const file of ['prometheus/alerts.yml', 'grafana/lockkeeper.json']) {
+  for (const file of ['helm/lockkeeper/files/alerts.yml', 'grafana/lockkeeper.json']) {
     const referenced = new Set(readFileSync(join(ROOT, 'deploy', file), 'utf8').match(/lockkeeper_\w+/g))
     t.ok(referenced.size > 5)
     for (const name of referenced) t.ok(documented.includes(`\`${name.replace(/_(bucket|count|sum)$/, '')}\``), name)
@@ -83,9 +83,6 @@ t.test('every relative link leads to a file, and to a heading if it has an ancho
   t.same(links.filter(({ page, link }) => !isLinkValid(page, link)), [])
 })
 
-t.test('the Helm chart has the version and the alerts of this release', async t => {
-  const read = (path: string): string => readFileSync(join(ROOT, 'deploy', path), 'utf8')
-  t.has(parse(read('helm/lockkeeper/Chart.yaml')), { version: VERSION, appVersion: VERSION })
-  // Helm reads no file outside the chart, and npm packs no symbolic link.
-  t.equal(read('helm/lockkeeper/files/alerts.yml'), read('prometheus/alerts.yml'))
+t.test('the Helm chart has the version of this release', async t => {
+  t.has(parse(readText('deploy/helm/lockkeeper/Chart.yaml')), { version: VERSION, appVersion: VERSION })
 })
