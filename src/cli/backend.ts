@@ -5,10 +5,12 @@ import { openMemberBackend } from '../member/node/backend.ts'
 import { openAttachedBackend } from '../server/backend.ts'
 import type { Backend } from '../server/backend.ts'
 import type { Lifecycle } from '../server/context.ts'
+import { checkPodVolume } from './current-pod.ts'
 import { choosePlatform } from './platform.ts'
 
 /** Opens the backend that the server's options describe. */
 export async function openBackend (lifecycle: Lifecycle): Promise<Backend> {
+  await checkPodVolume()
   const { flags } = lifecycle
   const access = parseEtcdAccess(flags)
   const backend = access === undefined

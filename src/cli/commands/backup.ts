@@ -1,7 +1,7 @@
 import { lstat } from 'node:fs/promises'
 import { dirname, resolve } from 'node:path'
 import { Writable } from 'node:stream'
-import { Command } from 'commander'
+import type { Command } from 'commander'
 import { clusterOptions } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
 import { readK0sUnit } from '../../k0s/unit.ts'
@@ -15,6 +15,7 @@ import { formatSize } from '../../lib/size.ts'
 import { streamBackup, writeBackup } from '../../member/backup/create.ts'
 import type { BackupOptions, BackupSource, SourceState } from '../../member/backup/create.ts'
 import { withClusterAccess } from '../cluster.ts'
+import { ActionCommand } from '../command.ts'
 import { findLocalNode } from '../node.ts'
 import { jsonOption, withOptions } from '../options.ts'
 import type { JsonFlag } from '../options.ts'
@@ -39,7 +40,7 @@ type BackupReport = Pick<SourceState['manifest'], 'createdAt' | 'node' | 'cluste
 
 /** Creates the `lockkeeper backup` command. */
 export function backupCommand (): Command {
-  const command = new Command('backup')
+  const command = new ActionCommand('backup', { dropPrivileges: 'in-action' })
     .summary('save the cluster\'s data, CAs and settings to a file')
     .description('Writes a snapshot of the local member, the CAs and the cluster settings to a .tar.gz file with ' +
       'mode 0600. The file appears, or is replaced, only after it has been verified. Works without quorum. ' +

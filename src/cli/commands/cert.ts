@@ -17,6 +17,7 @@ import { certificatesOnly } from '../../pki/pem.ts'
 import { DEFAULT_CERT_TTL_MS } from '../../pki/validity.ts'
 import { withClusterAccess } from '../cluster.ts'
 import type { ClusterAccess } from '../cluster.ts'
+import { ActionCommand } from '../command.ts'
 import { jsonOption, withOptions } from '../options.ts'
 import type { JsonFlag } from '../options.ts'
 import { printResult } from '../output/result.ts'
@@ -35,7 +36,8 @@ interface IssueFlags extends ClusterFlags, JsonFlag {
 
 /** Creates the `lockkeeper cert` command and its subcommands. */
 export function certCommand (): Command {
-  const issue = new Command('issue').summary('issue a certificate for an etcd client')
+  const issue = new ActionCommand('issue', { dropPrivileges: 'in-action' })
+    .summary('issue a certificate for an etcd client')
     .description('Writes ca.crt, client.crt, client.key and etcdctl.env to a directory. Run it again to renew the ' +
       'certificate. Unless etcd\'s authentication is enabled, the certificate grants full access to the cluster, and ' +
       'it cannot be revoked.')

@@ -1,5 +1,5 @@
 import { hostname } from 'node:os'
-import { Command } from 'commander'
+import type { Command } from 'commander'
 import { clusterOptions, defragTimeoutOption } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
 import { createDefragmenter } from '../../defrag/defragmenter.ts'
@@ -11,10 +11,12 @@ import { sanitize } from '../../lib/sanitize.ts'
 import { onInterrupt } from '../../lib/signals.ts'
 import { formatSize } from '../../lib/size.ts'
 import { withCluster } from '../cluster.ts'
+import { ActionCommand } from '../command.ts'
 import { jsonOption, withOptions } from '../options.ts'
 import type { JsonFlag } from '../options.ts'
 import { formatColumns } from '../output/columns.ts'
 import { printResult } from '../output/result.ts'
+import { dropPrivilegesForNode } from '../state-owner.ts'
 
 const RUNBOOK = 'See "The database is full" in docs/runbooks.md'
 
@@ -27,7 +29,8 @@ interface DefragFlags extends ClusterFlags, JsonFlag {
 
 /** Creates the `defrag` command. */
 export function defragCommand (): Command {
-  const command = new Command('defrag').summary('shrink the database of each member, and clear a NOSPACE alarm')
+  const command = new ActionCommand('defrag', { dropPrivileges: dropPrivilegesForNode })
+    .summary('shrink the database of each member, and clear a NOSPACE alarm')
     .description('Defragments the voters one at a time, leader last, and stops if the cluster is degraded. Joiners ' +
       'wait meanwhile. Then clears a NOSPACE alarm if there is room. A member serves no requests while it is ' +
       'defragmented, so a cluster of one or two voters has an outage. On k0s, run it on each controller in turn.')

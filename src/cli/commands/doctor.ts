@@ -1,5 +1,5 @@
 import { existsSync } from 'node:fs'
-import { Command } from 'commander'
+import type { Command } from 'commander'
 import { clusterOptions } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
 import { runClusterChecks } from '../../doctor/cluster-survey.ts'
@@ -19,6 +19,7 @@ import { errorFinding } from '../../status/findings.ts'
 import type { Finding } from '../../status/findings.ts'
 import { readView, withCluster } from '../cluster.ts'
 import type { Cluster } from '../cluster.ts'
+import { ActionCommand } from '../command.ts'
 import { currentPod } from '../current-pod.ts'
 import { describeError, fileErrorRemediation } from '../errors.ts'
 import { findLocalNode } from '../node.ts'
@@ -33,7 +34,7 @@ const SEVERITY_WIDTH = 'WARNING  '.length
 
 /** Creates the `lockkeeper doctor` command. */
 export function doctorCommand (): Command {
-  const command = new Command('doctor')
+  const command = new ActionCommand('doctor', { dropPrivileges: 'in-action', redactsStdout: true, checksVolume: true })
     .summary('diagnose problems and suggest fixes')
     .description('Checks this host\'s disk, address and connections, why its etcd last failed, ' +
       'the local server, its certificates, the etcd version and flags, and every member. ' +

@@ -1,5 +1,5 @@
 /** The commands with which an operator chooses between two clusters: `lockkeeper fence` and `member unfence`. */
-import { Command } from 'commander'
+import type { Command } from 'commander'
 import { clusterOptions, memberOptions } from '../../config/options.ts'
 import type { ClusterFlags, JoinFlags } from '../../config/options.ts'
 import { hostName, listOf, path, rejectValue } from '../../config/parse.ts'
@@ -27,6 +27,7 @@ import { isAdmitted, readMemberFile } from '../../member/state/member-file.ts'
 import type { AdmittedMember } from '../../member/state/member-file.ts'
 import { readViewOrFail, withCluster } from '../cluster.ts'
 import type { Cluster } from '../cluster.ts'
+import { ActionCommand } from '../command.ts'
 import { confirm } from '../confirm.ts'
 import { selectMemberDir } from '../member-dir.ts'
 import { withOptions } from '../options.ts'
@@ -70,7 +71,7 @@ async function readStopOptions ({ host = [], caKey, assumeLost, yes }: StopFlags
 
 /** Creates the `lockkeeper fence` command. */
 export function fenceCommand (): Command {
-  const command = new Command('fence')
+  const command = new ActionCommand('fence', { dropPrivileges: 'in-action' })
     .summary('resolve a split brain: keep this cluster, and stop the other one')
     .description('Run this on a node of the cluster that you keep. Stops the members of the other cluster, even if ' +
       'they are serving, and keeps them from starting. Their data is not changed. Succeeds, and clears the alert, ' +
@@ -200,7 +201,7 @@ async function locateTarget (
 
 /** Creates the `member unfence` subcommand. */
 export function unfenceCommand (): Command {
-  const command = new Command('unfence')
+  const command = new ActionCommand('unfence', { dropPrivileges: 'in-action' })
     .summary('undo a restore: stop the cluster that replaced this one, and let the local member start again')
     .description('Fences the cluster that replaced this member\'s own, as `lockkeeper fence` does, and then lifts ' +
       'the fence on this host. Run it on every host of the fenced cluster, or in any one of its pods. Fencing ' +

@@ -1,13 +1,14 @@
-import { Command } from 'commander'
+import type { Command } from 'commander'
 import { guardStart, readPendingStart } from '../../guard/guard.ts'
 import { formatRefusal } from '../../guard/refusals.ts'
 import { GUARD_DIR } from '../../k0s/record.ts'
 import { ERROR_PREFIX } from '../../lib/errors.ts'
 import { sanitizeLines } from '../../lib/sanitize.ts'
+import { ActionCommand } from '../command.ts'
 
 /** Creates the command that deploy/systemd/k0s-guard.conf runs. */
 export function guardCommand (): Command {
-  return new Command('guard')
+  return new ActionCommand('guard', { dropPrivileges: 'never' })
     .summary('decide whether k0s may start; run by its systemd unit')
     .description('Keeps a k0s controller from creating a second cluster. `lockkeeper install server --k0s` makes ' +
       'systemd run this before each start of k0s. Renames the leftovers of an unfinished join, and prints "allow" or ' +

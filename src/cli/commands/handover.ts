@@ -1,12 +1,14 @@
-import { Command } from 'commander'
+import type { Command } from 'commander'
 import { path } from '../../config/parse.ts'
 import { handOverLeadership } from '../../member/etcd/handover.ts'
 import { MemberDir } from '../../member/state/directory.ts'
+import { ActionCommand } from '../command.ts'
 import { createProgressPrinter } from '../output/progress.ts'
+import { dropPrivilegesForNode } from '../state-owner.ts'
 
 /** Creates the `handover` subcommand, which etcd.service runs before it stops etcd. */
 export function handoverCommand (): Command {
-  return new Command('handover')
+  return new ActionCommand('handover', { dropPrivileges: dropPrivilegesForNode })
     .summary('transfer leadership away from the local member, before it is stopped')
     .description('For service managers that start etcd from the file that `lockkeeper join --etcd-env-file` writes. ' +
       'Run it before stopping etcd. If the member is the leader, transfers leadership to a voter that is caught up. ' +

@@ -1,12 +1,14 @@
-import { Command } from 'commander'
+import type { Command } from 'commander'
 import { dataDirOption } from '../../config/options.ts'
 import { LockkeeperError } from '../../lib/errors.ts'
 import { checkServerReady } from '../../server/health.ts'
+import { ActionCommand } from '../command.ts'
 import { withOptions } from '../options.ts'
+import { dropPrivilegesForNode } from '../state-owner.ts'
 
 /** Creates the `lockkeeper health` command. */
 export function healthCommand (): Command {
-  const command = new Command('health')
+  const command = new ActionCommand('health', { dropPrivileges: dropPrivilegesForNode })
     .summary('check whether the local server is ready')
     .description('Queries the readiness endpoint of the local server. Exits with status 1 unless the server ' +
       'can reach etcd and etcd has quorum. Intended for container health checks and scripts; ' +

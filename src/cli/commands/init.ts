@@ -1,4 +1,4 @@
-import { Command } from 'commander'
+import type { Command } from 'commander'
 import { initOptions } from '../../config/options.ts'
 import type { InitFlags } from '../../config/options.ts'
 import * as durable from '../../lib/durable.ts'
@@ -13,12 +13,14 @@ import type { Remedies } from '../../member/remedies.ts'
 import { serverMemberDir } from '../../member/state/discovery.ts'
 import { readMemberFile } from '../../member/state/member-file.ts'
 import { processPlatform } from '../../platforms/process/platform.ts'
+import { ActionCommand } from '../command.ts'
 import { currentPod } from '../current-pod.ts'
 import { listTrailingArgs, parseOperands } from '../operands.ts'
 import { jsonOption, withOptions } from '../options.ts'
 import type { JsonFlag } from '../options.ts'
 import { printResult } from '../output/result.ts'
 import { remediesFor } from '../platform.ts'
+import { dropPrivilegesForServer } from '../server-owner.ts'
 
 /** What `init --json` prints. */
 export interface InitOutput {
@@ -35,7 +37,7 @@ export interface InitOutput {
 
 /** Creates the `init` command. */
 export function initCommand (): Command {
-  const command = new Command('init')
+  const command = new ActionCommand('init', { dropPrivileges: dropPrivilegesForServer })
     .summary('create a new cluster with this node as its first member, and exit')
     .description('Creates the CAs, the settings and the first member\'s data of a new cluster, and exits. ' +
       '`lockkeeper run` then starts the node. Changes nothing if this node already has its member. ' +

@@ -23,6 +23,7 @@ import { INHERITED_FD, receiveInput } from '../../platforms/systemd/steps/subcom
 import type { ServiceRole } from '../../platforms/systemd/units.ts'
 import { stageRestore } from '../../restore/stage.ts'
 import type { RestoreSpec } from '../../restore/stage.ts'
+import { ActionCommand } from '../command.ts'
 import { setOptionIfUnset } from '../config-file.ts'
 import { addInstallerOptions, runInstaller } from '../installer.ts'
 import type { InstallerFlags } from '../installer.ts'
@@ -61,7 +62,8 @@ export function installCommand (): Command {
 }
 
 function createSubcommand (role: ServiceRole, defaultDir: string, defaultTimeout: string): Command {
-  return addInstallerOptions(new Command(role), defaultTimeout)
+  const command = new ActionCommand(role, { dropPrivileges: 'never', redactsStdout: true, resolvesOptions: true })
+  return addInstallerOptions(command, defaultTimeout)
     .option('--data-dir <dir>', `store the data in this directory, and make ${defaultDir} a symlink to it`, path)
     .option('--bin-dir <dir>', 'directory for programs (default: that of the last install, or /usr/local/bin, or ' +
     '/opt/bin if that is read-only)', path)
@@ -183,7 +185,7 @@ export async function readMemberServerOptions (): Promise<ServerRequest | undefi
 
 /** Creates the command that `install member --init` runs as the service's user. It reads its input from stdin. */
 function bootstrapCommand (): Command {
-  return new Command('bootstrap')
+  return new ActionCommand('bootstrap', { dropPrivileges: 'never', redactsStdout: true })
     .summary('create the first member\'s data')
     .action(async () => {
       const { input, signal } = await receiveInput()
@@ -193,7 +195,7 @@ function bootstrapCommand (): Command {
 
 /** Creates the command that `restore` runs as the service's user. It reads its input from stdin. */
 function stageRestoreCommand (): Command {
-  return new Command('stage-restore')
+  return new ActionCommand('stage-restore', { dropPrivileges: 'never', redactsStdout: true })
     .summary('create the restored member\'s data')
     .action(async () => {
       const { input, ...context } = await receiveInput()

@@ -1,5 +1,5 @@
 import { statSync } from 'node:fs'
-import { Command } from 'commander'
+import type { Command } from 'commander'
 import { joinOptions, membersDir } from '../../config/options.ts'
 import type { JoinFlags } from '../../config/options.ts'
 import { droppedUser, isRoot } from '../../lib/privileges.ts'
@@ -9,6 +9,7 @@ import type { JoinEventListener } from '../../member/events.ts'
 import { joinCluster } from '../../member/join/join.ts'
 import { listLocalMembers } from '../../member/state/discovery.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
+import { ActionCommand } from '../command.ts'
 import { dropPrivilegesForMember } from '../member-dir.ts'
 import { parseOperands, readJoinToken } from '../operands.ts'
 import type { Operands } from '../operands.ts'
@@ -18,7 +19,7 @@ import { chooseJoinPlatform } from '../platform.ts'
 
 /** Creates the `join` command. */
 export function joinCommand (): Command {
-  const command = new Command('join')
+  const command = new ActionCommand('join', { dropPrivileges: 'in-action', redactsStdout: true })
     .summary('join an existing cluster, and run only an etcd member')
     .description('Requests a membership from the join server, waits to be admitted, and runs etcd as a member of the ' +
       'existing cluster. This command never bootstraps a cluster. ' +

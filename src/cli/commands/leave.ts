@@ -1,10 +1,11 @@
-import { Command } from 'commander'
+import type { Command } from 'commander'
 import { memberOptions, removalTimeoutOption } from '../../config/options.ts'
 import type { JoinFlags } from '../../config/options.ts'
 import { LockkeeperError, RefusedError } from '../../lib/errors.ts'
 import { sanitize } from '../../lib/sanitize.ts'
 import type { JoinErrorCode } from '../../member/errors.ts'
 import { leaveCluster } from '../../member/join/leave.ts'
+import { ActionCommand } from '../command.ts'
 import { selectMemberDir } from '../member-dir.ts'
 import { withOptions } from '../options.ts'
 import { choosePlatform } from '../platform.ts'
@@ -13,7 +14,7 @@ type LeaveFlags = Pick<JoinFlags, 'name' | 'dataDir' | 'timeout'>
 
 /** Creates the `leave` command. */
 export function leaveCommand (): Command {
-  const command = new Command('leave')
+  const command = new ActionCommand('leave', { dropPrivileges: 'in-action' })
     .summary('remove this host\'s member from its cluster')
     .description('Permanently removes this host\'s member from its cluster, provided that the remaining voters keep ' +
       'quorum. etcd then stops, and its data stays on disk. ' +

@@ -1,4 +1,4 @@
-import { Command } from 'commander'
+import type { Command } from 'commander'
 import { removeMember } from '../../admission/removal.ts'
 import { displayName } from '../../admission/rules/quorum.ts'
 import type { ClusterView, ObservedMember } from '../../admission/rules/types.ts'
@@ -10,11 +10,13 @@ import { sanitize } from '../../lib/sanitize.ts'
 import { formatFailureTolerance, reportMembers } from '../../status/report.ts'
 import { readViewOrFail, withCluster } from '../cluster.ts'
 import type { Cluster } from '../cluster.ts'
+import { ActionCommand } from '../command.ts'
 import { confirm } from '../confirm.ts'
 import { jsonOption, withOptions } from '../options.ts'
 import type { JsonFlag } from '../options.ts'
 import { formatMemberTable } from '../output/members.ts'
 import { printResult } from '../output/result.ts'
+import { dropPrivilegesForNode } from '../state-owner.ts'
 
 interface RemoveFlags extends ClusterFlags {
   readonly yes?: true
@@ -24,7 +26,8 @@ interface RemoveFlags extends ClusterFlags {
 
 /** Creates the `member list` subcommand. */
 export function listMembersCommand (): Command {
-  const command = new Command('list').summary('list the members of the cluster')
+  const command = new ActionCommand('list', { dropPrivileges: dropPrivilegesForNode })
+    .summary('list the members of the cluster')
     .addOption(jsonOption())
   return withOptions(command, clusterOptions()).action(async (flags: ClusterFlags & JsonFlag) => {
     const view = await withCluster(flags, readViewOrFail)
@@ -34,7 +37,8 @@ export function listMembersCommand (): Command {
 
 /** Creates the `member remove` subcommand. */
 export function removeCommand (): Command {
-  const command = new Command('remove').summary('safely remove a member from the cluster')
+  const command = new ActionCommand('remove', { dropPrivileges: dropPrivilegesForNode })
+    .summary('safely remove a member from the cluster')
     .description('Removes a member from the cluster, provided that quorum is preserved. Waits for any join in ' +
       'progress, and transfers leadership if necessary. The member\'s data is not deleted. ' +
       'A member that Lockkeeper manages can also remove itself with `lockkeeper leave`.')

@@ -1,5 +1,5 @@
 import { hostname, userInfo } from 'node:os'
-import { Command } from 'commander'
+import type { Command } from 'commander'
 import type { Pause } from '../../admission/rules/types.ts'
 import { setPause } from '../../admission/state/pause.ts'
 import { clusterOptions } from '../../config/options.ts'
@@ -7,12 +7,15 @@ import type { ClusterFlags } from '../../config/options.ts'
 import { LockkeeperError } from '../../lib/errors.ts'
 import { droppedUser } from '../../lib/privileges.ts'
 import { withClusterAccess, withLongTimeouts } from '../cluster.ts'
+import { ActionCommand } from '../command.ts'
 import { confirm } from '../confirm.ts'
 import { withOptions } from '../options.ts'
+import { dropPrivilegesForNode } from '../state-owner.ts'
 
 /** Creates the `lockkeeper pause` command. */
 export function pauseCommand (): Command {
-  const command = new Command('pause').summary('pause admission of new members')
+  const command = new ActionCommand('pause', { dropPrivileges: dropPrivilegesForNode })
+    .summary('pause admission of new members')
     .description('Pauses admission on all servers until you run `lockkeeper resume`, for example during an ' +
       'upgrade or a backup. A join that is already in progress completes; all other joiners wait. ' +
       'Dead-member cleanup is suspended too.')
@@ -30,7 +33,8 @@ export function pauseCommand (): Command {
 
 /** Creates the `lockkeeper resume` command. */
 export function resumeCommand (): Command {
-  const command = new Command('resume').summary('resume admission of new members')
+  const command = new ActionCommand('resume', { dropPrivileges: dropPrivilegesForNode })
+    .summary('resume admission of new members')
     .action(async (flags: ClusterFlags) => {
       await savePause(flags, undefined)
       process.stdout.write('admission resumed\n')

@@ -1,4 +1,4 @@
-import { Command } from 'commander'
+import type { Command } from 'commander'
 import { memberOptions } from '../../config/options.ts'
 import type { JoinFlags } from '../../config/options.ts'
 import { path } from '../../config/parse.ts'
@@ -15,6 +15,7 @@ import { isActive, readMemberFile } from '../../member/state/member-file.ts'
 import type { ActiveMember } from '../../member/state/member-file.ts'
 import { requestSync } from '../../member/sync/sync.ts'
 import { isRenewalOverdue, readValidity } from '../../pki/validity.ts'
+import { ActionCommand } from '../command.ts'
 import { selectMemberDir } from '../member-dir.ts'
 import { jsonOption, withOptions } from '../options.ts'
 import type { JsonFlag } from '../options.ts'
@@ -27,7 +28,8 @@ interface RenewFlags extends Pick<JoinFlags, 'name' | 'dataDir'>, JsonFlag {
 
 /** Creates the `renew-ca` subcommand. */
 export function renewCaCommand (): Command {
-  const command = new Command('renew-ca').summary('extend the lifetime of the cluster\'s CAs')
+  const command = new ActionCommand('renew-ca', { dropPrivileges: 'in-action' })
+    .summary('extend the lifetime of the cluster\'s CAs')
     .description('Renews the CAs that Lockkeeper created for ten years, or installs renewed ones from --pki-dir. ' +
       'They keep their key and subject, so all certificates stay valid. Run it on one node; the others get the CAs ' +
       'with their next sync. It restarts nothing, and prints what must restart.')

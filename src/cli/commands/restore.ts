@@ -1,9 +1,11 @@
-import { Command, Option } from 'commander'
+import { Option } from 'commander'
+import type { Command } from 'commander'
 import { joinOptions } from '../../config/options.ts'
 import { minorVersion, path } from '../../config/parse.ts'
 import { UsageError } from '../../lib/errors.ts'
 import { planRestore } from '../../restore/plan.ts'
 import type { RestoreRequest } from '../../restore/request.ts'
+import { ActionCommand } from '../command.ts'
 import { addInstallerOptions, runInstaller } from '../installer.ts'
 import type { InstallerFlags } from '../installer.ts'
 import { listTrailingArgs } from '../operands.ts'
@@ -60,7 +62,9 @@ export function restoreCommand (loadProgram: () => Promise<Command>): Command {
 }
 
 function describeCommand (): Command {
-  return new Command('restore')
+  return new ActionCommand('restore', {
+    dropPrivileges: 'in-action', redactsStdout: true, resolvesOptions: true, checksVolume: true
+  })
     .summary('start a new one-member cluster from a backup or a survivor, and fence the old one')
     .description('Restores a standalone cluster on this host, which may be a former node or a new machine. The ' +
       'members of the old cluster are fenced: they stop, and say how they can rejoin. Prints a plan and asks first. ' +

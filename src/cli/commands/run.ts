@@ -1,4 +1,4 @@
-import { Command } from 'commander'
+import type { Command } from 'commander'
 import type { FastifyBaseLogger } from 'fastify'
 import { DEV_LISTEN, runOptions } from '../../config/options.ts'
 import type { RunFlags } from '../../config/options.ts'
@@ -11,19 +11,21 @@ import { hasWal } from '../../member/storage/data-dir.ts'
 import { processPlatform } from '../../platforms/process/platform.ts'
 import { checkListenAddress } from '../../server/address.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
+import { ActionCommand } from '../command.ts'
 import { setOptionIfUnset } from '../config-file.ts'
 import { currentPod } from '../current-pod.ts'
 import { parseOperands, readJoinToken } from '../operands.ts'
 import { withOptions } from '../options.ts'
 import { buildBanner } from '../output/banner.ts'
 import { remediesFor } from '../platform.ts'
+import { dropPrivilegesForServer } from '../server-owner.ts'
 
 /** The banner should describe a working cluster, but a restarted member may be waiting for peers that are down. */
 const LEADER_TIMEOUT_MS = 10_000
 
 /** Creates the `run` command. */
 export function runNodeCommand (): Command {
-  const command = new Command('run')
+  const command = new ActionCommand('run', { dropPrivileges: dropPrivilegesForServer, checksVolume: true })
     .summary('run a whole node: an etcd member and the join API')
     .description('Runs a node of a standalone cluster without systemd. The first start needs a token to join a ' +
       'cluster, unless `lockkeeper init` has created one here; later starts need none. Runs etcd as a child process, ' +

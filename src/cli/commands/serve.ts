@@ -1,18 +1,20 @@
 import { once } from 'node:events'
-import { Command } from 'commander'
+import type { Command } from 'commander'
 import { serveOptions } from '../../config/options.ts'
 import type { ServeFlags } from '../../config/options.ts'
 import { EXIT } from '../../lib/errors.ts'
 import { onInterrupt } from '../../lib/signals.ts'
+import { ActionCommand } from '../command.ts'
 import { withOptions } from '../options.ts'
 import { buildBanner } from '../output/banner.ts'
+import { dropPrivilegesForServer } from '../server-owner.ts'
 
 /** The process exits this long after a signal, even if graceful shutdown hangs. */
 const SHUTDOWN_TIMEOUT_MS = 2_000
 
 /** Creates the `lockkeeper serve` command. */
 export function serveCommand (): Command {
-  const command = new Command('serve')
+  const command = new ActionCommand('serve', { dropPrivileges: dropPrivilegesForServer, checksVolume: true })
     .summary('run only the join API, for an etcd that is already running')
     .description('Runs the HTTPS join API for the cluster at --etcd-endpoints, for k0s, or for a member on this host ' +
       'that `lockkeeper join` or systemd runs. Never runs etcd, and never creates a cluster.')

@@ -19,12 +19,14 @@ import { syncMember } from '../../member/sync/sync.ts'
 import { omitUnsafeUrl } from '../../tokens/servers.ts'
 import { readViewOrFail, withCluster, withLongTimeouts } from '../cluster.ts'
 import type { Cluster } from '../cluster.ts'
+import { ActionCommand } from '../command.ts'
 import type { LocalNode } from '../node.ts'
 import { jsonOption, withOptions } from '../options.ts'
 import type { JsonFlag } from '../options.ts'
 import { formatColumns } from '../output/columns.ts'
 import { printResult } from '../output/result.ts'
 import { choosePlatform, remediesFor } from '../platform.ts'
+import { dropPrivilegesForNode } from '../state-owner.ts'
 
 const RESTART_NOTE = 'etcd flags take effect when a member restarts.'
 const ATTACHED_HINT = 'This applies only to members that Lockkeeper manages, once you restart them, one at a time. ' +
@@ -48,13 +50,15 @@ interface SettingReport {
 
 /** Creates the `lockkeeper settings` command and its subcommands. */
 export function settingsCommand (): Command {
-  const show = new Command('show').summary('show the cluster settings, and the members that do not use them yet')
+  const show = new ActionCommand('show', { dropPrivileges: dropPrivilegesForNode })
+    .summary('show the cluster settings, and the members that do not use them yet')
     .addOption(jsonOption())
     .action(async (flags: ClusterFlags & JsonFlag) => withCluster(flags, async cluster => {
       printResult(await reportSettings(cluster), flags, settings => formatSettingsTable(settings, cluster.node))
     }))
 
-  const set = new Command('set').summary('change cluster settings')
+  const set = new ActionCommand('set', { dropPrivileges: dropPrivilegesForNode })
+    .summary('change cluster settings')
     .description(`Changes settings for all nodes. Admission settings take effect immediately. ${RESTART_NOTE}`)
     .argument('<name=value...>', `the settings to change: ${SETTING_NAMES.join(', ')}`)
     .addHelpText('after', `
@@ -68,7 +72,8 @@ Examples:
       await withCluster(flags, async cluster => change(cluster, current => ({ ...current, ...values })))
     })
 
-  const unset = new Command('unset').summary('reset cluster settings to their defaults')
+  const unset = new ActionCommand('unset', { dropPrivileges: dropPrivilegesForNode })
+    .summary('reset cluster settings to their defaults')
     .argument('<name...>', 'the settings to reset')
     .action(async (args: readonly string[], flags: ClusterFlags) => {
       const names = new Set<string>(args.map(requireSettingName))

@@ -1,4 +1,4 @@
-import { Command } from 'commander'
+import type { Command } from 'commander'
 import { createLogUpdate } from 'log-update'
 import { readConfirmedView } from '../../admission/confirm.ts'
 import { explainStaleView } from '../../admission/rules/quorum.ts'
@@ -19,10 +19,12 @@ import { formatReplacementTime } from '../../status/replacements.ts'
 import { formatFailureTolerance, reportAdmission, reportMembers } from '../../status/report.ts'
 import { readView, withCluster } from '../cluster.ts'
 import type { Cluster } from '../cluster.ts'
+import { ActionCommand } from '../command.ts'
 import { withOptions } from '../options.ts'
 import type { JsonFlag } from '../options.ts'
 import { formatMemberTable } from '../output/members.ts'
 import { choosePlatform } from '../platform.ts'
+import { dropPrivilegesForNode } from '../state-owner.ts'
 import { withTokens } from '../token-store.ts'
 
 const WATCH_INTERVAL_MS = 500
@@ -37,7 +39,7 @@ type StatusReport = MembershipStatus & { readonly admission: AdmissionStatus }
 
 /** Creates the `lockkeeper status` command. */
 export function statusCommand (): Command {
-  const command = new Command('status')
+  const command = new ActionCommand('status', { dropPrivileges: dropPrivilegesForNode })
     .summary('show cluster membership and admission status')
     .description('Shows the members, the failure tolerance, the join in progress, the queue, and anything that ' +
       'blocks admission. Exits with status 1 unless etcd confirms that it has quorum.')

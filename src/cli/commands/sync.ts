@@ -1,4 +1,4 @@
-import { Command } from 'commander'
+import type { Command } from 'commander'
 import { memberOptions } from '../../config/options.ts'
 import type { JoinFlags } from '../../config/options.ts'
 import { formatExpiry } from '../../lib/duration.ts'
@@ -8,6 +8,7 @@ import { onInterrupt } from '../../lib/signals.ts'
 import { backUpIfDue } from '../../member/backup/schedule.ts'
 import type { Platform } from '../../member/platform.ts'
 import { syncMember, syncPeriodically } from '../../member/sync/sync.ts'
+import { ActionCommand } from '../command.ts'
 import { selectMemberDir } from '../member-dir.ts'
 import { withOptions } from '../options.ts'
 import { choosePlatform } from '../platform.ts'
@@ -19,7 +20,7 @@ interface SyncFlags extends Pick<JoinFlags, 'name' | 'dataDir'> {
 
 /** Creates the `sync` subcommand. */
 export function syncCommand (): Command {
-  const command = new Command('sync')
+  const command = new ActionCommand('sync', { dropPrivileges: 'in-action' })
     .summary('renew the local member\'s certificate if it is due, and fetch the cluster settings')
     .description('Renews the local member\'s certificate if it is due, and updates its copy of the cluster settings ' +
       'and the server list. Never restarts etcd. lockkeeper-sync.service and `lockkeeper join` do this automatically.')

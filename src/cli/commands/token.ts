@@ -11,10 +11,12 @@ import { DEFAULT_TTL, parseTokenRequest } from '../../tokens/spec.ts'
 import type { TokenRole, TokenInfo, TokenSpec } from '../../tokens/store.ts'
 import { isTokenId } from '../../tokens/token.ts'
 import { withCluster } from '../cluster.ts'
+import { ActionCommand } from '../command.ts'
 import { jsonOption, withOptions } from '../options.ts'
 import type { JsonFlag } from '../options.ts'
 import { formatColumns } from '../output/columns.ts'
 import { printResult } from '../output/result.ts'
+import { dropPrivilegesForNode } from '../state-owner.ts'
 import { withTokens } from '../token-store.ts'
 import type { TokenAccess } from '../token-store.ts'
 
@@ -69,7 +71,8 @@ function addLimitOptions (command: Command, defaultTtl: string): Command {
 }
 
 function preSharedCommand (): Command {
-  const command = new Command('pre-shared').summary('create a token for a cluster that does not exist yet')
+  const command = new ActionCommand('pre-shared', { dropPrivileges: 'never' })
+    .summary('create a token for a cluster that does not exist yet')
     .description('Creates a join token, and prints it to stdout. Needs neither root nor etcd. Creates the CAs in ' +
       '--pki-dir if there are none, and records the token there. Only a cluster that is created later ' +
       'accepts the token. Pass the directory to `init` or `install member --init`.')
@@ -86,7 +89,8 @@ Example:
 }
 
 function createCommand (): Command {
-  const command = new Command('create').summary('create a token')
+  const command = new ActionCommand('create', { dropPrivileges: dropPrivilegesForNode })
+    .summary('create a token')
     .description('Creates a token and prints it to stdout. The token cannot be displayed again.')
     .addOption(new Option('--role <role>', 'role to grant: a controller can join, a viewer can read, ' +
     'and an admin can make changes')
@@ -146,7 +150,8 @@ async function createToken (access: TokenAccess, spec: TokenSpec, format: TokenF
 }
 
 function listTokensCommand (): Command {
-  return new Command('list').summary('list tokens, without their secrets')
+  return new ActionCommand('list', { dropPrivileges: dropPrivilegesForNode })
+    .summary('list tokens, without their secrets')
     .addOption(jsonOption())
     .action(async (flags: ClusterFlags & JsonFlag) => withTokens(flags, async ({ tokens, toError }) => {
       const result = await tokens.list()
@@ -165,7 +170,8 @@ function formatTokenTable (tokens: readonly TokenInfo[]): string {
 }
 
 function revokeCommand (): Command {
-  return new Command('revoke').argument('<id...>', 'token IDs from `lockkeeper token list`, without the secret')
+  return new ActionCommand('revoke', { dropPrivileges: dropPrivilegesForNode })
+    .argument('<id...>', 'token IDs from `lockkeeper token list`, without the secret')
     .summary('revoke tokens, and evict any unstarted members they admitted')
     .action(async (args: readonly string[], flags: ClusterFlags) => withTokens(flags, async ({ tokens, toError }) => {
       // Also accept a full token or the name of its Kubernetes Secret, but never echo the secret part.

@@ -3,6 +3,7 @@ import {
   planK0sUninstall, planMemberUninstall, planNoUninstall, planPartialUninstall, planServerUninstall
 } from '../../platforms/systemd/uninstall.ts'
 import { isInstalled } from '../../platforms/systemd/units.ts'
+import { ActionCommand } from '../command.ts'
 import { addInstallerOptions, runInstaller } from '../installer.ts'
 import type { InstallerFlags } from '../installer.ts'
 import { hasAttachedServer, readServerFlags } from '../service-options.ts'
@@ -16,7 +17,7 @@ export function uninstallCommand (): Command {
 }
 
 function uninstallServerCommand (): Command {
-  return addInstallerOptions(new Command('server'), '5m')
+  return addInstallerOptions(new ActionCommand('server', { dropPrivileges: 'never', redactsStdout: true }), '5m')
     .summary('uninstall the join API')
     .description('Stops the server and removes its service. Data is not deleted. On a k0s controller, ' +
       'also removes the start guard and its record of the cluster, and restarts k0s with its built-in join API ' +
@@ -28,7 +29,7 @@ function uninstallServerCommand (): Command {
 }
 
 function uninstallMemberCommand (): Command {
-  return addInstallerOptions(new Command('member'), '5m')
+  return addInstallerOptions(new ActionCommand('member', { dropPrivileges: 'never', redactsStdout: true }), '5m')
     .summary('remove the member from its cluster and uninstall it')
     .description('Removes the member from its cluster, provided that quorum is preserved, and then removes its ' +
       'services, including the join API beside it. Data is not deleted. ' +

@@ -2,6 +2,7 @@ import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Command } from 'commander'
 import t from 'tap'
+import { ActionCommand } from '../../../src/cli/command.ts'
 import { loadProgram } from '../../../src/cli/program.ts'
 import { flattenCommands } from '../../../src/cli/run.ts'
 import { lockkeeper, temporaryDirectory } from '../../support/server.ts'
@@ -28,4 +29,15 @@ t.test('a config file may contain the options of commands that are not loaded', 
   t.match(await lockkeeper('health', '--config', config, '--data-dir', directory), { code: 1, stderr: /no server/ })
   await writeFile(config, 'tll: 5m\n')
   t.match(await lockkeeper('health', '--config', config), { code: 2, stderr: /unknown option "tll"/ })
+})
+
+t.test('every command declares when it drops root, and only the installer keeps it with a --data-dir', async t => {
+  for (const command of flattenCommands(await loadProgram()).filter(({ commands }) => commands.length === 0)) {
+    if (!(command instanceof ActionCommand)) throw new Error(`${command.name()} is not an ActionCommand`)
+    const { dropPrivileges } = command.traits
+    const dataDir = command.options.find(({ long }) => long === '--data-dir')
+    const mayKeepRoot = dataDir === undefined || command.parent?.name() === 'install'
+    t.equal(dropPrivileges === 'never', mayKeepRoot, command.name())
+    if (typeof dropPrivileges === 'function') t.ok(dataDir?.defaultValue ?? dataDir?.mandatory, 'it has a directory')
+  }
 })
