@@ -42,10 +42,13 @@ const COMMANDS: CommandLoaders = {
   defrag: async () => (await import('./commands/defrag.ts')).defragCommand()
 }
 
+/** Only service units run these, so the help does not list them. Each still has its own --help. */
+const INTERNAL_COMMANDS = ['guard', 'handover', 'recover']
+
 /** The headings in the help. Commands that are not listed here come last. */
 const HELP_GROUPS: Readonly<Record<string, readonly string[]>> = {
   'Set up a node in the foreground:': ['init', 'run', 'serve', 'join', 'leave'],
-  'Set up a node with systemd:': ['install', 'uninstall', 'guard']
+  'Set up a node with systemd:': ['install', 'uninstall']
 }
 const OTHER_COMMANDS_HEADING = 'Operate a cluster:'
 
@@ -87,6 +90,8 @@ async function addCommands (
   const all = Object.entries(loaders)
   const selected = all.filter(([candidate]) => candidate === name)
   // The help, and the suggestion for a misspelled name, need all commands.
-  for (const [, load] of selected.length > 0 ? selected : all) parent.addCommand(await load(args))
+  for (const [commandName, load] of selected.length > 0 ? selected : all) {
+    parent.addCommand(await load(args), { hidden: INTERNAL_COMMANDS.includes(commandName) })
+  }
   return parent
 }

@@ -41,3 +41,9 @@ t.test('every command declares when it drops root, and only the installer keeps 
     if (typeof dropPrivileges === 'function') t.ok(dataDir?.defaultValue ?? dataDir?.mandatory, 'it has a directory')
   }
 })
+
+t.test('the help omits the commands that only service units run', async t => {
+  const help = flattenCommands(await loadProgram()).map(command => command.helpInformation()).join('')
+  t.match(help, /^ {2}unfence /m)
+  t.notMatch(help, /^ {2}(guard|handover|recover) /m)
+})
