@@ -8,7 +8,7 @@ const ROOT = join(import.meta.dirname, '..', '..')
 /** The join API. Each layer may import only from itself and from those before it. */
 const CORE_LAYERS = [
   'src/lib/', 'src/pki/', 'src/admission/', 'src/config/', 'src/etcd/', 'src/tokens/', 'src/api/', 'src/status/',
-  'src/plugins/', 'routes/', 'src/app.ts', 'src/server/', 'src/k0s/'
+  'src/plugins/', 'routes/', 'src/app.ts', 'src/server/', 'src/k0s/', 'src/core.ts'
 ]
 /** The parts of `member/`, in the same sense. */
 const MEMBER_LAYERS = [
@@ -27,8 +27,10 @@ const files = ['src', 'routes']
   .filter(file => file.endsWith('.ts'))
 
 const imports = files.flatMap(from => {
-  const matches = readFileSync(join(ROOT, from), 'utf8').matchAll(/(?:from |import[ (])'(\.[^']*)'/g)
-  return [...matches].map(([, specifier]) => ({ from, to: join(dirname(from), specifier!) }))
+  const matches = readFileSync(join(ROOT, from), 'utf8').matchAll(/(from |import[ (])'(\.[^']*)'/g)
+  return [...matches].map(([, keyword, specifier]) => {
+    return { from, to: join(dirname(from), specifier!), isDynamic: keyword === 'import(' }
+  })
 })
 
 function layerIndex (file: string): number {
@@ -42,6 +44,17 @@ t.test('every source file belongs to a layer', async t => {
 t.test('no file imports from a higher layer', async t => {
   t.ok(imports.length > files.length, 'the scan finds imports')
   t.same(imports.filter(({ from, to }) => layerIndex(to) > layerIndex(from)), [])
+})
+
+t.test('the core, and the command that runs it, import nothing optional', async t => {
+  const loaded = new Set(['src/core.ts', 'src/cli/main.ts', 'src/cli/commands/serve.ts'])
+  // The CLI loads the other commands, and the backend for a local member, only on demand.
+  const unconditional = imports.filter(({ from, isDynamic }) => !(isDynamic && from.startsWith('src/cli/')))
+  for (const file of loaded) {
+    for (const { to } of unconditional.filter(({ from }) => from === file)) loaded.add(to)
+  }
+  t.ok(loaded.has('routes/join.ts'))
+  t.same([...loaded].filter(file => layerIndex(file) >= CORE_LAYERS.length && !file.startsWith('src/cli/')), [])
 })
 
 t.test('the admission rules depend only on each other and on lib', async t => {

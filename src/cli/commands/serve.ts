@@ -4,6 +4,8 @@ import { serveOptions } from '../../config/options.ts'
 import type { ServeFlags } from '../../config/options.ts'
 import { EXIT } from '../../lib/errors.ts'
 import { onInterrupt } from '../../lib/signals.ts'
+import type { Backend } from '../../server/backend.ts'
+import type { Lifecycle } from '../../server/context.ts'
 import { ActionCommand } from '../command.ts'
 import { withOptions } from '../options.ts'
 import { buildBanner } from '../output/banner.ts'
@@ -33,8 +35,7 @@ Examples:
 async function serve (flags: ServeFlags): Promise<void> {
   // Import lazily, so that the help and usage errors appear without first loading Fastify.
   const { createLogger } = await import('../../lib/logger.ts')
-  const { startServer } = await import('../../server/start.ts')
-  const { openBackend } = await import('../backend.ts')
+  const { startJoinApi } = await import('../../core.ts')
   const logger = createLogger(flags.logLevel, flags.logFormat)
   const shutdown = new AbortController()
   onInterrupt(signal => {
@@ -43,8 +44,8 @@ async function serve (flags: ServeFlags): Promise<void> {
   })
   const signalReceived = once(shutdown.signal, 'abort').then(() => String(shutdown.signal.reason))
 
-  const options = { flags, logger, openBackend, startupSignal: shutdown.signal }
-  const server = await startServer(options).catch((error: unknown) => {
+  const options = { flags, logger, openDefaultBackend, startupSignal: shutdown.signal }
+  const server = await startJoinApi(options).catch((error: unknown) => {
     if (!shutdown.signal.aborted) throw error
     return undefined
   })
@@ -58,4 +59,10 @@ async function serve (flags: ServeFlags): Promise<void> {
   } finally {
     await server.close()
   }
+}
+
+/** Loads the code for members only if it is needed, so that an attached server runs nothing but the core. */
+async function openDefaultBackend (lifecycle: Lifecycle): Promise<Backend> {
+  const { openLocalBackend } = await import('../local-backend.ts')
+  return openLocalBackend(lifecycle)
 }
