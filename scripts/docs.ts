@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import type { Option } from 'commander'
 import { initOptions, joinOptions, serveOptions, settingOptions } from '../src/config/options.ts'
 import { registerProtectionMetric } from '../src/k0s/monitor.ts'
+import { ERROR_CODES } from '../src/lib/error-codes.ts'
 import { REASONS } from '../src/lib/reasons.ts'
 import { registerBackupMetrics } from '../src/member/backup/metrics.ts'
 import { registerSplitBrainMetric } from '../src/member/fencing/plugin.ts'
@@ -24,8 +25,11 @@ metrics.close()
 const reasonRows = Object.entries(REASONS)
   .map(([code, { status, meaning, remediation }]) => [String(status), `\`${code}\``, meaning, remediation])
 
+const errorRows = Object.entries(ERROR_CODES).map(([code, meaning]) => [`\`${code}\``, meaning])
+
 const tables: Readonly<Record<string, () => string>> = {
   'reasons': () => formatTable(['Status', 'Reason', 'Meaning', 'Remediation'], reasonRows),
+  'error codes': () => formatTable(['Code', 'Meaning'], errorRows),
   'init options': () => formatOptions(initOptions().filter(option => !(option.name() in settingOptions()))),
   'serve options': () => formatOptions(serveOptions()),
   'join options': () => formatOptions(joinOptions()),

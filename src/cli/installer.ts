@@ -3,6 +3,7 @@ import { Option } from 'commander'
 import type { Command } from 'commander'
 import { duration } from '../config/parse.ts'
 import { formatDuration } from '../lib/duration.ts'
+import type { ErrorCode } from '../lib/error-codes.ts'
 import { LockkeeperError } from '../lib/errors.ts'
 import { formatOutput } from '../lib/sanitize.ts'
 import { onInterrupt } from '../lib/signals.ts'
@@ -50,7 +51,9 @@ export async function runInstaller (
 ): Promise<void> {
   const { dryRun = false, json = false, yes = false, timeout } = flags
   const controller = new AbortController()
-  const abort = (code: string, message: string): void => { controller.abort(new LockkeeperError(message, { code })) }
+  const abort = (code: ErrorCode, message: string): void => {
+    controller.abort(new LockkeeperError(message, { code }))
+  }
   onInterrupt(signal => { abort('Interrupted', `interrupted by ${signal}`) })
   const timer = setTimeout(() => { abort('Timeout', `timed out after ${formatDuration(timeout)}`) }, timeout)
   try {

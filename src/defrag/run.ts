@@ -2,6 +2,7 @@
 import { formatMember, voters } from '../admission/rules/quorum.ts'
 import type { ObservedMember } from '../admission/rules/types.ts'
 import { formatDuration } from '../lib/duration.ts'
+import type { ErrorCode } from '../lib/error-codes.ts'
 import { hexId } from '../lib/etcd.ts'
 import type { MemberId } from '../lib/etcd.ts'
 import { clearNoSpaceAlarm } from './alarm.ts'
@@ -35,7 +36,7 @@ export interface DefragReport {
   /** The state of the NOSPACE alarm. */
   alarm: 'none' | 'active' | 'cleared'
   /** Why the run stopped early, or left the alarm active. */
-  error?: { readonly code: string, readonly message: string }
+  error?: { readonly code: ErrorCode, readonly message: string }
 }
 
 /** Defragments the voters that this host can access, then clears a NOSPACE alarm. Failures are part of the report. */

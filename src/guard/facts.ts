@@ -17,8 +17,6 @@ import type { MemberIds } from '../member/storage/wal.ts'
 import { runSystemTool } from '../platforms/systemd/systemctl.ts'
 import type { EtcdData } from './rules.ts'
 
-/** k0s has no setting for this port. */
-
 /** How k0s is about to start. */
 export interface Launch {
   /** Undefined if k0s runs no etcd. */
@@ -108,6 +106,7 @@ async function isEvictedLearner (paths: DataPaths, joinServer: string): Promise<
   const ids = await readWalMetadata(walDir)
   // This spares a voter the requests to its peers.
   if (await isListedAsVoter(etcdDir, ids.memberId)) return false
+  // k0s has no setting for this port.
   const peerUrl = formatUrl('https', urlHost(joinServer), PEER_PORT)
   return await isVerifiablyRemoved(paths, ids, [peerUrl]) && await wasNeverPromoted(etcdDir, ids.memberId)
 }

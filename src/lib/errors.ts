@@ -1,4 +1,5 @@
 /** Error types and helpers shared by all modules. */
+import type { ErrorCode } from './error-codes.ts'
 
 /** Precedes a command's fatal error on stderr. The installer relies on it to find that error in a service's journal. */
 export const ERROR_PREFIX = 'lockkeeper: '
@@ -7,8 +8,7 @@ export const ERROR_PREFIX = 'lockkeeper: '
 export const EXIT = { success: 0, failed: 1, usage: 2, refused: 3 } as const
 
 export interface LockkeeperErrorOptions extends ErrorOptions {
-  /** A stable PascalCase identifier, such as `ClusterIdMismatch`. */
-  readonly code?: string
+  readonly code?: ErrorCode
 }
 
 /** An expected failure that the operator can resolve. Branch on `code`; the message may change between releases. */
@@ -16,7 +16,7 @@ export class LockkeeperError extends Error {
   override readonly name: string = 'LockkeeperError'
   /** The exit code of a command that fails with this error. */
   readonly exitCode: number = EXIT.failed
-  readonly code: string
+  readonly code: ErrorCode
 
   constructor (message: string, { code = 'Failed', ...options }: LockkeeperErrorOptions = {}) {
     super(message, options)
@@ -41,7 +41,7 @@ export class RefusedError extends LockkeeperError {
 }
 
 /** Returns the stable code of a caught value, or `Failed` if it has none. */
-export function errorCode (error: unknown): string {
+export function errorCode (error: unknown): ErrorCode {
   return error instanceof LockkeeperError ? error.code : 'Failed'
 }
 

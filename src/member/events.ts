@@ -1,4 +1,5 @@
 /** Progress events. They are passed to `onEvent` and printed by `join --json`. All IDs are hexadecimal. */
+import type { ErrorCode } from '../lib/error-codes.ts'
 
 /** The causes of an etcd exit that the joiner can handle. They are also the codes of `retrying` events. */
 export type ExitCause =
@@ -91,9 +92,9 @@ export type JoinEvent =
 
 export type JoinEventListener = (event: JoinEvent) => void
 
-/** The last line that `join --json` prints if it fails. The codes are listed in errors.ts. */
+/** The last line that `join --json` prints if it fails. */
 export interface JoinErrorEvent {
   readonly kind: 'error'
-  readonly code: string
+  readonly code: ErrorCode
   readonly message: string
 }

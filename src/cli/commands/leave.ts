@@ -3,7 +3,6 @@ import { memberOptions, removalTimeoutOption } from '../../config/options.ts'
 import type { JoinFlags } from '../../config/options.ts'
 import { LockkeeperError, RefusedError } from '../../lib/errors.ts'
 import { sanitize } from '../../lib/sanitize.ts'
-import type { JoinErrorCode } from '../../member/errors.ts'
 import { leaveCluster } from '../../member/join/leave.ts'
 import { ActionCommand } from '../command.ts'
 import { selectMemberDir } from '../member-dir.ts'
@@ -40,7 +39,7 @@ async function leave (flags: LeaveFlags): Promise<void> {
     case 'not-found':
       throw new LockkeeperError(`cannot leave: no member was started from ${memberDir.path}. Select a member with ` +
         '--name or --data-dir. If another tool runs it, use `lockkeeper member remove`',
-      { code: 'MemberNotFound' satisfies JoinErrorCode })
+      { code: 'MemberNotFound' })
     case 'refuse':
       throw new RefusedError(result.detail, { code: result.reason })
     case 'wait': {

@@ -11,6 +11,7 @@ import { certTtlMs, isEtcdSettingName } from '../../config/settings.ts'
 import type { Settings } from '../../config/settings.ts'
 import { parseFlags } from '../../etcd/flags.ts'
 import * as durable from '../../lib/durable.ts'
+import type { ErrorCode } from '../../lib/error-codes.ts'
 import { RefusedError } from '../../lib/errors.ts'
 import { ok } from '../../lib/etcd.ts'
 import { urlHost } from '../../lib/net.ts'
@@ -51,7 +52,7 @@ export interface BootstrapSpec {
 
 /** Bootstrapping could create a second cluster. */
 export class BootstrapRefusedError extends RefusedError {
-  constructor (code: string, message: string) {
+  constructor (code: ErrorCode, message: string) {
     super(`refusing to bootstrap: ${message}`, { code })
   }
 }

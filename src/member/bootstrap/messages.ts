@@ -1,5 +1,6 @@
 /** Words the outcomes of a request to bootstrap. */
 import type { Settings } from '../../config/settings.ts'
+import type { ErrorCode } from '../../lib/error-codes.ts'
 import { rejoinHint } from '../remedies.ts'
 import type { Remedies } from '../remedies.ts'
 import { MemberDir } from '../state/directory.ts'
@@ -14,7 +15,7 @@ interface Explanation {
 }
 
 /** Returns the error code of a refusal. `ExistingCluster` means that the cluster is known to be running. */
-export function refusalCode ({ evidence }: BootstrapRefusal<HostEvidence>): string {
+export function refusalCode ({ evidence }: BootstrapRefusal<HostEvidence>): ErrorCode {
   if (evidence.some(({ kind }) => kind === 'former-peers' || kind === 'running-server')) return 'ExistingCluster'
   return evidence.some(({ kind }) => kind === 'foreign-data') ? 'ForeignDataFound' : 'PreviousClusterFound'
 }

@@ -1,5 +1,6 @@
 /** Repeats a request to the join server until it succeeds, is refused or times out. */
 import { systemClock } from '../../lib/clock.ts'
+import { toErrorCode } from '../../lib/error-codes.ts'
 import { errorMessage, LockkeeperError, RefusedError } from '../../lib/errors.ts'
 import { backoffMs } from '../../lib/poll.ts'
 import { ApiConnectionError, describeResponse } from '../api/client.ts'
@@ -52,7 +53,9 @@ export async function pollServer<Body, Value> (
     if (attempt.done) return attempt.value
 
     const { event, retryAfterMs } = attempt
-    if (giveUpOn?.has(event.reason) === true) throw new LockkeeperError(event.detail, { code: event.reason })
+    if (giveUpOn?.has(event.reason) === true) {
+      throw new LockkeeperError(event.detail, { code: toErrorCode(event.reason, 'Failed') })
+    }
     failures = retryAfterMs === undefined ? failures + 1 : 0
     const delayMs = addJitter(retryAfterMs ?? backoffMs(failures, MAX_BACKOFF_MS))
     if (performance.now() + delayMs >= deadlineMs) {
@@ -77,7 +80,7 @@ export function throwIfRefused (response: ApiResponse): void {
       'sent to another URL. Create a token with the correct --external-url')
   }
   if (status >= 400 && status < 500 && !RETRYABLE_CLIENT_ERRORS.includes(status)) {
-    throw new RefusedError(describeResponse(response), { code: response.problem.reason ?? 'Refused' })
+    throw new RefusedError(describeResponse(response), { code: toErrorCode(response.problem.reason, 'Refused') })
   }
 }
 

@@ -35,7 +35,7 @@ export async function openLocalMember (
 }
 
 async function memberNotFoundError (platform: Platform | undefined): Promise<LockkeeperError> {
-  const options = { code: 'MemberNotFound' }
+  const options = { code: 'MemberNotFound' } as const
   if (platform === undefined) {
     return new UsageError('cannot serve: this host has no member, and `serve` runs only the join API. For an ' +
       'existing etcd, specify --etcd-endpoints or --k0s. To run a member as well, use `lockkeeper run`: with a token ' +

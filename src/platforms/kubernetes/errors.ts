@@ -3,13 +3,8 @@ import { LockkeeperError } from '../../lib/errors.ts'
 import type { PodWaitReason } from './rules.ts'
 
 export type PodErrorCode =
-  | PodWaitReason // From `decidePodStart`.
-  | 'WaitingForToken' // No member has published a join token yet.
-  | 'Restoring' // `lockkeeper restore` has stopped the member.
-  | 'ClaimMalformed' // The claim cannot be parsed.
-  | 'RolloutWaiting' // A rollout is stopping this pod, but the quorum needs its member.
-  | 'PasswordMissing' // The root password's Secret or key does not exist, or is empty.
-  | 'PasswordNotSet' // etcd did not accept the root password.
+  | PodWaitReason | 'WaitingForToken' | 'Restoring' | 'ClaimMalformed' | 'RolloutWaiting' | 'PasswordMissing'
+  | 'PasswordNotSet'
 
 /** A failure that the pod reports, and then retries. */
 export class PodError extends LockkeeperError {

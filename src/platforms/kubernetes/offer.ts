@@ -1,4 +1,5 @@
 /** Finds out whether a cluster of this release would take the pod. */
+import { toErrorCode } from '../../lib/error-codes.ts'
 import { LockkeeperError } from '../../lib/errors.ts'
 import { PEER_PORT } from '../../lib/etcd.ts'
 import { describeResponse, postDryRun } from '../../member/api/client.ts'
@@ -40,5 +41,6 @@ export async function requestOffer (context: PodContext): Promise<string> {
   const request = { node: pod.name, peerAddress, dataLost: member?.memberId, memberSecret: member?.secret }
   const response = await postDryRun(token, request, AbortSignal.any([signal, AbortSignal.timeout(OFFER_TIMEOUT_MS)]))
   if (response.status === 200 && response.body.clusterId !== undefined) return response.body.clusterId
-  throw new LockkeeperError(describeResponse(response), { code: response.problem.reason ?? 'UnexpectedResponse' })
+  const code = toErrorCode(response.problem.reason, 'UnexpectedResponse')
+  throw new LockkeeperError(describeResponse(response), { code })
 }

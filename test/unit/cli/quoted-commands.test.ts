@@ -38,7 +38,9 @@ const EXEMPT = [
   'bootstrap/messages.ts#explain', 'systemd/server.ts#summarize',
   // Only a command that has the option gets there.
   '#checkPeerCertificate', '#inspectEmptyMemberDir', '#readK0sConfig', 'config/options.ts', 'fencing/stop.ts',
-  'kubernetes-store.ts#create', 'unfence.ts'
+  'kubernetes-store.ts#create', 'unfence.ts',
+  // A command reads only the codes in these catalogs.
+  '#ERROR_CODES', '#REASONS'
 ]
 
 const program = await loadProgram()

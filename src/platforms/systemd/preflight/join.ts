@@ -4,10 +4,10 @@ import { existsSync } from 'node:fs'
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import type { ErrorCode } from '../../../lib/error-codes.ts'
 import { hasErrorCode } from '../../../lib/errors.ts'
 import { ApiConnectionError } from '../../../member/api/client.ts'
 import { JoinError, MemberUsageError } from '../../../member/errors.ts'
-import type { JoinErrorCode } from '../../../member/errors.ts'
 import { releasePreferredPorts } from '../../../member/etcd/free-port.ts'
 import type { JoinEvent } from '../../../member/events.ts'
 import { findMoveBlocker } from '../../../member/join/address-change.ts'
@@ -23,7 +23,7 @@ import { SYSTEMD_REMEDIES, systemdPlatform } from '../platform.ts'
 import type { ExistingData } from './data.ts'
 
 /** Conditions that the service waits out. Hosts that are provisioned in parallel may start before their server. */
-const TRANSIENT_CODES: readonly JoinErrorCode[] = [
+const TRANSIENT_CODES: readonly ErrorCode[] = [
   'ServerUnreachable', 'ServerUnavailable', 'UnexpectedResponse', 'JoinerUnreachable', 'PeerUnreachable',
   'PeerUnresolvable', 'LatencyTooHigh'
 ]

@@ -1,5 +1,6 @@
 import t from 'tap'
 import type { ObservedMember } from '../../../../src/admission/rules/types.ts'
+import type { ErrorCode } from '../../../../src/lib/error-codes.ts'
 import { UsageError } from '../../../../src/lib/errors.ts'
 import type { FailureKind, MemberId } from '../../../../src/lib/etcd.ts'
 import { parseExtraFlags } from '../../../../src/member/etcd/config.ts'
@@ -62,9 +63,10 @@ t.test('rejects another --name, and a --peer-url that the existing member cannot
 })
 
 t.test('reports every failed check, and keeps the code of a single failure', async t => {
-  const fail = (code: string) => (): never => { throw new UsageError(code, { code }) }
-  await t.rejects(runChecks([fail('First'), fail('Second')]), { code: 'PreflightFailed', message: /First.*Second/s })
-  await t.rejects(runChecks([() => undefined, fail('Only')]), { code: 'Only' })
+  const fail = (code: ErrorCode) => (): never => { throw new UsageError(code, { code }) }
+  await t.rejects(runChecks([fail('PortInUse'), fail('DataExists')]),
+    { code: 'PreflightFailed', message: /PortInUse.*DataExists/s })
+  await t.rejects(runChecks([() => undefined, fail('PortInUse')]), { code: 'PortInUse' })
 })
 
 t.test('warns if a restart breaks quorum, and requires consent if waiting would avoid that', async t => {
