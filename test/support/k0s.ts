@@ -17,6 +17,7 @@ import type { KubernetesOptions, TestKubernetes } from './kubernetes.ts'
 import { ensurePkiDir } from './pki-dir.ts'
 import { MEMBERS_PATH, sendRequest, startServer, temporaryDirectory } from './server.ts'
 import type { TestServer } from './server.ts'
+import { FatalError } from './until.ts'
 
 export interface K0sController {
   readonly dir: string
@@ -161,7 +162,7 @@ async function withRetries (
     try {
       return await operation()
     } catch (error) {
-      if (attempts === MAX_ATTEMPTS) throw error
+      if (error instanceof FatalError || attempts === MAX_ATTEMPTS) throw error
       await sleep(Math.min(maxDelayMs, initialDelayMs * 2 ** (attempts - 1)))
     }
   }

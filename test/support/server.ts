@@ -2,7 +2,7 @@
 import { execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdtemp, readFile, rm } from 'node:fs/promises'
-import type { IncomingHttpHeaders } from 'node:http'
+import type { IncomingHttpHeaders, IncomingMessage } from 'node:http'
 import https from 'node:https'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -15,7 +15,7 @@ import type { JoinErrorEvent, JoinEvent } from '../../src/member/events.ts'
 import { startMember } from './etcd.ts'
 import type { MemberOptions, Teardown, TestMember } from './etcd.ts'
 import { freeUrl } from './free-url.ts'
-import { until } from './until.ts'
+import { FatalError, until } from './until.ts'
 
 const ROOT = join(import.meta.dirname, '..', '..')
 
@@ -206,18 +206,23 @@ export interface HttpResponse {
   readonly text: string
 }
 
-/** Sends a request as k0s does: on a new connection, and without a Content-Type header. */
+/**
+ * Sends a request as k0s does: on a new connection, and without a Content-Type header.
+ * @throws FatalError for a 500, which is the bug in k0s #5149
+ */
 export async function sendRequest (
   url: string, options: https.RequestOptions, token?: string, body?: object
 ): Promise<HttpResponse> {
-  const headers = { accept: 'application/json', ...token === undefined ? {} : { authorization: `Bearer ${token}` } }
-  return new Promise((resolve, reject) => {
-    const request = https.request(url, { ...options, agent: false, headers }, response => {
-      resolve(readText(response).then(text => ({ status: response.statusCode ?? 0, headers: response.headers, text })))
-    })
-    request.on('error', reject)
+  const request = https.request(url, { headers: { accept: 'application/json' }, ...options, agent: false })
+  if (token !== undefined) request.setHeader('authorization', `Bearer ${token}`)
+  const response = await new Promise<IncomingMessage>((resolve, reject) => {
+    request.on('response', resolve).on('error', reject)
     request.end(body === undefined ? undefined : `${JSON.stringify(body)}\n`)
   })
+  const { statusCode: status = 0, headers } = response
+  const text = await readText(response)
+  if (status === 500) throw new FatalError(`${url} returned 500: ${text}`)
+  return { status, headers, text }
 }
 
 export interface ServerOptions {
@@ -319,16 +324,15 @@ export async function joinByPolling (
 ): Promise<TestMember> {
   const peerUrl = await freeUrl(options.tls === undefined ? 'http' : 'https')
   for (;;) {
-    // Connection errors are retried like 5xx responses, because the server may be restarting.
-    const { status, text } = await server.request('POST', MEMBERS_PATH, token, { node, peerAddress: peerUrl })
-      .catch((error: unknown) => ({ status: 0, text: String(error) }))
+    const { status, headers, text } = await server.request('POST', MEMBERS_PATH, token, { node, peerAddress: peerUrl })
     if (status === 200) {
       const { initialCluster } = JSON.parse(text) as { initialCluster: string[] }
       const member = await startMember(t, { ...options, name: node, peerUrl, initialCluster, state: 'existing' })
       await member.ready()
       return member
     }
-    if (status >= 400 && status < 500) throw new Error(`the server refused ${node}: ${text}`)
+    const mustWait = status === 503 && headers['retry-after'] !== undefined
+    if (!mustWait) throw new Error(`${node} got ${status}, instead of 200 or 503 with Retry-After: ${text}`)
     await sleep(1_000)
   }
 }

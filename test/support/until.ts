@@ -6,8 +6,12 @@ const POLL_INTERVAL_MS = 50
 /** Most conditions are met within seconds, but take several times longer on a busy machine. */
 const DEFAULT_TIMEOUT_MS = 90_000
 
+/** A failure that no helper retries, because a later success would hide a bug. */
+export class FatalError extends Error {}
+
 /**
- * Polls `check` until it returns a value other than undefined or false, and returns that value. Errors are retried.
+ * Polls `check` until it returns a value other than undefined or false, and returns that value.
+ * Errors are retried, except a FatalError.
  *
  * @param description completes the sentence "timed out waiting until ..."
  * @throws Error on timeout, with the last error from `check` as its cause
@@ -23,7 +27,10 @@ export async function until <T> (
     try {
       const value = await check()
       if (value !== undefined && value !== false) return value
-    } catch (error) { lastError = error }
+    } catch (error) {
+      if (error instanceof FatalError) throw error
+      lastError = error
+    }
     await sleep(POLL_INTERVAL_MS)
   }
   const suffix = lastError === undefined ? '' : `. Last error: ${errorMessage(lastError)}`
