@@ -1,11 +1,13 @@
-/** Follows the instructions at the top of docker-compose.yml and injects failures. Requires Docker Compose. */
-import { execFile } from 'node:child_process'
+/**
+ * Runs card.test.ts through the load balancer. Then follows the instructions at the top of docker-compose.yml, and
+ * injects failures. Requires Docker Compose.
+ */
 import { createReadStream } from 'node:fs'
 import { join } from 'node:path'
-import { promisify } from 'node:util'
 import t, { type Test } from 'tap'
 import * as tar from 'tar-stream'
 import type { MembershipStatus } from '../../src/api/schemas.ts'
+import { BALANCER_URL, compose, docker, execInService } from '../support/compose.ts'
 import { MEMBERS_PATH, sendRequest } from '../support/server.ts'
 import { until } from '../support/until.ts'
 
@@ -20,21 +22,8 @@ interface EtcdctlMember {
   readonly isLearner?: boolean
 }
 
-async function docker (args: readonly string[], env: Readonly<Record<string, string>> = {}): Promise<string> {
-  const options = { env: { ...process.env, ...env }, maxBuffer: 64 * 1024 * 1024 }
-  return (await promisify(execFile)('docker', args, options)).stdout.trim()
-}
-
-async function compose (args: readonly string[], env?: Readonly<Record<string, string>>): Promise<string> {
-  return docker(['compose', '--profile=join', ...args], env)
-}
-
-async function execInService (service: string, ...command: readonly string[]): Promise<string> {
-  return compose(['exec', '--no-TTY', service, ...command])
-}
-
 async function getViaBalancer (path: string, token: string): Promise<string> {
-  return (await sendRequest(`https://127.0.0.1:9443${path}`, { rejectUnauthorized: false }, token)).text
+  return (await sendRequest(`${BALANCER_URL}${path}`, { rejectUnauthorized: false }, token)).text
 }
 
 /** Selects image tags that are available locally, because Docker may have no registry access. */
@@ -60,7 +49,9 @@ async function listImageFiles (t: Test, image: string): Promise<Array<{ name: st
   return files
 }
 
-t.before(preferLocalImages)
+await preferLocalImages()
+process.env['TEST_DEPLOYMENT'] = 'compose'
+await import('../integration/card.test.ts')
 
 t.test('the image holds only the executable, its libraries and etcd', { timeout: 1_200_000 }, async t => {
   await compose(['build', 'lockkeeper1'])

@@ -1,0 +1,75 @@
+/** Three etcd voters and two servers, as in docker-compose.yml, but as local processes. */
+import { decodeJoinToken } from '../../src/tokens/join-token.ts'
+import type { JoinToken } from '../../src/tokens/join-token.ts'
+import { startCluster, startMember } from './etcd.ts'
+import type { Teardown } from './etcd.ts'
+import { freeUrl } from './free-url.ts'
+import { createRawClient } from './raw-client.ts'
+import type { RawClient } from './raw-client.ts'
+import { createJoinToken, sendRequest, startServer } from './server.ts'
+import type { HttpResponse } from './server.ts'
+
+export interface Controller {
+  readonly node: string
+  readonly peerAddress: string
+}
+
+export interface Deployment {
+  /** A client of the first voter, which never stops. */
+  readonly etcd: RawClient
+  /** A controller token. */
+  readonly token: string
+  /** Sends a request to the next server in turn, and verifies its certificate. See {@link sendTo}. */
+  readonly request: (path: string, token?: string, body?: object, holdSeconds?: number) => Promise<HttpResponse>
+  readonly createController: (node: string) => Promise<Controller>
+  readonly startEtcd: (controller: Controller, initialCluster: readonly string[]) => Promise<unknown>
+  readonly killVoter: (ordinal: 2 | 3) => Promise<unknown>
+  readonly restartVoters: () => Promise<unknown>
+  readonly killServers: () => Promise<unknown>
+  readonly restartServers: () => Promise<unknown>
+}
+
+export interface DeploymentOptions {
+  readonly maxMembers: number
+}
+
+/** Starts the processes, which are stopped at teardown. */
+export async function startProcesses (t: Teardown, { maxMembers }: DeploymentOptions): Promise<Deployment> {
+  const { first, members, endpoints } = await startCluster(t, { size: 3 })
+  const flags = [`--etcd-endpoints=${endpoints.join(',')}`, `--max-members=${maxMembers}`]
+  let servers = await Promise.all([startServer(t, { flags }), startServer(t, { flags })])
+  const tokens = await Promise.all(servers.map(async server => requireJoinToken(await createJoinToken(server))))
+  const restart = async (index: 0 | 1) => startServer(t, { ...servers[index], flags })
+  let requestCount = 0
+  return {
+    etcd: createRawClient(t, first.clientUrl),
+    token: tokens[0]!.bearer,
+    request: async (...args) => sendTo(tokens[requestCount++ % tokens.length]!, ...args),
+    createController: async node => ({ node, peerAddress: await freeUrl() }),
+    startEtcd: async ({ node, peerAddress }, initialCluster) =>
+      startMember(t, { name: node, peerUrl: peerAddress, initialCluster, state: 'existing' }),
+    killVoter: async ordinal => members[ordinal - 1]!.kill9(),
+    async restartVoters () {
+      for (const member of members.slice(1)) member.restart()
+    },
+    killServers: async () => Promise.all(servers.map(async server => server.stop('SIGKILL'))),
+    async restartServers () {
+      servers = await Promise.all([restart(0), restart(1)])
+    }
+  }
+}
+
+/** Decodes a join token, or throws. */
+export function requireJoinToken (text: string): JoinToken {
+  const decoded = decodeJoinToken(text)
+  if (!decoded.ok) throw new Error(decoded.message)
+  return decoded.token
+}
+
+/** Sends a GET, or a POST if there is a body. An error has the form that k0s receives: `Reason: detail`. */
+export async function sendTo (
+  { server, ca }: Pick<JoinToken, 'server' | 'ca'>, path: string, token?: string, body?: object, holdSeconds = 0
+): Promise<HttpResponse> {
+  const headers = { accept: 'application/json', prefer: `wait=${holdSeconds}` }
+  return sendRequest(server + path, { method: body === undefined ? 'GET' : 'POST', headers, ca }, token, body)
+}
