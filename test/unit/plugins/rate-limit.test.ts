@@ -1,6 +1,9 @@
+import type { FastifyInstance, FastifyPluginAsync, InjectOptions } from 'fastify'
 import t from 'tap'
+import { fenceRoutes } from '../../../src/member/fencing/plugin.ts'
+import type { FenceRoutesOptions } from '../../../src/member/fencing/plugin.ts'
 import { createTestApp } from '../../support/app.ts'
-import { buildJoinRequest, UNKNOWN_TOKEN } from '../../support/requests.ts'
+import { buildJoinRequest, fakeSecret, sendJoin, UNKNOWN_TOKEN } from '../../support/requests.ts'
 
 t.test('limits invalid tokens by address without affecting valid tokens', async t => {
   const { app, authorize } = await createTestApp(t)
@@ -15,4 +18,82 @@ t.test('limits invalid tokens by address without affecting valid tokens', async 
   t.match(limited, { statusCode: 429, headers: { 'retry-after': /^\d+$/ } })
   t.equal((await app.inject(buildJoinRequest('n', headers))).statusCode, 200)
   t.equal((await app.inject({ url: '/v1beta1/ca' })).statusCode, 401, 'requests without a token are not limited')
+})
+
+/** Sends requests one after another while the limiter's clock stands still, and counts each status. */
+async function countStatuses (
+  app: FastifyInstance, count: number, build: (index: number) => InjectOptions
+): Promise<Record<number, number>> {
+  const { now } = Date
+  const frozenMs = now()
+  Date.now = () => frozenMs
+  try {
+    const counts: Record<number, number> = {}
+    for (let index = 0; index < count; index++) {
+      const { statusCode } = await app.inject(build(index))
+      counts[statusCode] = (counts[statusCode] ?? 0) + 1
+    }
+    return counts
+  } finally {
+    Date.now = now
+  }
+}
+
+t.test('limits the public routes by address, but never the probes', async t => {
+  const fencer: FenceRoutesOptions['fencer'] = {
+    report: async () => ({ notices: [] }),
+    receiveNotice: async () => 'undecided',
+    receiveOrder: async () => ({ outcome: 'undecided' })
+  }
+  const plugin: FastifyPluginAsync = async app => { await app.register(fenceRoutes, { fencer }) }
+  const { app } = await createTestApp(t, {}, { plugins: [plugin] })
+  for (const [method, url, max] of [
+    ['GET', '/', 120], ['GET', '/docs', 120], ['GET', '/v1beta1/fences', 200], ['POST', '/v1beta1/fences', 200],
+    ['POST', '/v1beta1/fences/orders', 200]
+  ] as const) {
+    const forge = (index: number): InjectOptions => ({ method, url, headers: { 'x-forwarded-for': `10.0.0.${index}` } })
+    t.has(await countStatuses(app, max + 1, forge), { 429: 1 }, `${method} ${url}`)
+    t.not((await app.inject({ method, url, remoteAddress: '192.0.2.1' })).statusCode, 429, 'from another address')
+  }
+  t.same(await countStatuses(app, 201, () => ({ url: '/livez', headers: UNKNOWN_TOKEN })), { 200: 201 })
+})
+
+t.test('a public route must declare its limit', async t => {
+  const plugin: FastifyPluginAsync = async app => { app.get('/new', { config: { roles: 'public' } }, async () => '') }
+  await t.rejects(createTestApp(t, {}, { plugins: [plugin] }), /does not declare config\.rateLimit/)
+})
+
+t.test('limits the routes that use a CA key by token', async t => {
+  const { app, authorize } = await createTestApp(t)
+  const { memberId } = await sendJoin(app, 'a', await authorize(), { memberSecret: fakeSecret('a') })
+  for (const [url, headers] of [
+    ['/v1beta1/certificates', { authorization: `Bearer ${memberId}.${fakeSecret('a')}` }],
+    ['/v1beta1/tokens', await authorize({ role: 'admin' })],
+    ['/v1beta1/tokens', await authorize({ role: 'admin' })]
+  ] as const) {
+    t.same(await countStatuses(app, 121, () => ({ method: 'POST', url, headers })), { 400: 120, 429: 1 }, url)
+  }
+})
+
+t.test('limits the connections that one token can cause to one host', async t => {
+  const { app, authorize } = await createTestApp(t)
+  const headers = await authorize()
+  const dryRun = (peerAddress: string, token = headers): InjectOptions =>
+    ({ ...buildJoinRequest('a', token, { peerAddress }), query: { dryRun: 'true' } })
+  t.same(await countStatuses(app, 201, index => dryRun(`https://target:${index + 1}`)), { 200: 200, 429: 1 })
+  t.equal((await app.inject(dryRun('https://target:1', await authorize()))).statusCode, 200, 'with another token')
+
+  await sendJoin(app, 'pending', headers)
+  const withChallenge = buildJoinRequest('a', headers, { challenge: 'key' })
+  t.same(await countStatuses(app, 201, () => withChallenge), { 503: 200, 429: 1 })
+})
+
+t.test('does not limit 1,000 joiners that poll with one token from one address', async t => {
+  const { app, authorize } = await createTestApp(t)
+  const headers = await authorize()
+  await sendJoin(app, 'pending', headers)
+  const poll = (index: number): InjectOptions => buildJoinRequest(`n${index}`, headers, { challenge: 'key' })
+  t.same(await countStatuses(app, 1_000, index => ({ ...poll(index), query: { dryRun: 'true' } })), { 200: 1_000 })
+  t.same(await countStatuses(app, 1_000, poll), { 503: 1_000 })
+  t.same(await countStatuses(app, 201, () => buildJoinRequest('k0s', headers)), { 503: 201 })
 })
