@@ -1,10 +1,10 @@
 /** Findings about the fence of the local member, and about the notices and service records that concern it. */
+import type { FenceNotice } from '../member/api/fence-schemas.ts'
 import { pollPeers } from '../member/fencing/fence.ts'
 import { readFence, readServedAtMs, readServiceTimesMs } from '../member/fencing/files.ts'
 import { describeLateWrites, describeNotice } from '../member/fencing/messages.ts'
 import { findLatest, isInFuture, issueTimeMs, listServingSuccessors } from '../member/fencing/rules.ts'
 import type { Fence } from '../member/fencing/rules.ts'
-import type { FenceNotice } from '../member/fencing/schemas.ts'
 import type { MemberDir } from '../member/state/directory.ts'
 import type { AdmittedMember } from '../member/state/member-file.ts'
 import { errorFinding, warningFinding } from '../status/findings.ts'

@@ -4,7 +4,7 @@
  */
 import type { ClusterView } from '../admission/rules/types.ts'
 import type { AbsenceAdvisor, Finding } from '../status/findings.ts'
-import type { FenceNotice } from './fencing/schemas.ts'
+import type { FenceNotice } from './api/fence-schemas.ts'
 import type { Remedies } from './remedies.ts'
 import type { MemberDir } from './state/directory.ts'
 import type { AdmittedMember } from './state/member-file.ts'

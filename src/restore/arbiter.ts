@@ -1,6 +1,6 @@
 /** Who decides between competing restores. Hosts look for rivals. A platform with shared state can choose instead. */
+import type { FenceNotice } from '../member/api/fence-schemas.ts'
 import type { RestoreRecord } from '../member/fencing/restore-record.ts'
-import type { FenceNotice } from '../member/fencing/schemas.ts'
 import { verifyStep } from '../member/plan/transaction.ts'
 import type { Step, Transaction } from '../member/plan/transaction.ts'
 import { NO_ARBITER_FACTS } from './rules.ts'

@@ -7,8 +7,8 @@
  */
 import { filterSettings } from '../config/settings.ts'
 import type { Settings } from '../config/settings.ts'
+import type { FenceNotice } from '../member/api/fence-schemas.ts'
 import { issueTimeMs } from '../member/fencing/rules.ts'
-import type { FenceNotice } from '../member/fencing/schemas.ts'
 import { isSameCa } from '../pki/authority.ts'
 import type { SurveyedCluster } from './survey.ts'
 

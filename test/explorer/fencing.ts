@@ -1,9 +1,9 @@
 /** Models the wiring in src/member/fencing/, and `--rejoin`. */
+import type { FenceNotice } from '../../src/member/api/fence-schemas.ts'
 import {
   followNotices, latestPastMs, listIssueTimesMs, MIN_SERVING_MS, timeAfter
 } from '../../src/member/fencing/rules.ts'
 import type { QuorumHistory } from '../../src/member/fencing/rules.ts'
-import type { FenceNotice } from '../../src/member/fencing/schemas.ts'
 import { closeClaim, listNotices } from '../../src/platforms/kubernetes/rules.ts'
 import type { Rules } from './rules.ts'
 import {

@@ -1,5 +1,5 @@
 /** Models src/restore/survey.ts: what a restore can find out from the node on which it runs. */
-import type { FenceNotice } from '../../src/member/fencing/schemas.ts'
+import type { FenceNotice } from '../../src/member/api/fence-schemas.ts'
 import { findSupersedingNotice, listNotices } from '../../src/platforms/kubernetes/rules.ts'
 import type { SurveyedCluster } from '../../src/restore/survey.ts'
 import { reportNotices } from './fencing.ts'

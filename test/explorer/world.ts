@@ -3,9 +3,9 @@
  *
  * Time is a rank: it advances only when a command issues notices, because the rules only compare times with those.
  */
+import type { FenceNotice } from '../../src/member/api/fence-schemas.ts'
 import { latestPastMs, MAX_CLOCK_SKEW_MS, NEVER } from '../../src/member/fencing/rules.ts'
 import type { Fence } from '../../src/member/fencing/rules.ts'
-import type { FenceNotice } from '../../src/member/fencing/schemas.ts'
 import type { Claim } from '../../src/platforms/kubernetes/claim.ts'
 
 const START_MS = 1_000_000

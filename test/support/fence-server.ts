@@ -2,7 +2,7 @@
 import { once } from 'node:events'
 import { createServer } from 'node:https'
 import type { AddressInfo } from 'node:net'
-import type { FenceReport } from '../../src/member/fencing/schemas.ts'
+import type { FenceReport } from '../../src/member/api/fence-schemas.ts'
 import { writeClusterCache } from '../../src/member/state/cluster-cache.ts'
 import type { MemberDir } from '../../src/member/state/directory.ts'
 import { createCa } from '../../src/pki/certificates.ts'

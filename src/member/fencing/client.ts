@@ -5,12 +5,12 @@
 import { requestUnverified } from '../../api/http.ts'
 import type { HttpResponse } from '../../api/http.ts'
 import { HEX_ID, jsonParser, STRING, TEXT, TEXTS } from '../../lib/json.ts'
+import type { FenceNotice, FenceReceipt, FenceReport } from '../api/fence-schemas.ts'
 import { findRunningClusters, hasMajority } from '../etcd/clusters.ts'
 import type { RunningCluster } from '../etcd/clusters.ts'
 import { withPeerClient } from '../etcd/peers.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
 import { FENCE_NOTICE, isAuthenticReceipt, SERVICE_RECORD, signOrder } from './notice.ts'
-import type { FenceNotice, FenceReceipt, FenceReport } from './schemas.ts'
 
 export const FENCES_PATH = '/v1beta1/fences'
 export const ORDERS_PATH = `${FENCES_PATH}/orders`

@@ -1,6 +1,7 @@
 /** Gathers what a member and its peers know about its cluster, and applies {@link decideFence}. */
 import { formatUrl, replaceHost, urlHost, urlPort } from '../../lib/net.ts'
 import { readFileIfExists } from '../../pki/files.ts'
+import type { FenceNotice, FenceReport, ServiceRecord } from '../api/fence-schemas.ts'
 import { JoinError } from '../errors.ts'
 import { listOrigins } from '../etcd/clusters.ts'
 import type { Platform } from '../platform.ts'
@@ -20,7 +21,6 @@ import { isAuthenticNotice, isAuthenticServiceRecord } from './notice.ts'
 import type { ClusterAddresses } from './records.ts'
 import { decideFence, followNotices, isServingNow, latestPastMs, NEVER } from './rules.ts'
 import type { FenceDecision, ServingState } from './rules.ts'
-import type { FenceNotice, FenceReport, ServiceRecord } from './schemas.ts'
 
 const DEFAULT_API_PORT = 9443
 

@@ -1,6 +1,6 @@
 /** Explains a notice to an operator. These functions perform no I/O. */
+import type { FenceNotice } from '../api/fence-schemas.ts'
 import { issueTimeMs, NEVER } from './rules.ts'
-import type { FenceNotice } from './schemas.ts'
 
 /** Says which cluster superseded which, and when. */
 export function describeNotice ({ clusterId, supersededBy, peerUrl, issuedAt }: FenceNotice): string {

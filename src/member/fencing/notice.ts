@@ -2,9 +2,9 @@
 import { createPrivateKey, createPublicKey, sign, verify } from 'node:crypto'
 import type { KeyObject } from 'node:crypto'
 import { BOOLEAN, HEX_ID, TEXT } from '../../lib/json.ts'
+import type { FenceNotice, FenceOrder, FenceReceipt, FenceReport, ServiceRecord } from '../api/fence-schemas.ts'
 import { isServingNow } from './rules.ts'
 import type { FenceStatement } from './rules.ts'
-import type { FenceNotice, FenceOrder, FenceReceipt, FenceReport, ServiceRecord } from './schemas.ts'
 
 /** The `supersededBy` of a member that has yielded to a cluster that it could not identify. */
 export const UNKNOWN_CLUSTER_ID = '0'

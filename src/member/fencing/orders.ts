@@ -1,12 +1,12 @@
 /** Signs notices, and sends them or orders to another cluster. An order is never stored for later delivery. */
 import { urlHost } from '../../lib/net.ts'
+import type { FenceNotice } from '../api/fence-schemas.ts'
 import { deliverFenceNotice, deliverFenceOrder } from './client.ts'
 import type { NoticeOutcome } from './client.ts'
 import { listApiUrls } from './fence.ts'
 import { isSameKey, signNotice } from './notice.ts'
 import { signRecord } from './records.ts'
 import type { ClusterAddresses, FenceRecord } from './records.ts'
-import type { FenceNotice } from './schemas.ts'
 
 /** A cluster to fence, and the PEM key of its etcd CA. */
 export interface KeyedCluster extends ClusterAddresses {

@@ -10,6 +10,7 @@ import { unmapIPv4 } from '../../lib/net.ts'
 import { REASONS } from '../../lib/reasons.ts'
 import { Problem } from '../../plugins/problems.ts'
 import { PEER_LIMIT } from '../../plugins/rate-limit.ts'
+import { FenceNotice, FenceOrder, FenceReceipt, FenceReport } from '../api/fence-schemas.ts'
 import type { ActiveMember } from '../state/member-file.ts'
 import { readHolderUptimeMs } from '../storage/holder.ts'
 import { FENCES_PATH, httpFenceClient, NOTICE_REASONS, ORDERS_PATH } from './client.ts'
@@ -17,7 +18,6 @@ import type { NoticeOutcome } from './client.ts'
 import { Fencer } from './fencer.ts'
 import type { FencerDeps, FencingOptions } from './fencer.ts'
 import { isRestoreRunning } from './restore-record.ts'
-import { FenceNotice, FenceOrder, FenceReceipt, FenceReport } from './schemas.ts'
 
 /** Returns the plugin that runs a {@link Fencer}, and serves its routes and its metric. */
 export function createFencingPlugin (

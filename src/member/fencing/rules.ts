@@ -5,7 +5,7 @@
  * the two holds. Even then, A's members stop only while B is serving, so that a notice never stops the last cluster.
  * Only an operator's command stops a member regardless, and no command is ever stored for later.
  */
-import type { FenceNotice, ServiceRecord } from './schemas.ts'
+import type { FenceNotice, ServiceRecord } from '../api/fence-schemas.ts'
 
 /** An old majority that has just booted is not yet serving. That leaves time for a notice to reach it. */
 export const MIN_SERVING_MS = 60_000

@@ -2,6 +2,7 @@
 import { RefusedError } from '../../lib/errors.ts'
 import { urlHost } from '../../lib/net.ts'
 import { readFileIfExists } from '../../pki/files.ts'
+import type { FenceNotice } from '../api/fence-schemas.ts'
 import { listOrigins } from '../etcd/clusters.ts'
 import type { Platform, UnfenceRequest } from '../platform.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
@@ -15,7 +16,6 @@ import { prepareOrder } from './orders.ts'
 import { signRecord } from './records.ts'
 import type { ClusterAddresses, FenceRecord } from './records.ts'
 import { isInFuture, issueTimeMs, listCurrentSuccessors, timeAfter } from './rules.ts'
-import type { FenceNotice } from './schemas.ts'
 import { requireStopped, stopCluster, toPeerUrls } from './stop.ts'
 
 /** A fenced member, and the operator's command. */

@@ -4,8 +4,8 @@
  */
 import { BOOLEAN, HEX_ID, jsonParser, TEXT } from '../../lib/json.ts'
 import type { FromSchema } from '../../lib/json.ts'
+import type { FenceNotice } from '../../member/api/fence-schemas.ts'
 import { FENCE_NOTICE } from '../../member/fencing/notice.ts'
-import type { FenceNotice } from '../../member/fencing/schemas.ts'
 
 const IDLE_POD = {
   type: 'object',

@@ -5,11 +5,11 @@
  * whatever it has served. Only a later notice in its cluster's favor withdraws it.
  */
 import { urlHost } from '../../lib/net.ts'
+import type { FenceNotice } from '../../member/api/fence-schemas.ts'
 import { decideBootstrap } from '../../member/bootstrap/rules.ts'
 import type { ReleaseEvidence } from '../../member/bootstrap/rules.ts'
 import { findLatest, issueTimeMs, lastIssueTimeMs } from '../../member/fencing/rules.ts'
 import type { Fence } from '../../member/fencing/rules.ts'
-import type { FenceNotice } from '../../member/fencing/schemas.ts'
 import type { Claim, ClosedClaim, IdlePod, OpenClaim } from './claim.ts'
 import { isSurplus, listPodNames } from './pod.ts'
 import type { Pod } from './pod.ts'

@@ -1,10 +1,10 @@
 /** Tests how two clusters with the same data become one again. Requires root, systemd, iproute2 and Go. */
 import assert from 'node:assert/strict'
 import t from 'tap'
+import type { FenceNotice, FenceReport } from '../../../src/member/api/fence-schemas.ts'
 import { FENCES_PATH, ORDERS_PATH } from '../../../src/member/fencing/client.ts'
 import { signOrder } from '../../../src/member/fencing/notice.ts'
 import { issueTimeMs, MIN_SERVING_MS } from '../../../src/member/fencing/rules.ts'
-import type { FenceNotice, FenceReport } from '../../../src/member/fencing/schemas.ts'
 import { createCa } from '../../../src/pki/certificates.ts'
 import { buildEtcdTools } from '../../support/etcd-releases.ts'
 import { buildExecutable } from '../../support/executable.ts'

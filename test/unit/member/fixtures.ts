@@ -1,8 +1,8 @@
 /** Member directories for the fencing and restore tests. */
 import { mkdir, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
+import type { FenceNotice, ServiceRecord } from '../../../src/member/api/fence-schemas.ts'
 import { signNotice, signServiceRecord } from '../../../src/member/fencing/notice.ts'
-import type { FenceNotice, ServiceRecord } from '../../../src/member/fencing/schemas.ts'
 import type { Platform } from '../../../src/member/platform.ts'
 import { storeCas } from '../../../src/member/state/certificates.ts'
 import type { MemberDir } from '../../../src/member/state/directory.ts'

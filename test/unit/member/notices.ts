@@ -1,5 +1,5 @@
 /** Notices for the table tests, whose rules never check a signature. */
-import type { FenceNotice } from '../../../src/member/fencing/schemas.ts'
+import type { FenceNotice } from '../../../src/member/api/fence-schemas.ts'
 
 /** Returns "`supersededBy` replaced `clusterId` at `atMs`". */
 export function replaced (clusterId: string, supersededBy: string, atMs: number): FenceNotice {

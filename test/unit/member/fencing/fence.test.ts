@@ -1,6 +1,7 @@
 /** How a start and a sync apply the rules. */
 import t from 'tap'
 import type { Test } from 'tap'
+import type { FenceReport } from '../../../../src/member/api/fence-schemas.ts'
 import { pollAndEnforceFence } from '../../../../src/member/fencing/check.ts'
 import type { EtcdProbes } from '../../../../src/member/fencing/check.ts'
 import { httpFenceClient } from '../../../../src/member/fencing/client.ts'
@@ -9,7 +10,6 @@ import {
   fenceMember, liftNoticeFence, readFence, readServedAtMs, readServiceTimesMs
 } from '../../../../src/member/fencing/files.ts'
 import { NEVER } from '../../../../src/member/fencing/rules.ts'
-import type { FenceReport } from '../../../../src/member/fencing/schemas.ts'
 import { syncWithPeers } from '../../../../src/member/join/phases/resume.ts'
 import { MemberDir } from '../../../../src/member/state/directory.ts'
 import { serveReport } from '../../../support/fence-server.ts'

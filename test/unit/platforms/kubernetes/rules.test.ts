@@ -1,7 +1,7 @@
 import fc from 'fast-check'
 import t from 'tap'
+import type { FenceNotice } from '../../../../src/member/api/fence-schemas.ts'
 import type { Fence } from '../../../../src/member/fencing/rules.ts'
-import type { FenceNotice } from '../../../../src/member/fencing/schemas.ts'
 import type { Claim, ClosedClaim, IdlePod, OpenClaim } from '../../../../src/platforms/kubernetes/claim.ts'
 import {
   closeClaim, decideClaimFence, decidePodStart, decideRunningPod, findSupersedingNotice, hasSourceChanged, isOwnMember,
