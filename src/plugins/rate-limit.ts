@@ -4,7 +4,7 @@
  * Behind a TCP load balancer, all clients have the same address. So a request with a valid token counts against that
  * token, and never against its address: a flood without a token cannot lock out a joiner.
  */
-import fastifyRateLimit, { normalizeIP } from '@fastify/rate-limit'
+import fastifyRateLimit from '@fastify/rate-limit'
 import type { RateLimitOptions } from '@fastify/rate-limit'
 import type { FastifyRequest } from 'fastify'
 import fp from 'fastify-plugin'
@@ -54,11 +54,9 @@ function defineLimit (max: number, windowSeconds: number, description: string): 
   }
 }
 
+/** The plugin would group IPv6 addresses by subnet, so that any host in a cluster's subnet could silence its peers. */
 function identifyCaller (request: FastifyRequest): string {
-  if (request.caller?.kind === 'known') return `token ${request.caller.token.id}`
-  // Despite its type, the address is undefined if the client has already disconnected.
-  const address = request.ip as string | undefined
-  return `address ${normalizeIP(address ?? '')}`
+  return request.caller?.kind === 'known' ? `token ${request.caller.token.id}` : `address ${request.ip}`
 }
 
 export default fp(async app => {

@@ -147,8 +147,10 @@ async function send<Body> (
   throw combineErrors(listServers(token).flatMap(server => errors.get(server) ?? []))
 }
 
-/** A 5xx response without a reason comes from a load balancer that has no healthy backend. */
 function isServerSpecific ({ status, problem: { reason } }: ApiResponse): boolean {
+  // Each server has its own rate limits.
+  if (status === 429) return true
+  // A 5xx response without a reason comes from a load balancer that has no healthy backend.
   return status >= 500 && (reason === undefined || SERVER_SPECIFIC_REASONS.includes(reason))
 }
 

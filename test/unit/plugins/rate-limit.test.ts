@@ -51,9 +51,10 @@ t.test('limits the public routes by address, but never the probes', async t => {
     ['GET', '/', 120], ['GET', '/docs', 120], ['GET', '/v1beta1/fences', 200], ['POST', '/v1beta1/fences', 200],
     ['POST', '/v1beta1/fences/orders', 200]
   ] as const) {
-    const forge = (index: number): InjectOptions => ({ method, url, headers: { 'x-forwarded-for': `10.0.0.${index}` } })
+    const forge = (index: number): InjectOptions =>
+      ({ method, url, remoteAddress: '2001:db8::1', headers: { 'x-forwarded-for': `10.0.0.${index}` } })
     t.has(await countStatuses(app, max + 1, forge), { 429: 1 }, `${method} ${url}`)
-    t.not((await app.inject({ method, url, remoteAddress: '192.0.2.1' })).statusCode, 429, 'from another address')
+    t.not((await app.inject({ method, url, remoteAddress: '2001:db8::2' })).statusCode, 429, 'from a neighbor')
   }
   t.same(await countStatuses(app, 201, () => ({ url: '/livez', headers: UNKNOWN_TOKEN })), { 200: 201 })
 })

@@ -64,6 +64,8 @@ async function tryPeerUrl (
     const params = { node, peerAddress: url, challenge: listener.challenge }
     const signal = AbortSignal.timeout(REACHABILITY_TIMEOUT_MS * listServers(token).length)
     const { status, problem } = await postDryRun(token, params, signal)
+    // A rate limit says nothing about this address, so it must not make the joiner choose another.
+    if (status === 429) return 'server-unreachable'
     if (problem.reason === 'BadPeerAddress') return 'bad-address'
     return status === 200 && problem.reason !== 'JoinerUnreachable' ? 'reachable' : 'blocked'
   } catch {

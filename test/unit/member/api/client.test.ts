@@ -70,3 +70,9 @@ t.test('reports an untrusted server as permanent only if no other server could b
     { code: 'ServerUnreachable', message: /does not match the join token.*ECONNREFUSED/ })
   t.same(requests, [], 'the token is never sent to an untrusted server')
 })
+
+t.test('fails over from a server that rate-limits the request', async t => {
+  const { token } = await startStubServer(t, [[429, { reason: 'TooManyRequests' }]])
+  const fallback = await startStubServer(t, [[200, { verdict: 'admit' }]])
+  t.equal((await postDryRun({ ...token, fallbackServers: [fallback.token.server] }, PARAMS, signal)).status, 200)
+})

@@ -1,0 +1,23 @@
+/** A 429 says nothing about the cluster or the joiner's address. */
+import t from 'tap'
+import { parseExtraFlags } from '../../../../src/member/etcd/config.ts'
+import { findReachablePeerUrl } from '../../../../src/member/join/preflight/reachability.ts'
+import { MemberDir } from '../../../../src/member/state/directory.ts'
+import type { MemberFile } from '../../../../src/member/state/member-file.ts'
+import { checkCanRejoin } from '../../../../src/platforms/systemd/preflight/rejoin.ts'
+import { startStubServer } from '../../../support/joiner.ts'
+
+const LIMITED = [429, { reason: 'TooManyRequests' }] as const
+
+t.test('a joiner that is rate-limited keeps its preferred peer URL', async t => {
+  const { token } = await startStubServer(t, [LIMITED, [200, { verdict: 'admit' }]])
+  t.match(await findReachablePeerUrl(token, 'm2', undefined), /^https:/)
+})
+
+t.test('a rejoin that is rate-limited is refused, because the cluster may have no quorum', async t => {
+  const { token } = await startStubServer(t, [LIMITED])
+  const member = { node: 'm2', peerUrl: 'https://m2:2380' } as MemberFile
+  const context = { signal: new AbortController().signal, onEvent: () => undefined }
+  const check = checkCanRejoin(new MemberDir(t.testdir()), member, parseExtraFlags([]), token, context)
+  await t.rejects(check, { code: 'ServerUnavailable' })
+})
