@@ -44,7 +44,7 @@ export type StartRefusal =
   | { readonly kind: 'refuse', readonly reason: 'TokenUnchanged' | 'TokenUnusable', readonly source: string }
 
 export type K0sStartDecision =
-  /** k0s starts as the member that it was. */
+  /** k0s restarts its existing etcd member. */
   | { readonly kind: 'restart' }
   /** k0s joins, once the leftovers of any earlier attempt have been renamed. */
   | { readonly kind: 'join' }
@@ -95,7 +95,7 @@ function decideWithoutData (facts: K0sStartFacts): K0sStartDecision {
   }
 }
 
-/** `k0s reset` leaves no trace of its own. But it deletes the CA, and the unit, which `k0s install` recreates. */
+/** Detects `k0s reset` followed by `k0s install`: the CA is missing, and the unit has been recreated. */
 function wasReset ({ hasCa, installation, record }: K0sStartFacts): boolean {
   const previous = record?.installation
   if (hasCa || installation === undefined || previous === undefined) return false

@@ -46,7 +46,7 @@ interface InterruptedRun {
   readonly record: RestoreRecord
   /** True if its result is a copy of the source's cluster. */
   readonly isCopy: boolean
-  /** True if it had --force, and this run does not. */
+  /** True if the interrupted run used --force, and the current run does not. */
   readonly isForceWithdrawn: boolean
 }
 
@@ -55,12 +55,15 @@ interface Preflight {
   readonly pki: ClusterPki
   readonly tools: RestoreTools
   readonly identity: MemberIdentity
-  /** The old clusters as this host's files and the source record them, before any member was asked. */
+  /** The old clusters according to this host's files and the source, before the survey. */
   readonly known: readonly KnownCluster[]
   readonly clearance: Clearance
 }
 
-/** The source of a resumed restore, if it is a copy, or is the local data, which is already the new cluster's. */
+/**
+ * An empty source, for resuming a restore that has no old cluster to read from its source. A copy leaves the original
+ * cluster alone, and local data already belongs to the new cluster.
+ */
 const NO_SOURCE: SourceCluster = {
   format: 'database', clusterId: undefined, cas: { ca: undefined, clusterCa: undefined }, members: [], peerUrls: []
 }
@@ -104,7 +107,10 @@ async function readStoredMember (host: RestoreHost): Promise<MemberOnDisk> {
   return isCopy ? { copy: stored } : { local: stored }
 }
 
-/** Includes whether the result is a copy, because a rerun no longer has the member from which that was decided. */
+/**
+ * Returns the key by which a rerun recognizes an interrupted restore. The key records `isCopy`, which a rerun cannot
+ * recompute once the old member has been replaced.
+ */
 function identifyRun (request: RestoreRequest, backup: RestoreSource | undefined, isCopy: boolean): string {
   const { newCa, pkiDir, isDrill, isForced } = request
   return JSON.stringify([backup?.id ?? LOCAL_DATA_ID, newCa, pkiDir, isDrill, isForced, isCopy])

@@ -25,9 +25,9 @@ export interface ArbiterFacts {
   readonly nodeUrls: readonly string[]
   /** The peer URLs of the nodes that have stated that they have no member to run. */
   readonly idleUrls: readonly string[]
-  /** The cluster that it has chosen so far. */
+  /** The ID of the cluster that the arbiter has currently chosen. */
   readonly chosenId: string | undefined
-  /** Its own sign of a working cluster. This applies if the survey has found none. */
+  /** The arbiter's evidence of a working cluster. Used only if the survey yields no quorum blocker. */
   readonly quorumBlocker: RestoreBlocker | undefined
   /** A refusal that --force does not override. */
   readonly veto: RestoreBlocker | undefined
@@ -71,7 +71,7 @@ export interface RestoreBlocker {
 
 export type RestoreDecision =
   | ({ readonly kind: 'refuse' } & RestoreBlocker)
-  /** `silentUrls` are the members on whose loss the restore relies. */
+  /** `silentUrls` lists the members that the restore assumes to be lost. */
   | { readonly kind: 'proceed', readonly overridden: readonly RestoreBlocker[], readonly silentUrls: readonly string[] }
 
 /** Decides whether a restore may proceed. It needs evidence that the old cluster has no quorum, or consent. */
@@ -94,7 +94,7 @@ export function decideRestore (facts: RestoreFacts, { isForced, assumedLost }: R
   return { kind: 'refuse', code: 'MembersSilent', message }
 }
 
-/** On an empty host, nothing shows whether the operator wants to recover a cluster, or to copy it. */
+/** Suggests --no-fence on a spare host, where the operator may want a copy instead of a recovery. */
 function describeDrill ({ isSpare, source }: RestoreFacts): string {
   const canDrill = isSpare && source.format !== 'local' && source.copyReason === undefined
   return canDrill ? 'To make a copy, and leave the original alone, use --no-fence. ' : ''
@@ -239,7 +239,10 @@ function findCaMismatch ({ source: { cas: { ca }, copyReason }, local }: Restore
   return [{ code: 'DataForeign', message }]
 }
 
-/** If the local member is not running, this finds nothing until the restore has staged its data, and checks again. */
+/**
+ * Lists the survivors that have newer data than this host. If the local member is stopped, its revision is unknown
+ * until the data is staged, so only the recheck can find them.
+ */
 function findNewerMembers (facts: RestoreFacts): RestoreBlocker[] {
   const { ownRevision, others } = compareSurvivors(facts)
   if (ownRevision === undefined) return []
@@ -282,7 +285,7 @@ export interface DeliveryFacts {
   readonly nowMs: number
 }
 
-/** An order stops even a member that is serving. A notice does not. `atMs` is the time that either states. */
+/** An order stops even a serving member, whereas a notice does not. `atMs` is the issue time to sign. */
 export interface DeliveryDecision {
   readonly kind: 'order' | 'notice'
   readonly atMs: number
@@ -291,7 +294,7 @@ export interface DeliveryDecision {
 /** Decides how the old members are told to stop. */
 export function chooseDelivery ({ isForced, chosenAtMs, stagedAtMs, nowMs }: DeliveryFacts): DeliveryDecision {
   if (chosenAtMs !== undefined) return { kind: 'order', atMs: chosenAtMs }
-  // A cluster that is stopped by force has served since the data was staged, which would refute that notice.
+  // Use the current time: the old cluster may have served since staging, which would refute a notice dated then.
   if (isForced) return { kind: 'order', atMs: nowMs }
   return { kind: 'notice', atMs: stagedAtMs }
 }
@@ -352,14 +355,14 @@ export type FinishDecision =
   /** Keep the restored member running, and fail. */
   | { readonly kind: 'report', readonly rival: Rival }
 
-/** Decides how a restore ends. Of two concurrent restores, the one with the lower peer URL outwaits the other. */
+/** Decides how a restore ends. Of two concurrent restores, the one with the higher peer URL yields first. */
 export function decideFinish (facts: FinishFacts): FinishDecision {
   const { rivals: [rival], ownPeerUrl, fencedIds, waitedMs, isForced, hasNewCa, isChosen } = facts
   if (rival === undefined) return { kind: 'finish' }
   const isFenced = fencedIds.some(id => id === rival.clusterId)
   const yieldAfterMs = ownPeerUrl < rival.url ? YIELD_TIMEOUT_MS : 0
   if (waitedMs < (isFenced ? FENCE_TIMEOUT_MS : yieldAfterMs)) return { kind: 'wait' }
-  // Some of the rival's members have been told to stop whatever they served, so yielding could leave no cluster.
+  // The rival's members were ordered to stop unconditionally, so yielding could leave no cluster running.
   const hasOrderedStop = isChosen || (isForced && isFenced)
   // A host that is being locked out can pose as a verified rival.
   const isLockOut = isForced && hasNewCa

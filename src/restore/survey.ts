@@ -97,7 +97,7 @@ export async function surveyClusters (
   return (await Promise.all(groups)).flat()
 }
 
-/** Returns each CA once, in the version that expires last, and with its key if any version has that. */
+/** Deduplicates CAs. Keeps the certificate that expires last, and the key if any duplicate has it. */
 function mergeCas (cas: ReadonlyArray<KnownCluster['ca']>): Array<KnownCluster['ca']> {
   const merged: Array<KnownCluster['ca']> = []
   for (const ca of cas) {
@@ -205,7 +205,7 @@ async function assess (
     if (members.hasQuorum) return { ...cluster, running: members.running, quorum: 'present' }
     running = members.running
   }
-  // A notice can reach a host whose peer port cannot be reached. On any other host, the member is more up to date.
+  // Use a server's report only if its host's peer port did not respond. etcd's own response is more current.
   const peerHosts = running.map(({ url }) => urlHost(url))
   const servers = reports.filter(({ url, servingClusterId }) =>
     servingClusterId === clusterId && !peerHosts.includes(urlHost(url)))

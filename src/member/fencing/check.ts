@@ -38,7 +38,7 @@ export async function pollAndEnforceFence (
 ): Promise<FenceDecision> {
   if (member.standalone !== true) return { kind: 'run' }
   const evidence = await pollPeers(memberDir, member)
-  // Only a notice makes it worth telling an election from an outage.
+  // Wait for a possible election to finish only if there is a notice to act on.
   const timeoutMs = evidence.notices.length === 0 ? 0 : quorumLossTimeoutMs(member.runningFlags)
   const nowMs = Date.now()
   const service = await observeService(memberDir, member, timeoutMs, probes)
@@ -51,7 +51,7 @@ async function observeService (
 ): Promise<ServingState> {
   const etcdUptimeMs = await readUptimeMs(memberDir)
   if (etcdUptimeMs < MIN_SERVING_MS) return 'not-serving'
-  // A server does have a history, so the decision and the service record are left to it.
+  // A local server tracks quorum over time, so leave the decision and the service record to it.
   if (await hasLocalServer(memberDir, member)) return 'interrupted'
   const quorum = await awaitQuorum(member, timeoutMs) ? 'present' : 'lost'
   return assessService({ quorum, etcdUptimeMs, observedForMs: 0, sinceLostMs: Infinity })

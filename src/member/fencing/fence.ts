@@ -135,7 +135,7 @@ async function probeSuccessors (
   })
   const verifiedIds = await client.listQuorumIds(member, listOrigins(peerUrls))
 
-  // A member cannot verify a cluster that has locked it out. The signed notice says so, and where that cluster is.
+  // A successor with a new CA cannot be verified, so trust the server on the host that the signed notice names.
   const lockOuts = notices.filter(({ hasNewCa }) => hasNewCa === true)
   const urls = listPeerApiUrls(lockOuts.map(({ peerUrl }) => peerUrl), responses.map(({ url }) => url))
   const reports = await Promise.all(urls.map(client.fetchReport))

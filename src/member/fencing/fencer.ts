@@ -104,7 +104,7 @@ export class Fencer {
     return 'refused'
   }
 
-  /** Stops the local member, whatever it has served, because an operator's command is running now. */
+  /** Handles an order from an operator's command. A valid order stops the local member even if it is serving. */
   async receiveOrder (order: FenceOrder): Promise<OrderResult> {
     const { memberDir } = this.#options
     const { notice, nonce } = order
@@ -140,7 +140,9 @@ export class Fencer {
     }, clock)
   }
 
-  /** The server briefly outlives its member's move to another cluster, and must then act for neither. */
+  /**
+   * Returns the local member, unless it has left this server's cluster. The server keeps running briefly after that.
+   */
   async #readOwnMember (): Promise<AdmittedMember | undefined> {
     const { memberDir, member: { clusterId } } = this.#options
     const current = await readMemberFile(memberDir)
@@ -158,7 +160,7 @@ export class Fencer {
     // The check proves only that there was quorum at some time after it began.
     const nowMs = this.#wallTimeMs()
     this.#quorum.record(await probeQuorum(store))
-    // Finding the process is expensive, and its age matters only while the server is younger.
+    // Finding etcd's process is expensive, and its uptime matters only during the server's first MIN_SERVING_MS.
     const isServerNew = this.#quorum.history(0).observedForMs < MIN_SERVING_MS
     const etcdUptimeMs = isServerNew ? await readEtcdUptimeMs() : 0
     const service = assessService(this.#quorum.history(etcdUptimeMs))

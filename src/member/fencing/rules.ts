@@ -7,7 +7,7 @@
  */
 import type { FenceNotice, ServiceRecord } from '../api/fence-schemas.ts'
 
-/** An old majority that has just booted is not yet serving. That leaves time for a notice to reach it. */
+/** How long a cluster needs quorum to count as serving. The delay lets a notice reach a rebooted old cluster. */
 export const MIN_SERVING_MS = 60_000
 /** The service record of a cluster that is not known to have served. */
 export const NEVER = 0
@@ -40,7 +40,7 @@ export type ServingState = 'serving' | 'interrupted' | 'not-serving'
 /** Determines whether the local member's cluster is serving. */
 export function assessService ({ quorum, observedForMs, sinceLostMs, etcdUptimeMs }: QuorumHistory): ServingState {
   if (quorum === 'lost') return 'not-serving'
-  // Either process can restart without the other, so the older one tells the cluster's age.
+  // etcd and the observing process restart independently, so use the longer of their uptimes.
   const runningForMs = Math.max(etcdUptimeMs, observedForMs)
   if (Math.min(runningForMs, sinceLostMs) < MIN_SERVING_MS) return 'not-serving'
   return quorum === 'present' ? 'serving' : 'interrupted'
@@ -153,7 +153,7 @@ export function isServingNow ({ isServing, servedAt }: Omit<ServiceRecord, 'sign
   return isServing && Math.abs(nowMs - Date.parse(servedAt)) <= MAX_CLOCK_SKEW_MS
 }
 
-/** Returns the fence to store. An order can arrive while a notice is being decided, and must outlast it. */
+/** Returns the fence to store. A notice never overwrites the fence from an order, even if the two race. */
 export function chooseFence (stored: Fence | undefined, added: Fence): Fence {
   return stored?.cause === 'command' && added.cause === 'notice' ? stored : added
 }
@@ -186,7 +186,7 @@ export function listIssueTimesMs (clusterId: string, notices: readonly FenceNoti
   return notices.filter(({ supersededBy }) => supersededBy === clusterId).map(issueTimeMs)
 }
 
-/** Returns the current time, or else the earliest time that follows all of the notices, whatever the clocks say. */
+/** Returns the current time, advanced if necessary to be later than every notice. This tolerates clock skew. */
 export function timeAfter (notices: readonly FenceNotice[], nowMs: number): number {
   return Math.max(nowMs, ...notices.map(notice => issueTimeMs(notice) + 1))
 }

@@ -16,7 +16,7 @@ import type { ClusterAddresses } from './records.ts'
 
 /** Members whose server this host cannot reach get the notice from their peers within a few seconds. */
 const HOST_TIMEOUT_MS = 15_000
-/** A pod that has obeyed the claim shows that only by running a member of another cluster. */
+/** Longer than for hosts: a pod that the claim has fenced counts as stopped only once it runs in another cluster. */
 const POD_TIMEOUT_MS = 60_000
 const POLL_INTERVAL_MS = 1_000
 const CAVEAT = 'Keep etcd stopped there, because a notice may not stop it in time.'

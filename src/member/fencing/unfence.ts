@@ -56,7 +56,7 @@ export async function unfenceHost (
     const beforeStop = async (): Promise<void> => consent ??= requireConsent(undo, [notice.supersededBy])
     stopped.push(await stopSuccessor(undo, notice, atMs, beforeStop))
   }
-  // Only now, because either record lets the peers that a notice has fenced start again.
+  // Write these records only after the successors have stopped, because either one lifts the peers' notice fences.
   await saveRecords(memberDir, member, stopped.flatMap(({ record }) => record ?? []))
   await recordService(memberDir, member, atMs)
   await liftFence(memberDir)

@@ -139,13 +139,13 @@ export interface ReplacementFacts {
  */
 export function selectPodsToReplace ({ pod, rollout, pods, isStuck }: ReplacementFacts): PodState[] {
   if (!rollout.isObserved) return []
-  // A running container would be no proof, because it may be waiting for a Secret that does not exist.
+  // Require a ready pod. A container that is merely running may be waiting for a Secret that does not exist.
   const doesNewTemplateWork = pods.some(({ revision, isReady }) => revision === rollout.revision && isReady)
 
   function shouldReplace ({ uid, revision, isRunning }: PodState): boolean {
     if (uid === pod.uid) return isStuck
     if (isRunning) return false
-    // With a template that has been seen to run, it may return by itself. A broken one would keep it down.
+    // If the pod's template has run before, the pod may recover by itself. A broken new template would prevent that.
     const mayReturn = pods.some(other => other.revision === revision && other.hasRun)
     return doesNewTemplateWork || !mayReturn
   }

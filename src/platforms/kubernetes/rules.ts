@@ -14,7 +14,7 @@ import type { Claim, ClosedClaim, IdlePod, OpenClaim } from './claim.ts'
 import { isSurplus, listPodNames } from './pod.ts'
 import type { Pod } from './pod.ts'
 
-/** The ID in the claim of a founder whose volume is not empty, and so never bootstraps. */
+/** The placeholder volume ID for a founder whose volume is not empty. Such a founder never bootstraps. */
 const NO_VOLUME_ID = 'none'
 
 // Notices
@@ -37,7 +37,7 @@ export function listNotices (claim: Claim | undefined): readonly FenceNotice[] {
   return claim?.state === 'closed' ? claim.notices : []
 }
 
-/** Returns the claim, closed for a cluster and with more notices. A pod that was down still needs the earlier ones. */
+/** Closes the claim for a cluster, and appends notices. Keeps the earlier notices for pods that were down. */
 export function closeClaim (claim: Claim | undefined, clusterId: string, added: readonly FenceNotice[]): ClosedClaim {
   const notices = [...listNotices(claim), ...listUnpublished(added, claim)]
   return { state: 'closed', clusterId, notices, idlePods: claim?.idlePods ?? [] }
@@ -139,7 +139,7 @@ function withStatement<C extends Claim> (claim: C, statement: IdlePod): C {
 /** The member whose files are on a volume. */
 export interface VolumeOwner {
   readonly peerUrl: string
-  /** False only if it is known to have none. */
+  /** Whether the member has peers. True if that is unknown. */
   readonly hasPeers: boolean
 }
 
@@ -304,7 +304,7 @@ function writeStatement (pod: Pod, volume: IdleVolume, claim: Claim | undefined)
   return { kind: 'write', claim: withStatement(claim, toStatement(pod, volume)) }
 }
 
-/** The pod waits until an operator has made a new cluster, of this data or of any other. */
+/** Handles a volume that holds another pod's member. The pod waits until a different cluster accepts it. */
 function decideMisplaced (pod: Pod, volume: VolumeOfKind<'misplaced'>, release: ReleaseState): PodStart {
   if (isTakenByOtherCluster(release, volume.clusterId)) return { kind: 'set-aside' }
   if (!isStated(pod, volume, release)) return writeStatement(pod, volume, release.claim)
@@ -315,7 +315,7 @@ function decideMisplaced (pod: Pod, volume: VolumeOfKind<'misplaced'>, release: 
 function decideWithoutMember (pod: Pod, volume: VolumeOfKind<'empty' | 'foreign'>, release: ReleaseState): PodStart {
   const { claim, offeredId } = release
   if (claim?.state === 'closed' && offeredId !== undefined) {
-    // A restore relies on the statement, so it must be gone before the pod can get any data.
+    // Remove the pod from `idlePods` before it joins, because a restore assumes that an idle pod has no member.
     if (hasStatement(claim, pod.name)) return { kind: 'write', claim: withoutStatement(claim, pod.name) }
     return { kind: 'join' }
   }
