@@ -14,6 +14,8 @@ export type Budget = Readonly<Partial<Record<EventKind | 'race', number>>>
 
 export interface Scope extends Choices {
   readonly name: string
+  /** Leaves the scope to `npm run test:long exploration`. */
+  readonly isLarge?: true
   readonly start: World
   /** The labels of the events that precede the exploration. The software settles after each. */
   readonly prelude?: readonly string[]

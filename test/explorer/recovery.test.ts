@@ -1,5 +1,6 @@
 /** Explores the production rules. See "The recovery explorer" in docs/testing.md. */
 import t from 'tap'
+import { IS_FULL_EXPLORATION } from '../support/exploration.ts'
 import { explore, formatHistory } from './explore.ts'
 import { HOST_SCOPES, POD_SCOPES } from './scopes.ts'
 
@@ -22,8 +23,9 @@ const EXPECTED_DECISIONS = {
 }
 
 const reached = new Set<string>()
+const scopes = [...HOST_SCOPES, ...POD_SCOPES].filter(({ isLarge }) => IS_FULL_EXPLORATION || !isLarge)
 
-for (const scope of [...HOST_SCOPES, ...POD_SCOPES]) {
+for (const scope of scopes) {
   t.test(`${scope.start.platform}: ${scope.name}`, async t => {
     const { stateCount, broken, decisions, events } = explore(scope)
     t.comment(`${stateCount} states`)

@@ -1,4 +1,5 @@
 import t from 'tap'
+import { IS_FULL_EXPLORATION } from '../support/exploration.ts'
 import { formatHistory } from './explore.ts'
 import {
   COMPLETES, exploreRollouts, KEEPS_QUORUM, PRODUCTION_RULES, SPARES_WORKING_PODS, STOPS_NO_MEMBER
@@ -8,12 +9,14 @@ import type { RolloutRules, RolloutScope } from './rollout.ts'
 const THREE_PODS: RolloutScope = { replicas: [3], upgrades: 2, outages: 1 }
 const SCOPES: Record<string, RolloutScope> = {
   'three pods': THREE_PODS,
-  'three pods, scaled down with the upgrade': { replicas: [3, 2, 1], upgrades: 2, outages: 0 },
+  'three pods, scaled down with the upgrade': { replicas: [3, 2, 1], upgrades: 2, outages: 0 }
+}
+const LARGE_SCOPES: Record<string, RolloutScope> = {
   'three pods, scaled down while one is away': { replicas: [3, 2, 1], upgrades: 1, outages: 1 },
   'five pods, scaled down with the upgrade': { replicas: [5, 3], upgrades: 1, outages: 1 }
 }
 
-for (const [name, scope] of Object.entries(SCOPES)) {
+for (const [name, scope] of Object.entries(IS_FULL_EXPLORATION ? { ...SCOPES, ...LARGE_SCOPES } : SCOPES)) {
   t.test(`rollouts keep their promises: ${name}`, async t => {
     const { stateCount, broken } = exploreRollouts(scope)
     t.comment(`${stateCount} states`)

@@ -41,6 +41,7 @@ const FIRST_POD = { restoreOn: ['pod-0'], groups: [['pod-0'], ['pod-1', 'pod-2']
 
 export const HOST_SCOPES: readonly Scope[] = [{
   name: 'one restore, with any number of outages',
+  isLarge: true,
   ...ON_HOSTS,
   ...VOTER_OR_SPARE,
   groups: [['host-0', 'spare']],
@@ -52,6 +53,7 @@ export const HOST_SCOPES: readonly Scope[] = [{
   budget: { restore: 1, powerOff: 1, partition: 1, powerCut: 1, interrupt: 1, race: 2 }
 }, {
   name: 'two restores',
+  isLarge: true,
   ...ON_HOSTS,
   ...VOTER_OR_SPARE,
   budget: { restore: 2, partition: 1, powerCut: 1, rejoin: 1 }
@@ -64,6 +66,7 @@ export const HOST_SCOPES: readonly Scope[] = [{
   budget: { restore: 2, race: 1 }
 }, {
   name: 'fence and unfence',
+  isLarge: true,
   ...ON_HOSTS,
   ...VOTER_OR_SPARE,
   budget: { restore: 1, partition: 1, fence: 2, unfence: 2, powerCut: 1 }
@@ -94,6 +97,7 @@ export const HOST_SCOPES: readonly Scope[] = [{
   budget: { partition: 1, powerOff: 1, fence: 1, unfence: 1 }
 }, {
   name: 'lost and rolled-back disks',
+  isLarge: true,
   ...ON_HOSTS,
   ...VOTER_OR_SPARE,
   groups: [['host-0']],
@@ -121,6 +125,7 @@ export const POD_SCOPES: readonly Scope[] = [{
   budget: { loseDisk: 1, restart: 1, resetClaim: 1, race: 2 }
 }, {
   name: 'bootstrap, with a copied claim',
+  isLarge: true,
   start: EMPTY_PODS,
   promises: POD_PROMISES,
   budget: { loseDisk: 1, copyClaim: 1, resetClaim: 1, deleteSecret: 1, race: 2 }
@@ -191,6 +196,7 @@ export const POD_SCOPES: readonly Scope[] = [{
   budget: { restore: 2, revertChart: 1, loseDisk: 1, race: 1 }
 }, {
   name: 'two imports, interrupted or concurrent',
+  isLarge: true,
   start: EMPTY_PODS,
   promises: POD_PROMISES,
   restoreOn: ['pod-0', 'pod-1'],
@@ -198,6 +204,7 @@ export const POD_SCOPES: readonly Scope[] = [{
   budget: { restore: 2, interrupt: 1, rerun: 1, loseDisk: 1, race: 1 }
 }, {
   name: 'copies and swapped volumes in a running release',
+  isLarge: true,
   ...IN_PODS,
   ...FIRST_POD,
   budget: { copyVolumes: 1, swapVolumes: 2, restore: 1 }

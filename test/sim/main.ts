@@ -1,9 +1,9 @@
 /**
  * Deterministic simulation of the join protocol. Exits with status 1 if an invariant is violated.
  *
- *     npm run sim -- --seeds N [--from SEED] [--fail-fast] [--cleanup]
+ *     npm run sim -- --seeds N [--from SEED] [--fail-fast] [--cleanup] [--directed]
  *         Runs N scenarios, and prints how often each rule fired. --fail-fast stops at the first violation.
- *         --cleanup skips the scenarios without cleanup.
+ *         --cleanup skips the scenarios without cleanup, and --directed skips the random ones.
  *     npm run sim -- --seed SEED [--shrink] [--lines N]
  *         Replays one scenario and prints the last N lines of its trace. --shrink first minimizes a failing scenario.
  */
@@ -22,6 +22,7 @@ const { values: flags } = parseArgs({
     'from': { type: 'string', default: '1' },
     'fail-fast': { type: 'boolean', default: false },
     'cleanup': { type: 'boolean', default: false },
+    'directed': { type: 'boolean', default: false },
     'seed': { type: 'string' },
     'shrink': { type: 'boolean', default: false },
     'lines': { type: 'string', default: '200' }
@@ -70,6 +71,7 @@ async function runSeeds (firstSeed: number, seedCount: number): Promise<boolean>
   for (let seed = firstSeed; completed < seedCount && !(flags['fail-fast'] && failingSeeds.size > 0); seed++) {
     const scenario = generateScenario(seed)
     if (flags.cleanup && scenario.deadMemberTimeoutMs === 0) continue
+    if (flags.directed && scenario.directedName === undefined) continue
     startCounting(seed)
     const { violations, steps, durationMs, changeCounts } = await runScenario(scenario)
     completed++

@@ -1,15 +1,30 @@
 import t from 'tap'
+import type { Test } from 'tap'
+import { IS_FULL_EXPLORATION } from '../support/exploration.ts'
 import { buildSimulation, findViolations, simulate } from './build.ts'
+import { DIRECTED_SCENARIOS } from './directed.ts'
 
 const bundlePath = await buildSimulation('test')
 
-t.test('all invariants hold and every rule fires in 225 random and 75 directed runs', async t => {
-  const output = await simulate(bundlePath, '--seeds', '300')
-  t.match(output, /^300 seeds/m)
+async function checkSeeds (t: Test, count: number, ...flags: readonly string[]): Promise<string> {
+  const output = await simulate(bundlePath, '--seeds', String(count), ...flags)
+  t.match(output, new RegExp(`^${count} seeds`, 'm'))
   t.same(findViolations(output), [])
-  t.match(output, /^[1-9]\d{2,} of \d+ rules fired/m, 'the rules were found')
-  t.same(output.match(/^uncovered: .*/gm) ?? [], [], 'add a scenario to directed.ts for each uncovered rule')
-})
+  return output
+}
+
+if (IS_FULL_EXPLORATION) {
+  t.test('all invariants hold and every rule fires in 225 random and 75 directed runs', async t => {
+    const output = await checkSeeds(t, 300)
+    t.match(output, /^[1-9]\d{2,} of \d+ rules fired/m, 'the rules were found')
+    t.same(output.match(/^uncovered: .*/gm) ?? [], [], 'add a scenario to directed.ts for each uncovered rule')
+  })
+} else {
+  t.test('all invariants hold in the first 30 seeds, and in one run of each directed scenario', async t => {
+    await checkSeeds(t, 30)
+    await checkSeeds(t, Object.keys(DIRECTED_SCENARIOS).length, '--directed')
+  })
+}
 
 t.test('the same seed produces the same trace', async t => {
   const [first, second] = await Promise.all([simulate(bundlePath, '--seed', '7'), simulate(bundlePath, '--seed', '7')])

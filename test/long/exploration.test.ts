@@ -1,0 +1,8 @@
+/** Runs the simulation and the explorers in full. `npm test` runs a fixed sample of each. */
+import t from 'tap'
+
+const env = { ...process.env, TEST_EXPLORATION: 'full' }
+
+for (const file of ['test/sim/seeds.test.ts', 'test/explorer/recovery.test.ts', 'test/explorer/rollout.test.ts']) {
+  t.spawn(process.execPath, [...process.execArgv, file], { env, timeout: 1_200_000 }, file)
+}
