@@ -4,7 +4,14 @@ on:
   schedule: [{ cron: "23 2 * * *" }]
   workflow_dispatch:
   workflow_call:
+    inputs:
+      seed: { type: string, required: true, description: The first seed of every random test }
 permissions: { contents: read }
+# Each night takes new seeds. A failure prints the command that replays it.
+env:
+  SOAK_SEED: ${{ inputs.seed || format('{0}000', github.run_number) }}
+  POWER_LOSS_SEED: ${{ inputs.seed || github.run_number }}
+  SIMULATION_SEED: ${{ inputs.seed || format('{0}0000', github.run_number) }}
 
 jobs:
   # The runner image provides Chromium, Go, curl, helm, kind, iproute2 and systemd. `npm run test:long` downloads etcd.
@@ -55,8 +62,8 @@ jobs:
           sudo apt-get update && sudo apt-get install --yes debian-archive-keyring
           echo '# deb http://deb.debian.org/debian bookworm main' | sudo tee /etc/apt/sources.list.d/debian.list
       - run: sudo --preserve-env env "PATH=$PATH" npm run test:long ${{ matrix.suite }}
-        # The soak test takes new seeds each night. A failure prints the command that replays it.
-        env: { SOAK_MINUTES: 75 }
+        # A time limit would make the seeds of a release depend on the runner's speed.
+        env: { SOAK_MINUTES: "${{ inputs.seed && '0' || '75' }}" }
       - if: failure() && matrix.suite == 'soak'
         uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
         with: { name: soak, path: coverage/soak/ }
@@ -101,8 +108,7 @@ jobs:
       - uses: actions/setup-node@a0853c24544627f65ddf259abe73b1d18a591444 # v5.0.0
         with: { node-version: 24 }
       - run: npm ci
-      # Each run takes new seeds. A violation prints the command that replays it.
-      - run: npm run sim -- --seeds 5000 --from $((GITHUB_RUN_NUMBER * 5000))
+      - run: npm run sim -- --seeds 5000 --from "$SIMULATION_SEED"
 
   mutation:
     runs-on: ubuntu-24.04
