@@ -4,9 +4,9 @@
  *
  * MUTATE_SEEDS limits the simulation's seeds per mutant. MUTATE_UNIT=0 skips the unit tests.
  */
-import { readdirSync } from 'node:fs'
+import { readdirSync, readFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
-import { resolve } from 'node:path'
+import { dirname, resolve } from 'node:path'
 import { setImmediate } from 'node:timers/promises'
 import { pathToFileURL } from 'node:url'
 import { compileFunction } from 'node:vm'
@@ -17,8 +17,14 @@ import { Test } from './tap.ts'
 
 const UNIT_DIR = 'test/unit'
 /** The other tests there exercise the code around the rules, and would make each survivor several times slower. */
-const UNIT_TESTS =
-  /^(?:admission\/(?:rules\/.*|cleanup|host-proof|state\/queue)|(?:member|restore|platforms)\/.*rules)\.test\.ts$/
+const UNIT_TESTS = [
+  /^admission\/(?:rules\/.*|cleanup|host-proof|state\/queue)\.test\.ts$/,
+  /^(?!soak\/).*rules\.test\.ts$/,
+  /^k0s\/identity\.test\.ts$/,
+  /^member\/(?:certificates\/ca-renewal|etcd\/consistency|fencing\/evidence|join\/decide)\.test\.ts$/
+]
+/** These tests wait for real I/O or timers. The others use virtual time. */
+const REAL_TIME_TESTS = /ca-renewal|consistency/
 const MAX_PROPERTY_RUNS = 300
 const DEADLOCK = 'deadlock'
 const SEEDS_PER_MUTANT = Number(process.env['MUTATE_SEEDS'] ?? 20)
@@ -44,11 +50,12 @@ const fastCheck = {
 }
 
 /** Returns a function that evaluates a module and our code that it imports afresh, so no state outlives a mutant. */
-function compile (file: string, inject: string[] = []): (t?: Test) => unknown {
+function compile (file: string, contents: string, inject: string[] = []): (t?: Test) => unknown {
   const { outputFiles: [bundle] } = buildSync({
     // esbuild was imported before Stryker entered its sandbox, so the default would bundle the unmutated sources.
     absWorkingDir: process.cwd(),
-    entryPoints: [file], inject, bundle: true, packages: 'external', platform: 'node', format: 'cjs', write: false,
+    stdin: { contents, loader: 'ts', resolveDir: resolve(dirname(file)) },
+    inject, bundle: true, packages: 'external', platform: 'node', format: 'cjs', write: false,
     // The status page locates its assets when it is imported.
     define: { 'import.meta.url': JSON.stringify(pathToFileURL('src/status/page/').href) }
   })
@@ -62,11 +69,20 @@ function compile (file: string, inject: string[] = []): (t?: Test) => unknown {
   }
 }
 
+/** Compiles a test file. CommonJS has no top-level await, so what follows the imports becomes an async function. */
+function compileTest (file: string): (t: Test) => Promise<void> {
+  const source = readFileSync(file, 'utf8')
+  const [imports = ''] = /^[^]*\n(?:import .*|\}) from '.*'\n/.exec(source) ?? []
+  const load = compile(file, `${imports}export async function run () {\n${source.slice(imports.length)}}`)
+  return async t => (load(t) as { run: () => Promise<void> }).run()
+}
+
 /** Implements Stryker's TestRunner. A test is either a unit test file or a seed, and both have per-test coverage. */
 function createRunner (): object {
   const files = process.env['MUTATE_UNIT'] === '0' ? [] : readdirSync(UNIT_DIR, { recursive: true, encoding: 'utf8' })
-  const units = new Map(files.filter(file => UNIT_TESTS.test(file)).map(file => [file, compile(`${UNIT_DIR}/${file}`)]))
-  const loadSimulation = compile('test/sim/run.ts', ['test/sim/abort.ts'])
+  const selected = files.filter(file => UNIT_TESTS.some(pattern => pattern.test(file)))
+  const units = new Map(selected.map(file => [file, compileTest(`${UNIT_DIR}/${file}`)]))
+  const loadSimulation = compile('test/sim/run.ts', 'export * from "./run.ts"', ['test/sim/abort.ts'])
   let simulation: { runSeed: typeof runSeed } | undefined
   let backgroundError: string | undefined
   process.on('unhandledRejection', error => { backgroundError = String(error) })
@@ -82,10 +98,11 @@ function createRunner (): object {
       const { violations: [violation] } = await simulation.runSeed(Number(id))
       return violation && `[${violation.invariant}] ${violation.message}`
     }
-    // All tests use virtual time, so an idle event loop means a deadlock. Unlike a timeout, this ignores CPU load.
+    // In virtual time, an idle event loop means a deadlock. Unlike a timeout, this ignores CPU load.
     const start = performance.eventLoopUtilization()
     let timer: NodeJS.Timeout | undefined
     const deadlock = new Promise<string>(resolve => {
+      if (REAL_TIME_TESTS.test(id)) return
       timer = setInterval(() => { if (performance.eventLoopUtilization(start).idle > 500) resolve(DEADLOCK) }, 500)
     })
     const failure = await Promise.race([run().catch(String), deadlock])

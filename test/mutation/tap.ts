@@ -3,6 +3,9 @@
  * this runs a test file in milliseconds. Comparisons use tap's own library, and a failed assertion throws.
  */
 import assert from 'node:assert/strict'
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import { has, hasStrict, match, same, strict } from 'tcompare'
 
 export class Test {
@@ -25,6 +28,13 @@ export class Test {
   type (value: unknown, type: string): void { assert.equal(typeof value, type) }
   doesNotThrow (action: () => unknown): void { action() }
   async resolves (promise: Promise<unknown>): Promise<void> { await promise }
+
+  testdir (files: Readonly<Record<string, string>> = {}): string {
+    const directory = mkdtempSync(join(tmpdir(), 'lockkeeper-mutation-'))
+    this.teardown(() => { rmSync(directory, { recursive: true }) })
+    for (const [name, content] of Object.entries(files)) writeFileSync(join(directory, name), content)
+    return directory
+  }
 
   /** Runs `body`, then the subtests that it declared. Throws at the first failure. */
   async run (body: (t: Test) => unknown): Promise<void> {
