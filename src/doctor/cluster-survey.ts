@@ -147,7 +147,7 @@ function apiFinding ({ url, k0s }: ServerFile, cause: string, startServer: strin
 }
 
 /** Checks that the server can issue certificates that the cluster accepts. */
-async function checkIssuer (cluster: DoctorContext, view: ClusterView | undefined): Promise<Finding[]> {
+export async function checkIssuer (cluster: DoctorContext, view: ClusterView | undefined): Promise<Finding[]> {
   const { etcdCaFile: caFile, caKeyFile } = cluster.node ?? {}
   if (caFile === undefined || caKeyFile === undefined) return []
   const failure = (message: string): Finding[] =>
