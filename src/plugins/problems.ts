@@ -25,6 +25,8 @@ const GO_AWAY = 'go away'
 export interface ProblemFields {
   readonly retryAfterSeconds?: number
   readonly joinStatus?: JoinStatus
+  /** Further members of the JSON body (RFC 9457, section 3.2). */
+  readonly extensions?: object
   readonly headers?: Readonly<Record<string, string>>
 }
 
@@ -80,9 +82,11 @@ export function encodeJoinStatus ({ clusterId, pending, queue, missingVoters }: 
   }
 }
 
-function serializeProblem ({ reason, message, fields: { retryAfterSeconds, joinStatus } }: Problem): string {
+function serializeProblem ({ reason, message, fields }: Problem): string {
+  const { retryAfterSeconds, joinStatus, extensions } = fields
   const { status, title } = REASONS[reason]
   return JSON.stringify({
+    ...extensions,
     type: `urn:lockkeeper:reason:${reason}`,
     title,
     status,

@@ -88,7 +88,7 @@ async function listQuorumIds (member: AdmittedMember, peerUrls: readonly string[
   return (await findVerifiedClusters(member, peerUrls)).filter(hasMajority).map(({ clusterId }) => clusterId)
 }
 
-/** Fetches a server's unverified report. Returns an empty one on any failure. */
+/** Fetches a server's unverified report, which a 429 includes too. Returns an empty one on any failure. */
 export async function fetchFenceReport (serverUrl: string): Promise<FenceReport> {
   const response = await send(serverUrl, FENCES_PATH, FETCH_TIMEOUT_MS)
   return parseReport(response?.text ?? '') ?? { notices: [] }

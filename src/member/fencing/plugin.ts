@@ -19,6 +19,9 @@ import { Fencer } from './fencer.ts'
 import type { FencerDeps, FencingOptions } from './fencer.ts'
 import { isRestoreRunning } from './restore-record.ts'
 
+/** Far shorter than the 2 s at which a server refreshes what it reports. */
+const CACHED_REPORT_TTL_MS = 100
+
 /** Returns the plugin that runs a {@link Fencer}, and serves its routes and its metric. */
 export function createFencingPlugin (
   options: Pick<FencingOptions, 'memberDir' | 'shutdownSignal'> & { readonly member: ActiveMember }
@@ -61,7 +64,8 @@ export interface FenceRoutesOptions {
 export const fenceRoutes: FastifyPluginAsyncTypebox<FenceRoutesOptions> = async (app, { fencer }) => {
   app.get(FENCES_PATH, {
     config: { roles: 'public', rateLimit: PEER_LIMIT, isPolled: true },
-    schema: { summary: 'List the notices against superseded clusters', response: { 200: FenceReport } }
+    schema: { summary: 'List the notices against superseded clusters', response: { 200: FenceReport } },
+    errorHandler: createReportErrorHandler(fencer)
   }, async () => fencer.report())
 
   app.post(FENCES_PATH, {
@@ -88,6 +92,23 @@ export const fenceRoutes: FastifyPluginAsyncTypebox<FenceRoutesOptions> = async 
     throwUnlessFenced(outcome)
     return receipt ?? reply.status(204).send()
   })
+}
+
+/**
+ * Returns an error handler that adds a cached report to a 429. Otherwise any local user could use up the limit of their
+ * host, and so hide a notice from a restore or from a member that starts there.
+ */
+function createReportErrorHandler (fencer: FenceRoutesOptions['fencer']): (error: Error) => unknown {
+  let cached: { readonly report: Promise<FenceReport>, readonly expiresAtMs: number } | undefined
+  return async error => {
+    const isRateLimit = error instanceof Problem && error.reason === 'TooManyRequests'
+    if (!isRateLimit) throw error
+    const nowMs = performance.now()
+    if (cached === undefined || nowMs >= cached.expiresAtMs) {
+      cached = { report: fencer.report(), expiresAtMs: nowMs + CACHED_REPORT_TTL_MS }
+    }
+    throw new Problem(error.reason, error.message, { ...error.fields, extensions: await cached.report })
+  }
 }
 
 function throwUnlessFenced (outcome: NoticeOutcome): void {

@@ -1,5 +1,8 @@
 import type { FastifyInstance, FastifyPluginAsync, InjectOptions } from 'fastify'
 import t from 'tap'
+import type { Test } from 'tap'
+import type { FenceReport } from '../../../src/member/api/fence-schemas.ts'
+import { fetchFenceReport } from '../../../src/member/fencing/client.ts'
 import { fenceRoutes } from '../../../src/member/fencing/plugin.ts'
 import type { FenceRoutesOptions } from '../../../src/member/fencing/plugin.ts'
 import { createTestApp } from '../../support/app.ts'
@@ -7,6 +10,7 @@ import { buildJoinRequest, fakeSecret, sendJoin, UNKNOWN_TOKEN } from '../../sup
 
 t.test('limits invalid tokens by address without affecting valid tokens', async t => {
   const { app, authorize } = await createTestApp(t)
+  freezeTime(t)
   const headers = await authorize()
   const statuses = new Set<number>()
   for (let guess = 0; guess < 100; guess++) {
@@ -20,33 +24,39 @@ t.test('limits invalid tokens by address without affecting valid tokens', async 
   t.equal((await app.inject({ url: '/v1beta1/ca' })).statusCode, 401, 'requests without a token are not limited')
 })
 
-/** Sends requests one after another while the limiter's clock stands still, and counts each status. */
-async function countStatuses (
-  app: FastifyInstance, count: number, build: (index: number) => InjectOptions
-): Promise<Record<number, number>> {
+/** Stops the limiter's clock, so that no window ends during the test. */
+function freezeTime (t: Test): void {
   const { now } = Date
   const frozenMs = now()
   Date.now = () => frozenMs
-  try {
-    const counts: Record<number, number> = {}
-    for (let index = 0; index < count; index++) {
-      const { statusCode } = await app.inject(build(index))
-      counts[statusCode] = (counts[statusCode] ?? 0) + 1
-    }
-    return counts
-  } finally {
-    Date.now = now
-  }
+  t.teardown(() => { Date.now = now })
 }
 
-t.test('limits the public routes by address, but never the probes', async t => {
+/** Sends requests one after another, and counts each status. */
+async function countStatuses (
+  app: FastifyInstance, count: number, build: (index: number) => InjectOptions
+): Promise<Record<number, number>> {
+  const counts: Record<number, number> = {}
+  for (let index = 0; index < count; index++) {
+    const { statusCode } = await app.inject(build(index))
+    counts[statusCode] = (counts[statusCode] ?? 0) + 1
+  }
+  return counts
+}
+
+async function createFencingApp (t: Test, report: FenceReport): Promise<FastifyInstance> {
   const fencer: FenceRoutesOptions['fencer'] = {
-    report: async () => ({ notices: [] }),
+    report: async () => report,
     receiveNotice: async () => 'undecided',
     receiveOrder: async () => ({ outcome: 'undecided' })
   }
   const plugin: FastifyPluginAsync = async app => { await app.register(fenceRoutes, { fencer }) }
-  const { app } = await createTestApp(t, {}, { plugins: [plugin] })
+  return (await createTestApp(t, {}, { plugins: [plugin] })).app
+}
+
+t.test('limits the public routes by address, but never the probes', async t => {
+  const app = await createFencingApp(t, { notices: [] })
+  freezeTime(t)
   for (const [method, url, max] of [
     ['GET', '/', 120], ['GET', '/docs', 120], ['GET', '/v1beta1/fences', 200], ['POST', '/v1beta1/fences', 200],
     ['POST', '/v1beta1/fences/orders', 200]
@@ -59,6 +69,15 @@ t.test('limits the public routes by address, but never the probes', async t => {
   t.same(await countStatuses(app, 201, () => ({ url: '/livez', headers: UNKNOWN_TOKEN })), { 200: 201 })
 })
 
+t.test('a flood from a member\'s own address does not hide the fence report from it', async t => {
+  const report = { clusterId: 'a', servingClusterId: 'a', notices: [], nonce: 'nonce' }
+  const app = await createFencingApp(t, report)
+  const url = await app.listen({ host: '127.0.0.1', port: 0 })
+  freezeTime(t)
+  await countStatuses(app, 200, () => ({ url: '/v1beta1/fences' }))
+  t.has(await fetchFenceReport(url), { ...report, status: 429 })
+})
+
 t.test('a public route must declare its limit', async t => {
   const plugin: FastifyPluginAsync = async app => { app.get('/new', { config: { roles: 'public' } }, async () => '') }
   await t.rejects(createTestApp(t, {}, { plugins: [plugin] }), /does not declare config\.rateLimit/)
@@ -66,6 +85,7 @@ t.test('a public route must declare its limit', async t => {
 
 t.test('limits the routes that use a CA key by token', async t => {
   const { app, authorize } = await createTestApp(t)
+  freezeTime(t)
   const { memberId } = await sendJoin(app, 'a', await authorize(), { memberSecret: fakeSecret('a') })
   for (const [url, headers] of [
     ['/v1beta1/certificates', { authorization: `Bearer ${memberId}.${fakeSecret('a')}` }],
@@ -78,6 +98,7 @@ t.test('limits the routes that use a CA key by token', async t => {
 
 t.test('limits the connections that one token can cause to one host', async t => {
   const { app, authorize } = await createTestApp(t)
+  freezeTime(t)
   const headers = await authorize()
   const dryRun = (peerAddress: string, token = headers): InjectOptions =>
     ({ ...buildJoinRequest('a', token, { peerAddress }), query: { dryRun: 'true' } })
@@ -91,6 +112,7 @@ t.test('limits the connections that one token can cause to one host', async t =>
 
 t.test('does not limit 1,000 joiners that poll with one token from one address', async t => {
   const { app, authorize } = await createTestApp(t)
+  freezeTime(t)
   const headers = await authorize()
   await sendJoin(app, 'pending', headers)
   const poll = (index: number): InjectOptions => buildJoinRequest(`n${index}`, headers, { challenge: 'key' })
