@@ -126,3 +126,11 @@ t.test('an uninstall stops only a controller that would otherwise bootstrap agai
     t.equal(mustStopBeforeUninstall({ ...heldBack, ...change }), false, JSON.stringify(change))
   }
 })
+
+t.test('a bootstrap records no past, because it may fail before there is a cluster', async t => {
+  t.strictSame(recordStart({ kind: 'bootstrap' }, { ...LATE_DISK, record: { role: 'none' } }), { role: 'none' })
+})
+
+t.test('a member that has lost its record, and has no token, is recorded as a voter again', async t => {
+  t.has(recordVoter(undefined, { token: { kind: 'none' }, installation: undefined }), { role: 'voter' })
+})

@@ -8,6 +8,7 @@ const current = { ok: true, uid: 'b' } as const
 
 const TABLE: Readonly<Record<string, readonly [IdentityFacts, ClusterIdentity['kind']]>> = {
   'a restored founder is in the same cluster': [{ recordedUid: 'b', current, origin: 'restored' }, 'confirmed'],
+  'so is a founder that has only restarted': [{ recordedUid: 'b', current, origin: 'bootstrapped' }, 'confirmed'],
   'the first cluster is recorded': [{ recordedUid: undefined, current, origin: 'bootstrapped' }, 'new'],
   'so is another cluster that the controller joined': [{ recordedUid: 'a', current, origin: 'joined' }, 'new'],
   'or that it restored from a backup': [{ recordedUid: 'a', current, origin: 'restored' }, 'new'],
@@ -37,6 +38,7 @@ t.test('a founder counts as restored only if its revision is ahead of its log', 
   t.equal(find(100n), 'bootstrapped')
   t.equal(find(undefined), undefined)
   t.equal(find(100n, false), 'joined')
+  t.equal(findOrigin(view([voter('a')], { stale: true })), undefined)
 })
 
 t.test('derives the cluster ID that etcd reports with its default flags', async t => {

@@ -81,6 +81,10 @@ testBlockers('a survivor with newer data blocks a restore from the local data', 
   'equal': [withRevisions(6n, 6n)],
   'older': [withRevisions(7n, 6n)],
   'its revision is unknown': [withRevisions(5n, undefined), 'RevisionUnknown'],
+  'unknown, and another cluster is listed first': [
+    { clusters: [cluster({ clusterId: 'b', quorum: 'present' }), ...withRevisions(5n, undefined).clusters!] },
+    'ClusterHasQuorum', 'RevisionUnknown'
+  ],
   'both are unknown': [withRevisions(undefined, undefined), 'RevisionUnknown'],
   'unknown, in a working cluster':
     [old({ quorum: 'present', running: [responding(M2, { revision: undefined })] }), 'ClusterHasQuorum'],

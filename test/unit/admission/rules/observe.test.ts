@@ -61,6 +61,8 @@ t.test('a voter that responds, but applies nothing, stops counting toward quorum
     Array.from({ length: 7 }, (_, second) => [second * 1_000, probeAt(second)])
   const cases: Record<string, readonly [TimedProbe[], isStalled: boolean]> = {
     'its index stays behind the leader\'s': [everySecond(() => healthy(90n)), true],
+    'it does not know that it is behind':
+      [everySecond(() => ({ ...healthy(90n), status: { ...healthy(90n).status!, raftIndex: 90n } })), true],
     'it serves no clients, and lacks a lease': [everySecond(() => lacksLease), true],
     'the cluster is idle': [everySecond(() => healthy()), false],
     'it is slow, and far behind': [everySecond(second => healthy(BigInt(Math.floor(second / 3)))), false],

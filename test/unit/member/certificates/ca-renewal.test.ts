@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process'
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
-import { decideRenewal, findForeignCa } from '../../../../src/member/certificates/ca-renewal.ts'
+import { decideRenewal, findForeignCa, mergeBundles } from '../../../../src/member/certificates/ca-renewal.ts'
 import type { InstalledCa } from '../../../../src/member/certificates/ca-renewal.ts'
 import { isIssuedBy, isSameCa, parseBundle, preferRenewed, validateCa } from '../../../../src/pki/authority.ts'
 import { createCa, fingerprint, issueCertificate, MEMBER_PROFILE, reissueCa } from '../../../../src/pki/certificates.ts'
@@ -38,6 +38,8 @@ t.test('only our own CA is reissued, and any other needs a later, valid version 
     'our own, without its key': [{ ...install(own), key: undefined }, undefined, 'refuse'],
     'our own, beside another that is offered': [install(young), renewed, 'keep'],
     'likewise, but it is due': [install(own), renewed, 'reissue'],
+    'likewise, without its key': [{ ...install(own), key: undefined }, renewed, 'keep'],
+    'our own cluster CA': [install(await createCa('kubernetes-ca')), undefined, 'reissue'],
     'a company\'s': [install(company), undefined, 'refuse'],
     'its renewed version': [install(company), renewed, 'install'],
     'on a node without its key': [{ ...install(company), key: undefined }, renewed, 'install'],
@@ -64,18 +66,28 @@ t.test('a renewal trusts no CA that comes with the renewed one', async t => {
   t.strictSame(renewal, { kind: 'install', cert: parseBundle(renewed).join('') })
 })
 
-t.test('a renewal must not add name constraints', async t => {
+t.test('a renewal must not change which certificates are accepted', async t => {
   const directory = t.testdir({ 'ca.crt': company.cert, 'ca.key': company.key })
-  await writeFile(join(directory, 'extensions'), 'nameConstraints=critical,permitted;DNS:example.com')
-  const args = ['x509', '-in', 'ca.crt', '-signkey', 'ca.key', '-days', '900', '-extfile', 'extensions']
-  const bundle = execFileSync('openssl', args, { cwd: directory, stdio: 'pipe' }).toString()
-  t.match(decideRenewal(install(company), [{ file: 'ca.crt', bundle }], Date.now()), { cause: /name constraints/ })
+  for (const [extension, cause] of [
+    ['nameConstraints=critical,permitted;DNS:example.com', /name constraints/],
+    ['subjectKeyIdentifier=01:02:03', /key identifier/],
+    ['extendedKeyUsage=serverAuth', /client/]
+  ] as const) {
+    await writeFile(join(directory, 'extensions'), extension)
+    const args = ['x509', '-in', 'ca.crt', '-signkey', 'ca.key', '-days', '900', '-extfile', 'extensions']
+    const bundle = execFileSync('openssl', args, { cwd: directory, stdio: 'pipe' }).toString()
+    t.match(decideRenewal(install(company), [{ file: 'ca.crt', bundle }], Date.now()), { cause }, extension)
+  }
+})
+
+t.test('a merged bundle has only the first version of each CA', async t => {
+  t.equal(mergeBundles([renewed, company.cert + own.cert]), parseBundle(renewed + own.cert).join(''))
 })
 
 t.test('a CA with the same name and another key is foreign', async t => {
   const offered = { file: 'ca.crt', bundle: (await createCa('company')).cert }
   t.equal(findForeignCa([install(company)], [offered]), offered)
-  t.equal(findForeignCa([install(company)], [{ file: 'ca.crt', bundle: renewed }]), undefined)
+  t.equal(findForeignCa([install(own), install(company)], [{ file: 'ca.crt', bundle: renewed }]), undefined)
 })
 
 t.test('an old token does not undo a renewal, but one for another CA takes effect', async t => {

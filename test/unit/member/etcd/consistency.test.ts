@@ -1,3 +1,4 @@
+import assert from 'node:assert/strict'
 import t from 'tap'
 import type { MemberStatus } from '../../../../src/admission/rules/types.ts'
 import { diagnoseDivergence } from '../../../../src/doctor/consistency.ts'
@@ -32,6 +33,7 @@ async function compare (states: readonly States[], statuses: readonly MemberStat
   const comparison = await compareMembers(read, members)
   const format = (group: readonly Member[]): string => group.map(({ name }) => name).sort().join(' ')
   if (comparison.kind === 'same') return `same ${format(comparison.members)}`.trim()
+  assert.equal(comparison.kind, 'diverged')
   return comparison.groups.map(format).sort().join(' / ')
 }
 
@@ -51,6 +53,8 @@ t.test('members have diverged only if their hashes differ twice, at the same rev
     'one has compacted first': [[[{ compacted: 5n }], [{}, { compacted: 5n }], [{ compacted: 5n }]], 'same m1 m2 m3'],
     'all are compacted up to their revision': [[[idle], [idle], [idle]], 'same m1 m2 m3'],
     'likewise, and the first differs': [[[{ ...idle, data: 'bad' }], [idle], [idle]], 'm1 / m2 m3'],
+    'one never finishes a compaction': [[good, [{ compacted: 5n }], [{ compacted: 5n }]], 'same m2 m3'],
+    'one stays ahead of two that are idle': [[[idle], [idle], [{ ...idle, revision: 11n }]], 'same m1 m2'],
     'a write ends that': [[[idle, { ...idle, revision: 11n }], [{ ...idle, revision: 11n }]], 'same m1 m2'],
     'one differs only once': [[good, good, [{ data: 'bad' }, {}]], 'same m1 m2 m3'],
     'one differs once, and then is silent': [[good, good, [{ data: 'bad' }, 'silent']], 'same m1 m2'],
@@ -67,6 +71,9 @@ t.test('a lower revision at the same applied index is divergence', async t => {
   const [full, lost] = [status(10n, 20n), status(9n, 20n)]
   const cases: Record<string, [readonly States[], readonly MemberStatus[], string]> = {
     'one has lost its last write': [[good, good, short], [full, full, lost], 'm1 m2 / m3'],
+    'and the others differ too': [[good, [{ data: 'bad' }], short], [full, full, lost], 'm1 / m2 / m3'],
+    'a silent member is in no group': [[good, ['silent'], short], [full, full, lost], 'm1 / m3'],
+    'one has no Status': [[good, short, good], [full, lost], 'm1 m3 / m2'],
     'two have': [[short, good, short], [lost, full, lost], 'm1 m3 / m2'],
     'the others have compacted since': [[idle, idle, short], [full, full, lost], 'm1 m2 / m3'],
     'it only lags': [[good, good, short], [full, full, status(9n, 19n, 20n)], 'same m1 m2 m3'],

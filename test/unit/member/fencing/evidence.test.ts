@@ -1,5 +1,5 @@
 import t from 'tap'
-import { canRegainQuorum, judgeStop } from '../../../../src/member/fencing/evidence.ts'
+import { canRegainQuorum, hasStopped, judgeStop } from '../../../../src/member/fencing/evidence.ts'
 import type { StopEvidence, StopVerdict } from '../../../../src/member/fencing/evidence.ts'
 
 const THREE: StopEvidence = {
@@ -20,6 +20,11 @@ const TABLE: Record<string, [Partial<StopEvidence>, StopVerdict, StopVerdict?]> 
     [{ stoppedUrls: ['1'], reassignedUrls: ['2', '3'] }, { kind: 'unreached' }, verdict('declared-lost')],
   'a release has no other hosts':
     [{ podUrls: ['1', '2', '3'], stoppedUrls: ['1'], reassignedUrls: ['2', '3'] }, verdict('stopped')],
+  'but a pod that no list names may run a member': [
+    { podUrls: ['1', '2', '3', '4'], stoppedUrls: ['1'], reassignedUrls: ['2', '3'] },
+    { kind: 'unreached' },
+    verdict('declared-lost')
+  ],
   'a silent member may know a later list than a retired one':
     [{ stoppedUrls: ['1'], reassignedUrls: ['2'] }, verdict('silent', '3'), verdict('declared-lost', '3')],
   'if the last member is running, it is named':
@@ -65,4 +70,10 @@ for (const [name, [facts, expected, ifAssumedLost = expected]] of Object.entries
 t.test('a fenced cluster can regain quorum only with a majority of its members', async t => {
   t.equal(canRegainQuorum(['1', '2', '3'], ['1', '2']), true)
   t.equal(canRegainQuorum(['1', '2', '3', '4'], ['1', '2']), false)
+})
+
+t.test('only evidence or the operator\'s word lets a command treat a cluster as stopped', async t => {
+  const kinds = ['stopped', 'declared-lost', 'running', 'claimed', 'silent'] as const
+  t.same(kinds.filter(kind => hasStopped(verdict(kind))), ['stopped', 'declared-lost'])
+  t.notOk(hasStopped({ kind: 'unreached' }))
 })

@@ -1,7 +1,7 @@
 import t from 'tap'
 import {
-  assessService, decideFence, findLatest, lastIssueTimeMs, latestPastMs, listServingSuccessors, NEVER,
-  quorumLossTimeoutMs, supersedeEarlierRestore, timeAfter
+  assessService, chooseFence, decideFence, findLatest, isServingNow, lastIssueTimeMs, latestPastMs,
+  listCurrentSuccessors, listServingSuccessors, NEVER, quorumLossTimeoutMs, supersedeEarlierRestore, timeAfter
 } from '../../../../src/member/fencing/rules.ts'
 import type {
   Fence, FenceDecision, FenceFacts, QuorumHistory, ServingState
@@ -135,5 +135,32 @@ t.test('quorum counts as lost after four election timeouts, and no sooner than t
   t.equal(quorumLossTimeoutMs({ 'election-timeout': '5000' }), 20_000)
   for (const flags of [{ 'election-timeout': '1000' }, { 'election-timeout': 'x' }, {}, undefined]) {
     t.equal(quorumLossTimeoutMs(flags), 10_000)
+  }
+})
+
+t.test('an undo stops every successor, except one that has been replaced since and has no quorum', async t => {
+  const [toB, toC] = [replaced('a', 'b', 1), replaced('b', 'c', 2)]
+  const [rival, backToB] = [replaced('a', 'c', 2), replaced('c', 'b', 3)]
+  t.strictSame(listCurrentSuccessors([toB, toC], []), [toC])
+  t.strictSame(listCurrentSuccessors([toB, toC], ['b']), [toB, toC])
+  t.strictSame(listCurrentSuccessors([toB, rival], []), [toB, rival])
+  t.strictSame(listCurrentSuccessors([toB, toC, backToB], []), [backToB])
+})
+
+t.test('a record shows current service only within a minute of its time', async t => {
+  const record = { clusterId: 'a', isServing: true, servedAt: new Date(1_000_000).toISOString() }
+  const offsetsMs = [-60_001, -60_000, 60_000, 60_001]
+  t.same(offsetsMs.map(offsetMs => isServingNow(record, 1_000_000 + offsetMs)), [false, true, true, false])
+  t.notOk(isServingNow({ ...record, isServing: false }, 1_000_000))
+})
+
+t.test('a new fence replaces the stored one, unless a notice would replace an order', async t => {
+  const createFence = (cause: Fence['cause']): Fence => ({ cause, notice: replaced('a', 'b', 1) })
+  for (const [storedCause, addedCause, expected] of [
+    [undefined, 'notice', 'added'], ['notice', 'notice', 'added'], ['notice', 'command', 'added'],
+    ['command', 'command', 'added'], ['command', 'notice', 'stored']
+  ] as const) {
+    const fences = { stored: storedCause && createFence(storedCause), added: createFence(addedCause) }
+    t.equal(chooseFence(fences.stored, fences.added), fences[expected], `${addedCause} after ${String(storedCause)}`)
   }
 })

@@ -36,6 +36,8 @@ t.test('decides the next step from the WAL and the recorded phase', async t => {
 // Log lines from etcd 3.4.23, 3.5.16 and 3.6.14.
 const LOG_CASES: ReadonlyArray<readonly [cause: ExitCause | undefined, line: string]> = [
   ['RaftLogLost', 'panic: tocommit(8) is out of range [lastIndex(0)]. Was the raft log corrupted, truncated, or lost?'],
+  ['RaftLogLost', 'panic: tocommit(1208) is out of range [lastIndex(0)].'],
+  ['AddressMissing', '{"level":"fatal","msg":"discovery failed","error":"bind: cannot assign requested address"}'],
   [
     'MembershipChanged',
     '{"level":"fatal","msg":"discovery failed","error":"error validating peerURLs {}: member count is unequal"}'
@@ -63,6 +65,8 @@ t.test('ignores text that any client can put in etcd\'s log', async t => {
 })
 
 const RECOVERY_CASES: ReadonlyArray<readonly [ExitCause, MemberPhase, RecoveryPlan]> = [
+  ['AddressMissing', 'joined', { retry: true, moveDataAside: false, phase: 'joined' }],
+  ['SettingsFailed', 'joined', { retry: true, moveDataAside: false, phase: 'joined' }],
   ['MemberRemoved', 'joined', { retry: false, moveDataAside: false, phase: 'left' }],
   ['MemberRemoved', 'started', { retry: true, moveDataAside: true, phase: 'intended' }],
   ['RaftLogLost', 'started', { retry: true, moveDataAside: true, phase: 'started' }],
