@@ -25,7 +25,7 @@ t.before(buildExecutable)
 t.test('the executable passes the integration and standalone tests', async t => {
   // The nested run must not inherit the variables that tap set for this file.
   const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !/^(_?TAP|NODE_OPTIONS)/.test(name)))
-  const args = ['tap', '--reporter=tap', 'test/integration', 'test/long/standalone.test.ts']
+  const args = ['tap', '--reporter=tap', 'test/integration', 'test/long/commands', 'test/long/standalone.test.ts']
   const output = await run('npx', args, { ...env, TEST_EXECUTABLE: EXECUTABLE })
   t.match(output, /# \{ total: (\d+), pass: \1 \}/)
 })

@@ -3,12 +3,12 @@ import { createReadStream } from 'node:fs'
 import { rename } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import t from 'tap'
-import { readArchive } from '../../src/member/backup/archive.ts'
-import { backUpIfDue, backUpNow, readBackupStatus } from '../../src/member/backup/schedule.ts'
-import { MemberDir } from '../../src/member/state/directory.ts'
-import { RunNode } from '../support/run-node.ts'
-import { createJoinToken } from '../support/server.ts'
-import { until } from '../support/until.ts'
+import { readArchive } from '../../../src/member/backup/archive.ts'
+import { backUpIfDue, backUpNow, readBackupStatus } from '../../../src/member/backup/schedule.ts'
+import { MemberDir } from '../../../src/member/state/directory.ts'
+import { RunNode } from '../../support/run-node.ts'
+import { createJoinToken } from '../../support/server.ts'
+import { until } from '../../support/until.ts'
 
 t.test('a backup is taken early once the membership has changed, but not right after another', async t => {
   const { signal } = new AbortController()

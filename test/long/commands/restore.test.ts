@@ -2,10 +2,10 @@
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
-import { findEtcdutl } from '../../src/member/etcd/etcdutl.ts'
-import { findTestEtcd } from '../support/etcd.ts'
-import { RunNode } from '../support/run-node.ts'
-import { lockkeeper } from '../support/server.ts'
+import { findEtcdutl } from '../../../src/member/etcd/etcdutl.ts'
+import { findTestEtcd } from '../../support/etcd.ts'
+import { RunNode } from '../../support/run-node.ts'
+import { lockkeeper } from '../../support/server.ts'
 
 const skip = await findEtcdutl(await findTestEtcd()) === undefined && 'this machine has no etcdutl 3.5.10 or newer'
 

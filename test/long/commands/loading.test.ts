@@ -7,7 +7,7 @@ import type { Profiler } from 'node:inspector'
 import { join } from 'node:path'
 import t from 'tap'
 import type { Test } from 'tap'
-import { createJoinToken, startCommand, startServer, startVoter, temporaryDirectory } from '../support/server.ts'
+import { createJoinToken, startCommand, startServer, startVoter, temporaryDirectory } from '../../support/server.ts'
 
 /** The packages that every command may initialize. Those that consist of ES modules count only toward the size. */
 const BASE_PACKAGES = ['commander', 'long', 'protobufjs']
