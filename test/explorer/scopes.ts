@@ -48,6 +48,7 @@ export const HOST_SCOPES: readonly Scope[] = [{
   budget: { restore: 1, powerOff: Infinity, partition: Infinity }
 }, {
   name: 'one restore, with races',
+  isLarge: true,
   ...ON_HOSTS,
   ...VOTER_OR_SPARE,
   budget: { restore: 1, powerOff: 1, partition: 1, powerCut: 1, interrupt: 1, race: 2 }

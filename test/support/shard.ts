@@ -10,14 +10,16 @@ import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import t from 'tap'
 
-const UNIT_DIR = join(import.meta.dirname, '..', 'unit')
+const TEST_DIR = join(import.meta.dirname, '..')
 
 /**
- * Runs one share of the files in test/unit, one file at a time.
+ * Runs one share of the files in test/unit, test/sim and test/explorer, one file at a time.
  * @param shard counts from 1
  */
 export async function runShard (shard: number, shardCount: number): Promise<void> {
-  const files = readdirSync(UNIT_DIR, { recursive: true, encoding: 'utf8' }).filter(file => file.endsWith('.test.ts'))
+  const files = ['unit', 'sim', 'explorer']
+    .flatMap(dir => readdirSync(join(TEST_DIR, dir), { recursive: true }).map(name => join(dir, String(name))))
+    .filter(file => file.endsWith('.test.ts'))
   let isComplete = false
   // tap ends a root test that has a teardown as soon as it is idle, and reports the tests so far as a success.
   t.once('end', () => {
@@ -26,8 +28,8 @@ export async function runShard (shard: number, shardCount: number): Promise<void
     process.exitCode = 1
   })
   for (const file of files.sort().filter((_, index) => index % shardCount === shard - 1)) {
-    t.comment(`test/unit/${file}`)
-    await import(pathToFileURL(join(UNIT_DIR, file)).href)
+    t.comment(`test/${file}`)
+    await import(pathToFileURL(join(TEST_DIR, file)).href)
     if (!t.idle) await once(t, 'idle')
   }
   isComplete = true
