@@ -89,6 +89,8 @@ await t.test('three controllers with kubelets join concurrently, and form one pr
 await t.test('the first controller returns from a power cut as the same voter, with its kubelet', async t => {
   const voterIds = await readVoterIds(second)
   const ca = await hashCa(first)
+  // k0s 1.36 does not flush this file, and keeps restarting if a power cut leaves it empty.
+  await first.flush(`${first.dataDir}/kubelet.conf`)
   await first.reboot()
   await waitForNode(first)
   await expectProtectedCluster(t)
