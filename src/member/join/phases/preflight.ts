@@ -105,6 +105,10 @@ export async function runPreflightOnce (context: JoinContext, local: EmptyLocalS
     throwIfRefused(dryRun)
     checkCompatibility(dryRun, local.binary.version, context.extraFlags)
     if (dryRun.status !== 200) throw new JoinError('ServerUnavailable', describeResponse(dryRun))
+    if (dryRun.body.verdict === undefined) {
+      throw new JoinError('UnexpectedResponse', 'the response to the dry run has no valid verdict. ' +
+        'Check that the token\'s server is a Lockkeeper server')
+    }
     const blocker = await findPreflightBlocker(dryRun, config)
     if (blocker !== undefined) throw new JoinError(blocker.reason, blocker.detail)
     const message = dryRun.body.verdict === 'wait' ? describeResponse(dryRun) : undefined

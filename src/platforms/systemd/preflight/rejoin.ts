@@ -32,8 +32,9 @@ export async function checkCanRejoin (
   const { node, peerUrl: peerAddress, memberId: dataLost, secret: memberSecret, clusterId = 'unknown' } = member
   const dryRun = await postDryRun(token, { node, peerAddress, dataLost, memberSecret }, signal)
   if (dryRun.status === 401) throwIfRefused(dryRun)
-  // A rate limit says nothing about the cluster.
-  if (dryRun.status >= 500 || dryRun.status === 429) {
+  // Neither a proxy's page nor a rate limit says anything about the cluster.
+  const isFromJoinApi = dryRun.body.verdict !== undefined || dryRun.problem.reason !== undefined
+  if (!isFromJoinApi || dryRun.status === 429 || dryRun.status >= 500) {
     throw new JoinError('ServerUnavailable', `cannot rejoin: ${describeResponse(dryRun)}. ` +
       'If the cluster has lost quorum, see docs/runbooks.md')
   }

@@ -1,4 +1,4 @@
-/** A 429 says nothing about the cluster or the joiner's address. */
+/** A response without a verdict says nothing about the cluster or the joiner's address. */
 import t from 'tap'
 import { parseExtraFlags } from '../../../../src/member/etcd/config.ts'
 import { findReachablePeerUrl } from '../../../../src/member/join/preflight/reachability.ts'
@@ -14,10 +14,13 @@ t.test('a joiner that is rate-limited keeps its preferred peer URL', async t => 
   t.match(await findReachablePeerUrl(token, 'm2', undefined), /^https:/)
 })
 
-t.test('a rejoin that is rate-limited is refused, because the cluster may have no quorum', async t => {
-  const { token } = await startStubServer(t, [LIMITED])
+t.test('a rejoin without a verdict is refused, because the cluster may have no quorum', async t => {
+  const memberDir = new MemberDir(t.testdir())
   const member = { node: 'm2', peerUrl: 'https://m2:2380' } as MemberFile
   const context = { signal: new AbortController().signal, onEvent: () => undefined }
-  const check = checkCanRejoin(new MemberDir(t.testdir()), member, parseExtraFlags([]), token, context)
-  await t.rejects(check, { code: 'ServerUnavailable' })
+  for (const response of [LIMITED, [200, '<html>maintenance</html>'], [404, 'no such page']] as const) {
+    const { token } = await startStubServer(t, [response])
+    const check = checkCanRejoin(memberDir, member, parseExtraFlags([]), token, context)
+    await t.rejects(check, { code: 'ServerUnavailable' }, JSON.stringify(response))
+  }
 })
