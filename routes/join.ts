@@ -166,7 +166,7 @@ function isDryRunRequest ({ query }: { readonly query: unknown }): boolean {
 function findConnectionTarget (request: FastifyRequest): string | undefined {
   const { peerAddress, challenge } = request.body as JoinRequestBody
   const isDryRun = isDryRunRequest(request)
-  // Such a joiner, like k0s, is probed only when its turn comes.
+  // A joiner that sends no challenge, such as k0s, is probed only when its turn comes.
   if (!isDryRun && challenge === undefined) return undefined
   const parsed = parsePeerUrl(peerAddress)
   if (!parsed.ok) return undefined

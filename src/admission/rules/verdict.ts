@@ -325,7 +325,7 @@ function checkMemberLimit (view: ClusterView, policy: Policy): Wait | Refusal | 
   const detail = `the cluster has ${memberCount} members, and --max-members is ${maxMembers}`
   // A refusal is final, and cleanup may need this joiner to keep waiting.
   const canMakeRoom = memberCount - countRemovableVoters(view, policy) < maxMembers
-  return canMakeRoom ? waitForVoters(view, policy, detail) : refuse('ClusterFull', detail)
+  return canMakeRoom ? memberDown(view, policy, detail) : refuse('ClusterFull', detail)
 }
 
 function checkQuorumAfterJoin (view: ClusterView, policy: Policy): Wait | undefined {
@@ -333,13 +333,13 @@ function checkQuorumAfterJoin (view: ClusterView, policy: Policy): Wait | undefi
   const readyCount = readyVoters(view).length
   const newQuorum = quorum(voterCount + 1)
   if (voterCount > 1 && readyCount < newQuorum) {
-    return waitForVoters(view, policy, `only ${readyCount} of ${voterCount} voters are ready, ` +
+    return memberDown(view, policy, `only ${readyCount} of ${voterCount} voters are ready, ` +
       `and quorum would be ${newQuorum} after adding a voter`)
   }
   // Tests `alive` rather than `ready`: a voter whose peer URL this server cannot reach may still be connected to its
   // peers. If it is not, etcd rejects the MemberAdd call.
   if (voters(view).some(voter => !voter.alive) && clusterRequiresAllVoters(view)) {
-    return waitForVoters(view, policy, 'this version of etcd rejects new members while any voter is down')
+    return memberDown(view, policy, 'this version of etcd rejects new members while any voter is down')
   }
   return undefined
 }
@@ -349,7 +349,7 @@ function countRemovableVoters (view: ClusterView, { deadMemberTimeoutMs }: Polic
   return deadMemberTimeoutMs === 0 ? 0 : deadVoters(view).length
 }
 
-function waitForVoters (view: ClusterView, policy: Policy, cause: string): Wait {
+function memberDown (view: ClusterView, policy: Policy, cause: string): Wait {
   const hint = countRemovableVoters(view, policy) === 0
     ? ''
     : `. Dead-member cleanup removes a voter that stays unreachable for ${formatDuration(policy.deadMemberTimeoutMs)}`
