@@ -70,7 +70,9 @@ t.test('limits the public routes by address, but never the probes', async t => {
 })
 
 t.test('a flood from a member\'s own address does not hide the fence report from it', async t => {
-  const report = { clusterId: 'a', servingClusterId: 'a', notices: [], nonce: 'nonce' }
+  const issuedAt = new Date(0).toISOString()
+  const notice = { clusterId: 'b', supersededBy: 'a', peerUrl: 'https://m1:2380', issuedAt, signature: 'c2ln' }
+  const report = { clusterId: 'a', servingClusterId: 'a', notices: [notice], nonce: 'nonce' }
   const app = await createFencingApp(t, report)
   const url = await app.listen({ host: '127.0.0.1', port: 0 })
   freezeTime(t)
