@@ -218,6 +218,7 @@ function toConnectionError (cause: unknown, host: string): ApiConnectionError {
 function describeConnectionFailure (code: string, message: string): string {
   if (code === 'CERT_NOT_YET_VALID') return `${message}. Check the clocks of this host and the server`
   if (code === 'ECONNREFUSED') return `${code}. Check that the server is running and that the port is correct`
+  if (code === 'EPROTO') return `the TLS handshake failed (${code}). Check that the port is correct, and serves HTTPS`
   // If every address of a host fails, Node throws an AggregateError with an empty message.
   return message === '' ? code : message
 }
