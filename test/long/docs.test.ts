@@ -64,7 +64,6 @@ async function runCodeBlocks (
     'On the host to rejoin': rest.slice(-1),
     // Requires kubeadm and a Kubernetes control plane.
     'On every new control plane node': [],
-    'In a clone': [],
     // test/long/restore/sources.test.ts runs this recipe.
     'On one or more nodes, with the public key in $AGE_RECIPIENT': []
   }
