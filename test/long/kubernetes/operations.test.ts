@@ -391,13 +391,6 @@ t.test('a snapshot of another chart is restored, and serves clients that have on
     await t.rejects(read(' --user=root:correct'), /authentication failed/)
   })
 
-  await t.test('authentication is enabled again, with a warning, if someone disables it', async t => {
-    await etcdctl(release, 'etcd-0', 'auth disable')
-    await until('a pod warns', async () => (await release.kubectl('get events')).includes('AuthDisabled'))
-    await until('it is enabled', async () => /Status: true/.test(await etcdctl(release, 'etcd-0', 'auth status')))
-    await t.rejects(read(' --user=root:wrong'), /authentication failed/)
-  })
-
   await t.test('the pods and the client Secret outlive their certificates', async t => {
     const readExpiry = async (): Promise<number> =>
       Date.parse(new X509Certificate((await readSecret(release, 'etcd-client'))['tls.crt']!).validTo)
@@ -410,5 +403,13 @@ t.test('a snapshot of another chart is restored, and serves clients that have on
     }, 3 * MINUTE_MS)
     t.has(JSON.parse(String(await release.lockkeeper('etcd-1', 'doctor --json'))), { ok: true })
     t.equal(await read(' --user=root:changed'), 'migrated\n')
+  })
+
+  // This comes last, because a pod that is still changing the password would enable it without noticing.
+  await t.test('authentication is enabled again, with a warning, if someone disables it', async t => {
+    await etcdctl(release, 'etcd-0', 'auth disable')
+    await until('it is enabled', async () => /Status: true/.test(await etcdctl(release, 'etcd-0', 'auth status')))
+    await until('a pod warns', async () => (await release.kubectl('get events')).includes('AuthDisabled'))
+    await t.rejects(read(' --user=root:wrong'), /authentication failed/)
   })
 })
