@@ -74,6 +74,8 @@ t.test('an interrupted restore can be abandoned', async t => {
     await third.mustRun(rejoin)
     await third.reboot()
     await second.boot()
+    // The cluster has two voters, so the reboot has cost it its quorum. Until that returns, a rejoin is refused.
+    await ledger.auditMembers([first, third])
     await second.mustRun(rejoin)
     await t.resolves(ledger.auditMembers(members))
   })
