@@ -173,7 +173,7 @@ t.test('the recovery runbooks each end with three voters that survive a reboot',
     await first.mustRun(`${etcdctl} put small x`)
   })
 
-  await first.mustRun('lockkeeper uninstall member; rm -r /var/lib/etcd')
+  await first.mustRun('lockkeeper uninstall member && rm -r /var/lib/etcd')
   await runCodeBlocks('backup.md', machines, 'Test a backup')
   await t.resolves(waitForVoters(second, 2), 'a drill leaves the cluster running')
 })
