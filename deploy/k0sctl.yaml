@@ -32,7 +32,9 @@ spec:
         install:
           before:
             # Guards a new controller from its first start. The join API starts once k0s is ready.
-            - sudo /opt/lockkeeper/lockkeeper install server --k0s
+            # Keep this hook on existing controllers: it fails where k0sctl would go on to delete their data.
+            # k0sctl prints a failed command in full, but shortens its error.
+            - "sudo /opt/lockkeeper/lockkeeper install server --k0s # run this on the host to see the whole error"
         apply:
           after:
             # Installs, upgrades or repairs Lockkeeper on existing controllers. Skips a host that was just reset.

@@ -1,21 +1,36 @@
 /** Collects the facts from which the start guard decides. Changes nothing. */
 import { existsSync } from 'node:fs'
 import { dirname, join } from 'node:path'
+import { quorum } from '../admission/rules/quorum.ts'
+import type { PortTls } from '../etcd/flags.ts'
+import { DEFAULT_DATA_DIR } from '../k0s/config.ts'
 import { defaultEtcdDir, listEtcdDirs, predictDataPaths, readJoinToken, TOKEN_VARIABLE_SOURCE } from '../k0s/launch.ts'
 import type { DataPaths, Invocation } from '../k0s/launch.ts'
-import type { JoinTokenState } from '../k0s/record-rules.ts'
+import { readPath } from '../k0s/path-files.ts'
+import type { Installation, JoinTokenState, StartRecord } from '../k0s/record-rules.ts'
+import { findRecordFiles } from '../k0s/record.ts'
 import { errorMessage } from '../lib/errors.ts'
 import { PEER_PORT } from '../lib/etcd.ts'
 import { formatUrl, urlHost } from '../lib/net.ts'
 import type { Result } from '../lib/result.ts'
+import { findRunningClusters, listOrigins } from '../member/etcd/clusters.ts'
+import { withPeerClient } from '../member/etcd/peers.ts'
 import { findRemovalEvidenceFor } from '../member/join/removal.ts'
 import { hasWal } from '../member/storage/data-dir.ts'
 import { EtcdDataError, ignoreUnreadableData } from '../member/storage/data-file.ts'
-import { databasePath, isDatabaseEmpty, isListedAsVoter } from '../member/storage/local-member.ts'
+import { databasePath, isDatabaseEmpty, isListedAsVoter, readOtherVoterUrls } from '../member/storage/local-member.ts'
 import { readWalMetadata, wasNeverPromoted } from '../member/storage/wal.ts'
 import type { MemberIds } from '../member/storage/wal.ts'
 import { runSystemTool } from '../platforms/systemd/systemctl.ts'
-import type { EtcdData } from './rules.ts'
+import type { Membership } from './install-rules.ts'
+import type { EtcdData, K0sStartFacts } from './rules.ts'
+
+const DEFAULT_WAL_DIR = `${DEFAULT_DATA_DIR}/etcd/member/wal`
+
+/** A start of k0s that has yet to happen. */
+export interface PendingStart extends Invocation {
+  readonly installation: Installation | undefined
+}
 
 /** How k0s is about to start. */
 export interface Launch {
@@ -24,8 +39,39 @@ export interface Launch {
   readonly token: JoinTokenState
 }
 
+export interface InspectedStart {
+  readonly facts: K0sStartFacts
+  /** Undefined if k0s runs no etcd, or if its configuration cannot be interpreted. */
+  readonly paths: DataPaths | undefined
+  /** k0s's data directory, or the default if that is unknown. */
+  readonly k0sDir: string
+}
+
+/** Collects the facts for a start of k0s. */
+export async function inspectStart (
+  start: PendingStart, record: StartRecord | undefined, recordDir: string
+): Promise<InspectedStart> {
+  const launch = await predictLaunch(start)
+  const paths = launch.ok ? launch.paths : undefined
+  const k0sDir = paths?.k0sDir ?? DEFAULT_DATA_DIR
+  const facts: K0sStartFacts = {
+    data: launch.ok ? await inspectData(launch, record?.walDir) : await inspectLastWalDir(recordDir, launch.message),
+    token: launch.ok ? launch.token : { kind: 'none' },
+    installation: start.installation,
+    hasCa: hasCa(k0sDir),
+    record
+  }
+  return { facts, paths, k0sDir }
+}
+
+/** Looks for the WAL where the last start did. The drop-in makes the same test if Lockkeeper fails. */
+async function inspectLastWalDir (recordDir: string, message: string): Promise<EtcdData> {
+  const walDir = await readPath(findRecordFiles(recordDir).walDir) ?? DEFAULT_WAL_DIR
+  return containsWal(walDir) ? { kind: 'member' } : { kind: 'unknown', message }
+}
+
 /** Predicts how k0s starts. The message of a failure includes its remedy. */
-export async function predictLaunch (invocation: Invocation): Promise<Result<Launch>> {
+async function predictLaunch (invocation: Invocation): Promise<Result<Launch>> {
   const prediction = await predictDataPaths(invocation)
   if (!prediction.ok) return prediction
   const token = await readJoinToken(invocation)
@@ -70,12 +116,12 @@ export async function inspectData ({ paths, token }: Launch, usedWalDir?: string
  * Reports whether a directory has WAL segments.
  * @throws EtcdDataError
  */
-export function containsWal (walDir: string): boolean {
+function containsWal (walDir: string): boolean {
   return hasWal(dirname(walDir), walDir)
 }
 
 /** Reports whether k0s's data directory has a CA certificate. */
-export function hasCa (k0sDir: string): boolean {
+function hasCa (k0sDir: string): boolean {
   return existsSync(join(k0sDir, 'pki', 'ca.crt'))
 }
 
@@ -115,7 +161,27 @@ async function isEvictedLearner (paths: DataPaths, joinServer: string): Promise<
 export async function isVerifiablyRemoved (
   { k0sDir, etcdDir, walDir }: DataPaths, ids: MemberIds, extraPeerUrls: readonly string[] = []
 ): Promise<boolean> {
+  return await findRemovalEvidenceFor(etcdDir, ids, findPeerTls(k0sDir), extraPeerUrls, walDir) === 'verified'
+}
+
+/**
+ * Asks the peers in a member's data whether it could serve if it were started.
+ * @throws if the data or the certificates are unreadable
+ */
+export async function inspectMembership (paths: DataPaths): Promise<Membership> {
+  const ids = await readWalMetadata(paths.walDir)
+  if (await isVerifiablyRemoved(paths, ids)) return { kind: 'removed', memberId: ids.memberId }
+  const voters = await readOtherVoterUrls(paths.etcdDir, ids.memberId, paths.walDir)
+  const peerTls = findPeerTls(paths.k0sDir)
+  const clusters = await withPeerClient(peerTls, async client => findRunningClusters(client, voters.flat()))
+  const responses = clusters.find(({ clusterId }) => clusterId === ids.clusterId)?.responses ?? []
+  const absent = voters.filter(urls => !responses.some(({ url }) => urls.includes(url)))
+  const voterCount = voters.length + 1
+  const hasMajority = voterCount - absent.length >= quorum(voterCount)
+  return hasMajority ? { kind: 'viable' } : { kind: 'minority', absentUrls: listOrigins(absent.flat()) }
+}
+
+function findPeerTls (k0sDir: string): PortTls {
   const certDir = join(k0sDir, 'pki', 'etcd')
-  const peerTls = { ca: join(certDir, 'ca.crt'), cert: join(certDir, 'peer.crt'), key: join(certDir, 'peer.key') }
-  return await findRemovalEvidenceFor(etcdDir, ids, peerTls, extraPeerUrls, walDir) === 'verified'
+  return { ca: join(certDir, 'ca.crt'), cert: join(certDir, 'peer.crt'), key: join(certDir, 'peer.key') }
 }

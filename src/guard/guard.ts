@@ -1,23 +1,15 @@
 /** The start guard, which deploy/systemd/k0s-guard.conf runs before each start of k0s. */
-import { DEFAULT_DATA_DIR } from '../k0s/config.ts'
-import type { DataPaths, Invocation } from '../k0s/launch.ts'
-import { readPath, savePath } from '../k0s/path-files.ts'
-import type { Installation } from '../k0s/record-rules.ts'
+import type { DataPaths } from '../k0s/launch.ts'
+import { savePath } from '../k0s/path-files.ts'
 import { findRecordFiles, readStartRecord, saveStartRecord } from '../k0s/record.ts'
 import { expandVariables, K0S_SERVICE, parseLoadedCommand, readInstallation, readK0sUnit } from '../k0s/unit.ts'
 import { errorMessage, UsageError } from '../lib/errors.ts'
 import { readProperties } from '../platforms/systemd/systemctl.ts'
-import { containsWal, hasCa, inspectData, predictLaunch } from './facts.ts'
+import { inspectStart } from './facts.ts'
+import type { PendingStart } from './facts.ts'
 import { markAsJoined, markAsNotJoined } from './markers.ts'
 import { decideK0sStart, recordStart } from './rules.ts'
-import type { EtcdData, K0sStartDecision, K0sStartFacts } from './rules.ts'
-
-const DEFAULT_WAL_DIR = `${DEFAULT_DATA_DIR}/etcd/member/wal`
-
-/** The start of k0s that systemd is preparing. */
-export interface PendingStart extends Invocation {
-  readonly installation: Installation | undefined
-}
+import type { K0sStartDecision, K0sStartFacts } from './rules.ts'
 
 export interface GuardContext {
   readonly recordDir: string
@@ -48,17 +40,7 @@ export async function readPendingStart (environment: NodeJS.ProcessEnv): Promise
 
 /** Decides whether k0s may start, and prepares its files for that start. A refusal changes none of k0s's files. */
 export async function guardStart (start: PendingStart, { recordDir, log }: GuardContext): Promise<Verdict> {
-  const launch = await predictLaunch(start)
-  const record = await readStartRecord(recordDir)
-  const paths = launch.ok ? launch.paths : undefined
-  const k0sDir = paths?.k0sDir ?? DEFAULT_DATA_DIR
-  const facts: K0sStartFacts = {
-    data: launch.ok ? await inspectData(launch, record?.walDir) : await inspectLastWalDir(recordDir, launch.message),
-    token: launch.ok ? launch.token : { kind: 'none' },
-    installation: start.installation,
-    hasCa: hasCa(k0sDir),
-    record
-  }
+  const { facts, paths, k0sDir } = await inspectStart(start, await readStartRecord(recordDir), recordDir)
   const decision = decideK0sStart(facts)
   if (paths === undefined) return { decision, k0sDir }
 
@@ -79,17 +61,11 @@ export async function guardStart (start: PendingStart, { recordDir, log }: Guard
   return { decision, k0sDir }
 }
 
-/** Looks for the WAL where the last start did. The drop-in makes the same test if Lockkeeper fails. */
-async function inspectLastWalDir (recordDir: string, message: string): Promise<EtcdData> {
-  const walDir = await readPath(findRecordFiles(recordDir).walDir) ?? DEFAULT_WAL_DIR
-  return containsWal(walDir) ? { kind: 'member' } : { kind: 'unknown', message }
-}
-
 async function saveRecords (
-  decision: K0sStartDecision, facts: K0sStartFacts, { walDir }: DataPaths, recordDir: string
+  decision: K0sStartDecision, facts: K0sStartFacts, { k0sDir, walDir }: DataPaths, recordDir: string
 ): Promise<void> {
   // Even after a refusal, so that the drop-in's own test is not satisfied by a WAL that k0s would no longer use.
   await savePath(findRecordFiles(recordDir).walDir, walDir)
   if (decision.kind === 'refuse') return
-  await saveStartRecord(recordDir, { ...recordStart(decision, facts), walDir })
+  await saveStartRecord(recordDir, { ...recordStart(decision, facts), k0sDir, walDir })
 }

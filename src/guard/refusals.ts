@@ -36,7 +36,7 @@ const REPAIR_GUARD = `Look for the error in \`journalctl -u ${K0S_SERVICE}\`. If
  * @param k0sDir k0s's data directory
  */
 export function formatRefusal (refusal: StartRefusal, k0sDir: string): string {
-  const [cause, ...remedies] = explain(refusal, k0sDir)
+  const [cause, ...remedies] = explainRefusal(refusal, k0sDir)
   return [REFUSAL_PREFIX + cause, ...remedies].join('\n')
 }
 
@@ -50,11 +50,13 @@ const STORAGE_CHANGED: Explanation = [
 const RECORD_MISSING: Explanation = [
   `this controller has no etcd data, and the record of its past in ${GUARD_DIR} is missing or damaged.`,
   CHECK_LOCATION,
-  'Otherwise, run `lockkeeper install server --k0s`, which records a new controller. k0s then joins if it has a ' +
+  'Otherwise, run `lockkeeper uninstall server`, and `lockkeeper install server --k0s` from your copy of the ' +
+  `executable, which records a new controller. After \`systemctl start ${K0S_SERVICE}\`, k0s joins if it has a ` +
   'token, and creates a new cluster if it has none.'
 ]
 
-function explain (refusal: StartRefusal, k0sDir: string): Explanation {
+/** Returns the cause of a refusal, followed by its remedies. */
+export function explainRefusal (refusal: StartRefusal, k0sDir: string): Explanation {
   const restore = describeRestore(k0sDir)
   switch (refusal.reason) {
     case 'DataMissing':

@@ -29,6 +29,8 @@ export interface StartRecord {
   /** The last token that it was seen with in that role. */
   readonly tokenHash?: string | undefined
   readonly installation?: Installation | undefined
+  /** k0s's data directory when it last ran. */
+  readonly k0sDir?: string | undefined
   /** Where etcd kept its WAL when k0s last ran. */
   readonly walDir?: string | undefined
 }
@@ -63,6 +65,7 @@ function updateRecord (
     role,
     tokenHash: token.kind === 'usable' ? token.hash : record?.tokenHash,
     installation: installation ?? record?.installation,
+    k0sDir: record?.k0sDir,
     walDir: record?.walDir
   }
 }

@@ -36,6 +36,7 @@ const parseStartRecord = jsonParser({
     installation: {
       type: 'object', properties: { unitTime: TEXT, linkTime: TEXT }, required: ['unitTime', 'linkTime']
     },
+    k0sDir: TEXT,
     walDir: TEXT
   },
   required: ['role']

@@ -88,6 +88,13 @@ export async function isGuardInstalled (): Promise<boolean> {
   return listPreCommands(await readDropIns(K0S_SERVICE)).some(isGuard)
 }
 
+/** Returns the [Service] sections of the k0s controller's unit and drop-ins. The unit itself need not exist. */
+export async function readServiceSections (): Promise<UnitFile[]> {
+  const unit = await readUnitFile(K0S_SERVICE)
+  const dropIns = await readDropIns(K0S_SERVICE)
+  return (unit === undefined ? dropIns : [unit, ...dropIns]).map(serviceSection)
+}
+
 function listPreCommands (files: readonly UnitFile[]): string[] {
   return effectiveValues(files.map(serviceSection), 'ExecStartPre')
 }

@@ -57,6 +57,7 @@ export const ERROR_CODES = {
   Interrupted: 'The command was interrupted',
   InvalidSetting: 'A cluster setting is invalid',
   InvalidUsage: 'Any other invalid usage',
+  K0sCannotStart: 'k0s would not come up, and k0sctl would then reset this host',
   K0sUnitUnsupported: 'k0s\'s unit cannot be guarded or edited',
   KubernetesUnavailable: 'A call to Kubernetes failed',
   LatencyTooHigh: 'A member is too far away',

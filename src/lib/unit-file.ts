@@ -84,6 +84,14 @@ export async function readEnvironment (files: readonly UnitFile[]): Promise<Reco
   }))
 }
 
+/** Reports whether ProtectSystem= keeps a service from writing to a directory in /etc. See systemd.exec(5). */
+export function protectsEtcDirectory (files: readonly UnitFile[], directory: string): boolean {
+  const isEtcProtected = ['full', 'strict'].includes(effectiveValues(files, 'ProtectSystem').at(-1) ?? '')
+  const exceptions = effectiveValues(files, 'ReadWritePaths').flatMap(splitCommandLine)
+  const isExcepted = exceptions.some(path => join(directory, '/').startsWith(join(path.replace(/^[+-]+/, ''), '/')))
+  return isEtcProtected && !isExcepted
+}
+
 /** Quotes a path for a directive such as ReadWritePaths=, which expands `%` specifiers but not `$` variables. */
 export function quotePath (path: string): string {
   const text = path.replaceAll('%', '%%')

@@ -1,7 +1,8 @@
 import t from 'tap'
 import type { K0sStartFacts } from '../../src/guard/rules.ts'
 import {
-  exploreStarts, FIRST_STARTS, JOINS, KEEPS_CA, KEEPS_DATA, KEEPS_MEMBER, MEMBER_STARTS, ONE_CLUSTER, RULES
+  exploreStarts, FIRST_STARTS, INSTALLS, JOINS, KEEPS_CA, KEEPS_DATA, KEEPS_MEMBER, MEMBER_STARTS, ONE_CLUSTER, RULES,
+  SURVIVES_K0SCTL
 } from './k0s-start.ts'
 import type { K0sVersion, Rules } from './k0s-start.ts'
 
@@ -21,6 +22,7 @@ function mistake (applies: (facts: K0sStartFacts) => boolean, change: Partial<K0
 t.test('the explorer finds the faults of simpler rules', async t => {
   const none = { kind: 'none' } as const
   const usable = { kind: 'usable', source: '', server: '', hash: '' } as const
+  const install = { kind: 'install' } as const
   const faults: Array<[promise: string, Partial<Rules>, K0sVersion?]> = [
     [ONE_CLUSTER, mistake(() => true, { record: { role: 'none' } })],
     [ONE_CLUSTER, mistake(({ token }) => token.kind === 'unusable', { token: none })],
@@ -34,7 +36,10 @@ t.test('the explorer finds the faults of simpler rules', async t => {
     [JOINS, mistake(() => true, { installation: undefined })],
     [JOINS, mistake(({ token }) => token.kind === 'usable', { data: { kind: 'member' } })],
     [JOINS, mistake(({ data }) => data.kind === 'evicted', { data: { kind: 'member' } })],
-    [MEMBER_STARTS, mistake(({ token }) => token.kind === 'unusable', { data: none })]
+    [MEMBER_STARTS, mistake(({ token }) => token.kind === 'unusable', { data: none })],
+    [SURVIVES_K0SCTL, { decideK0sInstall: () => install }],
+    [SURVIVES_K0SCTL, { decideK0sInstall: facts => facts.hasUnit ? RULES.decideK0sInstall(facts) : install }],
+    [INSTALLS, { decideK0sInstall: facts => RULES.decideK0sInstall({ ...facts, hasAccounts: true }) }]
   ]
   for (const [promise, faultyRules, version = 'v1.28.14'] of faults) {
     t.ok(exploreStarts(version, { ...RULES, ...faultyRules }).broken.has(promise), promise)

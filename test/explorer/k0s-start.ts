@@ -1,9 +1,10 @@
 /**
  * Explores every history of one k0s controller under the start guard: starts that fail at each stage, lost disks, disks
- * that are mounted before, during or after a start, `k0s reset`, `k0s restore`, and any change of its token. The model
- * of k0s follows `needToJoin`, `EnsureCA` and `Etcd.Start` in versions 1.28 and 1.36. The guard's decisions and records
- * are production code.
+ * that are mounted before, during or after a start, `k0s reset`, `k0s restore`, any change of its token, and a k0sctl
+ * that takes it for a new host. The model of k0s follows `needToJoin`, `EnsureCA` and `Etcd.Start` in versions 1.28 and
+ * 1.36. The guard's and the installer's decisions, and the records, are production code.
  */
+import { decideK0sInstall } from '../../src/guard/install-rules.ts'
 import { decideK0sStart, recordStart, takesCaAsProofOfJoin } from '../../src/guard/rules.ts'
 import type { EtcdData, K0sStartFacts } from '../../src/guard/rules.ts'
 import { recordVoter } from '../../src/k0s/record-rules.ts'
@@ -16,8 +17,10 @@ export const KEEPS_CA = 'the guard never makes k0s generate a new CA, unless an 
 export const MEMBER_STARTS = 'a voter that has its data starts'
 export const FIRST_STARTS = 'a first controller bootstraps'
 export const JOINS = 'a controller that is meant to join, and has no data to lose, joins at its next start'
+export const SURVIVES_K0SCTL = 'k0sctl never resets a controller that has a voter\'s data or CA keys'
+export const INSTALLS = 'the installer accepts a voter that has its data, a new host, and one that has been reset'
 
-export const RULES = { decideK0sStart, recordStart, recordVoter, takesCaAsProofOfJoin }
+export const RULES = { decideK0sInstall, decideK0sStart, recordStart, recordVoter, takesCaAsProofOfJoin }
 export type Rules = typeof RULES
 
 /** 1.28 takes the CA files or the database as proof of a join, and 1.36 only the database. */
@@ -92,7 +95,10 @@ export function exploreStarts (
   const seen = new Set(queue.map(({ world }) => JSON.stringify(world)))
   const broken = new Map<string, readonly string[]>()
   for (const { world, history } of queue) {
-    for (const next of [...listIncidents(world, rules), ...listStarts(world, version, rules)]) {
+    const transitions = [
+      ...listIncidents(world, rules), ...listStarts(world, version, rules), ...listApplies(world, rules)
+    ]
+    for (const next of transitions) {
       const nextHistory = [...history, next.event]
       if (next.broken !== undefined && !broken.has(next.broken)) broken.set(next.broken, nextHistory)
       const key = JSON.stringify(next.world)
@@ -148,11 +154,58 @@ function isMeantToJoin (world: World): boolean {
   return hasUsableToken(world) && (!world.hasHadData || world.token !== world.usedToken || wasReset)
 }
 
+function findVisibleDisk ({ disk, isMounted }: World): Disk {
+  return isMounted ? disk : 'nothing'
+}
+
+function observeStart (world: World): K0sStartFacts {
+  const { hasCa, record } = world
+  return { ...describeSetup(world), data: OBSERVED[findVisibleDisk(world)], hasCa, record }
+}
+
+/** k0sctl proceeds with --force, or once the unit is removed. It gives a token to all but its first controller. */
+function listApplies (world: World, rules: Rules): Transition[] {
+  const newToken = world.usedToken === 'A' ? 'B' : 'A'
+  return [true, false].flatMap(hasUnit => [
+    applyK0sctl(world, hasUnit, 'none', rules),
+    applyK0sctl(world, hasUnit, newToken, rules)
+  ])
+}
+
+/** Runs the hook, writes the unit with `token`, and resets the host if the guard refuses. */
+function applyK0sctl (world: World, hasUnit: boolean, token: TokenName, rules: Rules): Transition {
+  const event = `k0sctl applies ${hasUnit ? 'with --force' : 'without a unit'}, and the token becomes ${token}`
+  const hasBeenReset = world.isReinstalled && !world.hasCa && world.disk === 'nothing'
+  const setup: K0sSetup = hasUnit ? describeSetup(world) : { token: TOKENS.none, installation: undefined }
+  const hook = rules.decideK0sInstall({
+    ...observeStart(world),
+    ...setup,
+    hasUnit,
+    hasAccounts: hasUnit || !hasBeenReset,
+    recordError: undefined,
+    membership: { kind: 'viable' }
+  })
+  if (hook.kind === 'refuse') {
+    const isNewHost = !world.hasCluster && !world.hasCa
+    const mustInstall = isNewHost || hasBeenReset || findVisibleDisk(world) === 'voter'
+    return mustInstall ? { event, world, broken: INSTALLS } : { event, world }
+  }
+
+  const applied = { ...world, token }
+  if (rules.decideK0sStart(observeStart(applied)).kind !== 'refuse') return { event, world: applied }
+  // A late disk may be mounted before the reset.
+  const hasVoterData = world.disk === 'voter' || world.disk === 'database without WAL'
+  // An operator who has asked for a join has given up the old member, and has a controller that issued the token.
+  const isGivenUp = hasUnit && isMeantToJoin(world)
+  if ((hasVoterData || world.hasCa) && !isGivenUp) return { event, world, broken: SURVIVES_K0SCTL }
+  return { event, world: { ...applied, disk: 'nothing', hasCa: false, isReinstalled: true } }
+}
+
 /** Runs the guard, and then k0s if it may start. */
 function listStarts (world: World, version: K0sVersion, rules: Rules): Transition[] {
-  const disk = world.isMounted ? world.disk : 'nothing'
-  const { hasCa, record } = world
-  const facts: K0sStartFacts = { ...describeSetup(world), data: OBSERVED[disk], hasCa, record }
+  const disk = findVisibleDisk(world)
+  const { hasCa } = world
+  const facts = observeStart(world)
   const decision = rules.decideK0sStart(facts)
   const { kind } = decision
   const event = `the guard decides to ${kind}`

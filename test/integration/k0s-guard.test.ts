@@ -4,7 +4,7 @@ import { mkdir, rename, rm, symlink } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import t from 'tap'
 import type { Test } from 'tap'
-import { inspectData, isVerifiablyRemoved } from '../../src/guard/facts.ts'
+import { inspectData, inspectMembership, isVerifiablyRemoved } from '../../src/guard/facts.ts'
 import { readLocalMember } from '../../src/member/storage/local-member.ts'
 import { readWalMetadata } from '../../src/member/storage/wal.ts'
 import { createCa, issueCertificate, MEMBER_PROFILE } from '../../src/pki/certificates.ts'
@@ -89,6 +89,7 @@ t.test('a removal is recognized if the WAL has a directory of its own', async t 
   t.equal(await isVerifiablyRemoved(paths, ids), false)
   await client.remove(id)
   t.ok(await until('the peer confirms the removal', async () => isVerifiablyRemoved(paths, ids)))
+  await until('the installer sees the removal', async () => (await inspectMembership(paths)).kind === 'removed')
 })
 
 t.test('a former voter keeps its data after its removal, and after losing its WAL', async t => {
@@ -99,4 +100,24 @@ t.test('a former voter keeps its data after its removal, and after losing its WA
   t.equal(await inspect(voter), 'member')
   await rm(join(voter.dataDir, 'member', 'wal'), { recursive: true })
   t.equal(await inspect(voter), 'database-only')
+})
+
+t.test('a stopped voter needs a majority of the other voters, but no learner', async t => {
+  const { members } = await startCluster(t, { size: 3, tls })
+  const [local, second, third] = members as [TestMember, TestMember, TestMember]
+  const client = createRawClient(t, local.clientUrl, tls)
+  const peerURLs = [await freeUrl('https')]
+  await until('etcd accepts a learner', async () => client.client.cluster.memberAdd({ peerURLs, isLearner: true }))
+  await local.stop()
+  const k0sDir = dirname(await createEtcdDir(t))
+  const paths = { k0sDir, etcdDir: local.dataDir, walDir: join(local.dataDir, 'member', 'wal') }
+
+  await second.kill9()
+  t.same(await until('the third voter responds', async () => {
+    const membership = await inspectMembership(paths)
+    return membership.kind !== 'minority' && membership
+  }), { kind: 'viable' }, 'it would complete a majority with a voter that has no quorum now')
+  await third.kill9()
+  const membership = await inspectMembership(paths)
+  t.same(membership.kind === 'minority' && membership.absentUrls.toSorted(), [second.peerUrl, third.peerUrl].sort())
 })

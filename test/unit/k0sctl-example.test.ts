@@ -19,7 +19,8 @@ const controllers = (parse(text) as { spec: { hosts: Host[] } }).spec.hosts.filt
 
 /** Parses a hook's Lockkeeper command with the real CLI definitions, without running it. Throws if it is invalid. */
 function parseHook (lines: readonly string[]): { executable: string, command: string, options: object } {
-  const [executable = '', ...args] = /(?<=sudo )\S+\/lockkeeper .*/.exec(lines.join('\n'))?.[0].split(' ') ?? []
+  const [commandLine = ''] = /(?<=sudo )\S+\/lockkeeper [^#\n]*/.exec(lines.join('\n')) ?? []
+  const [executable = '', ...args] = commandLine.trim().split(' ')
   const program = new Command().exitOverride().addCommand(installCommand()).addCommand(uninstallCommand())
   let options = {}
   for (const command of program.commands.flatMap(group => group.exitOverride().commands)) {

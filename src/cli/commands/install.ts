@@ -7,6 +7,7 @@ import type { JoinFlags, ServeFlags } from '../../config/options.ts'
 import { minorVersion, path } from '../../config/parse.ts'
 import { parseSettings } from '../../config/settings.ts'
 import { parseFlags } from '../../etcd/flags.ts'
+import { planIfK0sCannotStart } from '../../guard/install.ts'
 import { UsageError } from '../../lib/errors.ts'
 import { bootstrapCluster, splitSharedFlags } from '../../member/bootstrap/bootstrap.ts'
 import type { BootstrapSpec } from '../../member/bootstrap/bootstrap.ts'
@@ -77,7 +78,8 @@ function installServerCommand (): Command {
       'the given options, and waits until the join API is ready. Never bootstraps a cluster: without --k0s or ' +
       '--etcd-endpoints, the API uses the member on this host. With --k0s, also guards the start of k0s, disables ' +
       'its built-in join API, and restarts it if necessary. Run it before `k0s start` to avoid that restart: the ' +
-      `server then waits for k0s. ${COMMON_HELP}`)
+      'server then waits for k0s. Fails if k0s has data to lose and would not come up, because k0sctl resets such a ' +
+      `host. ${COMMON_HELP}`)
     .addHelpText('after', `
 Examples:
   lockkeeper install server --k0s --dry-run
@@ -90,7 +92,9 @@ Examples:
   return command.action(async (flags: InstallFlags) => runInstaller(flags, async context => {
     const config = await chooseConfig('server', getGivenOptions(), [], flags, context)
     const { dataDir, binDir } = flags
-    return planServerInstall({ config, flags: await parseServeFlags(config), dataDir, binDir }, context)
+    const { k0s } = (await parseServiceOptions('server', config)).opts<{ k0s?: string | true }>()
+    const refusedPlan = k0s ? await planIfK0sCannotStart(k0s === true ? undefined : k0s, binDir, context) : undefined
+    return refusedPlan ?? planServerInstall({ config, flags: await parseServeFlags(config), dataDir, binDir }, context)
   }))
 }
 

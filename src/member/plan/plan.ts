@@ -33,6 +33,8 @@ export interface Plan {
   readonly inputs?: readonly string[] | undefined
   /** Set if the steps restart the local etcd member. */
   readonly restartGuard?: RestartGuard | undefined
+  /** Set if the steps only repair the host, and the request itself is refused. It is thrown once they are committed. */
+  readonly refusal?: LockkeeperError | undefined
   /** Describes the outcome, after all steps have succeeded. */
   readonly summarize: () => Promise<string>
 }
@@ -75,7 +77,7 @@ export async function executePlan (planner: Planner, options: ExecuteOptions): P
 }
 
 async function applyPlan (plan: Plan, options: ExecuteOptions, risk?: QuorumRisk): Promise<void> {
-  const { preview, steps, summarize } = plan
+  const { preview, steps, refusal, summarize } = plan
   const { dryRun, confirm, signal, onEvent } = options
   const changes = steps.filter(({ phase }) => phase === 'apply')
   const changed = changes.length > 0
@@ -84,11 +86,13 @@ async function applyPlan (plan: Plan, options: ExecuteOptions, risk?: QuorumRisk
   for (const message of preview ?? []) onEvent({ kind: 'preview', message })
   if (dryRun) {
     for (const { description } of changes) onEvent({ kind: 'planned', message: description })
+    if (refusal !== undefined) throw refusal
     onEvent({ kind: 'done', changed, message: changed ? 'Dry run: no changes were made.' : 'No changes are needed.' })
     return
   }
   if (preview !== undefined) await confirm({ requiresConsent: true }, plan.question)
   else if (risk !== undefined) await confirm(risk)
   await runTransaction(steps, { signal, onEvent })
+  if (refusal !== undefined) throw refusal
   onEvent({ kind: 'done', changed, message: `${changed ? '' : 'Already up to date. '}${await summarize()}` })
 }

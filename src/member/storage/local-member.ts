@@ -81,6 +81,14 @@ export async function readOtherPeerUrls (
   return listOtherPeerUrls(await readMembers(etcdDir, walDir), memberId)
 }
 
+/** Like {@link readOtherPeerUrls}, but omits the learners. */
+export async function readOtherVoterUrls (
+  etcdDir: string, memberId: string, walDir?: string
+): Promise<ReadonlyArray<readonly string[]>> {
+  const voters = [...await readMembers(etcdDir, walDir)].filter(([, { isLearner }]) => isLearner !== true)
+  return listOtherPeerUrls(new Map(voters), memberId)
+}
+
 /**
  * Reads the peer URLs of the local member. Empty until the database lists it.
  * @param memberId the local member's hexadecimal ID

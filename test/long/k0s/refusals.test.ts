@@ -105,7 +105,8 @@ t.test('a CA that was replaced on purpose is accepted once Kubernetes has forgot
 t.test('a damaged guard holds back a controller without data, and a new copy repairs it', async t => {
   await restartAfter(`mv ${ETCD_DIR} /srv/etcd && install /dev/null /usr/local/bin/lockkeeper`)
   const { remediation } = await waitForRefusal(controller, /the guard failed/)
-  await controller.mustRun(`./${findCommand(remediation, 'lockkeeper install')}`)
+  const repair = await controller.run(`./${findCommand(remediation, 'lockkeeper install')}`)
+  t.match(repair, { code: 3, output: /data is missing/ }, 'the installer fails, because k0s still cannot start')
   await waitForRefusal(controller, /neither etcd data nor a join token/)
   t.ok(await eventually('systemctl status shows the remedy', async () =>
     controller.check('systemctl status k0scontroller | grep -q "k0s token create"')))
@@ -125,11 +126,14 @@ t.test('a controller that has lost its data creates a new cluster once Lockkeepe
   await waitForProtection(controller)
 })
 
-t.test('a controller without data or a record creates a new cluster once the installer has run', async t => {
+t.test('a controller without data or a record creates a new cluster once Lockkeeper is reinstalled', async t => {
   const previousUid = await waitForKubernetes(controller)
   await restartAfter(`rm -r ${ETCD_DIR} /etc/lockkeeper/k0s`)
   const { remediation } = await waitForRefusal(controller, /record of its past/)
-  await controller.mustRun(findCommand(remediation, 'lockkeeper install'))
+  t.equal((await controller.run(INSTALL_LOCKKEEPER)).code, 3, 'a rerun does not take it for a new controller')
+  await controller.mustRun(findCommand(remediation, 'lockkeeper uninstall'))
+  await controller.mustRun(`./${findCommand(remediation, 'lockkeeper install')}`)
+  await controller.mustRun(findCommand(remediation, 'systemctl start'))
   t.not(await waitForKubernetes(controller), previousUid)
   await waitForProtection(controller)
 })

@@ -233,6 +233,12 @@ t.test('finds a WAL outside the data directory, and records it for the shell tes
   t.equal(readFileSync(`${host.root}/records/wal-dir`, 'utf8'), `${host.root}/wal\n`)
 })
 
+t.test('records k0s\'s data directory, which the installer needs once the unit is gone', async t => {
+  const host = createHost(t, { [WAL]: '' })
+  await host.start()
+  t.has(JSON.parse(readFileSync(`${host.root}/records/last-start.json`, 'utf8')), { k0sDir: `${host.root}/k0s` })
+})
+
 t.test('a separate WAL does not make k0s start without its database or its CA', async t => {
   for (const files of [CA_FILES, { 'k0s/etcd/member/snap/db': 'data' }]) {
     const host = createHost(t, { ...files, 'wal/0.wal': '' })

@@ -7,7 +7,7 @@ import { findRenamedCaKey } from '../../../k0s/path-files.ts'
 import { recordVoter } from '../../../k0s/record-rules.ts'
 import type { StartRecord } from '../../../k0s/record-rules.ts'
 import { findRecordFiles, GUARD_DIR, readStartRecord } from '../../../k0s/record.ts'
-import { DISABLE_JOIN_API_FLAG, K0S_SERVICE, readK0sUnit } from '../../../k0s/unit.ts'
+import { DISABLE_JOIN_API_FLAG, isGuardInstalled, K0S_SERVICE, readK0sUnit } from '../../../k0s/unit.ts'
 import { readSetup } from '../../../k0s/voter.ts'
 import * as durable from '../../../lib/durable.ts'
 import { ignoreNotFound, LockkeeperError } from '../../../lib/errors.ts'
@@ -19,6 +19,7 @@ import { K0S_GUARD_DROP_IN } from '../assets.ts'
 import type { K0sController } from '../preflight/k0s.ts'
 import { DEFAULT_BIN_DIR } from './bin-dir.ts'
 import { createDirectories, createRollbackPath, ensureAbsent, ensureFile, entryExists } from './files.ts'
+import { planProgram } from './program.ts'
 import { reloadStep } from './service.ts'
 
 const DROP_IN_PATH = `${UNIT_DIR}/${K0S_SERVICE}.service.d/zz-lockkeeper.conf`
@@ -29,10 +30,25 @@ const DROP_IN_PATH = `${UNIT_DIR}/${K0S_SERVICE}.service.d/zz-lockkeeper.conf`
  */
 export async function planGuard (controller: K0sController, programPath: string): Promise<Step[]> {
   const steps = [...await ensureGuardDir(), ...await planRecords(controller)]
-  const dropIn = K0S_GUARD_DROP_IN.replace(`${DEFAULT_BIN_DIR}/lockkeeper`, programPath)
-  const dropInSteps = await ensureFile(DROP_IN_PATH, dropIn, 0o644)
+  const dropInSteps = await ensureDropIn(programPath)
   if (dropInSteps.length > 0 || controller.state.needsReload) steps.push(...dropInSteps, reloadStep())
   return [...steps, verifyStep('confirm that the start guard applies', requireGuardInEffect)]
+}
+
+/**
+ * Plans to restore the program and the drop-in of a guard that has been installed before. Leaves its record as it is.
+ * @param binDir the value of --bin-dir
+ */
+export async function planGuardRepair (binDir: string | undefined): Promise<Step[]> {
+  const wasInstalled = await isGuardInstalled() || await readStartRecord(GUARD_DIR) !== undefined
+  if (!wasInstalled) return []
+  const program = await planProgram('root', binDir)
+  const dropInSteps = await ensureDropIn(program.path)
+  return dropInSteps.length === 0 ? [...program.steps] : [...program.steps, ...dropInSteps, reloadStep()]
+}
+
+async function ensureDropIn (programPath: string): Promise<Step[]> {
+  return ensureFile(DROP_IN_PATH, K0S_GUARD_DROP_IN.replace(`${DEFAULT_BIN_DIR}/lockkeeper`, programPath), 0o644)
 }
 
 /** Plans to create the record. The guard and the server update it, but the next start may be without the data. */
@@ -43,12 +59,12 @@ async function planRecords ({ unit, paths, hasWal }: K0sController): Promise<Ste
     ensureFile(files.start, `${JSON.stringify(content)}\n`, 0o600)
   if (!hasWal || paths === undefined) return record === undefined ? ensureRecord({ role: 'none' }) : []
 
-  const { walDir } = paths
+  const { k0sDir, walDir } = paths
   const steps = await ensureFile(files.walDir, `${walDir}\n`, 0o600)
-  const isRecorded = record?.role === 'voter' && record.walDir === walDir
+  const isRecorded = record?.role === 'voter' && record.k0sDir === k0sDir && record.walDir === walDir
   if (isRecorded) return steps
   const voterRecord = recordVoter(record, await readSetup(unit))
-  return [...steps, ...await ensureRecord({ ...voterRecord, walDir })]
+  return [...steps, ...await ensureRecord({ ...voterRecord, k0sDir, walDir })]
 }
 
 async function ensureGuardDir (): Promise<Step[]> {

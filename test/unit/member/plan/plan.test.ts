@@ -1,12 +1,14 @@
 import t from 'tap'
 import * as durable from '../../../../src/lib/durable.ts'
+import { RefusedError } from '../../../../src/lib/errors.ts'
+import { executePlan } from '../../../../src/member/plan/plan.ts'
 import type * as PlanModule from '../../../../src/member/plan/plan.ts'
 import { applyStep } from '../../../../src/member/plan/transaction.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
 
 t.test('the inputs of a plan are flushed before its restart is approved, except in a dry run', async t => {
   const calls: string[] = []
-  const { executePlan } = await t.mockImport<typeof PlanModule>('../../../../src/member/plan/plan.ts', {
+  const mocked = await t.mockImport<typeof PlanModule>('../../../../src/member/plan/plan.ts', {
     '../../../../src/lib/durable.ts':
       { ...durable, flushFileSystems: async (paths: readonly string[]) => calls.push(`flush ${paths.join(' ')}`) }
   })
@@ -22,8 +24,29 @@ t.test('the inputs of a plan are flushed before its restart is approved, except 
   const { signal } = new AbortController()
   const options = { lockDir: scratchDirectory(t), signal, onEvent: () => undefined, confirm: async () => undefined }
 
-  await executePlan(async () => plan, { ...options, dryRun: true })
+  await mocked.executePlan(async () => plan, { ...options, dryRun: true })
   t.same(calls.splice(0), ['approve'])
-  await executePlan(async () => plan, { ...options, dryRun: false })
+  await mocked.executePlan(async () => plan, { ...options, dryRun: false })
   t.same(calls, ['flush /srv/etcd /etc', 'approve', 'restart'])
+})
+
+t.test('a plan with a refusal keeps its repairs, and reports no success', async t => {
+  const calls: string[] = []
+  const refusal = new RefusedError('refused')
+  const repair = applyStep('repair', async ({ onRollback }) => {
+    calls.push('repair')
+    onRollback('undo', async () => { calls.push('undo') })
+  })
+  const plan: PlanModule.Plan = { steps: [repair], refusal, summarize: async () => '' }
+  const options: Omit<PlanModule.ExecuteOptions, 'dryRun'> = {
+    lockDir: scratchDirectory(t),
+    signal: new AbortController().signal,
+    onEvent: ({ kind }) => { if (kind === 'done') calls.push(kind) },
+    confirm: async () => undefined
+  }
+
+  await t.rejects(executePlan(async () => plan, { ...options, dryRun: true }), refusal)
+  t.same(calls, [])
+  await t.rejects(executePlan(async () => plan, { ...options, dryRun: false }), refusal)
+  t.same(calls, ['repair'])
 })

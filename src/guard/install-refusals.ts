@@ -1,0 +1,79 @@
+/** Explains why `install server --k0s` has failed on a controller whose k0s would not come up. */
+import { LOST_QUORUM_HINT } from '../k0s/runbooks.ts'
+import { DISABLE_JOIN_API_FLAG, K0S_SERVICE } from '../k0s/unit.ts'
+import { quoteShellArg } from '../lib/sanitize.ts'
+import type { InstallRefusal } from './install-rules.ts'
+import { explainRefusal } from './refusals.ts'
+
+export interface RefusedHost {
+  /** k0s's data directory. */
+  readonly k0sDir: string
+  readonly hasUnit: boolean
+}
+
+const DATA_MISSING = 'etcd\'s data is missing. Mount its disk, or else rejoin or restore this controller.'
+
+/** The cause and the first remedy. k0sctl shows only the first 97 characters of a hook's stderr. */
+const SUMMARIES: Readonly<Record<InstallRefusal['reason'], string>> = {
+  DataMissing: DATA_MISSING,
+  TokenUnchanged: DATA_MISSING,
+  TokenUnusable: DATA_MISSING,
+  TokenIgnored: 'etcd\'s data is missing. Mount its disk, or use --token-file instead of K0S_TOKEN.',
+  RecordMissing: 'etcd\'s data and the start guard\'s record are missing. Mount the disk with the data.',
+  RecordUnwritable: 'the start guard cannot write its record. Make /etc/lockkeeper/k0s writable for k0s.',
+  WalAlone: 'etcd has a WAL, but its database or k0s\'s CA is missing. Mount their disk.',
+  WalMissing: 'etcd has a database, but no WAL. Mount its disk, or change data-dir or wal-dir back.',
+  WalElsewhere: 'k0s is no longer configured to use etcd\'s data. Change data-dir or wal-dir back.',
+  StorageChanged: 'k0s is no longer configured to run etcd. Restore the previous spec.storage.',
+  DataUnknown: 'cannot find etcd\'s data. Mount its disk, or correct k0s\'s configuration.',
+  NoQuorum: 'etcd would have no quorum. Start k0s by hand on every controller, then try again.',
+  MemberRemoved: 'this controller\'s etcd member was removed. Rename its data, or reset it, to rejoin.'
+}
+
+const CURED_BY_RESET: ReadonlyArray<InstallRefusal['reason']> =
+  ['DataMissing', 'TokenUnchanged', 'TokenUnusable', 'TokenIgnored', 'RecordMissing']
+
+const CONSEQUENCE = 'If this install succeeded, k0sctl would run `k0s reset` here, and delete etcd\'s data and the ' +
+  'CA keys. See "If k0sctl reports a controller that does not run" in docs/k0s.md.'
+
+/** Formats a refusal: a summary, the cause, and one line for each remedy, starting with the least drastic. */
+export function formatInstallRefusal (refusal: InstallRefusal, host: RefusedHost): string {
+  return [SUMMARIES[refusal.reason], ...explain(refusal, host), CONSEQUENCE].join('\n')
+}
+
+function explain (refusal: InstallRefusal, host: RefusedHost): string[] {
+  if (refusal.reason === 'NoQuorum') {
+    return [
+      `Too few voters are running. No etcd of this cluster responds at ${refusal.absentUrls.join(', ')}.`,
+      `Where k0s's unit has been removed, ${describeNewUnit(host)}`,
+      `Run \`systemctl start ${K0S_SERVICE}\` on every controller, including this one.`,
+      `${LOST_QUORUM_HINT}.`
+    ]
+  }
+  if (refusal.reason === 'MemberRemoved') {
+    return [
+      `etcd can never start again as member ${refusal.memberId}.`,
+      'To rejoin and keep the old data, see "Rejoin a controller" in docs/k0s.md.',
+      `To rejoin with k0sctl, ${describeReset(host)} Then apply.`
+    ]
+  }
+  const [cause, ...remedies] = explainRefusal(refusal, host.k0sDir)
+  const lines = [`The start guard would refuse to start k0s: ${cause}`, ...remedies]
+  if (!host.hasUnit) lines.push(`k0s has no unit. To create one without k0sctl, ${describeNewUnit(host)}`)
+  if (CURED_BY_RESET.includes(refusal.reason)) {
+    lines.push(`To rejoin with k0sctl, provided that another controller is serving, ${describeReset(host)} If ` +
+      '`k0s etcd member-list` on that controller lists this one, run `k0s etcd leave --peer-address ADDRESS` there, ' +
+      'with this host\'s address. Then apply.')
+  }
+  return lines
+}
+
+function describeNewUnit ({ k0sDir }: RefusedHost): string {
+  return `run \`k0s install controller --data-dir ${quoteShellArg(k0sDir)} ${DISABLE_JOIN_API_FLAG}\`, with any ` +
+    'other flags that it had.'
+}
+
+function describeReset ({ k0sDir, hasUnit }: RefusedHost): string {
+  const stop = hasUnit ? `\`systemctl stop ${K0S_SERVICE}\` and ` : ''
+  return `run ${stop}\`k0s reset --data-dir ${quoteShellArg(k0sDir)}\` here, which deletes this host's data and keys.`
+}

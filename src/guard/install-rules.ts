@@ -1,0 +1,79 @@
+/**
+ * Decides whether `install server --k0s` may succeed while k0s is not serving. install.ts gathers the facts.
+ *
+ * k0sctl takes such a controller for a new host. It runs the installer as a hook, writes the unit and starts k0s. If
+ * k0s is then refused, or is not ready within two minutes, k0sctl runs `k0s reset`, which deletes etcd's data and the
+ * CA keys. It leaves a host alone whose hook has failed (`InitializeK0s` and `InstallControllers` in k0sctl 0.32).
+ */
+import { decideK0sStart, wasReset } from './rules.ts'
+import type { K0sStartFacts, StartRefusal } from './rules.ts'
+
+/** Whether a member could serve if it were started. */
+export type Membership =
+  /** It would complete a majority of the voters, or nothing is known about it. */
+  | { readonly kind: 'viable' }
+  /** It would wait for the voters at `absentUrls`, which did not respond. */
+  | { readonly kind: 'minority', readonly absentUrls: readonly string[] }
+  /** Its removal has been verified. `memberId` is hexadecimal. */
+  | { readonly kind: 'removed', readonly memberId: string }
+
+/** Without a unit, the facts are those of a start without a token, which k0sctl gives to its first controller. */
+export interface K0sInstallFacts extends K0sStartFacts {
+  readonly hasUnit: boolean
+  /** Whether the accounts exist that `k0s install` creates and `k0s reset` deletes. */
+  readonly hasAccounts: boolean
+  /** Why the guard could not write its record, if it could not. */
+  readonly recordError: string | undefined
+  readonly membership: Membership
+}
+
+export type InstallRefusal =
+  | StartRefusal
+  | { readonly kind: 'refuse', readonly reason: 'NoQuorum', readonly absentUrls: readonly string[] }
+  | { readonly kind: 'refuse', readonly reason: 'MemberRemoved', readonly memberId: string }
+
+export type K0sInstallDecision = { readonly kind: 'install' } | InstallRefusal
+
+/** Refuses an install if k0s would not come up, and a reset could destroy something. */
+export function decideK0sInstall (facts: K0sInstallFacts): K0sInstallDecision {
+  const refusal = predictFailure(facts)
+  return refusal !== undefined && hasSomethingToLose(facts) ? refusal : { kind: 'install' }
+}
+
+function predictFailure (facts: K0sInstallFacts): InstallRefusal | undefined {
+  const { membership, recordError } = facts
+  const start = decideK0sStart(facts)
+  switch (start.kind) {
+    case 'refuse':
+      return start
+    case 'join':
+    case 'bootstrap':
+      if (recordError === undefined) return undefined
+      return { kind: 'refuse', reason: 'RecordUnwritable', message: recordError }
+    case 'restart':
+      return predictRestartFailure(membership)
+  }
+}
+
+function predictRestartFailure (membership: Membership): InstallRefusal | undefined {
+  switch (membership.kind) {
+    case 'viable':
+      return undefined
+    case 'minority':
+      // k0sctl starts the other controllers only once the first one is ready.
+      return { kind: 'refuse', reason: 'NoQuorum', absentUrls: membership.absentUrls }
+    case 'removed':
+      return { kind: 'refuse', reason: 'MemberRemoved', memberId: membership.memberId }
+  }
+}
+
+function hasSomethingToLose (facts: K0sInstallFacts): boolean {
+  const { data, hasCa, record } = facts
+  const mayHaveData = data.kind !== 'none' && data.kind !== 'unused'
+  if (hasCa || mayHaveData) return true
+  // The keys and the data may be on a disk that is about to be mounted.
+  const mayHaveBeenVoter = record === undefined || record.role === 'voter'
+  // A missing unit alone is no sign of a reset, because k0sctl advises removing it.
+  const isReset = facts.hasUnit ? wasReset(facts) : !facts.hasAccounts
+  return mayHaveBeenVoter && !isReset
+}

@@ -1,0 +1,129 @@
+import t from 'tap'
+import { formatInstallRefusal } from '../../../src/guard/install-refusals.ts'
+import { decideK0sInstall } from '../../../src/guard/install-rules.ts'
+import type { InstallRefusal, K0sInstallFacts } from '../../../src/guard/install-rules.ts'
+import { ERROR_PREFIX } from '../../../src/lib/errors.ts'
+import { protectsEtcDirectory } from '../../../src/lib/unit-file.ts'
+
+/** What k0sctl 0.32 shows of a failed hook's stderr. */
+const K0SCTL_ERROR_LENGTH = 97
+
+const SOURCE = '/etc/k0s/token'
+const OLD_TOKEN = { kind: 'usable', source: SOURCE, server: 'https://10.0.0.1:9443', hash: 'old' } as const
+const NEW_TOKEN = { ...OLD_TOKEN, hash: 'new' } as const
+const UNUSABLE = { kind: 'unusable', source: SOURCE } as const
+const INSTALLATION = { unitTime: '1', linkTime: '1' }
+const MINORITY = { kind: 'minority', absentUrls: ['https://10.0.0.2:2380'] } as const
+
+const STOPPED_VOTER: K0sInstallFacts = {
+  data: { kind: 'member' },
+  token: { kind: 'none' },
+  installation: INSTALLATION,
+  hasCa: true,
+  record: { role: 'voter', tokenHash: 'old', installation: INSTALLATION },
+  hasUnit: true,
+  hasAccounts: true,
+  recordError: undefined,
+  membership: { kind: 'viable' }
+}
+
+type Change = Partial<K0sInstallFacts>
+const NO_DATA: Change = { data: { kind: 'none' } }
+const NO_FILES: Change = { ...NO_DATA, hasCa: false }
+const NO_UNIT: Change = { hasUnit: false, installation: undefined }
+const RESET: Change = { ...NO_FILES, ...NO_UNIT, hasAccounts: false }
+const NEW_HOST: Change = { ...NO_FILES, record: { role: 'none' } }
+const JOINER: Change = { ...NO_DATA, record: { role: 'joiner', tokenHash: 'old' }, token: OLD_TOKEN }
+
+const TABLE: Readonly<Record<string, readonly [Change, InstallRefusal['reason'] | 'install']>> = {
+  'a stopped voter': [{}, 'install'],
+  'a voter without a unit, as after a restore': [NO_UNIT, 'install'],
+  'a voter whose record is read-only': [{ recordError: 'm' }, 'install'],
+  'a voter whose peers are down': [{ membership: MINORITY }, 'NoQuorum'],
+  'a member that was removed': [{ membership: { kind: 'removed', memberId: 'a1' } }, 'MemberRemoved'],
+
+  'a changed data-dir': [{ data: { kind: 'elsewhere', path: '/w' } }, 'WalElsewhere'],
+  'a changed data directory of k0s, after a reset of that directory':
+    [{ ...RESET, data: { kind: 'elsewhere', path: '/w' } }, 'WalElsewhere'],
+  'a database without a WAL': [{ data: { kind: 'database-only', path: '/d' } }, 'WalMissing'],
+  'a separate WAL that a reset has left': [{ ...RESET, data: { kind: 'wal-only', path: '/w' } }, 'WalAlone'],
+  'data that cannot be inspected': [{ ...NEW_HOST, data: { kind: 'unknown', message: 'm' } }, 'DataUnknown'],
+  'a change to kine': [{ data: { kind: 'unused' } }, 'StorageChanged'],
+  'a change to kine after a reset': [{ ...RESET, data: { kind: 'unused' } }, 'install'],
+
+  'only the CA keys are left': [NO_DATA, 'DataMissing'],
+  'only the CA keys are left, and the accounts are gone': [{ ...RESET, hasCa: true }, 'DataMissing'],
+  'a late disk': [NO_FILES, 'DataMissing'],
+  'a late disk, and the unit was removed': [{ ...NO_FILES, ...NO_UNIT }, 'DataMissing'],
+  'a late disk, and the old token': [{ ...NO_FILES, token: OLD_TOKEN }, 'TokenUnchanged'],
+  'a late disk, and a token that k0sctl has overwritten': [{ ...NO_FILES, token: UNUSABLE }, 'TokenUnusable'],
+  'a late disk, and a token that k0s would ignore': [{ ...NO_FILES, token: { kind: 'ignored' } }, 'TokenIgnored'],
+  'a late disk, and no record': [{ ...NO_FILES, record: undefined }, 'RecordMissing'],
+  'a late disk, on a host that never had the accounts': [{ ...NO_FILES, hasAccounts: false }, 'DataMissing'],
+  'a former voter with a new token': [{ ...NO_DATA, token: NEW_TOKEN }, 'install'],
+
+  'k0s reset': [RESET, 'install'],
+  'k0s reset, and no record': [{ ...RESET, record: undefined }, 'install'],
+  'k0s reset and k0s install': [{ ...NO_FILES, installation: { unitTime: '2', linkTime: '2' } }, 'install'],
+
+  'a new host': [{ ...NEW_HOST, ...NO_UNIT }, 'install'],
+  'a new host whose token has not been written yet': [{ ...NEW_HOST, token: UNUSABLE }, 'install'],
+  'a new host with its own CA': [{ ...NEW_HOST, hasCa: true }, 'install'],
+  'a new host whose record is read-only': [{ ...NEW_HOST, recordError: 'm' }, 'install'],
+  'a new host with its own CA, whose record is read-only':
+    [{ ...NEW_HOST, hasCa: true, recordError: 'm' }, 'RecordUnwritable'],
+  'a waiting joiner': [JOINER, 'install'],
+  'a waiting joiner whose record is read-only': [{ ...JOINER, recordError: 'm' }, 'RecordUnwritable'],
+  'a joiner without a unit that has received nothing':
+    [{ ...JOINER, ...NO_FILES, ...NO_UNIT, token: { kind: 'none' } }, 'install']
+}
+
+for (const [history, [change, expected]] of Object.entries(TABLE)) {
+  t.test(`the installer's decision for ${history} is ${expected}`, async t => {
+    const decision = decideK0sInstall({ ...STOPPED_VOTER, ...change })
+    t.equal(decision.kind === 'install' ? decision.kind : decision.reason, expected)
+  })
+}
+
+const REFUSALS = Object.values(TABLE)
+  .map(([change]) => decideK0sInstall({ ...STOPPED_VOTER, ...change }))
+  .filter(decision => decision.kind === 'refuse')
+
+function formatLines (refusal: InstallRefusal, hasUnit = true): string[] {
+  return formatInstallRefusal(refusal, { k0sDir: '/srv/k0s', hasUnit }).split('\n')
+}
+
+t.test('k0sctl shows the whole summary of every refusal', async t => {
+  const summaries = REFUSALS.map(refusal => `${ERROR_PREFIX}${formatLines(refusal)[0]}`)
+  t.same(summaries.filter(summary => summary.length > K0SCTL_ERROR_LENGTH), [])
+})
+
+t.test('a reset is the last remedy, and is not offered while a voter may have its data', async t => {
+  for (const refusal of REFUSALS) {
+    const lines = formatLines(refusal)
+    const index = lines.findIndex(line => line.includes('`k0s reset --data-dir /srv/k0s`'))
+    const hasNoUsableData = /^(DataMissing|RecordMissing|Token\w+|MemberRemoved)$/.test(refusal.reason)
+    t.equal(index, hasNoUsableData ? lines.length - 2 : -1, refusal.reason)
+  }
+})
+
+t.test('without a unit, the remedies create one and do not stop it', async t => {
+  const text = formatLines({ kind: 'refuse', reason: 'DataMissing' }, false).join('\n')
+  t.match(text, '`k0s install controller --data-dir /srv/k0s --disable-components=control-api`')
+  t.match(text, 'serving, run `k0s reset')
+})
+
+t.test('a sandbox keeps the guard from its record, unless the directory or a parent is excepted', async t => {
+  const cases: Array<[directives: string, isProtected: boolean]> = [
+    ['', false],
+    ['ProtectSystem=yes', false],
+    ['ProtectSystem=full', true],
+    ['ProtectSystem=strict\nReadWritePaths=/var/lib /etc/lock', true],
+    ['ProtectSystem=strict\nReadWritePaths=/var/lib -/etc/lockkeeper/k0s', false],
+    ['ProtectSystem=full\nReadWritePaths=/etc/', false],
+    ['ProtectSystem=full\nProtectSystem=no', false]
+  ]
+  for (const [text, isProtected] of cases) {
+    t.equal(protectsEtcDirectory([{ path: '', text }], '/etc/lockkeeper/k0s'), isProtected, text)
+  }
+})
