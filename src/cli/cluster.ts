@@ -13,6 +13,7 @@ import type { ClusterFlags } from '../config/options.ts'
 import { resolveSettings, toPolicy } from '../config/settings.ts'
 import { loadEtcdOptions, toAdmissionDeps, withEtcd } from '../etcd/connect.ts'
 import type { EtcdConnection, EtcdOptions } from '../etcd/connect.ts'
+import { QUORUM_RUNBOOK } from '../k0s/runbooks.ts'
 import { isGuardInstalled, readK0sUnit } from '../k0s/unit.ts'
 import { LockkeeperError } from '../lib/errors.ts'
 import type { CallOptions, Store } from '../lib/etcd.ts'
@@ -53,8 +54,8 @@ export async function withClusterAccess<T> (
   }
   if (explicitAccess === undefined && server?.k0s !== undefined && !existsSync(join(server.k0s.dataDir, 'pki'))) {
     throw new LockkeeperError(`cannot locate etcd: ${server.k0s.dataDir} has no certificates. ` +
-      'If you ran `k0s reset`, run `k0s install controller` with a token, `lockkeeper install server --k0s` and ' +
-      '`k0s start`')
+      'If its disk is not mounted, mount it. If you ran `k0s reset`, run `k0s install controller` with a token, ' +
+      '`lockkeeper install server --k0s` and `k0s start`. With k0sctl, see "After a manual k0s reset" in docs/k0s.md')
   }
   const options = await loadEtcdOptions(access, explicitAccess === undefined ? server?.peer : undefined)
   return withEtcd(options, async connection => {
@@ -69,7 +70,8 @@ async function suggestSetup (): Promise<string> {
       'If `lockkeeper install server --k0s` was interrupted, run it again'
   }
   if (await readK0sUnit() !== undefined) {
-    return 'To protect this k0s controller, run `lockkeeper install server --k0s` as root'
+    return 'To protect this k0s controller, run `lockkeeper install server --k0s` as root. ' +
+      `If its cluster has lost quorum or has split, first see ${QUORUM_RUNBOOK}`
   }
   // A command that was interrupted early has left no trace.
   return 'Run this command on a node of the cluster, or specify its --data-dir or the cluster\'s --etcd-endpoints. ' +

@@ -8,8 +8,10 @@ import type { EtcdCredentials } from '../etcd/client/endpoint.ts'
 import { createEtcdHttpClient, verifiedPayload } from '../etcd/probe/http-client.ts'
 import type { EtcdHttpClient, EtcdHttpResult } from '../etcd/probe/http-client.ts'
 import { fetchMetrics } from '../etcd/probe/metrics.ts'
+import { k0sJoinUrl, readK0sConfig } from '../k0s/config.ts'
 import { readProtection } from '../k0s/local-survey.ts'
 import { diagnoseProtection } from '../k0s/protection.ts'
+import { addK0sHint, adviseOnK0sUrl } from '../k0s/runbooks.ts'
 import { errorMessage } from '../lib/errors.ts'
 import { READ_TIMEOUT_MS } from '../lib/timeouts.ts'
 import { readBackupStatus } from '../member/backup/schedule.ts'
@@ -85,7 +87,7 @@ export async function runClusterChecks (
     const isUnprotected = protection?.controllers[0]?.state === 'unprotected'
     const isRemoved = findings.some(({ code }) => code === 'MemberRemoved')
     if (server !== undefined && api?.ok === false && !isUnprotected && !isRemoved) {
-      findings.push(apiFinding(server, api.message, startServer))
+      findings.push(await diagnoseApi(server, api.message, startServer))
     }
     findings.push(
       ...checkLocalCertificates(api, credentials),
@@ -98,8 +100,9 @@ export async function runClusterChecks (
       ...backupFindings,
       ...processFindings
     )
+    const reported = omitCaConsequences(server?.k0s === undefined ? findings : findings.map(addK0sHint))
     // Without a view, the number of controllers is unknown.
-    return { findings: omitCaConsequences(findings), protection: view && protection, backups }
+    return { findings: reported, protection: view && protection, backups }
   } finally {
     clientHttp.close()
     peerHttp.close()
@@ -137,12 +140,11 @@ async function checkBackups (platform: Platform | undefined): Promise<Report> {
   }
 }
 
-function apiFinding ({ url, k0s }: ServerFile, cause: string, startServer: string): Finding {
+async function diagnoseApi ({ url, k0s }: ServerFile, cause: string, startServer: string): Promise<Finding> {
   const remediation = k0s === undefined
     ? `If the server is stopped, ${startServer}. ` +
     `Otherwise check its certificate, the network, and the load on this host. ${BALANCER_HINT}`
-    : 'Tokens point to this URL. Check spec.api.externalAddress and spec.api.address in the k0s configuration, ' +
-      'and that every controller behind that address runs Lockkeeper.'
+    : adviseOnK0sUrl(url, await readK0sConfig().then(k0sJoinUrl, () => undefined))
   return errorFinding('JoinApiUnreachable', `Cannot connect to the join API at ${url}: ${cause}.`, remediation)
 }
 

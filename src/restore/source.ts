@@ -4,6 +4,7 @@ import { stat } from 'node:fs/promises'
 import type { FileHandle } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Settings } from '../config/settings.ts'
+import { QUORUM_RUNBOOK } from '../k0s/runbooks.ts'
 import { formatDuration } from '../lib/duration.ts'
 import { ignoreNotFound, UsageError } from '../lib/errors.ts'
 import { reportPercent } from '../lib/progress.ts'
@@ -289,5 +290,7 @@ function ignoreDamage (error: unknown): undefined {
 /** Returns the error for a cluster that Lockkeeper did not bootstrap. `subject` ends with a preposition. */
 export function notStandalone (subject: string, hint = ''): UsageError {
   return new UsageError(`cannot restore: ${subject} a cluster that another tool manages. Restore it with that tool ` +
-    `(on k0s: \`k0s restore\`), or with \`etcdutl snapshot restore\`${hint}`, { code: 'NotStandalone' })
+    `or with \`etcdutl snapshot restore\`${hint}. On k0s, use \`k0s restore\`, or see ${QUORUM_RUNBOOK}`, {
+    code: 'NotStandalone'
+  })
 }

@@ -30,7 +30,8 @@ const EVICTION_REPORT_MS = 3_600_000
 
 const SLOW_HINT = 'Check the CPU, memory and disk of the members\' hosts and of this one, and relieve them. ' +
   'See "The cluster is slow" in docs/runbooks.md.'
-const NO_QUORUM_HINT = 'If a majority of voters is permanently lost, see "Quorum is lost" in docs/runbooks.md.'
+const NO_QUORUM_HINT = 'If a majority of voters is permanently lost, see "Quorum is lost" in docs/runbooks.md, or in ' +
+  'docs/k0s.md for k0s.'
 
 const ALARM_REMEDIATIONS: Readonly<Record<Alarm, string>> = {
   NOSPACE: 'The database is full, so etcd rejects writes. Run `lockkeeper defrag` to make room and clear the alarm.',

@@ -10,6 +10,7 @@ import { probeApi } from '../../doctor/api-probe.ts'
 import { diagnoseConflicts, diagnoseOutage } from '../../doctor/recovery.ts'
 import { readProtection } from '../../k0s/local-survey.ts'
 import { formatProtection, reportProtection } from '../../k0s/protection.ts'
+import { addK0sHint } from '../../k0s/runbooks.ts'
 import { LockkeeperError } from '../../lib/errors.ts'
 import { repeatEvery } from '../../lib/poll.ts'
 import { formatOutput, sanitize } from '../../lib/sanitize.ts'
@@ -59,7 +60,8 @@ async function printStatus (cluster: Cluster, flags: StatusFlags): Promise<void>
   const render = async (view: ClusterView | undefined): Promise<string> => {
     if (view === undefined) {
       if (isJson) return JSON.stringify({ members: [], stale: true, quorumState: 'unknown' })
-      return formatOutput(await diagnoseOutage(cluster, platform), false, formatFinding)
+      const outage = await diagnoseOutage(cluster, platform)
+      return formatOutput(server?.k0s === undefined ? outage : addK0sHint(outage), false, formatFinding)
     }
     const protection = await readProtection(server, view)
     const protectionReport = protection && reportProtection(protection, view)

@@ -13,6 +13,8 @@ import { readK0sConfig, validateK0sListen } from '../../k0s/config.ts'
 import type { K0sConfig } from '../../k0s/config.ts'
 import { requireK0sEtcd } from '../../k0s/defaults.ts'
 import { GUARD_DIR } from '../../k0s/record.ts'
+import { LOST_QUORUM_HINT } from '../../k0s/runbooks.ts'
+import { K0S_SERVICE } from '../../k0s/unit.ts'
 import * as durable from '../../lib/durable.ts'
 import { errorMessage, hasErrorCode, LockkeeperError, UsageError } from '../../lib/errors.ts'
 import { findBindError, formatUrl } from '../../lib/net.ts'
@@ -147,7 +149,8 @@ export async function planMemberServer (
 async function planAttached (request: ServerRequest, access: EtcdAccess, context: PlanContext): Promise<Plan> {
   const { dataDir, program, prepare, start } = await planAttachedService(request)
   const etcd = await loadAttachedEtcdOptions(request.flags, access)
-  const view = await requireEtcd(etcd, context)
+  const remedy = 'Check that it is running, and that the endpoints and credentials are correct'
+  const view = await requireEtcd(etcd, remedy, context)
   return {
     inputs: listInputs(request, program),
     steps: [
@@ -187,7 +190,8 @@ async function planK0s (
   }
 
   const etcd = await loadAttachedEtcdOptions(flags, access)
-  const view = await requireEtcd(etcd, context)
+  const remedy = `Check \`journalctl -u ${K0S_SERVICE}\`, and start the controllers that are down. ${LOST_QUORUM_HINT}`
+  const view = await requireEtcd(etcd, remedy, context)
   await requireNotRebootstrapped(describeAttachment(config, { ...flags, dataDir }), view)
   return {
     inputs,
@@ -254,13 +258,15 @@ function verifyWaitingServerStep (): Step {
 
 /** Reports whether an attached server needs a restart even if its files are current. */
 async function isAttachedServerStale (
-  dataDir: string, { listen }: Pick<ServeFlags, 'listen'>, isWaitingExpected: boolean
+  dataDir: string, { listen, externalUrl }: Pick<ServeFlags, 'listen' | 'externalUrl'>, isWaitingExpected: boolean
 ): Promise<boolean> {
   const server = await readServerFile(dataDir)
   // A server that has never listened is waiting for k0s, and has read no credentials yet.
   if (server === undefined && isWaitingExpected) return false
   const hasMoved = server?.localUrl !== formatUrl('https', listen.host ?? '127.0.0.1', listen.port)
-  if (hasMoved) return true
+  // A server on k0s took its URL from k0s when it last started, which may have been after the last install.
+  const hasOldUrl = externalUrl !== undefined && server?.url !== externalUrl
+  if (hasMoved || hasOldUrl) return true
   // A server that is not ready has stale state, such as credentials from before `k0s reset`.
   const readiness = await checkReady(dataDir)
   return !readiness.ok
@@ -382,15 +388,16 @@ function requireK0sAddress (config: K0sConfig, { listen }: Pick<ServeFlags, 'lis
     configPath('server'))
 }
 
-async function requireEtcd (etcd: EtcdOptions, context: PlanContext): Promise<ClusterView> {
+async function requireEtcd (etcd: EtcdOptions, remedy: string, context: PlanContext): Promise<ClusterView> {
   const deadlineMs = performance.now() + ETCD_TIMEOUT_MS
   const { view } = await waitUntil(async () => {
     const read = await withEtcd(etcd, async connection => readCluster(toAdmissionDeps(connection)))
     const isStale = read.ok && read.view.stale
     const result = isStale ? { ok: false, message: explainStaleView(read.view).detail } as const : read
     if (result.ok || performance.now() < deadlineMs) return result
-    throw new LockkeeperError(`cannot use etcd at ${etcd.endpoints.join(', ')}: ${result.message}. Check that it ` +
-      'is running, and that the endpoints and credentials are correct', { code: 'EtcdUnavailable' })
+    throw new LockkeeperError(`cannot use etcd at ${etcd.endpoints.join(', ')}: ${result.message}. ${remedy}`, {
+      code: 'EtcdUnavailable'
+    })
   }, context)
   return view
 }
