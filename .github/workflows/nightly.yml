@@ -72,7 +72,7 @@ jobs:
   k0s:
     name: ${{ matrix.suite }} on ${{ matrix.k0s }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 150
     strategy:
       fail-fast: false
       matrix:
@@ -85,8 +85,17 @@ jobs:
         with: { persist-credentials: false }
       - uses: actions/setup-node@a0853c24544627f65ddf259abe73b1d18a591444 # v5.0.0
         with: { node-version: 24 }
-      - name: Install xfsprogs
-        run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends xfsprogs
+      - name: Install xfsprogs and sshd
+        run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends xfsprogs openssh-server
+      - name: Fetch k0sctl
+        run: |
+          name=k0sctl-linux-amd64
+          url=https://github.com/k0sproject/k0sctl/releases/download/v0.32.1
+          cd "$RUNNER_TEMP"
+          curl --fail --location --remote-name "$url/$name" --remote-name "$url/checksums.txt"
+          sha256sum --check --ignore-missing checksums.txt
+          chmod 755 "$name"
+          echo "K0SCTL_BINARY=$RUNNER_TEMP/$name" >> "$GITHUB_ENV"
       - name: Fetch k0s
         env: { VERSION: "${{ matrix.k0s }}" }
         run: |

@@ -62,7 +62,7 @@ const POLL_INTERVAL_MS = 1_000
 const DOCTOR_INTERVAL_MS = 3_000
 const PEER_PORT_RULE = 'ipproto tcp dport 2380 prohibit'
 
-const K0S_BINARY = findK0s()
+export const K0S_BINARY = findK0s()
 /** Such as `v1.36.3+k0s.2`. */
 export const K0S_VERSION = execFileSync(K0S_BINARY, ['version'], { encoding: 'utf8' }).trim()
 
@@ -92,13 +92,21 @@ export async function bootControllers (
   t: Teardown, count: number, options: Partial<ControllerOptions> = {}
 ): Promise<Controller[]> {
   const machines = await bootMachines(t, count)
-  const binDir = process.env['K0S_BIN_DIR'] ?? ''
-  for (const machine of machines) {
-    await machine.copy(EXECUTABLE, '/root/lockkeeper')
-    await machine.copy(K0S_BINARY, '/usr/local/bin/k0s')
-    if (binDir !== '') await machine.mustRun(`ln -s '${resolve(binDir)}'/* /usr/local/bin/`)
-  }
+  for (const machine of machines) await copyPrograms(machine)
   return machines.map(machine => ({ ...machine, ...DEFAULT_OPTIONS, ...options }))
+}
+
+/** Boots a controller whose disk has been wiped, as {@link bootControllers} would. */
+export async function reinstallHost (controller: Controller): Promise<void> {
+  await controller.boot()
+  await copyPrograms(controller)
+}
+
+async function copyPrograms (machine: Machine): Promise<void> {
+  const binDir = process.env['K0S_BIN_DIR'] ?? ''
+  if (binDir !== '') await machine.mustRun(`ln -s '${resolve(binDir)}'/* /usr/local/bin/`)
+  await machine.copy(EXECUTABLE, '/root/lockkeeper')
+  await machine.copy(K0S_BINARY, '/usr/local/bin/k0s')
 }
 
 export async function createToken (controller: Controller): Promise<string> {
@@ -188,13 +196,23 @@ export async function waitForKubernetes (controller: Controller): Promise<string
   return (JSON.parse(body) as { metadata: { uid: string } }).metadata.uid
 }
 
-/** Lists the members that the controller's own etcd knows. Throws if that etcd is not serving. */
-export async function listMembers (controller: Controller): Promise<EtcdMember[]> {
+/** Waits until k0s responds at its status socket, which is how k0sctl tells that it runs. */
+export async function waitForStatus (controller: Controller): Promise<void> {
+  await eventually(`k0s responds on ${controller.name}`, async () => controller.mustRun('k0s status'))
+}
+
+/** Calls a method of the controller's own etcd, such as `cluster/member/list`. Throws if that etcd is not serving. */
+export async function callEtcd (controller: Controller, method: string, request: object = {}): Promise<unknown> {
   const pki = `${controller.dataDir}/pki`
   const client = `${pki}/apiserver-etcd-client`
   const tls = `--cacert ${pki}/etcd/ca.crt --cert ${client}.crt --key ${client}.key`
-  const body = await controller.mustRun(`curl -sSf -m 5 ${tls} -d {} https://127.0.0.1:2379/v3/cluster/member/list`)
-  return (JSON.parse(body) as { members: EtcdMember[] }).members
+  const url = `https://127.0.0.1:2379/v3/${method}`
+  return JSON.parse(await controller.mustRun(`curl -sSf -m 5 ${tls} -d '${JSON.stringify(request)}' ${url}`))
+}
+
+/** Lists the members that the controller's own etcd knows. Throws if that etcd is not serving. */
+export async function listMembers (controller: Controller): Promise<EtcdMember[]> {
+  return (await callEtcd(controller, 'cluster/member/list') as { members: EtcdMember[] }).members
 }
 
 /** Returns the member ID of each voter that `observer` knows, by name. */
@@ -296,7 +314,7 @@ export async function writeConfig (controller: Controller, yaml: string): Promis
 /** Runs `k0s backup`, and returns the path of the archive on the controller. */
 export async function createBackup (controller: Controller): Promise<string> {
   // `k0s backup` needs the status socket, and a configuration file.
-  await eventually(`k0s responds on ${controller.name}`, async () => controller.mustRun('k0s status'))
+  await waitForStatus(controller)
   await writeConfig(controller, 'spec: {}')
   await controller.mustRun(`mkdir /root/backups && k0s backup --data-dir=${controller.dataDir} --save-path=backups`)
   return (await controller.mustRun('ls /root/backups/*')).trim()

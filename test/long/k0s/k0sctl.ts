@@ -1,0 +1,137 @@
+/**
+ * Runs real k0sctl over SSH, with the hosts' entries of deploy/k0sctl.yaml. Requires openssh-server and sudo.
+ *
+ * `K0SCTL_BINARY` (required) is the k0sctl executable. See helpers.ts for k0s itself.
+ */
+import { execFile } from 'node:child_process'
+import { readFile, writeFile } from 'node:fs/promises'
+import { join, resolve } from 'node:path'
+import { promisify } from 'node:util'
+import { parse, stringify } from 'yaml'
+import type { Teardown } from '../../support/etcd.ts'
+import { EXECUTABLE, REPO_ROOT } from '../../support/executable.ts'
+import { COMMAND_ENV } from '../../support/machines.ts'
+import { temporaryDirectory } from '../../support/server.ts'
+import { bootControllers, K0S_BINARY, K0S_VERSION, UNIT_FILE, UNUSED_COMPONENTS } from './helpers.ts'
+import type { Controller } from './helpers.ts'
+
+/** What a run changes in the example. */
+export interface Changes {
+  /** Default: all controllers. */
+  readonly hosts?: readonly Controller[]
+  /** Replaces k0s's `spec.storage`. */
+  readonly storage?: object
+  /** Further fields of the hosts, by name. */
+  readonly hostFields?: Readonly<Record<string, object>>
+}
+
+export interface K0sctlResult {
+  readonly code: number
+  readonly output: string
+}
+
+export interface K0sctl {
+  /** The working directory, where `k0sctl backup` saves its archive. */
+  readonly directory: string
+  /** @param args such as `apply --force` */
+  run: (args: string, changes?: Changes) => Promise<K0sctlResult>
+  /** Like {@link run}, but throws if k0sctl fails. */
+  mustRun: (args: string, changes?: Changes) => Promise<string>
+}
+
+interface ExampleHost {
+  readonly files: readonly object[]
+  readonly installFlags: readonly string[]
+}
+
+interface Example {
+  readonly spec: { readonly hosts: [ExampleHost], readonly k0s: { readonly config: { readonly spec: object } } }
+}
+
+const SSHD_UNIT = `[Service]
+RuntimeDirectory=sshd
+ExecStart=/usr/sbin/sshd -D -f /dev/null -h /etc/ssh/test_host_key -o AuthorizedKeysFile=/etc/ssh/test_key.pub
+[Install]
+WantedBy=multi-user.target`
+
+const K0SCTL_BINARY = findK0sctl()
+
+function findK0sctl (): string {
+  const path = process.env['K0SCTL_BINARY'] ?? ''
+  if (path === '') {
+    throw new Error('cannot run k0sctl: K0SCTL_BINARY is not set. ' +
+      'Set it to an executable from https://github.com/k0sproject/k0sctl/releases.')
+  }
+  return resolve(path)
+}
+
+/** Boots machines that accept SSH connections. Call `buildExecutable` first. */
+export async function bootForK0sctl (
+  t: Teardown, count: number
+): Promise<{ readonly controllers: Controller[], readonly k0sctl: K0sctl }> {
+  const controllers = await bootControllers(t, count)
+  const directory = await temporaryDirectory(t)
+  const keyPath = join(directory, 'key')
+  await promisify(execFile)('ssh-keygen', ['-q', '-t', 'ed25519', '-N', '', '-f', keyPath])
+  for (const controller of controllers) await startSshd(controller, `${keyPath}.pub`)
+
+  const run: K0sctl['run'] = async (args, changes = {}) => {
+    const { hosts = controllers } = changes
+    await writeFile(join(directory, 'k0sctl.yaml'), await buildConfig(hosts, keyPath, changes))
+    // A reset removes k0s, and k0sctl cannot download it here.
+    for (const host of hosts) {
+      if (!await host.check('test -e /usr/local/bin/k0s')) await host.copy(K0S_BINARY, '/usr/local/bin/k0s')
+    }
+    return execK0sctl(controllers[0]!, directory, args)
+  }
+  const mustRun: K0sctl['mustRun'] = async (args, changes) => {
+    const { code, output } = await run(args, changes)
+    if (code !== 0) throw new Error(`\`k0sctl ${args}\` exited with code ${code}:\n${output}`)
+    return output
+  }
+  return { controllers, k0sctl: { directory, run, mustRun } }
+}
+
+async function startSshd (controller: Controller, publicKeyPath: string): Promise<void> {
+  await controller.copy(publicKeyPath, '/etc/ssh/test_key.pub')
+  await controller.mustRun(`set -e
+    ssh-keygen -q -t ed25519 -N '' -f /etc/ssh/test_host_key
+    echo '${SSHD_UNIT}' > /etc/systemd/system/test-sshd.service
+    systemctl enable --now test-sshd
+    # Without PAM, sshd rejects a locked account. The real host's profile must not print anything.
+    usermod --password '*' root
+    : > /root/.bashrc
+    sync --file-system /etc`)
+}
+
+async function buildConfig (hosts: readonly Controller[], keyPath: string, changes: Changes): Promise<string> {
+  const example = parse(await readFile(join(REPO_ROOT, 'deploy', 'k0sctl.yaml'), 'utf8')) as Example
+  const [model] = example.spec.hosts
+  const entries = hosts.map(({ name, address }) => ({
+    ...model,
+    ssh: { address, keyPath },
+    // k0sctl would look for the default route, which the machines lack.
+    privateInterface: 'eth0',
+    files: model.files.map(file => ({ ...file, src: EXECUTABLE })),
+    installFlags: model.installFlags.map(flag => [flag, ...UNUSED_COMPONENTS].join(',')),
+    ...changes.hostFields?.[name]
+  }))
+  const storage = changes.storage === undefined ? {} : { storage: changes.storage }
+  const k0sSpec = { ...example.spec.k0s.config.spec, ...storage, telemetry: { enabled: false } }
+  const k0s = { version: K0S_VERSION, config: { spec: k0sSpec } }
+  return stringify({ ...example, spec: { hosts: entries, k0s } }, { aliasDuplicateObjects: false })
+}
+
+/** Borrows the network namespace of a controller, which outlasts its power cuts. */
+async function execK0sctl ({ namespace }: Controller, directory: string, args: string): Promise<K0sctlResult> {
+  const env = { ...COMMAND_ENV, HOME: directory, SSH_KNOWN_HOSTS: '/dev/null', DISABLE_UPGRADE_CHECK: 'true' }
+  const command = ['netns', 'exec', namespace, K0SCTL_BINARY, ...args.split(' ')]
+  const { code = 0, stdout, stderr } = await promisify(execFile)('ip', command, { env, cwd: directory })
+    .catch((error: unknown) => error) as { code?: number, stdout: string, stderr: string }
+  return { code, output: stdout + stderr }
+}
+
+/** Follows k0sctl's advice for a controller whose k0s does not run. */
+export async function removeUnit (controller: Controller): Promise<void> {
+  await controller.mustRun(`systemctl disable --now k0scontroller && rm ${UNIT_FILE} && systemctl daemon-reload`)
+}

@@ -1,0 +1,111 @@
+/** Loses quorum on k0s. `doctor` must lead to the procedures in docs/k0s.md, which must work as they are printed. */
+import t from 'tap'
+import type { Test } from 'tap'
+import { buildExecutable } from '../../support/executable.ts'
+import {
+  blockPeerPort, bootControllers, callEtcd, createToken, eventually, INSTALL_LOCKKEEPER, installK0s, installProtected,
+  listMembers, readVoterIds, reinstallHost, startCluster, startK0s, stopK0s, unblockPeerPort, waitForEtcdStart,
+  waitForFinding, waitForKubernetes, waitForProtection
+} from './helpers.ts'
+import type { Controller } from './helpers.ts'
+import { followSection, rejoin } from './runbook.ts'
+
+const QUORUM_RUNBOOK = /"Quorum is lost" in .*docs\/k0s\.md/
+const SPLIT_RUNBOOK = '"The cluster has split" in docs/k0s.md'
+const CREATE_OBJECT = 'k0s kubectl create configmap latest-write'
+const READ_OBJECT = 'k0s kubectl get configmap latest-write'
+
+type Trio = [Controller, Controller, Controller]
+
+buildExecutable()
+
+async function recoverFrom (t: Test, survivor: Controller): Promise<void> {
+  const [, members = '', readiness] = await followSection('Recover from a survivor', { 'On the survivor': [survivor] })
+  t.same(JSON.parse(members), { members: { [survivor.name]: `https://${survivor.address}:2380` } })
+  t.equal(readiness, 'ok')
+}
+
+/** Cuts the power of all controllers at once, and checks that the same cluster returns with the latest write. */
+async function expectDurableCluster (t: Test, clusterUid: string, controllers: Trio): Promise<void> {
+  const voterIds = await readVoterIds(controllers[0])
+  await Promise.all(controllers.map(async controller => controller.reboot()))
+  await waitForProtection(...controllers)
+  t.strictSame(await readVoterIds(controllers[0]), voterIds, 'the voters are the same after a power cut')
+  for (const controller of controllers) {
+    t.equal(await waitForKubernetes(controller), clusterUid, controller.name)
+    await t.resolves(controller.mustRun(READ_OBJECT), 'it has the latest write')
+  }
+}
+
+t.test('two of three controllers are lost, and one of them returns after all', async t => {
+  const controllers = await bootControllers(t, 3) as Trio
+  const [returning, survivor, destroyed] = controllers
+  await startCluster(...controllers)
+  const clusterUid = await waitForKubernetes(survivor)
+  await survivor.mustRun(CREATE_OBJECT)
+  await returning.mustRun('sync')
+  await Promise.all([returning.cutPower(), destroyed.wipe()])
+
+  t.match((await waitForFinding(survivor, 'MemberDown')).remediation, QUORUM_RUNBOOK)
+  t.match(await survivor.run('lockkeeper restore --from-local-data'), { code: 2, output: QUORUM_RUNBOOK })
+  await survivor.reboot()
+  t.match((await waitForFinding(survivor, 'EtcdUnavailable')).remediation, QUORUM_RUNBOOK, 'also after a reboot')
+
+  await recoverFrom(t, survivor)
+  await survivor.reboot()
+  await waitForProtection(survivor)
+
+  await reinstallHost(destroyed)
+  await installProtected(destroyed, await createToken(survivor))
+  await startK0s(destroyed)
+  await waitForProtection(survivor, destroyed)
+
+  const voterIds = await readVoterIds(survivor)
+  await returning.boot()
+  await waitForFinding(returning, 'MemberRemoved')
+  t.strictSame(await readVoterIds(survivor), voterIds, 'its return changes nothing')
+  await rejoin(returning, survivor)
+  await expectDurableCluster(t, clusterUid, controllers)
+})
+
+t.test('an unprotected cluster has a voter that never started, and a controller that runs alone', async t => {
+  const controllers = await bootControllers(t, 3) as Trio
+  const [first, alone, unstarted] = controllers
+  await installK0s(first)
+  await startK0s(first)
+  const clusterUid = await waitForKubernetes(first)
+  const token = await createToken(first)
+  await eventually('the write succeeds', async () => first.mustRun(CREATE_OBJECT))
+
+  // k0s takes the leftovers of an interrupted join as proof that it has joined, and bootstraps at its next start.
+  await blockPeerPort(alone)
+  await installK0s(alone, token)
+  await startK0s(alone)
+  await waitForEtcdStart(alone)
+  await stopK0s(alone)
+  await first.mustRun(`k0s etcd leave --peer-address ${alone.address}`)
+  await unblockPeerPort(alone)
+  await startK0s(alone)
+  const otherUid = await waitForKubernetes(alone)
+  t.not(otherUid, clusterUid, 'the cluster has split')
+  // Up to 1.35.4, k0s's join API adds a voter like this.
+  await installK0s(unstarted, token)
+  await callEtcd(first, 'cluster/member/add', { peerURLs: [`https://${unstarted.address}:2380`] })
+  t.equal((await listMembers(first)).length, 2)
+
+  t.match(await first.run('./lockkeeper doctor'), { code: 1, output: QUORUM_RUNBOOK })
+  const install = await first.run(INSTALL_LOCKKEEPER)
+  t.not(install.code, 0)
+  t.match(install.output, QUORUM_RUNBOOK)
+  await alone.mustRun(INSTALL_LOCKKEEPER)
+  t.match((await waitForFinding(alone, 'SingleVoter')).remediation, SPLIT_RUNBOOK)
+
+  const outputs = await followSection('The cluster has split', {
+    'On every controller': controllers,
+    'On every controller outside the cluster to keep': [alone, unstarted]
+  })
+  t.same(outputs.slice(0, 3), ['not serving', otherUid, 'not serving'])
+  await recoverFrom(t, first)
+  for (const controller of [alone, unstarted]) await rejoin(controller, first)
+  await expectDurableCluster(t, clusterUid, controllers)
+})
