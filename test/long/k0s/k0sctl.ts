@@ -7,6 +7,7 @@ import { execFile } from 'node:child_process'
 import { readFile, writeFile } from 'node:fs/promises'
 import { join, resolve } from 'node:path'
 import { promisify } from 'node:util'
+import type { Test } from 'tap'
 import { parse, stringify } from 'yaml'
 import type { Teardown } from '../../support/etcd.ts'
 import { EXECUTABLE, REPO_ROOT } from '../../support/executable.ts'
@@ -47,6 +48,12 @@ interface ExampleHost {
 interface Example {
   readonly spec: { readonly hosts: [ExampleHost], readonly k0s: { readonly config: { readonly spec: object } } }
 }
+
+export const OTHER_DATA_DIR: Changes =
+  { storage: { type: 'etcd', etcd: { extraArgs: { 'data-dir': '/srv/etcd' } } } }
+/** What k0sctl must show of the hook's errors. */
+export const WAL_ELSEWHERE = 'no longer configured to use etcd\'s data. Change data-dir or wal-dir back.'
+export const DATA_MISSING = 'data is missing. Mount its disk, or else rejoin or restore this controller.'
 
 const SSHD_UNIT = `[Service]
 RuntimeDirectory=sshd
@@ -134,4 +141,21 @@ async function execK0sctl ({ namespace }: Controller, directory: string, args: s
 /** Follows k0sctl's advice for a controller whose k0s does not run. */
 export async function removeUnit (controller: Controller): Promise<void> {
   await controller.mustRun(`systemctl disable --now k0scontroller && rm ${UNIT_FILE} && systemctl daemon-reload`)
+}
+
+/** Lists the contents of all files that a reset or the installer could change. */
+async function hashFiles ({ mustRun }: Controller): Promise<string> {
+  const paths = '/srv /var/lib/k0s/etcd /var/lib/k0s/pki /etc/lockkeeper/k0s/last-start.json /etc/systemd/system'
+  return mustRun(`find ${paths} -type f -exec cksum {} + 2> /dev/null | sort`)
+}
+
+/** Checks that an apply fails in the hook, shows the cause and the remedy, and changes no host. */
+export async function expectFailedHook (
+  t: Test, hosts: readonly Controller[], apply: () => Promise<K0sctlResult>, summary: string
+): Promise<void> {
+  const before = await Promise.all(hosts.map(hashFiles))
+  const { code, output } = await apply()
+  t.equal(code, 1)
+  t.match(output, summary)
+  t.strictSame(await Promise.all(hosts.map(hashFiles)), before, 'nothing has changed')
 }

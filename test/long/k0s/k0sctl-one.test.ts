@@ -1,0 +1,106 @@
+/** Forces real k0sctl past the guard's refusals on a cluster of one controller. The same cluster must come back. */
+import t from 'tap'
+import type { Test } from 'tap'
+import { buildExecutable } from '../../support/executable.ts'
+import { hashCa, startK0s, stopK0s, waitForKubernetes, waitForProtection, waitForRefusal } from './helpers.ts'
+import type { Controller } from './helpers.ts'
+import { bootForK0sctl, DATA_MISSING, expectFailedHook, OTHER_DATA_DIR, removeUnit, WAL_ELSEWHERE } from './k0sctl.ts'
+import type { Changes } from './k0sctl.ts'
+
+const ETCD_DIR = '/var/lib/k0s/etcd'
+
+buildExecutable()
+const { controllers, k0sctl } = await bootForK0sctl(t, 1)
+const [controller] = controllers as [Controller]
+await k0sctl.mustRun('apply')
+const clusterUid = await waitForKubernetes(controller)
+const ca = await hashCa(controller)
+
+/** Tries both ways past k0sctl's own error, and ends without a unit. */
+async function expectRefusal (t: Test, summary: string, changes?: Changes): Promise<void> {
+  await expectFailedHook(t, controllers, async () => k0sctl.run('apply --force', changes), summary)
+  await removeUnit(controller)
+  await expectFailedHook(t, controllers, async () => k0sctl.run('apply', changes), summary)
+}
+async function expectReturn (t: Test, args = 'apply'): Promise<void> {
+  await k0sctl.mustRun(args)
+  t.equal(await waitForKubernetes(controller), clusterUid)
+  t.equal(await hashCa(controller), ca)
+}
+
+t.test('a changed data-dir is undone with --force', async t => {
+  t.match(await k0sctl.run('apply', OTHER_DATA_DIR), { code: 1 })
+  t.match(await k0sctl.run('apply', OTHER_DATA_DIR), { code: 1, output: /please remove it/ })
+  await expectFailedHook(t, controllers, async () => k0sctl.run('apply --force', OTHER_DATA_DIR), WAL_ELSEWHERE)
+  await expectReturn(t, 'apply --force')
+})
+
+const configChanges: ReadonlyArray<readonly [name: string, Changes, summary: string]> = [
+  ['a changed data-dir', OTHER_DATA_DIR, WAL_ELSEWHERE],
+  ['a change to kine', { storage: { type: 'kine' } }, 'to run etcd. Restore the previous spec.storage.']
+]
+for (const [name, changes, summary] of configChanges) {
+  t.test(name, async t => {
+    t.match(await k0sctl.run('apply', changes), { code: 1 })
+    await expectRefusal(t, summary, changes)
+    await expectReturn(t)
+  })
+}
+
+const faults: ReadonlyArray<readonly [name: string, cause: string, undo: string, summary: string]> = [
+  ['a late disk with etcd\'s data', `mv ${ETCD_DIR} /srv/late`, `mv -T /srv/late ${ETCD_DIR}`, DATA_MISSING],
+  ['a late disk with all data', 'mv /var/lib/k0s /srv/late', 'mv -T /srv/late /var/lib/k0s', DATA_MISSING],
+  [
+    'a late disk with the WAL', `mv ${ETCD_DIR}/member/wal /srv/late`, `mv -T /srv/late ${ETCD_DIR}/member/wal`,
+    'has a database, but no WAL. Mount its disk'
+  ],
+  [
+    'a link to a late disk', `mv ${ETCD_DIR} /srv/late && ln -s /mnt/etcd ${ETCD_DIR}`,
+    `rm ${ETCD_DIR} && mv /srv/late ${ETCD_DIR}`, 'cannot find etcd\'s data. Mount its disk'
+  ],
+  [
+    'a late disk and a lost record', `mv ${ETCD_DIR} /srv/late && rm /etc/lockkeeper/k0s/last-start.json`,
+    `mv -T /srv/late ${ETCD_DIR}`, 'record are missing. Mount the disk'
+  ]
+]
+for (const [name, cause, undo, summary] of faults) {
+  t.test(name, async t => {
+    await stopK0s(controller)
+    await controller.mustRun(cause)
+    await startK0s(controller)
+    await expectRefusal(t, summary)
+    await controller.mustRun(undo)
+    await expectReturn(t)
+  })
+}
+
+t.test('the hook repairs a damaged guard, and still fails', async t => {
+  await stopK0s(controller)
+  await controller.mustRun(`mv ${ETCD_DIR} /srv/late && install /dev/null /usr/local/bin/lockkeeper`)
+  await startK0s(controller)
+  await waitForRefusal(controller, /the guard failed/)
+  await expectFailedHook(t, controllers, async () => k0sctl.run('apply --force'), DATA_MISSING)
+  await waitForRefusal(controller, /neither etcd data nor a join token/)
+  await controller.mustRun(`mv -T /srv/late ${ETCD_DIR}`)
+  await expectReturn(t, 'apply --force')
+})
+
+t.test('a data directory of its own is found without the unit', async t => {
+  const changes = { hostFields: { [controller.name]: { dataDir: '/srv/k0s' } } }
+  await removeUnit(controller)
+  await controller.mustRun('mv /var/lib/k0s /srv/k0s && k0s install controller --data-dir /srv/k0s')
+  await k0sctl.mustRun('apply --force', changes)
+  await removeUnit(controller)
+  await k0sctl.mustRun('apply', changes)
+  t.equal(await waitForKubernetes({ ...controller, dataDir: '/srv/k0s' }), clusterUid)
+})
+
+t.test('after a manual reset, a new cluster needs an uninstall', async t => {
+  await stopK0s(controller)
+  await controller.mustRun('k0s reset --data-dir /srv/k0s')
+  t.match(await k0sctl.run('apply'), { code: 1, output: /failed to start service/ })
+  await controller.mustRun('lockkeeper uninstall server')
+  await k0sctl.mustRun('apply')
+  t.not(await waitForKubernetes(controller), clusterUid)
+  await waitForProtection(controller)
+})

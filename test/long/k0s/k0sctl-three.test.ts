@@ -1,0 +1,83 @@
+/** Forces real k0sctl past the guard's refusals on three controllers. The same cluster must come back. */
+import t from 'tap'
+import type { Test } from 'tap'
+import { buildExecutable } from '../../support/executable.ts'
+import {
+  findCommand, INSTALL_LOCKKEEPER, readVoterIds, startK0s, stopK0s, UNUSED_COMPONENTS, waitForKubernetes,
+  waitForProtection, waitForStatus
+} from './helpers.ts'
+import type { Controller } from './helpers.ts'
+import { bootForK0sctl, DATA_MISSING, expectFailedHook, OTHER_DATA_DIR, removeUnit, WAL_ELSEWHERE } from './k0sctl.ts'
+import { followSection } from './runbook.ts'
+
+const ETCD_DIR = '/var/lib/k0s/etcd'
+
+buildExecutable()
+const { controllers, k0sctl } = await bootForK0sctl(t, 3)
+const [first, second, third] = controllers as [Controller, Controller, Controller]
+await k0sctl.mustRun('apply')
+const clusterUid = await waitForKubernetes(first)
+const voterIds = await readVoterIds(first)
+
+async function expectSameCluster (t: Test): Promise<void> {
+  await waitForProtection(first, second, third)
+  t.equal(await waitForKubernetes(third), clusterUid)
+  t.strictSame(await readVoterIds(first), voterIds)
+}
+
+t.test('a changed data-dir is undone with --force', async t => {
+  t.match(await k0sctl.run('apply', OTHER_DATA_DIR), { code: 1 })
+  await expectFailedHook(t, controllers, async () => k0sctl.run('apply --force', OTHER_DATA_DIR), WAL_ELSEWHERE)
+  await k0sctl.mustRun('apply --force')
+  await expectSameCluster(t)
+})
+
+t.test('a hook that fails on a later controller does not cost the first one its data', async t => {
+  t.match(await k0sctl.run('apply', OTHER_DATA_DIR), { code: 1 })
+  await third.mustRun(`mv ${ETCD_DIR} /srv/late`)
+  const { output } = await k0sctl.run('apply --force')
+  t.match(output, DATA_MISSING)
+  t.match(output, 'k0s reset failed', 'k0sctl tries to reset the first controller, which is running by then')
+  await third.mustRun(`mv -T /srv/late ${ETCD_DIR}`)
+  await expectSameCluster(t)
+  for (const controller of controllers) await waitForStatus(controller)
+})
+
+t.test('without the units, k0sctl does not start a controller that would have no quorum', async t => {
+  t.match(await k0sctl.run('apply', OTHER_DATA_DIR), { code: 1 })
+  for (const controller of controllers) await removeUnit(controller)
+  await expectFailedHook(t, controllers, async () => k0sctl.run('apply', OTHER_DATA_DIR), WAL_ELSEWHERE)
+  await expectFailedHook(t, controllers, async () => k0sctl.run('apply'), 'Start k0s by hand on every controller')
+
+  const values = { FLAGS: `--disable-components=control-api,${UNUSED_COMPONENTS.join(',')}` }
+  await followSection('If you have removed the service', { 'On every controller without a unit': controllers }, values)
+  for (const controller of controllers) await waitForStatus(controller)
+  await k0sctl.mustRun('apply')
+  await Promise.all(controllers.map(async controller => controller.reboot()))
+  await expectSameCluster(t)
+})
+
+t.test('--force removes a refused controller from etcd, but it keeps its data and can rejoin', async t => {
+  await stopK0s(third)
+  await third.mustRun(`mv ${ETCD_DIR} /srv/late`)
+  await startK0s(third)
+  await expectFailedHook(t, [third], async () => k0sctl.run('apply --force'), DATA_MISSING)
+  t.same(Object.keys(await readVoterIds(first)).sort(), [first.name, second.name])
+
+  await stopK0s(third)
+  await third.mustRun(`mv -T /srv/late ${ETCD_DIR}`)
+  await expectFailedHook(t, [third], async () => k0sctl.run('apply --force'), 'member was removed')
+  const { output: remedy } = await third.run(INSTALL_LOCKKEEPER)
+  await third.mustRun(findCommand(remedy, 'systemctl stop'))
+  await third.mustRun(findCommand(remedy, 'k0s reset --data-dir'))
+  await k0sctl.mustRun('apply')
+  await waitForProtection(first, second, third)
+  t.equal(await waitForKubernetes(third), clusterUid)
+})
+
+t.test('k0sctl resets a refused controller that lacks the hooks', async t => {
+  await stopK0s(third)
+  await third.mustRun(`rm -r ${ETCD_DIR}/member/wal`)
+  t.match(await k0sctl.run('apply --force', { hostFields: { [third.name]: { hooks: {} } } }), { code: 1 })
+  t.notOk(await third.check('test -e /var/lib/k0s/pki/ca.key'), 'as docs/k0s.md warns')
+})
