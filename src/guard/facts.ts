@@ -3,6 +3,7 @@ import { existsSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { quorum } from '../admission/rules/quorum.ts'
 import type { PortTls } from '../etcd/flags.ts'
+import { listStorageFlags } from '../k0s/command.ts'
 import { DEFAULT_DATA_DIR } from '../k0s/config.ts'
 import { defaultEtcdDir, listEtcdDirs, predictDataPaths, readJoinToken, TOKEN_VARIABLE_SOURCE } from '../k0s/launch.ts'
 import type { DataPaths, Invocation } from '../k0s/launch.ts'
@@ -58,6 +59,7 @@ export async function inspectStart (
     data: launch.ok ? await inspectData(launch, record?.walDir) : await inspectLastWalDir(recordDir, launch.message),
     token: launch.ok ? launch.token : { kind: 'none' },
     installation: start.installation,
+    storageFlags: listStorageFlags(start.command),
     hasCa: hasCa(k0sDir),
     record
   }

@@ -7,9 +7,10 @@ import { errorMessage, UsageError } from '../lib/errors.ts'
 import { readProperties } from '../platforms/systemd/systemctl.ts'
 import { inspectStart } from './facts.ts'
 import type { PendingStart } from './facts.ts'
+import { recordRefusal } from './install-rules.ts'
 import { markAsJoined, markAsNotJoined } from './markers.ts'
 import { decideK0sStart, recordStart } from './rules.ts'
-import type { K0sStartDecision, K0sStartFacts } from './rules.ts'
+import type { K0sStartDecision, K0sStartFacts, StartRefusal } from './rules.ts'
 
 export interface GuardContext {
   readonly recordDir: string
@@ -42,16 +43,19 @@ export async function readPendingStart (environment: NodeJS.ProcessEnv): Promise
 export async function guardStart (start: PendingStart, { recordDir, log }: GuardContext): Promise<Verdict> {
   const { facts, paths, k0sDir } = await inspectStart(start, await readStartRecord(recordDir), recordDir)
   const decision = decideK0sStart(facts)
-  if (paths === undefined) return { decision, k0sDir }
+  if (decision.kind === 'refuse') {
+    await saveRefusal(facts, paths, recordDir).catch((error: unknown) => { log(describeUnsaved(error)) })
+  }
+  if (decision.kind === 'refuse' || paths === undefined) return { decision, k0sDir }
 
   try {
-    await saveRecords(decision, facts, paths, recordDir)
+    await saveStart(decision, facts, paths, recordDir)
   } catch (error) {
     const message = errorMessage(error)
     // A full or read-only disk must not keep a member down. But a joiner that left no record could bootstrap later.
     const needsRecord = decision.kind === 'join' || decision.kind === 'bootstrap'
     if (needsRecord) return { decision: { kind: 'refuse', reason: 'RecordUnwritable', message }, k0sDir }
-    log(`warning: cannot save the start guard's record: ${message}`)
+    log(describeUnsaved(error))
   }
   if (decision.kind === 'restart') await markAsJoined(paths)
   if (decision.kind === 'join') {
@@ -61,11 +65,22 @@ export async function guardStart (start: PendingStart, { recordDir, log }: Guard
   return { decision, k0sDir }
 }
 
-async function saveRecords (
-  decision: K0sStartDecision, facts: K0sStartFacts, { k0sDir, walDir }: DataPaths, recordDir: string
+async function saveStart (
+  decision: Exclude<K0sStartDecision, StartRefusal>, facts: K0sStartFacts, { walDir }: DataPaths, recordDir: string
 ): Promise<void> {
-  // Even after a refusal, so that the drop-in's own test is not satisfied by a WAL that k0s would no longer use.
   await savePath(findRecordFiles(recordDir).walDir, walDir)
-  if (decision.kind === 'refuse') return
-  await saveStartRecord(recordDir, { ...recordStart(decision, facts), k0sDir, walDir })
+  await saveStartRecord(recordDir, { ...recordStart(decision, facts), walDir })
+}
+
+/** Records where the refused start would have looked for its data. The controller's past stays as it is. */
+async function saveRefusal (
+  { record, storageFlags = [] }: K0sStartFacts, paths: DataPaths | undefined, recordDir: string
+): Promise<void> {
+  // The drop-in's own test must not be satisfied by a WAL that k0s would no longer use.
+  if (paths !== undefined) await savePath(findRecordFiles(recordDir).walDir, paths.walDir)
+  if (record !== undefined) await saveStartRecord(recordDir, recordRefusal(record, storageFlags))
+}
+
+function describeUnsaved (error: unknown): string {
+  return `warning: cannot save the start guard's record: ${errorMessage(error)}`
 }

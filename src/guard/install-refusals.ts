@@ -9,6 +9,8 @@ export interface RefusedHost {
   /** k0s's data directory. */
   readonly k0sDir: string
   readonly hasUnit: boolean
+  /** Those of the predicted start. */
+  readonly storageFlags: readonly string[]
 }
 
 const DATA_MISSING = 'etcd\'s data is missing. Mount its disk, or else rejoin or restore this controller.'
@@ -21,10 +23,10 @@ const SUMMARIES: Readonly<Record<InstallRefusal['reason'], string>> = {
   TokenIgnored: 'etcd\'s data is missing. Mount its disk, or use --token-file instead of K0S_TOKEN.',
   RecordMissing: 'etcd\'s data and the start guard\'s record are missing. Mount the disk with the data.',
   RecordUnwritable: 'the start guard cannot write its record. Make /etc/lockkeeper/k0s writable for k0s.',
-  WalAlone: 'etcd has a WAL, but its database or k0s\'s CA is missing. Mount their disk.',
+  WalAlone: 'etcd\'s wal-dir has data, but its database or k0s\'s CA is missing. Mount their disk.',
   WalMissing: 'etcd has a database, but no WAL. Mount its disk, or change data-dir or wal-dir back.',
   WalElsewhere: 'k0s is no longer configured to use etcd\'s data. Change data-dir or wal-dir back.',
-  StorageChanged: 'k0s is no longer configured to run etcd. Restore the previous spec.storage.',
+  StorageChanged: 'k0s is no longer configured to run etcd. Restore spec.storage, and remove --single.',
   DataUnknown: 'cannot find etcd\'s data. Mount its disk, or correct k0s\'s configuration.',
   NoQuorum: 'etcd would have no quorum. Start k0s by hand on every controller, then try again.',
   MemberRemoved: 'this controller\'s etcd member was removed. Rename its data, or reset it, to rejoin.'
@@ -45,7 +47,7 @@ function explain (refusal: InstallRefusal, host: RefusedHost): string[] {
   if (refusal.reason === 'NoQuorum') {
     return [
       `Too few voters are running. No etcd of this cluster responds at ${refusal.absentUrls.join(', ')}.`,
-      `Where k0s's unit has been removed, ${describeNewUnit(host)}`,
+      'Where k0s\'s unit has been removed, run `k0s install controller` with the flags that it had.',
       `Run \`systemctl start ${K0S_SERVICE}\` on every controller, including this one.`,
       `${LOST_QUORUM_HINT}.`
     ]
@@ -58,8 +60,7 @@ function explain (refusal: InstallRefusal, host: RefusedHost): string[] {
     ]
   }
   const [cause, ...remedies] = explainRefusal(refusal, host.k0sDir)
-  const lines = [`The start guard would refuse to start k0s: ${cause}`, ...remedies]
-  if (!host.hasUnit) lines.push(`k0s has no unit. To create one without k0sctl, ${describeNewUnit(host)}`)
+  const lines = [`The start guard would refuse to start k0s: ${cause}`, ...remedies, describeNewUnit(host)]
   if (CURED_BY_RESET.includes(refusal.reason)) {
     lines.push(`To rejoin with k0sctl, provided that another controller is serving, ${describeReset(host)} If ` +
       '`k0s etcd member-list` on that controller lists this one, run `k0s etcd leave --peer-address ADDRESS` there, ' +
@@ -68,9 +69,11 @@ function explain (refusal: InstallRefusal, host: RefusedHost): string[] {
   return lines
 }
 
-function describeNewUnit ({ k0sDir }: RefusedHost): string {
-  return `run \`k0s install controller --data-dir ${quoteShellArg(k0sDir)} ${DISABLE_JOIN_API_FLAG}\`, with any ` +
-    'other flags that it had.'
+function describeNewUnit ({ storageFlags, hasUnit }: RefusedHost): string {
+  const command = ['k0s', 'controller', ...storageFlags.map(quoteShellArg)].join(' ')
+  return `This assumes that k0s starts as "${command}", as in its ${hasUnit ? 'current' : 'removed'} unit. To start ` +
+    `it with other flags, or without k0sctl, run \`k0s install controller --force ${DISABLE_JOIN_API_FLAG}\` with ` +
+    `all of its flags, and \`systemctl start ${K0S_SERVICE}\`.`
 }
 
 function describeReset ({ k0sDir, hasUnit }: RefusedHost): string {

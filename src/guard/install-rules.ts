@@ -5,6 +5,10 @@
  * k0s is then refused, or is not ready within two minutes, k0sctl runs `k0s reset`, which deletes etcd's data and the
  * CA keys. It leaves a host alone whose hook has failed (`InitializeK0s` and `InstallControllers` in k0sctl 0.32).
  */
+import { join, resolve } from 'node:path'
+import { parseControllerFlags } from '../k0s/command.ts'
+import { DEFAULT_DATA_DIR } from '../k0s/config.ts'
+import type { StartRecord } from '../k0s/record-rules.ts'
 import { decideK0sStart, wasReset } from './rules.ts'
 import type { K0sStartFacts, StartRefusal } from './rules.ts'
 
@@ -17,11 +21,13 @@ export type Membership =
   /** Its removal has been verified. `memberId` is hexadecimal. */
   | { readonly kind: 'removed', readonly memberId: string }
 
-/** Without a unit, the facts are those of a start without a token, which k0sctl gives to its first controller. */
+/** Without a unit, these are the facts of a start with the last flags and no token, as on k0sctl's first host. */
 export interface K0sInstallFacts extends K0sStartFacts {
   readonly hasUnit: boolean
   /** Whether the accounts exist that `k0s install` creates and `k0s reset` deletes. */
   readonly hasAccounts: boolean
+  /** Whether k0s's data directory exists, even if only as an empty mount point. */
+  readonly hasDataDir: boolean
   /** Why the guard could not write its record, if it could not. */
   readonly recordError: string | undefined
   readonly membership: Membership
@@ -73,7 +79,28 @@ function hasSomethingToLose (facts: K0sInstallFacts): boolean {
   if (hasCa || mayHaveData) return true
   // The keys and the data may be on a disk that is about to be mounted.
   const mayHaveBeenVoter = record === undefined || record.role === 'voter'
-  // A missing unit alone is no sign of a reset, because k0sctl advises removing it.
-  const isReset = facts.hasUnit ? wasReset(facts) : !facts.hasAccounts
-  return mayHaveBeenVoter && !isReset
+  return mayHaveBeenVoter && !hasBeenReset(facts)
+}
+
+/** A unit that is missing or new is no sign of a reset by itself, because k0sctl advises removing it. */
+function hasBeenReset (facts: K0sInstallFacts): boolean {
+  // `k0s install` has created the accounts again, but not the data directory.
+  return facts.hasUnit ? wasReset(facts) && !facts.hasDataDir : !facts.hasAccounts
+}
+
+/**
+ * Returns the record after a refused start. k0sctl may write the refused flags again, so the installer must assume
+ * them. But if a reset of their data directory could not reach the data, the previous flags stay. Then an apply works
+ * once the operator has undone the change.
+ */
+export function recordRefusal (record: StartRecord, refusedFlags: readonly string[]): StartRecord {
+  const refusedDir = findDataDir(refusedFlags)
+  const previousDir = findDataDir(record.storageFlags ?? [])
+  const dataPaths = record.walDir === undefined ? [previousDir] : [previousDir, record.walDir]
+  const wouldReachData = dataPaths.some(path => join(path, '/').startsWith(join(refusedDir, '/')))
+  return wouldReachData ? { ...record, storageFlags: refusedFlags } : record
+}
+
+function findDataDir (flags: readonly string[]): string {
+  return resolve(parseControllerFlags(flags).dataDir ?? DEFAULT_DATA_DIR)
 }

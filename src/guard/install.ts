@@ -1,4 +1,5 @@
 /** Keeps `install server --k0s` from reporting success to a k0sctl that would go on to reset this host. */
+import { existsSync } from 'node:fs'
 import { readK0sConfig } from '../k0s/config.ts'
 import { GUARD_DIR, readStartRecord } from '../k0s/record.ts'
 import type { StartRecord } from '../k0s/record-rules.ts'
@@ -66,7 +67,7 @@ async function assess (requestedDir: string | undefined): Promise<Assessment> {
   const record = await predictRecord()
   const unit = await readK0sUnit()
   const start = unit === undefined
-    ? await predictStartWithoutUnit(requestedDir ?? record?.k0sDir)
+    ? await predictStartWithoutUnit(record, requestedDir)
     : { ...unit, installation: await readInstallation() }
   const { facts, paths, k0sDir } = await inspectStart(start, record, GUARD_DIR)
   const hasMember = paths !== undefined && facts.data.kind === 'member'
@@ -75,11 +76,12 @@ async function assess (requestedDir: string | undefined): Promise<Assessment> {
     ...facts,
     hasUnit,
     hasAccounts: await findUser(K0S_ACCOUNT) !== undefined,
+    hasDataDir: existsSync(k0sDir),
     recordError: await findRecordError(),
     // Unreadable data or certificates prove nothing, and only etcd may reject them.
     membership: hasMember ? await inspectMembership(paths).catch(() => VIABLE) : VIABLE
   })
-  return { decision, host: { k0sDir, hasUnit } }
+  return { decision, host: { k0sDir, hasUnit, storageFlags: facts.storageFlags ?? [] } }
 }
 
 /** Returns the record that the guard would find. Only a first install may take the host for a new controller. */
@@ -89,9 +91,14 @@ async function predictRecord (): Promise<StartRecord | undefined> {
   return await isGuardInstalled() ? undefined : { role: 'none' }
 }
 
-/** k0sctl writes k0s's configuration before it runs the hook, and the unit afterward. */
-async function predictStartWithoutUnit (k0sDir: string | undefined): Promise<PendingStart> {
-  const command = k0sDir === undefined ? ['k0s', 'controller'] : ['k0s', 'controller', `--data-dir=${k0sDir}`]
+/** k0sctl writes k0s's configuration before it runs the hook, and the unit afterward, probably as it last was. */
+async function predictStartWithoutUnit (
+  record: StartRecord | undefined, requestedDir: string | undefined
+): Promise<PendingStart> {
+  // A configuration that is gone, as after a reset, is not the one that k0sctl has just written.
+  const isOutdated = (flag: string): boolean => flag.startsWith('--config=') && !existsSync(flag.replace(/^.*?=/, ''))
+  const command = ['k0s', 'controller', ...(record?.storageFlags ?? []).filter(flag => !isOutdated(flag))]
+  if (requestedDir !== undefined) command.push(`--data-dir=${requestedDir}`)
   const environment = { ...await readEnvironment(await readServiceSections()), K0S_TOKEN: undefined }
   return { command, environment, installation: undefined }
 }

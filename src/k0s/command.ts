@@ -41,6 +41,16 @@ export function parseControllerFlags (command: readonly string[]): ControllerFla
   }
 }
 
+/** Returns those flags of a `k0s controller` command that decide where it keeps its data. They hold no secret. */
+export function listStorageFlags (command: readonly string[]): string[] {
+  const { dataDir, configFile, isSingleNode } = parseControllerFlags(command)
+  const flags: string[] = []
+  if (dataDir !== undefined) flags.push(`--data-dir=${dataDir}`)
+  if (configFile !== undefined) flags.push(`--config=${configFile}`)
+  if (isSingleNode) flags.push('--single')
+  return flags
+}
+
 /** Reports whether Go parses the value of a flag as true. */
 export function isGoTrue (value: unknown): boolean {
   return ['1', 't', 'T', 'true', 'TRUE', 'True'].includes(String(value))

@@ -29,8 +29,8 @@ export interface StartRecord {
   /** The last token that it was seen with in that role. */
   readonly tokenHash?: string | undefined
   readonly installation?: Installation | undefined
-  /** k0s's data directory when it last ran. */
-  readonly k0sDir?: string | undefined
+  /** The last flags that located its data. They stand in for a unit that has been removed. */
+  readonly storageFlags?: readonly string[] | undefined
   /** Where etcd kept its WAL when k0s last ran. */
   readonly walDir?: string | undefined
 }
@@ -40,6 +40,8 @@ export interface K0sSetup {
   readonly token: JoinTokenState
   /** Undefined if the unit is missing or disabled. */
   readonly installation: Installation | undefined
+  /** The flags that decide where k0s keeps its data. Undefined if the unit is missing. */
+  readonly storageFlags?: readonly string[] | undefined
 }
 
 /** Reports whether the controller may have been in a cluster, or have tried to join one. */
@@ -59,13 +61,13 @@ export function recordJoiner (record: StartRecord | undefined, setup: K0sSetup):
 
 /** Keeps what cannot be observed now. A token file that is missing today may be back at the next boot. */
 function updateRecord (
-  record: StartRecord | undefined, role: StartRecord['role'], { token, installation }: K0sSetup
+  record: StartRecord | undefined, role: StartRecord['role'], { token, installation, storageFlags }: K0sSetup
 ): StartRecord {
   return {
     role,
     tokenHash: token.kind === 'usable' ? token.hash : record?.tokenHash,
     installation: installation ?? record?.installation,
-    k0sDir: record?.k0sDir,
+    storageFlags: storageFlags ?? record?.storageFlags,
     walDir: record?.walDir
   }
 }

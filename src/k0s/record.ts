@@ -5,7 +5,7 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
-import { jsonParser, TEXT } from '../lib/json.ts'
+import { jsonParser, TEXT, TEXTS } from '../lib/json.ts'
 import { readJsonFile, writeStateFile } from '../lib/state-file.ts'
 import type { StartRecord } from './record-rules.ts'
 
@@ -36,7 +36,7 @@ const parseStartRecord = jsonParser({
     installation: {
       type: 'object', properties: { unitTime: TEXT, linkTime: TEXT }, required: ['unitTime', 'linkTime']
     },
-    k0sDir: TEXT,
+    storageFlags: TEXTS,
     walDir: TEXT
   },
   required: ['role']

@@ -2,6 +2,7 @@
 import type { ClusterView } from '../admission/rules/types.ts'
 import type { ViewCache } from '../admission/view.ts'
 import * as durable from '../lib/durable.ts'
+import { listStorageFlags } from './command.ts'
 import { readJoinToken } from './launch.ts'
 import { findLocalMember } from './local-member.ts'
 import { recordVoter } from './record-rules.ts'
@@ -16,10 +17,11 @@ export function isLocalVoterServing (view: ClusterView | undefined): boolean {
   return local?.status !== undefined && !local.isLearner
 }
 
-/** Returns the token and the installation that k0s's unit has now. */
+/** Returns how k0s's unit is set up now. */
 export async function readSetup (unit: K0sUnit | undefined): Promise<K0sSetup> {
   if (unit === undefined) return { token: { kind: 'none' }, installation: undefined }
-  return { token: await readJoinToken(unit), installation: await readInstallation() }
+  const storageFlags = listStorageFlags(unit.command)
+  return { token: await readJoinToken(unit), installation: await readInstallation(), storageFlags }
 }
 
 /**

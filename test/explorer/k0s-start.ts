@@ -182,6 +182,7 @@ function applyK0sctl (world: World, hasUnit: boolean, token: TokenName, rules: R
     ...setup,
     hasUnit,
     hasAccounts: hasUnit || !hasBeenReset,
+    hasDataDir: !hasBeenReset,
     recordError: undefined,
     membership: { kind: 'viable' }
   })

@@ -2,12 +2,16 @@
 import t from 'tap'
 import type { Test } from 'tap'
 import { buildExecutable } from '../../support/executable.ts'
-import { hashCa, startK0s, stopK0s, waitForKubernetes, waitForProtection, waitForRefusal } from './helpers.ts'
+import {
+  findCommand, hashCa, INSTALL_LOCKKEEPER, startK0s, stopK0s, UNUSED_COMPONENTS, waitForKubernetes, waitForProtection,
+  waitForRefusal, waitForStatus
+} from './helpers.ts'
 import type { Controller } from './helpers.ts'
 import { bootForK0sctl, DATA_MISSING, expectFailedHook, OTHER_DATA_DIR, removeUnit, WAL_ELSEWHERE } from './k0sctl.ts'
 import type { Changes } from './k0sctl.ts'
 
 const ETCD_DIR = '/var/lib/k0s/etcd'
+const STORAGE_CHANGED = 'no longer configured to run etcd. Restore spec.storage, and remove --single.'
 
 buildExecutable()
 const { controllers, k0sctl } = await bootForK0sctl(t, 1)
@@ -37,7 +41,7 @@ t.test('a changed data-dir is undone with --force', async t => {
 
 const configChanges: ReadonlyArray<readonly [name: string, Changes, summary: string]> = [
   ['a changed data-dir', OTHER_DATA_DIR, WAL_ELSEWHERE],
-  ['a change to kine', { storage: { type: 'kine' } }, 'to run etcd. Restore the previous spec.storage.']
+  ['a change to kine', { storage: { type: 'kine' } }, STORAGE_CHANGED]
 ]
 for (const [name, changes, summary] of configChanges) {
   t.test(name, async t => {
@@ -85,6 +89,44 @@ t.test('the hook repairs a damaged guard, and still fails', async t => {
   await expectReturn(t, 'apply --force')
 })
 
+t.test('a unit that is created again while the disk is late is no sign of a reset', async t => {
+  await removeUnit(controller)
+  await controller.mustRun('mv /var/lib/k0s /srv/late && mkdir /var/lib/k0s && k0s install controller')
+  await expectFailedHook(t, controllers, async () => k0sctl.run('apply --force'), DATA_MISSING)
+  await controller.mustRun('mv -T /srv/late /var/lib/k0s')
+  await expectReturn(t, 'apply --force')
+})
+
+t.test('a refusal is remembered together with the flags of a unit that is then removed', async t => {
+  const installFlags = [`--disable-components=control-api,${UNUSED_COMPONENTS.join(',')}`, '--config=/etc/k0s/own.yaml']
+  const ownConfig = { hostFields: { [controller.name]: { installFlags } } }
+  await removeUnit(controller)
+  await k0sctl.mustRun('apply', ownConfig)
+  t.match(await k0sctl.run('apply', { ...ownConfig, ...OTHER_DATA_DIR }), { code: 1 })
+  await expectRefusal(t, WAL_ELSEWHERE, { ...ownConfig, ...OTHER_DATA_DIR })
+  await k0sctl.mustRun('apply', ownConfig)
+  t.equal(await waitForKubernetes(controller), clusterUid)
+
+  // A reset of the parent directory would delete the data too.
+  const parentDir = { hostFields: { [controller.name]: { dataDir: '/var/lib' } } }
+  await stopK0s(controller)
+  await controller.mustRun('k0s install controller --force --data-dir=/var/lib')
+  await startK0s(controller)
+  await waitForRefusal(controller, /no longer configured to use/)
+  await expectRefusal(t, WAL_ELSEWHERE, parentDir)
+  const { output: remedy } = await controller.run(INSTALL_LOCKKEEPER)
+  await controller.mustRun(`${findCommand(remedy, 'k0s install controller')},${UNUSED_COMPONENTS.join(',')}`)
+  await controller.mustRun(findCommand(remedy, 'systemctl start'))
+  await waitForStatus(controller)
+  await expectReturn(t)
+})
+
+t.test('a reset of a mistaken, unrelated data directory is harmless', async t => {
+  await removeUnit(controller)
+  t.match(await k0sctl.run('apply', { hostFields: { [controller.name]: { dataDir: '/srv/typo' } } }), { code: 1 })
+  await expectReturn(t)
+})
+
 t.test('a data directory of its own is found without the unit', async t => {
   const changes = { hostFields: { [controller.name]: { dataDir: '/srv/k0s' } } }
   await removeUnit(controller)
@@ -97,7 +139,9 @@ t.test('a data directory of its own is found without the unit', async t => {
 
 t.test('after a manual reset, a new cluster needs an uninstall', async t => {
   await stopK0s(controller)
-  await controller.mustRun('k0s reset --data-dir /srv/k0s')
+  await controller.mustRun('k0s reset --data-dir /srv/k0s && k0s install controller')
+  t.match(await controller.run(INSTALL_LOCKKEEPER), { code: 0 }, 'it has nothing to lose')
+  await controller.mustRun('k0s reset')
   t.match(await k0sctl.run('apply'), { code: 1, output: /failed to start service/ })
   await controller.mustRun('lockkeeper uninstall server')
   await k0sctl.mustRun('apply')

@@ -50,7 +50,8 @@ t.test('without the units, k0sctl does not start a controller that would have no
   await expectFailedHook(t, controllers, async () => k0sctl.run('apply'), 'Start k0s by hand on every controller')
 
   const values = { FLAGS: `--disable-components=control-api,${UNUSED_COMPONENTS.join(',')}` }
-  await followSection('If you have removed the service', { 'On every controller without a unit': controllers }, values)
+  const targets = { 'On every controller that does not run': controllers }
+  await followSection('If you have removed the service', targets, values)
   for (const controller of controllers) await waitForStatus(controller)
   await k0sctl.mustRun('apply')
   await Promise.all(controllers.map(async controller => controller.reboot()))

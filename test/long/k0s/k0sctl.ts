@@ -117,8 +117,8 @@ async function buildConfig (hosts: readonly Controller[], keyPath: string, chang
   const entries = hosts.map(({ name, address }) => ({
     ...model,
     ssh: { address, keyPath },
-    // k0sctl would look for the default route, which the machines lack.
-    privateInterface: 'eth0',
+    // k0sctl detects only a private address that differs from that for SSH. Without one, it removes no etcd member.
+    privateAddress: address,
     files: model.files.map(file => ({ ...file, src: EXECUTABLE })),
     installFlags: model.installFlags.map(flag => [flag, ...UNUSED_COMPONENTS].join(',')),
     ...changes.hostFields?.[name]

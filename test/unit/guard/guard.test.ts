@@ -8,7 +8,7 @@ import { guardStart } from '../../../src/guard/guard.ts'
 import { formatRefusal } from '../../../src/guard/refusals.ts'
 import type { K0sStartDecision } from '../../../src/guard/rules.ts'
 import { findRenamedCaKey } from '../../../src/k0s/path-files.ts'
-import { GUARD_DIR } from '../../../src/k0s/record.ts'
+import { GUARD_DIR, readStartRecord } from '../../../src/k0s/record.ts'
 import { expandVariables } from '../../../src/k0s/unit.ts'
 import { ERROR_PREFIX } from '../../../src/lib/errors.ts'
 import { effectiveValues, splitCommandLine } from '../../../src/lib/unit-file.ts'
@@ -233,10 +233,15 @@ t.test('finds a WAL outside the data directory, and records it for the shell tes
   t.equal(readFileSync(`${host.root}/records/wal-dir`, 'utf8'), `${host.root}/wal\n`)
 })
 
-t.test('records k0s\'s data directory, which the installer needs once the unit is gone', async t => {
+t.test('records the flags that locate the data, even at a refused start, but no token', async t => {
   const host = createHost(t, { [WAL]: '' })
-  await host.start()
-  t.has(JSON.parse(readFileSync(`${host.root}/records/last-start.json`, 'utf8')), { k0sDir: `${host.root}/k0s` })
+  const readRecord = async (): Promise<unknown> => readStartRecord(`${host.root}/records`)
+  const storageFlags = [`--data-dir=${host.root}/k0s`, `--config=${host.root}/k0s.yaml`]
+  await host.start([TOKEN])
+  const record = await readRecord() as object
+  t.hasStrict(record, { storageFlags })
+  t.has(await host.start(['--single', NEW_TOKEN]), { reason: 'StorageChanged' })
+  t.strictSame(await readRecord(), { ...record, storageFlags: [...storageFlags, '--single'] })
 })
 
 t.test('a separate WAL does not make k0s start without its database or its CA', async t => {

@@ -1,6 +1,6 @@
 import t from 'tap'
 import { formatInstallRefusal } from '../../../src/guard/install-refusals.ts'
-import { decideK0sInstall } from '../../../src/guard/install-rules.ts'
+import { decideK0sInstall, recordRefusal } from '../../../src/guard/install-rules.ts'
 import type { InstallRefusal, K0sInstallFacts } from '../../../src/guard/install-rules.ts'
 import { ERROR_PREFIX } from '../../../src/lib/errors.ts'
 import { protectsEtcDirectory } from '../../../src/lib/unit-file.ts'
@@ -23,6 +23,7 @@ const STOPPED_VOTER: K0sInstallFacts = {
   record: { role: 'voter', tokenHash: 'old', installation: INSTALLATION },
   hasUnit: true,
   hasAccounts: true,
+  hasDataDir: true,
   recordError: undefined,
   membership: { kind: 'viable' }
 }
@@ -32,6 +33,7 @@ const NO_DATA: Change = { data: { kind: 'none' } }
 const NO_FILES: Change = { ...NO_DATA, hasCa: false }
 const NO_UNIT: Change = { hasUnit: false, installation: undefined }
 const RESET: Change = { ...NO_FILES, ...NO_UNIT, hasAccounts: false }
+const NEW_UNIT: Change = { installation: { unitTime: '2', linkTime: '2' } }
 const NEW_HOST: Change = { ...NO_FILES, record: { role: 'none' } }
 const JOINER: Change = { ...NO_DATA, record: { role: 'joiner', tokenHash: 'old' }, token: OLD_TOKEN }
 
@@ -55,6 +57,7 @@ const TABLE: Readonly<Record<string, readonly [Change, InstallRefusal['reason'] 
   'only the CA keys are left, and the accounts are gone': [{ ...RESET, hasCa: true }, 'DataMissing'],
   'a late disk': [NO_FILES, 'DataMissing'],
   'a late disk, and the unit was removed': [{ ...NO_FILES, ...NO_UNIT }, 'DataMissing'],
+  'a late disk, and the unit was created again': [{ ...NO_FILES, ...NEW_UNIT }, 'DataMissing'],
   'a late disk, and the old token': [{ ...NO_FILES, token: OLD_TOKEN }, 'TokenUnchanged'],
   'a late disk, and a token that k0sctl has overwritten': [{ ...NO_FILES, token: UNUSABLE }, 'TokenUnusable'],
   'a late disk, and a token that k0s would ignore': [{ ...NO_FILES, token: { kind: 'ignored' } }, 'TokenIgnored'],
@@ -64,7 +67,7 @@ const TABLE: Readonly<Record<string, readonly [Change, InstallRefusal['reason'] 
 
   'k0s reset': [RESET, 'install'],
   'k0s reset, and no record': [{ ...RESET, record: undefined }, 'install'],
-  'k0s reset and k0s install': [{ ...NO_FILES, installation: { unitTime: '2', linkTime: '2' } }, 'install'],
+  'k0s reset and k0s install': [{ ...NO_FILES, ...NEW_UNIT, hasDataDir: false }, 'install'],
 
   'a new host': [{ ...NEW_HOST, ...NO_UNIT }, 'install'],
   'a new host whose token has not been written yet': [{ ...NEW_HOST, token: UNUSABLE }, 'install'],
@@ -85,12 +88,30 @@ for (const [history, [change, expected]] of Object.entries(TABLE)) {
   })
 }
 
+t.test('refused flags are assumed for the next start, unless a reset with them would be harmless', async t => {
+  const record = { role: 'voter', storageFlags: ['--data-dir=/data/k0s'], walDir: '/wal/etcd' } as const
+  const cases: Array<[flags: string[], isAssumed: boolean]> = [
+    [['--data-dir=/data/k0s', '--single'], true],
+    [['--data-dir=/data/k0s/', '--config=/etc/other.yaml'], true],
+    [['--data-dir=/data'], true],
+    [['--data-dir=/wal'], true],
+    [['--data-dir=/data/k0'], false],
+    [['--data-dir=/data/k0s/new'], false],
+    [[], false]
+  ]
+  for (const [storageFlags, isAssumed] of cases) {
+    const expected = isAssumed ? { ...record, storageFlags } : record
+    t.strictSame(recordRefusal(record, storageFlags), expected, storageFlags.join(' '))
+  }
+  t.has(recordRefusal({ role: 'voter' }, ['--single']), { storageFlags: ['--single'] }, 'in the default directory')
+})
+
 const REFUSALS = Object.values(TABLE)
   .map(([change]) => decideK0sInstall({ ...STOPPED_VOTER, ...change }))
   .filter(decision => decision.kind === 'refuse')
 
 function formatLines (refusal: InstallRefusal, hasUnit = true): string[] {
-  return formatInstallRefusal(refusal, { k0sDir: '/srv/k0s', hasUnit }).split('\n')
+  return formatInstallRefusal(refusal, { k0sDir: '/srv/k0s', hasUnit, storageFlags: ['--data-dir=/srv/k0s'] }).split('\n')
 }
 
 t.test('k0sctl shows the whole summary of every refusal', async t => {
@@ -107,9 +128,9 @@ t.test('a reset is the last remedy, and is not offered while a voter may have it
   }
 })
 
-t.test('without a unit, the remedies create one and do not stop it', async t => {
+t.test('without a unit, the remedies name the assumed flags, and stop no service', async t => {
   const text = formatLines({ kind: 'refuse', reason: 'DataMissing' }, false).join('\n')
-  t.match(text, '`k0s install controller --data-dir /srv/k0s --disable-components=control-api`')
+  t.match(text, '"k0s controller --data-dir=/srv/k0s", as in its removed unit')
   t.match(text, 'serving, run `k0s reset')
 })
 

@@ -59,12 +59,12 @@ async function planRecords ({ unit, paths, hasWal }: K0sController): Promise<Ste
     ensureFile(files.start, `${JSON.stringify(content)}\n`, 0o600)
   if (!hasWal || paths === undefined) return record === undefined ? ensureRecord({ role: 'none' }) : []
 
-  const { k0sDir, walDir } = paths
+  const { walDir } = paths
   const steps = await ensureFile(files.walDir, `${walDir}\n`, 0o600)
-  const isRecorded = record?.role === 'voter' && record.k0sDir === k0sDir && record.walDir === walDir
+  const isRecorded = record?.role === 'voter' && record.walDir === walDir
   if (isRecorded) return steps
   const voterRecord = recordVoter(record, await readSetup(unit))
-  return [...steps, ...await ensureRecord({ ...voterRecord, k0sDir, walDir })]
+  return [...steps, ...await ensureRecord({ ...voterRecord, walDir })]
 }
 
 async function ensureGuardDir (): Promise<Step[]> {
