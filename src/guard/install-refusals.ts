@@ -69,11 +69,13 @@ function explain (refusal: InstallRefusal, host: RefusedHost): string[] {
   return lines
 }
 
+/** The data must come first, because the guard takes a new unit without any data for a reset. */
 function describeNewUnit ({ storageFlags, hasUnit }: RefusedHost): string {
   const command = ['k0s', 'controller', ...storageFlags.map(quoteShellArg)].join(' ')
-  return `This assumes that k0s starts as "${command}", as in its ${hasUnit ? 'current' : 'removed'} unit. To start ` +
-    `it with other flags, or without k0sctl, run \`k0s install controller --force ${DISABLE_JOIN_API_FLAG}\` with ` +
-    `all of its flags, and \`systemctl start ${K0S_SERVICE}\`.`
+  return `This assumes that k0s starts as "${command}", as in its ${hasUnit ? 'current' : 'removed'} unit. Once ` +
+    'the data is in place, you can also start it with other flags, or without k0sctl: run ' +
+    `\`k0s install controller --force ${DISABLE_JOIN_API_FLAG}\` with all of its flags, and ` +
+    `\`systemctl start ${K0S_SERVICE}\`.`
 }
 
 function describeReset ({ k0sDir, hasUnit }: RefusedHost): string {

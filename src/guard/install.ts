@@ -1,6 +1,7 @@
 /** Keeps `install server --k0s` from reporting success to a k0sctl that would go on to reset this host. */
 import { existsSync } from 'node:fs'
-import { readK0sConfig } from '../k0s/config.ts'
+import { parseControllerFlags } from '../k0s/command.ts'
+import { DEFAULT_CONFIG_FILE, readK0sConfig } from '../k0s/config.ts'
 import { GUARD_DIR, readStartRecord } from '../k0s/record.ts'
 import type { StartRecord } from '../k0s/record-rules.ts'
 import { readRunningCommand } from '../k0s/status.ts'
@@ -95,9 +96,10 @@ async function predictRecord (): Promise<StartRecord | undefined> {
 async function predictStartWithoutUnit (
   record: StartRecord | undefined, requestedDir: string | undefined
 ): Promise<PendingStart> {
+  const command = ['k0s', 'controller', ...record?.storageFlags ?? []]
+  const { configFile } = parseControllerFlags(command)
   // A configuration that is gone, as after a reset, is not the one that k0sctl has just written.
-  const isOutdated = (flag: string): boolean => flag.startsWith('--config=') && !existsSync(flag.replace(/^.*?=/, ''))
-  const command = ['k0s', 'controller', ...(record?.storageFlags ?? []).filter(flag => !isOutdated(flag))]
+  if (configFile !== undefined && !existsSync(configFile)) command.push(`--config=${DEFAULT_CONFIG_FILE}`)
   if (requestedDir !== undefined) command.push(`--data-dir=${requestedDir}`)
   const environment = { ...await readEnvironment(await readServiceSections()), K0S_TOKEN: undefined }
   return { command, environment, installation: undefined }

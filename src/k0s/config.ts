@@ -9,6 +9,7 @@ import { isGoTrue, nonEmptyString, parseControllerFlags } from './command.ts'
 import { readK0sUnit } from './unit.ts'
 
 export const DEFAULT_DATA_DIR = '/var/lib/k0s'
+export const DEFAULT_CONFIG_FILE = '/etc/k0s/k0s.yaml'
 export const DEFAULT_API_PORT = 9443
 const WILDCARD_ADDRESSES = ['0.0.0.0', '::']
 
@@ -55,7 +56,7 @@ export interface K0sPaths {
   readonly unitSearchPath?: string[]
 }
 
-const SYSTEM_PATHS: K0sPaths = { runtimeConfig: '/run/k0s/k0s.yaml', defaultConfig: '/etc/k0s/k0s.yaml' }
+const SYSTEM_PATHS: K0sPaths = { runtimeConfig: '/run/k0s/k0s.yaml', defaultConfig: DEFAULT_CONFIG_FILE }
 
 /**
  * Returns the configuration of the running k0s controller or, if k0s is stopped, the one that it will start with.

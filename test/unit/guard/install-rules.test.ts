@@ -111,7 +111,8 @@ const REFUSALS = Object.values(TABLE)
   .filter(decision => decision.kind === 'refuse')
 
 function formatLines (refusal: InstallRefusal, hasUnit = true): string[] {
-  return formatInstallRefusal(refusal, { k0sDir: '/srv/k0s', hasUnit, storageFlags: ['--data-dir=/srv/k0s'] }).split('\n')
+  const host = { k0sDir: '/srv/k0s', hasUnit, storageFlags: ['--data-dir=/srv/k0s'] }
+  return formatInstallRefusal(refusal, host).split('\n')
 }
 
 t.test('k0sctl shows the whole summary of every refusal', async t => {
