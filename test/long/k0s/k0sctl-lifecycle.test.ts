@@ -2,7 +2,7 @@
 import { readdir } from 'node:fs/promises'
 import t from 'tap'
 import { buildExecutable } from '../../support/executable.ts'
-import { readVoterIds, stopK0s, waitForKubernetes, waitForProtection } from './helpers.ts'
+import { readVoterIds, stopK0s, waitForKubernetes, waitForProtection, waitForStatus } from './helpers.ts'
 import type { Controller } from './helpers.ts'
 import { bootForK0sctl } from './k0sctl.ts'
 
@@ -45,7 +45,7 @@ t.test('gives up on a joiner that has to wait, which then joins by itself', asyn
   t.strictSame(await readVoterIds(first), voterIds)
   await first.mustRun('lockkeeper resume')
   // k0s refuses a reset while it runs, but k0sctl's may have come between two of its starts.
-  if (await third.check('systemctl cat k0scontroller')) await waitForKubernetes(third)
+  if (await third.check('systemctl cat k0scontroller')) await waitForStatus(third)
   await k0sctl.mustRun('apply')
   await waitForProtection(first, second, third)
 })

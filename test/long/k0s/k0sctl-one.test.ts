@@ -121,7 +121,7 @@ t.test('a refusal is remembered together with the flags of a unit that is then r
   await expectReturn(t)
 })
 
-t.test('a reset of a mistaken, unrelated data directory is harmless', async t => {
+t.test('a reset of a mistaken, unrelated data directory deletes no data', async t => {
   await removeUnit(controller)
   t.match(await k0sctl.run('apply', { hostFields: { [controller.name]: { dataDir: '/srv/typo' } } }), { code: 1 })
   await expectReturn(t)

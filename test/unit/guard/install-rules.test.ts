@@ -88,7 +88,7 @@ for (const [history, [change, expected]] of Object.entries(TABLE)) {
   })
 }
 
-t.test('refused flags are assumed for the next start, unless a reset with them would be harmless', async t => {
+t.test('refused flags are assumed for the next start, unless a reset with them would miss the data', async t => {
   const record = { role: 'voter', storageFlags: ['--data-dir=/data/k0s'], walDir: '/wal/etcd' } as const
   const cases: Array<[flags: string[], isAssumed: boolean]> = [
     [['--data-dir=/data/k0s', '--single'], true],
