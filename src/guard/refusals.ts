@@ -98,7 +98,7 @@ export function explainRefusal (refusal: StartRefusal, k0sDir: string): Explanat
     case 'WalElsewhere':
       return [
         `etcd would start without its data, because k0s is no longer configured to use ${refusal.path}.`,
-        'Restore the previous --data-dir, --config and spec.storage, or move the data to the new location.',
+        'Restore the previous --data-dir, --config and spec.storage of k0s, or move the data to the new location.',
         `To start without that data, move ${refusal.path} to a safe place.`
       ]
     case 'StorageChanged':
