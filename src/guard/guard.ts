@@ -1,13 +1,14 @@
 /** The start guard, which deploy/systemd/k0s-guard.conf runs before each start of k0s. */
+import { readdir } from 'node:fs/promises'
 import type { DataPaths } from '../k0s/launch.ts'
 import { savePath } from '../k0s/path-files.ts'
 import { findRecordFiles, readStartRecord, saveStartRecord } from '../k0s/record.ts'
 import { expandVariables, K0S_SERVICE, parseLoadedCommand, readInstallation, readK0sUnit } from '../k0s/unit.ts'
-import { errorMessage, UsageError } from '../lib/errors.ts'
+import { errorMessage, ignoreNotFound, UsageError } from '../lib/errors.ts'
 import { readProperties } from '../platforms/systemd/systemctl.ts'
 import { inspectStart } from './facts.ts'
 import type { PendingStart } from './facts.ts'
-import { recordRefusal } from './install-rules.ts'
+import { findDataDir, recordRefusal } from './install-rules.ts'
 import { markAsJoined, markAsNotJoined } from './markers.ts'
 import { decideK0sStart, recordStart } from './rules.ts'
 import type { K0sStartDecision, K0sStartFacts, StartRefusal } from './rules.ts'
@@ -78,7 +79,9 @@ async function saveRefusal (
 ): Promise<void> {
   // The drop-in's own test must not be satisfied by a WAL that k0s would no longer use.
   if (paths !== undefined) await savePath(findRecordFiles(recordDir).walDir, paths.walDir)
-  if (record !== undefined) await saveStartRecord(recordDir, recordRefusal(record, storageFlags))
+  if (record === undefined) return
+  const entries = await readdir(findDataDir(storageFlags)).catch(ignoreNotFound) ?? []
+  await saveStartRecord(recordDir, recordRefusal(record, { storageFlags, isDataDirEmpty: entries.length === 0 }))
 }
 
 function describeUnsaved (error: unknown): string {

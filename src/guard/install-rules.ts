@@ -5,7 +5,7 @@
  * k0s is then refused, or is not ready within two minutes, k0sctl runs `k0s reset`, which deletes etcd's data and the
  * CA keys. It leaves a host alone whose hook has failed (`InitializeK0s` and `InstallControllers` in k0sctl 0.32).
  */
-import { join, resolve } from 'node:path'
+import { resolve } from 'node:path'
 import { parseControllerFlags } from '../k0s/command.ts'
 import { DEFAULT_DATA_DIR } from '../k0s/config.ts'
 import type { StartRecord } from '../k0s/record-rules.ts'
@@ -88,19 +88,24 @@ function hasBeenReset (facts: K0sInstallFacts): boolean {
   return facts.hasUnit ? wasReset(facts) && !facts.hasDataDir : !facts.hasAccounts
 }
 
-/**
- * Returns the record after a refused start. k0sctl may write the refused flags again, so the installer must assume
- * them. But if a reset of their data directory could not reach the data, the previous flags stay. Then an apply works
- * once the operator has undone the change.
- */
-export function recordRefusal (record: StartRecord, refusedFlags: readonly string[]): StartRecord {
-  const refusedDir = findDataDir(refusedFlags)
-  const previousDir = findDataDir(record.storageFlags ?? [])
-  const dataPaths = record.walDir === undefined ? [previousDir] : [previousDir, record.walDir]
-  const wouldReachData = dataPaths.some(path => join(path, '/').startsWith(join(refusedDir, '/')))
-  return wouldReachData ? { ...record, storageFlags: refusedFlags } : record
+/** The flags of a start that the guard has refused. */
+export interface RefusedFlags {
+  readonly storageFlags: readonly string[]
+  /** Whether the data directory that they name is empty or missing. */
+  readonly isDataDirEmpty: boolean
 }
 
-function findDataDir (flags: readonly string[]): string {
+/**
+ * Returns the record after a refused start. k0sctl may write the refused flags again, so the installer must assume
+ * them. But if they name another data directory, which is empty, a reset would delete nothing. Then the previous flags
+ * stay, so that an apply works once the operator has undone the change.
+ */
+export function recordRefusal (record: StartRecord, { storageFlags, isDataDirEmpty }: RefusedFlags): StartRecord {
+  const isOtherDir = findDataDir(storageFlags) !== findDataDir(record.storageFlags ?? [])
+  return isOtherDir && isDataDirEmpty ? record : { ...record, storageFlags }
+}
+
+/** Returns the data directory that k0s has with these flags. */
+export function findDataDir (flags: readonly string[]): string {
   return resolve(parseControllerFlags(flags).dataDir ?? DEFAULT_DATA_DIR)
 }

@@ -244,6 +244,18 @@ t.test('records the flags that locate the data, even at a refused start, but no 
   t.strictSame(await readRecord(), { ...record, storageFlags: [...storageFlags, '--single'] })
 })
 
+t.test('records a refused data directory that contains the data behind a link, but no empty one', async t => {
+  const host = createHost(t, { [`disk/${WAL}`]: '' })
+  symlinkSync(`${host.root}/disk/k0s`, `${host.root}/k0s`)
+  const readDataDirFlag = async (): Promise<unknown> =>
+    (await readStartRecord(`${host.root}/records`))?.storageFlags?.[0]
+  await host.start()
+  t.has(await host.start([`--data-dir=${host.root}/typo`]), { reason: 'WalElsewhere' })
+  t.equal(await readDataDirFlag(), `--data-dir=${host.root}/k0s`)
+  t.has(await host.start([`--data-dir=${host.root}/disk`]), { reason: 'WalElsewhere' })
+  t.equal(await readDataDirFlag(), `--data-dir=${host.root}/disk`)
+})
+
 t.test('a separate WAL does not make k0s start without its database or its CA', async t => {
   for (const files of [CA_FILES, { 'k0s/etcd/member/snap/db': 'data' }]) {
     const host = createHost(t, { ...files, 'wal/0.wal': '' })

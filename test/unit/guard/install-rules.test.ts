@@ -88,22 +88,19 @@ for (const [history, [change, expected]] of Object.entries(TABLE)) {
   })
 }
 
-t.test('refused flags are assumed for the next start, unless a reset with them would miss the data', async t => {
-  const record = { role: 'voter', storageFlags: ['--data-dir=/data/k0s'], walDir: '/wal/etcd' } as const
-  const cases: Array<[flags: string[], isAssumed: boolean]> = [
-    [['--data-dir=/data/k0s', '--single'], true],
-    [['--data-dir=/data/k0s/', '--config=/etc/other.yaml'], true],
-    [['--data-dir=/data'], true],
-    [['--data-dir=/wal'], true],
-    [['--data-dir=/data/k0'], false],
-    [['--data-dir=/data/k0s/new'], false],
-    [[], false]
+t.test('refused flags are assumed for the next start, unless they name another, empty directory', async t => {
+  const record = { role: 'voter', storageFlags: ['--data-dir=/data/k0s'] } as const
+  const cases: Array<[history: string, flags: string[], isDataDirEmpty: boolean, isAssumed: boolean]> = [
+    ['another storage', ['--data-dir=/data/k0s', '--single'], false, true],
+    ['another configuration, and a late disk', ['--data-dir=/data/k0s/', '--config=/etc/other.yaml'], true, true],
+    ['a directory that may contain the data', ['--data-dir=/data'], false, true],
+    ['a mistyped directory', ['--data-dir=/data/k0'], true, false],
+    ['the default directory', [], true, false]
   ]
-  for (const [storageFlags, isAssumed] of cases) {
+  for (const [history, storageFlags, isDataDirEmpty, isAssumed] of cases) {
     const expected = isAssumed ? { ...record, storageFlags } : record
-    t.strictSame(recordRefusal(record, storageFlags), expected, storageFlags.join(' '))
+    t.strictSame(recordRefusal(record, { storageFlags, isDataDirEmpty }), expected, history)
   }
-  t.has(recordRefusal({ role: 'voter' }, ['--single']), { storageFlags: ['--single'] }, 'in the default directory')
 })
 
 const REFUSALS = Object.values(TABLE)
