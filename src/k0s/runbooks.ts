@@ -12,7 +12,7 @@ const HINTS: Readonly<Partial<Record<FindingCode, string>>> = {
   EtcdUnavailable: `${LOST_QUORUM_HINT}.`,
   ForeignMember: `See ${SPLIT_RUNBOOK}.`,
   PeerUrlUnreachable: 'If its address has changed, see "A controller has a new address" in docs/k0s.md instead.',
-  SingleVoter: `If other controllers are running already, they are in other clusters. See ${SPLIT_RUNBOOK}.`,
+  SingleVoter: `If another controller runs an etcd that is not listed here, see ${SPLIT_RUNBOOK}.`,
   SplitBrain: `See ${SPLIT_RUNBOOK}.`
 }
 
