@@ -15,6 +15,9 @@ import { findLocalNode } from './node.ts'
 import type { LocalNode } from './node.ts'
 import { WARNINGS_ONLY } from './output/warnings.ts'
 
+/** A server repeats a slow call, but a command would fail. */
+const KUBERNETES_TIMEOUT_MS = 15_000
+
 /** The cluster's token store, and the connection details that go into a join token. */
 export interface TokenAccess {
   readonly tokens: TokenStore
@@ -48,7 +51,7 @@ export async function withTokens (flags: ClusterFlags, action: (access: TokenAcc
     }
   }
   const kubeconfig = flags.kubeconfig ?? (flags.etcdEndpoints === undefined ? node?.server?.kubeconfig : undefined)
-  if (kubeconfig !== undefined) return runWithStore({ kubeconfig })
+  if (kubeconfig !== undefined) return runWithStore({ kubeconfig, timeoutMs: KUBERNETES_TIMEOUT_MS })
   const caKey = node?.caKeyFile === undefined ? undefined : await readOptionalCaKey(node.caKeyFile)
   return withClusterAccess(flags, async cluster => {
     return runWithStore({ store: withLongTimeouts(cluster.deps.store), caKey }, cluster)

@@ -5,7 +5,7 @@ import { LockkeeperError } from './errors.ts'
 import { droppedUser } from './privileges.ts'
 
 /** A healthy API server responds within milliseconds, and k0s allows only 10 s for a whole join attempt. */
-const TIMEOUT_MS = 3_000
+const DEFAULT_TIMEOUT_MS = 3_000
 
 /** Runs one API call. Returns undefined if it fails with the HTTP status `ignoredStatus`. */
 export type KubernetesCall =
@@ -16,12 +16,12 @@ export type KubernetesCall =
  * @param kubeconfig the path of the kubeconfig, reread on each call because k0s rotates its certificate on every start.
  *   Default: the service account of this pod
  */
-export function connectKubernetes (kubeconfig?: string): KubernetesCall {
+export function connectKubernetes (kubeconfig?: string, timeoutMs = DEFAULT_TIMEOUT_MS): KubernetesCall {
   return async (run, ignoredStatus) => {
     // Imported lazily: loading takes half a second, and most servers do not use Kubernetes.
     const { ApiException, AppsV1Api, CoreV1Api, createConfiguration, KubeConfig, ServerConfiguration } =
       await import('./kubernetes-client.ts')
-    const deadline = AbortSignal.timeout(TIMEOUT_MS)
+    const deadline = AbortSignal.timeout(timeoutMs)
     const source = kubeconfig ?? 'the service account'
     try {
       const config = new KubeConfig()
@@ -50,7 +50,7 @@ export function connectKubernetes (kubeconfig?: string): KubernetesCall {
       return await Promise.race([result, once(deadline, 'abort').then(() => { throw new Error('timed out') })])
     } catch (error) {
       if (deadline.aborted) {
-        throw new LockkeeperError(`Kubernetes did not respond within ${TIMEOUT_MS / 1_000} s`, { cause: error })
+        throw new LockkeeperError(`Kubernetes did not respond within ${timeoutMs / 1_000} s`, { cause: error })
       }
       // The cause is dropped because parser errors quote their input, which may contain secrets.
       if (error instanceof Error && /^(YAMLException|SyntaxError)$/.test(error.name)) {

@@ -16,8 +16,8 @@ export interface SecretsClient {
 }
 
 /** Creates a client for the bootstrap token Secrets in kube-system, given the path of a kubeconfig. */
-export function createSecretsClient (kubeconfig: string): SecretsClient {
-  const call = connectKubernetes(kubeconfig)
+export function createSecretsClient (kubeconfig: string, timeoutMs?: number): SecretsClient {
+  const call = connectKubernetes(kubeconfig, timeoutMs)
   return {
     async list () {
       const query = { namespace: NAMESPACE, fieldSelector: `type=${SECRET_TYPE}` }

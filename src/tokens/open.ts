@@ -7,13 +7,14 @@ import { createKubernetesTokenStore } from './kubernetes-store.ts'
 import type { TokenStore } from './store.ts'
 
 export type TokenLocation =
-  | { readonly kubeconfig: string }
+  /** `timeoutMs` limits each call. The default suits a server. */
+  | { readonly kubeconfig: string, readonly timeoutMs?: number }
   /** `caKey` is the PEM-encoded CA private key, if this host has it. */
   | { readonly store: Store, readonly caKey: string | undefined }
 
 /** Opens the Kubernetes token store if a kubeconfig is given, and the etcd token store otherwise. */
 export function openTokenStore (location: TokenLocation, clock: Clock, logger: Logger): TokenStore {
   return 'kubeconfig' in location
-    ? createKubernetesTokenStore(createSecretsClient(location.kubeconfig), clock, logger)
+    ? createKubernetesTokenStore(createSecretsClient(location.kubeconfig, location.timeoutMs), clock, logger)
     : createEtcdTokenStore(location.store, clock, logger, location.caKey)
 }
