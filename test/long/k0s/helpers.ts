@@ -62,15 +62,16 @@ const POLL_INTERVAL_MS = 1_000
 const DOCTOR_INTERVAL_MS = 3_000
 const PEER_PORT_RULE = 'ipproto tcp dport 2380 prohibit'
 
-export const K0S_BINARY = findK0s()
+export const K0S_BINARY = requireBinary('K0S_BINARY', 'k0s')
 /** Such as `v1.36.3+k0s.2`. */
 export const K0S_VERSION = execFileSync(K0S_BINARY, ['version'], { encoding: 'utf8' }).trim()
 
-function findK0s (): string {
-  const path = process.env['K0S_BINARY'] ?? ''
+/** Returns the path in an environment variable, or throws. `project` is the name of the program's repository. */
+export function requireBinary (variable: string, project: string): string {
+  const path = process.env[variable] ?? ''
   if (path === '') {
-    throw new Error('cannot run the k0s suite: K0S_BINARY is not set. ' +
-      'Set it to an executable from https://github.com/k0sproject/k0s/releases.')
+    throw new Error(`cannot run ${project}: ${variable} is not set. ` +
+      `Set it to an executable from https://github.com/k0sproject/${project}/releases.`)
   }
   return resolve(path)
 }

@@ -5,7 +5,7 @@
  */
 import { execFile } from 'node:child_process'
 import { readFile, writeFile } from 'node:fs/promises'
-import { join, resolve } from 'node:path'
+import { join } from 'node:path'
 import { promisify } from 'node:util'
 import type { Test } from 'tap'
 import { parse, stringify } from 'yaml'
@@ -13,7 +13,7 @@ import type { Teardown } from '../../support/etcd.ts'
 import { EXECUTABLE, REPO_ROOT } from '../../support/executable.ts'
 import { COMMAND_ENV } from '../../support/machines.ts'
 import { temporaryDirectory } from '../../support/server.ts'
-import { bootControllers, K0S_BINARY, K0S_VERSION, UNIT_FILE, UNUSED_COMPONENTS } from './helpers.ts'
+import { bootControllers, K0S_BINARY, K0S_VERSION, requireBinary, UNIT_FILE, UNUSED_COMPONENTS } from './helpers.ts'
 import type { Controller } from './helpers.ts'
 
 /** What a run changes in the example. */
@@ -61,16 +61,7 @@ ExecStart=/usr/sbin/sshd -D -f /dev/null -h /etc/ssh/test_host_key -o Authorized
 [Install]
 WantedBy=multi-user.target`
 
-const K0SCTL_BINARY = findK0sctl()
-
-function findK0sctl (): string {
-  const path = process.env['K0SCTL_BINARY'] ?? ''
-  if (path === '') {
-    throw new Error('cannot run k0sctl: K0SCTL_BINARY is not set. ' +
-      'Set it to an executable from https://github.com/k0sproject/k0sctl/releases.')
-  }
-  return resolve(path)
-}
+const K0SCTL_BINARY = requireBinary('K0SCTL_BINARY', 'k0sctl')
 
 /** Boots machines that accept SSH connections. Call `buildExecutable` first. */
 export async function bootForK0sctl (
