@@ -14,6 +14,8 @@ import { until } from '../support/until.ts'
 
 const LOCK_KEY = '/lockkeeper/lock'
 const DEFAULT_HOLD_SECONDS = 8
+/** Exceeds a limit of 120 requests even if the flood spans two of its windows. */
+const FLOOD_SIZE = 250
 const RETRY_AFTER = { 'retry-after': /^[1-9]\d*$/ }
 const WAITING = { status: 503, headers: RETRY_AFTER }
 
@@ -91,15 +93,14 @@ t.test('the join API', async t => {
   })
 
   await clause('limits a flood, but neither the probes nor a joiner at the same address', async t => {
+    // With a handshake per request, a busy machine would stay below the limit.
+    const send = cluster.requestOnOneConnection
     for (const [path, bearer] of [['/', undefined], [MEMBERS_PATH, 'abcdef.0123456789abcdef']] as const) {
-      const limited = await until(`both servers limit ${path}`, async () => {
-        const responses = await Promise.all(Array.from({ length: 20 }, async () => request(path, bearer)))
-        return responses.every(({ status }) => status === 429) && responses[0]
-      })
-      t.match(limited.headers, RETRY_AFTER, path)
+      const responses = await Promise.all(Array.from({ length: FLOOD_SIZE }, async () => send(path, bearer)))
+      t.match(responses.find(({ status }) => status === 429)?.headers, RETRY_AFTER, path)
     }
-    t.match(await request('/livez'), { status: 200 })
-    t.match(await join(b), WAITING)
+    t.match(await send('/livez'), { status: 200 })
+    t.match(await send(MEMBERS_PATH, token, b), WAITING)
   })
 
   await clause('promotes the learner once it has started, and then returns 200 to the next controller', async t => {

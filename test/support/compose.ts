@@ -1,7 +1,7 @@
 /** Runs the cluster in docker-compose.yml. */
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
-import { requireJoinToken, sendTo } from './deployment.ts'
+import { connect, requireJoinToken, sendTo } from './deployment.ts'
 import type { Deployment, DeploymentOptions } from './deployment.ts'
 import type { Teardown } from './etcd.ts'
 import { createRawClient } from './raw-client.ts'
@@ -35,6 +35,7 @@ export async function startCompose (t: Teardown, { maxMembers }: DeploymentOptio
     etcd: createRawClient(t, `http://${address}:2379`),
     token: bearer,
     request: async (...args) => sendTo({ server: BALANCER_URL, ca }, ...args),
+    requestOnOneConnection: connect(t, { server: BALANCER_URL, ca }),
     createController: async node => ({ node, peerAddress: `http://${node}:2380` }),
     async startEtcd ({ node, peerAddress }, initialCluster) {
       const container = await docker([

@@ -1,4 +1,5 @@
 /** Three etcd voters and two servers, as in docker-compose.yml, but as local processes. */
+import { Agent } from 'node:https'
 import { decodeJoinToken } from '../../src/tokens/join-token.ts'
 import type { JoinToken } from '../../src/tokens/join-token.ts'
 import { startCluster, startMember } from './etcd.ts'
@@ -14,13 +15,19 @@ export interface Controller {
   readonly peerAddress: string
 }
 
+type Send = (path: string, token?: string, body?: object, holdSeconds?: number) => Promise<HttpResponse>
+
+type Target = Pick<JoinToken, 'server' | 'ca'> & { readonly agent?: Agent }
+
 export interface Deployment {
   /** A client of the first voter, which never stops. */
   readonly etcd: RawClient
   /** A controller token. */
   readonly token: string
   /** Sends a request to the next server in turn, and verifies its certificate. See {@link sendTo}. */
-  readonly request: (path: string, token?: string, body?: object, holdSeconds?: number) => Promise<HttpResponse>
+  readonly request: Send
+  /** Like `request`, but all requests share one connection, and so reach one server. */
+  readonly requestOnOneConnection: Send
   readonly createController: (node: string) => Promise<Controller>
   readonly startEtcd: (controller: Controller, initialCluster: readonly string[]) => Promise<unknown>
   readonly killVoter: (ordinal: 2 | 3) => Promise<unknown>
@@ -45,6 +52,7 @@ export async function startProcesses (t: Teardown, { maxMembers }: DeploymentOpt
     etcd: createRawClient(t, first.clientUrl),
     token: tokens[0]!.bearer,
     request: async (...args) => sendTo(tokens[requestCount++ % tokens.length]!, ...args),
+    requestOnOneConnection: connect(t, tokens[0]!),
     createController: async node => ({ node, peerAddress: await freeUrl() }),
     startEtcd: async ({ node, peerAddress }, initialCluster) =>
       startMember(t, { name: node, peerUrl: peerAddress, initialCluster, state: 'existing' }),
@@ -66,10 +74,18 @@ export function requireJoinToken (text: string): JoinToken {
   return decoded.token
 }
 
+/** Returns a function like {@link sendTo} that keeps its connection open until teardown. */
+export function connect (t: Teardown, target: Target): Send {
+  const agent = new Agent({ keepAlive: true, maxSockets: 1 })
+  t.teardown(() => { agent.destroy() })
+  return async (...args) => sendTo({ ...target, agent }, ...args)
+}
+
 /** Sends a GET, or a POST if there is a body. An error has the form that k0s receives: `Reason: detail`. */
 export async function sendTo (
-  { server, ca }: Pick<JoinToken, 'server' | 'ca'>, path: string, token?: string, body?: object, holdSeconds = 0
+  { server, ca, agent }: Target, path: string, token?: string, body?: object, holdSeconds = 0
 ): Promise<HttpResponse> {
   const headers = { accept: 'application/json', prefer: `wait=${holdSeconds}` }
-  return sendRequest(server + path, { method: body === undefined ? 'GET' : 'POST', headers, ca }, token, body)
+  const method = body === undefined ? 'GET' : 'POST'
+  return sendRequest(server + path, { method, headers, ca, agent: agent ?? false }, token, body)
 }

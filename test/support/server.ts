@@ -207,13 +207,13 @@ export interface HttpResponse {
 }
 
 /**
- * Sends a request as k0s does: on a new connection, and without a Content-Type header.
+ * Sends a request as k0s does: without a Content-Type header, and on a new connection unless there is an agent.
  * @throws FatalError for a 500, which is the bug in k0s #5149
  */
 export async function sendRequest (
   url: string, options: https.RequestOptions, token?: string, body?: object
 ): Promise<HttpResponse> {
-  const request = https.request(url, { headers: { accept: 'application/json' }, ...options, agent: false })
+  const request = https.request(url, { headers: { accept: 'application/json' }, agent: false, ...options })
   if (token !== undefined) request.setHeader('authorization', `Bearer ${token}`)
   const response = await new Promise<IncomingMessage>((resolve, reject) => {
     request.on('response', resolve).on('error', reject)
