@@ -147,10 +147,10 @@ export function listInterfaceAddresses (
   return [...all.filter(({ address }) => isIPv4(address)), ...all.filter(({ address }) => isIPv6(address))]
 }
 
-/** Omits /32 and /128 addresses, which are often virtual, unless there are no others, as on some clouds. */
+/** Omits /32 and /128 addresses, which are often virtual, unless their family has no others, as on some clouds. */
 export function preferSubnets (all: readonly InterfaceAddress[]): readonly InterfaceAddress[] {
-  const withSubnet = all.filter(({ hasSubnet }) => hasSubnet)
-  return withSubnet.length > 0 ? withSubnet : all
+  const familiesWithSubnet = all.filter(({ hasSubnet }) => hasSubnet).map(({ address }) => isIP(address))
+  return all.filter(({ address, hasSubnet }) => hasSubnet || !familiesWithSubnet.includes(isIP(address)))
 }
 
 /** Returns the addresses from {@link listInterfaceAddresses} that {@link preferSubnets} keeps. */

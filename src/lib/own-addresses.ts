@@ -8,6 +8,12 @@ export type OwnAddresses =
   /** Each of the `addresses` may be the virtual one. */
   | { readonly kind: 'ambiguous', readonly addresses: readonly string[] }
 
+/** The two ends of a connection from this host to a server. */
+export interface Route {
+  readonly sourceAddress: string
+  readonly serverAddress: string
+}
+
 /**
  * Omits the addresses that may be virtual: secondary ones, and those of the external URL. VRRP needs a fixed address on
  * its interface, so the only address of an interface is normally its own.
@@ -26,6 +32,22 @@ export function selectOwnAddresses (all: readonly InterfaceAddress[], shared: re
     else if (group.every(mayBeVirtual)) return { kind: 'ambiguous', addresses: group.map(({ address }) => address) }
   }
   return { kind: 'known', addresses }
+}
+
+/**
+ * Like {@link selectOwnAddresses}, but puts the source of the route to the cluster first, even if it has no subnet, as
+ * with WireGuard. An IPv6 source may be temporary, and so gets no such preference.
+ */
+export function selectRoutedAddresses (
+  all: readonly InterfaceAddress[], shared: readonly string[], { sourceAddress, serverAddress }: Route
+): OwnAddresses {
+  const own = selectOwnAddresses(all, shared)
+  const isPrimary = all.some(({ address, isSecondary }) => address === sourceAddress && !isSecondary)
+  // If this host holds the server's virtual address, the route to it may start there.
+  const mayBeVirtual = !isPrimary || sourceAddress === serverAddress || shared.includes(sourceAddress)
+  if (!isIPv4(sourceAddress) || mayBeVirtual) return own
+  const others = own.kind === 'known' ? own.addresses.filter(address => address !== sourceAddress) : []
+  return { kind: 'known', addresses: [sourceAddress, ...others] }
 }
 
 function hasSameDeviceAndFamily (a: InterfaceAddress, b: InterfaceAddress): boolean {

@@ -496,3 +496,17 @@ t.test('preflight', async t => {
     await t.resolves(joiner.waitForEvent('voter'))
   })
 })
+
+t.test('a joiner registers on the private network that leads to the server, even with a /32 address', async t => {
+  const [first, second] = await createHosts(t, 2) as [Host, Host]
+  await first.exec(['ip', 'link', 'add', 'wg0', 'type', 'veth', 'peer', 'name', 'wg0', 'netns', second.namespace])
+  for (const [index, host] of [first, second].entries()) {
+    await host.exec(['ip', 'address', 'add', `100.64.0.${index + 1}/32`, 'dev', 'wg0'])
+    await host.exec(['ip', 'link', 'set', 'wg0', 'up'])
+    await host.exec(['ip', 'route', 'add', '100.64.0.0/24', 'dev', 'wg0'])
+  }
+  await startFirstNode(first, '--peer-url=https://100.64.0.1:2380')
+  const joiner = second.startJoiner([await first.mustRun('token', 'create')])
+  t.match(await joiner.waitForEvent('voter'), { clientUrl: 'https://100.64.0.2:2379' })
+  t.match(joiner.events('requesting'), [{ peerUrl: 'https://100.64.0.2:2380' }])
+})

@@ -1,16 +1,21 @@
 /** Keeps virtual IP addresses out of default peer URLs. After a failover, such a URL would lead to another host. */
 import { resolveHost } from '../../lib/dns.ts'
 import { listInterfaceAddresses, normalizeHost, urlHost } from '../../lib/net.ts'
-import { selectOwnAddresses } from '../../lib/own-addresses.ts'
+import { selectOwnAddresses, selectRoutedAddresses } from '../../lib/own-addresses.ts'
+import type { Route } from '../../lib/own-addresses.ts'
 import { MemberUsageError } from '../errors.ts'
 
 /**
  * Lists the addresses that a default peer URL may have, best first.
+ * @param route the route to the cluster, unless this host bootstraps it
  * @throws MemberUsageError if this host's own address cannot be told from a virtual one
  */
-export async function listOwnAddresses (externalUrl: string | undefined): Promise<readonly string[]> {
-  const shared = externalUrl === undefined ? [] : await resolveHost(urlHost(externalUrl))
-  const { kind, addresses } = selectOwnAddresses(listInterfaceAddresses(), shared.map(normalizeHost))
+export async function listOwnAddresses (externalUrl: string | undefined, route?: Route): Promise<readonly string[]> {
+  const shared = (externalUrl === undefined ? [] : await resolveHost(urlHost(externalUrl))).map(normalizeHost)
+  const all = listInterfaceAddresses()
+  const { kind, addresses } = route === undefined
+    ? selectOwnAddresses(all, shared)
+    : selectRoutedAddresses(all, shared, route)
   if (kind === 'known') return addresses
   throw new MemberUsageError('PeerURLRequired', `cannot choose a peer URL: any of ${addresses.join(', ')} may be a ` +
     'virtual address. Set --peer-url to https://ADDRESS:2380, with the address that always stays on this host')
