@@ -183,6 +183,7 @@ interface Session {
   client: Etcd3
   /** Cached request metadata, which carries the auth token if a password is configured. Created on first use. */
   authMetadata: Promise<EtcdResult<Metadata>> | undefined
+  isReplacingToken: boolean
   closed: boolean
 }
 
@@ -193,7 +194,7 @@ interface Session {
  */
 export function createEndpoint (url: string, credentials: EtcdCredentials): Endpoint {
   const session: Session = {
-    url, credentials, client: connect(url, credentials), authMetadata: undefined, closed: false
+    url, credentials, client: connect(url, credentials), authMetadata: undefined, isReplacingToken: false, closed: false
   }
   return {
     url,
@@ -201,6 +202,8 @@ export function createEndpoint (url: string, credentials: EtcdCredentials): Endp
       const deadlineMs = performance.now() + options.timeoutMs
       const result = await callOnce(session, call, request, options)
       if (result.ok || session.credentials.username === undefined || session.closed) return result
+      const hasTimedOut = result.failure.kind === 'ambiguous' && options.signal?.aborted !== true
+      if (hasTimedOut) void replaceToken(session)
       // A call with a rejected token had no effect, so even a write is safe to retry.
       if (!STALE_TOKEN_ERRORS.has(result.failure.message)) return result
       session.authMetadata = undefined
@@ -237,6 +240,20 @@ async function getAuthMetadata (session: Session): Promise<EtcdResult<Metadata>>
     return result
   })
   return session.authMetadata
+}
+
+/**
+ * Logs in again, and keeps the current token unless that succeeds. A simple token names a Raft index, and etcd holds a
+ * call until it has applied that index (`isValidSimpleToken`, 3.4 to 3.7). After a restore, that may never happen.
+ */
+async function replaceToken (session: Session): Promise<void> {
+  if (session.isReplacingToken) return
+  session.isReplacingToken = true
+  const { credentials } = session
+  // etcd3 throws when its client is closed.
+  const result = await login(session).catch(() => undefined)
+  session.isReplacingToken = false
+  if (result?.ok === true && session.credentials === credentials) session.authMetadata = Promise.resolve(result)
 }
 
 async function login (session: Session): Promise<EtcdResult<Metadata>> {
