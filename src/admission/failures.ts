@@ -13,6 +13,7 @@ const WAITS_BY_FAILURE: Readonly<Partial<Record<FailureKind, readonly [reason: R
   'timed-out': ['QuorumUnknown', 'etcd timed out'],
   'ambiguous': ['EtcdUnreachable', 'etcd did not respond'],
   'learner-endpoint': ['EtcdUnreachable', 'this etcd member is still a learner (see `lockkeeper status` on a voter)'],
+  'endpoints-disagree': ['EndpointsDisagree', 'cannot choose a cluster'],
   'no-space': ['Alarm', 'etcd is out of space (NOSPACE) and rejects writes (see `lockkeeper defrag`)'],
   'corrupt': ['Alarm', 'etcd has an active CORRUPT alarm'],
   'overloaded': ['EtcdBusy', 'etcd is overloaded'],

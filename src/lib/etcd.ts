@@ -60,10 +60,11 @@ export interface MemberList {
  * The failures that the protocol distinguishes. src/etcd/client/errors.ts derives them from gRPC codes and messages.
  * `never-sent` guarantees that the request did not leave this process. `ambiguous` means that etcd may have applied it.
  * `timed-out` means that etcd itself gave up waiting, which it does with or without quorum.
+ * `endpoints-disagree` means that the endpoints are in different clusters, one of which may have applied the request.
  */
 export type FailureKind =
   | 'never-sent' | 'ambiguous' | 'canceled'
-  | 'no-quorum' | 'timed-out' | 'learner-endpoint'
+  | 'no-quorum' | 'timed-out' | 'learner-endpoint' | 'endpoints-disagree'
   | 'unhealthy' | 'not-enough-started' | 'peer-url-exists' | 'member-id-exists' | 'too-many-learners'
   | 'not-in-sync' | 'not-learner' | 'member-not-found'
   | 'lease-not-found' | 'no-space' | 'corrupt' | 'overloaded' | 'auth' | 'invalid' | 'compacted'
@@ -89,9 +90,12 @@ export function fail (kind: FailureKind, message: string): { readonly ok: false,
   return { ok: false, failure: { kind, message } }
 }
 
+const UNKNOWN_OUTCOMES: readonly FailureKind[] =
+  ['ambiguous', 'canceled', 'no-quorum', 'timed-out', 'endpoints-disagree']
+
 /** Reports whether a failed write may have been applied anyway, or may still be applied later. */
 export function isOutcomeUnknown ({ kind }: EtcdFailure): boolean {
-  return kind === 'ambiguous' || kind === 'canceled' || kind === 'no-quorum' || kind === 'timed-out'
+  return UNKNOWN_OUTCOMES.includes(kind)
 }
 
 export interface CallOptions {

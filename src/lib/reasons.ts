@@ -15,7 +15,8 @@ export interface Reason {
 export type RetryableReason =
   | 'JoinInProgress' | 'Queued' | 'JoinerUnreachable' | 'Stabilizing' | 'MemberDown' | 'NoQuorum' | 'Alarm'
   | 'EtcdUnreachable' | 'EtcdPermissionDenied' | 'EtcdBusy' | 'Paused' | 'QueueFull' | 'TokenStoreUnavailable'
-  | 'ReplacementDelayed' | 'Defragmenting' | 'QuorumUnknown' | 'ClusterUnconfirmed'
+  | 'ReplacementDelayed' | 'Defragmenting' | 'QuorumUnknown' | 'ClusterUnconfirmed' | 'ExternalLearner'
+  | 'EndpointsDisagree'
 
 /** Makes the compiler check that every wait reason has a Retry-After. */
 type RetryableReasons = Readonly<Record<RetryableReason, Required<Reason>>>
@@ -175,6 +176,15 @@ export const REASONS = {
     retryAfter: 'computed',
     remediation: RETRIED_AUTOMATICALLY
   },
+  ExternalLearner: {
+    status: 503,
+    title: 'The cluster has a learner that Lockkeeper did not admit',
+    meaning: 'Another tool or an operator has added a learner, for example as a standby. Lockkeeper neither promotes ' +
+      'nor evicts it, and admits no second learner.',
+    retryAfter: 10,
+    remediation: 'If the learner is a standby and no host has to join, no action is needed. Otherwise promote or ' +
+      'remove it.'
+  },
   JoinerUnreachable: {
     status: 503,
     title: 'The joiner is unreachable',
@@ -246,6 +256,16 @@ export const REASONS = {
     remediation: 'Check that etcd is running and that the server has the correct endpoints. A timeout can ' +
       'also mean that the host is overloaded. After a start, etcd serves no clients until a majority of the voters ' +
       'is up, so check the other hosts too.'
+  },
+  EndpointsDisagree: {
+    status: 503,
+    title: 'The etcd endpoints belong to different clusters',
+    meaning: 'The endpoints report different cluster IDs, for example because a host was reinstalled and has ' +
+      'bootstrapped a cluster of its own. Lockkeeper cannot tell which is the right one, and uses neither.',
+    retryAfter: 10,
+    remediation: 'Run `etcdctl member list` against each endpoint, and decide which cluster to keep. Stop the etcd ' +
+      'of the other, or remove its URL from `--etcd-endpoints`. Clients with the same endpoints may have written to ' +
+      'both.'
   },
   EtcdPermissionDenied: {
     status: 503,

@@ -455,6 +455,8 @@ export class EtcdCluster {
         reply(existed ? ok({}) : LEASE_NOT_FOUND)
       })
     },
+    // The probes are simulated separately. The client sends this only to compare its endpoints' cluster IDs.
+    'Maintenance.Status': (_node, _request, _deadlineMs, reply) => { reply(ok({ header: { cluster_id: '1' } })) },
     'Cluster.MemberList': (node, { linearizable = false }, deadlineMs, reply) => {
       const replyWith = (members: readonly Member[]): void => {
         reply(ok({ header: { cluster_id: '1' }, members: members.map(toWireMember) }))

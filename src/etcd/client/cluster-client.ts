@@ -1,10 +1,11 @@
 /**
  * Combines several endpoints into one client. It prefers the endpoint that last succeeded, hedges reads, and fails over
- * only if there is no risk of applying a request twice.
+ * only if there is no risk of applying a request twice. All calls fail while the endpoints are in different clusters.
  */
 import type { Clock } from '../../lib/clock.ts'
 import { ok } from '../../lib/etcd.ts'
 import type { CallOptions, EtcdFailure, EtcdResult } from '../../lib/etcd.ts'
+import { trackClusterIds } from './cluster-ids.ts'
 import type { Endpoint, EtcdCredentials } from './endpoint.ts'
 
 /** A read with no response after this delay is also sent to the next endpoint. */
@@ -52,7 +53,8 @@ function rankFailure ({ kind }: EtcdFailure): number {
  * Creates a client that initially prefers the first endpoint.
  * @throws Error if `endpoints` is empty
  */
-export function createClusterClient (endpoints: readonly Endpoint[], clock: Clock): ClusterClient {
+export function createClusterClient (configured: readonly Endpoint[], clock: Clock): ClusterClient {
+  const { endpoints, ...clusterIds } = trackClusterIds(configured, clock)
   const [first] = endpoints
   if (first === undefined) throw new Error('an etcd client needs at least one endpoint')
   let preferred: Endpoint = first
@@ -62,26 +64,40 @@ export function createClusterClient (endpoints: readonly Endpoint[], clock: Cloc
     return [...endpoints.slice(start), ...endpoints.slice(0, start)]
   }
 
+  /** The response itself may be the first to show that its endpoint is now in another cluster. */
+  function unlessDisputed<T> (result: EtcdResult<T>): EtcdResult<T> {
+    const failure = clusterIds.disagreement()
+    return failure === undefined ? result : { ok: false, failure }
+  }
+
   return {
     endpoints,
     preferred: () => preferred,
     async unary (call, request, options) {
       const deadlineMs = clock.now() + options.timeoutMs
-      let failure: EtcdFailure | undefined
+      await clusterIds.refresh(options.timeoutMs / 2)
+      let failure = clusterIds.disagreement()
+      if (failure !== undefined) return { ok: false, failure }
       for (const endpoint of orderEndpoints()) {
         const remainingMs = deadlineMs - clock.now()
         if (remainingMs <= 0 || options.signal?.aborted === true) break
         const result = await endpoint.unary(call, request, { ...options, timeoutMs: remainingMs })
         if (result.ok) {
           preferred = endpoint
-          return result
+          return unlessDisputed(result)
         }
         failure = pickFailure(failure, result.failure)
         if (!canFailOver(result.failure)) return result
       }
       return { ok: false, failure: failure ?? { kind: 'never-sent', message: 'request canceled before it was sent' } }
     },
-    read: (read, options) => readHedged(clock, orderEndpoints(), read, options, endpoint => { preferred = endpoint }),
+    async read (read, options) {
+      const [result] = await Promise.all([
+        readHedged(clock, orderEndpoints(), read, options, endpoint => { preferred = endpoint }),
+        clusterIds.refresh(options.timeoutMs)
+      ])
+      return unlessDisputed(result)
+    },
     renew (credentials) {
       for (const endpoint of endpoints) endpoint.renew(credentials)
     },
