@@ -161,6 +161,8 @@ async function applyNextStep (context: AdmissionContext, join: TrackedJoin, view
   if (!view.stale) join.reconciledForMs += Math.min(nowMs - join.lastStepMs, MAX_STEP_INTERVAL_MS)
   join.lastStepMs = nowMs
   const step = planNextStep(view, join.memberId, join.reconciledForMs, context.policy())
+  // This precedes `recordStart`, because a join record would make the learner Lockkeeper's.
+  if (step.kind === 'release') return releaseLearner(context, join)
   // The history must be in order, but writing it need not delay a promotion.
   const recorded = recordStart(context, join, view)
   if (step.kind !== 'promote') await recorded
@@ -180,6 +182,13 @@ async function applyNextStep (context: AdmissionContext, join: TrackedJoin, view
       await finishJoin(context, join, view, step.outcome)
       return 'done'
   }
+}
+
+async function releaseLearner ({ deps }: AdmissionContext, { lock, peerUrl, memberId }: TrackedJoin): Promise<'done'> {
+  await lock.release()
+  const fields = { event: 'external-learner', peerUrl, member: hexId(memberId) }
+  deps.logger.warn(fields, 'a learner that was added externally has started; it blocks joins, and is not promoted')
+  return 'done'
 }
 
 function logBlocker ({ deps: { clock, logger } }: AdmissionContext, join: TrackedJoin, message: string): void {

@@ -8,13 +8,12 @@ import { startReconciler } from './reconciler.ts'
 import { cancelJoins, removeMember } from './removal.ts'
 import type { Gatekeeper } from './responses.ts'
 import type { Policy } from './rules/policy.ts'
-import type { SavedSettings } from './rules/settings.ts'
 import type { Pause, Refusal, ReplicaInfo, ReplicaReport, Wait } from './rules/types.ts'
 import { setPause } from './state/pause.ts'
 import { createQueue } from './state/queue.ts'
 import { registerReplica } from './state/replicas.ts'
 import { startViewCache } from './view.ts'
-import type { ViewCache } from './view.ts'
+import type { LocalKnowledge, ViewCache } from './view.ts'
 
 /** An ongoing outage is logged repeatedly, because its cause may change. */
 const OUTAGE_LOG_INTERVAL_MS = 60_000
@@ -40,9 +39,9 @@ export interface AdmissionService {
  * @param replica identifies this server to the other replicas. Its ID must be different on every start.
  */
 export async function startAdmission (
-  deps: AdmissionDeps, policy: () => Policy, replica: ReplicaInfo, savedSettings: readonly SavedSettings[] = []
+  deps: AdmissionDeps, policy: () => Policy, replica: ReplicaInfo, known: LocalKnowledge = {}
 ): Promise<AdmissionService> {
-  const views = startViewCache(deps, savedSettings)
+  const views = startViewCache(deps, known)
   const context: AdmissionContext = { deps, views, policy, replicaId: replica.id }
   const registration = registerReplica(deps, replica)
   logOutages(context)

@@ -2,7 +2,7 @@
  * Maintains the cluster view that all requests share: the member list, probe results and Lockkeeper's keys. A single
  * loop performs all refreshes, so the read load on etcd does not depend on the number of waiting joiners.
  */
-import { hexId, isPending, memberId } from '../lib/etcd.ts'
+import { hexId, memberId } from '../lib/etcd.ts'
 import type { EtcdFailure, MemberId } from '../lib/etcd.ts'
 import { PROBE_TIMEOUT_MS, READ_TIMEOUT_MS } from '../lib/timeouts.ts'
 import { failureToWait } from './failures.ts'
@@ -10,7 +10,7 @@ import { createMemberObserver } from './observer.ts'
 import type { MemberObserver, ProbeOptions } from './observer.ts'
 import type { AdmissionDeps, ProbeTargets } from './ports.ts'
 import type { ViewSource } from './responses.ts'
-import { explainStaleView, missingVoters } from './rules/quorum.ts'
+import { explainStaleView, missingVoters, pendingMembers } from './rules/quorum.ts'
 import { selectCopy } from './rules/settings.ts'
 import type { SavedSettings } from './rules/settings.ts'
 import { MIN_PROBE_TIMEOUT_MS } from './rules/timing.ts'
@@ -78,13 +78,17 @@ interface PendingRefresh {
 /** The most urgent change that the watch has reported since the last refresh started. */
 type UnreadChange = 'lock' | 'other' | undefined
 
-/**
- * Starts polling etcd in the background and returns the cache.
- * @param savedSettings this node's copies of the settings, in case etcd has lost them
- */
-export function startViewCache (deps: AdmissionDeps, savedSettings: readonly SavedSettings[] = []): ViewCache {
+/** What this host knows about the cluster without asking etcd. */
+export interface LocalKnowledge {
+  /** This node's copies of the settings, in case etcd has lost them. */
+  readonly savedSettings?: readonly SavedSettings[] | undefined
+  readonly isK0s?: boolean
+}
+
+/** Starts polling etcd in the background and returns the cache. */
+export function startViewCache (deps: AdmissionDeps, known: LocalKnowledge = {}): ViewCache {
   const { clock, store } = deps
-  const readView = createViewReader(deps, savedSettings)
+  const readView = createViewReader(deps, known)
   const closed = new AbortController()
   const listeners: Array<() => void> = []
   let waiters: PendingRefresh[] = []
@@ -158,7 +162,7 @@ function chooseProbeOptions (waiters: readonly PendingRefresh[]): ProbeOptions {
 
 function nextPollDelayMs ({ view, outage }: RefreshResult, unreadChange: UnreadChange): number {
   if (unreadChange === 'lock') return 0
-  const pending = view?.members.find(isPending)
+  const pending = view && pendingMembers(view).at(-1)
   if (pending !== undefined) {
     return Math.min(PENDING_POLL.maxMs, Math.max(PENDING_POLL.minMs, pending.observedForMs * PENDING_POLL.fraction))
   }
@@ -170,7 +174,7 @@ function nextPollDelayMs ({ view, outage }: RefreshResult, unreadChange: UnreadC
 type ViewReader = (options: ProbeOptions, signal: AbortSignal) => Promise<RefreshResult>
 
 /** Creates a reader that tries a linearizable read, and falls back to one endpoint's local member list. */
-function createViewReader (deps: AdmissionDeps, savedSettings: readonly SavedSettings[]): ViewReader {
+function createViewReader (deps: AdmissionDeps, { savedSettings = [], isK0s = false }: LocalKnowledge): ViewReader {
   const { clock, logger, membership } = deps
   const decode = createDecoder(logger)
   const observer = createMemberObserver(deps)
@@ -200,20 +204,20 @@ function createViewReader (deps: AdmissionDeps, savedSettings: readonly SavedSet
       state = decodeState(reply, list.members, { records, settings: selectCopy(knownSettings, clusterId) }, decode)
       if (state.settingsSource.kind === 'stored') knownSettings = [{ clusterId, ...state.settingsSource.version }]
       const observed = await observeMembers({ ...list, leaseId: findNewestLease(reply) }, options)
-      const view = buildView({ readAtMs, stale: false, clusterId: list.clusterId, ...observed, ...state })
+      const view = buildView({ readAtMs, stale: false, clusterId: list.clusterId, isK0s, ...observed, ...state })
       return { view, outage: undefined }
     }
 
     const { failure } = read
     const outage = failureToWait(failure)
-    // Falling back to a stale view would misreport an authentication failure as a loss of quorum.
-    if (failure.kind === 'auth') return { view: undefined, outage }
+    // Falling back to a stale view would misreport these failures as a loss of quorum.
+    if (failure.kind === 'auth' || failure.kind === 'endpoints-disagree') return { view: undefined, outage }
     const local = await membership.readLocal({ timeoutMs: PROBE_TIMEOUT_MS * options.timeoutFactor, signal })
     if (!local.ok) return { view: undefined, outage }
     const observed = await observeMembers(local.value, options)
     const knownAlarm = failure.kind === 'corrupt' ? 'CORRUPT' : undefined
     const { clusterId } = local.value
-    const view = buildView({ readAtMs, stale: true, clusterId, ...observed, ...state }, knownAlarm)
+    const view = buildView({ readAtMs, stale: true, clusterId, isK0s, ...observed, ...state }, knownAlarm)
     return { view, outage: explainFailedRead(view, failure) }
   }
 }

@@ -12,7 +12,7 @@ export const FINDING_CODES = [
   'QuorumUnknown', 'MemberSlow', 'MemberUnreachable', 'CpuStarved', 'DiskSlow', 'NetworkSlow',
   'RequestsSlow', 'LeaderUnstable', 'K0sStartRefused', 'ServedAfterRestore', 'NoticeIgnored', 'TimeInFuture',
   'MemberStalled', 'DataDiverged', 'CaExpiring', 'CaNotLoaded', 'InstallIncomplete', 'RestoreIncomplete',
-  'ClientUrlUnreachable', 'VotersShareNode'
+  'ClientUrlUnreachable', 'VotersShareNode', 'ExternalLearner', 'EndpointsDisagree', 'NoServer', 'ClientTermsDiffer'
 ] as const
 
 export type FindingCode = typeof FINDING_CODES[number]

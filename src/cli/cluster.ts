@@ -81,7 +81,8 @@ async function suggestSetup (): Promise<string> {
 /** Runs `action` like {@link withClusterAccess}, and also provides a view cache and the admission policy. */
 export async function withCluster<T> (flags: ClusterFlags, action: (cluster: Cluster) => Promise<T>): Promise<T> {
   return await withClusterAccess(flags, async access => {
-    const views = startViewCache(access.deps, access.node?.savedSettings)
+    const known = { savedSettings: access.node?.savedSettings, isK0s: access.server?.k0s !== undefined }
+    const views = startViewCache(access.deps, known)
     const { standalone = false, overrides } = access.node ?? {}
     const policy = (): Policy =>
       toPolicy({ ...resolveSettings(views.latest()?.settings ?? {}, standalone), ...overrides })

@@ -9,7 +9,7 @@ import {
 } from '../admission/rules/quorum.ts'
 import { isEvictionRequested } from '../admission/rules/types.ts'
 import type { Alarm, ClusterView, ObservedMember, Slowdown, Wait } from '../admission/rules/types.ts'
-import { admissionBlocker } from '../admission/rules/verdict.ts'
+import { admissionBlocker, checkExternalLearner } from '../admission/rules/verdict.ts'
 import type { FindingCode } from '../api/finding-codes.ts'
 import { formatDuration, formatExpiry, formatSeconds } from '../lib/duration.ts'
 import { hexId, isStarted } from '../lib/etcd.ts'
@@ -68,7 +68,8 @@ export function warningFinding (code: FindingCode, message: string, remediation:
 
 /** Converts a failure to read the cluster state into a finding. */
 export function unavailableFinding ({ reason, detail }: Wait): Finding {
-  return errorFinding('EtcdUnavailable', `${detail}.`, REASONS[reason].remediation)
+  const code = reason === 'EndpointsDisagree' ? reason : 'EtcdUnavailable'
+  return errorFinding(code, `${detail}.`, REASONS[reason].remediation)
 }
 
 /**
@@ -90,6 +91,7 @@ export function collectFindings (
     ...slowdowns.map(slowdown => diagnoseSlowdown(view, slowdown)),
     ...diagnosePeerConnections(view),
     ...diagnosePendingLearners(view, policy, nowMs),
+    ...diagnoseExternalLearner(view),
     ...diagnoseUnreachableJoiners(view),
     ...diagnoseRecentEvictions(view, nowMs),
     ...diagnoseCaMismatch(view),
@@ -281,6 +283,25 @@ function diagnosePendingLearners (view: ClusterView, policy: Policy, nowMs: numb
     }
     return pendingLearnerFinding(view, learner, message, policy)
   })
+}
+
+function diagnoseExternalLearner (view: ClusterView): Finding[] {
+  // A stale view may lack the join records.
+  const blocker = view.stale ? undefined : checkExternalLearner(view)
+  if (blocker === undefined) return []
+  return [warningFinding('ExternalLearner', `${blocker.detail}.`, REASONS.ExternalLearner.remediation)]
+}
+
+/** Reports that no server is registered. Only a command can observe that. */
+export function diagnoseMissingServer (view: ClusterView): Finding[] {
+  // A server cannot register during an alarm, and a stale view has no registrations.
+  if (view.replicas.length > 0 || view.stale || view.alarms.length > 0) return []
+  return [warningFinding(
+    'NoServer',
+    'No server is connected to the cluster. No host can join, and a member without the CA key cannot renew its ' +
+    'certificates.',
+    'Run `lockkeeper doctor` on a host that should run a server. If there is none, run `lockkeeper install server`.'
+  )]
 }
 
 function needsAttention (view: ClusterView, learner: ObservedMember, nowMs: number): boolean {

@@ -3,7 +3,8 @@ import { createHash } from 'node:crypto'
 import { normalizePeerUrl } from '../../src/admission/rules/peer-url.ts'
 import { DEFAULT_POLICY } from '../../src/admission/rules/policy.ts'
 import type { ClusterView, JoinRecord, JoinRequest, ObservedMember } from '../../src/admission/rules/types.ts'
-import { memberId } from '../../src/lib/etcd.ts'
+import { createAdoptedRecord } from '../../src/admission/state/records.ts'
+import { isStarted, memberId } from '../../src/lib/etcd.ts'
 import type { MemberId } from '../../src/lib/etcd.ts'
 
 export const policy = DEFAULT_POLICY
@@ -86,12 +87,14 @@ export function following (member: ObservedMember, leader: ObservedMember | unde
   return { ...member, status: { dbSizeBytes: 1, leader: leader?.id, raftIndex: 1n, raftAppliedIndex: 1n, errors: [] } }
 }
 
-/** Builds a view of an idle cluster whose first voter is the leader. */
+/** Builds a view of an idle cluster whose first voter is the leader. Its started learners have been adopted. */
 export function view (members: readonly ObservedMember[], overrides: Partial<ClusterView> = {}): ClusterView {
+  const learners = members.filter(member => member.isLearner && isStarted(member))
   return {
     readAtMs: 0,
     stale: false,
     clusterId: '1',
+    isK0s: false,
     members,
     probeTimeoutMs: 700,
     electionTimeoutMs: 1_000,
@@ -105,7 +108,7 @@ export function view (members: readonly ObservedMember[], overrides: Partial<Clu
     successors: [],
     queue: [],
     pause: undefined,
-    records: new Map(),
+    records: new Map(learners.map(member => [member.id, createAdoptedRecord(member, '')])),
     replicas: [],
     settings: {},
     settingsSource: { kind: 'unset' },

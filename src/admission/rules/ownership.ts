@@ -1,5 +1,5 @@
 /** Derives member ownership and token usage from the join records. */
-import { isPending } from '../../lib/etcd.ts'
+import { isPending, isStarted } from '../../lib/etcd.ts'
 import { normalizePeerUrl } from './peer-url.ts'
 import type { ClusterView, HostProof, JoinerIdentity, JoinRequest, ObservedMember, Owner, TokenScope } from './types.ts'
 
@@ -59,6 +59,21 @@ export function findOwner (view: ClusterView, member: ObservedMember): Owner | u
 export function findPendingOwner ({ pendingOwner }: ClusterView, member: ObservedMember): JoinerIdentity | undefined {
   if (pendingOwner === undefined) return undefined
   return member.normalizedPeerUrls.includes(normalizePeerUrl(pendingOwner.peerAddress)) ? pendingOwner : undefined
+}
+
+/**
+ * Reports whether a member is a started learner that another tool or an operator added, such as a standby in another
+ * site. Lockkeeper neither promotes nor evicts it. A joiner's claim or a removal request writes a join record, which
+ * ends that. On k0s, only a join adds a learner, even if it bypasses Lockkeeper.
+ */
+export function isExternalLearner (view: ClusterView, member: ObservedMember): boolean {
+  if (view.isK0s || !member.isLearner || !isStarted(member)) return false
+  return !view.records.has(member.id) && findPendingOwner(view, member) === undefined
+}
+
+/** Returns the first learner for which {@link isExternalLearner} holds, if any. */
+export function findExternalLearner (view: ClusterView): ObservedMember | undefined {
+  return view.members.find(member => isExternalLearner(view, member))
 }
 
 /**

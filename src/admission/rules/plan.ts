@@ -3,6 +3,7 @@ import { formatSeconds } from '../../lib/duration.ts'
 import { isPending, isStarted } from '../../lib/etcd.ts'
 import type { MemberId } from '../../lib/etcd.ts'
 import { explainForeignLearner, explainNoContact, hasNoContact, noContactRemediation } from './diagnosis.ts'
+import { isExternalLearner } from './ownership.ts'
 import type { Policy } from './policy.ts'
 import { canRemoveSafely, explainStaleView, promotionBlocker } from './quorum.ts'
 import { isEvictionRequested } from './types.ts'
@@ -17,6 +18,8 @@ export type ReconcileStep =
   | { readonly kind: 'wait'; readonly message: string }
   | { readonly kind: 'promote'; readonly member: ObservedMember }
   | { readonly kind: 'evict'; readonly member: ObservedMember; readonly message: string }
+  /** The member has started as a learner that no joiner owns, so it is left alone. */
+  | { readonly kind: 'release' }
   /** The join is over because the member became a voter or was removed. */
   | { readonly kind: 'finish'; readonly outcome: 'promoted' | 'abandoned' }
 
@@ -31,6 +34,7 @@ export function planNextStep (view: ClusterView, id: MemberId, elapsedMs: number
   const member = view.members.find(candidate => candidate.id === id)
   if (member === undefined) return { kind: 'finish', outcome: 'abandoned' }
   if (!isPending(member)) return { kind: 'finish', outcome: 'promoted' }
+  if (isExternalLearner(view, member)) return { kind: 'release' }
 
   if (!member.isLearner) {
     // An unstarted voter was added manually or by another join API. Evict it only on request.

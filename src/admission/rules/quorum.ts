@@ -2,6 +2,7 @@
 import { hexId, isPending, isStarted } from '../../lib/etcd.ts'
 import type { Member } from '../../lib/etcd.ts'
 import { explainForeignLearner, explainNoContact } from './diagnosis.ts'
+import { isExternalLearner } from './ownership.ts'
 import { mustWait } from './types.ts'
 import type { ClusterView, LockValue, ObservedMember, Wait } from './types.ts'
 
@@ -89,9 +90,9 @@ function reportsNoLeader ({ status }: ObservedMember): boolean {
   return status !== undefined && status.leader === undefined
 }
 
-/** Returns the learners and unstarted voters, in the order in which this replica first saw them. */
+/** Returns the members that are joining, in the order in which this replica first saw them. */
 export function pendingMembers (view: ClusterView): readonly ObservedMember[] {
-  return view.members.filter(isPending)
+  return view.members.filter(member => isPending(member) && !isExternalLearner(view, member))
     .sort((a, b) => b.observedForMs - a.observedForMs || (BigInt(a.id) < BigInt(b.id) ? -1 : 1))
 }
 

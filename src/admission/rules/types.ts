@@ -295,6 +295,8 @@ export interface ClusterView {
   readonly stale: boolean
   /** The etcd cluster ID in decimal. */
   readonly clusterId: string
+  /** True if k0s runs the members. */
+  readonly isK0s: boolean
   readonly members: readonly ObservedMember[]
   /** How long the members had to respond. See `chooseProbeTimeoutMs`. */
   readonly probeTimeoutMs: number

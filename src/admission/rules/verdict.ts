@@ -11,7 +11,7 @@ import { formatDuration } from '../../lib/duration.ts'
 import { hexId, isPending, isStarted } from '../../lib/etcd.ts'
 import type { MemberId } from '../../lib/etcd.ts'
 import { REASONS } from '../../lib/reasons.ts'
-import { evaluateOwnership, findOwner, isTokenExhausted } from './ownership.ts'
+import { evaluateOwnership, findExternalLearner, findOwner, isTokenExhausted } from './ownership.ts'
 import type { Ownership } from './ownership.ts'
 import { normalizePeerUrl, validatePeerAddresses, validatePeerUrlForCluster } from './peer-url.ts'
 import type { Policy } from './policy.ts'
@@ -78,6 +78,7 @@ function decideNewMember (view: ClusterView, request: JoinRequest, context: Verd
     checkNameConflict(view, request) ??
     checkPeerUrlAllowed(view, request, context.policy) ??
     checkAdmissionOpen(view) ??
+    checkExternalLearner(view) ??
     checkChangeInProgress(view, context.ownLockRevision) ??
     checkReadyToGrow(view, context.policy) ??
     checkQueuePosition(context) ??
@@ -95,6 +96,7 @@ function decideExistingMember (
     checkRunningVoter(request, existing) ??
     checkNameConflict(view, request, existing) ??
     checkAdmissionOpen(view) ??
+    checkExternalLearner(view) ??
     checkPendingDataLoss(request, existing) ??
     checkChangeInProgress(view, context.ownLockRevision) ??
     checkReadyToReplace(view, existing) ??
@@ -103,14 +105,18 @@ function decideExistingMember (
 
 /** Returns the condition that would block any new joiner right now, or undefined if there is none. */
 export function admissionBlocker (view: ClusterView, policy: Policy): Wait | Refusal | undefined {
-  return checkAdmissionOpen(view) ?? checkChangeInProgress(view) ?? checkReadyToGrow(view, policy)
+  return checkAdmissionOpen(view) ??
+    checkExternalLearner(view) ??
+    checkChangeInProgress(view) ??
+    checkReadyToGrow(view, policy)
 }
 
 /** Returns the condition that blocks new joiners until an operator acts. A join in progress counts only if stuck. */
 export function persistentBlocker (view: ClusterView, policy: Policy): Wait | Refusal | undefined {
   // Judged by age alone, because liveness would reveal whether anything listens at the member's peer URL.
   const isStuck = pendingMembers(view).some(member => !member.isLearner || member.observedForMs >= STUCK_AFTER_MS)
-  return isStuck ? admissionBlocker(view, policy) : checkAdmissionOpen(view) ?? checkReadyToGrow(view, policy)
+  if (isStuck) return admissionBlocker(view, policy)
+  return checkAdmissionOpen(view) ?? checkExternalLearner(view) ?? checkReadyToGrow(view, policy)
 }
 
 /** Reports whether a verdict is a refusal, or a wait that will not clear shortly or as the queue advances. */
@@ -243,6 +249,15 @@ function checkAdmissionOpen (view: ClusterView): Wait | undefined {
   if (pause !== undefined) return mustWait('Paused', `admission is paused by ${pause.user}: ${pause.reason}`)
   if (!alarms.includes('NOSPACE')) return undefined
   return mustWait('Alarm', 'etcd has an active NOSPACE alarm. To clear it, run `lockkeeper defrag` on a member')
+}
+
+/** Blocks all joiners while there is a learner that is not Lockkeeper's. By default, etcd allows only one learner. */
+export function checkExternalLearner (view: ClusterView): Wait | undefined {
+  const learner = findExternalLearner(view)
+  if (learner === undefined) return undefined
+  return mustWait('ExternalLearner', `${formatMember(learner)} is a learner that Lockkeeper did not admit, and no ` +
+    `host can join while it is one. To make it a voter, run \`etcdctl member promote ${hexId(learner.id)}\`. ` +
+    `To remove it, run ${formatRemoveCommand(learner)}`)
 }
 
 /**

@@ -38,7 +38,9 @@ t.test('polls a new learner every 20 ms, and backs off to 250 ms if it does not 
 
 t.test('keeps the settings in force after their key is deleted, but not those of another cluster', async t => {
   const cluster = createFakeCluster([voter('m1')])
-  const views = startViewCache(cluster, [{ clusterId: 'dead', revision: 99, settings: { 'max-members': '9' } }])
+  const views = startViewCache(cluster, {
+    savedSettings: [{ clusterId: 'dead', revision: 99, settings: { 'max-members': '9' } }]
+  })
   t.teardown(views.close)
   t.strictSame((await views.refresh())?.settings, {})
   await updateSettings(cluster.store, () => ({ 'max-members': '3' }))
