@@ -2,7 +2,7 @@
  * Removes members on request. Removals hold the join lock, because two concurrent membership changes could each pass
  * the quorum check but together break quorum.
  */
-import { hexId, isStarted, primaryPeerUrl } from '../lib/etcd.ts'
+import { hexId, isOutcomeUnknown, isStarted, primaryPeerUrl } from '../lib/etcd.ts'
 import type { EtcdFailure, EtcdResult, MemberId } from '../lib/etcd.ts'
 import type { AdmissionContext } from './context.ts'
 import { failureToWait } from './failures.ts'
@@ -23,6 +23,21 @@ import { recordEviction } from './state/records.ts'
 /** etcd rejects a removal until its voters have been connected for 5 s, and while it applies another change. */
 const RETRY_INTERVAL_MS = 200
 
+/** What stopped a removal. `mayBeRemoved` is set if etcd may have applied a call without responding to it. */
+export type RemovalBlocker = Wait & { readonly mayBeRemoved?: true } | Refusal
+
+/** The progress of one request to remove a member. */
+interface Removal {
+  readonly id: MemberId
+  readonly message: string
+  lock: JoinLock | undefined
+  hasAttemptedTransfer: boolean
+  /** The voter for which MemberRemove has been called. */
+  voter: ObservedMember | undefined
+  /** What the responses to those calls have shown. */
+  outcome: 'not-removed' | 'unknown' | 'removed'
+}
+
 /**
  * Removes a member if the cluster retains quorum without it. Idempotent.
  *
@@ -31,59 +46,72 @@ const RETRY_INTERVAL_MS = 200
  *
  * @param message the cause of the removal, for the log and the join record
  * @param timeoutMs how long to retry while the removal is blocked
- * @returns the blocker, or undefined once the member is gone from the member list
+ * @returns the blocker, or undefined once etcd has confirmed the removal, or the member is gone from the member list
  */
 export async function removeMember (
   context: AdmissionContext, id: MemberId, message: string, timeoutMs: number
-): Promise<Wait | Refusal | undefined> {
-  const { deps: { clock, logger }, views } = context
-  const deadlineMs = clock.now() + timeoutMs
-  let lock: JoinLock | undefined
-  let removedVoter: ObservedMember | undefined
-  let hasAttemptedTransfer = false
+): Promise<RemovalBlocker | undefined> {
+  const removal: Removal =
+    { id, message, lock: undefined, hasAttemptedTransfer: false, voter: undefined, outcome: 'not-removed' }
   try {
-    for (;;) {
-      const view = await views.refresh()
-      if (view === undefined) return describeOutage(views)
-      const member = view.members.find(candidate => candidate.id === id)
-      if (member === undefined && view.stale) return explainStaleView(view)
-      if (member === undefined) break
+    const blocker = await retryRemoval(context, removal, timeoutMs)
+    if (blocker?.kind === 'wait' && removal.outcome === 'unknown') return { ...blocker, mayBeRemoved: true }
+    if (blocker !== undefined) return blocker
 
-      const verdict = decideRemoval(view, member, lock?.revision)
-      if (verdict.kind === 'refuse') return verdict
-      let blocker: Wait | undefined
-      if (verdict.kind === 'wait') {
-        blocker = verdict
-      } else if (verdict.kind === 'evict') {
-        blocker = await requestEviction(context, member, message)
-      } else if (lock?.isActive() !== true) {
-        await lock?.release()
-        const acquired = await tryLockForRemoval(context, member)
-        if (acquired.ok) lock = acquired.value
-        else blocker = explainLockFailure(member, acquired.failure)
-      } else if (view.leader === id && !hasAttemptedTransfer) {
-        await transferLeadership(context, view, member, lock)
-        hasAttemptedTransfer = true
-      } else {
-        removedVoter = member
-        blocker = await removeVoter(context, view, id, lock)
-      }
-
-      if (blocker === undefined) continue
-      // An alarm lasts until an operator clears it, so a retry would only delay the message.
-      if (blocker.reason === 'Alarm') return blocker
-      if (clock.now() >= deadlineMs) return blocker
-      await clock.sleep(RETRY_INTERVAL_MS)
-    }
-
-    lock?.confirmChange()
-    if (removedVoter !== undefined) {
-      logger.step('removed', { node: removedVoter.name, peerUrl: primaryPeerUrl(removedVoter), member: id, message })
+    removal.lock?.confirmChange()
+    const { voter } = removal
+    if (voter !== undefined) {
+      context.deps.logger.step('removed', { node: voter.name, peerUrl: primaryPeerUrl(voter), member: id, message })
     }
     return undefined
   } finally {
-    await lock?.release()
+    await removal.lock?.release()
   }
+}
+
+async function retryRemoval (
+  context: AdmissionContext, removal: Removal, timeoutMs: number
+): Promise<Wait | Refusal | undefined> {
+  const { deps: { clock }, views } = context
+  const deadlineMs = clock.now() + timeoutMs
+  for (;;) {
+    const view = await views.refresh()
+    // The removed member may have been the only endpoint.
+    if (removal.outcome === 'removed' && view?.stale !== false) return undefined
+    if (view === undefined) return describeOutage(views)
+    const member = view.members.find(({ id }) => id === removal.id)
+    if (member === undefined) return view.stale ? explainStaleView(view) : undefined
+
+    const blocker = await takeNextStep(context, removal, view, member)
+    if (blocker === undefined) continue
+    // An alarm lasts until an operator clears it, so a retry would only delay the message.
+    if (blocker.kind === 'refuse' || blocker.reason === 'Alarm') return blocker
+    if (clock.now() >= deadlineMs) return blocker
+    await clock.sleep(RETRY_INTERVAL_MS)
+  }
+}
+
+async function takeNextStep (
+  context: AdmissionContext, removal: Removal, view: ClusterView, member: ObservedMember
+): Promise<Wait | Refusal | undefined> {
+  const { lock } = removal
+  const verdict = decideRemoval(view, member, lock?.revision)
+  if (verdict.kind === 'refuse' || verdict.kind === 'wait') return verdict
+  if (verdict.kind === 'evict') return requestEviction(context, member, removal.message)
+  if (lock?.isActive() !== true) {
+    await lock?.release()
+    const acquired = await tryLockForRemoval(context, member)
+    if (!acquired.ok) return explainLockFailure(member, acquired.failure)
+    removal.lock = acquired.value
+    return undefined
+  }
+  if (view.leader === member.id && !removal.hasAttemptedTransfer) {
+    await transferLeadership(context, view, member, lock)
+    removal.hasAttemptedTransfer = true
+    return undefined
+  }
+  removal.voter = member
+  return removeVoter(context, removal, view, lock)
 }
 
 /** `defrag` refuses to run while a voter is down, so the usual remediation for NOSPACE would fail too. */
@@ -133,11 +161,16 @@ async function transferLeadership (
 }
 
 async function removeVoter (
-  { deps: { membership } }: AdmissionContext, view: ClusterView, id: MemberId, lock: JoinLock
+  { deps: { membership } }: AdmissionContext, removal: Removal, view: ClusterView, lock: JoinLock
 ): Promise<Wait | undefined> {
+  const { id } = removal
   const proposer = chooseProposer(view, id)
   // The removal is safe only while the probes behind the quorum check are fresh.
   const removed = await lock.changeMembership(async options => membership.remove(id, options, proposer), PROBE_TTL_MS)
-  if (removed.ok) return undefined
+  if (removed.ok) {
+    removal.outcome = 'removed'
+    return undefined
+  }
+  if (isOutcomeUnknown(removed.failure)) removal.outcome = 'unknown'
   return mustWait('MemberDown', `cannot remove member ${hexId(id)} yet: ${removed.failure.message}`)
 }

@@ -4,11 +4,13 @@ import { displayName } from '../../admission/rules/quorum.ts'
 import type { ClusterView, ObservedMember } from '../../admission/rules/types.ts'
 import { clusterOptions, removalTimeoutOption } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
+import { createEtcdHttpClient, trustedPayload } from '../../etcd/probe/http-client.ts'
 import { LockkeeperError, RefusedError, UsageError } from '../../lib/errors.ts'
-import { hexId } from '../../lib/etcd.ts'
+import { hexId, memberId, primaryPeerUrl } from '../../lib/etcd.ts'
 import { sanitize } from '../../lib/sanitize.ts'
+import { fetchRemovalConfirmations } from '../../member/join/removal.ts'
 import { formatFailureTolerance, reportMembers } from '../../status/report.ts'
-import { readViewOrFail, withCluster } from '../cluster.ts'
+import { readView, readViewOrFail, withCluster } from '../cluster.ts'
 import type { Cluster } from '../cluster.ts'
 import { ActionCommand } from '../command.ts'
 import { confirm } from '../confirm.ts'
@@ -51,17 +53,45 @@ export function removeCommand (): Command {
 }
 
 async function confirmAndRemove (cluster: Cluster, nameOrId: string, { yes, timeout }: RemoveFlags): Promise<void> {
-  const member = findMember(await readViewOrFail(cluster), nameOrId)
+  const view = await readViewOrFail(cluster)
+  const member = findMember(view, nameOrId)
   const name = member.name === '' ? 'unstarted member' : member.name
   const label = sanitize(`${name} (${hexId(member.id)}, ${member.peerUrls.join(', ')})`)
   await confirm(`Remove ${label}${member.alive ? ', which is still running' : ''}?`, yes === true)
   const context = { ...cluster, replicaId: 'command line' }
   const blocker = await removeMember(context, member.id, 'requested by an operator', timeout)
   if (blocker?.kind === 'refuse') throw new RefusedError(blocker.detail, { code: blocker.reason })
-  if (blocker !== undefined) {
+  if (blocker !== undefined && blocker.mayBeRemoved !== true) {
     throw new LockkeeperError(`member not removed: ${blocker.detail}`, { code: blocker.reason })
   }
-  process.stdout.write(`removed ${label}\n${formatFailureTolerance(reportMembers(await readViewOrFail(cluster)))}\n`)
+  if (blocker !== undefined && !await isRemovalConfirmed(cluster, view, member)) {
+    throw new LockkeeperError(`cannot tell whether the member was removed: ${blocker.detail}. ` +
+      'Run `lockkeeper member list` against another member', { code: blocker.reason })
+  }
+  process.stdout.write(`removed ${label}\n`)
+  await reportRemainingVoters(cluster)
+}
+
+/** Asks the other members, because the removed one may have been the only endpoint. */
+async function isRemovalConfirmed (
+  { peerCredentials }: Cluster, view: ClusterView, member: ObservedMember
+): Promise<boolean> {
+  const peerUrls = view.members.filter(({ id }) => id !== member.id).map(primaryPeerUrl)
+  const ids = { memberId: hexId(member.id), clusterId: hexId(memberId(view.clusterId)) }
+  const client = createEtcdHttpClient(peerCredentials)
+  const confirmations = await fetchRemovalConfirmations(client, peerUrls, ids).finally(client.close)
+  return confirmations.some(response => trustedPayload(response, peerCredentials.ca !== undefined) !== undefined)
+}
+
+async function reportRemainingVoters (cluster: Cluster): Promise<void> {
+  const view = cluster.views.outage() === undefined ? await readView(cluster) : undefined
+  if (view !== undefined) {
+    process.stdout.write(`${formatFailureTolerance(reportMembers(view))}\n`)
+    return
+  }
+  process.stderr.write(`warning: the cluster is no longer available at ${sanitize(cluster.endpoints.join(', '))}. ` +
+    'A server with no other endpoint can neither admit hosts nor renew certificates. Run a server on another ' +
+    'member\'s host, or give this one other --etcd-endpoints\n')
 }
 
 /**

@@ -15,6 +15,7 @@ import { LockkeeperError } from '../../lib/errors.ts'
 import { repeatEvery } from '../../lib/poll.ts'
 import { formatOutput, sanitize } from '../../lib/sanitize.ts'
 import { onInterrupt } from '../../lib/signals.ts'
+import { diagnoseMissingServer } from '../../status/findings.ts'
 import type { Finding } from '../../status/findings.ts'
 import { formatReplacementTime } from '../../status/replacements.ts'
 import { formatFailureTolerance, reportAdmission, reportMembers } from '../../status/report.ts'
@@ -59,14 +60,15 @@ async function printStatus (cluster: Cluster, flags: StatusFlags): Promise<void>
   const isJson = flags.json === true
   const render = async (view: ClusterView | undefined): Promise<string> => {
     if (view === undefined) {
-      if (isJson) return JSON.stringify({ members: [], stale: true, quorumState: 'unknown' })
-      const outage = await diagnoseOutage(cluster, platform)
-      return formatOutput(server?.k0s === undefined ? outage : addK0sHint(outage), false, formatFinding)
+      const diagnosis = await diagnoseOutage(cluster, platform)
+      const outage = server?.k0s === undefined ? diagnosis : addK0sHint(diagnosis)
+      const report = { members: [], stale: true, quorumState: 'unknown', outage }
+      return formatOutput(report, isJson, () => formatFinding(outage), 0)
     }
     const protection = await readProtection(server, view)
     const protectionReport = protection && reportProtection(protection, view)
     const admission = reportAdmission(view, policy(), protectionReport, platform?.adviseOnAbsence)
-    const findings = [...await diagnoseConflicts(cluster, view), ...admission.findings]
+    const findings = [...await diagnoseConflicts(cluster, view), ...admission.findings, ...diagnoseMissingServer(view)]
     const report: StatusReport = { ...reportMembers(view), admission: { ...admission, findings } }
     return formatOutput(report, isJson, formatStatus, flags.watch === true ? 0 : 2)
   }
@@ -126,7 +128,7 @@ function formatStatus ({ admission, ...membership }: StatusReport): string {
     lines.push(`Waiting: ${entry.node}, to replace member ${entry.memberId} ${formatReplacementTime(entry)}`)
   }
   if (blocker === null) {
-    lines.push('Admission: open')
+    lines.push(admission.replicas.length === 0 ? 'Admission: closed; no server is connected' : 'Admission: open')
   } else if (findings.length === 0 || protection !== undefined) {
     // Findings normally explain the blocker, but on k0s they may only concern protection.
     lines.push(`Admission: blocked; ${blocker.detail}`)

@@ -1,6 +1,7 @@
 /** Determines whether the local member was removed from its cluster. */
 import type { PortTls } from '../../etcd/flags.ts'
 import { unverifiedPayload, verifiedPayload } from '../../etcd/probe/http-client.ts'
+import type { EtcdHttpClient, EtcdHttpResult } from '../../etcd/probe/http-client.ts'
 import { formatVersion, MIN_ETCD_VERSION } from '../../etcd/version.ts'
 import { PROBE_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import { withPeerClient } from '../etcd/peers.ts'
@@ -43,16 +44,21 @@ export async function findRemovalEvidenceFor (
 
   const peers = await readOtherPeerUrls(etcdDir, ids.memberId, walDir).catch(ignoreUnreadableData) ?? []
   const urls = [...new Set([...peers.flat(), ...extraPeerUrls])]
-  const path = `/raft/stream/message/${ids.memberId}`
-  const headers = { 'x-etcd-cluster-id': ids.clusterId, 'x-server-version': formatVersion(MIN_ETCD_VERSION) }
-  const responses = await withPeerClient(peerTls, async client => {
-    return Promise.all(urls.map(async url => client.get(url, path, PROBE_TIMEOUT_MS, { headers })))
-  })
-  const confirmations = responses.filter(response => {
-    const payload = unverifiedPayload(response)
-    return payload?.status === 410 && payload.clusterId === ids.clusterId
-  })
+  const confirmations = await withPeerClient(peerTls, async client => fetchRemovalConfirmations(client, urls, ids))
   if (confirmations.some(response => verifiedPayload(response) !== undefined)) return 'verified'
   const authenticatesPeers = peerTls.cert !== undefined && urls.some(url => url.startsWith('https:'))
   return confirmations.length > 0 && !authenticatesPeers ? 'unauthenticated' : 'none'
+}
+
+/** Returns the responses, verified or not, of those peers that report a member as removed. */
+export async function fetchRemovalConfirmations (
+  client: EtcdHttpClient, peerUrls: readonly string[], { memberId, clusterId }: MemberIds
+): Promise<EtcdHttpResult[]> {
+  const path = `/raft/stream/message/${memberId}`
+  const headers = { 'x-etcd-cluster-id': clusterId, 'x-server-version': formatVersion(MIN_ETCD_VERSION) }
+  const responses = await Promise.all(peerUrls.map(async url => client.get(url, path, PROBE_TIMEOUT_MS, { headers })))
+  return responses.filter(response => {
+    const payload = unverifiedPayload(response)
+    return payload?.status === 410 && payload.clusterId === clusterId
+  })
 }
