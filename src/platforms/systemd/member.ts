@@ -313,11 +313,13 @@ async function summarize (
 async function checkLocalPrerequisites (
   request: MemberRequest, memberDir: MemberDir, existing: ExistingData, context: PlanContext
 ): Promise<void> {
-  const { init, server, rejoin } = request
+  const { init, server, rejoin, token } = request
+  // This fails alone, because the remedies of the other checks would stop the etcd of an unrelated cluster.
+  if (token !== undefined) await checkSameCluster(existing, token, context)
   // --rejoin has already established that the cluster does not depend on a running member.
   const requireStopped = existing.willMoveAside && !rejoin
   const checks: PreflightCheck[] = [
-    async () => checkData(request, memberDir, existing, context),
+    async () => checkData(request, memberDir, existing),
     ...await listHostChecks(memberDir, request, requireStopped)
   ]
   if (existing.isEmpty) checks.push(async () => requireSpaceForEtcd(memberDir))
@@ -338,13 +340,10 @@ async function requireSpaceForEtcd (memberDir: MemberDir): Promise<void> {
 }
 
 /** Checks that the options fit the data that is already on this host. */
-async function checkData (
-  request: MemberRequest, memberDir: MemberDir, existing: ExistingData, context: PlanContext
-): Promise<void> {
+async function checkData (request: MemberRequest, memberDir: MemberDir, existing: ExistingData): Promise<void> {
   const { flags: { name, peerUrl, certDir }, extraFlags, token, init } = request
   const isBootstrap = init !== undefined
-  if (token !== undefined) await checkSameCluster(existing, token, context)
-  else if (!isBootstrap) await requireDataOrToken(existing)
+  if (token === undefined && !isBootstrap) await requireDataOrToken(existing)
   checkSameIdentity({ memberDir, name, peerUrl, extraFlags }, existing)
   if (isBootstrap) return
   const hasCertificates = listTlsFiles(certDir, extraFlags).length > 0

@@ -21,6 +21,7 @@ import { isSameCa } from '../../../pki/authority.ts'
 import type { JoinToken } from '../../../tokens/join-token.ts'
 import { SYSTEMD_REMEDIES, systemdPlatform } from '../platform.ts'
 import type { ExistingData } from './data.ts'
+import { UNRELATED_ETCD_HINT } from './unit.ts'
 
 /** Conditions that the service waits out. Hosts that are provisioned in parallel may start before their server. */
 const TRANSIENT_CODES: readonly ErrorCode[] = [
@@ -79,9 +80,12 @@ export async function checkSameCluster (
   const hasSameCa = state?.server === undefined || isSameCa(state.server.ca, token.ca)
   if (clusterId === stored.clusterId || (clusterId === undefined && hasSameCa)) return
   const tokenCluster = clusterId === undefined ? 'a server with a different CA' : `cluster ${clusterId}`
+  const remedy = state === undefined
+    ? `${UNRELATED_ETCD_HINT}. Otherwise remove it from that cluster, and stop it`
+    : 'To keep the member, omit the token. Otherwise remove it from that cluster first, for example with ' +
+      '`lockkeeper uninstall member`'
   throw new MemberUsageError('DataForeign', `this host has the data of ${stored.name}, a member of cluster ` +
-    `${stored.clusterId}, but the token is for ${tokenCluster}. To keep the member, omit the token. ` +
-    'Otherwise remove it from that cluster first, for example with `lockkeeper uninstall member`. ' +
+    `${stored.clusterId}, but the token is for ${tokenCluster}. ${remedy}. ` +
     rejoinHint(moveAsideId, SYSTEMD_REMEDIES))
 }
 

@@ -8,6 +8,9 @@ import { CONFIG_DIR, dropInPath, isInstalled, SERVICES } from '../units.ts'
 import type { UnitRole } from '../units.ts'
 import type { PreflightCheck } from './checks.ts'
 
+export const UNRELATED_ETCD_HINT = 'If that etcd serves another purpose, leave it running, and start this member ' +
+  'beside it with `lockkeeper run` (see "Beside another etcd" in docs/existing-etcd.md)'
+
 /** Returns the checks that no unit or drop-in conflicts with these services, which run as `user`. */
 export async function listUnitChecks (roles: readonly UnitRole[], user: string): Promise<PreflightCheck[]> {
   const checks: PreflightCheck[] = []
@@ -30,7 +33,8 @@ async function requireOwnUnit (role: UnitRole): Promise<void> {
   const isLocalUnit = unit?.path === unitFilePath(name)
   // Distribution packages ship a unit even if the service is never used.
   if (!isLocalUnit && (await readServiceState(name)).status === 'stopped') return
-  throw conflict(`${name}.service already exists and is not managed by Lockkeeper. To replace it, ` +
+  const hint = role === 'member' ? `${UNRELATED_ETCD_HINT}. ` : ''
+  throw conflict(`${name}.service already exists and is not managed by Lockkeeper. ${hint}To replace it, ` +
     `run \`systemctl disable --now ${name}\`${isLocalUnit ? ` and move ${unit.path} aside` : ''}`)
 }
 
