@@ -2,7 +2,7 @@
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import { retryAfterSeconds } from '../src/admission/rules/estimate.ts'
 import type { ClusterView, ObservedMember } from '../src/admission/rules/types.ts'
-import { MemberParams, MembershipStatus, MemberSummary, NoContent } from '../src/api/schemas.ts'
+import { MemberParams, MembershipStatus, MemberSummary, NoContent, RemovalQuery } from '../src/api/schemas.ts'
 import { hexId, isPending, memberIdFromHex } from '../src/lib/etcd.ts'
 import { requireToken } from '../src/plugins/auth.ts'
 import { Problem, requireView } from '../src/plugins/problems.ts'
@@ -30,13 +30,16 @@ const routes: FastifyPluginAsyncTypebox = async app => {
     schema: {
       summary: 'Remove a member, provided that quorum is preserved',
       params: MemberParams,
+      querystring: RemovalQuery,
       response: { 204: NoContent }
     }
   }, async (request, reply) => {
     const token = requireToken(request)
     const view = await requireView(views)
     const member = requireMember(view, request.params.id)
-    if (token.role !== 'admin' && !isPending(member)) {
+    // The rollback of a join must never remove a voter, because the caller may be a copy of an early disk image.
+    const isLeaving = token.role === 'member' && request.query.leave === 'true' && !app.cluster.isStandalone
+    if (token.role !== 'admin' && !isPending(member) && !isLeaving) {
       throw new Problem('WrongRole', `member ${request.params.id} is a voter. Use an admin token to remove it, ` +
         `or run \`lockkeeper member remove ${hexId(member.id)}\` on a server`)
     }

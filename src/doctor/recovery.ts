@@ -17,12 +17,19 @@ import { isAdmitted, readMemberFile, readMoveAsideId } from '../member/state/mem
 import type { AdmittedMember } from '../member/state/member-file.ts'
 import { explainOtherData } from '../platforms/kubernetes/other-data.ts'
 import type { Pod } from '../platforms/kubernetes/pod.ts'
-import { errorFinding, unavailableFinding } from '../status/findings.ts'
+import { errorFinding, unavailableFinding, warningFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
 import type { DoctorContext } from './context.ts'
 import { diagnoseFencing, surveyFencing } from './fencing.ts'
 import type { FencingSurvey } from './fencing.ts'
 import { diagnoseSilentEtcd, probePeerUrls } from './silent-etcd.ts'
+
+/** Members of an attached cluster get no password. etcd denies a read only after a quorum has confirmed it. */
+const NO_LOGIN = warningFinding(
+  'CheckIncomplete',
+  'The local etcd is serving, but it requires a login, which this host lacks. So the cluster was not checked.',
+  'Run this command on a host that runs a server. See "Authentication" in docs/existing-etcd.md.'
+)
 
 /**
  * Explains why etcd is unavailable. A member that was fenced or removed is down on purpose.
@@ -39,6 +46,8 @@ export async function diagnoseOutage (
   const { memberDir, member, notice } = local
   const isDownOnPurpose = notice !== undefined || member.phase === 'left'
   if (!isDownOnPurpose) {
+    const lacksLogin = outage.reason === 'EtcdPermissionDenied' && member.standalone !== true
+    if (lacksLogin && cluster.credentials.username === undefined && cluster.server === undefined) return NO_LOGIN
     if (outage.reason !== 'EtcdUnreachable') return unavailableFinding(outage)
     const { peerUrls } = await readKnownPeers(memberDir, member)
     const [own, ...peers] = await probePeerUrls([member.peerUrl, ...peerUrls], cluster.peerCredentials)

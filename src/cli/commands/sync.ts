@@ -18,6 +18,9 @@ interface SyncFlags extends Pick<JoinFlags, 'name' | 'dataDir'> {
   readonly quiet?: true
 }
 
+const NO_LOGIN_WARNING = 'this member has no login to etcd, so it keeps the cluster settings and the server list ' +
+  'from its join. See "Authentication" in docs/existing-etcd.md'
+
 /** Creates the `sync` subcommand. */
 export function syncCommand (): Command {
   const command = new ActionCommand('sync', { dropPrivileges: 'in-action' })
@@ -28,7 +31,7 @@ export function syncCommand (): Command {
     .option('-q, --quiet', 'report only a failed renewal or backup')
   return withOptions(command, memberOptions()).action(async (flags: SyncFlags) => {
     const platform = choosePlatform(await selectMemberDir(flags))
-    const { node, etcdError, renewalError, certificate } = await syncMember(platform)
+    const { node, etcdError, lacksLogin, renewalError, certificate } = await syncMember(platform)
     // A failed renewal does not prevent the backup, and a failed backup does not hide a failed renewal.
     const backupError = flags.backup && await backUpWhileSyncing(platform, flags).then(() => undefined, errorMessage)
     const errors = [renewalError, backupError].filter(error => error !== undefined)
@@ -38,7 +41,8 @@ export function syncCommand (): Command {
       ? 'is not managed by Lockkeeper'
       : `is valid until ${formatExpiry(new Date(certificate.notAfterMs).toISOString())}`
     process.stdout.write(`The certificate of ${sanitize(node)} ${status}.\n`)
-    if (etcdError !== undefined) throw new LockkeeperError(`cannot fetch the cluster settings: ${etcdError}`)
+    if (lacksLogin) process.stderr.write(`warning: ${NO_LOGIN_WARNING}\n`)
+    else if (etcdError !== undefined) throw new LockkeeperError(`cannot fetch the cluster settings: ${etcdError}`)
   })
 }
 

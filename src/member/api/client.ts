@@ -88,6 +88,17 @@ export async function deleteMember (token: JoinToken, memberId: string, options:
 }
 
 /**
+ * Requests the removal of the caller's own member, even if it is a voter.
+ * @throws ApiConnectionError
+ */
+export async function deleteOwnVoter (
+  credentials: JoinToken, memberId: string, options: RequestOptions
+): Promise<ApiResponse> {
+  const path = `${MEMBERS_PATH}/${memberId}?leave=true`
+  return send(credentials, { ...options, method: 'DELETE', path }, () => undefined)
+}
+
+/**
  * Submits a PEM certificate signing request, authenticated with the member's credentials.
  * @throws ApiConnectionError
  */

@@ -1,20 +1,30 @@
 import { removeMember } from '../../admission/removal.ts'
 import { DEFAULT_POLICY } from '../../admission/rules/policy.ts'
+import { mustWait } from '../../admission/rules/types.ts'
 import type { Refusal, Wait } from '../../admission/rules/types.ts'
 import { startViewCache } from '../../admission/view.ts'
 import { toAdmissionDeps, withEtcd } from '../../etcd/connect.ts'
+import type { EtcdOptions } from '../../etcd/connect.ts'
 import { memberIdFromHex } from '../../lib/etcd.ts'
+import type { MemberId } from '../../lib/etcd.ts'
 import { isLoopback, urlHost } from '../../lib/net.ts'
+import { poll } from '../../lib/poll.ts'
+import { ApiConnectionError, deleteOwnVoter, describeResponse } from '../api/client.ts'
+import type { ApiResponse } from '../api/client.ts'
 import { MemberUsageError } from '../errors.ts'
 import { loadMemberOptions } from '../etcd/access.ts'
 import { describeUnrecognized, isUnrecognized } from '../identity/addresses.ts'
 import type { Platform } from '../platform.ts'
-import { isAdmitted, readMemberFile, writeMemberFile } from '../state/member-file.ts'
-import type { MemberFile } from '../state/member-file.ts'
+import { readClusterCache } from '../state/cluster-cache.ts'
+import { isAdmitted, memberCredentials, readMemberFile, writeMemberFile } from '../state/member-file.ts'
+import type { AdmittedMember, MemberFile } from '../state/member-file.ts'
 import { findRemovalEvidence } from './removal.ts'
 
 /** Kept short because a removed member cannot release the join lock, so joiners must wait for the lease to expire. */
 const LOCK_TTL_MS = 3_000
+const SERVER_WAIT_SECONDS = 5
+const SERVER_TIMEOUT_MS = 20_000
+const SERVER_RETRY_MS = 1_000
 
 export type LeaveResult =
   | { readonly kind: 'left', readonly member: MemberFile, readonly alreadyLeft: boolean }
@@ -37,28 +47,62 @@ export async function leaveCluster (platform: Platform, timeoutMs: number): Prom
   if (memberId === undefined) return { kind: 'not-found' }
   // A copy's own etcd has no quorum, and so cannot remove anything. Any other endpoint leads to the original.
   const mayReachOriginal = !isLoopback(urlHost(member.etcd.endpoint))
-  if ((mayReachOriginal || member.original !== undefined) && await isUnrecognized(platform, member)) {
-    const { message, remediation } = describeUnrecognized(platform, member)
-    throw new MemberUsageError('DataCloned', `refusing to leave. ${message}. ${remediation}`)
+  if (mayReachOriginal || member.original !== undefined) await rejectIfCopy(platform, member)
+
+  let failure = await leaveThroughEtcd(await loadMemberOptions(member.etcd), memberId, timeoutMs)
+  const lacksLogin = failure?.reason === 'EtcdPermissionDenied' && member.standalone !== true
+  if (lacksLogin) failure = await leaveThroughServer(platform, member, timeoutMs)
+  if (failure !== undefined) {
+    // After removing itself, etcd may stop before it responds, or report no quorum ("server stopped" on 3.5.16).
+    const isAmbiguous = lacksLogin || ['EtcdUnreachable', 'NoQuorum', 'QuorumUnknown'].includes(failure.reason)
+    if (!isAmbiguous || await findRemovalEvidence(memberDir, member.etcd) === 'none') return failure
   }
-  const tls = member.etcd
-  return withEtcd(await loadMemberOptions(member.etcd), async etcd => {
+  await writeMemberFile(memberDir, { ...member, phase: 'left' })
+  return { kind: 'left', member, alreadyLeft: false }
+}
+
+async function rejectIfCopy (platform: Platform, member: AdmittedMember): Promise<void> {
+  if (!await isUnrecognized(platform, member)) return
+  const { message, remediation } = describeUnrecognized(platform, member)
+  throw new MemberUsageError('DataCloned', `refusing to leave. ${message}. ${remediation}`)
+}
+
+async function leaveThroughEtcd (
+  options: EtcdOptions, memberId: MemberId, timeoutMs: number
+): Promise<Wait | Refusal | undefined> {
+  return withEtcd(options, async etcd => {
     const deps = toAdmissionDeps(etcd)
     const views = startViewCache(deps)
     try {
       await views.refresh()
       const policy = { ...DEFAULT_POLICY, lockTtlMs: LOCK_TTL_MS }
       const context = { deps, views, policy: () => policy, replicaId: 'leave' }
-      const failure = await removeMember(context, memberId, 'the member is leaving the cluster', timeoutMs)
-      if (failure !== undefined) {
-        // After removing itself, etcd may stop before it responds, or report no quorum ("server stopped" on 3.5.16).
-        const isAmbiguous = ['EtcdUnreachable', 'NoQuorum', 'QuorumUnknown'].includes(failure.reason)
-        if (!isAmbiguous || await findRemovalEvidence(memberDir, tls) === 'none') return failure
-      }
-      await writeMemberFile(memberDir, { ...member, phase: 'left' })
-      return { kind: 'left', member, alreadyLeft: false }
+      return await removeMember(context, memberId, 'the member is leaving the cluster', timeoutMs)
     } finally {
       await views.close()
     }
   })
+}
+
+/** Asks a server for the removal. In an attached cluster with authentication, only the servers have a login. */
+async function leaveThroughServer (
+  platform: Platform, member: AdmittedMember, timeoutMs: number
+): Promise<Wait | undefined> {
+  const fail = (cause: string): Wait => mustWait('EtcdPermissionDenied', 'cannot leave: this host has no login to ' +
+    `etcd, and ${cause}. Run \`lockkeeper member remove ${member.memberId}\` on a host that runs a server`)
+  const credentials = memberCredentials(member, (await readClusterCache(platform.memberDir)).servers)
+  if (credentials === undefined) return fail('it has no credentials for a server')
+  await rejectIfCopy(platform, member)
+
+  const send = async (): Promise<ApiResponse> => deleteOwnVoter(credentials, member.memberId, {
+    waitSeconds: SERVER_WAIT_SECONDS, signal: AbortSignal.timeout(SERVER_TIMEOUT_MS)
+  })
+  try {
+    const response = await poll(send, ({ status }) => status !== 503, { intervalMs: SERVER_RETRY_MS, timeoutMs })
+    if (response.status === 204) return undefined
+    return fail(`the server did not confirm the removal (${describeResponse(response)})`)
+  } catch (error) {
+    if (!(error instanceof ApiConnectionError)) throw error
+    return fail(`no server responded (${error.message})`)
+  }
 }

@@ -50,6 +50,8 @@ export interface SyncResult {
   readonly node: string
   /** Set if the cache could not be updated from the local etcd. */
   readonly etcdError: string | undefined
+  /** True if the cause of `etcdError` is an attached cluster's authentication, for which members have no login. */
+  readonly lacksLogin: boolean
   /** Set if the certificate is due for renewal but could not be renewed. */
   readonly renewalError: string | undefined
   /** Undefined if the member's certificate is not managed by Lockkeeper. */
@@ -86,9 +88,10 @@ export async function syncMember (platform: Platform): Promise<SyncResult> {
   const hadQuorum = member.standalone === true && exchange.isPublished
   if (hadQuorum) await recordQuorum(memberDir, member, startedAtMs).catch(() => undefined)
 
-  const isComplete = exchange.isPublished && renewalError === undefined
+  const lacksLogin = exchange.isDenied === true && member.standalone !== true
+  const isComplete = (exchange.isPublished || lacksLogin) && renewalError === undefined
   await scheduleSync(memberDir, nextSyncDelayMs(isComplete, certificate))
-  return { node: member.node, etcdError: exchange.etcdError, renewalError, certificate }
+  return { node: member.node, etcdError: exchange.etcdError, lacksLogin, renewalError, certificate }
 }
 
 /** Returns the text of both certificates, without any that is missing or unreadable. */
@@ -133,6 +136,7 @@ export async function isCaRestartPending (memberDir: MemberDir, { runningCaExpir
 /** The outcome of {@link syncWithEtcd}. */
 interface Exchange {
   readonly etcdError?: string
+  readonly isDenied?: boolean
   /** Whether the cluster now has the member's peer URL and flags. */
   readonly isPublished: boolean
 }
@@ -145,7 +149,10 @@ async function syncWithEtcd (memberDir: MemberDir, member: ActiveMember): Promis
   try {
     return await withEtcd(await loadMemberOptions(member.etcd), async (etcd): Promise<Exchange> => {
       const refreshed = await refreshClusterCache(memberDir, member, etcd, READ_TIMEOUT_MS)
-      if (!refreshed.ok) return { etcdError: refreshed.failure.message, isPublished: false }
+      if (!refreshed.ok) {
+        const { kind, message } = refreshed.failure
+        return { etcdError: message, isDenied: kind === 'auth', isPublished: false }
+      }
       await syncFenceState(memberDir, member, etcd.store)
       // If this fails, the next sync retries.
       if (member.standalone === true) await syncCas(memberDir, etcd.store)
