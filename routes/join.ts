@@ -3,6 +3,7 @@ import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
 import { Type } from 'typebox'
 import { parsePeerUrl, validateNodeName } from '../src/admission/rules/peer-url.ts'
+import { readyVoters } from '../src/admission/rules/quorum.ts'
 import { mustWait, refuse } from '../src/admission/rules/types.ts'
 import type { JoinRequest, Refusal, Wait } from '../src/admission/rules/types.ts'
 import { encodeBase64, encodeClusterCa } from '../src/api/encoded-ca.ts'
@@ -142,18 +143,20 @@ async function handleDryRun (joiner: JoinRequest, token: TokenInfo, app: Fastify
   // A joiner either presents its member secret to have a certificate signed, or signs one with the CA key.
   const canObtainCertificate = joiner.secretHash !== undefined || token.caKeys
   const ca = canObtainCertificate ? await pki.readEtcdCa() : undefined
+  const view = views.latest()
   return {
     verdict: verdict.kind,
     ...verdict.kind === 'wait' && { reason: verdict.reason, detail: verdict.detail, retryAfter: retryAfterSeconds },
     ...encodeJoinStatus(joinStatus),
     peerUrls,
     etcd,
+    clientTerms: await cluster.readClientTerms?.(view === undefined ? [] : readyVoters(view)),
     standalone: cluster.isStandalone,
-    settings: filterSettings(views.latest()?.settings ?? {}),
+    settings: filterSettings(view?.settings ?? {}),
     servers: cluster.serverUrls(),
     caKeys: token.caKeys,
     ca: ca !== undefined,
-    certificateError: ca && await pki.checkIssuer(ca, views.latest(), urlHost(joiner.peerAddress))
+    certificateError: ca && await pki.checkIssuer(ca, view, urlHost(joiner.peerAddress))
   }
 }
 

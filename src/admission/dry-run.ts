@@ -1,5 +1,5 @@
 /** Predicts the outcome of a join request without acquiring the join lock or entering the queue. */
-import { isLoopback, unmapIPv4, urlHost } from '../lib/net.ts'
+import { unmapIPv4 } from '../lib/net.ts'
 import { PROBE_TIMEOUT_MS } from '../lib/timeouts.ts'
 import { resolvesToAddress } from './address-aliases.ts'
 import type { AdmissionContext } from './context.ts'
@@ -40,14 +40,9 @@ export async function dryRun (context: AdmissionContext, unresolved: JoinRequest
     etcd: {
       versions: [...new Set(reachableMembers.flatMap(({ version }) => version ?? []))],
       databaseBytes: Math.max(0, ...reachableMembers.map(({ status }) => status?.dbSizeBytes ?? 0)),
-      servesRemoteClients: reachableMembers.some(({ clientUrls }) => clientUrls.some(isRemoteClientUrl)),
       ...settings
     }
   }
-}
-
-function isRemoteClientUrl (url: string): boolean {
-  return URL.canParse(url) && url.startsWith('http') && !isLoopback(urlHost(url))
 }
 
 /**

@@ -101,8 +101,6 @@ export interface EtcdProfile extends EtcdSettings {
   readonly versions: readonly string[]
   /** The largest database size among the members, or 0 if no member reports a size. */
   readonly databaseBytes: number
-  /** Whether any member advertises a client URL that is not on loopback. */
-  readonly servesRemoteClients: boolean
 }
 
 /** Read access to the cached cluster view. */

@@ -6,6 +6,7 @@ import { Type } from 'typebox'
 import type { Static, TArrayOptions, TSchema, TSchemaOptions } from 'typebox'
 import { QUORUM_STATES } from '../admission/rules/quorum.ts'
 import { HEALTH_STATES } from '../admission/rules/types.ts'
+import { TERMS } from '../etcd/client-terms.ts'
 import { REASONS } from '../lib/reasons.ts'
 import type { ReasonCode } from '../lib/reasons.ts'
 import { FINDING_CODES } from './finding-codes.ts'
@@ -117,6 +118,15 @@ export const EncodedJoinStatus = Type.Object({
 })
 export type EncodedJoinStatus = Static<typeof EncodedJoinStatus>
 
+const ClientTerms = Type.Object({
+  network: stringEnum(['https', 'http', 'none']),
+  loopback: stringEnum(['https', 'http']),
+  requiresCertificate: Type.Boolean(),
+  servesV2: Type.Boolean(),
+  unobserved: readonlyArray(stringEnum(TERMS), { description: 'The terms that the server cannot observe' }),
+  disputed: readonlyArray(stringEnum(TERMS), { description: 'The terms in which the members differ' })
+}, { description: 'How an attached cluster serves its clients. A term that is in doubt has the more closed value' })
+
 export const DryRunResponse = Type.Object({
   verdict: stringEnum(['admit', 'resume', 'replace', 'wait']),
   reason: optional(Reason),
@@ -129,10 +139,10 @@ export const DryRunResponse = Type.Object({
   etcd: Type.Object({
     versions: readonlyArray(Text, { description: 'The etcd versions that the members run' }),
     databaseBytes: Unsigned,
-    servesRemoteClients: Type.Boolean({ description: 'True if any member serves clients beyond loopback' }),
     flags: TextByName('The etcd flags that must match on all members, as read from a running member'),
     unknownFlags: readonlyArray(Text, { description: 'The flags that the member does not expose' })
   }, { description: "The cluster's etcd versions and flags, for compatibility checks" }),
+  clientTerms: optional(ClientTerms),
   standalone: Type.Boolean({ description: 'True if Lockkeeper bootstrapped the cluster' }),
   settings: TextByName('The cluster settings that are stored in etcd'),
   servers: readonlyArray(Text, { description: 'The URLs of the running servers' }),
@@ -181,6 +191,12 @@ export type CertificateResponse = Static<typeof CertificateResponse>
 
 export const MemberParams = Type.Object({
   id: Type.String({ pattern: HEX_ID_PATTERN, description: 'The member ID, in hex' })
+})
+
+export const RemovalQuery = Type.Object({
+  leave: optional(stringEnum(['true'], {
+    description: 'Lets a member of an attached cluster remove itself even if it is a voter. It may lack a login to etcd'
+  }))
 })
 
 export const MemberSummary = Type.Object({

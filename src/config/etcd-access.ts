@@ -34,10 +34,7 @@ export function parseEtcdAccess (flags: ClusterFlags): EtcdAccess | undefined {
   if (httpsCount !== 0 && ca === undefined) {
     throw new UsageError('--etcd-endpoints with https URLs requires --etcd-ca')
   }
-  if (httpsCount === 0 && (ca !== undefined || pair !== undefined)) {
-    throw new UsageError('--etcd-endpoints with http URLs cannot use certificates. ' +
-      'Use https URLs, or omit --etcd-ca and --etcd-cert')
-  }
+  // Certificates are allowed with http endpoints, because the peer ports or the other client URLs may use TLS.
   return { endpoints, ca, ...pair, username, passwordFile }
 }
 

@@ -3,6 +3,8 @@ import { formatMember, readyVoters } from '../admission/rules/quorum.ts'
 import type { ClusterView, ObservedMember } from '../admission/rules/types.ts'
 import { FOREIGN_RESPONDER_MESSAGES, identifyApi } from '../api/identify.ts'
 import { resolveSettings } from '../config/settings.ts'
+import { nameTerms } from '../etcd/client-terms.ts'
+import { observeClientTerms } from '../etcd/probe/client-terms.ts'
 import { dial } from '../lib/dial.ts'
 import { isLoopback, listHosts, urlHost } from '../lib/net.ts'
 import { listOrigins } from '../member/etcd/clusters.ts'
@@ -36,6 +38,16 @@ async function checkClientPort (member: ObservedMember): Promise<Finding[]> {
   return [warningFinding('ClientUrlUnreachable',
     `${formatMember(member)} is running, but this host cannot connect to its client URL ${urls.join(', ')}.`,
     'Open that port to the clients and the other nodes. A client that cannot reach it cannot fail over to it.')]
+}
+
+/** Reports voters of an attached cluster that serve clients on different terms. That may be intended. */
+export async function checkClientTerms ({ node, credentials }: DoctorContext, view: ClusterView): Promise<Finding[]> {
+  if (node?.standalone === true || view.isK0s) return []
+  const { disputed } = await observeClientTerms(readyVoters(view), credentials)
+  if (disputed.length === 0) return []
+  return [warningFinding('ClientTermsDiffer', `The voters differ in ${nameTerms(disputed)}.`,
+    'The most open one decides who can reach the data, and a client may be unable to fail over to the others. ' +
+    'See "Terms for clients" in docs/existing-etcd.md.')]
 }
 
 /** Checks the URLs that a new token of a standalone cluster lists, apart from that of the local server. */

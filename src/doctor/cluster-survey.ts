@@ -23,11 +23,11 @@ import { readFreeSpace } from '../member/storage/disk.ts'
 import { PkiError, readPair } from '../pki/files.ts'
 import { readValidity } from '../pki/validity.ts'
 import type { ServerFile } from '../server/server-file.ts'
-import { diagnoseCertificate, errorFinding, warningFinding } from '../status/findings.ts'
+import { diagnoseCertificate, diagnoseMissingServer, errorFinding, warningFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
 import { createIssuerCheck } from '../status/issuer.ts'
 import { combineSlowdowns } from '../status/slowdowns.ts'
-import { BALANCER_HINT, checkClientUrls, checkJoinUrls } from './access.ts'
+import { BALANCER_HINT, checkClientTerms, checkClientUrls, checkJoinUrls } from './access.ts'
 import { probeApi } from './api-probe.ts'
 import type { ApiProbeResult } from './api-probe.ts'
 import { checkCas, omitCaConsequences } from './authorities.ts'
@@ -115,11 +115,16 @@ async function checkView (
   // Skip the measurements without quorum: the operator must first bring back the missing voters.
   const samples = lacksQuorum(view) ? [] : await samplePerformance(cluster.connection, peerHttp, view)
   const slowdowns = combineSlowdowns(samples, view)
-  const accessFindings = await Promise.all([checkClientUrls(view), checkJoinUrls(cluster, view)])
+  const accessFindings = await Promise.all([
+    checkClientUrls(view), checkClientTerms(cluster, view), checkJoinUrls(cluster, view)
+  ])
+  // A server on this host has a finding of its own.
+  const reliesOnOtherServer = platform !== undefined && cluster.server === undefined
   const findings = [
     ...await checkReachability(view),
     ...diagnoseCluster(view, cluster.policy(), { slowdowns, adviseOnAbsence: platform?.adviseOnAbsence }),
     ...accessFindings.flat(),
+    ...reliesOnOtherServer ? diagnoseMissingServer(view) : [],
     // Hashing slows the members down, so it must follow the measurements.
     ...await checkConsistency(cluster, view)
   ]

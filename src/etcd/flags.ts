@@ -58,8 +58,8 @@ export function defaultMemberSettings (spec: EtcdMemberSpec): MemberSettings {
   }
 }
 
-/** etcd can bind only to this host's IP addresses, so anything else becomes the wildcard address. */
-function toListenUrl (url: string, isBehindNat: boolean): string {
+/** Returns the listen URL for an advertised one. A host that etcd cannot bind becomes the wildcard address. */
+export function toListenUrl (url: string, isBehindNat: boolean): string {
   const { protocol, hostname, port } = new URL(url)
   const canBind = /^[\d.]+$|^\[/.test(hostname) && (!isBehindNat || isLoopback(hostname))
   return canBind ? url : `${protocol}//0.0.0.0:${port}`
@@ -96,6 +96,11 @@ function buildTlsFlags (prefix: '' | 'peer-', { clientCertAuth, ca, cert, key }:
     [`${prefix}cert-file`]: cert,
     [`${prefix}key-file`]: key
   }
+}
+
+/** Reports whether a Boolean flag has one of the values that Go's flag package parses as true. */
+export function isFlagSet (flags: EtcdFlags, name: string): boolean {
+  return /^(1|t|T|true|TRUE|True)$/.test(flags.get(name) ?? '')
 }
 
 /** Formats flags as `--name=value` arguments. */

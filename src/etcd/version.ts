@@ -64,3 +64,8 @@ export function findMissingPatch (running: EtcdVersion, minorVersion: string): s
   const required = UPGRADE_PREREQUISITES.get(minorVersion)
   return required !== undefined && running.compare(required) < 0 ? required : undefined
 }
+
+/** Reports whether an etcd version has the flag --enable-v2, which 3.6 has dropped. */
+export function mayServeV2 ({ major, minor }: EtcdVersion): boolean {
+  return major === 3 && minor <= 5
+}

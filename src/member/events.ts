@@ -31,6 +31,7 @@ export type WarningCode =
   | 'AddressNotLocal' // The peer URL works only behind NAT.
   | 'BackupFailed' // A scheduled backup failed or was skipped. The next sync tries again.
   | 'CertificateRenewalFailed' // The member keeps its current certificate, or the names in it.
+  | 'ClientTermsDiffer' // The member may serve clients on other terms than the other members.
   | 'HandoverFailed' // The member stops without a confirmed transfer of leadership.
   | 'OptionIgnored' // The existing member cannot use --name, --peer-url or a setting.
   | 'SettingsUnknown' // Some of the other members' etcd flags could not be read.

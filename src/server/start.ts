@@ -120,15 +120,15 @@ async function startComponents (
     etcdCa: etcd.etcdCa,
     replicas: views.latest()?.replicas ?? []
   }))
-  const encodeToken = (bearer: string): string => encodeJoinToken(toJoinToken(serverUrls(), anchor.pem, bearer))
   const cluster = {
     isStandalone,
     store: etcd.connection.store,
     settings: settings.current,
     policy: settings.policy,
     readRoster: await trackRoster(dataDir, views, logger),
+    readClientTerms: isStandalone ? undefined : etcd.readClientTerms,
     serverUrls,
-    toJoinToken: encodeToken
+    toJoinToken: (bearer: string) => encodeJoinToken(toJoinToken(serverUrls(), anchor.pem, bearer))
   }
   const app = await buildApp(
     { admission, cluster, pki: { ...pki.caFiles, tls, checkIssuer: etcd.checkIssuer }, tokens, metrics },
@@ -148,7 +148,7 @@ async function startComponents (
     caFile: anchor.file,
     async createJoinToken () {
       const created = await tokens.create({ ...BANNER_TOKEN, caKeys: isStandalone && pki.caKeyFile !== undefined })
-      return created.ok ? { ok: true, token: encodeToken(created.token) } : created
+      return created.ok ? { ok: true, token: cluster.toJoinToken(created.token) } : created
     },
     hasEtcdCaKey: pki.etcdCa !== undefined,
     etcdEndpoints: member === undefined ? access.endpoints : [member.clientUrl],
@@ -160,14 +160,14 @@ async function startComponents (
 /** Starts the admission service. Its `close` is idempotent, and has a timeout. */
 async function openAdmission (
   context: StartupContext,
-  { pki, settings, savedSettings, member }: Backend,
+  { pki, settings, savedSettings, member, k0s }: Backend,
   { connection, checkIssuer }: ServerEtcd,
   replica: Pick<ReplicaInfo, 'address' | 'caFingerprint'>
 ): Promise<AdmissionService> {
   const { flags, logger, metrics, onClose } = context
   const deps = toAdmissionDeps(connection, createAdmissionLogger(logger, metrics))
   const identity = { ...replica, id: randomUUID(), version: VERSION }
-  const admission = await startAdmission(deps, settings.policy, identity, savedSettings)
+  const admission = await startAdmission(deps, settings.policy, identity, { savedSettings, isK0s: k0s !== undefined })
   let closed: Promise<void> | undefined
   const close = async (): Promise<void> => {
     await (closed ??= waitAtMost(ADMISSION_CLOSE_TIMEOUT_MS, admission.close()))

@@ -13,6 +13,11 @@ import { localNames } from '../pki/leaf.ts'
 /** Results are cached because waiting joiners repeat their dry runs, which would otherwise put load on etcd. */
 const CACHE_TTL_MS = 5_000
 
+export const AUTO_TLS_HINT = 'If the members use --peer-auto-tls, append: -- --peer-auto-tls'
+const AUTO_TLS_ERROR = `the members' peer certificates are self-signed by etcd. ${AUTO_TLS_HINT}`
+/** The subject and issuer of the certificates that etcd generates (`transport.SelfCert`, 3.4 to 3.7). */
+const AUTO_TLS_NAME = 'O=etcd'
+
 export interface IssuerCheckOptions {
   /** The path of the CA certificate, for messages. */
   readonly caFile: string
@@ -43,6 +48,8 @@ export function createIssuerCheck ({ caFile, serverCerts }: IssuerCheckOptions):
     }
     const error = await cached.error ??
       (host === undefined ? undefined : validateNameConstraints(ca.cert, host, '--peer-url'))
+    // The CA then serves only the client ports, so only a joiner has to be told.
+    if (error === AUTO_TLS_ERROR && host === undefined) return undefined
     return error && `cannot issue a working member certificate from ${caFile} on the server: ${error}`
   }
 }
@@ -79,7 +86,8 @@ function handshakeError (url: string, response: EtcdHttpResult): string | undefi
       `allow ${MEMBER_PROFILE.commonName}. Alternatively, give joiners their own certificates with --cert-dir`
   }
   if (response?.isVerified !== false || !response.hasUnknownCa || response.cert === undefined) return undefined
-  const issuer = formatName(new X509Certificate(response.cert).issuer)
-  return `a joiner would not trust the member at ${url}, whose certificate was issued by "${issuer}". ` +
+  const { subject, issuer } = new X509Certificate(response.cert)
+  if (subject === AUTO_TLS_NAME && issuer === AUTO_TLS_NAME) return AUTO_TLS_ERROR
+  return `a joiner would not trust the member at ${url}, whose certificate was issued by "${formatName(issuer)}". ` +
     'Append that issuer to the CA file'
 }

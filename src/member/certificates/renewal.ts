@@ -56,7 +56,7 @@ export interface RenewalFailure {
 /**
  * Returns the paths of the member's certificates, after issuing or renewing them if necessary. If that fails, a member
  * that has run before starts with the files it has, and emits a warning. etcd picks up a later renewal.
- * @returns undefined if the peer URL is not HTTPS or the server provided no CA
+ * @returns undefined if neither port uses TLS, or the server provided no CA
  * @throws JoinError if the member has no certificate and cannot obtain one
  */
 export async function ensureCertificates (
@@ -66,7 +66,8 @@ export async function ensureCertificates (
   const { memberDir } = platform
   if (certDir !== undefined) return findCertificates(certDir)
   const { cert: caFile } = memberDir.caFiles
-  const hasCa = member.peerUrl.startsWith('https:') && await readFileIfExists(caFile) !== undefined
+  const usesTls = [member.peerUrl, member.clientUrl].some(url => url.startsWith('https:'))
+  const hasCa = usesTls && await readFileIfExists(caFile) !== undefined
   // Continue if the member has lost a CA file that it used before: the server sends the CA with the new certificate.
   if (!hasCa && member.etcd?.ca !== caFile) return undefined
 

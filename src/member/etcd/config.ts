@@ -4,7 +4,7 @@
  */
 import { completeEtcdSettings, pickEtcdSettings } from '../../config/settings.ts'
 import type { Settings } from '../../config/settings.ts'
-import { buildMemberFlags, defaultMemberSettings, formatFlags, parseFlags } from '../../etcd/flags.ts'
+import { buildMemberFlags, defaultMemberSettings, formatFlags, isFlagSet, parseFlags } from '../../etcd/flags.ts'
 import type { EtcdFlags, MemberSettings, MemberTls, PortTls } from '../../etcd/flags.ts'
 import { isLoopback, urlHost } from '../../lib/net.ts'
 import { MemberUsageError } from '../errors.ts'
@@ -89,21 +89,30 @@ export function buildMemberConfig (
   const getUrls = (flag: string): string[] | undefined => overrides.get(flag)?.split(',')
   const customListenUrls = getUrls('listen-client-urls')
   const listenClientUrls = customListenUrls ?? defaults.listenClientUrls
+  const peerAutoTls = isFlagSet(overrides, 'peer-auto-tls')
   return {
     ...defaults,
     listenPeerUrls: getUrls('listen-peer-urls') ?? defaults.listenPeerUrls,
     listenClientUrls,
     listenClientHttpUrls: getUrls('listen-client-http-urls') ?? listenClientUrls,
     advertiseClientUrls: getUrls('advertise-client-urls') ??
-      customListenUrls?.map(url => replaceWildcardHost(url, new URL(member.peerUrl).hostname)) ??
+      (customListenUrls && toAdvertisedUrls(customListenUrls, member.peerUrl)) ??
       defaults.advertiseClientUrls,
     clientTls: overrideTlsFiles(defaults.clientTls, overrides, ''),
-    peerTls: overrideTlsFiles(defaults.peerTls, overrides, 'peer-'),
-    peerAutoTls: overrides.get('peer-auto-tls') === 'true',
+    // etcd ignores --peer-auto-tls if it also has a certificate.
+    peerTls: overrideTlsFiles(peerAutoTls ? {} : defaults.peerTls, overrides, 'peer-'),
+    peerAutoTls,
     initialCluster,
     sharedFlags,
     extraFlags
   }
+}
+
+/** Omits loopback if there are other URLs, because it would lead each client to its own host. */
+function toAdvertisedUrls (listenUrls: readonly string[], peerUrl: string): string[] {
+  const urls = listenUrls.map(url => replaceWildcardHost(url, new URL(peerUrl).hostname))
+  const remoteUrls = urls.filter(url => !URL.canParse(url) || !isLoopback(urlHost(url)))
+  return remoteUrls.length > 0 ? remoteUrls : urls
 }
 
 function replaceWildcardHost (url: string, host: string): string {
@@ -118,11 +127,16 @@ export function toLocalUrls (listenUrls: readonly string[]): string[] {
 }
 
 function overrideTlsFiles (defaults: PortTls, overrides: EtcdFlags, prefix: '' | 'peer-'): PortTls {
+  function choosePath (flag: string, defaultPath: string | undefined): string | undefined {
+    const path = overrides.get(prefix + flag) ?? defaultPath
+    // An empty value turns the default off.
+    return path === '' ? undefined : path
+  }
   return {
     clientCertAuth: defaults.clientCertAuth,
-    ca: overrides.get(`${prefix}trusted-ca-file`) ?? defaults.ca,
-    cert: overrides.get(`${prefix}cert-file`) ?? defaults.cert,
-    key: overrides.get(`${prefix}key-file`) ?? defaults.key
+    ca: choosePath('trusted-ca-file', defaults.ca),
+    cert: choosePath('cert-file', defaults.cert),
+    key: choosePath('key-file', defaults.key)
   }
 }
 

@@ -7,7 +7,7 @@ import { resolve } from 'node:path'
 import { dial } from '../../lib/dial.ts'
 import { errorMessage } from '../../lib/errors.ts'
 import { PEER_PORT } from '../../lib/etcd.ts'
-import { formatUrl, isLocalAddress, isLoopback, replaceHost, urlHost } from '../../lib/net.ts'
+import { formatUrl, isLocalAddress, isLoopback, replaceHost, urlHost, urlPort } from '../../lib/net.ts'
 import { JoinError, MemberUsageError } from '../errors.ts'
 import type { MemberDir } from '../state/directory.ts'
 import type { MemberFile } from '../state/member-file.ts'
@@ -34,20 +34,23 @@ export async function isListening (url: string): Promise<boolean> {
   return (await dial(url, LOCAL_CONNECT_TIMEOUT_MS)).port === 'open'
 }
 
-/**
- * Chooses a client URL on the host of the peer URL, so that remote clients can connect. A previous non-loopback URL is
- * always kept, because other hosts may depend on it.
- * @param allowsPlainRemote without TLS, etcd serves clients only on loopback unless this is set
- */
-export async function chooseClientUrl (
-  peerUrl: string, previousUrl?: string, allowsPlainRemote = false
-): Promise<string> {
-  if (previousUrl !== undefined && !isLoopback(urlHost(previousUrl))) return previousUrl
+/** Chooses the default client URL. Other hosts can connect to it only if it has TLS. */
+export async function chooseClientUrl (peerUrl: string): Promise<string> {
+  return formatClientUrl(peerUrl, peerUrl.startsWith('https:'), await preferPort(CLIENT_PORT))
+}
+
+/** Returns a client URL with the scheme of the peer URL, either on its host or on loopback. */
+export function formatClientUrl (peerUrl: string, servesNetwork: boolean, port: number): string {
   const host = urlHost(peerUrl)
-  const port = await preferPort(previousUrl === undefined ? CLIENT_PORT : Number(new URL(previousUrl).port))
   const scheme = peerUrl.startsWith('http:') ? 'http' : 'https'
-  const isRemote = !isLoopback(host) && (scheme === 'https' || allowsPlainRemote)
-  return formatUrl(scheme, isRemote ? host : '127.0.0.1', port)
+  return formatUrl(scheme, servesNetwork && !isLoopback(host) ? host : '127.0.0.1', port)
+}
+
+/** Moves a client URL on loopback to a free port if necessary. Other hosts may depend on any other URL. */
+export async function renewClientUrl (url: string): Promise<string> {
+  if (!isLoopback(urlHost(url))) return url
+  const scheme = url.startsWith('http:') ? 'http' : 'https'
+  return formatUrl(scheme, '127.0.0.1', await preferPort(urlPort(url)))
 }
 
 /** Returns the default peer URL of a cluster's first member. On loopback, the port need not be the standard one. */
@@ -82,7 +85,7 @@ export async function listCandidatePeerUrls (
     return [formatUrl('https', sourceAddress, await findFreePort())]
   }
   const isSameFamily = (address: string): boolean => isIPv6(address) === isIPv6(sourceAddress)
-  const hosts = (await listOwnAddresses(externalUrl))
+  const hosts = (await listOwnAddresses(externalUrl, { sourceAddress, serverAddress }))
     .toSorted((a, b) => Number(isSameFamily(b)) - Number(isSameFamily(a)))
   const isOwnSource = hosts.includes(sourceAddress)
   if (isOwnSource) hosts.unshift(sourceAddress)

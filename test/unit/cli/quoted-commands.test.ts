@@ -13,7 +13,8 @@ const QUOTED_COMMAND = /(?:`|<code>|\n *|\| |\$\(|-- |\.\/|npx )lockkeeper ([a-z
 /** The options of other programs that messages name outside a quoted command. */
 const FOREIGN_OPTIONS = Object.values({
   'etcd': '--enable-v2 --force-new-cluster --initial-cluster --initial-cluster-state --listen-peer-urls ' +
-    '--max-learners --peer-cert-allowed-cn --peer-trusted-ca-file --quota-backend-bytes --strict-reconfig-check',
+    '--max-learners --peer-auto-tls --peer-cert-allowed-cn --peer-trusted-ca-file --quota-backend-bytes ' +
+    '--strict-reconfig-check',
   'k0s': '--disable-components --enable-worker --single',
   'kube-apiserver': '--etcd-cafile --etcd-certfile --etcd-keyfile --etcd-servers',
   'kubectl': '--for --now --output --selector --stdin',

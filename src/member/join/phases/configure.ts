@@ -40,7 +40,8 @@ export async function configureMember (
   warnIfBehindNat(context, state)
 
   const runningCaExpiry = state.standalone === true ? await readCaExpiry(memberDir) : undefined
-  const member = await toStartingMember({ ...state, runningCaExpiry }, config, { isFallback: lastGood !== undefined })
+  const etcd = await chooseLocalAccess(state, config, tls)
+  const member = toStartingMember({ ...state, runningCaExpiry, etcd }, config, { isFallback: lastGood !== undefined })
   await saveStartingMember(memberDir, member, { hasStartedBefore: isActive(state) })
   await discardStaleFence(memberDir, member)
   await requestSync(memberDir) // The certificate may have been reissued, or may be waiting for a server.
@@ -62,19 +63,27 @@ function warnIfBehindNat ({ memberDir, onEvent }: JoinContext, { isBehindNat, pe
   onEvent({ kind: 'warning', code: 'AddressNotLocal', message })
 }
 
+/** Returns how this host's processes connect to its etcd. Either port may lack a CA or a certificate. */
+async function chooseLocalAccess (
+  { clientUrl }: AdmittedMember, config: MemberConfig, tls: MemberTls | undefined
+): Promise<AdmittedMember['etcd']> {
+  const { advertiseClientUrls, clientTls, peerTls } = config
+  const endpoint = await findLoopbackEndpoint(config) ?? advertiseClientUrls[0] ?? clientUrl
+  const { cert, key } = peerTls.cert === undefined ? clientTls : peerTls
+  return { endpoint, ca: clientTls.ca ?? peerTls.ca ?? tls?.ca, cert, key }
+}
+
 /** Returns the state of a member whose etcd is about to start with `config`. */
-async function toStartingMember (
+function toStartingMember (
   state: AdmittedMember, config: MemberConfig, { isFallback }: { readonly isFallback: boolean }
-): Promise<AdmittedMember> {
+): AdmittedMember {
   const advertisedUrl = config.advertiseClientUrls[0] ?? state.clientUrl
-  const endpoint = await findLoopbackEndpoint(config) ?? advertisedUrl
   const member: AdmittedMember = {
     ...state,
     phase: state.phase === 'joined' ? 'joined' : 'started',
     runningFlags: selectSettings(renderFlags(config)),
     failedFlags: isFallback ? state.failedFlags : undefined,
-    hasFallenBack: isFallback ? true : undefined,
-    etcd: { endpoint, ca: config.clientTls.ca, cert: config.peerTls.cert, key: config.peerTls.key }
+    hasFallenBack: isFallback ? true : undefined
   }
   if (config.peerUrl === state.peerUrl) return member
   // A fallback undoes a move.

@@ -6,6 +6,7 @@ import type { JoinRequestBody } from '../../../api/schemas.ts'
 import { filterSettings, pickEtcdSettings } from '../../../config/settings.ts'
 import { systemClock } from '../../../lib/clock.ts'
 import { errorMessage, hasErrorCode } from '../../../lib/errors.ts'
+import { urlPort } from '../../../lib/net.ts'
 import { backoffMs } from '../../../lib/poll.ts'
 import { preferRenewed } from '../../../pki/authority.ts'
 import { listServers } from '../../../tokens/join-token.ts'
@@ -14,16 +15,18 @@ import { generateMemberSecret } from '../../../tokens/member-secret.ts'
 import { describeResponse, postDryRun } from '../../api/client.ts'
 import type { DryRunBody } from '../../api/responses.ts'
 import { JoinError, MemberUsageError } from '../../errors.ts'
+import type { EtcdBinary } from '../../etcd/binary.ts'
 import { checkEtcdConfig } from '../../etcd/check-config.ts'
 import { buildMemberConfig } from '../../etcd/config.ts'
 import type { MemberConfig } from '../../etcd/config.ts'
-import { chooseClientUrl, toPeerAddress } from '../../etcd/urls.ts'
+import { chooseClientUrl, formatClientUrl, renewClientUrl, toPeerAddress } from '../../etcd/urls.ts'
 import { findCertificates } from '../../state/certificates.ts'
 import type { ClusterCache } from '../../state/cluster-cache.ts'
 import { isAdmitted, writeMemberFile } from '../../state/member-file.ts'
 import type { MemberFile } from '../../state/member-file.ts'
 import type { JoinContext } from '../context.ts'
 import { MAX_BACKOFF_MS, pollServer, throwIfRefused } from '../poll.ts'
+import { decideClientTerms } from '../preflight/client-terms.ts'
 import { checkCompatibility, findInheritanceWarning } from '../preflight/compatibility.ts'
 import { findReachablePeerUrl, startChallengeListener } from '../preflight/reachability.ts'
 import type { ChallengeListener } from '../preflight/reachability.ts'
@@ -37,6 +40,10 @@ interface Candidate {
   readonly params: JoinRequestBody
   /** Provisional: the initial cluster and any issued certificates are known only after admission. */
   readonly config: MemberConfig
+}
+
+interface TermsMatch extends Pick<Candidate, 'member' | 'config'> {
+  readonly warnings: readonly string[]
 }
 
 export interface PreflightResult extends Candidate {
@@ -62,35 +69,60 @@ export async function awaitPreflight (
   onEvent({ kind: 'requesting', server: token.server, node, peerUrl, dataLost: local.dataLost })
   const listener = await startChallengeListener(config.listenPeerUrls)
   try {
-    const cluster = await pollServer<DryRunBody, DryRunBody>({
+    const { cluster, match } = await pollServer<DryRunBody, { cluster: DryRunBody, match: TermsMatch }>({
       isLongPoll: false,
       send: async () => postDryRun(token, { ...params, challenge: listener.challenge, waiting: true }, signal),
       async evaluate (dryRun) {
         if (dryRun.body.verdict === undefined) return { done: false }
         checkCompatibility(dryRun, local.binary.version, extraFlags)
-        const blocker = await findPreflightBlocker(dryRun, config)
-        return blocker === undefined ? { done: true, value: dryRun.body } : { done: false, blocker }
+        const match = matchClientTerms(context, candidate, local.binary, dryRun.body)
+        const blocker = await findPreflightBlocker(dryRun, match.config)
+        return blocker === undefined ? { done: true, value: { cluster: dryRun.body, match } } : { done: false, blocker }
       }
     }, { deadlineMs, giveUpOn, signal, onEvent })
     const { settings = {}, servers = [], standalone } = cluster
     const cache = { settings: filterSettings(settings), servers, standalone }
-    const inherited = await inherit(context, { ...member, databaseBytes: cluster.etcd?.databaseBytes }, cluster)
-    return { ...candidate, member: inherited, cache, listener }
+    const inherited = { ...inherit(context, match, cluster), databaseBytes: cluster.etcd?.databaseBytes }
+    return { ...candidate, member: inherited, config: match.config, cache, listener }
   } catch (error) {
     await listener.close()
     throw error
   }
 }
 
+/**
+ * Adapts a candidate to the terms on which an attached cluster serves clients, as far as the defaults allow.
+ * @throws MemberUsageError with the flags that make the terms match
+ */
+function matchClientTerms (
+  context: JoinContext, candidate: Candidate, binary: EtcdBinary, { clientTerms, ca: canIssue }: DryRunBody
+): TermsMatch {
+  if (clientTerms === undefined) return { ...candidate, warnings: [] }
+  const { peerUrl, clientUrl } = candidate.member
+  const servesNetwork = peerUrl.startsWith(`${clientTerms.network}:`)
+  const defaultUrl = formatClientUrl(peerUrl, servesNetwork, urlPort(clientUrl))
+  const member = { ...candidate.member, clientUrl: defaultUrl }
+  const config = buildProvisionalConfig(context, member)
+  // Without any certificate, a later check asks for --cert-dir.
+  const hasManagedTls = canIssue === true || context.certDir !== undefined || config.clientTls.cert === undefined
+  const decision = decideClientTerms(clientTerms, { ...member, config, hasManagedTls, etcdVersion: binary.version })
+  if (decision.kind === 'refuse') throw new MemberUsageError('ClientTermsDiffer', decision.message)
+  // A URL with TLS becomes the default, so that the member gets certificates, and keeps them if its flags are lost.
+  const tlsUrl = config.advertiseClientUrls.find(url => url.startsWith('https:') && URL.canParse(url))
+  return { member: { ...member, clientUrl: tlsUrl ?? defaultUrl }, config, warnings: decision.warnings }
+}
+
 /** Returns the member with the properties that it takes from its cluster, and warns about those that it cannot. */
-async function inherit (
-  { extraFlags, onEvent }: JoinContext, member: MemberFile, { standalone, settings = {}, etcd = {} }: DryRunBody
-): Promise<MemberFile> {
+function inherit (
+  { extraFlags, onEvent }: JoinContext,
+  { member, warnings }: TermsMatch,
+  { standalone, settings = {}, etcd = {} }: DryRunBody
+): MemberFile {
   if (standalone === true) return { ...member, standalone, inheritedFlags: undefined }
+  for (const message of warnings) onEvent({ kind: 'warning', code: 'ClientTermsDiffer', message })
   const warning = findInheritanceWarning(etcd.unknownFlags ?? [], settings, extraFlags)
   if (warning !== undefined) onEvent(warning)
-  const clientUrl = await chooseClientUrl(member.peerUrl, member.clientUrl, etcd.servesRemoteClients)
-  return { ...member, standalone, clientUrl, inheritedFlags: pickEtcdSettings(etcd.flags ?? {}) }
+  return { ...member, standalone, inheritedFlags: pickEtcdSettings(etcd.flags ?? {}) }
 }
 
 /**
@@ -98,7 +130,8 @@ async function inherit (
  * @throws LockkeeperError if any check fails
  */
 export async function runPreflightOnce (context: JoinContext, local: EmptyLocalState): Promise<void> {
-  const { token, member, params, config } = await prepareCandidate(context, local)
+  const candidate = await prepareCandidate(context, local)
+  const { token, params, config } = candidate
   const listener = await startChallengeListener(config.listenPeerUrls)
   try {
     const dryRun = await postDryRun(token, { ...params, challenge: listener.challenge }, context.signal)
@@ -109,10 +142,11 @@ export async function runPreflightOnce (context: JoinContext, local: EmptyLocalS
       throw new JoinError('UnexpectedResponse', 'the response to the dry run has no valid verdict. ' +
         'Check that the token\'s server is a Lockkeeper server')
     }
-    const blocker = await findPreflightBlocker(dryRun, config)
+    const match = matchClientTerms(context, candidate, local.binary, dryRun.body)
+    const blocker = await findPreflightBlocker(dryRun, match.config)
     if (blocker !== undefined) throw new JoinError(blocker.reason, blocker.detail)
     const message = dryRun.body.verdict === 'wait' ? describeResponse(dryRun) : undefined
-    const { node, peerUrl, standalone = false } = await inherit(context, member, dryRun.body)
+    const { node, peerUrl, standalone = false } = inherit(context, match, dryRun.body)
     const canServe = standalone && dryRun.body.caKeys === true
     context.onEvent({ kind: 'preflight-passed', node, peerUrl, message, canServe })
   } finally {
@@ -150,14 +184,18 @@ async function prepareCandidate (context: JoinContext, local: EmptyLocalState): 
   const member: MemberFile = {
     ...previous ?? { phase: 'intended' },
     ...identity,
-    clientUrl: await chooseClientUrl(peerUrl, previous?.peerUrl === peerUrl ? previous.clientUrl : undefined),
+    clientUrl: await (previous?.peerUrl === peerUrl ? renewClientUrl(previous.clientUrl) : chooseClientUrl(peerUrl)),
     secret: previous?.secret ?? generateMemberSecret(),
     server: { urls: listServers(token), ca: preferRenewed(previous?.server?.ca, token.ca) }
   }
-  const tls = context.certDir === undefined ? undefined : findCertificates(context.certDir)
-  const config = buildMemberConfig(context, member, tls, { initialCluster: [`${node}=${peerUrl}`] })
+  const config = buildProvisionalConfig(context, member)
   await checkEtcdConfig(binary.path, config)
   return { token, member, config, params: { node, peerAddress: peerUrl, dataLost, memberSecret: member.secret } }
+}
+
+function buildProvisionalConfig (context: JoinContext, member: MemberFile): MemberConfig {
+  const tls = context.certDir === undefined ? undefined : findCertificates(context.certDir)
+  return buildMemberConfig(context, member, tls, { initialCluster: [`${member.node}=${member.peerUrl}`] })
 }
 
 /** Chooses the name and peer URL. Neither may change after admission, because together they identify the member. */

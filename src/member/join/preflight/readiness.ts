@@ -14,6 +14,7 @@ import { JoinError } from '../../errors.ts'
 import type { TransientCode } from '../../errors.ts'
 import type { MemberConfig } from '../../etcd/config.ts'
 import { checkPeerTls, withPeerClient } from '../../etcd/peers.ts'
+import { AUTO_TLS_HINT } from '../../../status/issuer.ts'
 import { MIN_FREE_BYTES, readFreeSpace } from '../../storage/disk.ts'
 import { REACHABILITY_TIMEOUT_MS } from './reachability.ts'
 
@@ -90,12 +91,17 @@ function needsCertificate ({ peerUrl, peerTls, peerAutoTls }: MemberConfig): boo
 }
 
 function checkCertificateAvailable ({ ca: canIssue, certificateError }: DryRunBody, config: MemberConfig): void {
-  if (!needsCertificate(config)) return
-  if (canIssue === false) {
-    throw new JoinError('CaKeyUnavailable', 'cannot obtain a certificate: the server does not have the etcd CA key. ' +
-      'Join through a server that has it (see docs/security.md), or provide certificates with --cert-dir')
-  }
-  if (certificateError !== undefined) throw new JoinError('CaUnusable', certificateError)
+  const { listenClientUrls, clientTls } = config
+  const needsClientTls = listenClientUrls.some(url => url.startsWith('https:')) && clientTls.cert === undefined
+  if (!needsCertificate(config) && !needsClientTls) return
+  // The server's check of its CA concerns the peer ports.
+  const peerError = needsCertificate(config) ? certificateError : undefined
+  if (peerError !== undefined) throw new JoinError('CaUnusable', peerError)
+  if (canIssue !== false) return
+  const autoTlsHint = needsCertificate(config) ? `. ${AUTO_TLS_HINT}` : ''
+  throw new JoinError('CaKeyUnavailable', 'cannot obtain a certificate: the server does not have the etcd CA key. ' +
+    'Join through a server that has it (see "Using your own CA" in docs/existing-etcd.md), ' +
+    `or provide certificates with --cert-dir${autoTlsHint}`)
 }
 
 async function findDiskBlocker (directory: string, databaseBytes: number): Promise<PreflightBlocker | undefined> {

@@ -3,7 +3,7 @@ import { renderArgs } from '../../etcd/config.ts'
 import { createPeerClient } from '../../etcd/peers.ts'
 import { describeExit, spawnEtcd } from '../../etcd/spawn.ts'
 import type { EtcdExit } from '../../etcd/spawn.ts'
-import { chooseClientUrl } from '../../etcd/urls.ts'
+import { renewClientUrl } from '../../etcd/urls.ts'
 import type { JoinEventListener } from '../../events.ts'
 import type { MemberDir } from '../../state/directory.ts'
 import type { Runner } from './runner.ts'
@@ -21,7 +21,7 @@ export function createChildProcessRunner (
 
     // Another process may have bound the client port since the last run.
     async prepareState (member) {
-      const clientUrl = await chooseClientUrl(member.peerUrl, member.clientUrl)
+      const clientUrl = await renewClientUrl(member.clientUrl)
       if (member.etcd !== undefined && clientUrl !== member.clientUrl) {
         onEvent({ kind: 'client-url-changed', from: member.clientUrl, to: clientUrl })
       }

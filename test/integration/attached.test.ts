@@ -1,0 +1,76 @@
+/** Tests a server and a joiner against real clusters that another tool runs. test/long/attached has the whole table. */
+import { join } from 'node:path'
+import t from 'tap'
+import { createCa, issueCertificate, MEMBER_PROFILE } from '../../src/pki/certificates.ts'
+import { writePair } from '../../src/pki/files.ts'
+import { startCluster, startMember } from '../support/etcd.ts'
+import { freeUrl } from '../support/free-url.ts'
+import { createRawClient } from '../support/raw-client.ts'
+import {
+  createBearerToken, createJoinToken, lockkeeper, MEMBERS_PATH, runJoin, sendRequest, startServer, startVoter,
+  temporaryDirectory
+} from '../support/server.ts'
+import { until } from '../support/until.ts'
+
+t.test('a member joins a cluster with plain peers only if it also requires client certificates', async t => {
+  const pkiDir = await temporaryDirectory(t)
+  const tls = { ca: join(pkiDir, 'ca.crt'), cert: join(pkiDir, 'etcd.crt'), key: join(pkiDir, 'etcd.key') }
+  const ca = await createCa('their-ca')
+  await writePair({ cert: tls.ca, key: join(pkiDir, 'ca.key') }, ca)
+  await writePair(tls, await issueCertificate(ca, { ...MEMBER_PROFILE, names: ['127.0.0.1', 'localhost'] }))
+  const theirs = await startMember(t, { name: 'theirs', tls, peerUrl: await freeUrl('http') })
+  await theirs.ready()
+  const access = [`--etcd-ca=${tls.ca}`, `--etcd-cert=${tls.cert}`, `--etcd-key=${tls.key}`]
+  const flags = [`--etcd-endpoints=${theirs.clientUrl}`, ...access, `--pki-dir=${pkiDir}`]
+  const server = await startServer(t, { flags })
+  const args = ['--name=ours', `--data-dir=${await temporaryDirectory(t)}`, await createJoinToken(server)]
+
+  t.match(await runJoin(...args),
+    { code: 2, errorCode: 'ClientTermsDiffer', stderr: /append: -- --listen-client-urls=https:..127.0.0.1:\d+\n/ })
+  t.equal((await createRawClient(t, theirs.clientUrl, tls).list()).length, 1)
+
+  // The printed port may be 2379, which a concurrent test can take.
+  const clientUrl = await freeUrl('https')
+  await startVoter(t, ...args, '--', `--listen-client-urls=${clientUrl}`)
+  t.equal((await createRawClient(t, clientUrl, tls).list()).length, 2)
+  await t.rejects(sendRequest(`${clientUrl}/version`, { ca: ca.cert }), 'a client without a certificate is rejected')
+})
+
+t.test('endpoints of different clusters block admission, and fail `status` and `doctor`', async t => {
+  const { first, members, endpoints } = await startCluster(t, { size: 3 })
+  const server = await startServer(t, { flags: [`--etcd-endpoints=${endpoints.join()}`] })
+  const token = await createBearerToken(server)
+  const body = { node: 'new', peerAddress: await freeUrl() }
+  await first.kill9()
+  const reinstalled = await startMember(t, {
+    name: first.name, clientUrl: first.clientUrl, extraArgs: ['--initial-cluster-token=other']
+  })
+  await reinstalled.ready()
+
+  const detail = new RegExp(endpoints.map(url => `${url} is in cluster [0-9a-f]+`).join(', '))
+  await server.waitForLog({ reason: 'EndpointsDisagree' }, detail)
+  t.match(await server.request('POST', MEMBERS_PATH, token, body), { status: 503, text: /different clusters/ })
+  for (const command of ['status', 'doctor']) {
+    const { code, stdout } = await lockkeeper(command, '--json', `--data-dir=${server.dataDir}`)
+    t.match({ code, stdout }, { code: 1, stdout: /"code": ?"EndpointsDisagree"/ }, command)
+  }
+  t.equal((await createRawClient(t, reinstalled.clientUrl).list()).length, 1)
+
+  await reinstalled.kill9()
+  await until('the remaining endpoints are used', async () => (await server.request('GET', '/readyz')).status === 200)
+  t.equal((await createRawClient(t, members[1]!.clientUrl).list()).length, 3)
+})
+
+t.test('reports the removal of the only endpoint as a success, and then that no server is left', async t => {
+  const { first, members } = await startCluster(t, { size: 3 })
+  const server = await startServer(t, { flags: [`--etcd-endpoints=${first.clientUrl}`] })
+  t.match(await lockkeeper('member', 'remove', first.name, '--yes', `--data-dir=${server.dataDir}`),
+    { code: 0, stdout: /^removed m1/, stderr: /no longer available/ })
+
+  const status = async () => lockkeeper('status', `--etcd-endpoints=${members[1]!.clientUrl}`)
+  const { stdout } = await until('the server\'s registration has expired', async () => {
+    const result = await status()
+    return result.stdout.includes('Admission: closed; no server') && result
+  })
+  t.match(stdout, /^2 voters/)
+})
