@@ -42,7 +42,10 @@ export function selectRoutedAddresses (
   all: readonly InterfaceAddress[], shared: readonly string[], { sourceAddress, serverAddress }: Route
 ): OwnAddresses {
   const own = selectOwnAddresses(all, shared)
-  const isPrimary = all.some(({ address, isSecondary }) => address === sourceAddress && !isSecondary)
+  const source = all.find(({ address }) => address === sourceAddress)
+  // A route can also start at a virtual /32 address, beside the interface's own.
+  const isPrimary = source !== undefined && !source.isSecondary &&
+    preferSubnets(all.filter(({ device }) => device === source.device)).includes(source)
   // If this host holds the server's virtual address, the route to it may start there.
   const mayBeVirtual = !isPrimary || sourceAddress === serverAddress || shared.includes(sourceAddress)
   if (!isIPv4(sourceAddress) || mayBeVirtual) return own

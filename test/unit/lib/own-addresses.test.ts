@@ -40,12 +40,14 @@ t.test('an address that may be virtual is not this host\'s own', async t => {
 })
 
 t.test('a joiner prefers the network that leads to the server', async t => {
-  const all = toAddresses({ eth0: [OWN, VIRTUAL, 'fd00::5/64', 'fd00::6/128'], wg0: ['100.64.0.2/32'] })
+  const eth0 = [OWN, VIRTUAL, '10.0.1.100/32', 'fd00::5/64', 'fd00::6/128']
+  const all = toAddresses({ eth0, wg0: ['100.64.0.2/32'] })
   const cases: Record<string, [source: string, server: string, shared: string[], expected: string]> = {
     'a private network of /32 addresses': ['100.64.0.2', '100.64.0.1', [], '100.64.0.2'],
     'unless the source is the server\'s address': ['100.64.0.2', '100.64.0.2', [], '10.0.0.5'],
     'or that of the external URL': ['100.64.0.2', '100.64.0.1', ['100.64.0.2'], '10.0.0.5'],
     'or a secondary address': ['10.0.0.50', '10.0.0.1', [], '10.0.0.5'],
+    'or a /32 beside the interface\'s own address': ['10.0.1.100', '10.0.0.1', [], '10.0.0.5'],
     'or an IPv6 address without a subnet': ['fd00::6', 'fd00::1', [], '10.0.0.5']
   }
   for (const [name, [sourceAddress, serverAddress, shared, expected]] of Object.entries(cases)) {
