@@ -7,6 +7,7 @@ import { UsageError } from '../../lib/errors.ts'
 import { formatSize } from '../../lib/size.ts'
 import { MemberUsageError } from '../../member/errors.ts'
 import { loadMemberOptions } from '../../member/etcd/access.ts'
+import { buildMemberConfig } from '../../member/etcd/config.ts'
 import type { ExtraFlags } from '../../member/etcd/config.ts'
 import { isLocalPeerUrl } from '../../member/join/address-change.ts'
 import type { PlanContext } from '../../member/plan/context.ts'
@@ -177,7 +178,7 @@ async function planSteps (request: MemberRequest, host: Host, context: PlanConte
     inputs: [...listMemberInputs(request, host), ...init?.pkiDir === undefined ? [] : [init.pkiDir]],
     steps,
     restartGuard: affectsQuorum ? guardRestart(async () => loadMemberEtcdOptions(host)) : undefined,
-    summarize: async () => summarize(memberDir, bootstrap, isWaitingForPeers())
+    summarize: async () => summarize(host, bootstrap, isWaitingForPeers())
   }
 }
 
@@ -289,13 +290,17 @@ async function planServerIfWanted (
 }
 
 async function summarize (
-  memberDir: MemberDir, bootstrap: BootstrapPlan | undefined, isWaitingForPeers: boolean
+  { memberDir, extraFlags }: Host, bootstrap: BootstrapPlan | undefined, isWaitingForPeers: boolean
 ): Promise<string> {
   if (isWaitingForPeers) return 'The member is running, but serves no clients until enough of its peers have started.'
   const sentences: string[] = []
   const member = await asMemberOwner(memberDir, async () => readMemberFile(memberDir))
   if (isAdmitted(member)) {
-    sentences.push(`${member.node} is a voter in cluster ${member.clusterId}, serving clients at ${member.clientUrl}.`)
+    const config = await asMemberOwner(memberDir, async () => {
+      return buildMemberConfig({ memberDir, extraFlags }, member, undefined)
+    })
+    const clientUrls = config.advertiseClientUrls.join(', ')
+    sentences.push(`${member.node} is a voter in cluster ${member.clusterId}, serving clients at ${clientUrls}.`)
   }
   if (await isInstalled('server')) {
     const { dataDir: serverDir } = SERVICES.server
