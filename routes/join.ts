@@ -3,7 +3,6 @@ import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
 import { Type } from 'typebox'
 import { parsePeerUrl, validateNodeName } from '../src/admission/rules/peer-url.ts'
-import { readyVoters } from '../src/admission/rules/quorum.ts'
 import { mustWait, refuse } from '../src/admission/rules/types.ts'
 import type { JoinRequest, Refusal, Wait } from '../src/admission/rules/types.ts'
 import { encodeBase64, encodeClusterCa } from '../src/api/encoded-ca.ts'
@@ -150,7 +149,7 @@ async function handleDryRun (joiner: JoinRequest, token: TokenInfo, app: Fastify
     ...encodeJoinStatus(joinStatus),
     peerUrls,
     etcd,
-    clientTerms: await cluster.readClientTerms?.(view === undefined ? [] : readyVoters(view)),
+    clientTerms: await cluster.readClientTerms?.(view?.members ?? []),
     standalone: cluster.isStandalone,
     settings: filterSettings(view?.settings ?? {}),
     servers: cluster.serverUrls(),

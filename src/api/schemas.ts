@@ -124,7 +124,8 @@ const ClientTerms = Type.Object({
   requiresCertificate: Type.Boolean(),
   servesV2: Type.Boolean(),
   unobserved: readonlyArray(stringEnum(TERMS), { description: 'The terms that the server cannot observe' }),
-  disputed: readonlyArray(stringEnum(TERMS), { description: 'The terms in which the members differ' })
+  disputed: readonlyArray(stringEnum(TERMS), { description: 'The terms in which the members differ' }),
+  networkUrls: readonlyArray(Text, { description: 'The URLs at which a joiner can confirm that it may connect' })
 }, { description: 'How an attached cluster serves its clients. A term that is in doubt has the more closed value' })
 
 export const DryRunResponse = Type.Object({

@@ -43,7 +43,7 @@ async function checkClientPort (member: ObservedMember): Promise<Finding[]> {
 /** Reports voters of an attached cluster that serve clients on different terms. That may be intended. */
 export async function checkClientTerms ({ node, credentials }: DoctorContext, view: ClusterView): Promise<Finding[]> {
   if (node?.standalone === true || view.isK0s) return []
-  const { disputed } = await observeClientTerms(readyVoters(view), credentials)
+  const { disputed } = await observeClientTerms(view.members, credentials)
   if (disputed.length === 0) return []
   return [warningFinding('ClientTermsDiffer', `The voters differ in ${nameTerms(disputed)}.`,
     'The most open one decides who can reach the data, and a client may be unable to fail over to the others. ' +

@@ -60,10 +60,11 @@ export function deriveClientTerms (members: readonly MemberObservation[]): Obser
 
   const network = mostClosed('network') ?? 'none'
   const hasTls = urls.some(usesTls)
+  const isAllPlain = urls.length > 0 && !hasTls
   const terms: ClientTerms = {
     network,
     // Members rarely advertise their loopback URL. A local process can use the other URL too, so this opens nothing.
-    loopback: mostClosed('loopback') ?? (hasTls ? 'https' : 'http'),
+    loopback: mostClosed('loopback') ?? (isAllPlain ? 'http' : 'https'),
     requiresCertificate: mostClosed('requiresCertificate') ?? true,
     servesV2: mostClosed('servesV2') ?? false
   }

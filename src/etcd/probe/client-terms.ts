@@ -1,5 +1,7 @@
 /** Observes the terms on which the members serve clients. Their flags are often invisible, so this sends requests. */
 import type { ObservedMember } from '../../admission/rules/types.ts'
+import { isPending, primaryPeerUrl } from '../../lib/etcd.ts'
+import { isLoopback, listHosts, replaceHost, urlHost } from '../../lib/net.ts'
 import { READ_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import type { ClientCredentials } from '../../pki/tls.ts'
 import { deriveClientTerms } from '../client-terms.ts'
@@ -21,26 +23,34 @@ interface Observer {
   readonly canVerify: boolean
 }
 
-export type ClientTermsReader = (voters: readonly ObservedMember[]) => Promise<ObservedTerms>
+export interface ClientTermsReport extends ObservedTerms {
+  /** Where the voters may serve other hosts. A server on a member's own host cannot confirm that, but a joiner can. */
+  readonly networkUrls: readonly string[]
+}
+
+export type ClientTermsReader = (members: readonly ObservedMember[]) => Promise<ClientTermsReport>
 
 /** Creates a function like {@link observeClientTerms} that caches its result. */
 export function createClientTermsReader (getCredentials: () => ClientCredentials): ClientTermsReader {
-  let cached: { readonly terms: Promise<ObservedTerms>, readonly expiresAtMs: number } | undefined
-  return async voters => {
+  let cached: { readonly terms: Promise<ClientTermsReport>, readonly expiresAtMs: number } | undefined
+  return async members => {
     if (cached === undefined || performance.now() > cached.expiresAtMs) {
-      cached = { terms: observeClientTerms(voters, getCredentials()), expiresAtMs: performance.now() + CACHE_TTL_MS }
+      cached = { terms: observeClientTerms(members, getCredentials()), expiresAtMs: performance.now() + CACHE_TTL_MS }
     }
     return cached.terms
   }
 }
 
 /**
- * Returns the terms of the given voters. Pass no learners, because a joiner can advertise any URL.
+ * Returns the terms of the voters among `members`. Learners are ignored, because a joiner can advertise any URL.
  * @param credentials those for etcd's client port. No password is sent.
  */
 export async function observeClientTerms (
-  voters: readonly ObservedMember[], { ca, cert, key }: ClientCredentials
-): Promise<ObservedTerms> {
+  members: readonly ObservedMember[], { ca, cert, key }: ClientCredentials
+): Promise<ClientTermsReport> {
+  const allVoters = members.filter(member => !isPending(member))
+  // A voter that is down would only delay the result. If all have missed a probe, they are merely slow.
+  const voters = allVoters.some(({ ready }) => ready) ? allVoters.filter(({ ready }) => ready) : allVoters
   const anonymous = createEtcdHttpClient({ ca })
   const authenticated = createEtcdHttpClient({ ca, cert, key })
   const observer: Observer = {
@@ -49,17 +59,28 @@ export async function observeClientTerms (
     canVerify: ca !== undefined
   }
   try {
-    return deriveClientTerms(await Promise.all(voters.map(async voter => observeMember(observer, voter))))
+    const observations = await Promise.all(voters.map(async voter => observeMember(observer, voter)))
+    return { ...deriveClientTerms(observations), networkUrls: voters.flatMap(listNetworkUrls) }
   } finally {
     anonymous.close()
     authenticated.close()
   }
 }
 
-async function observeMember (observer: Observer, member: ObservedMember): Promise<MemberObservation> {
-  const { localUrl, clientUrls } = member
+function listClientUrls ({ localUrl, clientUrls }: ObservedMember): string[] {
   const known = new Set(localUrl === undefined ? clientUrls : [localUrl, ...clientUrls])
-  const urls = [...known].filter(url => /^https?:/.test(url) && URL.canParse(url)).slice(0, MAX_URLS_PER_MEMBER)
+  return [...known].filter(url => /^https?:/.test(url) && URL.canParse(url)).slice(0, MAX_URLS_PER_MEMBER)
+}
+
+/** Also tries the host of the peer URL, because many members advertise the wildcard address. */
+function listNetworkUrls (voter: ObservedMember): string[] {
+  const advertised = listClientUrls(voter).filter(url => !isLoopback(urlHost(url)))
+  const onPeerHost = listHosts([primaryPeerUrl(voter)]).flatMap(host => advertised.map(url => replaceHost(url, host)))
+  return [...new Set([...advertised, ...onPeerHost])]
+}
+
+async function observeMember (observer: Observer, member: ObservedMember): Promise<MemberObservation> {
+  const urls = listClientUrls(member)
   const [observations, servesV2] = await Promise.all([
     Promise.all(urls.map(async url => observeUrl(observer, url))),
     observeV2(observer, member, urls)

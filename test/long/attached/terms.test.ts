@@ -73,13 +73,26 @@ for (const setup of setups) {
   })
 }
 
+for (const [reach, warnings] of [['loopback', ['ClientTermsDiffer']], ['network', []]] as const) {
+  t.test(`members that advertise the wildcard address, and listen on the ${reach} address`, async t => {
+    const setup: Setup = { clients: 'http', peers: 'http', hasAuth: false, reach }
+    const binary = await findTestEtcd()
+    const serverDir = await startTheirCluster(t, setup, binary, '--advertise-client-urls=http://0.0.0.0:2379')
+    const token = await first.mustRun('token', 'create', `--data-dir=${serverDir}`)
+    const { joiner } = await joinFollowingRemedies(t, await temporaryDirectory(t), token, binary)
+    t.same(joiner.events('warning').map(({ code }) => code), warnings)
+    t.same(await sendRequests(setup, newcomer), await sendRequests(setup, first))
+  })
+}
+
 /** Starts two members and a server, and returns the server's data directory. */
-async function startTheirCluster (t: Test, setup: Setup, binary: string): Promise<string> {
+async function startTheirCluster (t: Test, setup: Setup, binary: string, ...etcdFlags: string[]): Promise<string> {
   const stop = new AbortController()
   const exits: Array<Promise<unknown>> = []
   for (const host of oldHosts) {
     const flags = [...listEtcdFlags(setup, host, oldHosts, pkiDir), `--data-dir=${await temporaryDirectory(t)}`]
-    exits.push(host.exec([binary, ...flags, '--log-outputs=/dev/null'], stop.signal).catch(() => undefined))
+    const command = [binary, ...flags, ...etcdFlags, '--log-outputs=/dev/null']
+    exits.push(host.exec(command, stop.signal).catch(() => undefined))
   }
   t.teardown(async () => {
     stop.abort()

@@ -36,7 +36,7 @@ const cases: Record<string, readonly [MemberObservation[], Partial<ObservedTerms
     [[member(TLS), member(MUTUAL)], { network: 'https', loopback: 'https', disputed: ['requiresCertificate'] }],
   'one member with the v2 API':
     [[{ urls: [OPEN], servesV2: true }, member(OPEN)], { network: 'http', loopback: 'http', disputed: ['servesV2'] }],
-  'no member': [[], { network: 'none', loopback: 'http', unobserved: ['network', 'servesV2'] }]
+  'no member': [[], { network: 'none', loopback: 'https', unobserved: ['network', 'servesV2'] }]
 }
 
 t.test('derives a cluster\'s terms, and takes the more closed side if in doubt', async t => {

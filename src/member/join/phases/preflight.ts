@@ -28,6 +28,7 @@ import type { JoinContext } from '../context.ts'
 import { MAX_BACKOFF_MS, pollServer, throwIfRefused } from '../poll.ts'
 import { decideClientTerms } from '../preflight/client-terms.ts'
 import { checkCompatibility, findInheritanceWarning } from '../preflight/compatibility.ts'
+import { confirmNetworkAccess } from '../preflight/network-access.ts'
 import { findReachablePeerUrl, startChallengeListener } from '../preflight/reachability.ts'
 import type { ChallengeListener } from '../preflight/reachability.ts'
 import { findPreflightBlocker } from '../preflight/readiness.ts'
@@ -75,7 +76,7 @@ export async function awaitPreflight (
       async evaluate (dryRun) {
         if (dryRun.body.verdict === undefined) return { done: false }
         checkCompatibility(dryRun, local.binary.version, extraFlags)
-        const match = matchClientTerms(context, candidate, local.binary, dryRun.body)
+        const match = await matchClientTerms(context, candidate, local.binary, dryRun.body)
         const blocker = await findPreflightBlocker(dryRun, match.config)
         return blocker === undefined ? { done: true, value: { cluster: dryRun.body, match } } : { done: false, blocker }
       }
@@ -94,10 +95,11 @@ export async function awaitPreflight (
  * Adapts a candidate to the terms on which an attached cluster serves clients, as far as the defaults allow.
  * @throws MemberUsageError with the flags that make the terms match
  */
-function matchClientTerms (
-  context: JoinContext, candidate: Candidate, binary: EtcdBinary, { clientTerms, ca: canIssue }: DryRunBody
-): TermsMatch {
-  if (clientTerms === undefined) return { ...candidate, warnings: [] }
+async function matchClientTerms (
+  context: JoinContext, candidate: Candidate, binary: EtcdBinary, { clientTerms: report, ca: canIssue }: DryRunBody
+): Promise<TermsMatch> {
+  if (report === undefined) return { ...candidate, warnings: [] }
+  const clientTerms = await confirmNetworkAccess(report)
   const { peerUrl, clientUrl } = candidate.member
   const servesNetwork = peerUrl.startsWith(`${clientTerms.network}:`)
   const defaultUrl = formatClientUrl(peerUrl, servesNetwork, urlPort(clientUrl))
@@ -142,7 +144,7 @@ export async function runPreflightOnce (context: JoinContext, local: EmptyLocalS
       throw new JoinError('UnexpectedResponse', 'the response to the dry run has no valid verdict. ' +
         'Check that the token\'s server is a Lockkeeper server')
     }
-    const match = matchClientTerms(context, candidate, local.binary, dryRun.body)
+    const match = await matchClientTerms(context, candidate, local.binary, dryRun.body)
     const blocker = await findPreflightBlocker(dryRun, match.config)
     if (blocker !== undefined) throw new JoinError(blocker.reason, blocker.detail)
     const message = dryRun.body.verdict === 'wait' ? describeResponse(dryRun) : undefined

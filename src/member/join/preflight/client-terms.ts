@@ -44,7 +44,9 @@ export function decideClientTerms (observed: ObservedTerms, member: ProspectiveM
     describeTerms(own)
 
   if (undecided.length === 0) {
-    const warnings = listDoubts(observed).map(doubt => `${doubt}. This member serves clients ${describeTerms(own)}`)
+    const outcome = `This member serves clients ${describeTerms(own)}. To change that, pass etcd flags; see ` +
+      '"Terms for clients" in docs/existing-etcd.md'
+    const warnings = listDoubts(observed).map(doubt => `${doubt}. ${outcome}`)
     const hasDoubt = warnings.length > 0
     if (differing.length > 0 && !hasDoubt) warnings.push(`${comparison}, because of its etcd flags`)
     return { kind: 'join', warnings }
@@ -61,7 +63,7 @@ export function decideClientTerms (observed: ObservedTerms, member: ProspectiveM
 
 function listDoubts ({ unobserved, disputed }: ObservedTerms): string[] {
   const doubts: string[] = []
-  if (unobserved.length > 0) doubts.push(`the server cannot observe ${nameTerms(unobserved)}`)
+  if (unobserved.length > 0) doubts.push(`it could not be observed ${nameTerms(unobserved)}`)
   if (disputed.length > 0) doubts.push(`the other members differ in ${nameTerms(disputed)}`)
   return doubts.map(doubt => `${doubt}, so the more closed side was assumed`)
 }

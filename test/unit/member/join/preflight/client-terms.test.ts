@@ -5,6 +5,7 @@ import { buildMemberConfig, parseExtraFlags } from '../../../../../src/member/et
 import { formatClientUrl } from '../../../../../src/member/etcd/urls.ts'
 import { decideClientTerms } from '../../../../../src/member/join/preflight/client-terms.ts'
 import type { TermsDecision } from '../../../../../src/member/join/preflight/client-terms.ts'
+import { confirmNetworkAccess } from '../../../../../src/member/join/preflight/network-access.ts'
 import { MemberDir } from '../../../../../src/member/state/directory.ts'
 
 const MUTUAL: ObservedTerms = {
@@ -70,11 +71,28 @@ t.test('a flag for one term does not decide another', async t => {
 
 t.test('warns if a term was assumed', async t => {
   t.match(decide({ ...MUTUAL, unobserved: ['requiresCertificate'] }, TLS_PEER),
-    { kind: 'join', warnings: [/cannot observe whether clients need a certificate/] })
+    { kind: 'join', warnings: [/not be observed whether clients need a certificate/] })
   t.match(decide({ ...OPEN, network: 'none', disputed: ['network'] }, PLAIN_PEER),
     { kind: 'join', warnings: [/members differ .* only on loopback/] })
 })
 
 t.test('asks for an older etcd if the cluster serves the v2 API', async t => {
   t.match(decide({ ...OPEN, servesV2: true }, PLAIN_PEER, [], { etcd: '3.6.17' }), { message: /3.6.17 has no v2 API/ })
+})
+
+t.test('serves the network without a certificate only if a voter serves the joiner\'s own host', async t => {
+  const cases: Record<string, readonly [ObservedTerms, servedUrl: string, expected: string]> = {
+    'plain HTTP': [OPEN, 'http://m1:2379', 'http'],
+    'plain HTTP that only the server reaches': [OPEN, '', 'none'],
+    'TLS': [TLS, 'https://m1:2379', 'https'],
+    'TLS that only the server reaches': [TLS, '', 'none'],
+    'a response with the other scheme': [OPEN, 'https://m1:2379', 'none'],
+    'mutual TLS behind a firewall': [MUTUAL, '', 'https']
+  }
+  const networkUrls = ['http://m1:2379', 'https://m1:2379']
+  for (const [name, [terms, servedUrl, network]] of Object.entries(cases)) {
+    const unobserved = network === 'none' ? ['network'] : []
+    const confirmed = await confirmNetworkAccess({ ...terms, networkUrls }, async url => url === servedUrl)
+    t.strictSame(confirmed, { ...terms, network, unobserved }, name)
+  }
 })
