@@ -22,7 +22,12 @@ const routes: FastifyPluginAsync = async app => {
     if (view === undefined) return renderUnavailable(describeOutage(views))
     return renderSections(view, app.cluster.policy(), app.reportProtection?.(view))
   })
-  app.get('/page', { config: { roles: ['viewer', 'admin'] }, schema: { hide: true } }, streamSections)
+  app.get('/page', {
+    config: { roles: ['viewer', 'admin'] },
+    schema: { hide: true },
+    // For HEAD, Fastify reads the stream to its end, which never comes.
+    exposeHeadRoute: false
+  }, streamSections)
 }
 
 export default routes

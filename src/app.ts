@@ -32,6 +32,11 @@ const HEADERS_TIMEOUT_MS = 10_000
 const TIMEOUT_CHECK_INTERVAL_MS = 5_000
 /** Exceeds the idle timeout of load balancers. If the server closed a connection first, a request could be lost. */
 const KEEP_ALIVE_TIMEOUT_MS = 75_000
+/**
+ * Closes a connection on which nothing is sent or received, such as one whose client does not read. It outlasts the
+ * longest hold. Node grants it twice if a write is in progress.
+ */
+const INACTIVITY_TIMEOUT_MS = 80_000
 /** Plugins normally load in a second or two, but startup should also succeed on an overloaded host. */
 const PLUGIN_TIMEOUT_MS = 120_000
 const BODY_LIMIT_BYTES = 16 * 1024
@@ -67,6 +72,7 @@ export async function buildApp (services: Services, options: AppOptions): Promis
     pluginTimeout: PLUGIN_TIMEOUT_MS,
     requestTimeout: REQUEST_TIMEOUT_MS,
     keepAliveTimeout: KEEP_ALIVE_TIMEOUT_MS,
+    connectionTimeout: INACTIVITY_TIMEOUT_MS,
     // Requests that arrive during shutdown get a reason and Retry-After instead of Fastify's bare 503.
     return503OnClosing: false,
     routerOptions: { ignoreDuplicateSlashes: true },

@@ -9,7 +9,7 @@ const POLL_INTERVAL_MS = 500
 /** Proxies close idle connections. HAProxy's example configurations do so after 30 s. */
 const KEEP_ALIVE_MS = 10_000
 /** Bounds how long a stream stays open after its token is revoked. */
-const TOKEN_CHECK_INTERVAL_MS = 5_000
+const TOKEN_CHECK_INTERVAL_MS = 2_000
 /** Per token. High enough for a team to share one link to the status page. */
 const MAX_STREAMS = 100
 const RETRY_AFTER_SECONDS = 10
@@ -60,7 +60,7 @@ export function createEventStreamHandler (
       const detail = `token ${id} has reached the limit of ${MAX_STREAMS} open event streams. Close unused streams`
       throw new Problem('TooManyRequests', detail, { retryAfterSeconds: RETRY_AFTER_SECONDS })
     }
-    const stream = Readable.from(generateEvents(getBearerToken(request) ?? ''))
+    const stream = Readable.from(generateEvents(getBearerToken(request) ?? ''), { highWaterMark: 1 })
     streams.set(stream, id)
     stream.once('close', () => streams.delete(stream))
     return reply.type('text/event-stream').send(stream)

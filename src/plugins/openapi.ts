@@ -1,3 +1,4 @@
+import { Readable } from 'node:stream'
 import swagger from '@fastify/swagger'
 import type { FastifySchema, RouteOptions } from 'fastify'
 import fp from 'fastify-plugin'
@@ -30,14 +31,22 @@ const DOCS_PAGE = `<!doctype html>
 
 const DOCS_INIT_SCRIPT = "SwaggerUIBundle({ url: '/openapi.json', dom_id: '#swagger-ui', deepLinking: true })"
 
+/** One TLS record. Node encrypts all that is written to a socket at once, and holds it until the client reads it. */
+const CHUNK_BYTES = 16 * 1024
+
 // Swagger UI is loaded on demand. It takes several megabytes of memory, and most servers never serve it.
 const DOCS_FILES = [
-  ['/docs', 'text/html', () => DOCS_PAGE],
-  ['/docs/', 'text/html', () => DOCS_PAGE],
+  ['/docs', 'text/html', async () => DOCS_PAGE],
+  ['/docs/', 'text/html', async () => DOCS_PAGE],
   ['/docs/swagger-ui.css', 'text/css', async () => (await import('./assets.ts')).SWAGGER_STYLE],
   ['/docs/swagger-ui.js', 'text/javascript', async () => (await import('./assets.ts')).SWAGGER_SCRIPT],
-  ['/docs/start.js', 'text/javascript', () => DOCS_INIT_SCRIPT]
+  ['/docs/start.js', 'text/javascript', async () => DOCS_INIT_SCRIPT]
 ] as const
+
+/** Yields views of a buffer that all responses share. */
+function * splitIntoChunks (content: Buffer): Generator<Buffer> {
+  for (let start = 0; start < content.length; start += CHUNK_BYTES) yield content.subarray(start, start + CHUNK_BYTES)
+}
 
 /** Adds a route's roles to its documentation, with the errors that a route with roles can return. */
 function describeRoles (schema: FastifySchema, { config }: RouteOptions): FastifySchema {
@@ -76,9 +85,14 @@ export default fp(async app => {
   const options = { config: { roles: 'public', rateLimit: PAGE_LIMIT }, schema: { hide: true } } as const
   app.get('/openapi.json', options, async () => app.swagger())
   for (const [path, type, readContent] of DOCS_FILES) {
-    app.get(path, options, async (_request, reply) => reply
-      .header('content-security-policy', DOCS_CSP)
-      .type(`${type}; charset=utf-8`)
-      .send(await readContent()))
+    let loaded: Promise<Buffer> | undefined
+    app.get(path, options, async (_request, reply) => {
+      const content = await (loaded ??= readContent().then(text => Buffer.from(text)))
+      return reply
+        .header('content-security-policy', DOCS_CSP)
+        .header('content-length', content.length)
+        .type(`${type}; charset=utf-8`)
+        .send(Readable.from(splitIntoChunks(content), { objectMode: false, highWaterMark: CHUNK_BYTES }))
+    })
   }
 }, { name: 'openapi' })

@@ -13,10 +13,11 @@ import { idle } from './idle.ts'
 import { largeDatabase } from './large-database.ts'
 import { restart } from './restart.ts'
 import { rollingRestart } from './rolling-restart.ts'
+import { unread } from './unread.ts'
 import { waiting } from './waiting.ts'
 
 const BENCHMARKS: Record<string, Benchmark> = {
-  growth, estimates, 'large-database': largeDatabase, restart, 'rolling-restart': rollingRestart, waiting, idle
+  growth, estimates, 'large-database': largeDatabase, restart, 'rolling-restart': rollingRestart, waiting, unread, idle
 }
 
 const command = new Command('npm run bench --')

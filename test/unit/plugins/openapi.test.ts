@@ -1,5 +1,10 @@
+import { once } from 'node:events'
+import type { ServerResponse } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { connect } from 'node:tls'
 import { Ajv2020 } from 'ajv/dist/2020.js'
 import t from 'tap'
+import { SWAGGER_SCRIPT } from '../../../src/plugins/assets.ts'
 import type { TokenRole } from '../../../src/tokens/store.ts'
 import { createTestApp } from '../../support/app.ts'
 import { WITH_CLUSTER_CA } from '../../support/requests.ts'
@@ -12,7 +17,8 @@ type Content = Readonly<Record<string, { readonly schema: Schema }>>
 interface Operation {
   readonly description?: string
   readonly requestBody?: { readonly content: Content }
-  readonly responses: Readonly<Record<string, { readonly content?: Content }>>
+  readonly parameters?: ReadonlyArray<{ readonly in: string, readonly name: string }>
+  readonly responses: Readonly<Record<string, { readonly content?: Content, readonly headers?: object }>>
 }
 interface Document {
   readonly openapi: string
@@ -75,4 +81,34 @@ t.test('responses to the example requests conform to the OpenAPI document', asyn
   for (const path of ['/v1beta1/admission/pause', '/v1beta1/etcd/members/{id}']) await checkOperation(path, 'delete')
   t.ok(checked.includes('post /v1beta1/etcd/members'))
   t.match((await app.inject({ url: '/docs/' })).headers['content-type'], /text\/html/)
+})
+
+t.test('declares the headers Prefer and Retry-After', async t => {
+  const { app } = await createTestApp(t)
+  const join = (await app.inject({ url: '/openapi.json' })).json<Document>().paths['/v1beta1/etcd/members']?.['post']
+  t.ok(join?.parameters?.some(parameter => parameter.in === 'header' && parameter.name === 'prefer'))
+  t.match(join?.responses['5XX']?.headers, { 'Retry-After': { schema: { type: 'integer' } } })
+})
+
+t.test('writes Swagger UI in small chunks, on a connection that times out', async t => {
+  const { app } = await createTestApp(t)
+  t.equal((await app.inject({ url: '/docs/swagger-ui.js' })).body, SWAGGER_SCRIPT)
+  await app.listen({ port: 0, host: '127.0.0.1' })
+  const { port } = app.server.address() as AddressInfo
+  const client = connect({ host: '127.0.0.1', port, rejectUnauthorized: false }).on('error', () => undefined)
+  t.teardown(() => client.destroy())
+  client.write('GET /docs/swagger-ui.js HTTP/1.1\r\nHost: x\r\n\r\n')
+  const [, response] = await once(app.server, 'request') as [unknown, ServerResponse]
+  const { socket } = response
+  let mostHeldBytes = 0
+  const write = socket!.write.bind(socket) as (...args: unknown[]) => boolean
+  socket!.write = (...args: unknown[]) => {
+    const hasRoom = write(...args)
+    mostHeldBytes = Math.max(mostHeldBytes, socket!.writableLength)
+    return hasRoom
+  }
+  t.ok(socket!.timeout! > 60_000 && socket!.timeout! <= 90_000, 'longer than a hold, and twice is three minutes')
+  client.resume()
+  await once(response, 'finish')
+  t.ok(mostHeldBytes > 0 && mostHeldBytes < 128_000, `at most ${mostHeldBytes} bytes were held`)
 })

@@ -65,3 +65,14 @@ t.test('redacts tokens in the request path, including on unknown routes', async 
   t.notMatch(output, /0123456789abcdef/)
   t.notOk(output.includes(joinToken.slice(4, 24)))
 })
+
+t.test('callers without a token cannot fill the log, or keep a joiner out of it', async t => {
+  const { app, authorize, log } = await createTestApp(t)
+  const url = `/${'"'.repeat(5_000)}`
+  for (let index = 0; index < 200; index++) await app.inject({ url, remoteAddress: `10.0.0.${index}` })
+  await app.inject(buildJoinRequest('n', await authorize()))
+  const lines = log.filter(line => (JSON.parse(line) as { level: number }).level >= 30)
+  t.equal(lines.filter(line => line.includes('"status":404')).length, 120)
+  t.ok(lines.every(line => line.length < 3_000))
+  t.match(lines.slice(120).join(''), /request-log-limited.*"status":200/s)
+})

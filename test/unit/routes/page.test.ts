@@ -38,3 +38,9 @@ t.test('limits each token to 100 event streams', async t => {
   t.match(await open(token), { statusCode: 429, headers: { 'retry-after': '10' } })
   t.match(await open(other), { statusCode: 200 })
 })
+
+t.test('HEAD opens no event stream', async t => {
+  const { app, authorize } = await createTestApp(t)
+  t.match(await app.inject({ method: 'HEAD', url: '/page', headers: await authorize({ role: 'viewer' }) }),
+    { statusCode: 405 })
+})
