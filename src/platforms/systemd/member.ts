@@ -118,14 +118,14 @@ export async function planMemberInstall (given: MemberRequest, context: PlanCont
 async function prepareRejoin (
   request: MemberRequest, memberDir: MemberDir, context: PlanContext
 ): Promise<MemberRequest> {
-  const { token, extraFlags } = request
+  const { token, extraFlags, flags: { name } } = request
   if (token === undefined) {
     throw new MemberUsageError('TokenMissing', '--rejoin requires a token. Run `lockkeeper token create` on a node')
   }
   const member = await asMemberOwner(memberDir, async () => readMemberFile(memberDir))
   const hasData = await asMemberOwner(memberDir, async () => hasWal(memberDir.findEtcdDir()))
   if (member === undefined && !hasData) return request
-  if (member !== undefined) await checkCanRejoin(memberDir, member, extraFlags, token, context)
+  if (member !== undefined) await checkCanRejoin(memberDir, member, { name, extraFlags, token }, context)
   const moveAside = await asMemberOwner(memberDir, async () => readMoveAsideId(memberDir))
   // Without a state file the member's health is unknown, so it must be stopped, as for --move-aside.
   return { ...request, rejoin: member !== undefined, moveAside }

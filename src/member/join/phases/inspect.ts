@@ -1,4 +1,5 @@
 /** The inspect phase: reads the member directory, decides how to proceed, and selects an etcd binary. */
+import { ApiConnectionError } from '../../api/client.ts'
 import { MemberUsageError } from '../../errors.ts'
 import { selectBinary } from '../../etcd/binary.ts'
 import type { EtcdBinary } from '../../etcd/binary.ts'
@@ -18,6 +19,7 @@ import { isLocalPeerUrl } from '../address-change.ts'
 import type { JoinContext } from '../context.ts'
 import { decideNextStep } from '../decide.ts'
 import type { NextStep } from '../decide.ts'
+import { dryRunReplacement } from '../replacement.ts'
 
 export type LocalState = Exclude<NextStep, { kind: 'refuse' }> & {
   /** The state file of the previous run or attempt. */
@@ -71,12 +73,20 @@ export async function inspectEmptyMemberDir ({ memberDir, etcdBinary }: JoinCont
  * Moves the existing member's data aside if `--move-aside` names that member. A service can safely pass the option on
  * every start, because the replacement member has a different ID.
  * @throws MemberUsageError if the member is still running
+ * @throws RefusedError if the server refuses the token
  */
 export async function applyMoveAside (context: JoinContext): Promise<void> {
   const { memberDir, moveAside } = context
   if (moveAside === undefined || moveAside !== await readMoveAsideId(memberDir)) return
-  await context.token() // If there is no token, fail before changing anything.
+  const token = await context.token() // If there is no token, fail before changing anything.
+  const member = await readMemberFile(memberDir)
+  // A server that does not respond has refused nothing, and the join waits for it.
+  if (member !== undefined) await dryRunReplacement(context, member, token).catch(ignoreConnectionError)
   await moveMemberAside(context)
+}
+
+function ignoreConnectionError (error: unknown): void {
+  if (!(error instanceof ApiConnectionError)) throw error
 }
 
 /**

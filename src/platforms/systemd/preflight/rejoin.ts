@@ -1,12 +1,12 @@
 /** The checks of `install member --rejoin`, which replaces this host's member with a new one. */
 import { systemClock } from '../../../lib/clock.ts'
-import { describeResponse, postDryRun } from '../../../member/api/client.ts'
+import { describeResponse } from '../../../member/api/client.ts'
 import { JoinError, MemberUsageError } from '../../../member/errors.ts'
 import type { ExtraFlags } from '../../../member/etcd/config.ts'
 import { checkVoter } from '../../../member/etcd/local-status.ts'
 import { assessFence, observeStopped, pollPeers } from '../../../member/fencing/fence.ts'
-import { throwIfRefused } from '../../../member/join/poll.ts'
 import { findRemovalEvidence } from '../../../member/join/removal.ts'
+import { dryRunReplacement } from '../../../member/join/replacement.ts'
 import type { PlanContext } from '../../../member/plan/context.ts'
 import type { MemberDir } from '../../../member/state/directory.ts'
 import { asMemberOwner, isAdmitted } from '../../../member/state/member-file.ts'
@@ -20,18 +20,28 @@ import { findDirInUse } from './running.ts'
 const HEALTH_CHECK_TIMEOUTS_MS = [1_000, 1_000, 8_000]
 const HEALTH_CHECK_INTERVAL_MS = 1_000
 
+interface RejoinRequest {
+  /** The value of --name. */
+  readonly name?: string | undefined
+  readonly extraFlags: ExtraFlags
+  readonly token: JoinToken
+}
+
 /**
  * Checks that the token's cluster can admit a replacement, and that the local member is of no use to its own cluster.
  * @throws MemberUsageError with the code `MemberHealthy`
  * @throws LockkeeperError if the token is refused, or its cluster is unavailable
  */
 export async function checkCanRejoin (
-  memberDir: MemberDir, member: MemberFile, extraFlags: ExtraFlags, token: JoinToken, { signal }: PlanContext
+  memberDir: MemberDir,
+  member: MemberFile,
+  { name, extraFlags, token }: RejoinRequest,
+  { signal }: PlanContext
 ): Promise<void> {
+  const { node, clusterId = 'unknown' } = member
+  const platform = systemdPlatform(memberDir)
   // Without quorum there is no cluster to rejoin, and this member's data may be needed to restore one.
-  const { node, peerUrl: peerAddress, memberId: dataLost, secret: memberSecret, clusterId = 'unknown' } = member
-  const dryRun = await postDryRun(token, { node, peerAddress, dataLost, memberSecret }, signal)
-  if (dryRun.status === 401) throwIfRefused(dryRun)
+  const dryRun = await dryRunReplacement({ platform, name, signal }, member, token)
   // Neither a proxy's page nor a rate limit says anything about the cluster.
   const isFromJoinApi = dryRun.body.verdict !== undefined || dryRun.problem.reason !== undefined
   if (!isFromJoinApi || dryRun.status === 429 || dryRun.status >= 500) {
@@ -42,7 +52,6 @@ export async function checkCanRejoin (
   if (await asMemberOwner(memberDir, async () => isSuperseded(memberDir, member, token))) return
   // A removed member looks healthy until it has applied its removal.
   if (await asMemberOwner(memberDir, async () => hasVerifiedRemoval(memberDir, member))) return
-  const platform = systemdPlatform(memberDir)
   for (const timeoutMs of HEALTH_CHECK_TIMEOUTS_MS) {
     if (await findDirInUse(memberDir) === undefined) return
     const voter = await asMemberOwner(memberDir, async () => checkVoter(platform, extraFlags, timeoutMs))

@@ -20,7 +20,18 @@ t.test('a rejoin without a verdict is refused, because the cluster may have no q
   const context = { signal: new AbortController().signal, onEvent: () => undefined }
   for (const response of [LIMITED, [200, '<html>maintenance</html>'], [404, 'no such page']] as const) {
     const { token } = await startStubServer(t, [response])
-    const check = checkCanRejoin(memberDir, member, parseExtraFlags([]), token, context)
+    const check = checkCanRejoin(memberDir, member, { extraFlags: parseExtraFlags([]), token }, context)
     await t.rejects(check, { code: 'ServerUnavailable' }, JSON.stringify(response))
+  }
+})
+
+t.test('a rejoin is refused before any data is moved if the server refuses the token', async t => {
+  const memberDir = new MemberDir(t.testdir())
+  const member = { phase: 'intended', node: 'm2', peerUrl: 'https://m2:2380' } as MemberFile
+  const context = { signal: new AbortController().signal, onEvent: () => undefined }
+  for (const reason of ['TokenExhausted', 'WrongNode', 'WrongRole']) {
+    const { token } = await startStubServer(t, [[403, { reason }]])
+    const check = checkCanRejoin(memberDir, member, { extraFlags: parseExtraFlags([]), token }, context)
+    await t.rejects(check, { code: reason })
   }
 })
