@@ -36,8 +36,9 @@ const routes: FastifyPluginAsyncTypebox = async app => {
     await app.confirmCluster?.()
     const ca = await app.pki.readClusterCa()
     if (ca === undefined) {
-      throw new Problem('NotFound', 'this server has no cluster CA. ' +
-        'Start it with a --pki-dir that contains ca.crt, ca.key, sa.key and sa.pub')
+      throw new Problem('CaFilesUnavailable', 'this server has no cluster CA. ' +
+        'It needs a --pki-dir that contains ca.crt, ca.key, sa.key and sa.pub',
+      { retryAfterSeconds: RETRY_AFTER_SECONDS })
     }
     return encodeClusterCa(ca)
   })

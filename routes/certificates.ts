@@ -25,7 +25,7 @@ const routes: FastifyPluginAsyncTypebox = async app => {
     }
   }, async (request): Promise<CertificateResponse> => {
     const ca = await readEtcdCa()
-    if (ca === undefined) throw new Problem('NotFound', 'this server does not have the etcd CA key')
+    if (ca === undefined) throw new Problem('CaFilesUnavailable', 'this server does not have the etcd CA key')
     const csr = await parseCsr(request.body.request)
     if (!csr.ok) throw new Problem('BadRequest', `invalid certificate request: ${csr.message}`)
 

@@ -2,7 +2,9 @@
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import { retryAfterSeconds } from '../src/admission/rules/estimate.ts'
 import type { ClusterView, ObservedMember } from '../src/admission/rules/types.ts'
-import { MemberParams, MembershipStatus, MemberSummary, NoContent, RemovalQuery } from '../src/api/schemas.ts'
+import {
+  HoldHeaders, MemberParams, MembershipStatus, MemberSummary, NoContent, RemovalQuery
+} from '../src/api/schemas.ts'
 import { hexId, isPending, memberIdFromHex } from '../src/lib/etcd.ts'
 import { requireToken } from '../src/plugins/auth.ts'
 import { Problem, requireView } from '../src/plugins/problems.ts'
@@ -31,6 +33,7 @@ const routes: FastifyPluginAsyncTypebox = async app => {
       summary: 'Remove a member, provided that quorum is preserved',
       params: MemberParams,
       querystring: RemovalQuery,
+      headers: HoldHeaders,
       response: { 204: NoContent }
     }
   }, async (request, reply) => {

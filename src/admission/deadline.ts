@@ -3,10 +3,12 @@ import { startTimer } from '../lib/clock.ts'
 import type { Clock, Timer } from '../lib/clock.ts'
 
 /**
- * A request gets its response at most this long after its hold expires, even if a call to etcd hangs. k0s times out
- * after 10 s, and the default hold is 8 s.
+ * A held request gets its response at most this long after its hold expires, even if a call to etcd hangs. k0s times
+ * out after 10 s, and the default hold is 8 s.
  */
 const RESPONSE_GRACE_MS = 1_000
+/** Even without a hold, one admission must fit. It waits up to 1.8 s for a peer port that drops packets. */
+const MIN_RESPONSE_TIMEOUT_MS = 5_000
 
 /** Why a request ended before it had an outcome. */
 export type Interruption = { readonly kind: 'timeout' } | { readonly kind: 'disconnected' }
@@ -26,7 +28,7 @@ export class RequestDeadline {
 
   constructor (clock: Clock, holdMs: number) {
     this.#holdTimer = startTimer(clock, holdMs)
-    this.#responseTimer = startTimer(clock, holdMs + RESPONSE_GRACE_MS)
+    this.#responseTimer = startTimer(clock, Math.max(MIN_RESPONSE_TIMEOUT_MS, holdMs + RESPONSE_GRACE_MS))
     this.#isHoldExpired = holdMs <= 0
     this.holdExpired = this.#holdTimer.ended.then(() => { this.#isHoldExpired = true })
   }

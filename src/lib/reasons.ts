@@ -309,9 +309,10 @@ export const REASONS = {
   CaFilesUnavailable: {
     status: 503,
     title: 'The CA files cannot be read',
-    meaning: 'The server\'s file system did not respond in time.',
+    meaning: 'A CA file on this server is missing or unusable, or its file system did not respond in time. Another ' +
+      'server may have the files.',
     retryAfter: 5,
-    remediation: 'If this persists, check the disk or network mount that holds the server\'s CA files.'
+    remediation: 'If this persists, read the server\'s log, and check its `--pki-dir` and the disk that holds it.'
   },
   TokenStoreUnavailable: {
     status: 503,

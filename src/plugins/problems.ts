@@ -28,6 +28,8 @@ export interface ProblemFields {
   /** Further members of the JSON body (RFC 9457, section 3.2). */
   readonly extensions?: object
   readonly headers?: Readonly<Record<string, string>>
+  /** Replaces the detail in the log. It may name the server's files. */
+  readonly loggedDetail?: string
 }
 
 /**
@@ -66,6 +68,12 @@ const CLIENT_ERRORS: ReadonlyMap<number, ReasonCode> = new Map([
 function toProblem (error: FastifyError | Problem): Problem {
   if (error instanceof Problem) return error
   if (error.code === 'CaFilesUnavailable') return new Problem(error.code, error.message)
+  if (error.code === 'PkiUnusable') {
+    const detail = 'a CA file on this server is missing or unusable. Its log names the file'
+    return new Problem('CaFilesUnavailable', detail, { loggedDetail: error.message })
+  }
+  const unknownField = error.validation?.[0]?.params['additionalProperty']
+  if (typeof unknownField === 'string') return new Problem('BadRequest', `unknown field: ${unknownField}`)
   const reason = CLIENT_ERRORS.get(error.statusCode ?? 500)
   if (reason !== undefined) return new Problem(reason, error.message)
   return new Problem('InternalError', 'internal error. Search the server log for this request ID')

@@ -27,7 +27,8 @@ const FAILOVER_CONNECT_TIMEOUT_MS = 2_500
 const KEEPALIVE_DELAY_MS = 2_000
 /** These reasons may apply to one server only, for example because its member is down or partitioned. */
 const SERVER_SPECIFIC_REASONS = [
-  'EtcdUnreachable', 'NoQuorum', 'QuorumUnknown', 'TokenStoreUnavailable', 'CaFilesUnavailable', 'ClusterUnconfirmed'
+  'EtcdUnreachable', 'NoQuorum', 'QuorumUnknown', 'TokenStoreUnavailable', 'CaFilesUnavailable', 'ClusterUnconfirmed',
+  'EtcdPermissionDenied', 'EndpointsDisagree', 'InternalError'
 ]
 const MAX_DETAIL_LENGTH = 500
 /**

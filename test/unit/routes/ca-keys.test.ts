@@ -3,6 +3,7 @@ import t from 'tap'
 import { updateRecord } from '../../../src/admission/state/records.ts'
 import { memberIdFromHex } from '../../../src/lib/etcd.ts'
 import { createCa } from '../../../src/pki/certificates.ts'
+import { PkiError } from '../../../src/pki/files.ts'
 import { hashSecret } from '../../../src/tokens/token.ts'
 import { createTestApp } from '../../support/app.ts'
 import {
@@ -140,4 +141,17 @@ t.test('withholds the CA keys if the token is revoked during the request', async
   duringRequest = async () => tokens.revoke(splitToken(withKeys).id)
   const { ca, clusterCa } = await sendJoin(app, 'a', withKeys, proof)
   t.strictSame([ca.key, clusterCa], [null, undefined])
+})
+
+t.test('a missing CA file yields 503 with Retry-After, and only the log names the file', async t => {
+  const readEtcdCa = async (): Promise<never> => { throw new PkiError('/pki/etcd/ca.key is missing') }
+  const { app, authorize, cluster, log } = await createTestApp(t, { readEtcdCa })
+  const headers = await authorize({ caKeys: true })
+  const unavailable = { statusCode: 503, headers: { 'retry-after': /^\d+$/ }, body: /CaFilesUnavailable/ }
+  const response = await app.inject(buildJoinRequest('a', headers))
+  t.match(response, unavailable)
+  t.notMatch(response.body, '/pki/')
+  t.match(log.join(''), '/pki/etcd/ca.key is missing')
+  t.same(cluster.changes, [])
+  t.match(await app.inject({ url: '/v1beta1/ca', headers }), unavailable, 'likewise without a cluster CA')
 })
