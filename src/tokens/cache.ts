@@ -1,5 +1,6 @@
 /**
- * An in-memory token cache, kept current by a watch, so that valid tokens cause no etcd requests.
+ * An in-memory token cache, so that valid tokens cause one read every few seconds, however many requests they make.
+ * A watch reports changes sooner.
  *
  * A cache miss triggers a coalesced, rate-limited read, because the token may have just been created. A wrong secret is
  * treated as a miss too; otherwise response times would reveal which token IDs exist.
@@ -8,7 +9,7 @@ import type { Decoder } from '../admission/state/codec.ts'
 import type { Clock } from '../lib/clock.ts'
 import { ok } from '../lib/etcd.ts'
 import type { EtcdFailure, EtcdResult, Store } from '../lib/etcd.ts'
-import { PROBE_TIMEOUT_MS } from '../lib/timeouts.ts'
+import { CACHE_TRUST_MS, PROBE_TIMEOUT_MS } from '../lib/timeouts.ts'
 import { coalesceReads } from './coalesce.ts'
 import { decodeToken, TOKENS_PREFIX } from './record.ts'
 import type { StoredToken, TokenRecord } from './record.ts'
@@ -48,25 +49,26 @@ export function createTokenCache (store: Store, clock: Clock, decode: Decoder): 
   let tokens: ReadonlyMap<string, StoredToken> = new Map()
   let readAtMs = -Infinity
   let isWatching = false
-  /** True while the watch is connected and the cache reflects every event received. */
-  let isUpToDate = false
+  /** When the last linearizable read was sent, unless the watch has since reported a change or been lost. */
+  let confirmedAtMs = -Infinity
   let generation = 0
   let degradedUntilMs = -Infinity
   let isEtcdUnreachable = false
 
+  const isUpToDate = (): boolean => clock.now() - confirmedAtMs < CACHE_TRUST_MS
   const refresh = coalesceReads(read, MIN_READ_INTERVAL_MS, clock, closed.signal)
 
   const unsubscribe = store.onChange(change => {
     if (change.kind === 'keys' && !change.keys.some(key => key.startsWith(TOKENS_PREFIX))) return
     isWatching = change.kind !== 'lost'
-    isUpToDate = false
+    confirmedAtMs = -Infinity
     generation++
     if (isWatching) void resync()
   })
 
   async function resync (): Promise<void> {
     const startGeneration = generation
-    while (!closed.signal.aborted && startGeneration === generation && !isUpToDate) {
+    while (!closed.signal.aborted && startGeneration === generation && !isUpToDate()) {
       const result = await refresh()
       if (!result.ok || result.value === 'serializable') await clock.sleep(RETRY_DELAY_MS, closed.signal)
     }
@@ -74,6 +76,7 @@ export function createTokenCache (store: Store, clock: Clock, decode: Decoder): 
 
   async function read (): Promise<EtcdResult<Consistency>> {
     const startGeneration = generation
+    const sentAtMs = clock.now()
     const range = { op: 'range', prefix: TOKENS_PREFIX } as const
     const linearizable = await store.txn({ compare: [], success: [range] }, { timeoutMs: REFRESH_TIMEOUT_MS })
     const response = linearizable.ok ? linearizable : await store.readLocal([range], { timeoutMs: PROBE_TIMEOUT_MS })
@@ -83,7 +86,7 @@ export function createTokenCache (store: Store, clock: Clock, decode: Decoder): 
       readAtMs = clock.now()
     }
     if (linearizable.ok) {
-      if (startGeneration === generation && isWatching) isUpToDate = true
+      if (startGeneration === generation && isWatching) confirmedAtMs = sentAtMs
       return ok('linearizable')
     }
     degradedUntilMs = clock.now() + DEGRADED_TTL_MS
@@ -94,12 +97,12 @@ export function createTokenCache (store: Store, clock: Clock, decode: Decoder): 
     const token = tokens.get(id)
     if (token === undefined || !matches(token.record)) return undefined
     const needsFreshRead = token.record.role === 'controller' || clock.now() - readAtMs > MAX_STALENESS_MS
-    return !isUpToDate && isEtcdUnreachable && needsFreshRead ? undefined : token
+    return !isUpToDate() && isEtcdUnreachable && needsFreshRead ? undefined : token
   }
 
   return {
     async lookUp (id, matches) {
-      const cached = isUpToDate || clock.now() < degradedUntilMs ? find(id, matches) : undefined
+      const cached = isUpToDate() || clock.now() < degradedUntilMs ? find(id, matches) : undefined
       if (cached !== undefined) return { kind: 'found', token: cached }
       const result = await refresh()
       const token = find(id, matches)

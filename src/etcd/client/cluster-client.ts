@@ -136,7 +136,7 @@ async function readHedged<T> (
       }
       inFlight++
       if (untried.length > 0) cancelHedge = clock.after(HEDGE_DELAY_MS, startNext)
-      void read(endpoint, { timeoutMs: remainingMs, signal }).then(result => {
+      void read(endpoint, { ...options, timeoutMs: remainingMs, signal }).then(result => {
         inFlight--
         if (result.ok) {
           onSuccess(endpoint)

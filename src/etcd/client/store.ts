@@ -2,7 +2,7 @@
 import type { Clock } from '../../lib/clock.ts'
 import { errorMessage } from '../../lib/errors.ts'
 import { fail, ok } from '../../lib/etcd.ts'
-import type { CallOptions, EtcdResult, ReadOp, Store, WatchEvent } from '../../lib/etcd.ts'
+import type { CallOptions, EtcdResult, ReadOp, Store, Txn, WatchEvent } from '../../lib/etcd.ts'
 import type { ClusterClient } from './cluster-client.ts'
 import type { Endpoint } from './endpoint.ts'
 import { decodeTxn, encodeTxn } from './txn-codec.ts'
@@ -22,7 +22,11 @@ export function createStore (client: ClusterClient, clock: Clock): Store & { clo
 
   return {
     async txn (txn, options) {
-      const result = await client.unary('KV.Txn', encodeTxn(txn), options)
+      const request = encodeTxn(txn)
+      // Only a read may go to a second endpoint while the first, whose disk may hang, has yet to respond.
+      const result = isReadOnly(txn)
+        ? await client.read(async (endpoint, attempt) => endpoint.unary('KV.Txn', request, attempt), options)
+        : await client.unary('KV.Txn', request, options)
       return result.ok ? ok(decodeTxn(result.value)) : result
     },
     async readLocal (reads: readonly ReadOp[], options: CallOptions) {
@@ -56,6 +60,10 @@ export function createStore (client: ClusterClient, clock: Clock): Store & { clo
       watch.stop()
     }
   }
+}
+
+function isReadOnly ({ success, failure = [] }: Txn): boolean {
+  return [...success, ...failure].every(({ op }) => op === 'get' || op === 'range')
 }
 
 /**

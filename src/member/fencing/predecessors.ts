@@ -3,6 +3,7 @@ import type { FastifyBaseLogger } from 'fastify'
 import type { Clock } from '../../lib/clock.ts'
 import type { Store } from '../../lib/etcd.ts'
 import { replaceHost, urlHost } from '../../lib/net.ts'
+import { CACHE_TRUST_MS } from '../../lib/timeouts.ts'
 import { readFileIfExists } from '../../pki/files.ts'
 import type { FenceNotice } from '../api/fence-schemas.ts'
 import type { MemberDir } from '../state/directory.ts'
@@ -43,7 +44,8 @@ export class Predecessors {
   readonly #options: PredecessorOptions
   readonly #deps: PredecessorDeps
   #state: FenceState = NO_FENCES
-  #isStateStale = true
+  /** When the state was read, unless it may have changed since. */
+  #readAtMs = -Infinity
   /** The time of the next attempt, by notice and server. */
   readonly #nextDeliveryAtMs = new Map<string, number>()
   /** The clusters that were serving at the previous check. */
@@ -54,7 +56,7 @@ export class Predecessors {
     this.#deps = deps
     deps.store.onChange(event => {
       const mayHaveChanged = event.kind !== 'keys' || event.keys.some(isFenceKey)
-      if (mayHaveChanged) this.#isStateStale = true
+      if (mayHaveChanged) this.#readAtMs = -Infinity
     })
   }
 
@@ -135,13 +137,14 @@ export class Predecessors {
 
   /** Reads the records and conflicts from etcd if they may have changed. Without etcd, uses this host's copy. */
   async #refreshState (): Promise<void> {
-    if (!this.#isStateStale) return
+    const nowMs = this.#deps.clock.now()
+    if (nowMs - this.#readAtMs < CACHE_TRUST_MS) return
     const { memberDir, member, onConflicts } = this.#options
-    // Clear the flag first, so that a change during the read sets it again.
-    this.#isStateStale = false
+    // Set this first, so that a change during the read resets it.
+    this.#readAtMs = nowMs
     const state = await syncFenceState(memberDir, member, this.#deps.store).catch(() => undefined)
     if (state === undefined) {
-      this.#isStateStale = true
+      this.#readAtMs = -Infinity
       this.#state = { ...this.#state, records: await readSavedRecords(memberDir, member) }
     } else {
       this.#state = state

@@ -1,0 +1,29 @@
+import t from 'tap'
+import { createClusterClient } from '../../../../src/etcd/client/cluster-client.ts'
+import type { Endpoint } from '../../../../src/etcd/client/endpoint.ts'
+import { createStore } from '../../../../src/etcd/client/store.ts'
+import { fail, ok } from '../../../../src/lib/etcd.ts'
+import type { CallOptions, Op } from '../../../../src/lib/etcd.ts'
+import { advanceUntilSettled, createVirtualClock } from '../../../support/virtual-clock.ts'
+
+/** Reports whether a transaction succeeds although the first of two endpoints hangs. */
+async function survivesHungEndpoint (op: Op): Promise<boolean> {
+  const clock = createVirtualClock()
+  const endpoints = [true, false].map(isHung => ({
+    stream: async () => fail('never-sent', ''),
+    async unary (call: string, _request: unknown, { timeoutMs }: CallOptions) {
+      if (!isHung || call !== 'KV.Txn') return ok({ header: { revision: '1' }, succeeded: true, responses: [] })
+      await clock.sleep(timeoutMs)
+      return fail('ambiguous', 'no response')
+    }
+  }))
+  const store = createStore(createClusterClient(endpoints as unknown as Endpoint[], clock), clock)
+  const result = await advanceUntilSettled(clock, store.txn({ compare: [], success: [op] }, { timeoutMs: 1_500 }))
+  store.close()
+  return result.ok
+}
+
+t.test('a read goes to the next endpoint while the first hangs, but a write does not', async t => {
+  t.ok(await survivesHungEndpoint({ op: 'range', prefix: 'tokens/' }))
+  t.notOk(await survivesHungEndpoint({ op: 'delete', key: 'lock' }))
+})
