@@ -6,7 +6,7 @@ import { parsePeerUrl, validateNodeName } from '../src/admission/rules/peer-url.
 import { mustWait, refuse } from '../src/admission/rules/types.ts'
 import type { JoinRequest, Refusal, Wait } from '../src/admission/rules/types.ts'
 import { encodeBase64, encodeClusterCa } from '../src/api/encoded-ca.ts'
-import { DryRunResponse, JoinQuery, JoinRequestBody, JoinResponse } from '../src/api/schemas.ts'
+import { DryRunResponse, HoldHeaders, JoinQuery, JoinRequestBody, JoinResponse } from '../src/api/schemas.ts'
 import { filterSettings } from '../src/config/settings.ts'
 import { hexId, memberId, memberIdFromHex } from '../src/lib/etcd.ts'
 import { urlHost } from '../src/lib/net.ts'
@@ -30,6 +30,7 @@ const routes: FastifyPluginAsyncTypebox = async app => {
       summary: 'Join the cluster',
       body: JoinRequestBody,
       querystring: JoinQuery,
+      headers: HoldHeaders,
       response: { 200: Type.Union([JoinResponse, DryRunResponse]) }
     },
     // Fastify rejects a malformed Content-Type before it selects a parser.
@@ -63,7 +64,7 @@ async function handleJoin (
       // Read the files before adding the member. k0s reads them afterward, and orphans the member if the read fails.
       return readCas(app.pki, joiner, token)
     },
-    redeemToken: async isDryRun => redeemToken(app.tokens, joiner, token, isDryRun)
+    confirmToken: async () => confirmToken(app.tokens, token)
   })
   switch (result.kind) {
     case 'disconnected':
@@ -94,13 +95,11 @@ async function handleJoin (
   }
 }
 
-async function redeemToken (
-  tokens: TokenStore, joiner: JoinRequest, token: TokenInfo, isDryRun: boolean
-): Promise<Wait | Refusal | undefined> {
-  const redemption = await tokens.redeem(token.id, joiner, isDryRun)
-  if (redemption.kind === 'redeemed') return undefined
-  if (redemption.kind === 'unavailable') return mustWait('TokenStoreUnavailable', redemption.message)
-  return refuse('TokenExhausted', `token ${token.id} has reached its use limit, has expired, or was revoked`)
+async function confirmToken (tokens: TokenStore, { id }: TokenInfo): Promise<Wait | Refusal | undefined> {
+  const confirmation = await tokens.confirm(id)
+  if (confirmation.kind === 'valid') return undefined
+  if (confirmation.kind === 'unavailable') return mustWait('TokenStoreUnavailable', confirmation.message)
+  return refuse('TokenExhausted', `token ${id} has expired, or was revoked`)
 }
 
 /** The CAs for a joiner, with their keys. Each is undefined if the server lacks it, or the joiner does not need it. */

@@ -22,7 +22,8 @@ const routes: FastifyPluginAsyncTypebox = async app => {
       throw new Problem('NoCaKeys', `token ${id} does not grant access to the CA keys. ` +
         'Use a token created with `lockkeeper token create --role admin --with-ca-keys`')
     }
-    const created = await tokens.create({ ...spec, caKeys })
+    const created = await tokens.create(caKeys ? { ...spec, caKeys } : spec)
+    if (!created.ok && created.isUnsupported === true) throw new Problem('BadRequest', created.message)
     if (!created.ok) throw storeUnavailable(created.message)
     return reply.status(201).send({
       ...created.info,

@@ -2,8 +2,9 @@
  * Admits one joiner: acquires the join lock, reevaluates the request, adds a learner and writes its join record.
  * See "Admitting a joiner" in docs/protocol.md.
  */
-import { hexId, isOutcomeUnknown, isStarted } from '../lib/etcd.ts'
+import { hexId, isOutcomeUnknown, isPending, isStarted } from '../lib/etcd.ts'
 import type { EtcdFailure, MemberId } from '../lib/etcd.ts'
+import { WRITE_TIMEOUT_MS } from '../lib/timeouts.ts'
 import type { AdmissionContext, RequestContext } from './context.ts'
 import { failureToWait, LOCK_LOST, REQUEST_CANCELED, verdictToBlocker } from './failures.ts'
 import { checkJoinerAddress } from './reachability.ts'
@@ -68,6 +69,7 @@ export async function admit (context: AdmissionContext, joiner: RequestContext):
     throw error
   })
   if (result.kind !== 'added') {
+    await forgetPendingOwner({ context, joiner, lock })
     await lock.release()
     return result
   }
@@ -77,9 +79,21 @@ export async function admit (context: AdmissionContext, joiner: RequestContext):
   return { kind: 'admitted', join: { lock, memberId, node, peerUrl, admittedAtMs } }
 }
 
+/**
+ * Deletes the pending owner if the joiner surely has no member. It would otherwise own any member that an operator
+ * later adds at its peer URL. Best effort: the next admission overwrites the key.
+ */
+async function forgetPendingOwner ({ context: { deps, views }, joiner, lock }: AdmissionAttempt): Promise<void> {
+  // An earlier attempt may have added the member, and crashed before it wrote the join record.
+  const pending = views.latest()?.members.filter(isPending) ?? []
+  const hasMember = pending.some(({ normalizedPeerUrls }) => normalizedPeerUrls.includes(joiner.request.peerUrl))
+  if (hasMember || lock.hasUnconfirmedChange() || !lock.isActive()) return
+  await deps.store.txn({ compare: [lock.guard], success: [DELETE_PENDING_OWNER] }, lock.callOptions(WRITE_TIMEOUT_MS))
+}
+
 async function admitLocked (attempt: AdmissionAttempt): Promise<AddResult> {
   const { context: { deps, views }, joiner, lock } = attempt
-  const tokenBlocker = await joiner.redeemToken?.(/* isDryRun */ true)
+  const tokenBlocker = await joiner.confirmToken?.()
   if (tokenBlocker !== undefined) return tokenBlocker
 
   // The gatekeeper's verdict predates the lock. Since then, another server replica may have added a member, possibly
@@ -147,7 +161,7 @@ async function removeDeadVoter (
   return mustWait('MemberDown', `former member ${hexId(id)} is being removed`)
 }
 
-/** Adds the learner, redeems the token and writes the join record. */
+/** Adds the learner, and writes the join record. */
 async function addAndRecord (
   attempt: AdmissionAttempt, view: ClusterView, details: Pick<JoinRecord, 'verifiedAddresses' | 'replaces'>
 ): Promise<AddResult> {
@@ -156,9 +170,7 @@ async function addAndRecord (
   if (result.kind !== 'added') return result
   const { memberId } = result
 
-  // Redeem after MemberAdd, so that a rejected call does not consume a use of the token. The lock prevents another
-  // admission from consuming that use between the dry run and now.
-  const tokenBlocker = await joiner.redeemToken?.(/* isDryRun */ false)
+  const tokenBlocker = await joiner.confirmToken?.()
   const addedAt = deps.clock.date()
   // The token can still expire or be revoked while MemberAdd is being retried. In that case, mark the member for
   // eviction and drop its secret, which the joiner could otherwise use to obtain a certificate.

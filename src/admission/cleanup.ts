@@ -180,7 +180,7 @@ export async function offerSuccessor (
 ): Promise<Wait | Refusal | undefined> {
   const vacancy = findVacancyFor(view, wait)
   if (vacancy === undefined || view.successors.includes(vacancy)) return undefined
-  const result = await joiner.redeemToken?.(/* isDryRun */ true) ?? await checkJoinerAddress(deps, joiner.request, view)
+  const result = await joiner.confirmToken?.() ?? await checkJoinerAddress(deps, joiner.request, view)
   if (result.kind !== 'passed') return result
   if (!joiner.isDone()) await recordSuccessor(deps, vacancy, joiner.request.node)
   return undefined

@@ -16,7 +16,7 @@ export interface AdmissionContext {
 }
 
 /** A join request in progress. */
-export interface RequestContext extends Pick<JoinRequestOptions, 'redeemToken'> {
+export interface RequestContext extends Pick<JoinRequestOptions, 'confirmToken'> {
   request: JoinRequest
   /** The arrival time in RFC 3339 format. */
   readonly requestedAt: string

@@ -123,7 +123,7 @@ function attachJoiner<Prepared> (
     waiter: state.queue.attach(request),
     prepare: options.prepare,
     prepared: undefined,
-    redeemToken: options.redeemToken,
+    confirmToken: options.confirmToken,
     isDone: () => deadline.hasEnded,
     canWait: () => deadline.canWait && !state.isDraining,
     isDraining: () => state.isDraining,

@@ -9,20 +9,20 @@ import type { ClusterView, JoinRecord, Refusal, Wait } from './rules/types.ts'
 import { createAdoptedRecord, updateRecord } from './state/records.ts'
 
 /**
- * Redeems the token, runs the reachability challenge and records the owner, as `admit` does for a new member. This is
+ * Confirms the token, runs the reachability challenge and records the owner, as `admit` does for a new member. This is
  * needed if an operator added the member, the admitting server crashed before writing the record, or the joiner lost
  * its secret along with its disk. An ordinary retry changes nothing.
  * @returns undefined on success
  */
 export async function recordOwner (
-  { deps, views }: AdmissionContext, view: ClusterView, id: MemberId, { request, redeemToken }: RequestContext
+  { deps, views }: AdmissionContext, view: ClusterView, id: MemberId, { request, confirmToken }: RequestContext
 ): Promise<Wait | Refusal | undefined> {
   const { node, peerAddress, secretHash, token } = request
   const existing = view.records.get(id)
   const isSameOwner = secretHash === undefined ? existing?.tokenId === token?.id : existing?.secretHash === secretHash
   if (isSameOwner && existing?.verifiedAddresses !== undefined) return undefined
 
-  const tokenBlocker = await redeemToken?.(/* isDryRun */ false)
+  const tokenBlocker = await confirmToken?.()
   if (tokenBlocker !== undefined) return tokenBlocker
   const verifiedAddresses = await runChallenge(deps, request, probeTtlMs(view.probeTimeoutMs))
   const wasAddedByServer = view.members.some(member => member.id === id && findPendingOwner(view, member) !== undefined)

@@ -41,8 +41,8 @@ export interface JoinRequestOptions<Prepared = unknown> {
   readonly signal: AbortSignal
   /** Bounded work that may fail, such as reading CA files. It precedes MemberAdd, so a failure leaves no member. */
   readonly prepare?: (() => Promise<Prepared>) | undefined
-  /** Consumes one use of the token, or in a dry run checks that one is available. Returns undefined on success. */
-  readonly redeemToken?: ((isDryRun: boolean) => Promise<Wait | Refusal | undefined>) | undefined
+  /** Checks that the token has neither expired nor been revoked since the request arrived. Returns the blocker. */
+  readonly confirmToken?: (() => Promise<Wait | Refusal | undefined>) | undefined
 }
 
 export type JoinResult<Prepared = unknown> =

@@ -171,6 +171,9 @@ export type ProblemDetails = Static<typeof ProblemDetails>
 
 export const ErrorResponse = {
   description: 'The request was refused, or must be retried later',
+  headers: {
+    'Retry-After': Type.Integer({ description: 'With 429 and 503, the number of seconds until a retry may succeed' })
+  },
   content: { 'application/problem+json': { schema: ProblemDetails } }
 }
 
@@ -192,6 +195,13 @@ export type CertificateResponse = Static<typeof CertificateResponse>
 
 export const MemberParams = Type.Object({
   id: Type.String({ pattern: HEX_ID_PATTERN, description: 'The member ID, in hex' })
+})
+
+export const HoldHeaders = Type.Object({
+  prefer: optional(Type.String({
+    description: '`wait=N` lets the server hold the request for up to N seconds, from 0 to 60 (RFC 7240)',
+    examples: ['wait=30']
+  }))
 })
 
 export const RemovalQuery = Type.Object({
@@ -383,7 +393,8 @@ export const CreateTokenRequestBody = Type.Object({
       'cluster, defaults to true for a controller token if the caller\'s token also grants them'
   })),
   description: Type.Optional(Type.String({ maxLength: 500 }))
-})
+  // A misspelt restriction would otherwise yield a token without it.
+}, { additionalProperties: false })
 
 const TokenSummary = Type.Object({
   id: Text,

@@ -22,9 +22,9 @@ import type { Finding } from '../status/findings.ts'
 import { createMetrics } from '../status/metrics.ts'
 import { encodeJoinToken } from '../tokens/join-token.ts'
 import { openTokenStore } from '../tokens/open.ts'
-import { retireExhaustedTokens } from '../tokens/retire.ts'
 import { listServerUrls, toJoinToken } from '../tokens/servers.ts'
 import type { TokenSpec, TokenStore } from '../tokens/store.ts'
+import { trackTokenUses } from '../tokens/uses.ts'
 import { checkListenAddress, chooseAdvertiseHost } from './address.ts'
 import { createAdmissionLogger } from './admission-logger.ts'
 import type { Backend } from './backend.ts'
@@ -109,7 +109,7 @@ async function startComponents (
   const replica = { address: advertiseUrl(listen.port), caFingerprint: fingerprint(anchor.pem) }
   const admission = await openAdmission(context, backend, etcd, replica)
   const { views } = admission
-  retireExhaustedTokens(views, tokens)
+  trackTokenUses(views, tokens)
 
   // With port 0, the actual port is unknown until the app is listening.
   const boundPort = (): number => (app.server.address() as AddressInfo).port
@@ -147,7 +147,8 @@ async function startComponents (
     url: advertiseUrl(boundPort()),
     caFile: anchor.file,
     async createJoinToken () {
-      const created = await tokens.create({ ...BANNER_TOKEN, caKeys: isStandalone && pki.caKeyFile !== undefined })
+      const caKeys = isStandalone && pki.caKeyFile !== undefined ? true : undefined
+      const created = await tokens.create({ ...BANNER_TOKEN, caKeys })
       return created.ok ? { ok: true, token: cluster.toJoinToken(created.token) } : created
     },
     hasEtcdCaKey: pki.etcdCa !== undefined,

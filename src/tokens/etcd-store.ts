@@ -8,16 +8,14 @@ import type { Logger } from '../lib/logger.ts'
 import { WRITE_TIMEOUT_MS } from '../lib/timeouts.ts'
 import { createTokenCache } from './cache.ts'
 import type { TokenCache } from './cache.ts'
-import {
-  computeSeal, createTokenRecord, decodeToken, hashJoiner, SEALED_VERSION, TOKENS_PREFIX, toTokenInfo
-} from './record.ts'
-import type { StoredToken, TokenRecord } from './record.ts'
+import { computeSeal, createTokenRecord, decodeToken, deriveSealKey, TOKENS_PREFIX, toTokenInfo } from './record.ts'
+import type { SealKey, StoredToken, TokenRecord } from './record.ts'
 import type {
-  Authentication, CreateTokenResult, ListTokensResult, RedeemResult, RevokeTokenResult, TokenSpec, TokenStore
+  Authentication, Confirmation, CreateTokenResult, ListTokensResult, RevokeTokenResult, TokenSpec, TokenStore
 } from './store.ts'
 import { formatToken, generateToken, isTokenId, parseToken, secretMatches } from './token.ts'
 
-/** Limits retries after token ID collisions and write conflicts. */
+/** Limits retries after token ID collisions. */
 const MAX_ATTEMPTS = 5
 /**
  * Without lease checkpoints, a leader change renews every lease (etcd 3.4 to 3.7), so a token could live indefinitely.
@@ -32,16 +30,16 @@ const EXPIRY_GRACE_MS = 60 * 60_000
 export function createEtcdTokenStore (store: Store, clock: Clock, logger: Logger, caKey?: string): TokenStore {
   const decode = createDecoder(logger)
   const cache = createTokenCache(store, clock, decode)
+  const sealKey = caKey === undefined ? undefined : deriveSealKey(caKey)
   return {
-    authenticate: async bearer => authenticate(cache, bearer, clock, caKey),
-    redeem: async (id, joiner, isDryRun) => redeem(store, id, hashJoiner(joiner), isDryRun),
-    create: async spec => create(store, spec, clock, caKey),
-    list: async () => list(store, decode, caKey),
+    authenticate: async bearer => authenticate(cache, bearer, clock, sealKey),
+    confirm: async id => confirm(store, id, clock),
+    create: async spec => create(store, spec, clock, sealKey),
+    list: async () => list(store, decode, sealKey),
     revoke: async id => revoke(store, id),
-    async retire (isExhausted) {
-      for (const token of cache.snapshot()) {
-        const isSealed = token.record.caKeySeal !== undefined
-        if (isSealed && isExhausted(toTokenInfo(token, undefined))) await removeSeal(store, token)
+    async recordUses (listUses) {
+      for (const token of cache.snapshot().filter(({ record }) => record.uses !== undefined)) {
+        await recordUses(store, token, listUses(toTokenInfo(token, undefined)))
       }
     },
     close: () => { cache.close() }
@@ -49,7 +47,7 @@ export function createEtcdTokenStore (store: Store, clock: Clock, logger: Logger
 }
 
 async function authenticate (
-  cache: TokenCache, bearer: string, clock: Clock, caKey: string | undefined
+  cache: TokenCache, bearer: string, clock: Clock, sealKey: SealKey | undefined
 ): Promise<Authentication> {
   const parts = parseToken(bearer)
   if (parts === undefined) return { kind: 'unknown' }
@@ -61,41 +59,31 @@ async function authenticate (
       if (found.consistency === 'linearizable') return { kind: 'unknown' }
       // The token may have been created on the other side of a partition.
       return { kind: 'unavailable', message: 'etcd did not confirm its quorum, and this member has no such token' }
-    case 'found': return { kind: 'known', token: toTokenInfo(found.token, caKey) }
+    case 'found': return { kind: 'known', token: toTokenInfo(found.token, sealKey) }
   }
 }
 
-async function redeem (store: Store, id: string, joinerHash: string, isDryRun: boolean): Promise<RedeemResult> {
-  let lastFailure: EtcdFailure | undefined
-  for (let attempt = 0; attempt < MAX_ATTEMPTS; attempt++) {
-    const found = await get(store, id)
-    if (!found.ok) return { kind: 'unavailable', message: formatFailure(found.failure) }
-    const record = found.value === undefined ? undefined : decodeToken(found.value)?.record
-    // The token was revoked or expired after the joiner authenticated.
-    if (found.value === undefined || record === undefined) return { kind: 'exhausted' }
-    if (record.uses === undefined || record.usedBy.includes(joinerHash)) return { kind: 'redeemed' }
-    if (record.usedBy.length >= record.uses) return { kind: 'exhausted' }
-    if (isDryRun) return { kind: 'redeemed' }
+async function confirm (store: Store, id: string, clock: Clock): Promise<Confirmation> {
+  const found = await get(store, id)
+  if (!found.ok) return { kind: 'unavailable', message: formatFailure(found.failure) }
+  const record = found.value && decodeToken(found.value)?.record
+  return { kind: record === undefined || isExpired(record, clock) ? 'invalid' : 'valid' }
+}
 
-    const { key, modRevision, leaseId } = found.value
-    const value = JSON.stringify({ ...record, usedBy: [...record.usedBy, joinerHash] })
-    const written = await runTxn(store, [{ op: 'put', key, value, leaseId }], { key, modRevision })
-    if (written.ok && written.value.succeeded) return { kind: 'redeemed' }
-    // Retrying is safe. The next read shows whether the write was applied, and the revision guard prevents a delayed
-    // write from counting the use twice.
-    if (written.ok) continue
-    lastFailure = written.failure
-    if (lastFailure.kind === 'lease-not-found') return { kind: 'exhausted' }
-    if (!isOutcomeUnknown(lastFailure)) break
-  }
-  const message = lastFailure === undefined ? 'too many concurrent uses of the token' : formatFailure(lastFailure)
-  return { kind: 'unavailable', message }
+/** Writes one use at a time, because the seal requires that. Stops at a conflict, or once the token is exhausted. */
+async function recordUses (store: Store, token: StoredToken, memberIds: readonly string[]): Promise<void> {
+  const { record, leaseId, modRevision } = token
+  const { usedBy, uses = 0 } = record
+  const missing = memberIds.find(id => !usedBy.includes(id))
+  if (missing === undefined || usedBy.length >= uses) return
+  const written = await compareAndPut(store, { ...record, usedBy: [...usedBy, missing] }, leaseId, modRevision)
+  if (written.ok && written.value !== undefined) await recordUses(store, written.value, memberIds)
 }
 
 async function create (
-  store: Store, spec: TokenSpec, clock: Clock, caKey: string | undefined
+  store: Store, spec: TokenSpec, clock: Clock, sealKey: SealKey | undefined
 ): Promise<CreateTokenResult> {
-  if (spec.caKeys === true && caKey === undefined) {
+  if (spec.caKeys === true && sealKey === undefined) {
     return { ok: false, message: 'cannot create a token that grants the CA keys: use a host that has the CA keys' }
   }
   let leaseId: string | undefined
@@ -108,11 +96,11 @@ async function create (
   for (let attempt = 0; attempt < MAX_ATTEMPTS && written.ok; attempt++) {
     const parts = generateToken()
     const record = createTokenRecord(parts, spec, clock)
-    written = spec.caKeys === true && caKey !== undefined
-      ? await putSealed(store, record, leaseId, caKey)
+    written = spec.caKeys === true && sealKey !== undefined
+      ? await putSealed(store, record, leaseId, sealKey)
       : await compareAndPut(store, record, leaseId, 0n)
     if (written.ok && written.value !== undefined) {
-      return { ok: true, token: formatToken(parts), info: toTokenInfo(written.value, caKey) }
+      return { ok: true, token: formatToken(parts), info: toTokenInfo(written.value, sealKey) }
     }
   }
   if (leaseId !== undefined) await store.leaseRevoke(leaseId, { timeoutMs: WRITE_TIMEOUT_MS })
@@ -133,17 +121,19 @@ export async function importToken (
   if (!deleted.ok || hasExpired) return deleted
   const lease = ttlMs === undefined ? ok(undefined) : await store.leaseGrant(ttlMs, { timeoutMs: WRITE_TIMEOUT_MS })
   if (!lease.ok) return lease
-  const written = caKey === undefined
+  const sealKey = caKey === undefined ? undefined : deriveSealKey(caKey)
+  const written = sealKey === undefined
     ? await compareAndPut(store, record, lease.value, 0n)
-    : await putSealed(store, record, lease.value, caKey)
+    : await putSealed(store, record, lease.value, sealKey)
   const isOvertaken = written.ok && written.value === undefined
   return isOvertaken ? fail('ambiguous', 'a write of an earlier attempt arrived late') : written
 }
 
-async function list (store: Store, decode: Decoder, caKey: string | undefined): Promise<ListTokensResult> {
+async function list (store: Store, decode: Decoder, sealKey: SealKey | undefined): Promise<ListTokensResult> {
   const read = await runTxn(store, [{ op: 'range', prefix: TOKENS_PREFIX }])
   if (!read.ok) return { ok: false, message: formatFailure(read.failure) }
-  return { ok: true, tokens: decode(read.value.reads[0] ?? [], decodeToken).map(token => toTokenInfo(token, caKey)) }
+  const tokens = decode(read.value.reads[0] ?? [], decodeToken)
+  return { ok: true, tokens: tokens.map(token => toTokenInfo(token, sealKey)) }
 }
 
 async function revoke (store: Store, id: string): Promise<RevokeTokenResult> {
@@ -190,27 +180,16 @@ async function compareAndPut (
 
 /** Reserves the key to learn its create revision, then writes the sealed record. */
 async function putSealed (
-  store: Store, record: TokenRecord, leaseId: string | undefined, caKey: string
+  store: Store, record: TokenRecord, leaseId: string | undefined, sealKey: SealKey
 ): Promise<EtcdResult<StoredToken | undefined>> {
   // No secret matches an empty hash, so a server that has cached the reservation cannot mistake it for the token.
   const reserved = await compareAndPut(store, { ...record, hash: '' }, leaseId, 0n)
   if (!reserved.ok || reserved.value === undefined) return reserved
   const { key, createRevision } = reserved.value
-  const caKeySeal = computeSeal(record, createRevision, caKey)
+  const caKeySeal = computeSeal(record, createRevision, sealKey)
   const sealed = await compareAndPut(store, { ...record, caKeySeal }, leaseId, createRevision)
   if (!sealed.ok) await runTxn(store, [{ op: 'delete', key }], { key, createRevision })
   return sealed
-}
-
-/**
- * Advances the key past the last version at which its seal can be valid, so that restoring the seal from history has
- * no effect. Only the final write removes the seal, which makes an interrupted attempt resumable.
- */
-async function removeSeal (store: Store, { record, leaseId, modRevision, version }: StoredToken): Promise<void> {
-  const isFinal = version >= SEALED_VERSION + (record.uses ?? 0)
-  const next = isFinal ? { ...record, caKeySeal: undefined } : record
-  const written = await compareAndPut(store, next, leaseId, modRevision)
-  if (!isFinal && written.ok && written.value !== undefined) await removeSeal(store, written.value)
 }
 
 function isExpired ({ expiresAt, caKeySeal }: TokenRecord, clock: Clock): boolean {

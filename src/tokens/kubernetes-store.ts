@@ -4,6 +4,7 @@ import { errorMessage } from '../lib/errors.ts'
 import type { Logger } from '../lib/logger.ts'
 import { repeatEvery } from '../lib/poll.ts'
 import type { Result } from '../lib/result.ts'
+import { CACHE_TRUST_MS } from '../lib/timeouts.ts'
 import { decodeSecret, encodeSecret, secretName } from './bootstrap-secret.ts'
 import type { HashedToken } from './bootstrap-secret.ts'
 import { coalesceReads } from './coalesce.ts'
@@ -12,7 +13,7 @@ import type { CreateTokenResult, TokenInfo, TokenSpec, TokenStore } from './stor
 import { formatToken, generateToken, isTokenId, parseToken, secretMatches } from './token.ts'
 import type { TokenParts } from './token.ts'
 
-/** Bounds how long a revoked token is still accepted, as long as Kubernetes is reachable. */
+/** Keeps the cache current for an outage, even if no request has needed it. */
 const POLL_INTERVAL_MS = 10_000
 /** Rate-limits the reads that cache misses trigger, so that token guessing cannot overload the API server. */
 const MIN_READ_INTERVAL_MS = 1_000
@@ -29,6 +30,8 @@ export function createKubernetesTokenStore (secrets: SecretsClient, clock: Clock
   const read = createReader(secrets, logger)
   let cache: TokensById = new Map()
   let readAtMs = -Infinity
+  /** Until then, the cache is used without another attempt to read. */
+  let trustedUntilMs = -Infinity
   let lastError: string | undefined
 
   /** Reloads the cache. Returns an error message on failure. */
@@ -37,10 +40,12 @@ export function createKubernetesTokenStore (secrets: SecretsClient, clock: Clock
     try {
       cache = await read()
       readAtMs = startedAtMs
+      trustedUntilMs = startedAtMs + CACHE_TRUST_MS
       if (lastError !== undefined) logger.info({}, 'Kubernetes token store recovered')
       lastError = undefined
     } catch (error) {
       const message = errorMessage(error)
+      trustedUntilMs = clock.now() + CACHE_TRUST_MS
       if (lastError === undefined) {
         logger.warn({ detail: message }, 'cannot read tokens from Kubernetes; joiners with uncached tokens must retry')
       }
@@ -55,19 +60,19 @@ export function createKubernetesTokenStore (secrets: SecretsClient, clock: Clock
     async authenticate (bearer) {
       const parts = parseToken(bearer)
       if (parts === undefined) return { kind: 'unknown' }
-      if (findValidToken(cache, parts, clock) === undefined || clock.now() - readAtMs > MAX_STALENESS_MS) {
-        const message = await refresh()
-        if (message !== undefined) {
-          return { kind: 'unavailable', message: `the token store (Kubernetes) is unavailable: ${message}` }
-        }
+      const isUsable = (): boolean =>
+        findValidToken(cache, parts, clock) !== undefined && clock.now() - readAtMs <= MAX_STALENESS_MS
+      const message = !isUsable() || clock.now() >= trustedUntilMs ? await refresh() : undefined
+      if (message !== undefined && !isUsable()) {
+        return { kind: 'unavailable', message: `the token store (Kubernetes) is unavailable: ${message}` }
       }
       const token = findValidToken(cache, parts, clock)
       return token === undefined ? { kind: 'unknown' } : { kind: 'known', token: token.info }
     },
-    // Kubernetes tokens have no use count. They are valid until they expire or are revoked.
-    redeem: async id => {
+    async confirm (id) {
+      if (clock.now() >= trustedUntilMs) await refresh()
       const token = cache.get(id)
-      return { kind: token === undefined || isExpired(token.info, clock) ? 'exhausted' : 'redeemed' }
+      return { kind: token === undefined || isExpired(token.info, clock) ? 'invalid' : 'valid' }
     },
     create: async spec => catchAsResult(async () => create(secrets, spec, clock)),
     list: async () => catchAsResult(async () => {
@@ -77,8 +82,8 @@ export function createKubernetesTokenStore (secrets: SecretsClient, clock: Clock
     revoke: async id => catchAsResult(async () => {
       return { ok: true, existed: isTokenId(id) && await secrets.remove(secretName(id)) }
     }),
-    // Kubernetes tokens have no use limit, so they are never exhausted.
-    retire: async () => undefined,
+    // Kubernetes tokens have no use limit.
+    recordUses: async () => undefined,
     close: () => { closed.abort() }
   }
 }
@@ -102,9 +107,10 @@ function createReader (secrets: SecretsClient, logger: Logger): () => Promise<To
 }
 
 async function create (secrets: SecretsClient, spec: TokenSpec, clock: Clock): Promise<CreateTokenResult> {
-  const { role, ttlMs, node, uses } = spec
-  if (node !== undefined || uses !== undefined) {
-    return { ok: false, message: 'tokens stored in Kubernetes do not support --node or --uses. Omit those flags' }
+  const { role, ttlMs, node, uses, caKeys } = spec
+  if (node !== undefined || uses !== undefined) return unsupported('do not support --node or --uses. Omit those flags')
+  if (caKeys === false && role !== 'viewer') {
+    return unsupported(`always grant the CA keys if their role is ${role}. Omit --no-ca-keys`)
   }
   const kind = role === 'controller' ? 'Controller bootstrap' : `Lockkeeper ${role}`
   const description = spec.description ?? `${kind} token generated by Lockkeeper`
@@ -118,6 +124,10 @@ async function create (secrets: SecretsClient, spec: TokenSpec, clock: Clock): P
     }
   }
   return { ok: false, message: 'cannot generate a unique token ID' }
+}
+
+function unsupported (predicate: string): CreateTokenResult {
+  return { ok: false, isUnsupported: true, message: `tokens stored in Kubernetes ${predicate}` }
 }
 
 async function catchAsResult<T extends Result> (operation: () => Promise<T>): Promise<T | Result<never>> {

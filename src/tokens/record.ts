@@ -1,10 +1,10 @@
 /** The format of token records in etcd, and the seal that protects access to the CA keys. */
-import { createHash, createHmac } from 'node:crypto'
+import { createHmac, createPrivateKey } from 'node:crypto'
 import type { Clock } from '../lib/clock.ts'
 import type { KeyValue } from '../lib/etcd.ts'
 import { FLAT_OBJECT, jsonParser, NUMBER, STRING, STRINGS } from '../lib/json.ts'
 import type { FromSchema } from '../lib/json.ts'
-import type { Redeemer, TokenInfo, TokenSpec } from './store.ts'
+import type { TokenInfo, TokenSpec } from './store.ts'
 import { constantTimeEqual, hashSecret } from './token.ts'
 import type { TokenParts } from './token.ts'
 
@@ -21,7 +21,7 @@ export const TOKEN_RECORD = {
     uses: NUMBER,
     /** Entitles the token to the CA keys; see {@link computeSeal}. */
     caKeySeal: STRING,
-    /** Hashes of the joiners that have used the token. */
+    /** If `uses` is set, the hexadecimal IDs of the members that have become voters with the token. */
     usedBy: STRINGS,
     createdAt: STRING,
     expiresAt: { ...STRING, maxLength: 40, format: 'date-time' },
@@ -54,49 +54,67 @@ export function decodeToken (pair: KeyValue): StoredToken | undefined {
   return record !== undefined && pair.key === TOKENS_PREFIX + record.id ? { ...pair, record } : undefined
 }
 
+declare const sealKeyBrand: unique symbol
+
+/** The key of the seals. See {@link deriveSealKey}. */
+export type SealKey = string & { readonly [sealKeyBrand]: never }
+
+/**
+ * Returns the secret number in a CA's private key, which is the same in every encoding of that key.
+ * @param caKey in PEM
+ * @returns undefined if it is not a supported key
+ */
+export function deriveSealKey (caKey: string): SealKey | undefined {
+  try {
+    // RSA's private exponent has several valid values, but the primes do not.
+    const { d, p, q } = createPrivateKey(caKey).export({ format: 'jwk' })
+    return (p === undefined ? d : [p, q].sort().join()) as SealKey | undefined
+  } catch {
+    return undefined // The key is reported where it is needed to sign.
+  }
+}
+
 /**
  * Computes the HMAC that entitles a token to the CA keys.
  *
  * Every member can write to etcd and read its history. The seal therefore covers the token's limits and the create
  * revision of its key, which changes if the record is written back after revocation or expiry.
- * @param caKey the PEM-encoded CA private key
  */
-export function computeSeal (record: TokenRecord, createRevision: bigint, caKey: string): string {
+export function computeSeal (record: TokenRecord, createRevision: bigint, sealKey: SealKey): string {
   const { id, hash, role, node, uses, expiresAt } = record
   const claims = JSON.stringify({ id, hash, role, node, uses, expiresAt, createRevision: String(createRevision) })
-  return createHmac('sha256', caKey).update(claims).digest('hex')
+  return createHmac('sha256', sealKey).update(claims).digest('hex')
 }
 
 /** Creating a sealed token takes two writes, because the seal covers the revision of the first. */
-export const SEALED_VERSION = 2
+const SEALED_VERSION = 2
 
-/** After sealing, a record is written once per use. The key's version counts all writes, so it exposes a rollback. */
-function hasValidSeal ({ record, createRevision, version }: StoredToken, caKey: string): boolean {
-  const { caKeySeal = '', usedBy, uses = 0 } = record
-  return usedBy.length <= uses && version === SEALED_VERSION + usedBy.length &&
-    constantTimeEqual(computeSeal(record, createRevision, caKey), caKeySeal)
+/**
+ * After sealing, a record is written once per use. The key's version counts all writes, so it exposes a rollback, and
+ * no write can make the seal of an exhausted token valid again.
+ */
+function hasValidSeal ({ record, createRevision, version }: StoredToken, sealKey: SealKey): boolean {
+  const { caKeySeal = '', usedBy, uses = 1 } = record
+  return usedBy.length < uses && version === SEALED_VERSION + usedBy.length &&
+    constantTimeEqual(computeSeal(record, createRevision, sealKey), caKeySeal)
 }
 
 /**
  * Returns the public description of a token.
- * @param caKey verifies the seal; undefined on a host without CA keys
+ * @param sealKey undefined on a host without CA keys
  */
-export function toTokenInfo (token: StoredToken, caKey: string | undefined): TokenInfo {
+export function toTokenInfo (token: StoredToken, sealKey: SealKey | undefined): TokenInfo {
   const { record } = token
   return {
     id: record.id,
     role: record.role,
     node: record.node,
     uses: record.uses,
+    usedBy: record.uses === undefined ? undefined : record.usedBy,
     used: record.uses === undefined ? undefined : record.usedBy.length,
-    caKeys: caKey !== undefined && hasValidSeal(token, caKey),
+    caKeys: sealKey !== undefined && hasValidSeal(token, sealKey),
     expiresAt: record.expiresAt,
     createdAt: record.createdAt,
     description: record.description
   }
-}
-
-/** Returns a fixed-length identifier for a joiner, so that long names do not inflate the token record. */
-export function hashJoiner ({ node, peerUrl }: Redeemer): string {
-  return createHash('sha256').update(`${node}\n${peerUrl}`).digest('base64url').slice(0, 22)
 }

@@ -15,7 +15,7 @@ export interface TokenRequest {
   readonly ttl?: string
   readonly uses?: number
   readonly node?: string
-  readonly caKeys?: boolean
+  readonly caKeys?: boolean | undefined
   readonly description?: string
 }
 
@@ -27,6 +27,11 @@ export interface InvalidField {
 /** Validates a request and applies defaults. Returns the token spec, or the first invalid field. */
 export function parseTokenRequest (request: TokenRequest): TokenSpec | InvalidField {
   const { role = 'controller', ttl = DEFAULT_TTL, uses, node, caKeys, description } = request
+  if (role !== 'controller' && (uses !== undefined || node !== undefined)) {
+    const field = uses === undefined ? 'node' : 'uses'
+    return { field, message: `limits joins, so it applies only to the role controller, not to ${role}` }
+  }
+  if (role === 'viewer' && caKeys === true) return { field: 'caKeys', message: 'a viewer cannot use the CA keys' }
   const nodeError = node === undefined ? undefined : validateNodeName(node)
   if (nodeError !== undefined) return { field: 'node', message: nodeError }
   if (uses !== undefined && !(Number.isInteger(uses) && uses > 0 && uses < 1e6)) {

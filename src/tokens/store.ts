@@ -8,7 +8,7 @@ export type TokenRole = 'controller' | 'viewer' | 'admin'
 export interface TokenInfo extends TokenScope {
   /** `worker` is a Kubernetes bootstrap token with no Lockkeeper role. `member` is a member secret. */
   readonly role: TokenRole | 'worker' | 'member'
-  /** The number of uses so far. Tracked only if `uses` is set. */
+  /** The length of `usedBy`. Tracked only if `uses` is set. */
   readonly used: number | undefined
   /** Whether the token grants the CA keys, and therefore full control of the cluster. k0s controllers need them. */
   readonly caKeys: boolean
@@ -24,13 +24,16 @@ export type Authentication =
   | { readonly kind: 'unknown' }
   | { readonly kind: 'unavailable', readonly message: string }
 
-/** `exhausted` also covers a token that was revoked or expired after authentication. */
-export type RedeemResult =
-  | { readonly kind: 'redeemed' | 'exhausted' }
+/** `invalid` means that the token was revoked, or has expired, since it was authenticated. */
+export type Confirmation =
+  | { readonly kind: 'valid' | 'invalid' }
   | { readonly kind: 'unavailable', readonly message: string }
 
-/** `token` is the full `id.secret` value, which is returned only at creation. */
-export type CreateTokenResult = Result<{ token: string, info: TokenInfo }>
+/**
+ * `token` is the full `id.secret` value, which is returned only at creation. `isUnsupported` is set if the store cannot
+ * enforce a restriction, so that a retry would fail too.
+ */
+export type CreateTokenResult = Result<{ token: string, info: TokenInfo }> & { readonly isUnsupported?: true }
 export type ListTokensResult = Result<{ tokens: readonly TokenInfo[] }>
 export type RevokeTokenResult = Result<{ existed: boolean }>
 
@@ -40,6 +43,7 @@ export interface TokenSpec {
   readonly ttlMs: number | undefined
   readonly node?: string | undefined
   readonly uses?: number | undefined
+  /** Undefined selects the store's default: tokens in Kubernetes grant the keys, and those in etcd do not. */
   readonly caKeys?: boolean | undefined
   readonly description?: string | undefined
 }
@@ -47,22 +51,16 @@ export interface TokenSpec {
 export interface TokenStore {
   /** Verifies a bearer token. Valid tokens are served from a cache, and reads for cache misses are rate-limited. */
   authenticate: (bearer: string) => Promise<Authentication>
-  /**
-   * Consumes one use of a token. Idempotent per joiner, so retries do not consume further uses.
-   * @param isDryRun if true, returns the outcome without consuming a use
-   */
-  redeem: (id: string, joiner: Redeemer, isDryRun: boolean) => Promise<RedeemResult>
+  /** Checks that a token is still valid. A request may have been held since its authentication. */
+  confirm: (id: string) => Promise<Confirmation>
   create: (spec: TokenSpec) => Promise<CreateTokenResult>
   list: () => Promise<ListTokensResult>
   /** Deletes a token. Succeeds even if the token does not exist, or `id` is malformed. */
   revoke: (id: string) => Promise<RevokeTokenResult>
-  /** Permanently revokes exhausted tokens' access to the CA keys. Idempotent; the next call retries a failed write. */
-  retire: (isExhausted: (token: TokenInfo) => boolean) => Promise<void>
+  /**
+   * Adds members to the `usedBy` of the tokens that have a use limit. Idempotent; the next call retries a failed write.
+   * @param listUses returns the hexadecimal IDs of all members that have used a token
+   */
+  recordUses: (listUses: (token: TokenScope) => readonly string[]) => Promise<void>
   close: () => void
-}
-
-/** Identifies the joiner that redeems a token. */
-export interface Redeemer {
-  readonly node: string
-  readonly peerUrl: string
 }

@@ -11,7 +11,7 @@ import type { ClusterService, PkiService } from '../../src/plugins/services.ts'
 import { createMetrics } from '../../src/status/metrics.ts'
 import { createEtcdTokenStore } from '../../src/tokens/etcd-store.ts'
 import { encodeJoinToken } from '../../src/tokens/join-token.ts'
-import { retireExhaustedTokens } from '../../src/tokens/retire.ts'
+import { trackTokenUses } from '../../src/tokens/uses.ts'
 import type { TokenSpec, TokenStore } from '../../src/tokens/store.ts'
 import type { Teardown } from './etcd.ts'
 import { createFakeCluster } from './fake-cluster.ts'
@@ -48,7 +48,7 @@ export async function createTestApp (
   const settle = async <T>(operation: Promise<T>): Promise<T> => advanceUntilSettled(cluster.clock, operation)
   const store = createEtcdTokenStore(cluster.store, cluster.clock, cluster.logger, tls.key)
   const tokens: TokenStore = { ...store, authenticate: async bearer => settle(store.authenticate(bearer)) }
-  retireExhaustedTokens(admission.views, tokens)
+  trackTokenUses(admission.views, tokens)
   const log: string[] = []
   const metrics = createMetrics()
   const app = await buildApp({

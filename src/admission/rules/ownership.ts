@@ -1,5 +1,5 @@
 /** Derives member ownership and token usage from the join records. */
-import { isPending, isStarted } from '../../lib/etcd.ts'
+import { hexId, isPending, isStarted } from '../../lib/etcd.ts'
 import { normalizePeerUrl } from './peer-url.ts'
 import type { ClusterView, HostProof, JoinerIdentity, JoinRequest, ObservedMember, Owner, TokenScope } from './types.ts'
 
@@ -76,18 +76,23 @@ export function findExternalLearner (view: ClusterView): ObservedMember | undefi
   return view.members.find(member => isExternalLearner(view, member))
 }
 
+/** Reports whether a token has reached its use limit. Every route decides that with this function. */
+export function isTokenExhausted (view: ClusterView, token: TokenScope): boolean {
+  return token.uses !== undefined && listTokenUses(view, token).length >= token.uses
+}
+
 /**
- * Reports whether a token has reached its use limit. A use counts only once its member is a voter, so that a joiner can
- * retry after a lost response or a failed etcd start.
+ * Returns the hexadecimal IDs of the members that have used a token. A use counts only once its member is a voter, so
+ * that a joiner can retry after a lost response or a failed etcd start, even with another name or peer URL. Only one
+ * member is pending at a time, so the limit cannot be exceeded.
  */
-export function isTokenExhausted ({ members, records }: ClusterView, { id, uses }: TokenScope): boolean {
-  if (uses === undefined) return false
+export function listTokenUses ({ members, records }: ClusterView, { id, usedBy = [] }: TokenScope): string[] {
   // Check the member list too, because a server may crash before it records a promotion.
   const voterIds = new Set(members.filter(member => !isPending(member)).map(member => member.id))
   const completedJoins = [...records.values()].filter(({ tokenId, memberId, promotedAt }) => {
     return tokenId === id && (promotedAt !== undefined || voterIds.has(memberId))
   })
-  return completedJoins.length >= uses
+  return [...new Set([...usedBy, ...completedJoins.map(({ memberId }) => hexId(memberId))])]
 }
 
 /** A summary of the joins that ended in eviction. */

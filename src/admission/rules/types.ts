@@ -336,6 +336,8 @@ export interface TokenScope {
   readonly node: string | undefined
   /** The maximum number of members that can join with the token, or undefined if unlimited. */
   readonly uses: number | undefined
+  /** The hexadecimal IDs of the members that the token's own record counts as uses. It outlasts their join records. */
+  readonly usedBy?: readonly string[] | undefined
 }
 
 /**

@@ -47,6 +47,8 @@ export interface JoinLock extends ActiveLease {
   changeMembership: <T>(
     call: (options: CallOptions) => Promise<EtcdResult<T>>, maxTimeoutMs?: number
   ) => Promise<EtcdResult<T>>
+  /** Reports whether etcd may yet apply a membership call. */
+  hasUnconfirmedChange: () => boolean
   /** Confirms a change whose response was lost. Call it once a fresh member list shows the change. */
   confirmChange: () => void
   /** Makes `release` let the lease expire, because an operation such as a defragmentation may still be running. */
@@ -88,6 +90,7 @@ export async function tryAcquireLock (
       else if (isOutcomeUnknown(result.failure)) hasUnconfirmedChange = true
       return result
     },
+    hasUnconfirmedChange: () => hasUnconfirmedChange,
     confirmChange () { hasUnconfirmedChange = false },
     markUnconfirmed () { hasUnconfirmedChange = true },
     async release () {

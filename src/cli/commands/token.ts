@@ -8,6 +8,7 @@ import { createPreShared } from '../../member/bootstrap/pre-shared.ts'
 import { encodeJoinToken } from '../../tokens/join-token.ts'
 import { toJoinToken } from '../../tokens/servers.ts'
 import { DEFAULT_TTL, parseTokenRequest } from '../../tokens/spec.ts'
+import type { TokenRequest } from '../../tokens/spec.ts'
 import type { TokenRole, TokenInfo, TokenSpec } from '../../tokens/store.ts'
 import { isTokenId } from '../../tokens/token.ts'
 import { withCluster } from '../cluster.ts'
@@ -113,28 +114,30 @@ Examples:
   echo "Authorization: Bearer $(lockkeeper token create --role viewer)" | curl --header @- …
 `)
   return addLimitOptions(command, DEFAULT_TTL).action(async (flags: CreateFlags) => {
-    const spec = parseLimitFlags(flags)
+    // Without either option, commander sets `caKeys` to true.
+    const spec = parseLimitFlags({ ...flags, caKeys: flags.withCaKeys ?? (flags.caKeys ? undefined : false) })
     const format = flags.format ?? (flags.role === 'controller' ? 'join' : 'bearer')
     if (format === 'join' && flags.role !== 'controller') {
       throw new UsageError(`--format join requires --role controller. Use --format bearer for ${flags.role} tokens`)
     }
     await withTokens(flags, async access => {
-      const token = await createToken(access, { ...spec, caKeys: grantsCaKeys(flags, access) }, format)
+      const caKeys = spec.caKeys ?? defaultCaKeys(spec, access)
+      const token = await createToken(access, { ...spec, caKeys }, format)
       process.stdout.write(`${token}\n`)
     })
   })
 }
 
-function parseLimitFlags ({ uses, ...flags }: LimitFlags & { readonly role?: TokenRole }): TokenSpec {
+function parseLimitFlags ({ uses, ...flags }: Omit<TokenRequest, 'uses'> & Pick<LimitFlags, 'uses'>): TokenSpec {
   const useLimit = uses === undefined ? {} : { uses: /^\d+$/.test(uses) ? Number(uses) : NaN }
   const parsed = parseTokenRequest({ ...flags, ...useLimit })
-  if ('field' in parsed) throw new UsageError(`--${parsed.field}: ${parsed.message}`)
-  return parsed
+  if (!('field' in parsed)) return parsed
+  throw new UsageError(`--${parsed.field === 'caKeys' ? 'with-ca-keys' : parsed.field}: ${parsed.message}`)
 }
 
-function grantsCaKeys ({ role, withCaKeys, caKeys }: CreateFlags, { node }: TokenAccess): boolean {
-  if (withCaKeys === true) return true
-  if (!caKeys || role !== 'controller' || node?.standalone !== true) return false
+/** Returns undefined to leave the default to the store. */
+function defaultCaKeys ({ role }: TokenSpec, { node }: TokenAccess): boolean | undefined {
+  if (role !== 'controller' || node?.standalone !== true) return undefined
   if (node.caKeyFile !== undefined) return true
   process.stderr.write('warning: this node does not have the CA keys, so the token does not grant them. ' +
     'Members that join with this token will not run the join API\n')
@@ -144,6 +147,7 @@ function grantsCaKeys ({ role, withCaKeys, caKeys }: CreateFlags, { node }: Toke
 async function createToken (access: TokenAccess, spec: TokenSpec, format: TokenFormat): Promise<string> {
   const servers = format === 'join' ? await access.findServers() : undefined
   const created = await access.tokens.create(spec)
+  if (!created.ok && created.isUnsupported === true) throw new UsageError(created.message)
   if (!created.ok) throw access.toError('create token', created)
   if (servers === undefined) return created.token
   return encodeJoinToken(toJoinToken(servers.urls, servers.ca, created.token))

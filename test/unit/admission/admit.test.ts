@@ -59,7 +59,7 @@ t.test('adds no member if the client disconnects before MemberAdd', async t => {
   const client = new AbortController()
   join('a', {
     signal: client.signal,
-    redeemToken: async () => {
+    confirmToken: async () => {
       client.abort()
       await flushPromises()
       return undefined
@@ -138,7 +138,7 @@ t.test('maps each MemberAdd rejection to a wait reason', async t => {
 t.test('does not replace a dead voter that recovers just after the lock is acquired', async t => {
   const { cluster, join, m3 } = await setUpDeadVoter(t)
   const call = join('m3', {
-    redeemToken: async () => {
+    confirmToken: async () => {
       cluster.peerPorts.set(m3, 'member')
       await cluster.clock.sleep(1_000)
       return undefined
@@ -163,10 +163,15 @@ t.test('does not replace a dead voter that recovers during the reachability chal
 
 t.test('completes a replacement after the request has timed out', async t => {
   const { cluster, join, m3 } = await setUpDeadVoter(t)
+  const { addLearner } = cluster
+  cluster.addLearner = async () => fail('unhealthy', 'etcdserver: unhealthy cluster')
   const call = join('m3', { holdMs: 0 })
-  await cluster.clock.advance(5_000)
+  await cluster.clock.advance(6_000)
   t.match(call.result, { reason: 'JoinInProgress', detail: /still admitting m3/ })
-  t.same(cluster.changes, [`remove ${m3}`, `add ${fakePeerUrl('m3')}`])
+  cluster.addLearner = addLearner
+  await cluster.clock.advance(1_000)
+  t.equal(cluster.changes[0], `remove ${m3}`)
+  t.match(cluster.members.at(-1), { isLearner: true, peerUrls: [fakePeerUrl('m3')] })
 })
 
 t.test('releases the lock if etcd never accepts the replacement', async t => {
@@ -292,4 +297,15 @@ t.test('admits only one of two concurrent joiners with equivalent peer URLs', as
   await cluster.clock.advance(5_000)
   t.match(held.result, { kind: 'refuse', reason: 'PeerURLInUse' })
   t.equal(cluster.members.length, 2)
+})
+
+t.test('a request without a hold learns that its peer port drops packets', async t => {
+  const { cluster, join } = await setUp(t)
+  cluster.prober.verifyJoiner = async (_url, _challenge, timeoutMs) => {
+    await cluster.clock.sleep(timeoutMs + 1)
+    return false
+  }
+  const call = join(request('a', { challenge: 'secret' }), { holdMs: 0 })
+  await cluster.clock.advance(10_000)
+  t.match(call.result, { kind: 'wait', reason: 'JoinerUnreachable' })
 })

@@ -1,24 +1,25 @@
+import { createPrivateKey, generateKeyPairSync } from 'node:crypto'
 import t from 'tap'
 import { NOOP_LOGGER } from '../../../src/admission/ports.ts'
 import { systemClock } from '../../../src/lib/clock.ts'
 import type { Clock } from '../../../src/lib/clock.ts'
 import { fail } from '../../../src/lib/etcd.ts'
 import type { Txn } from '../../../src/lib/etcd.ts'
+import { createCa } from '../../../src/pki/certificates.ts'
 import { createEtcdTokenStore } from '../../../src/tokens/etcd-store.ts'
 import type { TokenSpec, TokenStore } from '../../../src/tokens/store.ts'
 import type { Teardown } from '../../support/etcd.ts'
 import { createMemoryStore } from '../../support/memory-store.ts'
 import type { MemoryStore } from '../../support/memory-store.ts'
-import { createVirtualClock } from '../../support/virtual-clock.ts'
+import { advanceUntilSettled, createVirtualClock } from '../../support/virtual-clock.ts'
 
 const { failure: TIMEOUT } = fail('ambiguous', 'timed out after 2000 ms')
 const { failure: NO_QUORUM } = fail('no-quorum', 'etcdserver: request timed out')
-const ALICE = { node: 'alice', peerUrl: 'https://192.0.2.1:2380' }
-const BOB = { node: 'bob', peerUrl: 'https://192.0.2.2:2380' }
+const { key: CA_KEY } = await createCa('test')
 
 function setUp (t: Teardown, clock: Clock = systemClock): { store: MemoryStore, tokens: TokenStore } {
   const store = createMemoryStore()
-  const tokens = createEtcdTokenStore(store, clock, NOOP_LOGGER, 'CA key')
+  const tokens = createEtcdTokenStore(store, clock, NOOP_LOGGER, CA_KEY)
   t.teardown(() => { tokens.close() })
   return { store, tokens }
 }
@@ -188,50 +189,54 @@ t.test('without quorum, trusts a serializable read to accept a token but not to 
   t.equal((await tokens.authenticate('zzzzzz.0000000000000000')).kind, 'unavailable')
 })
 
-t.test('counts one use per joiner, regardless of retries', async t => {
-  const { tokens } = setUp(t)
-  const { id } = await createToken(tokens, { uses: 1 })
-  t.same(await tokens.redeem(id, BOB, /* isDryRun */ true), { kind: 'redeemed' }, 'a dry run is not counted')
-  t.same(await tokens.redeem(id, ALICE, /* isDryRun */ false), { kind: 'redeemed' })
-  t.same(await tokens.redeem(id, ALICE, /* isDryRun */ false), { kind: 'redeemed' })
-  t.same(await tokens.redeem(id, BOB, /* isDryRun */ false), { kind: 'exhausted' })
-  t.match(await tokens.list(), { ok: true, tokens: [{ id, used: 1 }] })
+t.test('stops accepting a revoked token within ten seconds, even if the watch stays quiet', async t => {
+  const clock = createVirtualClock()
+  const store = createMemoryStore()
+  const withQuietWatch: MemoryStore = {
+    ...store,
+    onChange: listener => store.onChange(change => { if (change.kind !== 'keys') listener(change) })
+  }
+  const tokens = createEtcdTokenStore(withQuietWatch, clock, NOOP_LOGGER)
+  t.teardown(() => { tokens.close() })
+  const { token, id } = await createToken(tokens)
+  const authenticate = async () => advanceUntilSettled(clock, tokens.authenticate(token))
+  t.match(await authenticate(), { kind: 'known' })
+  await tokens.revoke(id)
+  await clock.advance(9_000)
+  const callsBefore = store.calls.length
+  const results = advanceUntilSettled(clock, Promise.all(Array.from({ length: 100 }, async () => {
+    return tokens.authenticate(token)
+  })))
+  t.ok((await results).every(({ kind }) => kind === 'unknown'))
+  t.equal(store.calls.length - callsBefore, 1, 'all callers share one read')
 })
 
-t.test('grants the last use to exactly one of several concurrent joiners', async t => {
-  const { tokens } = setUp(t)
-  const { id } = await createToken(tokens, { uses: 1 })
-  const joiners = [ALICE, BOB, { ...BOB, node: 'carol' }]
-  const results = await Promise.all(joiners.map(joiner => tokens.redeem(id, joiner, /* isDryRun */ false)))
-  t.same(results.map(({ kind }) => kind).sort(), ['exhausted', 'exhausted', 'redeemed'])
-})
+/** Records that members have used a token, once the cache has it. */
+async function recordUses (tokens: TokenStore, token: string, memberIds: readonly string[]): Promise<void> {
+  await tokens.authenticate(token)
+  await tokens.recordUses(() => memberIds)
+}
 
-t.test('counts a redemption once if its response is lost', async t => {
+t.test('counts each member once, even if a response is lost, and keeps the token\'s lease', async t => {
   const { tokens, store } = setUp(t)
-  const { id } = await createToken(tokens, { uses: 2 })
-  let txnCount = 0
-  store.injectFaults(call => call === 'txn' && ++txnCount === 2 ? { failure: TIMEOUT, applied: true } : undefined)
-  t.same(await tokens.redeem(id, ALICE, /* isDryRun */ false), { kind: 'redeemed' })
-  store.injectFaults(undefined)
-  t.match(await tokens.list(), { ok: true, tokens: [{ used: 1 }] })
-})
-
-t.test('preserves the token\'s lease on redemption', async t => {
-  const { tokens, store } = setUp(t)
-  const { id } = await createToken(tokens, { uses: 2, ttlMs: 60_000 })
+  const { token } = await createToken(tokens, { uses: 3, ttlMs: 60_000 })
   const [original] = store.keys()
-  await tokens.redeem(id, ALICE, /* isDryRun */ false)
+  await tokens.authenticate(token)
+  store.injectFaults((_call, txn) => txn?.success[0]?.op === 'put' ? { failure: TIMEOUT, applied: true } : undefined)
+  await recordUses(tokens, token, ['a'])
+  await recordUses(tokens, token, ['a', 'b'])
+  t.match(await tokens.list(), { tokens: [{ used: 2, usedBy: ['a', 'b'] }] })
   t.equal(store.keys()[0]?.leaseId, original?.leaseId)
 })
 
-t.test('does not redeem a token while etcd is unreachable or after revocation', async t => {
+t.test('does not confirm a token while etcd is unreachable or after revocation', async t => {
   const { tokens, store } = setUp(t)
   const { id } = await createToken(tokens, { uses: 1 })
   store.injectFaults(() => ({ failure: TIMEOUT }))
-  t.equal((await tokens.redeem(id, ALICE, /* isDryRun */ false)).kind, 'unavailable')
+  t.equal((await tokens.confirm(id)).kind, 'unavailable')
   store.injectFaults(undefined)
   await tokens.revoke(id)
-  t.same(await tokens.redeem(id, ALICE, /* isDryRun */ false), { kind: 'exhausted' })
+  t.same(await tokens.confirm(id), { kind: 'invalid' })
 })
 
 t.test('after a lost response, returns a new token only if it was stored', async t => {
@@ -270,6 +275,7 @@ async function createSealedToken (t: Teardown, clock?: Clock, uses = 1) {
     store,
     id,
     original,
+    recordUses: async (memberIds: readonly string[]) => recordUses(tokens, token, memberIds),
     async writeBack (changes: object = {}) {
       const value = JSON.stringify({ ...JSON.parse(original.value) as object, ...changes })
       await store.txn({ compare: [], success: [{ op: 'put', key: original.key, value }] }, { timeoutMs: 1_000 })
@@ -296,8 +302,8 @@ for (const cause of ['revocation', 'expiry']) {
 
 t.test('changing a limit invalidates the seal', async t => {
   for (const change of [{ uses: 9 }, { node: undefined }, { expiresAt: undefined }, { role: 'admin' }]) {
-    const token = await createSealedToken(t)
-    // Disguised as a redemption, so that the key's version is plausible.
+    const token = await createSealedToken(t, systemClock, 3)
+    // Disguised as a use, so that the key's version is plausible.
     await token.writeBack({ usedBy: ['x'], ...change })
     t.notOk(await token.hasCaKeys(), Object.keys(change).join())
   }
@@ -305,9 +311,9 @@ t.test('changing a limit invalidates the seal', async t => {
 
 t.test('rolling back or padding the use count invalidates the seal', async t => {
   for (const usedBy of [[], ['x'], ['x', 'y']]) {
-    const token = await createSealedToken(t)
-    await token.tokens.redeem(token.id, ALICE, /* isDryRun */ false)
-    t.ok(await token.hasCaKeys(), 'the seal is still valid after a redemption')
+    const token = await createSealedToken(t, systemClock, 2)
+    await token.recordUses(['a'])
+    t.ok(await token.hasCaKeys(), 'the seal is still valid after a use')
     await token.writeBack({ usedBy })
     t.notOk(await token.hasCaKeys())
   }
@@ -332,11 +338,32 @@ t.test('sealing survives lost responses, and leaves no record behind when it fai
   t.match(await tokens.authenticate(token), { token: { caKeys: true } })
 })
 
-t.test('a retired token cannot be revived, even if some of its uses were never counted', async t => {
-  const token = await createSealedToken(t, systemClock, 3)
-  await token.tokens.redeem(token.id, ALICE, /* isDryRun */ false)
-  t.ok(await token.hasCaKeys())
-  await token.tokens.retire(() => true)
-  await token.writeBack({ usedBy: ['x', 'y', 'z'] })
-  t.notOk(await token.hasCaKeys())
+t.test('no write revives the seal of an exhausted token', async t => {
+  for (const usedBy of [[], ['x'], ['x', 'y'], ['x', 'y', 'z']]) {
+    const token = await createSealedToken(t, systemClock, 2)
+    await token.recordUses(['a', 'b'])
+    t.notOk(await token.hasCaKeys())
+    await token.writeBack({ usedBy })
+    t.notOk(await token.hasCaKeys())
+  }
+})
+
+t.test('the seal depends on the CA\'s key, not on how its file encodes it', async t => {
+  const rsa = generateKeyPairSync('rsa', { modulusLength: 1_024 }).privateKey
+  const ec = generateKeyPairSync('ec', { namedCurve: 'P-256' }).privateKey
+  for (const [key, type] of [[rsa, 'pkcs1'], [ec, 'sec1']] as const) {
+    const store = createMemoryStore()
+    const open = (caKey: string): TokenStore => {
+      const tokens = createEtcdTokenStore(store, systemClock, NOOP_LOGGER, caKey)
+      t.teardown(() => { tokens.close() })
+      return tokens
+    }
+    const pem = String(key.export({ type: 'pkcs8', format: 'pem' }))
+    const { token } = await createToken(open(pem), { caKeys: true })
+    const otherFormat = String(createPrivateKey(pem).export({ type, format: 'pem' }))
+    for (const copy of [pem.trimEnd(), pem.replaceAll('\n', '\r\n'), otherFormat]) {
+      t.match(await open(copy).authenticate(token), { token: { caKeys: true } })
+    }
+    for (const other of [CA_KEY, 'no key']) t.match(await open(other).authenticate(token), { token: { caKeys: false } })
+  }
 })

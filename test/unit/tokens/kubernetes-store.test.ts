@@ -11,6 +11,7 @@ import type { Teardown } from '../../support/etcd.ts'
 import { startKubernetes } from '../../support/kubernetes.ts'
 import type { TestKubernetes } from '../../support/kubernetes.ts'
 import { temporaryDirectory } from '../../support/server.ts'
+import { until } from '../../support/until.ts'
 
 const ca = await createCa('kubernetes-ca')
 const TOKEN = 'abc123.0123456789abcdef'
@@ -125,4 +126,24 @@ t.test('creates Secrets in the k0s format', async t => {
     'usage-controller-join': 'true'
   })
   t.match(await tokens.create({ role: 'controller', ttlMs: undefined, uses: 1 }), { ok: false, message: /--uses/ })
+})
+
+t.test('refuses a token without the CA keys, because it would grant them', async t => {
+  const { kubernetes, tokens } = await setUp(t)
+  for (const role of ['controller', 'admin'] as const) {
+    t.match(await tokens.create({ role, ttlMs: undefined, caKeys: false }), { ok: false, isUnsupported: true }, role)
+  }
+  t.equal(kubernetes.secrets.size, 0)
+})
+
+t.test('stops accepting a deleted token within ten seconds, even if the next poll is late', async t => {
+  let nowMs = 0
+  const sleep: Clock['sleep'] = async (ms, signal) => systemClock.sleep(ms > 1_000 ? 2 ** 30 : 0, signal)
+  const { kubernetes, tokens } = await setUp(t, { ...systemClock, now: () => nowMs, sleep })
+  kubernetes.secrets.set('bootstrap-token-abc123', { ...SECRET, expiration: '' })
+  await until('the token is known', async () => (await tokens.authenticate(TOKEN)).kind === 'known')
+  kubernetes.secrets.clear()
+  nowMs += 9_000
+  await until('the token is rejected', async () => (await tokens.authenticate(TOKEN)).kind === 'unknown')
+  t.same(await tokens.confirm('abc123'), { kind: 'invalid' })
 })

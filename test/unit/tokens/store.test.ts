@@ -80,10 +80,9 @@ for (const [name, open] of Object.entries(STORES)) {
     t.test('lists a token until it is revoked', async t => {
       const { tokens } = await setUp(t)
       const { token, id } = await createToken(tokens)
-      const joiner = { node: 'alice', peerUrl: 'https://192.0.2.1:2380' }
       await tokens.authenticate(token)
       t.match(await tokens.list(), { ok: true, tokens: [{ id }] })
-      t.same(await tokens.redeem(id, joiner, /* isDryRun */ false), { kind: 'redeemed' })
+      t.same(await tokens.confirm(id), { kind: 'valid' })
       t.same(await tokens.revoke(id), { ok: true, existed: true })
       t.same(await tokens.revoke(id), { ok: true, existed: false }, 'revocation is idempotent')
       t.same(await tokens.revoke('no ID'), { ok: true, existed: false })
