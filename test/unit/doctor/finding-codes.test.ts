@@ -11,7 +11,7 @@ import { diagnoseCluster, diagnoseFlags, diagnoseMembers, diagnoseProxy } from '
 import { diagnoseDivergence } from '../../../src/doctor/consistency.ts'
 import type { DoctorContext } from '../../../src/doctor/context.ts'
 import { diagnoseOverrides } from '../../../src/doctor/drift.ts'
-import { errorFinding } from '../../../src/status/findings.ts'
+import { diagnoseMissingServer, errorFinding } from '../../../src/status/findings.ts'
 import type { Finding } from '../../../src/status/findings.ts'
 import { REPO_ROOT } from '../../support/executable.ts'
 import { dead, learner, lockHeldFor, policy, records, unstarted, view, voter } from '../../support/views.ts'
@@ -57,6 +57,7 @@ t.test('each condition has its own code, and no other', async t => {
     LearnerSlow: diagnoseLearner(unstarted('m4', { alive: true, peer: 'member', unreachableForMs: 0 })),
     LearnerStuck: diagnoseLearner(dead(learner('m4'))),
     MixedEtcdVersions: diagnose({ members: [m1, { ...m2, version: '3.5.33' }, { ...m3, version: '3.6.17' }] }),
+    NoServer: diagnoseMissingServer(healthy),
     ProxyConfigured: diagnoseProxy('etcd', new Map([['HTTPS_PROXY', 'http://proxy:3128']])),
     RequestsSlow: diagnoseCluster(healthy, policy, { slowdowns }),
     RoleMismatch: diagnoseMembers([{ name: 'm1', hasRoleMismatch: true }]),
@@ -66,6 +67,11 @@ t.test('each condition has its own code, and no other', async t => {
     UnsafeEtcdFlag: diagnoseFlags('etcd', new Map([['strict-reconfig-check', 'false']]))
   }
   for (const [expected, findings] of Object.entries(cases)) t.same(findings.map(({ code }) => code), [expected])
+})
+
+t.test('a missing server is reported only if a server could have registered', async t => {
+  t.same(diagnoseMissingServer({ ...healthy, stale: true }), [])
+  t.same(diagnoseMissingServer({ ...healthy, alarms: ['NOSPACE'] }), [])
 })
 
 t.test('an eviction is no longer reported after an hour', async t => {

@@ -5,7 +5,7 @@ import { collectFindings } from '../../../src/status/findings.ts'
 import { reportAdmission } from '../../../src/status/report.ts'
 import { combineSlowdowns, detectSlowdowns, listPublishedSlowdowns } from '../../../src/status/slowdowns.ts'
 import type { Sample } from '../../../src/status/slowdowns.ts'
-import { fakeMemberId, learner, lockHeldFor, policy, view, voter } from '../../support/views.ts'
+import { fakeMemberId, learner, lockHeldFor, policy, records, view, voter } from '../../support/views.ts'
 
 const [a, b, c] = [fakeMemberId('a'), fakeMemberId('b'), fakeMemberId('c')]
 const members = [voter('a'), voter('b'), voter('c')]
@@ -123,7 +123,7 @@ t.test('a finding names the member, the figure and etcd\'s guidance', async t =>
 })
 
 t.test('the status of a join gives the learner\'s slowdown, or else the leader\'s', async t => {
-  const joining = { members: [...members, learner('n')], lock: lockHeldFor('n') }
+  const joining = { members: [...members, learner('n')], lock: lockHeldFor('n'), records: records({ n: {} }) }
   const explain = (...slowdowns: Slowdown[]): unknown =>
     reportAdmission({ ...publishing(slowdowns), ...joining }, policy).lock?.message
   const ofLeader = { ...slowDisk, memberId: a }

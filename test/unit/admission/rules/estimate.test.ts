@@ -92,7 +92,9 @@ t.test('the estimate includes the rest of the current join, unless that join is 
   )
   t.same([1_000, 14_000, 14_001].map(ageMs => estimate(catchingUp(3, ageMs))), [3, 1, undefined])
   t.equal(estimate(catchingUp(2, 1_000)), 4, 'stabilization counts from the start, not from the promotion')
-  t.equal(estimate(cluster([voter('m1'), learner('x', { readyForMs: 2_000 })])), 3, 'a learner without a record')
+  const withoutRecord = cluster([voter('m1'), learner('x', { readyForMs: 2_000 })])
+  t.equal(estimate({ ...withoutRecord, isK0s: true }), 3, 'a learner that k0s added')
+  t.equal(estimate(withoutRecord), undefined, 'an external learner is never promoted')
 })
 
 t.test('the lock holder counts as one join, before and after its member is added', async t => {
