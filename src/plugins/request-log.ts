@@ -45,8 +45,8 @@ function limitAnonymousRecords (logger: FastifyBaseLogger): () => boolean {
     }
     count++
     if (count === ANONYMOUS_LIMIT.records + 1) {
-      logger.warn({ event: 'request-log-limited' }, 'too many requests without a valid token; for up to a minute, ' +
-        'they are logged only at the debug level')
+      logger.warn({ event: 'request-log-limited' },
+        'too many requests without a valid token; for up to a minute, they are logged only at the debug level')
     }
     return count <= ANONYMOUS_LIMIT.records
   }

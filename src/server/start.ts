@@ -16,6 +16,7 @@ import { waitAtMost } from '../lib/poll.ts'
 import type { Result } from '../lib/result.ts'
 import { VERSION } from '../lib/version.ts'
 import { fingerprint } from '../pki/certificates.ts'
+import type { CertifiedKey } from '../pki/certificates.ts'
 import { readFileIfExists } from '../pki/files.ts'
 import { unavailableFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
@@ -29,6 +30,7 @@ import { checkListenAddress, chooseAdvertiseHost } from './address.ts'
 import { createAdmissionLogger } from './admission-logger.ts'
 import type { Backend } from './backend.ts'
 import { certificateWarnings, chooseTrustAnchor, loadApiCertificate, watchApiCertificate } from './certificate.ts'
+import type { TrustAnchor } from './certificate.ts'
 import type { Lifecycle, StartupContext } from './context.ts'
 import { openEtcd } from './etcd.ts'
 import type { ServerEtcd } from './etcd.ts'
@@ -97,9 +99,7 @@ async function startComponents (
   const { flags, logger, metrics, host, onClose } = context
   const { access, member, isStandalone, pki, settings, plugins } = backend
   const { dataDir, listen, hold: holdMs, trustProxy = [] } = flags
-  const tls = await loadApiCertificate(context, pki)
-  const anchor = chooseTrustAnchor(tls, flags, pki)
-  for (const warning of certificateWarnings(tls, flags, pki)) logger.warn({ event: 'api-certificate-invalid' }, warning)
+  const { tls, anchor } = await loadApiTls(context, pki)
   const etcd = await openEtcd(context, access, pki)
   const tokens = await openTokens(context, etcd.connection.store, pki.caKeyFile)
 
@@ -210,6 +210,17 @@ function memoizeLast<Input, Output> (compute: (input: Input) => Output, getInput
     if (last === undefined || !isDeepStrictEqual(last.input, input)) last = { input, output: compute(input) }
     return last.output
   }
+}
+
+/** Loads the API's certificate and the trust anchor for its clients, and logs why a client may reject them. */
+async function loadApiTls (
+  context: StartupContext, pki: Backend['pki']
+): Promise<{ tls: CertifiedKey, anchor: TrustAnchor }> {
+  const { flags, logger } = context
+  const tls = await loadApiCertificate(context, pki)
+  const anchor = chooseTrustAnchor(tls, flags, pki)
+  for (const warning of certificateWarnings(tls, flags, pki)) logger.warn({ event: 'api-certificate-invalid' }, warning)
+  return { tls, anchor }
 }
 
 async function openTokens (context: StartupContext, store: Store, caKeyFile: string | undefined): Promise<TokenStore> {

@@ -8,7 +8,7 @@
 import type { Decoder } from '../admission/state/codec.ts'
 import type { Clock } from '../lib/clock.ts'
 import { ok } from '../lib/etcd.ts'
-import type { EtcdFailure, EtcdResult, Store } from '../lib/etcd.ts'
+import type { EtcdFailure, EtcdResult, Store, TxnReply } from '../lib/etcd.ts'
 import { CACHE_TRUST_MS, PROBE_TIMEOUT_MS } from '../lib/timeouts.ts'
 import { coalesceReads } from './coalesce.ts'
 import { decodeToken, TOKENS_PREFIX } from './record.ts'
@@ -41,6 +41,14 @@ export interface TokenCache {
   /** Returns the cached tokens without contacting etcd. */
   snapshot: () => StoredToken[]
   close: () => void
+}
+
+/** Reads all tokens. `response` is the linearizable read if that succeeded, and otherwise a serializable one. */
+async function readTokens (store: Store): Promise<Record<'linearizable' | 'response', EtcdResult<TxnReply>>> {
+  const range = { op: 'range', prefix: TOKENS_PREFIX } as const
+  const linearizable = await store.txn({ compare: [], success: [range] }, { timeoutMs: REFRESH_TIMEOUT_MS })
+  const response = linearizable.ok ? linearizable : await store.readLocal([range], { timeoutMs: PROBE_TIMEOUT_MS })
+  return { linearizable, response }
 }
 
 /** Creates a token cache that follows changes in `store` until it is closed. */
@@ -77,9 +85,7 @@ export function createTokenCache (store: Store, clock: Clock, decode: Decoder): 
   async function read (): Promise<EtcdResult<Consistency>> {
     const startGeneration = generation
     const sentAtMs = clock.now()
-    const range = { op: 'range', prefix: TOKENS_PREFIX } as const
-    const linearizable = await store.txn({ compare: [], success: [range] }, { timeoutMs: REFRESH_TIMEOUT_MS })
-    const response = linearizable.ok ? linearizable : await store.readLocal([range], { timeoutMs: PROBE_TIMEOUT_MS })
+    const { linearizable, response } = await readTokens(store)
     isEtcdUnreachable = !response.ok
     if (response.ok) {
       tokens = new Map(decode(response.value.reads[0] ?? [], decodeToken).map(token => [token.record.id, token]))
