@@ -4,6 +4,7 @@
  */
 import { hexId, isOutcomeUnknown, isStarted, primaryPeerUrl } from '../lib/etcd.ts'
 import type { EtcdFailure, EtcdResult, MemberId } from '../lib/etcd.ts'
+import { LONG_TIMEOUT_FACTOR } from './confirm.ts'
 import type { AdmissionContext } from './context.ts'
 import { failureToWait } from './failures.ts'
 import { describeOutage } from './responses.ts'
@@ -26,6 +27,16 @@ const RETRY_INTERVAL_MS = 200
 /** What stopped a removal. `mayBeRemoved` is set if etcd may have applied a call without responding to it. */
 export type RemovalBlocker = Wait & { readonly mayBeRemoved?: true } | Refusal
 
+export interface RemovalOptions {
+  /** How long to retry while the removal is blocked. */
+  readonly timeoutMs: number
+  /**
+   * Whether a failed read ends the removal only if one with longer timeouts fails too. This suits a command. A server
+   * shares its view with promotions, and its clients retry.
+   */
+  readonly confirmsOutage?: boolean
+}
+
 /** The progress of one request to remove a member. */
 interface Removal {
   readonly id: MemberId
@@ -45,16 +56,15 @@ interface Removal {
  * can fail during any of them, so each iteration repeats the quorum check on a fresh view and performs only one step.
  *
  * @param message the cause of the removal, for the log and the join record
- * @param timeoutMs how long to retry while the removal is blocked
  * @returns the blocker, or undefined once etcd has confirmed the removal, or the member is gone from the member list
  */
 export async function removeMember (
-  context: AdmissionContext, id: MemberId, message: string, timeoutMs: number
+  context: AdmissionContext, id: MemberId, message: string, options: RemovalOptions
 ): Promise<RemovalBlocker | undefined> {
   const removal: Removal =
     { id, message, lock: undefined, hasAttemptedTransfer: false, voter: undefined, outcome: 'not-removed' }
   try {
-    const blocker = await retryRemoval(context, removal, timeoutMs)
+    const blocker = await retryRemoval(context, removal, options)
     if (blocker?.kind === 'wait' && removal.outcome === 'unknown') return { ...blocker, mayBeRemoved: true }
     if (blocker !== undefined) return blocker
 
@@ -70,7 +80,7 @@ export async function removeMember (
 }
 
 async function retryRemoval (
-  context: AdmissionContext, removal: Removal, timeoutMs: number
+  context: AdmissionContext, removal: Removal, { timeoutMs, confirmsOutage = false }: RemovalOptions
 ): Promise<Wait | Refusal | undefined> {
   const { deps: { clock }, views } = context
   const deadlineMs = clock.now() + timeoutMs
@@ -78,7 +88,12 @@ async function retryRemoval (
     const view = await views.refresh()
     // The removed member may have been the only endpoint.
     if (removal.outcome === 'removed' && view?.stale !== false) return undefined
-    if (view === undefined) return describeOutage(views)
+    if (view === undefined) {
+      const mayRetry = confirmsOutage && clock.now() < deadlineMs
+      // The probes of the slower read are too old to justify a removal, so the next iteration reads again.
+      if (mayRetry && await views.refresh(LONG_TIMEOUT_FACTOR) !== undefined) continue
+      return describeOutage(views)
+    }
     const member = view.members.find(({ id }) => id === removal.id)
     if (member === undefined) return view.stale ? explainStaleView(view) : undefined
 

@@ -54,7 +54,7 @@ export async function startAdmission (
     gatekeeper,
     views,
     resolveHost: deps.resolveHost,
-    removeMember: async (id, message, timeoutMs) => removeMember(context, id, message, timeoutMs),
+    removeMember: async (id, message, timeoutMs) => removeMember(context, id, message, { timeoutMs }),
     cancelJoins: async tokenId => cancelJoins(context, tokenId),
     setPause: async pause => setPause(deps.store, pause),
     publishReport: async report => registration.publishReport(report, views.latest()),

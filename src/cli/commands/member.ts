@@ -59,7 +59,8 @@ async function confirmAndRemove (cluster: Cluster, nameOrId: string, { yes, time
   const label = sanitize(`${name} (${hexId(member.id)}, ${member.peerUrls.join(', ')})`)
   await confirm(`Remove ${label}${member.alive ? ', which is still running' : ''}?`, yes === true)
   const context = { ...cluster, replicaId: 'command line' }
-  const blocker = await removeMember(context, member.id, 'requested by an operator', timeout)
+  const options = { timeoutMs: timeout, confirmsOutage: true }
+  const blocker = await removeMember(context, member.id, 'requested by an operator', options)
   if (blocker?.kind === 'refuse') throw new RefusedError(blocker.detail, { code: blocker.reason })
   if (blocker !== undefined && blocker.mayBeRemoved !== true) {
     throw new LockkeeperError(`member not removed: ${blocker.detail}`, { code: blocker.reason })

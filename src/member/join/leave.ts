@@ -68,16 +68,17 @@ async function rejectIfCopy (platform: Platform, member: AdmittedMember): Promis
 }
 
 async function leaveThroughEtcd (
-  options: EtcdOptions, memberId: MemberId, timeoutMs: number
+  etcdOptions: EtcdOptions, memberId: MemberId, timeoutMs: number
 ): Promise<Wait | Refusal | undefined> {
-  return withEtcd(options, async etcd => {
+  return withEtcd(etcdOptions, async etcd => {
     const deps = toAdmissionDeps(etcd)
     const views = startViewCache(deps)
     try {
       await views.refresh()
       const policy = { ...DEFAULT_POLICY, lockTtlMs: LOCK_TTL_MS }
       const context = { deps, views, policy: () => policy, replicaId: 'leave' }
-      return await removeMember(context, memberId, 'the member is leaving the cluster', timeoutMs)
+      const options = { timeoutMs, confirmsOutage: true }
+      return await removeMember(context, memberId, 'the member is leaving the cluster', options)
     } finally {
       await views.close()
     }

@@ -177,7 +177,8 @@ async function removeSurplusMember ({ pod, objects, logger }: PodContext, etcd: 
   const deps = toAdmissionDeps(etcd)
   const views = startViewCache(deps)
   const admission = { deps, views, policy: () => DEFAULT_POLICY, replicaId: pod.name }
-  const blocker = await removeMember(admission, surplus.id, 'the StatefulSet was scaled down', 0).finally(views.close)
+  const blocker = await removeMember(admission, surplus.id, 'the StatefulSet was scaled down', { timeoutMs: 0 })
+    .finally(views.close)
   if (blocker === undefined) logger.info({ event: 'scaled-down', node: surplus.name }, 'removed a surplus member')
 }
 
