@@ -106,8 +106,8 @@ const STALE_TOKEN_ERRORS: ReadonlySet<string> = new Set([
   'etcdserver: revision of auth store is old'
 ])
 
-/** After this error, calls proceed without a token, as in etcdctl. */
-const AUTH_DISABLED_ERROR = 'etcdserver: authentication is not enabled'
+/** The response to a login while authentication is disabled. Calls then proceed without a token, as in etcdctl. */
+export const AUTH_DISABLED_ERROR = 'etcdserver: authentication is not enabled'
 
 export interface Endpoint {
   readonly url: string

@@ -2,6 +2,7 @@
  * Prepares a standalone cluster for `etcdctl auth enable`. etcd takes the user from a client certificate's common name,
  * so Lockkeeper keeps working if the name in the members' peer certificates has the root role.
  */
+import { AUTH_DISABLED_ERROR } from '../../etcd/client/endpoint.ts'
 import { withEtcd } from '../../etcd/connect.ts'
 import type { EtcdConnection } from '../../etcd/connect.ts'
 import type { EtcdResult } from '../../lib/etcd.ts'
@@ -30,13 +31,18 @@ export async function provisionMemberUser (url: string, ca: CertifiedKey): Promi
 /**
  * Enables authentication, and sets root's password. Idempotent. A password that works is not set again, because that
  * would end the clients' sessions.
+ * @param onDisabled is called if etcd reports that authentication is disabled. Only then is it enabled.
  */
-export async function enableAuth (url: string, ca: CertifiedKey, password: string): Promise<EtcdResult<unknown>> {
+export async function enableAuth (
+  url: string, ca: CertifiedKey, password: string, onDisabled?: () => void
+): Promise<EtcdResult<unknown>> {
   const root = { name: 'root', password }
   return asRoot(url, ca, async ({ client }) => {
     const login = await client.unary('Auth.Authenticate', root, CALL_OPTIONS)
     // etcd cannot give a password to a user that was created without one.
     if (login.ok || login.failure.message.includes('no password user')) return login
+    const isDisabled = login.failure.message === AUTH_DISABLED_ERROR
+    if (isDisabled) onDisabled?.()
     let set = await client.unary('Auth.UserAdd', { ...root, options: { no_password: false } }, CALL_OPTIONS)
     if (!set.ok && set.failure.message === USER_EXISTS_ERROR) {
       set = await client.unary('Auth.UserChangePassword', root, CALL_OPTIONS)
@@ -44,8 +50,11 @@ export async function enableAuth (url: string, ca: CertifiedKey, password: strin
     if (!set.ok) return set
     const granted = await client.unary('Auth.UserGrantRole', { user: root.name, role: 'root' }, CALL_OPTIONS)
     if (!granted.ok) return granted
-    const enabled = await client.unary('Auth.AuthEnable', {}, CALL_OPTIONS)
-    return enabled.ok ? client.unary('Auth.Authenticate', root, CALL_OPTIONS) : enabled
+    if (isDisabled) {
+      const enabled = await client.unary('Auth.AuthEnable', {}, CALL_OPTIONS)
+      if (!enabled.ok) return enabled
+    }
+    return client.unary('Auth.Authenticate', root, CALL_OPTIONS)
   })
 }
 

@@ -57,10 +57,13 @@ export interface PasswordFacts {
   readonly applied: 'none' | 'current' | 'earlier'
 }
 
-/** Decides whether to apply the password. `reapply` means that authentication was disabled after this pod did so. */
+/**
+ * Decides whether to apply the password. `reapply` means that this pod has seen authentication enabled, so it warns if
+ * etcd then reports it as disabled. The member's data cannot decide that, because it lags behind.
+ */
 export function decidePassword ({ isAuthEnabled, applied }: PasswordFacts): 'keep' | 'apply' | 'reapply' {
-  if (isAuthEnabled === false && applied !== 'none') return 'reapply'
-  return applied === 'current' && isAuthEnabled === true ? 'keep' : 'apply'
+  if (applied === 'current' && isAuthEnabled === true) return 'keep'
+  return applied === 'none' && isAuthEnabled !== true ? 'apply' : 'reapply'
 }
 
 /**
@@ -82,8 +85,9 @@ export function createPasswordTask ({ pod, memberDir, deps, report }: PodContext
     const member = await readMemberFile(memberDir)
     const ca = await readPair(memberDir.caFiles)
     if (!isActive(member) || ca === undefined || !await deps.hasQuorum(member)) return false
-    if (decision === 'reapply') report('AuthDisabled', AUTH_DISABLED)
-    const enabled = await enableAuth(`https://127.0.0.1:${CLIENT_PORT}`, ca, password)
+    const enabled = await enableAuth(`https://127.0.0.1:${CLIENT_PORT}`, ca, password, () => {
+      if (decision === 'reapply') report('AuthDisabled', AUTH_DISABLED)
+    })
     if (!enabled.ok) throw new PodError('PasswordNotSet', `cannot set the root password: ${enabled.failure.message}`)
     appliedPassword = password
     return true

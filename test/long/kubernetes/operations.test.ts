@@ -391,6 +391,14 @@ t.test('a snapshot of another chart is restored, and serves clients that have on
     await t.rejects(read(' --user=root:correct'), /authentication failed/)
   })
 
+  // A pod may still be changing the password, and must warn all the same.
+  await t.test('authentication is enabled again, with a warning, if someone disables it', async t => {
+    await etcdctl(release, 'etcd-0', 'auth disable')
+    await until('it is enabled', async () => /Status: true/.test(await etcdctl(release, 'etcd-0', 'auth status')))
+    await until('a pod warns', async () => (await release.kubectl('get events')).includes('AuthDisabled'))
+    await t.rejects(read(' --user=root:wrong'), /authentication failed/)
+  })
+
   await t.test('the pods and the client Secret outlive their certificates', async t => {
     const readExpiry = async (): Promise<number> =>
       Date.parse(new X509Certificate((await readSecret(release, 'etcd-client'))['tls.crt']!).validTo)
@@ -403,13 +411,5 @@ t.test('a snapshot of another chart is restored, and serves clients that have on
     }, 3 * MINUTE_MS)
     t.has(JSON.parse(String(await release.lockkeeper('etcd-1', 'doctor --json'))), { ok: true })
     t.equal(await read(' --user=root:changed'), 'migrated\n')
-  })
-
-  // This comes last, because a pod that is still changing the password would enable it without noticing.
-  await t.test('authentication is enabled again, with a warning, if someone disables it', async t => {
-    await etcdctl(release, 'etcd-0', 'auth disable')
-    await until('it is enabled', async () => /Status: true/.test(await etcdctl(release, 'etcd-0', 'auth status')))
-    await until('a pod warns', async () => (await release.kubectl('get events')).includes('AuthDisabled'))
-    await t.rejects(read(' --user=root:wrong'), /authentication failed/)
   })
 })

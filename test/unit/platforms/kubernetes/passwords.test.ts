@@ -5,12 +5,12 @@ import type { ExposureFacts } from '../../../../src/platforms/kubernetes/passwor
 t.test('the password is applied once, and again if it changes or authentication is disabled', async t => {
   const cases = {
     'a cluster without authentication': [{ isAuthEnabled: false, applied: 'none' }, 'apply'],
-    'a restarted pod, whose Secret may have changed': [{ isAuthEnabled: true, applied: 'none' }, 'apply'],
+    'a restarted pod, whose Secret may have changed': [{ isAuthEnabled: true, applied: 'none' }, 'reapply'],
     'a running pod': [{ isAuthEnabled: true, applied: 'current' }, 'keep'],
-    'a changed Secret': [{ isAuthEnabled: true, applied: 'earlier' }, 'apply'],
+    'a changed Secret': [{ isAuthEnabled: true, applied: 'earlier' }, 'reapply'],
     'an operator has disabled authentication': [{ isAuthEnabled: false, applied: 'current' }, 'reapply'],
     'and has also changed the Secret': [{ isAuthEnabled: false, applied: 'earlier' }, 'reapply'],
-    'unreadable data may hide that': [{ isAuthEnabled: undefined, applied: 'current' }, 'apply'],
+    'unreadable data may hide that': [{ isAuthEnabled: undefined, applied: 'current' }, 'reapply'],
     'unreadable data in a new pod': [{ isAuthEnabled: undefined, applied: 'none' }, 'apply']
   } as const
   for (const [name, [facts, expected]] of Object.entries(cases)) t.equal(decidePassword(facts), expected, name)
