@@ -1,4 +1,5 @@
 /** A clock that advances only under the test's control. */
+import { createHook } from 'node:async_hooks'
 import { createSleep } from '../../src/lib/clock.ts'
 import type { Clock } from '../../src/lib/clock.ts'
 
@@ -19,10 +20,17 @@ export async function flushPromises (): Promise<void> {
   await new Promise<void>(resolve => { setImmediate(resolve) })
 }
 
+/** The file operations with a callback that are in flight. Node 26 omits `readFile` from its active resources. */
+const fileRequests = new Set<number>()
+const fileRequestHook = createHook({
+  init (id, type) { if (type === 'FSREQCALLBACK') fileRequests.add(id) },
+  after (id) { fileRequests.delete(id) }
+})
+
 /** Resolves once no file operation is in flight, including those that earlier ones have led to. */
 export async function flushFileIo (): Promise<void> {
   do await flushPromises()
-  while (process.getActiveResourcesInfo().some(name => /^(FSReq|CloseReq)/.test(name)))
+  while (fileRequests.size > 0 || process.getActiveResourcesInfo().some(name => /^(FSReq|CloseReq)/.test(name)))
 }
 
 /**
@@ -40,6 +48,7 @@ export async function advanceUntilSettled<T> (clock: VirtualClock, operation: Pr
  * @param flush waits for the work that a timer has started. Pass {@link flushFileIo} if that includes file I/O.
  */
 export function createVirtualClock (flush = flushPromises): VirtualClock {
+  if (flush === flushFileIo) fileRequestHook.enable()
   let nowMs = 1_000_000
   const timers = new Set<Timer>()
   const after: Clock['after'] = (ms, callback) => {
