@@ -41,6 +41,8 @@ exec unshare --cgroup sh -ec 'echo $$ > "$0/cgroup.procs"; exec "$@"' "$launcher
     # Remove the services, the Node installation and the state inherited from the real host.
     rm -rf etc/systemd/system/* lib/systemd/system/*.wants lib/systemd/system-generators etc/init.d etc/rc*.d
     rm -rf usr/bin/node usr/bin/npm usr/bin/npx usr/local/bin/* var/lib/lockkeeper var/lib/etcd root/.cache
+    # The real host may let anyone write here, as a GitHub runner does. The installer refuses such a directory.
+    chmod 755 opt usr/local/bin
     mkdir -p etc/systemd/system/sysinit.target.wants
     # journal-flush persists the journal, so that it survives a power failure.
     for service in journald journal-flush; do
