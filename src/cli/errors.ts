@@ -1,6 +1,5 @@
 /** Error reporting for all commands. */
 import { existsSync } from 'node:fs'
-import { userInfo } from 'node:os'
 import { EXIT, hasErrorCode, LockkeeperError } from '../lib/errors.ts'
 import { droppedUser, isRoot } from '../lib/privileges.ts'
 import { quoteShellArg } from '../lib/sanitize.ts'
@@ -37,7 +36,7 @@ export function fileErrorRemediation (error: unknown, dataDir: string, asRoot = 
   if (asRoot || !affectsDirectory(findByCode('EACCES'), dataDir)) return undefined
   // Typically, root created the directory in a manual run before the service was set up.
   if (!existsSync(dataDir)) return 'Run this command as root, or use a different --data-dir'
-  return `To fix the ownership, run \`chown -R ${userInfo().uid} ${quoteShellArg(dataDir)}\` as root`
+  return `To fix the ownership, run \`chown -R ${String(process.getuid?.())} ${quoteShellArg(dataDir)}\` as root`
 }
 
 /** Reports whether a system call failed within `directory`, or while creating one of its missing parents. */

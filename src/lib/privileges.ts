@@ -107,6 +107,16 @@ function findStateOwner (stateFile: string): StateOwner | undefined {
   }
 }
 
+/** Returns the name of the user who ran this command, or the uid if it has no account, as is common in containers. */
+export function invokingUserName (): string {
+  if (droppedUser() !== undefined) return 'root'
+  try {
+    return userInfo().username
+  } catch {
+    return String(posix.getuid())
+  }
+}
+
 /** Looks up an account by briefly switching to its uid, because Node can look up only the current user. */
 function lookUpAccount (uid: number): Omit<StateOwner, 'path'> {
   let account

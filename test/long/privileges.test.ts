@@ -52,6 +52,19 @@ t.test('on an installed cluster', async t => {
     }
   })
 
+  await t.test('commands work under a uid that has no account', async t => {
+    const lockkeeper = 'HOME=/ setpriv --reuid=4321 --regid=4321 --clear-groups lockkeeper'
+    await server.mustRun('lockkeeper cert issue guest --out=/tmp/guest && chown -R 4321 /tmp/guest')
+    const etcd = `--etcd-endpoints=https://${server.address}:2379 --etcd-ca=/tmp/guest/ca.crt ` +
+      '--etcd-cert=/tmp/guest/client.crt --etcd-key=/tmp/guest/client.key'
+    await server.mustRun(`${lockkeeper} pause --yes ${etcd}`)
+    t.match(await server.mustRun('lockkeeper status'), `4321@${server.name}`)
+    await server.mustRun('lockkeeper resume')
+
+    const init = await server.run(`mkdir /tmp/read-only && ${lockkeeper} init --data-dir=/tmp/read-only`)
+    t.match(init.output, 'chown -R 4321 /tmp/read-only')
+  })
+
   await t.test('cert issue does not read a symlinked CA key as root', async t => {
     await server.mustRun(`install -m 640 ${CA_KEY} /etc/ca.key; mv ${CA_KEY} /root; ln -s /etc/ca.key ${CA_KEY}`)
     t.match(await server.run('lockkeeper cert issue admin --out=/root/client'), { code: 1, output: /EACCES.*ca\.key/ })

@@ -1,11 +1,11 @@
-import { hostname, userInfo } from 'node:os'
+import { hostname } from 'node:os'
 import type { Command } from 'commander'
 import type { Pause } from '../../admission/rules/types.ts'
 import { setPause } from '../../admission/state/pause.ts'
 import { clusterOptions } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
 import { LockkeeperError } from '../../lib/errors.ts'
-import { droppedUser } from '../../lib/privileges.ts'
+import { invokingUserName } from '../../lib/privileges.ts'
 import { withClusterAccess, withLongTimeouts } from '../cluster.ts'
 import { ActionCommand } from '../command.ts'
 import { confirm } from '../confirm.ts'
@@ -23,8 +23,7 @@ export function pauseCommand (): Command {
     .option('-y, --yes', 'skip the confirmation prompt')
     .action(async (flags: ClusterFlags & { readonly reason: string, readonly yes?: true }) => {
       await confirm('Pause admission of new members?', flags.yes === true)
-      // Record the invoking user, even if the command has since dropped root privileges.
-      const user = `${droppedUser() === undefined ? userInfo().username : 'root'}@${hostname()}`
+      const user = `${invokingUserName()}@${hostname()}`
       await savePause(flags, { user, reason: flags.reason, since: new Date().toISOString() })
       process.stdout.write('admission paused; run `lockkeeper resume` to admit members again\n')
     })
