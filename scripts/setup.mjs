@@ -8,6 +8,14 @@ import { fileURLToPath } from 'node:url'
 
 process.chdir(fileURLToPath(new URL('..', import.meta.url)))
 
+const event = process.env['npm_lifecycle_event']
+/** These scripts only build, so they work without etcd. */
+const isBuildOnly = event === 'preexecutable' || event === 'prebundle'
+if (process.platform !== 'linux' && !isBuildOnly) {
+  console.error('setup: Lockkeeper needs Linux. On this system, use Docker Compose; see "Install" in README.md')
+  process.exit(1)
+}
+
 /** npm writes this file last, so it is missing after an interrupted installation. */
 const installed = statSync('node_modules/.package-lock.json', { throwIfNoEntry: false })
 if (installed === undefined || installed.mtimeMs < statSync('package-lock.json').mtimeMs) {
@@ -28,8 +36,7 @@ if (!existsSync('node_modules/.bin/lockkeeper')) symlinkSync('../../dist/lockkee
 const { findEtcd } = await import('../src/member/etcd/binary.ts')
 const { ETCD_BINARY_VARIABLE } = await import('../src/member/state/env-file.ts')
 const found = await findEtcd()
-const event = process.env['npm_lifecycle_event']
-if (!found.ok && event !== 'preexecutable' && event !== 'prebundle') {
+if (!found.ok && !isBuildOnly) {
   // Never substitute a download for an explicitly configured binary.
   const isConfigured = (process.env[ETCD_BINARY_VARIABLE] ?? '') !== ''
   const { fetchEtcd } = await import('./fetch-etcd.ts')

@@ -111,7 +111,7 @@ function formatNotFound (cacheDir: string): string {
   return [
     'cannot find etcd 3.4 or newer. Do one of the following:',
     `  - set ${ETCD_BINARY_VARIABLE} to the path of an etcd binary`,
-    '  - install etcd so that `etcd` is on PATH (Debian and Ubuntu: etcd-server; Homebrew: etcd)',
+    '  - install etcd so that `etcd` is on PATH (Debian and Ubuntu: etcd-server)',
     `  - put a binary at ${join(cacheDir, '<version>', 'etcd')}`
   ].join('\n')
 }
