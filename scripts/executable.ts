@@ -1,6 +1,6 @@
 /**
  * `npm run executable [x64|arm64…]` builds `release/lockkeeper-linux-ARCH`, a Node single executable application (SEA)
- * that depends only on glibc. The build is reproducible.
+ * that needs only glibc 2.28, libstdc++ and libgcc. The build is reproducible.
  */
 import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'

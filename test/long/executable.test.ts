@@ -38,11 +38,15 @@ t.test('the single-file bundle runs on Node without node_modules', async t => {
   t.match(await joinOneMember(program, await findTestEtcd()), { clusters: 1, voters: 2 })
 })
 
-t.test('the executable depends only on glibc and etcd', async t => {
+/** The libraries that the README lists: glibc, libstdc++ and libgcc. */
+const DOCUMENTED_LIBRARY = /\/(ld-linux[\w-]+|lib(c|dl|m|pthread|stdc\+\+|gcc_s))\.so\.\d$/
+
+t.test('the executable needs only etcd and the documented libraries', async t => {
   const root = await temporaryDirectory(t)
   await cp(EXECUTABLE, join(root, 'bin/lockkeeper'))
   await cp(await findTestEtcd(), join(root, 'bin/etcd'))
-  for (const library of (await run('ldd', [EXECUTABLE])).match(/\/lib\S+/g) ?? []) {
+  const libraries = (await run('ldd', [EXECUTABLE])).match(/\/lib\S+/g) ?? []
+  for (const library of libraries.filter(path => DOCUMENTED_LIBRARY.test(path))) {
     await cp(library, join(root, library), { dereference: true })
   }
   for (const directory of ['dev', 'tmp']) await mkdir(join(root, directory))
