@@ -65,7 +65,7 @@ jobs:
         # A time limit would make the seeds of a release depend on the runner's speed.
         env: { SOAK_MINUTES: "${{ inputs.seed && '0' || '75' }}" }
       - if: failure() && matrix.suite == 'soak'
-        uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
+        uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         with: { name: soak, path: coverage/soak/ }
 
   # The oldest and the newest supported release. On the oldest, only the case that k0s's issue 5149 reported there.
@@ -139,12 +139,12 @@ jobs:
       - uses: actions/setup-node@a0853c24544627f65ddf259abe73b1d18a591444 # v5.0.0
         with: { node-version: 24 }
       - run: npm run coverage
-      - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
+      - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         with: { name: coverage, path: coverage/, if-no-files-found: error }
 
   benchmark:
-    # A shared runner's timings must not block a release, which calls this workflow for a pushed tag.
-    if: github.event_name != 'push'
+    # A shared runner's timings must not block a release, which is the only caller that passes a seed.
+    if: ${{ !inputs.seed }}
     runs-on: ubuntu-24.04
     timeout-minutes: 45
     steps:
@@ -156,5 +156,17 @@ jobs:
       - run: npm run --silent bench -- --json > bench.json
       # The figures matter most when a target was missed.
       - if: ${{ !cancelled() }}
-        uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
+        uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         with: { name: benchmark, path: bench.json, if-no-files-found: error }
+
+  audit:
+    # An advisory may have no fix yet, so a maintainer decides whether it blocks a release.
+    if: ${{ !inputs.seed }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    steps:
+      - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
+        with: { persist-credentials: false }
+      - uses: actions/setup-node@a0853c24544627f65ddf259abe73b1d18a591444 # v5.0.0
+        with: { node-version: 24 }
+      - run: npm audit --omit=dev

@@ -1,10 +1,12 @@
 # Pushing a tag such as v0.2.0 runs every suite, then publishes the executables, npm package, image and chart.
+# A manual run tests and builds the same, but publishes nothing.
 #
 # Build jobs run dependency code, so they get a read-only token. Publish jobs hold the write permissions, so they never
 # check out, install or build. test/unit/workflows.test.ts enforces this.
 name: Release
 on:
   push: { tags: ["v*"] }
+  workflow_dispatch:
 permissions: { contents: read }
 
 jobs:
@@ -17,17 +19,18 @@ jobs:
     with: { seed: "1" }
 
   build:
-    needs: [test, nightly]
     runs-on: ubuntu-24.04
     steps:
       - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
         with: { persist-credentials: false }
       - uses: actions/setup-node@a0853c24544627f65ddf259abe73b1d18a591444 # v5.0.0
         with: { node-version: 24, package-manager-cache: false }
-      - name: Check the tag against package.json and the changelog
+      - name: Check the tag against package.json
+        if: github.ref_type == 'tag'
+        run: test "v$(jq --raw-output .version package.json)" = "$GITHUB_REF_NAME"
+      - name: Take the release notes from the changelog
         run: |
-          version=$(node --print 'require("./package.json").version')
-          test "v$version" = "$GITHUB_REF_NAME"
+          version=$(jq --raw-output .version package.json)
           awk -v version="$version" '/^## / { on = $2 == version; next } on' CHANGELOG.md > notes.md
           grep --quiet . notes.md
       - run: npm ci
@@ -43,14 +46,14 @@ jobs:
       - name: Package the Helm chart, with the published image as its default
         run: |
           image=ghcr.io/${GITHUB_REPOSITORY,,}
-          version=${GITHUB_REF_NAME#v}
+          version=$(jq --raw-output .version package.json)
           sed --in-place "s|repository: lockkeeper|repository: $image|" deploy/helm/lockkeeper/values.yaml
           helm package deploy/helm/lockkeeper --destination chart
           # sed succeeds even if nothing matches.
           helm template etcd "chart/lockkeeper-$version.tgz" | grep --fixed-strings "$image:$version"
-      - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
+      - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         with: { name: chart, path: chart/, if-no-files-found: error }
-      - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
+      - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         with:
           name: release
           if-no-files-found: error
@@ -60,7 +63,6 @@ jobs:
             notes.md
 
   build-image:
-    needs: [test, nightly]
     runs-on: ${{ matrix.runner }}
     strategy:
       matrix:
@@ -75,37 +77,47 @@ jobs:
         run: |
           docker build --tag "lockkeeper:$ARCHITECTURE" .
           docker save --output image.tar "lockkeeper:$ARCHITECTURE"
-      - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
+      - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         with: { name: "image-${{ matrix.architecture }}", path: image.tar, if-no-files-found: error }
 
   publish:
-    needs: [build, build-image]
+    if: github.event_name == 'push'
+    needs: [test, nightly, build, build-image]
     runs-on: ubuntu-24.04
     permissions: { contents: write, id-token: write, attestations: write }
+    steps:
+      # Use a subdirectory: in the working directory, npm and gh would read configuration planted in the artifact.
+      - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
+        with: { name: release, path: artifacts }
+      - uses: actions/attest-build-provenance@96278af6caaf10aea03fd8d33a09a777ca52d62f # v3.2.0
+        with: { subject-path: "artifacts/release/lockkeeper*" }
+      - name: Publish the executables
+        env: { GH_TOKEN: "${{ github.token }}" }
+        run: gh release create "$GITHUB_REF_NAME" artifacts/release/* --repo "$GITHUB_REPOSITORY" --notes-file artifacts/notes.md
+
+  # Nothing waits for this job. It fails for the first release (see CONTRIBUTING.md), and for a version that npm has.
+  publish-npm:
+    needs: publish
+    runs-on: ubuntu-24.04
+    permissions: { id-token: write }
     steps:
       # Trusted publishing needs npm 11.5.1, which Node bundles from 24.5.
       - uses: actions/setup-node@a0853c24544627f65ddf259abe73b1d18a591444 # v5.0.0
         with: { node-version: ^24.5, registry-url: "https://registry.npmjs.org", package-manager-cache: false }
-      # Use a subdirectory: in the working directory, npm and gh would read configuration planted in the artifact.
-      - uses: actions/download-artifact@d3f86a106a0bac45b974a628896c90dbdf5c8093 # v4.3.0
+      - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
         with: { name: release, path: artifacts }
-      - uses: actions/attest-build-provenance@e8998f949152b193b063cb0ec769d69d929409be # v2.4.0
-        with: { subject-path: "artifacts/release/lockkeeper*" }
       # This workflow is registered with npm as a trusted publisher, so it needs no token.
       - name: Publish the npm package
         run: >-
           npm publish --ignore-scripts --provenance --access=public --registry=https://registry.npmjs.org
           "./artifacts/lockkeeper-${GITHUB_REF_NAME#v}.tgz"
-      - name: Publish the executables
-        env: { GH_TOKEN: "${{ github.token }}" }
-        run: gh release create "$GITHUB_REF_NAME" artifacts/release/* --repo "$GITHUB_REPOSITORY" --notes-file artifacts/notes.md
 
   publish-image:
     needs: publish
     runs-on: ubuntu-24.04
     permissions: { packages: write }
     steps:
-      - uses: actions/download-artifact@d3f86a106a0bac45b974a628896c90dbdf5c8093 # v4.3.0
+      - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
         with: { pattern: image-*, path: artifacts }
       - name: Publish the multi-architecture image
         env: { GH_TOKEN: "${{ github.token }}" }
@@ -125,7 +137,7 @@ jobs:
     runs-on: ubuntu-24.04
     permissions: { packages: write }
     steps:
-      - uses: actions/download-artifact@d3f86a106a0bac45b974a628896c90dbdf5c8093 # v4.3.0
+      - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
         with: { name: chart, path: artifacts }
       - name: Publish the Helm chart
         env: { GH_TOKEN: "${{ github.token }}" }

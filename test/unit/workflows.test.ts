@@ -10,6 +10,7 @@ interface Matrix {
 }
 
 interface Job {
+  readonly if?: string
   readonly permissions?: unknown
   readonly needs?: string | readonly string[]
   readonly uses?: string
@@ -102,6 +103,20 @@ t.test('nothing is published before every long suite has passed', async t => {
   for (const [name, job] of Object.entries(jobs).filter(([, job]) => isPrivileged(job))) {
     t.same([...new Set(listLongSuites(listPrerequisites(job)))], longSuites, name)
   }
+})
+
+t.test('a manual run builds, and publishes nothing', async t => {
+  const needsTag = (job: Job): boolean =>
+    [job, ...listPrerequisites(job)].some(each => each.if === 'github.event_name == \'push\'')
+  for (const [name, job] of Object.entries(jobs)) t.equal(needsTag(job), isPrivileged(job), name)
+})
+
+t.test('a failure to publish to npm withholds nothing else', async t => {
+  const publishesToNpm = ({ steps = [] }: Job): boolean => steps.some(({ run = '' }) => run.includes('npm publish'))
+  const [npmJob, ...others] = Object.values(jobs).filter(publishesToNpm)
+  t.same(others, [])
+  t.equal(npmJob?.steps?.filter(({ run }) => run !== undefined).length, 1)
+  t.notOk(Object.values(jobs).flatMap(listPrerequisites).some(publishesToNpm))
 })
 
 t.test('the table in CONTRIBUTING.md lists each long suite', async t => {
