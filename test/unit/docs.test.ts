@@ -48,6 +48,17 @@ t.test('the alert rules and dashboard reference only existing metrics', async t 
   }
 })
 
+t.test('every alert leads to a runbook, and is in their index', async t => {
+  interface Rule { readonly alert: string, readonly annotations: { readonly runbook?: string } }
+  const { groups } = parse(readText('deploy/helm/lockkeeper/files/alerts.yml')) as { groups: Array<{ rules: Rule[] }> }
+  const rules = groups.flatMap(group => group.rules)
+  t.ok(rules.length > 0)
+  for (const { alert, annotations: { runbook = '' } } of rules) {
+    t.ok(runbook.includes('#') && isLinkValid('README.md', runbook), alert)
+    t.ok(readText('docs/runbooks.md').includes(`\`${alert}\``), alert)
+  }
+})
+
 t.test('the reference lists every route of the join API', async t => {
   const sources = readdirSync(join(ROOT, 'routes')).map(name => readText(`routes/${name}`))
   const paths = sources.flatMap(source => findAll(source, /app\.\w+\('(\/v1beta1[^':]*[^':/])/g))

@@ -9,6 +9,7 @@ groups:
         annotations:
           summary: Too many etcd voters are down or have no leader
           description: Without quorum, etcd cannot accept writes. Run `lockkeeper status` on a server to see which voters are missing, and start them.
+          runbook: docs/runbooks.md#quorum-is-lost
 
       - alert: LockkeeperQuorumUnknown
         expr: (max by (job) (lockkeeper_ready) == 0 unless max by (job) (lockkeeper_no_quorum) == 1) or max by (job) (up{job="lockkeeper"}) == 0
@@ -17,6 +18,7 @@ groups:
         annotations:
           summary: No Lockkeeper server can confirm that etcd has quorum
           description: etcd is slow or unreachable, or all servers are down. Joins are blocked, but etcd may still be serving. Run `lockkeeper doctor` on a server before you change anything.
+          runbook: docs/runbooks.md#down-slow-or-unreachable
 
       - alert: LockkeeperServerDown
         expr: up{job="lockkeeper"} == 0
@@ -25,6 +27,7 @@ groups:
         annotations:
           summary: Lockkeeper server {{ $labels.instance }} is down
           description: Any remaining server replicas take over. Check this server's log for the cause.
+          runbook: docs/runbooks.md#a-server-is-down
 
       - alert: LockkeeperNoFailureTolerance
         expr: min by (job) (lockkeeper_failure_tolerance) < 1 and max by (job) (sum by (job, instance) (lockkeeper_members{role="voter"})) > 2
@@ -33,6 +36,7 @@ groups:
         annotations:
           summary: etcd will lose quorum if one more voter fails
           description: Run `lockkeeper status` to see which voters are not healthy, and what to do about each.
+          runbook: docs/runbooks.md#down-slow-or-unreachable
 
       - alert: LockkeeperMemberDown
         expr: max by (job) (sum by (job, instance) (lockkeeper_members{role="voter", health=~"down|unreachable"})) > 0
@@ -41,6 +45,7 @@ groups:
         annotations:
           summary: "{{ $value }} voters are down or unreachable"
           description: "Run `lockkeeper status` to identify them. etcd up to 3.5.29 and 3.6.10 rejects new members while a voter is down."
+          runbook: docs/runbooks.md#down-slow-or-unreachable
 
       - alert: LockkeeperMemberSlow
         # An overloaded member misses only some of the probes.
@@ -50,6 +55,7 @@ groups:
         annotations:
           summary: Voters are running, but do not respond in time
           description: Run `lockkeeper doctor` to identify them and the cause. Removing or restarting a member usually adds to the load.
+          runbook: docs/runbooks.md#the-cluster-is-slow
 
       - alert: LockkeeperMemberStalled
         expr: max by (job) (lockkeeper_members{role="voter", health="stalled"}) > 0
@@ -58,6 +64,7 @@ groups:
         annotations:
           summary: Voters respond, but apply nothing
           description: They do not count toward the failure tolerance. Run `lockkeeper status` to identify them, and do not stop another member.
+          runbook: docs/runbooks.md#a-members-data-is-corrupt
 
       - alert: LockkeeperJoinStuck
         expr: max by (job) ((time() - lockkeeper_join_lock_acquired_timestamp_seconds) and lockkeeper_join_lock_acquired_timestamp_seconds > 0) > 900
@@ -65,6 +72,7 @@ groups:
         annotations:
           summary: A controller has been joining for {{ $value | humanizeDuration }}
           description: This join blocks all other joiners. Run `lockkeeper status` to identify the node, then check its log. Slow joins are expected with a large database. A long `lockkeeper defrag` holds the same lock.
+          runbook: docs/runbooks.md#joins-are-blocked
 
       - alert: LockkeeperFrequentEvictions
         expr: sum by (job) (increase(lockkeeper_join_steps_total{step="evicted"}[1h])) > 2
@@ -72,6 +80,7 @@ groups:
         annotations:
           summary: Joiners are repeatedly evicted before promotion
           description: Check the joiner's log. Usually the other members cannot reach its peer port, or its certificate is not signed by the etcd CA.
+          runbook: docs/runbooks.md#joins-are-blocked
 
       - alert: LockkeeperEtcdAlarm
         expr: max by (job, alarm) (lockkeeper_etcd_alarm) == 1
@@ -79,6 +88,7 @@ groups:
         annotations:
           summary: etcd alarm {{ $labels.alarm }} is active
           description: "NOSPACE: the database is full and rejects writes; run `lockkeeper defrag` to make room and clear the alarm. CORRUPT: the members' data is inconsistent; see etcd's documentation on data corruption."
+          runbook: docs/runbooks.md#etcd-has-raised-an-alarm
 
       - alert: LockkeeperPaused
         expr: max by (job) (lockkeeper_paused) == 1
@@ -87,6 +97,7 @@ groups:
         annotations:
           summary: Admission has been paused for four hours
           description: "New members cannot join. Run `lockkeeper status` to see who paused it and why, and `lockkeeper resume` to resume admission."
+          runbook: docs/runbooks.md#joins-are-blocked
 
       - alert: LockkeeperCertificateExpiringSoon
         # Short-lived certificates alert only in the last quarter of their lifetime.
@@ -95,6 +106,7 @@ groups:
         annotations:
           summary: The certificate `{{ $labels.certificate }}` of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}
           description: Obtain a new certificate from its issuer. The server picks up the new file without a restart. Certificates issued by Lockkeeper are renewed automatically, but never outlive their CA. For `ca` and `etcd-ca`, see LockkeeperCaExpiringSoon.
+          runbook: docs/runbooks.md#a-certificate-is-about-to-expire
 
       - alert: LockkeeperCaExpiringSoon
         expr: lockkeeper_certificate_expiry_timestamp_seconds{certificate=~"ca|etcd-ca"} - time() < 90 * 86400
@@ -102,6 +114,7 @@ groups:
         annotations:
           summary: The CA `{{ $labels.certificate }}` that {{ $labels.instance }} has loaded expires in {{ $value | humanizeDuration }}
           description: Every certificate expires with its CA, which stops the cluster. Run `lockkeeper doctor`, which names the CA and says how to renew it. The alert ends when this node has restarted with the renewed one.
+          runbook: docs/runbooks.md#a-ca-is-about-to-expire
 
       - alert: LockkeeperMemberCertificateExpiringSoon
         # Certificates are renewed when a third of their lifetime remains. Every server reports every member.
@@ -111,6 +124,7 @@ groups:
         annotations:
           summary: The certificate of member {{ $labels.member }} expires in {{ $value | humanizeDuration }}
           description: After it expires, the other members and clients reject new connections to this member. Run `lockkeeper member sync` on its host to renew the certificate or to see why renewal fails. If another tool issued it, renew it with that tool.
+          runbook: docs/runbooks.md#a-certificate-is-about-to-expire
 
       - alert: LockkeeperSplitBrain
         expr: max by (job) (lockkeeper_split_brain) > 0
@@ -118,6 +132,7 @@ groups:
         annotations:
           summary: Two clusters are serving copies of the same data
           description: A backup was restored while the original cluster was still serving, and clients can write to both. Run `lockkeeper doctor`, and then `lockkeeper fence` on the cluster that you keep.
+          runbook: docs/runbooks.md#two-clusters-are-serving-split-brain
 
       - alert: LockkeeperBackupOverdue
         expr: time() - lockkeeper_backup_due_timestamp_seconds > 1800
@@ -126,6 +141,7 @@ groups:
         annotations:
           summary: The scheduled backup on {{ $labels.instance }} is overdue
           description: Backups are skipped while the disk is short of space or the member has no quorum. Run `lockkeeper doctor` on that host for the reason and the fix.
+          runbook: docs/backup.md#scheduled-backups
 
       - alert: LockkeeperControllerUnprotected
         expr: max by (job) (lockkeeper_k0s_controllers{state="unprotected"}) > 0
@@ -134,6 +150,7 @@ groups:
         annotations:
           summary: "{{ $value }} k0s controllers are unprotected"
           description: These controllers can cause a split brain, or joins through them fail. Run `lockkeeper doctor`, which names them and gives the fix.
+          runbook: docs/k0s.md#if-a-controller-is-unprotected
 
       - alert: LockkeeperControllerUnverified
         expr: max by (job) (lockkeeper_k0s_controllers{state="unverified"}) > 0
@@ -142,6 +159,7 @@ groups:
         annotations:
           summary: The protection of {{ $value }} k0s controllers cannot be verified
           description: These controllers are down, have no reachable join API, or run a Lockkeeper server that cannot read k0s's status. Run `lockkeeper doctor` to identify them.
+          runbook: docs/k0s.md#verify-the-protection
 
       - alert: LockkeeperAdmissionBypassed
         # Limited to k0s, because tools such as kubeadm add members themselves.
@@ -150,3 +168,4 @@ groups:
         annotations:
           summary: A controller joined without admission in the last hour
           description: Search the server log for `member-added-externally` to identify it. Run `lockkeeper doctor` to find the controllers that run the built-in k0s join API.
+          runbook: docs/k0s.md#if-a-controller-is-unprotected
