@@ -6,10 +6,11 @@ import { buildExecutable } from '../../support/executable.ts'
 import { flushTree } from '../../support/machines.ts'
 import {
   addTokenFlag, bootControllers, createBackup, createToken, findCommand, hashCa, installProtected, readVoterIds,
-  removeGuard, renewToken, saveToken, startCluster, startK0s, stopK0s, TOKEN_FILE, UNIT_FILE, waitForFinding,
-  waitForKubernetes, waitForProtection, waitForRefusal, waitForRemedy
+  removeGuard, renewToken, saveToken, startCluster, startK0s, stopK0s, TOKEN_FILE, UNIT_FILE, UNUSED_COMPONENTS,
+  waitForFinding, waitForKubernetes, waitForProtection, waitForRefusal, waitForRemedy
 } from './helpers.ts'
 import type { Controller } from './helpers.ts'
+import { followSection, rejoin } from './runbook.ts'
 
 const ETCD_DIR = '/var/lib/k0s/etcd'
 
@@ -130,4 +131,46 @@ t.test('a backup restores the cluster after all controllers have lost their data
     await renewToken(joiner, first, refusal.remediation)
   }
   await expectRecovery(t, first)
+})
+
+t.test('the guide\'s procedures for a refusal work as printed', async t => {
+  async function loseAllData (): Promise<void> {
+    await Promise.all(controllers.map(stopK0s))
+    await Promise.all(controllers.map(loseData))
+    for (const controller of controllers) await waitForRefusal(controller, /old token/)
+  }
+
+  await t.test('Use the existing data', async t => {
+    await stopK0s(second)
+    await second.mustRun(`mv ${ETCD_DIR} /srv/late`)
+    await startK0s(second)
+    await waitForRefusal(second, /old token/)
+    await second.mustRun(`mv -T /srv/late ${ETCD_DIR}`)
+    t.same(await followSection('Use the existing data', { 'On the refused controller': [second] }), ['ok'])
+  })
+
+  await t.test('Restore a backup', async t => {
+    const backup = await createBackup(third)
+    await loseAllData()
+    const targets = { 'On every controller': controllers, 'On the controller with the backup': [third] }
+    t.equal((await followSection('Restore a backup', targets, { FILE: backup })).at(-1), 'ok')
+    await third.reboot()
+    await waitForProtection(third)
+    for (const joiner of [first, second]) await rejoin(joiner, third)
+    await expectRecovery(t, third)
+  })
+
+  await t.test('Create a new, empty cluster', async t => {
+    await loseAllData()
+    const targets = { 'On the first controller': [first] }
+    const values = { FLAGS: `--disable-components=${UNUSED_COMPONENTS.join(',')}` }
+    t.equal((await followSection('Create a new, empty cluster', targets, values)).at(-1), 'ok')
+    const newUid = await waitForKubernetes(first)
+    t.not(newUid, clusterUid)
+    await first.reboot()
+    await waitForProtection(first)
+    for (const joiner of [second, third]) await rejoin(joiner, first)
+    await waitForProtection(...controllers)
+    t.equal(await waitForKubernetes(third), newUid)
+  })
 })
