@@ -7,6 +7,7 @@ import type { Benchmark, Row } from './benchmark.ts'
 import { drawGrowthChart } from './chart.ts'
 import { prepareEnvironment } from './environment.ts'
 import { estimates } from './estimates.ts'
+import { firstAdmission } from './first-admission.ts'
 import { growth } from './growth.ts'
 import type { GrowthRow } from './growth.ts'
 import { idle } from './idle.ts'
@@ -17,7 +18,15 @@ import { unread } from './unread.ts'
 import { waiting } from './waiting.ts'
 
 const BENCHMARKS: Record<string, Benchmark> = {
-  growth, estimates, 'large-database': largeDatabase, restart, 'rolling-restart': rollingRestart, waiting, unread, idle
+  growth,
+  'first-admission': firstAdmission,
+  estimates,
+  'large-database': largeDatabase,
+  restart,
+  'rolling-restart': rollingRestart,
+  waiting,
+  unread,
+  idle
 }
 
 const command = new Command('npm run bench --')
