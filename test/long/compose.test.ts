@@ -1,5 +1,5 @@
 /**
- * Runs card.test.ts through the load balancer. Then follows the instructions at the top of docker-compose.yml, and
+ * Runs join-api.test.ts through the load balancer. Then follows the instructions at the top of docker-compose.yml, and
  * injects failures. Requires Docker Compose.
  */
 import { createReadStream } from 'node:fs'
@@ -51,7 +51,7 @@ async function listImageFiles (t: Test, image: string): Promise<Array<{ name: st
 
 await preferLocalImages()
 process.env['TEST_DEPLOYMENT'] = 'compose'
-await import('../integration/card.test.ts')
+await import('../integration/join-api.test.ts')
 
 t.test('the image holds only the executable, its libraries and etcd', { timeout: 1_200_000 }, async t => {
   await compose(['build', 'lockkeeper1'])
