@@ -10,7 +10,7 @@ process.chdir(fileURLToPath(new URL('..', import.meta.url)))
 
 const event = process.env['npm_lifecycle_event']
 /** These scripts only build, so they work without etcd. */
-const isBuildOnly = event === 'preexecutable' || event === 'prebundle'
+const isBuildOnly = event === 'preexecutable' || event === 'prebundle' || event === 'prepack'
 if (process.platform !== 'linux' && !isBuildOnly) {
   console.error('setup: Lockkeeper needs Linux. On this system, use Docker Compose; see "Install" in README.md')
   process.exit(1)
