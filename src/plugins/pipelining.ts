@@ -12,6 +12,9 @@ export function rejectPipelining (server: Server): void {
   const handlers = server.listeners('request') as RequestListener[]
   const lastResponses = new WeakMap<Socket, ServerResponse>()
   server.removeAllListeners('request')
+  // Node itself would respond to an unknown `Expect` header, or to a missing `Host`, and queue any number of responses.
+  server.on('checkExpectation', (request, response) => server.emit('request', request, response))
+  Object.assign(server, { requireHostHeader: false })
   server.on('request', (request, response) => {
     const { socket } = request
     const previous = lastResponses.get(socket)

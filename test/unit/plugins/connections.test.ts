@@ -94,3 +94,12 @@ t.test('closes the connection if a request is pipelined behind an unfinished res
   held.write(`GET /held HTTP/1.1\r\nhost: x\r\n\r\n${next}`)
   t.equal(await text(held), '')
 })
+
+t.test('also closes it if Node would have responded to the pipelined request itself', async t => {
+  const { openTls } = await serve(t, {})
+  for (const headers of ['host: x\r\nexpect: a\r\n', '']) {
+    const socket = await openTls()
+    socket.write(`GET /held HTTP/1.1\r\nhost: x\r\n\r\nGET / HTTP/1.1\r\n${headers}\r\n`)
+    t.equal(await text(socket), '')
+  }
+})
