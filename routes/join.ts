@@ -10,7 +10,7 @@ import { DryRunResponse, HoldHeaders, JoinQuery, JoinRequestBody, JoinResponse }
 import { filterSettings } from '../src/config/settings.ts'
 import { hexId, memberId, memberIdFromHex } from '../src/lib/etcd.ts'
 import { urlHost } from '../src/lib/net.ts'
-import type { CaFiles, ClusterCa } from '../src/pki/ca-files.ts'
+import type { ClusterCa } from '../src/pki/ca-files.ts'
 import type { CertifiedKey } from '../src/pki/certificates.ts'
 import { isEntitledToCaKeys, requireToken } from '../src/plugins/auth.ts'
 import { createDisconnectSignal } from '../src/plugins/hold.ts'
@@ -62,7 +62,7 @@ async function handleJoin (
     async prepare () {
       await app.confirmCluster?.()
       // Read the files before adding the member. k0s reads them afterward, and orphans the member if the read fails.
-      return readCas(app.pki, joiner, token)
+      return readCas(app, joiner, token)
     },
     confirmToken: async () => confirmToken(app.tokens, token)
   })
@@ -80,7 +80,7 @@ async function handleJoin (
         joinStatus: result.joinStatus
       })
     case 'member': {
-      const cas = result.prepared ?? await readCas(app.pki, joiner, token)
+      const cas = result.prepared ?? await readCas(app, joiner, token)
       // Check this last, because the token may have been revoked while the request was held.
       const maySendKeys = await isEntitledToCaKeys(request)
       const encodedCas = maySendKeys ? encodeWithKeys(cas) : encodeWithoutKeys(cas)
@@ -110,11 +110,16 @@ interface Cas {
 
 type EncodedCas = Pick<JoinResponse, 'ca' | 'clusterCa'>
 
-async function readCas (files: CaFiles, joiner: JoinRequest, token: TokenInfo): Promise<Cas> {
+async function readCas (app: FastifyInstance, joiner: JoinRequest, token: TokenInfo): Promise<Cas> {
   // k0s sends no member secret, and fetches the cluster CA from /v1beta1/ca instead.
   const needsClusterCa = token.caKeys && joiner.secretHash !== undefined
-  const etcd = await files.readEtcdCa()
-  const cluster = needsClusterCa ? await files.readClusterCa() : undefined
+  const etcd = await app.pki.readEtcdCa()
+  const cluster = needsClusterCa ? await app.pki.readClusterCa() : undefined
+  // Without it, the joiner would run a server that the cluster's tokens do not trust.
+  if (needsClusterCa && cluster === undefined && app.cluster.isStandalone) {
+    throw new Problem('CaFilesUnavailable', 'this server lacks one of ca.crt, ca.key, sa.key and sa.pub of the ' +
+      'cluster CA. Copy them from pki/cluster on another node')
+  }
   return { etcd, cluster }
 }
 

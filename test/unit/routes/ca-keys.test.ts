@@ -155,3 +155,11 @@ t.test('a missing CA file yields 503 with Retry-After, and only the log names th
   t.same(cluster.changes, [])
   t.match(await app.inject({ url: '/v1beta1/ca', headers }), unavailable, 'likewise without a cluster CA')
 })
+
+t.test('a standalone server without the cluster CA admits no joiner that would run a server', async t => {
+  const { app, authorize, cluster } = await createTestApp(t, {}, { cluster: { isStandalone: true } })
+  const member = { memberSecret: fakeSecret('a') }
+  t.match(await sendJoin(app, 'a', await authorize({ caKeys: true }), member), { reason: 'CaFilesUnavailable' })
+  t.same(cluster.changes, [])
+  t.match(await sendJoin(app, 'a', await authorize(), member), { status: 200 }, 'other joiners do not need it')
+})
