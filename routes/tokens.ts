@@ -1,5 +1,6 @@
 /** /v1beta1/tokens: remote token management for administrators. */
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
+import { Type } from 'typebox'
 import { CreateTokenRequestBody, CreateTokenResponse, NoContent, TokenList, TokenParams } from '../src/api/schemas.ts'
 import { isEntitledToCaKeys, requireToken } from '../src/plugins/auth.ts'
 import { Problem } from '../src/plugins/problems.ts'
@@ -11,7 +12,13 @@ const routes: FastifyPluginAsyncTypebox = async app => {
 
   app.post('/v1beta1/tokens', {
     config: { roles: ['admin'], rateLimit: SIGNING_LIMIT },
-    schema: { summary: 'Create a token', body: CreateTokenRequestBody, response: { 201: CreateTokenResponse } }
+    schema: {
+      summary: 'Create a token',
+      body: CreateTokenRequestBody,
+      // A restriction in the query would be ignored.
+      querystring: Type.Object({}, { additionalProperties: false }),
+      response: { 201: CreateTokenResponse }
+    }
   }, async (request, reply) => {
     const spec = parseTokenRequest(request.body)
     if ('field' in spec) throw new Problem('BadRequest', `${spec.field}: ${spec.message}`)

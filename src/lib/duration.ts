@@ -17,6 +17,8 @@ export function parseDuration (text: string): Result<{ ms: number }> {
     ms += Number(count) * (UNITS_MS[unit] ?? 0)
   }
   if (ms > MAX_MS) return { ok: false, message: `${text} is too long` }
+  // It would be rounded to 0, which often means "never".
+  if (ms > 0 && ms < 1) return { ok: false, message: `${text} is too short` }
   return { ok: true, ms: Math.round(ms) }
 }
 

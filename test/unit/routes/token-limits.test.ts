@@ -82,11 +82,14 @@ t.test('refuses to create a token with a restriction that it would not enforce',
     [{ role: 'admin', uses: 1 }, /uses: /],
     [{ role: 'viewer', node: 'a' }, /node: /],
     [{ role: 'viewer', caKeys: true }, /caKeys: /],
-    [{ use: 1 }, /unknown field: use/]
+    [{ use: 1 }, /unknown field: use/],
+    [{ ttl: '0.4ms' }, /ttl: /]
   ]
   for (const [payload, body] of cases) {
     t.match(await app.inject({ method: 'POST', url: '/v1beta1/tokens', headers, payload }), { statusCode: 400, body })
   }
+  t.match(await app.inject({ method: 'POST', url: '/v1beta1/tokens?uses=1', headers, payload: {} }),
+    { statusCode: 400, body: /unknown field: uses/ })
 })
 
 t.test('a single token cannot fill the queue', async t => {
