@@ -105,13 +105,14 @@ await t.test('a node whose API port is in use is installed as the error says', a
 })
 
 await t.test('without quorum and with the first server down, both configurations pass on the 503', async t => {
-  const names = `${first.address} lockkeeper1\\n${second.address} lockkeeper2\\n`
+  // The second node's server has moved to another port.
+  const names = `${first.address} lockkeeper1\\n${third.address} lockkeeper2\\n`
   const example = (await readFile(join(REPO_ROOT, 'deploy/haproxy.cfg'), 'utf8')).replace('bind :9443', 'bind :29443')
   await first.mustRun(`printf '${names}' >> /etc/hosts; echo ${btoa(example)} | base64 --decode > example.cfg
     systemd-run haproxy -f /root/example.cfg`)
   await moveAddressTo(first)
   await first.mustRun('systemctl stop lockkeeper etcd')
-  await third.mustRun('systemctl stop lockkeeper etcd')
+  await second.mustRun('systemctl stop lockkeeper etcd')
   for (const url of [`https://${first.address}:29443`, externalUrl]) {
     const readStatuses = async (): Promise<string> =>
       second.mustRun(`for n in 1 2 3 4; do curl -k -s -o /dev/null -w '%{http_code} ' ${url}/readyz || true; done`)
