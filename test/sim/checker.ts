@@ -2,6 +2,7 @@
  * Checks the protocol's invariants (see docs/protocol.md) against the true state of the simulated cluster. Servers see
  * that state with a delay, so the checks tolerate failures that a server could not have detected yet.
  */
+import type { IRequestOp, ITxnRequest } from 'etcd3'
 import type { JoinResult } from '../../src/admission/responses.ts'
 import type { Policy } from '../../src/admission/rules/policy.ts'
 import type { JoinRecord, LockValue, QueueEntry, RefusalReason } from '../../src/admission/rules/types.ts'
@@ -109,8 +110,9 @@ export class InvariantChecker {
   readonly #addedAtMs = new Map<MemberId, number>()
   /** The peer URLs of joiners whose last join failed. Later joiners may overtake them. */
   readonly #failedPeerUrls = new Set<string>()
-  /** The create revision of the join lock at the last FIFO check. */
-  #checkedLockRevision: string | undefined
+  /** For each server, how its latest attempt to take the join lock broke the queue's order, if it did. */
+  readonly #overtakings = new Map<SimulatedServer, string | undefined>()
+  readonly #externalLearnerUrls = new Set<string>()
   readonly #memberIds = new Map<SimulatedJoiner, MemberId>()
   /** The learners that were healthy when a server sent MemberPromote. */
   readonly #safelyPromoted = new Set<MemberId>()
@@ -148,6 +150,9 @@ export class InvariantChecker {
     return this.#authorizedRemovals.has(id) || this.#reportedDataLosses.has(id)
   }
 
+  /** Records that an operator has added a learner as a standby. */
+  onExternalLearner (peerUrl: string): void { this.#externalLearnerUrls.add(peerUrl) }
+
   /** Records a report of data loss, which authorizes the member's removal only once it stops responding. */
   onDataLossReport (id: MemberId | undefined): void { if (id !== undefined) this.#reportedDataLosses.add(id) }
 
@@ -175,6 +180,7 @@ export class InvariantChecker {
     const member = this.#etcd.members.find(({ id }) => id === ID)
     if (!this.#etcd.store.pairs.has(KEY_PREFIX + PAUSE_KEY)) this.#lastUnpausedMs = this.#simulation.nowMs
     if (/^Cluster\.Member(?:Add|Promote|Remove)$/.test(call)) this.#checkAdmissionOpen(server, call, peerUrl)
+    if (call === 'KV.Txn') this.#noteFifoOrder(server, request)
     if (call === 'Cluster.MemberAdd' && peerUrl !== undefined) this.#checkFifoOrder(server, peerUrl)
     if (call === 'Cluster.MemberPromote' && member?.isLearner === true) this.#checkPromotion(server, member)
     if (call === 'Cluster.MemberRemove' && member?.isLearner === true) this.#checkEviction(server, member)
@@ -232,6 +238,9 @@ export class InvariantChecker {
 
   #checkPromotion (server: SimulatedServer, learner: Member): void {
     const action = `${server.name} promoted ${this.#displayName(learner.id)}`
+    if (learner.peerUrls.some(url => this.#externalLearnerUrls.has(url))) {
+      this.report('safe-promotion', `${action}, which an operator added as a standby`)
+    }
     const probe = server.lastProbes.get(learner.id)
     const probedAtMs = probe?.atMs ?? -Infinity
     if (probe?.hasData !== true || this.#simulation.nowMs - probedAtMs > PROBE_GRACE_MS) {
@@ -348,17 +357,29 @@ export class InvariantChecker {
     return this.#etcd.voters.length > this.#policy.minVoters || hasSuccessor ? undefined : 'below --min-voters'
   }
 
-  /** Checks that the joiner being added does not overtake an eligible joiner that has waited longer. */
+  /** Judges the order when a server tries to take the join lock. etcd may accept the member only seconds later. */
+  #noteFifoOrder (server: SimulatedServer, { success = [] }: ITxnRequest): void {
+    const puts = success.flatMap(({ request_put: put }: Partial<IRequestOp>) => put ?? [])
+    const lock = puts.find(({ key }) => String(key) === KEY_PREFIX + LOCK_KEY)
+    if (lock === undefined || this.#etcd.store.pairs.has(KEY_PREFIX + LOCK_KEY)) return
+    const { peerAddress } = JSON.parse(String(lock.value)) as LockValue
+    this.#overtakings.set(server, this.#describeOvertaking(peerAddress))
+  }
+
+  /** Checks that the joiner being added did not overtake an eligible joiner that had waited longer. */
   #checkFifoOrder (server: SimulatedServer, peerUrl: string): void {
-    // A server may retry MemberAdd for a while, so check only the first call after each lock acquisition.
-    const lockRevision = this.#etcd.store.pairs.get(`${KEY_PREFIX}${LOCK_KEY}`)?.create_revision
-    if (lockRevision === this.#checkedLockRevision) return
-    this.#checkedLockRevision = lockRevision
+    const overtaking = this.#overtakings.get(server)
+    this.#overtakings.delete(server)
+    if (overtaking === undefined || this.#isReplacement(peerUrl)) return
+    this.report('fifo-order', `${server.name} added ${peerUrl} ${overtaking}`)
+  }
+
+  #describeOvertaking (peerUrl: string): string | undefined {
     const { nowMs } = this.#simulation
     const [admitted, ...duplicates] = this.joiners.filter(joiner => joiner.peerUrl === peerUrl)
-    if (this.#isReplacement(peerUrl) || duplicates.length > 0 || nowMs < this.#fifoSuspendedUntilMs) return
+    if (duplicates.length > 0 || nowMs < this.#fifoSuspendedUntilMs) return undefined
     // Requests from before and after a reboot share one queue entry, which is deleted when either request finishes.
-    if (admitted !== undefined && nowMs - admitted.lastPowerLossMs < ORPHANED_REQUEST_MS) return
+    if (admitted !== undefined && nowMs - admitted.lastPowerLossMs < ORPHANED_REQUEST_MS) return undefined
     const queue = this.#readQueue()
     const position = queue.findIndex(entry => entry.peerAddress === peerUrl)
     for (const { node, peerAddress } of position === -1 ? queue : queue.slice(0, position)) {
@@ -371,10 +392,10 @@ export class InvariantChecker {
         return process.isAlive && !process.isFrozen && nowMs - sinceMs > ENQUEUE_GRACE_MS
       })
       if (request === undefined) continue
-      this.report('fifo-order', `${server.name} added ${peerUrl} ahead of ${overtaken.spec.host}, which queued ` +
-      `earlier and had been waiting on ${request.server.name} for ${Math.round(nowMs - request.sinceMs)} ms`)
-      return
+      return `ahead of ${overtaken.spec.host}, which queued earlier and had been waiting on ${request.server.name} ` +
+        `for ${Math.round(nowMs - request.sinceMs)} ms`
     }
+    return undefined
   }
 
   /** Checks that no voter is still queued, which would delay later joiners. Only valid after a run without faults. */

@@ -237,5 +237,10 @@ export const DIRECTED_SCENARIOS: Readonly<Record<string, (random: Random) => Par
   'the removal of the leader': () => ({
     joiners: [],
     timedFaults: [{ kind: 'remove-member', host: 'v1', atMs: 1_000, durationMs: 0 }]
+  }),
+  // It outlasts the start timeout, and blocks both a new member and a replacement.
+  'a standby learner': () => ({
+    joiners: [joiner('j1', { bootAtMs: 1_000 })],
+    timedFaults: [{ kind: 'add-standby', host: 'standby', atMs: 1, durationMs: 28_000 }, wipe('v3', 9_000)]
   })
 }

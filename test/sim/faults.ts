@@ -16,12 +16,14 @@ import type { DataLoss, SimulatedJoiner } from './joiner.ts'
 import type { SimulatedServer } from './server.ts'
 
 const IMPOSTOR_HOLD_MS = 3_000
+const STANDBY_START_DELAY_MS = 6_000
 
 /** A fault that is injected at a fixed time. */
 export type TimedFault = { readonly atMs: number, readonly durationMs: number } & (
   | { readonly kind: 'crash-server' | 'stop-server' | 'freeze-server' | 'pause' | 'defrag', readonly server: string }
   | { readonly kind: 'kill-etcd' | 'freeze-joiner' | 'remove-member' | 'impersonate', readonly host: string }
-  | { readonly kind: 'destroy' | 'claim' | 'block-peer-port' | 'stall' | 'add-voter', readonly host: string }
+  | { readonly kind: 'destroy' | 'claim' | 'block-peer-port' | 'stall', readonly host: string }
+  | { readonly kind: 'add-voter' | 'add-standby', readonly host: string }
   | { readonly kind: 'report-data-loss', readonly host: string, readonly server: string }
   | { readonly kind: 'alarm', readonly alarm: Alarm }
   /** Isolates a host for `downMs` at a time, and reconnects it for `upMs` in between. */
@@ -93,6 +95,7 @@ export function injectTimedFault (testbed: Testbed, fault: TimedFault): void {
     case 'alarm': raiseAlarm(testbed, fault.alarm, durationMs); return
     case 'defrag': if (server !== undefined) void defragment(testbed, server, durationMs); return
     case 'add-voter': addVoterManually(testbed, etcd.ensureNode(fault.host), durationMs); return
+    case 'add-standby': addStandby(testbed, etcd.ensureNode(fault.host), durationMs); return
     case 'remove-member': if (joiner !== undefined) removeAsOperator(testbed, joiner.node)
   }
 }
@@ -162,8 +165,27 @@ async function defragment ({ checker }: Testbed, server: SimulatedServer, durati
 
 /** Runs `etcdctl member add` for a host that never starts. Later, the operator removes the member through a server. */
 function addVoterManually (testbed: Testbed, { peerUrl }: EtcdNode, durationMs: number): void {
-  const { simulation, random, etcd, servers, checker } = testbed
+  const { etcd } = testbed
   etcd.handle(etcd.ensureNode('v1'), 'Cluster.MemberAdd', { peerURLs: [peerUrl] }, Infinity, () => undefined)
+  removeLater(testbed, peerUrl, durationMs)
+}
+
+/** Adds a learner without Lockkeeper and starts it, as an operator does for a standby. Removes it later. */
+function addStandby (testbed: Testbed, node: EtcdNode, durationMs: number): void {
+  const { simulation, etcd, checker } = testbed
+  const { host, peerUrl } = node
+  checker.onExternalLearner(peerUrl)
+  const request = { peerURLs: [peerUrl], isLearner: true }
+  etcd.handle(etcd.ensureNode('v1'), 'Cluster.MemberAdd', request, Infinity, () => undefined)
+  // The delay lets a server adopt the member while it is unstarted.
+  simulation.after(STANDBY_START_DELAY_MS, () => {
+    etcd.start(node, host, peerUrl, etcd.members.flatMap(({ peerUrls }) => peerUrls), () => undefined)
+  })
+  removeLater(testbed, peerUrl, durationMs)
+}
+
+function removeLater (testbed: Testbed, peerUrl: string, durationMs: number): void {
+  const { simulation, random, etcd, servers, checker } = testbed
   const remove = (): void => {
     const member = etcd.members.find(({ peerUrls }) => peerUrls.includes(peerUrl))
     if (member === undefined) return

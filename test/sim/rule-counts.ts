@@ -14,6 +14,7 @@ export const EXCLUSIONS: Readonly<Record<string, string>> = {
   'promotionBlocker: `eviction': 'appears only in messages, because the reconciler evicts such a learner first',
   'response: EtcdPermissionDenied': 'the simulated etcd has no authentication',
   'response: ClusterUnconfirmed': 'the simulated servers run beside no k0s controller',
+  'response: EndpointsDisagree': 'the simulation has only one cluster',
   'response: CaFilesUnavailable': 'the CA files are not simulated',
   'response: TokenStoreUnavailable': 'the token store is not simulated'
 }

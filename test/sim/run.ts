@@ -155,7 +155,7 @@ function isFinished (etcd: EtcdCluster, { node, hasGivenUp, isDestroyed, spec }:
 
 /** Formats an etcd call for the trace. Returns an empty string for a read-only call. */
 function formatWrites (call: keyof UnaryCalls, request: object): string {
-  if (call === 'Cluster.MemberList') return ''
+  if (call === 'Cluster.MemberList' || call === 'Maintenance.Status') return ''
   if (call !== 'KV.Txn') return `${call} ${JSON.stringify(request)}`
   const { success = [], failure = [] } = request as ITxnRequest
   const puts = [...success, ...failure].flatMap(({ request_put: put }: Partial<IRequestOp>) => put ?? [])
