@@ -164,7 +164,7 @@ t.test('the guide\'s procedures for a refusal work as printed', async t => {
     await loseAllData()
     const targets = { 'On the first controller': [first] }
     const values = { FLAGS: `--disable-components=${UNUSED_COMPONENTS.join(',')}` }
-    t.equal((await followSection('Create a new, empty cluster', targets, values)).at(-1), 'ok')
+    t.match((await followSection('Create a new, empty cluster', targets, values)).at(-1), /\nok$/)
     const newUid = await waitForKubernetes(first)
     t.not(newUid, clusterUid)
     await first.reboot()
