@@ -13,7 +13,7 @@ t.test('suggests a fix for a full disk, a read-only disk and an inaccessible dat
     [systemError('ENOSPC', 'write'), dataDir, /disk space/],
     [systemError('EROFS', 'open', `${dataDir}/etcd.json`), dataDir, /read-only.*--data-dir/],
     [systemError('ENOENT', 'mkdir', `${dataDir}/members`), dataDir, /read-only.*--data-dir/],
-    [systemError('EACCES', 'open', `${dataDir}/etcd.json`), dataDir, /chown -R \d+ \S+` as root/],
+    [systemError('EACCES', 'open', `${dataDir}/etcd.json`), dataDir, /chown -R \d+ .+` as root/],
     [systemError('EACCES', 'mkdir', missingDir), missingDir, /as root.*--data-dir/],
     [systemError('EACCES', 'mkdir', missingDir), `${missingDir}/nested`, /as root.*--data-dir/]
   ] as const

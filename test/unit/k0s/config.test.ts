@@ -35,7 +35,7 @@ t.test('prefers the running configuration to an edited file', async t => {
 t.test("follows the unit's flags until k0s has written its runtime configuration", async t => {
   const dir = t.testdir({
     'runtime.yaml': '',
-    'k0scontroller.service': `[Service]\nExecStart=k0s controller --data-dir=/data -c ${t.testdirName}/custom.yaml\n`,
+    'k0scontroller.service': `[Service]\nExecStart=k0s controller --data-dir=/data -c "${t.testdirName}/custom.yaml"\n`,
     'custom.yaml': 'spec: { api: { k0sApiPort: 9445, extraArgs: { bind-address: 10.0.0.2 } } }\n---\n'
   })
   t.has(await readK0sConfig(undefined, pathsIn(dir)), { dataDir: '/data', apiPort: 9445, bindAddress: '10.0.0.2' })

@@ -9,6 +9,7 @@ import t from 'tap'
 import * as tar from 'tar-stream'
 import type { Endpoint } from '../../../../src/etcd/client/endpoint.ts'
 import { ok } from '../../../../src/lib/etcd.ts'
+import { quoteShellArg } from '../../../../src/lib/sanitize.ts'
 import { readArchive, readManifest, writeArchive } from '../../../../src/member/backup/archive.ts'
 import type { Backup, ReadOptions } from '../../../../src/member/backup/archive.ts'
 import { hasNewMembership } from '../../../../src/member/backup/member-list.ts'
@@ -231,7 +232,7 @@ t.test('a member without backups is overdue only once it is no longer new', asyn
   t.same(diagnoseBackups(await readBackupStatus(memberDir), joinPlatform(memberDir), Date.now()), [])
   utimesSync(memberDir.join('member.json'), 0, Date.now() / 1_000 - 3_600)
   t.match(diagnoseBackups(await readBackupStatus(memberDir), joinPlatform(memberDir), Date.now()),
-    [{ severity: 'warning', remediation: `--backup --data-dir ${memberDir.path}\`` }])
+    [{ severity: 'warning', remediation: `--backup --data-dir ${quoteShellArg(memberDir.path)}\`` }])
 })
 
 t.test('an attached member takes no backups', async t => {

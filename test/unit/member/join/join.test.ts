@@ -4,6 +4,7 @@ import { mkdir, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
 import type { Test } from 'tap'
+import { quoteShellArg } from '../../../../src/lib/sanitize.ts'
 import { findFreePort } from '../../../../src/member/etcd/free-port.ts'
 import { isListening } from '../../../../src/member/etcd/urls.ts'
 import type { JoinEvent } from '../../../../src/member/events.ts'
@@ -111,7 +112,8 @@ t.test('recommends rejoining in the same directory, which the installer does not
   const { options, dataDir } = await setUp(t, [])
   const ids = { memberId: 'ab', clusterId: 'c' }
   await writeMemberFile(new MemberDir(dataDir), { node: 'm2', peerUrl, clientUrl: peerUrl, phase: 'left', ...ids })
-  const expected = { code: 'MemberRemoved', message: `lockkeeper join --data-dir ${dataDir} --move-aside ab ` }
+  const message = `lockkeeper join --data-dir ${quoteShellArg(dataDir)} --move-aside ab `
+  const expected = { code: 'MemberRemoved', message }
   await t.rejects(joinCluster(options), expected)
   await t.rejects(joinCluster({ ...options, etcdEnvFile: undefined }), expected)
 })
