@@ -51,8 +51,12 @@ t.test('endpoints of different clusters block admission, and fail `status` and `
   await server.waitForLog({ reason: 'EndpointsDisagree' }, detail)
   t.match(await server.request('POST', MEMBERS_PATH, token, body), { status: 503, text: /different clusters/ })
   for (const command of ['status', 'doctor']) {
-    const { code, stdout } = await lockkeeper(command, '--json', `--data-dir=${server.dataDir}`)
-    t.match({ code, stdout }, { code: 1, stdout: /"code": ?"EndpointsDisagree"/ }, command)
+    // An endpoint that misses its timeout on a busy machine is silent, and does not disagree.
+    const { code } = await until(`${command} reports the disagreement`, async () => {
+      const result = await lockkeeper(command, '--json', `--data-dir=${server.dataDir}`)
+      return /"code": ?"EndpointsDisagree"/.test(result.stdout) && result
+    })
+    t.equal(code, 1, command)
   }
   t.equal((await createRawClient(t, reinstalled.clientUrl).list()).length, 1)
 

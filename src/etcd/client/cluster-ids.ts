@@ -24,10 +24,14 @@ export interface ClusterIdReport {
 
 /** Returns a failure if recent responses name more than one cluster. An endpoint that is silent does not disagree. */
 export function findDisagreement (reports: readonly ClusterIdReport[], nowMs: number): EtcdFailure | undefined {
-  const recent = reports.filter(({ receivedAtMs }) => nowMs - receivedAtMs <= RESPONSE_TTL_MS)
+  const recent = reports.filter(report => isRecent(report, nowMs))
   if (new Set(recent.map(({ clusterId }) => clusterId)).size <= 1) return undefined
   const clauses = recent.map(({ url, clusterId }) => `${url} is in cluster ${hexId(memberId(clusterId))}`)
   return { kind: 'endpoints-disagree', message: `the endpoints belong to different clusters: ${clauses.join(', ')}` }
+}
+
+function isRecent ({ receivedAtMs }: ClusterIdReport, nowMs: number): boolean {
+  return nowMs - receivedAtMs <= RESPONSE_TTL_MS
 }
 
 export interface ClusterIdTracker {
@@ -35,7 +39,8 @@ export interface ClusterIdTracker {
   readonly endpoints: readonly Endpoint[]
   /**
    * Queries the endpoints that are due. Waits only for those that have neither responded nor failed recently, so that
-   * an endpoint that stays silent does not delay every call.
+   * an endpoint that stays silent does not delay every call. If none has responded, this host may have been stalled or
+   * cut off, so it waits for all of them.
    */
   refresh: (timeoutMs: number) => Promise<void>
   /** See {@link findDisagreement}. */
@@ -54,6 +59,7 @@ interface TrackedEndpoint {
 export function trackClusterIds (endpoints: readonly Endpoint[], clock: Clock): ClusterIdTracker {
   if (endpoints.length === 1) return { endpoints, refresh: async () => undefined, disagreement: () => undefined }
   const all = endpoints.map(endpoint => track(endpoint, clock))
+  const listReports = (): ClusterIdReport[] => all.flatMap(({ report }) => report ?? [])
 
   async function query (tracked: TrackedEndpoint): Promise<void> {
     // Learners and members without quorum serve this call too.
@@ -65,7 +71,8 @@ export function trackClusterIds (endpoints: readonly Endpoint[], clock: Clock): 
   return {
     endpoints: all.map(({ endpoint }) => endpoint),
     async refresh (timeoutMs) {
-      const ageMs = ({ settledAtMs }: TrackedEndpoint): number => clock.now() - settledAtMs
+      const hasAnyResponded = listReports().some(report => isRecent(report, clock.now()))
+      const ageMs = ({ settledAtMs }: TrackedEndpoint): number => hasAnyResponded ? clock.now() - settledAtMs : Infinity
       for (const tracked of all.filter(each => ageMs(each) >= QUERY_INTERVAL_MS)) tracked.query ??= query(tracked)
       const awaited = all.filter(each => ageMs(each) > RESPONSE_TTL_MS).flatMap(each => each.query ?? [])
       if (awaited.length === 0) return
@@ -73,7 +80,7 @@ export function trackClusterIds (endpoints: readonly Endpoint[], clock: Clock): 
       void Promise.all(awaited).then(timer.stop)
       await timer.ended
     },
-    disagreement: () => findDisagreement(all.flatMap(({ report }) => report ?? []), clock.now())
+    disagreement: () => findDisagreement(listReports(), clock.now())
   }
 }
 

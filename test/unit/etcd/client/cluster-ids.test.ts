@@ -33,9 +33,9 @@ function setUp (clusterIds: Array<string | undefined>) {
     async unary (call: string, _request: unknown, { timeoutMs }: CallOptions) {
       if (call === 'Lease.LeaseGrant') writes.push(`m${index}`)
       const clusterId = clusterIds[index]
-      if (clusterId !== undefined) return ok({ header: { cluster_id: clusterId } })
-      await clock.sleep(timeoutMs)
-      return fail('ambiguous', 'no response')
+      // Later endpoints are slower, so a call that does not wait for them sees only the first.
+      await clock.sleep(clusterId === undefined ? timeoutMs : index)
+      return clusterId === undefined ? fail('ambiguous', 'no response') : ok({ header: { cluster_id: clusterId } })
     }
   }))
   const client = createClusterClient(endpoints as unknown as Endpoint[], clock)
@@ -73,4 +73,15 @@ t.test('a silent endpoint delays only the first call', async t => {
   const startedAtMs = clock.now()
   t.match(await read(), { ok: true })
   t.ok(clock.now() - startedAtMs < OPTIONS.timeoutMs)
+})
+
+t.test('after no endpoint has responded, the next call waits for all of them', async t => {
+  for (const call of ['read', 'write'] as const) {
+    const clusterIds: Array<string | undefined> = [undefined, undefined]
+    const client = setUp(clusterIds)
+    t.match(await client.read(), { failure: { kind: 'ambiguous' } })
+    clusterIds.splice(0, 2, '1', '2')
+    t.match(await client[call](), { failure: { kind: 'endpoints-disagree' } }, call)
+    t.same(client.writes, [])
+  }
 })
