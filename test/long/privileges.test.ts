@@ -61,8 +61,9 @@ t.test('on an installed cluster', async t => {
     t.match(await server.mustRun('lockkeeper status'), `4321@${server.name}`)
     await server.mustRun('lockkeeper resume')
 
-    const init = await server.run(`mkdir /tmp/read-only && ${lockkeeper} init --data-dir=/tmp/read-only`)
-    t.match(init.output, 'chown -R 4321 /tmp/read-only')
+    const init = 'init --data-dir=/tmp/read-only --listen=:9444 --peer-url=https://127.0.0.1:2390'
+    const { output } = await server.run(`mkdir /tmp/read-only && ${lockkeeper} ${init}`)
+    t.match(output, 'chown -R 4321 /tmp/read-only')
   })
 
   await t.test('cert issue does not read a symlinked CA key as root', async t => {
