@@ -4,10 +4,11 @@ import t from 'tap'
 import type { Prober } from '../../src/admission/ports.ts'
 import type { JoinResult } from '../../src/admission/responses.ts'
 import { fail, memberId } from '../../src/lib/etcd.ts'
-import type { Member } from '../../src/lib/etcd.ts'
+import type { Member, MemberId } from '../../src/lib/etcd.ts'
 import { isMarkedRemoved, readOtherPeerUrls } from '../../src/member/storage/local-member.ts'
 import { wasNeverPromoted } from '../../src/member/storage/wal.ts'
 import { startCluster, startMember } from '../support/etcd.ts'
+import type { Teardown } from '../support/etcd.ts'
 import { freeUrl } from '../support/free-url.ts'
 import { startMistakenCluster } from '../support/mistaken-cluster.ts'
 import { startProxy } from '../support/proxy.ts'
@@ -27,6 +28,14 @@ async function waitForVoters (etcd: RawClient, count: number): Promise<void> {
     const members = await etcd.list(true)
     return members.length === count && members.every(({ isLearner, name }) => !isLearner && name !== '')
   })
+}
+
+/** Admits `m2` through a replica that then stops. Lockkeeper would leave alone a learner that the test added itself. */
+async function admitLearner (t: Teardown, endpoints: readonly string[], peerUrl: string): Promise<MemberId> {
+  const replica = await startReplica(t, endpoints)
+  const admitted = requireMember(await replica.joinWithRetry('m2', peerUrl))
+  await replica.close()
+  return admitted.memberId
 }
 
 t.test('restores quorum by resuming a manually added voter that never started', async t => {
@@ -174,7 +183,7 @@ t.test('evicts a learner whose node was wiped and bootstrapped a separate cluste
   const cluster = await startCluster(t)
   const etcd = createRawClient(t, cluster.first.clientUrl)
   const peerUrl = await freeUrl()
-  const { id } = await etcd.addLearner(peerUrl)
+  const id = await admitLearner(t, cluster.endpoints, peerUrl)
   const initialCluster = [...cluster.initialCluster, `m2=${peerUrl}`]
   const learner = await startMember(t, { name: 'm2', peerUrl, initialCluster, state: 'existing' })
   await learner.ready()
@@ -193,7 +202,7 @@ for (const hasStatus of [true, false]) {
     const voter = await startMember(t, { name: 'm1', peerUrl: first.url, listenPeerUrl: first.target })
     await voter.ready()
     const etcd = createRawClient(t, voter.clientUrl)
-    const { id } = await etcd.addLearner(second.url)
+    const id = await admitLearner(t, [voter.clientUrl], second.url)
     const learner = await startMember(t, {
       name: 'm2',
       peerUrl: second.url,
