@@ -114,7 +114,7 @@ t.test('after the other tool has restored its member, ours rejoin, even across a
   // The server's login is then at a Raft index that the restored cluster has not reached.
   await theirs.mustRun('systemctl restart lockkeeper')
   const peerUrl = `https://${theirs.address}:2380`
-  // The guide leaves this step to the other tool. It precedes the only block for the server's host.
+  // The guide leaves this step to the other tool. It precedes the check that the server has followed.
   const restoring = {
     async mustRun (script: string) {
       await Promise.all([second, third].map(async machine => machine.reboot()))
@@ -126,8 +126,11 @@ t.test('after the other tool has restored its member, ours rejoin, even across a
       return until('the server has followed', async () => theirs.mustRun(script))
     }
   }
-  await followRunbook('existing-etcd.md', 'If your tool restores its members',
-    { 'On every host that joined through Lockkeeper': [second, third], 'On a server\'s host': [restoring] })
+  await followRunbook('existing-etcd.md', 'If your tool restores its members', {
+    'On every host that joined through Lockkeeper': [second, third],
+    'On every server\'s host': [restoring],
+    'On a server\'s host': [theirs]
+  })
   await second.reboot()
   await until('every member is a healthy voter', async () => (await readMachineStatus(theirs)).failureTolerance === 1)
   t.match(await until('the member serves', async () => second.mustRun(`${ETCDCTL} get k`)), 'saved')
