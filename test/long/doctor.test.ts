@@ -69,7 +69,9 @@ t.test('reports a missing address, and etcd starts by itself when it returns', a
 
 t.test('quotes etcd\'s fatal error, even without certificates, until etcd has run again', async t => {
   const dropIn = '/etc/systemd/system/etcd.service.d/broken.conf'
-  await third.mustRun(`mkdir -p $(dirname ${dropIn}); printf '[Service]\\nEnvironment=ETCD_MAX_WALS=many' > ${dropIn}`)
+  // A stop that interrupts the next start would be the unit's last failure, so postpone that start.
+  const settings = '[Service]\nEnvironment=ETCD_MAX_WALS=many\nRestartSec=1h'
+  await third.mustRun(`mkdir -p $(dirname ${dropIn}); echo '${settings}' > ${dropIn}`)
   await third.mustRun('systemctl daemon-reload; systemctl restart --no-block etcd')
   await waitForError(third, 'EtcdExited', /ETCD_MAX_WALS/)
 
