@@ -18,8 +18,14 @@ t.test('falls back to Debian if the release is unavailable, but not if its check
   await once(mirror.listen(0, '127.0.0.1'), 'listening')
   t.teardown(() => mirror.close())
   const mirrorUrl = `http://127.0.0.1:${(mirror.address() as AddressInfo).port}`
-  // Without a PATH, the fallback cannot run apt.
-  t.intercept(process, 'env', { value: { HOME: t.testdir(), PATH: '/nonexistent', LOCKKEEPER_ETCD_MIRROR: mirrorUrl } })
+  // Without a PATH, the fallback cannot run apt. Node 24 ignores a replaced `process.env` when it starts a process.
+  const overrides = { XDG_CACHE_HOME: t.testdir(), PATH: '/nonexistent', LOCKKEEPER_ETCD_MIRROR: mirrorUrl }
+  const original = { ...process.env }
+  t.teardown(() => {
+    for (const name of Object.keys(overrides)) Reflect.deleteProperty(process.env, name)
+    Object.assign(process.env, original)
+  })
+  Object.assign(process.env, overrides)
   const log = t.capture(console, 'error')
   for (const [response, fallsBack] of [[404, true], [200, false]] as const) {
     status = response
