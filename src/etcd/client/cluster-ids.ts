@@ -9,7 +9,10 @@ import type { EtcdFailure } from '../../lib/etcd.ts'
 import { READ_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import type { Endpoint } from './endpoint.ts'
 
-/** The minimum time between queries to an endpoint. Any other response from it also counts as one. */
+/**
+ * The minimum time between queries to an endpoint, while any endpoint responds. Any other response from it also counts
+ * as a query.
+ */
 const QUERY_INTERVAL_MS = 1_000
 /** How long a response counts. It spans several idle polls, so that one timeout does not hide a disagreement. */
 export const RESPONSE_TTL_MS = 10_000
@@ -72,9 +75,11 @@ export function trackClusterIds (endpoints: readonly Endpoint[], clock: Clock): 
     endpoints: all.map(({ endpoint }) => endpoint),
     async refresh (timeoutMs) {
       const hasAnyResponded = listReports().some(report => isRecent(report, clock.now()))
-      const ageMs = ({ settledAtMs }: TrackedEndpoint): number => hasAnyResponded ? clock.now() - settledAtMs : Infinity
-      for (const tracked of all.filter(each => ageMs(each) >= QUERY_INTERVAL_MS)) tracked.query ??= query(tracked)
-      const awaited = all.filter(each => ageMs(each) > RESPONSE_TTL_MS).flatMap(each => each.query ?? [])
+      const ageMs = ({ settledAtMs }: TrackedEndpoint): number => clock.now() - settledAtMs
+      const isDue = (tracked: TrackedEndpoint): boolean => !hasAnyResponded || ageMs(tracked) >= QUERY_INTERVAL_MS
+      const isAwaited = (tracked: TrackedEndpoint): boolean => !hasAnyResponded || ageMs(tracked) > RESPONSE_TTL_MS
+      for (const tracked of all.filter(isDue)) tracked.query ??= query(tracked)
+      const awaited = all.filter(isAwaited).flatMap(tracked => tracked.query ?? [])
       if (awaited.length === 0) return
       const timer = startTimer(clock, timeoutMs)
       void Promise.all(awaited).then(timer.stop)
