@@ -3,10 +3,12 @@ import { formatMember, readyVoters } from '../admission/rules/quorum.ts'
 import type { ClusterView, ObservedMember } from '../admission/rules/types.ts'
 import { FOREIGN_RESPONDER_MESSAGES, identifyApi } from '../api/identify.ts'
 import { resolveSettings } from '../config/settings.ts'
+import type { Endpoint } from '../etcd/client/endpoint.ts'
 import { nameTerms } from '../etcd/client-terms.ts'
 import { observeClientTerms } from '../etcd/probe/client-terms.ts'
 import { dial } from '../lib/dial.ts'
 import { isLoopback, listHosts, urlHost } from '../lib/net.ts'
+import { READ_TIMEOUT_MS } from '../lib/timeouts.ts'
 import { listOrigins } from '../member/etcd/clusters.ts'
 import { errorFinding, warningFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
@@ -38,6 +40,28 @@ async function checkClientPort (member: ObservedMember): Promise<Finding[]> {
   return [warningFinding('ClientUrlUnreachable',
     `${formatMember(member)} is running, but this host cannot connect to its client URL ${urls.join(', ')}.`,
     'Open that port to the clients and the other nodes. A client that cannot reach it cannot fail over to it.')]
+}
+
+/**
+ * Reports the endpoints that do not respond and belong to no member. They may be in another cluster, and the endpoints
+ * that do respond may be the wrong ones. A member that is down has a finding of its own.
+ */
+export async function checkEndpoints (
+  endpoints: ReadonlyArray<Pick<Endpoint, 'url' | 'unary'>>, view: ClusterView
+): Promise<Finding[]> {
+  // A single endpoint is the source of the view.
+  if (endpoints.length === 1) return []
+  const memberUrls = view.members.flatMap(({ clientUrls }) => clientUrls)
+  const unknown = endpoints.filter(({ url }) => !memberUrls.includes(url))
+  const silentUrls = (await Promise.all(unknown.map(async ({ url, unary }) => {
+    const status = await unary('Maintenance.Status', {}, { timeoutMs: READ_TIMEOUT_MS })
+    return status.ok ? [] : [url]
+  }))).flat()
+  if (silentUrls.length === 0) return []
+  return [warningFinding('CheckIncomplete',
+    `Cannot confirm that these endpoints belong to the cluster that was checked: ${silentUrls.join(', ')}.`,
+    'Run `lockkeeper status`, and check that it lists the members you expect. ' +
+    'Remove the URLs of former members from --etcd-endpoints. See "Endpoints" in docs/existing-etcd.md.')]
 }
 
 /** Reports voters of an attached cluster that serve clients on different terms. That may be intended. */

@@ -27,7 +27,7 @@ import { diagnoseCertificate, diagnoseMissingServer, errorFinding, warningFindin
 import type { Finding } from '../status/findings.ts'
 import { createIssuerCheck } from '../status/issuer.ts'
 import { combineSlowdowns } from '../status/slowdowns.ts'
-import { BALANCER_HINT, checkClientTerms, checkClientUrls, checkJoinUrls } from './access.ts'
+import { BALANCER_HINT, checkClientTerms, checkClientUrls, checkEndpoints, checkJoinUrls } from './access.ts'
 import { probeApi } from './api-probe.ts'
 import type { ApiProbeResult } from './api-probe.ts'
 import { checkCas, omitCaConsequences } from './authorities.ts'
@@ -116,7 +116,10 @@ async function checkView (
   const samples = lacksQuorum(view) ? [] : await samplePerformance(cluster.connection, peerHttp, view)
   const slowdowns = combineSlowdowns(samples, view)
   const accessFindings = await Promise.all([
-    checkClientUrls(view), checkClientTerms(cluster, view), checkJoinUrls(cluster, view)
+    checkEndpoints(cluster.connection.client.endpoints, view),
+    checkClientUrls(view),
+    checkClientTerms(cluster, view),
+    checkJoinUrls(cluster, view)
   ])
   // A server on this host has a finding of its own.
   const reliesOnOtherServer = platform !== undefined && cluster.server === undefined

@@ -60,6 +60,10 @@ t.test('endpoints of different clusters block admission, and fail `status` and `
   }
   t.equal((await createRawClient(t, reinstalled.clientUrl).list()).length, 1)
 
+  const silentUrl = await freeUrl()
+  t.match(await lockkeeper('doctor', `--etcd-endpoints=${reinstalled.clientUrl},${silentUrl}`),
+    { stdout: `WARNING  Cannot confirm that these endpoints belong to the cluster that was checked: ${silentUrl}.` })
+
   await reinstalled.kill9()
   await until('the remaining endpoints are used', async () => (await server.request('GET', '/readyz')).status === 200)
   t.equal((await createRawClient(t, members[1]!.clientUrl).list()).length, 3)

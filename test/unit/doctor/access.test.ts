@@ -4,7 +4,8 @@ import type { AddressInfo } from 'node:net'
 import t from 'tap'
 import type { Test } from 'tap'
 import type { ObservedMember } from '../../../src/admission/rules/types.ts'
-import { checkClientUrls, checkJoinUrls } from '../../../src/doctor/access.ts'
+import { checkClientUrls, checkEndpoints, checkJoinUrls } from '../../../src/doctor/access.ts'
+import type { Endpoint } from '../../../src/etcd/client/endpoint.ts'
 import { createCa, fingerprint, issueCertificate } from '../../../src/pki/certificates.ts'
 import type { CertifiedKey } from '../../../src/pki/certificates.ts'
 import { dead, view, voter } from '../../support/views.ts'
@@ -34,6 +35,24 @@ t.test('a running voter whose client port is closed is reported', async t => {
   }
   for (const [name, [member, codes]] of Object.entries(cases)) {
     t.same((await checkClientUrls(view([member]))).map(({ code }) => code), codes, name)
+  }
+})
+
+t.test('an endpoint is reported if it neither responds nor belongs to a member', async t => {
+  const memberUrl = 'https://10.0.0.1:2379'
+  const otherUrl = 'https://10.0.0.2:2379'
+  const status = { ok: true, value: {} }
+  const timeout = { ok: false, failure: { kind: 'ambiguous', message: 'timed out' } }
+  const endpointAt = (url: string, result: object) => ({ url, unary: (async () => result) as Endpoint['unary'] })
+  const cases: Record<string, [string, object, string[]]> = {
+    'silent, and unknown': [otherUrl, timeout, ['CheckIncomplete']],
+    'a member that is down': [memberUrl, timeout, []],
+    'a proxy, or another name of a member': [otherUrl, status, []]
+  }
+  for (const [name, [url, result, codes]] of Object.entries(cases)) {
+    const endpoints = [endpointAt(memberUrl, status), endpointAt(url, result)]
+    const findings = await checkEndpoints(endpoints, view([voter('m1', { clientUrls: [memberUrl] })]))
+    t.same(findings.map(({ code }) => code), codes, name)
   }
 })
 
