@@ -59,7 +59,7 @@ export async function checkEndpoints (
   }))).flat()
   if (silentUrls.length === 0) return []
   return [warningFinding('CheckIncomplete',
-    `Cannot confirm that these endpoints belong to the cluster that was checked: ${silentUrls.join(', ')}.`,
+    `These endpoints return no status, so they may belong to another cluster: ${silentUrls.join(', ')}.`,
     'Run `lockkeeper status`, and check that it lists the members you expect. ' +
     'Remove the URLs of former members from --etcd-endpoints. See "Endpoints" in docs/existing-etcd.md.')]
 }

@@ -62,7 +62,7 @@ t.test('endpoints of different clusters block admission, and fail `status` and `
 
   const silentUrl = await freeUrl()
   t.match(await lockkeeper('doctor', `--etcd-endpoints=${reinstalled.clientUrl},${silentUrl}`),
-    { stdout: `WARNING  Cannot confirm that these endpoints belong to the cluster that was checked: ${silentUrl}.` })
+    { stdout: `WARNING  These endpoints return no status, so they may belong to another cluster: ${silentUrl}.` })
 
   await reinstalled.kill9()
   await until('the remaining endpoints are used', async () => (await server.request('GET', '/readyz')).status === 200)
