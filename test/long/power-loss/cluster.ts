@@ -58,17 +58,20 @@ export async function installCluster ([first, ...others]: Trio, initOptions = ''
   return ledger
 }
 
+/** Succeeds if systemd runs etcd. A start first runs `etcd --version`, which has the same name but another parent. */
+export const FIND_ETCD = 'pgrep --exact --parent 1 etcd'
+
 /** Waits until every service has started or failed. An etcd that runs may still be waiting for its peers. */
 export async function waitForServices (machine: Machine): Promise<void> {
   await until(`the services of ${machine.name} have started`, async () =>
-    machine.check('test -z "$(systemctl list-jobs --no-legend)" || pgrep -x etcd'))
+    machine.check(`test -z "$(systemctl list-jobs --no-legend)" || ${FIND_ETCD}`))
 }
 
 /** Returns the cluster ID that a machine's etcd has logged, if it has started at boot. That needs no quorum. */
 export async function findRunningCluster (machine: Machine): Promise<string | undefined> {
   await waitForServices(machine)
   const output = await until(`etcd on ${machine.name} has loaded its data or is stopped`, async () => machine.mustRun(`
-    pgrep -x etcd || exit 0
+    ${FIND_ETCD} || exit 0
     invocation=$(systemctl show --value --property=InvocationID etcd)
     journalctl --all --output=cat _SYSTEMD_INVOCATION_ID=$invocation | grep -m 1 '"cluster-id"'`))
   return /"cluster-id":"(\w+)"/.exec(output)?.[1]

@@ -1,6 +1,6 @@
 /** Checks that after an interrupted command, `doctor` either passes or names a command that helps. */
 import { until } from '../../support/until.ts'
-import { waitForServices } from './cluster.ts'
+import { FIND_ETCD, waitForServices } from './cluster.ts'
 import type { Job } from './cuts.ts'
 
 /** The commands in a finding that repair this host. Others only inspect it, or give a member up for lost. */
@@ -34,7 +34,7 @@ export async function followDoctor (job: Job, log: Log): Promise<void> {
 async function readRemedies ({ host, lacksQuorum }: Job, log: Log): Promise<string[]> {
   await waitForServices(host)
   // A member that runs has done all that it can. `doctor` would wait 20 s for its peers.
-  if (lacksQuorum === true && await host.check('pgrep -x etcd')) return []
+  if (lacksQuorum === true && await host.check(FIND_ETCD)) return []
   const { code, output } = await host.run('./lockkeeper doctor')
   if (code === 0) return []
   log(`doctor exited with code ${code}\n${output}`)

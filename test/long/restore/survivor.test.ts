@@ -29,7 +29,7 @@ t.test('--from-local-data keeps writes that are only in the log, and --new-ca lo
   await second.reboot()
   await waitForVoters(second, 1)
   await first.boot()
-  await until('the old member is running', async () => first.mustRun('pgrep -x etcd'))
+  await until('the old member is running', async () => first.mustRun('pgrep --exact --parent 1 etcd'))
   await first.mustRun(`lockkeeper install member --rejoin ${await createToken(second)}`)
   await waitForVoters(second, 2)
 })
