@@ -64,6 +64,8 @@ async function runCodeBlocks (
     'On the host to rejoin': rest.slice(-1),
     // Requires kubeadm and a Kubernetes control plane.
     'On every new control plane node': [],
+    // test/long/attached/install.test.ts runs this procedure.
+    'On the host with the other etcd': [],
     // test/long/restore/sources.test.ts runs this recipe.
     'On one or more nodes, with the public key in $AGE_RECIPIENT': []
   }
