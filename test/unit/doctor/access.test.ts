@@ -54,6 +54,8 @@ t.test('an endpoint is reported if it neither responds nor belongs to a member',
     const findings = await checkEndpoints(endpoints, view([voter('m1', { clientUrls: [memberUrl] })]))
     t.same(findings.map(({ code }) => code), codes, name)
   }
+  const onlyEndpoint = endpointAt(otherUrl, timeout)
+  t.same(await checkEndpoints([onlyEndpoint], view([voter('m1')])), [], 'a single endpoint has answered already')
 })
 
 t.test('the external URL is verified as a joiner would verify it', async t => {
