@@ -220,7 +220,10 @@ t.test('clears a NOSPACE alarm once there is room, and joins resume', async t =>
   t.match(await lockkeeper('defrag', ...accessFlags(first)), { code: 1, stderr: '`lockkeeper defrag --compact`' })
   await t.rejects(etcd.client.put('key').value('value').exec(), /space exceeded/)
 
-  t.match(await defrag(first, '--compact'), { code: 0, alarm: 'cleared' })
+  t.match(await lockkeeper('defrag', '--compact', ...accessFlags(first)), {
+    code: 0,
+    stdout: /^Cleared the NOSPACE alarm.*\nNow run `sync`/m
+  })
   // m4 gets the default quota, because it may replay all of the writes above from the Raft log.
   await joinByPolling(t, server, token, 'm4', { tls })
   await until('m4 is a voter', async () => (await etcd.list()).filter(({ isLearner }) => !isLearner).length === 4)

@@ -20,6 +20,10 @@ import { dropPrivilegesForNode } from '../state-owner.ts'
 
 const RUNBOOK = 'See "The database is full" in docs/runbooks.md'
 
+/** Before 3.6.18, etcd does not sync the directory in which it replaces the database file. */
+const FLUSH_HINT = 'Now run `sync` on the host of every member. ' +
+  'Otherwise, a power failure can bring back the full database and the alarm.'
+
 interface DefragFlags extends ClusterFlags, JsonFlag {
   readonly compact?: true
   readonly dryRun?: true
@@ -107,7 +111,7 @@ function formatDefragReport ({ members, alarm, error }: DefragReport, flags: Def
     lines.push('Unless you already have, run `lockkeeper defrag` on the host of each skipped member, one at a time: ' +
       `${skipped.map(({ name }) => name).join(', then ')}.`)
   }
-  if (alarm === 'cleared') lines.push('Cleared the NOSPACE alarm; etcd accepts writes again.')
+  if (alarm === 'cleared') lines.push('Cleared the NOSPACE alarm; etcd accepts writes again.', FLUSH_HINT)
   if (alarm === 'active' && error === undefined) lines.push('The NOSPACE alarm is active.')
   if (flags.dryRun === true) lines.push('Dry run: nothing was changed. IN USE includes history that is not compacted.')
   return lines.join('\n')
