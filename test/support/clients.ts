@@ -7,6 +7,9 @@ import type { RawClient } from './raw-client.ts'
 import type { Teardown } from './etcd.ts'
 import type { RunNode } from './run-node.ts'
 
+/** Outlasts any test. Only a stream with a timeout stays open when etcd starts to drain. */
+export const WATCH_TIMEOUT_MS = 3_600_000
+
 /** Connects to a node's etcd with the member's own certificate. */
 export async function connectTo (t: Teardown, node: RunNode, timeoutMs?: number): Promise<RawClient> {
   const { endpoint, ca, cert, key } = (await node.readMember()).etcd
@@ -23,7 +26,7 @@ export async function isLeader ({ client }: RawClient): Promise<boolean> {
 export async function openWatch (t: Teardown, node: RunNode, url: string): Promise<void> {
   const { credentials } = await loadMemberOptions((await node.readMember()).etcd)
   const endpoint = createEndpoint(url, credentials)
-  const stream = await endpoint.stream('Watch', 'watch')
+  const stream = await endpoint.stream('Watch', 'watch', WATCH_TIMEOUT_MS)
   if (!stream.ok) throw new Error(stream.failure.message)
   t.teardown(() => {
     stream.value.cancel()

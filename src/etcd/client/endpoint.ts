@@ -7,8 +7,8 @@
  * it logs in.
  */
 import { channel } from 'node:diagnostics_channel'
-import { Channel, Metadata } from '@grpc/grpc-js'
-import type { ClientOptions, ClientReadableStream } from '@grpc/grpc-js'
+import { Channel, connectivityState, Metadata } from '@grpc/grpc-js'
+import type { Client, ClientDuplexStream, ClientOptions, ClientReadableStream } from '@grpc/grpc-js'
 import { Etcd3 } from 'etcd3'
 import type {
   IAlarmRequest, IAlarmResponse,
@@ -117,7 +117,7 @@ export interface Endpoint {
     request: UnaryCalls[C][0],
     options: CallOptions
   ) => Promise<EtcdResult<UnaryCalls[C][1]>>
-  /** Opens a stream, which reports errors as events. Without `timeoutMs`, it stays open indefinitely. */
+  /** Opens a stream, which reports errors as events. Without `timeoutMs`, it lasts until etcd starts to stop. */
   stream: <Request, Reply>(
     service: 'Watch' | 'Lease',
     method: string,
@@ -141,7 +141,7 @@ type UnaryMethod = (
   options: { deadline: number },
   done: (error: unknown, reply: unknown) => void
 ) => { cancel: () => void }
-type StreamMethod = (metadata: unknown, options: { deadline?: number }) => unknown
+type StreamMethod = (metadata: unknown, options: { deadline?: number }) => ClientDuplexStream<unknown, unknown>
 type DownloadMethod = (request: object, metadata: unknown) => ClientReadableStream<unknown>
 
 type Policies = NonNullable<IOptions['faultHandling']>
@@ -371,13 +371,27 @@ async function openStream<Request, Reply> (
   // Otherwise a partitioned member keeps the stream open, and a watch hangs indefinitely.
   const metadata = requireLeader(authMetadata.value)
   try {
-    const stub = await getStub(session, service) as Record<string, StreamMethod | undefined>
+    const stub = await getStub(session, service) as Client & Record<string, StreamMethod | undefined>
     const options = timeoutMs === undefined ? {} : { deadline: Date.now() + timeoutMs }
     const stream = stub[method]?.(metadata, options)
     if (stream === undefined) return fail('invalid', `etcd3 does not implement ${service}.${method}`)
+    if (timeoutMs === undefined) stream.once('data', () => { cancelOnGoAway(stream, stub) })
     return ok(stream as DuplexStream<Request, Reply>)
   } catch (error) {
     const { code, details } = toGrpcStatus(error)
     return { ok: false, failure: classifyGrpcError(code, details) }
   }
+}
+
+/**
+ * Cancels an established stream when etcd announces its shutdown with GOAWAY, which takes the channel out of READY.
+ *
+ * etcd waits 7 s for open streams, and only then transfers leadership (`embed.Etcd.Close`, 3.5 and 3.6). k0s waits 5 s
+ * for etcd. It then exits, and leaves etcd running after `systemctl stop` has returned (k0s 1.36).
+ */
+function cancelOnGoAway (stream: { cancel: () => void }, stub: Client): void {
+  const grpcChannel = stub.getChannel()
+  const isReady = grpcChannel.getConnectivityState(false) === connectivityState.READY
+  if (isReady) grpcChannel.watchConnectivityState(connectivityState.READY, Infinity, () => { stream.cancel() })
+  else stream.cancel()
 }

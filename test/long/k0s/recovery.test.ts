@@ -37,6 +37,16 @@ async function expectRecovery (t: Test, controller: Controller): Promise<void> {
   t.strictSame(await readVoterIds(controller), voterIds, 'the voters are the same after a power cut')
 }
 
+t.test('a controller stops as it does without Lockkeeper, and leaves no etcd running', async t => {
+  await waitForProtection(...controllers)
+  for (const controller of controllers) {
+    await stopK0s(controller)
+    t.notOk(await controller.check('pgrep --exact etcd'), controller.name)
+    await startK0s(controller)
+    await waitForProtection(...controllers)
+  }
+})
+
 t.test('a joiner that has lost its data waits, and rejoins with a new token', async t => {
   const voterIds = await readVoterIds(first)
   await loseData(second)
