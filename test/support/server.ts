@@ -10,6 +10,7 @@ import { text as readText } from 'node:stream/consumers'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import type { AdmissionStatus, MembershipStatus, MemberSummary } from '../../src/api/schemas.ts'
+import { errorMessage } from '../../src/lib/errors.ts'
 import { findFreePort } from '../../src/member/etcd/free-port.ts'
 import type { JoinErrorEvent, JoinEvent } from '../../src/member/events.ts'
 import { startMember } from './etcd.ts'
@@ -118,6 +119,7 @@ export function startCommand (
     logs: (fields = {}) => parseJsonLines(output.stderr).filter(record => hasFields(record, fields)),
     async waitFor (description, find) {
       await until(`lockkeeper prints ${description}`, () => hasExited || find() !== undefined)
+        .catch((error: unknown) => { throw new Error(`${errorMessage(error)}. It has printed:\n${output.combined}`) })
       const match = find()
       if (match !== undefined) return match
       throw new Error(`lockkeeper exited (${await exited}) before printing ${description}:\n${output.combined}`)
