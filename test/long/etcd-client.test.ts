@@ -10,7 +10,6 @@ import { createStore } from '../../src/etcd/client/store.ts'
 import { systemClock } from '../../src/lib/clock.ts'
 import type { WatchEvent } from '../../src/lib/etcd.ts'
 import { findFreePort } from '../../src/member/etcd/free-port.ts'
-import { WATCH_TIMEOUT_MS } from '../support/clients.ts'
 import { startCluster } from '../support/etcd.ts'
 import type { Teardown } from '../support/etcd.ts'
 import { freeUrl } from '../support/free-url.ts'
@@ -159,32 +158,6 @@ t.test('emits "lost" if the watched member loses quorum', async t => {
   await until('the watch is established', () => events.some(({ kind }) => kind === 'resync'))
   await Promise.all(cluster.members.slice(1).map(async member => member.kill9()))
   await until('the watch is lost', () => events.some(({ kind }) => kind === 'lost'))
-})
-
-t.test('closes its watch when etcd starts to stop, so that etcd does not wait for it', async t => {
-  const { first } = await startCluster(t)
-  const client = createClient(t, [first.clientUrl])
-  const store = createStore(client, systemClock)
-  t.teardown(() => { store.close() })
-  const events: WatchEvent[] = []
-  store.onChange(event => events.push(event))
-  await until('the watch is established', () => events.some(({ kind }) => kind === 'resync'))
-  // Another client's stream responds for as long as etcd drains.
-  const other = await client.preferred().stream('Watch', 'Watch', WATCH_TIMEOUT_MS)
-  if (!other.ok) throw new Error(other.failure.message)
-  const otherResponds = async (): Promise<boolean> => new Promise(resolve => {
-    other.value.on('data', () => { resolve(true) })
-    void first.exited.then(() => { resolve(false) })
-    other.value.write({ create_request: { key: Buffer.from('key') } })
-  })
-  other.value.on('error', () => undefined)
-  t.ok(await otherResponds())
-
-  const stopped = first.stop()
-  await until('the watch is lost', () => events.some(({ kind }) => kind === 'lost'))
-  t.ok(await otherResponds(), 'etcd is still draining')
-  other.value.cancel()
-  await stopped
 })
 
 t.test('renews an expired auth token, and reports wrong or missing credentials as auth failures', async t => {

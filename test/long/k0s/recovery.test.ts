@@ -37,7 +37,7 @@ async function expectRecovery (t: Test, controller: Controller): Promise<void> {
   t.strictSame(await readVoterIds(controller), voterIds, 'the voters are the same after a power cut')
 }
 
-t.test('a controller stops as it does without Lockkeeper, and leaves no etcd running', async t => {
+t.test('a stopped controller leaves no etcd running', async t => {
   await waitForProtection(...controllers)
   for (const controller of controllers) {
     await stopK0s(controller)
