@@ -30,7 +30,12 @@ async function waitForError (machine: Machine, code: FindingCode, pattern = /./)
 }
 
 async function waitUntilHealthy (machine: Machine): Promise<void> {
-  await until('doctor finds no problem', async () => (await diagnose(machine)).length === 0)
+  await until('doctor finds no problem', async () => {
+    const findings = await diagnose(machine)
+    // On a busy machine, etcd.service may give up on Lockkeeper at any start. The warning lasts until it is remedied.
+    if (findings.some(({ code }) => code === 'ConfigIgnored')) await machine.mustRun('lockkeeper install member')
+    return findings.length === 0
+  })
 }
 
 t.beforeEach(async () => waitUntilHealthy(third))
@@ -41,6 +46,14 @@ t.test('reports a disk without space or inodes, even while etcd is down', async 
   await third.run('systemctl stop etcd; rm /srv/etcd/filler; seq -f /srv/etcd/filler%g 2000 | xargs touch')
   t.match(await diagnose(third), [{ code: 'InodesLow', severity: 'error' }, { code: 'EtcdUnavailable' }])
   await third.mustRun('rm /srv/etcd/filler*; systemctl start etcd')
+})
+
+t.test('reports a start without Lockkeeper, until the remedy is carried out', async t => {
+  const executable = (await third.mustRun('command -v lockkeeper')).trim()
+  await third.mustRun(`chmod a-x ${executable}; systemctl restart etcd; chmod a+x ${executable}`)
+  const warning = (await diagnose(third)).find(({ code }) => code === 'ConfigIgnored')
+  t.match(warning, { severity: 'warning', remediation: '`lockkeeper install member`' })
+  await waitUntilHealthy(third)
 })
 
 for (const [code, port] of [['InboundBlocked', 'sport'], ['OutboundBlocked', 'dport']] as const) {
