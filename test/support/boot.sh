@@ -35,12 +35,18 @@ exec unshare --cgroup sh -ec 'echo $$ > "$0/cgroup.procs"; exec "$@"' "$launcher
   v1_controllers=$5
   hostname "$2"
   mkdir -p "$1/disks/system/changes" "$1/disks/system/work" "$1/log" "$1/root"
+  if [ ! -e "$1/disks/system/changes/root" ]; then
+    # Hide the cache of the real host with a whiteout. Deleting it is slow, and fails while a build writes to it.
+    mkdir "$1/disks/system/changes/root"
+    chmod --reference=/root "$1/disks/system/changes/root"
+    mknod "$1/disks/system/changes/root/.cache" c 0 0
+  fi
   mount -t overlay overlay -o "lowerdir=/,upperdir=$1/disks/system/changes,workdir=$1/disks/system/work" "$1/root"
   cd "$1/root"
   if [ ! -e etc/booted ]; then
     # Remove the services, the Node installation and the state inherited from the real host.
     rm -rf etc/systemd/system/* lib/systemd/system/*.wants lib/systemd/system-generators etc/init.d etc/rc*.d
-    rm -rf usr/bin/node usr/bin/npm usr/bin/npx usr/local/bin/* var/lib/lockkeeper var/lib/etcd root/.cache
+    rm -rf usr/bin/node usr/bin/npm usr/bin/npx usr/local/bin/* var/lib/lockkeeper var/lib/etcd
     # The real host may let anyone write here, as a GitHub runner does. The installer refuses such a directory.
     chmod 755 opt usr/local/bin
     mkdir -p etc/systemd/system/sysinit.target.wants
