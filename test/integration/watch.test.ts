@@ -1,10 +1,12 @@
-/** Checks that Lockkeeper's watch does not delay etcd's shutdown. etcd drains TLS and plain listeners differently. */
+/** Checks that Lockkeeper's watch neither delays etcd's shutdown nor leaks memory. */
 import { join } from 'node:path'
+import { setFlagsFromString } from 'node:v8'
+import { runInNewContext } from 'node:vm'
 import t from 'tap'
 import type { Test } from 'tap'
 import { createClusterClient } from '../../src/etcd/client/cluster-client.ts'
 import { createEndpoint } from '../../src/etcd/client/endpoint.ts'
-import type { EtcdCredentials } from '../../src/etcd/client/endpoint.ts'
+import type { Endpoint, EtcdCredentials } from '../../src/etcd/client/endpoint.ts'
 import { watchKeys } from '../../src/etcd/client/watch.ts'
 import { systemClock } from '../../src/lib/clock.ts'
 import type { WatchEvent } from '../../src/lib/etcd.ts'
@@ -58,6 +60,7 @@ t.test('the watch closes when etcd starts to stop', { skip }, async t => {
   await expectWatchToCloseFirst(t, first, {})
 })
 
+// etcd drains TLS and plain listeners differently.
 t.test('the watch closes when etcd starts to stop, with TLS', { skip }, async t => {
   const directory = await temporaryDirectory(t)
   const tls = { ca: join(directory, 'ca.crt'), cert: join(directory, 'etcd.crt'), key: join(directory, 'etcd.key') }
@@ -68,4 +71,32 @@ t.test('the watch closes when etcd starts to stop, with TLS', { skip }, async t 
   const { first } = await startCluster(t, { tls, extraArgs })
   const credentials = { ca: Buffer.from(ca.cert), cert: Buffer.from(pair.cert), key: Buffer.from(pair.key) }
   await expectWatchToCloseFirst(t, first, credentials)
+})
+
+/** Opens a watch, and cancels it after etcd's first response. */
+async function openAndCancel (endpoint: Endpoint): Promise<WeakRef<object>> {
+  const openResult = await endpoint.stream('Watch', 'Watch')
+  if (!openResult.ok) throw new Error(openResult.failure.message)
+  const stream = openResult.value
+  await new Promise((resolve, reject) => {
+    stream.on('data', resolve)
+    stream.on('error', reject)
+    stream.write({ create_request: { key: Buffer.from('key') } })
+  })
+  stream.cancel()
+  return new WeakRef(stream)
+}
+
+t.test('closed watches are freed while their connection stays open', async t => {
+  setFlagsFromString('--expose-gc')
+  const collectGarbage = runInNewContext('gc') as () => void
+  const { first } = await startCluster(t)
+  const endpoint = createEndpoint(first.clientUrl, {})
+  t.teardown(() => { endpoint.close() })
+
+  const streams = [await openAndCancel(endpoint), await openAndCancel(endpoint), await openAndCancel(endpoint)]
+  await t.resolves(until('the streams are freed', () => {
+    collectGarbage()
+    return streams.every(stream => stream.deref() === undefined)
+  }))
 })

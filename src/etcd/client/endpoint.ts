@@ -7,6 +7,7 @@
  * it logs in.
  */
 import { channel } from 'node:diagnostics_channel'
+import { finished } from 'node:stream'
 import { Channel, connectivityState, Metadata } from '@grpc/grpc-js'
 import type { Client, ClientDuplexStream, ClientOptions, ClientReadableStream } from '@grpc/grpc-js'
 import { Etcd3 } from 'etcd3'
@@ -141,7 +142,8 @@ type UnaryMethod = (
   options: { deadline: number },
   done: (error: unknown, reply: unknown) => void
 ) => { cancel: () => void }
-type StreamMethod = (metadata: unknown, options: { deadline?: number }) => ClientDuplexStream<unknown, unknown>
+type GrpcStream = ClientDuplexStream<unknown, unknown>
+type StreamMethod = (metadata: unknown, options: { deadline?: number }) => GrpcStream
 type DownloadMethod = (request: object, metadata: unknown) => ClientReadableStream<unknown>
 
 type Policies = NonNullable<IOptions['faultHandling']>
@@ -389,9 +391,27 @@ async function openStream<Request, Reply> (
  * etcd waits 7 s for open streams, and only then transfers leadership (`embed.Etcd.Close`, 3.5 and 3.6). k0s waits 5 s
  * for etcd. It then exits, and leaves etcd running after `systemctl stop` has returned (k0s 1.36).
  */
-function cancelOnGoAway (stream: { cancel: () => void }, stub: Client): void {
-  const grpcChannel = stub.getChannel()
-  const isReady = grpcChannel.getConnectivityState(false) === connectivityState.READY
-  if (isReady) grpcChannel.watchConnectivityState(connectivityState.READY, Infinity, () => { stream.cancel() })
-  else stream.cancel()
+function cancelOnGoAway (stream: GrpcStream, stub: Client): void {
+  const isReady = stub.getChannel().getConnectivityState(false) === connectivityState.READY
+  if (!isReady) { stream.cancel(); return }
+  const streams = streamsToCancel.get(stub) ?? watchForGoAway(stub)
+  streams.add(stream)
+  finished(stream, { writable: false }, () => { streams.delete(stream) })
+}
+
+/**
+ * The open streams of each stub, which share one callback. grpc-js cannot remove a connectivity callback, so one per
+ * stream would leak for as long as etcd rejects the watch.
+ */
+const streamsToCancel = new WeakMap<Client, Set<GrpcStream>>()
+
+/** Returns a new set, whose streams are cancelled when the stub's channel leaves READY. */
+function watchForGoAway (stub: Client): Set<GrpcStream> {
+  const streams = new Set<GrpcStream>()
+  streamsToCancel.set(stub, streams)
+  stub.getChannel().watchConnectivityState(connectivityState.READY, Infinity, () => {
+    streamsToCancel.delete(stub)
+    for (const stream of streams) stream.cancel()
+  })
+  return streams
 }
