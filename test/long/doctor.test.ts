@@ -29,11 +29,18 @@ async function waitForError (machine: Machine, code: FindingCode, pattern = /./)
   })
 }
 
+/** Also prints why Lockkeeper failed, so that the remedy hides no cause other than load. */
+async function remedyIgnoredConfig (machine: Machine): Promise<void> {
+  const journal = await machine.mustRun('journalctl --unit=etcd | grep --before-context=5 "that worked" | tail -n 6')
+  console.error(`Remedying ConfigIgnored on ${machine.name}:\n${journal}`)
+  await machine.mustRun('lockkeeper install member')
+}
+
 async function waitUntilHealthy (machine: Machine): Promise<void> {
   await until('doctor finds no problem', async () => {
     const findings = await diagnose(machine)
     // On a busy machine, etcd.service may give up on Lockkeeper at any start. The warning lasts until it is remedied.
-    if (findings.some(({ code }) => code === 'ConfigIgnored')) await machine.mustRun('lockkeeper install member')
+    if (findings.some(({ code }) => code === 'ConfigIgnored')) await remedyIgnoredConfig(machine)
     return findings.length === 0
   })
 }
