@@ -164,9 +164,7 @@ function diagnoseMissingVoter (
   const blocksAdmission = admissionBlocker(view, policy)?.reason === 'MemberDown'
   const impact = blocksAdmission ? ' Admission is blocked until then.' : ''
   if (voter.health === 'slow') {
-    const message = `${label} accepts connections, but did not respond within ${formatSeconds(view.probeTimeoutMs)}. ` +
-      'It is overloaded or frozen.'
-    return errorFinding('MemberSlow', message + cleanupSuffix, SLOW_HINT + impact)
+    return errorFinding('MemberSlow', describeSlowVoter(view, voter) + cleanupSuffix, SLOW_HINT + impact)
   }
   if (voter.health === 'stalled') return diagnoseStall(voter)
   if (voter.alive && (voter.status !== undefined || voter.peerUnreachableForMs > 0)) {
@@ -207,6 +205,14 @@ function diagnoseMissingVoter (
     `To keep it, start it or run \`lockkeeper pause\`. To remove it now, run ${removeCommand}.`
     : `${fix} If it is permanently lost, run ${removeCommand} and add a replacement.${impact}`
   return errorFinding(code, message + cleanupSuffix, advice === undefined ? remediation : advice + impact)
+}
+
+function describeSlowVoter ({ probeTimeoutMs }: ClusterView, voter: ObservedMember): string {
+  const label = formatMember(voter)
+  const timeout = formatSeconds(probeTimeoutMs)
+  const hasProbeExpired = !voter.alive && voter.responseMs !== undefined
+  if (hasProbeExpired) return `${label} responded, but the probes exceeded ${timeout}. This host may be overloaded.`
+  return `${label} accepts connections, but did not respond within ${timeout}. It is overloaded or frozen.`
 }
 
 function diagnoseStall (voter: ObservedMember): Finding {

@@ -253,7 +253,7 @@ function toObservedMember (
     roundTripMs: observation.probe.roundTripMs,
     counters: observation.probe.counters,
     normalizedPeerUrls: peerUrls.map(normalizePeerUrl),
-    health: isStalled ? 'stalled' : classifyHealth(member, observation.probe, isReachable, slowAfterMs),
+    health: isStalled ? 'stalled' : classifyHealth(member, observation, isReachable, slowAfterMs),
     alive,
     ready: canVote && !isStalled,
     readyForMs: canVote && observation.readySinceMs !== undefined ? nowMs - observation.readySinceMs : 0,
@@ -265,10 +265,13 @@ function toObservedMember (
   }
 }
 
-function classifyHealth (member: Member, probe: Probe, isReachable: boolean, slowAfterMs: number): Health {
+function classifyHealth (member: Member, observation: ProbeHistory, isReachable: boolean, slowAfterMs: number): Health {
+  const { probe, lastProbeMs, lastReadyMs } = observation
   if (!isStarted(member)) return 'unstarted'
   if (probe.peerFailure === 'stalled') return 'slow'
-  if (!isReachable) return classifyFailure(probe)
+  // On an overloaded host, a successful probe can expire before its round ends. The member has still responded.
+  const hasPassedLastProbe = lastReadyMs === lastProbeMs
+  if (!isReachable) return hasPassedLastProbe ? 'slow' : classifyFailure(probe)
   if ((probe.responseMs ?? 0) > slowAfterMs) return 'slow'
   return probe.status?.leader === undefined ? 'reachable' : 'healthy'
 }

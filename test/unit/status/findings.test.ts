@@ -11,6 +11,11 @@ const CLAIMS_A_LOSS = /no quorum|cannot accept writes|Quorum is lost|permanently
 
 const listCodes = (cluster: ClusterView): FindingCode[] => collectFindings(cluster, policy).map(({ code }) => code)
 
+t.test('a member whose successful probe has expired is not said to be silent', async t => {
+  const findings = collectFindings(view([m1, m2, { ...stalled(m3), responseMs: 5 }]), policy)
+  t.match(findings, [{ code: 'MemberSlow', message: /responded.*This host may be overloaded/ }])
+})
+
 t.test('a slow cluster is not reported as lost, and none of its members is to be removed', async t => {
   const cases: Record<string, readonly [ClusterView, readonly FindingCode[]]> = {
     'a late response': [view([m1, m2, { ...m3, health: 'slow', responseMs: 1_500 }]), ['MemberSlow']],

@@ -242,6 +242,19 @@ t.test('a member is slow from its first stalled probe, even if it serves clients
   t.has(replay([[0, probe]], 0), { health: 'slow', alive: true, ready: false })
 })
 
+t.test('a member whose successful probe expires before it is read is slow, and not ready', async t => {
+  const cases: Record<string, readonly [Probe, Health]> = {
+    'a response on both ports': [healthy(), 'slow'],
+    'a response on the peer port': [PEER_PORT_ONLY, 'slow'],
+    'an unverified response': [UNVERIFIED, 'unreachable'],
+    'an etcd without data': [UNINITIALIZED, 'down'],
+    'silence': [DOWN, 'unreachable']
+  }
+  for (const [name, [probe, health]] of Object.entries(cases)) {
+    t.has(replay([[0, healthy()], [500, probe]], 2_000, voter('m2')), { health, alive: false, ready: false }, name)
+  }
+})
+
 t.test('a member that responds late is slow, but ready', async t => {
   for (const [responseMs, health] of [[900, 'healthy'], [901, 'slow']] as const) {
     const observations = observe(new Map(), [leader], new Map([[leader.id, { ...healthy(), responseMs }]]), 0)
