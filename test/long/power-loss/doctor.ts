@@ -7,6 +7,9 @@ import type { Job } from './cuts.ts'
 const REMEDY = /(?<=`)(lockkeeper (install|uninstall|restore|fence|member (sync|unfence))|systemctl (re)?start)[^`]*/g
 /** A finding's message and its remediation, or the error on a host that has nothing to examine. */
 const ERROR = /^ERROR .*(\n .*)*|cannot locate etcd: .*/gm
+/** Only ends a remedy that hangs. On a busy machine, one that restarts k0s takes over a minute. */
+const REMEDY_TIMEOUT_SECONDS = 300
+const REPAIR_TIMEOUT_MS = 2 * REMEDY_TIMEOUT_SECONDS * 1_000
 
 type Log = (text: string) => void
 
@@ -21,10 +24,11 @@ export async function followDoctor (job: Job, log: Log): Promise<void> {
     const remedies = await readRemedies(job, log)
     const isRerunNext = remedies.some(remedy => job.command.includes(remedy))
     if (remedies.length === 0 || isRerunNext) return true
-    const { code, output } = await job.host.run(`echo ${job.token ?? ''} | PATH=/root:$PATH timeout 60 ${remedies[0]}`)
+    const command = `PATH=/root:$PATH timeout ${REMEDY_TIMEOUT_SECONDS} ${remedies[0]}`
+    const { code, output } = await job.host.run(`echo ${job.token ?? ''} | ${command}`)
     log(`\`${remedies[0]}\` exited with code ${code}\n${output}`)
     return false
-  })
+  }, REPAIR_TIMEOUT_MS)
 }
 
 /**
