@@ -22,10 +22,10 @@ import { until } from '../support/until.ts'
 /** etcd drains for 5 s plus two election timeouts. A longer drain leaves time for a busy machine. */
 const extraArgs = ['--election-timeout=5000']
 
-// etcd 3.5.16 cuts every stream as soon as it is stopped. 3.4.23 and 3.5.30 wait for them.
+// etcd 3.4.23 and 3.5.16 cut every stream as soon as they are stopped. 3.5.30 waits for open streams.
 const version = await readBinaryVersion(await findTestEtcd())
-const isEarly35 = version?.minor === 5 && version.patch < 30
-const skip = isEarly35 && 'this etcd may not wait for open streams'
+const mayCutStreams = version?.minor === 4 || (version?.minor === 5 && version.patch < 30)
+const skip = mayCutStreams && 'this etcd may not wait for open streams'
 
 async function expectWatchToCloseFirst (t: Test, member: TestMember, credentials: EtcdCredentials): Promise<void> {
   const client = createClusterClient([createEndpoint(member.clientUrl, credentials)], systemClock)
