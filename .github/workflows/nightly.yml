@@ -18,8 +18,8 @@ jobs:
   long:
     name: ${{ matrix.suite }}
     runs-on: ubuntu-24.04
-    # `versions` is the slowest: it builds four releases of etcd, and tests five.
-    timeout-minutes: 120
+    # `power-loss` and `versions` are the slowest. Each takes about two hours on two busy cores.
+    timeout-minutes: 180
     strategy:
       fail-fast: false
       matrix:
