@@ -10,7 +10,7 @@ import { settingsFromFlags } from '../config/options.ts'
 import type { ServeFlags } from '../config/options.ts'
 import { toAdmissionDeps } from '../etcd/connect.ts'
 import { systemClock } from '../lib/clock.ts'
-import type { Store } from '../lib/etcd.ts'
+import type { Member, Store } from '../lib/etcd.ts'
 import { formatUrl } from '../lib/net.ts'
 import { waitAtMost } from '../lib/poll.ts'
 import type { Result } from '../lib/result.ts'
@@ -50,8 +50,10 @@ const BANNER_TOKEN: TokenSpec = { role: 'controller', ttlMs: 3_600_000, descript
 export interface RunningServer {
   readonly url: string
   readonly caFile: string
-  /** If false, joiners must provide their own certificates. */
+  /** If false, the server cannot issue certificates to joiners. */
   readonly hasEtcdCaKey: boolean
+  /** True if a member had an HTTPS peer or client URL at startup. */
+  readonly etcdUsesTls: boolean
   /** Creates a join token that is valid for one hour. */
   readonly createJoinToken: () => Promise<Result<{ token: string }>>
   readonly etcdEndpoints: readonly string[]
@@ -152,10 +154,15 @@ async function startComponents (
       return created.ok ? { ok: true, token: cluster.toJoinToken(created.token) } : created
     },
     hasEtcdCaKey: pki.etcdCa !== undefined,
+    etcdUsesTls: views.latest()?.members.some(usesTls) === true,
     etcdEndpoints: member === undefined ? access.endpoints : [member.clientUrl],
     etcdFinding: outage && unavailableFinding(outage),
     memberChanged: member?.changed
   }
+}
+
+function usesTls ({ peerUrls, clientUrls }: Member): boolean {
+  return [...peerUrls, ...clientUrls].some(url => url.startsWith('https:'))
 }
 
 /** Starts the admission service. Its `close` is idempotent, and has a timeout. */

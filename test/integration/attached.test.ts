@@ -1,6 +1,7 @@
 /** Tests a server and a joiner against real clusters that another tool runs. test/long/attached has the whole table. */
 import { join } from 'node:path'
 import t from 'tap'
+import type { Test } from 'tap'
 import { createCa, issueCertificate, MEMBER_PROFILE } from '../../src/pki/certificates.ts'
 import { writePair } from '../../src/pki/files.ts'
 import { startCluster, startMember } from '../support/etcd.ts'
@@ -12,17 +13,33 @@ import {
 } from '../support/server.ts'
 import { until } from '../support/until.ts'
 
-t.test('a member joins a cluster with plain peers only if it also requires client certificates', async t => {
+/** Starts a member that requires client certificates. `access` has the flags with which a server reaches it. */
+async function startTlsMember (t: Test, peerScheme: 'http' | 'https') {
   const pkiDir = await temporaryDirectory(t)
   const tls = { ca: join(pkiDir, 'ca.crt'), cert: join(pkiDir, 'etcd.crt'), key: join(pkiDir, 'etcd.key') }
   const ca = await createCa('their-ca')
   await writePair({ cert: tls.ca, key: join(pkiDir, 'ca.key') }, ca)
   await writePair(tls, await issueCertificate(ca, { ...MEMBER_PROFILE, names: ['127.0.0.1', 'localhost'] }))
-  const theirs = await startMember(t, { name: 'theirs', tls, peerUrl: await freeUrl('http') })
+  const theirs = await startMember(t, { name: 'theirs', tls, peerUrl: await freeUrl(peerScheme) })
   await theirs.ready()
-  const access = [`--etcd-ca=${tls.ca}`, `--etcd-cert=${tls.cert}`, `--etcd-key=${tls.key}`]
-  const flags = [`--etcd-endpoints=${theirs.clientUrl}`, ...access, `--pki-dir=${pkiDir}`]
-  const server = await startServer(t, { flags })
+  const credentials = [`--etcd-ca=${tls.ca}`, `--etcd-cert=${tls.cert}`, `--etcd-key=${tls.key}`]
+  return { theirs, pkiDir, ca, tls, access: [`--etcd-endpoints=${theirs.clientUrl}`, ...credentials] }
+}
+
+t.test('a server without the CA key asks for --cert-dir only if etcd uses TLS', async t => {
+  async function readBanner (flags: readonly string[]): Promise<string> {
+    const server = await startServer(t, { flags })
+    return server.waitFor('the banner', () => server.stdout().includes('token create') ? server.stdout() : undefined)
+  }
+  const { first } = await startCluster(t, { size: 1 })
+  t.notMatch(await readBanner([`--etcd-endpoints=${first.clientUrl}`]), /--cert-dir/)
+  const { access } = await startTlsMember(t, 'https')
+  t.match(await readBanner(access), /--cert-dir/)
+})
+
+t.test('a member joins a cluster with plain peers only if it also requires client certificates', async t => {
+  const { theirs, pkiDir, ca, tls, access } = await startTlsMember(t, 'http')
+  const server = await startServer(t, { flags: [...access, `--pki-dir=${pkiDir}`] })
   const args = ['--name=ours', `--data-dir=${await temporaryDirectory(t)}`, await createJoinToken(server)]
 
   t.match(await runJoin(...args),

@@ -33,14 +33,16 @@ async function buildJoinInstructions (
   server: RunningServer, flags: ServeFlags, command: ServerCommand
 ): Promise<string> {
   const { dataDir, k0s } = flags
-  const { url, hasEtcdCaKey, createJoinToken } = server
+  const { url, hasEtcdCaKey, etcdUsesTls, createJoinToken } = server
   if (k0s !== undefined) return 'To add a controller, create a token as usual:\n\n  k0s token create --role controller'
   const isDefaultDir = dataDir === (process.env['LOCKKEEPER_DATA_DIR'] ?? defaultDataDir(process.env))
   const lockkeeper = commandName()
   const tokenCommand = `${lockkeeper} token create${isDefaultDir ? '' : ` --data-dir ${quoteShellArg(dataDir)}`}`
   if (!hasEtcdCaKey) {
+    const nextStep = `To add a member, first create a join token:\n\n  ${tokenCommand}`
+    if (!etcdUsesTls) return nextStep
     return 'This server does not have the etcd CA key (see --pki-dir), so each joiner must provide its ' +
-      `certificates with --cert-dir. To add a member, first create a join token:\n\n  ${tokenCommand}`
+      `certificates with --cert-dir. ${nextStep}`
   }
   if (isLoopback(urlHost(url))) {
     return 'To add a member, run the following in another terminal:\n\n' +

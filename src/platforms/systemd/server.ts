@@ -442,6 +442,7 @@ async function summarize (dataDir: string, { k0s }: Pick<ServeFlags, 'k0s'>): Pr
     return server.caKeyFile !== undefined && existsSync(server.caKeyFile)
       ? `${status} To add members, run \`lockkeeper token create\` here, then ` +
       '`lockkeeper install member --token-file -` on each new host.'
-      : `${status} It does not have the etcd CA key, so each joiner must provide its certificates with --cert-dir.`
+      : `${status} It does not have the etcd CA key, so if etcd uses TLS, each joiner must provide its ` +
+        'certificates with --cert-dir.'
   })
 }
