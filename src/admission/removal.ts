@@ -116,7 +116,7 @@ async function takeNextStep (
   if (lock?.isActive() !== true) {
     await lock?.release()
     const acquired = await tryLockForRemoval(context, member)
-    if (!acquired.ok) return explainLockFailure(member, acquired.failure)
+    if (!acquired.ok) return explainLockFailure(view, member, acquired.failure)
     removal.lock = acquired.value
     return undefined
   }
@@ -130,11 +130,11 @@ async function takeNextStep (
 }
 
 /** `defrag` refuses to run while a voter is down, so the usual remediation for NOSPACE would fail too. */
-function explainLockFailure (member: ObservedMember, failure: EtcdFailure): Wait {
+function explainLockFailure (view: ClusterView, member: ObservedMember, failure: EtcdFailure): Wait {
   if (failure.kind !== 'no-space' || member.alive) return failureToWait(failure)
+  const command = view.isK0s ? '`k0s etcd leave --peer-address HOST`' : `\`etcdctl member remove ${hexId(member.id)}\``
   return mustWait('Alarm', 'etcd cannot store the join lock during a NOSPACE alarm. If the member is permanently ' +
-    `lost, run \`etcdctl member remove ${hexId(member.id)}\` (k0s: \`k0s etcd leave --peer-address HOST\`), ` +
-    'then `lockkeeper defrag`. See "The database is full" in docs/runbooks.md')
+    `lost, run ${command}, then \`lockkeeper defrag\`. See "The database is full" in docs/runbooks.md`)
 }
 
 /** Dequeues the joiners that use a revoked token, and marks the token's unstarted members for eviction. Best effort. */

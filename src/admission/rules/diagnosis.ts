@@ -58,9 +58,9 @@ export function explainForeignLearner (view: ClusterView, learner: ObservedMembe
   return `${explainForeignPeer(learner)}.${cause} ${foreignPeerRemediation(view, learner)}`
 }
 
-/** `lockkeeper join` always sends a member secret, and k0s never does. */
-function mayBeK0s ({ records }: ClusterView, { id }: ObservedMember): boolean {
-  return records.get(id)?.secretHash === undefined
+/** Even in a k0s cluster, a joiner that sent a member secret is not k0s, which never sends one. */
+function mayBeK0s ({ isK0s, records }: ClusterView, { id }: ObservedMember): boolean {
+  return isK0s && records.get(id)?.secretHash === undefined
 }
 
 function formatPeerPort ({ peerUrls: [peerUrl = ''] }: ObservedMember): string {

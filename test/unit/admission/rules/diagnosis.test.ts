@@ -7,8 +7,9 @@ import type { JoinRecord, ObservedMember } from '../../../../src/admission/rules
 import { collectFindings } from '../../../../src/status/findings.ts'
 import { dead, lockHeldFor, policy, records, unstarted, view, voter } from '../../../support/views.ts'
 
-function diagnose (member: ObservedMember, record: Partial<JoinRecord> = {}): string {
-  const cluster = view([voter('m1'), voter('m2'), member], { records: records({ n: record }), lock: lockHeldFor('n') })
+function diagnose (member: ObservedMember, record: Partial<JoinRecord> = {}, { isK0s = true } = {}): string {
+  const state = { isK0s, records: records({ n: record }), lock: lockHeldFor('n') }
+  const cluster = view([voter('m1'), voter('m2'), member], state)
   return collectFindings(cluster, policy).map(({ message, remediation }) => `${message} ${remediation}`).join('\n')
 }
 
@@ -44,6 +45,15 @@ t.test('suspects the network only if nothing has responded for five seconds', as
 })
 
 t.test('does not mention k0s for a foreign learner that has a secret', async t => {
-  const cluster = view([], { records: records({ n: { secretHash: 'secret' } }) })
+  const cluster = view([], { isK0s: true, records: records({ n: { secretHash: 'secret' } }) })
   t.match(explainForeignLearner(cluster, unstarted('n')), /cluster\. Back up .* data, and join/)
+})
+
+t.test('does not mention k0s in a cluster that k0s does not run', async t => {
+  const foreign = { peer: 'foreign' } as const
+  const members = [unstarted('n', { unreachableForMs: 30_000 }), unstarted('n', foreign)]
+  for (const member of [...members, { ...dead(voter('n')), ...foreign }]) {
+    t.match(diagnose(member), /k0s/)
+    t.notMatch(diagnose(member, {}, { isK0s: false }), /k0s/)
+  }
 })

@@ -121,14 +121,15 @@ const cases: Record<string, readonly [view: ClusterView, elapsedMs: number, expe
     { kind: 'evict', message: /has expired/ }
   ],
   'evicts a learner early if it bootstrapped a separate cluster': [
-    view([...voters, unstarted('n', { peer: 'foreign', unreachableForMs: 40_000 })], { records: records({ n: {} }) }),
+    view([...voters, unstarted('n', { peer: 'foreign', unreachableForMs: 40_000 })],
+      { isK0s: true, records: records({ n: {} }) }),
     40_000,
     { kind: 'evict', message: /another cluster.*2380.*k0s reset/ }
   ],
   'names the port and `k0s reset` while an unstarted learner does not respond':
-    [view([...voters, unstarted('n')]), 10_000, { kind: 'wait', message: /port 2380.*k0s reset/ }],
+    [view([...voters, unstarted('n')], { isK0s: true }), 10_000, { kind: 'wait', message: /port 2380.*k0s reset/ }],
   'does not claim that an evicted learner never ran': [
-    view([...voters, unstarted('n', { unreachableForMs: startTimeoutMs })]),
+    view([...voters, unstarted('n', { unreachableForMs: startTimeoutMs })], { isK0s: true }),
     startTimeoutMs,
     { kind: 'evict', message: /or port 2380 is blocked.*k0s reset/ }
   ],

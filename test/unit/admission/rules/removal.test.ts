@@ -62,9 +62,9 @@ for (const [title, [cluster, expected]] of Object.entries(cases)) {
   })
 }
 
-async function startService (t: Test, cluster: FakeCluster): Promise<AdmissionService> {
+async function startService (t: Test, cluster: FakeCluster, { isK0s = false } = {}): Promise<AdmissionService> {
   const replica = { id: 'r1', address: '', version: '', caFingerprint: '' }
-  const admission = await startAdmission(cluster, () => policy, replica)
+  const admission = await startAdmission(cluster, () => policy, replica, { isK0s })
   t.teardown(async () => {
     const closing = admission.close()
     await cluster.clock.advance(60_000)
@@ -109,14 +109,15 @@ t.test('removes a voter directly and a learner through the reconciler, logging e
   t.match(await remove(fakeMemberId('m1')), { kind: 'refuse', reason: 'LastVoter' })
 })
 
-t.test('fails at once during a NOSPACE alarm, and names a command that can remove a dead voter', async t => {
+/** Tries to remove a dead voter and then a live one during a NOSPACE alarm, and returns both outcomes. */
+async function removeWhileFull (t: Test, options: { isK0s: boolean }): Promise<unknown[]> {
   const base = createFakeCluster([voter('m1'), voter('m2'), voter('m3')])
   base.peerPorts.set(m3.id, 'unreachable')
   let isFull = false
   const leaseGrant: FakeCluster['store']['leaseGrant'] = async (...args) =>
     isFull ? fail('no-space', 'database space exceeded') : base.store.leaseGrant(...args)
   const cluster = { ...base, store: { ...base.store, leaseGrant } }
-  const admission = await startService(t, cluster)
+  const admission = await startService(t, cluster, options)
   isFull = true
   const outcomes: unknown[] = []
   for (const { id } of [m3, m2]) {
@@ -124,8 +125,18 @@ t.test('fails at once during a NOSPACE alarm, and names a command that can remov
     await cluster.clock.advance(5_000)
     base.peerPorts.delete(m3.id)
   }
+  return outcomes
+}
+
+t.test('fails at once during a NOSPACE alarm, and names a command that can remove a dead voter', async t => {
+  const outcomes = await removeWhileFull(t, { isK0s: false })
   t.match(outcomes, [
     { reason: 'Alarm', detail: `etcdctl member remove ${hexId(m3.id)}` },
     { reason: 'Alarm', detail: 'see `lockkeeper defrag`' }
   ])
+})
+
+t.test('advises `k0s etcd leave` during a NOSPACE alarm only on k0s', async t => {
+  t.match(await removeWhileFull(t, { isK0s: true }), [{ detail: /k0s etcd leave/ }])
+  t.notMatch(await removeWhileFull(t, { isK0s: false }), [{ detail: /k0s/ }])
 })
