@@ -1,6 +1,7 @@
 /** Decides when a member may be defragmented, without side effects. */
 import {
-  areDisconnected, explainStaleView, formatMember, missingVoters, missingVotersSuffix, pendingMembers, voters
+  areDisconnected, explainStaleView, formatJoiner, formatMember, missingVoters, missingVotersSuffix, pendingMembers,
+  voters
 } from '../admission/rules/quorum.ts'
 import { mustWait } from '../admission/rules/types.ts'
 import type { ClusterView, Wait } from '../admission/rules/types.ts'
@@ -19,7 +20,8 @@ export function findCompetingOperation (view: ClusterView): Wait | undefined {
   if (learner === undefined) {
     return view.lock && mustWait('JoinInProgress', `${view.lock.value.node} is joining or leaving`)
   }
-  return view.alarms.includes('NOSPACE') ? undefined : mustWait('JoinInProgress', `${formatMember(learner)} is joining`)
+  if (view.alarms.includes('NOSPACE')) return undefined
+  return mustWait('JoinInProgress', `${formatJoiner(view, learner)} is joining`)
 }
 
 /** Returns the reason that no voter can safely be taken offline, or undefined if all voters are healthy. */

@@ -46,3 +46,11 @@ t.test('responds to a held join request before shutting down', async t => {
   })
   t.equal(await server.exited, 0)
 })
+
+t.test('`member remove` calls an unstarted member by the name that it requested', async t => {
+  const server = await startServer(t)
+  const joinRequest = { node: 'controller-1', peerAddress: await freeUrl('https') }
+  t.equal((await server.request('POST', MEMBERS_PATH, await createBearerToken(server), joinRequest)).status, 200)
+  t.match(await lockkeeper('member', 'remove', 'controller-1', '--yes', `--data-dir=${server.dataDir}`),
+    { code: 0, stdout: /^removed controller-1 / })
+})

@@ -183,12 +183,22 @@ export function findMembershipLock ({ lock }: ClusterView): LockValue | undefine
   return lock?.value.operation === undefined ? lock?.value : undefined
 }
 
-/** Returns a member's name. An unstarted member has none, so this falls back to its join record and then its ID. */
-export function displayName (view: ClusterView, { id, name }: Pick<ObservedMember, 'id' | 'name'>): string {
-  return name || (view.records.get(id)?.node ?? hexId(id))
+/** Returns a member's name, if known. An unstarted member has none in etcd, so this falls back to its join record. */
+export function findName (view: ClusterView, { id, name }: Pick<Member, 'id' | 'name'>): string | undefined {
+  return name || view.records.get(id)?.node
+}
+
+/** Returns a member's name, or its ID if {@link findName} finds none. */
+export function displayName (view: ClusterView, member: Pick<Member, 'id' | 'name'>): string {
+  return findName(view, member) ?? hexId(member.id)
 }
 
 /** Formats a member for messages as its name and ID, or as its ID and peer URLs if it has not started. */
 export function formatMember ({ id, name, peerUrls }: Member): string {
   return name === '' ? `${hexId(id)} at ${peerUrls.join(', ')} (never started)` : `${name} (${hexId(id)})`
+}
+
+/** Formats a pending member like {@link formatMember}, but with the name from its join record if it has not started. */
+export function formatJoiner (view: ClusterView, member: Member): string {
+  return formatMember({ ...member, name: findName(view, member) ?? '' })
 }

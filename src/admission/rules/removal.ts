@@ -1,7 +1,7 @@
 /** Decides member removal requests from a cluster view, without side effects. */
 import { isPending } from '../../lib/etcd.ts'
 import {
-  canRemoveSafely, explainStaleView, formatMember, missingVotersSuffix, pendingMembers, voters
+  canRemoveSafely, explainStaleView, formatJoiner, formatMember, missingVotersSuffix, pendingMembers, voters
 } from './quorum.ts'
 import { mustWait, refuse } from './types.ts'
 import type { ClusterView, ObservedMember, Refusal, Wait } from './types.ts'
@@ -37,7 +37,8 @@ export function decideRemoval (view: ClusterView, member: ObservedMember, ownLoc
   // Removing a voter now would invalidate the pending member's --initial-cluster and prevent it from starting.
   const [pending] = pendingMembers(view)
   if (pending !== undefined) {
-    return mustWait('JoinInProgress', `members join and leave one at a time, and ${formatMember(pending)} is joining`)
+    const joiner = formatJoiner(view, pending)
+    return mustWait('JoinInProgress', `members join and leave one at a time, and ${joiner} is joining`)
   }
   if (view.lock !== undefined && view.lock.createRevision !== ownLockRevision) {
     const { node } = view.lock.value

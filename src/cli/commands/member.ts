@@ -1,6 +1,6 @@
 import type { Command } from 'commander'
 import { removeMember } from '../../admission/removal.ts'
-import { displayName } from '../../admission/rules/quorum.ts'
+import { displayName, findName } from '../../admission/rules/quorum.ts'
 import type { ClusterView, ObservedMember } from '../../admission/rules/types.ts'
 import { clusterOptions, removalTimeoutOption } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
@@ -55,7 +55,7 @@ export function removeCommand (): Command {
 async function confirmAndRemove (cluster: Cluster, nameOrId: string, { yes, timeout }: RemoveFlags): Promise<void> {
   const view = await readViewOrFail(cluster)
   const member = findMember(view, nameOrId)
-  const name = member.name === '' ? 'unstarted member' : member.name
+  const name = findName(view, member) ?? 'unstarted member'
   const label = sanitize(`${name} (${hexId(member.id)}, ${member.peerUrls.join(', ')})`)
   await confirm(`Remove ${label}${member.alive ? ', which is still running' : ''}?`, yes === true)
   const context = { ...cluster, replicaId: 'command line' }

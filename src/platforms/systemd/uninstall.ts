@@ -1,5 +1,5 @@
 /** Plans `lockkeeper uninstall`. Data directories and the service user are kept. */
-import { formatMember } from '../../admission/rules/quorum.ts'
+import { formatJoiner } from '../../admission/rules/quorum.ts'
 import { toAdmissionDeps, withEtcd } from '../../etcd/connect.ts'
 import { readK0sConfig } from '../../k0s/config.ts'
 import { mustStopBeforeUninstall } from '../../k0s/record-rules.ts'
@@ -99,8 +99,8 @@ async function checkNoJoinInProgress (dataDir: string): Promise<Result> {
   const { lock, members } = cluster.view
   const joiner = members.find(member => member.id === lock?.value.memberId && isPending(member))
   if (joiner === undefined) return { ok: true }
-  const message = `waiting until ${formatMember(joiner)} has been promoted or evicted. To cancel its join, run ` +
-    `\`lockkeeper member remove ${hexId(joiner.id)}\``
+  const message = `waiting until ${formatJoiner(cluster.view, joiner)} has been promoted or evicted. ` +
+    `To cancel its join, run \`lockkeeper member remove ${hexId(joiner.id)}\``
   return { ok: false, message }
 }
 
