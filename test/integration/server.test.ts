@@ -54,3 +54,9 @@ t.test('`member remove` calls an unstarted member by the name that it requested'
   t.match(await lockkeeper('member', 'remove', 'controller-1', '--yes', `--data-dir=${server.dataDir}`),
     { code: 0, stdout: /^removed controller-1 / })
 })
+
+t.test('`run` logs that it is shutting down on Ctrl-C', async t => {
+  const server = await startServer(t)
+  t.equal(await server.stop('SIGINT'), 0)
+  t.same(server.logs({ event: 'stopping' }).map(({ signal }) => signal), ['SIGINT'])
+})

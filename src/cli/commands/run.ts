@@ -57,6 +57,7 @@ async function runOnPlatform (flags: RunFlags, signal: AbortSignal): Promise<voi
   // Import lazily, so that the help and usage errors appear without first loading Fastify.
   const { createLogger } = await import('../../lib/logger.ts')
   const logger = createLogger(flags.logLevel, flags.logFormat)
+  onInterrupt(name => { logger.info({ event: 'stopping', signal: name }, 'shutting down') }, { once: true })
   if (flags.dev === true) await prepareDevNode(flags, logger, signal)
   if (currentPod === undefined) return runProcess(flags, logger, signal)
   const { runPod } = await import('../../platforms/kubernetes/run.ts')
