@@ -1,6 +1,6 @@
 /**
  * Runs join-api.test.ts through the load balancer. Then follows the instructions at the top of docker-compose.yml, and
- * injects failures. Requires Docker Compose.
+ * injects failures. Requires Docker Compose. ETCD_TAG and NODE_TAG override the tags of the base images.
  */
 import { createReadStream } from 'node:fs'
 import { join } from 'node:path'
@@ -26,14 +26,6 @@ async function getViaBalancer (path: string, token: string): Promise<string> {
   return (await sendRequest(`${BALANCER_URL}${path}`, { rejectUnauthorized: false }, token)).text
 }
 
-/** Selects image tags that are available locally, because Docker may have no registry access. */
-async function preferLocalImages (): Promise<void> {
-  for (const [image, variable] of [['quay.io/coreos/etcd', 'ETCD_TAG'], ['node', 'NODE_TAG']] as const) {
-    const [tag = ''] = (await docker(['images', image, '--format={{.Tag}}'])).split('\n')
-    if (tag !== '') process.env[variable] = tag
-  }
-}
-
 /** Lists the files in an image. Empty files are omitted, because Docker adds some to each container as mount points. */
 async function listImageFiles (t: Test, image: string): Promise<Array<{ name: string, sizeBytes: number }>> {
   const container = await docker(['create', image])
@@ -49,7 +41,6 @@ async function listImageFiles (t: Test, image: string): Promise<Array<{ name: st
   return files
 }
 
-await preferLocalImages()
 process.env['TEST_DEPLOYMENT'] = 'compose'
 await import('../integration/join-api.test.ts')
 
