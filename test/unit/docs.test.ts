@@ -7,7 +7,7 @@ import { VERSION } from '../../src/lib/version.ts'
 
 const ROOT = join(import.meta.dirname, '..', '..')
 const GUIDES = readdirSync(join(ROOT, 'docs')).filter(name => name.endsWith('.md')).map(name => `docs/${name}`)
-const ALL_PAGES = ['README.md', 'CONTRIBUTING.md', 'CHANGELOG.md', ...GUIDES]
+const ALL_PAGES = ['README.md', 'CONTRIBUTING.md', 'CHANGELOG.md', 'SECURITY.md', ...GUIDES]
 
 function readText (path: string): string {
   return readFileSync(join(ROOT, path), 'utf8')
