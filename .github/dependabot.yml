@@ -16,9 +16,6 @@ updates:
   - package-ecosystem: github-actions
     directory: /
     schedule: { interval: monthly }
-  - package-ecosystem: docker
-    directory: /
-    schedule: { interval: monthly }
   - package-ecosystem: gomod
     directory: /test/soak/workload
     schedule: { interval: monthly }
