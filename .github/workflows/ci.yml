@@ -4,6 +4,11 @@ on:
   pull_request:
   workflow_call:
 permissions: { contents: read }
+# A push to a pull request cancels its previous run. Any other run has a group of its own, because GitHub also cancels
+# runs that wait in a group. The prefix is a literal: in a called workflow, `github.workflow` names the caller.
+concurrency:
+  group: ci-${{ github.event_name == 'pull_request' && github.ref || github.run_id }}
+  cancel-in-progress: true
 
 jobs:
   test:

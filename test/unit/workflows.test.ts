@@ -20,7 +20,7 @@ interface Job {
 
 const ROOT = join(import.meta.dirname, '..', '..')
 
-function readWorkflow (file: string): { jobs: Record<string, Job>, permissions: unknown } {
+function readWorkflow (file: string): { jobs: Record<string, Job>, permissions: unknown, concurrency?: unknown } {
   return parse(readFileSync(join(ROOT, '.github/workflows', file), 'utf8')) as ReturnType<typeof readWorkflow>
 }
 
@@ -63,6 +63,13 @@ t.test('privileged release jobs only download artifacts and publish them', async
 t.test('actions are pinned by commit SHA', async t => {
   const actions = allJobs.flatMap(({ steps = [] }) => steps.flatMap(({ uses }) => uses ?? []))
   t.same(actions.filter(action => !/@[0-9a-f]{40}$/.test(action)), [])
+})
+
+t.test('a new run cancels only earlier runs of the same pull request', async t => {
+  t.strictSame(readWorkflow('ci.yml').concurrency, {
+    'group': 'ci-${{ github.event_name == \'pull_request\' && github.ref || github.run_id }}',
+    'cancel-in-progress': true
+  })
 })
 
 /** Lists the arguments with which the jobs run `npm run test:long`. */
