@@ -4,6 +4,7 @@
  */
 import { Type } from 'typebox'
 import type { Static, TArrayOptions, TSchema, TSchemaOptions } from 'typebox'
+import type { Policy } from '../admission/rules/policy.ts'
 import { QUORUM_STATES } from '../admission/rules/quorum.ts'
 import { HEALTH_STATES } from '../admission/rules/types.ts'
 import { TERMS } from '../etcd/client-terms.ts'
@@ -335,7 +336,7 @@ export const AdmissionStatus = Type.Object({
     peerCidr: readonlyArray(Text, { description: 'The address ranges allowed to join. If empty, all are allowed' }),
     maxQueueLength: Unsigned,
     queueTtlMs: Type.Number()
-  }, { description: "This server's admission policy" }),
+  } satisfies Record<keyof Policy, TSchema>, { description: "This server's admission policy" }),
   estimate: Type.Object({
     medianJoinSeconds: Type.Number({ description: 'The typical time from admission to promotion, in seconds' }),
     stabilizationSeconds: Seconds,
