@@ -4,7 +4,7 @@ import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
 import { Type } from 'typebox'
 import { parsePeerUrl, validateNodeName } from '../src/admission/rules/peer-url.ts'
 import { mustWait, refuse } from '../src/admission/rules/types.ts'
-import type { JoinRequest, Refusal, Wait } from '../src/admission/rules/types.ts'
+import type { JoinRequest, Refusal, RefusalReason, Wait } from '../src/admission/rules/types.ts'
 import { encodeBase64, encodeClusterCa } from '../src/api/encoded-ca.ts'
 import { DryRunResponse, HoldHeaders, JoinQuery, JoinRequestBody, JoinResponse } from '../src/api/schemas.ts'
 import { filterSettings } from '../src/config/settings.ts'
@@ -44,11 +44,12 @@ const routes: FastifyPluginAsyncTypebox = async app => {
     }
   }, async (request, reply) => {
     const token = requireToken(request)
-    const joiner = parseJoinRequest(request.body, token, request.directAddress())
-    // The admission log uses the same two fields, so a join can be traced from request to promotion.
+    const joiner = parseJoinRequest(request, token)
+    const dryRun = isDryRunRequest(request)
+    // The admission log also has `node` and `peerUrl`, so a join can be traced from request to promotion.
     // A child of `request.log` would make that logger a prototype, which is slow in V8.
-    request.log = app.log.child({ reqId: request.id, node: joiner.node, peerUrl: joiner.peerUrl })
-    return isDryRunRequest(request) ? handleDryRun(joiner, token, app) : handleJoin(joiner, token, reply)
+    request.log = app.log.child({ reqId: request.id, node: joiner.node, peerUrl: joiner.peerUrl, dryRun })
+    return dryRun ? handleDryRun(joiner, token, app) : handleJoin(joiner, token, reply)
   })
 }
 
@@ -180,14 +181,23 @@ function findConnectionTarget (request: FastifyRequest): string | undefined {
   return isDryRun ? urlHost(parsed.url) : parsed.url
 }
 
-function parseJoinRequest (body: JoinRequestBody, token: TokenInfo, sourceAddress: string | undefined): JoinRequest {
-  const { node, peerAddress, dataLost, memberSecret, challenge, waiting = false } = body
+/** @throws Problem (400 or 403) if the name or the peer URL is invalid, or the token is for another node */
+function parseJoinRequest (request: FastifyRequest, token: TokenInfo): JoinRequest {
+  const { node, peerAddress, dataLost, memberSecret, challenge, waiting = false } = request.body as JoinRequestBody
+  const sourceAddress = request.directAddress()
+  function reject (reason: RefusalReason, detail: string): never {
+    const { gatekeeper } = request.server.admission
+    const intendsToJoin = waiting || !isDryRunRequest(request)
+    if (intendsToJoin) gatekeeper.reportRefusal({ node, peerAddress, sourceAddress, token }, refuse(reason, detail))
+    throw new Problem(reason, detail)
+  }
+
   const nodeError = validateNodeName(node)
-  if (nodeError !== undefined) throw new Problem('BadRequest', nodeError)
+  if (nodeError !== undefined) reject('BadRequest', nodeError)
   const parsed = parsePeerUrl(peerAddress)
-  if (!parsed.ok) throw new Problem('BadPeerAddress', `peerAddress: ${parsed.message}`)
+  if (!parsed.ok) reject('BadPeerAddress', `peerAddress: ${parsed.message}`)
   if (token.node !== undefined && token.node !== node) {
-    throw new Problem('WrongNode', `token ${token.id} is restricted to node ${token.node}, not ${node}`)
+    reject('WrongNode', `token ${token.id} is restricted to node ${token.node}, not ${node}`)
   }
   return {
     node,

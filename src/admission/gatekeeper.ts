@@ -21,8 +21,8 @@ import type { ClusterView, JoinRecord, JoinRequest, Refusal, Wait } from './rule
 import { decideJoin } from './rules/verdict.ts'
 import type { Verdict } from './rules/verdict.ts'
 import { LOCK_KEY } from './state/join-lock.ts'
-import { createReplacementReporter } from './state/joiner-reports.ts'
-import type { ReplacementReporter } from './state/joiner-reports.ts'
+import { createBlockedJoinerReporter, createReplacementReporter, withdrawReports } from './state/joiner-reports.ts'
+import type { BlockedJoinerReporter, ReplacementReporter } from './state/joiner-reports.ts'
 import type { JoinQueue, Waiter } from './state/queue.ts'
 import { createAdoptedRecord, updateRecord } from './state/records.ts'
 
@@ -41,6 +41,7 @@ const FAIL_FAST_REASONS: ReadonlySet<RetryableReason> = new Set(['QueueFull', 'J
 interface GatekeeperState extends AdmissionContext {
   readonly reconciler: Reconciler
   readonly queue: JoinQueue
+  readonly reportBlocked: BlockedJoinerReporter
   readonly reportReplacement: ReplacementReporter
   /** Wakes all held requests for reevaluation. */
   readonly notifier: Notifier
@@ -68,6 +69,7 @@ export function createGatekeeper (context: AdmissionContext, reconciler: Reconci
     ...context,
     reconciler,
     queue,
+    reportBlocked: createBlockedJoinerReporter(context.deps, views.recent),
     reportReplacement: createReplacementReporter(context.deps, context.policy),
     notifier: createNotifier(),
     isDraining: false,
@@ -87,7 +89,14 @@ export function createGatekeeper (context: AdmissionContext, reconciler: Reconci
   })
   return {
     join: async (request, options) => join(state, request, options),
-    dryRun: async request => dryRun(context, request),
+    async dryRun (request) {
+      const result = await dryRun(context, request)
+      const { verdict } = result
+      const isBlocked = verdict.kind === 'wait' || verdict.kind === 'refuse'
+      if (isBlocked && request.isWaiting === true) void state.reportBlocked(request, verdict)
+      return result
+    },
+    reportRefusal: (joiner, refusal) => { void state.reportBlocked(joiner, refusal) },
     async findPersistentBlocker (client) {
       const blocker = await findPersistentBlocker(context, client)
       if (blocker?.kind === 'wait') void state.reportReplacement(blocker)
@@ -110,6 +119,8 @@ async function join<Prepared> (
   const outcome = await deadline.race(hold(state, joiner, deadline), options.signal).finally(joiner.waiter.detach)
   if (outcome.kind === 'disconnected') return outcome
   if (outcome.kind === 'timeout') return respond(state, joiner, explainTimeout(state, joiner.request))
+  if (outcome.kind === 'member') void withdrawReports(state.deps, outcome.view, request)
+  else void state.reportBlocked(request, outcome)
   return respond(state, joiner, outcome)
 }
 

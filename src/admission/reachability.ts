@@ -9,7 +9,6 @@ import type { AdmissionDeps } from './ports.ts'
 import { probeTtlMs } from './rules/timing.ts'
 import { mustWait, refuse } from './rules/types.ts'
 import type { ClusterView, JoinRequest, Refusal, Wait } from './rules/types.ts'
-import { recordUnreachable } from './state/joiner-reports.ts'
 
 /** Used to probe a joiner as if it were a member. etcd never assigns this ID. */
 export const PLACEHOLDER_ID = memberId('0')
@@ -44,7 +43,6 @@ export async function checkJoinerAddress (
   // A failed challenge proves nothing if this server cannot reach any member's peer port either.
   const isInPeerNetwork = view.members.some(({ peer }) => peer !== 'unreachable')
   if (request.challenge === undefined || !isInPeerNetwork) return passed
-  if (request.isWaiting === true) void recordUnreachable(deps, view, request)
   return mustWait('JoinerUnreachable', explainUnreachable(request))
 }
 

@@ -8,7 +8,7 @@ import type { Policy } from './rules/policy.ts'
 import { countWaiting, ownsJoinLock } from './rules/queue-order.ts'
 import { displayName, findMembershipLock, missingVoters, pendingMembers } from './rules/quorum.ts'
 import { mustWait } from './rules/types.ts'
-import type { ClusterView, JoinRequest, Refusal, Wait } from './rules/types.ts'
+import type { ClusterView, JoinerDescription, JoinRequest, Refusal, Wait } from './rules/types.ts'
 import type { Verdict } from './rules/verdict.ts'
 
 /** Retry-After during shutdown. It is short because another replica or the restarted server can serve the retry. */
@@ -19,6 +19,8 @@ export interface Gatekeeper {
   join: <Prepared>(request: JoinRequest, options: JoinRequestOptions<Prepared>) => Promise<JoinResult<Prepared>>
   /** Evaluates a request without changing the membership or entering the queue. */
   dryRun: (request: JoinRequest) => Promise<DryRunResult>
+  /** Shows operators a request that was refused before it reached `join` or `dryRun`. Best effort. */
+  reportRefusal: (joiner: JoinerDescription, refusal: Refusal) => void
   /**
    * Returns the blocker that is likely to outlast a joiner's retries, if any. Used before the joiner has sent its name
    * and peer URL, when only its IP address is known.

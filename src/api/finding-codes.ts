@@ -12,7 +12,8 @@ export const FINDING_CODES = [
   'QuorumUnknown', 'MemberSlow', 'MemberUnreachable', 'CpuStarved', 'DiskSlow', 'NetworkSlow',
   'RequestsSlow', 'LeaderUnstable', 'K0sStartRefused', 'ServedAfterRestore', 'NoticeIgnored', 'TimeInFuture',
   'MemberStalled', 'DataDiverged', 'CaExpiring', 'CaNotLoaded', 'InstallIncomplete', 'RestoreIncomplete',
-  'ClientUrlUnreachable', 'VotersShareNode', 'ExternalLearner', 'EndpointsDisagree', 'NoServer', 'ClientTermsDiffer'
+  'ClientUrlUnreachable', 'VotersShareNode', 'ExternalLearner', 'EndpointsDisagree', 'NoServer', 'ClientTermsDiffer',
+  'JoinerRefused'
 ] as const
 
 export type FindingCode = typeof FINDING_CODES[number]

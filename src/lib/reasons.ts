@@ -330,3 +330,5 @@ export const REASONS = {
 } as const satisfies Record<string, Reason> & RetryableReasons
 
 export type ReasonCode = keyof typeof REASONS
+
+export const REASON_CODES = Object.keys(REASONS) as readonly ReasonCode[]

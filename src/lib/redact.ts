@@ -19,6 +19,11 @@ export function redact (text: string): string {
   return POSSIBLE_SECRET.test(text) ? text.replace(SECRETS, '[secret]') : text
 }
 
+/** Truncates a text that is too long. Redacts it first, because a token that is cut in two is no longer recognized. */
+export function shorten (text: string, maxLength: number): string {
+  return text.length <= maxLength ? text : `${redact(text).slice(0, maxLength)}…`
+}
+
 /** Redacts all text that is written to `stream` from now on, including that of commander and other dependencies. */
 export function redactStream (stream: NodeJS.WriteStream): void {
   const write = stream.write.bind(stream) as (chunk: unknown, ...rest: unknown[]) => boolean

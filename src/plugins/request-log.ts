@@ -3,7 +3,7 @@ import { randomUUID } from 'node:crypto'
 import type { IncomingMessage } from 'node:http'
 import type { FastifyBaseLogger } from 'fastify'
 import fp from 'fastify-plugin'
-import { redact } from '../lib/redact.ts'
+import { shorten } from '../lib/redact.ts'
 
 export const REQUEST_ID_HEADER = 'x-request-id'
 
@@ -27,11 +27,6 @@ declare module 'fastify' {
 export function generateRequestId (request: Pick<IncomingMessage, 'headers'>): string {
   const header = request.headers[REQUEST_ID_HEADER]
   return typeof header === 'string' && SAFE_REQUEST_ID.test(header) ? header : randomUUID()
-}
-
-/** Redacts first, because a token that is cut in two is no longer recognized. */
-function shorten (text: string, maxLength: number): string {
-  return text.length <= maxLength ? text : `${redact(text).slice(0, maxLength)}…`
 }
 
 /** Returns a function that reports whether one more request without a valid token may be logged. */

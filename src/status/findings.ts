@@ -8,12 +8,13 @@ import {
   areDisconnected, assessQuorum, displayName, explainPending, formatMember, lacksQuorum, missingVoters, pendingMembers
 } from '../admission/rules/quorum.ts'
 import { isEvictionRequested } from '../admission/rules/types.ts'
-import type { Alarm, ClusterView, ObservedMember, Slowdown, Wait } from '../admission/rules/types.ts'
+import type { Alarm, BlockedJoiner, ClusterView, ObservedMember, Slowdown, Wait } from '../admission/rules/types.ts'
 import { admissionBlocker, checkExternalLearner } from '../admission/rules/verdict.ts'
 import type { FindingCode } from '../api/finding-codes.ts'
 import { formatDuration, formatExpiry, formatSeconds } from '../lib/duration.ts'
 import { hexId, isStarted } from '../lib/etcd.ts'
 import { REASONS } from '../lib/reasons.ts'
+import type { ReasonCode } from '../lib/reasons.ts'
 import { isRenewalOverdue } from '../pki/validity.ts'
 import type { Validity } from '../pki/validity.ts'
 import { formatCleanup, reportCleanups } from './cleanup.ts'
@@ -32,6 +33,13 @@ const SLOW_HINT = 'Check the CPU, memory and disk of the members\' hosts and of 
   'See "The cluster is slow" in docs/runbooks.md.'
 const NO_QUORUM_HINT = 'If a majority of voters is permanently lost, see "Quorum is lost" in docs/runbooks.md, or in ' +
   'docs/k0s.md for k0s.'
+
+/** The refusals that a host gets if its configuration was copied from a member. */
+const IDENTITY_CONFLICTS: ReadonlySet<ReasonCode> = new Set(['PeerURLInUse', 'NameInUse', 'AlreadyMember'])
+const IDENTITY_HINT = 'If the joiner\'s configuration was copied from another host, give it its own name and peer ' +
+  'URL, and restart it.'
+const K0S_IDENTITY_HINT = 'k0s takes them from the host name, and from spec.storage.etcd.peerAddress in its ' +
+  'configuration, which it reads only when it starts.'
 
 const ALARM_REMEDIATIONS: Readonly<Record<Alarm, string>> = {
   NOSPACE: 'The database is full, so etcd rejects writes. Run `lockkeeper defrag` to make room and clear the alarm.',
@@ -92,7 +100,7 @@ export function collectFindings (
     ...diagnosePeerConnections(view),
     ...diagnosePendingLearners(view, policy, nowMs),
     ...diagnoseExternalLearner(view),
-    ...diagnoseUnreachableJoiners(view),
+    ...diagnoseBlockedJoiners(view),
     ...diagnoseRecentEvictions(view, nowMs),
     ...diagnoseCaMismatch(view),
     ...diagnoseMemberCertificates(view, nowMs)
@@ -337,13 +345,25 @@ function pendingLearnerFinding (view: ClusterView, learner: ObservedMember, mess
     'Other joins wait until it is promoted, which takes longer with a large database.')
 }
 
-function diagnoseUnreachableJoiners (view: ClusterView): Finding[] {
+/** Reports the joiners that were refused or are unreachable. They are warnings, because they block no other joiner. */
+function diagnoseBlockedJoiners (view: ClusterView): Finding[] {
+  // A stale view keeps the reports of the last read, however long ago they expired.
+  if (view.stale) return []
   const memberNames = new Set(view.members.map(member => displayName(view, member)))
-  return view.unreachable.filter(({ node }) => !memberNames.has(node)).map(({ node, peerAddress }) => warningFinding(
-    'JoinerUnreachable',
-    `${node} is trying to join but cannot be reached at ${peerAddress}.`,
-    REASONS.JoinerUnreachable.remediation
-  ))
+  return view.blockedJoiners.flatMap(joiner => {
+    if (joiner.reason !== 'JoinerUnreachable') return refusalFinding(view, joiner)
+    if (memberNames.has(joiner.node)) return []
+    const message = `${joiner.node} is trying to join but cannot be reached at ${joiner.peerAddress}.`
+    return warningFinding('JoinerUnreachable', message, REASONS.JoinerUnreachable.remediation)
+  })
+}
+
+function refusalFinding ({ isK0s }: ClusterView, joiner: BlockedJoiner): Finding {
+  const { node, peerAddress, sourceAddress, reason, detail } = joiner
+  const source = sourceAddress === undefined ? '' : ` The request came from ${sourceAddress}.`
+  const message = `${node} tried to join at ${peerAddress}, and was refused (${reason}): ${detail}.${source}`
+  if (!IDENTITY_CONFLICTS.has(reason)) return warningFinding('JoinerRefused', message, REASONS[reason].remediation)
+  return warningFinding('JoinerRefused', message, isK0s ? `${IDENTITY_HINT} ${K0S_IDENTITY_HINT}` : IDENTITY_HINT)
 }
 
 /** Reports nodes that were recently evicted and have not rejoined. */

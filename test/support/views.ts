@@ -102,7 +102,7 @@ export function view (members: readonly ObservedMember[], overrides: Partial<Clu
     alarms: [],
     lock: undefined,
     pendingOwner: undefined,
-    unreachable: [],
+    blockedJoiners: [],
     replacements: [],
     cleanups: [],
     successors: [],

@@ -1,6 +1,6 @@
 /** The admission data model: the members' observed health, and the state that Lockkeeper stores in etcd. */
 import type { Member, MemberId } from '../../lib/etcd.ts'
-import type { RetryableReason } from '../../lib/reasons.ts'
+import type { ReasonCode, RetryableReason } from '../../lib/reasons.ts'
 
 /** A member's Status response. Its `member_id` was verified, because a client URL may point to another member. */
 export interface MemberStatus {
@@ -157,10 +157,18 @@ export interface QueueEntry extends Omit<Owner, 'secretHash'> {
   readonly leaseId: string
 }
 
-/** A joiner that the server cannot reach at its peer URL. */
-export interface UnreachableJoiner {
+/** The report of a joiner that was refused, or that the server cannot reach at its peer URL. For display only. */
+export interface BlockedJoiner {
   readonly node: string
   readonly peerAddress: string
+  /** Tells apart the hosts that share a copied configuration. It may be a load balancer's. */
+  readonly sourceAddress?: string | undefined
+  readonly reason: ReasonCode
+  readonly detail: string
+}
+
+export interface StoredBlockedJoiner extends BlockedJoiner {
+  readonly key: string
   readonly leaseId: string
 }
 
@@ -309,7 +317,7 @@ export interface ClusterView {
   readonly pendingOwner: JoinerIdentity | undefined
   /** The stored entries, oldest first. To report the queue, use `listWaiting`. */
   readonly queue: readonly QueueEntry[]
-  readonly unreachable: readonly UnreachableJoiner[]
+  readonly blockedJoiners: readonly StoredBlockedJoiner[]
   readonly replacements: readonly WaitingReplacement[]
   readonly cleanups: readonly PendingCleanup[]
   /** The dead voters whose place a joiner is ready to take. */
@@ -373,14 +381,17 @@ export interface JoinRequest {
   readonly sourceAddress?: string | undefined
   /** Set by the server once it has verified the proof. */
   readonly hostProof?: HostProof
-  /** Whether the joiner retries until it is admitted. Only such joiners are listed as unreachable in `status`. */
+  /** Whether the joiner retries until it is admitted. Only then is a blocked dry run reported in `status`. */
   readonly isWaiting?: boolean
 }
+
+/** What is known about a joiner even if its request is invalid. */
+export type JoinerDescription = Pick<JoinRequest, 'node' | 'peerAddress' | 'sourceAddress' | 'token'>
 
 /** Non-retryable reasons. */
 export type RefusalReason =
   | 'BadPeerAddress' | 'AlreadyMember' | 'PeerURLInUse' | 'NameInUse'
-  | 'ClusterFull' | 'TokenExhausted' | 'LastVoter'
+  | 'ClusterFull' | 'TokenExhausted' | 'LastVoter' | 'BadRequest' | 'WrongNode'
 
 export interface Wait {
   readonly kind: 'wait'

@@ -2,8 +2,9 @@
 import type { KeyValue, MemberId } from '../../lib/etcd.ts'
 import { BOOLEAN, FLAT_OBJECT, jsonParser, NUMBER, STRING, STRINGS, UINT64 } from '../../lib/json.ts'
 import type { Logger } from '../../lib/logger.ts'
+import { REASON_CODES } from '../../lib/reasons.ts'
 import type {
-  JoinerIdentity, JoinRecord, LockValue, Pause, PendingCleanup, ReplicaInfo, Slowdown, StoredSettings,
+  BlockedJoiner, JoinerIdentity, JoinRecord, LockValue, Pause, PendingCleanup, ReplicaInfo, Slowdown, StoredSettings,
   WaitingReplacement
 } from '../rules/types.ts'
 
@@ -45,10 +46,16 @@ function createParser<T> ({ required, optional }: Fields<T>): Parser<T> {
   return jsonParser(schema) as Parser<T>
 }
 
-/** Parses the pending owner, or an unreachable joiner. */
+/** Parses the pending owner. */
 export const parseJoiner = createParser<JoinerIdentity>({
   required: { node: STRING, peerAddress: STRING },
   optional: { tokenId: STRING, secretHash: STRING }
+})
+
+/** Parses the report of a joiner that was refused or is unreachable. */
+export const parseBlockedJoiner = createParser<BlockedJoiner>({
+  required: { node: STRING, peerAddress: STRING, reason: { enum: REASON_CODES }, detail: STRING },
+  optional: { sourceAddress: STRING }
 })
 
 /** Parses the value of the join lock, or of a queue entry, which has a subset of the same fields. */

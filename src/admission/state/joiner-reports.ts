@@ -4,23 +4,33 @@
  *
  * The writers ignore etcd failures and never reject. Only successors affect decisions; the rest are shown to operators.
  */
+import { hash } from 'node:crypto'
 import { hexId } from '../../lib/etcd.ts'
 import type { KeyValue, MemberId, Store } from '../../lib/etcd.ts'
+import { shorten } from '../../lib/redact.ts'
 import { WRITE_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import type { AdmissionDeps } from '../ports.ts'
+import { isTokenExhausted } from '../rules/ownership.ts'
 import type { Policy } from '../rules/policy.ts'
 import type {
-  ClusterView, JoinerIdentity, JoinRequest, UnreachableJoiner, Wait, WaitingReplacement
+  BlockedJoiner, ClusterView, JoinerDescription, Refusal, StoredBlockedJoiner, Wait, WaitingReplacement
 } from '../rules/types.ts'
-import { parseJoiner } from './codec.ts'
+import { parseBlockedJoiner } from './codec.ts'
 
-export const UNREACHABLE_PREFIX = 'unreachable/'
+export const BLOCKED_PREFIX = 'blocked/'
 export const REPLACEMENTS_PREFIX = 'replacements/'
 export const SUCCESSORS_PREFIX = 'successors/'
 
 /** An unreachable joiner retries every 5 s, which renews its report. */
 const UNREACHABLE_TTL_MS = 15_000
-const MAX_UNREACHABLE_JOINERS = 16
+/** k0s retries even after a refusal, at intervals of up to 60 s. */
+const REFUSED_TTL_MS = 75_000
+export const MAX_BLOCKED_JOINERS = 16
+/** Fits any valid node name or peer URL. */
+const MAX_NAME_LENGTH = 300
+const MAX_DETAIL_LENGTH = 1_000
+/** Writing a report takes two calls. */
+const REPORT_TIMEOUT_MS = 2 * WRITE_TIMEOUT_MS
 /** The minimum time between writes of a replacement's report, however many requests are waiting. */
 const REPLACEMENT_INTERVAL_MS = 5_000
 const SUCCESSOR_TTL_MS = 10_000
@@ -33,27 +43,67 @@ async function putReport (store: Store, key: string, report: object, ttlMs: numb
   await store.txn({ compare: [], success: [put] }, CALL_OPTIONS)
 }
 
-/** Allows one new report per view. Otherwise concurrent requests would all see the same count and exceed the limit. */
-const usedViews = new WeakSet<ClusterView>()
+/** Creates or renews the report of a joiner, if it was refused or is unreachable. */
+export type BlockedJoinerReporter = (joiner: JoinerDescription, blocker: Wait | Refusal) => Promise<void>
 
-/** Creates or renews the report of a joiner that failed the reachability challenge. */
-export async function recordUnreachable (
-  { store }: AdmissionDeps, view: ClusterView, { node, peerAddress }: JoinRequest
-): Promise<void> {
-  const existing = view.unreachable.find(joiner => joiner.node === node && joiner.peerAddress === peerAddress)
-  if (existing !== undefined) {
-    await store.leaseKeepAlive(existing.leaseId, CALL_OPTIONS)
-    return
+/** Creates a server replica's reporter. Such joiners are not in the queue, so nothing else would show them. */
+export function createBlockedJoinerReporter (
+  { clock, store }: AdmissionDeps, readView: () => Promise<ClusterView | undefined>
+): BlockedJoinerReporter {
+  /** When each write started that the view may not show yet. These count toward the limit too. */
+  const recentWrites = new Map<string, number>()
+  return async (joiner, blocker) => {
+    if (!isReportable(blocker)) return
+    const view = await readView()
+    if (view === undefined || view.stale) return
+    if (joiner.token !== undefined && isTokenExhausted(view, joiner.token)) return
+
+    for (const [key, startedAtMs] of recentWrites) {
+      if (startedAtMs + REPORT_TIMEOUT_MS < view.readAtMs) recentWrites.delete(key)
+    }
+    const key = BLOCKED_PREFIX + hash('sha256', `${joiner.node}\n${joiner.peerAddress}`, 'hex').slice(0, 32)
+    const keysAfterWrite = new Set([key, ...recentWrites.keys(), ...view.blockedJoiners.map(stored => stored.key)])
+    if (recentWrites.has(key) || keysAfterWrite.size > MAX_BLOCKED_JOINERS) return
+    recentWrites.set(key, clock.now())
+
+    const report = toBoundedReport({ ...joiner, ...blocker })
+    const unchanged = view.blockedJoiners.find(stored => stored.key === key && stored.detail === report.detail)
+    if (unchanged !== undefined) await store.leaseKeepAlive(unchanged.leaseId, CALL_OPTIONS)
+    else await putReport(store, key, report, blocker.kind === 'refuse' ? REFUSED_TTL_MS : UNREACHABLE_TTL_MS)
   }
-  if (view.stale || usedViews.has(view) || view.unreachable.length >= MAX_UNREACHABLE_JOINERS) return
-  usedViews.add(view)
-  await putReport(store, UNREACHABLE_PREFIX + node, { node, peerAddress } satisfies JoinerIdentity, UNREACHABLE_TTL_MS)
 }
 
-/** Decodes the report of an unreachable joiner. Returns undefined if it is malformed. */
-export function decodeUnreachable ({ value, leaseId }: KeyValue): UnreachableJoiner | undefined {
-  const joiner = parseJoiner(value)
-  return joiner && { node: joiner.node, peerAddress: joiner.peerAddress, leaseId }
+/** A token that is no longer valid must not put text in front of an operator. */
+function isReportable ({ kind, reason }: Wait | Refusal): boolean {
+  return kind === 'refuse' ? reason !== 'TokenExhausted' : reason === 'JoinerUnreachable'
+}
+
+function toBoundedReport ({ node, peerAddress, sourceAddress, reason, detail }: BlockedJoiner): BlockedJoiner {
+  return {
+    node: shorten(node, MAX_NAME_LENGTH),
+    peerAddress: shorten(peerAddress, MAX_NAME_LENGTH),
+    sourceAddress: sourceAddress && shorten(sourceAddress, MAX_NAME_LENGTH),
+    reason,
+    detail: shorten(detail, MAX_DETAIL_LENGTH)
+  }
+}
+
+/**
+ * Deletes the reports of a joiner that has been admitted. It may have corrected its name or its peer URL, so either
+ * one matches. If a report was another host's, that host's next request writes it again.
+ */
+export async function withdrawReports (
+  { store }: AdmissionDeps, view: ClusterView, { node, peerAddress }: JoinerDescription
+): Promise<void> {
+  const reports = view.blockedJoiners.filter(report => report.node === node || report.peerAddress === peerAddress)
+  if (reports.length === 0) return
+  await store.txn({ compare: [], success: reports.map(({ key }) => ({ op: 'delete', key })) }, CALL_OPTIONS)
+}
+
+/** Decodes the report of a blocked joiner. Returns undefined if it is malformed. */
+export function decodeBlockedJoiner ({ key, value, leaseId }: KeyValue): StoredBlockedJoiner | undefined {
+  const report = parseBlockedJoiner(value)
+  return report && { ...toBoundedReport(report), key, leaseId }
 }
 
 /** Logs a wait and writes a report, if the wait delays the replacement of a voter. */

@@ -7,7 +7,9 @@ import {
 } from './codec.ts'
 import type { Decoder } from './codec.ts'
 import { LOCK_KEY, PENDING_OWNER_KEY } from './join-lock.ts'
-import { decodeUnreachable, REPLACEMENTS_PREFIX, SUCCESSORS_PREFIX, UNREACHABLE_PREFIX } from './joiner-reports.ts'
+import {
+  BLOCKED_PREFIX, decodeBlockedJoiner, MAX_BLOCKED_JOINERS, REPLACEMENTS_PREFIX, SUCCESSORS_PREFIX
+} from './joiner-reports.ts'
 import { PAUSE_KEY } from './pause.ts'
 import { decodeQueueEntry, QUEUE_PREFIX } from './queue.ts'
 import { decodeJoinRecord, mergeRecords, RECORDS_PREFIX, sortByModRevision } from './records.ts'
@@ -17,7 +19,7 @@ import { decodeSettings, resolveRecord, SETTINGS_READS } from './stored-settings
 /** The part of the view that is stored under Lockkeeper's prefix. */
 export type StoredState = Pick<
   ClusterView,
-  | 'lock' | 'pendingOwner' | 'queue' | 'unreachable' | 'replacements' | 'cleanups' | 'successors' | 'pause'
+  | 'lock' | 'pendingOwner' | 'queue' | 'blockedJoiners' | 'replacements' | 'cleanups' | 'successors' | 'pause'
   | 'replicas' | 'settings' | 'settingsSource' | 'records'
 >
 
@@ -25,7 +27,7 @@ export const EMPTY_STATE: StoredState = {
   lock: undefined,
   pendingOwner: undefined,
   queue: [],
-  unreachable: [],
+  blockedJoiners: [],
   replacements: [],
   cleanups: [],
   successors: [],
@@ -46,7 +48,7 @@ export function buildStateReads (lastRevision: bigint): ReadOp[] {
     { op: 'get', key: LOCK_KEY },
     { op: 'get', key: PENDING_OWNER_KEY },
     { op: 'range', prefix: QUEUE_PREFIX },
-    { op: 'range', prefix: UNREACHABLE_PREFIX },
+    { op: 'range', prefix: BLOCKED_PREFIX },
     { op: 'range', prefix: REPLACEMENTS_PREFIX },
     { op: 'range', prefix: CLEANUPS_PREFIX },
     { op: 'range', prefix: SUCCESSORS_PREFIX },
@@ -65,7 +67,7 @@ export function decodeState (
   decode: Decoder
 ): StoredState {
   const [
-    lock = [], pendingOwner = [], queue = [], unreachable = [], replacements = [], cleanups = [], successors = [],
+    lock = [], pendingOwner = [], queue = [], blocked = [], replacements = [], cleanups = [], successors = [],
     pause = [], replicas = [], settings = [], settingsOrigin = [], records = []
   ] = reads
   const [lockValue = MALFORMED_LOCK] = decode(lock, ({ value }) => parseLockValue(value))
@@ -75,7 +77,7 @@ export function decodeState (
     lock: lock[0] && { value: lockValue, createRevision: lock[0].createRevision },
     pendingOwner: decode(pendingOwner, ({ value }) => parseJoiner(value))[0],
     queue: decode(queue, decodeQueueEntry).sort((a, b) => a.createRevision < b.createRevision ? -1 : 1),
-    unreachable: decode(unreachable, decodeUnreachable),
+    blockedJoiners: decode(blocked, decodeBlockedJoiner).slice(0, MAX_BLOCKED_JOINERS),
     replacements: decode(replacements, ({ value }) => parseReplacement(value)),
     cleanups: decode(cleanups, ({ value }) => parseCleanup(value)),
     successors: decode(successors, ({ value }) => parseSuccessor(value)?.memberId),

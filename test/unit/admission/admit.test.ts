@@ -214,7 +214,7 @@ t.test('reports an unreachable joiner, admits others meanwhile, and admits it on
   t.same(cluster.changes, [])
   t.notOk(findLock(cluster))
   t.same(listKeys(cluster, QUEUE_PREFIX), [])
-  t.match((await views.refresh())?.unreachable, [{ node: 'a' }])
+  t.match((await views.refresh())?.blockedJoiners, [{ node: 'a' }])
   const other = join('b')
   await cluster.clock.advance(100)
   t.match(other.result, { kind: 'member' })

@@ -15,7 +15,9 @@ const voters = [m1, m2, m3]
 const pause = { user: 'me', reason: 'an upgrade', since: '' }
 const replicas = ['a', 'b'].map(id => ({ id, address: '', version: '', caFingerprint: id }))
 const separateReplicas = replicas.map(replica => ({ ...replica, address: replica.id }))
-const unreachable = [{ node: 'm4', peerAddress: 'https://m4:2380', leaseId: '1' }]
+const blockedJoiners = [
+  { node: 'm4', peerAddress: 'https://m4:2380', reason: 'JoinerUnreachable', detail: '', key: '', leaseId: '1' }
+] as const
 const certificateHolders = [
   { name: 'A', notBeforeMs: -355 * DAY_MS, notAfterMs: 10 * DAY_MS },
   { name: 'B', notBeforeMs: -9 * DAY_MS, notAfterMs: -DAY_MS },
@@ -40,7 +42,7 @@ t.test('reports each problem with the expected severity', async t => {
     'disconnection that the other voter contradicts':
       [diagnoseCluster(view([m1, disconnectedM2, { ...m3, disconnectedPeers: [] }]), policy), []],
     'unreachable joiner': [
-      diagnoseCluster(view(voters, { unreachable }), policy),
+      diagnoseCluster(view(voters, { blockedJoiners }), policy),
       ['warning'],
       /m4 .*reach.*https:\/\/m4:2380.*firewalls/
     ],

@@ -109,3 +109,13 @@ t.test('returns 401 or 403 for an unusable token, but 503 if the token store is 
   cluster.store.injectFaults(undefined)
   t.same(cluster.changes, [])
 })
+
+t.test('the log tells a dry run from an admission', async t => {
+  const { app, authorize, log } = await createTestApp(t)
+  const headers = await authorize()
+  for (const query of ['?dryRun=true', '']) {
+    await app.inject({ method: 'POST', url: MEMBERS_PATH + query, headers, payload: VALID_BODY })
+  }
+  const records = log.map(line => JSON.parse(line) as { path?: string }).filter(({ path }) => path === MEMBERS_PATH)
+  t.match(records, [{ status: 200, dryRun: true }, { status: 200, dryRun: false }])
+})
