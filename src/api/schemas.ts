@@ -49,10 +49,9 @@ export const JoinRequestBody = Type.Object({
     description: "The joiner's previous member ID, if it has lost that member's data"
   })),
   memberSecret: optional(Type.String({
-    minLength: 16,
-    maxLength: 128,
-    description: 'A random secret that the joiner presents later to prove that it owns the membership. ' +
-      'To also serve in the bearer token `<member ID>.<secret>`, it must consist of 32 lowercase letters or digits'
+    pattern: '^[a-z0-9]{32}$',
+    description: 'A random secret of 32 lowercase letters or digits, which proves that the joiner owns the ' +
+      'membership. Store it before the first request. The member authenticates with `<memberId>.<memberSecret>`'
   })),
   challenge: optional(Type.String({
     maxLength: 128,

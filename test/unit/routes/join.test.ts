@@ -1,17 +1,18 @@
 import t from 'tap'
 import type { JoinResponse, ProblemDetails } from '../../../src/api/schemas.ts'
 import { createTestApp } from '../../support/app.ts'
-import { MEMBERS_PATH, splitToken, UNKNOWN_TOKEN } from '../../support/requests.ts'
+import { fakeSecret, MEMBERS_PATH, splitToken, UNKNOWN_TOKEN } from '../../support/requests.ts'
 import { fakePeerUrl } from '../../support/views.ts'
 
 const VALID_BODY = JSON.stringify({ node: 'n', peerAddress: fakePeerUrl('n') })
-const BODY_WITH_SECRET = JSON.stringify({ node: 'n', peerAddress: fakePeerUrl('n'), memberSecret: '0123456789abcdef' })
+const BODY_WITH_SECRET = JSON.stringify({ node: 'n', peerAddress: fakePeerUrl('n'), memberSecret: fakeSecret('n') })
 
 t.test('rejects malformed requests without changing the cluster', async t => {
   const { app, cluster, authorize } = await createTestApp(t)
   const headers = await authorize()
   const body = (peerAddress: unknown, node: unknown = 'n'): string => JSON.stringify({ node, peerAddress })
   const invalidDataLost = JSON.stringify({ node: 'n', peerAddress: fakePeerUrl('n'), dataLost: 'yes' })
+  const longSecret = JSON.stringify({ node: 'n', peerAddress: fakePeerUrl('n'), memberSecret: 'a'.repeat(64) })
   const cases: Record<string, readonly [payload: string, status: number, reason: string, detail: RegExp]> = {
     'no body': ['', 400, 'BadRequest', /empty/],
     'malformed JSON': ['{"node":', 400, 'BadRequest', /JSON/],
@@ -30,6 +31,7 @@ t.test('rejects malformed requests without changing the cluster', async t => {
     'IPv6 without brackets': [body('https://2001:db8::1:2380'), 400, 'BadPeerAddress', /brackets/],
     'http in an https cluster': [body('http://n.example:2380'), 400, 'BadPeerAddress', /use https/],
     'loopback in a remote cluster': [body('https://127.0.0.1:2380'), 400, 'BadPeerAddress', /loopback/],
+    'a secret that could not authenticate the member': [longSecret, 400, 'BadRequest', /memberSecret/],
     'an invalid member ID in dataLost': [invalidDataLost, 400, 'BadRequest', /dataLost/]
   }
   for (const [name, [payload, status, reason, detail]] of Object.entries(cases)) {
