@@ -1,4 +1,5 @@
 /** Wires together the view cache, reconciler and gatekeeper of one server replica. */
+import { coalesceReads } from '../lib/coalesce.ts'
 import type { EtcdResult, MemberId } from '../lib/etcd.ts'
 import { startCleanup } from './cleanup.ts'
 import type { AdmissionContext } from './context.ts'
@@ -8,7 +9,7 @@ import { startReconciler } from './reconciler.ts'
 import { cancelJoins, removeMember } from './removal.ts'
 import type { Gatekeeper } from './responses.ts'
 import type { Policy } from './rules/policy.ts'
-import type { Pause, Refusal, ReplicaInfo, ReplicaReport, Wait } from './rules/types.ts'
+import type { ClusterView, Pause, Refusal, ReplicaInfo, ReplicaReport, Wait } from './rules/types.ts'
 import { setPause } from './state/pause.ts'
 import { createQueue } from './state/queue.ts'
 import { registerReplica } from './state/replicas.ts'
@@ -17,11 +18,15 @@ import type { LocalKnowledge, ViewCache } from './view.ts'
 
 /** An ongoing outage is logged repeatedly, because its cause may change. */
 const OUTAGE_LOG_INTERVAL_MS = 60_000
+/** As often as a server polls while joiners are queued. */
+const THROTTLED_REFRESH_INTERVAL_MS = 1_000
 
 export interface AdmissionService {
   readonly gatekeeper: Gatekeeper
   readonly views: ViewCache
   readonly resolveHost: HostResolver
+  /** Like `views.refresh`, but runs at most once a second, so that an unauthenticated request may call it. */
+  refreshThrottled: () => Promise<ClusterView | undefined>
   /** Removes a member, retrying for up to `timeoutMs`. Returns undefined on success. */
   removeMember: (id: MemberId, message: string, timeoutMs: number) => Promise<Wait | Refusal | undefined>
   /** Cancels the queued and unstarted joins of a revoked token. */
@@ -49,16 +54,19 @@ export async function startAdmission (
   const reconciler = startReconciler(context)
   const cleanup = startCleanup(context)
   const gatekeeper = createGatekeeper(context, reconciler, createQueue(deps, policy, replica.id))
+  const closed = new AbortController()
   await views.refresh()
   return {
     gatekeeper,
     views,
     resolveHost: deps.resolveHost,
+    refreshThrottled: coalesceReads(views.refresh, THROTTLED_REFRESH_INTERVAL_MS, deps.clock, closed.signal),
     removeMember: async (id, message, timeoutMs) => removeMember(context, id, message, { timeoutMs }),
     cancelJoins: async tokenId => cancelJoins(context, tokenId),
     setPause: async pause => setPause(deps.store, pause),
     publishReport: async report => registration.publishReport(report, views.latest()),
     async close () {
+      closed.abort()
       await Promise.all([views.close(), reconciler.close(), cleanup.close(), registration.close()])
     }
   }

@@ -17,11 +17,12 @@ declare module 'fastify' {
 }
 
 export default fp(async app => {
+  const rosters = { readCached: app.cluster.readRoster, readFresh: app.admission.refreshThrottled }
   app.decorateRequest('caller')
   app.addHook('onRequest', async request => {
     const bearer = getBearerToken(request)
     if (bearer === undefined) return
-    request.caller = await authenticateMember(bearer, app.cluster.readRoster) ?? await app.tokens.authenticate(bearer)
+    request.caller = await authenticateMember(bearer, rosters) ?? await app.tokens.authenticate(bearer)
   })
 }, { name: 'auth', dependencies: ['services'] })
 

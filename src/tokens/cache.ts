@@ -7,10 +7,10 @@
  */
 import type { Decoder } from '../admission/state/codec.ts'
 import type { Clock } from '../lib/clock.ts'
+import { coalesceReads } from '../lib/coalesce.ts'
 import { ok } from '../lib/etcd.ts'
 import type { EtcdFailure, EtcdResult, Store, TxnReply } from '../lib/etcd.ts'
 import { CACHE_TRUST_MS, PROBE_TIMEOUT_MS } from '../lib/timeouts.ts'
-import { coalesceReads } from './coalesce.ts'
 import { decodeToken, TOKENS_PREFIX } from './record.ts'
 import type { StoredToken, TokenRecord } from './record.ts'
 

@@ -2,8 +2,9 @@
  * Member secrets prove that a node owns a member. The joiner generates the secret, so that it survives a lost response,
  * and later presents it as the bearer token `<member ID>.<secret>`. The join record stores its hash.
  */
-import type { Roster } from '../admission/rules/types.ts'
+import type { ClusterView, Roster } from '../admission/rules/types.ts'
 import { hexId, memberIdFromHex } from '../lib/etcd.ts'
+import type { MemberId } from '../lib/etcd.ts'
 import type { Authentication } from './store.ts'
 import { randomText, secretMatches } from './token.ts'
 
@@ -19,19 +20,32 @@ export function formatMemberToken (memberId: string, secret: string): string {
   return `${memberId}.${secret}`
 }
 
+export interface RosterSource {
+  /** Returns the last known roster, or undefined if the members are unknown. */
+  readCached: () => Promise<Roster | undefined>
+  /** Returns a view that is read after this call, or undefined if etcd is unavailable. */
+  readFresh: () => Promise<ClusterView | undefined>
+}
+
 /**
  * Authenticates a member's bearer token against its join record.
- * @param readRoster resolves to undefined if the members are unknown
  * @returns undefined if `bearer` is not in the member token format
  */
-export async function authenticateMember (
-  bearer: string, readRoster: () => Promise<Roster | undefined>
-): Promise<Authentication | undefined> {
+export async function authenticateMember (bearer: string, source: RosterSource): Promise<Authentication | undefined> {
   const [, hex = '', secret = ''] = /^([0-9a-f]{1,16})\.([a-z0-9]{32})$/.exec(bearer) ?? []
   const id = memberIdFromHex(hex)
   if (id === undefined) return undefined
-  const roster = await readRoster()
-  if (roster === undefined) return { kind: 'unavailable', message: 'etcd is unreachable' }
+  const cached = await source.readCached()
+  const authentication = cached && checkSecret(cached, id, secret)
+  if (authentication?.kind === 'known') return authentication
+
+  // A client stops at a 401. Behind a load balancer, another server may have admitted it a moment ago.
+  const view = await source.readFresh()
+  if (view === undefined || view.stale) return { kind: 'unavailable', message: 'etcd did not confirm its members' }
+  return checkSecret(view, id, secret)
+}
+
+function checkSecret (roster: Roster, id: MemberId, secret: string): Authentication {
   const record = roster.records.get(id)
   const isMember = roster.members.some(member => member.id === id)
   if (!isMember || record?.secretHash === undefined || !secretMatches(secret, record.secretHash)) {

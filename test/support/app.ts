@@ -55,6 +55,7 @@ export async function createTestApp (
     admission: {
       ...admission,
       gatekeeper: { ...admission.gatekeeper, join: async (...args) => settle(admission.gatekeeper.join(...args)) },
+      refreshThrottled: async () => settle(admission.refreshThrottled()),
       removeMember: async (...args) => settle(admission.removeMember(...args)),
       resolveHost: async host => cluster.resolveHost(host)
     },

@@ -1,4 +1,4 @@
-import type { Clock } from '../lib/clock.ts'
+import type { Clock } from './clock.ts'
 
 /**
  * Wraps `read` so that concurrent callers share one call, and calls start at least `minIntervalMs` apart. This bounds
