@@ -9,7 +9,7 @@ import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import { findTestEtcd } from './etcd.ts'
 import type { Teardown } from './etcd.ts'
-import { asJoiner, startCommand, temporaryDirectory } from './server.ts'
+import { asJoiner, startCommand, startProcess, temporaryDirectory } from './server.ts'
 import type { Command, Joiner } from './server.ts'
 
 export interface Host {
@@ -22,6 +22,8 @@ export interface Host {
   readonly namespace: string
   /** Starts a `lockkeeper` command. */
   start: (args: readonly string[], env?: NodeJS.ProcessEnv) => Command
+  /** Starts any other program, which is killed at teardown. */
+  startProgram: (command: readonly string[], env: NodeJS.ProcessEnv) => Command
   /** Starts `lockkeeper join --json`. */
   startJoiner: (args?: readonly string[], env?: NodeJS.ProcessEnv) => Joiner
   /** Runs a `lockkeeper` command and returns its trimmed stdout. Throws if the command fails. */
@@ -102,6 +104,7 @@ async function createHost (t: Teardown, bridge: string, id: number): Promise<Hos
     varLibDir,
     namespace,
     start,
+    startProgram: (command, env) => startProcess(t, [...wrapper, ...command], env, 'SIGKILL'),
     startJoiner: (args = [], env) => asJoiner(start(['join', '--json', ...args], env)),
     async mustRun (...args) {
       const command = start(args)

@@ -97,7 +97,13 @@ export interface Command {
 export function startCommand (
   t: Teardown, args: readonly string[], env: NodeJS.ProcessEnv = {}, wrapper: readonly string[] = []
 ): Command {
-  const [file = '', ...rest] = [...wrapper, ...commandLine(args, env['NODE_OPTIONS'])]
+  return startProcess(t, [...wrapper, ...commandLine(args, env['NODE_OPTIONS'])], env, 'SIGTERM')
+}
+
+/** Starts any program, which gets `teardownSignal` at teardown. */
+export function startProcess (
+  t: Teardown, [file = '', ...rest]: readonly string[], env: NodeJS.ProcessEnv, teardownSignal: NodeJS.Signals
+): Command {
   const child = spawn(file, rest, { env: { ...process.env, ...env }, stdio: ['ignore', 'pipe', 'pipe'] })
   const output = { stdout: '', stderr: '', combined: '' }
   for (const stream of ['stdout', 'stderr'] as const) {
@@ -134,7 +140,7 @@ export function startCommand (
       return exited
     }
   }
-  t.teardown(async () => command.stop())
+  t.teardown(async () => command.stop(teardownSignal))
   return command
 }
 
