@@ -1,17 +1,23 @@
 /** /v1beta1/admission: admission status, join history, and pausing. */
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import type { Pause } from '../src/admission/rules/types.ts'
+import type { AdmissionService } from '../src/admission/start.ts'
 import { AdmissionStatus, JoinHistory, NoContent, PauseRequestBody, PauseStatus } from '../src/api/schemas.ts'
 import { requireToken } from '../src/plugins/auth.ts'
 import { Problem, requireView } from '../src/plugins/problems.ts'
 import { reportAdmission, reportJoins } from '../src/status/report.ts'
 
 const routes: FastifyPluginAsyncTypebox = async app => {
-  const { views, setPause } = app.admission
+  const { views } = app.admission
 
   app.get('/v1beta1/admission', {
     config: { roles: ['viewer', 'admin'] },
-    schema: { summary: 'Get the admission status', response: { 200: AdmissionStatus } }
+    schema: {
+      operationId: 'getAdmissionStatus',
+      tags: ['Admission'],
+      summary: 'Get the admission status',
+      response: { 200: AdmissionStatus }
+    }
   }, async () => {
     const view = await requireView(views)
     return reportAdmission(view, app.cluster.policy(), app.reportProtection?.(view))
@@ -19,36 +25,53 @@ const routes: FastifyPluginAsyncTypebox = async app => {
 
   app.get('/v1beta1/admission/history', {
     config: { roles: ['viewer', 'admin'] },
-    schema: { summary: 'List past joins', response: { 200: JoinHistory } }
+    schema: {
+      operationId: 'listJoins',
+      tags: ['Admission'],
+      summary: 'List past joins',
+      response: { 200: JoinHistory }
+    }
   }, async () => reportJoins(await requireView(views)))
 
   app.put('/v1beta1/admission/pause', {
     config: { roles: ['admin'] },
-    schema: { summary: 'Pause admission on all servers', body: PauseRequestBody, response: { 200: PauseStatus } }
+    schema: {
+      operationId: 'pauseAdmission',
+      tags: ['Admission'],
+      summary: 'Pause admission on all servers',
+      body: PauseRequestBody,
+      response: { 200: PauseStatus },
+      examples: { request: { 'With a reason': { reason: 'upgrading etcd' } } }
+    }
   }, async request => {
     const pause: PauseStatus = {
       user: `token ${requireToken(request).id}`,
       reason: request.body?.reason ?? 'no reason given',
       since: new Date().toISOString()
     }
-    await storePause(pause)
+    await storePause(app.admission, pause)
     return pause
   })
 
   app.delete('/v1beta1/admission/pause', {
     config: { roles: ['admin'] },
-    schema: { summary: 'Resume admission', response: { 204: NoContent } }
+    schema: {
+      operationId: 'resumeAdmission',
+      tags: ['Admission'],
+      summary: 'Resume admission',
+      response: { 204: NoContent }
+    }
   }, async (_request, reply) => {
-    await storePause(undefined)
+    await storePause(app.admission, undefined)
     return reply.status(204).send()
   })
+}
 
-  async function storePause (pause: Pause | undefined): Promise<void> {
-    const result = await setPause(pause)
-    if (result.ok) return
-    throw new Problem('EtcdUnreachable', `etcd did not confirm the change: ${result.failure.message}. ` +
-      'It may or may not have been applied, so retry the request')
-  }
+async function storePause ({ setPause }: AdmissionService, pause: Pause | undefined): Promise<void> {
+  const result = await setPause(pause)
+  if (result.ok) return
+  throw new Problem('EtcdUnreachable', `etcd did not confirm the change: ${result.failure.message}. ` +
+    'It may or may not have been applied, so retry the request')
 }
 
 export default routes

@@ -14,7 +14,13 @@ const routes: FastifyPluginAsyncTypebox = async app => {
 
   app.get('/v1beta1/ca', {
     config: { roles: ['controller'] },
-    schema: { summary: 'Get the cluster CA and service account keys', response: { 200: EncodedClusterCa } }
+    schema: {
+      operationId: 'getClusterCa',
+      tags: ['Joining'],
+      summary: 'Get the cluster CA and service account keys',
+      description: 'Only k0s needs this. It is refused or delayed while a join could not succeed.',
+      response: { 200: EncodedClusterCa }
+    }
   }, async (request): Promise<EncodedClusterCa> => {
     const token = requireToken(request)
     const view = await views.recent()

@@ -1,6 +1,7 @@
 /** POST /v1beta1/certificates: signs member certificates, so that members do not need the etcd CA key. */
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import { approveNames } from '../src/admission/certificate-names.ts'
+import { CERTIFICATE_EXAMPLES } from '../src/api/examples.ts'
 import { CertificateRequestBody, CertificateResponse } from '../src/api/schemas.ts'
 import { certTtlMs, listEtcdSans } from '../src/config/settings.ts'
 import { hexId } from '../src/lib/etcd.ts'
@@ -19,9 +20,19 @@ const routes: FastifyPluginAsyncTypebox = async app => {
   app.post('/v1beta1/certificates', {
     config: { roles: ['member'], rateLimit: SIGNING_LIMIT },
     schema: {
+      operationId: 'issueCertificate',
+      tags: ['Joining'],
       summary: 'Issue a member certificate',
+      description: 'Signs a certificate for one port of an admitted member, or renews it. The bearer token is ' +
+        '`<memberId>.<memberSecret>` from the join. The server chooses the subject, and drops the requested names ' +
+        'that do not belong to the member.',
       body: CertificateRequestBody,
-      response: { 200: CertificateResponse }
+      response: { 200: CertificateResponse },
+      reasons: [
+        'BadRequest', 'CertificateDenied', 'PayloadTooLarge', 'UnsupportedMediaType', 'CaFilesUnavailable',
+        'EtcdUnreachable'
+      ],
+      examples: CERTIFICATE_EXAMPLES
     }
   }, async (request): Promise<CertificateResponse> => {
     const ca = await readEtcdCa()

@@ -1,12 +1,23 @@
 /** GET /livez, /readyz and /healthz: health checks for load balancers. */
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import { REASON_HEADER, SERVER_NAME } from '../src/api/identify.ts'
-import { HealthQuery, PlainText } from '../src/api/schemas.ts'
+import { HealthQuery, plainText } from '../src/api/schemas.ts'
+
+const CHECKS = [
+  { url: '/livez', operationId: 'checkLiveness', checksEtcd: false },
+  { url: '/readyz', operationId: 'checkReadiness', checksEtcd: true },
+  { url: '/healthz', operationId: 'checkHealth', checksEtcd: true }
+] as const
+
+const PASSED = plainText('The check passed', 'ok')
+const FAILED = plainText('etcd is unreachable or has no quorum',
+  '[+]process ok\n[-]etcd failed: etcd stopped responding\nreadyz check failed\n')
 
 const routes: FastifyPluginAsyncTypebox = async app => {
-  for (const [url, checksEtcd] of [['/livez', false], ['/readyz', true], ['/healthz', true]] as const) {
+  for (const { url, operationId, checksEtcd } of CHECKS) {
     const summary = checksEtcd ? 'Check that etcd is reachable and has quorum' : 'Check that the process is running'
-    const schema = { summary, querystring: HealthQuery, response: { 200: PlainText, 503: PlainText } }
+    const response: Record<number, typeof PASSED> = checksEtcd ? { 200: PASSED, 503: FAILED } : { 200: PASSED }
+    const schema = { operationId, tags: ['Monitoring'], summary, querystring: HealthQuery, response }
     // A full queue, a pause or an alarm does not affect readiness: joiners must reach the server to get the reason.
     app.get(url, { config: { roles: 'public', isPolled: true, rateLimit: false }, schema }, async (request, reply) => {
       const outage = checksEtcd ? app.admission.views.outage() : undefined

@@ -1,15 +1,17 @@
 /** POST /v1beta1/etcd/members: the join endpoint. Implements the k0s wire contract, plus optional extensions. */
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
-import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
+import type { FastifyInstance, FastifyReply, FastifyRequest, FastifySchema } from 'fastify'
 import { Type } from 'typebox'
 import { parsePeerUrl, validateNodeName } from '../src/admission/rules/peer-url.ts'
 import { mustWait, refuse } from '../src/admission/rules/types.ts'
 import type { JoinRequest, Refusal, RefusalReason, Wait } from '../src/admission/rules/types.ts'
 import { encodeBase64, encodeClusterCa } from '../src/api/encoded-ca.ts'
+import { JOIN_EXAMPLES } from '../src/api/examples.ts'
 import { DryRunResponse, HoldHeaders, JoinQuery, JoinRequestBody, JoinResponse } from '../src/api/schemas.ts'
 import { filterSettings } from '../src/config/settings.ts'
 import { hexId, memberId, memberIdFromHex } from '../src/lib/etcd.ts'
 import { urlHost } from '../src/lib/net.ts'
+import { listReasons } from '../src/lib/reasons.ts'
 import type { ClusterCa } from '../src/pki/ca-files.ts'
 import type { CertifiedKey } from '../src/pki/certificates.ts'
 import { isEntitledToCaKeys, requireToken } from '../src/plugins/auth.ts'
@@ -19,6 +21,26 @@ import { limitConnections } from '../src/plugins/rate-limit.ts'
 import type { TokenInfo, TokenStore } from '../src/tokens/store.ts'
 import { hashSecret } from '../src/tokens/token.ts'
 
+const JOIN_SCHEMA = {
+  operationId: 'joinCluster',
+  tags: ['Joining'],
+  summary: 'Join the cluster',
+  description: 'Adds the caller as a learner, once the previous joiner is a voter. Call it only if etcd has no WAL. ' +
+    'The request is idempotent: repeat it after a 503, a 429 or a lost response, and stop at any other error. ' +
+    'After a 200, start etcd with `initialCluster` and `--initial-cluster-state=existing`. The server promotes it.',
+  body: JoinRequestBody,
+  querystring: JoinQuery,
+  headers: HoldHeaders,
+  response: {
+    200: Type.Union([JoinResponse, DryRunResponse], { description: 'The membership, or the verdict of a dry run' })
+  },
+  reasons: [
+    'BadRequest', 'BadPeerAddress', 'WrongNode', 'TokenExhausted', 'AlreadyMember', 'PeerURLInUse', 'NameInUse',
+    'ClusterFull', 'PayloadTooLarge', ...listReasons(503)
+  ],
+  examples: JOIN_EXAMPLES
+} satisfies FastifySchema
+
 const routes: FastifyPluginAsyncTypebox = async app => {
   // k0s sends no Content-Type, and the k0s API decodes the body as JSON regardless of that header.
   app.removeAllContentTypeParsers()
@@ -26,13 +48,7 @@ const routes: FastifyPluginAsyncTypebox = async app => {
 
   app.post('/v1beta1/etcd/members', {
     config: { roles: ['controller'], rateLimit: limitConnections(findConnectionTarget) },
-    schema: {
-      summary: 'Join the cluster',
-      body: JoinRequestBody,
-      querystring: JoinQuery,
-      headers: HoldHeaders,
-      response: { 200: Type.Union([JoinResponse, DryRunResponse]) }
-    },
+    schema: JOIN_SCHEMA,
     // Fastify rejects a malformed Content-Type before it selects a parser.
     onRequest: (request, _reply, done) => {
       request.raw.headers['content-type'] = 'application/json'

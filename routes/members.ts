@@ -16,12 +16,23 @@ const routes: FastifyPluginAsyncTypebox = async app => {
 
   app.get('/v1beta1/etcd/members', {
     config: { roles: ['viewer', 'admin'] },
-    schema: { summary: 'List members and their health', response: { 200: MembershipStatus } }
+    schema: {
+      operationId: 'listMembers',
+      tags: ['Members'],
+      summary: 'List members and their health',
+      response: { 200: MembershipStatus }
+    }
   }, async () => reportMembers(await requireView(views)))
 
   app.get('/v1beta1/etcd/members/:id', {
     config: { roles: ['viewer', 'admin'] },
-    schema: { summary: 'Get a member', params: MemberParams, response: { 200: MemberSummary } }
+    schema: {
+      operationId: 'getMember',
+      tags: ['Members'],
+      summary: 'Get a member',
+      params: MemberParams,
+      response: { 200: MemberSummary }
+    }
   }, async ({ params }) => {
     const view = await requireView(views)
     return reportMember(view, requireMember(view, params.id))
@@ -30,6 +41,8 @@ const routes: FastifyPluginAsyncTypebox = async app => {
   app.delete('/v1beta1/etcd/members/:id', {
     config: { roles: ['admin', 'member', 'controller'] },
     schema: {
+      operationId: 'removeMember',
+      tags: ['Members'],
       summary: 'Remove a member, provided that quorum is preserved',
       params: MemberParams,
       querystring: RemovalQuery,

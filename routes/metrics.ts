@@ -1,6 +1,6 @@
 /** GET /metrics: the Prometheus scrape endpoint. */
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
-import { PlainText } from '../src/api/schemas.ts'
+import { plainText } from '../src/api/schemas.ts'
 import { registerClusterMetrics } from '../src/status/metrics.ts'
 
 const routes: FastifyPluginAsyncTypebox = async app => {
@@ -9,7 +9,12 @@ const routes: FastifyPluginAsyncTypebox = async app => {
 
   app.get('/metrics', {
     config: { roles: ['viewer', 'admin'] },
-    schema: { summary: 'Get Prometheus metrics', response: { 200: PlainText } }
+    schema: {
+      operationId: 'getMetrics',
+      tags: ['Monitoring'],
+      summary: 'Get Prometheus metrics',
+      response: { 200: plainText('The metrics, in the text format of Prometheus', 'lockkeeper_queue_length 0\n') }
+    }
   }, async (_request, reply) => reply.type(registry.contentType).send(await registry.metrics()))
 }
 

@@ -7,18 +7,23 @@ import { Problem } from '../src/plugins/problems.ts'
 import { SIGNING_LIMIT } from '../src/plugins/rate-limit.ts'
 import { parseTokenRequest } from '../src/tokens/spec.ts'
 
+const CREATE_SCHEMA = {
+  operationId: 'createToken',
+  tags: ['Tokens'],
+  summary: 'Create a token',
+  body: CreateTokenRequestBody,
+  // A restriction in the query would be ignored.
+  querystring: Type.Object({}, { additionalProperties: false }),
+  response: { 201: CreateTokenResponse },
+  examples: { request: { 'For one controller': { role: 'controller', ttl: '30m', node: 'm2', uses: 1 } } }
+}
+
 const routes: FastifyPluginAsyncTypebox = async app => {
   const { tokens, cluster: { isStandalone, toJoinToken } } = app
 
   app.post('/v1beta1/tokens', {
     config: { roles: ['admin'], rateLimit: SIGNING_LIMIT },
-    schema: {
-      summary: 'Create a token',
-      body: CreateTokenRequestBody,
-      // A restriction in the query would be ignored.
-      querystring: Type.Object({}, { additionalProperties: false }),
-      response: { 201: CreateTokenResponse }
-    }
+    schema: CREATE_SCHEMA
   }, async (request, reply) => {
     const spec = parseTokenRequest(request.body)
     if ('field' in spec) throw new Problem('BadRequest', `${spec.field}: ${spec.message}`)
@@ -41,7 +46,12 @@ const routes: FastifyPluginAsyncTypebox = async app => {
 
   app.get('/v1beta1/tokens', {
     config: { roles: ['admin'] },
-    schema: { summary: 'List tokens, without their secrets', response: { 200: TokenList } }
+    schema: {
+      operationId: 'listTokens',
+      tags: ['Tokens'],
+      summary: 'List tokens, without their secrets',
+      response: { 200: TokenList }
+    }
   }, async (): Promise<TokenList> => {
     const listed = await tokens.list()
     if (!listed.ok) throw storeUnavailable(listed.message)
@@ -51,6 +61,8 @@ const routes: FastifyPluginAsyncTypebox = async app => {
   app.delete('/v1beta1/tokens/:id', {
     config: { roles: ['admin'] },
     schema: {
+      operationId: 'revokeToken',
+      tags: ['Tokens'],
       summary: 'Revoke a token and evict its unstarted members',
       params: TokenParams,
       response: { 204: NoContent }

@@ -8,7 +8,6 @@ import type { Policy } from '../admission/rules/policy.ts'
 import { QUORUM_STATES } from '../admission/rules/quorum.ts'
 import { HEALTH_STATES } from '../admission/rules/types.ts'
 import { TERMS } from '../etcd/client-terms.ts'
-import { REASONS } from '../lib/reasons.ts'
 import type { ReasonCode } from '../lib/reasons.ts'
 import { FINDING_CODES } from './finding-codes.ts'
 
@@ -27,23 +26,34 @@ export const HEX_ID_PATTERN = '^[0-9a-fA-F]{1,16}$'
 const Text = Type.String()
 const Unsigned = Type.Integer({ minimum: 0 })
 const Seconds = Type.Number({ description: 'A duration in seconds' })
-export const Timestamp = Type.String({ description: 'An RFC 3339 timestamp' })
+export const Timestamp = Type.String({ description: 'An RFC 3339 timestamp', examples: ['2027-01-01T12:00:00Z'] })
 const HexId = Type.String({ description: 'An etcd member or cluster ID, in hex', examples: ['8e9e05c52164694d'] })
 const Base64Pem = Type.String({ description: 'A base64-encoded PEM file' })
 const MemberRole = stringEnum(['learner', 'voter'])
-const Reason = stringEnum(Object.keys(REASONS) as ReasonCode[])
+/** Not an enum, because a generated client would then reject the reasons of a later release. */
+const Reason = Type.Unsafe<ReasonCode>(Type.String({ description: 'A stable code', examples: ['JoinInProgress'] }))
 const TextByName = (description: string) =>
   Type.Unsafe<Readonly<Record<string, string>>>(Type.Object({}, { additionalProperties: Text, description }))
 const Stale = Type.Boolean({ description: 'True if etcd did not confirm its quorum, so the data may be outdated' })
 
 export const NoContent = { description: 'Success', type: 'null' }
-export const PlainText = { description: 'Plain text', content: { 'text/plain': { schema: Text } } }
+
+/** Returns the schema of a plain text response. */
+export function plainText (description: string, example: string) {
+  return { description, content: { 'text/plain': { schema: Text, example } } }
+}
 
 // Joining
 
 export const JoinRequestBody = Type.Object({
-  node: Type.String({ description: 'The etcd member name', examples: ['m2'] }),
-  peerAddress: Type.String({ description: 'The peer URL', examples: ['https://10.0.0.2:2380'] }),
+  node: Type.String({
+    description: 'The etcd member name: up to 255 characters, without `=`, `,` or control characters',
+    examples: ['m2']
+  }),
+  peerAddress: Type.String({
+    description: "The peer URL, with the scheme of the cluster's peer URLs, a port and no path",
+    examples: ['https://10.0.0.2:2380']
+  }),
   dataLost: optional(Type.String({
     pattern: HEX_ID_PATTERN,
     description: "The joiner's previous member ID, if it has lost that member's data"
@@ -61,7 +71,7 @@ export const JoinRequestBody = Type.Object({
   })),
   waiting: optional(Type.Boolean({
     description: 'True if the joiner will retry until it is admitted. `lockkeeper status` then reports the joiner ' +
-      'while it is unreachable, even if its requests are dry runs'
+      'while it is unreachable or refused, even if its requests are dry runs'
   }))
 })
 export type JoinRequestBody = Static<typeof JoinRequestBody>
@@ -82,10 +92,14 @@ export const JoinResponse = Type.Object({
     cert: nullable(Base64Pem),
     saKey: Type.Null(),
     saPub: Type.Null()
-  }, { description: 'The etcd CA' }),
+  }, {
+    description: 'The etcd CA. `key` is null unless the token grants the CA keys. `cert` is null too if the server ' +
+      'has no etcd CA. `saKey` and `saPub` exist only for k0s'
+  }),
   clusterCa: optional(EncodedClusterCa),
   initialCluster: readonlyArray(Text, {
-    description: "The entries of etcd's `--initial-cluster`. Use them with `--initial-cluster-state=existing`",
+    description: "Joined with commas, the value of etcd's `--initial-cluster`. " +
+      'Use it with `--initial-cluster-state=existing`',
     examples: [['m1=https://10.0.0.1:2380', 'm2=https://10.0.0.2:2380']]
   }),
   memberId: HexId,
@@ -114,7 +128,7 @@ export const EncodedJoinStatus = Type.Object({
     memberId: optional(HexId)
   }, { description: 'The join in progress' })),
   queue: QueuePosition,
-  missingVoters: optional(readonlyArray(HexId))
+  missingVoters: optional(readonlyArray(HexId, { description: 'The voters that are not ready' }))
 })
 export type EncodedJoinStatus = Static<typeof EncodedJoinStatus>
 
@@ -129,7 +143,9 @@ const ClientTerms = Type.Object({
 }, { description: 'How an attached cluster serves its clients. A term that is in doubt has the more closed value' })
 
 export const DryRunResponse = Type.Object({
-  verdict: stringEnum(['admit', 'resume', 'replace', 'wait']),
+  verdict: stringEnum(['admit', 'resume', 'replace', 'wait'], {
+    description: 'A join would now add a member, return the existing one, replace a dead voter, or get a 503'
+  }),
   reason: optional(Reason),
   detail: optional(Text),
   retryAfter: optional(Seconds),
@@ -161,21 +177,13 @@ export const ProblemDetails = Type.Object({
   type: Text,
   title: Text,
   status: Unsigned,
-  detail: Text,
+  detail: Type.String({ description: 'The cause, for people. Its wording may change' }),
   reason: Reason,
   retryAfter: optional(Type.Integer({ description: 'The value of the Retry-After header, in seconds' })),
   ...EncodedJoinStatus.properties,
   queue: optional(QueuePosition)
 }, { description: 'An error response (RFC 9457)' })
 export type ProblemDetails = Static<typeof ProblemDetails>
-
-export const ErrorResponse = {
-  description: 'The request was refused, or must be retried later',
-  headers: {
-    'Retry-After': Type.Integer({ description: 'With 429 and 503, the number of seconds until a retry may succeed' })
-  },
-  content: { 'application/problem+json': { schema: ProblemDetails } }
-}
 
 // Certificates
 
@@ -188,7 +196,7 @@ export type CertificateRequestBody = Static<typeof CertificateRequestBody>
 export const CertificateResponse = Type.Object({
   certificate: Type.String({ description: 'The signed certificate, PEM-encoded' }),
   ca: Type.String({ description: 'The etcd CA certificate, PEM-encoded' })
-})
+}, { description: 'The issued certificate' })
 export type CertificateResponse = Static<typeof CertificateResponse>
 
 // Members
@@ -223,7 +231,7 @@ export const MemberSummary = Type.Object({
   dbSize: nullable(Type.Integer({ description: 'The database size in bytes' })),
   raftLag: nullable(Type.Integer({ description: 'The number of log entries by which the member trails the leader' })),
   certificateExpiresAt: nullable(Type.String({ description: 'When the peer certificate expires, in RFC 3339 format' }))
-})
+}, { description: 'A member and its health' })
 export type MemberSummary = Static<typeof MemberSummary>
 
 export const MembershipStatus = Type.Object({
@@ -237,7 +245,7 @@ export const MembershipStatus = Type.Object({
       '`unknown`: etcd timed out, and nothing shows that its quorum is lost'
   }),
   stale: Stale
-})
+}, { description: 'The members and the state of the quorum' })
 export type MembershipStatus = Static<typeof MembershipStatus>
 
 // Admission
@@ -247,7 +255,7 @@ export const PauseRequestBody = nullable(Type.Object({
   reason: optional(Type.String({ maxLength: 500, description: 'The reason for the pause, shown to joiners' }))
 }))
 
-export const PauseStatus = Type.Object({ user: Text, reason: Text, since: Timestamp })
+export const PauseStatus = Type.Object({ user: Text, reason: Text, since: Timestamp }, { description: 'The pause' })
 export type PauseStatus = Static<typeof PauseStatus>
 
 const ReplacementStatus = Type.Object({
@@ -343,7 +351,7 @@ export const AdmissionStatus = Type.Object({
   }),
   replicas: readonlyArray(Type.Object({ id: Text, address: Text, version: Text, caFingerprint: Text })),
   stale: Stale
-})
+}, { description: 'The join in progress, the queue, and anything that blocks them' })
 export type AdmissionStatus = Static<typeof AdmissionStatus>
 
 export const JoinHistoryEntry = Type.Object({
@@ -370,7 +378,7 @@ export type JoinHistoryEntry = Static<typeof JoinHistoryEntry>
 
 export const JoinHistory = Type.Object({
   joins: readonlyArray(JoinHistoryEntry, { description: 'The join records, newest first' })
-})
+}, { description: 'The past joins' })
 export type JoinHistory = Static<typeof JoinHistory>
 
 // Tokens
@@ -408,14 +416,14 @@ const TokenSummary = Type.Object({
   description: optional(Text)
 })
 
-export const TokenList = Type.Object({ tokens: readonlyArray(TokenSummary) })
+export const TokenList = Type.Object({ tokens: readonlyArray(TokenSummary) }, { description: 'The tokens' })
 export type TokenList = Static<typeof TokenList>
 
 export const CreateTokenResponse = Type.Object({
   ...TokenSummary.properties,
   token: Type.String({ description: 'The bearer token. It cannot be retrieved again' }),
   joinToken: optional(Type.String({ description: 'The token encoded for `lockkeeper join` and `k0s controller`' }))
-})
+}, { description: 'The new token' })
 export type CreateTokenResponse = Static<typeof CreateTokenResponse>
 
 // Health

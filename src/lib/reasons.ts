@@ -27,7 +27,7 @@ export const REASONS = {
   BadRequest: {
     status: 400,
     title: 'Malformed request',
-    meaning: 'The body is not a JSON object with `node` and `peerAddress`, or a parameter has the wrong type.',
+    meaning: 'The body is not a JSON object, or a field or parameter is missing or invalid.',
     remediation: 'Correct the request as described in the error detail.'
   },
   BadPeerAddress: {
@@ -151,8 +151,8 @@ export const REASONS = {
   UnsupportedMediaType: {
     status: 415,
     title: 'The request body cannot be decoded',
-    meaning: 'Content-Encoding is not supported.',
-    remediation: 'Send the body uncompressed.'
+    meaning: 'The request has a body, and its Content-Type is not JSON.',
+    remediation: 'Send the header `Content-Type: application/json`.'
   },
   TooManyRequests: {
     status: 429,
@@ -332,3 +332,8 @@ export const REASONS = {
 export type ReasonCode = keyof typeof REASONS
 
 export const REASON_CODES = Object.keys(REASONS) as readonly ReasonCode[]
+
+/** Returns the reasons that are sent with an HTTP status. */
+export function listReasons (status: number): ReasonCode[] {
+  return REASON_CODES.filter(reason => REASONS[reason].status === status)
+}

@@ -1,9 +1,7 @@
 import { Readable } from 'node:stream'
 import swagger from '@fastify/swagger'
-import type { FastifySchema, RouteOptions } from 'fastify'
 import fp from 'fastify-plugin'
-import { ErrorResponse } from '../api/schemas.ts'
-import { VERSION } from '../lib/version.ts'
+import { describeOperation, DOCUMENT_BASE } from '../api/document.ts'
 import { PAGE_LIMIT } from './rate-limit.ts'
 
 /** Allows only the Swagger UI assets and its "Try it out" requests to this server. */
@@ -48,39 +46,11 @@ function * splitIntoChunks (content: Buffer): Generator<Buffer> {
   for (let start = 0; start < content.length; start += CHUNK_BYTES) yield content.subarray(start, start + CHUNK_BYTES)
 }
 
-/** Adds a route's roles to its documentation, with the errors that a route with roles can return. */
-function describeRoles (schema: FastifySchema, { config }: RouteOptions): FastifySchema {
-  const roles = config?.roles
-  if (roles === undefined || roles === 'public') return schema
-  return {
-    ...schema,
-    description: `Requires a token with the role ${roles.join(' or ')}.`,
-    security: [{ token: [] }],
-    response: { ...schema.response as object, '4xx': ErrorResponse, '5xx': ErrorResponse }
-  }
-}
-
 /** Serves /openapi.json and /docs. Only routes registered after this plugin are documented. */
 export default fp(async app => {
   await app.register(swagger, {
-    transform: ({ schema, url, route }) => ({ schema: describeRoles(schema, route), url }),
-    openapi: {
-      openapi: '3.1.0',
-      info: {
-        title: 'Lockkeeper',
-        version: VERSION,
-        description: 'Admits controllers to an etcd cluster one at a time.'
-      },
-      components: {
-        securitySchemes: {
-          token: {
-            type: 'http',
-            scheme: 'bearer',
-            description: 'Create a token with `lockkeeper token create --format bearer`'
-          }
-        }
-      }
-    }
+    transform: ({ schema, url, route }) => ({ schema: describeOperation(schema, route.config?.roles), url }),
+    openapi: DOCUMENT_BASE
   })
   const options = { config: { roles: 'public', rateLimit: PAGE_LIMIT }, schema: { hide: true } } as const
   app.get('/openapi.json', options, async () => app.swagger())

@@ -8,6 +8,7 @@ import fp from 'fastify-plugin'
 import { describeOutage } from '../admission/responses.ts'
 import type { JoinStatus, ViewSource } from '../admission/responses.ts'
 import type { ClusterView } from '../admission/rules/types.ts'
+import { buildProblemDetails, formatProblemText } from '../api/problem.ts'
 import type { EncodedJoinStatus, ProblemDetails } from '../api/schemas.ts'
 import { hexId, memberId } from '../lib/etcd.ts'
 import { REASONS } from '../lib/reasons.ts'
@@ -17,10 +18,6 @@ import { SECURITY_HEADERS } from './security-headers.ts'
 
 const PROBLEM_JSON = 'application/problem+json'
 const PLAIN_TEXT = 'text/plain'
-/** client-go truncates longer error bodies. */
-const MAX_TEXT_LENGTH = 2_000
-/** The body of a 401 from the k0s API. The k0s tests assert on it. */
-const GO_AWAY = 'go away'
 
 export interface ProblemFields {
   readonly retryAfterSeconds?: number
@@ -92,14 +89,9 @@ export function encodeJoinStatus ({ clusterId, pending, queue, missingVoters }: 
 
 function serializeProblem ({ reason, message, fields }: Problem): string {
   const { retryAfterSeconds, joinStatus, extensions } = fields
-  const { status, title } = REASONS[reason]
   return JSON.stringify({
     ...extensions,
-    type: `urn:lockkeeper:reason:${reason}`,
-    title,
-    status,
-    detail: message,
-    reason,
+    ...buildProblemDetails(reason, message),
     retryAfter: retryAfterSeconds,
     ...joinStatus === undefined ? {} : encodeJoinStatus(joinStatus)
   } satisfies ProblemDetails)
@@ -115,8 +107,7 @@ function sendProblem (request: FastifyRequest, reply: FastifyReply, problem: Pro
     void reply.type(PROBLEM_JSON).send(serializeProblem(problem))
     return
   }
-  const text = reason === 'Unauthorized' ? GO_AWAY : `${reason}: ${message}`
-  void reply.type(PLAIN_TEXT).send(text.replace(/\s+/g, ' ').slice(0, MAX_TEXT_LENGTH))
+  void reply.type(PLAIN_TEXT).send(formatProblemText(reason, message))
 }
 
 /**

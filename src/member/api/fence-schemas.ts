@@ -33,7 +33,7 @@ export const FenceReceipt = Type.Object({
   peerUrl: Type.String({ description: 'The peer URL of the member that was fenced' }),
   members: readonlyArray(Type.String({ description: "A peer URL in that member's list of its cluster" })),
   signature: Type.String({ description: "The base64 signature of both and of the order, by the cluster's etcd CA" })
-})
+}, { description: 'The proof that the member was fenced' })
 export type FenceReceipt = Static<typeof FenceReceipt>
 
 export const FenceReport = Type.Object({
@@ -42,5 +42,5 @@ export const FenceReport = Type.Object({
   notices: readonlyArray(FenceNotice),
   service: Type.Optional(ServiceRecord),
   nonce: Type.Optional(Type.String({ description: 'Valid for one order, for at least ten seconds' }))
-})
+}, { description: "The server's cluster, and the notices that it holds" })
 export type FenceReport = Static<typeof FenceReport>

@@ -4,7 +4,7 @@ import type { FastifyPluginAsync } from 'fastify'
 import { Gauge } from 'prom-client'
 import type { Registry } from 'prom-client'
 import { missingVoters } from '../../admission/rules/quorum.ts'
-import { ErrorResponse, NoContent } from '../../api/schemas.ts'
+import { NoContent } from '../../api/schemas.ts'
 import { systemClock } from '../../lib/clock.ts'
 import { unmapIPv4 } from '../../lib/net.ts'
 import { REASONS } from '../../lib/reasons.ts'
@@ -21,6 +21,9 @@ import { isRestoreRunning } from './restore-record.ts'
 
 /** Far shorter than the 2 s at which a server refreshes what it reports. */
 const CACHED_REPORT_TTL_MS = 100
+const FENCE_REASONS = [
+  'BadRequest', 'PayloadTooLarge', 'UnsupportedMediaType', 'TooManyRequests', ...Object.values(NOTICE_REASONS)
+] as const
 
 /** Returns the plugin that runs a {@link Fencer}, and serves its routes and its metric. */
 export function createFencingPlugin (
@@ -64,16 +67,25 @@ export interface FenceRoutesOptions {
 export const fenceRoutes: FastifyPluginAsyncTypebox<FenceRoutesOptions> = async (app, { fencer }) => {
   app.get(FENCES_PATH, {
     config: { roles: 'public', rateLimit: PEER_LIMIT, isPolled: true },
-    schema: { summary: 'List the notices against superseded clusters', response: { 200: FenceReport } },
+    schema: {
+      operationId: 'listFenceNotices',
+      tags: ['Fencing'],
+      summary: 'List the notices against superseded clusters',
+      response: { 200: FenceReport },
+      reasons: ['TooManyRequests']
+    },
     errorHandler: createReportErrorHandler(fencer)
   }, async () => fencer.report())
 
   app.post(FENCES_PATH, {
     config: { roles: 'public', rateLimit: PEER_LIMIT },
     schema: {
+      operationId: 'sendFenceNotice',
+      tags: ['Fencing'],
       summary: 'Stop this server\'s member, if a signed notice applies and the successor is serving',
       body: FenceNotice,
-      response: { '204': NoContent, '4xx': ErrorResponse }
+      response: { 204: NoContent },
+      reasons: FENCE_REASONS
     }
   }, async (request, reply) => {
     throwUnlessFenced(await fencer.receiveNotice(request.body, unmapIPv4(request.ip)))
@@ -83,9 +95,12 @@ export const fenceRoutes: FastifyPluginAsyncTypebox<FenceRoutesOptions> = async 
   app.post(ORDERS_PATH, {
     config: { roles: 'public', rateLimit: PEER_LIMIT },
     schema: {
+      operationId: 'sendFenceOrder',
+      tags: ['Fencing'],
       summary: 'Stop this server\'s member even if it is serving, given a signed order with a current nonce',
       body: FenceOrder,
-      response: { '200': FenceReceipt, '204': NoContent, '4xx': ErrorResponse }
+      response: { 200: FenceReceipt, 204: NoContent },
+      reasons: FENCE_REASONS
     }
   }, async (request, reply) => {
     const { outcome, receipt } = await fencer.receiveOrder(request.body)

@@ -1,27 +1,45 @@
 import { once } from 'node:events'
+import { readFileSync } from 'node:fs'
 import type { ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { connect } from 'node:tls'
 import { Ajv2020 } from 'ajv/dist/2020.js'
 import t from 'tap'
+import type { ProblemDetails } from '../../../src/api/schemas.ts'
+import { fenceRoutes } from '../../../src/member/fencing/plugin.ts'
+import type { FenceRoutesOptions } from '../../../src/member/fencing/plugin.ts'
 import { SWAGGER_SCRIPT } from '../../../src/plugins/assets.ts'
 import type { TokenRole } from '../../../src/tokens/store.ts'
 import { createTestApp } from '../../support/app.ts'
-import { WITH_CLUSTER_CA } from '../../support/requests.ts'
+import type { Teardown } from '../../support/etcd.ts'
+import { buildJoinRequest, MEMBERS_PATH, UNKNOWN_TOKEN, WITH_CLUSTER_CA } from '../../support/requests.ts'
+import { fakePeerUrl } from '../../support/views.ts'
 
 interface Schema {
-  readonly [key: string]: unknown
-  readonly properties?: Readonly<Record<string, { readonly examples?: readonly unknown[] }>>
+  readonly properties?: object
+  readonly anyOf?: readonly Schema[]
 }
-type Content = Readonly<Record<string, { readonly schema: Schema }>>
+interface Media {
+  readonly schema: Schema
+  readonly examples?: Readonly<Record<string, { readonly value: object }>>
+}
+type Content = Readonly<Record<string, Media>>
+interface Response {
+  readonly description: string
+  readonly content?: Content
+  readonly headers?: object
+}
 interface Operation {
+  readonly operationId?: string
+  readonly tags?: readonly string[]
   readonly description?: string
   readonly requestBody?: { readonly content: Content }
   readonly parameters?: ReadonlyArray<{ readonly in: string, readonly name: string }>
-  readonly responses: Readonly<Record<string, { readonly content?: Content, readonly headers?: object }>>
+  readonly responses: Readonly<Record<string, Response>>
 }
 interface Document {
   readonly openapi: string
+  readonly components: object
   readonly paths: Readonly<Record<string, Readonly<Record<string, Operation>>>>
 }
 
@@ -30,34 +48,47 @@ function toStrictSchema (schema: unknown): unknown {
   if (Array.isArray(schema)) return schema.map(toStrictSchema)
   if (typeof schema !== 'object' || schema === null) return schema
   const inner = Object.fromEntries(Object.entries(schema).map(([key, value]) => [key, toStrictSchema(value)]))
-  return 'properties' in schema ? { ...inner, additionalProperties: false } : inner
+  return 'properties' in schema ? { additionalProperties: false, ...inner } : inner
 }
 
-/** Builds a request body from the first example of each property that has one. */
-function buildExample ({ properties = {} }: Schema): Record<string, unknown> {
-  const body: Record<string, unknown> = {}
-  for (const [name, { examples }] of Object.entries(properties)) if (examples !== undefined) body[name] = examples[0]
-  return body
+const ajv = new Ajv2020({ strict: false })
+
+/** Returns how a body differs from a schema of the document, or undefined if it conforms. */
+function findViolation ({ components }: Document, schema: Schema, body: unknown): string | undefined {
+  return ajv.validate(toStrictSchema({ ...schema, components }) as object, body) ? undefined : ajv.errorsText()
+}
+
+function listExamples (media: Media | undefined): object[] {
+  return Object.values(media?.examples ?? {}).map(({ value }) => value)
+}
+
+/** Returns the document of a standalone server, which has every route. */
+async function readDocument (t: Teardown) {
+  const { app } = await createTestApp(t, {}, {
+    plugins: [async instance => { await instance.register(fenceRoutes, { fencer: {} } as FenceRoutesOptions) }]
+  })
+  const document = (await app.inject({ url: '/openapi.json' })).json<Document>()
+  const operations = Object.values(document.paths).flatMap(methods => Object.values(methods))
+  return { document, operations, join: document.paths[MEMBERS_PATH]!['post']! }
 }
 
 t.test('responses to the example requests conform to the OpenAPI document', async t => {
   const { app, authorize } = await createTestApp(t, WITH_CLUSTER_CA)
   const document = (await app.inject({ url: '/openapi.json' })).json<Document>()
   t.equal(document.openapi, '3.1.0')
-  const ajv = new Ajv2020({ strict: false })
   const checked: string[] = []
   const checkOperation = async (path: string, method: string): Promise<void> => {
     const operation = document.paths[path]?.[method]
     if (operation === undefined) { t.fail(`${method} ${path} is not described`); return }
     const role = /role (\w+)/.exec(operation.description ?? '')?.[1] as TokenRole | undefined
-    const body = Object.values(operation.requestBody?.content ?? {})[0]?.schema
+    const body = Object.values(operation.requestBody?.content ?? {})[0]
     const list = await app.inject({ url: '/v1beta1/etcd/members', headers: await authorize({ role: 'viewer' }) })
     const { members: [first] } = list.json<{ members: Array<{ id: string }> }>()
     const response = await app.inject({
       method: method.toUpperCase() as 'GET',
       url: path.replace('{id}', first?.id ?? ''),
       headers: role === undefined ? {} : await authorize({ role }),
-      ...body === undefined ? {} : { payload: buildExample(body) }
+      ...body === undefined ? {} : { payload: listExamples(body)[0] ?? {} }
     })
     const { responses } = operation
     const described = responses[response.statusCode] ?? responses[`${String(response.statusCode).slice(0, 1)}XX`]
@@ -66,7 +97,7 @@ t.test('responses to the example requests conform to the OpenAPI document', asyn
     const isDescribed = described !== undefined && (response.body === '' || schema !== undefined)
     t.ok(isDescribed, `${method} ${path}: ${response.statusCode} is described`)
     if (schema !== undefined && !contentType.startsWith('text/')) {
-      t.ok(ajv.validate(toStrictSchema(schema) as object, response.json()), `${method} ${path}: ${ajv.errorsText()}`)
+      t.equal(findViolation(document, schema, response.json()), undefined, `${method} ${path}`)
     }
     checked.push(`${method} ${path}`)
   }
@@ -83,11 +114,78 @@ t.test('responses to the example requests conform to the OpenAPI document', asyn
   t.match((await app.inject({ url: '/docs/' })).headers['content-type'], /text\/html/)
 })
 
-t.test('declares the headers Prefer and Retry-After', async t => {
-  const { app } = await createTestApp(t)
-  const join = (await app.inject({ url: '/openapi.json' })).json<Document>().paths['/v1beta1/etcd/members']?.['post']
-  t.ok(join?.parameters?.some(parameter => parameter.in === 'header' && parameter.name === 'prefer'))
-  t.match(join?.responses['5XX']?.headers, { 'Retry-After': { schema: { type: 'integer' } } })
+t.test('every operation has a unique ID and a tag, and describes its responses', async t => {
+  const { operations } = await readDocument(t)
+  t.equal(new Set(operations.flatMap(({ operationId }) => operationId ?? [])).size, operations.length)
+  for (const { operationId = '', tags, responses } of operations) {
+    t.equal(tags?.length, 1, operationId)
+    t.same(Object.values(responses).filter(({ description }) => description.startsWith('Default')), [], operationId)
+  }
+})
+
+t.test('every example conforms to its schema', async t => {
+  const { document, operations } = await readDocument(t)
+  for (const { operationId = '', requestBody, responses } of operations) {
+    const medias = [requestBody, ...Object.values(responses)].flatMap(body => Object.values(body?.content ?? {}))
+    const violations = medias.flatMap(media => {
+      return listExamples(media).flatMap(example => findViolation(document, media.schema, example) ?? [])
+    })
+    t.same(violations, [], operationId)
+  }
+})
+
+t.test('the join declares Prefer, and each status with an example and any Retry-After', async t => {
+  const { join } = await readDocument(t)
+  t.ok(join.parameters?.some(parameter => parameter.in === 'header' && parameter.name === 'prefer'))
+  t.same(Object.keys(join.responses), ['200', '400', '401', '403', '409', '413', '429', '500', '503'])
+  for (const [status, { content = {}, headers = {} }] of Object.entries(join.responses)) {
+    const [example] = listExamples(Object.values(content)[0])
+    t.match(example, status === '200' ? { role: 'learner' } : { status: Number(status) })
+    t.equal('Retry-After' in headers, status === '429' || status === '503', status)
+  }
+})
+
+t.test('the errors of a join are as the document describes them', async t => {
+  const { document, join } = await readDocument(t)
+  const { app, authorize } = await createTestApp(t)
+  const token = await authorize()
+  await app.inject(buildJoinRequest('a', token))
+  for (const request of [
+    buildJoinRequest('', token),
+    buildJoinRequest('b', token, { peerAddress: 'b' }),
+    buildJoinRequest('b', UNKNOWN_TOKEN),
+    buildJoinRequest('b', await authorize({ role: 'viewer' })),
+    buildJoinRequest('b', await authorize({ node: 'c' })),
+    buildJoinRequest('b', token, { peerAddress: fakePeerUrl('m1') }),
+    buildJoinRequest('m1', token, { peerAddress: fakePeerUrl('b') }),
+    buildJoinRequest('b'.repeat(20_000), token),
+    buildJoinRequest('b', token)
+  ]) {
+    const response = await app.inject(request)
+    const problem = response.json<ProblemDetails>()
+    const { description, content, headers = {} } = join.responses[response.statusCode]!
+    t.match(description, `\`${problem.reason}\``)
+    t.equal(findViolation(document, content!['application/problem+json']!.schema, problem), undefined)
+    t.equal('retry-after' in response.headers, 'Retry-After' in headers)
+  }
+})
+
+t.test('the guide names every field and refusal of the join, and its examples conform', async t => {
+  const { document, join } = await readDocument(t)
+  const guide = readFileSync(new URL('../../../docs/join-api.md', import.meta.url), 'utf8')
+  const request = join.requestBody!.content['application/json']!.schema
+  const success = join.responses[200]!.content!['application/json']!.schema
+  const problem = join.responses[503]!.content!['application/problem+json']!.schema
+  const fields = [request, ...success.anyOf!].flatMap(({ properties }) => Object.keys(properties!))
+  const refusals = Object.values(join.responses).filter(({ headers }) => headers === undefined)
+    .flatMap(({ description }) => description.match(/(?<=^- `)\w+/gm) ?? [])
+  t.same([...fields, ...refusals].filter(name => !guide.includes(`\`${name}\``)), [])
+
+  const schemas = { [`POST ${MEMBERS_PATH}`]: request, 'HTTP/1.1 200': success, 'HTTP/1.1 503': problem }
+  for (const [firstLine, schema] of Object.entries(schemas)) {
+    const message = guide.split('```').find(block => block.startsWith(`http\n${firstLine}`))!
+    t.equal(findViolation(document, schema, JSON.parse(message.split('\n\n')[1]!)), undefined, firstLine)
+  }
 })
 
 t.test('writes Swagger UI in small chunks, on a connection that times out', async t => {

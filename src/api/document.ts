@@ -1,0 +1,124 @@
+/** Completes the routes' schemas into the OpenAPI document. Nothing here affects how a request is handled. */
+import type { FastifyDynamicSwaggerOptions } from '@fastify/swagger'
+import type { FastifySchema } from 'fastify'
+import { listReasons, REASONS } from '../lib/reasons.ts'
+import type { ReasonCode } from '../lib/reasons.ts'
+import { VERSION } from '../lib/version.ts'
+import { PROBLEM_EXAMPLES } from './examples.ts'
+import type { OperationExamples } from './examples.ts'
+import { formatProblemText } from './problem.ts'
+import { ProblemDetails } from './schemas.ts'
+
+declare module 'fastify' {
+  interface FastifySchema {
+    /** The reasons of the route's errors, apart from those that any route with a token can return. */
+    readonly reasons?: readonly ReasonCode[]
+    readonly examples?: OperationExamples
+  }
+}
+
+const TOKEN_REASONS: readonly ReasonCode[] = ['Unauthorized', 'WrongRole', 'TooManyRequests', 'TokenStoreUnavailable']
+const RETRY_AFTER = {
+  'Retry-After': { type: 'integer', description: 'With 429 and 503, the seconds to wait before repeating the request' }
+}
+
+/** Everything but the operations. */
+export const DOCUMENT_BASE: NonNullable<FastifyDynamicSwaggerOptions['openapi']> = {
+  openapi: '3.1.0',
+  info: {
+    title: 'Lockkeeper',
+    version: VERSION,
+    description: 'Admits controllers to an etcd cluster one at a time. The guide is `docs/join-api.md`.\n\n' +
+      'Errors are `application/problem+json`. A client whose Accept header excludes that type, as ' +
+      '`Accept: application/json` does, gets one line of text instead. Later releases may add fields and reasons.'
+  },
+  tags: [
+    { name: 'Joining', description: 'What a controller calls to become a member' },
+    { name: 'Members', description: 'The members of the cluster' },
+    { name: 'Admission', description: 'The queue of joiners' },
+    { name: 'Tokens', description: 'The credentials for this API' },
+    { name: 'Monitoring', description: 'Probes for load balancers, and metrics' }
+  ],
+  components: {
+    schemas: { ProblemDetails: ProblemDetails as object },
+    securitySchemes: {
+      token: {
+        type: 'http',
+        scheme: 'bearer',
+        description: 'Create a token with `lockkeeper token create --format bearer`. ' +
+          'For the role member, the token is `<memberId>.<memberSecret>`'
+      }
+    }
+  }
+}
+
+/** Returns a route's schema with its examples, its error responses and the roles that may call it. */
+export function describeOperation (
+  routeSchema: FastifySchema, roles: readonly string[] | 'public' = 'public'
+): FastifySchema {
+  const schema = addExamples(routeSchema)
+  const { description = '', reasons } = schema
+  const successes = schema.response as object
+  if (roles === 'public') return { ...schema, response: { ...successes, ...describeErrors(reasons ?? []) } }
+  const errors = reasons === undefined
+    ? describeAnyError()
+    : describeErrors([...reasons, ...TOKEN_REASONS, 'InternalError'])
+  return {
+    ...schema,
+    description: `${description}\n\nRequires a token with the role ${roles.join(' or ')}.`.trim(),
+    security: [{ token: [] }],
+    response: { ...successes, ...errors }
+  }
+}
+
+function addExamples (schema: FastifySchema): FastifySchema {
+  const { examples } = schema
+  if (examples === undefined) return schema
+  const response = { ...schema.response as Record<number, unknown> }
+  if (examples.response !== undefined) response[200] = withExamples(response[200], examples.response)
+  return { ...schema, body: withExamples(schema.body, examples.request), response }
+}
+
+/** @fastify/swagger moves `x-examples` from a body's schema to its media type. */
+function withExamples (schema: unknown, bodies: Readonly<Record<string, unknown>>): object {
+  const examples = Object.fromEntries(Object.entries(bodies).map(([title, value]) => [title, { value }]))
+  return { ...schema as object, 'x-examples': examples }
+}
+
+/** Returns one response for each status, which lists its reasons. */
+function describeErrors (reasons: readonly ReasonCode[]): Record<number, object> {
+  const responses: Record<number, object> = {}
+  for (const status of new Set(reasons.map(reason => REASONS[reason].status))) {
+    const applicable = listReasons(status).filter(reason => reasons.includes(reason))
+    const isRetryable = status === 429 || status === 503
+    const summary = isRetryable ? 'Repeat the request once `Retry-After` has passed.' : 'The request has failed.'
+    const items = applicable.map(reason => `- \`${reason}\`: ${REASONS[reason].meaning}`)
+    responses[status] = {
+      description: [summary, '', ...items].join('\n'),
+      ...isRetryable && { headers: RETRY_AFTER },
+      content: describeProblem(applicable)
+    }
+  }
+  return responses
+}
+
+/** Returns the error responses of a route that does not list its reasons. */
+function describeAnyError (): Record<string, object> {
+  const headers = RETRY_AFTER
+  return {
+    '4xx': { description: 'The request was refused', headers, content: describeProblem(['Unauthorized']) },
+    '5xx': { description: 'The request cannot be served now', headers, content: describeProblem(['EtcdUnreachable']) }
+  }
+}
+
+function describeProblem (reasons: readonly ReasonCode[]): object {
+  const problems = PROBLEM_EXAMPLES.filter(({ reason }) => reasons.includes(reason))
+  const [first] = problems
+  return {
+    'application/problem+json': {
+      schema: { $ref: '#/components/schemas/ProblemDetails' },
+      examples: Object.fromEntries(problems.map(value => [value.reason, { value }]))
+    },
+    'text/plain': { schema: { type: 'string' }, example: first && formatProblemText(first.reason, first.detail) }
+  }
+}
