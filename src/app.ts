@@ -9,8 +9,12 @@ import memberRoutes from '../routes/members.ts'
 import metricsRoutes from '../routes/metrics.ts'
 import pageRoutes from '../routes/page.ts'
 import tokenRoutes from '../routes/tokens.ts'
+import { systemClock } from './lib/clock.ts'
+import type { Clock } from './lib/clock.ts'
 import { serverTlsOptions } from './pki/tls.ts'
 import auth from './plugins/auth.ts'
+import compactRequests, { CompactRequest, parseQuery } from './plugins/compact-requests.ts'
+import connectionLifetime from './plugins/connection-lifetime.ts'
 import draining from './plugins/draining.ts'
 import hold from './plugins/hold.ts'
 import type { HoldOptions } from './plugins/hold.ts'
@@ -33,7 +37,7 @@ const TIMEOUT_CHECK_INTERVAL_MS = 5_000
 /** Exceeds the idle timeout of load balancers. If the server closed a connection first, a request could be lost. */
 const KEEP_ALIVE_TIMEOUT_MS = 75_000
 /**
- * Closes a connection on which nothing is sent or received, such as one whose client does not read. It outlasts the
+ * Closes a connection on which nothing is sent or received, even if its client has a valid token. It outlasts the
  * longest hold. Node grants it twice if a write is in progress.
  */
 const INACTIVITY_TIMEOUT_MS = 80_000
@@ -42,7 +46,7 @@ const PLUGIN_TIMEOUT_MS = 120_000
 const BODY_LIMIT_BYTES = 16 * 1024
 
 /** Hooks run in this order. */
-const HOOKS = [draining, requestLog, securityHeaders, problems, auth, rateLimit, methods, roles]
+const HOOKS = [draining, compactRequests, requestLog, securityHeaders, problems, auth, rateLimit, methods, roles]
 const ROUTES = [
   joinRoutes, memberRoutes, caRoutes, certificateRoutes, admissionRoutes, healthRoutes, metricsRoutes, pageRoutes,
   tokenRoutes
@@ -52,14 +56,17 @@ export interface AppOptions extends HoldOptions, SourceAddressOptions {
   readonly logger: FastifyBaseLogger
   /** The backend's plugins, which are registered last. */
   readonly plugins: readonly FastifyPluginAsync[]
+  /** Measures the lifetime of connections. */
+  readonly clock?: Clock
 }
 
 /** Builds the Fastify app. The caller is responsible for listening, signal handling and closing. */
 export async function buildApp (services: Services, options: AppOptions): Promise<FastifyInstance> {
-  const { logger, holdMs, trustProxy, plugins } = options
+  const { logger, holdMs, trustProxy, plugins, clock = systemClock } = options
   const app = fastify({
     https: {
       ...serverTlsOptions(services.pki.tls),
+      IncomingMessage: CompactRequest,
       headersTimeout: HEADERS_TIMEOUT_MS,
       connectionsCheckingInterval: TIMEOUT_CHECK_INTERVAL_MS
     },
@@ -75,12 +82,13 @@ export async function buildApp (services: Services, options: AppOptions): Promis
     connectionTimeout: INACTIVITY_TIMEOUT_MS,
     // Requests that arrive during shutdown get a reason and Retry-After instead of Fastify's bare 503.
     return503OnClosing: false,
-    routerOptions: { ignoreDuplicateSlashes: true },
+    routerOptions: { ignoreDuplicateSlashes: true, querystringParser: parseQuery },
     ajv: { customOptions: { coerceTypes: false, removeAdditional: false } },
     frameworkErrors: (error, request, reply) => { sendBadUrl(request, reply, error.message) }
   })
   await app.register(servicesPlugin, services)
   for (const plugin of HOOKS) await app.register(plugin)
+  await app.register(connectionLifetime, { clock })
   await app.register(hold, { holdMs })
   await app.register(sourceAddress, { trustProxy })
   await app.register(openapi)

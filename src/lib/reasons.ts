@@ -145,7 +145,7 @@ export const REASONS = {
   PayloadTooLarge: {
     status: 413,
     title: 'The request body is too large',
-    meaning: 'The body exceeds the size limit. A join request needs only a few hundred bytes.',
+    meaning: 'The request is too large, or has too many chunks. A join request needs only a few hundred bytes.',
     remediation: 'Send only the documented fields.'
   },
   UnsupportedMediaType: {

@@ -1,6 +1,7 @@
 import fp from 'fastify-plugin'
 import { limitConnections } from './connections.ts'
 import { rejectPipelining } from './pipelining.ts'
+import { enforceRequestBudget } from './request-budget.ts'
 
 /** The time allowed for flushing responses. The process must exit within two seconds. */
 const GRACE_MS = 500
@@ -15,6 +16,7 @@ const GRACE_MS = 500
  */
 export default fp(async app => {
   rejectPipelining(app.server)
+  enforceRequestBudget(app.server)
   const connections = limitConnections(app.server)
   let isClosing = false
   app.addHook('preClose', async () => {

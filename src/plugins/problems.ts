@@ -2,6 +2,7 @@
  * Error responses: RFC 9457 problem+json, or one line of text for clients whose Accept header excludes it. k0s clients
  * send exactly `Accept: application/json`, and display an error body only if it is text/plain.
  */
+import { STATUS_CODES } from 'node:http'
 import accepts from '@fastify/accepts'
 import type { FastifyError, FastifyReply, FastifyRequest } from 'fastify'
 import fp from 'fastify-plugin'
@@ -121,6 +122,20 @@ export function sendBadUrl (request: FastifyRequest, { raw }: FastifyReply, mess
     [REQUEST_ID_HEADER]: request.id
   })
   raw.end(serializeProblem(new Problem('BadRequest', message)))
+}
+
+/** Formats the last response on a connection, to be written to its socket when there may be no parsed request. */
+export function formatRawResponse (problem: Problem): string {
+  const { status } = REASONS[problem.reason]
+  const body = serializeProblem(problem)
+  const headers = {
+    ...SECURITY_HEADERS,
+    'content-type': PROBLEM_JSON,
+    'content-length': Buffer.byteLength(body),
+    'connection': 'close'
+  }
+  const headerLines = Object.entries(headers).map(([name, value]) => `${name}: ${value}`)
+  return [`HTTP/1.1 ${status} ${STATUS_CODES[status]}`, ...headerLines, '', body].join('\r\n')
 }
 
 /** Converts thrown errors and requests for unknown routes into error responses. */
