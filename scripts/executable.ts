@@ -33,7 +33,9 @@ const SEA_CONFIG = {
   // V8's code cache is not reproducible, and is specific to the architecture.
   useCodeCache: false,
   // Ignore NODE_OPTIONS, which is meant for other programs on the host.
-  execArgvExtension: 'none'
+  execArgvExtension: 'none',
+  // Node 20's default. Under load, Node 24 would grow its young generation far beyond it.
+  execArgv: ['--max-semi-space-size=16']
 }
 
 /** Downloads and verifies Node, and returns the directory with its binary and license. */
