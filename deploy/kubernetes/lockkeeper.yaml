@@ -22,6 +22,10 @@ spec:
         - --etcd-peer-cert=/etc/kubernetes/pki/etcd/peer.crt
         - --etcd-peer-key=/etc/kubernetes/pki/etcd/peer.key
         - --pki-dir=/etc/kubernetes/pki
+      # Anyone who can reach the port can load the server, so a flood must not take memory from etcd.
+      resources:
+        requests: { memory: 128Mi }
+        limits: { memory: 1Gi }
       livenessProbe:
         httpGet: { path: /livez, port: 9443, scheme: HTTPS }
       readinessProbe:
