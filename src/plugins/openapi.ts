@@ -53,8 +53,8 @@ export default fp(async app => {
     openapi: DOCUMENT_BASE
   })
   const options = { config: { roles: 'public', rateLimit: PAGE_LIMIT }, schema: { hide: true } } as const
-  app.get('/openapi.json', options, async () => app.swagger())
-  for (const [path, type, readContent] of DOCS_FILES) {
+  const document = ['/openapi.json', 'application/json', async () => JSON.stringify(app.swagger())] as const
+  for (const [path, type, readContent] of [document, ...DOCS_FILES]) {
     let loaded: Promise<Buffer> | undefined
     app.get(path, options, async (_request, reply) => {
       const content = await (loaded ??= readContent().then(text => Buffer.from(text)))
