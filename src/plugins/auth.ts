@@ -2,8 +2,9 @@
 import type { FastifyRequest } from 'fastify'
 import fp from 'fastify-plugin'
 import { isTokenExhausted } from '../admission/rules/ownership.ts'
-import { authenticateMember } from '../tokens/member-secret.ts'
+import { authenticateMember, isMemberToken } from '../tokens/member-secret.ts'
 import type { Authentication, TokenInfo } from '../tokens/store.ts'
+import { parseToken } from '../tokens/token.ts'
 import { Problem, requireView } from './problems.ts'
 
 /** As in k0s, the prefix is case-sensitive and has exactly one space. */
@@ -35,17 +36,25 @@ export function getBearerToken ({ headers: { authorization } }: FastifyRequest):
  * Returns the request's token.
  * @throws Problem (401) if it is missing or invalid, or (503) if the token store is unavailable
  */
-export function requireToken ({ caller }: FastifyRequest): TokenInfo {
+export function requireToken (request: FastifyRequest): TokenInfo {
+  const { caller } = request
   switch (caller?.kind) {
     case undefined:
       throw new Problem('Unauthorized', 'missing bearer token. Send the header `Authorization: Bearer <id>.<secret>`')
     case 'unavailable':
       throw new Problem('TokenStoreUnavailable', `cannot verify the token: ${caller.message}`)
     case 'unknown':
-      throw new Problem('Unauthorized', 'the token is invalid, expired or revoked')
+      throw new Problem('Unauthorized', explainUnknownToken(getBearerToken(request) ?? ''))
     case 'known':
       return caller.token
   }
+}
+
+/** Depends only on the token's format, so it reveals nothing about which tokens or members exist. */
+function explainUnknownToken (bearer: string): string {
+  if (parseToken(bearer) !== undefined) return 'the token is invalid, expired or revoked'
+  if (isMemberToken(bearer)) return 'no member has this ID and secret. It may have been evicted or removed'
+  return 'the token is not of the form <id>.<secret>. Create one with `lockkeeper token create --format bearer`'
 }
 
 /**

@@ -9,6 +9,7 @@ import type { Authentication } from './store.ts'
 import { randomText, secretMatches } from './token.ts'
 
 const SECRET_LENGTH = 32
+const MEMBER_TOKEN = /^([0-9a-f]{1,16})\.([a-z0-9]{32})$/
 
 /** Generates a random member secret. */
 export function generateMemberSecret (): string {
@@ -18,6 +19,11 @@ export function generateMemberSecret (): string {
 /** Builds a member's bearer token from its hexadecimal ID and its secret. */
 export function formatMemberToken (memberId: string, secret: string): string {
   return `${memberId}.${secret}`
+}
+
+/** Reports whether `bearer` has the format of a member's token. */
+export function isMemberToken (bearer: string): boolean {
+  return MEMBER_TOKEN.test(bearer)
 }
 
 export interface RosterSource {
@@ -32,7 +38,7 @@ export interface RosterSource {
  * @returns undefined if `bearer` is not in the member token format
  */
 export async function authenticateMember (bearer: string, source: RosterSource): Promise<Authentication | undefined> {
-  const [, hex = '', secret = ''] = /^([0-9a-f]{1,16})\.([a-z0-9]{32})$/.exec(bearer) ?? []
+  const [, hex = '', secret = ''] = MEMBER_TOKEN.exec(bearer) ?? []
   const id = memberIdFromHex(hex)
   if (id === undefined) return undefined
   const cached = await source.readCached()

@@ -30,3 +30,12 @@ t.test('a problem has no stack trace, but later errors do', async t => {
   t.notMatch(new Problem('QueueFull', 'full').stack, /\n\s+at /)
   t.match(new Error('unexpected').stack, /\n\s+at /)
 })
+
+t.test('a 401 tells an unknown token from a former member and from a join token', async t => {
+  const { app } = await createTestApp(t)
+  const cases = { 'abcdef.0123456789abcdef': /revoked/, [`1f.${'a'.repeat(32)}`]: /evicted/, 'H4sIAAAA': /--format/ }
+  for (const [bearer, detail] of Object.entries(cases)) {
+    const response = await app.inject({ url: MEMBERS_PATH, headers: { authorization: `Bearer ${bearer}` } })
+    t.match(response.json(), { status: 401, detail })
+  }
+})
