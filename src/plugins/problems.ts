@@ -104,7 +104,7 @@ function sendProblem (request: FastifyRequest, reply: FastifyReply, problem: Pro
   void reply.status(REASONS[reason].status).headers(headers)
   if (retryAfterSeconds !== undefined) void reply.header('retry-after', retryAfterSeconds)
   if (reason === 'Unauthorized') void reply.header('www-authenticate', 'Bearer')
-  if (request.accepts().type([PROBLEM_JSON, PLAIN_TEXT]) === PROBLEM_JSON) {
+  if (request.accepts().type([PROBLEM_JSON]) === PROBLEM_JSON) {
     void reply.type(PROBLEM_JSON).send(serializeProblem(problem))
     return
   }

@@ -39,3 +39,9 @@ t.test('a 401 tells an unknown token from a former member and from a join token'
     t.match(response.json(), { status: 401, detail })
   }
 })
+
+t.test('sends a reason code to every client that accepts it, even if it also names plain text', async t => {
+  const { app } = await createTestApp(t)
+  const response = await app.inject({ url: MEMBERS_PATH, headers: { accept: 'application/json, text/plain, */*' } })
+  t.match(response.json(), { reason: 'Unauthorized' })
+})
