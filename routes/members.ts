@@ -44,6 +44,8 @@ const routes: FastifyPluginAsyncTypebox = async app => {
       operationId: 'removeMember',
       tags: ['Members'],
       summary: 'Remove a member, provided that quorum is preserved',
+      description: 'A joiner that gives up can remove its own member until it is a voter. Once the member is gone, ' +
+        'a repeated request gets 404, or 401 if it uses the member secret.',
       params: MemberParams,
       querystring: RemovalQuery,
       headers: HoldHeaders,

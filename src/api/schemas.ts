@@ -105,7 +105,7 @@ export const JoinResponse = Type.Object({
   memberId: HexId,
   clusterId: HexId,
   role: MemberRole
-}, { description: 'The membership granted to the joiner' })
+}, { title: 'Membership', description: 'The membership granted to the joiner' })
 export type JoinResponse = Static<typeof JoinResponse>
 
 const EstimatedWait = Type.Integer({
@@ -168,7 +168,7 @@ export const DryRunResponse = Type.Object({
   certificateError: optional(Type.String({
     description: 'Present if a certificate signed by the etcd CA would not work. Gives the cause and the fix'
   }))
-}, { description: 'The result of a dry run' })
+}, { title: 'DryRunResult', description: 'The result of a dry run' })
 export type DryRunResponse = Static<typeof DryRunResponse>
 
 // Errors

@@ -49,8 +49,10 @@ async function createSite (t: Test, scheme: Site['scheme'], members: readonly Ho
   const setup: Setup = { clients: security, peers: security, hasAuth: false, reach: 'network' }
   await writePki(directory, members)
   await rename(join(directory, 'kubeadm'), join(directory, 'pki'))
-  await copyFile(join(directory, 'client.pem'), join(directory, 'pki', 'client.crt'))
-  await copyFile(join(directory, 'client-key.pem'), join(directory, 'pki', 'client.key'))
+  for (const [name, path] of Object.entries({ client: 'pki/client', etcd: 'pki/etcd/peer' })) {
+    await copyFile(join(directory, `${name}.pem`), join(directory, `${path}.crt`))
+    await copyFile(join(directory, `${name}-key.pem`), join(directory, `${path}.key`))
+  }
   await symlink(await findTestEtcd(), join(directory, 'etcd'))
   await writeProgram(join(directory, 'lockkeeper'), `exec ${commandLine([]).join(' ')} "$@"`)
   await writeFile(join(directory, 'controller.sh'), findBlock('#!/bin/sh'))
@@ -67,9 +69,9 @@ async function writeProgram (path: string, script: string): Promise<void> {
   await writeFile(path, `#!/bin/sh\n${script}\n`, { mode: 0o755 })
 }
 
-async function startServer (site: Site): Promise<Command> {
+async function startServer (site: Site, omittedOption = ''): Promise<Command> {
   const block = findBlock(`# Beside an etcd ${site.scheme === 'https' ? 'with' : 'without'} TLS`)
-  const server = startShell(site, site.serverHost, block)
+  const server = startShell(site, site.serverHost, block.replace(omittedOption, ''))
   await waitForOutput(server, toSiteAddress(site, findBlock('  API')))
   return server
 }
@@ -216,3 +218,14 @@ for (const scheme of ['http', 'https'] as const) {
     })
   })
 }
+
+t.test('a controller that could get no certificate stops before it is admitted', async t => {
+  const hosts = await createHosts(t, 4)
+  const site = await createSite(t, 'https', hosts.slice(0, 3))
+  await startServer(site, '--pki-dir pki')
+  await provision(site, hosts.slice(3))
+  const controller = startController(site, hosts[3]!)
+  await waitForOutput(controller, '--pki-dir')
+  t.equal(await controller.exited, 1)
+  t.equal((await readStatus(site)).members.length, 3)
+})
