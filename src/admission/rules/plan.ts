@@ -82,18 +82,16 @@ function checkStartTimeouts (
   view: ClusterView, learner: ObservedMember, elapsedMs: number, policy: Policy
 ): string | undefined {
   const unreachableForMs = learner.alive ? 0 : Math.min(elapsedMs, learner.unreachableForMs)
-  if (unreachableForMs >= policy.startTimeoutMs) {
-    return `${explainNoContact(learner)} (no response for ${formatSeconds(unreachableForMs)}). ` +
-      noContactRemediation(view, learner)
-  }
   // The learner may be receiving a snapshot, but an unrelated process could also be listening on that port.
   // Extend the timeout only by the time that the transfer could take.
   const dbSizeBytes = Math.max(...view.members.map(({ status }) => status?.dbSizeBytes ?? 0))
   const timeoutMs = dbSizeBytes === 0 ? Infinity : policy.startTimeoutMs + dbSizeBytes / MIN_TRANSFER_BYTES_PER_MS
-  if (elapsedMs >= Math.min(timeoutMs, policy.catchUpTimeoutMs)) {
-    return `the member responded at its peer URL but did not start within ${formatSeconds(elapsedMs)}`
-  }
-  return undefined
+  const isDownTooLong = unreachableForMs >= policy.startTimeoutMs
+  const isStartingTooLong = elapsedMs >= Math.min(timeoutMs, policy.catchUpTimeoutMs)
+  if (!isDownTooLong && !isStartingTooLong) return undefined
+  if (learner.alive) return `the member responded at its peer URL but did not start within ${formatSeconds(elapsedMs)}`
+  return `${explainNoContact(learner)} (no response for ${formatSeconds(unreachableForMs)}). ` +
+    noContactRemediation(view, learner)
 }
 
 function checkCatchUpTimeouts (learner: ObservedMember, elapsedMs: number, policy: Policy): string | undefined {

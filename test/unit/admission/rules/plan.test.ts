@@ -133,6 +133,11 @@ const cases: Record<string, readonly [view: ClusterView, elapsedMs: number, expe
     startTimeoutMs,
     { kind: 'evict', message: /or port 2380 is blocked.*k0s reset/ }
   ],
+  'does not claim that a silent learner responded, whichever timeout ends first': [
+    view([voter('m1', { status: lagging }), unstarted('n', { unreachableForMs: startTimeoutMs - 50 })]),
+    startTimeoutMs + 50,
+    { kind: 'evict', message: /no response/ }
+  ],
   'allows a grace period for a leftover etcd from another cluster': [
     view([...voters, unstarted('n', { peer: 'foreign', unreachableForMs: 40_000 })]),
     5_000,
