@@ -200,11 +200,11 @@ function findConnectionTarget (request: FastifyRequest): string | undefined {
 /** @throws Problem (400 or 403) if the name or the peer URL is invalid, or the token is for another node */
 function parseJoinRequest (request: FastifyRequest, token: TokenInfo): JoinRequest {
   const { node, peerAddress, dataLost, memberSecret, challenge, waiting = false } = request.body as JoinRequestBody
-  const sourceAddress = request.directAddress()
+  const remoteAddress = request.ip
   function reject (reason: RefusalReason, detail: string): never {
     const { gatekeeper } = request.server.admission
     const intendsToJoin = waiting || !isDryRunRequest(request)
-    if (intendsToJoin) gatekeeper.reportRefusal({ node, peerAddress, sourceAddress, token }, refuse(reason, detail))
+    if (intendsToJoin) gatekeeper.reportRefusal({ node, peerAddress, remoteAddress, token }, refuse(reason, detail))
     throw new Problem(reason, detail)
   }
 
@@ -224,7 +224,8 @@ function parseJoinRequest (request: FastifyRequest, token: TokenInfo): JoinReque
     secretHash: memberSecret === undefined ? undefined : hashSecret(memberSecret),
     challenge,
     isWaiting: waiting,
-    sourceAddress
+    remoteAddress,
+    sourceAddress: request.directAddress()
   }
 }
 

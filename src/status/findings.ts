@@ -13,6 +13,7 @@ import { admissionBlocker, checkExternalLearner } from '../admission/rules/verdi
 import type { FindingCode } from '../api/finding-codes.ts'
 import { formatDuration, formatExpiry, formatSeconds } from '../lib/duration.ts'
 import { hexId, isStarted } from '../lib/etcd.ts'
+import { unmapIPv4 } from '../lib/net.ts'
 import { REASONS } from '../lib/reasons.ts'
 import type { ReasonCode } from '../lib/reasons.ts'
 import { isRenewalOverdue } from '../pki/validity.ts'
@@ -359,9 +360,11 @@ function diagnoseBlockedJoiners (view: ClusterView): Finding[] {
 }
 
 function refusalFinding ({ isK0s }: ClusterView, joiner: BlockedJoiner): Finding {
-  const { node, peerAddress, sourceAddress, reason, detail } = joiner
-  const source = sourceAddress === undefined ? '' : ` The request came from ${sourceAddress}.`
-  const message = `${node} tried to join at ${peerAddress}, and was refused (${reason}): ${detail}.${source}`
+  const { node, peerAddress, remoteAddress, reason, detail } = joiner
+  const source = remoteAddress === undefined ? '' : ` The request came from ${unmapIPv4(remoteAddress)}.`
+  // The joiner chooses both, and neither has to be valid.
+  const identity = `the name ${JSON.stringify(node)} and the peer URL ${JSON.stringify(peerAddress)}`
+  const message = `A joiner with ${identity} was refused (${reason}): ${detail}.${source}`
   if (!IDENTITY_CONFLICTS.has(reason)) return warningFinding('JoinerRefused', message, REASONS[reason].remediation)
   return warningFinding('JoinerRefused', message, isK0s ? `${IDENTITY_HINT} ${K0S_IDENTITY_HINT}` : IDENTITY_HINT)
 }

@@ -173,7 +173,7 @@ const RECORDS: Readonly<Record<string, object>> = {
   'lock': { ...JOINER, memberId: '10', replica: 'r', since: DATE, message: 'w' },
   'pending-owner': JOINER,
   'queue/a': { ...JOINER, replica: 'r', since: DATE },
-  'blocked/a': { ...JOINER, sourceAddress: '10.0.0.1', reason: 'NameInUse', detail: 'w' },
+  'blocked/a': { ...JOINER, remoteAddress: '10.0.0.1', reason: 'NameInUse', detail: 'w' },
   'pause': { user: 'w', reason: 'w', since: DATE },
   'replicas/r': { id: 'r', address: 'https://r.example', version: '1', caFingerprint: 'f' },
   'joins/a': { ...JOINER, ...TIMES, memberId: '10', origin: 'request', replaces: '9' },

@@ -162,7 +162,7 @@ export interface BlockedJoiner {
   readonly node: string
   readonly peerAddress: string
   /** Tells apart the hosts that share a copied configuration. It may be a load balancer's. */
-  readonly sourceAddress?: string | undefined
+  readonly remoteAddress?: string | undefined
   readonly reason: ReasonCode
   readonly detail: string
 }
@@ -381,12 +381,14 @@ export interface JoinRequest {
   readonly sourceAddress?: string | undefined
   /** Set by the server once it has verified the proof. */
   readonly hostProof?: HostProof
+  /** The client's apparent IP address, for display. Unlike `sourceAddress`, it proves nothing. */
+  readonly remoteAddress?: string | undefined
   /** Whether the joiner retries until it is admitted. Only then is a blocked dry run reported in `status`. */
   readonly isWaiting?: boolean
 }
 
 /** What is known about a joiner even if its request is invalid. */
-export type JoinerDescription = Pick<JoinRequest, 'node' | 'peerAddress' | 'sourceAddress' | 'token'>
+export type JoinerDescription = Pick<JoinRequest, 'node' | 'peerAddress' | 'remoteAddress' | 'token'>
 
 /** Non-retryable reasons. */
 export type RefusalReason =

@@ -169,8 +169,12 @@ function checkTokenUses (
 function checkSameScheme (request: JoinRequest, { member }: ExistingMembership): Refusal | undefined {
   const usesTls = (url: string): boolean => normalizePeerUrl(url).startsWith('https:')
   if (usesTls(request.peerAddress) === usesTls(request.peerUrl)) return undefined
+  const isRunning = isStarted(member) && member.alive
+  const hint = isRunning
+    ? formatConflictHint(member, 'peer URL')
+    : `Use the same scheme. To change it, first run ${formatRemoveCommand(member)}`
   return refuse('BadPeerAddress', `${request.peerAddress} differs in scheme from ${request.peerUrl}, the peer URL of ` +
-    `member ${hexId(member.id)}. Use the same scheme. To change it, first run ${formatRemoveCommand(member)}`)
+    `member ${hexId(member.id)}. ${hint}`)
 }
 
 /** Resumes an unstarted member, unless it belongs to another joiner. */

@@ -55,7 +55,7 @@ export const parseJoiner = createParser<JoinerIdentity>({
 /** Parses the report of a joiner that was refused or is unreachable. */
 export const parseBlockedJoiner = createParser<BlockedJoiner>({
   required: { node: STRING, peerAddress: STRING, reason: { enum: REASON_CODES }, detail: STRING },
-  optional: { sourceAddress: STRING }
+  optional: { remoteAddress: STRING }
 })
 
 /** Parses the value of the join lock, or of a queue entry, which has a subset of the same fields. */

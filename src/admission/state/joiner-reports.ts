@@ -66,7 +66,9 @@ export function createBlockedJoinerReporter (
     if (recentWrites.has(key) || keysAfterWrite.size > MAX_BLOCKED_JOINERS) return
     recentWrites.set(key, clock.now())
 
-    const report = toBoundedReport({ ...joiner, ...blocker })
+    // Any further sentence is advice, such as to remove a member that is down, and would outlive its evidence.
+    const [cause = ''] = blocker.detail.split('. ')
+    const report = toBoundedReport({ ...joiner, reason: blocker.reason, detail: cause })
     const unchanged = view.blockedJoiners.find(stored => stored.key === key && stored.detail === report.detail)
     if (unchanged !== undefined) await store.leaseKeepAlive(unchanged.leaseId, CALL_OPTIONS)
     else await putReport(store, key, report, blocker.kind === 'refuse' ? REFUSED_TTL_MS : UNREACHABLE_TTL_MS)
@@ -78,11 +80,11 @@ function isReportable ({ kind, reason }: Wait | Refusal): boolean {
   return kind === 'refuse' ? reason !== 'TokenExhausted' : reason === 'JoinerUnreachable'
 }
 
-function toBoundedReport ({ node, peerAddress, sourceAddress, reason, detail }: BlockedJoiner): BlockedJoiner {
+function toBoundedReport ({ node, peerAddress, remoteAddress, reason, detail }: BlockedJoiner): BlockedJoiner {
   return {
     node: shorten(node, MAX_NAME_LENGTH),
     peerAddress: shorten(peerAddress, MAX_NAME_LENGTH),
-    sourceAddress: sourceAddress && shorten(sourceAddress, MAX_NAME_LENGTH),
+    remoteAddress: remoteAddress && shorten(remoteAddress, MAX_NAME_LENGTH),
     reason,
     detail: shorten(detail, MAX_DETAIL_LENGTH)
   }

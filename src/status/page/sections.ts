@@ -6,6 +6,7 @@ import type { ClusterView, Wait } from '../../admission/rules/types.ts'
 import type { AdmissionStatus, JoinHistoryEntry, MembershipStatus, MemberSummary } from '../../api/schemas.ts'
 import { formatExpiry, formatSeconds } from '../../lib/duration.ts'
 import { hexId } from '../../lib/etcd.ts'
+import { sanitize } from '../../lib/sanitize.ts'
 import { formatSize } from '../../lib/size.ts'
 import { unavailableFinding } from '../findings.ts'
 import { formatReplacementTime } from '../replacements.ts'
@@ -64,7 +65,7 @@ function renderBanner (
   level: BannerLevel, headline: string, findings: AdmissionStatus['findings'], subtitle = ''
 ): string {
   const items = findings.map(({ severity, message, remediation }) =>
-    html`<li class="${severity}"><strong>${message}</strong> !${renderInlineCode(remediation)}</li>`)
+    html`<li class="${severity}"><strong>${sanitize(message)}</strong> !${renderInlineCode(remediation)}</li>`)
   return html`<div class="banner ${level}">
   <svg viewBox="0 0 20 20" aria-hidden="true"><path d="${BANNER_ICONS[level]}"/></svg>
   <div><p class="headline">${headline}</p>!${subtitle === '' ? '' : html`<p>${subtitle}</p>`}</div>

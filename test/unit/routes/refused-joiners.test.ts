@@ -8,7 +8,7 @@ import { listKeys } from '../../support/admission.ts'
 import { createTestApp } from '../../support/app.ts'
 import type { TestApp } from '../../support/app.ts'
 import { buildJoinRequest, completeJoin, MEMBERS_PATH, sendJoin, UNKNOWN_TOKEN } from '../../support/requests.ts'
-import { fakePeerUrl, policy } from '../../support/views.ts'
+import { fakePeerUrl, policy, voter } from '../../support/views.ts'
 
 /** The peer URL of the cluster's voter. */
 const COPIED = { peerAddress: fakePeerUrl('m1') }
@@ -35,7 +35,7 @@ for (const [reason, node, peerAddress, token] of [
     t.match(await sendJoin(app, node, await authorize(token), { peerAddress }), { reason })
     const [finding] = await listRefusals(fixture)
     t.equal(finding?.severity, 'warning')
-    for (const part of [node, peerAddress, reason]) t.match(finding?.message, part)
+    for (const part of [node, peerAddress, reason, 'from 127.0.0.1']) t.match(finding?.message, part)
     const view = app.admission.views.latest()!
     t.ok(diagnoseCluster(view, policy).some(({ code }) => code === 'JoinerRefused'))
     t.match(JSON.stringify(renderSections(view, policy)), reason)
@@ -68,7 +68,7 @@ t.test('an admission withdraws the refusals of that joiner, and no others', asyn
   await sendJoin(app, 'b', token, COPIED)
   t.equal((await listRefusals(fixture)).length, 3)
   t.match(await sendJoin(app, 'a', token), { status: 200 })
-  t.same((await listRefusals(fixture)).map(({ message }) => message.split(' ')[0]), ['b'])
+  t.same((await listRefusals(fixture)).map(({ message }) => message.split('"')[1]), ['b'])
 })
 
 t.test('a caller without a valid controller token is not reported', async t => {
@@ -110,7 +110,7 @@ t.test('a flood of refusals stores a bounded number of short reports', async t =
 t.test('the reports that an etcd client writes are bounded when they are read', async t => {
   const fixture = await createTestApp(t)
   const text = '-'.repeat(10_000)
-  const report = { node: text, peerAddress: text, sourceAddress: text, reason: 'NameInUse', detail: text }
+  const report = { node: text, peerAddress: text, remoteAddress: text, reason: 'NameInUse', detail: text }
   const puts = Array.from({ length: 40 }, (_, index) => {
     return { op: 'put', key: `${BLOCKED_PREFIX}${index}`, value: JSON.stringify(report) } as const
   })
@@ -126,4 +126,21 @@ t.test('without quorum, a refusal is not reported, because it may have expired',
   t.equal((await listRefusals(fixture)).length, 1)
   fixture.cluster.noQuorum = true
   t.same(await listRefusals(fixture), [])
+})
+
+t.test('a report keeps no advice to remove a member that may only be restarting', async t => {
+  const fixture = await createTestApp(t)
+  const { app, cluster, authorize } = fixture
+  cluster.members.push(voter('m2'), voter('m3'))
+  cluster.peerPorts.set(voter('m3').id, 'unreachable')
+  await cluster.clock.advance(5_000)
+  t.match(await sendJoin(app, 'a', await authorize(), { peerAddress: fakePeerUrl('m3') }), { detail: 'member remove' })
+  t.same((await listRefusals(fixture)).map(finding => JSON.stringify(finding).includes('remove')), [false])
+})
+
+t.test('a joiner\'s name cannot reorder the text of the page', async t => {
+  const fixture = await createTestApp(t)
+  await sendJoin(fixture.app, 'a\u202e', await fixture.authorize(), COPIED)
+  t.equal((await listRefusals(fixture)).length, 1)
+  t.notMatch(renderSections(fixture.app.admission.views.latest()!, policy).summary, '\u202e')
 })

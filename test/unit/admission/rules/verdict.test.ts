@@ -200,6 +200,8 @@ const rows: Record<string, Record<string, Case>> = {
       [view(threeVoters), request('n', { peerUrl: 'http://n.example:2380' }), refused('BadPeerAddress'), /https/],
     'refuses an alias with a different scheme':
       [view(withUnstarted), request('n', { peerAddress: 'http://n.example:2380' }), refused('BadPeerAddress')],
+    'does not advise removing a running member that has another scheme':
+      [view(threeVoters), request('m2', { peerAddress: 'http://m2.example:2380' }), refused('BadPeerAddress'), /alive/],
     'waits if --peer-cidr is set and the name does not resolve':
       [view(threeVoters), joinRequest, waits('JoinerUnreachable'), undefined, withPeerCidr],
     'refuses an address outside --peer-cidr':
