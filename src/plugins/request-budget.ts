@@ -29,7 +29,7 @@ interface Usage {
   lastResponse?: ServerResponse
 }
 
-/** Closes connections that exceed the budget. Each response that has been sent in full renews it. */
+/** Closes connections that exceed the budget. It is renewed once a request and its response are complete. */
 export function enforceRequestBudget (server: Server): void {
   const usages = new WeakMap<Socket, Usage>()
   server.on('secureConnection', (socket: Socket) => {
@@ -47,15 +47,21 @@ export function enforceRequestBudget (server: Server): void {
       if (isOverBudget(usage)) socket.destroy()
     })
   })
-  server.on('request', ({ socket }, response) => {
-    const usage = usages.get(socket)
+  server.on('request', (request, response) => {
+    const usage = usages.get(request.socket)
     if (usage === undefined) return
     usage.lastResponse = response
     response.once('finish', () => {
-      usage.bytes = 0
-      usage.pieces = 0
+      // After an early response, the rest of the body must not count against the next request.
+      if (request.complete) renew(usage)
+      else request.once('end', () => renew(usage))
     })
   })
+}
+
+function renew (usage: Usage): void {
+  usage.bytes = 0
+  usage.pieces = 0
 }
 
 function isOverBudget ({ bytes, pieces }: Usage): boolean {

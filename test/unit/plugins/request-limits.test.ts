@@ -1,5 +1,6 @@
 import { once } from 'node:events'
 import type { AddressInfo, Socket } from 'node:net'
+import type { Readable } from 'node:stream'
 import { text } from 'node:stream/consumers'
 import { connect } from 'node:tls'
 import type { FastifyPluginAsync, FastifyReply } from 'fastify'
@@ -134,6 +135,18 @@ t.test('serves any number of requests with 100 chunks on one connection', async 
   for (let count = 0; count < 5; count++) {
     t.match(await exchange(head('POST /echo', CHUNKED, JSON_TYPE) + chunks), /\["é{98}"\]$/)
   }
+})
+
+t.test('does not charge a request for the body of one that was refused early', async t => {
+  const { app, open } = await serve(t)
+  const { client, exchange } = await open()
+  const body = '{}'.padEnd(15_000)
+  const headers = [JSON_TYPE, `content-length: ${body.length}`]
+  const drained = new Promise(resolve => app.server.once('request', (request: Readable) => request.on('end', resolve)))
+  t.match(await exchange(head('POST /v1beta1/tokens', ...headers)), /^HTTP\/1.1 401/)
+  client.write(body)
+  await drained
+  t.match(await exchange(head('POST /echo', ...headers) + body), /^HTTP\/1.1 200/)
 })
 
 t.test('holds an unread body in one piece', async t => {
