@@ -1,5 +1,5 @@
 /** TLS settings for the API server, and for connections to etcd and to the API. */
-import { X509Certificate } from 'node:crypto'
+import { constants, X509Certificate } from 'node:crypto'
 import type { Server as HttpServer } from 'node:http'
 import { isIP } from 'node:net'
 import { checkServerIdentity, createSecureContext, DEFAULT_CIPHERS, Server } from 'node:tls'
@@ -18,10 +18,11 @@ const CIPHERS = [
 
 /**
  * Returns the API server's TLS options. HTTP/2 is disabled: long polling gains nothing from it, and it has a large
- * attack surface.
+ * attack surface. So is renegotiation, which would escape the limit on the size of a handshake.
  */
 export function serverTlsOptions ({ cert, key }: CertifiedKey): TlsOptions {
-  return { cert, key, minVersion: 'TLSv1.2', ciphers: CIPHERS, ALPNProtocols: ['http/1.1'] }
+  const secureOptions = constants.SSL_OP_NO_RENEGOTIATION
+  return { cert, key, minVersion: 'TLSv1.2', ciphers: CIPHERS, ALPNProtocols: ['http/1.1'], secureOptions }
 }
 
 /**

@@ -1,5 +1,6 @@
 import fp from 'fastify-plugin'
 import { limitConnections } from './connections.ts'
+import { enforceHandshakeBudget } from './handshake-budget.ts'
 import { rejectPipelining } from './pipelining.ts'
 import { enforceRequestBudget } from './request-budget.ts'
 
@@ -15,6 +16,7 @@ const GRACE_MS = 500
  * idle).
  */
 export default fp(async app => {
+  enforceHandshakeBudget(app.server)
   rejectPipelining(app.server)
   enforceRequestBudget(app.server)
   const connections = limitConnections(app.server)
