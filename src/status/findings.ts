@@ -365,8 +365,9 @@ function refusalFinding ({ isK0s }: ClusterView, joiner: BlockedJoiner): Finding
   // The joiner chooses both, and neither has to be valid.
   const identity = `the name ${JSON.stringify(node)} and the peer URL ${JSON.stringify(peerAddress)}`
   const message = `A joiner with ${identity} was refused (${reason}): ${detail}.${source}`
-  if (!IDENTITY_CONFLICTS.has(reason)) return warningFinding('JoinerRefused', message, REASONS[reason].remediation)
-  return warningFinding('JoinerRefused', message, isK0s ? `${IDENTITY_HINT} ${K0S_IDENTITY_HINT}` : IDENTITY_HINT)
+  const identityHint = isK0s ? `${IDENTITY_HINT} ${K0S_IDENTITY_HINT}` : IDENTITY_HINT
+  const hint = IDENTITY_CONFLICTS.has(reason) ? identityHint : REASONS[reason].remediation
+  return warningFinding('JoinerRefused', message, `${hint} The server's log has the full error.`)
 }
 
 /** Reports nodes that were recently evicted and have not rejoined. */
