@@ -79,9 +79,8 @@ export function limitConnections (server: Server, limits: ConnectionLimits = {})
   }
 }
 
-/** Identifies a connection, from either its TCP socket or its TLS socket. */
-export function connectionId ({ localAddress, remoteAddress, remotePort }: Socket): string {
-  return `${localAddress} ${remoteAddress} ${remotePort}`
+function connectionId ({ remoteAddress, remotePort }: Socket): string {
+  return `${remoteAddress} ${remotePort}`
 }
 
 /** Returns the hard limit on open files. Node raises the soft limit to this value at startup. */

@@ -5,7 +5,6 @@
  * option for that, and OpenSSL reads from the socket directly once the handshake has begun.
  */
 import type { Server, Socket } from 'node:net'
-import { connectionId } from './connections.ts'
 
 /** A browser's ClientHello has about 2 KiB, with a post-quantum key and a session ticket. */
 export const MAX_HANDSHAKE_BYTES = 4 * 1024
@@ -14,29 +13,24 @@ export const MAX_HANDSHAKE_BYTES = 4 * 1024
 const HANDSHAKE_RECORD = 22
 const RECORD_HEADER_BYTES = 5
 const MESSAGE_HEADER_BYTES = 4
-const PREFIX_BYTES = RECORD_HEADER_BYTES + MESSAGE_HEADER_BYTES
+/** A HelloRetryRequest, a ChangeCipherSpec and an alert. A response that accepts a ClientHello is longer. */
+const MAX_RETRY_REQUEST_BYTES = 93 + 6 + 7
 
 /** Closes connections that exceed the budget. Call it while the TLS server has only its own connection listener. */
 export function enforceHandshakeBudget (server: Server): void {
   const [startHandshake] = server.listeners('connection') as [(socket: Socket) => void]
-  /** The handshakes that have begun, and have no keys yet. In TLS 1.3, the first ClientHello normally yields them. */
-  const withoutKeys = new Map<string, Socket>()
+  /** The connections whose ClientHello is not known to have been accepted. */
+  const unaccepted = new Set<Socket>()
   /** `keylog` is emitted for each of a connection's keys. */
   const withKeys = new WeakSet<Socket>()
 
   server.off('connection', startHandshake)
   server.on('connection', (socket: Socket) => {
-    const id = connectionId(socket)
     // Until the handshake begins, nothing else handles a reset.
     socket.on('error', () => undefined)
-    socket.once('close', () => { if (withoutKeys.get(id) === socket) withoutKeys.delete(id) })
-    peekPrefix(socket, prefix => {
-      const wasReset = socket.remoteAddress === undefined
-      if (wasReset || !announcesSmallHello(prefix)) {
-        socket.destroy()
-        return
-      }
-      withoutKeys.set(id, socket)
+    socket.once('close', () => unaccepted.delete(socket))
+    onceSmallHello(socket, () => {
+      unaccepted.add(socket)
       startHandshake.call(server, socket)
     })
   })
@@ -45,44 +39,47 @@ export function enforceHandshakeBudget (server: Server): void {
    * A HelloRetryRequest allows a second ClientHello, which shows only once it is parsed, as keys or as an error.
    * Node frees it after serving all other sockets, so those that may have sent one too are closed unread.
    */
-  function closeAllIfOverBudget (): void {
-    const sockets = [...withoutKeys.values()]
-    if (sockets.every(isWithinBudget)) return
-    for (const socket of sockets) socket.destroy()
-    withoutKeys.clear()
+  function checkSecondHellos (): void {
+    for (const socket of unaccepted) {
+      if (socket.bytesWritten > MAX_RETRY_REQUEST_BYTES) unaccepted.delete(socket)
+    }
+    const retrying = [...unaccepted].filter(({ bytesWritten }) => bytesWritten > 0)
+    if (retrying.every(({ bytesRead }) => bytesRead <= MAX_HANDSHAKE_BYTES)) return
+    for (const socket of retrying) {
+      unaccepted.delete(socket)
+      socket.destroy()
+    }
   }
 
-  server.on('tlsClientError', closeAllIfOverBudget)
+  server.on('tlsClientError', checkSecondHellos)
   server.on('keylog', (_line: Buffer, secureSocket: Socket) => {
-    if (withKeys.has(secureSocket)) return
+    if (!withKeys.has(secureSocket)) checkSecondHellos()
     withKeys.add(secureSocket)
-    const id = connectionId(secureSocket)
-    // A connection that was reset no longer has an address, and so cannot be found.
-    const socket = withoutKeys.get(id)
-    if (socket !== undefined && isWithinBudget(socket)) withoutKeys.delete(id)
-    else closeAllIfOverBudget()
   })
 }
 
-function isWithinBudget ({ bytesRead }: Socket): boolean {
-  return bytesRead <= MAX_HANDSHAKE_BYTES
-}
-
-/** Calls `listener` with the first bytes, and leaves them in the socket. There are fewer if the client has closed. */
-function peekPrefix (socket: Socket, listener: (prefix: Buffer) => void): void {
-  socket.on('readable', function onReadable () {
-    const prefix = socket.read(PREFIX_BYTES) as Buffer | null
-    if (prefix === null) return
-    socket.off('readable', onReadable)
-    socket.unshift(prefix)
-    listener(prefix)
+/** Calls `listener` once the socket holds an unread ClientHello within the budget. Closes it at any other input. */
+function onceSmallHello (socket: Socket, listener: () => void): void {
+  // The extra byte shows that the budget was exceeded.
+  const buffer = Buffer.alloc(MAX_HANDSHAKE_BYTES + 1)
+  let length = 0
+  socket.on('data', function onData (chunk: Buffer) {
+    length += chunk.copy(buffer, length)
+    const input = buffer.subarray(0, length)
+    const state = inspectHello(input)
+    if (state === 'invalid') socket.destroy()
+    if (state !== 'complete') return
+    socket.off('data', onData).pause().unshift(input)
+    listener()
   })
 }
 
-function announcesSmallHello (prefix: Buffer): boolean {
-  if (prefix.length < PREFIX_BYTES || prefix[0] !== HANDSHAKE_RECORD) return false
-  const recordBytes = prefix.readUInt16BE(3)
-  const messageBytes = prefix.readUIntBE(RECORD_HEADER_BYTES + 1, 3)
-  // In a shorter record, the rest of the prefix would belong to the next record.
-  return recordBytes >= MESSAGE_HEADER_BYTES && PREFIX_BYTES + messageBytes <= MAX_HANDSHAKE_BYTES
+/** A ClientHello must be in one record, as TLS libraries send any of this size. */
+function inspectHello (input: Buffer): 'partial' | 'complete' | 'invalid' {
+  if (input.length > MAX_HANDSHAKE_BYTES || input[0] !== HANDSHAKE_RECORD) return 'invalid'
+  if (input.length < RECORD_HEADER_BYTES + MESSAGE_HEADER_BYTES) return 'partial'
+  const recordBytes = input.readUInt16BE(3)
+  const messageBytes = input.readUIntBE(RECORD_HEADER_BYTES + 1, 3)
+  if (recordBytes !== MESSAGE_HEADER_BYTES + messageBytes) return 'invalid'
+  return input.length < RECORD_HEADER_BYTES + recordBytes ? 'partial' : 'complete'
 }

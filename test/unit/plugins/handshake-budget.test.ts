@@ -17,17 +17,19 @@ function vector (lengthBytes: number, ...parts: readonly Buffer[]): Buffer {
   return result
 }
 
-/** Builds a TLS 1.3 ClientHello (RFC 8446, 4.1.2). Without a key share, it causes a HelloRetryRequest. */
-function buildHello ({ hasKeyShare = true, paddingBytes = 0 } = {}): Buffer {
+/** Builds a ClientHello (RFC 8446, 4.1.2). In TLS 1.3, one without a key share causes a HelloRetryRequest. */
+function buildHello ({ hasKeyShare = true, paddingBytes = 0, version = '0304' } = {}): Buffer {
   const x25519 = hex('001d')
+  const p256 = hex('0017')
   const extensions = {
-    versions: [hex('002b'), vector(2, vector(1, hex('0304')))],
-    groups: [hex('000a'), vector(2, vector(2, x25519))],
+    versions: [hex('002b'), vector(2, vector(1, hex(version)))],
+    groups: [hex('000a'), vector(2, vector(2, x25519, p256))],
     signatures: [hex('000d'), vector(2, vector(2, hex('0403')))],
     keyShare: [hex('0033'), vector(2, hasKeyShare ? vector(2, x25519, vector(2, Buffer.alloc(32, 9))) : vector(2))],
     padding: [hex('0015'), vector(2, Buffer.alloc(paddingBytes))]
   }
-  const fields = [hex('0303'), Buffer.alloc(32), vector(1), vector(2, hex('1301')), vector(1, hex('00'))]
+  const sessionId = vector(1, Buffer.alloc(32))
+  const fields = [hex('0303'), Buffer.alloc(32), sessionId, vector(2, hex('1301c02b')), vector(1, hex('00'))]
   return Buffer.concat([hex('01'), vector(3, ...fields, vector(2, ...Object.values(extensions).flat()))])
 }
 
@@ -55,10 +57,10 @@ t.test('answers a ClientHello only if it is within the budget, however it is fra
   const open = await serve(t)
   const large = buildHello({ hasKeyShare: false, paddingBytes: MAX_HANDSHAKE_BYTES })
   t.equal(await (await open()).send(toRecord(buildHello({ paddingBytes: 3_500 }))), 'answered')
-  for (const splitAt of [0, 1, 4, 1_000]) {
-    const records = [large.subarray(0, splitAt), large.subarray(splitAt)].map(toRecord)
-    t.equal(await (await open()).send(...records), 'closed', `with a first record of ${splitAt} bytes`)
-  }
+  t.equal(await (await open()).send(toRecord(large)), 'closed')
+  t.equal(await (await open()).send(toRecord(large.subarray(0, 1_000))), 'closed', 'in a record that has only a part')
+  const small = toRecord(buildHello({ hasKeyShare: false }))
+  t.equal(await (await open()).send(small, toRecord(large)), 'closed', 'in the same write as a small one')
 })
 
 t.test('answers a second ClientHello that is within the budget', async t => {
@@ -68,7 +70,7 @@ t.test('answers a second ClientHello that is within the budget', async t => {
 })
 
 for (const hasKeyShare of [true, false]) {
-  t.test(`a large, ${hasKeyShare ? 'valid' : 'invalid'} second ClientHello ends handshakes without keys`, async t => {
+  t.test(`a large, ${hasKeyShare ? 'valid' : 'invalid'} second ClientHello ends all retried handshakes`, async t => {
     const open = await serve(t)
     const [attacker, accomplice, ordinary] = [await open(), await open(), await open()]
     await ordinary.send(toRecord(buildHello()))
@@ -85,6 +87,18 @@ t.test('answers an ordinary client while another is over the budget', async t =>
   attacker.client.write(toRecord(buildHello({ paddingBytes: MAX_HANDSHAKE_BYTES })).subarray(0, -1))
   await until('the server has read it', () => attacker.accepted.bytesRead > MAX_HANDSHAKE_BYTES)
   t.equal(await (await open()).send(toRecord(buildHello())), 'answered')
+})
+
+t.test('an attack does not end a handshake that is in TLS 1.2, or has sent part of its ClientHello', async t => {
+  const open = await serve(t)
+  const [attacker, older, slow] = [await open(), await open(), await open()]
+  const hello = toRecord(buildHello())
+  slow.client.write(hello.subarray(0, 20))
+  await older.send(toRecord(buildHello({ version: '0303' })))
+  await attacker.send(toRecord(buildHello({ hasKeyShare: false })))
+  await attacker.send(toRecord(buildHello({ paddingBytes: MAX_HANDSHAKE_BYTES })))
+  t.same([attacker, older, slow].map(({ accepted }) => accepted.destroyed), [true, false, false])
+  t.equal(await slow.send(hello.subarray(20)), 'answered')
 })
 
 t.test('survives a client that closes or resets before its ClientHello', async t => {
