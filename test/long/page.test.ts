@@ -1,10 +1,12 @@
 /** Tests the status page in Chromium against a real server and joiner. */
-import { mkdir } from 'node:fs/promises'
+import { mkdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import axe from 'axe-core'
 import type { Browser, Page } from 'playwright-core'
 import t from 'tap'
 import { launchBrowser } from '../support/browser.ts'
+import { findTestEtcd } from '../support/etcd.ts'
+import type { Teardown } from '../support/etcd.ts'
 import { createJoinToken, lockkeeper, startJoiner, startServer, temporaryDirectory } from '../support/server.ts'
 import type { TestServer } from '../support/server.ts'
 
@@ -34,6 +36,16 @@ async function auditAccessibility (page: Page): Promise<string[]> {
   return violations.map(({ id, nodes }) => `${id}: ${nodes.map(({ html }) => html.slice(0, 120)).join(' | ')}`)
 }
 
+/** Creates an etcd that starts only once it is released. A join can otherwise end between two updates of the page. */
+async function createHeldEtcd (t: Teardown): Promise<{ binary: string, release: () => Promise<void> }> {
+  const binary = join(await temporaryDirectory(t), 'etcd')
+  await writeFile(binary, `#!/bin/sh
+case "$*" in *--version) ;; *) until [ -e '${binary}.released' ]; do sleep 0.05; done ;; esac
+exec '${await findTestEtcd()}' "$@"
+`, { mode: 0o755 })
+  return { binary, release: async () => writeFile(`${binary}.released`, '') }
+}
+
 t.test('shows join progress in real time without layout shifts, and reconnects after a server restart', async t => {
   const server = await startServer(t)
   const browser = await launchBrowser(t)
@@ -44,9 +56,12 @@ t.test('shows join progress in real time without layout shifts, and reconnects a
     'new PerformanceObserver(list => { for (const { value } of list.getEntries()) shifts += value })' +
     '.observe({ type: "layout-shift" })')
   const token = await createJoinToken(server)
-  const joiner = startJoiner(t, `--data-dir=${await temporaryDirectory(t)}`, '--name=cp-2', token)
+  const etcd = await createHeldEtcd(t)
+  const flags = [`--data-dir=${await temporaryDirectory(t)}`, '--name=cp-2', `--etcd-binary=${etcd.binary}`]
+  const joiner = startJoiner(t, ...flags, token)
   await wide.locator('#admission', { hasText: 'cp-2' }).waitFor(WAIT_OPTIONS)
   await wide.screenshot({ path: join(SCREENSHOT_DIR, 'joining.png'), fullPage: true })
+  await etcd.release()
   await joiner.waitForEvent('voter')
   for (const page of [wide, narrow]) {
     await page.locator('#members', { hasText: 'ready: 2 of 2' }).waitFor(WAIT_OPTIONS)
