@@ -98,9 +98,32 @@ function buildTlsFlags (prefix: '' | 'peer-', { clientCertAuth, ca, cert, key }:
   }
 }
 
-/** Reports whether a Boolean flag has one of the values that Go's flag package parses as true. */
+/** Reports whether a Boolean flag is set to true. */
 export function isFlagSet (flags: EtcdFlags, name: string): boolean {
-  return /^(1|t|T|true|TRUE|True)$/.test(flags.get(name) ?? '')
+  return isTrue(flags.get(name) ?? '')
+}
+
+/** Reports whether Go's flag package parses a value as true. */
+export function isTrue (value: string): boolean {
+  return /^(1|t|T|true|TRUE|True)$/.test(value)
+}
+
+/** Reports whether a command line seems to hold all of a member's flags, because it has even the peer URL. */
+export function isWholeConfiguration (commandLine: EtcdFlags): boolean {
+  return commandLine.has('initial-advertise-peer-urls')
+}
+
+/** Returns the files that etcd reads because of some flags. */
+export function listFlagFiles (flags: EtcdFlags): Array<{ readonly flag: string, readonly path: string }> {
+  return [...flags].flatMap(([flag, value]) => {
+    if (flag === 'auth-token') return [...value.matchAll(/-key=([^,]+)/g)].map(([, path = '']) => ({ flag, path }))
+    return flag.endsWith('-file') && value !== '' ? [{ flag, path: value }] : []
+  })
+}
+
+/** Names some flags, for a message. */
+export function nameFlags (names: readonly string[]): string {
+  return names.map(name => `--${name}`).join(', ')
 }
 
 /** Formats flags as `--name=value` arguments. */

@@ -49,6 +49,11 @@ export const HEX_ID = { type: 'string', pattern: '^[0-9a-f]{1,16}$' } as const
 /** An unsigned 64-bit integer in decimal, such as an etcd member ID. */
 export const UINT64 = { type: 'string', pattern: '^[0-9]{1,20}$' } as const
 
+/** Reports whether a string matches {@link TEXT}. */
+export function isText (value: string): boolean {
+  return value.length <= TEXT.maxLength && new RegExp(TEXT.pattern, 'u').test(value)
+}
+
 /**
  * Base schema of a record that is read, modified and written back. Unknown fields are allowed, because a newer version
  * may add them. They must not be nested, because `JSON.stringify` overflows the stack on deeply nested values that

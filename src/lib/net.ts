@@ -70,6 +70,11 @@ export function isLoopback (host: string): boolean {
   return name === 'localhost' || name.endsWith('.localhost') || containsAddress(LOOPBACK, host)
 }
 
+/** Reports whether a host, without brackets, is the address that stands for all interfaces. */
+export function isWildcard (host: string): boolean {
+  return host === '0.0.0.0' || host === '::'
+}
+
 /** Translates an etcd listen address into Node's equivalent. In Go, 0.0.0.0 also covers IPv6. */
 export function listenHost (host: string): string | undefined {
   return host === '0.0.0.0' ? undefined : host
