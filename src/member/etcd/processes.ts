@@ -2,15 +2,17 @@
 import { constants } from 'node:fs'
 import { open, readdir, readFile, readlink, stat } from 'node:fs/promises'
 import { basename, join, resolve } from 'node:path'
-import { parse } from 'yaml'
 import { normalizePeerUrl } from '../../admission/rules/peer-url.ts'
 import type { ClusterView, ObservedMember } from '../../admission/rules/types.ts'
 import type { Settings } from '../../config/settings.ts'
+import { completeAccessFlags } from '../../etcd/access-flags.ts'
+import type { AccessFlags } from '../../etcd/access-flags.ts'
 import { parseFlags } from '../../etcd/flags.ts'
 import { hasErrorCode, ignoreExitedOrHidden } from '../../lib/errors.ts'
 import type { MemberId } from '../../lib/etcd.ts'
 import { withIdentity } from '../../lib/privileges.ts'
 import type { UserIdentity } from '../../lib/privileges.ts'
+import { parseConfigFile } from './config-file.ts'
 import { selectSettings } from './config.ts'
 
 /** The service accounts that run etcd in Lockkeeper's systemd units, k0s and distribution packages. */
@@ -29,7 +31,10 @@ export interface LocalEtcd {
   readonly hasHiddenFlags: boolean
 }
 
-type LocalSettings = Pick<LocalEtcd, 'hasHiddenFlags'> & { readonly settings: Settings }
+interface LocalSettings extends Pick<LocalEtcd, 'hasHiddenFlags'> {
+  readonly settings: Settings
+  readonly accessFlags: AccessFlags
+}
 
 /** Returns the users whose etcd processes are trusted: root, the current user and the etcd service accounts. */
 async function trustedUids (): Promise<number[]> {
@@ -111,18 +116,26 @@ async function readProcess (pid: string, directory: string): Promise<LocalEtcd |
 }
 
 /**
- * Returns the shared etcd flags of each member that runs on this host. etcd does not expose them over the network if
+ * Returns the shared flags and the access flags of each member that runs on this host. etcd does not expose them if
  * they come from the environment or a YAML file. The restrictions of {@link withIdentity} apply.
  */
 export async function readLocalSettings (view: ClusterView): Promise<ReadonlyMap<MemberId, LocalSettings>> {
   const settingsById = new Map<MemberId, LocalSettings>()
+  const ambiguousIds: MemberId[] = []
   await inspectEtcdProcesses(async etcd => {
     const flags = await readEffectiveFlags(etcd)
     if (flags === undefined) return
     const member = findMemberOf(flags, view)
     if (member === undefined) return
-    settingsById.set(member.id, { settings: selectSettings(flags), hasHiddenFlags: etcd.hasHiddenFlags })
+    if (settingsById.has(member.id)) ambiguousIds.push(member.id)
+    settingsById.set(member.id, {
+      settings: selectSettings(flags),
+      accessFlags: completeAccessFlags(flags),
+      hasHiddenFlags: etcd.hasHiddenFlags
+    })
   })
+  // Another cluster's container may have the same name and URLs.
+  for (const id of ambiguousIds) settingsById.delete(id)
   return settingsById
 }
 
@@ -134,9 +147,7 @@ async function readEffectiveFlags ({ flags, configFile }: LocalEtcd): Promise<Lo
   if (configFile === undefined) return flags
   try {
     const text = await readFile(configFile, { encoding: 'utf8', flag: constants.O_RDONLY | constants.O_NONBLOCK })
-    // The failsafe schema keeps every scalar as text.
-    const config = parse(text, { schema: 'failsafe', logLevel: 'error' }) as Record<string, unknown>
-    return new Map(Object.entries(config).flatMap(([name, value]) => typeof value === 'string' ? [[name, value]] : []))
+    return parseConfigFile(text)
   } catch {
     return undefined // The file has been moved or edited since etcd started.
   }
