@@ -3,6 +3,7 @@ import { once } from 'node:events'
 import { constants } from 'node:fs'
 import { access, readFile } from 'node:fs/promises'
 import { createServer } from 'node:net'
+import { listFlagFiles } from '../../etcd/flags.ts'
 import { errorMessage, hasErrorCode } from '../../lib/errors.ts'
 import { listenHost, urlHost } from '../../lib/net.ts'
 import { validatePeerCertificate } from '../../pki/certificates.ts'
@@ -35,8 +36,7 @@ export function checkEtcdFlags (binaryPath: string, config: MemberConfig): void 
 }
 
 async function checkFilesReadable (config: MemberConfig): Promise<void> {
-  for (const [flag, path] of renderFlags(config)) {
-    if (!flag.endsWith('-file') || path === '') continue
+  for (const { flag, path } of listFlagFiles(renderFlags(config))) {
     await access(path, constants.R_OK).catch((cause: unknown) => {
       throw new MemberUsageError('FileUnreadable', `cannot read --${flag}: ${errorMessage(cause)}`, { cause })
     })

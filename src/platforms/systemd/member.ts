@@ -2,6 +2,7 @@
 import { normalizePeerUrl } from '../../admission/rules/peer-url.ts'
 import type { JoinFlags } from '../../config/options.ts'
 import type { EtcdOptions } from '../../etcd/connect.ts'
+import { listFlagFiles } from '../../etcd/flags.ts'
 import * as durable from '../../lib/durable.ts'
 import { UsageError } from '../../lib/errors.ts'
 import { formatSize } from '../../lib/size.ts'
@@ -391,19 +392,17 @@ async function requireDataOrToken ({ stored }: ExistingData): Promise<void> {
 /** Lists the certificates and keys that the options refer to. */
 function listTlsFiles (certDir: string | undefined, { values }: ExtraFlags): string[] {
   const tls = certDir === undefined ? undefined : findCertificates(certDir)
-  const flags = new Map(Object.entries({
-    'trusted-ca-file': tls?.ca,
-    'cert-file': tls?.server.cert,
-    'key-file': tls?.server.key,
-    'peer-cert-file': tls?.peer.cert,
-    'peer-key-file': tls?.peer.key,
-    ...Object.fromEntries(values)
-  }))
-  const paths = new Set<string>()
-  for (const [flag, path] of flags) {
-    if (flag.endsWith('-file') && path !== undefined && path !== '') paths.add(path)
-  }
-  return [...paths]
+  const defaults = tls === undefined
+    ? []
+    : Object.entries({
+        'trusted-ca-file': tls.ca,
+        'cert-file': tls.server.cert,
+        'key-file': tls.server.key,
+        'peer-cert-file': tls.peer.cert,
+        'peer-key-file': tls.peer.key
+      })
+  const files = listFlagFiles(new Map([...defaults, ...values]))
+  return [...new Set(files.map(({ path }) => path))]
 }
 
 /** Links a package's data instead of moving it: the package's etcd would bootstrap a cluster in an empty directory. */
