@@ -170,7 +170,7 @@ async function handleDryRun (joiner: JoinRequest, token: TokenInfo, app: Fastify
     ...encodeJoinStatus(joinStatus),
     peerUrls,
     etcd,
-    clientTerms: await cluster.readClientTerms?.(view?.members ?? []),
+    ...await cluster.readAccess?.(view),
     standalone: cluster.isStandalone,
     settings: filterSettings(view?.settings ?? {}),
     servers: cluster.serverUrls(),

@@ -3,6 +3,7 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Option } from 'commander'
 import { initOptions, joinOptions, serveOptions, settingOptions } from '../src/config/options.ts'
+import { ACCESS_FLAGS } from '../src/etcd/access-flags.ts'
 import { registerProtectionMetric } from '../src/k0s/monitor.ts'
 import { ERROR_CODES } from '../src/lib/error-codes.ts'
 import { REASONS } from '../src/lib/reasons.ts'
@@ -27,9 +28,19 @@ const reasonRows = Object.entries(REASONS)
 
 const errorRows = Object.entries(ERROR_CODES).map(([code, meaning]) => [`\`${code}\``, meaning])
 
+const ACCESS_RULES = {
+  equal: 'Must be equal',
+  presence: 'Must be set on both members or on neither',
+  wildcard: 'Must have the wildcard address on both members or on neither'
+}
+const accessRows = [...ACCESS_FLAGS].map(([name, row]) => {
+  return [`\`--${name}\``, row.rule === 'ignored' ? `Not compared. ${row.reason}` : ACCESS_RULES[row.rule]]
+})
+
 const tables: Readonly<Record<string, () => string>> = {
   'reasons': () => formatTable(['Status', 'Reason', 'Meaning', 'Remediation'], reasonRows),
   'error codes': () => formatTable(['Code', 'Meaning'], errorRows),
+  'access flags': () => formatTable(['etcd flag', 'Rule'], accessRows),
   'init options': () => formatOptions(initOptions().filter(option => !(option.name() in settingOptions()))),
   'serve options': () => formatOptions(serveOptions()),
   'join options': () => formatOptions(joinOptions()),

@@ -13,6 +13,7 @@ export const FINDING_CODES = [
   'RequestsSlow', 'LeaderUnstable', 'K0sStartRefused', 'ServedAfterRestore', 'NoticeIgnored', 'TimeInFuture',
   'MemberStalled', 'DataDiverged', 'CaExpiring', 'CaNotLoaded', 'InstallIncomplete', 'RestoreIncomplete',
   'ClientUrlUnreachable', 'VotersShareNode', 'ExternalLearner', 'EndpointsDisagree', 'NoServer', 'ClientTermsDiffer',
+  'AccessFlagsDiffer',
   'JoinerRefused'
 ] as const
 

@@ -142,6 +142,12 @@ const ClientTerms = Type.Object({
   networkUrls: readonlyArray(Text, { description: 'The URLs at which a joiner can confirm that it may connect' })
 }, { description: 'How an attached cluster serves its clients. A term that is in doubt has the more closed value' })
 
+const MemberAccessFlags = Type.Object({
+  member: Text,
+  flags: TextByName('A flag that is missing could not be read. Any etcd client may have written a value'),
+  isCurrent: Type.Boolean({ description: 'False if the member may have restarted since its flags were recorded' })
+})
+
 export const DryRunResponse = Type.Object({
   verdict: stringEnum(['admit', 'resume', 'replace', 'wait'], {
     description: 'A join would now add a member, return the existing one, replace a dead voter, or get a 503'
@@ -160,6 +166,9 @@ export const DryRunResponse = Type.Object({
     unknownFlags: readonlyArray(Text, { description: 'The flags that the member does not expose' })
   }, { description: "The cluster's etcd versions and flags, for compatibility checks" }),
   clientTerms: optional(ClientTerms),
+  accessFlags: optional(readonlyArray(MemberAccessFlags, {
+    description: 'The etcd flags that decide who can use the original voters of an attached cluster'
+  })),
   standalone: Type.Boolean({ description: 'True if Lockkeeper bootstrapped the cluster' }),
   settings: TextByName('The cluster settings that are stored in etcd'),
   servers: readonlyArray(Text, { description: 'The URLs of the running servers' }),

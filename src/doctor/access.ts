@@ -3,13 +3,18 @@ import { formatMember, readyVoters } from '../admission/rules/quorum.ts'
 import type { ClusterView, ObservedMember } from '../admission/rules/types.ts'
 import { FOREIGN_RESPONDER_MESSAGES, identifyApi } from '../api/identify.ts'
 import { resolveSettings } from '../config/settings.ts'
+import { COMPARED_FLAGS, isDisputed, toComparable } from '../etcd/access-flags.ts'
+import type { MemberAccessFlags } from '../etcd/access-flags.ts'
 import type { Endpoint } from '../etcd/client/endpoint.ts'
 import { nameTerms } from '../etcd/client-terms.ts'
-import { observeClientTerms } from '../etcd/probe/client-terms.ts'
+import type { ObservedTerms } from '../etcd/client-terms.ts'
+import { observeAccess } from '../etcd/probe/access.ts'
 import { dial } from '../lib/dial.ts'
 import { isLoopback, listHosts, urlHost } from '../lib/net.ts'
+import { quoteShellArg } from '../lib/sanitize.ts'
 import { READ_TIMEOUT_MS } from '../lib/timeouts.ts'
 import { listOrigins } from '../member/etcd/clusters.ts'
+import { readLocalSettings } from '../member/etcd/processes.ts'
 import { errorFinding, warningFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
 import { listRegisteredUrls, omitUnsafeUrl } from '../tokens/servers.ts'
@@ -64,10 +69,36 @@ export async function checkEndpoints (
     'Remove the URLs of former members from --etcd-endpoints. See "Endpoints" in docs/existing-etcd.md.')]
 }
 
-/** Reports voters of an attached cluster that serve clients on different terms. That may be intended. */
-export async function checkClientTerms ({ node, credentials }: DoctorContext, view: ClusterView): Promise<Finding[]> {
+/**
+ * Reports voters of an attached cluster that admit different callers. That may be intended. This may change the
+ * effective user, so it must not overlap with file reads.
+ */
+export async function checkEqualAccess (
+  { node, deps, credentials }: DoctorContext, view: ClusterView
+): Promise<Finding[]> {
   if (node?.standalone === true || view.isK0s) return []
-  const { disputed } = await observeClientTerms(view.members, credentials)
+  const local = await readLocalSettings(view)
+  const { clientTerms, flagsById } = await observeAccess(view.members, deps.store, credentials)
+  const members = [...flagsById].map(([id, observed]) => {
+    const flags = local.get(id)?.accessFlags
+    return flags === undefined ? observed : { ...observed, flags, isCurrent: true }
+  })
+  return [...diagnoseClientTerms(clientTerms), ...diagnoseAccessFlags(members)]
+}
+
+/** Reports each access flag in which voters are known to differ, with their values. */
+export function diagnoseAccessFlags (members: readonly MemberAccessFlags[]): Finding[] {
+  const current = members.filter(({ isCurrent }) => isCurrent)
+  return COMPARED_FLAGS.filter(name => isDisputed(current, name)).map(name => {
+    const values = current.filter(({ flags }) => toComparable(flags, name) !== undefined)
+      .map(({ member, flags }) => `${member} has ${quoteShellArg(flags[name] ?? '')}`)
+    return warningFinding('AccessFlagsDiffer', `The voters differ in --${name}: ${values.join(', ')}.`,
+      'The most open one decides who can reach the data. To change a member that Lockkeeper runs, repeat its ' +
+      `command with \`-- --${name}=VALUE\`. See "Access flags" in docs/existing-etcd.md.`)
+  })
+}
+
+function diagnoseClientTerms ({ disputed }: ObservedTerms): Finding[] {
   if (disputed.length === 0) return []
   return [warningFinding('ClientTermsDiffer', `The voters differ in ${nameTerms(disputed)}.`,
     'The most open one decides who can reach the data, and a client may be unable to fail over to the others. ' +

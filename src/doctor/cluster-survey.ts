@@ -27,7 +27,7 @@ import { diagnoseCertificate, diagnoseMissingServer, errorFinding, warningFindin
 import type { Finding } from '../status/findings.ts'
 import { createIssuerCheck } from '../status/issuer.ts'
 import { combineSlowdowns } from '../status/slowdowns.ts'
-import { BALANCER_HINT, checkClientTerms, checkClientUrls, checkEndpoints, checkJoinUrls } from './access.ts'
+import { BALANCER_HINT, checkClientUrls, checkEndpoints, checkEqualAccess, checkJoinUrls } from './access.ts'
 import { probeApi } from './api-probe.ts'
 import type { ApiProbeResult } from './api-probe.ts'
 import { checkCas, omitCaConsequences } from './authorities.ts'
@@ -118,7 +118,6 @@ async function checkView (
   const accessFindings = await Promise.all([
     checkEndpoints(cluster.connection.client.endpoints, view),
     checkClientUrls(view),
-    checkClientTerms(cluster, view),
     checkJoinUrls(cluster, view)
   ])
   // A server on this host has a finding of its own.
@@ -127,6 +126,7 @@ async function checkView (
     ...await checkReachability(view),
     ...diagnoseCluster(view, cluster.policy(), { slowdowns, adviseOnAbsence: platform?.adviseOnAbsence }),
     ...accessFindings.flat(),
+    ...await checkEqualAccess(cluster, view),
     ...reliesOnOtherServer ? diagnoseMissingServer(view) : [],
     // Hashing slows the members down, so it must follow the measurements.
     ...await checkConsistency(cluster, view)

@@ -33,6 +33,8 @@ export interface UrlObservation {
 export interface MemberObservation {
   /** The member's HTTP and HTTPS client URLs, including one on loopback at which this host is attached. */
   readonly urls: readonly UrlObservation[]
+  /** The client URLs on which it listens, if its command line shows them. */
+  readonly listenUrls?: readonly string[]
   /** Undefined if it is unknown. */
   readonly servesV2: boolean | undefined
 }
@@ -45,13 +47,13 @@ const VALUES: { readonly [T in Term]: ReadonlyArray<ClientTerms[T]> } = {
   servesV2: [false, true]
 }
 
-/** Returns the terms that the members share. Nothing is taken to be open unless a response has shown it. */
+/** Returns the terms that the members share. Nothing is taken to be open unless a member has shown it. */
 export function deriveClientTerms (members: readonly MemberObservation[]): ObservedTerms {
   const urls = members.flatMap(member => member.urls)
   const responses = urls.filter(({ outcome }) => outcome !== 'unknown')
   const seen: typeof VALUES = {
     network: members.flatMap(listNetworkSchemes),
-    loopback: listSchemes(urls.filter(isOnLoopback)),
+    loopback: listSchemes(members.flatMap(listListeners).filter(isOnLoopback)),
     requiresCertificate: responses.filter(usesTls).map(({ outcome }) => outcome === 'certificate-required'),
     servesV2: members.flatMap(({ servesV2 }) => servesV2 ?? [])
   }
@@ -76,8 +78,13 @@ export function deriveClientTerms (members: readonly MemberObservation[]): Obser
   }
 }
 
-function listNetworkSchemes ({ urls }: MemberObservation): Array<ClientTerms['network']> {
-  const remote = urls.filter(observation => !isOnLoopback(observation))
+/** The listen URLs replace the advertised ones, which only suggest where a member listens. */
+function listListeners ({ urls, listenUrls = [] }: MemberObservation): readonly UrlObservation[] {
+  return listenUrls.length === 0 ? urls : listenUrls.map(url => ({ url, outcome: 'served' }))
+}
+
+function listNetworkSchemes (member: MemberObservation): Array<ClientTerms['network']> {
+  const remote = listListeners(member).filter(observation => !isOnLoopback(observation))
   return remote.length === 0 ? ['none'] : listSchemes(remote)
 }
 

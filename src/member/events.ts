@@ -31,6 +31,8 @@ export type WarningCode =
   | 'AddressNotLocal' // The peer URL works only behind NAT.
   | 'BackupFailed' // A scheduled backup failed or was skipped. The next sync tries again.
   | 'CertificateRenewalFailed' // The member keeps its current certificate, or the names in it.
+  | 'AccessFlagsDiffer' // The member differs from the others in an etcd flag that decides who can use it.
+  | 'AccessFlagsUnknown' // Some of those flags could not be compared.
   | 'ClientTermsDiffer' // The member may serve clients on other terms than the other members.
   | 'HandoverFailed' // The member stops without a confirmed transfer of leadership.
   | 'OptionIgnored' // The existing member cannot use --name, --peer-url or a setting.

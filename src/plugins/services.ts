@@ -4,7 +4,7 @@ import type { Policy } from '../admission/rules/policy.ts'
 import type { ClusterView, Roster } from '../admission/rules/types.ts'
 import type { AdmissionService } from '../admission/start.ts'
 import type { Settings } from '../config/settings.ts'
-import type { ClientTermsReader } from '../etcd/probe/client-terms.ts'
+import type { AccessReader } from '../etcd/probe/access.ts'
 import type { Store } from '../lib/etcd.ts'
 import type { CaFiles } from '../pki/ca-files.ts'
 import type { CertifiedKey } from '../pki/certificates.ts'
@@ -24,8 +24,8 @@ export interface ClusterService {
   readonly policy: () => Policy
   /** Returns the current members, or the last known ones if etcd has no quorum. */
   readonly readRoster: () => Promise<Roster | undefined>
-  /** Observes how the voters serve clients. Undefined in a standalone cluster, whose members share the defaults. */
-  readonly readClientTerms?: ClientTermsReader | undefined
+  /** Observes who can use the voters. Undefined in a standalone cluster, whose members share the defaults. */
+  readonly readAccess?: AccessReader | undefined
   /** Returns the URLs at which joiners can reach a server, in order of preference. */
   readonly serverUrls: () => readonly string[]
   /** Encodes a bearer token as a join token for `lockkeeper join`. */

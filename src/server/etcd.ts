@@ -4,8 +4,8 @@ import { listClientCertificates, readCredentials } from '../etcd/client/credenti
 import type { Credentials } from '../etcd/client/credentials.ts'
 import { connectEtcd } from '../etcd/connect.ts'
 import type { EtcdConnection } from '../etcd/connect.ts'
-import { createClientTermsReader } from '../etcd/probe/client-terms.ts'
-import type { ClientTermsReader } from '../etcd/probe/client-terms.ts'
+import { createAccessReader } from '../etcd/probe/access.ts'
+import type { AccessReader } from '../etcd/probe/access.ts'
 import { systemClock } from '../lib/clock.ts'
 import { findIssuer } from '../pki/authority.ts'
 import type { KeyPairPaths } from '../pki/files.ts'
@@ -22,7 +22,7 @@ export interface ServerEtcd {
   /** The PEM CA bundle that verified etcd at startup. */
   readonly etcdCa: string | undefined
   readonly checkIssuer: IssuerCheck
-  readonly readClientTerms: ClientTermsReader
+  readonly readAccess: AccessReader
 }
 
 /**
@@ -51,6 +51,6 @@ export async function openEtcd (context: StartupContext, access: EtcdAccess, pki
     }
   }, current, systemClock, logger.child({ certificate: 'etcd-client' }), shutdownSignal)
   const checkIssuer = createIssuerCheck({ caFile: pki.etcdCaFile, serverCerts: () => listClientCertificates(current) })
-  const readClientTerms = createClientTermsReader(() => current.credentials)
-  return { connection, peer, etcdCa: current.credentials.ca?.toString(), checkIssuer, readClientTerms }
+  const readAccess = createAccessReader(connection.store, () => current.credentials)
+  return { connection, peer, etcdCa: current.credentials.ca?.toString(), checkIssuer, readAccess }
 }

@@ -128,7 +128,7 @@ async function startComponents (
     settings: settings.current,
     policy: settings.policy,
     readRoster: await trackRoster(dataDir, views, logger),
-    readClientTerms: isStandalone ? undefined : etcd.readClientTerms,
+    readAccess: isStandalone ? undefined : etcd.readAccess,
     serverUrls,
     toJoinToken: (bearer: string) => encodeJoinToken(toJoinToken(serverUrls(), anchor.pem, bearer))
   }

@@ -2,7 +2,8 @@
 import type { EtcdSettings } from '../../admission/ports.ts'
 import { ETCD_SETTING_NAMES, pickEtcdSettings } from '../../config/settings.ts'
 import { jsonParser, STRINGS } from '../../lib/json.ts'
-import { parseFlags } from '../flags.ts'
+import { isWholeConfiguration, parseFlags } from '../flags.ts'
+import type { EtcdFlags } from '../flags.ts'
 import { trustedPayload } from './http-client.ts'
 import type { EtcdHttpClient } from './http-client.ts'
 import { fetchMetrics } from './metrics.ts'
@@ -53,12 +54,15 @@ export async function fetchSettings (
     httpClient.get(clientUrl, '/debug/vars', timeoutMs)
   ])
   if (metrics?.quotaBytes === undefined) return undefined
-  const debugVars = parseDebugVars(trustedPayload(debugResponse)?.text ?? '')
-  const commandLine = parseFlags(debugVars?.cmdline ?? [])
-  // With a configuration file, etcd ignores all other flags.
-  const visible = commandLine.has('config-file') ? new Map<string, string>() : commandLine
+  const visible = parseCommandLine(trustedPayload(debugResponse)?.text ?? '')
   const flags = pickEtcdSettings({ ...Object.fromEntries(visible), 'quota-backend-bytes': String(metrics.quotaBytes) })
-  // If even the peer URL is on the command line, assume that the whole configuration is.
-  const isComplete = visible.has('initial-advertise-peer-urls')
+  const isComplete = isWholeConfiguration(visible)
   return { flags, unknownFlags: isComplete ? [] : ETCD_SETTING_NAMES.filter(name => flags[name] === undefined) }
+}
+
+/** Returns the command-line flags that are in effect, given the body of `/debug/vars`. Never throws. */
+export function parseCommandLine (text: string): EtcdFlags {
+  const commandLine = parseFlags(parseDebugVars(text)?.cmdline ?? [])
+  // With a configuration file, etcd ignores all other flags.
+  return commandLine.has('config-file') ? new Map() : commandLine
 }

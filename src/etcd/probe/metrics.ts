@@ -78,6 +78,12 @@ export function parseMetrics (text: string): EtcdMetrics {
   }
 }
 
+/** Returns when the process started, in milliseconds since the epoch, given the body of a `/metrics` response. */
+export function parseStartTimeMs (text: string): number | undefined {
+  const seconds = Number(/^process_start_time_seconds (\S+)$/m.exec(text)?.[1])
+  return Number.isFinite(seconds) ? seconds * 1_000 : undefined
+}
+
 function toCounters (samples: readonly MetricSample[]): PerformanceCounters | undefined {
   const read = (name: string): number => samples.find(sample => sample.name === name)?.value ?? NaN
   const counters = {

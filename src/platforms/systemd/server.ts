@@ -45,6 +45,7 @@ import { describeNextK0sStep, planGuard } from './steps/k0s-guard.ts'
 import { planK0sJoinApi } from './steps/k0s.ts'
 import { planProgram } from './steps/program.ts'
 import type { ProgramPlan } from './steps/program.ts'
+import { recordLocalAccessFlags } from './steps/record-flags.ts'
 import { planService } from './steps/service.ts'
 import type { ServicePlan, ServiceSpec } from './steps/service.ts'
 import { verifyServerStep } from './steps/verify-server.ts'
@@ -156,6 +157,7 @@ async function planAttached (request: ServerRequest, access: EtcdAccess, context
     steps: [
       ...prepare,
       ...await importLocalSettings(view, etcd, dataDir),
+      ...await recordLocalAccessFlags(view, etcd),
       ...start,
       planVerification(dataDir)
     ],

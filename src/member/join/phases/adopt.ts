@@ -16,7 +16,7 @@ import type { EtcdBinary } from '../../etcd/binary.ts'
 import { checkEtcdConfig } from '../../etcd/check-config.ts'
 import { buildMemberConfig } from '../../etcd/config.ts'
 import { withPeerClient } from '../../etcd/peers.ts'
-import { chooseClientUrl, toPeerAddress } from '../../etcd/urls.ts'
+import { chooseClientUrl, listBindAddresses, toPeerAddress } from '../../etcd/urls.ts'
 import { replaceHint } from '../../remedies.ts'
 import { readClusterCache, writeClusterCache } from '../../state/cluster-cache.ts'
 import { readMoveAsideId } from '../../state/member-file.ts'
@@ -25,6 +25,8 @@ import { readLocalMember } from '../../storage/local-member.ts'
 import type { LocalMember } from '../../storage/local-member.ts'
 import { isRegistered } from '../address-change.ts'
 import type { JoinContext } from '../context.ts'
+import { decideAccess } from '../preflight/access.ts'
+import type { ProspectiveMember } from '../preflight/comparison.ts'
 import { explainUnsupportedFlags, findInheritanceWarning } from '../preflight/compatibility.ts'
 import { syncWithPeers } from './resume.ts'
 
@@ -64,7 +66,25 @@ export async function adoptMember (context: JoinContext, binary: EtcdBinary): Pr
   const tls = { ...config.peerTls, ca: config.clientTls.ca }
   await syncWithPeers(platform, { ...member, standalone }, tls, stored)
   const etcd = cluster.etcd?.flags ? cluster.etcd : await fetchFromOthers(tls, stored)
+  if (standalone !== true) await warnAboutAccess(context, { ...member, config, etcdVersion: binary.version }, cluster)
   return inheritSharedFlags(context, member, { ...cluster, etcd }, standalone)
+}
+
+/** A member that has its data always starts, so what would keep a new member from joining is only reported. */
+async function warnAboutAccess (
+  { onEvent }: JoinContext, member: Omit<ProspectiveMember, 'addresses'>, cluster: DryRunBody
+): Promise<void> {
+  const { clientTerms: terms, accessFlags: members = [], peerUrls = [] } = cluster
+  if (terms === undefined) {
+    const message = 'could not compare this member\'s access flags with those of the others. Pass the TLS, listen ' +
+      'and authentication flags that it had before. See "Access flags" in docs/existing-etcd.md'
+    onEvent({ kind: 'warning', code: 'AccessFlagsUnknown', message })
+    return
+  }
+  const addresses = await listBindAddresses(member, peerUrls.flat())
+  const decision = decideAccess({ terms, members }, { ...member, addresses })
+  const warnings = decision.kind === 'refuse' ? [decision] : decision.warnings
+  for (const { code, message } of warnings) onEvent({ kind: 'warning', code, message })
 }
 
 /** Takes the shared flags from the cluster, because the configuration with which the member last ran is unknown. */

@@ -4,6 +4,7 @@ import { readFile } from 'node:fs/promises'
 import { isDeepStrictEqual } from 'node:util'
 import { fallbackValue } from '../../../config/settings.ts'
 import type { Settings } from '../../../config/settings.ts'
+import { completeAccessFlags } from '../../../etcd/access-flags.ts'
 import { formatFlags } from '../../../etcd/flags.ts'
 import type { EtcdFlags, MemberTls } from '../../../etcd/flags.ts'
 import { hasErrorCode } from '../../../lib/errors.ts'
@@ -56,9 +57,11 @@ async function chooseSharedFlags (context: JoinContext, state: AdmittedMember): 
 }
 
 /** Warns until etcd has started once. */
-function warnIfBehindNat ({ memberDir, onEvent }: JoinContext, { isBehindNat, peerUrl }: AdmittedMember): void {
+function warnIfBehindNat (context: JoinContext, { isBehindNat, peerUrl }: AdmittedMember): void {
+  const { memberDir, extraFlags, onEvent } = context
   if (isBehindNat !== true || existsSync(memberDir.lastGoodFile)) return
-  const message = `this host does not have the address in ${peerUrl}, so etcd listens on all interfaces. ` +
+  const effect = extraFlags.values.has('listen-peer-urls') ? '' : ', so etcd listens on all interfaces'
+  const message = `this host does not have the address in ${peerUrl}${effect}. ` +
     'Unless NAT forwards that address to this host, correct --peer-url'
   onEvent({ kind: 'warning', code: 'AddressNotLocal', message })
 }
@@ -78,10 +81,12 @@ function toStartingMember (
   state: AdmittedMember, config: MemberConfig, { isFallback }: { readonly isFallback: boolean }
 ): AdmittedMember {
   const advertisedUrl = config.advertiseClientUrls[0] ?? state.clientUrl
+  const flags = renderFlags(config)
+  const accessFlags = state.standalone === true ? {} : completeAccessFlags(flags)
   const member: AdmittedMember = {
     ...state,
     phase: state.phase === 'joined' ? 'joined' : 'started',
-    runningFlags: selectSettings(renderFlags(config)),
+    runningFlags: { ...selectSettings(flags), ...accessFlags },
     failedFlags: isFallback ? state.failedFlags : undefined,
     hasFallenBack: isFallback ? true : undefined
   }

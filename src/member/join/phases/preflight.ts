@@ -19,14 +19,15 @@ import type { EtcdBinary } from '../../etcd/binary.ts'
 import { checkEtcdConfig } from '../../etcd/check-config.ts'
 import { buildMemberConfig } from '../../etcd/config.ts'
 import type { MemberConfig } from '../../etcd/config.ts'
-import { chooseClientUrl, formatClientUrl, renewClientUrl, toPeerAddress } from '../../etcd/urls.ts'
+import { chooseClientUrl, formatClientUrl, listBindAddresses, renewClientUrl, toPeerAddress } from '../../etcd/urls.ts'
 import { findCertificates } from '../../state/certificates.ts'
 import type { ClusterCache } from '../../state/cluster-cache.ts'
 import { isAdmitted, writeMemberFile } from '../../state/member-file.ts'
 import type { MemberFile } from '../../state/member-file.ts'
 import type { JoinContext } from '../context.ts'
 import { MAX_BACKOFF_MS, pollServer, throwIfRefused } from '../poll.ts'
-import { decideClientTerms } from '../preflight/client-terms.ts'
+import { decideAccess } from '../preflight/access.ts'
+import type { AccessWarning } from '../preflight/comparison.ts'
 import { checkCompatibility, findInheritanceWarning } from '../preflight/compatibility.ts'
 import { confirmNetworkAccess } from '../preflight/network-access.ts'
 import { findReachablePeerUrl, startChallengeListener } from '../preflight/reachability.ts'
@@ -43,8 +44,8 @@ interface Candidate {
   readonly config: MemberConfig
 }
 
-interface TermsMatch extends Pick<Candidate, 'member' | 'config'> {
-  readonly warnings: readonly string[]
+interface AccessMatch extends Pick<Candidate, 'member' | 'config'> {
+  readonly warnings: readonly AccessWarning[]
 }
 
 export interface PreflightResult extends Candidate {
@@ -70,13 +71,13 @@ export async function awaitPreflight (
   onEvent({ kind: 'requesting', server: token.server, node, peerUrl, dataLost: local.dataLost })
   const listener = await startChallengeListener(config.listenPeerUrls)
   try {
-    const { cluster, match } = await pollServer<DryRunBody, { cluster: DryRunBody, match: TermsMatch }>({
+    const { cluster, match } = await pollServer<DryRunBody, { cluster: DryRunBody, match: AccessMatch }>({
       isLongPoll: false,
       send: async () => postDryRun(token, { ...params, challenge: listener.challenge, waiting: true }, signal),
       async evaluate (dryRun) {
         if (dryRun.body.verdict === undefined) return { done: false }
         checkCompatibility(dryRun, local.binary.version, extraFlags)
-        const match = await matchClientTerms(context, candidate, local.binary, dryRun.body)
+        const match = await matchAccess(context, candidate, local.binary, dryRun.body)
         const blocker = await findPreflightBlocker(dryRun, match.config)
         return blocker === undefined ? { done: true, value: { cluster: dryRun.body, match } } : { done: false, blocker }
       }
@@ -93,11 +94,12 @@ export async function awaitPreflight (
 
 /**
  * Adapts a candidate to the terms on which an attached cluster serves clients, as far as the defaults allow.
- * @throws MemberUsageError with the flags that make the terms match
+ * @throws MemberUsageError with the flags that make it admit the same callers as the other members
  */
-async function matchClientTerms (
-  context: JoinContext, candidate: Candidate, binary: EtcdBinary, { clientTerms: report, ca: canIssue }: DryRunBody
-): Promise<TermsMatch> {
+async function matchAccess (
+  context: JoinContext, candidate: Candidate, binary: EtcdBinary, cluster: DryRunBody
+): Promise<AccessMatch> {
+  const { clientTerms: report, accessFlags = [], peerUrls = [] } = cluster
   if (report === undefined) return { ...candidate, warnings: [] }
   const clientTerms = await confirmNetworkAccess(report)
   const { peerUrl, clientUrl } = candidate.member
@@ -105,23 +107,37 @@ async function matchClientTerms (
   const defaultUrl = formatClientUrl(peerUrl, servesNetwork, urlPort(clientUrl))
   const member = { ...candidate.member, clientUrl: defaultUrl }
   const config = buildProvisionalConfig(context, member)
-  // Without any certificate, a later check asks for --cert-dir.
-  const hasManagedTls = canIssue === true || context.certDir !== undefined || config.clientTls.cert === undefined
-  const decision = decideClientTerms(clientTerms, { ...member, config, hasManagedTls, etcdVersion: binary.version })
-  if (decision.kind === 'refuse') throw new MemberUsageError('ClientTermsDiffer', decision.message)
+  const decision = decideAccess({ terms: clientTerms, members: accessFlags }, {
+    ...member,
+    config: predictConfig(context, member, cluster),
+    etcdVersion: binary.version,
+    addresses: await listBindAddresses(member, peerUrls.flat())
+  })
+  if (decision.kind === 'refuse') throw new MemberUsageError(decision.code, `cannot join: ${decision.message}`)
   // A URL with TLS becomes the default, so that the member gets certificates, and keeps them if its flags are lost.
   const tlsUrl = config.advertiseClientUrls.find(url => url.startsWith('https:') && URL.canParse(url))
   return { member: { ...member, clientUrl: tlsUrl ?? defaultUrl }, config, warnings: decision.warnings }
 }
 
+/** Returns the configuration that a member will have once a server has issued its certificates. */
+function predictConfig (context: JoinContext, member: MemberFile, { ca: canIssue }: DryRunBody): MemberConfig {
+  const { memberDir, certDir } = context
+  const provisional = buildProvisionalConfig(context, member)
+  const hasOnlyOwnCertificate = canIssue !== true && provisional.clientTls.cert !== undefined
+  if (certDir !== undefined || hasOnlyOwnCertificate) return provisional
+  // If the server cannot issue them, a later check asks for --cert-dir, which sets the same flags.
+  const tls = { ca: memberDir.caFiles.cert, server: memberDir.leafFiles('client'), peer: memberDir.leafFiles() }
+  return buildMemberConfig(context, member, tls)
+}
+
 /** Returns the member with the properties that it takes from its cluster, and warns about those that it cannot. */
 function inherit (
   { extraFlags, onEvent }: JoinContext,
-  { member, warnings }: TermsMatch,
+  { member, warnings }: AccessMatch,
   { standalone, settings = {}, etcd = {} }: DryRunBody
 ): MemberFile {
   if (standalone === true) return { ...member, standalone, inheritedFlags: undefined }
-  for (const message of warnings) onEvent({ kind: 'warning', code: 'ClientTermsDiffer', message })
+  for (const warning of warnings) onEvent({ kind: 'warning', ...warning })
   const warning = findInheritanceWarning(etcd.unknownFlags ?? [], settings, extraFlags)
   if (warning !== undefined) onEvent(warning)
   return { ...member, standalone, inheritedFlags: pickEtcdSettings(etcd.flags ?? {}) }
@@ -144,7 +160,7 @@ export async function runPreflightOnce (context: JoinContext, local: EmptyLocalS
       throw new JoinError('UnexpectedResponse', 'the response to the dry run has no valid verdict. ' +
         'Check that the token\'s server is a Lockkeeper server')
     }
-    const match = await matchClientTerms(context, candidate, local.binary, dryRun.body)
+    const match = await matchAccess(context, candidate, local.binary, dryRun.body)
     const blocker = await findPreflightBlocker(dryRun, match.config)
     if (blocker !== undefined) throw new JoinError(blocker.reason, blocker.detail)
     const message = dryRun.body.verdict === 'wait' ? describeResponse(dryRun) : undefined

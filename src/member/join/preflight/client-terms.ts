@@ -1,26 +1,13 @@
-/** Decides whether a new member of an attached cluster would serve clients on the same terms as the others. */
+/** Compares the terms on which a new member would serve clients with those that were observed of the others. */
+import { asksForCertificate, parseListenUrls, pickAccessFlags } from '../../../etcd/access-flags.ts'
 import { describeTerms, nameTerms, TERMS } from '../../../etcd/client-terms.ts'
 import type { ClientTerms, ObservedTerms, Term } from '../../../etcd/client-terms.ts'
 import { isFlagSet, toListenUrl } from '../../../etcd/flags.ts'
+import type { EtcdFlags } from '../../../etcd/flags.ts'
 import { formatVersion, mayServeV2 } from '../../../etcd/version.ts'
-import type { EtcdVersion } from '../../../etcd/version.ts'
 import { formatUrl, isLoopback, urlHost, urlPort } from '../../../lib/net.ts'
-import { quoteShellArg } from '../../../lib/sanitize.ts'
-import type { MemberConfig } from '../../etcd/config.ts'
-import type { MemberFile } from '../../state/member-file.ts'
-
-export type TermsDecision =
-  | { readonly kind: 'join', readonly warnings: readonly string[] }
-  /** `flags` are the etcd flags that make the terms match. The message includes them. */
-  | { readonly kind: 'refuse', readonly message: string, readonly flags: readonly string[] }
-
-export interface ProspectiveMember extends Pick<MemberFile, 'peerUrl' | 'clientUrl' | 'isBehindNat'> {
-  /** Lacks the certificates that a server will issue. */
-  readonly config: MemberConfig
-  /** Whether the certificates come from a server or from --cert-dir. Lockkeeper then requires client certificates. */
-  readonly hasManagedTls: boolean
-  readonly etcdVersion: EtcdVersion
-}
+import { renderFlags } from '../../etcd/config.ts'
+import type { Comparison, ProspectiveMember } from './comparison.ts'
 
 /** The flags with which an operator decides each term. */
 const DECIDING_FLAGS: Readonly<Record<Term, readonly string[]>> = {
@@ -30,8 +17,8 @@ const DECIDING_FLAGS: Readonly<Record<Term, readonly string[]>> = {
   servesV2: ['enable-v2']
 }
 
-/** Refuses a member that would differ by default. A difference that the operator has asked for is only reported. */
-export function decideClientTerms (observed: ObservedTerms, member: ProspectiveMember): TermsDecision {
+/** Compares every term, and returns the flags that remove the differences. */
+export function compareClientTerms (observed: ObservedTerms, member: ProspectiveMember): Comparison {
   const { config, etcdVersion } = member
   // A member on loopback has no address at which to serve the network.
   const cluster: ClientTerms = isLoopback(urlHost(member.peerUrl)) ? { ...observed, network: 'none' } : observed
@@ -46,19 +33,18 @@ export function decideClientTerms (observed: ObservedTerms, member: ProspectiveM
   if (undecided.length === 0) {
     const outcome = `This member serves clients ${describeTerms(own)}. To change that, pass etcd flags; see ` +
       '"Terms for clients" in docs/existing-etcd.md'
-    const warnings = listDoubts(observed).map(doubt => `${doubt}. ${outcome}`)
-    const hasDoubt = warnings.length > 0
-    if (differing.length > 0 && !hasDoubt) warnings.push(`${comparison}, because of its etcd flags`)
-    return { kind: 'join', warnings }
+    const messages = listDoubts(observed).map(doubt => `${doubt}. ${outcome}`)
+    const hasDoubt = messages.length > 0
+    if (differing.length > 0 && !hasDoubt) messages.push(`${comparison}, because of its etcd flags`)
+    const warnings = messages.map(message => ({ code: 'ClientTermsDiffer', message } as const))
+    return { differences: [], remedy: new Map(), warnings }
   }
-  const flags = listMatchingFlags(cluster, undecided, member)
-  const sentences = [`cannot join: ${comparison}`, ...listDoubts(observed).map(doubt => `Note that ${doubt}`)]
+  const sentences = [comparison, ...listDoubts(observed).map(doubt => `Note that ${doubt}`)]
   if (undecided.includes('servesV2') && !mayServeV2(etcdVersion)) {
     sentences.push(`etcd ${formatVersion(etcdVersion)} has no v2 API, so first install the version that the other ` +
       'members run, and set LOCKKEEPER_ETCD_BINARY to its path')
   }
-  sentences.push(`To match the other members, append: -- ${flags.map(quoteShellArg).join(' ')}`)
-  return { kind: 'refuse', message: sentences.join('. '), flags }
+  return { differences: [sentences.join('. ')], remedy: chooseFlags(cluster, undecided, member), warnings: [] }
 }
 
 function listDoubts ({ unobserved, disputed }: ObservedTerms): string[] {
@@ -73,42 +59,42 @@ function usesTls ({ network, loopback }: ClientTerms): boolean {
 }
 
 /** Returns the terms on which etcd will serve clients. Of several URLs, the most open one counts. */
-function predictTerms ({ config, hasManagedTls }: ProspectiveMember): ClientTerms {
-  const { listenClientUrls, extraFlags: { values } } = config
-  const urls = listenClientUrls.filter(url => /^https?:/.test(url) && URL.canParse(url))
+function predictTerms ({ config }: ProspectiveMember): ClientTerms {
+  const flags = renderFlags(config)
+  // Without the listen URLs, the other flags show what TLS would require, should the remedy turn it on.
+  const { 'listen-client-urls': listenUrls = '', ...tlsFlags } = pickAccessFlags(flags)
+  const urls = parseListenUrls(listenUrls)
   const remoteUrls = urls.filter(url => !isLoopback(urlHost(url)))
   const localUrls = urls.filter(url => isLoopback(urlHost(url)))
   const mostOpen = (some: readonly string[]): 'http' | 'https' =>
     some.some(url => url.startsWith('http:')) ? 'http' : 'https'
-
-  const hasCertAuth = values.has('client-cert-auth') ? isFlagSet(values, 'client-cert-auth') : hasManagedTls
-  // etcd requires a certificate as soon as it has a trusted CA (`TLSInfo.ServerConfig`, 3.4 to 3.7).
-  const hasTrustedCa = values.has('trusted-ca-file') ? values.get('trusted-ca-file') !== '' : hasManagedTls
   return {
     network: remoteUrls.length === 0 ? 'none' : mostOpen(remoteUrls),
     loopback: mostOpen(localUrls.length === 0 ? remoteUrls : localUrls),
-    requiresCertificate: hasCertAuth || hasTrustedCa,
-    servesV2: isFlagSet(values, 'enable-v2')
+    requiresCertificate: asksForCertificate(tlsFlags, 'client'),
+    servesV2: isFlagSet(flags, 'enable-v2')
   }
 }
 
-function listMatchingFlags (cluster: ClientTerms, terms: readonly Term[], member: ProspectiveMember): string[] {
-  const flags: string[] = []
-  if (terms.includes('network') || terms.includes('loopback')) flags.push(...listUrlFlags(cluster, member))
-  if (terms.includes('requiresCertificate')) {
-    const caFile = cluster.requiresCertificate ? 'CA_FILE' : ''
-    flags.push(`--client-cert-auth=${String(cluster.requiresCertificate)}`, `--trusted-ca-file=${caFile}`)
+function chooseFlags (cluster: ClientTerms, terms: readonly Term[], member: ProspectiveMember): EtcdFlags {
+  const flags = new Map<string, string>()
+  if (terms.includes('network') || terms.includes('loopback')) {
+    flags.set('listen-client-urls', chooseListenUrls(cluster, member).join(','))
   }
-  if (terms.includes('servesV2')) flags.push('--enable-v2=true')
+  if (terms.includes('requiresCertificate')) {
+    flags.set('client-cert-auth', String(cluster.requiresCertificate))
+    flags.set('trusted-ca-file', cluster.requiresCertificate ? 'CA_FILE' : '')
+  }
+  if (terms.includes('servesV2')) flags.set('enable-v2', 'true')
   return flags
 }
 
-function listUrlFlags ({ network, loopback }: ClientTerms, member: ProspectiveMember): string[] {
+function chooseListenUrls ({ network, loopback }: ClientTerms, member: ProspectiveMember): string[] {
   const port = urlPort(member.clientUrl)
   const loopbackUrl = formatUrl(loopback, '127.0.0.1', port)
-  if (network === 'none') return [`--listen-client-urls=${loopbackUrl}`]
+  if (network === 'none') return [loopbackUrl]
   const listenUrl = toListenUrl(formatUrl(network, urlHost(member.peerUrl), port), member.isBehindNat === true)
   // The wildcard address includes loopback. The advertised URL follows from this flag; see `buildMemberConfig`.
   const isWildcard = urlHost(listenUrl) === '0.0.0.0'
-  return [`--listen-client-urls=${isWildcard ? listenUrl : `${listenUrl},${loopbackUrl}`}`]
+  return isWildcard ? [listenUrl] : [listenUrl, loopbackUrl]
 }

@@ -3,13 +3,11 @@
  * and there it also reaches a port that is bound to a local address, or that a firewall protects.
  */
 import type { ObservedTerms } from '../../../etcd/client-terms.ts'
-import type { ClientTermsReport } from '../../../etcd/probe/client-terms.ts'
+import type { ClientTermsReport } from '../../../etcd/probe/access.ts'
 import { createEtcdHttpClient, unverifiedPayload } from '../../../etcd/probe/http-client.ts'
 import { resolveHost } from '../../../lib/dns.ts'
-import { isLocalAddress, urlHost } from '../../../lib/net.ts'
+import { isLocalAddress, isWildcard, urlHost } from '../../../lib/net.ts'
 import { REACHABILITY_TIMEOUT_MS } from './reachability.ts'
-
-const WILDCARD_ADDRESSES = ['0.0.0.0', '::']
 
 /**
  * Returns the terms, but closed to the network if they let in clients without a certificate and no voter responds.
@@ -28,7 +26,7 @@ export async function confirmNetworkAccess (
 
 async function isServedByOtherHost (url: string): Promise<boolean> {
   const addresses = await resolveHost(urlHost(url))
-  const leadsHere = addresses.some(address => WILDCARD_ADDRESSES.includes(address) || isLocalAddress(address))
+  const leadsHere = addresses.some(address => isWildcard(address) || isLocalAddress(address))
   if (leadsHere) return false
   const client = createEtcdHttpClient({})
   const response = await client.get(url, '/version', REACHABILITY_TIMEOUT_MS).finally(client.close)

@@ -1,0 +1,177 @@
+/** Observes who can use the members. Their flags are often invisible, so this also sends requests as a client. */
+import type { ClusterView, ObservedMember } from '../../admission/rules/types.ts'
+import { readFlagReports } from '../../admission/state/stored-settings.ts'
+import { hexId, isPending, primaryPeerUrl } from '../../lib/etcd.ts'
+import type { MemberId, Store } from '../../lib/etcd.ts'
+import { isLoopback, isWildcard, listHosts, replaceHost, urlHost } from '../../lib/net.ts'
+import { READ_TIMEOUT_MS } from '../../lib/timeouts.ts'
+import type { ClientCredentials } from '../../pki/tls.ts'
+import { parseListenUrls } from '../access-flags.ts'
+import type { MemberAccessFlags } from '../access-flags.ts'
+import { deriveClientTerms } from '../client-terms.ts'
+import type { MemberObservation, ObservedTerms, UrlObservation } from '../client-terms.ts'
+import { combineFlagSources, RECORDED_AT_FIELD } from '../flag-sources.ts'
+import type { FlagSources } from '../flag-sources.ts'
+import type { EtcdFlags } from '../flags.ts'
+import { mayServeV2, parseVersion } from '../version.ts'
+import { createEtcdHttpClient, trustedPayload } from './http-client.ts'
+import type { EtcdHttpResult } from './http-client.ts'
+import { MAX_URLS_PER_MEMBER } from './member-clients.ts'
+import { parseCommandLine } from './member-settings.ts'
+import { parseStartTimeMs } from './metrics.ts'
+
+/** Keeps the load on etcd independent of the number of joiners. etcd logs each connection that it rejects. */
+const CACHE_TTL_MS = 10_000
+
+type Get = (url: string, path: string) => Promise<EtcdHttpResult>
+
+interface Observer {
+  readonly getAnonymously: Get
+  readonly getWithCertificate: Get
+  /** False if this host is attached over plain HTTP, and so has no CA. */
+  readonly canVerify: boolean
+}
+
+export interface ClientTermsReport extends ObservedTerms {
+  /** Where the voters may serve other hosts. A server on a member's own host cannot confirm that, but a joiner can. */
+  readonly networkUrls: readonly string[]
+}
+
+interface ObservedAccess {
+  readonly clientTerms: ClientTermsReport
+  readonly flagsById: ReadonlyMap<MemberId, MemberAccessFlags>
+}
+
+/** What a joiner compares its member with. */
+interface AccessReport {
+  readonly clientTerms: ClientTermsReport
+  readonly accessFlags: readonly MemberAccessFlags[]
+}
+
+interface VoterObservation extends MemberObservation, FlagSources {
+  readonly voter: ObservedMember
+}
+
+export type AccessReader = (view: ClusterView | undefined) => Promise<AccessReport>
+
+/** Creates a function that observes the voters for a joiner, and caches its result. */
+export function createAccessReader (store: Store, getCredentials: () => ClientCredentials): AccessReader {
+  let cached: { readonly access: Promise<ObservedAccess>, readonly expiresAtMs: number } | undefined
+  return async view => {
+    if (cached === undefined || performance.now() > cached.expiresAtMs) {
+      const expiresAtMs = performance.now() + CACHE_TTL_MS
+      cached = { access: observeAccess(view?.members ?? [], store, getCredentials()), expiresAtMs }
+    }
+    const { clientTerms, flagsById } = await cached.access
+    const models = view === undefined ? [] : selectOriginalVoters(view)
+    return { clientTerms, accessFlags: models.flatMap(({ id }) => flagsById.get(id) ?? []) }
+  }
+}
+
+/**
+ * Returns the voters that did not join through the API, or all of them once none of those is left. An earlier joiner
+ * may have been unable to compare its own flags, so agreeing with it proves nothing.
+ */
+function selectOriginalVoters ({ members, records }: ClusterView): ObservedMember[] {
+  const voters = members.filter(member => !isPending(member))
+  const originals = voters.filter(({ id }) => records.get(id)?.origin !== 'request')
+  return originals.length > 0 ? originals : voters
+}
+
+/**
+ * Returns the terms and the flags of the voters among `members`. Learners are ignored, because a joiner can advertise
+ * any URL. What cannot be read is unknown.
+ * @param credentials those for etcd's client port. No password is sent.
+ */
+export async function observeAccess (
+  members: readonly ObservedMember[], store: Store, { ca, cert, key }: ClientCredentials
+): Promise<ObservedAccess> {
+  const allVoters = members.filter(member => !isPending(member))
+  // A voter that is down would only delay the result. If all have missed a probe, they are merely slow.
+  const voters = allVoters.some(({ ready }) => ready) ? allVoters.filter(({ ready }) => ready) : allVoters
+  const reports = await readFlagReports(store)
+  const getReport = ({ id }: ObservedMember): EtcdFlags =>
+    new Map(reports.ok ? Object.entries(reports.value.get(hexId(id)) ?? {}) : [])
+  const anonymous = createEtcdHttpClient({ ca })
+  const authenticated = createEtcdHttpClient({ ca, cert, key })
+  const observer: Observer = {
+    getAnonymously: async (url, path) => anonymous.get(url, path, READ_TIMEOUT_MS),
+    getWithCertificate: async (url, path) => authenticated.get(url, path, READ_TIMEOUT_MS),
+    canVerify: ca !== undefined
+  }
+  try {
+    const observations = await Promise.all(voters.map(async voter => observeVoter(observer, voter, getReport(voter))))
+    const clientTerms = { ...deriveClientTerms(observations), networkUrls: voters.flatMap(listNetworkUrls) }
+    const flagsById = new Map(allVoters.map(voter => {
+      const reportOnly: FlagSources = { commandLine: new Map(), report: getReport(voter), startedAtMs: undefined }
+      const sources = observations.find(observation => observation.voter === voter) ?? reportOnly
+      return [voter.id, { member: voter.name, ...combineFlagSources(sources, clientTerms) }]
+    }))
+    return { clientTerms, flagsById }
+  } finally {
+    anonymous.close()
+    authenticated.close()
+  }
+}
+
+function listClientUrls ({ localUrl, clientUrls }: ObservedMember): string[] {
+  const known = new Set(localUrl === undefined ? clientUrls : [localUrl, ...clientUrls])
+  return [...known].filter(url => /^https?:/.test(url) && URL.canParse(url)).slice(0, MAX_URLS_PER_MEMBER)
+}
+
+/** Also tries the host of the peer URL, because many members advertise the wildcard address. */
+function listNetworkUrls (voter: ObservedMember): string[] {
+  const advertised = listClientUrls(voter).filter(url => !isLoopback(urlHost(url)))
+  const onPeerHost = listHosts([primaryPeerUrl(voter)]).flatMap(host => advertised.map(url => replaceHost(url, host)))
+  return [...new Set([...advertised, ...onPeerHost])]
+}
+
+/** Returns the URLs that lead to this voter. A loopback or wildcard URL may lead to any etcd on this host. */
+function listOwnUrls (voter: ObservedMember): string[] {
+  if (voter.localUrl !== undefined) return [voter.localUrl]
+  const networkUrls = listNetworkUrls(voter).filter(url => !isWildcard(urlHost(url)))
+  // A Status response proves that an advertised URL leads to this voter.
+  return networkUrls.length === 0 && voter.status !== undefined ? listClientUrls(voter) : networkUrls
+}
+
+async function observeVoter (observer: Observer, voter: ObservedMember, report: EtcdFlags): Promise<VoterObservation> {
+  const urls = listClientUrls(voter)
+  const [observations, servesV2, debugVars, metrics] = await Promise.all([
+    Promise.all(urls.map(async url => observeUrl(observer, url))),
+    observeV2(observer, voter, urls),
+    fetchText(observer, voter, '/debug/vars'),
+    report.has(RECORDED_AT_FIELD) ? fetchText(observer, voter, '/metrics') : ''
+  ])
+  const commandLine = parseCommandLine(debugVars)
+  const listenUrls = parseListenUrls(commandLine.get('listen-client-urls') ?? '')
+  const startedAtMs = parseStartTimeMs(metrics)
+  return { voter, urls: observations, listenUrls, servesV2, commandLine, report, startedAtMs }
+}
+
+/** Returns the body of a voter's response, or an empty text if none of its URLs serves the path. */
+async function fetchText (
+  { getWithCertificate, canVerify }: Observer, voter: ObservedMember, path: string
+): Promise<string> {
+  const responses = await Promise.all(listOwnUrls(voter).map(async url => getWithCertificate(url, path)))
+  const payloads = responses.map(response => trustedPayload(response, canVerify))
+  return payloads.find(payload => payload?.status === 200)?.text ?? ''
+}
+
+async function observeUrl ({ getAnonymously, canVerify }: Observer, url: string): Promise<UrlObservation> {
+  const response = await getAnonymously(url, '/version')
+  if (response === 'unidentified') return { url, outcome: 'certificate-required' }
+  // With --listen-client-http-urls, this URL serves only gRPC, and the outcome is unknown.
+  return { url, outcome: trustedPayload(response, canVerify)?.status === 200 ? 'served' : 'unknown' }
+}
+
+async function observeV2 (
+  { getWithCertificate, canVerify }: Observer, member: ObservedMember, urls: readonly string[]
+): Promise<boolean | undefined> {
+  const version = parseVersion(member.version ?? '')
+  if (version !== undefined && !mayServeV2(version)) return false
+  // This path needs no login, even if the v2 API has authentication enabled.
+  const responses = await Promise.all(urls.map(async url => getWithCertificate(url, '/v2/members')))
+  const statuses = responses.map(response => trustedPayload(response, canVerify)?.status)
+  if (statuses.includes(200)) return true
+  return statuses.includes(404) ? false : undefined
+}

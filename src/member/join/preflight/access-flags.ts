@@ -1,0 +1,165 @@
+/** Compares a new member's access flags with those of the other members. Their values are printed, never applied. */
+import {
+  asksForCertificate, COMPARED_FLAGS, hasWildcard, isDisputed, isListenFlag, isRestrictive, parseListenUrls,
+  toComparable
+} from '../../../etcd/access-flags.ts'
+import type { AccessFlags, MemberAccessFlags } from '../../../etcd/access-flags.ts'
+import type { Scheme } from '../../../etcd/client-terms.ts'
+import { nameFlags } from '../../../etcd/flags.ts'
+import { formatUrl, replaceHost, urlHost, urlPort } from '../../../lib/net.ts'
+import { sanitize } from '../../../lib/sanitize.ts'
+import type { AccessWarning, Comparison, ProspectiveMember } from './comparison.ts'
+
+interface Facts extends ProspectiveMember {
+  readonly own: AccessFlags
+  readonly members: readonly MemberAccessFlags[]
+  /** The scheme with which the other members serve loopback. */
+  readonly loopback: Scheme
+}
+
+/**
+ * How the new member compares in one flag.
+ * - same: it agrees with the others, or the flag has no effect.
+ * - unknown: the flag of no other member can be read.
+ * - explicit: it differs at the operator's request.
+ * - narrower: only the others have a wildcard listener. That is not refused, because the wildcard address covers
+ *   different networks on each host, so the remedy could expose the data.
+ * - wider: only the new member has a wildcard listener.
+ * - unprotected: it has a wildcard listener and asks for no certificate, and the others' listeners are unknown.
+ * - different: it differs in any other way.
+ */
+type Verdict = 'same' | 'unknown' | 'explicit' | 'narrower' | 'wider' | 'unprotected' | 'different'
+
+type FlagSelector = (verdict: Verdict) => string[]
+type Assignment = readonly [name: string, value: string]
+
+const GUIDE = 'See "Access flags" in docs/existing-etcd.md'
+
+/** Compares every access flag, and returns the flags that remove the differences. */
+export function compareAccessFlags (facts: Facts): Comparison {
+  const select: FlagSelector = verdict => COMPARED_FLAGS.filter(name => judgeFlag(facts, name) === verdict)
+  const remedy = new Map([
+    ...[...select('wider'), ...select('unprotected')].flatMap(name => replaceWildcard(facts, name)),
+    ...select('different').map(name => chooseValue(facts, name))
+  ])
+  return {
+    differences: describeDifferences(facts, select),
+    remedy,
+    warnings: [...listDifferenceWarnings(facts, select), ...listUnknownWarnings(facts, select('unknown'))]
+  }
+}
+
+function judgeFlag ({ own, members, config }: Facts, name: string): Verdict {
+  const ownValue = toComparable(own, name)
+  if (ownValue === undefined) return 'same'
+  const isExplicit = config.extraFlags.values.has(name)
+  const isWildcard = isWildcardListener(own, name)
+
+  const isUnknown = members.every(({ flags }) => flags[name] === undefined)
+  if (isUnknown) return isWildcard && !isExplicit && hasOpenPort(own) ? 'unprotected' : 'unknown'
+
+  const models = selectModels(members, name)
+  const agrees = models.length === 0 || models.some(({ flags }) => toComparable(flags, name) === ownValue)
+  if (agrees) return 'same'
+  if (isExplicit) return 'explicit'
+  if (!isListenFlag(name)) return 'different'
+  return isWildcard ? 'wider' : 'narrower'
+}
+
+/** Returns the members whose value of a flag the new one should have. If they differ, those are the more closed. */
+function selectModels (members: readonly MemberAccessFlags[], name: string): MemberAccessFlags[] {
+  const comparable = members.filter(({ flags }) => toComparable(flags, name) !== undefined)
+  const restrictive = comparable.filter(({ flags }) => isRestrictive(flags, name))
+  return restrictive.length > 0 ? restrictive : comparable
+}
+
+function isWildcardListener (flags: AccessFlags, name: string): boolean {
+  return isListenFlag(name) && hasWildcard(flags[name] ?? '')
+}
+
+/** The peer port counts too, because it gives control over the data. */
+function hasOpenPort (flags: AccessFlags): boolean {
+  return !asksForCertificate(flags, 'client') || !asksForCertificate(flags, 'peer')
+}
+
+function chooseValue ({ members, peerUrl }: Facts, name: string): Assignment {
+  const value = selectModels(members, name)[0]?.flags[name] ?? ''
+  if (name !== 'host-whitelist') return [name, value]
+  // Another member's list need not have the hosts by which clients and Lockkeeper reach this one.
+  const hosts = new Set([...value.split(','), urlHost(peerUrl), '127.0.0.1'])
+  return [name, [...hosts].join(',')]
+}
+
+/** Returns the flags that replace a default wildcard listener with the addresses to which the peer URL leads. */
+function replaceWildcard ({ own, addresses, loopback, peerUrl, config }: Facts, name: string): Assignment[] {
+  const [wildcardUrl = ''] = parseListenUrls(own[name] ?? '')
+  const toUrl = (host: string): string => replaceHost(wildcardUrl, host)
+  if (name === 'listen-peer-urls') return [[name, addresses.map(toUrl).join(',')]]
+
+  const loopbackUrl = formatUrl(loopback, '127.0.0.1', urlPort(wildcardUrl))
+  const urls = [...addresses.filter(address => address !== '127.0.0.1').map(toUrl), loopbackUrl]
+  const listen: Assignment = [name, urls.join(',')]
+  if (config.extraFlags.values.has('advertise-client-urls')) return [listen]
+  // By default, the member would advertise the addresses, for which its certificate may not be valid.
+  return [listen, ['advertise-client-urls', toUrl(urlHost(peerUrl))]]
+}
+
+function describeDifferences ({ members }: Facts, select: FlagSelector): string[] {
+  const differences: string[] = []
+  const wildcard = 'this member would listen on all interfaces, because its peer URL has no IP address of this host'
+  if (select('wider').length > 0) differences.push(`${wildcard}, but the other members do not`)
+  if (select('unprotected').length > 0) {
+    differences.push(`${wildcard}, and would not ask every caller for a certificate. The other members' listen URLs ` +
+      'cannot be read. If they have the address 0.0.0.0, you can use that in the following listen URLs')
+  }
+  const different = select('different')
+  if (different.length > 0) {
+    const models = different.flatMap(name => selectModels(members, name))
+    differences.push(`this member would differ from ${nameMembers(models)} in ${nameFlags(different)}`)
+  }
+  if (differences.length > 0 && isOutdated(members)) differences.push(describeOutdated(members))
+  return differences
+}
+
+function listDifferenceWarnings ({ members, own }: Facts, select: FlagSelector): AccessWarning[] {
+  const explicit = select('explicit')
+  const narrower = select('narrower')
+  const disputed = select('same').filter(name => isDisputed(members, name))
+  const messages: string[] = []
+  if (explicit.length > 0) {
+    const effect = explicit.some(name => isWildcardListener(own, name)) ? '. It listens on all interfaces' : ''
+    messages.push(`this member differs from the others in ${nameFlags(explicit)}, because of its etcd flags${effect}`)
+  }
+  if (narrower.length > 0) {
+    messages.push('the other members listen on all interfaces, but this one does not. If it should, and this host ' +
+      `has no untrusted network, pass ${nameFlags(narrower)} with the address 0.0.0.0`)
+  }
+  if (disputed.length > 0) {
+    messages.push(`the other members differ in ${nameFlags(disputed)}, so this one cannot match them all`)
+  }
+  return messages.map(message => ({ code: 'AccessFlagsDiffer', message: `${message}. ${GUIDE}` }))
+}
+
+function listUnknownWarnings ({ members }: Facts, unknown: readonly string[]): AccessWarning[] {
+  const code = 'AccessFlagsUnknown'
+  if (unknown.length > 0) {
+    const message = `could not compare these etcd flags with the other members: ${nameFlags(unknown)}. ` +
+      `If those restrict access with any of them, give this member the same. ${GUIDE}`
+    return [{ code, message }]
+  }
+  return isOutdated(members) ? [{ code, message: `${describeOutdated(members)}. ${GUIDE}` }] : []
+}
+
+function isOutdated (members: readonly MemberAccessFlags[]): boolean {
+  return members.some(({ isCurrent }) => !isCurrent)
+}
+
+function describeOutdated (members: readonly MemberAccessFlags[]): string {
+  const names = nameMembers(members.filter(({ isCurrent }) => !isCurrent))
+  return `the etcd flags of ${names} may have changed since they were recorded, and this member could not compare ` +
+    'the current ones. To record those, run `lockkeeper install server` there again'
+}
+
+function nameMembers (members: readonly MemberAccessFlags[]): string {
+  return [...new Set(members.map(({ member }) => sanitize(member)))].join(', ')
+}

@@ -1,0 +1,27 @@
+/** The input and the result of comparing a new member with the others of an attached cluster. */
+import type { EtcdFlags } from '../../../etcd/flags.ts'
+import type { EtcdVersion } from '../../../etcd/version.ts'
+import type { MemberConfig } from '../../etcd/config.ts'
+import type { MemberFile } from '../../state/member-file.ts'
+
+export interface ProspectiveMember extends Pick<MemberFile, 'peerUrl' | 'clientUrl' | 'isBehindNat'> {
+  /** Includes the paths of the certificates that a server has yet to issue. */
+  readonly config: MemberConfig
+  readonly etcdVersion: EtcdVersion
+  /** This host's addresses to which the peer URL leads. */
+  readonly addresses: readonly string[]
+}
+
+export interface AccessWarning {
+  readonly code: 'ClientTermsDiffer' | 'AccessFlagsDiffer' | 'AccessFlagsUnknown'
+  readonly message: string
+}
+
+export interface Comparison {
+  /** The differences that the operator has not asked for. Each is a sentence that starts in lower case. */
+  readonly differences: readonly string[]
+  /** The etcd flags that remove those differences. */
+  readonly remedy: EtcdFlags
+  /** What to report if the member joins. */
+  readonly warnings: readonly AccessWarning[]
+}

@@ -1,0 +1,48 @@
+import t from 'tap'
+import { completeAccessFlags } from '../../../src/etcd/access-flags.ts'
+import type { ClientTerms } from '../../../src/etcd/client-terms.ts'
+import { combineFlagSources, RECORDED_AT_FIELD } from '../../../src/etcd/flag-sources.ts'
+import { parseFlags } from '../../../src/etcd/flags.ts'
+
+const MUTUAL: ClientTerms = { network: 'https', loopback: 'https', requiresCertificate: true, servesV2: false }
+const WHOLE = [
+  '--initial-advertise-peer-urls=https://m1:2380', '--listen-peer-urls=https://10.0.0.1:2380',
+  '--listen-client-urls=https://10.0.0.1:2379', '--cert-file=c', '--trusted-ca-file=ca', '--peer-trusted-ca-file=ca'
+]
+const RECORDED_AT_MS = 5_000
+
+function combine (args: readonly string[], recordedArgs?: readonly string[], startedAtMs?: number) {
+  const record = recordedArgs && {
+    ...completeAccessFlags(parseFlags(recordedArgs)), [RECORDED_AT_FIELD]: new Date(RECORDED_AT_MS).toISOString()
+  }
+  const report = new Map(Object.entries(record ?? {}))
+  return combineFlagSources({ commandLine: parseFlags(args), report, startedAtMs }, MUTUAL)
+}
+
+t.test('a flag counts as unset only if the command line explains the member\'s behaviour', async t => {
+  t.equal(combine(WHOLE).flags['client-crl-file'], '')
+  for (const hidden of WHOLE) {
+    const { flags } = combine([...WHOLE.filter(flag => flag !== hidden), '--peer-crl-file=crl'])
+    t.strictSame([flags['client-crl-file'], flags['peer-crl-file']], [undefined, 'crl'], `without ${hidden}`)
+  }
+})
+
+t.test('a record adds hidden flags, but cannot override the command line', async t => {
+  const { flags } = combine([...WHOLE, '--peer-crl-file=visible'], [...WHOLE, '--client-crl-file=hidden'])
+  t.has(flags, { 'peer-crl-file': 'visible', 'client-crl-file': 'hidden' })
+})
+
+t.test('a record that contradicts the observed terms is ignored', async t => {
+  t.strictSame(combine([], [...WHOLE, '--trusted-ca-file=']).flags, {})
+  t.strictSame(combine([], [...WHOLE, '--listen-client-urls=http://0.0.0.0:2379']).flags, {})
+})
+
+t.test('a record is current only while the member is known not to have restarted', async t => {
+  t.equal(combine([], WHOLE, RECORDED_AT_MS - 1).isCurrent, true)
+  t.equal(combine([], WHOLE, RECORDED_AT_MS + 1).isCurrent, false)
+  t.equal(combine([], WHOLE, undefined).isCurrent, false)
+})
+
+t.test('a value that is not one printable line of bounded length stays unknown', async t => {
+  for (const value of ['a\nb', 'a'.repeat(5_000)]) t.notOk('cors' in combine([...WHOLE, `--cors=${value}`]).flags)
+})
