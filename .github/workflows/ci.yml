@@ -69,7 +69,7 @@ jobs:
       - name: Install xfsprogs
         run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends xfsprogs
       - name: Install nftables
-        if: matrix.suite == 'hosts'
+        if: matrix.suite == 'hosts' || matrix.suite == 'attached'
         run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends nftables
       - name: Install keepalived, HAProxy and nftables
         if: matrix.suite == 'balancer'

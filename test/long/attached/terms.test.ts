@@ -3,32 +3,22 @@
  * the joiner prints, and then compares what an old and the new member do for the same clients.
  * Requires root, iproute2, curl, and Go to build etcd 3.5.
  */
-import { rm, writeFile } from 'node:fs/promises'
+import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
 import type { Test } from 'tap'
-import type { Finding } from '../../../src/status/findings.ts'
 import { findTestEtcd } from '../../support/etcd.ts'
 import { buildEtcd } from '../../support/etcd-releases.ts'
-import { createHosts } from '../../support/hosts.ts'
 import type { Host } from '../../support/hosts.ts'
 import { temporaryDirectory } from '../../support/server.ts'
-import type { Command, Joiner } from '../../support/server.ts'
-import { until } from '../../support/until.ts'
-import {
-  curl, findRemedy, KEY, listClientOptions, listEtcdFlags, listServerFlags, populate, ROOT_LOGIN, VALUE, writePki
-} from './their-etcd.ts'
+import { createSite, describeOutcome, joinFollowingRemedies, readAccessFindings, startTheirCluster } from './site.ts'
+import { curl, KEY, listClientOptions, ROOT_LOGIN, VALUE } from './their-etcd.ts'
 import type { Setup } from './their-etcd.ts'
 
 const SECURITIES = ['http', 'tls', 'mutual-tls'] as const
-/** One for the clients' terms, and one for --peer-auto-tls. */
-const MAX_REMEDIES = 2
 
-const [first, second, newcomer, outsider] = await createHosts(t, 4) as [Host, Host, Host, Host]
-const oldHosts = [first, second]
-const pkiDir = await temporaryDirectory(t)
-await writePki(pkiDir, oldHosts)
-await writeFile(join(pkiDir, 'password'), ROOT_LOGIN.password)
+const site = await createSite(t)
+const { first, newcomer, outsider, pkiDir } = site
 
 const setups: Setup[] = SECURITIES.flatMap(clients => SECURITIES.flatMap(peers => [false, true].flatMap(hasAuth => {
   return (['network', 'loopback'] as const).map(reach => ({ clients, peers, hasAuth, reach }))
@@ -50,10 +40,10 @@ for (const setup of setups) {
   const { clients, servesV2 = false } = setup
   t.test(Object.entries(setup).map(entry => entry.join('=')).join(' '), async t => {
     const binary = servesV2 ? await buildEtcd('3.5.33') : await findTestEtcd()
-    const serverDir = await startTheirCluster(t, setup, binary)
+    const serverDir = await startTheirCluster(t, site, setup, { binary })
     const token = await first.mustRun('token', 'create', `--data-dir=${serverDir}`)
     const memberDir = await temporaryDirectory(t)
-    const { joiner, flags } = await joinFollowingRemedies(t, memberDir, token, binary)
+    const { joiner, flags } = await joinFollowingRemedies(t, newcomer, { memberDir, token, binary })
     t.equal(flags.length === 0, matchesDefaults(setup), `the remedy is: ${flags.join(' ')}`)
     t.same(joiner.events('warning'), [])
 
@@ -73,60 +63,23 @@ for (const setup of setups) {
   })
 }
 
-for (const [reach, warnings] of [['loopback', ['ClientTermsDiffer']], ['network', []]] as const) {
-  t.test(`members that advertise the wildcard address, and listen on the ${reach} address`, async t => {
+const WILDCARD_CASES = [
+  { reach: 'loopback', isHidden: false, warnings: [] },
+  { reach: 'network', isHidden: false, warnings: [] },
+  { reach: 'loopback', isHidden: true, warnings: ['ClientTermsDiffer', 'AccessFlagsUnknown', 'SettingsUnknown'] },
+  { reach: 'network', isHidden: true, warnings: ['AccessFlagsUnknown', 'SettingsUnknown'] }
+] as const
+
+for (const { reach, isHidden, warnings } of WILDCARD_CASES) {
+  t.test(`members that advertise the wildcard address: reach=${reach} isHidden=${String(isHidden)}`, async t => {
     const setup: Setup = { clients: 'http', peers: 'http', hasAuth: false, reach }
-    const binary = await findTestEtcd()
-    const serverDir = await startTheirCluster(t, setup, binary, '--advertise-client-urls=http://0.0.0.0:2379')
+    const flags = ['--advertise-client-urls=http://0.0.0.0:2379']
+    const serverDir = await startTheirCluster(t, site, setup, { flags, isHidden })
     const token = await first.mustRun('token', 'create', `--data-dir=${serverDir}`)
-    const { joiner } = await joinFollowingRemedies(t, await temporaryDirectory(t), token, binary)
+    const { joiner } = await joinFollowingRemedies(t, newcomer, { memberDir: await temporaryDirectory(t), token })
     t.same(joiner.events('warning').map(({ code }) => code), warnings)
     t.same(await sendRequests(setup, newcomer), await sendRequests(setup, first))
   })
-}
-
-/** Starts two members and a server, and returns the server's data directory. */
-async function startTheirCluster (t: Test, setup: Setup, binary: string, ...etcdFlags: string[]): Promise<string> {
-  const stop = new AbortController()
-  const exits: Array<Promise<unknown>> = []
-  for (const host of oldHosts) {
-    const flags = [...listEtcdFlags(setup, host, oldHosts, pkiDir), `--data-dir=${await temporaryDirectory(t)}`]
-    const command = [binary, ...flags, ...etcdFlags, '--log-outputs=/dev/null']
-    exits.push(host.exec(command, stop.signal).catch(() => undefined))
-  }
-  t.teardown(async () => {
-    stop.abort()
-    await Promise.all(exits)
-  })
-  await until('their cluster takes writes', async () => populate(first.exec, setup, pkiDir))
-
-  const serverDir = await temporaryDirectory(t)
-  const flags = [`--data-dir=${serverDir}`, `--listen=${first.address}:9443`, ...listServerFlags(setup, pkiDir)]
-  const server = stopAtTeardown(t, first.start(['serve', ...flags]))
-  await server.waitForLog({ event: 'ready' })
-  return serverDir
-}
-
-/** The hosts outlive each test, and so would their commands. */
-function stopAtTeardown<T extends Command> (t: Test, command: T): T {
-  t.teardown(async () => command.stop())
-  return command
-}
-
-async function joinFollowingRemedies (
-  t: Test, memberDir: string, token: string, binary: string
-): Promise<{ readonly joiner: Joiner, readonly flags: readonly string[] }> {
-  const flags: string[] = []
-  for (let remedies = 0; ; remedies++) {
-    const env = { LOCKKEEPER_TOKEN: token, LOCKKEEPER_ETCD_BINARY: binary }
-    const joiner = stopAtTeardown(t, newcomer.startJoiner([`--data-dir=${memberDir}`, '--', ...flags], env))
-    const hasJoined = await joiner.waitForEvent('voter').then(() => true, () => false)
-    if (hasJoined) return { joiner, flags }
-    const remedy = findRemedy(joiner.events('error')[0]?.message ?? '')
-    if (remedy === undefined || remedies === MAX_REMEDIES) throw new Error(`cannot join:\n${joiner.output()}`)
-    t.same(joiner.events('admitted'), [], 'the refusal precedes the admission')
-    flags.push(...remedy)
-  }
 }
 
 /** Sends the same requests as an outsider, a local user and a rightful client, with and without TLS. */
@@ -160,16 +113,6 @@ async function readKey (
   if (!response.includes(VALUE)) throw new Error(`the key is missing: ${response}`)
 }
 
-/** Which of curl's exit codes a failed handshake has depends on timing, so they are not told apart. */
-async function describeOutcome (request: Promise<unknown>): Promise<string> {
-  const CANNOT_CONNECT = 7
-  return request.then(() => 'served', (error: unknown) => {
-    return (error as { code?: unknown }).code === CANNOT_CONNECT ? 'not listening' : 'refused'
-  })
-}
-
 async function checkDoctor (t: Test, host: Host, dataDir: string): Promise<void> {
-  const output = await host.mustRun('doctor', '--json', `--data-dir=${dataDir}`)
-  const { findings } = JSON.parse(output) as { findings: Finding[] }
-  t.same(findings.filter(({ code }) => code === 'ClientTermsDiffer'), [], `doctor passes on ${host.name}`)
+  t.same(await readAccessFindings(host, dataDir), [], `doctor passes on ${host.name}`)
 }

@@ -16,6 +16,8 @@ export interface Setup {
   readonly servesV2?: boolean
   /** Whether the server has no --etcd-ca, and so can verify no member. */
   readonly isUnverified?: boolean
+  /** Whether the server has no --pki-dir, so that joiners need --cert-dir. */
+  readonly lacksCaKey?: boolean
 }
 
 interface Node {
@@ -85,6 +87,7 @@ export function listServerFlags (setup: Setup, pkiDir: string): string[] {
     [`--etcd-${prefix}cert=${pkiDir}/etcd.pem`, `--etcd-${prefix}key=${pkiDir}/etcd-key.pem`]
   const hasCa = setup.clients !== 'http' || setup.peers === 'mutual-tls'
   if (setup.isUnverified === true) flags.push(`--pki-dir=${pkiDir}/kubeadm`)
+  else if (setup.lacksCaKey === true) flags.push(`--etcd-ca=${pkiDir}/ca.pem`)
   else if (hasCa) flags.push(`--etcd-ca=${pkiDir}/ca.pem`, `--pki-dir=${pkiDir}`)
   if (endpoint.startsWith('https:') && setup.clients === 'mutual-tls') flags.push(...pair(''))
   if (setup.peers === 'mutual-tls') flags.push(...pair('peer-'))
