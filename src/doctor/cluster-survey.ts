@@ -1,3 +1,4 @@
+import { dirname } from 'node:path'
 import { X509Certificate } from 'node:crypto'
 import { formatMember, lacksQuorum } from '../admission/rules/quorum.ts'
 import type { ClusterView, ObservedMember } from '../admission/rules/types.ts'
@@ -20,12 +21,14 @@ import type { BackupStatus } from '../member/backup/status.ts'
 import { inspectEtcdProcesses } from '../member/etcd/processes.ts'
 import type { Platform } from '../member/platform.ts'
 import { readFreeSpace } from '../member/storage/disk.ts'
+import { findPair } from '../pki/discovery.ts'
 import { PkiError, readPair } from '../pki/files.ts'
 import { readValidity } from '../pki/validity.ts'
 import type { ServerFile } from '../server/server-file.ts'
 import { diagnoseCertificate, diagnoseMissingServer, errorFinding, warningFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
-import { createIssuerCheck } from '../status/issuer.ts'
+import { createIssuerCheck, needsIssuedCertificates } from '../status/issuer.ts'
+import { explainMissingEtcdCa, inspectEtcdDir } from '../status/pki-dir.ts'
 import { combineSlowdowns } from '../status/slowdowns.ts'
 import { BALANCER_HINT, checkClientUrls, checkEndpoints, checkEqualAccess, checkJoinUrls } from './access.ts'
 import { probeApi } from './api-probe.ts'
@@ -159,9 +162,13 @@ async function diagnoseApi ({ url, k0s }: ServerFile, cause: string, startServer
 /** Checks that the server can issue certificates that the cluster accepts. */
 export async function checkIssuer (cluster: DoctorContext, view: ClusterView | undefined): Promise<Finding[]> {
   const { etcdCaFile: caFile, caKeyFile } = cluster.node ?? {}
-  if (caFile === undefined || caKeyFile === undefined) return []
+  if (caKeyFile === undefined) return []
   const failure = (message: string): Finding[] =>
     [errorFinding('IssuerUnusable', 'Cannot issue valid certificates to joiners.', message)]
+  if (caFile === undefined) {
+    const problem = await findPkiDirProblem(cluster, dirname(caKeyFile), view)
+    return problem === undefined ? [] : failure(`Correct --pki-dir, and restart the server: ${problem}.`)
+  }
   try {
     const ca = await readPair({ cert: caFile, key: caKeyFile })
     if (ca === undefined) return failure(`Restore the missing file ${caFile}.`)
@@ -171,6 +178,16 @@ export async function checkIssuer (cluster: DoctorContext, view: ClusterView | u
     if (error instanceof PkiError) return failure(error.message)
     throw error
   }
+}
+
+/** Explains why an attached server has found no etcd CA in its `--pki-dir`, if its joiners need one. */
+async function findPkiDirProblem (
+  { server }: DoctorContext, pkiDir: string, view: ClusterView | undefined
+): Promise<string | undefined> {
+  const isAttached = server !== undefined && server.memberDir === undefined
+  if (!isAttached || view === undefined || !await needsIssuedCertificates(view)) return undefined
+  const caFile = findPair(pkiDir, 'ca')?.cert
+  return caFile && explainMissingEtcdCa({ caFile, etcdBundleFile: server.etcd.ca, ...inspectEtcdDir(pkiDir) })
 }
 
 /** Checks this host's certificates. One with several purposes, such as a self-signed one, is reported once. */

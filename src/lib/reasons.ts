@@ -263,9 +263,8 @@ export const REASONS = {
     meaning: 'The endpoints report different cluster IDs, for example because a host was reinstalled and has ' +
       'bootstrapped a cluster of its own. Lockkeeper cannot tell which is the right one, and uses neither.',
     retryAfter: 10,
-    remediation: 'Run `etcdctl member list` against each endpoint, and decide which cluster to keep. Stop the etcd ' +
-      'of the other, or remove its URL from `--etcd-endpoints`. Clients with the same endpoints may have written to ' +
-      'both.'
+    remediation: 'Run `etcdctl member list` against each endpoint, and decide which cluster to keep. Remove the ' +
+      'other\'s URLs from `--etcd-endpoints`. Clients with the same endpoints may have written to both.'
   },
   EtcdPermissionDenied: {
     status: 503,

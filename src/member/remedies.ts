@@ -6,6 +6,10 @@
 /** The `--move-aside` argument for data that does not identify its member. */
 export const UNKNOWN_MEMBER_ID = 'unknown'
 
+/** The remedy for a conflict with an etcd that another tool runs. No remedy may touch that: it may be Kubernetes's. */
+export const FOREIGN_ETCD_HINT = 'Leave that etcd and its data as they are. Use another host, or use ' +
+  '`lockkeeper run` with a data directory and ports of its own (see "Beside another etcd" in docs/existing-etcd.md)'
+
 /** Each remedy is an instruction that completes a sentence such as "To fix that, …". It has no final period. */
 export interface Remedies {
   /** Starts a member that has its data, and is not running. */

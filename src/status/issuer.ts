@@ -54,11 +54,38 @@ export function createIssuerCheck ({ caFile, serverCerts }: IssuerCheckOptions):
   }
 }
 
+/**
+ * Reports whether the voters are seen to use TLS for which a new member needs a certificate from a CA. Peers with
+ * --peer-auto-tls need none, and a peer port that does not respond shows nothing.
+ */
+export async function needsIssuedCertificates (view: ClusterView): Promise<boolean> {
+  const isTls = (url: string): boolean => url.startsWith('https:')
+  if (voters(view).some(({ clientUrls }) => clientUrls.some(isTls))) return true
+  const urls = voters(view).flatMap(({ peerUrls }) => peerUrls.filter(isTls))
+  const client = createEtcdHttpClient({})
+  try {
+    const responses = await Promise.all(urls.map(async url => client.get(url, '/version', PROBE_TIMEOUT_MS)))
+    return responses.some(response => response !== undefined && !usesAutoTls(response))
+  } finally {
+    client.close()
+  }
+}
+
+function usesAutoTls (response: EtcdHttpResult): boolean {
+  if (response === 'unidentified' || response?.isVerified !== false || response.cert === undefined) return false
+  const { subject, issuer } = new X509Certificate(response.cert)
+  return subject === AUTO_TLS_NAME && issuer === AUTO_TLS_NAME
+}
+
 async function findIssuerError (
   ca: CertifiedKey, peers: readonly ObservedMember[], serverCerts: readonly string[]
 ): Promise<string | undefined> {
   const error = validateCa(ca.cert, MEMBER_PROFILE.usages) ?? await probeVoters(ca, peers)
   if (error !== undefined || serverCerts.some(cert => chainsTo(cert, ca.cert))) return error
+  if (serverCerts.length === 0) {
+    return 'this server has no certificate to present to a joiner\'s peer port, so it could not promote the joiner. ' +
+      'Set --etcd-peer-cert and --etcd-peer-key to a key pair issued by that CA'
+  }
   return 'a joiner would reject this server\'s client certificates, so it could not be promoted. ' +
     'Append their issuer to the CA file, or set --etcd-peer-cert and --etcd-peer-key to a key pair issued by that CA'
 }
@@ -82,12 +109,13 @@ async function probeVoters (ca: CertifiedKey, peers: readonly ObservedMember[]):
 function handshakeError (url: string, response: EtcdHttpResult): string | undefined {
   if (response === 'unidentified') {
     return `the member at ${url} rejected a test certificate. ` +
-      'Use a CA from that member\'s --peer-trusted-ca-file. If the member sets --peer-cert-allowed-cn, ' +
-      `allow ${MEMBER_PROFILE.commonName}. Alternatively, give joiners their own certificates with --cert-dir`
+      'Use a CA from that member\'s --peer-trusted-ca-file. If its --peer-cert-allowed-cn excludes ' +
+      `${MEMBER_PROFILE.commonName}, give joiners their own certificates, ` +
+      'as "Using your own CA" in docs/existing-etcd.md describes'
   }
   if (response?.isVerified !== false || !response.hasUnknownCa || response.cert === undefined) return undefined
-  const { subject, issuer } = new X509Certificate(response.cert)
-  if (subject === AUTO_TLS_NAME && issuer === AUTO_TLS_NAME) return AUTO_TLS_ERROR
+  if (usesAutoTls(response)) return AUTO_TLS_ERROR
+  const { issuer } = new X509Certificate(response.cert)
   return `a joiner would not trust the member at ${url}, whose certificate was issued by "${formatName(issuer)}". ` +
     'Append that issuer to the CA file'
 }

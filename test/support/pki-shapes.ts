@@ -153,7 +153,7 @@ export const INVALID_SHAPES: Readonly<Record<string, readonly [PkiShape, RegExp]
   'a CA that etcd does not trust': [withSigner(other), /the member at https:\S+ rejected/],
   'a bundle without the existing member\'s issuer': [withSigner(intermediate), /would not trust .*CN=root/],
   '--peer-cert-allowed-cn': [
-    { ...kubeadmLayout(root), etcdFlags: ['--peer-cert-allowed-cn=etcd'] }, /rejected.*allow lockkeeper-member/
+    { ...kubeadmLayout(root), etcdFlags: ['--peer-cert-allowed-cn=etcd'] }, /rejected.*excludes lockkeeper-member/
   ]
 }
 

@@ -62,6 +62,7 @@ async function inspectMemberDir (memberDir: MemberDir): Promise<HostEvidence | u
     const hasLock = await isLocked(dir).catch(ignoreInaccessible)
     return hasLock === true ? { kind: 'locked', dir } : undefined
   }
+  if (memberDir.hasForeignData()) return { kind: 'foreign-data', dir }
   const member = await readMemberFile(memberDir)
   if (member?.phase === 'left') return { kind: 'member-left', dir, node: member.node, memberId: member.memberId }
   if (!hasWal(memberDir.findEtcdDir())) return { kind: 'state-without-data', dir }

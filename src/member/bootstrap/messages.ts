@@ -1,7 +1,7 @@
 /** Words the outcomes of a request to bootstrap. */
 import type { Settings } from '../../config/settings.ts'
 import type { ErrorCode } from '../../lib/error-codes.ts'
-import { rejoinHint } from '../remedies.ts'
+import { FOREIGN_ETCD_HINT, rejoinHint } from '../remedies.ts'
 import type { Remedies } from '../remedies.ts'
 import { MemberDir } from '../state/directory.ts'
 import type { BootstrapRefusal, HostEvidence, MemberDirEvidence } from './rules.ts'
@@ -10,8 +10,8 @@ interface Explanation {
   readonly finding: string
   /** How to return to the existing cluster, as a sentence. */
   readonly remediation: string
-  /** The step that removes this evidence. */
-  readonly removal: string
+  /** The step that removes this evidence. Undefined for another tool's data, which must stay. */
+  readonly removal?: string
 }
 
 /** Returns the error code of a refusal. `ExistingCluster` means that the cluster is known to be running. */
@@ -32,9 +32,12 @@ export interface BootstrapRemedies {
 export function describeRefusal ({ evidence }: BootstrapRefusal<HostEvidence>, wording: BootstrapRemedies): string {
   const explanations = evidence.map(item => explain(item, wording))
   const findings = explanations.map(({ finding }) => finding).join('; ')
-  const removals = explanations.map(({ removal }) => removal).join(', and ')
-  return `${findings}. ${explain(evidence[0], wording).remediation}. ` +
-    `To bootstrap a new cluster instead, ${removals}. Do this only if the old cluster is permanently gone`
+  const removals = explanations.map(({ removal }) => removal)
+  const startOver = removals.includes(undefined)
+    ? `A new cluster cannot take its place. ${FOREIGN_ETCD_HINT}`
+    : `To bootstrap a new cluster instead, ${removals.join(', and ')}. ` +
+      'Do this only if the old cluster is permanently gone'
+  return `${findings}. ${explain(evidence[0], wording).remediation}. ${startOver}`
 }
 
 function rejoin (remedies: Remedies, options?: string): string {
@@ -94,14 +97,12 @@ function explain (evidence: HostEvidence, { remedies, remediesFor }: BootstrapRe
     case 'foreign-data':
       return {
         finding: `${evidence.dir} has the data of an etcd that Lockkeeper did not run`,
-        remediation: 'To keep it, start that etcd again, and attach to it with `lockkeeper serve --etcd-endpoints`',
-        removal: `move ${evidence.dir} to an unrelated directory`
+        remediation: 'To add members to that etcd, attach to it with `lockkeeper serve --etcd-endpoints`'
       }
     case 'package-data':
       return {
         finding: `${evidence.dir} has the data of a member that the etcd package ran`,
-        remediation: 'To keep that member, see docs/existing-etcd.md',
-        removal: `move ${evidence.dir} aside`
+        remediation: 'To keep that member, see docs/existing-etcd.md'
       }
     case 'service-installed':
       return {
@@ -119,14 +120,14 @@ function explain (evidence: HostEvidence, { remedies, remediesFor }: BootstrapRe
       return {
         finding: `a cluster with this CA is running at ${evidence.url}`,
         remediation: rejoin(remedies),
-        removal: 'stop that cluster\'s members and servers'
+        removal: 'stop that cluster\'s members and servers if Lockkeeper runs them, or else use another CA and URL'
       }
     case 'former-peers':
       return {
         finding: `an existing cluster (members at ${evidence.addresses.join(', ')}) expects this host as a member`,
         remediation: `${rejoin(remedies, `--name ${evidence.node} --peer-url ${evidence.peerUrl}`)}. ` +
           'If its member had another name, use that',
-        removal: 'stop those members'
+        removal: 'stop those members if Lockkeeper runs them, or else choose another port with --peer-url'
       }
     default:
       return explainMemberDir(evidence, remediesFor(new MemberDir(evidence.dir)))

@@ -75,7 +75,7 @@ function toListenError (cause: unknown, url: string, flag: ListenFlag): MemberUs
   if (hasErrorCode(cause, 'EADDRINUSE')) {
     const option = flag === '--listen-peer-urls' ? '--peer-url' : `${flag} after --`
     return new MemberUsageError('PortInUse', `cannot listen on ${url}: port ${new URL(url).port} is in use. ` +
-      `Choose another port with ${option}, or stop the process that is using it if it is no longer needed`, { cause })
+      `\`ss -ltnp\` shows by which program. If that needs the port, choose another one with ${option}`, { cause })
   }
   const detail = hasErrorCode(cause, 'EADDRNOTAVAIL')
     ? `${urlHost(url)} is not an address of this host. Restore that address, or correct ${flag} after --`

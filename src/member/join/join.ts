@@ -8,7 +8,7 @@ import { ensureCertificates } from '../certificates/renewal.ts'
 import { MemberUsageError } from '../errors.ts'
 import { findUnsafeVariable, parseExtraFlags } from '../etcd/config.ts'
 import { stopOrphan } from '../etcd/spawn.ts'
-import { corruptDataHint } from '../remedies.ts'
+import { corruptDataHint, FOREIGN_ETCD_HINT } from '../remedies.ts'
 import { lockMemberDir, moveEtcdDataAside, removeMemberLeftovers } from '../state/directory.ts'
 import type { MemberDir } from '../state/directory.ts'
 import { readMemberFile, readMoveAsideId, removeMemberFile } from '../state/member-file.ts'
@@ -97,6 +97,7 @@ async function runUntilDone (context: JoinContext, timeoutMs: number): Promise<v
     while (await runPhases(context, budget) === 'retry') continue
   } catch (error) {
     if (error instanceof EtcdDataError) {
+      if (memberDir.hasForeignData()) throw withRemediation(error, FOREIGN_ETCD_HINT)
       throw withRemediation(error, corruptDataHint(await readMoveAsideId(memberDir), platform.remedies))
     }
     if (error instanceof RefusedError) await discardIntent(memberDir)

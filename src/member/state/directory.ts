@@ -1,4 +1,5 @@
 /** The member directory, which holds the state file, the certificates and etcd's data. */
+import { existsSync } from 'node:fs'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
 import { tryLockDirectory } from '../../lib/directory-lock.ts'
@@ -58,6 +59,11 @@ export class MemberDir {
   findEtcdDir (): string {
     const subdirectory = this.join('etcd')
     return !hasWal(subdirectory) && hasWal(this.path) ? this.path : subdirectory
+  }
+
+  /** Reports whether another tool ran etcd directly in this directory, and Lockkeeper has not adopted that member. */
+  hasForeignData (): boolean {
+    return !existsSync(this.stateFile) && existsSync(this.join('member/wal'))
   }
 
   /** Returns the certificate and key that the joiner manages for etcd's peer port, or its client port. */

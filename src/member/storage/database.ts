@@ -44,7 +44,7 @@ export async function readBucket (path: string, name: string): Promise<Items> {
       if (items instanceof Error) throw items
       return items
     } while (performance.now() < deadlineMs)
-    throw new EtcdDataError('DataUnavailable', path, 'file changed during every read. Retry, or stop etcd first')
+    throw new EtcdDataError('DataUnavailable', path, 'file changed during every read. An etcd is using it. Retry')
   })
 }
 

@@ -320,7 +320,7 @@ async function checkLocalPrerequisites (
   request: MemberRequest, memberDir: MemberDir, existing: ExistingData, context: PlanContext
 ): Promise<void> {
   const { init, server, rejoin, token } = request
-  // This fails alone, because the remedies of the other checks would stop the etcd of an unrelated cluster.
+  // This fails alone, because the other checks assume that the existing member is to be kept.
   if (token !== undefined) await checkSameCluster(existing, token, context)
   // --rejoin has already established that the cluster does not depend on a running member.
   const requireStopped = existing.willMoveAside && !rejoin

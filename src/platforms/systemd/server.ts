@@ -36,6 +36,8 @@ import { isHiddenFromServices, listAccessChecks } from './preflight/access.ts'
 import { runChecks } from './preflight/checks.ts'
 import type { PreflightCheck } from './preflight/checks.ts'
 import { inspectController, requireGuardable, requireNotRebootstrapped } from './preflight/k0s.ts'
+import { openPkiDir, requireUsableIssuer } from './preflight/pki-dir.ts'
+import type { PkiDir } from './preflight/pki-dir.ts'
 import { listUnitChecks } from './preflight/unit.ts'
 import { guardRestart, readCluster } from './quorum.ts'
 import type { ServiceConfig } from './service-config.ts'
@@ -148,10 +150,11 @@ export async function planMemberServer (
 
 /** Plans a server for an etcd that another tool manages. */
 async function planAttached (request: ServerRequest, access: EtcdAccess, context: PlanContext): Promise<Plan> {
-  const { dataDir, program, prepare, start } = await planAttachedService(request)
+  const { dataDir, program, pkiDir, prepare, start } = await planAttachedService(request)
   const etcd = await loadAttachedEtcdOptions(request.flags, access)
   const remedy = 'Check that it is running, and that the endpoints and credentials are correct'
   const view = await requireEtcd(etcd, remedy, context)
+  if (pkiDir !== undefined) await requireUsableIssuer(pkiDir, view, etcd)
   return {
     inputs: listInputs(request, program),
     steps: [
@@ -207,6 +210,8 @@ async function planK0s (
 interface AttachedService {
   readonly dataDir: string
   readonly program: ProgramPlan
+  /** Undefined on k0s, which manages that directory. */
+  readonly pkiDir: PkiDir | undefined
   /** Installs and enables the service. */
   readonly prepare: readonly Step[]
   readonly start: readonly Step[]
@@ -232,10 +237,14 @@ async function planAttachedService (request: ServerRequest, expected: ExpectedCh
   const commonChecks = await listCommonChecks(flags, 'root', checkPort, expected.pendingDir)
   await runChecks([() => { requireRootOwnedState(dataDir) }, ...commonChecks])
   const isK0s = flags.k0s !== undefined
+  const pkiDir = isK0s ? undefined : await openPkiDir(flags)
   // systemd makes the guard's directory writable for the server only if it exists when the server starts.
   const lacksGuardDir = isK0s && !existsSync(GUARD_DIR)
   const forceRestart = lacksGuardDir || await isAttachedServerStale(dataDir, flags, expected.pendingDir !== undefined)
-  const service = await planServerService(request, program, { dataDir, isAttached: true, isK0s, forceRestart })
+  // The server locates its CAs only at startup.
+  const restartTriggers = [pkiDir?.locations]
+  const spec = { dataDir, isAttached: true, isK0s, forceRestart, restartTriggers }
+  const service = await planServerService(request, program, spec)
   const prepare = [
     ...service.stop,
     ...program.steps,
@@ -243,7 +252,7 @@ async function planAttachedService (request: ServerRequest, expected: ExpectedCh
     ...await ensurePrivate(dataDir),
     ...service.configure
   ]
-  return { dataDir, program, prepare, start: service.start }
+  return { dataDir, program, pkiDir, prepare, start: service.start }
 }
 
 async function loadAttachedEtcdOptions (flags: ServeFlags, access: EtcdAccess): Promise<EtcdOptions> {
@@ -365,8 +374,8 @@ async function checkMemberServerPort ({ listen: { host, port } }: ServeFlags, da
   const file = configPath('server')
   if (code !== 'EADDRINUSE') throw new UsageError(`${failure}: ${code}. Correct its listen address, as kept in ${file}`)
   if (port === await readCurrentPort(dataDir)) return
-  throw new UsageError(`${failure}: address already in use. Stop the program that \`ss -ltnp sport = ${port}\` ` +
-    `shows, or choose another port with the line \`listen: ":${port + 1}"\` in ${file}, which you may have to create`)
+  throw new UsageError(`${failure}: address already in use. \`ss -ltnp sport = ${port}\` shows by which program. ` +
+    `Choose another port with the line \`listen: ":${port + 1}"\` in ${file}, which you may have to create`)
 }
 
 /** Returns the port of the running service, if any. Without a state file, assumes the default port. */
@@ -441,7 +450,7 @@ async function summarize (dataDir: string, { k0s }: Pick<ServeFlags, 'k0s'>): Pr
       return `${status} Install Lockkeeper on every controller, then run ` +
         '`lockkeeper doctor`. Create tokens as usual: `k0s token create --role controller`.'
     }
-    return server.caKeyFile !== undefined && existsSync(server.caKeyFile)
+    return server.etcdCaFile !== undefined
       ? `${status} To add members, run \`lockkeeper token create\` here, then ` +
       '`lockkeeper install member --token-file -` on each new host.'
       : `${status} It does not have the etcd CA key, so if etcd uses TLS, each joiner must provide its ` +

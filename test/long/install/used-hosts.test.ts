@@ -190,7 +190,7 @@ t.test('in a cluster that runs Debian\'s package', async t => {
   await t.test('unreadable keys are reported while the old service is still running', async t => {
     await member.mustRun('install -m 600 /dev/null /etc/etcd.key')
     t.match(await install(member, 'member -- --key-file=/etc/etcd.key'), {
-      code: 2, last: { message: /etcd\.key as user lockkeeper.*setfacl.*systemctl disable --now etcd/s }
+      code: 2, last: { message: /etcd\.key as user lockkeeper.*setfacl.*Hosts that already run etcd/s }
     })
   })
 

@@ -26,7 +26,7 @@ t.test('adopts the data of a stopped member unless the token or name conflicts w
 
   const foreignToken = await createJoinToken(await startServer(t))
   t.match(await runJoin(dataDirFlag, foreignToken), {
-    code: 2, errorCode: 'DataForeign', stderr: /--move-aside [\da-f]+ --token-file -/
+    code: 2, errorCode: 'DataForeign', stderr: /Leave that etcd and its data as they are/
   })
   t.match(await runJoin(dataDirFlag, '--name=m9'), { code: 2, errorCode: 'IdentityMismatch', stderr: /m3 .*http/ })
 
@@ -47,7 +47,7 @@ t.test('--move-aside replaces the data of a different cluster, and never matches
   const token = await createJoinToken(await startServer(t))
   const dataDirFlag = `--data-dir=${first.dataDir}`
   const { stderr } = await runJoin(dataDirFlag, token)
-  const oldId = capture(/--move-aside (\w+)/, stderr)
+  const oldId = capture(/\(ID (\w+)\)/, stderr)
   const args = [dataDirFlag, `--move-aside=${oldId}`, token]
   const joiner = startJoiner(t, '--name=m9', ...args)
   t.has(await joiner.waitForEvent('voter'), { node: 'm9', members: 2 })

@@ -17,7 +17,7 @@ import { checkEtcdConfig } from '../../etcd/check-config.ts'
 import { buildMemberConfig } from '../../etcd/config.ts'
 import { withPeerClient } from '../../etcd/peers.ts'
 import { chooseClientUrl, listBindAddresses, toPeerAddress } from '../../etcd/urls.ts'
-import { replaceHint } from '../../remedies.ts'
+import { FOREIGN_ETCD_HINT, replaceHint } from '../../remedies.ts'
 import { readClusterCache, writeClusterCache } from '../../state/cluster-cache.ts'
 import { readMoveAsideId } from '../../state/member-file.ts'
 import type { AdmittedMember } from '../../state/member-file.ts'
@@ -40,7 +40,7 @@ export async function adoptMember (context: JoinContext, binary: EtcdBinary): Pr
   const peerUrl = stored?.peerUrls[0]
   if (stored === undefined || peerUrl === undefined) {
     throw new MemberUsageError('DataUnidentified', `cannot adopt the etcd data in ${memberDir.path}: it does not ` +
-      `identify its member. ${replaceHint(await readMoveAsideId(memberDir), platform.remedies)}`)
+      `identify its member. ${unusableDataHint(context, await readMoveAsideId(memberDir))}`)
   }
   checkIdentity(context, stored)
   const cluster = await describeCluster(context, { node: stored.name, peerAddress: peerUrl })
@@ -138,13 +138,16 @@ export function checkHasPeerCertificate ({ name, peerUrls: [peerUrl] }: LocalMem
     'Set --cert-dir to the directory with its certificates, such as /etc/kubernetes/pki/etcd')
 }
 
-function checkExpectedCluster (
-  { memberDir, platform }: JoinContext, stored: LocalMember, expectedId: string | undefined
-): void {
-  const hint = replaceHint(stored.id, platform.remedies)
+function unusableDataHint ({ memberDir, platform }: JoinContext, memberId: string): string {
+  return memberDir.hasForeignData() ? FOREIGN_ETCD_HINT : replaceHint(memberId, platform.remedies)
+}
+
+function checkExpectedCluster (context: JoinContext, stored: LocalMember, expectedId: string | undefined): void {
+  const { memberDir } = context
+  const hint = unusableDataHint(context, stored.id)
   if (expectedId !== undefined && expectedId !== stored.clusterId) {
     throw new MemberUsageError('DataForeign', `cannot adopt the etcd data in ${memberDir.path}: ${stored.name} ` +
-      `belongs to cluster ${stored.clusterId}, but the token is for cluster ${expectedId}. ${hint}`)
+      `(ID ${stored.id}) belongs to cluster ${stored.clusterId}, but the token is for cluster ${expectedId}. ${hint}`)
   }
   // A single member has quorum on its own, so starting it could cause a split brain (k0s #5149).
   if (expectedId === undefined && stored.otherPeerUrls.length === 0) {

@@ -104,7 +104,7 @@ export async function moveMemberAside (
   const isLocal = member === undefined || (isLocalPeerUrl(member, extraFlags) && !mayBeCopy)
   if (member !== undefined && isLocal && await isListening(toLocalPeerUrl(member))) {
     throw new MemberUsageError('MemberRunning',
-      `cannot apply --move-aside: a process is listening at ${member.peerUrl}. Stop etcd first`)
+      `cannot apply --move-aside: a process is listening at ${member.peerUrl}. If it is this member, stop it first`)
   }
   await moveEtcdDataAside(context)
   // This abandons any unfinished restore. Its record holds CA keys, which the new member may not be granted.

@@ -7,7 +7,9 @@ import { quoteShellArg } from '../../../lib/sanitize.ts'
 import { MemberUsageError } from '../../../member/errors.ts'
 import { corruptDataHint, rejoinHint } from '../../../member/remedies.ts'
 import type { MemberDir } from '../../../member/state/directory.ts'
-import { asMemberOwner, readMemberFile, readMoveAsideId } from '../../../member/state/member-file.ts'
+import {
+  asMemberOwner, isMemberDirReserved, readMemberFile, readMoveAsideId
+} from '../../../member/state/member-file.ts'
 import type { MemberFile } from '../../../member/state/member-file.ts'
 import { hasWal } from '../../../member/storage/data-dir.ts'
 import { withRemediation } from '../../../member/storage/data-file.ts'
@@ -15,6 +17,8 @@ import { readDataVersion, readLocalMember, verifyData } from '../../../member/st
 import type { LocalMember } from '../../../member/storage/local-member.ts'
 import { SYSTEMD_REMEDIES } from '../platform.ts'
 import { entryExists } from '../steps/files.ts'
+import { isInstalled } from '../units.ts'
+import { EXISTING_ETCD_HINT } from './unit.ts'
 
 /** The subdirectories of /var/lib/etcd in which the Debian and Fedora packages store etcd's data. */
 export const PACKAGE_DATA_DIRS = ['default', 'default.etcd']
@@ -40,6 +44,7 @@ export interface ExistingData {
  * @throws EtcdDataError with recovery instructions
  */
 export async function inspectMemberData (memberDir: MemberDir, moveAside: string | undefined): Promise<ExistingData> {
+  const isOurs = await isOwnMemberDir(memberDir)
   return asMemberOwner(memberDir, async () => {
     const state = await readMemberFile(memberDir)
     const moveAsideId = await readMoveAsideId(memberDir)
@@ -62,13 +67,19 @@ export async function inspectMemberData (memberDir: MemberDir, moveAside: string
     } catch (error) {
       if (error instanceof Error && hasErrorCode(error.cause, 'EACCES')) {
         const directory = quoteShellArg(memberDir.path)
-        const message = `${error.message}. Give all files the same owner as their directory, with ` +
+        const fixOwner = 'Give all files the same owner as their directory, with ' +
           `\`chown -R --reference=${directory} ${directory}\`, and run this command again`
+        const message = `${error.message}. ${isOurs ? fixOwner : EXISTING_ETCD_HINT}`
         throw new UsageError(message, { code: 'FileUnreadable', cause: error })
       }
-      throw withRemediation(error, corruptDataHint(moveAsideId, SYSTEMD_REMEDIES))
+      throw withRemediation(error, isOurs ? corruptDataHint(moveAsideId, SYSTEMD_REMEDIES) : EXISTING_ETCD_HINT)
     }
   })
+}
+
+/** Reports whether the data in the service's directory is Lockkeeper's, so that a remedy may touch it. */
+export async function isOwnMemberDir (memberDir: MemberDir): Promise<boolean> {
+  return isMemberDirReserved(memberDir) || isInstalled('member')
 }
 
 /**

@@ -21,7 +21,7 @@ import { isSameCa } from '../../../pki/authority.ts'
 import type { JoinToken } from '../../../tokens/join-token.ts'
 import { SYSTEMD_REMEDIES, systemdPlatform } from '../platform.ts'
 import type { ExistingData } from './data.ts'
-import { UNRELATED_ETCD_HINT } from './unit.ts'
+import { EXISTING_ETCD_HINT } from './unit.ts'
 
 /** Conditions that the service waits out. Hosts that are provisioned in parallel may start before their server. */
 const TRANSIENT_CODES: readonly ErrorCode[] = [
@@ -81,12 +81,11 @@ export async function checkSameCluster (
   if (clusterId === stored.clusterId || (clusterId === undefined && hasSameCa)) return
   const tokenCluster = clusterId === undefined ? 'a server with a different CA' : `cluster ${clusterId}`
   const remedy = state === undefined
-    ? `${UNRELATED_ETCD_HINT}. Otherwise remove it from that cluster, and stop it`
+    ? EXISTING_ETCD_HINT
     : 'To keep the member, omit the token. Otherwise remove it from that cluster first, for example with ' +
-      '`lockkeeper uninstall member`'
+      `\`lockkeeper uninstall member\`. ${rejoinHint(moveAsideId, SYSTEMD_REMEDIES)}`
   throw new MemberUsageError('DataForeign', `this host has the data of ${stored.name}, a member of cluster ` +
-    `${stored.clusterId}, but the token is for ${tokenCluster}. ${remedy}. ` +
-    rejoinHint(moveAsideId, SYSTEMD_REMEDIES))
+    `${stored.clusterId}, but the token is for ${tokenCluster}. ${remedy}`)
 }
 
 /**

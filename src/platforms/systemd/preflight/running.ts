@@ -5,10 +5,12 @@ import { hasErrorCode } from '../../../lib/errors.ts'
 import { withOwnerOf } from '../../../lib/privileges.ts'
 import { MemberUsageError } from '../../../member/errors.ts'
 import type { MemberDir } from '../../../member/state/directory.ts'
+import { isMemberDirReserved } from '../../../member/state/member-file.ts'
 import { databasePath } from '../../../member/storage/local-member.ts'
 import { readServiceState, runSystemTool } from '../systemctl.ts'
 import { isInstalled, SERVICES } from '../units.ts'
 import { PACKAGE_DATA_DIRS } from './data.ts'
+import { EXISTING_ETCD_HINT } from './unit.ts'
 
 const { name: SERVICE } = SERVICES.member
 
@@ -21,8 +23,11 @@ export async function requireDataNotInUse (memberDir: MemberDir, willMoveAside: 
   const etcdDir = await findDirInUse(memberDir)
   if (etcdDir === undefined) return
   if ((await readServiceState(SERVICE)).pid === 0) {
+    const remedy = isMemberDirReserved(memberDir)
+      ? 'That member is Lockkeeper\'s, so stop it, and disable whatever starts it there'
+      : EXISTING_ETCD_HINT
     throw new MemberUsageError('MemberRunning', `cannot use ${etcdDir}: an etcd outside ${SERVICE}.service is ` +
-      'running on that data. Stop it, and disable the service, container or static pod that starts it')
+      `running on that data. ${remedy}`)
   }
   // `requireOwnUnit` reports an etcd.service that belongs to another program.
   if (!willMoveAside || !await isInstalled('member')) return

@@ -3,19 +3,27 @@ import { UsageError } from '../../../lib/errors.ts'
 import { listAssignments, readDropIns, readEnvironment, readUnitFile } from '../../../lib/unit-file.ts'
 import type { UnitFile } from '../../../lib/unit-file.ts'
 import { findUnsafeVariable } from '../../../member/etcd/config.ts'
+import { FOREIGN_ETCD_HINT } from '../../../member/remedies.ts'
 import { readServiceState, unitFilePath } from '../systemctl.ts'
 import { CONFIG_DIR, dropInPath, isInstalled, SERVICES } from '../units.ts'
 import type { UnitRole } from '../units.ts'
 import type { PreflightCheck } from './checks.ts'
 
-export const UNRELATED_ETCD_HINT = 'If that etcd serves another purpose, leave it running, and start this member ' +
-  'beside it with `lockkeeper run` (see "Beside another etcd" in docs/existing-etcd.md)'
+/** The remedy for a conflict with an etcd that the operator may also have meant to hand over. */
+export const EXISTING_ETCD_HINT = `${FOREIGN_ETCD_HINT}. If Lockkeeper is meant to take its place, see ` +
+  '"Hosts that already run etcd" in docs/install.md'
+
+const DROP_IN_REMEDY = 'Remove that setting, or move the drop-in aside'
+const FOREIGN_DROP_IN_REMEDY = 'It belongs to the existing etcd, and matters only if Lockkeeper is to take its place'
 
 /** Returns the checks that no unit or drop-in conflicts with these services, which run as `user`. */
 export async function listUnitChecks (roles: readonly UnitRole[], user: string): Promise<PreflightCheck[]> {
   const checks: PreflightCheck[] = []
   for (const role of roles) {
-    for (const dropIn of await readOperatorDropIns(role)) checks.push(async () => checkDropIn(role, dropIn, user))
+    const isForeignEtcd = role === 'member' && await isForeignUnit(role)
+    const remedy = isForeignEtcd ? FOREIGN_DROP_IN_REMEDY : DROP_IN_REMEDY
+    const dropIns = await readOperatorDropIns(role)
+    for (const dropIn of dropIns) checks.push(async () => checkDropIn(role, dropIn, user, remedy))
   }
   for (const role of roles) checks.push(async () => requireOwnUnit(role))
   return checks
@@ -29,13 +37,19 @@ async function requireOwnUnit (role: UnitRole): Promise<void> {
   const { name } = SERVICES[role]
   const unit = await readUnitFile(name)
   if (unit?.text === '') throw conflict(`${name}.service is masked. Run \`systemctl unmask ${name}\` first`)
-  if (await isInstalled(role)) return
-  const isLocalUnit = unit?.path === unitFilePath(name)
+  if (!await isForeignUnit(role)) return
+  const problem = `${name}.service already exists and is not managed by Lockkeeper`
+  if (role === 'member') throw conflict(`${problem}. ${EXISTING_ETCD_HINT}`)
+  const moveUnit = unit?.path === unitFilePath(name) ? ` and move ${unit.path} aside` : ''
+  throw conflict(`${problem}. To replace it, run \`systemctl disable --now ${name}\`${moveUnit}`)
+}
+
+async function isForeignUnit (role: UnitRole): Promise<boolean> {
+  if (await isInstalled(role)) return false
+  const { name } = SERVICES[role]
+  const isLocalUnit = (await readUnitFile(name))?.path === unitFilePath(name)
   // Distribution packages ship a unit even if the service is never used.
-  if (!isLocalUnit && (await readServiceState(name)).status === 'stopped') return
-  const hint = role === 'member' ? `${UNRELATED_ETCD_HINT}. ` : ''
-  throw conflict(`${name}.service already exists and is not managed by Lockkeeper. ${hint}To replace it, ` +
-    `run \`systemctl disable --now ${name}\`${isLocalUnit ? ` and move ${unit.path} aside` : ''}`)
+  return isLocalUnit || (await readServiceState(name)).status !== 'stopped'
 }
 
 /** Returns a service's drop-ins, except for the installer's. */
@@ -47,7 +61,9 @@ export async function readOperatorDropIns (role: UnitRole): Promise<UnitFile[]> 
  * Checks that a drop-in keeps the service's commands, options and user, and cannot make etcd bootstrap a cluster.
  * @throws UsageError with the name of the drop-in
  */
-export async function checkDropIn (role: UnitRole, dropIn: UnitFile, user: string): Promise<void> {
+export async function checkDropIn (
+  role: UnitRole, dropIn: UnitFile, user: string, remedy = DROP_IN_REMEDY
+): Promise<void> {
   const valuesOf = (directive: string): string[] => listAssignments(dropIn.text, directive)
   const overrides: string[] = []
   if (valuesOf('ExecStart').length > 0) overrides.push('ExecStart=')
@@ -66,7 +82,7 @@ export async function checkDropIn (role: UnitRole, dropIn: UnitFile, user: strin
   const problem = overrides.length > 0 ? `it overrides ${overrides.join(' and ')}` : unsafeVariable
   if (problem === undefined) return
   throw conflict(`cannot install ${SERVICES[role].name}.service with the drop-in ${dropIn.path}: ${problem}. ` +
-    'Remove that setting, or move the drop-in aside')
+    remedy)
 }
 
 function conflict (message: string): UsageError {

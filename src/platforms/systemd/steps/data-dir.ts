@@ -11,11 +11,12 @@ import { ignoreNotFound, UsageError } from '../../../lib/errors.ts'
 import { findPathOwner } from '../../../lib/path-owner.ts'
 import { applyStep, RollbackHaltedError } from '../../../member/plan/transaction.ts'
 import type { Step } from '../../../member/plan/transaction.ts'
+import { FOREIGN_ETCD_HINT } from '../../../member/remedies.ts'
 import { MemberDir } from '../../../member/state/directory.ts'
 import { asideSuffix } from '../../../member/storage/data-dir.ts'
 import { findExistingAncestor } from '../../../member/storage/disk.ts'
 import { isHiddenFromServices, requireAccess } from '../preflight/access.ts'
-import { findPackageMember, PACKAGE_DATA_DIRS } from '../preflight/data.ts'
+import { findPackageMember, isOwnMemberDir, PACKAGE_DATA_DIRS } from '../preflight/data.ts'
 import { readInstalledPath } from '../service-config.ts'
 import { readProperties, runSystemTool } from '../systemctl.ts'
 import { SERVICES } from '../units.ts'
@@ -73,6 +74,10 @@ async function findLocationProblem (
   const isInUse = (await listEntries(currentDir)).some(name => !PACKAGE_DATA_DIRS.includes(name)) ||
     await findPackageMember(new MemberDir(currentDir)) !== undefined
   if (!isInUse) return undefined
+  if (role === 'member' && !await isOwnMemberDir(new MemberDir(currentDir))) {
+    return `the service also needs ${currentDir}, which has files of an etcd that Lockkeeper does not run. ` +
+      FOREIGN_ETCD_HINT
+  }
   return `${currentDir} already contains data. To relocate it, stop the service, move the contents of ${currentDir} ` +
     `to ${dataDir}, and rerun this command`
 }

@@ -89,6 +89,15 @@ t.test('refuses to bootstrap beside the data of another etcd, wherever in the di
   }
 })
 
+t.test('does not advise moving another etcd\'s data, even out of the member directory', async t => {
+  for (const etcdDir of ['data', 'member']) {
+    const dataDir = await temporaryDirectory(t)
+    await mkdir(join(dataDir, etcdDir, 'member', 'wal'), { recursive: true })
+    await writeFile(join(dataDir, etcdDir, 'member', 'wal', '0.wal'), '')
+    await t.rejects(check(dataDir), { code: 'ForeignDataFound', message: /^(?!.*\bmove\b).*Leave that etcd/ })
+  }
+})
+
 t.test('refuses to bootstrap if a local member has left its cluster', async t => {
   const dataDir = await temporaryDirectory(t)
   await writeMemberFile(new MemberDir(join(dataDir, 'members', 'm2')), { ...member, phase: 'left' })

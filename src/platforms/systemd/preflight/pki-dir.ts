@@ -1,0 +1,85 @@
+/** Checks the `--pki-dir` of an attached server, which would otherwise become ready and then fail every join. */
+import { stat } from 'node:fs/promises'
+import type { ClusterView } from '../../../admission/rules/types.ts'
+import type { ServeFlags } from '../../../config/options.ts'
+import { listClientCertificates } from '../../../etcd/client/credentials.ts'
+import type { Credentials } from '../../../etcd/client/credentials.ts'
+import { ignoreNotFound, UsageError } from '../../../lib/errors.ts'
+import { validateCa } from '../../../pki/authority.ts'
+import { MEMBER_PROFILE } from '../../../pki/certificates.ts'
+import type { CertifiedKey } from '../../../pki/certificates.ts'
+import { PkiError, readPair } from '../../../pki/files.ts'
+import { locateCas } from '../../../pki/layout.ts'
+import type { CaLocations } from '../../../pki/layout.ts'
+import { createIssuerCheck, needsIssuedCertificates } from '../../../status/issuer.ts'
+import { explainMissingEtcdCa, inspectEtcdDir } from '../../../status/pki-dir.ts'
+import { configPath } from '../units.ts'
+import { listAccessChecks } from './access.ts'
+import { runChecks } from './checks.ts'
+
+/** The contents of `--pki-dir`, as the server will find them. */
+export interface PkiDir {
+  readonly path: string
+  readonly etcdBundleFile: string | undefined
+  readonly locations: CaLocations
+  readonly clusterCa: CertifiedKey | undefined
+  readonly etcdCa: CertifiedKey | undefined
+}
+
+/**
+ * Reads `--pki-dir`, and checks that the server could start with it.
+ * @returns undefined without that option, or if the directory exists only in the service's sandbox
+ * @throws UsageError with the cause and a remedy
+ */
+export async function openPkiDir ({ pkiDir: path, etcdCa, tlsCert }: ServeFlags): Promise<PkiDir | undefined> {
+  if (path === undefined) return undefined
+  const stats = await stat(path).catch(ignoreNotFound)
+  // The access checks report a missing directory, unless a drop-in may provide it.
+  if (stats === undefined) return undefined
+  if (!stats.isDirectory()) throw pkiDirError(path, 'it is not a directory. Name the directory that contains the CA')
+  const pkiDir = await readPkiDir(path, etcdCa)
+  const { locations: { cluster, etcd }, clusterCa } = pkiDir
+  const files = new Set([cluster, etcd].flatMap(pair => pair === undefined ? [] : [pair.cert, pair.key]))
+  await runChecks(await listAccessChecks('server', [...files], 'root'))
+  const issuesApiCertificate = clusterCa !== undefined && tlsCert === undefined
+  const problem = issuesApiCertificate ? validateCa(clusterCa.cert, ['server']) : undefined
+  if (problem !== undefined) throw pkiDirError(path, problem)
+  return pkiDir
+}
+
+async function readPkiDir (path: string, etcdBundleFile: string | undefined): Promise<PkiDir> {
+  try {
+    const locations = await locateCas(path, etcdBundleFile)
+    const clusterCa = locations.cluster && await readPair(locations.cluster)
+    const etcdCa = locations.etcd && await readPair(locations.etcd)
+    return { path, etcdBundleFile, locations, clusterCa, etcdCa }
+  } catch (error) {
+    if (!(error instanceof PkiError)) throw error
+    throw pkiDirError(path, `${error.message}. The directory must have the CA's certificate and its unencrypted key`)
+  }
+}
+
+/**
+ * Checks that the server could issue the certificates that a new member of this cluster needs, if it needs any.
+ * @throws UsageError with the cause and a remedy
+ */
+export async function requireUsableIssuer (pkiDir: PkiDir, view: ClusterView, server: Credentials): Promise<void> {
+  if (!await needsIssuedCertificates(view)) return
+  const problem = await findIssuerProblem(pkiDir, view, server)
+  if (problem !== undefined) throw pkiDirError(pkiDir.path, problem)
+}
+
+async function findIssuerProblem (pkiDir: PkiDir, view: ClusterView, server: Credentials): Promise<string | undefined> {
+  const { path, etcdBundleFile, locations: { cluster, etcd }, etcdCa } = pkiDir
+  if (etcd === undefined || etcdCa === undefined) {
+    return cluster && explainMissingEtcdCa({ caFile: cluster.cert, etcdBundleFile, ...inspectEtcdDir(path) })
+  }
+  const checkIssuer = createIssuerCheck({ caFile: etcd.cert, serverCerts: () => listClientCertificates(server) })
+  // The issuer check applies only to peers with TLS.
+  return await checkIssuer(etcdCa, view) ?? validateCa(etcdCa.cert, MEMBER_PROFILE.usages)
+}
+
+function pkiDirError (path: string, problem: string): UsageError {
+  return new UsageError(`cannot use --pki-dir ${path}: ${problem}. If every joiner brings its own certificates, ` +
+    `omit --pki-dir, and remove it from ${configPath('server')} if it is there`, { code: 'PkiUnusable' })
+}
