@@ -1,11 +1,12 @@
 /** Checks the `--pki-dir` of an attached server, which would otherwise become ready and then fail every join. */
 import { stat } from 'node:fs/promises'
+import { voters } from '../../../admission/rules/quorum.ts'
 import type { ClusterView } from '../../../admission/rules/types.ts'
 import type { ServeFlags } from '../../../config/options.ts'
 import { listClientCertificates } from '../../../etcd/client/credentials.ts'
 import type { Credentials } from '../../../etcd/client/credentials.ts'
 import { ignoreNotFound, UsageError } from '../../../lib/errors.ts'
-import { validateCa } from '../../../pki/authority.ts'
+import { chainsTo, validateCa } from '../../../pki/authority.ts'
 import { MEMBER_PROFILE } from '../../../pki/certificates.ts'
 import type { CertifiedKey } from '../../../pki/certificates.ts'
 import { PkiError, readPair } from '../../../pki/files.ts'
@@ -74,9 +75,18 @@ async function findIssuerProblem (pkiDir: PkiDir, view: ClusterView, server: Cre
   if (etcd === undefined || etcdCa === undefined) {
     return cluster && explainMissingEtcdCa({ caFile: cluster.cert, etcdBundleFile, ...inspectEtcdDir(path) })
   }
+  const hasPeerTls = voters(view).some(({ peerUrls }) => peerUrls.some(url => url.startsWith('https:')))
+  if (!hasPeerTls) return validateClientCa(etcd.cert, etcdCa, server.credentials.ca?.toString())
   const checkIssuer = createIssuerCheck({ caFile: etcd.cert, serverCerts: () => listClientCertificates(server) })
-  // The issuer check applies only to peers with TLS.
-  return await checkIssuer(etcdCa, view) ?? validateCa(etcdCa.cert, MEMBER_PROFILE.usages)
+  return checkIssuer(etcdCa, view)
+}
+
+/** Checks a CA that serves only the client ports. No peer would reject the wrong one, but every client would. */
+function validateClientCa (caFile: string, { cert }: CertifiedKey, etcdBundle: string | undefined): string | undefined {
+  const isUnrelated = etcdBundle !== undefined && !chainsTo(cert, etcdBundle) && !chainsTo(etcdBundle, cert)
+  if (!isUnrelated) return validateCa(cert, MEMBER_PROFILE.usages)
+  return `--etcd-ca does not include the CA ${caFile}, so clients that use it would reject a new member. ` +
+    'Set --pki-dir to the directory with the etcd CA and its key'
 }
 
 function pkiDirError (path: string, problem: string): UsageError {
