@@ -21,6 +21,7 @@ const SETUP: Setup = { clients: 'tls', peers: 'mutual-tls', hasAuth: true, reach
 const PKI_DIR = '/etc/their-pki'
 const LOGIN = `${ROOT_LOGIN.name}:${ROOT_LOGIN.password}`
 const ETCDCTL = `etcdctl --endpoints=https://127.0.0.1:2379 --cacert=${PKI_DIR}/ca.pem --user=${LOGIN}`
+const HARMFUL_ADVICE = /\b(stop|disable|move|remove|delete|rejoin)\b/i
 
 buildRelease()
 const machines = await bootMachines(t, 4)
@@ -43,6 +44,11 @@ Type=notify
 ExecStart=/usr/bin/etcd --data-dir=/var/lib/etcd ${flags.join(' ')}
 END
 systemctl daemon-reload && systemctl start etcd`)
+}
+
+const inBackground = {
+  mustRun: async (script: string) => shared.mustRun(`cat > run.sh << 'END'\n${script}\nEND\n` +
+    'systemd-run --collect --unit=beside --working-directory=/root sh run.sh')
 }
 
 await startTheirEtcd(theirs, listEtcdFlags(SETUP, theirs, [theirs], PKI_DIR))
@@ -94,19 +100,39 @@ t.test('beside an unrelated etcd, the installer points to `run`, which joins', a
   await startTheirEtcd(shared, [])
   await shared.mustRun(`etcdctl put unrelated data && echo ${await createToken(theirs)} > token`)
   const { output } = await install(shared, 'member --token-file token')
-  t.match(output, 'leave it running')
-  t.notMatch(output, 'systemctl disable')
+  t.match(output, 'Beside another etcd')
+  t.notMatch(output, HARMFUL_ADVICE)
 
-  const inBackground = {
-    mustRun: async (script: string) => shared.mustRun(`cat > run.sh << 'END'\n${script}\nEND\n` +
-      'systemd-run --unit=beside --working-directory=/root sh run.sh')
-  }
   await followRunbook('existing-etcd.md', 'Beside another etcd', { 'On the host with the other etcd': [inBackground] },
     { 'ADDRESS:2382': `${shared.address}:2382 ${flags}` })
   await waitForVoters(theirs, 4)
   t.match(await shared.mustRun('etcdctl get unrelated'), 'data')
   await theirs.mustRun(`lockkeeper member remove --yes ${shared.name}`)
   await shared.run('systemctl stop beside')
+})
+
+t.test('no refusal advises touching an unrelated etcd, and a new cluster can start beside it', async t => {
+  const states = {
+    'as etcd.service': 'true',
+    'stopped': 'systemctl stop etcd && rm /etc/systemd/system/etcd.service && systemctl daemon-reload',
+    'as a static pod': 'systemd-run --unit=pod --service-type=notify etcd --data-dir=/var/lib/etcd'
+  }
+  for (const [state, command] of Object.entries(states)) {
+    await shared.mustRun(command)
+    for (const args of ['install member --init --data-dir=/srv/etcd', 'install member --init', 'init']) {
+      const { output } = await shared.run(`./lockkeeper ${args}`)
+      t.match(output, 'Beside another etcd', `${state}: ${args}`)
+      t.notMatch(output, HARMFUL_ADVICE)
+    }
+  }
+  const withAddress = {
+    mustRun: async (script: string) => inBackground.mustRun(script.replaceAll('ADDRESS', shared.address))
+  }
+  await followRunbook('existing-etcd.md', 'A new cluster beside another etcd',
+    { 'On the host with the other etcd': [withAddress] })
+  await until('the new cluster serves', async () => shared.mustRun('./lockkeeper health --data-dir=/srv/lockkeeper'))
+  t.match(await shared.mustRun('etcdctl get unrelated'), 'data')
+  await shared.mustRun('systemctl stop beside pod && rm -r /var/lib/etcd')
 })
 
 t.test('after the other tool has restored its member, ours rejoin, even across a power cut', async t => {
@@ -134,4 +160,35 @@ t.test('after the other tool has restored its member, ours rejoin, even across a
   await second.reboot()
   await until('every member is a healthy voter', async () => (await readMachineStatus(theirs)).failureTolerance === 1)
   t.match(await until('the member serves', async () => second.mustRun(`${ETCDCTL} get k`)), 'saved')
+})
+
+t.test('at a plain loopback URL, an unusable --pki-dir is refused, and the remedy lets a host join', async t => {
+  for (const machine of [second, third]) await machine.mustRun('systemctl stop etcd')
+  await theirs.mustRun('lockkeeper uninstall server && systemctl stop etcd && rm -r /var/lib/etcd /var/lib/lockkeeper')
+  const setup: Setup = { clients: 'http', peers: 'mutual-tls', hasAuth: false, reach: 'network' }
+  await startTheirEtcd(theirs, listEtcdFlags(setup, theirs, [theirs], PKI_DIR))
+  const attach = `--etcd-endpoints=http://127.0.0.1:2379 --pki-dir=${PKI_DIR}`
+
+  await theirs.mustRun(`systemd-run --unit=by-hand /root/lockkeeper serve --data-dir=/root/by-hand ${attach}`)
+  await until('the server is ready', async () => theirs.mustRun('./lockkeeper health --data-dir=by-hand'))
+  t.match(await theirs.run('./lockkeeper doctor --json --data-dir=by-hand'), { code: 1, output: 'IssuerUnusable' })
+  await theirs.mustRun('systemctl stop by-hand')
+
+  const before = await snapshotHost(theirs)
+  const refusal = (message: string): object => ({ code: 2, last: { code: 'PkiUnusable', message } })
+  const etcdCa = `--etcd-ca ${PKI_DIR}/ca.pem`
+  t.match(await install(theirs, `server ${attach}`), refusal(etcdCa))
+  t.match(await install(theirs, `server ${attach} ${etcdCa}`), refusal('--etcd-peer-cert'))
+  t.equal(await snapshotHost(theirs), before)
+
+  await theirs.mustRun(`mkdir ${PKI_DIR}/etcd && cp ${PKI_DIR}/ca.pem ${PKI_DIR}/etcd/ca.crt`)
+  const server = `server ${listServerFlags(setup, PKI_DIR).join(' ')}`
+  t.match(await install(theirs, server), { code: 0, output: '--cert-dir' }, 'an external CA is accepted')
+  await theirs.mustRun(`cp ${PKI_DIR}/ca-key.pem ${PKI_DIR}/etcd/ca.key`)
+  t.match(await install(theirs, server), { code: 0, output: 'To add members' }, 'a rerun picks up its key')
+
+  const member = `member ${await createToken(theirs)}`
+  const { last } = await install(shared, member)
+  t.match(await install(shared, `${member} -- ${findRemedy(last?.message ?? '')?.join(' ')}`), { code: 0 })
+  t.equal(await countVoters(theirs), 2)
 })
