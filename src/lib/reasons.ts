@@ -260,8 +260,9 @@ export const REASONS = {
   EndpointsDisagree: {
     status: 503,
     title: 'The etcd endpoints belong to different clusters',
-    meaning: 'The endpoints report different cluster IDs, for example because a host was reinstalled and has ' +
-      'bootstrapped a cluster of its own. Lockkeeper cannot tell which is the right one, and uses neither.',
+    meaning: 'The endpoints report different cluster IDs, or different leaders and no common member. That happens if ' +
+      'a host is reinstalled and bootstraps a cluster of its own. Lockkeeper cannot tell which is the right one, and ' +
+      'uses neither.',
     retryAfter: 10,
     remediation: 'Run `etcdctl member list` against each endpoint, and decide which cluster to keep. Remove the ' +
       'other\'s URLs from `--etcd-endpoints`. Clients with the same endpoints may have written to both.'

@@ -10,7 +10,7 @@ import { createStore } from '../../src/etcd/client/store.ts'
 import { systemClock } from '../../src/lib/clock.ts'
 import type { WatchEvent } from '../../src/lib/etcd.ts'
 import { findFreePort } from '../../src/member/etcd/free-port.ts'
-import { startCluster } from '../support/etcd.ts'
+import { startCluster, startMember } from '../support/etcd.ts'
 import type { Teardown } from '../support/etcd.ts'
 import { freeUrl } from '../support/free-url.ts'
 import { startProxy } from '../support/proxy.ts'
@@ -82,6 +82,38 @@ t.test('hedges a read to the next endpoint if the first hangs', async t => {
   )
   t.ok(list.ok)
   t.equal(client.preferred().url, cluster.first.clientUrl)
+})
+
+t.test('sends its first write to an endpoint that responds', async t => {
+  const { first, members, endpoints } = await startCluster(t, { size: 3 })
+  await first.freeze()
+  const { client: survivor } = createRawClient(t, members[1]!.clientUrl, undefined, 1_000)
+  await until('the others have quorum', async () => survivor.get('a').exists().then(() => true, () => false))
+  t.match(await createClient(t, endpoints).unary('Lease.LeaseGrant', { TTL: '60' }, { timeoutMs: 8_000 }), { ok: true })
+})
+
+t.test('writes nothing if the first member was removed and has bootstrapped again with the same ID', async t => {
+  const { first } = await startCluster(t)
+  const admin = createRawClient(t, first.clientUrl)
+  const [original] = await admin.list()
+  const peerUrl = await freeUrl('http')
+  await admin.addVoter(peerUrl)
+  const initialCluster = [first.initialClusterEntry, `second=${peerUrl}`]
+  const second = await startMember(t, { name: 'second', peerUrl, initialCluster, state: 'existing' })
+  await second.ready()
+  const survivor = createRawClient(t, second.clientUrl)
+  await until('the first member is removed', async () => survivor.remove(original!.id).then(() => true, () => false))
+  await first.kill9()
+  await first.wipe()
+  first.restart()
+  await first.ready()
+  await until('the second member has quorum', async () => survivor.client.put('a').exec().then(() => true, () => false))
+
+  for (const endpoints of [[first.clientUrl, second.clientUrl], [second.clientUrl, first.clientUrl]]) {
+    t.match(await createClient(t, endpoints).unary('Lease.LeaseGrant', { TTL: '60' }, CALL_OPTIONS),
+      { failure: { kind: 'endpoints-disagree', message: /same ID/ } })
+  }
+  for (const { client } of [admin, survivor]) t.same((await client.leaseClient.leaseLeases()).leases, [])
 })
 
 t.test('prefers an etcd error to a network error if all endpoints fail', async t => {

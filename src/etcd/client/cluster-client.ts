@@ -1,15 +1,24 @@
 /**
- * Combines several endpoints into one client. It prefers the endpoint that last succeeded, hedges reads, and fails over
- * only if there is no risk of applying a request twice. All calls fail while the endpoints are in different clusters.
+ * Combines several endpoints into one client. It hedges reads, and sends a write to an endpoint that has just shown
+ * that it has quorum. It fails over only if there is no risk of applying a request twice. All calls fail while the
+ * endpoints are in different clusters.
  */
 import type { Clock } from '../../lib/clock.ts'
-import { ok } from '../../lib/etcd.ts'
+import { isOutcomeUnknown, ok } from '../../lib/etcd.ts'
 import type { CallOptions, EtcdFailure, EtcdResult } from '../../lib/etcd.ts'
-import { trackClusterIds } from './cluster-ids.ts'
-import type { Endpoint, EtcdCredentials } from './endpoint.ts'
+import { trackEndpoints } from './endpoint-tracker.ts'
+import type { EndpointTracker } from './endpoint-tracker.ts'
+import type { Endpoint, EtcdCredentials, UnaryCalls } from './endpoint.ts'
+import { encodeTxn } from './txn-codec.ts'
 
 /** A read with no response after this delay is also sent to the next endpoint. */
 const HEDGE_DELAY_MS = 300
+/** How long a response is held for the query to its endpoint, which may show that it came from another cluster. */
+const QUERY_WAIT_MS = 300
+/** For this long after a linearizable read, its endpoint receives writes without another quorum check. */
+const QUORUM_TRUST_MS = 1_000
+/** A linearizable read of a key that need not exist. Status would not do: a member whose disk hangs names a leader. */
+const QUORUM_CHECK = encodeTxn({ compare: [], success: [{ op: 'get', key: 'health' }] })
 
 type Read<T> = (endpoint: Endpoint, options: CallOptions) => Promise<EtcdResult<T>>
 
@@ -17,16 +26,30 @@ export interface ClusterClient {
   readonly endpoints: readonly Endpoint[]
   /** Returns the endpoint that last succeeded. */
   preferred: () => Endpoint
-  /** Calls the preferred endpoint, and fails over to the next only if the request provably had no effect. */
+  /**
+   * Calls one endpoint, and fails over to the next only if the request provably had no effect. Up to half of the
+   * timeout goes to finding an endpoint that has quorum.
+   */
   unary: Endpoint['unary']
   /**
-   * Runs a read on the preferred endpoint, and on further endpoints if it fails or is slow. The first success wins, and
-   * its endpoint becomes preferred. If all endpoints fail, returns the most informative failure.
+   * Runs a linearizable read on the preferred endpoint, and on further endpoints if it fails or is slow. The first
+   * success wins, and its endpoint becomes preferred. If all endpoints fail, returns the most informative failure.
    */
   read: <T>(read: Read<T>, options: CallOptions) => Promise<EtcdResult<T>>
+  /** Like `read`, for a read that an endpoint serves even without quorum. */
+  readLocal: ClusterClient['read']
   /** Calls {@link Endpoint.renew} on every endpoint. */
   renew: (credentials: EtcdCredentials) => void
   close: () => void
+}
+
+/** State shared by all calls of one client. */
+interface Routing {
+  readonly clock: Clock
+  readonly tracker: EndpointTracker
+  preferred: Endpoint
+  /** The last linearizable read that succeeded, unless a call has been lost since. */
+  lastQuorum: { readonly endpoint: Endpoint, readonly atMs: number } | undefined
 }
 
 /** Reports whether the request can safely go to another endpoint: it was never sent, or a learner rejected it. */
@@ -54,50 +77,18 @@ function rankFailure ({ kind }: EtcdFailure): number {
  * @throws Error if `endpoints` is empty
  */
 export function createClusterClient (configured: readonly Endpoint[], clock: Clock): ClusterClient {
-  const { endpoints, ...clusterIds } = trackClusterIds(configured, clock)
+  const tracker = trackEndpoints(configured, clock)
+  const { endpoints } = tracker
   const [first] = endpoints
   if (first === undefined) throw new Error('an etcd client needs at least one endpoint')
-  let preferred: Endpoint = first
-
-  function orderEndpoints (): Endpoint[] {
-    const start = endpoints.indexOf(preferred)
-    return [...endpoints.slice(start), ...endpoints.slice(0, start)]
-  }
-
-  /** The response itself may be the first to show that its endpoint is now in another cluster. */
-  function unlessDisputed<T> (result: EtcdResult<T>): EtcdResult<T> {
-    const failure = clusterIds.disagreement()
-    return failure === undefined ? result : { ok: false, failure }
-  }
+  const routing: Routing = { clock, tracker, preferred: first, lastQuorum: undefined }
 
   return {
     endpoints,
-    preferred: () => preferred,
-    async unary (call, request, options) {
-      const deadlineMs = clock.now() + options.timeoutMs
-      await clusterIds.refresh(options.timeoutMs / 2)
-      let failure = clusterIds.disagreement()
-      if (failure !== undefined) return { ok: false, failure }
-      for (const endpoint of orderEndpoints()) {
-        const remainingMs = deadlineMs - clock.now()
-        if (remainingMs <= 0 || options.signal?.aborted === true) break
-        const result = await endpoint.unary(call, request, { ...options, timeoutMs: remainingMs })
-        if (result.ok) {
-          preferred = endpoint
-          return unlessDisputed(result)
-        }
-        failure = pickFailure(failure, result.failure)
-        if (!canFailOver(result.failure)) return result
-      }
-      return { ok: false, failure: failure ?? { kind: 'never-sent', message: 'request canceled before it was sent' } }
-    },
-    async read (read, options) {
-      const [result] = await Promise.all([
-        readHedged(clock, orderEndpoints(), read, options, endpoint => { preferred = endpoint }),
-        clusterIds.refresh(options.timeoutMs)
-      ])
-      return unlessDisputed(result)
-    },
+    preferred: () => routing.preferred,
+    unary: async (call, request, options) => callWithFailover(routing, call, request, options),
+    read: async (read, options) => readFromAny(routing, 'linearizable', read, options),
+    readLocal: async (read, options) => readFromAny(routing, 'local', read, options),
     renew (credentials) {
       for (const endpoint of endpoints) endpoint.renew(credentials)
     },
@@ -107,7 +98,79 @@ export function createClusterClient (configured: readonly Endpoint[], clock: Clo
   }
 }
 
-/** Implements {@link ClusterClient.read}. Passes the endpoint that succeeded to `onSuccess`. */
+/** Implements {@link ClusterClient.unary}. */
+async function callWithFailover<C extends keyof UnaryCalls> (
+  routing: Routing, call: C, request: UnaryCalls[C][0], options: CallOptions
+): Promise<EtcdResult<UnaryCalls[C][1]>> {
+  const { clock, tracker } = routing
+  const deadlineMs = clock.now() + options.timeoutMs
+  const endpoints = await chooseEndpoints(routing, call, { ...options, timeoutMs: options.timeoutMs / 2 })
+  let failure = tracker.disagreement()
+  if (failure !== undefined) return { ok: false, failure }
+  for (const endpoint of endpoints) {
+    const remainingMs = deadlineMs - clock.now()
+    if (remainingMs <= 0 || options.signal?.aborted === true) break
+    const result = await endpoint.unary(call, request, { ...options, timeoutMs: remainingMs })
+    if (result.ok) {
+      routing.preferred = endpoint
+      return unlessDisputed(tracker, result)
+    }
+    const isLost = canFailOver(result.failure) || isOutcomeUnknown(result.failure)
+    if (isLost) routing.lastQuorum = undefined
+    failure = pickFailure(failure, result.failure)
+    if (!canFailOver(result.failure)) return result
+  }
+  return { ok: false, failure: failure ?? { kind: 'never-sent', message: 'request canceled before it was sent' } }
+}
+
+/** Orders the endpoints for a call that cannot be repeated elsewhere once it has been sent. */
+async function chooseEndpoints (routing: Routing, call: keyof UnaryCalls, options: CallOptions): Promise<Endpoint[]> {
+  const { clock, tracker, lastQuorum } = routing
+  const hasChoice = tracker.endpoints.length > 1
+  const needsQuorum = call !== 'Maintenance.Status'
+  const isTrusted = lastQuorum?.endpoint === routing.preferred && clock.now() - lastQuorum.atMs < QUORUM_TRUST_MS
+  if (!hasChoice || !needsQuorum || isTrusted) {
+    await tracker.refresh(options.timeoutMs)
+    return listPreferredFirst(routing)
+  }
+  const checkQuorum: Read<unknown> = async (endpoint, attempt) => endpoint.unary('KV.Txn', QUORUM_CHECK, attempt)
+  const check = await readFromAny(routing, 'linearizable', checkQuorum, options)
+  const endpoints = listPreferredFirst(routing)
+  if (check.ok) return endpoints
+  // The call may still succeed, as after an election or under a CORRUPT alarm, which rejects every read.
+  return [...endpoints.filter(tracker.hasLeader), ...endpoints.filter(endpoint => !tracker.hasLeader(endpoint))]
+}
+
+function listPreferredFirst ({ tracker: { endpoints }, preferred }: Routing): Endpoint[] {
+  const start = endpoints.indexOf(preferred)
+  return [...endpoints.slice(start), ...endpoints.slice(0, start)]
+}
+
+/** The response itself may be the first to show that its endpoint is now in another cluster. */
+function unlessDisputed<T> (tracker: EndpointTracker, result: EtcdResult<T>): EtcdResult<T> {
+  const failure = tracker.disagreement()
+  return failure === undefined ? result : { ok: false, failure }
+}
+
+/** Implements {@link ClusterClient.read} and {@link ClusterClient.readLocal}. */
+async function readFromAny<T> (
+  routing: Routing, consistency: 'linearizable' | 'local', read: Read<T>, options: CallOptions
+): Promise<EtcdResult<T>> {
+  const { clock, tracker } = routing
+  const deadlineMs = clock.now() + options.timeoutMs
+  const prefer = (endpoint: Endpoint): void => {
+    routing.preferred = endpoint
+    if (consistency === 'linearizable') routing.lastQuorum = { endpoint, atMs: clock.now() }
+  }
+  const [result] = await Promise.all([
+    readHedged(clock, listPreferredFirst(routing), read, options, prefer),
+    tracker.refresh(options.timeoutMs)
+  ])
+  if (result.ok) await tracker.awaitQuery(routing.preferred, Math.min(QUERY_WAIT_MS, deadlineMs - clock.now()))
+  return unlessDisputed(tracker, result)
+}
+
+/** Starts the read on one endpoint after another. Passes the endpoint that succeeded to `onSuccess`. */
 async function readHedged<T> (
   clock: Clock,
   endpoints: readonly Endpoint[],

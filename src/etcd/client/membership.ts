@@ -87,7 +87,7 @@ export function createMembershipApi (client: ClusterClient, members: MemberEndpo
       }, options)
     },
     async readLocal (options) {
-      return client.read(async (endpoint, attemptOptions) => {
+      return client.readLocal(async (endpoint, attemptOptions) => {
         return listMembers(endpoint, { linearizable: false }, attemptOptions)
       }, options)
     },

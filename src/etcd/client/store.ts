@@ -31,7 +31,7 @@ export function createStore (client: ClusterClient, clock: Clock): Store & { clo
     },
     async readLocal (reads: readonly ReadOp[], options: CallOptions) {
       const request = encodeTxn({ compare: [], success: reads }, { serializable: true })
-      return client.read(async (endpoint, attemptOptions) => {
+      return client.readLocal(async (endpoint, attemptOptions) => {
         const result = await endpoint.unary('KV.Txn', request, attemptOptions)
         return result.ok ? ok(decodeTxn(result.value)) : result
       }, options)
