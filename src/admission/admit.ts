@@ -2,7 +2,7 @@
  * Admits one joiner: acquires the join lock, reevaluates the request, adds a learner and writes its join record.
  * See "Admitting a joiner" in docs/protocol.md.
  */
-import { hexId, isOutcomeUnknown, isPending, isStarted } from '../lib/etcd.ts'
+import { hexId, isOutcomeUnknown, isStarted } from '../lib/etcd.ts'
 import type { EtcdFailure, MemberId } from '../lib/etcd.ts'
 import { WRITE_TIMEOUT_MS } from '../lib/timeouts.ts'
 import type { AdmissionContext, RequestContext } from './context.ts'
@@ -19,6 +19,7 @@ import type { ClusterView, JoinerIdentity, JoinRecord, JoinRequest, Refusal, Wai
 import { DELETE_PENDING_OWNER, tryAcquireLock } from './state/join-lock.ts'
 import type { JoinLock } from './state/join-lock.ts'
 import { updateRecord } from './state/records.ts'
+import { refreshForWrite } from './view.ts'
 
 /**
  * etcd rejects MemberAdd with "unhealthy cluster" until its voters have been connected for 5 s. Rejections that outlast
@@ -84,10 +85,16 @@ export async function admit (context: AdmissionContext, joiner: RequestContext):
  * later adds at its peer URL. Best effort: the next admission overwrites the key.
  */
 async function forgetPendingOwner ({ context: { deps, views }, joiner, lock }: AdmissionAttempt): Promise<void> {
-  // An earlier attempt may have added the member, and crashed before it wrote the join record.
-  const pending = views.latest()?.members.filter(isPending) ?? []
-  const hasMember = pending.some(({ normalizedPeerUrls }) => normalizedPeerUrls.includes(joiner.request.peerUrl))
-  if (hasMember || lock.hasUnconfirmedChange() || !lock.isActive()) return
+  if (lock.hasUnconfirmedChange() || !lock.isActive()) return
+  const cached = views.latest()
+  const wasReadUnderLock = cached?.stale === false && cached.lock?.createRevision === lock.revision
+  const view = wasReadUnderLock ? cached : await refreshForWrite(views)
+  if (view === undefined) return
+  // An earlier attempt may have added the member, and crashed before it wrote the join record. Such a member has not
+  // started, because a joiner gets its response only after that write.
+  const unstarted = view.members.filter(member => !isStarted(member))
+  const hasMember = unstarted.some(({ normalizedPeerUrls }) => normalizedPeerUrls.includes(joiner.request.peerUrl))
+  if (hasMember) return
   await deps.store.txn({ compare: [lock.guard], success: [DELETE_PENDING_OWNER] }, lock.callOptions(WRITE_TIMEOUT_MS))
 }
 
@@ -146,8 +153,8 @@ async function removeDeadVoter (
 
   const deadlineMs = clock.now() + REMOVAL_TIMEOUT_MS
   while (lock.isActive()) {
-    const view = await views.refresh()
-    if (view !== undefined && !view.stale && !view.members.some(member => member.id === id)) {
+    const view = await refreshForWrite(views)
+    if (view !== undefined && !view.members.some(member => member.id === id)) {
       lock.confirmChange()
       await clock.sleep(ID_COLLISION_DELAY_MS, lock.signal)
       return undefined

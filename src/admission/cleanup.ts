@@ -77,6 +77,7 @@ async function step (state: CleanupState): Promise<void> {
   const voter = selectDeadVoter(view, state.countdowns, sampledAtMs, policy())
   if (voter !== undefined) return tryRemove(state, view, voter)
   logBlockers(state, view)
+  if (view.stale) return
   // A countdown that is still at zero may belong to a voter that the leader can reach.
   const running = [...state.countdowns].filter(([, { deadForMs }]) => deadForMs > 0)
   await state.publish(running.map(([memberId, { deadForMs }]) => ({

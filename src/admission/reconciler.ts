@@ -17,6 +17,7 @@ import type { ClusterView, JoinRecord, LockValue, ObservedMember } from './rules
 import { DELETE_PENDING_OWNER, tryAcquireLock } from './state/join-lock.ts'
 import type { JoinLock } from './state/join-lock.ts'
 import { createAdoptedRecord, pruneRecords, recordEviction, updateRecord } from './state/records.ts'
+import { refreshForWrite } from './view.ts'
 
 /** The delay before the first warning about a blocked promotion, and the minimum time between warnings. */
 const WARNING_INTERVAL_MS = 10_000
@@ -200,10 +201,11 @@ function logBlocker ({ deps: { clock, logger } }: AdmissionContext, join: Tracke
   logger.warn(fields, 'pending member cannot be promoted yet')
 }
 
+/** Records that the member has started. The record claims the member, and a stale view cannot tell whose it is. */
 async function recordStart ({ deps }: AdmissionContext, join: TrackedJoin, view: ClusterView): Promise<void> {
   const { clock, logger } = deps
   const member = view.members.find(({ id }) => id === join.memberId)
-  if (join.isStartLogged || member === undefined || !isStarted(member)) return
+  if (view.stale || join.isStartLogged || member === undefined || !isStarted(member)) return
   join.isStartLogged = true
   join.node = member.name
   logger.step('started', { node: member.name, peerUrl: join.peerUrl, member: member.id })
@@ -228,9 +230,9 @@ async function tryEvict (
 
   // A MemberPromote call that timed out may have been applied since this step was planned. Check the role again, and
   // never evict a voter that has started or that is needed for quorum.
-  const view = await views.refresh()
+  const view = await refreshForWrite(views)
   const member = view?.members.find(({ id }) => id === pending.id)
-  if (view === undefined || view.stale || member === undefined || !lock.isActive()) return false
+  if (view === undefined || member === undefined || !lock.isActive()) return false
   if (!member.isLearner && (isStarted(member) || !canRemoveSafely(view, member))) return false
 
   // etcd may reject the removal for several seconds, so log only the first attempt.

@@ -20,6 +20,7 @@ import { tryAcquireLock } from './state/join-lock.ts'
 import type { JoinLock } from './state/join-lock.ts'
 import { revokeLease } from './state/lease.ts'
 import { recordEviction } from './state/records.ts'
+import { refreshForWrite } from './view.ts'
 
 /** etcd rejects a removal until its voters have been connected for 5 s, and while it applies another change. */
 const RETRY_INTERVAL_MS = 200
@@ -139,7 +140,8 @@ function explainLockFailure (view: ClusterView, member: ObservedMember, failure:
 
 /** Dequeues the joiners that use a revoked token, and marks the token's unstarted members for eviction. Best effort. */
 export async function cancelJoins (context: AdmissionContext, tokenId: string): Promise<void> {
-  const view = await context.views.refresh()
+  // Nothing repeats the cancellation, so it must survive one failed read.
+  const view = await refreshForWrite(context.views) ?? await refreshForWrite(context.views)
   if (view === undefined) return
   const members = view.members.filter(member => !isStarted(member) && findOwner(view, member)?.tokenId === tokenId)
   const queueEntries = view.queue.filter(entry => entry.tokenId === tokenId)

@@ -63,6 +63,12 @@ export function followViews (views: ViewFeed, listener: (view: ClusterView) => v
   views.onRefresh(notify)
 }
 
+/** Returns a fresh view that can justify a write, or undefined if the view is missing or stale. */
+export async function refreshForWrite (views: Pick<ViewCache, 'refresh'>): Promise<ClusterView | undefined> {
+  const view = await views.refresh()
+  return view?.stale === false ? view : undefined
+}
+
 interface RefreshResult {
   /** Undefined if etcd is unavailable. */
   readonly view: ClusterView | undefined

@@ -102,6 +102,11 @@ export const BUGS: Readonly<Record<string, readonly Mutation[]>> = {
     from: /if \(\w+\.kind !== 'refuse' && .*\)(?= return)/,
     to: 'if (true)'
   }],
+  'a join record that is written from a stale view': [{
+    file: 'src/admission/reconciler.ts',
+    from: 'view.stale || join.isStartLogged',
+    to: 'join.isStartLogged'
+  }],
   'a cleanup that is not rechecked under the join lock': [{
     file: 'src/admission/cleanup.ts',
     from: /selectDeadVoter\(.*\)\?\.id !== \w+\.id/,

@@ -3,6 +3,7 @@
  * with three voters and two joiners, whose timing, clients and etcd version are still random.
  */
 import type { Random } from './engine.ts'
+import { STANDBY_START_DELAY_MS } from './faults.ts'
 import type { PromotionFault, TimedFault } from './faults.ts'
 import { WELL_BEHAVED_JOINER } from './joiner.ts'
 import type { JoinerSpec } from './joiner.ts'
@@ -242,5 +243,15 @@ export const DIRECTED_SCENARIOS: Readonly<Record<string, (random: Random) => Par
   'a standby learner': () => ({
     joiners: [joiner('j1', { bootAtMs: 1_000 })],
     timedFaults: [{ kind: 'add-standby', host: 'standby', atMs: 1, durationMs: 28_000 }, wipe('v3', 9_000)]
+  }),
+  // The link is back before the lost read times out, so the first view that shows the start is a stale one.
+  'a standby learner that starts during a failed read': () => ({
+    serverCount: 1,
+    usesSingleEndpoint: true,
+    joiners: [],
+    timedFaults: [
+      { kind: 'add-standby', host: 'standby', atMs: 1, durationMs: 14_000 },
+      { kind: 'partition', from: 's1', to: 'v1', atMs: STANDBY_START_DELAY_MS - 300, durationMs: 1_500 }
+    ]
   })
 }

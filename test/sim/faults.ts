@@ -16,7 +16,7 @@ import type { DataLoss, SimulatedJoiner } from './joiner.ts'
 import type { SimulatedServer } from './server.ts'
 
 const IMPOSTOR_HOLD_MS = 3_000
-const STANDBY_START_DELAY_MS = 6_000
+export const STANDBY_START_DELAY_MS = 6_000
 
 /** A fault that is injected at a fixed time. */
 export type TimedFault = { readonly atMs: number, readonly durationMs: number } & (

@@ -299,6 +299,8 @@ export interface ClusterView {
   /**
    * True if the linearizable read failed. `members` then comes from one endpoint's local state, and the other fields
    * keep their last known values. That does not prove that quorum is lost; see `assessQuorum`.
+   *
+   * Either part may be newer than the other, so a stale view never justifies a write about a member.
    */
   readonly stale: boolean
   /** The etcd cluster ID in decimal. */
