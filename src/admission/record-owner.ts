@@ -5,6 +5,7 @@ import { failureToWait } from './failures.ts'
 import { runChallenge } from './reachability.ts'
 import { findPendingOwner } from './rules/ownership.ts'
 import { probeTtlMs } from './rules/timing.ts'
+import { mustWait } from './rules/types.ts'
 import type { ClusterView, JoinRecord, Refusal, Wait } from './rules/types.ts'
 import { createAdoptedRecord, updateRecord } from './state/records.ts'
 
@@ -26,14 +27,21 @@ export async function recordOwner (
   if (tokenBlocker !== undefined) return tokenBlocker
   const verifiedAddresses = await runChallenge(deps, request, probeTtlMs(view.probeTimeoutMs))
   const wasAddedByServer = view.members.some(member => member.id === id && findPendingOwner(view, member) !== undefined)
-  const written = await updateRecord(deps, id, (record): JoinRecord => ({
-    ...record ?? createAdoptedRecord({ id, name: node, peerUrls: [peerAddress] }, deps.clock.date()),
-    ...record === undefined && wasAddedByServer ? { origin: 'request' } : {},
-    tokenId: token?.id,
-    secretHash: secretHash ?? record?.secretHash,
-    verifiedAddresses
-  }))
+  // The verdict holds only for the owner in the view, and another joiner may have claimed the member since.
+  const expectedHashes = [undefined, existing?.secretHash, secretHash]
+  const isClaimedByOther = (record: JoinRecord | undefined): boolean => !expectedHashes.includes(record?.secretHash)
+  const written = await updateRecord(deps, id, (record): JoinRecord | undefined => {
+    if (isClaimedByOther(record)) return undefined
+    return {
+      ...record ?? createAdoptedRecord({ id, name: node, peerUrls: [peerAddress] }, deps.clock.date()),
+      ...record === undefined && wasAddedByServer ? { origin: 'request' } : {},
+      tokenId: token?.id,
+      secretHash: secretHash ?? record?.secretHash,
+      verifiedAddresses
+    }
+  })
   if (!written.ok) return failureToWait(written.failure)
+  if (isClaimedByOther(written.value)) return mustWait('JoinInProgress', `another joiner claimed ${peerAddress} first`)
   // The joiner requests its certificate next. That request is checked against the cached view, which must already
   // contain this record.
   await views.refresh()

@@ -74,3 +74,12 @@ t.test('a failed admission keeps the pending owner only if an earlier attempt ma
     t.equal(ownerKeys.length > 0, isKept, name)
   }
 })
+
+t.test('of two joiners that see a member without an owner, only one gets it', async t => {
+  const { cluster, join } = await setUp(t)
+  insertLearner(cluster, fakePeerUrl('a'))
+  await cluster.clock.advance(6_000)
+  const calls = ['first', 'second'].map(secretHash => join(request('a', { secretHash })))
+  await cluster.clock.advance(10_000)
+  t.same(calls.map(({ result }) => result?.kind).sort(), ['member', 'wait'])
+})
