@@ -196,17 +196,22 @@ function createViewReader (deps: AdmissionDeps, { savedSettings = [], isK0s = fa
     return observed
   }
 
-  return async (options, signal) => {
+  return async function readView (options, signal): Promise<RefreshResult> {
     const readAtMs = clock.now()
     const txn = { compare: [], success: buildStateReads(lastRevision) }
     const read = await membership.read(txn, { timeoutMs: readTimeoutMs * options.timeoutFactor, signal })
     if (read.ok) {
       const { list, reply } = read.value
-      // A lower revision means that etcd was restored from a backup. Drop the cached records and reload them next time.
-      const isRestored = reply.revision < lastRevision
-      lastRevision = isRestored ? 0n : reply.revision
+      // A lower revision means that etcd was restored from a backup. The reply then lacks the join records, because the
+      // read asked only for newer ones.
+      if (reply.revision < lastRevision) {
+        lastRevision = 0n
+        state = { ...state, records: EMPTY_STATE.records }
+        return readView(options, signal)
+      }
+      lastRevision = reply.revision
       const clusterId = hexId(memberId(list.clusterId))
-      const records = isRestored ? EMPTY_STATE.records : state.records
+      const { records } = state
       state = decodeState(reply, list.members, { records, settings: selectCopy(knownSettings, clusterId) }, decode)
       if (state.settingsSource.kind === 'stored') knownSettings = [{ clusterId, ...state.settingsSource.version }]
       const observed = await observeMembers({ ...list, leaseId: findNewestLease(reply) }, options)

@@ -83,3 +83,19 @@ t.test('of two joiners that see a member without an owner, only one gets it', as
   await cluster.clock.advance(10_000)
   t.same(calls.map(({ result }) => result?.kind).sort(), ['member', 'wait'])
 })
+
+t.test('the first view after a restore of etcd has the join records', async t => {
+  const { cluster, join, views } = await setUp(t)
+  const call = join('a')
+  await cluster.clock.advance(1_000)
+  const { membership } = cluster
+  const { read } = membership
+  membership.read = async (txn, options) => {
+    const result = await read(txn, options)
+    return result.ok ? ok({ ...result.value, reply: { ...result.value.reply, revision: 1_000n } }) : result
+  }
+  await views.refresh()
+  membership.read = read
+  const restored = await views.refresh()
+  t.ok(restored?.records.has(requireMemberId(call)))
+})
