@@ -19,6 +19,12 @@ t.test('runs only an attached server as root, limited to CAP_DAC_READ_SEARCH', a
   t.notMatch(formatDropIn({ role: 'server', dataDir: '/srv/lockkeeper' }), 'User=')
 })
 
+t.test('limits the server\'s memory, and has the kernel kill it before etcd', async t => {
+  t.match(SERVICES.server.unit, /^MemoryMax=1G$/m)
+  t.match(SERVICES.server.unit, /^MemorySwapMax=0$/m)
+  t.match(SERVICES.server.unit, /^OOMScoreAdjust=1000$/m)
+})
+
 t.test('leaves the listen address to the config file and to k0s', async t => {
   t.notMatch(SERVICES.server.unit, /LOCKKEEPER_LISTEN=|--listen/)
 })
