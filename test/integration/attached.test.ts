@@ -53,7 +53,7 @@ t.test('a member joins a cluster with plain peers only if it also requires clien
   await t.rejects(sendRequest(`${clientUrl}/version`, { ca: ca.cert }), 'a client without a certificate is rejected')
 })
 
-t.test('endpoints of different clusters block admission, and fail `status` and `doctor`', async t => {
+t.test('endpoints of different clusters block admission, and fail `status`, `doctor` and `backup`', async t => {
   const { first, members, endpoints } = await startCluster(t, { size: 3 })
   const server = await startServer(t, { flags: [`--etcd-endpoints=${endpoints.join()}`] })
   const token = await createBearerToken(server)
@@ -76,6 +76,11 @@ t.test('endpoints of different clusters block admission, and fail `status` and `
     t.equal(code, 1, command)
   }
   t.equal((await createRawClient(t, reinstalled.clientUrl).list()).length, 1)
+  const backup = await until('backup reports the disagreement', async () => {
+    const result = await lockkeeper('backup', join(server.dataDir, 'backup.tar.gz'), `--data-dir=${server.dataDir}`)
+    return result.stderr.includes('different clusters') && result
+  })
+  t.equal(backup.code, 1, 'backup')
 
   const silentUrl = await freeUrl()
   t.match(await lockkeeper('doctor', `--etcd-endpoints=${reinstalled.clientUrl},${silentUrl}`),

@@ -22,8 +22,10 @@ import type { JsonFlag } from '../options.ts'
 import { findStateFile, skipUnusedDataDir } from '../state-owner.ts'
 
 const STDOUT = '-'
-const SELF_EXPLAINING_CODES =
-  ['EtcdUnreachable', 'SnapshotFailed', 'InsufficientDiskSpace', 'VerificationFailed', 'DataDiverged']
+const SELF_EXPLAINING_CODES = [
+  'EtcdUnreachable', 'EndpointsDisagree', 'SnapshotFailed', 'InsufficientDiskSpace', 'VerificationFailed',
+  'DataDiverged'
+]
 
 interface BackupFlags extends ClusterFlags, JsonFlag {
   /** False with --no-compare. */

@@ -68,12 +68,14 @@ export interface BackupOptions {
 /**
  * Streams a backup to `destination`, and ends it. Needs no quorum. After a failure, the archive lacks gzip's trailer,
  * so a restore rejects it.
- * @throws LockkeeperError if etcd is unavailable, the CA files are unusable, or the data differs from the majority's
+ * @throws LockkeeperError if etcd is unavailable, the endpoints disagree, the CA files are unusable, or the data
+ *   differs from the majority's
  * @throws the error of `destination`, or an AbortError
  */
 export async function streamBackup (
   destination: Writable, source: BackupSource, options: BackupOptions
 ): Promise<SourceState> {
+  await requireOneCluster(source)
   const errors: string[] = []
   for (const url of source.endpoints) {
     try {
@@ -91,6 +93,15 @@ export async function streamBackup (
     }
   }
   throw new LockkeeperError(`${errors.join('; ')}. Start etcd, or use another node`, { code: 'EtcdUnreachable' })
+}
+
+/** The first endpoint may be a new, empty cluster, whose backup would replace a good one. */
+async function requireOneCluster (source: BackupSource): Promise<void> {
+  if (source.endpoints.length === 1) return
+  const read = await withEtcd(source, async ({ membership }) => membership.readLocal({ timeoutMs: READ_TIMEOUT_MS }))
+  if (read.ok || read.failure.kind !== 'endpoints-disagree') return
+  throw new LockkeeperError(`${read.failure.message}. To save one of them, pass only its URL in --etcd-endpoints, ` +
+    'and use a new file name', { code: 'EndpointsDisagree' })
 }
 
 function divergedError ({ manifest }: SourceState): LockkeeperError {
