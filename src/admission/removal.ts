@@ -138,17 +138,22 @@ function explainLockFailure (view: ClusterView, member: ObservedMember, failure:
     `lost, run ${command}, then \`lockkeeper defrag\`. See "The database is full" in docs/runbooks.md`)
 }
 
-/** Dequeues the joiners that use a revoked token, and marks the token's unstarted members for eviction. Best effort. */
-export async function cancelJoins (context: AdmissionContext, tokenId: string): Promise<void> {
+/**
+ * Dequeues the joiners that use a revoked token, and marks the token's unstarted members for eviction.
+ * @returns false unless every such member is known to be marked
+ */
+export async function cancelJoins (context: AdmissionContext, tokenId: string): Promise<boolean> {
   // Nothing repeats the cancellation, so it must survive one failed read.
   const view = await refreshForWrite(context.views) ?? await refreshForWrite(context.views)
-  if (view === undefined) return
+  if (view === undefined) return false
   const members = view.members.filter(member => !isStarted(member) && findOwner(view, member)?.tokenId === tokenId)
   const queueEntries = view.queue.filter(entry => entry.tokenId === tokenId)
-  await Promise.all([
-    ...members.map(async member => requestEviction(context, member, `token ${tokenId} was revoked`)),
-    ...queueEntries.map(async ({ leaseId }) => revokeLease(context.deps, leaseId))
+  const eviction = { message: `token ${tokenId} was revoked`, removalRequested: true }
+  const [marked] = await Promise.all([
+    Promise.all(members.map(async member => recordEviction(context.deps, member, eviction))),
+    Promise.all(queueEntries.map(async ({ leaseId }) => revokeLease(context.deps, leaseId)))
   ])
+  return marked.every(({ ok }) => ok)
 }
 
 /** Marks a pending member for eviction by the lock holder. Removing the member here would race with its promotion. */

@@ -30,7 +30,7 @@ export interface AdmissionService {
   /** Removes a member, retrying for up to `timeoutMs`. Returns undefined on success. */
   removeMember: (id: MemberId, message: string, timeoutMs: number) => Promise<Wait | Refusal | undefined>
   /** Cancels the queued and unstarted joins of a revoked token. */
-  cancelJoins: (tokenId: string) => Promise<void>
+  cancelJoins: (tokenId: string) => Promise<boolean>
   /** Pauses admission on all replicas, or resumes it if `pause` is undefined. */
   setPause: (pause: Pause | undefined) => Promise<EtcdResult<void>>
   /** Shares a report with the other replicas. Best effort: call it periodically. */

@@ -184,10 +184,11 @@ function revokeCommand (): Command {
         const result = await tokens.revoke(id)
         if (!result.ok) throw toError(`revoke token ${id}`, result)
         process.stdout.write(`token ${id} ${result.existed ? 'revoked' : 'not found'}\n`)
-        try {
-          await withCluster(flags, async cluster => cancelJoins({ ...cluster, replicaId: 'command line' }, id))
-        } catch {
-          // Best effort: tokens stored in Kubernetes can be revoked from a host that has no access to etcd.
+        // Best effort: tokens stored in Kubernetes can be revoked from a host that has no access to etcd.
+        const isCanceled = await withCluster(flags, async cluster => {
+          return cancelJoins({ ...cluster, replicaId: 'command line' }, id)
+        }).catch(() => false)
+        if (!isCanceled) {
           process.stderr.write('unstarted members admitted with this token will be evicted after --start-timeout\n')
         }
       }

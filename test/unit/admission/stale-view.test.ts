@@ -44,10 +44,16 @@ t.test('after a failed read, revoking a token evicts its member only if a second
     if (hasStarted) markStarted(cluster, id, 'a')
     cluster.partitioned.add(id)
     failNextRead(cluster)
-    await cancelJoins(token.id)
+    t.equal(await cancelJoins(token.id), true)
     await cluster.clock.advance(1_000)
     t.equal(cluster.changes.includes(`remove ${id}`), !hasStarted)
   }
+})
+
+t.test('revoking a token does not claim the eviction if every read fails', async t => {
+  const { cluster, cancelJoins } = await setUp(t)
+  cluster.membership.read = async () => fail('timed-out', 'timed out')
+  t.equal(await cancelJoins(token.id), false)
 })
 
 t.test('a failed admission keeps the pending owner only if an earlier attempt may have added the member', async t => {
