@@ -1,4 +1,5 @@
 /** Inspects the etcd data that a member's service would use. */
+import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { hasErrorCode, UsageError } from '../../../lib/errors.ts'
 import { isLoopback, urlHost } from '../../../lib/net.ts'
@@ -79,7 +80,8 @@ export async function inspectMemberData (memberDir: MemberDir, moveAside: string
 
 /** Reports whether the data in the service's directory is Lockkeeper's, so that a remedy may touch it. */
 export async function isOwnMemberDir (memberDir: MemberDir): Promise<boolean> {
-  return isMemberDirReserved(memberDir) || isInstalled('member')
+  const hasOwnLayout = existsSync(memberDir.join('etcd/member'))
+  return isMemberDirReserved(memberDir) || hasOwnLayout || isInstalled('member')
 }
 
 /**
