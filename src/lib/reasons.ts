@@ -260,7 +260,7 @@ export const REASONS = {
   EndpointsDisagree: {
     status: 503,
     title: 'The etcd endpoints belong to different clusters',
-    meaning: 'The endpoints report different cluster IDs, or different leaders and no common member. That happens if ' +
+    meaning: 'The endpoints report different cluster IDs, or different leaders and members. That happens if ' +
       'a host is reinstalled and bootstraps a cluster of its own. Lockkeeper cannot tell which is the right one, and ' +
       'uses neither.',
     retryAfter: 10,

@@ -6,10 +6,9 @@
 import type { Clock } from '../../lib/clock.ts'
 import { isOutcomeUnknown, ok } from '../../lib/etcd.ts'
 import type { CallOptions, EtcdFailure, EtcdResult } from '../../lib/etcd.ts'
-import { trackEndpoints } from './endpoint-tracker.ts'
+import { QUORUM_CHECK, trackEndpoints } from './endpoint-tracker.ts'
 import type { EndpointTracker } from './endpoint-tracker.ts'
 import type { Endpoint, EtcdCredentials, UnaryCalls } from './endpoint.ts'
-import { encodeTxn } from './txn-codec.ts'
 
 /** A read with no response after this delay is also sent to the next endpoint. */
 const HEDGE_DELAY_MS = 300
@@ -17,8 +16,6 @@ const HEDGE_DELAY_MS = 300
 const QUERY_WAIT_MS = 300
 /** For this long after a linearizable read, its endpoint receives writes without another quorum check. */
 const QUORUM_TRUST_MS = 1_000
-/** A linearizable read of a key that need not exist. Status would not do: a member whose disk hangs names a leader. */
-const QUORUM_CHECK = encodeTxn({ compare: [], success: [{ op: 'get', key: 'health' }] })
 
 type Read<T> = (endpoint: Endpoint, options: CallOptions) => Promise<EtcdResult<T>>
 

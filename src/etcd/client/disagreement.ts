@@ -21,14 +21,19 @@ export interface ClusterIdReport {
   readonly receivedAtMs: number
 }
 
-/** The member list of an endpoint that had a leader, while another endpoint named a different one. */
+/**
+ * An endpoint's member list, which was the same before and after that endpoint served a linearizable read. Within one
+ * cluster, such lists are equal if all the first requests preceded all the reads: a member that is behind, cut off or
+ * removed either fails the read, or changes its list.
+ */
 export interface MemberListReport extends ClusterIdReport {
   readonly memberIds: readonly MemberId[]
 }
 
 /**
- * Returns a failure if recent responses name different cluster IDs, or if two recent member lists have no member in
- * common. An endpoint that is silent does not disagree.
+ * Returns a failure if recent responses name different cluster IDs, or if recent member lists differ. An endpoint that
+ * is silent does not disagree.
+ * @param lists the result of one comparison
  */
 export function findDisagreement (
   ids: readonly ClusterIdReport[], lists: readonly MemberListReport[], nowMs: number
@@ -50,21 +55,15 @@ function compareClusterIds (reports: readonly ClusterIdReport[]): string | undef
 }
 
 function compareMemberLists (reports: readonly MemberListReport[]): string | undefined {
-  const isSplit = reports.some(a => reports.some(b => areDisjoint(a.memberIds, b.memberIds)))
-  if (!isSplit) return undefined
+  if (!listsDiffer(reports.map(({ memberIds }) => memberIds))) return undefined
   const clauses = reports.map(report => `${describeCluster(report)} (${describeMembers(report.memberIds)})`)
-  return 'the endpoints belong to different clusters, which have the same ID but different leaders and no member in ' +
-    `common: ${clauses.join(', ')}`
+  return 'the endpoints belong to different clusters, which have the same ID but different leaders and members: ' +
+    clauses.join(', ')
 }
 
-/**
- * It is not enough that two endpoints do not list each other. A member whose disk hangs keeps its old leader and its
- * old list, even after it has been replaced.
- */
-function areDisjoint (a: readonly MemberId[], b: readonly MemberId[]): boolean {
-  const areKnown = a.length > 0 && b.length > 0
-  const inA = new Set(a)
-  return areKnown && !b.some(id => inA.has(id))
+/** Reports whether any two member lists differ, apart from their order. */
+export function listsDiffer (lists: ReadonlyArray<readonly MemberId[]>): boolean {
+  return new Set(lists.map(ids => ids.toSorted().join())).size > 1
 }
 
 function describeCluster ({ url, clusterId }: ClusterIdReport): string {

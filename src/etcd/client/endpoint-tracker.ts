@@ -2,15 +2,18 @@
 import { startTimer } from '../../lib/clock.ts'
 import type { Clock } from '../../lib/clock.ts'
 import { memberId } from '../../lib/etcd.ts'
-import type { EtcdFailure } from '../../lib/etcd.ts'
+import type { EtcdFailure, MemberId } from '../../lib/etcd.ts'
 import { READ_TIMEOUT_MS } from '../../lib/timeouts.ts'
-import { findDisagreement, isRecent, RESPONSE_TTL_MS } from './disagreement.ts'
+import { findDisagreement, isRecent, listsDiffer, RESPONSE_TTL_MS } from './disagreement.ts'
 import type { ClusterIdReport, MemberListReport } from './disagreement.ts'
 import type { Endpoint } from './endpoint.ts'
+import { encodeTxn } from './txn-codec.ts'
 
 /** The minimum time between queries to an endpoint, while any endpoint responds. */
 const QUERY_INTERVAL_MS = 1_000
 const QUERY_OPTIONS = { timeoutMs: READ_TIMEOUT_MS }
+/** A linearizable read of a key that need not exist. Status would not do: a member whose disk hangs names a leader. */
+export const QUORUM_CHECK = encodeTxn({ compare: [], success: [{ op: 'get', key: 'health' }] })
 
 export interface EndpointTracker {
   /** The given endpoints, wrapped so that each response reports its cluster ID. */
@@ -36,9 +39,7 @@ interface TrackedEndpoint {
   /** Undefined if that request failed, or if the endpoint has no leader. */
   leaderId?: string | undefined
   idReport?: ClusterIdReport
-  listReport?: MemberListReport
   query?: Promise<void> | undefined
-  listQuery?: Promise<void> | undefined
 }
 
 /** Creates a tracker. Only `refresh` starts queries, and a single endpoint gets none. */
@@ -46,16 +47,13 @@ export function trackEndpoints (endpoints: readonly Endpoint[], clock: Clock): E
   const all = endpoints.map(endpoint => track(endpoint, clock))
   const find = (endpoint: Endpoint): TrackedEndpoint | undefined => all.find(tracked => tracked.endpoint === endpoint)
   const idReports = (): ClusterIdReport[] => all.flatMap(({ idReport }) => idReport ?? [])
-  const listReports = (): MemberListReport[] => all.flatMap(({ listReport }) => listReport ?? [])
+  let differingLists: readonly MemberListReport[] = []
 
   async function query (tracked: TrackedEndpoint): Promise<void> {
     await queryLeader(tracked, clock)
     const withLeader = all.filter(({ leaderId }) => leaderId !== undefined)
     const leadersDiffer = new Set(withLeader.map(({ leaderId }) => leaderId)).size > 1
-    if (leadersDiffer) {
-      for (const other of withLeader) other.listQuery ??= queryMembers(other, clock)
-      await Promise.all(withLeader.flatMap(({ listQuery }) => listQuery ?? []))
-    }
+    if (leadersDiffer) await compareMembers(withLeader, clock, lists => { differingLists = lists })
     tracked.query = undefined
   }
 
@@ -74,7 +72,7 @@ export function trackEndpoints (endpoints: readonly Endpoint[], clock: Clock): E
       await awaitQueries(all.filter(tracked => tracked.endpoint === endpoint), clock, timeoutMs)
     },
     hasLeader: endpoint => find(endpoint)?.leaderId !== undefined,
-    disagreement: () => findDisagreement(idReports(), listReports(), clock.now())
+    disagreement: () => findDisagreement(idReports(), differingLists, clock.now())
   }
 }
 
@@ -86,12 +84,38 @@ async function queryLeader (tracked: TrackedEndpoint, clock: Clock): Promise<voi
   tracked.settledAtMs = clock.now()
 }
 
-async function queryMembers (tracked: TrackedEndpoint, clock: Clock): Promise<void> {
-  const list = await tracked.endpoint.unary('Cluster.MemberList', { linearizable: false }, QUERY_OPTIONS)
-  tracked.listQuery = undefined
-  if (!list.ok || tracked.idReport === undefined) return
-  const memberIds = list.value.members.map(({ ID }) => memberId(ID))
-  tracked.listReport = { ...tracked.idReport, memberIds, receivedAtMs: clock.now() }
+/**
+ * Compares the endpoints' member lists, as {@link MemberListReport} describes.
+ * @param onDifference is called as soon as two lists differ, because a third endpoint may hang
+ */
+async function compareMembers (
+  endpoints: readonly TrackedEndpoint[], clock: Clock, onDifference: (lists: readonly MemberListReport[]) => void
+): Promise<void> {
+  const firstLists = await Promise.all(endpoints.map(queryMembers))
+  if (!listsDiffer(firstLists.filter(list => list !== undefined))) return
+
+  const confirmed: MemberListReport[] = []
+  await Promise.all(endpoints.map(async (tracked, index) => {
+    const memberIds = firstLists[index]
+    const { idReport } = tracked
+    if (memberIds === undefined || idReport === undefined || !await confirmMembers(tracked, memberIds)) return
+    confirmed.push({ ...idReport, memberIds, receivedAtMs: clock.now() })
+    // The order is fixed, so that the message is not logged anew for each comparison.
+    const lists = confirmed.toSorted((a, b) => a.url.localeCompare(b.url))
+    if (listsDiffer(lists.map(list => list.memberIds))) onDifference(lists)
+  }))
+}
+
+/** etcd 3.4 has no linearizable MemberList, so a read of a key comes first. */
+async function confirmMembers (tracked: TrackedEndpoint, memberIds: readonly MemberId[]): Promise<boolean> {
+  const read = await tracked.endpoint.unary('KV.Txn', QUORUM_CHECK, QUERY_OPTIONS)
+  const current = read.ok ? await queryMembers(tracked) : undefined
+  return current !== undefined && !listsDiffer([memberIds, current])
+}
+
+async function queryMembers ({ endpoint }: TrackedEndpoint): Promise<MemberId[] | undefined> {
+  const list = await endpoint.unary('Cluster.MemberList', { linearizable: false }, QUERY_OPTIONS)
+  return list.ok ? list.value.members.map(({ ID }) => memberId(ID)) : undefined
 }
 
 async function awaitQueries (endpoints: readonly TrackedEndpoint[], clock: Clock, timeoutMs: number): Promise<void> {

@@ -13,6 +13,8 @@ interface MemberState {
   readonly members: readonly string[]
   /** The calls that time out. */
   readonly hangs?: RegExp
+  /** The state in which a linearizable read leaves a member that is behind. */
+  readonly caughtUp?: MemberState
 }
 
 const HEALTHY: MemberState = { leader: '2', members: ['2', '3'] }
@@ -35,7 +37,8 @@ function setUp (clusterIds: Array<string | undefined>, states: MemberState[] = [
       calls.push(call)
       if (call === 'Lease.LeaseGrant') writes.push(`m${index}`)
       const clusterId = clusterIds[index]
-      const { leader, members, hangs } = states[index] ?? HEALTHY
+      const { leader, members, hangs, caughtUp } = states[index] ?? HEALTHY
+      if (call === 'KV.Txn' && caughtUp !== undefined) states[index] = caughtUp
       const isSilent = clusterId === undefined || hangs?.test(call) === true
       // Later endpoints are slower, so a call that does not wait for them sees only the first.
       await clock.sleep(isSilent ? timeoutMs : index)
@@ -122,6 +125,21 @@ t.test('notices at the next call that the preferred endpoint was reinstalled, un
     states.splice(0, 2, OFF, HEALTHY)
     await client.clock.advance(RESPONSE_TTL_MS + 1)
     t.match(await client[call](), { ok: true })
+  }
+})
+
+t.test('another leader and other members count only if they outlast a linearizable read', async t => {
+  const cases: Record<string, readonly [MemberState, disagrees: boolean]> = {
+    'an election': [{ ...HEALTHY, leader: '3' }, false],
+    'a member that has missed a join': [{ leader: '3', members: ['3'], caughtUp: HEALTHY }, false],
+    'a member that has missed a removal': [{ leader: '1', members: ['1', '2', '3'], caughtUp: HEALTHY }, false],
+    'a removed member': [{ ...STALLED, leader: '1', members: ['1', '2', '3'] }, false],
+    'a hung member whose peers have all been replaced': [{ ...STALLED, leader: '7', members: ['7', '8'] }, false],
+    'a reinstalled host that was never removed': [{ leader: '3', members: ['3'] }, true]
+  }
+  for (const [name, [state, disagrees]] of Object.entries(cases)) {
+    const { readLocal } = setUp(['1', '1'], [state, HEALTHY])
+    t.equal((await readLocal()).ok, !disagrees, name)
   }
 })
 

@@ -18,14 +18,11 @@ t.test('endpoints disagree if recent responses name different cluster IDs', asyn
   }
 })
 
-t.test('endpoints with one cluster ID disagree only if recent lists have no member in common', async t => {
+t.test('endpoints with one cluster ID disagree only if recent, confirmed lists differ', async t => {
   const cases: Record<string, readonly [lists: number[][], firstAgeMs: number, disagrees: boolean]> = {
     'one list': [[[1]], 0, false],
-    'an election': [[[1, 2, 3], [1, 2, 3]], 0, false],
-    'a member that has missed a join': [[[1, 2, 3], [1, 2, 3, 4]], 0, false],
-    'a member that has missed its removal': [[[1, 2, 3], [2, 3]], 0, false],
-    'a hung member and its replacement': [[[1, 2, 3], [2, 3, 4]], 0, false],
-    'an empty list': [[[], [2, 3]], 0, false],
+    'an election': [[[1, 2, 3], [3, 2, 1]], 0, false],
+    'a reinstalled host that was never removed': [[[1], [1, 2, 3]], 0, true],
     'a reinstalled host': [[[1], [2, 3], [2, 3]], 0, true],
     'a reinstalled host that has admitted a member': [[[2, 3], [2, 3], [1, 4]], 0, true],
     'one timeout hides nothing': [[[1], [2, 3]], RESPONSE_TTL_MS, true],
