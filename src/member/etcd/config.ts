@@ -51,7 +51,9 @@ const FORBIDDEN_LOG_LEVELS = ['error', 'dpanic', 'panic', 'fatal']
  * Parses the user's extra etcd flags. Unknown flags are left for etcd to validate.
  * @throws MemberUsageError if a flag is unsafe or is managed by the joiner
  */
-export function parseExtraFlags (args: readonly string[]): ExtraFlags {
+export function parseExtraFlags (givenArgs: readonly string[]): ExtraFlags {
+  // A remedy says to append `-- --flag`, and the command may already have had that separator.
+  const args = givenArgs.filter(arg => arg !== '--')
   const values = parseFlags(args)
   for (const [name, value] of values) {
     if (name === 'log-level' && FORBIDDEN_LOG_LEVELS.includes(value)) {

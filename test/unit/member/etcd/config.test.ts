@@ -66,3 +66,7 @@ t.test('advertises custom client listen URLs unless --advertise-client-urls is s
   t.strictSame(configure(listenFlag).advertiseClientUrls, ['https://10.0.0.2:1', 'https://10.0.0.2:2'])
   t.strictSame(configure(listenFlag, '--advertise-client-urls=https://a:3').advertiseClientUrls, ['https://a:3'])
 })
+
+t.test('accepts a second separator, as after appending a remedy', async t => {
+  t.same(parseExtraFlags(['--a=1', '--', '--b=2']).args, ['--a=1', '--b=2'])
+})
