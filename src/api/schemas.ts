@@ -144,7 +144,8 @@ const ClientTerms = Type.Object({
 
 const MemberAccessFlags = Type.Object({
   member: Text,
-  flags: TextByName('A flag that is missing could not be read. Any etcd client may have written a value'),
+  flags: TextByName('A flag that is missing could not be read'),
+  isRecorded: Type.Boolean({ description: 'True if some flags come from etcd, where any client can change them' }),
   isCurrent: Type.Boolean({ description: 'False if the member may have restarted since its flags were recorded' })
 })
 

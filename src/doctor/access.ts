@@ -7,7 +7,7 @@ import { COMPARED_FLAGS, isDisputed, toComparable } from '../etcd/access-flags.t
 import type { MemberAccessFlags } from '../etcd/access-flags.ts'
 import type { Endpoint } from '../etcd/client/endpoint.ts'
 import { nameTerms } from '../etcd/client-terms.ts'
-import type { ObservedTerms } from '../etcd/client-terms.ts'
+import type { Term } from '../etcd/client-terms.ts'
 import { observeAccess } from '../etcd/probe/access.ts'
 import { dial } from '../lib/dial.ts'
 import { isLoopback, listHosts, urlHost } from '../lib/net.ts'
@@ -78,12 +78,12 @@ export async function checkEqualAccess (
 ): Promise<Finding[]> {
   if (node?.standalone === true || view.isK0s) return []
   const local = await readLocalSettings(view)
-  const { clientTerms, flagsById } = await observeAccess(view.members, deps.store, credentials)
+  const { differingTerms, flagsById } = await observeAccess(view.members, deps.store, credentials)
   const members = [...flagsById].map(([id, observed]) => {
     const flags = local.get(id)?.accessFlags
     return flags === undefined ? observed : { ...observed, flags, isCurrent: true }
   })
-  return [...diagnoseClientTerms(clientTerms), ...diagnoseAccessFlags(members)]
+  return [...diagnoseClientTerms(differingTerms), ...diagnoseAccessFlags(members)]
 }
 
 /** Reports each access flag in which voters are known to differ, with their values. */
@@ -98,9 +98,9 @@ export function diagnoseAccessFlags (members: readonly MemberAccessFlags[]): Fin
   })
 }
 
-function diagnoseClientTerms ({ disputed }: ObservedTerms): Finding[] {
-  if (disputed.length === 0) return []
-  return [warningFinding('ClientTermsDiffer', `The voters differ in ${nameTerms(disputed)}.`,
+function diagnoseClientTerms (terms: readonly Term[]): Finding[] {
+  if (terms.length === 0) return []
+  return [warningFinding('ClientTermsDiffer', `The voters differ in ${nameTerms(terms)}.`,
     'The most open one decides who can reach the data, and a client may be unable to fail over to the others. ' +
     'See "Terms for clients" in docs/existing-etcd.md.')]
 }

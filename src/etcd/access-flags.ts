@@ -14,11 +14,13 @@ export interface MemberAccessFlags {
   /** The member's name. */
   readonly member: string
   readonly flags: AccessFlags
-  /** False if some of the flags were recorded earlier, and the member may have restarted since. */
+  /** Whether some of the flags come from a record in etcd, which any etcd client may have written. */
+  readonly isRecorded: boolean
+  /** False if the member may have restarted since that record was made. */
   readonly isCurrent: boolean
 }
 
-type Port = 'client' | 'peer'
+export type Port = 'client' | 'peer'
 
 interface ComparedFlag {
   /**

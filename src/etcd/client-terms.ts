@@ -20,7 +20,7 @@ export type Term = typeof TERMS[number]
 /** A cluster's terms. A term that is `unobserved` or `disputed` has the more closed value. */
 export interface ObservedTerms extends ClientTerms {
   readonly unobserved: readonly Term[]
-  /** The terms in which the members differ. */
+  /** The terms in which any two of the members' URLs differ. */
   readonly disputed: readonly Term[]
 }
 
@@ -50,13 +50,7 @@ const VALUES: { readonly [T in Term]: ReadonlyArray<ClientTerms[T]> } = {
 /** Returns the terms that the members share. Nothing is taken to be open unless a member has shown it. */
 export function deriveClientTerms (members: readonly MemberObservation[]): ObservedTerms {
   const urls = members.flatMap(member => member.urls)
-  const responses = urls.filter(({ outcome }) => outcome !== 'unknown')
-  const seen: typeof VALUES = {
-    network: members.flatMap(listNetworkSchemes),
-    loopback: listSchemes(members.flatMap(listListeners).filter(isOnLoopback)),
-    requiresCertificate: responses.filter(usesTls).map(({ outcome }) => outcome === 'certificate-required'),
-    servesV2: members.flatMap(({ servesV2 }) => servesV2 ?? [])
-  }
+  const seen = listSeenValues(members)
   const mostClosed = <T extends Term>(term: T): ClientTerms[T] | undefined =>
     VALUES[term].find(value => seen[term].includes(value))
 
@@ -75,6 +69,25 @@ export function deriveClientTerms (members: readonly MemberObservation[]): Obser
     ...terms,
     unobserved: TERMS.filter(term => isExpected(term) && seen[term].length === 0),
     disputed: TERMS.filter(term => new Set<unknown>(seen[term]).size > 1)
+  }
+}
+
+/** Returns the terms in which one member differs from another. Differences between a member's own URLs do not count. */
+export function findDifferingTerms (members: readonly MemberObservation[]): Term[] {
+  const seen = members.map(member => listSeenValues([member]))
+  return TERMS.filter(term => {
+    const known = seen.map(values => [...new Set(values[term].map(String))].sort().join()).filter(text => text !== '')
+    return new Set(known).size > 1
+  })
+}
+
+function listSeenValues (members: readonly MemberObservation[]): typeof VALUES {
+  const responses = members.flatMap(({ urls }) => urls).filter(({ outcome }) => outcome !== 'unknown')
+  return {
+    network: members.flatMap(listNetworkSchemes),
+    loopback: listSchemes(members.flatMap(listListeners).filter(isOnLoopback)),
+    requiresCertificate: responses.filter(usesTls).map(({ outcome }) => outcome === 'certificate-required'),
+    servesV2: members.flatMap(({ servesV2 }) => servesV2 ?? [])
   }
 }
 

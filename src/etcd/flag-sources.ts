@@ -38,11 +38,11 @@ export function combineFlagSources (
 
   const flags = { ...exposed, ...pickAccessFlags(report), ...visible }
   const usesReport = !isDeepStrictEqual(flags, exposed) && explainsTerms(flags, terms)
-  if (!usesReport) return { flags: exposed, isCurrent: true }
+  if (!usesReport) return { flags: exposed, isRecorded: false, isCurrent: true }
 
   const recordedAt = report.get(RECORDED_AT_FIELD)
-  if (recordedAt === undefined) return { flags, isCurrent: true }
-  return { flags, isCurrent: startedAtMs !== undefined && startedAtMs <= Date.parse(recordedAt) }
+  const isCurrent = recordedAt === undefined || (startedAtMs !== undefined && startedAtMs <= Date.parse(recordedAt))
+  return { flags, isRecorded: true, isCurrent }
 }
 
 /** Reports whether the flags include what a peer port needs to trust the other members, if it has TLS. */

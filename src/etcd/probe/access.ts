@@ -8,8 +8,8 @@ import { READ_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import type { ClientCredentials } from '../../pki/tls.ts'
 import { parseListenUrls } from '../access-flags.ts'
 import type { MemberAccessFlags } from '../access-flags.ts'
-import { deriveClientTerms } from '../client-terms.ts'
-import type { MemberObservation, ObservedTerms, UrlObservation } from '../client-terms.ts'
+import { deriveClientTerms, findDifferingTerms } from '../client-terms.ts'
+import type { MemberObservation, ObservedTerms, Term, UrlObservation } from '../client-terms.ts'
 import { combineFlagSources, RECORDED_AT_FIELD } from '../flag-sources.ts'
 import type { FlagSources } from '../flag-sources.ts'
 import type { EtcdFlags } from '../flags.ts'
@@ -39,6 +39,7 @@ export interface ClientTermsReport extends ObservedTerms {
 
 interface ObservedAccess {
   readonly clientTerms: ClientTermsReport
+  readonly differingTerms: readonly Term[]
   readonly flagsById: ReadonlyMap<MemberId, MemberAccessFlags>
 }
 
@@ -107,7 +108,7 @@ export async function observeAccess (
       const sources = observations.find(observation => observation.voter === voter) ?? reportOnly
       return [voter.id, { member: voter.name, ...combineFlagSources(sources, clientTerms) }]
     }))
-    return { clientTerms, flagsById }
+    return { clientTerms, differingTerms: findDifferingTerms(observations), flagsById }
   } finally {
     anonymous.close()
     authenticated.close()
@@ -143,7 +144,8 @@ async function observeVoter (observer: Observer, voter: ObservedMember, report: 
     report.has(RECORDED_AT_FIELD) ? fetchText(observer, voter, '/metrics') : ''
   ])
   const commandLine = parseCommandLine(debugVars)
-  const listenUrls = parseListenUrls(commandLine.get('listen-client-urls') ?? '')
+  const listenFlags = commandLine.has('listen-client-urls') ? ['listen-client-urls', 'listen-client-http-urls'] : []
+  const listenUrls = listenFlags.flatMap(name => parseListenUrls(commandLine.get(name) ?? ''))
   const startedAtMs = parseStartTimeMs(metrics)
   return { voter, urls: observations, listenUrls, servesV2, commandLine, report, startedAtMs }
 }

@@ -5,7 +5,6 @@ import { once } from 'node:events'
 import { isIPv6 } from 'node:net'
 import { resolve } from 'node:path'
 import { dial } from '../../lib/dial.ts'
-import { resolveHost } from '../../lib/dns.ts'
 import { errorMessage } from '../../lib/errors.ts'
 import { PEER_PORT } from '../../lib/etcd.ts'
 import { formatUrl, isLocalAddress, isLoopback, replaceHost, urlHost, urlPort } from '../../lib/net.ts'
@@ -28,19 +27,6 @@ export function toPeerAddress (peerUrl: string): PeerAddress {
 /** Returns the URL at which this host reaches its own member's peer port. Few routers support hairpin NAT. */
 export function toLocalPeerUrl ({ peerUrl, isBehindNat }: PeerAddress): string {
   return isBehindNat === true ? replaceHost(peerUrl, '127.0.0.1') : peerUrl
-}
-
-/**
- * Returns the addresses on which a member must listen to be reached at its peer URL, both by its peers and by its own
- * host. If the first of them cannot be determined, it is the placeholder `ADDRESS`.
- */
-export async function listBindAddresses (member: PeerAddress, otherPeerUrls: readonly string[]): Promise<string[]> {
-  const resolved = (await resolveHost(urlHost(toLocalPeerUrl(member)))).filter(isLocalAddress)
-  const isReachedByPeers = isLoopback(urlHost(member.peerUrl)) || !resolved.every(isLoopback)
-  if (isReachedByPeers) return resolved
-  // The host is behind NAT, or its own name resolves to loopback, as on Debian.
-  const route = await findRoute(otherPeerUrls).catch(() => undefined)
-  return [...new Set([route?.sourceAddress ?? 'ADDRESS', ...resolved])]
 }
 
 /** Reports whether any process accepts TCP connections at a local URL. */
@@ -129,7 +115,7 @@ async function findRoute (
 }
 
 /** Returns the local address of the route to a URL. Connecting a UDP socket selects a route without sending packets. */
-async function findSourceAddress (url: string, address: string): Promise<string> {
+export async function findSourceAddress (url: string, address: string): Promise<string> {
   const host = urlHost(url)
   const socket = createSocket(isIPv6(address) ? 'udp6' : 'udp4')
   try {

@@ -1,5 +1,5 @@
 import t from 'tap'
-import { deriveClientTerms } from '../../../src/etcd/client-terms.ts'
+import { deriveClientTerms, findDifferingTerms } from '../../../src/etcd/client-terms.ts'
 import type { MemberObservation, ObservedTerms, UrlObservation } from '../../../src/etcd/client-terms.ts'
 
 const OPEN: UrlObservation = { url: 'http://10.0.0.1:2379', outcome: 'served' }
@@ -44,4 +44,17 @@ t.test('derives a cluster\'s terms, and takes the more closed side if in doubt',
   for (const [name, [members, expected]] of Object.entries(cases)) {
     t.strictSame(deriveClientTerms(members), { ...defaults, ...expected }, name)
   }
+})
+
+t.test('listen URLs replace the advertised ones', async t => {
+  const urls = [{ url: 'https://10.0.0.1:2379', outcome: 'unknown' } as const]
+  t.has(deriveClientTerms([{ urls, listenUrls: ['http://127.0.0.1:2379'], servesV2: false }]),
+    { network: 'none', loopback: 'http' })
+})
+
+t.test('members with the same mix of listeners do not differ', async t => {
+  const tlsOnly = { urls: [], listenUrls: ['https://127.0.0.1:2379'], servesV2: undefined }
+  const mixed = { urls: [], listenUrls: ['https://127.0.0.1:2379', 'http://127.0.0.1:4001'], servesV2: false }
+  t.same(findDifferingTerms([mixed, mixed]), [])
+  t.same(findDifferingTerms([mixed, tlsOnly]), ['loopback'])
 })

@@ -16,7 +16,7 @@ import type { EtcdBinary } from '../../etcd/binary.ts'
 import { checkEtcdConfig } from '../../etcd/check-config.ts'
 import { buildMemberConfig } from '../../etcd/config.ts'
 import { withPeerClient } from '../../etcd/peers.ts'
-import { chooseClientUrl, listBindAddresses, toPeerAddress } from '../../etcd/urls.ts'
+import { chooseClientUrl, toPeerAddress } from '../../etcd/urls.ts'
 import { FOREIGN_ETCD_HINT, replaceHint } from '../../remedies.ts'
 import { readClusterCache, writeClusterCache } from '../../state/cluster-cache.ts'
 import { readMoveAsideId } from '../../state/member-file.ts'
@@ -28,6 +28,7 @@ import type { JoinContext } from '../context.ts'
 import { decideAccess } from '../preflight/access.ts'
 import type { ProspectiveMember } from '../preflight/comparison.ts'
 import { explainUnsupportedFlags, findInheritanceWarning } from '../preflight/compatibility.ts'
+import { surveyAddresses } from '../preflight/network-access.ts'
 import { syncWithPeers } from './resume.ts'
 
 /**
@@ -72,7 +73,9 @@ export async function adoptMember (context: JoinContext, binary: EtcdBinary): Pr
 
 /** A member that has its data always starts, so what would keep a new member from joining is only reported. */
 async function warnAboutAccess (
-  { onEvent }: JoinContext, member: Omit<ProspectiveMember, 'addresses'>, cluster: DryRunBody
+  { onEvent }: JoinContext,
+  member: AdmittedMember & Pick<ProspectiveMember, 'config' | 'etcdVersion'>,
+  cluster: DryRunBody
 ): Promise<void> {
   const { clientTerms: terms, accessFlags: members = [], peerUrls = [] } = cluster
   if (terms === undefined) {
@@ -81,8 +84,9 @@ async function warnAboutAccess (
     onEvent({ kind: 'warning', code: 'AccessFlagsUnknown', message })
     return
   }
-  const addresses = await listBindAddresses(member, peerUrls.flat())
-  const decision = decideAccess({ terms, members }, { ...member, addresses })
+  const addresses = await surveyAddresses(member, [], peerUrls.flat())
+  const adopted = { ...member, addresses, hasExplicitPeerUrl: true, hasIssuedCertificates: false }
+  const decision = decideAccess({ terms, members }, adopted)
   const warnings = decision.kind === 'refuse' ? [decision] : decision.warnings
   for (const { code, message } of warnings) onEvent({ kind: 'warning', code, message })
 }

@@ -19,7 +19,7 @@ import type { EtcdBinary } from '../../etcd/binary.ts'
 import { checkEtcdConfig } from '../../etcd/check-config.ts'
 import { buildMemberConfig } from '../../etcd/config.ts'
 import type { MemberConfig } from '../../etcd/config.ts'
-import { chooseClientUrl, formatClientUrl, listBindAddresses, renewClientUrl, toPeerAddress } from '../../etcd/urls.ts'
+import { chooseClientUrl, formatClientUrl, renewClientUrl, toPeerAddress } from '../../etcd/urls.ts'
 import { findCertificates } from '../../state/certificates.ts'
 import type { ClusterCache } from '../../state/cluster-cache.ts'
 import { isAdmitted, writeMemberFile } from '../../state/member-file.ts'
@@ -29,7 +29,7 @@ import { MAX_BACKOFF_MS, pollServer, throwIfRefused } from '../poll.ts'
 import { decideAccess } from '../preflight/access.ts'
 import type { AccessWarning } from '../preflight/comparison.ts'
 import { checkCompatibility, findInheritanceWarning } from '../preflight/compatibility.ts'
-import { confirmNetworkAccess } from '../preflight/network-access.ts'
+import { confirmNetworkAccess, surveyAddresses } from '../preflight/network-access.ts'
 import { findReachablePeerUrl, startChallengeListener } from '../preflight/reachability.ts'
 import type { ChallengeListener } from '../preflight/reachability.ts'
 import { findPreflightBlocker } from '../preflight/readiness.ts'
@@ -101,17 +101,19 @@ async function matchAccess (
 ): Promise<AccessMatch> {
   const { clientTerms: report, accessFlags = [], peerUrls = [] } = cluster
   if (report === undefined) return { ...candidate, warnings: [] }
-  const clientTerms = await confirmNetworkAccess(report)
+  const { terms, openUrls } = await confirmNetworkAccess(report)
   const { peerUrl, clientUrl } = candidate.member
-  const servesNetwork = peerUrl.startsWith(`${clientTerms.network}:`)
+  const servesNetwork = peerUrl.startsWith(`${terms.network}:`)
   const defaultUrl = formatClientUrl(peerUrl, servesNetwork, urlPort(clientUrl))
   const member = { ...candidate.member, clientUrl: defaultUrl }
   const config = buildProvisionalConfig(context, member)
-  const decision = decideAccess({ terms: clientTerms, members: accessFlags }, {
+  const decision = decideAccess({ terms, members: accessFlags }, {
     ...member,
     config: predictConfig(context, member, cluster),
     etcdVersion: binary.version,
-    addresses: await listBindAddresses(member, peerUrls.flat())
+    addresses: await surveyAddresses(member, openUrls, peerUrls.flat()),
+    hasExplicitPeerUrl: context.peerUrl !== undefined || isAdmitted(member),
+    hasIssuedCertificates: config.clientTls.cert === undefined
   })
   if (decision.kind === 'refuse') throw new MemberUsageError(decision.code, `cannot join: ${decision.message}`)
   // A URL with TLS becomes the default, so that the member gets certificates, and keeps them if its flags are lost.

@@ -1,14 +1,14 @@
 /** Compares a new member's access flags with those of the other members. Their values are printed, never applied. */
 import {
-  asksForCertificate, COMPARED_FLAGS, hasWildcard, isDisputed, isListenFlag, isRestrictive, parseListenUrls,
-  toComparable
+  asksForCertificate, COMPARED_FLAGS, hasWildcard, isDisputed, isListenFlag, isRestrictive, toComparable
 } from '../../../etcd/access-flags.ts'
 import type { AccessFlags, MemberAccessFlags } from '../../../etcd/access-flags.ts'
 import type { Scheme } from '../../../etcd/client-terms.ts'
 import { nameFlags } from '../../../etcd/flags.ts'
-import { formatUrl, replaceHost, urlHost, urlPort } from '../../../lib/net.ts'
+import { urlHost } from '../../../lib/net.ts'
 import { sanitize } from '../../../lib/sanitize.ts'
 import type { AccessWarning, Comparison, ProspectiveMember } from './comparison.ts'
+import { chooseClientListeners, choosePeerListeners, listExposedAddresses } from './listeners.ts'
 
 interface Facts extends ProspectiveMember {
   readonly own: AccessFlags
@@ -26,20 +26,23 @@ interface Facts extends ProspectiveMember {
  *   different networks on each host, so the remedy could expose the data.
  * - wider: only the new member has a wildcard listener.
  * - unprotected: it has a wildcard listener and asks for no certificate, and the others' listeners are unknown.
+ * - exposed: it serves clients without a certificate on another network than the others do.
  * - different: it differs in any other way.
  */
-type Verdict = 'same' | 'unknown' | 'explicit' | 'narrower' | 'wider' | 'unprotected' | 'different'
+type Verdict = 'same' | 'unknown' | 'explicit' | 'narrower' | 'wider' | 'unprotected' | 'exposed' | 'different'
 
 type FlagSelector = (verdict: Verdict) => string[]
 type Assignment = readonly [name: string, value: string]
 
+const RECORD = 'a record in etcd, which any etcd client can change'
 const GUIDE = 'See "Access flags" in docs/existing-etcd.md'
 
 /** Compares every access flag, and returns the flags that remove the differences. */
 export function compareAccessFlags (facts: Facts): Comparison {
   const select: FlagSelector = verdict => COMPARED_FLAGS.filter(name => judgeFlag(facts, name) === verdict)
+  const tooOpen = [...select('wider'), ...select('unprotected'), ...select('exposed')]
   const remedy = new Map([
-    ...[...select('wider'), ...select('unprotected')].flatMap(name => replaceWildcard(facts, name)),
+    ...tooOpen.flatMap(name => narrowListeners(facts, name)),
     ...select('different').map(name => chooseValue(facts, name))
   ])
   return {
@@ -49,11 +52,15 @@ export function compareAccessFlags (facts: Facts): Comparison {
   }
 }
 
-function judgeFlag ({ own, members, config }: Facts, name: string): Verdict {
+function judgeFlag (facts: Facts, name: string): Verdict {
+  const { own, members, config } = facts
   const ownValue = toComparable(own, name)
   if (ownValue === undefined) return 'same'
   const isExplicit = config.extraFlags.values.has(name)
   const isWildcard = isWildcardListener(own, name)
+
+  const isExposed = name === 'listen-client-urls' && listExposedAddresses(facts, own, members, 'client').length > 0
+  if (isExposed) return isExplicit ? 'explicit' : 'exposed'
 
   const isUnknown = members.every(({ flags }) => flags[name] === undefined)
   if (isUnknown) return isWildcard && !isExplicit && hasOpenPort(own) ? 'unprotected' : 'unknown'
@@ -90,18 +97,10 @@ function chooseValue ({ members, peerUrl }: Facts, name: string): Assignment {
   return [name, [...hosts].join(',')]
 }
 
-/** Returns the flags that replace a default wildcard listener with the addresses to which the peer URL leads. */
-function replaceWildcard ({ own, addresses, loopback, peerUrl, config }: Facts, name: string): Assignment[] {
-  const [wildcardUrl = ''] = parseListenUrls(own[name] ?? '')
-  const toUrl = (host: string): string => replaceHost(wildcardUrl, host)
-  if (name === 'listen-peer-urls') return [[name, addresses.map(toUrl).join(',')]]
-
-  const loopbackUrl = formatUrl(loopback, '127.0.0.1', urlPort(wildcardUrl))
-  const urls = [...addresses.filter(address => address !== '127.0.0.1').map(toUrl), loopbackUrl]
-  const listen: Assignment = [name, urls.join(',')]
-  if (config.extraFlags.values.has('advertise-client-urls')) return [listen]
-  // By default, the member would advertise the addresses, for which its certificate may not be valid.
-  return [listen, ['advertise-client-urls', toUrl(urlHost(peerUrl))]]
+function narrowListeners (facts: Facts, name: string): Assignment[] {
+  if (name === 'listen-peer-urls') return [...choosePeerListeners(facts)]
+  const network = facts.own[name]?.startsWith('https:') === true ? 'https' : 'http'
+  return [...chooseClientListeners(facts, network, facts.loopback)]
 }
 
 function describeDifferences ({ members }: Facts, select: FlagSelector): string[] {
@@ -112,10 +111,16 @@ function describeDifferences ({ members }: Facts, select: FlagSelector): string[
     differences.push(`${wildcard}, and would not ask every caller for a certificate. The other members' listen URLs ` +
       'cannot be read. If they have the address 0.0.0.0, you can use that in the following listen URLs')
   }
+  if (select('exposed').length > 0) {
+    differences.push('this member would serve clients without a certificate on another network than the others do')
+  }
   const different = select('different')
   if (different.length > 0) {
     const models = different.flatMap(name => selectModels(members, name))
     differences.push(`this member would differ from ${nameMembers(models)} in ${nameFlags(different)}`)
+    if (models.some(({ isRecorded }) => isRecorded)) {
+      differences.push(`check the following values against the members' own configuration: they come from ${RECORD}`)
+    }
   }
   if (differences.length > 0 && isOutdated(members)) differences.push(describeOutdated(members))
   return differences
@@ -140,14 +145,34 @@ function listDifferenceWarnings ({ members, own }: Facts, select: FlagSelector):
   return messages.map(message => ({ code: 'AccessFlagsDiffer', message: `${message}. ${GUIDE}` }))
 }
 
-function listUnknownWarnings ({ members }: Facts, unknown: readonly string[]): AccessWarning[] {
-  const code = 'AccessFlagsUnknown'
+/** Says in one warning what could not be compared. */
+function listUnknownWarnings (facts: Facts, unknown: readonly string[]): AccessWarning[] {
+  const { members, own } = facts
+  const doubts: string[] = []
   if (unknown.length > 0) {
-    const message = `could not compare these etcd flags with the other members: ${nameFlags(unknown)}. ` +
-      `If those restrict access with any of them, give this member the same. ${GUIDE}`
-    return [{ code, message }]
+    doubts.push(`could not compare these etcd flags with the other members: ${nameFlags(unknown)}. ` +
+      'If those restrict access with any of them, give this member the same')
   }
-  return isOutdated(members) ? [{ code, message: `${describeOutdated(members)}. ${GUIDE}` }] : []
+  if (isOutdated(members)) doubts.push(describeOutdated(members))
+  if (COMPARED_FLAGS.some(name => isOpenedByRecord(facts, name))) {
+    doubts.push(`this member listens on all interfaces. That the others do too is known only from ${RECORD}`)
+  }
+  if (countTrustedCaFiles(own) === 1 && members.some(({ flags }) => countTrustedCaFiles(flags) === 2)) {
+    doubts.push('the other members trust different files for clients and for peers, but this one trusts the same ' +
+      'CAs on both ports. If those files differ, copy them, and pass --trusted-ca-file and --peer-trusted-ca-file')
+  }
+  if (doubts.length === 0) return []
+  return [{ code: 'AccessFlagsUnknown', message: `${doubts.join('. Also, ')}. ${GUIDE}` }]
+}
+
+function isOpenedByRecord ({ own, members, config }: Facts, name: string): boolean {
+  const isOpenByDefault = isWildcardListener(own, name) && hasOpenPort(own) && !config.extraFlags.values.has(name)
+  return isOpenByDefault && selectModels(members, name).every(({ isRecorded }) => isRecorded)
+}
+
+/** Returns 0 unless both ports ask for a certificate. */
+function countTrustedCaFiles (flags: AccessFlags): number {
+  return hasOpenPort(flags) ? 0 : new Set([flags['trusted-ca-file'], flags['peer-trusted-ca-file']]).size
 }
 
 function isOutdated (members: readonly MemberAccessFlags[]): boolean {

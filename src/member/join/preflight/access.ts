@@ -1,14 +1,16 @@
 /** Decides whether a new member of an attached cluster would admit the same callers as the others. */
-import { completeAccessFlags } from '../../../etcd/access-flags.ts'
-import type { MemberAccessFlags } from '../../../etcd/access-flags.ts'
+import { completeAccessFlags, toComparable } from '../../../etcd/access-flags.ts'
+import type { AccessFlags, MemberAccessFlags } from '../../../etcd/access-flags.ts'
 import type { ObservedTerms } from '../../../etcd/client-terms.ts'
 import { formatFlags, listFlagFiles } from '../../../etcd/flags.ts'
 import type { EtcdFlags } from '../../../etcd/flags.ts'
+import { replaceHost } from '../../../lib/net.ts'
 import { quoteShellArg } from '../../../lib/sanitize.ts'
 import { renderFlags } from '../../etcd/config.ts'
 import { compareAccessFlags } from './access-flags.ts'
 import { compareClientTerms } from './client-terms.ts'
 import type { AccessWarning, ProspectiveMember } from './comparison.ts'
+import { listExposedAddresses } from './listeners.ts'
 
 export interface ClusterAccess {
   readonly terms: ObservedTerms
@@ -33,9 +35,23 @@ export function decideAccess ({ terms, members }: ClusterAccess, member: Prospec
   const own = completeAccessFlags(new Map([...renderFlags(member.config), ...byTerms.remedy]))
   const byFlags = compareAccessFlags({ ...member, own, members, loopback: terms.loopback })
 
+  const exposure = describePeerExposure(member, own, members)
+  if (exposure !== undefined && !member.hasExplicitPeerUrl) {
+    // The other remedies depend on the peer URL.
+    const peerUrl = replaceHost(member.peerUrl, member.addresses.peer[0] ?? '')
+    const message = `${exposure}. To match them, add --peer-url ${quoteShellArg(peerUrl)} before any etcd flags`
+    return { kind: 'refuse', code: 'AccessFlagsDiffer', message, flags: [] }
+  }
+
   const remedy = new Map([...byTerms.remedy, ...byFlags.remedy])
-  if (remedy.size === 0) return { kind: 'join', warnings: [...byTerms.warnings, ...byFlags.warnings] }
-  const differences = [...byTerms.differences, ...byFlags.differences].join('. Also, ')
+  const remedied = { ...own, ...Object.fromEntries(remedy) }
+  const certificateNeeds = member.hasIssuedCertificates ? listCertificateNeeds(remedied) : []
+  if (remedy.size === 0) {
+    const messages = exposure === undefined ? certificateNeeds : [exposure, ...certificateNeeds]
+    const warnings = messages.map(message => ({ code: 'AccessFlagsDiffer', message } as const))
+    return { kind: 'join', warnings: [...byTerms.warnings, ...byFlags.warnings, ...warnings] }
+  }
+  const differences = [...byTerms.differences, ...byFlags.differences, ...certificateNeeds].join('. Also, ')
   return {
     kind: 'refuse',
     code: byTerms.remedy.size > 0 ? 'ClientTermsDiffer' : 'AccessFlagsDiffer',
@@ -44,15 +60,33 @@ export function decideAccess ({ terms, members }: ClusterAccess, member: Prospec
   }
 }
 
+/** The default peer URL follows the route to the join API, which may be on another network than etcd. */
+function describePeerExposure (
+  member: ProspectiveMember, own: AccessFlags, members: readonly MemberAccessFlags[]
+): string | undefined {
+  const exposed = listExposedAddresses(member, own, members, 'peer')
+  if (exposed.length === 0) return undefined
+  return `this member's peer port asks for no certificate, and its address ${exposed.join(', ')} is not on the ` +
+    'network through which this host reaches the other members'
+}
+
+/** Describes the flags with which the certificates that a server issues do not work. */
+function listCertificateNeeds (flags: AccessFlags): string[] {
+  const needs: string[] = []
+  const allowedHosts = toComparable(flags, 'client-cert-allowed-hostname') ?? ''
+  if (allowedHosts !== '') {
+    needs.push('this member will reject Lockkeeper\'s own requests, unless you use --cert-dir with a peer ' +
+      'certificate that has one of the allowed host names')
+  }
+  const cipherSuites = toComparable(flags, 'cipher-suites') ?? ''
+  if (cipherSuites.includes('_RSA_') && !cipherSuites.includes('_ECDSA_')) {
+    needs.push('this member cannot serve TLS 1.2 with these cipher suites, unless you use --cert-dir with RSA keys')
+  }
+  return needs
+}
+
 function formatRemedy (remedy: EtcdFlags): string {
-  const sentences: string[] = []
-  if (listFlagFiles(remedy).length > 0) {
-    sentences.push('First copy the files in the following flags to this host, and give their absolute paths')
-  }
-  if (remedy.has('client-cert-allowed-hostname')) {
-    sentences.push('Lockkeeper is a client of this member too, so use --cert-dir with a peer certificate that has ' +
-      'one of the allowed host names')
-  }
-  sentences.push(`To match the other members, append: -- ${formatFlags(remedy).map(quoteShellArg).join(' ')}`)
-  return sentences.join('. ')
+  const append = `To match the other members, append: -- ${formatFlags(remedy).map(quoteShellArg).join(' ')}`
+  if (listFlagFiles(remedy).length === 0) return append
+  return `First copy the files in the following flags to this host, and give their absolute paths. ${append}`
 }

@@ -1,5 +1,5 @@
 /** Compares the terms on which a new member would serve clients with those that were observed of the others. */
-import { asksForCertificate, parseListenUrls, pickAccessFlags } from '../../../etcd/access-flags.ts'
+import { asksForCertificate, hasWildcard, parseListenUrls, pickAccessFlags } from '../../../etcd/access-flags.ts'
 import { describeTerms, nameTerms, TERMS } from '../../../etcd/client-terms.ts'
 import type { ClientTerms, ObservedTerms, Term } from '../../../etcd/client-terms.ts'
 import { isFlagSet, toListenUrl } from '../../../etcd/flags.ts'
@@ -8,6 +8,7 @@ import { formatVersion, mayServeV2 } from '../../../etcd/version.ts'
 import { formatUrl, isLoopback, urlHost, urlPort } from '../../../lib/net.ts'
 import { renderFlags } from '../../etcd/config.ts'
 import type { Comparison, ProspectiveMember } from './comparison.ts'
+import { chooseClientListeners } from './listeners.ts'
 
 /** The flags with which an operator decides each term. */
 const DECIDING_FLAGS: Readonly<Record<Term, readonly string[]>> = {
@@ -22,11 +23,13 @@ export function compareClientTerms (observed: ObservedTerms, member: Prospective
   const { config, etcdVersion } = member
   // A member on loopback has no address at which to serve the network.
   const cluster: ClientTerms = isLoopback(urlHost(member.peerUrl)) ? { ...observed, network: 'none' } : observed
-  const own = predictTerms(member)
+  const own = predictTerms(member, config.listenClientHttpUrls)
+  // Separate HTTP listeners are always the operator's choice.
+  const withoutHttpUrls = predictTerms(member, [])
   const isDecided = (term: Term): boolean => DECIDING_FLAGS[term].some(flag => config.extraFlags.values.has(flag))
   const willUseTls = usesTls(isDecided('network') ? own : cluster)
   const differing = TERMS.filter(term => own[term] !== cluster[term] && (term !== 'requiresCertificate' || willUseTls))
-  const undecided = differing.filter(term => !isDecided(term))
+  const undecided = differing.filter(term => !isDecided(term) && withoutHttpUrls[term] !== cluster[term])
   const comparison = `the other members serve clients ${describeTerms(cluster)}, but this one would serve them ` +
     describeTerms(own)
 
@@ -50,7 +53,7 @@ export function compareClientTerms (observed: ObservedTerms, member: Prospective
 function listDoubts ({ unobserved, disputed }: ObservedTerms): string[] {
   const doubts: string[] = []
   if (unobserved.length > 0) doubts.push(`it could not be observed ${nameTerms(unobserved)}`)
-  if (disputed.length > 0) doubts.push(`the other members differ in ${nameTerms(disputed)}`)
+  if (disputed.length > 0) doubts.push(`the listeners of the other members differ in ${nameTerms(disputed)}`)
   return doubts.map(doubt => `${doubt}, so the more closed side was assumed`)
 }
 
@@ -59,11 +62,11 @@ function usesTls ({ network, loopback }: ClientTerms): boolean {
 }
 
 /** Returns the terms on which etcd will serve clients. Of several URLs, the most open one counts. */
-function predictTerms ({ config }: ProspectiveMember): ClientTerms {
+function predictTerms ({ config }: ProspectiveMember, httpUrls: readonly string[]): ClientTerms {
   const flags = renderFlags(config)
   // Without the listen URLs, the other flags show what TLS would require, should the remedy turn it on.
   const { 'listen-client-urls': listenUrls = '', ...tlsFlags } = pickAccessFlags(flags)
-  const urls = parseListenUrls(listenUrls)
+  const urls = [listenUrls, ...httpUrls].flatMap(parseListenUrls)
   const remoteUrls = urls.filter(url => !isLoopback(urlHost(url)))
   const localUrls = urls.filter(url => isLoopback(urlHost(url)))
   const mostOpen = (some: readonly string[]): 'http' | 'https' =>
@@ -77,10 +80,8 @@ function predictTerms ({ config }: ProspectiveMember): ClientTerms {
 }
 
 function chooseFlags (cluster: ClientTerms, terms: readonly Term[], member: ProspectiveMember): EtcdFlags {
-  const flags = new Map<string, string>()
-  if (terms.includes('network') || terms.includes('loopback')) {
-    flags.set('listen-client-urls', chooseListenUrls(cluster, member).join(','))
-  }
+  const differsInListeners = terms.includes('network') || terms.includes('loopback')
+  const flags = new Map(differsInListeners ? chooseListeners(cluster, member) : [])
   if (terms.includes('requiresCertificate')) {
     flags.set('client-cert-auth', String(cluster.requiresCertificate))
     flags.set('trusted-ca-file', cluster.requiresCertificate ? 'CA_FILE' : '')
@@ -89,12 +90,12 @@ function chooseFlags (cluster: ClientTerms, terms: readonly Term[], member: Pros
   return flags
 }
 
-function chooseListenUrls ({ network, loopback }: ClientTerms, member: ProspectiveMember): string[] {
+function chooseListeners ({ network, loopback }: ClientTerms, member: ProspectiveMember): EtcdFlags {
   const port = urlPort(member.clientUrl)
-  const loopbackUrl = formatUrl(loopback, '127.0.0.1', port)
-  if (network === 'none') return [loopbackUrl]
-  const listenUrl = toListenUrl(formatUrl(network, urlHost(member.peerUrl), port), member.isBehindNat === true)
-  // The wildcard address includes loopback. The advertised URL follows from this flag; see `buildMemberConfig`.
-  const isWildcard = urlHost(listenUrl) === '0.0.0.0'
-  return isWildcard ? [listenUrl] : [listenUrl, loopbackUrl]
+  if (network === 'none') return new Map([['listen-client-urls', formatUrl(loopback, '127.0.0.1', port)]])
+  const defaultUrl = toListenUrl(formatUrl(network, urlHost(member.peerUrl), port), member.isBehindNat === true)
+  // The wildcard address includes loopback. The comparison of the flags decides whether it may stay.
+  const keepsWildcard = hasWildcard(defaultUrl) && loopback === network
+  if (keepsWildcard) return new Map([['listen-client-urls', defaultUrl]])
+  return chooseClientListeners(member, network, loopback)
 }

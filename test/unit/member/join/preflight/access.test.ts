@@ -8,6 +8,7 @@ import { buildMemberConfig, parseExtraFlags } from '../../../../../src/member/et
 import { formatClientUrl } from '../../../../../src/member/etcd/urls.ts'
 import { decideAccess } from '../../../../../src/member/join/preflight/access.ts'
 import type { AccessDecision } from '../../../../../src/member/join/preflight/access.ts'
+import type { ProspectiveMember } from '../../../../../src/member/join/preflight/comparison.ts'
 import { confirmNetworkAccess } from '../../../../../src/member/join/preflight/network-access.ts'
 import { MemberDir } from '../../../../../src/member/state/directory.ts'
 
@@ -23,7 +24,10 @@ const OWN_CERTIFICATE = ['--listen-client-urls=https://0.0.0.0:2379', '--cert-fi
 const PAIR = { cert: 'own.crt', key: 'own.key' }
 const JOINS = { kind: 'join', warnings: [] }
 
-interface Options {
+const EXPOSED = { isRecorded: false, isCurrent: true }
+const ADDRESSES = { ofPeerUrl: ['10.0.0.2'], client: ['10.0.0.2'], peer: ['10.0.0.2'] }
+
+interface Options extends Partial<ProspectiveMember> {
   readonly members?: readonly MemberAccessFlags[]
   readonly hasManagedTls?: boolean
   readonly etcd?: string
@@ -31,7 +35,7 @@ interface Options {
 
 function decide (
   terms: ObservedTerms, peerUrl: string, flags: readonly string[] = [],
-  { members = [], hasManagedTls = true, etcd = '3.5.33' }: Options = {}
+  { members = [], hasManagedTls = true, etcd = '3.5.33', ...overrides }: Options = {}
 ): AccessDecision {
   const clientUrl = formatClientUrl(peerUrl, peerUrl.startsWith(`${terms.network}:`), 2379)
   const member = { phase: 'intended', node: 'm2', peerUrl, clientUrl } as const
@@ -39,7 +43,8 @@ function decide (
   const tls = hasManagedTls ? { ca: 'ca.crt', server: PAIR, peer: PAIR } : undefined
   const config = buildMemberConfig(context, member, tls)
   const etcdVersion = parseVersion(etcd)!
-  return decideAccess({ terms, members }, { ...member, config, etcdVersion, addresses: ['10.0.0.2'] })
+  const host = { addresses: ADDRESSES, hasExplicitPeerUrl: false, hasIssuedCertificates: false, ...overrides }
+  return decideAccess({ terms, members }, { ...member, config, etcdVersion, ...host })
 }
 
 /** Returns the decision about a cluster whose flags are hidden, with only the text of the warnings about its terms. */
@@ -71,6 +76,8 @@ t.test('joins if the defaults match, and otherwise names the flags that make the
       '--listen-client-urls=https://10.0.0.2:2379,https://127.0.0.1:2379 --client-cert-auth=false --trusted-ca-file='],
     'plain HTTP on loopback beside TLS':
       [{ ...MUTUAL, loopback: 'http' }, TLS_PEER, '--listen-client-urls=https://10.0.0.2:2379,http://127.0.0.1:2379'],
+    'the same beside a wildcard listener': [{ ...MUTUAL, loopback: 'http' }, 'https://m2:2380',
+      '--listen-client-urls=https://10.0.0.2:2379,http://127.0.0.1:2379 --advertise-client-urls=https://m2:2379'],
     'the v2 API': [{ ...OPEN, servesV2: true }, PLAIN_PEER, '--enable-v2=true']
   }
   for (const [name, [cluster, peerUrl, expected]] of Object.entries(cases)) {
@@ -121,7 +128,7 @@ t.test('serves the network without a certificate only if a voter serves the join
   for (const [name, [terms, servedUrl, network]] of Object.entries(cases)) {
     const unobserved = network === 'none' ? ['network'] : []
     const confirmed = await confirmNetworkAccess({ ...terms, networkUrls }, async url => url === servedUrl)
-    t.strictSame(confirmed, { ...terms, network, unobserved }, name)
+    t.strictSame(confirmed.terms, { ...terms, network, unobserved }, name)
   }
 })
 
@@ -137,7 +144,7 @@ const NARROWED = '--listen-client-urls=http://10.0.0.2:2379,http://127.0.0.1:237
 
 function withMembers (...commandLines: string[]): { members: MemberAccessFlags[] } {
   const flags = commandLines.map(line => completeAccessFlags(parseFlags(line.split(' '))))
-  return { members: flags.map((flags, index) => ({ member: `old${index + 1}`, flags, isCurrent: true })) }
+  return { members: flags.map((flags, index) => ({ member: `old${index + 1}`, flags, ...EXPOSED })) }
 }
 
 t.test('refuses a difference in any access flag, and joins with the flags that it prints', async t => {
@@ -205,7 +212,7 @@ t.test('follows the more closed members if they differ, and says so', async t =>
 })
 
 t.test('says once which flags it could not compare, and compares the rest', async t => {
-  const members = [{ member: 'old', flags: pickAccessFlags(parseFlags(['--peer-crl-file=/crl'])), isCurrent: true }]
+  const members = [{ member: 'old', flags: pickAccessFlags(parseFlags(['--peer-crl-file=/crl'])), ...EXPOSED }]
   t.match(decide(MUTUAL, TLS_PEER, [], { members }), { kind: 'refuse', flags: ['--peer-crl-file=/crl'] })
   const decision = decide(MUTUAL, TLS_PEER, ['--peer-crl-file=/crl'], { members })
   t.match(decision, { warnings: { length: 1, 0: { code: 'AccessFlagsUnknown', message: '--client-crl-file' } } })
@@ -226,6 +233,49 @@ t.test('does not take agreement with an outdated record for a comparison', async
 
 t.test('a hostile value is safe to print and to paste', async t => {
   const flags = { 'cors': '$(reboot)\u001b[2J', 'force-new-cluster': 'true' }
-  const decision = decide(OPEN, PLAIN_PEER, [], { members: [{ member: '\u001b[2J', flags, isCurrent: true }] })
+  const decision = decide(OPEN, PLAIN_PEER, [], { members: [{ member: '\u001b[2J', flags, ...EXPOSED }] })
   t.match(decision, { message: /^\P{Cc}*append: -- '--cors=\$\(reboot\)[^']*'$/u })
+})
+
+t.test('keeps a port that asks for no certificate on the network of the other members', async t => {
+  const at = (...ofPeerUrl: string[]): Options => ({ ...withMembers(PRIVATE), addresses: { ...ADDRESSES, ofPeerUrl } })
+  const publicPeer = 'http://192.0.2.2:2380'
+  t.match(decide(OPEN, publicPeer, [], at('192.0.2.2')), { kind: 'refuse', message: `--peer-url ${PLAIN_PEER} ` })
+
+  const explicit = { ...at('192.0.2.2'), hasExplicitPeerUrl: true }
+  const flags = ['--listen-client-urls=http://10.0.0.2:2379,http://127.0.0.1:2379']
+  t.hasStrict(decide(OPEN, publicPeer, [], explicit), { flags })
+  t.match(decide(OPEN, publicPeer, flags, explicit), { kind: 'join', warnings: [{ message: 'address 192.0.2.2' }] })
+  t.hasStrict(decide(OPEN, 'https://192.0.2.2:2380', [], at('192.0.2.2')), { flags }, 'with peers on another network')
+
+  t.hasStrict(decide(OPEN, NAMED_PEER, [], at('192.0.2.2', '10.0.0.2')), { flags: NARROWED.split(' ') })
+  t.match(decide(OPEN, NAMED_PEER, [], at('127.0.1.1')), { message: `urls=${PLAIN_PEER},http://127.0.1.1:2380` })
+  t.strictSame(decide(MUTUAL, 'https://192.0.2.2:2380', [], { ...at('192.0.2.2'), ...withMembers(KUBEADM) }), JOINS)
+})
+
+t.test('says so when it relies on a record that any etcd client can change', async t => {
+  const recorded = (commandLine: string): Options =>
+    ({ members: withMembers(commandLine).members.map(member => ({ ...member, isRecorded: true })) })
+  const message = 'any etcd client can change'
+  t.match(decide(OPEN, PLAIN_PEER, [], recorded(`${PRIVATE} --bcrypt-cost=4`)), { kind: 'refuse', message })
+  t.match(decide(OPEN, NAMED_PEER, [], recorded(COMPOSE)), { kind: 'join', warnings: [{ message }] })
+})
+
+t.test('warns if one CA file would replace separate ones for clients and peers', async t => {
+  const theirs = withMembers(`${KUBEADM} --peer-trusted-ca-file=peers.crt`)
+  t.match(decide(MUTUAL, TLS_PEER, [], theirs), { warnings: [{ message: 'different files for clients and' }] })
+  t.strictSame(decide(MUTUAL, TLS_PEER, ['--peer-trusted-ca-file=/peers.crt'], theirs), JOINS)
+})
+
+t.test('asks for other certificates if the issued ones would not work with the flags', async t => {
+  for (const flag of ['--cipher-suites=TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256', '--client-cert-allowed-hostname=app']) {
+    const options = { ...withMembers(`${KUBEADM} ${flag}`), hasIssuedCertificates: true }
+    t.match(decide(MUTUAL, TLS_PEER, [], options), { kind: 'refuse', message: '--cert-dir' })
+    t.match(decide(MUTUAL, TLS_PEER, [flag], options), { warnings: [{ message: '--cert-dir' }] })
+  }
+})
+
+t.test('a separate HTTP listener counts toward the terms', async t => {
+  t.match(decide(MUTUAL, TLS_PEER, ['--listen-client-http-urls=http://10.0.0.2:2382'], withMembers(KUBEADM)),
+    { kind: 'join', warnings: [{ code: 'ClientTermsDiffer', message: 'on the network over plain HTTP' }] })
 })
