@@ -19,6 +19,7 @@ import type { EtcdBinary } from '../../etcd/binary.ts'
 import { checkEtcdConfig } from '../../etcd/check-config.ts'
 import { buildMemberConfig } from '../../etcd/config.ts'
 import type { MemberConfig } from '../../etcd/config.ts'
+import { checkRevocationLists } from '../../etcd/revocation-lists.ts'
 import { chooseClientUrl, formatClientUrl, renewClientUrl, toPeerAddress } from '../../etcd/urls.ts'
 import { findCertificates } from '../../state/certificates.ts'
 import type { ClusterCache } from '../../state/cluster-cache.ts'
@@ -210,6 +211,7 @@ async function prepareCandidate (context: JoinContext, local: EmptyLocalState): 
   }
   const config = buildProvisionalConfig(context, member)
   await checkEtcdConfig(binary.path, config)
+  await checkRevocationLists(config.extraFlags.values, binary.version)
   return { token, member, config, params: { node, peerAddress: peerUrl, dataLost, memberSecret: member.secret } }
 }
 

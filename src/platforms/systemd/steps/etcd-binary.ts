@@ -2,12 +2,14 @@
 import { existsSync } from 'node:fs'
 import { readFile, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
+import { parseFlags } from '../../../etcd/flags.ts'
 import { formatMinorVersion, formatVersion, isUpgradeSupported } from '../../../etcd/version.ts'
 import { errorMessage, ignoreNotFound, UsageError } from '../../../lib/errors.ts'
 import { etcdCacheDir, findEtcd, readBinaryVersion } from '../../../member/etcd/binary.ts'
 import type { EtcdBinary, FindEtcdResult } from '../../../member/etcd/binary.ts'
 import { downloadRelease, ETCD_MIRROR_VARIABLE, ETCD_TOOLS, PINNED_RELEASE } from '../../../member/etcd/download.ts'
 import { findEtcdutl } from '../../../member/etcd/etcdutl.ts'
+import { checkRevocationLists } from '../../../member/etcd/revocation-lists.ts'
 import { validateEtcdArgs } from '../../../member/etcd/spawn.ts'
 import type { PlanContext } from '../../../member/plan/context.ts'
 import type { Step } from '../../../member/plan/transaction.ts'
@@ -61,6 +63,7 @@ export async function planEtcdBinary (
   // The service passes flags as variables, and etcd only warns about those that it does not know.
   const flagError = etcdFlags.length === 0 ? undefined : validateEtcdArgs(sourcePath, etcdFlags)
   if (flagError !== undefined) throw new UsageError(`invalid etcd flags: ${flagError}`, { code: 'EtcdFlagInvalid' })
+  await checkRevocationLists(parseFlags(etcdFlags), version)
 
   const isAhead = dataVersion !== undefined && dataVersion !== minorVersion
   const upgrade = isAhead ? await describeUpgrade(minorVersion, currentPath, binDir, requestedVersion) : undefined
