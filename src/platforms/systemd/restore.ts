@@ -9,6 +9,7 @@ import { listHostChecks, listMemberInputs, planMemberInstall } from './member.ts
 import type { MemberRequest } from './member.ts'
 import { systemdPlatform } from './platform.ts'
 import { runChecks } from './preflight/checks.ts'
+import { requireNoForeignData } from './preflight/restore.ts'
 import { checkMemberServer } from './server.ts'
 import type { ServerRequest } from './server.ts'
 import { ensureDataDir, ensurePrivate, resolveDataDir } from './steps/data-dir.ts'
@@ -36,8 +37,11 @@ export async function openSystemdHost (member: MemberRequest & { server: ServerR
       restart: '`systemctl restart --no-block etcd`',
       endDrill: 'run `lockkeeper uninstall member --force`'
     },
-    check: async () =>
-      runChecks([...await listHostChecks(memberDir, member), async () => checkMemberServer(member.server)]),
+    check: async () => {
+      // This fails alone, because the remedies of the other checks are for `install`.
+      await requireNoForeignData(memberDir)
+      await runChecks([...await listHostChecks(memberDir, member), async () => checkMemberServer(member.server)])
+    },
     hasMember: async () => isInstalled('member'),
     isStopped: async () => (await readServiceState(SERVICES.member.name)).status === 'stopped',
     async planTools (etcdVersion, context) {

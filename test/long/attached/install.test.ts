@@ -112,6 +112,8 @@ t.test('beside an unrelated etcd, the installer points to `run`, which joins', a
 })
 
 t.test('no refusal advises touching an unrelated etcd, and a new cluster can start beside it', async t => {
+  const commands =
+    ['install member --init --data-dir=/srv/etcd', 'install member --init', 'init', 'restore --yes --from-local-data']
   const states = {
     'as etcd.service': 'true',
     'stopped': 'systemctl stop etcd && rm /etc/systemd/system/etcd.service && systemctl daemon-reload',
@@ -119,7 +121,7 @@ t.test('no refusal advises touching an unrelated etcd, and a new cluster can sta
   }
   for (const [state, command] of Object.entries(states)) {
     await shared.mustRun(command)
-    for (const args of ['install member --init --data-dir=/srv/etcd', 'install member --init', 'init']) {
+    for (const args of commands) {
       const { output } = await shared.run(`./lockkeeper ${args}`)
       t.match(output, 'Beside another etcd', `${state}: ${args}`)
       t.notMatch(output, HARMFUL_ADVICE)

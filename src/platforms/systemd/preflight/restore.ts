@@ -1,4 +1,4 @@
-import { JoinError } from '../../../member/errors.ts'
+import { JoinError, MemberUsageError } from '../../../member/errors.ts'
 import { checkRestoreComplete } from '../../../member/fencing/restore-record.ts'
 import { unfinishedRestoreHint } from '../../../member/remedies.ts'
 import type { MemberDir } from '../../../member/state/directory.ts'
@@ -9,6 +9,7 @@ import { SYSTEMD_REMEDIES } from '../platform.ts'
 import { entryExists } from '../steps/files.ts'
 import { enablementLinkPath } from '../systemctl.ts'
 import { SERVICES } from '../units.ts'
+import { findPackageMember, isOwnMemberDir } from './data.ts'
 
 /**
  * Checks that `install member` would not take over from an interrupted restore.
@@ -27,4 +28,17 @@ export async function checkInterruptedRestore (
     throw new JoinError('RestoreIncomplete', `cannot install the member in ${memberDir.path}: it is from a restore ` +
       `that was interrupted, and could be a second cluster. ${unfinishedRestoreHint(memberId, SYSTEMD_REMEDIES)}`)
   })
+}
+
+/**
+ * Checks that a restore would not displace another tool's data. That etcd may only be stopped, and would start empty.
+ * @throws MemberUsageError with the code `DataForeign`
+ */
+export async function requireNoForeignData (memberDir: MemberDir): Promise<void> {
+  if (await isOwnMemberDir(memberDir)) return
+  const hasData = memberDir.hasForeignData() || await findPackageMember(memberDir) !== undefined
+  if (!hasData) return
+  throw new MemberUsageError('DataForeign', `cannot restore: ${memberDir.path} has the data of an etcd that ` +
+    'Lockkeeper did not run. Leave that etcd and its data as they are. Restore a backup on another host, or see ' +
+    '"Beside another etcd" in docs/existing-etcd.md')
 }
