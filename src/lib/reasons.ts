@@ -265,7 +265,8 @@ export const REASONS = {
       'uses neither.',
     retryAfter: 10,
     remediation: 'Run `etcdctl member list` against each endpoint, and decide which cluster to keep. Remove the ' +
-      'other\'s URLs from `--etcd-endpoints`. Clients with the same endpoints may have written to both.'
+      'other\'s URLs from `--etcd-endpoints`, and restart the server. Clients with the same endpoints may have ' +
+      'written to both.'
   },
   EtcdPermissionDenied: {
     status: 503,

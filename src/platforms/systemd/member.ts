@@ -33,7 +33,7 @@ import { runChecks } from './preflight/checks.ts'
 import type { PreflightCheck } from './preflight/checks.ts'
 import { inspectMemberData } from './preflight/data.ts'
 import type { ExistingData } from './preflight/data.ts'
-import { checkAdoptable, checkCanJoin, checkSameCluster, checkSameIdentity } from './preflight/join.ts'
+import { checkAdoptable, checkCanJoin, checkSameCluster, checkSameIdentity, previewAdoption } from './preflight/join.ts'
 import { checkCanRejoin } from './preflight/rejoin.ts'
 import { checkInterruptedRestore } from './preflight/restore.ts'
 import { requireDataNotInUse } from './preflight/running.ts'
@@ -319,9 +319,11 @@ async function summarize (
 async function checkLocalPrerequisites (
   request: MemberRequest, memberDir: MemberDir, existing: ExistingData, context: PlanContext
 ): Promise<void> {
-  const { init, server, rejoin, token } = request
+  const { init, server, rejoin, token, extraFlags, flags: { certDir } } = request
   // This fails alone, because the other checks assume that the existing member is to be kept.
   if (token !== undefined) await checkSameCluster(existing, token, context)
+  // Otherwise the service gives these warnings. They precede the checks, which fail while the old service runs.
+  if (request.dryRun) await previewAdoption({ token, memberDir, certDir, extraFlags }, existing, context)
   // --rejoin has already established that the cluster does not depend on a running member.
   const requireStopped = existing.willMoveAside && !rejoin
   const checks: PreflightCheck[] = [
@@ -364,10 +366,18 @@ export async function listHostChecks (
   const outsideFiles = listTlsFiles(flags.certDir, extraFlags)
     .filter(path => ![memberDir.path, SERVICES.member.dataDir].some(dir => path.startsWith(`${dir}/`)))
   return [
+    () => { requireAbsolutePaths(extraFlags) },
     ...await listAccessChecks('member', outsideFiles, SERVICE_USER),
     ...await listUnitChecks(['member', 'sync'], SERVICE_USER),
     async () => requireDataNotInUse(memberDir, requireStopped)
   ]
+}
+
+function requireAbsolutePaths ({ values }: ExtraFlags): void {
+  const relative = listFlagFiles(values).find(({ path }) => !path.startsWith('/'))
+  if (relative === undefined) return
+  throw new UsageError(`cannot use ${relative.path} in --${relative.flag}: the service has another working ` +
+    'directory. Give an absolute path', { code: 'EtcdFlagInvalid' })
 }
 
 /** Checks that a new member can join the token's cluster, and then run the join API if it will have to. */

@@ -101,3 +101,16 @@ t.test('a later change in a YAML file is reported until every member has it', as
   for (const machine of [second, third]) await machine.mustRun('lockkeeper install member -- --client-cert-auth=false')
   await until('the members agree', async () => (await listDifferences(theirs)).length === 0)
 })
+
+t.test('a relative path is refused, because the service would not find it', async t => {
+  t.match(await install(third, 'member -- --auth-token=jwt,priv-key=../etc/passwd'), { code: 2, output: 'absolute' })
+})
+
+t.test('the dry run of an adoption prints the flags that the member would lose', async t => {
+  const pairs = ['', 'peer-'].map(port => {
+    return `--${port}cert-file=${PKI_DIR}/etcd.pem --${port}key-file=${PKI_DIR}/etcd-key.pem ` +
+      `--${port}trusted-ca-file=${PKI_DIR}/ca.pem`
+  })
+  const { output } = await install(theirs, `member --dry-run ${await createToken(theirs)} -- ${pairs.join(' ')}`)
+  t.match(output, 'append: -- --tls-min-version=TLS1.3')
+})

@@ -26,7 +26,7 @@ import type { LocalMember } from '../../storage/local-member.ts'
 import { isRegistered } from '../address-change.ts'
 import type { JoinContext } from '../context.ts'
 import { decideAccess } from '../preflight/access.ts'
-import type { ProspectiveMember } from '../preflight/comparison.ts'
+import type { AccessWarning, ProspectiveMember } from '../preflight/comparison.ts'
 import { explainUnsupportedFlags, findInheritanceWarning } from '../preflight/compatibility.ts'
 import { surveyAddresses } from '../preflight/network-access.ts'
 import { syncWithPeers } from './resume.ts'
@@ -67,28 +67,28 @@ export async function adoptMember (context: JoinContext, binary: EtcdBinary): Pr
   const tls = { ...config.peerTls, ca: config.clientTls.ca }
   await syncWithPeers(platform, { ...member, standalone }, tls, stored)
   const etcd = cluster.etcd?.flags ? cluster.etcd : await fetchFromOthers(tls, stored)
-  if (standalone !== true) await warnAboutAccess(context, { ...member, config, etcdVersion: binary.version }, cluster)
+  if (standalone !== true) {
+    const warnings = await listAccessWarnings({ ...member, config, etcdVersion: binary.version }, cluster)
+    for (const warning of warnings) context.onEvent({ kind: 'warning', ...warning })
+  }
   return inheritSharedFlags(context, member, { ...cluster, etcd }, standalone)
 }
 
-/** A member that has its data always starts, so what would keep a new member from joining is only reported. */
-async function warnAboutAccess (
-  { onEvent }: JoinContext,
-  member: AdmittedMember & Pick<ProspectiveMember, 'config' | 'etcdVersion'>,
+/** Lists the differences in access that would keep a new member from joining. One with data always starts. */
+export async function listAccessWarnings (
+  member: Pick<ProspectiveMember, 'peerUrl' | 'clientUrl' | 'isBehindNat' | 'config' | 'etcdVersion'>,
   cluster: DryRunBody
-): Promise<void> {
+): Promise<readonly AccessWarning[]> {
   const { clientTerms: terms, accessFlags: members = [], peerUrls = [] } = cluster
   if (terms === undefined) {
     const message = 'could not compare this member\'s access flags with those of the others. Pass the TLS, listen ' +
       'and authentication flags that it had before. See "Access flags" in docs/existing-etcd.md'
-    onEvent({ kind: 'warning', code: 'AccessFlagsUnknown', message })
-    return
+    return [{ code: 'AccessFlagsUnknown', message }]
   }
   const addresses = await surveyAddresses(member, [], peerUrls.flat())
   const adopted = { ...member, addresses, hasExplicitPeerUrl: true, hasIssuedCertificates: false }
   const decision = decideAccess({ terms, members }, adopted)
-  const warnings = decision.kind === 'refuse' ? [decision] : decision.warnings
-  for (const { code, message } of warnings) onEvent({ kind: 'warning', code, message })
+  return decision.kind === 'refuse' ? [{ code: decision.code, message: decision.message }] : decision.warnings
 }
 
 /** Takes the shared flags from the cluster, because the configuration with which the member last ran is unknown. */

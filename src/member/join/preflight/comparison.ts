@@ -17,7 +17,8 @@ export interface HostAddresses {
 export interface ProspectiveMember extends Pick<MemberFile, 'peerUrl' | 'clientUrl' | 'isBehindNat'> {
   /** Includes the paths of the certificates that a server has yet to issue. */
   readonly config: MemberConfig
-  readonly etcdVersion: EtcdVersion
+  /** Missing if no etcd has been chosen yet. */
+  readonly etcdVersion?: EtcdVersion
   readonly addresses: HostAddresses
   /** Whether the operator chose the peer URL. */
   readonly hasExplicitPeerUrl: boolean

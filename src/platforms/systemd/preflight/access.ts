@@ -53,7 +53,7 @@ export async function findAccessError (path: string, user: string): Promise<stri
     if (!hasErrorCode(error, 'EACCES')) return `cannot read ${path}: ${errorMessage(error)}`
     const createUser = account === undefined ? `systemd-sysusers --inline 'u ${user} -' && ` : ''
     return `cannot read ${path} as user ${user}: permission denied. Grant that user access to it and to its ` +
-      `parent directories, for example with \`${createUser}setfacl -m u:${user}:rX ${path}\``
+      `parent directories, for example with \`${createUser}setfacl -m u:${user}:rX ${path}\`, from the acl package`
   }
 }
 
