@@ -104,14 +104,6 @@ export function isLocalAddress (host: string): boolean {
   return Object.values(networkInterfaces()).some(addresses => addresses?.some(({ address }) => address === host))
 }
 
-/** Returns one of this host's addresses, followed by its others in the same subnet. */
-export function listSubnetAddresses (address: string): string[] {
-  const all = Object.values(networkInterfaces()).flatMap(addresses => addresses ?? [])
-  const subnet = createAddressSet(all.filter(other => other.address === address).flatMap(({ cidr }) => cidr ?? []))
-  const neighbours = all.map(other => other.address).filter(other => containsAddress(subnet, other))
-  return [...new Set([address, ...neighbours])]
-}
-
 /** Briefly listens on a TCP address, and returns the error code if that fails, such as `EADDRINUSE`. */
 export async function findBindError (host: string | undefined, port: number): Promise<string | undefined> {
   const server = createServer().listen(port, host)

@@ -101,7 +101,7 @@ async function requireOneCluster (source: BackupSource): Promise<void> {
   const read = await withEtcd(source, async ({ membership }) => membership.readLocal({ timeoutMs: READ_TIMEOUT_MS }))
   if (read.ok || read.failure.kind !== 'endpoints-disagree') return
   throw new LockkeeperError(`${read.failure.message}. To save one of them, pass only its URL in --etcd-endpoints, ` +
-    'and use a new file name', { code: 'EndpointsDisagree' })
+    'with the options for its certificates and login, and use a new file name', { code: 'EndpointsDisagree' })
 }
 
 function divergedError ({ manifest }: SourceState): LockkeeperError {

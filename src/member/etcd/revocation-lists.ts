@@ -30,7 +30,9 @@ function validateRevocationList (content: Buffer, path: string, { major, minor }
   const isLenient = major === 3 && minor <= 5
   if (content.includes(PEM_HEADER)) {
     const convert = `openssl crl -in ${quoteShellArg(path)} -outform DER -out ${quoteShellArg(`${path}.der`)}`
-    return isLenient ? undefined : `${path} is in PEM format. Run \`${convert}\`, and pass the new file`
+    // Even the older parser needs the header at the very start.
+    const isReadable = isLenient && content.indexOf(PEM_HEADER) === 0
+    return isReadable ? undefined : `${path} is in PEM format. Run \`${convert}\`, and pass the new file`
   }
   const list = parseList(content)
   if (list === undefined) return `${path} is not a certificate revocation list. Copy the other members' file`

@@ -112,7 +112,8 @@ function describeDifferences ({ members }: Facts, select: FlagSelector): string[
       'cannot be read. If they have the address 0.0.0.0, you can use that in the following listen URLs')
   }
   if (select('exposed').length > 0) {
-    differences.push('this member would serve clients without a certificate on another network than the others do')
+    differences.push('this member would serve clients without a certificate on another network than the one ' +
+      'through which this host reaches the others. If that one is not trusted, change the following listen address')
   }
   const different = select('different')
   if (different.length > 0) {

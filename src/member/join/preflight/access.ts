@@ -34,17 +34,18 @@ export function decideAccess ({ terms, members }: ClusterAccess, member: Prospec
   // The flags are compared as if the first remedy had been followed, so that one refusal names everything.
   const own = completeAccessFlags(new Map([...renderFlags(member.config), ...byTerms.remedy]))
   const byFlags = compareAccessFlags({ ...member, own, members, loopback: terms.loopback })
+  const remedy = new Map([...byTerms.remedy, ...byFlags.remedy])
+  const remedied = { ...own, ...Object.fromEntries(remedy) }
 
-  const exposure = describePeerExposure(member, own, members)
-  if (exposure !== undefined && !member.hasExplicitPeerUrl) {
+  const exposure = describePeerExposure(member, remedied, members)
+  const isPeerAddressExplicit = member.hasExplicitPeerUrl && !remedy.has('listen-peer-urls')
+  if (exposure !== undefined && !isPeerAddressExplicit) {
     // The other remedies depend on the peer URL.
     const peerUrl = replaceHost(member.peerUrl, member.addresses.peer[0] ?? '')
-    const message = `${exposure}. To match them, add --peer-url ${quoteShellArg(peerUrl)} before any etcd flags`
+    const message = `${exposure}. To match them, use --peer-url ${quoteShellArg(peerUrl)} before any etcd flags`
     return { kind: 'refuse', code: 'AccessFlagsDiffer', message, flags: [] }
   }
 
-  const remedy = new Map([...byTerms.remedy, ...byFlags.remedy])
-  const remedied = { ...own, ...Object.fromEntries(remedy) }
   const certificateNeeds = member.hasIssuedCertificates ? listCertificateNeeds(remedied) : []
   if (remedy.size === 0) {
     const messages = exposure === undefined ? certificateNeeds : [exposure, ...certificateNeeds]

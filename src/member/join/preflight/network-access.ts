@@ -2,11 +2,16 @@
  * Observes from the joiner's host on which networks a cluster serves. A server usually shares its host with a member,
  * and there it also reaches a port that is bound to a local address, or that a firewall protects.
  */
+import { isIPv6 } from 'node:net'
+import { networkInterfaces } from 'node:os'
 import type { ObservedTerms } from '../../../etcd/client-terms.ts'
 import type { ClientTermsReport } from '../../../etcd/probe/access.ts'
 import { createEtcdHttpClient, unverifiedPayload } from '../../../etcd/probe/http-client.ts'
+import { dial } from '../../../lib/dial.ts'
 import { resolveHost } from '../../../lib/dns.ts'
-import { isLocalAddress, isLoopback, isWildcard, listSubnetAddresses, urlHost } from '../../../lib/net.ts'
+import {
+  containsAddress, createAddressSet, isLocalAddress, isLoopback, isWildcard, replaceHost, urlHost
+} from '../../../lib/net.ts'
 import { findSourceAddress, toLocalPeerUrl } from '../../etcd/urls.ts'
 import type { PeerAddress } from '../../etcd/urls.ts'
 import type { HostAddresses } from './comparison.ts'
@@ -55,15 +60,41 @@ export async function surveyAddresses (
   }
 }
 
-/** Returns this host's addresses in the subnets from which it connects to some URLs, apart from loopback. */
+/** Returns this host's addresses on the networks where some URLs are served, apart from loopback. */
 async function listFacingAddresses (urls: readonly string[]): Promise<string[]> {
-  const addresses: string[] = []
-  for (const url of urls.filter(text => URL.canParse(text))) {
-    for (const target of await resolveHost(urlHost(url))) {
-      // A name may have an address to which there is no route.
+  const cidrs = Object.values(networkInterfaces()).flat().flatMap(address => address?.cidr ?? [])
+  const lists = await Promise.all(urls.filter(url => URL.canParse(url)).map(async url => {
+    const addresses: string[] = []
+    for (const target of await resolveListeners(url)) {
+      // A later check reports a member to which there is no route.
       const source = await findSourceAddress(url, target).catch(() => undefined)
-      if (source !== undefined && !isLoopback(source)) addresses.push(...listSubnetAddresses(source))
+      if (source !== undefined && !isLoopback(source)) addresses.push(...selectFacingAddresses(cidrs, source, target))
     }
-  }
-  return [...new Set(addresses)]
+    return addresses
+  }))
+  return [...new Set(lists.flat())]
+}
+
+/** Returns the addresses of a URL. If its name has several, a member need not listen on all of them. */
+async function resolveListeners (url: string): Promise<readonly string[]> {
+  const addresses = await resolveHost(urlHost(url))
+  if (addresses.length === 1) return addresses
+  const results = await Promise.all(addresses.map(async host => dial(replaceHost(url, host), REACHABILITY_TIMEOUT_MS)))
+  return addresses.filter((_address, index) => results[index]?.port === 'open')
+}
+
+/**
+ * Selects this host's addresses that are on the same network as a member, best first. Those are normally the ones in
+ * the subnet of the route's source. But hosts may route single private addresses over a public uplink, so for a member
+ * beyond that subnet, addresses from the member's own block take precedence.
+ * @param cidrs this host's addresses, such as `10.0.0.2/24`
+ * @param source the source address of the route to `target`
+ */
+export function selectFacingAddresses (cidrs: readonly string[], source: string, target: string): string[] {
+  const own = [...new Set([source, ...cidrs.map(cidr => cidr.replace(/\/.*/, ''))])]
+  const subnet = createAddressSet([source, ...cidrs.filter(cidr => cidr.startsWith(`${source}/`))])
+  const block = createAddressSet([`${target}/${isIPv6(target) ? 64 : 24}`])
+  const inBlock = own.filter(address => containsAddress(block, address))
+  const isRouted = !containsAddress(subnet, target)
+  return isRouted && inBlock.length > 0 ? inBlock : own.filter(address => containsAddress(subnet, address))
 }

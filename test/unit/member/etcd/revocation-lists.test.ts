@@ -19,11 +19,14 @@ TyOCUn8I
 const toDer = (pem: string): Buffer => Buffer.from(pem.replace(/-----.*-----/g, ''), 'base64')
 
 t.test('accepts only the revocation lists that this version of etcd can parse', async t => {
-  const directory = t.testdir({ v1: toDer(VERSION_1), v2: toDer(VERSION_2), pem: VERSION_2, empty: '' })
+  const directory = t.testdir({
+    v1: toDer(VERSION_1), v2: toDer(VERSION_2), pem: VERSION_2, text: `Issuer: CN=ca\n${VERSION_2}`, empty: ''
+  })
   const check = async (name: string, version: string): Promise<void> =>
     checkRevocationLists(new Map([['peer-crl-file', join(directory, name)]]), parseVersion(version)!)
   for (const name of ['v1', 'v2', 'pem']) await t.resolves(check(name, '3.5.33'), name)
   await t.rejects(check('empty', '3.5.33'), /not a certificate revocation list/)
+  await t.rejects(check('text', '3.5.33'), /-outform DER/)
   await t.resolves(check('v2', '3.6.17'))
   await t.rejects(check('pem', '3.6.17'), /-outform DER/)
   await t.rejects(check('v1', '3.6.17'), /version 1/)

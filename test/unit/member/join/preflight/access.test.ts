@@ -9,7 +9,7 @@ import { formatClientUrl } from '../../../../../src/member/etcd/urls.ts'
 import { decideAccess } from '../../../../../src/member/join/preflight/access.ts'
 import type { AccessDecision } from '../../../../../src/member/join/preflight/access.ts'
 import type { ProspectiveMember } from '../../../../../src/member/join/preflight/comparison.ts'
-import { confirmNetworkAccess } from '../../../../../src/member/join/preflight/network-access.ts'
+import { confirmNetworkAccess, selectFacingAddresses } from '../../../../../src/member/join/preflight/network-access.ts'
 import { MemberDir } from '../../../../../src/member/state/directory.ts'
 
 const MUTUAL: ObservedTerms = {
@@ -246,6 +246,7 @@ t.test('keeps a port that asks for no certificate on the network of the other me
   const flags = ['--listen-client-urls=http://10.0.0.2:2379,http://127.0.0.1:2379']
   t.hasStrict(decide(OPEN, publicPeer, [], explicit), { flags })
   t.match(decide(OPEN, publicPeer, flags, explicit), { kind: 'join', warnings: [{ message: 'address 192.0.2.2' }] })
+  t.match(decide(OPEN, NAMED_PEER, [], explicit), { message: `--peer-url ${PLAIN_PEER} ` }, 'a public name')
   t.hasStrict(decide(OPEN, 'https://192.0.2.2:2380', [], at('192.0.2.2')), { flags }, 'with peers on another network')
 
   t.hasStrict(decide(OPEN, NAMED_PEER, [], at('192.0.2.2', '10.0.0.2')), { flags: NARROWED.split(' ') })
@@ -278,4 +279,17 @@ t.test('asks for other certificates if the issued ones would not work with the f
 t.test('a separate HTTP listener counts toward the terms', async t => {
   t.match(decide(MUTUAL, TLS_PEER, ['--listen-client-http-urls=http://10.0.0.2:2382'], withMembers(KUBEADM)),
     { kind: 'join', warnings: [{ code: 'ClientTermsDiffer', message: 'on the network over plain HTTP' }] })
+})
+
+t.test('selects the addresses that are on a member\'s network', async t => {
+  const cidrs = ['192.0.2.2/24', '10.0.7.9/16', '10.0.5.2/16', '10.9.0.2/32', 'fd00::2/64']
+  const cases: Record<string, readonly [source: string, target: string, expected: string[]]> = {
+    'the same subnet': ['10.0.5.2', '10.0.7.1', ['10.0.5.2', '10.0.7.9']],
+    'behind a router': ['10.0.5.2', '10.1.0.1', ['10.0.5.2', '10.0.7.9']],
+    'single addresses that are routed over the uplink': ['192.0.2.2', '10.9.0.1', ['10.9.0.2']],
+    'IPv6': ['fd00::2', 'fd00::1', ['fd00::2']]
+  }
+  for (const [name, [source, target, expected]] of Object.entries(cases)) {
+    t.same(selectFacingAddresses(cidrs, source, target), expected, name)
+  }
 })
