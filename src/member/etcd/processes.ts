@@ -3,7 +3,7 @@ import { constants } from 'node:fs'
 import { open, readdir, readFile, readlink, stat } from 'node:fs/promises'
 import { basename, join, resolve } from 'node:path'
 import { normalizePeerUrl } from '../../admission/rules/peer-url.ts'
-import type { ClusterView, ObservedMember } from '../../admission/rules/types.ts'
+import type { ObservedMember } from '../../admission/rules/types.ts'
 import type { Settings } from '../../config/settings.ts'
 import { completeAccessFlags } from '../../etcd/access-flags.ts'
 import type { AccessFlags } from '../../etcd/access-flags.ts'
@@ -29,6 +29,12 @@ export interface LocalEtcd {
   readonly configFile: string | undefined
   /** Whether any flags come from the environment or the YAML configuration. */
   readonly hasHiddenFlags: boolean
+}
+
+type ListedMember = Pick<ObservedMember, 'id' | 'name' | 'normalizedPeerUrls' | 'clientUrls'>
+
+interface MemberList {
+  readonly members: readonly ListedMember[]
 }
 
 interface LocalSettings extends Pick<LocalEtcd, 'hasHiddenFlags'> {
@@ -119,7 +125,7 @@ async function readProcess (pid: string, directory: string): Promise<LocalEtcd |
  * Returns the shared flags and the access flags of each member that runs on this host. etcd does not expose them if
  * they come from the environment or a YAML file. The restrictions of {@link withIdentity} apply.
  */
-export async function readLocalSettings (view: ClusterView): Promise<ReadonlyMap<MemberId, LocalSettings>> {
+export async function readLocalSettings (view: MemberList): Promise<ReadonlyMap<MemberId, LocalSettings>> {
   const settingsById = new Map<MemberId, LocalSettings>()
   const ambiguousIds: MemberId[] = []
   await inspectEtcdProcesses(async etcd => {
@@ -154,7 +160,7 @@ async function readEffectiveFlags ({ flags, configFile }: LocalEtcd): Promise<Lo
 }
 
 /** Returns the member that a process with these flags runs, or undefined if the process is not in this cluster. */
-function findMemberOf (flags: LocalEtcd['flags'], { members }: ClusterView): ObservedMember | undefined {
+function findMemberOf (flags: LocalEtcd['flags'], { members }: MemberList): ListedMember | undefined {
   const peerUrls = flags.get('initial-advertise-peer-urls')?.split(',').map(normalizePeerUrl) ?? []
   const clientUrls = flags.get('advertise-client-urls')?.split(',') ?? []
   return members.find(member => member.name === (flags.get('name') ?? 'default') && (peerUrls.length > 0

@@ -29,11 +29,12 @@ import type { JoinToken } from '../../tokens/join-token.ts'
 import { hasFallenBack } from './fallback.ts'
 import { systemdPlatform } from './platform.ts'
 import { listAccessChecks } from './preflight/access.ts'
+import { warnAboutLostFlags } from './preflight/adoption.ts'
 import { runChecks } from './preflight/checks.ts'
 import type { PreflightCheck } from './preflight/checks.ts'
 import { inspectMemberData } from './preflight/data.ts'
 import type { ExistingData } from './preflight/data.ts'
-import { checkAdoptable, checkCanJoin, checkSameCluster, checkSameIdentity, previewAdoption } from './preflight/join.ts'
+import { checkAdoptable, checkCanJoin, checkSameCluster, checkSameIdentity } from './preflight/join.ts'
 import { checkCanRejoin } from './preflight/rejoin.ts'
 import { checkInterruptedRestore } from './preflight/restore.ts'
 import { requireDataNotInUse } from './preflight/running.ts'
@@ -322,8 +323,8 @@ async function checkLocalPrerequisites (
   const { init, server, rejoin, token, extraFlags, flags: { certDir } } = request
   // This fails alone, because the other checks assume that the existing member is to be kept.
   if (token !== undefined) await checkSameCluster(existing, token, context)
-  // Otherwise the service gives these warnings. They precede the checks, which fail while the old service runs.
-  if (request.dryRun) await previewAdoption({ token, memberDir, certDir, extraFlags }, existing, context)
+  // This precedes the other checks, which fail while the old service is running.
+  if (init === undefined) await warnAboutLostFlags({ memberDir, certDir, extraFlags }, existing, context)
   // --rejoin has already established that the cluster does not depend on a running member.
   const requireStopped = existing.willMoveAside && !rejoin
   const checks: PreflightCheck[] = [

@@ -64,7 +64,8 @@ for (const setup of setups) {
 }
 
 const WILDCARD_CASES = [
-  { reach: 'loopback', isHidden: false, warnings: [] },
+  // The server cannot read the command line of the member on the other host.
+  { reach: 'loopback', isHidden: false, warnings: ['ClientTermsDiffer'] },
   { reach: 'network', isHidden: false, warnings: [] },
   { reach: 'loopback', isHidden: true, warnings: ['ClientTermsDiffer', 'AccessFlagsUnknown', 'SettingsUnknown'] },
   { reach: 'network', isHidden: true, warnings: ['AccessFlagsUnknown', 'SettingsUnknown'] }

@@ -75,7 +75,7 @@ export async function adoptMember (context: JoinContext, binary: EtcdBinary): Pr
 }
 
 /** Lists the differences in access that would keep a new member from joining. One with data always starts. */
-export async function listAccessWarnings (
+async function listAccessWarnings (
   member: Pick<ProspectiveMember, 'peerUrl' | 'clientUrl' | 'isBehindNat' | 'config' | 'etcdVersion'>,
   cluster: DryRunBody
 ): Promise<readonly AccessWarning[]> {

@@ -43,7 +43,7 @@ export function compareClientTerms (observed: ObservedTerms, member: Prospective
     return { differences: [], remedy: new Map(), warnings }
   }
   const sentences = [comparison, ...listDoubts(observed).map(doubt => `Note that ${doubt}`)]
-  if (undecided.includes('servesV2') && etcdVersion !== undefined && !mayServeV2(etcdVersion)) {
+  if (undecided.includes('servesV2') && !mayServeV2(etcdVersion)) {
     sentences.push(`etcd ${formatVersion(etcdVersion)} has no v2 API, so first install the version that the other ` +
       'members run, and set LOCKKEEPER_ETCD_BINARY to its path')
   }

@@ -17,8 +17,7 @@ export interface HostAddresses {
 export interface ProspectiveMember extends Pick<MemberFile, 'peerUrl' | 'clientUrl' | 'isBehindNat'> {
   /** Includes the paths of the certificates that a server has yet to issue. */
   readonly config: MemberConfig
-  /** Missing if no etcd has been chosen yet. */
-  readonly etcdVersion?: EtcdVersion
+  readonly etcdVersion: EtcdVersion
   readonly addresses: HostAddresses
   /** Whether the operator chose the peer URL. */
   readonly hasExplicitPeerUrl: boolean

@@ -8,18 +8,14 @@ import type { ErrorCode } from '../../../lib/error-codes.ts'
 import { hasErrorCode } from '../../../lib/errors.ts'
 import { ApiConnectionError } from '../../../member/api/client.ts'
 import { JoinError, MemberUsageError } from '../../../member/errors.ts'
-import { buildMemberConfig } from '../../../member/etcd/config.ts'
 import { releasePreferredPorts } from '../../../member/etcd/free-port.ts'
 import type { JoinEvent } from '../../../member/events.ts'
 import { findMoveBlocker } from '../../../member/join/address-change.ts'
 import type { JoinContext, JoinOptions } from '../../../member/join/context.ts'
 import { joinCluster } from '../../../member/join/join.ts'
-import {
-  checkHasPeerCertificate, checkIdentity, describeCluster, listAccessWarnings
-} from '../../../member/join/phases/adopt.ts'
+import { checkHasPeerCertificate, checkIdentity, describeCluster } from '../../../member/join/phases/adopt.ts'
 import type { PlanContext } from '../../../member/plan/context.ts'
 import { rejoinHint } from '../../../member/remedies.ts'
-import { findCertificates } from '../../../member/state/certificates.ts'
 import type { MemberDir } from '../../../member/state/directory.ts'
 import { isSameCa } from '../../../pki/authority.ts'
 import type { JoinToken } from '../../../tokens/join-token.ts'
@@ -123,22 +119,4 @@ export function checkAdoptable (memberDir: MemberDir, { state, stored }: Existin
       'cluster. Keep it running, and first add members on other hosts (see docs/existing-etcd.md)')
   }
   checkHasPeerCertificate(stored, hasCertificates || existsSync(memberDir.caFiles.cert))
-}
-
-/** Warns if a member that another tool has run would admit other callers than the rest of its cluster, once adopted. */
-export async function previewAdoption (
-  options: Pick<JoinContext, 'memberDir' | 'certDir' | 'extraFlags'> & { readonly token: JoinToken | undefined },
-  { state, stored }: ExistingData,
-  context: PlanContext
-): Promise<void> {
-  const { token, certDir } = options
-  if (state !== undefined || stored === undefined || token === undefined) return
-  const { name: node, peerUrls: [peerUrl], clientUrls: [clientUrl] } = stored
-  if (peerUrl === undefined || clientUrl === undefined) return
-  const cluster = await describeCluster({ ...context, token: async () => token }, { node, peerAddress: peerUrl })
-  if (cluster.standalone === true) return
-  const member = { phase: 'intended', node, peerUrl, clientUrl } as const
-  const config = buildMemberConfig(options, member, certDir === undefined ? undefined : findCertificates(certDir))
-  const warnings = await listAccessWarnings({ ...member, config }, cluster)
-  for (const warning of warnings) context.onEvent({ kind: 'warning', ...warning })
 }
