@@ -33,7 +33,7 @@ import { checkCompatibility, findInheritanceWarning } from '../preflight/compati
 import { confirmNetworkAccess, surveyAddresses } from '../preflight/network-access.ts'
 import { findReachablePeerUrl, startChallengeListener } from '../preflight/reachability.ts'
 import type { ChallengeListener } from '../preflight/reachability.ts'
-import { findPreflightBlocker } from '../preflight/readiness.ts'
+import { checkCaUsable, findPreflightBlocker } from '../preflight/readiness.ts'
 import type { EmptyLocalState } from './inspect.ts'
 
 /** A prospective member that has passed the local checks. */
@@ -96,6 +96,7 @@ export async function awaitPreflight (
 /**
  * Adapts a candidate to the terms on which an attached cluster serves clients, as far as the defaults allow.
  * @throws MemberUsageError with the flags that make it admit the same callers as the other members
+ * @throws JoinError if it could not join even with those
  */
 async function matchAccess (
   context: JoinContext, candidate: Candidate, binary: EtcdBinary, cluster: DryRunBody
@@ -116,7 +117,12 @@ async function matchAccess (
     hasExplicitPeerUrl: context.peerUrl !== undefined || isAdmitted(member),
     hasIssuedCertificates: config.clientTls.cert === undefined
   })
-  if (decision.kind === 'refuse') throw new MemberUsageError(decision.code, `cannot join: ${decision.message}`)
+  if (decision.kind === 'refuse') {
+    // The printed flags would not let the member join if the others reject its certificate.
+    const willSelfSign = decision.flags.some(flag => flag.startsWith('--peer-auto-tls='))
+    if (!willSelfSign) checkCaUsable(cluster, config)
+    throw new MemberUsageError(decision.code, `cannot join: ${decision.message}`)
+  }
   // A URL with TLS becomes the default, so that the member gets certificates, and keeps them if its flags are lost.
   const tlsUrl = config.advertiseClientUrls.find(url => url.startsWith('https:') && URL.canParse(url))
   return { member: { ...member, clientUrl: tlsUrl ?? defaultUrl }, config, warnings: decision.warnings }

@@ -90,14 +90,20 @@ function needsCertificate ({ peerUrl, peerTls, peerAutoTls }: MemberConfig): boo
   return peerUrl.startsWith('https:') && peerTls.cert === undefined && !peerAutoTls
 }
 
-function checkCertificateAvailable ({ ca: canIssue, certificateError }: DryRunBody, config: MemberConfig): void {
+/**
+ * Checks that the other members would accept a peer certificate from the server, if this member needs one.
+ * @throws JoinError with the code `CaUnusable`
+ */
+export function checkCaUsable ({ certificateError }: DryRunBody, config: MemberConfig): void {
+  if (certificateError !== undefined && needsCertificate(config)) throw new JoinError('CaUnusable', certificateError)
+}
+
+function checkCertificateAvailable (cluster: DryRunBody, config: MemberConfig): void {
   const { listenClientUrls, clientTls } = config
   const needsClientTls = listenClientUrls.some(url => url.startsWith('https:')) && clientTls.cert === undefined
   if (!needsCertificate(config) && !needsClientTls) return
-  // The server's check of its CA concerns the peer ports.
-  const peerError = needsCertificate(config) ? certificateError : undefined
-  if (peerError !== undefined) throw new JoinError('CaUnusable', peerError)
-  if (canIssue !== false) return
+  checkCaUsable(cluster, config)
+  if (cluster.ca !== false) return
   const autoTlsHint = needsCertificate(config) ? `. ${AUTO_TLS_HINT}` : ''
   throw new JoinError('CaKeyUnavailable', 'cannot obtain a certificate: the server does not have the etcd CA key. ' +
     'Join through a server that has it (see "Using your own CA" in docs/existing-etcd.md), ' +
