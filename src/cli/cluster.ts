@@ -55,7 +55,8 @@ export async function withClusterAccess<T> (
   if (explicitAccess === undefined && server?.k0s !== undefined && !existsSync(join(server.k0s.dataDir, 'pki'))) {
     throw new LockkeeperError(`cannot locate etcd: ${server.k0s.dataDir} has no certificates. ` +
       'If its disk is not mounted, mount it. If you ran `k0s reset`, run `k0s install controller` with a token, ' +
-      '`lockkeeper install server --k0s` and `k0s start`. With k0sctl, see "After a manual k0s reset" in docs/k0s.md')
+      '`lockkeeper install server --k0s` and `k0s start`. With k0sctl, see "After a manual k0s reset" in ' +
+      'docs/k0s-runbooks.md')
   }
   const options = await loadEtcdOptions(access, explicitAccess === undefined ? server?.peer : undefined)
   return withEtcd(options, async connection => {

@@ -36,7 +36,7 @@ const CURED_BY_RESET: ReadonlyArray<InstallRefusal['reason']> =
   ['DataMissing', 'TokenUnchanged', 'TokenUnusable', 'TokenIgnored', 'RecordMissing']
 
 const CONSEQUENCE = 'If this install succeeded, k0sctl would run `k0s reset` here, and delete etcd\'s data and the ' +
-  'CA keys. See "If k0sctl reports a controller that does not run" in docs/k0s.md.'
+  'CA keys. See "If k0sctl reports a controller that does not run" in docs/k0s-runbooks.md.'
 
 /** Formats a refusal: a summary, the cause, and one line for each remedy, starting with the least drastic. */
 export function formatInstallRefusal (refusal: InstallRefusal, host: RefusedHost): string {
@@ -55,7 +55,7 @@ function explain (refusal: InstallRefusal, host: RefusedHost): string[] {
   if (refusal.reason === 'MemberRemoved') {
     return [
       `etcd can never start again as member ${refusal.memberId}.`,
-      'To rejoin and keep the old data, see "Rejoin a controller" in docs/k0s.md.',
+      'To rejoin and keep the old data, see "Rejoin a controller" in docs/k0s-runbooks.md.',
       `To rejoin with k0sctl, ${describeReset(host)} Then apply.`
     ]
   }

@@ -1,22 +1,23 @@
-/** The remedies that differ on k0s, most of which lead to a procedure in docs/k0s.md. */
+/** The remedies that differ on k0s, most of which lead to a procedure in docs/k0s-runbooks.md. */
 import type { FindingCode } from '../api/finding-codes.ts'
 import type { Finding } from '../status/findings.ts'
 
-export const QUORUM_RUNBOOK = '"Quorum is lost" in docs/k0s.md'
+export const QUORUM_RUNBOOK = '"Quorum is lost" in docs/k0s-runbooks.md'
 export const LOST_QUORUM_HINT =
   `If a majority of the voters is permanently lost or has never started, see ${QUORUM_RUNBOOK}`
 
-const SPLIT_RUNBOOK = '"The cluster has split" in docs/k0s.md'
+const SPLIT_RUNBOOK = '"The cluster has split" in docs/k0s-runbooks.md'
 
 const HINTS: Readonly<Partial<Record<FindingCode, string>>> = {
   EtcdUnavailable: `${LOST_QUORUM_HINT}.`,
   ForeignMember: `See ${SPLIT_RUNBOOK}.`,
-  PeerUrlUnreachable: 'If its address has changed, see "A controller has a new address" in docs/k0s.md instead.',
+  PeerUrlUnreachable:
+    'If its address has changed, see "A controller has a new address" in docs/k0s-runbooks.md instead.',
   SingleVoter: `If another controller runs an etcd that is not listed here, see ${SPLIT_RUNBOOK}.`,
   SplitBrain: `See ${SPLIT_RUNBOOK}.`
 }
 
-/** Extends the remedy of a finding on a k0s controller, if docs/k0s.md has a procedure for it. */
+/** Extends the remedy of a finding on a k0s controller, if docs/k0s-runbooks.md has a procedure for it. */
 export function addK0sHint (finding: Finding): Finding {
   const hint = HINTS[finding.code]
   return hint === undefined ? finding : { ...finding, remediation: `${finding.remediation} ${hint}` }

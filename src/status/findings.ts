@@ -33,7 +33,7 @@ const EVICTION_REPORT_MS = 3_600_000
 const SLOW_HINT = 'Check the CPU, memory and disk of the members\' hosts and of this one, and relieve them. ' +
   'See "The cluster is slow" in docs/runbooks.md.'
 const NO_QUORUM_HINT = 'If a majority of voters is permanently lost, see "Quorum is lost" in docs/runbooks.md, or in ' +
-  'docs/k0s.md for k0s.'
+  'docs/k0s-runbooks.md for k0s.'
 
 /** The refusals that a host gets if its configuration was copied from a member. */
 const IDENTITY_CONFLICTS: ReadonlySet<ReasonCode> = new Set(['PeerURLInUse', 'NameInUse', 'AlreadyMember'])

@@ -1,5 +1,5 @@
 import t from 'tap'
-import { existsSync, readdirSync, readFileSync } from 'node:fs'
+import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { parse } from 'yaml'
 import { PAGES, updateTables } from '../../scripts/docs.ts'
@@ -22,6 +22,16 @@ function findAll (text: string, pattern: RegExp): string[] {
 function listAnchors (page: string): string[] {
   const prose = readText(page).replace(/^```[^]*?^```$/gm, '')
   return findAll(prose, /^#+ (.*)$/gm).map(heading => heading.toLowerCase().replace(/[^\w -]/g, '').replace(/ /g, '-'))
+}
+
+/** Joins the string literals and comments that continue on the next line, and unescapes apostrophes. */
+function unwrapText (source: string): string {
+  return source.replace(/['`] \+\n *['`]/g, '').replace(/\n *(?:\*|#|\/\/) /g, ' ').replaceAll('\\\'', '\'')
+}
+
+/** A title may omit the parenthesis at the end of its heading. */
+function hasSection (page: string, title: string): boolean {
+  return findAll(readText(page), /^#+ (.*)$/gm).some(heading => heading === title || heading.startsWith(`${title} (`))
 }
 
 function isLinkValid (page: string, link: string): boolean {
@@ -92,6 +102,18 @@ t.test('every relative link leads to a file, and to a heading if it has an ancho
   })
   t.ok(links.length > 0)
   t.same(links.filter(({ page, link }) => !isLinkValid(page, link)), [])
+})
+
+t.test('every section that a message or a comment names is on the page that it gives', async t => {
+  const files = ['src', 'routes', 'deploy'].flatMap(dir => {
+    return readdirSync(join(ROOT, dir), { recursive: true, encoding: 'utf8' }).map(name => join(dir, name))
+  })
+  const references = files.filter(file => statSync(join(ROOT, file)).isFile()).flatMap(file => {
+    const matches = unwrapText(readText(file)).matchAll(/"([^"\n]+)" in (docs\/[\w-]+\.md)/g)
+    return [...matches].map(([, heading = '', page = '']) => ({ file, heading, page }))
+  })
+  t.ok(references.length > 30)
+  t.same(references.filter(({ heading, page }) => !hasSection(page, heading)), [])
 })
 
 t.test('the Helm chart has the version of this release', async t => {

@@ -80,5 +80,5 @@ t.test('k0sctl resets a refused controller that lacks the hooks', async t => {
   await stopK0s(third)
   await third.mustRun(`rm -r ${ETCD_DIR}/member/wal`)
   t.match(await k0sctl.run('apply --force', { hostFields: { [third.name]: { hooks: {} } } }), { code: 1 })
-  t.notOk(await third.check('test -e /var/lib/k0s/pki/ca.key'), 'as docs/k0s.md warns')
+  t.notOk(await third.check('test -e /var/lib/k0s/pki/ca.key'), 'as docs/k0s-runbooks.md warns')
 })

@@ -1,4 +1,4 @@
-/** Loses quorum on k0s. `doctor` must lead to the procedures in docs/k0s.md, which must work as they are printed. */
+/** Loses quorum on k0s. `doctor` must lead to docs/k0s-runbooks.md, whose procedures must work as printed. */
 import t from 'tap'
 import type { Test } from 'tap'
 import { buildExecutable } from '../../support/executable.ts'
@@ -10,8 +10,8 @@ import {
 import type { Controller } from './helpers.ts'
 import { followSection, rejoin } from './runbook.ts'
 
-const QUORUM_RUNBOOK = /"Quorum is lost" in .*docs\/k0s\.md/
-const SPLIT_RUNBOOK = '"The cluster has split" in docs/k0s.md'
+const QUORUM_RUNBOOK = /"Quorum is lost" in .*docs\/k0s-runbooks\.md/
+const SPLIT_RUNBOOK = '"The cluster has split" in docs/k0s-runbooks.md'
 const CREATE_OBJECT = 'k0s kubectl create configmap latest-write'
 const READ_OBJECT = 'k0s kubectl get configmap latest-write'
 

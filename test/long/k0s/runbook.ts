@@ -1,4 +1,4 @@
-/** Runs the shell blocks of docs/k0s.md as they are printed. */
+/** Runs the shell blocks of docs/k0s-runbooks.md as they are printed. */
 import { followRunbook } from '../../support/runbook.ts'
 import type { Targets } from '../../support/runbook.ts'
 import type { Controller } from './helpers.ts'
@@ -7,7 +7,7 @@ import type { Controller } from './helpers.ts'
 export async function followSection (
   heading: string, targets: Targets, values?: Readonly<Record<string, string>>
 ): Promise<string[]> {
-  return followRunbook('k0s.md', heading, targets, values)
+  return followRunbook('k0s-runbooks.md', heading, targets, values)
 }
 
 /** Follows "Rejoin a controller". */

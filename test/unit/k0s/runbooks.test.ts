@@ -3,12 +3,12 @@ import t from 'tap'
 import { addK0sHint, adviseOnK0sUrl } from '../../../src/k0s/runbooks.ts'
 import { errorFinding } from '../../../src/status/findings.ts'
 
-const GUIDE = readFileSync(new URL('../../../docs/k0s.md', import.meta.url), 'utf8')
+const GUIDE = readFileSync(new URL('../../../docs/k0s-runbooks.md', import.meta.url), 'utf8')
 
 t.test('the findings that k0s handles differently lead to a section of its guide', async t => {
   for (const code of ['EtcdUnavailable', 'ForeignMember', 'PeerUrlUnreachable', 'SingleVoter', 'SplitBrain'] as const) {
     const { remediation } = addK0sHint(errorFinding(code, 'Message.', 'Remedy.'))
-    const [, heading] = /^Remedy\. .*"([^"]+)" in docs\/k0s\.md/.exec(remediation) ?? []
+    const [, heading] = /^Remedy\. .*"([^"]+)" in docs\/k0s-runbooks\.md/.exec(remediation) ?? []
     t.ok(GUIDE.includes(`# ${heading}\n`), code)
   }
 })

@@ -150,7 +150,7 @@ groups:
         annotations:
           summary: "{{ $value }} k0s controllers are unprotected"
           description: These controllers can cause a split brain, or joins through them fail. Run `lockkeeper doctor`, which names them and gives the fix.
-          runbook: docs/k0s.md#if-a-controller-is-unprotected
+          runbook: docs/k0s-runbooks.md#if-a-controller-is-unprotected
 
       - alert: LockkeeperControllerUnverified
         expr: max by (job) (lockkeeper_k0s_controllers{state="unverified"}) > 0
@@ -168,4 +168,4 @@ groups:
         annotations:
           summary: A controller joined without admission in the last hour
           description: Search the server log for `member-added-externally` to identify it. Run `lockkeeper doctor` to find the controllers that run the built-in k0s join API.
-          runbook: docs/k0s.md#if-a-controller-is-unprotected
+          runbook: docs/k0s-runbooks.md#if-a-controller-is-unprotected
