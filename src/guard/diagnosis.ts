@@ -1,6 +1,6 @@
 /** Finds out why the local k0s controller does not run. Changes nothing. */
 import { readK0sConfig } from '../k0s/config.ts'
-import { findDataPaths, readJoinToken } from '../k0s/launch.ts'
+import { findDataPaths } from '../k0s/launch.ts'
 import { readRunningCommand } from '../k0s/status.ts'
 import { isGuardInstalled, K0S_SERVICE, readK0sUnit } from '../k0s/unit.ts'
 import { readWalMetadata } from '../member/storage/wal.ts'
@@ -31,7 +31,7 @@ export async function diagnoseRemoval (): Promise<Finding | undefined> {
     if (paths === undefined) return undefined
     const ids = await readWalMetadata(paths.walDir)
     if (!await isVerifiablyRemoved(paths, ids)) return undefined
-    return removalFinding(ids.memberId, paths, unit === undefined ? { kind: 'none' } : await readJoinToken(unit))
+    return removalFinding(ids.memberId, paths)
   } catch {
     // Missing or unreadable data, certificates or configuration are no evidence of a removal.
     return undefined

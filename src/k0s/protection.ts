@@ -13,11 +13,12 @@ import type { ProtectionReport } from '../status/report.ts'
 import { CA_CONFIG_MAP } from './cluster-ca.ts'
 import type { CaState } from './cluster-ca.ts'
 import { isControllerCommand, isJoinApiEnabled } from './command.ts'
-import { validateK0sListen } from './config.ts'
+import { DEFAULT_DATA_DIR, validateK0sListen } from './config.ts'
 import type { K0sConfig } from './config.ts'
 import type { ClusterIdentity } from './identity.ts'
 import type { NextStart } from './launch.ts'
 import { GUARD_DIR } from './record.ts'
+import { describeNewCluster, describeRejoin, REINSTALL } from './remedies.ts'
 import { DISABLE_JOIN_API_FLAG, K0S_SERVICE } from './unit.ts'
 import type { UnitProtection } from './unit.ts'
 
@@ -46,18 +47,16 @@ interface ProtectionProblem {
 }
 
 const INSTALL = '`lockkeeper install server --k0s`'
+const REJOIN = describeRejoin({ k0sDir: DEFAULT_DATA_DIR })
 const RESTORE_FLAG = `Run ${INSTALL} there, one controller at a time. ` +
   `If k0sctl manages k0s, also add \`${DISABLE_JOIN_API_FLAG}\` to its installFlags.`
 
 /** Why a server admits no joiners after its controller has bootstrapped again. */
 export const REBOOTSTRAPPED_DETAIL = 'this server\'s k0s controller has left its cluster and bootstrapped a new one'
 export const REBOOTSTRAPPED_REMEDIATION = [
-  `To return it to its cluster, run \`systemctl stop ${K0S_SERVICE}\`, and stop any k0s that was started by hand.`,
-  'Move the directories etcd and pki out of k0s\'s data directory, and empty etcd\'s data-dir and wal-dir likewise, ' +
-  'if they are set.',
-  `Give k0s a new controller token with --token-file, and run ${INSTALL} and \`systemctl start ${K0S_SERVICE}\`.`,
-  `If the new cluster is intended, run \`lockkeeper uninstall server\` instead, and ${INSTALL} from your copy of the ` +
-  'executable.'
+  `To return it to its cluster, stop any k0s that was started by hand, and ${REJOIN}`,
+  'Adjust the paths if k0s has another data directory, or etcd has its own data-dir or wal-dir.',
+  describeNewCluster('To give up the old cluster and keep a new one instead', `run ${REINSTALL}`)
 ].join(' ')
 
 /** The reasons that are only warnings, because they are normal while k0s starts. */

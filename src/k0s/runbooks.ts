@@ -13,7 +13,8 @@ const HINTS: Readonly<Partial<Record<FindingCode, string>>> = {
   ForeignMember: `See ${SPLIT_RUNBOOK}.`,
   PeerUrlUnreachable:
     'If its address has changed, see "A controller has a new address" in docs/k0s-runbooks.md instead.',
-  SingleVoter: `If another controller runs an etcd that is not listed here, see ${SPLIT_RUNBOOK}.`,
+  SingleVoter: 'If another controller runs an etcd that is not listed here, as after two restores of one backup, ' +
+    `see ${SPLIT_RUNBOOK}.`,
   SplitBrain: `See ${SPLIT_RUNBOOK}.`
 }
 

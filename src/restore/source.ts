@@ -290,7 +290,6 @@ function ignoreDamage (error: unknown): undefined {
 /** Returns the error for a cluster that Lockkeeper did not bootstrap. `subject` ends with a preposition. */
 export function notStandalone (subject: string, hint = ''): UsageError {
   return new UsageError(`cannot restore: ${subject} a cluster that another tool manages. Restore it with that tool ` +
-    `or with \`etcdutl snapshot restore\`${hint}. On k0s, use \`k0s restore\`, or see ${QUORUM_RUNBOOK}`, {
-    code: 'NotStandalone'
-  })
+    `or with \`etcdutl snapshot restore\`${hint}. On k0s, use \`k0s restore\` on one controller only, or see ` +
+    QUORUM_RUNBOOK, { code: 'NotStandalone' })
 }

@@ -69,7 +69,7 @@ function describeCommand (): Command {
     .description('Restores a standalone cluster on this host, which may be a former node or a new machine. The ' +
       'members of the old cluster are fenced: they stop, and say how they can rejoin. Prints a plan and asks first. ' +
       'Existing data is renamed, not deleted. If the command is interrupted, run it again. On k0s, use ' +
-      '`k0s restore` instead.')
+      '`k0s restore` instead, on one controller only.')
     .usage('[options] [file] [-- etcd flags]')
     .argument('[file]', 'a file from `lockkeeper backup` or `etcdctl snapshot save`, a copy of etcd\'s db file, ' +
     'or - for stdin')

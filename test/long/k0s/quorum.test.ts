@@ -1,11 +1,12 @@
 /** Loses quorum on k0s. `doctor` must lead to docs/k0s-runbooks.md, whose procedures must work as printed. */
+import { join } from 'node:path'
 import t from 'tap'
 import type { Test } from 'tap'
 import { buildExecutable } from '../../support/executable.ts'
 import {
-  blockPeerPort, bootControllers, callEtcd, createToken, eventually, INSTALL_LOCKKEEPER, installK0s, installProtected,
-  listMembers, readVoterIds, reinstallHost, startCluster, startK0s, stopK0s, unblockPeerPort, waitForEtcdStart,
-  waitForFinding, waitForKubernetes, waitForProtection
+  blockPeerPort, bootControllers, callEtcd, createBackup, createToken, eventually, INSTALL_LOCKKEEPER, installK0s,
+  installProtected, listMembers, readVoterIds, reinstallHost, startCluster, startK0s, stopK0s, unblockPeerPort,
+  UNUSED_COMPONENTS, waitForEtcdStart, waitForFinding, waitForKubernetes, waitForProtection
 } from './helpers.ts'
 import type { Controller } from './helpers.ts'
 import { followSection, rejoin } from './runbook.ts'
@@ -23,6 +24,19 @@ async function recoverFrom (t: Test, survivor: Controller): Promise<void> {
   const [, members = '', readiness] = await followSection('Recover from a survivor', { 'On the survivor': [survivor] })
   t.same(JSON.parse(members), { members: { [survivor.name]: `https://${survivor.address}:2380` } })
   t.equal(readiness, 'ok')
+  t.equal((await survivor.mustRun('stat --format %a /root/k0s-survivor-*')).trim(), '600', 'the archive is private')
+}
+
+async function readCommitIndex (survivor: Controller): Promise<number> {
+  const [output] = await followSection('Compare the survivors', { 'On every survivor': [survivor] })
+  return Number(output)
+}
+
+/** Follows "The cluster has split". Returns the marker that each controller has read. */
+async function findClusters (controllers: readonly Controller[], toStop: readonly Controller[]): Promise<string[]> {
+  const targets = { 'On every controller': controllers, 'On every controller outside the cluster to keep': toStop }
+  const outputs = await followSection('The cluster has split', targets)
+  return outputs.slice(controllers.length, 2 * controllers.length)
 }
 
 /** Cuts the power of all controllers at once, and checks that the same cluster returns with the latest write. */
@@ -42,14 +56,24 @@ t.test('two of three controllers are lost, and one of them returns after all', a
   const [returning, survivor, destroyed] = controllers
   await startCluster(...controllers)
   const clusterUid = await waitForKubernetes(survivor)
-  await survivor.mustRun(CREATE_OBJECT)
   await returning.mustRun('sync')
-  await Promise.all([returning.cutPower(), destroyed.wipe()])
+  await returning.cutPower()
+  await eventually('the write succeeds', async () => survivor.mustRun(`${READ_OBJECT} || ${CREATE_OBJECT}`))
+  await survivor.mustRun('sync')
+  await destroyed.wipe()
 
   t.match((await waitForFinding(survivor, 'MemberDown')).remediation, QUORUM_RUNBOOK)
   t.match(await survivor.run('lockkeeper restore --from-local-data'), { code: 2, output: QUORUM_RUNBOOK })
   await survivor.reboot()
   t.match((await waitForFinding(survivor, 'EtcdUnavailable')).remediation, QUORUM_RUNBOOK, 'also after a reboot')
+
+  // They run in turn, because together they would have quorum.
+  const latestIndex = await readCommitIndex(survivor)
+  await stopK0s(survivor)
+  await returning.boot()
+  t.ok(await readCommitIndex(returning) < latestIndex, 'the controller that missed a write has a lower number')
+  await returning.mustRun('sync')
+  await returning.cutPower()
 
   await recoverFrom(t, survivor)
   await survivor.reboot()
@@ -100,12 +124,42 @@ t.test('an unprotected cluster has a voter that never started, and a controller 
   await alone.mustRun(INSTALL_LOCKKEEPER)
   t.match((await waitForFinding(alone, 'SingleVoter')).remediation, SPLIT_RUNBOOK)
 
-  const outputs = await followSection('The cluster has split', {
-    'On every controller': controllers,
-    'On every controller outside the cluster to keep': [alone, unstarted]
+  await followSection('Before you start', { 'On a controller without the command': [first, unstarted] }, {
+    FILE: '/root/lockkeeper'
   })
-  t.same(outputs.slice(0, 3), ['not serving', otherUid, 'not serving'])
+  t.match(await findClusters(controllers, [alone, unstarted]), ['not serving', `${alone.name}-`, 'not serving'])
   await recoverFrom(t, first)
   for (const controller of [alone, unstarted]) await rejoin(controller, first)
   await expectDurableCluster(t, clusterUid, controllers)
+})
+
+t.test('one backup is restored on two controllers, and the third is lost', async t => {
+  const disabledComponents = UNUSED_COMPONENTS.filter(name => name !== 'autopilot')
+  const controllers = await bootControllers(t, 3, { disabledComponents }) as Trio
+  const [founder, kept, lost] = controllers
+  const listObjects = 'k0s kubectl get controlnode,etcdmember --output name'
+  await startCluster(...controllers)
+  await eventually('the objects exist', async () => founder.check(`k0s kubectl get controlnode ${lost.name}`))
+  t.equal(new Set(await findClusters(controllers, [])).size, 1, 'one cluster has one marker, which the backup keeps')
+  const backup = join(founder.diskDir, await createBackup(founder))
+  await lost.cutPower()
+  await Promise.all([founder, kept].map(stopK0s))
+  for (const controller of [founder, kept]) {
+    await controller.copy(backup, '/root/backup.tar.gz')
+    const targets = { 'On every controller': [], 'On the one controller to restore': [controller] }
+    await followSection('Restore a backup', targets, { FILE: '/root/backup.tar.gz' })
+  }
+  t.equal(await waitForKubernetes(founder), await waitForKubernetes(kept), 'both clusters have the same UID')
+  t.match((await waitForFinding(kept, 'SingleVoter')).remediation, SPLIT_RUNBOOK)
+
+  t.match(await findClusters([founder, kept], [founder]), [`${founder.name}-`, `${kept.name}-`])
+  await kept.mustRun('lockkeeper install server --k0s')
+  await rejoin(founder, kept)
+  await waitForProtection(kept, founder)
+  t.match(await findClusters([founder, kept], []), [`${kept.name}-`, `${kept.name}-`])
+
+  t.match(await kept.mustRun(listObjects), lost.name)
+  const targets = { 'On a controller of the cluster': [kept] }
+  await followSection('Clean up after a lost controller', targets, { NAME: lost.name })
+  t.notMatch(await kept.mustRun(listObjects), lost.name)
 })

@@ -5,12 +5,12 @@ import type { Test } from 'tap'
 import { buildExecutable } from '../../support/executable.ts'
 import { flushTree } from '../../support/machines.ts'
 import {
-  addTokenFlag, bootControllers, createBackup, createToken, findCommand, hashCa, installProtected, readVoterIds,
-  removeGuard, renewToken, saveToken, startCluster, startK0s, stopK0s, TOKEN_FILE, UNIT_FILE, UNUSED_COMPONENTS,
+  addTokenFlag, bootControllers, createBackup, findCommand, hashCa, installProtected, readVoterIds,
+  removeGuard, renewToken, startCluster, startK0s, stopK0s, TOKEN_FILE, UNIT_FILE, UNUSED_COMPONENTS,
   waitForFinding, waitForKubernetes, waitForProtection, waitForRefusal, waitForRemedy
 } from './helpers.ts'
 import type { Controller } from './helpers.ts'
-import { followSection, rejoin } from './runbook.ts'
+import { followRemedy, followSection, rejoin, rejoinAsAdvised } from './runbook.ts'
 
 const ETCD_DIR = '/var/lib/k0s/etcd'
 
@@ -72,17 +72,23 @@ t.test('a controller whose token file k0sctl has overwritten rejoins with a new 
   await third.mustRun(`echo '# overwritten by k0sctl after join' > ${TOKEN_FILE}`)
   await loseData(third)
   const { remediation } = await waitForRefusal(third, /has no controller join token/)
-  await renewToken(third, first, remediation)
+  await rejoinAsAdvised(third, first, remediation)
   await expectRecovery(t, third)
+})
+
+t.test('a controller that has lost its data and the guard\'s record rejoins', async t => {
+  await stopK0s(second)
+  await second.mustRun(`rm -r ${ETCD_DIR} /etc/lockkeeper/k0s`)
+  await startK0s(second)
+  const { remediation } = await waitForRefusal(second, /record of its past/)
+  await rejoinAsAdvised(second, first, remediation)
+  await expectRecovery(t, second)
 })
 
 t.test('a controller whose member was removed is told so, and rejoins', async t => {
   await third.mustRun('k0s etcd leave')
   const { remediation } = await waitForFinding(third, 'MemberRemoved')
-  await third.mustRun(findCommand(remediation, 'systemctl stop'))
-  await third.mustRun(findCommand(remediation, 'mv '))
-  await renewToken(third, first, remediation)
-  await third.mustRun(findCommand(remediation, 'systemctl start'))
+  await rejoinAsAdvised(third, first, remediation)
   await expectRecovery(t, third)
 })
 
@@ -116,13 +122,7 @@ t.test('a controller that has bootstrapped again without its guard returns to it
   await removeGuard(second)
   await loseData(second)
   const remediation = await waitForRemedy(second, 'Rebootstrapped')
-  await second.mustRun(findCommand(remediation, 'systemctl stop'))
-  t.match(remediation, 'Move the directories etcd and pki')
-  await second.mustRun('mv /var/lib/k0s/etcd /var/lib/k0s/pki /root/')
-  await saveToken(second, await createToken(first))
-  await addTokenFlag(second)
-  await second.mustRun(findCommand(remediation, 'lockkeeper install'))
-  await second.mustRun(findCommand(remediation, 'systemctl start'))
+  await rejoinAsAdvised(second, first, remediation)
   await expectRecovery(t, second)
 })
 
@@ -131,15 +131,11 @@ t.test('a backup restores the cluster after all controllers have lost their data
   await Promise.all(controllers.map(stopK0s))
   await Promise.all(controllers.map(loseData))
   const { remediation } = await waitForRefusal(first, /old token/)
-  await first.mustRun(findCommand(remediation, 'systemctl stop'))
-  await first.mustRun(findCommand(remediation, 'k0s restore').replace('FILE', backup))
+  for (const other of [second, third]) await other.mustRun(findCommand(remediation, 'systemctl disable'))
+  await followRemedy(first, remediation.replace('FILE', backup), /have a backup.*?On the chosen one(.*?)Then rejoin/)
   await flushTree(first, `${first.dataDir}/pki`)
-  await first.mustRun(findCommand(remediation, 'systemctl start'))
   await waitForProtection(first)
-  for (const joiner of [second, third]) {
-    const refusal = await waitForRefusal(joiner, /old token/)
-    await renewToken(joiner, first, refusal.remediation)
-  }
+  for (const other of [second, third]) await rejoinAsAdvised(other, first, remediation)
   await expectRecovery(t, first)
 })
 
@@ -162,7 +158,7 @@ t.test('the guide\'s procedures for a refusal work as printed', async t => {
   await t.test('Restore a backup', async t => {
     const backup = await createBackup(third)
     await loseAllData()
-    const targets = { 'On every controller': controllers, 'On the controller with the backup': [third] }
+    const targets = { 'On every controller': controllers, 'On the one controller to restore': [third] }
     t.equal((await followSection('Restore a backup', targets, { FILE: backup })).at(-1), 'ok')
     await third.reboot()
     await waitForProtection(third)
@@ -172,7 +168,7 @@ t.test('the guide\'s procedures for a refusal work as printed', async t => {
 
   await t.test('Create a new, empty cluster', async t => {
     await loseAllData()
-    const targets = { 'On the first controller': [first] }
+    const targets = { 'On every controller': controllers, 'On the first controller': [first] }
     const values = { FLAGS: `--disable-components=${UNUSED_COMPONENTS.join(',')}` }
     t.match((await followSection('Create a new, empty cluster', targets, values)).at(-1), /\nok$/)
     const newUid = await waitForKubernetes(first)

@@ -10,6 +10,7 @@ import {
   waitForRemedy, writeConfig
 } from './helpers.ts'
 import type { Controller } from './helpers.ts'
+import { followRemedy } from './runbook.ts'
 
 const ETCD_DIR = '/var/lib/k0s/etcd'
 
@@ -117,12 +118,11 @@ t.test('a damaged guard holds back a controller without data, and a new copy rep
 t.test('a controller that has lost its data creates a new cluster once Lockkeeper is uninstalled', async t => {
   await restartAfter(`rm -r ${ETCD_DIR}`)
   const { remediation } = await waitForRefusal(controller, /neither etcd data nor a join token/)
-  await controller.mustRun(findCommand(remediation, 'lockkeeper uninstall'))
+  await followRemedy(controller, remediation, /empty cluster.*On the chosen one(.*uninstall server`)/)
   t.match(await controller.mustRun('systemctl show --property=SubState k0scontroller'), /dead|failed/)
   t.notOk(await controller.check(`test -e ${ETCD_DIR}`), 'the uninstall alone creates no cluster')
-  await controller.mustRun(findCommand(remediation, 'systemctl start'))
+  await followRemedy(controller, remediation, /uninstall server`(.*)/)
   t.not(await waitForKubernetes(controller), clusterUid)
-  await controller.mustRun(INSTALL_LOCKKEEPER)
   await waitForProtection(controller)
 })
 
@@ -131,9 +131,7 @@ t.test('a controller without data or a record creates a new cluster once Lockkee
   await restartAfter(`rm -r ${ETCD_DIR} /etc/lockkeeper/k0s`)
   const { remediation } = await waitForRefusal(controller, /record of its past/)
   t.equal((await controller.run(INSTALL_LOCKKEEPER)).code, 3, 'a rerun does not take it for a new controller')
-  await controller.mustRun(findCommand(remediation, 'lockkeeper uninstall'))
-  await controller.mustRun(`./${findCommand(remediation, 'lockkeeper install')}`)
-  await controller.mustRun(findCommand(remediation, 'systemctl start'))
+  await followRemedy(controller, remediation, /empty cluster.*On the chosen one(.*)/)
   t.not(await waitForKubernetes(controller), previousUid)
   await waitForProtection(controller)
 })
@@ -143,8 +141,7 @@ t.test('a controller that has bootstrapped again is an error until the operator 
   await restartAfter(`rm -r ${ETCD_DIR}`)
   const remediation = await waitForRemedy(controller, 'Rebootstrapped')
   t.equal((await controller.run(INSTALL_LOCKKEEPER)).code, 3, 'a rerun of the installer does not accept the cluster')
-  await controller.mustRun(findCommand(remediation, 'lockkeeper uninstall'))
-  await controller.mustRun(`./${findCommand(remediation, 'lockkeeper install')}`)
+  await followRemedy(controller, remediation, /On the chosen one(.*)/)
   await waitForProtection(controller)
 })
 

@@ -1,17 +1,39 @@
-/** Runs the shell blocks of docs/k0s-runbooks.md as they are printed. */
+/** Runs the shell blocks of docs/k0s-runbooks.md, and the commands of remedies, as they are printed. */
 import { followRunbook } from '../../support/runbook.ts'
 import type { Targets } from '../../support/runbook.ts'
+import { findCommand } from './helpers.ts'
 import type { Controller } from './helpers.ts'
+
+type Shell = Pick<Controller, 'mustRun'>
+
+/** Keeps commands from relying on `./lockkeeper`, which a k0sctl host lacks. */
+function inEmptyDirectory (machine: Shell): Shell {
+  return { mustRun: async command => machine.mustRun(`cd "$(mktemp -d)" && ${command}`) }
+}
 
 /** See {@link followRunbook}. */
 export async function followSection (
   heading: string, targets: Targets, values?: Readonly<Record<string, string>>
 ): Promise<string[]> {
-  return followRunbook('k0s-runbooks.md', heading, targets, values)
+  const shells = Object.entries(targets).map(([name, machines]) => [name, machines.map(inEmptyDirectory)] as const)
+  return followRunbook('k0s-runbooks.md', heading, Object.fromEntries(shells), values)
 }
 
 /** Follows "Rejoin a controller". */
 export async function rejoin (controller: Controller, healthy: Controller): Promise<void> {
   const targets = { 'On a controller of the cluster': [healthy], 'On the controller to rejoin': [controller] }
   await followSection('Rejoin a controller', targets)
+}
+
+/** Runs every command in the part of a remedy that the first group of `part` matches. */
+export async function followRemedy (controller: Controller, remedy: string, part: RegExp): Promise<void> {
+  const [, steps] = part.exec(remedy) ?? []
+  if (steps === undefined) throw new Error(`the remedy does not match ${String(part)}: ${remedy}`)
+  for (const [, command = ''] of steps.matchAll(/`([^`]+)`/g)) await inEmptyDirectory(controller).mustRun(command)
+}
+
+/** Follows a remedy's steps for a rejoin. */
+export async function rejoinAsAdvised (controller: Controller, healthy: Controller, remedy: string): Promise<void> {
+  const token = await healthy.mustRun(`${findCommand(remedy, 'k0s token create')} 2> /dev/null`)
+  await followRemedy(controller, remedy.replace('\'TOKEN\'', token.trim()), /On the one to rejoin(.*?)See "Rejoin/)
 }

@@ -34,10 +34,10 @@ const SETUP_COMMANDS = {
 /** Declarations that may name an option of another command. Read a message before you add it here. */
 const EXEMPT = [
   // The message says to which command or program the option belongs.
-  '#FORMATTERS', '#HALF_APPLIED_HINT', '#REBOOTSTRAPPED_REMEDIATION', '#WAITS_BY_FAILURE', '#createRemedies',
+  '#FORMATTERS', '#HALF_APPLIED_HINT', '#WAITS_BY_FAILURE', '#createRemedies',
   '#locateCas', '#parseExtraFlags', '#readYaml', '#requireGuardable', '#simplifyMessage', '#throwIfRefused',
   'bootstrap/messages.ts#explain', 'systemd/server.ts#summarize', 'install-refusals.ts#SUMMARIES',
-  'refusals.ts#explainRefusal', 'refusals.ts#USE_TOKEN_FILE',
+  'refusals.ts#explainRefusal', 'remedies.ts#USE_TOKEN_FILE',
   // Only a command that has the option gets there.
   '#checkPeerCertificate', '#inspectEmptyMemberDir', '#readK0sConfig', 'config/options.ts', 'fencing/stop.ts',
   'kubernetes-store.ts#create', 'unfence.ts',

@@ -308,7 +308,7 @@ function runDropIn (host: Host, lockkeeper: string | undefined): boolean {
 t.test('the drop-in follows a verdict', async t => {
   const refusal = ERROR_PREFIX + formatRefusal({ kind: 'refuse', reason: 'DataMissing' }, '/var/lib/k0s')
   t.equal(runDropIn(createHost(t), '#!/bin/sh\necho allow'), true)
-  t.equal(runDropIn(createHost(t, { [WAL]: '' }), `#!/bin/sh\necho '${refusal}'`), false)
+  t.equal(runDropIn(createHost(t, { [WAL]: '' }), `#!/bin/sh\ncat <<'END'\n${refusal}\nEND`), false)
 })
 
 t.test('with a damaged Lockkeeper, k0s starts exactly if it has a WAL', async t => {
