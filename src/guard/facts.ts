@@ -3,7 +3,8 @@ import { existsSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { quorum } from '../admission/rules/quorum.ts'
 import type { PortTls } from '../etcd/flags.ts'
-import { listStorageFlags } from '../k0s/command.ts'
+import { hasK0sAccount } from '../k0s/account.ts'
+import { isJoinApiEnabled, listStorageFlags } from '../k0s/command.ts'
 import { DEFAULT_DATA_DIR } from '../k0s/config.ts'
 import { defaultEtcdDir, listEtcdDirs, predictDataPaths, readJoinToken, TOKEN_VARIABLE_SOURCE } from '../k0s/launch.ts'
 import type { DataPaths, Invocation } from '../k0s/launch.ts'
@@ -60,6 +61,8 @@ export async function inspectStart (
     token: launch.ok ? launch.token : { kind: 'none' },
     installation: start.installation,
     storageFlags: listStorageFlags(start.command),
+    hasAccount: await hasK0sAccount(),
+    hasBuiltInApi: isJoinApiEnabled(start.command),
     hasCa: hasCa(k0sDir),
     record
   }

@@ -8,7 +8,7 @@
  * A missing WAL does not prove that the data is lost, because its disk may be mounted a moment later. So a former voter
  * joins again only at the operator's request.
  */
-import { hasPast, recordJoiner, recordVoter } from '../k0s/record-rules.ts'
+import { hasPast, mayHaveBeenVoter, recordFounder, recordJoiner, recordVoter } from '../k0s/record-rules.ts'
 import type { K0sSetup, StartRecord } from '../k0s/record-rules.ts'
 
 export type EtcdData =
@@ -107,11 +107,12 @@ export function recordStart ({ kind }: Exclude<K0sStartDecision, StartRefusal>, 
   switch (kind) {
     case 'restart':
       return recordVoter(facts.record, facts)
-    case 'join':
-      return recordJoiner(facts.record, facts)
+    case 'join': {
+      const mayHaveOldData = mayHaveBeenVoter(facts.record) && !wasReset(facts)
+      return recordJoiner(facts.record, mayHaveOldData ? 'rejoiner' : 'joiner', facts)
+    }
     case 'bootstrap':
-      // A bootstrap can fail before there is a cluster, so the server records the voter once it sees one.
-      return { role: 'none' }
+      return recordFounder(facts)
   }
 }
 

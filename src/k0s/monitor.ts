@@ -55,7 +55,7 @@ function createMonitor (attachment: K0sAttachment): FastifyPluginAsync {
       isSurveying = true
       lastInputs = inputs
       // This comes first, because etcd serves well before Kubernetes does.
-      await trackVoter(attachment.recordDir, views).catch((error: unknown) => {
+      await trackVoter(attachment, views).catch((error: unknown) => {
         app.log.warn({ event: 'voter-unrecorded', detail: errorMessage(error) }, 'cannot record this voter')
       })
       try {

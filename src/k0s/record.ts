@@ -1,11 +1,11 @@
 /**
- * What Lockkeeper remembers about the local k0s controller. It outlives k0s's data and `k0s reset`. Only
- * `lockkeeper uninstall server` removes it.
+ * What Lockkeeper remembers about the local k0s controller. It outlives k0s's data and `k0s reset`.
+ * `lockkeeper uninstall server` removes it, and so does an install after the reset of a cluster's only controller.
  */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
-import { jsonParser, TEXT, TEXTS } from '../lib/json.ts'
+import { BOOLEAN, jsonParser, STRING, TEXT, TEXTS } from '../lib/json.ts'
 import { readJsonFile, writeStateFile } from '../lib/state-file.ts'
 import type { StartRecord } from './record-rules.ts'
 
@@ -31,13 +31,16 @@ const parseClusterRecord = jsonParser({ type: 'object', properties: { clusterUid
 const parseStartRecord = jsonParser({
   type: 'object',
   properties: {
-    role: { enum: ['none', 'joiner', 'voter'] },
+    role: { enum: ['none', 'joiner', 'voter', 'rejoiner'] },
     tokenHash: TEXT,
     installation: {
       type: 'object', properties: { unitTime: TEXT, linkTime: TEXT }, required: ['unitTime', 'linkTime']
     },
     storageFlags: TEXTS,
-    walDir: TEXT
+    walDir: TEXT,
+    hadAccount: BOOLEAN,
+    otherControllers: TEXTS,
+    caCert: STRING
   },
   required: ['role']
 })

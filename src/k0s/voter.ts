@@ -2,7 +2,10 @@
 import type { ClusterView } from '../admission/rules/types.ts'
 import type { ViewCache } from '../admission/view.ts'
 import * as durable from '../lib/durable.ts'
-import { listStorageFlags } from './command.ts'
+import type { K0sAttachment } from '../server/server-file.ts'
+import { hasK0sAccount } from './account.ts'
+import { isJoinApiEnabled, listStorageFlags } from './command.ts'
+import { listOtherControllers, readCaCert } from './controllers.ts'
 import { readJoinToken } from './launch.ts'
 import { findLocalMember } from './local-member.ts'
 import { recordVoter } from './record-rules.ts'
@@ -20,8 +23,13 @@ export function isLocalVoterServing (view: ClusterView | undefined): boolean {
 /** Returns how k0s's unit is set up now. */
 export async function readSetup (unit: K0sUnit | undefined): Promise<K0sSetup> {
   if (unit === undefined) return { token: { kind: 'none' }, installation: undefined }
-  const storageFlags = listStorageFlags(unit.command)
-  return { token: await readJoinToken(unit), installation: await readInstallation(), storageFlags }
+  return {
+    token: await readJoinToken(unit),
+    installation: await readInstallation(),
+    storageFlags: listStorageFlags(unit.command),
+    hasAccount: await hasK0sAccount(),
+    hasBuiltInApi: isJoinApiEnabled(unit.command)
+  }
 }
 
 /**
@@ -29,10 +37,15 @@ export async function readSetup (unit: K0sUnit | undefined): Promise<K0sSetup> {
  * the unit of a healthy controller. That is no request to rejoin, and must not become one if a disk is late at boot.
  * @throws if the record cannot be written
  */
-export async function trackVoter (recordDir: string, views: Pick<ViewCache, 'latest' | 'refresh'>): Promise<void> {
-  if (!isLocalVoterServing(views.latest())) return
+export async function trackVoter (
+  { recordDir, dataDir, apiPort }: Pick<K0sAttachment, 'recordDir' | 'dataDir' | 'apiPort'>,
+  views: Pick<ViewCache, 'latest' | 'refresh'>
+): Promise<void> {
+  const view = views.latest()
+  if (view === undefined || !isLocalVoterServing(view)) return
+  const cluster = { otherControllers: listOtherControllers(view, apiPort), caCert: await readCaCert(dataDir) }
   const record = await readStartRecord(recordDir)
-  const updated = recordVoter(record, await readSetup(await readK0sUnit()))
+  const updated = recordVoter(record, await readSetup(await readK0sUnit()), cluster)
   if (isSameRecord(updated, record)) return
   // The member must be seen after the token was read. A token that was set once k0s had stopped is a request.
   if (!isLocalVoterServing(await views.refresh())) return

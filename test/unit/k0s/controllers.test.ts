@@ -1,0 +1,45 @@
+import { once } from 'node:events'
+import { createServer } from 'node:https'
+import type { AddressInfo } from 'node:net'
+import t from 'tap'
+import type { Test } from 'tap'
+import { isOtherControllerServing } from '../../../src/k0s/controllers.ts'
+import { createCa, issueCertificate, MEMBER_PROFILE } from '../../../src/pki/certificates.ts'
+import { freeUrl } from '../../support/free-url.ts'
+
+const [ca, otherCa] = await Promise.all([createCa('kubernetes-ca'), createCa('kubernetes-ca')])
+const READY = { status: 200, server: 'lockkeeper', issuer: ca, name: '127.0.0.1' }
+
+async function listen (t: Test, { status, server, issuer, name }: typeof READY): Promise<string> {
+  const { cert, key } = await issueCertificate(issuer, { ...MEMBER_PROFILE, commonName: 'k0s-api', names: [name] })
+  const listener = createServer({ cert, key }, (request, response) => {
+    response.writeHead(request.url === '/readyz' ? status : 200, { server }).end()
+  })
+  await once(listener.listen(0, '127.0.0.1'), 'listening')
+  t.teardown(() => listener.close())
+  return `https://127.0.0.1:${(listener.address() as AddressInfo).port}`
+}
+
+t.test('only a join API that is verified and ready shows that a controller is serving', async t => {
+  const k0sDir = t.testdir({ pki: { 'ca.crt': ca.cert } })
+  const cases: Array<[responder: string, Partial<typeof READY>, isServing: boolean]> = [
+    ['a ready server', {}, true],
+    ['the built-in API of k0s', { status: 404, server: '' }, true],
+    ['a server whose etcd is down', { status: 503 }, false],
+    ['another program', { server: 'nginx' }, false],
+    ['a server of another cluster', { issuer: otherCa }, false],
+    ['a certificate for another host', { name: '192.0.2.1' }, false]
+  ]
+  for (const [responder, change, isServing] of cases) {
+    const otherControllers = ['no URL', await freeUrl('https'), await listen(t, { ...READY, ...change })]
+    t.equal(await isOtherControllerServing({ role: 'voter', otherControllers }, k0sDir), isServing, responder)
+  }
+})
+
+t.test('a host that has lost its CA verifies with the recorded one', async t => {
+  const record = { role: 'voter', otherControllers: [await listen(t, READY)] } as const
+  const k0sDir = t.testdir()
+  t.ok(await isOtherControllerServing({ ...record, caCert: ca.cert }, k0sDir))
+  t.notOk(await isOtherControllerServing({ ...record, caCert: otherCa.cert }, k0sDir))
+  t.notOk(await isOtherControllerServing(record, k0sDir))
+})
