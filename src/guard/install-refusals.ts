@@ -4,6 +4,7 @@ import { DISABLE_JOIN_API_FLAG, K0S_SERVICE } from '../k0s/unit.ts'
 import { quoteShellArg } from '../lib/sanitize.ts'
 import type { InstallRefusal } from './install-rules.ts'
 import { explainRefusal } from './refusals.ts'
+import type { StartRefusal } from './rules.ts'
 
 export interface RefusedHost {
   /** k0s's data directory. */
@@ -11,11 +12,18 @@ export interface RefusedHost {
   readonly hasUnit: boolean
   /** Those of the predicted start. */
   readonly storageFlags: readonly string[]
+  /** The other controllers that were asked whether they are serving. */
+  readonly askedUrls: readonly string[]
+  /** False if the installer could not recognize a reset by k0s's account. */
+  readonly hadAccount: boolean | undefined
 }
 
-const DATA_MISSING = 'etcd\'s data is missing. Mount its disk, or else rejoin or restore this controller.'
+const DATA_MISSING = 'etcd\'s data is missing. Mount its disk. If it is lost, see docs/k0s-runbooks.md.'
 
-/** The cause and the first remedy. k0sctl shows only the first 97 characters of a hook's stderr. */
+/**
+ * The cause and the first remedy. k0sctl shows only the first 97 characters of a hook's stderr, so each must be safe to
+ * follow on every controller, without the lines after it.
+ */
 const SUMMARIES: Readonly<Record<InstallRefusal['reason'], string>> = {
   DataMissing: DATA_MISSING,
   TokenUnchanged: DATA_MISSING,
@@ -26,16 +34,16 @@ const SUMMARIES: Readonly<Record<InstallRefusal['reason'], string>> = {
   WalAlone: 'etcd\'s wal-dir has data, but its database or k0s\'s CA is missing. Mount their disk.',
   WalMissing: 'etcd has a database, but no WAL. Mount its disk, or change data-dir or wal-dir back.',
   WalElsewhere: 'k0s is no longer configured to use etcd\'s data. Change data-dir or wal-dir back.',
-  StorageChanged: 'k0s is no longer configured to run etcd. Restore spec.storage, and remove --single.',
+  StorageChanged: 'k0s is no longer configured to run etcd. Revert spec.storage, and remove --single.',
   DataUnknown: 'cannot find etcd\'s data. Mount its disk, or correct k0s\'s configuration.',
-  NoQuorum: 'etcd would have no quorum. Start k0s by hand on every controller, then try again.',
-  MemberRemoved: 'this controller\'s etcd member was removed. Rename its data, or reset it, to rejoin.'
+  NoQuorum: 'etcd lacks quorum. If no controller is serving, start k0scontroller.service on each.',
+  MemberRemoved: 'this controller\'s etcd member was removed. To rejoin, see docs/k0s-runbooks.md.'
 }
 
 const CURED_BY_RESET: ReadonlyArray<InstallRefusal['reason']> =
   ['DataMissing', 'TokenUnchanged', 'TokenUnusable', 'TokenIgnored', 'RecordMissing']
 
-const CONSEQUENCE = 'If this install succeeded, k0sctl would run `k0s reset` here, and delete etcd\'s data and the ' +
+const CONSEQUENCE = 'If this install succeeded, k0sctl could run `k0s reset` here, and delete etcd\'s data and the ' +
   'CA keys. See "If k0sctl reports a controller that does not run" in docs/k0s-runbooks.md.'
 
 /** Formats a refusal: a summary, the cause, and one line for each remedy, starting with the least drastic. */
@@ -43,12 +51,20 @@ export function formatInstallRefusal (refusal: InstallRefusal, host: RefusedHost
   return [SUMMARIES[refusal.reason], ...explain(refusal, host), CONSEQUENCE].join('\n')
 }
 
+/** Formats the warning after an install that has succeeded, although the guard would refuse to start k0s as it is. */
+export function formatStartWarning (refusal: StartRefusal, { k0sDir }: RefusedHost): string {
+  const [cause, ...remedies] = explainRefusal(refusal, k0sDir)
+  return [`As k0s is set up now, the guard would refuse to start it: ${cause}`, ...remedies].join('\n')
+}
+
 function explain (refusal: InstallRefusal, host: RefusedHost): string[] {
   if (refusal.reason === 'NoQuorum') {
     return [
       `Too few voters are running. No etcd of this cluster responds at ${refusal.absentUrls.join(', ')}.`,
-      'Where k0s\'s unit has been removed, run `k0s install controller` with the flags that it had.',
-      `Run \`systemctl start ${K0S_SERVICE}\` on every controller, including this one.`,
+      'If a controller has been restored or recovered, this data is outdated, and starting it could create a second ' +
+      'cluster. See "Rejoin a controller" in docs/k0s-runbooks.md.',
+      `If no controller is serving, run \`systemctl start ${K0S_SERVICE}\` on each, including this one. Where k0s's ` +
+      'unit has been removed, first run `k0s install controller` with the flags that it had.',
       `${LOST_QUORUM_HINT}.`
     ]
   }
@@ -60,8 +76,12 @@ function explain (refusal: InstallRefusal, host: RefusedHost): string[] {
     ]
   }
   const [cause, ...remedies] = explainRefusal(refusal, host.k0sDir)
-  const lines = [`The start guard would refuse to start k0s: ${cause}`, ...remedies, describeNewUnit(host)]
-  if (CURED_BY_RESET.includes(refusal.reason)) {
+  const lines = [`The start guard would refuse to start k0s: ${cause}`]
+  if (host.askedUrls.length > 0) {
+    lines.push(`This install succeeds once a controller of this cluster is ready at ${host.askedUrls.join(' or ')}.`)
+  }
+  lines.push(...remedies, describeNewUnit(host))
+  if (CURED_BY_RESET.includes(refusal.reason) && host.hadAccount !== false) {
     lines.push(`To rejoin with k0sctl, provided that another controller is serving, ${describeReset(host)} If ` +
       '`k0s etcd member-list` on that controller lists this one, run `k0s etcd leave --peer-address ADDRESS` there, ' +
       'with this host\'s address. Then apply.')

@@ -4,13 +4,17 @@
  * k0sctl takes such a controller for a new host. It runs the installer as a hook, writes the unit and starts k0s. If
  * k0s is then refused, or is not ready within two minutes, k0sctl runs `k0s reset`, which deletes etcd's data and the
  * CA keys. It leaves a host alone whose hook has failed (`InitializeK0s` and `InstallControllers` in k0sctl 0.32).
+ *
+ * So the hook fails only if that reset could destroy the last copy of something. Any other failure would stop an apply
+ * that succeeds on plain k0s.
  */
 import { resolve } from 'node:path'
 import { parseControllerFlags } from '../k0s/command.ts'
 import { DEFAULT_DATA_DIR } from '../k0s/config.ts'
+import { hasAlwaysBeenAlone, mayHaveBeenVoter } from '../k0s/record-rules.ts'
 import type { StartRecord } from '../k0s/record-rules.ts'
 import { decideK0sStart, wasReset } from './rules.ts'
-import type { K0sStartFacts, StartRefusal } from './rules.ts'
+import type { K0sStartDecision, K0sStartFacts, StartRefusal } from './rules.ts'
 
 /** Whether a member could serve if it were started. */
 export type Membership =
@@ -24,13 +28,13 @@ export type Membership =
 /** Without a unit, these are the facts of a start with the last flags and no token, as on k0sctl's first host. */
 export interface K0sInstallFacts extends K0sStartFacts {
   readonly hasUnit: boolean
-  /** Whether the accounts exist that `k0s install` creates and `k0s reset` deletes. */
-  readonly hasAccounts: boolean
   /** Whether k0s's data directory exists, even if only as an empty mount point. */
   readonly hasDataDir: boolean
   /** Why the guard could not write its record, if it could not. */
   readonly recordError: string | undefined
   readonly membership: Membership
+  /** Whether another controller is serving under the CA that this host has or had. */
+  readonly isOtherControllerServing: boolean
 }
 
 export type InstallRefusal =
@@ -38,27 +42,35 @@ export type InstallRefusal =
   | { readonly kind: 'refuse', readonly reason: 'NoQuorum', readonly absentUrls: readonly string[] }
   | { readonly kind: 'refuse', readonly reason: 'MemberRemoved', readonly memberId: string }
 
-export type K0sInstallDecision = { readonly kind: 'install' } | InstallRefusal
+export type K0sInstallDecision =
+  /** `startRefusal` is set if the guard would refuse to start k0s as it is set up now. */
+  | { readonly kind: 'install', readonly startRefusal?: StartRefusal | undefined }
+  /** A reset has ended the cluster of which this was the only controller. The installer forgets that cluster. */
+  | { readonly kind: 'install-as-new' }
+  | InstallRefusal
 
-/** Refuses an install if k0s would not come up, and a reset could destroy something. */
+/** Refuses an install if k0s would not come up, and a reset could destroy the last copy of the data or the keys. */
 export function decideK0sInstall (facts: K0sInstallFacts): K0sInstallDecision {
-  const refusal = predictFailure(facts)
-  return refusal !== undefined && hasSomethingToLose(facts) ? refusal : { kind: 'install' }
-}
+  const hasClusterEnded = facts.data.kind === 'none' && isResetProven(facts) && hasAlwaysBeenAlone(facts.record)
+  if (hasClusterEnded) return { kind: 'install-as-new' }
 
-function predictFailure (facts: K0sInstallFacts): InstallRefusal | undefined {
-  const { membership, recordError } = facts
-  const start = decideK0sStart(facts)
+  const start = predictStart(facts)
   switch (start.kind) {
-    case 'refuse':
-      return start
     case 'join':
     case 'bootstrap':
-      if (recordError === undefined) return undefined
-      return { kind: 'refuse', reason: 'RecordUnwritable', message: recordError }
+      return { kind: 'install' }
     case 'restart':
-      return predictRestartFailure(membership)
+      return predictRestartFailure(facts.membership) ?? { kind: 'install' }
+    case 'refuse':
+      return mayHaveLastCopy(facts) ? start : { kind: 'install', startRefusal: start }
   }
+}
+
+function predictStart (facts: K0sInstallFacts): K0sStartDecision {
+  const start = decideK0sStart(facts)
+  const needsRecord = start.kind === 'join' || start.kind === 'bootstrap'
+  if (!needsRecord || facts.recordError === undefined) return start
+  return { kind: 'refuse', reason: 'RecordUnwritable', message: facts.recordError }
 }
 
 function predictRestartFailure (membership: Membership): InstallRefusal | undefined {
@@ -73,19 +85,29 @@ function predictRestartFailure (membership: Membership): InstallRefusal | undefi
   }
 }
 
-function hasSomethingToLose (facts: K0sInstallFacts): boolean {
-  const { data, hasCa, record } = facts
+function mayHaveLastCopy (facts: K0sInstallFacts): boolean {
+  const { data, record } = facts
   const mayHaveData = data.kind !== 'none' && data.kind !== 'unused'
-  if (hasCa || mayHaveData) return true
-  // The keys and the data may be on a disk that is about to be mounted.
-  const mayHaveBeenVoter = record === undefined || record.role === 'voter'
-  return mayHaveBeenVoter && !hasBeenReset(facts)
+  if (mayHaveData) return true
+  // Any CA files on such a host were uploaded or downloaded, so they are a copy.
+  if (!mayHaveBeenVoter(record) || isResetProven(facts) || looksReset(facts)) return false
+  // Nothing has looked for etcd's data, because k0s is no longer configured to use it.
+  if (data.kind === 'unused') return true
+  // The data and the keys may be on a disk that is about to be mounted.
+  return !facts.isOtherControllerServing
 }
 
-/** A unit that is missing or new is no sign of a reset by itself, because k0sctl advises removing it. */
-function hasBeenReset (facts: K0sInstallFacts): boolean {
-  // `k0s install` has created the accounts again, but not the data directory.
-  return facts.hasUnit ? wasReset(facts) && !facts.hasDataDir : !facts.hasAccounts
+/** A missing unit alone proves nothing, because k0sctl advises removing it. A late disk deletes no account. */
+function isResetProven ({ hasUnit, hasAccount, record }: K0sInstallFacts): boolean {
+  const wasAccountDeleted = hasAccount === false && record?.hadAccount !== false
+  return !hasUnit && wasAccountDeleted
+}
+
+/** A late disk can imitate these signs, so they count only if there are no keys to lose. */
+function looksReset (facts: K0sInstallFacts): boolean {
+  if (facts.hasCa) return false
+  // `k0s install` has created the account again, but not the data directory.
+  return facts.hasUnit ? wasReset(facts) && !facts.hasDataDir : facts.hasAccount === false
 }
 
 /** The flags of a start that the guard has refused. */

@@ -2,6 +2,7 @@
 import { existsSync } from 'node:fs'
 import { parseControllerFlags } from '../k0s/command.ts'
 import { DEFAULT_CONFIG_FILE, readK0sConfig } from '../k0s/config.ts'
+import { isOtherControllerServing } from '../k0s/controllers.ts'
 import { GUARD_DIR, readStartRecord } from '../k0s/record.ts'
 import type { StartRecord } from '../k0s/record-rules.ts'
 import { readRunningCommand } from '../k0s/status.ts'
@@ -13,50 +14,67 @@ import type { PlanContext } from '../member/plan/context.ts'
 import type { Plan } from '../member/plan/plan.ts'
 import { findExistingAncestor, readFreeSpace } from '../member/storage/disk.ts'
 import { isReadOnly } from '../platforms/systemd/steps/files.ts'
-import { planGuardRepair } from '../platforms/systemd/steps/k0s-guard.ts'
-import { findUser } from '../platforms/systemd/steps/user.ts'
+import { planGuardRepair, planNewRecords } from '../platforms/systemd/steps/k0s-guard.ts'
 import { inspectMembership, inspectStart } from './facts.ts'
 import type { PendingStart } from './facts.ts'
-import { formatInstallRefusal } from './install-refusals.ts'
+import { formatInstallRefusal, formatStartWarning } from './install-refusals.ts'
 import type { RefusedHost } from './install-refusals.ts'
 import { decideK0sInstall } from './install-rules.ts'
 import type { K0sInstallDecision, Membership } from './install-rules.ts'
 
-/** After their configuration has been corrected, the other controllers start at systemd's next attempt. */
-const QUORUM_POLLING = { intervalMs: 1_000, timeoutMs: 45_000 }
-/** One of the accounts of `k0s install`. Unlike `etcd`, no distribution package creates it. */
-const K0S_ACCOUNT = 'kube-apiserver'
+/**
+ * After their configuration has been corrected, the other controllers start at systemd's next attempt. On one that
+ * k0sctl has just started, the join API is ready a little later than Kubernetes.
+ */
+const CONTROLLER_POLLING = { intervalMs: 1_000, timeoutMs: 45_000 }
 const VIABLE: Membership = { kind: 'viable' }
+
+export interface K0sInstallRequest {
+  /** The directory given with --k0s, if any. */
+  readonly k0sDir: string | undefined
+  /** The value of --bin-dir. */
+  readonly binDir: string | undefined
+  /** Plans the install itself. */
+  readonly planInstall: () => Promise<Plan>
+}
 
 interface Assessment {
   readonly decision: K0sInstallDecision
   readonly host: RefusedHost
+  /** False if the install is refused, but would not be if other controllers responded. */
+  readonly isFinal: boolean
 }
 
 /**
- * Returns a plan that fails, if k0s would not come up and has something to lose. It only repairs a damaged guard.
- * @param k0sDir the directory given with --k0s, if any
- * @param binDir the value of --bin-dir
- * @returns undefined if the install can proceed
+ * Plans `install server --k0s`. If the install is refused, the plan only repairs a damaged guard, and then fails.
  * @throws RefusedError instead of returning such a plan, if there is nothing to repair
  */
-export async function planIfK0sCannotStart (
-  k0sDir: string | undefined, binDir: string | undefined, { signal, onEvent }: PlanContext
-): Promise<Plan | undefined> {
-  if (await isK0sServing()) return undefined
-  const isFinal = ({ decision }: Assessment): boolean => decision.kind === 'install' || decision.reason !== 'NoQuorum'
-  let assessment = await assess(k0sDir)
-  if (!isFinal(assessment)) {
-    onEvent({ kind: 'progress', message: 'waiting for etcd on the other controllers' })
-    assessment = await poll(async () => assess(k0sDir), isFinal, { ...QUORUM_POLLING, signal })
-  }
-  const { decision, host } = assessment
-  if (decision.kind === 'install') return undefined
+export async function planK0sInstall (
+  { k0sDir, binDir, planInstall }: K0sInstallRequest, context: PlanContext
+): Promise<Plan> {
+  if (await isK0sServing()) return planInstall()
+  const { decision, host } = await waitForAssessment(k0sDir, context)
+  if (decision.kind === 'refuse') return planRefusal(formatInstallRefusal(decision, host), binDir)
 
-  const refusal = new RefusedError(formatInstallRefusal(decision, host), { code: 'K0sCannotStart' })
+  const plan = await planInstall()
+  if (decision.kind === 'install-as-new') return { ...plan, steps: [...await planNewRecords(), ...plan.steps] }
+  const { startRefusal } = decision
+  if (startRefusal === undefined) return plan
+  return { ...plan, summarize: async () => `${await plan.summarize()}\n${formatStartWarning(startRefusal, host)}` }
+}
+
+async function waitForAssessment (k0sDir: string | undefined, { signal, onEvent }: PlanContext): Promise<Assessment> {
+  const assessment = await assess(k0sDir)
+  if (assessment.isFinal) return assessment
+  onEvent({ kind: 'progress', message: 'waiting for the other controllers' })
+  return poll(async () => assess(k0sDir), ({ isFinal }) => isFinal, { ...CONTROLLER_POLLING, signal })
+}
+
+async function planRefusal (message: string, binDir: string | undefined): Promise<Plan> {
+  const refusal = new RefusedError(message, { code: 'K0sCannotStart' })
   const steps = await planGuardRepair(binDir)
   if (steps.length === 0) throw refusal
-  return { steps, refusal, summarize: async () => refusal.message }
+  return { steps, refusal, summarize: async () => message }
 }
 
 async function isK0sServing (): Promise<boolean> {
@@ -73,16 +91,20 @@ async function assess (requestedDir: string | undefined): Promise<Assessment> {
   const { facts, paths, k0sDir } = await inspectStart(start, record, GUARD_DIR)
   const hasMember = paths !== undefined && facts.data.kind === 'member'
   const hasUnit = unit !== undefined
+  const lacksData = facts.data.kind === 'none'
   const decision = decideK0sInstall({
     ...facts,
     hasUnit,
-    hasAccounts: await findUser(K0S_ACCOUNT) !== undefined,
     hasDataDir: existsSync(k0sDir),
     recordError: await findRecordError(),
     // Unreadable data or certificates prove nothing, and only etcd may reject them.
-    membership: hasMember ? await inspectMembership(paths).catch(() => VIABLE) : VIABLE
+    membership: hasMember ? await inspectMembership(paths).catch(() => VIABLE) : VIABLE,
+    isOtherControllerServing: lacksData && await isOtherControllerServing(record, k0sDir)
   })
-  return { decision, host: { k0sDir, hasUnit, storageFlags: facts.storageFlags ?? [] } }
+  const askedUrls = lacksData ? record?.otherControllers ?? [] : []
+  const dependsOnOthers = decision.kind === 'refuse' && (decision.reason === 'NoQuorum' || askedUrls.length > 0)
+  const host = { k0sDir, hasUnit, storageFlags: facts.storageFlags ?? [], askedUrls, hadAccount: record?.hadAccount }
+  return { decision, host, isFinal: !dependsOnOthers }
 }
 
 /** Returns the record that the guard would find. Only a first install may take the host for a new controller. */

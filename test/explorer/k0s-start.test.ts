@@ -1,8 +1,9 @@
 import t from 'tap'
+import type { K0sInstallFacts } from '../../src/guard/install-rules.ts'
 import type { K0sStartFacts } from '../../src/guard/rules.ts'
 import {
   exploreStarts, FIRST_STARTS, INSTALLS, JOINS, KEEPS_CA, KEEPS_DATA, KEEPS_MEMBER, MEMBER_STARTS, ONE_CLUSTER, RULES,
-  SURVIVES_K0SCTL
+  STARTS_OVER, SURVIVES_K0SCTL
 } from './k0s-start.ts'
 import type { K0sVersion, Rules } from './k0s-start.ts'
 
@@ -19,10 +20,16 @@ function mistake (applies: (facts: K0sStartFacts) => boolean, change: Partial<K0
   return { decideK0sStart: facts => RULES.decideK0sStart(applies(facts) ? { ...facts, ...change } : facts) }
 }
 
+/** Returns rules whose installer assumes some facts. */
+function assume (change: Partial<K0sInstallFacts>): Partial<Rules> {
+  return { decideK0sInstall: facts => RULES.decideK0sInstall({ ...facts, ...change }) }
+}
+
 t.test('the explorer finds the faults of simpler rules', async t => {
   const none = { kind: 'none' } as const
   const usable = { kind: 'usable', source: '', server: '', hash: '' } as const
   const install = { kind: 'install' } as const
+  const newHost = { record: { role: 'none' } } as const
   const faults: Array<[promise: string, Partial<Rules>, K0sVersion?]> = [
     [ONE_CLUSTER, mistake(() => true, { record: { role: 'none' } })],
     [ONE_CLUSTER, mistake(({ token }) => token.kind === 'unusable', { token: none })],
@@ -39,9 +46,15 @@ t.test('the explorer finds the faults of simpler rules', async t => {
     [MEMBER_STARTS, mistake(({ token }) => token.kind === 'unusable', { data: none })],
     [SURVIVES_K0SCTL, { decideK0sInstall: () => install }],
     [SURVIVES_K0SCTL, { decideK0sInstall: facts => facts.hasUnit ? RULES.decideK0sInstall(facts) : install }],
-    [INSTALLS, { decideK0sInstall: facts => RULES.decideK0sInstall({ ...facts, hasAccounts: true }) }]
+    [SURVIVES_K0SCTL, assume({ isOtherControllerServing: true })],
+    [SURVIVES_K0SCTL, { recordStart: (start, facts) => RULES.recordStart(start, { ...facts, ...newHost }) }],
+    [ONE_CLUSTER, assume({ hasAccount: false })],
+    [ONE_CLUSTER, { recordVoter: (_record, setup, cluster) => RULES.recordVoter(undefined, setup, cluster) }],
+    [STARTS_OVER, { recordVoter: (_record, setup) => RULES.recordVoter(undefined, setup) }],
+    [INSTALLS, assume({ hasAccount: true })],
+    [INSTALLS, assume({ isOtherControllerServing: false })]
   ]
   for (const [promise, faultyRules, version = 'v1.28.14'] of faults) {
-    t.ok(exploreStarts(version, { ...RULES, ...faultyRules }).broken.has(promise), promise)
+    t.ok(exploreStarts(version, { ...RULES, ...faultyRules }, promise).broken.has(promise), promise)
   }
 })

@@ -1,10 +1,13 @@
 /**
  * Explores every history of one k0s controller under the start guard: starts that fail at each stage, lost disks, disks
- * that are mounted before, during or after a start, `k0s reset`, `k0s restore`, any change of its token, and a k0sctl
- * that takes it for a new host. The model of k0s follows `needToJoin`, `EnsureCA` and `Etcd.Start` in versions 1.28 and
- * 1.36. The guard's and the installer's decisions, and the records, are production code.
+ * that are mounted before, during or after a start, `k0s reset`, `k0s restore`, any change of its token, uploaded CA
+ * files, other controllers that come and go, and a k0sctl that takes it for a new host. The model of k0s follows
+ * `needToJoin`, `EnsureCA` and `Etcd.Start` in versions 1.28 and 1.36.
+ *
+ * The guard's and the installer's decisions, and the records, are production code.
  */
 import { decideK0sInstall } from '../../src/guard/install-rules.ts'
+import type { K0sInstallDecision } from '../../src/guard/install-rules.ts'
 import { decideK0sStart, recordStart, takesCaAsProofOfJoin } from '../../src/guard/rules.ts'
 import type { EtcdData, K0sStartFacts } from '../../src/guard/rules.ts'
 import { recordVoter } from '../../src/k0s/record-rules.ts'
@@ -17,8 +20,9 @@ export const KEEPS_CA = 'the guard never makes k0s generate a new CA, unless an 
 export const MEMBER_STARTS = 'a voter that has its data starts'
 export const FIRST_STARTS = 'a first controller bootstraps'
 export const JOINS = 'a controller that is meant to join, and has no data to lose, joins at its next start'
-export const SURVIVES_K0SCTL = 'k0sctl never resets a controller that has a voter\'s data or CA keys'
-export const INSTALLS = 'the installer accepts a voter that has its data, a new host, and one that has been reset'
+export const SURVIVES_K0SCTL = 'k0sctl never resets a controller that may have the last copy of the data or the keys'
+export const INSTALLS = 'the installer accepts a voter that has its data, and a host that has no last copy to lose'
+export const STARTS_OVER = 'k0sctl creates a new cluster after the reset of an only controller'
 
 export const RULES = { decideK0sInstall, decideK0sStart, recordStart, recordVoter, takesCaAsProofOfJoin }
 export type Rules = typeof RULES
@@ -40,6 +44,10 @@ interface World {
   readonly isReinstalled: boolean
   /** Whether there is a cluster that this controller has created, or has begun to join. */
   readonly hasCluster: boolean
+  /** Whether that cluster has ever had another controller. */
+  readonly hasHadOthers: boolean
+  /** Whether the controller has been seen with data since it was last reset. If not, its CA files are a copy. */
+  readonly wasVoter: boolean
   /** The truth that the record should reflect: whether the controller has had data since it last began a join. */
   readonly hasHadData: boolean
   /** The last usable token that it had when it began a join or had data. */
@@ -52,10 +60,11 @@ interface Transition {
   readonly broken?: string
 }
 
+const OTHER_CONTROLLER = 'https://10.0.0.1:9443'
 const TOKENS: Readonly<Record<TokenName, JoinTokenState>> = {
   none: { kind: 'none' },
-  A: { kind: 'usable', source: '/etc/k0s/token', server: 'https://10.0.0.1:9443', hash: 'A' },
-  B: { kind: 'usable', source: '/etc/k0s/token', server: 'https://10.0.0.1:9443', hash: 'B' },
+  A: { kind: 'usable', source: '/etc/k0s/token', server: OTHER_CONTROLLER, hash: 'A' },
+  B: { kind: 'usable', source: '/etc/k0s/token', server: OTHER_CONTROLLER, hash: 'B' },
   unusable: { kind: 'unusable', source: '/etc/k0s/token' },
   ignored: { kind: 'ignored' }
 }
@@ -69,6 +78,8 @@ const OBSERVED: Readonly<Record<Disk, EtcdData>> = {
   'database without WAL': { kind: 'database-only', path: '/var/lib/k0s/etcd/member' }
 }
 
+const RESET = { disk: 'nothing', hasCa: false, isReinstalled: true, wasVoter: false } as const
+const NO_PAST = { hasCluster: false, hasHadData: false, usedToken: 'none' } as const
 const RECORDED_INSTALLATION = { unitTime: 'before', linkTime: 'before' }
 const NEW_INSTALLATION = { unitTime: 'after', linkTime: 'after' }
 
@@ -80,13 +91,18 @@ const NEW_HOST: World = {
   record: { role: 'none' },
   isReinstalled: false,
   hasCluster: false,
+  hasHadOthers: false,
+  wasVoter: false,
   hasHadData: false,
   usedToken: 'none'
 }
 
-/** Returns the number of reachable states, and a shortest history for each broken promise. */
+/**
+ * Returns the number of reachable states, and a shortest history for each broken promise.
+ * @param stopAt ends the search once this promise is broken
+ */
 export function exploreStarts (
-  version: K0sVersion, rules: Rules
+  version: K0sVersion, rules: Rules, stopAt?: string
 ): { readonly stateCount: number, readonly broken: ReadonlyMap<string, readonly string[]> } {
   const queue = [
     { world: NEW_HOST, history: ['a new host'] },
@@ -95,6 +111,7 @@ export function exploreStarts (
   const seen = new Set(queue.map(({ world }) => JSON.stringify(world)))
   const broken = new Map<string, readonly string[]>()
   for (const { world, history } of queue) {
+    if (stopAt !== undefined && broken.has(stopAt)) break
     const transitions = [
       ...listIncidents(world, rules), ...listStarts(world, version, rules), ...listApplies(world, rules)
     ]
@@ -113,12 +130,15 @@ export function exploreStarts (
 function listIncidents (world: World, rules: Rules): Transition[] {
   const changes: Record<string, Partial<World>> = {
     'the data is lost': { disk: 'nothing' },
-    'k0s reset and k0s install': { disk: 'nothing', hasCa: false, isReinstalled: true },
+    'k0s reset and k0s install': RESET,
     'the disk is mounted or unmounted': { isMounted: !world.isMounted }
   }
   for (const token of Object.keys(TOKENS) as TokenName[]) changes[`the token becomes ${token}`] = { token }
   if (world.disk === 'voter') changes['the WAL is lost'] = { disk: 'database without WAL' }
-  if (world.disk === 'voter' && world.isMounted) changes['the server sees the voter'] = observeVoter(world, rules)
+  if (world.disk === 'voter' && world.isMounted) {
+    changes['the server sees the voter alone'] = observeVoter(world, [], rules)
+    changes['the server sees another controller'] = observeVoter(world, [OTHER_CONTROLLER], rules)
+  }
   if (world.disk === 'learner') changes['the learner is evicted'] = { disk: 'evicted learner' }
   if (world.disk === 'nothing' && world.hasCluster) changes['k0s restore'] = { disk: 'voter', hasCa: true }
   return Object.entries(changes).map(([event, change]) => ({ event, world: { ...world, ...change } }))
@@ -140,12 +160,14 @@ function store (world: World, record: StartRecord, hasHadData: boolean): World {
     record: isCurrent ? { ...record, installation: RECORDED_INSTALLATION } : record,
     isReinstalled: world.isReinstalled && !isCurrent,
     hasHadData,
+    wasVoter: world.wasVoter || hasHadData,
     usedToken: hasUsableToken(world) ? world.token : world.usedToken
   }
 }
 
-function observeVoter (world: World, rules: Rules): World {
-  return store(world, rules.recordVoter(world.record, describeSetup(world)), true)
+function observeVoter (world: World, otherControllers: readonly string[], rules: Rules): World {
+  const record = rules.recordVoter(world.record, describeSetup(world), { otherControllers, caCert: undefined })
+  return store({ ...world, hasHadOthers: world.hasHadOthers || otherControllers.length > 0 }, record, true)
 }
 
 /** Reports whether the operator wants the controller to join. */
@@ -163,43 +185,80 @@ function observeStart (world: World): K0sStartFacts {
   return { ...describeSetup(world), data: OBSERVED[findVisibleDisk(world)], hasCa, record }
 }
 
-/** k0sctl proceeds with --force, or once the unit is removed. It gives a token to all but its first controller. */
-function listApplies (world: World, rules: Rules): Transition[] {
-  const newToken = world.usedToken === 'A' ? 'B' : 'A'
-  return [true, false].flatMap(hasUnit => [
-    applyK0sctl(world, hasUnit, 'none', rules),
-    applyK0sctl(world, hasUnit, newToken, rules)
-  ])
+/** One run of `k0sctl apply` that takes the controller for a new host. */
+interface Apply {
+  readonly route: typeof ROUTES[number]
+  /** k0sctl gives a token to all but its first controller. */
+  readonly token: TokenName
+  readonly isOtherControllerServing: boolean
 }
 
-/** Runs the hook, writes the unit with `token`, and resets the host if the guard refuses. */
-function applyK0sctl (world: World, hasUnit: boolean, token: TokenName, rules: Rules): Transition {
-  const event = `k0sctl applies ${hasUnit ? 'with --force' : 'without a unit'}, and the token becomes ${token}`
-  const hasBeenReset = world.isReinstalled && !world.hasCa && world.disk === 'nothing'
+const ROUTES = ['with --force', 'without a unit', 'after k0s reset', 'after k0s reset, with its own CA'] as const
+
+function listApplies (world: World, rules: Rules): Transition[] {
+  const tokens = ['none', world.usedToken === 'A' ? 'B' : 'A'] as const
+  const servingStates = world.hasHadOthers ? [false, true] : [false]
+  return ROUTES.flatMap(route => tokens.flatMap(token =>
+    servingStates.map(isOtherControllerServing => applyK0sctl(world, { route, token, isOtherControllerServing }, rules))
+  ))
+}
+
+function followsReset ({ route }: Apply): boolean {
+  return route.startsWith('after k0s reset')
+}
+
+function runHook (world: World, apply: Apply, rules: Rules): K0sInstallDecision {
+  const hasUnit = apply.route === 'with --force'
   const setup: K0sSetup = hasUnit ? describeSetup(world) : { token: TOKENS.none, installation: undefined }
-  const hook = rules.decideK0sInstall({
+  return rules.decideK0sInstall({
     ...observeStart(world),
     ...setup,
     hasUnit,
-    hasAccounts: hasUnit || !hasBeenReset,
-    hasDataDir: !hasBeenReset,
+    hasAccount: !followsReset(apply),
+    hasDataDir: !isEmptySinceReset(world),
     recordError: undefined,
-    membership: { kind: 'viable' }
+    membership: { kind: 'viable' },
+    isOtherControllerServing: apply.isOtherControllerServing
   })
-  if (hook.kind === 'refuse') {
-    const isNewHost = !world.hasCluster && !world.hasCa
-    const mustInstall = isNewHost || hasBeenReset || findVisibleDisk(world) === 'voter'
-    return mustInstall ? { event, world, broken: INSTALLS } : { event, world }
-  }
+}
 
-  const applied = { ...world, token }
+function isEmptySinceReset ({ isReinstalled, hasCa, disk }: World): boolean {
+  return isReinstalled && !hasCa && disk === 'nothing'
+}
+
+/** Runs the hook, writes the unit, and resets the host if the guard refuses. */
+function applyK0sctl (before: World, apply: Apply, rules: Rules): Transition {
+  const { route, token, isOtherControllerServing } = apply
+  const others = isOtherControllerServing ? 'another controller serves' : 'no other controller serves'
+  const event = `k0sctl applies ${route} while ${others}, and the token becomes ${token}`
+  const world = followsReset(apply) ? { ...before, ...RESET, hasCa: route !== 'after k0s reset' } : before
+  const hook = runHook(world, apply, rules)
+  if (hook.kind === 'refuse') return mustInstall(world, apply) ? { event, world, broken: INSTALLS } : { event, world }
+
+  const hasClusterEnded = followsReset(apply) && !world.hasHadOthers
+  const installed = hook.kind === 'install-as-new' ? { ...world, record: NEW_HOST.record } : world
+  const applied = { ...installed, token, ...hasClusterEnded ? NO_PAST : {} }
   if (rules.decideK0sStart(observeStart(applied)).kind !== 'refuse') return { event, world: applied }
-  // A late disk may be mounted before the reset.
-  const hasVoterData = world.disk === 'voter' || world.disk === 'database without WAL'
+  if (hasClusterEnded) return { event, world, broken: STARTS_OVER }
   // An operator who has asked for a join has given up the old member, and has a controller that issued the token.
-  const isGivenUp = hasUnit && isMeantToJoin(world)
-  if ((hasVoterData || world.hasCa) && !isGivenUp) return { event, world, broken: SURVIVES_K0SCTL }
-  return { event, world: { ...applied, disk: 'nothing', hasCa: false, isReinstalled: true } }
+  const isGivenUp = route === 'with --force' && isMeantToJoin(world)
+  if (mayHaveLastCopy(world, apply) && !isGivenUp) return { event, world, broken: SURVIVES_K0SCTL }
+  return { event, world: { ...applied, ...RESET } }
+}
+
+function mustInstall (world: World, apply: Apply): boolean {
+  const disk = findVisibleDisk(world)
+  if (OBSERVED[disk].kind !== 'none') return disk === 'voter'
+  const isReinstalled = apply.route === 'with --force' && isEmptySinceReset(world)
+  const wasNeverVoter = world.record.role === 'none' || world.record.role === 'joiner'
+  return wasNeverVoter || followsReset(apply) || isReinstalled || apply.isOtherControllerServing
+}
+
+/** Data that is there always counts. A late disk, which may be mounted before the reset, counts like the keys. */
+function mayHaveLastCopy (world: World, { isOtherControllerServing }: Apply): boolean {
+  const hasVoterData = world.disk === 'voter' || world.disk === 'database without WAL'
+  if (hasVoterData && world.isMounted) return true
+  return world.wasVoter && (hasVoterData || world.hasCa) && !isOtherControllerServing
 }
 
 /** Runs the guard, and then k0s if it may start. */
@@ -235,7 +294,7 @@ function listStarts (world: World, version: K0sVersion, rules: Rules): Transitio
   if (mustJoin && !outcomes.some(outcome => outcome.event === 'k0s joins')) return breaks(JOINS)
 
   return outcomes.map(outcome => {
-    const observed = outcome.world.disk === 'voter' ? observeVoter(outcome.world, rules) : outcome.world
+    const observed = outcome.world.disk === 'voter' ? observeVoter(outcome.world, [], rules) : outcome.world
     const worldAfter = {
       ...observed,
       // What k0s writes to the mount point is hidden once the disk is mounted.
@@ -254,9 +313,9 @@ function runK0s (world: World, version: K0sVersion): Transition[] {
   const believesItHasJoined = disk !== 'nothing' || (version === 'v1.28.14' && world.hasCa)
   if (!believesItHasJoined && token === 'unusable') return [outcome('k0s rejects the token', {})]
   if (!believesItHasJoined && hasUsableToken(world)) {
-    const withCa = { hasCluster: true, hasCa: true }
+    const withCa = { hasCluster: true, hasHadOthers: true, hasCa: true }
     return [
-      outcome('k0s cannot reach the join API', { hasCluster: true }),
+      outcome('k0s cannot reach the join API', { hasCluster: true, hasHadOthers: true }),
       outcome('k0s gets only the CA files', withCa),
       outcome('etcd cannot reach its peers', { ...withCa, disk: 'empty database' }),
       outcome('k0s stops before its promotion', { ...withCa, disk: 'learner' }),

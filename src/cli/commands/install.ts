@@ -7,12 +7,13 @@ import type { JoinFlags, ServeFlags } from '../../config/options.ts'
 import { minorVersion, path } from '../../config/parse.ts'
 import { parseSettings } from '../../config/settings.ts'
 import { parseFlags } from '../../etcd/flags.ts'
-import { planIfK0sCannotStart } from '../../guard/install.ts'
+import { planK0sInstall } from '../../guard/install.ts'
 import { UsageError } from '../../lib/errors.ts'
 import { bootstrapCluster, splitSharedFlags } from '../../member/bootstrap/bootstrap.ts'
 import type { BootstrapSpec } from '../../member/bootstrap/bootstrap.ts'
 import { parseExtraFlags } from '../../member/etcd/config.ts'
 import type { PlanContext } from '../../member/plan/context.ts'
+import type { Plan } from '../../member/plan/plan.ts'
 import { planMemberInstall } from '../../platforms/systemd/member.ts'
 import type { MemberRequest } from '../../platforms/systemd/member.ts'
 import { planServerInstall } from '../../platforms/systemd/server.ts'
@@ -78,8 +79,8 @@ function installServerCommand (): Command {
       'the given options, and waits until the join API is ready. Never bootstraps a cluster: without --k0s or ' +
       '--etcd-endpoints, the API uses the member on this host. With --k0s, also guards the start of k0s, disables ' +
       'its built-in join API, and restarts it if necessary. Run it before `k0s start` to avoid that restart: the ' +
-      'server then waits for k0s. Fails if k0s has data to lose and would not come up, because k0sctl resets such a ' +
-      `host. ${COMMON_HELP}`)
+      'server then waits for k0s. Fails if k0s would not come up and may have the last copy of its data or keys, ' +
+      `because k0sctl resets such a host. ${COMMON_HELP}`)
     .addHelpText('after', `
 Examples:
   lockkeeper install server --k0s --dry-run
@@ -93,8 +94,10 @@ Examples:
     const config = await chooseConfig('server', getGivenOptions(), [], flags, context)
     const { dataDir, binDir } = flags
     const { k0s } = (await parseServiceOptions('server', config)).opts<{ k0s?: string | true }>()
-    const refusedPlan = k0s ? await planIfK0sCannotStart(k0s === true ? undefined : k0s, binDir, context) : undefined
-    return refusedPlan ?? planServerInstall({ config, flags: await parseServeFlags(config), dataDir, binDir }, context)
+    const planInstall = async (): Promise<Plan> =>
+      planServerInstall({ config, flags: await parseServeFlags(config), dataDir, binDir }, context)
+    if (!k0s) return planInstall()
+    return planK0sInstall({ k0sDir: k0s === true ? undefined : k0s, binDir, planInstall }, context)
   }))
 }
 

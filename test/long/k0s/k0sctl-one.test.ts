@@ -7,11 +7,13 @@ import {
   waitForRefusal, waitForStatus
 } from './helpers.ts'
 import type { Controller } from './helpers.ts'
-import { bootForK0sctl, DATA_MISSING, expectFailedHook, OTHER_DATA_DIR, removeUnit, WAL_ELSEWHERE } from './k0sctl.ts'
+import {
+  bootForK0sctl, DATA_MISSING, expectFailedHook, OTHER_DATA_DIR, removeUnit, resetAndUploadCa, WAL_ELSEWHERE
+} from './k0sctl.ts'
 import type { Changes } from './k0sctl.ts'
 
 const ETCD_DIR = '/var/lib/k0s/etcd'
-const STORAGE_CHANGED = 'no longer configured to run etcd. Restore spec.storage, and remove --single.'
+const STORAGE_CHANGED = 'no longer configured to run etcd. Revert spec.storage, and remove --single.'
 
 buildExecutable()
 const { controllers, k0sctl } = await bootForK0sctl(t, 1)
@@ -137,14 +139,32 @@ t.test('a data directory of its own is found without the unit', async t => {
   t.equal(await waitForKubernetes({ ...controller, dataDir: '/srv/k0s' }), clusterUid)
 })
 
-t.test('after a manual reset, a new cluster needs an uninstall', async t => {
+t.test('after a manual reset, k0sctl creates a new cluster', async t => {
   await stopK0s(controller)
   await controller.mustRun('k0s reset --data-dir /srv/k0s && k0s install controller')
-  t.match(await controller.run(INSTALL_LOCKKEEPER), { code: 0 }, 'it has nothing to lose')
+  t.match(await controller.run(INSTALL_LOCKKEEPER), { code: 0, output: /the guard would refuse/ })
   await controller.mustRun('k0s reset')
-  t.match(await k0sctl.run('apply'), { code: 1, output: /failed to start service/ })
-  await controller.mustRun('lockkeeper uninstall server')
   await k0sctl.mustRun('apply')
   t.not(await waitForKubernetes(controller), clusterUid)
+  await waitForProtection(controller)
+})
+
+t.test('after a manual reset, k0sctl creates a new cluster with an uploaded CA', async t => {
+  const ownCa = await hashCa(controller)
+  await resetAndUploadCa(controller)
+  await k0sctl.mustRun('apply')
+  await controller.mustRun('sync --file-system /var/lib')
+  await controller.reboot()
+  await waitForProtection(controller)
+  t.equal(await hashCa(controller), ownCa)
+})
+
+t.test('a first apply that has failed on a bad flag succeeds after a correction and a reset', async t => {
+  await k0sctl.mustRun('reset --force')
+  const api = { extraArgs: { 'audit-policy-file': '/etc/k0s/missing.yaml' } }
+  t.match(await k0sctl.run('apply', { api }), { code: 1, output: /kubernetes not ready/ })
+  // k0sctl's own reset succeeds only between two starts of k0s.
+  await controller.mustRun('systemctl stop k0scontroller; k0s reset')
+  await k0sctl.mustRun('apply')
   await waitForProtection(controller)
 })

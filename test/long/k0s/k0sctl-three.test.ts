@@ -11,6 +11,8 @@ import { bootForK0sctl, DATA_MISSING, expectFailedHook, OTHER_DATA_DIR, removeUn
 import { followSection } from './runbook.ts'
 
 const ETCD_DIR = '/var/lib/k0s/etcd'
+const WAL_DIR = `${ETCD_DIR}/member/wal`
+const WAL_MISSING = 'has a database, but no WAL. Mount its disk'
 
 buildExecutable()
 const { controllers, k0sctl } = await bootForK0sctl(t, 3)
@@ -34,11 +36,21 @@ t.test('a changed data-dir is undone with --force', async t => {
 
 t.test('a hook that fails on a later controller does not cost the first one its data', async t => {
   t.match(await k0sctl.run('apply', OTHER_DATA_DIR), { code: 1 })
-  await third.mustRun(`mv ${ETCD_DIR} /srv/late`)
+  await third.mustRun(`mv ${WAL_DIR} /srv/late`)
   const { output } = await k0sctl.run('apply --force')
-  t.match(output, DATA_MISSING)
+  t.match(output, WAL_MISSING)
   t.match(output, 'k0s reset failed', 'k0sctl tries to reset the first controller, which is running by then')
-  await third.mustRun(`mv -T /srv/late ${ETCD_DIR}`)
+  await third.mustRun(`mv -T /srv/late ${WAL_DIR}`)
+  await expectSameCluster(t)
+  for (const controller of controllers) await waitForStatus(controller)
+})
+
+t.test('late disks on all controllers stop a forced apply, although their servers respond', async t => {
+  await Promise.all(controllers.map(stopK0s))
+  for (const controller of controllers) await controller.mustRun(`mv ${ETCD_DIR} /srv/late`)
+  await expectFailedHook(t, controllers, async () => k0sctl.run('apply --force'), DATA_MISSING)
+  for (const controller of controllers) await controller.mustRun(`mv -T /srv/late ${ETCD_DIR}`)
+  await Promise.all(controllers.map(startK0s))
   await expectSameCluster(t)
   for (const controller of controllers) await waitForStatus(controller)
 })
@@ -47,7 +59,7 @@ t.test('without the units, k0sctl does not start a controller that would have no
   t.match(await k0sctl.run('apply', OTHER_DATA_DIR), { code: 1 })
   for (const controller of controllers) await removeUnit(controller)
   await expectFailedHook(t, controllers, async () => k0sctl.run('apply', OTHER_DATA_DIR), WAL_ELSEWHERE)
-  await expectFailedHook(t, controllers, async () => k0sctl.run('apply'), 'Start k0s by hand on every controller')
+  await expectFailedHook(t, controllers, async () => k0sctl.run('apply'), 'start k0scontroller.service on each.')
 
   const values = { FLAGS: `--disable-components=control-api,${UNUSED_COMPONENTS.join(',')}` }
   const targets = { 'On every controller that does not run': controllers }
@@ -60,13 +72,13 @@ t.test('without the units, k0sctl does not start a controller that would have no
 
 t.test('--force removes a refused controller from etcd, but it keeps its data and can rejoin', async t => {
   await stopK0s(third)
-  await third.mustRun(`mv ${ETCD_DIR} /srv/late`)
+  await third.mustRun(`mv ${WAL_DIR} /srv/late`)
   await startK0s(third)
-  await expectFailedHook(t, [third], async () => k0sctl.run('apply --force'), DATA_MISSING)
+  await expectFailedHook(t, [third], async () => k0sctl.run('apply --force'), WAL_MISSING)
   t.same(Object.keys(await readVoterIds(first)).sort(), [first.name, second.name])
 
   await stopK0s(third)
-  await third.mustRun(`mv -T /srv/late ${ETCD_DIR}`)
+  await third.mustRun(`mv -T /srv/late ${WAL_DIR}`)
   await expectFailedHook(t, [third], async () => k0sctl.run('apply --force'), 'member was removed')
   const { output: remedy } = await third.run(INSTALL_LOCKKEEPER)
   await third.mustRun(findCommand(remedy, 'systemctl stop'))
@@ -78,7 +90,7 @@ t.test('--force removes a refused controller from etcd, but it keeps its data an
 
 t.test('k0sctl resets a refused controller that lacks the hooks', async t => {
   await stopK0s(third)
-  await third.mustRun(`rm -r ${ETCD_DIR}/member/wal`)
+  await third.mustRun(`rm -r ${WAL_DIR}`)
   t.match(await k0sctl.run('apply --force', { hostFields: { [third.name]: { hooks: {} } } }), { code: 1 })
   t.notOk(await third.check('test -e /var/lib/k0s/pki/ca.key'), 'as docs/k0s-runbooks.md warns')
 })

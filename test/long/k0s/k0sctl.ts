@@ -20,6 +20,8 @@ import type { Controller } from './helpers.ts'
 export interface Changes {
   /** Default: all controllers. */
   readonly hosts?: readonly Controller[]
+  /** Sets k0s's `spec.api`. */
+  readonly api?: object
   /** Replaces k0s's `spec.storage`. */
   readonly storage?: object
   /** Further fields of the hosts, by name. */
@@ -53,7 +55,7 @@ export const OTHER_DATA_DIR: Changes =
   { storage: { type: 'etcd', etcd: { extraArgs: { 'data-dir': '/srv/etcd' } } } }
 /** What k0sctl must show of the hook's errors. */
 export const WAL_ELSEWHERE = 'no longer configured to use etcd\'s data. Change data-dir or wal-dir back.'
-export const DATA_MISSING = 'data is missing. Mount its disk, or else rejoin or restore this controller.'
+export const DATA_MISSING = 'data is missing. Mount its disk. If it is lost, see docs/k0s-runbooks.md.'
 
 const SSHD_UNIT = `[Service]
 RuntimeDirectory=sshd
@@ -115,7 +117,7 @@ async function buildConfig (hosts: readonly Controller[], keyPath: string, chang
     ...changes.hostFields?.[name]
   }))
   const storage = changes.storage === undefined ? {} : { storage: changes.storage }
-  const k0sSpec = { ...example.spec.k0s.config.spec, ...storage, telemetry: { enabled: false } }
+  const k0sSpec = { ...example.spec.k0s.config.spec, ...storage, api: changes.api, telemetry: { enabled: false } }
   const k0s = { version: K0S_VERSION, config: { spec: k0sSpec } }
   return stringify({ ...example, spec: { hosts: entries, k0s } }, { aliasDuplicateObjects: false })
 }
@@ -132,6 +134,15 @@ async function execK0sctl ({ namespace }: Controller, directory: string, args: s
 /** Follows k0sctl's advice for a controller whose k0s does not run. */
 export async function removeUnit (controller: Controller): Promise<void> {
   await controller.mustRun(`systemctl disable --now k0scontroller && rm ${UNIT_FILE} && systemctl daemon-reload`)
+}
+
+/** Runs `k0s reset`, and puts the CA files back, as k0sctl's `files` do before any hook. */
+export async function resetAndUploadCa (controller: Controller): Promise<void> {
+  await controller.mustRun(`set -e
+    systemctl stop k0scontroller
+    tar --create --file ca.tar --directory /var/lib k0s/pki/ca.crt k0s/pki/ca.key k0s/pki/sa.key k0s/pki/sa.pub
+    k0s reset
+    tar --extract --file ca.tar --directory /var/lib`)
 }
 
 /** Lists the contents of all files that a reset or the installer could change. */

@@ -1,7 +1,9 @@
 import t from 'tap'
 import { formatInstallRefusal } from '../../../src/guard/install-refusals.ts'
+import type { RefusedHost } from '../../../src/guard/install-refusals.ts'
 import { decideK0sInstall, recordRefusal } from '../../../src/guard/install-rules.ts'
 import type { InstallRefusal, K0sInstallFacts } from '../../../src/guard/install-rules.ts'
+import type { StartRecord } from '../../../src/k0s/record-rules.ts'
 import { ERROR_PREFIX } from '../../../src/lib/errors.ts'
 import { protectsEtcDirectory } from '../../../src/lib/unit-file.ts'
 
@@ -15,29 +17,38 @@ const UNUSABLE = { kind: 'unusable', source: SOURCE } as const
 const INSTALLATION = { unitTime: '1', linkTime: '1' }
 const MINORITY = { kind: 'minority', absentUrls: ['https://10.0.0.2:2380'] } as const
 
+const OTHERS = ['https://10.0.0.2:9443']
+const VOTER: StartRecord =
+  { role: 'voter', tokenHash: 'old', installation: INSTALLATION, hadAccount: true, otherControllers: OTHERS }
+
 const STOPPED_VOTER: K0sInstallFacts = {
   data: { kind: 'member' },
   token: { kind: 'none' },
   installation: INSTALLATION,
   hasCa: true,
-  record: { role: 'voter', tokenHash: 'old', installation: INSTALLATION },
+  record: VOTER,
   hasUnit: true,
-  hasAccounts: true,
+  hasAccount: true,
   hasDataDir: true,
   recordError: undefined,
-  membership: { kind: 'viable' }
+  membership: { kind: 'viable' },
+  isOtherControllerServing: false
 }
 
 type Change = Partial<K0sInstallFacts>
 const NO_DATA: Change = { data: { kind: 'none' } }
 const NO_FILES: Change = { ...NO_DATA, hasCa: false }
 const NO_UNIT: Change = { hasUnit: false, installation: undefined }
-const RESET: Change = { ...NO_FILES, ...NO_UNIT, hasAccounts: false }
+const RESET: Change = { ...NO_FILES, ...NO_UNIT, hasAccount: false }
 const NEW_UNIT: Change = { installation: { unitTime: '2', linkTime: '2' } }
 const NEW_HOST: Change = { ...NO_FILES, record: { role: 'none' } }
 const JOINER: Change = { ...NO_DATA, record: { role: 'joiner', tokenHash: 'old' }, token: OLD_TOKEN }
+const SERVED: Change = { isOtherControllerServing: true }
+const ALONE: Change = { record: { ...VOTER, otherControllers: [] } }
+const REJOINER: Change = { ...NO_DATA, ...NO_UNIT, record: { ...VOTER, role: 'rejoiner' } }
+const NEVER_HAD_ACCOUNT: Change = { record: { ...VOTER, otherControllers: [], hadAccount: false } }
 
-const TABLE: Readonly<Record<string, readonly [Change, InstallRefusal['reason'] | 'install']>> = {
+const TABLE: Readonly<Record<string, readonly [Change, InstallRefusal['reason'] | 'install' | 'install-as-new']>> = {
   'a stopped voter': [{}, 'install'],
   'a voter without a unit, as after a restore': [NO_UNIT, 'install'],
   'a voter whose record is read-only': [{ recordError: 'm' }, 'install'],
@@ -54,7 +65,9 @@ const TABLE: Readonly<Record<string, readonly [Change, InstallRefusal['reason'] 
   'a change to kine after a reset': [{ ...RESET, data: { kind: 'unused' } }, 'install'],
 
   'only the CA keys are left': [NO_DATA, 'DataMissing'],
-  'only the CA keys are left, and the accounts are gone': [{ ...RESET, hasCa: true }, 'DataMissing'],
+  'only the CA keys are left, on a host without a unit that never had the account':
+    [{ ...RESET, ...NEVER_HAD_ACCOUNT, hasCa: true }, 'DataMissing'],
+  'a former voter whose rejoin has not completed': [REJOINER, 'DataMissing'],
   'a late disk': [NO_FILES, 'DataMissing'],
   'a late disk, and the unit was removed': [{ ...NO_FILES, ...NO_UNIT }, 'DataMissing'],
   'a late disk, and the unit was created again': [{ ...NO_FILES, ...NEW_UNIT }, 'DataMissing'],
@@ -62,10 +75,37 @@ const TABLE: Readonly<Record<string, readonly [Change, InstallRefusal['reason'] 
   'a late disk, and a token that k0sctl has overwritten': [{ ...NO_FILES, token: UNUSABLE }, 'TokenUnusable'],
   'a late disk, and a token that k0s would ignore': [{ ...NO_FILES, token: { kind: 'ignored' } }, 'TokenIgnored'],
   'a late disk, and no record': [{ ...NO_FILES, record: undefined }, 'RecordMissing'],
-  'a late disk, on a host that never had the accounts': [{ ...NO_FILES, hasAccounts: false }, 'DataMissing'],
+  'a late disk, on a host that never had the accounts': [{ ...NO_FILES, hasAccount: false }, 'DataMissing'],
   'a former voter with a new token': [{ ...NO_DATA, token: NEW_TOKEN }, 'install'],
+  'a former voter with a new token, whose record is read-only':
+    [{ ...NO_DATA, token: NEW_TOKEN, recordError: 'm' }, 'RecordUnwritable'],
+
+  'lost data, while another controller serves': [{ ...NO_DATA, ...SERVED }, 'install'],
+  'a lost disk, while another controller serves': [{ ...NO_FILES, ...NO_UNIT, ...SERVED }, 'install'],
+  'an overwritten token, while another controller serves': [{ ...NO_DATA, ...SERVED, token: UNUSABLE }, 'install'],
+  'the old token, while another controller serves': [{ ...NO_DATA, ...SERVED, token: OLD_TOKEN }, 'install'],
+  'an incomplete rejoin, while another controller serves': [{ ...REJOINER, ...SERVED }, 'install'],
+  'a database, while another controller serves':
+    [{ ...SERVED, data: { kind: 'database-only', path: '/d' } }, 'WalMissing'],
+  'data elsewhere, while another controller serves':
+    [{ ...SERVED, data: { kind: 'elsewhere', path: '/w' } }, 'WalElsewhere'],
+  'a change to kine, while another controller serves': [{ ...SERVED, data: { kind: 'unused' } }, 'StorageChanged'],
+
+  'the reset of an only controller': [{ ...RESET, ...ALONE }, 'install-as-new'],
+  'the reset of an only controller, and an uploaded CA': [{ ...RESET, ...ALONE, hasCa: true }, 'install-as-new'],
+  'an only controller whose reset has missed its data': [{ ...RESET, ...ALONE, data: { kind: 'member' } }, 'install'],
+  'an only controller whose reset has left a WAL':
+    [{ ...RESET, ...ALONE, data: { kind: 'elsewhere', path: '/w' } }, 'WalElsewhere'],
+  'an only controller with a late disk, and no unit': [{ ...NO_FILES, ...NO_UNIT, ...ALONE }, 'DataMissing'],
+  'an only controller with a late disk, and no account': [{ ...NO_FILES, ...ALONE, hasAccount: false }, 'DataMissing'],
+  'an only controller whose accounts are unreadable': [{ ...RESET, ...ALONE, hasAccount: undefined }, 'DataMissing'],
+  'an only controller that looks reset, but never had the account': [{ ...RESET, ...NEVER_HAD_ACCOUNT }, 'install'],
+  'an only controller that looks reset, but has a new unit':
+    [{ ...NO_FILES, ...NEW_UNIT, ...ALONE, hasDataDir: false }, 'install'],
 
   'k0s reset': [RESET, 'install'],
+  'k0s reset, and an uploaded CA': [{ ...RESET, hasCa: true }, 'install'],
+  'k0s reset, and nothing known about other controllers': [{ ...RESET, record: { role: 'voter' } }, 'install'],
   'k0s reset, and no record': [{ ...RESET, record: undefined }, 'install'],
   'k0s reset and k0s install': [{ ...NO_FILES, ...NEW_UNIT, hasDataDir: false }, 'install'],
 
@@ -74,9 +114,11 @@ const TABLE: Readonly<Record<string, readonly [Change, InstallRefusal['reason'] 
   'a new host with its own CA': [{ ...NEW_HOST, hasCa: true }, 'install'],
   'a new host whose record is read-only': [{ ...NEW_HOST, recordError: 'm' }, 'install'],
   'a new host with its own CA, whose record is read-only':
-    [{ ...NEW_HOST, hasCa: true, recordError: 'm' }, 'RecordUnwritable'],
+    [{ ...NEW_HOST, hasCa: true, recordError: 'm' }, 'install'],
+  'a new host with its own CA, and an overwritten token': [{ ...NEW_HOST, hasCa: true, token: UNUSABLE }, 'install'],
   'a waiting joiner': [JOINER, 'install'],
-  'a waiting joiner whose record is read-only': [{ ...JOINER, recordError: 'm' }, 'RecordUnwritable'],
+  'a waiting joiner whose record is read-only': [{ ...JOINER, recordError: 'm' }, 'install'],
+  'a joiner without a unit that has the CA files': [{ ...JOINER, ...NO_UNIT, token: { kind: 'none' } }, 'install'],
   'a joiner without a unit that has received nothing':
     [{ ...JOINER, ...NO_FILES, ...NO_UNIT, token: { kind: 'none' } }, 'install']
 }
@@ -84,9 +126,14 @@ const TABLE: Readonly<Record<string, readonly [Change, InstallRefusal['reason'] 
 for (const [history, [change, expected]] of Object.entries(TABLE)) {
   t.test(`the installer's decision for ${history} is ${expected}`, async t => {
     const decision = decideK0sInstall({ ...STOPPED_VOTER, ...change })
-    t.equal(decision.kind === 'install' ? decision.kind : decision.reason, expected)
+    t.equal(decision.kind === 'refuse' ? decision.reason : decision.kind, expected)
   })
 }
+
+t.test('an install that succeeds reports a start that the guard would refuse', async t => {
+  t.has(decideK0sInstall({ ...STOPPED_VOTER, ...NO_DATA, ...SERVED }), { startRefusal: { reason: 'DataMissing' } })
+  t.strictSame(decideK0sInstall({ ...STOPPED_VOTER, ...JOINER }), { kind: 'install' })
+})
 
 t.test('refused flags are assumed for the next start, unless they name another, empty directory', async t => {
   const record = { role: 'voter', storageFlags: ['--data-dir=/data/k0s'] } as const
@@ -107,14 +154,24 @@ const REFUSALS = Object.values(TABLE)
   .map(([change]) => decideK0sInstall({ ...STOPPED_VOTER, ...change }))
   .filter(decision => decision.kind === 'refuse')
 
-function formatLines (refusal: InstallRefusal, hasUnit = true): string[] {
-  const host = { k0sDir: '/srv/k0s', hasUnit, storageFlags: ['--data-dir=/srv/k0s'] }
+function formatLines (refusal: InstallRefusal, change: Partial<RefusedHost> = {}): string[] {
+  const storageFlags = ['--data-dir=/srv/k0s']
+  const host = { k0sDir: '/srv/k0s', hasUnit: true, storageFlags, askedUrls: OTHERS, hadAccount: true, ...change }
   return formatInstallRefusal(refusal, host).split('\n')
 }
 
 t.test('k0sctl shows the whole summary of every refusal', async t => {
   const summaries = REFUSALS.map(refusal => `${ERROR_PREFIX}${formatLines(refusal)[0]}`)
   t.same(summaries.filter(summary => summary.length > K0SCTL_ERROR_LENGTH), [])
+})
+
+t.test('no summary advises a step that can create a cluster or delete data', async t => {
+  const summaries = REFUSALS.map(refusal => formatLines(refusal)[0] ?? '')
+  t.same(summaries.filter(summary => /restore|reset|uninstall|bootstrap|by hand/i.test(summary)), [])
+})
+
+t.test('a reset is not advised where the installer could not recognize it', async t => {
+  t.notMatch(formatLines({ kind: 'refuse', reason: 'DataMissing' }, { hadAccount: false }).join('\n'), 'k0s reset --')
 })
 
 t.test('a reset is the last remedy, and is not offered while a voter may have its data', async t => {
@@ -127,7 +184,7 @@ t.test('a reset is the last remedy, and is not offered while a voter may have it
 })
 
 t.test('without a unit, the remedies name the assumed flags, and stop no service', async t => {
-  const text = formatLines({ kind: 'refuse', reason: 'DataMissing' }, false).join('\n')
+  const text = formatLines({ kind: 'refuse', reason: 'DataMissing' }, { hasUnit: false }).join('\n')
   t.match(text, '"k0s controller --data-dir=/srv/k0s", as in its removed unit')
   t.match(text, 'serving, run `k0s reset')
 })

@@ -55,8 +55,6 @@ async function ensureDropIn (programPath: string): Promise<Step[]> {
 async function planRecords ({ unit, paths, hasWal }: K0sController): Promise<Step[]> {
   const files = findRecordFiles(GUARD_DIR)
   const record = await readStartRecord(GUARD_DIR)
-  const ensureRecord = async (content: StartRecord): Promise<Step[]> =>
-    ensureFile(files.start, `${JSON.stringify(content)}\n`, 0o600)
   if (!hasWal || paths === undefined) return record === undefined ? ensureRecord({ role: 'none' }) : []
 
   const { walDir } = paths
@@ -65,6 +63,17 @@ async function planRecords ({ unit, paths, hasWal }: K0sController): Promise<Ste
   if (isRecorded) return steps
   const voterRecord = recordVoter(record, await readSetup(unit))
   return [...steps, ...await ensureRecord({ ...voterRecord, walDir })]
+}
+
+/** Plans to replace the records with those of a new host, which may bootstrap a cluster. */
+export async function planNewRecords (): Promise<Step[]> {
+  const { cluster } = findRecordFiles(GUARD_DIR)
+  // The start record comes last, so that a rerun after a power failure decides the same.
+  return [...await ensureAbsent(cluster), ...await ensureRecord({ role: 'none' })]
+}
+
+async function ensureRecord (record: StartRecord): Promise<Step[]> {
+  return ensureFile(findRecordFiles(GUARD_DIR).start, `${JSON.stringify(record)}\n`, 0o600)
 }
 
 async function ensureGuardDir (): Promise<Step[]> {

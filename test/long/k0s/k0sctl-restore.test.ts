@@ -1,0 +1,81 @@
+/** Brings back controllers that have no data, with the k0sctl commands that work on plain k0s. */
+import { readdir } from 'node:fs/promises'
+import t from 'tap'
+import type { Test } from 'tap'
+import { buildExecutable } from '../../support/executable.ts'
+import {
+  blockPeerPort, createToken, installK0s, readVoterIds, startK0s, stopK0s, unblockPeerPort, waitForEtcdStart,
+  waitForKubernetes, waitForProtection, waitForStatus
+} from './helpers.ts'
+import type { Controller } from './helpers.ts'
+import { bootForK0sctl, removeUnit, resetAndUploadCa } from './k0sctl.ts'
+
+buildExecutable()
+const { controllers, k0sctl } = await bootForK0sctl(t, 3)
+const [first, second, third] = controllers as [Controller, Controller, Controller]
+await k0sctl.mustRun('apply')
+await waitForProtection(first, second, third)
+const clusterUid = await waitForKubernetes(first)
+await k0sctl.mustRun('backup')
+const backup = (await readdir(k0sctl.directory)).find(name => name.startsWith('k0s_backup_'))
+
+/** Compares the members too, because two restores of one backup have the same UID. */
+async function expectOneCluster (t: Test): Promise<void> {
+  await waitForProtection(first, second, third)
+  const voterIds = await readVoterIds(first)
+  for (const controller of controllers) {
+    t.equal(await waitForKubernetes(controller), clusterUid)
+    t.strictSame(await readVoterIds(controller), voterIds)
+    await waitForStatus(controller)
+  }
+}
+
+t.test('a backup brings back controllers that have all lost their data, one of them with its CA', async t => {
+  await Promise.all(controllers.map(stopK0s))
+  for (const controller of controllers) await controller.mustRun('rm -r /var/lib/k0s/etcd')
+  await third.mustRun('rm -r /var/lib/k0s')
+  await k0sctl.mustRun(`apply --force --restore-from ${backup}`)
+  await expectOneCluster(t)
+})
+
+t.test('--force brings back the first controller after it has lost its data', async t => {
+  await stopK0s(first)
+  await first.mustRun('rm -r /var/lib/k0s/etcd')
+  await startK0s(first)
+  await k0sctl.mustRun('apply --force')
+  await expectOneCluster(t)
+})
+
+t.test('a joiner that has the CA files, but never had data, joins after its unit was removed', async t => {
+  await stopK0s(third)
+  await third.mustRun('k0s reset')
+  await first.mustRun(`k0s etcd leave --peer-address ${third.address}`)
+  await blockPeerPort(third)
+  await installK0s(third, await createToken(first))
+  await startK0s(third)
+  await waitForEtcdStart(third)
+  await removeUnit(third)
+  await unblockPeerPort(third)
+  await k0sctl.mustRun('apply --force')
+  await expectOneCluster(t)
+})
+
+t.test('a reset controller with an uploaded CA joins again', async t => {
+  await resetAndUploadCa(third)
+  await first.mustRun(`k0s etcd leave --peer-address ${third.address}`)
+  await k0sctl.mustRun('apply')
+  await expectOneCluster(t)
+})
+
+t.test('a reset controller creates no cluster while the others are down', async t => {
+  await Promise.all(controllers.map(stopK0s))
+  await first.mustRun('k0s reset')
+  t.match(await k0sctl.run('apply --force'), { code: 1, output: /failed to start service/ })
+  t.notOk(await first.check('test -e /var/lib/k0s/etcd/member'))
+})
+
+t.test('a backup brings back controllers that have all been reset', async t => {
+  for (const controller of [second, third]) await controller.mustRun('k0s reset')
+  await k0sctl.mustRun(`apply --restore-from ${backup}`)
+  await expectOneCluster(t)
+})
