@@ -28,6 +28,7 @@ const SUMMARIES: Readonly<Record<InstallRefusal['reason'], string>> = {
   DataMissing: DATA_MISSING,
   TokenUnchanged: DATA_MISSING,
   TokenUnusable: DATA_MISSING,
+  TokenNeeded: 'k0s has no usable join token.',
   TokenIgnored: 'etcd\'s data is missing. Mount its disk, or give k0s --token-file, not K0S_TOKEN.',
   RecordMissing: 'etcd\'s data and the start guard\'s record are missing. Mount the disk with the data.',
   RecordUnwritable: 'the start guard cannot write its record. Make /etc/lockkeeper/k0s writable for k0s.',

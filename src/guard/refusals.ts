@@ -7,7 +7,7 @@ import { K0S_SERVICE } from '../k0s/unit.ts'
 import { quoteShellArg } from '../lib/sanitize.ts'
 import { errorFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
-import type { StartRefusal } from './rules.ts'
+import type { DeficientToken, StartRefusal } from './rules.ts'
 
 /** deploy/systemd/k0s-guard.conf recognizes a refusal by this prefix, and uses it for its own refusal too. */
 const REFUSAL_PREFIX = 'refusing to start k0s: '
@@ -72,6 +72,8 @@ export function explainRefusal (refusal: StartRefusal, k0sDir: string): Explanat
         IF_QUORUM_IS_LOST,
         describeRestore(k0sDir)
       ]
+    case 'TokenNeeded':
+      return [`no etcd data has been seen here, and ${describeToken(refusal.token)}.`, `To join, ${rejoin}`, START_OVER]
     case 'TokenIgnored':
       return [
         'this controller has no etcd data, and its k0s is too old to read K0S_TOKEN. It would create a second cluster.',
@@ -103,6 +105,17 @@ export function explainRefusal (refusal: StartRefusal, k0sDir: string): Explanat
       return STORAGE_CHANGED
     case 'DataUnknown':
       return ['cannot tell whether this controller has its etcd data.', refusal.message]
+  }
+}
+
+function describeToken (token: DeficientToken): string {
+  switch (token.kind) {
+    case 'none':
+      return 'this joiner has no token. It would create a second cluster'
+    case 'unusable':
+      return `${token.source} has no controller join token`
+    case 'ignored':
+      return 'this k0s is too old to read K0S_TOKEN. It would create a second cluster'
   }
 }
 

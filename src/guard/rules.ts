@@ -9,7 +9,7 @@
  * joins again only at the operator's request.
  */
 import { hasPast, mayHaveBeenVoter, recordFounder, recordJoiner, recordVoter } from '../k0s/record-rules.ts'
-import type { K0sSetup, StartRecord } from '../k0s/record-rules.ts'
+import type { JoinTokenState, K0sSetup, StartRecord } from '../k0s/record-rules.ts'
 
 export type EtcdData =
   /** etcd has a WAL, so it restarts as the member that it was. */
@@ -42,6 +42,10 @@ export type StartRefusal =
   | { readonly kind: 'refuse', readonly reason: 'WalAlone' | 'WalMissing' | 'WalElsewhere', readonly path: string }
   | { readonly kind: 'refuse', readonly reason: 'DataUnknown' | 'RecordUnwritable', readonly message: string }
   | { readonly kind: 'refuse', readonly reason: 'TokenUnchanged' | 'TokenUnusable', readonly source: string }
+  /** The controller has never had data, so all that it lacks is a token. */
+  | { readonly kind: 'refuse', readonly reason: 'TokenNeeded', readonly token: DeficientToken }
+
+export type DeficientToken = Exclude<JoinTokenState, { kind: 'usable' }>
 
 export type K0sStartDecision =
   /** k0s restarts its existing etcd member. */
@@ -79,9 +83,11 @@ export function decideK0sStart (facts: K0sStartFacts): K0sStartDecision {
 function decideWithoutData (facts: K0sStartFacts): K0sStartDecision {
   const { token, record } = facts
   if (record === undefined) return { kind: 'refuse', reason: 'RecordMissing' }
+  if (token.kind === 'none' && !hasPast(record)) return { kind: 'bootstrap' }
+  if (token.kind !== 'usable' && !mayHaveBeenVoter(record)) return { kind: 'refuse', reason: 'TokenNeeded', token }
   switch (token.kind) {
     case 'none':
-      return hasPast(record) ? { kind: 'refuse', reason: 'DataMissing' } : { kind: 'bootstrap' }
+      return { kind: 'refuse', reason: 'DataMissing' }
     case 'ignored':
       return { kind: 'refuse', reason: 'TokenIgnored' }
     case 'unusable':
@@ -107,10 +113,8 @@ export function recordStart ({ kind }: Exclude<K0sStartDecision, StartRefusal>, 
   switch (kind) {
     case 'restart':
       return recordVoter(facts.record, facts)
-    case 'join': {
-      const mayHaveOldData = mayHaveBeenVoter(facts.record) && !wasReset(facts)
-      return recordJoiner(facts.record, mayHaveOldData ? 'rejoiner' : 'joiner', facts)
-    }
+    case 'join':
+      return recordJoiner(facts.record, facts)
     case 'bootstrap':
       return recordFounder(facts)
   }

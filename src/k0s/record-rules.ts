@@ -22,7 +22,7 @@ export interface Installation {
 export interface StartRecord {
   /**
    * - none: it has never had data or tried to join.
-   * - joiner: it has begun its first join, or its first since a reset, and has not been seen with data since.
+   * - joiner: it has begun a join, and has never been seen with data.
    * - voter: it has been seen with data. A learner that restarts counts too, because it may be promoted at any time.
    * - rejoiner: it was a voter, and has begun another join. Its old data may still be on a disk that is late.
    */
@@ -102,9 +102,8 @@ export function recordVoter (record: StartRecord | undefined, setup: K0sSetup, c
 }
 
 /** Returns the record of a controller that is about to join. Its token proves that there is another controller. */
-export function recordJoiner (
-  record: StartRecord | undefined, role: 'joiner' | 'rejoiner', setup: K0sSetup
-): StartRecord {
+export function recordJoiner (record: StartRecord | undefined, setup: K0sSetup): StartRecord {
+  const role = mayHaveBeenVoter(record) ? 'rejoiner' : 'joiner'
   const issuers = setup.token.kind === 'usable' ? [setup.token.server] : []
   const otherControllers = [...new Set([...issuers, ...record?.otherControllers ?? []])]
   return { ...updateRecord(record, role, setup), otherControllers }

@@ -4,7 +4,7 @@ import t from 'tap'
 import type { Test } from 'tap'
 import { buildExecutable } from '../../support/executable.ts'
 import {
-  blockPeerPort, createToken, installK0s, readVoterIds, startK0s, stopK0s, unblockPeerPort, waitForEtcdStart,
+  blockPeerPort, createToken, installProtected, readVoterIds, startK0s, stopK0s, unblockPeerPort, waitForEtcdStart,
   waitForKubernetes, waitForProtection, waitForStatus
 } from './helpers.ts'
 import type { Controller } from './helpers.ts'
@@ -48,10 +48,10 @@ t.test('--force brings back the first controller after it has lost its data', as
 
 t.test('a joiner that has the CA files, but never had data, joins after its unit was removed', async t => {
   await stopK0s(third)
-  await third.mustRun('k0s reset')
+  await third.mustRun('k0s reset && lockkeeper uninstall server --yes')
   await first.mustRun(`k0s etcd leave --peer-address ${third.address}`)
   await blockPeerPort(third)
-  await installK0s(third, await createToken(first))
+  await installProtected(third, await createToken(first))
   await startK0s(third)
   await waitForEtcdStart(third)
   await removeUnit(third)

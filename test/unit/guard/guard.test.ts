@@ -159,7 +159,7 @@ t.test('a member with another data-dir does not join again', async t => {
 t.test('a joiner whose token is dropped from the unit does not bootstrap', async t => {
   const host = createHost(t)
   await host.start([TOKEN])
-  t.has(await host.start(), { reason: 'DataMissing' })
+  t.has(await host.start(), { reason: 'TokenNeeded' })
 })
 
 t.test('a member does not bootstrap after it has lost all of k0s\'s files, or on kine', async t => {
@@ -279,12 +279,12 @@ t.test('finds a token wherever k0s does, and only there', async t => {
   const host = createHost(t, { token: `${TOKEN}\n`, blanked: '# overwritten by k0sctl after join\n' })
   t.has(await host.start(['--token-file', `${host.root}/token`]), { kind: 'join' })
   t.has(await host.start(['$FLAGS'], { FLAGS: `--token-file=${host.root}/token` }), { kind: 'join' })
-  t.has(await host.start([`--token-file=${host.root}/blanked`]), { reason: 'TokenUnusable' })
-  t.has(await host.start([`--token-file=${host.root}/missing`]), { reason: 'TokenUnusable' })
+  t.has(await host.start([`--token-file=${host.root}/blanked`]), { token: { kind: 'unusable' } })
+  t.has(await host.start([`--token-file=${host.root}/missing`]), { token: { kind: 'unusable' } })
   host.write({ 'bin/k0s': '#!/bin/sh\necho "K0S_TOKEN=[token] k0s controller"' })
   t.has(await host.start([], { K0S_TOKEN: TOKEN }), { kind: 'join' })
   host.write({ 'bin/k0s': '#!/bin/sh\necho "k0s controller [join-token]"' })
-  t.has(await host.start([], { K0S_TOKEN: TOKEN }), { reason: 'TokenIgnored' })
+  t.has(await host.start([], { K0S_TOKEN: TOKEN }), { token: { kind: 'ignored' } })
 })
 
 /** Runs the drop-in's commands for a directive, and reports whether they all succeed. */

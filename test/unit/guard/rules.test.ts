@@ -19,8 +19,9 @@ const NEW_HOST: StartRecord = { role: 'none' }
 const JOINER: StartRecord = { role: 'joiner', tokenHash: 'old', installation: INSTALLATION }
 const VOTER: StartRecord = { ...JOINER, role: 'voter' }
 const FOUNDER: StartRecord = { role: 'voter', installation: INSTALLATION }
-const KNOWN_PAST = [NEW_HOST, JOINER, VOTER, FOUNDER]
-const ANY_PAST = [...KNOWN_PAST, undefined]
+const REJOINER: StartRecord = { ...JOINER, role: 'rejoiner' }
+const FORMER_VOTERS = [VOTER, FOUNDER, REJOINER]
+const ANY_PAST = [NEW_HOST, JOINER, ...FORMER_VOTERS, undefined]
 
 type Row = readonly [
   EtcdData, tokens: readonly JoinTokenState[], records: ReadonlyArray<StartRecord | undefined>, K0sStartDecision
@@ -44,10 +45,17 @@ const TABLE: Readonly<Record<string, Row>> = {
     [NONE, [OLD_TOKEN], [VOTER], { kind: 'refuse', reason: 'TokenUnchanged', source: SOURCE }],
   'a former voter with a new token rejoins': [NONE, [NEW_TOKEN], [VOTER, FOUNDER], { kind: 'join' }],
   'a blanked token does not make a joiner the first controller':
-    [NONE, [UNUSABLE], KNOWN_PAST, { kind: 'refuse', reason: 'TokenUnusable', source: SOURCE }],
-  'nor does a token that k0s would ignore': [NONE, [IGNORED], KNOWN_PAST, { kind: 'refuse', reason: 'TokenIgnored' }],
+    [NONE, [UNUSABLE], [NEW_HOST, JOINER], { kind: 'refuse', reason: 'TokenNeeded', token: UNUSABLE }],
+  'nor does a token that k0s would ignore':
+    [NONE, [IGNORED], [NEW_HOST, JOINER], { kind: 'refuse', reason: 'TokenNeeded', token: IGNORED }],
+  'nor does a token that was removed': [NONE, [NONE], [JOINER], { kind: 'refuse', reason: 'TokenNeeded', token: NONE }],
+  'a rejoin is repeated with the same token': [NONE, USABLE, [REJOINER], { kind: 'join' }],
+  'a former voter with a blanked token waits':
+    [NONE, [UNUSABLE], FORMER_VOTERS, { kind: 'refuse', reason: 'TokenUnusable', source: SOURCE }],
+  'so does one with a token that k0s would ignore':
+    [NONE, [IGNORED], FORMER_VOTERS, { kind: 'refuse', reason: 'TokenIgnored' }],
   'a former member does not bootstrap':
-    [NONE, [NONE], [JOINER, VOTER, FOUNDER], { kind: 'refuse', reason: 'DataMissing' }],
+    [NONE, [NONE], FORMER_VOTERS, { kind: 'refuse', reason: 'DataMissing' }],
   'a missing record does not make a new host':
     [NONE, ANY_TOKEN, [undefined], { kind: 'refuse', reason: 'RecordMissing' }],
   'a first controller bootstraps': [NONE, [NONE], [NEW_HOST], { kind: 'bootstrap' }],
@@ -67,6 +75,12 @@ for (const [name, [data, tokens, records, expected]] of Object.entries(TABLE)) {
     }
   })
 }
+
+t.test('a joiner that never had data is not told to mount or restore it', async t => {
+  for (const token of [NONE, UNUSABLE, IGNORED]) {
+    t.notMatch(formatRefusal({ kind: 'refuse', reason: 'TokenNeeded', token }, '/var/lib/k0s'), /mount|k0s restore/)
+  }
+})
 
 t.test('the old token rejoins only after a reset and a new install', async t => {
   const installation = { unitTime: '2', linkTime: '2' }

@@ -16,8 +16,8 @@ t.test('a controller counts as always alone only if no join can have gone unseen
     ['data that has appeared on a new host', recordVoter({ role: 'none' }, SETUP), false],
     ['a founder with the built-in API', recordFounder(WITH_BUILT_IN_API), false],
     ['a founder that has restarted with the built-in API', recordVoter(founder, WITH_BUILT_IN_API), false],
-    ['a founder that has begun to join another cluster', recordJoiner(founder, 'joiner', WITH_TOKEN), false],
-    ['a joiner that is now alone', recordVoter(recordJoiner(undefined, 'joiner', WITH_TOKEN), SETUP, ALONE), false],
+    ['a founder that has begun to join another cluster', recordJoiner(founder, WITH_TOKEN), false],
+    ['a joiner that is now alone', recordVoter(recordJoiner(undefined, WITH_TOKEN), SETUP, ALONE), false],
     ['a lost record', undefined, false]
   ]
   for (const [history, record, isAlone] of cases) t.equal(hasAlwaysBeenAlone(record), isAlone, history)
@@ -28,5 +28,5 @@ t.test('a start keeps what only the server can observe', async t => {
   const record = recordVoter(undefined, SETUP, cluster)
   t.has(recordVoter(record, WITH_BUILT_IN_API), cluster)
   const otherControllers = ['https://a:9443', 'https://b:9443']
-  t.has(recordJoiner(record, 'rejoiner', WITH_TOKEN), { ...cluster, otherControllers })
+  t.has(recordJoiner(record, WITH_TOKEN), { ...cluster, otherControllers })
 })

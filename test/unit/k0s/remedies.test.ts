@@ -17,6 +17,7 @@ const OFFERS_REJOIN: Readonly<Record<StartRefusal['reason'], boolean>> = {
   DataMissing: true,
   RecordMissing: true,
   TokenIgnored: true,
+  TokenNeeded: true,
   TokenUnchanged: true,
   TokenUnusable: true,
   DataUnknown: false,
@@ -29,7 +30,8 @@ const OFFERS_REJOIN: Readonly<Record<StartRefusal['reason'], boolean>> = {
 const REASONS = Object.keys(OFFERS_REJOIN) as Array<StartRefusal['reason']>
 
 function listLines (reason: StartRefusal['reason']): readonly string[] {
-  return explainRefusal({ kind: 'refuse', reason, path: '/srv', message: 'Failed', source: '/token' }, K0S_DIR)
+  const details = { path: '/srv', message: 'Failed', source: '/token', token: { kind: 'none' } } as const
+  return explainRefusal({ kind: 'refuse', reason, ...details }, K0S_DIR)
 }
 
 function listShellLines (section: string): string[] {
