@@ -62,7 +62,9 @@ export function decideK0sInstall (facts: K0sInstallFacts): K0sInstallDecision {
     case 'restart':
       return predictRestartFailure(facts.membership) ?? { kind: 'install' }
     case 'refuse':
-      return mayHaveLastCopy(facts) ? start : { kind: 'install', startRefusal: start }
+      if (mayHaveLastCopy(facts)) return start
+      // The install creates a record that is missing.
+      return start.reason === 'RecordMissing' ? { kind: 'install' } : { kind: 'install', startRefusal: start }
   }
 }
 

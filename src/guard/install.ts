@@ -1,9 +1,10 @@
 /** Keeps `install server --k0s` from reporting success to a k0sctl that would go on to reset this host. */
 import { existsSync } from 'node:fs'
 import { parseControllerFlags } from '../k0s/command.ts'
-import { DEFAULT_CONFIG_FILE, readK0sConfig } from '../k0s/config.ts'
-import { isOtherControllerServing } from '../k0s/controllers.ts'
+import { DEFAULT_CONFIG_FILE, readK0sConfig, readStartupConfig } from '../k0s/config.ts'
+import { isAnyControllerServing, listCandidateUrls } from '../k0s/controllers.ts'
 import { GUARD_DIR, readStartRecord } from '../k0s/record.ts'
+import { mayHaveBeenVoter } from '../k0s/record-rules.ts'
 import type { StartRecord } from '../k0s/record-rules.ts'
 import { readRunningCommand } from '../k0s/status.ts'
 import { isGuardInstalled, readInstallation, readK0sUnit, readServiceSections } from '../k0s/unit.ts'
@@ -91,7 +92,9 @@ async function assess (requestedDir: string | undefined): Promise<Assessment> {
   const { facts, paths, k0sDir } = await inspectStart(start, record, GUARD_DIR)
   const hasMember = paths !== undefined && facts.data.kind === 'member'
   const hasUnit = unit !== undefined
-  const lacksData = facts.data.kind === 'none'
+  // Without a record, the install would create that of a new host, which may bootstrap.
+  const mayRejoin = facts.data.kind === 'none' && record !== undefined && mayHaveBeenVoter(record)
+  const askedUrls = mayRejoin ? listCandidateUrls(record, await readStartupConfig(start.command)) : []
   const decision = decideK0sInstall({
     ...facts,
     hasUnit,
@@ -99,9 +102,8 @@ async function assess (requestedDir: string | undefined): Promise<Assessment> {
     recordError: await findRecordError(),
     // Unreadable data or certificates prove nothing, and only etcd may reject them.
     membership: hasMember ? await inspectMembership(paths).catch(() => VIABLE) : VIABLE,
-    isOtherControllerServing: lacksData && await isOtherControllerServing(record, k0sDir)
+    isOtherControllerServing: await isAnyControllerServing(askedUrls, k0sDir, record?.caCert)
   })
-  const askedUrls = lacksData ? record?.otherControllers ?? [] : []
   const dependsOnOthers = decision.kind === 'refuse' && (decision.reason === 'NoQuorum' || askedUrls.length > 0)
   const host = { k0sDir, hasUnit, storageFlags: facts.storageFlags ?? [], askedUrls, hadAccount: record?.hadAccount }
   return { decision, host, isFinal: !dependsOnOthers }

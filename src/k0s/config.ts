@@ -36,6 +36,8 @@ export interface K0sConfig {
   readonly bindAddress: string | undefined
   /** `spec.api.externalAddress`, which may include a port. */
   readonly externalAddress: string | undefined
+  /** `spec.api.sans`, to which k0sctl adds the address of every controller. */
+  readonly sans: readonly string[]
   /** Set if the API server takes its client CA from another file than pki/ca.crt. */
   readonly clientCaFile: string | undefined
   /** Known only while k0s is running. */
@@ -178,6 +180,7 @@ function parseApiSpec (clusterConfig: unknown, k0sDir: string): Omit<K0sConfig, 
     address,
     bindAddress: bindAddress === undefined || WILDCARD_ADDRESSES.includes(bindAddress) ? undefined : bindAddress,
     externalAddress: lookupString(api, 'externalAddress'),
+    sans: [lookup(api, 'sans')].flat().filter(name => typeof name === 'string'),
     clientCaFile: findPathArg(api, 'client-ca-file', k0sDir)
   }
 }

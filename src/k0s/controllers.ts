@@ -1,11 +1,13 @@
 /** Lists the other controllers of a k0s cluster, and checks whether one of them is serving. */
+import { isIP } from 'node:net'
 import { join } from 'node:path'
 import type { ClusterView } from '../admission/rules/types.ts'
 import { requestVerified } from '../api/http.ts'
 import { identifyResponder } from '../api/identify.ts'
 import { isStarted } from '../lib/etcd.ts'
-import { formatUrl, listHosts } from '../lib/net.ts'
+import { formatUrl, isLocalAddress, listHosts } from '../lib/net.ts'
 import { readStateFile } from '../lib/state-file.ts'
+import type { K0sConfig } from './config.ts'
 import { findLocalMember } from './local-member.ts'
 import type { StartRecord } from './record-rules.ts'
 
@@ -31,12 +33,24 @@ export async function readCaCert (k0sDir: string): Promise<string | undefined> {
 }
 
 /**
- * Reports whether one of the recorded controllers is serving, under the CA that this host has or had. Never rejects.
- * @param k0sDir k0s's data directory
+ * Returns the join API URLs at which the cluster may be serving: the recorded ones, and those of the addresses in k0s's
+ * configuration. Only the latter include a new host on which k0sctl has just restored a backup.
  */
-export async function isOtherControllerServing (record: StartRecord | undefined, k0sDir: string): Promise<boolean> {
-  const urls = record?.otherControllers?.slice(0, MAX_URLS) ?? []
-  const caCerts = new Set([await readCaCert(k0sDir) ?? '', record?.caCert ?? ''])
+export function listCandidateUrls (record: StartRecord, config: Pick<K0sConfig, 'sans' | 'apiPort'>): string[] {
+  const addresses = config.sans.filter(name => isIP(name) !== 0 && !isLocalAddress(name))
+  const configuredUrls = addresses.map(address => formatUrl('https', address, config.apiPort))
+  return [...new Set([...record.otherControllers ?? [], ...configuredUrls])].slice(0, MAX_URLS)
+}
+
+/**
+ * Reports whether a controller is serving at one of the URLs, under the CA that this host has or had. Never rejects.
+ * @param k0sDir k0s's data directory
+ * @param recordedCaCert in PEM format
+ */
+export async function isAnyControllerServing (
+  urls: readonly string[], k0sDir: string, recordedCaCert: string | undefined
+): Promise<boolean> {
+  const caCerts = new Set([await readCaCert(k0sDir) ?? '', recordedCaCert ?? ''])
   // With an empty CA, Node would trust the public ones.
   caCerts.delete('')
   const probes = [...caCerts].flatMap(caCert => urls.map(async url => isServing(url, caCert)))

@@ -4,8 +4,8 @@ import t from 'tap'
 import type { Test } from 'tap'
 import { buildExecutable } from '../../support/executable.ts'
 import {
-  blockPeerPort, createToken, installProtected, readVoterIds, startK0s, stopK0s, unblockPeerPort, waitForEtcdStart,
-  waitForKubernetes, waitForProtection, waitForStatus
+  blockPeerPort, createToken, eventually, installProtected, readVoterIds, startK0s, stopK0s, unblockPeerPort,
+  waitForEtcdStart, waitForKubernetes, waitForProtection, waitForStatus
 } from './helpers.ts'
 import type { Controller } from './helpers.ts'
 import { bootForK0sctl, removeUnit, resetAndUploadCa } from './k0sctl.ts'
@@ -35,6 +35,19 @@ t.test('a backup brings back controllers that have all lost their data, one of t
   for (const controller of controllers) await controller.mustRun('rm -r /var/lib/k0s/etcd')
   await third.mustRun('rm -r /var/lib/k0s')
   await k0sctl.mustRun(`apply --force --restore-from ${backup}`)
+  await expectOneCluster(t)
+})
+
+t.test('a backup on a host that the others have never known brings them back too', async t => {
+  await third.mustRun('k0s etcd leave')
+  await k0sctl.mustRun('apply', { hostFields: { [third.name]: { reset: true } } })
+  for (const controller of [first, second]) {
+    await eventually(`${controller.name} has forgotten ${third.name}`, async () =>
+      controller.check(`! grep -F ${third.address} /etc/lockkeeper/k0s/last-start.json`))
+  }
+  await Promise.all([first, second].map(stopK0s))
+  for (const controller of [first, second]) await controller.mustRun('rm -r /var/lib/k0s/etcd')
+  await k0sctl.mustRun(`apply --force --restore-from ${backup}`, { hosts: [third, first, second] })
   await expectOneCluster(t)
 })
 

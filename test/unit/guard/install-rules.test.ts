@@ -133,6 +133,7 @@ for (const [history, [change, expected]] of Object.entries(TABLE)) {
 t.test('an install that succeeds reports a start that the guard would refuse', async t => {
   t.has(decideK0sInstall({ ...STOPPED_VOTER, ...NO_DATA, ...SERVED }), { startRefusal: { reason: 'DataMissing' } })
   t.strictSame(decideK0sInstall({ ...STOPPED_VOTER, ...JOINER }), { kind: 'install' })
+  t.strictSame(decideK0sInstall({ ...STOPPED_VOTER, ...RESET, record: undefined }), { kind: 'install' })
 })
 
 t.test('refused flags are assumed for the next start, unless they name another, empty directory', async t => {

@@ -11,6 +11,7 @@ const DEFAULTS: K0sConfig = {
   bindAddress: undefined,
   externalAddress: undefined,
   clientCaFile: undefined,
+  sans: [],
   statusSocket: undefined
 }
 const RUNTIME_CONFIG = `spec:

@@ -3,7 +3,7 @@ import { createServer } from 'node:https'
 import type { AddressInfo } from 'node:net'
 import t from 'tap'
 import type { Test } from 'tap'
-import { isOtherControllerServing } from '../../../src/k0s/controllers.ts'
+import { isAnyControllerServing, listCandidateUrls } from '../../../src/k0s/controllers.ts'
 import { createCa, issueCertificate, MEMBER_PROFILE } from '../../../src/pki/certificates.ts'
 import { freeUrl } from '../../support/free-url.ts'
 
@@ -31,15 +31,22 @@ t.test('only a join API that is verified and ready shows that a controller is se
     ['a certificate for another host', { name: '192.0.2.1' }, false]
   ]
   for (const [responder, change, isServing] of cases) {
-    const otherControllers = ['no URL', await freeUrl('https'), await listen(t, { ...READY, ...change })]
-    t.equal(await isOtherControllerServing({ role: 'voter', otherControllers }, k0sDir), isServing, responder)
+    const urls = ['no URL', await freeUrl('https'), await listen(t, { ...READY, ...change })]
+    t.equal(await isAnyControllerServing(urls, k0sDir, undefined), isServing, responder)
   }
 })
 
 t.test('a host that has lost its CA verifies with the recorded one', async t => {
-  const record = { role: 'voter', otherControllers: [await listen(t, READY)] } as const
+  const urls = [await listen(t, READY)]
   const k0sDir = t.testdir()
-  t.ok(await isOtherControllerServing({ ...record, caCert: ca.cert }, k0sDir))
-  t.notOk(await isOtherControllerServing({ ...record, caCert: otherCa.cert }, k0sDir))
-  t.notOk(await isOtherControllerServing(record, k0sDir))
+  t.ok(await isAnyControllerServing(urls, k0sDir, ca.cert))
+  t.notOk(await isAnyControllerServing(urls, k0sDir, otherCa.cert))
+  t.notOk(await isAnyControllerServing(urls, k0sDir, undefined))
+})
+
+t.test('the other hosts in the k0s configuration are asked too', async t => {
+  const record = { role: 'voter', otherControllers: ['https://198.51.100.2:9444'] } as const
+  const sans = ['127.0.0.1', '*.example.com', '198.51.100.2', '2001:db8::4']
+  const urls = listCandidateUrls(record, { sans, apiPort: 9444 })
+  t.strictSame(urls, ['https://198.51.100.2:9444', 'https://[2001:db8::4]:9444'])
 })

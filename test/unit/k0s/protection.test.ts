@@ -11,7 +11,7 @@ const ENABLED = ['k0s', 'controller']
 const DISABLED = [...ENABLED, '--disable-components=helm,control-api']
 const config = {
   dataDir: '/k0s', apiPort: 9443, address: '10.0.0.1', bindAddress: undefined, externalAddress: undefined,
-  etcd: undefined, statusSocket: undefined, clientCaFile: ''
+  etcd: undefined, statusSocket: undefined, clientCaFile: '', sans: []
 }
 const local = voter('a', { peerUrls: ['https://127.0.0.1:2380'] })
 const members = [local, voter('b'), voter('c')]
