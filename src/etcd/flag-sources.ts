@@ -17,8 +17,11 @@ const LISTEN_FLAGS = ['listen-client-urls', 'listen-peer-urls']
 export interface FlagSources {
   /** Empty if it cannot be read. */
   readonly commandLine: EtcdFlags
-  /** The member's flag report in etcd. It may be old, and any etcd client may have written it. */
-  readonly report: EtcdFlags
+  /**
+   * The member's flag report in etcd. It may be old, and any etcd client may have written it. Empty if there is none,
+   * and undefined if it cannot be read.
+   */
+  readonly report: EtcdFlags | undefined
   /** When the member's process started, in milliseconds since the epoch. Undefined if that is unknown. */
   readonly startedAtMs: number | undefined
 }
@@ -31,6 +34,9 @@ export function combineFlagSources (
   { commandLine, report, startedAtMs }: FlagSources, terms: ClientTerms
 ): Omit<MemberAccessFlags, 'member'> {
   const visible = pickAccessFlags(commandLine)
+  // The report may have flags from the environment, however complete the command line looks.
+  if (report === undefined) return { flags: visible, isRecorded: false, isCurrent: true }
+
   const completed = completeAccessFlags(commandLine)
   const hasUrls = isWholeConfiguration(commandLine) && LISTEN_FLAGS.every(name => commandLine.has(name))
   const isComplete = hasUrls && hasPeerTls(completed) && explainsTerms(completed, terms)

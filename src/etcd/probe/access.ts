@@ -91,8 +91,8 @@ export async function observeAccess (
   // A voter that is down would only delay the result. If all have missed a probe, they are merely slow.
   const voters = allVoters.some(({ ready }) => ready) ? allVoters.filter(({ ready }) => ready) : allVoters
   const reports = await readFlagReports(store)
-  const getReport = ({ id }: ObservedMember): EtcdFlags =>
-    new Map(reports.ok ? Object.entries(reports.value.get(hexId(id)) ?? {}) : [])
+  const getReport = ({ id }: ObservedMember): EtcdFlags | undefined =>
+    reports.ok ? new Map(Object.entries(reports.value.get(hexId(id)) ?? {})) : undefined
   const anonymous = createEtcdHttpClient({ ca })
   const authenticated = createEtcdHttpClient({ ca, cert, key })
   const observer: Observer = {
@@ -135,13 +135,15 @@ function listOwnUrls (voter: ObservedMember): string[] {
   return networkUrls.length === 0 && voter.status !== undefined ? listClientUrls(voter) : networkUrls
 }
 
-async function observeVoter (observer: Observer, voter: ObservedMember, report: EtcdFlags): Promise<VoterObservation> {
+async function observeVoter (
+  observer: Observer, voter: ObservedMember, report: EtcdFlags | undefined
+): Promise<VoterObservation> {
   const urls = listClientUrls(voter)
   const [observations, servesV2, debugVars, metrics] = await Promise.all([
     Promise.all(urls.map(async url => observeUrl(observer, url))),
     observeV2(observer, voter, urls),
     fetchText(observer, voter, '/debug/vars'),
-    report.has(RECORDED_AT_FIELD) ? fetchText(observer, voter, '/metrics') : ''
+    report?.has(RECORDED_AT_FIELD) === true ? fetchText(observer, voter, '/metrics') : ''
   ])
   const commandLine = parseCommandLine(debugVars)
   const listenFlags = commandLine.has('listen-client-urls') ? ['listen-client-urls', 'listen-client-http-urls'] : []

@@ -46,3 +46,9 @@ t.test('a record is current only while the member is known not to have restarted
 t.test('a value that is not one printable line of bounded length stays unknown', async t => {
   for (const value of ['a\nb', 'a'.repeat(5_000)]) t.notOk('cors' in combine([...WHOLE, `--cors=${value}`]).flags)
 })
+
+t.test('no flag counts as unset if the report cannot be read', async t => {
+  const sources = { commandLine: parseFlags(WHOLE), report: undefined, startedAtMs: undefined }
+  const { flags } = combineFlagSources(sources, MUTUAL)
+  t.strictSame([flags['client-crl-file'], flags['trusted-ca-file']], [undefined, 'ca'])
+})
