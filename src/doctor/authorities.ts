@@ -57,7 +57,7 @@ function listTrustedCas ({ credentials: { ca, cert } }: DoctorContext, api: ApiP
 }
 
 async function readLoadedCas ({ deps }: DoctorContext, { members }: ClusterView): Promise<LoadedCas[]> {
-  const reports = await readFlagReports(deps.store)
+  const reports = await readFlagReports(deps.store, members.map(({ id }) => hexId(id)))
   if (!reports.ok) return []
   return members.flatMap(member => {
     const expiryMs = Date.parse(reports.value.get(hexId(member.id))?.[CA_EXPIRY_FIELD] ?? '')

@@ -20,7 +20,7 @@ export async function readDrift ({ deps, credentials, node }: DoctorContext, vie
   const isStandalone = node?.standalone === true
   // The members may be running with newer settings than this host knows, and must not be restarted out of them.
   if (diagnoseLostSettings(view.settingsSource, isStandalone).length > 0) return []
-  const reports = await readFlagReports(deps.store)
+  const reports = await readFlagReports(deps.store, view.members.map(({ id }) => hexId(id)))
   const local = await readLocalSettings(view)
   const client = createEtcdHttpClient(credentials)
   try {

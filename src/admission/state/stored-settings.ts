@@ -1,7 +1,7 @@
 /** The keys for the cluster settings, and for each member's report of the etcd flags that it is running with. */
 import { isDeepStrictEqual } from 'node:util'
 import { fail, isOutcomeUnknown, ok } from '../../lib/etcd.ts'
-import type { EtcdResult, KeyValue, Op, Store, TxnReply } from '../../lib/etcd.ts'
+import type { EtcdResult, KeyValue, Op, ReadOp, Store, TxnReply } from '../../lib/etcd.ts'
 import { COMMAND_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import { decideSettings } from '../rules/settings.ts'
 import type { SettingsRecord } from '../rules/settings.ts'
@@ -116,11 +116,19 @@ export async function repairSettings (store: Store, copy: SettingsVersion): Prom
   return written.ok ? ok(written.value.succeeded) : written
 }
 
-/** Returns the reported etcd flags by hexadecimal member ID. Needs no quorum. */
-export async function readFlagReports (store: Store): Promise<EtcdResult<ReadonlyMap<string, StoredSettings>>> {
-  const read = await store.readLocal([{ op: 'range', prefix: REPORTS_PREFIX }], CALL_OPTIONS)
+/** Reported etcd flags by hexadecimal member ID. */
+type FlagReports = ReadonlyMap<string, StoredSettings>
+
+/** Returns the reports of the members with these hexadecimal IDs. Needs no quorum. */
+export async function readFlagReports (store: Store, memberIds: readonly string[]): Promise<EtcdResult<FlagReports>> {
+  if (memberIds.length === 0) return ok(new Map())
+  return readReports(store, memberIds.map(id => ({ op: 'get', key: REPORTS_PREFIX + id })))
+}
+
+async function readReports (store: Store, reads: readonly ReadOp[]): Promise<EtcdResult<FlagReports>> {
+  const read = await store.readLocal(reads, CALL_OPTIONS)
   if (!read.ok) return read
-  return ok(new Map(read.value.reads[0]?.map(({ key, value }) => {
+  return ok(new Map(read.value.reads.flat().map(({ key, value }) => {
     return [key.slice(REPORTS_PREFIX.length), parseStoredSettings(value) ?? {}]
   })))
 }
@@ -132,7 +140,7 @@ export async function readFlagReports (store: Store): Promise<EtcdResult<Readonl
 export async function reportFlags (
   store: Store, memberId: string, flags: StoredSettings, memberIds: readonly string[]
 ): Promise<EtcdResult<unknown>> {
-  const reports = await readFlagReports(store)
+  const reports = await readReports(store, [{ op: 'range', prefix: REPORTS_PREFIX }])
   if (!reports.ok) return reports
   const formerId = [...reports.value.keys()].find(id => id !== memberId && !memberIds.includes(id))
   const ops: Op[] = []

@@ -90,7 +90,7 @@ export async function observeAccess (
   const allVoters = members.filter(member => !isPending(member))
   // A voter that is down would only delay the result. If all have missed a probe, they are merely slow.
   const voters = allVoters.some(({ ready }) => ready) ? allVoters.filter(({ ready }) => ready) : allVoters
-  const reports = await readFlagReports(store)
+  const reports = await readFlagReports(store, allVoters.map(({ id }) => hexId(id)))
   const getReport = ({ id }: ObservedMember): EtcdFlags | undefined =>
     reports.ok ? new Map(Object.entries(reports.value.get(hexId(id)) ?? {})) : undefined
   const anonymous = createEtcdHttpClient({ ca })

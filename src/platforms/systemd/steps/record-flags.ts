@@ -42,7 +42,7 @@ function planRecord (view: ClusterView, etcd: EtcdOptions, member: ObservedMembe
   }
   // There is nothing to roll back: the record is true even if the install fails, and it configures nothing.
   return applyStep(`record the access flags of ${sanitize(member.name)}, for joiners to compare`, async () => {
-    const previous = (await call(readFlagReports)).get(memberId)
+    const previous = (await call(async store => readFlagReports(store, [memberId]))).get(memberId)
     await call(async store => reportFlags(store, memberId, { ...previous, ...record }, memberIds))
   })
 }

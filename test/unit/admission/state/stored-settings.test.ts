@@ -93,6 +93,13 @@ t.test('a member rewrites its report only if it has changed, and deletes those o
   await reportFlags(store, 'a', { x: '1' }, ['a'])
   await reportFlags(store, 'b', { x: '2' }, ['b'])
   await reportFlags(store, 'b', { x: '2' }, ['b'])
-  t.same(await readFlagReports(store), { ok: true, value: new Map([['b', { x: '2' }]]) })
+  t.same(await readFlagReports(store, ['a', 'b']), { ok: true, value: new Map([['b', { x: '2' }]]) })
   t.equal(store.keys()[0]?.version, 1)
+})
+
+t.test('only the reports of the given members are read', async t => {
+  const store = createMemoryStore()
+  for (const id of ['a', 'ab', 'c']) await write(store, `member-flags/${id}`, JSON.stringify({ x: id }))
+  const value = new Map([['a', { x: 'a' }], ['c', { x: 'c' }]])
+  t.same(await readFlagReports(store, ['a', 'b', 'c']), { ok: true, value })
 })
