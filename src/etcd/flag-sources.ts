@@ -1,5 +1,6 @@
 /** Combines what is known of a member's access flags. etcd exposes its command line, but no other source of flags. */
 import { isDeepStrictEqual } from 'node:util'
+import { CLOCK_SKEW_MS } from '../pki/validity.ts'
 import { asksForCertificate, completeAccessFlags, isSelfSigned, mayUseTls, pickAccessFlags } from './access-flags.ts'
 import type { AccessFlags, MemberAccessFlags } from './access-flags.ts'
 import type { ClientTerms } from './client-terms.ts'
@@ -31,7 +32,7 @@ export interface FlagSources {
  * behave. Otherwise a flag that is merely hidden would lead to a remedy that opens the new member.
  */
 export function combineFlagSources (
-  { commandLine, report, startedAtMs }: FlagSources, terms: ClientTerms
+  { commandLine, report, startedAtMs }: FlagSources, terms: ClientTerms, nowMs: number
 ): Omit<MemberAccessFlags, 'member'> {
   const visible = pickAccessFlags(commandLine)
   // The report may have flags from the environment, however complete the command line looks.
@@ -47,8 +48,13 @@ export function combineFlagSources (
   if (!usesReport) return { flags: exposed, isRecorded: false, isCurrent: true }
 
   const recordedAt = report.get(RECORDED_AT_FIELD)
-  const isCurrent = recordedAt === undefined || (startedAtMs !== undefined && startedAtMs <= Date.parse(recordedAt))
+  const isCurrent = recordedAt === undefined || isFromThisRun(Date.parse(recordedAt), startedAtMs, nowMs)
   return { flags, isRecorded: true, isCurrent }
+}
+
+/** Reports whether a record was made since the member started. A time in the future would outlast every restart. */
+function isFromThisRun (recordedAtMs: number, startedAtMs: number | undefined, nowMs: number): boolean {
+  return startedAtMs !== undefined && startedAtMs <= recordedAtMs && recordedAtMs <= nowMs + CLOCK_SKEW_MS
 }
 
 /** Reports whether the flags include what a peer port needs to trust the other members, if it has TLS. */

@@ -106,7 +106,7 @@ export async function observeAccess (
     const flagsById = new Map(allVoters.map(voter => {
       const reportOnly: FlagSources = { commandLine: new Map(), report: getReport(voter), startedAtMs: undefined }
       const sources = observations.find(observation => observation.voter === voter) ?? reportOnly
-      return [voter.id, { member: voter.name, ...combineFlagSources(sources, clientTerms) }]
+      return [voter.id, { member: voter.name, ...combineFlagSources(sources, clientTerms, Date.now()) }]
     }))
     return { clientTerms, differingTerms: findDifferingTerms(observations), flagsById }
   } finally {

@@ -3,20 +3,22 @@ import { completeAccessFlags } from '../../../src/etcd/access-flags.ts'
 import type { ClientTerms } from '../../../src/etcd/client-terms.ts'
 import { combineFlagSources, RECORDED_AT_FIELD } from '../../../src/etcd/flag-sources.ts'
 import { parseFlags } from '../../../src/etcd/flags.ts'
+import { CLOCK_SKEW_MS } from '../../../src/pki/validity.ts'
 
 const MUTUAL: ClientTerms = { network: 'https', loopback: 'https', requiresCertificate: true, servesV2: false }
 const WHOLE = [
   '--initial-advertise-peer-urls=https://m1:2380', '--listen-peer-urls=https://10.0.0.1:2380',
   '--listen-client-urls=https://10.0.0.1:2379', '--cert-file=c', '--trusted-ca-file=ca', '--peer-trusted-ca-file=ca'
 ]
-const RECORDED_AT_MS = 5_000
+const RECORDED_AT_MS = 5_000_000
+const NOW_MS = RECORDED_AT_MS + 1_000
 
-function combine (args: readonly string[], recordedArgs?: readonly string[], startedAtMs?: number) {
+function combine (args: readonly string[], recordedArgs?: readonly string[], startedAtMs?: number, nowMs = NOW_MS) {
   const record = recordedArgs && {
     ...completeAccessFlags(parseFlags(recordedArgs)), [RECORDED_AT_FIELD]: new Date(RECORDED_AT_MS).toISOString()
   }
   const report = new Map(Object.entries(record ?? {}))
-  return combineFlagSources({ commandLine: parseFlags(args), report, startedAtMs }, MUTUAL)
+  return combineFlagSources({ commandLine: parseFlags(args), report, startedAtMs }, MUTUAL, nowMs)
 }
 
 t.test('a flag counts as unset only if the command line explains the member\'s behaviour', async t => {
@@ -49,6 +51,11 @@ t.test('a value that is not one printable line of bounded length stays unknown',
 
 t.test('no flag counts as unset if the report cannot be read', async t => {
   const sources = { commandLine: parseFlags(WHOLE), report: undefined, startedAtMs: undefined }
-  const { flags } = combineFlagSources(sources, MUTUAL)
+  const { flags } = combineFlagSources(sources, MUTUAL, NOW_MS)
   t.strictSame([flags['client-crl-file'], flags['trusted-ca-file']], [undefined, 'ca'])
+})
+
+t.test('a record from the future is not current, unless clock skew explains it', async t => {
+  t.equal(combine([], WHOLE, 0, RECORDED_AT_MS - CLOCK_SKEW_MS).isCurrent, true)
+  t.equal(combine([], WHOLE, 0, RECORDED_AT_MS - CLOCK_SKEW_MS - 1).isCurrent, false)
 })
