@@ -4,6 +4,7 @@ import { resolve } from 'node:path'
 import { InvalidArgumentError } from 'commander'
 import { parsePeerUrl } from '../admission/rules/peer-url.ts'
 import { formatDuration, parseDuration } from '../lib/duration.ts'
+import { isWildcard } from '../lib/net.ts'
 
 /** Converts the text of an option to its value, or throws InvalidArgumentError. */
 export type OptionParser<T> = (text: string) => T
@@ -68,8 +69,8 @@ export const listenAddress: OptionParser<ListenAddress> = text => {
   }
   if (ipv6Host !== undefined && isIP(ipv6Host) !== 6) return rejectValue(`${ipv6Host} is not an IPv6 address.`)
   const host = ipv6Host ?? plainHost ?? ''
-  const isWildcard = host === '' || host === '0.0.0.0' || host === '::'
-  return { host: isWildcard ? undefined : host, port: Number(port) }
+  const isAllInterfaces = host === '' || isWildcard(host)
+  return { host: isAllInterfaces ? undefined : host, port: Number(port) }
 }
 
 /** Accepts an https URL with a valid host and without a login, query or fragment, and strips trailing slashes. */

@@ -4,14 +4,13 @@ import { isIP } from 'node:net'
 import { join, resolve } from 'node:path'
 import { parseFlags } from '../etcd/flags.ts'
 import { errorMessage, hasErrorCode, UsageError } from '../lib/errors.ts'
-import { formatUrl, isLoopback, normalizeHost } from '../lib/net.ts'
+import { formatUrl, isLoopback, isWildcard, normalizeHost } from '../lib/net.ts'
 import { isGoTrue, nonEmptyString, parseControllerFlags } from './command.ts'
 import { readK0sUnit } from './unit.ts'
 
 export const DEFAULT_DATA_DIR = '/var/lib/k0s'
 export const DEFAULT_CONFIG_FILE = '/etc/k0s/k0s.yaml'
 export const DEFAULT_API_PORT = 9443
-const WILDCARD_ADDRESSES = ['0.0.0.0', '::']
 
 /** The etcd member that k0s runs. */
 export interface K0sEtcd {
@@ -116,7 +115,7 @@ export function validateK0sListen (config: K0sConfig, { host, port }: K0sListenA
   if (port !== config.apiPort) {
     return `k0s tokens point to port ${config.apiPort} (spec.api.k0sApiPort), but the listen port is ${port}`
   }
-  if (host === undefined || WILDCARD_ADDRESSES.includes(host) || host === config.bindAddress) return undefined
+  if (host === undefined || isWildcard(host) || host === config.bindAddress) return undefined
   const { address } = config
   const isReachable = address === undefined || isIP(host) === 0
     ? isLoopback(host) === isLoopback(address ?? '')
@@ -178,7 +177,7 @@ function parseApiSpec (clusterConfig: unknown, k0sDir: string): Omit<K0sConfig, 
   return {
     apiPort: Number(lookup(api, 'k0sApiPort')) || DEFAULT_API_PORT,
     address,
-    bindAddress: bindAddress === undefined || WILDCARD_ADDRESSES.includes(bindAddress) ? undefined : bindAddress,
+    bindAddress: bindAddress === undefined || isWildcard(bindAddress) ? undefined : bindAddress,
     externalAddress: lookupString(api, 'externalAddress'),
     sans: [lookup(api, 'sans')].flat().filter(name => typeof name === 'string'),
     clientCaFile: findPathArg(api, 'client-ca-file', k0sDir)
