@@ -4,8 +4,11 @@ import type { AddressInfo } from 'node:net'
 import t from 'tap'
 import type { Test } from 'tap'
 import type { ObservedMember } from '../../../src/admission/rules/types.ts'
-import { checkClientUrls, checkEndpoints, checkJoinUrls } from '../../../src/doctor/access.ts'
+import { checkClientUrls, checkEndpoints, checkJoinUrls, diagnoseAccessFlags } from '../../../src/doctor/access.ts'
+import { completeAccessFlags } from '../../../src/etcd/access-flags.ts'
+import type { MemberAccessFlags } from '../../../src/etcd/access-flags.ts'
 import type { Endpoint } from '../../../src/etcd/client/endpoint.ts'
+import { parseFlags } from '../../../src/etcd/flags.ts'
 import { createCa, fingerprint, issueCertificate } from '../../../src/pki/certificates.ts'
 import type { CertifiedKey } from '../../../src/pki/certificates.ts'
 import { dead, view, voter } from '../../support/views.ts'
@@ -76,4 +79,29 @@ t.test('the server of another node is tried, unless that node is down', async t 
   const replicas = [{ id: 'r', version: '0.1.0', address: CLOSED_URL, caFingerprint: fingerprint(ca.cert) }]
   t.match(await checkJoinUrls(context, view([member], { replicas })), [{ code: 'JoinApiUnreachable' }])
   t.same(await checkJoinUrls(context, view([dead(member)], { replicas })), [])
+})
+
+t.test('reports each access flag in which voters are known to differ', async t => {
+  const member = (name: string, ...args: string[]): MemberAccessFlags =>
+    ({ member: name, flags: completeAccessFlags(parseFlags(args)), isRecorded: false, isCurrent: true })
+  const tls = ['--listen-client-urls=https://10.0.0.1:2379', '--cert-file=c']
+  const [plain, costly] = [member('m1'), member('m2', '--bcrypt-cost=12')]
+  const hidden = { ...member('m3'), flags: {} }
+  const cost = 'bcrypt-cost: m1 has 10, m2 has 12'
+  const cases: Record<string, [MemberAccessFlags[], string[]]> = {
+    'an explicit default': [[plain, member('m2', '--bcrypt-cost=10')], []],
+    'a list in another order': [[member('m1', '--cors=a,b'), member('m2', '--cors=b,a')], []],
+    'other paths': [[member('m1', ...tls, '--client-crl-file=a'), member('m2', ...tls, '--client-crl-file=b')], []],
+    'a flag without effect': [[plain, member('m2', '--client-crl-file=a')], []],
+    'unknown flags': [[costly, hidden], []],
+    'an outdated record': [[plain, { ...costly, isCurrent: false }], []],
+    'a difference beside unknown flags': [[plain, costly, hidden], [cost]],
+    'two differences': [
+      [member('m1', '--auth-token-ttl=9'), costly], ['auth-token-ttl: m1 has 9, m2 has 300', cost]
+    ]
+  }
+  for (const [name, [members, differences]] of Object.entries(cases)) {
+    const expected = differences.map(text => ['AccessFlagsDiffer', 'warning', `The voters differ in --${text}.`])
+    t.same(diagnoseAccessFlags(members).map(({ code, severity, message }) => [code, severity, message]), expected, name)
+  }
 })
