@@ -13,7 +13,7 @@ import type { ClusterFlags } from '../config/options.ts'
 import { resolveSettings, toPolicy } from '../config/settings.ts'
 import { loadEtcdOptions, toAdmissionDeps, withEtcd } from '../etcd/connect.ts'
 import type { EtcdConnection, EtcdOptions } from '../etcd/connect.ts'
-import { QUORUM_RUNBOOK } from '../k0s/runbooks.ts'
+import { CHECK_JOURNALS, QUORUM_RUNBOOK } from '../k0s/runbooks.ts'
 import { isGuardInstalled, readK0sUnit } from '../k0s/unit.ts'
 import { LockkeeperError } from '../lib/errors.ts'
 import type { CallOptions, Store } from '../lib/etcd.ts'
@@ -49,28 +49,45 @@ export async function withClusterAccess<T> (
   const explicitAccess = parseEtcdAccess(flags)
   const access = explicitAccess ?? node?.etcd
   if (access === undefined) {
+    await requireK0sUp()
     const remediation = await suggestSetup()
     throw new LockkeeperError(`cannot locate etcd: no server or member found in ${flags.dataDir}. ${remediation}`)
   }
   if (explicitAccess === undefined && server?.k0s !== undefined && !existsSync(join(server.k0s.dataDir, 'pki'))) {
+    await requireK0sUp()
     throw new LockkeeperError(`cannot locate etcd: ${server.k0s.dataDir} has no certificates. ` +
       'If its disk is not mounted, mount it. If you ran `k0s reset`, run `k0s install controller` with a token, ' +
       '`lockkeeper install server --k0s` and `k0s start`. With k0sctl, see "After a manual k0s reset" in ' +
       'docs/k0s-runbooks.md')
   }
   const options = await loadEtcdOptions(access, explicitAccess === undefined ? server?.peer : undefined)
+    .catch(async (error: unknown) => {
+      // k0s creates the client certificate only once it has been given the CA.
+      if (explicitAccess === undefined && server?.k0s !== undefined) await requireK0sUp()
+      throw error
+    })
   return withEtcd(options, async connection => {
     return action({ ...options, connection, deps: toAdmissionDeps(connection, WARNINGS_ONLY), node, server })
   })
 }
 
+/** @throws LockkeeperError if this host has a k0s controller that is down for a cause of its own */
+async function requireK0sUp (): Promise<void> {
+  if (await readK0sUnit() === undefined) return
+  const { diagnoseK0s } = await import('../guard/diagnosis.ts')
+  const finding = await diagnoseK0s()
+  if (finding !== undefined) throw new LockkeeperError(`cannot locate etcd: ${finding.message} ${finding.remediation}`)
+}
+
 /** Returns the remedy for a host on which no server has run. */
 async function suggestSetup (): Promise<string> {
+  const hasUnit = await readK0sUnit() !== undefined
   if (await isGuardInstalled()) {
-    return 'The server is waiting for k0s. Start k0s, or check its log. ' +
+    const nextStep = hasUnit ? CHECK_JOURNALS : 'Install and start k0s'
+    return `The server starts once k0s is ready. ${nextStep}. ` +
       'If `lockkeeper install server --k0s` was interrupted, run it again'
   }
-  if (await readK0sUnit() !== undefined) {
+  if (hasUnit) {
     return 'To protect this k0s controller, run `lockkeeper install server --k0s` as root. ' +
       `If its cluster has lost quorum or has split, first see ${QUORUM_RUNBOOK}`
   }

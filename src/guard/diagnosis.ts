@@ -1,13 +1,78 @@
 /** Finds out why the local k0s controller does not run. Changes nothing. */
 import { readK0sConfig } from '../k0s/config.ts'
-import { findDataPaths } from '../k0s/launch.ts'
+import { K0S_ETCD_URL } from '../k0s/defaults.ts'
+import { findDataPaths, readJoinToken } from '../k0s/launch.ts'
+import type { DataPaths } from '../k0s/launch.ts'
 import { readRunningCommand } from '../k0s/status.ts'
 import { isGuardInstalled, K0S_SERVICE, readK0sUnit } from '../k0s/unit.ts'
-import { readWalMetadata } from '../member/storage/wal.ts'
-import { readLastFailure } from '../platforms/systemd/systemctl.ts'
+import { startTimer, systemClock } from '../lib/clock.ts'
+import { isListening } from '../member/etcd/urls.ts'
+import { hasWal } from '../member/storage/data-dir.ts'
+import { isListedAsVoter } from '../member/storage/local-member.ts'
+import { readWalMetadata, wasNeverPromoted } from '../member/storage/wal.ts'
+import { readLastFailure, readProperties, toServiceStatus } from '../platforms/systemd/systemctl.ts'
 import type { Finding } from '../status/findings.ts'
-import { isVerifiablyRemoved } from './facts.ts'
+import { diagnoseK0sRun } from './diagnosis-rules.ts'
+import type { K0sRunFacts } from './diagnosis-rules.ts'
+import { inspectMembership, isVerifiablyRemoved } from './facts.ts'
 import { diagnoseRefusal, removalFinding } from './refusals.ts'
+
+const SYSTEMD_TIMEOUT_MS = 5_000
+
+/** Returns a finding if this host has a k0s controller that is down for a cause of its own. Never rejects. */
+export async function diagnoseK0s (): Promise<Finding | undefined> {
+  // To other users, a working k0s looks unresponsive.
+  if (process.geteuid?.() !== 0) return undefined
+  const facts = await inspectRun().catch(() => undefined)
+  const finding = facts && diagnoseK0sRun(facts)
+  if (finding === undefined) return undefined
+  return await trySystemd(diagnoseLastStart()) ?? await diagnoseRemoval() ?? finding
+}
+
+/** Returns the result of a query, or undefined if systemd is absent or hangs. */
+async function trySystemd<T> (query: Promise<T>): Promise<T | undefined> {
+  const timer = startTimer(systemClock, SYSTEMD_TIMEOUT_MS)
+  return Promise.race([query.catch(() => undefined), timer.ended.then(() => undefined)]).finally(timer.stop)
+}
+
+/** Returns undefined unless systemd manages a k0s controller that uses its own etcd. */
+async function inspectRun (): Promise<K0sRunFacts | undefined> {
+  const unit = await readK0sUnit()
+  if (unit === undefined) return undefined
+  // An unreadable configuration is one reason why k0s exits.
+  const config = await readK0sConfig().catch(() => undefined)
+  const paths = config && findDataPaths(config, unit.environment)
+  if (config !== undefined && paths === undefined) return undefined
+  const membership = paths && await readMembership(paths).catch(() => undefined)
+  const service = await trySystemd(readService())
+  return service && {
+    ...service,
+    membership: membership ?? 'unknown',
+    isGuarded: await isGuardInstalled(),
+    hasToken: (await readJoinToken(unit)).kind !== 'none',
+    isResponding: config !== undefined && await readRunningCommand(config) !== undefined,
+    isEtcdListening: await isListening(K0S_ETCD_URL)
+  }
+}
+
+async function readService (): Promise<Pick<K0sRunFacts, 'service' | 'restartCount'>> {
+  const unit = await readProperties(K0S_SERVICE, 'SubState', 'Job', 'NRestarts')
+  const status = toServiceStatus(unit.SubState, unit.Job !== '')
+  const restartCount = Number(unit.NRestarts)
+  if (status === 'stopped') return { service: unit.SubState === 'failed' ? 'failed' : 'stopped', restartCount }
+  return { service: status === 'restart-pending' ? status : 'running', restartCount }
+}
+
+/** @throws if the data or the certificates are unreadable */
+async function readMembership (paths: DataPaths): Promise<K0sRunFacts['membership']> {
+  const { etcdDir, walDir } = paths
+  if (!hasWal(etcdDir, walDir)) return 'none'
+  const { memberId } = await readWalMetadata(walDir)
+  const isLearner = !await isListedAsVoter(etcdDir, memberId) && await wasNeverPromoted(etcdDir, memberId)
+  if (isLearner) return 'none'
+  const { kind } = await inspectMembership(paths)
+  return kind === 'removed' ? 'unknown' : kind
+}
 
 /**
  * Returns a finding if the guard refused the last start of k0s.

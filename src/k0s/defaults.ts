@@ -10,6 +10,8 @@ import type { K0sConfig } from './config.ts'
 /** Values for related options. If the operator sets any option in a group, the whole group is skipped. */
 export type OptionGroup = Readonly<Record<string, string>>
 
+export const K0S_ETCD_URL = 'https://127.0.0.1:2379'
+
 /** The files in --pki-dir that are sent to joining controllers. */
 const SHARED_PKI_FILES = ['ca.crt', 'ca.key', 'sa.key', 'sa.pub', 'etcd/ca.crt', 'etcd/ca.key']
 
@@ -66,7 +68,7 @@ function buildDefaults (k0sDir: string): readonly OptionGroup[] {
   return [
     // Waiting k0s joiners time out after four minutes, so a member that never starts must be evicted before then.
     { 'start-timeout': '3m' },
-    { 'etcd-endpoints': 'https://127.0.0.1:2379' },
+    { 'etcd-endpoints': K0S_ETCD_URL },
     { 'pki-dir': pkiDir },
     keyPair('tls', 'k0s-api'),
     { kubeconfig: join(pkiDir, 'admin.conf') },

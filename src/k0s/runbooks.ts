@@ -1,12 +1,15 @@
 /** The remedies that differ on k0s, most of which lead to a procedure in docs/k0s-runbooks.md. */
 import type { FindingCode } from '../api/finding-codes.ts'
 import type { Finding } from '../status/findings.ts'
+import { K0S_SERVICE } from './unit.ts'
 
 export const QUORUM_RUNBOOK = '"Quorum is lost" in docs/k0s-runbooks.md'
 export const LOST_QUORUM_HINT =
   `If a majority of the voters is permanently lost or has never started, see ${QUORUM_RUNBOOK}`
 
 const SPLIT_RUNBOOK = '"The cluster has split" in docs/k0s-runbooks.md'
+
+export const CHECK_JOURNALS = `Check \`journalctl -u ${K0S_SERVICE}\` and \`journalctl -u lockkeeper\``
 
 const HINTS: Readonly<Partial<Record<FindingCode, string>>> = {
   EtcdUnavailable: `${LOST_QUORUM_HINT}.`,

@@ -6,8 +6,9 @@ import { runClusterChecks } from '../../doctor/cluster-survey.ts'
 import type { Report } from '../../doctor/cluster-survey.ts'
 import { runHostChecks } from '../../doctor/host-survey.ts'
 import { omitExplainedExit } from '../../doctor/host.ts'
+import { addK0sFinding } from '../../doctor/k0s.ts'
 import { diagnoseMissingMember, diagnoseVolume } from '../../doctor/recovery.ts'
-import { diagnoseLastStart } from '../../guard/diagnosis.ts'
+import { diagnoseK0s, diagnoseLastStart } from '../../guard/diagnosis.ts'
 import { formatProtection } from '../../k0s/protection.ts'
 import { systemClock } from '../../lib/clock.ts'
 import { LockkeeperError } from '../../lib/errors.ts'
@@ -41,7 +42,7 @@ export function doctorCommand (): Command {
       'Tries the URLs that joiners and clients use. ' +
       'Measures the members\' disks and round trips, compares their data, ' +
       'and reports flags that differ from the cluster settings. ' +
-      'On k0s, also checks that every controller is protected, and why the start guard refused a start. ' +
+      'On k0s, also checks that every controller is protected, and why k0s is not running or has not joined. ' +
       'Exits with status 1 if any check reports an error.')
     .addOption(jsonOption())
   return withOptions(command, clusterOptions()).action(async (flags: ClusterFlags & JsonFlag) => {
@@ -91,6 +92,13 @@ async function diagnose (requested: ClusterFlags): Promise<Report> {
   const services = { platform, startServer: await chooseServerStart(platform) }
   const runChecks = async (cluster: Cluster): Promise<Report> =>
     runClusterChecks(cluster, await readView(cluster), services)
+  const mayBeK0s = flags.etcdEndpoints === undefined && (node === undefined || node.server?.k0s !== undefined)
+  const k0sFinding = mayBeK0s ? await diagnoseK0s() : undefined
+  if (k0sFinding !== undefined) {
+    // The checks need certificates that k0s may not have created yet, and a configuration that may be invalid.
+    const report = await withCluster(flags, runChecks).catch((): Report => ({ findings: [] }))
+    return addK0sFinding(report, k0sFinding)
+  }
   if (platform === undefined || !existsSync(platform.memberDir.path)) return withCluster(flags, runChecks)
   const report = await withCluster(flags, runChecks).catch((error: unknown): Report => {
     const remediation = fileErrorRemediation(error, platform.memberDir.path) ??

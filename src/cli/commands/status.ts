@@ -8,6 +8,7 @@ import { clusterOptions } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
 import { probeApi } from '../../doctor/api-probe.ts'
 import { diagnoseConflicts, diagnoseOutage } from '../../doctor/recovery.ts'
+import { diagnoseK0s } from '../../guard/diagnosis.ts'
 import { readProtection } from '../../k0s/local-survey.ts'
 import { formatProtection, reportProtection } from '../../k0s/protection.ts'
 import { addK0sHint } from '../../k0s/runbooks.ts'
@@ -61,7 +62,7 @@ async function printStatus (cluster: Cluster, flags: StatusFlags): Promise<void>
   const render = async (view: ClusterView | undefined): Promise<string> => {
     if (view === undefined) {
       const diagnosis = await diagnoseOutage(cluster, platform)
-      const outage = server?.k0s === undefined ? diagnosis : addK0sHint(diagnosis)
+      const outage = server?.k0s === undefined ? diagnosis : await diagnoseK0s() ?? addK0sHint(diagnosis)
       const report = { members: [], stale: true, quorumState: 'unknown', outage }
       return formatOutput(report, isJson, () => formatFinding(outage), 0)
     }

@@ -11,7 +11,7 @@ import type { EtcdOptions } from '../../etcd/connect.ts'
 import { describeAttachment } from '../../k0s/attachment.ts'
 import { readK0sConfig, validateK0sListen } from '../../k0s/config.ts'
 import type { K0sConfig } from '../../k0s/config.ts'
-import { requireK0sEtcd } from '../../k0s/defaults.ts'
+import { K0S_ETCD_URL, requireK0sEtcd } from '../../k0s/defaults.ts'
 import { GUARD_DIR } from '../../k0s/record.ts'
 import { LOST_QUORUM_HINT } from '../../k0s/runbooks.ts'
 import { K0S_SERVICE } from '../../k0s/unit.ts'
@@ -21,6 +21,7 @@ import { findBindError, formatUrl } from '../../lib/net.ts'
 import { findPathOwner } from '../../lib/path-owner.ts'
 import type { Result } from '../../lib/result.ts'
 import { readStateFile } from '../../lib/state-file.ts'
+import { isListening } from '../../member/etcd/urls.ts'
 import type { PlanContext } from '../../member/plan/context.ts'
 import type { Plan } from '../../member/plan/plan.ts'
 import { verifyStep } from '../../member/plan/transaction.ts'
@@ -195,8 +196,7 @@ async function planK0s (
   }
 
   const etcd = await loadAttachedEtcdOptions(flags, access)
-  const remedy = `Check \`journalctl -u ${K0S_SERVICE}\`, and start the controllers that are down. ${LOST_QUORUM_HINT}`
-  const view = await requireEtcd(etcd, remedy, context)
+  const view = await requireEtcd(etcd, await adviseOnK0sEtcd(), context)
   await requireNotRebootstrapped(describeAttachment(config, { ...flags, dataDir }), view)
   return {
     inputs,
@@ -205,6 +205,13 @@ async function planK0s (
     restartGuard: joinApi.isRestart ? guardRestart(async () => etcd) : undefined,
     summarize: async () => summarize(dataDir, flags)
   }
+}
+
+/** Returns the remedy if k0s's etcd is unusable. An etcd that is not running says nothing about the quorum. */
+async function adviseOnK0sEtcd (): Promise<string> {
+  const checkJournal = `Check \`journalctl -u ${K0S_SERVICE}\``
+  if (!await isListening(K0S_ETCD_URL)) return `${checkJournal}, and run this command again once k0s has started etcd`
+  return `${checkJournal}, and start the controllers that are down. ${LOST_QUORUM_HINT}`
 }
 
 interface AttachedService {

@@ -93,7 +93,8 @@ export async function readServiceState (name: string): Promise<ServiceState> {
   }
 }
 
-function toServiceStatus (subState: string, hasJob: boolean): ServiceStatus {
+/** Interprets a unit's SubState property. */
+export function toServiceStatus (subState: string, hasJob: boolean): ServiceStatus {
   if (subState.includes('auto-restart')) return 'restart-pending'
   if (subState === 'start') return 'starting'
   if (hasJob) return 'preparing'
