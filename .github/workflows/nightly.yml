@@ -78,7 +78,7 @@ jobs:
       matrix:
         include:
           - { k0s: v1.28.14+k0s.0, suite: k0s/original-report }
-          - { k0s: v1.36.3+k0s.2, suite: k0s }
+          - { k0s: v1.36.3+k0s.2, suite: k0s, old-k0s: v1.35.7+k0s.0 }
           - { k0s: v1.36.3+k0s.2, suite: power-loss/k0s }
     steps:
       - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
@@ -106,6 +106,17 @@ jobs:
           sha256sum --check --ignore-missing sha256sums.txt
           chmod 755 "$name"
           echo "K0S_BINARY=$RUNNER_TEMP/$name" >> "$GITHUB_ENV"
+      - name: Fetch the k0s to upgrade from
+        if: matrix.old-k0s
+        env: { VERSION: "${{ matrix.old-k0s }}" }
+        run: |
+          name=k0s-$VERSION-amd64
+          url=https://github.com/k0sproject/k0s/releases/download/$VERSION
+          cd "$RUNNER_TEMP"
+          curl --fail --location --remote-name "$url/$name" --remote-name "$url/sha256sums.txt"
+          sha256sum --check --ignore-missing sha256sums.txt
+          chmod 755 "$name"
+          echo "K0S_OLD_BINARY=$RUNNER_TEMP/$name" >> "$GITHUB_ENV"
       - run: sudo --preserve-env env "PATH=$PATH" npm run test:long ${{ matrix.suite }}
 
   simulation:

@@ -63,8 +63,12 @@ const DOCTOR_INTERVAL_MS = 3_000
 const PEER_PORT_RULE = 'ipproto tcp dport 2380 prohibit'
 
 export const K0S_BINARY = requireBinary('K0S_BINARY', 'k0s')
-/** Such as `v1.36.3+k0s.2`. */
-export const K0S_VERSION = execFileSync(K0S_BINARY, ['version'], { encoding: 'utf8' }).trim()
+export const K0S_VERSION = readK0sVersion(K0S_BINARY)
+
+/** Returns the version of a k0s executable, such as `v1.36.3+k0s.2`. */
+export function readK0sVersion (binary: string): string {
+  return execFileSync(binary, ['version'], { encoding: 'utf8' }).trim()
+}
 
 /** Returns the path in an environment variable, or throws. `project` is the name of the program's repository. */
 export function requireBinary (variable: string, project: string): string {

@@ -22,6 +22,8 @@ export interface Changes {
   readonly hosts?: readonly Controller[]
   /** Sets k0s's `spec.api`. */
   readonly api?: object
+  /** Default: the version of `K0S_BINARY`. */
+  readonly k0sVersion?: string
   /** Replaces k0s's `spec.storage`. */
   readonly storage?: object
   /** Further fields of the hosts, by name. */
@@ -118,7 +120,7 @@ async function buildConfig (hosts: readonly Controller[], keyPath: string, chang
   }))
   const storage = changes.storage === undefined ? {} : { storage: changes.storage }
   const k0sSpec = { ...example.spec.k0s.config.spec, ...storage, api: changes.api, telemetry: { enabled: false } }
-  const k0s = { version: K0S_VERSION, config: { spec: k0sSpec } }
+  const k0s = { version: changes.k0sVersion ?? K0S_VERSION, config: { spec: k0sSpec } }
   return stringify({ ...example, spec: { hosts: entries, k0s } }, { aliasDuplicateObjects: false })
 }
 
