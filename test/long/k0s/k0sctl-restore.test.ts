@@ -38,16 +38,16 @@ t.test('a backup brings back controllers that have all lost their data, one of t
   await expectOneCluster(t)
 })
 
-t.test('a backup on a host that the others have never known brings them back too', async t => {
-  await third.mustRun('k0s etcd leave')
-  await k0sctl.mustRun('apply', { hostFields: { [third.name]: { reset: true } } })
-  for (const controller of [first, second]) {
-    await eventually(`${controller.name} has forgotten ${third.name}`, async () =>
-      controller.check(`! grep -F ${third.address} /etc/lockkeeper/k0s/last-start.json`))
+t.test('a backup on a host that the others have no record of brings them back too', async t => {
+  await first.mustRun('k0s etcd leave')
+  await k0sctl.mustRun('apply', { hostFields: { [first.name]: { reset: true } } })
+  for (const controller of [second, third]) {
+    await eventually(`${controller.name} has forgotten ${first.name}`, async () =>
+      controller.check(`! grep -F ${first.address} /etc/lockkeeper/k0s/last-start.json`))
   }
-  await Promise.all([first, second].map(stopK0s))
-  for (const controller of [first, second]) await controller.mustRun('rm -r /var/lib/k0s/etcd')
-  await k0sctl.mustRun(`apply --force --restore-from ${backup}`, { hosts: [third, first, second] })
+  await Promise.all([second, third].map(stopK0s))
+  for (const controller of [second, third]) await controller.mustRun('rm -r /var/lib/k0s/etcd')
+  await k0sctl.mustRun(`apply --force --restore-from ${backup}`)
   await expectOneCluster(t)
 })
 
