@@ -44,6 +44,8 @@ const SUMMARIES: Readonly<Record<InstallRefusal['reason'], string>> = {
 const CURED_BY_RESET: ReadonlyArray<InstallRefusal['reason']> =
   ['DataMissing', 'TokenUnchanged', 'TokenUnusable', 'TokenIgnored', 'RecordMissing']
 
+const UNIT_MISSING = 'k0s has no unit. Before any of these steps that needs one, create it again with the flags that ' +
+  'it had, but do not start it.'
 const CONSEQUENCE = 'If this install succeeded, k0sctl could run `k0s reset` here, and delete etcd\'s data and the ' +
   'CA keys. See "If k0sctl reports a controller that does not run" in docs/k0s-runbooks.md.'
 
@@ -53,9 +55,15 @@ export function formatInstallRefusal (refusal: InstallRefusal, host: RefusedHost
 }
 
 /** Formats the warning after an install that has succeeded, although the guard would refuse to start k0s as it is. */
-export function formatStartWarning (refusal: StartRefusal, { k0sDir }: RefusedHost): string {
-  const [cause, ...remedies] = explainRefusal(refusal, k0sDir)
-  return [`As k0s is set up now, the guard would refuse to start it: ${cause}`, ...remedies].join('\n')
+export function formatStartWarning (refusal: StartRefusal, host: RefusedHost): string {
+  const [cause, ...remedies] = explainRefusal(refusal, host.k0sDir)
+  const warning = `As k0s is set up now, the guard would refuse to start it: ${cause}`
+  return [warning, ...adaptRemedies(remedies, host)].join('\n')
+}
+
+/** The guard's remedies assume that k0s has a unit. */
+function adaptRemedies (remedies: readonly string[], { hasUnit }: RefusedHost): readonly string[] {
+  return hasUnit ? remedies : [...remedies, UNIT_MISSING]
 }
 
 function explain (refusal: InstallRefusal, host: RefusedHost): string[] {
@@ -81,7 +89,7 @@ function explain (refusal: InstallRefusal, host: RefusedHost): string[] {
   if (host.askedUrls.length > 0) {
     lines.push(`This install succeeds once a controller of this cluster is ready at ${host.askedUrls.join(' or ')}.`)
   }
-  lines.push(...remedies, describeNewUnit(host))
+  lines.push(...adaptRemedies(remedies, host), describeNewUnit(host))
   if (CURED_BY_RESET.includes(refusal.reason) && host.hadAccount !== false) {
     lines.push(`To rejoin with k0sctl, provided that another controller is serving, ${describeReset(host)} If ` +
       '`k0s etcd member-list` on that controller lists this one, run `k0s etcd leave --peer-address ADDRESS` there, ' +
