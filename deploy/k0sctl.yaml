@@ -34,7 +34,7 @@ spec:
             # Guards a new controller from its first start. The join API starts once k0s is ready.
             # Keep this hook on existing controllers. With --force, k0sctl resets a host on which k0s does not come up.
             # The hook fails first if the start guard or a lack of quorum would cause that, and data could be lost.
-            # It cannot foresee k0s's own errors: a misspelt flag still loses the data, as it does on plain k0s.
+            # It cannot foresee k0s's own errors: a misspelt value in installFlags still loses the data, as on plain k0s.
             # k0sctl prints a failed command in full, but shortens its error.
             - "sudo /opt/lockkeeper/lockkeeper install server --k0s # run this on the host to see the whole error"
         apply:
