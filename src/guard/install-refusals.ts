@@ -55,15 +55,10 @@ export function formatInstallRefusal (refusal: InstallRefusal, host: RefusedHost
 }
 
 /** Formats the warning after an install that has succeeded, although the guard would refuse to start k0s as it is. */
-export function formatStartWarning (refusal: StartRefusal, host: RefusedHost): string {
-  const [cause, ...remedies] = explainRefusal(refusal, host.k0sDir)
-  const warning = `As k0s is set up now, the guard would refuse to start it: ${cause}`
-  return [warning, ...adaptRemedies(remedies, host)].join('\n')
-}
-
-/** The guard's remedies assume that k0s has a unit. */
-function adaptRemedies (remedies: readonly string[], { hasUnit }: RefusedHost): readonly string[] {
-  return hasUnit ? remedies : [...remedies, UNIT_MISSING]
+export function formatStartWarning (refusal: StartRefusal, { k0sDir }: RefusedHost): string {
+  const [cause] = explainRefusal(refusal, k0sDir)
+  return `However, as k0s is set up now, the guard would refuse to start it: ${cause} See "If the guard refuses" in ` +
+    'docs/k0s-runbooks.md.'
 }
 
 function explain (refusal: InstallRefusal, host: RefusedHost): string[] {
@@ -89,7 +84,8 @@ function explain (refusal: InstallRefusal, host: RefusedHost): string[] {
   if (host.askedUrls.length > 0) {
     lines.push(`This install succeeds once a controller of this cluster is ready at ${host.askedUrls.join(' or ')}.`)
   }
-  lines.push(...adaptRemedies(remedies, host), describeNewUnit(host))
+  if (!host.hasUnit) lines.push(UNIT_MISSING)
+  lines.push(...remedies, describeNewUnit(host))
   if (CURED_BY_RESET.includes(refusal.reason) && host.hadAccount !== false) {
     lines.push(`To rejoin with k0sctl, provided that another controller is serving, ${describeReset(host)} If ` +
       '`k0s etcd member-list` on that controller lists this one, run `k0s etcd leave --peer-address ADDRESS` there, ' +

@@ -61,7 +61,7 @@ export async function planK0sInstall (
   if (decision.kind === 'install-as-new') return { ...plan, steps: [...await planNewRecords(), ...plan.steps] }
   const { startRefusal } = decision
   if (startRefusal === undefined) return plan
-  return { ...plan, summarize: async () => `${await plan.summarize()}\n${formatStartWarning(startRefusal, host)}` }
+  return { ...plan, summarize: async () => `${await plan.summarize()} ${formatStartWarning(startRefusal, host)}` }
 }
 
 async function waitForAssessment (k0sDir: string | undefined, { signal, onEvent }: PlanContext): Promise<Assessment> {
