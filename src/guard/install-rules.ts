@@ -13,7 +13,7 @@ import { parseControllerFlags } from '../k0s/command.ts'
 import { DEFAULT_DATA_DIR } from '../k0s/config.ts'
 import { hasAlwaysBeenAlone, mayHaveBeenVoter } from '../k0s/record-rules.ts'
 import type { StartRecord } from '../k0s/record-rules.ts'
-import { decideK0sStart, wasReset } from './rules.ts'
+import { decideK0sStart } from './rules.ts'
 import type { K0sStartDecision, K0sStartFacts, StartRefusal } from './rules.ts'
 
 /** Whether a member could serve if it were started. */
@@ -28,8 +28,6 @@ export type Membership =
 /** Without a unit, these are the facts of a start with the last flags and no token, as on k0sctl's first host. */
 export interface K0sInstallFacts extends K0sStartFacts {
   readonly hasUnit: boolean
-  /** Whether k0s's data directory exists, even if only as an empty mount point. */
-  readonly hasDataDir: boolean
   /** Why the guard could not write its record, if it could not. */
   readonly recordError: string | undefined
   readonly membership: Membership
@@ -92,24 +90,17 @@ function mayHaveLastCopy (facts: K0sInstallFacts): boolean {
   const mayHaveData = data.kind !== 'none' && data.kind !== 'unused'
   if (mayHaveData) return true
   // Any CA files on such a host were uploaded or downloaded, so they are a copy.
-  if (!mayHaveBeenVoter(record) || isResetProven(facts) || looksReset(facts)) return false
+  if (!mayHaveBeenVoter(record) || isResetProven(facts)) return false
   // Nothing has looked for etcd's data, because k0s is no longer configured to use it.
   if (data.kind === 'unused') return true
   // The data and the keys may be on a disk that is about to be mounted.
   return !facts.isOtherControllerServing
 }
 
-/** A missing unit alone proves nothing, because k0sctl advises removing it. A late disk deletes no account. */
+/** A missing or new unit proves nothing, because k0sctl advises removing it. A late disk deletes no account. */
 function isResetProven ({ hasUnit, hasAccount, record }: K0sInstallFacts): boolean {
   const wasAccountDeleted = hasAccount === false && record?.hadAccount !== false
   return !hasUnit && wasAccountDeleted
-}
-
-/** A late disk can imitate these signs, so they count only if there are no keys to lose. */
-function looksReset (facts: K0sInstallFacts): boolean {
-  if (facts.hasCa) return false
-  // `k0s install` has created the account again, but not the data directory.
-  return facts.hasUnit ? wasReset(facts) && !facts.hasDataDir : facts.hasAccount === false
 }
 
 /** The flags of a start that the guard has refused. */

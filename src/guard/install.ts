@@ -98,7 +98,6 @@ async function assess (requestedDir: string | undefined): Promise<Assessment> {
   const decision = decideK0sInstall({
     ...facts,
     hasUnit,
-    hasDataDir: existsSync(k0sDir),
     recordError: await findRecordError(),
     // Unreadable data or certificates prove nothing, and only etcd may reject them.
     membership: hasMember ? await inspectMembership(paths).catch(() => VIABLE) : VIABLE,

@@ -102,7 +102,7 @@ function decideWithoutData (facts: K0sStartFacts): K0sStartDecision {
 }
 
 /** Detects `k0s reset` followed by `k0s install`: the CA is missing, and the unit has been recreated. */
-export function wasReset ({ hasCa, installation, record }: K0sStartFacts): boolean {
+function wasReset ({ hasCa, installation, record }: K0sStartFacts): boolean {
   const previous = record?.installation
   if (hasCa || installation === undefined || previous === undefined) return false
   return installation.unitTime !== previous.unitTime && installation.linkTime !== previous.linkTime

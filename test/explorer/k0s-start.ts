@@ -215,15 +215,10 @@ function runHook (world: World, apply: Apply, rules: Rules): K0sInstallDecision 
     ...setup,
     hasUnit,
     hasAccount: !followsReset(apply),
-    hasDataDir: !isEmptySinceReset(world),
     recordError: undefined,
     membership: { kind: 'viable' },
     isOtherControllerServing: apply.isOtherControllerServing
   })
-}
-
-function isEmptySinceReset ({ isReinstalled, hasCa, disk }: World): boolean {
-  return isReinstalled && !hasCa && disk === 'nothing'
 }
 
 /** Runs the hook, writes the unit, and resets the host if the guard refuses. */
@@ -249,9 +244,8 @@ function applyK0sctl (before: World, apply: Apply, rules: Rules): Transition {
 function mustInstall (world: World, apply: Apply): boolean {
   const disk = findVisibleDisk(world)
   if (OBSERVED[disk].kind !== 'none') return disk === 'voter'
-  const isReinstalled = apply.route === 'with --force' && isEmptySinceReset(world)
   const wasNeverVoter = world.record.role === 'none' || world.record.role === 'joiner'
-  return wasNeverVoter || followsReset(apply) || isReinstalled || apply.isOtherControllerServing
+  return wasNeverVoter || followsReset(apply) || apply.isOtherControllerServing
 }
 
 /** Data that is there always counts. A late disk, which may be mounted before the reset, counts like the keys. */

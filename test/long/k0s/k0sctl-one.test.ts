@@ -3,8 +3,8 @@ import t from 'tap'
 import type { Test } from 'tap'
 import { buildExecutable } from '../../support/executable.ts'
 import {
-  findCommand, hashCa, INSTALL_LOCKKEEPER, startK0s, stopK0s, UNUSED_COMPONENTS, waitForKubernetes, waitForProtection,
-  waitForRefusal, waitForStatus
+  findCommand, hashCa, INSTALL_LOCKKEEPER, installK0s, startK0s, stopK0s, UNUSED_COMPONENTS, waitForKubernetes,
+  waitForProtection, waitForRefusal, waitForStatus
 } from './helpers.ts'
 import type { Controller } from './helpers.ts'
 import {
@@ -93,7 +93,7 @@ t.test('the hook repairs a damaged guard, and still fails', async t => {
 
 t.test('a unit that is created again while the disk is late is no sign of a reset', async t => {
   await removeUnit(controller)
-  await controller.mustRun('mv /var/lib/k0s /srv/late && mkdir /var/lib/k0s && k0s install controller')
+  await controller.mustRun('mv /var/lib/k0s /srv/late && k0s install controller')
   await expectFailedHook(t, controllers, async () => k0sctl.run('apply --force'), DATA_MISSING)
   await controller.mustRun('mv -T /srv/late /var/lib/k0s')
   await expectReturn(t, 'apply --force')
@@ -142,7 +142,7 @@ t.test('a data directory of its own is found without the unit', async t => {
 t.test('after a manual reset, k0sctl creates a new cluster', async t => {
   await stopK0s(controller)
   await controller.mustRun('k0s reset --data-dir /srv/k0s && k0s install controller')
-  t.match(await controller.run(INSTALL_LOCKKEEPER), { code: 0, output: /the guard would refuse/ })
+  t.match(await controller.run(INSTALL_LOCKKEEPER), { output: DATA_MISSING }, 'with a new unit, the disk may be late')
   await controller.mustRun('k0s reset')
   await k0sctl.mustRun('apply')
   t.not(await waitForKubernetes(controller), clusterUid)
@@ -157,6 +157,16 @@ t.test('after a manual reset, k0sctl creates a new cluster with an uploaded CA',
   await controller.reboot()
   await waitForProtection(controller)
   t.equal(await hashCa(controller), ownCa)
+})
+
+t.test('after a manual reset, an install before that of k0s lets it create a new cluster by hand', async t => {
+  const previousUid = await waitForKubernetes(controller)
+  await stopK0s(controller)
+  await controller.mustRun(`k0s reset && ${INSTALL_LOCKKEEPER}`)
+  await installK0s({ ...controller, disabledComponents: ['control-api', ...UNUSED_COMPONENTS] })
+  await startK0s(controller)
+  t.not(await waitForKubernetes(controller), previousUid)
+  await waitForProtection(controller)
 })
 
 t.test('a first apply that has failed on a bad flag succeeds after a correction and a reset', async t => {

@@ -55,6 +55,7 @@ t.test('--force brings back the first controller after it has lost its data', as
   await stopK0s(first)
   await first.mustRun('rm -r /var/lib/k0s/etcd')
   await startK0s(first)
+  t.match(await first.run('lockkeeper install server --k0s'), { code: 0, output: /\. However, .* would refuse/ })
   await k0sctl.mustRun('apply --force')
   await expectOneCluster(t)
 })

@@ -29,7 +29,6 @@ const STOPPED_VOTER: K0sInstallFacts = {
   record: VOTER,
   hasUnit: true,
   hasAccount: true,
-  hasDataDir: true,
   recordError: undefined,
   membership: { kind: 'viable' },
   isOtherControllerServing: false
@@ -99,15 +98,14 @@ const TABLE: Readonly<Record<string, readonly [Change, InstallRefusal['reason'] 
   'an only controller with a late disk, and no unit': [{ ...NO_FILES, ...NO_UNIT, ...ALONE }, 'DataMissing'],
   'an only controller with a late disk, and no account': [{ ...NO_FILES, ...ALONE, hasAccount: false }, 'DataMissing'],
   'an only controller whose accounts are unreadable': [{ ...RESET, ...ALONE, hasAccount: undefined }, 'DataMissing'],
-  'an only controller that looks reset, but never had the account': [{ ...RESET, ...NEVER_HAD_ACCOUNT }, 'install'],
-  'an only controller that looks reset, but has a new unit':
-    [{ ...NO_FILES, ...NEW_UNIT, ...ALONE, hasDataDir: false }, 'install'],
+  'a late disk and no unit, on a host that never had the account': [{ ...RESET, ...NEVER_HAD_ACCOUNT }, 'DataMissing'],
+  'an only controller with a late disk, and a new unit': [{ ...NO_FILES, ...NEW_UNIT, ...ALONE }, 'DataMissing'],
 
   'k0s reset': [RESET, 'install'],
   'k0s reset, and an uploaded CA': [{ ...RESET, hasCa: true }, 'install'],
   'k0s reset, and nothing known about other controllers': [{ ...RESET, record: { role: 'voter' } }, 'install'],
   'k0s reset, and no record': [{ ...RESET, record: undefined }, 'install'],
-  'k0s reset and k0s install': [{ ...NO_FILES, ...NEW_UNIT, hasDataDir: false }, 'install'],
+  'k0s reset, and k0s install with the old token': [{ ...NO_FILES, ...NEW_UNIT, token: OLD_TOKEN }, 'install'],
 
   'a new host': [{ ...NEW_HOST, ...NO_UNIT }, 'install'],
   'a new host whose token has not been written yet': [{ ...NEW_HOST, token: UNUSABLE }, 'install'],
