@@ -14,8 +14,6 @@ export interface RefusedHost {
   readonly storageFlags: readonly string[]
   /** The other controllers that were asked whether they are serving. */
   readonly askedUrls: readonly string[]
-  /** False if the installer could not recognize a reset by k0s's account. */
-  readonly hadAccount: boolean | undefined
 }
 
 const DATA_MISSING = 'etcd\'s data is missing. Mount its disk. If it is lost, see docs/k0s-runbooks.md.'
@@ -40,9 +38,6 @@ const SUMMARIES: Readonly<Record<InstallRefusal['reason'], string>> = {
   NoQuorum: 'etcd lacks quorum. If no controller is serving, start k0scontroller.service on each.',
   MemberRemoved: 'this controller\'s etcd member was removed. To rejoin, see docs/k0s-runbooks.md.'
 }
-
-const CURED_BY_RESET: ReadonlyArray<InstallRefusal['reason']> =
-  ['DataMissing', 'TokenUnchanged', 'TokenUnusable', 'TokenIgnored', 'RecordMissing']
 
 const UNIT_MISSING = 'k0s has no unit. Before any of these steps that needs one, create it again with the flags that ' +
   'it had, but do not start it.'
@@ -76,7 +71,7 @@ function explain (refusal: InstallRefusal, host: RefusedHost): string[] {
     return [
       `etcd can never start again as member ${refusal.memberId}.`,
       'To rejoin and keep the old data, see "Rejoin a controller" in docs/k0s-runbooks.md.',
-      `To rejoin with k0sctl, ${describeReset(host)} Then apply.`
+      `To rejoin with k0sctl, provided that another controller is serving, ${describeReset(host)} Then apply.`
     ]
   }
   const [cause, ...remedies] = explainRefusal(refusal, host.k0sDir)
@@ -85,13 +80,7 @@ function explain (refusal: InstallRefusal, host: RefusedHost): string[] {
     lines.push(`This install succeeds once a controller of this cluster is ready at ${host.askedUrls.join(' or ')}.`)
   }
   if (!host.hasUnit) lines.push(UNIT_MISSING)
-  lines.push(...remedies, describeNewUnit(host))
-  if (CURED_BY_RESET.includes(refusal.reason) && host.hadAccount !== false) {
-    lines.push(`To rejoin with k0sctl, provided that another controller is serving, ${describeReset(host)} If ` +
-      '`k0s etcd member-list` on that controller lists this one, run `k0s etcd leave --peer-address ADDRESS` there, ' +
-      'with this host\'s address. Then apply.')
-  }
-  return lines
+  return [...lines, ...remedies, describeNewUnit(host)]
 }
 
 /** The data must come first, because the guard takes a new unit without any data for a reset. */

@@ -104,7 +104,7 @@ async function assess (requestedDir: string | undefined): Promise<Assessment> {
     isOtherControllerServing: await isAnyControllerServing(askedUrls, k0sDir, record?.caCert)
   })
   const dependsOnOthers = decision.kind === 'refuse' && (decision.reason === 'NoQuorum' || askedUrls.length > 0)
-  const host = { k0sDir, hasUnit, storageFlags: facts.storageFlags ?? [], askedUrls, hadAccount: record?.hadAccount }
+  const host = { k0sDir, hasUnit, storageFlags: facts.storageFlags ?? [], askedUrls }
   return { decision, host, isFinal: !dependsOnOthers }
 }
 

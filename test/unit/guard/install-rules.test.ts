@@ -155,7 +155,7 @@ const REFUSALS = Object.values(TABLE)
 
 function formatLines (refusal: InstallRefusal, change: Partial<RefusedHost> = {}): string[] {
   const storageFlags = ['--data-dir=/srv/k0s']
-  const host = { k0sDir: '/srv/k0s', hasUnit: true, storageFlags, askedUrls: OTHERS, hadAccount: true, ...change }
+  const host = { k0sDir: '/srv/k0s', hasUnit: true, storageFlags, askedUrls: OTHERS, ...change }
   return formatInstallRefusal(refusal, host).split('\n')
 }
 
@@ -169,23 +169,20 @@ t.test('no summary advises a step that can create a cluster or delete data', asy
   t.same(summaries.filter(summary => /restore|reset|uninstall|bootstrap|by hand/i.test(summary)), [])
 })
 
-t.test('a reset is not advised where the installer could not recognize it', async t => {
-  t.notMatch(formatLines({ kind: 'refuse', reason: 'DataMissing' }, { hadAccount: false }).join('\n'), 'k0s reset --')
-})
-
 t.test('a reset is the last remedy, and is not offered while a voter may have its data', async t => {
   for (const refusal of REFUSALS) {
     const lines = formatLines(refusal)
     const index = lines.findIndex(line => line.includes('`k0s reset --data-dir /srv/k0s`'))
-    const hasNoUsableData = /^(DataMissing|RecordMissing|Token\w+|MemberRemoved)$/.test(refusal.reason)
-    t.equal(index, hasNoUsableData ? lines.length - 2 : -1, refusal.reason)
+    t.equal(index, refusal.reason === 'MemberRemoved' ? lines.length - 2 : -1, refusal.reason)
   }
 })
 
-t.test('without a unit, the remedies name the assumed flags, and stop no service', async t => {
+t.test('without a unit, the remedies say so, and name the assumed flags', async t => {
   const text = formatLines({ kind: 'refuse', reason: 'DataMissing' }, { hasUnit: false }).join('\n')
   t.match(text, '"k0s controller --data-dir=/srv/k0s", as in its removed unit')
-  t.match(text, 'serving, run `k0s reset')
+  t.match(text, 'k0s has no unit')
+  const removed = formatLines({ kind: 'refuse', reason: 'MemberRemoved', memberId: 'a1' }, { hasUnit: false })
+  t.match(removed.join('\n'), 'serving, run `k0s reset')
 })
 
 t.test('a sandbox keeps the guard from its record, unless the directory or a parent is excepted', async t => {
