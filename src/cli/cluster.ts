@@ -83,7 +83,7 @@ async function requireK0sUp (): Promise<void> {
 async function suggestSetup (): Promise<string> {
   const hasUnit = await readK0sUnit() !== undefined
   if (await isGuardInstalled()) {
-    const nextStep = hasUnit ? CHECK_JOURNALS : 'Install and start k0s'
+    const nextStep = hasUnit ? CHECK_JOURNALS : 'Install and start k0s, with a token unless it is the first controller'
     return `The server starts once k0s is ready. ${nextStep}. ` +
       'If `lockkeeper install server --k0s` was interrupted, run it again'
   }

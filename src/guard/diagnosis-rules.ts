@@ -30,6 +30,9 @@ const CHECK_JOIN = `${READ_JOURNAL}, such as a rejected token, a blocked peer po
   'On a working controller, `lockkeeper status` shows the queue, and anything that blocks admission.'
 const CHECK_PEERS = 'Too few other voters respond for a quorum, which k0s also needs. Check those controllers too, ' +
   'and run `lockkeeper doctor` again once etcd is running here.'
+const REJOIN_IF_OUTDATED = 'If this controller was stopped because of a split, or for a restore or a recovery on ' +
+  'another one, its data would form a second cluster. In that case, follow only "Rejoin a controller" in ' +
+  'docs/k0s-runbooks.md. Otherwise:'
 const PROTECT = 'To protect this controller, run `lockkeeper install server --k0s`.'
 
 /** Returns a finding if k0s is stopped, exiting, waiting to join or not ready, unless a lost quorum may explain it. */
@@ -44,7 +47,8 @@ export function diagnoseK0sRun (facts: K0sRunFacts): Finding | undefined {
   const startMayCreateCluster = needsStart && !facts.isGuarded && !isVoter
   if (startMayCreateCluster) return undefined
   const finding = describeService(facts)
-  const remedies = [finding.remediation]
+  // The runbooks stop the controllers whose data is outdated. Their peers cannot tell them that.
+  const remedies = needsStart && isVoter ? [REJOIN_IF_OUTDATED, finding.remediation] : [finding.remediation]
   if (membership === 'minority') remedies.push(CHECK_PEERS)
   if (!facts.isGuarded) remedies.push(PROTECT)
   return { ...finding, remediation: remedies.join(' ') }

@@ -62,7 +62,7 @@ t.test('without the units, k0sctl does not start a controller that would have no
   await expectFailedHook(t, controllers, async () => k0sctl.run('apply'), 'start k0scontroller.service on each.')
 
   const values = { FLAGS: `--disable-components=control-api,${UNUSED_COMPONENTS.join(',')}` }
-  const targets = { 'On every controller that does not run': controllers }
+  const targets = { 'On every stopped controller that has its etcd data': controllers }
   await followSection('If you have removed the service', targets, values)
   for (const controller of controllers) await waitForStatus(controller)
   await k0sctl.mustRun('apply')
