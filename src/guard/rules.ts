@@ -56,7 +56,7 @@ export type K0sStartDecision =
   | { readonly kind: 'bootstrap' }
   | StartRefusal
 
-/** Returns what must happen at this start of k0s. The table is in docs/k0s.md. */
+/** Returns what must happen at this start of k0s. The table is in docs/k0s-guard.md. */
 export function decideK0sStart (facts: K0sStartFacts): K0sStartDecision {
   const { data, token, record } = facts
   switch (data.kind) {

@@ -12,7 +12,7 @@ export function guardCommand (): Command {
     .summary('decide whether k0s may start; run by its systemd unit')
     .description('Keeps a k0s controller from creating a second cluster. `lockkeeper install server --k0s` makes ' +
       'systemd run this before each start of k0s. Renames the leftovers of an unfinished join, and prints "allow" or ' +
-      'the refusal. See docs/k0s.md.')
+      'the refusal. See docs/k0s-guard.md.')
     .action(async () => {
       const log = (message: string): void => { process.stderr.write(`${message}\n`) }
       const start = await readPendingStart(process.env)
