@@ -52,3 +52,9 @@ t.test('mentions silent voters and a missing guard only if they were observed', 
   t.match(diagnoseK0sRun({ ...STARTED_VOTER, membership: 'minority' })?.remediation, 'other voters')
   t.match(diagnoseK0sRun({ ...STARTED_VOTER, isGuarded: false })?.remediation, 'install server')
 })
+
+t.test('warns of outdated data before it advises starting a voter', async t => {
+  for (const service of ['stopped', 'failed'] as const) {
+    t.match(diagnoseK0sRun({ ...STARTED_VOTER, service })?.remediation, /second cluster.*Rejoin.*systemctl start/)
+  }
+})
