@@ -94,7 +94,15 @@ function mayHaveLastCopy (facts: K0sInstallFacts): boolean {
   // Nothing has looked for etcd's data, because k0s is no longer configured to use it.
   if (data.kind === 'unused') return true
   // The data and the keys may be on a disk that is about to be mounted.
-  return !facts.isOtherControllerServing
+  return !(mayRelyOnOthers(record) && facts.isOtherControllerServing)
+}
+
+/**
+ * Reports whether a serving controller would show that a former voter's data exists elsewhere. The data of an only
+ * controller never did, even if a new host has been given the same CA. Without a record, that cannot be ruled out.
+ */
+export function mayRelyOnOthers (record: StartRecord | undefined): record is StartRecord {
+  return record !== undefined && mayHaveBeenVoter(record) && !hasAlwaysBeenAlone(record)
 }
 
 /** A missing or new unit proves nothing, because k0sctl advises removing it. A late disk deletes no account. */

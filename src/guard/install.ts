@@ -4,7 +4,6 @@ import { parseControllerFlags } from '../k0s/command.ts'
 import { DEFAULT_CONFIG_FILE, readK0sConfig, readStartupConfig } from '../k0s/config.ts'
 import { isAnyControllerServing, listCandidateUrls } from '../k0s/controllers.ts'
 import { GUARD_DIR, readStartRecord } from '../k0s/record.ts'
-import { mayHaveBeenVoter } from '../k0s/record-rules.ts'
 import type { StartRecord } from '../k0s/record-rules.ts'
 import { readRunningCommand } from '../k0s/status.ts'
 import { isGuardInstalled, readInstallation, readK0sUnit, readServiceSections } from '../k0s/unit.ts'
@@ -20,7 +19,7 @@ import { inspectMembership, inspectStart } from './facts.ts'
 import type { PendingStart } from './facts.ts'
 import { formatInstallRefusal, formatStartWarning } from './install-refusals.ts'
 import type { RefusedHost } from './install-refusals.ts'
-import { decideK0sInstall } from './install-rules.ts'
+import { decideK0sInstall, mayRelyOnOthers } from './install-rules.ts'
 import type { K0sInstallDecision, Membership } from './install-rules.ts'
 
 /**
@@ -92,8 +91,7 @@ async function assess (requestedDir: string | undefined): Promise<Assessment> {
   const { facts, paths, k0sDir } = await inspectStart(start, record, GUARD_DIR)
   const hasMember = paths !== undefined && facts.data.kind === 'member'
   const hasUnit = unit !== undefined
-  // Without a record, the install would create that of a new host, which may bootstrap.
-  const mayRejoin = facts.data.kind === 'none' && record !== undefined && mayHaveBeenVoter(record)
+  const mayRejoin = facts.data.kind === 'none' && mayRelyOnOthers(record)
   const askedUrls = mayRejoin ? listCandidateUrls(record, await readStartupConfig(start.command)) : []
   const decision = decideK0sInstall({
     ...facts,

@@ -84,6 +84,8 @@ const TABLE: Readonly<Record<string, readonly [Change, InstallRefusal['reason'] 
   'an overwritten token, while another controller serves': [{ ...NO_DATA, ...SERVED, token: UNUSABLE }, 'install'],
   'the old token, while another controller serves': [{ ...NO_DATA, ...SERVED, token: OLD_TOKEN }, 'install'],
   'an incomplete rejoin, while another controller serves': [{ ...REJOINER, ...SERVED }, 'install'],
+  'an only controller\'s late disk, while a new host serves': [{ ...NO_FILES, ...ALONE, ...SERVED }, 'DataMissing'],
+  'a lost record, while another controller serves': [{ ...NO_DATA, ...SERVED, record: undefined }, 'RecordMissing'],
   'a database, while another controller serves':
     [{ ...SERVED, data: { kind: 'database-only', path: '/d' } }, 'WalMissing'],
   'data elsewhere, while another controller serves':
