@@ -48,7 +48,8 @@ export function diagnoseK0sRun (facts: K0sRunFacts): Finding | undefined {
   if (startMayCreateCluster) return undefined
   const finding = describeService(facts)
   // The runbooks stop the controllers whose data is outdated. Their peers cannot tell them that.
-  const remedies = needsStart && isVoter ? [REJOIN_IF_OUTDATED, finding.remediation] : [finding.remediation]
+  const mayStartOldData = needsStart && membership !== 'none'
+  const remedies = mayStartOldData ? [REJOIN_IF_OUTDATED, finding.remediation] : [finding.remediation]
   if (membership === 'minority') remedies.push(CHECK_PEERS)
   if (!facts.isGuarded) remedies.push(PROTECT)
   return { ...finding, remediation: remedies.join(' ') }
