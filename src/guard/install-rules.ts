@@ -101,7 +101,7 @@ function mayHaveLastCopy (facts: K0sInstallFacts): boolean {
  * Reports whether a serving controller would show that a former voter's data exists elsewhere. The data of an only
  * controller never did, even if a new host has been given the same CA. Without a record, that cannot be ruled out.
  */
-export function mayRelyOnOthers (record: StartRecord | undefined): record is StartRecord {
+export function mayRelyOnOthers (record: StartRecord | undefined): boolean {
   return record !== undefined && mayHaveBeenVoter(record) && !hasAlwaysBeenAlone(record)
 }
 

@@ -91,7 +91,7 @@ async function assess (requestedDir: string | undefined): Promise<Assessment> {
   const { facts, paths, k0sDir } = await inspectStart(start, record, GUARD_DIR)
   const hasMember = paths !== undefined && facts.data.kind === 'member'
   const hasUnit = unit !== undefined
-  const mayRejoin = facts.data.kind === 'none' && mayRelyOnOthers(record)
+  const mayRejoin = facts.data.kind === 'none' && record !== undefined && mayRelyOnOthers(record)
   const askedUrls = mayRejoin ? listCandidateUrls(record, await readStartupConfig(start.command)) : []
   const decision = decideK0sInstall({
     ...facts,
