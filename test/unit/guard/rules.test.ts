@@ -101,7 +101,8 @@ t.test('the old token rejoins only after a reset and a new install', async t => 
 t.test('a start with data records the current token, and a join records that the old member is given up', async t => {
   const facts = { ...LATE_DISK, token: NEW_TOKEN }
   t.has(recordStart({ kind: 'restart' }, facts), { role: 'voter', tokenHash: 'new' })
-  t.has(recordStart({ kind: 'join' }, facts), { role: 'joiner', tokenHash: 'new' })
+  t.has(recordStart({ kind: 'join' }, facts), { role: 'rejoiner', tokenHash: 'new' })
+  t.has(recordStart({ kind: 'join' }, { ...facts, record: NEW_HOST }), { role: 'joiner', tokenHash: 'new' })
 })
 
 t.test('a voter keeps the token of its join, even if the file has been overwritten since', async t => {
@@ -142,7 +143,8 @@ t.test('an uninstall stops only a controller that would otherwise bootstrap agai
 })
 
 t.test('a bootstrap records no past, because it may fail before there is a cluster', async t => {
-  t.strictSame(recordStart({ kind: 'bootstrap' }, { ...LATE_DISK, record: { role: 'none' } }), { role: 'none' })
+  const record = recordStart({ kind: 'bootstrap' }, { ...LATE_DISK, record: NEW_HOST })
+  t.strictSame(record, { role: 'none', otherControllers: [] })
 })
 
 t.test('a member that has lost its record, and has no token, is recorded as a voter again', async t => {
