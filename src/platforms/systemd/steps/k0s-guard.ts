@@ -97,7 +97,7 @@ export function describeNextK0sStep ({ unit, state }: K0sController): string {
   const outcome = 'The start guard is installed, and the join API will start once k0s is ready.'
   const verification = 'Then run `lockkeeper doctor`.'
   if (unit === undefined) {
-    return `${outcome} Run \`k0s install controller\` with ${DISABLE_JOIN_API_FLAG}, and with \`--token-file\` on ` +
+    return `${outcome} Run \`k0s install controller\` with ${DISABLE_JOIN_API_FLAG}, and with a join token on ` +
       `every controller but the first. Run \`k0s start\`. ${verification}`
   }
   if (state.status !== 'stopped') return `${outcome} ${verification}`
