@@ -211,7 +211,8 @@ async function planK0s (
 async function adviseOnK0sEtcd (): Promise<string> {
   const checkJournal = `Check \`journalctl -u ${K0S_SERVICE}\``
   if (!await isListening(K0S_ETCD_URL)) return `${checkJournal}, and run this command again once k0s has started etcd`
-  return `${checkJournal}, and start the controllers that are down. ${LOST_QUORUM_HINT}`
+  return `${checkJournal}. If another controller has been restored or recovered, rejoin this one. Otherwise, ` +
+    `start the controllers that are down. ${LOST_QUORUM_HINT}`
 }
 
 interface AttachedService {
