@@ -11,6 +11,7 @@ import { firstAdmission } from './first-admission.ts'
 import { growth } from './growth.ts'
 import type { GrowthRow } from './growth.ts'
 import { idle } from './idle.ts'
+import { install } from './install.ts'
 import { largeDatabase } from './large-database.ts'
 import { restart } from './restart.ts'
 import { rollingRestart } from './rolling-restart.ts'
@@ -18,6 +19,7 @@ import { unread } from './unread.ts'
 import { waiting } from './waiting.ts'
 
 const BENCHMARKS: Record<string, Benchmark> = {
+  install,
   growth,
   'first-admission': firstAdmission,
   estimates,
