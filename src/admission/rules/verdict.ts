@@ -218,8 +218,11 @@ function checkNameConflict (
 ): Refusal | undefined {
   const holder = view.members.find(member => member.name === node)
   if (holder === undefined || holder === existing?.member) return undefined
+  const nameSource = view.isK0s
+    ? 'k0s takes the name from the host name'
+    : 'Lockkeeper takes the name from --name, or else from the host name'
   return refuse('NameInUse', `the name ${node} belongs to member ${hexId(holder.id)} ` +
-    `at ${holder.peerUrls.join(', ')}. ${formatConflictHint(holder, 'name')}`)
+    `at ${holder.peerUrls.join(', ')}. ${formatConflictHint(holder, 'name')}. ${nameSource}`)
 }
 
 /** Refuses a peer URL that the policy forbids or the cluster cannot use. */

@@ -192,6 +192,10 @@ const rows: Record<string, Record<string, Case>> = {
       [view(threeVoters), request('m2', { peerUrl: fakePeerUrl('n') }), refused('NameInUse'), /m2\.example.*alive/],
     'refuses a name that another member has, even at the peer URL of a member that is being evicted':
       [view(withUnstarted, evicting), { ...joinRequest, node: 'm2' }, refused('NameInUse'), /different name/],
+    'names the option that resolves a conflict of names':
+      [view(threeVoters), { ...joinRequest, node: 'm2' }, refused('NameInUse'), /from --name/],
+    'names the host name instead on k0s':
+      [view(threeVoters, { isK0s: true }), { ...joinRequest, node: 'm2' }, refused('NameInUse'), /k0s takes/],
     'refuses even without quorum':
       [view(threeVoters, { stale: true }), request('n', { peerUrl: fakePeerUrl('m2') }), refused('PeerURLInUse')]
   },
