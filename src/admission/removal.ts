@@ -4,6 +4,7 @@
  */
 import { hexId, isOutcomeUnknown, isStarted, primaryPeerUrl } from '../lib/etcd.ts'
 import type { EtcdFailure, EtcdResult, MemberId } from '../lib/etcd.ts'
+import { skipRepeats } from '../lib/progress.ts'
 import { LONG_TIMEOUT_FACTOR } from './confirm.ts'
 import type { AdmissionContext } from './context.ts'
 import { failureToWait } from './failures.ts'
@@ -36,6 +37,8 @@ export interface RemovalOptions {
    * shares its view with promotions, and its clients retry.
    */
   readonly confirmsOutage?: boolean
+  /** Receives the reason for a wait, whenever that changes. */
+  readonly onWait?: ((message: string) => void) | undefined
 }
 
 /** The progress of one request to remove a member. */
@@ -81,10 +84,15 @@ export async function removeMember (
 }
 
 async function retryRemoval (
-  context: AdmissionContext, removal: Removal, { timeoutMs, confirmsOutage = false }: RemovalOptions
+  context: AdmissionContext, removal: Removal, { timeoutMs, confirmsOutage = false, onWait }: RemovalOptions
 ): Promise<Wait | Refusal | undefined> {
   const { deps: { clock }, views } = context
   const deadlineMs = clock.now() + timeoutMs
+  const reportChange = skipRepeats(onWait)
+  const reportWait = (message: string): void => {
+    // A member list can lag behind a removal that etcd has confirmed.
+    if (removal.outcome !== 'removed') reportChange(message)
+  }
   for (;;) {
     const view = await views.refresh()
     // The removed member may have been the only endpoint.
@@ -92,8 +100,9 @@ async function retryRemoval (
     if (view === undefined) {
       const mayRetry = confirmsOutage && clock.now() < deadlineMs
       // The probes of the slower read are too old to justify a removal, so the next iteration reads again.
-      if (mayRetry && await views.refresh(LONG_TIMEOUT_FACTOR) !== undefined) continue
-      return describeOutage(views)
+      if (!mayRetry || await views.refresh(LONG_TIMEOUT_FACTOR) === undefined) return describeOutage(views)
+      reportWait('etcd responds too slowly to check that the removal is safe')
+      continue
     }
     const member = view.members.find(({ id }) => id === removal.id)
     if (member === undefined) return view.stale ? explainStaleView(view) : undefined
@@ -103,6 +112,7 @@ async function retryRemoval (
     // An alarm lasts until an operator clears it, so a retry would only delay the message.
     if (blocker.kind === 'refuse' || blocker.reason === 'Alarm') return blocker
     if (clock.now() >= deadlineMs) return blocker
+    reportWait(blocker.detail)
     await clock.sleep(RETRY_INTERVAL_MS)
   }
 }

@@ -19,3 +19,12 @@ export function reportPercent (report: (message: string) => void, now = () => pe
     report(message)
   }
 }
+
+/** Returns a listener that passes a message on only if it differs from the previous one. */
+export function skipRepeats (report?: (message: string) => void): (message: string) => void {
+  let lastMessage: string | undefined
+  return message => {
+    if (message !== lastMessage) report?.(message)
+    lastMessage = message
+  }
+}

@@ -8,6 +8,16 @@ export const WARNINGS_ONLY: AdmissionLogger = {
   ...NOOP_LOGGER,
   warn (fields, message) {
     const details = Object.entries(fields).map(([name, value]) => `${name}: ${String(value)}`).join(', ')
-    process.stderr.write(`${sanitize(`warning: ${message} (${details})`)}\n`)
+    printWarning(`${message} (${details})`)
   }
+}
+
+/** Prints a warning to stderr. */
+export function printWarning (message: string): void {
+  process.stderr.write(`warning: ${sanitize(message)}\n`)
+}
+
+/** Prints to stderr why a command is waiting. */
+export function printWait (message: string): void {
+  process.stderr.write(`waiting: ${sanitize(message)}\n`)
 }

@@ -2,7 +2,7 @@ import t from 'tap'
 import type { AdmissionContext } from '../../../src/admission/context.ts'
 import { removeMember } from '../../../src/admission/removal.ts'
 import type { RemovalOptions } from '../../../src/admission/removal.ts'
-import { fakeMemberId, view, voter } from '../../support/views.ts'
+import { fakeMemberId, learner, view, voter } from '../../support/views.ts'
 import { createVirtualClock } from '../../support/virtual-clock.ts'
 
 const COMMAND = { timeoutMs: 60_000, confirmsOutage: true }
@@ -36,4 +36,18 @@ t.test('a removal ends if etcd does not respond, or is slow until the timeout', 
 
 t.test('a server leaves the retry to its client', async t => {
   t.equal(await removeWhileSlow([3_000, 10], { timeoutMs: 60_000 }), 'EtcdUnreachable')
+})
+
+t.test('a removal reports each reason for its wait once', async t => {
+  const voters = [voter('m1'), voter('m2'), voter('m3')]
+  const joining = view([...voters, learner('m4')])
+  const stale = view(voters, { stale: true })
+  const views = [joining, joining, stale, stale, undefined, joining, view(voters.slice(0, 2))]
+  const clock = { now: () => 0, sleep: async () => undefined }
+  const context = { deps: { clock }, views: { refresh: async () => views.shift() } } as unknown as AdmissionContext
+  const messages: string[] = []
+  const onWait = (message: string): void => { messages.push(message) }
+  t.equal(await removeMember(context, fakeMemberId('m3'), 'a test', { ...COMMAND, onWait }), undefined)
+  t.equal(messages.length, 3)
+  t.match(messages, [/m4.* is joining/, /quorum/, /slowly/])
 })
