@@ -1,11 +1,15 @@
 /** GET /metrics: the Prometheus scrape endpoint. */
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import { plainText } from '../src/api/schemas.ts'
+import { PROBE_TIMEOUT_MS } from '../src/lib/timeouts.ts'
+import { registerClientMetrics } from '../src/status/clients/metrics.ts'
+import { readClientRecords } from '../src/status/clients/records.ts'
 import { registerClusterMetrics } from '../src/status/metrics.ts'
 
 const routes: FastifyPluginAsyncTypebox = async app => {
   const { registry } = app.metrics
   registerClusterMetrics(registry, app.admission.views)
+  registerClientMetrics(registry, async () => readClientRecords(app.cluster.store, PROBE_TIMEOUT_MS))
 
   app.get('/metrics', {
     config: { roles: ['viewer', 'admin'] },

@@ -9,12 +9,14 @@ import { ERROR_CODES } from '../src/lib/error-codes.ts'
 import { REASONS } from '../src/lib/reasons.ts'
 import { registerBackupMetrics } from '../src/member/backup/metrics.ts'
 import { registerSplitBrainMetric } from '../src/member/fencing/plugin.ts'
+import { registerClientMetrics } from '../src/status/clients/metrics.ts'
 import { createMetrics, registerClusterMetrics } from '../src/status/metrics.ts'
 
 export const PAGES = ['docs/reference.md', 'docs/metrics.md'].map(name => join(import.meta.dirname, '..', name))
 
 const metrics = createMetrics()
 registerClusterMetrics(metrics.registry, { latest: () => undefined, outage: () => undefined })
+registerClientMetrics(metrics.registry, async () => ({ ok: true, records: [] }))
 registerSplitBrainMetric(metrics.registry)
 registerBackupMetrics(metrics.registry, async () => undefined)
 registerProtectionMetric(metrics.registry, () => undefined)

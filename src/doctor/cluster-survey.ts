@@ -25,6 +25,7 @@ import { findPair } from '../pki/discovery.ts'
 import { PkiError, readPair } from '../pki/files.ts'
 import { readValidity } from '../pki/validity.ts'
 import type { ServerFile } from '../server/server-file.ts'
+import { checkClientCertificates } from '../status/clients/findings.ts'
 import { diagnoseCertificate, diagnoseMissingServer, errorFinding, warningFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
 import { createIssuerCheck, needsIssuedCertificates } from '../status/issuer.ts'
@@ -95,6 +96,7 @@ export async function runClusterChecks (
     findings.push(
       ...checkLocalCertificates(api, credentials),
       ...await checkIssuer(cluster, view),
+      ...view === undefined ? [] : await checkClientCertificates(cluster.deps.store, view),
       ...diagnoseMembers(members),
       ...diagnoseDowngrade(members),
       ...view?.stale === false ? diagnoseLostSettings(view.settingsSource, cluster.node?.standalone === true) : [],

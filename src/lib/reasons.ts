@@ -127,7 +127,8 @@ export const REASONS = {
     status: 409,
     title: 'The name is in use',
     meaning: 'A member with a different peer URL has this name.',
-    remediation: 'Use a different name, or remove the other member with the command in the error detail.'
+    remediation: 'Use a different name (`--name`, or the host name on k0s), or remove the other member with the ' +
+      'command in the error detail.'
   },
   ClusterFull: {
     status: 409,

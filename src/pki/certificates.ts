@@ -210,7 +210,7 @@ export function renewalCause (
 }
 
 /** Reports whether a certificate is valid for a host name or IP address. Like Go, it ignores the common name. */
-export function isValidForHost (cert: string, host: string): boolean {
+export function isValidForHost (cert: string | Buffer, host: string): boolean {
   const certificate = new X509Certificate(cert)
   const name = normalizeHost(host)
   const match = isIP(name) === 0 ? certificate.checkHost(name, { subject: 'never' }) : certificate.checkIP(name)

@@ -22,6 +22,15 @@ type AlertCase = readonly [
   alert: string, expectedState: 'firing' | 'inactive', atMinute: number, series: Readonly<Record<string, string>>
 ]
 
+/** Returns one server's series for a client certificate with a lifetime of one year. */
+function clientSeries (remainingDays: number, instance = 'a'): Record<string, string> {
+  const labels = `{client="app",issued_on="m1",directory="/etc/app",instance="${instance}"}`
+  return {
+    [`lockkeeper_client_certificate_expiry_timestamp_seconds${labels}`]: `${remainingDays * 86_400}x10`,
+    [`lockkeeper_client_certificate_lifetime_seconds${labels}`]: '31536000x10'
+  }
+}
+
 const cases: readonly AlertCase[] = [
   ['LockkeeperNoQuorum', 'firing', 3, { lockkeeper_ready: '0x10', lockkeeper_no_quorum: '1x10' }],
   ['LockkeeperNoQuorum', 'inactive', 3, { lockkeeper_ready: '0x10', lockkeeper_no_quorum: '0x10' }],
@@ -77,6 +86,11 @@ const cases: readonly AlertCase[] = [
     'lockkeeper_member_certificate_expiry_timestamp_seconds{member="short-lived"}': '43200x10',
     'lockkeeper_member_certificate_lifetime_seconds{member="short-lived"}': '86400x10'
   }],
+  ['LockkeeperClientCertificateExpiringSoon', 'inactive', 1, clientSeries(37)],
+  ['LockkeeperClientCertificateExpiringSoon', 'firing', 1, { ...clientSeries(36), ...clientSeries(36, 'b') }],
+  ['LockkeeperClientCertificateExpiringSoon', 'firing', 1, clientSeries(0)],
+  // A server that is cut off has not seen the renewal.
+  ['LockkeeperClientCertificateExpiringSoon', 'inactive', 1, { ...clientSeries(365), ...clientSeries(1, 'b') }],
   ['LockkeeperCaExpiringSoon', 'firing', 1, {
     'lockkeeper_certificate_expiry_timestamp_seconds{certificate="etcd-ca"}': `${80 * 86_400}x1`,
     'lockkeeper_certificate_lifetime_seconds{certificate="etcd-ca"}': `${81 * 86_400}x1`

@@ -1,111 +1,121 @@
-import { join } from 'node:path'
-import { Command, Option } from 'commander'
+import { Command } from 'commander'
 import { clusterOptions } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
 import { path } from '../../config/parse.ts'
-import { certificateTtl } from '../../config/settings.ts'
-import { formatDuration, formatExpiry } from '../../lib/duration.ts'
-import { LockkeeperError, UsageError } from '../../lib/errors.ts'
-import { isLoopback, toTlsUrls, urlHost } from '../../lib/net.ts'
-import { withOwnerOf } from '../../lib/privileges.ts'
-import { COMMAND_TIMEOUT_MS } from '../../lib/timeouts.ts'
-import { writeClientBundle } from '../../member/certificates/client-bundle.ts'
-import type { ClientBundle, ClientBundleSpec } from '../../member/certificates/client-bundle.ts'
-import { validateCa } from '../../pki/authority.ts'
-import { readPair } from '../../pki/files.ts'
-import { certificatesOnly } from '../../pki/pem.ts'
-import { DEFAULT_CERT_TTL_MS } from '../../pki/validity.ts'
-import { withClusterAccess } from '../cluster.ts'
-import type { ClusterAccess } from '../cluster.ts'
+import { formatExpiry } from '../../lib/duration.ts'
+import { LockkeeperError } from '../../lib/errors.ts'
+import type { Store } from '../../lib/etcd.ts'
+import { MISSING_RECORDS_HINT } from '../../status/clients/findings.ts'
+import { forgetClient, readClientRecords, readLatestClientRecords } from '../../status/clients/records.ts'
+import { assessExpiry, listCurrent } from '../../status/clients/rules.ts'
+import type { ClientRecord, ExpiryState } from '../../status/clients/rules.ts'
+import { withClusterAccess, withLongTimeouts } from '../cluster.ts'
 import { ActionCommand } from '../command.ts'
 import { jsonOption, withOptions } from '../options.ts'
 import type { JsonFlag } from '../options.ts'
+import { formatColumns } from '../output/columns.ts'
 import { printResult } from '../output/result.ts'
-import { findStateFile, skipUnusedDataDir } from '../state-owner.ts'
+import { printWarning } from '../output/warnings.ts'
+import { dropPrivilegesForNode } from '../state-owner.ts'
+import { issueCommand } from './cert-issue.ts'
 import { renewCaCommand } from './renew-ca.ts'
 
-/** RFC 5280 limits a common name to 64 characters. */
-const CLIENT_NAME = /^[\w.:@-]{1,64}$/
+const UNITS_MS = [['d', 86_400_000], ['h', 3_600_000], ['m', 60_000], ['s', 1_000]] as const
 
-interface IssueFlags extends ClusterFlags, JsonFlag {
-  readonly out: string
-  /** In milliseconds. */
-  readonly ttl: number
-  readonly commonName: boolean
+/** An entry in the JSON output of `cert list` and `cert forget`. The times are in RFC 3339. */
+export interface ClientSummary extends Pick<ClientRecord, 'name' | 'host' | 'directory'> {
+  readonly issuedAt: string
+  readonly expiresAt: string
+  readonly state: ExpiryState
+}
+
+interface ForgetFlags extends ClusterFlags, JsonFlag {
+  readonly host?: string
+  readonly out?: string
 }
 
 /** Creates the `lockkeeper cert` command and its subcommands. */
 export function certCommand (): Command {
-  const issue = new ActionCommand('issue', { dropPrivileges: 'in-action' })
-    .summary('issue a certificate for an etcd client')
-    .description('Writes ca.crt, client.crt, client.key and etcdctl.env to a directory. Run it again to renew the ' +
-      'certificate. Unless etcd\'s authentication is enabled, the certificate grants full access to the cluster, and ' +
-      'it cannot be revoked.')
-    .argument('<name>', 'the client\'s name, which becomes the common name and etcd\'s user name')
-    .requiredOption('--out <dir>', 'directory to write the files to', path)
-    .addOption(new Option('--ttl <duration>', 'lifetime of the certificate')
-      .argParser(certificateTtl).default(DEFAULT_CERT_TTL_MS, formatDuration(DEFAULT_CERT_TTL_MS)))
-    .option('--no-common-name', 'for a client that sends a password through etcd\'s JSON gateway, as Patroni does')
-    .addOption(jsonOption())
-    .addHelpText('after', `
-Examples:
-  lockkeeper cert issue admin --out /root/etcd && . /root/etcd/etcdctl.env && etcdctl member list
-  lockkeeper cert issue kube-apiserver --out /etc/kubernetes/etcd-client
-  lockkeeper cert issue patroni --no-common-name --out /etc/patroni/etcd
-`)
-    .action(async (name: string, flags: IssueFlags) => {
-      if (!CLIENT_NAME.test(name)) throw new UsageError('invalid name: use 1 to 64 letters, digits or any of _.:@-')
-      const dataDir = skipUnusedDataDir(flags.dataDir)
-      const issuer = await withOwnerOf(findStateFile(dataDir), async () =>
-        withClusterAccess({ ...flags, dataDir }, readIssuer))
-      // A user who controls the output directory could plant links in it, and redirect root's writes to any file.
-      const bundle = await withOwnerOf(join(flags.out, '.probe'), async () =>
-        writeClientBundle(flags.out, { ...issuer, name, hasCommonName: flags.commonName, ttlMs: flags.ttl }))
-      printResult(bundle, flags, formatBundle)
-    })
-  return new Command('cert').summary('issue client certificates, and renew the CAs')
-    .addCommand(withOptions(issue, clusterOptions()))
+  return new Command('cert').summary('manage client certificates, and renew the CAs')
+    .addCommand(issueCommand())
+    .addCommand(listCommand())
+    .addCommand(forgetCommand())
     .addCommand(renewCaCommand())
 }
 
-async function readIssuer (access: ClusterAccess): Promise<Pick<ClientBundleSpec, 'ca' | 'trustBundle' | 'endpoints'>> {
-  const { etcdCaFile: cert, caKeyFile: key } = access.node ?? {}
-  if (access.credentials.ca === undefined) {
-    throw new LockkeeperError('cannot issue a certificate: this cluster serves clients without TLS')
-  }
-  const ca = cert === undefined || key === undefined ? undefined : await readPair({ cert, key })
-  if (ca === undefined) {
-    throw new LockkeeperError('cannot issue a certificate: this host does not have the etcd CA key. ' +
-      'Run this command on a node that has it')
-  }
-  const error = validateCa(ca.cert, ['client'])
-  if (error !== undefined) throw new LockkeeperError(`cannot issue a certificate: ${error}`)
-  return { ca, trustBundle: certificatesOnly(access.credentials.ca.toString()), endpoints: await listEndpoints(access) }
+function listCommand (): Command {
+  const command = new ActionCommand('list', { dropPrivileges: dropPrivilegesForNode })
+    .summary('show when the client certificates expire')
+    .description('Lists the certificates that `lockkeeper cert issue` has recorded on any node, with the earliest ' +
+      'expiry first. For the members\' certificates, see `lockkeeper member list`.')
+    .addOption(jsonOption())
+  return withOptions(command, clusterOptions()).action(async (flags: ClusterFlags & JsonFlag) => {
+    const records = await withClusterAccess(flags, async ({ deps }) => readRecords(deps.store))
+    printResult(listCurrent(records, Date.now()).map(summarize), flags, formatTable)
+  })
 }
 
-/** Lists the voters' client URLs. Loopback URLs are included only if there are no others. */
-async function listEndpoints ({ deps, endpoints: localEndpoints }: ClusterAccess): Promise<readonly string[]> {
-  const list = await deps.membership.readLocal({ timeoutMs: COMMAND_TIMEOUT_MS })
-  if (!list.ok) {
-    process.stderr.write('warning: etcd is not responding, so etcdctl.env lists only this host\'s endpoint\n')
-    return localEndpoints
-  }
-  const urls = list.value.members.filter(({ isLearner }) => !isLearner)
-    .flatMap(({ clientUrls }) => toTlsUrls(clientUrls))
-    .filter(url => URL.canParse(url))
-  const remoteUrls = urls.filter(url => !isLoopback(urlHost(url)))
-  return [...new Set(remoteUrls.length > 0 ? remoteUrls : urls)].sort()
+async function readRecords (store: Store): Promise<readonly ClientRecord[]> {
+  const latest = await readLatestClientRecords(store)
+  if (latest.ok) return latest.records
+  const local = await readClientRecords(store)
+  if (!local.ok) throw new LockkeeperError(`cannot list the certificates: ${local.message}. ${MISSING_RECORDS_HINT}`)
+  printWarning('etcd did not confirm its quorum, so this list may be out of date')
+  return local.records
 }
 
-function formatBundle ({ name, expiresAt, endpoints, ca, cert, key, env }: ClientBundle): string {
-  return `Issued a certificate for ${name}. It expires on ${formatExpiry(expiresAt)}, and is not renewed automatically.
+function forgetCommand (): Command {
+  const command = new ActionCommand('forget', { dropPrivileges: dropPrivilegesForNode })
+    .summary('stop warning about the certificate of a retired client')
+    .description('Deletes a client\'s records from `lockkeeper cert list`. This does not revoke its certificate, ' +
+      'or delete its files. Exits with status 1 if no record matches.')
+    .argument('<name>', 'the client\'s name')
+    .option('--host <host>', 'only the certificates that were issued on this host')
+    .option('--out <dir>', 'only the certificates that were written to this directory', path)
+    .addOption(jsonOption())
+  return withOptions(command, clusterOptions()).action(async (name: string, flags: ForgetFlags) => {
+    const selector = { name, host: flags.host, directory: flags.out }
+    const result = await withClusterAccess(flags, async ({ deps }) =>
+      forgetClient(withLongTimeouts(deps.store), selector))
+    if (!result.ok) {
+      throw new LockkeeperError(`cannot confirm that ${name} is forgotten: ${result.message}. ` +
+        'Check `lockkeeper status`, and run this command again')
+    }
+    if (result.forgotten.length === 0) {
+      throw new LockkeeperError(`cannot forget ${name}: no record matches. See \`lockkeeper cert list\``)
+    }
+    printResult(result.forgotten.map(summarize), flags, formatForgotten)
+  })
+}
 
-For etcdctl:
-  . ${env}
+function summarize (record: ClientRecord): ClientSummary {
+  return {
+    name: record.name,
+    host: record.host,
+    directory: record.directory,
+    issuedAt: new Date(record.issuedAtMs).toISOString(),
+    expiresAt: new Date(record.expiresAtMs).toISOString(),
+    state: assessExpiry(record, Date.now())
+  }
+}
 
-For kube-apiserver:
-  --etcd-servers=${endpoints.join(',')}
-  --etcd-cafile=${ca}
-  --etcd-certfile=${cert}
-  --etcd-keyfile=${key}`
+function formatTable (clients: readonly ClientSummary[]): string {
+  if (clients.length === 0) return 'No client certificates are recorded.'
+  const rows = clients.map(({ name, state, expiresAt, host, directory }) =>
+    [name, state, formatExpiry(expiresAt), formatResidualTime(expiresAt), host, directory])
+  return formatColumns([['NAME', 'STATE', 'EXPIRES', 'RESIDUAL TIME', 'HOST', 'DIRECTORY'], ...rows])
+}
+
+/** Formats the remaining time in its largest unit, as kubeadm does: `364d`, `5h`. */
+function formatResidualTime (expiresAt: string): string {
+  const remainingMs = Date.parse(expiresAt) - Date.now()
+  for (const [unit, unitMs] of UNITS_MS) {
+    if (remainingMs >= unitMs) return `${Math.floor(remainingMs / unitMs)}${unit}`
+  }
+  return '-'
+}
+
+function formatForgotten (clients: readonly ClientSummary[]): string {
+  const lines = clients.map(({ name, host, directory }) => `Forgot ${name}, in ${directory} on ${host}.`)
+  return [...lines, 'This does not revoke anything: a certificate works until it expires.'].join('\n')
 }

@@ -16,6 +16,7 @@ import { LockkeeperError } from '../../lib/errors.ts'
 import { repeatEvery } from '../../lib/poll.ts'
 import { formatOutput, sanitize } from '../../lib/sanitize.ts'
 import { onInterrupt } from '../../lib/signals.ts'
+import { checkClientCertificates } from '../../status/clients/findings.ts'
 import { diagnoseMissingServer } from '../../status/findings.ts'
 import type { Finding } from '../../status/findings.ts'
 import { formatReplacementTime } from '../../status/replacements.ts'
@@ -69,7 +70,12 @@ async function printStatus (cluster: Cluster, flags: StatusFlags): Promise<void>
     const protection = await readProtection(server, view)
     const protectionReport = protection && reportProtection(protection, view)
     const admission = reportAdmission(view, policy(), protectionReport, platform?.adviseOnAbsence)
-    const findings = [...await diagnoseConflicts(cluster, view), ...admission.findings, ...diagnoseMissingServer(view)]
+    const findings = [
+      ...await diagnoseConflicts(cluster, view),
+      ...admission.findings,
+      ...diagnoseMissingServer(view),
+      ...await checkClientCertificates(cluster.deps.store, view)
+    ]
     const report: StatusReport = { ...reportMembers(view), admission: { ...admission, findings } }
     return formatOutput(report, isJson, formatStatus, flags.watch === true ? 0 : 2)
   }
@@ -130,8 +136,7 @@ function formatStatus ({ admission, ...membership }: StatusReport): string {
   }
   if (blocker === null) {
     lines.push(admission.replicas.length === 0 ? 'Admission: closed; no server is connected' : 'Admission: open')
-  } else if (findings.length === 0 || protection !== undefined) {
-    // Findings normally explain the blocker, but on k0s they may only concern protection.
+  } else {
     lines.push(`Admission: blocked; ${blocker.detail}`)
   }
   return [...lines, ...findings.flatMap(finding => ['', formatFinding(finding)])].join('\n')

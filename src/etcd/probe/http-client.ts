@@ -37,6 +37,8 @@ export interface Payload {
 /** A server whose certificate chains to the configured CA, is within its validity period, and names the host. */
 interface VerifiedServer {
   readonly isVerified: true
+  /** The DER-encoded certificate. */
+  readonly cert?: Buffer
   readonly validity: Validity | undefined
 }
 
@@ -196,7 +198,7 @@ async function inspectServer (socket: Socket, url: URL, credentials: PeerCredent
   const notBeforeMs = Date.parse(validFrom)
   const notAfterMs = Date.parse(validTo)
   const validity = Number.isNaN(notBeforeMs + notAfterMs) ? undefined : { notBeforeMs, notAfterMs }
-  if (await isTrustedServer(socket, urlHost(url), credentials)) return { isVerified: true, validity }
+  if (await isTrustedServer(socket, urlHost(url), credentials)) return { isVerified: true, cert, validity }
   const defect = describeDefect(String(socket.authorizationError), url.hostname)
   // OpenSSL reports only its last error, so an expired certificate may also be from an unknown CA.
   const hasUnknownCa = defect === undefined || !await serverChainsToCa(socket, credentials)

@@ -126,6 +126,15 @@ groups:
           description: After it expires, the other members and clients reject new connections to this member. Run `lockkeeper member sync` on its host to renew the certificate or to see why renewal fails. If another tool issued it, renew it with that tool.
           runbook: docs/runbooks.md#a-certificate-is-about-to-expire
 
+      - alert: LockkeeperClientCertificateExpiringSoon
+        # Every server reports every client. The series ends a tenth of the lifetime after the expiry.
+        expr: max by (job, client, issued_on, directory) (lockkeeper_client_certificate_expiry_timestamp_seconds) - time() < max by (job, client, issued_on, directory) (lockkeeper_client_certificate_lifetime_seconds) / 10
+        labels: { severity: warning }
+        annotations:
+          summary: The certificate of the client {{ $labels.client }} {{ if gt $value 0.0 }}expires in {{ $value | humanizeDuration }}{{ else }}has expired{{ end }}
+          description: It was written to {{ $labels.directory }} on {{ $labels.issued_on }}. After it expires, the client fails at its next connection, such as when etcd restarts. `lockkeeper status` prints the commands that renew it or forget it.
+          runbook: docs/runbooks.md#a-client-certificate-is-about-to-expire
+
       - alert: LockkeeperSplitBrain
         expr: max by (job) (lockkeeper_split_brain) > 0
         labels: { severity: critical }

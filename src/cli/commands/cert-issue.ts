@@ -1,0 +1,147 @@
+import { hostname } from 'node:os'
+import { join } from 'node:path'
+import { Option } from 'commander'
+import type { Command } from 'commander'
+import { clusterOptions } from '../../config/options.ts'
+import type { ClusterFlags } from '../../config/options.ts'
+import { etcdEndpoint, listOf, path, rejectValue } from '../../config/parse.ts'
+import { certificateTtl } from '../../config/settings.ts'
+import { formatDuration, formatExpiry } from '../../lib/duration.ts'
+import { errorMessage, LockkeeperError, UsageError } from '../../lib/errors.ts'
+import { withOwnerOf } from '../../lib/privileges.ts'
+import { quoteShellArg } from '../../lib/sanitize.ts'
+import { COMMAND_TIMEOUT_MS } from '../../lib/timeouts.ts'
+import { writeClientBundle } from '../../member/certificates/client-bundle.ts'
+import type { ClientBundle, ClientBundleSpec } from '../../member/certificates/client-bundle.ts'
+import { checkEndpointNames, listClientUrls } from '../../member/certificates/endpoints.ts'
+import { validateCa } from '../../pki/authority.ts'
+import { readPair } from '../../pki/files.ts'
+import { certificatesOnly } from '../../pki/pem.ts'
+import { DEFAULT_CERT_TTL_MS } from '../../pki/validity.ts'
+import { MISSING_RECORDS_HINT } from '../../status/clients/findings.ts'
+import { CLIENT_NAME, recordClient } from '../../status/clients/records.ts'
+import type { ClientRecord } from '../../status/clients/rules.ts'
+import { withClusterAccess } from '../cluster.ts'
+import type { ClusterAccess } from '../cluster.ts'
+import { ActionCommand } from '../command.ts'
+import { jsonOption, withOptions } from '../options.ts'
+import type { JsonFlag } from '../options.ts'
+import { printResult } from '../output/result.ts'
+import { printWarning } from '../output/warnings.ts'
+import { findStateFile, skipUnusedDataDir } from '../state-owner.ts'
+
+interface IssueFlags extends ClusterFlags, JsonFlag {
+  readonly out: string
+  /** In milliseconds. */
+  readonly ttl: number
+  readonly commonName: boolean
+  readonly endpoints?: readonly string[]
+}
+
+/** Creates the `cert issue` subcommand. */
+export function issueCommand (): Command {
+  const command = new ActionCommand('issue', { dropPrivileges: 'in-action' })
+    .summary('issue a certificate for an etcd client')
+    .description('Writes ca.crt, client.crt, client.key and etcdctl.env to a directory. Only the owner of that ' +
+      'directory can read the key. To renew the certificate, run the same command again. Unless etcd\'s ' +
+      'authentication is enabled, the certificate grants full access to the cluster, and it cannot be revoked.')
+    .argument('<name>', 'the client\'s name, which becomes the common name and etcd\'s user name')
+    .requiredOption('--out <dir>', 'directory to write the files to', path)
+    .option('--endpoints <urls>', 'comma-separated URLs at which the client reaches etcd, for etcdctl.env and the ' +
+    'printed flags (default: those of the current voters)', listOf(parseTlsEndpoint))
+    .addOption(new Option('--ttl <duration>', 'lifetime of the certificate')
+      .argParser(certificateTtl).default(DEFAULT_CERT_TTL_MS, formatDuration(DEFAULT_CERT_TTL_MS)))
+    .option('--no-common-name', 'for a client that sends a password through etcd\'s JSON gateway, as Patroni does')
+    .addOption(jsonOption())
+    .addHelpText('after', `
+Examples:
+  lockkeeper cert issue admin --out /root/etcd && . /root/etcd/etcdctl.env && etcdctl member list
+  lockkeeper cert issue kube-apiserver --out /etc/kubernetes/etcd-client --endpoints https://etcd.example.com:2379
+  install -d -o postgres -m 700 /etc/patroni/etcd &&
+    lockkeeper cert issue patroni --no-common-name --out /etc/patroni/etcd
+`)
+  return withOptions(command, clusterOptions()).action(issue)
+}
+
+function parseTlsEndpoint (text: string): string {
+  const url = etcdEndpoint(text)
+  return url.startsWith('https:') ? url : rejectValue(`Expected an https URL, but got ${text}.`)
+}
+
+async function issue (name: string, flags: IssueFlags): Promise<void> {
+  if (!CLIENT_NAME.test(name)) {
+    throw new UsageError('invalid name: use 1 to 64 letters, digits or any of _.:@-, and no leading hyphen')
+  }
+  const { out: directory, endpoints } = flags
+  const request = { name, hasCommonName: flags.commonName, ttlMs: flags.ttl }
+  const cluster = await withAccessAsNode(flags, async access =>
+    ({ ...await readIssuer(access), endpoints: await chooseEndpoints(access, endpoints) }))
+  // A user who controls the output directory could plant links in it, and redirect root's writes to any file.
+  const bundle = await withOwnerOf(join(directory, '.probe'), async () =>
+    writeClientBundle(directory, { ...cluster, ...request }))
+  // The record follows the files, because it clears the warning about the previous certificate.
+  const validity = { issuedAtMs: Date.now(), expiresAtMs: Date.parse(bundle.expiresAt) }
+  const recorded = await tryRecord(flags, { ...request, ...validity, host: hostname(), directory, endpoints })
+  printResult({ ...bundle, recorded }, flags, formatBundle)
+}
+
+/** Connects to etcd as the user who controls this node's state, and becomes root again afterward. */
+async function withAccessAsNode<T> (flags: ClusterFlags, action: (access: ClusterAccess) => Promise<T>): Promise<T> {
+  const dataDir = skipUnusedDataDir(flags.dataDir)
+  return withOwnerOf(findStateFile(dataDir), async () => withClusterAccess({ ...flags, dataDir }, action))
+}
+
+async function readIssuer (access: ClusterAccess): Promise<Pick<ClientBundleSpec, 'ca' | 'trustBundle'>> {
+  const { etcdCaFile: cert, caKeyFile: key } = access.node ?? {}
+  if (access.credentials.ca === undefined) {
+    throw new LockkeeperError('cannot issue a certificate: this cluster serves clients without TLS')
+  }
+  const ca = cert === undefined || key === undefined ? undefined : await readPair({ cert, key })
+  if (ca === undefined) {
+    throw new LockkeeperError('cannot issue a certificate: this host does not have the etcd CA key. ' +
+      'Run this command on a node that has it')
+  }
+  const error = validateCa(ca.cert, ['client'])
+  if (error !== undefined) throw new LockkeeperError(`cannot issue a certificate: ${error}`)
+  return { ca, trustBundle: certificatesOnly(access.credentials.ca.toString()) }
+}
+
+/** Returns the requested endpoints once they have been checked, or else the voters' client URLs. */
+async function chooseEndpoints (access: ClusterAccess, requested?: readonly string[]): Promise<readonly string[]> {
+  const list = await access.deps.membership.readLocal({ timeoutMs: COMMAND_TIMEOUT_MS })
+  const voters = list.ok ? list.value.members.filter(({ isLearner }) => !isLearner) : []
+  if (requested !== undefined) {
+    for (const warning of await checkEndpointNames(requested, voters, access.credentials)) printWarning(warning)
+    return requested
+  }
+  if (list.ok) return listClientUrls(voters)
+  printWarning('etcd is not responding, so etcdctl.env lists only this host\'s endpoint')
+  return access.endpoints
+}
+
+/** Records the certificate, and reports whether etcd has confirmed that. Any failure is only a warning. */
+async function tryRecord (flags: ClusterFlags, record: ClientRecord): Promise<boolean> {
+  const result = await withAccessAsNode(flags, async ({ deps }) => recordClient(deps.store, record))
+    .catch((error: unknown) => ({ ok: false, message: errorMessage(error) } as const))
+  if (!result.ok) {
+    printWarning(`cannot record the certificate in etcd: ${result.message}. The certificate works, but you may get ` +
+      'no warning before it expires. Fix the cause, and run this command again')
+  } else if (result.wasMalformed) {
+    printWarning(`the records of the other clients were malformed, and are lost. ${MISSING_RECORDS_HINT}`)
+  }
+  return result.ok
+}
+
+function formatBundle ({ name, expiresAt, endpoints, ca, cert, key, env }: ClientBundle): string {
+  return `Issued a certificate for ${name}. It expires on ${formatExpiry(expiresAt)}, and is not renewed automatically.
+For renewal, and for endpoints that outlive the members, see docs/clients.md.
+
+For etcdctl:
+  . ${quoteShellArg(env)}
+
+For kube-apiserver:
+  --etcd-servers=${endpoints.join(',')}
+  --etcd-cafile=${quoteShellArg(ca)}
+  --etcd-certfile=${quoteShellArg(cert)}
+  --etcd-keyfile=${quoteShellArg(key)}`
+}

@@ -1,0 +1,67 @@
+/** Decides which client certificates are recorded and reported, without side effects. */
+
+/** Bounds the size of the records in etcd, and the number of findings and time series. */
+export const MAX_CLIENT_RECORDS = 256
+/** The warning starts this fraction of the lifetime before the expiry, and ends as long after it. */
+const WARNING_FRACTION = 1 / 10
+
+/** A certificate from `lockkeeper cert issue`. The name, host and directory identify the record. */
+export interface ClientRecord {
+  readonly name: string
+  /** The host on which the certificate was issued. The client may use a copy elsewhere. */
+  readonly host: string
+  readonly directory: string
+  /** In milliseconds since the epoch. */
+  readonly issuedAtMs: number
+  /** In milliseconds since the epoch. */
+  readonly expiresAtMs: number
+  /** The requested lifetime. The actual one is shorter if the CA expires first. */
+  readonly ttlMs: number
+  readonly hasCommonName: boolean
+  /** Set only if --endpoints was. */
+  readonly endpoints?: readonly string[] | undefined
+}
+
+/** Selects the records of one name. An undefined field matches any value. */
+export interface ClientSelector {
+  readonly name: string
+  readonly host?: string | undefined
+  readonly directory?: string | undefined
+}
+
+/** A `lapsed` certificate expired so long ago that it is no longer reported. */
+export type ExpiryState = 'valid' | 'expiring' | 'expired' | 'lapsed'
+
+/** Returns the state of a certificate at a wall-clock time. */
+export function assessExpiry ({ issuedAtMs, expiresAtMs }: ClientRecord, nowMs: number): ExpiryState {
+  const warningMs = (expiresAtMs - issuedAtMs) * WARNING_FRACTION
+  if (nowMs < expiresAtMs - warningMs) return 'valid'
+  if (nowMs < expiresAtMs) return 'expiring'
+  return nowMs < expiresAtMs + warningMs ? 'expired' : 'lapsed'
+}
+
+/** Returns the records that have not lapsed, with the earliest expiry first. */
+export function listCurrent (records: readonly ClientRecord[], nowMs: number): ClientRecord[] {
+  return records.filter(record => assessExpiry(record, nowMs) !== 'lapsed')
+    .sort((a, b) => a.expiresAtMs - b.expiresAtMs)
+}
+
+/** Reports whether a record matches every field that the selector sets. */
+export function isSelected (record: ClientRecord, selector: ClientSelector): boolean {
+  const { name, host = record.host, directory = record.directory } = selector
+  return record.name === name && record.host === host && record.directory === directory
+}
+
+/**
+ * Adds a record, or replaces the one with the same name, host and directory.
+ *
+ * A lapsed record is deleted only to make room. Otherwise, one host whose clock is ahead would delete them all.
+ * @returns the new list, or undefined if there is no room
+ */
+export function addRecord (records: readonly ClientRecord[], added: ClientRecord): ClientRecord[] | undefined {
+  const others = records.filter(record => !isSelected(record, added))
+  if (others.length < MAX_CLIENT_RECORDS) return [...others, added]
+  const lapsed = others.find(record => assessExpiry(record, added.issuedAtMs) === 'lapsed')
+  if (lapsed === undefined) return undefined
+  return [...others.filter(record => record !== lapsed), added]
+}
