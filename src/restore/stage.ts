@@ -40,6 +40,7 @@ import { writeMemberFile } from '../member/state/member-file.ts'
 import { createCa, MEMBER_PROFILE } from '../pki/certificates.ts'
 import type { CertifiedKey } from '../pki/certificates.ts'
 import { ensureLeaf, localPeerNames } from '../pki/leaf.ts'
+import { CLIENT_RECORDS_KEY } from '../status/clients/records.ts'
 import type { BackupFormat } from './formats.ts'
 
 /** etcd indexes all keys before it serves, which takes minutes for a large database on a slow disk. */
@@ -118,7 +119,7 @@ export async function stageRestore (spec: RestoreSpec, options: StageOptions): P
 async function runTrial (
   spec: RestoreSpec, stagingDir: MemberDir, issuedAtMs: number, signal: AbortSignal
 ): Promise<StagingEtcd['ids']> {
-  const { identity: { peerUrl }, pki: { etcdCa }, settings, targets, isIndependent, rootPassword } = spec
+  const { identity: { peerUrl }, pki: { etcdCa }, targets, isIndependent, rootPassword } = spec
   // A repeated attempt must not read these again, because the first one may have deleted them.
   let inherited: readonly FenceRecord[] | undefined = isIndependent ? [] : undefined
   return withStagingEtcd(stagingOptions(spec, stagingDir, signal, listTrialFlags(spec)), async etcd => {
@@ -129,7 +130,7 @@ async function runTrial (
     const fences = targets.map(target => supersede(target, successor, issuedAtMs))
     const history = spec.history.map(notice => signRecord(notice, { peerUrls: [], servers: [] }, etcdCa.key))
     // A later record replaces an earlier one against the same cluster.
-    const replaced = await replaceOwnKeys(etcd, [...history, ...inherited, ...fences], settings)
+    const replaced = await replaceOwnKeys(etcd, [...history, ...inherited, ...fences], spec)
     if (!replaced.ok) return replaced
     // Restored users that prevent this must not prevent the restore. The pod tries again, and reports a failure.
     if (rootPassword !== undefined) await enableAuth(etcd.endpoint, etcdCa, rootPassword)
@@ -162,9 +163,10 @@ async function readEarlierFences ({ store, ids }: StagingEtcd, caCert: string): 
 }
 
 async function replaceOwnKeys (
-  { client, store }: StagingEtcd, fences: readonly FenceRecord[], settings: Settings
+  { client, store }: StagingEtcd, fences: readonly FenceRecord[], { settings, hasNewCa, isIndependent }: RestoreSpec
 ): Promise<EtcdResult<unknown>> {
-  const cleared = await deleteOwnKeys(client)
+  const keepsClients = !hasNewCa && !isIndependent
+  const cleared = await deleteOwnKeys(client, keepsClients)
   if (!cleared.ok) return cleared
   for (const record of fences) {
     const stored = await putFenceRecord(store, record)
@@ -243,10 +245,16 @@ function stagingOptions (
   }
 }
 
-/** Deletes Lockkeeper's keys. That includes the tokens: one revoked or spent after the backup would be valid again. */
-async function deleteOwnKeys (client: ClusterClient): Promise<EtcdResult<unknown>> {
-  const range = { key: Buffer.from(KEY_PREFIX), range_end: prefixRangeEnd(KEY_PREFIX) }
-  return client.unary('KV.Txn', { success: [{ request_delete_range: range }] }, CALL_OPTIONS)
+/**
+ * Deletes Lockkeeper's keys. That includes the tokens: one revoked or spent after the backup would be valid again.
+ * @param keepsClients spares the records of the client certificates, for a cluster whose clients keep using them
+ */
+async function deleteOwnKeys (client: ClusterClient, keepsClients: boolean): Promise<EtcdResult<unknown>> {
+  const all = { key: Buffer.from(KEY_PREFIX), range_end: prefixRangeEnd(KEY_PREFIX) }
+  const beforeClients = { ...all, range_end: Buffer.from(KEY_PREFIX + CLIENT_RECORDS_KEY) }
+  const afterClients = { ...all, key: Buffer.from(`${KEY_PREFIX}${CLIENT_RECORDS_KEY}\0`) }
+  const ranges = keepsClients ? [beforeClients, afterClients] : [all]
+  return client.unary('KV.Txn', { success: ranges.map(range => ({ request_delete_range: range })) }, CALL_OPTIONS)
 }
 
 /** A snapshot includes the old members' alarms, which would block writes. etcd raises NOSPACE again if it applies. */

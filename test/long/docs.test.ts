@@ -99,9 +99,9 @@ t.test('cluster.md: bootstraps, connects a client, changes settings, upgrades, s
 
   // The remaining commands must not depend on the host that bootstrapped the cluster.
   const reversed: Machines = [third, second, first]
-  await runCodeBlocks('cluster.md', reversed, 'Connect a client')
+  await runCodeBlocks('clients.md', reversed, 'Connect a client')
   // The sections after this one then run with etcd's authentication enabled.
-  await runCodeBlocks('cluster.md', reversed, 'Confine a client')
+  await runCodeBlocks('clients.md', reversed, 'Confine a client', /^###? /m)
   await runCodeBlocks('cluster.md', reversed, 'Change settings')
   await t.resolves(second.mustRun('lockkeeper doctor'), 'the changed setting is in effect on all members')
 
@@ -127,6 +127,8 @@ t.test('the recovery runbooks each end with three voters that survive a reboot',
   await runCodeBlocks('cluster.md', machines, 'Bootstrap')
   const etcdctl = 'rm -rf test; lockkeeper cert issue test --out test > /dev/null; . test/etcdctl.env; etcdctl'
   await first.mustRun(`${etcdctl} put /registry/pods/a saved`)
+  await first.mustRun('lockkeeper cert issue long-lived --out long-lived')
+  const listClients = async (): Promise<string> => third.mustRun('lockkeeper cert list')
   await runCodeBlocks('backup.md', machines, 'Back up')
 
   async function checkRunbook (name: string, recover: () => Promise<void>): Promise<void> {
@@ -161,12 +163,14 @@ t.test('the recovery runbooks each end with three voters that survive a reboot',
     await stopEtcd([first, third])
     await runCodeBlocks('backup.md', [second, first, third], 'Restore from a survivor')
   })
+  t.match(await listClients(), 'long-lived', 'a restore keeps the records of certificates that stay valid')
   await checkRunbook('the CAs are replaced', async () => {
     await runCodeBlocks('backup.md', machines, 'Lock out')
     await runCodeBlocks('runbooks.md', machines, 'A certificate is about to expire')
     await first.mustRun('lockkeeper settings set quota-backend-bytes=8000000') // For the next runbook.
     for (const machine of machines) await machine.mustRun('lockkeeper member sync')
   })
+  t.notMatch(await listClients(), 'long-lived', 'new CAs end those records')
   await checkRunbook('a full database is defragmented', async () => {
     await first.mustRun(`${etcdctl} version; while head -c 200000 /dev/zero | etcdctl put big; do :; done
       etcdctl alarm list | grep NOSPACE &&
@@ -301,6 +305,7 @@ t.test('backup.md: staging is refreshed twice, and production keeps serving', as
     t.notMatch(refusal.output, production.address)
     await runCodeBlocks('backup.md', staging, 'Refresh staging')
     t.match(await staging[1].mustRun(`${etcdctl} get k`), value)
+    t.notMatch(await staging[1].mustRun('lockkeeper cert list'), production.name, 'a copy has its own clients')
   }
 
   await Promise.all(machines.map(async machine => machine.reboot()))
