@@ -3,10 +3,12 @@ import { memberOptions, removalTimeoutOption } from '../../config/options.ts'
 import type { JoinFlags } from '../../config/options.ts'
 import { LockkeeperError, RefusedError } from '../../lib/errors.ts'
 import { sanitize } from '../../lib/sanitize.ts'
+import { describeRemovedUrls } from '../../member/certificates/endpoints.ts'
 import { leaveCluster } from '../../member/join/leave.ts'
 import { ActionCommand } from '../command.ts'
 import { selectMemberDir } from '../member-dir.ts'
 import { withOptions } from '../options.ts'
+import { printWait } from '../output/warnings.ts'
 import { choosePlatform } from '../platform.ts'
 
 type LeaveFlags = Pick<JoinFlags, 'name' | 'dataDir' | 'timeout'>
@@ -29,11 +31,12 @@ export function leaveCommand (): Command {
  */
 async function leave (flags: LeaveFlags): Promise<void> {
   const memberDir = await selectMemberDir(flags)
-  const result = await leaveCluster(choosePlatform(memberDir), flags.timeout)
+  const result = await leaveCluster(choosePlatform(memberDir), flags.timeout, printWait)
   switch (result.kind) {
     case 'left': {
       const outcome = result.alreadyLeft ? 'already left the cluster' : 'left the cluster'
       process.stdout.write(`${sanitize(`${result.member.node} ${outcome}; its data remains in ${memberDir.path}`)}\n`)
+      process.stdout.write(`${sanitize(describeRemovedUrls(result.clientUrls))}\n`)
       return
     }
     case 'not-found':

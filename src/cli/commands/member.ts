@@ -8,6 +8,7 @@ import { createEtcdHttpClient, trustedPayload } from '../../etcd/probe/http-clie
 import { LockkeeperError, RefusedError, UsageError } from '../../lib/errors.ts'
 import { hexId, memberId, primaryPeerUrl } from '../../lib/etcd.ts'
 import { sanitize } from '../../lib/sanitize.ts'
+import { describeRemovedUrls, listExclusiveUrls } from '../../member/certificates/endpoints.ts'
 import { fetchRemovalConfirmations } from '../../member/join/removal.ts'
 import { formatFailureTolerance, reportMembers } from '../../status/report.ts'
 import { readView, readViewOrFail, withCluster } from '../cluster.ts'
@@ -18,6 +19,7 @@ import { jsonOption, withOptions } from '../options.ts'
 import type { JsonFlag } from '../options.ts'
 import { formatMemberTable } from '../output/members.ts'
 import { printResult } from '../output/result.ts'
+import { printWait } from '../output/warnings.ts'
 import { dropPrivilegesForNode } from '../state-owner.ts'
 
 interface RemoveFlags extends ClusterFlags {
@@ -59,7 +61,7 @@ async function confirmAndRemove (cluster: Cluster, nameOrId: string, { yes, time
   const label = sanitize(`${name} (${hexId(member.id)}, ${member.peerUrls.join(', ')})`)
   await confirm(`Remove ${label}${member.alive ? ', which is still running' : ''}?`, yes === true)
   const context = { ...cluster, replicaId: 'command line' }
-  const options = { timeoutMs: timeout, confirmsOutage: true }
+  const options = { timeoutMs: timeout, confirmsOutage: true, onWait: printWait }
   const blocker = await removeMember(context, member.id, 'requested by an operator', options)
   if (blocker?.kind === 'refuse') throw new RefusedError(blocker.detail, { code: blocker.reason })
   if (blocker !== undefined && blocker.mayBeRemoved !== true) {
@@ -71,6 +73,8 @@ async function confirmAndRemove (cluster: Cluster, nameOrId: string, { yes, time
   }
   process.stdout.write(`removed ${label}\n`)
   await reportRemainingVoters(cluster)
+  const clientUrls = listExclusiveUrls(view.members, member.id)
+  if (clientUrls.length > 0) process.stdout.write(`${sanitize(describeRemovedUrls(clientUrls))}\n`)
 }
 
 /** Asks the other members, because the removed one may have been the only endpoint. */

@@ -1,4 +1,5 @@
 import { removeMember } from '../../admission/removal.ts'
+import type { RemovalOptions } from '../../admission/removal.ts'
 import { DEFAULT_POLICY } from '../../admission/rules/policy.ts'
 import { mustWait } from '../../admission/rules/types.ts'
 import type { Refusal, Wait } from '../../admission/rules/types.ts'
@@ -9,6 +10,7 @@ import { memberIdFromHex } from '../../lib/etcd.ts'
 import type { MemberId } from '../../lib/etcd.ts'
 import { isLoopback, urlHost } from '../../lib/net.ts'
 import { poll } from '../../lib/poll.ts'
+import { skipRepeats } from '../../lib/progress.ts'
 import { ApiConnectionError, deleteOwnVoter, describeResponse } from '../api/client.ts'
 import type { ApiResponse } from '../api/client.ts'
 import { MemberUsageError } from '../errors.ts'
@@ -26,8 +28,18 @@ const SERVER_WAIT_SECONDS = 5
 const SERVER_TIMEOUT_MS = 20_000
 const SERVER_RETRY_MS = 1_000
 
+type WaitOptions = Pick<RemovalOptions, 'timeoutMs' | 'onWait'>
+
+interface Left {
+  readonly kind: 'left'
+  readonly member: MemberFile
+  readonly alreadyLeft: boolean
+  /** The URLs at which the member served clients. */
+  readonly clientUrls: readonly string[]
+}
+
 export type LeaveResult =
-  | { readonly kind: 'left', readonly member: MemberFile, readonly alreadyLeft: boolean }
+  | Left
   /** No member was ever started from the directory. */
   | { readonly kind: 'not-found' }
   | Wait
@@ -36,12 +48,15 @@ export type LeaveResult =
 /**
  * Removes the local member, provided that the remaining voters keep quorum. Its etcd and its joiner then exit.
  * The local etcd must be running, because the other members may serve clients only on loopback.
+ * @param onWait receives the reason for a wait, whenever that changes
  * @throws MemberUsageError if this host may be a copy, and the request would remove the original
  */
-export async function leaveCluster (platform: Platform, timeoutMs: number): Promise<LeaveResult> {
+export async function leaveCluster (
+  platform: Platform, timeoutMs: number, onWait?: WaitOptions['onWait']
+): Promise<LeaveResult> {
   const { memberDir } = platform
   const member = await readMemberFile(memberDir)
-  if (member?.phase === 'left') return { kind: 'left', member, alreadyLeft: true }
+  if (member?.phase === 'left') return { kind: 'left', member, alreadyLeft: true, clientUrls: [member.clientUrl] }
   if (!isAdmitted(member) || member.etcd === undefined) return { kind: 'not-found' }
   const memberId = memberIdFromHex(member.memberId)
   if (memberId === undefined) return { kind: 'not-found' }
@@ -49,16 +64,17 @@ export async function leaveCluster (platform: Platform, timeoutMs: number): Prom
   const mayReachOriginal = !isLoopback(urlHost(member.etcd.endpoint))
   if (mayReachOriginal || member.original !== undefined) await rejectIfCopy(platform, member)
 
-  let failure = await leaveThroughEtcd(await loadMemberOptions(member.etcd), memberId, timeoutMs)
-  const lacksLogin = failure?.reason === 'EtcdPermissionDenied' && member.standalone !== true
-  if (lacksLogin) failure = await leaveThroughServer(platform, member, timeoutMs)
+  const attempt = await leaveThroughEtcd(await loadMemberOptions(member.etcd), memberId, { timeoutMs, onWait })
+  const lacksLogin = attempt.failure?.reason === 'EtcdPermissionDenied' && member.standalone !== true
+  const failure = lacksLogin ? await leaveThroughServer(platform, member, { timeoutMs, onWait }) : attempt.failure
   if (failure !== undefined) {
     // After removing itself, etcd may stop before it responds, or report no quorum ("server stopped" on 3.5.16).
     const isAmbiguous = lacksLogin || ['EtcdUnreachable', 'NoQuorum', 'QuorumUnknown'].includes(failure.reason)
     if (!isAmbiguous || await findRemovalEvidence(memberDir, member.etcd) === 'none') return failure
   }
   await writeMemberFile(memberDir, { ...member, phase: 'left' })
-  return { kind: 'left', member, alreadyLeft: false }
+  const clientUrls = attempt.advertisedUrls.length > 0 ? attempt.advertisedUrls : [member.clientUrl]
+  return { kind: 'left', member, alreadyLeft: false, clientUrls }
 }
 
 async function rejectIfCopy (platform: Platform, member: AdmittedMember): Promise<void> {
@@ -68,17 +84,19 @@ async function rejectIfCopy (platform: Platform, member: AdmittedMember): Promis
 }
 
 async function leaveThroughEtcd (
-  etcdOptions: EtcdOptions, memberId: MemberId, timeoutMs: number
-): Promise<Wait | Refusal | undefined> {
+  etcdOptions: EtcdOptions, memberId: MemberId, waitOptions: WaitOptions
+): Promise<{ readonly failure: Wait | Refusal | undefined, readonly advertisedUrls: readonly string[] }> {
   return withEtcd(etcdOptions, async etcd => {
     const deps = toAdmissionDeps(etcd)
     const views = startViewCache(deps)
     try {
-      await views.refresh()
+      const view = await views.refresh()
+      const advertisedUrls = view?.members.find(({ id }) => id === memberId)?.clientUrls ?? []
       const policy = { ...DEFAULT_POLICY, lockTtlMs: LOCK_TTL_MS }
       const context = { deps, views, policy: () => policy, replicaId: 'leave' }
-      const options = { timeoutMs, confirmsOutage: true }
-      return await removeMember(context, memberId, 'the member is leaving the cluster', options)
+      const options = { ...waitOptions, confirmsOutage: true }
+      const failure = await removeMember(context, memberId, 'the member is leaving the cluster', options)
+      return { failure, advertisedUrls }
     } finally {
       await views.close()
     }
@@ -87,7 +105,7 @@ async function leaveThroughEtcd (
 
 /** Asks a server for the removal. In an attached cluster with authentication, only the servers have a login. */
 async function leaveThroughServer (
-  platform: Platform, member: AdmittedMember, timeoutMs: number
+  platform: Platform, member: AdmittedMember, { timeoutMs, onWait }: WaitOptions
 ): Promise<Wait | undefined> {
   const fail = (cause: string): Wait => mustWait('EtcdPermissionDenied', 'cannot leave: this host has no login to ' +
     `etcd, and ${cause}. Run \`lockkeeper member remove ${member.memberId}\` on a host that runs a server`)
@@ -95,9 +113,13 @@ async function leaveThroughServer (
   if (credentials === undefined) return fail('it has no credentials for a server')
   await rejectIfCopy(platform, member)
 
-  const send = async (): Promise<ApiResponse> => deleteOwnVoter(credentials, member.memberId, {
-    waitSeconds: SERVER_WAIT_SECONDS, signal: AbortSignal.timeout(SERVER_TIMEOUT_MS)
-  })
+  const reportWait = skipRepeats(onWait)
+  const send = async (): Promise<ApiResponse> => {
+    const options = { waitSeconds: SERVER_WAIT_SECONDS, signal: AbortSignal.timeout(SERVER_TIMEOUT_MS) }
+    const response = await deleteOwnVoter(credentials, member.memberId, options)
+    if (response.status === 503) reportWait(describeResponse(response))
+    return response
+  }
   try {
     const response = await poll(send, ({ status }) => status !== 503, { intervalMs: SERVER_RETRY_MS, timeoutMs })
     if (response.status === 204) return undefined

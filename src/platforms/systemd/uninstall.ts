@@ -9,6 +9,7 @@ import { LockkeeperError, RefusedError, UsageError } from '../../lib/errors.ts'
 import { hexId, isPending } from '../../lib/etcd.ts'
 import { formatUrl } from '../../lib/net.ts'
 import type { Result } from '../../lib/result.ts'
+import { describeRemovedUrls } from '../../member/certificates/endpoints.ts'
 import { isListening } from '../../member/etcd/urls.ts'
 import { readFence } from '../../member/fencing/files.ts'
 import { decideNextStep } from '../../member/join/decide.ts'
@@ -117,7 +118,8 @@ export async function planMemberUninstall (force: boolean, timeoutMs: number, wi
   const outcomes = [describeRemoval('member')]
   const node = force ? undefined : await asMemberOwner(memberDir, async () => findNodeToRemove(memberDir))
   if (node !== undefined) {
-    steps.push(leaveStep(node, memberDir, Math.min(timeoutMs, LEAVE_TIMEOUT_MS)))
+    const onLeft = (clientUrls: readonly string[]): void => { outcomes.push(describeRemovedUrls(clientUrls)) }
+    steps.push(leaveStep(node, memberDir, Math.min(timeoutMs, LEAVE_TIMEOUT_MS), onLeft))
     outcomes.unshift(`${node} left the cluster.`)
   }
   if (withServer) {
@@ -145,9 +147,13 @@ async function findNodeToRemove (memberDir: MemberDir): Promise<string | undefin
   return member?.phase === 'started' || member?.phase === 'joined' ? member.node : undefined
 }
 
-function leaveStep (node: string, memberDir: MemberDir, timeoutMs: number): Step {
-  return applyStep(`remove ${node} from the cluster`, async ({ onRollback }) => {
-    const result = await asMemberOwner(memberDir, async () => leaveCluster(systemdPlatform(memberDir), timeoutMs))
+function leaveStep (
+  node: string, memberDir: MemberDir, timeoutMs: number, onLeft: (clientUrls: readonly string[]) => void
+): Step {
+  return applyStep(`remove ${node} from the cluster`, async ({ onEvent, onRollback }) => {
+    const onWait = (message: string): void => { onEvent({ kind: 'progress', message: `waiting: ${message}` }) }
+    const result = await asMemberOwner(memberDir, async () =>
+      leaveCluster(systemdPlatform(memberDir), timeoutMs, onWait))
     if (result.kind === 'refuse' || result.kind === 'wait') {
       const startHint = result.reason === 'EtcdUnreachable' ? 'If the member is stopped, start it first. ' : ''
       const message = `${result.detail}. ${startHint}${FORCE_HINT}`
@@ -155,6 +161,7 @@ function leaveStep (node: string, memberDir: MemberDir, timeoutMs: number): Step
         ? new RefusedError(message, { code: result.reason })
         : new LockkeeperError(message, { code: result.reason })
     }
+    if (result.kind === 'left') onLeft(result.clientUrls)
     onRollback(`restore the membership of ${node}`, async () => {
       throw new RollbackHaltedError('leaving a cluster is permanent. Rerun this command to finish uninstalling')
     })
