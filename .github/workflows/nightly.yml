@@ -23,7 +23,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        suite: [availability, backup, checker, cleanup, defrag, demo, etcd-client, faults, helpers, init, kubernetes, kubernetes-nodes, locks, metrics, model, page, power-loss, restore, settings, slow, soak, versions]
+        suite: [availability, backup, checker, cleanup, clients, defrag, demo, etcd-client, faults, helpers, init, kubernetes, kubernetes-nodes, locks, metrics, model, page, power-loss, restore, settings, slow, soak, versions]
     steps:
       - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
         with: { persist-credentials: false }
@@ -43,6 +43,18 @@ jobs:
       - name: Install strace
         if: matrix.suite == 'soak'
         run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends strace
+      - name: Install dnsmasq, Patroni and kube-apiserver
+        if: matrix.suite == 'clients'
+        run: |
+          sudo apt-get update && sudo apt-get install --yes --no-install-recommends dnsmasq-base postgresql python3-venv
+          sudo /usr/bin/python3 -m venv /opt/patroni
+          sudo /opt/patroni/bin/pip install 'patroni[etcd3,psycopg2-binary]==4.1.6'
+          url=https://dl.k8s.io/release/v1.34.3/bin/linux/amd64/kube-apiserver
+          cd "$RUNNER_TEMP"
+          curl --fail --location --remote-name "$url" --remote-name "$url.sha256"
+          echo "$(cat kube-apiserver.sha256)  kube-apiserver" | sha256sum --check
+          chmod 755 kube-apiserver
+          printf 'KUBE_APISERVER_BINARY=%s\nPATRONI_BINARY=/opt/patroni/bin/patroni\n' "$PWD/kube-apiserver" >> "$GITHUB_ENV"
       - name: Start a kind cluster with the image
         if: startsWith(matrix.suite, 'kubernetes')
         run: |
