@@ -4,7 +4,7 @@ import type { JoinFlags } from '../../config/options.ts'
 import { LockkeeperError, RefusedError } from '../../lib/errors.ts'
 import { sanitize } from '../../lib/sanitize.ts'
 import { describeRemovedUrls } from '../../member/certificates/endpoints.ts'
-import { leaveCluster } from '../../member/join/leave.ts'
+import { leaveCluster, RETRY_REMOVAL_HINT } from '../../member/join/leave.ts'
 import { ActionCommand } from '../command.ts'
 import { selectMemberDir } from '../member-dir.ts'
 import { withOptions } from '../options.ts'
@@ -48,7 +48,7 @@ async function leave (flags: LeaveFlags): Promise<void> {
     case 'wait': {
       const hint = result.reason === 'EtcdUnreachable'
         ? '. Only a running voter can leave. Start the member as usual, and wait until it is a voter'
-        : ''
+        : `. ${RETRY_REMOVAL_HINT}`
       throw new LockkeeperError(result.detail + hint, { code: result.reason })
     }
   }

@@ -9,6 +9,7 @@ import { LockkeeperError, RefusedError, UsageError } from '../../lib/errors.ts'
 import { hexId, memberId, primaryPeerUrl } from '../../lib/etcd.ts'
 import { sanitize } from '../../lib/sanitize.ts'
 import { describeRemovedUrls, listExclusiveUrls } from '../../member/certificates/endpoints.ts'
+import { RETRY_REMOVAL_HINT } from '../../member/join/leave.ts'
 import { fetchRemovalConfirmations } from '../../member/join/removal.ts'
 import { formatFailureTolerance, reportMembers } from '../../status/report.ts'
 import { readView, readViewOrFail, withCluster } from '../cluster.ts'
@@ -65,7 +66,7 @@ async function confirmAndRemove (cluster: Cluster, nameOrId: string, { yes, time
   const blocker = await removeMember(context, member.id, 'requested by an operator', options)
   if (blocker?.kind === 'refuse') throw new RefusedError(blocker.detail, { code: blocker.reason })
   if (blocker !== undefined && blocker.mayBeRemoved !== true) {
-    throw new LockkeeperError(`member not removed: ${blocker.detail}`, { code: blocker.reason })
+    throw new LockkeeperError(`member not removed: ${blocker.detail}. ${RETRY_REMOVAL_HINT}`, { code: blocker.reason })
   }
   if (blocker !== undefined && !await isRemovalConfirmed(cluster, view, member)) {
     throw new LockkeeperError(`cannot tell whether the member was removed: ${blocker.detail}. ` +

@@ -28,6 +28,8 @@ const SERVER_WAIT_SECONDS = 5
 const SERVER_TIMEOUT_MS = 20_000
 const SERVER_RETRY_MS = 1_000
 
+export const RETRY_REMOVAL_HINT = 'Try again once that is resolved. `lockkeeper status` has the details'
+
 type WaitOptions = Pick<RemovalOptions, 'timeoutMs' | 'onWait'>
 
 interface Left {

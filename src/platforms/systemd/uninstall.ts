@@ -13,7 +13,7 @@ import { describeRemovedUrls } from '../../member/certificates/endpoints.ts'
 import { isListening } from '../../member/etcd/urls.ts'
 import { readFence } from '../../member/fencing/files.ts'
 import { decideNextStep } from '../../member/join/decide.ts'
-import { leaveCluster } from '../../member/join/leave.ts'
+import { leaveCluster, RETRY_REMOVAL_HINT } from '../../member/join/leave.ts'
 import type { Plan } from '../../member/plan/plan.ts'
 import { applyStep, RollbackHaltedError, verifyStep } from '../../member/plan/transaction.ts'
 import type { Step } from '../../member/plan/transaction.ts'
@@ -156,7 +156,8 @@ function leaveStep (
       leaveCluster(systemdPlatform(memberDir), timeoutMs, onWait))
     if (result.kind === 'refuse' || result.kind === 'wait') {
       const startHint = result.reason === 'EtcdUnreachable' ? 'If the member is stopped, start it first. ' : ''
-      const message = `${result.detail}. ${startHint}${FORCE_HINT}`
+      const retryHint = result.kind === 'wait' ? `${RETRY_REMOVAL_HINT}. ` : ''
+      const message = `${result.detail}. ${startHint}${retryHint}${FORCE_HINT}`
       throw result.kind === 'refuse'
         ? new RefusedError(message, { code: result.reason })
         : new LockkeeperError(message, { code: result.reason })
