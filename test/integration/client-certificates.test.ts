@@ -1,6 +1,7 @@
 /** Checks the `cert` commands against a real etcd. test/long/clients has three members, and real clients. */
-import { readdir, readFile } from 'node:fs/promises'
+import { readdir, readFile, writeFile } from 'node:fs/promises'
 import { hostname } from 'node:os'
+import { join } from 'node:path'
 import { Etcd3 } from 'etcd3'
 import t from 'tap'
 import type { ClientBundle } from '../../src/member/certificates/client-bundle.ts'
@@ -55,9 +56,17 @@ t.test('an old certificate is reported until it is forgotten', async t => {
   t.notMatch((await server.request('GET', '/metrics', token)).text, 'client="app"')
 })
 
+t.test('a renewal only warns about the address of a removed member', async t => {
+  const endpoints = `${endpoint},https://192.0.2.1:2379`
+  await writeFile(join(directory, 'etcdctl.env'), `export ETCDCTL_ENDPOINTS='${endpoints}'\n`)
+  t.match(await issue(endpoints), { code: 0, stderr: 'warning: 192.0.2.1' })
+})
+
 t.test('a certificate is issued while etcd is down', async t => {
   await server.stop()
   const result = await issue('https://etcd.example.com:2379')
   t.match(result, { code: 0, stderr: /cannot confirm.*cannot record/s })
   t.has(JSON.parse(result.stdout), { recorded: false })
+  const renewal = await run('cert', 'issue', 'app', `--out=${directory}`, '--json')
+  t.has(JSON.parse(renewal.stdout), { endpoints: ['https://etcd.example.com:2379'] }, 'it keeps its endpoints')
 })

@@ -1,3 +1,4 @@
+import { existsSync } from 'node:fs'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
 import { Option } from 'commander'
@@ -8,17 +9,17 @@ import { etcdEndpoint, listOf, path, rejectValue } from '../../config/parse.ts'
 import { certificateTtl } from '../../config/settings.ts'
 import { formatDuration, formatExpiry } from '../../lib/duration.ts'
 import { errorMessage, LockkeeperError, UsageError } from '../../lib/errors.ts'
+import { urlHost } from '../../lib/net.ts'
 import { withOwnerOf } from '../../lib/privileges.ts'
 import { quoteShellArg } from '../../lib/sanitize.ts'
 import { COMMAND_TIMEOUT_MS } from '../../lib/timeouts.ts'
-import { writeClientBundle } from '../../member/certificates/client-bundle.ts'
+import { readBundleEndpoints, writeClientBundle } from '../../member/certificates/client-bundle.ts'
 import type { ClientBundle, ClientBundleSpec } from '../../member/certificates/client-bundle.ts'
 import { checkEndpointNames, listClientUrls } from '../../member/certificates/endpoints.ts'
 import { validateCa } from '../../pki/authority.ts'
 import { readPair } from '../../pki/files.ts'
 import { certificatesOnly } from '../../pki/pem.ts'
 import { DEFAULT_CERT_TTL_MS } from '../../pki/validity.ts'
-import { MISSING_RECORDS_HINT } from '../../status/clients/findings.ts'
 import { CLIENT_NAME, recordClient } from '../../status/clients/records.ts'
 import type { ClientRecord } from '../../status/clients/rules.ts'
 import { withClusterAccess } from '../cluster.ts'
@@ -42,8 +43,8 @@ interface IssueFlags extends ClusterFlags, JsonFlag {
 export function issueCommand (): Command {
   const command = new ActionCommand('issue', { dropPrivileges: 'in-action' })
     .summary('issue a certificate for an etcd client')
-    .description('Writes ca.crt, client.crt, client.key and etcdctl.env to a directory. Only the owner of that ' +
-      'directory can read the key. To renew the certificate, run the same command again. Unless etcd\'s ' +
+    .description('Writes ca.crt, client.crt, client.key and etcdctl.env to a directory, as the owner of that ' +
+      'directory. To renew the certificate, run the same command again. Unless etcd\'s ' +
       'authentication is enabled, the certificate grants full access to the cluster, and it cannot be revoked.')
     .argument('<name>', 'the client\'s name, which becomes the common name and etcd\'s user name')
     .requiredOption('--out <dir>', 'directory to write the files to', path)
@@ -65,7 +66,9 @@ Examples:
 
 function parseTlsEndpoint (text: string): string {
   const url = etcdEndpoint(text)
-  return url.startsWith('https:') ? url : rejectValue(`Expected an https URL, but got ${text}.`)
+  if (!url.startsWith('https:')) return rejectValue(`Expected an https URL, but got ${text}.`)
+  // OpenSSL matches a leading dot with any subdomain.
+  return urlHost(url).startsWith('.') ? rejectValue(`The host name in ${text} is incomplete.`) : url
 }
 
 async function issue (name: string, flags: IssueFlags): Promise<void> {
@@ -74,11 +77,12 @@ async function issue (name: string, flags: IssueFlags): Promise<void> {
   }
   const { out: directory, endpoints } = flags
   const request = { name, hasCommonName: flags.commonName, ttlMs: flags.ttl }
-  const cluster = await withAccessAsNode(flags, async access =>
-    ({ ...await readIssuer(access), endpoints: await chooseEndpoints(access, endpoints) }))
   // A user who controls the output directory could plant links in it, and redirect root's writes to any file.
-  const bundle = await withOwnerOf(join(directory, '.probe'), async () =>
-    writeClientBundle(directory, { ...cluster, ...request }))
+  const asDirectoryOwner = async <T>(work: () => Promise<T>): Promise<T> => withOwnerOf(join(directory, '.probe'), work)
+  const previous = existsSync(directory) ? await asDirectoryOwner(async () => readBundleEndpoints(directory)) : []
+  const cluster = await withAccessAsNode(flags, async access =>
+    ({ ...await readIssuer(access), endpoints: await chooseEndpoints(access, endpoints, previous) }))
+  const bundle = await asDirectoryOwner(async () => writeClientBundle(directory, { ...cluster, ...request }))
   // The record follows the files, because it clears the warning about the previous certificate.
   const validity = { issuedAtMs: Date.now(), expiresAtMs: Date.parse(bundle.expiresAt) }
   const recorded = await tryRecord(flags, { ...request, ...validity, host: hostname(), directory, endpoints })
@@ -107,14 +111,21 @@ async function readIssuer (access: ClusterAccess): Promise<Pick<ClientBundleSpec
 }
 
 /** Returns the requested endpoints once they have been checked, or else the voters' client URLs. */
-async function chooseEndpoints (access: ClusterAccess, requested?: readonly string[]): Promise<readonly string[]> {
+async function chooseEndpoints (
+  access: ClusterAccess, requested: readonly string[] | undefined, previous: readonly string[]
+): Promise<readonly string[]> {
   const list = await access.deps.membership.readLocal({ timeoutMs: COMMAND_TIMEOUT_MS })
   const voters = list.ok ? list.value.members.filter(({ isLearner }) => !isLearner) : []
   if (requested !== undefined) {
-    for (const warning of await checkEndpointNames(requested, voters, access.credentials)) printWarning(warning)
+    const warnings = await checkEndpointNames(requested, previous, voters, access.credentials)
+    for (const warning of warnings) printWarning(warning)
     return requested
   }
   if (list.ok) return listClientUrls(voters)
+  if (previous.length > 0) {
+    printWarning('etcd is not responding, so etcdctl.env keeps its endpoints')
+    return previous
+  }
   printWarning('etcd is not responding, so etcdctl.env lists only this host\'s endpoint')
   return access.endpoints
 }
@@ -127,7 +138,7 @@ async function tryRecord (flags: ClusterFlags, record: ClientRecord): Promise<bo
     printWarning(`cannot record the certificate in etcd: ${result.message}. The certificate works, but you may get ` +
       'no warning before it expires. Fix the cause, and run this command again')
   } else if (result.wasMalformed) {
-    printWarning(`the records of the other clients were malformed, and are lost. ${MISSING_RECORDS_HINT}`)
+    printWarning('the other clients\' records were malformed, and are lost. See "Missing records" in docs/clients.md')
   }
   return result.ok
 }

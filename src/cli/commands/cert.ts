@@ -5,7 +5,7 @@ import { path } from '../../config/parse.ts'
 import { formatExpiry } from '../../lib/duration.ts'
 import { LockkeeperError } from '../../lib/errors.ts'
 import type { Store } from '../../lib/etcd.ts'
-import { MISSING_RECORDS_HINT } from '../../status/clients/findings.ts'
+import { READ_FAILURE_HINT } from '../../status/clients/findings.ts'
 import { forgetClient, readClientRecords, readLatestClientRecords } from '../../status/clients/records.ts'
 import { assessExpiry, listCurrent } from '../../status/clients/rules.ts'
 import type { ClientRecord, ExpiryState } from '../../status/clients/rules.ts'
@@ -59,7 +59,7 @@ async function readRecords (store: Store): Promise<readonly ClientRecord[]> {
   const latest = await readLatestClientRecords(store)
   if (latest.ok) return latest.records
   const local = await readClientRecords(store)
-  if (!local.ok) throw new LockkeeperError(`cannot list the certificates: ${local.message}. ${MISSING_RECORDS_HINT}`)
+  if (!local.ok) throw new LockkeeperError(`cannot list the certificates: ${local.message}. ${READ_FAILURE_HINT}`)
   printWarning('etcd did not confirm its quorum, so this list may be out of date')
   return local.records
 }
@@ -78,8 +78,7 @@ function forgetCommand (): Command {
     const result = await withClusterAccess(flags, async ({ deps }) =>
       forgetClient(withLongTimeouts(deps.store), selector))
     if (!result.ok) {
-      throw new LockkeeperError(`cannot confirm that ${name} is forgotten: ${result.message}. ` +
-        'Check `lockkeeper status`, and run this command again')
+      throw new LockkeeperError(`cannot confirm that ${name} is forgotten: ${result.message}. ${READ_FAILURE_HINT}`)
     }
     if (result.forgotten.length === 0) {
       throw new LockkeeperError(`cannot forget ${name}: no record matches. See \`lockkeeper cert list\``)

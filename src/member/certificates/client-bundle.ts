@@ -1,5 +1,6 @@
 /** The files with which a client, such as etcdctl or kube-apiserver, connects to etcd. */
 import { X509Certificate } from 'node:crypto'
+import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { UsageError } from '../../lib/errors.ts'
 import { isIssuedBy, isSameCa, parseBundle } from '../../pki/authority.ts'
@@ -13,6 +14,7 @@ import { readValidity } from '../../pki/validity.ts'
  * only if that lists addresses and the connection comes from none of them. The client port has no such check.
  */
 const NO_ADDRESS = '0.0.0.0'
+const ENV_FILE = 'etcdctl.env'
 
 export interface ClientBundleSpec {
   /** The common name, which etcd uses as the user name if authentication is enabled. */
@@ -45,11 +47,13 @@ export interface ClientBundle {
 export async function writeClientBundle (directory: string, spec: ClientBundleSpec): Promise<ClientBundle> {
   const { name, trustBundle, endpoints } = spec
   const caFile = join(directory, 'ca.crt')
-  const env = join(directory, 'etcdctl.env')
+  const env = join(directory, ENV_FILE)
   const cert = join(directory, 'client.crt')
   const key = join(directory, 'client.key')
-  const [oldCa = trustBundle, oldCert, oldKey] = await Promise.all([caFile, cert, key].map(readFileIfExists))
-  const conflict = isSameCa(oldCa, trustBundle) ? findConflict(oldCert, oldKey, spec) : 'ca.crt from a different CA'
+  const [oldCa = trustBundle, oldCert] = await Promise.all([caFile, cert].map(readFileIfExists))
+  // The key is unreadable if the directory has been given to another user since.
+  const hasKey = existsSync(key)
+  const conflict = isSameCa(oldCa, trustBundle) ? findConflict(oldCert, hasKey, spec) : 'ca.crt from a different CA'
   if (conflict !== undefined) {
     throw new UsageError(`cannot write to ${directory}: it contains a ${conflict}. Choose another directory`)
   }
@@ -66,6 +70,16 @@ export async function writeClientBundle (directory: string, spec: ClientBundleSp
   return { name, expiresAt, endpoints, ca: caFile, cert, key, env }
 }
 
+/**
+ * Returns the endpoints of the bundle in a directory, or an empty list if there is none.
+ * @throws PkiError if its file cannot be read
+ */
+export async function readBundleEndpoints (directory: string): Promise<string[]> {
+  const text = await readFileIfExists(join(directory, ENV_FILE)) ?? ''
+  const [, list = ''] = /^export ETCDCTL_ENDPOINTS='([\w.:/,[\]-]{1,4096})'$/m.exec(text) ?? []
+  return list.split(',').filter(url => URL.canParse(url))
+}
+
 /** Issues a certificate that etcd accepts on its client port, but not on its peer port. */
 export async function issueClientCertificate (
   { name, hasCommonName, ttlMs, ca }: Omit<ClientBundleSpec, 'trustBundle' | 'endpoints'>
@@ -75,9 +89,9 @@ export async function issueClientCertificate (
 }
 
 function findConflict (
-  cert: string | undefined, key: string | undefined, { name, ca }: ClientBundleSpec
+  cert: string | undefined, hasKey: boolean, { name, ca }: ClientBundleSpec
 ): string | undefined {
-  if (cert === undefined) return key === undefined ? undefined : 'client.key without a certificate'
+  if (cert === undefined) return hasKey ? 'client.key without a certificate' : undefined
   const isSameClient = parseBundle(cert).length > 0 && isIssuedBy(cert, ca.cert) &&
     [`CN=${name}`, `O=${name}`].includes(new X509Certificate(cert).subject)
   return isSameClient ? undefined : 'client.crt that was issued to a different client'

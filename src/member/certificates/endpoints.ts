@@ -21,21 +21,23 @@ export function listClientUrls (members: readonly Member[]): string[] {
 /**
  * Compares the hosts of some endpoints with the certificates that the voters present. It does not resolve them, because
  * the client may have another DNS server than this host.
+ * @param previous the endpoints of the bundle that is being renewed
  * @returns the warnings
- * @throws UsageError if no voter's certificate is valid for one of the hosts
+ * @throws UsageError if no voter's certificate is valid for a new host
  */
 export async function checkEndpointNames (
-  endpoints: readonly string[], voters: readonly Member[], credentials: ClientCredentials
+  endpoints: readonly string[], previous: readonly string[], voters: readonly Member[], credentials: ClientCredentials
 ): Promise<string[]> {
   const client = createEtcdHttpClient(credentials)
   const presented = await Promise.all(voters.map(async voter => ({ voter, cert: await fetchCert(client, voter) })))
     .finally(client.close)
   return [...new Set(listHosts(endpoints))].flatMap(host => {
-    const verdict = assessName(presented.map(({ voter, cert }) => ({
+    const observations = presented.map(({ voter, cert }) => ({
       member: voter.name,
       hasName: cert && isValidForHost(cert, host),
       isAdvertised: listHosts(voter.clientUrls).includes(host)
-    })))
+    }))
+    const verdict = assessName(observations, listHosts(previous).includes(host))
     switch (verdict.kind) {
       case 'valid': return []
       case 'partial':
@@ -44,6 +46,8 @@ export async function checkEndpointNames (
       case 'unconfirmed':
         return `cannot confirm that ${host} is in a member's certificate. Not all members responded, and none that ` +
           `did has it. ${NAMES_HINT}`
+      case 'obsolete':
+        return `${host} is in no member's certificate, so the client cannot use that endpoint. ${NAMES_HINT}`
       case 'missing':
         throw new UsageError(`cannot use ${host} in --endpoints: it is in no member's certificate. Correct it, or ` +
           `add it to the setting etcd-san and run \`lockkeeper member sync\` on every node. ${NAMES_HINT}`)

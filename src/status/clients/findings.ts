@@ -10,7 +10,8 @@ import { readClientRecords } from './records.ts'
 import { assessExpiry, listCurrent } from './rules.ts'
 import type { ClientRecord } from './rules.ts'
 
-export const MISSING_RECORDS_HINT = 'See "Missing records" in docs/clients.md'
+export const READ_FAILURE_HINT = 'If etcd is unavailable, try again once it has recovered. If the key is malformed, ' +
+  'see "Missing records" in docs/clients.md'
 
 /** Returns a warning for each recorded certificate that is about to expire, or has recently expired. */
 export async function checkClientCertificates (
@@ -21,7 +22,7 @@ export async function checkClientCertificates (
   // The outage has a finding of its own.
   if (stale) return []
   const message = `Cannot check the client certificates: ${read.message}.`
-  return [warningFinding('CheckIncomplete', message, `${MISSING_RECORDS_HINT}.`)]
+  return [warningFinding('CheckIncomplete', message, `${READ_FAILURE_HINT}.`)]
 }
 
 function diagnoseClient (record: ClientRecord, nowMs: number): Finding[] {
@@ -34,9 +35,9 @@ function diagnoseClient (record: ClientRecord, nowMs: number): Finding[] {
   return [warningFinding(
     'ClientCertificateExpiring',
     `The certificate of the client ${name}, in ${directory} on ${host}, ${verb} on ${expiry}.`,
-    `If it is still there and in use, run \`lockkeeper cert issue ${formatArgs(listIssueArgs(record))}\` on that ` +
-    'host, and update any copies. If the client is retired or has a newer certificate, run ' +
-    `\`lockkeeper cert forget ${formatArgs(forgetArgs)}\`. ` +
+    'Check that you recognize it, because an etcd client can forge this record. If it is in use, run ' +
+    `\`lockkeeper cert issue ${formatArgs(listIssueArgs(record))}\` on that host, and update any copies. ` +
+    `Otherwise run \`lockkeeper cert forget ${formatArgs(forgetArgs)}\`. ` +
     'See "A client certificate is about to expire" in docs/runbooks.md.'
   )]
 }

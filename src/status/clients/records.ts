@@ -3,7 +3,7 @@
  * the size of a request, whatever a client has written.
  */
 import type { KeyValue, Store } from '../../lib/etcd.ts'
-import { BOOLEAN, FLAT_OBJECT, jsonParser, TEXT } from '../../lib/json.ts'
+import { BOOLEAN, FLAT_OBJECT, jsonParser, TEXT, TEXTS } from '../../lib/json.ts'
 import type { Result } from '../../lib/result.ts'
 import { COMMAND_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import { addRecord, isSelected, MAX_CLIENT_RECORDS } from './rules.ts'
@@ -15,24 +15,26 @@ export const CLIENT_NAME = /^[\w.:@][\w.:@-]{0,63}$/
 
 /** A conflict means that another command has succeeded, so this many can run at once. */
 const MAX_ATTEMPTS = 32
+/** A full list then takes a third of etcd's default limit on the size of a request. */
+const MAX_RECORD_BYTES = 2_048
 const CALL_OPTIONS = { timeoutMs: COMMAND_TIMEOUT_MS }
 const READS = [{ op: 'get', key: CLIENT_RECORDS_KEY }] as const
 const MILLISECONDS = { type: 'integer', minimum: 0, maximum: Date.UTC(9999, 0) } as const
 
-const parseRecords = jsonParser({
+const parseJson = jsonParser({
   type: 'array',
   maxItems: MAX_CLIENT_RECORDS,
   items: {
     ...FLAT_OBJECT,
     properties: {
       name: { type: 'string', pattern: CLIENT_NAME.source },
-      host: { ...TEXT, maxLength: 255 },
-      directory: { ...TEXT, maxLength: 1_024 },
+      host: TEXT,
+      directory: { allOf: [TEXT, { type: 'string', pattern: '^/' }] },
       issuedAtMs: MILLISECONDS,
       expiresAtMs: MILLISECONDS,
       ttlMs: MILLISECONDS,
       hasCommonName: BOOLEAN,
-      endpoints: { type: 'array', maxItems: 32, items: { ...TEXT, maxLength: 300 } }
+      endpoints: TEXTS
     },
     required: ['name', 'host', 'directory', 'issuedAtMs', 'expiresAtMs', 'ttlMs', 'hasCommonName']
   }
@@ -104,4 +106,10 @@ function decode (pair: KeyValue | undefined): ClientRecordsResult {
   const records = pair === undefined ? [] : parseRecords(pair.value)
   if (records !== undefined) return { ok: true, records }
   return { ok: false, message: `the key /lockkeeper/${CLIENT_RECORDS_KEY} is malformed` }
+}
+
+function parseRecords (text: string): readonly ClientRecord[] | undefined {
+  const records = parseJson(text)
+  const isBounded = records?.every(record => Buffer.byteLength(JSON.stringify(record)) <= MAX_RECORD_BYTES)
+  return isBounded === true ? records : undefined
 }

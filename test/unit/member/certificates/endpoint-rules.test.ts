@@ -16,5 +16,9 @@ t.test('a name is refused only if every voter is seen to lack it', async t => {
     ['a name that a silent member may have', [lacks, lacks, silent], { kind: 'unconfirmed' }],
     ['no member list', [], { kind: 'unconfirmed' }]
   ]
-  for (const [name, voters, verdict] of cases) t.same(assessName(voters), verdict, name)
+  for (const [name, voters, verdict] of cases) t.same(assessName(voters, false), verdict, name)
+})
+
+t.test('the address of a removed member does not prevent a renewal', async t => {
+  t.same(assessName([lacks, lacks, lacks], true), { kind: 'obsolete' })
 })

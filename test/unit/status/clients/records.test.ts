@@ -40,7 +40,10 @@ t.test('neither a failed read nor an invalid record damages the other records', 
 })
 
 t.test('a malformed key is a warning, until the next certificate replaces it', async t => {
-  const defects = [{ name: '--json' }, { host: '\u001b[2J' }, { expiresAtMs: 1e18 }, { extra: [[]] }]
+  const defects = [
+    { name: '--json' }, { host: '\u001b[2J' }, { directory: 'relative' }, { expiresAtMs: 1e18 }, { extra: [[]] },
+    { extra: 'x'.repeat(2_048) }
+  ]
   const documents = [{}, Array(MAX_CLIENT_RECORDS + 1).fill(app), ...defects.map(defect => [{ ...app, ...defect }])]
   for (const value of ['not JSON', ...documents.map(document => JSON.stringify(document))]) {
     const store = createMemoryStore()
