@@ -2,6 +2,7 @@
  * Follows docs/clients.md with the real kube-apiserver in KUBE_APISERVER_BINARY.
  * Requires root, systemd, iproute2, Go, curl, openssl and dnsmasq.
  */
+import { readFile } from 'node:fs/promises'
 import t from 'tap'
 import { capture } from '../../support/capture.ts'
 import { buildExecutable } from '../../support/executable.ts'
@@ -140,14 +141,12 @@ await t.test('an expiry is reported, and the printed command renews the certific
 })
 
 await t.test('the timer reissues the certificate, also after a power cut', async t => {
-  const readCert = async (): Promise<string> => nodes[0].mustRun(`cat ${DIRECTORY}/client.crt`)
+  const readKey = async (): Promise<string> => readFile(nodes[0].toDiskPath(`${DIRECTORY}/client.key`), 'utf8')
   await followGuide('Renew on a timer', nodes)
   await nodes[0].cutPower()
+  const before = await readKey()
   await nodes[0].boot()
-  const before = await readCert()
-  await nodes[0].mustRun('timeout 300 sh -c ' +
-    '"until journalctl --boot --unit=kube-apiserver-etcd-cert | grep Finished; do sleep 1; done"')
-  t.not(await readCert(), before)
+  await t.resolves(until('the key is new', async () => await readKey() !== before, LONG_TIMEOUT_MS))
   await copyDirectory(nodes[0], client, DIRECTORY)
 })
 

@@ -38,8 +38,9 @@ systemd-run --unit=test-patroni --uid=postgres ${PATRONI} /srv/patroni/patroni.y
 /** Has Patroni write to etcd, and waits until it is the primary. */
 async function waitForPatroni (): Promise<void> {
   const curl = `curl --silent --show-error --fail --max-time 20 http://${host.address}:8008`
+  const orPrintLog = '|| { journalctl --unit=test-patroni --lines=40 --output=cat; exit 1; }'
   await until('Patroni writes to etcd', async () =>
-    host.mustRun(`${curl}/config --request PATCH --data '{"marker": ${Date.now()}}'`))
+    host.mustRun(`${curl}/config --request PATCH --data '{"marker": ${Date.now()}}' ${orPrintLog}`))
   await until('Patroni is the primary', async () => host.mustRun(`${curl}/primary`))
 }
 
@@ -52,6 +53,8 @@ await t.test('etcdctl saves a snapshot, and its certificate is listed until it i
 
 await t.test('Patroni runs as postgres, and takes a renewed certificate without a restart', async t => {
   await startDns(host, nodes)
+  // An earlier attempt has left files that belong to root.
+  await host.mustRun('mkdir -p /etc/patroni; lockkeeper cert issue patroni --out /etc/patroni/etcd')
   for (const heading of ['Use names instead of addresses', 'Confine a client', 'Patroni']) {
     await followGuide(heading, nodes)
   }
