@@ -41,7 +41,7 @@ export interface ClientBundle {
 
 /**
  * Issues a client certificate into a directory, replacing an earlier certificate of the same client.
- * @throws UsageError if that would overwrite any other certificate or key
+ * @throws UsageError if that would overwrite any other certificate or key, or add a common name
  * @throws PkiError if a file cannot be read or written
  */
 export async function writeClientBundle (directory: string, spec: ClientBundleSpec): Promise<ClientBundle> {
@@ -56,6 +56,11 @@ export async function writeClientBundle (directory: string, spec: ClientBundleSp
   const conflict = isSameCa(oldCa, trustBundle) ? findConflict(oldCert, hasKey, spec) : 'ca.crt from a different CA'
   if (conflict !== undefined) {
     throw new UsageError(`cannot write to ${directory}: it contains a ${conflict}. Choose another directory`)
+  }
+  const hadNoCommonName = oldCert !== undefined && new X509Certificate(oldCert).subject === `O=${name}`
+  if (hadNoCommonName && spec.hasCommonName) {
+    throw new UsageError(`cannot renew ${cert}: it has no common name, and its client may fail with one. ` +
+      'Add --no-common-name, or choose another directory')
   }
   const issued = await issueClientCertificate(spec)
   await writePublic(caFile, trustBundle)

@@ -51,3 +51,11 @@ t.test('a rerun finishes a bundle that a power failure has interrupted', async t
     t.same(listTree(crashed), ['ca.crt', 'client.crt', 'client.key', 'etcdctl.env'])
   }
 })
+
+t.test('a renewal that omits --no-common-name is refused', async t => {
+  const directory = t.testdir()
+  await writeClientBundle(directory, spec)
+  await writeClientBundle(directory, { ...spec, hasCommonName: false })
+  await writeClientBundle(directory, { ...spec, hasCommonName: false })
+  await t.rejects(writeClientBundle(directory, spec), { message: '--no-common-name' })
+})
