@@ -75,7 +75,8 @@ export type SlowFaultName = keyof typeof SLOW_FAULTS
 
 /** Returns the command that starts a transient unit. */
 function startUnit (unit: string, command: string): string {
-  return `systemd-run --quiet --collect --unit=${unit} ${command}`
+  // strace can hang while it detaches, which freezes the host's services until it is killed.
+  return `systemd-run --quiet --collect --property=TimeoutStopSec=2s --unit=${unit} ${command}`
 }
 
 /** Stops a transient unit, unless it has ended already or the host is off. */
