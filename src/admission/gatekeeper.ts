@@ -18,7 +18,7 @@ import { buildJoinResult, describeOutage, omitReleasedLock } from './responses.t
 import type { Gatekeeper, JoinOutcome, JoinRequestOptions, JoinResult } from './responses.ts'
 import { mustWait } from './rules/types.ts'
 import type { ClusterView, JoinRecord, JoinRequest, Refusal, Wait } from './rules/types.ts'
-import { decideJoin } from './rules/verdict.ts'
+import { decideJoin, persistentBlocker } from './rules/verdict.ts'
 import type { Verdict } from './rules/verdict.ts'
 import { LOCK_KEY } from './state/join-lock.ts'
 import { createBlockedJoinerReporter, createReplacementReporter, withdrawReports } from './state/joiner-reports.ts'
@@ -34,6 +34,11 @@ import { createAdoptedRecord, updateRecord } from './state/records.ts'
 const BACKOFF_MS: Readonly<Partial<Record<RetryableReason, number>>> = {
   Stabilizing: 100, EtcdBusy: 400, MemberDown: 400, EtcdPermissionDenied: 5_000
 }
+/**
+ * How much later another replica may notice that admission is open again. No watch reports that a voter has recovered,
+ * so this covers one poll interval and one probe timeout.
+ */
+const REOPENING_LAG_MS = 2_000
 /** Requests that are blocked for these reasons are neither held nor queued. */
 const FAIL_FAST_REASONS: ReadonlySet<RetryableReason> = new Set(['QueueFull', 'JoinerUnreachable'])
 
@@ -50,6 +55,8 @@ interface GatekeeperState extends AdmissionContext {
   isAdmitting: boolean
   /** When the join lock was first observed to be free. Head starts count from this time. Undefined while locked. */
   lockFreeSinceMs: number | undefined
+  /** When admission was first observed to be open after it was last blocked. Undefined while it is blocked. */
+  reopenedAtMs: number | undefined
   /** The result of the last failed admission, which is returned without a new attempt until `untilMs`. */
   backoff: { readonly untilMs: number, readonly wait: Wait } | undefined
   cancelHeadStartTimer: () => void
@@ -75,12 +82,17 @@ export function createGatekeeper (context: AdmissionContext, reconciler: Reconci
     isDraining: false,
     isAdmitting: false,
     lockFreeSinceMs: undefined,
+    reopenedAtMs: -Infinity,
     backoff: undefined,
     cancelHeadStartTimer: () => undefined
   }
   views.onRefresh(() => {
-    if (views.latest()?.lock !== undefined) state.lockFreeSinceMs = undefined
+    const view = views.latest()
+    if (view?.lock !== undefined) state.lockFreeSinceMs = undefined
     else state.lockFreeSinceMs ??= clock.now()
+    const isBlocked = view === undefined || persistentBlocker(view, context.policy()) !== undefined
+    if (isBlocked) state.reopenedAtMs = undefined
+    else state.reopenedAtMs ??= clock.now()
     state.notifier.notifyAll()
   })
   // A lock that is acquired and released between two refreshes appears in no view, but must restart the head starts.
@@ -203,13 +215,13 @@ async function processOnce (state: GatekeeperState, joiner: HeldRequest): Promis
 async function tryAdmit (
   state: GatekeeperState, joiner: HeldRequest, view: ClusterView, verdict: Verdict
 ): Promise<Wait | Refusal | undefined> {
-  const { deps: { clock }, backoff, lockFreeSinceMs = clock.now() } = state
+  const { deps: { clock }, backoff } = state
   if (state.isAdmitting) return mustWait('JoinInProgress', 'another controller is joining')
   // A replacement skips the backoff, because the dead voter that it removes may be the cause of the failure.
   if (verdict.kind === 'admit' && backoff !== undefined && clock.now() < backoff.untilMs) return backoff.wait
 
   // All replicas race for a free lock. To preserve queue order, give a head start to the joiners ahead of this one.
-  const delayMs = lockFreeSinceMs + joiner.waiter.headStartMs(view) - clock.now()
+  const delayMs = remainingHeadStartMs(state, joiner.waiter.headStartMs(view), verdict)
   state.cancelHeadStartTimer()
   if (delayMs > 0) {
     state.cancelHeadStartTimer = clock.after(delayMs, state.notifier.notifyAll)
@@ -231,6 +243,16 @@ async function tryAdmit (
   } finally {
     state.isAdmitting = false
   }
+}
+
+/** Returns what is left of a head start. It counts from when the joiners ahead could first have taken the lock. */
+function remainingHeadStartMs (state: GatekeeperState, headStartMs: number, verdict: Verdict): number {
+  if (headStartMs === 0) return 0
+  const nowMs = state.deps.clock.now()
+  const { lockFreeSinceMs = nowMs, reopenedAtMs = nowMs } = state
+  // A replacement cannot wait for admission to reopen, because its dead voter may be what blocks the others.
+  if (verdict.kind === 'replace') return lockFreeSinceMs + headStartMs - nowMs
+  return Math.max(lockFreeSinceMs, reopenedAtMs + REOPENING_LAG_MS) + headStartMs - nowMs
 }
 
 function startBackoff (state: GatekeeperState, wait: Wait): void {
