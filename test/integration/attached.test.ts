@@ -104,3 +104,19 @@ t.test('reports the removal of the only endpoint as a success, and then that no 
   })
   t.match(stdout, /^2 voters/)
 })
+
+t.test('reports the remaining voters after removing a leader whose client port is out of reach', async t => {
+  const { first, members } = await startCluster(t, { size: 3, advertiseSameClientUrl: true })
+  const { client, list } = createRawClient(t, first.clientUrl)
+  const leader = await until('another member leads', async () => {
+    const { leader: leaderId } = await client.maintenance.status()
+    const others = (await list()).filter(({ name }) => name !== first.name)
+    const found = others.find(({ id }) => id === leaderId)
+    if (found === undefined) await client.maintenance.moveLeader({ targetID: others[0]!.id })
+    return found
+  })
+  const result = await lockkeeper('member', 'remove', leader.name, '--yes', `--etcd-endpoints=${first.clientUrl}`)
+  t.match(result, { code: 0, stdout: /failure tolerance/i })
+  t.notMatch(result.stderr, 'warning')
+  t.equal((await list(true)).length, members.length - 1)
+})

@@ -1,12 +1,13 @@
 import type { Command } from 'commander'
 import { removeMember } from '../../admission/removal.ts'
-import { displayName, findName } from '../../admission/rules/quorum.ts'
+import { displayName, explainStaleView, findName } from '../../admission/rules/quorum.ts'
 import type { ClusterView, ObservedMember } from '../../admission/rules/types.ts'
 import { clusterOptions, removalTimeoutOption } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
 import { createEtcdHttpClient, trustedPayload } from '../../etcd/probe/http-client.ts'
 import { LockkeeperError, RefusedError, UsageError } from '../../lib/errors.ts'
 import { hexId, memberId, primaryPeerUrl } from '../../lib/etcd.ts'
+import { poll } from '../../lib/poll.ts'
 import { sanitize } from '../../lib/sanitize.ts'
 import { describeRemovedUrls, listExclusiveUrls } from '../../member/certificates/endpoints.ts'
 import { RETRY_REMOVAL_HINT } from '../../member/join/leave.ts'
@@ -22,6 +23,10 @@ import { formatMemberTable } from '../output/members.ts'
 import { printResult } from '../output/result.ts'
 import { printWait } from '../output/warnings.ts'
 import { dropPrivilegesForNode } from '../state-owner.ts'
+
+/** An election begins within two election timeouts, and is repeated after a split vote. */
+const MAX_ELECTION_TIMEOUTS = 10
+const ELECTION_POLL_MS = 200
 
 interface RemoveFlags extends ClusterFlags {
   readonly yes?: true
@@ -45,7 +50,8 @@ export function removeCommand (): Command {
   const command = new ActionCommand('remove', { dropPrivileges: dropPrivilegesForNode })
     .summary('safely remove a member from the cluster')
     .description('Removes a member from the cluster, provided that quorum is preserved. Waits for any join in ' +
-      'progress, and transfers leadership if necessary. The member\'s data is not deleted. ' +
+      'progress. The member\'s data is not deleted. A leader first transfers leadership if this host can reach its ' +
+      'client port. Otherwise, as from another k0s controller, writes pause until the others have elected a leader. ' +
       'A member that Lockkeeper manages can also remove itself with `lockkeeper leave`.')
     .argument('<member>', 'member name or ID')
     .option('-y, --yes', 'skip the confirmation prompt')
@@ -73,7 +79,7 @@ async function confirmAndRemove (cluster: Cluster, nameOrId: string, { yes, time
       'Run `lockkeeper member list` against another member', { code: blocker.reason })
   }
   process.stdout.write(`removed ${label}\n`)
-  await reportRemainingVoters(cluster)
+  await reportRemainingVoters(cluster, view)
   const clientUrls = listExclusiveUrls(view.members, member.id)
   if (clientUrls.length > 0) process.stdout.write(`${sanitize(describeRemovedUrls(clientUrls))}\n`)
 }
@@ -89,10 +95,21 @@ async function isRemovalConfirmed (
   return confirmations.some(response => trustedPayload(response, peerCredentials.ca !== undefined) !== undefined)
 }
 
-async function reportRemainingVoters (cluster: Cluster): Promise<void> {
-  const view = cluster.views.outage() === undefined ? await readView(cluster) : undefined
-  if (view !== undefined) {
+/** Reports the cluster's state once any election is over. `before` is a view from before the removal. */
+async function reportRemainingVoters (cluster: Cluster, before: ClusterView): Promise<void> {
+  const { views } = cluster
+  if (views.latest()?.stale === true) printWait('the remaining voters have not confirmed a leader yet')
+  const options = { intervalMs: ELECTION_POLL_MS, timeoutMs: MAX_ELECTION_TIMEOUTS * before.electionTimeoutMs }
+  await poll(async () => views.refresh(), view => view?.stale !== true, options)
+
+  const view = await readView(cluster)
+  if (view?.stale === false) {
     process.stdout.write(`${formatFailureTolerance(reportMembers(view))}\n`)
+    return
+  }
+  if (view !== undefined) {
+    const { detail } = explainStaleView(view)
+    process.stderr.write(`warning: after the removal, ${sanitize(detail)}. Check \`lockkeeper status\`\n`)
     return
   }
   process.stderr.write(`warning: the cluster is no longer available at ${sanitize(cluster.endpoints.join(', '))}. ` +

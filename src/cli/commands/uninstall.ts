@@ -34,7 +34,7 @@ function uninstallMemberCommand (): Command {
     .description('Removes the member from its cluster, provided that quorum is preserved, and then removes its ' +
       'services, including the join API beside it. Data is not deleted. ' +
       'To stop the member temporarily, use `systemctl stop etcd` instead.')
-    .option('--force', 'uninstall the service without leaving the cluster')
+    .option('--force', 'uninstall the service without leaving the cluster, even if that costs its quorum')
     .action(async (flags: InstallerFlags & { readonly force?: true }) => runInstaller(flags, async () => {
       if (!await isInstalled('member')) return planPartialUninstall()
       const withServer = await isInstalled('server') && !await hasAttachedServer()

@@ -8,6 +8,7 @@ import { DISABLE_JOIN_API_FLAG, K0S_SERVICE } from '../../k0s/unit.ts'
 import { LockkeeperError, RefusedError, UsageError } from '../../lib/errors.ts'
 import { hexId, isPending } from '../../lib/etcd.ts'
 import { formatUrl } from '../../lib/net.ts'
+import type { ReasonCode } from '../../lib/reasons.ts'
 import type { Result } from '../../lib/result.ts'
 import { describeRemovedUrls } from '../../member/certificates/endpoints.ts'
 import { isListening } from '../../member/etcd/urls.ts'
@@ -37,8 +38,10 @@ import type { ServiceRole, UnitRole } from './units.ts'
 
 /** Matches the default of `lockkeeper leave --timeout`. */
 const LEAVE_TIMEOUT_MS = 60_000
-const FORCE_HINT = 'To uninstall anyway, use --force. The member then counts toward quorum until you run ' +
-  '`lockkeeper member remove`'
+/** The removal comes first, because it checks the quorum and --force does not. */
+const FORCE_HINT = 'If this member cannot be repaired, run `lockkeeper member remove` on another member\'s host. ' +
+  'Once that has succeeded, uninstall with --force. If the others have no quorum without this member, as with two ' +
+  'voters, see "Quorum is lost" in docs/runbooks.md'
 const FLAG_HINT = `If k0sctl or another tool starts k0s, remove ${DISABLE_JOIN_API_FLAG} from its configuration ` +
   'too, or this controller will be left without a join API.'
 const STOP_HINT = 'k0s has no etcd data, so it was stopped. Its next start, also at boot, can create a new cluster. ' +
@@ -155,9 +158,7 @@ function leaveStep (
     const result = await asMemberOwner(memberDir, async () =>
       leaveCluster(systemdPlatform(memberDir), timeoutMs, onWait))
     if (result.kind === 'refuse' || result.kind === 'wait') {
-      const startHint = result.reason === 'EtcdUnreachable' ? 'If the member is stopped, start it first. ' : ''
-      const retryHint = result.kind === 'wait' ? `${RETRY_REMOVAL_HINT}. ` : ''
-      const message = `${result.detail}. ${startHint}${retryHint}${FORCE_HINT}`
+      const message = `${result.detail}. ${adviseAfterFailedLeave(result.reason)}`
       throw result.kind === 'refuse'
         ? new RefusedError(message, { code: result.reason })
         : new LockkeeperError(message, { code: result.reason })
@@ -167,6 +168,23 @@ function leaveStep (
       throw new RollbackHaltedError('leaving a cluster is permanent. Rerun this command to finish uninstalling')
     })
   })
+}
+
+/** Returns the remedy for a member that could not leave. It never advises stopping a member that a quorum may need. */
+export function adviseAfterFailedLeave (reason: ReasonCode): string {
+  switch (reason) {
+    case 'LastVoter':
+      return 'To uninstall anyway, use --force. That stops the cluster, and keeps its data'
+    case 'EtcdUnreachable':
+      return `If the member is stopped, start it first. ${FORCE_HINT}`
+    case 'NoQuorum':
+    case 'QuorumUnknown':
+      return `${RETRY_REMOVAL_HINT}. ${FORCE_HINT}`
+    case 'EtcdPermissionDenied':
+      return 'Once the member has been removed, uninstall with --force'
+    default:
+      return RETRY_REMOVAL_HINT
+  }
 }
 
 /**

@@ -6,6 +6,7 @@ import type { Step } from '../../../../src/member/plan/transaction.ts'
 import * as files from '../../../../src/platforms/systemd/steps/files.ts'
 import * as program from '../../../../src/platforms/systemd/steps/program.ts'
 import * as systemd from '../../../../src/platforms/systemd/systemctl.ts'
+import { adviseAfterFailedLeave } from '../../../../src/platforms/systemd/uninstall.ts'
 import type * as Uninstall from '../../../../src/platforms/systemd/uninstall.ts'
 import * as units from '../../../../src/platforms/systemd/units.ts'
 
@@ -71,4 +72,14 @@ t.test('an uninstall', async t => {
       t.same((await uninstall.planPartialUninstall()).steps, [], path)
     }
   })
+})
+
+t.test('a failed uninstall advises --force only after the removal, or for the last voter', async t => {
+  for (const reason of ['MemberDown', 'JoinInProgress', 'Defragmenting', 'Alarm'] as const) {
+    t.notMatch(adviseAfterFailedLeave(reason), '--force', reason)
+  }
+  for (const reason of ['EtcdUnreachable', 'NoQuorum', 'QuorumUnknown', 'EtcdPermissionDenied'] as const) {
+    t.match(adviseAfterFailedLeave(reason), /remove.*--force/, reason)
+  }
+  t.match(adviseAfterFailedLeave('LastVoter'), /--force.*stops the cluster/)
 })
