@@ -7,6 +7,8 @@ import type { EtcdFailure, MemberId } from '../lib/etcd.ts'
 import { WRITE_TIMEOUT_MS } from '../lib/timeouts.ts'
 import type { AdmissionContext, RequestContext } from './context.ts'
 import { failureToWait, LOCK_LOST, REQUEST_CANCELED, verdictToBlocker } from './failures.ts'
+import { PROOF_TIMEOUT_MS, proveRemoval } from './proof.ts'
+import type { ProofState } from './proof.ts'
 import { checkJoinerAddress } from './reachability.ts'
 import type { ActiveJoin } from './reconciler.ts'
 import { describeOutage } from './responses.ts'
@@ -134,17 +136,37 @@ function detachFromClient (attempt: AdmissionAttempt): AdmissionAttempt {
   return { ...attempt, joiner: { ...joiner, isDone: () => false, canWait } }
 }
 
-/** Removes the voter that the joiner replaces. Returns undefined once its peer URL can be added again. */
-async function removeDeadVoter (
-  { context, joiner, lock }: AdmissionAttempt, id: MemberId
+/** Returns undefined once the voter is still dead in a fresh view, and the remaining voters have given their proof. */
+async function confirmReplacement (
+  { context: { deps, views }, joiner, lock }: AdmissionAttempt, id: MemberId
 ): Promise<Wait | Refusal | undefined> {
-  const { deps: { clock, logger, membership }, views } = context
-  // The reachability challenge takes up to a second. In that time, the dead voter may have recovered, or a voter that
-  // is needed for quorum after the removal may have failed.
-  const viewBefore = await views.refresh()
-  if (viewBefore === undefined) return describeOutage(views)
-  const verdict = joiner.evaluate(viewBefore, lock.revision)
-  if (verdict.kind !== 'replace' || verdict.remove !== id) return verdictToBlocker(verdict)
+  function reevaluate (view: ClusterView | undefined): Wait | Refusal | undefined {
+    if (view === undefined) return describeOutage(views)
+    const verdict = joiner.evaluate(view, lock.revision)
+    return verdict.kind === 'replace' && verdict.remove === id ? undefined : verdictToBlocker(verdict)
+  }
+  const proofState: ProofState = new Map()
+  const deadlineMs = deps.clock.now() + PROOF_TIMEOUT_MS
+  for (;;) {
+    // The voter may have recovered during the reachability challenge, or during a proof.
+    const view = await views.refresh()
+    const voter = view?.members.find(member => member.id === id)
+    const blocker = reevaluate(view)
+    if (blocker !== undefined) return blocker
+    if (view === undefined || voter === undefined) return describeOutage(views)
+
+    // A voter that is silent toward this server may still be part of the cluster's quorum.
+    const proof = await proveRemoval(deps, proofState, { view, lock }, voter)
+    if (proof.kind === 'proven') return reevaluate(views.latest())
+    if (proof.reason !== 'MemberDown' || !joiner.canWait() || deps.clock.now() >= deadlineMs) return proof
+  }
+}
+
+/** Removes the voter that the joiner replaces. Returns undefined once its peer URL can be added again. */
+async function removeDeadVoter (attempt: AdmissionAttempt, id: MemberId): Promise<Wait | Refusal | undefined> {
+  const { context: { deps: { clock, logger, membership }, views }, joiner, lock } = attempt
+  const blocker = await confirmReplacement(attempt, id)
+  if (blocker !== undefined) return blocker
   if (!lock.isActive()) return LOCK_LOST
 
   const { node, peerUrl, hostProof } = joiner.request

@@ -123,7 +123,8 @@ async function removeLocked (
 ): Promise<void> {
   const { deps, views, policy } = state
   const { clock, logger, membership } = deps
-  // Write the history first, so that it survives a crash after MemberRemove.
+  // Write the history first, so that it survives a crash after MemberRemove. This write also stands in for a proof of
+  // progress: if the leader has not heard from the voter by the sample below, the others have committed it alone.
   const now = clock.date()
   const message = `unreachable from the server and the leader for ${formatDuration(policy().deadMemberTimeoutMs)}`
   const recorded = await updateRecord(deps, voter.id, (record): JoinRecord => {

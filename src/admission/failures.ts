@@ -16,6 +16,7 @@ const WAITS_BY_FAILURE: Readonly<Partial<Record<FailureKind, readonly [reason: R
   'endpoints-disagree': ['EndpointsDisagree', 'cannot choose a cluster'],
   'no-space': ['Alarm', 'etcd is out of space (NOSPACE) and rejects writes (see `lockkeeper defrag`)'],
   'corrupt': ['Alarm', 'etcd has an active CORRUPT alarm'],
+  'lease-not-found': ['JoinInProgress', 'a lease has expired'],
   'overloaded': ['EtcdBusy', 'etcd is overloaded'],
   'auth': ['EtcdPermissionDenied', 'etcd denied access (grant the root role, or set a server\'s --etcd-username)']
 }

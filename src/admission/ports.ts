@@ -48,8 +48,8 @@ export type ProbeMode = 'wait-for-connections' | 'strict'
  */
 export interface Prober {
   probe: (list: ProbeTargets, timeoutMs: number, mode?: ProbeMode) => Promise<ReadonlyMap<MemberId, Probe>>
-  /** Reports whether the member has applied the grant of a lease. Returns false if the member does not respond. */
-  hasLease: (member: Member, leaseId: string, timeoutMs: number) => Promise<boolean>
+  /** Reports whether the member has applied the grant of a lease. Undefined if no trusted response says. */
+  hasLease: (member: Member, leaseId: string, timeoutMs: number) => Promise<boolean | undefined>
   /** Reports whether the process listening at `peerUrl` proves knowledge of `challenge`. */
   verifyJoiner: (peerUrl: string, challenge: string, timeoutMs: number) => Promise<boolean>
   /** Reports whether the host at `peerUrl` actively refuses connections to that port. False on a timeout. */

@@ -5,33 +5,22 @@
  * learner dies, is partitioned from the voters, or restarts on a wiped disk. Promoting such a learner in a one-voter
  * cluster loses quorum, and removing the member requires quorum.
  *
- * We therefore commit a marker to the Raft log, confirm that the learner has applied it, and send MemberPromote before
- * that confirmation expires. This narrows the race but cannot close it: the learner can still die after its last probe.
+ * The learner and enough voters therefore prove that they apply new writes, and MemberPromote is sent before that proof
+ * expires. This narrows the race but cannot close it: a member can still fail after its proof.
  */
-import type { EtcdFailure, MemberId } from '../lib/etcd.ts'
+import type { EtcdFailure } from '../lib/etcd.ts'
 import type { AdmissionContext } from './context.ts'
-import { canReachPeerPorts, isReady } from './rules/observe.ts'
-import { promotionBlocker, voters } from './rules/quorum.ts'
-import { probeTtlMs } from './rules/timing.ts'
-import type { ClusterView, ObservedMember, Probe } from './rules/types.ts'
+import { attemptProof } from './proof.ts'
+import type { ProofState } from './proof.ts'
+import { hasData } from './rules/observe.ts'
+import { promotionBlocker, readyVoters } from './rules/quorum.ts'
+import type { ClusterView, ObservedMember } from './rules/types.ts'
 import type { JoinLock } from './state/join-lock.ts'
-
-/** Attempts within this window share one marker, which gives the learner time to apply it and limits writes to etcd. */
-const MARKER_TTL_MS = 2_000
-
-/** A recent Raft log entry. A learner that has applied it must have been in contact with the leader since the write. */
-interface Marker {
-  readonly createdAtMs: number
-  /** The voters' highest applied index just after the write. */
-  readonly index: bigint
-  /** A lease whose grant serves as the marker if the learner's Status is unavailable, as it is under k0s. */
-  readonly leaseId: string | undefined
-}
 
 /** The state that carries over between attempts to promote one learner. */
 export interface PromotionState {
   readonly lock: JoinLock
-  marker?: Marker | undefined
+  readonly proofState: ProofState
   /** The cause of the last failed attempt. Other replicas cannot derive it, so it is published in the join lock. */
   blocker?: string | undefined
 }
@@ -42,80 +31,34 @@ export interface PromotionState {
  * Undefined does not imply success: only the member list shows whether the learner was promoted.
  */
 export async function tryPromote (
-  { deps }: AdmissionContext, state: PromotionState, view: ClusterView, learner: ObservedMember
+  { deps, views }: AdmissionContext, state: PromotionState, view: ClusterView, learner: ObservedMember
 ): Promise<string | undefined> {
-  const { clock, membership, prober, store } = deps
-  const { lock } = state
-  const reusedMarker = isFresh(state.marker, clock.now()) ? state.marker : undefined
-  let leaseId = reusedMarker?.leaseId
-  if (reusedMarker === undefined) {
-    const markerOp = lock.progressOp(learner.id, state.blocker)
-    const [written, granted] = await Promise.all([
-      store.txn({ compare: [lock.guard], success: [markerOp] }, lock.callOptions()),
-      learner.status === undefined ? store.leaseGrant(MARKER_TTL_MS, lock.callOptions()) : undefined
-    ])
-    if (!written.ok) return `cannot write to etcd: ${written.failure.message}`
-    if (!written.value.succeeded) return 'the server lost the join lock'
-    if (granted?.ok === false) return `cannot create an etcd lease: ${granted.failure.message}`
-    leaseId = granted?.value
-  }
-
-  const probedAtMs = clock.now()
-  // A voter that is down counts against the promotion either way, so do not wait for it.
-  const members = view.members.filter(({ alive }) => alive)
-  const [probes, hasLease] = await Promise.all([
-    prober.probe({ ...view, members }, view.probeTimeoutMs),
-    leaseId !== undefined && prober.hasLease(learner, leaseId, view.probeTimeoutMs)
-  ])
-  state.marker = reusedMarker ?? { createdAtMs: probedAtMs, index: highestAppliedIndex(view, probes), leaseId }
-  const probedView = applyProbes(view, probes)
-  const probedLearner = probedView.members.find(({ id }) => id === learner.id) ?? learner
-  const blocker = promotionBlocker(probedView, probedLearner) ?? unverifiedDataBlocker(probedLearner)
-  if (blocker !== undefined) return blocker
-
-  const { status } = probedLearner
-  const hasAppliedMarker = status === undefined ? hasLease : status.raftAppliedIndex >= state.marker.index
-  if (!hasAppliedMarker) {
-    // The first probe races with the replication of a new marker, so one miss does not indicate a partition.
-    if (reusedMarker === undefined) return undefined
-    return 'the learner is not receiving log entries; check the network between the learner and the voters'
-  }
-
-  // If this process was suspended after sending the probes, the learner may have died in the meantime.
-  const probeValidForMs = probedAtMs + probeTtlMs(view.probeTimeoutMs) - clock.now()
+  const { clock, membership } = deps
+  const { lock, proofState } = state
+  const isFirstAttempt = proofState.size === 0
+  const members = [...readyVoters(view), learner]
+  const extraOps = [lock.progressOp(learner.id, state.blocker)]
+  const attempt = await attemptProof(deps, proofState, { view, members, lock, extraOps })
+  if (!attempt.ok) return `cannot write to etcd: ${attempt.failure.message}`
+  const proof = attempt.value
+  const probeValidForMs = proof.expiresAtMs - clock.now()
   if (probeValidForMs <= 0) return 'the health check expired before promotion; check the server\'s load and latency'
+
+  const probedLearner = proof.view.members.find(({ id }) => id === learner.id)
+  if (probedLearner === undefined) return undefined
+  const blocker = promotionBlocker(proof.view, probedLearner)
+  // The first probe races with the replication of the marker, so one miss does not indicate a fault.
+  if (blocker !== undefined) return isFirstAttempt ? undefined : blocker
+  // While the proof waited for a silent voter, a refresh may have found the learner down.
+  const latestLearner = views.latest()?.members.find(({ id }) => id === learner.id)
+  const hasFailedSince = latestLearner !== learner && (latestLearner === undefined || !hasData(latestLearner))
+  if (hasFailedSince) return 'the member did not respond to the latest probe'
+
   if (!lock.isActive()) return undefined
   const leader = view.members.find(({ id }) => id === view.leader)
   // The timeout stops the client from sending the call late, after it reconnects or fails over to another endpoint.
   const promoted = await membership.promote(learner.id, leader, lock.callOptions(probeValidForMs))
   return promoted.ok || promoted.failure.kind === 'not-learner' ? undefined : explainPromoteFailure(promoted.failure)
-}
-
-function isFresh (marker: Marker | undefined, nowMs: number): boolean {
-  return marker !== undefined && nowMs - marker.createdAtMs <= MARKER_TTL_MS
-}
-
-/** Returns an upper bound on the marker's index. The voter that acknowledged the write has already applied it. */
-function highestAppliedIndex (view: ClusterView, probes: ReadonlyMap<MemberId, Probe>): bigint {
-  const indexes = voters(view).map(({ id }) => probes.get(id)?.status?.raftAppliedIndex ?? 0n)
-  return indexes.reduce((highest, index) => index > highest ? index : highest, 0n)
-}
-
-/** Recomputes readiness from `probes` alone. In the cached view, a member stays ready for a second after it dies. */
-function applyProbes (view: ClusterView, probes: ReadonlyMap<MemberId, Probe>): ClusterView {
-  const canReachPeers = canReachPeerPorts(view.members, probes)
-  const members = view.members.map((member): ObservedMember => {
-    const probe = probes.get(member.id)
-    const canVote = probe !== undefined && isReady(probe, canReachPeers)
-    return { ...member, ...probe, ready: canVote && member.health !== 'stalled' }
-  })
-  return { ...view, members }
-}
-
-/** Requires evidence that the learner has the cluster's data. A wiped learner also responds, until it panics. */
-function unverifiedDataBlocker ({ status, peer }: ObservedMember): string | undefined {
-  if (status !== undefined || peer === 'member') return undefined
-  return 'the learner\'s peer port rejects this server; start the server with --etcd-peer-cert and --etcd-peer-key'
 }
 
 function explainPromoteFailure ({ kind, message }: EtcdFailure): string {

@@ -9,10 +9,11 @@ import type { MemberId } from '../lib/etcd.ts'
 import type { AdmissionContext } from './context.ts'
 import { tryPromote } from './promotion.ts'
 import type { PromotionState } from './promotion.ts'
+import { proveRemoval } from './proof.ts'
 import { PROBE_TTL_MS } from './rules/observe.ts'
 import { findPendingOwner } from './rules/ownership.ts'
 import { planNextStep } from './rules/plan.ts'
-import { canRemoveSafely, displayName, pendingMembers } from './rules/quorum.ts'
+import { displayName, pendingMembers } from './rules/quorum.ts'
 import type { ClusterView, JoinRecord, LockValue, ObservedMember } from './rules/types.ts'
 import { DELETE_PENDING_OWNER, tryAcquireLock } from './state/join-lock.ts'
 import type { JoinLock } from './state/join-lock.ts'
@@ -118,6 +119,7 @@ export function startReconciler (context: AdmissionContext): Reconciler {
 function createTrackedJoin (join: ActiveJoin, nowMs: number): TrackedJoin {
   return {
     ...join,
+    proofState: new Map(),
     trackedSinceMs: nowMs,
     lastStepMs: nowMs,
     reconciledForMs: 0,
@@ -222,8 +224,9 @@ async function recordStart ({ deps }: AdmissionContext, join: TrackedJoin, view:
  * eviction instead of promoting a learner that is about to be removed.
  */
 async function tryEvict (
-  { deps, views }: AdmissionContext, join: TrackedJoin, pending: ObservedMember, message: string
+  context: AdmissionContext, join: TrackedJoin, pending: ObservedMember, message: string
 ): Promise<boolean> {
+  const { deps, views } = context
   const { lock, node, peerUrl } = join
   const recorded = await recordEviction(deps, pending, { message }, lock.guard)
   if (!recorded.ok) return false
@@ -232,8 +235,16 @@ async function tryEvict (
   // never evict a voter that has started or that is needed for quorum.
   const view = await refreshForWrite(views)
   const member = view?.members.find(({ id }) => id === pending.id)
-  if (view === undefined || member === undefined || !lock.isActive()) return false
-  if (!member.isLearner && (isStarted(member) || !canRemoveSafely(view, member))) return false
+  if (view === undefined || member === undefined) return false
+  if (!member.isLearner) {
+    if (isStarted(member)) return false
+    const proof = await proveRemoval(deps, join.proofState, { view, lock }, member)
+    if (proof.kind === 'wait') {
+      logBlocker(context, join, proof.detail)
+      return false
+    }
+  }
+  if (!lock.isActive()) return false
 
   // etcd may reject the removal for several seconds, so log only the first attempt.
   if (!join.isEvictionLogged) deps.logger.step('evicted', { node, peerUrl, member: pending.id, message })

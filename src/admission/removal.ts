@@ -7,7 +7,9 @@ import type { EtcdFailure, EtcdResult, MemberId } from '../lib/etcd.ts'
 import { skipRepeats } from '../lib/progress.ts'
 import { LONG_TIMEOUT_FACTOR } from './confirm.ts'
 import type { AdmissionContext } from './context.ts'
-import { failureToWait } from './failures.ts'
+import { failureToWait, LOCK_LOST } from './failures.ts'
+import { proveRemoval } from './proof.ts'
+import type { ProofState } from './proof.ts'
 import { describeOutage } from './responses.ts'
 import { PROBE_TTL_MS } from './rules/observe.ts'
 import { findOwner } from './rules/ownership.ts'
@@ -46,6 +48,7 @@ interface Removal {
   readonly id: MemberId
   readonly message: string
   lock: JoinLock | undefined
+  readonly proofState: ProofState
   hasAttemptedTransfer: boolean
   /** The voter for which MemberRemove has been called. */
   voter: ObservedMember | undefined
@@ -58,6 +61,7 @@ interface Removal {
  *
  * Removing a voter takes up to three steps: acquire the lock, transfer leadership, and call MemberRemove. Another voter
  * can fail during any of them, so each iteration repeats the quorum check on a fresh view and performs only one step.
+ * The last two also need a proof from the voters that remain.
  *
  * @param message the cause of the removal, for the log and the join record
  * @returns the blocker, or undefined once etcd has confirmed the removal, or the member is gone from the member list
@@ -65,8 +69,15 @@ interface Removal {
 export async function removeMember (
   context: AdmissionContext, id: MemberId, message: string, options: RemovalOptions
 ): Promise<RemovalBlocker | undefined> {
-  const removal: Removal =
-    { id, message, lock: undefined, hasAttemptedTransfer: false, voter: undefined, outcome: 'not-removed' }
+  const removal: Removal = {
+    id,
+    message,
+    lock: undefined,
+    proofState: new Map(),
+    hasAttemptedTransfer: false,
+    voter: undefined,
+    outcome: 'not-removed'
+  }
   try {
     const blocker = await retryRemoval(context, removal, options)
     if (blocker?.kind === 'wait' && removal.outcome === 'unknown') return { ...blocker, mayBeRemoved: true }
@@ -131,13 +142,16 @@ async function takeNextStep (
     removal.lock = acquired.value
     return undefined
   }
+  const proof = await proveRemoval(context.deps, removal.proofState, { view, lock }, member)
+  if (proof.kind === 'wait') return proof
+  if (!lock.isActive()) return LOCK_LOST
   if (view.leader === member.id && !removal.hasAttemptedTransfer) {
-    await transferLeadership(context, view, member, lock)
+    await transferLeadership(context, proof.view, member, lock)
     removal.hasAttemptedTransfer = true
     return undefined
   }
   removal.voter = member
-  return removeVoter(context, removal, view, lock)
+  return removeVoter(context, removal, proof.view, lock)
 }
 
 /** `defrag` refuses to run while a voter is down, so the usual remediation for NOSPACE would fail too. */

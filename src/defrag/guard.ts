@@ -1,5 +1,6 @@
 /** Guards each step of a defragmentation with the join lock and a health check of all voters. */
 import { failureToWait } from '../admission/failures.ts'
+import { proveBeforeStop } from '../admission/proof.ts'
 import { describeOutage } from '../admission/responses.ts'
 import { formatMember, voters } from '../admission/rules/quorum.ts'
 import { mustWait } from '../admission/rules/types.ts'
@@ -94,8 +95,9 @@ async function lockAndSurvey (run: Run): Promise<HealthyCluster | Wait> {
   // Another defragmentation makes the cluster look degraded, so report it first.
   const blocker = (lock === undefined ? findCompetingOperation(view) : undefined) ?? findDegradation(view)
   if (blocker !== undefined) return blocker
+  if (lock !== undefined) return surveyAndProve(run, view, lock)
   // A run without the lock tries again at every step, because an operator may have cleared the alarm meanwhile.
-  if (lock !== undefined || run.dryRun || view.alarms.includes('NOSPACE')) return surveyVoters(run, view)
+  if (run.dryRun || view.alarms.includes('NOSPACE')) return surveyVoters(run, view)
 
   const since = run.deps.clock.date()
   const value: LockValue = { operation: 'defrag', node: run.host, peerAddress: '', replica: 'command line', since }
@@ -108,15 +110,23 @@ async function lockAndSurvey (run: Run): Promise<HealthyCluster | Wait> {
   return lockAndSurvey(run)
 }
 
+async function surveyAndProve (run: Run, view: ClusterView, lock: JoinLock): Promise<HealthyCluster | Wait> {
+  const survey = await surveyVoters(run, view)
+  if (survey.kind === 'wait') return survey
+  // The proof comes last, because it expires. The survey can wait for seconds at a client port that drops packets.
+  const proof = await proveBeforeStop(run.deps, { view, lock })
+  if (!proof.ok) return failureToWait(proof.failure)
+  return findDegradation(proof.value) ?? survey
+}
+
 async function surveyVoters (run: Run, view: ClusterView): Promise<HealthyCluster | Wait> {
   const results = await Promise.all(voters(view).map(async (member): Promise<Accessible | Inaccessible | Wait> => {
     const result = await run.defragmenter.inspect(member, QUICK_CALL)
     if (result.ok) return { kind: 'accessible', member, database: result.value }
     const { failure } = result
     const hasNoAccess = NO_ACCESS.includes(failure.kind) && run.accessible?.has(member.id) !== true
-    if (hasNoAccess && await hasAppliedLock(run, member)) return { kind: 'inaccessible', member, failure }
-    const cause = hasNoAccess ? 'it has not applied the join lock' : failure.message
-    return mustWait('MemberDown', `${formatMember(member)} is busy or has not caught up: ${cause}`)
+    if (hasNoAccess) return { kind: 'inaccessible', member, failure }
+    return mustWait('MemberDown', `${formatMember(member)} is busy or has not caught up: ${failure.message}`)
   }))
   return results.find(result => result.kind === 'wait') ?? {
     kind: 'healthy',
@@ -124,10 +134,4 @@ async function surveyVoters (run: Run, view: ClusterView): Promise<HealthyCluste
     accessible: results.filter(result => result.kind === 'accessible'),
     inaccessible: results.filter(result => result.kind === 'inaccessible')
   }
-}
-
-/** Checks a member's progress through its peer port. True if there is no lock, or no access to that port either. */
-async function hasAppliedLock ({ deps, lock }: Run, member: ObservedMember): Promise<boolean> {
-  if (lock === undefined || member.peer !== 'member') return true
-  return deps.prober.hasLease(member, lock.leaseId, QUICK_CALL.timeoutMs)
 }

@@ -4,10 +4,10 @@
  */
 import type { Mutation } from './build.ts'
 
-const SKIP_REPLICATION_CHECK: Mutation = {
-  file: 'src/admission/promotion.ts',
-  from: 'if (!hasAppliedMarker) {',
-  to: 'if (false) {'
+const SKIP_MARKER_CHECK: Mutation = {
+  file: 'src/admission/proof.ts',
+  from: /(?<=const hasProgressed = ).*/,
+  to: 'true'
 }
 
 export const BUGS: Readonly<Record<string, readonly Mutation[]>> = {
@@ -33,19 +33,30 @@ export const BUGS: Readonly<Record<string, readonly Mutation[]>> = {
   }],
   'a promotion that ignores the final probe': [{
     file: 'src/admission/promotion.ts',
-    from: 'if (blocker !== undefined) return blocker',
-    to: ''
-  }, SKIP_REPLICATION_CHECK],
-  'the promotion of a partitioned learner': [SKIP_REPLICATION_CHECK],
-  'a stalled voter that counts toward quorum': [{
-    file: 'src/admission/rules/observe.ts',
-    from: 'ready: canVote && !isStalled',
-    to: 'ready: canVote'
+    from: 'if (blocker !== undefined) return',
+    to: 'if (false) return'
+  }],
+  'the promotion of a partitioned learner': [SKIP_MARKER_CHECK],
+  'the promotion of a learner that a later probe has found down': [{
+    file: 'src/admission/promotion.ts',
+    from: 'if (hasFailedSince)',
+    to: 'if (false)'
+  }],
+  'a stalled voter that counts toward quorum': [SKIP_MARKER_CHECK],
+  'an unanswered query that counts as a proof': [{
+    file: 'src/admission/proof.ts',
+    from: 'target.progress === \'applied\'',
+    to: 'target.progress !== \'behind\''
+  }],
+  'a replacement without a proof': [{
+    file: 'src/admission/admit.ts',
+    from: /await proveRemoval\(.*\)/,
+    to: '{ kind: \'proven\' }'
   }],
   'a promotion based on a stale probe': [{
-    file: 'src/admission/promotion.ts',
-    from: /(?<=const probeValidForMs = ).*/,
-    to: '60_000'
+    file: 'src/admission/proof.ts',
+    from: /(?<=const expiresAtMs = ).*/,
+    to: 'sentAtMs + 60_000'
   }],
   'a probe that gives up before it has connected to a distant member': [{
     file: 'src/admission/observer.ts',
@@ -97,6 +108,11 @@ export const BUGS: Readonly<Record<string, readonly Mutation[]>> = {
     from: /(?<=const HEAD_START_MS = ).*/,
     to: '0'
   }],
+  'a head start that runs out while admission is blocked': [{
+    file: 'src/admission/gatekeeper.ts',
+    from: 'reopenedAtMs + REOPENING_LAG_MS',
+    to: '0'
+  }],
   'a refusal based on a stale view': [{
     file: 'src/admission/evaluate.ts',
     from: /if \(\w+\.kind !== 'refuse' && .*\)(?= return)/,
@@ -117,4 +133,18 @@ export const BUGS: Readonly<Record<string, readonly Mutation[]>> = {
     from: /if \(entry !== undefined\) void revokeLease\(.*\)/,
     to: ''
   }]
+}
+
+/** The simulation's options for the bugs that few seeds reach. */
+export const DETECTING_SCENARIOS: Readonly<Record<string, readonly string[]>> = {
+  'the promotion of a learner that a later probe has found down':
+    ['--history', 'a learner that is seen to die while the proof waits for a dead voter is not promoted'],
+  'a stalled voter that counts toward quorum':
+    ['--history', 'a voter that stalls in an idle cluster does not count toward a removal'],
+  'an unanswered query that counts as a proof':
+    ['--history', 'a stalled voter without a Status does not count toward a removal'],
+  'a replacement without a proof': ['--history', 'a stalled voter does not count toward a replacement'],
+  'a head start that runs out while admission is blocked':
+    ['--history', 'a joiner keeps its turn if another server is the first to see a voter return'],
+  'a cleanup that is not rechecked under the join lock': ['--cleanup']
 }

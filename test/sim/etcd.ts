@@ -134,6 +134,8 @@ export class EtcdCluster {
   readonly #watchers = new Set<Watcher>()
   /** The most recent committed entries. */
   #log: LogEntry[] = []
+  /** The store's revision at each Raft index since the initial one, except for the latest. */
+  readonly #revisions: number[] = []
   /** Keyed by two hostnames separated by a space. */
   readonly #connectedSinceMs = new Map<string, number>()
   readonly #disconnectedAtMs = new Map<string, number>()
@@ -270,6 +272,12 @@ export class EtcdCluster {
     if (node.inSyncAtMs > nowMs) return node.index
     const cutoffMs = nowMs - (node === this.leader ? 0 : FOLLOWER_LAG_MS)
     return (this.#log.findLast(({ committedAtMs }) => committedAtMs <= cutoffMs) ?? this.#log[0]!).index
+  }
+
+  /** Returns the revision of a node's own copy of the store. */
+  appliedRevision (node: EtcdNode): number {
+    const index = this.appliedIndex(node)
+    return index === this.commitIndex ? this.store.revision : this.#revisions[index - this.config.initialIndex] ?? 0
   }
 
   /** Returns a node's local member list, which may be stale. */
@@ -632,6 +640,7 @@ export class EtcdCluster {
 
   #commit (members = this.members): void {
     this.members = members
+    this.#revisions.push(this.store.revision)
     this.#log.push({ index: ++this.commitIndex, committedAtMs: this.#simulation.nowMs, members })
     if (this.#log.length > 600) this.#log.splice(0, 300)
   }

@@ -169,13 +169,18 @@ export class SimulatedServer {
     return { kind: random.pick(['drop-request', 'drop-response', 'slow', 'reset']), durationMs: 0 }
   }
 
+  #dropsProbe (): boolean {
+    const { networkFaultRate, isHealed } = this.options
+    return networkFaultRate > 0 && !isHealed() && this.#environment.random.chance(networkFaultRate)
+  }
+
   /** Probes a member's client and peer ports. Returns undefined if the network drops the probe. */
   #probeMember ({ id, peerUrls, clientUrls }: Member, leaseId: string | undefined): Probe | undefined {
-    const { network, etcd, random } = this.#environment
-    const { name, hasDistinctClientUrls, networkFaultRate, isHealed } = this.options
+    const { network, etcd } = this.#environment
+    const { name, hasDistinctClientUrls } = this.options
     const node = etcd.findNodeByPeerUrl(peerUrls[0])
     if (node === undefined || !network.areConnected(name, node.host)) return undefined
-    if (networkFaultRate > 0 && !isHealed() && random.chance(networkFaultRate)) return undefined
+    if (this.#dropsProbe()) return undefined
     const defect = etcd.activeDefect(node)
     if (defect === 'split-brain') return { status: undefined, peer: 'foreign' }
     if (defect === 'hang') return { status: undefined, peer: 'uninitialized' }
@@ -205,6 +210,7 @@ export class SimulatedServer {
             leader: node.leader,
             raftIndex: appliedIndex,
             raftAppliedIndex: appliedIndex,
+            revision: BigInt(etcd.appliedRevision(node)),
             errors: etcd.alarm === undefined ? [] : [`memberID:${id} alarm:${etcd.alarm.kind}`]
           }
         : undefined
@@ -273,9 +279,10 @@ export class SimulatedServer {
       hasLease: async ({ id, peerUrls }, leaseId, timeoutMs) => roundTrip(timeoutMs, () => {
         const node = etcd.findNodeByPeerUrl(peerUrls[0])
         if (node?.isUp !== true || !network.areConnected(name, node.host)) return undefined
+        if (etcd.activeDefect(node) === 'blocked-peer-port' || this.#dropsProbe()) return undefined
         const lease = etcd.store.leases.get(leaseId)
         return node.id === id && node.hasData && lease !== undefined && lease.index <= etcd.appliedIndex(node)
-      }, false),
+      }, undefined),
       verifyJoiner: async (peerUrl, challenge, timeoutMs) => roundTrip(timeoutMs, () => {
         const node = etcd.findNodeByPeerUrl(peerUrl)
         if (node === undefined || !network.areConnected(name, node.host)) return undefined

@@ -20,8 +20,10 @@ export interface FakeCluster extends AdmissionDeps {
   members: Member[]
   /** Overrides peer port states. The default is `member` for a started member and `unreachable` otherwise. */
   readonly peerPorts: Map<MemberId, PeerPortState>
-  /** The applied Raft index of each member. Members without an entry return no Status. */
+  /** The applied Raft index of each member. Members with neither this nor a revision return no Status. */
   readonly appliedIndexes: Map<MemberId, bigint>
+  /** The revision in each member's Status. */
+  readonly revisions: Map<MemberId, bigint>
   /** Members that respond to probes but do not receive new leases from the leader. */
   readonly partitioned: Set<MemberId>
   /** Maps each peer URL to the challenge of the joiner that listens there. */
@@ -52,9 +54,11 @@ export interface FakeCluster extends AdmissionDeps {
 
 const LEADERLESS: MemberStatus = { dbSizeBytes: 1, leader: undefined, raftIndex: 1n, raftAppliedIndex: 1n, errors: [] }
 
-function buildStatus (raftAppliedIndex: bigint | undefined): MemberStatus | undefined {
+function buildStatus ({ appliedIndexes, revisions }: FakeCluster, id: MemberId): MemberStatus | undefined {
+  const revision = revisions.get(id)
+  const raftAppliedIndex = appliedIndexes.get(id) ?? revision
   if (raftAppliedIndex === undefined) return undefined
-  return { dbSizeBytes: 1, leader: memberId('1'), raftIndex: raftAppliedIndex, raftAppliedIndex, errors: [] }
+  return { dbSizeBytes: 1, leader: memberId('1'), raftIndex: raftAppliedIndex, raftAppliedIndex, revision, errors: [] }
 }
 
 /** Inserts an unstarted learner into the member list without recording a call. */
@@ -86,6 +90,7 @@ export function createFakeCluster (members: readonly Member[]): FakeCluster {
     members: [...members],
     peerPorts: new Map(),
     appliedIndexes: new Map(),
+    revisions: new Map(),
     partitioned: new Set(),
     challenges: new Map(),
     closedPorts: new Set(),
@@ -135,9 +140,12 @@ export function createFakeCluster (members: readonly Member[]): FakeCluster {
       probe: async ({ members }) => new Map(members.map(({ id, name }): [MemberId, Probe] => {
         const peer = cluster.peerPorts.get(id) ?? (name === '' ? 'unreachable' : 'member')
         const isLeaderless = cluster.noQuorum && peer === 'member'
-        return [id, { status: isLeaderless ? LEADERLESS : buildStatus(cluster.appliedIndexes.get(id)), peer }]
+        return [id, { status: isLeaderless ? LEADERLESS : buildStatus(cluster, id), peer }]
       })),
-      hasLease: async ({ id }) => !cluster.partitioned.has(id),
+      hasLease: async ({ id }) => {
+        const acceptsQueries = (cluster.peerPorts.get(id) ?? 'member') === 'member'
+        return acceptsQueries ? !cluster.partitioned.has(id) : undefined
+      },
       refusesConnections: async peerUrl => cluster.closedPorts.has(peerUrl),
       readLeaderTraffic: async ({ id }) =>
         cluster.receivedBytes && { leader: id, receivedBytes: new Map(cluster.receivedBytes) },

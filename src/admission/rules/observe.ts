@@ -213,7 +213,8 @@ function respondsOnPeerPort ({ peer }: Probe): boolean {
   return peer !== 'unreachable' && peer !== 'foreign'
 }
 
-function hasData ({ status, peer }: Probe): boolean {
+/** Reports whether a probe found the member running with the cluster's data. */
+export function hasData ({ status, peer }: Probe): boolean {
   return status !== undefined || peer === 'member' || peer === 'unidentified'
 }
 

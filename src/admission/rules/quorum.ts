@@ -80,10 +80,21 @@ export function explainStaleView (view: ClusterView, suffix = missingVotersSuffi
 /** Lists the voters that are not ready, for the end of a message. Empty if there are none. */
 export function missingVotersSuffix (view: ClusterView): string {
   const missing = missingVoters(view).map(voter => {
+    if (voter.lacksProof === true) return `${formatMember(voter)} ${explainUnprovenVoter(voter)}`
     const isResponding = voter.health === 'healthy' || voter.health === 'reachable'
     return `${formatMember(voter)} is ${isResponding ? 'not ready' : voter.health}`
   })
   return missing.length === 0 ? '' : `; ${missing.join(', ')}`
+}
+
+function explainUnprovenVoter (voter: ObservedMember): string {
+  return rejectsQueries(voter)
+    ? 'cannot be checked (its client port does not respond, and its peer port requires a peer certificate)'
+    : 'has not confirmed a new write (check its disk and its connection to the leader)'
+}
+
+function rejectsQueries ({ status, peer }: ObservedMember): boolean {
+  return status === undefined && peer === 'unidentified'
 }
 
 function reportsNoLeader ({ status }: ObservedMember): boolean {
@@ -145,12 +156,19 @@ function checkLearnerReady (view: ClusterView, learner: ObservedMember): string 
   if (learner.alive && (!isStarted(learner) || learner.peer === 'uninitialized')) return LOADING_MESSAGE
   if (!isStarted(learner)) return explainNoContact(learner)
   if (learner.ready) return undefined
+  if (learner.lacksProof === true) return explainUnprovenLearner(learner)
   if (!learner.alive || learner.health === 'slow') return explainSilence(view, learner)
   if (learner.isUnverified === true && learner.status === undefined) {
     return 'the server cannot verify the member; check that each trusts the other\'s CA (--etcd-ca, --etcd-peer-cert)'
   }
   if (learner.peerUnreachableForMs > 0) return `the peer URL ${learner.peerUrls.join(', ')} is unreachable`
   return explainSilence(view, learner)
+}
+
+function explainUnprovenLearner (learner: ObservedMember): string {
+  return rejectsQueries(learner)
+    ? 'the learner\'s peer port rejects this server; start the server with --etcd-peer-cert and --etcd-peer-key'
+    : 'the learner is not receiving log entries; check its disk, and the network between the learner and the voters'
 }
 
 function explainSilence ({ probeTimeoutMs }: ClusterView, { health }: ObservedMember): string {
@@ -166,7 +184,8 @@ function checkClusterReady (view: ClusterView): string | undefined {
   const readyCount = readyVoters(view).length
   const newQuorum = quorum(voterCount + 1)
   if (readyCount + 1 < newQuorum) {
-    return `only ${readyCount} of ${voterCount} voters are ready, and quorum would be ${newQuorum} after the promotion`
+    return `only ${readyCount} of ${voterCount} voters are ready, and quorum would be ${newQuorum} after the ` +
+      `promotion${missingVotersSuffix(view)}`
   }
   if (view.alarms.length > 0) return `etcd has an active ${view.alarms.join(' and ')} alarm and rejects writes`
   return undefined

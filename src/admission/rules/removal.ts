@@ -27,12 +27,8 @@ export function decideRemoval (view: ClusterView, member: ObservedMember, ownLoc
   if (!member.isLearner && voters(view).length === 1) {
     return refuse('LastVoter', `cannot remove ${formatMember(member)}: it is the last voter`)
   }
-  if (!member.isLearner && !canRemoveSafely(view, member)) {
-    return mustWait(
-      'MemberDown',
-      `cannot remove ${formatMember(member)}: the remaining voters would not have quorum${missingVotersSuffix(view)}`
-    )
-  }
+  const quorumBlocker = member.isLearner ? undefined : checkRemainingQuorum(view, member)
+  if (quorumBlocker !== undefined) return quorumBlocker
   if (isPending(member)) return { kind: 'evict' }
   // Removing a voter now would invalidate the pending member's --initial-cluster and prevent it from starting.
   const [pending] = pendingMembers(view)
@@ -46,4 +42,13 @@ export function decideRemoval (view: ClusterView, member: ObservedMember, ownLoc
       mustWait('JoinInProgress', `members join and leave one at a time, and ${node} is joining or leaving`)
   }
   return { kind: 'remove' }
+}
+
+/** Returns a wait unless the ready voters keep quorum without `voter`. */
+export function checkRemainingQuorum (view: ClusterView, voter: ObservedMember): Wait | undefined {
+  if (canRemoveSafely(view, voter)) return undefined
+  return mustWait(
+    'MemberDown',
+    `cannot remove ${formatMember(voter)}: the remaining voters would not have quorum${missingVotersSuffix(view)}`
+  )
 }

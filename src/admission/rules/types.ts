@@ -11,6 +11,8 @@ export interface MemberStatus {
   readonly raftAppliedIndex: bigint
   /** The revision of the key space. Absent if the status was built from metrics. */
   readonly revision?: bigint | undefined
+  /** The revision according to the metrics, which are not sampled at one instant. Do not compare it with an index. */
+  readonly metricsRevision?: bigint | undefined
   /** Errors reported by etcd: alarms ("memberID:… alarm:NOSPACE") and "etcdserver: no leader". */
   readonly errors: readonly string[]
 }
@@ -98,6 +100,8 @@ export interface ObservedMember extends Member, Probe {
    * its peer URL, and it is not stalled.
    */
   readonly ready: boolean
+  /** Set in the view of a proof if the member responds, but is not ready because it gave no proof. See proof.ts. */
+  readonly lacksProof?: boolean
   /** How long every probe has found the member ready; 0 if the last one did not. A stall does not reset it. */
   readonly readyForMs: number
   /** How long the member has been unresponsive; 0 while it is alive. */

@@ -5,11 +5,11 @@
  * condition, so they rely on timing instead: see `isActive`, `callOptions` and `changeMembership`.
  */
 import { isOutcomeUnknown, ok } from '../../lib/etcd.ts'
-import type { CallOptions, Compare, EtcdResult, MemberId, Op } from '../../lib/etcd.ts'
+import type { CallOptions, EtcdResult, MemberId, Op } from '../../lib/etcd.ts'
 import type { AdmissionDeps } from '../ports.ts'
 import type { JoinerIdentity, LockValue } from '../rules/types.ts'
 import { createLeasedKey } from './lease.ts'
-import type { ActiveLease } from './lease.ts'
+import type { LeasedKey } from './lease.ts'
 
 export const LOCK_KEY = 'lock'
 /**
@@ -24,12 +24,7 @@ export const DELETE_PENDING_OWNER: Op = { op: 'delete', key: PENDING_OWNER_KEY }
 /** While another membership change is pending, etcd may block a call for its full request timeout of 7 s. */
 const LOCKED_CALL_TIMEOUT_MS = 3_000
 
-export interface JoinLock extends ActiveLease {
-  readonly leaseId: string
-  /** The key's create revision, which is unique to this acquisition. */
-  readonly revision: bigint
-  /** A transaction condition that fails once the lock is lost. Every write that depends on the lock must include it. */
-  readonly guard: Compare
+export interface JoinLock extends LeasedKey {
   /** Returns a put that stores the member ID and its promotion blocker in the lock. Use it together with `guard`. */
   progressOp: (memberId: MemberId, message?: string) => Op
   /**
@@ -75,7 +70,6 @@ export async function tryAcquireLock (
   let hasUnconfirmedChange = false
   const lock: JoinLock = {
     ...lease,
-    guard: { key: LOCK_KEY, createRevision: lease.revision },
     progressOp (memberId, message) {
       const updated: LockValue = { ...value, memberId, message }
       return { op: 'put', key: LOCK_KEY, value: JSON.stringify(updated), leaseId: lease.leaseId }

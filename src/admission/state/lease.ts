@@ -6,7 +6,7 @@
  * TTL when it *receives* the keep-alive, so the local deadline comes first regardless of network delay.
  */
 import { ok } from '../../lib/etcd.ts'
-import type { EtcdResult, Op } from '../../lib/etcd.ts'
+import type { Compare, EtcdResult, Op } from '../../lib/etcd.ts'
 import { WRITE_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import type { AdmissionDeps } from '../ports.ts'
 
@@ -35,10 +35,12 @@ export interface ActiveLease {
   abandon: () => void
 }
 
-interface LeasedKey extends ActiveLease {
+export interface LeasedKey extends ActiveLease {
   readonly leaseId: string
-  /** The key's create revision. */
+  /** The key's create revision, which is unique to this acquisition. */
   readonly revision: bigint
+  /** A transaction condition that fails once the key is lost. Every write that depends on the key must include it. */
+  readonly guard: Compare
 }
 
 /**
@@ -58,7 +60,9 @@ export async function createLeasedKey (
     success: [{ op: 'put', key, value, leaseId }, ...extraOps]
   }, { timeoutMs: WRITE_TIMEOUT_MS })
   if (written.ok && written.value.succeeded) {
-    return ok({ ...keepLeaseAlive(deps, leaseId, grantSentAtMs, ttlMs), leaseId, revision: written.value.revision })
+    const { revision } = written.value
+    const guard = { key, createRevision: revision }
+    return ok({ ...keepLeaseAlive(deps, leaseId, grantSentAtMs, ttlMs), leaseId, revision, guard })
   }
   // Revoking also resolves an unknown outcome. If the transaction was applied, the key is deleted with the lease. If it
   // is still in flight, it fails because its lease no longer exists.

@@ -17,6 +17,7 @@ export interface EtcdMetrics {
   readonly quotaBytes: number | undefined
   readonly committedIndex: number | undefined
   readonly appliedIndex: number | undefined
+  readonly revision: number | undefined
   /** The peers that this member has lost its connection to. */
   readonly disconnectedPeers: readonly MemberId[]
   /** The bytes of Raft messages that this member has received from each peer. */
@@ -69,6 +70,7 @@ export function parseMetrics (text: string): EtcdMetrics {
     quotaBytes: quotaBytes > 0 ? quotaBytes : undefined,
     committedIndex: integer('etcd_server_proposals_committed_total'),
     appliedIndex: integer('etcd_server_proposals_applied_total'),
+    revision: integer('etcd_debugging_mvcc_current_revision'),
     disconnectedPeers: parseMemberIds(labelValues('etcd_network_active_peers', 'Remote', 0)),
     receivedBytes: new Map(samples.flatMap(sample => {
       if (sample.name !== 'etcd_network_peer_received_bytes_total') return []

@@ -79,7 +79,7 @@ export function createProber (clients: MemberClients, peerClient: EtcdHttpClient
       const results = await Promise.all(peerUrls.slice(0, MAX_URLS_PER_MEMBER).map(async url => {
         return knowsLease(await queryLease(peerClient, url, leaseId, timeoutMs), canVerify)
       }))
-      return results.includes(true)
+      return results.includes(true) ? true : results.find(result => result !== undefined)
     },
     refusesConnections: async (peerUrl, timeoutMs) => (await dial(peerUrl, timeoutMs)).port === 'closed',
     readLeaderTraffic: clients.leaderTraffic,
@@ -186,6 +186,7 @@ function toStatus (reply: StatusReply): MemberStatus {
     raftIndex: BigInt(reply.raftIndex),
     raftAppliedIndex: BigInt(reply.raftAppliedIndex),
     revision: reply.header.revision === undefined ? undefined : BigInt(reply.header.revision),
+    metricsRevision: reply.metricsRevision === undefined ? undefined : BigInt(reply.metricsRevision),
     errors: reply.errors
   }
 }

@@ -14,6 +14,8 @@ export interface StatusReply extends Pick<
   readonly header: { readonly member_id: string, readonly revision?: string }
   /** Absent if the reply was built from metrics. */
   readonly dbSizeInUse?: string
+  /** Replaces the revision in the header if the reply was built from metrics. */
+  readonly metricsRevision?: number | undefined
 }
 
 /**
@@ -37,14 +39,16 @@ export async function readStatus (
 }
 
 function statusFromMetrics (metrics: EtcdMetrics, { leader, errors }: StatusReply): StatusReply | undefined {
-  if (metrics.memberId === undefined) return undefined
+  const { memberId, committedIndex, appliedIndex } = metrics
+  if (memberId === undefined || committedIndex === undefined || appliedIndex === undefined) return undefined
   return {
-    header: { member_id: metrics.memberId },
+    header: { member_id: memberId },
     version: metrics.version ?? '',
     dbSize: String(metrics.dbSizeBytes ?? 0),
     leader: metrics.hasLeader === true ? leader : '0',
-    raftIndex: String(metrics.committedIndex ?? 0),
-    raftAppliedIndex: String(metrics.appliedIndex ?? 0),
+    raftIndex: String(committedIndex),
+    raftAppliedIndex: String(appliedIndex),
+    metricsRevision: metrics.revision,
     errors
   }
 }

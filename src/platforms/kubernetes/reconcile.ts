@@ -1,8 +1,9 @@
 /** Runs in every voter's pod, to keep the Secrets and the membership in line with the cluster and the StatefulSet. */
 import { confirmProgress, LONG_TIMEOUT_FACTOR } from '../../admission/confirm.ts'
+import { proveBeforeStop } from '../../admission/proof.ts'
 import { removeMember } from '../../admission/removal.ts'
 import { DEFAULT_POLICY } from '../../admission/rules/policy.ts'
-import { lacksQuorum, voters } from '../../admission/rules/quorum.ts'
+import { lacksQuorum, readyVoters, voters } from '../../admission/rules/quorum.ts'
 import { updateSettings } from '../../admission/state/stored-settings.ts'
 import { startViewCache } from '../../admission/view.ts'
 import { certTtlMs } from '../../config/settings.ts'
@@ -96,13 +97,18 @@ export async function readVoters ({ pod, memberDir }: PodContext): Promise<Voter
   const member = await readMemberFile(memberDir)
   if (!isActive(member)) return undefined
   return withEtcd(await loadMemberOptions(member.etcd), async etcd => {
-    const views = startViewCache(toAdmissionDeps(etcd))
+    const deps = toAdmissionDeps(etcd)
+    const views = startViewCache(deps)
     const view = await views.refresh(LONG_TIMEOUT_FACTOR)
       .then(async first => first && confirmProgress(views, first))
       .finally(views.close)
     // A slow cluster needs this member as much as a fast one.
     if (view === undefined || lacksQuorum(view)) return undefined
-    return voters(view).map(voter => ({ name: toPodName(pod, primaryPeerUrl(voter)), isUp: voter.ready }))
+    const proof = await proveBeforeStop(deps, { view, lock: undefined })
+    const provenIds = proof.ok ? readyVoters(proof.value).map(({ id }) => id) : []
+    return voters(view).map(voter => {
+      return { name: toPodName(pod, primaryPeerUrl(voter)), isUp: provenIds.includes(voter.id) }
+    })
   })
 }
 

@@ -50,7 +50,7 @@ export interface PodState {
 export interface Voter {
   /** The name of its pod. */
   readonly name: string
-  /** Whether it has just responded, and can vote. */
+  /** Whether it has just proved that it applies new writes. */
   readonly isUp: boolean
 }
 

@@ -2,13 +2,14 @@
 import { hostname } from 'node:os'
 import { readConfirmedView } from '../../admission/confirm.ts'
 import type { AdmissionDeps } from '../../admission/ports.ts'
+import { proveBeforeStop } from '../../admission/proof.ts'
 import { describeOutage } from '../../admission/responses.ts'
 import {
   explainStaleView, formatMember, missingVoters, quorum, readyVoters, voters
 } from '../../admission/rules/quorum.ts'
 import type { ClusterView } from '../../admission/rules/types.ts'
 import { createLeasedKey } from '../../admission/state/lease.ts'
-import type { ActiveLease } from '../../admission/state/lease.ts'
+import type { LeasedKey } from '../../admission/state/lease.ts'
 import { startViewCache } from '../../admission/view.ts'
 import { toAdmissionDeps, withEtcd } from '../../etcd/connect.ts'
 import type { EtcdOptions } from '../../etcd/connect.ts'
@@ -31,7 +32,7 @@ const ACTION = 'this command restarts the local etcd member'
 
 /** The outcome of waiting for the restart lock. Empty in a dry run. */
 interface RestartLock {
-  readonly lease?: ActiveLease
+  readonly lease?: LeasedKey
   readonly failure?: EtcdFailure
   /** Whether another host held the lock in the meantime. */
   readonly hasWaited?: boolean
@@ -46,6 +47,18 @@ export async function readCluster (deps: AdmissionDeps): Promise<Result<{ view: 
   } finally {
     await views.close()
   }
+}
+
+/** Returns a view like {@link readCluster}. Under the lock, only the voters that prove their progress are ready. */
+async function readProvenCluster (deps: AdmissionDeps, { lease }: RestartLock): Promise<Result<{ view: ClusterView }>> {
+  const cluster = await readCluster(deps)
+  if (lease === undefined || !cluster.ok || cluster.view.stale) return cluster
+  const proof = await proveBeforeStop(deps, { view: cluster.view, lock: lease }, toleratesRestart)
+  return proof.ok ? { ok: true, view: proof.value } : { ok: false, message: proof.failure.message }
+}
+
+function toleratesRestart (view: ClusterView): boolean {
+  return readyVoters(view).length > quorum(voters(view).length)
 }
 
 /** Waits for the cluster-wide restart lock, so that installs that run in parallel restart one member at a time. */
@@ -93,7 +106,7 @@ export function assessRestart (
   const { view } = cluster
   const missing = missingVoters(view).map(formatMember).join(', ')
   const voterCount = voters(view).length
-  const keepsQuorum = readyVoters(view).length > quorum(voterCount)
+  const keepsQuorum = toleratesRestart(view)
   // Otherwise a change that breaks one member would go on to break them all.
   if (hasWaited && !keepsQuorum && missing !== '') return refuse(`another host's restart left ${missing} unavailable`)
   if (failure !== undefined || view.stale) {
@@ -131,7 +144,7 @@ export function guardRestart (loadOptions: () => Promise<EtcdOptions | undefined
       const deps = toAdmissionDeps(connection)
       const lock = options.dryRun ? {} : await acquireRestartLock(deps, options)
       try {
-        await apply(assessRestart(await readCluster(deps), lock))
+        await apply(assessRestart(await readProvenCluster(deps, lock), lock))
       } finally {
         await lock.lease?.release()
       }

@@ -144,15 +144,18 @@ t.test('does not promote a learner if the marker cannot be written', async t => 
   t.notOk(wasPromoteCalled(cluster))
 })
 
-t.test('does not promote a learner until its applied index reaches the marker', async t => {
+t.test('does not promote a learner until its revision reaches the marker', async t => {
   const { cluster, join } = await setUp(t)
   const call = join('a')
   await cluster.clock.advance(100)
-  cluster.appliedIndexes.set(cluster.members[0]!.id, 308n).set(requireMemberId(call), 306n)
+  // Without access to the peer port, only the Status can show the marker.
+  cluster.peerPorts.set(requireMemberId(call), 'unidentified')
+  cluster.revisions.set(requireMemberId(call), 1n)
   markStarted(cluster, requireMemberId(call), 'a')
   await cluster.clock.advance(10_000)
   t.notOk(wasPromoteCalled(cluster))
-  cluster.appliedIndexes.set(requireMemberId(call), 400n)
+  cluster.store.onChange(() => { cluster.revisions.set(requireMemberId(call), findLock(cluster)?.modRevision ?? 1n) })
+  cluster.revisions.set(requireMemberId(call), findLock(cluster)!.modRevision)
   await cluster.clock.advance(3_000)
   t.ok(wasPromoteCalled(cluster), 'promoted after the partition heals')
 })

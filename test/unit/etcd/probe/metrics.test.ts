@@ -11,6 +11,7 @@ t.test('extracts member state from the Prometheus text format', async t => {
     'etcd_disk_wal_fsync_duration_seconds_count 40',
     'etcd_server_leader_changes_seen_total 2',
     'etcd_server_slow_apply_total 0',
+    'etcd_debugging_mvcc_current_revision 42',
     'etcd_mvcc_db_total_size_in_bytes 20480',
     'etcd_network_active_peers{Local="ffffffffffffffff",Remote="a"} 1',
     'etcd_network_active_peers{Local="ffffffffffffffff",Remote="b"} 0',
@@ -35,6 +36,7 @@ t.test('extracts member state from the Prometheus text format', async t => {
     quotaBytes: 2 ** 31,
     committedIndex: 1_234_567,
     appliedIndex: 1_234_566,
+    revision: 42,
     disconnectedPeers: ['11'],
     receivedBytes: new Map([['10', 1_500_000]]),
     counters: { walFsyncs: 40, walFsyncSeconds: 1.5, commits: 7, commitSeconds: 0.25, slowApplies: 0, leaderChanges: 2 }

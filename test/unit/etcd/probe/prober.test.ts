@@ -26,7 +26,7 @@ async function respond (url: string, path: string): Promise<EtcdHttpResult> {
 const httpClient = { get: respond, post: respond } as unknown as EtcdHttpClient
 
 /** Probes a cluster whose members cannot be reached on their client ports. */
-async function probe (...names: string[]): Promise<Array<ObservedMember & { hasLease: boolean }>> {
+async function probe (...names: string[]): Promise<Array<ObservedMember & { hasLease: boolean | undefined }>> {
   const members = names.map((name, index) => ({
     id: memberId(String(index + 1)),
     name,
@@ -55,7 +55,7 @@ t.test('reports no TLS errors until a voter presents a trusted certificate', asy
 t.test('among verified voters, an unverified member is kept but not relied on', async t => {
   for (const name of ['unknown-ca', 'expired', 'alert']) {
     const [unverified, voter] = await probe(name, 'trusted')
-    t.has(unverified, { alive: true, ready: false, hasLease: false, version: undefined }, name)
+    t.has(unverified, { alive: true, ready: false, hasLease: undefined, version: undefined }, name)
     t.has(voter, { ready: true, hasLease: true, version: '3.5.16' })
   }
 })

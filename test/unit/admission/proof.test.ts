@@ -1,0 +1,127 @@
+import t from 'tap'
+import { MARKER_KEY, proveBeforeStop } from '../../../src/admission/proof.ts'
+import { removeMember } from '../../../src/admission/removal.ts'
+import { readyVoters } from '../../../src/admission/rules/quorum.ts'
+import { startViewCache } from '../../../src/admission/view.ts'
+import { fail } from '../../../src/lib/etcd.ts'
+import type { FailureKind } from '../../../src/lib/etcd.ts'
+import { findLock } from '../../support/admission.ts'
+import { createFakeCluster } from '../../support/fake-cluster.ts'
+import type { FakeCluster } from '../../support/fake-cluster.ts'
+import { fakeMemberId, policy, view, voter } from '../../support/views.ts'
+
+const VOTERS = ['m1', 'm2', 'm3'].map(name => voter(name))
+const M3 = fakeMemberId('m3')
+const NAMES_M3 = /m3 \(\w+\) has not confirmed a new write/
+
+/** Removes a voter as a command does, with a view that has observed nothing. Returns the outcome as text. */
+async function remove (cluster: FakeCluster, name: string, timeoutMs = 8_000): Promise<string> {
+  const views = startViewCache(cluster)
+  const context = { deps: cluster, views, policy: () => policy, replicaId: 'test' }
+  const removal = removeMember(context, fakeMemberId(name), 'a test', { timeoutMs }).finally(views.close)
+  await cluster.clock.advance(timeoutMs + 5_000)
+  return (await removal)?.detail ?? 'removed'
+}
+
+/** Returns the names of the voters that count toward a stop, or the kind of the failure. */
+async function proveStop (cluster: FakeCluster): Promise<string> {
+  const proving = proveBeforeStop(cluster, { view: view(VOTERS), lock: undefined })
+  await cluster.clock.advance(20_000)
+  const proof = await proving
+  return proof.ok ? readyVoters(proof.value).map(({ name }) => name).join() : proof.failure.kind
+}
+
+/** Makes m3 apply each lease some time after it is first asked for it. */
+function delayM3 ({ clock, prober }: FakeCluster, delayMs: number): void {
+  const appliedAtMs = new Map<string, number>()
+  const { hasLease } = prober
+  prober.hasLease = async (member, leaseId, timeoutMs) => {
+    if (member.id !== M3) return hasLease(member, leaseId, timeoutMs)
+    if (!appliedAtMs.has(leaseId)) appliedAtMs.set(leaseId, clock.now() + delayMs)
+    return clock.now() >= appliedAtMs.get(leaseId)!
+  }
+}
+
+/** Makes a voter apply the first lease that it is asked for, and no other. */
+function hangAfterOneMarker ({ prober }: FakeCluster, name: string): void {
+  let firstLeaseId: string | undefined
+  prober.hasLease = async (member, leaseId) => {
+    firstLeaseId ??= leaseId
+    return member.name !== name || leaseId === firstLeaseId
+  }
+}
+
+function failMarkers ({ store }: FakeCluster, kind: FailureKind): void {
+  store.injectFaults((_call, txn) => {
+    const isMarker = txn?.success.some(op => op.op === 'put' && op.key === MARKER_KEY) === true
+    return isMarker ? { ...fail(kind, 'injected'), applied: kind === 'ambiguous' } : undefined
+  })
+}
+
+t.test('a removal beside a voter that applies nothing names that voter, and changes nothing', async t => {
+  const cluster = createFakeCluster(VOTERS)
+  cluster.partitioned.add(M3)
+  t.match(await remove(cluster, 'm2'), NAMES_M3)
+  t.same(cluster.changes, [])
+  t.equal(findLock(cluster), undefined)
+  t.equal(await remove(cluster, 'm3'), 'removed', 'that voter can itself be removed')
+})
+
+t.test('a removal needs a proof from only a quorum of the remaining voters', async t => {
+  const cluster = createFakeCluster([...VOTERS, voter('m4')])
+  cluster.partitioned.add(M3)
+  t.equal(await remove(cluster, 'm2'), 'removed')
+})
+
+t.test('a slow voter gets time to reach the same marker', async t => {
+  for (const [delayMs, timeoutMs] of [[4_000, 8_000], [500, 0]] as const) {
+    const cluster = createFakeCluster(VOTERS)
+    delayM3(cluster, delayMs)
+    t.equal(await remove(cluster, 'm2', timeoutMs), 'removed')
+  }
+})
+
+t.test('a proof expires while the removal waits for a slow voter', async t => {
+  const cluster = createFakeCluster(VOTERS)
+  hangAfterOneMarker(cluster, 'm1')
+  delayM3(cluster, 4_000)
+  t.match(await remove(cluster, 'm2'), /m1 \(\w+\) has not confirmed/)
+})
+
+t.test('a diverged revision neither blocks a removal nor passes for a proof', async t => {
+  const behind = createFakeCluster(VOTERS)
+  behind.revisions.set(M3, 1n)
+  t.equal(await remove(behind, 'm2'), 'removed')
+
+  const ahead = createFakeCluster(VOTERS)
+  ahead.revisions.set(M3, 1_000n)
+  ahead.partitioned.add(M3)
+  t.match(await remove(ahead, 'm2'), NAMES_M3)
+})
+
+t.test('a setup that allows neither query does not block a removal', async t => {
+  const cluster = createFakeCluster(VOTERS)
+  cluster.peerPorts.set(M3, 'unidentified')
+  t.equal(await remove(cluster, 'm2'), 'removed')
+})
+
+t.test('a marker whose response is lost proves nothing', async t => {
+  const cluster = createFakeCluster(VOTERS)
+  failMarkers(cluster, 'ambiguous')
+  t.match(await remove(cluster, 'm2'), 'injected')
+  t.same(cluster.changes, [])
+  t.equal(await proveStop(cluster), 'ambiguous')
+})
+
+t.test('a stop does not count a voter that applies only the first write after its disk has hung', async t => {
+  const cluster = createFakeCluster(VOTERS)
+  t.equal(await proveStop(cluster), 'm1,m2,m3')
+  hangAfterOneMarker(cluster, 'm3')
+  t.equal(await proveStop(cluster), 'm1,m2')
+})
+
+t.test('a full database does not block a stop', async t => {
+  const cluster = createFakeCluster(VOTERS)
+  failMarkers(cluster, 'no-space')
+  t.equal(await proveStop(cluster), 'm1,m2,m3')
+})

@@ -1,0 +1,75 @@
+import t from 'tap'
+import { isCurrent, isExemptFromProof, needsLease, updateTarget } from '../../../../src/admission/rules/proof.ts'
+import type { Target } from '../../../../src/admission/rules/proof.ts'
+import type { MemberStatus, ObservedMember } from '../../../../src/admission/rules/types.ts'
+import { view, voter } from '../../../support/views.ts'
+
+const PUT: Target = { marker: { kind: 'revision', revision: 10n }, writtenAtMs: 0, lackedAtMs: 0, progress: 'unknown' }
+const LEASE: Target = { ...PUT, marker: { kind: 'lease', leaseId: '7' } }
+const STATUS: MemberStatus = { dbSizeBytes: 1, leader: undefined, raftIndex: 99n, raftAppliedIndex: 99n, errors: [] }
+
+const at = (revision: bigint): MemberStatus => ({ ...STATUS, revision })
+
+t.test('only a response that shows the marker counts', async t => {
+  const rows = [
+    ['at the revision', PUT, at(10n), undefined, 'applied', 0],
+    ['past the revision', PUT, at(11n), undefined, 'applied', 0],
+    ['before the revision', PUT, at(9n), undefined, 'behind', 500],
+    ['at the revision, by its metrics', PUT, { ...STATUS, metricsRevision: 10n }, undefined, 'applied', 0],
+    ['a Status without a revision', PUT, STATUS, undefined, 'unknown', 0],
+    ['no Status', { ...PUT, progress: 'applied' }, undefined, undefined, 'unknown', 0],
+    ['has the lease', LEASE, undefined, true, 'applied', 0],
+    ['lacks the lease', LEASE, at(11n), false, 'behind', 500],
+    ['no response about the lease', LEASE, at(11n), undefined, 'unknown', 0]
+  ] as const
+  for (const [name, target, status, hasLease, progress, lackedAtMs] of rows) {
+    t.strictSame(updateTarget(target, { status, hasLease, sentAtMs: 500 }), { ...target, progress, lackedAtMs }, name)
+  }
+})
+
+t.test('a proof expires, but a member that is behind keeps its marker for longer', async t => {
+  const rows = [
+    [0, 2_000, 700, true],
+    [0, 2_001, 700, false],
+    [0, 3_600, 1_500, true],
+    [4_900, 5_000, 700, true],
+    [4_900, 5_001, 700, false]
+  ] as const
+  for (const [lackedAfterMs, elapsedMs, probeTimeoutMs, expected] of rows) {
+    const target = { ...PUT, writtenAtMs: 100, lackedAtMs: 100 + lackedAfterMs }
+    t.equal(isCurrent(target, 100 + elapsedMs, probeTimeoutMs), expected, `after ${elapsedMs} ms`)
+  }
+})
+
+t.test('a member gets a lease if its revision is unknown, or may have diverged', async t => {
+  const rows = [
+    ['no Status', undefined, 'member', undefined, true],
+    ['before the marker', at(9n), 'member', undefined, false],
+    ['at the marker before it was written', at(10n), 'member', undefined, true],
+    ['reached its last revision', at(9n), 'member', { ...PUT, progress: 'applied' }, false],
+    ['missed its last revision', at(9n), 'member', { ...PUT, progress: 'behind' }, true],
+    ['missed it, but cannot be asked for a lease', at(9n), 'unidentified', { ...PUT, progress: 'behind' }, false],
+    ['missed its last lease', at(9n), 'member', { ...LEASE, progress: 'behind' }, false]
+  ] as const
+  for (const [name, status, peer, previous, expected] of rows) {
+    t.equal(needsLease({ status, peer }, previous, 10n), expected, name)
+  }
+})
+
+t.test('only a voter that the setup hides from both queries is exempt', async t => {
+  const loopback = 'https://127.0.0.1:2379'
+  const rows: ReadonlyArray<[string, Partial<ObservedMember>, MemberStatus | undefined, boolean]> = [
+    ['only the endpoint returns a Status', {}, undefined, true],
+    ['it serves clients only on loopback', { clientUrls: [loopback] }, STATUS, true],
+    ['it alone returns no Status', { clientUrls: [loopback, 'https://m3:2379'] }, STATUS, false],
+    ['its client URL is malformed', { clientUrls: ['::'] }, STATUS, false],
+    ['its peer port accepts this host', { peer: 'member' }, undefined, false],
+    ['it returns a Status', { status: STATUS, clientUrls: [loopback] }, undefined, false],
+    ['it is a learner', { isLearner: true }, undefined, false]
+  ]
+  for (const [name, overrides, otherStatus, expected] of rows) {
+    const member = voter('m3', { peer: 'unidentified', ...overrides })
+    const members = [voter('m1', { status: STATUS }), voter('m2', { status: otherStatus }), member]
+    t.equal(isExemptFromProof(view(members), member), expected, name)
+  }
+})
