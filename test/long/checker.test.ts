@@ -1,21 +1,25 @@
 /**
- * Mutation tests for the simulation. Each test injects one bug into the production source and expects the invariant
- * checker to report a violation.
+ * Mutation tests for the simulation. Each test injects one bug into the production source, and expects the invariant
+ * checker to report a violation in a run that the unmodified source passes.
  */
 import t from 'tap'
-import { BUGS } from '../sim/bugs.ts'
+import { BUGS, DETECTING_SCENARIOS } from '../sim/bugs.ts'
 import { buildSimulation, findViolations, simulate } from '../sim/build.ts'
 
-/** The unmodified source passes all of these seeds. docs/testing.md names a few later ones that it fails. */
-const MAX_SEEDS = 1_300
+const MAX_SEEDS = 5_000
+
+const originalPath = await buildSimulation('original')
 
 for (const [bug, mutations] of Object.entries(BUGS)) {
   t.test(`detects ${bug}`, async t => {
-    const bundlePath = await buildSimulation('mutant', mutations)
-    const filter = bug.startsWith('a cleanup') ? ['--cleanup'] : []
-    const output = await simulate(bundlePath, '--seeds', String(MAX_SEEDS), '--fail-fast', ...filter)
-    const [violation] = findViolations(output)
-    t.ok(violation, 'the checker reports a violation')
-    t.comment(`${violation ?? 'no violation'} (after ${/^\d+ seeds/m.exec(output)?.[0]})`)
+    const mutantPath = await buildSimulation('mutant', mutations)
+    const filter = DETECTING_SCENARIOS[bug] ?? []
+    const output = await simulate(mutantPath, '--seeds', String(MAX_SEEDS), '--fail-fast', ...filter)
+    const seed = /--seed (\d+)/.exec(output)?.[1]
+    t.ok(seed, 'the checker reports a violation')
+    if (seed === undefined) return
+    t.comment(`seed ${seed}: ${findViolations(output).join('; ')}`)
+    const original = await simulate(originalPath, '--seeds', '1', '--from', seed, ...filter)
+    t.same(findViolations(original), [], 'the unmodified source passes that seed')
   })
 }

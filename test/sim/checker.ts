@@ -65,7 +65,7 @@ export interface Violation {
 
 /** Servers trust a probe for one second (docs/protocol.md). The extra 100 ms covers the probe's latency. */
 const PROBE_GRACE_MS = 1_100
-/** For two seconds, servers accept a replicated entry as proof that the voters can reach a learner. */
+/** For two seconds, servers accept a replicated entry as proof that the leader can reach a member. */
 const REPLICATION_GRACE_MS = 2_100
 /** A request that has been open for this long is assumed to be in its server's queue. */
 const ENQUEUE_GRACE_MS = 1_000
@@ -104,6 +104,7 @@ export class InvariantChecker {
   readonly #reportedDataLosses = new Set<MemberId>()
   /** Keyed by peer URL. */
   readonly #lastRequestMs = new Map<string, number>()
+  readonly #lastResponseMs = new Map<SimulatedJoiner, number>()
   readonly #waitingSinceMs = new Map<SimulatedJoiner, number>()
   /** Keyed by peer URL. */
   readonly #voterRemovedAtMs = new Map<string, number>()
@@ -148,6 +149,13 @@ export class InvariantChecker {
   authorizeRemoval (id: MemberId): void { this.#authorizedRemovals.add(id) }
   isRemovalAuthorized (id: MemberId): boolean {
     return this.#authorizedRemovals.has(id) || this.#reportedDataLosses.has(id)
+  }
+
+  /** Reports whether a member was added after a joiner's last request had ended, and so was not added for it. */
+  wasAddedForAnother (id: MemberId, joiner: SimulatedJoiner): boolean {
+    const lastResponseMs = this.#lastResponseMs.get(joiner) ?? 0
+    const isAddedLater = (this.#addedAtMs.get(id) ?? 0) > lastResponseMs + ORPHANED_REQUEST_MS
+    return isAddedLater && this.joiners.some(other => other !== joiner && other.peerUrl === joiner.peerUrl)
   }
 
   /** Records that an operator has added a learner as a standby. */
@@ -198,7 +206,8 @@ export class InvariantChecker {
   #appearsReady (member: Member, detectsPartitions: boolean): boolean {
     const node = this.#etcd.findNode(member.id)
     if (node !== undefined && this.#etcd.isStalled(node)) return false
-    return this.#isReady(member) || (!detectsPartitions && node?.isUp === true && node.hasData)
+    const mayHaveProof = this.#etcd.unhealthyForMs(node) <= REPLICATION_GRACE_MS
+    return this.#isReady(member) || (!detectsPartitions && mayHaveProof && node?.isUp === true && node.hasData)
   }
 
   /** Returns how many more voters can fail without losing quorum. The result is negative if quorum is already lost. */
@@ -457,6 +466,7 @@ export class InvariantChecker {
 
   /** Checks a server's response to a join request. */
   onResponse (joiner: SimulatedJoiner, server: SimulatedServer, result: JoinResult): void {
+    this.#lastResponseMs.set(joiner, this.#simulation.nowMs)
     if (result.kind === 'disconnected') return
     if (result.kind !== 'wait') this.#waitingSinceMs.delete(joiner)
     const { host } = joiner.spec

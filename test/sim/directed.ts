@@ -13,12 +13,12 @@ import type { Scenario } from './scenario.ts'
 const PAST_TIMEOUT_MS = 13_000
 
 /** By default, the joiner boots as soon as the servers are ready. */
-function joiner (host: string, overrides: Partial<JoinerSpec> = {}): JoinerSpec {
+export function joiner (host: string, overrides: Partial<JoinerSpec> = {}): JoinerSpec {
   return { host, name: host, advertisedHost: host, ...WELL_BEHAVED_JOINER, bootAtMs: 300, ...overrides }
 }
 
 /** One server and one joiner, whose learner develops a fault as soon as it starts. */
-function faultyLearner (fault: Partial<PromotionFault>): Partial<Scenario> {
+export function faultyLearner (fault: Partial<PromotionFault>): Partial<Scenario> {
   const none = { afterProbes: 0, delayMs: 0, partitionMs: 0, serverFreezeMs: 0, downtimeMs: 0, losesData: false }
   return { serverCount: 1, joiners: [joiner('j1')], promotionFaults: [{ host: 'j1', ...none, ...fault }] }
 }
@@ -32,7 +32,8 @@ function wipe (host: string, atMs: number): TimedFault {
   return { kind: 'power-cycle', host, atMs, durationMs: 200, dataLoss: 'etcd-data' }
 }
 
-function reboot (host: string, atMs: number, durationMs: number): TimedFault {
+/** A power cycle that loses no data. */
+export function reboot (host: string, atMs: number, durationMs: number): TimedFault {
   return { kind: 'power-cycle', host, atMs, durationMs, dataLoss: 'none' }
 }
 

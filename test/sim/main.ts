@@ -1,35 +1,51 @@
-/**
- * Deterministic simulation of the join protocol. Exits with status 1 if an invariant is violated.
- *
- *     npm run sim -- --seeds N [--from SEED] [--fail-fast] [--cleanup] [--directed]
- *         Runs N scenarios, and prints how often each rule fired. --fail-fast stops at the first violation.
- *         --cleanup skips the scenarios without cleanup, and --directed skips the random ones.
- *     npm run sim -- --seed SEED [--shrink] [--lines N]
- *         Replays one scenario and prints the last N lines of its trace. --shrink first minimizes a failing scenario.
- */
+/** The command line of the simulation. See `npm run sim -- --help`. */
 import { setImmediate } from 'node:timers/promises'
-import { parseArgs } from 'node:util'
+import { Command, InvalidArgumentError, Option } from 'commander'
 import { formatViolation } from './checker.ts'
 import type { Invariant } from './checker.ts'
+import { loadHistory } from './histories.ts'
 import { formatRuleCounts, startCounting } from './rule-counts.ts'
 import { runScenario } from './run.ts'
 import { generateScenario, shrinkCandidates } from './scenario.ts'
 import type { Scenario } from './scenario.ts'
 
-const { values: flags } = parseArgs({
-  options: {
-    'seeds': { type: 'string', default: '300' },
-    'from': { type: 'string', default: '1' },
-    'fail-fast': { type: 'boolean', default: false },
-    'cleanup': { type: 'boolean', default: false },
-    'directed': { type: 'boolean', default: false },
-    'seed': { type: 'string' },
-    'shrink': { type: 'boolean', default: false },
-    'lines': { type: 'string', default: '200' }
-  }
-})
+interface Flags {
+  readonly seeds: number
+  readonly from: number
+  readonly failFast?: true
+  readonly cleanup?: true
+  readonly directed?: true
+  readonly history?: string
+  readonly seed?: number
+  readonly shrink?: true
+  readonly lines: number
+}
+
+const flags = new Command('npm run sim --')
+  .description('Simulates the join protocol deterministically. Exits with 1 if an invariant is violated.')
+  .option('--seeds <count>', 'run this many scenarios, and print how often each rule fired', parseCount, 300)
+  .option('--from <seed>', 'the first seed', parseCount, 1)
+  .option('--fail-fast', 'stop at the first violation')
+  .option('--cleanup', 'skip the scenarios without dead-member cleanup')
+  .option('--directed', 'skip the random scenarios')
+  .addOption(new Option('--history <name>', 'run a scenario from test/sim/histories.ts with every seed')
+    .conflicts(['cleanup', 'directed']))
+  .option('--seed <seed>', 'replay one scenario, and print its trace', parseCount)
+  .option('--shrink', 'with --seed, first minimize the scenario if it fails')
+  .option('--lines <count>', 'with --seed, print this many lines from the end of the trace', parseCount, 200)
+  .parse()
+  .opts<Flags>()
 
 const MAX_SHRINK_ATTEMPTS = 500
+
+function parseCount (text: string): number {
+  if (!/^[1-9]\d*$/.test(text)) throw new InvalidArgumentError('Expected a positive integer.')
+  return Number(text)
+}
+
+function loadScenario (seed: number): Scenario {
+  return flags.history === undefined ? generateScenario(seed) : loadHistory(flags.history, seed)
+}
 
 /** Greedily simplifies a scenario for as long as it still violates the same invariant. */
 async function shrink (scenario: Scenario, invariant: Invariant): Promise<Scenario> {
@@ -50,7 +66,7 @@ async function shrink (scenario: Scenario, invariant: Invariant): Promise<Scenar
 
 /** Prints the scenario and trace for one seed. Returns true if all invariants held. */
 async function replaySeed (seed: number): Promise<boolean> {
-  let scenario = generateScenario(seed)
+  let scenario = loadScenario(seed)
   const [violation] = (await runScenario(scenario)).violations
   if (flags.shrink && violation !== undefined) scenario = await shrink(scenario, violation.invariant)
   const trace: string[] = []
@@ -58,7 +74,7 @@ async function replaySeed (seed: number): Promise<boolean> {
   const { joiners, timedFaults, failpoints, promotionFaults, ...settings } = scenario
   console.log(JSON.stringify(settings))
   for (const item of [...joiners, ...timedFaults, ...failpoints, ...promotionFaults]) console.log(JSON.stringify(item))
-  console.log(trace.slice(-Number(flags.lines)).join('\n'))
+  console.log(trace.slice(-flags.lines).join('\n'))
   return violations.length === 0
 }
 
@@ -67,9 +83,10 @@ async function runSeeds (firstSeed: number, seedCount: number): Promise<boolean>
   const startedAtMs = performance.now()
   const total = { steps: 0, virtualMs: 0, add: 0, promote: 0, remove: 0 }
   const failingSeeds = new Map<Invariant, number[]>()
+  const historyFlag = flags.history === undefined ? '' : ` --history "${flags.history}"`
   let completed = 0
-  for (let seed = firstSeed; completed < seedCount && !(flags['fail-fast'] && failingSeeds.size > 0); seed++) {
-    const scenario = generateScenario(seed)
+  for (let seed = firstSeed; completed < seedCount && !(flags.failFast && failingSeeds.size > 0); seed++) {
+    const scenario = loadScenario(seed)
     if (flags.cleanup && scenario.deadMemberTimeoutMs === 0) continue
     if (flags.directed && scenario.directedName === undefined) continue
     startCounting(seed)
@@ -79,7 +96,7 @@ async function runSeeds (firstSeed: number, seedCount: number): Promise<boolean>
     total.virtualMs += durationMs
     for (const kind of ['add', 'promote', 'remove'] as const) total[kind] += changeCounts[kind]
     for (const violation of violations) {
-      console.log(`${formatViolation(violation)}\n  to reproduce: npm run sim -- --seed ${seed} --shrink`)
+      console.log(`${formatViolation(violation)}\n  to reproduce: npm run sim -- --seed ${seed} --shrink${historyFlag}`)
       failingSeeds.set(violation.invariant, [...failingSeeds.get(violation.invariant) ?? [], seed])
     }
     if (completed % 1_000 === 0) console.error(`${completed} of ${seedCount} seeds`)
@@ -97,6 +114,6 @@ async function runSeeds (firstSeed: number, seedCount: number): Promise<boolean>
 }
 
 const passed = flags.seed === undefined
-  ? await runSeeds(Number(flags.from), Number(flags.seeds))
-  : await replaySeed(Number(flags.seed))
+  ? await runSeeds(flags.from, flags.seeds)
+  : await replaySeed(flags.seed)
 process.exitCode = passed ? 0 : 1

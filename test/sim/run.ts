@@ -133,7 +133,7 @@ async function runUntilConverged ({ simulation, etcd, joiners, checker }: Testbe
       if (checker.unavoidableRaces === 0) checker.report('quorum-preserved', 'quorum is permanently lost')
       return true
     }
-    const unfinished = joiners.filter(joiner => !isFinished(etcd, joiner))
+    const unfinished = joiners.filter(joiner => !isFinished(etcd, checker, joiner))
     convergedAtMs = unfinished.length > 0 ? undefined : convergedAtMs ?? nowMs
     if (convergedAtMs !== undefined) return nowMs - convergedAtMs > COOLDOWN_MS
     if (nowMs - healAtMs < CONVERGENCE_TIMEOUT_MS) return false
@@ -144,12 +144,17 @@ async function runUntilConverged ({ simulation, etcd, joiners, checker }: Testbe
 }
 
 /** Reports whether a joiner is a healthy voter or can never become one, and is not awaiting cleanup. */
-function isFinished (etcd: EtcdCluster, { node, hasGivenUp, isDestroyed, spec }: SimulatedJoiner): boolean {
+function isFinished (etcd: EtcdCluster, checker: InvariantChecker, joiner: SimulatedJoiner): boolean {
+  const { node, hasGivenUp, isDestroyed, spec } = joiner
   if (isDestroyed) return etcd.voters.length <= POLICY.minVoters || etcd.voters.every(({ id }) => id !== node.id)
   // A joiner that advertises another host's address can never start etcd.
   if (spec.advertisedHost !== spec.host) return true
-  // A learner that is left behind would block every later joiner.
-  if (hasGivenUp) return !etcd.members.some(({ isLearner, peerUrls }) => isLearner && peerUrls.includes(node.peerUrl))
+  if (hasGivenUp) {
+    // A learner that is left behind would block every later joiner. But a k0s controller that wrongly advertises this
+    // host's address is admitted and evicted forever, because it sends no challenge. Its learners are not left behind.
+    const learner = etcd.members.find(({ isLearner, peerUrls }) => isLearner && peerUrls.includes(node.peerUrl))
+    return learner === undefined || checker.wasAddedForAnother(learner.id, joiner)
+  }
   return etcd.isInSync(node) && etcd.voters.some(({ id }) => id === node.id)
 }
 

@@ -3,6 +3,9 @@ import type { Test } from 'tap'
 import { IS_FULL_EXPLORATION } from '../support/exploration.ts'
 import { buildSimulation, findViolations, simulate } from './build.ts'
 import { DIRECTED_SCENARIOS } from './directed.ts'
+import { HISTORIES } from './histories.ts'
+
+const SEEDS_PER_HISTORY = IS_FULL_EXPLORATION ? 200 : 10
 
 const bundlePath = await buildSimulation('test')
 
@@ -25,6 +28,14 @@ if (IS_FULL_EXPLORATION) {
     await checkSeeds(t, Object.keys(DIRECTED_SCENARIOS).length, '--directed')
   })
 }
+
+for (const history of Object.keys(HISTORIES)) {
+  t.test(history, async t => { await checkSeeds(t, SEEDS_PER_HISTORY, '--history', history) })
+}
+
+t.test('--help prints the options', async t => {
+  t.match(await simulate(bundlePath, '--help'), '--seeds <count>')
+})
 
 t.test('the same seed produces the same trace', async t => {
   const [first, second] = await Promise.all([simulate(bundlePath, '--seed', '7'), simulate(bundlePath, '--seed', '7')])

@@ -1,0 +1,108 @@
+/**
+ * One minimized history for each cause of a violation that the simulation has found. A seed's own history changes with
+ * every change to the product, so these keep the faults fixed, and the seed varies only the timing and the lost calls.
+ */
+import { DEFAULT_POLICY } from '../../src/admission/rules/policy.ts'
+import { faultyLearner, joiner, reboot } from './directed.ts'
+import type { TimedFault } from './faults.ts'
+import type { Scenario } from './scenario.ts'
+
+const QUIET: Omit<Scenario, 'seed'> = {
+  initialVoterCount: 3,
+  initialVoterClient: 'normal',
+  replaceAfterMs: 15_000,
+  deadMemberTimeoutMs: 0,
+  startTimeoutMs: 10_000,
+  maxMembers: DEFAULT_POLICY.maxMembers,
+  maxQueueLength: DEFAULT_POLICY.maxQueueLength,
+  serverCount: 1,
+  usesSingleEndpoint: false,
+  requiresAllVoters: false,
+  hasDistinctClientUrls: true,
+  maxLearners: 1,
+  initialIndex: 5_000,
+  stabilizationMs: 500,
+  loadTimeMs: [50, 800],
+  latencyMs: [0.2, 2],
+  networkFaultRate: 0,
+  healAtMs: 16_000,
+  joiners: [],
+  timedFaults: [],
+  failpoints: [],
+  promotionFaults: []
+}
+
+function stall (host: string, atMs: number): TimedFault {
+  return { kind: 'stall', host, atMs, durationMs: QUIET.healAtMs - atMs }
+}
+
+function remove (host: string, atMs: number): TimedFault {
+  return { kind: 'remove-member', host, atMs, durationMs: 0 }
+}
+
+/** Keyed by the expected behavior. */
+export const HISTORIES: Readonly<Record<string, Partial<Scenario>>> = {
+  'a lost probe does not let a stalled voter count toward a removal': {
+    networkFaultRate: 0.1,
+    timedFaults: [stall('v3', 0), remove('v2', 11_000)]
+  },
+  'a voter that stalls in an idle cluster does not count toward a removal': {
+    timedFaults: [stall('v3', 2_000), remove('v2', 11_000)]
+  },
+  'a stalled voter without a Status does not count toward a removal': {
+    hasDistinctClientUrls: false,
+    networkFaultRate: 0.04,
+    timedFaults: [stall('v3', 2_000), remove('v2', 11_000)]
+  },
+  'a voter that was cut off and has just died does not count toward a removal': {
+    hasDistinctClientUrls: false,
+    timedFaults: [
+      { kind: 'partition', from: 'v3', to: 'v1', atMs: 1_200, durationMs: 4_800 },
+      remove('v1', 1_700),
+      { kind: 'kill-etcd', host: 'v3', atMs: 4_900, durationMs: 0 }
+    ]
+  },
+  // v2 is silent only toward the server, and forms the quorum with v1.
+  'a stalled voter does not count toward a replacement': {
+    timedFaults: [
+      { kind: 'partition', from: 's1', to: 'v2', atMs: 0, durationMs: 14_000 },
+      stall('v3', 5_500),
+      { kind: 'report-data-loss', host: 'v2', server: 's1', atMs: 6_000, durationMs: 4_000 }
+    ]
+  },
+  'a learner that is cut off is not promoted when the Status of the only voter is lost': {
+    ...faultyLearner({ partitionMs: 12_000 }),
+    initialVoterCount: 1,
+    networkFaultRate: 0.1
+  },
+  'a joiner keeps its turn if another server is the first to see a voter return': {
+    ...faultyLearner({ afterProbes: 3, delayMs: 60, downtimeMs: 6_000 }),
+    initialVoterCount: 2,
+    serverCount: 2,
+    latencyMs: [1, 60],
+    joiners: ['j1', 'j2', 'j3', 'j4'].map((host, index) => joiner(host, { bootAtMs: 2_000 + 400 * index }))
+  },
+  'a joiner whose name and peer URL are both taken by others is refused, and blocks no one': {
+    joiners: [
+      joiner('j1', { bootAtMs: 2_000 }),
+      joiner('j2', { advertisedHost: 'j1', client: 'k0s' }),
+      joiner('j3', { name: 'j1', bootAtMs: 1_000 })
+    ]
+  },
+  'a learner that is seen to die while the proof waits for a dead voter is not promoted': {
+    ...faultyLearner({ afterProbes: 2, delayMs: 40, downtimeMs: 5_000 }),
+    initialVoterCount: 4,
+    hasDistinctClientUrls: false,
+    timedFaults: [reboot('v4', 800, 5_000)]
+  }
+}
+
+/**
+ * Returns a history as a scenario.
+ * @throws Error if there is no history with that name
+ */
+export function loadHistory (name: string, seed: number): Scenario {
+  const history = HISTORIES[name]
+  if (history === undefined) throw new Error(`unknown history "${name}". See test/sim/histories.ts`)
+  return { ...QUIET, ...history, seed }
+}
