@@ -128,7 +128,8 @@ async function join<Prepared> (
   const joiner = attachJoiner(state, request, options, deadline)
   // If the request is interrupted while MemberAdd is in flight, the admission completes in the background. The joiner's
   // next request then resumes the membership.
-  const outcome = await deadline.race(hold(state, joiner, deadline), options.signal).finally(joiner.waiter.detach)
+  const outcome = await deadline.race(hold(state, joiner, deadline), options.signal)
+    .finally(() => { detachJoiner(state, joiner) })
   if (outcome.kind === 'disconnected') return outcome
   if (outcome.kind === 'timeout') return respond(state, joiner, explainTimeout(state, joiner.request))
   if (outcome.kind === 'member') void withdrawReports(state.deps, outcome.view, request)
@@ -136,7 +137,7 @@ async function join<Prepared> (
   return respond(state, joiner, outcome)
 }
 
-/** Attaches a request to the joiner's queue entry. The caller must detach its waiter. */
+/** Attaches a request to the joiner's queue entry. The caller must call {@link detachJoiner}. */
 function attachJoiner<Prepared> (
   state: GatekeeperState, request: JoinRequest, options: JoinRequestOptions<Prepared>, deadline: RequestDeadline
 ): HeldRequest<Prepared> {
@@ -159,6 +160,13 @@ function attachJoiner<Prepared> (
     }
   }
   return joiner
+}
+
+/** Detaches a request, and wakes those that may be yielding to it. Their head start could end before the next view. */
+function detachJoiner (state: GatekeeperState, { waiter }: HeldRequest): void {
+  waiter.detach()
+  const canAdmit = state.lockFreeSinceMs !== undefined && state.reopenedAtMs !== undefined && !state.isAdmitting
+  if (canAdmit) state.notifier.notifyAll()
 }
 
 function respond<Prepared> (

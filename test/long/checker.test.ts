@@ -5,6 +5,7 @@
 import t from 'tap'
 import { BUGS, DETECTING_SCENARIOS } from '../sim/bugs.ts'
 import { buildSimulation, findViolations, simulate } from '../sim/build.ts'
+import { SEEDS_PER_HISTORY } from '../sim/histories.ts'
 
 const MAX_SEEDS = 5_000
 
@@ -14,7 +15,9 @@ for (const [bug, mutations] of Object.entries(BUGS)) {
   t.test(`detects ${bug}`, async t => {
     const mutantPath = await buildSimulation('mutant', mutations)
     const filter = DETECTING_SCENARIOS[bug] ?? []
-    const output = await simulate(mutantPath, '--seeds', String(MAX_SEEDS), '--fail-fast', ...filter)
+    // A history must detect its bug in the seeds that `npm test` runs.
+    const count = filter.includes('--history') ? SEEDS_PER_HISTORY : MAX_SEEDS
+    const output = await simulate(mutantPath, '--seeds', String(count), '--fail-fast', ...filter)
     const seed = /--seed (\d+)/.exec(output)?.[1]
     t.ok(seed, 'the checker reports a violation')
     if (seed === undefined) return

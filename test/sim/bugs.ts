@@ -113,6 +113,11 @@ export const BUGS: Readonly<Record<string, readonly Mutation[]>> = {
     from: 'reopenedAtMs + REOPENING_LAG_MS',
     to: '0'
   }],
+  'a joiner that keeps yielding to a request that has ended': [{
+    file: 'src/admission/gatekeeper.ts',
+    from: 'if (canAdmit)',
+    to: 'if (false)'
+  }],
   'a refusal based on a stale view': [{
     file: 'src/admission/evaluate.ts',
     from: /if \(\w+\.kind !== 'refuse' && .*\)(?= return)/,
@@ -146,5 +151,7 @@ export const DETECTING_SCENARIOS: Readonly<Record<string, readonly string[]>> = 
   'a replacement without a proof': ['--history', 'a stalled voter does not count toward a replacement'],
   'a head start that runs out while admission is blocked':
     ['--history', 'a joiner keeps its turn if another server is the first to see a voter return'],
+  'a joiner that keeps yielding to a request that has ended':
+    ['--history', 'a joiner keeps its turn if the one ahead of it is refused'],
   'a cleanup that is not rechecked under the join lock': ['--cleanup']
 }

@@ -7,6 +7,9 @@ import { faultyLearner, joiner, reboot } from './directed.ts'
 import type { TimedFault } from './faults.ts'
 import type { Scenario } from './scenario.ts'
 
+/** How many seeds `npm test` runs for each history. */
+export const SEEDS_PER_HISTORY = 15
+
 const QUIET: Omit<Scenario, 'seed'> = {
   initialVoterCount: 3,
   initialVoterClient: 'normal',
@@ -81,6 +84,15 @@ export const HISTORIES: Readonly<Record<string, Partial<Scenario>>> = {
     serverCount: 2,
     latencyMs: [1, 60],
     joiners: ['j1', 'j2', 'j3', 'j4'].map((host, index) => joiner(host, { bootAtMs: 2_000 + 400 * index }))
+  },
+  'a joiner keeps its turn if the one ahead of it is refused': {
+    serverCount: 2,
+    joiners: [
+      joiner('j1', { bootAtMs: 1_500, startDelayMs: 3_000 }),
+      joiner('j2', { name: 'j1', advertisedHost: 'j1', bootAtMs: 1_700 }),
+      joiner('j3', { client: 'k0s', bootAtMs: 1_900 }),
+      joiner('j4', { client: 'k0s', bootAtMs: 2_100 })
+    ]
   },
   'a joiner whose name and peer URL are both taken by others is refused, and blocks no one': {
     joiners: [

@@ -3,9 +3,7 @@ import type { Test } from 'tap'
 import { IS_FULL_EXPLORATION } from '../support/exploration.ts'
 import { buildSimulation, findViolations, simulate } from './build.ts'
 import { DIRECTED_SCENARIOS } from './directed.ts'
-import { HISTORIES } from './histories.ts'
-
-const SEEDS_PER_HISTORY = IS_FULL_EXPLORATION ? 200 : 10
+import { HISTORIES, SEEDS_PER_HISTORY } from './histories.ts'
 
 const bundlePath = await buildSimulation('test')
 
@@ -30,7 +28,8 @@ if (IS_FULL_EXPLORATION) {
 }
 
 for (const history of Object.keys(HISTORIES)) {
-  t.test(history, async t => { await checkSeeds(t, SEEDS_PER_HISTORY, '--history', history) })
+  const count = IS_FULL_EXPLORATION ? 200 : SEEDS_PER_HISTORY
+  t.test(history, async t => { await checkSeeds(t, count, '--history', history) })
 }
 
 t.test('--help prints the options', async t => {
