@@ -2,12 +2,15 @@
  * What the join API promises, clause by clause, over HTTPS against three real etcd voters and two servers.
  * `npm run test:long compose` runs this file through the load balancer of docker-compose.yml. Any 500 fails it.
  */
+import type { IKeyValue } from 'etcd3'
 import t from 'tap'
 import type { Test } from 'tap'
+import type { LockValue } from '../../src/admission/rules/types.ts'
 import type { JoinResponse } from '../../src/api/schemas.ts'
 import { startCompose } from '../support/compose.ts'
 import { startProcesses } from '../support/deployment.ts'
 import type { Controller } from '../support/deployment.ts'
+import type { RawClient } from '../support/raw-client.ts'
 import { MEMBERS_PATH } from '../support/server.ts'
 import type { HttpResponse } from '../support/server.ts'
 import { until } from '../support/until.ts'
@@ -16,6 +19,7 @@ const LOCK_KEY = '/lockkeeper/lock'
 const DEFAULT_HOLD_SECONDS = 8
 /** Exceeds a limit of 120 requests even if the flood spans two of its windows. */
 const FLOOD_SIZE = 250
+const RACE_COUNT = 10
 const RETRY_AFTER = { 'retry-after': /^[1-9]\d*$/ }
 const WAITING = { status: 503, headers: RETRY_AFTER }
 
@@ -29,6 +33,17 @@ async function untilResponse (pattern: RegExp, send: () => Promise<HttpResponse>
     return response
   }
   return until(`the response matches ${String(pattern)}`, async () => expectMatch().then(expectMatch))
+}
+
+/** Returns the lock's key at every revision at which it existed, oldest first. */
+async function readLockHistory ({ client }: RawClient): Promise<IKeyValue[]> {
+  const { header } = await client.get(LOCK_KEY).exec()
+  const history: IKeyValue[] = []
+  for (let revision = 1; revision <= Number(header.revision); revision++) {
+    const { kvs } = await client.get(LOCK_KEY).revision(revision).exec()
+    history.push(...kvs)
+  }
+  return history
 }
 
 t.test('the join API', async t => {
@@ -46,6 +61,23 @@ t.test('the join API', async t => {
     await untilResponse(/^200 /, async () => request('/readyz'))
     for (const path of ['/livez', '/healthz']) t.match(await request(path), { status: 200 }, path)
     t.match(await request(MEMBERS_PATH, undefined, a), { status: 401 })
+  })
+
+  await clause('gives a free lock to only one of two servers that race for it', async t => {
+    // Nothing answers this challenge. So each server takes the lock, adds no member, and frees it for the next race.
+    const rivals = [b, c].map(controller => ({ ...controller, challenge: 'a'.repeat(43) }))
+    let raceCount = 0
+    await until('the servers have raced for the lock', async () => {
+      const responses = await Promise.all(rivals.map(async rival => join(rival, DEFAULT_HOLD_SECONDS)))
+      const haveBothHeldLock = responses.every(({ text }) => text.startsWith('JoinerUnreachable'))
+      return haveBothHeldLock && ++raceCount >= RACE_COUNT
+    })
+    const history = await readLockHistory(etcd)
+    const holders = new Set(history.map(({ value }) => (JSON.parse(value.toString()) as LockValue).replica))
+    t.equal(holders.size, 2, 'both servers have held the lock')
+    const overwrites = history.filter(({ version, lease }, at) => version !== '1' && lease !== history[at - 1]?.lease)
+    t.equal(overwrites.length, 0, 'no lease has overwritten the key of another')
+    t.same(await listPending(), [])
   })
 
   await clause('adds no member if the larger cluster would lack a quorum', async t => {
