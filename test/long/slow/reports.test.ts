@@ -1,12 +1,12 @@
 /** Slows down real members, which must then be reported as slow, with the cause. Requires root, systemd and strace. */
 import t from 'tap'
-import type { FindingCode } from '../../src/api/finding-codes.ts'
-import type { Finding } from '../../src/status/findings.ts'
-import { buildExecutable } from '../support/executable.ts'
-import { bootMachines, copyBinaries, readFindings, readMachineStatus, waitForVoters } from '../support/machines.ts'
-import type { Machine } from '../support/machines.ts'
-import type { StatusOutput } from '../support/server.ts'
-import { until } from '../support/until.ts'
+import type { FindingCode } from '../../../src/api/finding-codes.ts'
+import type { Finding } from '../../../src/status/findings.ts'
+import { buildExecutable } from '../../support/executable.ts'
+import { bootMachines, copyBinaries, readFindings, readMachineStatus, waitForVoters } from '../../support/machines.ts'
+import type { Machine } from '../../support/machines.ts'
+import type { StatusOutput } from '../../support/server.ts'
+import { until } from '../../support/until.ts'
 
 const CLAIMS_A_LOSS = /no quorum|cannot accept writes|permanently lost|member remove|is down/i
 const ETCD_PID = '$(systemctl show -P MainPID etcd)'
