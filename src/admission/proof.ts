@@ -2,13 +2,14 @@
  * Has members prove that they apply new writes, before a step that needs them for its quorum. rules/proof.ts decides,
  * and this module writes the markers and sends the probes.
  */
-import { fail, ok } from '../lib/etcd.ts'
+import { fail, isOutcomeUnknown, ok } from '../lib/etcd.ts'
 import type { Compare, EtcdResult, FailureKind, MemberId, Op } from '../lib/etcd.ts'
+import { COMMAND_TIMEOUT_MS } from '../lib/timeouts.ts'
 import { failureToWait } from './failures.ts'
 import type { AdmissionDeps } from './ports.ts'
 import { canReachPeerPorts, isReady } from './rules/observe.ts'
 import {
-  isCurrent, isExemptFromProof, MARKER_LIFETIME_MS, maxProofAgeMs, needsLease, updateTarget
+  createTarget, isCurrent, isExemptFromProof, MARKER_LIFETIME_MS, maxProofAgeMs, needsLease, updateTarget
 } from './rules/proof.ts'
 import type { Marker, Target } from './rules/proof.ts'
 import { canRemoveSafely, readyVoters } from './rules/quorum.ts'
@@ -69,7 +70,7 @@ async function writeMarkers (
   { clock, store }: AdmissionDeps, state: ProofState, { view, members, lock, extraOps = [] }: ProofRequest
 ): Promise<EtcdResult<void>> {
   const put: Op = { op: 'put', key: MARKER_KEY, value: '' }
-  const options = { timeoutMs: maxProofAgeMs(view.probeTimeoutMs) }
+  const options = { timeoutMs: Math.max(COMMAND_TIMEOUT_MS, maxProofAgeMs(view.probeTimeoutMs)) }
   async function grantIfNeeded (revision?: bigint): Promise<EtcdResult<string> | undefined> {
     const isNeeded = members.some(member => needsLease(member, state.get(member.id), revision))
     return isNeeded ? store.leaseGrant(MARKER_LEASE_TTL_MS, options) : undefined
@@ -85,11 +86,13 @@ async function writeMarkers (
   const granted = grantedEarly ?? await grantIfNeeded(revision)
   if (granted?.ok === false) return granted
 
+  const write = { writtenAtMs, writeMs: clock.now() - writtenAtMs }
   for (const member of members) {
-    const marker: Marker = granted !== undefined && needsLease(member, state.get(member.id), revision)
+    const previous = state.get(member.id)
+    const marker: Marker = granted !== undefined && needsLease(member, previous, revision)
       ? { kind: 'lease', leaseId: granted.value }
       : { kind: 'revision', revision }
-    state.set(member.id, { marker, writtenAtMs, lackedAtMs: writtenAtMs, progress: 'unknown' })
+    state.set(member.id, createTarget(marker, write, previous))
   }
   return ok(undefined)
 }
@@ -121,11 +124,17 @@ async function probeMarkers (
     if (!isReady(probe, canReachPeers)) return { ...member, ...probe, ready: false }
 
     const hasProgressed = target.progress === 'applied' && isCurrent(target, nowMs, probeTimeoutMs)
-    const isProven = nowMs < expiresAtMs && (hasProgressed || isExemptFromProof(view, member))
+    const isExempt = isExemptFromProof(member) && isExemptFromProof({ ...member, ...probe })
+    const isProven = nowMs < expiresAtMs && (hasProgressed || isExempt)
     return { ...member, ...probe, ready: isProven, lacksProof: !isProven }
   })
   const updated = view.members.map(member => probed.find(({ id }) => id === member.id) ?? member)
   return { view: { ...view, members: updated }, expiresAtMs }
+}
+
+/** Makes the next attempt write new markers. */
+function expireTargets (state: ProofState): void {
+  for (const [id, target] of state) state.set(id, { ...target, lackedAtMs: -Infinity })
 }
 
 /** Repeats {@link attemptProof} until its view is sufficient or the time is up, and returns the last result. */
@@ -137,11 +146,11 @@ async function awaitProof (
   const deadlineMs = clock.now() + timeoutMs
   for (;;) {
     const proof = await attemptProof(deps, state, request)
-    if (!proof.ok) return proof
-    const { view } = proof.value
-    if (isSufficient(view)) return ok(view)
+    const result = proof.ok ? ok(proof.value.view) : proof
+    const isFinal = result.ok ? isSufficient(result.value) : !isOutcomeUnknown(result.failure)
+    if (isFinal) return result
     await clock.sleep(POLL_INTERVAL_MS)
-    if (clock.now() >= deadlineMs) return ok(view)
+    if (clock.now() >= deadlineMs) return result
   }
 }
 
@@ -160,7 +169,7 @@ export async function proveRemoval (
   const blocker = checkRemainingQuorum(proof.value, leaving)
   if (blocker !== undefined) return blocker
   // If etcd rejects the removal, the next attempt needs a proof of its own.
-  state.clear()
+  expireTargets(state)
   return { kind: 'proven', view: proof.value }
 }
 
@@ -180,10 +189,12 @@ export async function proveBeforeStop (
 ): Promise<EtcdResult<ClusterView>> {
   const members = readyVoters(view)
   const isDone = (proven: ClusterView): boolean => readyVoters(proven).length === members.length || isSufficient(proven)
+  const state: ProofState = new Map()
   const prove = async (): Promise<EtcdResult<ClusterView>> =>
-    awaitProof(deps, new Map(), { view, members, lock }, isDone, PROOF_TIMEOUT_MS)
+    awaitProof(deps, state, { view, members, lock }, isDone, PROOF_TIMEOUT_MS)
 
   const first = await prove()
+  expireTargets(state)
   const proof = first.ok && isDone(first.value) ? await prove() : first
   return !proof.ok && LASTING_FAILURES.includes(proof.failure.kind) ? ok(view) : proof
 }

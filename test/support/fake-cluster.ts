@@ -28,6 +28,8 @@ export interface FakeCluster extends AdmissionDeps {
   readonly partitioned: Set<MemberId>
   /** Maps each peer URL to the challenge of the joiner that listens there. */
   readonly challenges: Map<string, string>
+  /** The members to whose client port this host has no access. */
+  readonly closedClientPorts: Set<MemberId>
   /** The peer URLs that refuse connections. */
   readonly closedPorts: Set<string>
   /** The bytes that the leader has received from each member, or undefined if its metrics are unavailable. */
@@ -93,6 +95,7 @@ export function createFakeCluster (members: readonly Member[]): FakeCluster {
     revisions: new Map(),
     partitioned: new Set(),
     challenges: new Map(),
+    closedClientPorts: new Set(),
     closedPorts: new Set(),
     receivedBytes: new Map(),
     readLatencyMs: 0,
@@ -140,7 +143,8 @@ export function createFakeCluster (members: readonly Member[]): FakeCluster {
       probe: async ({ members }) => new Map(members.map(({ id, name }): [MemberId, Probe] => {
         const peer = cluster.peerPorts.get(id) ?? (name === '' ? 'unreachable' : 'member')
         const isLeaderless = cluster.noQuorum && peer === 'member'
-        return [id, { status: isLeaderless ? LEADERLESS : buildStatus(cluster, id), peer }]
+        const status = isLeaderless ? LEADERLESS : buildStatus(cluster, id)
+        return [id, { status, peer, isClientPortClosed: cluster.closedClientPorts.has(id) }]
       })),
       hasLease: async ({ id }) => {
         const acceptsQueries = (cluster.peerPorts.get(id) ?? 'member') === 'member'

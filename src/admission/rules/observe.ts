@@ -250,6 +250,7 @@ function toObservedMember (
     id, name, peerUrls, clientUrls, isLearner, localUrl, status, disconnectedPeers, peer, version, requiresAllVoters,
     tlsError, certificate,
     isUnverified: observation.probe.isUnverified,
+    isClientPortClosed: observation.probe.isClientPortClosed,
     responseMs: observation.probe.responseMs,
     roundTripMs: observation.probe.roundTripMs,
     counters: observation.probe.counters,

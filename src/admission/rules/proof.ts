@@ -5,11 +5,9 @@
  * not even behind. So a step that needs members for its quorum writes a marker, and counts only those that apply it.
  * See "Proof of progress" in docs/protocol.md.
  */
-import { isLoopback, urlHost } from '../../lib/net.ts'
 import { STALL_TIMEOUT_MS } from './observe.ts'
-import { voters } from './quorum.ts'
 import { probeTtlMs } from './timing.ts'
-import type { ClusterView, ObservedMember, Probe } from './types.ts'
+import type { ObservedMember, Probe } from './types.ts'
 
 /** How long a slow member may take to reach one marker. A marker that kept moving would starve it. */
 export const MARKER_LIFETIME_MS = STALL_TIMEOUT_MS
@@ -26,6 +24,8 @@ export interface Target {
   readonly marker: Marker
   /** When the write was sent. */
   readonly writtenAtMs: number
+  /** How long etcd took to respond to the write. */
+  readonly writeMs: number
   /**
    * The last time at which the member is known to have lacked the marker. A member that has the marker has made
    * progress since then, but may have stopped at once. So a proof is as old as this, however recent the probe is.
@@ -40,6 +40,17 @@ export type Progress = 'applied' | 'behind' | 'unknown'
 /** Returns how recently a member must have made progress. That allows for the write, and for the probe after it. */
 export function maxProofAgeMs (probeTimeoutMs: number): number {
   return 2 * probeTtlMs(probeTimeoutMs)
+}
+
+/**
+ * Returns the target for a new marker. On slow disks, the write alone can outlast a proof, so the time that it usually
+ * takes does not count. One late response shows no such latency, because this process may have been suspended.
+ */
+export function createTarget (
+  marker: Marker, write: Pick<Target, 'writtenAtMs' | 'writeMs'>, previous: Target | undefined
+): Target {
+  const usualWriteMs = previous === undefined ? 0 : Math.min(previous.writeMs, write.writeMs)
+  return { marker, ...write, lackedAtMs: write.writtenAtMs + usualWriteMs, progress: 'unknown' }
 }
 
 /** Reports whether a target can still yield a proof. If not, the member needs a new marker. */
@@ -86,12 +97,9 @@ function findRevision ({ status }: Pick<Probe, 'status'>): bigint | undefined {
 }
 
 /**
- * Reports whether the setup allows neither query for a voter, which then counts if it responds at all. Its peer port
- * rejects this host, and its client port is closed to this host. One missing Status does not show the latter.
+ * Reports whether the setup allows neither query for a voter, which then counts if it responds at all. A Status that
+ * was requested and never came does not show that.
  */
-export function isExemptFromProof (view: ClusterView, member: ObservedMember): boolean {
-  if (member.isLearner || member.peer !== 'unidentified' || member.status !== undefined) return false
-  const servesOnlyLoopback = member.clientUrls.every(url => URL.canParse(url) && isLoopback(urlHost(url)))
-  const isOnlyEndpointReachable = voters(view).filter(({ status }) => status !== undefined).length <= 1
-  return servesOnlyLoopback || isOnlyEndpointReachable
+export function isExemptFromProof ({ isLearner, peer, isClientPortClosed }: ObservedMember): boolean {
+  return !isLearner && peer === 'unidentified' && isClientPortClosed === true
 }

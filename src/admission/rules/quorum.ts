@@ -8,6 +8,7 @@ import type { ClusterView, LockValue, ObservedMember, Wait } from './types.ts'
 
 /** The promotion blocker of a learner that is running but does not have the data yet. */
 export const LOADING_MESSAGE = 'the member is still loading the cluster\'s data'
+const UNPROVEN_MESSAGE = 'has not confirmed a new write in time (check its disk and its connections to the others)'
 
 /** Returns the number of voters that form a majority. */
 export function quorum (voterCount: number): number {
@@ -80,21 +81,11 @@ export function explainStaleView (view: ClusterView, suffix = missingVotersSuffi
 /** Lists the voters that are not ready, for the end of a message. Empty if there are none. */
 export function missingVotersSuffix (view: ClusterView): string {
   const missing = missingVoters(view).map(voter => {
-    if (voter.lacksProof === true) return `${formatMember(voter)} ${explainUnprovenVoter(voter)}`
+    if (voter.lacksProof === true) return `${formatMember(voter)} ${UNPROVEN_MESSAGE}`
     const isResponding = voter.health === 'healthy' || voter.health === 'reachable'
     return `${formatMember(voter)} is ${isResponding ? 'not ready' : voter.health}`
   })
   return missing.length === 0 ? '' : `; ${missing.join(', ')}`
-}
-
-function explainUnprovenVoter (voter: ObservedMember): string {
-  return rejectsQueries(voter)
-    ? 'cannot be checked (its client port does not respond, and its peer port requires a peer certificate)'
-    : 'has not confirmed a new write (check its disk and its connection to the leader)'
-}
-
-function rejectsQueries ({ status, peer }: ObservedMember): boolean {
-  return status === undefined && peer === 'unidentified'
 }
 
 function reportsNoLeader ({ status }: ObservedMember): boolean {
@@ -165,8 +156,8 @@ function checkLearnerReady (view: ClusterView, learner: ObservedMember): string 
   return explainSilence(view, learner)
 }
 
-function explainUnprovenLearner (learner: ObservedMember): string {
-  return rejectsQueries(learner)
+function explainUnprovenLearner ({ status, peer }: ObservedMember): string {
+  return status === undefined && peer === 'unidentified'
     ? 'the learner\'s peer port rejects this server; start the server with --etcd-peer-cert and --etcd-peer-key'
     : 'the learner is not receiving log entries; check its disk, and the network between the learner and the voters'
 }

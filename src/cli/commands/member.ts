@@ -1,6 +1,7 @@
 import type { Command } from 'commander'
 import { removeMember } from '../../admission/removal.ts'
-import { displayName, explainStaleView, findName } from '../../admission/rules/quorum.ts'
+import { isExemptFromProof } from '../../admission/rules/proof.ts'
+import { displayName, explainStaleView, findName, formatMember } from '../../admission/rules/quorum.ts'
 import type { ClusterView, ObservedMember } from '../../admission/rules/types.ts'
 import { clusterOptions, removalTimeoutOption } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
@@ -50,8 +51,9 @@ export function removeCommand (): Command {
   const command = new ActionCommand('remove', { dropPrivileges: dropPrivilegesForNode })
     .summary('safely remove a member from the cluster')
     .description('Removes a member from the cluster, provided that quorum is preserved. Waits for any join in ' +
-      'progress. The member\'s data is not deleted. A leader first transfers leadership if this host can reach its ' +
-      'client port. Otherwise, as from another k0s controller, writes pause until the others have elected a leader. ' +
+      'progress. The member\'s data is not deleted. A leader first transfers leadership if this command has access ' +
+      'to its client port, which with a password requires that it is among the endpoints. Otherwise, as from ' +
+      'another k0s controller, writes pause until the others have elected a leader. ' +
       'A member that Lockkeeper manages can also remove itself with `lockkeeper leave`.')
     .argument('<member>', 'member name or ID')
     .option('-y, --yes', 'skip the confirmation prompt')
@@ -66,6 +68,7 @@ async function confirmAndRemove (cluster: Cluster, nameOrId: string, { yes, time
   const member = findMember(view, nameOrId)
   const name = findName(view, member) ?? 'unstarted member'
   const label = sanitize(`${name} (${hexId(member.id)}, ${member.peerUrls.join(', ')})`)
+  if (!member.isLearner) warnOfExemptVoters(view, member)
   await confirm(`Remove ${label}${member.alive ? ', which is still running' : ''}?`, yes === true)
   const context = { ...cluster, replicaId: 'command line' }
   const options = { timeoutMs: timeout, confirmsOutage: true, onWait: printWait }
@@ -82,6 +85,14 @@ async function confirmAndRemove (cluster: Cluster, nameOrId: string, { yes, time
   await reportRemainingVoters(cluster, view)
   const clientUrls = listExclusiveUrls(view.members, member.id)
   if (clientUrls.length > 0) process.stdout.write(`${sanitize(describeRemovedUrls(clientUrls))}\n`)
+}
+
+function warnOfExemptVoters ({ members }: ClusterView, leaving: ObservedMember): void {
+  const exempt = members.filter(member => member !== leaving && isExemptFromProof(member))
+  if (exempt.length === 0) return
+  process.stderr.write(`warning: cannot check that writes reach ${sanitize(exempt.map(formatMember).join(', '))}, ` +
+    'because this command has access to neither the client port nor the peer port. If a disk hangs there, the ' +
+    'removal can cost the quorum. See "Proof of progress" in docs/protocol.md\n')
 }
 
 /** Asks the other members, because the removed one may have been the only endpoint. */

@@ -4,6 +4,7 @@
  * snapshot to almost every new member.
  */
 import type { Probe } from '../../admission/rules/types.ts'
+import { isNoAccess } from '../../lib/etcd.ts'
 import type { Member, MemberId } from '../../lib/etcd.ts'
 import { waitAtMost } from '../../lib/poll.ts'
 import type { MemberClients } from './member-clients.ts'
@@ -12,7 +13,7 @@ import type { StatusReply } from './status.ts'
 /** How long to wait for a port that has not responded before. Enough for a working one to connect and respond. */
 const GRACE_MS = 30
 
-export interface ClientPortResponse extends Pick<Probe, 'disconnectedPeers'> {
+export interface ClientPortResponse extends Pick<Probe, 'disconnectedPeers' | 'isClientPortClosed'> {
   readonly status: StatusReply | undefined
 }
 
@@ -25,22 +26,25 @@ export interface ClientPortQuery {
   readonly prompt: () => Promise<ClientPortResponse>
 }
 
-const NO_RESPONSE: ClientPortResponse = { status: undefined }
-
 /** Creates a function that starts a query. */
 export function createClientPortQuery (clients: MemberClients): (member: Member, timeoutMs: number) => ClientPortQuery {
   const responsive = new Set<MemberId>()
   /** The members that are not responsive, and have a query in flight. */
   const awaited = new Set<MemberId>()
+  /** The members whose last query found no access to the port. */
+  const closed = new Set<MemberId>()
+  const noResponse = ({ id }: Member): ClientPortResponse => ({ status: undefined, isClientPortClosed: closed.has(id) })
 
   async function query (member: Member, timeoutMs: number): Promise<ClientPortResponse> {
     const deadlineMs = performance.now() + timeoutMs
     if (!responsive.has(member.id)) awaited.add(member.id)
     const reply = await clients.status(member, { timeoutMs })
     awaited.delete(member.id)
+    if (!reply.ok && isNoAccess(reply.failure)) closed.add(member.id)
+    else closed.delete(member.id)
     if (!reply.ok) {
       responsive.delete(member.id)
-      return NO_RESPONSE
+      return noResponse(member)
     }
     responsive.add(member.id)
     // A learner's connections do not affect quorum.
@@ -54,7 +58,7 @@ export function createClientPortQuery (clients: MemberClients): (member: Member,
     const response = query(member, timeoutMs)
     async function prompt (): Promise<ClientPortResponse> {
       if (!responsive.has(member.id) && !isStalled) await waitAtMost(GRACE_MS, response)
-      return responsive.has(member.id) ? response : NO_RESPONSE
+      return responsive.has(member.id) ? response : noResponse(member)
     }
     return { wasResponsive: responsive.has(member.id), response, prompt }
   }

@@ -139,6 +139,7 @@ function toProbe (responses: MemberResponses, clusterId: string, canVerify: bool
     responseMs,
     roundTripMs: peerPorts[0]?.[2],
     status: status && toStatus(status),
+    isClientPortClosed: responses.isClientPortClosed,
     lacksLease: knowsLease(responses.lease, canVerify) === false,
     disconnectedPeers,
     counters,

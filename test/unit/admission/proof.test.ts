@@ -102,6 +102,16 @@ t.test('a diverged revision neither blocks a removal nor passes for a proof', as
 t.test('a setup that allows neither query does not block a removal', async t => {
   const cluster = createFakeCluster(VOTERS)
   cluster.peerPorts.set(M3, 'unidentified')
+  t.match(await remove(cluster, 'm2'), NAMES_M3, 'a Status that never arrives is no such setup')
+  cluster.closedClientPorts.add(M3)
+  t.equal(await remove(cluster, 'm2'), 'removed')
+})
+
+t.test('writes that outlast a proof do not starve a removal or a stop', async t => {
+  const cluster = createFakeCluster(VOTERS)
+  const { leaseGrant } = cluster.store
+  cluster.store.leaseGrant = async (...args) => cluster.clock.sleep(2_500).then(async () => leaseGrant(...args))
+  t.equal(await proveStop(cluster), 'm1,m2,m3')
   t.equal(await remove(cluster, 'm2'), 'removed')
 })
 

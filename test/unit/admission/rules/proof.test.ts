@@ -1,10 +1,12 @@
 import t from 'tap'
-import { isCurrent, isExemptFromProof, needsLease, updateTarget } from '../../../../src/admission/rules/proof.ts'
+import {
+  createTarget, isCurrent, isExemptFromProof, needsLease, updateTarget
+} from '../../../../src/admission/rules/proof.ts'
 import type { Target } from '../../../../src/admission/rules/proof.ts'
-import type { MemberStatus, ObservedMember } from '../../../../src/admission/rules/types.ts'
-import { view, voter } from '../../../support/views.ts'
+import type { MemberStatus } from '../../../../src/admission/rules/types.ts'
+import { voter } from '../../../support/views.ts'
 
-const PUT: Target = { marker: { kind: 'revision', revision: 10n }, writtenAtMs: 0, lackedAtMs: 0, progress: 'unknown' }
+const PUT: Target = createTarget({ kind: 'revision', revision: 10n }, { writtenAtMs: 0, writeMs: 5 }, undefined)
 const LEASE: Target = { ...PUT, marker: { kind: 'lease', leaseId: '7' } }
 const STATUS: MemberStatus = { dbSizeBytes: 1, leader: undefined, raftIndex: 99n, raftAppliedIndex: 99n, errors: [] }
 
@@ -57,19 +59,23 @@ t.test('a member gets a lease if its revision is unknown, or may have diverged',
 })
 
 t.test('only a voter that the setup hides from both queries is exempt', async t => {
-  const loopback = 'https://127.0.0.1:2379'
-  const rows: ReadonlyArray<[string, Partial<ObservedMember>, MemberStatus | undefined, boolean]> = [
-    ['only the endpoint returns a Status', {}, undefined, true],
-    ['it serves clients only on loopback', { clientUrls: [loopback] }, STATUS, true],
-    ['it alone returns no Status', { clientUrls: [loopback, 'https://m3:2379'] }, STATUS, false],
-    ['its client URL is malformed', { clientUrls: ['::'] }, STATUS, false],
-    ['its peer port accepts this host', { peer: 'member' }, undefined, false],
-    ['it returns a Status', { status: STATUS, clientUrls: [loopback] }, undefined, false],
-    ['it is a learner', { isLearner: true }, undefined, false]
-  ]
-  for (const [name, overrides, otherStatus, expected] of rows) {
-    const member = voter('m3', { peer: 'unidentified', ...overrides })
-    const members = [voter('m1', { status: STATUS }), voter('m2', { status: otherStatus }), member]
-    t.equal(isExemptFromProof(view(members), member), expected, name)
+  const rows = [
+    ['both ports are closed', {}, true],
+    ['its Status has timed out', { isClientPortClosed: false }, false],
+    ['nothing is known of its client port', { isClientPortClosed: undefined }, false],
+    ['its peer port accepts this host', { peer: 'member' }, false],
+    ['it is a learner', { isLearner: true }, false]
+  ] as const
+  for (const [name, overrides, expected] of rows) {
+    const member = voter('m3', { peer: 'unidentified', isClientPortClosed: true, ...overrides })
+    t.equal(isExemptFromProof(member), expected, name)
+  }
+})
+
+t.test('the duration of a write ages a proof, unless the previous write was as slow', async t => {
+  const rows = [[undefined, 100], [5, 105], [2_900, 2_600]] as const
+  for (const [writeMs, lackedAtMs] of rows) {
+    const previous = writeMs === undefined ? undefined : { ...PUT, writeMs }
+    t.has(createTarget(PUT.marker, { writtenAtMs: 100, writeMs: 2_500 }, previous), { lackedAtMs, progress: 'unknown' })
   }
 })
