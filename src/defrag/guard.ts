@@ -8,8 +8,7 @@ import type { ClusterView, LockValue, ObservedMember, Wait } from '../admission/
 import { tryAcquireLock } from '../admission/state/join-lock.ts'
 import type { JoinLock } from '../admission/state/join-lock.ts'
 import { LockkeeperError } from '../lib/errors.ts'
-import { isNoAccess } from '../lib/etcd.ts'
-import type { EtcdFailure, MemberId } from '../lib/etcd.ts'
+import type { EtcdFailure, FailureKind, MemberId } from '../lib/etcd.ts'
 import { QUICK_CALL } from './ports.ts'
 import type { Database, DefragContext, DefragOptions } from './ports.ts'
 import { findCompetingOperation, findDegradation } from './rules.ts'
@@ -22,6 +21,8 @@ const DEGRADED_GRACE_MS = 5_000
  * Just before a keep-alive is due, the lease is still valid for 0.47 × TTL (see lease.ts).
  */
 const LOCK_TTL_PER_TIMEOUT = 2.5
+/** These failures mean that this host has no access to a member's client port, not that the member is unhealthy. */
+const NO_ACCESS: readonly FailureKind[] = ['never-sent', 'invalid', 'auth']
 
 /** Ends a run early. Its `code` is a wait reason, or a code that docs/reference.md lists for the command. */
 export class DefragError extends LockkeeperError {
@@ -123,7 +124,7 @@ async function surveyVoters (run: Run, view: ClusterView): Promise<HealthyCluste
     const result = await run.defragmenter.inspect(member, QUICK_CALL)
     if (result.ok) return { kind: 'accessible', member, database: result.value }
     const { failure } = result
-    const hasNoAccess = isNoAccess(failure) && run.accessible?.has(member.id) !== true
+    const hasNoAccess = NO_ACCESS.includes(failure.kind) && run.accessible?.has(member.id) !== true
     if (hasNoAccess) return { kind: 'inaccessible', member, failure }
     return mustWait('MemberDown', `${formatMember(member)} is busy or has not caught up: ${failure.message}`)
   }))

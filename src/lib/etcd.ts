@@ -98,11 +98,6 @@ export function isOutcomeUnknown ({ kind }: EtcdFailure): boolean {
   return UNKNOWN_OUTCOMES.includes(kind)
 }
 
-/** Reports whether a call to one member failed because this host has no access to its client port. */
-export function isNoAccess ({ kind }: EtcdFailure): boolean {
-  return kind === 'never-sent' || kind === 'invalid' || kind === 'auth'
-}
-
 export interface CallOptions {
   readonly timeoutMs: number
   /** Cancels the call before it times out. */

@@ -51,7 +51,7 @@ export interface PerformanceCounters {
 export interface Probe {
   /** Undefined if no client URL returned a Status response from this member. */
   readonly status: MemberStatus | undefined
-  /** Set if the last request for a Status found no access to the member's client port, as opposed to no response. */
+  /** Set if no connection reaches the member's client port. Checked only if its peer port rejects this host. */
   readonly isClientPortClosed?: boolean | undefined
   readonly peer: PeerPortState
   /** Undefined if the peer port responded, or if the cause is unknown. `health` derives from it. */

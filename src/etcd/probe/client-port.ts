@@ -4,17 +4,20 @@
  * snapshot to almost every new member.
  */
 import type { Probe } from '../../admission/rules/types.ts'
-import { isNoAccess } from '../../lib/etcd.ts'
+import { dial } from '../../lib/dial.ts'
 import type { Member, MemberId } from '../../lib/etcd.ts'
 import { waitAtMost } from '../../lib/poll.ts'
+import { MAX_URLS_PER_MEMBER } from './member-clients.ts'
 import type { MemberClients } from './member-clients.ts'
 import type { StatusReply } from './status.ts'
 
 /** How long to wait for a port that has not responded before. Enough for a working one to connect and respond. */
 const GRACE_MS = 30
 
-export interface ClientPortResponse extends Pick<Probe, 'disconnectedPeers' | 'isClientPortClosed'> {
+export interface ClientPortResponse extends Pick<Probe, 'disconnectedPeers'> {
   readonly status: StatusReply | undefined
+  /** Set if another member responded at the member's client URL, as when all serve clients on loopback. */
+  readonly leadsElsewhere?: boolean
 }
 
 export interface ClientPortQuery {
@@ -26,25 +29,22 @@ export interface ClientPortQuery {
   readonly prompt: () => Promise<ClientPortResponse>
 }
 
+const NO_RESPONSE: ClientPortResponse = { status: undefined }
+
 /** Creates a function that starts a query. */
 export function createClientPortQuery (clients: MemberClients): (member: Member, timeoutMs: number) => ClientPortQuery {
   const responsive = new Set<MemberId>()
   /** The members that are not responsive, and have a query in flight. */
   const awaited = new Set<MemberId>()
-  /** The members whose last query found no access to the port. */
-  const closed = new Set<MemberId>()
-  const noResponse = ({ id }: Member): ClientPortResponse => ({ status: undefined, isClientPortClosed: closed.has(id) })
 
   async function query (member: Member, timeoutMs: number): Promise<ClientPortResponse> {
     const deadlineMs = performance.now() + timeoutMs
     if (!responsive.has(member.id)) awaited.add(member.id)
     const reply = await clients.status(member, { timeoutMs })
     awaited.delete(member.id)
-    if (!reply.ok && isNoAccess(reply.failure)) closed.add(member.id)
-    else closed.delete(member.id)
     if (!reply.ok) {
       responsive.delete(member.id)
-      return noResponse(member)
+      return reply.failure.kind === 'invalid' ? { status: undefined, leadsElsewhere: true } : NO_RESPONSE
     }
     responsive.add(member.id)
     // A learner's connections do not affect quorum.
@@ -58,8 +58,25 @@ export function createClientPortQuery (clients: MemberClients): (member: Member,
     const response = query(member, timeoutMs)
     async function prompt (): Promise<ClientPortResponse> {
       if (!responsive.has(member.id) && !isStalled) await waitAtMost(GRACE_MS, response)
-      return responsive.has(member.id) ? response : noResponse(member)
+      return responsive.has(member.id) ? response : NO_RESPONSE
     }
     return { wasResponsive: responsive.has(member.id), response, prompt }
   }
+}
+
+/**
+ * Reports whether no connection from this host reaches a member's client port. A missing Status does not show that: an
+ * etcd that starts on a hung disk accepts connections, and never serves them.
+ * @param response the result of the query that has just started
+ */
+export async function isClientPortClosed (
+  { clientUrls }: Member, response: Promise<ClientPortResponse>, timeoutMs: number
+): Promise<boolean> {
+  const early = await waitAtMost(timeoutMs / 2, response)
+  if (early?.status !== undefined) return false
+  if (early?.leadsElsewhere === true) return true
+  const urls = clientUrls.slice(0, MAX_URLS_PER_MEMBER).filter(url => URL.canParse(url))
+  const results = await Promise.all(urls.map(async url => dial(url, timeoutMs / 2)))
+  const acceptsConnections = results.some(({ port }) => port === 'open')
+  return !acceptsConnections && (await response).status === undefined
 }

@@ -8,7 +8,7 @@ import type { Member } from '../../lib/etcd.ts'
 import { replaceHost, urlHost } from '../../lib/net.ts'
 import { parseVersion, requiresAllVoters } from '../version.ts'
 import { verifyChallenge } from './challenge.ts'
-import { createClientPortQuery } from './client-port.ts'
+import { createClientPortQuery, isClientPortClosed } from './client-port.ts'
 import type { ClientPortResponse } from './client-port.ts'
 import { trustedPayload, unverifiedPayload } from './http-client.ts'
 import type { EtcdHttpClient, EtcdHttpResult } from './http-client.ts'
@@ -20,7 +20,7 @@ import type { PeerPortTiming } from './peer-timing.ts'
 import type { StatusReply } from './status.ts'
 
 /** What a member returned on its client and peer ports. */
-interface MemberResponses extends ClientPortResponse, PeerPortTiming, Pick<Probe, 'counters'> {
+interface MemberResponses extends ClientPortResponse, PeerPortTiming, Pick<Probe, 'counters' | 'isClientPortClosed'> {
   readonly member: Member
   readonly peerPorts: readonly PeerResponses[]
   readonly lease: EtcdHttpResult
@@ -62,10 +62,12 @@ export function createProber (clients: MemberClients, peerClient: EtcdHttpClient
     const peerPorts = await queries
     canVerify ||= !member.isLearner && peerPorts.some(([version]) => typeof version === 'object' && version.isVerified)
     const hasPeerEvidence = peerPorts.some(([version]) => trustedPayload(version, canVerify) !== undefined)
+    const rejectsThisHost = peerPorts.some(([version]) => version === 'unidentified')
+    const isClosed = rejectsThisHost && await isClientPortClosed(member, clientPort.response, timeoutMs)
     const clientResponse = await (hasPeerEvidence && !mustWait ? clientPort.prompt() : clientPort.response)
     // The counters matter most for a member that is too slow to return its Status.
     const { counters } = await clients.cachedMetrics(member, 0) ?? {}
-    const responses = { member, peerPorts, counters, ...timing, ...clientResponse }
+    const responses = { member, peerPorts, counters, isClientPortClosed: isClosed, ...timing, ...clientResponse }
     return { ...responses, lease: clientResponse.status === undefined && hasPeerEvidence ? await lease : undefined }
   }
 

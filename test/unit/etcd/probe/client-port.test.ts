@@ -1,8 +1,11 @@
+import { once } from 'node:events'
+import { createServer } from 'node:net'
 import t from 'tap'
-import { createClientPortQuery } from '../../../../src/etcd/probe/client-port.ts'
+import { createClientPortQuery, isClientPortClosed } from '../../../../src/etcd/probe/client-port.ts'
 import type { MemberClients } from '../../../../src/etcd/probe/member-clients.ts'
 import type { StatusReply } from '../../../../src/etcd/probe/status.ts'
 import { fail, ok } from '../../../../src/lib/etcd.ts'
+import { freeUrl } from '../../../support/free-url.ts'
 import { voter } from '../../../support/views.ts'
 
 t.test('a probe waits for a client port only if that port responded last time', async t => {
@@ -29,4 +32,18 @@ t.test('a probe waits for a client port only if that port responded last time', 
   replies[3]?.(fail('never-sent', 'timed out'))
   await third.response
   t.has(await start(member, 60_000).prompt(), { status: undefined }, 'a failure ends the waiting')
+})
+
+t.test('a client port that accepts connections is not closed, although no Status arrives', async t => {
+  const url = await freeUrl()
+  const isClosed = async (leadsElsewhere: boolean): Promise<boolean> => {
+    const response = Promise.resolve({ status: undefined, leadsElsewhere })
+    return isClientPortClosed(voter('a', { clientUrls: [url] }), response, 60_000)
+  }
+  t.equal(await isClosed(false), true, 'nothing listens')
+  const server = createServer().listen(Number(new URL(url).port), '127.0.0.1')
+  t.teardown(() => server.close())
+  await once(server, 'listening')
+  t.equal(await isClosed(false), false)
+  t.equal(await isClosed(true), true, 'another member listens')
 })
