@@ -8,12 +8,11 @@ import { WRITE_TIMEOUT_MS } from '../lib/timeouts.ts'
 import type { AdmissionContext, RequestContext } from './context.ts'
 import { failureToWait, LOCK_LOST, REQUEST_CANCELED, verdictToBlocker } from './failures.ts'
 import { PROOF_TIMEOUT_MS, proveRemoval } from './proof.ts'
-import type { ProofState } from './proof.ts'
+import type { ProofState, ProvenRemoval } from './proof.ts'
 import { checkJoinerAddress } from './reachability.ts'
 import type { ActiveJoin } from './reconciler.ts'
 import { describeOutage } from './responses.ts'
 import { remainingStabilizationMs } from './rules/estimate.ts'
-import { PROBE_TTL_MS } from './rules/observe.ts'
 import { chooseProposer } from './rules/proposer.ts'
 import { missingVoters, missingVotersSuffix } from './rules/quorum.ts'
 import { mustWait, refuse } from './rules/types.ts'
@@ -136,10 +135,10 @@ function detachFromClient (attempt: AdmissionAttempt): AdmissionAttempt {
   return { ...attempt, joiner: { ...joiner, isDone: () => false, canWait } }
 }
 
-/** Returns undefined once the voter is still dead in a fresh view, and the remaining voters have given their proof. */
+/** Returns the proof of the remaining voters, provided that the voter is still dead in a fresh view. */
 async function confirmReplacement (
   { context: { deps, views }, joiner, lock }: AdmissionAttempt, id: MemberId
-): Promise<Wait | Refusal | undefined> {
+): Promise<ProvenRemoval | Wait | Refusal> {
   function reevaluate (view: ClusterView | undefined): Wait | Refusal | undefined {
     if (view === undefined) return describeOutage(views)
     const verdict = joiner.evaluate(view, lock.revision)
@@ -157,7 +156,7 @@ async function confirmReplacement (
 
     // A voter that is silent toward this server may still be part of the cluster's quorum.
     const proof = await proveRemoval(deps, proofState, { view, lock }, voter)
-    if (proof.kind === 'proven') return reevaluate(views.latest())
+    if (proof.kind === 'proven') return reevaluate(views.latest()) ?? proof
     if (proof.reason !== 'MemberDown' || !joiner.canWait() || deps.clock.now() >= deadlineMs) return proof
   }
 }
@@ -165,13 +164,13 @@ async function confirmReplacement (
 /** Removes the voter that the joiner replaces. Returns undefined once its peer URL can be added again. */
 async function removeDeadVoter (attempt: AdmissionAttempt, id: MemberId): Promise<Wait | Refusal | undefined> {
   const { context: { deps: { clock, logger, membership }, views }, joiner, lock } = attempt
-  const blocker = await confirmReplacement(attempt, id)
-  if (blocker !== undefined) return blocker
+  const proof = await confirmReplacement(attempt, id)
+  if (proof.kind !== 'proven') return proof
   if (!lock.isActive()) return LOCK_LOST
 
   const { node, peerUrl, hostProof } = joiner.request
   logger.step('replaced', { node, peerUrl, member: id, message: hostProof && `host verified by ${hostProof.kind}` })
-  const removed = await lock.changeMembership(async options => membership.remove(id, options), PROBE_TTL_MS)
+  const removed = await lock.changeMembership(async options => membership.remove(id, options), proof.validForMs)
 
   const deadlineMs = clock.now() + REMOVAL_TIMEOUT_MS
   while (lock.isActive()) {

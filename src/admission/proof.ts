@@ -47,6 +47,12 @@ export interface Proof {
   readonly expiresAtMs: number
 }
 
+export interface ProvenRemoval extends Pick<Proof, 'view'> {
+  readonly kind: 'proven'
+  /** The timeout for MemberRemove. It stops the client from sending the call late, as after a failover. */
+  readonly validForMs: number
+}
+
 /**
  * Writes a marker for the members that have no current one, and probes all of them once. Act on the result at once.
  * @returns a failure if etcd did not confirm the write. A marker whose response is lost is never used.
@@ -141,13 +147,12 @@ function expireTargets (state: ProofState): void {
 async function awaitProof (
   deps: AdmissionDeps, state: ProofState, request: ProofRequest,
   isSufficient: (view: ClusterView) => boolean, timeoutMs: number
-): Promise<EtcdResult<ClusterView>> {
+): Promise<EtcdResult<Proof>> {
   const { clock } = deps
   const deadlineMs = clock.now() + timeoutMs
   for (;;) {
-    const proof = await attemptProof(deps, state, request)
-    const result = proof.ok ? ok(proof.value.view) : proof
-    const isFinal = result.ok ? isSufficient(result.value) : !isOutcomeUnknown(result.failure)
+    const result = await attemptProof(deps, state, request)
+    const isFinal = result.ok ? isSufficient(result.value.view) : !isOutcomeUnknown(result.failure)
     if (isFinal) return result
     await clock.sleep(POLL_INTERVAL_MS)
     if (clock.now() >= deadlineMs) return result
@@ -157,20 +162,20 @@ async function awaitProof (
 /**
  * Has a quorum of the voters that remain after a removal give the proof. Waits only for as long as `view` is fresh,
  * so the caller must retry with a new view and the same state.
- * @returns the view of the proof, or a wait that names the voters without one
+ * @returns the proof, or a wait that names the voters without one
  */
 export async function proveRemoval (
   deps: AdmissionDeps, state: ProofState, { view, lock }: Pick<ProofRequest, 'view' | 'lock'>, leaving: ObservedMember
-): Promise<{ readonly kind: 'proven', readonly view: ClusterView } | Wait> {
+): Promise<ProvenRemoval | Wait> {
   const members = readyVoters(view).filter(({ id }) => id !== leaving.id)
   const isSufficient = (proven: ClusterView): boolean => canRemoveSafely(proven, leaving)
   const proof = await awaitProof(deps, state, { view, members, lock }, isSufficient, probeTtlMs(view.probeTimeoutMs))
   if (!proof.ok) return failureToWait(proof.failure)
-  const blocker = checkRemainingQuorum(proof.value, leaving)
+  const blocker = checkRemainingQuorum(proof.value.view, leaving)
   if (blocker !== undefined) return blocker
   // If etcd rejects the removal, the next attempt needs a proof of its own.
   expireTargets(state)
-  return { kind: 'proven', view: proof.value }
+  return { kind: 'proven', view: proof.value.view, validForMs: proof.value.expiresAtMs - deps.clock.now() }
 }
 
 /**
@@ -190,11 +195,12 @@ export async function proveBeforeStop (
   const members = readyVoters(view)
   const isDone = (proven: ClusterView): boolean => readyVoters(proven).length === members.length || isSufficient(proven)
   const state: ProofState = new Map()
-  const prove = async (): Promise<EtcdResult<ClusterView>> =>
+  const prove = async (): Promise<EtcdResult<Proof>> =>
     awaitProof(deps, state, { view, members, lock }, isDone, PROOF_TIMEOUT_MS)
 
   const first = await prove()
   expireTargets(state)
-  const proof = first.ok && isDone(first.value) ? await prove() : first
-  return !proof.ok && LASTING_FAILURES.includes(proof.failure.kind) ? ok(view) : proof
+  const proof = first.ok && isDone(first.value.view) ? await prove() : first
+  if (proof.ok) return ok(proof.value.view)
+  return LASTING_FAILURES.includes(proof.failure.kind) ? ok(view) : proof
 }

@@ -4,13 +4,12 @@
  * Every server replica runs a reconciler, but only the holder of the join lock acts. If that replica crashes, its lock
  * expires and another replica adopts the member. All steps are idempotent, so the new holder can safely repeat them.
  */
-import { hexId, isStarted, primaryPeerUrl } from '../lib/etcd.ts'
+import { hexId, isPending, isStarted, primaryPeerUrl } from '../lib/etcd.ts'
 import type { MemberId } from '../lib/etcd.ts'
 import type { AdmissionContext } from './context.ts'
 import { tryPromote } from './promotion.ts'
 import type { PromotionState } from './promotion.ts'
 import { proveRemoval } from './proof.ts'
-import { PROBE_TTL_MS } from './rules/observe.ts'
 import { findPendingOwner } from './rules/ownership.ts'
 import { planNextStep } from './rules/plan.ts'
 import { displayName, pendingMembers } from './rules/quorum.ts'
@@ -180,6 +179,7 @@ async function applyNextStep (context: AdmissionContext, join: TrackedJoin, view
       logBlocker(context, join, join.blocker)
       return 'wait'
     case 'evict':
+      if (!await confirmEviction(context, join, view)) return 'wait'
       return await tryEvict(context, join, step.member, step.message) ? 'refresh' : 'wait'
     case 'finish':
       await finishJoin(context, join, view, step.outcome)
@@ -217,6 +217,16 @@ async function recordStart ({ deps }: AdmissionContext, join: TrackedJoin, view:
   }, join.lock.guard)
 }
 
+/** Plans an eviction again if its view is old. The member may have started while this server was suspended. */
+async function confirmEviction (
+  { deps, views, policy }: AdmissionContext, join: TrackedJoin, view: ClusterView
+): Promise<boolean> {
+  const isViewRecent = deps.clock.now() - view.readAtMs <= MAX_STEP_INTERVAL_MS
+  if (isViewRecent) return true
+  const fresh = await views.refresh()
+  return fresh !== undefined && planNextStep(fresh, join.memberId, join.reconciledForMs, policy()).kind === 'evict'
+}
+
 /**
  * Makes one attempt to remove a pending member, and reports whether it succeeded.
  *
@@ -236,22 +246,18 @@ async function tryEvict (
   const view = await refreshForWrite(views)
   const member = view?.members.find(({ id }) => id === pending.id)
   if (view === undefined || member === undefined) return false
-  if (!member.isLearner) {
-    if (isStarted(member)) return false
-    const proof = await proveRemoval(deps, join.proofState, { view, lock }, member)
-    if (proof.kind === 'wait') {
-      logBlocker(context, join, proof.detail)
-      return false
-    }
+  if (!isPending(member)) return false
+  const proof = member.isLearner ? undefined : await proveRemoval(deps, join.proofState, { view, lock }, member)
+  if (proof?.kind === 'wait') {
+    logBlocker(context, join, proof.detail)
+    return false
   }
   if (!lock.isActive()) return false
 
   // etcd may reject the removal for several seconds, so log only the first attempt.
   if (!join.isEvictionLogged) deps.logger.step('evicted', { node, peerUrl, member: pending.id, message })
   join.isEvictionLogged = true
-  // Removing a voter is safe only while the probes behind the quorum check are fresh.
-  const options = lock.callOptions(member.isLearner ? undefined : PROBE_TTL_MS)
-  const removed = await deps.membership.remove(pending.id, options)
+  const removed = await deps.membership.remove(pending.id, lock.callOptions(proof?.validForMs))
   return removed.ok || removed.failure.kind === 'member-not-found'
 }
 

@@ -9,9 +9,8 @@ import { LONG_TIMEOUT_FACTOR } from './confirm.ts'
 import type { AdmissionContext } from './context.ts'
 import { failureToWait, LOCK_LOST } from './failures.ts'
 import { proveRemoval } from './proof.ts'
-import type { ProofState } from './proof.ts'
+import type { ProofState, ProvenRemoval } from './proof.ts'
 import { describeOutage } from './responses.ts'
-import { PROBE_TTL_MS } from './rules/observe.ts'
 import { findOwner } from './rules/ownership.ts'
 import { chooseProposer } from './rules/proposer.ts'
 import { explainStaleView } from './rules/quorum.ts'
@@ -151,7 +150,7 @@ async function takeNextStep (
     return undefined
   }
   removal.voter = member
-  return removeVoter(context, removal, proof.view, lock)
+  return removeVoter(context, removal, proof, lock)
 }
 
 /** `defrag` refuses to run while a voter is down, so the usual remediation for NOSPACE would fail too. */
@@ -207,12 +206,11 @@ async function transferLeadership (
 }
 
 async function removeVoter (
-  { deps: { membership } }: AdmissionContext, removal: Removal, view: ClusterView, lock: JoinLock
+  { deps: { membership } }: AdmissionContext, removal: Removal, { view, validForMs }: ProvenRemoval, lock: JoinLock
 ): Promise<Wait | undefined> {
   const { id } = removal
   const proposer = chooseProposer(view, id)
-  // The removal is safe only while the probes behind the quorum check are fresh.
-  const removed = await lock.changeMembership(async options => membership.remove(id, options, proposer), PROBE_TTL_MS)
+  const removed = await lock.changeMembership(async options => membership.remove(id, options, proposer), validForMs)
   if (removed.ok) {
     removal.outcome = 'removed'
     return undefined

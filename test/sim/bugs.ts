@@ -118,6 +118,11 @@ export const BUGS: Readonly<Record<string, readonly Mutation[]>> = {
     from: 'if (canAdmit)',
     to: 'if (false)'
   }],
+  'an eviction based on a view from before a freeze': [{
+    file: 'src/admission/reconciler.ts',
+    from: 'if (isViewRecent)',
+    to: 'if (true)'
+  }],
   'a refusal based on a stale view': [{
     file: 'src/admission/evaluate.ts',
     from: /if \(\w+\.kind !== 'refuse' && .*\)(?= return)/,
@@ -153,5 +158,7 @@ export const DETECTING_SCENARIOS: Readonly<Record<string, readonly string[]>> = 
     ['--history', 'a joiner keeps its turn if another server is the first to see a voter return'],
   'a joiner that keeps yielding to a request that has ended':
     ['--history', 'a joiner keeps its turn if the one ahead of it is refused'],
+  'an eviction based on a view from before a freeze':
+    ['--history', 'a learner that starts while its server is frozen is not evicted'],
   'a cleanup that is not rechecked under the join lock': ['--cleanup']
 }

@@ -94,6 +94,14 @@ export const HISTORIES: Readonly<Record<string, Partial<Scenario>>> = {
       joiner('j4', { client: 'k0s', bootAtMs: 2_100 })
     ]
   },
+  // Every refresh waits for v3, so the freeze separates a member list from its probes.
+  'a learner that starts while its server is frozen is not evicted': {
+    joiners: [joiner('j1', { bootAtMs: 1_500, startDelayMs: 10_000 })],
+    timedFaults: [
+      { kind: 'partition', from: 's1', to: 'v3', atMs: 3_000, durationMs: 9_000 },
+      { kind: 'freeze-server', server: 's1', atMs: 11_600, durationMs: 7_500 }
+    ]
+  },
   'a joiner whose name and peer URL are both taken by others is refused, and blocks no one': {
     joiners: [
       joiner('j1', { bootAtMs: 2_000 }),

@@ -135,3 +135,12 @@ t.test('a full database does not block a stop', async t => {
   failMarkers(cluster, 'no-space')
   t.equal(await proveStop(cluster), 'm1,m2,m3')
 })
+
+t.test('MemberRemove cannot be sent after its proof has expired', async t => {
+  const cluster = createFakeCluster(VOTERS)
+  const { clock, prober, membership } = cluster
+  prober.hasLease = async () => clock.sleep(700).then(() => true)
+  const readCalls = t.capture(membership, 'remove', membership.remove)
+  t.equal(await remove(cluster, 'm2'), 'removed')
+  t.match(readCalls(), [{ args: { 1: { timeoutMs: 300 } } }])
+})
