@@ -76,10 +76,11 @@ export function observe (
     leaderIndex: findLeaderIndex(probes, observations),
     arePeerPortsReachable: canReachPeerPorts(members, probes, hadRecentPeerContact)
   }
-  return new Map(members.map(({ id }) => {
-    const previous = observations.get(id) ?? createObservation(nowMs)
-    const probe = probes.get(id)
-    return [id, probe === undefined ? previous : applyProbe(resetTimersAfterGap(previous, nowMs), probe, round)]
+  return new Map(members.map(member => {
+    const previous = observations.get(member.id) ?? createObservation(nowMs)
+    const probe = probes.get(member.id)
+    if (probe === undefined) return [member.id, previous]
+    return [member.id, applyProbe(member, resetTimersAfterGap(previous, nowMs), probe, round)]
   }))
 }
 
@@ -108,14 +109,16 @@ function resetTimersAfterGap (previous: ProbeHistory, nowMs: number): ProbeHisto
   return { ...previous, ...timers, lastProgressMs: nowMs }
 }
 
-function applyProbe (previous: ProbeHistory, probe: Probe, round: ProbeRound): ProbeHistory {
+function applyProbe (member: Member, previous: ProbeHistory, probe: Probe, round: ProbeRound): ProbeHistory {
+  // Until a member has started, the etcd at its peer URL may be a predecessor that has yet to learn of its removal.
+  const showsDataOnPeerPort = isStarted(member) && probe.peer === 'member' && probe.isUnverified !== true
   return {
     firstSeenMs: previous.firstSeenMs,
     lastProbeMs: round.nowMs,
     ...updateLiveness(previous, probe, round),
     ...updateReadiness(previous, probe, round),
     ...updatePeerContact(previous, probe, round),
-    hadData: previous.hadData || probe.status !== undefined || (probe.peer === 'member' && probe.isUnverified !== true),
+    hadData: previous.hadData || probe.status !== undefined || showsDataOnPeerPort,
     lastProgressMs: hasProgressed(previous, probe, round) ? round.nowMs : previous.lastProgressMs,
     behindSinceMs: isStuckBehind(previous, probe, round) ? previous.behindSinceMs ?? round.nowMs : undefined,
     probe

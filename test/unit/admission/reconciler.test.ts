@@ -192,3 +192,14 @@ t.test('reports the promotion blocker to waiting joiners', async t => {
     t.match(next.result, { kind: 'wait', reason: 'JoinInProgress', detail })
   }
 })
+
+t.test('a new member is not taken for wiped because its predecessor responded at its peer URL', async t => {
+  const { cluster, join, views } = await setUp(t)
+  const call = join('a')
+  await cluster.clock.advance(100)
+  for (const peer of ['member', 'uninitialized'] as const) {
+    cluster.peerPorts.set(requireMemberId(call), peer)
+    await cluster.clock.advance(3_000)
+  }
+  t.has(views.latest()?.members.at(-1), { isLearner: true, alive: true })
+})
