@@ -117,6 +117,7 @@ export class InvariantChecker {
   readonly #memberIds = new Map<SimulatedJoiner, MemberId>()
   /** The learners that were healthy when a server sent MemberPromote. */
   readonly #safelyPromoted = new Set<MemberId>()
+  readonly #promoteSentAtMs = new Map<SimulatedServer, number>()
   readonly #simulation: Simulation
   readonly #network: Network
   readonly #etcd: EtcdCluster
@@ -252,7 +253,11 @@ export class InvariantChecker {
     }
     const probe = server.lastProbes.get(learner.id)
     const probedAtMs = probe?.atMs ?? -Infinity
-    if (probe?.hasData !== true || this.#simulation.nowMs - probedAtMs > PROBE_GRACE_MS) {
+    // The client may resend the call to another endpoint while its proof is valid, even if a later probe was lost.
+    const isResent = this.#simulation.nowMs - (this.#promoteSentAtMs.get(server) ?? -Infinity) <= PROBE_GRACE_MS &&
+      this.#safelyPromoted.has(learner.id)
+    this.#promoteSentAtMs.set(server, this.#simulation.nowMs)
+    if (!this.#hasJustResponded(server, learner) || (probe?.hasData !== true && !isResent)) {
       this.report('safe-promotion', `${action} without a recent successful probe`)
     }
     const node = this.#etcd.findNode(learner.id)
