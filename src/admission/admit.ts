@@ -252,13 +252,19 @@ async function addLearner ({ context, joiner, lock }: AdmissionAttempt): Promise
   const { deps: { clock, membership }, views } = context
   const { peerUrl } = joiner.request
   const startedAtMs = clock.now()
+  let unansweredCount = 0
   for (;;) {
     if (joiner.isDone()) return REQUEST_CANCELED
     if (!lock.isActive()) return LOCK_LOST
     const latest = views.latest()
     const proposer = latest && chooseProposer(latest)
     const added = await lock.changeMembership(async options => membership.addLearner(peerUrl, options, proposer))
-    if (added.ok) return { kind: 'added', memberId: added.value }
+    if (added.ok) {
+      // An earlier call may still be in flight. etcd would apply it once this member has been evicted.
+      if (unansweredCount > 0) lock.markUnconfirmed()
+      return { kind: 'added', memberId: added.value }
+    }
+    if (isOutcomeUnknown(added.failure)) unansweredCount++
 
     const { kind, message } = added.failure
     if (kind === 'invalid') return refuse('BadPeerAddress', `etcd rejected peer URL ${peerUrl}: ${message}`)
@@ -273,8 +279,8 @@ async function addLearner ({ context, joiner, lock }: AdmissionAttempt): Promise
     if (view === undefined) return describeOutage(views)
     const verdict = joiner.evaluate(view, lock.revision)
     if (verdict.kind === 'resume' && isUnstartedLearner(view, verdict.member)) {
-      // An earlier call was applied, and only its response was lost.
-      lock.confirmChange()
+      // An earlier call was applied, and only its response was lost. Any other may still be in flight.
+      if (unansweredCount <= 1) lock.confirmChange()
       return { kind: 'added', memberId: verdict.member }
     }
     if (verdict.kind !== 'admit') return verdictToBlocker(verdict)

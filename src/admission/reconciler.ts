@@ -278,6 +278,8 @@ async function finishJoin (
     const promoted: JoinRecord = { ...record, startedAt: record.startedAt ?? now, promotedAt: now }
     return durationMs === undefined ? promoted : { ...promoted, durationMs }
   }, lock.guard)
+  // The voter keeps its peer URL, so etcd rejects any MemberAdd for it that is still in flight.
+  if (outcome === 'promoted') lock.confirmChange()
   await lock.release()
   logger.step(outcome, { node, peerUrl, member: memberId, durationMs: outcome === 'promoted' ? durationMs : undefined })
   await pruneRecords(deps, view.members)

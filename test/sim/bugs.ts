@@ -123,6 +123,11 @@ export const BUGS: Readonly<Record<string, readonly Mutation[]>> = {
     from: 'if (isViewRecent)',
     to: 'if (true)'
   }],
+  'a join lock that is released while a MemberAdd is in flight': [{
+    file: 'src/admission/admit.ts',
+    from: 'if (unansweredCount > 0)',
+    to: 'if (false)'
+  }],
   'a refusal based on a stale view': [{
     file: 'src/admission/evaluate.ts',
     from: /if \(\w+\.kind !== 'refuse' && .*\)(?= return)/,
@@ -160,5 +165,7 @@ export const DETECTING_SCENARIOS: Readonly<Record<string, readonly string[]>> = 
     ['--history', 'a joiner keeps its turn if the one ahead of it is refused'],
   'an eviction based on a view from before a freeze':
     ['--history', 'a learner that starts while its server is frozen is not evicted'],
+  'a join lock that is released while a MemberAdd is in flight':
+    ['--history', 'a MemberAdd that arrives after its retry has been rolled back adds no second learner'],
   'a cleanup that is not rechecked under the join lock': ['--cleanup']
 }

@@ -102,6 +102,14 @@ export const HISTORIES: Readonly<Record<string, Partial<Scenario>>> = {
       { kind: 'freeze-server', server: 's1', atMs: 11_600, durationMs: 7_500 }
     ]
   },
+  'a MemberAdd that arrives after its retry has been rolled back adds no second learner': {
+    maxLearners: 3,
+    joiners: [
+      joiner('j1', { bootAtMs: 1_500, client: 'k0s', startup: 'rollback' }),
+      joiner('j2', { bootAtMs: 2_000, startDelayMs: 6_000 })
+    ],
+    failpoints: [{ server: 's1', call: 'Cluster.MemberAdd', nth: 1, kind: 'late', durationMs: 7_000 }]
+  },
   'a joiner whose name and peer URL are both taken by others is refused, and blocks no one': {
     joiners: [
       joiner('j1', { bootAtMs: 2_000 }),
