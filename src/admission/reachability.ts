@@ -6,6 +6,7 @@ import { memberId } from '../lib/etcd.ts'
 import type { Member } from '../lib/etcd.ts'
 import { replaceHost, urlHost } from '../lib/net.ts'
 import type { AdmissionDeps } from './ports.ts'
+import { normalizePeerUrl } from './rules/peer-url.ts'
 import { probeTtlMs } from './rules/timing.ts'
 import { mustWait, refuse } from './rules/types.ts'
 import type { ClusterView, JoinRequest, Refusal, Wait } from './rules/types.ts'
@@ -37,6 +38,11 @@ export async function checkJoinerAddress (
 
   // If the address routes to an existing member, the new learner would appear alive without ever starting.
   if (probes.get(PLACEHOLDER_ID)?.peer === 'member') {
+    // A refusal is final, whereas an evicted etcd exits soon.
+    if (wasEvictedAt(view, request.peerUrl)) {
+      return mustWait('JoinerUnreachable', `an etcd of this cluster still responds at ${request.peerUrl}, where a ` +
+        'member was evicted. Stop that etcd, and check that the address routes only to the joiner\'s host')
+    }
     return refuse('PeerURLInUse', `a member of this cluster already responds at ${request.peerUrl}, which may be a ` +
       'virtual address or behind NAT. Use an address that routes only to the joiner\'s host')
   }
@@ -44,6 +50,11 @@ export async function checkJoinerAddress (
   const isInPeerNetwork = view.members.some(({ peer }) => peer !== 'unreachable')
   if (request.challenge === undefined || !isInPeerNetwork) return passed
   return mustWait('JoinerUnreachable', explainUnreachable(request))
+}
+
+function wasEvictedAt ({ records }: ClusterView, peerUrl: string): boolean {
+  const evicted = [...records.values()].filter(({ evictingAt }) => evictingAt !== undefined)
+  return evicted.some(({ peerAddress }) => normalizePeerUrl(peerAddress) === peerUrl)
 }
 
 /** Runs the reachability challenge and returns the IP addresses at which the joiner passed it. */

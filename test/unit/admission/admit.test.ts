@@ -191,6 +191,18 @@ t.test('refuses a peer URL that routes to an existing member', async t => {
   t.same(cluster.changes, [])
 })
 
+t.test('does not refuse a joiner because its evicted etcd still responds', async t => {
+  const { cluster, join, removeMember } = await setUp(t)
+  const first = join('a')
+  await cluster.clock.advance(100)
+  void removeMember(requireMemberId(first), 'a test', 0)
+  await cluster.clock.advance(2_000)
+  cluster.peerPorts.set(PLACEHOLDER_ID, 'member')
+  const second = join('a')
+  await cluster.clock.advance(2_000)
+  t.has(second.result, { kind: 'wait', reason: 'JoinerUnreachable' })
+})
+
 t.test('neither admits nor queues an unresolvable host name if --peer-cidr is set', async t => {
   const { cluster, join } = await setUp(t, { policy: { peerCidr: ['10.0.0.0/8'] } })
   const call = join(requestWithHost('a', 'a.invalid'))
