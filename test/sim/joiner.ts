@@ -112,7 +112,10 @@ export class SimulatedJoiner {
     if (this.node.id !== undefined) {
       this.#stateFile = { ...this.#createStateFile(), phase: 'joined', ...toIds(this.node.id) }
       this.node.onExit = cause => { this.#process.deliver(() => { void this.#supervise(cause) }) }
-    } else simulation.after(spec.bootAtMs, () => { this.#boot() })
+    } else {
+      // An earlier power cycle boots the host itself. The directory lock allows only one joiner per host.
+      simulation.after(spec.bootAtMs, () => { if (this.lastPowerLossMs === -Infinity) this.#boot() })
+    }
   }
 
   /** Kills the joiner and its etcd, and boots the host again after `downtimeMs`. */
