@@ -360,7 +360,7 @@ export class InvariantChecker {
     const leaderContactMs = sample.atMs - (sample.unhealthyForMs.get(id) ?? 0)
     const sinceMs = Math.max(leaderContactMs, lastProbes.get(id)?.lastHadDataMs ?? nowMs, startedAtMs)
     const frozenMs = freezes.reduce((sum, { fromMs, toMs }) => {
-      return sum + Math.max(0, toMs - Math.max(fromMs, sinceMs) - UNNOTICED_FREEZE_MS)
+      return sum + Math.max(0, Math.min(toMs, nowMs) - Math.max(fromMs, sinceMs) - UNNOTICED_FREEZE_MS)
     }, 0)
     const observedMs = Math.round(nowMs - sinceMs - frozenMs)
     if (observedMs < this.#policy.deadMemberTimeoutMs) return `after observing it dead for only ${observedMs} ms`

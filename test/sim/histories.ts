@@ -110,6 +110,13 @@ export const HISTORIES: Readonly<Record<string, Partial<Scenario>>> = {
     ],
     failpoints: [{ server: 's1', call: 'Cluster.MemberAdd', nth: 1, kind: 'late', durationMs: 7_000 }]
   },
+  'a cleanup is justified even if its server freezes while it sends the removal': {
+    initialVoterCount: 4,
+    deadMemberTimeoutMs: 10_000,
+    healAtMs: 25_000,
+    timedFaults: [{ kind: 'destroy', host: 'v4', atMs: 500, durationMs: 0 }],
+    failpoints: [{ server: 's1', call: 'Cluster.MemberRemove', nth: 1, kind: 'freeze-before', durationMs: 8_000 }]
+  },
   'a joiner whose name and peer URL are both taken by others is refused, and blocks no one': {
     joiners: [
       joiner('j1', { bootAtMs: 2_000 }),
