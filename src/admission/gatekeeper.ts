@@ -39,6 +39,11 @@ const BACKOFF_MS: Readonly<Partial<Record<RetryableReason, number>>> = {
  * so this covers one poll interval and one probe timeout.
  */
 const REOPENING_LAG_MS = 2_000
+/**
+ * How often the queue is read during a head start. If a joiner ahead has left the queue, this replica must notice that
+ * before another, which already knows, admits a later joiner.
+ */
+const HEAD_START_POLL_MS = 200
 /** Requests that are blocked for these reasons are neither held nor queued. */
 const FAIL_FAST_REASONS: ReadonlySet<RetryableReason> = new Set(['QueueFull', 'JoinerUnreachable'])
 
@@ -232,7 +237,10 @@ async function tryAdmit (
   const delayMs = remainingHeadStartMs(state, joiner.waiter.headStartMs(view), verdict)
   state.cancelHeadStartTimer()
   if (delayMs > 0) {
-    state.cancelHeadStartTimer = clock.after(delayMs, state.notifier.notifyAll)
+    state.cancelHeadStartTimer = clock.after(Math.min(delayMs, HEAD_START_POLL_MS), () => {
+      if (delayMs > HEAD_START_POLL_MS) void state.views.refresh()
+      state.notifier.notifyAll()
+    })
     return mustWait('Queued', 'another joiner is ahead in the queue')
   }
 
