@@ -117,7 +117,8 @@ export class InvariantChecker {
   readonly #memberIds = new Map<SimulatedJoiner, MemberId>()
   /** The learners that were healthy when a server sent MemberPromote. */
   readonly #safelyPromoted = new Set<MemberId>()
-  readonly #promoteSentAtMs = new Map<SimulatedServer, number>()
+  /** When the last learner that was removed had been added, by peer URL. */
+  readonly #removedLearnerAddedAtMs = new Map<string, number>()
   readonly #simulation: Simulation
   readonly #network: Network
   readonly #etcd: EtcdCluster
@@ -152,10 +153,11 @@ export class InvariantChecker {
     return this.#authorizedRemovals.has(id) || this.#reportedDataLosses.has(id)
   }
 
-  /** Reports whether a member was added after a joiner's last request had ended, and so was not added for it. */
-  wasAddedForAnother (id: MemberId, joiner: SimulatedJoiner): boolean {
+  /** Reports whether another joiner's learner has come and gone at a joiner's peer URL, since its last request. */
+  hasEvictedAnother (joiner: SimulatedJoiner): boolean {
     const lastResponseMs = this.#lastResponseMs.get(joiner) ?? 0
-    const isAddedLater = (this.#addedAtMs.get(id) ?? 0) > lastResponseMs + ORPHANED_REQUEST_MS
+    const addedAtMs = this.#removedLearnerAddedAtMs.get(joiner.peerUrl) ?? 0
+    const isAddedLater = addedAtMs > lastResponseMs + ORPHANED_REQUEST_MS
     return isAddedLater && this.joiners.some(other => other !== joiner && other.peerUrl === joiner.peerUrl)
   }
 
@@ -251,13 +253,10 @@ export class InvariantChecker {
     if (learner.peerUrls.some(url => this.#externalLearnerUrls.has(url))) {
       this.report('safe-promotion', `${action}, which an operator added as a standby`)
     }
-    const probe = server.lastProbes.get(learner.id)
-    const probedAtMs = probe?.atMs ?? -Infinity
+    const probedAtMs = server.lastProbes.get(learner.id)?.atMs ?? -Infinity
     // The client may resend the call to another endpoint while its proof is valid, even if a later probe was lost.
-    const isResent = this.#simulation.nowMs - (this.#promoteSentAtMs.get(server) ?? -Infinity) <= PROBE_GRACE_MS &&
-      this.#safelyPromoted.has(learner.id)
-    this.#promoteSentAtMs.set(server, this.#simulation.nowMs)
-    if (!this.#hasJustResponded(server, learner) || (probe?.hasData !== true && !isResent)) {
+    const hadDataAtDecision = server.probesAtPromotion.get(learner.id)?.hasData === true
+    if (!this.#hasJustResponded(server, learner) || !hadDataAtDecision) {
       this.report('safe-promotion', `${action} without a recent successful probe`)
     }
     const node = this.#etcd.findNode(learner.id)
@@ -451,7 +450,10 @@ export class InvariantChecker {
     const formatNames = (list: readonly Member[]): string => list.map(({ id }) => this.#displayName(id)).join(', ')
     this.changeCounts[kind]++
     if (kind === 'add') this.#addedAtMs.set(id, this.#simulation.nowMs)
-    if (kind === 'remove' && member.isLearner) this.#failedPeerUrls.add(peerUrl)
+    if (kind === 'remove' && member.isLearner) {
+      this.#failedPeerUrls.add(peerUrl)
+      this.#removedLearnerAddedAtMs.set(peerUrl, this.#addedAtMs.get(id) ?? 0)
+    }
     if (kind === 'promote') this.#failedPeerUrls.delete(peerUrl)
     this.#trace(`etcd: ${kind} ${this.#displayName(id)} (voters: ${formatNames(voters)})`)
     const pending = members.filter(isPending)

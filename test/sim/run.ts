@@ -153,7 +153,7 @@ function isFinished (etcd: EtcdCluster, checker: InvariantChecker, joiner: Simul
     // A learner that is left behind would block every later joiner. But a k0s controller that wrongly advertises this
     // host's address is admitted and evicted forever, because it sends no challenge. Its learners are not left behind.
     const learner = etcd.members.find(({ isLearner, peerUrls }) => isLearner && peerUrls.includes(node.peerUrl))
-    return learner === undefined || checker.wasAddedForAnother(learner.id, joiner)
+    return learner === undefined || checker.hasEvictedAnother(joiner)
   }
   return etcd.isInSync(node) && etcd.voters.some(({ id }) => id === node.id)
 }

@@ -58,6 +58,8 @@ export class SimulatedServer {
   deps!: AdmissionDeps
   /** The latest probe of each member. The checker uses it to determine what this server could have observed. */
   readonly lastProbes = new Map<MemberId, ProbeRecord>()
+  /** The latest probe of each learner at the moment when this server last decided to promote it. */
+  readonly probesAtPromotion = new Map<MemberId, ProbeRecord | undefined>()
   /** Callbacks, keyed by host, that run after a probe reaches that host and before the server receives the result. */
   readonly probeHooks = new Map<string, () => void>()
   /** For how long each member had truly been cut off from the leader when this server last sampled the leader. */
@@ -144,10 +146,15 @@ export class SimulatedServer {
     const log = (fields: object, message: string): void => {
       options.trace(`${name}: ${message} ${JSON.stringify(fields)}`)
     }
+    const membership = createMembershipApi(client, { verifiedEndpoint, retainOnly: () => undefined }, clock)
+    const promote: typeof membership.promote = async (id, ...rest) => {
+      this.probesAtPromotion.set(id, this.lastProbes.get(id))
+      return membership.promote(id, ...rest)
+    }
     return {
       clock,
       store: createStore(client, clock),
-      membership: createMembershipApi(client, { verifiedEndpoint, retainOnly: () => undefined }, clock),
+      membership: { ...membership, promote },
       prober: this.#createProber(caller),
       resolveHost: async host => [host],
       logger: { ...NOOP_LOGGER, warn: log, step: (step, fields) => { log(fields, step) } }
