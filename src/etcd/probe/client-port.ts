@@ -5,6 +5,7 @@
  */
 import type { Probe } from '../../admission/rules/types.ts'
 import { dial } from '../../lib/dial.ts'
+import type { DialResult } from '../../lib/dial.ts'
 import type { Member, MemberId } from '../../lib/etcd.ts'
 import { waitAtMost } from '../../lib/poll.ts'
 import { MAX_URLS_PER_MEMBER } from './member-clients.ts'
@@ -70,13 +71,26 @@ export function createClientPortQuery (clients: MemberClients): (member: Member,
  * @param response the result of the query that has just started
  */
 export async function isClientPortClosed (
-  { clientUrls }: Member, response: Promise<ClientPortResponse>, timeoutMs: number
+  { clientUrls, peerUrls }: Member, response: Promise<ClientPortResponse>, timeoutMs: number
 ): Promise<boolean> {
   const early = await waitAtMost(timeoutMs / 2, response)
   if (early?.status !== undefined) return false
   if (early?.leadsElsewhere === true) return true
-  const urls = clientUrls.slice(0, MAX_URLS_PER_MEMBER).filter(url => URL.canParse(url))
-  const results = await Promise.all(urls.map(async url => dial(url, timeoutMs / 2)))
-  const acceptsConnections = results.some(({ port }) => port === 'open')
-  return !acceptsConnections && (await response).status === undefined
+  async function dialAll (urls: readonly string[]): Promise<DialResult[]> {
+    const validUrls = urls.slice(0, MAX_URLS_PER_MEMBER).filter(url => URL.canParse(url))
+    return Promise.all(validUrls.map(async url => dial(url, timeoutMs / 2)))
+  }
+  const [clientDials, peerDials] = await Promise.all([dialAll(clientUrls), dialAll(peerUrls)])
+  const isBlocked = clientDials.every(clientDial => isDialBlocked(clientDial, peerDials, timeoutMs / 2))
+  return isBlocked && (await response).status === undefined
+}
+
+/**
+ * Reports whether a host or its firewall blocked a connection. A timeout alone does not show that, because the host may
+ * be distant. It counts only if another port of that host accepted a connection in half the time.
+ * @param controls the connections to other ports, attempted at the same moment
+ */
+export function isDialBlocked ({ port }: DialResult, controls: readonly DialResult[], timeoutMs: number): boolean {
+  if (port !== 'unknown') return port === 'closed'
+  return controls.some(control => control.port === 'open' && control.elapsedMs <= timeoutMs / 2)
 }

@@ -1,7 +1,7 @@
 import { once } from 'node:events'
 import { createServer } from 'node:net'
 import t from 'tap'
-import { createClientPortQuery, isClientPortClosed } from '../../../../src/etcd/probe/client-port.ts'
+import { createClientPortQuery, isClientPortClosed, isDialBlocked } from '../../../../src/etcd/probe/client-port.ts'
 import type { MemberClients } from '../../../../src/etcd/probe/member-clients.ts'
 import type { StatusReply } from '../../../../src/etcd/probe/status.ts'
 import { fail, ok } from '../../../../src/lib/etcd.ts'
@@ -38,7 +38,7 @@ t.test('a client port that accepts connections is not closed, although no Status
   const url = await freeUrl()
   const isClosed = async (leadsElsewhere: boolean): Promise<boolean> => {
     const response = Promise.resolve({ status: undefined, leadsElsewhere })
-    return isClientPortClosed(voter('a', { clientUrls: [url] }), response, 60_000)
+    return isClientPortClosed(voter('a', { clientUrls: [url], peerUrls: [] }), response, 60_000)
   }
   t.equal(await isClosed(false), true, 'nothing listens')
   const server = createServer().listen(Number(new URL(url).port), '127.0.0.1')
@@ -46,4 +46,12 @@ t.test('a client port that accepts connections is not closed, although no Status
   await once(server, 'listening')
   t.equal(await isClosed(false), false)
   t.equal(await isClosed(true), true, 'another member listens')
+})
+
+t.test('a connection that times out is blocked only if its host has promptly accepted another', async t => {
+  const timedOut = { port: 'unknown', elapsedMs: 400 } as const
+  t.equal(isDialBlocked(timedOut, [{ port: 'open', elapsedMs: 1 }], 400), true, 'a firewall drops the packets')
+  t.equal(isDialBlocked(timedOut, [{ port: 'open', elapsedMs: 390 }], 400), false, 'the host is distant')
+  t.equal(isDialBlocked(timedOut, [timedOut], 400), false, 'the host is silent')
+  t.equal(isDialBlocked(timedOut, [], 400), false, 'no other port was tried')
 })
