@@ -11,7 +11,7 @@ import { canReachPeerPorts, isReady } from './rules/observe.ts'
 import {
   createTarget, isCurrent, isExemptFromProof, MARKER_LIFETIME_MS, maxProofAgeMs, needsLease, updateTarget
 } from './rules/proof.ts'
-import type { Marker, Target } from './rules/proof.ts'
+import type { Marker, ProofTarget } from './rules/proof.ts'
 import { canRemoveSafely, readyVoters } from './rules/quorum.ts'
 import { checkRemainingQuorum } from './rules/removal.ts'
 import { probeTtlMs } from './rules/timing.ts'
@@ -28,7 +28,7 @@ const POLL_INTERVAL_MS = 50
 const LASTING_FAILURES: readonly FailureKind[] = ['no-space', 'corrupt', 'auth']
 
 /** The markers of one step. Keep it between attempts, so that a slow member has time to reach the same marker. */
-export type ProofState = Map<MemberId, Target>
+export type ProofState = Map<MemberId, ProofTarget>
 
 export interface ProofRequest {
   readonly view: ClusterView

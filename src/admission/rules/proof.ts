@@ -20,7 +20,7 @@ export type Marker =
   | { readonly kind: 'lease', readonly leaseId: string }
 
 /** The marker that one member has to apply. The times are on this process's monotonic clock. */
-export interface Target {
+export interface ProofTarget {
   readonly marker: Marker
   /** When the write was sent. */
   readonly writtenAtMs: number
@@ -47,14 +47,14 @@ export function maxProofAgeMs (probeTimeoutMs: number): number {
  * takes does not count. One late response shows no such latency, because this process may have been suspended.
  */
 export function createTarget (
-  marker: Marker, write: Pick<Target, 'writtenAtMs' | 'writeMs'>, previous: Target | undefined
-): Target {
+  marker: Marker, write: Pick<ProofTarget, 'writtenAtMs' | 'writeMs'>, previous: ProofTarget | undefined
+): ProofTarget {
   const usualWriteMs = previous === undefined ? 0 : Math.min(previous.writeMs, write.writeMs)
   return { marker, ...write, lackedAtMs: write.writtenAtMs + usualWriteMs, progress: 'unknown' }
 }
 
 /** Reports whether a target can still yield a proof. If not, the member needs a new marker. */
-export function isCurrent ({ writtenAtMs, lackedAtMs }: Target, nowMs: number, probeTimeoutMs: number): boolean {
+export function isCurrent ({ writtenAtMs, lackedAtMs }: ProofTarget, nowMs: number, probeTimeoutMs: number): boolean {
   return nowMs - lackedAtMs <= maxProofAgeMs(probeTimeoutMs) && nowMs - writtenAtMs <= MARKER_LIFETIME_MS
 }
 
@@ -64,7 +64,7 @@ export function isCurrent ({ writtenAtMs, lackedAtMs }: Target, nowMs: number, p
  * @param member as probed before the write
  * @param markerRevision the revision of the put, once that is known
  */
-export function needsLease (member: Probe, previous: Target | undefined, markerRevision?: bigint): boolean {
+export function needsLease (member: Probe, previous: ProofTarget | undefined, markerRevision?: bigint): boolean {
   const revision = findRevision(member)
   if (revision === undefined) return true
   const wasAlreadyPast = markerRevision !== undefined && revision >= markerRevision
@@ -80,7 +80,7 @@ export interface MarkerProbe extends Pick<Probe, 'status'> {
 }
 
 /** Returns the target with the result of a probe. A query without a response shows nothing. */
-export function updateTarget (target: Target, probe: MarkerProbe): Target {
+export function updateTarget (target: ProofTarget, probe: MarkerProbe): ProofTarget {
   const isApplied = hasApplied(target.marker, probe)
   if (isApplied === undefined) return { ...target, progress: 'unknown' }
   return isApplied ? { ...target, progress: 'applied' } : { ...target, progress: 'behind', lackedAtMs: probe.sentAtMs }

@@ -2,12 +2,12 @@ import t from 'tap'
 import {
   createTarget, isCurrent, isExemptFromProof, needsLease, updateTarget
 } from '../../../../src/admission/rules/proof.ts'
-import type { Target } from '../../../../src/admission/rules/proof.ts'
+import type { ProofTarget } from '../../../../src/admission/rules/proof.ts'
 import type { MemberStatus } from '../../../../src/admission/rules/types.ts'
 import { voter } from '../../../support/views.ts'
 
-const PUT: Target = createTarget({ kind: 'revision', revision: 10n }, { writtenAtMs: 0, writeMs: 5 }, undefined)
-const LEASE: Target = { ...PUT, marker: { kind: 'lease', leaseId: '7' } }
+const PUT: ProofTarget = createTarget({ kind: 'revision', revision: 10n }, { writtenAtMs: 0, writeMs: 5 }, undefined)
+const LEASE: ProofTarget = { ...PUT, marker: { kind: 'lease', leaseId: '7' } }
 const STATUS: MemberStatus = { dbSizeBytes: 1, leader: undefined, raftIndex: 99n, raftAppliedIndex: 99n, errors: [] }
 
 const at = (revision: bigint): MemberStatus => ({ ...STATUS, revision })
