@@ -68,7 +68,8 @@ async function confirmAndRemove (cluster: Cluster, nameOrId: string, { yes, time
   const member = findMember(view, nameOrId)
   const name = findName(view, member) ?? 'unstarted member'
   const label = sanitize(`${name} (${hexId(member.id)}, ${member.peerUrls.join(', ')})`)
-  if (!member.isLearner) warnOfExemptVoters(view, member)
+  const warning = describeExemptVoters(view, member)
+  if (warning !== undefined) process.stderr.write(`warning: ${sanitize(warning)}\n`)
   await confirm(`Remove ${label}${member.alive ? ', which is still running' : ''}?`, yes === true)
   const context = { ...cluster, replicaId: 'command line' }
   const options = { timeoutMs: timeout, confirmsOutage: true, onWait: printWait }
@@ -87,12 +88,13 @@ async function confirmAndRemove (cluster: Cluster, nameOrId: string, { yes, time
   if (clientUrls.length > 0) process.stdout.write(`${sanitize(describeRemovedUrls(clientUrls))}\n`)
 }
 
-function warnOfExemptVoters ({ members }: ClusterView, leaving: ObservedMember): void {
+/** Returns a warning if a removal would count on voters that can give no proof of progress. */
+export function describeExemptVoters ({ members }: ClusterView, leaving: ObservedMember): string | undefined {
   const exempt = members.filter(member => member !== leaving && isExemptFromProof(member))
-  if (exempt.length === 0) return
-  process.stderr.write(`warning: cannot check that writes reach ${sanitize(exempt.map(formatMember).join(', '))}, ` +
-    'because this command has access to neither the client port nor the peer port. If a disk hangs there, the ' +
-    'removal can cost the quorum. See "Proof of progress" in docs/protocol.md\n')
+  if (leaving.isLearner || exempt.length === 0) return undefined
+  return `cannot check that writes reach ${exempt.map(formatMember).join(', ')}, because this command has access to ` +
+    'neither the client port nor the peer port. If a disk hangs there, the removal can cost the quorum. ' +
+    'See "Proof of progress" in docs/protocol.md'
 }
 
 /** Asks the other members, because the removed one may have been the only endpoint. */
@@ -118,14 +120,18 @@ async function reportRemainingVoters (cluster: Cluster, before: ClusterView): Pr
     process.stdout.write(`${formatFailureTolerance(reportMembers(view))}\n`)
     return
   }
-  if (view !== undefined) {
-    const { detail } = explainStaleView(view)
-    process.stderr.write(`warning: after the removal, ${sanitize(detail)}. Check \`lockkeeper status\`\n`)
-    return
-  }
-  process.stderr.write(`warning: the cluster is no longer available at ${sanitize(cluster.endpoints.join(', '))}. ` +
-    'A server with no other endpoint can neither admit hosts nor renew certificates. Run a server on another ' +
-    'member\'s host, or give this one other --etcd-endpoints\n')
+  process.stderr.write(`warning: ${sanitize(describeOutageAfterRemoval(view, cluster.endpoints))}\n`)
+}
+
+/**
+ * Explains why the cluster serves no reads after a removal.
+ * @param view a stale view, or undefined if no endpoint responds
+ */
+export function describeOutageAfterRemoval (view: ClusterView | undefined, endpoints: readonly string[]): string {
+  if (view !== undefined) return `after the removal, ${explainStaleView(view).detail}. Check \`lockkeeper status\``
+  return `the cluster is no longer available at ${endpoints.join(', ')}. A server with no other endpoint can neither ` +
+    'admit hosts nor renew certificates. Run a server on another member\'s host, or give this one other ' +
+    '--etcd-endpoints'
 }
 
 /**

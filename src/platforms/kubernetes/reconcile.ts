@@ -1,5 +1,6 @@
 /** Runs in every voter's pod, to keep the Secrets and the membership in line with the cluster and the StatefulSet. */
 import { confirmProgress, LONG_TIMEOUT_FACTOR } from '../../admission/confirm.ts'
+import type { AdmissionDeps } from '../../admission/ports.ts'
 import { proveBeforeStop } from '../../admission/proof.ts'
 import { removeMember } from '../../admission/removal.ts'
 import { DEFAULT_POLICY } from '../../admission/rules/policy.ts'
@@ -96,19 +97,21 @@ export async function hasQuorum (member: ActiveMember): Promise<boolean> {
 export async function readVoters ({ pod, memberDir }: PodContext): Promise<Voter[] | undefined> {
   const member = await readMemberFile(memberDir)
   if (!isActive(member)) return undefined
-  return withEtcd(await loadMemberOptions(member.etcd), async etcd => {
-    const deps = toAdmissionDeps(etcd)
-    const views = startViewCache(deps)
-    const view = await views.refresh(LONG_TIMEOUT_FACTOR)
-      .then(async first => first && confirmProgress(views, first))
-      .finally(views.close)
-    // A slow cluster needs this member as much as a fast one.
-    if (view === undefined || lacksQuorum(view)) return undefined
-    const proof = await proveBeforeStop(deps, { view, lock: undefined })
-    const provenIds = proof.ok ? readyVoters(proof.value).map(({ id }) => id) : []
-    return voters(view).map(voter => {
-      return { name: toPodName(pod, primaryPeerUrl(voter)), isUp: provenIds.includes(voter.id) }
-    })
+  return withEtcd(await loadMemberOptions(member.etcd), async etcd => proveVoters(toAdmissionDeps(etcd), pod))
+}
+
+/** Lists the voters, of which only those that prove their progress are up. Returns undefined without a quorum. */
+export async function proveVoters (deps: AdmissionDeps, pod: PodContext['pod']): Promise<Voter[] | undefined> {
+  const views = startViewCache(deps)
+  const view = await views.refresh(LONG_TIMEOUT_FACTOR)
+    .then(async first => first && confirmProgress(views, first))
+    .finally(views.close)
+  // A slow cluster needs this member as much as a fast one.
+  if (view === undefined || lacksQuorum(view)) return undefined
+  const proof = await proveBeforeStop(deps, { view, lock: undefined })
+  const provenIds = proof.ok ? readyVoters(proof.value).map(({ id }) => id) : []
+  return voters(view).map(voter => {
+    return { name: toPodName(pod, primaryPeerUrl(voter)), isUp: provenIds.includes(voter.id) }
   })
 }
 

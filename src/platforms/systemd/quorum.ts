@@ -62,7 +62,7 @@ function toleratesRestart (view: ClusterView): boolean {
 }
 
 /** Waits for the cluster-wide restart lock, so that installs that run in parallel restart one member at a time. */
-export async function acquireRestartLock (deps: AdmissionDeps, context: PlanContext): Promise<RestartLock> {
+async function acquireRestartLock (deps: AdmissionDeps, context: PlanContext): Promise<RestartLock> {
   const holder = `${hostname()} (${hostAddresses().join(', ')})`
   await clearStaleLock(deps, holder)
   let hasWaited = false
@@ -140,14 +140,19 @@ export function guardRestart (loadOptions: () => Promise<EtcdOptions | undefined
     if (etcd === undefined) {
       return apply(assessRestart({ ok: false, message: 'the state file or the certificates are unreadable' }))
     }
-    return withEtcd(etcd, async connection => {
-      const deps = toAdmissionDeps(connection)
-      const lock = options.dryRun ? {} : await acquireRestartLock(deps, options)
-      try {
-        await apply(assessRestart(await readProvenCluster(deps, lock), lock))
-      } finally {
-        await lock.lease?.release()
-      }
-    })
+    return withEtcd(etcd, async connection => withRestartLock(toAdmissionDeps(connection), options, apply))
+  }
+}
+
+/** Assesses a restart, and calls `apply` with its risk. Holds the restart lock throughout, except in a dry run. */
+export async function withRestartLock (
+  deps: AdmissionDeps, options: PlanContext & { readonly dryRun: boolean },
+  apply: (risk: QuorumRisk | undefined) => Promise<void>
+): Promise<void> {
+  const lock = options.dryRun ? {} : await acquireRestartLock(deps, options)
+  try {
+    await apply(assessRestart(await readProvenCluster(deps, lock), lock))
+  } finally {
+    await lock.lease?.release()
   }
 }

@@ -1,7 +1,7 @@
 /** Runs the commands that stop a host's member, just after another's WAL has hung. Requires root, systemd, strace. */
 import t from 'tap'
 import { buildExecutable } from '../../support/executable.ts'
-import { bootMachines, copyBinaries, countVoters, readMachineStatus } from '../../support/machines.ts'
+import { bootMachines, copyBinaries, countVoters, readMachineStatus, waitForVoters } from '../../support/machines.ts'
 import type { Machine } from '../../support/machines.ts'
 import { until } from '../../support/until.ts'
 import { delayWalCommand, HANG_MS, isTracedCommand } from '../../support/wal-delay.ts'
@@ -57,9 +57,26 @@ t.test('once the WAL is back, the member restarts and leaves', async t => {
   t.equal(await countVoters(first), 2)
 })
 
+t.test('the remedy for a broken member of three holds after a power cut', async t => {
+  await second.wipe()
+  await second.boot()
+  await copyBinaries(second)
+  await second.mustRun(`echo ${token} | ./lockkeeper install member --token-file -`)
+  await second.mustRun('systemctl stop etcd')
+  t.match(await second.run('lockkeeper uninstall member --yes'), { code: 1, output: /member remove.*--force/s })
+  await first.mustRun(`lockkeeper member remove ${second.name} --yes`)
+  await second.mustRun('lockkeeper uninstall member --yes --force')
+
+  await Promise.all(machines.map(async machine => machine.reboot()))
+  await waitForVoters(first, 2)
+  t.notOk(await second.check('systemctl cat etcd'))
+})
+
 t.test('the remedy for a stopped member of two keeps the cluster', async t => {
   await third.mustRun('systemctl stop etcd')
   t.match(await third.run('lockkeeper uninstall member --yes'), { code: 1, output: /start it first.*two voters/s })
   await third.mustRun('systemctl start etcd && lockkeeper uninstall member --yes')
-  t.equal(await countVoters(first), 1)
+  await Promise.all([first.reboot(), third.reboot()])
+  await waitForVoters(first, 1)
+  t.notOk(await third.check('systemctl cat etcd'))
 })

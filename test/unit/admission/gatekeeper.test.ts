@@ -1,7 +1,8 @@
 /** Tests how join requests are held, evaluated and drained. */
 import t from 'tap'
 import { failureToWait } from '../../../src/admission/failures.ts'
-import { findLock, requireMemberId, setUp, setUpThreeVoters } from '../../support/admission.ts'
+import { QUEUE_PREFIX } from '../../../src/admission/state/queue.ts'
+import { findLock, listKeys, requireMemberId, setUp, setUpThreeVoters } from '../../support/admission.ts'
 import { markStarted } from '../../support/fake-cluster.ts'
 import { fakePeerUrl, request, voter } from '../../support/views.ts'
 import { flushPromises } from '../../support/virtual-clock.ts'
@@ -138,4 +139,23 @@ t.test('resumes an unstarted voter without quorum, while other joiners wait', as
   await cluster.clock.advance(1)
   t.match(other.result, { kind: 'wait', reason: 'NoQuorum' })
   t.match(unstartedVoter.result, { kind: 'member', role: 'voter' })
+})
+
+t.test('a head start ends promptly once the joiners ahead have left the queue', async t => {
+  const { cluster, join, setPause, views } = await setUp(t)
+  await cluster.clock.advance(10_000)
+  await setPause({ user: 'test', reason: 'test', since: cluster.clock.date() })
+  for (const name of ['a', 'b']) join(name, { holdMs: 100 })
+  await cluster.clock.advance(200)
+  const entriesAhead = listKeys(cluster, QUEUE_PREFIX)
+  const last = join('c')
+  await setPause(undefined)
+  await views.refresh()
+  await cluster.clock.advance(100)
+  t.equal(last.result, undefined)
+
+  const deletions = entriesAhead.map(({ key }) => ({ op: 'delete', key } as const))
+  await cluster.store.txn({ compare: [], success: deletions }, { timeoutMs: 1_000 })
+  await cluster.clock.advance(250)
+  t.match(last.result, { kind: 'member' })
 })

@@ -3,12 +3,19 @@ import { MARKER_KEY, proveBeforeStop } from '../../../src/admission/proof.ts'
 import { removeMember } from '../../../src/admission/removal.ts'
 import { readyVoters } from '../../../src/admission/rules/quorum.ts'
 import { startViewCache } from '../../../src/admission/view.ts'
-import { fail } from '../../../src/lib/etcd.ts'
+import { awaitHealthyCluster } from '../../../src/defrag/guard.ts'
+import type { Run } from '../../../src/defrag/guard.ts'
+import type { Defragmenter } from '../../../src/defrag/ports.ts'
+import { errorMessage } from '../../../src/lib/errors.ts'
+import { fail, ok } from '../../../src/lib/etcd.ts'
 import type { FailureKind } from '../../../src/lib/etcd.ts'
-import { findLock } from '../../support/admission.ts'
+import { proveVoters } from '../../../src/platforms/kubernetes/reconcile.ts'
+import { withRestartLock } from '../../../src/platforms/systemd/quorum.ts'
+import { findLock, setUp } from '../../support/admission.ts'
 import { createFakeCluster } from '../../support/fake-cluster.ts'
 import type { FakeCluster } from '../../support/fake-cluster.ts'
-import { fakeMemberId, policy, view, voter } from '../../support/views.ts'
+import { describePod } from '../../support/pod.ts'
+import { fakeMemberId, policy, unstarted, view, voter } from '../../support/views.ts'
 
 const VOTERS = ['m1', 'm2', 'm3'].map(name => voter(name))
 const M3 = fakeMemberId('m3')
@@ -143,4 +150,61 @@ t.test('MemberRemove cannot be sent after its proof has expired', async t => {
   const readCalls = t.capture(membership, 'remove', membership.remove)
   t.equal(await remove(cluster, 'm2'), 'removed')
   t.match(readCalls(), [{ args: { 1: { timeoutMs: 300 } } }])
+})
+
+t.test('the eviction of an unstarted voter waits for a voter that applies nothing', async t => {
+  const cluster = createFakeCluster([voter('m1'), voter('m3'), unstarted('n', { isLearner: false })])
+  cluster.partitioned.add(M3)
+  await setUp(t, { cluster })
+  await remove(cluster, 'n')
+  t.same(cluster.changes, [])
+  cluster.partitioned.clear()
+  t.equal(await remove(cluster, 'n'), 'removed')
+})
+
+/** Runs a step beside three healthy voters, and again while m3 responds to every probe but applies nothing. */
+async function runHealthyThenHung <T> (step: (cluster: FakeCluster) => Promise<T>): Promise<T[]> {
+  const results: T[] = []
+  for (const isHung of [false, true]) {
+    const cluster = createFakeCluster(VOTERS)
+    if (isHung) cluster.partitioned.add(M3)
+    const result = step(cluster)
+    await cluster.clock.advance(30_000)
+    results.push(await result)
+  }
+  return results
+}
+
+t.test('an installer\'s restart beside a voter that applies nothing needs consent', async t => {
+  const options = { dryRun: false, signal: new AbortController().signal, onEvent: () => undefined }
+  const [healthy, hung] = await runHealthyThenHung(async cluster => new Promise((resolve, reject) => {
+    withRestartLock(cluster, options, async risk => { resolve(risk) }).catch(reject)
+  }))
+  t.equal(healthy, undefined)
+  t.match(hung, { requiresConsent: true, message: /unavailable voters: m3/ })
+})
+
+t.test('a rollout does not count on a voter that applies nothing', async t => {
+  const results = await runHealthyThenHung(async cluster => proveVoters(cluster, describePod('etcd-0')))
+  t.same(results.map(voters => voters?.map(({ isUp }) => isUp)), [[true, true, true], [true, true, false]])
+})
+
+t.test('a defragmentation does not start beside a voter that applies nothing', async t => {
+  const inspect: Defragmenter['inspect'] = async () => ok({ revision: 0n, sizeBytes: 0, inUseBytes: 0, quotaBytes: 0 })
+  const [healthy, hung] = await runHealthyThenHung(async deps => {
+    const run: Run = {
+      deps,
+      views: startViewCache(deps),
+      defragmenter: { inspect } as Defragmenter,
+      host: 'm1',
+      compact: false,
+      dryRun: false,
+      timeoutMs: 60_000,
+      signal: new AbortController().signal,
+      onProgress: () => undefined
+    }
+    return awaitHealthyCluster(run).then(({ kind }) => kind, errorMessage).finally(run.views.close)
+  })
+  t.equal(healthy, 'healthy')
+  t.match(hung, NAMES_M3)
 })
