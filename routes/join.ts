@@ -1,13 +1,12 @@
-/** POST /v1beta1/etcd/members: the join endpoint. Implements the k0s wire contract, plus optional extensions. */
+/** The join endpoint and its dry run. The join implements the k0s wire contract, plus optional extensions. */
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import type { FastifyInstance, FastifyReply, FastifyRequest, FastifySchema } from 'fastify'
-import { Type } from 'typebox'
 import { parsePeerUrl, validateNodeName } from '../src/admission/rules/peer-url.ts'
 import { mustWait, refuse } from '../src/admission/rules/types.ts'
 import type { JoinRequest, Refusal, RefusalReason, Wait } from '../src/admission/rules/types.ts'
 import { encodeBase64, encodeClusterCa } from '../src/api/encoded-ca.ts'
-import { JOIN_EXAMPLES } from '../src/api/examples.ts'
-import { DryRunResponse, HoldHeaders, JoinQuery, JoinRequestBody, JoinResponse } from '../src/api/schemas.ts'
+import { DRY_RUN_EXAMPLES, JOIN_EXAMPLES } from '../src/api/examples.ts'
+import { DryRunResponse, HoldHeaders, JoinRequestBody, JoinResponse } from '../src/api/schemas.ts'
 import { filterSettings } from '../src/config/settings.ts'
 import { hexId, memberId, memberIdFromHex } from '../src/lib/etcd.ts'
 import { urlHost } from '../src/lib/net.ts'
@@ -21,6 +20,11 @@ import { limitConnections } from '../src/plugins/rate-limit.ts'
 import type { TokenInfo, TokenStore } from '../src/tokens/store.ts'
 import { hashSecret } from '../src/tokens/token.ts'
 
+const JOIN_REASONS = [
+  'BadRequest', 'BadPeerAddress', 'WrongNode', 'TokenExhausted', 'AlreadyMember', 'PeerURLInUse', 'NameInUse',
+  'ClusterFull', 'PayloadTooLarge', ...listReasons(503)
+] as const
+
 const JOIN_SCHEMA = {
   operationId: 'joinCluster',
   tags: ['Joining'],
@@ -29,44 +33,62 @@ const JOIN_SCHEMA = {
     'The request is idempotent: repeat it after a 503, a 429 or a lost response, and stop at any other error. ' +
     'After a 200, start etcd with `initialCluster` and `--initial-cluster-state=existing`. The server promotes it.',
   body: JoinRequestBody,
-  querystring: JoinQuery,
   headers: HoldHeaders,
-  response: {
-    200: Type.Union([JoinResponse, DryRunResponse], { description: 'The membership, or the verdict of a dry run' })
-  },
-  reasons: [
-    'BadRequest', 'BadPeerAddress', 'WrongNode', 'TokenExhausted', 'AlreadyMember', 'PeerURLInUse', 'NameInUse',
-    'ClusterFull', 'PayloadTooLarge', ...listReasons(503)
-  ],
+  response: { 200: JoinResponse },
+  reasons: JOIN_REASONS,
   examples: JOIN_EXAMPLES
+} satisfies FastifySchema
+
+const DRY_RUN_SCHEMA = {
+  operationId: 'dryRunJoin',
+  tags: ['Joining'],
+  summary: 'Check a join without adding a member',
+  description: 'Takes the body of a join, and returns what the join would do now. It does not enter the queue, and ' +
+    'is not held. The status is 200 even if the joiner would have to wait.',
+  body: JoinRequestBody,
+  response: { 200: DryRunResponse },
+  reasons: JOIN_REASONS,
+  examples: DRY_RUN_EXAMPLES
 } satisfies FastifySchema
 
 const routes: FastifyPluginAsyncTypebox = async app => {
   // k0s sends no Content-Type, and the k0s API decodes the body as JSON regardless of that header.
   app.removeAllContentTypeParsers()
   app.addContentTypeParser('*', { parseAs: 'string' }, app.getDefaultJsonParser('error', 'error'))
+  // Fastify rejects a malformed Content-Type before it selects a parser.
+  app.addHook('onRequest', (request, _reply, done) => {
+    request.raw.headers['content-type'] = 'application/json'
+    done()
+  })
 
   app.post('/v1beta1/etcd/members', {
-    config: { roles: ['controller'], rateLimit: limitConnections(findConnectionTarget) },
+    config: { roles: ['controller'], rateLimit: limitConnections(findJoinTarget) },
     schema: JOIN_SCHEMA,
-    // Fastify rejects a malformed Content-Type before it selects a parser.
-    onRequest: (request, _reply, done) => {
-      request.raw.headers['content-type'] = 'application/json'
-      done()
-    },
     onResponse: async (request, reply) => {
-      if (isDryRunRequest(request)) return
       app.metrics.recordJoinRequest(request.problem?.reason ?? 'admitted', reply.elapsedTime)
     }
   }, async (request, reply) => {
     const token = requireToken(request)
-    const joiner = parseJoinRequest(request, token)
-    const dryRun = isDryRunRequest(request)
-    // The admission log also has `node` and `peerUrl`, so a join can be traced from request to promotion.
-    // A child of `request.log` would make that logger a prototype, which is slow in V8.
-    request.log = app.log.child({ reqId: request.id, node: joiner.node, peerUrl: joiner.peerUrl, dryRun })
-    return dryRun ? handleDryRun(joiner, token, app) : handleJoin(joiner, token, reply)
+    const joiner = parseJoinRequest(request, token, { intendsToJoin: true })
+    addJoinerToLog(request, joiner)
+    return handleJoin(joiner, token, reply)
   })
+
+  app.post('/v1beta1/etcd/members/dry-run', {
+    config: { roles: ['controller'], rateLimit: limitConnections(findDryRunTarget) },
+    schema: DRY_RUN_SCHEMA
+  }, async request => {
+    const token = requireToken(request)
+    const joiner = parseJoinRequest(request, token, { intendsToJoin: request.body.waiting === true })
+    addJoinerToLog(request, joiner)
+    return handleDryRun(joiner, token, app)
+  })
+}
+
+/** The admission log also has `node` and `peerUrl`, so a join can be traced from request to promotion. */
+function addJoinerToLog (request: FastifyRequest, { node, peerUrl }: JoinRequest): void {
+  // A child of `request.log` would make that logger a prototype, which is slow in V8.
+  request.log = request.server.log.child({ reqId: request.id, node, peerUrl })
 }
 
 async function handleJoin (
@@ -161,8 +183,8 @@ async function handleDryRun (joiner: JoinRequest, token: TokenInfo, app: Fastify
     throw new Problem(verdict.reason, verdict.detail, { retryAfterSeconds, joinStatus })
   }
   // A joiner either presents its member secret to have a certificate signed, or signs one with the CA key.
-  const canObtainCertificate = joiner.secretHash !== undefined || token.caKeys
-  const ca = canObtainCertificate ? await pki.readEtcdCa() : undefined
+  const mayUseCa = joiner.secretHash !== undefined || token.caKeys
+  const ca = mayUseCa ? await pki.readEtcdCa() : undefined
   const view = views.latest()
   return {
     verdict: verdict.kind,
@@ -175,35 +197,37 @@ async function handleDryRun (joiner: JoinRequest, token: TokenInfo, app: Fastify
     settings: filterSettings(view?.settings ?? {}),
     servers: cluster.serverUrls(),
     caKeys: token.caKeys,
-    ca: ca !== undefined,
+    canObtainCertificate: ca !== undefined,
     certificateError: ca && await pki.checkIssuer(ca, view, urlHost(joiner.peerAddress))
   }
 }
 
-function isDryRunRequest ({ query }: { readonly query: unknown }): boolean {
-  const { dryRun = 'false' } = query as JoinQuery
-  return dryRun !== 'false'
-}
-
-/** Returns the address to which a request can make the server connect repeatedly, if any. */
-function findConnectionTarget (request: FastifyRequest): string | undefined {
+/** Returns the address to which a join can make the server connect repeatedly, if any. */
+function findJoinTarget (request: FastifyRequest): string | undefined {
   const { peerAddress, challenge } = request.body as JoinRequestBody
-  const isDryRun = isDryRunRequest(request)
   // A joiner that sends no challenge, such as k0s, is probed only when its turn comes.
-  if (!isDryRun && challenge === undefined) return undefined
+  if (challenge === undefined) return undefined
   const parsed = parsePeerUrl(peerAddress)
-  if (!parsed.ok) return undefined
-  // A dry run connects at once, without the join lock, so all ports of a host share its limit.
-  return isDryRun ? urlHost(parsed.url) : parsed.url
+  return parsed.ok ? parsed.url : undefined
 }
 
-/** @throws Problem (400 or 403) if the name or the peer URL is invalid, or the token is for another node */
-function parseJoinRequest (request: FastifyRequest, token: TokenInfo): JoinRequest {
+/** Returns the host to which a dry run connects. It does so without the join lock, so all ports share one limit. */
+function findDryRunTarget (request: FastifyRequest): string | undefined {
+  const parsed = parsePeerUrl((request.body as JoinRequestBody).peerAddress)
+  return parsed.ok ? urlHost(parsed.url) : undefined
+}
+
+/**
+ * Validates the joiner's identity. If the caller intends to join, a refusal is also reported to `lockkeeper status`.
+ * @throws Problem (400 or 403) if the name or the peer URL is invalid, or the token is for another node
+ */
+function parseJoinRequest (
+  request: FastifyRequest, token: TokenInfo, { intendsToJoin }: { readonly intendsToJoin: boolean }
+): JoinRequest {
   const { node, peerAddress, dataLost, memberSecret, challenge, waiting = false } = request.body as JoinRequestBody
   const remoteAddress = request.ip
   function reject (reason: RefusalReason, detail: string): never {
     const { gatekeeper } = request.server.admission
-    const intendsToJoin = waiting || !isDryRunRequest(request)
     if (intendsToJoin) gatekeeper.reportRefusal({ node, peerAddress, remoteAddress, token }, refuse(reason, detail))
     throw new Problem(reason, detail)
   }

@@ -1,6 +1,5 @@
 /** /v1beta1/tokens: remote token management for administrators. */
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
-import { Type } from 'typebox'
 import { CreateTokenRequestBody, CreateTokenResponse, NoContent, TokenList, TokenParams } from '../src/api/schemas.ts'
 import { isEntitledToCaKeys, requireToken } from '../src/plugins/auth.ts'
 import { Problem } from '../src/plugins/problems.ts'
@@ -12,8 +11,6 @@ const CREATE_SCHEMA = {
   tags: ['Tokens'],
   summary: 'Create a token',
   body: CreateTokenRequestBody,
-  // A restriction in the query would be ignored.
-  querystring: Type.Object({}, { additionalProperties: false }),
   response: { 201: CreateTokenResponse },
   examples: { request: { 'For one controller': { role: 'controller', ttl: '30m', node: 'm2', uses: 1 } } }
 }

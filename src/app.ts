@@ -29,6 +29,7 @@ import servicesPlugin from './plugins/services.ts'
 import type { Services } from './plugins/services.ts'
 import sourceAddress from './plugins/source-address.ts'
 import type { SourceAddressOptions } from './plugins/source-address.ts'
+import unknownInput from './plugins/unknown-input.ts'
 
 /** Prevents a slow client from holding a socket indefinitely. */
 const REQUEST_TIMEOUT_MS = 15_000
@@ -46,7 +47,9 @@ const PLUGIN_TIMEOUT_MS = 120_000
 const BODY_LIMIT_BYTES = 16 * 1024
 
 /** Hooks run in this order. */
-const HOOKS = [draining, compactRequests, requestLog, securityHeaders, problems, auth, rateLimit, methods, roles]
+const HOOKS = [
+  draining, compactRequests, requestLog, securityHeaders, problems, auth, rateLimit, methods, roles, unknownInput
+]
 const ROUTES = [
   joinRoutes, memberRoutes, caRoutes, certificateRoutes, admissionRoutes, healthRoutes, metricsRoutes, pageRoutes,
   tokenRoutes

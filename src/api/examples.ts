@@ -20,20 +20,26 @@ const CA_CERTIFICATE = '-----BEGIN CERTIFICATE-----\nMIIBdDCCARqg...\n-----END C
 const CERTIFICATE = '-----BEGIN CERTIFICATE-----\nMIIBxTCCAWug...\n-----END CERTIFICATE-----\n'
 const CSR = '-----BEGIN CERTIFICATE REQUEST-----\nMIHpMIGRAgEA...\n-----END CERTIFICATE REQUEST-----\n'
 
-export const JOIN_EXAMPLES: OperationExamples<JoinRequestBody, JoinResponse | DryRunResponse> = {
+export const JOIN_EXAMPLES: OperationExamples<JoinRequestBody, JoinResponse> = {
   request: {
     'Required fields': JOINER,
     'With a member secret': { ...JOINER, memberSecret: '7f3a9c1e5b2d4086a1c3e5f7092b4d6f' }
   },
   response: {
-    'Admitted': {
+    Admitted: {
       ca: { key: null, cert: encodeBase64(CA_CERTIFICATE), saKey: null, saPub: null },
       initialCluster: ['m1=https://10.0.0.1:2380', 'm2=https://10.0.0.2:2380'],
       memberId: MEMBER_ID,
       clusterId: CLUSTER_ID,
       role: 'learner'
-    },
-    'Dry run': {
+    }
+  }
+}
+
+export const DRY_RUN_EXAMPLES: OperationExamples<JoinRequestBody, DryRunResponse> = {
+  request: JOIN_EXAMPLES.request,
+  response: {
+    'Would be admitted': {
       verdict: 'admit',
       ...NO_QUEUE,
       peerUrls: [['https://10.0.0.1:2380']],
@@ -47,7 +53,7 @@ export const JOIN_EXAMPLES: OperationExamples<JoinRequestBody, JoinResponse | Dr
       settings: {},
       servers: ['https://10.0.0.1:9443'],
       caKeys: false,
-      ca: true
+      canObtainCertificate: true
     }
   }
 }

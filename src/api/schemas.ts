@@ -76,11 +76,6 @@ export const JoinRequestBody = Type.Object({
 })
 export type JoinRequestBody = Static<typeof JoinRequestBody>
 
-export const JoinQuery = Type.Object({
-  dryRun: optional(stringEnum(['true', 'false', ''], { description: 'Return the verdict without adding a member' }))
-})
-export type JoinQuery = Static<typeof JoinQuery>
-
 export const EncodedClusterCa = Type.Object({ key: Base64Pem, cert: Base64Pem, saKey: Base64Pem, saPub: Base64Pem }, {
   description: 'The cluster CA and service account keys. Requires a token that grants the CA keys'
 })
@@ -155,7 +150,7 @@ export const DryRunResponse = Type.Object({
   }),
   reason: optional(Reason),
   detail: optional(Text),
-  retryAfter: optional(Seconds),
+  retryAfter: optional(Type.Integer({ description: 'The Retry-After that a join would receive, in seconds' })),
   ...EncodedJoinStatus.properties,
   peerUrls: readonlyArray(readonlyArray(Text), {
     description: 'The peer URLs of each member that this server can reach. The joiner must reach one URL per member'
@@ -170,11 +165,11 @@ export const DryRunResponse = Type.Object({
   accessFlags: optional(readonlyArray(MemberAccessFlags, {
     description: 'The etcd flags that decide who can use the original voters of an attached cluster'
   })),
-  standalone: Type.Boolean({ description: 'True if Lockkeeper bootstrapped the cluster' }),
-  settings: TextByName('The cluster settings that are stored in etcd'),
-  servers: readonlyArray(Text, { description: 'The URLs of the running servers' }),
+  standalone: optional(Type.Boolean({ description: 'True if Lockkeeper bootstrapped the cluster' })),
+  settings: optional(TextByName('The cluster settings that are stored in etcd')),
+  servers: optional(readonlyArray(Text, { description: 'The URLs of the running servers' })),
   caKeys: Type.Boolean({ description: 'True if the token grants access to the CA keys' }),
-  ca: Type.Boolean({ description: 'True if the joiner can obtain a certificate signed by the etcd CA' }),
+  canObtainCertificate: Type.Boolean({ description: 'True if the joiner can get a certificate from the etcd CA' }),
   certificateError: optional(Type.String({
     description: 'Present if a certificate signed by the etcd CA would not work. Gives the cause and the fix'
   }))
@@ -263,7 +258,7 @@ export type MembershipStatus = Static<typeof MembershipStatus>
 /** Null represents a request without a body. */
 export const PauseRequestBody = nullable(Type.Object({
   reason: optional(Type.String({ maxLength: 500, description: 'The reason for the pause, shown to joiners' }))
-}))
+}, { additionalProperties: false }))
 
 export const PauseStatus = Type.Object({ user: Text, reason: Text, since: Timestamp }, { description: 'The pause' })
 export type PauseStatus = Static<typeof PauseStatus>

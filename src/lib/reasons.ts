@@ -27,7 +27,7 @@ export const REASONS = {
   BadRequest: {
     status: 400,
     title: 'Malformed request',
-    meaning: 'The body is not a JSON object, or a field or parameter is missing or invalid.',
+    meaning: 'The body is not a JSON object, or a field or parameter is missing, invalid or unknown.',
     remediation: 'Correct the request as described in the error detail.'
   },
   BadPeerAddress: {

@@ -82,7 +82,7 @@ t.test('the join API', async t => {
 
   await clause('adds no member if the larger cluster would lack a quorum', async t => {
     await cluster.killVoter(3)
-    await untilResponse(/only 2 of 3 voters are ready/, async () => request(`${MEMBERS_PATH}?dryRun=true`, token, a))
+    await untilResponse(/only 2 of 3 voters are ready/, async () => request(`${MEMBERS_PATH}/dry-run`, token, a))
     t.match(await untilResponse(/ MemberDown: only 2 of 3/, async () => join(a)), WAITING)
     t.same(await listPending(), [])
   })
@@ -93,7 +93,7 @@ t.test('the join API', async t => {
     t.match(await request('/readyz'), { status: 503 })
     t.match(await request('/livez'), { status: 200 })
     await cluster.restartVoters()
-    await untilResponse(/"verdict":"admit"/, async () => request(`${MEMBERS_PATH}?dryRun=true`, token, a))
+    await untilResponse(/"verdict":"admit"/, async () => request(`${MEMBERS_PATH}/dry-run`, token, a))
   })
 
   await clause('adds no member while another server holds the lock', async t => {

@@ -214,7 +214,7 @@ t.test('clears a NOSPACE alarm once there is room, and joins resume', async t =>
   }, 300_000)
   const request = { node: 'm4', peerAddress: await freeUrl('https') }
   await until('the refusal names the command', async () =>
-    (await server.request('POST', `${MEMBERS_PATH}?dryRun=true`, token, request)).text.includes('lockkeeper defrag'))
+    (await server.request('POST', `${MEMBERS_PATH}/dry-run`, token, request)).text.includes('lockkeeper defrag'))
 
   await etcd.client.delete().prefix('live/')
   t.match(await lockkeeper('defrag', ...accessFlags(first)), { code: 1, stderr: '`lockkeeper defrag --compact`' })

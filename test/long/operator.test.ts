@@ -29,7 +29,7 @@ t.test('admin commands need no token on the server\'s host', async t => {
     lockkeeper(...args, `--data-dir=${server.dataDir}`)
   const joinRequest = { node: 'a', peerAddress: 'https://127.0.0.1:1' }
   const dryRunJoin = async (): Promise<HttpResponse> =>
-    server.request('POST', `${MEMBERS_PATH}?dryRun=true`, await createBearerToken(server), joinRequest)
+    server.request('POST', `${MEMBERS_PATH}/dry-run`, await createBearerToken(server), joinRequest)
 
   t.match(await run('status'), { code: 0, stdout: /^1 voter, failure tolerance: 0.*leader.*Admission: open/s })
   const status = await readStatus(server)

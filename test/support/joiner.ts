@@ -34,7 +34,7 @@ export async function startStubServer (
   const server = createServer(serverPair, (request, response) => {
     request.resume().on('end', () => {
       const next = responses[requests.length] ?? [400, 'unexpected request']
-      const postKind = request.url?.endsWith('?dryRun=true') === true ? 'dry-run' : 'join'
+      const postKind = request.url?.endsWith('/dry-run') === true ? 'dry-run' : 'join'
       requests.push(request.method === 'DELETE' ? 'delete' : postKind)
       if (typeof next === 'function') {
         next()

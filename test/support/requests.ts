@@ -7,6 +7,7 @@ import type { FakeCluster } from './fake-cluster.ts'
 import { fakePeerUrl } from './views.ts'
 
 export const MEMBERS_PATH = '/v1beta1/etcd/members'
+export const DRY_RUN_PATH = `${MEMBERS_PATH}/dry-run`
 export const PAUSE_PATH = '/v1beta1/admission/pause'
 
 /** A well-formed token that is not in the token store. */

@@ -153,7 +153,7 @@ t.test('a malformed request body never causes a 500', async t => {
   const { app, authorize } = await createTestApp(t)
   const joinBody = { node: 'a', peerAddress: 'https://a.example:2380', dataLost: 'a', challenge: 'c', waiting: true }
   for (const [url, role, body] of [
-    ['/v1beta1/etcd/members?dryRun=true', 'controller', joinBody],
+    ['/v1beta1/etcd/members/dry-run', 'controller', joinBody],
     ['/v1beta1/tokens', 'admin', { role: 'viewer', ttl: '1h', uses: 1, node: 'a', caKeys: false, description: '' }]
   ] as const) {
     const headers = { 'content-type': 'application/json' }

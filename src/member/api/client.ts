@@ -77,7 +77,7 @@ export async function postJoin (
 export async function postDryRun (
   token: JoinToken, params: JoinRequestBody, signal: AbortSignal
 ): Promise<ApiResponse<DryRunBody>> {
-  return send(token, { signal, method: 'POST', path: `${MEMBERS_PATH}?dryRun=true`, payload: params }, parseDryRun)
+  return send(token, { signal, method: 'POST', path: `${MEMBERS_PATH}/dry-run`, payload: params }, parseDryRun)
 }
 
 /**

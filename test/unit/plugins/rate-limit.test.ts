@@ -6,7 +6,7 @@ import { fetchFenceReport } from '../../../src/member/fencing/client.ts'
 import { fenceRoutes } from '../../../src/member/fencing/plugin.ts'
 import type { FenceRoutesOptions } from '../../../src/member/fencing/plugin.ts'
 import { createTestApp } from '../../support/app.ts'
-import { buildJoinRequest, fakeSecret, sendJoin, UNKNOWN_TOKEN } from '../../support/requests.ts'
+import { buildJoinRequest, DRY_RUN_PATH, fakeSecret, sendJoin, UNKNOWN_TOKEN } from '../../support/requests.ts'
 
 t.test('limits invalid tokens by address without affecting valid tokens', async t => {
   const { app, authorize } = await createTestApp(t)
@@ -103,7 +103,7 @@ t.test('limits the connections that one token can cause to one host', async t =>
   freezeTime(t)
   const headers = await authorize()
   const dryRun = (peerAddress: string, token = headers): InjectOptions =>
-    ({ ...buildJoinRequest('a', token, { peerAddress }), query: { dryRun: 'true' } })
+    ({ ...buildJoinRequest('a', token, { peerAddress }), url: DRY_RUN_PATH })
   t.same(await countStatuses(app, 201, index => dryRun(`https://target:${index + 1}`)), { 200: 200, 429: 1 })
   t.equal((await app.inject(dryRun('https://target:1', await authorize()))).statusCode, 200, 'with another token')
 
@@ -118,7 +118,7 @@ t.test('does not limit 1,000 joiners that poll with one token from one address',
   const headers = await authorize()
   await sendJoin(app, 'pending', headers)
   const poll = (index: number): InjectOptions => buildJoinRequest(`n${index}`, headers, { challenge: 'key' })
-  t.same(await countStatuses(app, 1_000, index => ({ ...poll(index), query: { dryRun: 'true' } })), { 200: 1_000 })
+  t.same(await countStatuses(app, 1_000, index => ({ ...poll(index), url: DRY_RUN_PATH })), { 200: 1_000 })
   t.same(await countStatuses(app, 1_000, poll), { 503: 1_000 })
   t.same(await countStatuses(app, 201, () => buildJoinRequest('k0s', headers)), { 503: 201 })
 })

@@ -21,6 +21,7 @@ const ALLOWED_CALLERS: Record<string, readonly string[]> = {
   'POST /v1beta1/certificates': ['member'],
   'GET /v1beta1/etcd/members': READERS,
   'POST /v1beta1/etcd/members': ['controller', 'k0s'],
+  'POST /v1beta1/etcd/members/dry-run': ['controller', 'k0s'],
   'GET /v1beta1/etcd/members/{id}': READERS,
   // The target is another node's member. members.test.ts covers joiners that remove their own.
   'DELETE /v1beta1/etcd/members/{id}': ['admin'],

@@ -66,9 +66,9 @@ t.test('a dry run returns the verdict without changing the cluster', async t => 
   const { app, cluster, authorize } = await createTestApp(t)
   const headers = await authorize()
   const post = async (payload: string) =>
-    (await app.inject({ method: 'POST', url: `${MEMBERS_PATH}?dryRun=true`, headers, payload })).json<object>()
-  t.match(await post(BODY_WITH_SECRET), { verdict: 'admit', ca: true })
-  t.match(await post(VALID_BODY), { verdict: 'admit', ca: false }, 'no certificate without a secret or CA key')
+    (await app.inject({ method: 'POST', url: `${MEMBERS_PATH}/dry-run`, headers, payload })).json<object>()
+  t.match(await post(BODY_WITH_SECRET), { verdict: 'admit', canObtainCertificate: true })
+  t.match(await post(VALID_BODY), { verdict: 'admit', canObtainCertificate: false }, 'without a secret or CA key')
   t.same(cluster.changes, [])
 
   // Without quorum the cluster's settings are unknown, so a 200 would let the preflight checks pass vacuously.
@@ -82,7 +82,7 @@ t.test('a dry run returns "resume" for a joiner that was already admitted', asyn
   const headers = await authorize()
   const payload = BODY_WITH_SECRET
   await app.inject({ method: 'POST', url: MEMBERS_PATH, headers, payload })
-  const response = await app.inject({ method: 'POST', url: `${MEMBERS_PATH}?dryRun=true`, headers, payload })
+  const response = await app.inject({ method: 'POST', url: `${MEMBERS_PATH}/dry-run`, headers, payload })
   t.match(response.json(), { verdict: 'resume' })
 })
 
@@ -115,9 +115,10 @@ t.test('returns 401 or 403 for an unusable token, but 503 if the token store is 
 t.test('the log tells a dry run from an admission', async t => {
   const { app, authorize, log } = await createTestApp(t)
   const headers = await authorize()
-  for (const query of ['?dryRun=true', '']) {
-    await app.inject({ method: 'POST', url: MEMBERS_PATH + query, headers, payload: VALID_BODY })
+  for (const suffix of ['/dry-run', '']) {
+    await app.inject({ method: 'POST', url: MEMBERS_PATH + suffix, headers, payload: VALID_BODY })
   }
-  const records = log.map(line => JSON.parse(line) as { path?: string }).filter(({ path }) => path === MEMBERS_PATH)
-  t.match(records, [{ status: 200, dryRun: true }, { status: 200, dryRun: false }])
+  const records = log.map(line => JSON.parse(line) as { path?: string }).filter(({ path }) => path !== undefined)
+  const { node } = JSON.parse(VALID_BODY) as { node: string }
+  t.has(records, [{ status: 200, node, path: `${MEMBERS_PATH}/dry-run` }, { status: 200, node, path: MEMBERS_PATH }])
 })

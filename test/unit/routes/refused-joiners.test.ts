@@ -88,7 +88,7 @@ t.test('a refused dry run is reported only if the joiner is waiting', async t =>
   for (const waiting of [false, true]) {
     for (const peerAddress of [COPIED.peerAddress, 'malformed']) {
       const request = buildJoinRequest('a', token, { peerAddress, waiting })
-      await fixture.app.inject({ ...request, url: `${MEMBERS_PATH}?dryRun=true` })
+      await fixture.app.inject({ ...request, url: `${MEMBERS_PATH}/dry-run` })
     }
     t.equal((await listRefusals(fixture)).length, waiting ? 2 : 0)
   }

@@ -60,7 +60,7 @@ t.test('after a failed join, the dry run, /ca and a corrected join all accept a 
   const removal = { method: 'DELETE', url: `${MEMBERS_PATH}/${memberId}` } as const
   t.match(await app.inject({ ...removal, headers: { ...headers, prefer: 'wait=5' } }), { statusCode: 204 })
   await cluster.clock.advance(2_000)
-  const dryRun = { ...buildJoinRequest('a', headers), url: `${MEMBERS_PATH}?dryRun=true` }
+  const dryRun = { ...buildJoinRequest('a', headers), url: `${MEMBERS_PATH}/dry-run` }
   t.match(await app.inject(dryRun), { statusCode: 200 })
   t.match(await app.inject({ url: '/v1beta1/ca', headers }), { statusCode: 200 })
   t.match(await sendJoin(app, 'a', headers), { status: 200 })

@@ -129,10 +129,10 @@ async function matchAccess (
 }
 
 /** Returns the configuration that a member will have once a server has issued its certificates. */
-function predictConfig (context: JoinContext, member: MemberFile, { ca: canIssue }: DryRunBody): MemberConfig {
+function predictConfig (context: JoinContext, member: MemberFile, cluster: DryRunBody): MemberConfig {
   const { memberDir, certDir } = context
   const provisional = buildProvisionalConfig(context, member)
-  const hasOnlyOwnCertificate = canIssue !== true && provisional.clientTls.cert !== undefined
+  const hasOnlyOwnCertificate = cluster.canObtainCertificate !== true && provisional.clientTls.cert !== undefined
   if (certDir !== undefined || hasOnlyOwnCertificate) return provisional
   // If the server cannot issue them, a later check asks for --cert-dir, which sets the same flags.
   const tls = { ca: memberDir.caFiles.cert, server: memberDir.leafFiles('client'), peer: memberDir.leafFiles() }

@@ -103,7 +103,7 @@ function checkCertificateAvailable (cluster: DryRunBody, config: MemberConfig): 
   const needsClientTls = listenClientUrls.some(url => url.startsWith('https:')) && clientTls.cert === undefined
   if (!needsCertificate(config) && !needsClientTls) return
   checkCaUsable(cluster, config)
-  if (cluster.ca !== false) return
+  if (cluster.canObtainCertificate !== false) return
   const autoTlsHint = needsCertificate(config) ? `. ${AUTO_TLS_HINT}` : ''
   throw new JoinError('CaKeyUnavailable', 'cannot obtain a certificate: the server does not have the etcd CA key. ' +
     'Join through a server that has it (see "Using your own CA" in docs/existing-etcd.md), ' +

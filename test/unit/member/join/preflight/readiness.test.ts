@@ -20,13 +20,13 @@ async function findBlocker (dryRunFields: object, flags: string[] = []): Promise
 }
 
 t.test('fails on the server\'s certificate error, unless the joiner needs no certificate', async t => {
-  const fields = { ca: true, certificateError: 'the CA has expired' }
+  const fields = { canObtainCertificate: true, certificateError: 'the CA has expired' }
   await t.rejects(findBlocker(fields), { code: 'CaUnusable', message: 'the CA has expired' })
   t.equal(await findBlocker(fields, ['--peer-auto-tls']), undefined)
 })
 
 t.test('fails if the server cannot issue certificates', async t => {
-  await t.rejects(findBlocker({ ca: false }), { code: 'CaKeyUnavailable', message: /--cert-dir/ })
+  await t.rejects(findBlocker({ canObtainCertificate: false }), { code: 'CaKeyUnavailable', message: /--cert-dir/ })
 })
 
 t.test('blocks until every member is reachable on at least one URL', async t => {

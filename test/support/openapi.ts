@@ -1,0 +1,9 @@
+/** Provides an app with every route, as a standalone server has. */
+import type { AppOptions } from '../../src/app.ts'
+import { fenceRoutes } from '../../src/member/fencing/plugin.ts'
+import type { FenceRoutesOptions } from '../../src/member/fencing/plugin.ts'
+
+/** Adds the fencing routes to a test app. They validate requests, but cannot handle them. */
+export const WITH_FENCE_ROUTES: Pick<AppOptions, 'plugins'> = {
+  plugins: [async app => { await app.register(fenceRoutes, { fencer: {} } as FenceRoutesOptions) }]
+}
