@@ -6,7 +6,6 @@ import type { ReasonCode } from '../lib/reasons.ts'
 import { VERSION } from '../lib/version.ts'
 import { PROBLEM_EXAMPLES } from './examples.ts'
 import type { OperationExamples } from './examples.ts'
-import { formatProblemText } from './problem.ts'
 import { ProblemDetails } from './schemas.ts'
 
 declare module 'fastify' {
@@ -29,8 +28,9 @@ export const DOCUMENT_BASE: NonNullable<FastifyDynamicSwaggerOptions['openapi']>
     title: 'Lockkeeper',
     version: VERSION,
     description: 'Admits controllers to an etcd cluster one at a time. The guide is `docs/join-api.md`.\n\n' +
-      'Errors are `application/problem+json`. A client whose Accept header excludes that type, as ' +
-      '`Accept: application/json` does, gets one line of text instead. Later releases may add fields and reasons.'
+      'Errors are `application/problem+json`. Only a client whose User-Agent contains ` kubernetes/`, such as k0s, ' +
+      'gets one line of text instead. An error from a proxy can have any body.\n\n' +
+      'Later releases may add fields to responses, and values to their lists of codes.'
   },
   tags: [
     { name: 'Joining', description: 'What a controller calls to become a member' },
@@ -113,12 +113,10 @@ function describeAnyError (): Record<string, object> {
 
 function describeProblem (reasons: readonly ReasonCode[]): object {
   const problems = PROBLEM_EXAMPLES.filter(({ reason }) => reasons.includes(reason))
-  const [first] = problems
   return {
     'application/problem+json': {
       schema: { $ref: '#/components/schemas/ProblemDetails' },
       examples: Object.fromEntries(problems.map(value => [value.reason, { value }]))
-    },
-    'text/plain': { schema: { type: 'string' }, example: first && formatProblemText(first.reason, first.detail) }
+    }
   }
 }

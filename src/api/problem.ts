@@ -1,4 +1,4 @@
-/** The two forms of an error's body, which the server and the examples in its OpenAPI document share. */
+/** The two forms of an error's body. */
 import { REASONS } from '../lib/reasons.ts'
 import type { ReasonCode } from '../lib/reasons.ts'
 import type { ProblemDetails } from './schemas.ts'

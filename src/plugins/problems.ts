@@ -1,9 +1,5 @@
-/**
- * Error responses: RFC 9457 problem+json, or one line of text for clients whose Accept header excludes it. k0s clients
- * send exactly `Accept: application/json`, and display an error body only if it is text/plain.
- */
+/** Error responses: RFC 9457 problem+json, or one line of text for k0s. */
 import { STATUS_CODES } from 'node:http'
-import accepts from '@fastify/accepts'
 import type { FastifyError, FastifyReply, FastifyRequest } from 'fastify'
 import fp from 'fastify-plugin'
 import { describeOutage } from '../admission/responses.ts'
@@ -104,11 +100,16 @@ function sendProblem (request: FastifyRequest, reply: FastifyReply, problem: Pro
   void reply.status(REASONS[reason].status).headers(headers)
   if (retryAfterSeconds !== undefined) void reply.header('retry-after', retryAfterSeconds)
   if (reason === 'Unauthorized') void reply.header('www-authenticate', 'Bearer')
-  if (request.accepts().type([PROBLEM_JSON]) === PROBLEM_JSON) {
-    void reply.type(PROBLEM_JSON).send(serializeProblem(problem))
-    return
-  }
-  void reply.type(PLAIN_TEXT).send(formatProblemText(reason, message))
+  if (isKubernetesClient(request)) void reply.type(PLAIN_TEXT).send(formatProblemText(reason, message))
+  else void reply.type(PROBLEM_JSON).send(serializeProblem(problem))
+}
+
+/**
+ * Reports whether a request comes from client-go, which k0s uses, and which shows an error's body only if it is text.
+ * Its User-Agent is `PROGRAM/VERSION (OS/ARCH) kubernetes/COMMIT`. Generated clients send the same Accept header.
+ */
+function isKubernetesClient ({ headers }: FastifyRequest): boolean {
+  return headers['user-agent']?.includes(' kubernetes/') === true
 }
 
 /**
@@ -140,7 +141,6 @@ export function formatRawResponse (problem: Problem): string {
 
 /** Converts thrown errors and requests for unknown routes into error responses. */
 export default fp(async app => {
-  await app.register(accepts)
   app.decorateRequest('problem')
   app.setErrorHandler((error: FastifyError | Problem, request, reply) => {
     const problem = toProblem(error)

@@ -5,6 +5,7 @@ import type { JoinToken } from '../../src/tokens/join-token.ts'
 import { startCluster, startMember } from './etcd.ts'
 import type { Teardown } from './etcd.ts'
 import { freeUrl } from './free-url.ts'
+import { K0S_HEADERS } from './k0s-headers.ts'
 import { createRawClient } from './raw-client.ts'
 import type { RawClient } from './raw-client.ts'
 import { createJoinToken, sendRequest, startServer } from './server.ts'
@@ -85,7 +86,7 @@ export function connect (t: Teardown, target: Target): Send {
 export async function sendTo (
   { server, ca, agent }: Target, path: string, token?: string, body?: object, holdSeconds = 0
 ): Promise<HttpResponse> {
-  const headers = { accept: 'application/json', prefer: `wait=${holdSeconds}` }
+  const headers = { ...K0S_HEADERS, prefer: `wait=${holdSeconds}` }
   const method = body === undefined ? 'GET' : 'POST'
   return sendRequest(server + path, { method, headers, ca, agent: agent ?? false }, token, body)
 }

@@ -16,6 +16,7 @@ import type { JoinErrorEvent, JoinEvent } from '../../src/member/events.ts'
 import { startMember } from './etcd.ts'
 import type { MemberOptions, Teardown, TestMember } from './etcd.ts'
 import { freeUrl } from './free-url.ts'
+import { K0S_HEADERS } from './k0s-headers.ts'
 import { FatalError, until } from './until.ts'
 
 const ROOT = join(import.meta.dirname, '..', '..')
@@ -221,7 +222,7 @@ export interface HttpResponse {
 export async function sendRequest (
   url: string, options: https.RequestOptions, token?: string, body?: object
 ): Promise<HttpResponse> {
-  const request = https.request(url, { headers: { accept: 'application/json' }, agent: false, ...options })
+  const request = https.request(url, { headers: K0S_HEADERS, agent: false, ...options })
   if (token !== undefined) request.setHeader('authorization', `Bearer ${token}`)
   const response = await new Promise<IncomingMessage>((resolve, reject) => {
     request.on('response', resolve).on('error', reject)

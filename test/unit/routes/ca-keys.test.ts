@@ -6,6 +6,7 @@ import { createCa } from '../../../src/pki/certificates.ts'
 import { PkiError } from '../../../src/pki/files.ts'
 import { hashSecret } from '../../../src/tokens/token.ts'
 import { createTestApp } from '../../support/app.ts'
+import { K0S_HEADERS } from '../../support/k0s-headers.ts'
 import {
   buildJoinRequest, completeJoin, fakeSecret, PAUSE_PATH, sendJoin, splitToken, WITH_CLUSTER_CA
 } from '../../support/requests.ts'
@@ -25,7 +26,7 @@ t.test('withholds the cluster CA while joins are blocked, since old k0s treats i
   t.equal(await fetchStatus(), 200, 'served while another join is in progress')
   await app.inject({ method: 'PUT', url: PAUSE_PATH, headers: admin })
   await cluster.clock.advance(2_000)
-  t.match(await app.inject({ url: '/v1beta1/ca', headers: { ...headers, accept: 'application/json' } }), {
+  t.match(await app.inject({ url: '/v1beta1/ca', headers: { ...headers, ...K0S_HEADERS } }), {
     statusCode: 503,
     headers: { 'retry-after': '2' },
     body: /^Paused: /
