@@ -30,8 +30,9 @@ const JOIN_SCHEMA = {
   tags: ['Joining'],
   summary: 'Join the cluster',
   description: 'Adds the caller as a learner, once the previous joiner is a voter. Call it only if etcd has no WAL. ' +
-    'The request is idempotent: repeat it after a 503, a 429 or a lost response, and stop at any other error. ' +
-    'After a 200, start etcd with `initialCluster` and `--initial-cluster-state=existing`. The server promotes it.',
+    'The request is idempotent: repeat it after a 408, 429, 502, 503, 504 or a lost response, and stop at any other ' +
+    'error. After a 200, start etcd with `initialCluster` and `--initial-cluster-state=existing`. ' +
+    'The server promotes it.',
   body: JoinRequestBody,
   headers: HoldHeaders,
   response: { 200: JoinResponse },

@@ -2,15 +2,18 @@
  * Follows docs/join-api.md: runs its server commands and its controller as they are printed, apart from the addresses,
  * beside three etcd members. Requires root, iproute2, curl, jq and openssl.
  */
+import { execFile } from 'node:child_process'
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { copyFile, mkdir, rename, rm, symlink, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import { promisify } from 'node:util'
 import t from 'tap'
 import type { Test } from 'tap'
 import { findTestEtcd } from '../support/etcd.ts'
 import { REPO_ROOT } from '../support/executable.ts'
 import { createHosts } from '../support/hosts.ts'
 import type { Host } from '../support/hosts.ts'
+import { startStubServer } from '../support/joiner.ts'
 import { commandLine, temporaryDirectory } from '../support/server.ts'
 import type { Command, StatusOutput } from '../support/server.ts'
 import { until } from '../support/until.ts'
@@ -228,4 +231,26 @@ t.test('a controller that could get no certificate stops before it is admitted',
   await waitForOutput(controller, '--pki-dir')
   t.equal(await controller.exited, 1)
   t.equal((await readStatus(site)).members.length, 3)
+})
+
+t.test('the controller repeats its request after each error of a proxy, and stops at its refusal', async t => {
+  const { token } = await startStubServer(t, [
+    [503, { reason: 'Paused', detail: 'upgrade' }, { 'retry-after': '1' }],
+    [408, ''],
+    [429, { message: 'slow down' }, { 'Retry-After': 'Sat, 02 Jan 2027 12:00:00 GMT' }],
+    [502, '<html>Bad Gateway</html>'],
+    [503, 'no available server'],
+    [504, '504 Gateway Timeout'],
+    [403, '<html>Forbidden</html>']
+  ])
+  const directory = await temporaryDirectory(t)
+  await writeFile(join(directory, 'api-ca.crt'), token.ca)
+  await writeFile(join(directory, 'token'), token.bearer)
+  const urls = { API: token.server, PEER_URL: 'http://127.0.0.1:1', CLIENT_URL: 'http://127.0.0.1:2' }
+  const env = { PATH: process.env['PATH'], NAME: 'm2', DIR: directory, ...urls }
+  const proxyLines = [408, 429, 502, 503, 504, 403].map(status => `${status} without a reason, possibly from a proxy\n`)
+  await t.rejects(promisify(execFile)('sh', ['-c', findBlock('#!/bin/sh')], { env }), {
+    code: 1,
+    stderr: `503 Paused: upgrade\n${proxyLines.join('')}`
+  })
 })

@@ -34,7 +34,8 @@ export async function requestRemoval (credentials: JoinToken | undefined, member
   if (credentials === undefined) return false
   const options = { waitSeconds: REMOVAL_WAIT_SECONDS, signal: AbortSignal.timeout(ROLLBACK_TIMEOUT_MS) }
   const response = await bestEffort(deleteMember(credentials, memberId, options))
-  return response?.status === 204 || response?.status === 404
+  // A 404 without this reason comes from a proxy that has lost its route.
+  return response?.status === 204 || response?.problem.reason === 'NotFound'
 }
 
 /** Rolls back the membership in the state file if its etcd never started. */

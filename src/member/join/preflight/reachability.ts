@@ -64,8 +64,9 @@ async function tryPeerUrl (
     const params = { node, peerAddress: url, challenge: listener.challenge }
     const signal = AbortSignal.timeout(REACHABILITY_TIMEOUT_MS * listServers(token).length)
     const { status, problem } = await postDryRun(token, params, signal)
-    // A rate limit says nothing about this address, so it must not make the joiner choose another.
-    if (status === 429) return 'server-unreachable'
+    const isFromProxy = status !== 200 && problem.reason === undefined
+    // These say nothing about this address, so they must not make the joiner choose another.
+    if (status === 429 || isFromProxy) return 'server-unreachable'
     if (problem.reason === 'BadPeerAddress') return 'bad-address'
     return status === 200 && problem.reason !== 'JoinerUnreachable' ? 'reachable' : 'blocked'
   } catch {

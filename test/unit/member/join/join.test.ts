@@ -85,6 +85,15 @@ t.test('rolls back a member that an aborted request added', async t => {
   t.same(events.at(-1), { kind: 'rolled-back', memberId: 'ab' })
 })
 
+t.test('a 404 confirms a rollback only if it comes from the join API', async t => {
+  const resume: StubResponse = [200, { verdict: 'resume' }]
+  for (const [body, kind] of [[{ reason: 'NotFound' }, 'rolled-back'], ['no route', 'rollback-failed']] as const) {
+    const { options, events } = await setUp(t, [ADMIT, 'abort', resume, [200, GRANT], [404, body]])
+    await t.rejects(joinCluster(options), { code: 'Interrupted' })
+    t.same(events.at(-1), { kind, memberId: 'ab' })
+  }
+})
+
 t.test('does not repeat an aborted request that added no member', async t => {
   const { options, requests } = await setUp(t, [ADMIT, 'abort', ADMIT])
   await t.rejects(joinCluster(options), { code: 'Interrupted' })
@@ -93,7 +102,8 @@ t.test('does not repeat an aborted request that added no member', async t => {
 
 t.test('rolls back the membership if the CA cannot be stored', async t => {
   const grant = { ...GRANT, ca: { cert: btoa('certificate') } }
-  const { options, dataDir, etcdEnvFile, events } = await setUp(t, [ADMIT, [200, grant], [204, ''], [404, '']])
+  const gone: StubResponse = [404, { reason: 'NotFound' }]
+  const { options, dataDir, etcdEnvFile, events } = await setUp(t, [ADMIT, [200, grant], [204, ''], gone])
   await writeFile(join(dataDir, 'pki'), 'not a directory')
   await t.rejects(joinCluster(options), { message: /\/pki\// })
   t.same(events.at(-1), { kind: 'rolled-back', memberId: 'ab' })

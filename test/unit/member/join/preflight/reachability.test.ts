@@ -41,3 +41,8 @@ t.test('keeps the scheme that the cluster uses when the join is blocked for anot
   const { token } = await startStubServer(t, [[400, { reason: 'BadPeerAddress' }], [409, { reason: 'ClusterFull' }]])
   t.match(await findReachablePeerUrl(token, 'm2', undefined), /^http:/)
 })
+
+t.test('a proxy\'s error does not make the joiner choose another peer URL', async t => {
+  const { token } = await startStubServer(t, [[502, '<html>Bad Gateway</html>'], [200, { verdict: 'admit' }]])
+  t.match(await findReachablePeerUrl(token, 'm2', undefined), /^https:/)
+})
