@@ -41,7 +41,7 @@ jobs:
         if: matrix.suite == 'restore'
         run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends nftables
       - name: Install strace
-        if: matrix.suite == 'soak'
+        if: matrix.suite == 'soak' || matrix.suite == 'slow'
         run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends strace
       - name: Install dnsmasq, Patroni and kube-apiserver
         if: matrix.suite == 'clients'
