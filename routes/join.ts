@@ -6,7 +6,9 @@ import { mustWait, refuse } from '../src/admission/rules/types.ts'
 import type { JoinRequest, Refusal, RefusalReason, Wait } from '../src/admission/rules/types.ts'
 import { encodeBase64, encodeClusterCa } from '../src/api/encoded-ca.ts'
 import { DRY_RUN_EXAMPLES, JOIN_EXAMPLES } from '../src/api/examples.ts'
-import { DryRunResponse, HoldHeaders, JoinRequestBody, JoinResponse } from '../src/api/schemas.ts'
+import {
+  DocumentedJoinRequestBody, DryRunResponse, HoldHeaders, JoinRequestBody, JoinResponse
+} from '../src/api/schemas.ts'
 import { filterSettings } from '../src/config/settings.ts'
 import { hexId, memberId, memberIdFromHex } from '../src/lib/etcd.ts'
 import { urlHost } from '../src/lib/net.ts'
@@ -34,6 +36,7 @@ const JOIN_SCHEMA = {
     'error. After a 200, start etcd with `initialCluster` and `--initial-cluster-state=existing`. ' +
     'The server promotes it.',
   body: JoinRequestBody,
+  documentedBody: DocumentedJoinRequestBody,
   headers: HoldHeaders,
   response: { 200: JoinResponse },
   reasons: JOIN_REASONS,
@@ -47,6 +50,7 @@ const DRY_RUN_SCHEMA = {
   description: 'Takes the body of a join, and returns what the join would do now. It does not enter the queue, and ' +
     'is not held. The status is 200 even if the joiner would have to wait.',
   body: JoinRequestBody,
+  documentedBody: DocumentedJoinRequestBody,
   response: { 200: DryRunResponse },
   reasons: JOIN_REASONS,
   examples: DRY_RUN_EXAMPLES

@@ -1,4 +1,7 @@
-/** `npm run docs` regenerates the reference tables from the source. A unit test checks that they are up to date. */
+/**
+ * `npm run docs` regenerates the reference tables and the OpenAPI document from the source. A unit test checks that
+ * they are up to date.
+ */
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Option } from 'commander'
@@ -11,6 +14,9 @@ import { registerBackupMetrics } from '../src/member/backup/metrics.ts'
 import { registerSplitBrainMetric } from '../src/member/fencing/plugin.ts'
 import { registerClientMetrics } from '../src/status/clients/metrics.ts'
 import { createMetrics, registerClusterMetrics } from '../src/status/metrics.ts'
+import { withTeardown } from '../test/bench/benchmark.ts'
+import { createTestApp } from '../test/support/app.ts'
+import { OPENAPI_FILE, WITH_FENCE_ROUTES } from '../test/support/openapi.ts'
 
 export const PAGES = ['docs/reference.md', 'docs/metrics.md'].map(name => join(import.meta.dirname, '..', name))
 
@@ -57,6 +63,16 @@ export function updateTables (text: string): string {
   })
 }
 
+/** Returns the OpenAPI document of a server with every route, indented so that a change shows in a diff. */
+export async function renderOpenApi (): Promise<string> {
+  return withTeardown(async scope => {
+    const { app, log } = await createTestApp(scope, {}, WITH_FENCE_ROUTES)
+    const response = await app.inject('/openapi.json')
+    if (response.statusCode !== 200) throw new Error(`cannot build the OpenAPI document:\n${log.join('')}`)
+    return `${JSON.stringify(response.json(), undefined, 2)}\n`
+  })
+}
+
 function formatOptions (options: readonly Option[]): string {
   const rows = options.map(({ flags, description, defaultValueDescription }) => {
     let defaultValue = defaultValueDescription ?? ''
@@ -75,4 +91,5 @@ function formatTable (header: readonly string[], rows: ReadonlyArray<readonly st
 
 if (process.argv[1] === import.meta.filename) {
   for (const page of PAGES) writeFileSync(page, updateTables(readFileSync(page, 'utf8')))
+  writeFileSync(OPENAPI_FILE, await renderOpenApi())
 }

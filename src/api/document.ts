@@ -13,6 +13,8 @@ declare module 'fastify' {
     /** The reasons of the route's errors, apart from those that any route with a token can return. */
     readonly reasons?: readonly ReasonCode[]
     readonly examples?: OperationExamples
+    /** Replaces `body` in the document, if the handler checks more than that schema does. */
+    readonly documentedBody?: object
   }
 }
 
@@ -27,20 +29,22 @@ export const DOCUMENT_BASE: NonNullable<FastifyDynamicSwaggerOptions['openapi']>
   info: {
     title: 'Lockkeeper',
     version: VERSION,
+    license: { name: 'Apache 2.0', identifier: 'Apache-2.0' },
     description: 'Admits controllers to an etcd cluster one at a time. The guide is `docs/join-api.md`.\n\n' +
       'Errors are `application/problem+json`. Only a client whose User-Agent contains ` kubernetes/`, such as k0s, ' +
       'gets one line of text instead. An error from a proxy can have any body.\n\n' +
       'Later releases may add fields to responses, and values to their lists of codes.'
   },
+  servers: [{ url: '/', description: 'The server of this document. Give a generated client `https://HOST:9443`' }],
   tags: [
     { name: 'Joining', description: 'What a controller calls to become a member' },
     { name: 'Members', description: 'The members of the cluster' },
     { name: 'Admission', description: 'The queue of joiners' },
     { name: 'Tokens', description: 'The credentials for this API' },
-    { name: 'Monitoring', description: 'Probes for load balancers, and metrics' }
+    { name: 'Monitoring', description: 'Probes for load balancers, and metrics' },
+    { name: 'Fencing', description: 'Between the servers of standalone clusters. A minor release may change it' }
   ],
   components: {
-    schemas: { ProblemDetails: ProblemDetails as object },
     securitySchemes: {
       token: {
         type: 'http',
@@ -56,10 +60,12 @@ export const DOCUMENT_BASE: NonNullable<FastifyDynamicSwaggerOptions['openapi']>
 export function describeOperation (
   routeSchema: FastifySchema, roles: readonly string[] | 'public' = 'public'
 ): FastifySchema {
-  const schema = addExamples(routeSchema)
+  const schema = addExamples({ ...routeSchema, body: routeSchema.documentedBody ?? routeSchema.body })
   const { description = '', reasons } = schema
   const successes = schema.response as object
-  if (roles === 'public') return { ...schema, response: { ...successes, ...describeErrors(reasons ?? []) } }
+  if (roles === 'public') {
+    return { ...schema, security: [], response: { ...successes, ...describeErrors(reasons ?? []) } }
+  }
   const errors = reasons === undefined
     ? describeAnyError()
     : describeErrors([...reasons, ...TOKEN_REASONS, 'InternalError'])
@@ -115,7 +121,7 @@ function describeProblem (reasons: readonly ReasonCode[]): object {
   const problems = PROBLEM_EXAMPLES.filter(({ reason }) => reasons.includes(reason))
   return {
     'application/problem+json': {
-      schema: { $ref: '#/components/schemas/ProblemDetails' },
+      schema: ProblemDetails,
       examples: Object.fromEntries(problems.map(value => [value.reason, { value }]))
     }
   }

@@ -1,9 +1,12 @@
 /**
  * The wire format of the HTTP API. These schemas validate requests, filter responses, generate the OpenAPI document,
  * and provide the types that the routes and the client share.
+ *
+ * Every object in a body has a `title`. It becomes the name of a type in generated clients, so it must not change.
  */
 import { Type } from 'typebox'
 import type { Static, TArrayOptions, TSchema, TSchemaOptions } from 'typebox'
+import { MAX_NODE_LENGTH } from '../admission/rules/peer-url.ts'
 import type { Policy } from '../admission/rules/policy.ts'
 import { QUORUM_STATES } from '../admission/rules/quorum.ts'
 import { HEALTH_STATES } from '../admission/rules/types.ts'
@@ -30,7 +33,7 @@ export const Timestamp = Type.String({ description: 'An RFC 3339 timestamp', exa
 const HexId = Type.String({ description: 'An etcd member or cluster ID, in hex', examples: ['8e9e05c52164694d'] })
 const Base64Pem = Type.String({ description: 'A base64-encoded PEM file' })
 const MemberRole = stringEnum(['learner', 'voter'])
-/** Not an enum, because a generated client would then reject the reasons of a later release. */
+/** Not an enum, because each operation lists its own reasons. */
 const Reason = Type.Unsafe<ReasonCode>(Type.String({ description: 'A stable code', examples: ['JoinInProgress'] }))
 const TextByName = (description: string) =>
   Type.Unsafe<Readonly<Record<string, string>>>(Type.Object({}, { additionalProperties: Text, description }))
@@ -73,10 +76,21 @@ export const JoinRequestBody = Type.Object({
     description: 'True if the joiner will retry until it is admitted. `lockkeeper status` then reports the joiner ' +
       'while it is unreachable or refused, even if its requests are dry runs'
   }))
-})
+}, { title: 'JoinRequest' })
 export type JoinRequestBody = Static<typeof JoinRequestBody>
 
+/** The join's body as published. The route checks the name itself, to word the error as k0s does and to report it. */
+export const DocumentedJoinRequestBody = {
+  ...JoinRequestBody,
+  properties: {
+    ...JoinRequestBody.properties,
+    node: { ...JoinRequestBody.properties.node, minLength: 1, maxLength: MAX_NODE_LENGTH },
+    peerAddress: { ...JoinRequestBody.properties.peerAddress, minLength: 1 }
+  }
+}
+
 export const EncodedClusterCa = Type.Object({ key: Base64Pem, cert: Base64Pem, saKey: Base64Pem, saPub: Base64Pem }, {
+  title: 'ClusterCa',
   description: 'The cluster CA and service account keys. Requires a token that grants the CA keys'
 })
 export type EncodedClusterCa = Static<typeof EncodedClusterCa>
@@ -85,11 +99,12 @@ export const JoinResponse = Type.Object({
   ca: Type.Object({
     key: nullable(Base64Pem),
     cert: nullable(Base64Pem),
-    saKey: Type.Null(),
-    saPub: Type.Null()
+    saKey: nullable(Text),
+    saPub: nullable(Text)
   }, {
+    title: 'EtcdCa',
     description: 'The etcd CA. `key` is null unless the token grants the CA keys. `cert` is null too if the server ' +
-      'has no etcd CA. `saKey` and `saPub` exist only for k0s'
+      'has no etcd CA. `saKey` and `saPub` are always null, and exist only for k0s'
   }),
   clusterCa: optional(EncodedClusterCa),
   initialCluster: readonlyArray(Text, {
@@ -112,7 +127,7 @@ export const QueuePosition = Type.Object({
   position: optional(Type.Integer({ minimum: 0, description: 'Zero-based. Absent if the joiner is not queued' })),
   length: Unsigned,
   estimatedWaitSeconds: optional(EstimatedWait)
-})
+}, { title: 'QueuePosition' })
 
 /** The admission state reported to a joiner, in both dry runs and error responses. */
 export const EncodedJoinStatus = Type.Object({
@@ -121,7 +136,7 @@ export const EncodedJoinStatus = Type.Object({
     node: Text,
     peerAddress: Text,
     memberId: optional(HexId)
-  }, { description: 'The join in progress' })),
+  }, { title: 'PendingJoin', description: 'The join in progress' })),
   queue: QueuePosition,
   missingVoters: optional(readonlyArray(HexId, { description: 'The voters that are not ready' }))
 })
@@ -135,14 +150,17 @@ const ClientTerms = Type.Object({
   unobserved: readonlyArray(stringEnum(TERMS), { description: 'The terms that the server cannot observe' }),
   disputed: readonlyArray(stringEnum(TERMS), { description: 'The terms in which the members differ' }),
   networkUrls: readonlyArray(Text, { description: 'The URLs at which a joiner can confirm that it may connect' })
-}, { description: 'How an attached cluster serves its clients. A term that is in doubt has the more closed value' })
+}, {
+  title: 'ClientTerms',
+  description: 'How an attached cluster serves its clients. A term that is in doubt has the more closed value'
+})
 
 const MemberAccessFlags = Type.Object({
   member: Text,
   flags: TextByName('A flag that is missing could not be read'),
   isRecorded: Type.Boolean({ description: 'True if some flags come from etcd, where any client can change them' }),
   isCurrent: Type.Boolean({ description: 'False if the member may have restarted since its flags were recorded' })
-})
+}, { title: 'MemberAccessFlags' })
 
 export const DryRunResponse = Type.Object({
   verdict: stringEnum(['admit', 'resume', 'replace', 'wait'], {
@@ -160,7 +178,7 @@ export const DryRunResponse = Type.Object({
     databaseBytes: Unsigned,
     flags: TextByName('The etcd flags that must match on all members, as read from a running member'),
     unknownFlags: readonlyArray(Text, { description: 'The flags that the member does not expose' })
-  }, { description: "The cluster's etcd versions and flags, for compatibility checks" }),
+  }, { title: 'EtcdCompatibility', description: "The cluster's etcd versions and flags, for compatibility checks" }),
   clientTerms: optional(ClientTerms),
   accessFlags: optional(readonlyArray(MemberAccessFlags, {
     description: 'The etcd flags that decide who can use the original voters of an attached cluster'
@@ -187,21 +205,21 @@ export const ProblemDetails = Type.Object({
   retryAfter: optional(Type.Integer({ description: 'The value of the Retry-After header, in seconds' })),
   ...EncodedJoinStatus.properties,
   queue: optional(QueuePosition)
-}, { description: 'An error response (RFC 9457)' })
+}, { title: 'ProblemDetails', description: 'An error response (RFC 9457)' })
 export type ProblemDetails = Static<typeof ProblemDetails>
 
 // Certificates
 
 export const CertificateRequestBody = Type.Object({
   request: Type.String({ description: 'A PEM-encoded certificate signing request (PKCS #10)' }),
-  port: Type.Optional(Type.Enum(['peer', 'client'], { description: 'The etcd port to serve. Defaults to `peer`' }))
-})
+  port: Type.Optional(stringEnum(['peer', 'client'], { description: 'The etcd port to serve. Defaults to `peer`' }))
+}, { title: 'CertificateRequest' })
 export type CertificateRequestBody = Static<typeof CertificateRequestBody>
 
 export const CertificateResponse = Type.Object({
   certificate: Type.String({ description: 'The signed certificate, PEM-encoded' }),
   ca: Type.String({ description: 'The etcd CA certificate, PEM-encoded' })
-}, { description: 'The issued certificate' })
+}, { title: 'IssuedCertificate', description: 'The issued certificate' })
 export type CertificateResponse = Static<typeof CertificateResponse>
 
 // Members
@@ -236,7 +254,7 @@ export const MemberSummary = Type.Object({
   dbSize: nullable(Type.Integer({ description: 'The database size in bytes' })),
   raftLag: nullable(Type.Integer({ description: 'The number of log entries by which the member trails the leader' })),
   certificateExpiresAt: nullable(Type.String({ description: 'When the peer certificate expires, in RFC 3339 format' }))
-}, { description: 'A member and its health' })
+}, { title: 'Member', description: 'A member and its health' })
 export type MemberSummary = Static<typeof MemberSummary>
 
 export const MembershipStatus = Type.Object({
@@ -250,7 +268,7 @@ export const MembershipStatus = Type.Object({
       '`unknown`: etcd timed out, and nothing shows that its quorum is lost'
   }),
   stale: Stale
-}, { description: 'The members and the state of the quorum' })
+}, { title: 'MemberList', description: 'The members and the state of the quorum' })
 export type MembershipStatus = Static<typeof MembershipStatus>
 
 // Admission
@@ -258,9 +276,12 @@ export type MembershipStatus = Static<typeof MembershipStatus>
 /** Null represents a request without a body. */
 export const PauseRequestBody = nullable(Type.Object({
   reason: optional(Type.String({ maxLength: 500, description: 'The reason for the pause, shown to joiners' }))
-}, { additionalProperties: false }))
+}, { title: 'PauseRequest', additionalProperties: false }))
 
-export const PauseStatus = Type.Object({ user: Text, reason: Text, since: Timestamp }, { description: 'The pause' })
+export const PauseStatus = Type.Object({ user: Text, reason: Text, since: Timestamp }, {
+  title: 'Pause',
+  description: 'The pause'
+})
 export type PauseStatus = Static<typeof PauseStatus>
 
 const ReplacementStatus = Type.Object({
@@ -268,7 +289,7 @@ const ReplacementStatus = Type.Object({
   memberId: HexId,
   verified: Type.Boolean({ description: 'Whether the joiner proved that it owns the voter or runs on its host' }),
   remainingSeconds: Seconds
-})
+}, { title: 'Replacement' })
 export type ReplacementStatus = Static<typeof ReplacementStatus>
 
 const CleanupStatus = Type.Object({
@@ -277,7 +298,7 @@ const CleanupStatus = Type.Object({
   remainingSeconds: nullable(Type.Number({ description: 'Null if no server is counting down' })),
   needsSuccessor: Type.Boolean({ description: 'True if --min-voters delays the removal until a joiner is waiting' }),
   blocker: nullable(Type.String({ description: 'Any other condition that prevents the removal' }))
-})
+}, { title: 'Cleanup' })
 export type CleanupStatus = Static<typeof CleanupStatus>
 
 export const PROTECTION_STATES = ['protected', 'unprotected', 'unverified'] as const
@@ -296,12 +317,15 @@ export const ControllerProtection = Type.Object({
   name: Text,
   state: stringEnum(PROTECTION_STATES),
   reason: stringEnum(PROTECTION_REASONS)
-})
+}, { title: 'ControllerProtection' })
 export type ControllerProtection = Static<typeof ControllerProtection>
 
 export const ProtectionStatus = Type.Object({
   controllers: readonlyArray(ControllerProtection, { description: 'The local controller comes first' })
-}, { description: 'Whether each k0s controller is protected from a split brain. Requires --k0s' })
+}, {
+  title: 'ProtectionStatus',
+  description: 'Whether each k0s controller is protected from a split brain. Requires --k0s'
+})
 export type ProtectionStatus = Static<typeof ProtectionStatus>
 
 export const AdmissionStatus = Type.Object({
@@ -312,7 +336,7 @@ export const AdmissionStatus = Type.Object({
     replica: Text,
     since: Timestamp,
     message: nullable(Type.String({ description: 'Explains why the member is still pending' }))
-  }, { description: 'The join in progress' })),
+  }, { title: 'JoinLock', description: 'The join in progress' })),
   queue: readonlyArray(Type.Object({
     position: Type.Integer({ minimum: 0, description: 'Zero-based' }),
     node: Text,
@@ -320,7 +344,9 @@ export const AdmissionStatus = Type.Object({
     replica: Text,
     since: Timestamp,
     estimatedWaitSeconds: nullable(EstimatedWait)
-  }), { description: 'The waiting joiners, in admission order. Excludes the join in progress' }),
+  }, { title: 'QueueEntry' }), {
+    description: 'The waiting joiners, in admission order. Excludes the join in progress'
+  }),
   replacements: readonlyArray(ReplacementStatus, { description: 'The joiners waiting to replace a dead voter' }),
   cleanups: readonlyArray(CleanupStatus, { description: 'The dead voters, if --dead-member-timeout is set' }),
   pause: nullable(PauseStatus),
@@ -328,13 +354,13 @@ export const AdmissionStatus = Type.Object({
     reason: Reason,
     detail: Text,
     remediation: Text
-  }, { description: 'The condition that currently blocks new joiners' })),
+  }, { title: 'Blocker', description: 'The condition that currently blocks new joiners' })),
   findings: readonlyArray(Type.Object({
     code: stringEnum(FINDING_CODES),
     severity: stringEnum(['error', 'warning']),
     message: Text,
     remediation: Text
-  }), { description: 'Problems detected in the cluster' }),
+  }, { title: 'Finding' }), { description: 'Problems detected in the cluster' }),
   protection: optional(ProtectionStatus),
   policy: Type.Object({
     lockTtlMs: Type.Number(),
@@ -348,15 +374,23 @@ export const AdmissionStatus = Type.Object({
     peerCidr: readonlyArray(Text, { description: 'The address ranges allowed to join. If empty, all are allowed' }),
     maxQueueLength: Unsigned,
     queueTtlMs: Type.Number()
-  } satisfies Record<keyof Policy, TSchema>, { description: "This server's admission policy" }),
+  } satisfies Record<keyof Policy, TSchema>, {
+    title: 'AdmissionPolicy',
+    description: "This server's admission policy"
+  }),
   estimate: Type.Object({
     medianJoinSeconds: Type.Number({ description: 'The typical time from admission to promotion, in seconds' }),
     stabilizationSeconds: Seconds,
     retryAfter: Type.Number({ description: 'The Retry-After that a new joiner would receive, in seconds' })
-  }),
-  replicas: readonlyArray(Type.Object({ id: Text, address: Text, version: Text, caFingerprint: Text })),
+  }, { title: 'JoinEstimate' }),
+  replicas: readonlyArray(Type.Object({
+    id: Text,
+    address: Text,
+    version: Text,
+    caFingerprint: Text
+  }, { title: 'Replica' })),
   stale: Stale
-}, { description: 'The join in progress, the queue, and anything that blocks them' })
+}, { title: 'AdmissionStatus', description: 'The join in progress, the queue, and anything that blocks them' })
 export type AdmissionStatus = Static<typeof AdmissionStatus>
 
 export const JoinHistoryEntry = Type.Object({
@@ -378,12 +412,12 @@ export const JoinHistoryEntry = Type.Object({
   removalRequested: optional(Type.Boolean()),
   message: optional(Text),
   durationMs: optional(Type.Number())
-})
+}, { title: 'JoinRecord' })
 export type JoinHistoryEntry = Static<typeof JoinHistoryEntry>
 
 export const JoinHistory = Type.Object({
   joins: readonlyArray(JoinHistoryEntry, { description: 'The join records, newest first' })
-}, { description: 'The past joins' })
+}, { title: 'JoinHistory', description: 'The past joins' })
 export type JoinHistory = Static<typeof JoinHistory>
 
 // Tokens
@@ -407,7 +441,7 @@ export const CreateTokenRequestBody = Type.Object({
   })),
   description: Type.Optional(Type.String({ maxLength: 500 }))
   // A misspelt restriction would otherwise yield a token without it.
-}, { additionalProperties: false })
+}, { title: 'TokenRequest', additionalProperties: false })
 
 const TokenSummary = Type.Object({
   id: Text,
@@ -419,16 +453,19 @@ const TokenSummary = Type.Object({
   expiresAt: optional(Timestamp),
   createdAt: Timestamp,
   description: optional(Text)
-})
+}, { title: 'Token' })
 
-export const TokenList = Type.Object({ tokens: readonlyArray(TokenSummary) }, { description: 'The tokens' })
+export const TokenList = Type.Object({ tokens: readonlyArray(TokenSummary) }, {
+  title: 'TokenList',
+  description: 'The tokens'
+})
 export type TokenList = Static<typeof TokenList>
 
 export const CreateTokenResponse = Type.Object({
   ...TokenSummary.properties,
   token: Type.String({ description: 'The bearer token. It cannot be retrieved again' }),
   joinToken: optional(Type.String({ description: 'The token encoded for `lockkeeper join` and `k0s controller`' }))
-}, { description: 'The new token' })
+}, { title: 'CreatedToken', description: 'The new token' })
 export type CreateTokenResponse = Static<typeof CreateTokenResponse>
 
 // Health

@@ -2,6 +2,7 @@ import { Readable } from 'node:stream'
 import swagger from '@fastify/swagger'
 import fp from 'fastify-plugin'
 import { describeOperation, DOCUMENT_BASE } from '../api/document.ts'
+import { publishSchemas } from '../api/published-schemas.ts'
 import { PAGE_LIMIT } from './rate-limit.ts'
 
 /** Allows only the Swagger UI assets and its "Try it out" requests to this server. */
@@ -53,7 +54,8 @@ export default fp(async app => {
     openapi: DOCUMENT_BASE
   })
   const options = { config: { roles: 'public', rateLimit: PAGE_LIMIT }, schema: { hide: true } } as const
-  const document = ['/openapi.json', 'application/json', async () => JSON.stringify(app.swagger())] as const
+  const readDocument = async (): Promise<string> => JSON.stringify(publishSchemas(app.swagger()))
+  const document = ['/openapi.json', 'application/json', readDocument] as const
   for (const [path, type, readContent] of [document, ...DOCS_FILES]) {
     let loaded: Promise<Buffer> | undefined
     app.get(path, options, async (_request, reply) => {

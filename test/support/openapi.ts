@@ -1,7 +1,10 @@
-/** Provides an app with every route, as a standalone server has. */
+/** The committed OpenAPI document, which has every route of a standalone server. */
+import { join } from 'node:path'
 import type { AppOptions } from '../../src/app.ts'
 import { fenceRoutes } from '../../src/member/fencing/plugin.ts'
 import type { FenceRoutesOptions } from '../../src/member/fencing/plugin.ts'
+
+export const OPENAPI_FILE = join(import.meta.dirname, '..', '..', 'docs', 'openapi.json')
 
 /** Adds the fencing routes to a test app. They validate requests, but cannot handle them. */
 export const WITH_FENCE_ROUTES: Pick<AppOptions, 'plugins'> = {

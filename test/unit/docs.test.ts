@@ -2,8 +2,9 @@ import t from 'tap'
 import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { parse } from 'yaml'
-import { PAGES, updateTables } from '../../scripts/docs.ts'
+import { PAGES, renderOpenApi, updateTables } from '../../scripts/docs.ts'
 import { VERSION } from '../../src/lib/version.ts'
+import { OPENAPI_FILE } from '../support/openapi.ts'
 
 const ROOT = join(import.meta.dirname, '..', '..')
 const GUIDES = readdirSync(join(ROOT, 'docs')).filter(name => name.endsWith('.md')).map(name => `docs/${name}`)
@@ -47,6 +48,10 @@ t.test('the generated tables are up to date (run `npm run docs`)', async t => {
     t.equal(updateTables(text), text)
     t.match(text, /<!-- end -->/)
   }
+})
+
+t.test('the committed OpenAPI document is up to date (run `npm run docs`)', async t => {
+  t.equal(readFileSync(OPENAPI_FILE, 'utf8'), await renderOpenApi())
 })
 
 t.test('the alert rules and dashboard reference only existing metrics', async t => {

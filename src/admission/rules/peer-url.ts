@@ -11,7 +11,7 @@ import type { Result } from '../../lib/result.ts'
 /** RFC 1035, 2.3.4 */
 const MAX_HOST_LENGTH = 253
 /** Member names are usually host names. etcd itself has no limit. */
-const MAX_NODE_LENGTH = 255
+export const MAX_NODE_LENGTH = 255
 const MAX_PORT = 65_535
 
 const URL_PARTS = /^(?<scheme>https?):\/\/(?<host>\[[^\]]*\]|[^[\]:]+):(?<port>\d{1,5})$/i

@@ -5,19 +5,24 @@ import type { AddressInfo } from 'node:net'
 import { connect } from 'node:tls'
 import { Ajv2020 } from 'ajv/dist/2020.js'
 import t from 'tap'
+import { PauseStatus } from '../../../src/api/schemas.ts'
 import type { ProblemDetails } from '../../../src/api/schemas.ts'
-import { fenceRoutes } from '../../../src/member/fencing/plugin.ts'
-import type { FenceRoutesOptions } from '../../../src/member/fencing/plugin.ts'
 import { SWAGGER_SCRIPT } from '../../../src/plugins/assets.ts'
 import type { TokenRole } from '../../../src/tokens/store.ts'
 import { createTestApp } from '../../support/app.ts'
 import type { Teardown } from '../../support/etcd.ts'
+import { WITH_FENCE_ROUTES } from '../../support/openapi.ts'
 import { buildJoinRequest, MEMBERS_PATH, UNKNOWN_TOKEN, WITH_CLUSTER_CA } from '../../support/requests.ts'
 import { fakePeerUrl } from '../../support/views.ts'
 
 interface Schema {
-  readonly properties?: object
-  readonly anyOf?: readonly Schema[]
+  readonly $ref?: string
+  readonly type?: string | readonly string[]
+  readonly format?: string
+  readonly properties?: Readonly<Record<string, Schema>>
+  readonly additionalProperties?: boolean | Schema
+  readonly items?: Schema
+  readonly oneOf?: readonly Schema[]
 }
 interface Media {
   readonly schema: Schema
@@ -33,13 +38,14 @@ interface Operation {
   readonly operationId?: string
   readonly tags?: readonly string[]
   readonly description?: string
-  readonly requestBody?: { readonly content: Content }
+  readonly security?: readonly object[]
+  readonly requestBody?: { readonly required: boolean, readonly content: Content }
   readonly parameters?: ReadonlyArray<{ readonly in: string, readonly name: string }>
   readonly responses: Readonly<Record<string, Response>>
 }
 interface Document {
   readonly openapi: string
-  readonly components: object
+  readonly components: { readonly schemas: Readonly<Record<string, Schema>> }
   readonly paths: Readonly<Record<string, Readonly<Record<string, Operation>>>>
 }
 
@@ -48,14 +54,29 @@ function toStrictSchema (schema: unknown): unknown {
   if (Array.isArray(schema)) return schema.map(toStrictSchema)
   if (typeof schema !== 'object' || schema === null) return schema
   const inner = Object.fromEntries(Object.entries(schema).map(([key, value]) => [key, toStrictSchema(value)]))
-  return 'properties' in schema ? { additionalProperties: false, ...inner } : inner
+  const isMap = typeof inner['additionalProperties'] === 'object'
+  return 'properties' in schema && !isMap ? { ...inner, additionalProperties: false } : inner
 }
 
-const ajv = new Ajv2020({ strict: false })
+const ajv = new Ajv2020({ strict: false, validateFormats: false })
 
 /** Returns how a body differs from a schema of the document, or undefined if it conforms. */
 function findViolation ({ components }: Document, schema: Schema, body: unknown): string | undefined {
   return ajv.validate(toStrictSchema({ ...schema, components }) as object, body) ? undefined : ajv.errorsText()
+}
+
+function resolve ({ components }: Document, schema: Schema): Schema {
+  return schema.$ref === undefined ? schema : components.schemas[schema.$ref.split('/').at(-1)!]!
+}
+
+/** Returns the schemas of some bodies and all schemas within them, with their references resolved. */
+function listSchemas (document: Document, bodies: ReadonlyArray<Pick<Response, 'content'>>): Schema[] {
+  function flatten (schema: Schema): Schema[] {
+    const resolved = resolve(document, schema)
+    const { properties = {}, items = [], oneOf = [] } = resolved
+    return [resolved, ...[Object.values(properties), items, oneOf].flat().flatMap(flatten)]
+  }
+  return bodies.flatMap(({ content = {} }) => Object.values(content)).flatMap(({ schema }) => flatten(schema))
 }
 
 function listExamples (media: Media | undefined): object[] {
@@ -64,9 +85,7 @@ function listExamples (media: Media | undefined): object[] {
 
 /** Returns the document of a standalone server, which has every route. */
 async function readDocument (t: Teardown) {
-  const { app } = await createTestApp(t, {}, {
-    plugins: [async instance => { await instance.register(fenceRoutes, { fencer: {} } as FenceRoutesOptions) }]
-  })
+  const { app } = await createTestApp(t, {}, WITH_FENCE_ROUTES)
   const document = (await app.inject({ url: '/openapi.json' })).json<Document>()
   const operations = Object.values(document.paths).flatMap(methods => Object.values(methods))
   return { document, operations, join: document.paths[MEMBERS_PATH]!['post']! }
@@ -123,6 +142,49 @@ t.test('every operation has a unique ID and a tag, and describes its responses',
   }
 })
 
+t.test('every object is a named component, and every number has 64 bits', async t => {
+  const { document, operations } = await readDocument(t)
+  const bodies = operations.flatMap(({ requestBody = {}, responses }) => [requestBody, ...Object.values(responses)])
+  const schemas = listSchemas(document, bodies)
+  const components = Object.values(document.components.schemas)
+  const objects = schemas.filter(({ properties = {} }) => Object.keys(properties).length > 0)
+  t.same(objects.filter(schema => !components.includes(schema)), [])
+  t.same(schemas.filter(({ type, oneOf }) => type === undefined && oneOf === undefined), [], 'nothing is untyped')
+  const numbers = schemas.filter(({ type }) => /integer|number/.test(String(type)))
+  t.same(new Set(numbers.map(({ format }) => format)), new Set(['int64', 'double']))
+})
+
+t.test('every response is published as open to more fields and codes', async t => {
+  const { document, operations } = await readDocument(t)
+  const schemas = listSchemas(document, operations.flatMap(({ responses }) => Object.values(responses)))
+  t.ok(schemas.includes(document.components.schemas['Finding']!))
+  t.same(schemas.filter(schema => 'enum' in schema), [])
+  t.same(schemas.filter(({ type, additionalProperties = false }) => type === 'object' && !additionalProperties), [])
+})
+
+t.test('the serializer drops undeclared fields, although the document allows them', async t => {
+  const pause = { user: 'a', reason: 'b', since: 'c' }
+  const options = { config: { roles: 'public', rateLimit: false }, schema: { response: { 200: PauseStatus } } } as const
+  await readDocument(t)
+  const { app } = await createTestApp(t, {}, {
+    plugins: [async instance => { instance.get('/leak', options, async () => ({ ...pause, secret: 'd' })) }]
+  })
+  t.strictSame((await app.inject('/leak')).json(), pause)
+})
+
+t.test('the document requires of a request what the server does', async t => {
+  const { document, operations, join } = await readDocument(t)
+  const { schema } = join.requestBody!.content['application/json']!
+  t.match(findViolation(document, schema, { node: '', peerAddress: fakePeerUrl('a') }), 'node')
+  t.same(document.paths['/readyz']!['get']!.security, [])
+  const withOptionalBody = operations.filter(({ requestBody }) => requestBody?.required === false)
+  t.same(withOptionalBody.map(({ operationId }) => operationId), ['pauseAdmission'])
+
+  const { app, authorize } = await createTestApp(t)
+  const headers = { ...await authorize({ role: 'admin' }), 'content-type': 'application/json', 'content-length': '0' }
+  t.equal((await app.inject({ method: 'PUT', url: '/v1beta1/admission/pause', headers })).statusCode, 200)
+})
+
 t.test('every example conforms to its schema', async t => {
   const { document, operations } = await readDocument(t)
   for (const { operationId = '', requestBody, responses } of operations) {
@@ -176,7 +238,8 @@ t.test('the guide names every field and refusal of the join, and its examples co
   const request = join.requestBody!.content['application/json']!.schema
   const success = join.responses[200]!.content!['application/json']!.schema
   const problem = join.responses[503]!.content!['application/problem+json']!.schema
-  const fields = [request, ...success.anyOf!].flatMap(({ properties }) => Object.keys(properties!))
+  const dryRun = document.components.schemas['DryRunResult']!
+  const fields = [request, success, dryRun].flatMap(schema => Object.keys(resolve(document, schema).properties!))
   const refusals = Object.values(join.responses).filter(({ headers }) => headers === undefined)
     .flatMap(({ description }) => description.match(/(?<=^- `)\w+/gm) ?? [])
   t.same([...fields, ...refusals].filter(name => !guide.includes(`\`${name}\``)), [])
