@@ -18,7 +18,8 @@ const routes: FastifyPluginAsyncTypebox = async app => {
       operationId: 'getClusterCa',
       tags: ['Joining'],
       summary: 'Get the cluster CA and service account keys',
-      description: 'Only k0s needs this. It is refused or delayed while a join could not succeed.',
+      description: 'Only k0s needs this. It is refused or delayed while a join could not succeed. The token ' +
+        'must grant the CA keys, and the server\'s --pki-dir must have ca.crt, ca.key, sa.key and sa.pub.',
       response: { 200: EncodedClusterCa }
     }
   }, async (request): Promise<EncodedClusterCa> => {

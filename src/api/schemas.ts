@@ -124,7 +124,7 @@ const EstimatedWait = Type.Integer({
 })
 
 export const QueuePosition = Type.Object({
-  position: optional(Type.Integer({ minimum: 0, description: 'Zero-based. Absent if the joiner is not queued' })),
+  position: optional(Type.Integer({ minimum: 0, description: 'Zero-based. Only a queued join has it' })),
   length: Unsigned,
   estimatedWaitSeconds: optional(EstimatedWait)
 }, { title: 'QueuePosition' })
@@ -237,7 +237,7 @@ export const HoldHeaders = Type.Object({
 
 export const RemovalQuery = Type.Object({
   leave: optional(stringEnum(['true'], {
-    description: 'Lets a member of an attached cluster remove itself even if it is a voter. It may lack a login to etcd'
+    description: 'Lets a voter remove itself with its member secret, unless Lockkeeper created the cluster'
   }))
 })
 
@@ -429,11 +429,11 @@ export const TokenParams = Type.Object({
 export const CreateTokenRequestBody = Type.Object({
   role: Type.Optional(stringEnum(['controller', 'viewer', 'admin'], { default: 'controller' })),
   ttl: Type.Optional(Type.String({
-    description: 'The lifetime, such as 30m or 12h, or 0 for a token that never expires',
+    description: 'The lifetime, such as 30m or 12h, or the string "0" for a token that never expires',
     examples: ['30m'],
     default: '1h'
   })),
-  uses: Type.Optional(Type.Integer({ description: 'The maximum number of members that can join with the token' })),
+  uses: Type.Optional(Type.Integer({ description: 'How many members can join with the token, from 1 to 999999' })),
   node: Type.Optional(Type.String({ description: 'Restricts the token to this node' })),
   caKeys: Type.Optional(Type.Boolean({
     description: 'Grants the CA keys, which are needed to run a k0s controller or the join API. In a standalone ' +

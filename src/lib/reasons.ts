@@ -46,7 +46,8 @@ export const REASONS = {
   WrongRole: {
     status: 403,
     title: 'The token has the wrong role',
-    meaning: 'Controller tokens can join, viewer tokens can read, and admin tokens can make changes.',
+    meaning: 'Controller tokens can join, viewer tokens can read, and admin tokens can make changes. ' +
+      'Only a member secret can request a certificate.',
     remediation: 'Create a token with the role named in the error detail.'
   },
   NoCaKeys: {
