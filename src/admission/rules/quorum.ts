@@ -116,7 +116,13 @@ export function clusterRequiresAllVoters (view: ClusterView): boolean {
 export function canRemoveSafely (view: ClusterView, voter: ObservedMember): boolean {
   const newQuorum = quorum(voters(view).length - 1)
   const remaining = readyVoters(view).filter(member => member.id !== voter.id && !reportsNoLeader(member))
-  return remaining.some(candidate => remaining.filter(peer => !areDisconnected(candidate, peer)).length >= newQuorum)
+  return largestConnectedGroup(remaining).length >= newQuorum
+}
+
+/** Returns the most members that could vote for one of them, because they are not known to be cut off from it. */
+export function largestConnectedGroup (members: readonly ObservedMember[]): readonly ObservedMember[] {
+  const groups = members.map(candidate => members.filter(peer => !areDisconnected(candidate, peer)))
+  return groups.reduce((largest, group) => group.length > largest.length ? group : largest, [])
 }
 
 /**

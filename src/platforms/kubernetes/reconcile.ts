@@ -4,7 +4,7 @@ import type { AdmissionDeps } from '../../admission/ports.ts'
 import { proveBeforeStop } from '../../admission/proof.ts'
 import { removeMember } from '../../admission/removal.ts'
 import { DEFAULT_POLICY } from '../../admission/rules/policy.ts'
-import { lacksQuorum, readyVoters, voters } from '../../admission/rules/quorum.ts'
+import { lacksQuorum, largestConnectedGroup, readyVoters, voters } from '../../admission/rules/quorum.ts'
 import { updateSettings } from '../../admission/state/stored-settings.ts'
 import { startViewCache } from '../../admission/view.ts'
 import { certTtlMs } from '../../config/settings.ts'
@@ -13,6 +13,7 @@ import type { EtcdConnection } from '../../etcd/connect.ts'
 import { systemClock } from '../../lib/clock.ts'
 import { errorMessage, LockkeeperError } from '../../lib/errors.ts'
 import { primaryPeerUrl } from '../../lib/etcd.ts'
+import type { Member } from '../../lib/etcd.ts'
 import { READ_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import { issueClientCertificate } from '../../member/certificates/client-bundle.ts'
 import { loadMemberOptions } from '../../member/etcd/access.ts'
@@ -100,7 +101,10 @@ export async function readVoters ({ pod, memberDir }: PodContext): Promise<Voter
   return withEtcd(await loadMemberOptions(member.etcd), async etcd => proveVoters(toAdmissionDeps(etcd), pod))
 }
 
-/** Lists the voters, of which only those that prove their progress are up. Returns undefined without a quorum. */
+/**
+ * Lists the voters. Only those are up that prove their progress, and that stay connected without this pod.
+ * @returns undefined without a quorum
+ */
 export async function proveVoters (deps: AdmissionDeps, pod: PodContext['pod']): Promise<Voter[] | undefined> {
   const views = startViewCache(deps)
   const view = await views.refresh(LONG_TIMEOUT_FACTOR)
@@ -109,10 +113,12 @@ export async function proveVoters (deps: AdmissionDeps, pod: PodContext['pod']):
   // A slow cluster needs this member as much as a fast one.
   if (view === undefined || lacksQuorum(view)) return undefined
   const proof = await proveBeforeStop(deps, { view, lock: undefined })
-  const provenIds = proof.ok ? readyVoters(proof.value).map(({ id }) => id) : []
-  return voters(view).map(voter => {
-    return { name: toPodName(pod, primaryPeerUrl(voter)), isUp: provenIds.includes(voter.id) }
-  })
+  const proven = proof.ok ? readyVoters(proof.value) : []
+  const podNameOf = (voter: Member): string => toPodName(pod, primaryPeerUrl(voter))
+  const own = proven.filter(voter => podNameOf(voter) === pod.name)
+  const others = proven.filter(voter => !own.includes(voter))
+  const upIds = [...own, ...largestConnectedGroup(others)].map(({ id }) => id)
+  return voters(view).map(voter => ({ name: podNameOf(voter), isUp: upIds.includes(voter.id) }))
 }
 
 /** Makes a new volume an owner of the claim, which would otherwise be collected once the first ones are replaced. */

@@ -50,7 +50,7 @@ export interface PodState {
 export interface Voter {
   /** The name of its pod. */
   readonly name: string
-  /** Whether it has just proved that it applies new writes. */
+  /** Whether it has just proved that it applies new writes, and is connected to the others that stay. */
   readonly isUp: boolean
 }
 

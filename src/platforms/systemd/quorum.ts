@@ -5,9 +5,9 @@ import type { AdmissionDeps } from '../../admission/ports.ts'
 import { proveBeforeStop } from '../../admission/proof.ts'
 import { describeOutage } from '../../admission/responses.ts'
 import {
-  explainStaleView, formatMember, missingVoters, quorum, readyVoters, voters
+  explainStaleView, formatMember, largestConnectedGroup, missingVoters, quorum, readyVoters, voters
 } from '../../admission/rules/quorum.ts'
-import type { ClusterView } from '../../admission/rules/types.ts'
+import type { ClusterView, ObservedMember } from '../../admission/rules/types.ts'
 import { createLeasedKey } from '../../admission/state/lease.ts'
 import type { LeasedKey } from '../../admission/state/lease.ts'
 import { startViewCache } from '../../admission/view.ts'
@@ -59,6 +59,13 @@ async function readProvenCluster (deps: AdmissionDeps, { lease }: RestartLock): 
 
 function toleratesRestart (view: ClusterView): boolean {
   return readyVoters(view).length > quorum(voters(view).length)
+}
+
+/** Returns a voter without which the others are too poorly connected to elect a leader. */
+function findOnlyLink (view: ClusterView): ObservedMember | undefined {
+  const ready = readyVoters(view)
+  const needed = quorum(voters(view).length)
+  return ready.find(voter => largestConnectedGroup(ready.filter(other => other !== voter)).length < needed)
 }
 
 /** Waits for the cluster-wide restart lock, so that installs that run in parallel restart one member at a time. */
@@ -116,11 +123,19 @@ export function assessRestart (
     if (!isLeaderless && view.alarms.length === 0) return refuse(problem)
     return { message: `${ACTION}, and ${problem}. Make sure that no other member is restarting`, requiresConsent: true }
   }
-  if (keepsQuorum) return undefined
+  if (keepsQuorum) return assessConnections(view)
   const message = `${ACTION}. The cluster loses quorum during the restart`
   return missing === ''
     ? { message: `${message}, because it has ${voterCount === 1 ? 'one voter' : 'two voters'}`, requiresConsent: false }
     : { message: `${message}. To avoid that, first restore the unavailable voters: ${missing}`, requiresConsent: true }
+}
+
+function assessConnections (view: ClusterView): QuorumRisk | undefined {
+  const link = findOnlyLink(view)
+  if (link === undefined) return undefined
+  const message = `${ACTION}. The cluster loses quorum while ${formatMember(link)} restarts, because the other ` +
+    'voters are not connected to each other. To avoid that, first follow the advice of `lockkeeper doctor`'
+  return { message, requiresConsent: true }
 }
 
 function refuse (problem: string): QuorumRisk {

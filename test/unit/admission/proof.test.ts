@@ -10,7 +10,7 @@ import { errorMessage } from '../../../src/lib/errors.ts'
 import { fail, ok } from '../../../src/lib/etcd.ts'
 import type { FailureKind } from '../../../src/lib/etcd.ts'
 import { proveVoters } from '../../../src/platforms/kubernetes/reconcile.ts'
-import { withRestartLock } from '../../../src/platforms/systemd/quorum.ts'
+import { assessRestart, withRestartLock } from '../../../src/platforms/systemd/quorum.ts'
 import { findLock, setUp } from '../../support/admission.ts'
 import { createFakeCluster } from '../../support/fake-cluster.ts'
 import type { FakeCluster } from '../../support/fake-cluster.ts'
@@ -207,4 +207,22 @@ t.test('a defragmentation does not start beside a voter that applies nothing', a
   })
   t.equal(healthy, 'healthy')
   t.match(hung, NAMES_M3)
+})
+
+t.test('neither a restart nor a rollout counts on voters that are connected only through the stopped one', async t => {
+  const members = [
+    voter('m1'), voter('m2', { disconnectedPeers: [M3] }), voter('m3', { disconnectedPeers: [fakeMemberId('m2')] })
+  ]
+  t.match(assessRestart({ ok: true, view: view(members) }), { requiresConsent: true, message: /while m1 .* restarts/ })
+  t.equal(assessRestart({ ok: true, view: view([...members, voter('m4'), voter('m5')]) }), undefined)
+
+  const cluster = createFakeCluster(members)
+  cluster.prober.probe = async () => new Map(members.map(({ id, disconnectedPeers }) => {
+    return [id, { peer: 'member', status: undefined, disconnectedPeers }]
+  }))
+  for (const [name, upCount] of [['m1', 2], ['m2', 3]] as const) {
+    const proving = proveVoters(cluster, { ...describePod(name), peerDomain: 'example' })
+    await cluster.clock.advance(30_000)
+    t.equal((await proving)?.filter(({ isUp }) => isUp).length, upCount, name)
+  }
 })
