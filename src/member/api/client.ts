@@ -162,6 +162,8 @@ async function send<Body> (
 function isServerSpecific ({ status, problem: { reason } }: ApiResponse): boolean {
   // Each server has its own rate limits.
   if (status === 429) return true
+  // The path to this server was too slow for the request.
+  if (status === 408) return true
   // A 5xx response without a reason comes from a load balancer that has no healthy backend.
   return status >= 500 && (reason === undefined || SERVER_SPECIFIC_REASONS.includes(reason))
 }

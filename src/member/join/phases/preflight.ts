@@ -63,6 +63,25 @@ export interface PreflightResult extends Candidate {
 export async function awaitPreflight (
   context: JoinContext, local: EmptyLocalState, deadlineMs: number
 ): Promise<PreflightResult> {
+  return retryWithNewPeerUrl(context, async () => pollPreflight(context, local, deadlineMs))
+}
+
+/**
+ * Runs a preflight, and once more if the server refuses a default peer URL. If no server responded when that URL was
+ * chosen, its scheme and address were only a guess.
+ */
+async function retryWithNewPeerUrl<T> ({ peerUrl }: JoinContext, preflight: () => Promise<T>): Promise<T> {
+  try {
+    return await preflight()
+  } catch (error) {
+    if (peerUrl !== undefined || !hasErrorCode(error, 'BadPeerAddress')) throw error
+    return preflight()
+  }
+}
+
+async function pollPreflight (
+  context: JoinContext, local: EmptyLocalState, deadlineMs: number
+): Promise<PreflightResult> {
   const { memberDir, extraFlags, giveUpOn, signal, onEvent } = context
   const candidate = await awaitCandidate(context, local, deadlineMs)
   const { token, member, params, config } = candidate
@@ -157,6 +176,10 @@ function inherit (
  * @throws LockkeeperError if any check fails
  */
 export async function runPreflightOnce (context: JoinContext, local: EmptyLocalState): Promise<void> {
+  await retryWithNewPeerUrl(context, async () => runChecks(context, local))
+}
+
+async function runChecks (context: JoinContext, local: EmptyLocalState): Promise<void> {
   const candidate = await prepareCandidate(context, local)
   const { token, params, config } = candidate
   const listener = await startChallengeListener(config.listenPeerUrls)

@@ -1,5 +1,6 @@
 /** The request phase: waits until the server admits the joiner, and persists the membership. */
 import type { JoinRequestBody } from '../../../api/schemas.ts'
+import { hasErrorCode } from '../../../lib/errors.ts'
 import { memberIdFromHex } from '../../../lib/etcd.ts'
 import type { JoinToken } from '../../../tokens/join-token.ts'
 import { postJoin } from '../../api/client.ts'
@@ -23,8 +24,8 @@ export interface MembershipGrant extends GrantedCas, MemberIds {
 }
 
 /**
- * Obtains a membership and stores it along with the CAs. Rolls the membership back if the request is aborted or the
- * result cannot be stored. Always closes the challenge listener.
+ * Obtains a membership and stores it along with the CAs. Rolls the membership back if the request is aborted or times
+ * out, or the result cannot be stored. Always closes the challenge listener.
  * @param deadlineMs the deadline on the `performance.now()` clock
  * @throws RefusedError or JoinError if the joiner is not admitted
  */
@@ -37,7 +38,8 @@ export async function requestMembership (
   const grant = await awaitGrant(token, { ...params, challenge: listener.challenge }, pollOptions)
     .finally(listener.close)
     .catch(async (error: unknown) => {
-      if (signal.aborted) await rollBackAbortedRequest(context, token, preflight.member, params)
+      const mayBeAdmitted = signal.aborted || hasErrorCode(error, 'Timeout')
+      if (mayBeAdmitted) await rollBackAbortedRequest(context, token, preflight.member, params)
       throw error
     })
   const { memberId, clusterId, initialCluster } = grant

@@ -77,6 +77,12 @@ t.test('fails over from a server that rate-limits the request', async t => {
   t.equal((await postDryRun({ ...token, fallbackServers: [fallback.token.server] }, PARAMS, signal)).status, 200)
 })
 
+t.test('fails over from a server that did not receive the request in time', async t => {
+  const { token } = await startStubServer(t, [[408, '']])
+  const fallback = await startStubServer(t, [[200, { verdict: 'admit' }]])
+  t.equal((await postDryRun({ ...token, fallbackServers: [fallback.token.server] }, PARAMS, signal)).status, 200)
+})
+
 t.test('explains a port that does not serve HTTPS', async t => {
   const plain = createServer(socket => socket.resume().end('HTTP/1.1 400 Bad Request\r\n\r\n')).listen(0, '127.0.0.1')
   await once(plain, 'listening')

@@ -85,6 +85,26 @@ t.test('rolls back a member that an aborted request added', async t => {
   t.same(events.at(-1), { kind: 'rolled-back', memberId: 'ab' })
 })
 
+t.test('rolls back a member whose admission was lost until the timeout', async t => {
+  const resume: StubResponse = [200, { verdict: 'resume' }]
+  const { options, events } = await setUp(t, [ADMIT, [504, ''], resume, [200, GRANT], [204, '']])
+  await t.rejects(joinCluster({ ...options, timeoutMs: 1 }), { code: 'Timeout' })
+  t.same(events.at(-1), { kind: 'rolled-back', memberId: 'ab' })
+})
+
+t.test('chooses the peer URL again if it was guessed while no server responded', async t => {
+  const wrongScheme: StubResponse = [400, { reason: 'BadPeerAddress' }]
+  const full: StubResponse = [409, { reason: 'ClusterFull' }]
+  const responses: StubResponse[] = [[502, ''], wrongScheme, wrongScheme, ADMIT, ADMIT, full]
+  const check = await setUp(t, responses)
+  await joinCluster({ ...check.options, peerUrl: undefined, checkOnly: true })
+  t.match(check.events.at(-1), { kind: 'preflight-passed', peerUrl: /^http:/ })
+
+  const { options, events } = await setUp(t, responses)
+  await t.rejects(joinCluster({ ...options, peerUrl: undefined }), { code: 'ClusterFull' })
+  t.match(events.findLast(({ kind }) => kind === 'requesting'), { peerUrl: /^http:/ })
+})
+
 t.test('a 404 confirms a rollback only if it comes from the join API', async t => {
   const resume: StubResponse = [200, { verdict: 'resume' }]
   for (const [body, kind] of [[{ reason: 'NotFound' }, 'rolled-back'], ['no route', 'rollback-failed']] as const) {
