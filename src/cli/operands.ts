@@ -1,4 +1,5 @@
 /** Reads what the commands for a member take besides options: the join token and the etcd flags. */
+import { stat } from 'node:fs/promises'
 import { Command } from 'commander'
 import type { JoinFlags } from '../config/options.ts'
 import { readOptionFile } from '../etcd/client/credentials.ts'
@@ -54,10 +55,13 @@ export async function readJoinToken (
   return decoded.token
 }
 
-/** A join may need the token several times, but stdin can be read only once. */
-let tokenFromStdin: Promise<string> | undefined
+/** A join may need the token several times, but stdin or another pipe can be read only once. */
+let tokenFromPipe: Promise<string> | undefined
 
 async function readTokenFile (file: string, signal: AbortSignal): Promise<string> {
-  if (file === '-') return tokenFromStdin ??= readSecret('Join token (not shown): ', signal)
-  return String(await readOptionFile('--token-file', file))
+  if (file === '-') return tokenFromPipe ??= readSecret('Join token (not shown): ', signal)
+  const read = async (): Promise<string> => String(await readOptionFile('--token-file', file))
+  // The read reports any error.
+  const isPipe = await stat(file).then(stats => stats.isFIFO(), () => false)
+  return isPipe ? tokenFromPipe ??= read() : read()
 }
