@@ -4,7 +4,9 @@
  */
 import { hexId, isOutcomeUnknown, isStarted, primaryPeerUrl } from '../lib/etcd.ts'
 import type { EtcdFailure, EtcdResult, MemberId } from '../lib/etcd.ts'
+import { pollUntil } from '../lib/poll.ts'
 import { skipRepeats } from '../lib/progress.ts'
+import { COMMAND_TIMEOUT_MS } from '../lib/timeouts.ts'
 import { LONG_TIMEOUT_FACTOR } from './confirm.ts'
 import type { AdmissionContext } from './context.ts'
 import { failureToWait, LOCK_LOST } from './failures.ts'
@@ -14,7 +16,7 @@ import { describeOutage } from './responses.ts'
 import { findOwner } from './rules/ownership.ts'
 import { chooseProposer } from './rules/proposer.ts'
 import { explainStaleView } from './rules/quorum.ts'
-import { decideRemoval } from './rules/removal.ts'
+import { decideRemoval, listVotersToSync } from './rules/removal.ts'
 import { chooseTransferee } from './rules/transferee.ts'
 import { mustWait } from './rules/types.ts'
 import type { ClusterView, ObservedMember, Refusal, Wait } from './rules/types.ts'
@@ -26,6 +28,8 @@ import { refreshForWrite } from './view.ts'
 
 /** etcd rejects a removal until its voters have been connected for 5 s, and while it applies another change. */
 const RETRY_INTERVAL_MS = 200
+/** Added to the lock's TTL, which starts again after an election. */
+const SYNC_GRACE_MS = 10_000
 
 /** What stopped a removal. `mayBeRemoved` is set if etcd may have applied a call without responding to it. */
 export type RemovalBlocker = Wait & { readonly mayBeRemoved?: true } | Refusal
@@ -38,6 +42,8 @@ export interface RemovalOptions {
    * shares its view with promotions, and its clients retry.
    */
   readonly confirmsOutage?: boolean
+  /** Whether to wait until the removal survives a power failure. That can outlast the hold of an HTTP request. */
+  readonly awaitsSync?: boolean
   /** Receives the reason for a wait, whenever that changes. */
   readonly onWait?: ((message: string) => void) | undefined
 }
@@ -53,6 +59,7 @@ interface Removal {
   voter: ObservedMember | undefined
   /** What the responses to those calls have shown. */
   outcome: 'not-removed' | 'unknown' | 'removed'
+  votersToSync: readonly ObservedMember[]
 }
 
 /**
@@ -75,7 +82,8 @@ export async function removeMember (
     proofState: new Map(),
     hasAttemptedTransfer: false,
     voter: undefined,
-    outcome: 'not-removed'
+    outcome: 'not-removed',
+    votersToSync: []
   }
   try {
     const blocker = await retryRemoval(context, removal, options)
@@ -90,7 +98,31 @@ export async function removeMember (
     return undefined
   } finally {
     await removal.lock?.release()
+    if (options.awaitsSync === true) await awaitSync(context, removal, options)
   }
+}
+
+/**
+ * Waits for a limited time until the voters have dropped the lock's lease, which is a write after the removal. If the
+ * removed member was the only endpoint, the lease could not be revoked, and has to expire.
+ */
+async function awaitSync (
+  { deps: { clock, prober }, policy }: AdmissionContext, removal: Removal, { onWait }: RemovalOptions
+): Promise<void> {
+  const { lock, outcome, votersToSync } = removal
+  if (lock === undefined || outcome === 'not-removed') return
+  const { leaseId } = lock
+  const observable = votersToSync.filter(({ peer }) => peer === 'member')
+  const reportWait = skipRepeats(onWait)
+  async function isSynced (): Promise<boolean> {
+    const results = await Promise.all(observable.map(async voter => {
+      return prober.hasLease(voter, leaseId, COMMAND_TIMEOUT_MS)
+    }))
+    const isDropped = results.every(hasLease => hasLease === false)
+    if (!isDropped) reportWait('the remaining voters have not written the removal to disk yet')
+    return isDropped
+  }
+  await pollUntil(isSynced, { clock, intervalMs: RETRY_INTERVAL_MS, timeoutMs: policy().lockTtlMs + SYNC_GRACE_MS })
 }
 
 async function retryRemoval (
@@ -150,6 +182,7 @@ async function takeNextStep (
     return undefined
   }
   removal.voter = member
+  removal.votersToSync = listVotersToSync(view, member)
   return removeVoter(context, removal, proof, lock)
 }
 

@@ -1,7 +1,8 @@
 /** Decides member removal requests from a cluster view, without side effects. */
 import { isPending } from '../../lib/etcd.ts'
 import {
-  canRemoveSafely, explainStaleView, formatJoiner, formatMember, missingVotersSuffix, pendingMembers, voters
+  canRemoveSafely, explainStaleView, formatJoiner, formatMember, missingVotersSuffix, pendingMembers, quorum,
+  readyVoters, voters
 } from './quorum.ts'
 import { mustWait, refuse } from './types.ts'
 import type { ClusterView, ObservedMember, Refusal, Wait } from './types.ts'
@@ -51,4 +52,18 @@ export function checkRemainingQuorum (view: ClusterView, voter: ObservedMember):
     'MemberDown',
     `cannot remove ${formatMember(voter)}: the remaining voters would not have quorum${missingVotersSuffix(view)}`
   )
+}
+
+/**
+ * Returns the voters that must apply one more write before a removal survives a power failure.
+ *
+ * etcd syncs its commit index only with the next log entry. A voter that loses power before that no longer knows that
+ * the removal is committed, and needs a quorum of the former cluster to elect a leader (seen on 3.6.17). So none are
+ * returned if the remaining voters form such a quorum.
+ *
+ * @param view from before the removal
+ */
+export function listVotersToSync (view: ClusterView, leaving: ObservedMember): readonly ObservedMember[] {
+  const remaining = readyVoters(view).filter(({ id }) => id !== leaving.id)
+  return remaining.length >= quorum(voters(view).length) ? [] : remaining
 }

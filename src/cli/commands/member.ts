@@ -72,7 +72,7 @@ async function confirmAndRemove (cluster: Cluster, nameOrId: string, { yes, time
   if (warning !== undefined) process.stderr.write(`warning: ${sanitize(warning)}\n`)
   await confirm(`Remove ${label}${member.alive ? ', which is still running' : ''}?`, yes === true)
   const context = { ...cluster, replicaId: 'command line' }
-  const options = { timeoutMs: timeout, confirmsOutage: true, onWait: printWait }
+  const options = { timeoutMs: timeout, confirmsOutage: true, awaitsSync: true, onWait: printWait }
   const blocker = await removeMember(context, member.id, 'requested by an operator', options)
   if (blocker?.kind === 'refuse') throw new RefusedError(blocker.detail, { code: blocker.reason })
   if (blocker !== undefined && blocker.mayBeRemoved !== true) {

@@ -96,7 +96,7 @@ async function leaveThroughEtcd (
       const advertisedUrls = view?.members.find(({ id }) => id === memberId)?.clientUrls ?? []
       const policy = { ...DEFAULT_POLICY, lockTtlMs: LOCK_TTL_MS }
       const context = { deps, views, policy: () => policy, replicaId: 'leave' }
-      const options = { ...waitOptions, confirmsOutage: true }
+      const options = { ...waitOptions, confirmsOutage: true, awaitsSync: true }
       const failure = await removeMember(context, memberId, 'the member is leaving the cluster', options)
       return { failure, advertisedUrls }
     } finally {
