@@ -94,7 +94,7 @@ export function formatViolation ({ invariant, message }: Violation): string {
 /** Observes every etcd call, membership change and join response of a run, and collects the violations. */
 export class InvariantChecker {
   readonly violations: Violation[] = []
-  /** The number of promotions that raced with a member failure. No protocol can prevent these. */
+  /** The number of promotions and removals that raced with a member failure. No protocol can prevent these. */
   unavoidableRaces = 0
   joiners: readonly SimulatedJoiner[] = []
   readonly changeCounts = { add: 0, promote: 0, remove: 0 }
@@ -463,6 +463,9 @@ export class InvariantChecker {
     if (kind === 'add' && members.length > this.#policy.maxMembers) {
       this.report('admission-open', `the cluster has ${members.length} members, which exceeds --max-members`)
     }
+    // `#checkVoterRemoval` found enough voters ready when the call was sent, so one has lost its data after its proof.
+    const survivors = voters.filter(voter => this.#etcd.findNode(voter.id)?.hasData === true)
+    if (kind === 'remove' && !member.isLearner && survivors.length < quorum(voters.length)) this.unavoidableRaces++
     if (kind !== 'promote') return
     const hasData = this.#etcd.findNode(id)?.hasData === true
     if (hasData && this.#failureTolerance(members) >= this.#failureTolerance(previousMembers)) return

@@ -117,6 +117,9 @@ export const HISTORIES: Readonly<Record<string, Partial<Scenario>>> = {
     timedFaults: [{ kind: 'destroy', host: 'v4', atMs: 500, durationMs: 0 }],
     failpoints: [{ server: 's1', call: 'Cluster.MemberRemove', nth: 1, kind: 'freeze-before', durationMs: 8_000 }]
   },
+  'a voter that is destroyed while a proven removal is in flight is not blamed on the server': {
+    timedFaults: [remove('v2', 3_000), { kind: 'destroy', host: 'v3', atMs: 3_085, durationMs: 0 }]
+  },
   'a joiner whose name and peer URL are both taken by others is refused, and blocks no one': {
     joiners: [
       joiner('j1', { bootAtMs: 2_000 }),
