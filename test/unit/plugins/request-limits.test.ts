@@ -17,6 +17,7 @@ const CHUNKED = 'transfer-encoding: chunked'
 const JSON_TYPE = 'content-type: application/json'
 const TINY_CHUNK = '1\r\nx\r\n'
 const LAST_CHUNK = '0\r\n\r\n'
+const PARAMETERS = Array.from({ length: 200 }, (_, index) => `p${index}`)
 
 interface Connection {
   readonly client: Socket
@@ -32,8 +33,12 @@ interface Connection {
 async function serve (t: Teardown): Promise<TestApp & { clock: VirtualClock, open: () => Promise<Connection> }> {
   const routes: FastifyPluginAsync = async app => {
     const options = { config: { roles: 'public', rateLimit: false } } as const
-    app.post('/echo', options, async request => request.body)
-    app.all('/held', options, (_request, reply) => { app.server.emit('held', reply) })
+    const querystring = { type: 'object', properties: Object.fromEntries(PARAMETERS.map(name => [name, {}])) }
+    const postOptions = { ...options, schema: { body: {}, querystring } }
+    const hold = (_request: unknown, reply: FastifyReply): void => { app.server.emit('held', reply) }
+    app.post('/echo', postOptions, async request => request.body)
+    app.post('/held', postOptions, hold)
+    app.get('/held', options, hold)
   }
   const clock = createVirtualClock()
   const testApp = await createTestApp(t, {}, { clock, plugins: [routes] })
@@ -158,7 +163,7 @@ t.test('holds an unread body in one piece', async t => {
 
 t.test('holds at most 100 query parameters, and no parsed body once it responds', async t => {
   const { hold } = await (await serve(t)).open()
-  const query = Array.from({ length: 200 }, (_, index) => `p${index}`).join('&')
+  const query = PARAMETERS.join('&')
   const { reply } = await hold(`${head(`POST /held?${query}`, JSON_TYPE, 'content-length: 2')}{}`)
   t.equal(Object.keys(reply.request.query as object).length, 100)
   await once(reply.send().raw, 'finish')

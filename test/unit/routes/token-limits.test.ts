@@ -89,7 +89,7 @@ t.test('refuses to create a token with a restriction that it would not enforce',
     t.match(await app.inject({ method: 'POST', url: '/v1beta1/tokens', headers, payload }), { statusCode: 400, body })
   }
   t.match(await app.inject({ method: 'POST', url: '/v1beta1/tokens?uses=1', headers, payload: {} }),
-    { statusCode: 400, body: /unknown field: uses/ })
+    { statusCode: 400, body: /unknown query parameter: uses/ })
 })
 
 t.test('a single token cannot fill the queue', async t => {
