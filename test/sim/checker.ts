@@ -81,6 +81,8 @@ const CLEANUP_GRACE_MS = 3_100
  * the reachability challenge between its decision and MemberAdd can take another second.
  */
 const ALARM_GRACE_MS = 2_100
+/** The member list behind a response is read before the probes, which can take a second. */
+const MEMBER_LIST_GRACE_MS = 1_100
 /** How long a learner's peer URL must serve another cluster before the learner is evicted (docs/protocol.md). */
 const FOREIGN_PEER_TIMEOUT_MS = 30_000
 /** A server cannot tell a freeze of this length from the interval between two probes. */
@@ -99,6 +101,7 @@ export class InvariantChecker {
   joiners: readonly SimulatedJoiner[] = []
   readonly changeCounts = { add: 0, promote: 0, remove: 0 }
   #lastUnpausedMs = 0
+  #lastFullMs = -Infinity
   #fifoSuspendedUntilMs = -Infinity
   readonly #authorizedRemovals = new Set<MemberId>()
   readonly #reportedDataLosses = new Set<MemberId>()
@@ -449,6 +452,7 @@ export class InvariantChecker {
     const { members, voters } = this.#etcd
     const formatNames = (list: readonly Member[]): string => list.map(({ id }) => this.#displayName(id)).join(', ')
     this.changeCounts[kind]++
+    if (previousMembers.length >= this.#policy.maxMembers) this.#lastFullMs = this.#simulation.nowMs
     if (kind === 'add') this.#addedAtMs.set(id, this.#simulation.nowMs)
     if (kind === 'remove' && member.isLearner) {
       this.#failedPeerUrls.add(peerUrl)
@@ -501,7 +505,8 @@ export class InvariantChecker {
 
   #isRefusalJustified (joiner: SimulatedJoiner, reason: RefusalReason): boolean {
     if (this.#hasIdentityConflict(joiner)) return true
-    if (reason === 'ClusterFull') return this.#etcd.members.length >= this.#policy.maxMembers
+    const wasJustFull = this.#simulation.nowMs - this.#lastFullMs <= MEMBER_LIST_GRACE_MS
+    if (reason === 'ClusterFull') return this.#etcd.members.length >= this.#policy.maxMembers || wasJustFull
     const wasRecentlyUp = joiner.node.isUp || this.#simulation.nowMs - joiner.node.lastUpMs <= PROBE_GRACE_MS + 1_500
     return reason === 'AlreadyMember' && wasRecentlyUp
   }
