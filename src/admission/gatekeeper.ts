@@ -18,7 +18,7 @@ import { buildJoinResult, describeOutage, omitReleasedLock } from './responses.t
 import type { Gatekeeper, JoinOutcome, JoinRequestOptions, JoinResult } from './responses.ts'
 import { mustWait } from './rules/types.ts'
 import type { ClusterView, JoinRecord, JoinRequest, Refusal, Wait } from './rules/types.ts'
-import { decideJoin, persistentBlocker } from './rules/verdict.ts'
+import { clusterBlocker, decideJoin } from './rules/verdict.ts'
 import type { Verdict } from './rules/verdict.ts'
 import { LOCK_KEY } from './state/join-lock.ts'
 import { createBlockedJoinerReporter, createReplacementReporter, withdrawReports } from './state/joiner-reports.ts'
@@ -95,7 +95,8 @@ export function createGatekeeper (context: AdmissionContext, reconciler: Reconci
     const view = views.latest()
     if (view?.lock !== undefined) state.lockFreeSinceMs = undefined
     else state.lockFreeSinceMs ??= clock.now()
-    const isBlocked = view === undefined || persistentBlocker(view, context.policy()) !== undefined
+    // A stuck join does not count. Replicas differ on whether it is stuck, but all see the release of its lock.
+    const isBlocked = view === undefined || clusterBlocker(view, context.policy()) !== undefined
     if (isBlocked) state.reopenedAtMs = undefined
     else state.reopenedAtMs ??= clock.now()
     state.notifier.notifyAll()

@@ -116,6 +116,11 @@ export function persistentBlocker (view: ClusterView, policy: Policy): Wait | Re
   // Judged by age alone, because liveness would reveal whether anything listens at the member's peer URL.
   const isStuck = pendingMembers(view).some(member => !member.isLearner || member.observedForMs >= STUCK_AFTER_MS)
   if (isStuck) return admissionBlocker(view, policy)
+  return clusterBlocker(view, policy)
+}
+
+/** Returns the condition that blocks new joiners, apart from any join in progress. */
+export function clusterBlocker (view: ClusterView, policy: Policy): Wait | Refusal | undefined {
   return checkAdmissionOpen(view) ?? checkExternalLearner(view) ?? checkReadyToGrow(view, policy)
 }
 

@@ -159,3 +159,15 @@ t.test('a head start ends promptly once the joiners ahead have left the queue', 
   await cluster.clock.advance(250)
   t.match(last.result, { kind: 'member' })
 })
+
+t.test('a head start is no longer after a stuck join than after any other', async t => {
+  const { cluster, join } = await setUp(t, { policy: { startTimeoutMs: 45_000 } })
+  join('stuck')
+  await cluster.clock.advance(10_000)
+  join('absent', { holdMs: 100 })
+  await cluster.clock.advance(200)
+  const last = join('b', { holdMs: 60_000 })
+  while (findLock(cluster) !== undefined) await cluster.clock.advance(100)
+  await cluster.clock.advance(600)
+  t.match(last.result, { kind: 'member' })
+})
