@@ -120,6 +120,13 @@ export const HISTORIES: Readonly<Record<string, Partial<Scenario>>> = {
   'a voter that is destroyed while a proven removal is in flight is not blamed on the server': {
     timedFaults: [remove('v2', 3_000), { kind: 'destroy', host: 'v3', atMs: 3_085, durationMs: 0 }]
   },
+  'a server may report a full cluster while another server\'s removal takes effect': {
+    serverCount: 3,
+    maxMembers: 3,
+    networkFaultRate: 0.1,
+    timedFaults: [remove('v3', 3_000)],
+    joiners: [3_000, 3_300, 3_600, 3_900].map((bootAtMs, index) => joiner(`j${index + 1}`, { bootAtMs }))
+  },
   'a joiner whose name and peer URL are both taken by others is refused, and blocks no one': {
     joiners: [
       joiner('j1', { bootAtMs: 2_000 }),
