@@ -119,7 +119,10 @@ export function canRemoveSafely (view: ClusterView, voter: ObservedMember): bool
   return largestConnectedGroup(remaining).length >= newQuorum
 }
 
-/** Returns the most members that could vote for one of them, because they are not known to be cut off from it. */
+/**
+ * Returns the largest group of members that can vote for the same candidate, including that candidate. Two members
+ * count as connected unless etcd reports otherwise.
+ */
 export function largestConnectedGroup (members: readonly ObservedMember[]): readonly ObservedMember[] {
   const groups = members.map(candidate => members.filter(peer => !areDisconnected(candidate, peer)))
   return groups.reduce((largest, group) => group.length > largest.length ? group : largest, [])

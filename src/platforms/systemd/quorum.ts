@@ -14,7 +14,7 @@ import { startViewCache } from '../../admission/view.ts'
 import { toAdmissionDeps, withEtcd } from '../../etcd/connect.ts'
 import type { EtcdOptions } from '../../etcd/connect.ts'
 import type { EtcdFailure, FailureKind } from '../../lib/etcd.ts'
-import { hostAddresses } from '../../lib/net.ts'
+import { hostAddresses, urlHost } from '../../lib/net.ts'
 import type { Result } from '../../lib/result.ts'
 import { WRITE_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import type { PlanContext } from '../../member/plan/context.ts'
@@ -61,11 +61,17 @@ function toleratesRestart (view: ClusterView): boolean {
   return readyVoters(view).length > quorum(voters(view).length)
 }
 
-/** Returns a voter without which the others are too poorly connected to elect a leader. */
-function findOnlyLink (view: ClusterView): ObservedMember | undefined {
-  const ready = readyVoters(view)
-  const needed = quorum(voters(view).length)
-  return ready.find(voter => largestConnectedGroup(ready.filter(other => other !== voter)).length < needed)
+/** Reports whether the other voters are connected well enough to elect a leader. */
+function canElectWithout (view: ClusterView, stopped: ObservedMember): boolean {
+  const others = readyVoters(view).filter(({ id }) => id !== stopped.id)
+  return largestConnectedGroup(others).length >= quorum(voters(view).length)
+}
+
+/** Returns the members that may be the local one. A peer URL with a name or behind NAT does not identify its host. */
+function listLocalCandidates ({ members }: ClusterView, localAddresses: readonly string[]): readonly ObservedMember[] {
+  const isLocal = (url: string): boolean => URL.canParse(url) && localAddresses.includes(urlHost(url))
+  const local = members.filter(({ peerUrls }) => peerUrls.some(isLocal))
+  return local.length > 0 ? local : members
 }
 
 /** Waits for the cluster-wide restart lock, so that installs that run in parallel restart one member at a time. */
@@ -106,7 +112,8 @@ async function clearStaleLock ({ store }: AdmissionDeps, holder: string): Promis
  * other hosts may be restarting too, so `--yes` suffices only if etcd itself reports that it needs repair.
  */
 export function assessRestart (
-  cluster: Result<{ view: ClusterView }>, { failure, hasWaited = false }: RestartLock = {}
+  cluster: Result<{ view: ClusterView }>, { failure, hasWaited = false }: RestartLock = {},
+  localAddresses: readonly string[] = []
 ): QuorumRisk | undefined {
   if (failure?.kind === 'learner-endpoint') return undefined
   if (!cluster.ok) return refuse(`cannot check the other voters: ${cluster.message}`)
@@ -123,17 +130,17 @@ export function assessRestart (
     if (!isLeaderless && view.alarms.length === 0) return refuse(problem)
     return { message: `${ACTION}, and ${problem}. Make sure that no other member is restarting`, requiresConsent: true }
   }
-  if (keepsQuorum) return assessConnections(view)
+  if (keepsQuorum) return assessConnections(view, localAddresses)
   const message = `${ACTION}. The cluster loses quorum during the restart`
   return missing === ''
     ? { message: `${message}, because it has ${voterCount === 1 ? 'one voter' : 'two voters'}`, requiresConsent: false }
     : { message: `${message}. To avoid that, first restore the unavailable voters: ${missing}`, requiresConsent: true }
 }
 
-function assessConnections (view: ClusterView): QuorumRisk | undefined {
-  const link = findOnlyLink(view)
-  if (link === undefined) return undefined
-  const message = `${ACTION}. The cluster loses quorum while ${formatMember(link)} restarts, because the other ` +
+function assessConnections (view: ClusterView, localAddresses: readonly string[]): QuorumRisk | undefined {
+  const needed = listLocalCandidates(view, localAddresses).find(member => !canElectWithout(view, member))
+  if (needed === undefined) return undefined
+  const message = `${ACTION}. The cluster loses quorum while ${formatMember(needed)} restarts, because the other ` +
     'voters are not connected to each other. To avoid that, first follow the advice of `lockkeeper doctor`'
   return { message, requiresConsent: true }
 }
@@ -166,7 +173,7 @@ export async function withRestartLock (
 ): Promise<void> {
   const lock = options.dryRun ? {} : await acquireRestartLock(deps, options)
   try {
-    await apply(assessRestart(await readProvenCluster(deps, lock), lock))
+    await apply(assessRestart(await readProvenCluster(deps, lock), lock, hostAddresses()))
   } finally {
     await lock.lease?.release()
   }

@@ -215,6 +215,11 @@ t.test('neither a restart nor a rollout counts on voters that are connected only
   ]
   t.match(assessRestart({ ok: true, view: view(members) }), { requiresConsent: true, message: /while m1 .* restarts/ })
   t.equal(assessRestart({ ok: true, view: view([...members, voter('m4'), voter('m5')]) }), undefined)
+  const needsConsent = members.map(({ peerUrls }) => {
+    const localAddresses = peerUrls.map(url => new URL(url).hostname)
+    return assessRestart({ ok: true, view: view(members) }, {}, localAddresses)?.requiresConsent === true
+  })
+  t.same(needsConsent, [true, false, false], 'only on the host of the voter that connects the others')
 
   const cluster = createFakeCluster(members)
   cluster.prober.probe = async () => new Map(members.map(({ id, disconnectedPeers }) => {
