@@ -88,9 +88,9 @@ export async function isClientPortClosed (
 /**
  * Reports whether a host or its firewall blocked a connection. A timeout alone does not show that, because the host may
  * be distant. It counts only if another port of that host accepted a connection in half the time.
- * @param controls the connections to other ports, attempted at the same moment
+ * @param peerDials the connections to the host's peer port, attempted at the same moment
  */
-export function isDialBlocked ({ port }: DialResult, controls: readonly DialResult[], timeoutMs: number): boolean {
+export function isDialBlocked ({ port }: DialResult, peerDials: readonly DialResult[], timeoutMs: number): boolean {
   if (port !== 'unknown') return port === 'closed'
-  return controls.some(control => control.port === 'open' && control.elapsedMs <= timeoutMs / 2)
+  return peerDials.some(peerDial => peerDial.port === 'open' && peerDial.elapsedMs <= timeoutMs / 2)
 }
