@@ -15,7 +15,7 @@ import type { ProofState, ProvenRemoval } from './proof.ts'
 import { describeOutage } from './responses.ts'
 import { findOwner } from './rules/ownership.ts'
 import { chooseProposer } from './rules/proposer.ts'
-import { explainStaleView } from './rules/quorum.ts'
+import { explainStaleView, formatMember } from './rules/quorum.ts'
 import { decideRemoval, listVotersToSync } from './rules/removal.ts'
 import { chooseTransferee } from './rules/transferee.ts'
 import { mustWait } from './rules/types.ts'
@@ -46,6 +46,8 @@ export interface RemovalOptions {
   readonly awaitsSync?: boolean
   /** Receives the reason for a wait, whenever that changes. */
   readonly onWait?: ((message: string) => void) | undefined
+  /** Receives a warning if the wait that `awaitsSync` requests ends without a confirmation. */
+  readonly onUnsynced?: ((message: string) => void) | undefined
 }
 
 /** The progress of one request to remove a member. */
@@ -107,22 +109,35 @@ export async function removeMember (
  * removed member was the only endpoint, the lease could not be revoked, and has to expire.
  */
 async function awaitSync (
-  { deps: { clock, prober }, policy }: AdmissionContext, removal: Removal, { onWait }: RemovalOptions
+  context: AdmissionContext, { lock, outcome, votersToSync }: Removal, { onWait, onUnsynced }: RemovalOptions
 ): Promise<void> {
-  const { lock, outcome, votersToSync } = removal
-  if (lock === undefined || outcome === 'not-removed') return
-  const { leaseId } = lock
-  const observable = votersToSync.filter(({ peer }) => peer === 'member')
+  if (lock === undefined || outcome === 'not-removed' || votersToSync.length === 0) return
+  const names = votersToSync.map(formatMember).join(', ')
   const reportWait = skipRepeats(onWait)
-  async function isSynced (): Promise<boolean> {
-    const results = await Promise.all(observable.map(async voter => {
-      return prober.hasLease(voter, leaseId, COMMAND_TIMEOUT_MS)
-    }))
-    const isDropped = results.every(hasLease => hasLease === false)
-    if (!isDropped) reportWait('the remaining voters have not written the removal to disk yet')
+  const timeoutMs = context.policy().lockTtlMs + SYNC_GRACE_MS
+  const isSynced = await pollUntil(async () => {
+    const isDropped = await isLockDropped(context, lock, votersToSync)
+    if (!isDropped) reportWait(`the removal is not yet confirmed to be on disk at ${names}`)
     return isDropped
+  }, { clock: context.deps.clock, intervalMs: RETRY_INTERVAL_MS, timeoutMs })
+  if (isSynced) return
+  onUnsynced?.(`cannot confirm that the removal is on disk at ${names}. Until etcd's next write, a power failure ` +
+    'there can cost the quorum. Before you power off such a host, check that the cluster accepts a write')
+}
+
+async function isLockDropped (
+  { deps: { prober }, views }: AdmissionContext, lock: JoinLock, voters: readonly ObservedMember[]
+): Promise<boolean> {
+  const canQueryPeers = voters.every(({ peer }) => peer === 'member')
+  if (canQueryPeers) {
+    const results = await Promise.all(voters.map(async voter => {
+      return prober.hasLease(voter, lock.leaseId, COMMAND_TIMEOUT_MS)
+    }))
+    return results.every(hasLease => hasLease === false)
   }
-  await pollUntil(isSynced, { clock, intervalMs: RETRY_INTERVAL_MS, timeoutMs: policy().lockTtlMs + SYNC_GRACE_MS })
+  // A write that a linearizable read shows is on the disks of a quorum.
+  const view = await views.refresh()
+  return view?.stale === false && view.lock?.createRevision !== lock.revision
 }
 
 async function retryRemoval (

@@ -120,3 +120,20 @@ t.test('reports the remaining voters after removing a leader whose client port i
   t.notMatch(result.stderr, 'warning')
   t.equal((await list(true)).length, members.length - 1)
 })
+
+t.test('the last of two voters has applied a write after the removal when a command returns', async t => {
+  const { first, members } = await startCluster(t, { size: 2 })
+  const { client } = createRawClient(t, first.clientUrl)
+  const readLock = async (): Promise<string | null> => client.get('/lockkeeper/lock').string()
+  const second = members[1]!
+
+  // Each command has only the removed member as its endpoint, so its lock has to expire.
+  t.has(await lockkeeper('member', 'remove', second.name, '--yes', `--etcd-endpoints=${second.clientUrl}`), { code: 0 })
+  t.equal(await readLock(), null, 'member remove')
+
+  const server = await startServer(t, { flags: [`--etcd-endpoints=${first.clientUrl}`] })
+  const dataDirFlag = `--data-dir=${await temporaryDirectory(t)}`
+  await startVoter(t, dataDirFlag, '--name=ours', await createJoinToken(server))
+  t.has(await lockkeeper('leave', dataDirFlag), { code: 0 })
+  t.equal(await readLock(), null, 'leave')
+})

@@ -8,7 +8,7 @@ import { leaveCluster, RETRY_REMOVAL_HINT } from '../../member/join/leave.ts'
 import { ActionCommand } from '../command.ts'
 import { selectMemberDir } from '../member-dir.ts'
 import { withOptions } from '../options.ts'
-import { printWait } from '../output/warnings.ts'
+import { printWait, printWarning } from '../output/warnings.ts'
 import { choosePlatform } from '../platform.ts'
 
 type LeaveFlags = Pick<JoinFlags, 'name' | 'dataDir' | 'timeout'>
@@ -31,7 +31,8 @@ export function leaveCommand (): Command {
  */
 async function leave (flags: LeaveFlags): Promise<void> {
   const memberDir = await selectMemberDir(flags)
-  const result = await leaveCluster(choosePlatform(memberDir), flags.timeout, printWait)
+  const options = { timeoutMs: flags.timeout, onWait: printWait, onUnsynced: printWarning }
+  const result = await leaveCluster(choosePlatform(memberDir), options)
   switch (result.kind) {
     case 'left': {
       const outcome = result.alreadyLeft ? 'already left the cluster' : 'left the cluster'

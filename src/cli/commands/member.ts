@@ -22,7 +22,7 @@ import { jsonOption, withOptions } from '../options.ts'
 import type { JsonFlag } from '../options.ts'
 import { formatMemberTable } from '../output/members.ts'
 import { printResult } from '../output/result.ts'
-import { printWait } from '../output/warnings.ts'
+import { printWait, printWarning } from '../output/warnings.ts'
 import { dropPrivilegesForNode } from '../state-owner.ts'
 
 /** An election begins within two election timeouts, and is repeated after a split vote. */
@@ -69,10 +69,12 @@ async function confirmAndRemove (cluster: Cluster, nameOrId: string, { yes, time
   const name = findName(view, member) ?? 'unstarted member'
   const label = sanitize(`${name} (${hexId(member.id)}, ${member.peerUrls.join(', ')})`)
   const warning = describeExemptVoters(view, member)
-  if (warning !== undefined) process.stderr.write(`warning: ${sanitize(warning)}\n`)
+  if (warning !== undefined) printWarning(warning)
   await confirm(`Remove ${label}${member.alive ? ', which is still running' : ''}?`, yes === true)
   const context = { ...cluster, replicaId: 'command line' }
-  const options = { timeoutMs: timeout, confirmsOutage: true, awaitsSync: true, onWait: printWait }
+  const options = {
+    timeoutMs: timeout, confirmsOutage: true, awaitsSync: true, onWait: printWait, onUnsynced: printWarning
+  }
   const blocker = await removeMember(context, member.id, 'requested by an operator', options)
   if (blocker?.kind === 'refuse') throw new RefusedError(blocker.detail, { code: blocker.reason })
   if (blocker !== undefined && blocker.mayBeRemoved !== true) {
@@ -120,7 +122,7 @@ async function reportRemainingVoters (cluster: Cluster, before: ClusterView): Pr
     process.stdout.write(`${formatFailureTolerance(reportMembers(view))}\n`)
     return
   }
-  process.stderr.write(`warning: ${sanitize(describeOutageAfterRemoval(view, cluster.endpoints))}\n`)
+  printWarning(describeOutageAfterRemoval(view, cluster.endpoints))
 }
 
 /**

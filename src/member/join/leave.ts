@@ -30,7 +30,7 @@ const SERVER_RETRY_MS = 1_000
 
 export const RETRY_REMOVAL_HINT = 'Try again once that is resolved. `lockkeeper status` has the details'
 
-type WaitOptions = Pick<RemovalOptions, 'timeoutMs' | 'onWait'>
+type WaitOptions = Pick<RemovalOptions, 'timeoutMs' | 'onWait' | 'onUnsynced'>
 
 interface Left {
   readonly kind: 'left'
@@ -50,12 +50,9 @@ export type LeaveResult =
 /**
  * Removes the local member, provided that the remaining voters keep quorum. Its etcd and its joiner then exit.
  * The local etcd must be running, because the other members may serve clients only on loopback.
- * @param onWait receives the reason for a wait, whenever that changes
  * @throws MemberUsageError if this host may be a copy, and the request would remove the original
  */
-export async function leaveCluster (
-  platform: Platform, timeoutMs: number, onWait?: WaitOptions['onWait']
-): Promise<LeaveResult> {
+export async function leaveCluster (platform: Platform, options: WaitOptions): Promise<LeaveResult> {
   const { memberDir } = platform
   const member = await readMemberFile(memberDir)
   if (member?.phase === 'left') return { kind: 'left', member, alreadyLeft: true, clientUrls: [member.clientUrl] }
@@ -66,9 +63,9 @@ export async function leaveCluster (
   const mayReachOriginal = !isLoopback(urlHost(member.etcd.endpoint))
   if (mayReachOriginal || member.original !== undefined) await rejectIfCopy(platform, member)
 
-  const attempt = await leaveThroughEtcd(await loadMemberOptions(member.etcd), memberId, { timeoutMs, onWait })
+  const attempt = await leaveThroughEtcd(await loadMemberOptions(member.etcd), memberId, options)
   const lacksLogin = attempt.failure?.reason === 'EtcdPermissionDenied' && member.standalone !== true
-  const failure = lacksLogin ? await leaveThroughServer(platform, member, { timeoutMs, onWait }) : attempt.failure
+  const failure = lacksLogin ? await leaveThroughServer(platform, member, options) : attempt.failure
   if (failure !== undefined) {
     // After removing itself, etcd may stop before it responds, or report no quorum ("server stopped" on 3.5.16).
     const isAmbiguous = lacksLogin || ['EtcdUnreachable', 'NoQuorum', 'QuorumUnknown'].includes(failure.reason)

@@ -206,7 +206,7 @@ async function removeSurplusMember ({ pod, objects, logger }: PodContext, etcd: 
 export async function leaveIfSurplus ({ pod, platform, memberDir, objects, logger }: PodContext): Promise<boolean> {
   if (!isSurplus(pod, pod.name, (await objects.countPods()).replicas)) return false
   if (await findOtherOwner(pod, memberDir) !== undefined) return false
-  const result = await leaveCluster(platform, REMOVAL_TIMEOUT_MS)
+  const result = await leaveCluster(platform, { timeoutMs: REMOVAL_TIMEOUT_MS })
     .catch((error: unknown) => ({ detail: errorMessage(error) }))
   if ('detail' in result) {
     logger.warn({ event: 'leave-failed' }, result.detail)

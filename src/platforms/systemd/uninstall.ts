@@ -155,8 +155,9 @@ function leaveStep (
 ): Step {
   return applyStep(`remove ${node} from the cluster`, async ({ onEvent, onRollback }) => {
     const onWait = (message: string): void => { onEvent({ kind: 'progress', message: `waiting: ${message}` }) }
+    const onUnsynced = (message: string): void => { onEvent({ kind: 'warning', code: 'QuorumAtRisk', message }) }
     const result = await asMemberOwner(memberDir, async () =>
-      leaveCluster(systemdPlatform(memberDir), timeoutMs, onWait))
+      leaveCluster(systemdPlatform(memberDir), { timeoutMs, onWait, onUnsynced }))
     if (result.kind === 'refuse' || result.kind === 'wait') {
       const message = `${result.detail}. ${adviseAfterFailedLeave(result.reason)}`
       throw result.kind === 'refuse'

@@ -79,3 +79,29 @@ t.test('a command returns only once the last voter has applied a write after the
   }
   await removal.finally(views.close)
 })
+
+t.test('a command warns unless it has seen a write after the removal', async t => {
+  const cases = [
+    { peer: 'member', hasLease: false, losesEndpoint: true, warns: false },
+    { peer: 'member', hasLease: undefined, losesEndpoint: true, warns: true },
+    { peer: 'unidentified', hasLease: undefined, losesEndpoint: false, warns: false },
+    { peer: 'unidentified', hasLease: undefined, losesEndpoint: true, warns: true }
+  ] as const
+  for (const { peer, hasLease, losesEndpoint, warns } of cases) {
+    const cluster = createFakeCluster([voter('m1'), voter('m2')])
+    cluster.prober.hasLease = async () => cluster.members.length === 2 || hasLease
+    const views = startViewCache(cluster)
+    const refresh: typeof views.refresh = async () => {
+      if (losesEndpoint && cluster.members.length === 1) return undefined
+      const current = (await views.refresh())!
+      return { ...current, members: current.members.map(member => ({ ...member, peer })) }
+    }
+    const context = { deps: cluster, views: { ...views, refresh }, policy: () => policy, replicaId: 'test' }
+    const warnings: string[] = []
+    const onUnsynced = (message: string): void => { warnings.push(message) }
+    const removal = removeMember(context, fakeMemberId('m2'), 'a test', { ...COMMAND, awaitsSync: true, onUnsynced })
+    await cluster.clock.advance(60_000)
+    t.equal(await removal.finally(views.close), undefined)
+    t.equal(warnings.length, warns ? 1 : 0, JSON.stringify({ peer, hasLease, losesEndpoint }))
+  }
+})

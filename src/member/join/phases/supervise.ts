@@ -82,7 +82,7 @@ export async function superviseEtcd (
 async function rollBackRunningMember (context: JoinContext, member: AdmittedMember): Promise<boolean> {
   return rollBackMembership(context, member, async () => {
     // An error must not prevent shutdown. It is reported as `rollback-failed`.
-    const result = await leaveCluster(context.platform, LEAVE_TIMEOUT_MS).catch(() => undefined)
+    const result = await leaveCluster(context.platform, { timeoutMs: LEAVE_TIMEOUT_MS }).catch(() => undefined)
     return result?.kind === 'left'
   })
 }

@@ -97,7 +97,7 @@ async function removeMembership (memberDir: MemberDir, settledIds: Set<string | 
   // The server removes only pending members. A voter must leave through its own etcd.
   if (!await requestRemoval(credentials, member.memberId) && !await isRemoved(memberDir, member)) {
     if (!hasWal(memberDir.findEtcdDir())) return false
-    const result = await leaveCluster(systemdPlatform(memberDir), LEAVE_TIMEOUT_MS)
+    const result = await leaveCluster(systemdPlatform(memberDir), { timeoutMs: LEAVE_TIMEOUT_MS })
     if (result.kind === 'not-found') throw new Error(`the server did not confirm the removal`)
     if (result.kind !== 'left' && !await isRemoved(memberDir, member)) throw new Error(result.detail)
   }

@@ -151,7 +151,7 @@ t.test('a host whose addresses are not in the certificate', async t => {
 
   await t.test('does not leave through the original\'s etcd', async t => {
     const { memberDir } = await setUp(t, [rejecting])
-    await t.rejects(leaveCluster(joinPlatform(memberDir), 0), { code: 'DataCloned' })
+    await t.rejects(leaveCluster(joinPlatform(memberDir), { timeoutMs: 0 }), { code: 'DataCloned' })
   })
 })
 
