@@ -108,14 +108,27 @@ services:
     ports: ["9443:9443"]
     volumes: ["./deploy/haproxy.cfg:/usr/local/etc/haproxy/haproxy.cfg:ro"]
 
-  # A container may get another IP address at each start, so the peer URLs must have names.
+  # A container may get another IP address at each start, so the peer URLs must have names, and etcd must listen on
+  # all interfaces. That is safe here, because these containers have only the private network and publish no port.
   controller1:
     <<: *controller
-    command: ["join", "--name=controller1", "--peer-url=http://controller1:2380"]
+    command:
+      - join
+      - --name=controller1
+      - --peer-url=http://controller1:2380
+      - --
+      - --listen-client-urls=http://0.0.0.0:2379
+      - --listen-peer-urls=http://0.0.0.0:2380
 
   controller2:
     <<: *controller
-    command: ["join", "--name=controller2", "--peer-url=http://controller2:2380"]
+    command:
+      - join
+      - --name=controller2
+      - --peer-url=http://controller2:2380
+      - --
+      - --listen-client-urls=http://0.0.0.0:2379
+      - --listen-peer-urls=http://0.0.0.0:2380
 
 volumes:
   etcd1:

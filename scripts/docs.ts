@@ -39,7 +39,7 @@ const errorRows = Object.entries(ERROR_CODES).map(([code, meaning]) => [`\`${cod
 const ACCESS_RULES = {
   equal: 'Must be equal',
   presence: 'Must be set on both members or on neither',
-  wildcard: 'Must have the wildcard address on both members or on neither'
+  wildcard: 'May have the wildcard address only as in [Listen addresses](existing-etcd.md#listen-addresses)'
 }
 const accessRows = [...ACCESS_FLAGS].map(([name, row]) => {
   return [`\`--${name}\``, row.rule === 'ignored' ? `Not compared. ${row.reason}` : ACCESS_RULES[row.rule]]

@@ -3,7 +3,7 @@ import { formatMember, readyVoters } from '../admission/rules/quorum.ts'
 import type { ClusterView, ObservedMember } from '../admission/rules/types.ts'
 import { FOREIGN_RESPONDER_MESSAGES, identifyApi } from '../api/identify.ts'
 import { resolveSettings } from '../config/settings.ts'
-import { COMPARED_FLAGS, isDisputed, toComparable } from '../etcd/access-flags.ts'
+import { COMPARED_FLAGS, hasWildcard, isDisputed, isListenFlag, toComparable } from '../etcd/access-flags.ts'
 import type { MemberAccessFlags } from '../etcd/access-flags.ts'
 import type { Endpoint } from '../etcd/client/endpoint.ts'
 import { nameTerms } from '../etcd/client-terms.ts'
@@ -90,12 +90,21 @@ export async function checkEqualAccess (
 export function diagnoseAccessFlags (members: readonly MemberAccessFlags[]): Finding[] {
   const current = members.filter(({ isCurrent }) => isCurrent)
   return COMPARED_FLAGS.filter(name => isDisputed(current, name)).map(name => {
+    if (isListenFlag(name)) return diagnoseWildcard(current, name)
     const values = current.filter(({ flags }) => toComparable(flags, name) !== undefined)
       .map(({ member, flags }) => `${member} has ${quoteShellArg(flags[name] ?? '')}`)
     return warningFinding('AccessFlagsDiffer', `The voters differ in --${name}: ${values.join(', ')}.`,
       'The most open one decides who can reach the data. To change a member that Lockkeeper runs, repeat its ' +
       `command with \`-- --${name}=VALUE\`. See "Access flags" in docs/existing-etcd.md.`)
   })
+}
+
+/** Never advises a member to match a wildcard listener, which covers different networks on each host. */
+function diagnoseWildcard (members: readonly MemberAccessFlags[], name: string): Finding {
+  const names = members.filter(({ flags }) => hasWildcard(flags[name] ?? '')).map(({ member }) => member).join(', ')
+  return warningFinding('AccessFlagsDiffer', `The voters differ in --${name}: it covers all interfaces on ${names}.`,
+    'If an untrusted network can reach those members, give them specific addresses. Leave the other members as they ' +
+    'are. See "Listen addresses" in docs/existing-etcd.md.')
 }
 
 function diagnoseClientTerms (terms: readonly Term[]): Finding[] {

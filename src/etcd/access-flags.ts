@@ -26,7 +26,7 @@ interface ComparedFlag {
   /**
    * - equal: the values must be the same.
    * - presence: the value is specific to a host, so the flag must be set on both members or on neither.
-   * - wildcard: both members or neither must listen on the wildcard address.
+   * - wildcard: a new member must not listen on the wildcard address unless the others do.
    */
   readonly rule: 'equal' | 'presence' | 'wildcard'
   /** etcd's default, unless that is empty. */

@@ -4,11 +4,14 @@
  */
 import { completeEtcdSettings, pickEtcdSettings } from '../../config/settings.ts'
 import type { Settings } from '../../config/settings.ts'
+import { asksForCertificate, hasWildcard } from '../../etcd/access-flags.ts'
+import type { Port } from '../../etcd/access-flags.ts'
 import { buildMemberFlags, defaultMemberSettings, formatFlags, isFlagSet, parseFlags } from '../../etcd/flags.ts'
 import type { EtcdFlags, MemberSettings, MemberTls, PortTls } from '../../etcd/flags.ts'
 import { isLoopback, urlHost } from '../../lib/net.ts'
 import { MemberUsageError } from '../errors.ts'
 import type { MemberDir } from '../state/directory.ts'
+import { isActive } from '../state/member-file.ts'
 import type { MemberFile } from '../state/member-file.ts'
 
 /** The etcd flags that the user passed after `--`. They take precedence over the joiner's settings. */
@@ -90,11 +93,11 @@ export function buildMemberConfig (
   const overrides = extraFlags.values
   const getUrls = (flag: string): string[] | undefined => overrides.get(flag)?.split(',')
   const customListenUrls = getUrls('listen-client-urls')
-  const listenClientUrls = customListenUrls ?? defaults.listenClientUrls
+  const listenClientUrls = customListenUrls ?? avoidNewWildcard(member, 'client', defaults.listenClientUrls)
   const peerAutoTls = isFlagSet(overrides, 'peer-auto-tls')
   return {
     ...defaults,
-    listenPeerUrls: getUrls('listen-peer-urls') ?? defaults.listenPeerUrls,
+    listenPeerUrls: getUrls('listen-peer-urls') ?? avoidNewWildcard(member, 'peer', defaults.listenPeerUrls),
     listenClientUrls,
     listenClientHttpUrls: getUrls('listen-client-http-urls') ?? listenClientUrls,
     advertiseClientUrls: getUrls('advertise-client-urls') ??
@@ -108,6 +111,17 @@ export function buildMemberConfig (
     sharedFlags,
     extraFlags
   }
+}
+
+/** Returns the listen URLs of a port at the member's last start, if that port asked for no certificate. */
+export function findUnprotectedUrls ({ runningFlags = {} }: MemberFile, port: Port): string[] | undefined {
+  return asksForCertificate(runningFlags, port) ? undefined : runningFlags[`listen-${port}-urls`]?.split(',')
+}
+
+/** A restart has no preflight. If it lacks the flags of the join, it must not open a port on all interfaces. */
+function avoidNewWildcard (member: MemberFile, port: Port, defaultUrls: readonly string[]): readonly string[] {
+  const keepsPreviousUrls = isActive(member) && defaultUrls.some(hasWildcard)
+  return keepsPreviousUrls ? findUnprotectedUrls(member, port) ?? defaultUrls : defaultUrls
 }
 
 /** Omits loopback if there are other URLs, because it would lead each client to its own host. */

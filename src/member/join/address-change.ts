@@ -3,11 +3,14 @@
  * when an operator sets `--peer-url`: etcd starts at the new URL, and the next sync publishes that to the cluster.
  */
 import { normalizePeerUrl } from '../../admission/rules/peer-url.ts'
+import { hasWildcard, parseListenUrls } from '../../etcd/access-flags.ts'
+import { toListenUrl } from '../../etcd/flags.ts'
 import type { EtcdFlags, PortTls } from '../../etcd/flags.ts'
 import { fetchPeerMembers } from '../../etcd/probe/http-client.ts'
 import { findBindError, isLocalAddress, isLoopback, replaceHost, urlHost, urlPort } from '../../lib/net.ts'
 import { PROBE_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import { MemberUsageError } from '../errors.ts'
+import { findUnprotectedUrls } from '../etcd/config.ts'
 import type { ExtraFlags } from '../etcd/config.ts'
 import { withPeerClient } from '../etcd/peers.ts'
 import { toPeerAddress } from '../etcd/urls.ts'
@@ -15,7 +18,7 @@ import type { PeerAddress } from '../etcd/urls.ts'
 import { fetchRunningMembers } from '../identity/copies.ts'
 import { moveHint, replaceHint } from '../remedies.ts'
 import type { Remedies } from '../remedies.ts'
-import type { AdmittedMember } from '../state/member-file.ts'
+import type { AdmittedMember, MemberFile } from '../state/member-file.ts'
 import type { LocalMember } from '../storage/local-member.ts'
 import type { JoinContext } from './context.ts'
 
@@ -53,11 +56,16 @@ export function describeMissingAddress (address: string, remedies: Remedies): st
 
 /** Explains why a member cannot move to a peer URL. Returns undefined if it can. */
 export function findMoveBlocker (
-  { isBehindNat }: PeerAddress, stored: LocalMember, url: string, extraFlags: ExtraFlags
+  member: MemberFile, stored: LocalMember, url: string, extraFlags: ExtraFlags
 ): string | undefined {
   const [current = url] = stored.peerUrls
+  const missingFlags = listMissingListenFlags(member, url, extraFlags)
+  if (missingFlags.length > 0) {
+    return `etcd cannot listen on ${urlHost(url)}, and does not ask every caller for a certificate (append ` +
+      `-- ${missingFlags.join(' ')}, with this host's IP address on a trusted network in place of ADDRESS)`
+  }
   // Unlike a join, a move is published before anything has shown that the new URL works.
-  if (!isLocalPeerUrl({ peerUrl: url, isBehindNat }, extraFlags)) {
+  if (!isLocalPeerUrl({ ...member, peerUrl: url }, extraFlags)) {
     return `${urlHost(url)} is not an address of this host (to move behind NAT, append ` +
       `-- --listen-peer-urls=${replaceHost(url, '0.0.0.0')})`
   }
@@ -65,6 +73,20 @@ export function findMoveBlocker (
   const changesScope = isLoopback(urlHost(url)) !== isLoopback(urlHost(current))
   if (!changesScope || stored.otherPeerUrls.length === 0) return undefined
   return 'the other members could not reach it (to move to or from loopback, first remove them with `lockkeeper leave`)'
+}
+
+/** Returns the flags without which a move would leave a port that asks for no certificate with no listen address. */
+function listMissingListenFlags (member: MemberFile, peerUrl: string, { values }: ExtraFlags): string[] {
+  const defaultUrl = toListenUrl(peerUrl, toPeerAddress(peerUrl).isBehindNat === true)
+  if (!hasWildcard(defaultUrl)) return []
+  return (['client', 'peer'] as const).flatMap(port => {
+    const name = `listen-${port}-urls`
+    const previousUrls = findUnprotectedUrls(member, port)?.flatMap(parseListenUrls) ?? []
+    const networkUrl = previousUrls.find(url => !isLoopback(urlHost(url)))
+    if (networkUrl === undefined || values.has(name)) return []
+    const url = port === 'peer' ? peerUrl : networkUrl
+    return `--${name}=${replaceHost(url, 'ADDRESS')},${replaceHost(url, '127.0.0.1')}`
+  })
 }
 
 /**

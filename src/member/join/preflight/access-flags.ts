@@ -19,17 +19,16 @@ interface Facts extends ProspectiveMember {
 
 /**
  * How the new member compares in one flag.
- * - same: it agrees with the others, or the flag has no effect.
+ * - same: it agrees with the others, it listens on fewer addresses, or the flag has no effect.
  * - unknown: the flag of no other member can be read.
  * - explicit: it differs at the operator's request.
- * - narrower: only the others have a wildcard listener. That is not refused, because the wildcard address covers
- *   different networks on each host, so the remedy could expose the data.
  * - wider: only the new member has a wildcard listener.
- * - unprotected: it has a wildcard listener and asks for no certificate, and the others' listeners are unknown.
+ * - unprotected: by default, it has a wildcard listener on a port that asks for no certificate. The other members'
+ *   listeners do not matter, because their wildcard address may be that of a container, or be behind a firewall.
  * - exposed: it serves clients without a certificate on another network than the others do.
  * - different: it differs in any other way.
  */
-type Verdict = 'same' | 'unknown' | 'explicit' | 'narrower' | 'wider' | 'unprotected' | 'exposed' | 'different'
+type Verdict = 'same' | 'unknown' | 'explicit' | 'wider' | 'unprotected' | 'exposed' | 'different'
 
 type FlagSelector = (verdict: Verdict) => string[]
 type Assignment = readonly [name: string, value: string]
@@ -59,18 +58,21 @@ function judgeFlag (facts: Facts, name: string): Verdict {
   const isExplicit = config.extraFlags.values.has(name)
   const isWildcard = isWildcardListener(own, name)
 
-  const isExposed = name === 'listen-client-urls' && listExposedAddresses(facts, own, members, 'client').length > 0
+  const port = name === 'listen-peer-urls' ? 'peer' : 'client'
+  if (isWildcard && !isExplicit && !asksForCertificate(own, port)) return 'unprotected'
+
+  const isExposed = name === 'listen-client-urls' && listExposedAddresses(facts, own, 'client').length > 0
   if (isExposed) return isExplicit ? 'explicit' : 'exposed'
 
   const isUnknown = members.every(({ flags }) => flags[name] === undefined)
-  if (isUnknown) return isWildcard && !isExplicit && hasOpenPort(own) ? 'unprotected' : 'unknown'
+  if (isUnknown) return 'unknown'
 
   const models = selectModels(members, name)
   const agrees = models.length === 0 || models.some(({ flags }) => toComparable(flags, name) === ownValue)
-  if (agrees) return 'same'
+  const isNarrower = isListenFlag(name) && !isWildcard
+  if (agrees || isNarrower) return 'same'
   if (isExplicit) return 'explicit'
-  if (!isListenFlag(name)) return 'different'
-  return isWildcard ? 'wider' : 'narrower'
+  return isWildcard ? 'wider' : 'different'
 }
 
 /** Returns the members whose value of a flag the new one should have. If they differ, those are the more closed. */
@@ -82,11 +84,6 @@ function selectModels (members: readonly MemberAccessFlags[], name: string): Mem
 
 function isWildcardListener (flags: AccessFlags, name: string): boolean {
   return isListenFlag(name) && hasWildcard(flags[name] ?? '')
-}
-
-/** The peer port counts too, because it gives control over the data. */
-function hasOpenPort (flags: AccessFlags): boolean {
-  return !asksForCertificate(flags, 'client') || !asksForCertificate(flags, 'peer')
 }
 
 function chooseValue ({ members, peerUrl }: Facts, name: string): Assignment {
@@ -106,10 +103,11 @@ function narrowListeners (facts: Facts, name: string): Assignment[] {
 function describeDifferences ({ members }: Facts, select: FlagSelector): string[] {
   const differences: string[] = []
   const wildcard = 'this member would listen on all interfaces, because its peer URL has no IP address of this host'
-  if (select('wider').length > 0) differences.push(`${wildcard}, but the other members do not`)
   if (select('unprotected').length > 0) {
-    differences.push(`${wildcard}, and would not ask every caller for a certificate. The other members' listen URLs ` +
-      'cannot be read. If they have the address 0.0.0.0, you can use that in the following listen URLs')
+    differences.push(`${wildcard}, and would not ask every caller for a certificate. Check that the addresses in ` +
+      'the following listen URLs are on a trusted network')
+  } else if (select('wider').length > 0) {
+    differences.push(`${wildcard}, but the other members do not`)
   }
   if (select('exposed').length > 0) {
     differences.push('this member would serve clients without a certificate on another network than the one ' +
@@ -129,16 +127,11 @@ function describeDifferences ({ members }: Facts, select: FlagSelector): string[
 
 function listDifferenceWarnings ({ members, own }: Facts, select: FlagSelector): AccessWarning[] {
   const explicit = select('explicit')
-  const narrower = select('narrower')
   const disputed = select('same').filter(name => isDisputed(members, name))
   const messages: string[] = []
   if (explicit.length > 0) {
     const effect = explicit.some(name => isWildcardListener(own, name)) ? '. It listens on all interfaces' : ''
     messages.push(`this member differs from the others in ${nameFlags(explicit)}, because of its etcd flags${effect}`)
-  }
-  if (narrower.length > 0) {
-    messages.push('the other members listen on all interfaces, but this one does not. If it should, and this host ' +
-      `has no untrusted network, pass ${nameFlags(narrower)} with the address 0.0.0.0`)
   }
   if (disputed.length > 0) {
     messages.push(`the other members differ in ${nameFlags(disputed)}, so this one cannot match them all`)
@@ -155,9 +148,6 @@ function listUnknownWarnings (facts: Facts, unknown: readonly string[]): AccessW
       'If those restrict access with any of them, give this member the same')
   }
   if (isOutdated(members)) doubts.push(describeOutdated(members))
-  if (COMPARED_FLAGS.some(name => isOpenedByRecord(facts, name))) {
-    doubts.push(`this member listens on all interfaces. That the others do too is known only from ${RECORD}`)
-  }
   if (countTrustedCaFiles(own) === 1 && members.some(({ flags }) => countTrustedCaFiles(flags) === 2)) {
     doubts.push('the other members trust different files for clients and for peers, but this one trusts the same ' +
       'CAs on both ports. If those files differ, copy them, and pass --trusted-ca-file and --peer-trusted-ca-file')
@@ -166,14 +156,10 @@ function listUnknownWarnings (facts: Facts, unknown: readonly string[]): AccessW
   return [{ code: 'AccessFlagsUnknown', message: `${doubts.join('. Also, ')}. ${GUIDE}` }]
 }
 
-function isOpenedByRecord ({ own, members, config }: Facts, name: string): boolean {
-  const isOpenByDefault = isWildcardListener(own, name) && hasOpenPort(own) && !config.extraFlags.values.has(name)
-  return isOpenByDefault && selectModels(members, name).every(({ isRecorded }) => isRecorded)
-}
-
 /** Returns 0 unless both ports ask for a certificate. */
 function countTrustedCaFiles (flags: AccessFlags): number {
-  return hasOpenPort(flags) ? 0 : new Set([flags['trusted-ca-file'], flags['peer-trusted-ca-file']]).size
+  const hasOpenPort = !asksForCertificate(flags, 'client') || !asksForCertificate(flags, 'peer')
+  return hasOpenPort ? 0 : new Set([flags['trusted-ca-file'], flags['peer-trusted-ca-file']]).size
 }
 
 function isOutdated (members: readonly MemberAccessFlags[]): boolean {

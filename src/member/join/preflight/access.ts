@@ -37,7 +37,7 @@ export function decideAccess ({ terms, members }: ClusterAccess, member: Prospec
   const remedy = new Map([...byTerms.remedy, ...byFlags.remedy])
   const remedied = { ...own, ...Object.fromEntries(remedy) }
 
-  const exposure = describePeerExposure(member, remedied, members)
+  const exposure = describePeerExposure(member, remedied)
   const isPeerAddressExplicit = member.hasExplicitPeerUrl && !remedy.has('listen-peer-urls')
   if (exposure !== undefined && !isPeerAddressExplicit) {
     // The other remedies depend on the peer URL.
@@ -62,10 +62,8 @@ export function decideAccess ({ terms, members }: ClusterAccess, member: Prospec
 }
 
 /** The default peer URL follows the route to the join API, which may be on another network than etcd. */
-function describePeerExposure (
-  member: ProspectiveMember, own: AccessFlags, members: readonly MemberAccessFlags[]
-): string | undefined {
-  const exposed = listExposedAddresses(member, own, members, 'peer')
+function describePeerExposure (member: ProspectiveMember, own: AccessFlags): string | undefined {
+  const exposed = listExposedAddresses(member, own, 'peer')
   if (exposed.length === 0) return undefined
   return `this member's peer port asks for no certificate, and its address ${exposed.join(', ')} is not on the ` +
     'network through which this host reaches the other members'
@@ -87,7 +85,7 @@ function listCertificateNeeds (flags: AccessFlags): string[] {
 }
 
 function formatRemedy (remedy: EtcdFlags): string {
-  const append = `To match the other members, append: -- ${formatFlags(remedy).map(quoteShellArg).join(' ')}`
+  const append = `To correct that, append: -- ${formatFlags(remedy).map(quoteShellArg).join(' ')}`
   if (listFlagFiles(remedy).length === 0) return append
   return `First copy the files in the following flags to this host, and give their absolute paths. ${append}`
 }

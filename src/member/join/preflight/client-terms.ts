@@ -1,8 +1,8 @@
 /** Compares the terms on which a new member would serve clients with those that were observed of the others. */
-import { asksForCertificate, hasWildcard, parseListenUrls, pickAccessFlags } from '../../../etcd/access-flags.ts'
+import { asksForCertificate, parseListenUrls, pickAccessFlags } from '../../../etcd/access-flags.ts'
 import { describeTerms, nameTerms, TERMS } from '../../../etcd/client-terms.ts'
 import type { ClientTerms, ObservedTerms, Term } from '../../../etcd/client-terms.ts'
-import { isFlagSet, toListenUrl } from '../../../etcd/flags.ts'
+import { isFlagSet } from '../../../etcd/flags.ts'
 import type { EtcdFlags } from '../../../etcd/flags.ts'
 import { formatVersion, mayServeV2 } from '../../../etcd/version.ts'
 import { formatUrl, isLoopback, urlHost, urlPort } from '../../../lib/net.ts'
@@ -93,9 +93,5 @@ function chooseFlags (cluster: ClientTerms, terms: readonly Term[], member: Pros
 function chooseListeners ({ network, loopback }: ClientTerms, member: ProspectiveMember): EtcdFlags {
   const port = urlPort(member.clientUrl)
   if (network === 'none') return new Map([['listen-client-urls', formatUrl(loopback, '127.0.0.1', port)]])
-  const defaultUrl = toListenUrl(formatUrl(network, urlHost(member.peerUrl), port), member.isBehindNat === true)
-  // The wildcard address includes loopback. The comparison of the flags decides whether it may stay.
-  const keepsWildcard = hasWildcard(defaultUrl) && loopback === network
-  if (keepsWildcard) return new Map([['listen-client-urls', defaultUrl]])
   return chooseClientListeners(member, network, loopback)
 }

@@ -1,6 +1,6 @@
 /** Chooses the addresses on which a new member listens, so that it is on the same networks as the others. */
-import { asksForCertificate, hasWildcard, parseListenUrls } from '../../../etcd/access-flags.ts'
-import type { AccessFlags, MemberAccessFlags, Port } from '../../../etcd/access-flags.ts'
+import { asksForCertificate, parseListenUrls } from '../../../etcd/access-flags.ts'
+import type { AccessFlags, Port } from '../../../etcd/access-flags.ts'
 import type { Scheme } from '../../../etcd/client-terms.ts'
 import type { EtcdFlags } from '../../../etcd/flags.ts'
 import { formatUrl, isLoopback, isWildcard, listHosts, replaceHost, urlHost, urlPort } from '../../../lib/net.ts'
@@ -13,14 +13,10 @@ const ADDRESS_PLACEHOLDER = 'ADDRESS'
  * Returns the addresses at which a port that asks for no certificate would be open to another network than the other
  * members' are, such as a public one.
  */
-export function listExposedAddresses (
-  { addresses }: ProspectiveMember, own: AccessFlags, members: readonly MemberAccessFlags[], port: Port
-): string[] {
+export function listExposedAddresses ({ addresses }: ProspectiveMember, own: AccessFlags, port: Port): string[] {
   const name = `listen-${port}-urls`
   const shared = addresses[port]
-  const theirUrls = members.flatMap(({ flags, isRecorded }) => isRecorded ? [] : flags[name] ?? [])
-  const areOthersEverywhere = theirUrls.length > 0 && theirUrls.every(hasWildcard)
-  if (asksForCertificate(own, port) || shared.length === 0 || areOthersEverywhere) return []
+  if (asksForCertificate(own, port) || shared.length === 0) return []
   const specific = listHosts(parseListenUrls(own[name] ?? '')).filter(host => !isLoopback(host) && !isWildcard(host))
   return specific.filter(host => !shared.includes(host))
 }

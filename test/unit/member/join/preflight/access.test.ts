@@ -6,11 +6,13 @@ import { parseFlags } from '../../../../../src/etcd/flags.ts'
 import { parseVersion } from '../../../../../src/etcd/version.ts'
 import { buildMemberConfig, parseExtraFlags } from '../../../../../src/member/etcd/config.ts'
 import { formatClientUrl } from '../../../../../src/member/etcd/urls.ts'
+import { findMoveBlocker } from '../../../../../src/member/join/address-change.ts'
 import { decideAccess } from '../../../../../src/member/join/preflight/access.ts'
 import type { AccessDecision } from '../../../../../src/member/join/preflight/access.ts'
 import type { ProspectiveMember } from '../../../../../src/member/join/preflight/comparison.ts'
 import { confirmNetworkAccess, selectFacingAddresses } from '../../../../../src/member/join/preflight/network-access.ts'
 import { MemberDir } from '../../../../../src/member/state/directory.ts'
+import type { LocalMember } from '../../../../../src/member/storage/local-member.ts'
 
 const MUTUAL: ObservedTerms = {
   network: 'https', loopback: 'https', requiresCertificate: true, servesV2: false, unobserved: [], disputed: []
@@ -174,7 +176,7 @@ t.test('refuses a difference in any access flag, and joins with the flags that i
 t.test('joins without a warning if the flags have the same effect', async t => {
   const cases: Record<string, readonly [ObservedTerms, peerUrl: string, theirs: string, ...own: string[]]> = {
     'kubeadm': [MUTUAL, TLS_PEER, KUBEADM],
-    'Compose': [OPEN, NAMED_PEER, COMPOSE],
+    'Compose': [OPEN, NAMED_PEER, COMPOSE, ...COMPOSE.split(' ')],
     'explicit defaults': [MUTUAL, TLS_PEER, `${KUBEADM} --cors= --tls-max-version=TLS1.3 --client-cert-auth=1`],
     'a peer CA alone': [MUTUAL, TLS_PEER, `${KUBEADM} --peer-client-cert-auth=false`],
     'automatic TLS beside a certificate': [MUTUAL, TLS_PEER, `${KUBEADM} --auto-tls --peer-auto-tls`],
@@ -198,9 +200,35 @@ t.test('an explicit access flag gets a warning, and decides no other flag', asyn
     { kind: 'join', warnings: [{ message: /--listen-client-urls, --listen-peer-urls.*all interfaces/ }] })
 })
 
-t.test('never demands a wildcard listener', async t => {
-  t.match(decide(OPEN, PLAIN_PEER, [], withMembers(COMPOSE)),
-    { kind: 'join', warnings: [{ code: 'AccessFlagsDiffer', message: 'all interfaces, but this one does not' }] })
+t.test('a wildcard listener of the others neither opens a port without a certificate, nor invites that', async t => {
+  const theirs = withMembers(COMPOSE)
+  t.strictSame(decide(OPEN, PLAIN_PEER, [], theirs), JOINS)
+  t.hasStrict(decide(OPEN, NAMED_PEER, [], theirs), { kind: 'refuse', flags: NARROWED.split(' ') })
+  t.strictSame(decide(OPEN, NAMED_PEER, NARROWED.split(' '), theirs), JOINS)
+  t.match(decide(OPEN, 'http://192.0.2.2:2380', [], theirs), { kind: 'refuse' }, 'nor one on another network')
+
+  for (const terms of [OPEN, TLS, MUTUAL]) {
+    for (const peerUrl of [NAMED_PEER, 'https://db2:2380']) {
+      t.notMatch(JSON.stringify([decide(terms, peerUrl, [], theirs), decide(terms, peerUrl)]), '0.0.0.0')
+    }
+  }
+})
+
+t.test('neither a restart without its flags nor a move opens a port that asks for no certificate', async t => {
+  const runningFlags = completeAccessFlags(parseFlags(NARROWED.split(' ')))
+  const urls = { peerUrl: NAMED_PEER, clientUrl: 'http://db2:2379' }
+  const etcd = { endpoint: 'http://127.0.0.1:2379' }
+  const member = { phase: 'joined', node: 'm2', memberId: '2', clusterId: '1', ...urls, runningFlags, etcd } as const
+  const extraFlags = parseExtraFlags([])
+  t.hasStrict(buildMemberConfig({ memberDir: new MemberDir('/var/lib/m2'), extraFlags }, member, undefined), {
+    listenPeerUrls: [PLAIN_PEER], listenClientUrls: ['http://10.0.0.2:2379', 'http://127.0.0.1:2379']
+  })
+
+  const stored = { peerUrls: [NAMED_PEER], otherPeerUrls: ['http://db1:2380'] } as unknown as LocalMember
+  for (const url of ['http://db3:2380', 'http://203.0.113.77:2380']) {
+    t.match(findMoveBlocker(member, stored, url, extraFlags), /client-urls=http:..ADDRESS.*peer-urls=http:..ADDRESS/)
+    t.equal(findMoveBlocker(member, stored, url, parseExtraFlags(NARROWED.split(' '))), undefined)
+  }
 })
 
 t.test('follows the more closed members if they differ, and says so', async t => {
@@ -259,7 +287,6 @@ t.test('says so when it relies on a record that any etcd client can change', asy
     ({ members: withMembers(commandLine).members.map(member => ({ ...member, isRecorded: true })) })
   const message = 'any etcd client can change'
   t.match(decide(OPEN, PLAIN_PEER, [], recorded(`${PRIVATE} --bcrypt-cost=4`)), { kind: 'refuse', message })
-  t.match(decide(OPEN, NAMED_PEER, [], recorded(COMPOSE)), { kind: 'join', warnings: [{ message }] })
 })
 
 t.test('warns if one CA file would replace separate ones for clients and peers', async t => {
