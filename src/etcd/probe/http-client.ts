@@ -287,7 +287,8 @@ export async function fetchUnverifiedMembers (
   return toPeerMembers(unverifiedPayload(await httpClient.get(peerUrl, '/members', timeoutMs)))
 }
 
-function toPeerMembers (payload: Payload | undefined): PeerMembers | undefined {
+/** Parses a response to `/members`. Returns undefined if it is missing or invalid. */
+export function toPeerMembers (payload: Payload | undefined): PeerMembers | undefined {
   if (payload?.status !== 200 || payload.clusterId === '') return undefined
   // Quote the 64-bit IDs, which JSON.parse would round.
   const members = parseMembers(payload.text.replace(/"id":(\d+)/g, '"id":"$1"'))

@@ -4,13 +4,13 @@ import type { MemberStatus, PeerPortState, Probe } from '../../admission/rules/t
 import { dial } from '../../lib/dial.ts'
 import { resolvesElsewhere } from '../../lib/dns.ts'
 import { isPending, isStarted, memberId, primaryPeerUrl } from '../../lib/etcd.ts'
-import type { Member } from '../../lib/etcd.ts'
+import type { Member, MemberList } from '../../lib/etcd.ts'
 import { replaceHost, urlHost } from '../../lib/net.ts'
 import { parseVersion, requiresAllVoters } from '../version.ts'
 import { verifyChallenge } from './challenge.ts'
 import { createClientPortQuery, isClientPortClosed } from './client-port.ts'
 import type { ClientPortResponse } from './client-port.ts'
-import { trustedPayload, unverifiedPayload } from './http-client.ts'
+import { toPeerMembers, trustedPayload, unverifiedPayload } from './http-client.ts'
 import type { EtcdHttpClient, EtcdHttpResult } from './http-client.ts'
 import { knowsLease, queryLease } from './lease.ts'
 import { MAX_URLS_PER_MEMBER } from './member-clients.ts'
@@ -33,6 +33,7 @@ type PeerResponses = readonly [version: EtcdHttpResult, members: EtcdHttpResult,
 type PeerProbe = Pick<Probe, 'peer' | 'version' | 'tlsError' | 'certificate' | 'isUnverified'>
 
 const UNREACHABLE: PeerProbe = { peer: 'unreachable' }
+const FOREIGN: Probe = { peer: 'foreign', status: undefined }
 /** If a member's peer URLs are in different states, the state listed first wins. */
 const STATE_PRECEDENCE: readonly PeerPortState[] = ['member', 'uninitialized', 'unidentified', 'foreign']
 
@@ -75,7 +76,8 @@ export function createProber (clients: MemberClients, peerClient: EtcdHttpClient
     async probe ({ members, clusterId, leaseId }, timeoutMs, mode = 'wait-for-connections') {
       const all = await Promise.all(members.map(async member => queryMember(member, leaseId, timeoutMs, mode)))
       isFirstRound = false
-      return new Map(all.map(responses => [responses.member.id, toProbe(responses, clusterId, canVerify)]))
+      const cluster = { members, clusterId }
+      return new Map(all.map(responses => [responses.member.id, toProbe(responses, cluster, canVerify)]))
     },
     async hasLease ({ peerUrls }, leaseId, timeoutMs) {
       const results = await Promise.all(peerUrls.slice(0, MAX_URLS_PER_MEMBER).map(async url => {
@@ -126,7 +128,29 @@ async function isBehindNat ({ localUrl }: Member, peerUrl: string): Promise<bool
   return natByUrl.get(peerUrl) === true
 }
 
-function toProbe (responses: MemberResponses, clusterId: string, canVerify: boolean): Probe {
+/**
+ * Returns the probe, without anything that another cluster's etcd has said. A rebuilt host that has bootstrapped alone
+ * can have its old member ID, because etcd derives that from the peer URL and the cluster token.
+ */
+function toProbe (responses: MemberResponses, cluster: MemberList, canVerify: boolean): Probe {
+  const probe = parseResponses(responses, cluster.clusterId, canVerify)
+  const statusClusterId = responses.status?.header.cluster_id
+  const hasOtherClusterId = statusClusterId !== undefined && statusClusterId !== cluster.clusterId
+  if (hasOtherClusterId || isLeadingAlone(responses, cluster, canVerify)) return FOREIGN
+  // If the Status has this cluster's ID, the member is running, and only its peer URL leads elsewhere.
+  return probe.peer === 'foreign' && statusClusterId === undefined ? FOREIGN : probe
+}
+
+/** Detects a rebuilt first host, which bootstraps with the same configuration, and so with the same cluster ID too. */
+function isLeadingAlone (
+  { member, status, peerPorts }: MemberResponses, cluster: MemberList, canVerify: boolean
+): boolean {
+  const hasOtherVoters = cluster.members.some(({ id, isLearner }) => id !== member.id && !isLearner)
+  if (!hasOtherVoters || status?.leader !== member.id) return false
+  return peerPorts.some(([, members]) => toPeerMembers(trustedPayload(members, canVerify))?.members.length === 1)
+}
+
+function parseResponses (responses: MemberResponses, clusterId: string, canVerify: boolean): Probe {
   const { status, disconnectedPeers, counters, peerPorts, peerFailure, responseMs } = responses
   const probes = peerPorts.map(port => toPeerProbe(port, clusterId, canVerify))
   const ranked = STATE_PRECEDENCE.flatMap(state => probes.filter(({ peer }) => peer === state))
@@ -157,7 +181,7 @@ function toPeerProbe ([version, members]: PeerResponses, clusterId: string, canV
     return parseVersionResponse(version, canVerify)
   }
   if (trustedPayload(members, canVerify) === undefined) return UNREACHABLE
-  return { ...parseVersionResponse(version, canVerify), peer: 'foreign' }
+  return { peer: 'foreign' }
 }
 
 /**

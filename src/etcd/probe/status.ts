@@ -11,7 +11,7 @@ import type { EtcdMetrics } from './metrics.ts'
 export interface StatusReply extends Pick<
   IStatusResponse, 'version' | 'dbSize' | 'leader' | 'raftIndex' | 'raftAppliedIndex' | 'errors'
 > {
-  readonly header: { readonly member_id: string, readonly revision?: string }
+  readonly header: { readonly member_id: string, readonly cluster_id?: string, readonly revision?: string }
   /** Absent if the reply was built from metrics. */
   readonly dbSizeInUse?: string
   /** Replaces the revision in the header if the reply was built from metrics. */

@@ -7,6 +7,7 @@ import { fetchSettings } from '../../../../src/etcd/probe/member-settings.ts'
 import { fetchMetrics } from '../../../../src/etcd/probe/metrics.ts'
 import { createProber } from '../../../../src/etcd/probe/prober.ts'
 import { memberId } from '../../../../src/lib/etcd.ts'
+import { voter } from '../../../support/views.ts'
 
 const status: MemberClients['status'] = async () => ({ ok: false, failure: { kind: 'never-sent', message: '' } })
 const cachedMetrics: MemberClients['cachedMetrics'] = async () => undefined
@@ -14,9 +15,11 @@ const cachedMetrics: MemberClients['cachedMetrics'] = async () => undefined
 /** Responds as the host name describes. */
 async function respond (url: string, path: string): Promise<EtcdHttpResult> {
   if (url.includes('alert')) return 'unidentified'
-  const text = path === '/metrics'
-    ? 'etcd_server_quota_backend_bytes 8e+09'
-    : '{"etcdserver":"3.5.16","etcdcluster":"3.5.0"}'
+  const ids = url.includes('alone') ? [1] : [1, 2]
+  const text = {
+    '/metrics': 'etcd_server_quota_backend_bytes 8e+09',
+    '/members': JSON.stringify(ids.map(id => ({ id, peerURLs: [] })))
+  }[path] ?? '{"etcdserver":"3.5.16","etcdcluster":"3.5.0"}'
   const payload = { status: 200, text, clusterId: url.includes('foreign') ? '2' : '1', date: '' }
   if (url.includes('trusted')) return { isVerified: true, validity: undefined, ...payload }
   const tlsError = url.startsWith('http:') ? undefined : 'is invalid'
@@ -77,5 +80,27 @@ t.test('ignores metrics and flags from a client port that fails verification', a
   for (const fetch of [fetchMetrics, fetchSettings]) {
     t.equal(await fetch(httpClient, 'https://unknown-ca:2379', 1_000), undefined)
     for (const url of ['https://trusted:2379', 'http://plain:2379']) t.ok(await fetch(httpClient, url, 1_000))
+  }
+})
+
+t.test('nothing that another cluster says counts for a member with the same ID', async t => {
+  const foreign = { peer: 'foreign', hasStatus: false }
+  const cases = {
+    'another cluster ID on both ports': ['trusted-foreign', '2', foreign],
+    'another cluster ID, and a peer port that rejects this host': ['alert', '2', foreign],
+    'a Status from the metrics, which have no cluster ID': ['trusted-foreign', undefined, foreign],
+    'the same cluster ID, and no other member': ['trusted-alone', '1', foreign],
+    'the real leader': ['trusted', '1', { peer: 'member', hasStatus: true }],
+    'the real leader, whose peer URL leads elsewhere': ['trusted-foreign', '1', { peer: 'foreign', hasStatus: true }]
+  } as const
+  for (const [name, [host, clusterId, expected]] of Object.entries(cases)) {
+    const member = voter('m1', { peerUrls: [`https://${host}:2380`] })
+    const header = { member_id: member.id, ...clusterId && { cluster_id: clusterId } }
+    const position = { raftIndex: '9', raftAppliedIndex: '9' }
+    const reply = { header, leader: member.id, version: '3.6.17', dbSize: '1', errors: [], ...position }
+    const status: MemberClients['status'] = async () => ({ ok: true, value: reply })
+    const prober = createProber({ status, cachedMetrics } as MemberClients, httpClient)
+    const result = (await prober.probe({ members: [member, voter('m2')], clusterId: '1' }, 1_000)).get(member.id)
+    t.same({ peer: result?.peer, hasStatus: result?.status !== undefined }, expected, name)
   }
 })
