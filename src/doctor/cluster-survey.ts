@@ -12,6 +12,7 @@ import { fetchMetrics } from '../etcd/probe/metrics.ts'
 import { k0sJoinUrl, readK0sConfig } from '../k0s/config.ts'
 import { readProtection } from '../k0s/local-survey.ts'
 import { diagnoseProtection } from '../k0s/protection.ts'
+import { readStartRecord } from '../k0s/record.ts'
 import { addK0sHint, adviseOnK0sUrl } from '../k0s/runbooks.ts'
 import { errorMessage } from '../lib/errors.ts'
 import { READ_TIMEOUT_MS } from '../lib/timeouts.ts'
@@ -41,6 +42,7 @@ import { checkConsistency } from './consistency.ts'
 import type { DoctorContext } from './context.ts'
 import { readDrift } from './drift-survey.ts'
 import { diagnoseDrift, diagnoseLostSettings, diagnoseOverrides } from './drift.ts'
+import { checkFormerControllers } from './former-controllers.ts'
 import { checkReachability } from './host-survey.ts'
 import { diagnoseDisk } from './host.ts'
 import { samplePerformance } from './performance-survey.ts'
@@ -127,7 +129,10 @@ async function checkView (
   ])
   // A server on this host has a finding of its own.
   const reliesOnOtherServer = platform !== undefined && cluster.server === undefined
+  const k0s = cluster.server?.k0s
+  const startRecord = k0s && await readStartRecord(k0s.recordDir)
   const findings = [
+    ...await checkFormerControllers(startRecord, cluster.views, peerHttp),
     ...await checkReachability(view),
     ...diagnoseCluster(view, cluster.policy(), { slowdowns, adviseOnAbsence: platform?.adviseOnAbsence }),
     ...accessFindings.flat(),

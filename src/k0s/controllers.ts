@@ -4,7 +4,8 @@ import { join } from 'node:path'
 import type { ClusterView } from '../admission/rules/types.ts'
 import { requestVerified } from '../api/http.ts'
 import { identifyResponder } from '../api/identify.ts'
-import { isStarted } from '../lib/etcd.ts'
+import { isStarted, PEER_PORT } from '../lib/etcd.ts'
+import type { Member } from '../lib/etcd.ts'
 import { formatUrl, isLocalAddress, listHosts } from '../lib/net.ts'
 import { readStateFile } from '../lib/state-file.ts'
 import type { K0sConfig } from './config.ts'
@@ -24,6 +25,13 @@ export function listOtherControllers (view: ClusterView, apiPort: number): strin
   const others = view.members.filter(member => member !== local && (!member.isLearner || isStarted(member)))
   const hosts = listHosts(others.flatMap(({ peerUrls }) => peerUrls))
   return hosts.map(host => formatUrl('https', host, apiPort)).sort().slice(0, MAX_URLS)
+}
+
+/** Returns the peer URLs of the controllers in the record, except for those at the addresses of `members`. */
+export function listFormerPeerUrls (record: StartRecord | undefined, members: readonly Member[] = []): string[] {
+  const memberHosts = listHosts(members.flatMap(({ peerUrls }) => peerUrls))
+  const hosts = listHosts(record?.otherControllers ?? []).filter(host => !memberHosts.includes(host))
+  return hosts.map(host => formatUrl('https', host, PEER_PORT))
 }
 
 /** Returns the certificate of the cluster's CA in k0s's data directory, unless it is missing, empty or unreadable. */
