@@ -13,6 +13,7 @@ import { parseControllerFlags } from '../k0s/command.ts'
 import { DEFAULT_DATA_DIR } from '../k0s/config.ts'
 import { hasAlwaysBeenAlone, mayHaveBeenVoter } from '../k0s/record-rules.ts'
 import type { StartRecord } from '../k0s/record-rules.ts'
+import type { DialResult } from '../lib/dial.ts'
 import { decideK0sStart } from './rules.ts'
 import type { K0sStartDecision, K0sStartFacts, StartRefusal } from './rules.ts'
 
@@ -33,6 +34,8 @@ export interface K0sInstallFacts extends K0sStartFacts {
   readonly membership: Membership
   /** Whether another controller is serving under the CA that this host has or had. */
   readonly isOtherControllerServing: boolean
+  /** The state of the peer port of each controller in the record. Empty if they were not tried. */
+  readonly formerPeerPorts: ReadonlyArray<DialResult['port']>
 }
 
 export type InstallRefusal =
@@ -43,13 +46,14 @@ export type InstallRefusal =
 export type K0sInstallDecision =
   /** `startRefusal` is set if the guard would refuse to start k0s as it is set up now. */
   | { readonly kind: 'install', readonly startRefusal?: StartRefusal | undefined }
-  /** A reset has ended the cluster of which this was the only controller. The installer forgets that cluster. */
+  /** This host was reset, and no other controller of its cluster runs etcd. The installer forgets that cluster. */
   | { readonly kind: 'install-as-new' }
   | InstallRefusal
 
 /** Refuses an install if k0s would not come up, and a reset could destroy the last copy of the data or the keys. */
 export function decideK0sInstall (facts: K0sInstallFacts): K0sInstallDecision {
-  const hasClusterEnded = facts.data.kind === 'none' && isResetProven(facts) && hasAlwaysBeenAlone(facts.record)
+  const wasReset = facts.data.kind === 'none' && isResetProven(facts)
+  const hasClusterEnded = wasReset && (hasAlwaysBeenAlone(facts.record) || haveOthersStopped(facts))
   if (hasClusterEnded) return { kind: 'install-as-new' }
 
   const start = predictStart(facts)
@@ -64,6 +68,16 @@ export function decideK0sInstall (facts: K0sInstallFacts): K0sInstallDecision {
       // The install creates a record that is missing.
       return start.reason === 'RecordMissing' ? { kind: 'install' } : { kind: 'install', startRefusal: start }
   }
+}
+
+/**
+ * Reports whether every former controller is up, and runs no etcd. Only a refused connection shows that: a timeout
+ * shows nothing, and an etcd without quorum still accepts connections.
+ */
+function haveOthersStopped ({ record, formerPeerPorts, isOtherControllerServing }: K0sInstallFacts): boolean {
+  // Until the server records the CA and the members, the record has only a token's URL, which may be a load balancer's.
+  const areAddressesKnown = record?.caCert !== undefined && formerPeerPorts.length > 0
+  return areAddressesKnown && formerPeerPorts.every(port => port === 'closed') && !isOtherControllerServing
 }
 
 function predictStart (facts: K0sInstallFacts): K0sStartDecision {

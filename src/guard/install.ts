@@ -2,7 +2,7 @@
 import { existsSync } from 'node:fs'
 import { parseControllerFlags } from '../k0s/command.ts'
 import { DEFAULT_CONFIG_FILE, readK0sConfig, readStartupConfig } from '../k0s/config.ts'
-import { isAnyControllerServing, listCandidateUrls } from '../k0s/controllers.ts'
+import { dialFormerPeers, isAnyControllerServing, listCandidateUrls } from '../k0s/controllers.ts'
 import { GUARD_DIR, readStartRecord } from '../k0s/record.ts'
 import type { StartRecord } from '../k0s/record-rules.ts'
 import { readRunningCommand } from '../k0s/status.ts'
@@ -41,7 +41,7 @@ export interface K0sInstallRequest {
 interface Assessment {
   readonly decision: K0sInstallDecision
   readonly host: RefusedHost
-  /** False if the install is refused, but would not be if other controllers responded. */
+  /** False if the decision would change if other controllers responded. It must then hold throughout the wait. */
   readonly isFinal: boolean
 }
 
@@ -67,7 +67,9 @@ async function waitForAssessment (k0sDir: string | undefined, { signal, onEvent 
   const assessment = await assess(k0sDir)
   if (assessment.isFinal) return assessment
   onEvent({ kind: 'progress', message: 'waiting for the other controllers' })
-  return poll(async () => assess(k0sDir), ({ isFinal }) => isFinal, { ...CONTROLLER_POLLING, signal })
+  const last = await poll(async () => assess(k0sDir), ({ isFinal }) => isFinal, { ...CONTROLLER_POLLING, signal })
+  signal.throwIfAborted()
+  return last
 }
 
 async function planRefusal (message: string, binDir: string | undefined): Promise<Plan> {
@@ -99,9 +101,11 @@ async function assess (requestedDir: string | undefined): Promise<Assessment> {
     recordError: await findRecordError(),
     // Unreadable data or certificates prove nothing, and only etcd may reject them.
     membership: hasMember ? await inspectMembership(paths).catch(() => VIABLE) : VIABLE,
-    isOtherControllerServing: await isAnyControllerServing(askedUrls, k0sDir, record?.caCert)
+    isOtherControllerServing: await isAnyControllerServing(askedUrls, k0sDir, record?.caCert),
+    formerPeerPorts: mayRejoin ? await dialFormerPeers(record) : []
   })
-  const dependsOnOthers = decision.kind === 'refuse' && (decision.reason === 'NoQuorum' || askedUrls.length > 0)
+  const lacksQuorum = decision.kind === 'refuse' && decision.reason === 'NoQuorum'
+  const dependsOnOthers = lacksQuorum || (decision.kind !== 'install' && askedUrls.length > 0)
   const host = { k0sDir, hasUnit, storageFlags: facts.storageFlags ?? [], askedUrls }
   return { decision, host, isFinal: !dependsOnOthers }
 }

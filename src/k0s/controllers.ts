@@ -4,6 +4,8 @@ import { join } from 'node:path'
 import type { ClusterView } from '../admission/rules/types.ts'
 import { requestVerified } from '../api/http.ts'
 import { identifyResponder } from '../api/identify.ts'
+import { dial } from '../lib/dial.ts'
+import type { DialResult } from '../lib/dial.ts'
 import { isStarted, PEER_PORT } from '../lib/etcd.ts'
 import type { Member } from '../lib/etcd.ts'
 import { formatUrl, isLocalAddress, listHosts } from '../lib/net.ts'
@@ -32,6 +34,12 @@ export function listFormerPeerUrls (record: StartRecord | undefined, members: re
   const memberHosts = listHosts(members.flatMap(({ peerUrls }) => peerUrls))
   const hosts = listHosts(record?.otherControllers ?? []).filter(host => !memberHosts.includes(host))
   return hosts.map(host => formatUrl('https', host, PEER_PORT))
+}
+
+/** Returns the state of the peer port of each controller in the record. Never rejects. */
+export async function dialFormerPeers (record: StartRecord): Promise<Array<DialResult['port']>> {
+  const results = await Promise.all(listFormerPeerUrls(record).map(async url => dial(url, PROBE_TIMEOUT_MS)))
+  return results.map(({ port }) => port)
 }
 
 /** Returns the certificate of the cluster's CA in k0s's data directory, unless it is missing, empty or unreadable. */

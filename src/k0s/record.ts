@@ -1,6 +1,6 @@
 /**
  * What Lockkeeper remembers about the local k0s controller. It outlives k0s's data and `k0s reset`.
- * `lockkeeper uninstall server` removes it, and so does an install after the reset of a cluster's only controller.
+ * `lockkeeper uninstall server` removes it, and so does an install after the reset of a whole cluster.
  */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'

@@ -51,6 +51,8 @@ t.test('the explorer finds the faults of simpler rules', async t => {
     [ONE_CLUSTER, assume({ hasAccount: false })],
     [ONE_CLUSTER, { recordVoter: (_record, setup, cluster) => RULES.recordVoter(undefined, setup, cluster) }],
     [STARTS_OVER, { recordVoter: (_record, setup) => RULES.recordVoter(undefined, setup) }],
+    [ONE_CLUSTER, assume({ formerPeerPorts: ['closed'] })],
+    [STARTS_OVER, assume({ formerPeerPorts: ['unknown'] })],
     [INSTALLS, assume({ hasAccount: true })],
     [INSTALLS, assume({ isOtherControllerServing: false })]
   ]

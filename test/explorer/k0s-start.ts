@@ -22,7 +22,7 @@ export const FIRST_STARTS = 'a first controller bootstraps'
 export const JOINS = 'a controller that is meant to join, and has no data to lose, joins at its next start'
 export const SURVIVES_K0SCTL = 'k0sctl never resets a controller that may have the last copy of the data or the keys'
 export const INSTALLS = 'the installer accepts a voter that has its data, and a host that has no last copy to lose'
-export const STARTS_OVER = 'k0sctl creates a new cluster after the reset of an only controller'
+export const STARTS_OVER = 'k0sctl creates a new cluster after the reset of every controller'
 
 export const RULES = { decideK0sInstall, decideK0sStart, recordStart, recordVoter, takesCaAsProofOfJoin }
 export type Rules = typeof RULES
@@ -46,6 +46,8 @@ interface World {
   readonly hasCluster: boolean
   /** Whether that cluster has ever had another controller. */
   readonly hasHadOthers: boolean
+  /** Whether the server has seen that cluster serve, and so knows the controllers' addresses. */
+  readonly wasObserved: boolean
   /** Whether the controller has been seen with data since it was last reset. If not, its CA files are a copy. */
   readonly wasVoter: boolean
   /** The truth that the record should reflect: whether the controller has had data since it last began a join. */
@@ -79,7 +81,8 @@ const OBSERVED: Readonly<Record<Disk, EtcdData>> = {
 }
 
 const RESET = { disk: 'nothing', hasCa: false, isReinstalled: true, wasVoter: false } as const
-const NO_PAST = { hasCluster: false, hasHadData: false, usedToken: 'none' } as const
+const NO_PAST =
+  { hasCluster: false, hasHadOthers: false, wasObserved: false, hasHadData: false, usedToken: 'none' } as const
 const RECORDED_INSTALLATION = { unitTime: 'before', linkTime: 'before' }
 const NEW_INSTALLATION = { unitTime: 'after', linkTime: 'after' }
 
@@ -92,6 +95,7 @@ const NEW_HOST: World = {
   isReinstalled: false,
   hasCluster: false,
   hasHadOthers: false,
+  wasObserved: false,
   wasVoter: false,
   hasHadData: false,
   usedToken: 'none'
@@ -166,8 +170,9 @@ function store (world: World, record: StartRecord, hasHadData: boolean): World {
 }
 
 function observeVoter (world: World, otherControllers: readonly string[], rules: Rules): World {
-  const record = rules.recordVoter(world.record, describeSetup(world), { otherControllers, caCert: undefined })
-  return store({ ...world, hasHadOthers: world.hasHadOthers || otherControllers.length > 0 }, record, true)
+  const record = rules.recordVoter(world.record, describeSetup(world), { otherControllers, caCert: 'ca' })
+  const hasHadOthers = world.hasHadOthers || otherControllers.length > 0
+  return store({ ...world, hasHadOthers, wasObserved: true }, record, true)
 }
 
 /** Reports whether the operator wants the controller to join. */
@@ -190,16 +195,18 @@ interface Apply {
   readonly route: typeof ROUTES[number]
   /** k0sctl gives a token to all but its first controller. */
   readonly token: TokenName
-  readonly isOtherControllerServing: boolean
+  readonly others: keyof typeof PEER_PORTS
 }
 
+/** What the other controllers may do, and how their peer ports then look. */
+const PEER_PORTS = { 'serve': 'open', 'lack quorum': 'open', 'are silent': 'unknown', 'run no etcd': 'closed' } as const
 const ROUTES = ['with --force', 'without a unit', 'after k0s reset', 'after k0s reset, with its own CA'] as const
 
 function listApplies (world: World, rules: Rules): Transition[] {
   const tokens = ['none', world.usedToken === 'A' ? 'B' : 'A'] as const
-  const servingStates = world.hasHadOthers ? [false, true] : [false]
+  const states = world.hasHadOthers ? Object.keys(PEER_PORTS) as Array<Apply['others']> : ['are silent'] as const
   return ROUTES.flatMap(route => tokens.flatMap(token =>
-    servingStates.map(isOtherControllerServing => applyK0sctl(world, { route, token, isOtherControllerServing }, rules))
+    states.map(others => applyK0sctl(world, { route, token, others }, rules))
   ))
 }
 
@@ -217,20 +224,21 @@ function runHook (world: World, apply: Apply, rules: Rules): K0sInstallDecision 
     hasAccount: !followsReset(apply),
     recordError: undefined,
     membership: { kind: 'viable' },
-    isOtherControllerServing: apply.isOtherControllerServing
+    isOtherControllerServing: apply.others === 'serve',
+    formerPeerPorts: (world.record.otherControllers ?? []).map(() => PEER_PORTS[apply.others])
   })
 }
 
 /** Runs the hook, writes the unit, and resets the host if the guard refuses. */
 function applyK0sctl (before: World, apply: Apply, rules: Rules): Transition {
-  const { route, token, isOtherControllerServing } = apply
-  const others = isOtherControllerServing ? 'another controller serves' : 'no other controller serves'
-  const event = `k0sctl applies ${route} while ${others}, and the token becomes ${token}`
+  const { route, token, others } = apply
+  const event = `k0sctl applies ${route} while the other controllers ${others}, and the token becomes ${token}`
   const world = followsReset(apply) ? { ...before, ...RESET, hasCa: route !== 'after k0s reset' } : before
   const hook = runHook(world, apply, rules)
   if (hook.kind === 'refuse') return mustInstall(world, apply) ? { event, world, broken: INSTALLS } : { event, world }
 
-  const hasClusterEnded = followsReset(apply) && !world.hasHadOthers
+  const haveOthersEnded = !world.hasHadOthers || (world.wasObserved && others === 'run no etcd')
+  const hasClusterEnded = followsReset(apply) && haveOthersEnded
   const installed = hook.kind === 'install-as-new' ? { ...world, record: NEW_HOST.record } : world
   const applied = { ...installed, token, ...hasClusterEnded ? NO_PAST : {} }
   if (rules.decideK0sStart(observeStart(applied)).kind !== 'refuse') return { event, world: applied }
@@ -245,14 +253,14 @@ function mustInstall (world: World, apply: Apply): boolean {
   const disk = findVisibleDisk(world)
   if (OBSERVED[disk].kind !== 'none') return disk === 'voter'
   const wasNeverVoter = world.record.role === 'none' || world.record.role === 'joiner'
-  return wasNeverVoter || followsReset(apply) || apply.isOtherControllerServing
+  return wasNeverVoter || followsReset(apply) || apply.others === 'serve'
 }
 
 /** Data that is there always counts. A late disk, which may be mounted before the reset, counts like the keys. */
-function mayHaveLastCopy (world: World, { isOtherControllerServing }: Apply): boolean {
+function mayHaveLastCopy (world: World, { others }: Apply): boolean {
   const hasVoterData = world.disk === 'voter' || world.disk === 'database without WAL'
   if (hasVoterData && world.isMounted) return true
-  return world.wasVoter && (hasVoterData || world.hasCa) && !isOtherControllerServing
+  return world.wasVoter && (hasVoterData || world.hasCa) && others !== 'serve'
 }
 
 /** Runs the guard, and then k0s if it may start. */

@@ -10,6 +10,8 @@ import {
 import type { Controller } from './helpers.ts'
 import { bootForK0sctl, removeUnit, resetAndUploadCa } from './k0sctl.ts'
 
+const HASH_CA_KEY = 'cksum /var/lib/k0s/pki/ca.key'
+
 buildExecutable()
 const { controllers, k0sctl } = await bootForK0sctl(t, 3)
 const [first, second, third] = controllers as [Controller, Controller, Controller]
@@ -81,8 +83,10 @@ t.test('a reset controller with an uploaded CA joins again', async t => {
   await expectOneCluster(t)
 })
 
-t.test('a reset controller creates no cluster while the others are down', async t => {
+t.test('a reset controller creates no cluster while a former peer is silent', async t => {
   await Promise.all(controllers.map(stopK0s))
+  await third.mustRun(`ip rule add to ${first.address} sport 2380 blackhole`)
+  t.teardown(async () => third.mustRun('ip rule delete sport 2380 blackhole'))
   await first.mustRun('k0s reset')
   t.match(await k0sctl.run('apply --force'), { code: 1, output: /failed to start service/ })
   t.notOk(await first.check('test -e /var/lib/k0s/etcd/member'))
@@ -92,4 +96,14 @@ t.test('a backup brings back controllers that have all been reset', async t => {
   for (const controller of [second, third]) await controller.mustRun('k0s reset')
   await k0sctl.mustRun(`apply --restore-from ${backup}`)
   await expectOneCluster(t)
+})
+
+t.test('an apply after the reset of every controller creates a new cluster with the CA on the first', async t => {
+  const caHash = await first.mustRun(HASH_CA_KEY)
+  await resetAndUploadCa(first)
+  for (const controller of [second, third]) await controller.mustRun('systemctl stop k0scontroller && k0s reset')
+  await k0sctl.mustRun('apply')
+  await waitForProtection(first, second, third)
+  t.not(await waitForKubernetes(third), clusterUid)
+  t.equal(await third.mustRun(HASH_CA_KEY), caHash)
 })

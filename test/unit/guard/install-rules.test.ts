@@ -31,7 +31,8 @@ const STOPPED_VOTER: K0sInstallFacts = {
   hasAccount: true,
   recordError: undefined,
   membership: { kind: 'viable' },
-  isOtherControllerServing: false
+  isOtherControllerServing: false,
+  formerPeerPorts: []
 }
 
 type Change = Partial<K0sInstallFacts>
@@ -44,6 +45,8 @@ const NEW_HOST: Change = { ...NO_FILES, record: { role: 'none' } }
 const JOINER: Change = { ...NO_DATA, record: { role: 'joiner', tokenHash: 'old' }, token: OLD_TOKEN }
 const SERVED: Change = { isOtherControllerServing: true }
 const ALONE: Change = { record: { ...VOTER, otherControllers: [] } }
+const OTHERS_STOPPED: Change = { record: { ...VOTER, caCert: 'ca' }, formerPeerPorts: ['closed', 'closed'] }
+const ALL_RESET: Change = { ...RESET, ...OTHERS_STOPPED }
 const REJOINER: Change = { ...NO_DATA, ...NO_UNIT, record: { ...VOTER, role: 'rejoiner' } }
 const NEVER_HAD_ACCOUNT: Change = { record: { ...VOTER, otherControllers: [], hadAccount: false } }
 
@@ -102,6 +105,16 @@ const TABLE: Readonly<Record<string, readonly [Change, InstallRefusal['reason'] 
   'an only controller whose accounts are unreadable': [{ ...RESET, ...ALONE, hasAccount: undefined }, 'DataMissing'],
   'a late disk and no unit, on a host that never had the account': [{ ...RESET, ...NEVER_HAD_ACCOUNT }, 'DataMissing'],
   'an only controller with a late disk, and a new unit': [{ ...NO_FILES, ...NEW_UNIT, ...ALONE }, 'DataMissing'],
+
+  'the reset of every controller': [ALL_RESET, 'install-as-new'],
+  'the reset of every controller, and a new CA': [{ ...ALL_RESET, hasCa: true }, 'install-as-new'],
+  'a reset beside an etcd without quorum': [{ ...ALL_RESET, formerPeerPorts: ['closed', 'open'] }, 'install'],
+  'a reset beside a silent host': [{ ...ALL_RESET, formerPeerPorts: ['closed', 'unknown'] }, 'install'],
+  'a reset, and no former peer was tried': [{ ...ALL_RESET, formerPeerPorts: [] }, 'install'],
+  'a reset, while the cluster serves on other hosts': [{ ...ALL_RESET, ...SERVED }, 'install'],
+  'a reset, and only the address in a token is known': [{ ...ALL_RESET, record: VOTER }, 'install'],
+  'a late disk and no unit, while the others are stopped':
+    [{ ...NO_FILES, ...NO_UNIT, ...OTHERS_STOPPED }, 'DataMissing'],
 
   'k0s reset': [RESET, 'install'],
   'k0s reset, and an uploaded CA': [{ ...RESET, hasCa: true }, 'install'],
