@@ -162,7 +162,7 @@ function splitBrainFinding (
   const remediation = node?.standalone === true
     ? `To keep this one, run \`lockkeeper fence ${clusterId}\` on a node with quorum and the CA keys, even if the ` +
     `other one is gone by now. To keep the other, run \`lockkeeper fence ${ownId}\` there. Neither deletes data.`
-    : 'Decide which cluster to keep. On each host of the other one, stop etcd and join again.'
+    : 'Compare their data, and decide which cluster to keep. On each host of the other one, stop etcd and join again.'
   return errorFinding('SplitBrain', `Clients may reach two clusters (split brain): this one is ${ownId}, and ` +
     `${clusterId} was found at ${peerUrls.join(', ')}.${history} Each may have writes that the other lacks.`,
   remediation)

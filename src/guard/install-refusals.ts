@@ -35,10 +35,11 @@ const SUMMARIES: Readonly<Record<InstallRefusal['reason'], string>> = {
   WalElsewhere: 'k0s is no longer configured to use etcd\'s data. Change data-dir or wal-dir back.',
   StorageChanged: 'k0s is no longer configured to run etcd. Revert spec.storage, and remove --single.',
   DataUnknown: 'cannot find etcd\'s data. Mount its disk, or correct k0s\'s configuration.',
-  NoQuorum: 'no quorum. If a controller serves, rejoin this one. If not, start each k0s service.',
+  NoQuorum: 'no quorum. This data may be the last copy. See "Quorum is lost" in docs/k0s-runbooks.md.',
   MemberRemoved: 'this controller\'s etcd member was removed. To rejoin, see docs/k0s-runbooks.md.'
 }
 
+const COMPARE_DATA = 'Before you give up the data on any controller, follow "Compare the data" in docs/k0s-runbooks.md.'
 const UNIT_MISSING = 'k0s has no unit. Before any of these steps that needs one, create it again with the flags that ' +
   'it had, but do not start it.'
 const CONSEQUENCE = 'If this install succeeded, k0sctl could run `k0s reset` here, and delete etcd\'s data and the ' +
@@ -60,8 +61,7 @@ function explain (refusal: InstallRefusal, host: RefusedHost): string[] {
   if (refusal.reason === 'NoQuorum') {
     return [
       `Too few voters are running. No etcd of this cluster responds at ${refusal.absentUrls.join(', ')}.`,
-      'If a controller has been restored or recovered, this data is outdated, and starting it could create a second ' +
-      'cluster. See "Rejoin a controller" in docs/k0s-runbooks.md.',
+      `If another controller is serving, it has a separate cluster, which may be empty or outdated. ${COMPARE_DATA}`,
       `If no controller is serving, run \`systemctl start ${K0S_SERVICE}\` on each, including this one. Where k0s's ` +
       'unit has been removed, first run `k0s install controller` with the flags that it had.',
       `${LOST_QUORUM_HINT}.`
@@ -70,8 +70,10 @@ function explain (refusal: InstallRefusal, host: RefusedHost): string[] {
   if (refusal.reason === 'MemberRemoved') {
     return [
       `etcd can never start again as member ${refusal.memberId}.`,
+      COMPARE_DATA,
       'To rejoin and keep the old data, see "Rejoin a controller" in docs/k0s-runbooks.md.',
-      `To rejoin with k0sctl, provided that another controller is serving, ${describeReset(host)} Then apply.`
+      `To rejoin with k0sctl, provided that a controller with the right data is serving, ${describeReset(host)} ` +
+      'Then apply.'
     ]
   }
   const [cause, ...remedies] = explainRefusal(refusal, host.k0sDir)

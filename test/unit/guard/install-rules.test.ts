@@ -184,6 +184,14 @@ t.test('no summary advises a step that can create a cluster or delete data', asy
   t.same(summaries.filter(summary => /restore|reset|uninstall|bootstrap|by hand/i.test(summary)), [])
 })
 
+t.test('a controller with data is told to compare it before any rejoin', async t => {
+  const [summary, ...remedies] = formatLines({ kind: 'refuse', reason: 'NoQuorum', absentUrls: OTHERS })
+  t.match(summary, 'last copy')
+  t.notMatch([summary, ...remedies].join(' '), /rejoin/i)
+  t.match(remedies.join(' '), '"Compare the data"')
+  t.match(formatLines({ kind: 'refuse', reason: 'MemberRemoved', memberId: 'a1' })[2], '"Compare the data"')
+})
+
 t.test('a reset is the last remedy, and is not offered while a voter may have its data', async t => {
   for (const refusal of REFUSALS) {
     const lines = formatLines(refusal)
