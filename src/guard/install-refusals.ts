@@ -35,7 +35,7 @@ const SUMMARIES: Readonly<Record<InstallRefusal['reason'], string>> = {
   WalElsewhere: 'k0s is no longer configured to use etcd\'s data. Change data-dir or wal-dir back.',
   StorageChanged: 'k0s is no longer configured to run etcd. Revert spec.storage, and remove --single.',
   DataUnknown: 'cannot find etcd\'s data. Mount its disk, or correct k0s\'s configuration.',
-  NoQuorum: 'no quorum. This data may be the last copy. See "Quorum is lost" in docs/k0s-runbooks.md.',
+  NoQuorum: 'no quorum. This may be the last copy. See "Quorum is lost" in docs/k0s-runbooks.md.',
   MemberRemoved: 'this controller\'s etcd member was removed. To rejoin, see docs/k0s-runbooks.md.'
 }
 

@@ -59,7 +59,7 @@ t.test('without the units, k0sctl does not start a controller that would have no
   t.match(await k0sctl.run('apply', OTHER_DATA_DIR), { code: 1 })
   for (const controller of controllers) await removeUnit(controller)
   await expectFailedHook(t, controllers, async () => k0sctl.run('apply', OTHER_DATA_DIR), WAL_ELSEWHERE)
-  await expectFailedHook(t, controllers, async () => k0sctl.run('apply'), 'This data may be the last copy.')
+  await expectFailedHook(t, controllers, async () => k0sctl.run('apply'), 'This may be the last copy.')
 
   const values = { FLAGS: `--disable-components=control-api,${UNUSED_COMPONENTS.join(',')}` }
   const targets = { 'On every stopped controller that has its etcd data': controllers }

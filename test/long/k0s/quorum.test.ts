@@ -40,7 +40,9 @@ async function findClusters (controllers: readonly Controller[], toStop: readonl
 }
 
 /** Cuts the power of all controllers at once, and checks that the same cluster returns with the latest write. */
-async function expectDurableCluster (t: Test, clusterUid: string, controllers: Trio): Promise<void> {
+async function expectDurableCluster (
+  t: Test, clusterUid: string, controllers: [Controller, ...Controller[]]
+): Promise<void> {
   const voterIds = await readVoterIds(controllers[0])
   await Promise.all(controllers.map(async controller => controller.reboot()))
   await waitForProtection(...controllers)
@@ -150,7 +152,7 @@ t.test('one backup is restored on two controllers, and the third is lost', async
     await followSection('Restore a backup', targets, { FILE: '/root/backup.tar.gz' })
   }
   t.equal(await waitForKubernetes(founder), await waitForKubernetes(kept), 'both clusters have the same UID')
-  t.match((await waitForFinding(kept, 'SingleVoter')).remediation, SPLIT_RUNBOOK)
+  t.match((await waitForFinding(kept, 'SplitBrain')).remediation, SPLIT_RUNBOOK)
 
   t.match(await findClusters([founder, kept], [founder]), [`${founder.name}-`, `${kept.name}-`])
   await kept.mustRun('lockkeeper install server --k0s')
@@ -162,4 +164,27 @@ t.test('one backup is restored on two controllers, and the third is lost', async
   const targets = { 'On a controller of the cluster': [kept] }
   await followSection('Clean up after a lost controller', targets, { NAME: lost.name })
   t.notMatch(await kept.mustRun(listObjects), lost.name)
+})
+
+t.test('a reimaged first controller has an empty cluster, and the only survivor has the data', async t => {
+  const controllers = await bootControllers(t, 3) as Trio
+  const [reimaged, survivor, destroyed] = controllers
+  await startCluster(...controllers)
+  const clusterUid = await waitForKubernetes(survivor)
+  await survivor.mustRun(`k0s kubectl create namespace production && ${CREATE_OBJECT}`)
+  await stopK0s(survivor)
+  await Promise.all([reimaged.wipe(), destroyed.wipe()])
+  await reinstallHost(reimaged)
+  await startCluster(reimaged)
+
+  t.match((await survivor.run(INSTALL_LOCKKEEPER)).output, /last copy.*"Compare the data"/s)
+  const [empty, original] = await followSection('Compare the data', { 'On every controller': [reimaged, survivor] })
+  t.match(empty, '/registry/namespaces/kube-system')
+  t.notMatch(empty, 'production')
+  t.match(original, '/registry/namespaces/production')
+
+  await findClusters([reimaged, survivor], [reimaged])
+  await recoverFrom(t, survivor)
+  await rejoin(reimaged, survivor)
+  await expectDurableCluster(t, clusterUid, [reimaged, survivor])
 })
