@@ -44,7 +44,8 @@ async function checkClientPort (member: ObservedMember): Promise<Finding[]> {
   if (urls.length === 0 || results.includes(true)) return []
   return [warningFinding('ClientUrlUnreachable',
     `${formatMember(member)} is running, but this host cannot connect to its client URL ${urls.join(', ')}.`,
-    'Open that port to the clients and the other nodes. A client that cannot reach it cannot fail over to it.')]
+    'Check that its `--listen-client-urls` cover that URL. If they do, check the routes and firewalls. ' +
+    'A client that cannot reach the member cannot fail over to it.')]
 }
 
 /**
@@ -140,7 +141,7 @@ async function checkServer (url: string, ca: string): Promise<Finding[]> {
   const failure = await findApiFailure(url, ca)
   if (failure === undefined) return []
   return [warningFinding('JoinApiUnreachable', `Cannot connect to the join API at ${url}: ${failure.cause}.`,
-    'Open that port to joiners and the other nodes. If it is open, run `lockkeeper doctor` on that node.')]
+    'Run `lockkeeper doctor` on that node. If its server works, check the routes and firewalls for that port.')]
 }
 
 async function checkExternalUrl (url: string, ca: string): Promise<Finding[]> {

@@ -1,7 +1,7 @@
 /** Findings about this host that need neither etcd nor certificates. host-survey.ts collects their inputs. */
 import { formatMember } from '../admission/rules/quorum.ts'
 import type { ObservedMember } from '../admission/rules/types.ts'
-import { isLocalAddress, urlHost, urlPort } from '../lib/net.ts'
+import { isLocalAddress, isLoopback, urlHost, urlPort } from '../lib/net.ts'
 import { formatSize } from '../lib/size.ts'
 import type { TcpConnection } from '../lib/tcp-table.ts'
 import { moveHint } from '../member/remedies.ts'
@@ -106,12 +106,15 @@ export function diagnoseReachability (
   const sources = connections.filter(({ localPort }) => localPort === local.port).map(entry => entry.remoteAddress)
   // Behind NAT, or with several interfaces, a peer connects from another address than that of its peer URL.
   const hasUnknownSource = sources.some(source => ![local, ...peers].some(peer => peer.addresses.includes(source)))
+  // This command has connected to the peer port itself. If even that is missing, etcd has another network namespace.
+  const isEtcdVisible = sources.some(source => !isLoopback(source))
+  const mayMissConnections = hasUnknownSource || !isEtcdVisible
   return peers.flatMap(({ member, addresses, port }) => {
     const name = formatMember(member)
     const hasInbound = sources.some(source => addresses.includes(source))
     const hasOutbound = connections.some(entry => entry.remotePort === port && addresses.includes(entry.remoteAddress))
-    const mayUseOtherAddress = hasUnknownSource && member.disconnectedPeers?.includes(local.member.id) !== true
-    if (hasOutbound && !hasInbound && !mayUseOtherAddress && member.peer === 'member') {
+    const mayBeConnected = mayMissConnections && member.disconnectedPeers?.includes(local.member.id) !== true
+    if (hasOutbound && !hasInbound && !mayBeConnected && member.peer === 'member') {
       return errorFinding('InboundBlocked', `${name} cannot connect to this member, although this member reaches it.`,
         `Allow traffic from that host to ${local.member.peerUrls.join(', ')}.`)
     }

@@ -176,13 +176,8 @@ function diagnoseMissingVoter (
     return errorFinding('MemberSlow', describeSlowVoter(view, voter) + cleanupSuffix, SLOW_HINT + impact)
   }
   if (voter.health === 'stalled') return diagnoseStall(voter)
-  if (voter.alive && (voter.status !== undefined || voter.peerUnreachableForMs > 0)) {
-    return errorFinding(
-      'PeerUrlUnreachable',
-      `${label} responds to clients, but its peer URL ${voter.peerUrls.join(', ')} is unreachable.`,
-      'Open that port to the other members. Until they can all reach it, etcd rejects new members.'
-    )
-  }
+  const servesClients = voter.alive && (voter.status !== undefined || voter.peerUnreachableForMs > 0)
+  if (servesClients) return diagnosePeerUrl(voter)
   // Use the ID, because the name is chosen by the joiner and is not safe to paste into a shell.
   const removeCommand = `\`lockkeeper member remove ${hexId(voter.id)}\``
   const quorumHint = lacksQuorum(view) ? ` ${NO_QUORUM_HINT}` : ''
@@ -214,6 +209,18 @@ function diagnoseMissingVoter (
     `To keep it, start it or run \`lockkeeper pause\`. To remove it now, run ${removeCommand}.`
     : `${fix} If it is permanently lost, run ${removeCommand} and add a replacement.${impact}`
   return errorFinding(code, message + cleanupSuffix, advice === undefined ? remediation : advice + impact)
+}
+
+/** etcd keeps a member's registered peer URL when its flags change, as in a migration to TLS. */
+function diagnosePeerUrl (voter: ObservedMember): Finding {
+  const problem = voter.peer === 'foreign' ? 'leads to another cluster' : 'is unreachable'
+  return errorFinding(
+    'PeerUrlUnreachable',
+    `${formatMember(voter)} responds to clients, but its peer URL ${voter.peerUrls.join(', ')} ${problem}.`,
+    'Compare that URL\'s scheme, address and port with the member\'s `--listen-peer-urls`. If the URL is outdated, ' +
+    `run \`etcdctl member update ${hexId(voter.id)} --peer-urls=URL\`. If it is correct, check the routes and ` +
+    'firewalls. Until all members can reach it, etcd rejects new members.'
+  )
 }
 
 function describeSlowVoter ({ probeTimeoutMs }: ClusterView, voter: ObservedMember): string {
@@ -280,7 +287,8 @@ function diagnosePeerConnections ({ members }: ClusterView): Finding[] {
     return errorFinding(
       'PeersDisconnected',
       `${formatMember(member)} and ${formatMember(peer)} are running but are not connected to each other.`,
-      `Allow traffic between ${peerUrls}. Until then, the cluster may not survive the loss of another member.`
+      `Look for the cause in their logs, such as a rejected certificate, or blocked traffic between ${peerUrls}. ` +
+      'Until it is fixed, the cluster may not survive the loss of another member.'
     )
   }))
 }
@@ -334,7 +342,8 @@ function pendingLearnerFinding (view: ClusterView, learner: ObservedMember, mess
   if (learner.peer === 'foreign' || learner.tlsError !== undefined) return stuck(impact)
   if (learner.health === 'slow') return stuck(`${SLOW_HINT} ${impact}`)
   if (learner.peerUnreachableForMs > 0) {
-    const fix = 'Open that port to the other members, or rejoin with the correct `--peer-url`.'
+    const fix = 'If the learner listens at that URL, check the routes and firewalls. Otherwise rejoin it with the ' +
+      'correct `--peer-url`.'
     return stuck(`${fix} ${impact}`)
   }
   if (hasNoContact(learner)) return stuck(`${noContactRemediation(view, learner)}. ${impact}`)

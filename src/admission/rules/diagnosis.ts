@@ -28,8 +28,8 @@ export function explainProlongedNoContact (member: ObservedMember): string {
 
 /** Returns the remedy for {@link explainNoContact}. */
 export function noContactRemediation (view: ClusterView, member: ObservedMember): string {
-  const fix = `Check the joiner's log, and open ${formatPeerPort(member)} in both directions between ` +
-    `${member.peerUrls.join(', ')} and all members`
+  const fix = `Check the joiner's log. If its etcd cannot connect, open ${formatPeerPort(member)} in both ` +
+    `directions between ${member.peerUrls.join(', ')} and all members`
   if (!mayBeK0s(view, member)) return fix
   return `${fix}. A k0s controller with Lockkeeper then joins by itself. One without it bootstraps its own cluster ` +
     'after two minutes, and needs `k0s reset` before it joins again'

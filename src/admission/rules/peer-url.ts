@@ -63,23 +63,24 @@ export function validatePeerUrlForCluster (url: string, clusterPeerUrls: readonl
   const joiner = parseSchemeAndHost(url)
   if (joiner === undefined || peers.length === 0) return undefined
 
-  // During a rolling migration to TLS the cluster uses both schemes, and either is acceptable.
-  const schemes = new Set(peers.map(peer => peer.scheme))
-  if (!schemes.has(joiner.scheme)) {
-    return `peer URLs in this cluster use ${[...schemes].join(' and ')}, not ${joiner.scheme}`
-  }
+  const schemes = [...new Set(peers.map(peer => peer.scheme))]
   const remotePeer = peers.find(peer => !isLoopback(peer.host))
   if (isLoopback(joiner.host) && remotePeer !== undefined) {
     return `${joiner.host} is a loopback address, so the member at ${remotePeer.host} cannot reach the joiner`
   }
   if (!isLoopback(joiner.host) && remotePeer === undefined) {
+    const newUrl = `${schemes.includes('https') ? 'https' : 'http'}://HOST:2380`
     // etcd would add the member, but the member would fail to start (tested on 3.5.30 and 3.6.17).
     return 'the members of this cluster use loopback addresses, ' +
       `so a joiner at ${joiner.host} cannot reach them. ` +
       'If Lockkeeper manages etcd, remove all members but the first, and restart that node without --dev, as ' +
       '`lockkeeper run --peer-url https://HOST:2380`. ' +
-      'Otherwise, set `--listen-peer-urls` on each member to its host\'s address, ' +
-      `then run \`etcdctl member update ID --peer-urls=${joiner.scheme}://HOST:2380\``
+      `Otherwise, restart each member with \`--listen-peer-urls=${newUrl}\`, where HOST is its IP address, ` +
+      `then run \`etcdctl member update ID --peer-urls=${newUrl}\``
+  }
+  // During a rolling migration to TLS the cluster uses both schemes, and either is acceptable.
+  if (!schemes.includes(joiner.scheme)) {
+    return `peer URLs in this cluster use ${schemes.join(' and ')}, not ${joiner.scheme}`
   }
   return undefined
 }

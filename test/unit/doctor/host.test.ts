@@ -15,6 +15,7 @@ import { voter } from '../../support/views.ts'
 const MIB = 1024 ** 2
 const local = { member: voter('m1'), addresses: ['192.0.2.1'], port: 2380 }
 const inbound = { localPort: 2380, remoteAddress: '192.0.2.2', remotePort: 40_000 }
+const ownProbe = { ...inbound, remoteAddress: '192.0.2.1' }
 const outbound = { localPort: 40_000, remoteAddress: '192.0.2.2', remotePort: 2380 }
 
 function reachability (connections: readonly TcpConnection[], overrides: Partial<ObservedMember> = {}): string[] {
@@ -44,8 +45,12 @@ t.test('etcd\'s last error is reported on one line of bounded length', async t =
 
 t.test('a peer that is connected in only one direction is reported', async t => {
   t.same(reachability([inbound, outbound]), [])
-  t.same(reachability([outbound]), ['InboundBlocked'])
+  t.same(reachability([outbound, ownProbe]), ['InboundBlocked'])
   t.same(reachability([inbound], { peer: 'unreachable' }), ['OutboundBlocked'])
+})
+
+t.test('the host\'s connections say nothing about an etcd in a bridged container', async t => {
+  t.same(reachability([outbound]), [])
 })
 
 t.test('a peer that is down or frozen is not reported as one-way', async t => {

@@ -60,3 +60,8 @@ t.test('an outage is reported with no more certainty than the evidence gives', a
     t.match(renderSections(cluster, policy).summary, summary, name)
   }
 })
+
+t.test('a peer URL that does not respond is compared with the member\'s flags before a firewall is blamed', async t => {
+  const cluster = view([m1, m2, { ...following(m3, m1), ready: false, peer: 'unreachable' }])
+  t.match(collectFindings(cluster, policy), [{ remediation: /scheme.*etcdctl member update.*If it is correct/ }])
+})

@@ -3,6 +3,7 @@ import { dirname } from 'node:path'
 import { chooseProbeTimeoutMs, MAX_PROBE_TIMEOUT_MS } from '../../../admission/rules/timing.ts'
 import type { EtcdHttpClient } from '../../../etcd/probe/http-client.ts'
 import { dial } from '../../../lib/dial.ts'
+import type { DialResult } from '../../../lib/dial.ts'
 import { resolveHost } from '../../../lib/dns.ts'
 import { isLocalAddress, urlHost } from '../../../lib/net.ts'
 import { listAlternativeAddresses } from '../../../lib/own-addresses.ts'
@@ -17,6 +18,17 @@ import { checkPeerTls, withPeerClient } from '../../etcd/peers.ts'
 import { AUTO_TLS_HINT } from '../../../status/issuer.ts'
 import { MIN_FREE_BYTES, readFreeSpace } from '../../storage/disk.ts'
 import { REACHABILITY_TIMEOUT_MS } from './reachability.ts'
+
+const UPDATE_MEMBER = 'run `etcdctl member update ID --peer-urls=URL`'
+
+/** The cause and the remedy for a peer that does not respond, by the state of its port. */
+const PEER_PORT_HINTS: Readonly<Record<DialResult['port'], string>> = {
+  open: 'its port is open, but etcd does not respond. If the member\'s --listen-peer-urls have another scheme, ' +
+    `${UPDATE_MEMBER}, and start this join again`,
+  closed: 'the connection is refused. Check that the member\'s --listen-peer-urls cover that URL, and that no ' +
+    `firewall rejects this host. If the URL is outdated, ${UPDATE_MEMBER}`,
+  unknown: `no connection is made. Check the routes and firewalls. If the URL is outdated, ${UPDATE_MEMBER}`
+}
 
 /** A problem that an operator can fix while the joiner waits, such as a firewall rule or a DNS record. */
 export interface PreflightBlocker {
@@ -133,8 +145,9 @@ async function findPeerBlocker (
     const detail = `cannot resolve the member host name ${hosts.join(' or ')}. Add it to DNS or /etc/hosts`
     return { reason: 'PeerUnresolvable', detail }
   }
-  const detail = `cannot reach the member at ${urls.join(' or ')} from this host, although the server can. ` +
-    'Open the peer port in the firewall'
+  const dials = await Promise.all(urls.map(async url => dial(url, REACHABILITY_TIMEOUT_MS)))
+  const { port = 'unknown' } = dials.find(result => result.port !== 'unknown') ?? {}
+  const detail = `cannot reach the member at ${urls.join(' or ')} from this host: ${PEER_PORT_HINTS[port]}`
   return { reason: 'PeerUnreachable', detail }
 }
 

@@ -192,3 +192,9 @@ t.test('a node name must be safe to use in --initial-cluster and in logs', async
     t.type(validateNodeName(name), 'string', printable(name))
   }
 })
+
+t.test('a cluster on localhost is refused for its address, whichever scheme the joiner tries', async t => {
+  for (const url of ['https://10.0.0.2:2380', 'http://10.0.0.2:2380']) {
+    t.match(validatePeerUrlForCluster(url, ['http://localhost:2380']), 'update ID --peer-urls=http://HOST:2380')
+  }
+})
