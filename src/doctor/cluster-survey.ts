@@ -179,7 +179,12 @@ export async function checkIssuer (cluster: DoctorContext, view: ClusterView | u
   try {
     const ca = await readPair({ cert: caFile, key: caKeyFile })
     if (ca === undefined) return failure(`Restore the missing file ${caFile}.`)
-    const error = await createIssuerCheck({ caFile, serverCerts: () => listClientCertificates(cluster) })(ca, view)
+    const check = createIssuerCheck({
+      caFile,
+      serverCerts: () => listClientCertificates(cluster),
+      clientCredentials: cluster.node?.standalone === true ? undefined : () => cluster.credentials
+    })
+    const error = await check(ca, view)
     return error === undefined ? [] : failure(error)
   } catch (error) {
     if (error instanceof PkiError) return failure(error.message)

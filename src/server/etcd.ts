@@ -1,5 +1,4 @@
 import { requireBothOrNeither } from '../config/etcd-access.ts'
-import type { EtcdAccess } from '../config/etcd-access.ts'
 import { listClientCertificates, readCredentials } from '../etcd/client/credentials.ts'
 import type { Credentials } from '../etcd/client/credentials.ts'
 import { connectEtcd } from '../etcd/connect.ts'
@@ -10,9 +9,9 @@ import { systemClock } from '../lib/clock.ts'
 import { findIssuer } from '../pki/authority.ts'
 import type { KeyPairPaths } from '../pki/files.ts'
 import { watchRenewals } from '../pki/renewal.ts'
-import type { ServerPki } from '../pki/server-pki.ts'
 import { createIssuerCheck } from '../status/issuer.ts'
 import type { IssuerCheck } from '../status/issuer.ts'
+import type { Backend } from './backend.ts'
 import type { StartupContext } from './context.ts'
 
 export interface ServerEtcd {
@@ -29,7 +28,8 @@ export interface ServerEtcd {
  * Connects to etcd, and reloads the client credentials whenever they change.
  * @throws UsageError if the credentials cannot be read
  */
-export async function openEtcd (context: StartupContext, access: EtcdAccess, pki: ServerPki): Promise<ServerEtcd> {
+export async function openEtcd (context: StartupContext, backend: Backend): Promise<ServerEtcd> {
+  const { access, pki, isStandalone } = backend
   const { flags, metrics, logger, shutdownSignal, onClose } = context
   const peer = requireBothOrNeither(['--etcd-peer-cert', flags.etcdPeerCert], ['--etcd-peer-key', flags.etcdPeerKey])
   const loadCredentials = async (): Promise<Credentials> => readCredentials(access, peer)
@@ -50,7 +50,11 @@ export async function openEtcd (context: StartupContext, access: EtcdAccess, pki
       metrics.recordCertificate('etcd-client', renewed.credentials.cert)
     }
   }, current, systemClock, logger.child({ certificate: 'etcd-client' }), shutdownSignal)
-  const checkIssuer = createIssuerCheck({ caFile: pki.etcdCaFile, serverCerts: () => listClientCertificates(current) })
+  const checkIssuer = createIssuerCheck({
+    caFile: pki.etcdCaFile,
+    serverCerts: () => listClientCertificates(current),
+    clientCredentials: isStandalone ? undefined : () => current.credentials
+  })
   const readAccess = createAccessReader(connection.store, () => current.credentials)
   return { connection, peer, etcdCa: current.credentials.ca?.toString(), checkIssuer, readAccess }
 }

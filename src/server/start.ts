@@ -102,7 +102,7 @@ async function startComponents (
   const { access, member, isStandalone, pki, settings, plugins } = backend
   const { dataDir, listen, hold: holdMs, trustProxy = [] } = flags
   const { tls, anchor } = await loadApiTls(context, pki)
-  const etcd = await openEtcd(context, access, pki)
+  const etcd = await openEtcd(context, backend)
   const tokens = await openTokens(context, etcd.connection.store, pki.caKeyFile)
 
   // The servers of a standalone cluster can all be reached directly, so they register their own addresses.

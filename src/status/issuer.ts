@@ -4,11 +4,13 @@ import { voters } from '../admission/rules/quorum.ts'
 import type { ClusterView, ObservedMember } from '../admission/rules/types.ts'
 import { createEtcdHttpClient } from '../etcd/probe/http-client.ts'
 import type { EtcdHttpResult } from '../etcd/probe/http-client.ts'
+import { primaryPeerUrl } from '../lib/etcd.ts'
 import { PROBE_TIMEOUT_MS } from '../lib/timeouts.ts'
-import { chainsTo, formatName, validateCa, validateNameConstraints } from '../pki/authority.ts'
+import { buildChain, chainsTo, formatName, validateCa, validateNameConstraints } from '../pki/authority.ts'
 import { issueCertificate, MEMBER_PROFILE } from '../pki/certificates.ts'
 import type { CertifiedKey } from '../pki/certificates.ts'
 import { localNames } from '../pki/leaf.ts'
+import type { ClientCredentials } from '../pki/tls.ts'
 
 /** Results are cached because waiting joiners repeat their dry runs, which would otherwise put load on etcd. */
 const CACHE_TTL_MS = 5_000
@@ -17,12 +19,17 @@ export const AUTO_TLS_HINT = 'If the members use --peer-auto-tls, append: -- --p
 const AUTO_TLS_ERROR = `the members' peer certificates are self-signed by etcd. ${AUTO_TLS_HINT}`
 /** The subject and issuer of the certificates that etcd generates (`transport.SelfCert`, 3.4 to 3.7). */
 const AUTO_TLS_NAME = 'O=etcd'
+const SEPARATE_CAS_GUIDE = '"Separate CAs for clients and peers" in docs/existing-etcd.md'
+const SEPARATE_CAS_ERROR = 'the members use this CA only on their peer ports, so clients would not trust a new ' +
+  `member. A server signs with only one CA. Give joiners their own certificates, as ${SEPARATE_CAS_GUIDE} describes`
 
 export interface IssuerCheckOptions {
   /** The path of the CA certificate, for messages. */
   readonly caFile: string
   /** Returns the PEM-encoded certificates that this server presents to etcd's client and peer ports. */
   readonly serverCerts: () => readonly string[]
+  /** Returns the key pair for the client ports. Omit it in a standalone cluster, which has only one etcd CA. */
+  readonly clientCredentials?: (() => ClientCredentials) | undefined
 }
 
 /**
@@ -37,14 +44,15 @@ export type IssuerCheck = (
  * Creates a check that validates the CA, then issues a throwaway member certificate and presents it to each voter.
  * Only a handshake reveals what a voter trusts. A voter that does not respond is not an error here.
  */
-export function createIssuerCheck ({ caFile, serverCerts }: IssuerCheckOptions): IssuerCheck {
+export function createIssuerCheck (options: IssuerCheckOptions): IssuerCheck {
+  const { caFile } = options
   let cached: { cert: string, expiresAtMs: number, error: Promise<string | undefined> } | undefined
   return async (ca, view, host) => {
     const peers = view === undefined ? [] : voters(view).filter(({ peerUrls }) => peerUrls[0]?.startsWith('https:'))
     if (peers.length === 0) return undefined
     if (cached?.cert !== ca.cert || performance.now() > cached.expiresAtMs) {
       const expiresAtMs = performance.now() + CACHE_TTL_MS
-      cached = { cert: ca.cert, expiresAtMs, error: findIssuerError(ca, peers, serverCerts()) }
+      cached = { cert: ca.cert, expiresAtMs, error: findIssuerError(ca, peers, options) }
     }
     const error = await cached.error ??
       (host === undefined ? undefined : validateNameConstraints(ca.cert, host, '--peer-url'))
@@ -78,9 +86,10 @@ function usesAutoTls (response: EtcdHttpResult): boolean {
 }
 
 async function findIssuerError (
-  ca: CertifiedKey, peers: readonly ObservedMember[], serverCerts: readonly string[]
+  ca: CertifiedKey, peers: readonly ObservedMember[], options: IssuerCheckOptions
 ): Promise<string | undefined> {
-  const error = validateCa(ca.cert, MEMBER_PROFILE.usages) ?? await probeVoters(ca, peers)
+  const serverCerts = options.serverCerts()
+  const error = validateCa(ca.cert, MEMBER_PROFILE.usages) ?? await probeVoters(ca, peers, options)
   if (error !== undefined || serverCerts.some(cert => chainsTo(cert, ca.cert))) return error
   if (serverCerts.length === 0) {
     return 'this server has no certificate to present to a joiner\'s peer port, so it could not promote the joiner. ' +
@@ -90,26 +99,55 @@ async function findIssuerError (
     'Append their issuer to the CA file, or set --etcd-peer-cert and --etcd-peer-key to a key pair issued by that CA'
 }
 
-async function probeVoters (ca: CertifiedKey, peers: readonly ObservedMember[]): Promise<string | undefined> {
+async function probeVoters (
+  ca: CertifiedKey, peers: readonly ObservedMember[], { clientCredentials }: IssuerCheckOptions
+): Promise<string | undefined> {
   // An unidentified peer port may belong to another cluster, so probe it only if no voter has been identified.
   const identified = peers.filter(({ peer }) => peer === 'member')
   const targets = identified.length > 0 ? identified : peers.filter(({ peer }) => peer === 'unidentified')
   const testCertificate = await issueCertificate(ca, { ...MEMBER_PROFILE, names: localNames([]) })
   const client = createEtcdHttpClient({ ca: ca.cert, ...testCertificate })
   try {
-    const errors = await Promise.all(targets.map(async ({ peerUrls: [url = ''] }) => {
-      return handshakeError(url, await client.get(url, '/version', PROBE_TIMEOUT_MS))
-    }))
-    return errors.find(error => error !== undefined)
+    const urls = targets.map(primaryPeerUrl)
+    const responses = await Promise.all(urls.map(async url => client.get(url, '/version', PROBE_TIMEOUT_MS)))
+    const error = urls.map((url, index) => handshakeError(url, responses[index])).find(text => text !== undefined)
+    if (error !== undefined || clientCredentials === undefined) return error
+    return await hasSeparateClientCa(ca, targets, testCertificate, clientCredentials()) ? SEPARATE_CAS_ERROR : undefined
   } finally {
     client.close()
   }
 }
 
+/** Reports whether the voters present this CA's certificates to their peers, but only another CA's to their clients. */
+async function hasSeparateClientCa (
+  ca: CertifiedKey, members: readonly ObservedMember[], peerPair: ClientCredentials, clientPair: ClientCredentials
+): Promise<boolean> {
+  const clientUrls = members.flatMap(({ localUrl, clientUrls }) => {
+    return [localUrl ?? '', ...clientUrls].find(url => url.startsWith('https:')) ?? []
+  })
+  const onClientPorts = await checkIssuedBy(ca, clientUrls, clientPair)
+  if (onClientPorts.length === 0 || onClientPorts.includes(true)) return false
+  // If the peer ports have another CA too, the CA is being replaced, and the operator has added it to every bundle.
+  return (await checkIssuedBy(ca, members.map(primaryPeerUrl), peerPair)).includes(true)
+}
+
+/** Returns, for each URL that responds, whether its certificate chains to the signing CA or to that CA's issuers. */
+async function checkIssuedBy (
+  ca: CertifiedKey, urls: readonly string[], { cert, key }: ClientCredentials
+): Promise<boolean[]> {
+  const client = createEtcdHttpClient({ ca: buildChain(ca.cert).join(''), cert, key })
+  const requests = urls.map(async url => client.get(url, '/version', PROBE_TIMEOUT_MS))
+  const responses = await Promise.all(requests).finally(client.close)
+  return responses.flatMap(response => {
+    return typeof response === 'object' ? response.isVerified || !response.hasUnknownCa : []
+  })
+}
+
 function handshakeError (url: string, response: EtcdHttpResult): string | undefined {
   if (response === 'unidentified') {
     return `the member at ${url} rejected a test certificate. ` +
-      'Use a CA from that member\'s --peer-trusted-ca-file. If its --peer-cert-allowed-cn excludes ' +
+      `If its two ports have different CAs, neither CA works here: see ${SEPARATE_CAS_GUIDE}. ` +
+      'Otherwise use a CA from that member\'s --peer-trusted-ca-file. If its --peer-cert-allowed-cn excludes ' +
       `${MEMBER_PROFILE.commonName}, give joiners their own certificates, ` +
       'as "Using your own CA" in docs/existing-etcd.md describes'
   }

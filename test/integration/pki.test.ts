@@ -1,12 +1,15 @@
 /** Tests TLS handshakes with a real etcd, using third-party PKIs. test/long/pki.test.ts covers complete joins. */
+import { join } from 'node:path'
 import t from 'tap'
 import { listClientCertificates, readCredentials } from '../../src/etcd/client/credentials.ts'
 import { createEndpoint } from '../../src/etcd/client/endpoint.ts'
 import { createEtcdHttpClient } from '../../src/etcd/probe/http-client.ts'
 import { isIssuedBy } from '../../src/pki/authority.ts'
-import { issueCertificate, MEMBER_PROFILE, renewalCause } from '../../src/pki/certificates.ts'
+import { createCa, issueCertificate, MEMBER_PROFILE, renewalCause } from '../../src/pki/certificates.ts'
+import { writePair } from '../../src/pki/files.ts'
 import { loadServerPki } from '../../src/pki/server-pki.ts'
 import { createIssuerCheck } from '../../src/status/issuer.ts'
+import { startCluster } from '../support/etcd.ts'
 import type { Teardown } from '../support/etcd.ts'
 import { INVALID_SHAPES, startClusterWith, VALID_SHAPES } from '../support/pki-shapes.ts'
 import type { PkiShape } from '../support/pki-shapes.ts'
@@ -21,9 +24,10 @@ async function setUp (t: Teardown, shape: PkiShape) {
   const { member, tls, pkiDir } = await startClusterWith(t, shape)
   const { etcdCa, etcdCaFile: caFile } = await loadServerPki(await temporaryDirectory(t), pkiDir, tls.ca)
   const credentials = await readCredentials(tls)
-  const cluster = view([voter('m1', { peerUrls: [member.peerUrl] })])
+  const cluster = view([voter('m1', { peerUrls: [member.peerUrl], clientUrls: [member.clientUrl] })])
+  const clientCredentials = () => credentials.credentials
   const checkIssuer = async (host = '127.0.0.1', certs = listClientCertificates(credentials)) =>
-    createIssuerCheck({ caFile, serverCerts: () => certs })(etcdCa!, cluster, host)
+    createIssuerCheck({ caFile, serverCerts: () => certs, clientCredentials })(etcdCa!, cluster, host)
   return { ...credentials, member, ca: etcdCa!, caFile, checkIssuer }
 }
 
@@ -61,4 +65,27 @@ t.test('diagnoses a forbidden peer name, and a server that joiners would not tru
   t.equal(await checkIssuer('m2.example.com'), undefined)
   for (const host of ['notexample.com', '192.0.2.1']) t.match(await checkIssuer(host), `do not permit ${host}`)
   t.match(await checkIssuer('127.0.0.1', []), '--etcd-peer-cert')
+})
+
+t.test('neither of two separate CAs for clients and peers may sign for joiners', async t => {
+  async function createPki (name: string) {
+    const directory = await temporaryDirectory(t)
+    const ca = await createCa(name)
+    const leaf = await issueCertificate(ca, { ...MEMBER_PROFILE, names: ['127.0.0.1', 'localhost'] })
+    const tls = { ca: join(directory, 'ca.crt'), cert: join(directory, 'etcd.crt'), key: join(directory, 'etcd.key') }
+    await writePair({ cert: tls.ca, key: join(directory, 'ca.key') }, ca)
+    await writePair(tls, leaf)
+    return { ca, leaf, tls }
+  }
+  const [client, peer] = await Promise.all([createPki('server-ca'), createPki('peer-ca')])
+  const extraArgs =
+    [`--peer-trusted-ca-file=${peer.tls.ca}`, `--peer-cert-file=${peer.tls.cert}`, `--peer-key-file=${peer.tls.key}`]
+  const { first } = await startCluster(t, { tls: client.tls, extraArgs })
+  const cluster = view([voter('m1', { peerUrls: [first.peerUrl], clientUrls: [first.clientUrl] })])
+  const options = { caFile: 'ca.crt', serverCerts: () => [peer.leaf.cert], clientCredentials: () => client.leaf }
+  const bundled = { ...peer.ca, cert: peer.ca.cert + client.ca.cert }
+  for (const ca of [client.ca, peer.ca, bundled]) {
+    const error = await until('the check fails', async () => createIssuerCheck(options)(ca, cluster))
+    t.match(error, '"Separate CAs for clients and peers"')
+  }
 })

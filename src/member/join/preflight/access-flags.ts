@@ -150,7 +150,8 @@ function listUnknownWarnings (facts: Facts, unknown: readonly string[]): AccessW
   if (isOutdated(members)) doubts.push(describeOutdated(members))
   if (countTrustedCaFiles(own) === 1 && members.some(({ flags }) => countTrustedCaFiles(flags) === 2)) {
     doubts.push('the other members trust different files for clients and for peers, but this one trusts the same ' +
-      'CAs on both ports. If those files differ, copy them, and pass --trusted-ca-file and --peer-trusted-ca-file')
+      'CAs on both ports. If those files differ, follow "Separate CAs for clients and peers" in ' +
+      'docs/existing-etcd.md')
   }
   if (doubts.length === 0) return []
   return [{ code: 'AccessFlagsUnknown', message: `${doubts.join('. Also, ')}. ${GUIDE}` }]

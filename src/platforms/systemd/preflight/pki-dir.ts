@@ -77,7 +77,9 @@ async function findIssuerProblem (pkiDir: PkiDir, view: ClusterView, server: Cre
   }
   const hasPeerTls = voters(view).some(({ peerUrls }) => peerUrls.some(url => url.startsWith('https:')))
   if (!hasPeerTls) return validateClientCa(etcd.cert, etcdCa, server.credentials.ca?.toString())
-  const checkIssuer = createIssuerCheck({ caFile: etcd.cert, serverCerts: () => listClientCertificates(server) })
+  const checkIssuer = createIssuerCheck({
+    caFile: etcd.cert, serverCerts: () => listClientCertificates(server), clientCredentials: () => server.credentials
+  })
   return checkIssuer(etcdCa, view)
 }
 
