@@ -65,11 +65,18 @@ export function deriveClientTerms (members: readonly MemberObservation[]): Obser
     servesV2: mostClosed('servesV2') ?? false
   }
   const isExpected = (term: Term): boolean => term !== 'loopback' && (term !== 'requiresCertificate' || hasTls)
+  const isUnobserved = (term: Term): boolean =>
+    seen[term].length === 0 || (term === 'network' && members.every(merelyAdvertisesLoopback))
   return {
     ...terms,
-    unobserved: TERMS.filter(term => isExpected(term) && seen[term].length === 0),
+    unobserved: TERMS.filter(term => isExpected(term) && isUnobserved(term)),
     disputed: TERMS.filter(term => new Set<unknown>(seen[term]).size > 1)
   }
+}
+
+/** Such a member may serve the network all the same, as when only its listen URLs were changed from the default. */
+function merelyAdvertisesLoopback ({ urls, listenUrls = [] }: MemberObservation): boolean {
+  return listenUrls.length === 0 && urls.every(isOnLoopback)
 }
 
 /** Returns the terms in which one member differs from another. Differences between a member's own URLs do not count. */

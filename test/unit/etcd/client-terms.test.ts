@@ -15,8 +15,10 @@ const cases: Record<string, readonly [MemberObservation[], Partial<ObservedTerms
   'plain HTTP': [[member(OPEN), member(OPEN)], { network: 'http', loopback: 'http' }],
   'TLS': [[member(TLS)], { network: 'https', loopback: 'https', requiresCertificate: false }],
   'mutual TLS': [[member(MUTUAL)], { network: 'https', loopback: 'https' }],
-  'plain HTTP on loopback only': [[member(onLoopback(OPEN))], { network: 'none', loopback: 'http' }],
-  'mutual TLS on loopback only': [[member(onLoopback(MUTUAL))], { network: 'none', loopback: 'https' }],
+  'plain HTTP on loopback only':
+    [[{ ...member(onLoopback(OPEN)), listenUrls: [onLoopback(OPEN).url] }], { network: 'none', loopback: 'http' }],
+  'a member that advertises only loopback may still listen on the network':
+    [[member(onLoopback(MUTUAL))], { network: 'none', loopback: 'https', unobserved: ['network'] }],
   'a plain loopback URL does not open the network':
     [[member(onLoopback(OPEN), MUTUAL), member(MUTUAL)], { network: 'https', loopback: 'http' }],
   'the v2 API': [[{ urls: [OPEN], servesV2: true }], { network: 'http', loopback: 'http', servesV2: true }],

@@ -22,7 +22,9 @@ const DECIDING_FLAGS: Readonly<Record<Term, readonly string[]>> = {
 export function compareClientTerms (observed: ObservedTerms, member: ProspectiveMember): Comparison {
   const { config, etcdVersion } = member
   // A member on loopback has no address at which to serve the network.
-  const cluster: ClientTerms = isLoopback(urlHost(member.peerUrl)) ? { ...observed, network: 'none' } : observed
+  const cluster: ObservedTerms = isLoopback(urlHost(member.peerUrl))
+    ? { ...observed, network: 'none', unobserved: observed.unobserved.filter(term => term !== 'network') }
+    : observed
   const own = predictTerms(member, config.listenClientHttpUrls)
   // Separate HTTP listeners are always the operator's choice.
   const withoutHttpUrls = predictTerms(member, [])
@@ -34,15 +36,18 @@ export function compareClientTerms (observed: ObservedTerms, member: Prospective
     describeTerms(own)
 
   if (undecided.length === 0) {
-    const outcome = `This member serves clients ${describeTerms(own)}. To change that, pass etcd flags; see ` +
-      '"Terms for clients" in docs/existing-etcd.md'
-    const messages = listDoubts(observed).map(doubt => `${doubt}. ${outcome}`)
+    const change = own.network === 'none'
+      ? 'If clients on other hosts need it, add this host\'s address with the etcd flag --listen-client-urls'
+      : 'To change that, pass etcd flags'
+    const outcome = `This member serves clients ${describeTerms(own)}. ${change}; see "Terms for clients" in ` +
+      'docs/existing-etcd.md'
+    const messages = listDoubts(cluster).map(doubt => `${doubt}. ${outcome}`)
     const hasDoubt = messages.length > 0
     if (differing.length > 0 && !hasDoubt) messages.push(`${comparison}, because of its etcd flags`)
     const warnings = messages.map(message => ({ code: 'ClientTermsDiffer', message } as const))
     return { differences: [], remedy: new Map(), warnings }
   }
-  const sentences = [comparison, ...listDoubts(observed).map(doubt => `Note that ${doubt}`)]
+  const sentences = [comparison, ...listDoubts(cluster).map(doubt => `Note that ${doubt}`)]
   if (undecided.includes('servesV2') && !mayServeV2(etcdVersion)) {
     sentences.push(`etcd ${formatVersion(etcdVersion)} has no v2 API, so first install the version that the other ` +
       'members run, and set LOCKKEEPER_ETCD_BINARY to its path')
