@@ -84,7 +84,7 @@ t.test('endpoints of different clusters block admission, and fail `status`, `doc
 
   const silentUrl = await freeUrl()
   t.match(await lockkeeper('doctor', `--etcd-endpoints=${reinstalled.clientUrl},${silentUrl}`),
-    { stdout: `WARNING  These endpoints return no status, so they may belong to another cluster: ${silentUrl}.` })
+    { stdout: new RegExp(`WARNING  .CheckIncomplete. These endpoints return no status.*: ${silentUrl}`) })
 
   await reinstalled.kill9()
   await until('the remaining endpoints are used', async () => (await server.request('GET', '/readyz')).status === 200)

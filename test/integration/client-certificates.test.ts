@@ -47,7 +47,7 @@ t.test('an old certificate is reported until it is forgotten', async t => {
 
   const listed: unknown = JSON.parse((await run('cert', 'list', '--json')).stdout)
   t.match(listed, [{ name: 'app', host: hostname(), directory, state: 'expiring' }])
-  t.match(await run('status', '--json'), { code: 0, stdout: 'ClientCertificateExpiring' })
+  t.match(await run('status'), { code: 0, stdout: '[ClientCertificateExpiring] The certificate' })
   const token = await createViewerToken(server)
   t.match((await server.request('GET', '/metrics', token)).text, 'client="app"')
 

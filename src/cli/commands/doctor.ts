@@ -62,8 +62,8 @@ function formatDoctorReport ({ findings, protection, backups }: Report): string 
 
 function formatFindings (findings: readonly Finding[]): string {
   if (findings.length === 0) return 'No problems found.'
-  return findings.flatMap(({ severity, message, remediation }) => [
-    severity.toUpperCase().padEnd(SEVERITY_WIDTH) + message,
+  return findings.flatMap(({ severity, code, message, remediation }) => [
+    `${severity.toUpperCase().padEnd(SEVERITY_WIDTH)}[${code}] ${message}`,
     ' '.repeat(SEVERITY_WIDTH) + remediation
   ]).join('\n')
 }

@@ -142,6 +142,6 @@ function formatStatus ({ admission, ...membership }: StatusReport): string {
   return [...lines, ...findings.flatMap(finding => ['', formatFinding(finding)])].join('\n')
 }
 
-function formatFinding ({ message, remediation }: Finding): string {
-  return `${message}\n  ${remediation}`
+function formatFinding ({ code, message, remediation }: Finding): string {
+  return `[${code}] ${message}\n  ${remediation}`
 }

@@ -129,7 +129,7 @@ await t.test('an expiry is reported, and the printed command renews the certific
   await restartApiServers()
   await nodes[1].mustRun('timeout 300 sh -c "until lockkeeper cert list | grep expiring; do sleep 3; done"')
   const doctor = await nodes[1].run('lockkeeper doctor')
-  t.match(doctor, { code: 0, output: /WARNING +The certificate of the client kube-apiserver/ })
+  t.match(doctor, { code: 0, output: /WARNING +\[ClientCertificateExpiring\] .* client kube-apiserver/ })
 
   await waitForExpiry(client, `${DIRECTORY}/client.crt`)
   await nodes[0].mustRun(capture(/`(lockkeeper cert issue .*?)`/, doctor.output))
