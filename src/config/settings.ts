@@ -48,6 +48,8 @@ const quota: OptionParser<number> = text => {
 const retention: OptionParser<string> = text => {
   if (/^(\d{1,9}|(0[smh])+)$/.test(text)) return text
   const parsed = parseDuration(text)
+  // The text reaches etcd as it is, and etcd would not start with it.
+  if (parsed.ok && text.includes('d')) return rejectValue('Expected a duration in hours, because etcd accepts no days.')
   if (parsed.ok && parsed.ms >= 1_000 && parsed.ms <= 365 * 24 * HOUR_MS) return text
   return rejectValue('Expected a duration between 1s and 8760h, a number of revisions, or 0 to disable compaction.')
 }

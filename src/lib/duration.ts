@@ -1,19 +1,19 @@
-/** Durations in Go's notation, as used by etcd and k0s: `500ms`, `90s`, `5m`, `1h30m`. */
+/** Durations in Go's notation, as used by etcd and k0s: `500ms`, `90s`, `5m`, `1h30m`. Also days: `90d`. */
 import type { Result } from './result.ts'
 
-const UNITS_MS: Readonly<Record<string, number>> = { ms: 1, s: 1000, m: 60_000, h: 3_600_000 }
+const UNITS_MS: Readonly<Record<string, number>> = { ms: 1, s: 1000, m: 60_000, h: 3_600_000, d: 86_400_000 }
 /** Anything over 100 years is assumed to be a typo. etcd's maximum lease TTL is about 285 years. */
 const MAX_MS = 100 * 365 * 24 * 3_600_000
 
 /** Parses a duration into whole milliseconds. Only `0` may omit the unit. */
 export function parseDuration (text: string): Result<{ ms: number }> {
   if (text === '0') return { ok: true, ms: 0 }
-  if (!/^(\d+(\.\d+)?(ms|s|m|h))+$/.test(text)) {
+  if (!/^(\d+(\.\d+)?(ms|s|m|h|d))+$/.test(text)) {
     const problem = /^\d+(\.\d+)?$/.test(text) ? 'has no unit' : 'is not a duration'
-    return { ok: false, message: `${JSON.stringify(text)} ${problem}. Use a value such as 500ms, 90s, 5m or 1h30m` }
+    return { ok: false, message: `${JSON.stringify(text)} ${problem}. Use a value such as 500ms, 90s, 1h30m or 7d` }
   }
   let ms = 0
-  for (const [, count = '', unit = ''] of text.matchAll(/(\d+(?:\.\d+)?)(ms|s|m|h)/gy)) {
+  for (const [, count = '', unit = ''] of text.matchAll(/(\d+(?:\.\d+)?)(ms|s|m|h|d)/gy)) {
     ms += Number(count) * (UNITS_MS[unit] ?? 0)
   }
   if (ms > MAX_MS) return { ok: false, message: `${text} is too long` }
