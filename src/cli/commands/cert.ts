@@ -7,7 +7,7 @@ import { LockkeeperError } from '../../lib/errors.ts'
 import type { Store } from '../../lib/etcd.ts'
 import { READ_FAILURE_HINT } from '../../status/clients/findings.ts'
 import { forgetClient, readClientRecords, readLatestClientRecords } from '../../status/clients/records.ts'
-import { assessExpiry, listCurrent } from '../../status/clients/rules.ts'
+import { assessExpiry, sortByExpiry } from '../../status/clients/rules.ts'
 import type { ClientRecord, ExpiryState } from '../../status/clients/rules.ts'
 import { withClusterAccess, withLongTimeouts } from '../cluster.ts'
 import { ActionCommand } from '../command.ts'
@@ -51,7 +51,7 @@ function listCommand (): Command {
     .addOption(jsonOption())
   return withOptions(command, clusterOptions()).action(async (flags: ClusterFlags & JsonFlag) => {
     const records = await withClusterAccess(flags, async ({ deps }) => readRecords(deps.store))
-    printResult(listCurrent(records, Date.now()).map(summarize), flags, formatTable)
+    printResult(sortByExpiry(records).map(summarize), flags, formatTable)
   })
 }
 

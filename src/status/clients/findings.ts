@@ -7,18 +7,18 @@ import { DEFAULT_CERT_TTL_MS } from '../../pki/validity.ts'
 import { warningFinding } from '../findings.ts'
 import type { Finding } from '../findings.ts'
 import { readClientRecords } from './records.ts'
-import { assessExpiry, listCurrent } from './rules.ts'
+import { assessExpiry, sortByExpiry } from './rules.ts'
 import type { ClientRecord } from './rules.ts'
 
 export const READ_FAILURE_HINT = 'If etcd is unavailable, try again once it has recovered. If the key is malformed, ' +
   'see "Missing records" in docs/clients.md'
 
-/** Returns a warning for each recorded certificate that is about to expire, or has recently expired. */
+/** Returns a warning for each recorded certificate that is about to expire, or has expired. */
 export async function checkClientCertificates (
   store: Store, { stale }: Pick<ClusterView, 'stale'>, nowMs = Date.now()
 ): Promise<Finding[]> {
   const read = await readClientRecords(store)
-  if (read.ok) return listCurrent(read.records, nowMs).flatMap(record => diagnoseClient(record, nowMs))
+  if (read.ok) return sortByExpiry(read.records).flatMap(record => diagnoseClient(record, nowMs))
   // The outage has a finding of its own.
   if (stale) return []
   const message = `Cannot check the client certificates: ${read.message}.`

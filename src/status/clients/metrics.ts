@@ -1,7 +1,6 @@
 import { Gauge } from 'prom-client'
 import type { Registry } from 'prom-client'
 import type { ClientRecordsResult } from './records.ts'
-import { listCurrent } from './rules.ts'
 import type { ClientRecord } from './rules.ts'
 
 /**
@@ -23,7 +22,7 @@ export function registerClientMetrics (registry: Registry, readRecords: () => Pr
         const read = await pendingRead
         if (read.ok) records = read.records
         this.reset()
-        for (const record of listCurrent(records, Date.now())) {
+        for (const record of records) {
           this.set({ client: record.name, issued_on: record.host, directory: record.directory }, readMs(record) / 1_000)
         }
       }

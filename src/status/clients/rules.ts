@@ -2,7 +2,7 @@
 
 /** Bounds the size of the records in etcd, and the number of findings and time series. */
 export const MAX_CLIENT_RECORDS = 256
-/** The warning starts this fraction of the lifetime before the expiry, and ends as long after it. */
+/** The warning starts this fraction of the lifetime before the expiry. */
 const WARNING_FRACTION = 1 / 10
 
 /** A certificate from `lockkeeper cert issue`. The name, host and directory identify the record. */
@@ -29,21 +29,19 @@ export interface ClientSelector {
   readonly directory?: string | undefined
 }
 
-/** A `lapsed` certificate expired so long ago that it is no longer reported. */
-export type ExpiryState = 'valid' | 'expiring' | 'expired' | 'lapsed'
+/** An expired certificate stays reported, because its client fails only at the next restart, however late that is. */
+export type ExpiryState = 'valid' | 'expiring' | 'expired'
 
 /** Returns the state of a certificate at a wall-clock time. */
 export function assessExpiry ({ issuedAtMs, expiresAtMs }: ClientRecord, nowMs: number): ExpiryState {
   const warningMs = (expiresAtMs - issuedAtMs) * WARNING_FRACTION
   if (nowMs < expiresAtMs - warningMs) return 'valid'
-  if (nowMs < expiresAtMs) return 'expiring'
-  return nowMs < expiresAtMs + warningMs ? 'expired' : 'lapsed'
+  return nowMs < expiresAtMs ? 'expiring' : 'expired'
 }
 
-/** Returns the records that have not lapsed, with the earliest expiry first. */
-export function listCurrent (records: readonly ClientRecord[], nowMs: number): ClientRecord[] {
-  return records.filter(record => assessExpiry(record, nowMs) !== 'lapsed')
-    .sort((a, b) => a.expiresAtMs - b.expiresAtMs)
+/** Returns the records with the earliest expiry first. */
+export function sortByExpiry (records: readonly ClientRecord[]): ClientRecord[] {
+  return records.toSorted((a, b) => a.expiresAtMs - b.expiresAtMs)
 }
 
 /** Reports whether a record matches every field that the selector sets. */
@@ -55,13 +53,13 @@ export function isSelected (record: ClientRecord, selector: ClientSelector): boo
 /**
  * Adds a record, or replaces the one with the same name, host and directory.
  *
- * A lapsed record is deleted only to make room. Otherwise, one host whose clock is ahead would delete them all.
+ * A full list drops the record that expired first.
  * @returns the new list, or undefined if there is no room
  */
 export function addRecord (records: readonly ClientRecord[], added: ClientRecord): ClientRecord[] | undefined {
   const others = records.filter(record => !isSelected(record, added))
   if (others.length < MAX_CLIENT_RECORDS) return [...others, added]
-  const lapsed = others.find(record => assessExpiry(record, added.issuedAtMs) === 'lapsed')
-  if (lapsed === undefined) return undefined
-  return [...others.filter(record => record !== lapsed), added]
+  const dropped = sortByExpiry(others).find(record => assessExpiry(record, added.issuedAtMs) === 'expired')
+  if (dropped === undefined) return undefined
+  return [...others.filter(record => record !== dropped), added]
 }

@@ -63,20 +63,19 @@ t.test('the remedy repeats the original options, and is safe to paste', async t 
     const findings = await checkClientCertificates(store, WITH_QUORUM, day * DAY_MS)
     t.match(findings, [{ code: 'ClientCertificateExpiring', severity: 'warning', message, remediation }])
   }
-  t.same(await checkClientCertificates(store, WITH_QUORUM, 110 * DAY_MS), [])
+  t.match(await checkClientCertificates(store, WITH_QUORUM, 9_999 * DAY_MS), [{ message: 'expired on' }])
 })
 
-t.test('a series ends when its record lapses or is forgotten, but not when etcd fails', async t => {
+t.test('a series ends when its record is forgotten, but not when it expires or etcd fails', async t => {
   const store = createMemoryStore()
   const registry = new Registry()
   registerClientMetrics(registry, async () => readClientRecords(store))
   const scrape = async (): Promise<string[]> => (await registry.metrics()).match(/^lockkeeper.*/gm) ?? []
-  await recordClient(store, clientRecord({ name: 'lapsed' }))
-  await recordClient(store, clientRecord({ issuedAtMs: 1e12, expiresAtMs: 9e12 }))
+  await recordClient(store, clientRecord({ issuedAtMs: 1e11, expiresAtMs: 9e11 }))
   const labels = '{client="app",issued_on="m1",directory="/etc/app"}'
   const series = [
-    `lockkeeper_client_certificate_expiry_timestamp_seconds${labels} 9000000000`,
-    `lockkeeper_client_certificate_lifetime_seconds${labels} 8000000000`
+    `lockkeeper_client_certificate_expiry_timestamp_seconds${labels} 900000000`,
+    `lockkeeper_client_certificate_lifetime_seconds${labels} 800000000`
   ]
   t.same(await scrape(), series)
   t.equal(store.calls.filter(call => call === 'readLocal').length, 1)
