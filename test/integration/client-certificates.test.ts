@@ -56,6 +56,16 @@ t.test('an old certificate is reported until it is forgotten', async t => {
   t.notMatch((await server.request('GET', '/metrics', token)).text, 'client="app"')
 })
 
+t.test('a renewal without --endpoints keeps the names that were given, but not a default list', async t => {
+  async function renew (): Promise<readonly string[]> {
+    const { stdout } = await run('cert', 'issue', 'app', `--out=${directory}`, '--json')
+    return (JSON.parse(stdout) as ClientBundle).endpoints
+  }
+  t.same([await renew(), await renew()], [[endpoint], [endpoint]])
+  await writeFile(join(directory, 'etcdctl.env'), `export ETCDCTL_ENDPOINTS='${endpoint}'\n`)
+  t.match(await renew(), ['https://127.0.0.1:'])
+})
+
 t.test('a renewal only warns about the address of a removed member', async t => {
   const endpoints = `${endpoint},https://192.0.2.1:2379`
   await writeFile(join(directory, 'etcdctl.env'), `export ETCDCTL_ENDPOINTS='${endpoints}'\n`)

@@ -49,7 +49,7 @@ export function issueCommand (): Command {
     .argument('<name>', 'the client\'s name, which becomes the common name and etcd\'s user name')
     .requiredOption('--out <dir>', 'directory to write the files to', path)
     .option('--endpoints <urls>', 'comma-separated URLs at which the client reaches etcd, for etcdctl.env and the ' +
-    'printed flags (default: those of the current voters)', listOf(parseTlsEndpoint))
+    'printed flags (default: those last given for this directory, or else the voters\')', listOf(parseTlsEndpoint))
     .addOption(new Option('--ttl <duration>', 'lifetime of the certificate')
       .argParser(certificateTtl).default(DEFAULT_CERT_TTL_MS, formatDuration(DEFAULT_CERT_TTL_MS)))
     .option('--no-common-name', 'for a client that sends a password through etcd\'s JSON gateway, as Patroni does')
@@ -75,14 +75,18 @@ async function issue (name: string, flags: IssueFlags): Promise<void> {
   if (!CLIENT_NAME.test(name)) {
     throw new UsageError('invalid name: use 1 to 64 letters, digits or any of _.:@-, and no leading hyphen')
   }
-  const { out: directory, endpoints } = flags
+  const { out: directory } = flags
   const request = { name, hasCommonName: flags.commonName, ttlMs: flags.ttl }
   // A user who controls the output directory could plant links in it, and redirect root's writes to any file.
   const asDirectoryOwner = async <T>(work: () => Promise<T>): Promise<T> => withOwnerOf(join(directory, '.probe'), work)
-  const previous = existsSync(directory) ? await asDirectoryOwner(async () => readBundleEndpoints(directory)) : []
+  const previous = existsSync(directory)
+    ? await asDirectoryOwner(async () => readBundleEndpoints(directory))
+    : { urls: [], areExplicit: false }
+  const endpoints = flags.endpoints ?? (previous.areExplicit ? previous.urls : undefined)
   const cluster = await withAccessAsNode(flags, async access =>
-    ({ ...await readIssuer(access), endpoints: await chooseEndpoints(access, endpoints, previous) }))
-  const bundle = await asDirectoryOwner(async () => writeClientBundle(directory, { ...cluster, ...request }))
+    ({ ...await readIssuer(access), endpoints: await chooseEndpoints(access, endpoints, previous.urls) }))
+  const spec = { ...cluster, ...request, hasExplicitEndpoints: endpoints !== undefined }
+  const bundle = await asDirectoryOwner(async () => writeClientBundle(directory, spec))
   // The record follows the files, because it clears the warning about the previous certificate.
   const validity = { issuedAtMs: Date.now(), expiresAtMs: Date.parse(bundle.expiresAt) }
   const recorded = await tryRecord(flags, { ...request, ...validity, host: hostname(), directory, endpoints })

@@ -15,6 +15,7 @@ import { readValidity } from '../../pki/validity.ts'
  */
 const NO_ADDRESS = '0.0.0.0'
 const ENV_FILE = 'etcdctl.env'
+const EXPLICIT_COMMENT = '# These endpoints came from --endpoints. A renewal keeps them while this line is here.\n'
 
 export interface ClientBundleSpec {
   /** The common name, which etcd uses as the user name if authentication is enabled. */
@@ -26,6 +27,8 @@ export interface ClientBundleSpec {
   /** The PEM CA bundle that verifies etcd. */
   readonly trustBundle: string
   readonly endpoints: readonly string[]
+  /** Whether the operator chose the endpoints. */
+  readonly hasExplicitEndpoints?: boolean
 }
 
 /** The paths of the files, and the details of the certificate. */
@@ -68,21 +71,24 @@ export async function writeClientBundle (directory: string, spec: ClientBundleSp
   await writePublic(cert, issued.cert)
   await writeSecret(key, issued.key)
   const variables = { ENDPOINTS: endpoints.join(','), CACERT: caFile, CERT: cert, KEY: key }
-  await writePublic(env, Object.entries(variables).map(([suffix, value]) => {
+  const lines = Object.entries(variables).map(([suffix, value]) => {
     return `export ETCDCTL_${suffix}='${value.replaceAll('\'', '\'\\\'\'')}'\n`
-  }).join(''))
+  })
+  if (spec.hasExplicitEndpoints === true) lines.unshift(EXPLICIT_COMMENT)
+  await writePublic(env, lines.join(''))
   const expiresAt = new Date(readValidity(issued.cert).notAfterMs).toISOString()
   return { name, expiresAt, endpoints, ca: caFile, cert, key, env }
 }
 
 /**
- * Returns the endpoints of the bundle in a directory, or an empty list if there is none.
+ * Returns the endpoints of the bundle in a directory, and whether the operator chose them.
  * @throws PkiError if its file cannot be read
  */
-export async function readBundleEndpoints (directory: string): Promise<string[]> {
+export async function readBundleEndpoints (directory: string): Promise<{ urls: string[], areExplicit: boolean }> {
   const text = await readFileIfExists(join(directory, ENV_FILE)) ?? ''
   const [, list = ''] = /^export ETCDCTL_ENDPOINTS='([\w.:/,[\]-]{1,4096})'$/m.exec(text) ?? []
-  return list.split(',').filter(url => URL.canParse(url))
+  const urls = list.split(',').filter(url => URL.canParse(url))
+  return { urls, areExplicit: urls.length > 0 && text.includes(EXPLICIT_COMMENT) }
 }
 
 /** Issues a certificate that etcd accepts on its client port, but not on its peer port. */
