@@ -150,6 +150,15 @@ await t.test('the timer reissues the certificate, also after a power cut', async
   await copyDirectory(nodes[0], client, DIRECTORY)
 })
 
+await t.test('a renewal that fails leaves its unit failed, until it is started again', async t => {
+  const unit = 'kube-apiserver-etcd-cert'
+  await nodes[0].mustRun(`systemctl start ${unit} && mount --bind --read-only ${DIRECTORY} ${DIRECTORY}`)
+  await nodes[0].run(`systemctl start ${unit}`)
+  t.ok(await nodes[0].check(`systemctl is-failed ${unit}`))
+  await nodes[0].mustRun(`umount ${DIRECTORY} && systemctl start ${unit}`)
+  t.notOk(await nodes[0].check(`systemctl is-failed ${unit}`))
+})
+
 await t.test('kube-apiserver keeps its access with authentication, and has lost no write', async t => {
   await followGuide('Confine a client', nodes)
   await waitForWrites()
