@@ -4,11 +4,11 @@
  */
 import { completeEtcdSettings, pickEtcdSettings } from '../../config/settings.ts'
 import type { Settings } from '../../config/settings.ts'
-import { asksForCertificate, hasWildcard } from '../../etcd/access-flags.ts'
+import { asksForCertificate, completeAccessFlags, hasWildcard, parseListenUrls } from '../../etcd/access-flags.ts'
 import type { Port } from '../../etcd/access-flags.ts'
 import { buildMemberFlags, defaultMemberSettings, formatFlags, isFlagSet, parseFlags } from '../../etcd/flags.ts'
 import type { EtcdFlags, MemberSettings, MemberTls, PortTls } from '../../etcd/flags.ts'
-import { isLoopback, urlHost } from '../../lib/net.ts'
+import { isLoopback, listHosts, replaceHost, urlHost } from '../../lib/net.ts'
 import { MemberUsageError } from '../errors.ts'
 import type { MemberDir } from '../state/directory.ts'
 import { isActive } from '../state/member-file.ts'
@@ -93,11 +93,11 @@ export function buildMemberConfig (
   const overrides = extraFlags.values
   const getUrls = (flag: string): string[] | undefined => overrides.get(flag)?.split(',')
   const customListenUrls = getUrls('listen-client-urls')
-  const listenClientUrls = customListenUrls ?? avoidNewWildcard(member, 'client', defaults.listenClientUrls)
+  const listenClientUrls = customListenUrls ?? defaults.listenClientUrls
   const peerAutoTls = isFlagSet(overrides, 'peer-auto-tls')
-  return {
+  const config = {
     ...defaults,
-    listenPeerUrls: getUrls('listen-peer-urls') ?? avoidNewWildcard(member, 'peer', defaults.listenPeerUrls),
+    listenPeerUrls: getUrls('listen-peer-urls') ?? defaults.listenPeerUrls,
     listenClientUrls,
     listenClientHttpUrls: getUrls('listen-client-http-urls') ?? listenClientUrls,
     advertiseClientUrls: getUrls('advertise-client-urls') ??
@@ -111,17 +111,57 @@ export function buildMemberConfig (
     sharedFlags,
     extraFlags
   }
+  return isActive(member) ? keepPreviousListeners(config, member) : config
 }
 
-/** Returns the listen URLs of a port at the member's last start, if that port asked for no certificate. */
-export function findUnprotectedUrls ({ runningFlags = {} }: MemberFile, port: Port): string[] | undefined {
-  return asksForCertificate(runningFlags, port) ? undefined : runningFlags[`listen-${port}-urls`]?.split(',')
+/** Returns the default listen URLs of a port, unless it asks for a certificate or the operator has chosen others. */
+function findUnprotectedDefault (config: MemberConfig, port: Port): readonly string[] {
+  const isExplicit = config.extraFlags.values.has(`listen-${port}-urls`)
+  if (isExplicit || asksForCertificate(completeAccessFlags(renderFlags(config)), port)) return []
+  return port === 'peer' ? config.listenPeerUrls : config.listenClientUrls
 }
 
-/** A restart has no preflight. If it lacks the flags of the join, it must not open a port on all interfaces. */
-function avoidNewWildcard (member: MemberFile, port: Port, defaultUrls: readonly string[]): readonly string[] {
-  const keepsPreviousUrls = isActive(member) && defaultUrls.some(hasWildcard)
-  return keepsPreviousUrls ? findUnprotectedUrls(member, port) ?? defaultUrls : defaultUrls
+/**
+ * Keeps the ports that ask for no certificate on the specific addresses of the last start. A restart has no preflight,
+ * and may lack the flags with which the join avoided a public network.
+ */
+function keepPreviousListeners (config: MemberConfig, { runningFlags = {} }: MemberFile): MemberConfig {
+  const readPrevious = (name: string): string[] => {
+    const urls = runningFlags[name] ?? ''
+    return hasWildcard(urls) ? [] : parseListenUrls(urls)
+  }
+  const peerUrls = readPrevious('listen-peer-urls')
+  const keepsPeerUrls = peerUrls.length > 0 && findUnprotectedDefault(config, 'peer').some(hasWildcard)
+  const listenPeerUrls = keepsPeerUrls ? peerUrls : config.listenPeerUrls
+
+  const clientUrls = readPrevious('listen-client-urls')
+  const defaultUrls = findUnprotectedDefault(config, 'client')
+  const addsAddress = listHosts(defaultUrls).some(host => !isLoopback(host) && !listHosts(clientUrls).includes(host))
+  if (clientUrls.length === 0 || !addsAddress) return { ...config, listenPeerUrls }
+  const { values } = config.extraFlags
+  const keepsAdvertisedUrls = defaultUrls.some(hasWildcard) || values.has('advertise-client-urls')
+  return {
+    ...config,
+    listenPeerUrls,
+    listenClientUrls: clientUrls,
+    listenClientHttpUrls: values.has('listen-client-http-urls') ? config.listenClientHttpUrls : clientUrls,
+    advertiseClientUrls: keepsAdvertisedUrls ? config.advertiseClientUrls : toAdvertisedUrls(clientUrls, config.peerUrl)
+  }
+}
+
+/** Describes the ports that are on all interfaces by default although they ask for no certificate, with the remedy. */
+export function describeOpenWildcards (config: MemberConfig): string | undefined {
+  const flags = (['client', 'peer'] as const).flatMap(port => {
+    return findUnprotectedDefault(config, port).filter(hasWildcard).map(url => formatListenFlag(port, url))
+  })
+  if (flags.length === 0) return undefined
+  return 'with these flags, etcd listens on all interfaces, and does not ask every caller for a certificate. ' +
+    `Put this host's IP address on a trusted network in place of ADDRESS, and append: -- ${flags.join(' ')}`
+}
+
+/** Formats the flag that puts a listener on a placeholder address and on loopback. */
+export function formatListenFlag (port: Port, url: string): string {
+  return `--listen-${port}-urls=${replaceHost(url, 'ADDRESS')},${replaceHost(url, '127.0.0.1')}`
 }
 
 /** Omits loopback if there are other URLs, because it would lead each client to its own host. */

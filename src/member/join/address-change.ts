@@ -3,14 +3,14 @@
  * when an operator sets `--peer-url`: etcd starts at the new URL, and the next sync publishes that to the cluster.
  */
 import { normalizePeerUrl } from '../../admission/rules/peer-url.ts'
-import { hasWildcard, parseListenUrls } from '../../etcd/access-flags.ts'
+import { asksForCertificate, hasWildcard, parseListenUrls } from '../../etcd/access-flags.ts'
 import { toListenUrl } from '../../etcd/flags.ts'
 import type { EtcdFlags, PortTls } from '../../etcd/flags.ts'
 import { fetchPeerMembers } from '../../etcd/probe/http-client.ts'
 import { findBindError, isLocalAddress, isLoopback, replaceHost, urlHost, urlPort } from '../../lib/net.ts'
 import { PROBE_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import { MemberUsageError } from '../errors.ts'
-import { findUnprotectedUrls } from '../etcd/config.ts'
+import { formatListenFlag } from '../etcd/config.ts'
 import type { ExtraFlags } from '../etcd/config.ts'
 import { withPeerClient } from '../etcd/peers.ts'
 import { toPeerAddress } from '../etcd/urls.ts'
@@ -61,7 +61,7 @@ export function findMoveBlocker (
   const [current = url] = stored.peerUrls
   const missingFlags = listMissingListenFlags(member, url, extraFlags)
   if (missingFlags.length > 0) {
-    return `etcd cannot listen on ${urlHost(url)}, and does not ask every caller for a certificate (append ` +
+    return 'etcd does not ask every caller for a certificate, so you must choose where it listens (append ' +
       `-- ${missingFlags.join(' ')}, with this host's IP address on a trusted network in place of ADDRESS)`
   }
   // Unlike a join, a move is published before anything has shown that the new URL works.
@@ -75,17 +75,16 @@ export function findMoveBlocker (
   return 'the other members could not reach it (to move to or from loopback, first remove them with `lockkeeper leave`)'
 }
 
-/** Returns the flags without which a move would leave a port that asks for no certificate with no listen address. */
-function listMissingListenFlags (member: MemberFile, peerUrl: string, { values }: ExtraFlags): string[] {
-  const defaultUrl = toListenUrl(peerUrl, toPeerAddress(peerUrl).isBehindNat === true)
-  if (!hasWildcard(defaultUrl)) return []
-  return (['client', 'peer'] as const).flatMap(port => {
+/** Returns the flags that a move needs, because a port that asks for no certificate never follows it by default. */
+function listMissingListenFlags ({ runningFlags = {} }: MemberFile, peerUrl: string, { values }: ExtraFlags): string[] {
+  // If etcd can listen at the peer URL, the operator has thereby chosen that port's address.
+  const canListenThere = !hasWildcard(toListenUrl(peerUrl, toPeerAddress(peerUrl).isBehindNat === true))
+  const ports = canListenThere ? ['client'] as const : ['client', 'peer'] as const
+  return ports.flatMap(port => {
     const name = `listen-${port}-urls`
-    const previousUrls = findUnprotectedUrls(member, port)?.flatMap(parseListenUrls) ?? []
-    const networkUrl = previousUrls.find(url => !isLoopback(urlHost(url)))
-    if (networkUrl === undefined || values.has(name)) return []
-    const url = port === 'peer' ? peerUrl : networkUrl
-    return `--${name}=${replaceHost(url, 'ADDRESS')},${replaceHost(url, '127.0.0.1')}`
+    const networkUrl = parseListenUrls(runningFlags[name] ?? '').find(url => !isLoopback(urlHost(url)))
+    if (networkUrl === undefined || values.has(name) || asksForCertificate(runningFlags, port)) return []
+    return formatListenFlag(port, port === 'peer' ? peerUrl : networkUrl)
   })
 }
 

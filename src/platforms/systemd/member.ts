@@ -34,7 +34,7 @@ import { runChecks } from './preflight/checks.ts'
 import type { PreflightCheck } from './preflight/checks.ts'
 import { inspectMemberData } from './preflight/data.ts'
 import type { ExistingData } from './preflight/data.ts'
-import { checkAdoptable, checkCanJoin, checkSameCluster, checkSameIdentity } from './preflight/join.ts'
+import { checkAdoptable, checkCanJoin, checkSameCluster, checkListeners, checkSameIdentity } from './preflight/join.ts'
 import { checkCanRejoin } from './preflight/rejoin.ts'
 import { checkInterruptedRestore } from './preflight/restore.ts'
 import { requireDataNotInUse } from './preflight/running.ts'
@@ -357,6 +357,7 @@ async function checkData (request: MemberRequest, memberDir: MemberDir, existing
   if (isBootstrap) return
   const hasCertificates = listTlsFiles(certDir, extraFlags).length > 0
   checkAdoptable(memberDir, existing, hasCertificates)
+  checkListeners({ memberDir, extraFlags }, existing)
 }
 
 /** Returns the checks that the member's services can be installed and started, regardless of their data. */

@@ -12,7 +12,7 @@ import { isLoopback, urlHost } from '../../../lib/net.ts'
 import { isValidForHost } from '../../../pki/certificates.ts'
 import { readCaExpiry } from '../../certificates/authorities.ts'
 import type { EtcdBinary } from '../../etcd/binary.ts'
-import { buildMemberConfig, renderFlags, selectSettings, toLocalUrls } from '../../etcd/config.ts'
+import { buildMemberConfig, describeOpenWildcards, renderFlags, selectSettings, toLocalUrls } from '../../etcd/config.ts'
 import type { MemberConfig } from '../../etcd/config.ts'
 import { toPeerAddress } from '../../etcd/urls.ts'
 import { discardStaleFence } from '../../fencing/files.ts'
@@ -39,6 +39,9 @@ export async function configureMember (
   const lastGood = await findFallback(memberDir, state, desired)
   const config = lastGood === undefined ? desired : buildFallbackConfig(memberDir, state, lastGood)
   warnIfBehindNat(context, state)
+  // The preflight refuses this for a new member. A member that has its data must start.
+  const exposure = describeOpenWildcards(config)
+  if (exposure !== undefined) context.onEvent({ kind: 'warning', code: 'AccessFlagsDiffer', message: exposure })
 
   const runningCaExpiry = state.standalone === true ? await readCaExpiry(memberDir) : undefined
   const etcd = await chooseLocalAccess(state, config, tls)

@@ -8,6 +8,7 @@ import type { ErrorCode } from '../../../lib/error-codes.ts'
 import { hasErrorCode } from '../../../lib/errors.ts'
 import { ApiConnectionError } from '../../../member/api/client.ts'
 import { JoinError, MemberUsageError } from '../../../member/errors.ts'
+import { buildMemberConfig, describeOpenWildcards } from '../../../member/etcd/config.ts'
 import { releasePreferredPorts } from '../../../member/etcd/free-port.ts'
 import type { JoinEvent } from '../../../member/events.ts'
 import { findMoveBlocker } from '../../../member/join/address-change.ts'
@@ -103,7 +104,26 @@ export function checkSameIdentity (
   const blocker = findMoveBlocker(state, stored, peerUrl, extraFlags)
   if (blocker === undefined) return
   throw new MemberUsageError('IdentityMismatch', `cannot move ${stored.name} from ${state.peerUrl} to ${peerUrl}: ` +
-    `${blocker}. Correct --peer-url`)
+    `${blocker}. Correct the command, and run it again`)
+}
+
+/**
+ * Checks that a member with data would open no port without a certificate on all interfaces by default.
+ * @throws MemberUsageError with the listen URLs to pass
+ */
+export function checkListeners (
+  options: Pick<JoinContext, 'memberDir' | 'extraFlags'>, { state, stored }: ExistingData
+): void {
+  const peerUrl = stored?.peerUrls[0]
+  if (stored === undefined || peerUrl === undefined || state?.standalone === true) return
+  const clientUrl = stored.clientUrls[0] ?? peerUrl
+  const member = state ?? { phase: 'intended', node: stored.name, peerUrl, clientUrl }
+  // Only the presence of the TLS flags matters, not where the files are.
+  const { memberDir } = options
+  const tls = { ca: memberDir.caFiles.cert, server: memberDir.leafFiles('client'), peer: memberDir.leafFiles() }
+  const exposure = describeOpenWildcards(buildMemberConfig(options, member, tls))
+  if (exposure === undefined) return
+  throw new MemberUsageError('AccessFlagsDiffer', `cannot install ${stored.name}: ${exposure}`)
 }
 
 /**

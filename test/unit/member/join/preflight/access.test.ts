@@ -4,7 +4,7 @@ import type { MemberAccessFlags } from '../../../../../src/etcd/access-flags.ts'
 import type { ObservedTerms } from '../../../../../src/etcd/client-terms.ts'
 import { parseFlags } from '../../../../../src/etcd/flags.ts'
 import { parseVersion } from '../../../../../src/etcd/version.ts'
-import { buildMemberConfig, parseExtraFlags } from '../../../../../src/member/etcd/config.ts'
+import { buildMemberConfig, describeOpenWildcards, parseExtraFlags } from '../../../../../src/member/etcd/config.ts'
 import { formatClientUrl } from '../../../../../src/member/etcd/urls.ts'
 import { findMoveBlocker } from '../../../../../src/member/join/address-change.ts'
 import { decideAccess } from '../../../../../src/member/join/preflight/access.ts'
@@ -13,6 +13,8 @@ import type { ProspectiveMember } from '../../../../../src/member/join/preflight
 import { confirmNetworkAccess, selectFacingAddresses } from '../../../../../src/member/join/preflight/network-access.ts'
 import { MemberDir } from '../../../../../src/member/state/directory.ts'
 import type { LocalMember } from '../../../../../src/member/storage/local-member.ts'
+import type { ExistingData } from '../../../../../src/platforms/systemd/preflight/data.ts'
+import { checkListeners } from '../../../../../src/platforms/systemd/preflight/join.ts'
 
 const MUTUAL: ObservedTerms = {
   network: 'https', loopback: 'https', requiresCertificate: true, servesV2: false, unobserved: [], disputed: []
@@ -224,10 +226,38 @@ t.test('neither a restart without its flags nor a move opens a port that asks fo
     listenPeerUrls: [PLAIN_PEER], listenClientUrls: ['http://10.0.0.2:2379', 'http://127.0.0.1:2379']
   })
 
+  const context = { memberDir: new MemberDir('/var/lib/m2'), extraFlags }
+  const onPublicAddress = { ...member, peerUrl: 'http://192.0.2.2:2380', clientUrl: 'http://192.0.2.2:2379' }
+  t.hasStrict(buildMemberConfig(context, onPublicAddress, undefined), {
+    listenClientUrls: ['http://10.0.0.2:2379', 'http://127.0.0.1:2379'], advertiseClientUrls: ['http://10.0.0.2:2379']
+  })
+
   const stored = { peerUrls: [NAMED_PEER], otherPeerUrls: ['http://db1:2380'] } as unknown as LocalMember
   for (const url of ['http://db3:2380', 'http://203.0.113.77:2380']) {
     t.match(findMoveBlocker(member, stored, url, extraFlags), /client-urls=http:..ADDRESS.*peer-urls=http:..ADDRESS/)
     t.equal(findMoveBlocker(member, stored, url, parseExtraFlags(NARROWED.split(' '))), undefined)
+  }
+})
+
+t.test('a member with data and no earlier addresses is told about an open wildcard listener', async t => {
+  const noCertificate = ['--client-cert-auth=false', '--trusted-ca-file=']
+  const cases: Array<readonly [scheme: string, flags: string[], missing: string[] | undefined]> = [
+    ['http', [], ['--listen-client-urls', '--listen-peer-urls']],
+    ['http', COMPOSE.split(' '), undefined],
+    ['https', [], undefined],
+    ['https', noCertificate, ['--listen-client-urls']]
+  ]
+  for (const [scheme, flags, missing] of cases) {
+    const [peerUrl, clientUrl] = [`${scheme}://db2:2380`, `${scheme}://db2:2379`]
+    const context = { memberDir: new MemberDir('/var/lib/m2'), extraFlags: parseExtraFlags(flags) }
+    const tls = { ca: 'ca.crt', server: PAIR, peer: PAIR }
+    const config = buildMemberConfig(context, { phase: 'intended', node: 'm2', peerUrl, clientUrl }, tls)
+    t.same(describeOpenWildcards(config)?.match(/--listen-\w+-urls/g), missing)
+
+    const existing = { stored: { name: 'm2', peerUrls: [peerUrl], clientUrls: [clientUrl] } } as unknown as ExistingData
+    const install = (): void => { checkListeners(context, existing) }
+    if (missing === undefined) t.doesNotThrow(install)
+    else t.throws(install, { code: 'AccessFlagsDiffer' })
   }
 })
 
