@@ -136,18 +136,22 @@ function toProbe (responses: MemberResponses, cluster: MemberList, canVerify: bo
   const probe = parseResponses(responses, cluster.clusterId, canVerify)
   const statusClusterId = responses.status?.header.cluster_id
   const hasOtherClusterId = statusClusterId !== undefined && statusClusterId !== cluster.clusterId
-  if (hasOtherClusterId || isLeadingAlone(responses, cluster, canVerify)) return FOREIGN
+  if (hasOtherClusterId || isServingAlone(responses, cluster, canVerify)) return FOREIGN
   // If the Status has this cluster's ID, the member is running, and only its peer URL leads elsewhere.
   return probe.peer === 'foreign' && statusClusterId === undefined ? FOREIGN : probe
 }
 
 /** Detects a rebuilt first host, which bootstraps with the same configuration, and so with the same cluster ID too. */
-function isLeadingAlone (
+function isServingAlone (
   { member, status, peerPorts }: MemberResponses, cluster: MemberList, canVerify: boolean
 ): boolean {
   const hasOtherVoters = cluster.members.some(({ id, isLearner }) => id !== member.id && !isLearner)
-  if (!hasOtherVoters || status?.leader !== member.id) return false
-  return peerPorts.some(([, members]) => toPeerMembers(trustedPayload(members, canVerify))?.members.length === 1)
+  // A member that is still replaying its log has an old member list, but serves no Status yet.
+  if (!hasOtherVoters || status === undefined) return false
+  return peerPorts.some(([, response]) => {
+    const listed = toPeerMembers(trustedPayload(response, canVerify))?.members ?? []
+    return listed.length === 1 && listed[0]?.id === member.id
+  })
 }
 
 function parseResponses (responses: MemberResponses, clusterId: string, canVerify: boolean): Probe {

@@ -90,14 +90,14 @@ t.test('nothing that another cluster says counts for a member with the same ID',
     'another cluster ID, and a peer port that rejects this host': ['alert', '2', foreign],
     'a Status from the metrics, which have no cluster ID': ['trusted-foreign', undefined, foreign],
     'the same cluster ID, and no other member': ['trusted-alone', '1', foreign],
-    'the real leader': ['trusted', '1', { peer: 'member', hasStatus: true }],
-    'the real leader, whose peer URL leads elsewhere': ['trusted-foreign', '1', { peer: 'foreign', hasStatus: true }]
+    'the real member': ['trusted', '1', { peer: 'member', hasStatus: true }],
+    'the real member, whose peer URL leads elsewhere': ['trusted-foreign', '1', { peer: 'foreign', hasStatus: true }]
   } as const
   for (const [name, [host, clusterId, expected]] of Object.entries(cases)) {
-    const member = voter('m1', { peerUrls: [`https://${host}:2380`] })
+    const member = voter('m1', { id: memberId('1'), peerUrls: [`https://${host}:2380`] })
     const header = { member_id: member.id, ...clusterId && { cluster_id: clusterId } }
     const position = { raftIndex: '9', raftAppliedIndex: '9' }
-    const reply = { header, leader: member.id, version: '3.6.17', dbSize: '1', errors: [], ...position }
+    const reply = { header, leader: '2', version: '3.6.17', dbSize: '1', errors: [], ...position }
     const status: MemberClients['status'] = async () => ({ ok: true, value: reply })
     const prober = createProber({ status, cachedMetrics } as MemberClients, httpClient)
     const result = (await prober.probe({ members: [member, voter('m2')], clusterId: '1' }, 1_000)).get(member.id)
