@@ -29,7 +29,10 @@ export async function dryRun (context: AdmissionContext, unresolved: JoinRequest
     deps.prober.readSettings(PROBE_TIMEOUT_MS)
   ])
   const verdict = reachability === undefined || reachability.kind === 'passed' ? ruleVerdict : reachability
-  const reachableMembers = view?.members.filter(({ peer }) => peer !== 'unreachable') ?? []
+  // If no peer port responds to this server, members are ready by their Status alone. The joiner must still reach them.
+  const reachableMembers = (view?.members ?? []).filter(({ peer, ready, status }) => {
+    return peer !== 'unreachable' || (ready && status !== undefined)
+  })
   const nowMs = Date.parse(deps.clock.date())
   return {
     verdict,

@@ -1,16 +1,18 @@
 /** Gathers the inputs for the checks in src/doctor/host.ts. */
 import { existsSync } from 'node:fs'
 import type { ClusterView } from '../admission/rules/types.ts'
+import { dial } from '../lib/dial.ts'
 import { resolveHost } from '../lib/dns.ts'
 import { isStarted } from '../lib/etcd.ts'
 import { isLocalAddress, urlHost, urlPort } from '../lib/net.ts'
 import { readTcpConnections } from '../lib/tcp-table.ts'
+import { PROBE_TIMEOUT_MS } from '../lib/timeouts.ts'
 import { describeUnrecognized, isUnrecognized } from '../member/identity/addresses.ts'
 import type { Platform } from '../member/platform.ts'
 import { describeFallback, readEnvFile } from '../member/state/env-file.ts'
 import { isActive, readMemberFile } from '../member/state/member-file.ts'
 import { readFreeSpace } from '../member/storage/disk.ts'
-import { errorFinding } from '../status/findings.ts'
+import { diagnosePeerUrl, errorFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
 import {
   diagnoseAddress, diagnoseDisk, diagnoseFailedSettings, diagnoseIgnoredConfig, diagnoseLastExit, diagnoseNat,
@@ -50,11 +52,19 @@ export async function runHostChecks (platform: Platform): Promise<Finding[]> {
 export async function checkReachability ({ members }: ClusterView): Promise<Finding[]> {
   const endpoints = await Promise.all(members.filter(isStarted).flatMap(member => {
     const urls = member.peerUrls.filter(url => URL.canParse(url)).slice(0, 1)
-    return urls.map(async url => ({ member, addresses: await resolveHost(urlHost(url)), port: urlPort(url) }))
+    return urls.map(async url => {
+      const isPortOpen = member.peer === 'unreachable' && (await dial(url, PROBE_TIMEOUT_MS)).port === 'open'
+      return { member, addresses: await resolveHost(urlHost(url)), port: urlPort(url), isPortOpen }
+    })
   }))
   const peers = endpoints.filter(({ member, addresses }) => {
     return member.localUrl === undefined && !addresses.some(isLocalAddress)
   })
   const local = endpoints.find(endpoint => !peers.includes(endpoint) && endpoint.member.peer === 'member')
-  return local === undefined ? [] : diagnoseReachability(local, peers, await readTcpConnections())
+  if (local !== undefined) return diagnoseReachability(local, peers, await readTcpConnections())
+  // If no peer port responds, the members count as ready, because this host may be behind a firewall. An open port
+  // rules that out.
+  const misregistered = endpoints.filter(({ member, isPortOpen }) => member.health === 'healthy' && isPortOpen)
+  const isAnyResponding = members.some(({ peer }) => peer !== 'unreachable')
+  return isAnyResponding ? [] : misregistered.map(({ member }) => diagnosePeerUrl(member))
 }

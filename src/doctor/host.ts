@@ -21,6 +21,8 @@ export interface PeerEndpoint {
   readonly member: ObservedMember
   readonly addresses: readonly string[]
   readonly port: number
+  /** Set if this host has connected to that port, although etcd did not respond there. */
+  readonly isPortOpen?: boolean
 }
 
 /** Reports low disk space in etcd's data directory. It is an error if etcd cannot create its next files. */
@@ -109,7 +111,7 @@ export function diagnoseReachability (
   // This command has connected to the peer port itself. If even that is missing, etcd has another network namespace.
   const isEtcdVisible = sources.some(source => !isLoopback(source))
   const mayMissConnections = hasUnknownSource || !isEtcdVisible
-  return peers.flatMap(({ member, addresses, port }) => {
+  return peers.flatMap(({ member, addresses, port, isPortOpen = false }) => {
     const name = formatMember(member)
     const hasInbound = sources.some(source => addresses.includes(source))
     const hasOutbound = connections.some(entry => entry.remotePort === port && addresses.includes(entry.remoteAddress))
@@ -118,7 +120,7 @@ export function diagnoseReachability (
       return errorFinding('InboundBlocked', `${name} cannot connect to this member, although this member reaches it.`,
         `Allow traffic from that host to ${local.member.peerUrls.join(', ')}.`)
     }
-    if (hasInbound && !hasOutbound && member.peer === 'unreachable') {
+    if (hasInbound && !hasOutbound && member.peer === 'unreachable' && !isPortOpen) {
       return errorFinding('OutboundBlocked', `This member cannot connect to ${name}, although that member reaches it.`,
         `Allow traffic from this host to ${member.peerUrls.join(', ')}.`)
     }

@@ -193,7 +193,7 @@ export const REASONS = {
     meaning: 'The server cannot reach the joiner at its peer URL, so the members could not reach it either. This ' +
       'does not block other joiners.',
     retryAfter: 5,
-    remediation: 'Open the peer port in any firewalls between the joiner and the cluster, or set `--peer-url` to a ' +
+    remediation: 'Check the routes and firewalls between the joiner and the cluster, or set `--peer-url` to a ' +
       'reachable address of the joining host.'
   },
   Stabilizing: {

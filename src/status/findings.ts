@@ -211,8 +211,8 @@ function diagnoseMissingVoter (
   return errorFinding(code, message + cleanupSuffix, advice === undefined ? remediation : advice + impact)
 }
 
-/** etcd keeps a member's registered peer URL when its flags change, as in a migration to TLS. */
-function diagnosePeerUrl (voter: ObservedMember): Finding {
+/** Reports a running voter's peer URL. etcd keeps that URL when the flags change, as in a migration to TLS. */
+export function diagnosePeerUrl (voter: ObservedMember): Finding {
   const problem = voter.peer === 'foreign' ? 'leads to another cluster' : 'is unreachable'
   return errorFinding(
     'PeerUrlUnreachable',

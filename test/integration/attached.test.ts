@@ -37,6 +37,19 @@ t.test('a server without the CA key asks for --cert-dir only if etcd uses TLS', 
   t.match(await readBanner(access), /--cert-dir/)
 })
 
+t.test('a sole member whose peer URL has an outdated scheme is reported, and no joiner is admitted', async t => {
+  const { theirs, pkiDir, tls, access } = await startTlsMember(t, 'https')
+  const { client, list } = createRawClient(t, theirs.clientUrl, tls)
+  const { id } = (await list())[0]!
+  await client.cluster.memberUpdate({ ID: id, peerURLs: [theirs.peerUrl.replace('https:', 'http:')] })
+  t.match(await lockkeeper('doctor', ...access), { code: 1, stdout: /PeerUrlUnreachable.*etcdctl member update/s })
+
+  const server = await startServer(t, { flags: [...access, `--pki-dir=${pkiDir}`] })
+  const args = ['--check', '--name=ours', `--data-dir=${await temporaryDirectory(t)}`, await createJoinToken(server)]
+  t.match(await runJoin(...args, '--', `--listen-client-urls=${await freeUrl('https')}`),
+    { errorCode: 'PeerUnreachable', stderr: /port is open.*etcdctl member update/ })
+})
+
 t.test('a member joins a cluster with plain peers only if it also requires client certificates', async t => {
   const { theirs, pkiDir, ca, tls, access } = await startTlsMember(t, 'http')
   const server = await startServer(t, { flags: [...access, `--pki-dir=${pkiDir}`] })

@@ -80,7 +80,8 @@ export function validatePeerUrlForCluster (url: string, clusterPeerUrls: readonl
   }
   // During a rolling migration to TLS the cluster uses both schemes, and either is acceptable.
   if (!schemes.includes(joiner.scheme)) {
-    return `peer URLs in this cluster use ${schemes.join(' and ')}, not ${joiner.scheme}`
+    return `peer URLs in this cluster use ${schemes.join(' and ')}, not ${joiner.scheme}. If the members ` +
+      `do listen with ${joiner.scheme}, correct their URLs with \`etcdctl member update ID --peer-urls=URL\``
   }
   return undefined
 }

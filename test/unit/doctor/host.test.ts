@@ -53,6 +53,11 @@ t.test('the host\'s connections say nothing about an etcd in a bridged container
   t.same(reachability([outbound]), [])
 })
 
+t.test('an open port that does not respond is not blamed on a firewall', async t => {
+  const peer = { member: voter('m2', { peer: 'unreachable' }), addresses: ['192.0.2.2'], port: 2380, isPortOpen: true }
+  t.same(diagnoseReachability(local, [peer], [inbound]), [])
+})
+
 t.test('a peer that is down or frozen is not reported as one-way', async t => {
   for (const connections of [[], [outbound], [inbound, outbound]]) {
     t.same(reachability(connections, { peer: 'unreachable' }), [])

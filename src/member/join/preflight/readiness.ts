@@ -92,7 +92,7 @@ function unreachableHint (peerUrl: string): string {
   const otherAddresses = listAlternativeAddresses().filter(address => !peerUrl.includes(address))
   const alternatives = otherAddresses.length === 0 ? '' : ` (this host also has ${otherAddresses.join(', ')})`
   const fix = isLocalAddress(urlHost(peerUrl))
-    ? 'Open the peer port in the firewall'
+    ? 'This host is listening there, so check the routes and firewalls'
     : 'This host does not have that address, so NAT must forward the peer port to it. Check that'
   return `${fix}, or set --peer-url to a different address${alternatives}. Behind NAT, use the public address`
 }
