@@ -1,6 +1,8 @@
+import { dial } from '../../../lib/dial.ts'
 import { LockkeeperError } from '../../../lib/errors.ts'
-import { isLocalAddress, urlPort } from '../../../lib/net.ts'
+import { isLocalAddress, urlHost, urlPort } from '../../../lib/net.ts'
 import { readTcpConnections } from '../../../lib/tcp-table.ts'
+import { READ_TIMEOUT_MS } from '../../../lib/timeouts.ts'
 import type { ExtraFlags } from '../../../member/etcd/config.ts'
 import { verifyStep } from '../../../member/plan/transaction.ts'
 import type { Step } from '../../../member/plan/transaction.ts'
@@ -27,5 +29,14 @@ export function verifyMoveStep (memberDir: MemberDir, peerUrl: string, { values 
       if (performance.now() >= deadlineMs) throw new LockkeeperError(message, { code: 'MoveUnverified' })
       return { ok: false, message }
     }, transaction)
+    // With explicit listen URLs, that connection may have been made to the previous peer URL.
+    if (!values.has('listen-peer-urls') || (await dial(peerUrl, READ_TIMEOUT_MS)).port === 'open') return
+    const problem = `this host cannot connect to ${peerUrl}`
+    if (isLocalAddress(urlHost(peerUrl))) {
+      throw new LockkeeperError(`${problem}. Check that --listen-peer-urls covers it`, { code: 'MoveUnverified' })
+    }
+    const message = `the move is unconfirmed: ${problem}, which is normal only behind NAT. Run \`lockkeeper doctor\` ` +
+      'on another member'
+    transaction.onEvent({ kind: 'warning', code: 'AddressNotLocal', message })
   })
 }
