@@ -34,7 +34,7 @@ export interface K0sInstallFacts extends K0sStartFacts {
   readonly membership: Membership
   /** Whether another controller is serving under the CA that this host has or had. */
   readonly isOtherControllerServing: boolean
-  /** The state of the peer port of each controller in the record. Empty if they were not tried. */
+  /** The state of the peer port of each other known controller. Empty if they were not tried. */
   readonly formerPeerPorts: ReadonlyArray<DialResult['port']>
 }
 

@@ -102,7 +102,7 @@ async function assess (requestedDir: string | undefined): Promise<Assessment> {
     // Unreadable data or certificates prove nothing, and only etcd may reject them.
     membership: hasMember ? await inspectMembership(paths).catch(() => VIABLE) : VIABLE,
     isOtherControllerServing: await isAnyControllerServing(askedUrls, k0sDir, record?.caCert),
-    formerPeerPorts: mayRejoin ? await dialFormerPeers(record) : []
+    formerPeerPorts: mayRejoin ? await dialFormerPeers(record, askedUrls) : []
   })
   const lacksQuorum = decision.kind === 'refuse' && decision.reason === 'NoQuorum'
   const dependsOnOthers = lacksQuorum || (decision.kind !== 'install' && askedUrls.length > 0)

@@ -30,16 +30,26 @@ export function listOtherControllers (view: ClusterView, apiPort: number): strin
 }
 
 /** Returns the peer URLs of the controllers in the record, except for those at the addresses of `members`. */
-export function listFormerPeerUrls (record: StartRecord | undefined, members: readonly Member[] = []): string[] {
+export function listFormerPeerUrls (record: StartRecord | undefined, members: readonly Member[]): string[] {
   const memberHosts = listHosts(members.flatMap(({ peerUrls }) => peerUrls))
   const hosts = listHosts(record?.otherControllers ?? []).filter(host => !memberHosts.includes(host))
   return hosts.map(host => formatUrl('https', host, PEER_PORT))
 }
 
-/** Returns the state of the peer port of each controller in the record. Never rejects. */
-export async function dialFormerPeers (record: StartRecord): Promise<Array<DialResult['port']>> {
-  const results = await Promise.all(listFormerPeerUrls(record).map(async url => dial(url, PROBE_TIMEOUT_MS)))
-  return results.map(({ port }) => port)
+/**
+ * Returns the state of the peer port of each controller in the record, and of each other candidate that runs etcd. Such
+ * a candidate may have joined while this host was down. Never rejects.
+ */
+export async function dialFormerPeers (
+  record: StartRecord, candidateUrls: readonly string[]
+): Promise<Array<DialResult['port']>> {
+  const recordedHosts = listHosts(record.otherControllers ?? [])
+  const hosts = new Set([...recordedHosts, ...listHosts(candidateUrls)])
+  const states = await Promise.all([...hosts].map(async host => {
+    const { port } = await dial(formatUrl('https', host, PEER_PORT), PROBE_TIMEOUT_MS)
+    return recordedHosts.includes(host) || port === 'open' ? [port] : []
+  }))
+  return states.flat()
 }
 
 /** Returns the certificate of the cluster's CA in k0s's data directory, unless it is missing, empty or unreadable. */
