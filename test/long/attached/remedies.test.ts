@@ -62,7 +62,7 @@ t.test('a cluster with separate CAs for clients and peers', async t => {
   const cas = { server: await createCa('server-ca'), peer: await createCa('peer-ca') }
   for (const machine of machines) {
     const write = async (name: string, text: string): Promise<string> =>
-      machine.mustRun(`echo '${text}' | install -D -m 644 /dev/stdin ${PKI_DIR}/${name}`)
+      machine.mustRun(`echo '${text}' | install -D -m 600 /dev/stdin ${PKI_DIR}/${name}`)
     for (const [name, ca] of Object.entries(cas)) {
       const { cert, key } = await issueCertificate(ca, { ...MEMBER_PROFILE, names: [machine.address, '127.0.0.1'] })
       await Promise.all([write(`${name}.crt`, cert), write(`${name}.key`, key), write(`${name}-ca.crt`, ca.cert)])
