@@ -9,13 +9,16 @@ import type { Endpoint } from '../etcd/client/endpoint.ts'
 import { nameTerms } from '../etcd/client-terms.ts'
 import type { Term } from '../etcd/client-terms.ts'
 import { observeAccess } from '../etcd/probe/access.ts'
+import { unverifiedPayload } from '../etcd/probe/http-client.ts'
+import type { EtcdHttpClient } from '../etcd/probe/http-client.ts'
 import { dial } from '../lib/dial.ts'
+import { primaryPeerUrl } from '../lib/etcd.ts'
 import { isLoopback, listHosts, urlHost } from '../lib/net.ts'
 import { quoteShellArg } from '../lib/sanitize.ts'
 import { READ_TIMEOUT_MS } from '../lib/timeouts.ts'
 import { listOrigins } from '../member/etcd/clusters.ts'
 import { readLocalSettings } from '../member/etcd/processes.ts'
-import { errorFinding, warningFinding } from '../status/findings.ts'
+import { diagnosePeerUrl, errorFinding, warningFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
 import { listRegisteredUrls, omitUnsafeUrl } from '../tokens/servers.ts'
 import { API_TIMEOUT_MS } from './api-probe.ts'
@@ -46,6 +49,21 @@ async function checkClientPort (member: ObservedMember): Promise<Finding[]> {
     `${formatMember(member)} is running, but this host cannot connect to its client URL ${urls.join(', ')}.`,
     'Check that its `--listen-client-urls` cover that URL. If they do, check the routes and firewalls. ' +
     'A client that cannot reach the member cannot fail over to it.')]
+}
+
+/**
+ * Reports the voters that respond only with the other scheme than their peer URL has. If no peer URL works, the voters
+ * count as ready, because this host may be behind a firewall. So they have no other finding.
+ */
+export async function checkPeerSchemes (view: ClusterView, peerClient: EtcdHttpClient): Promise<Finding[]> {
+  const silent = readyVoters(view).filter(({ peer }) => peer === 'unreachable')
+  const findings = await Promise.all(silent.map(async voter => {
+    const url = primaryPeerUrl(voter).replace(/^https?/, scheme => scheme === 'http' ? 'https' : 'http')
+    const response = await peerClient.get(url, '/version', READ_TIMEOUT_MS)
+    const usesOtherScheme = response === 'unidentified' || unverifiedPayload(response)?.status === 200
+    return usesOtherScheme ? [diagnosePeerUrl(voter)] : []
+  }))
+  return findings.flat()
 }
 
 /**

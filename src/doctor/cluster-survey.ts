@@ -32,7 +32,9 @@ import type { Finding } from '../status/findings.ts'
 import { createIssuerCheck, needsIssuedCertificates } from '../status/issuer.ts'
 import { explainMissingEtcdCa, inspectEtcdDir } from '../status/pki-dir.ts'
 import { combineSlowdowns } from '../status/slowdowns.ts'
-import { BALANCER_HINT, checkClientUrls, checkEndpoints, checkEqualAccess, checkJoinUrls } from './access.ts'
+import {
+  BALANCER_HINT, checkClientUrls, checkEndpoints, checkEqualAccess, checkJoinUrls, checkPeerSchemes
+} from './access.ts'
 import { probeApi } from './api-probe.ts'
 import type { ApiProbeResult } from './api-probe.ts'
 import { checkCas, omitCaConsequences } from './authorities.ts'
@@ -125,6 +127,7 @@ async function checkView (
   const accessFindings = await Promise.all([
     checkEndpoints(cluster.connection.client.endpoints, view),
     checkClientUrls(view),
+    checkPeerSchemes(view, peerHttp),
     checkJoinUrls(cluster, view)
   ])
   // A server on this host has a finding of its own.

@@ -12,7 +12,7 @@ import type { Platform } from '../member/platform.ts'
 import { describeFallback, readEnvFile } from '../member/state/env-file.ts'
 import { isActive, readMemberFile } from '../member/state/member-file.ts'
 import { readFreeSpace } from '../member/storage/disk.ts'
-import { diagnosePeerUrl, errorFinding } from '../status/findings.ts'
+import { errorFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
 import {
   diagnoseAddress, diagnoseDisk, diagnoseFailedSettings, diagnoseIgnoredConfig, diagnoseLastExit, diagnoseNat,
@@ -61,10 +61,5 @@ export async function checkReachability ({ members }: ClusterView): Promise<Find
     return member.localUrl === undefined && !addresses.some(isLocalAddress)
   })
   const local = endpoints.find(endpoint => !peers.includes(endpoint) && endpoint.member.peer === 'member')
-  if (local !== undefined) return diagnoseReachability(local, peers, await readTcpConnections())
-  // If no peer port responds, the members count as ready, because this host may be behind a firewall. An open port
-  // rules that out.
-  const misregistered = endpoints.filter(({ member, isPortOpen }) => member.health === 'healthy' && isPortOpen)
-  const isAnyResponding = members.some(({ peer }) => peer !== 'unreachable')
-  return isAnyResponding ? [] : misregistered.map(({ member }) => diagnosePeerUrl(member))
+  return local === undefined ? [] : diagnoseReachability(local, peers, await readTcpConnections())
 }
