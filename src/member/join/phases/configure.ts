@@ -12,7 +12,9 @@ import { isLoopback, urlHost } from '../../../lib/net.ts'
 import { isValidForHost } from '../../../pki/certificates.ts'
 import { readCaExpiry } from '../../certificates/authorities.ts'
 import type { EtcdBinary } from '../../etcd/binary.ts'
-import { buildMemberConfig, describeOpenWildcards, renderFlags, selectSettings, toLocalUrls } from '../../etcd/config.ts'
+import {
+  buildMemberConfig, describeOpenWildcards, renderFlags, selectSettings, toLocalUrls
+} from '../../etcd/config.ts'
 import type { MemberConfig } from '../../etcd/config.ts'
 import { toPeerAddress } from '../../etcd/urls.ts'
 import { discardStaleFence } from '../../fencing/files.ts'
