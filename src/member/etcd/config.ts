@@ -155,6 +155,8 @@ export function describeOpenWildcards (config: MemberConfig): string | undefined
     return findUnprotectedDefault(config, port).filter(hasWildcard).map(url => formatListenFlag(port, url))
   })
   if (flags.length === 0) return undefined
+  // Otherwise the member would advertise its listen address, which its certificate may lack.
+  flags.push(`--advertise-client-urls=${config.advertiseClientUrls.join(',')}`)
   return 'with these flags, etcd listens on all interfaces, and does not ask every caller for a certificate. ' +
     `Put this host's IP address on a trusted network in place of ADDRESS, and append: -- ${flags.join(' ')}`
 }

@@ -49,9 +49,11 @@ function listListenUrls (flags: EtcdFlags): string[] {
 }
 
 /** Explains that the member is waiting for its address, and how to move it instead. */
-export function describeMissingAddress (address: string, remedies: Remedies): string {
-  return `this host does not have the member's address ${address}. etcd starts as soon as the address is back. ` +
-    moveHint(remedies)
+export function describeMissingAddress (address: string, peerUrl: string, remedies: Remedies): string {
+  const hint = address === urlHost(peerUrl)
+    ? moveHint(remedies)
+    : 'To listen elsewhere, start it with new values for the etcd flags --listen-client-urls and --listen-peer-urls'
+  return `this host does not have the member's address ${address}. etcd starts as soon as the address is back. ${hint}`
 }
 
 /** Explains why a member cannot move to a peer URL. Returns undefined if it can. */

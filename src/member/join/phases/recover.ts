@@ -123,7 +123,7 @@ async function diagnoseAndRepair (
   const lastGood = await readEnvFile(memberDir.lastGoodFile) ?? flags
   const address = await findMissingAddress(flags)
   if (address !== undefined && await findMissingAddress(lastGood) !== undefined) {
-    return { kind: 'address-missing', message: describeMissingAddress(address, platform.remedies) }
+    return { kind: 'address-missing', message: describeMissingAddress(address, member.peerUrl, platform.remedies) }
   }
   const removal = await recordRemoval(context, member, flags)
   if (removal !== undefined) return removal
