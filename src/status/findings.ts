@@ -141,7 +141,8 @@ function diagnoseMemberCertificates ({ members }: ClusterView, nowMs: number): F
 function diagnoseQuorum (view: ClusterView): Finding[] {
   if (view.alarms.length > 0) return []
   if (assessQuorum(view) === 'unknown') {
-    return [errorFinding('QuorumUnknown', 'etcd did not confirm its quorum in time. It may be overloaded.', SLOW_HINT)]
+    const message = 'etcd did not confirm its quorum in time. It may be overloaded, or be cut off from its peers.'
+    return [errorFinding('QuorumUnknown', message, `Compare with \`lockkeeper status\` on another host. ${SLOW_HINT}`)]
   }
   if (!view.stale || missingVoters(view).length > 0) return []
   return [errorFinding('NoQuorum', 'All voters are responding, but they have not elected a leader.',
