@@ -7,6 +7,8 @@ import { GUARD_DIR, readStartRecord } from '../k0s/record.ts'
 import type { StartRecord } from '../k0s/record-rules.ts'
 import { readRunningCommand } from '../k0s/status.ts'
 import { isGuardInstalled, readInstallation, readK0sUnit, readServiceSections } from '../k0s/unit.ts'
+import { systemClock } from '../lib/clock.ts'
+import type { Clock } from '../lib/clock.ts'
 import { RefusedError } from '../lib/errors.ts'
 import { poll } from '../lib/poll.ts'
 import { protectsEtcDirectory, readEnvironment } from '../lib/unit-file.ts'
@@ -41,8 +43,6 @@ export interface K0sInstallRequest {
 interface Assessment {
   readonly decision: K0sInstallDecision
   readonly host: RefusedHost
-  /** False if the decision would change if other controllers responded. It must then hold throughout the wait. */
-  readonly isFinal: boolean
 }
 
 /**
@@ -53,7 +53,7 @@ export async function planK0sInstall (
   { k0sDir, binDir, planInstall }: K0sInstallRequest, context: PlanContext
 ): Promise<Plan> {
   if (await isK0sServing()) return planInstall()
-  const { decision, host } = await waitForAssessment(k0sDir, context)
+  const { decision, host } = await waitForAssessment(async () => assess(k0sDir), context)
   if (decision.kind === 'refuse') return planRefusal(formatInstallRefusal(decision, host), binDir)
 
   const plan = await planInstall()
@@ -63,13 +63,28 @@ export async function planK0sInstall (
   return { ...plan, summarize: async () => `${await plan.summarize()} ${formatStartWarning(startRefusal, host)}` }
 }
 
-async function waitForAssessment (k0sDir: string | undefined, { signal, onEvent }: PlanContext): Promise<Assessment> {
-  const assessment = await assess(k0sDir)
-  if (assessment.isFinal) return assessment
+/**
+ * Repeats an assessment while its decision depends on other controllers, until the wait for them is over.
+ * @throws the reason of the signal, if it aborts
+ */
+export async function waitForAssessment (
+  assessHost: () => Promise<Assessment>,
+  { signal, onEvent }: Pick<PlanContext, 'signal' | 'onEvent'>,
+  clock: Clock = systemClock
+): Promise<Assessment> {
+  const assessment = await assessHost()
+  if (isFinal(assessment)) return assessment
   onEvent({ kind: 'progress', message: 'waiting for the other controllers' })
-  const last = await poll(async () => assess(k0sDir), ({ isFinal }) => isFinal, { ...CONTROLLER_POLLING, signal })
+  const last = await poll(assessHost, isFinal, { ...CONTROLLER_POLLING, signal, clock })
   signal.throwIfAborted()
   return last
+}
+
+/** Reports whether the decision would stand even if other controllers responded. */
+function isFinal ({ decision, host }: Assessment): boolean {
+  const lacksQuorum = decision.kind === 'refuse' && decision.reason === 'NoQuorum'
+  if (lacksQuorum) return false
+  return decision.kind === 'install' || host.askedUrls.length === 0
 }
 
 async function planRefusal (message: string, binDir: string | undefined): Promise<Plan> {
@@ -104,10 +119,8 @@ async function assess (requestedDir: string | undefined): Promise<Assessment> {
     isOtherControllerServing: await isAnyControllerServing(askedUrls, k0sDir, record?.caCert),
     formerPeerPorts: mayRejoin ? await dialFormerPeers(record, askedUrls) : []
   })
-  const lacksQuorum = decision.kind === 'refuse' && decision.reason === 'NoQuorum'
-  const dependsOnOthers = lacksQuorum || (decision.kind !== 'install' && askedUrls.length > 0)
   const host = { k0sDir, hasUnit, storageFlags: facts.storageFlags ?? [], askedUrls }
-  return { decision, host, isFinal: !dependsOnOthers }
+  return { decision, host }
 }
 
 /** Returns the record that the guard would find. Only a first install may take the host for a new controller. */

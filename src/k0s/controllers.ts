@@ -41,12 +41,12 @@ export function listFormerPeerUrls (record: StartRecord | undefined, members: re
  * a candidate may have joined while this host was down. Never rejects.
  */
 export async function dialFormerPeers (
-  record: StartRecord, candidateUrls: readonly string[]
+  record: StartRecord, candidateUrls: readonly string[], peerPort = PEER_PORT
 ): Promise<Array<DialResult['port']>> {
   const recordedHosts = listHosts(record.otherControllers ?? [])
   const hosts = new Set([...recordedHosts, ...listHosts(candidateUrls)])
   const states = await Promise.all([...hosts].map(async host => {
-    const { port } = await dial(formatUrl('https', host, PEER_PORT), PROBE_TIMEOUT_MS)
+    const { port } = await dial(formatUrl('https', host, peerPort), PROBE_TIMEOUT_MS)
     return recordedHosts.includes(host) || port === 'open' ? [port] : []
   }))
   return states.flat()

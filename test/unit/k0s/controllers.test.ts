@@ -3,7 +3,7 @@ import { createServer } from 'node:https'
 import type { AddressInfo } from 'node:net'
 import t from 'tap'
 import type { Test } from 'tap'
-import { isAnyControllerServing, listCandidateUrls } from '../../../src/k0s/controllers.ts'
+import { dialFormerPeers, isAnyControllerServing, listCandidateUrls } from '../../../src/k0s/controllers.ts'
 import { createCa, issueCertificate, MEMBER_PROFILE } from '../../../src/pki/certificates.ts'
 import { freeUrl } from '../../support/free-url.ts'
 
@@ -49,4 +49,13 @@ t.test('the other hosts in the k0s configuration are asked too', async t => {
   const sans = ['127.0.0.1', '*.example.com', '198.51.100.2', '2001:db8::4']
   const urls = listCandidateUrls(record, { sans, apiPort: 9444 })
   t.strictSame(urls, ['https://198.51.100.2:9444', 'https://[2001:db8::4]:9444'])
+})
+
+t.test('a host that the record does not name counts as a former peer only if its peer port is open', async t => {
+  const openPort = Number(new URL(await listen(t, READY)).port)
+  const closedPort = Number(new URL(await freeUrl()).port)
+  const urls = ['https://127.0.0.1:9443']
+  t.strictSame(await dialFormerPeers({ role: 'voter' }, urls, openPort), ['open'])
+  t.strictSame(await dialFormerPeers({ role: 'voter' }, urls, closedPort), [])
+  t.strictSame(await dialFormerPeers({ role: 'voter', otherControllers: urls }, urls, closedPort), ['closed'])
 })
