@@ -56,6 +56,74 @@ t.test('a cluster that advertises localhost on both ports', async t => {
   t.match(await third.mustRun(`etcdctl --endpoints=http://${second.address}:2379 get k`), 'saved')
 })
 
+t.test('a cluster without TLS', async t => {
+  const [theirs, second, third] = await boot(t)
+  const peerUrl = `http://${theirs.address}:2380`
+  const clientUrl = `http://${theirs.address}:2379`
+  const variables = {
+    LISTEN_CLIENT_URLS: `${clientUrl},http://127.0.0.1:2379`,
+    ADVERTISE_CLIENT_URLS: clientUrl,
+    INITIAL_ADVERTISE_PEER_URLS: peerUrl
+  }
+  await runTheirEtcd(theirs, variables)
+  await theirs.mustRun('etcdctl put k saved && ./lockkeeper install server --etcd-endpoints http://127.0.0.1:2379')
+
+  async function rebootAndRead (t: Test, machine: Machine): Promise<void> {
+    await machine.reboot()
+    await waitForVoters(theirs, 3)
+    t.match(await theirs.mustRun(`etcdctl --endpoints=http://${machine.address}:2379 get k`), 'saved')
+    t.notMatch(await machine.mustRun('ss --listening --tcp --numeric'), /(\*|0\.0\.0\.0):23(79|80)/)
+  }
+
+  await t.test('whose peer port is closed, and then blocked', async t => {
+    const command = `member ${await createToken(theirs)}`
+    t.match((await install(second, command)).last, { message: /connection is refused.*--listen-peer-urls cover/ })
+    await runTheirEtcd(theirs, { ...variables, LISTEN_PEER_URLS: peerUrl })
+    const rule = `ipproto tcp sport 2380 to ${second.address} blackhole`
+    await theirs.mustRun(`ip rule add ${rule}`)
+    t.match((await install(second, command)).last, { message: /no connection is made.*routes and firewalls/ })
+    await theirs.mustRun(`ip rule del ${rule}`)
+    t.match(await install(second, command), { code: 0 })
+  })
+
+  await t.test('whose member has a host name, and is adopted without its listen URLs', async t => {
+    async function followRefusal (command: string): Promise<void> {
+      const { last } = await install(third, command)
+      t.match(last, { code: 'AccessFlagsDiffer' })
+      const [flags = ''] = /-- (--\S+ ?)+/.exec(last?.message ?? '') ?? []
+      t.match(await install(third, `${command} ${flags.replaceAll('ADDRESS', third.address)}`), { code: 0 })
+    }
+    for (const machine of [theirs, second, third]) {
+      await machine.mustRun(`echo '${third.address} third.test' >> /etc/hosts && sync /etc/hosts`)
+    }
+    await followRefusal(`member ${await createToken(theirs)} --peer-url http://third.test:2380`)
+    await third.mustRun('lockkeeper uninstall member --force --yes')
+    await third.mustRun('rm -f /var/lib/etcd/member.json /etc/lockkeeper/member.yaml')
+    await followRefusal('member')
+    await rebootAndRead(t, third)
+  })
+
+  const listenFlags = `--listen-peer-urls=http://${second.address}:2380 ` +
+    `--listen-client-urls=http://${second.address}:2379,http://127.0.0.1:2379`
+
+  await t.test('whose member loses an address that it listens on', async t => {
+    await second.mustRun('ip address add 198.51.100.2/32 dev lo')
+    t.match(await install(second, `member -- ${listenFlags},http://198.51.100.2:2379`), { code: 0 })
+    await second.mustRun('ip address del 198.51.100.2/32 dev lo && systemctl restart --no-block etcd')
+    await until('the log names the flags', async () =>
+      second.mustRun('journalctl --unit=etcd | grep "address 198.51.100.2.*new values.*--listen-client-urls"'))
+    t.match(await install(second, `member -- ${listenFlags}`), { code: 0 })
+    await rebootAndRead(t, second)
+  })
+
+  await t.test('whose member moves to a peer URL that it does not listen on', async t => {
+    const move = `member --peer-url http://${second.address}:2390`
+    t.match((await install(second, move)).last, { code: 'MoveUnverified' })
+    t.match(await install(second, `${move} -- ${listenFlags.replace('2380', '2390')}`), { code: 0 })
+    await rebootAndRead(t, second)
+  })
+})
+
 t.test('a cluster with separate CAs for clients and peers', async t => {
   const machines = await boot(t)
   const [theirs, second, third] = machines

@@ -6,6 +6,7 @@ import type { Test } from 'tap'
 import type { Settings } from '../../../../../src/config/settings.ts'
 import { MIN_ETCD_VERSION } from '../../../../../src/etcd/version.ts'
 import { parseExtraFlags, renderFlags } from '../../../../../src/member/etcd/config.ts'
+import type { JoinEvent } from '../../../../../src/member/events.ts'
 import { configureMember } from '../../../../../src/member/join/phases/configure.ts'
 import { recoverService } from '../../../../../src/member/join/phases/recover.ts'
 import { selectRunner } from '../../../../../src/member/join/runners/select.ts'
@@ -21,12 +22,13 @@ import { joinPlatform } from '../../fixtures.ts'
 
 const QUOTA = 'quota-backend-bytes'
 const BINARY = { path: '/usr/bin/etcd', version: MIN_ETCD_VERSION, source: 'path' } as const
-const onEvent = (): void => undefined
 
 /** Sets up a service's member that has run with the given settings. */
-async function setUp (t: Test, settings: Settings) {
+async function setUp (t: Test, settings: Settings, state: Partial<AdmittedMember> = {}) {
   const memberDir = new MemberDir(t.testdir())
   const etcdEnvFile = memberDir.join('start.env')
+  const events: JoinEvent[] = []
+  const onEvent = (event: JoinEvent): void => { events.push(event) }
   const store = async (stored: Settings) => writeClusterCache(memberDir, { settings: stored, servers: [] })
   async function start (...args: string[]) {
     const context = {
@@ -45,12 +47,12 @@ async function setUp (t: Test, settings: Settings) {
     return renderFlags(prepared.config)
   }
   const urls = { peerUrl: await freeUrl(), clientUrl: await freeUrl() }
-  await writeMemberFile(memberDir, { node: 'm1', ...urls, phase: 'joined', memberId: 'a', clusterId: 'c' })
+  await writeMemberFile(memberDir, { node: 'm1', ...urls, phase: 'joined', memberId: 'a', clusterId: 'c', ...state })
   await store(settings)
   const lastGood = await start()
   await writeEnvFile(memberDir.lastGoodFile, BINARY.path, lastGood)
   const fail = async (): Promise<void> => recoverService(joinPlatform(memberDir), etcdEnvFile, onEvent)
-  return { memberDir, lastGood, store, start, fail }
+  return { memberDir, lastGood, events, store, start, fail }
 }
 
 t.test('after a failure with new flags, starts once with the last ones that worked', async t => {
@@ -97,4 +99,12 @@ t.test('does not lower the quota below the size of the database', async t => {
   t.equal((await start()).get(QUOTA), '4294967296')
   await store({ [QUOTA]: '8000000' })
   t.equal((await start()).get(QUOTA), '8000000', 'preallocated space does not count')
+})
+
+t.test('an existing member starts with a warning if an open port is on all interfaces by default', async t => {
+  const { events, start } = await setUp(t, {}, { peerUrl: 'http://m1.test:2380', clientUrl: 'http://m1.test:2379' })
+  const takeWarnings = (): JoinEvent[] => events.splice(0).filter(({ kind }) => kind === 'warning')
+  t.match(takeWarnings(), [{ code: 'AccessFlagsDiffer', message: '--listen-client-urls=http://ADDRESS:2379' }])
+  await start('--listen-client-urls=http://127.0.0.1:2379', '--listen-peer-urls=http://127.0.0.1:2380')
+  t.strictSame(takeWarnings(), [])
 })
