@@ -77,8 +77,10 @@ export async function recoverFromExit (
     : await recoverFromLog(context, { ...prepared, member }, exit, diagnosis.flagHint)
   if (member.phase === 'joined') budget.reset()
   if (budget.isExpired) throw new EtcdExitError(exit)
-  const remedy = diagnosis.kind === 'repaired' ? `\n${diagnosis.message}` : ''
-  onEvent({ kind: 'retrying', code, message: describeExit(exit) + remedy })
+  const remedy = diagnosis.kind === 'repaired' ? `; ${diagnosis.message}` : ''
+  // An event is printed on one line.
+  const cause = describeExit(exit).replaceAll('\n', ' ')
+  onEvent({ kind: 'retrying', code, message: cause + remedy })
   await budget.backOff(signal)
   return signal.aborted ? 'done' : 'retry'
 }
