@@ -5,7 +5,8 @@ import {
 import { FOREIGN_PEER_GRACE_MS } from '../admission/rules/plan.ts'
 import type { Policy } from '../admission/rules/policy.ts'
 import {
-  areDisconnected, assessQuorum, displayName, explainPending, formatMember, lacksQuorum, missingVoters, pendingMembers
+  areDisconnected, assessQuorum, displayName, explainPending, formatMember, lacksQuorum, missingVoters, pendingMembers,
+  quorum, reportsNoLeader, voters
 } from '../admission/rules/quorum.ts'
 import { isEvictionRequested } from '../admission/rules/types.ts'
 import type { Alarm, BlockedJoiner, ClusterView, ObservedMember, Slowdown, Wait } from '../admission/rules/types.ts'
@@ -34,6 +35,8 @@ const SLOW_HINT = 'Check the CPU, memory and disk of the members\' hosts and of 
   'See "The cluster is slow" in docs/runbooks.md.'
 const NO_QUORUM_HINT = 'If a majority of voters is permanently lost, see "Quorum is lost" in docs/runbooks.md, or in ' +
   'docs/k0s-runbooks.md for k0s.'
+const CUT_OFF_HINT = 'Several peer URLs are unreachable from this host, so first run `lockkeeper status` on another ' +
+  'host. If they are reachable from there, check this host\'s routes and firewall.'
 
 /** The refusals that a host gets if its configuration was copied from a member. */
 const IDENTITY_CONFLICTS: ReadonlySet<ReasonCode> = new Set(['PeerURLInUse', 'NameInUse', 'AlreadyMember'])
@@ -144,9 +147,14 @@ function diagnoseQuorum (view: ClusterView): Finding[] {
     const message = 'etcd did not confirm its quorum in time. It may be overloaded, or be cut off from its peers.'
     return [errorFinding('QuorumUnknown', message, `Compare with \`lockkeeper status\` on another host. ${SLOW_HINT}`)]
   }
-  if (!view.stale || missingVoters(view).length > 0) return []
-  return [errorFinding('NoQuorum', 'All voters are responding, but they have not elected a leader.',
-    'Check that they can reach each other, and that their hosts are not overloaded.')]
+  if (!view.stale) return []
+  const all = voters(view)
+  const hasLeaderlessMajority = all.filter(reportsNoLeader).length >= quorum(all.length)
+  const isExplained = missingVoters(view).length > 0 && !hasLeaderlessMajority
+  if (isExplained) return []
+  return [errorFinding('NoQuorum', 'Enough voters for a quorum are responding, but they have not elected a leader.',
+    'Check that they can reach each other\'s peer URLs, and that their hosts are not overloaded. They then elect a ' +
+    'leader by themselves, and need no restore.')]
 }
 
 /** Reports the members that responded only because a command waits longer than a server does. */
@@ -177,8 +185,7 @@ function diagnoseMissingVoter (
     return errorFinding('MemberSlow', describeSlowVoter(view, voter) + cleanupSuffix, SLOW_HINT + impact)
   }
   if (voter.health === 'stalled') return diagnoseStall(voter)
-  const servesClients = voter.alive && (voter.status !== undefined || voter.peerUnreachableForMs > 0)
-  if (servesClients) return diagnosePeerUrl(voter)
+  if (servesClients(voter)) return diagnoseBlockedPeer(view, voter)
   // Use the ID, because the name is chosen by the joiner and is not safe to paste into a shell.
   const removeCommand = `\`lockkeeper member remove ${hexId(voter.id)}\``
   const quorumHint = lacksQuorum(view) ? ` ${NO_QUORUM_HINT}` : ''
@@ -212,13 +219,25 @@ function diagnoseMissingVoter (
   return errorFinding(code, message + cleanupSuffix, advice === undefined ? remediation : advice + impact)
 }
 
+function servesClients ({ alive, status, peerUnreachableForMs }: ObservedMember): boolean {
+  return alive && (status !== undefined || peerUnreachableForMs > 0)
+}
+
+/** Reports a peer URL like {@link diagnosePeerUrl}, but suspects this host first if several are unreachable. */
+function diagnoseBlockedPeer (view: ClusterView, voter: ObservedMember): Finding {
+  const finding = diagnosePeerUrl(voter)
+  const blocked = missingVoters(view).filter(member => servesClients(member) && member.peer === 'unreachable')
+  if (blocked.length < 2 || !blocked.includes(voter)) return finding
+  return { ...finding, remediation: `${CUT_OFF_HINT} ${finding.remediation}` }
+}
+
 /** Reports a running voter's peer URL. etcd keeps that URL when the flags change, as in a migration to TLS. */
 export function diagnosePeerUrl (voter: ObservedMember): Finding {
   const problem = voter.peer === 'foreign' ? 'leads to another cluster' : 'is unreachable'
   return errorFinding(
     'PeerUrlUnreachable',
     `${formatMember(voter)} responds to clients, but its peer URL ${voter.peerUrls.join(', ')} ${problem}.`,
-    'Compare that URL\'s scheme, address and port with the member\'s `--listen-peer-urls`. If the URL is outdated, ' +
+    'Compare the URL\'s scheme, address and port with the member\'s `--listen-peer-urls`. If the URL is outdated, ' +
     `run \`etcdctl member update ${hexId(voter.id)} --peer-urls=URL\`. If it is correct, check the routes and ` +
     'firewalls. Until all members can reach it, etcd rejects new members.'
   )
@@ -250,7 +269,7 @@ function describeAbsence (
 ): Pick<Finding, 'code' | 'message'> & { readonly fix: string } {
   const label = formatMember(voter)
   const peerUrls = voter.peerUrls.join(', ')
-  const fix = 'Start the member.'
+  const fix = 'Start the member (see "Down, slow or unreachable" in docs/runbooks.md).'
   if (isStarted(voter) && voter.peer === 'uninitialized' && voter.isUnverified !== true) {
     const message = `${label} is down: the etcd at ${peerUrls} does not have its data.`
     return { code: 'MemberDown', message, fix: 'Check its log.' }

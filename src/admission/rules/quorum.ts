@@ -88,7 +88,8 @@ export function missingVotersSuffix (view: ClusterView): string {
   return missing.length === 0 ? '' : `; ${missing.join(', ')}`
 }
 
-function reportsNoLeader ({ status }: ObservedMember): boolean {
+/** Reports whether a member has responded, and has said that it has no leader. */
+export function reportsNoLeader ({ status }: ObservedMember): boolean {
   return status !== undefined && status.leader === undefined
 }
 

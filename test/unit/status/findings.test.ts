@@ -52,6 +52,8 @@ t.test('an outage is reported with no more certainty than the evidence gives', a
       ['MemberUnreachable', 'MemberUnreachable'],
       /No quorum within reach.*may be serving/s
     ],
+    'a majority runs without a leader':
+      [view([leaderless, following(m2, undefined), dead(m3)], STALE), ['NoQuorum', 'MemberDown'], /need no restore/],
     'none has a leader':
       [view([m1, m2, m3].map(member => following(member, undefined)), STALE), ['NoQuorum'], /elected/]
   }
@@ -64,4 +66,11 @@ t.test('an outage is reported with no more certainty than the evidence gives', a
 t.test('a peer URL that does not respond is compared with the member\'s flags before a firewall is blamed', async t => {
   const cluster = view([m1, m2, { ...following(m3, m1), ready: false, peer: 'unreachable' }])
   t.match(collectFindings(cluster, policy), [{ remediation: /scheme.*etcdctl member update.*If it is correct/ }])
+})
+
+t.test('a host that cannot reach several peer URLs is suspected before those URLs are', async t => {
+  const block = (member: typeof m1): typeof m1 => ({ ...following(member, m1), ready: false, peer: 'unreachable' })
+  const suspectsHost = { code: 'PeerUrlUnreachable', remediation: /this host's routes.*etcdctl member update/ }
+  t.match(collectFindings(view([block(m1), block(m2), m3]), policy), [suspectsHost, suspectsHost])
+  t.match(collectFindings(view([m1, block(m2), m3]), policy), [{ remediation: /^Compare the URL/ }])
 })
