@@ -93,7 +93,9 @@ async function suggestSetup (): Promise<string> {
   }
   // A command that was interrupted early has left no trace.
   return 'Run this command on a node of the cluster, or specify its --data-dir or the cluster\'s --etcd-endpoints. ' +
-    'If `lockkeeper install` or `lockkeeper restore` was interrupted on this host, run the same command again'
+    'If `lockkeeper install` or `lockkeeper restore` was interrupted on this host, run the same command again. ' +
+    'To join a new or reinstalled host, run `lockkeeper token create` on a running node, and then ' +
+    '`lockkeeper install member --token-file -` here'
 }
 
 /** Runs `action` like {@link withClusterAccess}, and also provides a view cache and the admission policy. */

@@ -51,7 +51,7 @@ export async function diagnoseOutage (
     if (outage.reason !== 'EtcdUnreachable') return unavailableFinding(outage)
     const { peerUrls } = await readKnownPeers(memberDir, member)
     const [own, ...peers] = await probePeerUrls([member.peerUrl, ...peerUrls], cluster.peerCredentials)
-    return diagnoseSilentEtcd(outage, own?.state ?? 'unreachable', peers)
+    return diagnoseSilentEtcd(outage, own?.state ?? 'unreachable', peers, platform.remedies)
   }
   if (notice === undefined) {
     return errorFinding('MemberRemoved', `${member.node} left its cluster or was removed from it.`,

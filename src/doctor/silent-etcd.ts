@@ -4,6 +4,7 @@ import { createEtcdHttpClient } from '../etcd/probe/http-client.ts'
 import type { PeerCredentials } from '../etcd/probe/http-client.ts'
 import { timePeerPort } from '../etcd/probe/peer-timing.ts'
 import { COMMAND_TIMEOUT_MS } from '../lib/timeouts.ts'
+import type { Remedies } from '../member/remedies.ts'
 import { unavailableFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
 
@@ -26,7 +27,9 @@ export async function probePeerUrls (urls: readonly string[], credentials: PeerC
 }
 
 /** Adds the state of the local member and of its last known peers to an outage, and advises accordingly. */
-export function diagnoseSilentEtcd (outage: Wait, local: ProbedPeer['state'], peers: readonly ProbedPeer[]): Finding {
+export function diagnoseSilentEtcd (
+  outage: Wait, local: ProbedPeer['state'], peers: readonly ProbedPeer[], remedies: Remedies
+): Finding {
   const finding = unavailableFinding(outage)
   const states = [`This member is ${local}`, ...peers.map(({ url, state }) => `${url} is ${state}`)]
   const message = `${finding.message} ${states.join(', ')}.`
@@ -34,6 +37,11 @@ export function diagnoseSilentEtcd (outage: Wait, local: ProbedPeer['state'], pe
   const askPeer = hasRunningPeer ? ' The cluster may be serving: run `lockkeeper status` on a running member.' : ''
   if (local === 'slow') {
     return { ...finding, message, remediation: `It is overloaded or frozen. Check this host's CPU and disk.${askPeer}` }
+  }
+  if (local === 'down') {
+    const remediation = `To see why it stopped, ${remedies.readLog}. Unless it is meant to stay down, ` +
+      `${remedies.restart}.${askPeer}`
+    return { ...finding, message, remediation }
   }
   // The count may include learners, which the stored membership does not reliably mark (etcd #19557).
   const upCount = 1 + peers.filter(({ state }) => state === 'running' || state === 'slow').length

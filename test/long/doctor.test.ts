@@ -104,7 +104,8 @@ t.test('quotes etcd\'s fatal error, even without certificates, until etcd has ru
   t.notOk((await diagnose(third)).some(({ code }) => code === 'EtcdExited'), 'not while etcd runs')
   await third.mustRun('systemctl stop etcd')
   t.notOk((await diagnose(third)).some(({ code }) => code === 'EtcdExited'), 'not after a clean stop')
-  await third.mustRun('systemctl start etcd')
+  t.match(await diagnose(third), [{ code: 'EtcdUnavailable', remediation: '`systemctl restart etcd`' }])
+  await third.mustRun('systemctl restart etcd')
 })
 
 t.test('reports how the etcd of `lockkeeper run` ended, until it runs again', async t => {

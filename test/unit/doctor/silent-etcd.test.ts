@@ -2,13 +2,15 @@ import t from 'tap'
 import { mustWait } from '../../../src/admission/rules/types.ts'
 import { diagnoseSilentEtcd } from '../../../src/doctor/silent-etcd.ts'
 import type { ProbedPeer } from '../../../src/doctor/silent-etcd.ts'
+import { SYSTEMD_REMEDIES } from '../../../src/platforms/systemd/platform.ts'
 
 t.test('a frozen member is told from one that waits for its peers', async t => {
   type State = ProbedPeer['state']
   const cases: ReadonlyArray<readonly [local: State, peers: readonly State[], remediation: RegExp]> = [
     ['slow', ['running', 'running'], /frozen.*may be serving/],
     ['slow', ['down', 'down'], /frozen.*disk\.$/],
-    ['down', ['running', 'down'], /^Check that etcd is running.*may be serving/],
+    ['down', ['running', 'down'], /`systemctl restart etcd`.*may be serving/],
+    ['unreachable', ['running', 'down'], /^Check that etcd is running.*may be serving/],
     ['running', ['down', 'unreachable'], /probably has no quorum/],
     ['running', ['down'], /probably has no quorum/],
     ['running', ['down', 'slow'], /^Check that etcd is running/],
@@ -16,7 +18,7 @@ t.test('a frozen member is told from one that waits for its peers', async t => {
   ]
   for (const [local, states, remediation] of cases) {
     const peers = states.map(state => ({ url: 'https://peer', state }))
-    const finding = diagnoseSilentEtcd(mustWait('EtcdUnreachable', 'no response'), local, peers)
+    const finding = diagnoseSilentEtcd(mustWait('EtcdUnreachable', 'no response'), local, peers, SYSTEMD_REMEDIES)
     t.match(finding, { message: `no response. This member is ${local}`, remediation }, [local, ...states].join(', '))
   }
 })
