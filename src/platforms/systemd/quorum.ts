@@ -132,9 +132,19 @@ export function assessRestart (
   }
   if (keepsQuorum) return assessConnections(view, localAddresses)
   const message = `${ACTION}. The cluster loses quorum during the restart`
-  return missing === ''
-    ? { message: `${message}, because it has ${voterCount === 1 ? 'one voter' : 'two voters'}`, requiresConsent: false }
-    : { message: `${message}. To avoid that, first restore the unavailable voters: ${missing}`, requiresConsent: true }
+  if (missing === '') {
+    const size = voterCount === 1 ? 'one voter' : 'two voters'
+    return { message: `${message}, because it has ${size}`, requiresConsent: false }
+  }
+  // An address does not prove which member is local, so the operator still has to confirm.
+  const dispensable = listLocalCandidates(view, localAddresses).filter(member => canElectWithout(view, member))
+  const exception = dispensable.length === 0
+    ? ''
+    : `, unless that member is ${dispensable.map(formatMember).join(' or ')}`
+  return {
+    message: `${message}${exception}. To avoid losing quorum, first restore the unavailable voters: ${missing}`,
+    requiresConsent: true
+  }
 }
 
 function assessConnections (view: ClusterView, localAddresses: readonly string[]): QuorumRisk | undefined {

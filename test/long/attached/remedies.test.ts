@@ -77,11 +77,12 @@ t.test('a cluster without TLS', async t => {
 
   await t.test('whose peer port is closed, and then blocked', async t => {
     const command = `member ${await createToken(theirs)}`
-    t.match((await install(second, command)).last, { message: /connection is refused.*--listen-peer-urls cover/ })
+    const readBlocker = async (): Promise<string> => (await install(second, `${command} --dry-run`)).output
+    t.match(await readBlocker(), /connection is refused.*--listen-peer-urls cover/)
     await runTheirEtcd(theirs, { ...variables, LISTEN_PEER_URLS: peerUrl })
     const rule = `ipproto tcp sport 2380 to ${second.address} blackhole`
     await theirs.mustRun(`ip rule add ${rule}`)
-    t.match((await install(second, command)).last, { message: /no connection is made.*routes and firewalls/ })
+    t.match(await readBlocker(), /no connection is made.*routes and firewalls/)
     await theirs.mustRun(`ip rule del ${rule}`)
     t.match(await install(second, command), { code: 0 })
   })
@@ -119,7 +120,8 @@ t.test('a cluster without TLS', async t => {
   await t.test('whose member moves to a peer URL that it does not listen on', async t => {
     const move = `member --peer-url http://${second.address}:2390`
     t.match((await install(second, move)).last, { code: 'MoveUnverified' })
-    t.match(await install(second, `${move} -- ${listenFlags.replace('2380', '2390')}`), { code: 0 })
+    const repaired = await install(second, `${move} --yes -- ${listenFlags.replace('2380', '2390')}`)
+    t.match(repaired, { code: 0, output: `unless that member is ${second.name}` })
     await rebootAndRead(t, second)
   })
 })

@@ -116,3 +116,10 @@ t.test('refuses to break quorum after the restart of another host has left a vot
 t.test('restarts a learner without the lock', async t => {
   t.equal(assessRestart({ ok: false, message: 'learner' }, lockFailure('learner-endpoint')), undefined)
 })
+
+t.test('restarting the unavailable voter itself needs consent, but is not said to cost quorum', async t => {
+  const at = (host: number) => ({ ...voter(`m${host}`), peerUrls: [`https://10.0.0.${host}:2380`] })
+  const cluster = { ok: true, view: view([at(1), at(2), { ...at(3), ready: false }]) } as const
+  t.match(assessRestart(cluster, {}, ['10.0.0.3']), { requiresConsent: true, message: 'unless that member is m3' })
+  t.match(assessRestart(cluster, {}, ['10.0.0.2']), { requiresConsent: true, message: 'during the restart. To avoid' })
+})
