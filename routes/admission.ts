@@ -72,11 +72,14 @@ const routes: FastifyPluginAsyncTypebox = async app => {
   })
 }
 
-async function storePause ({ setPause }: AdmissionService, pause: Pause | undefined): Promise<void> {
+async function storePause ({ setPause, views }: AdmissionService, pause: Pause | undefined): Promise<void> {
   const result = await setPause(pause)
-  if (result.ok) return
-  throw new Problem('EtcdUnreachable', `etcd did not confirm the change: ${result.failure.message}. ` +
-    'It may or may not have been applied, so retry the request')
+  if (!result.ok) {
+    throw new Problem('EtcdUnreachable', `etcd did not confirm the change: ${result.failure.message}. ` +
+      'It may or may not have been applied, so retry the request')
+  }
+  // Otherwise the caller's next request could be answered from a view that predates the change.
+  await views.refresh()
 }
 
 export default routes

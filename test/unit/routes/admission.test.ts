@@ -38,3 +38,14 @@ t.test('a response carries only the fields of its schema, whatever an etcd clien
   t.same(joins.map(Object.keys).flat().sort(), ['addedAt', 'durationMs', 'memberId', 'node', 'origin', 'peerAddress'])
   t.match(await app.inject({ url: '/v1beta1/admission', headers }), { statusCode: 200 })
 })
+
+t.test('the status shows a pause and a resumption at once, even during a join', async t => {
+  const { app, authorize } = await createTestApp(t)
+  const headers = await authorize({ role: 'admin' })
+  const readStatus = async (): Promise<unknown> => (await app.inject({ url: '/v1beta1/admission', headers })).json()
+  await app.inject(buildJoinRequest('m2', await authorize()))
+  await app.inject({ method: 'PUT', url: PAUSE_PATH, headers })
+  t.has(await readStatus(), { pause: { reason: 'no reason given' } })
+  await app.inject({ method: 'DELETE', url: PAUSE_PATH, headers })
+  t.has(await readStatus(), { pause: null })
+})
