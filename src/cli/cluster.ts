@@ -17,6 +17,7 @@ import { CHECK_JOURNALS, QUORUM_RUNBOOK } from '../k0s/runbooks.ts'
 import { isGuardInstalled, readK0sUnit } from '../k0s/unit.ts'
 import { LockkeeperError } from '../lib/errors.ts'
 import type { CallOptions, Store } from '../lib/etcd.ts'
+import { SYSTEMD_REMEDIES } from '../platforms/systemd/platform.ts'
 import type { ServerFile } from '../server/server-file.ts'
 import { findLocalNode } from './node.ts'
 import type { LocalNode } from './node.ts'
@@ -94,8 +95,8 @@ async function suggestSetup (): Promise<string> {
   // A command that was interrupted early has left no trace.
   return 'Run this command on a node of the cluster, or specify its --data-dir or the cluster\'s --etcd-endpoints. ' +
     'If `lockkeeper install` or `lockkeeper restore` was interrupted on this host, run the same command again. ' +
-    'To join a new or reinstalled host, run `lockkeeper token create` on a running node, and then ' +
-    '`lockkeeper install member --token-file -` here'
+    'To join a new or reinstalled systemd host, run `lockkeeper token create` on a running node, and then ' +
+    `${SYSTEMD_REMEDIES.join()} here`
 }
 
 /** Runs `action` like {@link withClusterAccess}, and also provides a view cache and the admission policy. */
