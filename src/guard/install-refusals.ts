@@ -60,7 +60,7 @@ export function formatStartWarning (refusal: StartRefusal, { k0sDir }: RefusedHo
 function explain (refusal: InstallRefusal, host: RefusedHost): string[] {
   if (refusal.reason === 'NoQuorum') {
     return [
-      `Too few voters are running. No etcd of this cluster responds at ${refusal.absentUrls.join(', ')}.`,
+      `Too few voters respond. No etcd of this cluster responds at ${refusal.absentUrls.join(', ')}.`,
       'If another controller is serving, first check that this host can reach those URLs. If the network is not the ' +
       `cause, that controller has a separate cluster, which may be empty or outdated. ${COMPARE_DATA}`,
       `If no controller is serving, run \`systemctl start ${K0S_SERVICE}\` on each, including this one. Where k0s's ` +
