@@ -111,7 +111,7 @@ t.test('a joiner behind a firewall reports the closed port and waits without blo
   await first.blockPort(second, 2380)
   const interrupted = second.startJoiner([token])
   t.match(await interrupted.waitForEvent('waiting', { reason: 'JoinerUnreachable' }), {
-    detail: /https:\/\/10\.98\.0\.12:2380.*open/i
+    detail: /https:\/\/10\.98\.0\.12:2380\. This host is listening there, so check the routes and firewalls/
   })
   await interrupted.stop('SIGINT')
   t.same(server.logs({ step: 'admitted' }), [], 'no member is added, not even during rollback')
