@@ -5,6 +5,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import t from 'tap'
 import { signNotice } from '../../../src/member/fencing/notice.ts'
 import { MIN_SERVING_MS } from '../../../src/member/fencing/rules.ts'
+import type { Finding } from '../../../src/status/findings.ts'
 import { buildWorkload } from '../../soak/workload.ts'
 import { capture } from '../../support/capture.ts'
 import { until } from '../../support/until.ts'
@@ -409,7 +410,15 @@ t.test('a snapshot of another chart is restored, and serves clients that have on
       await sleep(2_000)
       return await readExpiry() > laterMs
     }, 3 * MINUTE_MS)
-    t.has(JSON.parse(String(await release.lockkeeper('etcd-1', 'doctor --json'))), { ok: true })
+    // The pods renew at about this moment too. With this lifetime, a renewal is overdue only 5 s after it is due.
+    const errors: string[] = []
+    await until('doctor passes', async () => {
+      const output = await release.lockkeeper('etcd-1', 'doctor --json').then(String, String)
+      const { ok, findings } = JSON.parse(output.slice(output.indexOf('{'))) as { ok: boolean, findings: Finding[] }
+      errors.push(...findings.filter(({ severity }) => severity === 'error').map(({ message }) => message))
+      return ok
+    })
+    t.same(errors.filter(message => !/certificate .*expires on/.test(message)), [], 'nothing has expired or failed')
     t.equal(await read(' --user=root:changed'), 'migrated\n')
   })
 })
