@@ -53,10 +53,8 @@ export function rejoinHint (memberId: string | undefined, remedies: Remedies): s
   return `To join as a new member, ${remedies.rejoin(memberId)}`
 }
 
-/** Returns the note that follows a command that joins a host again as a new member. */
-export function rejoinNote (tokenCommand: string): string {
-  return `get the token from \`${tokenCommand}\` on a running node; the old data is renamed, not deleted`
-}
+/** Tells what happens to the data of a host that joins again as a new member. */
+export const OLD_DATA_NOTE = 'the old data is renamed, not deleted'
 
 /** Returns a sentence on how to replace a member whose data cannot be used. */
 export function replaceHint (memberId: string | undefined, remedies: Remedies): string {

@@ -4,7 +4,7 @@ import { quoteShellArg } from '../../lib/sanitize.ts'
 import { readStateFile } from '../../lib/state-file.ts'
 import { unfenceHost } from '../../member/fencing/unfence.ts'
 import type { LastStart, Platform } from '../../member/platform.ts'
-import { rejoinNote, UNKNOWN_MEMBER_ID } from '../../member/remedies.ts'
+import { OLD_DATA_NOTE, UNKNOWN_MEMBER_ID } from '../../member/remedies.ts'
 import type { Remedies } from '../../member/remedies.ts'
 import type { MemberDir } from '../../member/state/directory.ts'
 
@@ -50,7 +50,8 @@ function createRemedies (memberDir: MemberDir, command: ProcessCommand, options:
   const runWith = (...more: string[]): string => `run \`${['lockkeeper', command, ...options, ...more].join(' ')}\``
   // The option names the member, because a service manager may repeat it at every start.
   const replace = (memberId = UNKNOWN_MEMBER_ID): string => `${runWith('--move-aside', memberId, '--token-file -')} ` +
-    `with its other options (${rejoinNote('lockkeeper token create --data-dir DIR')})`
+    'with its other options (get the token from `lockkeeper token create --data-dir DIR` on a running node, where ' +
+    `DIR is that node's data directory; ${OLD_DATA_NOTE})`
   const start = `${runWith()}, with the same options as before`
   return {
     start,

@@ -2,7 +2,7 @@
 import { existsSync, realpathSync } from 'node:fs'
 import { unfenceHost } from '../../member/fencing/unfence.ts'
 import type { Platform } from '../../member/platform.ts'
-import { rejoinNote } from '../../member/remedies.ts'
+import { OLD_DATA_NOTE } from '../../member/remedies.ts'
 import type { Remedies } from '../../member/remedies.ts'
 import type { MemberDir } from '../../member/state/directory.ts'
 import { hasFallenBack } from './fallback.ts'
@@ -12,7 +12,8 @@ import type { ServiceFailure } from './systemctl.ts'
 import { SERVICES } from './units.ts'
 
 const NEXT_START = 'etcd.service retries every few seconds, unless you stopped it'
-const REPLACE = `run \`lockkeeper install member --rejoin --token-file -\` (${rejoinNote('lockkeeper token create')})`
+const REPLACE = 'run `lockkeeper install member --rejoin --token-file -` ' +
+  `(get the token from \`lockkeeper token create\` on a running node; ${OLD_DATA_NOTE})`
 
 /** The installer keeps the options that a command does not repeat. */
 export const SYSTEMD_REMEDIES: Remedies = {
