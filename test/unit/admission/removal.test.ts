@@ -2,7 +2,6 @@ import t from 'tap'
 import type { AdmissionContext } from '../../../src/admission/context.ts'
 import { removeMember } from '../../../src/admission/removal.ts'
 import type { RemovalOptions } from '../../../src/admission/removal.ts'
-import { listVotersToSync } from '../../../src/admission/rules/removal.ts'
 import { startViewCache } from '../../../src/admission/view.ts'
 import { createFakeCluster } from '../../support/fake-cluster.ts'
 import { fakeMemberId, learner, policy, view, voter } from '../../support/views.ts'
@@ -53,15 +52,6 @@ t.test('a removal reports each reason for its wait once', async t => {
   t.equal(await removeMember(context, fakeMemberId('m3'), 'a test', { ...COMMAND, onWait }), undefined)
   t.equal(messages.length, 3)
   t.match(messages, [/m4.* is joining/, /quorum/, /slowly/])
-})
-
-t.test('a removal must be synced only if the remaining voters are no quorum of the former cluster', async t => {
-  const [m1, m2, m3] = [voter('m1'), voter('m2'), voter('m3')]
-  const dead = voter('m4', { alive: false, ready: false })
-  t.same(listVotersToSync(view([m1, m2]), m2), [m1])
-  t.same(listVotersToSync(view([m1, m2, m3]), m3), [])
-  t.same(listVotersToSync(view([m1, m2, dead]), dead), [])
-  t.same(listVotersToSync(view([m1, m2, m3, dead]), m3), [m1, m2])
 })
 
 t.test('a command returns only once the last voter has applied a write after the removal', async t => {

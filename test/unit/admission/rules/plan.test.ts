@@ -19,6 +19,8 @@ const withDataLoss = { records: records({ n: { dataLost: true } }) }
 const cases: Record<string, readonly [view: ClusterView, elapsedMs: number, expected: object]> = {
   'promotes a ready learner': [view([...voters, learner('n')]), 1_000, { kind: 'promote' }],
   'promotes a learner in a single-voter cluster': [view([m1, learner('n')]), 1_000, { kind: 'promote' }],
+  'releases a learner that another tool added':
+    [view([...voters, learner('n')], { records: new Map() }), 1_000, { kind: 'release' }],
   'does not promote a learner that just died': [view([...voters, dead(learner('n'), 10)]), 1_000, { kind: 'wait' }],
   'waits for an unstarted learner':
     [view([...voters, unstarted('n')]), 1_000, { kind: 'wait', message: /has not started/ }],

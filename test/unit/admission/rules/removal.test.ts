@@ -1,6 +1,6 @@
 import t from 'tap'
 import type { Test } from 'tap'
-import { decideRemoval } from '../../../../src/admission/rules/removal.ts'
+import { decideRemoval, listVotersToSync } from '../../../../src/admission/rules/removal.ts'
 import type { RemovalVerdict } from '../../../../src/admission/rules/removal.ts'
 import type { ClusterView } from '../../../../src/admission/rules/types.ts'
 import { startAdmission } from '../../../../src/admission/start.ts'
@@ -61,6 +61,13 @@ for (const [title, [cluster, expected]] of Object.entries(cases)) {
     t.match(decideRemoval(cluster, member), expected)
   })
 }
+
+t.test('a removal must be synced only if the remaining voters are not a quorum of the former cluster', async t => {
+  t.same(listVotersToSync(view([m1, target]), target), [m1])
+  t.same(listVotersToSync(view([m1, m2, target]), target), [])
+  t.same(listVotersToSync(view([m1, m2, dead(target)]), dead(target)), [])
+  t.same(listVotersToSync(view([m1, m2, dead(m3), target]), target), [m1, m2])
+})
 
 async function startService (t: Test, cluster: FakeCluster, { isK0s = false } = {}): Promise<AdmissionService> {
   const replica = { id: 'r1', address: '', version: '', caFingerprint: '' }
