@@ -1,3 +1,4 @@
+import { setImmediate } from 'node:timers/promises'
 import type { FastifyInstance } from 'fastify'
 
 /**
@@ -7,7 +8,11 @@ import type { FastifyInstance } from 'fastify'
 export async function listenAndAnnounce (
   app: FastifyInstance, address: { readonly port: number, readonly host: string }, announce: () => Promise<void>
 ): Promise<void> {
-  app.addHook('onRequest', async () => announced)
+  app.addHook('onRequest', async () => released)
   const announced = app.listen({ ...address, listenTextResolver: url => `listening on ${url}` }).then(announce)
+  // Requests wait for one more turn of the event loop, so that the caller can report the start before they succeed.
+  const released = announced.then(async () => setImmediate())
+  // The caller gets the error, even if no request is waiting.
+  released.catch(() => undefined)
   await announced
 }
