@@ -1,4 +1,5 @@
 /** Predicts the outcome of a join request without acquiring the join lock or entering the queue. */
+import { isStarted } from '../lib/etcd.ts'
 import { unmapIPv4 } from '../lib/net.ts'
 import { PROBE_TIMEOUT_MS } from '../lib/timeouts.ts'
 import { resolvesToAddress } from './address-aliases.ts'
@@ -10,6 +11,7 @@ import { buildJoinStatus, describeOutage } from './responses.ts'
 import type { DryRunResult, UnnamedClient } from './responses.ts'
 import { findVacancyFor } from './rules/cleanup.ts'
 import { retryAfterSeconds } from './rules/estimate.ts'
+import { respondsOnPeerPort } from './rules/observe.ts'
 import { displayName, voters } from './rules/quorum.ts'
 import type { JoinRequest, Refusal, Wait } from './rules/types.ts'
 import { decideJoin, isPersistentBlocker, persistentBlocker } from './rules/verdict.ts'
@@ -30,8 +32,8 @@ export async function dryRun (context: AdmissionContext, unresolved: JoinRequest
   ])
   const verdict = reachability === undefined || reachability.kind === 'passed' ? ruleVerdict : reachability
   // If no peer port responds to this server, members are ready by their Status alone. The joiner must still reach them.
-  const reachableMembers = (view?.members ?? []).filter(({ peer, ready, status }) => {
-    return peer !== 'unreachable' || (ready && status !== undefined)
+  const reachableMembers = (view?.members ?? []).filter(isStarted).filter(member => {
+    return respondsOnPeerPort(member) || (member.ready && member.status !== undefined)
   })
   const nowMs = Date.parse(deps.clock.date())
   return {

@@ -1,6 +1,7 @@
 /** Derives findings from a cluster view for `status`, `doctor` and the status page. */
 import {
-  explainForeignPeer, explainProlongedNoContact, foreignPeerRemediation, hasNoContact, noContactRemediation
+  explainForeignPeer, explainOtherService, explainProlongedNoContact, foreignPeerRemediation, hasNoContact,
+  noContactRemediation
 } from '../admission/rules/diagnosis.ts'
 import { FOREIGN_PEER_GRACE_MS } from '../admission/rules/plan.ts'
 import type { Policy } from '../admission/rules/policy.ts'
@@ -9,7 +10,9 @@ import {
   quorum, reportsNoLeader, voters
 } from '../admission/rules/quorum.ts'
 import { isEvictionRequested } from '../admission/rules/types.ts'
-import type { Alarm, BlockedJoiner, ClusterView, ObservedMember, Slowdown, Wait } from '../admission/rules/types.ts'
+import type {
+  Alarm, BlockedJoiner, ClusterView, ObservedMember, PeerPortState, Slowdown, Wait
+} from '../admission/rules/types.ts'
 import { admissionBlocker, checkExternalLearner } from '../admission/rules/verdict.ts'
 import type { FindingCode } from '../api/finding-codes.ts'
 import { formatDuration, formatExpiry, formatSeconds } from '../lib/duration.ts'
@@ -44,6 +47,12 @@ const IDENTITY_HINT = 'If the joiner\'s configuration was copied from another ho
   'URL, and restart it.'
 const K0S_IDENTITY_HINT = 'k0s takes them from the host name, and from spec.storage.etcd.peerAddress in its ' +
   'configuration, which it reads only when it starts.'
+
+/** Each completes the sentence "its peer URL …". */
+const PEER_URL_PROBLEMS: Readonly<Partial<Record<PeerPortState, string>>> = {
+  'foreign': 'leads to another cluster',
+  'other-service': 'leads to something other than etcd\'s peer port'
+}
 
 const ALARM_REMEDIATIONS: Readonly<Record<Alarm, string>> = {
   NOSPACE: 'The database is full, so etcd rejects writes. Run `lockkeeper defrag` to make room and clear the alarm.',
@@ -233,14 +242,18 @@ function diagnoseBlockedPeer (view: ClusterView, voter: ObservedMember): Finding
 
 /** Reports a running voter's peer URL. etcd keeps that URL when the flags change, as in a migration to TLS. */
 export function diagnosePeerUrl (voter: ObservedMember): Finding {
-  const problem = voter.peer === 'foreign' ? 'leads to another cluster' : 'is unreachable'
+  const problem = PEER_URL_PROBLEMS[voter.peer] ?? 'is unreachable'
   return errorFinding(
     'PeerUrlUnreachable',
     `${formatMember(voter)} responds to clients, but its peer URL ${voter.peerUrls.join(', ')} ${problem}.`,
-    'Compare the URL\'s scheme, address and port with the member\'s `--listen-peer-urls`. If the URL is outdated, ' +
-    `run \`etcdctl member update ${hexId(voter.id)} --peer-urls=URL\`. If it is correct, check the routes and ` +
-    'firewalls. Until all members can reach it, etcd rejects new members.'
+    `${formatPeerUrlFix(voter)} If it is correct, check the routes and firewalls. No host can join until it can ` +
+    'reach every member.'
   )
+}
+
+function formatPeerUrlFix ({ id }: ObservedMember): string {
+  return 'Compare the URL\'s scheme, address and port with the member\'s `--listen-peer-urls`. If the URL is wrong ' +
+    `or outdated, run \`etcdctl member update ${hexId(id)} --peer-urls=URL\`.`
 }
 
 function describeSlowVoter ({ probeTimeoutMs }: ClusterView, voter: ObservedMember): string {
@@ -280,6 +293,10 @@ function describeAbsence (
   }
   if (!isStarted(voter)) {
     return { code: 'MemberDown', message: `${label} counts toward quorum but is not running.`, fix }
+  }
+  if (voter.peer === 'other-service') {
+    const message = `${label} may be running, but ${explainOtherService(voter)}.`
+    return { code: 'MemberUnreachable', message, fix: `${formatPeerUrlFix(voter)} If it is correct, check its host.` }
   }
   if (voter.isUnverified === true) {
     const message = `${label} cannot be verified, although something responds at ${peerUrls}.`
@@ -350,7 +367,9 @@ export function diagnoseMissingServer (view: ClusterView): Finding[] {
 function needsAttention (view: ClusterView, learner: ObservedMember, nowMs: number): boolean {
   const addedAt = view.records.get(learner.id)?.addedAt ?? view.lock?.value.since ?? ''
   const isSlow = learner.unreachableForMs >= SLOW_JOIN_MS || nowMs - Date.parse(addedAt) >= SLOW_JOIN_MS
-  return isSlow || learner.peer === 'foreign' || learner.peerUnreachableForMs > 0 || learner.tlsError !== undefined
+  // Until the member has started, a proxy in front of it responds with an error.
+  const hasWrongPeerUrl = learner.peer === 'foreign' || (learner.peer === 'other-service' && isStarted(learner))
+  return isSlow || hasWrongPeerUrl || learner.peerUnreachableForMs > 0 || learner.tlsError !== undefined
 }
 
 function pendingLearnerFinding (view: ClusterView, learner: ObservedMember, message: string, policy: Policy): Finding {
@@ -360,6 +379,10 @@ function pendingLearnerFinding (view: ClusterView, learner: ObservedMember, mess
   const stuck = (remediation: string): Finding => errorFinding('LearnerStuck', message, remediation)
   // In these two cases the message already identifies what to fix.
   if (learner.peer === 'foreign' || learner.tlsError !== undefined) return stuck(impact)
+  if (learner.peer === 'other-service') {
+    return stuck(`Check the learner's log and its \`--listen-peer-urls\`. If its peer URL is wrong, stop it, run ` +
+      `\`lockkeeper member remove ${hexId(learner.id)}\`, and join it again without its data. ${impact}`)
+  }
   if (learner.health === 'slow') return stuck(`${SLOW_HINT} ${impact}`)
   if (learner.peerUnreachableForMs > 0) {
     const fix = 'If the learner listens at that URL, check the routes and firewalls. Otherwise rejoin it with the ' +

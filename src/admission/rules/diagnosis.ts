@@ -35,6 +35,12 @@ export function noContactRemediation (view: ClusterView, member: ObservedMember)
     'after two minutes, and needs `k0s reset` before it joins again'
 }
 
+/** States that a member's peer URL leads to an HTTP server that is not a peer port. */
+export function explainOtherService ({ peerUrls }: ObservedMember): string {
+  return `something other than etcd's peer port responds at ${peerUrls.join(', ')}, such as a client port, a ` +
+    'metrics port or a proxy'
+}
+
 /** States that the etcd at a member's peer URL has a different cluster ID. */
 export function explainForeignPeer ({ peerUrls }: ObservedMember): string {
   return `the etcd at ${peerUrls.join(', ')} belongs to another cluster`

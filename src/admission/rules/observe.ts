@@ -195,11 +195,12 @@ function isAlive (probe: Probe, hadData: boolean): boolean {
  * Reports whether a probe found the member ready to vote: it has the cluster's data and responds at its peer URL.
  * A response on the client port does not prove that the other members can reach it.
  *
- * @param arePeerPortsReachable see {@link canReachPeerPorts}. If false, a response on the client port is enough.
+ * @param arePeerPortsReachable see {@link canReachPeerPorts}. If false, silence at the peer URL is excused.
  */
 export function isReady (probe: Probe, arePeerPortsReachable: boolean): boolean {
   if (probe.status === undefined && probe.isUnverified === true) return false
-  return hasData(probe) && (respondsOnPeerPort(probe) || !arePeerPortsReachable)
+  const mayBeFirewalled = probe.peer === 'unreachable' && !arePeerPortsReachable
+  return hasData(probe) && (respondsOnPeerPort(probe) || mayBeFirewalled)
 }
 
 /** Reports whether this replica can reach any voter's peer port. A firewall may allow only the client ports. */
@@ -212,8 +213,9 @@ export function canReachPeerPorts (
     !isLearner && (respondsOnPeerPort(probes.get(id) ?? NOT_PROBED) || hadRecentPeerContact(id)))
 }
 
-function respondsOnPeerPort ({ peer }: Probe): boolean {
-  return peer !== 'unreachable' && peer !== 'foreign'
+/** Reports whether a probe found a peer port of this cluster, or a TLS server that cannot be told from one. */
+export function respondsOnPeerPort ({ peer }: Probe): boolean {
+  return peer === 'member' || peer === 'uninitialized' || peer === 'unidentified'
 }
 
 /** Reports whether a probe found the member running with the cluster's data. */

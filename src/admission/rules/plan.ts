@@ -2,7 +2,9 @@
 import { formatSeconds } from '../../lib/duration.ts'
 import { isPending, isStarted } from '../../lib/etcd.ts'
 import type { MemberId } from '../../lib/etcd.ts'
-import { explainForeignLearner, explainNoContact, hasNoContact, noContactRemediation } from './diagnosis.ts'
+import {
+  explainForeignLearner, explainNoContact, explainOtherService, hasNoContact, noContactRemediation
+} from './diagnosis.ts'
 import { isExternalLearner } from './ownership.ts'
 import type { Policy } from './policy.ts'
 import { canRemoveSafely, explainStaleView, promotionBlocker } from './quorum.ts'
@@ -58,9 +60,10 @@ function findEvictionCause (
   if (record?.evictingAt !== undefined) return record.message ?? 'removal was requested'
   const cause = checkEvictionRequest(view, learner, elapsedMs, policy) ?? checkForeignPeer(view, learner, elapsedMs)
   if (cause !== undefined) return cause
-  return isStarted(learner)
+  const timeout = isStarted(learner)
     ? checkCatchUpTimeouts(learner, elapsedMs, policy)
     : checkStartTimeouts(view, learner, elapsedMs, policy)
+  return timeout !== undefined && learner.peer === 'other-service' ? explainOtherService(learner) : timeout
 }
 
 function checkEvictionRequest (

@@ -1,7 +1,7 @@
 /** Quorum arithmetic, the safety checks built on it, and member descriptions for messages. */
 import { hexId, isPending, isStarted } from '../../lib/etcd.ts'
 import type { Member } from '../../lib/etcd.ts'
-import { explainForeignLearner, explainNoContact } from './diagnosis.ts'
+import { explainForeignLearner, explainNoContact, explainOtherService } from './diagnosis.ts'
 import { isExternalLearner } from './ownership.ts'
 import { mustWait } from './types.ts'
 import type { ClusterView, LockValue, ObservedMember, Wait } from './types.ts'
@@ -153,6 +153,7 @@ export function promotionBlocker (view: ClusterView, learner: ObservedMember): s
 
 function checkLearnerReady (view: ClusterView, learner: ObservedMember): string | undefined {
   if (learner.peer === 'foreign') return explainForeignLearner(view, learner)
+  if (learner.peer === 'other-service') return explainOtherService(learner)
   if (learner.tlsError !== undefined) return `peers reject the member because its certificate ${learner.tlsError}`
   if (learner.alive && (!isStarted(learner) || learner.peer === 'uninitialized')) return LOADING_MESSAGE
   if (!isStarted(learner)) return explainNoContact(learner)

@@ -18,14 +18,15 @@ export interface MemberStatus {
 }
 
 /**
- * The result of GET /version on a member's peer port.
- * - unreachable: no response.
- * - unidentified: a response without a version, such as a TLS alert because we have no peer certificate.
+ * What responds at a member's peer URL. Only etcd's peer port returns a member list with a cluster ID.
+ * - unreachable: no response in HTTP.
+ * - unidentified: a TLS server that rejects this host, for example because we have no peer certificate.
  * - uninitialized: an etcd without data. It is either new or has been wiped. A wiped etcd usually panics.
  * - member: an etcd that reports a cluster version, and therefore has the cluster's data.
  * - foreign: an etcd that belongs to another cluster.
+ * - other-service: any other HTTP server, including etcd's client and metrics ports.
  */
-export type PeerPortState = 'unreachable' | 'unidentified' | 'uninitialized' | 'member' | 'foreign'
+export type PeerPortState = 'unreachable' | 'unidentified' | 'uninitialized' | 'member' | 'foreign' | 'other-service'
 
 /**
  * What a TCP connection revealed about a peer port that did not respond.

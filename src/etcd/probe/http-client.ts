@@ -32,6 +32,7 @@ export interface Payload {
   /** The hexadecimal X-Etcd-Cluster-ID header. Empty if it is missing or malformed. */
   readonly clusterId: string
   readonly date: string
+  readonly contentType?: string | undefined
 }
 
 /** A server whose certificate chains to the configured CA, is within its validity period, and names the host. */
@@ -183,7 +184,7 @@ function send (
         if (text.length > MAX_RESPONSE_LENGTH) settle(undefined)
       })
       response.on('end', () => {
-        const payload = { status, text, clusterId, date }
+        const payload = { status, text, clusterId, date, contentType: response.headers['content-type'] }
         settle(server.isVerified ? { ...server, ...payload } : { ...server, unverified: payload })
       })
     }

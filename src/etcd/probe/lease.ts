@@ -35,6 +35,7 @@ export async function queryLease (
 export function knowsLease (response: EtcdHttpResult, canVerify: boolean): boolean | undefined {
   const payload = trustedPayload(response, canVerify)
   const text = payload?.text.trim()
-  if (payload?.status === 200 || text === NOT_PRIMARY_ERROR) return true
+  const isLeaseFromLeader = payload?.status === 200 && payload.contentType === 'application/protobuf'
+  if (isLeaseFromLeader || text === NOT_PRIMARY_ERROR) return true
   return text === NOT_FOUND_ERROR ? false : undefined
 }

@@ -10,8 +10,8 @@ import { parseVersion, requiresAllVoters } from '../version.ts'
 import { verifyChallenge } from './challenge.ts'
 import { createClientPortQuery, isClientPortClosed } from './client-port.ts'
 import type { ClientPortResponse } from './client-port.ts'
-import { toPeerMembers, trustedPayload, unverifiedPayload } from './http-client.ts'
-import type { EtcdHttpClient, EtcdHttpResult } from './http-client.ts'
+import { toPeerMembers, trustedPayload, unverifiedPayload, verifiedPayload } from './http-client.ts'
+import type { EtcdHttpClient, EtcdHttpResult, PeerMembers } from './http-client.ts'
 import { knowsLease, queryLease } from './lease.ts'
 import { MAX_URLS_PER_MEMBER } from './member-clients.ts'
 import type { MemberClients } from './member-clients.ts'
@@ -26,8 +26,15 @@ interface MemberResponses extends ClientPortResponse, PeerPortTiming, Pick<Probe
   readonly lease: EtcdHttpResult
 }
 
-/** /version shows whether the member has data, and /members shows which cluster it belongs to. */
-type PeerResponses = readonly [version: EtcdHttpResult, members: EtcdHttpResult, roundTripMs: number | undefined]
+/** What one peer URL returned. */
+interface PeerResponses {
+  /** Shows whether the member has data. etcd's client port serves it too. Undefined unless both requests ended. */
+  readonly version: EtcdHttpResult
+  readonly members: EtcdHttpResult
+  /** The content of `members`, which shows that this is a peer port, and of which cluster. It may be unverified. */
+  readonly memberList: PeerMembers | undefined
+  readonly roundTripMs: number | undefined
+}
 
 /** The result of probing one peer URL. */
 type PeerProbe = Pick<Probe, 'peer' | 'version' | 'tlsError' | 'certificate' | 'isUnverified'>
@@ -35,7 +42,7 @@ type PeerProbe = Pick<Probe, 'peer' | 'version' | 'tlsError' | 'certificate' | '
 const UNREACHABLE: PeerProbe = { peer: 'unreachable' }
 const FOREIGN: Probe = { peer: 'foreign', status: undefined }
 /** If a member's peer URLs are in different states, the state listed first wins. */
-const STATE_PRECEDENCE: readonly PeerPortState[] = ['member', 'uninitialized', 'unidentified', 'foreign']
+const STATE_PRECEDENCE: readonly PeerPortState[] = ['member', 'uninitialized', 'unidentified', 'foreign', 'other-service']
 
 /** Implements the Prober port. */
 export function createProber (clients: MemberClients, peerClient: EtcdHttpClient): Prober {
@@ -57,13 +64,13 @@ export function createProber (clients: MemberClients, peerClient: EtcdHttpClient
     const lease = needsLease
       ? queryLease(peerClient, primaryPeerUrl(member), leaseId, timeoutMs, { isStrict: mode === 'strict' })
       : undefined
-    const hasResponded = queries.then(results => results.some(([version]) => version !== undefined))
+    const hasResponded = queries.then(results => results.some(({ version }) => version !== undefined))
     // An unstarted member is polled many times per second, and has a diagnosis of its own.
     const timing = isStarted(member) ? await timePeerPort(primaryPeerUrl(member), hasResponded, timeoutMs) : {}
     const peerPorts = await queries
-    canVerify ||= !member.isLearner && peerPorts.some(([version]) => typeof version === 'object' && version.isVerified)
-    const hasPeerEvidence = peerPorts.some(([version]) => trustedPayload(version, canVerify) !== undefined)
-    const rejectsThisHost = peerPorts.some(([version]) => version === 'unidentified')
+    canVerify ||= !member.isLearner && peerPorts.some(({ version }) => verifiedPayload(version) !== undefined)
+    const hasPeerEvidence = peerPorts.some(port => isTrustedPeerPort(port, canVerify))
+    const rejectsThisHost = peerPorts.some(({ version }) => version === 'unidentified')
     const isClosed = rejectsThisHost && await isClientPortClosed(member, clientPort.response, timeoutMs)
     const clientResponse = await (hasPeerEvidence && !mustWait ? clientPort.prompt() : clientPort.response)
     // The counters matter most for a member that is too slow to return its Status.
@@ -107,11 +114,18 @@ async function queryPeerPort (
         return response
       })
     ])
-    return [version, members, roundTripMs]
+    const memberList = toPeerMembers(unverifiedPayload(members))
+    const isIncomplete = typeof version === 'object' && members === undefined
+    return { version: isIncomplete ? undefined : version, members, memberList, roundTripMs }
   }
   const local = await isBehindNat(member, peerUrl) ? await query(replaceHost(peerUrl, '127.0.0.1')) : undefined
   // The endpoint on loopback may also be a tunnel to another host.
-  return local !== undefined && trustedPayload(local[0]) !== undefined ? local : query(peerUrl)
+  return local !== undefined && isTrustedPeerPort(local) ? local : query(peerUrl)
+}
+
+/** @param canVerify see {@link trustedPayload} */
+function isTrustedPeerPort ({ version, memberList }: PeerResponses, canVerify?: boolean): boolean {
+  return memberList !== undefined && trustedPayload(version, canVerify) !== undefined
 }
 
 /** The latest result of {@link isBehindNat}, by peer URL. */
@@ -148,9 +162,9 @@ function isServingAlone (
   const hasOtherVoters = cluster.members.some(({ id, isLearner }) => id !== member.id && !isLearner)
   // A member that is still replaying its log has an old member list, but serves no Status yet.
   if (!hasOtherVoters || status === undefined) return false
-  return peerPorts.some(([, response]) => {
-    const listed = toPeerMembers(trustedPayload(response, canVerify))?.members ?? []
-    return listed.length === 1 && listed[0]?.id === member.id
+  return peerPorts.some(({ members, memberList }) => {
+    const listsOnlyItself = memberList?.members.length === 1 && memberList.members[0]?.id === member.id
+    return listsOnlyItself && trustedPayload(members, canVerify) !== undefined
   })
 }
 
@@ -167,7 +181,7 @@ function parseResponses (responses: MemberResponses, clusterId: string, canVerif
     ...best,
     peerFailure,
     responseMs,
-    roundTripMs: peerPorts[0]?.[2],
+    roundTripMs: peerPorts[0]?.roundTripMs,
     status: status && toStatus(status),
     isClientPortClosed: responses.isClientPortClosed,
     lacksLease: knowsLease(responses.lease, canVerify) === false,
@@ -178,14 +192,16 @@ function parseResponses (responses: MemberResponses, clusterId: string, canVerif
   }
 }
 
-function toPeerProbe ([version, members]: PeerResponses, clusterId: string, canVerify: boolean): PeerProbe {
-  // A host that was wiped and then bootstrapped a new cluster also responds, but is no longer this member.
-  const { status, clusterId: claimedId = '' } = unverifiedPayload(members) ?? {}
-  if (status !== 200 || claimedId === '' || BigInt(`0x${claimedId}`) === BigInt(clusterId)) {
-    return parseVersionResponse(version, canVerify)
+function toPeerProbe (responses: PeerResponses, clusterId: string, canVerify: boolean): PeerProbe {
+  const { version, members, memberList } = responses
+  if (typeof members !== 'object') {
+    return version === undefined ? UNREACHABLE : { peer: 'unidentified', isUnverified: canVerify }
   }
-  if (trustedPayload(members, canVerify) === undefined) return UNREACHABLE
-  return { peer: 'foreign' }
+  const isUnverified = trustedPayload(members, canVerify) === undefined
+  if (memberList === undefined) return { peer: 'other-service', isUnverified }
+  if (BigInt(`0x${memberList.clusterId}`) === BigInt(clusterId)) return parseVersionResponse(version, canVerify)
+  // A host that was wiped and then bootstrapped a new cluster also responds, but is no longer this member.
+  return isUnverified ? UNREACHABLE : { peer: 'foreign' }
 }
 
 /**
@@ -199,15 +215,15 @@ function parseVersionResponse (response: EtcdHttpResult, canVerify: boolean): Pe
     new RegExp(`"${field}"\\s*:\\s*"([^"]*)"`).exec(unverifiedPayload(response)?.text ?? '')?.[1]
   const clusterVersion = readField('etcdcluster')
   const isUnverified = trustedPayload(response, canVerify) === undefined
-  const probe = {
+  if (clusterVersion === undefined) return { peer: 'other-service', isUnverified }
+  return {
+    peer: clusterVersion === 'not_decided' ? 'uninitialized' : 'member',
     isUnverified,
     version: isUnverified ? undefined : readField('etcdserver'),
     // An unknown CA is inconclusive, because the members may trust more CAs than this server does.
     tlsError: isUnverified && !response.isVerified && !response.hasUnknownCa ? response.tlsError : undefined,
     certificate: response.validity
   }
-  if (clusterVersion === undefined) return { peer: 'unidentified', ...probe }
-  return { peer: clusterVersion === 'not_decided' ? 'uninitialized' : 'member', ...probe }
 }
 
 function toStatus (reply: StatusReply): MemberStatus {

@@ -5,7 +5,8 @@ import { access, readFile } from 'node:fs/promises'
 import { createServer } from 'node:net'
 import { listFlagFiles } from '../../etcd/flags.ts'
 import { errorMessage, hasErrorCode } from '../../lib/errors.ts'
-import { listenHost, urlHost } from '../../lib/net.ts'
+import { PEER_PORT } from '../../lib/etcd.ts'
+import { listenHost, urlHost, urlPort } from '../../lib/net.ts'
 import { validatePeerCertificate } from '../../pki/certificates.ts'
 import { MemberUsageError } from '../errors.ts'
 import { renderArgs, renderFlags } from './config.ts'
@@ -33,6 +34,23 @@ export async function checkEtcdConfig (binaryPath: string, config: MemberConfig)
 export function checkEtcdFlags (binaryPath: string, config: MemberConfig): void {
   const flagError = validateEtcdArgs(binaryPath, renderArgs(config))
   if (flagError !== undefined) throw new MemberUsageError('EtcdFlagInvalid', `invalid etcd flags: ${flagError}`)
+}
+
+/**
+ * Checks that a new member's peer URL is not on a port at which it serves clients or metrics. Each port can be free,
+ * and etcd would still fail to start, or start where no member can dial it.
+ * @throws MemberUsageError
+ */
+export function checkPeerPortIsDedicated (config: MemberConfig): void {
+  const listPorts = (urls: readonly string[]): number[] => {
+    return urls.filter(url => /^https?:/.test(url) && URL.canParse(url)).map(urlPort)
+  }
+  const metricsUrls = config.extraFlags.values.get('listen-metrics-urls')?.split(',') ?? []
+  const otherPorts = listPorts([...config.listenClientUrls, ...config.listenClientHttpUrls, ...metricsUrls])
+  const sharedPort = listPorts([config.peerUrl, ...config.listenPeerUrls]).find(port => otherPorts.includes(port))
+  if (sharedPort === undefined) return
+  throw new MemberUsageError('PortInUse', `cannot use port ${sharedPort} for the peer URL ${config.peerUrl}: this ` +
+    `member serves clients or metrics on that port. Set --peer-url to a port of its own, usually ${PEER_PORT}`)
 }
 
 async function checkFilesReadable (config: MemberConfig): Promise<void> {

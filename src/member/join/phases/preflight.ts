@@ -16,7 +16,7 @@ import { describeResponse, postDryRun } from '../../api/client.ts'
 import type { DryRunBody } from '../../api/responses.ts'
 import { JoinError, MemberUsageError } from '../../errors.ts'
 import type { EtcdBinary } from '../../etcd/binary.ts'
-import { checkEtcdConfig } from '../../etcd/check-config.ts'
+import { checkEtcdConfig, checkPeerPortIsDedicated } from '../../etcd/check-config.ts'
 import { buildMemberConfig } from '../../etcd/config.ts'
 import type { MemberConfig } from '../../etcd/config.ts'
 import { checkRevocationLists } from '../../etcd/revocation-lists.ts'
@@ -239,6 +239,7 @@ async function prepareCandidate (context: JoinContext, local: EmptyLocalState): 
     server: { urls: listServers(token), ca: preferRenewed(previous?.server?.ca, token.ca) }
   }
   const config = buildProvisionalConfig(context, member)
+  checkPeerPortIsDedicated(config)
   await checkEtcdConfig(binary.path, config)
   await checkRevocationLists(config.extraFlags.values, binary.version)
   return { token, member, config, params: { node, peerAddress: peerUrl, dataLost, memberSecret: member.secret } }

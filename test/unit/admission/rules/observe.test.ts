@@ -136,6 +136,18 @@ t.test('readiness falls back to the client port if no voter\'s peer port is reac
   t.match(toObservedMembers(members, observations, 0), [expected, expected])
 })
 
+t.test('a firewall excuses only silence at a peer URL, and the member is alive in any case', async t => {
+  for (const peer of ['other-service', 'foreign'] as const) {
+    const observations = observe(new Map(), members, probeRound(CLIENT_PORT_ONLY, { ...healthy(), peer }), 0)
+    t.match(toObservedMembers(members, observations, 0), [{ ready: true }, { ready: false, alive: true }], peer)
+  }
+})
+
+t.test('another service at a peer URL shows neither that the member is alive nor that it is down', async t => {
+  const probe: Probe = { status: undefined, peer: 'other-service' }
+  t.has(replay([[0, probe]], 0, voter('m2')), { alive: false, ready: false, health: 'unreachable' })
+})
+
 t.test('a response on the client port alone does not erase the last contact with the peer port', async t => {
   const first = observe(new Map(), members, probeRound(CLIENT_PORT_ONLY, healthy()), 100)
   const second = observe(first, members, probeRound(CLIENT_PORT_ONLY, CLIENT_PORT_ONLY), 200)

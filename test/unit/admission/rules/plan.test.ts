@@ -19,6 +19,16 @@ const withDataLoss = { records: records({ n: { dataLost: true } }) }
 const cases: Record<string, readonly [view: ClusterView, elapsedMs: number, expected: object]> = {
   'promotes a ready learner': [view([...voters, learner('n')]), 1_000, { kind: 'promote' }],
   'promotes a learner in a single-voter cluster': [view([m1, learner('n')]), 1_000, { kind: 'promote' }],
+  'does not promote a learner at whose peer URL something else responds': [
+    view([...voters, learner('n', { peer: 'other-service', ready: false })]),
+    1_000,
+    { kind: 'wait', message: /something other than etcd's peer port/ }
+  ],
+  'gives that as the cause of its eviction': [
+    view([...voters, learner('n', { peer: 'other-service', ready: false, peerUnreachableForMs: startTimeoutMs })]),
+    startTimeoutMs,
+    { kind: 'evict', message: /something other than etcd's peer port/ }
+  ],
   'releases a learner that another tool added':
     [view([...voters, learner('n')], { records: new Map() }), 1_000, { kind: 'release' }],
   'does not promote a learner that just died': [view([...voters, dead(learner('n'), 10)]), 1_000, { kind: 'wait' }],

@@ -1,5 +1,6 @@
 import t from 'tap'
 import { parseFlags } from '../../../../src/etcd/flags.ts'
+import { checkPeerPortIsDedicated } from '../../../../src/member/etcd/check-config.ts'
 import { buildMemberConfig, parseExtraFlags, renderArgs, renderFlags } from '../../../../src/member/etcd/config.ts'
 import type { MemberConfig } from '../../../../src/member/etcd/config.ts'
 import { MemberDir } from '../../../../src/member/state/directory.ts'
@@ -69,4 +70,18 @@ t.test('advertises custom client listen URLs unless --advertise-client-urls is s
 
 t.test('accepts a second separator, as after appending a remedy', async t => {
   t.same(parseExtraFlags(['--a=1', '--', '--b=2']).args, ['--a=1', '--b=2'])
+})
+
+t.test('a new member\'s peer URL needs a port of its own', async t => {
+  t.doesNotThrow(() => { checkPeerPortIsDedicated(configure()) })
+  const conflicts = [
+    ['--listen-client-urls=https://127.0.0.1:2380'],
+    ['--listen-client-http-urls=https://127.0.0.1:2380'],
+    ['--listen-metrics-urls=http://127.0.0.1:2381,http://0.0.0.0:2380'],
+    ['--listen-peer-urls=https://10.0.0.2:2379'],
+    ['--listen-peer-urls=https://10.0.0.2:2390', '--listen-client-urls=https://10.0.0.2:2380']
+  ]
+  for (const flags of conflicts) {
+    t.throws(() => { checkPeerPortIsDedicated(configure(...flags)) }, { code: 'PortInUse' }, flags.join(' '))
+  }
 })
