@@ -3,7 +3,7 @@ import { systemClock } from '../lib/clock.ts'
 import type { Clock } from '../lib/clock.ts'
 import type { MemberId } from '../lib/etcd.ts'
 import { STALL_TIMEOUT_MS } from './rules/observe.ts'
-import { assessQuorum, missingVoters } from './rules/quorum.ts'
+import { assessQuorum, CONNECT_GRACE_MS, listDisconnected, missingVoters } from './rules/quorum.ts'
 import type { ClusterView } from './rules/types.ts'
 import type { ViewCache } from './view.ts'
 
@@ -30,7 +30,7 @@ export async function readConfirmedView (views: Views, onRetry?: () => void): Pr
 
 /**
  * Reads again until each voter that is behind in `first` has either applied an entry, or is known to be stalled.
- * One view cannot tell the two apart.
+ * One view cannot tell the two apart. Nor can it tell a broken link from that of a member that has just started.
  */
 export async function confirmProgress (
   views: Views, first: ClusterView, clock: Clock = systemClock
@@ -49,7 +49,10 @@ export async function confirmProgress (
 }
 
 function listUndecided ({ members }: ClusterView): MemberId[] {
-  return members.filter(({ ready, behindForMs }) => ready && behindForMs !== undefined).map(({ id }) => id)
+  const behind = members.filter(({ ready, behindForMs }) => ready && behindForMs !== undefined)
+  const connecting = listDisconnected(members.filter(({ ready }) => ready))
+    .filter(({ readyForMs }) => readyForMs < CONNECT_GRACE_MS)
+  return [...behind, ...connecting].map(({ id }) => id)
 }
 
 /** Reports whether a probe or the read may have timed out, so that longer timeouts could change the view. */

@@ -6,8 +6,8 @@ import {
 import { FOREIGN_PEER_GRACE_MS } from '../admission/rules/plan.ts'
 import type { Policy } from '../admission/rules/policy.ts'
 import {
-  areDisconnected, assessQuorum, displayName, explainPending, formatMember, lacksQuorum, missingVoters, pendingMembers,
-  quorum, reportsNoLeader, voters
+  areDisconnected, assessQuorum, CONNECT_GRACE_MS, displayName, explainPending, formatMember, lacksQuorum,
+  missingVoters, pendingMembers, quorum, reportsNoLeader, voters
 } from '../admission/rules/quorum.ts'
 import { isEvictionRequested } from '../admission/rules/types.ts'
 import type {
@@ -29,8 +29,6 @@ import { listPublishedSlowdowns } from './slowdowns.ts'
 
 /** A learner is reported once it has been pending for this long. */
 const SLOW_JOIN_MS = 30_000
-/** The time allowed for a member to connect to its peers after starting, and to report those connections. */
-const CONNECT_GRACE_MS = 20_000
 /** How long an eviction continues to be reported. */
 const EVICTION_REPORT_MS = 3_600_000
 
@@ -316,8 +314,8 @@ function describeAbsence (
  */
 function diagnosePeerConnections ({ members }: ClusterView): Finding[] {
   // Skip members that have just become ready, because they may still be connecting.
-  const stable = members.filter(({ ready, health, readyForMs, observedForMs }) =>
-    (ready || health === 'stalled') && readyForMs >= Math.min(CONNECT_GRACE_MS, observedForMs))
+  const stable = members.filter(({ ready, health, readyForMs }) =>
+    (ready || health === 'stalled') && readyForMs >= CONNECT_GRACE_MS)
   return stable.flatMap((member, index) => stable.slice(index + 1).flatMap(peer => {
     if (!areDisconnected(member, peer)) return []
     const peerUrls = [...member.peerUrls, ...peer.peerUrls].join(' and ')

@@ -207,6 +207,7 @@ export class SimulatedServer {
       version: requiresAllVoters ? '3.5.16' : '3.6.17',
       requiresAllVoters,
       // The model reports a disconnected peer immediately, whereas real etcd takes a few seconds.
+      connectedPeers: hasStatus ? etcd.members.filter(peer => !isDisconnected(peer)).map(peer => peer.id) : undefined,
       disconnectedPeers: hasStatus ? etcd.members.filter(isDisconnected).map(peer => peer.id) : undefined,
       peer: defect === 'blocked-peer-port' ? 'unreachable' : peer,
       tlsError: defect === 'bad-certificate' ? 'has expired' : undefined,

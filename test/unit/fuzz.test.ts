@@ -106,7 +106,7 @@ const TEXT_PARSERS: Readonly<Record<string, readonly [valid: string, parse: (tex
   ],
   'etcd metrics': [
     'etcd_network_active_peers{Local="a",Remote="b"} 0\n',
-    async text => createMetricsCache(stubHttpClient(text))('', 1)
+    async text => createMetricsCache(stubHttpClient(text)).read('', 1)
   ],
   'etcd command lines': [
     '{"cmdline":["etcd","--election-timeout=1000"]}',

@@ -254,6 +254,7 @@ function toObservedMember (
   return {
     id, name, peerUrls, clientUrls, isLearner, localUrl, status, disconnectedPeers, peer, version, requiresAllVoters,
     tlsError, certificate,
+    connectedPeers: observation.probe.connectedPeers,
     isUnverified: observation.probe.isUnverified,
     isClientPortClosed: observation.probe.isClientPortClosed,
     responseMs: observation.probe.responseMs,

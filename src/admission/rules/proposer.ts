@@ -19,7 +19,7 @@ export function chooseProposer (view: ClusterView, leavingId?: MemberId): Observ
   const isMistaken = (voter: ObservedMember): boolean =>
     listMissedPeers(voter).some(peer => !areDisconnected(voter, peer))
   const isConnectedToAll = (voter: ObservedMember): boolean =>
-    voter.disconnectedPeers !== undefined && listMissedPeers(voter).length === 0
+    ready.every(({ id }) => id === voter.id || voter.connectedPeers?.includes(id) === true)
 
   if (!ready.some(isMistaken)) return undefined
   return ready.find(voter => voter.id !== leavingId && isConnectedToAll(voter))

@@ -6,9 +6,13 @@ import { isExternalLearner } from './ownership.ts'
 import { mustWait } from './types.ts'
 import type { ClusterView, LockValue, ObservedMember, Wait } from './types.ts'
 
+type LinkReport = Pick<ObservedMember, 'id' | 'connectedPeers' | 'disconnectedPeers'>
+
 /** The promotion blocker of a learner that is running but does not have the data yet. */
 export const LOADING_MESSAGE = 'the member is still loading the cluster\'s data'
 const UNPROVEN_MESSAGE = 'has not confirmed a new write in time (check its disk and its connections to the others)'
+/** The time allowed for a member to connect to its peers after starting, and to report those connections. */
+export const CONNECT_GRACE_MS = 5_000
 
 /** Returns the number of voters that form a majority. */
 export function quorum (voterCount: number): number {
@@ -121,8 +125,8 @@ export function canRemoveSafely (view: ClusterView, voter: ObservedMember): bool
 }
 
 /**
- * Returns the largest group of members that can vote for the same candidate, including that candidate. Two members
- * count as connected unless etcd reports otherwise.
+ * Returns the largest group of members that can vote for the same candidate, including that candidate. A link whose
+ * state is unknown counts, because some setups expose no metrics.
  */
 export function largestConnectedGroup (members: readonly ObservedMember[]): readonly ObservedMember[] {
   const groups = members.map(candidate => members.filter(peer => !areDisconnected(candidate, peer)))
@@ -130,12 +134,20 @@ export function largestConnectedGroup (members: readonly ObservedMember[]): read
 }
 
 /**
- * Reports whether one member lists the other as disconnected and the other does not contradict it.
- * Both sides are consulted because etcd may report a peer as disconnected indefinitely after an address change.
+ * Reports whether the metrics of two members show that they have no link. One report of an active link prevails,
+ * because etcd may report a peer as disconnected indefinitely after an address change.
  */
-export function areDisconnected (a: ObservedMember, b: ObservedMember): boolean {
-  const reports = [a.disconnectedPeers?.includes(b.id), b.disconnectedPeers?.includes(a.id)]
-  return reports.includes(true) && !reports.includes(false)
+export function areDisconnected (a: LinkReport, b: LinkReport): boolean {
+  const isActive = a.connectedPeers?.includes(b.id) === true || b.connectedPeers?.includes(a.id) === true
+  if (a.id === b.id || isActive) return false
+  const areBothReadable = a.connectedPeers !== undefined && b.connectedPeers !== undefined
+  const isLost = a.disconnectedPeers?.includes(b.id) === true || b.disconnectedPeers?.includes(a.id) === true
+  return areBothReadable || isLost
+}
+
+/** Returns the members that are disconnected from any other of the given members. */
+export function listDisconnected<T extends LinkReport> (members: readonly T[]): T[] {
+  return members.filter(member => members.some(peer => areDisconnected(member, peer)))
 }
 
 /**

@@ -65,7 +65,9 @@ export interface Probe {
   readonly isUnverified?: boolean | undefined
   /** Set if the member has no Status, and has said that it does not know a lease that the cluster has granted. */
   readonly lacksLease?: boolean | undefined
-  /** The peers that the member reports as disconnected, or undefined if unknown. */
+  /** The peers to which the member reports an active link, or undefined if its metrics cannot be read. */
+  readonly connectedPeers?: readonly MemberId[] | undefined
+  /** The peers to which it reports a lost link. A link that has not come up since its start is in neither list. */
   readonly disconnectedPeers?: readonly MemberId[] | undefined
   /** From the member's cached metrics, so they may be several seconds older than the probe. */
   readonly counters?: PerformanceCounters | undefined

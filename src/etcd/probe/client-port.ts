@@ -15,7 +15,7 @@ import type { StatusReply } from './status.ts'
 /** How long to wait for a port that has not responded before. Enough for a working one to connect and respond. */
 const GRACE_MS = 30
 
-export interface ClientPortResponse extends Pick<Probe, 'disconnectedPeers'> {
+export interface ClientPortResponse extends Pick<Probe, 'connectedPeers' | 'disconnectedPeers'> {
   readonly status: StatusReply | undefined
   /** Set if another member responded at the member's client URL, as when all serve clients on loopback. */
   readonly leadsElsewhere?: boolean
@@ -51,7 +51,7 @@ export function createClientPortQuery (clients: MemberClients): (member: Member,
     // A learner's connections do not affect quorum.
     if (member.isLearner) return { status: reply.value }
     const metrics = await clients.cachedMetrics(member, Math.max(0, deadlineMs - performance.now()))
-    return { status: reply.value, disconnectedPeers: metrics?.disconnectedPeers }
+    return { status: reply.value, connectedPeers: metrics?.connectedPeers, disconnectedPeers: metrics?.disconnectedPeers }
   }
 
   return (member, timeoutMs) => {

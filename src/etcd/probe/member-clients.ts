@@ -36,6 +36,8 @@ export interface MemberClients extends MemberEndpoints {
   metrics: (member: Member, timeoutMs: number) => Promise<EtcdMetrics | undefined>
   /** Like `metrics`, but they may be several seconds old. A learner needs no earlier call. */
   cachedMetrics: (member: Member, timeoutMs: number) => Promise<EtcdMetrics | undefined>
+  /** Has a voter's cached metrics fetched again soon. */
+  recheckMetrics: (member: Member) => void
   /** Reads the leader's traffic counters, bypassing any cache. Requires an earlier successful `status` call. */
   leaderTraffic: (leader: Member, timeoutMs: number) => Promise<LeaderTraffic | undefined>
   /** Returns the settings of the preferred endpoint. */
@@ -88,12 +90,16 @@ export function createMemberClients (clusterClient: ClusterClient, initialCreden
     verifiedEndpoint,
     metrics,
     async cachedMetrics (member, timeoutMs) {
-      const url = verifiedEndpoint(member)?.url
-      if (!member.isLearner) return url === undefined ? undefined : voterMetrics(url, timeoutMs)
       // A slow learner may never have returned its Status in time, but its metrics identify it too.
-      const learnerUrl = url ?? listClientUrls(member)[0]
-      const cached = learnerUrl === undefined ? undefined : await learnerMetrics(learnerUrl, timeoutMs)
+      const url = verifiedEndpoint(member)?.url ?? (member.isLearner ? listClientUrls(member)[0] : undefined)
+      const cache = member.isLearner ? learnerMetrics : voterMetrics
+      const cached = url === undefined ? undefined : await cache.read(url, timeoutMs)
+      // An error page lists no active link either, and nor do the metrics of a predecessor at the same URL.
       return cached?.memberId === member.id ? cached : undefined
+    },
+    recheckMetrics (member) {
+      const url = verifiedEndpoint(member)?.url
+      if (url !== undefined) voterMetrics.recheck(url)
     },
     leaderTraffic: async (leader, timeoutMs) => toLeaderTraffic(leader.id, await metrics(leader, timeoutMs)),
     settings: createSettingsReader(httpClient, () => clusterClient.preferred().url),

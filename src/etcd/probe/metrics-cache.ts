@@ -6,32 +6,51 @@ import type { EtcdMetrics } from './metrics.ts'
 
 /** The metrics response is large, and connectivity rarely changes. */
 const CACHE_TTL_MS = 10_000
+/** Replaces the TTL for metrics that are in doubt. */
+const RECHECK_INTERVAL_MS = 1_000
 /** The metrics response takes several round trips to transfer. */
 const FETCH_TIMEOUT_MS = 5_000
 
-/** Returns the metrics at a client URL, or undefined if it does not respond. */
-export type MetricsReader = (clientUrl: string, timeoutMs: number) => Promise<EtcdMetrics | undefined>
+export interface MetricsCache {
+  /** Returns the metrics at a client URL, or undefined if it does not respond. */
+  read: (clientUrl: string, timeoutMs: number) => Promise<EtcdMetrics | undefined>
+  /** Has the metrics at a client URL fetched again soon, by a read that waits for them. */
+  recheck: (clientUrl: string) => void
+}
 
 interface CacheEntry {
   dueAtMs: number
+  /** Whether the read that starts the next fetch waits for it. */
+  isAwaited: boolean
   metrics: EtcdMetrics | undefined
 }
 
 /**
- * Creates a caching reader. Only the first call for a URL waits. Later ones refresh the entry in the background.
+ * Creates a cache. The first read of a URL waits. Later ones refresh the entry in the background.
  * @param initialDelayMs postpones the first fetch from each URL. No call waits for a postponed fetch.
  */
-export function createMetricsCache (httpClient: EtcdHttpClient, initialDelayMs = 0): MetricsReader {
+export function createMetricsCache (httpClient: EtcdHttpClient, initialDelayMs = 0): MetricsCache {
   const cache = new Map<string, CacheEntry>()
-  return async (clientUrl, timeoutMs) => {
-    const nowMs = performance.now()
-    const isFirst = !cache.has(clientUrl)
-    const entry = cache.get(clientUrl) ?? { dueAtMs: nowMs + initialDelayMs, metrics: undefined }
-    cache.set(clientUrl, entry)
-    if (nowMs < entry.dueAtMs) return entry.metrics
-    entry.dueAtMs = nowMs + CACHE_TTL_MS
-    const fetched = fetchMetrics(httpClient, clientUrl, FETCH_TIMEOUT_MS).then(metrics => { entry.metrics = metrics })
-    if (isFirst) await waitAtMost(timeoutMs, fetched)
-    return entry.metrics
+  return {
+    async read (clientUrl, timeoutMs) {
+      const nowMs = performance.now()
+      const entry = cache.get(clientUrl) ??
+        { dueAtMs: nowMs + initialDelayMs, isAwaited: initialDelayMs === 0, metrics: undefined }
+      cache.set(clientUrl, entry)
+      if (nowMs < entry.dueAtMs) return entry.metrics
+      const { isAwaited } = entry
+      entry.dueAtMs = nowMs + CACHE_TTL_MS
+      entry.isAwaited = false
+      const fetched = fetchMetrics(httpClient, clientUrl, FETCH_TIMEOUT_MS)
+        .then(metrics => { entry.metrics = metrics })
+      if (isAwaited) await waitAtMost(timeoutMs, fetched)
+      return entry.metrics
+    },
+    recheck (clientUrl) {
+      const entry = cache.get(clientUrl)
+      if (entry === undefined || entry.isAwaited) return
+      entry.dueAtMs -= CACHE_TTL_MS - RECHECK_INTERVAL_MS
+      entry.isAwaited = true
+    }
   }
 }

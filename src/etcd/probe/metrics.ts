@@ -18,6 +18,8 @@ export interface EtcdMetrics {
   readonly committedIndex: number | undefined
   readonly appliedIndex: number | undefined
   readonly revision: number | undefined
+  /** The peers that this member is connected to. etcd has no sample for a peer until its first connection. */
+  readonly connectedPeers: readonly MemberId[]
   /** The peers that this member has lost its connection to. */
   readonly disconnectedPeers: readonly MemberId[]
   /** The bytes of Raft messages that this member has received from each peer. */
@@ -55,14 +57,14 @@ export function parseMetrics (text: string): EtcdMetrics {
     const value = integer(name)
     return value === undefined ? undefined : value === 1
   }
-  const labelValues = (name: string, label: string, value: number): string[] => samples
-    .filter(sample => sample.name === name && sample.value === value)
+  const labelValues = (name: string, label: string, isSet: boolean): string[] => samples
+    .filter(sample => sample.name === name && (sample.value > 0) === isSet)
     .flatMap(sample => findLabel(sample, label) ?? [])
 
   const quotaBytes = integer('etcd_server_quota_backend_bytes') ?? 0
   return {
-    memberId: parseMemberIds(labelValues('etcd_server_id', 'server_id', 1))[0],
-    version: labelValues('etcd_server_version', 'server_version', 1)[0],
+    memberId: parseMemberIds(labelValues('etcd_server_id', 'server_id', true))[0],
+    version: labelValues('etcd_server_version', 'server_version', true)[0],
     hasLeader: boolean('etcd_server_has_leader'),
     isLeader: boolean('etcd_server_is_leader'),
     isLearner: boolean('etcd_server_is_learner'),
@@ -71,7 +73,8 @@ export function parseMetrics (text: string): EtcdMetrics {
     committedIndex: integer('etcd_server_proposals_committed_total'),
     appliedIndex: integer('etcd_server_proposals_applied_total'),
     revision: integer('etcd_debugging_mvcc_current_revision'),
-    disconnectedPeers: parseMemberIds(labelValues('etcd_network_active_peers', 'Remote', 0)),
+    connectedPeers: parseMemberIds(labelValues('etcd_network_active_peers', 'Remote', true)),
+    disconnectedPeers: parseMemberIds(labelValues('etcd_network_active_peers', 'Remote', false)),
     receivedBytes: new Map(samples.flatMap(sample => {
       if (sample.name !== 'etcd_network_peer_received_bytes_total') return []
       return parseMemberIds([findLabel(sample, 'From') ?? '']).map(id => [id, sample.value] as const)

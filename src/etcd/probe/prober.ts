@@ -1,5 +1,7 @@
 /** Probes members at both their client URLs and their peer URLs, since either can be reachable without the other. */
 import type { ProbeMode, Prober } from '../../admission/ports.ts'
+import { hasData } from '../../admission/rules/observe.ts'
+import { listDisconnected } from '../../admission/rules/quorum.ts'
 import type { MemberStatus, PeerPortState, Probe } from '../../admission/rules/types.ts'
 import { dial } from '../../lib/dial.ts'
 import { resolvesElsewhere } from '../../lib/dns.ts'
@@ -84,7 +86,11 @@ export function createProber (clients: MemberClients, peerClient: EtcdHttpClient
       const all = await Promise.all(members.map(async member => queryMember(member, leaseId, timeoutMs, mode)))
       isFirstRound = false
       const cluster = { members, clusterId }
-      return new Map(all.map(responses => [responses.member.id, toProbe(responses, cluster, canVerify)]))
+      const probed = all.map(responses => [responses.member, toProbe(responses, cluster, canVerify)] as const)
+      // The cached metrics may predate the link of a member that has just started.
+      const running = probed.map(([member, probe]) => ({ ...member, ...probe })).filter(hasData)
+      for (const member of listDisconnected(running)) clients.recheckMetrics(member)
+      return new Map(probed.map(([{ id }, probe]) => [id, probe]))
     },
     async hasLease ({ peerUrls }, leaseId, timeoutMs) {
       const results = await Promise.all(peerUrls.slice(0, MAX_URLS_PER_MEMBER).map(async url => {
@@ -169,7 +175,7 @@ function isServingAlone (
 }
 
 function parseResponses (responses: MemberResponses, clusterId: string, canVerify: boolean): Probe {
-  const { status, disconnectedPeers, counters, peerPorts, peerFailure, responseMs } = responses
+  const { status, connectedPeers, disconnectedPeers, counters, peerPorts, peerFailure, responseMs } = responses
   const probes = peerPorts.map(port => toPeerProbe(port, clusterId, canVerify))
   const ranked = STATE_PRECEDENCE.flatMap(state => probes.filter(({ peer }) => peer === state))
   const best = ranked.find(({ isUnverified }) => isUnverified !== true) ?? ranked[0] ?? UNREACHABLE
@@ -185,6 +191,7 @@ function parseResponses (responses: MemberResponses, clusterId: string, canVerif
     status: status && toStatus(status),
     isClientPortClosed: responses.isClientPortClosed,
     lacksLease: knowsLease(responses.lease, canVerify) === false,
+    connectedPeers,
     disconnectedPeers,
     counters,
     version,

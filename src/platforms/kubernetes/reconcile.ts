@@ -108,7 +108,7 @@ export async function readVoters ({ pod, memberDir }: PodContext): Promise<Voter
 export async function proveVoters (deps: AdmissionDeps, pod: PodContext['pod']): Promise<Voter[] | undefined> {
   const views = startViewCache(deps)
   const view = await views.refresh(LONG_TIMEOUT_FACTOR)
-    .then(async first => first && confirmProgress(views, first))
+    .then(async first => first && confirmProgress(views, first, deps.clock))
     .finally(views.close)
   // A slow cluster needs this member as much as a fast one.
   if (view === undefined || lacksQuorum(view)) return undefined

@@ -1,11 +1,12 @@
 import t from 'tap'
 import { chooseProposer } from '../../../../src/admission/rules/proposer.ts'
 import type { ObservedMember } from '../../../../src/admission/rules/types.ts'
-import { dead, fakeMemberId, learner, view, voter } from '../../../support/views.ts'
+import { dead, fakeMemberId, view, voter } from '../../../support/views.ts'
 
-/** Returns a voter that lists these members as disconnected. */
+/** Returns a voter that lists these members as disconnected, and the others as connected. */
 function missing (name: string, ...peers: readonly string[]): ObservedMember {
-  return voter(name, { disconnectedPeers: peers.map(fakeMemberId) })
+  const connectedPeers = ['a', 'b', 'c'].filter(peer => peer !== name && !peers.includes(peer)).map(fakeMemberId)
+  return voter(name, { connectedPeers, disconnectedPeers: peers.map(fakeMemberId) })
 }
 
 t.test('a change avoids a voter that is mistaken about a connection', async t => {
@@ -20,7 +21,9 @@ t.test('a change avoids a voter that is mistaken about a connection', async t =>
     'all are mistaken': [[mistaken, missing('b', 'c'), missing('c', 'a')], undefined],
     'it is right about another peer': [[missing('a', 'b', 'c'), missing('b'), missing('c', 'a')], 'b'],
     'never one without metrics': [[voter('c'), mistaken, missing('b')], 'b'],
-    'never a learner': [[learner('c', { disconnectedPeers: [] }), mistaken, missing('b')], 'b'],
+    'never one that lacks a link':
+      [[voter('c', { connectedPeers: [], disconnectedPeers: [] }), mistaken, missing('b')], 'b'],
+    'never a learner': [[{ ...missing('c'), isLearner: true }, mistaken, missing('b')], 'b'],
     'a voter that is down rules out no one': [[mistaken, missing('b', 'c'), dead(voter('c'))], 'b']
   }
   for (const [name, [members, expected]] of Object.entries(cases)) {

@@ -34,9 +34,21 @@ const cases: Record<string, readonly [view: ClusterView, verdict: Partial<Remova
     { kind: 'wait', reason: 'MemberDown' }
   ],
   'ignores a disconnection that the other voter contradicts': [
-    view([target, { ...m2, disconnectedPeers: [m3.id] }, { ...m3, disconnectedPeers: [] }]),
+    view([target, { ...m2, disconnectedPeers: [m3.id] }, { ...m3, connectedPeers: [m2.id] }]),
     { kind: 'remove' }
   ],
+  'waits if a restart has erased one report of a lost link': [
+    view([target, { ...m2, connectedPeers: [], disconnectedPeers: [m3.id] }, { ...m3, connectedPeers: [target.id] }]),
+    { kind: 'wait', reason: 'MemberDown' }
+  ],
+  'waits if the link between the remaining voters never came up': [
+    view([target, { ...m2, connectedPeers: [target.id] }, { ...m3, connectedPeers: [target.id] }]),
+    { kind: 'wait', reason: 'MemberDown' }
+  ],
+  'counts a link that one voter does not mention if the other\'s metrics are unreadable':
+    [view([target, { ...m2, connectedPeers: [target.id] }, m3]), { kind: 'remove' }],
+  'does not expect a voter to be connected to itself':
+    [view([target, { ...m2, connectedPeers: [] }]), { kind: 'remove' }],
   'does not count a voter that has no leader':
     [view([target, m2, { ...m3, status: { ...status, leader: undefined } }]), { kind: 'wait', reason: 'MemberDown' }],
   'counts a voter that has a leader': [view([target, m2, { ...m3, status }]), { kind: 'remove' }],

@@ -15,6 +15,8 @@ t.test('extracts member state from the Prometheus text format', async t => {
     'etcd_mvcc_db_total_size_in_bytes 20480',
     'etcd_network_active_peers{Local="ffffffffffffffff",Remote="a"} 1',
     'etcd_network_active_peers{Local="ffffffffffffffff",Remote="b"} 0',
+    // A new member counts a peer twice if it has also sent to it before it applied its addition.
+    'etcd_network_active_peers{Local="ffffffffffffffff",Remote="c"} 2',
     'etcd_network_peer_received_bytes_total{From="a"} 1.5e+06',
     'etcd_server_has_leader 1',
     'etcd_server_is_leader 1',
@@ -37,6 +39,7 @@ t.test('extracts member state from the Prometheus text format', async t => {
     committedIndex: 1_234_567,
     appliedIndex: 1_234_566,
     revision: 42,
+    connectedPeers: ['10', '12'],
     disconnectedPeers: ['11'],
     receivedBytes: new Map([['10', 1_500_000]]),
     counters: { walFsyncs: 40, walFsyncSeconds: 1.5, commits: 7, commitSeconds: 0.25, slowApplies: 0, leaderChanges: 2 }
