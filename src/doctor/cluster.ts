@@ -2,7 +2,9 @@
 import type { Policy } from '../admission/rules/policy.ts'
 import { voters } from '../admission/rules/quorum.ts'
 import type { ClusterView } from '../admission/rules/types.ts'
-import { compareVersions, MIN_ETCD_VERSION, parseVersion, requiresAllVoters } from '../etcd/version.ts'
+import {
+  compareVersions, MIN_ETCD_VERSION, parseVersion, requiresAllVoters, supportsLearners
+} from '../etcd/version.ts'
 import { hexId } from '../lib/etcd.ts'
 import { formatSize } from '../lib/size.ts'
 import { collectFindings, errorFinding, warningFinding } from '../status/findings.ts'
@@ -102,12 +104,9 @@ function diagnoseDuplicateNames ({ members }: ClusterView): Finding[] {
 /** Reports the known bugs and limitations of an etcd version. An unparsable version yields no findings. */
 export function diagnoseVersion (text: string, voterCount: number): Finding[] {
   const version = parseVersion(text)
-  if (version === undefined) return []
+  // `collectFindings` reports a version without learners.
+  if (version === undefined || supportsLearners(text) === false) return []
   const isBefore = (other: string): boolean => compareVersions(version, parseVersion(other) ?? MIN_ETCD_VERSION) < 0
-  if (compareVersions(version, MIN_ETCD_VERSION) < 0) {
-    return [errorFinding('EtcdVersionUnsupported', `etcd ${text} does not support learners.`,
-      'Upgrade to 3.5 or later.')]
-  }
   const findings = KNOWN_BUGS
     .filter(([since, fixedIn]) => !isBefore(since) && isBefore(fixedIn))
     .map(([, fixedIn, severity, symptom]): Finding => ({

@@ -45,6 +45,12 @@ export function isUpgradeSupported (from: string, to: string): boolean {
   return to === from || coerce(from)?.inc('minor').version === coerce(to)?.version
 }
 
+/** Reports whether an etcd version has learners. Returns undefined if the version is invalid. */
+export function supportsLearners (text: string): boolean | undefined {
+  const version = parseVersion(text)
+  return version && version.compareMain(MIN_ETCD_VERSION) >= 0
+}
+
 /**
  * Reports whether this etcd version rejects new members while any voter is down. Later versions only require enough
  * live voters (etcd #21640, fixed in 3.5.30, 3.6.11 and 3.7.0). Returns false if the version is invalid.

@@ -16,7 +16,7 @@ export type RetryableReason =
   | 'JoinInProgress' | 'Queued' | 'JoinerUnreachable' | 'Stabilizing' | 'MemberDown' | 'NoQuorum' | 'Alarm'
   | 'EtcdUnreachable' | 'EtcdPermissionDenied' | 'EtcdBusy' | 'Paused' | 'QueueFull' | 'TokenStoreUnavailable'
   | 'ReplacementDelayed' | 'Defragmenting' | 'QuorumUnknown' | 'ClusterUnconfirmed' | 'ExternalLearner'
-  | 'EndpointsDisagree'
+  | 'EndpointsDisagree' | 'EtcdVersionUnsupported'
 
 /** Makes the compiler check that every wait reason has a Retry-After. */
 type RetryableReasons = Readonly<Record<RetryableReason, Required<Reason>>>
@@ -269,6 +269,15 @@ export const REASONS = {
     remediation: 'Run `etcdctl member list` against each endpoint, and decide which cluster to keep. Remove the ' +
       'other\'s URLs from `--etcd-endpoints`, and restart the server. Clients with the same endpoints may have ' +
       'written to both.'
+  },
+  EtcdVersionUnsupported: {
+    status: 503,
+    title: 'etcd is not known to support learners',
+    meaning: 'A voter runs etcd 3.3 or older, which would add the joiner as a voter. Or no voter reveals its version ' +
+      'to the server.',
+    retryAfter: 60,
+    remediation: 'Upgrade every member to etcd 3.4 or later, one minor version at a time. If the version is unknown, ' +
+      'give the server access to a voter\'s advertised client URL, or set `--etcd-peer-cert` and `--etcd-peer-key`.'
   },
   EtcdPermissionDenied: {
     status: 503,

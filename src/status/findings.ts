@@ -13,7 +13,7 @@ import { isEvictionRequested } from '../admission/rules/types.ts'
 import type {
   Alarm, BlockedJoiner, ClusterView, ObservedMember, PeerPortState, Slowdown, Wait
 } from '../admission/rules/types.ts'
-import { admissionBlocker, checkExternalLearner } from '../admission/rules/verdict.ts'
+import { admissionBlocker, checkEtcdVersion, checkExternalLearner } from '../admission/rules/verdict.ts'
 import type { FindingCode } from '../api/finding-codes.ts'
 import { formatDuration, formatExpiry, formatSeconds } from '../lib/duration.ts'
 import { hexId, isStarted } from '../lib/etcd.ts'
@@ -104,6 +104,7 @@ export function collectFindings (
   const findings = view.alarms.map(alarm =>
     errorFinding('AlarmActive', `etcd has an active ${alarm} alarm.`, ALARM_REMEDIATIONS[alarm]))
   findings.push(
+    ...diagnoseEtcdVersion(view),
     ...diagnoseQuorum(view),
     ...missing.map(voter => diagnoseMissingVoter(view, voter, policy, nowMs, adviseOnAbsence)),
     ...diagnoseLateResponses(view),
@@ -145,6 +146,12 @@ function diagnoseMemberCertificates ({ members }: ClusterView, nowMs: number): F
   return members.flatMap(member => member.certificate === undefined
     ? []
     : diagnoseCertificate(`The peer certificate of ${formatMember(member)}`, member.certificate, nowMs, remediation))
+}
+
+function diagnoseEtcdVersion (view: ClusterView): Finding[] {
+  const blocker = checkEtcdVersion(view)
+  if (blocker === undefined) return []
+  return [errorFinding('EtcdVersionUnsupported', `${blocker.detail}.`, REASONS.EtcdVersionUnsupported.remediation)]
 }
 
 /** Reports a failed read that neither an alarm nor the missing voters explain. */

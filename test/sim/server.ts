@@ -205,6 +205,7 @@ export class SimulatedServer {
     return {
       lacksLease: !hasStatus && lease !== undefined && lease.index > appliedIndex,
       version: requiresAllVoters ? '3.5.16' : '3.6.17',
+      supportsLearners: true,
       requiresAllVoters,
       // The model reports a disconnected peer immediately, whereas real etcd takes a few seconds.
       connectedPeers: hasStatus ? etcd.members.filter(peer => !isDisconnected(peer)).map(peer => peer.id) : undefined,

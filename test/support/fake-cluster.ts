@@ -144,7 +144,7 @@ export function createFakeCluster (members: readonly Member[]): FakeCluster {
         const peer = cluster.peerPorts.get(id) ?? (name === '' ? 'unreachable' : 'member')
         const isLeaderless = cluster.noQuorum && peer === 'member'
         const status = isLeaderless ? LEADERLESS : buildStatus(cluster, id)
-        return [id, { status, peer, isClientPortClosed: cluster.closedClientPorts.has(id) }]
+        return [id, { status, peer, supportsLearners: true, isClientPortClosed: cluster.closedClientPorts.has(id) }]
       })),
       hasLease: async ({ id }) => {
         const acceptsQueries = (cluster.peerPorts.get(id) ?? 'member') === 'member'

@@ -39,6 +39,7 @@ export function voter (name: string, overrides: Partial<ObservedMember> = {}): O
     stalledForMs: 0,
     status: undefined,
     peer: 'member',
+    supportsLearners: true,
     ...overrides
   }
 }

@@ -255,6 +255,7 @@ function toObservedMember (
     id, name, peerUrls, clientUrls, isLearner, localUrl, status, disconnectedPeers, peer, version, requiresAllVoters,
     tlsError, certificate,
     connectedPeers: observation.probe.connectedPeers,
+    supportsLearners: observation.probe.supportsLearners,
     isUnverified: observation.probe.isUnverified,
     isClientPortClosed: observation.probe.isClientPortClosed,
     responseMs: observation.probe.responseMs,

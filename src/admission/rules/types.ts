@@ -73,6 +73,8 @@ export interface Probe {
   readonly counters?: PerformanceCounters | undefined
   /** The member's etcd version, if known. */
   readonly version?: string | undefined
+  /** Whether this etcd version can add a learner. Undefined if the version is unknown. */
+  readonly supportsLearners?: boolean | undefined
   /** Whether this etcd version rejects MemberAdd while any voter is down. */
   readonly requiresAllVoters?: boolean | undefined
   /** Set if peers would reject the member's certificate. Completes the sentence "its certificate …". */

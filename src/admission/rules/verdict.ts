@@ -78,7 +78,7 @@ function decideNewMember (view: ClusterView, request: JoinRequest, context: Verd
     checkNameConflict(view, request) ??
     checkPeerUrlAllowed(view, request, context.policy) ??
     checkAdmissionOpen(view) ??
-    checkExternalLearner(view) ??
+    checkCanAddLearner(view) ??
     checkChangeInProgress(view, context.ownLockRevision) ??
     checkReadyToGrow(view, context.policy) ??
     checkQueuePosition(context) ??
@@ -96,7 +96,7 @@ function decideExistingMember (
     checkRunningVoter(request, existing) ??
     checkNameConflict(view, request, existing) ??
     checkAdmissionOpen(view) ??
-    checkExternalLearner(view) ??
+    checkCanAddLearner(view) ??
     checkPendingDataLoss(request, existing) ??
     checkChangeInProgress(view, context.ownLockRevision) ??
     checkReadyToReplace(view, existing) ??
@@ -106,7 +106,7 @@ function decideExistingMember (
 /** Returns the condition that would block any new joiner right now, or undefined if there is none. */
 export function admissionBlocker (view: ClusterView, policy: Policy): Wait | Refusal | undefined {
   return checkAdmissionOpen(view) ??
-    checkExternalLearner(view) ??
+    checkCanAddLearner(view) ??
     checkChangeInProgress(view) ??
     checkReadyToGrow(view, policy)
 }
@@ -121,7 +121,7 @@ export function persistentBlocker (view: ClusterView, policy: Policy): Wait | Re
 
 /** Returns the condition that blocks new joiners, apart from any join in progress. */
 export function clusterBlocker (view: ClusterView, policy: Policy): Wait | Refusal | undefined {
-  return checkAdmissionOpen(view) ?? checkExternalLearner(view) ?? checkReadyToGrow(view, policy)
+  return checkAdmissionOpen(view) ?? checkCanAddLearner(view) ?? checkReadyToGrow(view, policy)
 }
 
 /** Reports whether a verdict is a refusal, or a wait that will not clear shortly or as the queue advances. */
@@ -263,6 +263,27 @@ function checkAdmissionOpen (view: ClusterView): Wait | undefined {
   return mustWait('Alarm', 'etcd has an active NOSPACE alarm. To clear it, run `lockkeeper defrag` on a member')
 }
 
+function checkCanAddLearner (view: ClusterView): Wait | undefined {
+  return checkEtcdVersion(view) ?? checkExternalLearner(view)
+}
+
+/**
+ * Blocks all joiners unless etcd is seen to support learners. etcd 3.3 ignores the request for a learner and adds a
+ * voter, which costs a single member its quorum.
+ */
+export function checkEtcdVersion (view: ClusterView): Wait | undefined {
+  const outdated = voters(view).find(voter => isStarted(voter) && voter.supportsLearners === false)
+  if (outdated !== undefined) {
+    return mustWait('EtcdVersionUnsupported', `${formatMember(outdated)} runs etcd ${outdated.version ?? ''}, which ` +
+      'has no learners. No host can join until every member runs etcd 3.4 or later')
+  }
+  const ready = readyVoters(view)
+  // Without a ready voter, the checks of the quorum block the joiner, and name the cause.
+  if (ready.length === 0 || ready.some(({ supportsLearners }) => supportsLearners === true)) return undefined
+  return mustWait('EtcdVersionUnsupported', 'cannot tell whether etcd supports learners, because no voter reveals ' +
+    'its version to this host')
+}
+
 /** Blocks all joiners while there is a learner that is not Lockkeeper's. By default, etcd allows only one learner. */
 export function checkExternalLearner (view: ClusterView): Wait | undefined {
   const learner = findExternalLearner(view)
@@ -359,7 +380,8 @@ function checkQuorumAfterJoin (view: ClusterView, policy: Policy): Wait | undefi
   const voterCount = voters(view).length
   const readyCount = readyVoters(view).length
   const newQuorum = quorum(voterCount + 1)
-  if (voterCount > 1 && readyCount < newQuorum) {
+  // A single voter cannot form the new quorum by itself, so the learner completes it.
+  if (readyCount < Math.min(newQuorum, voterCount)) {
     return memberDown(view, policy, `only ${readyCount} of ${voterCount} voters are ready, ` +
       `and quorum would be ${newQuorum} after adding a voter`)
   }

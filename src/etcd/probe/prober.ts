@@ -8,7 +8,7 @@ import { resolvesElsewhere } from '../../lib/dns.ts'
 import { isPending, isStarted, memberId, primaryPeerUrl } from '../../lib/etcd.ts'
 import type { Member, MemberList } from '../../lib/etcd.ts'
 import { replaceHost, urlHost } from '../../lib/net.ts'
-import { parseVersion, requiresAllVoters } from '../version.ts'
+import { parseVersion, requiresAllVoters, supportsLearners } from '../version.ts'
 import { verifyChallenge } from './challenge.ts'
 import { createClientPortQuery, isClientPortClosed } from './client-port.ts'
 import type { ClientPortResponse } from './client-port.ts'
@@ -195,6 +195,7 @@ function parseResponses (responses: MemberResponses, clusterId: string, canVerif
     disconnectedPeers,
     counters,
     version,
+    supportsLearners: supportsLearners(version ?? ''),
     requiresAllVoters: version !== undefined && requiresAllVoters(version)
   }
 }
@@ -234,11 +235,13 @@ function parseVersionResponse (response: EtcdHttpResult, canVerify: boolean): Pe
 }
 
 function toStatus (reply: StatusReply): MemberStatus {
+  // The applied index came with learners. Without it, every member would appear to be stalled.
+  const hasAppliedIndex = supportsLearners(reply.version) !== false
   return {
     dbSizeBytes: Number(reply.dbSize),
     leader: reply.leader === '0' ? undefined : memberId(reply.leader),
     raftIndex: BigInt(reply.raftIndex),
-    raftAppliedIndex: BigInt(reply.raftAppliedIndex),
+    raftAppliedIndex: BigInt(hasAppliedIndex ? reply.raftAppliedIndex : reply.raftIndex),
     revision: reply.header.revision === undefined ? undefined : BigInt(reply.header.revision),
     metricsRevision: reply.metricsRevision === undefined ? undefined : BigInt(reply.metricsRevision),
     errors: reply.errors

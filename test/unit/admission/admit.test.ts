@@ -242,7 +242,8 @@ t.test('ignores a failed challenge if the server cannot reach any peer port', as
   const { cluster, join } = await setUp(t)
   cluster.peerPorts.set(cluster.members[0]!.id, 'unreachable')
   cluster.appliedIndexes.set(cluster.members[0]!.id, 1n)
-  await cluster.clock.advance(5_000)
+  // The server assumes a firewall once its last contact with a peer port is 10 s old.
+  await cluster.clock.advance(15_000)
   const call = join({ ...request('a'), challenge: 'challenge' })
   await cluster.clock.advance(100)
   t.match(call.result, { kind: 'member' })

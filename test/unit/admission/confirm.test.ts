@@ -2,9 +2,11 @@ import t from 'tap'
 import { confirmProgress, readConfirmedView } from '../../../src/admission/confirm.ts'
 import type { ClusterView } from '../../../src/admission/rules/types.ts'
 import { startViewCache } from '../../../src/admission/view.ts'
+import { findDegradation } from '../../../src/defrag/rules.ts'
 import { memberId } from '../../../src/lib/etcd.ts'
+import { collectFindings } from '../../../src/status/findings.ts'
 import { createFakeCluster } from '../../support/fake-cluster.ts'
-import { dead, following, stalled, unreachable, view, voter } from '../../support/views.ts'
+import { dead, following, policy, stalled, unreachable, view, voter } from '../../support/views.ts'
 
 const [m1, m2, m3] = [voter('m1'), voter('m2'), voter('m3')]
 const healthy = view([m1, m2, m3])
@@ -62,5 +64,22 @@ t.test('a command watches a voter that is behind until it applies an entry, or i
     if (!isStalled) cluster.appliedIndexes.set(m3.id, 2n)
     await cluster.clock.advance(10_000)
     t.has((await confirmed)?.members[2], { health, ready: !isStalled })
+  }
+})
+
+t.test('a command watches a missing link until it comes up, or has had time to', async t => {
+  for (const [connectsAtMs, codes] of [[2_000, []], [Infinity, ['PeersDisconnected']]] as const) {
+    const cluster = createFakeCluster([m1, m2])
+    const linkedAtMs = cluster.clock.now() + connectsAtMs
+    cluster.prober.probe = async ({ members }) => new Map(members.map(({ id }) => {
+      const connectedPeers = cluster.clock.now() >= linkedAtMs ? [m1.id, m2.id] : []
+      return [id, { status: undefined, peer: 'member', supportsLearners: true, connectedPeers }]
+    }))
+    const views = startViewCache(cluster)
+    t.teardown(views.close)
+    const confirmed = views.refresh().then(async first => confirmProgress(views, first!, cluster.clock))
+    await cluster.clock.advance(10_000)
+    t.same(collectFindings(await confirmed, policy).map(({ code }) => code), codes)
+    t.equal(findDegradation(await confirmed) === undefined, codes.length === 0)
   }
 })

@@ -40,7 +40,7 @@ t.test('reports each problem with the expected severity', async t => {
     'dead voter is not also reported as disconnected':
       [diagnoseCluster(view([m1, disconnectedM2, dead(m3)]), policy), ['error'], /m3/],
     'disconnection that the other voter contradicts':
-      [diagnoseCluster(view([m1, disconnectedM2, { ...m3, disconnectedPeers: [] }]), policy), []],
+      [diagnoseCluster(view([m1, disconnectedM2, { ...m3, connectedPeers: [m2.id] }]), policy), []],
     'unreachable joiner': [
       diagnoseCluster(view(voters, { blockedJoiners }), policy),
       ['warning'],
@@ -71,7 +71,11 @@ t.test('reports each problem with the expected severity', async t => {
       [diagnoseVersion('3.5.16', 3), ['warning', 'warning'], /#19557.*3\.5\.26/s],
     'etcd version that may fail to start after an upgrade':
       [diagnoseVersion('3.6.1', 3), ['error', 'warning'], /#20387/],
-    'etcd version without learner support': [diagnoseVersion('3.3.27', 3), ['error'], /support learners/],
+    'etcd version without learner support': [
+      diagnoseCluster(view(voters.map(member => ({ ...member, version: '3.3.27', supportsLearners: false }))), policy),
+      ['error'],
+      /3\.3\.27, which has no learners/
+    ],
     'clock skew': [
       diagnoseMembers([{ name: 'm1', clockSkewMs: -9_000 }, { name: 'm2', clockSkewMs: 900 }]),
       ['error'],

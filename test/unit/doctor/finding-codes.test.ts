@@ -49,7 +49,7 @@ t.test('each condition has its own code, and no other', async t => {
     DataDiverged: [diagnoseDivergence([[m1], [m2, m3]], true)],
     DuplicateMemberName: diagnoseThird({ name: 'm1' }),
     EtcdVersionDefect: diagnoseThird({ version: '3.6.10' }),
-    EtcdVersionUnsupported: diagnoseThird({ version: '3.3.27' }),
+    EtcdVersionUnsupported: diagnoseThird({ version: '3.3.27', supportsLearners: false }),
     EvenVoterCount: diagnose({ members: [m1, m2] }),
     ForeignMember: diagnoseThird({ ...dead(m3), peer: 'foreign' }),
     IssuerUnusable: await checkIssuer(missingCa, healthy),

@@ -1,7 +1,9 @@
 /** Checks that this host's clock, etcd version and etcd settings are compatible with the cluster. */
 import { completeEtcdSettings, fallbackValue, pickEtcdSettings } from '../../../config/settings.ts'
 import type { EtcdSettingName, Settings } from '../../../config/settings.ts'
-import { compareVersions, formatMinorVersion, formatVersion, parseVersion } from '../../../etcd/version.ts'
+import {
+  compareVersions, formatMinorVersion, formatVersion, parseVersion, supportsLearners
+} from '../../../etcd/version.ts'
 import type { EtcdVersion } from '../../../etcd/version.ts'
 import { CLOCK_SKEW_MS } from '../../../pki/validity.ts'
 import type { ApiResponse } from '../../api/client.ts'
@@ -74,6 +76,10 @@ function checkClockSkew (offsetMs: number): void {
 function checkVersion (local: EtcdVersion, memberVersions: readonly string[]): void {
   const [oldest] = memberVersions.flatMap(text => parseVersion(text) ?? []).sort(compareVersions)
   if (oldest === undefined) return
+  if (supportsLearners(formatVersion(oldest)) === false) {
+    throw new JoinError('VersionMismatch', `cannot join: the cluster runs etcd ${formatVersion(oldest)}, which has ` +
+      'no learners. Upgrade every member to etcd 3.4 or later')
+  }
   const minorsAhead = local.major === oldest.major ? local.minor - oldest.minor : Infinity
   if (minorsAhead === 0 || minorsAhead === 1) return
   throw new JoinError('VersionMismatch',

@@ -20,7 +20,8 @@ async function respond (url: string, path: string): Promise<EtcdHttpResult> {
     '/metrics': 'etcd_server_quota_backend_bytes 8e+09',
     '/members': JSON.stringify(ids.map(id => ({ id, peerURLs: [] })))
   }[path] ?? '{"etcdserver":"3.5.16","etcdcluster":"3.5.0"}'
-  const payload = { status: 200, text, clusterId: url.includes('foreign') ? '2' : '1', date: '' }
+  const contentType = path === '/leases/internal' ? 'application/protobuf' : undefined
+  const payload = { status: 200, text, contentType, clusterId: url.includes('foreign') ? '2' : '1', date: '' }
   if (url.includes('trusted')) return { isVerified: true, validity: undefined, ...payload }
   const tlsError = url.startsWith('http:') ? undefined : 'is invalid'
   return { isVerified: false, unverified: payload, cert: undefined, tlsError, hasUnknownCa: url.includes('unknown-ca') }
@@ -102,5 +103,17 @@ t.test('nothing that another cluster says counts for a member with the same ID',
     const prober = createProber({ status, cachedMetrics } as MemberClients, httpClient)
     const result = (await prober.probe({ members: [member, voter('m2')], clusterId: '1' }, 1_000)).get(member.id)
     t.same({ peer: result?.peer, hasStatus: result?.status !== undefined }, expected, name)
+  }
+})
+
+t.test('etcd 3.3 has no learners, and is not behind for lack of an applied index', async t => {
+  const member = voter('m1', { id: memberId('1'), peerUrls: ['https://alert:2380'] })
+  for (const [version, supportsLearners, raftAppliedIndex] of [['3.3.15', false, 9n], ['3.4.0', true, 0n]] as const) {
+    const position = { raftIndex: '9', raftAppliedIndex: '0' }
+    const reply = { header: { member_id: member.id }, leader: '1', version, dbSize: '1', errors: [], ...position }
+    const status: MemberClients['status'] = async () => ({ ok: true, value: reply })
+    const prober = createProber({ status, cachedMetrics } as MemberClients, httpClient)
+    const result = (await prober.probe({ members: [member], clusterId: '1' }, 1_000)).get(member.id)
+    t.same([result?.supportsLearners, result?.status?.raftAppliedIndex], [supportsLearners, raftAppliedIndex], version)
   }
 })

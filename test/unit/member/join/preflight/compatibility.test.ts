@@ -56,3 +56,9 @@ t.test('requires the operator to pass a flag of the other members that is out of
   t.throws(() => check(etcd, { flags: ['--election-timeout=1000'] }), { code: 'SettingMismatch' })
   t.doesNotThrow(() => check(etcd, { flags: ['--election-timeout=30000'] }))
 })
+
+t.test('advises an upgrade of a cluster without learners, whatever the local version', async t => {
+  for (const version of ['3.4.45', '3.6.17']) {
+    t.throws(() => check({ versions: ['3.3.15'] }, { version }), { message: /3\.3\.15.*Upgrade every member/ })
+  }
+})
