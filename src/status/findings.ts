@@ -6,8 +6,8 @@ import {
 import { FOREIGN_PEER_GRACE_MS } from '../admission/rules/plan.ts'
 import type { Policy } from '../admission/rules/policy.ts'
 import {
-  areDisconnected, assessQuorum, CONNECT_GRACE_MS, displayName, explainPending, formatMember, lacksQuorum,
-  missingVoters, pendingMembers, quorum, reportsNoLeader, voters
+  areDisconnected, assessQuorum, CONNECT_GRACE_MS, displayName, explainPending, findUnreachableSoleVoter, formatMember,
+  lacksQuorum, missingVoters, pendingMembers, quorum, reportsNoLeader, voters
 } from '../admission/rules/quorum.ts'
 import { isEvictionRequested } from '../admission/rules/types.ts'
 import type {
@@ -107,6 +107,7 @@ export function collectFindings (
     ...diagnoseEtcdVersion(view),
     ...diagnoseQuorum(view),
     ...missing.map(voter => diagnoseMissingVoter(view, voter, policy, nowMs, adviseOnAbsence)),
+    ...diagnoseSoleVoter(view),
     ...diagnoseLateResponses(view),
     ...slowdowns.map(slowdown => diagnoseSlowdown(view, slowdown)),
     ...diagnosePeerConnections(view),
@@ -243,6 +244,12 @@ function diagnoseBlockedPeer (view: ClusterView, voter: ObservedMember): Finding
   const blocked = missingVoters(view).filter(member => servesClients(member) && member.peer === 'unreachable')
   if (blocked.length < 2 || !blocked.includes(voter)) return finding
   return { ...finding, remediation: `${CUT_OFF_HINT} ${finding.remediation}` }
+}
+
+function diagnoseSoleVoter (view: ClusterView): Finding[] {
+  const voter = findUnreachableSoleVoter(view)
+  // A voter that is not ready has a finding already.
+  return voter?.ready === true ? [diagnosePeerUrl(voter)] : []
 }
 
 /** Reports a running voter's peer URL. etcd keeps that URL when the flags change, as in a migration to TLS. */

@@ -257,6 +257,7 @@ function toObservedMember (
     connectedPeers: observation.probe.connectedPeers,
     supportsLearners: observation.probe.supportsLearners,
     isUnverified: observation.probe.isUnverified,
+    isUnreachableLocally: observation.probe.isUnreachableLocally,
     isClientPortClosed: observation.probe.isClientPortClosed,
     responseMs: observation.probe.responseMs,
     roundTripMs: observation.probe.roundTripMs,

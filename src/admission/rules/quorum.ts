@@ -40,6 +40,15 @@ export function deadVoters (view: ClusterView): readonly ObservedMember[] {
 }
 
 /**
+ * Returns the only voter if even its own host cannot reach its peer URL, as after a restore at another address. It
+ * still counts as ready, because it needs no peer. Among several voters, the others' peer ports reveal such a URL.
+ */
+export function findUnreachableSoleVoter (view: ClusterView): ObservedMember | undefined {
+  const [voter, ...others] = voters(view)
+  return others.length === 0 && voter?.isUnreachableLocally === true ? voter : undefined
+}
+
+/**
  * What a view shows about the cluster's quorum.
  * - confirmed: a linearizable read succeeded.
  * - lost: so many voters are down or have no leader that the rest are not a majority.
@@ -86,6 +95,7 @@ export function explainStaleView (view: ClusterView, suffix = missingVotersSuffi
 export function missingVotersSuffix (view: ClusterView): string {
   const missing = missingVoters(view).map(voter => {
     if (voter.lacksProof === true) return `${formatMember(voter)} ${UNPROVEN_MESSAGE}`
+    if (voter.peer === 'other-service') return `${formatMember(voter)} has a peer URL at which something else responds`
     const isResponding = voter.health === 'healthy' || voter.health === 'reachable'
     return `${formatMember(voter)} is ${isResponding ? 'not ready' : voter.health}`
   })

@@ -57,6 +57,8 @@ export interface Probe {
   readonly peer: PeerPortState
   /** Undefined if the peer port responded, or if the cause is unknown. `health` derives from it. */
   readonly peerFailure?: PeerPortFailure | undefined
+  /** Set if the member runs on this host, and yet no connection from here reaches its peer URL. */
+  readonly isUnreachableLocally?: boolean | undefined
   /** How long the peer port took to respond, including the time to connect. */
   readonly responseMs?: number | undefined
   /** Like `responseMs`, for a request that does not wait for the disk. It may be set although the probe failed. */

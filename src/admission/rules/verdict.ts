@@ -16,8 +16,8 @@ import type { Ownership } from './ownership.ts'
 import { normalizePeerUrl, validatePeerAddresses, validatePeerUrlForCluster } from './peer-url.ts'
 import type { Policy } from './policy.ts'
 import {
-  canRemoveSafely, clusterRequiresAllVoters, deadVoters, displayName, explainPending, explainStaleView, formatMember,
-  missingVotersSuffix, pendingMembers, quorum, readyVoters, voters
+  canRemoveSafely, clusterRequiresAllVoters, deadVoters, displayName, explainPending, explainStaleView,
+  findUnreachableSoleVoter, formatMember, missingVotersSuffix, pendingMembers, quorum, readyVoters, voters
 } from './quorum.ts'
 import { mustWait, refuse } from './types.ts'
 import type { ClusterView, HostProof, JoinRequest, ObservedMember, Refusal, Wait } from './types.ts'
@@ -278,8 +278,9 @@ export function checkEtcdVersion (view: ClusterView): Wait | undefined {
       'has no learners. No host can join until every member runs etcd 3.4 or later')
   }
   const ready = readyVoters(view)
-  // Without a ready voter, the checks of the quorum block the joiner, and name the cause.
-  if (ready.length === 0 || ready.some(({ supportsLearners }) => supportsLearners === true)) return undefined
+  // The checks of the quorum block the joiner then, and name the cause.
+  const isOutage = view.stale || ready.length === 0
+  if (isOutage || ready.some(({ supportsLearners }) => supportsLearners === true)) return undefined
   return mustWait('EtcdVersionUnsupported', 'cannot tell whether etcd supports learners, because no voter reveals ' +
     'its version to this host')
 }
@@ -363,7 +364,15 @@ function delayReplacement ({ member, replaceAfterMs, isVerified }: ExistingMembe
 
 /** Requires room for another member, and enough healthy voters to add it safely. */
 function checkReadyToGrow (view: ClusterView, policy: Policy): Wait | Refusal | undefined {
-  return checkMemberLimit(view, policy) ?? checkQuorumAfterJoin(view, policy)
+  return checkMemberLimit(view, policy) ?? checkSoleVoterReachable(view) ?? checkQuorumAfterJoin(view, policy)
+}
+
+/** A new member first asks its peers for the member list, so it could not start. */
+function checkSoleVoterReachable (view: ClusterView): Wait | undefined {
+  const voter = findUnreachableSoleVoter(view)
+  if (voter === undefined) return undefined
+  return mustWait('MemberDown', `the peer URL ${voter.peerUrls.join(', ')} of ${formatMember(voter)} is unreachable ` +
+    'even from its own host, and may be outdated. Run `lockkeeper doctor` there')
 }
 
 function checkMemberLimit (view: ClusterView, policy: Policy): Wait | Refusal | undefined {

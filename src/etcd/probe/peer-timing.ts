@@ -9,7 +9,10 @@ import { dial } from '../../lib/dial.ts'
 /** The connection is attempted in the last part of the request's timeout, so that it does not prolong the probe. */
 const DIAL_SHARE = 0.25
 
-export type PeerPortTiming = Pick<Probe, 'peerFailure' | 'responseMs'>
+export interface PeerPortTiming extends Pick<Probe, 'peerFailure' | 'responseMs'> {
+  /** Set if there was no response, and a connection was refused or could not be made. */
+  readonly hasDialFailed?: boolean
+}
 
 /**
  * Times a request to a peer port, and finds the cause if there is no response. Never rejects.
@@ -28,7 +31,8 @@ export async function timePeerPort (
   if (isResponsive) return { responseMs: systemClock.now() - sentAtMs }
 
   const { port } = await (overdueDial ?? dialPeer())
-  if (port === 'closed') return { peerFailure: 'refused' }
+  if (port === 'closed') return { peerFailure: 'refused', hasDialFailed: true }
+  if (port === 'unknown') return { hasDialFailed: true }
   // A proxy accepts connections too, but closes them at once if etcd is down.
-  return port === 'open' && overdueDial !== undefined ? { peerFailure: 'stalled' } : {}
+  return overdueDial === undefined ? {} : { peerFailure: 'stalled' }
 }

@@ -4,10 +4,11 @@ import { hasData } from '../../admission/rules/observe.ts'
 import { listDisconnected } from '../../admission/rules/quorum.ts'
 import type { MemberStatus, PeerPortState, Probe } from '../../admission/rules/types.ts'
 import { dial } from '../../lib/dial.ts'
-import { resolvesElsewhere } from '../../lib/dns.ts'
+import { resolveHost, resolvesElsewhere } from '../../lib/dns.ts'
 import { isPending, isStarted, memberId, primaryPeerUrl } from '../../lib/etcd.ts'
 import type { Member, MemberList } from '../../lib/etcd.ts'
-import { replaceHost, urlHost } from '../../lib/net.ts'
+import { isLocalAddress, listHosts, replaceHost, urlHost } from '../../lib/net.ts'
+import { waitAtMost } from '../../lib/poll.ts'
 import { parseVersion, requiresAllVoters, supportsLearners } from '../version.ts'
 import { verifyChallenge } from './challenge.ts'
 import { createClientPortQuery, isClientPortClosed } from './client-port.ts'
@@ -22,7 +23,8 @@ import type { PeerPortTiming } from './peer-timing.ts'
 import type { StatusReply } from './status.ts'
 
 /** What a member returned on its client and peer ports. */
-interface MemberResponses extends ClientPortResponse, PeerPortTiming, Pick<Probe, 'counters' | 'isClientPortClosed'> {
+interface MemberResponses extends ClientPortResponse, PeerPortTiming,
+  Pick<Probe, 'counters' | 'isClientPortClosed' | 'isUnreachableLocally'> {
   readonly member: Member
   readonly peerPorts: readonly PeerResponses[]
   readonly lease: EtcdHttpResult
@@ -41,6 +43,7 @@ interface PeerResponses {
 /** The result of probing one peer URL. */
 type PeerProbe = Pick<Probe, 'peer' | 'version' | 'tlsError' | 'certificate' | 'isUnverified'>
 
+const LOOKUP_TIMEOUT_MS = 50
 const UNREACHABLE: PeerProbe = { peer: 'unreachable' }
 const FOREIGN: Probe = { peer: 'foreign', status: undefined }
 /** If a member's peer URLs are in different states, the state listed first wins. */
@@ -78,7 +81,9 @@ export function createProber (clients: MemberClients, peerClient: EtcdHttpClient
     // The counters matter most for a member that is too slow to return its Status.
     const { counters } = await clients.cachedMetrics(member, 0) ?? {}
     const responses = { member, peerPorts, counters, isClientPortClosed: isClosed, ...timing, ...clientResponse }
-    return { ...responses, lease: clientResponse.status === undefined && hasPeerEvidence ? await lease : undefined }
+    if (clientResponse.status === undefined) return { ...responses, lease: hasPeerEvidence ? await lease : undefined }
+    const isUnreachableLocally = timing.hasDialFailed === true && await advertisesThisHost(member)
+    return { ...responses, isUnreachableLocally, lease: undefined }
   }
 
   return {
@@ -132,6 +137,17 @@ async function queryPeerPort (
 /** @param canVerify see {@link trustedPayload} */
 function isTrustedPeerPort ({ version, memberList }: PeerResponses, canVerify?: boolean): boolean {
   return memberList !== undefined && trustedPayload(version, canVerify) !== undefined
+}
+
+/**
+ * Reports whether a member has a client URL on this host. etcd publishes those at every start, so unlike a peer URL,
+ * they follow a move. An endpoint on loopback does not show this, because it may be a tunnel.
+ */
+async function advertisesThisHost ({ clientUrls }: Member): Promise<boolean> {
+  const hosts = listHosts(clientUrls.slice(0, MAX_URLS_PER_MEMBER))
+  // A slow name server must not delay the probes. The lookup still fills the cache for the next one.
+  const addresses = await waitAtMost(LOOKUP_TIMEOUT_MS, Promise.all(hosts.map(resolveHost))) ?? []
+  return addresses.flat().some(isLocalAddress)
 }
 
 /** The latest result of {@link isBehindNat}, by peer URL. */
@@ -190,6 +206,7 @@ function parseResponses (responses: MemberResponses, clusterId: string, canVerif
     roundTripMs: peerPorts[0]?.roundTripMs,
     status: status && toStatus(status),
     isClientPortClosed: responses.isClientPortClosed,
+    isUnreachableLocally: responses.isUnreachableLocally,
     lacksLease: knowsLease(responses.lease, canVerify) === false,
     connectedPeers,
     disconnectedPeers,

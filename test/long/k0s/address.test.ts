@@ -2,11 +2,11 @@
 import t from 'tap'
 import { buildExecutable } from '../../support/executable.ts'
 import {
-  bootControllers, findCommand, INSTALL_LOCKKEEPER, readVoterIds, restartK0s, runDoctor, startCluster, waitForDoctor,
-  waitForFinding, waitForProtection
+  bootControllers, createBackup, findCommand, INSTALL_LOCKKEEPER, readVoterIds, restartK0s, runDoctor, startCluster,
+  waitForDoctor, waitForFinding, waitForProtection
 } from './helpers.ts'
 import type { Controller } from './helpers.ts'
-import { followSection } from './runbook.ts'
+import { followSection, rejoin } from './runbook.ts'
 
 buildExecutable()
 const [first, second, third] = await bootControllers(t, 3) as [Controller, Controller, Controller]
@@ -49,4 +49,19 @@ t.test('the installer restarts a server with an old URL, although its files are 
   await move(moved, third)
   t.match(await third.mustRun(INSTALL_LOCKKEEPER), `ready at https://${third.address}:9443`)
   t.notOk((await runDoctor(third)).findings.some(({ code }) => code === 'JoinApiUnreachable'))
+})
+
+t.test('a backup that is restored at another address is reported, and admits controllers once corrected', async t => {
+  const backup = await createBackup(first, `spec: {storage: {etcd: {peerAddress: ${first.address}}}}`)
+  await second.copy(first.toDiskPath(backup), '/root/backup.tar.gz')
+  const targets = { 'On every controller': [first, second, third], 'On the one controller to restore': [second] }
+  await followSection('Restore a backup', targets, { FILE: '/root/backup.tar.gz' })
+  t.match((await waitForFinding(second, 'PeerUrlUnreachable')).message, first.address)
+  t.match((await second.run('lockkeeper status')).output, /unreachable even from its own host/)
+
+  await updateMember(second)
+  await second.reboot()
+  await waitForProtection(second)
+  await rejoin(third, second)
+  await waitForProtection(second, third)
 })

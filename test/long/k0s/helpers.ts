@@ -317,10 +317,10 @@ export async function writeConfig (controller: Controller, yaml: string): Promis
 }
 
 /** Runs `k0s backup`, and returns the path of the archive on the controller. */
-export async function createBackup (controller: Controller): Promise<string> {
+export async function createBackup (controller: Controller, config = 'spec: {}'): Promise<string> {
   // `k0s backup` needs the status socket, and a configuration file.
   await waitForStatus(controller)
-  await writeConfig(controller, 'spec: {}')
+  await writeConfig(controller, config)
   await controller.mustRun(`mkdir /root/backups && k0s backup --data-dir=${controller.dataDir} --save-path=backups`)
   return (await controller.mustRun('ls /root/backups/*')).trim()
 }

@@ -3,7 +3,9 @@ import type { ClusterView } from '../../../src/admission/rules/types.ts'
 import type { FindingCode } from '../../../src/api/finding-codes.ts'
 import { collectFindings } from '../../../src/status/findings.ts'
 import { renderSections } from '../../../src/status/page/sections.ts'
-import { dead, following, policy, stalled, unreachable, view, voter } from '../../support/views.ts'
+import {
+  dead, following, learner, lockHeldFor, policy, stalled, unreachable, view, voter
+} from '../../support/views.ts'
 
 const [m1, m2, m3] = [voter('m1'), voter('m2'), voter('m3')]
 const STALE = { stale: true }
@@ -73,4 +75,29 @@ t.test('a host that cannot reach several peer URLs is suspected before those URL
   const suspectsHost = { code: 'PeerUrlUnreachable', remediation: /this host's routes.*etcdctl member update/ }
   t.match(collectFindings(view([block(m1), block(m2), m3]), policy), [suspectsHost, suspectsHost])
   t.match(collectFindings(view([m1, block(m2), m3]), policy), [{ remediation: /^Compare the URL/ }])
+})
+
+t.test('a peer URL at which something else responds is named, with a remedy that suits the role', async t => {
+  const wrongUrl = { ready: false, peer: 'other-service' } as const
+  const message = /something other than etcd's peer port/
+  t.match(collectFindings(view([m1, m2, { ...following(m3, m1), ...wrongUrl }]), policy),
+    [{ code: 'PeerUrlUnreachable', message, remediation: /etcdctl member update/ }])
+  t.match(collectFindings(view([m1, m2, { ...unreachable(m3), ...wrongUrl }]), policy),
+    [{ code: 'MemberUnreachable', message, remediation: /etcdctl member update/ }])
+  const [finding] = collectFindings(view([m1, learner('n', wrongUrl)], { lock: lockHeldFor('n') }), policy)
+  t.match(finding, { code: 'LearnerStuck', message, remediation: /member remove/ })
+})
+
+t.test('the only voter\'s peer URL is reported once if its own host cannot reach it', async t => {
+  const moved = { ...following(m1, m1), peer: 'unreachable', isUnreachableLocally: true } as const
+  t.same(listCodes(view([moved])), ['PeerUrlUnreachable'])
+  t.same(listCodes(view([{ ...moved, ready: false }])), ['PeerUrlUnreachable'], 'just after it has moved')
+  t.same(listCodes(view([{ ...moved, isUnreachableLocally: false }])), [], 'from another host')
+})
+
+t.test('a missing link is reported only once both members have had time to connect', async t => {
+  const unlinked = (readyForMs: number): ClusterView =>
+    view([m1, { ...m2, connectedPeers: [m1.id] }, { ...m3, connectedPeers: [m1.id], readyForMs }])
+  t.same(listCodes(unlinked(4_999)), [])
+  t.same(listCodes(unlinked(5_000)), ['PeersDisconnected'])
 })

@@ -52,6 +52,14 @@ function onOldEtcd (member: ObservedMember): ObservedMember {
   return { ...member, version: '3.5.16', requiresAllVoters: true }
 }
 
+function withoutLearners (member: ObservedMember): ObservedMember {
+  return { ...member, version: '3.3.15', supportsLearners: false }
+}
+
+function withUnknownVersion (member: ObservedMember): ObservedMember {
+  return { ...member, supportsLearners: undefined }
+}
+
 /** Builds a view in which `member`, a variant of m3, has joined with the single-use token. */
 function exhaustedBy (member: ObservedMember): ClusterView {
   const record = { tokenId: 'single-use', secretHash: 'm3-secret', promotedAt: 'then' }
@@ -97,6 +105,32 @@ const rows: Record<string, Record<string, Case>> = {
       request('n', { token: { id: 'single-use', node: undefined, uses: 1 } }),
       resumed
     ]
+  },
+  'etcd version': {
+    'waits beside etcd 3.3, and names it':
+      [view([withoutLearners(m1)]), joinRequest, waits('EtcdVersionUnsupported'), /m1 .* runs etcd 3\.3\.15/],
+    'waits until the last voter is upgraded':
+      [view([m1, m2, withoutLearners(m3)]), joinRequest, waits('EtcdVersionUnsupported')],
+    'removes no voter that it could not replace':
+      [view([m1, withoutLearners(m2), dead(m3)]), dataLossRequest('m3'), waits('EtcdVersionUnsupported')],
+    'waits if no voter reveals its version':
+      [view([withUnknownVersion(m1)]), joinRequest, waits('EtcdVersionUnsupported'), /cannot tell/],
+    'admits if one voter reveals it':
+      [view([m1, withUnknownVersion(m2), withUnknownVersion(m3)]), joinRequest, { kind: 'admit' }],
+    'ignores what responds at the peer URL of an unstarted member':
+      [view([m1, withoutLearners(unstarted('x', { isLearner: false }))]), joinRequest, waits('JoinInProgress')]
+  },
+  'the only voter': {
+    'waits if it does not respond, and so shows no version':
+      [view([dead(withUnknownVersion(m1))]), joinRequest, waits('MemberDown')],
+    'waits if something else responds at its peer URL':
+      [view([{ ...m1, ready: false, peer: 'other-service' }]), joinRequest, waits('MemberDown'), /something else/],
+    'waits if its own host cannot reach its peer URL':
+      [view([{ ...m1, isUnreachableLocally: true }]), joinRequest, waits('MemberDown'), /may be outdated/],
+    'admits if a firewall may hide its peer port':
+      [view([{ ...m1, peer: 'unreachable' }]), joinRequest, { kind: 'admit' }],
+    'leaves the peer URLs of several voters to the quorum check':
+      [view([{ ...m1, isUnreachableLocally: true }, m2, m3]), joinRequest, { kind: 'admit' }]
   },
   'unstarted member with the same peer URL': {
     'resumes a learner': [view(withUnstarted), joinRequest, resumed],

@@ -23,7 +23,8 @@ t.test('a port that accepts a connection while a request is overdue has stalled'
 
 t.test('a request that fails at once is explained only by a refused connection', async t => {
   const { openUrl } = await listen(t)
-  t.strictSame(await timePeerPort(closedUrl, Promise.resolve(false), 60_000), { peerFailure: 'refused' })
+  const refused = { peerFailure: 'refused', hasDialFailed: true }
+  t.strictSame(await timePeerPort(closedUrl, Promise.resolve(false), 60_000), refused)
   t.strictSame(await timePeerPort(openUrl, Promise.resolve(false), 60_000), {})
   t.strictSame(await timePeerPort('not a URL', Promise.resolve(false), 60_000), {})
 })
