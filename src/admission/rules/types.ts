@@ -52,7 +52,7 @@ export interface PerformanceCounters {
 export interface Probe {
   /** Undefined if no client URL returned a Status response from this member. */
   readonly status: MemberStatus | undefined
-  /** Set if no connection reaches the member's client port. Checked only if its peer port rejects this host. */
+  /** Set if the member's client port is blocked or fails TLS. Checked only if its peer port rejects this host. */
   readonly isClientPortClosed?: boolean | undefined
   readonly peer: PeerPortState
   /** Undefined if the peer port responded, or if the cause is unknown. `health` derives from it. */

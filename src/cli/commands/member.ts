@@ -96,7 +96,7 @@ export function describeExemptVoters ({ members }: ClusterView, leaving: Observe
   if (leaving.isLearner || exempt.length === 0) return undefined
   return `cannot check that writes reach ${exempt.map(formatMember).join(', ')}, because this command has access to ` +
     'neither the client port nor the peer port. If a disk hangs there, the removal can cost the quorum. ' +
-    'See "Proof of progress" in docs/protocol.md'
+    'To check it, use a server that has --etcd-peer-cert, as in "Proof of progress" in docs/protocol.md'
 }
 
 /** Asks the other members, because the removed one may have been the only endpoint. */

@@ -51,7 +51,8 @@ export function createClientPortQuery (clients: MemberClients): (member: Member,
     // A learner's connections do not affect quorum.
     if (member.isLearner) return { status: reply.value }
     const metrics = await clients.cachedMetrics(member, Math.max(0, deadlineMs - performance.now()))
-    return { status: reply.value, connectedPeers: metrics?.connectedPeers, disconnectedPeers: metrics?.disconnectedPeers }
+    const { connectedPeers, disconnectedPeers } = metrics ?? {}
+    return { status: reply.value, connectedPeers, disconnectedPeers }
   }
 
   return (member, timeoutMs) => {
@@ -66,23 +67,25 @@ export function createClientPortQuery (clients: MemberClients): (member: Member,
 }
 
 /**
- * Reports whether no connection from this host reaches a member's client port. A missing Status does not show that: an
- * etcd that starts on a hung disk accepts connections, and never serves them.
+ * Reports whether each of a member's client URLs is blocked or fails TLS. A missing Status does not show that: an etcd
+ * that starts on a hung disk accepts connections, and never serves them.
  * @param response the result of the query that has just started
  */
 export async function isClientPortClosed (
-  { clientUrls, peerUrls }: Member, response: Promise<ClientPortResponse>, timeoutMs: number
+  clients: Pick<MemberClients, 'failsTls'>, { clientUrls, peerUrls }: Member, response: Promise<ClientPortResponse>,
+  timeoutMs: number
 ): Promise<boolean> {
   const early = await waitAtMost(timeoutMs / 2, response)
   if (early?.status !== undefined) return false
   if (early?.leadsElsewhere === true) return true
-  async function dialAll (urls: readonly string[]): Promise<DialResult[]> {
-    const validUrls = urls.slice(0, MAX_URLS_PER_MEMBER).filter(url => URL.canParse(url))
-    return Promise.all(validUrls.map(async url => dial(url, timeoutMs / 2)))
-  }
-  const [clientDials, peerDials] = await Promise.all([dialAll(clientUrls), dialAll(peerUrls)])
-  const isBlocked = clientDials.every(clientDial => isDialBlocked(clientDial, peerDials, timeoutMs / 2))
-  return isBlocked && (await response).status === undefined
+  const selectValid = (urls: readonly string[]): string[] =>
+    urls.slice(0, MAX_URLS_PER_MEMBER).filter(url => URL.canParse(url))
+  const peerDials = Promise.all(selectValid(peerUrls).map(async url => dial(url, timeoutMs / 2)))
+  const areClosed = await Promise.all(selectValid(clientUrls).map(async url => {
+    const [clientDial, failsTls] = await Promise.all([dial(url, timeoutMs / 2), clients.failsTls(url, timeoutMs / 2)])
+    return failsTls || isDialBlocked(clientDial, await peerDials, timeoutMs / 2)
+  }))
+  return !areClosed.includes(false) && (await response).status === undefined
 }
 
 /**

@@ -16,7 +16,8 @@ import type { ClusterClient } from '../client/cluster-client.ts'
 import { createEndpoint } from '../client/endpoint.ts'
 import type { Endpoint, EtcdCredentials } from '../client/endpoint.ts'
 import type { MemberEndpoints } from '../client/membership.ts'
-import { createEtcdHttpClient } from './http-client.ts'
+import { createEtcdHttpClient, trustedPayload } from './http-client.ts'
+import type { EtcdHttpResult } from './http-client.ts'
 import { createSettingsReader } from './member-settings.ts'
 import { createMetricsCache } from './metrics-cache.ts'
 import { fetchMetrics } from './metrics.ts'
@@ -32,6 +33,8 @@ const LEARNER_METRICS_DELAY_MS = 2_000
 export interface MemberClients extends MemberEndpoints {
   /** Reads the member's Status from the first client URL that reaches it, or returns the last failure. */
   status: (member: Member, options: CallOptions) => Promise<EtcdResult<StatusReply>>
+  /** Reports whether a client URL responds, but one side rejects the other's certificate. */
+  failsTls: (clientUrl: string, timeoutMs: number) => Promise<boolean>
   /** Reads the member's metrics. Requires an earlier successful `status` call. */
   metrics: (member: Member, timeoutMs: number) => Promise<EtcdMetrics | undefined>
   /** Like `metrics`, but they may be several seconds old. A learner needs no earlier call. */
@@ -88,6 +91,7 @@ export function createMemberClients (clusterClient: ClusterClient, initialCreden
       return result
     },
     verifiedEndpoint,
+    failsTls: async (clientUrl, timeoutMs) => isTlsFailure(await httpClient.get(clientUrl, '/version', timeoutMs)),
     metrics,
     async cachedMetrics (member, timeoutMs) {
       // A slow learner may never have returned its Status in time, but its metrics identify it too.
@@ -97,10 +101,7 @@ export function createMemberClients (clusterClient: ClusterClient, initialCreden
       // An error page lists no active link either, and nor do the metrics of a predecessor at the same URL.
       return cached?.memberId === member.id ? cached : undefined
     },
-    recheckMetrics (member) {
-      const url = verifiedEndpoint(member)?.url
-      if (url !== undefined) voterMetrics.recheck(url)
-    },
+    recheckMetrics: member => { listClientUrls(member).forEach(voterMetrics.recheck) },
     leaderTraffic: async (leader, timeoutMs) => toLeaderTraffic(leader.id, await metrics(leader, timeoutMs)),
     settings: createSettingsReader(httpClient, () => clusterClient.preferred().url),
     retainOnly (members) {
@@ -126,6 +127,10 @@ export function createMemberClients (clusterClient: ClusterClient, initialCreden
 function selectClientUrls ({ localUrl, clientUrls }: Member, requiresTls: boolean): string[] {
   const urls = localUrl === undefined ? clientUrls : [localUrl, ...clientUrls]
   return [...new Set(requiresTls ? toTlsUrls(urls) : urls)].slice(0, MAX_URLS_PER_MEMBER)
+}
+
+function isTlsFailure (response: EtcdHttpResult): boolean {
+  return response !== undefined && trustedPayload(response) === undefined
 }
 
 function toLeaderTraffic (leader: MemberId, metrics: EtcdMetrics | undefined): LeaderTraffic | undefined {

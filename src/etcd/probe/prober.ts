@@ -47,7 +47,9 @@ const LOOKUP_TIMEOUT_MS = 50
 const UNREACHABLE: PeerProbe = { peer: 'unreachable' }
 const FOREIGN: Probe = { peer: 'foreign', status: undefined }
 /** If a member's peer URLs are in different states, the state listed first wins. */
-const STATE_PRECEDENCE: readonly PeerPortState[] = ['member', 'uninitialized', 'unidentified', 'foreign', 'other-service']
+const STATE_PRECEDENCE: readonly PeerPortState[] = [
+  'member', 'uninitialized', 'unidentified', 'foreign', 'other-service'
+]
 
 /** Implements the Prober port. */
 export function createProber (clients: MemberClients, peerClient: EtcdHttpClient): Prober {
@@ -76,7 +78,7 @@ export function createProber (clients: MemberClients, peerClient: EtcdHttpClient
     canVerify ||= !member.isLearner && peerPorts.some(({ version }) => verifiedPayload(version) !== undefined)
     const hasPeerEvidence = peerPorts.some(port => isTrustedPeerPort(port, canVerify))
     const rejectsThisHost = peerPorts.some(({ version }) => version === 'unidentified')
-    const isClosed = rejectsThisHost && await isClientPortClosed(member, clientPort.response, timeoutMs)
+    const isClosed = rejectsThisHost && await isClientPortClosed(clients, member, clientPort.response, timeoutMs)
     const clientResponse = await (hasPeerEvidence && !mustWait ? clientPort.prompt() : clientPort.response)
     // The counters matter most for a member that is too slow to return its Status.
     const { counters } = await clients.cachedMetrics(member, 0) ?? {}

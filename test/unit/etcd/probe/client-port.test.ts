@@ -36,9 +36,10 @@ t.test('a probe waits for a client port only if that port responded last time', 
 
 t.test('a client port that accepts connections is not closed, although no Status arrives', async t => {
   const url = await freeUrl()
-  const isClosed = async (leadsElsewhere: boolean): Promise<boolean> => {
+  const isClosed = async (leadsElsewhere: boolean, failsTls = false): Promise<boolean> => {
     const response = Promise.resolve({ status: undefined, leadsElsewhere })
-    return isClientPortClosed(voter('a', { clientUrls: [url], peerUrls: [] }), response, 60_000)
+    const member = voter('a', { clientUrls: [url], peerUrls: [] })
+    return isClientPortClosed({ failsTls: async () => failsTls }, member, response, 60_000)
   }
   t.equal(await isClosed(false), true, 'nothing listens')
   const server = createServer().listen(Number(new URL(url).port), '127.0.0.1')
@@ -46,6 +47,7 @@ t.test('a client port that accepts connections is not closed, although no Status
   await once(server, 'listening')
   t.equal(await isClosed(false), false)
   t.equal(await isClosed(true), true, 'another member listens')
+  t.equal(await isClosed(false, true), true, 'a certificate is rejected')
 })
 
 t.test('a connection that times out is blocked only if its host has promptly accepted another', async t => {
