@@ -45,7 +45,8 @@ const routes: FastifyPluginAsyncTypebox = async app => {
       tags: ['Members'],
       summary: 'Remove a member, provided that quorum is preserved',
       description: 'A joiner that gives up can remove its own member until it is a voter. Once the member is gone, ' +
-        'a repeated request gets 404, or 401 if it uses the member secret.',
+        'a repeated request gets 404, or 401 if it uses the member secret. After a 503, the member may have been ' +
+        'removed nonetheless, so repeat the request.',
       params: MemberParams,
       querystring: RemovalQuery,
       headers: HoldHeaders,

@@ -89,7 +89,9 @@ export async function removeMember (
   }
   try {
     const blocker = await retryRemoval(context, removal, options)
-    if (blocker?.kind === 'wait' && removal.outcome === 'unknown') return { ...blocker, mayBeRemoved: true }
+    if (blocker?.kind === 'wait' && removal.outcome === 'unknown') {
+      return { ...blocker, detail: `cannot tell whether the member was removed: ${blocker.detail}`, mayBeRemoved: true }
+    }
     if (blocker !== undefined) return blocker
 
     removal.lock?.confirmChange()

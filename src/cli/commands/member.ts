@@ -81,8 +81,8 @@ async function confirmAndRemove (cluster: Cluster, nameOrId: string, { yes, time
     throw new LockkeeperError(`member not removed: ${blocker.detail}. ${RETRY_REMOVAL_HINT}`, { code: blocker.reason })
   }
   if (blocker !== undefined && !await isRemovalConfirmed(cluster, view, member)) {
-    throw new LockkeeperError(`cannot tell whether the member was removed: ${blocker.detail}. ` +
-      'Run `lockkeeper member list` against another member', { code: blocker.reason })
+    const hint = 'Run `lockkeeper member list` against another member'
+    throw new LockkeeperError(`${blocker.detail}. ${hint}`, { code: blocker.reason })
   }
   process.stdout.write(`removed ${label}\n`)
   await reportRemainingVoters(cluster, view)

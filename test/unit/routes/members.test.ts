@@ -1,10 +1,11 @@
 import t from 'tap'
 import type { JoinResponse, MembershipStatus } from '../../../src/api/schemas.ts'
-import { hexId, memberIdFromHex } from '../../../src/lib/etcd.ts'
+import { fail, hexId, memberIdFromHex } from '../../../src/lib/etcd.ts'
 import { formatMemberToken } from '../../../src/tokens/member-secret.ts'
 import { createTestApp } from '../../support/app.ts'
 import { markStarted } from '../../support/fake-cluster.ts'
 import { buildJoinRequest, fakeSecret, MEMBERS_PATH, sendJoin } from '../../support/requests.ts'
+import { voter } from '../../support/views.ts'
 
 t.test('reports member and admission status to viewers, but not to controllers', async t => {
   const { app, cluster, authorize } = await createTestApp(t)
@@ -65,4 +66,19 @@ t.test('only the holder of the member secret controls a pending membership', asy
   t.match(await sendJoin(app, 'a', other, { memberSecret: fakeSecret('a') }), { status: 200, memberId })
   const takeover = await sendJoin(app, 'a', token, { memberSecret: fakeSecret('b'), waitSeconds: 0 })
   t.match(takeover, { reason: 'JoinInProgress' }, 'a different secret cannot take over the membership')
+})
+
+t.test('a 503 for a removal says if etcd may have applied it', async t => {
+  for (const [kind, isUnknown] of [['ambiguous', true], ['unhealthy', false]] as const) {
+    const { app, cluster, authorize } = await createTestApp(t)
+    const second = voter('m2')
+    cluster.members = [...cluster.members, second]
+    cluster.membership.remove = async () => fail(kind, 'the call failed')
+    await cluster.clock.advance(5_000)
+    const headers = await authorize({ role: 'admin' })
+    const response = await app.inject({ method: 'DELETE', url: `${MEMBERS_PATH}/${hexId(second.id)}`, headers })
+    t.equal(response.statusCode, 503)
+    t.match(response.body, 'the call failed')
+    t.equal(response.body.includes('cannot tell whether the member was removed'), isUnknown, kind)
+  }
 })
