@@ -274,11 +274,12 @@ function checkCanAddLearner (view: ClusterView): Wait | undefined {
 export function checkEtcdVersion (view: ClusterView): Wait | undefined {
   const outdated = voters(view).find(voter => isStarted(voter) && voter.supportsLearners === false)
   if (outdated !== undefined) {
-    return mustWait('EtcdVersionUnsupported', `${formatMember(outdated)} runs etcd ${outdated.version ?? ''}, which ` +
-      'has no learners. No host can join until every member runs etcd 3.4 or later')
+    const { version = '3.3 or older' } = outdated
+    return mustWait('EtcdVersionUnsupported', `${formatMember(outdated)} runs etcd ${version}, which has no ` +
+      'learners. No host can join until every member runs etcd 3.4 or later')
   }
   const ready = readyVoters(view)
-  // The checks of the quorum block the joiner then, and name the cause.
+  // During an outage, the checks of the quorum block the joiner, and name the cause.
   const isOutage = view.stale || ready.length === 0
   if (isOutage || ready.some(({ supportsLearners }) => supportsLearners === true)) return undefined
   return mustWait('EtcdVersionUnsupported', 'cannot tell whether etcd supports learners, because no voter reveals ' +

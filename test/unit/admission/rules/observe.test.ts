@@ -78,6 +78,13 @@ t.test('a voter that responds, but applies nothing, stops counting toward quorum
   t.has(replay(everySecond(() => healthy(90n)), 6_000), { ready: true }, 'a learner has timeouts of its own')
 })
 
+t.test('a failed probe does not make a member\'s support for learners unknown', async t => {
+  const probes: TimedProbe[] = [[0, { ...healthy(), supportsLearners: false }], [300, DOWN]]
+  t.equal(replay(probes, 300).supportsLearners, false)
+  probes.push([600, { ...healthy(), supportsLearners: true }], [900, DOWN])
+  t.has(replay(probes, 900), { ready: true, supportsLearners: true }, 'after an upgrade')
+})
+
 t.test('a failed probe resets readyForMs', async t => {
   t.equal(replay([[0, healthy(1n)], [3_000, healthy(2n)]], 3_000).readyForMs, 3_000)
   t.equal(replay([[0, healthy(1n)], [1_000, DOWN], [3_000, healthy(2n)]], 3_500).readyForMs, 500)
