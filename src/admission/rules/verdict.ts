@@ -11,6 +11,7 @@ import { formatDuration } from '../../lib/duration.ts'
 import { hexId, isPending, isStarted } from '../../lib/etcd.ts'
 import type { MemberId } from '../../lib/etcd.ts'
 import { REASONS } from '../../lib/reasons.ts'
+import { explainOtherService } from './diagnosis.ts'
 import { evaluateOwnership, findExternalLearner, findOwner, isTokenExhausted } from './ownership.ts'
 import type { Ownership } from './ownership.ts'
 import { normalizePeerUrl, validatePeerAddresses, validatePeerUrlForCluster } from './peer-url.ts'
@@ -345,6 +346,11 @@ function checkReadyToReplace (view: ClusterView, existing: ExistingMembership): 
     mustWait('MemberDown', `cannot replace ${formatMember(member)}: ${cause}`)
 
   if (member.alive) return { ...cannotReplace('its old process is still responding'), isJoinerSpecific: true }
+  // A voter with a wrong peer URL works as long as it can dial the leader, and its client port may be closed to us.
+  if (member.peer === 'other-service') {
+    const cause = `it may be running, but ${explainOtherService(member)}. ${formatConflictHint(member, 'peer URL')}`
+    return { ...cannotReplace(cause), isJoinerSpecific: true }
+  }
   const isDelayed = member.unreachableForMs < replaceAfterMs
   if (canRemoveSafely(view, member)) return isDelayed ? delayReplacement(existing) : undefined
   const wait = cannotReplace(`the remaining voters would not have quorum${missingVotersSuffix(view)}`)

@@ -120,6 +120,17 @@ const rows: Record<string, Record<string, Case>> = {
     'ignores what responds at the peer URL of an unstarted member':
       [view([m1, withoutLearners(unstarted('x', { isLearner: false }))]), joinRequest, waits('JoinInProgress')]
   },
+  'voter at whose peer URL something else responds': {
+    'does not replace it while it returns its Status': [
+      view([m1, m2, { ...m3, ready: false, readyForMs: 0, peer: 'other-service' }]), request('m3'), waits('MemberDown')
+    ],
+    'does not replace it if its client port is closed to the server': [
+      view([m1, m2, { ...longDead(m3), peer: 'other-service' }]),
+      request('m3'),
+      waits('MemberDown'),
+      /may be running.*member remove/
+    ]
+  },
   'the only voter': {
     'waits if it does not respond, and so shows no version':
       [view([dead(withUnknownVersion(m1))]), joinRequest, waits('MemberDown')],
