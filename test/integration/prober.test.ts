@@ -127,11 +127,13 @@ t.test('a peer URL counts only if it leads to a peer port of this cluster, or re
   t.equal(lease.ok && await etcd.prober.hasLease(member, lease.value, TIMEOUT_MS), true, 'the leader confirms a lease')
 })
 
-t.test('the client port is no peer port with TLS either', async t => {
-  const etcd = await connect(t, secure.clientUrl, { credentials, peerCredentials: credentials })
-  const member = etcd.members[0]!
-  await until('its peer port counts', async () => (await probe(etcd, [member]))[0]?.peer === 'member')
-  t.has(await probe(etcd, [{ ...member, peerUrls: [secure.clientUrl] }]), [{ peer: 'other-service', ready: false }])
+t.test('a client port with TLS is no peer port, whether or not it accepts our peer certificate', async t => {
+  for (const peerCredentials of [credentials, { ca: ca.cert }]) {
+    const etcd = await connect(t, secure.clientUrl, { credentials, peerCredentials })
+    const member = etcd.members[0]!
+    t.has(await probe(etcd, [member]), [{ ready: true }])
+    t.has(await probe(etcd, [{ ...member, peerUrls: [secure.clientUrl] }]), [{ peer: 'other-service', ready: false }])
+  }
 })
 
 t.test('only a peer URL that its own host cannot connect to is unreachable locally', async t => {

@@ -1,6 +1,7 @@
 /** Probes members at both their client URLs and their peer URLs, since either can be reachable without the other. */
 import type { ProbeMode, Prober } from '../../admission/ports.ts'
 import { hasData } from '../../admission/rules/observe.ts'
+import { normalizePeerUrl } from '../../admission/rules/peer-url.ts'
 import { listDisconnected } from '../../admission/rules/quorum.ts'
 import type { MemberStatus, PeerPortState, Probe } from '../../admission/rules/types.ts'
 import { dial } from '../../lib/dial.ts'
@@ -32,7 +33,8 @@ interface MemberResponses extends ClientPortResponse, PeerPortTiming,
 
 /** What one peer URL returned. */
 interface PeerResponses {
-  /** Shows whether the member has data. etcd's client port serves it too. Undefined unless both requests ended. */
+  readonly url: string
+  /** Shows whether the member has data. etcd's client port serves it too. Ignored if `/members` fails. */
   readonly version: EtcdHttpResult
   readonly members: EtcdHttpResult
   /** The content of `members`, which shows that this is a peer port, and of which cluster. It may be unverified. */
@@ -129,7 +131,7 @@ async function queryPeerPort (
     ])
     const memberList = toPeerMembers(unverifiedPayload(members))
     const isIncomplete = typeof version === 'object' && members === undefined
-    return { version: isIncomplete ? undefined : version, members, memberList, roundTripMs }
+    return { url: peerUrl, version: isIncomplete ? undefined : version, members, memberList, roundTripMs }
   }
   const local = await isBehindNat(member, peerUrl) ? await query(replaceHost(peerUrl, '127.0.0.1')) : undefined
   // The endpoint on loopback may also be a tunnel to another host.
@@ -193,8 +195,14 @@ function isServingAlone (
 }
 
 function parseResponses (responses: MemberResponses, clusterId: string, canVerify: boolean): Probe {
-  const { status, connectedPeers, disconnectedPeers, counters, peerPorts, peerFailure, responseMs } = responses
-  const probes = peerPorts.map(port => toPeerProbe(port, clusterId, canVerify))
+  const { member, status, connectedPeers, disconnectedPeers, counters, peerPorts, peerFailure, responseMs } = responses
+  const clientUrls = member.clientUrls.slice(0, MAX_URLS_PER_MEMBER).map(normalizePeerUrl)
+  const probes = peerPorts.map((port): PeerProbe => {
+    const probe = toPeerProbe(port, clusterId, canVerify)
+    // If clients and peers have different CAs, the client port rejects this host as a peer port would.
+    const isClientPort = probe.peer === 'unidentified' && clientUrls.includes(normalizePeerUrl(port.url))
+    return isClientPort ? { ...probe, peer: 'other-service' } : probe
+  })
   const ranked = STATE_PRECEDENCE.flatMap(state => probes.filter(({ peer }) => peer === state))
   const best = ranked.find(({ isUnverified }) => isUnverified !== true) ?? ranked[0] ?? UNREACHABLE
   // The reported version is printed to terminals.
