@@ -277,7 +277,7 @@ export const REASONS = {
       'to the server.',
     retryAfter: 60,
     remediation: 'Upgrade every member to etcd 3.4 or later, one minor version at a time. If the version is unknown, ' +
-      'give the server access to a voter\'s advertised client URL, or set `--etcd-peer-cert` and `--etcd-peer-key`.'
+      'check that `etcdctl endpoint status` works with the server\'s endpoint and credentials.'
   },
   EtcdPermissionDenied: {
     status: 503,

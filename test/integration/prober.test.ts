@@ -163,6 +163,7 @@ t.test('a voter whose peer port rejects us is exempt from the proof only if its 
   for (const [name, [clientUrl, isExempt]] of Object.entries(cases)) {
     const [member] = await probe(etcd, [{ ...etcd.members[0]!, localUrl: undefined, clientUrls: [clientUrl] }])
     t.equal(isExemptFromProof(member!), isExempt, name)
+    t.equal(member!.supportsLearners, true, 'the endpoint reveals its version in any case')
   }
 })
 

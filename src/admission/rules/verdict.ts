@@ -279,10 +279,10 @@ export function checkEtcdVersion (view: ClusterView): Wait | undefined {
     return mustWait('EtcdVersionUnsupported', `${formatMember(outdated)} runs etcd ${version}, which has no ` +
       'learners. No host can join until every member runs etcd 3.4 or later')
   }
-  const ready = readyVoters(view)
+  const isSupported = voters(view).some(voter => isStarted(voter) && voter.supportsLearners === true)
   // During an outage, the checks of the quorum block the joiner, and name the cause.
-  const isOutage = view.stale || ready.length === 0
-  if (isOutage || ready.some(({ supportsLearners }) => supportsLearners === true)) return undefined
+  const isOutage = view.stale || readyVoters(view).length === 0
+  if (isSupported || isOutage) return undefined
   return mustWait('EtcdVersionUnsupported', 'cannot tell whether etcd supports learners, because no voter reveals ' +
     'its version to this host')
 }

@@ -17,7 +17,7 @@ import { createEndpoint } from '../client/endpoint.ts'
 import type { Endpoint, EtcdCredentials } from '../client/endpoint.ts'
 import type { MemberEndpoints } from '../client/membership.ts'
 import { createEtcdHttpClient, trustedPayload } from './http-client.ts'
-import type { EtcdHttpResult } from './http-client.ts'
+import type { EtcdHttpClient, EtcdHttpResult } from './http-client.ts'
 import { createSettingsReader } from './member-settings.ts'
 import { createMetricsCache } from './metrics-cache.ts'
 import { fetchMetrics } from './metrics.ts'
@@ -33,6 +33,8 @@ const LEARNER_METRICS_DELAY_MS = 2_000
 export interface MemberClients extends MemberEndpoints {
   /** Reads the member's Status from the first client URL that reaches it, or returns the last failure. */
   status: (member: Member, options: CallOptions) => Promise<EtcdResult<StatusReply>>
+  /** Reads the Status of whichever member a configured endpoint leads to. */
+  endpointStatus: (timeoutMs: number) => Promise<EtcdResult<StatusReply>>
   /** Reports whether a client URL responds, but one side rejects the other's certificate. */
   failsTls: (clientUrl: string, timeoutMs: number) => Promise<boolean>
   /** Reads the member's metrics. Requires an earlier successful `status` call. */
@@ -58,8 +60,6 @@ export function createMemberClients (clusterClient: ClusterClient, initialCreden
   const httpClient = createEtcdHttpClient(omitLogin(initialCredentials))
   const pool = createPool(clusterClient, omitLogin(initialCredentials))
   const memberIdByUrl = new Map<string, MemberId>()
-  const voterMetrics = createMetricsCache(httpClient)
-  const learnerMetrics = createMetricsCache(httpClient, LEARNER_METRICS_DELAY_MS)
   const requiresTls = clusterClient.preferred().url.startsWith('https:')
   const listClientUrls = (member: Member): string[] => selectClientUrls(member, requiresTls)
 
@@ -91,17 +91,13 @@ export function createMemberClients (clusterClient: ClusterClient, initialCreden
       return result
     },
     verifiedEndpoint,
+    endpointStatus: async timeoutMs => clusterClient.preferred().unary('Maintenance.Status', {}, { timeoutMs }),
     failsTls: async (clientUrl, timeoutMs) => isTlsFailure(await httpClient.get(clientUrl, '/version', timeoutMs)),
     metrics,
-    async cachedMetrics (member, timeoutMs) {
+    ...createCachedMetrics(httpClient, member => {
       // A slow learner may never have returned its Status in time, but its metrics identify it too.
-      const url = verifiedEndpoint(member)?.url ?? (member.isLearner ? listClientUrls(member)[0] : undefined)
-      const cache = member.isLearner ? learnerMetrics : voterMetrics
-      const cached = url === undefined ? undefined : await cache.read(url, timeoutMs)
-      // An error page lists no active link either, and nor do the metrics of a predecessor at the same URL.
-      return cached?.memberId === member.id ? cached : undefined
-    },
-    recheckMetrics: member => { listClientUrls(member).forEach(voterMetrics.recheck) },
+      return verifiedEndpoint(member)?.url ?? (member.isLearner ? listClientUrls(member)[0] : undefined)
+    }),
     leaderTraffic: async (leader, timeoutMs) => toLeaderTraffic(leader.id, await metrics(leader, timeoutMs)),
     settings: createSettingsReader(httpClient, () => clusterClient.preferred().url),
     retainOnly (members) {
@@ -116,6 +112,26 @@ export function createMemberClients (clusterClient: ClusterClient, initialCreden
     close () {
       httpClient.close()
       pool.retainOnly(new Set())
+    }
+  }
+}
+
+function createCachedMetrics (
+  httpClient: EtcdHttpClient, findUrl: (member: Member) => string | undefined
+): Pick<MemberClients, 'cachedMetrics' | 'recheckMetrics'> {
+  const voterMetrics = createMetricsCache(httpClient)
+  const learnerMetrics = createMetricsCache(httpClient, LEARNER_METRICS_DELAY_MS)
+  return {
+    async cachedMetrics (member, timeoutMs) {
+      const url = findUrl(member)
+      const cache = member.isLearner ? learnerMetrics : voterMetrics
+      const cached = url === undefined ? undefined : await cache.read(url, timeoutMs)
+      // An error page, or the metrics of a predecessor at the same URL, would suggest that the member has no links.
+      return cached?.memberId === member.id ? cached : undefined
+    },
+    recheckMetrics (member) {
+      const url = findUrl(member)
+      if (url !== undefined) voterMetrics.recheck(url)
     }
   }
 }

@@ -7,7 +7,7 @@ import type { MemberStatus, PeerPortState, Probe } from '../../admission/rules/t
 import { dial } from '../../lib/dial.ts'
 import { resolveHost, resolvesElsewhere } from '../../lib/dns.ts'
 import { isPending, isStarted, memberId, primaryPeerUrl } from '../../lib/etcd.ts'
-import type { Member, MemberList } from '../../lib/etcd.ts'
+import type { EtcdResult, Member, MemberId, MemberList } from '../../lib/etcd.ts'
 import { isLocalAddress, listHosts, replaceHost, urlHost } from '../../lib/net.ts'
 import { waitAtMost } from '../../lib/poll.ts'
 import { parseVersion, requiresAllVoters, supportsLearners } from '../version.ts'
@@ -99,7 +99,10 @@ export function createProber (clients: MemberClients, peerClient: EtcdHttpClient
       // The cached metrics may predate the link of a member that has just started.
       const running = probed.map(([member, probe]) => ({ ...member, ...probe })).filter(hasData)
       for (const member of listDisconnected(running)) clients.recheckMetrics(member)
-      return new Map(probed.map(([{ id }, probe]) => [id, probe]))
+      const probes = new Map(probed.map(([{ id }, probe]) => [id, probe]))
+      const runningVoters = running.filter(({ isLearner }) => !isLearner)
+      const isVersionHidden = runningVoters.length > 0 && runningVoters.every(({ version }) => version === undefined)
+      return isVersionHidden ? addEndpointVersion(probes, await clients.endpointStatus(timeoutMs)) : probes
     },
     async hasLease ({ peerUrls }, leaseId, timeoutMs) {
       const results = await Promise.all(peerUrls.slice(0, MAX_URLS_PER_MEMBER).map(async url => {
@@ -112,6 +115,14 @@ export function createProber (clients: MemberClients, peerClient: EtcdHttpClient
     readSettings: clients.settings,
     verifyJoiner: async (peerUrl, challenge, timeoutMs) => verifyChallenge(peerClient, peerUrl, challenge, timeoutMs)
   }
+}
+
+/** Admission needs one voter's version. Behind a load balancer, only the configured endpoint may reveal it. */
+function addEndpointVersion (probes: Map<MemberId, Probe>, status: EtcdResult<StatusReply>): Map<MemberId, Probe> {
+  if (!status.ok) return probes
+  const id = memberId(status.value.header.member_id)
+  const probe = probes.get(id)
+  return probe === undefined ? probes : probes.set(id, { ...probe, ...describeVersion(status.value.version) })
 }
 
 async function queryPeerPort (
@@ -205,12 +216,10 @@ function parseResponses (responses: MemberResponses, clusterId: string, canVerif
   })
   const ranked = STATE_PRECEDENCE.flatMap(state => probes.filter(({ peer }) => peer === state))
   const best = ranked.find(({ isUnverified }) => isUnverified !== true) ?? ranked[0] ?? UNREACHABLE
-  // The reported version is printed to terminals.
-  const reportedVersion = best.version ?? status?.version
-  const isWellFormed = reportedVersion !== undefined && parseVersion(reportedVersion) !== undefined
-  const version = isWellFormed ? reportedVersion : undefined
+  const release = describeVersion(best.version ?? status?.version)
   return {
     ...best,
+    ...release,
     peerFailure,
     responseMs,
     roundTripMs: peerPorts[0]?.roundTripMs,
@@ -220,11 +229,14 @@ function parseResponses (responses: MemberResponses, clusterId: string, canVerif
     lacksLease: knowsLease(responses.lease, canVerify) === false,
     connectedPeers,
     disconnectedPeers,
-    counters,
-    version,
-    supportsLearners: supportsLearners(version ?? ''),
-    requiresAllVoters: version !== undefined && requiresAllVoters(version)
+    counters
   }
+}
+
+function describeVersion (text = ''): Pick<Probe, 'version' | 'supportsLearners' | 'requiresAllVoters'> {
+  // The version is printed to terminals.
+  const version = parseVersion(text) === undefined ? undefined : text
+  return { version, supportsLearners: supportsLearners(text), requiresAllVoters: requiresAllVoters(text) }
 }
 
 function toPeerProbe (responses: PeerResponses, clusterId: string, canVerify: boolean): PeerProbe {

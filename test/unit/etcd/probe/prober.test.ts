@@ -6,10 +6,11 @@ import type { MemberClients } from '../../../../src/etcd/probe/member-clients.ts
 import { fetchSettings } from '../../../../src/etcd/probe/member-settings.ts'
 import { fetchMetrics } from '../../../../src/etcd/probe/metrics.ts'
 import { createProber } from '../../../../src/etcd/probe/prober.ts'
-import { memberId } from '../../../../src/lib/etcd.ts'
+import { fail, memberId } from '../../../../src/lib/etcd.ts'
 import { voter } from '../../../support/views.ts'
 
 const status: MemberClients['status'] = async () => ({ ok: false, failure: { kind: 'never-sent', message: '' } })
+const endpointStatus: MemberClients['endpointStatus'] = async () => fail('never-sent', '')
 const cachedMetrics: MemberClients['cachedMetrics'] = async () => undefined
 
 /** Responds as the host name describes. */
@@ -38,7 +39,7 @@ async function probe (...names: string[]): Promise<Array<ObservedMember & { hasL
     clientUrls: [],
     isLearner: name.includes('learner')
   }))
-  const prober = createProber({ status, cachedMetrics } as MemberClients, httpClient)
+  const prober = createProber({ status, endpointStatus, cachedMetrics } as MemberClients, httpClient)
   const observations = observe(new Map(), members, await prober.probe({ members, clusterId: '1' }, 1_000), 0)
   return Promise.all(toObservedMembers(members, observations, 0).map(async member => {
     return { ...member, hasLease: await prober.hasLease(member, '1', 1_000) }
@@ -100,7 +101,7 @@ t.test('nothing that another cluster says counts for a member with the same ID',
     const position = { raftIndex: '9', raftAppliedIndex: '9' }
     const reply = { header, leader: '2', version: '3.6.17', dbSize: '1', errors: [], ...position }
     const status: MemberClients['status'] = async () => ({ ok: true, value: reply })
-    const prober = createProber({ status, cachedMetrics } as MemberClients, httpClient)
+    const prober = createProber({ status, endpointStatus, cachedMetrics } as MemberClients, httpClient)
     const result = (await prober.probe({ members: [member, voter('m2')], clusterId: '1' }, 1_000)).get(member.id)
     t.same({ peer: result?.peer, hasStatus: result?.status !== undefined }, expected, name)
   }
@@ -112,7 +113,7 @@ t.test('etcd 3.3 has no learners, and is not behind for lack of an applied index
     const position = { raftIndex: '9', raftAppliedIndex: '0' }
     const reply = { header: { member_id: member.id }, leader: '1', version, dbSize: '1', errors: [], ...position }
     const status: MemberClients['status'] = async () => ({ ok: true, value: reply })
-    const prober = createProber({ status, cachedMetrics } as MemberClients, httpClient)
+    const prober = createProber({ status, endpointStatus, cachedMetrics } as MemberClients, httpClient)
     const result = (await prober.probe({ members: [member], clusterId: '1' }, 1_000)).get(member.id)
     t.same([result?.supportsLearners, result?.status?.raftAppliedIndex], [supportsLearners, raftAppliedIndex], version)
   }
