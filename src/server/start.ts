@@ -3,6 +3,7 @@ import { randomUUID } from 'node:crypto'
 import type { AddressInfo } from 'node:net'
 import { isDeepStrictEqual } from 'node:util'
 import type { ReplicaInfo } from '../admission/rules/types.ts'
+import type { ViewSource } from '../admission/responses.ts'
 import { startAdmission } from '../admission/start.ts'
 import type { AdmissionService } from '../admission/start.ts'
 import { buildApp } from '../app.ts'
@@ -18,7 +19,7 @@ import { VERSION } from '../lib/version.ts'
 import { fingerprint } from '../pki/certificates.ts'
 import type { CertifiedKey } from '../pki/certificates.ts'
 import { readFileIfExists } from '../pki/files.ts'
-import { unavailableFinding } from '../status/findings.ts'
+import { diagnoseEtcdVersion, unavailableFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
 import { createMetrics } from '../status/metrics.ts'
 import { encodeJoinToken } from '../tokens/join-token.ts'
@@ -144,7 +145,6 @@ async function startComponents (
 
   if (anchor.isCa) metrics.recordCertificate('ca', anchor.pem)
   watchApiCertificate(context, pki, app.server, tls)
-  const outage = views.outage()
   return {
     url: advertiseUrl(boundPort()),
     caFile: anchor.file,
@@ -156,9 +156,16 @@ async function startComponents (
     hasEtcdCaKey: pki.etcdCa !== undefined,
     etcdUsesTls: views.latest()?.members.some(usesTls) === true,
     etcdEndpoints: member === undefined ? access.endpoints : [member.clientUrl],
-    etcdFinding: outage && unavailableFinding(outage),
+    etcdFinding: findEtcdProblem(views),
     memberChanged: member?.changed
   }
+}
+
+function findEtcdProblem (views: ViewSource): Finding | undefined {
+  const outage = views.outage()
+  if (outage !== undefined) return unavailableFinding(outage)
+  const view = views.latest()
+  return view && diagnoseEtcdVersion(view)[0]
 }
 
 function usesTls ({ peerUrls, clientUrls }: Member): boolean {

@@ -149,7 +149,8 @@ function diagnoseMemberCertificates ({ members }: ClusterView, nowMs: number): F
     : diagnoseCertificate(`The peer certificate of ${formatMember(member)}`, member.certificate, nowMs, remediation))
 }
 
-function diagnoseEtcdVersion (view: ClusterView): Finding[] {
+/** Reports an etcd that is not known to support learners. */
+export function diagnoseEtcdVersion (view: ClusterView): Finding[] {
   const blocker = checkEtcdVersion(view)
   if (blocker === undefined) return []
   return [errorFinding('EtcdVersionUnsupported', `${blocker.detail}.`, REASONS.EtcdVersionUnsupported.remediation)]

@@ -227,7 +227,8 @@ function parseResponses (responses: MemberResponses, clusterId: string, canVerif
     isClientPortClosed: responses.isClientPortClosed,
     isUnreachableLocally: responses.isUnreachableLocally,
     lacksLease: knowsLease(responses.lease, canVerify) === false,
-    connectedPeers,
+    // The metric came with learners, in etcd 3.4.
+    connectedPeers: release.supportsLearners === false ? undefined : connectedPeers,
     disconnectedPeers,
     counters
   }

@@ -4,7 +4,7 @@ import type { ObservedMember } from '../../../../src/admission/rules/types.ts'
 import type { EtcdHttpClient, EtcdHttpResult } from '../../../../src/etcd/probe/http-client.ts'
 import type { MemberClients } from '../../../../src/etcd/probe/member-clients.ts'
 import { fetchSettings } from '../../../../src/etcd/probe/member-settings.ts'
-import { fetchMetrics } from '../../../../src/etcd/probe/metrics.ts'
+import { fetchMetrics, parseMetrics } from '../../../../src/etcd/probe/metrics.ts'
 import { createProber } from '../../../../src/etcd/probe/prober.ts'
 import { fail, memberId } from '../../../../src/lib/etcd.ts'
 import { voter } from '../../../support/views.ts'
@@ -107,14 +107,16 @@ t.test('nothing that another cluster says counts for a member with the same ID',
   }
 })
 
-t.test('etcd 3.3 has no learners, and is not behind for lack of an applied index', async t => {
+t.test('etcd 3.3 has no learners, and is neither behind nor disconnected for lack of newer fields', async t => {
   const member = voter('m1', { id: memberId('1'), peerUrls: ['https://alert:2380'] })
-  for (const [version, supportsLearners, raftAppliedIndex] of [['3.3.15', false, 9n], ['3.4.0', true, 0n]] as const) {
+  const cachedMetrics: MemberClients['cachedMetrics'] = async () => parseMetrics('')
+  for (const [version, expected] of [['3.3.15', [false, 9n, undefined]], ['3.4.0', [true, 0n, []]]] as const) {
     const position = { raftIndex: '9', raftAppliedIndex: '0' }
     const reply = { header: { member_id: member.id }, leader: '1', version, dbSize: '1', errors: [], ...position }
     const status: MemberClients['status'] = async () => ({ ok: true, value: reply })
     const prober = createProber({ status, endpointStatus, cachedMetrics } as MemberClients, httpClient)
     const result = (await prober.probe({ members: [member], clusterId: '1' }, 1_000)).get(member.id)
-    t.same([result?.supportsLearners, result?.status?.raftAppliedIndex], [supportsLearners, raftAppliedIndex], version)
+    const actual = [result?.supportsLearners, result?.status?.raftAppliedIndex, result?.connectedPeers]
+    t.strictSame(actual, expected, version)
   }
 })
