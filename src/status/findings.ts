@@ -38,6 +38,8 @@ const NO_QUORUM_HINT = 'If a majority of voters is permanently lost, see "Quorum
   'docs/k0s-runbooks.md for k0s.'
 const CUT_OFF_HINT = 'Several peer URLs are unreachable from this host, so first run `lockkeeper status` on another ' +
   'host. If they are reachable from there, check this host\'s routes and firewall.'
+const NAT_HINT = 'If only other hosts can reach that URL, as behind NAT, add 127.0.0.1 to the member\'s ' +
+  '`--listen-peer-urls` and to its peer certificate, and give Lockkeeper an etcd endpoint on loopback.'
 
 /** The refusals that a host gets if its configuration was copied from a member. */
 const IDENTITY_CONFLICTS: ReadonlySet<ReasonCode> = new Set(['PeerURLInUse', 'NameInUse', 'AlreadyMember'])
@@ -250,7 +252,9 @@ function diagnoseBlockedPeer (view: ClusterView, voter: ObservedMember): Finding
 function diagnoseSoleVoter (view: ClusterView): Finding[] {
   const voter = findUnreachableSoleVoter(view)
   // A voter that is not ready has a finding already.
-  return voter?.ready === true ? [diagnosePeerUrl(voter)] : []
+  if (voter?.ready !== true) return []
+  const finding = diagnosePeerUrl(voter)
+  return [{ ...finding, remediation: `${finding.remediation} ${NAT_HINT}` }]
 }
 
 /** Reports a running voter's peer URL. etcd keeps that URL when the flags change, as in a migration to TLS. */
