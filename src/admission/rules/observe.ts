@@ -48,8 +48,8 @@ export interface ProbeHistory extends Liveness, VoteReadiness, PeerContact {
   readonly lastProbeMs: number
   /** Whether any probe has confirmed that the member had the cluster's data. */
   readonly hadData: boolean
-  /** From the last probe that showed the member's version. */
-  readonly supportsLearners: boolean | undefined
+  /** Whether any probe has shown a version with learners. The opposite is not kept, because an upgrade changes it. */
+  readonly hadLearnerSupport: boolean
   /** When the applied index last advanced or matched the leader's. Equals the last contact if the index is unknown. */
   readonly lastProgressMs: number
   /** The start of the current run of probes that found the member behind, and no further than before. */
@@ -98,7 +98,7 @@ function createObservation (nowMs: number): ProbeHistory {
     lastPeerContactMs: undefined,
     peerUnreachableSinceMs: undefined,
     hadData: false,
-    supportsLearners: undefined,
+    hadLearnerSupport: false,
     lastProgressMs: nowMs,
     behindSinceMs: undefined,
     probe: NOT_PROBED
@@ -122,7 +122,7 @@ function applyProbe (member: Member, previous: ProbeHistory, probe: Probe, round
     ...updateReadiness(previous, probe, round),
     ...updatePeerContact(previous, probe, round),
     hadData: previous.hadData || probe.status !== undefined || showsDataOnPeerPort,
-    supportsLearners: probe.supportsLearners ?? previous.supportsLearners,
+    hadLearnerSupport: previous.hadLearnerSupport || probe.supportsLearners === true,
     lastProgressMs: hasProgressed(previous, probe, round) ? round.nowMs : previous.lastProgressMs,
     behindSinceMs: isStuckBehind(previous, probe, round) ? previous.behindSinceMs ?? round.nowMs : undefined,
     probe
@@ -259,7 +259,7 @@ function toObservedMember (
     id, name, peerUrls, clientUrls, isLearner, localUrl, status, disconnectedPeers, peer, version, requiresAllVoters,
     tlsError, certificate,
     connectedPeers: observation.probe.connectedPeers,
-    supportsLearners: observation.supportsLearners,
+    supportsLearners: observation.probe.supportsLearners ?? (observation.hadLearnerSupport ? true : undefined),
     isUnverified: observation.probe.isUnverified,
     isUnreachableLocally: observation.probe.isUnreachableLocally,
     isClientPortClosed: observation.probe.isClientPortClosed,

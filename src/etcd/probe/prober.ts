@@ -100,8 +100,7 @@ export function createProber (clients: MemberClients, peerClient: EtcdHttpClient
       const running = probed.map(([member, probe]) => ({ ...member, ...probe })).filter(hasData)
       for (const member of listDisconnected(running)) clients.recheckMetrics(member)
       const probes = new Map(probed.map(([{ id }, probe]) => [id, probe]))
-      const runningVoters = running.filter(({ isLearner }) => !isLearner)
-      const isVersionHidden = runningVoters.length > 0 && runningVoters.every(({ version }) => version === undefined)
+      const isVersionHidden = running.some(({ isLearner, version }) => !isLearner && version === undefined)
       return isVersionHidden ? addEndpointVersion(probes, await clients.endpointStatus(timeoutMs)) : probes
     },
     async hasLease ({ peerUrls }, leaseId, timeoutMs) {
@@ -117,7 +116,7 @@ export function createProber (clients: MemberClients, peerClient: EtcdHttpClient
   }
 }
 
-/** Admission needs one voter's version. Behind a load balancer, only the configured endpoint may reveal it. */
+/** Adds the version of the member that would add a learner. Behind a load balancer, nothing else may reveal it. */
 function addEndpointVersion (probes: Map<MemberId, Probe>, status: EtcdResult<StatusReply>): Map<MemberId, Probe> {
   if (!status.ok) return probes
   const id = memberId(status.value.header.member_id)

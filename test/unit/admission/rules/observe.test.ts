@@ -78,9 +78,9 @@ t.test('a voter that responds, but applies nothing, stops counting toward quorum
   t.has(replay(everySecond(() => healthy(90n)), 6_000), { ready: true }, 'a learner has timeouts of its own')
 })
 
-t.test('a failed probe does not make a member\'s support for learners unknown', async t => {
+t.test('a member\'s support for learners outlasts a failed probe, but its lack does not', async t => {
   const probes: TimedProbe[] = [[0, { ...healthy(), supportsLearners: false }], [300, DOWN]]
-  t.equal(replay(probes, 300).supportsLearners, false)
+  t.equal(replay(probes, 300).supportsLearners, undefined)
   probes.push([600, { ...healthy(), supportsLearners: true }], [900, DOWN])
   t.has(replay(probes, 900), { ready: true, supportsLearners: true }, 'after an upgrade')
 })

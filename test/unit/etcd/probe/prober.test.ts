@@ -6,6 +6,7 @@ import type { MemberClients } from '../../../../src/etcd/probe/member-clients.ts
 import { fetchSettings } from '../../../../src/etcd/probe/member-settings.ts'
 import { fetchMetrics, parseMetrics } from '../../../../src/etcd/probe/metrics.ts'
 import { createProber } from '../../../../src/etcd/probe/prober.ts'
+import type { StatusReply } from '../../../../src/etcd/probe/status.ts'
 import { fail, memberId } from '../../../../src/lib/etcd.ts'
 import { voter } from '../../../support/views.ts'
 
@@ -119,4 +120,13 @@ t.test('etcd 3.3 has no learners, and is neither behind nor disconnected for lac
     const actual = [result?.supportsLearners, result?.status?.raftAppliedIndex, result?.connectedPeers]
     t.strictSame(actual, expected, version)
   }
+})
+
+t.test('an endpoint that runs etcd 3.3 is found although another voter reveals a newer version', async t => {
+  const members = ['alert', 'trusted'].map(name => voter(name, { clientUrls: [], peerUrls: [`https://${name}:2380`] }))
+  const reply = { header: { member_id: members[0]!.id }, version: '3.3.15' } as unknown as StatusReply
+  const endpointStatus: MemberClients['endpointStatus'] = async () => ({ ok: true, value: reply })
+  const prober = createProber({ status, endpointStatus, cachedMetrics } as MemberClients, httpClient)
+  const probes = await prober.probe({ members, clusterId: '1' }, 1_000)
+  t.strictSame([...probes.values()].map(({ supportsLearners }) => supportsLearners), [false, true])
 })
