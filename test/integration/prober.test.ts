@@ -136,6 +136,12 @@ t.test('a client port with TLS is no peer port, whether or not it accepts our pe
   }
 })
 
+t.test('a peer port that is also advertised to clients by mistake still counts', async t => {
+  const etcd = await connect(t, secure.clientUrl, { credentials, peerCredentials: { ca: ca.cert } })
+  const member = { ...etcd.members[0]!, localUrl: undefined, clientUrls: [secure.peerUrl] }
+  t.has(await probe(etcd, [member]), [{ peer: 'unidentified', ready: true }])
+})
+
 t.test('only a peer URL that its own host cannot connect to is unreachable locally', async t => {
   const etcd = await connect(t, plain.clientUrl)
   const hangsUp = await listenAndHangUp(t)

@@ -206,7 +206,7 @@ function isServingAlone (
 
 function parseResponses (responses: MemberResponses, clusterId: string, canVerify: boolean): Probe {
   const { member, status, connectedPeers, disconnectedPeers, counters, peerPorts, peerFailure, responseMs } = responses
-  const clientUrls = member.clientUrls.slice(0, MAX_URLS_PER_MEMBER).map(normalizePeerUrl)
+  const clientUrls = status === undefined ? [] : member.clientUrls.slice(0, MAX_URLS_PER_MEMBER).map(normalizePeerUrl)
   const probes = peerPorts.map((port): PeerProbe => {
     const probe = toPeerProbe(port, clusterId, canVerify)
     // If clients and peers have different CAs, the client port rejects this host as a peer port would.
