@@ -38,8 +38,9 @@ const NO_QUORUM_HINT = 'If a majority of voters is permanently lost, see "Quorum
   'docs/k0s-runbooks.md for k0s.'
 const CUT_OFF_HINT = 'Several peer URLs are unreachable from this host, so first run `lockkeeper status` on another ' +
   'host. If they are reachable from there, check this host\'s routes and firewall.'
-const NAT_HINT = 'If only other hosts can reach that URL, as behind NAT, add 127.0.0.1 to the member\'s ' +
-  '`--listen-peer-urls` and to its peer certificate, and give Lockkeeper an etcd endpoint on loopback.'
+const NAT_HINT = 'If only other hosts can reach that URL, as behind NAT, make sure that the member\'s ' +
+  '`--listen-peer-urls` cover 127.0.0.1, as 0.0.0.0 does, and that any peer certificate has that address. Then give ' +
+  'Lockkeeper an etcd endpoint on loopback.'
 
 /** The refusals that a host gets if its configuration was copied from a member. */
 const IDENTITY_CONFLICTS: ReadonlySet<ReasonCode> = new Set(['PeerURLInUse', 'NameInUse', 'AlreadyMember'])
