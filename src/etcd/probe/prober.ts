@@ -59,6 +59,7 @@ export function createProber (clients: MemberClients, peerClient: EtcdHttpClient
   let canVerify = false
   const queryClientPort = createClientPortQuery(clients)
   let isFirstRound = true
+  let wasVersionHidden = false
 
   async function queryMember (
     member: Member, leaseId: string | undefined, timeoutMs: number, mode: ProbeMode
@@ -92,6 +93,8 @@ export function createProber (clients: MemberClients, peerClient: EtcdHttpClient
 
   return {
     async probe ({ members, clusterId, leaseId }, timeoutMs, mode = 'wait-for-connections') {
+      // This overlaps with the probes, which would expire during a further round trip.
+      const endpointStatus = isFirstRound || wasVersionHidden ? clients.endpointStatus(timeoutMs) : undefined
       const all = await Promise.all(members.map(async member => queryMember(member, leaseId, timeoutMs, mode)))
       isFirstRound = false
       const cluster = { members, clusterId }
@@ -101,7 +104,9 @@ export function createProber (clients: MemberClients, peerClient: EtcdHttpClient
       for (const member of listDisconnected(running)) clients.recheckMetrics(member)
       const probes = new Map(probed.map(([{ id }, probe]) => [id, probe]))
       const isVersionHidden = running.some(({ isLearner, version }) => !isLearner && version === undefined)
-      return isVersionHidden ? addEndpointVersion(probes, await clients.endpointStatus(timeoutMs)) : probes
+      wasVersionHidden = isVersionHidden
+      if (!isVersionHidden) return probes
+      return addEndpointVersion(probes, await (endpointStatus ?? clients.endpointStatus(timeoutMs)))
     },
     async hasLease ({ peerUrls }, leaseId, timeoutMs) {
       const results = await Promise.all(peerUrls.slice(0, MAX_URLS_PER_MEMBER).map(async url => {

@@ -130,3 +130,18 @@ t.test('an endpoint that runs etcd 3.3 is found although another voter reveals a
   const probes = await prober.probe({ members, clusterId: '1' }, 1_000)
   t.strictSame([...probes.values()].map(({ supportsLearners }) => supportsLearners), [false, true])
 })
+
+t.test('the endpoint is asked for a hidden version during the probes, and otherwise only once', async t => {
+  for (const [host, expected] of [['alert', ['endpoint', 'member']], ['trusted', ['member']]] as const) {
+    const members = [voter('m1', { peerUrls: [`https://${host}:2380`] })]
+    const calls: string[] = []
+    const record = (call: string) => async () => {
+      calls.push(call)
+      return fail('never-sent', '')
+    }
+    const clients = { status: record('member'), endpointStatus: record('endpoint'), cachedMetrics }
+    const prober = createProber({ ...clients, failsTls: async () => true } as unknown as MemberClients, httpClient)
+    for (let round = 0; round < 2; round++) await prober.probe({ members, clusterId: '1' }, 1_000, 'strict')
+    t.same(calls, ['endpoint', 'member', ...expected], host)
+  }
+})
