@@ -40,7 +40,7 @@ const CUT_OFF_HINT = 'Several peer URLs are unreachable from this host, so first
   'host. If they are reachable from there, check this host\'s routes and firewall.'
 const NAT_HINT = 'If only other hosts can reach that URL, as behind NAT, make sure that the member\'s ' +
   '`--listen-peer-urls` cover 127.0.0.1, as 0.0.0.0 does, and that any peer certificate has that address. Then give ' +
-  'Lockkeeper an etcd endpoint on loopback.'
+  'Lockkeeper an etcd endpoint on loopback, and give its server that certificate with `--etcd-peer-cert`.'
 
 /** The refusals that a host gets if its configuration was copied from a member. */
 const IDENTITY_CONFLICTS: ReadonlySet<ReasonCode> = new Set(['PeerURLInUse', 'NameInUse', 'AlreadyMember'])

@@ -156,6 +156,22 @@ t.test('only a peer URL that its own host cannot connect to is unreachable local
   }
 })
 
+t.test('a member behind NAT is not unreachable locally if loopback responds, even unverified', async t => {
+  // No host has a multicast address, and a TCP connection to one fails at once.
+  const behindNat = (url: string): string[] => [url.replace('127.0.0.1', '224.0.0.1')]
+  const cases: Record<string, readonly [url: string, EtcdOptions['peerCredentials'], isUnreachableLocally: boolean]> = {
+    'a peer port that rejects our certificate': [secure.peerUrl, { ca: ca.cert }, false],
+    'a peer port from an unknown CA': [secure.peerUrl, leaf, false],
+    'a web server': [await serve(t, 404, 'not found'), {}, true],
+    'a closed port': [CLOSED_URL, {}, true]
+  }
+  for (const [name, [url, peerCredentials, isUnreachableLocally]] of Object.entries(cases)) {
+    const etcd = await connect(t, secure.clientUrl, { credentials, peerCredentials })
+    const member = { ...etcd.members[0]!, peerUrls: behindNat(url) }
+    t.has(await probe(etcd, [member]), [{ isUnreachableLocally }], name)
+  }
+})
+
 t.test('a voter whose peer port rejects us is exempt from the proof only if its client port is closed', async t => {
   const etcd = await connect(t, secure.clientUrl, { credentials, peerCredentials: { ca: ca.cert } })
   const misnamedLeaf = await issueCertificate(ca, { ...PROFILE, names: ['another.example'] })

@@ -40,6 +40,8 @@ interface PeerResponses {
   /** The content of `members`, which shows that this is a peer port, and of which cluster. It may be unverified. */
   readonly memberList: PeerMembers | undefined
   readonly roundTripMs: number | undefined
+  /** Set if the member is behind NAT, and its peer port on loopback responds but cannot be verified. */
+  readonly mayListenOnLoopback?: boolean
 }
 
 /** The result of probing one peer URL. */
@@ -87,7 +89,8 @@ export function createProber (clients: MemberClients, peerClient: EtcdHttpClient
     const { counters } = await clients.cachedMetrics(member, 0) ?? {}
     const responses = { member, peerPorts, counters, isClientPortClosed: isClosed, ...timing, ...clientResponse }
     if (clientResponse.status === undefined) return { ...responses, lease: hasPeerEvidence ? await lease : undefined }
-    const isUnreachableLocally = timing.hasDialFailed === true && await advertisesThisHost(member)
+    const isPortMissing = timing.hasDialFailed === true && !peerPorts.some(port => port.mayListenOnLoopback)
+    const isUnreachableLocally = isPortMissing && await advertisesThisHost(member)
     return { ...responses, isUnreachableLocally, lease: undefined }
   }
 
@@ -150,7 +153,9 @@ async function queryPeerPort (
   }
   const local = await isBehindNat(member, peerUrl) ? await query(replaceHost(peerUrl, '127.0.0.1')) : undefined
   // The endpoint on loopback may also be a tunnel to another host.
-  return local !== undefined && isTrustedPeerPort(local) ? local : query(peerUrl)
+  if (local !== undefined && isTrustedPeerPort(local)) return local
+  const mayListenOnLoopback = local?.memberList !== undefined || local?.version === 'unidentified'
+  return { ...await query(peerUrl), mayListenOnLoopback }
 }
 
 /** @param canVerify see {@link trustedPayload} */
