@@ -51,6 +51,12 @@ export function supportsLearners (text: string): boolean | undefined {
   return version && version.compareMain(MIN_ETCD_VERSION) >= 0
 }
 
+/** Reports whether every peer of a member with this version has learners. Peers differ by one minor version at most. */
+export function peersSupportLearners (text: string): boolean {
+  const version = parseVersion(text)
+  return version !== undefined && version.compareMain('3.5.0') >= 0
+}
+
 /**
  * Reports whether this etcd version rejects new members while any voter is down. Later versions only require enough
  * live voters (etcd #21640, fixed in 3.5.30, 3.6.11 and 3.7.0). Returns false if the version is invalid.

@@ -273,11 +273,12 @@ export const REASONS = {
   EtcdVersionUnsupported: {
     status: 503,
     title: 'etcd is not known to support learners',
-    meaning: 'A voter runs etcd 3.3 or older, which would add the joiner as a voter. Or no voter reveals its version ' +
-      'to the server.',
+    meaning: 'A voter runs etcd 3.3 or older, which would add the joiner as a voter. Or a voter hides its version ' +
+      'from the server, and none is seen to run 3.5 or later.',
     retryAfter: 60,
     remediation: 'Upgrade every member to etcd 3.4 or later, one minor version at a time. If the version is unknown, ' +
-      'check that `etcdctl endpoint status` works with the server\'s endpoint and credentials.'
+      'let the server reach that member\'s client port, or its peer port with `--etcd-peer-cert` and a CA for peers ' +
+      'in `--etcd-ca`.'
   },
   EtcdPermissionDenied: {
     status: 503,

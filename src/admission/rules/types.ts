@@ -75,7 +75,7 @@ export interface Probe {
   readonly counters?: PerformanceCounters | undefined
   /** The member's etcd version, if known. */
   readonly version?: string | undefined
-  /** Whether this etcd version can add a learner. Undefined if the version is unknown. */
+  /** Whether the member's etcd version has learners. Undefined if neither its own version nor a voter's shows that. */
   readonly supportsLearners?: boolean | undefined
   /** Whether this etcd version rejects MemberAdd while any voter is down. */
   readonly requiresAllVoters?: boolean | undefined

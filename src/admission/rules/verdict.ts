@@ -270,7 +270,7 @@ function checkCanAddLearner (view: ClusterView): Wait | undefined {
 
 /**
  * Blocks all joiners unless etcd is seen to support learners. etcd 3.3 ignores the request for a learner and adds a
- * voter, which costs a single member its quorum.
+ * voter, which costs a single member its quorum. It crashes if a newer member adds a learner.
  */
 export function checkEtcdVersion (view: ClusterView): Wait | undefined {
   const outdated = voters(view).find(voter => isStarted(voter) && voter.supportsLearners === false)
@@ -279,12 +279,11 @@ export function checkEtcdVersion (view: ClusterView): Wait | undefined {
     return mustWait('EtcdVersionUnsupported', `${formatMember(outdated)} runs etcd ${version}, which has no ` +
       'learners. No host can join until every member runs etcd 3.4 or later')
   }
-  const isSupported = voters(view).some(voter => isStarted(voter) && voter.supportsLearners === true)
+  const unknown = readyVoters(view).find(voter => voter.supportsLearners !== true)
   // During an outage, the checks of the quorum block the joiner, and name the cause.
-  const isOutage = view.stale || readyVoters(view).length === 0
-  if (isSupported || isOutage) return undefined
-  return mustWait('EtcdVersionUnsupported', 'cannot tell whether etcd supports learners, because no voter reveals ' +
-    'its version to this host')
+  if (unknown === undefined || view.stale) return undefined
+  return mustWait('EtcdVersionUnsupported', `cannot tell whether ${formatMember(unknown)} supports learners, because ` +
+    'it does not reveal its version to this host')
 }
 
 /** Blocks all joiners while there is a learner that is not Lockkeeper's. By default, etcd allows only one learner. */

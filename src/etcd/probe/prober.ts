@@ -10,7 +10,7 @@ import { isPending, isStarted, memberId, primaryPeerUrl } from '../../lib/etcd.t
 import type { EtcdResult, Member, MemberId, MemberList } from '../../lib/etcd.ts'
 import { isLocalAddress, listHosts, replaceHost, urlHost } from '../../lib/net.ts'
 import { waitAtMost } from '../../lib/poll.ts'
-import { parseVersion, requiresAllVoters, supportsLearners } from '../version.ts'
+import { parseVersion, peersSupportLearners, requiresAllVoters, supportsLearners } from '../version.ts'
 import { verifyChallenge } from './challenge.ts'
 import { createClientPortQuery, isClientPortClosed } from './client-port.ts'
 import type { ClientPortResponse } from './client-port.ts'
@@ -109,7 +109,8 @@ export function createProber (clients: MemberClients, peerClient: EtcdHttpClient
       const isVersionHidden = running.some(({ isLearner, version }) => !isLearner && version === undefined)
       wasVersionHidden = isVersionHidden
       if (!isVersionHidden) return probes
-      return addEndpointVersion(probes, await (endpointStatus ?? clients.endpointStatus(timeoutMs)))
+      const endpointReply = await (endpointStatus ?? clients.endpointStatus(timeoutMs))
+      return inferLearnerSupport(members, addEndpointVersion(probes, endpointReply))
     },
     async hasLease ({ peerUrls }, leaseId, timeoutMs) {
       const results = await Promise.all(peerUrls.slice(0, MAX_URLS_PER_MEMBER).map(async url => {
@@ -124,12 +125,21 @@ export function createProber (clients: MemberClients, peerClient: EtcdHttpClient
   }
 }
 
-/** Adds the version of the member that would add a learner. Behind a load balancer, nothing else may reveal it. */
+/** Adds the version of the member that the endpoint leads to. Behind a load balancer, nothing else may reveal it. */
 function addEndpointVersion (probes: Map<MemberId, Probe>, status: EtcdResult<StatusReply>): Map<MemberId, Probe> {
   if (!status.ok) return probes
   const id = memberId(status.value.header.member_id)
   const probe = probes.get(id)
   return probe === undefined ? probes : probes.set(id, { ...probe, ...describeVersion(status.value.version) })
+}
+
+/** Marks the members that hide their version as supporting learners, if a voter's version implies that. */
+function inferLearnerSupport (members: readonly Member[], probes: Map<MemberId, Probe>): Map<MemberId, Probe> {
+  const isImplied = members
+    .filter(member => !isPending(member))
+    .some(({ id }) => peersSupportLearners(probes.get(id)?.version ?? ''))
+  if (!isImplied) return probes
+  return new Map([...probes].map(([id, probe]) => [id, { ...probe, supportsLearners: probe.supportsLearners ?? true }]))
 }
 
 async function queryPeerPort (

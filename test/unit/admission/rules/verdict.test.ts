@@ -115,8 +115,10 @@ const rows: Record<string, Record<string, Case>> = {
       [view([m1, withoutLearners(m2), dead(m3)]), dataLossRequest('m3'), waits('EtcdVersionUnsupported')],
     'waits if no voter reveals its version':
       [view([withUnknownVersion(m1)]), joinRequest, waits('EtcdVersionUnsupported'), /cannot tell/],
-    'admits if one voter reveals it':
-      [view([m1, withUnknownVersion(m2), withUnknownVersion(m3)]), joinRequest, { kind: 'admit' }],
+    'waits if one voter hides it, because etcd 3.3 would crash':
+      [view([m1, m2, withUnknownVersion(m3)]), joinRequest, waits('EtcdVersionUnsupported'), /whether m3/],
+    'needs no version of the voter that it replaces':
+      [view([m1, m2, withUnknownVersion(dead(m3))]), dataLossRequest('m3'), { kind: 'replace' }],
     'ignores what responds at the peer URL of an unstarted member':
       [view([m1, withoutLearners(unstarted('x', { isLearner: false }))]), joinRequest, waits('JoinInProgress')]
   },

@@ -131,6 +131,19 @@ t.test('an endpoint that runs etcd 3.3 is found although another voter reveals a
   t.strictSame([...probes.values()].map(({ supportsLearners }) => supportsLearners), [false, true])
 })
 
+t.test('only a voter on etcd 3.5 or later shows that a voter with a hidden version has learners', async t => {
+  const cases = [['3.4.16', false, undefined], ['3.5.0', false, true], ['3.6.17', true, undefined]] as const
+  for (const [version, isLearner, expected] of cases) {
+    const hidden = { clientUrls: [], peerUrls: ['https://alert:2380'] }
+    const members = [voter('m1', hidden), voter('m2', { ...hidden, isLearner })]
+    const reply = { header: { member_id: members[1]!.id }, version } as unknown as StatusReply
+    const endpointStatus: MemberClients['endpointStatus'] = async () => ({ ok: true, value: reply })
+    const prober = createProber({ status, endpointStatus, cachedMetrics } as MemberClients, httpClient)
+    const probes = await prober.probe({ members, clusterId: '1' }, 1_000)
+    t.equal(probes.get(members[0]!.id)?.supportsLearners, expected, version)
+  }
+})
+
 t.test('the endpoint is asked for a hidden version during the probes, and otherwise only once', async t => {
   for (const [host, expected] of [['alert', ['endpoint', 'member']], ['trusted', ['member']]] as const) {
     const members = [voter('m1', { peerUrls: [`https://${host}:2380`] })]
