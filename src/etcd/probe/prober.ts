@@ -61,7 +61,7 @@ export function createProber (clients: MemberClients, peerClient: EtcdHttpClient
   let canVerify = false
   const queryClientPort = createClientPortQuery(clients)
   let isFirstRound = true
-  let wasVersionHidden = false
+  let hasSeenHiddenVersion = false
 
   async function queryMember (
     member: Member, leaseId: string | undefined, timeoutMs: number, mode: ProbeMode
@@ -97,7 +97,7 @@ export function createProber (clients: MemberClients, peerClient: EtcdHttpClient
   return {
     async probe ({ members, clusterId, leaseId }, timeoutMs, mode = 'wait-for-connections') {
       // This overlaps with the probes, which would expire during a further round trip.
-      const endpointStatus = isFirstRound || wasVersionHidden ? clients.endpointStatus(timeoutMs) : undefined
+      const endpointStatus = isFirstRound || hasSeenHiddenVersion ? clients.endpointStatus(timeoutMs) : undefined
       const all = await Promise.all(members.map(async member => queryMember(member, leaseId, timeoutMs, mode)))
       isFirstRound = false
       const cluster = { members, clusterId }
@@ -107,8 +107,8 @@ export function createProber (clients: MemberClients, peerClient: EtcdHttpClient
       for (const member of listDisconnected(running)) clients.recheckMetrics(member)
       const probes = new Map(probed.map(([{ id }, probe]) => [id, probe]))
       const isVersionHidden = running.some(({ isLearner, version }) => !isLearner && version === undefined)
-      wasVersionHidden = isVersionHidden
       if (!isVersionHidden) return probes
+      hasSeenHiddenVersion = true
       const endpointReply = await (endpointStatus ?? clients.endpointStatus(timeoutMs))
       return inferLearnerSupport(members, addEndpointVersion(probes, endpointReply))
     },
