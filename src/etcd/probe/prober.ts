@@ -7,10 +7,10 @@ import type { MemberStatus, PeerPortState, Probe } from '../../admission/rules/t
 import { dial } from '../../lib/dial.ts'
 import { resolveHost, resolvesElsewhere } from '../../lib/dns.ts'
 import { isPending, isStarted, memberId, primaryPeerUrl } from '../../lib/etcd.ts'
-import type { EtcdResult, Member, MemberId, MemberList } from '../../lib/etcd.ts'
+import type { Member, MemberList } from '../../lib/etcd.ts'
 import { isLocalAddress, listHosts, replaceHost, urlHost } from '../../lib/net.ts'
 import { waitAtMost } from '../../lib/poll.ts'
-import { parseVersion, peersSupportLearners, requiresAllVoters, supportsLearners } from '../version.ts'
+import { supportsLearners } from '../version.ts'
 import { verifyChallenge } from './challenge.ts'
 import { createClientPortQuery, isClientPortClosed } from './client-port.ts'
 import type { ClientPortResponse } from './client-port.ts'
@@ -22,6 +22,7 @@ import type { MemberClients } from './member-clients.ts'
 import { timePeerPort } from './peer-timing.ts'
 import type { PeerPortTiming } from './peer-timing.ts'
 import type { StatusReply } from './status.ts'
+import { describeVersion, withHiddenVersions } from './versions.ts'
 
 /** What a member returned on its client and peer ports. */
 interface MemberResponses extends ClientPortResponse, PeerPortTiming,
@@ -61,7 +62,6 @@ export function createProber (clients: MemberClients, peerClient: EtcdHttpClient
   let canVerify = false
   const queryClientPort = createClientPortQuery(clients)
   let isFirstRound = true
-  let hasSeenHiddenVersion = false
 
   async function queryMember (
     member: Member, leaseId: string | undefined, timeoutMs: number, mode: ProbeMode
@@ -95,9 +95,7 @@ export function createProber (clients: MemberClients, peerClient: EtcdHttpClient
   }
 
   return {
-    async probe ({ members, clusterId, leaseId }, timeoutMs, mode = 'wait-for-connections') {
-      // This overlaps with the probes, which would expire during a further round trip.
-      const endpointStatus = isFirstRound || hasSeenHiddenVersion ? clients.endpointStatus(timeoutMs) : undefined
+    probe: withHiddenVersions(async ({ members, clusterId, leaseId }, timeoutMs, mode = 'wait-for-connections') => {
       const all = await Promise.all(members.map(async member => queryMember(member, leaseId, timeoutMs, mode)))
       isFirstRound = false
       const cluster = { members, clusterId }
@@ -105,13 +103,8 @@ export function createProber (clients: MemberClients, peerClient: EtcdHttpClient
       // The cached metrics may predate the link of a member that has just started.
       const running = probed.map(([member, probe]) => ({ ...member, ...probe })).filter(hasData)
       for (const member of listDisconnected(running)) clients.recheckMetrics(member)
-      const probes = new Map(probed.map(([{ id }, probe]) => [id, probe]))
-      const isVersionHidden = running.some(({ isLearner, version }) => !isLearner && version === undefined)
-      if (!isVersionHidden) return probes
-      hasSeenHiddenVersion = true
-      const endpointReply = await (endpointStatus ?? clients.endpointStatus(timeoutMs))
-      return inferLearnerSupport(members, addEndpointVersion(probes, endpointReply))
-    },
+      return new Map(probed.map(([{ id }, probe]) => [id, probe]))
+    }, clients),
     async hasLease ({ peerUrls }, leaseId, timeoutMs) {
       const results = await Promise.all(peerUrls.slice(0, MAX_URLS_PER_MEMBER).map(async url => {
         return knowsLease(await queryLease(peerClient, url, leaseId, timeoutMs), canVerify)
@@ -123,23 +116,6 @@ export function createProber (clients: MemberClients, peerClient: EtcdHttpClient
     readSettings: clients.settings,
     verifyJoiner: async (peerUrl, challenge, timeoutMs) => verifyChallenge(peerClient, peerUrl, challenge, timeoutMs)
   }
-}
-
-/** Adds the version of the member that the endpoint leads to. Behind a load balancer, nothing else may reveal it. */
-function addEndpointVersion (probes: Map<MemberId, Probe>, status: EtcdResult<StatusReply>): Map<MemberId, Probe> {
-  if (!status.ok) return probes
-  const id = memberId(status.value.header.member_id)
-  const probe = probes.get(id)
-  return probe === undefined ? probes : probes.set(id, { ...probe, ...describeVersion(status.value.version) })
-}
-
-/** Marks the members that hide their version as supporting learners, if a voter's version implies that. */
-function inferLearnerSupport (members: readonly Member[], probes: Map<MemberId, Probe>): Map<MemberId, Probe> {
-  const isImplied = members
-    .filter(member => !isPending(member))
-    .some(({ id }) => peersSupportLearners(probes.get(id)?.version ?? ''))
-  if (!isImplied) return probes
-  return new Map([...probes].map(([id, probe]) => [id, { ...probe, supportsLearners: probe.supportsLearners ?? true }]))
 }
 
 async function queryPeerPort (
@@ -251,12 +227,6 @@ function parseResponses (responses: MemberResponses, clusterId: string, canVerif
     disconnectedPeers,
     counters
   }
-}
-
-function describeVersion (text = ''): Pick<Probe, 'version' | 'supportsLearners' | 'requiresAllVoters'> {
-  // The version is printed to terminals.
-  const version = parseVersion(text) === undefined ? undefined : text
-  return { version, supportsLearners: supportsLearners(text), requiresAllVoters: requiresAllVoters(text) }
 }
 
 function toPeerProbe (responses: PeerResponses, clusterId: string, canVerify: boolean): PeerProbe {

@@ -141,6 +141,8 @@ t.test('only a voter on etcd 3.5 or later shows that a voter with a hidden versi
     const prober = createProber({ status, endpointStatus, cachedMetrics } as MemberClients, httpClient)
     const probes = await prober.probe({ members, clusterId: '1' }, 1_000)
     t.equal(probes.get(members[0]!.id)?.supportsLearners, expected, version)
+    const later = await prober.probe({ members: [voter('m3', hidden)], clusterId: '1' }, 1_000)
+    t.equal([...later.values()][0]?.supportsLearners, expected, `${version}, in a round without that voter`)
   }
 })
 
