@@ -51,7 +51,10 @@ export function supportsLearners (text: string): boolean | undefined {
   return version && version.compareMain(MIN_ETCD_VERSION) >= 0
 }
 
-/** Reports whether every peer of a member with this version has learners. Peers differ by one minor version at most. */
+/**
+ * Reports whether every peer of a member with this version has learners. etcd supports only peers that differ by one
+ * minor version at most.
+ */
 export function peersSupportLearners (text: string): boolean {
   const version = parseVersion(text)
   return version !== undefined && version.compareMain('3.5.0') >= 0

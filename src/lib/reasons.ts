@@ -277,8 +277,8 @@ export const REASONS = {
       'from the server, and none is seen to run 3.5 or later.',
     retryAfter: 60,
     remediation: 'Upgrade every member to etcd 3.4 or later, one minor version at a time. If the version is unknown, ' +
-      'let the server reach that member\'s client port, or its peer port with `--etcd-peer-cert` and a CA for peers ' +
-      'in `--etcd-ca`.'
+      'let this host reach the client URL that the member advertises. Or start the server with `--etcd-peer-cert`, ' +
+      'and with the peers\' CA in `--etcd-ca`. A command with `--etcd-endpoints` does not use that certificate.'
   },
   EtcdPermissionDenied: {
     status: 503,
