@@ -26,7 +26,8 @@ async function setUpOutage (t: Test, voterCount: number, overrides: Partial<Poli
   const cluster = createFakeCluster(Array.from({ length: voterCount }, (_, index) => voter(`m${index + 1}`)))
   const { probe } = cluster.prober
   const status = { dbSizeBytes: 1, leader, raftIndex: 1n, raftAppliedIndex: 1n, errors: [] }
-  cluster.prober.probe = async (...args) => new Map([...await probe(...args), [leader, { status, peer: 'member' }]])
+  const leaderProbe = { status, peer: 'member', supportsLearners: true } as const
+  cluster.prober.probe = async (...args) => new Map([...await probe(...args), [leader, leaderProbe]])
   cluster.peerPorts.set(target, 'unreachable')
   const effective = { ...policy, deadMemberTimeoutMs: TIMEOUT_MS, ...overrides }
   const fixture = await setUp(t, { cluster, policy: effective })
