@@ -198,8 +198,11 @@ t.test('a link that never came up is missing until it does', async t => {
   // m2 and m3 can dial only m1.
   const blocked = ports.slice(1).map(({ proxy }) => proxy)
   await Promise.all(blocked.map(async proxy => proxy.refuse()))
+  // m1 must win the election. Under any other leader, one member would never become ready.
+  const followerArgs = ['--election-timeout=50000', '--initial-election-tick-advance=false']
   const started = await Promise.all(ports.map(async ({ name, listenPeerUrl, proxy }) => {
-    return startMember(t, { name, listenPeerUrl, peerUrl: proxy.url, initialCluster })
+    const extraArgs = name === 'm1' ? [] : followerArgs
+    return startMember(t, { name, listenPeerUrl, peerUrl: proxy.url, initialCluster, extraArgs })
   }))
   await Promise.all(started.map(async member => member.ready()))
   const etcd = await connect(t, started[0]!.clientUrl)
