@@ -270,7 +270,7 @@ function checkCanAddLearner (view: ClusterView): Wait | undefined {
 
 /**
  * Blocks all joiners unless etcd is seen to support learners. etcd 3.3 ignores the request for a learner and adds a
- * voter, which costs a single member its quorum. It crashes if a newer member adds a learner.
+ * voter, which costs a single member its quorum. A 3.3 member also crashes if a newer one adds a learner.
  */
 export function checkEtcdVersion (view: ClusterView): Wait | undefined {
   const outdated = voters(view).find(voter => isStarted(voter) && voter.supportsLearners === false)
