@@ -15,6 +15,11 @@ import { etcdEnvironment } from './spawn.ts'
 
 /** The increment that etcd's recovery guide suggests. */
 const MIN_REVISION_BUMP = 1_000_000_000
+/** Lua's cjson writes 14 significant digits, so a client such as APISIX rounds a larger revision, and misses writes. */
+const REVISION_LIMIT = 10 ** 14
+/** Revisions never go down, so no release may lower the rate or move the epoch forward. They last until 2088. */
+const REVISION_EPOCH_MS = Date.UTC(2025, 0)
+const REVISIONS_PER_MS = 50
 
 const parseStatus = jsonParser({ type: 'object', properties: { revision: NUMBER }, required: ['revision'] })
 
@@ -102,12 +107,14 @@ export async function restoreSnapshot (
 }
 
 /**
- * Returns the first revision of a restored cluster: the time in microseconds. No cluster commits a million revisions
- * per second, so this exceeds every revision that clients have seen. A fixed increment would not, if the same snapshot
- * is restored twice. The increment is only a fallback for a clock that is wrong.
+ * Returns the first revision of a restored cluster, which comes from the clock. It exceeds every revision that clients
+ * have seen, unless they have averaged 50,000 writes per second since the previous restore. A fixed increment would
+ * not, if the same snapshot is restored twice. The increment is only a fallback for a clock that is wrong.
  */
 export function chooseRevision (snapshotRevision: number, nowMs: number): number {
-  return nowMs * 1_000 > snapshotRevision ? nowMs * 1_000 : snapshotRevision + MIN_REVISION_BUMP
+  const clockRevision = (nowMs - REVISION_EPOCH_MS) * REVISIONS_PER_MS
+  const isUsable = clockRevision > snapshotRevision && clockRevision < REVISION_LIMIT
+  return isUsable ? clockRevision : snapshotRevision + MIN_REVISION_BUMP
 }
 
 async function run (etcdutl: string, args: readonly string[], signal: AbortSignal): Promise<string> {

@@ -85,8 +85,17 @@ t.test('the survey finds a successor only through an authentic notice', async t 
 t.test('a restored revision exceeds those of an earlier restore of the same snapshot', async t => {
   const nowMs = Date.parse('2026-01-01')
   const first = chooseRevision(500, nowMs)
-  t.ok(chooseRevision(500, nowMs + 60_000) > first + 60 * 100_000, 'even after 100,000 writes per second')
+  t.ok(chooseRevision(500, nowMs + 60_000) > first + 60 * 49_999, 'below 50,000 writes per second')
+  t.ok(chooseRevision(first + 10, nowMs + 120_000) > chooseRevision(first + 10, nowMs + 60_000), 'also of a later one')
   t.ok(chooseRevision(first, 0) > first, 'and its snapshot\'s, if the clock is wrong')
+})
+
+t.test('a restored revision has at most 14 digits, whatever the clock says', async t => {
+  for (const year of [1970, 2025, 2027, 2088, 2089, 9999]) {
+    const revision = chooseRevision(500, Date.UTC(year, 0))
+    t.ok(revision > 500 && revision < 1e14, `${revision} in ${year}`)
+  }
+  t.ok(chooseRevision(500, Date.UTC(2088, 0)) > chooseRevision(500, Date.UTC(2087, 0)), 'the clock counts for decades')
 })
 
 t.test('committing a staged restore', async t => {
