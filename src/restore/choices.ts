@@ -3,11 +3,15 @@ import { fallbackValue, filterSettings, isEtcdSettingName } from '../config/sett
 import type { Settings } from '../config/settings.ts'
 import { formatUrl, urlHost, urlPort } from '../lib/net.ts'
 import type { FenceTarget } from '../member/fencing/records.ts'
+import { chooseCopySettings } from './copy-rules.ts'
 import type { CopyReason } from './copy-rules.ts'
 import { compareSurvivors, describeMemberList } from './rules.ts'
 import type { RestoreFacts, Survey } from './rules.ts'
 import type { RestoreSource } from './source.ts'
 import type { SurveyedCluster } from './survey.ts'
+
+export const SET_AGAIN_HINT =
+  'If the new cluster needs one of them, run `lockkeeper settings set NAME=VALUE` after the restore'
 
 /**
  * Lists the clusters that can be fenced, and the addresses to which the servers will keep sending their notices.
@@ -27,12 +31,17 @@ export function listTargets ({ clusters }: Survey, trustedUrls?: readonly string
   })
 }
 
-/** Returns the settings of the restored cluster. */
+/**
+ * Returns the settings of the restored cluster.
+ * @param ownSettings those of the cluster to which this node belongs. They apply if the source has none.
+ */
 export function chooseSettings (
-  { settings, databaseBytes }: Pick<RestoreSource, 'settings' | 'databaseBytes'>,
+  source: Pick<RestoreSource, 'settings' | 'databaseBytes' | 'copyReason'>,
+  ownSettings: Settings,
   { hasNewCa, isDrill }: { readonly hasNewCa: boolean, readonly isDrill: boolean }
 ): Settings {
-  const kept = new Map(Object.entries(settings))
+  const { settings = ownSettings, databaseBytes, copyReason } = source
+  const kept = new Map(Object.entries(copyReason === undefined ? settings : chooseCopySettings(settings, ownSettings)))
   for (const name of kept.keys()) {
     // The host that is being locked out could write these. Applications may depend on etcd's flags, so those stay.
     if (hasNewCa && !isEtcdSettingName(name)) kept.delete(name)
@@ -51,6 +60,8 @@ export interface RestoreChoices {
   /** What runs the member. */
   readonly destination: string
   readonly settings: Settings
+  /** The settings of the cluster to which this node belongs until the restore. */
+  readonly ownSettings: Settings
   readonly hasNewCa: boolean
   readonly isDrill: boolean
   readonly isForced: boolean
@@ -78,11 +89,17 @@ export function describeRestore (facts: DescribedFacts, choices: RestoreChoices)
     lines.push('Use new CAs, and disable etcd\'s authentication. All members and clients need new certificates.')
   }
   const kept = formatSettings(choices.settings)
-  const dropped = formatSettings(source.settings).filter(setting => !kept.includes(setting))
+  const dropped = listDroppedSettings([source.settings ?? {}, choices.ownSettings], choices.settings)
   lines.push(kept.length === 0 ? 'Use the default settings.' : `Use these settings: ${kept.join(' ')}`)
-  if (dropped.length > 0) lines.push(`Discard these settings: ${dropped.join(' ')}`)
+  if (dropped.length > 0) lines.push(`Discard these settings: ${dropped.join(' ')}`, `${SET_AGAIN_HINT}.`)
   lines.push('Delete all join tokens. Bump the revision and mark it compacted, so that watching clients resync.')
   return lines
+}
+
+/** Lists the previous settings that the restored cluster does not have with the same value, as `NAME=VALUE`. */
+export function listDroppedSettings (previous: readonly Settings[], restored: Settings): string[] {
+  const kept = formatSettings(restored)
+  return [...new Set(previous.flatMap(formatSettings))].filter(setting => !kept.includes(setting))
 }
 
 const COPY_REASONS: Readonly<Record<CopyReason, string>> = {

@@ -4,7 +4,7 @@ import { readRestoreRecord } from '../member/fencing/restore-record.ts'
 import { readClusterCache } from '../member/state/cluster-cache.ts'
 import type { MemberDir } from '../member/state/directory.ts'
 import { asMemberOwner } from '../member/state/member-file.ts'
-import { chooseCopySettings, decideCopy, listLineage } from './copy-rules.ts'
+import { decideCopy, listLineage } from './copy-rules.ts'
 import type { ClusterTraits, CopyReason } from './copy-rules.ts'
 import type { RestoreHost } from './host.ts'
 import { openLocalData } from './source.ts'
@@ -23,10 +23,15 @@ export async function admitBackup (
     lineage: listLineage(backup.clusterId, backup.history),
     members: backup.members,
     caCert: backup.cas.ca?.cert,
-    externalUrl: backup.settings['external-url']
+    externalUrl: backup.settings?.['external-url']
   }
   const decision = decideCopy({ source, own, isOutside: host.isOutside })
-  return decision.kind === 'copy' ? toCopy(backup, decision.reason, own?.settings ?? {}) : backup
+  return decision.kind === 'copy' ? toCopy(backup, decision.reason) : backup
+}
+
+/** Returns the settings of the cluster to which this node belongs, as of its last sync. Empty if there is none. */
+export async function readOwnSettings (host: RestoreHost, local: LocalCluster | undefined): Promise<Settings> {
+  return (await readOwnCluster(host, local))?.settings ?? {}
 }
 
 /** Reports whether the member in a host's directory has been copied there, and so is not this node's own. */
@@ -40,12 +45,12 @@ export function isCopiedMember ({ isOutside }: RestoreHost, { member, ca }: Loca
  * @throws UsageError if it has no data
  */
 export async function openCopiedMember (memberDir: MemberDir, copied: LocalCluster): Promise<RestoreSource> {
-  const copy = toCopy(await openLocalData(memberDir, copied), 'other-release', {})
+  const copy = toCopy(await openLocalData(memberDir, copied), 'other-release')
   return { ...copy, dataLoss: 'It lacks the writes that this member had not received when it was copied.' }
 }
 
-/** Keeps the data and the CAs, and removes everything through which the original could be reached or fenced. */
-function toCopy (original: RestoreSource, copyReason: CopyReason, ownSettings: Settings): RestoreSource {
+/** Keeps the data and the CAs, and removes the ID and the members' addresses, by which the original would be fenced. */
+function toCopy (original: RestoreSource, copyReason: CopyReason): RestoreSource {
   return {
     ...original,
     description: `a copy of ${original.description}`,
@@ -54,8 +59,7 @@ function toCopy (original: RestoreSource, copyReason: CopyReason, ownSettings: S
     history: [],
     members: [],
     peerUrls: [],
-    servers: [],
-    settings: chooseCopySettings(original.settings, ownSettings)
+    servers: []
   }
 }
 

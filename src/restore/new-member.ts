@@ -96,10 +96,10 @@ export async function checkResumedAddress (host: RestoreHost): Promise<void> {
 
 /** Prefers this host's address on the old members' network, because their replacements are likely to be there too. */
 async function chooseDefaultPeerUrl (
-  { peerUrls, settings }: Restore['source'], { memberDir, flags }: RestoreHost
+  { peerUrls, settings, copyReason }: Restore['source'], { memberDir, flags }: RestoreHost
 ): Promise<string> {
   if (flags.listen?.host !== undefined) return chooseFirstPeerUrl(flags.listen.host, memberDir) // As `init` does.
-  const externalUrl = settings['external-url']
+  const externalUrl = copyReason === undefined ? settings?.['external-url'] : undefined
   const remoteUrls = peerUrls.filter(url => !isLoopback(urlHost(url)))
   const [routed] = await listCandidatePeerUrls(remoteUrls, externalUrl).catch(() => [])
   return chooseFirstPeerUrl(routed === undefined ? await chooseOwnAddress(externalUrl) : urlHost(routed), memberDir)

@@ -1,4 +1,5 @@
 /** Plans `lockkeeper restore`: checks that it is safe, stages the new member, and commits to it. See also finish.ts. */
+import type { Settings } from '../config/settings.ts'
 import * as durable from '../lib/durable.ts'
 import { UsageError } from '../lib/errors.ts'
 import type { MemberIdentity } from '../member/bootstrap/staging.ts'
@@ -18,7 +19,7 @@ import { checkOldClusters, clearDrill, listKnownClusters } from './clearance.ts'
 import type { Clearance } from './clearance.ts'
 import { commitRestore, completeRestore } from './commit.ts'
 import { selectHistory } from './copy-rules.ts'
-import { admitBackup, isCopiedMember, openCopiedMember } from './copy.ts'
+import { admitBackup, isCopiedMember, openCopiedMember, readOwnSettings } from './copy.ts'
 import { listSnapshotPeerUrls } from './facts.ts'
 import type { SourceCluster } from './facts.ts'
 import { planAbandon, planFinish, RERUN_HINT, RESUME_NOTE } from './finish.ts'
@@ -58,6 +59,8 @@ interface Preflight {
   /** The old clusters according to this host's files and the source, before the survey. */
   readonly known: readonly KnownCluster[]
   readonly clearance: Clearance
+  /** The settings of the cluster to which this node belongs. */
+  readonly ownSettings: Settings
 }
 
 /**
@@ -162,12 +165,12 @@ async function runPreflight (restore: Restore, context: PlanContext): Promise<Pr
   const clearance = isDrill ? clearDrill(subject) : await checkOldClusters(request, known, subject, context)
   // A running member holds the ports until it is stopped.
   if (await host.isStopped()) await checkMemberConfig(host, identity, tools.etcd.sourcePath)
-  return { pki, tools, identity, known, clearance }
+  return { pki, tools, identity, known, clearance, ownSettings: await readOwnSettings(host, local) }
 }
 
 async function planNewRestore (restore: Restore, preflight: Preflight): Promise<Plan> {
   const { request: { host, isDrill, isForced }, source } = restore
-  const { tools, identity, clearance: { facts, question, recheckSteps } } = preflight
+  const { tools, identity, ownSettings, clearance: { facts, question, recheckSteps } } = preflight
   const spec = await buildSpec(restore, preflight)
   const { hasNewCa, settings } = spec
 
@@ -188,7 +191,7 @@ async function planNewRestore (restore: Restore, preflight: Preflight): Promise<
   ]
   const stopsServing = stopsServingClusters(restore.request)
   const { destination } = host.wording
-  const choices = { ...identity, settings, hasNewCa, isDrill, isForced, stopsServing, destination }
+  const choices = { ...identity, settings, ownSettings, hasNewCa, isDrill, isForced, stopsServing, destination }
   const preview = describeRestore({ ...facts, source }, choices)
   return { preview, question, inputs: tools.inputs, steps, summarize: finish.summarize }
 }
@@ -225,7 +228,7 @@ function stopsServingClusters ({ isForced, host }: RestoreRequest): boolean {
 /** Describes the member to stage. */
 async function buildSpec ({ request, id, source, local }: Restore, preflight: Preflight): Promise<RestoreSpec> {
   const { host: { memberDir, etcdFlags }, newCa, isDrill } = request
-  const { pki, tools, identity, known, clearance: { facts } } = preflight
+  const { pki, tools, identity, known, ownSettings, clearance: { facts } } = preflight
   const replacesSourceCa = source.cas.ca !== undefined && !isSameCa(source.cas.ca.cert, pki.etcdCa.cert)
   const hasNewCa = newCa || replacesSourceCa
   const trustedUrls = hasNewCa ? known.flatMap(({ peerUrls }) => peerUrls) : undefined
@@ -239,7 +242,7 @@ async function buildSpec ({ request, id, source, local }: Restore, preflight: Pr
     sourceDir: source.etcdDir,
     identity,
     pki,
-    settings: chooseSettings(source, { hasNewCa, isDrill }),
+    settings: chooseSettings(source, ownSettings, { hasNewCa, isDrill }),
     etcdFlags,
     targets: listTargets(facts, trustedUrls),
     history: isDrill ? [] : selectHistory([...source.history, ...localHistory]),

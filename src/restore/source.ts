@@ -54,7 +54,8 @@ export interface RestoreSource extends ClusterAddresses {
   /** The age of that list, such as `3h`. Only an archive records it. */
   readonly memberListAge?: string
   readonly cas: GrantedCas
-  readonly settings: Settings
+  /** Undefined if they are unknown until the data is staged, as for a plain snapshot. */
+  readonly settings: Settings | undefined
   /** The minor version of etcd that wrote the data, if known. */
   readonly etcdVersion: string | undefined
   readonly databaseBytes: number
@@ -143,7 +144,7 @@ async function openSnapshot (file: FileHandle, format: BackupFormat, options: Re
     peerUrls: await withRestoreUrls(listOrigins(peerUrls)),
     servers: [],
     cas: { ca: undefined, clusterCa: undefined },
-    settings: {},
+    settings: undefined,
     etcdVersion: version,
     databaseBytes,
     file
@@ -185,7 +186,7 @@ export async function rejectLocalData (memberDir: MemberDir, restart: string): P
 }
 
 /**
- * Describes the data directory of another etcd as a source. Like a plain snapshot, it has no CAs or settings.
+ * Describes the data directory of another etcd as a source. Like a plain snapshot, it has no CAs.
  * @param isOutside selects the members to account for. The platform's own nodes speak for themselves.
  * @throws UsageError if there are several directories, or the database is damaged
  */
@@ -210,7 +211,7 @@ export async function openForeignData (
     peerUrls: await withRestoreUrls(members),
     servers: [],
     cas: { ca: undefined, clusterCa: undefined },
-    settings: {}
+    settings: undefined
   }
 }
 

@@ -9,7 +9,8 @@ import { cp } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
-import { SETTINGS_KEY, updateSettings } from '../admission/state/stored-settings.ts'
+import { decodeSettings, SETTINGS_KEY, SETTINGS_READS, updateSettings } from '../admission/state/stored-settings.ts'
+import { filterSettings } from '../config/settings.ts'
 import type { Settings } from '../config/settings.ts'
 import type { ClusterClient } from '../etcd/client/cluster-client.ts'
 import { KEY_PREFIX, prefixRangeEnd } from '../etcd/client/txn-codec.ts'
@@ -41,6 +42,7 @@ import { createCa, MEMBER_PROFILE } from '../pki/certificates.ts'
 import type { CertifiedKey } from '../pki/certificates.ts'
 import { ensureLeaf, localPeerNames } from '../pki/leaf.ts'
 import { CLIENT_RECORDS_KEY } from '../status/clients/records.ts'
+import { listDroppedSettings, SET_AGAIN_HINT } from './choices.ts'
 import type { BackupFormat } from './formats.ts'
 
 /** etcd indexes all keys before it serves, which takes minutes for a large database on a slow disk. */
@@ -106,7 +108,7 @@ export async function stageRestore (spec: RestoreSpec, options: StageOptions): P
   onEvent({ kind: 'progress', message: 'checking that etcd starts' })
   await issueCertificates(stagingDir, identity, pki)
   const issuedAtMs = Date.now()
-  const ids = await runTrial(spec, stagingDir, issuedAtMs, signal)
+  const ids = await runTrial(spec, stagingDir, issuedAtMs, options)
   await writeClusterCache(stagingDir, { settings, servers: [], standalone: true })
   await writeMemberFile(stagingDir, describeFirstMember(memberDir, identity, ids, pki.clusterCa.cert))
   // Neither etcdutl nor etcd flushes every directory that it creates.
@@ -117,7 +119,7 @@ export async function stageRestore (spec: RestoreSpec, options: StageOptions): P
 
 /** Starts etcd with the flags of the real start, and replaces Lockkeeper's keys. */
 async function runTrial (
-  spec: RestoreSpec, stagingDir: MemberDir, issuedAtMs: number, signal: AbortSignal
+  spec: RestoreSpec, stagingDir: MemberDir, issuedAtMs: number, { signal, onEvent }: PlanContext
 ): Promise<StagingEtcd['ids']> {
   const { identity: { peerUrl }, pki: { etcdCa }, targets, isIndependent, rootPassword } = spec
   // A repeated attempt must not read these again, because the first one may have deleted them.
@@ -125,6 +127,7 @@ async function runTrial (
   return withStagingEtcd(stagingOptions(spec, stagingDir, signal, listTrialFlags(spec)), async etcd => {
     const writable = await makeWritable(etcd, spec)
     if (!writable.ok) return writable
+    await warnOfDroppedSettings(etcd, spec, onEvent)
     inherited ??= await readEarlierFences(etcd, etcdCa.cert)
     const successor = { clusterId: etcd.ids.clusterId, peerUrl, caKey: etcdCa.key }
     const fences = targets.map(target => supersede(target, successor, issuedAtMs))
@@ -154,6 +157,19 @@ async function makeWritable (etcd: StagingEtcd, { pki, hasNewCa }: RestoreSpec):
   const provisioned = await provisionMemberUser(etcd.endpoint, pki.etcdCa)
   if (!provisioned.ok) return provisioned
   return disarmAlarms(etcd.client)
+}
+
+/** Only an archive tells the plan which settings are in the data. A member's own copy can be one sync behind. */
+async function warnOfDroppedSettings (
+  { store }: StagingEtcd, { format, settings }: RestoreSpec, onEvent: PlanContext['onEvent']
+): Promise<void> {
+  if (format === 'archive') return
+  const read = await store.readLocal(SETTINGS_READS, CALL_OPTIONS)
+  const stored = read.ok ? decodeSettings(read.value.reads)?.settings : undefined
+  const dropped = listDroppedSettings([filterSettings(stored ?? {})], settings)
+  if (dropped.length === 0) return
+  const message = `discarding these settings in the restored data: ${dropped.join(' ')}. ${SET_AGAIN_HINT}`
+  onEvent({ kind: 'warning', code: 'SettingsDiscarded', message })
 }
 
 /** A client could make this read fail by planting huge values, which must not prevent the restore. */

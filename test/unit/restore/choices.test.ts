@@ -25,7 +25,7 @@ t.test('a notice is not sent to a peer URL that only a locked-out host lists', a
 
 t.test('the restored cluster keeps the settings that are safe to keep', async t => {
   const choose = (choices: object, databaseBytes = 1_000): unknown =>
-    chooseSettings({ settings: SETTINGS, databaseBytes }, { hasNewCa: false, isDrill: false, ...choices })
+    chooseSettings({ settings: SETTINGS, databaseBytes }, {}, { hasNewCa: false, isDrill: false, ...choices })
   t.same(choose({}), SETTINGS)
   t.same(choose({ hasNewCa: true }), ETCD_SETTINGS, 'a locked-out host may have planted the others')
   t.same(choose({ isDrill: true }), { ...ETCD_SETTINGS, 'max-members': '1' })
@@ -35,7 +35,7 @@ t.test('the restored cluster keeps the settings that are safe to keep', async t 
 
 t.test('the plan states each consequence only where it applies', async t => {
   const described = { description: '', dataLoss: '', settings: SETTINGS }
-  const member = { node: 'm1', peerUrl: M1, destination: '', settings: SETTINGS }
+  const member = { node: 'm1', peerUrl: M1, destination: '', settings: SETTINGS, ownSettings: {} }
   const describe = (facts: Partial<RestoreFacts>, choices: Partial<RestoreChoices>): string => describeRestore(
     { ...FACTS, ...facts, source: { ...FACTS.source, ...facts.source, ...described } },
     { ...member, hasNewCa: false, isDrill: false, isForced: false, stopsServing: false, ...choices }
@@ -51,7 +51,8 @@ t.test('the plan states each consequence only where it applies', async t => {
     'a copy': [{ source: { ...FACTS.source, copyReason: 'unrelated' } }, { hasNewCa: true }, /result is a copy/],
     'a copy with the same CAs': [{ source: { ...FACTS.source, copyReason: 'unrelated' } }, {}, /other's clients/],
     '--new-ca': [{}, { hasNewCa: true }, /new certificates/],
-    'discarded settings': [{}, { settings: ETCD_SETTINGS }, /Discard.*external-url=.* max-members=1/]
+    'discarded settings': [{}, { settings: ETCD_SETTINGS }, /Discard.*external-url=.* max-members=1/],
+    'a setting that only this node has': [{}, { ownSettings: { 'etcd-san': 'a' } }, /etcd-san=a\n.*settings set/]
   }
   for (const [name, [facts, choices, expected]] of Object.entries(cases)) {
     t.match(describe(facts, choices), expected, name)

@@ -344,6 +344,29 @@ t.test('a forced restore of an unrelated backup replaces only the local cluster'
   t.notMatch(JSON.stringify(site.staged), 'production')
 })
 
+t.test('a restore keeps each setting, or names it in the plan', async t => {
+  const [quota, ownSan, backupSan] = [{ 'quota-backend-bytes': '8000000000' }, { 'etcd-san': 'a' }, { 'etcd-san': 'b' }]
+  const own = { ...quota, ...ownSan }
+  const snapshot = { format: 'snapshot', clusterId: undefined, members: [M1], settings: undefined }
+  const cases: Record<string, [own: object, backup: object, kept: object, discarded?: string, newCa?: true]> = {
+    'a plain snapshot of this cluster': [own, snapshot, own],
+    'a plain snapshot with other members': [own, { ...snapshot, members: [PRODUCTION] }, own],
+    'a plain snapshot under new CAs': [own, snapshot, quota, 'etcd-san=a', true],
+    'a backup from before a change':
+      [own, { settings: backupSan }, backupSan, 'quota-backend-bytes=8000000000 etcd-san=a'],
+    'a backup on a host that was provisioned again': [{}, { ...UNRELATED, settings: own }, quota, 'etcd-san=a']
+  }
+  for (const [name, [settings, backup, kept, discarded, newCa = false]] of Object.entries(cases)) {
+    await createSite(t)
+    await writeClusterCache(site.memberDir, { settings, servers: [] })
+    site.backup = backup
+    const plan = await site.plan({ isForced: true, newCa })
+    await apply(plan)
+    t.strictSame(site.staged?.settings, kept, name)
+    t.equal(/^Discard these settings: (.*)/m.exec(plan.preview?.join('\n') ?? '')?.[1], discarded, name)
+  }
+})
+
 t.test('a resumed copy does not contact the members of its snapshot', async t => {
   await createSite(t)
   site.backup = { ...UNRELATED, format: 'snapshot', clusterId: undefined, history: [], cas: {} }
