@@ -134,8 +134,11 @@ function findSilentQuorum (facts: RestoreFacts): string[] {
   const { clusters, snapshotMembers, original, arbiter } = facts
   const silentUrls = new Set(findUnconfirmedSoleMember(facts))
   if (original?.isResponding === false) silentUrls.add(original.url)
+  // `findQuorumBlockers` reports these members as running.
+  const servingUrls = clusters.filter(({ quorum }) => quorum === 'present')
+    .flatMap(({ running }) => running.map(({ url }) => url))
   const check = (clusterId: string | undefined, members: readonly string[]): void => {
-    const silent = members.filter(url => !isAccountedFor(url, clusterId, facts))
+    const silent = members.filter(url => !servingUrls.includes(url) && !isAccountedFor(url, clusterId, facts))
     if (couldHaveQuorum(silent, members)) for (const url of silent) silentUrls.add(url)
   }
   for (const { clusterId, memberLists } of clusters) for (const members of memberLists) check(clusterId, members)
@@ -197,8 +200,8 @@ function findQuorumBlockers ({ clusters, unverifiedUrls, arbiter, rejoinRemedy }
     } else if (quorum !== 'not-found') {
       const source = quorum === 'reported' ? 'according to an unverified server, ' : ''
       const urls = running.map(({ url }) => url).join(', ')
-      const message = `${source}cluster ${clusterId} has quorum (running: ${urls}), so it ` +
-        `has the newest data. To replace a failed member, or to add this host, ${rejoinRemedy}`
+      const message = `${source}cluster ${clusterId} has quorum (running: ${urls}), and a restore would ` +
+        `replace its data. To replace a failed member, or to add this host, ${rejoinRemedy}`
       blockers.push({ code: 'ClusterHasQuorum', message })
     }
   }

@@ -75,7 +75,9 @@ async function requireConsent (undo: Undo, successorIds: readonly string[]): Pro
     const missingHosts = members.filter(url => !presentUrls.includes(url)).map(urlHost)
     throw new RefusedError(`refusing to unfence: that would stop cluster ${successors}, which is running, but ` +
       `cluster ${member.clusterId} needs data that was not found on ${missingHosts.join(', ')}. Boot those ` +
-      'hosts if they are off. If they have the data, but run no server while they are fenced, use --force',
+      'hosts if they are off. If they were restored or have rejoined, run ' +
+      '`lockkeeper restore --from-local-data --force` instead, on a fenced host that has the old data. Only if they ' +
+      'have that data, but run no server while they are fenced, add --force to this command',
     { code: 'ClusterHasQuorum' })
   }
   await confirm(`Stop cluster ${successors}, which is running? Its data is kept, but not merged.`)

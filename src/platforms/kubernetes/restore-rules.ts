@@ -23,7 +23,7 @@ type SurveyResult = Pick<RestoreFacts, 'clusters' | 'ownUrls'>
 
 const POD_IS_READY: RestoreBlocker = {
   code: 'ClusterHasQuorum',
-  message: 'a pod is ready, so the cluster of this release has quorum, and the newest data'
+  message: 'a pod is ready, so the cluster of this release has quorum, and a restore would replace its data'
 }
 
 /** Returns what the release adds to the survey of the old members. */

@@ -192,6 +192,16 @@ t.test('the operator must declare every silent member lost', async t => {
   t.equal(toCode(decide({}, FORCE)), 'proceed')
 })
 
+t.test('a forced restore does not call the members of a working cluster silent', async t => {
+  const serving = [M2, M3].map(url => responding(url, { isLeaderless: false }))
+  const working = old({ quorum: 'present', running: serving })
+  const cases = { 'on a host': working, 'in a pod': { ...working, ...inPod({}) } }
+  for (const [name, facts] of Object.entries(cases)) {
+    t.match(decide(facts, FORCE), { kind: 'proceed', silentUrls: { length: 0 } }, name)
+  }
+  t.has(decide(old({ running: serving }), FORCE), { silentUrls: [M2, M3] }, 'unless no quorum was seen')
+})
+
 t.test('a refusal for silence names the hosts and --assume-lost, but never --force', async t => {
   const message = toMessage(decide({}, NO_CONSENT))
   t.match(message, /m2, m3.*--assume-lost/)
