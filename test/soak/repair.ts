@@ -14,6 +14,7 @@ const MAX_STEPS = 16
 /** A remedy that has failed this often is skipped, in favor of the next one. */
 const MAX_ATTEMPTS = 2
 const WAIT_MS = 10_000
+const BLOCKING_VOTER = /`lockkeeper member remove (\w+)`.* Admission is blocked until then/
 
 interface Remedy {
   /** The findings that it applies to. Default: all */
@@ -22,6 +23,8 @@ interface Remedy {
   readonly pattern?: RegExp
   /** Default: always. `argument` is the pattern's first group, as in `apply`. */
   readonly isWanted?: (testbed: Testbed, argument: string) => boolean
+  /** Set if it can work only while no voter on another host blocks admission. */
+  readonly needsAdmission?: true
   readonly apply: (operator: Operator, finding: Finding, argument: string) => Promise<unknown>
 }
 
@@ -41,6 +44,7 @@ const REMEDIES: readonly Remedy[] = [
   { pattern: /`lockkeeper defrag`/, apply: async (operator, { host }) => defragment(operator, host) },
   {
     pattern: /`lockkeeper install member( --rejoin)? (--token-file -|TOKEN)`/,
+    needsAdmission: true,
     apply: async (operator, { host }, flags) => operator.join(host, { flags })
   },
   {
@@ -89,14 +93,32 @@ function chooseAction (testbed: Testbed, diagnosis: Diagnosis, canTry: (key: str
     return canTry('restore') ? { key: 'restore', run: async () => recoverQuorum(operator) } : undefined
   }
   if (isHealthy(diagnosis) && servingCount >= MIN_MEMBERS) return undefined
-  const actions = REMEDIES.flatMap(remedy => diagnosis.findings.flatMap(finding =>
-    toAction(operator, remedy, finding) ?? []))
+  const blockingHosts = listBlockingHosts(testbed, diagnosis)
+  // A host that rejoins replaces its own voter, so that one is not in its way.
+  const admissible = diagnosis.findings.filter(({ host }) => blockingHosts.every(blocking => blocking === host))
+  const actions = REMEDIES.flatMap(remedy => {
+    const findings = remedy.needsAdmission ? admissible : diagnosis.findings
+    return findings.flatMap(finding => toAction(operator, remedy, finding) ?? [])
+  })
   if (isHealthy(diagnosis)) {
     const spares = testbed.hosts.filter(host => !isInstalled(host, 'etcd')).slice(0, MIN_MEMBERS - servingCount)
     const run = async (): Promise<unknown> => Promise.all(spares.map(async host => addMember(operator, host)))
     actions.push({ key: `add ${spares.map(({ name }) => name).join()}`, run })
   }
   return actions.find(({ key }) => canTry(key))
+}
+
+/** Lists the hosts of the voters that must be started or removed before anything can join, according to `doctor`. */
+function listBlockingHosts (testbed: Testbed, { findings }: Diagnosis): Array<Machine | undefined> {
+  const memberIds = findings.flatMap(({ remediation }) => BLOCKING_VOTER.exec(remediation)?.[1] ?? [])
+  return memberIds.map(memberId => findMemberHost(testbed, memberId))
+}
+
+/** Returns the host of a member of a serving cluster. */
+function findMemberHost (testbed: Testbed, memberId: string): Machine | undefined {
+  const servingIds = [...testbed.listServingNames().keys()]
+  const member = servingIds.flatMap(id => findMembers(testbed.history.operations, id)).find(({ id }) => id === memberId)
+  return member && findHost(testbed, member)
 }
 
 /** Returns the action that applies a remedy to a finding, or undefined if the remedy is not for that finding. */
@@ -133,11 +155,8 @@ async function startOrRemove (operator: Operator, host: Machine, memberId: strin
     await sleep(WAIT_MS)
     return
   }
-  const servingIds = [...testbed.listServingNames().keys()]
-  const members = servingIds.flatMap(id => findMembers(testbed.history.operations, id))
+  const replacement = findMemberHost(testbed, memberId)
   await operator.run(host, `lockkeeper member remove --yes ${memberId}`)
-  const member = members.find(({ id }) => id === memberId)
-  const replacement = member && findHost(testbed, member)
   if (replacement !== undefined) await addMember(operator, replacement)
 }
 
