@@ -37,8 +37,8 @@ export class FakeKubernetes {
   readonly pods = new Map<string, FakePod>()
   /** The content of every Secret. */
   secret: Record<string, string> = {}
-  /** The names of the PersistentVolumeClaims. */
-  volumes: string[] = []
+  /** The specs of the PersistentVolumeClaims, by name. */
+  volumes: Record<string, object> = {}
   /** The reasons of the Events so far. */
   readonly events: string[] = []
   /** The cluster that has quorum, and would take any pod. */
@@ -79,7 +79,9 @@ export class FakeKubernetes {
       deleteNamespacedPod: async ({ name }: { name: string }) => {
         return this.pods.set(name, { ...this.pods.get(name), gracePeriodSeconds: 1_800 })
       },
-      listNamespacedPersistentVolumeClaim: async () => ({ items: this.volumes.map(name => ({ metadata: { name } })) }),
+      listNamespacedPersistentVolumeClaim: async () => {
+        return { items: Object.entries(this.volumes).map(([name, spec]) => ({ metadata: { name }, spec })) }
+      },
       createNamespacedEvent: async ({ body }: { body: { reason: string } }) => this.events.push(body.reason)
     }
     const { replicas, readyReplicas } = this

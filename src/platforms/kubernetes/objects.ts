@@ -1,6 +1,6 @@
 /** The Kubernetes objects of a release. deploy/helm/lockkeeper/templates/rbac.yaml grants exactly these calls. */
 /* eslint-disable @typescript-eslint/no-unsafe-class-instance-assignment -- The client's models have no methods. */
-import type { V1Pod } from '@kubernetes/client-node'
+import type { V1PersistentVolumeClaimSpec, V1Pod } from '@kubernetes/client-node'
 import { errorMessage } from '../../lib/errors.ts'
 import { connectKubernetes, decodeSecretData } from '../../lib/kubernetes.ts'
 import type { KubernetesCall } from '../../lib/kubernetes.ts'
@@ -26,6 +26,14 @@ export interface Versioned<Value> {
   readonly value: Value
   /** Replaces the value. Returns false if the object has changed since it was read. */
   readonly write: (value: NonNullable<Value>) => Promise<boolean>
+}
+
+/** A PersistentVolumeClaim of the StatefulSet. */
+interface VolumeClaim {
+  readonly name: string
+  readonly uid: string
+  readonly ordinal: number
+  readonly mayHaveData: boolean
 }
 
 /** Each method rejects with the code `KubernetesUnavailable` if its outcome is unknown. */
@@ -147,12 +155,12 @@ export class ReleaseObjects {
   }
 
   /** Lists the PersistentVolumeClaims of the StatefulSet, including those of pods that it no longer has. */
-  async listVolumes (): Promise<Array<{ readonly name: string, readonly uid: string, readonly ordinal: number }>> {
+  async listVolumes (): Promise<VolumeClaim[]> {
     const { namespace, statefulSet } = this.#pod
     const list = await this.#call(async core => core.listNamespacedPersistentVolumeClaim({ namespace }))
-    return (list?.items ?? []).flatMap(({ metadata: { name = '', uid = '' } = {} }) => {
+    return (list?.items ?? []).flatMap(({ metadata: { name = '', uid = '' } = {}, spec = {} }) => {
       const ordinal = parseOrdinal(name, `data-${statefulSet}`)
-      return ordinal === undefined ? [] : { name, uid, ordinal }
+      return ordinal === undefined ? [] : { name, uid, ordinal, mayHaveData: mayHaveData(spec) }
     })
   }
 
@@ -168,6 +176,11 @@ export class ReleaseObjects {
     }
     await this.#call(async core => core.createNamespacedEvent({ namespace, body }))
   }
+}
+
+/** Binding sets `volumeName`. A claim that was never bound gets an empty volume, unless it asks for existing data. */
+function mayHaveData ({ volumeName, dataSource, dataSourceRef, selector }: V1PersistentVolumeClaimSpec): boolean {
+  return Boolean(volumeName) || [dataSource, dataSourceRef, selector].some(source => source !== undefined)
 }
 
 function toPodState ({ metadata, status }: V1Pod, name: string, ordinal: number): PodState {

@@ -147,7 +147,7 @@ async function findTrace ({ pod, memberDir, objects }: PodContext, replicas: num
   if (!canBootstrapIn(memberDir)) return 'this volume has belonged to a cluster'
   const { clusterId } = (await objects.readSecret('join')).value
   if (clusterId !== undefined) return `the Secret ${pod.statefulSet}-join belongs to cluster ${clusterId}`
-  const retained = (await objects.listVolumes()).find(({ ordinal }) => ordinal >= replicas)
+  const retained = (await objects.listVolumes()).find(volume => volume.ordinal >= replicas && volume.mayHaveData)
   return retained && `the volume ${retained.name} has no pod, and may have data`
 }
 
