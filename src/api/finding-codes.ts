@@ -14,7 +14,7 @@ export const FINDING_CODES = [
   'MemberStalled', 'DataDiverged', 'CaExpiring', 'CaNotLoaded', 'InstallIncomplete', 'RestoreIncomplete',
   'ClientUrlUnreachable', 'VotersShareNode', 'ExternalLearner', 'EndpointsDisagree', 'NoServer', 'ClientTermsDiffer',
   'AccessFlagsDiffer', 'K0sStopped', 'K0sExiting', 'K0sJoining', 'K0sNotReady',
-  'JoinerRefused', 'ClientCertificateExpiring'
+  'JoinerRefused', 'ClientCertificateExpiring', 'EtcdutlMissing', 'VolumeNotWritable'
 ] as const
 
 export type FindingCode = typeof FINDING_CODES[number]

@@ -48,7 +48,7 @@ import { checkFormerControllers } from './former-controllers.ts'
 import { checkReachability } from './host-survey.ts'
 import { diagnoseDisk } from './host.ts'
 import { samplePerformance } from './performance-survey.ts'
-import { diagnoseOutage, diagnoseRecovery } from './recovery.ts'
+import { checkEtcdutl, diagnoseOutage, diagnoseRecovery } from './recovery.ts'
 
 export interface Report {
   readonly findings: readonly Finding[]
@@ -107,6 +107,7 @@ export async function runClusterChecks (
       ...diagnoseDrift(drift, platform?.remedies),
       ...diagnoseOverrides(filterSettings(view?.settings ?? {}), server?.overrides ?? {}),
       ...backupFindings,
+      ...await checkEtcdutl(cluster, platform),
       ...processFindings
     )
     const reported = omitCaConsequences(server?.k0s === undefined ? findings : findings.map(addK0sHint))

@@ -1,11 +1,14 @@
-/** Findings about the aftermath of a restore or a removal, which etcd's own state does not show. */
+/** Findings about restores and removals, which etcd's own state does not show. */
+import { dirname } from 'node:path'
 import { describeOutage } from '../admission/responses.ts'
 import type { ClusterView } from '../admission/rules/types.ts'
 import type { EtcdHttpClient } from '../etcd/probe/http-client.ts'
 import { diagnoseRemoval } from '../guard/diagnosis.ts'
 import { hexId, memberId } from '../lib/etcd.ts'
 import type { FenceNotice } from '../member/api/fence-schemas.ts'
+import { selectBinary } from '../member/etcd/binary.ts'
 import { findRunningClusters } from '../member/etcd/clusters.ts'
+import { findEtcdutl } from '../member/etcd/etcdutl.ts'
 import { explainFence, readKnownPeers } from '../member/fencing/fence.ts'
 import { readFence } from '../member/fencing/files.ts'
 import { NO_FENCES, readFenceState } from '../member/fencing/records.ts'
@@ -15,7 +18,7 @@ import { rejoinHint } from '../member/remedies.ts'
 import type { MemberDir } from '../member/state/directory.ts'
 import { isAdmitted, readMemberFile, readMoveAsideId } from '../member/state/member-file.ts'
 import type { AdmittedMember } from '../member/state/member-file.ts'
-import { explainOtherData } from '../platforms/kubernetes/other-data.ts'
+import { explainOtherData, explainUnwritableVolume } from '../platforms/kubernetes/other-data.ts'
 import type { Pod } from '../platforms/kubernetes/pod.ts'
 import { errorFinding, unavailableFinding, warningFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
@@ -69,10 +72,28 @@ export async function diagnoseMissingMember ({ memberDir, remedies }: Platform):
     `${hint}. If the cluster has permanently lost its quorum, ${remedies.recoverQuorum}.`)
 }
 
-/** Reports a pod that runs no member, because the data on its volume is not its own. */
-export async function diagnoseVolume (pod: Pod, memberDir: MemberDir): Promise<Finding | undefined> {
-  const found = await explainOtherData(pod, memberDir)
-  return found && errorFinding('ForeignData', `${found.message}.`, `${found.remediation}.`)
+/** Reports a pod that runs no member, because the data on its volume is not its own, or it cannot write there. */
+export async function diagnoseVolume (pod: Pod, platform: Platform): Promise<Finding | undefined> {
+  const found = await explainOtherData(pod, platform.memberDir)
+  if (found !== undefined) return errorFinding('ForeignData', `${found.message}.`, `${found.remediation}.`)
+  const denial = await explainUnwritableVolume(platform)
+  return denial && errorFinding('VolumeNotWritable', `${denial.message}.`, `${denial.remediation}.`)
+}
+
+/** Warns if the host of a standalone member has no etcdutl where a restore would look for it. Never rejects. */
+export async function checkEtcdutl ({ node }: DoctorContext, platform: Platform | undefined): Promise<Finding[]> {
+  if (platform === undefined || node?.standalone !== true) return []
+  try {
+    const etcd = await platform.readInstalledEtcd?.() ?? (await selectBinary(undefined)).path
+    if (await findEtcdutl(etcd, dirname(process.execPath)) !== undefined) return []
+    return [warningFinding(
+      'EtcdutlMissing',
+      `A restore needs etcdutl 3.5.10 or newer, but none was found next to ${etcd} or on PATH.`,
+      `Install it from https://github.com/etcd-io/etcd/releases into ${dirname(etcd)}.`
+    )]
+  } catch {
+    return [] // A search that failed or timed out does not show that it is missing.
+  }
 }
 
 /** Another cluster with a copy of this one's data. */

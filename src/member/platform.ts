@@ -28,6 +28,8 @@ export interface Platform {
   readLastStart: () => Promise<LastStart>
   /** For `doctor`. Only a platform that installs services has this. */
   findMissingService?: () => Promise<MissingService | undefined>
+  /** For `doctor`. Returns the path of the etcd that the services run. Only a platform that installs them has this. */
+  readInstalledEtcd?: () => Promise<string | undefined>
   /** For `doctor`. Only a platform that schedules its members has this. Never rejects. */
   checkPlacement?: (view: ClusterView) => Promise<Finding[]>
   /** Only a platform whose members are not hosts has this. */

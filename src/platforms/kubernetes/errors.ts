@@ -4,7 +4,7 @@ import type { PodWaitReason } from './rules.ts'
 
 export type PodErrorCode =
   | PodWaitReason | 'WaitingForToken' | 'Restoring' | 'ClaimMalformed' | 'RolloutWaiting' | 'PasswordMissing'
-  | 'PasswordNotSet'
+  | 'PasswordNotSet' | 'VolumeNotWritable'
 
 /** A failure that the pod reports, and then retries. */
 export class PodError extends LockkeeperError {

@@ -2,7 +2,7 @@
  * The main loop of a pod. It retries every failure itself: a container that exits is restarted after up to five
  * minutes, and meanwhile allows no `kubectl exec`, with which an operator would diagnose or restore it.
  */
-import { errorCode, errorMessage } from '../../lib/errors.ts'
+import { errorCode, errorMessage, hasErrorCode } from '../../lib/errors.ts'
 import { backoffMs, repeatEvery } from '../../lib/poll.ts'
 import { UrgentStop } from '../../member/errors.ts'
 import type { JoinEvent } from '../../member/events.ts'
@@ -13,6 +13,7 @@ import type { PodContext } from './context.ts'
 import { PodError } from './errors.ts'
 import { enforceClaim } from './notices.ts'
 import { readPublishedToken } from './offer.ts'
+import { explainUnwritableVolume } from './other-data.ts'
 import { checkExposure, createPasswordTask } from './passwords.ts'
 import { prepareStop, replaceBlockingPods } from './rollout.ts'
 import { prepareStart } from './start.ts'
@@ -98,13 +99,18 @@ async function runAttempt (podContext: PodContext, onVoter: () => void): Promise
       onVoter()
     })
   } catch (error) {
-    if (!stop.signal.aborted) throw error
+    if (!stop.signal.aborted) throw await explainFailure(context, error)
   } finally {
     podSignal.removeEventListener('abort', onPodStop)
     stop.abort()
     release()
   }
   return { kind: 'decide-again' }
+}
+
+async function explainFailure ({ platform }: PodContext, cause: unknown): Promise<unknown> {
+  const denial = hasErrorCode(cause, 'EACCES') ? await explainUnwritableVolume(platform) : undefined
+  return denial ? new PodError('VolumeNotWritable', `${denial.message}. ${denial.remediation}`, { cause }) : cause
 }
 
 async function runMember (

@@ -1,10 +1,12 @@
-/** Explains why a pod waits whose volume has data that is not its own, and what an operator can do with that data. */
-import { stat } from 'node:fs/promises'
+/** Explains why a pod cannot use its volume, usually because of data that is not its own, and what to do about it. */
+import { constants, existsSync } from 'node:fs'
+import { access, stat } from 'node:fs/promises'
 import { dirname } from 'node:path'
-import { RefusedError } from '../../lib/errors.ts'
+import { hasErrorCode, RefusedError } from '../../lib/errors.ts'
 import { isInDomain, urlHost } from '../../lib/net.ts'
 import { sanitize } from '../../lib/sanitize.ts'
 import type { FenceExplanation } from '../../member/fencing/messages.ts'
+import type { Platform } from '../../member/platform.ts'
 import type { MemberDir } from '../../member/state/directory.ts'
 import { describeRecency, listForeignEntries, searchVolume } from '../../member/state/foreign-data.ts'
 import { isMemberDirReserved } from '../../member/state/member-file.ts'
@@ -68,6 +70,23 @@ async function explainUnreadableDir (directory: string): Promise<FenceExplanatio
     message: `this pod cannot read ${sanitize(directory)}, which may hold the data of another etcd`,
     remediation: `It belongs to user ${uid} and group ${gid}. Upgrade the release with those IDs as runAsUser, ` +
       'runAsGroup and fsGroup in `podSecurityContext`'
+  }
+}
+
+/** Explains a volume on which the pod may not create its member. Returns undefined if that is not the case. */
+export async function explainUnwritableVolume (
+  { memberDir, remedies }: Platform
+): Promise<FenceExplanation | undefined> {
+  const volumeDir = dirname(memberDir.path)
+  const isDenied = await access(volumeDir, constants.W_OK)
+    .then(() => false, (error: unknown) => hasErrorCode(error, 'EACCES'))
+  if (!isDenied || existsSync(memberDir.path)) return undefined
+  const { uid, gid } = await stat(volumeDir)
+  return {
+    message: `this volume has no member, and this pod may not write to it. It belongs to user ${uid} and group ${gid}`,
+    remediation: 'If its disk is not mounted on the node, mount it, and delete this pod. If the volume is new, make ' +
+      'it writable for the IDs in `podSecurityContext`. If its directory on the node was wiped, delete its claim: ' +
+      remedies.replace(undefined)
   }
 }
 

@@ -7,6 +7,7 @@ import type { Remedies } from '../../member/remedies.ts'
 import type { MemberDir } from '../../member/state/directory.ts'
 import { hasFallenBack } from './fallback.ts'
 import { findMissingService } from './missing-service.ts'
+import { readInstalledPath } from './service-config.ts'
 import { hasSystemd } from './systemctl.ts'
 import type { ServiceFailure } from './systemctl.ts'
 import { SERVICES } from './units.ts'
@@ -58,6 +59,7 @@ export function systemdPlatform (memberDir: MemberDir, lastFailure?: ServiceFail
       return { exitError: hasExited ? lastFailure.message : undefined, isConfigIgnored: await hasFallenBack() }
     },
     findMissingService: async () => findMissingService(memberDir),
+    readInstalledEtcd: async () => readInstalledPath('member', 'etcd-binary'),
     recordChoice: async () => undefined,
     unfence: async (member, request) => unfenceHost({ memberDir, remedies }, member, request, NEXT_START)
   }

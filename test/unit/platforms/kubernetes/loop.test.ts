@@ -1,6 +1,7 @@
 /** A pod's steps and its loop, against an in-memory Kubernetes API. test/integration/node.test.ts has the bootstrap. */
 import { once } from 'node:events'
 import { existsSync, readdirSync } from 'node:fs'
+import * as fs from 'node:fs/promises'
 import { mkdir, symlink, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import t from 'tap'
@@ -35,6 +36,9 @@ import { advanceUntilSettled, createVirtualClock, flushFileIo } from '../../../s
 import type { VirtualClock } from '../../../support/virtual-clock.ts'
 import { ca, createMember, member, notice, NOTICE_MS, otherCa, served, signed } from '../../member/fixtures.ts'
 
+type OtherData = typeof import('../../../../src/platforms/kubernetes/other-data.ts')
+
+const OTHER_DATA_MODULE = '../../../../src/platforms/kubernetes/other-data.ts'
 const RECORD = { request: 'backup', clusterId: 'a', revision: 1, targets: [], issuedAtMs: 0 }
 const OWN = {
   peerUrl: 'https://etcd-0.etcd-peers.db.svc.cluster.test:2380',
@@ -140,11 +144,20 @@ t.test('each trace of an earlier cluster prevents a bootstrap', async t => {
   api.secret = { clusterId: 'a' }
   t.same(await step(pod), ['PreviousClusterFound'], 'a Secret')
   api.secret = {}
-  api.volumes = ['data-etcd-2']
-  t.same(await step(pod), ['PreviousClusterFound'], 'a retained volume')
-  api.volumes = []
+  for (const spec of [{ volumeName: 'pv' }, { dataSource: {} }, { dataSourceRef: {} }, { selector: {} }]) {
+    api.volumes = { 'data-etcd-2': {}, 'data-etcd-3': spec }
+    t.same(await step(pod), ['PreviousClusterFound'], `a retained volume with ${JSON.stringify(spec)}`)
+  }
+  api.volumes = {}
   await createMember(pod.memberDir, OWN)
   t.same(await step(pod), ['PreviousClusterFound'], 'a state file')
+})
+
+t.test('a volume claim that was never bound is no trace of a cluster', async t => {
+  const api = new FakeKubernetes()
+  api.volumes = { 'data-etcd-0': { volumeName: 'pv' }, 'data-etcd-2': { storageClassName: 'local' } }
+  const pod = api.createPod('etcd-0', scratchDirectory(t))
+  t.same(await step(pod, pod), ['decide-again', 'WaitingForPods'])
 })
 
 t.test('a volume gives up its ID before it joins, so that its data is never taken for a bootstrap', async t => {
@@ -484,6 +497,17 @@ t.test('a restore counts a pod as idle only if the pod says so again', async t =
   })
   const { idleUrls } = await advanceUntilSettled(clock, openClaim(pod, objects, clock).read())
   t.same(idleUrls, [`https://etcd-1.${pod.peerDomain}:2380`])
+})
+
+t.test('a pod that may not write to its empty volume says when to delete the claim', async t => {
+  const { explainUnwritableVolume } = await t.mockImport<OtherData>(OTHER_DATA_MODULE, {
+    // No permission would stop root.
+    'node:fs/promises': { ...fs, access: async () => { throw Object.assign(new Error(), { code: 'EACCES' }) } }
+  })
+  const { platform } = new FakeKubernetes().createPod('etcd-0', scratchDirectory(t))
+  t.match(await explainUnwritableVolume(platform), { remediation: /not mounted.*is ready.*delete pvc\/data-etcd-0/ })
+  await createMember(platform.memberDir, OWN)
+  t.equal(await explainUnwritableVolume(platform), undefined, 'but not once the volume has a member')
 })
 
 t.test('a routine wait is reported once it has lasted, and any wait only every five minutes', async t => {
