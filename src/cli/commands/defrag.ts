@@ -81,7 +81,8 @@ function suggestFix ({ error, alarm }: DefragReport, flags: DefragFlags): string
     case 'NoRoom':
       return flags.compact === true
         ? `Delete keys and repeat this command, or raise the quota. ${RUNBOOK}`
-        : 'To discard the history as well, run `lockkeeper defrag --compact`. Watching clients may have to resync'
+        : 'To discard the history as well, run `lockkeeper defrag --compact`. Watching clients may have to resync. ' +
+          `If live data fills the database, delete keys or raise the quota. ${RUNBOOK}`
     case 'AlarmActive': return `Run \`lockkeeper defrag\` on the host of each of these members. ${RUNBOOK}`
     case 'LearnerFull': return `Stop the learner, then repeat this command. ${RUNBOOK}`
     case 'NoAccess': return 'Pass the members\' advertised client URLs in --etcd-endpoints'

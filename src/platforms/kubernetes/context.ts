@@ -19,6 +19,8 @@ import type { Voter } from './rollout-rules.ts'
 /** Kubernetes deletes an Event after an hour. */
 const REPEAT_EVENT_MS = 5 * 60_000
 const MAX_KEY_LENGTH = 60
+/** A pod that cannot join stops the rollout that would raise the quota, and its old member blocks `defrag`. */
+const ALARM_HINT = 'If the database is full, see "The database is full" in docs/kubernetes.md'
 
 /** The pod's own reasons, the server's and the joiner's. A newer server may send others, which are reported too. */
 type KnownReason = PodErrorCode | ReasonCode | TransientCode | 'NoLeader'
@@ -64,6 +66,11 @@ export interface PodContext {
   readonly signal: AbortSignal
 }
 
+function addHint (reason: string, cause: string): string {
+  if (reason === 'Alarm') return `${cause}. ${ALARM_HINT}`
+  return QUORUM_REASONS.has(reason) ? `${cause}. ${RECOVERY_HINT}` : cause
+}
+
 interface Occurrence {
   readonly firstSeenAtMs: number
   lastSeenAtMs: number
@@ -76,7 +83,7 @@ export function createReporter (
 ): PodContext['report'] {
   const occurrences = new Map<string, Occurrence>()
   return (reason, cause) => {
-    const message = QUORUM_REASONS.has(reason) ? `${cause}. ${RECOVERY_HINT}` : cause
+    const message = addHint(reason, cause)
     // Ignore countdowns, and everything after the cause, such as an excerpt of etcd's log.
     const key = `${reason} ${message.replace(/\d/g, '').slice(0, MAX_KEY_LENGTH)}`
     const nowMs = clock.now()

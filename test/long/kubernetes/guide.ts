@@ -62,13 +62,14 @@ export class RecipeRelease extends ChartRelease {
   /**
    * Runs the guide's code block that contains `text`, and returns its stdout. Rejects if a command fails.
    * @param adapt changes the commands as a reader would
+   * @param page another guide than the recipes
    */
-  async follow (text: string, adapt = (commands: string) => commands): Promise<string> {
+  async follow (text: string, adapt = (commands: string) => commands, page?: string): Promise<string> {
     const script = `
       cd ${this.directory}
       kubectl () { command kubectl --namespace=${this.namespace} "$@"; }
       helm () { command helm --namespace=${this.namespace} "$@" ${TEST_VALUES}; }
-      ${adapt(await readBlock(text)).replaceAll('CHART', CHART)}`
+      ${adapt(await readBlock(text, page)).replaceAll('CHART', CHART)}`
     return String(await run('bash', ['-euo', 'pipefail', '-c', script]))
   }
 }
