@@ -85,11 +85,11 @@ export async function checkEtcdutl ({ node }: DoctorContext, platform: Platform 
   if (platform === undefined || node?.standalone !== true) return []
   try {
     const etcd = await platform.readInstalledEtcd?.() ?? (await selectBinary(undefined)).path
-    if (await findEtcdutl(etcd, dirname(process.execPath)) !== undefined) return []
+    if (await findEtcdutl(etcd) !== undefined) return []
     return [warningFinding(
       'EtcdutlMissing',
       `A restore needs etcdutl 3.5.10 or newer, but none was found next to ${etcd} or on PATH.`,
-      `Install it from https://github.com/etcd-io/etcd/releases into ${dirname(etcd)}.`
+      `Install it from https://github.com/etcd-io/etcd/releases into ${dirname(etcd)}, executable by all users.`
     )]
   } catch {
     return [] // A search that failed or timed out does not show that it is missing.
