@@ -2,16 +2,17 @@
 import { fallbackValue, filterSettings, isEtcdSettingName } from '../config/settings.ts'
 import type { Settings } from '../config/settings.ts'
 import { formatUrl, urlHost, urlPort } from '../lib/net.ts'
+import { quoteShellArg } from '../lib/sanitize.ts'
 import type { FenceTarget } from '../member/fencing/records.ts'
 import { chooseCopySettings } from './copy-rules.ts'
 import type { CopyReason } from './copy-rules.ts'
-import { compareSurvivors, describeMemberList } from './rules.ts'
+import { canFence, compareSurvivors, describeMemberList } from './rules.ts'
 import type { RestoreFacts, Survey } from './rules.ts'
 import type { RestoreSource } from './source.ts'
 import type { SurveyedCluster } from './survey.ts'
 
-export const SET_AGAIN_HINT =
-  'If the new cluster needs one of them, run `lockkeeper settings set NAME=VALUE` after the restore'
+export const SET_AGAIN_HINT = 'If the new cluster needs one of them, check its value, and run ' +
+  '`lockkeeper settings set NAME=VALUE` after the restore. Do not set the addresses of a cluster that stays in use'
 
 /**
  * Lists the clusters that can be fenced, and the addresses to which the servers will keep sending their notices.
@@ -88,18 +89,26 @@ export function describeRestore (facts: DescribedFacts, choices: RestoreChoices)
   if (choices.hasNewCa) {
     lines.push('Use new CAs, and disable etcd\'s authentication. All members and clients need new certificates.')
   }
-  const kept = formatSettings(choices.settings)
-  const dropped = listDroppedSettings([source.settings ?? {}, choices.ownSettings], choices.settings)
-  lines.push(kept.length === 0 ? 'Use the default settings.' : `Use these settings: ${kept.join(' ')}`)
-  if (dropped.length > 0) lines.push(`Discard these settings: ${dropped.join(' ')}`, `${SET_AGAIN_HINT}.`)
+  lines.push(...describeSettings(source.settings ?? {}, choices))
   lines.push('Delete all join tokens. Bump the revision and mark it compacted, so that watching clients resync.')
   return lines
 }
 
+function describeSettings (sourceSettings: Settings, { settings, ownSettings }: RestoreChoices): string[] {
+  const kept = formatSettings(settings)
+  const dropped = listDroppedSettings(sourceSettings, settings)
+  const ownDropped = listDroppedSettings(ownSettings, settings).filter(setting => !dropped.includes(setting))
+  const lines = [kept.length === 0 ? 'Use the default settings.' : `Use these settings: ${kept.join(' ')}`]
+  if (dropped.length > 0) lines.push(`Discard these settings of the restored data: ${dropped.join(' ')}`)
+  if (ownDropped.length > 0) lines.push(`Discard these settings of this node's cluster: ${ownDropped.join(' ')}`)
+  if (dropped.length > 0 || ownDropped.length > 0) lines.push(`${SET_AGAIN_HINT}.`)
+  return lines
+}
+
 /** Lists the previous settings that the restored cluster does not have with the same value, as `NAME=VALUE`. */
-export function listDroppedSettings (previous: readonly Settings[], restored: Settings): string[] {
+export function listDroppedSettings (previous: Settings, restored: Settings): string[] {
   const kept = formatSettings(restored)
-  return [...new Set(previous.flatMap(formatSettings))].filter(setting => !kept.includes(setting))
+  return formatSettings(previous).filter(setting => !kept.includes(setting))
 }
 
 const COPY_REASONS: Readonly<Record<CopyReason, string>> = {
@@ -118,7 +127,7 @@ function describeCopy ({ source: { copyReason, cas } }: DescribedFacts, { hasNew
 
 function describeFencing ({ source, clusters }: DescribedFacts, { isDrill, stopsServing }: RestoreChoices): string[] {
   if (isDrill) return ['Do not fence the original cluster. Keep its clients away from this one.']
-  const lines = clusters.map(cluster => describeTarget(cluster, stopsServing))
+  const lines = clusters.map(cluster => describeTarget(cluster, stopsServing, canFence(cluster, clusters)))
   if (source.copyReason !== undefined) return lines
   if (source.format !== 'local') lines.push(`${describeMemberList(source)}.`)
   if (source.clusterId === undefined) {
@@ -131,14 +140,15 @@ function describeFencing ({ source, clusters }: DescribedFacts, { isDrill, stops
 
 /** Says what the restore does to a cluster that it supersedes. */
 export function describeTarget (
-  { clusterId, ca, peerUrls }: Pick<SurveyedCluster, 'clusterId' | 'ca' | 'peerUrls'>, stopsServing: boolean
+  { clusterId, peerUrls }: Pick<SurveyedCluster, 'clusterId' | 'peerUrls'>, stopsServing: boolean, hasCaKey = true
 ): string {
   const members = peerUrls.join(', ')
-  if (ca.key === undefined) return `Cluster ${clusterId} cannot be fenced without its CA key. First stop: ${members}.`
+  if (!hasCaKey) return `Cluster ${clusterId} cannot be fenced without its CA key. First stop: ${members}.`
   const condition = stopsServing ? ', even if it is serving' : ' unless it is serving'
   return `Fence cluster ${clusterId}${condition}: ${members}.`
 }
 
+/** Any etcd client can write a setting, and the operator may paste it into a shell. */
 function formatSettings (settings: Settings): string[] {
-  return Object.entries(settings).map(([name, value]) => `${name}=${value}`)
+  return Object.entries(settings).map(([name, value]) => `${name}=${quoteShellArg(value)}`)
 }

@@ -231,6 +231,9 @@ async function buildSpec ({ request, id, source, local }: Restore, preflight: Pr
   const { pki, tools, identity, known, ownSettings, clearance: { facts } } = preflight
   const replacesSourceCa = source.cas.ca !== undefined && !isSameCa(source.cas.ca.cert, pki.etcdCa.cert)
   const hasNewCa = newCa || replacesSourceCa
+  // A plain snapshot has no CA, and takes its settings from the cluster that the new CA may be meant to lock out.
+  const replacesOwnCa = local !== undefined && !isSameCa(local.ca.cert, pki.etcdCa.cert)
+  const distrustsOwnSettings = replacesOwnCa && source.settings === undefined && source.copyReason === undefined
   const trustedUrls = hasNewCa ? known.flatMap(({ peerUrls }) => peerUrls) : undefined
   const replacesLocalCluster = facts.clusters.some(({ clusterId }) => clusterId === local?.clusterId)
   const localHistory = local !== undefined && replacesLocalCluster ? local.history : []
@@ -242,7 +245,7 @@ async function buildSpec ({ request, id, source, local }: Restore, preflight: Pr
     sourceDir: source.etcdDir,
     identity,
     pki,
-    settings: chooseSettings(source, ownSettings, { hasNewCa, isDrill }),
+    settings: chooseSettings(source, ownSettings, { hasNewCa: hasNewCa || distrustsOwnSettings, isDrill }),
     etcdFlags,
     targets: listTargets(facts, trustedUrls),
     history: isDrill ? [] : selectHistory([...source.history, ...localHistory]),

@@ -1,5 +1,5 @@
 /** Decides whether a restore may proceed, and whether it must yield to another cluster. These perform no I/O. */
-import { formatHosts } from '../lib/net.ts'
+import { formatHosts, urlHost } from '../lib/net.ts'
 import { couldHaveQuorum } from '../member/fencing/evidence.ts'
 import { describeNotice } from '../member/fencing/messages.ts'
 import { isSameCa } from '../pki/authority.ts'
@@ -102,11 +102,19 @@ function describeDrill ({ isSpare, source }: RestoreFacts): string {
 
 /** Names every cluster that --force would stop, because a blocker may concern only one of them. */
 function describeForce ({ clusters, source }: RestoreFacts): string {
-  const stopped = clusters.filter(({ ca }) => ca.key !== undefined)
+  const stopped = clusters.filter(cluster => canFence(cluster, clusters))
     .map(({ clusterId, peerUrls }) => `cluster ${clusterId} (on ${formatHosts(peerUrls)})`)
   const effect = stopped.length === 0 ? '' : `, which stops ${stopped.join(' and ')}`
   const limit = source.copyReason === undefined ? '' : '. The result is a copy, so the original is left alone'
   return `To restore anyway, use --force${effect}${limit}`
+}
+
+/** Reports whether this host has a cluster's CA key. A notice lists a successor under its predecessor's CA. */
+export function canFence (cluster: SurveyedCluster, clusters: readonly SurveyedCluster[]): boolean {
+  const { clusterId, ca } = cluster
+  const hasNewCa = clusters.some(({ notice }) => notice?.supersededBy === clusterId && notice.hasNewCa === true)
+  const isListedUnderOwnCa = clusters.some(other => other !== cluster && other.clusterId === clusterId)
+  return ca.key !== undefined && (!hasNewCa || isListedUnderOwnCa)
 }
 
 /** Explains the risk of restoring while these members are silent. */
@@ -132,13 +140,14 @@ export function describeMemberList ({ memberListAge }: RestoreFacts['source']): 
 /** Returns the members that could form a quorum without this host's knowledge. */
 function findSilentQuorum (facts: RestoreFacts): string[] {
   const { clusters, snapshotMembers, original, arbiter } = facts
-  const silentUrls = new Set(findUnconfirmedSoleMember(facts))
+  // `findQuorumBlockers` reports these hosts as running.
+  const servingHosts = clusters.filter(({ quorum }) => quorum !== 'not-found')
+    .flatMap(({ running }) => running.map(({ url }) => urlHost(url)))
+  const isSilent = (url: string): boolean => !servingHosts.includes(urlHost(url))
+  const silentUrls = new Set(findUnconfirmedSoleMember(facts).filter(isSilent))
   if (original?.isResponding === false) silentUrls.add(original.url)
-  // `findQuorumBlockers` reports these members as running.
-  const servingUrls = clusters.filter(({ quorum }) => quorum === 'present')
-    .flatMap(({ running }) => running.map(({ url }) => url))
   const check = (clusterId: string | undefined, members: readonly string[]): void => {
-    const silent = members.filter(url => !servingUrls.includes(url) && !isAccountedFor(url, clusterId, facts))
+    const silent = members.filter(url => isSilent(url) && !isAccountedFor(url, clusterId, facts))
     if (couldHaveQuorum(silent, members)) for (const url of silent) silentUrls.add(url)
   }
   for (const { clusterId, memberLists } of clusters) for (const members of memberLists) check(clusterId, members)

@@ -166,9 +166,9 @@ async function warnOfDroppedSettings (
   if (format === 'archive') return
   const read = await store.readLocal(SETTINGS_READS, CALL_OPTIONS)
   const stored = read.ok ? decodeSettings(read.value.reads)?.settings : undefined
-  const dropped = listDroppedSettings([filterSettings(stored ?? {})], settings)
+  const dropped = listDroppedSettings(filterSettings(stored ?? {}), settings)
   if (dropped.length === 0) return
-  const message = `discarding these settings in the restored data: ${dropped.join(' ')}. ${SET_AGAIN_HINT}`
+  const message = `discarding these settings of the restored data: ${dropped.join(' ')}. ${SET_AGAIN_HINT}`
   onEvent({ kind: 'warning', code: 'SettingsDiscarded', message })
 }
 

@@ -9,7 +9,7 @@ import { bootCluster, createToken, ETCDCTL, readKey, rejoin, transfer, waitUntil
 
 buildExecutable()
 
-const SAN = 'etcd-san=etcd.example.com'
+const SAN = '"etcd-san=other.example.com, etcd.example.com"'
 const machines = await bootCluster(t, { etcdVersion: '3.6.17', afterInit: `lockkeeper settings set ${SAN}` })
 const [first, second, third] = machines
 
@@ -28,7 +28,7 @@ async function readByName (machine: Machine): Promise<string> {
 await t.test('doctor warns while a host has no etcdutl', async t => {
   await first.mustRun('mv /usr/bin/etcdutl .')
   const report = await first.mustRun('lockkeeper doctor')
-  await first.mustRun(`mv etcdutl ${capture(/EtcdutlMissing.*\n.* into (\S+)\.$/m, report)}; sync`)
+  await first.mustRun(`mv etcdutl ${capture(/EtcdutlMissing.*\n.* into (\S+),/, report)}; sync`)
   t.notMatch(await first.mustRun('lockkeeper doctor'), 'EtcdutlMissing')
 })
 
@@ -51,11 +51,27 @@ await t.test('the old data can be restored after a host has rejoined the wrong b
   t.ok(revision > mistakenRevision && revision < 1e14, `the revision is ${revision}`)
 })
 
+await t.test('the same works after --new-ca, once the mistaken cluster has been stopped as printed', async t => {
+  await third.mustRun('lockkeeper restore --yes --force --new-ca backup.tgz')
+  await waitUntilFenced(first)
+  await second.mustRun(`./lockkeeper install member --rejoin ${await createToken(third)}`)
+
+  const { output } = await first.run('lockkeeper member unfence --yes')
+  const restore = capture(/`(lockkeeper restore [^`]+)`/, output)
+  t.match(await first.mustRun(`${restore} --dry-run`), 'cannot be fenced without its CA key')
+  const stop = capture(/first stop its members: run `([^`]+)`/, output)
+  for (const machine of [second, third]) await machine.mustRun(`${stop} && ${stop.replace('etcd', 'lockkeeper')}`)
+  await first.mustRun(`${restore} --yes`)
+  await rejoin(first, [second, third])
+  await cutAndBoot()
+  t.equal(await readKey(third), 'current')
+})
+
 await t.test('a plain snapshot keeps the settings of the node, and names those of its own that differ', async t => {
   await first.mustRun(`lockkeeper settings set max-members=5 && ${ETCDCTL} snapshot save snapshot.db`)
   await first.mustRun('lockkeeper settings unset max-members')
   const output = await first.mustRun('lockkeeper restore --yes --force snapshot.db')
-  t.match(output, /in the restored data: max-members=5\. /)
+  t.match(output, /of the restored data: max-members=5\. /)
   t.notMatch(output, 'is unknown')
   await rejoin(first, [second, third])
   t.equal(await readByName(third), 'current')
@@ -74,7 +90,7 @@ await t.test('a backup on hosts that were provisioned again names the settings t
   t.match(refusal, { code: 3, output: 'The result is a copy' })
   t.notMatch(refusal.output, 'newest')
   const plan = await second.mustRun('lockkeeper restore --yes --force lost.tgz')
-  await second.mustRun(`lockkeeper settings set ${capture(/Discard these settings: (.*)/, plan)}`)
+  await second.mustRun(`lockkeeper settings set ${capture(/Discard these settings of the restored data: (.*)/, plan)}`)
   await rejoin(second, [first, third])
   await cutAndBoot()
   for (const machine of machines) t.equal(await until('it serves the name', async () => readByName(machine)), 'current')

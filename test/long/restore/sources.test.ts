@@ -99,7 +99,7 @@ await t.test('--new-ca discards what a compromised host has planted', async t =>
   await t.resolves(first.mustRun('lockkeeper backup flooded.tgz'), 'a backup does not read the flooded keys')
   await third.mustRun(`${ETCDCTL} user add root:secret && ${ETCDCTL} auth enable`)
   const output = await first.mustRun('lockkeeper restore --from-local-data --new-ca --force --yes')
-  t.match(output, /Discard these settings: .*planted\.invalid/)
+  t.match(output, /Discard these settings .*: .*planted\.invalid/)
   await first.mustRun('rm -r client && lockkeeper cert issue test --out client')
   t.notMatch(await first.mustRun(`${ETCDCTL} get --prefix /lockkeeper/`), 'planted')
   t.equal(await readKey(first), 'saved')

@@ -2,10 +2,13 @@ import t from 'tap'
 import { chooseSettings, describeRestore, listTargets } from '../../../src/restore/choices.ts'
 import type { RestoreChoices } from '../../../src/restore/choices.ts'
 import type { RestoreFacts } from '../../../src/restore/rules.ts'
+import { replaced } from '../member/notices.ts'
 import { CA, cluster, FACTS, M1, M2, M3, responding } from './facts.ts'
 
 const ETCD_SETTINGS = { 'quota-backend-bytes': '10000000' }
 const SETTINGS = { ...ETCD_SETTINGS, 'external-url': 'https://join', 'max-members': '1' }
+const replacedUnderNewCa =
+  [cluster({ notice: { ...replaced('a', 'b', 1), hasNewCa: true } }), cluster({ clusterId: 'b' })]
 const withoutKey = [cluster({ ca: { ...CA, key: undefined } })]
 
 t.test('only a cluster whose CA key is available is a target', async t => {
@@ -45,6 +48,7 @@ t.test('the plan states each consequence only where it applies', async t => {
     '--force, or a pod': [{}, { stopsServing: true }, /even if it is serving/],
     'a drill': [{}, { isDrill: true }, /Do not fence/],
     'no CA key': [{ clusters: withoutKey }, {}, /cannot be fenced/],
+    'a successor with other CAs': [{ clusters: replacedUnderNewCa }, {}, /Cluster b cannot be fenced/],
     'a backup': [{ source: { ...FACTS.source, format: 'archive' } }, {}, /restored before/],
     'a member list': [{ source: { ...FACTS.source, format: 'archive', memberListAge: '3h' } }, {}, /list is 3h old/],
     'a plain snapshot': [{ source: { ...FACTS.source, clusterId: undefined } }, {}, /will not be fenced/],
@@ -52,6 +56,8 @@ t.test('the plan states each consequence only where it applies', async t => {
     'a copy with the same CAs': [{ source: { ...FACTS.source, copyReason: 'unrelated' } }, {}, /other's clients/],
     '--new-ca': [{}, { hasNewCa: true }, /new certificates/],
     'discarded settings': [{}, { settings: ETCD_SETTINGS }, /Discard.*external-url=.* max-members=1/],
+    'a value that a shell would run':
+      [{}, { ownSettings: { 'external-url': 'https://a/$(id)' } }, /external-url='https:\/\/a\/\$\(id\)'/],
     'a setting that only this node has': [{}, { ownSettings: { 'etcd-san': 'a' } }, /etcd-san=a\n.*settings set/]
   }
   for (const [name, [facts, choices, expected]] of Object.entries(cases)) {

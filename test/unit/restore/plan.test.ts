@@ -1,5 +1,6 @@
 /** The steps of a restore, with real files, but with a fake host and a fake network. */
 import { rm } from 'node:fs/promises'
+import { join } from 'node:path'
 import t from 'tap'
 import type { Test } from 'tap'
 import { chooseOnSilence } from '../../../src/cli/commands/restore.ts'
@@ -16,13 +17,14 @@ import { claimArbiter } from '../../../src/platforms/kubernetes/arbiter.ts'
 import type { RestoreClaim } from '../../../src/platforms/kubernetes/arbiter.ts'
 import { isOutsideRelease } from '../../../src/platforms/kubernetes/pod.ts'
 import { SYSTEMD_REMEDIES } from '../../../src/platforms/systemd/platform.ts'
+import { writePair } from '../../../src/pki/files.ts'
 import { PLAIN_HOST } from '../../../src/restore/host.ts'
 import type { RestoreHost, RestoreTools } from '../../../src/restore/host.ts'
 import type { RestoreRequest } from '../../../src/restore/request.ts'
 import type { RestoreSpec } from '../../../src/restore/stage.ts'
 import type { KnownCluster, SurveyedCluster } from '../../../src/restore/survey.ts'
 import { scratchDirectory } from '../../support/scratch.ts'
-import { ca, createMember, member, signed, writeData } from '../member/fixtures.ts'
+import { ca, createMember, member, otherCa, signed, writeData } from '../member/fixtures.ts'
 import { cluster, M1, M2, M3, RELEASE, responding } from './facts.ts'
 import * as errors from '../../../src/lib/errors.ts'
 import * as disk from '../../../src/member/storage/disk.ts'
@@ -347,23 +349,26 @@ t.test('a forced restore of an unrelated backup replaces only the local cluster'
 t.test('a restore keeps each setting, or names it in the plan', async t => {
   const [quota, ownSan, backupSan] = [{ 'quota-backend-bytes': '8000000000' }, { 'etcd-san': 'a' }, { 'etcd-san': 'b' }]
   const own = { ...quota, ...ownSan }
+  const pkiDir = scratchDirectory(t)
+  await writePair({ cert: join(pkiDir, 'ca.crt'), key: join(pkiDir, 'ca.key') }, otherCa)
   const snapshot = { format: 'snapshot', clusterId: undefined, members: [M1], settings: undefined }
-  const cases: Record<string, [own: object, backup: object, kept: object, discarded?: string, newCa?: true]> = {
+  const cases: Record<string, [own: object, backup: object, kept: object, discarded?: string, request?: object]> = {
     'a plain snapshot of this cluster': [own, snapshot, own],
     'a plain snapshot with other members': [own, { ...snapshot, members: [PRODUCTION] }, own],
-    'a plain snapshot under new CAs': [own, snapshot, quota, 'etcd-san=a', true],
+    'a plain snapshot under new CAs': [own, snapshot, quota, 'etcd-san=a', { newCa: true }],
+    'a plain snapshot under the CAs of --pki-dir': [own, snapshot, quota, 'etcd-san=a', { pkiDir }],
     'a backup from before a change':
       [own, { settings: backupSan }, backupSan, 'quota-backend-bytes=8000000000 etcd-san=a'],
     'a backup on a host that was provisioned again': [{}, { ...UNRELATED, settings: own }, quota, 'etcd-san=a']
   }
-  for (const [name, [settings, backup, kept, discarded, newCa = false]] of Object.entries(cases)) {
+  for (const [name, [settings, backup, kept, discarded, request]] of Object.entries(cases)) {
     await createSite(t)
     await writeClusterCache(site.memberDir, { settings, servers: [] })
     site.backup = backup
-    const plan = await site.plan({ isForced: true, newCa })
+    const plan = await site.plan({ isForced: true, ...request })
     await apply(plan)
     t.strictSame(site.staged?.settings, kept, name)
-    t.equal(/^Discard these settings: (.*)/m.exec(plan.preview?.join('\n') ?? '')?.[1], discarded, name)
+    t.equal(/^Discard these settings .*?: (.*)/m.exec(plan.preview?.join('\n') ?? '')?.[1], discarded, name)
   }
 })
 

@@ -195,7 +195,9 @@ t.test('the operator must declare every silent member lost', async t => {
 t.test('a forced restore does not call the members of a working cluster silent', async t => {
   const serving = [M2, M3].map(url => responding(url, { isLeaderless: false }))
   const working = old({ quorum: 'present', running: serving })
-  const cases = { 'on a host': working, 'in a pod': { ...working, ...inPod({}) } }
+  const servers = ['https://m2:9443', 'https://m3:9443'].map(url => responding(url))
+  const reported = old({ quorum: 'reported', running: servers })
+  const cases = { 'on a host': working, 'in a pod': { ...working, ...inPod({}) }, 'by their servers': reported }
   for (const [name, facts] of Object.entries(cases)) {
     t.match(decide(facts, FORCE), { kind: 'proceed', silentUrls: { length: 0 } }, name)
   }
