@@ -12,6 +12,7 @@ import { join } from 'node:path'
 import { ignoreNotFound } from '../lib/errors.ts'
 import { connectKubernetes } from '../lib/kubernetes.ts'
 import type { K0sAttachment } from '../server/server-file.ts'
+import { isSamePublicKey } from '../pki/key-types.ts'
 
 export const CA_CONFIG_MAP = 'extension-apiserver-authentication'
 const PEM_CERTIFICATE = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g
@@ -26,7 +27,7 @@ export function compareCas (localPem: string, clusterPem: string): CaState {
   const [clusterKey] = listPublicKeys(clusterPem)
   const localKeys = listPublicKeys(localPem)
   if (clusterKey === undefined || localKeys.length === 0) return 'unknown'
-  return localKeys.some(key => key.equals(clusterKey)) ? 'confirmed' : 'mismatch'
+  return localKeys.some(key => isSamePublicKey(key, clusterKey)) ? 'confirmed' : 'mismatch'
 }
 
 function listPublicKeys (pem: string): KeyObject[] {

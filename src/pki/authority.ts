@@ -7,7 +7,7 @@ import { isIP } from 'node:net'
 import { AsnConvert } from '@peculiar/asn1-schema'
 import * as asn1 from '@peculiar/asn1-x509'
 import { createAddressSet, containsAddress, normalizeHost } from '../lib/net.ts'
-import { hasSupportedKey, MIN_RSA_BITS } from './key-types.ts'
+import { hasSupportedKey, isSamePublicKey, MIN_RSA_BITS } from './key-types.ts'
 import { decodePem } from './pem.ts'
 import { expiresAfter } from './validity.ts'
 
@@ -74,7 +74,7 @@ export function isSameCa (bundle: string, otherBundle: string): boolean {
   const [ca] = parseBundle(bundle)
   const [other] = parseBundle(otherBundle)
   if (ca === undefined || other === undefined) return bundle === otherBundle
-  return ca.subject === other.subject && ca.publicKey.equals(other.publicKey)
+  return ca.subject === other.subject && isSamePublicKey(ca.publicKey, other.publicKey)
 }
 
 /** Returns the PEM bundle `given`, unless `known` is a renewed version of its CA. */

@@ -2,6 +2,7 @@
 import { createPrivateKey, createPublicKey, sign, verify } from 'node:crypto'
 import type { KeyObject } from 'node:crypto'
 import { BOOLEAN, HEX_ID, TEXT } from '../../lib/json.ts'
+import { isSamePublicKey } from '../../pki/key-types.ts'
 import type { FenceNotice, FenceOrder, FenceReceipt, FenceReport, ServiceRecord } from '../api/fence-schemas.ts'
 import { isServingNow } from './rules.ts'
 import type { FenceStatement } from './rules.ts'
@@ -122,7 +123,7 @@ export function verifyFields (fields: SignedFields, signature: string, certOrKey
 
 /** Reports whether two PEM keys are the same, however they are encoded. */
 export function isSameKey (key: string, otherKey: string): boolean {
-  return createPublicKey(key).equals(createPublicKey(otherKey))
+  return isSamePublicKey(createPublicKey(key), createPublicKey(otherKey))
 }
 
 /** Ed25519 has a built-in digest. */
