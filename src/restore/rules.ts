@@ -113,8 +113,8 @@ function describeForce ({ clusters, source }: RestoreFacts): string {
 export function canFence (cluster: SurveyedCluster, clusters: readonly SurveyedCluster[]): boolean {
   const { clusterId, ca } = cluster
   const hasNewCa = clusters.some(({ notice }) => notice?.supersededBy === clusterId && notice.hasNewCa === true)
-  const isListedUnderOwnCa = clusters.some(other => other !== cluster && other.clusterId === clusterId)
-  return ca.key !== undefined && (!hasNewCa || isListedUnderOwnCa)
+  const underOwnCa = clusters.find(other => other !== cluster && other.clusterId === clusterId)
+  return ca.key !== undefined && (!hasNewCa || underOwnCa?.ca.key !== undefined)
 }
 
 /** Explains the risk of restoring while these members are silent. */
