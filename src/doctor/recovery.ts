@@ -73,10 +73,10 @@ export async function diagnoseMissingMember ({ memberDir, remedies }: Platform):
 }
 
 /** Reports a pod that runs no member, because the data on its volume is not its own, or it cannot write there. */
-export async function diagnoseVolume (pod: Pod, platform: Platform): Promise<Finding | undefined> {
-  const found = await explainOtherData(pod, platform.memberDir)
+export async function diagnoseVolume (pod: Pod, memberDir: MemberDir): Promise<Finding | undefined> {
+  const found = await explainOtherData(pod, memberDir)
   if (found !== undefined) return errorFinding('ForeignData', `${found.message}.`, `${found.remediation}.`)
-  const denial = await explainUnwritableVolume(platform)
+  const denial = await explainUnwritableVolume(pod, memberDir)
   return denial && errorFinding('VolumeNotWritable', `${denial.message}.`, `${denial.remediation}.`)
 }
 

@@ -119,7 +119,7 @@ export const ERROR_CODES = {
   UpgradeUnsafe: 'etcd\'s guide forbids this upgrade for now',
   VerificationFailed: 'The written backup failed verification',
   VersionMismatch: 'This etcd version does not suit the cluster or data',
-  VolumeNotWritable: 'The pod\'s volume has no member, and the pod may not write to it',
+  VolumeNotWritable: 'The pod\'s volume has no member, and the pod cannot write to it',
   VolumeOfAnotherPod: 'The volume has another pod\'s member',
   WaitingForCluster: 'No cluster accepts the pod yet',
   WaitingForFounder: 'Another pod is creating the cluster',

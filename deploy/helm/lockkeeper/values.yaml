@@ -57,6 +57,11 @@ monitoring:
 resources:
   requests: { cpu: 100m, memory: 512Mi }
 
+# For the pod of `helm test`. A ResourceQuota rejects a pod without the requests or limits that it counts.
+testResources:
+  requests: { cpu: 100m, memory: 128Mi }
+  limits: { cpu: 100m, memory: 128Mi }
+
 # `ScheduleAnyway` prefers different nodes and zones. `DoNotSchedule` requires different nodes.
 nodeSpread: ScheduleAnyway
 

@@ -77,7 +77,7 @@ async function diagnose (requested: ClusterFlags): Promise<Report> {
   if (refusal !== undefined && requested.etcdEndpoints === undefined) return { findings: [refusal] }
   const flags = { ...requested, dataDir: dropPrivilegesForNode(requested.dataDir) }
   const pod = flags.etcdEndpoints === undefined ? currentPod : undefined
-  const volumeFinding = pod && await diagnoseVolume(pod, choosePlatform(serverMemberDir(flags.dataDir)))
+  const volumeFinding = pod && await diagnoseVolume(pod, serverMemberDir(flags.dataDir))
   if (volumeFinding !== undefined) return { findings: [volumeFinding] }
   const node = flags.etcdEndpoints === undefined ? await findLocalNode(flags) : undefined
   const memberDir = node?.memberDir

@@ -108,8 +108,8 @@ async function runAttempt (podContext: PodContext, onVoter: () => void): Promise
   return { kind: 'decide-again' }
 }
 
-async function explainFailure ({ platform }: PodContext, cause: unknown): Promise<unknown> {
-  const denial = hasErrorCode(cause, 'EACCES') ? await explainUnwritableVolume(platform) : undefined
+async function explainFailure ({ pod, memberDir }: PodContext, cause: unknown): Promise<unknown> {
+  const denial = hasErrorCode(cause, 'EACCES', 'ENOENT') ? await explainUnwritableVolume(pod, memberDir) : undefined
   return denial ? new PodError('VolumeNotWritable', `${denial.message}. ${denial.remediation}`, { cause }) : cause
 }
 

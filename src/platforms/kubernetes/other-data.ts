@@ -2,11 +2,10 @@
 import { constants, existsSync } from 'node:fs'
 import { access, stat } from 'node:fs/promises'
 import { dirname } from 'node:path'
-import { hasErrorCode, RefusedError } from '../../lib/errors.ts'
+import { hasErrorCode, ignoreNotFound, RefusedError } from '../../lib/errors.ts'
 import { isInDomain, urlHost } from '../../lib/net.ts'
 import { sanitize } from '../../lib/sanitize.ts'
 import type { FenceExplanation } from '../../member/fencing/messages.ts'
-import type { Platform } from '../../member/platform.ts'
 import type { MemberDir } from '../../member/state/directory.ts'
 import { describeRecency, listForeignEntries, searchVolume } from '../../member/state/foreign-data.ts'
 import { isMemberDirReserved } from '../../member/state/member-file.ts'
@@ -73,20 +72,20 @@ async function explainUnreadableDir (directory: string): Promise<FenceExplanatio
   }
 }
 
-/** Explains a volume on which the pod may not create its member. Returns undefined if that is not the case. */
-export async function explainUnwritableVolume (
-  { memberDir, remedies }: Platform
-): Promise<FenceExplanation | undefined> {
+/** Explains a volume on which the pod cannot create its member. Returns undefined if that is not the case. */
+export async function explainUnwritableVolume (pod: Pod, memberDir: MemberDir): Promise<FenceExplanation | undefined> {
+  if (existsSync(memberDir.path)) return undefined
   const volumeDir = dirname(memberDir.path)
   const isDenied = await access(volumeDir, constants.W_OK)
     .then(() => false, (error: unknown) => hasErrorCode(error, 'EACCES'))
-  if (!isDenied || existsSync(memberDir.path)) return undefined
-  const { uid, gid } = await stat(volumeDir)
+  // A directory that was deleted on the node stays mounted in a running pod.
+  const isDeleted = (await stat(volumeDir).catch(ignoreNotFound))?.nlink === 0
+  if (!isDenied && !isDeleted) return undefined
   return {
-    message: `this volume has no member, and this pod may not write to it. It belongs to user ${uid} and group ${gid}`,
-    remediation: 'If its disk is not mounted on the node, mount it, and delete this pod. If the volume is new, make ' +
-      'it writable for the IDs in `podSecurityContext`. If its directory on the node was wiped, delete its claim: ' +
-      remedies.replace(undefined)
+    message: 'this volume has no member, and this pod cannot write to it',
+    remediation: 'Check the volume on the node. If its disk is not mounted, mount it, and delete this pod. If it is ' +
+      'new, make it writable for the IDs in `podSecurityContext`. Only if its directory was wiped, and the data is ' +
+      `gone, run ${formatReplacePod(pod)}, which deletes the volume`
   }
 }
 

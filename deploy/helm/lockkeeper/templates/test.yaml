@@ -26,10 +26,7 @@ spec:
         - { name: ETCDCTL_CACERT, value: /etc/etcd/ca.crt }
         - { name: ETCDCTL_CERT, value: /etc/etcd/tls.crt }
         - { name: ETCDCTL_KEY, value: /etc/etcd/tls.key }
-      # A ResourceQuota rejects a pod without the requests or limits that it counts.
-      resources:
-        requests: { cpu: 100m, memory: 128Mi }
-        limits: { cpu: 100m, memory: 128Mi }
+      resources: {{ toJson .Values.testResources }}
       volumeMounts:
         - { name: client, mountPath: /etc/etcd, readOnly: true }
   volumes:

@@ -504,10 +504,10 @@ t.test('a pod that may not write to its empty volume says when to delete the cla
     // No permission would stop root.
     'node:fs/promises': { ...fs, access: async () => { throw Object.assign(new Error(), { code: 'EACCES' }) } }
   })
-  const { platform } = new FakeKubernetes().createPod('etcd-0', scratchDirectory(t))
-  t.match(await explainUnwritableVolume(platform), { remediation: /not mounted.*is ready.*delete pvc\/data-etcd-0/ })
-  await createMember(platform.memberDir, OWN)
-  t.equal(await explainUnwritableVolume(platform), undefined, 'but not once the volume has a member')
+  const { pod, memberDir } = new FakeKubernetes().createPod('etcd-0', scratchDirectory(t))
+  t.match(await explainUnwritableVolume(pod, memberDir), { remediation: /not mounted.*Only if.*delete pvc/ })
+  await createMember(memberDir, OWN)
+  t.equal(await explainUnwritableVolume(pod, memberDir), undefined, 'but not once the volume has a member')
 })
 
 t.test('a routine wait is reported once it has lasted, and any wait only every five minutes', async t => {
