@@ -233,7 +233,7 @@ async function buildSpec ({ request, id, source, local }: Restore, preflight: Pr
   const hasNewCa = newCa || replacesSourceCa
   // A plain snapshot has no CA, and takes its settings from the cluster that the new CA may be meant to lock out.
   const replacesOwnCa = local !== undefined && !isSameCa(local.ca.cert, pki.etcdCa.cert)
-  const distrustsOwnSettings = replacesOwnCa && source.settings === undefined
+  const mayHavePlantedSettings = replacesOwnCa && source.settings === undefined
   const trustedUrls = hasNewCa ? known.flatMap(({ peerUrls }) => peerUrls) : undefined
   const replacesLocalCluster = facts.clusters.some(({ clusterId }) => clusterId === local?.clusterId)
   const localHistory = local !== undefined && replacesLocalCluster ? local.history : []
@@ -245,7 +245,7 @@ async function buildSpec ({ request, id, source, local }: Restore, preflight: Pr
     sourceDir: source.etcdDir,
     identity,
     pki,
-    settings: chooseSettings(source, ownSettings, { hasNewCa: hasNewCa || distrustsOwnSettings, isDrill }),
+    settings: chooseSettings(source, ownSettings, { hasNewCa: hasNewCa || mayHavePlantedSettings, isDrill }),
     etcdFlags,
     targets: listTargets(facts, trustedUrls),
     history: isDrill ? [] : selectHistory([...source.history, ...localHistory]),

@@ -6,6 +6,7 @@ import { mkdir, symlink, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import t from 'tap'
 import type { Test } from 'tap'
+import { diagnoseVolume } from '../../../../src/doctor/recovery.ts'
 import { errorMessage, LockkeeperError } from '../../../../src/lib/errors.ts'
 import type { FenceNotice } from '../../../../src/member/api/fence-schemas.ts'
 import { UrgentStop } from '../../../../src/member/errors.ts'
@@ -508,6 +509,26 @@ t.test('a pod that may not write to its empty volume says when to delete the cla
   t.match(await explainUnwritableVolume(pod, memberDir), { remediation: /not mounted.*Only if.*delete pvc/ })
   await createMember(memberDir, OWN)
   t.equal(await explainUnwritableVolume(pod, memberDir), undefined, 'but not once the volume has a member')
+})
+
+t.test('a pod whose volume directory was deleted says so in its Event and in doctor', async t => {
+  const volumeDir = join(scratchDirectory(t), 'volume')
+  await mkdir(volumeDir)
+  // Like a mount, a descriptor keeps a deleted directory reachable.
+  const mount = await fs.open(volumeDir)
+  await fs.rmdir(volumeDir)
+  const api = new FakeKubernetes()
+  api.claim = closed('a')
+  api.offeredId = 'a'
+  const runNode = async (): Promise<void> => fs.mkdir(`/proc/self/fd/${mount.fd}/member`)
+  const pod = api.createPod('etcd-0', `/proc/self/fd/${mount.fd}`, { runNode })
+  t.has(await diagnoseVolume(pod.pod, pod.memberDir), { code: 'VolumeNotWritable' })
+
+  const stop = new AbortController()
+  const report = (reason: string): void => { stop.abort(reason) }
+  await runPodLoop({ ...pod, report, signal: stop.signal })
+  t.equal(stop.signal.reason, 'VolumeNotWritable')
+  await mount.close()
 })
 
 t.test('a routine wait is reported once it has lasted, and any wait only every five minutes', async t => {
