@@ -3,11 +3,15 @@ import { quorum, voters } from '../../admission/rules/quorum.ts'
 import type { ClusterView } from '../../admission/rules/types.ts'
 import { errorMessage } from '../../lib/errors.ts'
 import type { Member } from '../../lib/etcd.ts'
-import { warningFinding } from '../../status/findings.ts'
 import type { Finding } from '../../status/findings.ts'
 import { ReleaseObjects } from './objects.ts'
 import { formatKubectl, formatReplacePod, parseOrdinal, RECOVERY_HINT } from './pod.ts'
 import type { Pod } from './pod.ts'
+
+/** `lockkeeper join` loads this module. Importing findings.ts for its constructor would load every diagnosis too. */
+function warningFinding (code: Finding['code'], message: string, remediation: string): Finding {
+  return { code, severity: 'warning', message, remediation }
+}
 
 /** Where a voter's pod runs. */
 export interface Placement {
