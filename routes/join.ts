@@ -18,7 +18,7 @@ import type { CertifiedKey } from '../src/pki/certificates.ts'
 import { isEntitledToCaKeys, requireToken } from '../src/plugins/auth.ts'
 import { createDisconnectSignal } from '../src/plugins/hold.ts'
 import { encodeJoinStatus, Problem } from '../src/plugins/problems.ts'
-import { limitConnections } from '../src/plugins/rate-limit.ts'
+import { limitOutboundProbes } from '../src/plugins/rate-limit.ts'
 import type { TokenInfo, TokenStore } from '../src/tokens/store.ts'
 import { hashSecret } from '../src/tokens/token.ts'
 
@@ -67,7 +67,7 @@ const routes: FastifyPluginAsyncTypebox = async app => {
   })
 
   app.post('/v1beta1/etcd/members', {
-    config: { roles: ['controller'], rateLimit: limitConnections(findJoinTarget) },
+    config: { roles: ['controller'], rateLimit: limitOutboundProbes(findJoinTarget) },
     schema: JOIN_SCHEMA,
     onResponse: async (request, reply) => {
       app.metrics.recordJoinRequest(request.problem?.reason ?? 'admitted', reply.elapsedTime)
@@ -80,7 +80,7 @@ const routes: FastifyPluginAsyncTypebox = async app => {
   })
 
   app.post('/v1beta1/etcd/members/dry-run', {
-    config: { roles: ['controller'], rateLimit: limitConnections(findDryRunTarget) },
+    config: { roles: ['controller'], rateLimit: limitOutboundProbes(findDryRunTarget) },
     schema: DRY_RUN_SCHEMA
   }, async request => {
     const token = requireToken(request)

@@ -27,6 +27,7 @@ import roles from './plugins/roles.ts'
 import securityHeaders from './plugins/security-headers.ts'
 import servicesPlugin from './plugins/services.ts'
 import type { Services } from './plugins/services.ts'
+import socketLimits from './plugins/socket-limits.ts'
 import sourceAddress from './plugins/source-address.ts'
 import type { SourceAddressOptions } from './plugins/source-address.ts'
 import unknownInput from './plugins/unknown-input.ts'
@@ -90,6 +91,7 @@ export async function buildApp (services: Services, options: AppOptions): Promis
     frameworkErrors: (error, request, reply) => { sendBadUrl(request, reply, error.message) }
   })
   await app.register(servicesPlugin, services)
+  await app.register(socketLimits)
   for (const plugin of HOOKS) await app.register(plugin)
   await app.register(connectionLifetime, { clock })
   await app.register(hold, { holdMs })

@@ -26,7 +26,7 @@ export interface ConnectionLimits {
  * starve the rest, and unlike a per-address cap, this also works when all clients are behind one load balancer.
  * @param limits overrides for tests
  */
-export function limitConnections (server: Server, limits: ConnectionLimits = {}): Connections {
+export function limitOpenConnections (server: Server, limits: ConnectionLimits = {}): Connections {
   const {
     maxConnections = Math.min(MAX_CONNECTIONS, readOpenFileLimit() / 2),
     handshakeTimeoutMs = HANDSHAKE_TIMEOUT_MS

@@ -32,7 +32,7 @@ const NO_HEADERS = { 'x-ratelimit-limit': false, 'x-ratelimit-remaining': false,
  * token and target, so any number of joiners can share a token.
  * @param findTarget receives a validated request, and returns undefined to exempt it
  */
-export function limitConnections (findTarget: (request: FastifyRequest) => string | undefined): RateLimitOptions {
+export function limitOutboundProbes (findTarget: (request: FastifyRequest) => string | undefined): RateLimitOptions {
   return {
     ...defineLimit(200, 10, 'requests to connect to this peer address'),
     hook: 'preHandler',

@@ -7,7 +7,7 @@ import Fastify from 'fastify'
 import t from 'tap'
 import { createCa } from '../../../src/pki/certificates.ts'
 import { serverTlsOptions } from '../../../src/pki/tls.ts'
-import { limitConnections } from '../../../src/plugins/connections.ts'
+import { limitOpenConnections } from '../../../src/plugins/connections.ts'
 import type { ConnectionLimits } from '../../../src/plugins/connections.ts'
 import { rejectPipelining } from '../../../src/plugins/pipelining.ts'
 import type { Teardown } from '../../support/etcd.ts'
@@ -28,7 +28,7 @@ async function serve (t: Teardown, limits: ConnectionLimits): Promise<Clients> {
   await app.ready()
   const { server } = app
   rejectPipelining(server)
-  const { destroyAll } = limitConnections(server, limits)
+  const { destroyAll } = limitOpenConnections(server, limits)
   t.teardown(() => { server.close(); destroyAll() })
   server.listen(0, '127.0.0.1')
   await once(server, 'listening')
