@@ -42,11 +42,6 @@ const routes: FastifyPluginAsyncTypebox = async app => {
       body: PauseRequestBody,
       response: { 200: PauseStatus },
       examples: { request: { 'With a reason': { reason: 'upgrading etcd' } } }
-    },
-    // A generated client sends Content-Type even without a body, which Fastify would reject as empty JSON.
-    onRequest: ({ raw: { headers } }, _reply, done) => {
-      if (headers['content-length'] === '0') delete headers['content-type']
-      done()
     }
   }, async request => {
     const pause: PauseStatus = {

@@ -28,10 +28,7 @@ const routes: FastifyPluginAsyncTypebox = async app => {
         'that do not belong to the member.',
       body: CertificateRequestBody,
       response: { 200: CertificateResponse },
-      reasons: [
-        'BadRequest', 'CertificateDenied', 'PayloadTooLarge', 'UnsupportedMediaType', 'CaFilesUnavailable',
-        'EtcdUnreachable'
-      ],
+      reasons: ['BadRequest', 'CertificateDenied', 'PayloadTooLarge', 'CaFilesUnavailable', 'EtcdUnreachable'],
       examples: CERTIFICATE_EXAMPLES
     }
   }, async (request): Promise<CertificateResponse> => {

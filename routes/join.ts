@@ -57,15 +57,6 @@ const DRY_RUN_SCHEMA = {
 } satisfies FastifySchema
 
 const routes: FastifyPluginAsyncTypebox = async app => {
-  // k0s sends no Content-Type, and the k0s API decodes the body as JSON regardless of that header.
-  app.removeAllContentTypeParsers()
-  app.addContentTypeParser('*', { parseAs: 'string' }, app.getDefaultJsonParser('error', 'error'))
-  // Fastify rejects a malformed Content-Type before it selects a parser.
-  app.addHook('onRequest', (request, _reply, done) => {
-    request.raw.headers['content-type'] = 'application/json'
-    done()
-  })
-
   app.post('/v1beta1/etcd/members', {
     config: { roles: ['controller'], rateLimit: limitOutboundProbes(findJoinTarget) },
     schema: JOIN_SCHEMA,

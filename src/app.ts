@@ -18,6 +18,7 @@ import connectionLifetime from './plugins/connection-lifetime.ts'
 import draining from './plugins/draining.ts'
 import hold from './plugins/hold.ts'
 import type { HoldOptions } from './plugins/hold.ts'
+import jsonBody from './plugins/json-body.ts'
 import methods from './plugins/methods.ts'
 import openapi from './plugins/openapi.ts'
 import problems, { sendBadUrl } from './plugins/problems.ts'
@@ -49,7 +50,8 @@ const BODY_LIMIT_BYTES = 16 * 1024
 
 /** Hooks run in this order. */
 const HOOKS = [
-  draining, compactRequests, requestLog, securityHeaders, problems, auth, rateLimit, methods, roles, unknownInput
+  draining, compactRequests, requestLog, securityHeaders, problems, auth, rateLimit, methods, roles, jsonBody,
+  unknownInput
 ]
 const ROUTES = [
   joinRoutes, memberRoutes, caRoutes, certificateRoutes, admissionRoutes, healthRoutes, metricsRoutes, pageRoutes,

@@ -81,7 +81,6 @@ export const PROBLEM_EXAMPLES: readonly ProblemDetails[] = [
   buildProblemDetails('FenceSignatureInvalid', REASONS.FenceSignatureInvalid.meaning),
   buildProblemDetails('FenceRefused', REASONS.FenceRefused.meaning),
   buildProblemDetails('PayloadTooLarge', 'Request body is too large'),
-  buildProblemDetails('UnsupportedMediaType', 'Unsupported Media Type'),
   { ...buildProblemDetails('TooManyRequests', 'more than 60 requests with an invalid token in 60 s'), retryAfter: 42 },
   buildProblemDetails('InternalError', 'internal error. Search the server log for this request ID'),
   {

@@ -150,12 +150,6 @@ export const REASONS = {
     meaning: 'The request is too large, or has too many chunks. A join request needs only a few hundred bytes.',
     remediation: 'Send only the documented fields.'
   },
-  UnsupportedMediaType: {
-    status: 415,
-    title: 'The request body cannot be decoded',
-    meaning: 'The request has a body, and its Content-Type is not JSON.',
-    remediation: 'Send the header `Content-Type: application/json`.'
-  },
   TooManyRequests: {
     status: 429,
     title: 'Too many requests',

@@ -55,8 +55,7 @@ declare module 'fastify' {
 /** Reason codes for the client errors that Fastify raises, keyed by status code. */
 const CLIENT_ERRORS: ReadonlyMap<number, ReasonCode> = new Map([
   [400, 'BadRequest'],
-  [413, 'PayloadTooLarge'],
-  [415, 'UnsupportedMediaType']
+  [413, 'PayloadTooLarge']
 ])
 
 function toProblem (error: FastifyError | Problem): Problem {

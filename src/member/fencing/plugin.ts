@@ -21,9 +21,7 @@ import { isRestoreRunning } from './restore-record.ts'
 
 /** Far shorter than the 2 s at which a server refreshes what it reports. */
 const CACHED_REPORT_TTL_MS = 100
-const FENCE_REASONS = [
-  'BadRequest', 'PayloadTooLarge', 'UnsupportedMediaType', 'TooManyRequests', ...Object.values(NOTICE_REASONS)
-] as const
+const FENCE_REASONS = ['BadRequest', 'PayloadTooLarge', 'TooManyRequests', ...Object.values(NOTICE_REASONS)] as const
 
 /** Returns the plugin that runs a {@link Fencer}, and serves its routes and its metric. */
 export function createFencingPlugin (

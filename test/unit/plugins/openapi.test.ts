@@ -179,10 +179,6 @@ t.test('the document requires of a request what the server does', async t => {
   t.same(document.paths['/readyz']!['get']!.security, [])
   const withOptionalBody = operations.filter(({ requestBody }) => requestBody?.required === false)
   t.same(withOptionalBody.map(({ operationId }) => operationId), ['pauseAdmission'])
-
-  const { app, authorize } = await createTestApp(t)
-  const headers = { ...await authorize({ role: 'admin' }), 'content-type': 'application/json', 'content-length': '0' }
-  t.equal((await app.inject({ method: 'PUT', url: '/v1beta1/admission/pause', headers })).statusCode, 200)
 })
 
 t.test('every example conforms to its schema', async t => {

@@ -14,7 +14,7 @@ t.test('rejects malformed requests without changing the cluster', async t => {
   const invalidDataLost = JSON.stringify({ node: 'n', peerAddress: fakePeerUrl('n'), dataLost: 'yes' })
   const longSecret = JSON.stringify({ node: 'n', peerAddress: fakePeerUrl('n'), memberSecret: 'a'.repeat(64) })
   const cases: Record<string, readonly [payload: string, status: number, reason: string, detail: RegExp]> = {
-    'no body': ['', 400, 'BadRequest', /empty/],
+    'no body': ['', 400, 'BadRequest', /body must be object/],
     'malformed JSON': ['{"node":', 400, 'BadRequest', /JSON/],
     'an array': ['[]', 400, 'BadRequest', /object/],
     'a missing field': ['{"node":"n"}', 400, 'BadRequest', /peerAddress/],
