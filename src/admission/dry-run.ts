@@ -44,7 +44,7 @@ export async function dryRun (context: AdmissionContext, unresolved: JoinRequest
     peerUrls: reachableMembers.map(({ peerUrls }) => peerUrls),
     etcd: {
       versions: [...new Set(reachableMembers.flatMap(({ version }) => version ?? []))],
-      databaseBytes: Math.max(0, ...reachableMembers.map(({ status }) => status?.dbSizeBytes ?? 0)),
+      dbSize: Math.max(0, ...reachableMembers.map(({ status }) => status?.dbSizeBytes ?? 0)),
       ...settings
     }
   }

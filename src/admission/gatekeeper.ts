@@ -314,7 +314,7 @@ async function markDataLost ({ deps }: AdmissionContext, id: MemberId, request: 
   const member = { id, name: request.node, peerUrls: [request.peerAddress] }
   await updateRecord(deps, id, (record): JoinRecord => ({
     ...record ?? createAdoptedRecord(member, deps.clock.date()),
-    dataLost: true
+    dataLossReported: true
   }))
 }
 

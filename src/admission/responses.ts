@@ -101,8 +101,8 @@ export interface DryRunResult {
 export interface EtcdProfile extends EtcdSettings {
   /** The distinct versions of the reachable members, such as 3.6.17. */
   readonly versions: readonly string[]
-  /** The largest database size among the members, or 0 if no member reports a size. */
-  readonly databaseBytes: number
+  /** The largest database size among the members in bytes, or 0 if no member reports a size. */
+  readonly dbSize: number
 }
 
 /** Read access to the cached cluster view. */

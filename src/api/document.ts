@@ -19,6 +19,12 @@ declare module 'fastify' {
 }
 
 const TOKEN_REASONS: readonly ReasonCode[] = ['Unauthorized', 'WrongRole', 'TooManyRequests', 'TokenStoreUnavailable']
+/** The operations that controllers and load balancers need. See "Compatibility" in CHANGELOG.md. */
+const STABLE_OPERATIONS = [
+  'joinCluster', 'dryRunJoin', 'removeMember', 'getClusterCa', 'issueCertificate', 'checkLiveness', 'checkReadiness',
+  'checkHealth'
+]
+const UNSTABLE_NOTE = '**Unstable:** this operation may change until 1.0.'
 const RETRY_AFTER = {
   'Retry-After': { type: 'integer', description: 'With 429 and 503, the seconds to wait before repeating the request' }
 }
@@ -33,7 +39,9 @@ export const DOCUMENT_BASE: NonNullable<FastifyDynamicSwaggerOptions['openapi']>
     description: 'Admits controllers to an etcd cluster one at a time. The guide is `docs/join-api.md`.\n\n' +
       'Errors are `application/problem+json`. Only a client whose User-Agent contains ` kubernetes/`, such as k0s, ' +
       'gets one line of text instead. An error from a proxy can have any body.\n\n' +
-      'Later releases may add fields to responses, and values to their lists of codes.'
+      'Later releases stay compatible with what a controller or a load balancer needs, including the shape of an ' +
+      'error. What is marked as unstable may change until 1.0. Any response may gain fields, and values in its ' +
+      'lists of codes.'
   },
   servers: [{ url: '/', description: 'The server of this document. Give a generated client `https://HOST:9443`' }],
   tags: [
@@ -42,7 +50,7 @@ export const DOCUMENT_BASE: NonNullable<FastifyDynamicSwaggerOptions['openapi']>
     { name: 'Admission', description: 'The queue of joiners' },
     { name: 'Tokens', description: 'The credentials for this API' },
     { name: 'Monitoring', description: 'Probes for load balancers, and metrics' },
-    { name: 'Fencing', description: 'Between the servers of standalone clusters. A minor release may change it' }
+    { name: 'Fencing', description: 'Between the servers of standalone clusters' }
   ],
   components: {
     securitySchemes: {
@@ -56,25 +64,25 @@ export const DOCUMENT_BASE: NonNullable<FastifyDynamicSwaggerOptions['openapi']>
   }
 }
 
-/** Returns a route's schema with its examples, its error responses and the roles that may call it. */
+/** Returns a route's schema with its examples, its error responses, its stability and the roles that may call it. */
 export function describeOperation (
   routeSchema: FastifySchema, roles: readonly string[] | 'public' = 'public'
 ): FastifySchema {
   const schema = addExamples({ ...routeSchema, body: routeSchema.documentedBody ?? routeSchema.body })
-  const { description = '', reasons } = schema
+  const { operationId = '', reasons } = schema
+  const description = [
+    schema.description,
+    roles === 'public' ? undefined : `Requires a token with the role ${roles.join(' or ')}.`,
+    STABLE_OPERATIONS.includes(operationId) ? undefined : UNSTABLE_NOTE
+  ].filter(paragraph => paragraph !== undefined).join('\n\n')
   const successes = schema.response as object
   if (roles === 'public') {
-    return { ...schema, security: [], response: { ...successes, ...describeErrors(reasons ?? []) } }
+    return { ...schema, description, security: [], response: { ...successes, ...describeErrors(reasons ?? []) } }
   }
   const errors = reasons === undefined
     ? describeAnyError()
     : describeErrors([...reasons, ...TOKEN_REASONS, 'InternalError'])
-  return {
-    ...schema,
-    description: `${description}\n\nRequires a token with the role ${roles.join(' or ')}.`.trim(),
-    security: [{ token: [] }],
-    response: { ...successes, ...errors }
-  }
+  return { ...schema, description, security: [{ token: [] }], response: { ...successes, ...errors } }
 }
 
 function addExamples (schema: FastifySchema): FastifySchema {

@@ -42,10 +42,10 @@ export const DRY_RUN_EXAMPLES: OperationExamples<JoinRequestBody, DryRunResponse
     'Would be admitted': {
       verdict: 'admit',
       ...NO_QUEUE,
-      peerUrls: [['https://10.0.0.1:2380']],
+      reachableMembers: [{ peerURLs: ['https://10.0.0.1:2380'] }],
       etcd: {
         versions: ['3.6.17'],
-        databaseBytes: 20_480,
+        dbSize: 20_480,
         flags: { 'quota-backend-bytes': '8589934592' },
         unknownFlags: []
       },

@@ -162,6 +162,16 @@ const MemberAccessFlags = Type.Object({
   isCurrent: Type.Boolean({ description: 'False if the member may have restarted since its flags were recorded' })
 }, { title: 'MemberAccessFlags' })
 
+const ReachableMember = Type.Object({ peerURLs: readonlyArray(Text) }, { title: 'ReachableMember' })
+
+export const EtcdCompatibility = Type.Object({
+  versions: readonlyArray(Text, { description: 'The etcd versions that the members run' }),
+  dbSize: Type.Integer({ minimum: 0, description: 'The size of the largest database, in bytes' }),
+  flags: TextByName('The etcd flags that must match on all members, as read from a running member'),
+  unknownFlags: readonlyArray(Text, { description: 'The flags that the member does not expose' })
+}, { title: 'EtcdCompatibility', description: "The cluster's etcd versions and flags, for compatibility checks" })
+
+/** A generated client validates every field that it knows. So an unstable one is optional, and a change renames it. */
 export const DryRunResponse = Type.Object({
   verdict: stringEnum(['admit', 'resume', 'replace', 'wait'], {
     description: 'A join would now add a member, return the existing one, replace a dead voter, or get a 503'
@@ -170,15 +180,11 @@ export const DryRunResponse = Type.Object({
   detail: optional(Text),
   retryAfter: optional(Type.Integer({ description: 'The Retry-After that a join would receive, in seconds' })),
   ...EncodedJoinStatus.properties,
-  peerUrls: readonlyArray(readonlyArray(Text), {
-    description: 'The peer URLs of each member that this server can reach. The joiner must reach one URL per member'
-  }),
-  etcd: Type.Object({
-    versions: readonlyArray(Text, { description: 'The etcd versions that the members run' }),
-    databaseBytes: Unsigned,
-    flags: TextByName('The etcd flags that must match on all members, as read from a running member'),
-    unknownFlags: readonlyArray(Text, { description: 'The flags that the member does not expose' })
-  }, { title: 'EtcdCompatibility', description: "The cluster's etcd versions and flags, for compatibility checks" }),
+  queue: optional(QueuePosition),
+  reachableMembers: optional(readonlyArray(ReachableMember, {
+    description: 'The members that this server can reach. The joiner must reach each of them at one of its URLs'
+  })),
+  etcd: optional(EtcdCompatibility),
   clientTerms: optional(ClientTerms),
   accessFlags: optional(readonlyArray(MemberAccessFlags, {
     description: 'The etcd flags that decide who can use the original voters of an attached cluster'
@@ -186,12 +192,16 @@ export const DryRunResponse = Type.Object({
   standalone: optional(Type.Boolean({ description: 'True if Lockkeeper bootstrapped the cluster' })),
   settings: optional(TextByName('The cluster settings that are stored in etcd')),
   servers: optional(readonlyArray(Text, { description: 'The URLs of the running servers' })),
-  caKeys: Type.Boolean({ description: 'True if the token grants access to the CA keys' }),
+  caKeys: optional(Type.Boolean({ description: 'True if the token grants access to the CA keys' })),
   canObtainCertificate: Type.Boolean({ description: 'True if the joiner can get a certificate from the etcd CA' }),
   certificateError: optional(Type.String({
     description: 'Present if a certificate signed by the etcd CA would not work. Gives the cause and the fix'
   }))
-}, { title: 'DryRunResult', description: 'The result of a dry run' })
+}, {
+  title: 'DryRunResult',
+  description: 'The result of a dry run. Only `verdict`, `reason`, `detail`, `retryAfter` and `canObtainCertificate` ' +
+    'are stable. The other fields are unstable, and may change until 1.0'
+})
 export type DryRunResponse = Static<typeof DryRunResponse>
 
 // Errors
@@ -381,7 +391,7 @@ export const AdmissionStatus = Type.Object({
   estimate: Type.Object({
     medianJoinSeconds: Type.Number({ description: 'The typical time from admission to promotion, in seconds' }),
     stabilizationSeconds: Seconds,
-    retryAfter: Type.Number({ description: 'The Retry-After that a new joiner would receive, in seconds' })
+    retryAfter: Type.Integer({ description: 'The Retry-After that a new joiner would receive, in seconds' })
   }, { title: 'JoinEstimate' }),
   replicas: readonlyArray(Type.Object({
     id: Text,
@@ -408,7 +418,7 @@ export const JoinHistoryEntry = Type.Object({
   evictingAt: optional(Timestamp),
   evictedAt: optional(Timestamp),
   removedAt: optional(Type.String({ description: 'When dead-member cleanup removed the voter, in RFC 3339 format' })),
-  dataLost: optional(Type.Boolean()),
+  dataLossReported: optional(Type.Boolean()),
   removalRequested: optional(Type.Boolean()),
   message: optional(Text),
   durationMs: optional(Type.Number())

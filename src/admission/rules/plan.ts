@@ -71,7 +71,7 @@ function checkEvictionRequest (
 ): string | undefined {
   const record = view.records.get(member.id)
   if (!isEvictionRequested(record)) return undefined
-  const cause = record?.dataLost === true ? 'the member lost its data' : 'removal was requested'
+  const cause = record?.dataLossReported === true ? 'the member lost its data' : 'removal was requested'
   return !member.alive || elapsedMs >= policy.startTimeoutMs ? cause : undefined
 }
 

@@ -169,7 +169,7 @@ export function listDisconnected<T extends LinkReport> (members: readonly T[]): 
 export function promotionBlocker (view: ClusterView, learner: ObservedMember): string | undefined {
   const record = view.records.get(learner.id)
   if (record?.evictingAt !== undefined) return `eviction in progress: ${record.message ?? 'removal was requested'}`
-  if (record?.dataLost === true) return 'the member lost its data and will be evicted'
+  if (record?.dataLossReported === true) return 'the member lost its data and will be evicted'
   return checkLearnerReady(view, learner) ?? checkClusterReady(view)
 }
 

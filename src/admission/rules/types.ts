@@ -237,8 +237,8 @@ export interface JoinRecord extends Owner {
   readonly promotedAt?: string
   /** The dead voter that this member replaced. */
   readonly replaces?: MemberId
-  /** Set if the member lost its data. It is then evicted, and never resumed or promoted. */
-  readonly dataLost?: boolean
+  /** Set if the member's owner reported that its data is lost. It is then evicted, and never resumed or promoted. */
+  readonly dataLossReported?: boolean
   /** Set, together with `evictingAt`, if the member's removal was requested or its token was revoked. */
   readonly removalRequested?: boolean
   /** Written before the eviction starts. Once set, the member is never resumed or promoted. */
@@ -254,7 +254,7 @@ export interface JoinRecord extends Owner {
 
 /** Reports whether the member's owner or an operator asked for its eviction, as opposed to a timeout causing it. */
 export function isEvictionRequested (record: JoinRecord | undefined): boolean {
-  return record?.dataLost === true || record?.removalRequested === true
+  return record?.dataLossReported === true || record?.removalRequested === true
 }
 
 export const SLOWDOWN_CAUSES = ['cpu', 'wal-fsync', 'commit', 'round-trip', 'slow-applies', 'leader-changes'] as const

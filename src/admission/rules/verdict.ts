@@ -156,7 +156,7 @@ function findExistingMembership (
 
 function isMarkedForRemoval (view: ClusterView, member: ObservedMember): boolean {
   const record = view.records.get(member.id)
-  return record?.evictingAt !== undefined || record?.dataLost === true
+  return record?.evictingAt !== undefined || record?.dataLossReported === true
 }
 
 /**

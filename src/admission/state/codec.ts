@@ -119,7 +119,7 @@ export const parseJoinRecord = createParser<JoinRecord>({
     startedAt: STRING,
     promotedAt: STRING,
     replaces: UINT64,
-    dataLost: BOOLEAN,
+    dataLossReported: BOOLEAN,
     removalRequested: BOOLEAN,
     evictingAt: STRING,
     evictedAt: STRING,

@@ -5,7 +5,9 @@
  */
 import { Type } from 'typebox'
 import type { Static } from 'typebox'
-import { CertificateResponse, DryRunResponse, JoinResponse, ProblemDetails, QueuePosition } from '../../api/schemas.ts'
+import {
+  CertificateResponse, DryRunResponse, EtcdCompatibility, JoinResponse, ProblemDetails, QueuePosition
+} from '../../api/schemas.ts'
 import { jsonParser } from '../../lib/json.ts'
 
 const ProblemBody = Type.Partial(Type.Object({
@@ -26,7 +28,7 @@ const DryRunBody = Type.Partial(Type.Object({
   ...DryRunResponse.properties,
   ...ProblemBody.properties,
   verdict: Type.String(),
-  etcd: Type.Partial(DryRunResponse.properties.etcd)
+  etcd: Type.Partial(EtcdCompatibility)
 }))
 export type DryRunBody = Static<typeof DryRunBody>
 
@@ -56,6 +58,11 @@ export function parseJoin (text: string): JoinBody {
 /** Parses the response to a dry run. */
 export function parseDryRun (text: string): DryRunBody {
   return parsers.dryRun(text) ?? {}
+}
+
+/** Returns the peer URLs of each member that a dry run lists as reachable. */
+export function listPeerUrls ({ reachableMembers = [] }: DryRunBody): ReadonlyArray<readonly string[]> {
+  return reachableMembers.map(({ peerURLs }) => peerURLs)
 }
 
 /** Parses the response to a certificate signing request. */

@@ -80,7 +80,7 @@ t.test('survives added fields, added codes and a large database', async t => {
   t.has(await call(controller, '-later', 'join', 'a', firstUrl), { status: 200, body: { addedLater: 'value' } })
   t.has(await call(controller, '-later', 'join', 'b', secondUrl), { status: 503, body: { reason: 'AddedLater' } })
   t.has(await call(controller, '-later', 'dry-run', 'b', secondUrl), {
-    body: { verdict: 'AddedLater', etcd: { databaseBytes: EIGHT_GIB } }
+    body: { verdict: 'AddedLater', etcd: { dbSize: EIGHT_GIB } }
   })
   t.has(await call(admin, '-later', 'members'), { body: { members: [{ health: 'AddedLater', dbSize: EIGHT_GIB }] } })
   await call(admin, 'pause')

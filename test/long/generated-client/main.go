@@ -50,7 +50,7 @@ func grow(value any) {
 			switch name {
 			case "code", "health", "reason", "verdict":
 				typed[name] = "AddedLater"
-			case "databaseBytes", "dbSize":
+			case "dbSize":
 				typed[name] = int64(8) << 30
 			default:
 				grow(field)

@@ -19,6 +19,7 @@ interface Schema {
   readonly $ref?: string
   readonly type?: string | readonly string[]
   readonly format?: string
+  readonly required?: readonly string[]
   readonly properties?: Readonly<Record<string, Schema>>
   readonly additionalProperties?: boolean | Schema
   readonly items?: Schema
@@ -179,6 +180,38 @@ t.test('the document requires of a request what the server does', async t => {
   t.same(document.paths['/readyz']!['get']!.security, [])
   const withOptionalBody = operations.filter(({ requestBody }) => requestBody?.required === false)
   t.same(withOptionalBody.map(({ operationId }) => operationId), ['pauseAdmission'])
+})
+
+t.test('only the operations of controllers and load balancers are stable', async t => {
+  const { document: { paths } } = await readDocument(t)
+  const stable = Object.entries(paths).flatMap(([path, methods]) => {
+    return Object.entries(methods)
+      .filter(([, { description = '' }]) => !description.includes('Unstable'))
+      .map(([method]) => `${method} ${path}`)
+  })
+  t.same(stable.sort(), [
+    'delete /v1beta1/etcd/members/{id}', 'get /healthz', 'get /livez', 'get /readyz', 'get /v1beta1/ca',
+    'post /v1beta1/certificates', 'post /v1beta1/etcd/members', 'post /v1beta1/etcd/members/dry-run'
+  ])
+})
+
+t.test('a generated client requires no unstable field of the dry run', async t => {
+  const { document } = await readDocument(t)
+  t.same(document.components.schemas['DryRunResult']?.required, ['verdict', 'canObtainCertificate'])
+})
+
+t.test('a field name has one spelling and one type', async t => {
+  const { document } = await readDocument(t)
+  const describeType = (schema: Schema): string => {
+    const [type = 'object'] = [schema.type].flat()
+    return schema.items === undefined ? type : `${describeType(schema.items)}[]`
+  }
+  const fields = Object.values(document.components.schemas).flatMap(({ properties = {} }) => Object.entries(properties))
+  const forms = [...new Set(fields.map(([name, schema]) => `${name} ${describeType(schema)}`))]
+  const names = forms.map(form => form.toLowerCase().replace(/ .*/, ''))
+  const ambiguous = names.filter((name, index) => names.indexOf(name) !== index)
+  // The join's `ca` has k0s's format. The other names have their second type only in unstable operations.
+  t.same(ambiguous.sort(), ['blocker', 'ca', 'members', 'queue'])
 })
 
 t.test('every example conforms to its schema', async t => {

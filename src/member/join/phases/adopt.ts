@@ -9,6 +9,7 @@ import type { PortTls } from '../../../etcd/flags.ts'
 import { fetchSettings, UNKNOWN_SETTINGS } from '../../../etcd/probe/member-settings.ts'
 import { PROBE_TIMEOUT_MS } from '../../../lib/timeouts.ts'
 import { postDryRun } from '../../api/client.ts'
+import { listPeerUrls } from '../../api/responses.ts'
 import type { DryRunBody } from '../../api/responses.ts'
 import { ensureCertificates } from '../../certificates/renewal.ts'
 import { MemberUsageError } from '../../errors.ts'
@@ -79,13 +80,13 @@ async function listAccessWarnings (
   member: Pick<ProspectiveMember, 'peerUrl' | 'clientUrl' | 'isBehindNat' | 'config' | 'etcdVersion'>,
   cluster: DryRunBody
 ): Promise<readonly AccessWarning[]> {
-  const { clientTerms: terms, accessFlags: members = [], peerUrls = [] } = cluster
+  const { clientTerms: terms, accessFlags: members = [] } = cluster
   if (terms === undefined) {
     const message = 'could not compare this member\'s access flags with those of the others. Pass the TLS, listen ' +
       'and authentication flags that it had before. See "Access flags" in docs/existing-etcd.md'
     return [{ code: 'AccessFlagsUnknown', message }]
   }
-  const addresses = await surveyAddresses(member, [], peerUrls.flat())
+  const addresses = await surveyAddresses(member, [], listPeerUrls(cluster).flat())
   const adopted = { ...member, addresses, hasExplicitPeerUrl: true, hasIssuedCertificates: false }
   const decision = decideAccess({ terms, members }, adopted)
   return decision.kind === 'refuse' ? [{ code: decision.code, message: decision.message }] : decision.warnings

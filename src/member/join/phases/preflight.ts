@@ -13,6 +13,7 @@ import { listServers } from '../../../tokens/join-token.ts'
 import type { JoinToken } from '../../../tokens/join-token.ts'
 import { generateMemberSecret } from '../../../tokens/member-secret.ts'
 import { describeResponse, postDryRun } from '../../api/client.ts'
+import { listPeerUrls } from '../../api/responses.ts'
 import type { DryRunBody } from '../../api/responses.ts'
 import { JoinError, MemberUsageError } from '../../errors.ts'
 import type { EtcdBinary } from '../../etcd/binary.ts'
@@ -104,7 +105,7 @@ async function pollPreflight (
     }, { deadlineMs, giveUpOn, signal, onEvent })
     const { settings = {}, servers = [], standalone } = cluster
     const cache = { settings: filterSettings(settings), servers, standalone }
-    const inherited = { ...inherit(context, match, cluster), databaseBytes: cluster.etcd?.databaseBytes }
+    const inherited = { ...inherit(context, match, cluster), databaseBytes: cluster.etcd?.dbSize }
     return { ...candidate, member: inherited, config: match.config, cache, listener }
   } catch (error) {
     await listener.close()
@@ -120,7 +121,7 @@ async function pollPreflight (
 async function matchAccess (
   context: JoinContext, candidate: Candidate, binary: EtcdBinary, cluster: DryRunBody
 ): Promise<AccessMatch> {
-  const { clientTerms: report, accessFlags = [], peerUrls = [] } = cluster
+  const { clientTerms: report, accessFlags = [] } = cluster
   if (report === undefined) return { ...candidate, warnings: [] }
   const { terms, openUrls } = await confirmNetworkAccess(report)
   const { peerUrl, clientUrl } = candidate.member
@@ -132,7 +133,7 @@ async function matchAccess (
     ...member,
     config: predictConfig(context, member, cluster),
     etcdVersion: binary.version,
-    addresses: await surveyAddresses(member, openUrls, peerUrls.flat()),
+    addresses: await surveyAddresses(member, openUrls, listPeerUrls(cluster).flat()),
     hasExplicitPeerUrl: context.peerUrl !== undefined || isAdmitted(member),
     hasIssuedCertificates: config.clientTls.cert === undefined
   })

@@ -10,6 +10,7 @@ import { listAlternativeAddresses } from '../../../lib/own-addresses.ts'
 import { formatSize } from '../../../lib/size.ts'
 import { describeResponse } from '../../api/client.ts'
 import type { ApiResponse } from '../../api/client.ts'
+import { listPeerUrls } from '../../api/responses.ts'
 import type { DryRunBody } from '../../api/responses.ts'
 import { JoinError } from '../../errors.ts'
 import type { TransientCode } from '../../errors.ts'
@@ -50,8 +51,8 @@ export async function findPreflightBlocker (
     return { reason: 'JoinerUnreachable', detail: `${describeResponse(dryRun)}. ${unreachableHint(config.peerUrl)}` }
   }
   checkCertificateAvailable(dryRun.body, config)
-  const { peerUrls = [], etcd } = dryRun.body
-  const diskBlocker = await findDiskBlocker(dirname(config.etcdDataDir), etcd?.databaseBytes ?? 0)
+  const peerUrls = listPeerUrls(dryRun.body)
+  const diskBlocker = await findDiskBlocker(dirname(config.etcdDataDir), dryRun.body.etcd?.dbSize ?? 0)
   if (diskBlocker !== undefined) return diskBlocker
   if (config.peerTls.cert !== undefined) await checkPeerTls(config.peerTls, peerUrls.flat())
   // Every peer must be reachable. A voter that can reach only the leader breaks quorum when that leader fails.
@@ -61,9 +62,9 @@ export async function findPreflightBlocker (
   return peerBlockers.find(blocker => blocker !== undefined)
 }
 
-async function findLatencyBlocker (
-  { peerUrls = [], settings, etcd }: DryRunBody
-): Promise<PreflightBlocker | undefined> {
+async function findLatencyBlocker (cluster: DryRunBody): Promise<PreflightBlocker | undefined> {
+  const { settings, etcd } = cluster
+  const peerUrls = listPeerUrls(cluster)
   const limitMs = chooseProbeTimeoutMs(settings?.['election-timeout'] ?? etcd?.flags?.['election-timeout'])
   const roundTripsMs = await Promise.all(peerUrls.map(async ([url = '']) => measureRoundTripMs(url, limitMs)))
   const slowestMs = Math.max(0, ...roundTripsMs)

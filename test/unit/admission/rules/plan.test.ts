@@ -14,7 +14,7 @@ const voters = [m1, m2, m3]
 const { startTimeoutMs, stallTimeoutMs, catchUpTimeoutMs } = policy
 const lagging: MemberStatus = { dbSizeBytes: 1, leader: m1.id, raftIndex: 9n, raftAppliedIndex: 1n, errors: [] }
 const evicting = { records: records({ n: { evictingAt: 'now' } }) }
-const withDataLoss = { records: records({ n: { dataLost: true } }) }
+const withDataLoss = { records: records({ n: { dataLossReported: true } }) }
 
 const cases: Record<string, readonly [view: ClusterView, elapsedMs: number, expected: object]> = {
   'promotes a ready learner': [view([...voters, learner('n')]), 1_000, { kind: 'promote' }],
@@ -220,7 +220,7 @@ t.test('never promotes an unsafe learner or evicts a started voter', async t => 
       unstartedVoter: unstarted('n', { isLearner: false })
     }[kind]
     const others = voters.map((peer, index) => index < deadVoters ? dead(peer) : peer)
-    const record = { dataLost, ...isEvicting ? { evictingAt: 'now' } : {} }
+    const record = { dataLossReported: dataLost, ...isEvicting ? { evictingAt: 'now' } : {} }
     const cluster = view([...others, member], { stale, records: records({ n: record }) })
     const step = planNextStep(cluster, fakeMemberId('n'), elapsedMs, policy)
     const liveVoters = 3 - deadVoters

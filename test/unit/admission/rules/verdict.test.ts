@@ -192,7 +192,11 @@ const rows: Record<string, Record<string, Case>> = {
     'does not resume a learner without quorum':
       [view([m1, unstarted('n')], { stale: true }), joinRequest, waits('QuorumUnknown')],
     'does not resume a member that is marked as having lost its data':
-      [view(withUnstarted, { records: records({ n: { dataLost: true } }) }), joinRequest, waits('JoinInProgress')],
+      [
+        view(withUnstarted, { records: records({ n: { dataLossReported: true } }) }),
+        joinRequest,
+        waits('JoinInProgress')
+      ],
     'does not resume a member that is being evicted':
       [view(withUnstarted, evicting), joinRequest, waits('JoinInProgress')],
     'evicts a member whose data is lost':

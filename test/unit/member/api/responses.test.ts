@@ -7,7 +7,9 @@ t.test('parses a join response from k0s, which has null keys and no IDs', async 
 })
 
 t.test('a body that is mistyped, or is not a JSON object, counts as empty', async t => {
-  const mistyped = ['{"verdict":"admit","peerUrls":[["a",1]]}', '{"etcd":{"flags":{"a":1}}}', '{"clusterId":5}']
+  const mistyped = [
+    '{"verdict":"admit","reachableMembers":[{"peerURLs":["a",1]}]}', '{"etcd":{"flags":{"a":1}}}', '{"clusterId":5}'
+  ]
   for (const text of [...mistyped, '', 'null', '1', '["a"]']) t.strictSame(parseDryRun(text), {}, text)
 })
 

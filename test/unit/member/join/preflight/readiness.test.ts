@@ -35,14 +35,14 @@ t.test('blocks until every member is reachable on at least one URL', async t => 
   t.teardown(() => { peer.close() })
   const openUrl = `http://127.0.0.1:${(peer.address() as AddressInfo).port}`
   const closedUrl = `https://127.0.0.1:${await findFreePort()}`
-  t.equal(await findBlocker({ peerUrls: [[closedUrl, openUrl]] }), undefined)
+  t.equal(await findBlocker({ reachableMembers: [{ peerURLs: [closedUrl, openUrl] }] }), undefined)
   t.equal(await findBlocker({}), undefined, 'the server lists no members')
-  t.match(await findBlocker({ peerUrls: [[openUrl], [closedUrl]] }),
+  t.match(await findBlocker({ reachableMembers: [{ peerURLs: [openUrl] }, { peerURLs: [closedUrl] }] }),
     { reason: 'PeerUnreachable', detail: new RegExp(`${closedUrl}.*firewall`) })
 })
 
 t.test('blocks if a member\'s host name does not resolve', async t => {
-  const blocker = await findBlocker({ peerUrls: [['https://m9.invalid:2380']] })
+  const blocker = await findBlocker({ reachableMembers: [{ peerURLs: ['https://m9.invalid:2380'] }] })
   t.match(blocker, { reason: 'PeerUnresolvable', detail: 'm9.invalid' })
 })
 
@@ -52,7 +52,7 @@ t.test('blocks if the server cannot reach the joiner', async t => {
 })
 
 t.test('blocks if the database does not fit on the disk', async t => {
-  const blocker = await findBlocker({ etcd: { databaseBytes: 1e15 } })
+  const blocker = await findBlocker({ etcd: { dbSize: 1e15 } })
   t.match(blocker, { reason: 'InsufficientDiskSpace', detail: /1 PB .* [\d.]+ .B / })
   t.match(blocker?.detail, memberDir.path)
   t.equal(await findBlocker({ etcd: {} }), undefined)
