@@ -20,6 +20,9 @@ export const LOG_OPTIONS = {
   }
 } as const
 
+/** One line for each entry, rather than for each field. Only a stack trace takes more. */
+const PRETTY_OPTIONS = { singleLine: true, ignore: 'reqId', translateTime: 'HH:MM:ss' }
+
 /**
  * Creates a logger that writes synchronously to stderr.
  * @param format `pretty` or `json`; defaults to `pretty` on a terminal
@@ -28,6 +31,6 @@ export function createLogger (level: string, format: string | undefined): PinoLo
   const options = { ...LOG_OPTIONS, level }
   const isPretty = format === undefined ? process.stderr.isTTY : format === 'pretty'
   return isPretty
-    ? pino(options, pretty({ destination: 2, sync: true, ignore: 'reqId', translateTime: 'HH:MM:ss' }))
+    ? pino(options, pretty({ ...PRETTY_OPTIONS, destination: 2, sync: true }))
     : pino(options, pino.destination({ dest: 2, sync: true }))
 }

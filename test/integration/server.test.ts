@@ -1,7 +1,10 @@
 import t from 'tap'
 import type { AdmissionStatus } from '../../src/api/schemas.ts'
+import { findFreePort } from '../../src/member/etcd/free-port.ts'
 import { freeUrl } from '../support/free-url.ts'
-import { createBearerToken, createViewerToken, lockkeeper, MEMBERS_PATH, startServer } from '../support/server.ts'
+import {
+  createBearerToken, createViewerToken, lockkeeper, MEMBERS_PATH, startCommand, startServer, temporaryDirectory
+} from '../support/server.ts'
 import type { HttpResponse } from '../support/server.ts'
 import { until } from '../support/until.ts'
 
@@ -59,4 +62,16 @@ t.test('`run` logs that it is shutting down on Ctrl-C', async t => {
   const server = await startServer(t)
   t.equal(await server.stop('SIGINT'), 0)
   t.same(server.logs({ event: 'stopping' }).map(({ signal }) => signal), ['SIGINT'])
+})
+
+t.test('under `npm start`, the banner says where to run npx, and each log entry is one line', async t => {
+  const server = startCommand(t, [
+    'run', '--dev', '--log-format=pretty', `--data-dir=${await temporaryDirectory(t)}`,
+    `--listen=127.0.0.1:${await findFreePort()}`, `--peer-url=${await freeUrl('https')}`
+  ], { npm_command: 'start', npm_config_local_prefix: '/the/clone', NO_COLOR: '1' })
+  await server.waitFor('the banner', () => /npx lockkeeper join/.exec(server.stdout()) ?? undefined)
+  t.match(server.stdout(), 'Run npx only in this directory: /the/clone\n')
+
+  t.equal(await server.stop('SIGINT'), 0)
+  t.match(server.output(), /^\[[\d:]+\] INFO: .*"event":"stopping".*"signal":"SIGINT"/m)
 })

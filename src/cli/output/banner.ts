@@ -24,9 +24,17 @@ Lockkeeper ${VERSION} admits controllers to etcd, one at a time.
   etcd   ${etcdEndpoints.join(', ')}
   data   ${flags.dataDir}
 
-${instructions}
+${formatNpxWarning(instructions)}${instructions}
 ${process.stdout.isTTY ? '\nPress Ctrl-C to stop the server. Its data is preserved.\n' : ''}
 `
+}
+
+/** npx asks before it installs a package, but not if its input is a pipe. */
+function formatNpxWarning (instructions: string): string {
+  if (!instructions.includes('npx lockkeeper')) return ''
+  const packageDir = process.env['npm_config_local_prefix'] ?? process.cwd()
+  return `Run npx only in this directory: ${sanitize(packageDir)}\n` +
+    'Elsewhere, it would install whatever package is named lockkeeper.\n\n'
 }
 
 async function buildJoinInstructions (
