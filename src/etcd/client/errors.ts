@@ -5,6 +5,7 @@
  * lists 9 (`toGRPCError`, etcd 3.4 to 3.7). Matches are exact, because "can only promote a learner member" is a prefix
  * of another message.
  */
+import { formatSeconds } from '../../lib/duration.ts'
 import type { EtcdFailure, FailureKind } from '../../lib/etcd.ts'
 
 // gRPC status codes.
@@ -71,7 +72,7 @@ function simplifyMessage (details: string): string {
   if (lastError === 'Failed to connect') return 'cannot connect. Check whether etcd uses https rather than http'
   if (lastError !== undefined) return `cannot connect: ${lastError}`
   const seconds = /^Deadline exceeded after ([\d.]+)s/.exec(details)?.[1]
-  return seconds === undefined ? details : `no response within ${seconds} s`
+  return seconds === undefined ? details : `no response within ${formatSeconds(Number(seconds) * 1_000)}`
 }
 
 function classify (code: number, details: string): FailureKind {
