@@ -23,6 +23,8 @@ t.test('creates and revokes Kubernetes tokens on a host without server state', a
 t.test('preserves the cause if the kubeconfig cannot be read', async t => {
   const directory = await temporaryDirectory(t)
   const args = ['list', `--kubeconfig=${join(directory, 'missing.conf')}`, `--data-dir=${directory}`]
+  const writes = t.capture(process.stderr, 'write')
   const error = await tokenCommand().parseAsync(args, { from: 'user' }).catch((error: unknown) => error)
   t.match((error as Error).cause, { code: 'ENOENT' })
+  t.match(writes.args(), [[/^warning: .*missing\.conf/]])
 })
