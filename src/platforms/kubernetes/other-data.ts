@@ -1,5 +1,5 @@
 /** Explains why a pod cannot use its volume, usually because of data that is not its own, and what to do about it. */
-import { constants, existsSync } from 'node:fs'
+import { constants } from 'node:fs'
 import { access, stat } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { hasErrorCode, ignoreNotFound, RefusedError } from '../../lib/errors.ts'
@@ -74,7 +74,9 @@ async function explainUnreadableDir (directory: string): Promise<FenceExplanatio
 
 /** Explains a volume on which the pod cannot create its member. Returns undefined if that is not the case. */
 export async function explainUnwritableVolume (pod: Pod, memberDir: MemberDir): Promise<FenceExplanation | undefined> {
-  if (existsSync(memberDir.path)) return undefined
+  // A volume that the pod cannot enter may have a member.
+  const lacksMember = await access(memberDir.path).then(() => false, (error: unknown) => hasErrorCode(error, 'ENOENT'))
+  if (!lacksMember) return undefined
   const volumeDir = dirname(memberDir.path)
   const isDenied = await access(volumeDir, constants.W_OK)
     .then(() => false, (error: unknown) => hasErrorCode(error, 'EACCES'))

@@ -501,12 +501,20 @@ t.test('a restore counts a pod as idle only if the pod says so again', async t =
 })
 
 t.test('a pod that may not write to its empty volume says when to delete the claim', async t => {
+  let canEnter = true
+  // No permission would stop root.
+  const access = async (path: string, mode?: number): Promise<void> => {
+    if (mode === fs.constants.W_OK || !canEnter) throw Object.assign(new Error(), { code: 'EACCES' })
+    return fs.access(path, mode)
+  }
   const { explainUnwritableVolume } = await t.mockImport<OtherData>(OTHER_DATA_MODULE, {
-    // No permission would stop root.
-    'node:fs/promises': { ...fs, access: async () => { throw Object.assign(new Error(), { code: 'EACCES' }) } }
+    'node:fs/promises': { ...fs, access }
   })
   const { pod, memberDir } = new FakeKubernetes().createPod('etcd-0', scratchDirectory(t))
   t.match(await explainUnwritableVolume(pod, memberDir), { remediation: /not mounted.*Only if.*delete pvc/ })
+  canEnter = false
+  t.equal(await explainUnwritableVolume(pod, memberDir), undefined, 'but not if it cannot see what the volume has')
+  canEnter = true
   await createMember(memberDir, OWN)
   t.equal(await explainUnwritableVolume(pod, memberDir), undefined, 'but not once the volume has a member')
 })
