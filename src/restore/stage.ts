@@ -165,7 +165,12 @@ async function warnOfDroppedSettings (
 ): Promise<void> {
   if (format === 'archive') return
   const read = await store.readLocal(SETTINGS_READS, CALL_OPTIONS)
-  const stored = read.ok ? decodeSettings(read.value.reads)?.settings : undefined
+  if (!read.ok) {
+    const message = `discarding any settings of the restored data, which cannot be read: ${read.failure.message}`
+    onEvent({ kind: 'warning', code: 'SettingsDiscarded', message })
+    return
+  }
+  const stored = decodeSettings(read.value.reads)?.settings
   const dropped = listDroppedSettings(filterSettings(stored ?? {}), settings)
   if (dropped.length === 0) return
   const message = `discarding these settings of the restored data: ${dropped.join(' ')}. ${SET_AGAIN_HINT}`
