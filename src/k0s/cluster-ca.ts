@@ -11,8 +11,8 @@ import { readFile, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { ignoreNotFound } from '../lib/errors.ts'
 import { connectKubernetes } from '../lib/kubernetes.ts'
-import type { K0sAttachment } from '../server/server-file.ts'
 import { isSamePublicKey } from '../pki/key-types.ts'
+import type { K0sAttachment } from '../server/server-file.ts'
 
 export const CA_CONFIG_MAP = 'extension-apiserver-authentication'
 const PEM_CERTIFICATE = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g
