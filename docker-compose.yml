@@ -18,13 +18,13 @@ x-etcd: &etcd
     timeout: 3s
     retries: 30
 
-x-lockkeeper: &lockkeeper
-  build:
-    context: .
-    args:
-      ETCD_TAG: ${ETCD_TAG:-v3.6.17}
-      NODE_TAG: ${NODE_TAG:-24-slim}
+# Only lockkeeper1 builds this image, because concurrent builds of one tag can fail (docker/buildx#3576).
+x-image: &image
   image: lockkeeper
+  pull_policy: never
+
+x-lockkeeper: &lockkeeper
+  <<: *image
   restart: unless-stopped
   # Shares the CA that issues the API certificates. The first server creates it.
   volumes: ["pki:/var/lib/lockkeeper/pki"]
@@ -41,7 +41,7 @@ x-lockkeeper: &lockkeeper
 
 # Additional controllers, which join through the load balancer. They start only when requested by name.
 x-controller: &controller
-  image: lockkeeper
+  <<: *image
   profiles: ["join"]
   restart: unless-stopped
   stop_grace_period: 30s
@@ -90,6 +90,11 @@ services:
 
   lockkeeper1:
     <<: *lockkeeper
+    build:
+      context: .
+      args:
+        ETCD_TAG: ${ETCD_TAG:-v3.6.17}
+        NODE_TAG: ${NODE_TAG:-24-slim}
     depends_on:
       etcd1: { condition: service_healthy }
       etcd2: { condition: service_healthy }

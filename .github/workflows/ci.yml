@@ -22,6 +22,8 @@ jobs:
         etcd: [3.6.17]
         include:
           - { node: 24, etcd: 3.5.36 }
+          # The release that the installer and `npm start` download.
+          - { node: 24, etcd: 3.6.14 }
           - { node: 24, etcd: 3.7.4 }
     steps:
       - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0

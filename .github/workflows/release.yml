@@ -95,7 +95,7 @@ jobs:
         env: { GH_TOKEN: "${{ github.token }}" }
         run: gh release create "$GITHUB_REF_NAME" artifacts/release/* --repo "$GITHUB_REPOSITORY" --notes-file artifacts/notes.md
 
-  # Nothing waits for this job. It fails for the first release (see CONTRIBUTING.md), and for a version that npm has.
+  # Nothing waits for this job. It fails without a trusted publisher (see CONTRIBUTING.md), or if npm has the version.
   publish-npm:
     needs: publish
     runs-on: ubuntu-24.04

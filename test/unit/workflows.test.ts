@@ -2,11 +2,12 @@ import t from 'tap'
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { parse } from 'yaml'
+import { PINNED_RELEASE } from '../../src/member/etcd/download.ts'
 
 interface Matrix {
   readonly suite?: readonly string[]
   readonly etcd?: readonly string[]
-  readonly include?: ReadonlyArray<{ readonly suite?: string }>
+  readonly include?: ReadonlyArray<{ readonly suite?: string, readonly etcd?: string }>
 }
 
 interface Job {
@@ -138,4 +139,19 @@ t.test('the image and Docker Compose default to the etcd that CI tests on every 
     const versions = readFileSync(join(ROOT, file), 'utf8').match(/(?<=ETCD_TAG(?:=|:-)v)[\d.]+/g) ?? []
     t.same([...new Set(versions)], tested, file)
   }
+})
+
+t.test('CI tests the etcd that the installer and `npm start` download', async t => {
+  const { etcd = [], include = [] } = readWorkflow('ci.yml').jobs['test']?.strategy?.matrix ?? {}
+  t.ok([...etcd, ...include.map(entry => entry.etcd)].includes(PINNED_RELEASE.version))
+})
+
+t.test('Docker Compose builds its own image once, and never pulls it', async t => {
+  interface Service { readonly image: string, readonly build?: object, readonly pull_policy?: string }
+  const text = readFileSync(join(ROOT, 'docker-compose.yml'), 'utf8')
+  const services = Object.values((parse(text, { merge: true }) as { services: Record<string, Service> }).services)
+  const [builder, ...otherBuilders] = services.filter(({ build }) => build !== undefined)
+  t.same(otherBuilders, [])
+  const policies = services.filter(({ image }) => image === builder?.image).map(service => service.pull_policy)
+  t.same([...new Set(policies)], ['never'])
 })
