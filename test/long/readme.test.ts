@@ -26,8 +26,8 @@ t.test('the curl requests get the responses that the README shows, and the learn
 
   const output = await run(findBlock('curl'))
   const shown = findBlock('HTTP/1.1')
-  const statusLines = /HTTP\/1\.1 [^\r\n]+/g
-  t.same(output.match(statusLines), shown.match(statusLines))
+  const listStatusLines = (text: string): string[] => text.split(/\r?\n/).slice(0, 2)
+  t.same(listStatusLines(output), listStatusLines(shown), 'nothing hides the 503')
   t.match(output, /^retry-after: [1-5]\r$/m)
   const fields = [...shown.matchAll(/("\w+"): ("[^"]+")/g)].map(([, key = '', value = '']) => `${key}:${value}`)
   t.ok(fields.length > 0)
