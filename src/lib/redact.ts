@@ -1,9 +1,10 @@
 /** Keeps tokens out of errors and logs, where they would end up if one is passed in place of another argument. */
 
+/** In a line of JSON, an escape such as `\n` hides the word boundary before a token. */
 const SECRETS = new RegExp([
-  /(?<=(?:\b|%2F)[a-z0-9]{6}(?:\.|%2E))[a-z0-9]{16}\b/, // A bearer token: <id>.<secret>
-  /(?<=\b[a-z0-9]{6}\.)(?=[a-z]*\d)(?=\d*[a-z])[a-z0-9]{10,}/, // A bearer token of the wrong length
-  /(?<=(?:\b|%2F)[a-f0-9]{1,16}(?:\.|%2E))[a-z0-9]{32}\b/, // A member token: <member ID>.<secret>
+  /(?<=(?:\b|%2F|\\[nrt])[a-z0-9]{6}(?:\.|%2E))[a-z0-9]{16}\b/, // A bearer token: <id>.<secret>
+  /(?<=(?:\b|\\[nrt])[a-z0-9]{6}\.)(?=[a-z]*\d)(?=\d*[a-z])[a-z0-9]{10,}/, // A bearer token of the wrong length
+  /(?<=(?:\b|%2F|\\[nrt])[a-f0-9]{1,16}(?:\.|%2E))[a-z0-9]{32}\b/, // A member token: <member ID>.<secret>
   /(?<=H4sI)[\w+/=%-]+/, // A join token: base64-encoded gzip always starts with H4sI.
   /[a-z0-9+/]{160}[\w+/=%-]*/ // A join token, even without its beginning
 ].map(({ source }) => source).join('|'), 'gi')

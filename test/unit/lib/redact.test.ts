@@ -21,6 +21,12 @@ t.test('every form of token is redacted when it is the only one in the text', as
   t.equal(redact(`token "${'a+/0'.repeat(40)}"`), 'token "[secret]"')
 })
 
+t.test('a token is redacted after white space that JSON has escaped', async t => {
+  t.equal(redact(JSON.stringify('\nabcdef.0123456789abcdef')), '"\\nabcdef.[secret]"')
+  t.equal(redact(JSON.stringify('\rabcdef.0123456789abcde')), '"\\rabcdef.[secret]"')
+  t.equal(redact(JSON.stringify(`\t8e9e05c52164694d.${'s'.repeat(32)}`)), '"\\t8e9e05c52164694d.[secret]"')
+})
+
 t.test('paths, host names, member IDs and checksums are not redacted', async t => {
   const text = '/var/lib/etcd/member.aside-20260102T030405Z backup.20260102030405 node01.datacenter.example.com ' +
     `8e9e05c52164694d ${'0a'.repeat(32)}`
