@@ -160,13 +160,15 @@ async function makeWritable (etcd: StagingEtcd, { pki, hasNewCa }: RestoreSpec):
 }
 
 /** Only an archive tells the plan which settings are in the data. A member's own copy can be one sync behind. */
-async function warnOfDroppedSettings (
-  { store }: StagingEtcd, { format, settings }: RestoreSpec, onEvent: PlanContext['onEvent']
+export async function warnOfDroppedSettings (
+  { store }: Pick<StagingEtcd, 'store'>, { format, settings }: Pick<RestoreSpec, 'format' | 'settings'>,
+  onEvent: PlanContext['onEvent']
 ): Promise<void> {
   if (format === 'archive') return
   const read = await store.readLocal(SETTINGS_READS, CALL_OPTIONS)
   if (!read.ok) {
-    const message = `discarding any settings of the restored data, which cannot be read: ${read.failure.message}`
+    const message = `cannot read the settings of the restored data (${read.failure.message}), so they are ` +
+      `discarded without being listed. ${SET_AGAIN_HINT}`
     onEvent({ kind: 'warning', code: 'SettingsDiscarded', message })
     return
   }

@@ -1,0 +1,31 @@
+import t from 'tap'
+import { SETTINGS_KEY } from '../../../src/admission/state/stored-settings.ts'
+import type { Settings } from '../../../src/config/settings.ts'
+import { fail, ok } from '../../../src/lib/etcd.ts'
+import type { EtcdResult, TxnReply } from '../../../src/lib/etcd.ts'
+import type { StagingEtcd } from '../../../src/member/bootstrap/staging.ts'
+import { warnOfDroppedSettings } from '../../../src/restore/stage.ts'
+
+const KEPT: Settings = { 'max-members': '5' }
+
+function replyWith (settings: Settings): EtcdResult<TxnReply> {
+  const value = JSON.stringify(settings)
+  const pair = { key: SETTINGS_KEY, value, createRevision: 1n, modRevision: 1n, version: 1, leaseId: '0' }
+  return ok({ revision: 1n, succeeded: true, reads: [[pair], []] })
+}
+
+async function listWarnings (reply: EtcdResult<TxnReply>): Promise<unknown[]> {
+  const store = { readLocal: async () => reply } as unknown as StagingEtcd['store']
+  const events: unknown[] = []
+  await warnOfDroppedSettings({ store }, { format: 'local', settings: KEPT }, event => events.push(event))
+  return events
+}
+
+t.test('a restore names the settings of the restored data that it discards', async t => {
+  t.same(await listWarnings(replyWith(KEPT)), [])
+  t.match(await listWarnings(replyWith({ 'max-members': '7' })), [{ message: /max-members=7.*settings set/ }])
+})
+
+t.test('a restore does not take unreadable settings for absent ones', async t => {
+  t.match(await listWarnings(fail('timed-out', 'no response')), [{ message: /cannot read.*no response.*settings set/ }])
+})
