@@ -6,8 +6,8 @@ import {
 import { FOREIGN_PEER_GRACE_MS } from '../admission/rules/plan.ts'
 import type { Policy } from '../admission/rules/policy.ts'
 import {
-  areDisconnected, assessQuorum, CONNECT_GRACE_MS, displayName, explainPending, findUnreachableSoleVoter, formatMember,
-  lacksQuorum, missingVoters, pendingMembers, quorum, reportsNoLeader, voters
+  areDisconnected, assessQuorum, CONNECT_GRACE_MS, displayName, explainPending, formatMember, lacksQuorum,
+  missingVoters, pendingMembers, quorum, reportsNoLeader, voters
 } from '../admission/rules/quorum.ts'
 import { isEvictionRequested } from '../admission/rules/types.ts'
 import type {
@@ -40,6 +40,8 @@ const NO_QUORUM_HINT = 'If a majority of voters is permanently lost, see "Quorum
   'docs/k0s-runbooks.md for k0s.'
 const CUT_OFF_HINT = 'Several peer URLs are unreachable from this host, so first run `lockkeeper status` on another ' +
   'host. If they are reachable from there, check this host\'s routes and firewall.'
+const CONTAINER_HINT = 'If the member runs in a container, and that URL is meant only for other containers, ignore ' +
+  'this finding: those containers can join.'
 const NAT_HINT = 'If only other hosts can reach that URL, as behind NAT, make sure that the member\'s ' +
   '`--listen-peer-urls` cover 127.0.0.1, as 0.0.0.0 does, and that any peer certificate has that address. Then give ' +
   'Lockkeeper an etcd endpoint on loopback, and give its server that certificate with `--etcd-peer-cert`.'
@@ -259,12 +261,18 @@ function diagnoseBlockedPeer (view: ClusterView, voter: ObservedMember): Finding
   return { ...finding, remediation: `${CUT_OFF_HINT} ${finding.remediation}` }
 }
 
+/**
+ * Reports the only voter if its own host cannot reach its peer URL, as after a restore at another address. It still
+ * counts as ready, because it needs no peer. Among several voters, the others' peer ports reveal such a URL.
+ */
 function diagnoseSoleVoter (view: ClusterView): Finding[] {
-  const voter = findUnreachableSoleVoter(view)
+  const [voter, ...others] = voters(view)
+  if (others.length > 0 || voter?.isUnreachableLocally !== true) return []
   // A voter that is not ready has a finding already.
-  if (voter?.ready !== true) return []
+  if (!voter.ready) return []
   const finding = diagnosePeerUrl(voter)
-  return [{ ...finding, remediation: `${finding.remediation} ${NAT_HINT}` }]
+  const containerHint = view.isK0s ? '' : `${CONTAINER_HINT} `
+  return [{ ...finding, remediation: `${containerHint}${finding.remediation} ${NAT_HINT}` }]
 }
 
 /** Reports a running voter's peer URL. etcd keeps that URL when the flags change, as in a migration to TLS. */
@@ -273,7 +281,7 @@ export function diagnosePeerUrl (voter: ObservedMember): Finding {
   return errorFinding(
     'PeerUrlUnreachable',
     `${formatMember(voter)} responds to clients, but its peer URL ${voter.peerUrls.join(', ')} ${problem}.`,
-    `${formatPeerUrlFix(voter)} If it is correct, check the routes and firewalls. No host can join until it can ` +
+    `${formatPeerUrlFix(voter)} If it is correct, check the routes and firewalls. A joiner must be able to ` +
     'reach every member.'
   )
 }

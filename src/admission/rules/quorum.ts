@@ -40,15 +40,6 @@ export function deadVoters (view: ClusterView): readonly ObservedMember[] {
 }
 
 /**
- * Returns the only voter if even its own host cannot reach its peer URL, as after a restore at another address. It
- * still counts as ready, because it needs no peer. Among several voters, the others' peer ports reveal such a URL.
- */
-export function findUnreachableSoleVoter (view: ClusterView): ObservedMember | undefined {
-  const [voter, ...others] = voters(view)
-  return others.length === 0 && voter?.isUnreachableLocally === true ? voter : undefined
-}
-
-/**
  * What a view shows about the cluster's quorum.
  * - confirmed: a linearizable read succeeded.
  * - lost: so many voters are down or have no leader that the rest are not a majority.

@@ -17,8 +17,8 @@ import type { Ownership } from './ownership.ts'
 import { isPlainUrl, normalizePeerUrl, validatePeerAddresses, validatePeerUrlForCluster } from './peer-url.ts'
 import type { Policy } from './policy.ts'
 import {
-  canRemoveSafely, clusterRequiresAllVoters, deadVoters, displayName, explainPending, explainStaleView,
-  findUnreachableSoleVoter, formatMember, missingVotersSuffix, pendingMembers, quorum, readyVoters, voters
+  canRemoveSafely, clusterRequiresAllVoters, deadVoters, displayName, explainPending, explainStaleView, formatMember,
+  missingVotersSuffix, pendingMembers, quorum, readyVoters, voters
 } from './quorum.ts'
 import { mustWait, refuse } from './types.ts'
 import type { ClusterView, HostProof, JoinRequest, ObservedMember, Refusal, Wait } from './types.ts'
@@ -391,15 +391,7 @@ function delayReplacement ({ member, replaceAfterMs, isVerified }: ExistingMembe
 
 /** Requires room for another member, and enough healthy voters to add it safely. */
 function checkReadyToGrow (view: ClusterView, policy: Policy): Wait | Refusal | undefined {
-  return checkMemberLimit(view, policy) ?? checkSoleVoterReachable(view) ?? checkQuorumAfterJoin(view, policy)
-}
-
-/** A new member first asks its peers for the member list, so it could not start. */
-function checkSoleVoterReachable (view: ClusterView): Wait | undefined {
-  const voter = findUnreachableSoleVoter(view)
-  if (voter === undefined) return undefined
-  return mustWait('MemberDown', `the peer URL ${voter.peerUrls.join(', ')} of ${formatMember(voter)} is unreachable ` +
-    'even from its own host, and may be outdated. Run `lockkeeper doctor` there')
+  return checkMemberLimit(view, policy) ?? checkQuorumAfterJoin(view, policy)
 }
 
 function checkMemberLimit (view: ClusterView, policy: Policy): Wait | Refusal | undefined {

@@ -57,7 +57,7 @@ t.test('a backup that is restored at another address is reported, and admits con
   const targets = { 'On every controller': [first, second, third], 'On the one controller to restore': [second] }
   await followSection('Restore a backup', targets, { FILE: '/root/backup.tar.gz' })
   t.match((await waitForFinding(second, 'PeerUrlUnreachable')).message, first.address)
-  t.match((await second.run('lockkeeper status')).output, /unreachable even from its own host/)
+  t.match((await second.run('lockkeeper status')).output, /PeerUrlUnreachable/)
 
   await updateMember(second)
   await second.reboot()

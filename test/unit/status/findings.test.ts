@@ -93,6 +93,13 @@ t.test('the only voter\'s peer URL is reported once if its own host cannot reach
   t.same(listCodes(view([moved])), ['PeerUrlUnreachable'])
   t.same(listCodes(view([{ ...moved, ready: false }])), ['PeerUrlUnreachable'], 'just after it has moved')
   t.same(listCodes(view([{ ...moved, isUnreachableLocally: false }])), [], 'from another host')
+  t.same(listCodes(view([moved, following(m2, m1), following(m3, m1)])), [], 'among voters that count as ready')
+})
+
+t.test('the only voter\'s finding allows for containers before it advises a change, except on k0s', async t => {
+  const cluster = view([{ ...following(m1, m1), peer: 'unreachable', isUnreachableLocally: true }])
+  t.match(collectFindings(cluster, policy), [{ remediation: /^If the member runs in a container.*member update/ }])
+  t.match(collectFindings({ ...cluster, isK0s: true }, policy), [{ remediation: /^Compare the URL/ }])
 })
 
 t.test('a missing link is reported only once both members have had time to connect', async t => {

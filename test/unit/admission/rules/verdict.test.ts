@@ -163,12 +163,10 @@ const rows: Record<string, Record<string, Case>> = {
       [view([dead(withUnknownVersion(m1))]), joinRequest, waits('MemberDown')],
     'waits if something else responds at its peer URL':
       [view([{ ...m1, ready: false, peer: 'other-service' }]), joinRequest, waits('MemberDown'), /something else/],
-    'waits if its own host cannot reach its peer URL':
-      [view([{ ...m1, isUnreachableLocally: true }]), joinRequest, waits('MemberDown'), /may be outdated/],
+    'admits if its own host cannot reach its peer URL, because the joiner may be on another network':
+      [view([{ ...m1, peer: 'unreachable', isUnreachableLocally: true }]), joinRequest, { kind: 'admit' }],
     'admits if a firewall may hide its peer port':
-      [view([{ ...m1, peer: 'unreachable' }]), joinRequest, { kind: 'admit' }],
-    'leaves the peer URLs of several voters to the quorum check':
-      [view([{ ...m1, isUnreachableLocally: true }, m2, m3]), joinRequest, { kind: 'admit' }]
+      [view([{ ...m1, peer: 'unreachable' }]), joinRequest, { kind: 'admit' }]
   },
   'unstarted member with the same peer URL': {
     'resumes a learner': [view(withUnstarted), joinRequest, resumed],
