@@ -30,6 +30,10 @@ const MIN_QUOTA_BYTES = 1_000_000
 const MAX_QUOTA_BYTES = 128 * 1024 ** 3
 /** The largest request size that etcd recommends. */
 const MAX_REQUEST_BYTES = 10 * 1024 ** 2
+/** etcd's default. With fewer operations, etcd could reject Lockkeeper's own transactions. */
+const MIN_TXN_OPS = 128
+/** In effect no limit, because max-request-bytes already limits a transaction. */
+const MAX_TXN_OPS = 999_999_999
 /** Thirty days. A larger number without a unit was probably meant as a number of revisions. */
 const MAX_UNITLESS_RETENTION_HOURS = 720
 
@@ -79,7 +83,8 @@ const ETCD_SETTINGS = {
   'auto-compaction-retention': { parse: retention, fallback: '0' },
   'heartbeat-interval': { parse: integer(10, MAX_ELECTION_MS / MIN_HEARTBEATS_PER_ELECTION), fallback: '100' },
   'election-timeout': { parse: integer(MIN_ELECTION_MS, MAX_ELECTION_MS), fallback: '1000' },
-  'max-request-bytes': { parse: integer(64 * 1024, MAX_REQUEST_BYTES), fallback: String(1.5 * 1024 ** 2) }
+  'max-request-bytes': { parse: integer(64 * 1024, MAX_REQUEST_BYTES), fallback: String(1.5 * 1024 ** 2) },
+  'max-txn-ops': { parse: integer(MIN_TXN_OPS, MAX_TXN_OPS), fallback: '128' }
 } as const satisfies Record<string, Definition>
 
 /** The settings that Lockkeeper applies without a restart. */

@@ -66,6 +66,18 @@ t.test('a member joins a cluster with plain peers only if it also requires clien
   await t.rejects(sendRequest(`${clientUrl}/version`, { ca: ca.cert }), 'a client without a certificate is rejected')
 })
 
+t.test('a new member accepts transactions as large as the other members do', async t => {
+  const { first } = await startCluster(t, { extraArgs: ['--max-txn-ops=1024'] })
+  const server = await startServer(t, { flags: [`--etcd-endpoints=${first.clientUrl}`] })
+  const clientUrl = await freeUrl()
+  const args = ['--name=ours', `--data-dir=${await temporaryDirectory(t)}`, await createJoinToken(server)]
+  await startVoter(t, ...args, '--', `--listen-client-urls=${clientUrl}`)
+
+  const success = Array.from({ length: 200 }, (_, index) => ({ request_range: { key: Buffer.from(`key-${index}`) } }))
+  const { responses } = await createRawClient(t, clientUrl).client.kv.txn({ success })
+  t.equal(responses.length, 200)
+})
+
 t.test('endpoints of different clusters block admission, and fail `status`, `doctor` and `backup`', async t => {
   const { first, members, endpoints } = await startCluster(t, { size: 3 })
   const server = await startServer(t, { flags: [`--etcd-endpoints=${endpoints.join()}`] })

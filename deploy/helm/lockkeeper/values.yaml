@@ -25,8 +25,8 @@ storage:
   className: ""
 
 # Flags for etcd, such as `quota-backend-bytes: "8589934592"`. Quote large numbers. The quota, the compaction, the
-# timing and the request size are stored in the cluster, so removing one, or `helm rollback`, does not undo it. Set it
-# to its default instead.
+# timing and the limits on requests are stored in the cluster, so removing one, or `helm rollback`, does not undo it.
+# Set it to its default instead.
 etcdFlags: {}
 
 # The name of a Secret whose key `password` becomes the password of etcd's root user. This enables etcd's

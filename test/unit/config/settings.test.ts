@@ -27,6 +27,7 @@ t.test('a value that is out of bounds can be neither set nor read', async t => {
     { 'heartbeat-interval': '1', 'election-timeout': '5' },
     { 'heartbeat-interval': '10000', 'election-timeout': '50000' },
     { 'max-request-bytes': '999999999' },
+    { 'max-txn-ops': '1' },
     { 'auto-compaction-retention': '0.000001ms' },
     { 'auto-compaction-retention': '876000h' },
     { 'auto-compaction-retention': '999999999' },
