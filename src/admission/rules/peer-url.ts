@@ -72,13 +72,14 @@ export function validatePeerUrlForCluster (url: string, clusterPeerUrls: readonl
     return `${joiner.host} is a loopback address, so the member at ${remotePeer.host} cannot reach the joiner`
   }
   if (!isLoopback(joiner.host) && remotePeer === undefined) {
-    const newUrl = `${schemes.includes('https') ? 'https' : 'http'}://HOST:2380`
+    const scheme = schemes.includes('https') ? 'https' : 'http'
+    const newUrl = `${scheme}://HOST:2380`
     // etcd would add the member, but the member would fail to start (tested on 3.5.30 and 3.6.17).
-    return 'the members of this cluster use loopback addresses, ' +
-      `so a joiner at ${joiner.host} cannot reach them. ` +
-      'If Lockkeeper manages etcd, remove all members but the first, and restart that node without --dev, as ' +
-      '`lockkeeper run --peer-url https://HOST:2380`. ' +
-      `Otherwise, restart each member with \`--listen-peer-urls=${newUrl}\`, where HOST is its IP address, ` +
+    return 'the members use loopback addresses, and the joiner does not. ' +
+      `To join on their host, add \`--peer-url ${scheme}://127.0.0.1:PORT\`, with a free port. ` +
+      'Otherwise move the members. If Lockkeeper runs them, remove all but the first, and restart that without ' +
+      '--dev, as `lockkeeper run --peer-url https://HOST:2380`. ' +
+      `If not, restart each with \`--listen-peer-urls=${newUrl}\`, where HOST is its IP address, ` +
       `then run \`etcdctl member update ID --peer-urls=${newUrl}\``
   }
   // During a rolling migration to TLS the cluster uses both schemes, and either is acceptable.

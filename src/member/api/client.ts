@@ -32,7 +32,8 @@ const SERVER_SPECIFIC_REASONS = [
   'EtcdUnreachable', 'NoQuorum', 'QuorumUnknown', 'TokenStoreUnavailable', 'CaFilesUnavailable', 'ClusterUnconfirmed',
   'EtcdPermissionDenied', 'EndpointsDisagree', 'InternalError'
 ]
-const MAX_DETAIL_LENGTH = 500
+/** A joiner prints at most this many characters of a problem's detail. */
+export const MAX_DETAIL_LENGTH = 500
 /**
  * Matches the TLS errors for a certificate from a different CA or for a different host. Expiry is excluded, because
  * the server may still renew its certificate.

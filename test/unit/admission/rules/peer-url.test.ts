@@ -3,6 +3,7 @@ import t from 'tap'
 import {
   isPlainUrl, normalizePeerUrl, parsePeerUrl, validateNodeName, validatePeerAddresses, validatePeerUrlForCluster
 } from '../../../../src/admission/rules/peer-url.ts'
+import { MAX_DETAIL_LENGTH } from '../../../../src/member/api/client.ts'
 
 const hostName = fc.domain()
 const port = fc.integer({ min: 1, max: 65_535 })
@@ -140,7 +141,7 @@ const CLUSTER_CASES = [
   [
     'http://10.0.0.1:2380',
     ['http://127.0.0.1:2370'],
-    /cannot reach them.*`etcdctl member update ID --peer-urls=http:\/\/HOST:2380`/
+    /`--peer-url http:\/\/127.0.0.1:PORT`.*`etcdctl member update ID --peer-urls=http:\/\/HOST:2380`/
   ],
   ['http://127.0.0.1:2380', ['http://10.0.0.1:2380'], /loopback/],
   ['http://127.8.9.1:2380', ['http://10.0.0.1:2380'], /loopback/],
@@ -210,4 +211,10 @@ t.test('a URL is plain unless a list, a shell or an environment file could misre
   }
   t.notOk(isPlainUrl('https://[fe80::1%25eth0]:2380'))
   t.notOk(isPlainUrl(''))
+})
+
+t.test('the remedy for a cluster on loopback has its scheme, and is short enough to be printed in full', async t => {
+  const message = validatePeerUrlForCluster('http://10.0.0.1:2380', ['https://127.0.0.1:2380']) ?? ''
+  t.match(message, '`--peer-url https://127.0.0.1:PORT`')
+  t.ok(message.length <= MAX_DETAIL_LENGTH, `${message.length} characters`)
 })

@@ -290,7 +290,7 @@ const rows: Record<string, Record<string, Case>> = {
       view([voter('m1', { peerUrls: ['https://127.0.0.1:2380'] })]),
       joinRequest,
       refused('BadPeerAddress'),
-      /cannot reach them/
+      /the members use loopback addresses/
     ],
     'refuses a loopback joiner if the cluster is remote':
       [view(threeVoters), request('n', { peerUrl: 'https://127.0.0.1:2380' }), refused('BadPeerAddress'), /loopback/]
