@@ -44,7 +44,7 @@ export interface EtcdConnection {
 /**
  * Reads the credentials for a connection to etcd.
  * @param peer the key pair for peer ports; defaults to the client key pair
- * @throws UsageError if a file is unreadable
+ * @throws UsageError if a file is unreadable, or a key pair is invalid
  */
 export async function loadEtcdOptions (access: EtcdAccess, peer?: KeyPairPaths): Promise<EtcdOptions> {
   return { endpoints: access.endpoints, ...await readCredentials(access, peer) }

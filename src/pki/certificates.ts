@@ -12,6 +12,7 @@ import {
   allowsUsage, extractIntermediates, isIssuedBy, permittedBy, subjectKeyId, USAGE_OIDS
 } from './authority.ts'
 import type { Usage } from './authority.ts'
+import { validateKeyPair } from './key-pair.ts'
 import { CURVES } from './key-types.ts'
 import { CLOCK_SKEW_MS, DEFAULT_CERT_TTL_MS, readValidity, renewalTimeMs } from './validity.ts'
 
@@ -165,23 +166,6 @@ function createSanExtension (names: readonly string[]): x509.SubjectAlternativeN
   return new x509.SubjectAlternativeNameExtension(names.map(name => {
     return { type: isIP(name) === 0 ? 'dns' : 'ip', value: name }
   }))
-}
-
-/** Checks that a certificate and key are well-formed and match. Returns an error message, or undefined if valid. */
-export function validateKeyPair ({ cert, key }: CertifiedKey): string | undefined {
-  let certificate: X509Certificate
-  try {
-    certificate = new X509Certificate(cert)
-  } catch {
-    return 'the certificate is not a PEM certificate'
-  }
-  let privateKey: KeyObject
-  try {
-    privateKey = createPrivateKey(key)
-  } catch {
-    return 'the key is encrypted or is not a PEM private key'
-  }
-  return certificate.checkPrivateKey(privateKey) ? undefined : 'the key does not match the certificate'
 }
 
 /**

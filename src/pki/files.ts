@@ -6,8 +6,8 @@ import { dirname } from 'node:path'
 import * as durable from '../lib/durable.ts'
 import { errorMessage, hasErrorCode, LockkeeperError } from '../lib/errors.ts'
 import { parseBundle } from './authority.ts'
-import { validateKeyPair } from './certificates.ts'
 import type { CertifiedKey } from './certificates.ts'
+import { validateKeyPair } from './key-pair.ts'
 
 const KEY_MODE = 0o600
 const CERT_MODE = 0o644

@@ -37,6 +37,33 @@ t.test('a server without the CA key asks for --cert-dir only if etcd uses TLS', 
   t.match(await readBanner(access), /--cert-dir/)
 })
 
+t.test('a failed connection to etcd names its cause', async t => {
+  const { theirs, pkiDir, ca, tls, access } = await startTlsMember(t, 'https')
+  const caKey = join(pkiDir, 'ca.key')
+  const namedTls = { ca: tls.ca, cert: join(pkiDir, 'named.crt'), key: join(pkiDir, 'named.key') }
+  await writePair(namedTls, await issueCertificate(ca, { ...MEMBER_PROFILE, names: ['etcd.example', '192.0.2.1'] }))
+  const named = await startMember(t, { name: 'named', tls: namedTls })
+  await named.ready()
+
+  const mismatch = `${tls.cert} and ${caKey}: the key does not match`
+  const cases = {
+    'a peer port': [`--etcd-endpoints=${theirs.peerUrl}`, 'not its peer port'],
+    'another certificate\'s key': [`--etcd-key=${caKey}`, mismatch],
+    'a certificate for other names': [`--etcd-endpoints=${named.clientUrl}`, 'etcd.example, 192.0.2.1']
+  } as const
+  for (const [name, [wrongFlag, cause]] of Object.entries(cases)) {
+    const otherFlags = access.filter(flag => !flag.startsWith(wrongFlag.split('=')[0]!))
+    // On a busy machine, the call may time out before the connection fails.
+    const output = await until(`${name} fails without a timeout`, async () => {
+      const { stdout, stderr } = await lockkeeper('status', ...otherFlags, wrongFlag)
+      return !stdout.includes('no response within') && stdout + stderr
+    })
+    t.match(output, cause, name)
+  }
+  t.match(await lockkeeper('serve', ...access, `--etcd-peer-cert=${tls.cert}`, `--etcd-peer-key=${caKey}`,
+    `--data-dir=${await temporaryDirectory(t)}`), { code: 2, stderr: mismatch }, 'another peer certificate\'s key')
+})
+
 t.test('a sole member whose peer URL has an outdated scheme is reported, and no joiner is admitted', async t => {
   const { theirs, pkiDir, tls, access } = await startTlsMember(t, 'https')
   const { client, list } = createRawClient(t, theirs.clientUrl, tls)

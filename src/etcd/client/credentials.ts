@@ -2,6 +2,7 @@
 import { readFile } from 'node:fs/promises'
 import type { EtcdAccess } from '../../config/etcd-access.ts'
 import { errorMessage, UsageError } from '../../lib/errors.ts'
+import { validateKeyPair } from '../../pki/key-pair.ts'
 import type { ClientCredentials } from '../../pki/tls.ts'
 import type { EtcdCredentials } from './endpoint.ts'
 
@@ -15,7 +16,7 @@ export interface Credentials {
 /**
  * Reads the TLS files and the password file named by the `--etcd-*` options.
  * @param peer the key pair for peer ports; defaults to the client key pair
- * @throws UsageError if a file cannot be read
+ * @throws UsageError if a file cannot be read, or a certificate and its key are not a valid pair
  */
 export async function readCredentials (
   { ca, cert, key, username, passwordFile }: Omit<EtcdAccess, 'endpoints'>, peer?: Pick<EtcdAccess, 'cert' | 'key'>
@@ -28,15 +29,23 @@ export async function readCredentials (
     username,
     password: password?.toString().replace(/\r?\n$/, '')
   }
+  checkKeyPair({ cert, key }, credentials)
   if (peer === undefined) return { credentials, peerCredentials: credentials }
-  return {
-    credentials,
-    peerCredentials: {
-      ca: credentials.ca,
-      cert: await readOptionFile('--etcd-peer-cert', peer.cert),
-      key: await readOptionFile('--etcd-peer-key', peer.key)
-    }
+  const peerCredentials = {
+    ca: credentials.ca,
+    cert: await readOptionFile('--etcd-peer-cert', peer.cert),
+    key: await readOptionFile('--etcd-peer-key', peer.key)
   }
+  checkKeyPair(peer, peerCredentials)
+  return { credentials, peerCredentials }
+}
+
+/** OpenSSL's own error names neither file, and it silently ignores a key of another type than the certificate's. */
+function checkKeyPair (paths: Pick<EtcdAccess, 'cert' | 'key'>, { cert, key }: ClientCredentials): void {
+  if (cert === undefined || key === undefined) return
+  const problem = validateKeyPair({ cert: cert.toString(), key: key.toString() })
+  if (problem === undefined) return
+  throw new UsageError(`cannot use ${paths.cert} and ${paths.key}: ${problem}. Use a certificate with its own key`)
 }
 
 /**

@@ -62,6 +62,7 @@ export function classifyGrpcError (code: number, details: string): EtcdFailure {
 const MAX_DETAILS_LENGTH = 2_000
 const NO_CONNECTION = /^No connection established\. Last error: (?:Error: )?(.*?)\.? Resolution note:/s
 const TIMESTAMP = /\([^()]*Z\)$/
+const CLIENT_PORT_HINT = 'Check that the endpoint is etcd\'s client port (usually 2379), not its peer port (2380)'
 
 /** Shortens the verbose messages of grpc-js 1.14 and adds a hint for common misconfigurations. */
 function simplifyMessage (details: string): string {
@@ -69,7 +70,11 @@ function simplifyMessage (details: string): string {
     return 'etcd requires a trusted client certificate. For an attached cluster, check --etcd-cert and --etcd-key'
   }
   const lastError = NO_CONNECTION.exec(details)?.[1]?.replace(TIMESTAMP, '').trim().replace(/\.$/, '')
-  if (lastError === 'Failed to connect') return 'cannot connect. Check whether etcd uses https rather than http'
+  // A peer port with TLS causes the first error on etcd 3.5, and the second on 3.6.
+  if (lastError === 'Failed to connect') {
+    return `cannot connect. Check whether etcd uses https rather than http. ${CLIENT_PORT_HINT}`
+  }
+  if (lastError === 'Protocol error') return `cannot connect: the endpoint does not serve gRPC. ${CLIENT_PORT_HINT}`
   if (lastError !== undefined) return `cannot connect: ${lastError}`
   const seconds = /^Deadline exceeded after ([\d.]+)s/.exec(details)?.[1]
   return seconds === undefined ? details : `no response within ${formatSeconds(Number(seconds) * 1_000)}`

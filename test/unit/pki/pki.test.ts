@@ -7,8 +7,9 @@ import { BasicConstraintsExtension, X509CertificateGenerator } from '@peculiar/x
 import { createClusterPki } from '../../../src/member/certificates/cluster-pki.ts'
 import { openCaFiles } from '../../../src/pki/ca-files.ts'
 import {
-  createCa, issueCertificate, MEMBER_PROFILE, validateKeyPair, renewalCause, validatePeerCertificate
+  createCa, issueCertificate, MEMBER_PROFILE, renewalCause, validatePeerCertificate
 } from '../../../src/pki/certificates.ts'
+import { validateKeyPair } from '../../../src/pki/key-pair.ts'
 import { locateCas } from '../../../src/pki/layout.ts'
 import { ensureLeaf, localNames } from '../../../src/pki/leaf.ts'
 import { loadServerPki } from '../../../src/pki/server-pki.ts'

@@ -31,5 +31,6 @@ t.test('shortens gRPC messages and adds configuration hints', async t => {
     'rec_layer_s3.c:1601:SSL alert number 116\n (2026-12-17T13:51:24.763Z)'
   t.match(simplify(formatConnectError(noCertificate)), /--etcd-cert/)
   t.match(simplify(formatConnectError('Failed to connect (2026-12-17T13:51:24.763Z)')), /https/)
+  t.match(simplify(formatConnectError('Protocol error')), /does not serve gRPC.*peer port/)
   t.equal(simplify(deadlineExceeded), 'no response within 2.0 s')
 })
