@@ -76,6 +76,8 @@ export type JoinEvent =
     readonly clusterId: string
     readonly members: number
     readonly clientUrl: string
+    /** Set if the member was a voter before this start. */
+    readonly isRestart?: boolean
   }
   | { readonly kind: 'warning', readonly code: WarningCode, readonly message: string }
   /** The old etcd data was renamed to `path`. */

@@ -19,7 +19,7 @@ import { VERSION } from '../lib/version.ts'
 import { fingerprint } from '../pki/certificates.ts'
 import type { CertifiedKey } from '../pki/certificates.ts'
 import { readFileIfExists } from '../pki/files.ts'
-import { diagnoseEtcdVersion, unavailableFinding } from '../status/findings.ts'
+import { diagnoseEtcdVersion, errorFinding, unavailableFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
 import { createMetrics } from '../status/metrics.ts'
 import { encodeJoinToken } from '../tokens/join-token.ts'
@@ -156,13 +156,18 @@ async function startComponents (
     hasEtcdCaKey: pki.etcdCa !== undefined,
     etcdUsesTls: views.latest()?.members.some(usesTls) === true,
     etcdEndpoints: member === undefined ? access.endpoints : [member.clientUrl],
-    etcdFinding: findEtcdProblem(views),
+    etcdFinding: findEtcdProblem(views, member !== undefined),
     memberChanged: member?.changed
   }
 }
 
-function findEtcdProblem (views: ViewSource): Finding | undefined {
+function findEtcdProblem (views: ViewSource, hasOwnMember: boolean): Finding | undefined {
   const outage = views.outage()
+  // Such a server takes its endpoint from the member, so the endpoint is not in doubt.
+  if (hasOwnMember && outage?.reason === 'EtcdUnreachable') {
+    return errorFinding('EtcdUnavailable', 'This node\'s etcd is not serving clients.',
+      'It needs a majority of the voters, so start any members that are stopped. The log has the details.')
+  }
   if (outage !== undefined) return unavailableFinding(outage)
   const view = views.latest()
   return view && diagnoseEtcdVersion(view)[0]

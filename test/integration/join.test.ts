@@ -23,7 +23,7 @@ t.test('README quick start: a second voter joins, restarts with the same member 
     (await waitForHealthyVoters(server, viewerToken, 2)).map(({ id }) => id)
 
   const joiner = startJoiner(t, dataDirFlag, '--name=m2', token)
-  t.has(await joiner.waitForEvent('voter'), { node: 'm2', members: 2 })
+  t.has(await joiner.waitForEvent('voter'), { node: 'm2', members: 2, isRestart: false })
   t.notOk((await readFile(`/proc/${joiner.pid}/cmdline`, 'utf8')).includes(token), 'ps does not show the token')
   t.same(await readClusterStateFlags(joiner), ['--initial-cluster-state=existing'])
   const voterIds = await waitForVoterIds()
@@ -38,7 +38,7 @@ t.test('README quick start: a second voter joins, restarts with the same member 
   t.has(joiner.events('stopping'), [{ voters: 2 }])
 
   const restarted = startJoiner(t, dataDirFlag)
-  t.has(await restarted.waitForEvent('voter'), { node: 'm2' })
+  t.has(await restarted.waitForEvent('voter'), { node: 'm2', isRestart: true })
   t.same(await waitForVoterIds(), voterIds)
   t.same(await readClusterStateFlags(restarted), ['--initial-cluster-state=existing'], 'also when it has data')
 

@@ -56,6 +56,7 @@ t.test('`init` reads the config file of `run`, and `serve` may start before the 
 
   const server = startCommand(t, ['serve', `--config=${config}`])
   await server.waitFor('that etcd is down', () => /cannot join yet/.exec(server.stdout())?.[0])
+  t.match(server.stdout(), /start any members that are stopped/)
   await startVoter(t, `--data-dir=${memberDir.path}`)
   await until('the server is ready', async () => (await lockkeeper('health', `--config=${config}`)).code === 0)
   t.same((await readMemberFile(memberDir))?.etcd, created?.etcd, 'the server has no reason to restart')

@@ -83,8 +83,9 @@ const FORMATTERS: { readonly [Kind in EventKind]: (event: Extract<JoinEvent, { k
     (isNewMember ? '. A new member must start within a few minutes (the server\'s --start-timeout)' : ''),
   'peer-url-changed': ({ node, from, to }) => `moving ${node} from ${from} to ${to}`,
   'client-url-changed': ({ from, to }) => `client URL changed from ${from} to ${to}`,
-  'voter': ({ node, members, clientUrl }) =>
-    `${node} is now a voter in a cluster of ${members} members, serving clients at ${clientUrl}. Press Ctrl-C to stop.`,
+  'voter': ({ node, members, clientUrl, isRestart = false }) =>
+    `${node} ${isRestart ? 'has restarted as' : 'is now'} a voter in a cluster of ${members} members, ` +
+    `serving clients at ${clientUrl}. Press Ctrl-C to stop.`,
   'warning': ({ message }) => `warning: ${message}`,
   'data-moved-aside': ({ path }) => `moved the old data to ${path}`,
   'retrying': ({ message }) => `retrying: ${message}`,

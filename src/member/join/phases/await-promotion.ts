@@ -41,7 +41,8 @@ export async function awaitPromotion (
     }
     if (isVoter && await hasLeader(etcd.client, config)) {
       const clientUrl = config.advertiseClientUrls.join(',')
-      onEvent({ kind: 'voter', node: member.node, clusterId: member.clusterId, members: memberCount, clientUrl })
+      const { node, clusterId, phase } = member
+      onEvent({ kind: 'voter', node, clusterId, members: memberCount, clientUrl, isRestart: phase === 'joined' })
       return true
     }
 

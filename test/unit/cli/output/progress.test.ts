@@ -60,3 +60,9 @@ t.test('shows a percentage only for a snapshot that is arriving and is within it
   t.equal(await readSnapshotProgress(etcdDir, 1_000), undefined, 'left behind by a crash')
   t.equal(await readSnapshotProgress(join(etcdDir, 'missing'), 1_000), undefined)
 })
+
+t.test('tells a restarted voter from a new one', async t => {
+  const voter = { kind: 'voter', node: 'm2', clusterId: 'a', members: 2, clientUrl: 'http://m2:2379' } as const
+  t.match(printEvents({}, false, [{ ...voter, isRestart: false }]), /^m2 is now a voter/)
+  t.match(printEvents({}, false, [{ ...voter, isRestart: true }]), /^m2 has restarted as a voter/)
+})
