@@ -322,7 +322,7 @@ async function checkLocalPrerequisites (
 ): Promise<void> {
   const { init, server, rejoin, token, extraFlags, flags: { certDir } } = request
   // This fails alone, because the other checks assume that the existing member is to be kept.
-  if (token !== undefined) await checkSameCluster(existing, token, context)
+  if (token !== undefined) await checkSameCluster(memberDir, existing, token, context)
   // This precedes the other checks, which fail while the old service is running.
   if (init === undefined) await warnAboutLostFlags({ memberDir, certDir, extraFlags }, existing, context)
   // --rejoin has already established that the cluster does not depend on a running member.
@@ -356,7 +356,7 @@ async function checkData (request: MemberRequest, memberDir: MemberDir, existing
   checkSameIdentity({ memberDir, name, peerUrl, extraFlags }, existing)
   if (isBootstrap) return
   const hasCertificates = listTlsFiles(certDir, extraFlags).length > 0
-  checkAdoptable(memberDir, existing, hasCertificates)
+  await checkAdoptable(memberDir, existing, hasCertificates)
   checkListeners({ memberDir, extraFlags }, existing)
 }
 

@@ -2,6 +2,7 @@
 import t from 'tap'
 import { bootMachines, copyBinaries, countVoters, readMachineStatus, waitForVoters } from '../../support/machines.ts'
 import type { Machine } from '../../support/machines.ts'
+import { until } from '../../support/until.ts'
 import {
   buildRelease, createToken, disableBackups, install, installWithFault, SERVICES, snapshotHost, writeDropIn
 } from './helpers.ts'
@@ -144,6 +145,10 @@ t.test('in a standalone cluster', async t => {
   await t.test('a member rejects a token for another cluster', async t => {
     await other.mustRun('./lockkeeper install member --init')
     t.match(await install(second, `member ${await createToken(other)}`), { code: 2, last: { code: 'DataForeign' } })
+    await second.mustRun('mv /var/lib/etcd/member.json /root')
+    t.match(await install(second, `member ${await createToken(other)}`),
+      { last: { code: 'DataForeign', message: /\. To join as a new member/ } }, 'also without its state file')
+    await second.mustRun('mv /root/member.json /var/lib/etcd')
     t.match(await install(second, `member ${keylessToken}`), { code: 0, last: { changed: false } })
   })
 
@@ -222,5 +227,62 @@ t.test('in a cluster that runs Debian\'s package', async t => {
     t.match(await install(member, `member ${await createToken(first)}`), { code: 0 })
     t.equal(await countVoters(first), 3)
     t.equal((await listIds()).filter(id => ids.includes(id)).length, 2)
+  })
+})
+
+t.test('on a host with another cluster\'s etcd', async t => {
+  const machines = await bootMachines(t, 4) as [Machine, Machine, Machine, Machine]
+  const [first, packaged, plain, removed] = machines
+  for (const machine of machines) await copyBinaries(machine)
+  await first.mustRun('./lockkeeper install member --init')
+  const token = await createToken(first)
+  const advertise = ({ address }: Machine): string => `ETCD_INITIAL_ADVERTISE_PEER_URLS=http://${address}:2380`
+  async function readRefusal (machine: Machine): Promise<string> {
+    const { last } = await install(machine, `member ${token}`)
+    t.match(last, { code: 'DataForeign' })
+    return String(last?.message)
+  }
+
+  await t.test('--rejoin is advised only once that etcd has stopped, and keeps its data', async t => {
+    await startPackagedEtcd(plain, [advertise(plain), 'ETCD_DATA_DIR=/var/lib/etcd'])
+    t.notMatch(await readRefusal(plain), '--rejoin')
+    await plain.mustRun('systemctl disable --now etcd && mv /lib/systemd/system/etcd.service /etc/systemd/system')
+    await plain.mustRun('systemctl daemon-reload')
+    const [, unit = '', command = ''] = /move (\S+) aside.*?`(lockkeeper .*?)`/.exec(await readRefusal(plain)) ?? []
+    await plain.mustRun(`mv ${unit} /root && echo ${token} | ./${command}`)
+    await plain.reboot()
+    await waitForVoters(plain, 2)
+    t.ok(await plain.check('find /var/lib/etcd -path "*aside*" -name "*.wal" | grep -q .'))
+  })
+
+  await t.test('a package\'s directory is to be moved by hand', async t => {
+    await startPackagedEtcd(packaged, [advertise(packaged)])
+    await packaged.mustRun('systemctl disable --now etcd')
+    const [, directory = ''] = /Then move (\S+) out of/.exec(await readRefusal(packaged)) ?? []
+    await packaged.mustRun(`mv ${directory} /var/lib/old-etcd`)
+    t.match(await install(packaged, `member ${token}`), { code: 0 })
+    t.equal(await countVoters(first), 3)
+  })
+
+  await t.test('the etcd of a removed member is to be disabled too, although it has exited', async t => {
+    const peerUrl = (index: number): string => `http://127.0.0.1:${index}2380`
+    const startEtcd = (index: number, dataDir: string): string => `systemd-run --unit=old-${index} etcd ` +
+      `--name=m${index} --data-dir=${dataDir} --initial-cluster=m1=${peerUrl(1)},m2=${peerUrl(2)} ` +
+      `--listen-peer-urls=${peerUrl(index)} --initial-advertise-peer-urls=${peerUrl(index)} ` +
+      `--listen-client-urls=http://127.0.0.1:${index}2379 --advertise-client-urls=http://127.0.0.1:${index}2379`
+    await removed.mustRun(`${startEtcd(1, '/var/lib/etcd')} && ${startEtcd(2, '/srv/etcd')}`)
+    await until('the member is removed', async () =>
+      removed.mustRun('./lockkeeper member remove m1 --yes --etcd-endpoints=http://127.0.0.1:22379'))
+    await until('its etcd has exited', async () => !await removed.check('pgrep -f -- "^/usr/bin/etcd --name=m1"'))
+
+    t.match(await install(removed, `member --dry-run ${token}`), {
+      code: 2, last: { code: 'DataUnidentified', message: /disable whatever starts it.*--rejoin/ }
+    })
+    t.match(await install(removed, `member --rejoin ${token}`), { code: 0 })
+  })
+
+  await t.test('a key in a home directory is to be copied, because a running etcd may use it', async t => {
+    await packaged.mustRun('touch /root/etcd.key')
+    t.match(await install(packaged, 'member -- --key-file=/root/etcd.key'), { code: 2, last: { message: /Copy it/ } })
   })
 })

@@ -40,7 +40,8 @@ export async function findAccessError (path: string, user: string): Promise<stri
   try {
     const target = await realpath(path)
     if (isHiddenFromServices(path) || isHiddenFromServices(target)) {
-      return `cannot use ${path}: systemd hides home and temporary directories from the service. Move it under /etc`
+      return `cannot use ${path}: systemd hides home and temporary directories from the service. ` +
+        'Copy it to a directory under /etc, and change the option accordingly'
     }
     await withIdentity(account ?? UNPRIVILEGED, async () => {
       // access(2) would check the real user, which is still root.

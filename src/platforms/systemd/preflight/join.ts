@@ -16,12 +16,15 @@ import type { JoinContext, JoinOptions } from '../../../member/join/context.ts'
 import { joinCluster } from '../../../member/join/join.ts'
 import { checkHasPeerCertificate, checkIdentity, describeCluster } from '../../../member/join/phases/adopt.ts'
 import type { PlanContext } from '../../../member/plan/context.ts'
-import { rejoinHint } from '../../../member/remedies.ts'
+import { FOREIGN_ETCD_HINT, rejoinHint } from '../../../member/remedies.ts'
 import type { MemberDir } from '../../../member/state/directory.ts'
 import { isSameCa } from '../../../pki/authority.ts'
 import type { JoinToken } from '../../../tokens/join-token.ts'
 import { SYSTEMD_REMEDIES, systemdPlatform } from '../platform.ts'
+import { unitFilePath } from '../systemctl.ts'
+import { isInstalled, SERVICES } from '../units.ts'
 import type { ExistingData } from './data.ts'
+import { findDirInUse } from './running.ts'
 import { EXISTING_ETCD_HINT } from './unit.ts'
 
 /** Conditions that the service waits out. Hosts that are provisioned in parallel may start before their server. */
@@ -72,8 +75,9 @@ export async function checkCanJoin (
  * @throws MemberUsageError
  */
 export async function checkSameCluster (
-  { state, stored, moveAsideId }: ExistingData, token: JoinToken, { signal }: PlanContext
+  memberDir: MemberDir, existing: ExistingData, token: JoinToken, { signal }: PlanContext
 ): Promise<void> {
+  const { state, stored, moveAsideId } = existing
   if (stored === undefined) return
   const request = { node: stored.name, peerAddress: stored.peerUrls[0] ?? '' }
   const { clusterId } = await describeCluster({ token: async () => token, signal }, request)
@@ -82,11 +86,25 @@ export async function checkSameCluster (
   if (clusterId === stored.clusterId || (clusterId === undefined && hasSameCa)) return
   const tokenCluster = clusterId === undefined ? 'a server with a different CA' : `cluster ${clusterId}`
   const remedy = state === undefined
-    ? EXISTING_ETCD_HINT
+    ? await adviseOnForeignData(memberDir, existing)
     : 'To keep the member, omit the token. Otherwise remove it from that cluster first, for example with ' +
       `\`lockkeeper uninstall member\`. ${rejoinHint(moveAsideId, SYSTEMD_REMEDIES)}`
   throw new MemberUsageError('DataForeign', `this host has the data of ${stored.name}, a member of cluster ` +
     `${stored.clusterId}, but the token is for ${tokenCluster}. ${remedy}`)
+}
+
+/** Returns the remedy for data without a state file. A stopped etcd may still be needed, or may start again. */
+async function adviseOnForeignData (memberDir: MemberDir, { moveAsideId, packageDir }: ExistingData): Promise<string> {
+  // The data is Lockkeeper's own, and has only lost its state file.
+  if (await isInstalled('member')) return rejoinHint(moveAsideId, SYSTEMD_REMEDIES)
+  if (await findDirInUse(memberDir) !== undefined) return EXISTING_ETCD_HINT
+  // --rejoin does not rename the directory of a distribution's package.
+  const replace = packageDir === undefined
+    ? SYSTEMD_REMEDIES.rejoin(moveAsideId)
+    : `move ${memberDir.join(packageDir)} out of ${memberDir.path}, and run this command again`
+  return 'If that etcd is no longer needed, have any other members of its cluster remove it, disable whatever ' +
+    `starts it, and move ${unitFilePath(SERVICES.member.name)} aside if it exists. Then ${replace}. ` +
+    `Otherwise: ${FOREIGN_ETCD_HINT}`
 }
 
 /**
@@ -131,8 +149,16 @@ export function checkListeners (
  * @param hasCertificates whether the options name any certificates
  * @throws MemberUsageError
  */
-export function checkAdoptable (memberDir: MemberDir, { state, stored }: ExistingData, hasCertificates: boolean): void {
-  if (state !== undefined || stored === undefined) return
+export async function checkAdoptable (
+  memberDir: MemberDir, existing: ExistingData, hasCertificates: boolean
+): Promise<void> {
+  const { state, stored, isEmpty, willMoveAside } = existing
+  if (state !== undefined || isEmpty || willMoveAside) return
+  // The service would refuse this data too, but cannot tell that another service may start on it again.
+  if (stored === undefined) {
+    throw new MemberUsageError('DataUnidentified', `cannot adopt the etcd data in ${memberDir.path}: it does not ` +
+      `identify its member, which may have been removed. ${await adviseOnForeignData(memberDir, existing)}`)
+  }
   // Adopting a cluster's only member requires a server to confirm the cluster ID, which fails once that member stops.
   if (stored.otherPeerUrls.length === 0) {
     throw new MemberUsageError('ClusterUnconfirmed', `cannot adopt ${stored.name}: it is the only member of its ` +

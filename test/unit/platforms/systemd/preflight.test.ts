@@ -37,14 +37,22 @@ t.test('accepts drop-ins that only tune the service', async t => {
 })
 
 t.test('rejects an adoption that would fail only after the old etcd has been stopped', async t => {
-  const adopt = (otherPeerUrls: string[][], hasCertificates: boolean) => (): void => {
+  const adopt = async (otherPeerUrls: string[][], hasCertificates: boolean): Promise<void> => {
     const stored = { ...STORED, peerUrls: ['https://a:2380'], otherPeerUrls }
     const existing = { state: undefined, stored, ...KEPT_DATA }
-    checkAdoptable(new MemberDir('/missing'), existing, hasCertificates)
+    await checkAdoptable(new MemberDir('/missing'), existing, hasCertificates)
   }
-  t.throws(adopt([], true), { code: 'ClusterUnconfirmed' })
-  t.throws(adopt([['https://b:2380']], false), { code: 'CertificateRequired' })
-  t.doesNotThrow(adopt([['https://b:2380']], true))
+  await t.rejects(adopt([], true), { code: 'ClusterUnconfirmed' })
+  await t.rejects(adopt([['https://b:2380']], false), { code: 'CertificateRequired' })
+  await t.resolves(adopt([['https://b:2380']], true))
+})
+
+t.test('rejects data that does not identify its member, unless it is to be moved aside', async t => {
+  const unidentified = { state: undefined, stored: undefined, ...KEPT_DATA }
+  const memberDir = new MemberDir('/missing')
+  await t.rejects(checkAdoptable(memberDir, unidentified, false), { code: 'DataUnidentified' })
+  await t.resolves(checkAdoptable(memberDir, { ...unidentified, willMoveAside: true }, false))
+  await t.resolves(checkAdoptable(memberDir, { ...unidentified, isEmpty: true }, false))
 })
 
 t.test('rejects another --name, and a --peer-url that the existing member cannot move to', async t => {
