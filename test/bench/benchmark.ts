@@ -38,6 +38,15 @@ export async function withTeardown<T> (task: (scope: Teardown) => Promise<T>): P
   }
 }
 
+/** Runs `task`, and names the method that it measures in any error. */
+export async function withMethodName<T> (name: string, task: () => Promise<T>): Promise<T> {
+  try {
+    return await task()
+  } catch (cause) {
+    throw new Error(`cannot measure the method "${name}"`, { cause })
+  }
+}
+
 /** Runs `task`, during which the test helpers start `program`. Calls must not overlap. */
 export async function withProgram<T> ({ executable }: Program, task: () => Promise<T>): Promise<T> {
   if (executable !== undefined) process.env['TEST_EXECUTABLE'] = executable

@@ -1,6 +1,8 @@
 /** Grows a cluster from one voter to seven, with and without Lockkeeper. */
 import { startCluster } from '../support/etcd.ts'
-import { interleave, median, sum, toRange, toSeconds, toSecondsRange, withProgram, withTeardown } from './benchmark.ts'
+import {
+  interleave, median, sum, toRange, toSeconds, toSecondsRange, withMethodName, withProgram, withTeardown
+} from './benchmark.ts'
 import type { Benchmark, Range } from './benchmark.ts'
 import { bareLoop, joinApi, joinCommand, timeJoins } from './joins.ts'
 import type { JoinMethod, JoinRun } from './joins.ts'
@@ -34,7 +36,7 @@ export const growth: Benchmark<GrowthRow> = {
         name: `join, ${program.name}`, grow: async () => withProgram(program, async () => grow(joinCommand))
       }))
     ]
-    const measured = await interleave(runs, methods, async method => method.grow())
+    const measured = await interleave(runs, methods, async method => withMethodName(method.name, method.grow))
     const [, bareRuns] = measured[0]!
     return SIZES.flatMap(voters => measured.map(([{ name }, joinRuns]) => {
       const bareMs = listTotalsMs(bareRuns, voters)

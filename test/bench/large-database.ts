@@ -3,7 +3,7 @@ import { randomBytes } from 'node:crypto'
 import { startCluster } from '../support/etcd.ts'
 import { createRawClient } from '../support/raw-client.ts'
 import type { RawClient } from '../support/raw-client.ts'
-import { interleave, median, round, sum, toSecondsRange, withTeardown } from './benchmark.ts'
+import { interleave, median, round, sum, toSecondsRange, withMethodName, withTeardown } from './benchmark.ts'
 import type { Benchmark, Range } from './benchmark.ts'
 import { bareLoop, joinCommand, timeJoins } from './joins.ts'
 import type { JoinMethod, JoinRun } from './joins.ts'
@@ -27,7 +27,8 @@ export const largeDatabase: Benchmark<LargeDatabaseRow> = {
     failedRequests: 'Failed requests'
   },
   async run ({ runs }) {
-    const measured = await interleave(runs, Object.entries(METHODS), async ([, method]) => joinLargeCluster(method))
+    const measured = await interleave(runs, Object.entries(METHODS), async ([name, method]) =>
+      withMethodName(name, async () => joinLargeCluster(method)))
     return measured.map(([[method], results]) => ({
       method,
       databaseMb: round(median(results.map(result => result.databaseBytes)) / 1e6),

@@ -102,6 +102,10 @@ export interface TestCluster {
  */
 const PEER_TIMEOUT_LOG =
   /cannot fetch cluster info from peer urls|could not retrieve cluster information from the given URLs/
+/** A joining etcd also exits if it asks a peer that has not yet applied its addition. */
+const LAGGING_PEER_LOG = /member count is unequal/
+/** A wrong `initialCluster` causes the same error, and must still fail. */
+const MAX_RESTARTS_FOR_LAGGING_PEER = 50
 
 /** Returns the path of the etcd binary that `lockkeeper run` would use. */
 export async function findTestEtcd (): Promise<string> {
@@ -181,7 +185,9 @@ export async function startMember (t: Teardown, options: MemberOptions): Promise
     const process = spawnEtcd(binary, args)
     void process.exited.then(() => {
       if (options.state !== 'existing' || isTerminated || process !== current) return
-      if (PEER_TIMEOUT_LOG.test(process.log())) relaunch()
+      const log = process.log()
+      const mayPeerLag = LAGGING_PEER_LOG.test(log) && previousProcesses.length < MAX_RESTARTS_FOR_LAGGING_PEER
+      if (mayPeerLag || PEER_TIMEOUT_LOG.test(log)) relaunch()
     })
     return process
   }

@@ -89,3 +89,20 @@ t.test('teardown kills the process and removes the data directory', async t => {
   t.throws(() => process.kill(pid, 0), { code: 'ESRCH' })
   t.notOk(existsSync(dataDir))
 })
+
+t.test('a new member is restarted while its peer does not list it, but not forever', async t => {
+  const { first } = await startCluster(t)
+  async function startUnlisted (name: string) {
+    const peerUrl = await freeUrl()
+    const initialCluster = [first.initialClusterEntry, `${name}=${peerUrl}`]
+    return startMember(t, { name, peerUrl, initialCluster, state: 'existing' })
+  }
+  await t.rejects((await startUnlisted('never-added')).ready(), /member count is unequal/)
+
+  const client = createRawClient(t, first.clientUrl)
+  await client.list()
+  const early = await startUnlisted('early')
+  await early.waitForLog(/member count is unequal/)
+  await client.addLearner(early.peerUrl)
+  await t.resolves(early.ready())
+})
