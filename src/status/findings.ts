@@ -45,6 +45,9 @@ const CONTAINER_HINT = 'If the member runs in a container, and that URL is meant
 const NAT_HINT = 'If only other hosts can reach that URL, as behind NAT, make sure that the member\'s ' +
   '`--listen-peer-urls` cover 127.0.0.1, as 0.0.0.0 does, and that any peer certificate has that address. Then give ' +
   'Lockkeeper an etcd endpoint on loopback, and give its server that certificate with `--etcd-peer-cert`.'
+/** k0s's peer certificate lacks 127.0.0.1. */
+const K0S_NAT_HINT = 'If only other hosts can reach that URL, as behind NAT, follow "A controller is behind NAT" in ' +
+  'docs/k0s-runbooks.md. It gives this host the URL\'s address, like `ip addr add PUBLIC/32 dev lo`, but persistently.'
 
 /** The refusals that a host gets if its configuration was copied from a member. */
 const IDENTITY_CONFLICTS: ReadonlySet<ReasonCode> = new Set(['PeerURLInUse', 'NameInUse', 'AlreadyMember'])
@@ -255,7 +258,7 @@ function servesClients ({ alive, status, peerUnreachableForMs }: ObservedMember)
 
 /** Reports a peer URL like {@link diagnosePeerUrl}, but suspects this host first if several are unreachable. */
 function diagnoseBlockedPeer (view: ClusterView, voter: ObservedMember): Finding {
-  const finding = diagnosePeerUrl(voter)
+  const finding = addNatHint(view, voter, diagnosePeerUrl(voter))
   const blocked = missingVoters(view).filter(member => servesClients(member) && member.peer === 'unreachable')
   if (blocked.length < 2 || !blocked.includes(voter)) return finding
   return { ...finding, remediation: `${CUT_OFF_HINT} ${finding.remediation}` }
@@ -270,9 +273,14 @@ function diagnoseSoleVoter (view: ClusterView): Finding[] {
   if (others.length > 0 || voter?.isUnreachableLocally !== true) return []
   // A voter that is not ready has a finding already.
   if (!voter.ready) return []
-  const finding = diagnosePeerUrl(voter)
-  const containerHint = view.isK0s ? '' : `${CONTAINER_HINT} `
-  return [{ ...finding, remediation: `${containerHint}${finding.remediation} ${NAT_HINT}` }]
+  const finding = addNatHint(view, voter, diagnosePeerUrl(voter))
+  return [view.isK0s ? finding : { ...finding, remediation: `${CONTAINER_HINT} ${finding.remediation}` }]
+}
+
+/** Extends the finding on a peer URL if the voter runs on this host. */
+function addNatHint ({ isK0s }: ClusterView, voter: ObservedMember, finding: Finding): Finding {
+  if (voter.isUnreachableLocally !== true) return finding
+  return { ...finding, remediation: `${finding.remediation} ${isK0s ? K0S_NAT_HINT : NAT_HINT}` }
 }
 
 /** Reports a running voter's peer URL. etcd keeps that URL when the flags change, as in a migration to TLS. */

@@ -23,7 +23,7 @@ async function move (from: Controller, to: Controller): Promise<void> {
 async function updateMember (controller: Controller): Promise<void> {
   const { message, remediation } = await waitForFinding(controller, 'PeerUrlUnreachable')
   const [, id = ''] = /\((\w+)\)/.exec(message) ?? []
-  const [, heading = ''] = /"([^"]+)" in docs\/k0s-runbooks\.md/.exec(remediation) ?? []
+  const [, heading = ''] = /has changed, see "([^"]+)" in docs\/k0s-runbooks\.md/.exec(remediation) ?? []
   const values = { '0xID': `0x${id}`, 'ADDRESS': controller.address }
   await followSection(heading, { 'On the controller with the new address': [controller] }, values)
 }

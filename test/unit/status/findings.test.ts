@@ -102,6 +102,19 @@ t.test('the only voter\'s finding allows for containers before it advises a chan
   t.match(collectFindings({ ...cluster, isK0s: true }, policy), [{ remediation: /^Compare the URL/ }])
 })
 
+t.test('a voter that its own host cannot reach gets a remedy for NAT that fits whoever runs it', async t => {
+  const blocked = { ...following(m1, m1), ready: false, peer: 'unreachable' } as const
+  const local = { ...blocked, isUnreachableLocally: true }
+  const clusters = { 'alone': view([{ ...local, ready: true }]), 'among others': view([local, m2, m3]) }
+  for (const [name, cluster] of Object.entries(clusters)) {
+    t.match(collectFindings(cluster, policy), [{ remediation: /--etcd-peer-cert/ }], name)
+    const [onK0s] = collectFindings({ ...cluster, isK0s: true }, policy)
+    t.match(onK0s?.remediation, '`ip addr add PUBLIC/32 dev lo`', `${name}, on k0s`)
+    t.notMatch(onK0s?.remediation, '127.0.0.1', 'k0s issues no peer certificate for that address')
+  }
+  t.notMatch(collectFindings(view([blocked, m2, m3]), policy)[0]?.remediation, 'NAT', 'on another host')
+})
+
 t.test('a missing link is reported only once both members have had time to connect', async t => {
   const unlinked = (readyForMs: number): ClusterView =>
     view([m1, { ...m2, connectedPeers: [m1.id] }, { ...m3, connectedPeers: [m1.id], readyForMs }])
