@@ -45,7 +45,10 @@ export function describeRejoin (host: RejoiningHost): string {
     `Rename its old files with \`for dir in ${paths}; do test ! -e "$dir" || mv "$dir" "$dir.aside-$(date +%s)";`,
     'done`.',
     ...hasSeparateWal ? [`Move the files out of ${walDir} too.`] : [],
-    `Then run \`systemctl enable ${K0S_SERVICE}\`, ${install} and \`systemctl start ${K0S_SERVICE}\`.`,
+    'If a load balancer or NAT hides its address, or its host name has changed, remove any old member that it still',
+    'has, with `lockkeeper member remove ID` on a controller that serves the cluster.',
+    `Then, on the one to rejoin, run \`systemctl enable ${K0S_SERVICE}\`, ${install} and`,
+    `\`systemctl start ${K0S_SERVICE}\`.`,
     'See "Rejoin a controller" in docs/k0s-runbooks.md.'
   ].join(' ')
 }

@@ -19,10 +19,18 @@ export async function followSection (
   return followRunbook('k0s-runbooks.md', heading, Object.fromEntries(shells), values)
 }
 
-/** Follows "Rejoin a controller". */
-export async function rejoin (controller: Controller, healthy: Controller): Promise<void> {
-  const targets = { 'On a controller of the cluster': [healthy], 'On the controller to rejoin': [controller] }
-  await followSection('Rejoin a controller', targets)
+/**
+ * Follows "Rejoin a controller".
+ * @param oldMemberId in hexadecimal, if that member must be removed
+ */
+export async function rejoin (controller: Controller, healthy: Controller, oldMemberId?: string): Promise<void> {
+  const targets = {
+    'On a controller of the cluster': [healthy],
+    'On the controller to rejoin': [controller],
+    'On a controller of the cluster, if the old member must be removed': oldMemberId === undefined ? [] : [healthy]
+  }
+  // There is no terminal at which to confirm the removal.
+  await followSection('Rejoin a controller', targets, { 'remove ID': `remove ${oldMemberId} --yes` })
 }
 
 /** Runs every command in the part of a remedy that the first group of `part` matches. */
@@ -32,8 +40,9 @@ export async function followRemedy (controller: Controller, remedy: string, part
   for (const [, command = ''] of steps.matchAll(/`([^`]+)`/g)) await inEmptyDirectory(controller).mustRun(command)
 }
 
-/** Follows a remedy's steps for a rejoin. */
+/** Follows a remedy's steps for a rejoin, where the old member need not be removed. */
 export async function rejoinAsAdvised (controller: Controller, healthy: Controller, remedy: string): Promise<void> {
   const token = await healthy.mustRun(`${findCommand(remedy, 'k0s token create')} 2> /dev/null`)
-  await followRemedy(controller, remedy.replace('\'TOKEN\'', token.trim()), /On the one to rejoin(.*?)See "Rejoin/)
+  await followRemedy(controller, remedy.replace('\'TOKEN\'', token.trim()), /On the one to rejoin(.*?)If a load/)
+  await followRemedy(controller, remedy, /Then, on the one to rejoin(.*?)See "Rejoin/)
 }
