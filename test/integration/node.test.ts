@@ -50,7 +50,10 @@ t.test('only `init` creates a cluster; `run` starts or joins it, and restarts wi
   await joiner.waitForLog({ event: 'ready' })
   t.equal(await joiner.stop(), 0)
 
-  await startCommand(t, [...secondFlags, '--log-level=debug']).waitForLog({ event: 'member-voter' })
+  const restarted = startCommand(t, [...secondFlags, '--log-level=debug'])
+  await restarted.waitForLog({ event: 'member-voter' })
+  // If a concurrent test has taken the member's client port, commands find the new one only once the server is up.
+  await restarted.waitForLog({ event: 'ready' })
   const status = JSON.parse((await lockkeeper('status', '--json', `--data-dir=${second}`)).stdout) as StatusOutput
   t.same(status.members.map(({ name, role }) => `${name} ${role}`).sort(), ['a voter', 'b voter'])
   t.equal(status.admission.policy.maxMembers, 5)
