@@ -102,9 +102,9 @@ async function adviseOnForeignData (memberDir: MemberDir, { moveAsideId, package
   const replace = packageDir === undefined
     ? SYSTEMD_REMEDIES.rejoin(moveAsideId)
     : `move ${memberDir.join(packageDir)} out of ${memberDir.path}, and run this command again`
-  return 'If that etcd is no longer needed, have any other members of its cluster remove it, disable whatever ' +
-    `starts it, and move ${unitFilePath(SERVICES.member.name)} aside if it exists. Then ${replace}. ` +
-    `Otherwise: ${FOREIGN_ETCD_HINT}`
+  return 'If that etcd is no longer needed, remove it from its cluster (unless it is the only member), ' +
+    `disable whatever starts it, and move ${unitFilePath(SERVICES.member.name)} aside if it exists. ` +
+    `Then ${replace}. Otherwise: ${FOREIGN_ETCD_HINT}`
 }
 
 /**
@@ -154,7 +154,7 @@ export async function checkAdoptable (
 ): Promise<void> {
   const { state, stored, isEmpty, willMoveAside } = existing
   if (state !== undefined || isEmpty || willMoveAside) return
-  // The service would refuse this data too, but cannot tell that another service may start on it again.
+  // The service would refuse this data too, but its remedy does not say to disable the old etcd.
   if (stored === undefined) {
     throw new MemberUsageError('DataUnidentified', `cannot adopt the etcd data in ${memberDir.path}: it does not ` +
       `identify its member, which may have been removed. ${await adviseOnForeignData(memberDir, existing)}`)
