@@ -1,4 +1,6 @@
 /** Tests a server and a joiner against real clusters that another tool runs. test/long/attached has the whole table. */
+import { generateKeyPairSync } from 'node:crypto'
+import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
 import type { Test } from 'tap'
@@ -40,16 +42,27 @@ t.test('a server without the CA key asks for --cert-dir only if etcd uses TLS', 
 t.test('a failed connection to etcd names its cause', async t => {
   const { theirs, pkiDir, ca, tls, access } = await startTlsMember(t, 'https')
   const caKey = join(pkiDir, 'ca.key')
-  const namedTls = { ca: tls.ca, cert: join(pkiDir, 'named.crt'), key: join(pkiDir, 'named.key') }
-  await writePair(namedTls, await issueCertificate(ca, { ...MEMBER_PROFILE, names: ['etcd.example', '192.0.2.1'] }))
-  const named = await startMember(t, { name: 'named', tls: namedTls })
-  await named.ready()
+  const rsaKey = join(pkiDir, 'rsa.key')
+  const { privateKey } = generateKeyPairSync('rsa', { modulusLength: 2048 })
+  await writeFile(rsaKey, privateKey.export({ type: 'pkcs8', format: 'pem' }))
+  async function startWithNames (name: string, names: string[]): Promise<string> {
+    const files = { ca: tls.ca, cert: join(pkiDir, `${name}.crt`), key: join(pkiDir, `${name}.key`) }
+    await writePair(files, await issueCertificate(ca, { ...MEMBER_PROFILE, names }))
+    const member = await startMember(t, { name, tls: files })
+    await member.ready()
+    return member.clientUrl
+  }
+  const manyNames = Array.from({ length: 20 }, (_, index) => `etcd-${index}.example`)
+  const namedUrl = await startWithNames('named', ['192.0.2.1', ...manyNames])
+  const unnamedUrl = await startWithNames('unnamed', [])
 
   const mismatch = `${tls.cert} and ${caKey}: the key does not match`
   const cases = {
     'a peer port': [`--etcd-endpoints=${theirs.peerUrl}`, 'not its peer port'],
     'another certificate\'s key': [`--etcd-key=${caKey}`, mismatch],
-    'a certificate for other names': [`--etcd-endpoints=${named.clientUrl}`, 'etcd.example, 192.0.2.1']
+    'a key of another type': [`--etcd-key=${rsaKey}`, `${rsaKey}: the key does not match`],
+    'a certificate for other names': [`--etcd-endpoints=${namedUrl}`, /: 192\.0\.2\.1, etcd-0\.example, .* and 1 more/],
+    'a certificate without names': [`--etcd-endpoints=${unnamedUrl}`, 'so reissue it']
   } as const
   for (const [name, [wrongFlag, cause]] of Object.entries(cases)) {
     const otherFlags = access.filter(flag => !flag.startsWith(wrongFlag.split('=')[0]!))
