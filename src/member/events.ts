@@ -30,6 +30,7 @@ export interface SnapshotEvent {
 export type WarningCode =
   | 'AddressNotLocal' // The peer URL works only behind NAT.
   | 'BackupFailed' // A scheduled backup failed or was skipped. The next sync tries again.
+  | 'CaKeysSetAside' // The CA keys of an earlier membership were renamed.
   | 'CertificateRenewalFailed' // The member keeps its current certificate, or the names in it.
   | 'AccessFlagsDiffer' // The member differs from the others in an etcd flag that decides who can use it.
   | 'AccessFlagsUnknown' // Some of those flags could not be compared.
@@ -37,6 +38,7 @@ export type WarningCode =
   | 'HandoverFailed' // The member stops without a confirmed transfer of leadership.
   | 'OptionIgnored' // The existing member cannot use --name, --peer-url or a setting.
   | 'SettingsUnknown' // Some of the other members' etcd flags could not be read.
+  | 'TokenIgnored' // The token is for another cluster than the existing member's, or may be.
 
 export type JoinEvent =
   /** The joiner is requesting a membership. `dataLost` is the ID of the former member whose data was lost. */

@@ -77,6 +77,11 @@ export function isSameCa (bundle: string, otherBundle: string): boolean {
   return ca.subject === other.subject && isSamePublicKey(ca.publicKey, other.publicKey)
 }
 
+/** Reports whether either of two PEM bundles trusts the CA with which the other begins. */
+export function areRelatedCas (bundle: string, otherBundle: string): boolean {
+  return isSameCa(bundle, otherBundle) || chainsTo(bundle, otherBundle) || chainsTo(otherBundle, bundle)
+}
+
 /** Returns the PEM bundle `given`, unless `known` is a renewed version of its CA. */
 export function preferRenewed (known: string | undefined, given: string): string {
   if (known === undefined || known === given) return given

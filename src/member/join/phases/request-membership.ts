@@ -7,7 +7,7 @@ import type { JoinToken } from '../../../tokens/join-token.ts'
 import { postJoin } from '../../api/client.ts'
 import type { JoinBody } from '../../api/responses.ts'
 import { JoinError } from '../../errors.ts'
-import { storeCas } from '../../state/certificates.ts'
+import { replaceCas } from '../../state/certificates.ts'
 import type { GrantedCas } from '../../state/certificates.ts'
 import { writeClusterCache } from '../../state/cluster-cache.ts'
 import { writeMemberFile } from '../../state/member-file.ts'
@@ -34,7 +34,7 @@ export interface MembershipGrant extends GrantedCas, MemberIds {
 export async function requestMembership (
   context: JoinContext, preflight: PreflightResult, deadlineMs: number
 ): Promise<Membership> {
-  const { memberDir, giveUpOn, signal, onEvent } = context
+  const { memberDir, certDir, giveUpOn, signal, onEvent } = context
   const { token, params, listener, cache } = preflight
   const pollOptions = { deadlineMs, giveUpOn, signal, onEvent }
   const grant = await awaitGrant(token, { ...params, challenge: listener.challenge }, pollOptions)
@@ -46,11 +46,15 @@ export async function requestMembership (
     })
   const { memberId, clusterId, initialCluster } = grant
   const member: AdmittedMember = { ...preflight.member, phase: 'admitted', memberId, clusterId }
-  // An admitted joiner that asks again has stored its CAs already, and must keep them.
-  const isRecovery = params.dataLost !== undefined || preflight.member.phase === 'admitted'
+  const hasSameClusterId = preflight.member.clusterId === clusterId
   try {
     checkInitialCluster(initialCluster, params)
-    await storeCas(memberDir, grant, { isRecovery })
+    const oldKeys = await replaceCas(memberDir, grant, { hasSameClusterId, certDir })
+    if (oldKeys.length > 0) {
+      const message = `the CA keys of an earlier membership were renamed to ${oldKeys.join(' and ')}. ` +
+        'They still grant access to that cluster, so delete them unless they are its last copy'
+      onEvent({ kind: 'warning', code: 'CaKeysSetAside', message })
+    }
     await writeMemberFile(memberDir, member)
     onEvent({ kind: 'admitted', memberId })
     await writeClusterCache(memberDir, cache)

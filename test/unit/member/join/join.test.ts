@@ -15,6 +15,7 @@ import { MemberDir } from '../../../../src/member/state/directory.ts'
 import { isMemberDirReserved, readMemberFile, writeMemberFile } from '../../../../src/member/state/member-file.ts'
 import { createCa } from '../../../../src/pki/certificates.ts'
 import { interceptFlushes, listCrashStates, listTempFiles } from '../../../support/flushes.ts'
+import { freeUrl } from '../../../support/free-url.ts'
 import { startStubServer } from '../../../support/joiner.ts'
 import type { StubResponse } from '../../../support/joiner.ts'
 import { joinPlatform } from '../fixtures.ts'
@@ -129,6 +130,17 @@ t.test('rolls back the membership if the CA cannot be stored', async t => {
   t.same(events.at(-1), { kind: 'rolled-back', memberId: 'ab' })
   t.match(await readMemberFile(new MemberDir(dataDir)), { phase: 'intended' })
   t.equal(existsSync(etcdEnvFile), false)
+})
+
+t.test('the CAs of a former cluster go out of use, even if the new cluster grants none', async t => {
+  const { options, dataDir, events } = await setUp(t, [ADMIT, [200, GRANT]])
+  const memberDir = new MemberDir(dataDir)
+  await storeCas(memberDir, { ca: await createCa('etcd-ca'), clusterCa: undefined })
+  const former = { memberId: '1', clusterId: 'a', clientUrl: await freeUrl() }
+  await writeMemberFile(memberDir, { node: 'm2', peerUrl, phase: 'joined', ...former })
+  await joinCluster(options)
+  t.strictSame(Object.values(memberDir.caFiles).filter(existsSync), [])
+  t.ok(events.some(event => event.kind === 'warning' && event.code === 'CaKeysSetAside'))
 })
 
 t.test('rejects and rolls back a membership whose initial cluster has an unsafe peer URL', async t => {
