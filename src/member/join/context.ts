@@ -33,12 +33,16 @@ export interface JoinOptions extends MemberDirOptions, RunnerOptions {
 }
 
 export interface JoinContext extends Pick<
-  JoinOptions, 'name' | 'token' | 'peerUrl' | 'certDir' | 'etcdBinary' | 'moveAside' | 'giveUpOn' | 'signal' | 'onEvent'
+  JoinOptions,
+  'name' | 'token' | 'peerUrl' | 'certDir' | 'etcdBinary' | 'etcdEnvFile' | 'moveAside' |
+  'giveUpOn' | 'signal' | 'onEvent'
 > {
   /** The member directory, which this process has locked. */
   readonly memberDir: MemberDir
   /** The member name to use if neither `name` nor the state file provides one. */
   readonly defaultName: string
+  /** True if `name` or `dataDir` selected the member. */
+  readonly isNamed: boolean
   readonly extraFlags: ExtraFlags
   readonly platform: Platform
   readonly runner: Runner

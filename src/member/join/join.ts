@@ -26,6 +26,7 @@ import { superviseEtcd } from './phases/supervise.ts'
 import { RetryBudget } from './retry.ts'
 import { rollBackIfNeverStarted } from './rollback.ts'
 import { selectRunner } from './runners/select.ts'
+import { listPreferredMembers } from './token.ts'
 
 const DEFAULT_TIMEOUT_MS = 30 * 60_000
 
@@ -38,10 +39,12 @@ export async function joinCluster (options: JoinOptions): Promise<void> {
   const { etcdFlags = [], checkOnly = false, timeoutMs = DEFAULT_TIMEOUT_MS } = options
   const extraFlags = parseExtraFlags(etcdFlags)
   if (options.etcdEnvFile !== undefined) checkServiceEnvironment()
-  const { memberDir, node, release } = await lockMemberDir(options)
+  const isNamed = options.name !== undefined || options.dataDir !== undefined
+  const preferredNames = isNamed ? [] : await listPreferredMembers(options)
+  const { memberDir, node, release } = await lockMemberDir(options, preferredNames)
   const platform = options.platformFor(memberDir)
   const runner = selectRunner(options, memberDir)
-  const context: JoinContext = { ...options, memberDir, defaultName: node, extraFlags, platform, runner }
+  const context: JoinContext = { ...options, memberDir, defaultName: node, isNamed, extraFlags, platform, runner }
   try {
     if (checkOnly) await runPreflightOnce(context, await inspectEmptyMemberDir(context))
     else await runUntilDone(context, timeoutMs)

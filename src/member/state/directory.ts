@@ -126,12 +126,18 @@ export async function moveEtcdDataAside (
 
 /**
  * Creates and locks a member directory. If neither `name` nor `dataDir` is set, uses the first unlocked directory among
- * `<hostname>`, `<hostname>-2`, `<hostname>-3` and so on.
+ * `preferredNames`, `<hostname>`, `<hostname>-2`, `<hostname>-3` and so on.
  * @throws JoinError if another joiner has locked the requested directory
  */
-export async function lockMemberDir ({ name, dataDir, membersDir }: MemberDirOptions): Promise<MemberDirLock> {
+export async function lockMemberDir (
+  { name, dataDir, membersDir }: MemberDirOptions, preferredNames: readonly string[] = []
+): Promise<MemberDirLock> {
   const parent = dataDir ?? membersDir
   if (parent === undefined) throw new UsageError('dataDir or membersDir is required')
+  for (const node of preferredNames) {
+    const release = await tryLockDirectory(join(parent, node))
+    if (release !== undefined) return { memberDir: new MemberDir(join(parent, node)), node, release }
+  }
   for (let suffix = 1; ; suffix++) {
     const node = (name ?? hostname()) + (suffix === 1 ? '' : `-${suffix}`)
     const directory = dataDir ?? join(parent, node)

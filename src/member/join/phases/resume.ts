@@ -1,7 +1,7 @@
 /**
  * The resume phase, which replaces the preflight and request phases if the member has data and a state file. Such a
- * member needs no permission to start: only a fence notice or proof that it is a copy stops it, and everything else
- * here is best effort.
+ * member needs no permission to start: once it is named, only a fence notice or proof that it is a copy stops it, and
+ * everything else here is best effort.
  */
 import { loadEtcdOptions, withEtcd } from '../../../etcd/connect.ts'
 import type { PortTls } from '../../../etcd/flags.ts'
@@ -27,16 +27,18 @@ import { readLocalMember } from '../../storage/local-member.ts'
 import type { LocalMember } from '../../storage/local-member.ts'
 import { reconcileAddress } from '../address-change.ts'
 import type { JoinContext } from '../context.ts'
+import { assessToken } from '../token.ts'
+import type { TokenAssessment } from '../token.ts'
 
 /** The delay that peers add to a start if they are down. The server and the sync repeat both polls after the start. */
 const POLL_IDLE_MS = 400
 const IDLE_CHECK_INTERVAL_MS = 20
 
 /**
- * Returns the member's state, with the peer URL that an operator last chose. If a token is available, its servers and
- * CA replace the stored ones, so that an operator can point the member to servers that have moved.
+ * Returns the member's state, with the peer URL that an operator last chose. The servers and CA of a token for its
+ * cluster replace the stored ones, so that an operator can point the member to servers that have moved.
  * @throws JoinError if the member is fenced
- * @throws MemberUsageError if the data is a copy of a running member
+ * @throws MemberUsageError if the data is a copy of a running member, or the join was meant for another member
  */
 export async function resumeMember (context: JoinContext, previous: AdmittedMember): Promise<AdmittedMember> {
   const { memberDir, name, onEvent } = context
@@ -46,20 +48,44 @@ export async function resumeMember (context: JoinContext, previous: AdmittedMemb
     onEvent({ kind: 'warning', code: 'OptionIgnored', message })
   }
   const stored = await readLocalMember(memberDir.findEtcdDir()).catch(ignoreUnreadableData)
-  const token = await context.token().catch(() => undefined)
-  const server = token === undefined
-    ? previous.server
-    : { urls: listServers(token), ca: preferRenewed(previous.server?.ca, token.ca) }
-  let member: AdmittedMember = { ...previous, server }
   // The data outranks the state file, for example after an operator has replaced it with `etcdutl snapshot restore`.
-  if (stored !== undefined && isEstablished(memberDir, member)) {
-    member = withIds(member, { memberId: stored.id, clusterId: stored.clusterId })
-  }
-  await Promise.all([
-    rejectCopy(context.platform, member, stored), syncWithPeers(context.platform, member, member.etcd, stored)
+  const member = stored !== undefined && isEstablished(memberDir, previous)
+    ? withIds(previous, { memberId: stored.id, clusterId: stored.clusterId })
+    : previous
+  const token = await context.token().catch(() => undefined)
+  const withTokenServers = token === undefined
+    ? member
+    : { ...member, server: { urls: listServers(token), ca: preferRenewed(member.server?.ca, token.ca) } }
+  const [assessment] = await Promise.all([
+    token && assessToken(context, member, token, waitUntilIdleFor(POLL_IDLE_MS)),
+    rejectCopy(context.platform, member, stored),
+    // The token may be for the cluster that has superseded this one. Its servers then have a signed notice.
+    syncWithPeers(context.platform, withTokenServers, member.etcd, stored)
   ])
-  member = { ...member, original: undefined }
-  return stored === undefined ? member : reconcileAddress(context, member, stored)
+  if (assessment !== undefined) reportUnusedToken(context, member, assessment)
+  const resumed = { ...assessment?.decision === 'use-token' ? withTokenServers : member, original: undefined }
+  const peerUrl = assessment?.decision === 'ignore-token-and-move' ? undefined : context.peerUrl
+  return stored === undefined ? resumed : reconcileAddress({ ...context, peerUrl }, resumed, stored)
+}
+
+/**
+ * Warns if the member starts without its token.
+ * @throws MemberUsageError if it must not start
+ */
+function reportUnusedToken (
+  { defaultName, platform, onEvent }: JoinContext, member: AdmittedMember, assessment: TokenAssessment
+): void {
+  const { decision, cluster, message } = assessment
+  if (decision === 'use-token') return
+  if (decision === 'refuse') {
+    throw new MemberUsageError('DataForeign', `cannot join: the stopped member ${message}. To start or move that ` +
+      `member, set --name to ${defaultName}. To add another, set --name to a new name, and --peer-url to another port`)
+  }
+  const ignored = decision === 'ignore-token' ? 'the token' : 'the token and --peer-url'
+  const remedy = cluster === 'other'
+    ? `To change clusters, remove ${member.node} from its own, and ${platform.remedies.rejoin(member.memberId)}`
+    : 'If the token is for that cluster, check that it is valid and that its server is ready, and start again'
+  onEvent({ kind: 'warning', code: 'TokenIgnored', message: `ignoring ${ignored}: ${message}. ${remedy}` })
 }
 
 /**

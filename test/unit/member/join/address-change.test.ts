@@ -33,6 +33,7 @@ async function reconcile (
   const context: JoinContext = {
     memberDir: new MemberDir(''),
     defaultName: 'm1',
+    isNamed: true,
     peerUrl: option,
     token: async () => Promise.reject(new Error('no token')),
     extraFlags: parseExtraFlags([]),

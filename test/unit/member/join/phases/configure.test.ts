@@ -35,6 +35,7 @@ async function setUp (t: Test, settings: Settings, state: Partial<AdmittedMember
       memberDir,
       defaultName: 'm1',
       token: async () => Promise.reject(new Error('no token')),
+      isNamed: true,
       extraFlags: parseExtraFlags(args),
       platform: joinPlatform(memberDir),
       runner: selectRunner({ etcdEnvFile, onEvent }, memberDir),

@@ -1,0 +1,85 @@
+/**
+ * Decides which existing member a join is meant for, and what its token may change. A host may have members of several
+ * clusters, and a member may have a token that is old. These are pure functions.
+ */
+
+/** A stopped member whose name was generated, compared with the options of a join that names no member. */
+export interface StoppedMember {
+  readonly name: string
+  /** True if it has started, and has not left its cluster. */
+  readonly isActive: boolean
+  readonly matchesMoveAside: boolean
+  readonly matchesPeerUrl: boolean
+  /** True if it already has the token's CA, and one of the token's servers. */
+  readonly knowsServers: boolean
+}
+
+export type MemberPreference =
+  /** Try these members first. There may be none. */
+  | { readonly kind: 'prefer', readonly names: readonly string[] }
+  /** `--peer-url` would move one of these members. */
+  | { readonly kind: 'ambiguous', readonly names: readonly string[] }
+
+/** Decides which stopped members a join without `--name` and `--data-dir` prefers. */
+export function preferMembers (members: readonly StoppedMember[], hasPeerUrl: boolean): MemberPreference {
+  const listNames = (list: readonly StoppedMember[]): string[] => list.map(({ name }) => name)
+  const toReplace = members.filter(({ matchesMoveAside }) => matchesMoveAside)
+  if (toReplace.length > 0) return { kind: 'prefer', names: listNames(toReplace) }
+  const atPeerUrl = members.filter(({ matchesPeerUrl }) => matchesPeerUrl)
+  if (atPeerUrl.length > 0) return { kind: 'prefer', names: listNames(atPeerUrl) }
+  const familiar = members.filter(({ knowsServers }) => knowsServers)
+  const movable = (familiar.length > 0 ? familiar : members).filter(({ isActive }) => isActive)
+  if (hasPeerUrl && movable.length > 1) return { kind: 'ambiguous', names: listNames(movable) }
+  return { kind: 'prefer', names: listNames(familiar) }
+}
+
+/** The start of a member that has its data, with a token. */
+export interface RestartFacts {
+  /** True if `--name` or `--data-dir` selected the member, as under systemd, `run` and in a pod. */
+  readonly isNamed: boolean
+  /** True if a service manager runs etcd. It passes the same token at every start. */
+  readonly isService: boolean
+  /** True if `--peer-url` differs from the member's peer URL. */
+  readonly isMove: boolean
+  /** True if the member already verifies its servers with the token's CA. */
+  readonly hasSameCa: boolean
+  /** See {@link StoppedMember.knowsServers}. */
+  readonly knowsServers: boolean
+}
+
+/** The cluster that the token's server reports, compared with the member's. */
+export type TokenCluster = 'same' | 'other' | 'unknown'
+
+/** With `try`, a response counts only if it arrives while the start is waiting for the member's peers anyway. */
+export type ServerQuery = 'skip' | 'try' | 'await'
+
+/** Decides whether a start asks the token's server for its cluster. An ordinary restart waits for no server. */
+export function decideServerQuery ({ isNamed, isService, isMove, knowsServers }: RestartFacts): ServerQuery {
+  const isUnnamedMove = isMove && !isNamed
+  if (!knowsServers || isUnnamedMove) return 'await'
+  // The token has usually expired, so the server would log a rejected request at every start.
+  return isService ? 'skip' : 'try'
+}
+
+/**
+ * - use-token: start, and store the token's servers and CA.
+ * - ignore-token: start with the stored ones.
+ * - ignore-token-and-move: also ignore `--peer-url`, which was meant for a member of the other cluster.
+ * - refuse: do not start this member.
+ */
+export type TokenDecision = 'use-token' | 'ignore-token' | 'ignore-token-and-move' | 'refuse'
+
+/** Decides what a token does to a member that has its data. A member that is named always starts. */
+export function decideTokenUse ({ isNamed, isMove, hasSameCa }: RestartFacts, cluster: TokenCluster): TokenDecision {
+  switch (cluster) {
+    case 'same':
+      return 'use-token'
+    case 'other':
+      if (!isNamed) return 'refuse'
+      return isMove ? 'ignore-token-and-move' : 'ignore-token'
+    case 'unknown':
+      if (isMove && !isNamed) return 'refuse'
+      // Servers that have moved keep their CA, and may be unable to respond until this member is back.
+      return hasSameCa ? 'use-token' : 'ignore-token'
+  }
+}

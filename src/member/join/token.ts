@@ -1,0 +1,125 @@
+/** Compares a join token with the members that this host already has. token-rules.ts has the decisions. */
+import { readdir } from 'node:fs/promises'
+import { hostname } from 'node:os'
+import { join } from 'node:path'
+import { normalizePeerUrl } from '../../admission/rules/peer-url.ts'
+import { isLocked } from '../../lib/directory-lock.ts'
+import { ignoreNotFound } from '../../lib/errors.ts'
+import { isSameCa } from '../../pki/authority.ts'
+import { listServers } from '../../tokens/join-token.ts'
+import type { JoinToken } from '../../tokens/join-token.ts'
+import { postDryRun } from '../api/client.ts'
+import { MemberUsageError } from '../errors.ts'
+import { readKnownServers } from '../state/cluster-cache.ts'
+import { MemberDir } from '../state/directory.ts'
+import { isActive, readMemberFile } from '../state/member-file.ts'
+import type { AdmittedMember, MemberFile } from '../state/member-file.ts'
+import type { JoinContext, JoinOptions } from './context.ts'
+import { decideServerQuery, decideTokenUse, preferMembers } from './token-rules.ts'
+import type { RestartFacts, StoppedMember, TokenCluster, TokenDecision } from './token-rules.ts'
+
+/** A server without quorum responds only after its calls to etcd have timed out. etcd.service allows 10 s in all. */
+const QUERY_TIMEOUT_MS = 6_000
+
+/**
+ * Lists the stopped members that a join without `--name` and `--data-dir` tries first.
+ * @throws MemberUsageError if `--peer-url` could move one of several members
+ */
+export async function listPreferredMembers (options: JoinOptions): Promise<readonly string[]> {
+  const { membersDir, peerUrl, moveAside } = options
+  if (membersDir === undefined) return []
+  const members: StoppedMember[] = []
+  for (const name of await listGeneratedNames(membersDir)) {
+    const memberDir = new MemberDir(join(membersDir, name))
+    const member = await readMemberFile(memberDir)
+    if (member === undefined || await isLocked(memberDir.path)) continue
+    const token = await options.token().catch(() => undefined)
+    const hasLeft = member.phase === 'left'
+    members.push({
+      name,
+      isActive: isActive(member),
+      matchesMoveAside: moveAside !== undefined && moveAside === member.memberId,
+      matchesPeerUrl: !hasLeft && peerUrl !== undefined && !isMove(member, peerUrl),
+      knowsServers: !hasLeft && token !== undefined && await knowsServers(memberDir, member, token)
+    })
+  }
+  const { kind, names } = preferMembers(members, peerUrl !== undefined)
+  if (kind === 'prefer') return names
+  throw new MemberUsageError('MemberAmbiguous', 'cannot select a member: several are stopped, and none has this ' +
+    `--peer-url. To move one, set --name to ${names.join(' or ')}. To add a member, set --name to a new name`)
+}
+
+/** A member with a name of the operator's choice may need its own options, so only that name starts it. */
+async function listGeneratedNames (membersDir: string): Promise<string[]> {
+  const entries = await readdir(membersDir, { withFileTypes: true }).catch(ignoreNotFound) ?? []
+  const isGenerated = (name: string): boolean => name === hostname() || name.replace(/-\d+$/, '') === hostname()
+  return entries.filter(entry => !entry.isFile()).map(({ name }) => name).filter(isGenerated)
+}
+
+function isMove (member: MemberFile, peerUrl: string | undefined): boolean {
+  return peerUrl !== undefined && normalizePeerUrl(peerUrl) !== normalizePeerUrl(member.peerUrl)
+}
+
+/** An adopted member has stored no CA, so no token contradicts it. */
+function hasSameCa ({ server }: MemberFile, token: JoinToken): boolean {
+  return server === undefined || isSameCa(server.ca, token.ca)
+}
+
+async function knowsServers (memberDir: MemberDir, member: MemberFile, token: JoinToken): Promise<boolean> {
+  const known = await readKnownServers(memberDir, member)
+  return hasSameCa(member, token) && listServers(token).some(url => known.includes(url))
+}
+
+export interface TokenAssessment {
+  readonly decision: TokenDecision
+  readonly cluster: TokenCluster
+  /** Says which clusters the member and the token belong to, for a decision other than `use-token`. */
+  readonly message: string
+}
+
+/**
+ * Decides what a token does to a member that has its data.
+ * @param startDeadline resolves when an ordinary restart stops waiting for other hosts
+ */
+export async function assessToken (
+  context: JoinContext, member: AdmittedMember, token: JoinToken, startDeadline: Promise<void>
+): Promise<TokenAssessment> {
+  const facts: RestartFacts = {
+    isNamed: context.isNamed,
+    isService: context.etcdEnvFile !== undefined,
+    isMove: isMove(member, context.peerUrl),
+    hasSameCa: hasSameCa(member, token),
+    knowsServers: await knowsServers(context.memberDir, member, token)
+  }
+  const query = decideServerQuery(facts)
+  const expired = new AbortController()
+  if (query === 'try') void startDeadline.then(() => { expired.abort() })
+  const signal = AbortSignal.any([context.signal, expired.signal])
+  const tokenClusterId = query === 'skip' ? undefined : await fetchClusterId(member, token, signal)
+  context.signal.throwIfAborted()
+
+  const cluster = compareClusters(member, tokenClusterId)
+  const tokenCluster = tokenClusterId === undefined
+    ? `the token's server ${token.server} did not confirm that membership`
+    : `the token is for cluster ${tokenClusterId}`
+  const message = `${member.node} is a member of cluster ${member.clusterId}, but ${tokenCluster}`
+  return { decision: decideTokenUse(facts, cluster), cluster, message }
+}
+
+function compareClusters ({ clusterId }: AdmittedMember, tokenClusterId: string | undefined): TokenCluster {
+  if (tokenClusterId === undefined) return 'unknown'
+  return tokenClusterId === clusterId ? 'same' : 'other'
+}
+
+/** Sends a dry run without the member's secret, which another cluster's server must not see. */
+async function fetchClusterId (
+  member: AdmittedMember, token: JoinToken, signal: AbortSignal
+): Promise<string | undefined> {
+  const params = { node: member.node, peerAddress: member.peerUrl }
+  const timeout = AbortSignal.timeout(QUERY_TIMEOUT_MS)
+  const request = postDryRun(token, params, AbortSignal.any([signal, timeout]))
+  const { clusterId, verdict } = (await request.catch(() => undefined))?.body ?? {}
+  // An etcd that is re-created with the same flags has its old ID, but does not know this member.
+  const isUnconfirmed = clusterId === member.clusterId && verdict === 'admit'
+  return isUnconfirmed ? undefined : clusterId
+}
