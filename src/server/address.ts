@@ -46,7 +46,8 @@ function toListenError (cause: unknown, { host = '', port }: ServeFlags['listen'
     const remediation = isK0s
       ? 'If the built-in k0s join API is using it, run `lockkeeper install server --k0s`, ' +
       'or start k0s with --disable-components=control-api'
-      : `Choose a different port, such as --listen ${isIPv6(host) ? `[${host}]` : host}:${port + 1}`
+      : `Choose a different port, such as --listen ${isIPv6(host) ? `[${host}]` : host}:${port + 1}. ` +
+        'A second server on this host also needs its own --data-dir'
     return new UsageError(`${prefix}: address already in use. ${remediation}`, { cause })
   }
   return new UsageError(`${prefix}: ${errorMessage(cause)}. Check --listen`, { cause })

@@ -4,6 +4,9 @@ import type { SavedSettings } from '../admission/rules/settings.ts'
 import type { EtcdAccess } from '../config/etcd-access.ts'
 import { settingsFromFlags } from '../config/options.ts'
 import { resolveSettings } from '../config/settings.ts'
+import { tryLockDirectory } from '../lib/directory-lock.ts'
+import * as durable from '../lib/durable.ts'
+import { LockkeeperError } from '../lib/errors.ts'
 import { loadServerPki } from '../pki/server-pki.ts'
 import type { ServerPki } from '../pki/server-pki.ts'
 import type { Lifecycle } from './context.ts'
@@ -37,9 +40,25 @@ export interface BackendMember {
 }
 
 /** Returns the backend for an etcd that another tool runs (`--etcd-endpoints`). */
-export async function openAttachedBackend ({ flags, logger }: Lifecycle, access: EtcdAccess): Promise<Backend> {
+export async function openAttachedBackend (lifecycle: Lifecycle, access: EtcdAccess): Promise<Backend> {
+  const { flags, logger } = lifecycle
+  await lockServerDir(lifecycle)
   const pki = await loadServerPki(flags.dataDir, flags.pkiDir, access.ca)
   const settings = createLiveSettings({}, settingsFromFlags(flags), stored => resolveSettings(stored, false), logger)
   const savedSettings = await readSettingsFile(flags.dataDir)
   return { access, pki, settings, savedSettings, isStandalone: false, plugins: [] }
+}
+
+/**
+ * Creates the server's data directory, and locks it until the server closes.
+ * @throws LockkeeperError with the code `DataDirInUse`
+ */
+export async function lockServerDir ({ flags: { dataDir }, onClose }: Lifecycle): Promise<void> {
+  await durable.mkdir(dataDir, 0o700)
+  const release = await tryLockDirectory(dataDir)
+  if (release === undefined) {
+    throw new LockkeeperError(`cannot use ${dataDir}: another server is using it. ` +
+      'Stop that server, or use a different --data-dir', { code: 'DataDirInUse' })
+  }
+  onClose(release)
 }

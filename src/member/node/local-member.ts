@@ -1,9 +1,8 @@
 /** Connects a server to the member on its host, which the server neither creates nor runs. */
 import { isDeepStrictEqual } from 'node:util'
-import { tryLockDirectory } from '../../lib/directory-lock.ts'
-import * as durable from '../../lib/durable.ts'
 import { LockkeeperError, UsageError } from '../../lib/errors.ts'
 import { repeatEvery } from '../../lib/poll.ts'
+import { lockServerDir } from '../../server/backend.ts'
 import type { BackendMember } from '../../server/backend.ts'
 import type { Lifecycle } from '../../server/context.ts'
 import type { Platform } from '../platform.ts'
@@ -58,14 +57,4 @@ async function watchForChange ({ memberDir, member }: HostMember, signal: AbortS
         'Restart the server', { code: 'MemberChanged' })
     }
   })
-}
-
-async function lockServerDir ({ flags: { dataDir }, onClose }: Lifecycle): Promise<void> {
-  await durable.mkdir(dataDir, 0o700)
-  const release = await tryLockDirectory(dataDir)
-  if (release === undefined) {
-    throw new LockkeeperError(`cannot use ${dataDir}: another server is using it. ` +
-      'Stop that server, or use a different --data-dir', { code: 'DataDirInUse' })
-  }
-  onClose(release)
 }
