@@ -10,12 +10,17 @@ import { followViews } from '../admission/view.ts'
 import type { ViewCache } from '../admission/view.ts'
 import { errorMessage } from '../lib/errors.ts'
 import { memberId } from '../lib/etcd.ts'
-import type { Member } from '../lib/etcd.ts'
+import type { Member, MemberId } from '../lib/etcd.ts'
 import { BOOLEAN, FLAT_OBJECT, jsonParser, STRING, STRINGS, UINT64 } from '../lib/json.ts'
 import type { Logger } from '../lib/logger.ts'
 import { readJsonFile, writeStateFile } from '../lib/state-file.ts'
+import { isSameCa } from '../pki/authority.ts'
+
+const FILE_NAME = 'roster.json'
 
 interface RosterFile {
+  /** The PEM CA with which the server signed for these members. Empty if it had none. */
+  readonly issuer: string
   readonly members: readonly Member[]
   readonly records: readonly JoinRecord[]
 }
@@ -23,6 +28,7 @@ interface RosterFile {
 const parseRosterFile = jsonParser({
   type: 'object',
   properties: {
+    issuer: STRING,
     members: {
       type: 'array',
       items: {
@@ -33,21 +39,25 @@ const parseRosterFile = jsonParser({
     },
     records: { type: 'array', items: FLAT_OBJECT }
   },
-  required: ['members', 'records']
+  required: ['issuer', 'members', 'records']
 })
 
 /**
  * Saves the roster whenever it changes.
+ * @param issuer the PEM CA with which the server signs, if any
  * @returns a function that returns the current roster, or the last known one while etcd has no quorum
  */
 export async function trackRoster (
-  dataDir: string, views: Pick<ViewCache, 'latest' | 'recent' | 'onRefresh'>, logger: Logger
+  dataDir: string, views: Pick<ViewCache, 'latest' | 'recent' | 'onRefresh'>, logger: Logger, issuer = ''
 ): Promise<() => Promise<Roster | undefined>> {
-  const path = join(dataDir, 'roster.json')
+  const path = join(dataDir, FILE_NAME)
   // A missing or unreadable file only means that this server cannot sign until it has seen the cluster.
-  let saved = await readRosterFile(path).catch(() => undefined)
+  const stored = await readRosterFile(path).catch(() => undefined)
+  // The members of a cluster that this host served before must not get certificates for the present one.
+  let saved = stored !== undefined && isSameCa(stored.issuer, issuer) ? stored : undefined
   followViews(views, view => {
     const current: RosterFile = {
+      issuer,
       members: view.members.map(({ id, name, peerUrls, clientUrls, isLearner }) =>
         ({ id, name, peerUrls, clientUrls, isLearner })),
       records: view.members.flatMap(({ id }) => view.records.get(id) ?? [])
@@ -67,10 +77,27 @@ export async function trackRoster (
   }
 }
 
+/** Lists the members that the server in a data directory saw last. Empty if the file is missing or unreadable. */
+export async function readRosterIds (dataDir: string): Promise<MemberId[]> {
+  const roster = await readRosterFile(join(dataDir, FILE_NAME)).catch(() => undefined)
+  return roster?.members.map(({ id }) => id) ?? []
+}
+
+/**
+ * Reports whether a cluster has any member of a roster. That tells clusters apart better than their IDs, because only
+ * the initial members of a re-created etcd have their old IDs.
+ * @returns undefined if either list is empty, which shows nothing
+ */
+export function sharesMember (rosterIds: readonly MemberId[], members: readonly Member[]): boolean | undefined {
+  if (rosterIds.length === 0 || members.length === 0) return undefined
+  return members.some(({ id }) => rosterIds.includes(id))
+}
+
 async function readRosterFile (path: string): Promise<RosterFile | undefined> {
   const file = await readJsonFile(path, parseRosterFile)
   if (file === undefined) return undefined
   return {
+    issuer: file.issuer,
     members: file.members.map(member => ({ ...member, id: memberId(member.id) })),
     records: file.records.flatMap(record => parseJoinRecord(JSON.stringify(record)) ?? [])
   }

@@ -128,7 +128,7 @@ async function startComponents (
     store: etcd.connection.store,
     settings: settings.current,
     policy: settings.policy,
-    readRoster: await trackRoster(dataDir, views, logger),
+    readRoster: await trackRoster(dataDir, views, logger, pki.etcdCa?.cert),
     readAccess: isStandalone ? undefined : etcd.readAccess,
     serverUrls,
     toJoinToken: (bearer: string) => encodeJoinToken(toJoinToken(serverUrls(), anchor.pem, bearer))

@@ -3,7 +3,8 @@ import { join } from 'node:path'
 import t from 'tap'
 import { NOOP_LOGGER } from '../../../src/admission/ports.ts'
 import type { ClusterView, JoinRecord } from '../../../src/admission/rules/types.ts'
-import { trackRoster } from '../../../src/server/roster.ts'
+import { createCa } from '../../../src/pki/certificates.ts'
+import { readRosterIds, sharesMember, trackRoster } from '../../../src/server/roster.ts'
 import { until } from '../../support/until.ts'
 import { view, voter } from '../../support/views.ts'
 
@@ -24,4 +25,25 @@ t.test('a restarted server knows the members and their secrets without quorum', 
     t.match(roster?.members, [{ id: member.id, peerUrls: member.peerUrls }])
     t.same(roster?.records.get(member.id), record)
   }
+})
+
+t.test('a server does not sign for the members of a cluster that it served with another CA', async t => {
+  const dataDir = t.testdir()
+  const [former, present] = [await createCa('etcd-ca'), await createCa('etcd-ca')]
+  await trackRoster(dataDir, viewSource(view([voter('m1')])), NOOP_LOGGER, former.cert)
+  await until('the roster is saved', () => existsSync(join(dataDir, 'roster.json')))
+  t.ok(await (await trackRoster(dataDir, viewSource(undefined), NOOP_LOGGER, former.cert))())
+  t.equal(await (await trackRoster(dataDir, viewSource(undefined), NOOP_LOGGER, present.cert))(), undefined)
+})
+
+t.test('a roster identifies its cluster by any one member, and a missing roster identifies none', async t => {
+  const dataDir = t.testdir()
+  const [first, second, third] = [voter('m1'), voter('m2'), voter('m3')]
+  t.equal(sharesMember(await readRosterIds(dataDir), [first]), undefined)
+  await trackRoster(dataDir, viewSource(view([first, second])), NOOP_LOGGER)
+  await until('the roster is saved', () => existsSync(join(dataDir, 'roster.json')))
+  const ids = await readRosterIds(dataDir)
+  t.equal(sharesMember(ids, [second, third]), true)
+  t.equal(sharesMember(ids, [third]), false)
+  t.equal(sharesMember(ids, []), undefined)
 })
