@@ -39,6 +39,8 @@ const COMMON_HELP = 'If a step fails, the installer rolls back its changes. Reru
   'in /etc/lockkeeper first.'
 /** The default of --listen in deploy/systemd/lockkeeper.service. */
 const SERVICE_LISTEN = ':9443'
+/** The options of a server that give access to one cluster, or lead joiners to it. */
+const CLUSTER_OPTIONS = ['pki-dir', 'kubeconfig', 'external-url']
 
 interface InstallFlags extends InstallerFlags {
   readonly dataDir?: string
@@ -91,11 +93,14 @@ Examples:
   listen?.default(listen.defaultValue, SERVICE_LISTEN)
   const getGivenOptions = addServiceOptions(command, options)
   return command.action(async (flags: InstallFlags) => runInstaller(flags, async context => {
-    const config = await chooseConfig('server', getGivenOptions(), [], flags, context)
+    const given = getGivenOptions()
+    const config = await chooseConfig('server', given, [], flags, context)
+    const isKept = (name: string): boolean => config.has(name) && !(name in given)
+    const keptOptions = 'etcd-endpoints' in given ? CLUSTER_OPTIONS.filter(isKept) : []
     const { dataDir, binDir } = flags
     const { k0s } = (await parseServiceOptions('server', config)).opts<{ k0s?: string | true }>()
     const planInstall = async (): Promise<Plan> =>
-      planServerInstall({ config, flags: await parseServeFlags(config), dataDir, binDir }, context)
+      planServerInstall({ config, flags: await parseServeFlags(config), dataDir, binDir, keptOptions }, context)
     if (!k0s) return planInstall()
     return planK0sInstall({ k0sDir: k0s === true ? undefined : k0s, binDir, planInstall }, context)
   }))

@@ -32,6 +32,7 @@ import type { MemberFile } from '../../member/state/member-file.ts'
 import { checkListenAddress } from '../../server/address.ts'
 import { checkServerReady } from '../../server/health.ts'
 import type { Readiness } from '../../server/health.ts'
+import { readRosterIds, sharesMember } from '../../server/roster.ts'
 import { asServerOwner, readServerFile, serverFilePath } from '../../server/server-file.ts'
 import { isHiddenFromServices, listAccessChecks } from './preflight/access.ts'
 import { runChecks } from './preflight/checks.ts'
@@ -67,6 +68,8 @@ export interface ServerRequest {
   readonly dataDir: string | undefined
   /** The directory for programs. */
   readonly binDir?: string | undefined
+  /** Options for one cluster that come from the installed server, although the operator has given new endpoints. */
+  readonly keptOptions?: readonly string[]
 }
 
 /**
@@ -155,6 +158,7 @@ async function planAttached (request: ServerRequest, access: EtcdAccess, context
   const etcd = await loadAttachedEtcdOptions(request.flags, access)
   const remedy = 'Check that it is running, and that the endpoints and credentials are correct'
   const view = await requireEtcd(etcd, remedy, context)
+  await requireOptionsFitCluster(request, dataDir, view)
   if (pkiDir !== undefined) await requireUsableIssuer(pkiDir, view, etcd)
   return {
     inputs: listInputs(request, program),
@@ -167,6 +171,17 @@ async function planAttached (request: ServerRequest, access: EtcdAccess, context
     ],
     summarize: async () => summarize(dataDir, request.flags)
   }
+}
+
+/** With the former cluster's --pki-dir, any token of the new one could get a certificate for the former. */
+async function requireOptionsFitCluster (
+  { keptOptions = [] }: ServerRequest, dataDir: string, { members }: ClusterView
+): Promise<void> {
+  const isOtherCluster = sharesMember(await readRosterIds(dataDir), members) === false
+  if (keptOptions.length === 0 || !isOtherCluster) return
+  const options = keptOptions.map(name => `--${name}`).join(' and ')
+  throw new UsageError(`cannot keep ${options} from the installed server: --etcd-endpoints leads to another cluster ` +
+    `than the one that it has served. Pass ${options} for the new cluster, or add --defaults to reset all options`)
 }
 
 /** Plans the server and the start guard of a k0s controller, which need not have started or have a unit yet. */
