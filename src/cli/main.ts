@@ -44,7 +44,7 @@ async function prepare (command: Command): Promise<void> {
   }
   if (typeof dropPrivileges === 'function') {
     const flags = command.opts<{ dataDir: string }>()
-    flags.dataDir = dropPrivileges(flags.dataDir)
+    flags.dataDir = await dropPrivileges(flags)
   }
 }
 

@@ -1,14 +1,15 @@
 /** Selects the member that a command applies to, and the user that it runs as; see src/lib/privileges.ts. */
 import { readdirSync } from 'node:fs'
 import { hostname } from 'node:os'
-import { dirname, join } from 'node:path'
+import { basename, dirname, join } from 'node:path'
 import { membersDir } from '../config/options.ts'
 import { hasErrorCode } from '../lib/errors.ts'
 import { dropPrivilegesFor } from '../lib/privileges.ts'
+import { quoteShellArg } from '../lib/sanitize.ts'
 import { MemberUsageError } from '../member/errors.ts'
 import { MemberDir } from '../member/state/directory.ts'
-import { listLocalMembers, serverMemberDir, serviceMemberDir } from '../member/state/discovery.ts'
-import { isMemberDirReserved, readMemberFile } from '../member/state/member-file.ts'
+import { listMemberDirs } from '../member/state/discovery.ts'
+import { asMemberOwner, isMemberDirReserved, readMemberFile } from '../member/state/member-file.ts'
 
 interface MemberSelector {
   readonly name?: string | undefined
@@ -17,32 +18,34 @@ interface MemberSelector {
 
 /**
  * Returns the directory of an existing member, and drops root privileges to its owner. Without options, selects the
- * only joiner on this host. If there are no joiners, selects the member of etcd.service or of `lockkeeper run`.
- * @throws MemberUsageError if this host has several joiners and none is selected
+ * only member on this host, whether `join`, `run` or etcd.service runs it.
+ * @throws MemberUsageError if several members match
  */
 export async function selectMemberDir ({ name, dataDir }: MemberSelector): Promise<MemberDir> {
   // The default directory depends on the user, so resolve it before dropping privileges.
-  const parentDir = membersDir(process.env)
-  const ownDir = [serviceMemberDir(dirname(parentDir)), serverMemberDir(dirname(parentDir))].find(isMemberDirReserved)
-  if (dataDir === undefined && ownDir !== undefined) {
-    // The member's user may not be allowed to list the joiners' directory, so do that before dropping privileges.
-    const isOnlyMember = name === undefined && listSubdirectories(parentDir).length === 0
-    dropPrivilegesFor(ownDir.stateFile)
-    const isSelected = name === undefined ? isOnlyMember : name === (await readMemberFile(ownDir))?.node
-    if (isSelected) return ownDir
-  }
-  dropPrivilegesForMember({ name, dataDir }, parentDir)
-  return new MemberDir(dataDir ?? join(parentDir, name ?? await findOnlyJoiner(parentDir)))
+  const memberDir = dataDir === undefined ? await findOnlyMember(name, membersDir(process.env)) : new MemberDir(dataDir)
+  dropPrivilegesFor(memberDir.stateFile)
+  return memberDir
 }
 
-async function findOnlyJoiner (parentDir: string): Promise<string> {
-  const names = await listLocalMembers(parentDir)
+async function findOnlyMember (name: string | undefined, parentDir: string): Promise<MemberDir> {
+  const matches: MemberDir[] = []
   // Count former members too. Otherwise, repeating `leave` by accident would remove the next member.
-  if (names.length > 0 && listSubdirectories(parentDir).length > 1) {
-    throw new MemberUsageError('MemberAmbiguous',
-      `cannot select a member: this host has several member directories. Set --name to ${names.join(' or ')}`)
+  for (const memberDir of listMemberDirs(dirname(parentDir)).filter(isMemberDirReserved)) {
+    if (name === undefined || name === await readName(memberDir, parentDir)) matches.push(memberDir)
   }
-  return names[0] ?? hostname()
+  if (matches.length > 1) {
+    const options = matches.map(({ path }) => `--data-dir ${quoteShellArg(path)}`)
+    throw new MemberUsageError('MemberAmbiguous',
+      `cannot select a member: this host has several member directories. Use ${options.join(' or ')}`)
+  }
+  return matches[0] ?? new MemberDir(join(parentDir, name ?? hostname()))
+}
+
+/** Returns the value of --name that selects a member. For a joiner, that is the name of its directory. */
+async function readName (memberDir: MemberDir, parentDir: string): Promise<string | undefined> {
+  if (dirname(memberDir.path) === parentDir) return basename(memberDir.path)
+  return (await asMemberOwner(memberDir, async () => readMemberFile(memberDir)))?.node
 }
 
 /** Drops root privileges to the owner of the joiner's directory that a command is going to use. */

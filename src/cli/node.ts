@@ -2,21 +2,31 @@ import { existsSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { SavedSettings } from '../admission/rules/settings.ts'
+import { parseEtcdAccess } from '../config/etcd-access.ts'
 import type { ClusterFlags } from '../config/options.ts'
+import { loadEtcdOptions, withEtcd } from '../etcd/connect.ts'
 import { poll } from '../lib/poll.ts'
+import { skipRepeats } from '../lib/progress.ts'
+import { READ_TIMEOUT_MS } from '../lib/timeouts.ts'
 import { findMemberCas } from '../member/state/certificates.ts'
 import { readClusterCache, readSavedSettings } from '../member/state/cluster-cache.ts'
 import { MemberDir } from '../member/state/directory.ts'
 import { findHostMember, serverMemberDir } from '../member/state/discovery.ts'
 import { isMemberDirReserved } from '../member/state/member-file.ts'
+import { areRelatedCas } from '../pki/authority.ts'
+import { readRosterIds, sharesMember } from '../server/roster.ts'
 import { readServerFile } from '../server/server-file.ts'
 import type { ServerFile } from '../server/server-file.ts'
 import { readSettingsFile } from '../server/settings-file.ts'
+import { printWarning } from './output/warnings.ts'
 import { listCandidateDirs } from './state-owner.ts'
+import { isServersCluster } from './state-rules.ts'
 
 /** A server's first start normally takes a few seconds. */
 const FIRST_START_TIMEOUT_MS = 15_000
 const POLL_INTERVAL_MS = 200
+
+const warnOnce = skipRepeats(printWarning)
 
 export interface LocalNode
   extends Pick<ServerFile, 'etcd' | 'peer' | 'caKeyFile' | 'etcdCaFile' | 'overrides' | 'standalone'> {
@@ -34,9 +44,14 @@ export interface LocalNode
   readonly readServerCa: () => Promise<string | undefined>
 }
 
-/** Returns the state of the local server, or else that of the local member. Undefined if this host has neither. */
+/**
+ * Returns the state of the local server, or else that of the local member.
+ * @param flags with the directory that `selectDataDir` returned
+ * @returns undefined if this host has neither, or if --etcd-endpoints may lead to another cluster than the server's
+ */
 export async function findLocalNode (flags: ClusterFlags): Promise<LocalNode | undefined> {
   const server = await findServer(flags)
+  if (server !== undefined && !await confirmEndpoints(flags, server)) return undefined
   // The member that a former server used may have rejoined without the CA keys.
   if (server !== undefined && (server.memberDir === undefined || existsSync(server.caFile))) {
     const readServerCa = async (): Promise<string> => readFile(server.caFile, 'utf8')
@@ -62,6 +77,26 @@ export async function findLocalNode (flags: ClusterFlags): Promise<LocalNode | u
     configuredUrl: known?.urls[0],
     readServerCa: async () => known?.ca
   }
+}
+
+/** Reports whether any --etcd-endpoints belong to the server's cluster, and warns if they may not. */
+async function confirmEndpoints (flags: ClusterFlags, { etcd: own }: ServerFile): Promise<boolean> {
+  const access = parseEtcdAccess(flags)
+  if (access === undefined) return true
+  const options = await loadEtcdOptions(access)
+  const givenCa = options.credentials.ca?.toString()
+  const ownCa = own.ca === undefined ? undefined : await readFile(own.ca, 'utf8').catch(() => undefined)
+  const list = await withEtcd(options, async ({ membership }) => membership.readLocal({ timeoutMs: READ_TIMEOUT_MS }))
+  const isConfirmed = isServersCluster({
+    hasOtherCa: givenCa !== undefined && ownCa !== undefined && !areRelatedCas(givenCa, ownCa),
+    sharesMember: sharesMember(await readRosterIds(flags.dataDir), list.ok ? list.value.members : []),
+    hasServerUrls: access.endpoints.every(url => own.endpoints.includes(url))
+  })
+  if (!isConfirmed) {
+    warnOnce(`not using the state in ${flags.dataDir}: it is for etcd at ${own.endpoints.join(', ')}, and ` +
+      `${access.endpoints.join(', ')} ${list.ok ? 'is' : 'did not list its members, and may be'} another cluster`)
+  }
+  return isConfirmed
 }
 
 /** Returns the local server's state file, if any. Waits for the file if the server is starting for the first time. */

@@ -76,23 +76,32 @@ export interface HostFacts {
 }
 
 /** Decides whether a restore installs the services, or restores the node of `lockkeeper run`. */
-export function decideHostPlatform (facts: HostFacts): 'systemd' | 'process' {
-  if (facts.isSystemdDeclined || facts.hasRunNode) return 'process'
+export function decideHostPlatform (facts: HostFacts): 'systemd' | 'process' | 'ambiguous' {
+  if (facts.isSystemdDeclined) return 'process'
+  const mayMeanService = facts.hasMemberService && facts.isDefaultDir
+  if (facts.hasRunNode) return mayMeanService && facts.canInstallServices ? 'ambiguous' : 'process'
   if (facts.canInstallServices) return 'systemd'
   // An operator who has forgotten sudo should be told so, and not find the cluster in a home directory.
-  const meansTheService = facts.hasMemberService && facts.isDefaultDir
-  return meansTheService ? 'systemd' : 'process'
+  return mayMeanService ? 'systemd' : 'process'
 }
 
 /**
  * Returns where to restore. For `lockkeeper run`, permanently switches to the user who owns its directory.
- * @throws UsageError if an option does not apply there
+ * @throws UsageError if an option does not apply there, or either platform could be meant
  */
 export async function chooseRestoreTarget (request: TargetRequest): Promise<RestoreTarget> {
   if (currentPod !== undefined) return podTarget(request, currentPod)
   const run = await parseRunOptions(request)
-  const facts = await gatherHostFacts(request.flags, run.opts<RunFlags>().dataDir)
-  return decideHostPlatform(facts) === 'systemd' ? systemdTarget(request, facts) : processTarget(request, run)
+  const { dataDir: nodeDir } = run.opts<RunFlags>()
+  const facts = await gatherHostFacts(request.flags, nodeDir)
+  const platform = decideHostPlatform(facts)
+  if (platform === 'ambiguous') {
+    const { path } = serverMemberDir(nodeDir)
+    throw new UsageError(`cannot select a member: this host has one in etcd.service, and one in ${path}. ` +
+      'To restore the latter for `lockkeeper run`, add --no-systemd. To restore the service, stop that node, and ' +
+      'rename its directory', { code: 'MemberAmbiguous' })
+  }
+  return platform === 'systemd' ? systemdTarget(request, facts) : processTarget(request, run)
 }
 
 /** Returns a command with the options that `lockkeeper run` would have, given the same environment and config file. */

@@ -19,7 +19,7 @@ import { ActionCommand } from '../command.ts'
 import { findLocalNode } from '../node.ts'
 import { jsonOption, withOptions } from '../options.ts'
 import type { JsonFlag } from '../options.ts'
-import { findStateFile, skipUnusedDataDir } from '../state-owner.ts'
+import { findStateFile, selectDataDir } from '../state-owner.ts'
 
 const STDOUT = '-'
 const SELF_EXPLAINING_CODES = [
@@ -82,7 +82,7 @@ async function checkDestination (file: string): Promise<void> {
 }
 
 async function createBackup (path: string, givenFlags: ClusterFlags, options: BackupOptions): Promise<BackupReport> {
-  const flags = { ...givenFlags, dataDir: skipUnusedDataDir(givenFlags.dataDir) }
+  const flags = { ...givenFlags, dataDir: await selectDataDir(givenFlags) }
   // The invoking user creates and renames the file. Everything in between runs as the owner of the member's state.
   const withSource = async (write: (source: BackupSource) => Promise<SourceState>): Promise<SourceState> =>
     withOwnerOf(findStateFile(flags.dataDir), async () => {

@@ -29,7 +29,7 @@ import { jsonOption, withOptions } from '../options.ts'
 import type { JsonFlag } from '../options.ts'
 import { printResult } from '../output/result.ts'
 import { printWarning } from '../output/warnings.ts'
-import { findStateFile, skipUnusedDataDir } from '../state-owner.ts'
+import { findStateFile, selectDataDir } from '../state-owner.ts'
 
 interface IssueFlags extends ClusterFlags, JsonFlag {
   readonly out: string
@@ -95,7 +95,7 @@ async function issue (name: string, flags: IssueFlags): Promise<void> {
 
 /** Connects to etcd as the user who controls this node's state, and becomes root again afterward. */
 async function withAccessAsNode<T> (flags: ClusterFlags, action: (access: ClusterAccess) => Promise<T>): Promise<T> {
-  const dataDir = skipUnusedDataDir(flags.dataDir)
+  const dataDir = await selectDataDir(flags)
   return withOwnerOf(findStateFile(dataDir), async () => withClusterAccess({ ...flags, dataDir }, action))
 }
 
@@ -106,7 +106,7 @@ async function readIssuer (access: ClusterAccess): Promise<Pick<ClientBundleSpec
   }
   const ca = cert === undefined || key === undefined ? undefined : await readPair({ cert, key })
   if (ca === undefined) {
-    throw new LockkeeperError('cannot issue a certificate: this host does not have the etcd CA key. ' +
+    throw new LockkeeperError('cannot issue a certificate: this host does not have this cluster\'s etcd CA key. ' +
       'Run this command on a node that has it')
   }
   const error = validateCa(ca.cert, ['client'])

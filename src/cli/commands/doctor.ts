@@ -75,7 +75,7 @@ async function diagnose (requested: ClusterFlags): Promise<Report> {
   const refusal = await Promise.race([diagnoseLastStart().catch(() => undefined), timeout])
   // Any other finding would be a consequence, and its remedy could mislead.
   if (refusal !== undefined && requested.etcdEndpoints === undefined) return { findings: [refusal] }
-  const flags = { ...requested, dataDir: dropPrivilegesForNode(requested.dataDir) }
+  const flags = { ...requested, dataDir: await dropPrivilegesForNode(requested) }
   const pod = flags.etcdEndpoints === undefined ? currentPod : undefined
   const volumeFinding = pod && await diagnoseVolume(pod, serverMemberDir(flags.dataDir))
   if (volumeFinding !== undefined) return { findings: [volumeFinding] }

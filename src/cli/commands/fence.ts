@@ -80,7 +80,7 @@ export function fenceCommand (): Command {
   withOptions(addStopOptions(command), clusterOptions())
   return command.action(async (clusterId: string, flags: StopFlags & ClusterFlags) => {
     const options = await readStopOptions(flags)
-    const dataDir = dropPrivilegesForNode(flags.dataDir)
+    const dataDir = await dropPrivilegesForNode(flags)
     await withCluster({ ...flags, dataDir }, async cluster => fence(cluster, clusterId, options))
   })
 }

@@ -10,7 +10,7 @@ import type { MemberConfig } from '../etcd/config.ts'
 import { listenForFormerPeers } from '../etcd/former-peers.ts'
 import { fallbackPeerPort } from '../etcd/urls.ts'
 import type { MemberDir } from '../state/directory.ts'
-import { ignoreInaccessible, listMemberDirs, serviceMemberDir } from '../state/discovery.ts'
+import { ignoreInaccessible, listOwnMemberDirs, serviceMemberDir } from '../state/discovery.ts'
 import { findForeignEtcdDirs } from '../state/foreign-data.ts'
 import { asMemberOwner, isMemberDirReserved, readMemberFile } from '../state/member-file.ts'
 import { hasWal } from '../storage/data-dir.ts'
@@ -28,8 +28,8 @@ const SERVER_POLLING = { intervalMs: 500, timeoutMs: 4_000 }
  */
 export async function gatherEvidence (memberDir: MemberDir, serverDir: string): Promise<HostEvidence[]> {
   // Without our state file, the directory beside the server's belongs to another program, and may be unreadable.
-  const isOurs = (dir: MemberDir): boolean => dir.path !== serviceMemberDir(serverDir).path || isMemberDirReserved(dir)
-  const otherDirs = listMemberDirs(serverDir).filter(dir => dir.path !== memberDir.path && isOurs(dir))
+  const serviceDirs = [serviceMemberDir(serverDir)].filter(isMemberDirReserved)
+  const otherDirs = [...listOwnMemberDirs(serverDir), ...serviceDirs].filter(dir => dir.path !== memberDir.path)
   const found: Array<HostEvidence | undefined> = []
   for (const dir of [memberDir, ...otherDirs]) {
     found.push(await asMemberOwner(dir, async () => inspectMemberDir(dir)))
@@ -40,7 +40,7 @@ export async function gatherEvidence (memberDir: MemberDir, serverDir: string): 
 }
 
 async function findForeignData (serverDir: string): Promise<HostEvidence[]> {
-  const memberDirs = listMemberDirs(serverDir)
+  const memberDirs = listOwnMemberDirs(serverDir)
   const isOurs = (dir: string): boolean => memberDirs.some(({ path }) => path === dirname(dir))
   const etcdDirs = existsSync(serverDir) ? await findForeignEtcdDirs(serverDir) : []
   return etcdDirs.filter(dir => !isOurs(dir)).map(dir => ({ kind: 'foreign-data', dir }))

@@ -1,18 +1,19 @@
 /** Finds the member on this host, for the server and for commands that are not given a member directory. */
 import { existsSync, readdirSync } from 'node:fs'
 import { readdir } from 'node:fs/promises'
-import { dirname, join } from 'node:path'
-import { hasErrorCode, ignoreNotFound, LockkeeperError } from '../../lib/errors.ts'
+import { basename, dirname, join } from 'node:path'
+import { hasErrorCode, ignoreNotFound, LockkeeperError, UsageError } from '../../lib/errors.ts'
 import { findPathOwner } from '../../lib/path-owner.ts'
 import { isRoot } from '../../lib/privileges.ts'
 import { hasWal } from '../storage/data-dir.ts'
 import { MemberDir } from './directory.ts'
-import { isActive, isMemberDirReserved, readMemberFile } from './member-file.ts'
+import { asMemberOwner, isActive, isMemberDirReserved, readMemberFile } from './member-file.ts'
 import type { ActiveMember, MemberFile } from './member-file.ts'
 
 export interface HostMember {
   readonly memberDir: MemberDir
   readonly member: ActiveMember
+  readonly hasData: boolean
 }
 
 /** Returns the directory of the member that `lockkeeper init` creates and `lockkeeper run` runs. */
@@ -31,11 +32,19 @@ export function serviceMemberDir (serverDir: string): MemberDir {
  * @throws Error if the directory for joiners is unreadable, because it may hide a member
  */
 export function listMemberDirs (serverDir: string): MemberDir[] {
+  // Any other directory in /var/lib is mistyped, or belongs to another node.
+  const isDefaultName = basename(serverDir) === 'lockkeeper'
+  const serviceDirs = isDefaultName ? [serviceMemberDir(serverDir)] : []
+  return [...listOwnMemberDirs(serverDir), ...serviceDirs]
+}
+
+/** Like {@link listMemberDirs}, but lists only those inside the server's data directory. */
+export function listOwnMemberDirs (serverDir: string): MemberDir[] {
   const membersDir = join(serverDir, 'members')
   const entries = existsSync(membersDir) ? readdirSync(membersDir, { withFileTypes: true }) : []
   const names = entries.filter(entry => !entry.isFile()).map(({ name }) => name)
   const joinerDirs = names.map(name => new MemberDir(join(membersDir, name)))
-  return [serverMemberDir(serverDir), ...joinerDirs, serviceMemberDir(serverDir)]
+  return [serverMemberDir(serverDir), ...joinerDirs]
 }
 
 /**
@@ -53,18 +62,45 @@ export async function listLocalMembers (membersDir: string): Promise<string[]> {
 }
 
 /**
- * Returns the first active member in the given directories. Members that still have their data take precedence.
- * @throws LockkeeperError in the same case as {@link readTrustedMember}
+ * Lists the active members in the given directories. Those that have lost their data count only if all have. Root
+ * reads each as its owner, and must switch to that user before it acts on the member.
+ * @throws Error if a member's files are unreadable
+ */
+export async function listHostMembers (directories: readonly MemberDir[]): Promise<HostMember[]> {
+  const members: HostMember[] = []
+  for (const memberDir of directories.filter(isMemberDirReserved)) {
+    const found = await asMemberOwner(memberDir, async () => readHostMember(memberDir))
+    if (found !== undefined) members.push(found)
+  }
+  const withData = members.filter(({ hasData }) => hasData)
+  return withData.length > 0 ? withData : members
+}
+
+/**
+ * Returns the first of {@link listHostMembers}, for a process that acts on it.
+ * @throws LockkeeperError in the same case as {@link readTrustedMember}, or if the members are in several clusters
  */
 export async function findHostMember (directories: readonly MemberDir[]): Promise<HostMember | undefined> {
-  let withoutData: HostMember | undefined
-  for (const memberDir of directories) {
-    const member = await readTrustedMember(memberDir)
-    if (!isActive(member)) continue
-    if (hasWal(memberDir.findEtcdDir())) return { memberDir, member }
-    withoutData ??= { memberDir, member }
+  const members = await listHostMembers(directories)
+  const clusterIds = new Set(members.map(({ member }) => member.clusterId))
+  if (clusterIds.size > 1) {
+    throw new UsageError(`cannot select a member: this host has ${formatHostMembers(members)}. ` +
+      'Set --member-dir to one of these directories', { code: 'MemberAmbiguous' })
   }
-  return withoutData
+  const [found] = members
+  if (found !== undefined) requireTrusted(found.memberDir)
+  return found
+}
+
+async function readHostMember (memberDir: MemberDir): Promise<HostMember | undefined> {
+  const member = await readTrustedMember(memberDir)
+  return isActive(member) ? { memberDir, member, hasData: hasWal(memberDir.findEtcdDir()) } : undefined
+}
+
+/** Names each member with its cluster and its directory, for a message that asks the operator to choose. */
+export function formatHostMembers (members: readonly HostMember[]): string {
+  return members.map(({ memberDir, member }) => `${member.node} of cluster ${member.clusterId} in ${memberDir.path}`)
+    .join(', and ')
 }
 
 /**
@@ -74,11 +110,14 @@ export async function findHostMember (directories: readonly MemberDir[]): Promis
  */
 export async function readTrustedMember (directory: MemberDir): Promise<MemberFile | undefined> {
   if (!isMemberDirReserved(directory)) return undefined
-  if (isRoot() && findPathOwner(directory.stateFile).kind !== 'root') {
-    throw new LockkeeperError(`cannot use the member in ${directory.path} as root: another user controls its files. ` +
-      'Run this command as that user')
-  }
+  requireTrusted(directory)
   return await readMemberFile(directory).catch(ignoreInaccessible)
+}
+
+function requireTrusted (directory: MemberDir): void {
+  if (!isRoot() || findPathOwner(directory.stateFile).kind === 'root') return
+  throw new LockkeeperError(`cannot use the member in ${directory.path} as root: another user controls its files. ` +
+    'Run this command as that user')
 }
 
 /** A rejection handler for candidate member directories, which may not exist or may belong to another program. */

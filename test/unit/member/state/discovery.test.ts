@@ -35,3 +35,16 @@ t.test('prefers a member that has rejoined to one that has lost its data', async
   await writeFile(join(walDir, '0.wal'), '')
   t.equal((await findHostMember(listMemberDirs(dataDir)))?.memberDir.path, rejoinedDir)
 })
+
+t.test('a mistyped data directory does not lead to the member of etcd.service', async t => {
+  const root = await temporaryDirectory(t)
+  await writeMemberFile(new MemberDir(join(root, 'etcd')), member)
+  t.equal(await findHostMember(listMemberDirs(join(root, 'lockeeper'))), undefined)
+})
+
+t.test('a server does not choose between members of different clusters', async t => {
+  const dataDir = await temporaryDirectory(t)
+  await writeMemberFile(new MemberDir(join(dataDir, 'members', 'a')), member)
+  await writeMemberFile(new MemberDir(join(dataDir, 'members', 'b')), { ...member, clusterId: 'd' })
+  await t.rejects(findHostMember(listMemberDirs(dataDir)), { code: 'MemberAmbiguous' })
+})

@@ -1,0 +1,102 @@
+/** A host that has known two clusters never uses the state of one for the other. */
+import { rm } from 'node:fs/promises'
+import { hostname } from 'node:os'
+import { join } from 'node:path'
+import t from 'tap'
+import { findFreePort } from '../../src/member/etcd/free-port.ts'
+import { MemberDir } from '../../src/member/state/directory.ts'
+import { readMemberFile } from '../../src/member/state/member-file.ts'
+import { readServerFile } from '../../src/server/server-file.ts'
+import { startCluster } from '../support/etcd.ts'
+import type { Teardown } from '../support/etcd.ts'
+import { freeUrl } from '../support/free-url.ts'
+import {
+  asJoiner, createJoinToken, lockkeeper, startCommand, startServer, temporaryDirectory
+} from '../support/server.ts'
+import type { Joiner, TestServer } from '../support/server.ts'
+
+async function startAttached (t: Teardown, dataDir?: string): Promise<TestServer & { readonly endpoint: string }> {
+  const { first: { clientUrl: endpoint } } = await startCluster(t)
+  const server = await startServer(t, { ...dataDir && { dataDir }, flags: [`--etcd-endpoints=${endpoint}`] })
+  return { ...server, endpoint }
+}
+
+/** Returns the options with which a command reaches a node's etcd, by another name than its server uses. */
+async function listAccessOptions ({ dataDir }: TestServer): Promise<string[]> {
+  const { endpoints: [endpoint = ''], ca = '', cert = '', key = '' } = (await readServerFile(dataDir))!.etcd
+  const url = endpoint.replace('127.0.0.1', 'localhost')
+  return [`--etcd-endpoints=${url}`, `--etcd-ca=${ca}`, `--etcd-cert=${cert}`, `--etcd-key=${key}`]
+}
+
+t.test('a host with a server for one cluster, and members of two', async t => {
+  const dataDir = await temporaryDirectory(t)
+  const env = { LOCKKEEPER_DATA_DIR: dataDir }
+  const [a, b] = await Promise.all([startAttached(t), startAttached(t, dataDir)])
+  const [tokenA, tokenB] = await Promise.all([createJoinToken(a), createJoinToken(b)])
+  const [peerA, peerB] = [`--peer-url=${await freeUrl()}`, `--peer-url=${await freeUrl()}`]
+  const dirA = new MemberDir(join(dataDir, 'members', hostname()))
+  const runJoin = (...args: string[]): Joiner => asJoiner(startCommand(t, ['join', '--json', ...args], env))
+  const first = runJoin(tokenA, peerA)
+  const { clusterId: idA } = await first.waitForEvent('voter')
+  await first.stop()
+  const { server: serverA, peerUrl } = (await readMemberFile(dirA))!
+
+  await t.test('a second server cannot take over the data directory', async t => {
+    const args = ['serve', `--listen=127.0.0.1:${await findFreePort()}`, `--etcd-endpoints=${a.endpoint}`]
+    const second = startCommand(t, args, env)
+    t.match(await second.waitFor('an error or its banner', () => second.output() || undefined), '--data-dir')
+    t.strictSame((await readServerFile(dataDir))?.etcd.endpoints, [b.endpoint])
+  })
+
+  await t.test('a token of the other cluster does not move a member that is not named', async t => {
+    t.has(await runJoin(tokenB, peerB).waitForEvent('error'), { code: 'DataForeign' })
+  })
+
+  const named = runJoin(tokenB, peerB, `--name=${hostname()}`)
+  await t.test('a member that is named starts, and ignores that token', async t => {
+    await named.waitForEvent('voter')
+    t.ok(named.events('warning').some(({ code }) => code === 'TokenIgnored'))
+    const member = await readMemberFile(dirA)
+    t.strictSame([member?.server, member?.peerUrl], [serverA, peerUrl])
+  })
+
+  const joiner = runJoin(tokenB, peerB)
+  const second = await joiner.waitForEvent('voter')
+  await Promise.all([named.stop(), joiner.stop(), b.stop()])
+
+  await t.test('the members restart in the other order, although a server is down', async t => {
+    t.has(await runJoin(tokenB).waitForEvent('voter'), { node: second.node, clusterId: second.clusterId })
+    t.has(await runJoin(tokenA).waitForEvent('voter'), { node: hostname(), clusterId: idA })
+  })
+
+  await t.test('commands refuse until the operator chooses a cluster', async t => {
+    const pause = async (directory: string) => lockkeeper('pause', '--yes', `--data-dir=${directory}`)
+    t.match(await pause(dataDir), { code: 2, stderr: new RegExp(`${idA}.*${b.endpoint}`) })
+    await rm(join(dataDir, 'server.json'))
+    t.match(await pause(dataDir), { code: 2, stderr: new RegExp(`${idA}.*${second.clusterId}`) })
+    t.match(await pause(dirA.path), { code: 0 })
+  })
+})
+
+t.test('a node', async t => {
+  const [node, other] = await Promise.all([startServer(t), startServer(t)])
+  const dataDirFlag = `--data-dir=${node.dataDir}`
+
+  await t.test('uses its CA and its URL only with the endpoints of its own cluster', async t => {
+    const commands = [['cert', 'issue', 'app', `--out=${await temporaryDirectory(t)}`], ['token', 'create']]
+    for (const command of commands) {
+      const [own, foreign] = await Promise.all([node, other].map(async target =>
+        lockkeeper(...command, dataDirFlag, ...await listAccessOptions(target))))
+      t.has(own, { code: 0 })
+      t.match(foreign, { code: 1, stderr: /not using the state/ })
+    }
+  })
+
+  await t.test('with a joiner beside it needs an option to leave', async t => {
+    const env = { LOCKKEEPER_DATA_DIR: node.dataDir }
+    await asJoiner(startCommand(t, ['join', '--json', await createJoinToken(other)], env)).waitForEvent('voter')
+    const leave = startCommand(t, ['leave'], env)
+    t.equal(await leave.exited, 2)
+    t.match(leave.output(), /--data-dir \S+\/member or --data-dir \S+\/members\//)
+  })
+})
