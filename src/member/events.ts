@@ -38,7 +38,7 @@ export type WarningCode =
   | 'HandoverFailed' // The member stops without a confirmed transfer of leadership.
   | 'OptionIgnored' // The existing member cannot use --name, --peer-url or a setting.
   | 'SettingsUnknown' // Some of the other members' etcd flags could not be read.
-  | 'TokenIgnored' // The token is for another cluster than the existing member's, or may be.
+  | 'TokenUnconfirmed' // The token is for another cluster than the existing member's, or may be.
 
 export type JoinEvent =
   /** The joiner is requesting a membership. `dataLost` is the ID of the former member whose data was lost. */

@@ -2,6 +2,7 @@
  * Decides which existing member a join is meant for, and what its token may change. A host may have members of several
  * clusters, and a member may have a token that is old. These are pure functions.
  */
+import type { DryRunBody } from '../api/responses.ts'
 
 /** A stopped member whose name was generated, compared with the options of a join that names no member. */
 export interface StoppedMember {
@@ -50,6 +51,28 @@ export interface RestartFacts {
 /** The cluster that the token's server reports, compared with the member's. */
 export type TokenCluster = 'same' | 'other' | 'unknown'
 
+/**
+ * Compares a member's cluster with the response to a dry run for its name and peer URL.
+ * @param member `isEstablished` is false for a joiner that may have been evicted, and then rejoins by itself
+ */
+export function compareClusters (
+  member: { readonly clusterId: string, readonly isEstablished: boolean },
+  { clusterId, verdict }: Pick<DryRunBody, 'clusterId' | 'verdict'>
+): TokenCluster {
+  if (clusterId === undefined) return 'unknown'
+  if (clusterId !== member.clusterId) return 'other'
+  // An etcd that is re-created with the same flags has its old ID. The old members could outvote it, and corrupt it.
+  const isUnlisted = verdict === 'admit'
+  return isUnlisted && member.isEstablished ? 'other' : 'same'
+}
+
+/** Names the cluster of a token, for a member that {@link compareClusters} found to be in another. */
+export function describeOtherCluster (memberClusterId: string, tokenClusterId: string): string {
+  return tokenClusterId === memberClusterId
+    ? 'a cluster with the same ID that does not list it: the member was removed, or the cluster was re-created'
+    : `cluster ${tokenClusterId}`
+}
+
 /** With `try`, a response counts only if it arrives while the start is waiting for the member's peers anyway. */
 export type ServerQuery = 'skip' | 'try' | 'await'
 
@@ -63,14 +86,16 @@ export function decideServerQuery ({ isNamed, isService, isMove, knowsServers }:
 
 /**
  * - use-token: start, and store the token's servers and CA.
+ * - use-token-and-warn: the same, although they may be those of another cluster with the same CA.
  * - ignore-token: start with the stored ones.
  * - ignore-token-and-move: also ignore `--peer-url`, which was meant for a member of the other cluster.
  * - refuse: do not start this member.
  */
-export type TokenDecision = 'use-token' | 'ignore-token' | 'ignore-token-and-move' | 'refuse'
+export type TokenDecision = 'use-token' | 'use-token-and-warn' | 'ignore-token' | 'ignore-token-and-move' | 'refuse'
 
 /** Decides what a token does to a member that has its data. A member that is named always starts. */
-export function decideTokenUse ({ isNamed, isMove, hasSameCa }: RestartFacts, cluster: TokenCluster): TokenDecision {
+export function decideTokenUse (facts: RestartFacts, cluster: TokenCluster): TokenDecision {
+  const { isNamed, isMove, hasSameCa, knowsServers } = facts
   switch (cluster) {
     case 'same':
       return 'use-token'
@@ -79,7 +104,8 @@ export function decideTokenUse ({ isNamed, isMove, hasSameCa }: RestartFacts, cl
       return isMove ? 'ignore-token-and-move' : 'ignore-token'
     case 'unknown':
       if (isMove && !isNamed) return 'refuse'
+      if (knowsServers) return 'use-token'
       // Servers that have moved keep their CA, and may be unable to respond until this member is back.
-      return hasSameCa ? 'use-token' : 'ignore-token'
+      return isNamed && hasSameCa ? 'use-token-and-warn' : 'ignore-token'
   }
 }

@@ -9,13 +9,16 @@ import { isSameCa } from '../../pki/authority.ts'
 import { listServers } from '../../tokens/join-token.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
 import { postDryRun } from '../api/client.ts'
+import type { DryRunBody } from '../api/responses.ts'
 import { MemberUsageError } from '../errors.ts'
 import { readKnownServers } from '../state/cluster-cache.ts'
 import { MemberDir } from '../state/directory.ts'
-import { isActive, readMemberFile } from '../state/member-file.ts'
+import { isActive, isEstablished, readMemberFile } from '../state/member-file.ts'
 import type { AdmittedMember, MemberFile } from '../state/member-file.ts'
 import type { JoinContext, JoinOptions } from './context.ts'
-import { decideServerQuery, decideTokenUse, preferMembers } from './token-rules.ts'
+import {
+  compareClusters, decideServerQuery, decideTokenUse, describeOtherCluster, preferMembers
+} from './token-rules.ts'
 import type { RestartFacts, StoppedMember, TokenCluster, TokenDecision } from './token-rules.ts'
 
 /** A server without quorum responds only after its calls to etcd have timed out. etcd.service allows 10 s in all. */
@@ -95,31 +98,47 @@ export async function assessToken (
   const expired = new AbortController()
   if (query === 'try') void startDeadline.then(() => { expired.abort() })
   const signal = AbortSignal.any([context.signal, expired.signal])
-  const tokenClusterId = query === 'skip' ? undefined : await fetchClusterId(member, token, signal)
+  const dryRun = query === 'skip' ? {} : await askServer(member, token, signal)
   context.signal.throwIfAborted()
 
-  const cluster = compareClusters(member, tokenClusterId)
-  const tokenCluster = tokenClusterId === undefined
-    ? `the token's server ${token.server} did not confirm that membership`
-    : `the token is for cluster ${tokenClusterId}`
-  const message = `${member.node} is a member of cluster ${member.clusterId}, but ${tokenCluster}`
+  const { node, clusterId } = member
+  const cluster = compareClusters({ clusterId, isEstablished: isEstablished(context.memberDir, member) }, dryRun)
+  const tokenCluster = dryRun.clusterId === undefined
+    ? `the token's server ${token.server} did not confirm that, as when it is down or the token has expired`
+    : `the token is for ${describeOtherCluster(clusterId, dryRun.clusterId)}`
+  const message = `${node} is a member of cluster ${clusterId}, but ${tokenCluster}`
   return { decision: decideTokenUse(facts, cluster), cluster, message }
 }
 
-function compareClusters ({ clusterId }: AdmittedMember, tokenClusterId: string | undefined): TokenCluster {
-  if (tokenClusterId === undefined) return 'unknown'
-  return tokenClusterId === clusterId ? 'same' : 'other'
+/** Sends a dry run without the member's secret, which another cluster's server must not see. */
+async function askServer (member: AdmittedMember, token: JoinToken, signal: AbortSignal): Promise<DryRunBody> {
+  const params = { node: member.node, peerAddress: member.peerUrl }
+  const request = postDryRun(token, params, AbortSignal.any([signal, AbortSignal.timeout(QUERY_TIMEOUT_MS)]))
+  return (await request.catch(() => undefined))?.body ?? {}
 }
 
-/** Sends a dry run without the member's secret, which another cluster's server must not see. */
-async function fetchClusterId (
-  member: AdmittedMember, token: JoinToken, signal: AbortSignal
-): Promise<string | undefined> {
-  const params = { node: member.node, peerAddress: member.peerUrl }
-  const timeout = AbortSignal.timeout(QUERY_TIMEOUT_MS)
-  const request = postDryRun(token, params, AbortSignal.any([signal, timeout]))
-  const { clusterId, verdict } = (await request.catch(() => undefined))?.body ?? {}
-  // An etcd that is re-created with the same flags has its old ID, but does not know this member.
-  const isUnconfirmed = clusterId === member.clusterId && verdict === 'admit'
-  return isUnconfirmed ? undefined : clusterId
+/**
+ * Warns about a token that may not be for the member's cluster.
+ * @throws MemberUsageError if the member must not start
+ */
+export function reportToken (context: JoinContext, member: AdmittedMember, assessment: TokenAssessment): void {
+  const { defaultName, platform, onEvent } = context
+  const { decision, cluster, message } = assessment
+  if (decision === 'use-token') return
+  const changeClusters = 'To join the token\'s cluster instead, remove the member from its own if that still lists ' +
+    `it, and ${platform.remedies.rejoin(member.memberId)}`
+  if (decision === 'refuse') {
+    throw new MemberUsageError('DataForeign', `cannot join: the stopped member ${message}. To start or move that ` +
+      `member, set --name to ${defaultName}. To add another, set --name to a new name, and --peer-url to another ` +
+      `port. ${changeClusters}`)
+  }
+  const actions = {
+    'use-token-and-warn': 'using the token\'s servers',
+    'ignore-token': 'ignoring the token',
+    'ignore-token-and-move': 'ignoring the token and --peer-url'
+  }
+  const remedy = cluster === 'other'
+    ? changeClusters
+    : 'Once a server of that cluster is ready, start the member again with a valid token'
+  onEvent({ kind: 'warning', code: 'TokenUnconfirmed', message: `${actions[decision]}: ${message}. ${remedy}` })
 }

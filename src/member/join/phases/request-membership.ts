@@ -52,7 +52,7 @@ export async function requestMembership (
     const oldKeys = await replaceCas(memberDir, grant, { hasSameClusterId, certDir })
     if (oldKeys.length > 0) {
       const message = `the CA keys of an earlier membership were renamed to ${oldKeys.join(' and ')}. ` +
-        'They still grant access to that cluster, so delete them unless they are its last copy'
+        'They and any old backups still grant access to that cluster, so delete them unless they are its last copy'
       onEvent({ kind: 'warning', code: 'CaKeysSetAside', message })
     }
     await writeMemberFile(memberDir, member)

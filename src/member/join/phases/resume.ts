@@ -11,6 +11,7 @@ import { COMMAND_TIMEOUT_MS } from '../../../lib/timeouts.ts'
 import { preferRenewed } from '../../../pki/authority.ts'
 import { listServers } from '../../../tokens/join-token.ts'
 import { MemberUsageError } from '../../errors.ts'
+import { rejectOtherCluster } from '../../etcd/access.ts'
 import { assessFence, enforceFence, fencedError, NO_EVIDENCE, observeStopped, pollPeers } from '../../fencing/fence.ts'
 import type { PeerEvidence } from '../../fencing/fence.ts'
 import { readFence } from '../../fencing/files.ts'
@@ -27,8 +28,7 @@ import { readLocalMember } from '../../storage/local-member.ts'
 import type { LocalMember } from '../../storage/local-member.ts'
 import { reconcileAddress } from '../address-change.ts'
 import type { JoinContext } from '../context.ts'
-import { assessToken } from '../token.ts'
-import type { TokenAssessment } from '../token.ts'
+import { assessToken, reportToken } from '../token.ts'
 
 /** The delay that peers add to a start if they are down. The server and the sync repeat both polls after the start. */
 const POLL_IDLE_MS = 400
@@ -62,30 +62,11 @@ export async function resumeMember (context: JoinContext, previous: AdmittedMemb
     // The token may be for the cluster that has superseded this one. Its servers then have a signed notice.
     syncWithPeers(context.platform, withTokenServers, member.etcd, stored)
   ])
-  if (assessment !== undefined) reportUnusedToken(context, member, assessment)
-  const resumed = { ...assessment?.decision === 'use-token' ? withTokenServers : member, original: undefined }
+  if (assessment !== undefined) reportToken(context, member, assessment)
+  const usesToken = assessment?.decision === 'use-token' || assessment?.decision === 'use-token-and-warn'
+  const resumed = { ...usesToken ? withTokenServers : member, original: undefined }
   const peerUrl = assessment?.decision === 'ignore-token-and-move' ? undefined : context.peerUrl
   return stored === undefined ? resumed : reconcileAddress({ ...context, peerUrl }, resumed, stored)
-}
-
-/**
- * Warns if the member starts without its token.
- * @throws MemberUsageError if it must not start
- */
-function reportUnusedToken (
-  { defaultName, platform, onEvent }: JoinContext, member: AdmittedMember, assessment: TokenAssessment
-): void {
-  const { decision, cluster, message } = assessment
-  if (decision === 'use-token') return
-  if (decision === 'refuse') {
-    throw new MemberUsageError('DataForeign', `cannot join: the stopped member ${message}. To start or move that ` +
-      `member, set --name to ${defaultName}. To add another, set --name to a new name, and --peer-url to another port`)
-  }
-  const ignored = decision === 'ignore-token' ? 'the token' : 'the token and --peer-url'
-  const remedy = cluster === 'other'
-    ? `To change clusters, remove ${member.node} from its own, and ${platform.remedies.rejoin(member.memberId)}`
-    : 'If the token is for that cluster, check that it is valid and that its server is ready, and start again'
-  onEvent({ kind: 'warning', code: 'TokenIgnored', message: `ignoring ${ignored}: ${message}. ${remedy}` })
 }
 
 /**
@@ -148,7 +129,10 @@ async function refreshSettings (
     return url.startsWith(protocol) && URL.canParse(url) && (!isLoopback(urlHost(url)) || isLoopback(hostname))
   })
   if (endpoints.length === 0) return
-  await withEtcd(await loadEtcdOptions({ endpoints, ca, cert, key }), async etcd => Promise.all([
-    refreshClusterCache(memberDir, member, etcd, COMMAND_TIMEOUT_MS), syncFenceState(memberDir, member, etcd.store)
-  ]))
+  await withEtcd(await loadEtcdOptions({ endpoints, ca, cert, key }), async etcd => {
+    // Another cluster may have the peers' addresses by now. Its settings do not apply, but its signed notices may.
+    const refreshed = rejectOtherCluster(etcd, member)
+      .then(async () => refreshClusterCache(memberDir, member, etcd, COMMAND_TIMEOUT_MS))
+    await Promise.allSettled([refreshed, syncFenceState(memberDir, member, etcd.store)])
+  })
 }

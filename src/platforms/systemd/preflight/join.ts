@@ -15,9 +15,11 @@ import { findMoveBlocker } from '../../../member/join/address-change.ts'
 import type { JoinContext, JoinOptions } from '../../../member/join/context.ts'
 import { joinCluster } from '../../../member/join/join.ts'
 import { checkHasPeerCertificate, checkIdentity, describeCluster } from '../../../member/join/phases/adopt.ts'
+import { compareClusters, describeOtherCluster } from '../../../member/join/token-rules.ts'
 import type { PlanContext } from '../../../member/plan/context.ts'
 import { FOREIGN_ETCD_HINT, rejoinHint } from '../../../member/remedies.ts'
 import type { MemberDir } from '../../../member/state/directory.ts'
+import { asMemberOwner, isAdmitted, isEstablished } from '../../../member/state/member-file.ts'
 import { isSameCa } from '../../../pki/authority.ts'
 import type { JoinToken } from '../../../tokens/join-token.ts'
 import { SYSTEMD_REMEDIES, systemdPlatform } from '../platform.ts'
@@ -80,15 +82,19 @@ export async function checkSameCluster (
   const { state, stored, moveAsideId } = existing
   if (stored === undefined) return
   const request = { node: stored.name, peerAddress: stored.peerUrls[0] ?? '' }
-  const { clusterId } = await describeCluster({ token: async () => token, signal }, request)
+  const dryRun = await describeCluster({ token: async () => token, signal }, request)
+  const hasRun = !isAdmitted(state) || await asMemberOwner(memberDir, async () => isEstablished(memberDir, state))
+  const cluster = compareClusters({ clusterId: stored.clusterId, isEstablished: hasRun }, dryRun)
   // A rerun may use a token that has since expired. Its CA still identifies the cluster.
   const hasSameCa = state?.server === undefined || isSameCa(state.server.ca, token.ca)
-  if (clusterId === stored.clusterId || (clusterId === undefined && hasSameCa)) return
-  const tokenCluster = clusterId === undefined ? 'a server with a different CA' : `cluster ${clusterId}`
+  if (cluster === 'same' || (cluster === 'unknown' && hasSameCa)) return
+  const tokenCluster = dryRun.clusterId === undefined
+    ? 'a server with a different CA'
+    : describeOtherCluster(stored.clusterId, dryRun.clusterId)
   const remedy = state === undefined
     ? await adviseOnForeignData(memberDir, existing)
-    : 'To keep the member, omit the token. Otherwise remove it from that cluster first, for example with ' +
-      `\`lockkeeper uninstall member\`. ${rejoinHint(moveAsideId, SYSTEMD_REMEDIES)}`
+    : 'To keep the member, omit the token. Otherwise, if its cluster still lists it, remove it first, for example ' +
+      `with \`lockkeeper uninstall member\`. ${rejoinHint(moveAsideId, SYSTEMD_REMEDIES)}`
   throw new MemberUsageError('DataForeign', `this host has the data of ${stored.name}, a member of cluster ` +
     `${stored.clusterId}, but the token is for ${tokenCluster}. ${remedy}`)
 }

@@ -1,5 +1,7 @@
 import t from 'tap'
-import { decideServerQuery, decideTokenUse, preferMembers } from '../../../../src/member/join/token-rules.ts'
+import {
+  compareClusters, decideServerQuery, decideTokenUse, preferMembers
+} from '../../../../src/member/join/token-rules.ts'
 import type {
   MemberPreference, RestartFacts, ServerQuery, StoppedMember, TokenCluster, TokenDecision
 } from '../../../../src/member/join/token-rules.ts'
@@ -51,13 +53,24 @@ t.test('a start waits for the token\'s server only if the token could change som
   }
 })
 
+t.test('a cluster with the member\'s ID is its own only if it lists the member', async t => {
+  const member = { clusterId: 'a', isEstablished: true }
+  t.equal(compareClusters(member, {}), 'unknown')
+  t.equal(compareClusters(member, { clusterId: 'b' }), 'other')
+  t.equal(compareClusters(member, { clusterId: 'a' }), 'same')
+  t.equal(compareClusters(member, { clusterId: 'a', verdict: 'replace' }), 'same')
+  t.equal(compareClusters(member, { clusterId: 'a', verdict: 'admit' }), 'other')
+  t.equal(compareClusters({ ...member, isEstablished: false }, { clusterId: 'a', verdict: 'admit' }), 'same', 'evicted')
+})
+
 t.test('a token changes only a member of its own cluster', async t => {
   const cases: Record<string, [Partial<RestartFacts>, TokenCluster, TokenDecision]> = {
     'servers with a new issuer': [NEW_CA, 'same', 'use-token'],
     'a confirmed move': [MOVE, 'same', 'use-token'],
     'a server that is down': [{}, 'unknown', 'use-token'],
-    'servers that have moved, and are down': [NEW_URL, 'unknown', 'use-token'],
-    'a silent server with another CA': [NEW_CA, 'unknown', 'ignore-token'],
+    'other servers with the same CA, which are down': [NEW_URL, 'unknown', 'ignore-token'],
+    'the same, for a named member': [{ ...NAMED, ...NEW_URL }, 'unknown', 'use-token-and-warn'],
+    'a silent server with another CA': [{ ...NAMED, ...NEW_CA }, 'unknown', 'ignore-token'],
     'an unconfirmed move': [MOVE, 'unknown', 'refuse'],
     'an unconfirmed move of a named member': [{ ...NAMED, ...MOVE }, 'unknown', 'use-token'],
     'another cluster': [NEW_CA, 'other', 'refuse'],
@@ -81,5 +94,5 @@ t.test('in every combination, a named member starts, and silence alone refuses n
   t.strictSame(listViolations(facts => starts(facts, 'same')), [])
   t.strictSame(listViolations(facts => starts(facts, 'other') === facts.isNamed), [])
   t.strictSame(listViolations(facts => starts(facts, 'unknown') === (facts.isNamed || !facts.isMove)), [])
-  t.strictSame(listViolations(facts => decideTokenUse(facts, 'other') !== 'use-token'), [])
+  t.strictSame(listViolations(facts => !decideTokenUse(facts, 'other').startsWith('use-token')), [])
 })
