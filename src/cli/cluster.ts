@@ -17,6 +17,8 @@ import { CHECK_JOURNALS, QUORUM_RUNBOOK } from '../k0s/runbooks.ts'
 import { isGuardInstalled, readK0sUnit } from '../k0s/unit.ts'
 import { LockkeeperError } from '../lib/errors.ts'
 import type { CallOptions, Store } from '../lib/etcd.ts'
+import { rejectOtherCluster } from '../member/etcd/access.ts'
+import { isAdmitted, readMemberFile } from '../member/state/member-file.ts'
 import { SYSTEMD_REMEDIES } from '../platforms/systemd/platform.ts'
 import type { ServerFile } from '../server/server-file.ts'
 import { findLocalNode } from './node.ts'
@@ -40,7 +42,8 @@ export interface Cluster extends ClusterAccess {
 
 /**
  * Connects to etcd, runs `action`, and closes the connection.
- * @throws LockkeeperError if neither the flags nor this host's state specify etcd endpoints
+ * @throws LockkeeperError if neither the flags nor this host's state specify etcd endpoints, or if another cluster's
+ *   etcd has the local member's client port
  */
 export async function withClusterAccess<T> (
   flags: ClusterFlags, action: (access: ClusterAccess) => Promise<T>
@@ -67,7 +70,11 @@ export async function withClusterAccess<T> (
       if (explicitAccess === undefined && server?.k0s !== undefined) await requireK0sUp()
       throw error
     })
+  const memberDir = explicitAccess === undefined ? node?.memberDir : undefined
+  // `doctor` must be able to report a state file that is unreadable.
+  const member = memberDir && await readMemberFile(memberDir).catch(() => undefined)
   return withEtcd(options, async connection => {
+    if (isAdmitted(member)) await rejectOtherCluster(connection, member)
     return action({ ...options, connection, deps: toAdmissionDeps(connection, WARNINGS_ONLY), node, server })
   })
 }

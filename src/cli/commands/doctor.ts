@@ -11,7 +11,7 @@ import { diagnoseMissingMember, diagnoseVolume } from '../../doctor/recovery.ts'
 import { diagnoseK0s, diagnoseLastStart } from '../../guard/diagnosis.ts'
 import { formatProtection } from '../../k0s/protection.ts'
 import { systemClock } from '../../lib/clock.ts'
-import { LockkeeperError } from '../../lib/errors.ts'
+import { hasErrorCode, LockkeeperError } from '../../lib/errors.ts'
 import { formatBackupStatus } from '../../member/backup/status.ts'
 import { serverMemberDir } from '../../member/state/discovery.ts'
 import { asMemberOwner, isMemberDirReserved } from '../../member/state/member-file.ts'
@@ -101,8 +101,9 @@ async function diagnose (requested: ClusterFlags): Promise<Report> {
   }
   if (platform === undefined || !existsSync(platform.memberDir.path)) return withCluster(flags, runChecks)
   const report = await withCluster(flags, runChecks).catch((error: unknown): Report => {
-    const remediation = fileErrorRemediation(error, platform.memberDir.path) ??
-      'If a certificate is missing or corrupt, restore it'
+    const remediation = hasErrorCode(error, 'ClusterIdMismatch')
+      ? `To start it, ${platform.remedies.start}`
+      : fileErrorRemediation(error, platform.memberDir.path) ?? 'If a certificate is missing or corrupt, restore it'
     const message = `Cannot check the cluster: ${describeError(error).message}.`
     return { findings: [errorFinding('CheckIncomplete', message, `${remediation}.`)] }
   })

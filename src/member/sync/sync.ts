@@ -20,7 +20,7 @@ import { backUpIfDue } from '../backup/schedule.ts'
 import { CA_EXPIRY_FIELD, describeCaExpiry, readCaExpiry, readMemberCas, syncCas } from '../certificates/authorities.ts'
 import { renewCertificate } from '../certificates/renewal.ts'
 import { JoinError } from '../errors.ts'
-import { loadMemberOptions } from '../etcd/access.ts'
+import { loadMemberOptions, rejectOtherCluster } from '../etcd/access.ts'
 import type { ExtraFlags } from '../etcd/config.ts'
 import type { JoinEventListener } from '../events.ts'
 import { pollAndEnforceFence } from '../fencing/check.ts'
@@ -148,6 +148,7 @@ interface Exchange {
 async function syncWithEtcd (memberDir: MemberDir, member: ActiveMember): Promise<Exchange> {
   try {
     return await withEtcd(await loadMemberOptions(member.etcd), async (etcd): Promise<Exchange> => {
+      await rejectOtherCluster(etcd, member)
       const refreshed = await refreshClusterCache(memberDir, member, etcd, READ_TIMEOUT_MS)
       if (!refreshed.ok) {
         const { kind, message } = refreshed.failure
