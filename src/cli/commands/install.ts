@@ -95,8 +95,7 @@ Examples:
   return command.action(async (flags: InstallFlags) => runInstaller(flags, async context => {
     const given = getGivenOptions()
     const config = await chooseConfig('server', given, [], flags, context)
-    const isKept = (name: string): boolean => config.has(name) && !(name in given)
-    const keptOptions = 'etcd-endpoints' in given ? CLUSTER_OPTIONS.filter(isKept) : []
+    const keptOptions = CLUSTER_OPTIONS.filter(name => config.has(name) && !(name in given))
     const { dataDir, binDir } = flags
     const { k0s } = (await parseServiceOptions('server', config)).opts<{ k0s?: string | true }>()
     const planInstall = async (): Promise<Plan> =>

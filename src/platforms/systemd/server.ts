@@ -1,6 +1,7 @@
 /** Plans `lockkeeper install server`. */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
+import { isDeepStrictEqual } from 'node:util'
 import { explainStaleView } from '../../admission/rules/quorum.ts'
 import type { ClusterView } from '../../admission/rules/types.ts'
 import { parseEtcdAccess, requireBothOrNeither } from '../../config/etcd-access.ts'
@@ -68,7 +69,7 @@ export interface ServerRequest {
   readonly dataDir: string | undefined
   /** The directory for programs. */
   readonly binDir?: string | undefined
-  /** Options for one cluster that come from the installed server, although the operator has given new endpoints. */
+  /** The options for one particular cluster that are in the config file, but were not given again. */
   readonly keptOptions?: readonly string[]
 }
 
@@ -175,13 +176,16 @@ async function planAttached (request: ServerRequest, access: EtcdAccess, context
 
 /** With the former cluster's --pki-dir, any token of the new one could get a certificate for the former. */
 async function requireOptionsFitCluster (
-  { keptOptions = [] }: ServerRequest, dataDir: string, { members }: ClusterView
+  { flags, keptOptions = [] }: ServerRequest, dataDir: string, { members }: ClusterView
 ): Promise<void> {
-  const isOtherCluster = sharesMember(await readRosterIds(dataDir), members) === false
+  // At the same endpoints, other members are usually the result of a restore.
+  const hasNewEndpoints = !isDeepStrictEqual((await readServerFile(dataDir))?.etcd.endpoints, flags.etcdEndpoints)
+  const isOtherCluster = hasNewEndpoints && sharesMember(await readRosterIds(dataDir), members) === false
   if (keptOptions.length === 0 || !isOtherCluster) return
   const options = keptOptions.map(name => `--${name}`).join(' and ')
   throw new UsageError(`cannot keep ${options} from the installed server: --etcd-endpoints leads to another cluster ` +
-    `than the one that it has served. Pass ${options} for the new cluster, or add --defaults to reset all options`)
+    `than the one that it has served. Pass ${options} for the new cluster, or add --defaults, and pass only ` +
+    'the options that it needs')
 }
 
 /** Plans the server and the start guard of a k0s controller, which need not have started or have a unit yet. */

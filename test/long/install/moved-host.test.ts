@@ -66,6 +66,8 @@ t.test('a server does not take its --pki-dir to another cluster', async t => {
   await plain.mustRun('./lockkeeper install server --pki-dir=/srv/pki')
   t.match(await install(plain, `server --etcd-endpoints=${endpointB}`), { code: 0 }, 'its own cluster')
   t.match(await install(plain, `server --etcd-endpoints=${endpointC}`), { code: 2, last: { message: /--defaults/ } })
+  await plain.mustRun(`sed -i 's#${endpointB}#${endpointC}#' /etc/lockkeeper/server.yaml`)
+  t.match(await install(plain, 'server'), { code: 2, last: { message: /--defaults/ } }, 'also if the file is edited')
   t.match(await install(plain, `server --etcd-endpoints=${endpointC} --defaults`), { code: 0 })
   t.strictSame(await listNames(plain), ['c'])
 })
