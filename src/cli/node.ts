@@ -1,12 +1,12 @@
 import { existsSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import { LONG_TIMEOUT_FACTOR } from '../admission/confirm.ts'
 import type { SavedSettings } from '../admission/rules/settings.ts'
 import { parseEtcdAccess } from '../config/etcd-access.ts'
 import type { ClusterFlags } from '../config/options.ts'
 import { loadEtcdOptions, withEtcd } from '../etcd/connect.ts'
 import { poll } from '../lib/poll.ts'
-import { skipRepeats } from '../lib/progress.ts'
 import { READ_TIMEOUT_MS } from '../lib/timeouts.ts'
 import { findMemberCas } from '../member/state/certificates.ts'
 import { readClusterCache, readSavedSettings } from '../member/state/cluster-cache.ts'
@@ -18,15 +18,13 @@ import { readRosterIds, sharesMember } from '../server/roster.ts'
 import { readServerFile } from '../server/server-file.ts'
 import type { ServerFile } from '../server/server-file.ts'
 import { readSettingsFile } from '../server/settings-file.ts'
-import { printWarning } from './output/warnings.ts'
+import { printWarningOnce } from './output/warnings.ts'
 import { listCandidateDirs } from './state-owner.ts'
 import { isServersCluster } from './state-rules.ts'
 
 /** A server's first start normally takes a few seconds. */
 const FIRST_START_TIMEOUT_MS = 15_000
 const POLL_INTERVAL_MS = 200
-
-const warnOnce = skipRepeats(printWarning)
 
 export interface LocalNode
   extends Pick<ServerFile, 'etcd' | 'peer' | 'caKeyFile' | 'etcdCaFile' | 'overrides' | 'standalone'> {
@@ -86,14 +84,17 @@ async function confirmEndpoints (flags: ClusterFlags, { etcd: own }: ServerFile)
   const options = await loadEtcdOptions(access)
   const givenCa = options.credentials.ca?.toString()
   const ownCa = own.ca === undefined ? undefined : await readFile(own.ca, 'utf8').catch(() => undefined)
-  const list = await withEtcd(options, async ({ membership }) => membership.readLocal({ timeoutMs: READ_TIMEOUT_MS }))
+  const hasServerUrls = access.endpoints.every(url => own.endpoints.includes(url))
+  // Other URLs count only if they respond, so a slow cluster needs more time.
+  const timeoutMs = hasServerUrls ? READ_TIMEOUT_MS : READ_TIMEOUT_MS * LONG_TIMEOUT_FACTOR
+  const list = await withEtcd(options, async ({ membership }) => membership.readLocal({ timeoutMs }))
   const isConfirmed = isServersCluster({
     hasOtherCa: givenCa !== undefined && ownCa !== undefined && !areRelatedCas(givenCa, ownCa),
     sharesMember: sharesMember(await readRosterIds(flags.dataDir), list.ok ? list.value.members : []),
-    hasServerUrls: access.endpoints.every(url => own.endpoints.includes(url))
+    hasServerUrls
   })
   if (!isConfirmed) {
-    warnOnce(`not using the state in ${flags.dataDir}: it is for etcd at ${own.endpoints.join(', ')}, and ` +
+    printWarningOnce(`not using the state in ${flags.dataDir}: it is for etcd at ${own.endpoints.join(', ')}, and ` +
       `${access.endpoints.join(', ')} ${list.ok ? 'is' : 'did not list its members, and may be'} another cluster`)
   }
   return isConfirmed

@@ -3,7 +3,6 @@ import { existsSync, statSync } from 'node:fs'
 import type { ClusterFlags } from '../config/options.ts'
 import { isLocked } from '../lib/directory-lock.ts'
 import { hasErrorCode, UsageError } from '../lib/errors.ts'
-import { hexId } from '../lib/etcd.ts'
 import { dropPrivilegesFor, isRoot } from '../lib/privileges.ts'
 import { quoteShellArg } from '../lib/sanitize.ts'
 import { MemberDir } from '../member/state/directory.ts'
@@ -12,10 +11,11 @@ import {
 } from '../member/state/discovery.ts'
 import type { HostMember } from '../member/state/discovery.ts'
 import { isMemberDirReserved } from '../member/state/member-file.ts'
-import { readRosterIds } from '../server/roster.ts'
+import { readRosterClusterId } from '../server/roster.ts'
 import { asServerOwner, readServerFile, serverFilePath } from '../server/server-file.ts'
 import type { ServerFile } from '../server/server-file.ts'
 import { currentPod } from './current-pod.ts'
+import { printWarningOnce } from './output/warnings.ts'
 import { chooseState } from './state-rules.ts'
 
 type StateFlags = Pick<ClusterFlags, 'dataDir' | 'etcdEndpoints'>
@@ -51,22 +51,30 @@ export async function selectDataDir ({ dataDir, etcdEndpoints }: StateFlags): Pr
 
 /** Returns the member that a command uses instead of the data directory's server, if any. */
 async function findMemberToUse (dataDir: string): Promise<MemberDir | undefined> {
-  const isServerRunning = await isLocked(dataDir).catch(ignoreInaccessible)
-  if (isServerRunning === true) return undefined
   // The command itself reports unreadable files, and can do without a member's if it has the server's.
   const members = await listHostMembers(listCandidateDirs(dataDir)).catch(() => [])
   const [first] = members
   if (first === undefined) return undefined
   const server = await asServerOwner(dataDir, async () => readServerFile(dataDir))
-  const rosterIds = (await asServerOwner(dataDir, async () => readRosterIds(dataDir))).map(hexId)
-  const choice = chooseState(
-    server && { isAttached: server.memberDir === undefined },
-    members.map(({ member }) => ({ clusterId: member.clusterId, isInRoster: rosterIds.includes(member.memberId) }))
-  )
+  const clusterId = await asServerOwner(dataDir, async () => readRosterClusterId(dataDir))
+  if (await isLocked(dataDir).catch(ignoreInaccessible) === true) {
+    warnAboutOtherClusters(clusterId, members.filter(({ memberDir }) => memberDir.path !== server?.memberDir))
+    return undefined
+  }
+  const stoppedServer = server && { isAttached: server.memberDir === undefined, clusterId }
+  const choice = chooseState(stoppedServer, members.map(({ member }) => member.clusterId))
   if (choice === 'ambiguous') throw ambiguousStateError(dataDir, server, members)
   // The command waits for the server of a node that is starting for the first time.
   const isNewNode = server === undefined && first.memberDir.path === serverMemberDir(dataDir).path
   return choice === 'member' && !isNewNode ? first.memberDir : undefined
+}
+
+/** A running server decides, because no other option selects it. */
+function warnAboutOtherClusters (serverClusterId: string | undefined, members: readonly HostMember[]): void {
+  const others = members.filter(({ member }) => member.clusterId !== serverClusterId)
+  if (serverClusterId === undefined || others.length === 0) return
+  printWarningOnce(`using cluster ${serverClusterId}, which this host's server serves. The host also has ` +
+    `${formatHostMembers(others)}. To use a member, set --data-dir to its directory`)
 }
 
 function ambiguousStateError (

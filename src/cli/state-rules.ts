@@ -4,13 +4,8 @@
 export interface StoppedServer {
   /** True if it served an etcd that another tool runs, and not a member of this host. */
   readonly isAttached: boolean
-}
-
-/** An active member of this host. */
-export interface LocalMember {
-  readonly clusterId: string
-  /** True if the server had this member in its cluster when it last ran. */
-  readonly isInRoster: boolean
+  /** The cluster that it saw last. Undefined if it has never seen one with quorum. */
+  readonly clusterId: string | undefined
 }
 
 /**
@@ -20,14 +15,16 @@ export interface LocalMember {
  */
 export type StateChoice = 'server' | 'member' | 'ambiguous' | 'none'
 
-/** Decides what a command acts on while no server is running in its data directory. */
-export function chooseState (server: StoppedServer | undefined, members: readonly LocalMember[]): StateChoice {
-  if (server !== undefined && members.every(({ isInRoster }) => isInRoster)) return 'server'
-  if (members.length === 0) return 'none'
+/**
+ * Decides what a command acts on while no server is running in its data directory.
+ * @param memberClusterIds the cluster of each of this host's active members
+ */
+export function chooseState (server: StoppedServer | undefined, memberClusterIds: readonly string[]): StateChoice {
+  if (server !== undefined && memberClusterIds.every(id => id === server.clusterId)) return 'server'
+  if (memberClusterIds.length === 0) return 'none'
   // The server may be down only for a moment, and commands must not change clusters meanwhile.
   if (server?.isAttached === true) return 'ambiguous'
-  const clusterIds = new Set(members.map(({ clusterId }) => clusterId))
-  return clusterIds.size > 1 ? 'ambiguous' : 'member'
+  return new Set(memberClusterIds).size > 1 ? 'ambiguous' : 'member'
 }
 
 /** How the etcd at `--etcd-endpoints` compares with the one that the local server uses. */

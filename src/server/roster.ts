@@ -9,9 +9,9 @@ import { parseJoinRecord } from '../admission/state/codec.ts'
 import { followViews } from '../admission/view.ts'
 import type { ViewCache } from '../admission/view.ts'
 import { errorMessage } from '../lib/errors.ts'
-import { memberId } from '../lib/etcd.ts'
+import { hexId, memberId } from '../lib/etcd.ts'
 import type { Member, MemberId } from '../lib/etcd.ts'
-import { BOOLEAN, FLAT_OBJECT, jsonParser, STRING, STRINGS, UINT64 } from '../lib/json.ts'
+import { BOOLEAN, FLAT_OBJECT, HEX_ID, jsonParser, STRING, STRINGS, UINT64 } from '../lib/json.ts'
 import type { Logger } from '../lib/logger.ts'
 import { readJsonFile, writeStateFile } from '../lib/state-file.ts'
 import { isSameCa } from '../pki/authority.ts'
@@ -19,6 +19,8 @@ import { isSameCa } from '../pki/authority.ts'
 const FILE_NAME = 'roster.json'
 
 interface RosterFile {
+  /** In hexadecimal. */
+  readonly clusterId: string
   /** The PEM CA with which the server signed for these members. Empty if it had none. */
   readonly issuer: string
   readonly members: readonly Member[]
@@ -28,6 +30,7 @@ interface RosterFile {
 const parseRosterFile = jsonParser({
   type: 'object',
   properties: {
+    clusterId: HEX_ID,
     issuer: STRING,
     members: {
       type: 'array',
@@ -39,7 +42,7 @@ const parseRosterFile = jsonParser({
     },
     records: { type: 'array', items: FLAT_OBJECT }
   },
-  required: ['issuer', 'members', 'records']
+  required: ['clusterId', 'issuer', 'members', 'records']
 })
 
 /**
@@ -57,6 +60,7 @@ export async function trackRoster (
   let saved = stored !== undefined && isSameCa(stored.issuer, issuer) ? stored : undefined
   followViews(views, view => {
     const current: RosterFile = {
+      clusterId: hexId(memberId(view.clusterId)),
       issuer,
       members: view.members.map(({ id, name, peerUrls, clientUrls, isLearner }) =>
         ({ id, name, peerUrls, clientUrls, isLearner })),
@@ -75,6 +79,11 @@ export async function trackRoster (
     const records = new Map(saved.records.map(record => [record.memberId, record]))
     return { members: saved.members, records, replicas: [] }
   }
+}
+
+/** Returns the hexadecimal ID of the cluster that the server in a data directory saw last, if that is known. */
+export async function readRosterClusterId (dataDir: string): Promise<string | undefined> {
+  return (await readRosterFile(join(dataDir, FILE_NAME)).catch(() => undefined))?.clusterId
 }
 
 /** Lists the members that the server in a data directory saw last. Empty if the file is missing or unreadable. */
@@ -97,7 +106,7 @@ async function readRosterFile (path: string): Promise<RosterFile | undefined> {
   const file = await readJsonFile(path, parseRosterFile)
   if (file === undefined) return undefined
   return {
-    issuer: file.issuer,
+    ...file,
     members: file.members.map(member => ({ ...member, id: memberId(member.id) })),
     records: file.records.flatMap(record => parseJoinRecord(JSON.stringify(record)) ?? [])
   }

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import t from 'tap'
 import { findFreePort } from '../../src/member/etcd/free-port.ts'
 import { MemberDir } from '../../src/member/state/directory.ts'
-import { readMemberFile } from '../../src/member/state/member-file.ts'
+import { readMemberFile, writeMemberFile } from '../../src/member/state/member-file.ts'
 import { readServerFile } from '../../src/server/server-file.ts'
 import { startCluster } from '../support/etcd.ts'
 import type { Teardown } from '../support/etcd.ts'
@@ -39,7 +39,7 @@ t.test('a host with a server for one cluster, and members of two', async t => {
   const first = runJoin(tokenA, peerA)
   const { clusterId: idA } = await first.waitForEvent('voter')
   await first.stop()
-  const { server: serverA, peerUrl } = (await readMemberFile(dirA))!
+  const memberA = (await readMemberFile(dirA))!
 
   await t.test('a second server cannot take over the data directory', async t => {
     const args = ['serve', `--listen=127.0.0.1:${await findFreePort()}`, `--etcd-endpoints=${a.endpoint}`]
@@ -52,12 +52,25 @@ t.test('a host with a server for one cluster, and members of two', async t => {
     t.has(await runJoin(tokenB, peerB).waitForEvent('error'), { code: 'DataForeign' })
   })
 
+  await t.test('commands name the cluster that they do not use', async t => {
+    t.match(await lockkeeper('member', 'list', `--data-dir=${dataDir}`), { code: 0, stderr: idA })
+  })
+
+  await t.test('an etcd that has taken a stopped member\'s client port is not taken for its cluster', async t => {
+    // The member's real port is usually 2379, which a concurrent test may take.
+    await writeMemberFile(dirA, { ...memberA, etcd: { endpoint: b.endpoint } })
+    for (const command of [['leave'], ['pause', '--yes'], ['member', 'sync']]) {
+      t.match(await lockkeeper(...command, `--data-dir=${dirA.path}`), { code: 1, stderr: idA }, command.join(' '))
+    }
+    await writeMemberFile(dirA, memberA)
+  })
+
   const named = runJoin(tokenB, peerB, `--name=${hostname()}`)
   await t.test('a member that is named starts, and ignores that token', async t => {
     await named.waitForEvent('voter')
-    t.ok(named.events('warning').some(({ code }) => code === 'TokenIgnored'))
+    t.ok(named.events('warning').some(({ code }) => code === 'TokenUnconfirmed'))
     const member = await readMemberFile(dirA)
-    t.strictSame([member?.server, member?.peerUrl], [serverA, peerUrl])
+    t.strictSame([member?.server, member?.peerUrl], [memberA.server, memberA.peerUrl])
   })
 
   const joiner = runJoin(tokenB, peerB)

@@ -1,27 +1,24 @@
 import t from 'tap'
 import { chooseState, isServersCluster } from '../../../src/cli/state-rules.ts'
-import type { EndpointFacts, LocalMember, StateChoice, StoppedServer } from '../../../src/cli/state-rules.ts'
+import type { EndpointFacts, StateChoice, StoppedServer } from '../../../src/cli/state-rules.ts'
 
-const ATTACHED = { isAttached: true }
-const OWN = { isAttached: false }
-const known = { clusterId: 'a', isInRoster: true }
-const newer = { clusterId: 'a', isInRoster: false }
-const foreign = { clusterId: 'b', isInRoster: false }
+const ATTACHED = { isAttached: true, clusterId: 'a' }
+const OWN = { isAttached: false, clusterId: 'a' }
 
-t.test('a stopped server decides only for members that it has seen', async t => {
-  const cases: Record<string, [StoppedServer | undefined, LocalMember[], StateChoice]> = {
+t.test('a stopped server decides only if the host has no member of another cluster', async t => {
+  const cases: Record<string, [StoppedServer | undefined, string[], StateChoice]> = {
     'an empty host': [undefined, [], 'none'],
     'only a server': [ATTACHED, [], 'server'],
-    'only a member': [undefined, [foreign], 'member'],
-    'two members of one cluster': [undefined, [newer, newer], 'member'],
-    'members of two clusters': [undefined, [newer, foreign], 'ambiguous'],
-    'an attached server with a member of its cluster': [ATTACHED, [known], 'server'],
-    'an attached server with another member': [ATTACHED, [foreign], 'ambiguous'],
-    'an attached server with both': [ATTACHED, [known, foreign], 'ambiguous'],
-    'a stopped node': [OWN, [known], 'server'],
-    'a node that has moved since its server ran': [OWN, [foreign], 'member'],
-    'a stopped node with a newer member of its cluster': [OWN, [known, newer], 'member'],
-    'a stopped node with a member of another cluster': [OWN, [known, foreign], 'ambiguous']
+    'only a member': [undefined, ['b'], 'member'],
+    'two members of one cluster': [undefined, ['a', 'a'], 'member'],
+    'members of two clusters': [undefined, ['a', 'b'], 'ambiguous'],
+    'an attached server with a member of its cluster': [ATTACHED, ['a'], 'server'],
+    'an attached server with another member': [ATTACHED, ['b'], 'ambiguous'],
+    'an attached server with both': [ATTACHED, ['a', 'b'], 'ambiguous'],
+    'an attached server whose cluster is unknown': [{ ...ATTACHED, clusterId: undefined }, ['a'], 'ambiguous'],
+    'a stopped node': [OWN, ['a'], 'server'],
+    'a node that has moved since its server ran': [OWN, ['b'], 'member'],
+    'a stopped node with a member of another cluster': [OWN, ['a', 'b'], 'ambiguous']
   }
   for (const [name, [server, members, choice]] of Object.entries(cases)) {
     t.equal(chooseState(server, members), choice, name)
