@@ -13,7 +13,7 @@ export const FINDING_CODES = [
   'RequestsSlow', 'LeaderUnstable', 'K0sStartRefused', 'ServedAfterRestore', 'NoticeIgnored', 'TimeInFuture',
   'MemberStalled', 'DataDiverged', 'CaExpiring', 'CaNotLoaded', 'InstallIncomplete', 'RestoreIncomplete',
   'ClientUrlUnreachable', 'VotersShareNode', 'ExternalLearner', 'EndpointsDisagree', 'NoServer', 'ClientTermsDiffer',
-  'AccessFlagsDiffer', 'K0sStopped', 'K0sExiting', 'K0sJoining', 'K0sNotReady',
+  'AccessFlagsDiffer', 'K0sStopped', 'K0sExiting', 'K0sJoining', 'K0sNotReady', 'K0sTokenIgnored',
   'JoinerRefused', 'ClientCertificateExpiring', 'EtcdutlMissing', 'VolumeNotWritable', 'UnsafePeerURL'
 ] as const
 

@@ -19,6 +19,7 @@ import { isReadOnly } from '../platforms/systemd/steps/files.ts'
 import { planGuardRepair, planNewRecords } from '../platforms/systemd/steps/k0s-guard.ts'
 import { inspectMembership, inspectStart } from './facts.ts'
 import type { PendingStart } from './facts.ts'
+import { checkK0sToken } from './ignored-token.ts'
 import { formatInstallRefusal, formatStartWarning } from './install-refusals.ts'
 import type { RefusedHost } from './install-refusals.ts'
 import { decideK0sInstall, mayRelyOnOthers } from './install-rules.ts'
@@ -52,6 +53,10 @@ interface Assessment {
 export async function planK0sInstall (
   { k0sDir, binDir, planInstall }: K0sInstallRequest, context: PlanContext
 ): Promise<Plan> {
+  const warning = await checkK0sToken()
+  if (warning !== undefined) {
+    context.onEvent({ kind: 'warning', code: warning.code, message: `${warning.message} ${warning.remediation}` })
+  }
   if (await isK0sServing()) return planInstall()
   const { decision, host } = await waitForAssessment(async () => assess(k0sDir), context)
   if (decision.kind === 'refuse') return planRefusal(formatInstallRefusal(decision, host), binDir)

@@ -96,6 +96,6 @@ export async function readJoinToken ({ command, environment }: Invocation): Prom
 function toTokenState (text: string, source: string): JoinTokenState {
   const decoded = decodeJoinToken(text)
   if (!decoded.ok) return { kind: 'unusable', source }
-  const { server, bearer } = decoded.token
-  return { kind: 'usable', source, server, hash: createHash('sha256').update(bearer).digest('hex') }
+  const { server, ca, bearer } = decoded.token
+  return { kind: 'usable', source, server, ca, hash: createHash('sha256').update(bearer).digest('hex') }
 }

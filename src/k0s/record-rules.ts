@@ -1,9 +1,10 @@
 /** The record of a k0s controller's past, which the start guard, the server and the installer share. */
+import type { JoinToken } from '../tokens/join-token.ts'
 
 export type JoinTokenState =
   | { readonly kind: 'none' }
   /** `source` names the file or the setting that holds the token. `hash` identifies its secret. */
-  | { readonly kind: 'usable', readonly source: string, readonly server: string, readonly hash: string }
+  | { readonly kind: 'usable', readonly source: string, readonly hash: string } & Pick<JoinToken, 'server' | 'ca'>
   /** k0s is configured with a token, but it is missing or malformed. k0sctl overwrites the file after the join. */
   | { readonly kind: 'unusable', readonly source: string }
   /** The token is in K0S_TOKEN, which k0s reads only since 1.35.1. */

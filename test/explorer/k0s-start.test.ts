@@ -27,7 +27,7 @@ function assume (change: Partial<K0sInstallFacts>): Partial<Rules> {
 
 t.test('the explorer finds the faults of simpler rules', async t => {
   const none = { kind: 'none' } as const
-  const usable = { kind: 'usable', source: '', server: '', hash: '' } as const
+  const usable = { kind: 'usable', source: '', server: '', ca: '', hash: '' } as const
   const install = { kind: 'install' } as const
   const newHost = { record: { role: 'none' } } as const
   const faults: Array<[promise: string, Partial<Rules>, K0sVersion?]> = [

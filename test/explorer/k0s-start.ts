@@ -65,8 +65,8 @@ interface Transition {
 const OTHER_CONTROLLER = 'https://10.0.0.1:9443'
 const TOKENS: Readonly<Record<TokenName, JoinTokenState>> = {
   none: { kind: 'none' },
-  A: { kind: 'usable', source: '/etc/k0s/token', server: OTHER_CONTROLLER, hash: 'A' },
-  B: { kind: 'usable', source: '/etc/k0s/token', server: OTHER_CONTROLLER, hash: 'B' },
+  A: { kind: 'usable', source: '/etc/k0s/token', server: OTHER_CONTROLLER, ca: '', hash: 'A' },
+  B: { kind: 'usable', source: '/etc/k0s/token', server: OTHER_CONTROLLER, ca: '', hash: 'B' },
   unusable: { kind: 'unusable', source: '/etc/k0s/token' },
   ignored: { kind: 'ignored' }
 }

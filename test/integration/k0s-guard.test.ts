@@ -34,7 +34,7 @@ async function createEtcdDir (t: Test): Promise<string> {
 
 async function inspect ({ dataDir }: TestMember): Promise<string> {
   const paths = { k0sDir: dirname(dataDir), etcdDir: dataDir, walDir: join(dataDir, 'member', 'wal') }
-  const token = { kind: 'usable', source: 'token', server: 'https://127.0.0.1:9443', hash: '' } as const
+  const token = { kind: 'usable', source: 'token', server: 'https://127.0.0.1:9443', ca: '', hash: '' } as const
   return (await inspectData({ paths, token })).kind
 }
 

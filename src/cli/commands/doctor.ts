@@ -9,6 +9,7 @@ import { omitExplainedExit } from '../../doctor/host.ts'
 import { addK0sFinding } from '../../doctor/k0s.ts'
 import { diagnoseMissingMember, diagnoseVolume } from '../../doctor/recovery.ts'
 import { diagnoseK0s, diagnoseLastStart } from '../../guard/diagnosis.ts'
+import { checkK0sToken } from '../../guard/ignored-token.ts'
 import { formatProtection } from '../../k0s/protection.ts'
 import { systemClock } from '../../lib/clock.ts'
 import { hasErrorCode, LockkeeperError } from '../../lib/errors.ts'
@@ -46,7 +47,10 @@ export function doctorCommand (): Command {
       'Exits with status 1 if any check reports an error.')
     .addOption(jsonOption())
   return withOptions(command, clusterOptions()).action(async (flags: ClusterFlags & JsonFlag) => {
-    const report = await diagnose(flags)
+    // This must come first, because `diagnose` may drop the privileges that reading the token takes.
+    const tokenWarning = flags.etcdEndpoints === undefined ? await checkK0sToken() : undefined
+    const checks = await diagnose(flags)
+    const report = tokenWarning === undefined ? checks : { ...checks, findings: [...checks.findings, tokenWarning] }
     const errorCount = report.findings.filter(({ severity }) => severity === 'error').length
     printResult({ ok: errorCount === 0, ...report }, flags, formatDoctorReport)
     if (errorCount > 0) throw new LockkeeperError(`found ${errorCount} ${errorCount === 1 ? 'error' : 'errors'}`)

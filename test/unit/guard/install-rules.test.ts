@@ -11,7 +11,7 @@ import { protectsEtcDirectory } from '../../../src/lib/unit-file.ts'
 const K0SCTL_ERROR_LENGTH = 97
 
 const SOURCE = '/etc/k0s/token'
-const OLD_TOKEN = { kind: 'usable', source: SOURCE, server: 'https://10.0.0.1:9443', hash: 'old' } as const
+const OLD_TOKEN = { kind: 'usable', source: SOURCE, server: 'https://10.0.0.1:9443', ca: '', hash: 'old' } as const
 const NEW_TOKEN = { ...OLD_TOKEN, hash: 'new' } as const
 const UNUSABLE = { kind: 'unusable', source: SOURCE } as const
 const INSTALLATION = { unitTime: '1', linkTime: '1' }

@@ -7,7 +7,7 @@ import type { JoinTokenState, StartRecord } from '../../../src/k0s/record-rules.
 
 const NONE = { kind: 'none' } as const
 const SOURCE = '/etc/k0s/token'
-const OLD_TOKEN = { kind: 'usable', source: SOURCE, server: 'https://10.0.0.1:9443', hash: 'old' } as const
+const OLD_TOKEN = { kind: 'usable', source: SOURCE, server: 'https://10.0.0.1:9443', ca: '', hash: 'old' } as const
 const NEW_TOKEN = { ...OLD_TOKEN, hash: 'new' } as const
 const UNUSABLE = { kind: 'unusable', source: SOURCE } as const
 const IGNORED = { kind: 'ignored' } as const

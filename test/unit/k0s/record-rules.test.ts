@@ -4,7 +4,9 @@ import type { K0sSetup, StartRecord } from '../../../src/k0s/record-rules.ts'
 
 const SETUP: K0sSetup = { token: { kind: 'none' }, installation: undefined }
 const WITH_BUILT_IN_API: K0sSetup = { ...SETUP, hasBuiltInApi: true }
-const WITH_TOKEN: K0sSetup = { ...SETUP, token: { kind: 'usable', source: '', server: 'https://a:9443', hash: 'h' } }
+const WITH_TOKEN: K0sSetup = {
+  ...SETUP, token: { kind: 'usable', source: '', server: 'https://a:9443', ca: '', hash: 'h' }
+}
 const ALONE = { otherControllers: [], caCert: undefined }
 
 t.test('a controller counts as always alone only if no join can have gone unseen', async t => {

@@ -1,0 +1,39 @@
+/** Detects a join token of another cluster on a controller that has data. k0s ignores such a token silently. */
+import { readCaCert } from '../k0s/controllers.ts'
+import { predictDataPaths, readJoinToken } from '../k0s/launch.ts'
+import type { JoinTokenState } from '../k0s/record-rules.ts'
+import { readK0sUnit } from '../k0s/unit.ts'
+import { urlHost } from '../lib/net.ts'
+import { hasWal } from '../member/storage/data-dir.ts'
+import { isSameCa, parseBundle } from '../pki/authority.ts'
+import { warningFinding } from '../status/findings.ts'
+import type { Finding } from '../status/findings.ts'
+
+/** Returns a warning if k0s has etcd data, and a token for another CA than `hostCa`, which is in PEM format. */
+export function diagnoseToken (token: JoinTokenState, hasData: boolean, hostCa = ''): Finding | undefined {
+  if (token.kind !== 'usable' || !hasData) return undefined
+  const tokenCas = parseBundle(token.ca)
+  const areCasKnown = tokenCas.length > 0 && parseBundle(hostCa).length > 0
+  if (!areCasKnown || tokenCas.some(ca => isSameCa(ca.toString(), hostCa))) return undefined
+  const message = `The join token in ${token.source} is for the cluster at ${urlHost(token.server)}, whose CA this ` +
+    'controller does not have. k0s ignores the token, because this controller already has etcd data.'
+  return warningFinding('K0sTokenIgnored', message,
+    'If this controller is already in the right cluster, empty the token file, or remove any token argument or ' +
+    'K0S_TOKEN from k0s\'s unit. To move it to the token\'s cluster instead, without its current Kubernetes ' +
+    'objects, follow "Rejoin a controller" in docs/k0s-runbooks.md.')
+}
+
+/** Applies {@link diagnoseToken} to k0s's unit. Usually only root can read the token. Never rejects. */
+export async function checkK0sToken (): Promise<Finding | undefined> {
+  try {
+    const unit = await readK0sUnit()
+    if (unit === undefined) return undefined
+    const next = await predictDataPaths(unit)
+    if (!next.ok || next.paths === undefined) return undefined
+    const { k0sDir, etcdDir, walDir } = next.paths
+    return diagnoseToken(await readJoinToken(unit), hasWal(etcdDir, walDir), await readCaCert(k0sDir))
+  } catch {
+    // An unreadable unit or data directory is no evidence of another cluster.
+    return undefined
+  }
+}
