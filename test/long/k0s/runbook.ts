@@ -6,6 +6,9 @@ import type { Controller } from './helpers.ts'
 
 type Shell = Pick<Controller, 'mustRun'>
 
+const IF_UNRELATED = 'On the controller to rejoin, if it comes from an unrelated cluster'
+const IF_REMOVAL_NEEDED = 'On a controller of the cluster, if the old member must be removed'
+
 /** Keeps commands from relying on `./lockkeeper`, which a k0sctl host lacks. */
 function inEmptyDirectory (machine: Shell): Shell {
   return { mustRun: async command => machine.mustRun(`cd "$(mktemp -d)" && ${command}`) }
@@ -25,12 +28,27 @@ export async function followSection (
  */
 export async function rejoin (controller: Controller, healthy: Controller, oldMemberId?: string): Promise<void> {
   const targets = {
-    'On a controller of the cluster': [healthy],
-    'On the controller to rejoin': [controller],
-    'On a controller of the cluster, if the old member must be removed': oldMemberId === undefined ? [] : [healthy]
+    ...listRejoinTargets(controller, healthy),
+    [IF_REMOVAL_NEEDED]: oldMemberId === undefined ? [] : [healthy]
   }
   // There is no terminal at which to confirm the removal.
   await followSection('Rejoin a controller', targets, { 'remove ID': `remove ${oldMemberId} --yes` })
+}
+
+/** Follows "Rejoin a controller" for one that comes from an unrelated cluster. */
+export async function moveToCluster (controller: Controller, healthy: Controller): Promise<void> {
+  const targets = { ...listRejoinTargets(controller, healthy), [IF_UNRELATED]: [controller] }
+  await followSection('Rejoin a controller', targets)
+}
+
+/** Returns the targets of "Rejoin a controller", without its optional steps. */
+function listRejoinTargets (controller: Controller, healthy: Controller): Targets {
+  return {
+    'On a controller of the cluster': [healthy],
+    'On the controller to rejoin': [controller],
+    [IF_UNRELATED]: [],
+    [IF_REMOVAL_NEEDED]: []
+  }
 }
 
 /** Runs every command in the part of a remedy that the first group of `part` matches. */

@@ -69,7 +69,9 @@ t.test('a table row that leads to such a procedure is for one controller', async
 
 t.test('the printed steps for a rejoin are those of the runbook', async t => {
   const section = SECTIONS.find(text => text.startsWith('Rejoin a controller\n')) ?? ''
-  const steps = listShellLines(section).filter(line => !/^(?:timeout|sync)\b/.test(line))
+  // Those steps return a controller to its own cluster. The warning about another cluster's token names the runbook.
+  const withinCluster = section.replace(/```sh\n.*from an unrelated cluster\n[^]*?```/, '')
+  const steps = listShellLines(withinCluster).filter(line => !/^(?:timeout|sync)\b/.test(line))
   const printed = [...describeRejoin({ k0sDir: K0S_DIR }).matchAll(/`([^`]+)`/g)].map(([, command]) => command)
   t.strictSame(printed, steps)
 })
