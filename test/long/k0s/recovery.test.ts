@@ -37,6 +37,12 @@ async function expectRecovery (t: Test, controller: Controller): Promise<void> {
   t.strictSame(await readVoterIds(controller), voterIds, 'the voters are the same after a power cut')
 }
 
+/** k0s asks its own etcd for the removal, and that etcd may apply it and stop before it responds. */
+async function leaveCluster (controller: Controller): Promise<void> {
+  const { code, output } = await controller.run('k0s etcd leave')
+  if (code !== 0 && !output.includes('etcdserver: server stopped')) throw new Error(`cannot leave: ${output}`)
+}
+
 t.test('a stopped controller leaves no etcd running', async t => {
   await waitForProtection(...controllers)
   for (const controller of controllers) {
@@ -86,7 +92,7 @@ t.test('a controller that has lost its data and the guard\'s record rejoins', as
 })
 
 t.test('a controller whose member was removed is told so, and rejoins', async t => {
-  await third.mustRun('k0s etcd leave')
+  await leaveCluster(third)
   const { remediation } = await waitForFinding(third, 'MemberRemoved')
   await rejoinAsAdvised(third, first, remediation)
   await expectRecovery(t, third)
@@ -94,7 +100,7 @@ t.test('a controller whose member was removed is told so, and rejoins', async t 
 
 t.test('a controller that has left rejoins with the same token after k0s reset', async t => {
   const token = await third.mustRun(`cat ${TOKEN_FILE}`)
-  await third.mustRun('k0s etcd leave')
+  await leaveCluster(third)
   await stopK0s(third)
   await third.mustRun('k0s reset')
   await installProtected(third, token.trim())
