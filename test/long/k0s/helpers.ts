@@ -324,3 +324,9 @@ export async function createBackup (controller: Controller, config = 'spec: {}')
   await controller.mustRun(`mkdir /root/backups && k0s backup --data-dir=${controller.dataDir} --save-path=backups`)
   return (await controller.mustRun('ls /root/backups/*')).trim()
 }
+
+/** Runs `k0s etcd leave`. It asks its own etcd, which may apply the removal and stop before it responds. */
+export async function leaveCluster (controller: Controller): Promise<void> {
+  const { code, output } = await controller.run('k0s etcd leave')
+  if (code !== 0 && !output.includes('etcdserver: server stopped')) throw new Error(`cannot leave: ${output}`)
+}

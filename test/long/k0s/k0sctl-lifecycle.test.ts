@@ -2,7 +2,7 @@
 import { readdir } from 'node:fs/promises'
 import t from 'tap'
 import { buildExecutable } from '../../support/executable.ts'
-import { readVoterIds, stopK0s, waitForKubernetes, waitForProtection, waitForStatus } from './helpers.ts'
+import { leaveCluster, readVoterIds, stopK0s, waitForKubernetes, waitForProtection, waitForStatus } from './helpers.ts'
 import type { Controller } from './helpers.ts'
 import { bootForK0sctl } from './k0sctl.ts'
 
@@ -32,7 +32,7 @@ t.test('restarts nothing at the next apply', async t => {
 })
 
 t.test('removes a controller together with its Lockkeeper', async t => {
-  await third.mustRun('k0s etcd leave')
+  await leaveCluster(third)
   await k0sctl.mustRun('apply', { hostFields: { [third.name]: { reset: true } } })
   await waitForProtection(first, second)
   t.notOk(await hasLockkeeper(third))

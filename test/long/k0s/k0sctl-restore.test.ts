@@ -4,8 +4,8 @@ import t from 'tap'
 import type { Test } from 'tap'
 import { buildExecutable } from '../../support/executable.ts'
 import {
-  blockPeerPort, createToken, eventually, installProtected, readVoterIds, startK0s, stopK0s, unblockPeerPort,
-  waitForEtcdStart, waitForKubernetes, waitForProtection, waitForStatus
+  blockPeerPort, createToken, eventually, installProtected, leaveCluster, readVoterIds, startK0s, stopK0s,
+  unblockPeerPort, waitForEtcdStart, waitForKubernetes, waitForProtection, waitForStatus
 } from './helpers.ts'
 import type { Controller } from './helpers.ts'
 import { bootForK0sctl, removeUnit, resetAndUploadCa } from './k0sctl.ts'
@@ -41,7 +41,7 @@ t.test('a backup brings back controllers that have all lost their data, one of t
 })
 
 t.test('a backup on a host that the others have no record of brings them back too', async t => {
-  await first.mustRun('k0s etcd leave')
+  await leaveCluster(first)
   await k0sctl.mustRun('apply', { hostFields: { [first.name]: { reset: true } } })
   for (const controller of [second, third]) {
     await eventually(`${controller.name} has forgotten ${first.name}`, async () =>

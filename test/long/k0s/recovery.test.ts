@@ -5,9 +5,9 @@ import type { Test } from 'tap'
 import { buildExecutable } from '../../support/executable.ts'
 import { flushTree } from '../../support/machines.ts'
 import {
-  addTokenFlag, bootControllers, createBackup, findCommand, hashCa, installProtected, readVoterIds,
-  removeGuard, renewToken, startCluster, startK0s, stopK0s, TOKEN_FILE, UNIT_FILE, UNUSED_COMPONENTS,
-  waitForFinding, waitForKubernetes, waitForProtection, waitForRefusal, waitForRemedy
+  addTokenFlag, bootControllers, createBackup, findCommand, hashCa, installProtected, leaveCluster, readVoterIds,
+  removeGuard, renewToken, startCluster, startK0s, stopK0s, TOKEN_FILE, UNIT_FILE, UNUSED_COMPONENTS, waitForFinding,
+  waitForKubernetes, waitForProtection, waitForRefusal, waitForRemedy
 } from './helpers.ts'
 import type { Controller } from './helpers.ts'
 import { followRemedy, followSection, rejoin, rejoinAsAdvised } from './runbook.ts'
@@ -35,12 +35,6 @@ async function expectRecovery (t: Test, controller: Controller): Promise<void> {
   await controller.reboot()
   await waitForProtection(controller, ...others)
   t.strictSame(await readVoterIds(controller), voterIds, 'the voters are the same after a power cut')
-}
-
-/** k0s asks its own etcd for the removal, and that etcd may apply it and stop before it responds. */
-async function leaveCluster (controller: Controller): Promise<void> {
-  const { code, output } = await controller.run('k0s etcd leave')
-  if (code !== 0 && !output.includes('etcdserver: server stopped')) throw new Error(`cannot leave: ${output}`)
 }
 
 t.test('a stopped controller leaves no etcd running', async t => {
