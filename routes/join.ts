@@ -186,6 +186,7 @@ async function handleDryRun (joiner: JoinRequest, token: TokenInfo, app: Fastify
     verdict: verdict.kind,
     ...verdict.kind === 'wait' && { reason: verdict.reason, detail: verdict.detail, retryAfter: retryAfterSeconds },
     ...encodeJoinStatus(joinStatus),
+    memberIds: view?.stale === false ? view.members.map(({ id }) => hexId(id)) : undefined,
     reachableMembers: peerUrls.map(peerURLs => ({ peerURLs })),
     etcd,
     ...await cluster.readAccess?.(view),

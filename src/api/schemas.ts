@@ -181,6 +181,7 @@ export const DryRunResponse = Type.Object({
   retryAfter: optional(Type.Integer({ description: 'The Retry-After that a join would receive, in seconds' })),
   ...EncodedJoinStatus.properties,
   queue: optional(QueuePosition),
+  memberIds: optional(readonlyArray(HexId, { description: 'All members, including those that are down' })),
   reachableMembers: optional(readonlyArray(ReachableMember, {
     description: 'The members that this server can reach. The joiner must reach each of them at one of its URLs'
   })),

@@ -3,6 +3,7 @@
  * clusters, and a member may have a token that is old. These are pure functions.
  */
 import type { DryRunBody } from '../api/responses.ts'
+import type { MemberIds } from '../storage/wal.ts'
 
 /** A stopped member whose name was generated, compared with the options of a join that names no member. */
 export interface StoppedMember {
@@ -48,29 +49,31 @@ export interface RestartFacts {
   readonly knowsServers: boolean
 }
 
-/** The cluster that the token's server reports, compared with the member's. */
-export type TokenCluster = 'same' | 'other' | 'unknown'
+/**
+ * The cluster that the token's server reports, compared with the member's. `unlisted` means that it has the member's
+ * cluster ID, but not the member. An etcd that is re-created with the same flags has its old ID.
+ */
+export type TokenCluster = 'same' | 'other' | 'unlisted' | 'unknown'
 
 /**
- * Compares a member's cluster with the response to a dry run for its name and peer URL.
+ * Compares a member's cluster with the response to a dry run.
  * @param member `isEstablished` is false for a joiner that may have been evicted, and then rejoins by itself
  */
 export function compareClusters (
-  member: { readonly clusterId: string, readonly isEstablished: boolean },
-  { clusterId, verdict }: Pick<DryRunBody, 'clusterId' | 'verdict'>
+  member: MemberIds & { readonly isEstablished: boolean },
+  { clusterId, memberIds }: Pick<DryRunBody, 'clusterId' | 'memberIds'>
 ): TokenCluster {
   if (clusterId === undefined) return 'unknown'
   if (clusterId !== member.clusterId) return 'other'
-  // An etcd that is re-created with the same flags has its old ID. The old members could outvote it, and corrupt it.
-  const isUnlisted = verdict === 'admit'
-  return isUnlisted && member.isEstablished ? 'other' : 'same'
+  const isUnlisted = memberIds !== undefined && !memberIds.includes(member.memberId)
+  return isUnlisted && member.isEstablished ? 'unlisted' : 'same'
 }
 
-/** Names the cluster of a token, for a member that {@link compareClusters} found to be in another. */
+/** Names the cluster of a token, for a member that {@link compareClusters} did not find in it. */
 export function describeOtherCluster (memberClusterId: string, tokenClusterId: string): string {
-  return tokenClusterId === memberClusterId
-    ? 'a cluster with the same ID that does not list it: the member was removed, or the cluster was re-created'
-    : `cluster ${tokenClusterId}`
+  if (tokenClusterId !== memberClusterId) return `cluster ${tokenClusterId}`
+  return 'a cluster with the same ID that does not list it. Either the member was removed, or the cluster was ' +
+    're-created, and running the member can then corrupt it'
 }
 
 /** With `try`, a response counts only if it arrives while the start is waiting for the member's peers anyway. */
@@ -100,6 +103,7 @@ export function decideTokenUse (facts: RestartFacts, cluster: TokenCluster): Tok
     case 'same':
       return 'use-token'
     case 'other':
+    case 'unlisted':
       if (!isNamed) return 'refuse'
       return isMove ? 'ignore-token-and-move' : 'ignore-token'
     case 'unknown':

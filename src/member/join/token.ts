@@ -11,6 +11,7 @@ import type { JoinToken } from '../../tokens/join-token.ts'
 import { postDryRun } from '../api/client.ts'
 import type { DryRunBody } from '../api/responses.ts'
 import { MemberUsageError } from '../errors.ts'
+import { rejoinHint } from '../remedies.ts'
 import { readKnownServers } from '../state/cluster-cache.ts'
 import { MemberDir } from '../state/directory.ts'
 import { isActive, isEstablished, readMemberFile } from '../state/member-file.ts'
@@ -102,7 +103,7 @@ export async function assessToken (
   context.signal.throwIfAborted()
 
   const { node, clusterId } = member
-  const cluster = compareClusters({ clusterId, isEstablished: isEstablished(context.memberDir, member) }, dryRun)
+  const cluster = compareClusters({ ...member, isEstablished: isEstablished(context.memberDir, member) }, dryRun)
   const tokenCluster = dryRun.clusterId === undefined
     ? `the token's server ${token.server} did not confirm that, as when it is down or the token has expired`
     : `the token is for ${describeOtherCluster(clusterId, dryRun.clusterId)}`
@@ -122,23 +123,29 @@ async function askServer (member: AdmittedMember, token: JoinToken, signal: Abor
  * @throws MemberUsageError if the member must not start
  */
 export function reportToken (context: JoinContext, member: AdmittedMember, assessment: TokenAssessment): void {
-  const { defaultName, platform, onEvent } = context
   const { decision, cluster, message } = assessment
   if (decision === 'use-token') return
-  const changeClusters = 'To join the token\'s cluster instead, remove the member from its own if that still lists ' +
-    `it, and ${platform.remedies.rejoin(member.memberId)}`
+  const remedy = adviseOnToken(context, member, cluster)
   if (decision === 'refuse') {
-    throw new MemberUsageError('DataForeign', `cannot join: the stopped member ${message}. To start or move that ` +
-      `member, set --name to ${defaultName}. To add another, set --name to a new name, and --peer-url to another ` +
-      `port. ${changeClusters}`)
+    throw new MemberUsageError('DataForeign', `cannot join: the stopped member ${message}. ${remedy}`)
   }
   const actions = {
     'use-token-and-warn': 'using the token\'s servers',
     'ignore-token': 'ignoring the token',
     'ignore-token-and-move': 'ignoring the token and --peer-url'
   }
+  const warning = `${actions[decision]}: ${message}. ${remedy}`
+  context.onEvent({ kind: 'warning', code: 'TokenUnconfirmed', message: warning })
+}
+
+function adviseOnToken (
+  { isNamed, defaultName, platform: { remedies } }: JoinContext, { memberId }: AdmittedMember, cluster: TokenCluster
+): string {
+  if (cluster === 'unlisted') return rejoinHint(memberId, remedies)
+  const selectMember = `To start or move this member, set --name to ${defaultName}. To add another, set --name to a ` +
+    'new name, and --peer-url to another port'
   const remedy = cluster === 'other'
-    ? changeClusters
-    : 'Once a server of that cluster is ready, start the member again with a valid token'
-  onEvent({ kind: 'warning', code: 'TokenUnconfirmed', message: `${actions[decision]}: ${message}. ${remedy}` })
+    ? `To change clusters, remove the member from its own, and ${remedies.rejoin(memberId)}`
+    : 'If the token is for its cluster, start the member again once the server is ready, with a valid token'
+  return isNamed ? remedy : `${selectMember}. ${remedy}`
 }

@@ -9,10 +9,12 @@ import { readMemberFile } from '../../../src/member/state/member-file.ts'
 import { capture } from '../../support/capture.ts'
 import { startCluster, startMember } from '../../support/etcd.ts'
 import type { TestMember } from '../../support/etcd.ts'
+import { freeUrl } from '../../support/free-url.ts'
 import { createRawClient } from '../../support/raw-client.ts'
 import {
-  createJoinToken, lockkeeper, runJoin, startJoiner, startServer, startVoter, temporaryDirectory
+  asJoiner, createJoinToken, lockkeeper, runJoin, startCommand, startJoiner, startServer, startVoter, temporaryDirectory
 } from '../../support/server.ts'
+import type { Joiner } from '../../support/server.ts'
 
 t.test('adopts the data of a stopped member unless the token or name conflicts with it', async t => {
   const cluster = await startCluster(t, { size: 3 })
@@ -101,4 +103,28 @@ t.test('a fence notice stops child processes whose cluster has not yet served fo
   t.match(await runJoin(`--data-dir=${thirdDir.path}`), { code: 1, errorCode: 'ClusterSuperseded' })
   t.equal(await server.exited, 1, 'the first server fetches the notice once it misses a voter')
   t.match(server.output(), 'is fenced')
+})
+
+t.test('a join with the token of a re-created cluster does not restart a member of the former one', async t => {
+  const env = { LOCKKEEPER_DATA_DIR: await temporaryDirectory(t) }
+  const runJoiner = (...args: string[]): Joiner => asJoiner(startCommand(t, ['join', '--json', ...args], env))
+  const serve = async ({ clientUrl }: TestMember) => startServer(t, { flags: [`--etcd-endpoints=${clientUrl}`] })
+  const options = { name: 'm1', peerUrl: await freeUrl() }
+  const former = await startMember(t, options)
+  const formerToken = await createJoinToken(await serve(former))
+  const joiner = runJoiner(formerToken)
+  const { clusterId } = await joiner.waitForEvent('voter')
+  await joiner.stop()
+  await former.stop()
+
+  const server = await serve(await startMember(t, options))
+  const token = await createJoinToken(server)
+  // The verdict is then the same for a member that is listed and for one that is not.
+  await lockkeeper('pause', '--yes', `--data-dir=${server.dataDir}`)
+  const { code, message } = await runJoiner(token).waitForEvent('error')
+  t.equal(code, 'DataForeign')
+
+  await lockkeeper('resume', `--data-dir=${server.dataDir}`)
+  const remedy = capture(/`lockkeeper join (.*?) --token-file -`/, message).split(' ')
+  t.has(await runJoiner(...remedy, token).waitForEvent('voter'), { clusterId, members: 2 })
 })

@@ -84,17 +84,20 @@ export async function checkSameCluster (
   const request = { node: stored.name, peerAddress: stored.peerUrls[0] ?? '' }
   const dryRun = await describeCluster({ token: async () => token, signal }, request)
   const hasRun = !isAdmitted(state) || await asMemberOwner(memberDir, async () => isEstablished(memberDir, state))
-  const cluster = compareClusters({ clusterId: stored.clusterId, isEstablished: hasRun }, dryRun)
+  const cluster = compareClusters({ memberId: stored.id, clusterId: stored.clusterId, isEstablished: hasRun }, dryRun)
   // A rerun may use a token that has since expired. Its CA still identifies the cluster.
   const hasSameCa = state?.server === undefined || isSameCa(state.server.ca, token.ca)
   if (cluster === 'same' || (cluster === 'unknown' && hasSameCa)) return
   const tokenCluster = dryRun.clusterId === undefined
     ? 'a server with a different CA'
     : describeOtherCluster(stored.clusterId, dryRun.clusterId)
+  const keepOrRemove = cluster === 'unlisted'
+    ? ''
+    : 'To keep the member, omit the token. Otherwise remove it from that cluster first, for example with ' +
+      '`lockkeeper uninstall member`. '
   const remedy = state === undefined
     ? await adviseOnForeignData(memberDir, existing)
-    : 'To keep the member, omit the token. Otherwise, if its cluster still lists it, remove it first, for example ' +
-      `with \`lockkeeper uninstall member\`. ${rejoinHint(moveAsideId, SYSTEMD_REMEDIES)}`
+    : keepOrRemove + rejoinHint(moveAsideId, SYSTEMD_REMEDIES)
   throw new MemberUsageError('DataForeign', `this host has the data of ${stored.name}, a member of cluster ` +
     `${stored.clusterId}, but the token is for ${tokenCluster}. ${remedy}`)
 }

@@ -54,13 +54,13 @@ t.test('a start waits for the token\'s server only if the token could change som
 })
 
 t.test('a cluster with the member\'s ID is its own only if it lists the member', async t => {
-  const member = { clusterId: 'a', isEstablished: true }
+  const member = { memberId: '1', clusterId: 'a', isEstablished: true }
   t.equal(compareClusters(member, {}), 'unknown')
-  t.equal(compareClusters(member, { clusterId: 'b' }), 'other')
-  t.equal(compareClusters(member, { clusterId: 'a' }), 'same')
-  t.equal(compareClusters(member, { clusterId: 'a', verdict: 'replace' }), 'same')
-  t.equal(compareClusters(member, { clusterId: 'a', verdict: 'admit' }), 'other')
-  t.equal(compareClusters({ ...member, isEstablished: false }, { clusterId: 'a', verdict: 'admit' }), 'same', 'evicted')
+  t.equal(compareClusters(member, { clusterId: 'b', memberIds: ['1'] }), 'other')
+  t.equal(compareClusters(member, { clusterId: 'a' }), 'same', 'without quorum')
+  t.equal(compareClusters(member, { clusterId: 'a', memberIds: ['1', '2'] }), 'same')
+  t.equal(compareClusters(member, { clusterId: 'a', memberIds: ['2'] }), 'unlisted')
+  t.equal(compareClusters({ ...member, isEstablished: false }, { clusterId: 'a', memberIds: ['2'] }), 'same', 'evicted')
 })
 
 t.test('a token changes only a member of its own cluster', async t => {
@@ -75,6 +75,8 @@ t.test('a token changes only a member of its own cluster', async t => {
     'an unconfirmed move of a named member': [{ ...NAMED, ...MOVE }, 'unknown', 'use-token'],
     'another cluster': [NEW_CA, 'other', 'refuse'],
     'another cluster behind the same server': [{}, 'other', 'refuse'],
+    'a re-created cluster': [{}, 'unlisted', 'refuse'],
+    'a re-created cluster, for a named member': [NAMED, 'unlisted', 'ignore-token'],
     'another cluster, for a named member': [NAMED, 'other', 'ignore-token'],
     'the same, with another peer URL': [{ ...NAMED, ...MOVE }, 'other', 'ignore-token-and-move']
   }
