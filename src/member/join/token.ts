@@ -3,6 +3,7 @@ import { readdir } from 'node:fs/promises'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
 import { normalizePeerUrl } from '../../admission/rules/peer-url.ts'
+import { systemClock } from '../../lib/clock.ts'
 import { isLocked } from '../../lib/directory-lock.ts'
 import { ignoreNotFound } from '../../lib/errors.ts'
 import { isSameCa } from '../../pki/authority.ts'
@@ -96,10 +97,8 @@ export async function assessToken (
     knowsServers: await knowsServers(context.memberDir, member, token)
   }
   const query = decideServerQuery(facts)
-  const expired = new AbortController()
-  if (query === 'try') void startDeadline.then(() => { expired.abort() })
-  const signal = AbortSignal.any([context.signal, expired.signal])
-  const dryRun = query === 'skip' ? {} : await askServer(member, token, signal)
+  const deadline = query === 'try' ? startDeadline : undefined
+  const dryRun = query === 'skip' ? {} : await askServer(member, token, context.signal, deadline)
   context.signal.throwIfAborted()
 
   const { node, clusterId } = member
@@ -111,11 +110,21 @@ export async function assessToken (
   return { decision: decideTokenUse(facts, cluster), cluster, message }
 }
 
-/** Sends a dry run without the member's secret, which another cluster's server must not see. */
-async function askServer (member: AdmittedMember, token: JoinToken, signal: AbortSignal): Promise<DryRunBody> {
-  const params = { node: member.node, peerAddress: member.peerUrl }
-  const request = postDryRun(token, params, AbortSignal.any([signal, AbortSignal.timeout(QUERY_TIMEOUT_MS)]))
-  return (await request.catch(() => undefined))?.body ?? {}
+/**
+ * Sends a dry run without the member's secret, which another cluster's server must not see.
+ * @returns an empty body if there is no response by `deadline`, or else within {@link QUERY_TIMEOUT_MS}
+ */
+async function askServer (
+  { node, peerUrl }: AdmittedMember, token: JoinToken, signal: AbortSignal, deadline: Promise<void> | undefined
+): Promise<DryRunBody> {
+  const done = new AbortController()
+  const response = postDryRun(token, { node, peerAddress: peerUrl }, AbortSignal.any([signal, done.signal]))
+  const body = response.then(({ body }) => body, () => undefined)
+  try {
+    return await Promise.race([body, deadline ?? systemClock.sleep(QUERY_TIMEOUT_MS, done.signal)]) ?? {}
+  } finally {
+    done.abort()
+  }
 }
 
 /**
