@@ -61,8 +61,8 @@ export async function withTokens (flags: ClusterFlags, action: (access: TokenAcc
 async function findServers (flags: ClusterFlags, node: LocalNode | undefined): ReturnType<TokenAccess['findServers']> {
   const ca = await node?.readServerCa()
   if (node === undefined || ca === undefined) {
-    throw new LockkeeperError(`cannot determine the server URL and CA: ${flags.dataDir} has no state of a server for ` +
-      'this cluster. Start one, or specify its --data-dir')
+    throw new LockkeeperError(`cannot determine the server URL and CA: no server state found in ${flags.dataDir} ` +
+      'for this cluster. Start a server, or specify its --data-dir')
   }
   // Best effort: tokens stored in Kubernetes can be created without access to etcd, and then list only this server.
   const { read, etcdCa } = await withClusterAccess(flags, async ({ deps, credentials }) => {
