@@ -90,10 +90,11 @@ t.test('an adopted member runs at its --peer-url, even if another is listed firs
 
 t.test('a sync does not publish a move that the operator has withdrawn meanwhile', async t => {
   const { first } = await startCluster(t, { size: 1 })
-  const { list } = createRawClient(t, first.clientUrl)
+  const { client, list } = createRawClient(t, first.clientUrl)
   const memberDir = new MemberDir(await temporaryDirectory(t))
   const { peerUrl, clientUrl } = first
-  const ids = { memberId: hexId(memberId((await list())[0]!.id)), clusterId: 'c' }
+  const { header } = await client.cluster.memberList({})
+  const ids = { memberId: hexId(memberId(header.member_id)), clusterId: hexId(memberId(header.cluster_id)) }
   // The sync connects only after it has read the state file.
   const proxy = createServer(socket => {
     void writeMemberFile(memberDir, settled).then(() => {
