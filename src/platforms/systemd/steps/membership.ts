@@ -1,6 +1,6 @@
 /** Replaces a member, and undoes the changes that its service makes to the cluster and to its data directory. */
 import { readdir, readFile, stat } from 'node:fs/promises'
-import { dirname, join } from 'node:path'
+import { dirname, join, relative } from 'node:path'
 import * as durable from '../../../lib/durable.ts'
 import { errorMessage, ignoreNotFound } from '../../../lib/errors.ts'
 import { BACKUP_DIR } from '../../../member/backup/schedule.ts'
@@ -150,12 +150,16 @@ export async function restoreMemberDir (memberDir: MemberDir, snapshot: MemberSn
   }
   // The rollback may have stopped a service in the middle of a write.
   await durable.removeLeftovers(memberDir.path)
-  for (const path of await listStateFiles(memberDir)) if (!files.has(path)) await durable.remove(path)
+  const newFiles = (await listStateFiles(memberDir)).filter(path => !files.has(path))
+  // These may be the last copy of the former CA keys, until the originals are back on disk.
+  const renamedFiles = newFiles.filter(path => relative(memberDir.path, path).includes('.aside-'))
+  for (const path of newFiles.filter(path => !renamedFiles.includes(path))) await durable.remove(path)
   for (const [path, { content, mode }] of files) {
     if ((await readFile(path).catch(ignoreNotFound))?.equals(content) === true) continue
     await durable.mkdir(dirname(path), 0o700)
     await durable.writeFile(path, content, mode)
   }
+  for (const path of renamedFiles) await durable.remove(path)
 }
 
 async function listStateFiles (memberDir: MemberDir): Promise<string[]> {

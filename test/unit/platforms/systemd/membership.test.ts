@@ -1,9 +1,12 @@
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
 import t from 'tap'
+import { replaceCas, storeCas } from '../../../../src/member/state/certificates.ts'
 import { MemberDir } from '../../../../src/member/state/directory.ts'
 import { moveDataAside } from '../../../../src/member/storage/data-dir.ts'
+import { createCa } from '../../../../src/pki/certificates.ts'
 import { restoreMemberDir, snapshotMemberDir } from '../../../../src/platforms/systemd/steps/membership.ts'
+import { listCrashStates } from '../../../support/flushes.ts'
 
 type Files = Record<string, string>
 
@@ -68,4 +71,17 @@ t.test('a rollback removes the temporary file of a write that it has interrupted
   writeFileSync(directory.join('served.json.lockkeeper-new-352f30a8'), '')
   await restoreMemberDir(directory, snapshot)
   t.same((await snapshotMemberDir(directory)).entries, [])
+})
+
+t.test('a power failure during a rollback loses no CA key that the join has renamed', async t => {
+  const memberDir = new MemberDir(t.testdir())
+  const ca = await createCa('etcd-ca')
+  await storeCas(memberDir, { ca, clusterCa: undefined })
+  const snapshot = await snapshotMemberDir(memberDir)
+  await replaceCas(memberDir, { ca: undefined, clusterCa: undefined }, { hasSameClusterId: false })
+  for (const path of await listCrashStates(t, memberDir.path, async () => restoreMemberDir(memberDir, snapshot))) {
+    const keyFiles = readdirSync(join(path, 'pki')).filter(name => /^ca\.key(?:$|\.aside-)/.test(name))
+    t.not(keyFiles.length, 0)
+  }
+  t.strictSame(readdirSync(memberDir.join('pki')).sort(), ['ca.crt', 'ca.key'])
 })
