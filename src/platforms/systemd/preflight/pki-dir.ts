@@ -6,7 +6,7 @@ import type { ServeFlags } from '../../../config/options.ts'
 import { listClientCertificates } from '../../../etcd/client/credentials.ts'
 import type { Credentials } from '../../../etcd/client/credentials.ts'
 import { ignoreNotFound, UsageError } from '../../../lib/errors.ts'
-import { chainsTo, validateCa } from '../../../pki/authority.ts'
+import { areRelatedCas, validateCa } from '../../../pki/authority.ts'
 import { MEMBER_PROFILE } from '../../../pki/certificates.ts'
 import type { CertifiedKey } from '../../../pki/certificates.ts'
 import { PkiError, readPair } from '../../../pki/files.ts'
@@ -85,7 +85,7 @@ async function findIssuerProblem (pkiDir: PkiDir, view: ClusterView, server: Cre
 
 /** Checks a CA that serves only the client ports. No peer would reject the wrong one, but every client would. */
 function validateClientCa (caFile: string, { cert }: CertifiedKey, etcdBundle: string | undefined): string | undefined {
-  const isUnrelated = etcdBundle !== undefined && !chainsTo(cert, etcdBundle) && !chainsTo(etcdBundle, cert)
+  const isUnrelated = etcdBundle !== undefined && !areRelatedCas(cert, etcdBundle)
   if (!isUnrelated) return validateCa(cert, MEMBER_PROFILE.usages)
   return `--etcd-ca does not include the CA ${caFile}, so clients that use it would reject a new member. ` +
     'Set --pki-dir to the directory with the etcd CA and its key'
