@@ -3,6 +3,7 @@ import { rm } from 'node:fs/promises'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
 import t from 'tap'
+import type { DryRunResponse } from '../../src/api/schemas.ts'
 import { findFreePort } from '../../src/member/etcd/free-port.ts'
 import { MemberDir } from '../../src/member/state/directory.ts'
 import { readMemberFile, writeMemberFile } from '../../src/member/state/member-file.ts'
@@ -11,7 +12,8 @@ import { startCluster } from '../support/etcd.ts'
 import type { Teardown } from '../support/etcd.ts'
 import { freeUrl } from '../support/free-url.ts'
 import {
-  asJoiner, createJoinToken, lockkeeper, startCommand, startServer, temporaryDirectory
+  asJoiner, createBearerToken, createJoinToken, lockkeeper, MEMBERS_PATH, readStatus, startCommand, startServer,
+  temporaryDirectory
 } from '../support/server.ts'
 import type { Joiner, TestServer } from '../support/server.ts'
 
@@ -40,6 +42,14 @@ t.test('a host with a server for one cluster, and members of two', async t => {
   const { clusterId: idA } = await first.waitForEvent('voter')
   await first.stop()
   const memberA = (await readMemberFile(dirA))!
+
+  await t.test('a dry run lists the members, by which a joiner tells a re-created cluster from its own', async t => {
+    const bearer = await createBearerToken(b)
+    const body = { node: 'n', peerAddress: await freeUrl() }
+    const { text } = await b.request('POST', `${MEMBERS_PATH}/dry-run`, bearer, body)
+    const { members } = await readStatus(b)
+    t.strictSame((JSON.parse(text) as DryRunResponse).memberIds, members.map(({ id }) => id))
+  })
 
   await t.test('a second server cannot take over the data directory', async t => {
     const args = ['serve', `--listen=127.0.0.1:${await findFreePort()}`, `--etcd-endpoints=${a.endpoint}`]
