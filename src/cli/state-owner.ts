@@ -82,7 +82,7 @@ function ambiguousStateError (
 ): UsageError {
   const problem = `cannot select a cluster: this host has ${formatHostMembers(members)}`
   const chooseMember = 'To use a member, set --data-dir to its directory. If one is no longer needed, ' +
-    `have it leave its cluster, or stop it and move its directory out of ${dataDir}`
+    `remove it with \`lockkeeper leave\`. If its whole cluster is obsolete, move its directory out of ${dataDir}`
   if (server === undefined || server.memberDir !== undefined) {
     return new UsageError(`${problem}. ${chooseMember}`, { code: 'MemberAmbiguous' })
   }
