@@ -162,7 +162,7 @@ async function planSteps (request: MemberRequest, host: Host, context: PlanConte
     ...sync.configure,
     // If this run is interrupted, `uninstall` removes the token only together with a unit.
     ...await ensureToken(willStart ? token : undefined),
-    ...withMoveAside(service, host)
+    ...withMoveAside(service, host, request)
   ]
   steps.push(...service.start, verifyMember)
   if (isMove) steps.push(verifyMoveStep(memberDir, peerUrl, extraFlags))
@@ -185,9 +185,11 @@ async function planSteps (request: MemberRequest, host: Host, context: PlanConte
 }
 
 /** Returns the steps that configure etcd.service and replace its member, in an order that is safe to interrupt. */
-function withMoveAside ({ configure, isEnabled }: ServicePlan, { memberDir, extraFlags, existing }: Host): Step[] {
+function withMoveAside (
+  { configure, isEnabled }: ServicePlan, { memberDir, existing }: Host, { flags, extraFlags }: MemberRequest
+): Step[] {
   if (!existing.willMoveAside) return [...configure]
-  const moveAside = moveAsideStep(memberDir, extraFlags)
+  const moveAside = moveAsideStep(memberDir, { name: flags.name, peerUrl: flags.peerUrl, extraFlags })
   // A boot must not join with the previous options.
   if (isEnabled) return [...configure, moveAside]
   // A boot must not start the old member, which may be down because its cluster was replaced.

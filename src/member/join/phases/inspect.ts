@@ -90,14 +90,14 @@ function ignoreConnectionError (error: unknown): void {
 }
 
 /**
- * Moves a member's data aside, so that the next start joins as a new member.
+ * Moves a member's data aside, so that the next start joins as a new member, with any other name or peer URL.
  * @throws MemberUsageError if the member is still running
  * @throws JoinError if a restore is half applied
  */
 export async function moveMemberAside (
-  context: Pick<JoinContext, 'memberDir' | 'platform' | 'extraFlags' | 'onEvent'>
+  context: Pick<JoinContext, 'memberDir' | 'platform' | 'name' | 'peerUrl' | 'extraFlags' | 'onEvent'>
 ): Promise<void> {
-  const { memberDir, extraFlags } = context
+  const { memberDir, name, peerUrl, extraFlags } = context
   await checkRestoreComplete(memberDir)
   const member = await readMemberFile(memberDir)
   const mayBeCopy = isAdmitted(member) && await isUnrecognized(context.platform, member)
@@ -111,5 +111,9 @@ export async function moveMemberAside (
   await removeRestoreRecord(memberDir)
   // The directory may be a copy from another host. Forget its identity so that the original is not reported as lost.
   if (!isLocal) await removeMemberFile(memberDir)
-  if (member?.phase === 'left') await writeMemberFile(memberDir, withoutMembership(member))
+  if (member === undefined) return
+  // A recorded membership is replaced in place, which needs its name and peer URL.
+  const keepsIdentity = (name ?? member.node) === member.node && (peerUrl ?? member.peerUrl) === member.peerUrl
+  const endsMembership = member.phase === 'left' || (isLocal && !keepsIdentity)
+  if (endsMembership) await writeMemberFile(memberDir, withoutMembership(member))
 }

@@ -266,5 +266,6 @@ async function chooseNameAndPeerUrl (
   if (node === previous.node && peerUrl === previous.peerUrl) return { node, peerUrl }
   const option = node === previous.node ? '--peer-url' : '--name'
   throw new MemberUsageError('IdentityMismatch', `cannot change ${option}: this member is registered as ` +
-    `${previous.node} at ${previous.peerUrl}. To add another member, use a different --data-dir`)
+    `${previous.node} at ${previous.peerUrl}. To add another member, use a different --data-dir. ` +
+    `To replace this one, add the new ${option} when you ${context.platform.remedies.rejoin(previous.memberId)}`)
 }

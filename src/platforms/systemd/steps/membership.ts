@@ -4,10 +4,10 @@ import { dirname, join, relative } from 'node:path'
 import * as durable from '../../../lib/durable.ts'
 import { errorMessage, ignoreNotFound } from '../../../lib/errors.ts'
 import { BACKUP_DIR } from '../../../member/backup/schedule.ts'
-import type { ExtraFlags } from '../../../member/etcd/config.ts'
 import type { JoinEventListener } from '../../../member/events.ts'
 import { FENCING_FILES } from '../../../member/fencing/files.ts'
 import { RESTORE_RECORD_FILE } from '../../../member/fencing/restore-record.ts'
+import type { JoinContext } from '../../../member/join/context.ts'
 import { leaveCluster } from '../../../member/join/leave.ts'
 import { moveMemberAside } from '../../../member/join/phases/inspect.ts'
 import { findRemovalEvidence } from '../../../member/join/removal.ts'
@@ -43,14 +43,16 @@ export interface MemberSnapshot {
 }
 
 /** Returns a step that renames the stopped member's data, so that its service joins as a new member. */
-export function moveAsideStep (memberDir: MemberDir, extraFlags: ExtraFlags): Step {
+export function moveAsideStep (
+  memberDir: MemberDir, options: Pick<JoinContext, 'name' | 'peerUrl' | 'extraFlags'>
+): Step {
   return applyStep(`move the member's data in ${memberDir.path} aside`, async transaction => {
     const onEvent: JoinEventListener = event => {
       if (event.kind === 'data-moved-aside') transaction.onEvent({ kind: 'progress', message: `kept ${event.path}` })
     }
     await guardMemberStart(memberDir, transaction, async () => {
       const platform = systemdPlatform(memberDir)
-      await asMemberOwner(memberDir, async () => moveMemberAside({ memberDir, platform, extraFlags, onEvent }))
+      await asMemberOwner(memberDir, async () => moveMemberAside({ ...options, memberDir, platform, onEvent }))
     })
   })
 }
