@@ -1,7 +1,7 @@
 /** Chooses the CAs and the addresses of the restored member, and checks that this host can run it. */
 import { hostname } from 'node:os'
 import { UsageError } from '../lib/errors.ts'
-import { isLoopback, urlHost } from '../lib/net.ts'
+import { isLoopback, urlHost, urlPort } from '../lib/net.ts'
 import { formatSize } from '../lib/size.ts'
 import type { MemberIdentity } from '../member/bootstrap/staging.ts'
 import { createClusterPki } from '../member/certificates/cluster-pki.ts'
@@ -11,11 +11,14 @@ import { checkEtcdConfig } from '../member/etcd/check-config.ts'
 import { listOrigins } from '../member/etcd/clusters.ts'
 import { buildMemberConfig, parseExtraFlags } from '../member/etcd/config.ts'
 import { chooseOwnAddress } from '../member/etcd/own-addresses.ts'
-import { chooseClientUrl, chooseFirstPeerUrl, listCandidatePeerUrls, toPeerAddress } from '../member/etcd/urls.ts'
+import {
+  chooseClientUrl, chooseFirstPeerUrl, formatClientUrl, listCandidatePeerUrls, toPeerAddress
+} from '../member/etcd/urls.ts'
 import type { PeerAddress } from '../member/etcd/urls.ts'
 import { isHalfApplied } from '../member/fencing/restore-record.ts'
 import type { GrantedCas } from '../member/state/certificates.ts'
 import { asMemberOwner, isAdmitted, readMemberFile } from '../member/state/member-file.ts'
+import type { MemberFile } from '../member/state/member-file.ts'
 import { ignoreUnreadableData } from '../member/storage/data-file.ts'
 import { findExistingAncestor, readFreeSpace, WAL_RESERVE_BYTES } from '../member/storage/disk.ts'
 import { readLocalMember } from '../member/storage/local-member.ts'
@@ -64,13 +67,18 @@ export async function chooseRestoredIdentity ({ request: { host }, source, local
   const previous = isAdmitted(recorded) ? recorded : await readAddressInData(host)
   const address = await resolveAddress(host, previous) ??
     toPeerAddress(await chooseDefaultPeerUrl(source, host))
-  // A joiner that still waits for admission has also recorded a client port, and keeps it reserved.
-  const isSameHost = recorded !== undefined && urlHost(recorded.peerUrl) === urlHost(address.peerUrl)
-  const clientUrl = isSameHost ? recorded.clientUrl : await chooseClientUrl(address.peerUrl)
+  const clientUrl = await chooseRestoredClientUrl(address.peerUrl, recorded)
   // At another address, this host may be a clone, whose original will rejoin under that name.
   const keepsName = local !== undefined && await hasAddress(host, local.member)
   const defaultName = keepsName ? local.member.node : hostname()
   return { node: flags.name ?? defaultName, ...address, clientUrl }
+}
+
+/** Keeps the recorded client port. It may be in use, by the old etcd or by a joiner that waits for admission. */
+async function chooseRestoredClientUrl (peerUrl: string, recorded: MemberFile | undefined): Promise<string> {
+  if (recorded === undefined) return chooseClientUrl(peerUrl)
+  const isSameHost = urlHost(recorded.peerUrl) === urlHost(peerUrl)
+  return isSameHost ? recorded.clientUrl : formatClientUrl(peerUrl, true, urlPort(recorded.clientUrl))
 }
 
 /** Stands in for a lost state file. The data does not show whether it was behind NAT, so any option outranks it. */

@@ -1,10 +1,20 @@
 import t from 'tap'
 import type { GrantedCas } from '../../../src/member/state/certificates.ts'
+import { MemberDir } from '../../../src/member/state/directory.ts'
 import { createCa, reissueCa } from '../../../src/pki/certificates.ts'
-import { choosePki } from '../../../src/restore/new-member.ts'
+import { choosePki, chooseRestoredIdentity } from '../../../src/restore/new-member.ts'
 import type { Restore } from '../../../src/restore/request.ts'
+import { createMember } from '../member/fixtures.ts'
 
 const DAY_MS = 24 * 3_600_000
+
+t.test('a restore at another address keeps the member\'s client port', async t => {
+  const old = { peerUrl: 'https://192.0.2.1:2380', clientUrl: 'https://192.0.2.1:4001' }
+  const memberDir = await createMember(new MemberDir(t.testdir()), old)
+  const host = { memberDir, etcdFlags: [], flags: { peerUrl: 'https://192.0.2.2:2380' } }
+  const { clientUrl } = await chooseRestoredIdentity({ request: { host } } as unknown as Restore)
+  t.equal(clientUrl, 'https://192.0.2.2:4001')
+})
 
 t.test('a restore does not undo the renewal of a CA, whichever side has it', async t => {
   const old = await createCa('etcd-ca', new Date(Date.now() - 3_640 * DAY_MS))
