@@ -185,6 +185,8 @@ interface Session {
   client: Etcd3
   /** Cached request metadata, which carries the auth token if a password is configured. Created on first use. */
   authMetadata: Promise<EtcdResult<Metadata>> | undefined
+  /** Set once a login has found authentication disabled, so that calls carry no token. */
+  isAuthDisabled: boolean
   isReplacingToken: boolean
   closed: boolean
 }
@@ -196,19 +198,29 @@ interface Session {
  */
 export function createEndpoint (url: string, credentials: EtcdCredentials): Endpoint {
   const session: Session = {
-    url, credentials, client: connect(url, credentials), authMetadata: undefined, isReplacingToken: false, closed: false
+    url,
+    credentials,
+    client: connect(url, credentials),
+    authMetadata: undefined,
+    isAuthDisabled: false,
+    isReplacingToken: false,
+    closed: false
   }
   return {
     url,
     async unary (call, request, options) {
       const deadlineMs = performance.now() + options.timeoutMs
+      const wasAuthDisabled = session.isAuthDisabled
       const result = await callOnce(session, call, request, options)
       if (result.ok || session.credentials.username === undefined || session.closed) return result
       const hasTimedOut = result.failure.kind === 'ambiguous' && options.signal?.aborted !== true
       if (hasTimedOut) void replaceToken(session)
-      // A call with a rejected token had no effect, so even a write is safe to retry.
-      if (!STALE_TOKEN_ERRORS.has(result.failure.message)) return result
+      // etcd's error for a missing token varies: it takes any client certificate's common name for the user.
+      const isAuthNewlyEnabled = wasAuthDisabled && result.failure.kind === 'auth'
+      // A call with a rejected or missing token had no effect, so even a write is safe to retry.
+      if (!STALE_TOKEN_ERRORS.has(result.failure.message) && !isAuthNewlyEnabled) return result
       session.authMetadata = undefined
+      session.isAuthDisabled = false
       // The retry shares the original deadline, because a membership call must not outlive the join lock.
       const timeoutMs = Math.floor(deadlineMs - performance.now())
       if (timeoutMs <= 0) return fail('never-sent', 'timed out before the auth token could be renewed')
@@ -273,6 +285,7 @@ async function login (session: Session): Promise<EtcdResult<Metadata>> {
       }
       const { code, details } = toGrpcStatus(error)
       if (details === AUTH_DISABLED_ERROR) {
+        session.isAuthDisabled = true
         resolve(ok(metadata))
         return
       }
