@@ -4,11 +4,14 @@ const JSON_ESCAPE = /\\(?:[\\bfnrt]|u[0-9a-f]{4})/.source
 /** An escape, such as `\n` in a line of JSON or `%23` in a URL, hides the word boundary before a token. */
 const BOUNDARY = String.raw`(?:\b|_|%(?:25)*[0-9a-f]{2}|${JSON_ESCAPE})`
 const DOT = String.raw`(?:\.|%(?:25)*2E)`
+/** The rest of a host name: a label with at least one more after it. */
+const LABELS = String.raw`[a-z0-9-]+\.[a-z0-9]`
 
 const SECRETS = new RegExp([
   `(${JSON_ESCAPE})`, // Not a secret. A match that began inside an escape would leave invalid JSON.
   String.raw`(?<=${BOUNDARY}[a-z0-9]{6}${DOT})[a-z0-9]{16}\b`, // A bearer token: <id>.<secret>
-  String.raw`(?<=${BOUNDARY}[a-z0-9]{6}\.)(?=[a-z]*\d)(?=\d*[a-z])[a-z0-9]{10,}`, // A bearer token of the wrong length
+  // A bearer token of the wrong length
+  String.raw`(?<=${BOUNDARY}[a-z0-9]{6}\.)(?!${LABELS})(?=[a-z]*\d)(?=\d*[a-z])[a-z0-9]{10,}`,
   String.raw`(?<=${BOUNDARY}[a-f0-9]{1,16}${DOT})[a-z0-9]{32}\b`, // A member token: <member ID>.<secret>
   String.raw`(?<=H4sI)[\w+/=%-]+`, // A join token: base64-encoded gzip always starts with H4sI.
   String.raw`[a-z0-9+/]{160}[\w+/=%-]*` // A join token, even without its beginning

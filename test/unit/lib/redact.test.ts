@@ -48,6 +48,20 @@ t.test('a log line stays valid JSON, and has no secret, whatever precedes a toke
   t.pass('500 lines')
 })
 
+t.test('a host name is not taken for a token of the wrong length', async t => {
+  const hosts = [
+    'etcd01.eucentral1.example.com', 'https://etcd01.eucentral1.example.com:2380', 'db.etcd01.eucentral1.internal',
+    'etcd01.production1-eu.example.com', 'prod-etcd01.eucentral1production.example.com.'
+  ]
+  for (const host of hosts) t.equal(redact(host), host)
+})
+
+t.test('a token is redacted at the end of a sentence, and a whole one even within a name', async t => {
+  t.equal(redact('invalid: abcdef.0123456789abcde. Try again'), 'invalid: abcdef.[secret]. Try again')
+  t.equal(redact('abcdef.0123456789abcdef.txt'), 'abcdef.[secret].txt')
+  t.equal(redact('https://abcdef.0123456789abcdef.example.com'), 'https://abcdef.[secret].example.com')
+})
+
 t.test('paths, host names, member IDs and checksums are not redacted', async t => {
   const text = '/var/lib/etcd/member.aside-20260102T030405Z backup.20260102030405 node01.datacenter.example.com ' +
     `8e9e05c52164694d ${'0a'.repeat(32)}`
