@@ -31,6 +31,8 @@ export interface Remedies {
    * @param options more options for the command, such as `--name m1`
    */
   readonly join: (options?: string) => string
+  /** Joins with another minor version of etcd, such as `3.6`. */
+  readonly useEtcd: (version: string) => string
   /** Joins as a new member, in place of one that is fenced or has left its cluster. */
   readonly rejoin: (memberId: string | undefined) => string
   /** Joins as a new member, in place of one whose data cannot be used. Says what becomes of that data. */

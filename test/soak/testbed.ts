@@ -179,7 +179,8 @@ export class Operator {
   }
 
   /**
-   * Installs a member with a new token from the first serving host that can create one.
+   * Installs a member with a new token from the first serving host that can create one. If the installer asks for
+   * another version of etcd, follows that remedy.
    * @param options.issuers the hosts to ask for the token. Default: all that are serving
    */
   async join (
@@ -190,7 +191,10 @@ export class Operator {
       const { code, output } = await issuer.run(`./lockkeeper token create ${tokenFlags} 2> /dev/null`)
       if (code !== 0) continue
       this.testbed.tokens.push(output.trim())
-      await this.run(host, `lockkeeper install member ${INSTALLER_TIMEOUT} ${flags}`, output.trim())
+      const command = `lockkeeper install member ${INSTALLER_TIMEOUT} ${flags}`
+      const result = await this.run(host, command, output.trim())
+      const versionOption = /To join, run `lockkeeper install member (--etcd-version \S+)`/.exec(result.output)?.[1]
+      if (versionOption !== undefined) await this.run(host, `${command} ${versionOption}`, output.trim())
       return
     }
     this.testbed.record(this.#type, this.#name, [], `no host can create a token for ${host.name}`)

@@ -64,6 +64,7 @@ function createRemedies (pod: Pod): Remedies {
     move: `run ${kubectl(`delete pod/${pod.name}`)}, since its name follows it to any address`,
     unfence: `run ${kubectl(`exec ${pod.name} -- lockkeeper member unfence`)}`,
     join: () => awaitJoin,
+    useEtcd: version => `give the pod an image with etcd ${version}`,
     rejoin: () => awaitJoin,
     // Unlike on a host, nothing is kept, and nothing checks that the cluster has another copy.
     replace: () => `first check with ${kubectl(`get pods --selector ${pod.selector}`)} that another pod is ready. ` +

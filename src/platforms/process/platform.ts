@@ -62,6 +62,7 @@ function createRemedies (memberDir: MemberDir, command: ProcessCommand, options:
     move: runWith('--peer-url URL'),
     unfence: `run \`lockkeeper member unfence --data-dir ${quoteShellArg(memberDir.path)}\``,
     join: more => more === undefined ? runWith('--token-file -') : runWith(more, '--token-file -'),
+    useEtcd: version => `install etcd ${version} and set LOCKKEEPER_ETCD_BINARY to its path`,
     rejoin: replace,
     replace,
     recoverQuorum: 'restore it (docs/backup.md)',

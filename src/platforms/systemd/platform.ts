@@ -26,6 +26,7 @@ export const SYSTEMD_REMEDIES: Remedies = {
   move: 'run `lockkeeper install member --peer-url URL`',
   unfence: 'run `lockkeeper member unfence`',
   join: options => `run \`lockkeeper install member ${options === undefined ? '' : `${options} `}--token-file -\``,
+  useEtcd: version => `run \`lockkeeper install member --etcd-version ${version}\` with the same other options`,
   rejoin: () => REPLACE,
   replace: () => REPLACE,
   recoverQuorum: 'restore it (docs/backup.md)',

@@ -38,11 +38,12 @@ const CASES: Readonly<Record<string, Case>> = {
 }
 
 /** Returns the text of each remedy, by name. */
-function listTexts ({ join, rejoin, replace, ...fixed }: Remedies): Array<[string, string]> {
+function listTexts ({ join, useEtcd, rejoin, replace, ...fixed }: Remedies): Array<[string, string]> {
   return Object.entries({
     ...fixed,
     join: join(),
     joinWithOptions: join('--name m2'),
+    useEtcd: useEtcd('3.6'),
     rejoin: rejoin('1f'),
     replace: replace('1f'),
     replaceUnknown: replace(undefined)

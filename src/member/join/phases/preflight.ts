@@ -98,7 +98,7 @@ async function pollPreflight (
       send: async () => postDryRun(token, waitingParams, signal, deadlineMs),
       async evaluate (dryRun) {
         if (dryRun.body.verdict === undefined) return { done: false }
-        checkCompatibility(dryRun, local.binary.version, extraFlags)
+        checkCompatibility(dryRun, local.binary.version, extraFlags, context.platform.remedies)
         const match = await matchAccess(context, candidate, local.binary, dryRun.body)
         const blocker = await findPreflightBlocker(dryRun, match.config)
         return blocker === undefined ? { done: true, value: { cluster: dryRun.body, match } } : { done: false, blocker }
@@ -188,7 +188,7 @@ async function runChecks (context: JoinContext, local: EmptyLocalState): Promise
   try {
     const dryRun = await postDryRun(token, { ...params, challenge: listener.challenge }, context.signal)
     throwIfRefused(dryRun)
-    checkCompatibility(dryRun, local.binary.version, context.extraFlags)
+    checkCompatibility(dryRun, local.binary.version, context.extraFlags, context.platform.remedies)
     if (dryRun.status !== 200) throw new JoinError('ServerUnavailable', describeResponse(dryRun))
     if (dryRun.body.verdict === undefined) {
       throw new JoinError('UnexpectedResponse', 'the response to the dry run has no valid verdict. ' +

@@ -11,6 +11,7 @@ import type { DryRunBody } from '../../api/responses.ts'
 import { JoinError } from '../../errors.ts'
 import type { ExtraFlags } from '../../etcd/config.ts'
 import type { JoinEvent } from '../../events.ts'
+import type { Remedies } from '../../remedies.ts'
 import { selectSharedFlags } from '../../state/cluster-cache.ts'
 
 const DEFAULT_QUOTA_BYTES = Number(fallbackValue('quota-backend-bytes'))
@@ -20,11 +21,11 @@ const DEFAULT_QUOTA_BYTES = Number(fallbackValue('quota-backend-bytes'))
  * @throws JoinError if a difference would harm this member or the cluster
  */
 export function checkCompatibility (
-  { body, clockOffsetMs }: ApiResponse<DryRunBody>, localVersion: EtcdVersion, extraFlags: ExtraFlags
+  dryRun: ApiResponse<DryRunBody>, localVersion: EtcdVersion, extraFlags: ExtraFlags, remedies: Remedies
 ): void {
-  const { etcd = {}, standalone, settings = {} } = body
-  checkClockSkew(clockOffsetMs)
-  checkVersion(localVersion, etcd.versions ?? [])
+  const { etcd = {}, standalone, settings = {} } = dryRun.body
+  checkClockSkew(dryRun.clockOffsetMs)
+  checkVersion(localVersion, etcd.versions ?? [], remedies)
   const inheritedFlags = pickEtcdSettings(etcd.flags ?? {})
   const known = selectSharedFlags({ standalone, inheritedFlags }, settings)
   const unsupported = standalone === true ? undefined : explainUnsupportedFlags(inheritedFlags, settings, extraFlags)
@@ -73,7 +74,7 @@ function checkClockSkew (offsetMs: number): void {
 }
 
 /** etcd can join only a cluster that runs the same or the previous minor version. */
-function checkVersion (local: EtcdVersion, memberVersions: readonly string[]): void {
+function checkVersion (local: EtcdVersion, memberVersions: readonly string[], remedies: Remedies): void {
   const [oldest] = memberVersions.flatMap(text => parseVersion(text) ?? []).sort(compareVersions)
   if (oldest === undefined) return
   if (supportsLearners(formatVersion(oldest)) === false) {
@@ -84,7 +85,7 @@ function checkVersion (local: EtcdVersion, memberVersions: readonly string[]): v
   if (minorsAhead === 0 || minorsAhead === 1) return
   throw new JoinError('VersionMismatch',
     `etcd ${formatVersion(local)} cannot join a cluster that runs etcd ${formatVersion(oldest)}. ` +
-    `Install etcd ${formatMinorVersion(oldest)} and set LOCKKEEPER_ETCD_BINARY to its path. ` +
+    `To join, ${remedies.useEtcd(formatMinorVersion(oldest))}. ` +
     'During a downgrade, no version can join, so first finish or cancel it')
 }
 

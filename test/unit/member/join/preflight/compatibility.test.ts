@@ -2,15 +2,19 @@ import t from 'tap'
 import { parseVersion } from '../../../../../src/etcd/version.ts'
 import { parseExtraFlags } from '../../../../../src/member/etcd/config.ts'
 import { checkCompatibility, findInheritanceWarning } from '../../../../../src/member/join/preflight/compatibility.ts'
+import { MemberDir } from '../../../../../src/member/state/directory.ts'
+import { processPlatform } from '../../../../../src/platforms/process/platform.ts'
+import { SYSTEMD_REMEDIES } from '../../../../../src/platforms/systemd/platform.ts'
 import { dryRunResponse } from '../../../../support/joiner.ts'
 
 const GIB = 1024 ** 3
+const JOIN = processPlatform(new MemberDir('/srv/m2'), 'join').remedies
 
 function check (
-  etcd: object, { flags = [] as string[], clockOffsetMs = 0, version = '3.6.17', cluster = {} } = {}
+  etcd: object, { flags = [] as string[], clockOffsetMs = 0, version = '3.6.17', cluster = {}, remedies = JOIN } = {}
 ): void {
   const dryRun = dryRunResponse({ etcd, ...cluster }, clockOffsetMs)
-  checkCompatibility(dryRun, parseVersion(version)!, parseExtraFlags(flags))
+  checkCompatibility(dryRun, parseVersion(version)!, parseExtraFlags(flags), remedies)
 }
 
 t.test('accepts a custom quota unless it is smaller than the cluster\'s', async t => {
@@ -41,7 +45,12 @@ t.test('accepts only the cluster\'s minor version or the next one', async t => {
   const code = 'VersionMismatch'
   t.doesNotThrow(() => check({ versions: ['3.6.17', '3.5.30'] }), 'during a rolling upgrade')
   t.throws(() => check({ versions: ['3.7.0'] }), { code, message: /3\.6\.17 .* 3\.7\.0/ })
-  t.throws(() => check({ versions: ['3.5.30'] }, { version: '3.7.4' }), { code, message: /Install etcd 3\.5 / })
+  t.throws(() => check({ versions: ['3.5.30'] }, { version: '3.7.4' }), { code, message: /install etcd 3\.5 / })
+})
+
+t.test('under the installer, the remedy for another version is the installer\'s option', async t => {
+  t.throws(() => check({ versions: ['3.6.17'] }, { version: '3.5.33', remedies: SYSTEMD_REMEDIES }),
+    { code: 'VersionMismatch', message: /`lockkeeper install member --etcd-version 3\.6`/ })
 })
 
 t.test('rejects clock skew that would invalidate new certificates', async t => {
