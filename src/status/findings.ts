@@ -40,6 +40,9 @@ const NO_QUORUM_HINT = 'If a majority of voters is permanently lost, see "Quorum
   'docs/k0s-runbooks.md for k0s.'
 const CUT_OFF_HINT = 'Several peer URLs are unreachable from this host, so first run `lockkeeper status` on another ' +
   'host. If they are reachable from there, check this host\'s routes and firewall.'
+const LOOPBACK_HINT = 'This host resolves the name in that URL to loopback, as Debian and Ubuntu do with a host\'s ' +
+  'own name. If the member listens only on its network address, give the name that address in /etc/hosts, and ' +
+  'run `sync`.'
 const CONTAINER_HINT = 'If the member runs in a container, and that URL is meant only for other containers, ignore ' +
   'this finding: those containers can join.'
 const NAT_HINT = 'If only other hosts can reach that URL, as behind NAT, make sure that the member\'s ' +
@@ -260,8 +263,9 @@ function servesClients ({ alive, status, peerUnreachableForMs }: ObservedMember)
 function diagnoseBlockedPeer (view: ClusterView, voter: ObservedMember): Finding {
   const finding = addNatHint(view, voter, diagnosePeerUrl(voter))
   const blocked = missingVoters(view).filter(member => servesClients(member) && member.peer === 'unreachable')
-  if (blocked.length < 2 || !blocked.includes(voter)) return finding
-  return { ...finding, remediation: `${CUT_OFF_HINT} ${finding.remediation}` }
+  const mayBeCutOff = blocked.length >= 2 && blocked.includes(voter)
+  const remediation = mayBeCutOff ? `${CUT_OFF_HINT} ${finding.remediation}` : finding.remediation
+  return { ...finding, remediation: prependLoopbackHint(voter, remediation) }
 }
 
 /**
@@ -274,7 +278,13 @@ function diagnoseSoleVoter (view: ClusterView): Finding[] {
   // A voter that is not ready has a finding already.
   if (!voter.ready) return []
   const finding = addNatHint(view, voter, diagnosePeerUrl(voter))
-  return [view.isK0s ? finding : { ...finding, remediation: `${CONTAINER_HINT} ${finding.remediation}` }]
+  const remediation = view.isK0s ? finding.remediation : `${CONTAINER_HINT} ${finding.remediation}`
+  return [{ ...finding, remediation: prependLoopbackHint(voter, remediation) }]
+}
+
+/** Names the likeliest cause first, if the voter's peer URL resolves to loopback. */
+function prependLoopbackHint ({ resolvesToLoopback }: ObservedMember, remediation: string): string {
+  return resolvesToLoopback === true ? `${LOOPBACK_HINT} ${remediation}` : remediation
 }
 
 /** Extends the finding on a peer URL if the voter runs on this host. */
@@ -332,7 +342,8 @@ function describeAbsence (
   }
   if (voter.health === 'down') {
     const message = `${label} is down: ${peerUrls} refuses connections.`
-    return { code: 'MemberDown', message, fix: `${fix} If it is running, look for a firewall that rejects this host.` }
+    const ifRunning = prependLoopbackHint(voter, 'If it is running, look for a firewall that rejects this host.')
+    return { code: 'MemberDown', message, fix: `${fix} ${ifRunning}` }
   }
   if (!isStarted(voter)) {
     return { code: 'MemberDown', message: `${label} counts toward quorum but is not running.`, fix }

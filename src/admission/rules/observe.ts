@@ -262,6 +262,7 @@ function toObservedMember (
     supportsLearners: observation.probe.supportsLearners ?? (observation.hadLearnerSupport ? true : undefined),
     isUnverified: observation.probe.isUnverified,
     isUnreachableLocally: observation.probe.isUnreachableLocally,
+    resolvesToLoopback: observation.probe.resolvesToLoopback,
     isClientPortClosed: observation.probe.isClientPortClosed,
     responseMs: observation.probe.responseMs,
     roundTripMs: observation.probe.roundTripMs,

@@ -87,6 +87,9 @@ export function missingVotersSuffix (view: ClusterView): string {
   const missing = missingVoters(view).map(voter => {
     if (voter.lacksProof === true) return `${formatMember(voter)} ${UNPROVEN_MESSAGE}`
     if (voter.peer === 'other-service') return `${formatMember(voter)} has a peer URL at which something else responds`
+    if (voter.isUnreachableLocally === true && voter.resolvesToLoopback === true) {
+      return `${formatMember(voter)} has a peer URL that its own host resolves to loopback (check its /etc/hosts)`
+    }
     const isResponding = voter.health === 'healthy' || voter.health === 'reachable'
     return `${formatMember(voter)} is ${isResponding ? 'not ready' : voter.health}`
   })

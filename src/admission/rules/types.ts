@@ -59,6 +59,8 @@ export interface Probe {
   readonly peerFailure?: PeerPortFailure | undefined
   /** Set if the member runs on this host, and yet no connection from here reaches its peer URL. */
   readonly isUnreachableLocally?: boolean | undefined
+  /** Set if no connection reaches the peer URL, and this host resolves its name to loopback. */
+  readonly resolvesToLoopback?: boolean | undefined
   /** How long the peer port took to respond, including the time to connect. */
   readonly responseMs?: number | undefined
   /** Like `responseMs`, for a request that does not wait for the disk. It may be set although the probe failed. */

@@ -8,7 +8,7 @@ import { dial } from '../../lib/dial.ts'
 import { resolveHost, resolvesElsewhere } from '../../lib/dns.ts'
 import { isPending, isStarted, memberId, primaryPeerUrl } from '../../lib/etcd.ts'
 import type { Member, MemberList } from '../../lib/etcd.ts'
-import { isLocalAddress, listHosts, replaceHost, urlHost } from '../../lib/net.ts'
+import { isLocalAddress, isLoopback, listHosts, replaceHost, urlHost } from '../../lib/net.ts'
 import { waitAtMost } from '../../lib/poll.ts'
 import { supportsLearners } from '../version.ts'
 import { verifyChallenge } from './challenge.ts'
@@ -26,7 +26,7 @@ import { describeVersion, withHiddenVersions } from './versions.ts'
 
 /** What a member returned on its client and peer ports. */
 interface MemberResponses extends ClientPortResponse, PeerPortTiming,
-  Pick<Probe, 'counters' | 'isClientPortClosed' | 'isUnreachableLocally'> {
+  Pick<Probe, 'counters' | 'isClientPortClosed' | 'isUnreachableLocally' | 'resolvesToLoopback'> {
   readonly member: Member
   readonly peerPorts: readonly PeerResponses[]
   readonly lease: EtcdHttpResult
@@ -87,7 +87,10 @@ export function createProber (clients: MemberClients, peerClient: EtcdHttpClient
     const clientResponse = await (hasPeerEvidence && !mustWait ? clientPort.prompt() : clientPort.response)
     // The counters matter most for a member that is too slow to return its Status.
     const { counters } = await clients.cachedMetrics(member, 0) ?? {}
-    const responses = { member, peerPorts, counters, isClientPortClosed: isClosed, ...timing, ...clientResponse }
+    const resolvesToLoopback = timing.hasDialFailed === true && await hasLoopbackName(primaryPeerUrl(member))
+    const responses = {
+      member, peerPorts, counters, isClientPortClosed: isClosed, resolvesToLoopback, ...timing, ...clientResponse
+    }
     if (clientResponse.status === undefined) return { ...responses, lease: hasPeerEvidence ? await lease : undefined }
     const isPortMissing = timing.hasDialFailed === true && !peerPorts.some(port => port.mayListenOnLoopback)
     const isUnreachableLocally = isPortMissing && await advertisesThisHost(member)
@@ -154,10 +157,21 @@ function isTrustedPeerPort ({ version, memberList }: PeerResponses, canVerify?: 
  * they follow a move. An endpoint on loopback does not show this, because it may be a tunnel.
  */
 async function advertisesThisHost ({ clientUrls }: Member): Promise<boolean> {
-  const hosts = listHosts(clientUrls.slice(0, MAX_URLS_PER_MEMBER))
-  // A slow name server must not delay the probes. The lookup still fills the cache for the next one.
+  const addresses = await resolvePromptly(listHosts(clientUrls.slice(0, MAX_URLS_PER_MEMBER)))
+  return addresses.some(isLocalAddress)
+}
+
+/** Reports whether a URL that is meant for other hosts has a name that this host resolves to loopback. */
+async function hasLoopbackName (url: string): Promise<boolean> {
+  if (isLoopback(urlHost(url))) return false
+  const addresses = await resolvePromptly([urlHost(url)])
+  return addresses.length > 0 && addresses.every(isLoopback)
+}
+
+/** A slow name server must not delay the probes. The lookup still fills the cache for the next one. */
+async function resolvePromptly (hosts: readonly string[]): Promise<string[]> {
   const addresses = await waitAtMost(LOOKUP_TIMEOUT_MS, Promise.all(hosts.map(resolveHost))) ?? []
-  return addresses.flat().some(isLocalAddress)
+  return addresses.flat()
 }
 
 /** The latest result of {@link isBehindNat}, by peer URL. */
@@ -221,6 +235,7 @@ function parseResponses (responses: MemberResponses, clusterId: string, canVerif
     status: status && toStatus(status),
     isClientPortClosed: responses.isClientPortClosed,
     isUnreachableLocally: responses.isUnreachableLocally,
+    resolvesToLoopback: responses.resolvesToLoopback,
     lacksLease: knowsLease(responses.lease, canVerify) === false,
     // The metric came with learners, in etcd 3.4.
     connectedPeers: release.supportsLearners === false ? undefined : connectedPeers,

@@ -1,5 +1,6 @@
 import t from 'tap'
 import type { ClusterView } from '../../../src/admission/rules/types.ts'
+import { admissionBlocker } from '../../../src/admission/rules/verdict.ts'
 import type { FindingCode } from '../../../src/api/finding-codes.ts'
 import { collectFindings } from '../../../src/status/findings.ts'
 import { renderSections } from '../../../src/status/page/sections.ts'
@@ -67,7 +68,20 @@ t.test('an outage is reported with no more certainty than the evidence gives', a
 
 t.test('a peer URL that does not respond is compared with the member\'s flags before a firewall is blamed', async t => {
   const cluster = view([m1, m2, { ...following(m3, m1), ready: false, peer: 'unreachable' }])
-  t.match(collectFindings(cluster, policy), [{ remediation: /scheme.*etcdctl member update.*If it is correct/ }])
+  const remediation = /scheme.*etcdctl member update.*`--peer-url URL`.*firewalls/
+  t.match(collectFindings(cluster, policy), [{ remediation }])
+})
+
+t.test('a peer URL that resolves to loopback is blamed on /etc/hosts before anything else', async t => {
+  const blocked = { ...following(m1, m1), ready: false, peer: 'unreachable', isUnreachableLocally: true } as const
+  const local = { ...blocked, resolvesToLoopback: true }
+  const remediation = /^This host resolves the name in that URL to loopback.*\/etc\/hosts/
+  t.match(collectFindings(view([local, m2, m3]), policy), [{ code: 'PeerUrlUnreachable', remediation }])
+  t.match(collectFindings(view([{ ...local, ready: true }]), policy), [{ remediation }], 'the only voter')
+  t.match(admissionBlocker(view([local, m2, m3]), policy), { detail: /resolves to loopback.*\/etc\/hosts/ })
+  t.match(collectFindings(view([{ ...dead(m1), resolvesToLoopback: true }, m2, m3]), policy),
+    [{ code: 'MemberDown', remediation: /^Start the member.*\/etc\/hosts.*firewall/ }], 'it may just be stopped')
+  t.notMatch(collectFindings(view([blocked, m2, m3]), policy)[0]?.remediation, '/etc/hosts')
 })
 
 t.test('a host that cannot reach several peer URLs is suspected before those URLs are', async t => {
