@@ -63,6 +63,12 @@ export function chainsTo (cert: string, bundle: string): boolean {
   return buildChain(cert).some(link => anchors.some(anchor => link.raw.equals(anchor.raw) || isSignedBy(link, anchor)))
 }
 
+/** Reports whether a PEM file contains the whole chain of its first certificate, up to a self-signed one. */
+export function includesRoot (bundle: string): boolean {
+  const roots = parseBundle(bundle).filter(cert => isSignedBy(cert, cert))
+  return chainsTo(bundle, roots.join(''))
+}
+
 /** Reports whether both Go and OpenSSL recognize a CA in the bundle as the direct issuer of a PEM certificate. */
 export function isIssuedBy (cert: string, bundle: string): boolean {
   const leaf = new X509Certificate(cert)

@@ -8,7 +8,7 @@ import { readOptionFile } from '../etcd/client/credentials.ts'
 import { systemClock } from '../lib/clock.ts'
 import { UsageError } from '../lib/errors.ts'
 import { urlHost } from '../lib/net.ts'
-import { isIssuedBy, validateCa, validateNameConstraints } from '../pki/authority.ts'
+import { includesRoot, isIssuedBy, validateCa, validateNameConstraints } from '../pki/authority.ts'
 import { isValidForHost } from '../pki/certificates.ts'
 import type { CertifiedKey } from '../pki/certificates.ts'
 import { validateKeyPair } from '../pki/key-pair.ts'
@@ -86,7 +86,7 @@ export function chooseTrustAnchor (
     : { file: tlsCert, pem: cert, isCa: false }
 }
 
-/** Returns a warning for each reason that joiners would reject the API certificate. */
+/** Returns a warning for each reason that joiners would reject the API certificate, now or after its renewal. */
 export function certificateWarnings (
   { cert }: CertifiedKey, { externalUrl, k0s }: Pick<ServeFlags, 'externalUrl' | 'k0s'>, { serverCa }: ServerPki
 ): string[] {
@@ -96,8 +96,13 @@ export function certificateWarnings (
     const hint = k0s === undefined ? '' : '. Add the name to spec.api.sans in the k0s configuration, and restart k0s'
     warnings.push(`the API certificate is not valid for ${host} (--external-url), so joiners will reject it${hint}`)
   }
-  if (k0s !== undefined && !isIssuedBy(cert, serverCa.cert)) {
+  if (isIssuedBy(cert, serverCa.cert)) return warnings
+  if (k0s !== undefined) {
     warnings.push('the API certificate was not issued by the k0s CA, so controllers with a k0s token will reject it')
+  } else if (!includesRoot(cert)) {
+    warnings.push('the --tls-cert file lacks its root CA. Tokens and members trust only the certificates in that ' +
+      'file, so they may reject the API after a renewal. Append the root and any intermediates, restart the server, ' +
+      'and replace the existing tokens. See "Your own API certificate" in docs/join-api.md')
   }
   return warnings
 }
