@@ -37,6 +37,7 @@ export type WarningCode =
   | 'ClientTermsDiffer' // The member may serve clients on other terms than the other members.
   | 'HandoverFailed' // The member stops without a confirmed transfer of leadership.
   | 'OptionIgnored' // The existing member cannot use --name, --peer-url or a setting.
+  | 'PeerUrlUnregistered' // The cluster lists another peer URL for the member than the one that it uses.
   | 'SettingsUnknown' // Some of the other members' etcd flags could not be read.
   | 'TokenUnconfirmed' // The token is for another cluster than the existing member's, or may be.
 

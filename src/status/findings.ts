@@ -299,14 +299,15 @@ export function diagnosePeerUrl (voter: ObservedMember): Finding {
   return errorFinding(
     'PeerUrlUnreachable',
     `${formatMember(voter)} responds to clients, but its peer URL ${voter.peerUrls.join(', ')} ${problem}.`,
-    `${formatPeerUrlFix(voter)} If it is correct, check the routes and firewalls. A joiner must be able to ` +
+    `${formatPeerUrlFix(voter)} If the URL is correct, check the routes and firewalls. A joiner must be able to ` +
     'reach every member.'
   )
 }
 
 function formatPeerUrlFix ({ id }: ObservedMember): string {
   return 'Compare the URL\'s scheme, address and port with the member\'s `--listen-peer-urls`. If the URL is wrong ' +
-    `or outdated, run \`etcdctl member update ${hexId(id)} --peer-urls=URL\`.`
+    `or outdated, run \`etcdctl member update ${hexId(id)} --peer-urls=URL\`. If Lockkeeper runs the member, and ` +
+    'it should use a new URL, start it with `--peer-url URL`.'
 }
 
 function describeSlowVoter ({ probeTimeoutMs }: ClusterView, voter: ObservedMember): string {
@@ -350,7 +351,8 @@ function describeAbsence (
   }
   if (voter.peer === 'other-service') {
     const message = `${label} may be running, but ${explainOtherService(voter)}.`
-    return { code: 'MemberUnreachable', message, fix: `${formatPeerUrlFix(voter)} If it is correct, check its host.` }
+    const peerUrlFix = `${formatPeerUrlFix(voter)} If the URL is correct, check its host.`
+    return { code: 'MemberUnreachable', message, fix: peerUrlFix }
   }
   if (voter.isUnverified === true) {
     const message = `${label} cannot be verified, although something responds at ${peerUrls}.`

@@ -5,6 +5,7 @@
  */
 import { normalizePeerUrl } from '../../admission/rules/peer-url.ts'
 import { asksForCertificate, hasWildcard, parseListenUrls } from '../../etcd/access-flags.ts'
+import type { Port } from '../../etcd/access-flags.ts'
 import { toListenUrl } from '../../etcd/flags.ts'
 import type { EtcdFlags, PortTls } from '../../etcd/flags.ts'
 import { fetchPeerMembers } from '../../etcd/probe/http-client.ts'
@@ -16,6 +17,7 @@ import type { ExtraFlags } from '../etcd/config.ts'
 import { withPeerClient } from '../etcd/peers.ts'
 import { toPeerAddress } from '../etcd/urls.ts'
 import type { PeerAddress } from '../etcd/urls.ts'
+import type { JoinEvent } from '../events.ts'
 import { fetchRunningMembers } from '../identity/copies.ts'
 import { moveHint, replaceHint } from '../remedies.ts'
 import type { Remedies } from '../remedies.ts'
@@ -84,10 +86,13 @@ export function findMoveBlocker (
 }
 
 /** Returns the flags that a move needs, because a port that asks for no certificate never follows it by default. */
-function listMissingListenFlags ({ runningFlags = {} }: MemberFile, peerUrl: string, { values }: ExtraFlags): string[] {
+function listMissingListenFlags (member: MemberFile, peerUrl: string, { values }: ExtraFlags): string[] {
+  const { runningFlags = {} } = member
+  const ports: Port[] = []
+  // A new port or scheme does not affect the clients.
+  if (urlHost(peerUrl) !== urlHost(member.peerUrl)) ports.push('client')
   // If etcd can listen at the peer URL, the operator has thereby chosen that port's address.
-  const canListenThere = !hasWildcard(toListenUrl(peerUrl, toPeerAddress(peerUrl).isBehindNat === true))
-  const ports = canListenThere ? ['client'] as const : ['client', 'peer'] as const
+  if (hasWildcard(toListenUrl(peerUrl, toPeerAddress(peerUrl).isBehindNat === true))) ports.push('peer')
   return ports.flatMap(port => {
     const name = `listen-${port}-urls`
     const networkUrl = parseListenUrls(runningFlags[name] ?? '').find(url => !isLoopback(urlHost(url)))
@@ -113,12 +118,16 @@ export async function reconcileAddress (
 
   // Only an operator's option replaces the URL that the cluster lists.
   const isMoving = peerUrl !== settledUrl
-  if (peerUrl !== context.peerUrl) return isMoving ? member : settled
+  const stay = (): AdmittedMember => {
+    warnIfUnregistered(settled, stored, context.platform.remedies, context.onEvent)
+    return settled
+  }
+  if (peerUrl !== context.peerUrl) return isMoving ? member : stay()
   // Two processes must never share a member ID, as they would after a virtual machine was cloned.
   const oldUrls = isMoving ? [settledUrl] : stored.peerUrls
   const original = await findOriginal(oldUrls, stored, member.etcd ?? {})
   // An etcd client may have listed another member's address, which must not keep this member from starting.
-  if (original === 'presumed' && !isMoving) return settled
+  if (original === 'presumed' && !isMoving) return stay()
   if (original !== 'none') {
     throw new MemberUsageError('DataCloned', `cannot move ${stored.name}: it is already running at ` +
       `${oldUrls.join(', ')}, and the data on this host is a copy. ` +
@@ -126,6 +135,21 @@ export async function reconcileAddress (
   }
   context.onEvent({ kind: 'peer-url-changed', node: member.node, from: registeredUrl, to: peerUrl })
   return { ...withPeerUrl(member, peerUrl), previousPeerUrl: registeredUrl, movedFrom: settledUrl }
+}
+
+/** Warns if the cluster lists another peer URL than the member's, as after `etcdctl member update`. */
+export function warnIfUnregistered (
+  { peerUrl, previousPeerUrl }: MemberFile,
+  stored: LocalMember,
+  remedies: Remedies,
+  onEvent: (warning: Extract<JoinEvent, { kind: 'warning' }>) => void
+): void {
+  const isMovePending = previousPeerUrl !== undefined && isRegistered(stored, previousPeerUrl)
+  if (stored.peerUrls.length === 0 || isRegistered(stored, peerUrl) || isMovePending) return
+  const message = `this member uses the peer URL ${peerUrl}, but the cluster lists ${stored.peerUrls.join(', ')}, ` +
+    `so the other members may be unable to connect to it. To use the listed URL, ${remedies.move}. ` +
+    `To keep the member's, run \`etcdctl member update ${stored.id} --peer-urls=${peerUrl}\``
+  onEvent({ kind: 'warning', code: 'PeerUrlUnregistered', message })
 }
 
 function applyPeerUrlOption (

@@ -10,7 +10,7 @@ import { MemberUsageError } from '../../member/errors.ts'
 import { loadMemberOptions } from '../../member/etcd/access.ts'
 import { buildMemberConfig } from '../../member/etcd/config.ts'
 import type { ExtraFlags } from '../../member/etcd/config.ts'
-import { isLocalPeerUrl } from '../../member/join/address-change.ts'
+import { isLocalPeerUrl, warnIfUnregistered } from '../../member/join/address-change.ts'
 import type { PlanContext } from '../../member/plan/context.ts'
 import type { Plan } from '../../member/plan/plan.ts'
 import { applyStep, deferredStep, verifyStep } from '../../member/plan/transaction.ts'
@@ -27,7 +27,7 @@ import { isCaRestartPending, listPendingFlags, syncMember } from '../../member/s
 import { asServerOwner, readServerFile } from '../../server/server-file.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
 import { hasFallenBack } from './fallback.ts'
-import { systemdPlatform } from './platform.ts'
+import { SYSTEMD_REMEDIES, systemdPlatform } from './platform.ts'
 import { listAccessChecks } from './preflight/access.ts'
 import { warnAboutLostFlags } from './preflight/adoption.ts'
 import { runChecks } from './preflight/checks.ts'
@@ -148,6 +148,10 @@ async function planSteps (request: MemberRequest, host: Host, context: PlanConte
   const willStart = service.start.length > 0
   if (token !== undefined && !willStart) {
     context.onEvent({ kind: 'progress', message: 'the member is already running, so the token is not needed' })
+  }
+  // A service that starts gives this warning itself.
+  if (!willStart && established !== undefined && existing.stored !== undefined) {
+    warnIfUnregistered(established, existing.stored, SYSTEMD_REMEDIES, context.onEvent)
   }
 
   const steps = [

@@ -2,36 +2,16 @@
 import t from 'tap'
 import type { Test } from 'tap'
 import { createCa, issueCertificate, MEMBER_PROFILE } from '../../../src/pki/certificates.ts'
-import { buildEtcdTools } from '../../support/etcd-releases.ts'
-import {
-  bootMachines, copyBinaries, flushTree, readFindings, readMachineStatus, waitForVoters
-} from '../../support/machines.ts'
+import { flushTree, readFindings, readMachineStatus, waitForVoters } from '../../support/machines.ts'
 import type { Machine } from '../../support/machines.ts'
 import { followRunbook } from '../../support/runbook.ts'
 import { until } from '../../support/until.ts'
 import { buildRelease, createToken, install } from '../install/helpers.ts'
+import { boot, runTheirEtcd } from './their-service.ts'
 
 const PKI_DIR = '/etc/etcd/pki'
 
 buildRelease()
-
-async function boot (t: Test): Promise<[Machine, Machine, Machine]> {
-  const machines = await bootMachines(t, 3) as [Machine, Machine, Machine]
-  for (const machine of machines) {
-    await copyBinaries(machine)
-    await machine.copy(await buildEtcdTools(), '/usr/bin/etcdctl')
-  }
-  return machines
-}
-
-/** Starts or restarts etcd with its flags in the environment, as Debian's package does. */
-async function runTheirEtcd (machine: Machine, variables: Readonly<Record<string, string>>): Promise<void> {
-  const lines = Object.entries({ NAME: machine.name, DATA_DIR: '/var/lib/etcd', ...variables })
-    .map(([name, value]) => `Environment=ETCD_${name}=${value}`)
-  const unit = ['[Service]', 'Type=notify', 'ExecStart=/usr/bin/etcd', ...lines].join('\n')
-  await machine.mustRun(`echo '${unit}' > /etc/systemd/system/etcd.service`)
-  await machine.mustRun('systemctl daemon-reload && systemctl restart etcd')
-}
 
 t.test('a cluster that advertises localhost on both ports', async t => {
   const [theirs, second, third] = await boot(t)

@@ -7,7 +7,7 @@ import { hexId, memberId } from '../../../../src/lib/etcd.ts'
 import { replaceHost } from '../../../../src/lib/net.ts'
 import { parseExtraFlags } from '../../../../src/member/etcd/config.ts'
 import type { JoinEvent } from '../../../../src/member/events.ts'
-import { findMissingAddress, reconcileAddress } from '../../../../src/member/join/address-change.ts'
+import { findMissingAddress, reconcileAddress, warnIfUnregistered } from '../../../../src/member/join/address-change.ts'
 import type { JoinContext } from '../../../../src/member/join/context.ts'
 import { selectRunner } from '../../../../src/member/join/runners/select.ts'
 import { MemberDir } from '../../../../src/member/state/directory.ts'
@@ -15,6 +15,7 @@ import type { AdmittedMember } from '../../../../src/member/state/member-file.ts
 import type { LocalMember } from '../../../../src/member/storage/local-member.ts'
 import { issueCertificate, MEMBER_PROFILE } from '../../../../src/pki/certificates.ts'
 import { writePair } from '../../../../src/pki/files.ts'
+import { SYSTEMD_REMEDIES } from '../../../../src/platforms/systemd/platform.ts'
 import { startMember } from '../../../support/etcd.ts'
 import { createRawClient } from '../../../support/raw-client.ts'
 import { ca, joinPlatform } from '../fixtures.ts'
@@ -89,6 +90,28 @@ t.test('a member never takes the peer URL that an etcd client has registered for
     t.has(correcting, { peerUrl: OLD, previousPeerUrl: registered }, '--peer-url corrects the registered URL')
     t.has(await reconcile(registered, correcting), { peerUrl: OLD }, 'before that correction is published')
   }
+})
+
+t.test('a member that keeps its peer URL warns if the cluster lists another', async t => {
+  const message = new RegExp(`uses the peer URL ${OLD}, but the cluster lists ${NEW}.*--peer-url URL.*update a `)
+  t.match((await reconcile(NEW, {})).events, [{ code: 'PeerUrlUnregistered', message }])
+  t.strictSame((await reconcile(OLD, {})).events, [], 'the same URL')
+  t.strictSame((await reconcile(OLD, {}, undefined, { peerUrls: [NEW, OLD] })).events, [], 'one of several')
+  t.strictSame((await reconcile(undefined, {})).events, [], 'no usable URL')
+  t.strictSame((await reconcile(NEW, {}, NEW)).events, [], 'with --peer-url')
+})
+
+t.test('the installer does not warn about a move that the member has yet to publish', async t => {
+  const stored = { id: 'a', peerUrls: [OLD] } as unknown as LocalMember
+  const events: JoinEvent[] = []
+  warnIfUnregistered(await reconcile(OLD, {}, NEW), stored, SYSTEMD_REMEDIES, event => events.push(event))
+  t.strictSame(events, [])
+})
+
+t.test('a client port that asks for no certificate needs new listen URLs only for another host', async t => {
+  const state = { runningFlags: { 'listen-client-urls': 'http://192.0.2.1:2379' } }
+  t.has(await reconcile(OLD, state, NEW), { peerUrl: OLD, events: [{ code: 'OptionIgnored' }] })
+  t.has(await reconcile(OLD, state, 'https://127.0.0.1:3'), { peerUrl: 'https://127.0.0.1:3' })
 })
 
 t.test('a member returns from a failed move, whatever URL an etcd client has registered for it', async t => {
