@@ -13,6 +13,9 @@ import { choosePlatform } from '../platform.ts'
 
 type LeaveFlags = Pick<JoinFlags, 'name' | 'dataDir' | 'timeout'>
 
+const STOPPED_MEMBER_HINT = 'Only a running voter can leave. Start the member as usual, and wait until it is a ' +
+  'voter. To remove a stopped member instead, run `lockkeeper member remove NAME` on a running node'
+
 /** Creates the `leave` command. */
 export function leaveCommand (): Command {
   const command = new ActionCommand('leave', { dropPrivileges: 'in-action' })
@@ -47,10 +50,8 @@ async function leave (flags: LeaveFlags): Promise<void> {
     case 'refuse':
       throw new RefusedError(result.detail, { code: result.reason })
     case 'wait': {
-      const hint = result.reason === 'EtcdUnreachable'
-        ? '. Only a running voter can leave. Start the member as usual, and wait until it is a voter'
-        : `. ${RETRY_REMOVAL_HINT}`
-      throw new LockkeeperError(result.detail + hint, { code: result.reason })
+      const hint = result.reason === 'EtcdUnreachable' ? STOPPED_MEMBER_HINT : RETRY_REMOVAL_HINT
+      throw new LockkeeperError(`${result.detail}. ${hint}`, { code: result.reason })
     }
   }
 }
