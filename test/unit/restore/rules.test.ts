@@ -294,7 +294,8 @@ t.test('a restore on a copy needs evidence about the original, even if the peer 
   const url = 'https://10.0.0.9:2379'
   const running = { original: { url, isResponding: true } }
   t.equal(toCode(decide(running, ASSUME_LOST)), 'DataCloned')
-  t.has(decide(running, FORCE), { kind: 'proceed', silentUrls: [] })
+  const forced = decide(running, FORCE)
+  t.strictSame(forced.kind === 'proceed' && forced.silentUrls, [])
 
   const silent = { original: { url, isResponding: false } }
   const { silentUrls: others } = { silentUrls: [], ...decide({}, ASSUME_LOST) }

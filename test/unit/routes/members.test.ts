@@ -20,7 +20,9 @@ t.test('reports member and admission status to viewers, but not to controllers',
   })
   t.match((await get(`${MEMBERS_PATH}/${list.members[0]!.id}`)).json(), { name: 'm1' })
   t.equal((await get(`${MEMBERS_PATH}/1`)).statusCode, 404)
-  t.match((await get('/v1beta1/admission')).json(), { lock: null, queue: [], pause: null, estimate: { retryAfter: 1 } })
+  const admission = (await get('/v1beta1/admission')).json<{ queue: unknown }>()
+  t.match(admission, { lock: null, pause: null, estimate: { retryAfter: 1 } })
+  t.strictSame(admission.queue, [])
   t.equal((await app.inject({ url: '/v1beta1/admission', headers: await authorize() })).statusCode, 403)
   cluster.noQuorum = true
   await cluster.clock.advance(8_000)
