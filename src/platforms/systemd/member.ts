@@ -239,10 +239,11 @@ function isMoving ({ state, stored }: ExistingData, peerUrl: string): boolean {
   return normalizePeerUrl(peerUrl) !== normalizePeerUrl(state.peerUrl)
 }
 
-async function loadMemberEtcdOptions ({ memberDir, existing: { state } }: Host): Promise<EtcdOptions | undefined> {
-  const local = state?.etcd
-  if (local === undefined) return undefined
-  return asMemberOwner(memberDir, async () => loadMemberOptions(local))
+async function loadMemberEtcdOptions ({ memberDir }: Host): Promise<EtcdOptions | undefined> {
+  return asMemberOwner(memberDir, async () => {
+    const local = (await readMemberFile(memberDir))?.etcd
+    return local && loadMemberOptions(local)
+  })
 }
 
 /** Plans etcd.service. A new Lockkeeper version needs no restart, because it runs there only while etcd starts. */

@@ -1,5 +1,6 @@
 /** Protects quorum while the installer restarts the local etcd member. */
 import { hostname } from 'node:os'
+import { isDeepStrictEqual } from 'node:util'
 import { readConfirmedView } from '../../admission/confirm.ts'
 import type { AdmissionDeps } from '../../admission/ports.ts'
 import { proveBeforeStop } from '../../admission/proof.ts'
@@ -74,9 +75,13 @@ function listLocalCandidates ({ members }: ClusterView, localAddresses: readonly
   return local.length > 0 ? local : members
 }
 
+function describeThisHost (): string {
+  return `${hostname()} (${hostAddresses().join(', ')})`
+}
+
 /** Waits for the cluster-wide restart lock, so that installs that run in parallel restart one member at a time. */
 async function acquireRestartLock (deps: AdmissionDeps, context: PlanContext): Promise<RestartLock> {
-  const holder = `${hostname()} (${hostAddresses().join(', ')})`
+  const holder = describeThisHost()
   await clearStaleLock(deps, holder)
   let hasWaited = false
   let lastResponseMs = deps.clock.now()
@@ -95,7 +100,7 @@ async function acquireRestartLock (deps: AdmissionDeps, context: PlanContext): P
 }
 
 /**
- * Deletes a lock that a killed installer left behind. Only one installer runs per host, so this host's lock is stale.
+ * Deletes a lock that an installer could not release. Only one installer runs per host, so this host's lock is stale.
  * Best effort: otherwise the lock expires.
  */
 async function clearStaleLock ({ store }: AdmissionDeps, holder: string): Promise<void> {
@@ -172,7 +177,11 @@ export function guardRestart (loadOptions: () => Promise<EtcdOptions | undefined
     if (etcd === undefined) {
       return apply(assessRestart({ ok: false, message: 'the state file or the certificates are unreadable' }))
     }
-    return withEtcd(etcd, async connection => withRestartLock(toAdmissionDeps(connection), options, apply))
+    await withEtcd(etcd, async connection => withRestartLock(toAdmissionDeps(connection), options, apply))
+    // If the restart has moved the client port, the lock could not be released there, and would block the next host.
+    const restarted = await loadOptions().catch(() => undefined)
+    if (restarted === undefined || isDeepStrictEqual(restarted.endpoints, etcd.endpoints)) return
+    await withEtcd(restarted, async connection => clearStaleLock(toAdmissionDeps(connection), describeThisHost()))
   }
 }
 

@@ -82,6 +82,7 @@ t.test('members move from HTTP to TLS', async t => {
     'On every server\'s host': [theirs],
     'On the host of the member to move': ours.map(toMover)
   }, { 'member --peer-url': 'member --yes --peer-url' }) // There is no terminal for the prompt.
+  t.equal((await theirs.mustRun('etcdctl get /lockkeeper/restart-lock')).trim(), '', 'the restart lock is released')
   await Promise.all(ours.map(async machine => machine.reboot()))
   await waitForFailureTolerance(theirs)
 
@@ -92,7 +93,7 @@ t.test('members move from HTTP to TLS', async t => {
   for (const machine of ours) {
     await until('doctor passes', async () => machine.mustRun('lockkeeper doctor'))
     t.match(await theirs.mustRun(`etcdctl --endpoints=https://${machine.address}:2379 ${credentials} get k`), 'saved')
-    t.notOk(await theirs.check(`curl --fail --max-time 5 http://${machine.address}:2379/version`), 'HTTP is closed')
+    t.not((await theirs.run(`curl --fail http://${machine.address}:2379/version`)).code, 0, 'HTTP is closed')
   }
   t.notMatch(await theirs.mustRun(`etcdctl --endpoints=https://127.0.0.1:2379 ${credentials} member list`), 'http:')
 })
@@ -151,7 +152,8 @@ t.test('an API certificate with its root can be renewed from another intermediat
   t.equal(Number(await countWarnings()), 1)
   const createMemberToken = async (): Promise<string> => createToken(theirs, '--no-ca-keys')
   for (const machine of [second, third]) {
-    await machine.mustRun(`./lockkeeper install member ${await createMemberToken()}`)
+    const listenFlag = `--listen-client-urls=http://${machine.address}:2379,http://127.0.0.1:2379`
+    await machine.mustRun(`./lockkeeper install member ${await createMemberToken()} -- ${listenFlag}`)
   }
 
   await theirs.mustRun(`echo '${root.cert}' >> /etc/api/tls.crt && sync && systemctl restart lockkeeper`)
