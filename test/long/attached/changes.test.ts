@@ -77,11 +77,17 @@ t.test('members move from HTTP to TLS', async t => {
       return machine.mustRun(`ADDRESS=${machine.address}; ID=${findId(machine)}; ${command}`)
     }
   })
-  await followRunbook('existing-etcd.md', 'Move members from HTTP to TLS', {
+  const [second, third] = ours
+  const listenFlag = (scheme: string): string => `--listen-peer-urls=${scheme}://${third.address}:2380`
+  await third.mustRun(`lockkeeper install member -- ${listenFlag('http')}`)
+  const migration = followRunbook('existing-etcd.md', 'Move members from HTTP to TLS', {
     'On every host that joined through Lockkeeper': ours,
     'On every server\'s host': [theirs],
-    'On the host of the member to move': ours.map(toMover)
+    'On the host of the member to move': [toMover(second), toMover(third)]
   }, { 'member --peer-url': 'member --yes --peer-url' }) // There is no terminal for the prompt.
+  await t.rejects(migration, new RegExp(`on ${third.name}:.*append -- --listen-peer-urls=URL`, 's'),
+    'a member that still listens with HTTP is not reported as moved')
+  await third.mustRun(`lockkeeper install member --yes -- ${listenFlag('https')}`)
   t.equal((await theirs.mustRun('etcdctl get /lockkeeper/restart-lock')).trim(), '', 'the restart lock is released')
   await Promise.all(ours.map(async machine => machine.reboot()))
   await waitForFailureTolerance(theirs)

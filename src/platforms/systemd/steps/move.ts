@@ -16,9 +16,17 @@ const CONNECT_TIMEOUT_MS = 20_000
 
 /** Returns a step that waits for a peer's connection. The move is kept either way, because the cluster has its URL. */
 export function verifyMoveStep (memberDir: MemberDir, peerUrl: string, { values }: ExtraFlags): Step {
-  const ports = (values.get('listen-peer-urls')?.split(',') ?? [peerUrl]).filter(url => URL.canParse(url)).map(urlPort)
+  const listenUrls = (values.get('listen-peer-urls')?.split(',') ?? [peerUrl]).filter(url => URL.canParse(url))
+  const ports = listenUrls.map(urlPort)
+  const { protocol } = new URL(peerUrl)
   return verifyStep(`confirm that the other members can reach ${peerUrl}`, async transaction => {
     transaction.checkpoint(`The member has moved to ${peerUrl}. To move it again, rerun with another --peer-url`)
+    // The checks below see only TCP connections, which succeed with either scheme.
+    if (!listenUrls.some(url => url.startsWith(protocol))) {
+      const message = `etcd listens on ${listenUrls.join(', ')}. Rerun this command, and append ` +
+        `-- --listen-peer-urls=URL with the scheme of ${peerUrl}`
+      throw new LockkeeperError(message, { code: 'MoveUnverified' })
+    }
     const stored = await asMemberOwner(memberDir, async () => readLocalMember(memberDir.findEtcdDir()))
     if (stored?.otherPeerUrls.length === 0) return
     const deadlineMs = performance.now() + CONNECT_TIMEOUT_MS
