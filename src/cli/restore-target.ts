@@ -22,7 +22,7 @@ import { processPlatform } from '../platforms/process/platform.ts'
 import { openSystemdHost } from '../platforms/systemd/restore.ts'
 import { mergeConfig, readServiceConfig } from '../platforms/systemd/service-config.ts'
 import { hasSystemd } from '../platforms/systemd/systemctl.ts'
-import { isInstalled } from '../platforms/systemd/units.ts'
+import { configPath, isInstalled } from '../platforms/systemd/units.ts'
 import type { RestoreHost } from '../restore/host.ts'
 import { notStandalone } from '../restore/source.ts'
 import { serverFilePath } from '../server/server-file.ts'
@@ -143,7 +143,8 @@ function systemdTarget (request: TargetRequest, { isDefaultDir }: HostFacts): Re
   const runOption = findRunOption(request) ?? (isDirInherited ? 'LOCKKEEPER_DATA_DIR or LOCKKEEPER_CONFIG' : undefined)
   if (runOption !== undefined) {
     throw new UsageError(`cannot use ${runOption}: on this host, a restore installs the services, which would ignore ` +
-      'it. To restore for `lockkeeper run` instead, add --no-systemd')
+      `it. The member's options are in ${configPath('member')}, so edit that file. ` +
+      'To restore for `lockkeeper run` instead, add --no-systemd')
   }
   return { scope: {}, openHost: async () => openInstalledHost(request) }
 }

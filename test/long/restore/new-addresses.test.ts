@@ -24,7 +24,7 @@ t.test('the survivor keeps its client port, and members whose old peer URL looks
     await machine.mustRun(`echo '${named.address} named.test' >> /etc/hosts && sync /etc/hosts`)
   }
   await first.copy(await buildEtcdTools(), '/usr/bin/etcdutl')
-  await first.mustRun('./lockkeeper install member --init')
+  await first.mustRun(`./lockkeeper install member --init -- --listen-peer-urls=https://${first.address}:2380`)
   const oldToken = await createToken(first)
   await wildcard.mustRun(`./lockkeeper install member ${oldToken} -- --listen-peer-urls=https://0.0.0.0:2380`)
   await named.mustRun(`./lockkeeper install member ${oldToken} --peer-url https://named.test:2380`)
@@ -33,6 +33,7 @@ t.test('the survivor keeps its client port, and members whose old peer URL looks
     await machine.exec(['ip', 'address', 'add', `${toNewAddress(machine)}/24`, 'dev', 'eth0'])
   }
 
+  await first.mustRun(`sed -i s/${first.address}/${toNewAddress(first)}/ /etc/lockkeeper/member.yaml && sync`)
   const withAddress = (machine: Machine): Pick<Machine, 'mustRun'> => ({
     mustRun: async command => machine.mustRun(`ADDRESS=${toNewAddress(machine)}; ${command}`)
   })
