@@ -4,8 +4,8 @@ const JSON_ESCAPE = /\\(?:[\\bfnrt]|u[0-9a-f]{4})/.source
 /** An escape, such as `\n` in a line of JSON or `%23` in a URL, hides the word boundary before a token. */
 const BOUNDARY = String.raw`(?:\b|_|%(?:25)*[0-9a-f]{2}|${JSON_ESCAPE})`
 const DOT = String.raw`(?:\.|%(?:25)*2E)`
-/** The rest of a host name: a label with at least one more after it. */
-const LABELS = String.raw`[a-z0-9-]+\.[a-z0-9]`
+/** The rest of a host name: a label that is followed by another, or by a port. */
+const LABELS = String.raw`[a-z0-9-]+(?:\.[a-z0-9]|:\d)`
 
 const SECRETS = new RegExp([
   `(${JSON_ESCAPE})`, // Not a secret. A match that began inside an escape would leave invalid JSON.

@@ -51,7 +51,8 @@ t.test('a log line stays valid JSON, and has no secret, whatever precedes a toke
 t.test('a host name is not taken for a token of the wrong length', async t => {
   const hosts = [
     'etcd01.eucentral1.example.com', 'https://etcd01.eucentral1.example.com:2380', 'db.etcd01.eucentral1.internal',
-    'etcd01.production1-eu.example.com', 'prod-etcd01.eucentral1production.example.com.'
+    'etcd01.production1-eu.example.com', 'prod-etcd01.eucentral1production.example.com.',
+    'https://etcd01.eucentral1:2380'
   ]
   for (const host of hosts) t.equal(redact(host), host)
 })
