@@ -267,6 +267,5 @@ async function chooseNameAndPeerUrl (
   const option = node === previous.node ? '--peer-url' : '--name'
   throw new MemberUsageError('IdentityMismatch', `cannot change ${option}: this member is registered as ` +
     `${previous.node} at ${previous.peerUrl}. To add another member, use a different --data-dir. ` +
-    `To replace this one, run \`lockkeeper member remove ${previous.memberId}\` if its cluster still exists. ` +
-    `Then add the new ${option} when you ${context.platform.remedies.rejoin(previous.memberId)}`)
+    `To replace this one, add the new ${option} when you ${context.platform.remedies.rejoin(previous.memberId)}`)
 }
