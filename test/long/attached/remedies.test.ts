@@ -57,7 +57,10 @@ t.test('a cluster without TLS', async t => {
 
   await t.test('whose peer port is closed, and then blocked', async t => {
     const command = `member ${await createToken(theirs)}`
-    const readBlocker = async (): Promise<string> => (await install(second, `${command} --dry-run`)).output
+    const readBlocker = async (): Promise<string> => until('the server has reconnected to etcd', async () => {
+      const { output } = await install(second, `${command} --dry-run`)
+      return output.includes('EtcdUnreachable') ? undefined : output
+    })
     t.match(await readBlocker(), /connection is refused.*--listen-peer-urls cover/)
     await runTheirEtcd(theirs, { ...variables, LISTEN_PEER_URLS: peerUrl })
     const rule = `ipproto tcp sport 2380 to ${second.address} blackhole`
