@@ -177,12 +177,22 @@ export function guardRestart (loadOptions: () => Promise<EtcdOptions | undefined
     if (etcd === undefined) {
       return apply(assessRestart({ ok: false, message: 'the state file or the certificates are unreadable' }))
     }
-    await withEtcd(etcd, async connection => withRestartLock(toAdmissionDeps(connection), options, apply))
-    // If the restart has moved the client port, the lock could not be released there, and would block the next host.
-    const restarted = await loadOptions().catch(() => undefined)
-    if (restarted === undefined || isDeepStrictEqual(restarted.endpoints, etcd.endpoints)) return
-    await withEtcd(restarted, async connection => clearStaleLock(toAdmissionDeps(connection), describeThisHost()))
+    try {
+      await withEtcd(etcd, async connection => withRestartLock(toAdmissionDeps(connection), options, apply))
+    } finally {
+      // Best effort: otherwise the lock expires.
+      await releaseAtNewEndpoint(etcd, loadOptions).catch(() => undefined)
+    }
   }
+}
+
+/** If the restart has moved the client port, the lock could not be released there, and would block the next host. */
+async function releaseAtNewEndpoint (
+  previous: EtcdOptions, loadOptions: () => Promise<EtcdOptions | undefined>
+): Promise<void> {
+  const current = await loadOptions()
+  if (current === undefined || isDeepStrictEqual(current.endpoints, previous.endpoints)) return
+  await withEtcd(current, async connection => clearStaleLock(toAdmissionDeps(connection), describeThisHost()))
 }
 
 /** Assesses a restart, and calls `apply` with its risk. Holds the restart lock throughout, except in a dry run. */
