@@ -79,7 +79,9 @@ export function findMoveBlocker (
   // The operator has prepared the move with `etcdctl member update`, for example to change the scheme.
   if (isRegistered(stored, url)) return undefined
   const current = member.peerUrl
-  if (new URL(url).protocol !== new URL(current).protocol) return `its scheme differs from that of ${current}`
+  if (new URL(url).protocol !== new URL(current).protocol) {
+    return `its scheme differs from that of ${current} (see "Move members from HTTP to TLS" in docs/existing-etcd.md)`
+  }
   const changesScope = isLoopback(urlHost(url)) !== isLoopback(urlHost(current))
   if (!changesScope || stored.otherPeerUrls.length === 0) return undefined
   return 'the other members could not reach it (to move to or from loopback, first remove them with `lockkeeper leave`)'

@@ -52,7 +52,7 @@ import { planEtcdBinary } from './steps/etcd-binary.ts'
 import type { EtcdBinaryPlan, EtcdBinaryRequest } from './steps/etcd-binary.ts'
 import { entryExists } from './steps/files.ts'
 import { guardMemberStart, moveAsideStep } from './steps/membership.ts'
-import { verifyMoveStep } from './steps/move.ts'
+import { describeSchemeMismatch, verifyMoveStep } from './steps/move.ts'
 import { planProgram } from './steps/program.ts'
 import type { ProgramPlan } from './steps/program.ts'
 import { planService } from './steps/service.ts'
@@ -153,6 +153,8 @@ async function planSteps (request: MemberRequest, host: Host, context: PlanConte
   if (!willStart && established !== undefined && existing.stored !== undefined) {
     warnIfUnregistered(established, existing.stored, SYSTEMD_REMEDIES, context.onEvent)
   }
+  const mismatch = established && describeSchemeMismatch(established.peerUrl, extraFlags)
+  if (mismatch !== undefined) context.onEvent({ kind: 'warning', code: 'MoveUnverified', message: mismatch })
 
   const steps = [
     ...service.stop,

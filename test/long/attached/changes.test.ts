@@ -74,7 +74,7 @@ t.test('members move from HTTP to TLS', async t => {
   const toMover = (machine: Machine): Pick<Machine, 'mustRun'> => ({
     async mustRun (command) {
       await waitForFailureTolerance(theirs)
-      return machine.mustRun(`ADDRESS=${machine.address}; ID=${findId(machine)}; ${command}`)
+      return machine.mustRun(`ADDRESS=${machine.address}; PEER_HOST=$ADDRESS; ID=${findId(machine)}; ${command}`)
     }
   })
   const [second, third] = ours
@@ -87,8 +87,9 @@ t.test('members move from HTTP to TLS', async t => {
   }, { 'member --peer-url': 'member --yes --peer-url' }) // There is no terminal for the prompt.
   await t.rejects(migration, new RegExp(`on ${third.name}:.*append -- --listen-peer-urls=URL`, 's'),
     'a member that still listens with HTTP is not reported as moved')
-  await third.mustRun(`lockkeeper install member --yes -- ${listenFlag('https')}`)
   t.equal((await theirs.mustRun('etcdctl get /lockkeeper/restart-lock')).trim(), '', 'the restart lock is released')
+  t.match(await third.mustRun('lockkeeper install member'), /warning: .*--listen-peer-urls=URL/, 'a rerun warns')
+  await third.mustRun(`lockkeeper install member --yes -- ${listenFlag('https')}`)
   await Promise.all(ours.map(async machine => machine.reboot()))
   await waitForFailureTolerance(theirs)
 

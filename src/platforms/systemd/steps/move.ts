@@ -14,19 +14,30 @@ import { readLocalMember } from '../../../member/storage/local-member.ts'
 /** Peers redial several times per second once they have learned the new URL. */
 const CONNECT_TIMEOUT_MS = 20_000
 
+/** Returns a message with a remedy if etcd would serve a peer URL with another scheme. */
+export function describeSchemeMismatch (peerUrl: string, extraFlags: ExtraFlags): string | undefined {
+  const listenUrls = listListenUrls(peerUrl, extraFlags)
+  const onSamePort = listenUrls.filter(url => urlPort(url) === urlPort(peerUrl))
+  // NAT may forward the peer URL to any port.
+  const candidates = onSamePort.length > 0 ? onSamePort : listenUrls
+  if (candidates.some(url => url.startsWith(new URL(peerUrl).protocol))) return undefined
+  return `the peer URL is ${peerUrl}, but etcd listens on ${candidates.join(', ')}. Rerun this command, and append ` +
+    '-- --listen-peer-urls=URL with the peer URL\'s scheme'
+}
+
+function listListenUrls (peerUrl: string, { values }: ExtraFlags): string[] {
+  return (values.get('listen-peer-urls')?.split(',') ?? [peerUrl]).filter(url => URL.canParse(url))
+}
+
 /** Returns a step that waits for a peer's connection. The move is kept either way, because the cluster has its URL. */
-export function verifyMoveStep (memberDir: MemberDir, peerUrl: string, { values }: ExtraFlags): Step {
-  const listenUrls = (values.get('listen-peer-urls')?.split(',') ?? [peerUrl]).filter(url => URL.canParse(url))
-  const ports = listenUrls.map(urlPort)
-  const { protocol } = new URL(peerUrl)
+export function verifyMoveStep (memberDir: MemberDir, peerUrl: string, extraFlags: ExtraFlags): Step {
+  const { values } = extraFlags
+  const ports = listListenUrls(peerUrl, extraFlags).map(urlPort)
   return verifyStep(`confirm that the other members can reach ${peerUrl}`, async transaction => {
     transaction.checkpoint(`The member has moved to ${peerUrl}. To move it again, rerun with another --peer-url`)
     // The checks below see only TCP connections, which succeed with either scheme.
-    if (!listenUrls.some(url => url.startsWith(protocol))) {
-      const message = `etcd listens on ${listenUrls.join(', ')}. Rerun this command, and append ` +
-        `-- --listen-peer-urls=URL with the scheme of ${peerUrl}`
-      throw new LockkeeperError(message, { code: 'MoveUnverified' })
-    }
+    const mismatch = describeSchemeMismatch(peerUrl, extraFlags)
+    if (mismatch !== undefined) throw new LockkeeperError(mismatch, { code: 'MoveUnverified' })
     const stored = await asMemberOwner(memberDir, async () => readLocalMember(memberDir.findEtcdDir()))
     if (stored?.otherPeerUrls.length === 0) return
     const deadlineMs = performance.now() + CONNECT_TIMEOUT_MS
