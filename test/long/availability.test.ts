@@ -95,6 +95,8 @@ t.test('a cluster of three', async t => {
       t.match(await stopAndStart(third), /received signal.*leadership transfer finished/s)
     })
   }
+  // systemd may have restarted the server with the executable that hangs.
+  await third.mustRun('systemctl restart lockkeeper')
 
   await t.test('members wait for an address that is late, and ignore another one', async t => {
     await Promise.all(machines.map(async (machine, index) => machine.mustRun(`systemctl stop etcd
