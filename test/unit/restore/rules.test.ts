@@ -295,7 +295,7 @@ t.test('a restore on a copy needs evidence about the original, even if the peer 
   const running = { original: { url, isResponding: true } }
   t.equal(toCode(decide(running, ASSUME_LOST)), 'DataCloned')
   const forced = decide(running, FORCE)
-  t.strictSame(forced.kind === 'proceed' && forced.silentUrls, [])
+  t.strictSame(forced.kind === 'proceed' && forced.silentUrls, [M2, M3], 'the original is not among the silent')
 
   const silent = { original: { url, isResponding: false } }
   const { silentUrls: others } = { silentUrls: [], ...decide({}, ASSUME_LOST) }
