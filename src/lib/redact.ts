@@ -6,10 +6,12 @@ const BOUNDARY = String.raw`(?:\b|_|%(?:25)*[0-9a-f]{2}|${JSON_ESCAPE})`
 const DOT = String.raw`(?:\.|%(?:25)*2E)`
 /** The rest of a host name: a label that is followed by another, or by a port. */
 const LABELS = String.raw`[a-z0-9-]+(?:\.[a-z0-9]|:\d)`
+/** A word as long as a secret, within a host name: `switzerlandnorth.example.com`. Nearly every secret has a digit. */
+const WORD_BEFORE_DOMAIN = String.raw`[a-z]{16}[a-z0-9-]*\.[a-z0-9-]+\.[a-z]`
 
 const SECRETS = new RegExp([
   `(${JSON_ESCAPE})`, // Not a secret. A match that began inside an escape would leave invalid JSON.
-  String.raw`(?<=${BOUNDARY}[a-z0-9]{6}${DOT})[a-z0-9]{16}\b`, // A bearer token: <id>.<secret>
+  String.raw`(?<=${BOUNDARY}[a-z0-9]{6}${DOT})(?!${WORD_BEFORE_DOMAIN})[a-z0-9]{16}\b`, // A bearer token: <id>.<secret>
   // A bearer token of the wrong length
   String.raw`(?<=${BOUNDARY}[a-z0-9]{6}\.)(?!${LABELS})(?=[a-z]*\d)(?=\d*[a-z])[a-z0-9]{10,}`,
   String.raw`(?<=${BOUNDARY}[a-f0-9]{1,16}${DOT})[a-z0-9]{32}\b`, // A member token: <member ID>.<secret>

@@ -57,6 +57,15 @@ t.test('a host name is not taken for a token of the wrong length', async t => {
   for (const host of hosts) t.equal(redact(host), host)
 })
 
+t.test('a word of a secret\'s length is kept only if a domain follows it', async t => {
+  for (const host of ['etcd01.switzerlandnorth.cloudapp.azure.com', 'etcd01.australiacentral-b.example.com']) {
+    t.equal(redact(host), host)
+  }
+  for (const suffix of ['', '.', '. Try again.', '.txt', ':9443']) {
+    t.equal(redact(`abcdef.abcdefghijklmnop${suffix}`), `abcdef.[secret]${suffix}`)
+  }
+})
+
 t.test('a token is redacted at the end of a sentence, and a whole one even within a name', async t => {
   t.equal(redact('invalid: abcdef.0123456789abcde. Try again'), 'invalid: abcdef.[secret]. Try again')
   t.equal(redact('abcdef.0123456789abcdef.txt'), 'abcdef.[secret].txt')
