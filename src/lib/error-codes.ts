@@ -74,7 +74,7 @@ export const ERROR_CODES = {
   MemberRemoved: 'The member is no longer in its cluster',
   MemberRunning: 'etcd is running on that data',
   MembersSilent: 'The members that did not respond could have quorum',
-  MoveUnverified: 'No peer connected to the new address',
+  MoveUnverified: 'No peer connected to the new peer URL, or etcd does not serve it',
   MultipleTokens: 'Several tokens were given',
   NewerMemberExists: 'Another survivor has newer data',
   NoAccess: 'No voter\'s client URL is accessible',
