@@ -148,10 +148,19 @@ export function warnIfUnregistered (
 ): void {
   const isMovePending = previousPeerUrl !== undefined && isRegistered(stored, previousPeerUrl)
   if (stored.peerUrls.length === 0 || isRegistered(stored, peerUrl) || isMovePending) return
+  // Any etcd client may have written the listed URL.
+  const wouldLoseTls = isTlsUrl(peerUrl) && !stored.peerUrls.every(isTlsUrl)
+  const listedUrlHint = wouldLoseTls
+    ? 'Do not use a URL without TLS, because the peer port would then accept any caller'
+    : `To use the listed URL, ${remedies.move}`
   const message = `this member uses the peer URL ${peerUrl}, but the cluster lists ${stored.peerUrls.join(', ')}, ` +
-    `so the other members may be unable to connect to it. To use the listed URL, ${remedies.move}. ` +
+    `so the other members may be unable to connect to it. ${listedUrlHint}. ` +
     `To keep the member's, run \`etcdctl member update ${stored.id} --peer-urls=${peerUrl}\``
   onEvent({ kind: 'warning', code: 'PeerUrlUnregistered', message })
+}
+
+function isTlsUrl (url: string): boolean {
+  return new URL(url).protocol === 'https:'
 }
 
 function applyPeerUrlOption (

@@ -101,6 +101,21 @@ t.test('a member that keeps its peer URL warns if the cluster lists another', as
   t.strictSame((await reconcile(NEW, {}, NEW)).events, [], 'with --peer-url')
 })
 
+t.test('a member is never advised to give up TLS for the URL that the cluster lists', async t => {
+  const plain = 'http://127.0.0.1:1'
+  const cases: Record<string, [peerUrl: string, listed: string[], offersMove: boolean]> = {
+    'from TLS to HTTP': [OLD, [plain], false],
+    'from TLS to either': [OLD, [NEW, plain], false],
+    'from HTTP to TLS': [plain, [OLD], true],
+    'from HTTP to HTTP': [plain, ['http://127.0.0.1:3'], true]
+  }
+  for (const [name, [peerUrl, peerUrls, offersMove]] of Object.entries(cases)) {
+    const { events } = await reconcile(NEW, { peerUrl }, undefined, { peerUrls })
+    t.match(events, [{ code: 'PeerUrlUnregistered', message: `--peer-urls=${peerUrl}` }], name)
+    t.equal(JSON.stringify(events).includes('--peer-url URL'), offersMove, name)
+  }
+})
+
 t.test('the installer does not warn about a move that the member has yet to publish', async t => {
   const stored = { id: 'a', peerUrls: [OLD] } as unknown as LocalMember
   const events: JoinEvent[] = []
