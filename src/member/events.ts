@@ -36,6 +36,7 @@ export type WarningCode =
   | 'AccessFlagsUnknown' // Some of those flags could not be compared.
   | 'ClientTermsDiffer' // The member may serve clients on other terms than the other members.
   | 'HandoverFailed' // The member stops without a confirmed transfer of leadership.
+  | 'MemberNotReplaced' // A rejoin under another name or peer URL leaves the old member in its cluster.
   | 'OptionIgnored' // The existing member cannot use --name, --peer-url or a setting.
   | 'PeerUrlUnregistered' // The cluster lists another peer URL for the member than the one that it uses.
   | 'SettingsUnknown' // Some of the other members' etcd flags could not be read.

@@ -4,6 +4,7 @@ import { MemberUsageError } from '../../errors.ts'
 import { selectBinary } from '../../etcd/binary.ts'
 import type { EtcdBinary } from '../../etcd/binary.ts'
 import { isListening, toLocalPeerUrl } from '../../etcd/urls.ts'
+import type { JoinEvent } from '../../events.ts'
 import { checkRestoreComplete, removeRestoreRecord } from '../../fencing/restore-record.ts'
 import { isUnrecognized } from '../../identity/addresses.ts'
 import { rejoinHint } from '../../remedies.ts'
@@ -11,7 +12,7 @@ import { moveEtcdDataAside } from '../../state/directory.ts'
 import {
   isAdmitted, readMemberFile, readMoveAsideId, removeMemberFile, withoutMembership, writeMemberFile
 } from '../../state/member-file.ts'
-import type { MemberFile } from '../../state/member-file.ts'
+import type { AdmittedMember, MemberFile } from '../../state/member-file.ts'
 import { hasWal } from '../../storage/data-dir.ts'
 import { ignoreUnreadableData } from '../../storage/data-file.ts'
 import { readDataVersion, verifyData } from '../../storage/local-member.ts'
@@ -115,5 +116,15 @@ export async function moveMemberAside (
   // A recorded membership is replaced in place, which needs its name and peer URL.
   const keepsIdentity = (name ?? member.node) === member.node && (peerUrl ?? member.peerUrl) === member.peerUrl
   const endsMembership = member.phase === 'left' || (isLocal && !keepsIdentity)
-  if (endsMembership) await writeMemberFile(memberDir, withoutMembership(member))
+  if (!endsMembership) return
+  await writeMemberFile(memberDir, withoutMembership(member))
+  if (isAdmitted(member) && member.phase !== 'left') context.onEvent(describeRemainingMember(member))
+}
+
+/** The cluster may have been replaced, or the state file copied, so the removal is left to the operator. */
+function describeRemainingMember ({ node, memberId }: AdmittedMember): JoinEvent {
+  const message = `the new member has another name or peer URL, so it does not replace ${node} (${memberId}). ` +
+    'If `lockkeeper status` on a running node still lists that ID, and this host is not a clone, ' +
+    `run \`lockkeeper member remove ${memberId}\` there`
+  return { kind: 'warning', code: 'MemberNotReplaced', message }
 }

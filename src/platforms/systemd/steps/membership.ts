@@ -49,6 +49,7 @@ export function moveAsideStep (
   return applyStep(`move the member's data in ${memberDir.path} aside`, async transaction => {
     const onEvent: JoinEventListener = event => {
       if (event.kind === 'data-moved-aside') transaction.onEvent({ kind: 'progress', message: `kept ${event.path}` })
+      if (event.kind === 'warning') transaction.onEvent(event)
     }
     await guardMemberStart(memberDir, transaction, async () => {
       const platform = systemdPlatform(memberDir)

@@ -1,5 +1,6 @@
 import t from 'tap'
 import { parseExtraFlags } from '../../../../../src/member/etcd/config.ts'
+import type { JoinEventListener } from '../../../../../src/member/events.ts'
 import type { JoinOptions } from '../../../../../src/member/join/context.ts'
 import { moveMemberAside } from '../../../../../src/member/join/phases/inspect.ts'
 import { MemberDir } from '../../../../../src/member/state/directory.ts'
@@ -20,8 +21,11 @@ t.test('a member that is moved aside keeps its membership only under the same na
     await t.test(name, async t => {
       const memberDir = await createMember(new MemberDir(t.testdir()), { peerUrl: PEER_URL, secret: 'secret' })
       const context = { memberDir, platform: joinPlatform(memberDir), extraFlags: parseExtraFlags([]) }
-      await moveMemberAside({ ...context, ...options, onEvent: () => undefined })
+      const warnings: string[] = []
+      const onEvent: JoinEventListener = event => { if (event.kind === 'warning') warnings.push(event.code) }
+      await moveMemberAside({ ...context, ...options, onEvent })
       t.has(await readMemberFile(memberDir), { node: 'm1', secret: 'secret', memberId })
+      t.strictSame(warnings, memberId === undefined ? ['MemberNotReplaced'] : [])
     })
   }
 })
