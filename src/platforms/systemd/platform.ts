@@ -32,7 +32,8 @@ export const SYSTEMD_REMEDIES: Remedies = {
   recoverQuorum: 'restore it (docs/backup.md)',
   restartMembers: 'run `lockkeeper install member` on each host, one at a time',
   stopNodes: 'run `systemctl disable --now etcd && sync -f /etc` there, and the same for lockkeeper if it is installed',
-  addFencedNodes: 'run `lockkeeper token create`, then `lockkeeper install member --rejoin --token-file -` on each'
+  addFencedNodes: 'run `lockkeeper token create`, then `lockkeeper install member --rejoin --token-file -` on each. ' +
+    'If a host\'s address has changed, add `--peer-url URL` there'
 }
 
 /** Reports whether this host runs systemd, and a directory is the one that etcd.service uses. */
