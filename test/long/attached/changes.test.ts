@@ -53,6 +53,19 @@ t.test('members move from HTTP to TLS', async t => {
     t.notMatch((await install(machine, 'member')).output, 'PeerUrlUnregistered')
   })
 
+  await t.test('after a peer URL that changed while its member was stopped is changed back', async t => {
+    const [, machine] = ours
+    const update = (port: number): string =>
+      `etcdctl member update ${findId(machine)} --peer-urls=http://${machine.address}:${port}`
+    await machine.mustRun('systemctl stop etcd')
+    await theirs.mustRun(update(2382))
+    const result = await install(machine, 'member')
+    t.match(result, { code: 0, output: 'PeerUrlUnregistered' })
+    t.match(result.output, update(2380))
+    await theirs.mustRun(update(2380))
+    await waitForFailureTolerance(theirs)
+  })
+
   const ca = await createCa('etcd-ca')
   for (const machine of machines) {
     await writeFile(machine, `${PKI_DIR}/ca.crt`, ca.cert)

@@ -4,12 +4,16 @@ import { isLocalAddress, urlHost, urlPort } from '../../../lib/net.ts'
 import { readTcpConnections } from '../../../lib/tcp-table.ts'
 import { READ_TIMEOUT_MS } from '../../../lib/timeouts.ts'
 import type { ExtraFlags } from '../../../member/etcd/config.ts'
+import { warnIfUnregistered } from '../../../member/join/address-change.ts'
 import { verifyStep } from '../../../member/plan/transaction.ts'
 import type { Step } from '../../../member/plan/transaction.ts'
 import { waitUntil } from '../../../member/plan/wait.ts'
 import type { MemberDir } from '../../../member/state/directory.ts'
 import { asMemberOwner } from '../../../member/state/member-file.ts'
+import type { MemberFile } from '../../../member/state/member-file.ts'
+import { ignoreUnreadableData } from '../../../member/storage/data-file.ts'
 import { readLocalMember } from '../../../member/storage/local-member.ts'
+import { SYSTEMD_REMEDIES } from '../platform.ts'
 
 /** Peers redial several times per second once they have learned the new URL. */
 const CONNECT_TIMEOUT_MS = 20_000
@@ -27,6 +31,16 @@ export function describeSchemeMismatch (peerUrl: string, extraFlags: ExtraFlags)
 
 function listListenUrls (peerUrl: string, { values }: ExtraFlags): string[] {
   return (values.get('listen-peer-urls')?.split(',') ?? [peerUrl]).filter(url => URL.canParse(url))
+}
+
+/** Returns a step that warns about a peer URL that the cluster changed while the member was stopped. */
+export function comparePeerUrlStep (memberDir: MemberDir, member: MemberFile): Step {
+  return verifyStep('compare the member\'s peer URL with the cluster\'s', async ({ onEvent }) => {
+    // etcd is running, so its files may change while they are read.
+    const stored = await asMemberOwner(memberDir, async () => readLocalMember(memberDir.findEtcdDir()))
+      .catch(ignoreUnreadableData)
+    if (stored !== undefined) warnIfUnregistered(member, stored, SYSTEMD_REMEDIES, onEvent)
+  })
 }
 
 /** Returns a step that waits for a peer's connection. The move is kept either way, because the cluster has its URL. */
