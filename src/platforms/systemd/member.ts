@@ -10,7 +10,7 @@ import { MemberUsageError } from '../../member/errors.ts'
 import { loadMemberOptions } from '../../member/etcd/access.ts'
 import { buildMemberConfig } from '../../member/etcd/config.ts'
 import type { ExtraFlags } from '../../member/etcd/config.ts'
-import { isLocalPeerUrl, isRegistered, warnIfUnregistered } from '../../member/join/address-change.ts'
+import { isLocalPeerUrl, warnIfUnregistered } from '../../member/join/address-change.ts'
 import type { PlanContext } from '../../member/plan/context.ts'
 import type { Plan } from '../../member/plan/plan.ts'
 import { applyStep, deferredStep, verifyStep } from '../../member/plan/transaction.ts'
@@ -149,7 +149,7 @@ async function planSteps (request: MemberRequest, host: Host, context: PlanConte
   if (token !== undefined && !willStart) {
     context.onEvent({ kind: 'progress', message: 'the member is already running, so the token is not needed' })
   }
-  // A service that starts gives this warning itself.
+  // A start may change either URL, so they are then compared afterward.
   if (!willStart && established !== undefined && existing.stored !== undefined) {
     warnIfUnregistered(established, existing.stored, SYSTEMD_REMEDIES, context.onEvent)
   }
@@ -172,7 +172,7 @@ async function planSteps (request: MemberRequest, host: Host, context: PlanConte
   ]
   steps.push(...service.start, verifyMember)
   if (isMove) steps.push(verifyMoveStep(memberDir, peerUrl, extraFlags))
-  if (willStart && established !== undefined) steps.push(...planPeerUrlCheck(host, established))
+  if (willStart && established !== undefined) steps.push(comparePeerUrlStep(memberDir))
   steps.push(...sync.start, verifySyncStep())
   if (bootstrap?.hasTokens === true) steps.push(keepClusterStep())
 
@@ -217,12 +217,6 @@ async function findEstablishedMember ({ memberDir, existing }: Host): Promise<Ac
   const { state, stored } = existing
   if (stored === undefined || !isActive(state)) return undefined
   return await asMemberOwner(memberDir, async () => isEstablished(memberDir, state)) ? state : undefined
-}
-
-/** Plans a check of the peer URL after the start, unless the member's data already makes the service warn. */
-function planPeerUrlCheck ({ memberDir, existing: { stored } }: Host, member: ActiveMember): Step[] {
-  const isListed = stored !== undefined && isRegistered(stored, member.peerUrl)
-  return isListed ? [comparePeerUrlStep(memberDir, member)] : []
 }
 
 /** Hosts with a pre-shared token join as soon as the server runs, and a rollback would then take their quorum. */

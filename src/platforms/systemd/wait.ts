@@ -11,6 +11,8 @@ import type { ServiceStatus } from './systemctl.ts'
 /** A service must stay healthy for this long, so that a crash right after startup does not count as success. */
 const MIN_READY_MS = 2_000
 const MAX_RECOVERABLE_EXITS = 2
+/** The joiner's messages precede etcd's, of which a start logs hundreds as it replays the membership changes. */
+const MAX_RELAYED_LINES = 5_000
 
 /** `mayBeStarting` accepts a service whose process runs, but has not told systemd that it is ready. */
 export type Check = () => Promise<Result<{ mayBeStarting?: true }>>
@@ -60,7 +62,7 @@ export async function waitForService (name: string, check: Check, context: PlanC
 async function relayJournal (
   name: string, invocationId: string, onEvent: PlanContext['onEvent']
 ): Promise<string | undefined> {
-  const journal = await readJournal(name, invocationId)
+  const journal = await readJournal(name, invocationId, MAX_RELAYED_LINES)
   // Skip log records (JSON, or timestamped text from etcd 3.4 and k0s) and systemd's own messages.
   const lines = journal.filter(line => !/^([{[\d]|raft\d|time=|Start(ing|ed) )/.test(line))
   for (const message of lines) onEvent({ kind: 'progress', message })

@@ -47,10 +47,17 @@ t.test('members move from HTTP to TLS', async t => {
     const warning = new RegExp(`uses the peer URL \\S+:2380, but the cluster lists ${peerUrl}.*--peer-url URL`)
     t.match(await install(machine, 'member'), { code: 0, output: warning }, 'in the installer')
     t.match(await machine.mustRun('systemctl restart etcd && journalctl -u etcd -o cat'), warning, 'at the start')
+    await machine.mustRun('systemctl stop etcd')
+    t.match((await install(machine, 'member')).output, 'PeerUrlUnregistered', 'if the installer starts the member')
     t.match(await install(machine, `member --peer-url ${peerUrl} --yes`), { code: 0 })
     await machine.reboot()
     await waitForFailureTolerance(theirs)
     t.notMatch((await install(machine, 'member')).output, 'PeerUrlUnregistered')
+
+    await machine.mustRun(`etcdctl member update ${findId(machine)} --peer-urls=http://${machine.address}:2384`)
+    await machine.mustRun('systemctl stop etcd')
+    t.notMatch((await install(machine, 'member')).output, 'PeerUrlUnregistered', 'the stored option replaces that URL')
+    await waitForFailureTolerance(theirs)
   })
 
   await t.test('after a peer URL that changed while its member was stopped is changed back', async t => {

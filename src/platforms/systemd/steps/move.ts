@@ -9,8 +9,7 @@ import { verifyStep } from '../../../member/plan/transaction.ts'
 import type { Step } from '../../../member/plan/transaction.ts'
 import { waitUntil } from '../../../member/plan/wait.ts'
 import type { MemberDir } from '../../../member/state/directory.ts'
-import { asMemberOwner } from '../../../member/state/member-file.ts'
-import type { MemberFile } from '../../../member/state/member-file.ts'
+import { asMemberOwner, readMemberFile } from '../../../member/state/member-file.ts'
 import { ignoreUnreadableData } from '../../../member/storage/data-file.ts'
 import { readLocalMember } from '../../../member/storage/local-member.ts'
 import { SYSTEMD_REMEDIES } from '../platform.ts'
@@ -33,13 +32,15 @@ function listListenUrls (peerUrl: string, { values }: ExtraFlags): string[] {
   return (values.get('listen-peer-urls')?.split(',') ?? [peerUrl]).filter(url => URL.canParse(url))
 }
 
-/** Returns a step that warns about a peer URL that the cluster changed while the member was stopped. */
-export function comparePeerUrlStep (memberDir: MemberDir, member: MemberFile): Step {
+/** Returns a step that warns if the cluster lists another peer URL, which a stopped member may not have known. */
+export function comparePeerUrlStep (memberDir: MemberDir): Step {
   return verifyStep('compare the member\'s peer URL with the cluster\'s', async ({ onEvent }) => {
-    // etcd is running, so its files may change while they are read.
-    const stored = await asMemberOwner(memberDir, async () => readLocalMember(memberDir.findEtcdDir()))
-      .catch(ignoreUnreadableData)
-    if (stored !== undefined) warnIfUnregistered(member, stored, SYSTEMD_REMEDIES, onEvent)
+    await asMemberOwner(memberDir, async () => {
+      const member = await readMemberFile(memberDir)
+      // etcd is running, so its files may change while they are read.
+      const stored = await readLocalMember(memberDir.findEtcdDir()).catch(ignoreUnreadableData)
+      if (member !== undefined && stored !== undefined) warnIfUnregistered(member, stored, SYSTEMD_REMEDIES, onEvent)
+    })
   })
 }
 
