@@ -307,7 +307,7 @@ export function diagnosePeerUrl (voter: ObservedMember): Finding {
 function formatPeerUrlFix ({ id }: ObservedMember): string {
   return 'Compare the URL\'s scheme, address and port with the member\'s `--listen-peer-urls`. If the URL is wrong ' +
     `or outdated, run \`etcdctl member update ${hexId(id)} --peer-urls=URL\`. If Lockkeeper runs the member, and ` +
-    'it should use a new URL, start it with `--peer-url URL`.'
+    'it should use a new URL, start it with `--peer-url URL`. Never move a member from `https` to `http`.'
 }
 
 function describeSlowVoter ({ probeTimeoutMs }: ClusterView, voter: ObservedMember): string {
