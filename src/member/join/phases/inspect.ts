@@ -124,7 +124,7 @@ export async function moveMemberAside (
 /** The cluster may have been replaced, or the state file copied, so the removal is left to the operator. */
 function describeRemainingMember ({ node, memberId }: AdmittedMember): JoinEvent {
   const message = `the new member has another name or peer URL, so it does not replace ${node} (${memberId}). ` +
-    'If `lockkeeper status` on a running node still lists that ID, and this host is not a clone, ' +
+    'If `lockkeeper status` on a running node lists that ID as down or unreachable, and this host is not a clone, ' +
     `run \`lockkeeper member remove ${memberId}\` there`
   return { kind: 'warning', code: 'MemberNotReplaced', message }
 }
