@@ -70,6 +70,6 @@ function createRemedies (memberDir: MemberDir, command: ProcessCommand, options:
     stopNodes: 'stop `lockkeeper` there, and whatever restarts it',
     addFencedNodes: `run \`lockkeeper token create ${formatDataDirOption(memberDir, command)}\`. Then run ` +
       `\`lockkeeper ${command} --move-aside ID --token-file -\` on each, with its usual options and the ID that it ` +
-      'logs. If a host\'s address has changed, add `--peer-url URL` there'
+      'logs. If a host\'s address has changed, add --peer-url with its new URL'
   }
 }

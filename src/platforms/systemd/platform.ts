@@ -33,7 +33,7 @@ export const SYSTEMD_REMEDIES: Remedies = {
   restartMembers: 'run `lockkeeper install member` on each host, one at a time',
   stopNodes: 'run `systemctl disable --now etcd && sync -f /etc` there, and the same for lockkeeper if it is installed',
   addFencedNodes: 'run `lockkeeper token create`, then `lockkeeper install member --rejoin --token-file -` on each. ' +
-    'If a host\'s address has changed, add `--peer-url URL` there'
+    'If a host\'s address has changed, add --peer-url with its new URL'
 }
 
 /** Reports whether this host runs systemd, and a directory is the one that etcd.service uses. */
