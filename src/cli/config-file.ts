@@ -1,21 +1,25 @@
 /** Applies the --config file. Flags and environment variables take precedence. */
 import { InvalidArgumentError } from 'commander'
 import type { Command, Option } from 'commander'
-import type { Document } from 'yaml'
+import type { Document, Scalar } from 'yaml'
 import { ETCD_FLAGS_KEY, readConfigFile } from '../config/file.ts'
 import type { ConfigValues } from '../config/file.ts'
 import { joinOptions, serveOptions } from '../config/options.ts'
+import { rejectValue } from '../config/parse.ts'
 import { UsageError } from '../lib/errors.ts'
 import { flattenCommands } from './run.ts'
+import { isOptionSet, isSwitch, setSwitch } from './switches.ts'
 
 /**
- * Fills in the unset options of `command` from its --config file, if any.
+ * Fills in the unset options of `command` from its --config file, if any, and returns the file's content.
  * @param loadProgram returns the program with all its commands
  * @throws UsageError if the file is unreadable, or contains an unknown option or an invalid value
  */
-export async function applyConfigFile (command: Command, loadProgram: () => Promise<Command>): Promise<void> {
+export async function applyConfigFile (
+  command: Command, loadProgram: () => Promise<Command>
+): Promise<Document | undefined> {
   const path = command.getOptionValue('config') as string | undefined
-  if (path === undefined) return
+  if (path === undefined) return undefined
   const config = await readConfigFile(path)
   // All commands share one file, so it may contain options that do not apply to the current command.
   // Loading all commands is slow, so first try the options of `serve` and `join`, which cover a service's file.
@@ -24,30 +28,26 @@ export async function applyConfigFile (command: Command, loadProgram: () => Prom
     knownOptions.push(...flattenCommands(await loadProgram()).flatMap(({ options }) => options))
   }
   applyConfig(command, config, path, knownOptions)
+  return config
 }
 
 /** Like {@link applyConfigFile}, for a file that has been read. Its etcd flags become the option `etcdFlags`. */
 export function applyConfig (command: Command, config: Document, path: string, knownOptions = command.options): void {
   const unknown = findUnknownOption(config, knownOptions)
   if (unknown !== undefined) throw new UsageError(`unknown option ${JSON.stringify(unknown)} in config file ${path}`)
-  const { [ETCD_FLAGS_KEY]: etcdFlags, ...options } = config.toJS() as ConfigValues
+  const etcdFlags = (config.toJS() as ConfigValues)[ETCD_FLAGS_KEY]
   if (etcdFlags) {
     command.setOptionValue('etcdFlags', Object.entries(etcdFlags).map(([name, value]) => `--${name}=${value ?? ''}`))
   }
-  for (const [name, value] of Object.entries(options)) {
-    try {
-      setOptionIfUnset(command, name, value)
-    } catch (cause) {
-      if (!(cause instanceof InvalidArgumentError)) throw cause
-      throw new UsageError(`invalid value for "${name}" in config file ${path}: ${cause.message}`, { cause })
-    }
-  }
+  applyOptions(command, command.options, config, path)
 }
 
-/** Reports whether an option was set explicitly rather than left at its default. */
-export function isOptionSet (command: Command, option: Option): boolean {
-  const source = command.getOptionValueSource(option.attributeName())
-  return source !== undefined && source !== 'default'
+/**
+ * Sets the unset switches of `command` from a file whose other options are meant for another command.
+ * @throws UsageError if a value is invalid
+ */
+export function applyConfigSwitches (command: Command, config: Document, path: string): void {
+  applyOptions(command, command.options.filter(isSwitch), config, path)
 }
 
 /**
@@ -57,10 +57,31 @@ export function isOptionSet (command: Command, option: Option): boolean {
 export function setOptionIfUnset (command: Command, name: string, value: unknown): void {
   const option = command.options.find(candidate => candidate.name() === name)
   if (option === undefined || isOptionSet(command, option)) return
-  const parse = option.parseArg as ((text: string) => unknown) | undefined
+  const items: unknown[] = [value].flat()
+  if (items.some(item => item instanceof Object)) rejectValue('Expected a value or a list of values.')
   // Parsers expect command-line syntax, in which lists are comma-separated.
-  const parsed = parse === undefined ? value : parse([value].flat().join(','))
-  command.setOptionValueWithSource(option.attributeName(), parsed, 'config')
+  const text = items.join(',')
+  if (isSwitch(option)) {
+    setSwitch(command, option, text, 'config')
+    return
+  }
+  const parse = option.parseArg as ((text: string) => unknown) | undefined
+  command.setOptionValueWithSource(option.attributeName(), parse === undefined ? text : parse(text), 'config')
+}
+
+function applyOptions (command: Command, options: readonly Option[], config: Document, path: string): void {
+  const values = config.toJS() as ConfigValues
+  for (const name of options.map(option => option.name()).filter(name => name in values)) {
+    // A name such as 007, or a member ID such as 12e4, only looks like a number.
+    const { source } = config.get(name, true) as Scalar
+    const value = typeof values[name] === 'number' && Number(source) === values[name] ? source : values[name]
+    try {
+      setOptionIfUnset(command, name, value)
+    } catch (cause) {
+      if (!(cause instanceof InvalidArgumentError)) throw cause
+      throw new UsageError(`invalid value for "${name}" in config file ${path}: ${cause.message}`, { cause })
+    }
+  }
 }
 
 function findUnknownOption (config: Document, knownOptions: readonly Option[]): string | undefined {

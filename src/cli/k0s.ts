@@ -5,7 +5,8 @@ import type { K0sConfig } from '../k0s/config.ts'
 import { findMissingK0sFile, listK0sDefaults } from '../k0s/defaults.ts'
 import type { OptionGroup } from '../k0s/defaults.ts'
 import { pollUntil } from '../lib/poll.ts'
-import { isOptionSet, setOptionIfUnset } from './config-file.ts'
+import { setOptionIfUnset } from './config-file.ts'
+import { isOptionSet } from './switches.ts'
 
 const POLL_INTERVAL_MS = 1_000
 

@@ -9,6 +9,7 @@ import { fileErrorRemediation } from './errors.ts'
 import { applyK0sDefaults, waitForK0sFiles } from './k0s.ts'
 import { loadProgram } from './program.ts'
 import { runProgram } from './run.ts'
+import { applySwitchVariables } from './switches.ts'
 
 async function main (): Promise<void> {
   // Treat empty variables as unset, so that `LOCKKEEPER_X: ${X:-}` works in a Compose file.
@@ -37,6 +38,7 @@ async function prepare (command: Command): Promise<void> {
     const { checkPodVolume } = await import('./current-pod.ts')
     await checkPodVolume()
   }
+  applySwitchVariables(command, process.env)
   if (!resolvesOptions) {
     await applyConfigFile(command, loadProgram)
     await waitForK0sFiles(command)

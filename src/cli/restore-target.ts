@@ -28,7 +28,7 @@ import { notStandalone } from '../restore/source.ts'
 import { serverFilePath } from '../server/server-file.ts'
 import { formatRunCommand, listRunOptions } from './commands/init.ts'
 import { parseMemberConfig, readMemberServerOptions } from './commands/install.ts'
-import { applyConfigFile } from './config-file.ts'
+import { applyConfigFile, applyConfigSwitches } from './config-file.ts'
 import { currentPod } from './current-pod.ts'
 import type { InstallerScope } from './installer.ts'
 import { withOptions } from './options.ts'
@@ -54,7 +54,8 @@ export interface TargetRequest {
   readonly file: string | undefined
   /** Returns the options for the config file of etcd.service. */
   readonly getServiceOptions: () => ConfigValues
-  readonly loadProgram: () => Promise<Command>
+  /** The result of {@link parseRunOptions}. */
+  readonly run: Command
 }
 
 export interface RestoreTarget {
@@ -91,7 +92,7 @@ export function decideHostPlatform (facts: HostFacts): 'systemd' | 'process' | '
  */
 export async function chooseRestoreTarget (request: TargetRequest): Promise<RestoreTarget> {
   if (currentPod !== undefined) return podTarget(request, currentPod)
-  const run = await parseRunOptions(request)
+  const { run } = request
   const { dataDir: nodeDir } = run.opts<RunFlags>()
   const facts = await gatherHostFacts(request.flags, nodeDir)
   const platform = decideHostPlatform(facts)
@@ -104,13 +105,17 @@ export async function chooseRestoreTarget (request: TargetRequest): Promise<Rest
   return platform === 'systemd' ? systemdTarget(request, facts) : processTarget(request, run)
 }
 
-/** Returns a command with the options that `lockkeeper run` would have, given the same environment and config file. */
-async function parseRunOptions ({ flags, loadProgram }: TargetRequest): Promise<Command> {
-  const { config, dataDir, listen, name, peerUrl } = flags
+/**
+ * Returns a command with the options that `lockkeeper run` would have, given the same environment and config file.
+ * Also sets the switches of `restore` from that file.
+ */
+export async function parseRunOptions (restore: Command, loadProgram: () => Promise<Command>): Promise<Command> {
+  const { config, dataDir, listen, name, peerUrl } = restore.opts<TargetFlags>()
   const given = Object.entries({ config, 'data-dir': dataDir, listen, name, 'peer-url': peerUrl })
   const args = given.flatMap(([option, value]) => value === undefined ? [] : [`--${option}=${value}`])
   const run = withOptions(new Command(), runOptions()).exitOverride().parse(args, { from: 'user' })
-  await applyConfigFile(run, loadProgram)
+  const content = await applyConfigFile(run, loadProgram)
+  if (content !== undefined) applyConfigSwitches(restore, content, run.getOptionValue('config') as string)
   return run
 }
 

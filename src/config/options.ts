@@ -6,8 +6,8 @@ import { homedir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { Option } from 'commander'
 import {
-  addressRange, anyText, duration, etcdEndpoint, hostName, listenAddress, listOf, oneOf, path, pathOrStdin, peerUrl,
-  rejectValue
+  addressRange, anyText, duration, etcdEndpoint, hostName, listenAddress, listOf, oneOf, parseBoolean, path,
+  pathOrStdin, peerUrl, rejectValue
 } from './parse.ts'
 import type { ListenAddress, OptionParser } from './parse.ts'
 import { fallbackValue, normalizeSetting } from './settings.ts'
@@ -276,13 +276,18 @@ export function membersDir (env: Environment): string {
   return join(resolve(env['LOCKKEEPER_DATA_DIR'] ?? defaultDataDir(env)), 'members')
 }
 
+/** Returns the environment variable that corresponds to an option's flag. */
+export function variableName (definition: Option): string {
+  return `LOCKKEEPER_${definition.name().replaceAll('-', '_').toUpperCase()}`
+}
+
 /**
  * Defines an option and its environment variable.
  * @param defaultText the default value, in command-line syntax
  */
 function option<T> (flags: string, help: string, parse: OptionParser<T>, defaultText?: string): Option {
   const definition = new Option(flags, help)
-  definition.env(`LOCKKEEPER_${definition.name().replaceAll('-', '_').toUpperCase()}`)
+  definition.env(variableName(definition))
   definition.argParser((text, previous: unknown) => {
     if (text.trim() === '') return rejectValue('Expected a non-empty value.')
     const value = parse(text)
@@ -301,6 +306,7 @@ function helpGroup (heading: string, options: readonly Option[]): Option[] {
  * string, because commander would turn undefined into true.
  */
 function parseK0sDir (text: string): string | true {
-  if (/^(false|no|off|0)$/i.test(text)) return ''
-  return /^(true|yes|on|1)$/i.test(text) || path(text)
+  const isOn = parseBoolean(text)
+  if (isOn === undefined) return path(text)
+  return isOn || ''
 }

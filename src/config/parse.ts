@@ -29,6 +29,12 @@ export const path: OptionParser<string> = text => resolve(text)
 /** Like {@link path}, but preserves `-`, which stands for stdin. */
 export const pathOrStdin: OptionParser<string> = text => text === '-' ? text : path(text)
 
+/** Parses the usual spellings of true and false. Returns undefined for any other text. */
+export function parseBoolean (text: string): boolean | undefined {
+  if (/^(true|yes|on|1)$/i.test(text)) return true
+  return /^(false|no|off|0)$/i.test(text) ? false : undefined
+}
+
 /** Returns a parser for a non-empty, comma-separated list. */
 export function listOf<T> (parseItem: OptionParser<T>): OptionParser<readonly T[]> {
   return text => {

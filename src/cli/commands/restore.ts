@@ -9,7 +9,7 @@ import { ActionCommand } from '../command.ts'
 import { addInstallerOptions, runInstaller } from '../installer.ts'
 import type { InstallerFlags } from '../installer.ts'
 import { listTrailingArgs } from '../operands.ts'
-import { chooseRestoreTarget } from '../restore-target.ts'
+import { chooseRestoreTarget, parseRunOptions } from '../restore-target.ts'
 import type { TargetFlags } from '../restore-target.ts'
 import { addServiceOptions } from '../service-options.ts'
 
@@ -52,10 +52,11 @@ export function restoreCommand (loadProgram: () => Promise<Command>): Command {
   addInstallerOptions(command, '1h', 'do not ask for confirmation; this does not imply --assume-lost')
 
   return command.action(async (_file: unknown, flags: RestoreFlags) => {
+    const run = await parseRunOptions(command, loadProgram)
     const { newCa = false, pkiDir, fence, force: isForced = false } = flags
     const { file, etcdFlags } = parseSource(command, flags.fromLocalData === true)
     const { scope, openHost, openedFile } =
-      await chooseRestoreTarget({ flags, etcdFlags, file, getServiceOptions, loadProgram })
+      await chooseRestoreTarget({ flags, etcdFlags, file, getServiceOptions, run })
     const request = { file, openedFile, newCa, pkiDir, isDrill: !fence, isForced, onSilence: chooseOnSilence(flags) }
     await runInstaller(flags, async context => planRestore({ ...request, host: await openHost() }, context), scope)
   })
