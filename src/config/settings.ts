@@ -252,6 +252,11 @@ export function completeEtcdSettings (settings: Settings): Settings {
   return Object.fromEntries(ETCD_SETTING_NAMES.map(name => [name, settings[name] ?? fallbackValue(name)]))
 }
 
+/** Returns the values that etcd uses, given its flags, for the settings that must match on all members. */
+export function selectSettings (flags: ReadonlyMap<string, string>): Settings {
+  return completeEtcdSettings(pickEtcdSettings(Object.fromEntries(flags)))
+}
+
 /**
  * Returns the settings that are in effect, given those stored in etcd.
  * @param isStandalone must come from local state. An attached server ignores a stored external URL, because its members

@@ -12,12 +12,12 @@ import { observeAccess } from '../etcd/probe/access.ts'
 import { unverifiedPayload } from '../etcd/probe/http-client.ts'
 import type { EtcdHttpClient } from '../etcd/probe/http-client.ts'
 import { dial } from '../lib/dial.ts'
-import { primaryPeerUrl } from '../lib/etcd.ts'
+import { hexId, primaryPeerUrl } from '../lib/etcd.ts'
 import { isLoopback, listHosts, urlHost } from '../lib/net.ts'
 import { quoteShellArg } from '../lib/sanitize.ts'
 import { READ_TIMEOUT_MS } from '../lib/timeouts.ts'
 import { listOrigins } from '../member/etcd/clusters.ts'
-import { readLocalSettings } from '../member/etcd/processes.ts'
+import { readLocalSettings } from '../etcd/local/processes.ts'
 import { diagnosePeerUrl, errorFinding, warningFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
 import { listRegisteredUrls, omitUnsafeUrl } from '../tokens/servers.ts'
@@ -54,6 +54,7 @@ async function checkClientPort (member: ObservedMember): Promise<Finding[]> {
 /**
  * Reports the voters that respond only with the other scheme than their peer URL has. If no peer URL works, the voters
  * count as ready, because this host may be behind a firewall. So they have no other finding.
+ * Also reports the peer URLs that lack TLS.
  */
 export async function checkPeerSchemes (view: ClusterView, peerClient: EtcdHttpClient): Promise<Finding[]> {
   const silent = readyVoters(view).filter(({ peer }) => peer === 'unreachable')
@@ -63,7 +64,22 @@ export async function checkPeerSchemes (view: ClusterView, peerClient: EtcdHttpC
     const usesOtherScheme = response === 'unidentified' || unverifiedPayload(response)?.status === 200
     return usesOtherScheme ? [diagnosePeerUrl(voter)] : []
   }))
-  return findings.flat()
+  return [...findings.flat(), ...diagnosePlainPeers(view)]
+}
+
+/** Reports the members that have a plain HTTP peer URL in a cluster whose peers otherwise use TLS. */
+export function diagnosePlainPeers ({ members }: Pick<ClusterView, 'members'>): Finding[] {
+  const usesTls = members.some(({ peerUrls }) => peerUrls.some(url => url.startsWith('https:')))
+  if (!usesTls) return []
+  return members.flatMap(member => {
+    const plainUrls = member.peerUrls.filter(url => url.startsWith('http:'))
+    if (plainUrls.length === 0) return []
+    return errorFinding('PeerUrlWithoutTls',
+      `${formatMember(member)} has the peer URL ${plainUrls.join(', ')}, but other peer URLs use TLS. A peer port ` +
+      'without TLS accepts any caller, and receives the data unencrypted.',
+      'Move it to `https`, as in "Move members from HTTP to TLS" in docs/existing-etcd.md. If the member still ' +
+      `listens with TLS, only run \`etcdctl member update ${hexId(member.id)} --peer-urls=URL\` with that URL.`)
+  })
 }
 
 /**

@@ -138,7 +138,7 @@ export function buildMemberArgs (spec: EtcdMemberSpec): string[] {
 
 /**
  * Parses arguments in the syntax of Go's flag package: `-a`, `--a`, `--a=b` and `--a b`. The last occurrence of a flag
- * wins, and a flag without a value is `true`.
+ * wins, except that --feature-gates accumulates. A flag without a value is `true`.
  * @param environment `ETCD_*` variables also set flags, but `args` take precedence
  */
 export function parseFlags (args: readonly string[], environment: ReadonlyMap<string, string> = new Map()): EtcdFlags {
@@ -161,7 +161,14 @@ function parseArgs (args: readonly string[]): EtcdFlags {
     if (name === undefined) continue
     const nextArg = args[index + 1]
     const isNextValue = nextArg !== undefined && !/^-(?!\d)/.test(nextArg) // A negative number is not a flag.
-    flags.set(name, inlineValue ?? (isNextValue ? nextArg : 'true'))
+    const value = inlineValue ?? (isNextValue ? nextArg : 'true')
+    flags.set(name, name === 'feature-gates' ? mergeFeatureGates(flags.get(name) ?? '', value) : value)
   }
   return flags
+}
+
+/** Merges two lists of `Gate=value` entries. The later value of a gate wins (`featureGate.Set`). */
+function mergeFeatureGates (earlier: string, later: string): string {
+  const entries = `${earlier},${later}`.split(',').filter(entry => entry !== '')
+  return [...new Map(entries.map(entry => [entry.split('=')[0]?.trim(), entry])).values()].join(',')
 }

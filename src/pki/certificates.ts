@@ -203,16 +203,23 @@ export function isValidForHost (cert: string | Buffer, host: string): boolean {
 
 /**
  * Checks that other members would accept a peer certificate for `host`. Does not verify the issuer.
+ * @param onlyUsage set if the member has separate certificates for serving and for connecting
  * @returns a phrase that completes "the certificate …"; undefined if it is acceptable
  */
-export function validatePeerCertificate (cert: string, host: string, nowMs = Date.now()): string | undefined {
+export function validatePeerCertificate (
+  cert: string, host: string, nowMs = Date.now(), onlyUsage?: 'server' | 'client'
+): string | undefined {
   const certificate = new X509Certificate(cert)
   const { validFrom, validTo } = certificate
   if (nowMs > Date.parse(validTo)) return `has expired (${validTo})`
   if (nowMs < Date.parse(validFrom)) return `is not valid before ${validFrom}. Check the system clock`
-  if (!MEMBER_PROFILE.usages.every(usage => allowsUsage(certificate, usage))) {
-    return 'must allow both server and client authentication (extendedKeyUsage=serverAuth,clientAuth)'
+  const usages = onlyUsage === undefined ? MEMBER_PROFILE.usages : [onlyUsage]
+  if (!usages.every(usage => allowsUsage(certificate, usage))) {
+    const purpose = onlyUsage ?? 'both server and client'
+    return `must allow ${purpose} authentication (extendedKeyUsage=${usages.map(usage => `${usage}Auth`).join()})`
   }
+  // etcd also accepts a client certificate that names no host.
+  if (onlyUsage === 'client') return undefined
   return isValidForHost(cert, host) ? undefined : `is not valid for ${host}, the host in this member's peer URL`
 }
 

@@ -9,7 +9,7 @@ import { PEER_PORT } from '../../lib/etcd.ts'
 import { listenHost, urlHost, urlPort } from '../../lib/net.ts'
 import { validatePeerCertificate } from '../../pki/certificates.ts'
 import { MemberUsageError } from '../errors.ts'
-import { renderArgs, renderFlags } from './config.ts'
+import { renderArgs, renderFlags, toPeerClientTls } from './config.ts'
 import type { MemberConfig } from './config.ts'
 import { validateEtcdArgs } from './spawn.ts'
 
@@ -22,7 +22,7 @@ type ListenFlag = '--listen-peer-urls' | '--listen-client-urls'
 export async function checkEtcdConfig (binaryPath: string, config: MemberConfig): Promise<void> {
   checkEtcdFlags(binaryPath, config)
   await checkFilesReadable(config)
-  await checkPeerCertificate(config)
+  await checkPeerCertificates(config)
   for (const url of config.listenPeerUrls) await checkCanListen(url, '--listen-peer-urls')
   for (const url of config.listenClientUrls) await checkCanListen(url, '--listen-client-urls')
 }
@@ -61,12 +61,20 @@ async function checkFilesReadable (config: MemberConfig): Promise<void> {
   }
 }
 
-async function checkPeerCertificate ({ peerUrl, peerTls: { cert: path } }: MemberConfig): Promise<void> {
-  if (path === undefined || !peerUrl.startsWith('https:')) return
+async function checkPeerCertificates (config: MemberConfig): Promise<void> {
+  const { peerUrl, peerTls: { cert } } = config
+  if (cert === undefined || !peerUrl.startsWith('https:')) return
+  const { cert: clientCert = cert } = toPeerClientTls(config)
+  if (clientCert === cert) return checkPeerCertificate(cert, peerUrl)
+  await checkPeerCertificate(cert, peerUrl, 'server')
+  await checkPeerCertificate(clientCert, peerUrl, 'client')
+}
+
+async function checkPeerCertificate (path: string, peerUrl: string, onlyUsage?: 'server' | 'client'): Promise<void> {
   const pem = await readFile(path, 'utf8')
   let problem: string | undefined
   try {
-    problem = validatePeerCertificate(pem, urlHost(peerUrl))
+    problem = validatePeerCertificate(pem, urlHost(peerUrl), Date.now(), onlyUsage)
   } catch (cause) {
     throw new MemberUsageError('CertificateInvalid', `cannot parse ${path}: ${errorMessage(cause)}`, { cause })
   }

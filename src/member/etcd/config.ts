@@ -2,7 +2,6 @@
  * The typed configuration of a member's etcd. The user's extra flags are parsed once and merged into it. Phases read
  * its fields, and it is rendered as flags only to be validated or passed to etcd.
  */
-import { completeEtcdSettings, pickEtcdSettings } from '../../config/settings.ts'
 import type { Settings } from '../../config/settings.ts'
 import { asksForCertificate, completeAccessFlags, hasWildcard, parseListenUrls } from '../../etcd/access-flags.ts'
 import type { Port } from '../../etcd/access-flags.ts'
@@ -44,7 +43,7 @@ const UNSAFE_FLAGS: readonly FlagRule[] = [
 const FORBIDDEN_FLAGS: readonly FlagRule[] = [
   ...UNSAFE_FLAGS,
   [/^(name|data-dir)$/, 'it is a lockkeeper option. Put it before the --'],
-  [/^initial-/, 'the joiner sets it from the server\'s response'],
+  [/^initial-(cluster|advertise-peer-urls)/, 'the joiner sets it from the server\'s response'],
   [/^log-outputs?$/, 'the joiner reads etcd\'s log and forwards it to stderr']
 ]
 /** These levels suppress the warning "the member has been permanently removed". */
@@ -198,6 +197,21 @@ function overrideTlsFiles (defaults: PortTls, overrides: EtcdFlags, prefix: '' |
   }
 }
 
+/** Returns the files with which a member connects to a port. etcd has separate flags for a client key pair. */
+export function selectOutgoingTls (flags: EtcdFlags, port: Port): PortTls {
+  function getPath (name: string): string | undefined {
+    const path = flags.get(port === 'peer' ? `peer-${name}` : name)
+    return path === '' ? undefined : path
+  }
+  const pair = getPath('client-cert-file') === undefined ? '' : 'client-'
+  return { ca: getPath('trusted-ca-file'), cert: getPath(`${pair}cert-file`), key: getPath(`${pair}key-file`) }
+}
+
+/** Returns the files with which a member connects to its peers. */
+export function toPeerClientTls (config: MemberConfig): PortTls {
+  return selectOutgoingTls(renderFlags(config), 'peer')
+}
+
 /** Renders etcd's command line. The extra flags come last, because etcd uses the last occurrence of a flag. */
 export function renderArgs (config: MemberConfig): string[] {
   return [...formatFlags(buildManagedFlags(config)), ...config.extraFlags.args]
@@ -206,11 +220,6 @@ export function renderArgs (config: MemberConfig): string[] {
 /** Returns the effective value of every flag that {@link renderArgs} sets. */
 export function renderFlags (config: MemberConfig): EtcdFlags {
   return new Map([...buildManagedFlags(config), ...config.extraFlags.values])
-}
-
-/** Returns the values that etcd uses, given its flags, for the settings that must match on all members. */
-export function selectSettings (flags: EtcdFlags): Settings {
-  return completeEtcdSettings(pickEtcdSettings(Object.fromEntries(flags)))
 }
 
 function buildManagedFlags (config: MemberConfig): EtcdFlags {

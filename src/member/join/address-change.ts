@@ -66,6 +66,11 @@ export function findMoveBlocker (
   if (stored.peerUrls.length === 0) {
     return 'the cluster lists no usable peer URL for it (first correct that, as `lockkeeper status` describes)'
   }
+  // This holds even if the cluster lists the URL, because any etcd client can change that.
+  if (isTlsUrl(member.peerUrl) && !isTlsUrl(url) && stored.otherPeerUrls.flat().some(isTlsUrl)) {
+    return 'other members use TLS, and without it the peer port would accept any caller (if the cluster lists that ' +
+      `URL, run \`etcdctl member update ${stored.id} --peer-urls=${member.peerUrl}\`)`
+  }
   const missingFlags = listMissingListenFlags(member, url, extraFlags)
   if (missingFlags.length > 0) {
     return 'etcd does not ask every caller for a certificate, so you must choose where it listens (append ' +
@@ -160,7 +165,7 @@ export function warnIfUnregistered (
 }
 
 function isTlsUrl (url: string): boolean {
-  return new URL(url).protocol === 'https:'
+  return /^https:/i.test(url)
 }
 
 function applyPeerUrlOption (

@@ -4,7 +4,9 @@ import type { AddressInfo } from 'node:net'
 import t from 'tap'
 import type { Test } from 'tap'
 import type { ObservedMember } from '../../../src/admission/rules/types.ts'
-import { checkClientUrls, checkEndpoints, checkJoinUrls, diagnoseAccessFlags } from '../../../src/doctor/access.ts'
+import {
+  checkClientUrls, checkEndpoints, checkJoinUrls, diagnoseAccessFlags, diagnosePlainPeers
+} from '../../../src/doctor/access.ts'
 import { completeAccessFlags } from '../../../src/etcd/access-flags.ts'
 import type { MemberAccessFlags } from '../../../src/etcd/access-flags.ts'
 import type { Endpoint } from '../../../src/etcd/client/endpoint.ts'
@@ -104,4 +106,12 @@ t.test('reports each access flag in which voters are known to differ', async t =
     const expected = differences.map(text => ['AccessFlagsDiffer', 'warning', `The voters differ in --${text}.`])
     t.same(diagnoseAccessFlags(members).map(({ code, severity, message }) => [code, severity, message]), expected, name)
   }
+})
+
+t.test('reports a plain peer URL only if another uses TLS', async t => {
+  const diagnose = (...schemes: string[]): object[] => diagnosePlainPeers({
+    members: schemes.map((scheme, index) => voter(`m${index + 1}`, { peerUrls: [`${scheme}://m${index + 1}:2380`] }))
+  })
+  t.match(diagnose('https', 'http'), { length: 1, 0: { code: 'PeerUrlWithoutTls', severity: 'error', message: 'm2:' } })
+  t.same([...diagnose('http', 'http'), ...diagnose('https', 'https')], [])
 })

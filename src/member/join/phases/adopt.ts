@@ -15,7 +15,7 @@ import { ensureCertificates } from '../../certificates/renewal.ts'
 import { MemberUsageError } from '../../errors.ts'
 import type { EtcdBinary } from '../../etcd/binary.ts'
 import { checkEtcdConfig } from '../../etcd/check-config.ts'
-import { buildMemberConfig } from '../../etcd/config.ts'
+import { buildMemberConfig, toPeerClientTls } from '../../etcd/config.ts'
 import { withPeerClient } from '../../etcd/peers.ts'
 import { chooseClientUrl, toPeerAddress } from '../../etcd/urls.ts'
 import { FOREIGN_ETCD_HINT, replaceHint } from '../../remedies.ts'
@@ -68,7 +68,7 @@ export async function adoptMember (context: JoinContext, binary: EtcdBinary): Pr
   await checkEtcdConfig(binary.path, config)
   context.onEvent({ kind: 'adopted', node: stored.name, memberId: stored.id, peerUrl })
   const standalone = cluster.standalone ?? (await readClusterCache(memberDir)).standalone
-  const tls = { ...config.peerTls, ca: config.clientTls.ca }
+  const tls = { ...toPeerClientTls(config), ca: config.clientTls.ca }
   await syncWithPeers(platform, { ...member, standalone }, tls, stored)
   const etcd = cluster.etcd?.flags ? cluster.etcd : await fetchFromOthers(tls, stored)
   if (standalone !== true) {

@@ -2,7 +2,7 @@
 import { existsSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { isDeepStrictEqual } from 'node:util'
-import { fallbackValue } from '../../../config/settings.ts'
+import { fallbackValue, selectSettings } from '../../../config/settings.ts'
 import type { Settings } from '../../../config/settings.ts'
 import { completeAccessFlags } from '../../../etcd/access-flags.ts'
 import { formatFlags } from '../../../etcd/flags.ts'
@@ -13,7 +13,7 @@ import { isValidForHost } from '../../../pki/certificates.ts'
 import { readCaExpiry } from '../../certificates/authorities.ts'
 import type { EtcdBinary } from '../../etcd/binary.ts'
 import {
-  buildMemberConfig, describeOpenWildcards, renderFlags, selectSettings, toLocalUrls
+  buildMemberConfig, describeOpenWildcards, renderFlags, selectOutgoingTls, toLocalUrls
 } from '../../etcd/config.ts'
 import type { MemberConfig } from '../../etcd/config.ts'
 import { toPeerAddress } from '../../etcd/urls.ts'
@@ -77,7 +77,7 @@ async function chooseLocalAccess (
 ): Promise<AdmittedMember['etcd']> {
   const { advertiseClientUrls, clientTls, peerTls } = config
   const endpoint = await findLoopbackEndpoint(config) ?? advertiseClientUrls[0] ?? clientUrl
-  const { cert, key } = peerTls.cert === undefined ? clientTls : peerTls
+  const { cert, key } = selectOutgoingTls(renderFlags(config), peerTls.cert === undefined ? 'client' : 'peer')
   return { endpoint, ca: clientTls.ca ?? peerTls.ca ?? tls?.ca, cert, key }
 }
 

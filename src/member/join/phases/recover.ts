@@ -4,7 +4,7 @@ import type { EtcdFlags } from '../../../etcd/flags.ts'
 import { pollUntil } from '../../../lib/poll.ts'
 import { JoinError, MemberUsageError } from '../../errors.ts'
 import { checkEtcdFlags } from '../../etcd/check-config.ts'
-import { renderFlags } from '../../etcd/config.ts'
+import { renderFlags, selectOutgoingTls, toPeerClientTls } from '../../etcd/config.ts'
 import { checkPeerTls } from '../../etcd/peers.ts'
 import { describeExit, EtcdExitError } from '../../etcd/spawn.ts'
 import type { EtcdExit } from '../../etcd/spawn.ts'
@@ -147,11 +147,7 @@ async function recordRemoval (
   context: RecoveryContext, member: AdmittedMember, flags: EtcdFlags
 ): Promise<Diagnosis | undefined> {
   const { memberDir } = context
-  const peerTls = {
-    ca: flags.get('peer-trusted-ca-file'),
-    cert: flags.get('peer-cert-file'),
-    key: flags.get('peer-key-file')
-  }
+  const peerTls = selectOutgoingTls(flags, 'peer')
   const evidence = await findRemovalEvidence(memberDir, peerTls, listInitialPeerUrls(flags))
   if (evidence === 'none') return undefined
   const wasLearner = member.phase !== 'joined' &&
@@ -186,7 +182,7 @@ async function recoverFromLog (
   const plan = planRecovery(cause, member.phase)
   await applyRecoveryPlan(context, member, plan)
   if (!plan.retry) throw new EtcdExitError(exit)
-  if (cause === 'PeerUnreachable') await checkPeerTls(config.peerTls, listInitialPeerUrls(renderFlags(config)))
+  if (cause === 'PeerUnreachable') await checkPeerTls(toPeerClientTls(config), listInitialPeerUrls(renderFlags(config)))
   return cause
 }
 

@@ -14,6 +14,7 @@ import { listPeerUrls } from '../../api/responses.ts'
 import type { DryRunBody } from '../../api/responses.ts'
 import { JoinError } from '../../errors.ts'
 import type { TransientCode } from '../../errors.ts'
+import { toPeerClientTls } from '../../etcd/config.ts'
 import type { MemberConfig } from '../../etcd/config.ts'
 import { checkPeerTls, withPeerClient } from '../../etcd/peers.ts'
 import { AUTO_TLS_HINT } from '../../../status/issuer.ts'
@@ -54,9 +55,10 @@ export async function findPreflightBlocker (
   const peerUrls = listPeerUrls(dryRun.body)
   const diskBlocker = await findDiskBlocker(dirname(config.etcdDataDir), dryRun.body.etcd?.dbSize ?? 0)
   if (diskBlocker !== undefined) return diskBlocker
-  if (config.peerTls.cert !== undefined) await checkPeerTls(config.peerTls, peerUrls.flat())
+  const peerTls = toPeerClientTls(config)
+  if (config.peerTls.cert !== undefined) await checkPeerTls(peerTls, peerUrls.flat())
   // Every peer must be reachable. A voter that can reach only the leader breaks quorum when that leader fails.
-  const peerBlockers = await withPeerClient(config.peerTls, async client => {
+  const peerBlockers = await withPeerClient(peerTls, async client => {
     return Promise.all(peerUrls.map(async urls => findPeerBlocker(client, config, urls)))
   })
   return peerBlockers.find(blocker => blocker !== undefined)

@@ -1,5 +1,5 @@
 import * as durable from '../../../lib/durable.ts'
-import { renderArgs } from '../../etcd/config.ts'
+import { renderArgs, toPeerClientTls } from '../../etcd/config.ts'
 import { createPeerClient } from '../../etcd/peers.ts'
 import { describeExit, spawnEtcd } from '../../etcd/spawn.ts'
 import type { EtcdExit } from '../../etcd/spawn.ts'
@@ -30,7 +30,7 @@ export function createChildProcessRunner (
 
     async start ({ config, binary }) {
       // Create the client first, so that an unreadable certificate cannot leave etcd running unsupervised.
-      const client = await createPeerClient(config.peerTls)
+      const client = await createPeerClient(toPeerClientTls(config))
       try {
         const args = renderArgs(config)
         await durable.remove(memberDir.exitFile).catch(() => undefined)

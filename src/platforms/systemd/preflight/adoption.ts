@@ -4,7 +4,7 @@ import { COMPARED_FLAGS, completeAccessFlags, toComparable } from '../../../etcd
 import { memberIdFromHex } from '../../../lib/etcd.ts'
 import { quoteShellArg } from '../../../lib/sanitize.ts'
 import { buildMemberConfig, renderFlags } from '../../../member/etcd/config.ts'
-import { readLocalSettings } from '../../../member/etcd/processes.ts'
+import { readLocalSettings } from '../../../etcd/local/processes.ts'
 import type { JoinContext } from '../../../member/join/context.ts'
 import type { PlanContext } from '../../../member/plan/context.ts'
 import { findCertificates } from '../../../member/state/certificates.ts'

@@ -11,7 +11,7 @@ import { LockkeeperError } from '../../../lib/errors.ts'
 import { hexId, isPending } from '../../../lib/etcd.ts'
 import type { EtcdResult, Store } from '../../../lib/etcd.ts'
 import { sanitize } from '../../../lib/sanitize.ts'
-import { readLocalSettings } from '../../../member/etcd/processes.ts'
+import { readLocalSettings } from '../../../etcd/local/processes.ts'
 import { applyStep } from '../../../member/plan/transaction.ts'
 import type { Step } from '../../../member/plan/transaction.ts'
 

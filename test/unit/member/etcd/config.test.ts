@@ -1,7 +1,9 @@
 import t from 'tap'
 import { parseFlags } from '../../../../src/etcd/flags.ts'
 import { checkPeerPortIsDedicated } from '../../../../src/member/etcd/check-config.ts'
-import { buildMemberConfig, parseExtraFlags, renderArgs, renderFlags } from '../../../../src/member/etcd/config.ts'
+import {
+  buildMemberConfig, parseExtraFlags, renderArgs, renderFlags, selectOutgoingTls
+} from '../../../../src/member/etcd/config.ts'
 import type { MemberConfig } from '../../../../src/member/etcd/config.ts'
 import { MemberDir } from '../../../../src/member/state/directory.ts'
 import type { MemberFile } from '../../../../src/member/state/member-file.ts'
@@ -44,7 +46,7 @@ t.test('renders --initial-cluster-state=existing even without an initial cluster
 t.test('rejects flags that are unsafe or managed by the joiner', async t => {
   for (const flag of [
     '--initial-cluster-state=new', '-force-new-cluster', '--discovery-srv=a', '--config-file=a', '--name=a',
-    '--data-dir=a', '--wal-dir=a', '--log-outputs=a', '--log-level=error'
+    '--initial-advertise-peer-urls=a', '--data-dir=a', '--wal-dir=a', '--log-outputs=a', '--log-level=error'
   ]) t.throws(() => parseExtraFlags([flag]), { code: 'EtcdFlagForbidden' }, flag)
 })
 
@@ -83,5 +85,23 @@ t.test('a new member\'s peer URL needs a port of its own', async t => {
   ]
   for (const flags of conflicts) {
     t.throws(() => { checkPeerPortIsDedicated(configure(...flags)) }, { code: 'PortInUse' }, flags.join(' '))
+  }
+})
+
+t.test('passes on --initial-election-tick-advance, which the server does not set', async t => {
+  const flags = renderFlags(configure('--initial-election-tick-advance=false'))
+  t.equal(flags.get('initial-election-tick-advance'), 'false')
+})
+
+t.test('a repeated --feature-gates keeps every gate, with its last value', async t => {
+  const flags = renderFlags(configure('--feature-gates=A=true,B=true', '--feature-gates', 'C=true,A=false'))
+  t.equal(flags.get('feature-gates'), 'A=false,B=true,C=true')
+})
+
+t.test('a member connects with its separate client key pair, if it has one', async t => {
+  for (const [port, prefix, pair] of [['peer', 'peer-', TLS.peer], ['client', '', TLS.server]] as const) {
+    t.same(selectOutgoingTls(renderFlags(configure()), port), { ca: 'ca.crt', ...pair })
+    const config = configure(`--${prefix}client-cert-file=c.crt`, `--${prefix}client-key-file=c.key`)
+    t.same(selectOutgoingTls(renderFlags(config), port), { ca: 'ca.crt', cert: 'c.crt', key: 'c.key' })
   }
 })

@@ -166,8 +166,8 @@ t.test('the data of a running member is refused, even if this host keeps its own
 })
 
 t.test('--peer-url moves a member to a URL that is already registered, even with another scheme', async t => {
-  for (const url of [NEW, 'http://127.0.0.1:1']) {
-    t.has(await reconcile(url, {}, url), { peerUrl: url, previousPeerUrl: undefined }, url)
+  for (const peerUrl of [OLD, 'http://127.0.0.1:1']) {
+    t.has(await reconcile(NEW, { peerUrl }, NEW), { peerUrl: NEW, previousPeerUrl: undefined }, peerUrl)
   }
 })
 
@@ -182,4 +182,10 @@ t.test('finds a listen address that this host lacks', async t => {
   const find = async (urls: string) => findMissingAddress(new Map([['listen-client-urls', urls]]))
   t.equal(await find(`${OLD},${MISSING}`), '203.0.113.1')
   t.equal(await find(`${OLD},https://0.0.0.0:2379,unix://socket:0`), undefined)
+})
+
+t.test('a member does not drop TLS while another uses it, even if the cluster lists the plain URL', async t => {
+  const plain = 'http://127.0.0.1:1'
+  t.match(await reconcile(plain, {}, plain), { peerUrl: OLD, events: [{ code: 'OptionIgnored', message: 'use TLS' }] })
+  t.has(await reconcile(plain, {}, plain, { otherPeerUrls: [['http://203.0.113.1:2380']] }), { peerUrl: plain })
 })

@@ -3,7 +3,7 @@ import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
 import type { Test } from 'tap'
-import { inspectEtcdProcesses } from '../../../../src/member/etcd/processes.ts'
+import { inspectEtcdProcesses } from '../../../../src/etcd/local/processes.ts'
 
 /** Inspects a fake /proc with one etcd, trusting only root. */
 async function inspect (t: Test, uids: string, exeMode = 0o755): Promise<object> {

@@ -1,5 +1,5 @@
 import t from 'tap'
-import { parseConfigFile } from '../../../../src/member/etcd/config-file.ts'
+import { parseConfigFile } from '../../../../src/etcd/local/config-file.ts'
 
 t.test('translates the TLS sections, lists and Booleans of a YAML file into flags', async t => {
   const flags = parseConfigFile(`
@@ -25,4 +25,19 @@ t.test('translates the TLS sections, lists and Booleans of a YAML file into flag
 
 t.test('ignores TLS flags at the top level, as etcd does', async t => {
   t.equal(parseConfigFile('client-crl-file: /crl\nclient-cert-auth: true\npeer-transport-security:').size, 0)
+})
+
+t.test('reads scalars as etcd does', async t => {
+  const cases = {
+    'e1': 'e1', 'E-1': 'E-1', '.': '.', '0x': '0x', '_1': '_1', '1:20': '1:20', '2024-01-02': '2024-01-02',
+    '1e999': '1e999', '"010"': '010', '!!str on': 'on', 'n': 'false', '010': '8', '0o17': '15', '0X1f': '31',
+    '-0b11': '-3', '1_000': '1000', '08': '8', '1e3': '1000', '1.50': '1.5', '~': undefined
+  }
+  for (const [text, expected] of Object.entries(cases)) {
+    t.equal(parseConfigFile(`name: ${text}`).get('name'), expected, text)
+  }
+})
+
+t.test('matches keys regardless of case, as etcd does', async t => {
+  t.equal(parseConfigFile('Peer-Transport-Security: { Allowed-CN: [Peer] }').get('peer-cert-allowed-cn'), 'Peer')
 })

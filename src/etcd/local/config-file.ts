@@ -1,6 +1,6 @@
 /** Translates etcd's YAML configuration into flags (`configYAML.configFromFile`, 3.4 to 3.7). */
-import { parse } from 'yaml'
-import type { EtcdFlags } from '../../etcd/flags.ts'
+import { parseDocument, Scalar, visit } from 'yaml'
+import type { EtcdFlags } from '../flags.ts'
 
 const SECTIONS = ['client-transport-security', 'peer-transport-security'] as const
 
@@ -20,6 +20,8 @@ const TLS_KEYS: Readonly<Record<string, readonly [client: string | undefined, pe
 /** etcd silently ignores these at the top level. The file has no way to set a revocation list. */
 const IGNORED_KEYS = [...Object.values(TLS_KEYS).flat(), 'client-crl-file', 'peer-crl-file']
 
+const STRING_TAG = 'tag:yaml.org,2002:str'
+
 type Mapping = Readonly<Record<string, unknown>>
 
 /**
@@ -27,8 +29,7 @@ type Mapping = Readonly<Record<string, unknown>>
  * @throws Error if the text is not a YAML mapping
  */
 export function parseConfigFile (text: string): EtcdFlags {
-  // As in etcd, `yes` is a Boolean, and the last of several equal keys wins.
-  const config = parse(text, { version: '1.1', uniqueKeys: false, intAsBigInt: true, logLevel: 'error' }) as Mapping
+  const config = parseYaml(text) as Mapping
   const values = new Map(Object.entries(config).filter(([key]) => !IGNORED_KEYS.includes(key)))
   for (const [index, sectionName] of SECTIONS.entries()) {
     const section = config[sectionName] as Mapping | null | undefined
@@ -39,6 +40,39 @@ export function parseConfigFile (text: string): EtcdFlags {
   }
   // A list becomes comma-separated, as on the command line.
   return new Map([...values].filter(([, value]) => isFlagValue(value)).map(([name, value]) => [name, String(value)]))
+}
+
+/** Reads YAML as etcd's library does (sigs.k8s.io/yaml), whose scalars follow neither YAML 1.1 nor 1.2. */
+function parseYaml (text: string): unknown {
+  // The last of several equal keys wins.
+  const document = parseDocument(text, { schema: 'failsafe', merge: true, uniqueKeys: false })
+  if (document.errors[0] !== undefined) throw document.errors[0]
+  visit(document, {
+    Scalar (position, node) {
+      if (typeof node.value !== 'string') return
+      // Go matches keys to fields regardless of case.
+      if (position === 'key') node.value = node.value.toLowerCase()
+      else if (node.type === Scalar.PLAIN && node.tag !== STRING_TAG) node.value = resolveScalar(node.value)
+    }
+  })
+  return document.toJS()
+}
+
+/** Returns the value of an unquoted scalar (`resolve` in go-yaml v2). Dates and base 60 numbers stay strings. */
+function resolveScalar (text: string): string | number | bigint | boolean | null {
+  if (/^(|~|null|Null|NULL)$/.test(text)) return null
+  if (/^(y|Y|yes|Yes|YES|true|True|TRUE|on|On|ON)$/.test(text)) return true
+  if (/^(n|N|no|No|NO|false|False|FALSE|off|Off|OFF)$/.test(text)) return false
+  if (!/^[-+.\d]/.test(text)) return text
+
+  const number = text.replaceAll('_', '')
+  const [, sign, digits] = /^([-+]?)(0x[\da-f]+|0o?[0-7]+|0b[01]+|0|[1-9]\d*)$/i.exec(number) ?? []
+  if (digits !== undefined) {
+    const magnitude = BigInt(digits.replace(/^0(?=\d)/, '0o'))
+    return sign === '-' ? -magnitude : magnitude
+  }
+  const isFloat = /^[-+]?(\.\d+|\d+(\.\d*)?)(e[-+]?\d+)?$/i.test(number) && Number.isFinite(Number(number))
+  return isFloat ? Number(number) : text
 }
 
 function isFlagValue (value: unknown): boolean {

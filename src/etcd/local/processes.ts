@@ -4,16 +4,16 @@ import { open, readdir, readFile, readlink, stat } from 'node:fs/promises'
 import { basename, join, resolve } from 'node:path'
 import { normalizePeerUrl } from '../../admission/rules/peer-url.ts'
 import type { ObservedMember } from '../../admission/rules/types.ts'
+import { selectSettings } from '../../config/settings.ts'
 import type { Settings } from '../../config/settings.ts'
-import { completeAccessFlags } from '../../etcd/access-flags.ts'
-import type { AccessFlags } from '../../etcd/access-flags.ts'
-import { parseFlags } from '../../etcd/flags.ts'
+import { completeAccessFlags } from '../access-flags.ts'
+import type { AccessFlags } from '../access-flags.ts'
+import { parseFlags } from '../flags.ts'
 import { hasErrorCode, ignoreExitedOrHidden } from '../../lib/errors.ts'
 import type { MemberId } from '../../lib/etcd.ts'
 import { withIdentity } from '../../lib/privileges.ts'
 import type { UserIdentity } from '../../lib/privileges.ts'
 import { parseConfigFile } from './config-file.ts'
-import { selectSettings } from './config.ts'
 
 /** The service accounts that run etcd in Lockkeeper's systemd units, k0s and distribution packages. */
 const ETCD_ACCOUNTS = ['lockkeeper', 'etcd']
@@ -113,7 +113,8 @@ async function readProcess (pid: string, directory: string): Promise<LocalEtcd |
     const nameEnd = line.indexOf('=')
     return [line.slice(0, nameEnd), line.slice(nameEnd + 1)]
   }))
-  const flags = parseFlags(args, environment)
+  // etcd ignores a variable that is empty.
+  const flags = parseFlags(args, new Map([...environment].filter(([, value]) => value !== '')))
   const cwd = await readlink(join(directory, 'cwd'))
   const locate = (path = ''): string => join(directory, 'root', resolve(cwd, path))
   const configFile = flags.has('config-file') ? locate(flags.get('config-file')) : undefined
