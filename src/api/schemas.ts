@@ -4,12 +4,13 @@
  *
  * Every object in a body has a `title`. It becomes the name of a type in generated clients, so it must not change.
  */
-import { Type } from 'typebox'
+import * as Type from 'typebox'
 import type { Static, TArrayOptions, TSchema, TSchemaOptions } from 'typebox'
 import { MAX_NODE_LENGTH } from '../admission/rules/peer-url.ts'
 import type { Policy } from '../admission/rules/policy.ts'
 import { QUORUM_STATES } from '../admission/rules/quorum.ts'
 import { HEALTH_STATES } from '../admission/rules/types.ts'
+import { MAX_NOTE_LENGTH } from '../config/parse.ts'
 import { TERMS } from '../etcd/client-terms.ts'
 import type { ReasonCode } from '../lib/reasons.ts'
 import { FINDING_CODES } from './finding-codes.ts'
@@ -286,7 +287,9 @@ export type MembershipStatus = Static<typeof MembershipStatus>
 
 /** Null represents a request without a body. */
 export const PauseRequestBody = nullable(Type.Object({
-  reason: optional(Type.String({ maxLength: 500, description: 'The reason for the pause, shown to joiners' }))
+  reason: optional(Type.String({
+    maxLength: MAX_NOTE_LENGTH, description: 'The reason for the pause, shown to joiners'
+  }))
 }, { title: 'PauseRequest', additionalProperties: false }))
 
 export const PauseStatus = Type.Object({ user: Text, reason: Text, since: Timestamp }, {
@@ -450,7 +453,7 @@ export const CreateTokenRequestBody = Type.Object({
     description: 'Grants the CA keys, which are needed to run a k0s controller or the join API. In a standalone ' +
       'cluster, defaults to true for a controller token if the caller\'s token also grants them'
   })),
-  description: Type.Optional(Type.String({ maxLength: 500 }))
+  description: Type.Optional(Type.String({ maxLength: MAX_NOTE_LENGTH }))
   // A misspelt restriction would otherwise yield a token without it.
 }, { title: 'TokenRequest', additionalProperties: false })
 

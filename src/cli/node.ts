@@ -1,5 +1,4 @@
 import { existsSync } from 'node:fs'
-import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { LONG_TIMEOUT_FACTOR } from '../admission/confirm.ts'
 import type { SavedSettings } from '../admission/rules/settings.ts'
@@ -7,6 +6,7 @@ import { parseEtcdAccess } from '../config/etcd-access.ts'
 import type { ClusterFlags } from '../config/options.ts'
 import { loadEtcdOptions, withEtcd } from '../etcd/connect.ts'
 import { poll } from '../lib/poll.ts'
+import { readTextFile } from '../lib/text-file.ts'
 import { READ_TIMEOUT_MS } from '../lib/timeouts.ts'
 import { findMemberCas } from '../member/state/certificates.ts'
 import { readClusterCache, readSavedSettings } from '../member/state/cluster-cache.ts'
@@ -52,7 +52,7 @@ export async function findLocalNode (flags: ClusterFlags): Promise<LocalNode | u
   if (server !== undefined && !await confirmEndpoints(flags, server)) return undefined
   // The member that a former server used may have rejoined without the CA keys.
   if (server !== undefined && (server.memberDir === undefined || existsSync(server.caFile))) {
-    const readServerCa = async (): Promise<string> => readFile(server.caFile, 'utf8')
+    const readServerCa = async (): Promise<string> => readTextFile(server.caFile)
     const memberDir = server.memberDir === undefined ? undefined : new MemberDir(server.memberDir)
     const savedSettings = await (memberDir ? readSavedSettings(memberDir) : readSettingsFile(flags.dataDir))
     const { url } = server
@@ -83,7 +83,7 @@ async function confirmEndpoints (flags: ClusterFlags, { etcd: own }: ServerFile)
   if (access === undefined) return true
   const options = await loadEtcdOptions(access)
   const givenCa = options.credentials.ca?.toString()
-  const ownCa = own.ca === undefined ? undefined : await readFile(own.ca, 'utf8').catch(() => undefined)
+  const ownCa = own.ca === undefined ? undefined : await readTextFile(own.ca).catch(() => undefined)
   const hasServerUrls = access.endpoints.every(url => own.endpoints.includes(url))
   // Other URLs count only if they respond, so a slow cluster needs more time.
   const timeoutMs = hasServerUrls ? READ_TIMEOUT_MS : READ_TIMEOUT_MS * LONG_TIMEOUT_FACTOR

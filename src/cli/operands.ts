@@ -8,6 +8,9 @@ import { decodeJoinToken } from '../tokens/join-token.ts'
 import type { JoinToken } from '../tokens/join-token.ts'
 import { readSecret } from './stdin.ts'
 
+/** Precedes a token that was saved as a line for a shell, PowerShell or an environment file. */
+const ASSIGNMENT = /^(?:export +|set +|\$env:)?LOCKKEEPER_TOKEN *=/
+
 export interface Operands {
   readonly tokenArgument: string | undefined
   readonly etcdFlags: readonly string[]
@@ -50,7 +53,8 @@ export async function readJoinToken (
     throw new MemberUsageError('TokenMissing', 'a join token is required. Run `lockkeeper token create` on a node ' +
       `of the cluster, and pass the token with \`--token-file -\`${localMembers.length === 0 ? '' : restartHint}`)
   }
-  const decoded = decodeJoinToken(file === undefined ? source : await readTokenFile(file, signal))
+  const text = file === undefined ? source : await readTokenFile(file, signal)
+  const decoded = decodeJoinToken(text.trimStart().replace(ASSIGNMENT, ''))
   if (!decoded.ok) throw new MemberUsageError('TokenMalformed', decoded.message)
   return decoded.token
 }

@@ -1,15 +1,15 @@
 import { EOL } from 'node:os'
 import { createInterface } from 'node:readline'
 import { addAbortSignal } from 'node:stream'
-import { text } from 'node:stream/consumers'
 import { LockkeeperError } from '../lib/errors.ts'
+import { readText } from '../lib/text-file.ts'
 
 /**
  * Reads a secret from stdin: all of a pipe or file, or one line from a terminal, after a prompt and without echo.
  * @throws if the operator presses Ctrl-C or Ctrl-D, or `signal` aborts
  */
 export async function readSecret (prompt: string, signal: AbortSignal): Promise<string> {
-  if (!process.stdin.isTTY) return text(addAbortSignal(signal, process.stdin))
+  if (!process.stdin.isTTY) return readText(addAbortSignal(signal, process.stdin), 'stdin')
   // Raw mode turns off the echo, and also the kernel's limit of 4096 bytes per line, which a join token can exceed.
   const terminal = createInterface({ input: process.stdin, terminal: true, signal })
   process.stderr.write(prompt)

@@ -1,9 +1,9 @@
-import { readFile } from 'node:fs/promises'
 import { readClusterConfig } from '../admission/state/stored-settings.ts'
 import type { ClusterFlags } from '../config/options.ts'
 import { resolveSettings } from '../config/settings.ts'
 import { systemClock } from '../lib/clock.ts'
 import { hasErrorCode, LockkeeperError } from '../lib/errors.ts'
+import { readTextFile } from '../lib/text-file.ts'
 import { READ_TIMEOUT_MS } from '../lib/timeouts.ts'
 import { openTokenStore } from '../tokens/open.ts'
 import type { TokenLocation } from '../tokens/open.ts'
@@ -83,7 +83,7 @@ async function findServers (flags: ClusterFlags, node: LocalNode | undefined): R
 /** Returns the CA key, or undefined if it is missing or inaccessible. Only tokens that grant it depend on it. */
 async function readOptionalCaKey (path: string): Promise<string | undefined> {
   try {
-    return await readFile(path, 'utf8')
+    return await readTextFile(path)
   } catch (error) {
     if (hasErrorCode(error, 'ENOENT', 'EACCES')) return undefined
     throw error

@@ -1,7 +1,7 @@
 /** The format of the --config file: a YAML mapping of option names to values. */
-import { readFileSync } from 'node:fs'
 import type { Document } from 'yaml'
 import { errorMessage, UsageError } from '../lib/errors.ts'
+import { readTextFile } from '../lib/text-file.ts'
 
 /** The key for the flags that would follow `--`. Its value maps their names to their values. */
 export const ETCD_FLAGS_KEY = 'etcd-flags'
@@ -13,11 +13,18 @@ export type ConfigValues = Readonly<Record<string, unknown>>
  * @throws UsageError if the file is unreadable, or is not a YAML mapping
  */
 export async function readConfigFile (path: string): Promise<Document> {
-  const { isMap, parseDocument } = await import('../lib/yaml.ts')
+  const { isMap, parseAllDocuments, parseDocument } = await import('../lib/yaml.ts')
   try {
+    const text = await readTextFile(path)
     // Warnings quote an excerpt of the file, which may be part of a token.
-    const config: Document = parseDocument(readFileSync(path, 'utf8'), { logLevel: 'error' })
-    if (config.errors[0] !== undefined) throw config.errors[0]
+    const options = { logLevel: 'silent' } as const
+    const documents = parseAllDocuments(text, options)
+    const [syntaxError] = documents.flatMap(({ errors }) => errors)
+    if (syntaxError !== undefined) throw syntaxError
+    // A final `---` starts an empty document.
+    const [first, second] = documents.filter(document => document.toJS() !== null)
+    if (second !== undefined) throw new Error('expected one YAML document. Remove the "---" between the options')
+    const config: Document = first ?? parseDocument(text, options)
     if (config.toJS() === null) config.contents = config.createNode({})
     if (!isMap(config.contents)) throw new Error('expected a YAML mapping, such as "hold: 5s"')
     if (!isMap(config.get(ETCD_FLAGS_KEY) ?? config.contents)) {

@@ -23,6 +23,13 @@ export function rejectValue (message: string): never {
 /** Accepts any text unchanged. */
 export const anyText: OptionParser<string> = text => text
 
+/** The limit for the reason of a pause and the description of a token, in characters. */
+export const MAX_NOTE_LENGTH = 500
+
+/** Accepts text within {@link MAX_NOTE_LENGTH}. Like JSON Schema, it counts code points. */
+export const note: OptionParser<string> = text =>
+  Array.from(text).length <= MAX_NOTE_LENGTH ? text : rejectValue(`Expected at most ${MAX_NOTE_LENGTH} characters.`)
+
 /** Makes a path absolute, because the server records paths for commands that run in other working directories. */
 export const path: OptionParser<string> = text => resolve(text)
 
@@ -88,10 +95,11 @@ export const httpsUrl: OptionParser<string> = text => {
   return text.replace(/(?<!\/)\/+$/, '')
 }
 
-/** Accepts an etcd peer URL, without normalizing it. */
+/** Accepts an etcd peer URL. Strips surrounding whitespace and a trailing slash, but does not normalize the rest. */
 export const peerUrl: OptionParser<string> = text => {
-  const parsed = parsePeerUrl(text)
-  return parsed.ok ? text : rejectValue(`${parsed.message}.`)
+  const url = text.trim().replace(/\/$/, '')
+  const parsed = parsePeerUrl(url)
+  return parsed.ok ? url : rejectValue(`${parsed.message}.`)
 }
 
 /** Accepts an etcd client URL with an explicit port, and strips a trailing slash. */

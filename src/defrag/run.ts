@@ -106,7 +106,7 @@ function listDefragWarnings ({ view }: HealthyCluster): string[] {
   const voterCount = voters(view).length
   if (voterCount < 3) {
     warnings.push(voterCount === 1
-      ? 'this cluster has one voter, so it serves no requests while that member is defragmented'
+      ? 'this cluster has one voter, so it serves no requests during the defragmentation'
       : 'this cluster has two voters and needs both for quorum, so expect an outage while either is defragmented')
   }
   if (view.alarms.includes('NOSPACE')) {

@@ -1,9 +1,9 @@
-import { readFile } from 'node:fs/promises'
 import { FOREIGN_RESPONDER_MESSAGES, identifyApi } from '../api/identify.ts'
 import { resolvesElsewhere } from '../lib/dns.ts'
 import { errorMessage } from '../lib/errors.ts'
 import { urlHost } from '../lib/net.ts'
 import type { Result } from '../lib/result.ts'
+import { readTextFile } from '../lib/text-file.ts'
 import { MemberDir } from '../member/state/directory.ts'
 import { readMemberFile } from '../member/state/member-file.ts'
 import type { ServerFile } from '../server/server-file.ts'
@@ -24,7 +24,7 @@ export async function probeApi (
 ): Promise<ApiProbeResult> {
   let ca: Buffer
   try {
-    ca = await readFile(caFile)
+    ca = Buffer.from(await readTextFile(caFile))
   } catch (error) {
     return { ok: false, message: `cannot read the CA certificate: ${errorMessage(error)}` }
   }

@@ -7,10 +7,11 @@
  */
 import { X509Certificate } from 'node:crypto'
 import type { KeyObject } from 'node:crypto'
-import { readFile, stat } from 'node:fs/promises'
+import { stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { ignoreNotFound } from '../lib/errors.ts'
 import { connectKubernetes } from '../lib/kubernetes.ts'
+import { readTextFile } from '../lib/text-file.ts'
 import { isSamePublicKey } from '../pki/key-types.ts'
 import type { K0sAttachment } from '../server/server-file.ts'
 
@@ -51,7 +52,7 @@ export async function readCaState (
     // A controller that has lost either file keeps running, but gets a new CA at its next start.
     const files = await Promise.all([certFile, keyFile].map(async file => stat(file).catch(ignoreNotFound)))
     if (files.includes(undefined)) return 'mismatch'
-    return compareCas(await readFile(clientCaFile ?? certFile, 'utf8'), configMap?.data?.['client-ca-file'] ?? '')
+    return compareCas(await readTextFile(clientCaFile ?? certFile), configMap?.data?.['client-ca-file'] ?? '')
   } catch {
     return 'unknown'
   }

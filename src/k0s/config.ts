@@ -1,10 +1,11 @@
 /** Reads the settings of the local k0s controller: where its join API must listen, and where its etcd stores data. */
-import { readFile, stat } from 'node:fs/promises'
+import { stat } from 'node:fs/promises'
 import { isIP } from 'node:net'
 import { join, resolve } from 'node:path'
 import { parseFlags } from '../etcd/flags.ts'
 import { errorMessage, hasErrorCode, UsageError } from '../lib/errors.ts'
 import { formatUrl, isLoopback, isWildcard, normalizeHost } from '../lib/net.ts'
+import { readTextFile } from '../lib/text-file.ts'
 import { isGoTrue, nonEmptyString, parseControllerFlags } from './command.ts'
 import { readK0sUnit } from './unit.ts'
 
@@ -187,7 +188,7 @@ function parseApiSpec (clusterConfig: unknown, k0sDir: string): Omit<K0sConfig, 
 /** Returns the first document of a YAML file, as k0s does, or undefined if an optional file does not exist. */
 async function readYaml (path: string, { isOptional = true } = {}): Promise<unknown> {
   try {
-    const text = await readFile(path, 'utf8')
+    const text = await readTextFile(path)
     const [document] = (await import('../lib/yaml.ts')).parseAllDocuments(text, { version: '1.1' })
     const [syntaxError] = document?.errors ?? []
     if (syntaxError !== undefined) throw syntaxError

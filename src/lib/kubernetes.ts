@@ -1,9 +1,11 @@
 /** Calls the Kubernetes API with a timeout, and with errors that are safe to show. */
 import { once } from 'node:events'
 import type { Agent } from 'node:https'
+import { dirname } from 'node:path'
 import type { AppsV1Api, CoreV1Api } from '@kubernetes/client-node'
 import { LockkeeperError } from './errors.ts'
 import { droppedUser } from './privileges.ts'
+import { readTextFile } from './text-file.ts'
 
 /** A healthy API server responds within milliseconds, and k0s allows only 10 s for a whole join attempt. */
 const DEFAULT_TIMEOUT_MS = 3_000
@@ -26,8 +28,12 @@ export function connectKubernetes (kubeconfig?: string, timeoutMs = DEFAULT_TIME
     const source = kubeconfig ?? 'the service account'
     try {
       const config = new KubeConfig()
-      if (kubeconfig === undefined) config.loadFromCluster()
-      else config.loadFromFile(kubeconfig)
+      if (kubeconfig === undefined) {
+        config.loadFromCluster()
+      } else {
+        config.loadFromString(await readTextFile(kubeconfig))
+        config.makePathsAbsolute(dirname(kubeconfig))
+      }
       const cluster = config.getCurrentCluster()
       if (cluster === null) throw new LockkeeperError(`${source} has no current cluster`)
       // Even after privileges are dropped, a plugin would inherit root's environment and could inject input into

@@ -1,10 +1,10 @@
 /** Certificates and keys on disk. Files are written atomically; only the owner can read keys. */
 import { createPrivateKey } from 'node:crypto'
 import type { KeyObject } from 'node:crypto'
-import { readFile } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import * as durable from '../lib/durable.ts'
 import { errorMessage, hasErrorCode, LockkeeperError } from '../lib/errors.ts'
+import { readTextFile } from '../lib/text-file.ts'
 import { parseBundle } from './authority.ts'
 import type { CertifiedKey } from './certificates.ts'
 import { validateKeyPair } from './key-pair.ts'
@@ -34,7 +34,7 @@ export interface KeyPairPaths {
  */
 export async function readFileIfExists (path: string): Promise<string | undefined> {
   try {
-    return await readFile(path, 'utf8')
+    return await readTextFile(path)
   } catch (error) {
     if (hasErrorCode(error, 'ENOENT')) return undefined
     throw new PkiError(`cannot read ${path}: ${errorMessage(error)}`, { cause: error })

@@ -4,6 +4,7 @@ import type { Pause } from '../../admission/rules/types.ts'
 import { setPause } from '../../admission/state/pause.ts'
 import { clusterOptions } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
+import { note } from '../../config/parse.ts'
 import { LockkeeperError } from '../../lib/errors.ts'
 import { invokingUserName } from '../../lib/privileges.ts'
 import { withClusterAccess, withLongTimeouts } from '../cluster.ts'
@@ -19,7 +20,7 @@ export function pauseCommand (): Command {
     .description('Pauses admission on all servers until you run `lockkeeper resume`, for example during an ' +
       'upgrade or a backup. A join that is already in progress completes; all other joiners wait. ' +
       'Dead-member cleanup is suspended too.')
-    .option('--reason <text>', 'reason to show to waiting joiners', 'no reason given')
+    .option('--reason <text>', 'reason to show to waiting joiners', note, 'no reason given')
     .option('-y, --yes', 'skip the confirmation prompt')
     .action(async (flags: ClusterFlags & { readonly reason: string, readonly yes?: true }) => {
       await confirm('Pause admission of new members?', flags.yes === true)

@@ -2,7 +2,7 @@ import { Command, Option } from 'commander'
 import { cancelJoins } from '../../admission/removal.ts'
 import { clusterOptions } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
-import { httpsUrl, path } from '../../config/parse.ts'
+import { httpsUrl, note, path } from '../../config/parse.ts'
 import { UsageError } from '../../lib/errors.ts'
 import { createPreShared } from '../../member/bootstrap/pre-shared.ts'
 import { encodeJoinToken } from '../../tokens/join-token.ts'
@@ -68,7 +68,7 @@ function addLimitOptions (command: Command, defaultTtl: string): Command {
     .option('--uses <n>', 'maximum number of members that can join with the token (default: unlimited)')
     .option('--node <name>', 'restrict the token to this node (default: any node)')
     .option('--no-ca-keys', 'withhold the CA keys; the member runs no join API, and a server signs its certificate')
-    .option('--description <text>', 'description to show in `token list`')
+    .option('--description <text>', 'description to show in `token list`', note)
 }
 
 function preSharedCommand (): Command {

@@ -1,7 +1,7 @@
 /** Loads etcd client credentials from disk. */
-import { readFile } from 'node:fs/promises'
 import type { EtcdAccess } from '../../config/etcd-access.ts'
 import { errorMessage, UsageError } from '../../lib/errors.ts'
+import { readTextFile } from '../../lib/text-file.ts'
 import { validateKeyPair } from '../../pki/key-pair.ts'
 import type { ClientCredentials } from '../../pki/tls.ts'
 import type { EtcdCredentials } from './endpoint.ts'
@@ -27,7 +27,7 @@ export async function readCredentials (
     cert: await readOptionFile('--etcd-cert', cert),
     key: await readOptionFile('--etcd-key', key),
     username,
-    password: password?.toString().replace(/\r?\n$/, '')
+    password: password && trimBlankLines(password.toString())
   }
   checkKeyPair({ cert, key }, credentials)
   if (peer === undefined) return { credentials, peerCredentials: credentials }
@@ -40,6 +40,12 @@ export async function readCredentials (
   return { credentials, peerCredentials }
 }
 
+/** Removes the final line break and any blank lines after it. Spaces before it are part of a password. */
+function trimBlankLines (text: string): string {
+  const lineEnd = text.indexOf('\n', text.trimEnd().length)
+  return lineEnd === -1 ? text : text.slice(0, lineEnd).replace(/\r$/, '')
+}
+
 /** OpenSSL's own error names neither file, and it silently ignores a key of another type than the certificate's. */
 function checkKeyPair (paths: Pick<EtcdAccess, 'cert' | 'key'>, { cert, key }: ClientCredentials): void {
   if (cert === undefined || key === undefined) return
@@ -49,13 +55,14 @@ function checkKeyPair (paths: Pick<EtcdAccess, 'cert' | 'key'>, { cert, key }: C
 }
 
 /**
- * Reads the file that a command-line option refers to. Returns undefined if the option is not set.
+ * Reads the file that a command-line option refers to, and converts it to UTF-8.
+ * @returns undefined if the option is not set
  * @throws UsageError if the file cannot be read
  */
 export async function readOptionFile (option: string, path: string | undefined): Promise<Buffer | undefined> {
   if (path === undefined) return undefined
   try {
-    return await readFile(path)
+    return Buffer.from(await readTextFile(path))
   } catch (cause) {
     throw new UsageError(`cannot read ${option}: ${errorMessage(cause)}`, { cause })
   }

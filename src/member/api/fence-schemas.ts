@@ -1,5 +1,5 @@
 /** The wire format of the fencing routes. */
-import { Type } from 'typebox'
+import * as Type from 'typebox'
 import type { Static } from 'typebox'
 import { HEX_ID_PATTERN, readonlyArray, Timestamp } from '../../api/schemas.ts'
 

@@ -3,7 +3,7 @@
  * the server. So every field is optional, and unknown fields, reasons and verdicts are allowed. A body with a mistyped
  * field counts as empty.
  */
-import { Type } from 'typebox'
+import * as Type from 'typebox'
 import type { Static } from 'typebox'
 import { selectPlainUrls } from '../../admission/rules/peer-url.ts'
 import {

@@ -4,9 +4,11 @@ import { constants } from 'node:fs'
 import { access, readFile } from 'node:fs/promises'
 import { createServer } from 'node:net'
 import { listFlagFiles } from '../../etcd/flags.ts'
+import type { EtcdFlags } from '../../etcd/flags.ts'
 import { errorMessage, hasErrorCode } from '../../lib/errors.ts'
 import { PEER_PORT } from '../../lib/etcd.ts'
 import { listenHost, urlHost, urlPort } from '../../lib/net.ts'
+import { readTextFile } from '../../lib/text-file.ts'
 import { validatePeerCertificate } from '../../pki/certificates.ts'
 import { MemberUsageError } from '../errors.ts'
 import { renderArgs, renderFlags, toPeerClientTls } from './config.ts'
@@ -21,7 +23,7 @@ type ListenFlag = '--listen-peer-urls' | '--listen-client-urls'
  */
 export async function checkEtcdConfig (binaryPath: string, config: MemberConfig): Promise<void> {
   checkEtcdFlags(binaryPath, config)
-  await checkFilesReadable(config)
+  await checkFilesReadable(renderFlags(config))
   await checkPeerCertificates(config)
   for (const url of config.listenPeerUrls) await checkCanListen(url, '--listen-peer-urls')
   for (const url of config.listenClientUrls) await checkCanListen(url, '--listen-client-urls')
@@ -53,12 +55,26 @@ export function checkPeerPortIsDedicated (config: MemberConfig): void {
     `member serves clients or metrics on that port. Set --peer-url to a port of its own, usually ${PEER_PORT}`)
 }
 
-async function checkFilesReadable (config: MemberConfig): Promise<void> {
-  for (const { flag, path } of listFlagFiles(renderFlags(config))) {
+/**
+ * Checks that etcd can read the files that its flags name.
+ * @throws MemberUsageError
+ */
+export async function checkFilesReadable (flags: EtcdFlags): Promise<void> {
+  for (const { flag, path } of listFlagFiles(flags)) {
     await access(path, constants.R_OK).catch((cause: unknown) => {
       throw new MemberUsageError('FileUnreadable', `cannot read --${flag}: ${errorMessage(cause)}`, { cause })
     })
+    // A revocation list is binary, and may be large.
+    if (!flag.endsWith('crl-file')) await checkEtcdFindsPem(path)
   }
+}
+
+/** Go finds a PEM block only if its marker, in ASCII, starts a line. A byte order mark hides the first block. */
+async function checkEtcdFindsPem (path: string): Promise<void> {
+  const countBlocks = (text: string): number => `\n${text}`.split('\n-----BEGIN ').length - 1
+  if (countBlocks(await readTextFile(path)) <= countBlocks(await readFile(path, 'latin1'))) return
+  throw new MemberUsageError('CertificateInvalid',
+    `cannot use ${path}: etcd cannot read a PEM file with a byte order mark. Save it as UTF-8 without one`)
 }
 
 async function checkPeerCertificates (config: MemberConfig): Promise<void> {
@@ -71,7 +87,7 @@ async function checkPeerCertificates (config: MemberConfig): Promise<void> {
 }
 
 async function checkPeerCertificate (path: string, peerUrl: string, onlyUsage?: 'server' | 'client'): Promise<void> {
-  const pem = await readFile(path, 'utf8')
+  const pem = await readTextFile(path)
   let problem: string | undefined
   try {
     problem = validatePeerCertificate(pem, urlHost(peerUrl), Date.now(), onlyUsage)

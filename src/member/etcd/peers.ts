@@ -1,8 +1,8 @@
 /** Queries other members at their peer ports, which respond even without quorum. */
-import { readFile } from 'node:fs/promises'
 import type { PortTls } from '../../etcd/flags.ts'
 import { createEtcdHttpClient } from '../../etcd/probe/http-client.ts'
 import type { EtcdHttpClient } from '../../etcd/probe/http-client.ts'
+import { readTextFile } from '../../lib/text-file.ts'
 import { PROBE_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import { JoinError } from '../errors.ts'
 
@@ -12,7 +12,7 @@ export type PeerUrlLists = ReadonlyArray<readonly string[]>
 /** Creates an HTTP client that authenticates with the member's peer certificate. The caller must close it. */
 export async function createPeerClient (peerTls: PortTls): Promise<EtcdHttpClient> {
   const [ca, cert, key] = await Promise.all([peerTls.ca, peerTls.cert, peerTls.key].map(async path => {
-    return path === undefined ? undefined : readFile(path, 'utf8')
+    return path === undefined ? undefined : readTextFile(path)
   }))
   return createEtcdHttpClient({ ca, cert, key })
 }

@@ -2,7 +2,6 @@
  * A member's copy of the cluster settings and the server URLs, in `cluster.json`. With it, the member can start and
  * renew its certificate without quorum. It is separate from the state file because other processes update it.
  */
-import { readFile } from 'node:fs/promises'
 import { isDeepStrictEqual } from 'node:util'
 import { selectCopy } from '../../admission/rules/settings.ts'
 import type { SavedSettings } from '../../admission/rules/settings.ts'
@@ -17,6 +16,7 @@ import { BOOLEAN, HEX_ID, jsonParser, NUMBER, STRINGS } from '../../lib/json.ts'
 import type { FromSchema } from '../../lib/json.ts'
 import { sanitize } from '../../lib/sanitize.ts'
 import { readJsonFile, writeStateFile } from '../../lib/state-file.ts'
+import { readTextFile } from '../../lib/text-file.ts'
 import { MAX_FALLBACK_SERVERS } from '../../tokens/join-token.ts'
 import { listRegisteredUrls } from '../../tokens/servers.ts'
 import type { MemberDir } from './directory.ts'
@@ -106,7 +106,7 @@ export async function refreshClusterCache (
   const { server, standalone, etcd, clusterId } = member
   const read = await readClusterConfig(store, timeoutMs, await readSettingsCopy(memberDir, member))
   if (!read.ok) return read
-  const etcdCa = etcd?.ca === undefined ? undefined : await readFile(etcd.ca, 'utf8')
+  const etcdCa = etcd?.ca === undefined ? undefined : await readTextFile(etcd.ca)
   const running = server === undefined ? [] : listRegisteredUrls(read.value.replicas, server.ca, etcdCa)
   // Keep the servers that are down, because they may be the first to return after an outage.
   const previous = await readClusterCache(memberDir)
