@@ -3,6 +3,7 @@
 import type { Command } from 'commander'
 import { defaultDataDir } from '../config/options.ts'
 import { redactStream } from '../lib/redact.ts'
+import { ignoreHangupWithoutTerminal } from '../lib/signals.ts'
 import { ActionCommand } from './command.ts'
 import { applyConfigFile } from './config-file.ts'
 import { fileErrorRemediation } from './errors.ts'
@@ -55,4 +56,5 @@ process.noDeprecation = true
 // Our own connections override this, but not those that a library opens for itself, such as to an OIDC provider.
 delete process.env['NODE_TLS_REJECT_UNAUTHORIZED']
 redactStream(process.stderr)
+ignoreHangupWithoutTerminal()
 void main()
