@@ -49,6 +49,8 @@ const DISPLAYED_LINES = 12
 /** For an etcd that is in the way: an orphan, a temporary one, or one that a restore replaces. */
 const SIGTERM_GRACE_MS = 10_000
 const POLL_INTERVAL_MS = 50
+/** The option of setpriv that terminates etcd when its parent dies. */
+const PDEATHSIG = ['--pdeathsig', 'TERM']
 
 /** The environment variables that etcd inherits. The GO* variables configure the Go runtime. */
 const INHERITED_VARIABLES: ReadonlySet<string> = new Set([
@@ -63,8 +65,7 @@ const INHERITED_VARIABLES: ReadonlySet<string> = new Set([
 export async function spawnEtcd (options: SpawnEtcdOptions): Promise<EtcdProcess> {
   const { binary, args, pidFile, onLine } = options
   const env = { ...etcdEnvironment(), ...options.env }
-  const hasSetpriv = spawnSync('setpriv', ['--version'], { env, stdio: 'ignore' }).status === 0
-  const [file, ...argv] = hasSetpriv ? ['setpriv', '--pdeathsig', 'TERM', '--', binary, ...args] : [binary, ...args]
+  const [file, ...argv] = hasPdeathsig(env) ? ['setpriv', ...PDEATHSIG, '--', binary, ...args] : [binary, ...args]
   // Prefer tmpfs: etcd must be able to report that its disk is full.
   const spool = openSpool(['/dev/shm', tmpdir(), dirname(pidFile)])
   const child = spawn(file, argv, { env, stdio: ['ignore', spool, spool], detached: true })
@@ -98,6 +99,11 @@ export async function spawnEtcd (options: SpawnEtcdOptions): Promise<EtcdProcess
     setTimeout(() => { child.kill('SIGKILL') }, graceMs).unref()
   }
   return { pid, exited, terminate, signal: signal => { child.kill(signal) } }
+}
+
+/** Reports whether setpriv is installed and accepts the option. RHEL 8's does not. */
+function hasPdeathsig (env: NodeJS.ProcessEnv): boolean {
+  return spawnSync('setpriv', [...PDEATHSIG, '--version'], { env, stdio: 'ignore' }).status === 0
 }
 
 /** Remediation for fatal etcd errors whose message does not suggest a fix. */

@@ -1,6 +1,6 @@
 import { spawnSync } from 'node:child_process'
 import { EventEmitter, once } from 'node:events'
-import { closeSync, existsSync, fstatSync, readdirSync, writeSync } from 'node:fs'
+import { closeSync, existsSync, fstatSync, readdirSync, writeFileSync, writeSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
 import { followSpool, openSpool } from '../../../../src/member/etcd/log-spool.ts'
@@ -45,6 +45,19 @@ t.test('a child keeps logging while its parent is frozen, and every line is forw
   t.ok(existsSync(marker))
   t.equal(describeExit(await child.exited), 'etcd exited (exit code 2): disk full')
   t.equal(lines.filter((line, index) => Number(line) === index + 1).length, 20_000)
+})
+
+t.test('starts the child directly if setpriv has no --pdeathsig', async t => {
+  const directory = await temporaryDirectory(t)
+  writeFileSync(join(directory, 'setpriv'), '#!/bin/sh\ntest "$1" = --version\n', { mode: 0o755 })
+  const child = await spawnEtcd({
+    binary: '/bin/sh',
+    args: ['-c', 'echo started'],
+    pidFile: join(directory, 'pid'),
+    env: { PATH: directory },
+    onLine: () => undefined
+  })
+  t.has(await child.exited, { code: 0, lastLines: ['started'] })
 })
 
 t.test('the log spool truncates forwarded output and continues reading', async t => {
