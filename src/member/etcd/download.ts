@@ -1,6 +1,7 @@
-import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import { join } from 'node:path'
+import { buffer } from 'node:stream/consumers'
+import { gunzipSync } from 'node:zlib'
 import * as durable from '../../lib/durable.ts'
 import { errorMessage, LockkeeperError } from '../../lib/errors.ts'
 
@@ -56,11 +57,22 @@ export async function downloadRelease (
 }
 
 async function unpack (archive: Buffer, name: string, directory: string): Promise<void> {
+  const files = await readTarFiles(gunzipSync(archive))
   await durable.mkdir(directory, 0o755)
   // etcd is written last, because its presence marks the directory as complete.
   for (const program of [...ETCD_TOOLS, 'etcd']) {
-    const options = { input: archive, stdio: 'pipe', maxBuffer: Infinity } as const
-    const content = execFileSync('tar', ['-xzOf', '-', `${name}/${program}`], options)
+    const content = files.get(`${name}/${program}`)
+    if (content === undefined) throw new Error(`the archive has no ${program}`)
     await durable.writeFile(join(directory, program), content, 0o755)
   }
+}
+
+/** Returns the content of each entry, by its path. */
+async function readTarFiles (tarball: Buffer): Promise<Map<string, Buffer>> {
+  const { extract } = await import('tar-stream')
+  const entries = extract()
+  entries.end(tarball)
+  const files = new Map<string, Buffer>()
+  for await (const entry of entries) files.set(entry.header.name, await buffer(entry as AsyncIterable<Buffer>))
+  return files
 }

@@ -31,6 +31,10 @@ t.test('caches etcd and its tools only if the checksum matches', async t => {
   await t.rejects(downloadRelease(cache, undefined, release('0'.repeat(64))), { code: 'ChecksumMismatch' })
   t.same(readdirSync(cache), [])
   const checksum = createHash('sha256').update(archive).digest('hex')
+  const searchPath = process.env['PATH']
+  t.teardown(() => { process.env['PATH'] = searchPath })
+  process.env['PATH'] = cache // It has no tar.
   t.equal(await downloadRelease(cache, undefined, release(checksum)), join(cache, '9.9.9', 'etcd'))
   t.same(readdirSync(join(cache, '9.9.9')), ['etcd', 'etcdctl', 'etcdutl'])
+  t.equal(readFileSync(join(cache, '9.9.9', 'etcdutl'), 'utf8'), 'etcdutl')
 })
