@@ -1,5 +1,6 @@
 # Runs the join API as a static pod next to a kubeadm-managed etcd. Copy this file to /etc/kubernetes/manifests on
-# each control plane host. Build the image with `docker build --tag lockkeeper .` in a clone of this repository.
+# each control plane host. Build the image with `docker build --tag lockkeeper:local .` in a clone of this repository,
+# and load it into each host's runtime. For containerd: `docker save lockkeeper:local | ctr -n k8s.io images import -`.
 apiVersion: v1
 kind: Pod
 metadata:
@@ -11,7 +12,9 @@ spec:
   priorityClassName: system-node-critical
   containers:
     - name: lockkeeper
-      image: lockkeeper
+      image: lockkeeper:local
+      # This pod reads the CA keys, so the kubelet must not fetch an image of that name from a public registry.
+      imagePullPolicy: Never
       args:
         - serve
         - --listen=:9443

@@ -53,6 +53,7 @@ t.test('admin commands need no token on the server\'s host', async t => {
 t.test('the flags in the static pod manifest work with a kubeadm PKI', async t => {
   const text = readFileSync(join(import.meta.dirname, '../../deploy/kubernetes/lockkeeper.yaml'), 'utf8')
   const pod = parse(text) as { spec: { containers: [{ args: string[] }] } }
+  t.has(pod.spec.containers[0], { image: 'lockkeeper:local', imagePullPolicy: 'Never' })
   const [command, listen, ...flags] = pod.spec.containers[0].args
   t.same([command, listen], ['serve', '--listen=:9443'])
   // k0s can stand in for kubeadm because both use the same PKI file names.
