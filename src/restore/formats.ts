@@ -1,7 +1,6 @@
 /** Opens the file that a restore starts from, and determines its format from its content. */
 import { randomUUID } from 'node:crypto'
-// eslint-disable-next-line no-restricted-imports -- writes the spool
-import { createReadStream, createWriteStream } from 'node:fs'
+import { createReadStream } from 'node:fs'
 // eslint-disable-next-line no-restricted-imports -- the spool is deleted as soon as it is open
 import { open, rm, stat } from 'node:fs/promises'
 import type { FileHandle } from 'node:fs/promises'
@@ -10,7 +9,9 @@ import type { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { constants, gunzipSync } from 'node:zlib'
 import * as durable from '../lib/durable.ts'
-import { errorMessage, UsageError } from '../lib/errors.ts'
+import { errorMessage, hasErrorCode, UsageError } from '../lib/errors.ts'
+import { createGuardedStream } from '../member/backup/disk-guard.ts'
+import type { MemberDir } from '../member/state/directory.ts'
 import { readAt } from '../member/storage/data-file.ts'
 
 /**
@@ -47,22 +48,25 @@ export interface BackupInput {
   readonly openedFile: FileHandle | undefined
   /** Where to put a temporary copy, unless TMPDIR is set. */
   readonly spoolDir: string
+  /** The member whose disk that copy must not fill. */
+  readonly memberDir: MemberDir
 }
 
 /**
  * Opens a backup for repeated reading. What can be read only once is first copied to a file that has no name.
  * @throws UsageError with the code `FileUnreadable`
+ * @throws LockkeeperError with the code `InsufficientDiskSpace` if the copy would fill the member's disk
  */
 export async function openBackupFile (input: BackupInput, signal: AbortSignal): Promise<FileHandle> {
-  const { path, openedFile, spoolDir } = input
+  const { path, openedFile } = input
   try {
-    if (openedFile !== undefined) return await spool(openedFile.createReadStream(), spoolDir, signal)
+    if (openedFile !== undefined) return await spool(openedFile.createReadStream(), input, signal)
     if (path === '-') {
       if (process.stdin.isTTY) throw new Error('it is a terminal. Pipe a backup into this command')
-      return await spool(process.stdin, spoolDir, signal)
+      return await spool(process.stdin, input, signal)
     }
     const stats = await stat(path)
-    if (stats.isFIFO()) return await spool(createReadStream(path), spoolDir, signal)
+    if (stats.isFIFO()) return await spool(createReadStream(path), input, signal)
     if (stats.isDirectory()) throw new Error('it is a directory. If it is etcd\'s, restore its file member/snap/db')
     if (!stats.isFile()) throw new Error('it is not a regular file')
     // A rerun after a power failure needs it. Best effort, because it may be on a disk that has just failed.
@@ -70,17 +74,26 @@ export async function openBackupFile (input: BackupInput, signal: AbortSignal): 
     return await open(path)
   } catch (cause) {
     signal.throwIfAborted()
+    if (hasErrorCode(cause, 'InsufficientDiskSpace')) throw cause
     throw new UsageError(`cannot read ${describePath(path)}: ${errorMessage(cause)}`, { code: 'FileUnreadable', cause })
   }
 }
 
-async function spool (source: Readable, spoolDir: string, signal: AbortSignal): Promise<FileHandle> {
-  const path = join(process.env['TMPDIR'] ?? spoolDir, `lockkeeper-${randomUUID()}`)
+async function spool (source: Readable, input: BackupInput, signal: AbortSignal): Promise<FileHandle> {
+  const directory = process.env['TMPDIR'] ?? input.spoolDir
+  const path = join(directory, `lockkeeper-${randomUUID()}`)
   // eslint-disable-next-line no-restricted-syntax -- see the import of `rm`
   const file = await open(path, 'wx+', 0o600)
   await rm(path)
-  await pipeline(source, createWriteStream('', { fd: file.fd, autoClose: false }), { signal })
-  return file
+  const refusal = `cannot restore: a temporary copy of the backup in ${directory} would fill etcd's disk. ` +
+    'Free up disk space'
+  try {
+    await pipeline(source, createGuardedStream(file, input.memberDir, refusal), { signal })
+    return file
+  } catch (error) {
+    await file.close() // This frees the space.
+    throw error
+  }
 }
 
 /** Returns the name of a backup for messages. */

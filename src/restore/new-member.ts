@@ -2,11 +2,9 @@
 import { hostname } from 'node:os'
 import { UsageError } from '../lib/errors.ts'
 import { isLoopback, urlHost, urlPort } from '../lib/net.ts'
-import { formatSize } from '../lib/size.ts'
 import type { MemberIdentity } from '../member/bootstrap/staging.ts'
 import { createClusterPki } from '../member/certificates/cluster-pki.ts'
 import type { ClusterPki } from '../member/certificates/cluster-pki.ts'
-import { JoinError } from '../member/errors.ts'
 import { checkEtcdConfig } from '../member/etcd/check-config.ts'
 import { listOrigins } from '../member/etcd/clusters.ts'
 import { buildMemberConfig, parseExtraFlags } from '../member/etcd/config.ts'
@@ -20,7 +18,6 @@ import type { GrantedCas } from '../member/state/certificates.ts'
 import { asMemberOwner, isAdmitted, readMemberFile } from '../member/state/member-file.ts'
 import type { MemberFile } from '../member/state/member-file.ts'
 import { ignoreUnreadableData } from '../member/storage/data-file.ts'
-import { findExistingAncestor, readFreeSpace, WAL_RESERVE_BYTES } from '../member/storage/disk.ts'
 import { readLocalMember } from '../member/storage/local-member.ts'
 import { isSameCa } from '../pki/authority.ts'
 import { expiresAfter } from '../pki/validity.ts'
@@ -121,14 +118,4 @@ export async function checkMemberConfig (
   const initialCluster = [`${identity.node}=${identity.peerUrl}`]
   const member = { ...identity, phase: 'intended' } as const
   await checkEtcdConfig(etcdBinary, buildMemberConfig({ memberDir, extraFlags }, member, undefined, { initialCluster }))
-}
-
-/** Checks that there is room for the snapshot and for the data directory that is made from it. */
-export async function checkDiskSpace ({ request: { host: { memberDir } }, source }: Restore): Promise<void> {
-  const directory = findExistingAncestor(memberDir.join('etcd'))
-  const { freeBytes } = await asMemberOwner(memberDir, async () => readFreeSpace(directory))
-  const requiredBytes = 2 * source.databaseBytes + WAL_RESERVE_BYTES
-  if (freeBytes >= requiredBytes) return
-  throw new JoinError('InsufficientDiskSpace', `cannot restore: this needs ${formatSize(requiredBytes)}, but ` +
-    `${directory} has only ${formatSize(freeBytes)} available. Free up disk space`)
 }

@@ -20,13 +20,12 @@ import type { Clearance } from './clearance.ts'
 import { commitRestore, completeRestore } from './commit.ts'
 import { selectHistory } from './copy-rules.ts'
 import { admitBackup, isCopiedMember, openCopiedMember, readOwnSettings } from './copy.ts'
+import { checkDiskSpace } from './disk-space.ts'
 import { listSnapshotPeerUrls } from './facts.ts'
 import type { SourceCluster } from './facts.ts'
 import { planAbandon, planFinish, RERUN_HINT, RESUME_NOTE } from './finish.ts'
 import type { RestoreHost, RestoreTools } from './host.ts'
-import {
-  checkDiskSpace, checkMemberConfig, checkResumedAddress, choosePki, chooseRestoredIdentity
-} from './new-member.ts'
+import { checkMemberConfig, checkResumedAddress, choosePki, chooseRestoredIdentity } from './new-member.ts'
 import type { FinishOptions } from './old-members.ts'
 import type { Restore, RestoreRequest } from './request.ts'
 import {
@@ -78,7 +77,8 @@ const NO_SOURCE: SourceCluster = {
 export async function planRestore (request: RestoreRequest, context: PlanContext): Promise<Plan> {
   const { file, openedFile, isDrill, host } = request
   const { memberDir, spoolDir } = host
-  const backup = file === undefined ? undefined : await openBackup({ path: file, openedFile, spoolDir }, context)
+  const input = file === undefined ? undefined : { path: file, openedFile, spoolDir, memberDir }
+  const backup = input && await openBackup(input, context)
   await host.check()
   const stored = await asMemberOwner(memberDir, async () => readStoredMember(host))
 
@@ -158,7 +158,7 @@ async function runPreflight (restore: Restore, context: PlanContext): Promise<Pr
   const pki = await choosePki(restore)
   const tools = await host.planTools(source.etcdVersion, context)
   const identity = await chooseRestoredIdentity(restore).finally(releasePreferredPorts)
-  await checkDiskSpace(restore)
+  await checkDiskSpace(host.memberDir, source)
 
   const subject = { host, source, local, peerUrl: identity.peerUrl }
   const known = isDrill ? [] : await listKnownClusters(restore, pki, identity.peerUrl, context.signal)

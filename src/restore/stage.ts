@@ -2,10 +2,9 @@
  * Builds a complete member directory from a backup or from the local data, without touching the existing member.
  * The restored etcd runs once on private ports, so data that cannot start is rejected before anything is replaced.
  */
-// eslint-disable-next-line no-restricted-imports -- writes the source, which is deleted before the commit
-import { createWriteStream, existsSync } from 'node:fs'
+import { existsSync } from 'node:fs'
 // eslint-disable-next-line no-restricted-imports -- copies the source, which is deleted before the commit
-import { cp } from 'node:fs/promises'
+import { cp, open } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
@@ -23,6 +22,7 @@ import { urlHost } from '../lib/net.ts'
 import { reportPercent } from '../lib/progress.ts'
 import type { FenceNotice } from '../member/api/fence-schemas.ts'
 import { readArchive } from '../member/backup/archive.ts'
+import { createGuardedStream } from '../member/backup/disk-guard.ts'
 import { disableAuth, enableAuth, provisionMemberUser } from '../member/bootstrap/auth.ts'
 import { describeFirstMember, withStagingEtcd } from '../member/bootstrap/staging.ts'
 import type { MemberIdentity, StagingEtcd, StagingOptions } from '../member/bootstrap/staging.ts'
@@ -43,6 +43,7 @@ import type { CertifiedKey } from '../pki/certificates.ts'
 import { ensureLeaf, localPeerNames } from '../pki/leaf.ts'
 import { CLIENT_RECORDS_KEY } from '../status/clients/records.ts'
 import { listDroppedSettings, SET_AGAIN_HINT } from './choices.ts'
+import { requireRoomForCopy } from './disk-space.ts'
 import type { BackupFormat } from './formats.ts'
 
 /** etcd indexes all keys before it serves, which takes minutes for a large database on a slow disk. */
@@ -98,6 +99,7 @@ export async function stageRestore (spec: RestoreSpec, options: StageOptions): P
   const snapshotFile = format === 'local'
     ? await copyLocalData(spec, sourceDir, options)
     : await extractSnapshot(format, sourceDir, options)
+  await requireRoomForCopy([snapshotFile], stagingDir.path)
   onEvent({ kind: 'progress', message: 'creating the data directory' })
   const hasChecksum = format === 'archive' || format === 'snapshot'
   const { node: name, peerUrl } = identity
@@ -201,14 +203,19 @@ async function replaceOwnKeys (
 async function extractSnapshot (format: BackupFormat, directory: MemberDir, options: StageOptions): Promise<string> {
   const { openBackup, signal, onEvent } = options
   const path = directory.join('snapshot.db')
-  const snapshot = createWriteStream(path, { mode: 0o600 })
-  if (format === 'archive') {
-    const progress = reportPercent(message => { onEvent({ kind: 'progress', message }) })
-    await readArchive(openBackup(), { snapshot, signal, onProgress: (...counts) => progress('extracting', ...counts) })
-  } else {
-    await pipeline(openBackup(), snapshot, { signal })
+  // eslint-disable-next-line no-restricted-syntax -- writes the source, which is deleted before the commit
+  const file = await open(path, 'wx', 0o600)
+  const refusal = 'cannot restore: the snapshot would fill etcd\'s disk. Free up disk space'
+  const snapshot = createGuardedStream(file, directory, refusal)
+  const progress = reportPercent(message => { onEvent({ kind: 'progress', message }) })
+  const onProgress = (bytes: number, totalBytes: number): void => { progress('extracting', bytes, totalBytes) }
+  try {
+    if (format === 'archive') await readArchive(openBackup(), { snapshot, signal, onProgress })
+    else await pipeline(openBackup(), snapshot, { signal })
+    return path
+  } finally {
+    await file.close()
   }
-  return path
 }
 
 /**
@@ -223,7 +230,9 @@ async function copyLocalData (spec: RestoreSpec, directory: MemberDir, options: 
   const database = join('snap', 'db')
   onEvent({ kind: 'progress', message: 'copying the local data' })
   // If another etcd had the whole volume, its `member` directory is ours too, and contains the copy.
-  for (const name of ['snap', 'wal'].filter(name => existsSync(join(original, name)))) {
+  const names = ['snap', 'wal'].filter(name => existsSync(join(original, name)))
+  await requireRoomForCopy(names.map(name => join(original, name)), directory.path)
+  for (const name of names) {
     await cp(join(original, name), join(copy, name), { recursive: true, dereference: true })
   }
   // The copy still lists the old members, and must never pass for one of them.

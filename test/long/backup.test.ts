@@ -182,6 +182,14 @@ await t.test('under systemd', async t => {
     t.equal(await node.mustRun('find /mnt/small /srv/etcd -name "b.tgz*"'), '')
   })
 
+  await t.test('a piped restore stops before it fills etcd\'s disk, even in a dry run', async t => {
+    const pid = await node.mustRun('pidof etcd')
+    await resize(200)
+    const command = 'head -c 300M /dev/zero | TMPDIR=/srv/etcd lockkeeper restore --dry-run -'
+    t.match(await node.run(command), { code: 1, output: 'would fill etcd\'s disk' })
+    t.equal(await node.mustRun('pidof etcd'), pid)
+  })
+
   await t.test('the service skips the backup while space is short, and takes it afterwards', async t => {
     await resize(1_024)
     await node.mustRun('touch -d "1 hour ago" /srv/etcd/member.json && rm /srv/etcd/next-sync')
@@ -192,6 +200,15 @@ await t.test('under systemd', async t => {
     await node.mustRun('rm -f /srv/etcd/next-sync')
     await until('only a backup remains', async () => /^\S+\.tar\.gz\n$/.test(await list()))
     t.match(await node.mustRun('lockkeeper doctor'), /Newest local backup: 1m old/)
+  })
+
+  await t.test('data with a CORRUPT alarm does not replace an earlier backup', async t => {
+    const before = await node.mustRun('cksum /root/backup.tgz')
+    await node.mustRun('curl --fail --cacert test/ca.crt --cert test/client.crt --key test/client.key ' +
+      'https://127.0.0.1:2379/v3/maintenance/alarm --data \'{"action": "ACTIVATE", "alarm": "CORRUPT", "memberID": 1}\'')
+    t.match(await node.run('lockkeeper backup /root/backup.tgz'), { code: 1, output: 'new file name' })
+    t.equal(await node.mustRun('cksum /root/backup.tgz'), before)
+    t.match(await node.run('lockkeeper backup /root/corrupt.tgz'), { code: 0, output: 'CORRUPT' })
   })
 
   await t.test('uninstalling keeps the backups', async t => {

@@ -1,3 +1,4 @@
+import { existsSync } from 'node:fs'
 import { lstat } from 'node:fs/promises'
 import { dirname, resolve } from 'node:path'
 import { Writable } from 'node:stream'
@@ -12,7 +13,7 @@ import { reportPercent } from '../../lib/progress.ts'
 import { formatOutput } from '../../lib/sanitize.ts'
 import { onInterrupt } from '../../lib/signals.ts'
 import { formatSize } from '../../lib/size.ts'
-import { streamBackup, writeBackup } from '../../member/backup/create.ts'
+import { requireReplaceable, streamBackup, writeBackup } from '../../member/backup/create.ts'
 import type { BackupOptions, BackupSource, SourceState } from '../../member/backup/create.ts'
 import { withClusterAccess } from '../cluster.ts'
 import { ActionCommand } from '../command.ts'
@@ -98,9 +99,13 @@ async function createBackup (path: string, givenFlags: ClusterFlags, options: Ba
       process.stdout.write(chunk, done)
     }
   })
+  const beforeSnapshot = async (state: SourceState): Promise<void> => {
+    if (existsSync(path)) requireReplaceable(state)
+  }
+  const fileOptions = { ...options, beforeSnapshot }
   const state = path === STDOUT
     ? await withSource(async source => streamBackup(stdout, source, options))
-    : await durable.streamFile(path, async file => withSource(async source => writeBackup(file, source, options)))
+    : await durable.streamFile(path, async file => withSource(async source => writeBackup(file, source, fileOptions)))
   if (path !== STDOUT) sizeBytes = (await lstat(path)).size
   const { createdAt, node, clusterId, revision, etcdVersion } = state.manifest
   const warnings = listBackupWarnings(state, options)

@@ -1,8 +1,7 @@
 /** Creates a verified backup of a running member. */
-import { stat } from 'node:fs/promises'
 import type { FileHandle } from 'node:fs/promises'
 import { hostname } from 'node:os'
-import { Writable } from 'node:stream'
+import type { Writable } from 'node:stream'
 import type { IResponseHeader } from 'etcd3'
 import { selectCopy } from '../../admission/rules/settings.ts'
 import type { SavedSettings } from '../../admission/rules/settings.ts'
@@ -25,15 +24,13 @@ import type { GrantedCas } from '../state/certificates.ts'
 import { readClusterCache } from '../state/cluster-cache.ts'
 import type { MemberDir } from '../state/directory.ts'
 import { readMemberFile } from '../state/member-file.ts'
-import { MIN_FREE_BYTES, readFreeSpace } from '../storage/disk.ts'
 import { readArchive, writeArchive } from './archive.ts'
 import type { BackupManifest } from './archive.ts'
+import { createGuardedStream } from './disk-guard.ts'
 import { withSnapshot } from './snapshot.ts'
 
 /** A backup is needed most when the cluster is slow. */
 const BACKUP_CALL_TIMEOUT_MS = 5_000
-/** Flushing gigabytes at once would stall etcd's own fsync calls on the same disk, and could cause an election. */
-const FLUSH_BYTES = 8 * 1024 ** 2
 
 /** The first endpoint that responds is used. */
 export interface BackupSource extends EtcdOptions {
@@ -109,6 +106,17 @@ function divergedError ({ manifest }: SourceState): LockkeeperError {
     'this version under a new name with --no-compare, and run `lockkeeper doctor`', { code: 'DataDiverged' })
 }
 
+/**
+ * Checks that a member's data may replace an earlier backup, which could be the last good one.
+ * @throws LockkeeperError with the code `DataDiverged`
+ */
+export function requireReplaceable (state: Pick<SourceState, 'hasCorruptAlarm' | 'consistency'>): void {
+  if (!state.hasCorruptAlarm && state.consistency !== 'diverged') return
+  const evidence = state.hasCorruptAlarm ? 'etcd has a CORRUPT alarm' : 'the members\' data differs'
+  throw new LockkeeperError(`${evidence}, so damaged data could replace the backup in that file. Use a new file name`,
+    { code: 'DataDiverged' })
+}
+
 async function streamArchive (
   destination: Writable, endpoint: Endpoint, { manifest, cas }: SourceState, { signal, onProgress }: BackupOptions
 ): Promise<void> {
@@ -135,7 +143,8 @@ export async function writeBackup (
   file: FileHandle, source: BackupSource, options: BackupOptions
 ): Promise<SourceState> {
   const { signal, onProgress } = options
-  const state = await streamBackup(createFlushingStream(file, source.memberDir), source, options)
+  const refusal = 'the archive would fill etcd\'s disk. Free up space, or use another disk'
+  const state = await streamBackup(createGuardedStream(file, source.memberDir, refusal), source, options)
   const written = file.createReadStream({ start: 0, autoClose: false })
   await readArchive(written, { signal, onProgress: (...counts) => onProgress?.('verifying', ...counts) })
     .catch((cause: unknown) => {
@@ -144,27 +153,6 @@ export async function writeBackup (
         { code: 'VerificationFailed', cause })
     })
   return state
-}
-
-function createFlushingStream (file: FileHandle, memberDir: MemberDir | undefined): Writable {
-  let unflushedBytes = 0
-  const append = async (chunk: Buffer): Promise<void> => {
-    await file.appendFile(chunk)
-    unflushedBytes += chunk.length
-    if (unflushedBytes < FLUSH_BYTES) return
-    unflushedBytes = 0
-    await file.datasync()
-    if (memberDir !== undefined) await protectMemberDisk(file, memberDir)
-  }
-  return new Writable({ write (chunk: Buffer, _encoding, done) { append(chunk).then(() => done(), done) } })
-}
-
-/** Fails before `file` fills the member's file system, because etcd exits if it cannot write. */
-async function protectMemberDisk (file: FileHandle, { path }: MemberDir): Promise<void> {
-  const [target, member, { freeBytes }] = await Promise.all([file.stat(), stat(path), readFreeSpace(path)])
-  if (target.dev !== member.dev || freeBytes >= MIN_FREE_BYTES) return
-  throw new LockkeeperError('the archive would fill etcd\'s disk. Free up space, or use another disk',
-    { code: 'InsufficientDiskSpace' })
 }
 
 async function readState (
