@@ -74,6 +74,11 @@ export function requiresAllVoters (text: string): boolean {
 /** The patch release that every member needs before an upgrade to a minor version, from etcd's upgrade guides. */
 const UPGRADE_PREREQUISITES = new Map([['3.6', '3.5.26'], ['3.7', '3.6.11']])
 
+/** Reports whether an upgrade to `minorVersion` needs a certain patch release on every member first. */
+export function requiresPatch (minorVersion: string): boolean {
+  return UPGRADE_PREREQUISITES.has(minorVersion)
+}
+
 /** Returns the release that a member must run before any member upgrades to `minorVersion`, unless it already does. */
 export function findMissingPatch (running: EtcdVersion, minorVersion: string): string | undefined {
   const required = UPGRADE_PREREQUISITES.get(minorVersion)

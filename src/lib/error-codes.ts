@@ -116,7 +116,7 @@ export const ERROR_CODES = {
   TokenMissing: 'A join token is required',
   UnexpectedResponse: 'The server\'s response is unusable',
   UnitConflict: 'An existing systemd unit conflicts with ours',
-  UpgradeUnsafe: 'etcd\'s guide forbids this upgrade for now',
+  UpgradeUnsafe: 'etcd\'s guide forbids this upgrade for now, or a member\'s version is unknown',
   VerificationFailed: 'The written backup failed verification',
   VersionMismatch: 'This etcd version does not suit the cluster or data',
   VolumeNotWritable: 'The pod\'s volume has no member, and the pod cannot write to it',

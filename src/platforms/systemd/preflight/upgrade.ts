@@ -1,6 +1,6 @@
 /** Refuses an upgrade of etcd that its upgrade guide forbids, because the first member would panic. */
 import { trustedPayload } from '../../../etcd/probe/http-client.ts'
-import { findMissingPatch, formatVersion, parseVersion } from '../../../etcd/version.ts'
+import { findMissingPatch, formatVersion, parseVersion, requiresPatch } from '../../../etcd/version.ts'
 import type { EtcdVersion } from '../../../etcd/version.ts'
 import { RefusedError } from '../../../lib/errors.ts'
 import { jsonParser, STRING } from '../../../lib/json.ts'
@@ -37,6 +37,8 @@ export interface UpgradeFacts {
   readonly minorVersion: string
   /** The members whose version is known. */
   readonly members: ReadonlyArray<{ readonly host: string, readonly version: EtcdVersion }>
+  /** The hosts of the other members that were asked for their version, and did not report it. */
+  readonly silentHosts: readonly string[]
   readonly isV2Enabled: boolean
   /** Undefined if that could not be checked. */
   readonly hasV2Data: boolean | undefined
@@ -44,13 +46,16 @@ export interface UpgradeFacts {
 
 /** Returns the reason against an upgrade, with its remedy, or undefined if none is known. */
 export function findUpgradeBlocker (facts: UpgradeFacts): string | undefined {
-  const { minorVersion, members, isV2Enabled, hasV2Data } = facts
+  const { minorVersion, members, silentHosts, isV2Enabled, hasV2Data } = facts
   const outdated = members.filter(({ version }) => findMissingPatch(version, minorVersion) !== undefined)
   const [first] = outdated
   if (first !== undefined) {
     const list = outdated.map(({ host, version }) => `${host} runs ${formatVersion(version)}`).join(', ')
     return `${list}. First upgrade every member to ${findMissingPatch(first.version, minorVersion) ?? ''}, or a ` +
       'later patch release'
+  }
+  if (silentHosts.length > 0 && requiresPatch(minorVersion)) {
+    return `cannot read the version of ${silentHosts.join(', ')}, which may be too old. Start or remove that member`
   }
   if (minorVersion !== WITHOUT_V2) return undefined
   if (hasV2Data === true) return `the v2 store has data. Migrate or delete it. ${FORGET_V2}`
@@ -73,7 +78,10 @@ export async function checkUpgrade (
     hasV2Data: minorVersion === WITHOUT_V2 && await hasV2Data(currentPath, etcdDir, signal)
   }))
   const members = versions.flatMap(({ host, version }) => version === undefined ? [] : { host, version })
-  const blocker = findUpgradeBlocker({ minorVersion, members, ...v2 })
+  const unknownPeers = versions.slice(1).filter(({ version }) => version === undefined)
+  // Before an adoption, this host has no certificate with which to ask.
+  const silentHosts = existing.state?.etcd === undefined ? [] : unknownPeers.map(({ host }) => host)
+  const blocker = findUpgradeBlocker({ minorVersion, members, silentHosts, ...v2 })
   if (blocker !== undefined) {
     const message = `refusing to upgrade to etcd ${minorVersion}: ${blocker}. See ${GUIDE}`
     throw new RefusedError(message, { code: 'UpgradeUnsafe' })
