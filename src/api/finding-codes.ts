@@ -1,5 +1,6 @@
 /** The stable identifiers of findings. docs/reference.md describes each one. */
 export const FINDING_CODES = [
+  'PackageOwnsDataDir', 'PackageOwnsEtcd',
   'DiskSpaceLow', 'InodesLow', 'AddressMissing', 'InboundBlocked', 'OutboundBlocked', 'EtcdExited', 'MemberFenced',
   'MemberRemoved', 'UnsafeEtcdFlag', 'ProxyConfigured', 'BackupFailed', 'BackupOverdue', 'CheckIncomplete',
   'EtcdUnavailable', 'NoQuorum', 'AlarmActive', 'QuotaAlmostFull', 'SplitBrain', 'MemberDown', 'ForeignMember',

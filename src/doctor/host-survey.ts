@@ -12,6 +12,7 @@ import type { Platform } from '../member/platform.ts'
 import { describeFallback, readEnvFile } from '../member/state/env-file.ts'
 import { isActive, readMemberFile } from '../member/state/member-file.ts'
 import { readFreeSpace } from '../member/storage/disk.ts'
+import { checkPackages } from '../platforms/systemd/package-findings.ts'
 import { errorFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
 import {
@@ -45,6 +46,7 @@ export async function runHostChecks (platform: Platform): Promise<Finding[]> {
   if (exitError !== undefined) findings.push(diagnoseLastExit(exitError, remedies))
   if (member?.failedFlags !== undefined) findings.push(diagnoseFailedSettings(describeFallback(member.failedFlags)))
   if (isConfigIgnored) findings.push(diagnoseIgnoredConfig(remedies))
+  findings.push(...await checkPackages(platform))
   return findings
 }
 

@@ -47,7 +47,7 @@ import { mergeConfig } from './service-config.ts'
 import type { ServiceConfig } from './service-config.ts'
 import { planBootstrap } from './steps/bootstrap.ts'
 import type { BootstrapPlan, InitRequest } from './steps/bootstrap.ts'
-import { ensureDataDir, ensurePrivate, resolveDataDir } from './steps/data-dir.ts'
+import { ensureDataDir, ensurePrivate, requireSafeFromPurge, resolveDataDir } from './steps/data-dir.ts'
 import { planEtcdBinary } from './steps/etcd-binary.ts'
 import type { EtcdBinaryPlan, EtcdBinaryRequest } from './steps/etcd-binary.ts'
 import { entryExists } from './steps/files.ts'
@@ -63,8 +63,6 @@ import { planMemberVerification } from './steps/verify-member.ts'
 import { planServerRemoval } from './uninstall.ts'
 import { isInstalled, SERVICE_USER, SERVICES, TOKEN_FILE } from './units.ts'
 import { waitUntilRunning } from './wait.ts'
-
-const DEBIAN_PURGE_SCRIPT = '/var/lib/dpkg/info/etcd-server.postrm'
 
 export interface MemberRequest extends EtcdBinaryRequest {
   readonly config: ServiceConfig
@@ -341,13 +339,10 @@ async function checkLocalPrerequisites (
     async () => checkData(request, memberDir, existing),
     ...await listHostChecks(memberDir, request, requireStopped)
   ]
+  if (request.dataDir === undefined) checks.push(requireSafeFromPurge)
   if (existing.isEmpty) checks.push(async () => requireSpaceForEtcd(memberDir))
   if (init !== undefined && server !== undefined) checks.push(async () => checkMemberServer(server))
   await runChecks(checks)
-  if (existing.state === undefined && await entryExists(DEBIAN_PURGE_SCRIPT)) {
-    const message = `do not purge the etcd-server package: that stops etcd and deletes ${SERVICES.member.dataDir}`
-    context.onEvent({ kind: 'warning', code: 'PackageOwnsDataDir', message })
-  }
 }
 
 async function requireSpaceForEtcd (memberDir: MemberDir): Promise<void> {

@@ -12,7 +12,7 @@ import { runChecks } from './preflight/checks.ts'
 import { requireNoForeignData } from './preflight/restore.ts'
 import { checkMemberServer } from './server.ts'
 import type { ServerRequest } from './server.ts'
-import { ensureDataDir, ensurePrivate, resolveDataDir } from './steps/data-dir.ts'
+import { ensureDataDir, ensurePrivate, requireSafeFromPurge, resolveDataDir } from './steps/data-dir.ts'
 import { planEtcdBinary, planEtcdutl } from './steps/etcd-binary.ts'
 import { ensureAbsent } from './steps/files.ts'
 import { planProgram } from './steps/program.ts'
@@ -40,7 +40,9 @@ export async function openSystemdHost (member: MemberRequest & { server: ServerR
     check: async () => {
       // This fails alone, because the remedies of the other checks are for `install`.
       await requireNoForeignData(memberDir)
-      await runChecks([...await listHostChecks(memberDir, member), async () => checkMemberServer(member.server)])
+      const checks = [...await listHostChecks(memberDir, member), async () => checkMemberServer(member.server)]
+      if (member.dataDir === undefined) checks.push(requireSafeFromPurge)
+      await runChecks(checks)
     },
     hasMember: async () => isInstalled('member'),
     isStopped: async () => (await readServiceState(SERVICES.member.name)).status === 'stopped',

@@ -1,4 +1,5 @@
 /** Plans `lockkeeper uninstall`. Data directories and the service user are kept. */
+import { existsSync, realpathSync } from 'node:fs'
 import { formatJoiner } from '../../admission/rules/quorum.ts'
 import { toAdmissionDeps, withEtcd } from '../../etcd/connect.ts'
 import { readK0sConfig } from '../../k0s/config.ts'
@@ -248,5 +249,7 @@ export function planNoUninstall (role: ServiceRole): Plan {
 }
 
 function describeRemoval (role: ServiceRole): string {
-  return `Removed ${SERVICES[role].name}.service. Its data remains in ${SERVICES[role].dataDir}.`
+  const { name, dataDir } = SERVICES[role]
+  // Erasing only a link would leave the keys on the disk.
+  return `Removed ${name}.service. Its data remains in ${existsSync(dataDir) ? realpathSync(dataDir) : dataDir}.`
 }

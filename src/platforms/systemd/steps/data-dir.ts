@@ -3,7 +3,7 @@
  * commands, and the guard against bootstrapping next to an existing member, find it without options.
  */
 import { existsSync, realpathSync } from 'node:fs'
-import { readdir, readlink, stat } from 'node:fs/promises'
+import { lstat, readdir, readlink, stat } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
 import { isLockFile } from '../../../lib/directory-lock.ts'
 import * as durable from '../../../lib/durable.ts'
@@ -15,6 +15,9 @@ import { FOREIGN_ETCD_HINT } from '../../../member/remedies.ts'
 import { MemberDir } from '../../../member/state/directory.ts'
 import { asideSuffix } from '../../../member/storage/data-dir.ts'
 import { findExistingAncestor } from '../../../member/storage/disk.ts'
+import { decidePlacement, PURGE_SAFE_DIR } from '../package-rules.ts'
+import type { Placement, PlacementFacts } from '../package-rules.ts'
+import { findPurgeExposure } from '../packages.ts'
 import { isHiddenFromServices, requireAccess } from '../preflight/access.ts'
 import { findPackageMember, isOwnMemberDir, PACKAGE_DATA_DIRS } from '../preflight/data.ts'
 import { readInstalledPath } from '../service-config.ts'
@@ -43,7 +46,7 @@ export async function resolveDataDir (role: ServiceRole, requested: string | und
   const lostTarget = (await listEntries(currentDir)).length === 0 && currentDir === defaultDir
     ? await readInstalledPath(role, 'data-dir')
     : undefined
-  const requestedDir = await resolvePath(requested ?? lostTarget ?? defaultDir)
+  const requestedDir = await resolvePath(requested ?? lostTarget ?? await chooseDefaultDir(role))
   // The installer detects a distribution package's subdirectory, and the service must own its parent.
   const isPackageDir = PACKAGE_DATA_DIRS.some(name => requestedDir === join(currentDir, name))
   const dataDir = isPackageDir ? currentDir : requestedDir
@@ -51,6 +54,52 @@ export async function resolveDataDir (role: ServiceRole, requested: string | und
   if (problem !== undefined) throw dataDirError(dataDir, problem)
   await requireAccess(findExistingAncestor(dirname(dataDir)), user)
   return dataDir
+}
+
+/** A refusal is left to {@link requireSafeFromPurge}, so that the checks of the existing data come first. */
+async function chooseDefaultDir (role: ServiceRole): Promise<string> {
+  const { dataDir: defaultDir } = SERVICES[role]
+  // A link, or a disk that is yet to be mounted, is the operator's choice.
+  if (role !== 'member' || await isSymlink(defaultDir)) return defaultDir
+  if (await findUnmounted(defaultDir) !== undefined) return defaultDir
+  const placement = await placeMember()
+  return placement.kind === 'use' ? placement.dataDir : defaultDir
+}
+
+/**
+ * Checks that a member without --data-dir does not go where a purge of Debian's package would delete it.
+ * @throws UsageError with the code `DataDirUnusable`
+ */
+export async function requireSafeFromPurge (): Promise<void> {
+  const placement = await placeMember()
+  if (placement.kind === 'refuse') throw dataDirError(SERVICES.member.dataDir, placement.problem)
+}
+
+async function placeMember (): Promise<Placement> {
+  return decidePlacement({
+    exposure: await findPurgeExposure(),
+    content: await classifyContent(new MemberDir(SERVICES.member.dataDir)),
+    hasMemberInSafeDir: hasState('member', PURGE_SAFE_DIR)
+  })
+}
+
+async function classifyContent (memberDir: MemberDir): Promise<PlacementFacts['content']> {
+  if (!await isInUse(memberDir.path)) return 'nothing'
+  return await isOwnMemberDir(memberDir) ? 'own-member' : 'other-files'
+}
+
+function hasState (role: ServiceRole, directory: string): boolean {
+  return STATE_FILES[role].some(name => existsSync(join(directory, name)))
+}
+
+/** Reports whether a directory has anything but the throwaway cluster of a package. */
+async function isInUse (directory: string): Promise<boolean> {
+  if ((await listEntries(directory)).some(name => !PACKAGE_DATA_DIRS.includes(name))) return true
+  return await findPackageMember(new MemberDir(directory)) !== undefined
+}
+
+async function isSymlink (path: string): Promise<boolean> {
+  return (await lstat(path).catch(ignoreNotFound))?.isSymbolicLink() === true
 }
 
 async function findLocationProblem (
@@ -67,13 +116,10 @@ async function findLocationProblem (
     return `another user controls ${dirname(dataDir)}. Use a directory whose parents only root can modify`
   }
   if (dataDir === currentDir) return undefined
-  const hasState = STATE_FILES[role].some(name => existsSync(join(dataDir, name)))
-  if (!hasState && (await listEntries(dataDir)).length > 0) {
+  if (!hasState(role, dataDir) && (await listEntries(dataDir)).length > 0) {
     return 'it contains unrelated files, and the service would become their owner. Use a new or empty directory'
   }
-  const isInUse = (await listEntries(currentDir)).some(name => !PACKAGE_DATA_DIRS.includes(name)) ||
-    await findPackageMember(new MemberDir(currentDir)) !== undefined
-  if (!isInUse) return undefined
+  if (!await isInUse(currentDir)) return undefined
   if (role === 'member' && !await isOwnMemberDir(new MemberDir(currentDir))) {
     return `the service also needs ${currentDir}, which has files of an etcd that Lockkeeper does not run. ` +
       FOREIGN_ETCD_HINT

@@ -1,11 +1,11 @@
 /** Selects, downloads and installs the etcd binary for the member's service. */
 import { existsSync } from 'node:fs'
 import { readFile, stat } from 'node:fs/promises'
-import { dirname, join } from 'node:path'
+import { dirname, join, resolve } from 'node:path'
 import { parseFlags } from '../../../etcd/flags.ts'
 import { formatMinorVersion, formatVersion, isUpgradeSupported } from '../../../etcd/version.ts'
 import { errorMessage, ignoreNotFound, UsageError } from '../../../lib/errors.ts'
-import { etcdCacheDir, findEtcd, readBinaryVersion } from '../../../member/etcd/binary.ts'
+import { etcdCacheDir, findEtcd, listPathDirectories, readBinaryVersion } from '../../../member/etcd/binary.ts'
 import type { EtcdBinary, FindEtcdResult } from '../../../member/etcd/binary.ts'
 import { downloadRelease, ETCD_MIRROR_VARIABLE, ETCD_TOOLS, PINNED_RELEASE } from '../../../member/etcd/download.ts'
 import { findEtcdutl } from '../../../member/etcd/etcdutl.ts'
@@ -14,12 +14,16 @@ import { validateEtcdArgs } from '../../../member/etcd/spawn.ts'
 import type { PlanContext } from '../../../member/plan/context.ts'
 import type { Step } from '../../../member/plan/transaction.ts'
 import { ETCD_BINARY_VARIABLE } from '../../../member/state/env-file.ts'
+import { isPackaged } from '../packages.ts'
 import { findAccessError } from '../preflight/access.ts'
 import type { Upgrade } from '../preflight/upgrade.ts'
 import { readInstalledPath } from '../service-config.ts'
 import { readServiceState } from '../systemctl.ts'
 import { SERVICE_USER, SERVICES } from '../units.ts'
 import { ensureProgram } from './bin-dir.ts'
+
+/** The copy of a package's etcd, in the directory for programs. There it neither replaces nor hides another etcd. */
+const PACKAGE_COPY = 'lockkeeper-etcd/etcd'
 
 export interface EtcdBinaryRequest {
   /** The minor version of etcd to install or upgrade to. */
@@ -40,7 +44,8 @@ export interface EtcdBinaryPlan {
 }
 
 /**
- * Finds or downloads a suitable etcd, and plans to copy it to `binDir` if the service cannot access it.
+ * Finds or downloads a suitable etcd, and plans to copy it to `binDir` if the service cannot access it, or if a
+ * package update could replace it.
  * @param dataVersion the cluster version in the member's data, if there is any data
  * @throws UsageError if there is no such binary, it cannot use the data, or it rejects `etcdFlags`
  */
@@ -53,7 +58,8 @@ export async function planEtcdBinary (
   const currentPath = await readInstalledPath('member', 'etcd-binary')
   if (requestedVersion !== undefined) requireSupportedUpgrade(dataVersion, requestedVersion)
   const wantedVersion = requestedVersion ?? await chooseVersion(currentPath, dataVersion)
-  const { path: sourcePath, version, source } = await obtainEtcd(wantedVersion, currentPath, binDir, context)
+  const candidates = listCandidates(currentPath, binDir, requestedVersion !== undefined)
+  const { path: sourcePath, version, source } = await obtainEtcd(wantedVersion, candidates, binDir, context)
   const minorVersion = formatMinorVersion(version)
   if (requestedVersion !== undefined && requestedVersion !== minorVersion) {
     throw new UsageError(`cannot use --etcd-version ${requestedVersion}: ${ETCD_BINARY_VARIABLE} selects ` +
@@ -67,6 +73,14 @@ export async function planEtcdBinary (
 
   const isAhead = dataVersion !== undefined && dataVersion !== minorVersion
   const upgrade = isAhead ? await describeUpgrade(minorVersion, currentPath, binDir, requestedVersion) : undefined
+  // The package has moved on beneath the member. The restart for a copy would then be an upgrade without its checks.
+  const isUncheckedUpgrade = isAhead && upgrade === undefined
+  if (!isUncheckedUpgrade && await isPackaged(sourcePath)) {
+    const steps = await ensureProgram(binDir, PACKAGE_COPY, await readFile(sourcePath))
+    const path = join(binDir, PACKAGE_COPY)
+    const needsRestart = steps.length > 0 || (requestedVersion !== undefined && !await isRunningBinary(path))
+    return { steps, sourcePath, path, needsRestart, upgrade }
+  }
   if (source !== 'cache' && await findAccessError(sourcePath, SERVICE_USER) === undefined) {
     const needsRestart = requestedVersion !== undefined && !await isRunningBinary(sourcePath)
     return { steps: [], sourcePath, path: sourcePath, needsRestart, upgrade }
@@ -123,11 +137,18 @@ async function chooseVersion (
   return isUsable ? formatMinorVersion(current) : dataVersion
 }
 
+/** Lists where to look for etcd, in order. With --etcd-version, the copy of a package's etcd yields to the package. */
+function listCandidates (currentPath: string | undefined, binDir: string, isVersionRequested: boolean): string[] {
+  const current = currentPath === undefined ? [] : [currentPath]
+  // The directory for programs need not be on the PATH.
+  const installed = [binDir, ...listPathDirectories(process.env)].map(directory => resolve(directory, 'etcd'))
+  const yields = isVersionRequested && currentPath?.endsWith(`/${PACKAGE_COPY}`) === true
+  return [...yields ? [...installed, ...current] : [...current, ...installed], join(binDir, PACKAGE_COPY)]
+}
+
 async function obtainEtcd (
-  wanted: string | undefined, currentPath: string | undefined, binDir: string, context: PlanContext
+  wanted: string | undefined, preferredPaths: readonly string[], binDir: string, context: PlanContext
 ): Promise<EtcdBinary> {
-  // That directory need not be on the PATH.
-  const preferredPaths = [...currentPath === undefined ? [] : [currentPath], join(binDir, 'etcd')]
   const find = async (): Promise<FindEtcdResult> => findEtcd({ preferredVersion: wanted, preferredPaths })
   const found = await find()
   const foundVersion = found.ok ? formatMinorVersion(found.etcd.version) : undefined
