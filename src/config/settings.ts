@@ -37,6 +37,12 @@ const MAX_TXN_OPS = 999_999_999
 /** Thirty days. A larger number without a unit was probably meant as a number of revisions. */
 const MAX_UNITLESS_RETENTION_HOURS = 720
 
+/** The etcd flags with which a member rejects some of the certificates that its CA has issued. */
+export const CERTIFICATE_RESTRICTIONS: readonly string[] = [
+  'client-crl-file', 'client-cert-allowed-hostname', 'peer-crl-file', 'peer-cert-allowed-cn',
+  'peer-cert-allowed-hostname'
+]
+
 /** Parses a certificate lifetime. No certificate outlives its CA, which is valid for ten years. */
 export const certificateTtl = duration(60_000, 10 * DEFAULT_CERT_TTL_MS)
 
@@ -59,6 +65,9 @@ const retention: OptionParser<string> = text => {
 }
 
 const peerCidr: OptionParser<readonly string[]> = text => text === 'any' ? [] : listOf(addressRange)(text)
+
+const restrictions: OptionParser<readonly string[]> = text =>
+  text === 'none' ? [] : listOf(oneOf(...CERTIFICATE_RESTRICTIONS))(text)
 
 /** A wildcard could match the name of a member. */
 const serverName: OptionParser<string> = text =>
@@ -102,9 +111,10 @@ const LOCKKEEPER_SETTINGS = {
   'catch-up-timeout': durationSetting(DEFAULT_POLICY.catchUpTimeoutMs)
 } as const satisfies Record<string, Definition>
 
-/** The settings that each member's sync applies. They are not options of `serve`, which could not override them. */
+/** The settings that the members apply. They are not options of `serve`, which could not override them. */
 const MEMBER_SETTINGS = {
   'etcd-san': { parse: listOf(serverName), fallback: undefined },
+  'required-access-flags': { parse: restrictions, fallback: undefined },
   'backup-interval': { parse: backupInterval, fallback: '0' },
   'backup-keep': { parse: integer(1, 1_000), fallback: '4' }
 } as const satisfies Record<string, Definition>
@@ -276,6 +286,11 @@ export function certTtlMs (settings: Settings): number {
 /** Returns the extra names and addresses for the certificates of the members' client ports. */
 export function listEtcdSans (settings: Settings): readonly string[] {
   return settings['etcd-san'] === undefined ? [] : readValue(settings, 'etcd-san')
+}
+
+/** Returns the {@link CERTIFICATE_RESTRICTIONS} that a new member needs, or undefined if no operator has said. */
+export function listRequiredAccessFlags (settings: Settings): readonly string[] | undefined {
+  return settings['required-access-flags'] === undefined ? undefined : readValue(settings, 'required-access-flags')
 }
 
 /** Returns the time between scheduled backups, which is 0 if they are disabled, and the number to keep. */

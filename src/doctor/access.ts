@@ -113,12 +113,8 @@ export async function checkEqualAccess (
 ): Promise<Finding[]> {
   if (node?.standalone === true || view.isK0s) return []
   const local = await readLocalSettings(view)
-  const { differingTerms, flagsById } = await observeAccess(view.members, deps.store, credentials)
-  const members = [...flagsById].map(([id, observed]) => {
-    const flags = local.get(id)?.accessFlags
-    return flags === undefined ? observed : { ...observed, flags, isCurrent: true }
-  })
-  return [...diagnoseClientTerms(differingTerms), ...diagnoseAccessFlags(members)]
+  const { differingTerms, flagsById } = await observeAccess(view.members, deps.store, credentials, local)
+  return [...diagnoseClientTerms(differingTerms), ...diagnoseAccessFlags([...flagsById.values()])]
 }
 
 /** Reports each access flag in which voters are known to differ, with their values. */

@@ -42,6 +42,9 @@ interface IgnoredFlag {
   readonly reason: string
 }
 
+/** Stands for `allowed-cn` under `client-transport-security` in a YAML file. etcd has no such flag. */
+export const CLIENT_ALLOWED_CN = 'client-cert-allowed-cn'
+
 const BOOLEAN = { rule: 'equal', defaultValue: 'false', normalize: (value: string) => String(isTrue(value)) } as const
 const LIST = { rule: 'equal', normalize: sortList } as const
 const CLIENT_TLS = { appliesTo: (flags: AccessFlags) => usesTlsFiles(flags, 'client') }
@@ -65,6 +68,7 @@ export const ACCESS_FLAGS: ReadonlyMap<string, ComparedFlag | IgnoredFlag> = new
   'trusted-ca-file': { rule: 'presence', ...CLIENT_TLS },
   'client-crl-file': { rule: 'presence', ...CLIENT_TLS },
   'client-cert-allowed-hostname': { ...LIST, ...CLIENT_TLS },
+  [CLIENT_ALLOWED_CN]: { rule: 'ignored', reason: 'Only a YAML file can set it, so an operator must decide' },
 
   'peer-cert-file': OWN_KEY_PAIR,
   'peer-key-file': OWN_KEY_PAIR,

@@ -8,7 +8,7 @@ import { isWholeConfiguration } from './flags.ts'
 import type { EtcdFlags } from './flags.ts'
 
 /**
- * The field of a flag report that says when `install server` recorded it, in RFC 3339 and by the member's own clock.
+ * The field of a flag report that says when a server recorded it, in RFC 3339 and by the member's own clock.
  * The reports of Lockkeeper's members lack it, because they are renewed after every start.
  */
 export const RECORDED_AT_FIELD = 'recorded-at'

@@ -23,6 +23,7 @@ export const ERROR_CODES = {
   CertificateRequired: 'The adopted member needs a peer certificate',
   ChecksumMismatch: 'The download of etcd is damaged',
   ClaimMalformed: 'The claim cannot be parsed',
+  AccessFlagsUnknown: 'The cluster asks for certificates, and may reject some by flags that cannot be read',
   AccessFlagsDiffer: 'The member would differ from the existing ones in an etcd flag that decides who can use it',
   ClientTermsDiffer: 'The member would serve clients on other terms than the existing ones',
   ClockSkew: 'This host\'s clock differs from the server\'s',

@@ -22,6 +22,8 @@ export interface ServerEtcd {
   readonly etcdCa: string | undefined
   readonly checkIssuer: IssuerCheck
   readonly readAccess: AccessReader
+  /** Returns the current credentials for client ports. */
+  readonly getCredentials: () => Credentials['credentials']
 }
 
 /**
@@ -55,6 +57,7 @@ export async function openEtcd (context: StartupContext, backend: Backend): Prom
     serverCerts: () => listClientCertificates(current),
     clientCredentials: isStandalone ? undefined : () => current.credentials
   })
-  const readAccess = createAccessReader(connection.store, () => current.credentials)
-  return { connection, peer, etcdCa: current.credentials.ca?.toString(), checkIssuer, readAccess }
+  const getCredentials = (): Credentials['credentials'] => current.credentials
+  const readAccess = createAccessReader(connection.store, getCredentials)
+  return { connection, peer, etcdCa: current.credentials.ca?.toString(), checkIssuer, readAccess, getCredentials }
 }

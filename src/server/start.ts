@@ -36,6 +36,7 @@ import type { Lifecycle, StartupContext } from './context.ts'
 import { openEtcd } from './etcd.ts'
 import type { ServerEtcd } from './etcd.ts'
 import { watchExternalMembers } from './external-members.ts'
+import { recordLocalFlags } from './flag-recorder.ts'
 import { listenAndAnnounce } from './listen.ts'
 import { trackRoster } from './roster.ts'
 import { writeServerFile } from './server-file.ts'
@@ -113,6 +114,8 @@ async function startComponents (
   const admission = await openAdmission(context, backend, etcd, replica)
   const { views } = admission
   trackTokenUses(views, tokens)
+  // Lockkeeper's members report their own flags, and those of k0s are all on the command line.
+  if (member === undefined && backend.k0s === undefined) recordLocalFlags(context, views, etcd)
 
   // With port 0, the actual port is unknown until the app is listening.
   const boundPort = (): number => (app.server.address() as AddressInfo).port

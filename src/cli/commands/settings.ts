@@ -147,6 +147,9 @@ function checkChange (current: Settings, updated: Settings, view: ClusterView, i
   if (!isStandalone && updated['backup-interval'] !== undefined && current['backup-interval'] === undefined) {
     throw new UsageError('cannot set backup-interval in an attached cluster. Schedule backups with cron instead')
   }
+  if (isStandalone && updated['required-access-flags'] !== undefined && !('required-access-flags' in current)) {
+    throw new UsageError('cannot set required-access-flags: it applies only to a cluster that another tool has set up')
+  }
   const quota = updated['quota-backend-bytes']
   if (quota === current['quota-backend-bytes'] || (quota === undefined && !isStandalone)) return
   const quotaBytes = Number(quota ?? fallbackValue('quota-backend-bytes'))

@@ -1,11 +1,12 @@
 /** Translates etcd's YAML configuration into flags (`configYAML.configFromFile`, 3.4 to 3.7). */
 import { parseDocument, Scalar, visit } from 'yaml'
+import { CLIENT_ALLOWED_CN } from '../access-flags.ts'
 import type { EtcdFlags } from '../flags.ts'
 
 const SECTIONS = ['client-transport-security', 'peer-transport-security'] as const
 
 /** The flag for each key of those sections, on the client port and on the peer port. */
-const TLS_KEYS: Readonly<Record<string, readonly [client: string | undefined, peer: string]>> = {
+const TLS_KEYS: Readonly<Record<string, readonly [client: string, peer: string]>> = {
   'cert-file': ['cert-file', 'peer-cert-file'],
   'key-file': ['key-file', 'peer-key-file'],
   'client-cert-file': ['client-cert-file', 'peer-client-cert-file'],
@@ -14,7 +15,7 @@ const TLS_KEYS: Readonly<Record<string, readonly [client: string | undefined, pe
   'trusted-ca-file': ['trusted-ca-file', 'peer-trusted-ca-file'],
   'auto-tls': ['auto-tls', 'peer-auto-tls'],
   'allowed-hostname': ['client-cert-allowed-hostname', 'peer-cert-allowed-hostname'],
-  'allowed-cn': [undefined, 'peer-cert-allowed-cn']
+  'allowed-cn': [CLIENT_ALLOWED_CN, 'peer-cert-allowed-cn']
 }
 
 /** etcd silently ignores these at the top level. The file has no way to set a revocation list. */

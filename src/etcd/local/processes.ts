@@ -1,5 +1,4 @@
 /** Finds the trusted etcd processes on this host. Any user can start a process named `etcd`, with any flags. */
-import { constants } from 'node:fs'
 import { open, readdir, readFile, readlink, stat } from 'node:fs/promises'
 import { basename, join, resolve } from 'node:path'
 import { normalizePeerUrl } from '../../admission/rules/peer-url.ts'
@@ -18,6 +17,9 @@ import { parseConfigFile } from './config-file.ts'
 /** The service accounts that run etcd in Lockkeeper's systemd units, k0s and distribution packages. */
 const ETCD_ACCOUNTS = ['lockkeeper', 'etcd']
 const SETUID = 0o4000
+/** Opens a path without opening its file. Node has no constant for it. */
+const O_PATH = 0o10000000
+const MAX_CONFIG_BYTES = 1024 ** 2
 
 export interface LocalEtcd {
   readonly pid: string
@@ -37,10 +39,17 @@ interface MemberList {
   readonly members: readonly ListedMember[]
 }
 
-interface LocalSettings extends Pick<LocalEtcd, 'hasHiddenFlags'> {
+interface LocalSettings extends Pick<LocalEtcd, 'pid' | 'hasHiddenFlags'> {
   readonly settings: Settings
   readonly accessFlags: AccessFlags
+  /** In RFC 3339. It precedes the read, so that a restart in between makes a record outdated. */
+  readonly readAt: string
 }
+
+/** The members that run on this host. */
+export type LocalMembers = ReadonlyMap<MemberId, LocalSettings>
+
+type Inspector = (etcd: LocalEtcd) => Promise<void>
 
 /** Returns the users whose etcd processes are trusted: root, the current user and the etcd service accounts. */
 async function trustedUids (): Promise<number[]> {
@@ -55,7 +64,13 @@ async function trustedUids (): Promise<number[]> {
  * @returns the PIDs of the processes named etcd that were skipped as untrusted or inaccessible
  */
 export async function inspectEtcdProcesses (
-  inspect: (etcd: LocalEtcd) => Promise<void>, uids?: readonly number[], procDir = '/proc'
+  inspect: Inspector, uids?: readonly number[], procDir?: string
+): Promise<string[]> {
+  return visitEtcdProcesses(async (etcd, identity) => withIdentity(identity, async () => inspect(etcd)), uids, procDir)
+}
+
+async function visitEtcdProcesses (
+  visit: (etcd: LocalEtcd, identity: UserIdentity) => Promise<void>, uids?: readonly number[], procDir = '/proc'
 ): Promise<string[]> {
   const trusted = uids ?? await trustedUids()
   const skipped: string[] = []
@@ -75,7 +90,7 @@ export async function inspectEtcdProcesses (
         continue
       }
       const etcd = await readProcess(pid, directory)
-      if (etcd !== undefined) await withIdentity(identity, async () => inspect(etcd))
+      if (etcd !== undefined) await visit(etcd, identity)
     } catch (error) {
       const { path = '' } = error as NodeJS.ErrnoException
       // The process has exited, or `hidepid` hides even its name.
@@ -126,10 +141,25 @@ async function readProcess (pid: string, directory: string): Promise<LocalEtcd |
  * Returns the shared flags and the access flags of each member that runs on this host. etcd does not expose them if
  * they come from the environment or a YAML file. The restrictions of {@link withIdentity} apply.
  */
-export async function readLocalSettings (view: MemberList): Promise<ReadonlyMap<MemberId, LocalSettings>> {
+export async function readLocalSettings (view: MemberList): Promise<LocalMembers> {
+  return collectSettings(view, inspectEtcdProcesses)
+}
+
+/**
+ * Like {@link readLocalSettings}, but keeps the current user, because a switch would affect a server's other work.
+ * Only a file that configures a member of this cluster yields any flags, so no other file's content can leak.
+ */
+export async function readLocalSettingsAsServer (view: MemberList): Promise<LocalMembers> {
+  return collectSettings(view, visitEtcdProcesses)
+}
+
+async function collectSettings (
+  view: MemberList, forEachProcess: (inspect: Inspector) => Promise<unknown>
+): Promise<LocalMembers> {
+  const readAt = new Date().toISOString()
   const settingsById = new Map<MemberId, LocalSettings>()
   const ambiguousIds: MemberId[] = []
-  await inspectEtcdProcesses(async etcd => {
+  await forEachProcess(async etcd => {
     const flags = await readEffectiveFlags(etcd)
     if (flags === undefined) return
     const member = findMemberOf(flags, view)
@@ -138,7 +168,9 @@ export async function readLocalSettings (view: MemberList): Promise<ReadonlyMap<
     settingsById.set(member.id, {
       settings: selectSettings(flags),
       accessFlags: completeAccessFlags(flags),
-      hasHiddenFlags: etcd.hasHiddenFlags
+      pid: etcd.pid,
+      hasHiddenFlags: etcd.hasHiddenFlags,
+      readAt
     })
   })
   // Another cluster's container may have the same name and URLs.
@@ -153,10 +185,24 @@ export async function readLocalSettings (view: MemberList): Promise<ReadonlyMap<
 async function readEffectiveFlags ({ flags, configFile }: LocalEtcd): Promise<LocalEtcd['flags'] | undefined> {
   if (configFile === undefined) return flags
   try {
-    const text = await readFile(configFile, { encoding: 'utf8', flag: constants.O_RDONLY | constants.O_NONBLOCK })
-    return parseConfigFile(text)
+    return parseConfigFile(await readRegularFile(configFile))
   } catch {
     return undefined // The file has been moved or edited since etcd started.
+  }
+}
+
+/** Reads a path that another user controls, and that may lead to a device or a pipe. */
+async function readRegularFile (path: string): Promise<string> {
+  // eslint-disable-next-line no-restricted-syntax -- this descriptor cannot write
+  const handle = await open(path, O_PATH)
+  try {
+    const stats = await handle.stat()
+    // The files in /proc have no size, and some never end.
+    const isUsable = stats.isFile() && stats.size > 0 && stats.size <= MAX_CONFIG_BYTES
+    if (!isUsable) throw new Error(`${path} is not a configuration file`)
+    return await readFile(`/proc/self/fd/${handle.fd}`, 'utf8')
+  } finally {
+    await handle.close()
   }
 }
 

@@ -13,6 +13,8 @@ import type { MemberObservation, ObservedTerms, Term, UrlObservation } from '../
 import { combineFlagSources, RECORDED_AT_FIELD } from '../flag-sources.ts'
 import type { FlagSources } from '../flag-sources.ts'
 import type { EtcdFlags } from '../flags.ts'
+import { readLocalSettingsAsServer } from '../local/processes.ts'
+import type { LocalMembers } from '../local/processes.ts'
 import { mayServeV2, parseVersion } from '../version.ts'
 import { createEtcdHttpClient, trustedPayload } from './http-client.ts'
 import type { EtcdHttpResult } from './http-client.ts'
@@ -49,6 +51,12 @@ interface AccessReport {
   readonly accessFlags: readonly MemberAccessFlags[]
 }
 
+interface CachedAccess {
+  readonly access: Promise<ObservedAccess>
+  readonly readyIds: string
+  readonly expiresAtMs: number
+}
+
 interface VoterObservation extends MemberObservation, FlagSources {
   readonly voter: ObservedMember
 }
@@ -57,11 +65,18 @@ export type AccessReader = (view: ClusterView | undefined) => Promise<AccessRepo
 
 /** Creates a function that observes the voters for a joiner, and caches its result. */
 export function createAccessReader (store: Store, getCredentials: () => ClientCredentials): AccessReader {
-  let cached: { readonly access: Promise<ObservedAccess>, readonly expiresAtMs: number } | undefined
+  let cached: CachedAccess | undefined
+  async function observe (members: readonly ObservedMember[]): Promise<ObservedAccess> {
+    // Flags that cannot be read stay unknown, which the joiner reports.
+    const local = await readLocalSettingsAsServer({ members }).catch(() => undefined)
+    return observeAccess(members, store, getCredentials(), local)
+  }
   return async view => {
-    if (cached === undefined || performance.now() > cached.expiresAtMs) {
-      const expiresAtMs = performance.now() + CACHE_TTL_MS
-      cached = { access: observeAccess(view?.members ?? [], store, getCredentials()), expiresAtMs }
+    const members = view?.members ?? []
+    // The flags of a voter that is down are unknown, and must not stay so once it is back.
+    const readyIds = members.filter(member => member.ready && !isPending(member)).map(({ id }) => id).join()
+    if (cached?.readyIds !== readyIds || performance.now() > cached.expiresAtMs) {
+      cached = { access: observe(members), readyIds, expiresAtMs: performance.now() + CACHE_TTL_MS }
     }
     const { clientTerms, flagsById } = await cached.access
     const models = view === undefined ? [] : selectOriginalVoters(view)
@@ -83,9 +98,10 @@ function selectOriginalVoters ({ members, records }: ClusterView): ObservedMembe
  * Returns the terms and the flags of the voters among `members`. Learners are ignored, because a joiner can advertise
  * any URL. What cannot be read is unknown.
  * @param credentials those for etcd's client port. No password is sent.
+ * @param local the members on this host, whose processes show their flags
  */
 export async function observeAccess (
-  members: readonly ObservedMember[], store: Store, { ca, cert, key }: ClientCredentials
+  members: readonly ObservedMember[], store: Store, { ca, cert, key }: ClientCredentials, local?: LocalMembers
 ): Promise<ObservedAccess> {
   const allVoters = members.filter(member => !isPending(member))
   // A voter that is down would only delay the result. If all have missed a probe, they are merely slow.
@@ -103,7 +119,9 @@ export async function observeAccess (
   try {
     const observations = await Promise.all(voters.map(async voter => observeVoter(observer, voter, getReport(voter))))
     const clientTerms = { ...deriveClientTerms(observations), networkUrls: voters.flatMap(listNetworkUrls) }
-    const flagsById = new Map(allVoters.map(voter => {
+    const flagsById = new Map(allVoters.map((voter): [MemberId, MemberAccessFlags] => {
+      const flags = local?.get(voter.id)?.accessFlags
+      if (flags !== undefined) return [voter.id, { member: voter.name, flags, isRecorded: false, isCurrent: true }]
       const reportOnly: FlagSources = { commandLine: new Map(), report: getReport(voter), startedAtMs: undefined }
       const sources = observations.find(observation => observation.voter === voter) ?? reportOnly
       return [voter.id, { member: voter.name, ...combineFlagSources(sources, clientTerms, Date.now()) }]

@@ -110,7 +110,8 @@ export function buildMemberConfig (
     sharedFlags,
     extraFlags
   }
-  return isActive(member) ? keepPreviousListeners(config, member) : config
+  // An adopted member is joined before it is active.
+  return isActive(member) || member.phase === 'joined' ? keepPreviousListeners(config, member) : config
 }
 
 /** Returns the default listen URLs of a port, unless it asks for a certificate or the operator has chosen others. */
@@ -158,6 +159,16 @@ export function describeOpenWildcards (config: MemberConfig): string | undefined
   flags.push(`--advertise-client-urls=${config.advertiseClientUrls.join(',')}`)
   return 'with these flags, etcd listens on all interfaces, and does not ask every caller for a certificate. ' +
     `Put this host's IP address on a trusted network in place of ADDRESS, and append: -- ${flags.join(' ')}`
+}
+
+/**
+ * Checks that a member with data would open no port without a certificate on all interfaces by default.
+ * @param operation completes "cannot", as in "adopt m2"
+ * @throws MemberUsageError with the listen URLs to pass
+ */
+export function rejectOpenWildcards (config: MemberConfig, operation: string): void {
+  const exposure = describeOpenWildcards(config)
+  if (exposure !== undefined) throw new MemberUsageError('AccessFlagsDiffer', `cannot ${operation}: ${exposure}`)
 }
 
 /** Formats the flag that puts a listener on a placeholder address and on loopback. */

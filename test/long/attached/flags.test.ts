@@ -155,7 +155,7 @@ const CASES: Record<string, Case> = {
   'the same if the members\' flags are hidden': {
     ...PRIVATE_NETWORK,
     isHidden: true,
-    warnings: ['AccessFlagsUnknown', 'SettingsUnknown']
+    warnings: ['SettingsUnknown']
   }
 }
 

@@ -26,7 +26,7 @@ interface ClusterOptions {
   readonly binary?: string
   /** Additional etcd flags. */
   readonly flags?: readonly string[]
-  /** Passes all flags in the environment, where the server cannot read them. */
+  /** Passes all flags in the environment, where etcd does not expose them. */
   readonly isHidden?: boolean | undefined
   /** Writes no key. */
   readonly isEmpty?: boolean | undefined

@@ -2,9 +2,11 @@
  * The adopt phase, which replaces the preflight and request phases if etcd data exists without a recorded membership.
  * Either another tool ran the member, or the state file was lost.
  */
+import { existsSync } from 'node:fs'
 import type { EtcdSettings } from '../../../admission/ports.ts'
 import type { JoinRequestBody } from '../../../api/schemas.ts'
 import { filterSettings, pickEtcdSettings } from '../../../config/settings.ts'
+import { completeAccessFlags } from '../../../etcd/access-flags.ts'
 import type { PortTls } from '../../../etcd/flags.ts'
 import { fetchSettings, UNKNOWN_SETTINGS } from '../../../etcd/probe/member-settings.ts'
 import { PROBE_TIMEOUT_MS } from '../../../lib/timeouts.ts'
@@ -20,6 +22,7 @@ import { withPeerClient } from '../../etcd/peers.ts'
 import { chooseClientUrl, toPeerAddress } from '../../etcd/urls.ts'
 import { FOREIGN_ETCD_HINT, replaceHint } from '../../remedies.ts'
 import { readClusterCache, writeClusterCache } from '../../state/cluster-cache.ts'
+import { readEnvFile } from '../../state/env-file.ts'
 import { readMoveAsideId } from '../../state/member-file.ts'
 import type { AdmittedMember } from '../../state/member-file.ts'
 import { readLocalMember } from '../../storage/local-member.ts'
@@ -27,6 +30,7 @@ import type { LocalMember } from '../../storage/local-member.ts'
 import { isRegistered } from '../address-change.ts'
 import type { JoinContext } from '../context.ts'
 import { decideAccess } from '../preflight/access.ts'
+import { checkAdoptedAccess } from '../preflight/adoption.ts'
 import type { AccessWarning, ProspectiveMember } from '../preflight/comparison.ts'
 import { explainUnsupportedFlags, findInheritanceWarning } from '../preflight/compatibility.ts'
 import { surveyAddresses } from '../preflight/network-access.ts'
@@ -53,6 +57,9 @@ export async function adoptMember (context: JoinContext, binary: EtcdBinary): Pr
 
   // Only a URL that the operator passed can be behind NAT. Otherwise a missing address may just be late.
   const address = context.peerUrl === undefined ? { peerUrl } : toPeerAddress(peerUrl)
+  // Only a member that Lockkeeper has run has this file. It has merely lost its state file, so it must start.
+  const isOurs = existsSync(memberDir.lastGoodFile)
+  const lastGood = await readEnvFile(memberDir.lastGoodFile).catch(() => undefined)
   const member: AdmittedMember = {
     node: stored.name,
     ...address,
@@ -60,15 +67,17 @@ export async function adoptMember (context: JoinContext, binary: EtcdBinary): Pr
     // Even a learner is recorded as joined. The joiner did not create this membership and must never roll it back.
     phase: 'joined',
     memberId: stored.id,
-    clusterId: stored.clusterId
+    clusterId: stored.clusterId,
+    runningFlags: lastGood && completeAccessFlags(lastGood)
   }
   const config = buildMemberConfig(context, member, await ensureCertificates(context, member))
   checkHasPeerCertificate(stored, config.peerTls.cert !== undefined)
+  const standalone = cluster.standalone ?? (await readClusterCache(memberDir)).standalone
+  const tls = { ...toPeerClientTls(config), ca: config.clientTls.ca }
+  if (!isOurs && standalone !== true) await checkAdoptedAccess(config, tls, stored, cluster)
   // The port check also fails if the member's previous etcd process is still running.
   await checkEtcdConfig(binary.path, config)
   context.onEvent({ kind: 'adopted', node: stored.name, memberId: stored.id, peerUrl })
-  const standalone = cluster.standalone ?? (await readClusterCache(memberDir)).standalone
-  const tls = { ...toPeerClientTls(config), ca: config.clientTls.ca }
   await syncWithPeers(platform, { ...member, standalone }, tls, stored)
   const etcd = cluster.etcd?.flags ? cluster.etcd : await fetchFromOthers(tls, stored)
   if (standalone !== true) {
@@ -78,7 +87,7 @@ export async function adoptMember (context: JoinContext, binary: EtcdBinary): Pr
   return inheritSharedFlags(context, member, { ...cluster, etcd }, standalone)
 }
 
-/** Lists the differences in access that would keep a new member from joining. One with data always starts. */
+/** Lists the differences in access that would keep a new member from joining, but not an adopted one. */
 async function listAccessWarnings (
   member: Pick<ProspectiveMember, 'peerUrl' | 'clientUrl' | 'isBehindNat' | 'config' | 'etcdVersion'>,
   cluster: DryRunBody
@@ -91,7 +100,7 @@ async function listAccessWarnings (
   }
   const addresses = await surveyAddresses(member, [], listPeerUrls(cluster).flat())
   const adopted = { ...member, addresses, hasExplicitPeerUrl: true, hasIssuedCertificates: false }
-  const decision = decideAccess({ terms, members }, adopted)
+  const decision = decideAccess({ terms, members, requiredFlags: [] }, adopted)
   return decision.kind === 'refuse' ? [{ code: decision.code, message: decision.message }] : decision.warnings
 }
 

@@ -2,10 +2,10 @@
 import { existsSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { isDeepStrictEqual } from 'node:util'
-import { fallbackValue, selectSettings } from '../../../config/settings.ts'
+import { CERTIFICATE_RESTRICTIONS, fallbackValue, selectSettings } from '../../../config/settings.ts'
 import type { Settings } from '../../../config/settings.ts'
 import { completeAccessFlags } from '../../../etcd/access-flags.ts'
-import { formatFlags } from '../../../etcd/flags.ts'
+import { formatFlags, nameFlags } from '../../../etcd/flags.ts'
 import type { EtcdFlags, MemberTls } from '../../../etcd/flags.ts'
 import { hasErrorCode } from '../../../lib/errors.ts'
 import { isLoopback, urlHost } from '../../../lib/net.ts'
@@ -13,9 +13,9 @@ import { isValidForHost } from '../../../pki/certificates.ts'
 import { readCaExpiry } from '../../certificates/authorities.ts'
 import type { EtcdBinary } from '../../etcd/binary.ts'
 import {
-  buildMemberConfig, describeOpenWildcards, renderFlags, selectOutgoingTls, toLocalUrls
+  buildMemberConfig, describeOpenWildcards, parseExtraFlags, renderFlags, selectOutgoingTls, toLocalUrls
 } from '../../etcd/config.ts'
-import type { MemberConfig } from '../../etcd/config.ts'
+import type { ExtraFlags, MemberConfig } from '../../etcd/config.ts'
 import { toPeerAddress } from '../../etcd/urls.ts'
 import { discardStaleFence } from '../../fencing/files.ts'
 import { readClusterCache, selectSharedFlags } from '../../state/cluster-cache.ts'
@@ -37,11 +37,13 @@ export async function configureMember (
   const { memberDir, runner } = context
   const state = await runner.prepareState(membership.member)
   const sharedFlags = await chooseSharedFlags(context, state)
-  const desired = buildMemberConfig(context, state, tls, { sharedFlags, initialCluster: membership.initialCluster })
+  const { initialCluster } = membership
+  const extraFlags = keepRestrictions(context, state)
+  const desired = buildMemberConfig({ memberDir, extraFlags }, state, tls, { sharedFlags, initialCluster })
   const lastGood = await findFallback(memberDir, state, desired)
   const config = lastGood === undefined ? desired : buildFallbackConfig(memberDir, state, lastGood)
   warnIfBehindNat(context, state)
-  // The preflight refuses this for a new member. A member that has its data must start.
+  // A join and an adoption refuse this. A member that Lockkeeper already runs must start.
   const exposure = describeOpenWildcards(config)
   if (exposure !== undefined) context.onEvent({ kind: 'warning', code: 'AccessFlagsDiffer', message: exposure })
 
@@ -59,6 +61,26 @@ async function chooseSharedFlags (context: JoinContext, state: AdmittedMember): 
   const { settings } = await readClusterCache(context.memberDir)
   const requested = selectSharedFlags(state, settings, Object.fromEntries(context.extraFlags.values))
   return keepSufficientQuota(context, state, requested)
+}
+
+/**
+ * Returns the operator's flags, and those with which the member last rejected certificates. A restart has no preflight,
+ * and a typed command may lack them. A service has stored flags, so one that is missing there was removed on purpose.
+ */
+function keepRestrictions (
+  { extraFlags, etcdEnvFile, onEvent }: JoinContext, { runningFlags = {} }: AdmittedMember
+): ExtraFlags {
+  if (etcdEnvFile !== undefined) return extraFlags
+  const kept = new Map(CERTIFICATE_RESTRICTIONS.flatMap(name => {
+    const value = runningFlags[name] ?? ''
+    // Without its revocation list, etcd would reject every connection.
+    const isUsable = value !== '' && (!name.endsWith('-file') || existsSync(value))
+    return isUsable && !extraFlags.values.has(name) ? [[name, value] as const] : []
+  }))
+  if (kept.size === 0) return extraFlags
+  const message = `keeping ${nameFlags([...kept.keys()])} from the last start. To drop a flag, give it an empty value`
+  onEvent({ kind: 'warning', code: 'AccessFlagsDiffer', message })
+  return parseExtraFlags([...formatFlags(kept), ...extraFlags.args])
 }
 
 /** Warns until etcd has started once. */

@@ -3,7 +3,7 @@
  * that cannot start would block all other joiners.
  */
 import type { JoinRequestBody } from '../../../api/schemas.ts'
-import { filterSettings, pickEtcdSettings } from '../../../config/settings.ts'
+import { filterSettings, listRequiredAccessFlags, pickEtcdSettings } from '../../../config/settings.ts'
 import { systemClock } from '../../../lib/clock.ts'
 import { errorMessage, hasErrorCode } from '../../../lib/errors.ts'
 import { urlPort } from '../../../lib/net.ts'
@@ -99,7 +99,10 @@ async function pollPreflight (
       async evaluate (dryRun) {
         if (dryRun.body.verdict === undefined) return { done: false }
         checkCompatibility(dryRun, local.binary.version, extraFlags, context.platform.remedies)
-        const match = await matchAccess(context, candidate, local.binary, dryRun.body)
+        const match = await matchAccess(context, candidate, local.binary, dryRun.body).catch((error: unknown) => {
+          if (!hasErrorCode(error, 'AccessFlagsUnknown') || !isWaitingForVoters(dryRun.body)) throw error
+        })
+        if (match === undefined) return { done: false }
         const blocker = await findPreflightBlocker(dryRun, match.config)
         return blocker === undefined ? { done: true, value: { cluster: dryRun.body, match } } : { done: false, blocker }
       }
@@ -112,6 +115,11 @@ async function pollPreflight (
     await listener.close()
     throw error
   }
+}
+
+/** The flags of a voter that is down cannot be read, but the join must wait for that voter anyway. */
+function isWaitingForVoters ({ verdict, missingVoters = [] }: DryRunBody): boolean {
+  return verdict === 'wait' && missingVoters.length > 0
 }
 
 /**
@@ -130,7 +138,8 @@ async function matchAccess (
   const defaultUrl = formatClientUrl(peerUrl, servesNetwork, urlPort(clientUrl))
   const member = { ...candidate.member, clientUrl: defaultUrl }
   const config = buildProvisionalConfig(context, member)
-  const decision = decideAccess({ terms, members: accessFlags }, {
+  const requiredFlags = listRequiredAccessFlags(filterSettings(cluster.settings ?? {}))
+  const decision = decideAccess({ terms, members: accessFlags, requiredFlags }, {
     ...member,
     config: predictConfig(context, member, cluster),
     etcdVersion: binary.version,

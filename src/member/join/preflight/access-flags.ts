@@ -44,8 +44,17 @@ export function compareAccessFlags (facts: Facts): Comparison {
     ...tooOpen.flatMap(name => narrowListeners(facts, name)),
     ...select('different').map(name => chooseValue(facts, name))
   ])
+  const differences = describeDifferences(facts, select)
+  // A server issues certificates only from a CA that both ports trust, but --cert-dir may bundle two CAs.
+  const isPeerCaDecided = facts.hasIssuedCertificates || facts.config.extraFlags.values.has('peer-trusted-ca-file')
+  const peerCaFile = isPeerCaDecided ? undefined : findSeparatePeerCa(facts)
+  if (peerCaFile !== undefined) {
+    remedy.set('peer-trusted-ca-file', peerCaFile)
+    differences.push('the other members trust different files for clients and for peers, so this one could accept ' +
+      'a client\'s certificate on its peer port')
+  }
   return {
-    differences: describeDifferences(facts, select),
+    differences,
     remedy,
     warnings: [...listDifferenceWarnings(facts, select), ...listUnknownWarnings(facts, select('unknown'))]
   }
@@ -141,20 +150,26 @@ function listDifferenceWarnings ({ members, own }: Facts, select: FlagSelector):
 
 /** Says in one warning what could not be compared. */
 function listUnknownWarnings (facts: Facts, unknown: readonly string[]): AccessWarning[] {
-  const { members, own } = facts
+  const { members } = facts
   const doubts: string[] = []
   if (unknown.length > 0) {
     doubts.push(`could not compare these etcd flags with the other members: ${nameFlags(unknown)}. ` +
       'If those restrict access with any of them, give this member the same')
   }
   if (isOutdated(members)) doubts.push(describeOutdated(members))
-  if (countTrustedCaFiles(own) === 1 && members.some(({ flags }) => countTrustedCaFiles(flags) === 2)) {
+  if (findSeparatePeerCa(facts) !== undefined) {
     doubts.push('the other members trust different files for clients and for peers, but this one trusts the same ' +
       'CAs on both ports. If those files differ, follow "Separate CAs for clients and peers" in ' +
       'docs/existing-etcd.md')
   }
   if (doubts.length === 0) return []
   return [{ code: 'AccessFlagsUnknown', message: `${doubts.join('. Also, ')}. ${GUIDE}` }]
+}
+
+/** Returns the other members' CA file for peers, if they have one for each port and the new member does not. */
+function findSeparatePeerCa ({ members, own }: Facts): string | undefined {
+  if (countTrustedCaFiles(own) !== 1) return undefined
+  return members.find(({ flags }) => countTrustedCaFiles(flags) === 2)?.flags['peer-trusted-ca-file']
 }
 
 /** Returns 0 unless both ports ask for a certificate. */

@@ -8,7 +8,7 @@ import type { ErrorCode } from '../../../lib/error-codes.ts'
 import { hasErrorCode } from '../../../lib/errors.ts'
 import { ApiConnectionError } from '../../../member/api/client.ts'
 import { JoinError, MemberUsageError } from '../../../member/errors.ts'
-import { buildMemberConfig, describeOpenWildcards } from '../../../member/etcd/config.ts'
+import { buildMemberConfig, rejectOpenWildcards } from '../../../member/etcd/config.ts'
 import { releasePreferredPorts } from '../../../member/etcd/free-port.ts'
 import type { JoinEvent } from '../../../member/events.ts'
 import { findMoveBlocker } from '../../../member/join/address-change.ts'
@@ -148,9 +148,7 @@ export function checkListeners (
   // Only the presence of the TLS flags matters, not where the files are.
   const { memberDir } = options
   const tls = { ca: memberDir.caFiles.cert, server: memberDir.leafFiles('client'), peer: memberDir.leafFiles() }
-  const exposure = describeOpenWildcards(buildMemberConfig(options, member, tls))
-  if (exposure === undefined) return
-  throw new MemberUsageError('AccessFlagsDiffer', `cannot install ${stored.name}: ${exposure}`)
+  rejectOpenWildcards(buildMemberConfig(options, member, tls), `install ${stored.name}`)
 }
 
 /**

@@ -41,3 +41,7 @@ t.test('reads scalars as etcd does', async t => {
 t.test('matches keys regardless of case, as etcd does', async t => {
   t.equal(parseConfigFile('Peer-Transport-Security: { Allowed-CN: [Peer] }').get('peer-cert-allowed-cn'), 'Peer')
 })
+
+t.test('keeps the allowed names of clients, although etcd has no flag for them', async t => {
+  t.equal(parseConfigFile('client-transport-security: { allowed-cn: [app] }').get('client-cert-allowed-cn'), 'app')
+})

@@ -1,4 +1,5 @@
 import t from 'tap'
+import { CERTIFICATE_RESTRICTIONS } from '../../../../../src/config/settings.ts'
 import { COMPARED_FLAGS, completeAccessFlags, pickAccessFlags } from '../../../../../src/etcd/access-flags.ts'
 import type { MemberAccessFlags } from '../../../../../src/etcd/access-flags.ts'
 import type { ObservedTerms } from '../../../../../src/etcd/client-terms.ts'
@@ -33,13 +34,15 @@ const ADDRESSES = { ofPeerUrl: ['10.0.0.2'], client: ['10.0.0.2'], peer: ['10.0.
 
 interface Options extends Partial<ProspectiveMember> {
   readonly members?: readonly MemberAccessFlags[]
+  /** The setting `required-access-flags`, or null if it is unset. */
+  readonly required?: readonly string[] | null
   readonly hasManagedTls?: boolean
   readonly etcd?: string
 }
 
 function decide (
   terms: ObservedTerms, peerUrl: string, flags: readonly string[] = [],
-  { members = [], hasManagedTls = true, etcd = '3.5.33', ...overrides }: Options = {}
+  { members = [], required = [], hasManagedTls = true, etcd = '3.5.33', ...overrides }: Options = {}
 ): AccessDecision {
   const clientUrl = formatClientUrl(peerUrl, peerUrl.startsWith(`${terms.network}:`), 2379)
   const member = { phase: 'intended', node: 'm2', peerUrl, clientUrl } as const
@@ -48,7 +51,9 @@ function decide (
   const config = buildMemberConfig(context, member, tls)
   const etcdVersion = parseVersion(etcd)!
   const host = { addresses: ADDRESSES, hasExplicitPeerUrl: false, hasIssuedCertificates: false, ...overrides }
-  return decideAccess({ terms, members }, { ...member, config, etcdVersion, ...host })
+  return decideAccess({ terms, members, requiredFlags: required ?? undefined }, {
+    ...member, config, etcdVersion, ...host
+  })
 }
 
 /** Returns the decision about a cluster whose flags are hidden, with only the text of the warnings about its terms. */
@@ -289,6 +294,39 @@ t.test('does not take agreement with an outdated record for a comparison', async
     { kind: 'join', warnings: [{ code: 'AccessFlagsUnknown', message: /old1 may have changed.*install server/ }] })
 })
 
+t.test('refuses while a port asks for certificates, and it is unknown which ones the others reject', async t => {
+  const { members } = withMembers(KUBEADM)
+  const outdated = members.map(member => ({ ...member, isCurrent: false }))
+  const hidden = [{ member: 'old', flags: {}, ...EXPOSED }]
+  const plainClients = ['--listen-client-urls=http://10.0.0.2:2379']
+  const explicit = CERTIFICATE_RESTRICTIONS.map(name => `--${name}=`)
+  const cases: Record<string, readonly [ObservedTerms, peerUrl: string, own: string[], Options, isRefused: boolean]> = {
+    'no member': [MUTUAL, TLS_PEER, [], {}, true],
+    'hidden flags': [MUTUAL, TLS_PEER, [], { members: hidden }, true],
+    'an outdated record': [MUTUAL, TLS_PEER, [], { members: outdated }, true],
+    'certificates only for clients': [MUTUAL, PLAIN_PEER, [], { members: hidden }, true],
+    'certificates only for peers': [OPEN, TLS_PEER, plainClients, { members: hidden }, true],
+    'one explicit flag': [MUTUAL, TLS_PEER, ['--client-crl-file=/crl'], { members: hidden }, true],
+    'all of them explicit': [MUTUAL, TLS_PEER, explicit, { members: hidden }, false],
+    'one known member': [MUTUAL, TLS_PEER, [], { members: [...hidden, ...outdated, ...members] }, false],
+    'allowed names of clients': [MUTUAL, TLS_PEER, [], withMembers(`${KUBEADM} --client-cert-allowed-cn=app`), true],
+    'no TLS': [OPEN, PLAIN_PEER, [], { members: hidden }, false],
+    'a decision for the cluster': [MUTUAL, TLS_PEER, [], { members: hidden, required: [] }, false]
+  }
+  for (const [name, [terms, peerUrl, own, options, isRefused]] of Object.entries(cases)) {
+    const expected = isRefused ? { kind: 'refuse', code: 'AccessFlagsUnknown' } : { kind: 'join' }
+    t.has(decide(terms, peerUrl, own, { required: null, ...options }), expected, name)
+  }
+})
+
+t.test('a member needs the flags that the cluster requires, even if the others seem to lack them', async t => {
+  const required = ['client-crl-file']
+  for (const options of [{ required }, { required, ...withMembers(KUBEADM) }]) {
+    t.match(decide(MUTUAL, TLS_PEER, [], options), { code: 'AccessFlagsDiffer', flags: ['--client-crl-file=VALUE'] })
+    t.has(decide(MUTUAL, TLS_PEER, ['--client-crl-file=/crl'], options), { kind: 'join' })
+  }
+})
+
 t.test('a hostile value is safe to print and to paste', async t => {
   const flags = { 'cors': '$(reboot)\u001b[2J', 'force-new-cluster': 'true' }
   const decision = decide(OPEN, PLAIN_PEER, [], { members: [{ member: '\u001b[2J', flags, ...EXPOSED }] })
@@ -319,9 +357,11 @@ t.test('says so when it relies on a record that any etcd client can change', asy
   t.match(decide(OPEN, PLAIN_PEER, [], recorded(`${PRIVATE} --bcrypt-cost=4`)), { kind: 'refuse', message })
 })
 
-t.test('warns if one CA file would replace separate ones for clients and peers', async t => {
+t.test('a member\'s own CA file does not replace separate ones for clients and peers by default', async t => {
   const theirs = withMembers(`${KUBEADM} --peer-trusted-ca-file=peers.crt`)
-  t.match(decide(MUTUAL, TLS_PEER, [], theirs), { warnings: [{ message: 'different files for clients and' }] })
+  t.match(decide(MUTUAL, TLS_PEER, [], theirs), { kind: 'refuse', flags: ['--peer-trusted-ca-file=peers.crt'] })
+  t.match(decide(MUTUAL, TLS_PEER, [], { ...theirs, hasIssuedCertificates: true }),
+    { warnings: [{ message: 'different files for clients and' }] })
   t.strictSame(decide(MUTUAL, TLS_PEER, ['--peer-trusted-ca-file=/peers.crt'], theirs), JOINS)
 })
 
