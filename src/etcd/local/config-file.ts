@@ -1,5 +1,5 @@
 /** Translates etcd's YAML configuration into flags (`configYAML.configFromFile`, 3.4 to 3.7). */
-import { parseDocument, Scalar, visit } from 'yaml'
+import { parseAllDocuments, Scalar, visit } from 'yaml'
 import { CLIENT_ALLOWED_CN } from '../access-flags.ts'
 import type { EtcdFlags } from '../flags.ts'
 
@@ -45,8 +45,9 @@ export function parseConfigFile (text: string): EtcdFlags {
 
 /** Reads YAML as etcd's library does (sigs.k8s.io/yaml), whose scalars follow neither YAML 1.1 nor 1.2. */
 function parseYaml (text: string): unknown {
-  // The last of several equal keys wins.
-  const document = parseDocument(text, { schema: 'failsafe', merge: true, uniqueKeys: false })
+  // Only the first document counts, and the last of several equal keys wins.
+  const [document] = parseAllDocuments(text, { schema: 'failsafe', merge: true, uniqueKeys: false })
+  if (document === undefined) throw new Error('the file is empty')
   if (document.errors[0] !== undefined) throw document.errors[0]
   visit(document, {
     Scalar (position, node) {

@@ -12,6 +12,7 @@ import { hasErrorCode, ignoreExitedOrHidden } from '../../lib/errors.ts'
 import type { MemberId } from '../../lib/etcd.ts'
 import { withIdentity } from '../../lib/privileges.ts'
 import type { UserIdentity } from '../../lib/privileges.ts'
+import { readTextFile } from '../../lib/text-file.ts'
 import { parseConfigFile } from './config-file.ts'
 
 /** The service accounts that run etcd in Lockkeeper's systemd units, k0s and distribution packages. */
@@ -19,7 +20,6 @@ const ETCD_ACCOUNTS = ['lockkeeper', 'etcd']
 const SETUID = 0o4000
 /** Opens a path without opening its file. Node has no constant for it. */
 const O_PATH = 0o10000000
-const MAX_CONFIG_BYTES = 1024 ** 2
 
 export interface LocalEtcd {
   readonly pid: string
@@ -198,9 +198,9 @@ async function readRegularFile (path: string): Promise<string> {
   try {
     const stats = await handle.stat()
     // The files in /proc have no size, and some never end.
-    const isUsable = stats.isFile() && stats.size > 0 && stats.size <= MAX_CONFIG_BYTES
+    const isUsable = stats.isFile() && stats.size > 0
     if (!isUsable) throw new Error(`${path} is not a configuration file`)
-    return await readFile(`/proc/self/fd/${handle.fd}`, 'utf8')
+    return await readTextFile(`/proc/self/fd/${handle.fd}`)
   } finally {
     await handle.close()
   }

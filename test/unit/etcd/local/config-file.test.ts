@@ -45,3 +45,7 @@ t.test('matches keys regardless of case, as etcd does', async t => {
 t.test('keeps the allowed names of clients, although etcd has no flag for them', async t => {
   t.equal(parseConfigFile('client-transport-security: { allowed-cn: [app] }').get('client-cert-allowed-cn'), 'app')
 })
+
+t.test('reads only the first document, as etcd does', async t => {
+  for (const rest of ['', 'name: b\n']) t.equal(parseConfigFile(`name: a\n---\n${rest}`).get('name'), 'a')
+})
