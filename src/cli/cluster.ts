@@ -17,7 +17,6 @@ import { CHECK_JOURNALS, QUORUM_RUNBOOK } from '../k0s/runbooks.ts'
 import { isGuardInstalled, readK0sUnit } from '../k0s/unit.ts'
 import { LockkeeperError } from '../lib/errors.ts'
 import type { CallOptions, Store } from '../lib/etcd.ts'
-import { rejectOtherCluster } from '../member/etcd/access.ts'
 import { isAdmitted, readMemberFile } from '../member/state/member-file.ts'
 import { SYSTEMD_REMEDIES } from '../platforms/systemd/platform.ts'
 import type { ServerFile } from '../server/server-file.ts'
@@ -73,10 +72,18 @@ export async function withClusterAccess<T> (
   const memberDir = explicitAccess === undefined ? node?.memberDir : undefined
   // `doctor` must be able to report a state file that is unreadable.
   const member = memberDir && await readMemberFile(memberDir).catch(() => undefined)
-  return withEtcd(options, async connection => {
-    if (isAdmitted(member)) await rejectOtherCluster(connection, member)
-    return action({ ...options, connection, deps: toAdmissionDeps(connection, WARNINGS_ONLY), node, server })
+  const bound = { ...options, expected: isAdmitted(member) ? member : undefined }
+  return withEtcd(bound, async connection => {
+    const deps = toAdmissionDeps(connection, WARNINGS_ONLY)
+    return action({ ...bound, connection, deps, node, server }).finally(() => { reportMismatch(connection) })
   })
+}
+
+/** Replaces the outcome of calls that reached another cluster, because the remedies for an outage would mislead. */
+function reportMismatch (connection: EtcdConnection): void {
+  const mismatch = connection.mismatch()
+  if (mismatch === undefined) return
+  throw new LockkeeperError(`${mismatch}. Start that member, or use another node`, { code: 'ClusterIdMismatch' })
 }
 
 /** @throws LockkeeperError if this host has a k0s controller that is down for a cause of its own */
@@ -134,10 +141,12 @@ export function withLongTimeouts (store: Store): Store {
 }
 
 /** Returns a fresh view, or undefined if etcd is unavailable. On a terminal, says so if that takes a while. */
-export async function readView ({ views }: Cluster): Promise<ClusterView | undefined> {
-  return readConfirmedView(views, () => {
+export async function readView ({ views, connection }: Cluster): Promise<ClusterView | undefined> {
+  const view = await readConfirmedView(views, () => {
     if (process.stderr.isTTY) process.stderr.write('Not all members responded. Retrying with longer timeouts...\n')
   })
+  reportMismatch(connection)
+  return view
 }
 
 /**

@@ -6,12 +6,14 @@ import { systemClock } from '../lib/clock.ts'
 import { resolveHost } from '../lib/dns.ts'
 import type { Store } from '../lib/etcd.ts'
 import type { KeyPairPaths } from '../pki/files.ts'
+import { bindEndpoint } from './client/bound-endpoint.ts'
+import type { ExpectedCluster } from './client/bound-endpoint.ts'
 import { createClusterClient } from './client/cluster-client.ts'
 import type { ClusterClient } from './client/cluster-client.ts'
 import { readCredentials } from './client/credentials.ts'
 import type { Credentials } from './client/credentials.ts'
 import { createEndpoint } from './client/endpoint.ts'
-import type { EtcdCredentials } from './client/endpoint.ts'
+import type { Endpoint, EtcdCredentials } from './client/endpoint.ts'
 import { createMembershipApi } from './client/membership.ts'
 import { createStore } from './client/store.ts'
 import { createEtcdHttpClient } from './probe/http-client.ts'
@@ -23,6 +25,8 @@ import { createProber } from './probe/prober.ts'
 export interface EtcdOptions extends Credentials {
   /** One or more client URLs: `http://host:port` or `https://host:port`. */
   readonly endpoints: readonly string[]
+  /** If set, every call to an endpoint in another cluster fails, and changes nothing there. */
+  readonly expected?: ExpectedCluster | undefined
 }
 
 export interface EtcdConnection {
@@ -32,6 +36,8 @@ export interface EtcdConnection {
   /** For the calls that the interfaces above do not cover. */
   readonly client: ClusterClient
   readonly memberClients: MemberClients
+  /** Describes the other cluster, once a call has failed because of `expected`. */
+  readonly mismatch: () => string | undefined
   /**
    * Switches to renewed credentials.
    * @throws Error if a certificate or key is invalid
@@ -72,8 +78,12 @@ export function toAdmissionDeps ({ store, membership, prober }: EtcdConnection, 
  * Creates the store, membership API and prober for an etcd cluster, without waiting for a connection.
  * @throws Error if a certificate or key is invalid
  */
-export function connectEtcd ({ endpoints, credentials, peerCredentials }: EtcdOptions): EtcdConnection {
-  const client = createClusterClient(endpoints.map(url => createEndpoint(url, credentials)), systemClock)
+export function connectEtcd ({ endpoints, expected, credentials, peerCredentials }: EtcdOptions): EtcdConnection {
+  let mismatch: string | undefined
+  const bind = (endpoint: Endpoint): Endpoint => expected === undefined
+    ? endpoint
+    : bindEndpoint(endpoint, expected, systemClock, message => { mismatch = message })
+  const client = createClusterClient(endpoints.map(url => bind(createEndpoint(url, credentials))), systemClock)
   const memberClients = createMemberClients(client, credentials)
   const peerClient = createEtcdHttpClient(peerCredentials)
   const store = createStore(client, systemClock)
@@ -83,6 +93,7 @@ export function connectEtcd ({ endpoints, credentials, peerCredentials }: EtcdOp
     prober: createProber(memberClients, peerClient),
     client,
     memberClients,
+    mismatch: () => mismatch,
     renew (newCredentials, newPeerCredentials) {
       peerClient.renew(newPeerCredentials)
       memberClients.renew(newCredentials)

@@ -61,10 +61,11 @@ export interface MemberList {
  * `never-sent` guarantees that the request did not leave this process. `ambiguous` means that etcd may have applied it.
  * `timed-out` means that etcd itself gave up waiting, which it does with or without quorum.
  * `endpoints-disagree` means that the endpoints are in different clusters, one of which may have applied the request.
+ * `other-cluster` means that the endpoint is not in the cluster to which the connection is bound.
  */
 export type FailureKind =
   | 'never-sent' | 'ambiguous' | 'canceled'
-  | 'no-quorum' | 'timed-out' | 'learner-endpoint' | 'endpoints-disagree'
+  | 'no-quorum' | 'timed-out' | 'learner-endpoint' | 'endpoints-disagree' | 'other-cluster'
   | 'unhealthy' | 'not-enough-started' | 'peer-url-exists' | 'member-id-exists' | 'too-many-learners'
   | 'not-in-sync' | 'not-learner' | 'member-not-found'
   | 'lease-not-found' | 'no-space' | 'corrupt' | 'overloaded' | 'auth' | 'invalid' | 'compacted'

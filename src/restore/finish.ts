@@ -219,7 +219,7 @@ async function raiseAlert ({ host: { memberDir }, local: { member } }: Restored,
   await asMemberOwner(memberDir, async () => {
     const notice = (await readPublishedNotices(memberDir, member)).find(each => each.clusterId === clusterId)
     if (notice === undefined || member.etcd === undefined) return
-    const options = await loadMemberOptions(member.etcd)
+    const options = await loadMemberOptions({ ...member, etcd: member.etcd })
     await withEtcd(options, async ({ store }) => putConflict(store, notice.clusterId, notice))
   }).catch(() => undefined)
 }

@@ -4,22 +4,23 @@ import type { Test } from 'tap'
 import { isListening } from '../../src/member/etcd/urls.ts'
 import { fenceMember, readFence } from '../../src/member/fencing/files.ts'
 import { hasHadQuorumSince } from '../../src/member/fencing/last-quorum.ts'
-import { MemberDir } from '../../src/member/state/directory.ts'
+import { MemberDir, readDataIds } from '../../src/member/state/directory.ts'
 import type { AdmittedMember } from '../../src/member/state/member-file.ts'
 import { startCluster } from '../support/etcd.ts'
 import type { TestMember } from '../support/etcd.ts'
 import { until } from '../support/until.ts'
 import { replaced } from '../unit/member/notices.ts'
 
-function toMemberFile ({ name: node, peerUrl, clientUrl }: TestMember): AdmittedMember {
-  return { node, peerUrl, clientUrl, phase: 'joined', memberId: '1', clusterId: 'a', etcd: { endpoint: clientUrl } }
+async function toMemberFile ({ name: node, peerUrl, clientUrl, dataDir }: TestMember): Promise<AdmittedMember> {
+  const ids = (await readDataIds(new MemberDir(dataDir)))!
+  return { node, peerUrl, clientUrl, phase: 'joined', ...ids, etcd: { endpoint: clientUrl } }
 }
 
 /** Fences a member for a notice from some time ago, and reports whether it says that it has had quorum since. */
 async function fence (t: Test, etcd: TestMember, noticeMs: number): Promise<boolean> {
   const memberDir = new MemberDir(etcd.dataDir)
-  const member = toMemberFile(etcd)
-  const fence = { notice: replaced('a', 'b', noticeMs), cause: 'notice' } as const
+  const member = await toMemberFile(etcd)
+  const fence = { notice: replaced(member.clusterId, 'b', noticeMs), cause: 'notice' } as const
   await fenceMember(memberDir, member, fence)
   t.has(await etcd.exited, { signal: 'SIGKILL' })
   // A server repeats this whenever the notice arrives again.
@@ -33,7 +34,7 @@ t.test('a returning majority reports that it had quorum, and a returning minorit
   await third.stop()
   // A fence probes only once, and the first call of this process is slow, because it compiles the gRPC client.
   await until('the first member responds to a probe', async () =>
-    hasHadQuorumSince(new MemberDir(first.dataDir), toMemberFile(first), noticeMs))
+    hasHadQuorumSince(new MemberDir(first.dataDir), await toMemberFile(first), noticeMs))
   t.equal(await fence(t, first, noticeMs), true)
   t.equal(await fence(t, second, noticeMs), true, 'even once its peer is fenced')
 

@@ -2,7 +2,7 @@
 import t from 'tap'
 import { handOverLeadership } from '../../src/member/etcd/handover.ts'
 import type { JoinEvent } from '../../src/member/events.ts'
-import { MemberDir } from '../../src/member/state/directory.ts'
+import { MemberDir, readDataIds } from '../../src/member/state/directory.ts'
 import { isLeader } from '../support/clients.ts'
 import { startCluster } from '../support/etcd.ts'
 import type { TestMember } from '../support/etcd.ts'
@@ -20,10 +20,11 @@ t.test('a handover among three voters', async t => {
   const leader = members.find((_, index) => roles[index])!
   const [healthy, preferred] = members.filter(member => member !== leader) as [TestMember, TestMember]
 
-  async function handOver ({ clientUrl: endpoint }: TestMember): Promise<JoinEvent[]> {
+  async function handOver ({ clientUrl: endpoint, dataDir }: TestMember): Promise<JoinEvent[]> {
     const etcd = { endpoint, ca: undefined, cert: undefined, key: undefined }
     const events: JoinEvent[] = []
-    const memberDir = await createMember(new MemberDir(await temporaryDirectory(t)), { etcd })
+    const ids = await readDataIds(new MemberDir(dataDir))
+    const memberDir = await createMember(new MemberDir(await temporaryDirectory(t)), { ...ids, etcd })
     await handOverLeadership(memberDir, event => events.push(event))
     return events
   }

@@ -69,7 +69,7 @@ t.test('a host with a server for one cluster, and members of two', async t => {
   await t.test('an etcd that has taken a stopped member\'s client port is not taken for its cluster', async t => {
     // The member's real port is usually 2379, which a concurrent test may take.
     await writeMemberFile(dirA, { ...memberA, etcd: { endpoint: b.endpoint } })
-    for (const command of [['leave'], ['pause', '--yes'], ['member', 'sync']]) {
+    for (const command of [['leave'], ['pause', '--yes'], ['member', 'sync'], ['status']]) {
       t.match(await lockkeeper(...command, `--data-dir=${dirA.path}`), { code: 1, stderr: idA }, command.join(' '))
     }
     await writeMemberFile(dirA, memberA)

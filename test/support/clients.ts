@@ -24,7 +24,7 @@ export async function isLeader ({ client }: RawClient): Promise<boolean> {
 
 /** Opens a watch that, like kube-apiserver's, stays open when etcd starts to drain. It ends at teardown. */
 export async function openWatch (t: Teardown, node: RunNode, url: string): Promise<void> {
-  const { credentials } = await loadMemberOptions((await node.readMember()).etcd)
+  const { credentials } = await loadMemberOptions(await node.readMember())
   const endpoint = createEndpoint(url, credentials)
   const stream = await endpoint.stream('Watch', 'watch', WATCH_TIMEOUT_MS)
   if (!stream.ok) throw new Error(stream.failure.message)

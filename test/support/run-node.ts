@@ -99,8 +99,7 @@ export class RunNode {
   }
 
   async #runTxn (operation: IRequestOp): Promise<ITxnResponse> {
-    const { etcd } = await this.readMember()
-    const result = await withEtcd(await loadMemberOptions(etcd), async ({ client }) => {
+    const result = await withEtcd(await loadMemberOptions(await this.readMember()), async ({ client }) => {
       return client.unary('KV.Txn', { success: [operation] }, { timeoutMs: 10_000 })
     })
     if (!result.ok) throw new Error(result.failure.message)

@@ -49,9 +49,9 @@ interface Routing {
   lastQuorum: { readonly endpoint: Endpoint, readonly atMs: number } | undefined
 }
 
-/** Reports whether the request can safely go to another endpoint: it was never sent, or a learner rejected it. */
-function canFailOver (failure: EtcdFailure): boolean {
-  return failure.kind === 'never-sent' || failure.kind === 'learner-endpoint'
+/** Reports whether the request can safely go to another endpoint: it has not reached a voter of the cluster. */
+function canFailOver ({ kind }: EtcdFailure): boolean {
+  return kind === 'never-sent' || kind === 'learner-endpoint' || kind === 'other-cluster'
 }
 
 /** Picks the failure to report. An error from etcd is more informative than a network error. */

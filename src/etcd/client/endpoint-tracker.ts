@@ -6,6 +6,7 @@ import type { EtcdFailure, MemberId } from '../../lib/etcd.ts'
 import { READ_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import { findDisagreement, isRecent, listsDiffer, RESPONSE_TTL_MS } from './disagreement.ts'
 import type { ClusterIdReport, MemberListReport } from './disagreement.ts'
+import { readClusterId } from './endpoint.ts'
 import type { Endpoint } from './endpoint.ts'
 import { encodeTxn } from './txn-codec.ts'
 
@@ -135,10 +136,4 @@ function track (endpoint: Endpoint, clock: Clock): TrackedEndpoint {
   }
   const tracked: TrackedEndpoint = { endpoint: { ...endpoint, unary }, settledAtMs: -Infinity }
   return tracked
-}
-
-/** Some responses, such as that to MoveLeader, have no header or an empty one. */
-function readClusterId (reply: unknown): string | undefined {
-  const clusterId = (reply as { readonly header?: { readonly cluster_id?: string } | null }).header?.cluster_id
-  return clusterId === '0' ? undefined : clusterId
 }

@@ -365,6 +365,12 @@ function validateReply<C extends keyof UnaryCalls> (call: C, reply: unknown): Et
   return isMalformed ? fail('invalid', 'the Status response has no header') : ok(reply as UnaryCalls[C][1])
 }
 
+/** Returns the decimal cluster ID of a response. Some, such as that to MoveLeader, have no header or an empty one. */
+export function readClusterId (reply: unknown): string | undefined {
+  const clusterId = (reply as { readonly header?: { readonly cluster_id?: string } | null }).header?.cluster_id
+  return clusterId === '0' ? undefined : clusterId
+}
+
 async function openDownload (session: Session, service: ServiceName, method: string): ReturnType<Endpoint['download']> {
   if (session.closed) return fail('never-sent', 'the client is closed')
   const authMetadata = await getAuthMetadata(session)

@@ -29,7 +29,7 @@ function formatPeerUrls (members: ReadonlyArray<Pick<Member, 'peerUrls'>>): stri
 export async function isMemberListOutdated (path: string, member: ActiveMember): Promise<boolean> {
   try {
     const { members: saved } = await readManifest(createReadStream(path))
-    const options = await loadMemberOptions(member.etcd)
+    const options = await loadMemberOptions(member)
     const current = await withEtcd(options, async ({ membership }) => membership.readLocal(CALL_OPTIONS))
     return current.ok && hasNewMembership(saved, current.value.members)
   } catch {

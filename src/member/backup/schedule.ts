@@ -166,7 +166,7 @@ async function takeBackup (memberDir: MemberDir, member: ActiveMember, signal: A
     await requireSpace(directory, state, member)
   }
   const savedSettings = await readSavedSettings(memberDir)
-  const source = { ...await loadMemberOptions(member.etcd), memberDir, savedSettings }
+  const source = { ...await loadMemberOptions(member), memberDir, savedSettings }
   // Every node runs this, and each comparison would stall every voter.
   const options = { signal, beforeSnapshot, compare: false }
   await prune(await durable.streamFile(path, async file => writeBackup(file, source, options)))

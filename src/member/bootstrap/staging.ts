@@ -1,5 +1,5 @@
 /** Runs a one-member etcd on private loopback ports, to prepare its data before any client can see it. */
-import { withEtcd } from '../../etcd/connect.ts'
+import { loadEtcdOptions, withEtcd } from '../../etcd/connect.ts'
 import type { EtcdConnection } from '../../etcd/connect.ts'
 import { buildMemberArgs } from '../../etcd/flags.ts'
 import { LockkeeperError } from '../../lib/errors.ts'
@@ -9,7 +9,6 @@ import { formatUrl, replaceHost } from '../../lib/net.ts'
 import { retryUntilOk } from '../../lib/poll.ts'
 import { PROBE_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import { JoinError } from '../errors.ts'
-import { loadMemberOptions } from '../etcd/access.ts'
 import { findFreePort } from '../etcd/free-port.ts'
 import { describeExit, spawnEtcd } from '../etcd/spawn.ts'
 import type { MemberDir } from '../state/directory.ts'
@@ -70,7 +69,7 @@ export async function withStagingEtcd<T> (
   void child.exited.then(exit => { running.abort(new LockkeeperError(describeExit(exit), { code: 'EtcdExited' })) })
   const signal = AbortSignal.any([options.signal, running.signal])
   try {
-    const etcdOptions = await loadMemberOptions({ endpoint, ca, ...leaf })
+    const etcdOptions = await loadEtcdOptions({ endpoints: [endpoint], ca, ...leaf })
     return await withEtcd(etcdOptions, async etcd => retryUntilReady(timeoutMs, signal, async () => {
       const list = await etcd.membership.readLocal({ timeoutMs: PROBE_TIMEOUT_MS, signal })
       if (!list.ok) return list

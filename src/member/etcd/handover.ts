@@ -40,7 +40,7 @@ export async function handOverLeadership (memberDir: MemberDir, onEvent: JoinEve
 async function connectAndTransfer (memberDir: MemberDir): Promise<Outcome> {
   const member = await readMemberFile(memberDir)
   if (!isActive(member)) return { kind: 'not-needed' }
-  const options = await loadMemberOptions(member.etcd)
+  const options = await loadMemberOptions(member)
   const outcome = await withEtcd(options, async etcd => waitAtMost(HANDOVER_TIMEOUT_MS, transfer(etcd)))
   return outcome ?? unconfirmed('timed out')
 }

@@ -24,7 +24,7 @@ export interface EtcdProbes {
 
 const ETCD_PROBES: EtcdProbes = {
   readUptimeMs: async memberDir => await readHolderUptimeMs(memberDir.findEtcdDir()) ?? 0,
-  awaitQuorum: async (member, timeoutMs) => withEtcd(await loadMemberOptions(member.etcd), async ({ store }) => {
+  awaitQuorum: async (member, timeoutMs) => withEtcd(await loadMemberOptions(member), async ({ store }) => {
     return pollUntil(async () => probeQuorum(store), { intervalMs: QUORUM_POLL_MS, timeoutMs })
   })
 }

@@ -10,11 +10,11 @@ import { readHolderUptimeMs } from '../storage/holder.ts'
  * @param sinceMs in milliseconds since the epoch
  */
 export async function hasHadQuorumSince (
-  memberDir: MemberDir, { etcd }: AdmittedMember, sinceMs: number
+  memberDir: MemberDir, { node, clusterId, etcd }: AdmittedMember, sinceMs: number
 ): Promise<boolean> {
   const uptimeMs = await readHolderUptimeMs(memberDir.findEtcdDir())
   if (uptimeMs === undefined || etcd === undefined) return false
-  const status = await withEtcd(await loadMemberOptions(etcd), async ({ client }) => {
+  const status = await withEtcd(await loadMemberOptions({ node, clusterId, etcd }), async ({ client }) => {
     return client.unary('Maintenance.Status', {}, { timeoutMs: PROBE_TIMEOUT_MS })
   })
   if (!status.ok) return false

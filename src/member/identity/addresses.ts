@@ -89,11 +89,11 @@ function isOwnAddress (host: string): boolean {
   return isLoopback(host) || (isIP(host) !== 0 && isLocalAddress(host))
 }
 
-async function hasLocalQuorum ({ etcd }: AdmittedMember): Promise<boolean> {
+async function hasLocalQuorum ({ node, clusterId, etcd }: AdmittedMember): Promise<boolean> {
   // On a copy, any other endpoint leads to the original.
   if (etcd === undefined || !isOwnAddress(urlHost(etcd.endpoint))) return false
   try {
-    return await withEtcd(await loadMemberOptions(etcd), async ({ store }) => probeQuorum(store))
+    return await withEtcd(await loadMemberOptions({ node, clusterId, etcd }), async ({ store }) => probeQuorum(store))
   } catch {
     return false // The certificate is unreadable, which its renewal reports.
   }

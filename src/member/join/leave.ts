@@ -14,7 +14,7 @@ import { skipRepeats } from '../../lib/progress.ts'
 import { ApiConnectionError, deleteOwnVoter, describeResponse } from '../api/client.ts'
 import type { ApiResponse } from '../api/client.ts'
 import { MemberUsageError } from '../errors.ts'
-import { loadMemberOptions, rejectOtherCluster } from '../etcd/access.ts'
+import { loadMemberOptions } from '../etcd/access.ts'
 import { describeUnrecognized, isUnrecognized } from '../identity/addresses.ts'
 import type { Platform } from '../platform.ts'
 import { readClusterCache } from '../state/cluster-cache.ts'
@@ -51,7 +51,6 @@ export type LeaveResult =
  * Removes the local member, provided that the remaining voters keep quorum. Its etcd and its joiner then exit.
  * The local etcd must be running, because the other members may serve clients only on loopback.
  * @throws MemberUsageError if this host may be a copy, and the request would remove the original
- * @throws JoinError if another cluster's etcd has the member's client port
  */
 export async function leaveCluster (platform: Platform, options: WaitOptions): Promise<LeaveResult> {
   const { memberDir } = platform
@@ -64,7 +63,8 @@ export async function leaveCluster (platform: Platform, options: WaitOptions): P
   const mayReachOriginal = !isLoopback(urlHost(member.etcd.endpoint))
   if (mayReachOriginal || member.original !== undefined) await rejectIfCopy(platform, member)
 
-  const attempt = await leaveThroughEtcd(await loadMemberOptions(member.etcd), member, memberId, options)
+  const etcdOptions = await loadMemberOptions({ ...member, etcd: member.etcd })
+  const attempt = await leaveThroughEtcd(etcdOptions, memberId, options)
   const lacksLogin = attempt.failure?.reason === 'EtcdPermissionDenied' && member.standalone !== true
   const failure = lacksLogin ? await leaveThroughServer(platform, member, options) : attempt.failure
   if (failure !== undefined) {
@@ -84,11 +84,9 @@ async function rejectIfCopy (platform: Platform, member: AdmittedMember): Promis
 }
 
 async function leaveThroughEtcd (
-  etcdOptions: EtcdOptions, member: AdmittedMember, memberId: MemberId, waitOptions: WaitOptions
+  etcdOptions: EtcdOptions, memberId: MemberId, waitOptions: WaitOptions
 ): Promise<{ readonly failure: Wait | Refusal | undefined, readonly advertisedUrls: readonly string[] }> {
   return withEtcd(etcdOptions, async etcd => {
-    // A member that another cluster does not list would count as removed.
-    await rejectOtherCluster(etcd, member)
     const deps = toAdmissionDeps(etcd)
     const views = startViewCache(deps)
     try {

@@ -20,7 +20,7 @@ import { backUpIfDue } from '../backup/schedule.ts'
 import { CA_EXPIRY_FIELD, describeCaExpiry, readCaExpiry, readMemberCas, syncCas } from '../certificates/authorities.ts'
 import { renewCertificate } from '../certificates/renewal.ts'
 import { JoinError } from '../errors.ts'
-import { loadMemberOptions, rejectOtherCluster } from '../etcd/access.ts'
+import { loadMemberOptions } from '../etcd/access.ts'
 import type { ExtraFlags } from '../etcd/config.ts'
 import type { JoinEventListener } from '../events.ts'
 import { pollAndEnforceFence } from '../fencing/check.ts'
@@ -147,8 +147,7 @@ interface Exchange {
  */
 async function syncWithEtcd (memberDir: MemberDir, member: ActiveMember): Promise<Exchange> {
   try {
-    return await withEtcd(await loadMemberOptions(member.etcd), async (etcd): Promise<Exchange> => {
-      await rejectOtherCluster(etcd, member)
+    return await withEtcd(await loadMemberOptions(member), async (etcd): Promise<Exchange> => {
       const refreshed = await refreshClusterCache(memberDir, member, etcd, READ_TIMEOUT_MS)
       if (!refreshed.ok) {
         const { kind, message } = refreshed.failure
@@ -280,7 +279,7 @@ export async function listPendingFlags (
 ): Promise<string[]> {
   const { runningFlags } = member
   const copy = await readSettingsCopy(memberDir, member)
-  const read = await loadMemberOptions(member.etcd)
+  const read = await loadMemberOptions(member)
     .then(async options => withEtcd(options, async ({ store }) => readClusterConfig(store, READ_TIMEOUT_MS, copy)))
     .catch(() => undefined) // The certificate is unreadable. A restart reissues it and fetches the settings.
   if (read?.ok !== true || runningFlags === undefined) return []

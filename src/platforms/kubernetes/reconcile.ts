@@ -55,7 +55,7 @@ export async function reconcile (context: PodContext, isFirst: boolean): Promise
   const member = await readMemberFile(memberDir)
   const ca = await readPair(memberDir.caFiles)
   if (!isActive(member) || ca === undefined) return false
-  return withEtcd(await loadMemberOptions(member.etcd), async etcd => {
+  return withEtcd(await loadMemberOptions(member), async etcd => {
     if (!await probeQuorum(etcd.store)) return false
     const tokens = createEtcdTokenStore(etcd.store, systemClock, logger, ca.key)
     const firstPass = isFirst ? runFirstPass(context, etcd) : Promise.resolve(true)
@@ -91,14 +91,14 @@ async function runFirstPass (context: PodContext, etcd: EtcdConnection): Promise
 
 /** Implements `PodDeps.hasQuorum`. */
 export async function hasQuorum (member: ActiveMember): Promise<boolean> {
-  return withEtcd(await loadMemberOptions(member.etcd), async ({ store }) => probeQuorum(store))
+  return withEtcd(await loadMemberOptions(member), async ({ store }) => probeQuorum(store))
 }
 
 /** Implements `PodDeps.readVoters`. Each call connects again, because a pod may have a new address since the last. */
 export async function readVoters ({ pod, memberDir }: PodContext): Promise<Voter[] | undefined> {
   const member = await readMemberFile(memberDir)
   if (!isActive(member)) return undefined
-  return withEtcd(await loadMemberOptions(member.etcd), async etcd => proveVoters(toAdmissionDeps(etcd), pod))
+  return withEtcd(await loadMemberOptions(member), async etcd => proveVoters(toAdmissionDeps(etcd), pod))
 }
 
 /**

@@ -242,8 +242,9 @@ function isMoving ({ state, stored }: ExistingData, peerUrl: string): boolean {
 
 async function loadMemberEtcdOptions ({ memberDir }: Host): Promise<EtcdOptions | undefined> {
   return asMemberOwner(memberDir, async () => {
-    const local = (await readMemberFile(memberDir))?.etcd
-    return local && loadMemberOptions(local)
+    const member = await readMemberFile(memberDir)
+    if (!isAdmitted(member) || member.etcd === undefined) return undefined
+    return loadMemberOptions({ ...member, etcd: member.etcd })
   })
 }
 

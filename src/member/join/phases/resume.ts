@@ -11,7 +11,6 @@ import { COMMAND_TIMEOUT_MS } from '../../../lib/timeouts.ts'
 import { preferRenewed } from '../../../pki/authority.ts'
 import { listServers } from '../../../tokens/join-token.ts'
 import { MemberUsageError } from '../../errors.ts'
-import { rejectOtherCluster } from '../../etcd/access.ts'
 import { assessFence, enforceFence, fencedError, NO_EVIDENCE, observeStopped, pollPeers } from '../../fencing/fence.ts'
 import type { PeerEvidence } from '../../fencing/fence.ts'
 import { readFence } from '../../fencing/files.ts'
@@ -129,10 +128,11 @@ async function refreshSettings (
     return url.startsWith(protocol) && URL.canParse(url) && (!isLoopback(urlHost(url)) || isLoopback(hostname))
   })
   if (endpoints.length === 0) return
-  await withEtcd(await loadEtcdOptions({ endpoints, ca, cert, key }), async etcd => {
-    // Another cluster may have the peers' addresses by now. Its settings do not apply, but its signed notices may.
-    const refreshed = rejectOtherCluster(etcd, member)
-      .then(async () => refreshClusterCache(memberDir, member, etcd, COMMAND_TIMEOUT_MS))
-    await Promise.allSettled([refreshed, syncFenceState(memberDir, member, etcd.store)])
-  })
+  const options = await loadEtcdOptions({ endpoints, ca, cert, key })
+  const bound = { ...options, expected: member }
+  // Another cluster may have the peers' addresses by now. Its settings do not apply, but its signed notices may.
+  await Promise.allSettled([
+    withEtcd(bound, async etcd => refreshClusterCache(memberDir, member, etcd, COMMAND_TIMEOUT_MS)),
+    withEtcd(options, async ({ store }) => syncFenceState(memberDir, member, store))
+  ])
 }
