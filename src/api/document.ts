@@ -29,7 +29,9 @@ const RETRY_AFTER = {
   'Retry-After': { type: 'integer', description: 'With 429 and 503, the seconds to wait before repeating the request' }
 }
 
-/** Everything but the operations. */
+const TOKEN_SCHEME = { type: 'http', scheme: 'bearer' } as const
+
+/** Everything but the operations, and the roles that they accept. */
 export const DOCUMENT_BASE: NonNullable<FastifyDynamicSwaggerOptions['openapi']> = {
   openapi: '3.1.0',
   info: {
@@ -52,16 +54,22 @@ export const DOCUMENT_BASE: NonNullable<FastifyDynamicSwaggerOptions['openapi']>
     { name: 'Monitoring', description: 'Probes for load balancers, and metrics' },
     { name: 'Fencing', description: 'Between the servers of standalone clusters' }
   ],
-  components: {
-    securitySchemes: {
-      token: {
-        type: 'http',
-        scheme: 'bearer',
-        description: 'Create a token with `lockkeeper token create --format bearer`. ' +
-          'For the role member, the token is `<memberId>.<memberSecret>`'
-      }
-    }
-  }
+  components: { securitySchemes: { token: TOKEN_SCHEME } }
+}
+
+/** The roles whose tokens an operation accepts, keyed by its method and path. */
+export type RolesByOperation = ReadonlyMap<string, readonly string[]>
+
+/** Returns the security schemes. Swagger UI shows the description in its Authorize dialog. */
+export function describeSecurity (rolesByOperation: RolesByOperation): Record<string, object> {
+  const rows = [...rolesByOperation].map(([operation, roles]) => `- \`${operation}\`: ${roles.join(', ')}`)
+  const description = [
+    'Create a token with `lockkeeper token create --role ROLE --format bearer`. The role viewer is enough to read. ' +
+    'For the role member, the token is `<memberId>.<memberSecret>`.',
+    'Each operation accepts these roles, and refuses any other with 403 (`WrongRole`):',
+    rows.join('\n')
+  ].join('\n\n')
+  return { token: { ...TOKEN_SCHEME, description } }
 }
 
 /** Returns a route's schema with its examples, its error responses, its stability and the roles that may call it. */
@@ -120,6 +128,7 @@ function describeErrors (reasons: readonly ReasonCode[]): Record<number, object>
 function describeAnyError (): Record<string, object> {
   const headers = RETRY_AFTER
   return {
+    ...describeErrors(['WrongRole']),
     '4xx': { description: 'The request was refused', headers, content: describeProblem(['Unauthorized']) },
     '5xx': { description: 'The request cannot be served now', headers, content: describeProblem(['EtcdUnreachable']) }
   }

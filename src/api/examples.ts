@@ -71,6 +71,7 @@ export const PROBLEM_EXAMPLES: readonly ProblemDetails[] = [
   buildProblemDetails('BadPeerAddress', 'peer URLs in this cluster use https, not http'),
   buildProblemDetails('BadRequest', 'body must be object'),
   buildProblemDetails('Unauthorized', 'the token is invalid, expired or revoked'),
+  buildProblemDetails('WrongRole', 'token k3x9ab has the role viewer, but this route requires admin'),
   buildProblemDetails('WrongNode', 'token k3x9ab is restricted to node m3, not m2'),
   buildProblemDetails('CertificateDenied', 'cannot issue a certificate: the member is being removed. Join again'),
   {

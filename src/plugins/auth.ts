@@ -54,7 +54,8 @@ export function requireToken (request: FastifyRequest): TokenInfo {
 function explainUnknownToken (bearer: string): string {
   if (parseToken(bearer) !== undefined) return 'the token is invalid, expired or revoked'
   if (isMemberToken(bearer)) return 'no member has this ID and secret. It may have been evicted or removed'
-  return 'the token is not of the form <id>.<secret>. Create one with `lockkeeper token create --format bearer`'
+  return 'the token is not of the form <id>.<secret>. Create one with ' +
+    '`lockkeeper token create --role ROLE --format bearer`'
 }
 
 /**

@@ -1,7 +1,7 @@
 import { Readable } from 'node:stream'
 import swagger from '@fastify/swagger'
 import fp from 'fastify-plugin'
-import { describeOperation, DOCUMENT_BASE } from '../api/document.ts'
+import { describeOperation, describeSecurity, DOCUMENT_BASE } from '../api/document.ts'
 import { publishSchemas } from '../api/published-schemas.ts'
 import { PAGE_LIMIT } from './rate-limit.ts'
 
@@ -20,8 +20,10 @@ const DOCS_CSP = [
 const DOCS_PAGE = `<!doctype html>
 <html lang="en">
 <meta charset="utf-8">
+<meta name="viewport" content="width=device-width, initial-scale=1">
 <title>Lockkeeper API</title>
 <link rel="stylesheet" href="/docs/swagger-ui.css">
+<nav class="swagger-ui"><div class="wrapper"><div class="pt3"><a href="/">Status page</a></div></div></nav>
 <div id="swagger-ui"></div>
 <script src="/docs/swagger-ui.js"></script>
 <script src="/docs/start.js"></script>
@@ -49,12 +51,24 @@ function * splitIntoChunks (content: Buffer): Generator<Buffer> {
 
 /** Serves /openapi.json and /docs. Only routes registered after this plugin are documented. */
 export default fp(async app => {
+  const rolesByOperation = new Map<string, readonly string[]>()
   await app.register(swagger, {
-    transform: ({ schema, url, route }) => ({ schema: describeOperation(schema, route.config?.roles), url }),
+    transform ({ schema, url, route }) {
+      const { roles = 'public' } = route.config ?? {}
+      if (roles !== 'public' && schema.hide !== true && route.method !== 'HEAD') {
+        rolesByOperation.set(`${String(route.method)} ${url.replace(/:(\w+)/g, '{$1}')}`, roles)
+      }
+      return { schema: describeOperation(schema, roles), url }
+    },
     openapi: DOCUMENT_BASE
   })
   const options = { config: { roles: 'public', rateLimit: PAGE_LIMIT }, schema: { hide: true } } as const
-  const readDocument = async (): Promise<string> => JSON.stringify(publishSchemas(app.swagger()))
+  async function readDocument (): Promise<string> {
+    // Generating the document runs `transform` on every route.
+    const generated = publishSchemas(app.swagger()) as { readonly components: object }
+    const components = { ...generated.components, securitySchemes: describeSecurity(rolesByOperation) }
+    return JSON.stringify({ ...generated, components })
+  }
   const document = ['/openapi.json', 'application/json', readDocument] as const
   for (const [path, type, readContent] of [document, ...DOCS_FILES]) {
     let loaded: Promise<Buffer> | undefined

@@ -134,6 +134,23 @@ t.test('responses to the example requests conform to the OpenAPI document', asyn
   t.match((await app.inject({ url: '/docs/' })).headers['content-type'], /text\/html/)
 })
 
+t.test('every operation that needs a token lists the 403, and the Authorize dialog names its roles', async t => {
+  const { app } = await createTestApp(t)
+  const { paths, components } = (await app.inject({ url: '/openapi.json' })).json<{
+    paths: Record<string, Record<string, { description: string, responses: object }>>
+    components: { securitySchemes: { token: { description: string } } }
+  }>()
+  const expected = Object.entries(paths).flatMap(([path, operations]) => {
+    return Object.entries(operations).flatMap(([method, { description, responses }]) => {
+      const roles = /Requires a token with the role (.*)\./.exec(description)?.[1]
+      if (roles === undefined) return []
+      t.ok('403' in responses, `${method} ${path}`)
+      return `- \`${method.toUpperCase()} ${path}\`: ${roles.replaceAll(' or ', ', ')}`
+    })
+  })
+  t.same(components.securitySchemes.token.description.match(/^- .*/gm)?.sort(), expected.sort())
+})
+
 t.test('every operation has a unique ID and a tag, and describes its responses', async t => {
   const { operations } = await readDocument(t)
   t.equal(new Set(operations.flatMap(({ operationId }) => operationId ?? [])).size, operations.length)
