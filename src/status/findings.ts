@@ -22,10 +22,11 @@ import { hexId, isStarted } from '../lib/etcd.ts'
 import { unmapIPv4 } from '../lib/net.ts'
 import { REASONS } from '../lib/reasons.ts'
 import type { ReasonCode } from '../lib/reasons.ts'
+import { parseTimestamp } from '../lib/timestamp.ts'
 import { isRenewalOverdue } from '../pki/validity.ts'
 import type { Validity } from '../pki/validity.ts'
 import { formatCleanup, reportCleanups } from './cleanup.ts'
-import { formatReplacementTime, reportReplacements } from './replacements.ts'
+import { formatReplacementTime, reportReplacements, secondsLeft } from './replacements.ts'
 import { describeSlowdown } from './slowdown-messages.ts'
 import { listPublishedSlowdowns } from './slowdowns.ts'
 
@@ -102,6 +103,18 @@ export function warningFinding (code: FindingCode, message: string, remediation:
 export function unavailableFinding ({ reason, detail }: Wait): Finding {
   const code = reason === 'EndpointsDisagree' ? reason : 'EtcdUnavailable'
   return errorFinding(code, `${detail}.`, REASONS[reason].remediation)
+}
+
+/** Findings that share their remediation, which then needs to be shown only once. */
+export interface FindingGroup {
+  readonly findings: readonly Finding[]
+  readonly remediation: string
+}
+
+/** Groups findings by their remediation, in the order of each group's first finding. */
+export function groupByRemediation (findings: readonly Finding[]): FindingGroup[] {
+  return [...new Set(findings.map(({ remediation }) => remediation))].map(remediation =>
+    ({ findings: findings.filter(finding => finding.remediation === remediation), remediation }))
 }
 
 /**
@@ -360,9 +373,9 @@ function describeAbsence (
   }
   return {
     code: 'MemberUnreachable',
-    message: `${label} is not responding within ${formatSeconds(probeTimeoutMs)}. It may be down, or only be cut off ` +
-      'from this host.',
-    fix: `Check its host, and the network to ${peerUrls}.`
+    message: `${label} is not responding within ${formatSeconds(probeTimeoutMs)} at ${peerUrls}. It may be down, or ` +
+      'only be cut off from this host.',
+    fix: 'Check its host, and the network to its peer URL.'
   }
 }
 
@@ -397,7 +410,7 @@ function diagnosePendingLearners (view: ClusterView, policy: Policy, nowMs: numb
       return errorFinding('LearnerStuck', message,
         'The join needs a server, but none is running. Start one; `lockkeeper doctor` on its node says how.')
     }
-    return pendingLearnerFinding(view, learner, message, policy)
+    return pendingLearnerFinding(view, learner, message, describeEviction(view, learner, policy, nowMs))
   })
 }
 
@@ -428,10 +441,33 @@ function needsAttention (view: ClusterView, learner: ObservedMember, nowMs: numb
   return isSlow || hasWrongPeerUrl || learner.peerUnreachableForMs > 0 || learner.tlsError !== undefined
 }
 
-function pendingLearnerFinding (view: ClusterView, learner: ObservedMember, message: string, policy: Policy): Finding {
-  const timeoutMs = learner.peer === 'foreign' ? FOREIGN_PEER_GRACE_MS : policy.startTimeoutMs
-  const impact = 'The learner blocks other joins, and will be evicted if the problem persists for ' +
-    `${formatDuration(timeoutMs)}.`
+/** States when a failing learner is evicted, and how to remove it sooner if it is not running. */
+function describeEviction (view: ClusterView, learner: ObservedMember, policy: Policy, nowMs: number): string {
+  if (view.stale) return 'It can be neither promoted nor evicted until etcd confirms its quorum.'
+  const deadline = `The learner blocks other joins, and ${formatEvictionTime(view, learner, policy, nowMs)}.`
+  // A request does not evict a learner that runs, and one that is silent may only be slow.
+  const isGone = learner.health === 'down' || hasNoContact(learner)
+  if (!isGone) return deadline
+  return `${deadline} To unblock the queue now, run \`lockkeeper member remove ${hexId(learner.id)}\`.`
+}
+
+/**
+ * Only the server that holds the join lock knows the deadline. For a learner that never started, the time of its
+ * admission gives a lower bound.
+ */
+function formatEvictionTime (view: ClusterView, learner: ObservedMember, policy: Policy, nowMs: number): string {
+  const isForeign = learner.peer === 'foreign'
+  const timeoutMs = isForeign ? FOREIGN_PEER_GRACE_MS : policy.startTimeoutMs
+  const addedAt = view.records.get(learner.id)?.addedAt ?? ''
+  if (isForeign || isStarted(learner) || learner.alive || parseTimestamp(addedAt) === undefined) {
+    return `will be evicted if the problem persists for ${formatDuration(timeoutMs)}`
+  }
+  const seconds = secondsLeft({ remainingMs: timeoutMs, recordedAt: addedAt }, nowMs)
+  if (seconds > 0) return `will be evicted in ${formatDuration(seconds * 1_000)} at the earliest`
+  return `is due for eviction. A server's restart or a loss of quorum delays that by up to ${formatDuration(timeoutMs)}`
+}
+
+function pendingLearnerFinding (view: ClusterView, learner: ObservedMember, message: string, impact: string): Finding {
   const stuck = (remediation: string): Finding => errorFinding('LearnerStuck', message, remediation)
   // In these two cases the message already identifies what to fix.
   if (learner.peer === 'foreign' || learner.tlsError !== undefined) return stuck(impact)
@@ -445,7 +481,7 @@ function pendingLearnerFinding (view: ClusterView, learner: ObservedMember, mess
       'correct `--peer-url`.'
     return stuck(`${fix} ${impact}`)
   }
-  if (hasNoContact(learner)) return stuck(`${noContactRemediation(view, learner)}. ${impact}`)
+  if (hasNoContact(learner)) return stuck(`${impact} ${noContactRemediation(view, learner)}.`)
   if (!learner.alive) {
     const fix = `Check the learner's log, and verify that the other members can reach ${learner.peerUrls.join(', ')}.`
     return stuck(`${fix} ${impact}`)

@@ -19,7 +19,7 @@ import { formatOutput, sanitize } from '../../lib/sanitize.ts'
 import { onInterrupt } from '../../lib/signals.ts'
 import type { ServerFile } from '../../server/server-file.ts'
 import { checkClientCertificates } from '../../status/clients/findings.ts'
-import { diagnoseMissingServer } from '../../status/findings.ts'
+import { diagnoseMissingServer, groupByRemediation } from '../../status/findings.ts'
 import type { Finding } from '../../status/findings.ts'
 import { formatReplacementTime } from '../../status/replacements.ts'
 import { formatFailureTolerance, reportAdmission, reportMembers } from '../../status/report.ts'
@@ -67,7 +67,7 @@ async function printStatus (cluster: Cluster, flags: StatusFlags): Promise<void>
       const diagnosis = await diagnoseOutage(cluster, platform)
       const outage = server?.k0s === undefined ? diagnosis : await diagnoseK0s() ?? addK0sHint(diagnosis)
       const report = { members: [], stale: true, quorumState: 'unknown', outage }
-      return formatOutput(report, isJson, () => formatFinding(outage), 0)
+      return formatOutput(report, isJson, () => formatFindings([outage]), 0)
     }
     const protection = await readProtection(server, view)
     const protectionReport = protection && reportProtection(protection, view)
@@ -88,17 +88,22 @@ async function printStatus (cluster: Cluster, flags: StatusFlags): Promise<void>
   if (view.stale) throw new LockkeeperError(explainStaleView(view).detail)
 }
 
-/** Prints a link to the status page. The token goes in the URL fragment, which browsers never send in requests. */
+/**
+ * Prints a link to the status page. The token goes in the URL fragment, which browsers never send in requests. If no
+ * token can be created, the link has none: the page then still shows whether etcd has quorum.
+ */
 async function printPageLink (flags: StatusFlags): Promise<void> {
-  await withTokens(flags, async ({ tokens, node, toError }) => {
+  await withTokens(flags, async ({ tokens, node }) => {
     // A browser trusts public CAs too, so a URL from etcd would let any etcd client collect the token.
     const url = flags.externalUrl ?? node?.overrides['external-url'] ?? node?.configuredUrl
     if (url === undefined) throw new LockkeeperError('cannot determine the server URL. Specify it with --external-url')
     const description = 'lockkeeper status --open'
     const created = await tokens.create({ role: 'viewer', ttlMs: PAGE_TOKEN_TTL_MS, description })
-    if (!created.ok) throw toError('create a token for the status page', created)
-    process.stdout.write(`${sanitize(url)}/#${created.token}\n`)
+    process.stdout.write(`${sanitize(url)}/${created.ok ? `#${created.token}` : ''}\n`)
     if (node?.server !== undefined) await printCertificateHint({ ...node.server, url })
+    if (created.ok) return
+    throw new LockkeeperError(`cannot create a token, so the link does not sign you in: ${created.message}. ` +
+      'Run `lockkeeper status`, which needs no token and works without quorum', { cause: created.cause })
   })
 }
 
@@ -150,9 +155,11 @@ function formatStatus ({ admission, ...membership }: StatusReport): string {
   } else {
     lines.push(`Admission: blocked; ${blocker.detail}`)
   }
-  return [...lines, ...findings.flatMap(finding => ['', formatFinding(finding)])].join('\n')
+  return [...lines, '', formatFindings(findings)].join('\n')
 }
 
-function formatFinding ({ code, message, remediation }: Finding): string {
-  return `[${code}] ${message}\n  ${remediation}`
+function formatFindings (findings: readonly Finding[]): string {
+  return groupByRemediation(findings).map(group => {
+    return [...group.findings.map(({ code, message }) => `[${code}] ${message}`), `  ${group.remediation}`].join('\n')
+  }).join('\n\n')
 }

@@ -5,7 +5,7 @@ import type { FindingCode } from '../../../src/api/finding-codes.ts'
 import { collectFindings } from '../../../src/status/findings.ts'
 import { renderSections } from '../../../src/status/page/sections.ts'
 import {
-  dead, following, learner, lockHeldFor, policy, stalled, unreachable, view, voter
+  dead, following, learner, lockHeldFor, policy, records, stalled, unreachable, unstarted, view, voter
 } from '../../support/views.ts'
 
 const [m1, m2, m3] = [voter('m1'), voter('m2'), voter('m3')]
@@ -63,6 +63,25 @@ t.test('an outage is reported with no more certainty than the evidence gives', a
   for (const [name, [cluster, codes, summary]] of Object.entries(cases)) {
     t.strictSame(listCodes(cluster), codes, name)
     t.match(renderSections(cluster, policy).summary, summary, name)
+  }
+})
+
+t.test('a stuck learner\'s finding has the time left where it is known, and a removal only if that works', async t => {
+  const joining = { lock: lockHeldFor('n'), records: records({ n: { addedAt: new Date(0).toISOString() } }) }
+  const absent = view([m1, m2, m3, unstarted('n')], joining)
+  const withLearner = (member: typeof m1): ClusterView => view([m1, m2, m3, member], joining)
+  const cases: Record<string, readonly [ClusterView, nowMs: number, RegExp, hasCommand: boolean]> = {
+    'never started': [absent, 280_000, /evicted in 20s at the earliest/, true],
+    'overdue': [absent, 301_000, /due for eviction.*up to 5m/, true],
+    'started, then down': [withLearner(dead(learner('n'))), 280_000, /persists for 5m/, true],
+    'silent': [withLearner(unreachable(learner('n'))), 280_000, /persists for 5m/, false],
+    'running': [withLearner(learner('n', { tlsError: 'has expired' })), 280_000, /persists for 5m/, false],
+    'without quorum': [{ ...absent, ...STALE }, 280_000, /neither promoted nor evicted/, false]
+  }
+  for (const [name, [cluster, nowMs, pattern, hasCommand]] of Object.entries(cases)) {
+    const finding = collectFindings(cluster, policy, nowMs).find(({ code }) => code === 'LearnerStuck')
+    t.match(finding?.remediation, pattern, name)
+    t.equal(finding?.remediation.includes('`lockkeeper member remove '), hasCommand, name)
   }
 })
 
