@@ -1,10 +1,21 @@
 /** GET / serves the static status page. GET /page streams its content as HTML fragments, and requires a token. */
 import type { FastifyPluginAsync } from 'fastify'
 import { describeOutage } from '../src/admission/responses.ts'
+import { MAX_VIEW_AGE_MS } from '../src/admission/view.ts'
 import { createEventStreamHandler } from '../src/plugins/event-stream.ts'
 import { PAGE_LIMIT } from '../src/plugins/rate-limit.ts'
-import { renderSections, renderUnavailable } from '../src/status/page/sections.ts'
+import { renderOutage } from '../src/status/page/banner.ts'
+import { renderSections } from '../src/status/page/sections.ts'
 import { PAGE_CSP, PAGE_HTML } from '../src/status/page/shell.ts'
+
+/** Follows the sections in every snapshot. The page shows nothing as current that a recent heartbeat does not list. */
+interface Heartbeat {
+  /** The server's wall-clock time, for the page's timers. */
+  readonly nowMs: number
+  readonly viewAgeMs: number
+  /** The IDs of the sections that are current. */
+  readonly current: readonly string[]
+}
 
 const routes: FastifyPluginAsync = async app => {
   const { views } = app.admission
@@ -17,10 +28,17 @@ const routes: FastifyPluginAsync = async app => {
     .type('text/html; charset=utf-8')
     .send(PAGE_HTML))
 
-  const streamSections = createEventStreamHandler(app, async () => {
-    const view = await views.recent()
-    if (view === undefined) return renderUnavailable(describeOutage(views))
-    return renderSections(view, app.cluster.policy(), app.reportProtection?.(view))
+  const streamSections = createEventStreamHandler(app, () => {
+    // A later snapshot gets the result. Waiting for a hung etcd would make this server look hung too.
+    void views.recent()
+    const view = views.ageMs() > MAX_VIEW_AGE_MS ? undefined : views.latest()
+    const sections = view === undefined
+      ? { summary: renderOutage(describeOutage(views)) }
+      : renderSections(view, app.cluster.policy(), app.reportProtection?.(view), app.hasSplitBrain?.())
+    const viewAgeMs = view === undefined ? 0 : Math.round(views.ageMs())
+    const heartbeat: Heartbeat = { nowMs: Date.now(), viewAgeMs, current: Object.keys(sections) }
+    // A page that an older server delivered ignores an event whose name has a hyphen.
+    return { ...sections, 'page-heartbeat': heartbeat }
   })
   app.get('/page', {
     config: { roles: ['viewer', 'admin'] },

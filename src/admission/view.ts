@@ -35,7 +35,7 @@ const NORMAL_POLL_MS = 1_000
  */
 const IDLE_POLL_MS = 4_000
 /** The idle poll interval plus the slowest refresh. An older view is reported as an outage. */
-const MAX_VIEW_AGE_MS = 9_000
+export const MAX_VIEW_AGE_MS = 9_000
 
 const STOPPED_RESPONDING = mustWait('EtcdUnreachable', 'etcd stopped responding')
 
@@ -46,6 +46,8 @@ export interface ViewCache extends ViewSource {
    * @param timeoutFactor multiplies the timeouts. The view's probes may then be too old to justify a promotion.
    */
   refresh: (timeoutFactor?: number) => Promise<ClusterView | undefined>
+  /** Returns the time since the read of the latest view started, or Infinity if there is no view. */
+  ageMs: () => number
   /** Registers a listener that runs after every refresh, including failed ones. */
   onRefresh: (listener: () => void) => void
   close: () => Promise<void>
@@ -97,7 +99,7 @@ export function startViewCache (deps: AdmissionDeps, known: LocalKnowledge = {})
   const readView = createViewReader(deps, known)
   const closed = new AbortController()
   const listeners: Array<() => void> = []
-  let waiters: PendingRefresh[] = []
+  const waiters: PendingRefresh[] = []
   let sleepAbort = new AbortController()
   // Reads do not share `closed.signal`, because AbortSignal.any leaks memory into long-lived signals on Node 20.
   let readAbort = new AbortController()
@@ -109,8 +111,7 @@ export function startViewCache (deps: AdmissionDeps, known: LocalKnowledge = {})
   async function poll (): Promise<void> {
     while (!closed.signal.aborted) {
       // A caller that arrives during this read waits for the next one, since this read may predate the caller's write.
-      const batch = waiters
-      waiters = []
+      const batch = waiters.splice(0)
       unreadChange = undefined
       sleepAbort = new AbortController()
       readAbort = new AbortController()
@@ -152,6 +153,7 @@ export function startViewCache (deps: AdmissionDeps, known: LocalKnowledge = {})
     recent: async () => isIdle && ageMs() > NORMAL_POLL_MS ? refresh() : latest,
     outage: () => outage ?? (ageMs() > MAX_VIEW_AGE_MS ? STOPPED_RESPONDING : undefined),
     refresh,
+    ageMs,
     onRefresh: listener => { listeners.push(listener) },
     async close () {
       unsubscribe()

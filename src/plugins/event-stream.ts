@@ -6,16 +6,17 @@ import { getBearerToken, requireToken } from './auth.ts'
 import { Problem } from './problems.ts'
 
 const POLL_INTERVAL_MS = 500
-/** Proxies close idle connections. HAProxy's example configurations do so after 30 s. */
-const KEEP_ALIVE_MS = 10_000
 /** Bounds how long a stream stays open after its token is revoked. */
 const TOKEN_CHECK_INTERVAL_MS = 2_000
 /** Per token. High enough for a team to share one link to the status page. */
 const MAX_STREAMS = 100
 const RETRY_AFTER_SECONDS = 10
 
-/** Returns the current data, keyed by event name. */
-type SnapshotReader = () => Promise<Readonly<Record<string, unknown>>>
+/**
+ * Returns the current data, keyed by event name. One entry must change every time, as a heartbeat: proxies close idle
+ * connections, and a client cannot tell a quiet server from a hung one.
+ */
+type SnapshotReader = () => Readonly<Record<string, unknown>>
 
 /**
  * Returns a route handler that streams each entry of the snapshot as a JSON event, initially and on every change. The
@@ -33,23 +34,15 @@ export function createEventStreamHandler (
 
   async function * generateEvents (bearer: string): AsyncGenerator<string> {
     const sent = new Map<string, string>()
-    let sentAtMs = performance.now()
-    let checkedAtMs = sentAtMs
-    while (!closing.signal.aborted) {
-      if (performance.now() - checkedAtMs >= TOKEN_CHECK_INTERVAL_MS) {
-        checkedAtMs = performance.now()
-        if ((await app.tokens.authenticate(bearer)).kind === 'unknown') return
-      }
+    const isTokenAccepted = watchToken(app, bearer)
+    while (!closing.signal.aborted && isTokenAccepted()) {
       let chunk = ''
-      for (const [event, data] of await readCached()) {
+      for (const [event, data] of readCached()) {
         if (sent.get(event) === data) continue
         sent.set(event, data)
         chunk += `event: ${event}\ndata: ${data}\n\n`
       }
-      if (chunk !== '' || performance.now() - sentAtMs >= KEEP_ALIVE_MS) {
-        sentAtMs = performance.now()
-        yield chunk === '' ? ': keep-alive\n\n' : chunk
-      }
+      if (chunk !== '') yield chunk
       await systemClock.sleep(POLL_INTERVAL_MS, closing.signal)
     }
   }
@@ -67,15 +60,39 @@ export function createEventStreamHandler (
   }
 }
 
+/**
+ * Returns a function that reports whether a token is still accepted. It checks in the background, because a lookup
+ * takes seconds during an outage, and must not delay the heartbeat.
+ */
+function watchToken ({ tokens, log }: FastifyInstance, bearer: string): () => boolean {
+  let isAccepted = true
+  let nextCheckAtMs = performance.now() + TOKEN_CHECK_INTERVAL_MS
+
+  async function check (): Promise<void> {
+    nextCheckAtMs = Infinity
+    isAccepted = (await tokens.authenticate(bearer)).kind !== 'unknown'
+    nextCheckAtMs = performance.now() + TOKEN_CHECK_INTERVAL_MS
+  }
+
+  return () => {
+    if (isAccepted && performance.now() >= nextCheckAtMs) {
+      check().catch((error: unknown) => {
+        isAccepted = false
+        log.error({ err: error }, 'cannot check the token of an event stream')
+      })
+    }
+    return isAccepted
+  }
+}
+
 /** Reads and serializes the snapshot at most once per poll interval, regardless of the number of streams. */
-function cacheSnapshots (readSnapshot: SnapshotReader): () => Promise<ReadonlyMap<string, string>> {
-  let cached: Promise<ReadonlyMap<string, string>> | undefined
+function cacheSnapshots (readSnapshot: SnapshotReader): () => ReadonlyMap<string, string> {
+  let cached: ReadonlyMap<string, string> | undefined
   let expiresAtMs = 0
-  return async () => {
+  return () => {
     if (cached === undefined || performance.now() >= expiresAtMs) {
       expiresAtMs = performance.now() + POLL_INTERVAL_MS
-      cached = readSnapshot()
-        .then(data => new Map(Object.entries(data).map(([event, value]) => [event, JSON.stringify(value)])))
+      cached = new Map(Object.entries(readSnapshot()).map(([event, value]) => [event, JSON.stringify(value)]))
     }
     return cached
   }

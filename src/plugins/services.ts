@@ -50,6 +50,8 @@ declare module 'fastify' {
   interface FastifyInstance extends Services {
     /** Reports whether joiners can bypass admission. Provided by a backend's plugin, where that is a risk. */
     readonly reportProtection?: (view: ClusterView) => ProtectionReport | undefined
+    /** Reports whether another cluster was found serving this one's data. Provided like `reportProtection`. */
+    readonly hasSplitBrain?: () => boolean
     /** Rejects with a `Problem` if the server's host may have left its cluster. Provided like `reportProtection`. */
     readonly confirmCluster?: () => Promise<void>
   }

@@ -1,6 +1,7 @@
 /** Makes the server of a standalone member take part in fencing. */
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import type { FastifyPluginAsync } from 'fastify'
+import fp from 'fastify-plugin'
 import { Gauge } from 'prom-client'
 import type { Registry } from 'prom-client'
 import { missingVoters } from '../../admission/rules/quorum.ts'
@@ -28,7 +29,7 @@ export function createFencingPlugin (
   options: Pick<FencingOptions, 'memberDir' | 'shutdownSignal'> & { readonly member: ActiveMember }
 ): FastifyPluginAsync {
   const { memberDir } = options
-  return async app => {
+  return fp(async app => {
     const { log: logger, admission: { views }, cluster: { store }, metrics } = app
     const deps: FencerDeps = {
       ...httpFenceClient,
@@ -43,9 +44,14 @@ export function createFencingPlugin (
       isRestoreRunning: async () => isRestoreRunning(memberDir)
     }
     const conflicts = registerSplitBrainMetric(metrics.registry)
-    const fencer = new Fencer({ ...options, onConflicts: count => { conflicts.set(count) } }, deps)
-    await app.register(fenceRoutes, { fencer })
-  }
+    let conflictCount = 0
+    function onConflicts (count: number): void {
+      conflictCount = count
+      conflicts.set(count)
+    }
+    app.decorate('hasSplitBrain', () => conflictCount > 0)
+    await app.register(fenceRoutes, { fencer: new Fencer({ ...options, onConflicts }, deps) })
+  }, { name: 'fencing' })
 }
 
 /** Registers the gauge of unresolved conflicts with other clusters. */

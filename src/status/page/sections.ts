@@ -1,85 +1,57 @@
 /** Renders the sections of the status page. The `html` tag escapes every `${value}`; `!${value}` inserts raw HTML. */
 import { html } from 'ghtml'
 import type { Policy } from '../../admission/rules/policy.ts'
-import { displayName, pendingMembers } from '../../admission/rules/quorum.ts'
-import type { ClusterView, Wait } from '../../admission/rules/types.ts'
+import { displayName, pendingMembers, reportsNoLeader } from '../../admission/rules/quorum.ts'
+import type { ClusterView } from '../../admission/rules/types.ts'
 import type { AdmissionStatus, JoinHistoryEntry, MembershipStatus, MemberSummary } from '../../api/schemas.ts'
 import { formatExpiry, formatSeconds } from '../../lib/duration.ts'
 import { hexId } from '../../lib/etcd.ts'
 import { sanitize } from '../../lib/sanitize.ts'
 import { formatSize } from '../../lib/size.ts'
-import { unavailableFinding } from '../findings.ts'
+import { errorFinding } from '../findings.ts'
 import { formatReplacementTime } from '../replacements.ts'
-import { formatFailureTolerance, reportAdmission, reportJoins, reportMembers } from '../report.ts'
+import { reportAdmission, reportJoins, reportMembers } from '../report.ts'
 import type { ProtectionReport } from '../report.ts'
+import { renderMessage, renderSummary } from './banner.ts'
 
 const MAX_RECENT_JOINS = 12
+const SPLIT_BRAIN = errorFinding(
+  'SplitBrain',
+  'Clients may reach two clusters (split brain). This page shows only one of them.',
+  'Run `lockkeeper status` on a node. It names both clusters, and the command that keeps either.'
+)
 
-/** HTML fragments, keyed by the ID of the element that each one fills. */
-export type Sections = Readonly<Record<'summary' | 'members' | 'admission' | 'joins' | 'servers', string>>
+/** HTML fragments, keyed by the ID of the element that each one fills. A section that is not current is absent. */
+export interface Sections {
+  readonly summary: string
+  readonly members?: string
+  readonly admission?: string
+  readonly joins?: string
+  readonly servers?: string
+}
 
-/** Renders every section from a view of the cluster. */
-export function renderSections (view: ClusterView, policy: Policy, protection?: ProtectionReport): Sections {
+/** Renders the sections for which a view has current data. In a stale view, only the probes are current. */
+export function renderSections (
+  view: ClusterView, policy: Policy, protection?: ProtectionReport, hasSplitBrain = false
+): Sections {
   const membership = reportMembers(view)
   const admission = reportAdmission(view, policy, protection)
+  const findings = hasSplitBrain ? [SPLIT_BRAIN, ...admission.findings] : admission.findings
+  const probed = {
+    summary: renderSummary(view, membership, { ...admission, findings }, protection),
+    members: renderQuorumBar(membership) + renderMembers(view, membership)
+  }
+  if (view.stale) return probed
   return {
-    summary: renderSummary(membership, admission, view.alarms.length > 0, protection),
-    members: renderQuorumBar(membership) + renderMembers(view, membership),
+    ...probed,
     admission: renderAdmission(view, admission),
-    joins: renderJoins(reportJoins(view).joins.slice(0, MAX_RECENT_JOINS)),
+    joins: renderJoins(view),
     servers: renderServers(admission)
   }
 }
 
-/** Renders the summary during an etcd outage. The other sections keep their last content. */
-export function renderUnavailable (outage: Wait): Pick<Sections, 'summary'> {
-  return { summary: renderBanner('critical', 'Cluster status unavailable', [unavailableFinding(outage)]) }
-}
-
-type BannerLevel = 'ok' | 'warning' | 'critical'
-
-/** SVG paths. Each level has an icon so that the page does not rely on color alone. */
-const BANNER_ICONS: Readonly<Record<BannerLevel, string>> = {
-  ok: 'M4 10.5 8.5 15 16 6',
-  warning: 'M10 4v8m0 3v1.5',
-  critical: 'M5 5l10 10M15 5 5 15'
-}
-
-function renderSummary (
-  membership: MembershipStatus, { findings, blocker }: AdmissionStatus, hasAlarm: boolean, protection?: ProtectionReport
-): string {
-  const { members, quorum, failureTolerance, quorumState } = membership
-  let level: BannerLevel = 'ok'
-  const isUnprotected = protection?.status.controllers.some(({ state }) => state === 'unprotected') === true
-  const isSlow = quorumState === 'unknown' || members.some(({ health }) => health === 'slow' || health === 'stalled')
-  if (hasAlarm || isUnprotected || isSlow || (failureTolerance <= 0 && quorum > 1)) level = 'warning'
-  if (quorumState === 'lost' || quorumState === 'isolated') level = 'critical'
-  let subtitle = ''
-  if (blocker === null) subtitle = 'Ready to admit new members.'
-  else if (findings.length === 0) subtitle = 'A join is in progress. New joiners will be queued.'
-  if (protection !== undefined) subtitle = `${protection.summary}. ${subtitle}`.trim()
-  return renderBanner(level, formatFailureTolerance(membership), findings, subtitle)
-}
-
-function renderBanner (
-  level: BannerLevel, headline: string, findings: AdmissionStatus['findings'], subtitle = ''
-): string {
-  const items = findings.map(({ severity, message, remediation }) =>
-    html`<li class="${severity}"><strong>${sanitize(message)}</strong> !${renderInlineCode(remediation)}</li>`)
-  return html`<div class="banner ${level}">
-  <svg viewBox="0 0 20 20" aria-hidden="true"><path d="${BANNER_ICONS[level]}"/></svg>
-  <div><p class="headline">${headline}</p>!${subtitle === '' ? '' : html`<p>${subtitle}</p>`}</div>
-</div>
-!${items.length === 0 ? '' : html`<ul class="findings">!${items}</ul>`}`
-}
-
-/** Escapes `text` and converts its backtick-quoted spans to code elements. */
-function renderInlineCode (text: string): string {
-  return text.split('`').map((part, index) => index % 2 === 0 ? html`${part}` : html`<code>${part}</code>`).join('')
-}
-
 /** Renders a bar with one segment per voter, ready voters first, and a marker at the quorum size. */
-function renderQuorumBar ({ members, quorum, failureTolerance }: MembershipStatus): string {
+function renderQuorumBar ({ members, quorum, failureTolerance, stale }: MembershipStatus): string {
   const voterCount = members.filter(({ role }) => role === 'voter').length
   const readyCount = quorum + failureTolerance
   const width = 100 / Math.max(1, voterCount)
@@ -88,7 +60,7 @@ function renderQuorumBar ({ members, quorum, failureTolerance }: MembershipStatu
     return html`<rect class="${state}" x="${index * width + 0.6}%" y="6" width="${width - 1.2}%" height="12" rx="3"/>`
   })
   const marker = html`<line x1="${quorum * width}%" x2="${quorum * width}%" y1="0" y2="24"/>`
-  return html`<figure class="quorum">
+  return html`<figure class="quorum ${stale ? 'unconfirmed' : 'confirmed'}">
   <svg aria-hidden="true" width="100%" height="24">!${segments}!${marker}</svg>
   <figcaption>Voters ready: ${readyCount} of ${voterCount}. Quorum: ${quorum}.</figcaption>
 </figure>`
@@ -97,6 +69,7 @@ function renderQuorumBar ({ members, quorum, failureTolerance }: MembershipStatu
 const HEALTH_LABELS = {
   healthy: 'healthy',
   reachable: 'peer port reachable',
+  leaderless: 'has no leader',
   slow: 'slow',
   stalled: 'stalled',
   down: 'down',
@@ -116,14 +89,16 @@ function renderMembers (view: ClusterView, { members }: MembershipStatus): strin
       member.raftLag === null || member.raftLag < 100 ? '' : `${member.raftLag} entries behind`
     ]
     const { certificateExpiresAt: expiresAt } = member
-    return html`<li class="${member.health} ${member.role}">
+    const isLeaderless = view.members.some(other => hexId(other.id) === member.id && reportsNoLeader(other))
+    const health = member.health === 'reachable' && isLeaderless ? 'leaderless' : member.health
+    return html`<li class="${health} ${member.role}">
   !${renderMemberIcon(member, percent)}
   <div>
-    <h3>${member.name}</h3>
-    <p>${role}, ${HEALTH_LABELS[member.health]}${percent === undefined ? '' : `, ${percent}% caught up`}</p>
+    <h3>${sanitize(member.name)}</h3>
+    <p>${role}, ${HEALTH_LABELS[health]}${percent === undefined ? '' : `, ${percent}% caught up`}</p>
     <p class="details">${details.filter(detail => detail !== '').join(' · ')}</p>
     !${expiresAt === null ? '' : html`<p class="details">certificate expires ${formatExpiry(expiresAt)}</p>`}
-    <p class="details" title="member ID and peer URL">${member.id}<br>${member.peerURLs.join(', ')}</p>
+    <p class="details" title="member ID and peer URL">${member.id}<br>${sanitize(member.peerURLs.join(', '))}</p>
   </div>
 </li>`
   })}</ul>`
@@ -153,8 +128,10 @@ function catchUpPercent (view: ClusterView, { id, role }: MemberSummary): number
   return Math.min(100, Number(learner.raftAppliedIndex * 100n / leader.raftIndex))
 }
 
-function renderAdmission (view: ClusterView, { lock, queue, replacements }: AdmissionStatus): string {
-  return html`!${renderCurrentJoin(view, lock)}
+function renderAdmission (view: ClusterView, { blocker, lock, queue, replacements }: AdmissionStatus): string {
+  const isBlocked = blocker !== null && blocker.reason !== 'JoinInProgress'
+  const cause = isBlocked ? html`<p class="blocker"><b>Blocked:</b> !${renderMessage(blocker.detail)}.</p>` : ''
+  return html`!${cause}!${renderCurrentJoin(view, lock)}
 <h3 class="queue">Queue</h3>
 !${renderQueue(queue)}!${renderReplacements(replacements)}`
 }
@@ -163,7 +140,7 @@ function renderReplacements (replacements: AdmissionStatus['replacements']): str
   if (replacements.length === 0) return ''
   return html`<h3 class="queue">Waiting to rejoin</h3><ol class="queue">!${replacements.map(entry => {
     const details = `replaces its old member ${formatReplacementTime(entry)}`
-    return html`<li><span>${entry.node}</span> <span class="details">${details}</span></li>`
+    return html`<li><span>${sanitize(entry.node)}</span> <span class="details">${details}</span></li>`
   })}</ol>`
 }
 
@@ -171,6 +148,8 @@ function renderCurrentJoin (view: ClusterView, lock: AdmissionStatus['lock']): s
   const [pending] = pendingMembers(view)
   const node = pending === undefined ? lock?.node : displayName(view, pending)
   if (node === undefined) return html`<p class="empty">No join in progress.</p>`
+  // The lock names a member that is not pending during a removal, and just after a promotion.
+  if (pending === undefined && lock?.memberId !== null) return html`<p>${sanitize(node)} is joining or leaving.</p>`
   const record = pending === undefined ? undefined : view.records.get(pending.id)
   const since = record?.addedAt ?? lock?.since ?? ''
   const steps = [
@@ -184,9 +163,9 @@ function renderCurrentJoin (view: ClusterView, lock: AdmissionStatus['lock']): s
     return html`<li class="${isDone ? 'done' : unfinishedClass}">${label}</li>`
   })
   return html`<div class="joining">
-  <h3>${node}</h3> !${since === '' ? '' : html`<p>joining for !${renderElapsed(since)}</p>`}
+  <h3>${sanitize(node)}</h3> !${since === '' ? '' : html`<p>joining for !${renderElapsed(since)}</p>`}
   <ol class="steps">!${items}</ol>
-  !${lock?.message ? html`<p class="details">!${renderInlineCode(lock.message)}</p>` : ''}
+  !${lock?.message ? html`<p class="details">!${renderMessage(lock.message)}</p>` : ''}
 </div>`
 }
 
@@ -195,7 +174,7 @@ function renderQueue (queue: AdmissionStatus['queue']): string {
   return html`<ol class="queue">!${queue.map(({ node, since, estimatedWaitSeconds }) => {
     const elapsed = since === '' ? '' : html`queued for !${renderElapsed(since)}, `
     const remaining = estimatedWaitSeconds === null ? 'no estimate' : `about ${estimatedWaitSeconds} s remaining`
-    return html`<li><span>${node}</span> <span class="details">!${elapsed}${remaining}</span></li>`
+    return html`<li><span>${sanitize(node)}</span> <span class="details">!${elapsed}${remaining}</span></li>`
   })}</ol>`
 }
 
@@ -219,7 +198,9 @@ interface JoinPhase {
 }
 
 /** Renders a table of joins with a timeline for each. The longest join that did not fail determines the scale. */
-function renderJoins (joins: readonly JoinHistoryEntry[]): string {
+function renderJoins (view: ClusterView): string {
+  const joins = reportJoins(view).joins.slice(0, MAX_RECENT_JOINS)
+  const memberIds = new Set(view.members.map(({ id }) => hexId(id)))
   if (joins.length === 0) return html`<p class="empty">No joins yet.</p>`
   const durationsMs = joins
     .filter(({ evictedAt }) => evictedAt === undefined)
@@ -227,10 +208,10 @@ function renderJoins (joins: readonly JoinHistoryEntry[]): string {
   const fullWidthMs = Math.max(1, ...durationsMs)
   return html`<table>
 <thead><tr><th scope="col">Node</th><th scope="col">Result</th><th scope="col">Time</th></tr></thead>
-<tbody>!${joins.map(join => renderJoinRow(join, fullWidthMs))}</tbody></table>`
+<tbody>!${joins.map(join => renderJoinRow(join, memberIds.has(join.memberId), fullWidthMs))}</tbody></table>`
 }
 
-function renderJoinRow (join: JoinHistoryEntry, fullWidthMs: number): string {
+function renderJoinRow (join: JoinHistoryEntry, isMember: boolean, fullWidthMs: number): string {
   const phases = splitIntoPhases(join)
   let x = 0
   const segments = phases.map(({ name, durationMs }) => {
@@ -243,10 +224,10 @@ function renderJoinRow (join: JoinHistoryEntry, fullWidthMs: number): string {
     .filter(({ durationMs }) => durationMs >= 50)
     .map(({ name, durationMs }) => `${PHASE_LABELS[name]} ${formatSeconds(durationMs)}`)
   const changedAt = join.removedAt ?? join.evictedAt ?? join.promotedAt ?? join.addedAt
-  return html`<tr><th scope="row">${join.node}</th>
+  return html`<tr><th scope="row">${sanitize(join.node)}</th>
 <td>
   <svg aria-hidden="true" width="100%" height="8">!${segments}</svg>
-  <p>${formatOutcome(join)}</p><p class="details">${timings.join(', ')}</p>
+  <p>!${renderMessage(formatOutcome(join, isMember))}</p><p class="details">${timings.join(', ')}</p>
 </td>
 <td><time datetime="${changedAt}" data-ago></time></td></tr>`
 }
@@ -265,16 +246,19 @@ function elapsedMs (from: string | undefined, to: string | undefined): number {
   return from === undefined || to === undefined ? 0 : Math.max(0, Date.parse(to) - Date.parse(from)) || 0
 }
 
-function formatOutcome ({ promotedAt, evictedAt, evictingAt, removedAt, message, origin }: JoinHistoryEntry): string {
+function formatOutcome (join: JoinHistoryEntry, isMember: boolean): string {
+  const { promotedAt, evictedAt, evictingAt, removedAt, message, origin } = join
   const suffix = origin === 'adopted' ? ' (added externally)' : ''
   if (removedAt !== undefined) return `removed: ${message ?? 'unreachable'}`
-  if (promotedAt !== undefined) return `promoted to voter${suffix}`
-  if (evictedAt === undefined && evictingAt === undefined) return `in progress${suffix}`
+  const departure = isMember ? '' : '; no longer a member'
+  if (promotedAt !== undefined) return `promoted to voter${suffix}${departure}`
+  const isEvicted = evictedAt !== undefined || evictingAt !== undefined
+  if (!isEvicted) return isMember ? `in progress${suffix}` : `admitted${suffix}${departure}`
   return message === undefined ? `evicted${suffix}` : `evicted: ${message}${suffix}`
 }
 
 function renderServers ({ replicas }: AdmissionStatus): string {
   const items = replicas.map(({ address, version }) =>
-    html`<li>${address} <span class="details">${version}</span></li>`)
+    html`<li>${sanitize(address)} <span class="details">${sanitize(version)}</span></li>`)
   return html`<ul>!${items}</ul>`
 }

@@ -3,11 +3,31 @@ import { createHash } from 'node:crypto'
 import { html } from 'ghtml'
 import { VERSION } from '../../lib/version.ts'
 import { SCRIPT, STYLE } from './assets.ts'
+import { renderAdvice, renderBanner, UNKNOWN_HEADLINE } from './banner.ts'
 
 const NO_SCRIPT_HINT = 'This page requires JavaScript. Alternatively, run <code>lockkeeper status</code> on a server.'
-const TOKEN_HINT = 'Run <code>lockkeeper status --open</code> on a server to get a sign-in link, ' +
-  'or enter a viewer token below.'
+const TOKEN_HINT = 'On a server, run `lockkeeper status --open` for a sign-in link, or ' +
+  '`lockkeeper token create --role viewer --format bearer` for a token. Both need quorum.'
+const UNKNOWN_HINT = 'The cluster may still be serving. Run `lockkeeper status` on a node: it needs no token and no ' +
+  'server. This page keeps trying.'
+const NO_QUORUM_HINT = 'Run `lockkeeper status` on a node to see which members are down: it works without quorum. ' +
+  'No new token can be created until a majority of the voters is back, but an existing one may still work.'
 const TOKEN_INPUT = '<input id="token" type="password" autocomplete="off" spellcheck="false" required>'
+
+/** The banners that the browser shows while it has no event stream. It adds the cause as the subtitle. */
+const BANNERS = Object.entries({
+  'connecting': renderBanner('neutral', 'Connecting', ''),
+  'signed-out': renderBanner('neutral', 'Signed out', 'Sign in to see the members and the queue.'),
+  'unknown': renderBanner('unknown', UNKNOWN_HEADLINE, '') + renderHint(UNKNOWN_HINT),
+  'no-quorum': renderBanner('critical', 'No quorum', '') + renderHint(NO_QUORUM_HINT)
+}).map(([name, content]) => html`<template id="banner-${name}">!${content}</template>`)
+
+/** Admission comes first, because it is short and a phone shows one column. */
+const CARDS = Object.entries({ admission: 'Admission', members: 'Members', joins: 'Recent joins', servers: 'Servers' })
+  .map(([id, title]) => html`<section aria-labelledby="${id}-title">
+  <div class="card-header"><h2 id="${id}-title">${title}</h2><p id="${id}-age" class="age"></p></div>
+  <div id="${id}"></div>
+</section>`)
 
 export const PAGE_HTML = html`<!doctype html>
 <html lang="en">
@@ -16,31 +36,27 @@ export const PAGE_HTML = html`<!doctype html>
 <meta name="viewport" content="width=device-width, initial-scale=1">
 <meta name="color-scheme" content="light dark">
 <title>Lockkeeper</title>
-<link rel="icon" href="data:image/svg+xml,%3Csvg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 16 16'%3E%3Cpath d='M3 2v12M13 2v12M3 5l5 3 5-3M3 11l5-3 5 3' fill='none' stroke='%230a7d5c' stroke-width='2'/%3E%3C/svg%3E">
+<link rel="icon" href="data:image/svg+xml,%3Csvg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 16 16'%3E%3Cpath d='M3 2v12M13 2v12M3 5l5 3 5-3M3 11l5-3 5 3' fill='none' stroke='%232a78b8' stroke-width='2'/%3E%3C/svg%3E">
 <style>!${STYLE}</style>
 </head>
 <body>
 <header>
   <h1>Lockkeeper</h1>
-  <p id="connection" role="status"></p>
+  <p id="connection"></p>
 </header>
 <noscript><p>!${NO_SCRIPT_HINT}</p></noscript>
 <main>
+<section aria-label="Summary" id="summary"></section>
+<p id="notice" role="alert"></p>
 <form id="login" hidden>
-  <h2>Token required</h2>
-  <p id="login-error"></p>
-  <p>!${TOKEN_HINT}</p>
-  <label for="token">Token</label> !${TOKEN_INPUT} <button>Sign in</button>
+  <h2>Sign in</h2>
+  <p>!${renderAdvice(TOKEN_HINT)}</p>
+  <label for="token">Sign-in link or token</label> !${TOKEN_INPUT} <button>Sign in</button>
 </form>
-<div id="cluster" hidden>
-  <section aria-label="Summary" id="summary" role="status"></section>
-  <section aria-labelledby="h-members"><h2 id="h-members">Members</h2><div id="members"></div></section>
-  <section aria-labelledby="h-admission"><h2 id="h-admission">Admission</h2><div id="admission"></div></section>
-  <section aria-labelledby="h-joins"><h2 id="h-joins">Recent joins</h2><div id="joins"></div></section>
-  <section aria-labelledby="h-servers"><h2 id="h-servers">Servers</h2><div id="servers"></div></section>
-</div>
+<div id="cluster" hidden>!${CARDS}</div>
 </main>
-<footer><p>Lockkeeper ${VERSION}</p></footer>
+<footer><p>Lockkeeper ${VERSION} · <a href="/docs">API reference</a></p></footer>
+!${BANNERS}
 <script type="module">!${SCRIPT}</script>
 </body>
 </html>
@@ -57,6 +73,10 @@ export const PAGE_CSP = [
   `style-src '${cspHash(STYLE)}'`,
   `script-src '${cspHash(SCRIPT)}'`
 ].join('; ')
+
+function renderHint (hint: string): string {
+  return html`<ul class="findings"><li class="error"><p>!${renderAdvice(hint)}</p></li></ul>`
+}
 
 function cspHash (text: string): string {
   return `sha256-${createHash('sha256').update(text).digest('base64')}`

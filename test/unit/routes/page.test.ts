@@ -1,4 +1,6 @@
+import { once } from 'node:events'
 import t from 'tap'
+import { MAX_VIEW_AGE_MS } from '../../../src/admission/view.ts'
 import { createTestApp } from '../../support/app.ts'
 import { PAUSE_PATH } from '../../support/requests.ts'
 
@@ -9,10 +11,10 @@ t.test('the event stream sends a snapshot, then changes, and ends on shutdown', 
   t.match(response.headers, { 'content-type': 'text/event-stream' })
   let output = ''
   for await (const chunk of response.stream()) {
-    // The first chunk is the full snapshot, and the second contains only the change.
+    // The first chunk is the full snapshot, and a later one contains only the change.
     if (output === '') {
       await app.inject({ method: 'PUT', url: PAUSE_PATH, headers: admin, payload: { reason: 'an upgrade' } })
-    } else {
+    } else if (String(chunk).includes('an upgrade')) {
       // Awaiting this would deadlock, because close() waits for the stream to end.
       void app.close()
     }
@@ -24,8 +26,19 @@ t.test('the event stream sends a snapshot, then changes, and ends on shutdown', 
     /^event: admission\n/,
     /^event: joins\n/,
     /^event: servers\n/,
-    /^event: summary\ndata: .*an upgrade/
+    /^event: page-heartbeat\ndata: .*"current":\["summary","members","admission","joins","servers"\]/
   ])
+  t.match(output.slice(output.indexOf('page-heartbeat')), /event: summary\ndata: .*an upgrade/)
+  t.equal(output.match(/event: members/g)?.length, 1)
+})
+
+t.test('a view that is too old is not sent, and the heartbeat says so', async t => {
+  const { app, authorize } = await createTestApp(t)
+  const headers = await authorize({ role: 'viewer' })
+  app.admission.views.ageMs = () => MAX_VIEW_AGE_MS + 1
+  const response = await app.inject({ url: '/page', headers, payloadAsStream: true })
+  const [chunk] = await once(response.stream(), 'data') as [Buffer]
+  t.match(String(chunk).split('\n\n'), [/^event: summary\ndata: .*status unknown/, /"current":\["summary"\]/])
 })
 
 t.test('limits each token to 100 event streams', async t => {
