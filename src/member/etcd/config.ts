@@ -225,7 +225,23 @@ export function toPeerClientTls (config: MemberConfig): PortTls {
 
 /** Renders etcd's command line. The extra flags come last, because etcd uses the last occurrence of a flag. */
 export function renderArgs (config: MemberConfig): string[] {
-  return [...formatFlags(buildManagedFlags(config)), ...config.extraFlags.args]
+  return [...formatFlags(buildManagedFlags(config)), ...omitEmptyNameLists(config.extraFlags)]
+}
+
+/**
+ * Omits a list of allowed names that the operator has emptied. On its command line, etcd would read that as one empty
+ * name, and reject every certificate (`StringsValue.Set`).
+ */
+function omitEmptyNameLists ({ args, values }: ExtraFlags): string[] {
+  function isEmptied (arg = ''): boolean {
+    const [, name = ''] = /^--?((?:client|peer)-cert-allowed-\w+)(=|$)/.exec(arg) ?? []
+    return values.get(name) === ''
+  }
+  return args.filter((arg, index) => {
+    const previous = args[index - 1] ?? ''
+    const isSeparateValue = isEmptied(previous) && !previous.includes('=')
+    return !isEmptied(arg) && !isSeparateValue
+  })
 }
 
 /** Returns the effective value of every flag that {@link renderArgs} sets. */

@@ -105,3 +105,9 @@ t.test('a member connects with its separate client key pair, if it has one', asy
     t.same(selectOutgoingTls(renderFlags(config), port), { ca: 'ca.crt', cert: 'c.crt', key: 'c.key' })
   }
 })
+
+t.test('an emptied list of allowed names does not reach etcd, which would reject every certificate', async t => {
+  const kept = ['--peer-cert-allowed-hostname', 'a', '--client-crl-file=']
+  const emptied = ['--peer-cert-allowed-cn=a', '--peer-cert-allowed-cn=', '-client-cert-allowed-hostname', '']
+  t.strictSame(renderArgs(configure(...emptied, ...kept)), [...renderArgs(configure()), ...kept])
+})
