@@ -1,4 +1,4 @@
-/** Stores tokens in etcd under `tokens/<id>`. Secrets are hashed, and leases enforce expiry. */
+/** Stores tokens in etcd under `tokens/<id>`. Secrets are hashed. A lease deletes a token after its expiry. */
 import { createDecoder } from '../admission/state/codec.ts'
 import type { Decoder } from '../admission/state/codec.ts'
 import type { Clock } from '../lib/clock.ts'
@@ -17,11 +17,6 @@ import { formatToken, generateToken, isTokenId, parseToken, secretMatches } from
 
 /** Limits retries after token ID collisions. */
 const MAX_ATTEMPTS = 5
-/**
- * Without lease checkpoints, a leader change renews every lease (etcd 3.4 to 3.7), so a token could live indefinitely.
- * The wall clock is the backstop, with this grace period so that a clock jump does not expire every token.
- */
-const EXPIRY_GRACE_MS = 60 * 60_000
 
 /**
  * Creates a token store backed by etcd.
@@ -192,10 +187,12 @@ async function putSealed (
   return sealed
 }
 
-function isExpired ({ expiresAt, caKeySeal }: TokenRecord, clock: Clock): boolean {
-  if (expiresAt === undefined) return false
-  // Any etcd client can keep a lease alive, so a token that grants the CA keys gets no grace period.
-  return Date.parse(clock.date()) > Date.parse(expiresAt) + (caKeySeal === undefined ? EXPIRY_GRACE_MS : 0)
+/**
+ * The lease cannot decide this. A leader change renews every lease (etcd 3.4 to 3.7, without lease checkpoints), any
+ * client can keep one alive, and `etcdctl make-mirror` copies a key without it.
+ */
+function isExpired ({ expiresAt }: TokenRecord, clock: Clock): boolean {
+  return expiresAt !== undefined && Date.parse(clock.date()) >= Date.parse(expiresAt)
 }
 
 function formatFailure (failure: EtcdFailure): string {

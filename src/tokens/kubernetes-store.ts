@@ -17,7 +17,10 @@ import type { TokenParts } from './token.ts'
 const POLL_INTERVAL_MS = 10_000
 /** Rate-limits the reads that cache misses trigger, so that token guessing cannot overload the API server. */
 const MIN_READ_INTERVAL_MS = 1_000
-/** How long cached tokens stay valid while Kubernetes is down, as during a k0s restart or quorum loss. */
+/**
+ * How long cached tokens stay valid while Kubernetes is down, so that operators and Prometheus can diagnose the outage.
+ * Controller tokens are excluded, because they grant the CA keys and may have been deleted.
+ */
 const MAX_STALENESS_MS = 10 * 60_000
 /** Limits retries after token ID collisions. */
 const MAX_ATTEMPTS = 5
@@ -47,7 +50,7 @@ export function createKubernetesTokenStore (secrets: SecretsClient, clock: Clock
       const message = errorMessage(error)
       trustedUntilMs = clock.now() + CACHE_TRUST_MS
       if (lastError === undefined) {
-        logger.warn({ detail: message }, 'cannot read tokens from Kubernetes; joiners with uncached tokens must retry')
+        logger.warn({ detail: message }, 'cannot read tokens from Kubernetes; joiners must retry')
       }
       lastError = message
     }
@@ -60,17 +63,19 @@ export function createKubernetesTokenStore (secrets: SecretsClient, clock: Clock
     async authenticate (bearer) {
       const parts = parseToken(bearer)
       if (parts === undefined) return { kind: 'unknown' }
-      const isUsable = (): boolean =>
-        findValidToken(cache, parts, clock) !== undefined && clock.now() - readAtMs <= MAX_STALENESS_MS
-      const message = !isUsable() || clock.now() >= trustedUntilMs ? await refresh() : undefined
-      if (message !== undefined && !isUsable()) {
-        return { kind: 'unavailable', message: `the token store (Kubernetes) is unavailable: ${message}` }
+      const isUsable = (): boolean => {
+        const role = findValidToken(cache, parts, clock)?.info.role
+        if (role === 'controller') return lastError === undefined
+        return role !== undefined && clock.now() - readAtMs <= MAX_STALENESS_MS
       }
+      const message = !isUsable() || clock.now() >= trustedUntilMs ? await refresh() : undefined
+      if (message !== undefined && !isUsable()) return unavailable(message)
       const token = findValidToken(cache, parts, clock)
       return token === undefined ? { kind: 'unknown' } : { kind: 'known', token: token.info }
     },
     async confirm (id) {
-      if (clock.now() >= trustedUntilMs) await refresh()
+      const message = lastError !== undefined || clock.now() >= trustedUntilMs ? await refresh() : undefined
+      if (message !== undefined) return unavailable(message)
       const token = cache.get(id)
       return { kind: token === undefined || isExpired(token.info, clock) ? 'invalid' : 'valid' }
     },
@@ -86,6 +91,10 @@ export function createKubernetesTokenStore (secrets: SecretsClient, clock: Clock
     recordUses: async () => undefined,
     close: () => { closed.abort() }
   }
+}
+
+function unavailable (message: string): { readonly kind: 'unavailable', readonly message: string } {
+  return { kind: 'unavailable', message: `the token store (Kubernetes) is unavailable: ${message}` }
 }
 
 /** Returns a function that reads all tokens and warns once about each invalid Secret. */

@@ -4,7 +4,7 @@ import type { TokenRole, TokenSpec } from './store.ts'
 
 /** Long enough to bring up a few controllers, and short enough to limit the damage from a leaked token. */
 export const DEFAULT_TTL = '1h'
-/** etcd expires leases a second or two late, so shorter TTLs would be inaccurate. */
+/** A token with a shorter TTL could expire before it is used, or by the difference between two hosts' clocks. */
 const MIN_TTL_MS = 10_000
 /** For anything longer, use a token that does not expire. */
 const MAX_TTL_MS = 365 * 24 * 3_600_000

@@ -40,7 +40,7 @@ t.test('a controller that has bootstrapped again admits no joiners, even with a 
 
   // As while a new etcd is serving, and Kubernetes is not yet.
   k0s.kubernetes.responseStatus = 503
-  await expectBlocked(/kube-system/)
+  await expectBlocked(/kube-system|token store/)
 
   const originalUid = k0s.kubernetes.clusterUid
   k0s.kubernetes.responseStatus = 200

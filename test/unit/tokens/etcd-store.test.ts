@@ -123,21 +123,20 @@ t.test('rejects a token after its lease expires', async t => {
   t.equal((await tokens.authenticate(token)).kind, 'unknown')
 })
 
-t.test('expires a token by wall clock if its lease keeps being renewed', async t => {
-  let nowMs = Date.parse('2030-01-01T00:00:00Z')
-  const { tokens } = setUp(t, { ...systemClock, date: () => new Date(nowMs).toISOString() })
-  const { token } = await createToken(tokens, { ttlMs: 60_000 })
-  nowMs += 2 * 3_600_000
-  t.equal((await tokens.authenticate(token)).kind, 'unknown')
-})
-
-t.test('tolerates a one-hour clock jump, even for short-lived tokens', async t => {
-  let nowMs = Date.parse('2030-01-01T00:00:00Z')
-  const { tokens } = setUp(t, { ...systemClock, date: () => new Date(nowMs).toISOString() })
-  const created = await Promise.all([60_000, 600_000, 3_600_000].map(ttlMs => createToken(tokens, { ttlMs })))
-  nowMs += 3_600_000
-  for (const { token } of created) t.equal((await tokens.authenticate(token)).kind, 'known')
-})
+for (const role of ['controller', 'viewer', 'admin'] as const) {
+  t.test(`a token of the role ${role} ends at its listed expiry, although its lease lives on`, async t => {
+    let nowMs = Date.parse('2030-01-01T00:00:00Z')
+    const { tokens } = setUp(t, { ...systemClock, date: () => new Date(nowMs).toISOString() })
+    const { id, token } = await createToken(tokens, { role, ttlMs: 60_000 })
+    t.match(await tokens.list(), { tokens: [{ expiresAt: '2030-01-01T00:01:00.000Z' }] })
+    const check = async (): Promise<string[]> =>
+      [(await tokens.authenticate(token)).kind, (await tokens.confirm(id)).kind]
+    nowMs += 59_999
+    t.same(await check(), ['known', 'valid'])
+    nowMs += 1
+    t.same(await check(), ['unknown', 'invalid'])
+  })
+}
 
 t.test('reports unavailable rather than unknown while etcd is unreachable', async t => {
   const { tokens, store } = setUp(t)

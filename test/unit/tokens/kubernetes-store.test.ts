@@ -98,13 +98,18 @@ t.test('makes only a few API calls for a thousand valid or guessed tokens', asyn
 t.test('reports unavailable rather than unknown while Kubernetes is failing', async t => {
   const { kubernetes, tokens, log } = await setUp(t)
   kubernetes.secrets.set('bootstrap-token-abc123', SECRET)
+  const viewer = await tokens.create({ role: 'viewer', ttlMs: undefined })
+  if (!viewer.ok) throw new Error(viewer.message)
+  t.equal((await tokens.authenticate(viewer.token)).kind, 'known')
   t.equal((await tokens.authenticate(TOKEN)).kind, 'known')
   kubernetes.responseStatus = 403
   t.match(await tokens.authenticate(UNKNOWN_TOKEN), {
     kind: 'unavailable',
     message: /403: request rejected/
   })
-  t.equal((await tokens.authenticate(TOKEN)).kind, 'known', 'cached tokens stay valid')
+  t.equal((await tokens.authenticate(viewer.token)).kind, 'known', 'a cached viewer token stays valid')
+  t.equal((await tokens.authenticate(TOKEN)).kind, 'unavailable', 'a controller token may have been deleted')
+  t.equal((await tokens.confirm('abc123')).kind, 'unavailable')
   kubernetes.responseStatus = 0
   t.match(await tokens.authenticate(UNKNOWN_TOKEN), { kind: 'unavailable', message: /within 3 s/ })
   kubernetes.responseStatus = 200
