@@ -4,6 +4,7 @@ import type { Logger as PinoLogger } from 'pino'
 import pretty from 'pino-pretty'
 import { redact } from './redact.ts'
 import { sanitize } from './sanitize.ts'
+import { onMalformedFile } from './state-file.ts'
 
 /** The subset of pino's interface that code outside the HTTP layer depends on. */
 export interface Logger {
@@ -24,13 +25,15 @@ export const LOG_OPTIONS = {
 const PRETTY_OPTIONS = { singleLine: true, ignore: 'reqId', translateTime: 'HH:MM:ss' }
 
 /**
- * Creates a logger that writes synchronously to stderr.
+ * Creates the process's logger, which writes synchronously to stderr. It also logs the malformed state files.
  * @param format `pretty` or `json`; defaults to `pretty` on a terminal
  */
 export function createLogger (level: string, format: string | undefined): PinoLogger {
   const options = { ...LOG_OPTIONS, level }
   const isPretty = format === undefined ? process.stderr.isTTY : format === 'pretty'
-  return isPretty
+  const logger = isPretty
     ? pino(options, pretty({ ...PRETTY_OPTIONS, destination: 2, sync: true }))
     : pino(options, pino.destination({ dest: 2, sync: true }))
+  onMalformedFile(message => { logger.warn({ event: 'state-file-malformed' }, message) })
+  return logger
 }

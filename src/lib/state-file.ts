@@ -6,8 +6,18 @@ import { constants } from 'node:fs'
 import { open } from 'node:fs/promises'
 import * as durable from './durable.ts'
 import { ignoreNotFound } from './errors.ts'
+import { sanitize } from './sanitize.ts'
 
 const MAX_BYTES = 2 ** 20
+
+/** The malformed files that have been reported. A process may read a file many times. */
+const reportedPaths = new Set<string>()
+let warn = (message: string): void => { process.stderr.write(`warning: ${sanitize(message)}\n`) }
+
+/** Sends this process's warnings about malformed files to `listener`, instead of printing them. */
+export function onMalformedFile (listener: (message: string) => void): void {
+  warn = listener
+}
 
 /**
  * Reads a state file. A FIFO, a device or an implausibly large file counts as empty.
@@ -29,7 +39,8 @@ export async function readStateFile (path: string): Promise<string | undefined> 
 }
 
 /**
- * Reads and validates a JSON state file.
+ * Reads and validates a JSON state file. A malformed file causes a warning and no error, because a member that has its
+ * data must start.
  * @param parse from `jsonParser` in json.ts
  * @param onMalformed may throw, if a malformed file must not be mistaken for a missing one
  * @returns undefined if the file is missing or malformed
@@ -41,8 +52,17 @@ export async function readJsonFile<T> (
   const text = await readStateFile(path)
   if (text === undefined) return undefined
   const value = parse(text)
-  if (value === undefined) onMalformed?.()
-  return value
+  if (value !== undefined) {
+    reportedPaths.delete(path)
+    return value
+  }
+  onMalformed?.()
+  if (!reportedPaths.has(path)) {
+    reportedPaths.add(path)
+    warn(`ignoring ${path}: it is damaged, or has a format that this version does not know. If another version of ` +
+      'Lockkeeper wrote it, run that version')
+  }
+  return undefined
 }
 
 /** Writes a JSON state file atomically. Only its owner can read it. */

@@ -80,6 +80,8 @@ const MEMBER_FILE = {
 } as const
 
 const parseJson = jsonParser(MEMBER_FILE)
+/** The content of a state file that only reserves its directory. */
+const PLACEHOLDER = '{}\n'
 
 export type Sighting = FromSchema<typeof SIGHTING>
 
@@ -166,10 +168,15 @@ function hasIds (member: AdmittedMember, { memberId, clusterId }: MemberIds): bo
  * needs the membership that the server granted.
  */
 export async function readRecordedMember (memberDir: MemberDir): Promise<MemberFile | undefined> {
-  const stored = await readJsonFile(memberDir.stateFile, parseMemberFile)
+  const stored = await readMemberJson(memberDir)
   if (stored === undefined || isComplete(stored)) return stored
   const repaired = { ...await readDataIds(memberDir), ...stored }
   return isComplete(repaired) ? repaired : undefined
+}
+
+async function readMemberJson ({ stateFile }: MemberDir): Promise<MemberJson | undefined> {
+  const stored = await readJsonFile(stateFile, text => text === PLACEHOLDER ? 'placeholder' : parseMemberFile(text))
+  return stored === 'placeholder' ? undefined : stored
 }
 
 function parseMemberFile (text: string): MemberJson | undefined {
@@ -201,7 +208,7 @@ export async function writeMemberFile (memberDir: MemberDir, member: MemberFile)
   if (parsed === undefined) throw new LockkeeperError(`cannot write ${path}: a name, an ID, a URL or a path is invalid`)
   if (!isActive(member) || member.original !== undefined) await discardLastGood(memberDir)
   // Skip redundant writes, so that a member can restart on a full disk.
-  if (isDeepStrictEqual(await readJsonFile(path, parseMemberFile), parsed)) return
+  if (isDeepStrictEqual(await readMemberJson(memberDir), parsed)) return
   await durable.mkdir(memberDir.path, 0o700)
   await writeStateFile(path, member)
 }
@@ -213,7 +220,7 @@ export async function removeMemberFile (memberDir: MemberDir): Promise<void> {
 
 /** Creates a placeholder state file if there is none, so that this host does not bootstrap a cluster. */
 export async function reserveMemberDir (memberDir: MemberDir): Promise<void> {
-  await durable.createFile(memberDir.stateFile, '{}\n').catch((error: unknown) => {
+  await durable.createFile(memberDir.stateFile, PLACEHOLDER).catch((error: unknown) => {
     if (!hasErrorCode(error, 'EEXIST')) throw error
   })
 }

@@ -1,7 +1,9 @@
 import { join } from 'node:path'
 import t from 'tap'
 import { jsonParser, NUMBER } from '../../../src/lib/json.ts'
-import { readJsonFile } from '../../../src/lib/state-file.ts'
+import { onMalformedFile, readJsonFile } from '../../../src/lib/state-file.ts'
+import { MemberDir } from '../../../src/member/state/directory.ts'
+import { readMemberFile, reserveMemberDir } from '../../../src/member/state/member-file.ts'
 
 const parse = jsonParser({ type: 'object', properties: { count: NUMBER }, required: ['count'] })
 
@@ -18,4 +20,14 @@ t.test('can distinguish a malformed file from a missing one', async t => {
   const reject = (): never => { throw new Error('malformed') }
   await t.rejects(readJsonFile(join(dir, 'empty'), parse, reject), { message: 'malformed' })
   t.equal(await readJsonFile(join(dir, 'missing'), parse, reject), undefined)
+})
+
+t.test('reports a malformed file once, and neither a missing file nor a placeholder', async t => {
+  const dir = t.testdir({ mistyped: '{"count":"1"}', valid: '{"count":1}' })
+  const messages: string[] = []
+  onMalformedFile(message => { messages.push(message) })
+  for (const name of ['mistyped', 'valid', 'missing', 'mistyped']) await readJsonFile(join(dir, name), parse)
+  await reserveMemberDir(new MemberDir(dir))
+  await readMemberFile(new MemberDir(dir))
+  t.same(messages.map(message => message.includes(join(dir, 'mistyped'))), [true])
 })
