@@ -19,6 +19,7 @@ import { LockkeeperError } from '../lib/errors.ts'
 import type { CallOptions, Store } from '../lib/etcd.ts'
 import { isAdmitted, readMemberFile } from '../member/state/member-file.ts'
 import { SYSTEMD_REMEDIES } from '../platforms/systemd/platform.ts'
+import { findBindingBlocker } from '../server/binding.ts'
 import type { ServerFile } from '../server/server-file.ts'
 import { findLocalNode } from './node.ts'
 import type { LocalNode } from './node.ts'
@@ -42,7 +43,7 @@ export interface Cluster extends ClusterAccess {
 /**
  * Connects to etcd, runs `action`, and closes the connection.
  * @throws LockkeeperError if neither the flags nor this host's state specify etcd endpoints, or if another cluster's
- *   etcd has the local member's client port
+ *   etcd has the local member's client port, or is the only one that responds at the server's endpoints
  */
 export async function withClusterAccess<T> (
   flags: ClusterFlags, action: (access: ClusterAccess) => Promise<T>
@@ -74,6 +75,9 @@ export async function withClusterAccess<T> (
   const member = memberDir && await readMemberFile(memberDir).catch(() => undefined)
   const bound = { ...options, expected: isAdmitted(member) ? member : undefined }
   return withEtcd(bound, async connection => {
+    const usesServersEndpoints = explicitAccess === undefined && server !== undefined
+    const blocker = usesServersEndpoints ? await findBindingBlocker(connection, flags.dataDir) : undefined
+    if (blocker !== undefined) throw new LockkeeperError(`cannot use etcd: ${blocker}`, { code: 'EndpointsDisagree' })
     const deps = toAdmissionDeps(connection, WARNINGS_ONLY)
     return action({ ...bound, connection, deps, node, server }).finally(() => { reportMismatch(connection) })
   })

@@ -9,9 +9,11 @@ import { systemClock } from '../lib/clock.ts'
 import { findIssuer } from '../pki/authority.ts'
 import type { KeyPairPaths } from '../pki/files.ts'
 import { watchRenewals } from '../pki/renewal.ts'
+import type { ServerPki } from '../pki/server-pki.ts'
 import { createIssuerCheck } from '../status/issuer.ts'
 import type { IssuerCheck } from '../status/issuer.ts'
 import type { Backend } from './backend.ts'
+import { bindConnection } from './binding.ts'
 import type { StartupContext } from './context.ts'
 
 export interface ServerEtcd {
@@ -28,7 +30,7 @@ export interface ServerEtcd {
 
 /**
  * Connects to etcd, and reloads the client credentials whenever they change.
- * @throws UsageError if the credentials cannot be read
+ * @throws UsageError if the credentials cannot be read, or --pki-dir belongs to another cluster
  */
 export async function openEtcd (context: StartupContext, backend: Backend): Promise<ServerEtcd> {
   const { access, pki, isStandalone } = backend
@@ -36,8 +38,13 @@ export async function openEtcd (context: StartupContext, backend: Backend): Prom
   const peer = requireBothOrNeither(['--etcd-peer-cert', flags.etcdPeerCert], ['--etcd-peer-key', flags.etcdPeerKey])
   const loadCredentials = async (): Promise<Credentials> => readCredentials(access, peer)
   let current = await loadCredentials()
-  const connection = connectEtcd({ endpoints: access.endpoints, ...current })
-  onClose(connection.close)
+  const { endpoints } = access
+  const unbound = connectEtcd({ endpoints, ...current })
+  onClose(unbound.close)
+  // A member's state identifies its cluster, and so does the record of a k0s controller.
+  const connection = backend.member === undefined && backend.k0s === undefined
+    ? await bindConnection(unbound, flags.dataDir, { endpoints, cas: await listSharedCas(pki) }, logger)
+    : unbound
   metrics.recordCertificate('etcd-client', current.credentials.cert)
   // Recorded only once, because etcd does not reload its CA either, and restarts together with its server.
   const { ca, cert } = current.credentials
@@ -60,4 +67,10 @@ export async function openEtcd (context: StartupContext, backend: Backend): Prom
   const getCredentials = (): Credentials['credentials'] => current.credentials
   const readAccess = createAccessReader(connection.store, getCredentials)
   return { connection, peer, etcdCa: current.credentials.ca?.toString(), checkIssuer, readAccess, getCredentials }
+}
+
+/** Lists the certificates of the CAs that joiners can get. A CA that is unreadable is reported when one needs it. */
+async function listSharedCas ({ etcdCa, caFiles }: ServerPki): Promise<string[]> {
+  const clusterCa = await caFiles.readClusterCa().catch(() => undefined)
+  return [etcdCa, clusterCa].flatMap(ca => ca?.cert ?? [])
 }

@@ -3,18 +3,18 @@
  * before the cluster can regain quorum, and etcd serves no reads at startup until then.
  */
 import { join } from 'node:path'
-import { isDeepStrictEqual } from 'node:util'
-import type { JoinRecord, Roster } from '../admission/rules/types.ts'
+import type { ClusterView, JoinRecord, Roster } from '../admission/rules/types.ts'
 import { parseJoinRecord } from '../admission/state/codec.ts'
 import { followViews } from '../admission/view.ts'
 import type { ViewCache } from '../admission/view.ts'
-import { errorMessage } from '../lib/errors.ts'
 import { hexId, memberId } from '../lib/etcd.ts'
 import type { Member, MemberId } from '../lib/etcd.ts'
 import { BOOLEAN, FLAT_OBJECT, HEX_ID, jsonParser, STRING, STRINGS, UINT64 } from '../lib/json.ts'
 import type { Logger } from '../lib/logger.ts'
-import { readJsonFile, writeStateFile } from '../lib/state-file.ts'
+import { readJsonFile } from '../lib/state-file.ts'
 import { isSameCa } from '../pki/authority.ts'
+import { recoverRecord } from './record-repair.ts'
+import { createStateSaver } from './state-saver.ts'
 
 const FILE_NAME = 'roster.json'
 
@@ -27,7 +27,7 @@ interface RosterFile {
   readonly records: readonly JoinRecord[]
 }
 
-const parseRosterFile = jsonParser({
+const parseJson = jsonParser({
   type: 'object',
   properties: {
     clusterId: HEX_ID,
@@ -46,7 +46,7 @@ const parseRosterFile = jsonParser({
 })
 
 /**
- * Saves the roster whenever it changes.
+ * Saves the roster whenever it changes. It keeps the join record of a member, even if etcd has lost it.
  * @param issuer the PEM CA with which the server signs, if any
  * @returns a function that returns the current roster, or the last known one while etcd has no quorum
  */
@@ -57,28 +57,36 @@ export async function trackRoster (
   // A missing or unreadable file only means that this server cannot sign until it has seen the cluster.
   const stored = await readRosterFile(path).catch(() => undefined)
   // The members of a cluster that this host served before must not get certificates for the present one.
-  let saved = stored !== undefined && isSameCa(stored.issuer, issuer) ? stored : undefined
+  let known = stored !== undefined && isSameCa(stored.issuer, issuer) ? stored : undefined
+  const save = createStateSaver(path, logger, 'roster-not-saved', known)
   followViews(views, view => {
-    const current: RosterFile = {
+    known = {
       clusterId: hexId(memberId(view.clusterId)),
       issuer,
       members: view.members.map(({ id, name, peerUrls, clientUrls, isLearner }) =>
         ({ id, name, peerUrls, clientUrls, isLearner })),
-      records: view.members.flatMap(({ id }) => view.records.get(id) ?? [])
+      records: listMemberRecords(view, known)
     }
-    if (isDeepStrictEqual(current, saved)) return
-    saved = current
-    writeStateFile(path, current).catch((error: unknown) => {
-      logger.warn({ event: 'roster-not-saved', detail: errorMessage(error) }, `cannot write ${path}`)
-    })
+    save(known)
   })
   return async () => {
     const view = await views.recent()
-    if (view?.stale === false) return view
-    if (saved === undefined) return undefined
-    const records = new Map(saved.records.map(record => [record.memberId, record]))
-    return { members: saved.members, records, replicas: [] }
+    if (view?.stale === false) return { ...view, records: indexRecords(listMemberRecords(view, known)) }
+    return known && { members: known.members, records: indexRecords(known.records), replicas: [] }
   }
+}
+
+/** Lists the join records of the current members, and takes those that etcd has lost from the previous roster. */
+function listMemberRecords (view: ClusterView, previous: RosterFile | undefined): JoinRecord[] {
+  const copies = indexRecords(previous?.clusterId === hexId(memberId(view.clusterId)) ? previous.records : [])
+  return view.members.flatMap(({ id }) => {
+    const stored = view.records.get(id)
+    return recoverRecord(stored, copies.get(id)) ?? stored ?? []
+  })
+}
+
+function indexRecords (records: readonly JoinRecord[]): ReadonlyMap<MemberId, JoinRecord> {
+  return new Map(records.map(record => [record.memberId, record]))
 }
 
 /** Returns the hexadecimal ID of the cluster that the server in a data directory saw last, if that is known. */
@@ -103,11 +111,13 @@ export function sharesMember (rosterIds: readonly MemberId[], members: readonly 
 }
 
 async function readRosterFile (path: string): Promise<RosterFile | undefined> {
-  const file = await readJsonFile(path, parseRosterFile)
+  return readJsonFile(path, parseRosterFile)
+}
+
+function parseRosterFile (text: string): RosterFile | undefined {
+  const file = parseJson(text)
   if (file === undefined) return undefined
-  return {
-    ...file,
-    members: file.members.map(member => ({ ...member, id: memberId(member.id) })),
-    records: file.records.flatMap(record => parseJoinRecord(JSON.stringify(record)) ?? [])
-  }
+  const records = file.records.flatMap(record => parseJoinRecord(JSON.stringify(record)) ?? [])
+  if (records.length < file.records.length) return undefined
+  return { ...file, members: file.members.map(member => ({ ...member, id: memberId(member.id) })), records }
 }

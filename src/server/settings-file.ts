@@ -1,14 +1,13 @@
 /** An attached server's copy of the cluster settings, in `settings.json`. Any other server uses its member's copy. */
 import { join } from 'node:path'
-import { isDeepStrictEqual } from 'node:util'
 import type { SavedSettings } from '../admission/rules/settings.ts'
 import { followViews } from '../admission/view.ts'
 import type { ViewFeed } from '../admission/view.ts'
-import { errorMessage } from '../lib/errors.ts'
 import { hexId, memberId } from '../lib/etcd.ts'
 import { HEX_ID, jsonParser, NUMBER, STRING } from '../lib/json.ts'
 import type { Logger } from '../lib/logger.ts'
-import { readJsonFile, writeStateFile } from '../lib/state-file.ts'
+import { readJsonFile } from '../lib/state-file.ts'
+import { createStateSaver } from './state-saver.ts'
 
 const FILE_NAME = 'settings.json'
 
@@ -26,15 +25,9 @@ export async function readSettingsFile (dataDir: string): Promise<SavedSettings[
 
 /** Saves the settings that are in force whenever they change. */
 export function trackSettings (dataDir: string, views: ViewFeed, logger: Logger): void {
-  const path = join(dataDir, FILE_NAME)
-  let saved: SavedSettings | undefined
+  const save = createStateSaver<SavedSettings>(join(dataDir, FILE_NAME), logger, 'settings-not-saved')
   followViews(views, view => {
     if (view.settingsSource.kind === 'unset') return
-    const current = { clusterId: hexId(memberId(view.clusterId)), ...view.settingsSource.version }
-    if (isDeepStrictEqual(current, saved)) return
-    saved = current
-    writeStateFile(path, current).catch((error: unknown) => {
-      logger.warn({ event: 'settings-not-saved', detail: errorMessage(error) }, `cannot write ${path}`)
-    })
+    save({ clusterId: hexId(memberId(view.clusterId)), ...view.settingsSource.version })
   })
 }

@@ -6,6 +6,7 @@ import type { ReplicaInfo } from '../admission/rules/types.ts'
 import type { ViewSource } from '../admission/responses.ts'
 import { startAdmission } from '../admission/start.ts'
 import type { AdmissionService } from '../admission/start.ts'
+import type { ViewCache } from '../admission/view.ts'
 import { buildApp } from '../app.ts'
 import { settingsFromFlags } from '../config/options.ts'
 import type { ServeFlags } from '../config/options.ts'
@@ -38,6 +39,7 @@ import type { ServerEtcd } from './etcd.ts'
 import { watchExternalMembers } from './external-members.ts'
 import { recordLocalFlags } from './flag-recorder.ts'
 import { listenAndAnnounce } from './listen.ts'
+import { repairLostRecords } from './record-repair.ts'
 import { trackRoster } from './roster.ts'
 import { writeServerFile } from './server-file.ts'
 import type { ServerFile } from './server-file.ts'
@@ -102,7 +104,7 @@ async function startComponents (
 ): Promise<Omit<RunningServer, 'close'>> {
   const { flags, logger, metrics, host, onClose } = context
   const { access, member, isStandalone, pki, settings, plugins } = backend
-  const { dataDir, listen, hold: holdMs, trustProxy = [] } = flags
+  const { listen, hold: holdMs, trustProxy = [] } = flags
   const { tls, anchor } = await loadApiTls(context, pki)
   const etcd = await openEtcd(context, backend)
   const tokens = await openTokens(context, etcd.connection.store, pki.caKeyFile)
@@ -131,7 +133,7 @@ async function startComponents (
     store: etcd.connection.store,
     settings: settings.current,
     policy: settings.policy,
-    readRoster: await trackRoster(dataDir, views, logger, pki.etcdCa?.cert),
+    readRoster: await openRoster(context, pki, etcd, views),
     readAccess: isStandalone ? undefined : etcd.readAccess,
     serverUrls,
     toJoinToken: (bearer: string) => encodeJoinToken(toJoinToken(serverUrls(), anchor.pem, bearer))
@@ -204,6 +206,15 @@ async function openAdmission (
   const issuerError = pki.etcdCa && await checkIssuer(pki.etcdCa, admission.views.latest())
   if (issuerError !== undefined) logger.error({ event: 'issuer-check-failed' }, issuerError)
   return { ...admission, close }
+}
+
+/** Keeps a copy of the members and their join records, and writes back the records that etcd loses. */
+async function openRoster (
+  { flags, logger, metrics }: StartupContext, pki: Backend['pki'], { connection }: ServerEtcd, views: ViewCache
+): ReturnType<typeof trackRoster> {
+  const readRoster = await trackRoster(flags.dataDir, views, logger, pki.etcdCa?.cert)
+  repairLostRecords(toAdmissionDeps(connection, createAdmissionLogger(logger, metrics)), views, readRoster)
+  return readRoster
 }
 
 async function saveState (

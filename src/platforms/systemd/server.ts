@@ -31,6 +31,7 @@ import { waitUntil } from '../../member/plan/wait.ts'
 import { asMemberOwner, isActive, readMemberFile } from '../../member/state/member-file.ts'
 import type { MemberFile } from '../../member/state/member-file.ts'
 import { checkListenAddress } from '../../server/address.ts'
+import { bindingPath, readBinding } from '../../server/binding-file.ts'
 import { checkServerReady } from '../../server/health.ts'
 import type { Readiness } from '../../server/health.ts'
 import { readRosterIds, sharesMember } from '../../server/roster.ts'
@@ -45,6 +46,7 @@ import { listUnitChecks } from './preflight/unit.ts'
 import { guardRestart, readCluster } from './quorum.ts'
 import type { ServiceConfig } from './service-config.ts'
 import { ensureDataDir, ensurePrivate, listEntries, pinDirectory, resolveDataDir } from './steps/data-dir.ts'
+import { ensureAbsent } from './steps/files.ts'
 import { importLocalSettings } from './steps/import-settings.ts'
 import { describeNextK0sStep, planGuard } from './steps/k0s-guard.ts'
 import { planK0sJoinApi } from './steps/k0s.ts'
@@ -165,6 +167,7 @@ async function planAttached (request: ServerRequest, access: EtcdAccess, context
     inputs: listInputs(request, program),
     steps: [
       ...prepare,
+      ...await allowSharedCas(request, access, dataDir),
       ...await importLocalSettings(view, etcd, dataDir),
       ...await recordLocalAccessFlags(view, etcd),
       ...start,
@@ -186,6 +189,15 @@ async function requireOptionsFitCluster (
   throw new UsageError(`cannot keep ${options} from the installed server: --etcd-endpoints leads to another cluster ` +
     `than the one that it has served. Pass ${options} for the new cluster, or add --defaults, and pass only ` +
     'the options that it needs')
+}
+
+/** An operator who passes --pki-dir again with new endpoints has decided that its CAs are for that cluster too. */
+async function allowSharedCas (
+  { flags, keptOptions = [] }: ServerRequest, { endpoints }: EtcdAccess, dataDir: string
+): Promise<Step[]> {
+  if (flags.pkiDir === undefined || keptOptions.includes('pki-dir')) return []
+  const formerEndpoints = (await readBinding(dataDir))?.endpoints ?? endpoints
+  return endpoints.every(url => formerEndpoints.includes(url)) ? [] : ensureAbsent(bindingPath(dataDir))
 }
 
 /** Plans the server and the start guard of a k0s controller, which need not have started or have a unit yet. */

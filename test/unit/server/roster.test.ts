@@ -1,4 +1,4 @@
-import { existsSync } from 'node:fs'
+import { existsSync, mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
 import { NOOP_LOGGER } from '../../../src/admission/ports.ts'
@@ -46,4 +46,28 @@ t.test('a roster identifies its cluster by any one member, and a missing roster 
   t.equal(sharesMember(ids, [second, third]), true)
   t.equal(sharesMember(ids, [third]), false)
   t.equal(sharesMember(ids, []), undefined)
+})
+
+t.test('a member keeps its secret if a client deletes its record while the server is down', async t => {
+  const dataDir = t.testdir()
+  const member = voter('m1')
+  const record: JoinRecord =
+    { memberId: member.id, node: 'm1', peerAddress: '', origin: 'request', addedAt: '', secretHash: 'ab' }
+  await trackRoster(dataDir, viewSource(view([member], { records: new Map([[member.id, record]]) })), NOOP_LOGGER)
+  await until('the roster is saved', () => existsSync(join(dataDir, 'roster.json')))
+  const readRoster = await trackRoster(dataDir, viewSource(view([member])), NOOP_LOGGER)
+  t.same((await readRoster())?.records.get(member.id), record)
+})
+
+t.test('a failed write is repeated, although the roster has not changed', async t => {
+  const dataDir = join(t.testdir(), 'late')
+  const events: unknown[] = []
+  let refresh = (): void => undefined
+  const views = { ...viewSource(view([voter('m1')])), onRefresh: (listener: () => void) => { refresh = listener } }
+  await trackRoster(dataDir, views, { ...NOOP_LOGGER, warn: ({ event }) => { events.push(event) } })
+  await until('the write fails', () => events.length > 0)
+  mkdirSync(dataDir)
+  refresh()
+  await until('the roster is saved', () => existsSync(join(dataDir, 'roster.json')))
+  t.same(events, ['roster-not-saved'])
 })
