@@ -14,7 +14,8 @@ import { isAdmitted, readMemberFile } from '../../member/state/member-file.ts'
 import { readAppliedIndex } from '../../member/storage/local-member.ts'
 import { hasSourceChanged } from './rules.ts'
 
-const parseSources = jsonParser({
+/** Parses the record of {@link rememberSources}. */
+export const parseSources = jsonParser({
   type: 'object',
   properties: {
     sources: {

@@ -2,11 +2,13 @@
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
+import { loadEtcdOptions, withEtcd } from '../../../src/etcd/connect.ts'
 import { findEtcdutl } from '../../../src/member/etcd/etcdutl.ts'
 import { findTestEtcd } from '../../support/etcd.ts'
 import { RunNode } from '../../support/run-node.ts'
 import { lockkeeper } from '../../support/server.ts'
 
+const CALL = { timeoutMs: 5_000 }
 const skip = await findEtcdutl(await findTestEtcd()) === undefined && 'this machine has no etcdutl 3.5.10 or newer'
 
 t.test('a backup is restored while `run` is stopped, and while it is running', { skip }, async t => {
@@ -49,4 +51,16 @@ t.test('without a state file, a restore keeps the peer URL in etcd\'s data', { s
   const flags = node.flags.filter(flag => !flag.startsWith('--peer-url'))
   const plan = await lockkeeper('restore', '--dry-run', '--no-systemd', '--assume-lost', ...flags, backup)
   t.match(plan, { code: 0, stdout: `at ${peerUrl} as its only member` })
+})
+
+t.test('the backup of an earlier release is restored', { skip }, async t => {
+  const node = await RunNode.create(t, 'a')
+  const backup = join(import.meta.dirname, '..', '..', 'fixtures', '9db8332d', 'backup.tar.gz')
+  // With new CAs, the test outlives those in the backup. A drill contacts none of the backup's members.
+  t.match(await node.restore('--new-ca', '--no-fence', backup), { code: 0 })
+  await node.run()
+  const { endpoint, ...files } = (await node.readMember()).etcd
+  const reply = await withEtcd(await loadEtcdOptions({ endpoints: [endpoint], ...files }), async ({ client }) =>
+    client.unary('KV.Txn', { compare: [], success: [{ request_range: { key: Buffer.from('greeting') } }] }, CALL))
+  t.equal(reply.ok && String(reply.value.responses[0]?.response_range.kvs[0]?.value), 'hello')
 })
