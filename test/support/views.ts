@@ -113,6 +113,7 @@ export function view (members: readonly ObservedMember[], overrides: Partial<Clu
     replicas: [],
     settings: {},
     settingsSource: { kind: 'unset' },
+    unleasedKeys: [],
     ...overrides
   }
 }

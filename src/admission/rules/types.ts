@@ -1,5 +1,5 @@
 /** The admission data model: the members' observed health, and the state that Lockkeeper stores in etcd. */
-import type { Member, MemberId } from '../../lib/etcd.ts'
+import type { KeyValue, Member, MemberId } from '../../lib/etcd.ts'
 import type { ReasonCode, RetryableReason } from '../../lib/reasons.ts'
 
 /** A member's Status response. Its `member_id` was verified, because a client URL may point to another member. */
@@ -346,6 +346,8 @@ export interface ClusterView {
   /** The settings in force, which outlive their key in etcd. */
   readonly settings: StoredSettings
   readonly settingsSource: SettingsDecision
+  /** The keys that need a lease and have none. They have no holder, so the other fields omit them. */
+  readonly unleasedKeys: ReadonlyArray<Pick<KeyValue, 'key' | 'modRevision'>>
 }
 
 /** The part of a view that identifies the members and the servers. */

@@ -6,7 +6,8 @@
  * TTL when it *receives* the keep-alive, so the local deadline comes first regardless of network delay.
  */
 import { ok } from '../../lib/etcd.ts'
-import type { Compare, EtcdResult, Op } from '../../lib/etcd.ts'
+import type { Compare, EtcdResult, KeyValue, Op } from '../../lib/etcd.ts'
+import { shorten } from '../../lib/redact.ts'
 import { WRITE_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import type { AdmissionDeps } from '../ports.ts'
 
@@ -18,6 +19,9 @@ const RETRY_INTERVAL_MS = 200
 /** A lease that is not revoked in time expires by itself. */
 const REVOKE_TIMEOUT_MS = 1_000
 const MAX_REVOKE_ATTEMPTS = 3
+/** Within etcd's default --max-txn-ops. */
+const MAX_DELETES_PER_TXN = 64
+const MAX_LOGGED_KEY_LENGTH = 200
 
 export interface ActiveLease {
   /** Aborts when the lease is released or lost, or its local deadline passes. */
@@ -44,7 +48,8 @@ export interface LeasedKey extends ActiveLease {
 }
 
 /**
- * Creates a key under a new lease, and keeps the lease alive in the background.
+ * Creates a key under a new lease, and keeps the lease alive in the background. If the key exists without a lease, it
+ * is deleted, so that the next attempt can succeed.
  * @param extraOps operations to apply atomically with the creation
  * @returns the lease, or an undefined value if the key already exists
  */
@@ -57,7 +62,8 @@ export async function createLeasedKey (
   const leaseId = granted.value
   const written = await deps.store.txn({
     compare: [{ key, createRevision: 0n }],
-    success: [{ op: 'put', key, value, leaseId }, ...extraOps]
+    success: [{ op: 'put', key, value, leaseId }, ...extraOps],
+    failure: [{ op: 'get', key }]
   }, { timeoutMs: WRITE_TIMEOUT_MS })
   if (written.ok && written.value.succeeded) {
     const { revision } = written.value
@@ -67,7 +73,32 @@ export async function createLeasedKey (
   // Revoking also resolves an unknown outcome. If the transaction was applied, the key is deleted with the lease. If it
   // is still in flight, it fails because its lease no longer exists.
   await revokeLease(deps, leaseId)
-  return written.ok ? ok(undefined) : written
+  if (!written.ok) return written
+  await deleteUnleasedKeys(deps, written.value.reads.flat().filter(isUnleased))
+  return ok(undefined)
+}
+
+/** Reports whether a key has no lease. */
+export function isUnleased ({ leaseId }: KeyValue): boolean {
+  return leaseId === '0'
+}
+
+/**
+ * Deletes keys that need a lease and have none, unless one of them has changed since it was read. Such a key has no
+ * holder, and would never expire. `etcdctl make-mirror` copies keys in that way. Best effort: the caller repeats it.
+ */
+export async function deleteUnleasedKeys (
+  { store, logger }: AdmissionDeps, unleased: ReadonlyArray<Pick<KeyValue, 'key' | 'modRevision'>>
+): Promise<void> {
+  const batch = unleased.slice(0, MAX_DELETES_PER_TXN)
+  if (batch.length === 0) return
+  const deleted = await store.txn({
+    compare: batch.map(({ key, modRevision }) => ({ key, modRevision })),
+    success: batch.map(({ key }) => ({ op: 'delete', key }))
+  }, { timeoutMs: WRITE_TIMEOUT_MS })
+  if (!deleted.ok || !deleted.value.succeeded) return
+  const keys = batch.map(({ key }) => shorten(key, MAX_LOGGED_KEY_LENGTH))
+  logger.warn({ event: 'unleased-keys-deleted', keys }, 'deleted keys under /lockkeeper/ that would never have expired')
 }
 
 /** Revokes a lease. Revocation is idempotent, so failed calls are retried. Logs a warning if all attempts fail. */

@@ -1,5 +1,5 @@
 /** Builds and decodes the transaction that reads all admission state at a single revision. */
-import type { Member, ReadOp, TxnReply } from '../../lib/etcd.ts'
+import type { KeyValue, Member, ReadOp, TxnReply } from '../../lib/etcd.ts'
 import type { ClusterView, LockValue, Pause, SettingsVersion } from '../rules/types.ts'
 import { CLEANUPS_PREFIX } from './cleanup.ts'
 import {
@@ -10,6 +10,7 @@ import { LOCK_KEY, PENDING_OWNER_KEY } from './join-lock.ts'
 import {
   BLOCKED_PREFIX, decodeBlockedJoiner, MAX_BLOCKED_JOINERS, REPLACEMENTS_PREFIX, SUCCESSORS_PREFIX
 } from './joiner-reports.ts'
+import { isUnleased } from './lease.ts'
 import { PAUSE_KEY } from './pause.ts'
 import { decodeQueueEntry, QUEUE_PREFIX } from './queue.ts'
 import { decodeJoinRecord, mergeRecords, RECORDS_PREFIX, sortByModRevision } from './records.ts'
@@ -20,7 +21,7 @@ import { decodeSettings, resolveRecord, SETTINGS_READS } from './stored-settings
 export type StoredState = Pick<
   ClusterView,
   | 'lock' | 'pendingOwner' | 'queue' | 'blockedJoiners' | 'replacements' | 'cleanups' | 'successors' | 'pause'
-  | 'replicas' | 'settings' | 'settingsSource' | 'records'
+  | 'replicas' | 'settings' | 'settingsSource' | 'records' | 'unleasedKeys'
 >
 
 export const EMPTY_STATE: StoredState = {
@@ -35,8 +36,14 @@ export const EMPTY_STATE: StoredState = {
   replicas: [],
   settings: {},
   settingsSource: { kind: 'unset' },
-  records: new Map()
+  records: new Map(),
+  unleasedKeys: []
 }
+
+/** Apart from the join lock, the keys under these prefixes are the ones that must expire with a lease. */
+const LEASED_PREFIXES = [
+  QUEUE_PREFIX, BLOCKED_PREFIX, REPLACEMENTS_PREFIX, CLEANUPS_PREFIX, SUCCESSORS_PREFIX, REPLICAS_PREFIX
+]
 
 // The join lock and the pause fail closed: they are in effect while their keys exist, even with malformed values.
 const MALFORMED_LOCK: LockValue = { node: 'an unknown joiner', peerAddress: '', replica: '?', since: '' }
@@ -69,7 +76,7 @@ export function decodeState (
   const [
     lock = [], pendingOwner = [], queue = [], blocked = [], replacements = [], cleanups = [], successors = [],
     pause = [], replicas = [], settings = [], settingsOrigin = [], records = []
-  ] = reads
+  ] = reads.map(pairs => pairs.filter(pair => !lacksLease(pair)))
   const [lockValue = MALFORMED_LOCK] = decode(lock, ({ value }) => parseLockValue(value))
   const [pauseValue = MALFORMED_PAUSE] = decode(pause, ({ value }) => parsePause(value))
   const [settingsRecord] = decode(settings, () => decodeSettings([settings, settingsOrigin]))
@@ -84,12 +91,18 @@ export function decodeState (
     pause: pause[0] && pauseValue,
     replicas: decode(replicas, ({ value }) => parseReplica(value)),
     ...resolveRecord(settingsRecord, cached.settings),
-    records: mergeRecords(cached.records, decode(sortByModRevision(records), decodeJoinRecord), members)
+    records: mergeRecords(cached.records, decode(sortByModRevision(records), decodeJoinRecord), members),
+    unleasedKeys: reads.flat().filter(lacksLease).map(({ key, modRevision }) => ({ key, modRevision }))
   }
+}
+
+function lacksLease (pair: KeyValue): boolean {
+  const { key } = pair
+  return isUnleased(pair) && (key === LOCK_KEY || LEASED_PREFIXES.some(prefix => key.startsWith(prefix)))
 }
 
 /** Returns the lease of the server that registered last, from the reply to `buildStateReads`. */
 export function findNewestLease ({ reads }: TxnReply): string | undefined {
-  const leased = reads.flat().filter(({ key, leaseId }) => key.startsWith(REPLICAS_PREFIX) && leaseId !== '0')
+  const leased = reads.flat().filter(pair => pair.key.startsWith(REPLICAS_PREFIX) && !isUnleased(pair))
   return leased.sort((a, b) => a.createRevision < b.createRevision ? -1 : 1).at(-1)?.leaseId
 }

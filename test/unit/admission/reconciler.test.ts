@@ -203,3 +203,19 @@ t.test('a new member is not taken for wiped because its predecessor responded at
   }
   t.has(views.latest()?.members.at(-1), { isLearner: true, alive: true })
 })
+
+t.test('deletes the keys that need a lease and have none, and no others', async t => {
+  const { cluster, join } = await setUp(t)
+  const value = JSON.stringify({ node: 'gone', peerAddress: fakePeerUrl('gone'), replica: 'source', since: '' })
+  const queueKeys = Array.from({ length: 200 }, (_, index) => `queue/${index}`)
+  const copied = [LOCK_KEY, ...queueKeys, 'blocked/a', 'replacements/a', 'cleanups/a', 'successors/a', 'replicas/a']
+  const permanent = ['joins/a', 'marker', 'pending-owner', 'tokens/a']
+  for (const key of [...copied, ...permanent]) {
+    await cluster.store.txn({ compare: [], success: [{ op: 'put', key, value }] }, { timeoutMs: 1_000 })
+  }
+  await cluster.clock.advance(10_000)
+  t.same(cluster.store.keys().map(({ key }) => key).sort(), [...permanent, 'replicas/r1'].sort())
+  const call = join('a')
+  await cluster.clock.advance(10)
+  t.match(call.result, { kind: 'member' })
+})

@@ -1,5 +1,5 @@
 import t from 'tap'
-import { createLeasedKey } from '../../../../src/admission/state/lease.ts'
+import { createLeasedKey, deleteUnleasedKeys } from '../../../../src/admission/state/lease.ts'
 import type { ActiveLease } from '../../../../src/admission/state/lease.ts'
 import { createFakeCluster } from '../../../support/fake-cluster.ts'
 import type { FakeCluster } from '../../../support/fake-cluster.ts'
@@ -57,4 +57,25 @@ t.test('retries a failed revoke on release', async t => {
   await cluster.clock.advance(1_000)
   await released
   t.same(cluster.store.keys(), [])
+})
+
+t.test('a key that exists without a lease is deleted, and one with a lease is respected', async t => {
+  const cluster = createFakeCluster([])
+  await cluster.store.txn({ compare: [], success: [{ op: 'put', key: 'key', value: 'copied' }] }, { timeoutMs: 1_000 })
+  t.same(await createLeasedKey(cluster, 'key', 'value', TTL_MS), { ok: true, value: undefined })
+  const lease = await acquireLease(cluster)
+  t.same(await createLeasedKey(cluster, 'key', 'rival', TTL_MS), { ok: true, value: undefined })
+  t.match(cluster.store.keys(), [{ key: 'key', value: 'value' }])
+  await lease.release()
+})
+
+t.test('a key that was read without a lease is kept if a holder has taken it since', async t => {
+  const cluster = createFakeCluster([])
+  await cluster.store.txn({ compare: [], success: [{ op: 'put', key: 'key', value: 'copied' }] }, { timeoutMs: 1_000 })
+  const outdated = cluster.store.keys()
+  await deleteUnleasedKeys(cluster, outdated)
+  const lease = await acquireLease(cluster)
+  await deleteUnleasedKeys(cluster, outdated)
+  t.match(cluster.store.keys(), [{ key: 'key', value: 'value' }])
+  await lease.release()
 })
