@@ -1,6 +1,5 @@
 /** /v1beta1/etcd/members: lists, inspects and removes members. */
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
-import { retryAfterSeconds } from '../src/admission/rules/estimate.ts'
 import type { ClusterView, ObservedMember } from '../src/admission/rules/types.ts'
 import {
   HoldHeaders, MemberParams, MembershipStatus, MemberSummary, NoContent, RemovalQuery
@@ -66,11 +65,7 @@ const routes: FastifyPluginAsyncTypebox = async app => {
       throw new Problem('WrongRole', `token ${token.id} can remove only its own member. Use an admin token`)
     }
     const blocker = await removeMember(member.id, `requested with token ${token.id}`, reply.negotiateHoldMs())
-    if (blocker?.kind === 'refuse') throw new Problem(blocker.reason, blocker.detail)
-    if (blocker?.kind === 'wait') {
-      const delaySeconds = retryAfterSeconds(blocker.reason, views.latest(), 0, Date.now())
-      throw new Problem(blocker.reason, blocker.detail, { retryAfterSeconds: delaySeconds })
-    }
+    if (blocker !== undefined) throw new Problem(blocker.reason, blocker.detail)
     return reply.status(204).send()
   })
 }

@@ -1,6 +1,7 @@
 /** Predicts the outcome of a join request without acquiring the join lock or entering the queue. */
 import { isStarted } from '../lib/etcd.ts'
 import { unmapIPv4 } from '../lib/net.ts'
+import { REASONS } from '../lib/reasons.ts'
 import { PROBE_TIMEOUT_MS } from '../lib/timeouts.ts'
 import { resolvesToAddress } from './address-aliases.ts'
 import type { AdmissionContext } from './context.ts'
@@ -10,7 +11,6 @@ import { checkJoinerAddress } from './reachability.ts'
 import { buildJoinStatus, describeOutage } from './responses.ts'
 import type { DryRunResult, UnnamedClient } from './responses.ts'
 import { findVacancyFor } from './rules/cleanup.ts'
-import { retryAfterSeconds } from './rules/estimate.ts'
 import { respondsOnPeerPort } from './rules/observe.ts'
 import { selectPlainUrls } from './rules/peer-url.ts'
 import { displayName, voters } from './rules/quorum.ts'
@@ -36,11 +36,10 @@ export async function dryRun (context: AdmissionContext, unresolved: JoinRequest
   const reachableMembers = (view?.members ?? []).filter(isStarted).filter(member => {
     return respondsOnPeerPort(member) || (member.ready && member.status !== undefined)
   })
-  const nowMs = Date.parse(deps.clock.date())
   return {
     verdict,
     isAuthoritative: view?.stale === false,
-    retryAfterSeconds: verdict.kind === 'wait' ? retryAfterSeconds(verdict.reason, view, undefined, nowMs) : 0,
+    retryAfterSeconds: verdict.kind === 'wait' ? REASONS[verdict.reason].retryAfter : 0,
     joinStatus: buildJoinStatus(view, undefined),
     peerUrls: selectPlainUrls(reachableMembers.map(({ peerUrls }) => peerUrls)),
     etcd: {

@@ -35,10 +35,11 @@ const BACKOFF_MS: Readonly<Partial<Record<RetryableReason, number>>> = {
   Stabilizing: 100, EtcdBusy: 400, MemberDown: 400, EtcdPermissionDenied: 5_000
 }
 /**
- * How much later another replica may notice that admission is open again. No watch reports that a voter has recovered,
- * so this covers one poll interval and one probe timeout.
+ * How much later the joiners ahead may notice that admission is open again. No watch reports that a voter has
+ * recovered, so their replica needs a poll interval and a probe timeout. And a response from outside the queue, such as
+ * a proxy's during a restart, may have delayed them by up to 5 s, of which their head start covers only a part.
  */
-const REOPENING_LAG_MS = 2_000
+const REOPENING_LAG_MS = 4_000
 /**
  * How often the queue is read during a head start. If a joiner ahead has left the queue, this replica must notice that
  * before another, which already knows, admits a later joiner.
@@ -87,7 +88,7 @@ export function createGatekeeper (context: AdmissionContext, reconciler: Reconci
     isDraining: false,
     isAdmitting: false,
     lockFreeSinceMs: undefined,
-    reopenedAtMs: -Infinity,
+    reopenedAtMs: undefined,
     backoff: undefined,
     cancelHeadStartTimer: () => undefined
   }
@@ -182,7 +183,8 @@ function respond<Prepared> (
   const view = omitReleasedLock(views.latest(), request, outcome)
   const position = view && waiter.position(view)
   const nowMs = Date.parse(clock.date())
-  const result = buildJoinResult(outcome, request, { view, position, isDraining, policy: policy(), nowMs })
+  const isQueued = waiter.isQueued()
+  const result = buildJoinResult(outcome, request, { view, position, isQueued, isDraining, policy: policy(), nowMs })
   return result.kind === 'member' ? { ...result, prepared } : result
 }
 
@@ -306,7 +308,7 @@ function updateQueue (waiter: Waiter, view: ClusterView, blocker: Wait | Refusal
     return blocker
   }
   if (view.stale || waiter.enqueue(view)) return blocker
-  return mustWait('QueueFull', `the queue is full: ${view.queue.length} joiners are already waiting`)
+  return mustWait('QueueFull', 'the queue has no room for another joiner with this token')
 }
 
 /** Marks the joiner's former member for eviction by the reconciler. The next evaluation retries a failed write. */

@@ -1,8 +1,9 @@
 /** The interface between admission and the HTTP routes, and the functions that build its results. */
 import { primaryPeerUrl } from '../lib/etcd.ts'
 import type { MemberId } from '../lib/etcd.ts'
+import { QUEUED_RETRY_AFTER_SECONDS, REASONS } from '../lib/reasons.ts'
 import type { EtcdSettings } from './ports.ts'
-import { estimateWaitSeconds, retryAfterSeconds } from './rules/estimate.ts'
+import { estimateWaitSeconds } from './rules/estimate.ts'
 import { initialCluster } from './rules/initial-cluster.ts'
 import type { Policy } from './rules/policy.ts'
 import { countWaiting, ownsJoinLock } from './rules/queue-order.ts'
@@ -10,9 +11,6 @@ import { displayName, findMembershipLock, missingVoters, pendingMembers } from '
 import { mustWait } from './rules/types.ts'
 import type { ClusterView, JoinerDescription, JoinRequest, Refusal, Wait } from './rules/types.ts'
 import type { Verdict } from './rules/verdict.ts'
-
-/** Retry-After during shutdown. It is short because another replica or the restarted server can serve the retry. */
-const DRAINING_RETRY_AFTER_SECONDS = 1
 
 export interface Gatekeeper {
   /** Admits a joiner, waiting up to `holdMs` for its turn. Idempotent: a retry returns the same membership. */
@@ -124,6 +122,8 @@ interface ResponseContext {
   readonly view: ClusterView | undefined
   /** The joiner's position in the queue. */
   readonly position: number | undefined
+  /** Whether the joiner has an entry. Unlike its position, that is known while etcd is unavailable. */
+  readonly isQueued: boolean
   readonly isDraining: boolean
   readonly policy: Policy
   /** The wall-clock time. */
@@ -147,18 +147,17 @@ export function omitReleasedLock (
 export function buildJoinResult (
   outcome: JoinOutcome,
   { node, peerAddress }: JoinRequest,
-  { view, position, isDraining, policy, nowMs }: ResponseContext
+  { view, position, isQueued, isDraining, policy, nowMs }: ResponseContext
 ): JoinResult {
   if (outcome.kind === 'refuse') return { ...outcome, joinStatus: buildJoinStatus(view, position) }
   if (outcome.kind === 'wait') {
     const status = buildJoinStatus(view, position)
-    const isQueued = view !== undefined && position !== undefined
-    const estimatedWaitSeconds = isQueued ? estimateWaitSeconds(view, policy, position, nowMs) : undefined
+    const hasPosition = view !== undefined && position !== undefined
+    const estimatedWaitSeconds = hasPosition ? estimateWaitSeconds(view, policy, position, nowMs) : undefined
     return {
       ...outcome,
-      retryAfterSeconds: isDraining
-        ? DRAINING_RETRY_AFTER_SECONDS
-        : retryAfterSeconds(outcome.reason, view, position, nowMs),
+      // During a shutdown, another replica or the restarted server can serve the retry.
+      retryAfterSeconds: isQueued || isDraining ? QUEUED_RETRY_AFTER_SECONDS : REASONS[outcome.reason].retryAfter,
       joinStatus: { ...status, queue: { ...status.queue, estimatedWaitSeconds } }
     }
   }

@@ -87,7 +87,7 @@ export const PROBLEM_EXAMPLES: readonly ProblemDetails[] = [
   {
     ...buildProblemDetails('JoinInProgress',
       'controllers join one at a time, and m2 is joining (the member has not started)'),
-    retryAfter: 5,
+    retryAfter: 1,
     clusterId: CLUSTER_ID,
     pending: { ...JOINER, memberId: MEMBER_ID },
     queue: { position: 0, length: 1, estimatedWaitSeconds: 7 }

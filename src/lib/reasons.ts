@@ -7,7 +7,7 @@ export interface Reason {
   /** An explanation for the status page and the documentation. */
   readonly meaning: string
   readonly remediation: string
-  /** Seconds, or `computed` if the delay depends on the queue. Absent if the error is not retryable. */
+  /** Seconds, or `computed` if the delay depends on the request. Absent if the error is not retryable. */
   readonly retryAfter?: number | 'computed'
 }
 
@@ -20,6 +20,9 @@ export type RetryableReason =
 
 /** Makes the compiler check that every wait reason has a Retry-After. */
 type RetryableReasons = Readonly<Record<RetryableReason, Required<Reason>>>
+
+/** The Retry-After of a joiner in the queue, whatever it waits for. Its turn can come at any moment. */
+export const QUEUED_RETRY_AFTER_SECONDS = 1
 
 const RETRIED_AUTOMATICALLY = 'No action is needed. Joiners retry automatically.'
 
@@ -162,14 +165,14 @@ export const REASONS = {
     status: 503,
     title: 'Another controller is joining',
     meaning: 'Controllers join one at a time, and the previous joiner is not a voter yet.',
-    retryAfter: 'computed',
+    retryAfter: QUEUED_RETRY_AFTER_SECONDS,
     remediation: RETRIED_AUTOMATICALLY
   },
   Queued: {
     status: 503,
     title: 'The joiner is queued',
     meaning: 'Another joiner is ahead in the queue.',
-    retryAfter: 'computed',
+    retryAfter: QUEUED_RETRY_AFTER_SECONDS,
     remediation: RETRIED_AUTOMATICALLY
   },
   ExternalLearner: {
@@ -204,7 +207,7 @@ export const REASONS = {
     status: 503,
     title: 'The cluster is stabilizing',
     meaning: 'etcd accepts a new member only after its voters have been connected for 5 s.',
-    retryAfter: 'computed',
+    retryAfter: QUEUED_RETRY_AFTER_SECONDS,
     remediation: RETRIED_AUTOMATICALLY
   },
   MemberDown: {

@@ -1,7 +1,5 @@
 /** Converts a cluster view into the status reports shared by the API, the CLI and the status page. */
-import {
-  estimateWaitSeconds, medianPhasesMs, remainingStabilizationMs, retryAfterSeconds
-} from '../admission/rules/estimate.ts'
+import { estimateWaitSeconds, medianPhasesMs, remainingStabilizationMs } from '../admission/rules/estimate.ts'
 import type { Policy } from '../admission/rules/policy.ts'
 import { listWaiting } from '../admission/rules/queue-order.ts'
 import {
@@ -13,7 +11,7 @@ import { admissionBlocker } from '../admission/rules/verdict.ts'
 import type { AdmissionStatus, JoinHistory, MembershipStatus, MemberSummary, ProtectionStatus } from '../api/schemas.ts'
 import { hexId, isStarted } from '../lib/etcd.ts'
 import type { MemberId } from '../lib/etcd.ts'
-import { REASONS } from '../lib/reasons.ts'
+import { QUEUED_RETRY_AFTER_SECONDS, REASONS } from '../lib/reasons.ts'
 import { formatSize } from '../lib/size.ts'
 import { reportCleanups } from './cleanup.ts'
 import { collectFindings } from './findings.ts'
@@ -122,7 +120,7 @@ export function reportAdmission (
     estimate: {
       medianJoinSeconds: (start + catchUp) / 1_000,
       stabilizationSeconds: stabilizationMs / 1_000,
-      retryAfter: retryAfterSeconds(blocker?.kind === 'wait' ? blocker.reason : 'Queued', view, queue.length, nowMs)
+      retryAfter: view.stale ? REASONS.NoQuorum.retryAfter : QUEUED_RETRY_AFTER_SECONDS
     },
     replicas: view.replicas.map(({ id, address, version, caFingerprint }) => ({ id, address, version, caFingerprint })),
     stale: view.stale

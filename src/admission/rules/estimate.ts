@@ -7,8 +7,6 @@
  * `nowMs` is always wall-clock time. All other times are in milliseconds from now, and are negative if they are past.
  */
 import { isStarted } from '../../lib/etcd.ts'
-import { REASONS } from '../../lib/reasons.ts'
-import type { RetryableReason } from '../../lib/reasons.ts'
 import { parseTimestamp } from '../../lib/timestamp.ts'
 import type { Policy } from './policy.ts'
 import { clusterRequiresAllVoters, findMembershipLock, pendingMembers, quorum, readyVoters, voters } from './quorum.ts'
@@ -20,27 +18,14 @@ const STABILIZATION_MS = 5_000
 const MEDIAN_SAMPLE_SIZE = 9
 /** Once a phase has exceeded its median by this much, earlier joins no longer predict when it will end. */
 const OVERDUE_MS = 10_000
-const MIN_RETRY_AFTER_SECONDS = 1
-/** Bounds the delay if a turn comes sooner than seemed possible, because the joiners ahead have given up. */
-const MAX_RETRY_AFTER_SECONDS = 5
 
 /** The phases of a join: `start` lasts until the new etcd connects to its peers, and `catchUp` until its promotion. */
 type JoinPhases = Readonly<Record<'start' | 'catchUp', number>>
 /** Assumed until a join has been measured. */
 const DEFAULT_PHASES_MS: JoinPhases = { start: 1_000, catchUp: 200 }
 
-/** The timestamp in a join record at which the member is assumed to have connected to its peers. */
-type ConnectionTime = 'addedAt' | 'startedAt'
-
-/** The assumptions behind a prediction. */
-interface Forecast {
-  readonly connectionTime: ConnectionTime
-  /** Returns when a phase that began `elapsedMs` ago ends, or Infinity if that is unknown. */
-  readonly endsAtMs: (phase: keyof JoinPhases, elapsedMs: number) => number
-}
-
-/** Assumes that phases take no time. A member that receives a snapshot can connect long before `startedAt`. */
-const BEST_CASE: Forecast = { connectionTime: 'addedAt', endsAtMs: (_phase, elapsedMs) => -elapsedMs }
+/** Returns when a phase that began `elapsedMs` ago ends, or Infinity if that is unknown. */
+type Forecast = (phase: keyof JoinPhases, elapsedMs: number) => number
 
 /** Returns the median duration of each phase over the most recent joins. */
 export function medianPhasesMs (view: ClusterView): JoinPhases {
@@ -54,7 +39,7 @@ export function medianPhasesMs (view: ClusterView): JoinPhases {
 
 /** Returns the time until etcd would accept a member with the current voters. 0 if too few of them are ready. */
 export function remainingStabilizationMs (view: ClusterView, nowMs: number): number {
-  const connectedAtMs = listConnectionTimesMs(view, 'startedAt', nowMs)
+  const connectedAtMs = listConnectionTimesMs(view, nowMs)
   const acceptsAtMs = acceptsMemberAtMs(view, voters(view).length, connectedAtMs)
   return acceptsAtMs === Infinity ? 0 : Math.max(0, acceptsAtMs)
 }
@@ -75,32 +60,15 @@ export function estimateWaitSeconds (
   if (pendingMembers(view).some(({ isLearner }) => !isLearner)) return undefined
   if (view.members.length + countAdditionsAhead(view, position) >= policy.maxMembers) return undefined
   const phasesMs = medianPhasesMs(view)
-  const endsAtMs: Forecast['endsAtMs'] = (phase, elapsedMs) =>
+  const endsAtMs: Forecast = (phase, elapsedMs) =>
     elapsedMs > phasesMs[phase] + OVERDUE_MS ? Infinity : Math.max(0, phasesMs[phase] - elapsedMs)
-  const turnMs = predictTurnMs(view, position, { connectionTime: 'startedAt', endsAtMs }, nowMs)
+  const turnMs = predictTurnMs(view, position, endsAtMs, nowMs)
   return turnMs === Infinity ? undefined : Math.max(1, Math.round(turnMs / 1_000))
 }
 
-/**
- * Returns the Retry-After value for a wait reason. For a wait in the queue, this is the earliest possible turn, not the
- * estimate: retrying early costs one request, whereas retrying late stalls the queue or forfeits the turn.
- *
- * @param position as for {@link estimateWaitSeconds}. A joiner without one is treated as first.
- */
-export function retryAfterSeconds (
-  reason: RetryableReason, view: ClusterView | undefined, position: number | undefined, nowMs: number
-): number {
-  const { retryAfter } = REASONS[reason]
-  if (retryAfter !== 'computed') return retryAfter
-  if (view === undefined) return REASONS.EtcdUnreachable.retryAfter
-  const seconds = Math.floor(predictTurnMs(view, position ?? 0, BEST_CASE, nowMs) / 1_000)
-  return Math.min(MAX_RETRY_AFTER_SECONDS, Math.max(MIN_RETRY_AFTER_SECONDS, seconds))
-}
-
 /** Simulates the current join and those ahead of `position`. Returns Infinity if the turn cannot be predicted. */
-function predictTurnMs (view: ClusterView, position: number, forecast: Forecast, nowMs: number): number {
-  const { connectionTime, endsAtMs } = forecast
-  const connectedAtMs = listConnectionTimesMs(view, connectionTime, nowMs)
+function predictTurnMs (view: ClusterView, position: number, endsAtMs: Forecast, nowMs: number): number {
+  const connectedAtMs = listConnectionTimesMs(view, nowMs)
   let voterCount = voters(view).length
   let promotedAtMs = 0
   const addVoter = (connectsAtMs: number): void => {
@@ -114,7 +82,7 @@ function predictTurnMs (view: ClusterView, position: number, forecast: Forecast,
     const record = view.records.get(member.id)
     // The probes of an unstarted member are ignored. They would reveal whether anything listens at its peer URL.
     addVoter(isStarted(member)
-      ? -ageMs(record?.[connectionTime], member.readyForMs, nowMs)
+      ? -ageMs(record?.startedAt, member.readyForMs, nowMs)
       : endsAtMs('start', ageMs(record?.addedAt, member.observedForMs, nowMs)))
   }
   for (let ahead = countAdditionsAhead(view, position); ahead > 0; ahead--) {
@@ -142,10 +110,10 @@ function acceptsMemberAtMs (view: ClusterView, voterCount: number, connectedAtMs
 }
 
 /** A voter without a join record predates Lockkeeper, so it counts as long connected. */
-function listConnectionTimesMs (view: ClusterView, connectionTime: ConnectionTime, nowMs: number): number[] {
+function listConnectionTimesMs (view: ClusterView, nowMs: number): number[] {
   return readyVoters(view).map(({ id, readyForMs }) => {
     const record = view.records.get(id)
-    return record === undefined ? -Infinity : -ageMs(record[connectionTime], readyForMs, nowMs)
+    return record === undefined ? -Infinity : -ageMs(record.startedAt, readyForMs, nowMs)
   })
 }
 

@@ -10,7 +10,7 @@
 import { formatDuration } from '../../lib/duration.ts'
 import { hexId, isPending, isStarted } from '../../lib/etcd.ts'
 import type { MemberId } from '../../lib/etcd.ts'
-import { REASONS } from '../../lib/reasons.ts'
+import type { RetryableReason } from '../../lib/reasons.ts'
 import { explainOtherService } from './diagnosis.ts'
 import { evaluateOwnership, findExternalLearner, findOwner, isTokenExhausted } from './ownership.ts'
 import type { Ownership } from './ownership.ts'
@@ -32,6 +32,8 @@ const HOST_REPLACE_AFTER_MS: Readonly<Record<HostProof['kind'], number>> = {
 }
 /** A join normally takes seconds, so a learner that has been pending for this long is considered stuck. */
 const STUCK_AFTER_MS = 30_000
+/** The waits that end as the queue advances. */
+const TRANSIENT_REASONS: ReadonlySet<RetryableReason> = new Set(['JoinInProgress', 'Queued', 'Stabilizing'])
 
 /** The decision on a join request. The caller carries it out. */
 export type Verdict =
@@ -128,7 +130,7 @@ export function clusterBlocker (view: ClusterView, policy: Policy): Wait | Refus
 /** Reports whether a verdict is a refusal, or a wait that will not clear shortly or as the queue advances. */
 export function isPersistentBlocker (verdict: Verdict): verdict is Wait | Refusal {
   if (verdict.kind !== 'wait') return verdict.kind === 'refuse'
-  return REASONS[verdict.reason].retryAfter !== 'computed' && verdict.replacement?.isVerified !== true
+  return !TRANSIENT_REASONS.has(verdict.reason) && verdict.replacement?.isVerified !== true
 }
 
 function findExistingMembership (

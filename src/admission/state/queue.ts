@@ -9,6 +9,7 @@
  */
 import { hash } from 'node:crypto'
 import type { EtcdResult, KeyValue, TxnReply } from '../../lib/etcd.ts'
+import { QUEUED_RETRY_AFTER_SECONDS } from '../../lib/reasons.ts'
 import { WRITE_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import type { AdmissionDeps } from '../ports.ts'
 import { summarizeFailedJoins } from '../rules/ownership.ts'
@@ -26,11 +27,14 @@ const MAX_RENEWALS_PER_TTL = 3
 const WRITE_BACKOFF_MS = 1_000
 /**
  * The delay for each joiner ahead in the queue that has no request open on this replica. Such a joiner may be waiting
- * on another replica, be about to retry, or have given up, so it gets a bounded head start. The delay costs little,
- * because etcd rejects new members for 5 s after a join anyway.
+ * on another replica, be about to retry, or have given up, so it gets a bounded head start. That covers its
+ * Retry-After, and a second for its request to arrive.
  */
-const HEAD_START_MS = 500
-const MAX_HEAD_START_MS = 3_000
+const HEAD_START_MS = QUEUED_RETRY_AFTER_SECONDS * 1_000 + 1_000
+/** k0s ignores Retry-After and sleeps for up to a minute, so a longer head start would only leave the lock idle. */
+const K0S_HEAD_START_MS = 500
+/** Keeps many abandoned entries from blocking the queue. By default, a cluster has no room for more joiners. */
+const MAX_HEAD_STARTS = 6
 
 export interface JoinQueue {
   /** Registers an open request without enqueuing its joiner. Call `detach` on the result when the request completes. */
@@ -43,6 +47,8 @@ export interface Waiter {
   enqueue: (view: ClusterView) => boolean
   /** Deletes the joiner's entry in the background. */
   dequeue: (view: ClusterView) => void
+  /** Reports whether the joiner has an entry, as far as this replica knows. */
+  isQueued: () => boolean
   /** Returns the joiner's zero-based position among the waiting joiners, or undefined if it is not one of them. */
   position: (view: ClusterView) => number | undefined
   /**
@@ -129,6 +135,7 @@ function attach (state: QueueState, request: JoinRequest): Waiter {
   return {
     enqueue: view => enqueue(state, key, request, view),
     dequeue: view => dequeue(state, key, view),
+    isQueued: () => entries.has(key) || pendingWrites.has(key),
     position (view) {
       syncWithView(state, view)
       const own = entries.get(key) ?? pendingWrites.get(key)
@@ -146,7 +153,7 @@ function attach (state: QueueState, request: JoinRequest): Waiter {
     },
     headStartMs (view) {
       const absentCount = listKeysAhead(view).filter(otherKey => !openRequests.has(otherKey)).length
-      return Math.min(MAX_HEAD_START_MS, absentCount * HEAD_START_MS)
+      return Math.min(absentCount, MAX_HEAD_STARTS) * (view.isK0s ? K0S_HEAD_START_MS : HEAD_START_MS)
     },
     detach () {
       const remaining = (openRequests.get(key) ?? 1) - 1

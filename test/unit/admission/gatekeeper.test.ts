@@ -34,7 +34,7 @@ t.test('returns the pending join, queue position and retry delay when the hold e
   t.match(immediate.result, {
     kind: 'wait',
     reason: 'JoinInProgress',
-    retryAfterSeconds: 5,
+    retryAfterSeconds: 1,
     joinStatus: { pending: { node: 'a' }, queue: { position: 1, length: 2, estimatedWaitSeconds: 12 } }
   })
   await cluster.clock.advance(7_990)
@@ -168,6 +168,6 @@ t.test('a head start is no longer after a stuck join than after any other', asyn
   await cluster.clock.advance(200)
   const last = join('b', { holdMs: 60_000 })
   while (findLock(cluster) !== undefined) await cluster.clock.advance(100)
-  await cluster.clock.advance(600)
+  await cluster.clock.advance(2_100)
   t.match(last.result, { kind: 'member' })
 })

@@ -1,6 +1,6 @@
 import t from 'tap'
 import {
-  estimateWaitSeconds, medianPhasesMs, remainingStabilizationMs, retryAfterSeconds
+  estimateWaitSeconds, medianPhasesMs, remainingStabilizationMs
 } from '../../../../src/admission/rules/estimate.ts'
 import type { ClusterView, JoinRecord, ObservedMember } from '../../../../src/admission/rules/types.ts'
 import {
@@ -31,8 +31,6 @@ const estimate = (clusterView: ClusterView, position = 0): number | undefined =>
   estimateWaitSeconds(clusterView, policy, position, NOW_MS)
 const estimates = (clusterView: ClusterView, count: number): Array<number | undefined> =>
   Array.from({ length: count }, (_, position) => estimate(clusterView, position))
-const retryAfter = (clusterView: ClusterView, position?: number): number =>
-  retryAfterSeconds('JoinInProgress', clusterView, position, NOW_MS)
 
 t.test('the phase durations are medians over the last nine joins that one server completed', async t => {
   const medians = (...joins: Array<Partial<JoinRecord>>): object =>
@@ -121,25 +119,4 @@ t.test('there is no estimate for a turn that will not come by itself', async t =
 
 t.test('there is no estimate behind a voter that has not started', async t => {
   t.equal(estimate(cluster([...newlySeenVoters(3), unstarted('manual', { isLearner: false })])), undefined)
-})
-
-t.test('Retry-After is the earliest possible turn, rounded down, from 1 to 5 s', async t => {
-  const stabilizing = (ageMs: number): ClusterView =>
-    cluster(newlySeenVoters(2), { m2: { addedAt: ago(ageMs), startedAt: ago(0) } })
-  t.same([0, 1, 3_000, 3_001, 5_000].map(ageMs => retryAfter(stabilizing(ageMs), 0)), [5, 4, 2, 1, 1])
-  t.equal(retryAfter(stabilizing(0), 40), 5)
-  t.equal(retryAfter(stabilizing(3_000)), 2, 'not queued')
-  const slowJoins = cluster(newlySeenVoters(3), { former: completedJoin(60_000, 60_000) })
-  t.same([0, 1, 2].map(position => retryAfter(slowJoins, position)), [1, 1, 5], 'the next join may be fast')
-  const stuck = cluster([...newlySeenVoters(2), unstarted('x', { observedForMs: 200_000 })])
-  t.same([retryAfter(stuck, 0), retryAfter(stuck, 2)], [1, 5], 'a long join may end at any moment')
-  const started = cluster([voter('m1'), learner('x', { readyForMs: 0 })], { x: { addedAt: ago(2_000) } })
-  t.equal(retryAfter(started, 0), 3)
-  const manual = cluster([...newlySeenVoters(3), unstarted('x', { isLearner: false })])
-  t.equal(retryAfter(manual, 0), 1, 'an unstarted voter is not counted again as a learner')
-})
-
-t.test('Retry-After is fixed for other reasons, and without a view', async t => {
-  t.equal(retryAfterSeconds('Paused', cluster(newlySeenVoters(1)), 0, NOW_MS), 30)
-  t.equal(retryAfterSeconds('JoinInProgress', undefined, 0, NOW_MS), 5)
 })

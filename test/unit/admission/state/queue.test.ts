@@ -7,7 +7,8 @@ import { fail } from '../../../../src/lib/etcd.ts'
 import type { RetryableReason } from '../../../../src/lib/reasons.ts'
 import { reportAdmission } from '../../../../src/status/report.ts'
 import { listKeys, requireMemberId, setUp, setUpThreeVoters } from '../../../support/admission.ts'
-import { markStarted } from '../../../support/fake-cluster.ts'
+import type { AdmissionFixture } from '../../../support/admission.ts'
+import { insertLearner, markStarted } from '../../../support/fake-cluster.ts'
 import {
   dead, fakePeerUrl, lockHeldFor, policy, records, request, unstarted, view, voter
 } from '../../../support/views.ts'
@@ -28,6 +29,72 @@ t.test('admits joiners in arrival order', async t => {
   }
   const added = cluster.changes.filter(change => change.startsWith('add'))
   t.same(added, ['a', 'b', 'c', 'd'].map(node => `add ${fakePeerUrl(node)}`))
+})
+
+/** Repeats a request that is never held, as late as Retry-After and a slow network allow. */
+async function pollUntilAdmitted ({ cluster: { clock }, gatekeeper }: AdmissionFixture, node: string): Promise<void> {
+  for (let attempt = 0; attempt < 100; attempt++) {
+    const result = await gatekeeper.join(request(node), { holdMs: 0, signal: new AbortController().signal })
+    if (result.kind !== 'wait') return
+    await clock.sleep(result.retryAfterSeconds * 1_000 + 800)
+  }
+}
+
+type Blocker = (fixture: AdmissionFixture) => Promise<() => Promise<unknown>>
+
+/** Each blocks admission, and returns a function that reopens it. */
+const BLOCKERS: Readonly<Record<string, Blocker>> = {
+  async 'a pause' ({ cluster, setPause }) {
+    await setPause({ user: 'test', reason: 'test', since: cluster.clock.date() })
+    return async () => setPause(undefined)
+  },
+  async 'a voter that is down' ({ cluster }) {
+    cluster.peerPorts.set(voter('m3').id, 'unreachable')
+    return async () => cluster.peerPorts.delete(voter('m3').id)
+  },
+  async 'a join that is abandoned' ({ cluster }) {
+    const id = insertLearner(cluster, fakePeerUrl('abandoned'))
+    return async () => cluster.membership.remove(id, { timeoutMs: 1_000 })
+  }
+}
+
+for (const [name, block] of Object.entries(BLOCKERS)) {
+  t.test(`a joiner that obeys Retry-After keeps its turn through ${name}`, async t => {
+    for (const abandonedCount of [0, 2]) {
+      for (const blockedForMs of [100, 700, 1_300, 1_900]) {
+        const fixture = await setUpThreeVoters(t)
+        const { cluster, join } = fixture
+        const other = await setUp(t, { cluster, replicaId: 'r2' })
+        await cluster.clock.advance(15_000)
+        const reopen = await block(fixture)
+        await cluster.clock.advance(6_000)
+        for (let index = 0; index < abandonedCount; index++) join(`gone${index}`, { holdMs: 0 })
+        await cluster.clock.advance(100)
+        void pollUntilAdmitted(fixture, 'first')
+        await cluster.clock.advance(blockedForMs)
+        join('later', { holdMs: 60_000 })
+        other.join('later-elsewhere', { holdMs: 60_000 })
+        await reopen()
+        await cluster.clock.advance(20_000)
+        t.same(cluster.changes.filter(change => change.startsWith('add')), [`add ${fakePeerUrl('first')}`],
+          `${abandonedCount} abandoned entries ahead, reopened after ${blockedForMs} ms`)
+      }
+    }
+  })
+}
+
+t.test('a queued joiner is told to retry in a second even while etcd is unavailable', async t => {
+  const { cluster, join } = await setUp(t)
+  join('a')
+  await cluster.clock.advance(10)
+  join('b', { holdMs: 0 })
+  await cluster.clock.advance(1_000)
+  cluster.authError = 'etcdserver: user name is empty'
+  await cluster.clock.advance(2_000)
+  const [queued, newcomer] = [join('b', { holdMs: 0 }), join('c', { holdMs: 0 })]
+  await cluster.clock.advance(1)
+  t.match(queued.result, { reason: 'EtcdPermissionDenied', retryAfterSeconds: 1 })
+  t.match(newcomer.result, { reason: 'EtcdPermissionDenied', retryAfterSeconds: 30 })
 })
 
 t.test('revokes the lease of an admitted joiner\'s entry only once', async t => {
@@ -183,7 +250,9 @@ t.test('does not wait for the idle poll to pick up an entry that was written dur
   await cluster.clock.advance(50)
   const value = JSON.stringify({ node: 'a', peerAddress: fakePeerUrl('a'), replica: 'other', since: '' })
   const key = `${QUEUE_PREFIX}a`
-  await cluster.store.txn({ compare: [], success: [{ op: 'put', key, value }] }, { timeoutMs: 1_000 })
+  const lease = await cluster.store.leaseGrant(90_000, { timeoutMs: 1_000 })
+  const leaseId = lease.ok ? lease.value : undefined
+  await cluster.store.txn({ compare: [], success: [{ op: 'put', key, value, leaseId }] }, { timeoutMs: 1_000 })
   await cluster.clock.advance(1_500)
   t.equal(views.latest()?.queue.length, 1)
 })
