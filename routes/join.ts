@@ -9,7 +9,7 @@ import { DRY_RUN_EXAMPLES, JOIN_EXAMPLES } from '../src/api/examples.ts'
 import {
   DocumentedJoinRequestBody, DryRunResponse, HoldHeaders, JoinRequestBody, JoinResponse
 } from '../src/api/schemas.ts'
-import { filterSettings } from '../src/config/settings.ts'
+import { filterSettings, pickEtcdSettings } from '../src/config/settings.ts'
 import { hexId, memberId, memberIdFromHex } from '../src/lib/etcd.ts'
 import { urlHost } from '../src/lib/net.ts'
 import { listReasons } from '../src/lib/reasons.ts'
@@ -116,18 +116,26 @@ async function handleJoin (
       })
     case 'member': {
       const cas = result.prepared ?? await readCas(app, joiner, token)
+      const etcdFlags = await readSharedFlags(app)
       // Check this last, because the token may have been revoked while the request was held.
       const maySendKeys = await isEntitledToCaKeys(request)
       const encodedCas = maySendKeys ? encodeWithKeys(cas) : encodeWithoutKeys(cas)
       return {
         ...encodedCas,
         initialCluster: result.initialCluster,
+        etcdFlags,
         memberId: hexId(result.memberId),
         clusterId: hexId(memberId(result.clusterId)),
         role: result.role
       }
     }
   }
+}
+
+/** Returns the etcd flags for a new member. The cluster settings outrank what a member happens to run with. */
+async function readSharedFlags ({ admission, cluster }: FastifyInstance): Promise<Record<string, string>> {
+  const running = cluster.isStandalone ? undefined : await admission.readEtcdSettings()
+  return pickEtcdSettings({ ...running?.flags, ...cluster.settings() })
 }
 
 async function confirmToken (tokens: TokenStore, { id }: TokenInfo): Promise<Wait | Refusal | undefined> {

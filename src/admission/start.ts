@@ -1,10 +1,11 @@
 /** Wires together the view cache, reconciler and gatekeeper of one server replica. */
 import { coalesceReads } from '../lib/coalesce.ts'
 import type { EtcdResult, MemberId } from '../lib/etcd.ts'
+import { PROBE_TIMEOUT_MS } from '../lib/timeouts.ts'
 import { startCleanup } from './cleanup.ts'
 import type { AdmissionContext } from './context.ts'
 import { createGatekeeper } from './gatekeeper.ts'
-import type { AdmissionDeps, HostResolver } from './ports.ts'
+import type { AdmissionDeps, EtcdSettings, HostResolver } from './ports.ts'
 import { startReconciler } from './reconciler.ts'
 import { cancelJoins, removeMember } from './removal.ts'
 import type { Gatekeeper } from './responses.ts'
@@ -25,6 +26,8 @@ export interface AdmissionService {
   readonly gatekeeper: Gatekeeper
   readonly views: ViewCache
   readonly resolveHost: HostResolver
+  /** Returns the shared flags of a running member. They are cached for a few seconds. */
+  readEtcdSettings: () => Promise<EtcdSettings>
   /** Like `views.refresh`, but runs at most once a second, so that an unauthenticated request may call it. */
   refreshThrottled: () => Promise<ClusterView | undefined>
   /** Removes a member, retrying for up to `timeoutMs`. Returns undefined on success. */
@@ -60,6 +63,7 @@ export async function startAdmission (
     gatekeeper,
     views,
     resolveHost: deps.resolveHost,
+    readEtcdSettings: async () => deps.prober.readSettings(PROBE_TIMEOUT_MS),
     refreshThrottled: coalesceReads(views.refresh, THROTTLED_REFRESH_INTERVAL_MS, deps.clock, closed.signal),
     removeMember: async (id, message, timeoutMs) => removeMember(context, id, message, { timeoutMs }),
     cancelJoins: async tokenId => cancelJoins(context, tokenId),

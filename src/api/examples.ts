@@ -29,6 +29,7 @@ export const JOIN_EXAMPLES: OperationExamples<JoinRequestBody, JoinResponse> = {
     Admitted: {
       ca: { key: null, cert: encodeBase64(CA_CERTIFICATE), saKey: null, saPub: null },
       initialCluster: ['m1=https://10.0.0.1:2380', 'm2=https://10.0.0.2:2380'],
+      etcdFlags: { 'quota-backend-bytes': '8589934592' },
       memberId: MEMBER_ID,
       clusterId: CLUSTER_ID,
       role: 'learner'

@@ -4,7 +4,7 @@ export const FINDING_CODES = [
   'DiskSpaceLow', 'InodesLow', 'AddressMissing', 'InboundBlocked', 'OutboundBlocked', 'EtcdExited', 'MemberFenced',
   'MemberRemoved', 'UnsafeEtcdFlag', 'ProxyConfigured', 'BackupFailed', 'BackupOverdue', 'CheckIncomplete',
   'EtcdUnavailable', 'NoQuorum', 'AlarmActive', 'QuotaAlmostFull', 'SplitBrain', 'MemberDown', 'ForeignMember',
-  'PeerUrlUnreachable', 'PeerUrlWithoutTls',
+  'PeerUrlUnreachable', 'PeerUrlWithoutTls', 'PeerHostUnresolvable',
   'PeersDisconnected', 'RoleMismatch', 'DuplicateMemberName', 'ClockSkew', 'CertificateExpiring',
   'SingleVoter', 'EvenVoterCount', 'TooManyVoters', 'MixedEtcdVersions', 'DowngradeInProgress',
   'EtcdVersionUnsupported', 'EtcdVersionDefect', 'MemberMissing', 'ForeignData', 'SettingsLost',

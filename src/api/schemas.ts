@@ -113,6 +113,8 @@ export const JoinResponse = Type.Object({
       'Use it with `--initial-cluster-state=existing`',
     examples: [['m1=https://10.0.0.1:2380', 'm2=https://10.0.0.2:2380']]
   }),
+  etcdFlags: optional(TextByName('The etcd flags that must match on all members, by name. Pass each to etcd. ' +
+    'A flag that is missing has its default, or could not be read')),
   memberId: HexId,
   clusterId: HexId,
   role: MemberRole

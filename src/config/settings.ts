@@ -128,6 +128,7 @@ export type SettingName = EtcdSettingName | LockkeeperSettingName | keyof typeof
 /** Validated values by setting name, in command-line syntax. */
 export type Settings = Readonly<Partial<Record<SettingName, string>>>
 
+export const QUOTA_FLAG = 'quota-backend-bytes' satisfies EtcdSettingName
 export const ETCD_SETTING_NAMES = Object.keys(ETCD_SETTINGS) as readonly EtcdSettingName[]
 export const SETTING_NAMES = Object.keys(DEFINITIONS) as readonly SettingName[]
 

@@ -2,6 +2,7 @@
 import { LOCK_KEY } from '../admission/state/join-lock.ts'
 import { decodeTxn, encodeTxn } from '../etcd/client/txn-codec.ts'
 import type { EtcdConnection } from '../etcd/connect.ts'
+import { toQuotaBytes } from '../etcd/probe/metrics.ts'
 import { fail, memberId, ok } from '../lib/etcd.ts'
 import type { Defragmenter } from './ports.ts'
 
@@ -17,12 +18,13 @@ export function createDefragmenter ({ client, memberClients: members }: EtcdConn
       const request = encodeTxn({ compare: [], success: [{ op: 'get', key: LOCK_KEY }] })
       const read = await members.verifiedEndpoint(member)?.unary('KV.Txn', request, options) ?? UNVERIFIED
       if (!read.ok) return read
-      const { dbSize, dbSizeInUse = dbSize } = status.value
+      const { dbSize, dbSizeInUse = dbSize, dbSizeQuota } = status.value
+      const quotaBytes = toQuotaBytes(dbSizeQuota) ?? (await members.metrics(member, options.timeoutMs))?.quotaBytes
       return ok({
         revision: decodeTxn(read.value).revision,
         sizeBytes: Number(dbSize),
         inUseBytes: Number(dbSizeInUse),
-        quotaBytes: (await members.metrics(member, options.timeoutMs))?.quotaBytes
+        quotaBytes: quotaBytes === Infinity ? undefined : quotaBytes
       })
     },
     async compact (member, revision, options) {

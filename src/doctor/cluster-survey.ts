@@ -14,7 +14,9 @@ import { readProtection } from '../k0s/local-survey.ts'
 import { diagnoseProtection } from '../k0s/protection.ts'
 import { readStartRecord } from '../k0s/record.ts'
 import { addK0sHint, adviseOnK0sUrl } from '../k0s/runbooks.ts'
+import { resolveHost } from '../lib/dns.ts'
 import { errorMessage } from '../lib/errors.ts'
+import { listHosts } from '../lib/net.ts'
 import { READ_TIMEOUT_MS } from '../lib/timeouts.ts'
 import { readBackupStatus } from '../member/backup/schedule.ts'
 import { diagnoseBackups } from '../member/backup/status.ts'
@@ -38,7 +40,9 @@ import {
 import { probeApi } from './api-probe.ts'
 import type { ApiProbeResult } from './api-probe.ts'
 import { checkCas, omitCaConsequences } from './authorities.ts'
-import { diagnoseCluster, diagnoseDowngrade, diagnoseFlags, diagnoseMembers, diagnoseProxy } from './cluster.ts'
+import {
+  diagnoseCluster, diagnoseDowngrade, diagnoseFlags, diagnoseMembers, diagnosePeerHosts, diagnoseProxy
+} from './cluster.ts'
 import type { MemberFacts } from './cluster.ts'
 import { checkConsistency } from './consistency.ts'
 import type { DoctorContext } from './context.ts'
@@ -102,6 +106,7 @@ export async function runClusterChecks (
       ...await checkIssuer(cluster, view),
       ...view === undefined ? [] : await checkClientCertificates(cluster.deps.store, view),
       ...diagnoseMembers(members),
+      ...diagnosePeerHosts(members),
       ...diagnoseDowngrade(members),
       ...view?.stale === false ? diagnoseLostSettings(view.settingsSource, cluster.node?.standalone === true) : [],
       ...diagnoseDrift(drift, platform?.remedies),
@@ -234,12 +239,19 @@ async function gatherMemberFacts (
   const downgrade = member.ready ? await peerHttp.get(peerUrl, '/downgrade/enabled', READ_TIMEOUT_MS) : undefined
   return {
     name: formatMember(member),
+    unresolvedHost: await findUnresolvedHost(member),
     isDowngrading: verifiedPayload(downgrade)?.text === 'true',
     clockSkewMs: estimateClockSkewMs(peerResponse, sentAtMs, receivedAtMs),
     dbSizeBytes: member.status?.dbSizeBytes,
     hasRoleMismatch: !member.isLearner && metrics?.isLearner === true,
-    quotaBytes: metrics?.quotaBytes
+    quotaBytes: member.status?.quotaBytes ?? metrics?.quotaBytes
   }
+}
+
+async function findUnresolvedHost ({ isLearner, peer, peerUrls }: ObservedMember): Promise<string | undefined> {
+  if (isLearner || peer !== 'unreachable') return undefined
+  const [host] = listHosts(peerUrls)
+  return host !== undefined && (await resolveHost(host)).length === 0 ? host : undefined
 }
 
 /**

@@ -25,6 +25,8 @@ export interface MemberFacts {
   readonly hasRoleMismatch?: boolean
   /** True from `etcdctl downgrade enable` until all members run the older version. */
   readonly isDowngrading?: boolean
+  /** The host of a voter's peer URL, if this host cannot resolve it. */
+  readonly unresolvedHost?: string | undefined
 }
 
 /** Known etcd bugs that affect membership changes. */
@@ -158,6 +160,17 @@ export function diagnoseMembers (members: readonly MemberFacts[]): Finding[] {
     }
     return findings
   })
+}
+
+/** Reports the voters whose peer host does not resolve. A joiner may have another resolver, so this is a warning. */
+export function diagnosePeerHosts (members: readonly MemberFacts[]): Finding[] {
+  return members.flatMap(({ name, unresolvedHost }) => unresolvedHost === undefined
+    ? []
+    : warningFinding(
+      'PeerHostUnresolvable',
+      `This host cannot resolve ${unresolvedHost}, the host in the peer URL of ${name}. A new member must resolve it.`,
+      'Add the name to DNS, or to /etc/hosts on this host and on each joiner.'
+    ))
 }
 
 /** Reports a downgrade, during which a new member of either version exits with "incompatible" (etcd 3.6.17). */

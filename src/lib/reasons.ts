@@ -16,7 +16,7 @@ export type RetryableReason =
   | 'JoinInProgress' | 'Queued' | 'JoinerUnreachable' | 'Stabilizing' | 'MemberDown' | 'NoQuorum' | 'Alarm'
   | 'EtcdUnreachable' | 'EtcdPermissionDenied' | 'EtcdBusy' | 'Paused' | 'QueueFull' | 'TokenStoreUnavailable'
   | 'ReplacementDelayed' | 'Defragmenting' | 'QuorumUnknown' | 'ClusterUnconfirmed' | 'ExternalLearner'
-  | 'EndpointsDisagree' | 'EtcdVersionUnsupported' | 'UnsafePeerURL'
+  | 'EndpointsDisagree' | 'EtcdVersionUnsupported' | 'UnsafePeerURL' | 'LeaderCertificateExpired'
 
 /** Makes the compiler check that every wait reason has a Retry-After. */
 type RetryableReasons = Readonly<Record<RetryableReason, Required<Reason>>>
@@ -193,6 +193,14 @@ export const REASONS = {
     remediation: '`lockkeeper member list` shows the URL. Correct a voter\'s with `etcdctl member update`, or ' +
       'remove the member. To set up etcdctl, see docs/clients.md. If no operator has set the URL, a member or a ' +
       'client may be compromised, so see "Removed members" in docs/security.md.'
+  },
+  LeaderCertificateExpired: {
+    status: 503,
+    title: 'The leader\'s peer certificate has expired',
+    meaning: 'By the server\'s clock, the leader\'s peer certificate has expired. A new member could not connect to it.',
+    retryAfter: 10,
+    remediation: 'Renew the certificate. etcd reloads it without a restart. If Lockkeeper issued it, run ' +
+      '`lockkeeper member sync` on that host.'
   },
   JoinerUnreachable: {
     status: 503,

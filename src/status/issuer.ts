@@ -2,7 +2,7 @@
 import { X509Certificate } from 'node:crypto'
 import { voters } from '../admission/rules/quorum.ts'
 import type { ClusterView, ObservedMember } from '../admission/rules/types.ts'
-import { createEtcdHttpClient } from '../etcd/probe/http-client.ts'
+import { createEtcdHttpClient, isAutoTlsCertificate } from '../etcd/probe/http-client.ts'
 import type { EtcdHttpResult } from '../etcd/probe/http-client.ts'
 import { primaryPeerUrl } from '../lib/etcd.ts'
 import { PROBE_TIMEOUT_MS } from '../lib/timeouts.ts'
@@ -17,8 +17,6 @@ const CACHE_TTL_MS = 5_000
 
 export const AUTO_TLS_HINT = 'If the members use --peer-auto-tls, append: -- --peer-auto-tls'
 const AUTO_TLS_ERROR = `the members' peer certificates are self-signed by etcd. ${AUTO_TLS_HINT}`
-/** The subject and issuer of the certificates that etcd generates (`transport.SelfCert`, 3.4 to 3.7). */
-const AUTO_TLS_NAME = 'O=etcd'
 const SEPARATE_CAS_GUIDE = '"Separate CAs for clients and peers" in docs/existing-etcd.md'
 const SEPARATE_CAS_ERROR = 'the members use this CA only on their peer ports, so clients would not trust a new ' +
   `member. A server signs with only one CA. Give joiners their own certificates, as ${SEPARATE_CAS_GUIDE} describes`
@@ -81,8 +79,7 @@ export async function needsIssuedCertificates (view: ClusterView): Promise<boole
 
 function usesAutoTls (response: EtcdHttpResult): boolean {
   if (response === 'unidentified' || response?.isVerified !== false || response.cert === undefined) return false
-  const { subject, issuer } = new X509Certificate(response.cert)
-  return subject === AUTO_TLS_NAME && issuer === AUTO_TLS_NAME
+  return isAutoTlsCertificate(response.cert)
 }
 
 async function findIssuerError (

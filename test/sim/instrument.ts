@@ -13,7 +13,7 @@ export const DECISION_TYPES = [
 ]
 /** The names of functions that evaluate rules only to produce a message, a status report or a wait estimate. */
 export const REPORTING_FUNCTIONS = [/^explain\w+$/, /^admissionBlocker$/, /^persistentBlocker$/]
-/** estimate.ts computes wait estimates and Retry-After, not verdicts. types.ts only has the verdicts' constructors. */
+/** estimate.ts computes wait estimates, not verdicts. types.ts only has the verdicts' constructors. */
 const RULES_FILE = /\/admission\/rules\/(?!(?:estimate|types)\.ts$)/
 const MAX_NAME_LENGTH = 105
 

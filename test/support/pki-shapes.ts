@@ -22,6 +22,7 @@ interface CertOptions {
   readonly keyFormat?: 'pkcs1' | 'sec1' | 'pkcs8'
   /** How the subject key ID is derived. Default: SHA-256, as in Go 1.25 and later. */
   readonly keyId?: 'sha256' | 'sha1' | 'none'
+  readonly subject?: x509.Name
   readonly hash?: string
   readonly validDays?: number
   readonly extensions?: readonly x509.Extension[]
@@ -43,7 +44,7 @@ async function generateCertificate (commonName: string, options: CertOptions): P
     const digest = createHash(keyId).update(Buffer.from(spki.subjectPublicKey)).digest('hex')
     extensions.push(new x509.SubjectKeyIdentifierExtension(digest.slice(0, 40)))
   }
-  const subject = new x509.Name([{ O: ['Müller, Inc.'] }, { CN: [commonName] }])
+  const subject = options.subject ?? new x509.Name([{ O: ['Müller, Inc.'] }, { CN: [commonName] }])
   const cert = await x509.X509CertificateGenerator.create({
     subject,
     issuer: issuer?.subject ?? subject,
@@ -63,6 +64,11 @@ export async function newCa (name: string, { extensions = [], ...options }: Cert
   const basicConstraints = new x509.BasicConstraintsExtension(true, undefined, true)
   const keyUsage = new x509.KeyUsagesExtension(x509.KeyUsageFlags.keyCertSign, true)
   return generateCertificate(name, { ...options, extensions: [basicConstraints, keyUsage, ...extensions] })
+}
+
+/** Creates a self-signed certificate with the name that etcd gives those of --peer-auto-tls. */
+export async function newAutoTlsCertificate (options: CertOptions = {}): Promise<TestCert> {
+  return generateCertificate('', { ...options, subject: new x509.Name([{ O: ['etcd'] }]) })
 }
 
 export interface LeafOptions extends CertOptions {

@@ -12,7 +12,7 @@ import { classifyGrpcError } from '../../src/etcd/client/errors.ts'
 import { connectEtcd } from '../../src/etcd/connect.ts'
 import { fetchPeerMembers } from '../../src/etcd/probe/http-client.ts'
 import type { EtcdHttpClient } from '../../src/etcd/probe/http-client.ts'
-import { createSettingsReader } from '../../src/etcd/probe/member-settings.ts'
+import { fetchSettings } from '../../src/etcd/probe/member-settings.ts'
 import { createMetricsCache } from '../../src/etcd/probe/metrics-cache.ts'
 import { parseVersion } from '../../src/etcd/version.ts'
 import { parseDuration } from '../../src/lib/duration.ts'
@@ -110,7 +110,7 @@ const TEXT_PARSERS: Readonly<Record<string, readonly [valid: string, parse: (tex
   ],
   'etcd command lines': [
     '{"cmdline":["etcd","--election-timeout=1000"]}',
-    async text => createSettingsReader(stubHttpClient(text), () => '')(1)
+    async text => fetchSettings(stubHttpClient(text), '', 1)
   ],
   'Lockkeeper log lines': [`{"url":"/${BEARER}/H4sIAAAA"}`, LOG_OPTIONS.hooks.streamWrite]
 }

@@ -261,6 +261,7 @@ function toObservedMember (
     connectedPeers: observation.probe.connectedPeers,
     supportsLearners: observation.probe.supportsLearners ?? (observation.hadLearnerSupport ? true : undefined),
     isUnverified: observation.probe.isUnverified,
+    hasExpiredCertificate: observation.probe.hasExpiredCertificate,
     isUnreachableLocally: observation.probe.isUnreachableLocally,
     resolvesToLoopback: observation.probe.resolvesToLoopback,
     isClientPortClosed: observation.probe.isClientPortClosed,

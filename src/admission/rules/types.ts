@@ -5,6 +5,8 @@ import type { ReasonCode, RetryableReason } from '../../lib/reasons.ts'
 /** A member's Status response. Its `member_id` was verified, because a client URL may point to another member. */
 export interface MemberStatus {
   readonly dbSizeBytes: number
+  /** Infinity if the member has no quota. Undefined before etcd 3.6. */
+  readonly quotaBytes?: number | undefined
   /** Undefined if the member has no leader. */
   readonly leader: MemberId | undefined
   readonly raftIndex: bigint
@@ -83,8 +85,10 @@ export interface Probe {
   readonly requiresAllVoters?: boolean | undefined
   /** Set if peers would reject the member's certificate. Completes the sentence "its certificate …". */
   readonly tlsError?: string | undefined
-  /** The validity period of the member's peer certificate, in milliseconds since the epoch. */
+  /** The validity period of the member's peer certificate, in milliseconds since the epoch, if peers check it. */
   readonly certificate?: { readonly notBeforeMs: number, readonly notAfterMs: number } | undefined
+  /** Whether that period has ended, by this host's clock. */
+  readonly hasExpiredCertificate?: boolean | undefined
 }
 
 /**

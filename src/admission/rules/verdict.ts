@@ -267,7 +267,16 @@ function checkAdmissionOpen (view: ClusterView): Wait | undefined {
 }
 
 function checkCanAddLearner (view: ClusterView): Wait | undefined {
-  return checkPeerUrlsPlain(view) ?? checkEtcdVersion(view) ?? checkExternalLearner(view)
+  return checkPeerUrlsPlain(view) ?? checkEtcdVersion(view) ?? checkExternalLearner(view) ??
+    checkLeaderCertificate(view)
+}
+
+/** Blocks all joiners while none could connect to the leader. The other members keep the connections that they have. */
+function checkLeaderCertificate (view: ClusterView): Wait | undefined {
+  const leader = view.members.find(({ id }) => id === view.leader)
+  if (leader?.hasExpiredCertificate !== true) return undefined
+  return mustWait('LeaderCertificateExpired', `the peer certificate of the leader, ${formatMember(leader)}, has ` +
+    'expired, so a new member could not connect to it. Renew that certificate')
 }
 
 /**

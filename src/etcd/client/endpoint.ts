@@ -34,6 +34,8 @@ import type { CallOptions, EtcdResult, FailureKind } from '../../lib/etcd.ts'
 import { urlHost } from '../../lib/net.ts'
 import { createChannelCredentials } from './channel-credentials.ts'
 import { classifyGrpcError } from './errors.ts'
+import { callStatus } from './status-quota.ts'
+import type { StatusQuota } from './status-quota.ts'
 
 /** The request and response type of each unary call, keyed by its service and method in etcd's rpc.proto. */
 export interface UnaryCalls {
@@ -54,7 +56,7 @@ export interface UnaryCalls {
   'Cluster.MemberPromote': [IMemberPromoteRequest, IMemberPromoteResponse]
   'Maintenance.Alarm': [IAlarmRequest, IAlarmResponse]
   'Maintenance.Defragment': [Record<string, never>, IDefragmentResponse]
-  'Maintenance.Status': [IStatusRequest, IStatusResponse]
+  'Maintenance.Status': [IStatusRequest, IStatusResponse & StatusQuota]
   'Maintenance.MoveLeader': [IMoveLeaderRequest, IMoveLeaderResponse]
 }
 
@@ -340,7 +342,7 @@ async function callOnce<C extends keyof UnaryCalls> (
       // A call that was abandoned during login has been reported as never sent, so it must not be sent now.
       if (settled) return
       if (!authMetadata.ok) { settle(authMetadata); return }
-      const rpc = stub[method]
+      const rpc = call === 'Maintenance.Status' ? callStatus : stub[method]
       if (rpc === undefined) { settle(fail('invalid', `etcd3 does not implement ${call}`)); return }
       sent = true
       const deadline = Date.now() + timeoutMs

@@ -2,6 +2,7 @@
  * An HTTP client for etcd's peer port, and for the metrics on its client port. Requests to the peer port need no
  * quorum, client URL or login (etcd 3.4 to 3.7).
  */
+import { X509Certificate } from 'node:crypto'
 import http from 'node:http'
 import https from 'node:https'
 import type { Socket } from 'node:net'
@@ -69,6 +70,8 @@ export interface RequestMode {
 interface GetOptions extends RequestMode {
   readonly headers?: Readonly<Record<string, string>>
   readonly body?: Buffer
+  /** Called after a new connection's TLS handshake. With TLS 1.3, the server may still reject this host. */
+  readonly onHandshake?: (validity: Validity | undefined) => void
 }
 
 interface SendOptions extends GetOptions {
@@ -97,6 +100,8 @@ const HANDSHAKE_ROUND_TRIPS = 2
 const MAX_CONNECTION_AGE_MS = 5 * 60_000
 /** Replaces {@link MAX_CONNECTION_AGE_MS} while the server's certificate is due for renewal. */
 const DUE_CONNECTION_AGE_MS = 3_000
+/** The subject and issuer of the certificates that etcd generates (`transport.SelfCert`, 3.4 to 3.7). */
+const AUTO_TLS_NAME = 'O=etcd'
 
 /** Inspecting a certificate costs more than a request, so it is done once per connection. */
 const connections = new WeakMap<Socket, Connection>()
@@ -145,7 +150,7 @@ export function createEtcdHttpClient (initialCredentials: PeerCredentials): Etcd
 function send (
   url: URL, agent: http.Agent, credentials: PeerCredentials, options: SendOptions
 ): Promise<EtcdHttpResult> {
-  const { method, timeoutMs, headers, body, isStrict } = options
+  const { method, timeoutMs, headers, body, isStrict, onHandshake } = options
   return new Promise(resolve => {
     const request = url.protocol === 'https:'
       ? https.request(url, { method, headers, agent, servername: expectHost(urlHost(url)).servername })
@@ -161,6 +166,10 @@ function send (
       timer = setTimeout(() => settle(undefined), HANDSHAKE_ROUND_TRIPS * roundTripMs + timeoutMs)
     }
     if (isStrict !== true) request.on('socket', socket => { if (socket.connecting) socket.once('connect', onConnect) })
+    request.on('socket', socket => {
+      const isNew = socket instanceof TLSSocket && !request.reusedSocket
+      if (isNew && onHandshake !== undefined) socket.once('secureConnect', () => { onHandshake(readValidity(socket)) })
+    })
     function settle (result: EtcdHttpResult): void {
       clearTimeout(timer)
       resolve(result)
@@ -192,16 +201,28 @@ async function inspectServer (socket: Socket, url: URL, credentials: PeerCredent
   if (!(socket instanceof TLSSocket)) {
     return { isVerified: false, cert: undefined, tlsError: undefined, hasUnknownCa: false }
   }
-  const { raw: cert, valid_from: validFrom, valid_to: validTo } = socket.getPeerCertificate()
-  const notBeforeMs = Date.parse(validFrom)
-  const notAfterMs = Date.parse(validTo)
-  const validity = Number.isNaN(notBeforeMs + notAfterMs) ? undefined : { notBeforeMs, notAfterMs }
+  const { raw: cert } = socket.getPeerCertificate()
+  const validity = readValidity(socket)
   if (await isTrustedServer(socket, urlHost(url), credentials)) return { isVerified: true, cert, validity }
   const defect = describeDefect(String(socket.authorizationError), url.hostname)
   // OpenSSL reports only its last error, so an expired certificate may also be from an unknown CA.
   const hasUnknownCa = defect === undefined || !await serverChainsToCa(socket, credentials)
   const tlsError = hasUnknownCa ? 'is signed by an unknown CA' : defect
   return { isVerified: false, cert, validity, tlsError, hasUnknownCa }
+}
+
+/** Returns the validity period of a server's certificate, unless etcd generated it. No member checks such a one. */
+function readValidity (socket: TLSSocket): Validity | undefined {
+  const { raw, valid_from: validFrom, valid_to: validTo } = socket.getPeerCertificate()
+  const notBeforeMs = Date.parse(validFrom)
+  const notAfterMs = Date.parse(validTo)
+  return Number.isNaN(notBeforeMs + notAfterMs) || isAutoTlsCertificate(raw) ? undefined : { notBeforeMs, notAfterMs }
+}
+
+/** Reports whether a certificate is one that etcd generates for --auto-tls and --peer-auto-tls. */
+export function isAutoTlsCertificate (der: Buffer): boolean {
+  const { subject, issuer } = new X509Certificate(der)
+  return subject === AUTO_TLS_NAME && issuer === AUTO_TLS_NAME
 }
 
 /** Reports whether to reconnect for the next request. A renewed certificate is presented only on a new connection. */

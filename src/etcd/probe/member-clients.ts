@@ -18,7 +18,7 @@ import type { Endpoint, EtcdCredentials } from '../client/endpoint.ts'
 import type { MemberEndpoints } from '../client/membership.ts'
 import { createEtcdHttpClient, trustedPayload } from './http-client.ts'
 import type { EtcdHttpClient, EtcdHttpResult } from './http-client.ts'
-import { createSettingsReader } from './member-settings.ts'
+import { createSettingsReader, fetchEndpointSettings } from './member-settings.ts'
 import { createMetricsCache } from './metrics-cache.ts'
 import { fetchMetrics } from './metrics.ts'
 import type { EtcdMetrics } from './metrics.ts'
@@ -99,7 +99,9 @@ export function createMemberClients (clusterClient: ClusterClient, initialCreden
       return verifiedEndpoint(member)?.url ?? (member.isLearner ? listClientUrls(member)[0] : undefined)
     }),
     leaderTraffic: async (leader, timeoutMs) => toLeaderTraffic(leader.id, await metrics(leader, timeoutMs)),
-    settings: createSettingsReader(httpClient, () => clusterClient.preferred().url),
+    settings: createSettingsReader(async timeoutMs => {
+      return fetchEndpointSettings(httpClient, clusterClient.preferred(), timeoutMs)
+    }),
     retainOnly (members) {
       const advertisedUrls = new Set(members.flatMap(listClientUrls))
       pool.retainOnly(advertisedUrls)

@@ -14,6 +14,7 @@ export interface EtcdMetrics {
   readonly isLeader: boolean | undefined
   readonly isLearner: boolean | undefined
   readonly dbSizeBytes: number | undefined
+  /** Infinity if the member has no quota. */
   readonly quotaBytes: number | undefined
   readonly committedIndex: number | undefined
   readonly appliedIndex: number | undefined
@@ -61,7 +62,6 @@ export function parseMetrics (text: string): EtcdMetrics {
     .filter(sample => sample.name === name && (sample.value > 0) === isSet)
     .flatMap(sample => findLabel(sample, label) ?? [])
 
-  const quotaBytes = integer('etcd_server_quota_backend_bytes') ?? 0
   return {
     memberId: parseMemberIds(labelValues('etcd_server_id', 'server_id', true))[0],
     version: labelValues('etcd_server_version', 'server_version', true)[0],
@@ -69,7 +69,7 @@ export function parseMetrics (text: string): EtcdMetrics {
     isLeader: boolean('etcd_server_is_leader'),
     isLearner: boolean('etcd_server_is_learner'),
     dbSizeBytes: integer('etcd_mvcc_db_total_size_in_bytes'),
-    quotaBytes: quotaBytes > 0 ? quotaBytes : undefined,
+    quotaBytes: toQuotaBytes(integer('etcd_server_quota_backend_bytes')),
     committedIndex: integer('etcd_server_proposals_committed_total'),
     appliedIndex: integer('etcd_server_proposals_applied_total'),
     revision: integer('etcd_debugging_mvcc_current_revision'),
@@ -81,6 +81,13 @@ export function parseMetrics (text: string): EtcdMetrics {
     })),
     counters: toCounters(allSamples)
   }
+}
+
+/** Interprets a quota as etcd reports it: Infinity if the member has none, and undefined if it is not known. */
+export function toQuotaBytes (reported: number | string | undefined): number | undefined {
+  const bytes = Number(reported)
+  if (bytes < 0) return Infinity
+  return bytes > 0 ? bytes : undefined
 }
 
 /** Returns when the process started, in milliseconds since the epoch, given the body of a `/metrics` response. */

@@ -10,6 +10,7 @@ import { isPending, isStarted, memberId, primaryPeerUrl } from '../../lib/etcd.t
 import type { Member, MemberList } from '../../lib/etcd.ts'
 import { isLocalAddress, isLoopback, listHosts, replaceHost, urlHost } from '../../lib/net.ts'
 import { waitAtMost } from '../../lib/poll.ts'
+import type { Validity } from '../../pki/validity.ts'
 import { supportsLearners } from '../version.ts'
 import { verifyChallenge } from './challenge.ts'
 import { createClientPortQuery, isClientPortClosed } from './client-port.ts'
@@ -19,6 +20,7 @@ import type { EtcdHttpClient, EtcdHttpResult, PeerMembers } from './http-client.
 import { knowsLease, queryLease } from './lease.ts'
 import { MAX_URLS_PER_MEMBER } from './member-clients.ts'
 import type { MemberClients } from './member-clients.ts'
+import { toQuotaBytes } from './metrics.ts'
 import { timePeerPort } from './peer-timing.ts'
 import type { PeerPortTiming } from './peer-timing.ts'
 import type { StatusReply } from './status.ts'
@@ -41,6 +43,8 @@ interface PeerResponses {
   /** The content of `members`, which shows that this is a peer port, and of which cluster. It may be unverified. */
   readonly memberList: PeerMembers | undefined
   readonly roundTripMs: number | undefined
+  /** The validity period of the port's certificate, which it may present even though it rejects this host. */
+  readonly certificate: Validity | undefined
   /** Set if the member is behind NAT, and its peer port on loopback responds but cannot be verified. */
   readonly mayListenOnLoopback?: boolean
 }
@@ -51,10 +55,9 @@ type PeerProbe = Pick<Probe, 'peer' | 'version' | 'tlsError' | 'certificate' | '
 const LOOKUP_TIMEOUT_MS = 50
 const UNREACHABLE: PeerProbe = { peer: 'unreachable' }
 const FOREIGN: Probe = { peer: 'foreign', status: undefined }
+const MAY_BE_MEMBER: readonly PeerPortState[] = ['member', 'uninitialized', 'unidentified']
 /** If a member's peer URLs are in different states, the state listed first wins. */
-const STATE_PRECEDENCE: readonly PeerPortState[] = [
-  'member', 'uninitialized', 'unidentified', 'foreign', 'other-service'
-]
+const STATE_PRECEDENCE: readonly PeerPortState[] = [...MAY_BE_MEMBER, 'foreign', 'other-service']
 
 /** Implements the Prober port. */
 export function createProber (clients: MemberClients, peerClient: EtcdHttpClient): Prober {
@@ -128,8 +131,9 @@ async function queryPeerPort (
   async function query (url: string): Promise<PeerResponses> {
     const sentAtMs = performance.now()
     let roundTripMs: number | undefined
+    let presented: Validity | undefined
     const [version, members] = await Promise.all([
-      client.get(url, '/version', timeoutMs, options),
+      client.get(url, '/version', timeoutMs, { ...options, onHandshake: validity => { presented = validity } }),
       // In etcd 3.6, /version waits for a commit to the database, and /members does not.
       client.get(url, '/members', timeoutMs, options).then(response => {
         if (typeof response === 'object') roundTripMs = performance.now() - sentAtMs
@@ -138,7 +142,8 @@ async function queryPeerPort (
     ])
     const memberList = toPeerMembers(unverifiedPayload(members))
     const isIncomplete = typeof version === 'object' && members === undefined
-    return { url: peerUrl, version: isIncomplete ? undefined : version, members, memberList, roundTripMs }
+    const certificate = typeof version === 'object' ? version.validity : presented
+    return { url: peerUrl, version: isIncomplete ? undefined : version, members, memberList, roundTripMs, certificate }
   }
   const local = await isBehindNat(member, peerUrl) ? await query(replaceHost(peerUrl, '127.0.0.1')) : undefined
   // The endpoint on loopback may also be a tunnel to another host.
@@ -221,7 +226,8 @@ function parseResponses (responses: MemberResponses, clusterId: string, canVerif
     const probe = toPeerProbe(port, clusterId, canVerify)
     // If clients and peers have different CAs, the client port rejects this host as a peer port would.
     const isClientPort = probe.peer === 'unidentified' && clientUrls.includes(normalizePeerUrl(port.url))
-    return isClientPort ? { ...probe, peer: 'other-service' } : probe
+    if (isClientPort) return { ...probe, peer: 'other-service' }
+    return MAY_BE_MEMBER.includes(probe.peer) ? { ...probe, certificate: port.certificate } : probe
   })
   const ranked = STATE_PRECEDENCE.flatMap(state => probes.filter(({ peer }) => peer === state))
   const best = ranked.find(({ isUnverified }) => isUnverified !== true) ?? ranked[0] ?? UNREACHABLE
@@ -229,6 +235,7 @@ function parseResponses (responses: MemberResponses, clusterId: string, canVerif
   return {
     ...best,
     ...release,
+    hasExpiredCertificate: best.certificate === undefined ? undefined : best.certificate.notAfterMs < Date.now(),
     peerFailure,
     responseMs,
     roundTripMs: peerPorts[0]?.roundTripMs,
@@ -273,8 +280,7 @@ function parseVersionResponse (response: EtcdHttpResult, canVerify: boolean): Pe
     isUnverified,
     version: isUnverified ? undefined : readField('etcdserver'),
     // An unknown CA is inconclusive, because the members may trust more CAs than this server does.
-    tlsError: isUnverified && !response.isVerified && !response.hasUnknownCa ? response.tlsError : undefined,
-    certificate: response.validity
+    tlsError: isUnverified && !response.isVerified && !response.hasUnknownCa ? response.tlsError : undefined
   }
 }
 
@@ -283,6 +289,7 @@ function toStatus (reply: StatusReply): MemberStatus {
   const hasAppliedIndex = supportsLearners(reply.version) !== false
   return {
     dbSizeBytes: Number(reply.dbSize),
+    quotaBytes: toQuotaBytes(reply.dbSizeQuota),
     leader: reply.leader === '0' ? undefined : memberId(reply.leader),
     raftIndex: BigInt(reply.raftIndex),
     raftAppliedIndex: BigInt(hasAppliedIndex ? reply.raftAppliedIndex : reply.raftIndex),

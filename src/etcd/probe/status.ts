@@ -3,12 +3,13 @@ import { ok } from '../../lib/etcd.ts'
 import type { CallOptions, EtcdResult } from '../../lib/etcd.ts'
 import type { ClusterClient } from '../client/cluster-client.ts'
 import type { Endpoint } from '../client/endpoint.ts'
+import type { StatusQuota } from '../client/status-quota.ts'
 import type { EtcdHttpClient } from './http-client.ts'
 import { fetchMetrics } from './metrics.ts'
 import type { EtcdMetrics } from './metrics.ts'
 
 /** The fields of etcd's StatusResponse that Lockkeeper uses. */
-export interface StatusReply extends Pick<
+export interface StatusReply extends StatusQuota, Pick<
   IStatusResponse, 'version' | 'dbSize' | 'leader' | 'raftIndex' | 'raftAppliedIndex' | 'errors'
 > {
   readonly header: { readonly member_id: string, readonly cluster_id?: string, readonly revision?: string }

@@ -7,7 +7,9 @@ import { FINDING_CODES } from '../../../src/api/finding-codes.ts'
 import type { FindingCode } from '../../../src/api/finding-codes.ts'
 import { omitCaConsequences } from '../../../src/doctor/authorities.ts'
 import { checkIssuer } from '../../../src/doctor/cluster-survey.ts'
-import { diagnoseCluster, diagnoseFlags, diagnoseMembers, diagnoseProxy } from '../../../src/doctor/cluster.ts'
+import {
+  diagnoseCluster, diagnoseFlags, diagnoseMembers, diagnosePeerHosts, diagnoseProxy
+} from '../../../src/doctor/cluster.ts'
 import { diagnoseDivergence } from '../../../src/doctor/consistency.ts'
 import type { DoctorContext } from '../../../src/doctor/context.ts'
 import { diagnoseOverrides } from '../../../src/doctor/drift.ts'
@@ -58,6 +60,7 @@ t.test('each condition has its own code, and no other', async t => {
     LearnerStuck: diagnoseLearner(dead(learner('m4'))),
     MixedEtcdVersions: diagnose({ members: [m1, { ...m2, version: '3.5.33' }, { ...m3, version: '3.6.17' }] }),
     NoServer: diagnoseMissingServer(healthy),
+    PeerHostUnresolvable: diagnosePeerHosts([{ name: 'm1' }, { name: 'm2', unresolvedHost: 'm2.example' }]),
     ProxyConfigured: diagnoseProxy('etcd', new Map([['HTTPS_PROXY', 'http://proxy:3128']])),
     RequestsSlow: diagnoseCluster(healthy, policy, { slowdowns }),
     RoleMismatch: diagnoseMembers([{ name: 'm1', hasRoleMismatch: true }]),

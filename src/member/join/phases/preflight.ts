@@ -29,6 +29,7 @@ import type { MemberFile } from '../../state/member-file.ts'
 import type { JoinContext } from '../context.ts'
 import { MAX_BACKOFF_MS, pollServer, throwIfRefused } from '../poll.ts'
 import { decideAccess } from '../preflight/access.ts'
+import { checkCipherSuites } from '../preflight/cipher-suites.ts'
 import type { AccessWarning } from '../preflight/comparison.ts'
 import { checkCompatibility, findInheritanceWarning } from '../preflight/compatibility.ts'
 import { confirmNetworkAccess, surveyAddresses } from '../preflight/network-access.ts'
@@ -104,7 +105,9 @@ async function pollPreflight (
         })
         if (match === undefined) return { done: false }
         const blocker = await findPreflightBlocker(dryRun, match.config)
-        return blocker === undefined ? { done: true, value: { cluster: dryRun.body, match } } : { done: false, blocker }
+        // The quota cannot be checked until the alarm is cleared.
+        if (blocker !== undefined || dryRun.body.reason === 'Alarm') return { done: false, blocker }
+        return { done: true, value: { cluster: dryRun.body, match } }
       }
     }, { deadlineMs, giveUpOn, signal, onEvent })
     const { settings = {}, servers = [], standalone } = cluster
@@ -131,6 +134,7 @@ async function matchAccess (
   context: JoinContext, candidate: Candidate, binary: EtcdBinary, cluster: DryRunBody
 ): Promise<AccessMatch> {
   const { clientTerms: report, accessFlags = [] } = cluster
+  await checkCipherSuites(candidate.config, cluster)
   if (report === undefined) return { ...candidate, warnings: [] }
   const { terms, openUrls } = await confirmNetworkAccess(report)
   const { peerUrl, clientUrl } = candidate.member

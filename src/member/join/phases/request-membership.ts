@@ -1,6 +1,8 @@
 /** The request phase: waits until the server admits the joiner, and persists the membership. */
 import { isPlainEntry } from '../../../admission/rules/initial-cluster.ts'
 import type { JoinRequestBody } from '../../../api/schemas.ts'
+import { filterSettings, pickEtcdSettings } from '../../../config/settings.ts'
+import type { Settings } from '../../../config/settings.ts'
 import { hasErrorCode } from '../../../lib/errors.ts'
 import { memberIdFromHex } from '../../../lib/etcd.ts'
 import type { JoinToken } from '../../../tokens/join-token.ts'
@@ -23,6 +25,8 @@ import type { PreflightResult } from './preflight.ts'
 export interface MembershipGrant extends GrantedCas, MemberIds {
   /** One `name=peerUrl` entry per member. */
   readonly initialCluster: readonly string[]
+  /** The shared flags at the time of admission. */
+  readonly etcdFlags: Settings
 }
 
 /**
@@ -35,7 +39,7 @@ export async function requestMembership (
   context: JoinContext, preflight: PreflightResult, deadlineMs: number
 ): Promise<Membership> {
   const { memberDir, certDir, giveUpOn, signal, onEvent } = context
-  const { token, params, listener, cache } = preflight
+  const { token, params, listener } = preflight
   const pollOptions = { deadlineMs, giveUpOn, signal, onEvent }
   const grant = await awaitGrant(token, { ...params, challenge: listener.challenge }, pollOptions)
     .finally(listener.close)
@@ -45,7 +49,8 @@ export async function requestMembership (
       throw error
     })
   const { memberId, clusterId, initialCluster } = grant
-  const member: AdmittedMember = { ...preflight.member, phase: 'admitted', memberId, clusterId }
+  const { inheritedFlags, cache } = updateSharedFlags(preflight, grant.etcdFlags)
+  const member: AdmittedMember = { ...preflight.member, phase: 'admitted', memberId, clusterId, inheritedFlags }
   const hasSameClusterId = preflight.member.clusterId === clusterId
   try {
     checkInitialCluster(initialCluster, params)
@@ -62,6 +67,22 @@ export async function requestMembership (
   } catch (error) {
     await rollBackMembership(context, member)
     throw error
+  }
+}
+
+/**
+ * Replaces the shared flags that the preflight saw with those of the grant. They can change during a long wait, as when
+ * an operator pauses admission to raise the quota.
+ */
+export function updateSharedFlags (
+  { member, cache }: Pick<PreflightResult, 'member' | 'cache'>, granted: Settings
+): Pick<AdmittedMember, 'inheritedFlags'> & Pick<PreflightResult, 'cache'> {
+  const isSetting = ([name]: [string, string]): boolean => member.standalone === true || name in cache.settings
+  const settings = Object.fromEntries(Object.entries(granted).filter(isSetting))
+  const inherited = Object.fromEntries(Object.entries(granted).filter(entry => !isSetting(entry)))
+  return {
+    inheritedFlags: member.inheritedFlags && { ...member.inheritedFlags, ...inherited },
+    cache: { ...cache, settings: { ...cache.settings, ...settings } }
   }
 }
 
@@ -87,7 +108,14 @@ export async function awaitGrant (
 function parseGrant (body: JoinBody, { node, peerAddress }: JoinRequestBody): MembershipGrant | undefined {
   const { memberId, clusterId, initialCluster = [] } = body
   if (!isHexId(memberId) || !isHexId(clusterId) || !initialCluster.includes(`${node}=${peerAddress}`)) return undefined
-  return { memberId, clusterId, initialCluster, ca: parseEtcdCa(body.ca), clusterCa: parseClusterCa(body.clusterCa) }
+  return {
+    memberId,
+    clusterId,
+    initialCluster,
+    etcdFlags: filterSettings(pickEtcdSettings(body.etcdFlags ?? {})),
+    ca: parseEtcdCa(body.ca),
+    clusterCa: parseClusterCa(body.clusterCa)
+  }
 }
 
 /** @throws JoinError if another member's entry is not plain. Our own server does not grant such a membership. */

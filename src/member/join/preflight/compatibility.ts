@@ -1,5 +1,5 @@
 /** Checks that this host's clock, etcd version and etcd settings are compatible with the cluster. */
-import { completeEtcdSettings, fallbackValue, pickEtcdSettings } from '../../../config/settings.ts'
+import { completeEtcdSettings, pickEtcdSettings, QUOTA_FLAG } from '../../../config/settings.ts'
 import type { EtcdSettingName, Settings } from '../../../config/settings.ts'
 import {
   compareVersions, formatMinorVersion, formatVersion, parseVersion, supportsLearners
@@ -13,8 +13,7 @@ import type { ExtraFlags } from '../../etcd/config.ts'
 import type { JoinEvent } from '../../events.ts'
 import type { Remedies } from '../../remedies.ts'
 import { selectSharedFlags } from '../../state/cluster-cache.ts'
-
-const DEFAULT_QUOTA_BYTES = Number(fallbackValue('quota-backend-bytes'))
+import { decideQuota } from './quota.ts'
 
 /**
  * Compares this host with the cluster that a dry run describes.
@@ -31,7 +30,11 @@ export function checkCompatibility (
   const unsupported = standalone === true ? undefined : explainUnsupportedFlags(inheritedFlags, settings, extraFlags)
   if (unsupported !== undefined) throw new JoinError('SettingMismatch', `cannot join: ${unsupported}`)
   const clusterFlags = standalone === true ? completeEtcdSettings(known) : { ...inheritedFlags, ...known }
-  checkQuota(extraFlags, clusterFlags)
+  // Under an alarm, no host can join, and the remedy changes the size of the database or the quota.
+  const dbSizeBytes = dryRun.body.reason === 'Alarm' ? 0 : etcd.dbSize ?? 0
+  const ownQuota = extraFlags.values.get(QUOTA_FLAG)
+  const quota = decideQuota({ ownQuota, clusterQuota: clusterFlags[QUOTA_FLAG], dbSizeBytes })
+  if (quota.kind === 'refuse') throw new JoinError(quota.code, `cannot join: ${quota.message}`)
   for (const flag of ['heartbeat-interval', 'election-timeout'] as const) checkTiming(extraFlags, clusterFlags, flag)
 }
 
@@ -87,16 +90,6 @@ function checkVersion (local: EtcdVersion, memberVersions: readonly string[], re
     `etcd ${formatVersion(local)} cannot join a cluster that runs etcd ${formatVersion(oldest)}. ` +
     `To join, ${remedies.useEtcd(formatMinorVersion(oldest))}. ` +
     'During a downgrade, no version can join, so first finish or cancel it')
-}
-
-function checkQuota ({ values }: ExtraFlags, { 'quota-backend-bytes': clusterBytes }: Settings): void {
-  const override = values.get('quota-backend-bytes')
-  if (override === undefined || clusterBytes === undefined) return
-  // In etcd, 0 selects the default quota and a negative value disables the quota.
-  const localBytes = Number(override) || DEFAULT_QUOTA_BYTES
-  if (localBytes < 0 || localBytes >= Number(clusterBytes)) return
-  throw new JoinError('SettingMismatch', `cannot use --quota-backend-bytes=${override}: the other members use ` +
-    `${clusterBytes}, and the whole cluster rejects writes once any member exceeds its quota. Omit the flag`)
 }
 
 function checkTiming ({ values }: ExtraFlags, cluster: Settings, flag: EtcdSettingName): void {

@@ -131,6 +131,17 @@ const rows: Record<string, Record<string, Case>> = {
       waits('UnsafePeerURL')
     ]
   },
+  'expired peer certificate': {
+    'waits if it is the leader\'s':
+      [view([{ ...m1, hasExpiredCertificate: true }, m2, m3]), joinRequest, waits('LeaderCertificateExpired'), /m1/],
+    'removes no voter that it could not replace': [
+      view([{ ...m1, hasExpiredCertificate: true }, m2, dead(m3)]),
+      dataLossRequest('m3'),
+      waits('LeaderCertificateExpired')
+    ],
+    'leaves a follower\'s to the checks of the quorum':
+      [view([m1, m2, { ...m3, hasExpiredCertificate: true }]), joinRequest, { kind: 'admit' }]
+  },
   'etcd version': {
     'waits beside etcd 3.3, and names it':
       [view([withoutLearners(m1)]), joinRequest, waits('EtcdVersionUnsupported'), /m1 .* runs etcd 3\.3\.15/],

@@ -58,7 +58,7 @@ t.test('ignores malformed and unrelated samples', async t => {
     'etcd_server_id{server_id="not-hex"} 1',
     'etcd_server_proposals_applied_total 1.5',
     'etcd_server_proposals_committed_total 1e+30',
-    'etcd_server_quota_backend_bytes -1',
+    'etcd_server_quota_backend_bytes 0',
     'etcd_network_active_peers{Local="a",Remote="10000000000000000"} 0',
     'etcd_network_active_peers{Local="a",Remote="bb} 0'
   ]

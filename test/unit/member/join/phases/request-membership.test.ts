@@ -2,9 +2,10 @@ import t from 'tap'
 import { RefusedError } from '../../../../../src/lib/errors.ts'
 import { JoinError } from '../../../../../src/member/errors.ts'
 import type { JoinEvent } from '../../../../../src/member/events.ts'
-import { awaitGrant } from '../../../../../src/member/join/phases/request-membership.ts'
+import { awaitGrant, updateSharedFlags } from '../../../../../src/member/join/phases/request-membership.ts'
 import type { MembershipGrant } from '../../../../../src/member/join/phases/request-membership.ts'
 import type { ServerPollOptions } from '../../../../../src/member/join/poll.ts'
+import type { MemberFile } from '../../../../../src/member/state/member-file.ts'
 import { createCa } from '../../../../../src/pki/certificates.ts'
 import type { JoinToken } from '../../../../../src/tokens/join-token.ts'
 import { startStubServer } from '../../../../support/joiner.ts'
@@ -90,4 +91,16 @@ t.test('times out if the server stays unreachable', async t => {
   const { token } = await startStubServer(t, [])
   const request = requestGrant({ ...token, server: 'https://127.0.0.1:1' }, { deadlineMs: performance.now() + 1_000 })
   await t.rejects(request, { code: 'Timeout', message: /127\.0\.0\.1:1 .*ECONNREFUSED/ })
+})
+
+t.test('the flags of the grant replace those from before the wait', async t => {
+  const before = { 'quota-backend-bytes': '2000000' }
+  const granted = { 'quota-backend-bytes': '8000000' }
+  const update = (member: Partial<MemberFile>, settings: object): unknown =>
+    updateSharedFlags({ member: member as MemberFile, cache: { settings, servers: [] } }, granted)
+  const result = (inheritedFlags: unknown, settings: object): object =>
+    ({ inheritedFlags, cache: { settings, servers: [] } })
+  t.strictSame(update({ inheritedFlags: before }, {}), result(granted, {}), 'inherited from a member')
+  t.strictSame(update({ inheritedFlags: before }, before), result(before, granted), 'a cluster setting')
+  t.strictSame(update({ standalone: true }, {}), result(undefined, granted), 'a standalone cluster')
 })

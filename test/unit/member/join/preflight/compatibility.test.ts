@@ -24,6 +24,32 @@ t.test('accepts a custom quota unless it is smaller than the cluster\'s', async 
   for (const bytes of [3 * GIB, 0]) t.throws(checkQuota(bytes), { code: 'SettingMismatch', message: /--quota/ })
 })
 
+t.test('refuses a member whose database would not fit, whatever the source of its quota', async t => {
+  const quota = (bytes: number) => ({ 'quota-backend-bytes': String(bytes) })
+  const own = (bytes: number) => ({ flags: [`--quota-backend-bytes=${bytes}`] })
+  const cases: Record<string, [etcd: object, options: Parameters<typeof check>[1], code: string | undefined]> = {
+    'unknown, with a small database': [{ dbSize: GIB }, {}, undefined],
+    'unknown, with a database that may outgrow the default': [{ dbSize: GIB + 1 }, {}, 'QuotaTooSmall'],
+    'unknown, but passed': [{ dbSize: 3 * GIB }, own(8 * GIB), undefined],
+    'unknown, but set': [{ dbSize: 3 * GIB }, { cluster: { settings: quota(8 * GIB) } }, undefined],
+    'passed, and too small': [{ dbSize: 3 * GIB }, own(3 * GIB), 'QuotaTooSmall'],
+    'inherited': [{ dbSize: 3 * GIB, flags: quota(4 * GIB) }, {}, undefined],
+    'inherited, and unlimited': [{ dbSize: 300 * GIB, flags: quota(-1) }, {}, undefined],
+    'passed, below an unlimited one': [{ dbSize: 0, flags: quota(-1) }, own(8 * GIB), 'SettingMismatch'],
+    'an outdated setting': [
+      { dbSize: 3 * GIB, flags: quota(8 * GIB) }, { cluster: { settings: quota(2 * GIB) } }, 'QuotaTooSmall'
+    ],
+    'the default of a standalone cluster': [{ dbSize: 3 * GIB }, { cluster: { standalone: true } }, 'QuotaTooSmall'],
+    'an alarm, which makes the joiner wait': [
+      { dbSize: 3 * GIB, flags: quota(2 * GIB) }, { cluster: { verdict: 'wait', reason: 'Alarm' } }, undefined
+    ]
+  }
+  for (const [name, [etcd, options, code]] of Object.entries(cases)) {
+    if (code === undefined) t.doesNotThrow(() => { check(etcd, options) }, name)
+    else t.throws(() => { check(etcd, options) }, { code }, name)
+  }
+})
+
 t.test('rejects a heartbeat interval that differs from the cluster\'s, if that is known', async t => {
   const flags = ['--heartbeat-interval', '150']
   const mismatch = { code: 'SettingMismatch', message: /--heartbeat-interval=150/ }
