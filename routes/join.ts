@@ -134,8 +134,10 @@ async function handleJoin (
 
 /** Returns the etcd flags for a new member. The cluster settings outrank what a member happens to run with. */
 async function readSharedFlags ({ admission, cluster }: FastifyInstance): Promise<Record<string, string>> {
-  const running = cluster.isStandalone ? undefined : await admission.readEtcdSettings()
-  return pickEtcdSettings({ ...running?.flags, ...cluster.settings() })
+  if (cluster.isStandalone) return pickEtcdSettings(cluster.settings())
+  const exposed = await admission.readEtcdSettings()
+  const running = await cluster.completeEtcdSettings?.(exposed, admission.views.latest()) ?? exposed
+  return pickEtcdSettings({ ...running.flags, ...cluster.settings() })
 }
 
 async function confirmToken (tokens: TokenStore, { id }: TokenInfo): Promise<Wait | Refusal | undefined> {
@@ -196,7 +198,7 @@ async function handleDryRun (joiner: JoinRequest, token: TokenInfo, app: Fastify
     ...encodeJoinStatus(joinStatus),
     memberIds: view?.stale === false ? view.members.map(({ id }) => hexId(id)) : undefined,
     reachableMembers: peerUrls.map(peerURLs => ({ peerURLs })),
-    etcd,
+    etcd: { ...etcd, ...await cluster.completeEtcdSettings?.(etcd, view) },
     ...await cluster.readAccess?.(view),
     standalone: cluster.isStandalone,
     settings: filterSettings(view?.settings ?? {}),

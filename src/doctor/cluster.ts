@@ -167,10 +167,10 @@ export function diagnosePeerHosts (members: readonly MemberFacts[]): Finding[] {
   return members.flatMap(({ name, unresolvedHost }) => unresolvedHost === undefined
     ? []
     : warningFinding(
-      'PeerHostUnresolvable',
-      `This host cannot resolve ${unresolvedHost}, the host in the peer URL of ${name}. A new member must resolve it.`,
-      'Add the name to DNS, or to /etc/hosts on this host and on each joiner.'
-    ))
+        'PeerHostUnresolvable',
+        `This host cannot resolve ${unresolvedHost}, the host in the peer URL of ${name}. A new member must resolve it.`,
+        'Add the name to DNS, or to /etc/hosts on this host and on each joiner.'
+      ))
 }
 
 /** Reports a downgrade, during which a new member of either version exits with "incompatible" (etcd 3.6.17). */

@@ -197,7 +197,7 @@ export const REASONS = {
   LeaderCertificateExpired: {
     status: 503,
     title: 'The leader\'s peer certificate has expired',
-    meaning: 'By the server\'s clock, the leader\'s peer certificate has expired. A new member could not connect to it.',
+    meaning: 'By the server\'s clock, the leader\'s peer certificate has expired. A joiner could not connect to it.',
     retryAfter: 10,
     remediation: 'Renew the certificate. etcd reloads it without a restart. If Lockkeeper issued it, run ' +
       '`lockkeeper member sync` on that host.'

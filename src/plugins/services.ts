@@ -4,6 +4,7 @@ import type { Policy } from '../admission/rules/policy.ts'
 import type { ClusterView, Roster } from '../admission/rules/types.ts'
 import type { AdmissionService } from '../admission/start.ts'
 import type { Settings } from '../config/settings.ts'
+import type { SettingsCompleter } from '../etcd/local/shared-flags.ts'
 import type { AccessReader } from '../etcd/probe/access.ts'
 import type { Store } from '../lib/etcd.ts'
 import type { CaFiles } from '../pki/ca-files.ts'
@@ -26,6 +27,8 @@ export interface ClusterService {
   readonly readRoster: () => Promise<Roster | undefined>
   /** Observes who can use the voters. Undefined in a standalone cluster, whose members share the defaults. */
   readonly readAccess?: AccessReader | undefined
+  /** Looks on this host for the shared flags that etcd does not expose. Undefined in a standalone cluster. */
+  readonly completeEtcdSettings?: SettingsCompleter | undefined
   /** Returns the URLs at which joiners can reach a server, in order of preference. */
   readonly serverUrls: () => readonly string[]
   /** Encodes a bearer token as a join token for `lockkeeper join`. */

@@ -11,6 +11,7 @@ import { buildApp } from '../app.ts'
 import { settingsFromFlags } from '../config/options.ts'
 import type { ServeFlags } from '../config/options.ts'
 import { toAdmissionDeps } from '../etcd/connect.ts'
+import { createSettingsCompleter } from '../etcd/local/shared-flags.ts'
 import { systemClock } from '../lib/clock.ts'
 import type { Member, Store } from '../lib/etcd.ts'
 import { formatUrl } from '../lib/net.ts'
@@ -134,7 +135,7 @@ async function startComponents (
     settings: settings.current,
     policy: settings.policy,
     readRoster: await openRoster(context, pki, etcd, views),
-    readAccess: isStandalone ? undefined : etcd.readAccess,
+    ...!isStandalone && { readAccess: etcd.readAccess, completeEtcdSettings: createSettingsCompleter() },
     serverUrls,
     toJoinToken: (bearer: string) => encodeJoinToken(toJoinToken(serverUrls(), anchor.pem, bearer))
   }

@@ -13,6 +13,7 @@ import { createRawClient } from '../support/raw-client.ts'
 import {
   createBearerToken, createJoinToken, lockkeeper, MEMBERS_PATH, runJoin, startServer, temporaryDirectory
 } from '../support/server.ts'
+import type { StatusOutput } from '../support/server.ts'
 import { until } from '../support/until.ts'
 
 /** Starts a member with mutual TLS, whose peer port has a key pair of its own. */
@@ -30,7 +31,10 @@ async function startTlsMember (t: Test, leafOptions: LeafOptions = {}, extraArgs
   const access = [
     `--etcd-endpoints=${member.clientUrl}`, `--etcd-ca=${tls.ca}`, `--etcd-cert=${tls.cert}`, `--etcd-key=${tls.key}`
   ]
-  const countMembers = async (): Promise<number> => (await createRawClient(t, member.clientUrl, tls).list()).length
+  const countMembers = async (): Promise<number> => {
+    const { stdout } = await lockkeeper('status', '--json', ...access)
+    return (JSON.parse(stdout) as StatusOutput).members.length
+  }
   return { pkiDir, ca, peer, access, countMembers }
 }
 
@@ -42,9 +46,24 @@ t.test('the response has the flags of a member without a quota', async t => {
   const etcdFlags = await until('the joiner is admitted, and the flags are known', async () => {
     const { text } = await server.request('POST', MEMBERS_PATH, token, body)
     const { etcdFlags = {} } = JSON.parse(text) as JoinResponse
-    return Object.keys(etcdFlags).length > 1 && etcdFlags
+    return 'max-txn-ops' in etcdFlags && etcdFlags
   })
-  t.strictSame(etcdFlags, { 'quota-backend-bytes': '-1', 'max-txn-ops': '1024' })
+  t.hasStrict(etcdFlags, { 'quota-backend-bytes': '-1', 'max-txn-ops': '1024' })
+})
+
+t.test('the response has the flags of a local member that serves HTTP on another port', async t => {
+  const flags = { 'quota-backend-bytes': '8589934592', 'max-txn-ops': '1024' }
+  const extraArgs = Object.entries({ ...flags, 'listen-client-http-urls': await freeUrl() })
+    .map(([name, value]) => `--${name}=${value}`)
+  const { first } = await startCluster(t, { extraArgs })
+  const server = await startServer(t, { flags: [`--etcd-endpoints=${first.clientUrl}`] })
+  const body = { node: 'new', peerAddress: await freeUrl() }
+  const token = await createBearerToken(server)
+  const response = await until('the joiner is admitted', async () => {
+    const { status, text } = await server.request('POST', MEMBERS_PATH, token, body)
+    return status === 200 && JSON.parse(text) as JoinResponse
+  })
+  t.hasStrict(response.etcdFlags, flags)
 })
 
 t.test('a member whose quota is below the size of the database is refused', async t => {

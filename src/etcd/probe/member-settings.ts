@@ -88,7 +88,9 @@ function withQuota ({ flags, unknownFlags }: EtcdSettings, quotaBytes: number): 
 }
 
 /** Takes the flags that are unknown from another source, as far as that has them. */
-function fillUnknownFlags ({ flags, unknownFlags }: EtcdSettings, source: EtcdSettings['flags']): EtcdSettings {
+export function fillUnknownFlags (
+  { flags, unknownFlags }: EtcdSettings, source: EtcdSettings['flags']
+): EtcdSettings {
   const found = Object.entries(source).filter(([name]) => unknownFlags.includes(name))
   return {
     flags: { ...flags, ...Object.fromEntries(found) },

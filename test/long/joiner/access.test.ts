@@ -151,6 +151,16 @@ t.test('a plain HTTP member with a host name does not start on all interfaces', 
   await startVoter(t, dataDirFlag, '--', ...listenFlags)
 })
 
+t.test('a member is not adopted with a quota that its database exceeds', async t => {
+  const theirs = await startMember(t, { name: 'theirs' })
+  await theirs.ready()
+  const server = await startServer(t, { flags: [`--etcd-endpoints=${theirs.clientUrl}`] })
+  const { dataDirFlag, disown } = await createStoppedMember(t, server)
+  await disown()
+  t.match(await runJoin(dataDirFlag, '--', '--quota-backend-bytes=1000'), { errorCode: 'QuotaTooSmall' })
+  await startVoter(t, dataDirFlag, '--', '--quota-backend-bytes=8589934592')
+})
+
 t.test('neither an adoption without a server nor a restart drops a restriction', async t => {
   const { pkiDir, tls, serverFlags } = await createPki(t)
   const theirs = await startMember(t, { name: 'theirs', tls, extraArgs: [RESTRICTION] })

@@ -111,8 +111,10 @@ t.test('the reports that an etcd client writes are bounded when they are read', 
   const fixture = await createTestApp(t)
   const text = '-'.repeat(10_000)
   const report = { node: text, peerAddress: text, remoteAddress: text, reason: 'NameInUse', detail: text }
+  const lease = await fixture.cluster.store.leaseGrant(60_000, { timeoutMs: 1_000 })
+  const leaseId = lease.ok ? lease.value : undefined
   const puts = Array.from({ length: 40 }, (_, index) => {
-    return { op: 'put', key: `${BLOCKED_PREFIX}${index}`, value: JSON.stringify(report) } as const
+    return { op: 'put', key: `${BLOCKED_PREFIX}${index}`, value: JSON.stringify(report), leaseId } as const
   })
   await fixture.cluster.store.txn({ compare: [], success: puts }, { timeoutMs: 1_000 })
   const findings = await listRefusals(fixture)

@@ -5,10 +5,11 @@
 import { existsSync } from 'node:fs'
 import type { EtcdSettings } from '../../../admission/ports.ts'
 import type { JoinRequestBody } from '../../../api/schemas.ts'
-import { filterSettings, pickEtcdSettings } from '../../../config/settings.ts'
+import { filterSettings, pickEtcdSettings, QUOTA_FLAG } from '../../../config/settings.ts'
 import { completeAccessFlags } from '../../../etcd/access-flags.ts'
 import type { PortTls } from '../../../etcd/flags.ts'
 import { fetchSettings, UNKNOWN_SETTINGS } from '../../../etcd/probe/member-settings.ts'
+import { formatSize } from '../../../lib/size.ts'
 import { PROBE_TIMEOUT_MS } from '../../../lib/timeouts.ts'
 import { postDryRun } from '../../api/client.ts'
 import { listPeerUrls } from '../../api/responses.ts'
@@ -21,11 +22,13 @@ import { buildMemberConfig, toPeerClientTls } from '../../etcd/config.ts'
 import { withPeerClient } from '../../etcd/peers.ts'
 import { chooseClientUrl, toPeerAddress } from '../../etcd/urls.ts'
 import { FOREIGN_ETCD_HINT, replaceHint } from '../../remedies.ts'
-import { readClusterCache, writeClusterCache } from '../../state/cluster-cache.ts'
+import { readClusterCache, selectSharedFlags, writeClusterCache } from '../../state/cluster-cache.ts'
 import { readEnvFile } from '../../state/env-file.ts'
 import { readMoveAsideId } from '../../state/member-file.ts'
 import type { AdmittedMember } from '../../state/member-file.ts'
-import { readLocalMember } from '../../storage/local-member.ts'
+import { ignoreUnreadableData } from '../../storage/data-file.ts'
+import { readDatabaseSize } from '../../storage/database.ts'
+import { databasePath, readLocalMember } from '../../storage/local-member.ts'
 import type { LocalMember } from '../../storage/local-member.ts'
 import { isRegistered } from '../address-change.ts'
 import type { JoinContext } from '../context.ts'
@@ -34,6 +37,7 @@ import { checkAdoptedAccess } from '../preflight/adoption.ts'
 import type { AccessWarning, ProspectiveMember } from '../preflight/comparison.ts'
 import { explainUnsupportedFlags, findInheritanceWarning } from '../preflight/compatibility.ts'
 import { surveyAddresses } from '../preflight/network-access.ts'
+import { decideQuota } from '../preflight/quota.ts'
 import { syncWithPeers } from './resume.ts'
 
 /**
@@ -84,7 +88,22 @@ export async function adoptMember (context: JoinContext, binary: EtcdBinary): Pr
     const warnings = await listAccessWarnings({ ...member, config, etcdVersion: binary.version }, cluster)
     for (const warning of warnings) context.onEvent({ kind: 'warning', ...warning })
   }
-  return inheritSharedFlags(context, member, { ...cluster, etcd }, standalone)
+  const adopted = await inheritSharedFlags(context, member, { ...cluster, etcd }, standalone)
+  if (!isOurs && standalone !== true) await checkAdoptedQuota(context, adopted)
+  return adopted
+}
+
+/** @throws MemberUsageError if the member could raise NOSPACE, because it no longer has its former configuration */
+async function checkAdoptedQuota ({ memberDir, extraFlags }: JoinContext, member: AdmittedMember): Promise<void> {
+  const { settings } = await readClusterCache(memberDir)
+  const dbSizeBytes = await readDatabaseSize(databasePath(memberDir.findEtcdDir())).catch(ignoreUnreadableData) ?? 0
+  const ownQuota = extraFlags.values.get(QUOTA_FLAG)
+  // An operator's flag may be the one that the member has always had, so it only has to fit.
+  const clusterQuota = ownQuota === undefined ? selectSharedFlags(member, settings)[QUOTA_FLAG] : undefined
+  const quota = decideQuota({ ownQuota, clusterQuota, dbSizeBytes })
+  if (quota.kind === 'fits') return
+  throw new MemberUsageError(quota.code, `cannot adopt ${member.node}: its database of ${formatSize(dbSizeBytes)} ` +
+    `could exceed its quota, which would stop all writes. Append its former quota: -- --${QUOTA_FLAG}=BYTES`)
 }
 
 /** Lists the differences in access that would keep a new member from joining, but not an adopted one. */

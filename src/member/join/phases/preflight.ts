@@ -105,8 +105,9 @@ async function pollPreflight (
         })
         if (match === undefined) return { done: false }
         const blocker = await findPreflightBlocker(dryRun, match.config)
+        if (blocker !== undefined) return { done: false, blocker }
         // The quota cannot be checked until the alarm is cleared.
-        if (blocker !== undefined || dryRun.body.reason === 'Alarm') return { done: false, blocker }
+        if (dryRun.body.reason === 'Alarm') return { done: false }
         return { done: true, value: { cluster: dryRun.body, match } }
       }
     }, { deadlineMs, giveUpOn, signal, onEvent })

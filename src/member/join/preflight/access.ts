@@ -86,17 +86,10 @@ function describePeerExposure (member: ProspectiveMember, own: AccessFlags): str
 
 /** Describes the flags with which the certificates that a server issues do not work. */
 function listCertificateNeeds (flags: AccessFlags): string[] {
-  const needs: string[] = []
   const allowedHosts = toComparable(flags, 'client-cert-allowed-hostname') ?? ''
-  if (allowedHosts !== '') {
-    needs.push('this member will reject Lockkeeper\'s own requests, unless you use --cert-dir with a peer ' +
-      'certificate that has one of the allowed host names')
-  }
-  const cipherSuites = toComparable(flags, 'cipher-suites') ?? ''
-  if (cipherSuites.includes('_RSA_') && !cipherSuites.includes('_ECDSA_')) {
-    needs.push('this member cannot serve TLS 1.2 with these cipher suites, unless you use --cert-dir with RSA keys')
-  }
-  return needs
+  if (allowedHosts === '') return []
+  return ['this member will reject Lockkeeper\'s own requests, unless you use --cert-dir with a peer ' +
+    'certificate that has one of the allowed host names']
 }
 
 /** Tells the operator to append some etcd flags. */

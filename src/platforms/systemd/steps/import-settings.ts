@@ -2,27 +2,34 @@
 import { selectCopy } from '../../../admission/rules/settings.ts'
 import type { ClusterView } from '../../../admission/rules/types.ts'
 import { updateSettings } from '../../../admission/state/stored-settings.ts'
+import { QUOTA_FLAG } from '../../../config/settings.ts'
 import { withEtcd } from '../../../etcd/connect.ts'
 import type { EtcdOptions } from '../../../etcd/connect.ts'
 import { LockkeeperError } from '../../../lib/errors.ts'
 import { hexId, memberId } from '../../../lib/etcd.ts'
 import { readLocalSettings } from '../../../etcd/local/processes.ts'
+import { READ_TIMEOUT_MS } from '../../../lib/timeouts.ts'
 import { applyStep } from '../../../member/plan/transaction.ts'
 import type { Step } from '../../../member/plan/transaction.ts'
 import { readSettingsFile } from '../../../server/settings-file.ts'
 
 /**
- * Plans to store the flags of a local member that is configured through the environment or a YAML file. Existing
- * settings are kept. The quota is left out, because etcd exposes it as a metric.
+ * Plans to store the flags of a local member that etcd does not expose, because the service may not read other
+ * processes. Existing settings are kept.
  * @param dataDir the server's data directory
  */
 export async function importLocalSettings (view: ClusterView, etcd: EtcdOptions, dataDir: string): Promise<Step[]> {
-  const local = [...(await readLocalSettings(view)).values()].findLast(({ hasHiddenFlags }) => hasHiddenFlags)
+  const members = [...(await readLocalSettings(view)).values()]
+  const local = members.findLast(({ hasHiddenFlags }) => hasHiddenFlags) ?? members.at(-1)
   if (local === undefined) return []
+  const { unknownFlags } = await withEtcd(etcd, async ({ prober }) => prober.readSettings(READ_TIMEOUT_MS))
+  // A command line can look complete although the environment adds to it. The quota does not come from there.
+  const isHidden = (name: string): boolean =>
+    unknownFlags.includes(name) || (local.hasHiddenFlags && name !== QUOTA_FLAG)
   const copy = selectCopy(await readSettingsFile(dataDir), hexId(memberId(view.clusterId)))
   const existing = (view.settingsSource.version ?? copy)?.settings ?? {}
   const imported = Object.fromEntries(Object.entries(local.settings)
-    .filter(([name]) => name !== 'quota-backend-bytes' && !(name in existing)))
+    .filter(([name]) => isHidden(name) && !(name in existing)))
   const assignments = Object.entries(imported).map(([name, value]) => `${name}=${value}`)
   if (assignments.length === 0) return []
 

@@ -366,11 +366,10 @@ t.test('a member\'s own CA file does not replace separate ones for clients and p
 })
 
 t.test('asks for other certificates if the issued ones would not work with the flags', async t => {
-  for (const flag of ['--cipher-suites=TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256', '--client-cert-allowed-hostname=app']) {
-    const options = { ...withMembers(`${KUBEADM} ${flag}`), hasIssuedCertificates: true }
-    t.match(decide(MUTUAL, TLS_PEER, [], options), { kind: 'refuse', message: '--cert-dir' })
-    t.match(decide(MUTUAL, TLS_PEER, [flag], options), { warnings: [{ message: '--cert-dir' }] })
-  }
+  const flag = '--client-cert-allowed-hostname=app'
+  const options = { ...withMembers(`${KUBEADM} ${flag}`), hasIssuedCertificates: true }
+  t.match(decide(MUTUAL, TLS_PEER, [], options), { kind: 'refuse', message: '--cert-dir' })
+  t.match(decide(MUTUAL, TLS_PEER, [flag], options), { warnings: [{ message: '--cert-dir' }] })
 })
 
 t.test('a separate HTTP listener counts toward the terms', async t => {
