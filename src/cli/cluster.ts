@@ -8,8 +8,6 @@ import type { Policy } from '../admission/rules/policy.ts'
 import type { ClusterView } from '../admission/rules/types.ts'
 import { startViewCache } from '../admission/view.ts'
 import type { ViewCache } from '../admission/view.ts'
-import { parseEtcdAccess } from '../config/etcd-access.ts'
-import type { ClusterFlags } from '../config/options.ts'
 import { resolveSettings, toPolicy } from '../config/settings.ts'
 import { loadEtcdOptions, toAdmissionDeps, withEtcd } from '../etcd/connect.ts'
 import type { EtcdConnection, EtcdOptions } from '../etcd/connect.ts'
@@ -17,13 +15,12 @@ import { CHECK_JOURNALS, QUORUM_RUNBOOK } from '../k0s/runbooks.ts'
 import { isGuardInstalled, readK0sUnit } from '../k0s/unit.ts'
 import { LockkeeperError } from '../lib/errors.ts'
 import type { CallOptions, Store } from '../lib/etcd.ts'
-import { isAdmitted, readMemberFile } from '../member/state/member-file.ts'
 import { SYSTEMD_REMEDIES } from '../platforms/systemd/platform.ts'
 import { findBindingBlocker } from '../server/binding.ts'
 import type { ServerFile } from '../server/server-file.ts'
-import { findLocalNode } from './node.ts'
 import type { LocalNode } from './node.ts'
 import { WARNINGS_ONLY } from './output/warnings.ts'
+import type { Target } from './target.ts'
 
 export interface ClusterAccess extends EtcdOptions {
   readonly deps: AdmissionDeps
@@ -46,16 +43,14 @@ export interface Cluster extends ClusterAccess {
  *   etcd has the local member's client port, or is the only one that responds at the server's endpoints
  */
 export async function withClusterAccess<T> (
-  flags: ClusterFlags, action: (access: ClusterAccess) => Promise<T>
+  { dataDir, node, explicitAccess, expected }: Target, action: (access: ClusterAccess) => Promise<T>
 ): Promise<T> {
-  const node = await findLocalNode(flags)
   const server = node?.server
-  const explicitAccess = parseEtcdAccess(flags)
   const access = explicitAccess ?? node?.etcd
   if (access === undefined) {
     await requireK0sUp()
     const remediation = await suggestSetup()
-    throw new LockkeeperError(`cannot locate etcd: no server or member found in ${flags.dataDir}. ${remediation}`)
+    throw new LockkeeperError(`cannot locate etcd: no server or member found in ${dataDir}. ${remediation}`)
   }
   if (explicitAccess === undefined && server?.k0s !== undefined && !existsSync(join(server.k0s.dataDir, 'pki'))) {
     await requireK0sUp()
@@ -70,13 +65,10 @@ export async function withClusterAccess<T> (
       if (explicitAccess === undefined && server?.k0s !== undefined) await requireK0sUp()
       throw error
     })
-  const memberDir = explicitAccess === undefined ? node?.memberDir : undefined
-  // `doctor` must be able to report a state file that is unreadable.
-  const member = memberDir && await readMemberFile(memberDir).catch(() => undefined)
-  const bound = { ...options, expected: isAdmitted(member) ? member : undefined }
+  const bound = { ...options, expected }
   return withEtcd(bound, async connection => {
     const usesServersEndpoints = explicitAccess === undefined && server !== undefined
-    const blocker = usesServersEndpoints ? await findBindingBlocker(connection, flags.dataDir) : undefined
+    const blocker = usesServersEndpoints ? await findBindingBlocker(connection, dataDir) : undefined
     if (blocker !== undefined) throw new LockkeeperError(`cannot use etcd: ${blocker}`, { code: 'EndpointsDisagree' })
     const deps = toAdmissionDeps(connection, WARNINGS_ONLY)
     return action({ ...bound, connection, deps, node, server }).finally(() => { reportMismatch(connection) })
@@ -118,8 +110,8 @@ async function suggestSetup (): Promise<string> {
 }
 
 /** Runs `action` like {@link withClusterAccess}, and also provides a view cache and the admission policy. */
-export async function withCluster<T> (flags: ClusterFlags, action: (cluster: Cluster) => Promise<T>): Promise<T> {
-  return await withClusterAccess(flags, async access => {
+export async function withCluster<T> (target: Target, action: (cluster: Cluster) => Promise<T>): Promise<T> {
+  return await withClusterAccess(target, async access => {
     const known = { savedSettings: access.node?.savedSettings, isK0s: access.server?.k0s !== undefined }
     const views = startViewCache(access.deps, known)
     const { standalone = false, overrides } = access.node ?? {}

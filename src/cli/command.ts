@@ -1,15 +1,15 @@
 import { Command } from 'commander'
-import type { ClusterFlags } from '../config/options.ts'
 
 /** What main.ts does before it runs a command. */
 export interface CommandTraits {
   /**
    * When the command stops being root; see src/lib/privileges.ts.
-   * - A function drops privileges before the action. It receives the flags, and returns the data directory to use.
+   * - A function drops privileges before the action, given the flags.
+   * - `for-target`: before the action, which receives the result of `resolveTarget` as the flag `target`.
    * - `in-action`: the command does so itself, because it must first select a member or read one of root's files.
    * - `never`: the command manages services, or trusts no other user's state.
    */
-  readonly dropPrivileges: ((flags: ClusterFlags) => string | Promise<string>) | 'in-action' | 'never'
+  readonly dropPrivileges: ((flags: { readonly dataDir: string }) => void) | 'for-target' | 'in-action' | 'never'
   /** Redacts the tokens on stdout, for a command that reports there. Others print data, such as a new token. */
   readonly redactsStdout?: true
   /** Leaves --config and --k0s to the command, which merges them with the options of an installed node. */

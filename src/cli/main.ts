@@ -2,6 +2,7 @@
 /** The entry point of the `lockkeeper` command. */
 import type { Command } from 'commander'
 import { defaultDataDir } from '../config/options.ts'
+import type { ClusterFlags } from '../config/options.ts'
 import { redactStream } from '../lib/redact.ts'
 import { ignoreHangupWithoutTerminal } from '../lib/signals.ts'
 import { ActionCommand } from './command.ts'
@@ -45,9 +46,12 @@ async function prepare (command: Command): Promise<void> {
     await waitForK0sFiles(command)
     await applyK0sDefaults(command)
   }
-  if (typeof dropPrivileges === 'function') {
-    const flags = command.opts<{ dataDir: string }>()
-    flags.dataDir = await dropPrivileges(flags)
+  const flags = command.opts<ClusterFlags>()
+  if (dropPrivileges === 'for-target') {
+    const { resolveTarget } = await import('./target.ts')
+    command.setOptionValue('target', await resolveTarget(flags))
+  } else if (typeof dropPrivileges === 'function') {
+    dropPrivileges(flags)
   }
 }
 

@@ -48,13 +48,17 @@ async function readName (memberDir: MemberDir, parentDir: string): Promise<strin
   return (await asMemberOwner(memberDir, async () => readMemberFile(memberDir)))?.node
 }
 
+/** Drops root privileges to the owner of a member directory. */
+export function dropPrivilegesForMemberDir ({ dataDir }: { readonly dataDir: string }): void {
+  dropPrivilegesFor(new MemberDir(dataDir).stateFile)
+}
+
 /** Drops root privileges to the owner of the joiner's directory that a command is going to use. */
 export function dropPrivilegesForMember ({ name, dataDir }: MemberSelector, parentDir: string): void {
-  const dropFor = (path: string): void => { dropPrivilegesFor(new MemberDir(path).stateFile) }
-  dropFor(dataDir ?? join(parentDir, name ?? ''))
+  dropPrivilegesForMemberDir({ dataDir: dataDir ?? join(parentDir, name ?? '') })
   if (dataDir !== undefined || name !== undefined) return
   // Without --name or --data-dir, the command may select any of the existing members.
-  for (const member of listSubdirectories(parentDir)) dropFor(join(parentDir, member))
+  for (const member of listSubdirectories(parentDir)) dropPrivilegesForMemberDir({ dataDir: join(parentDir, member) })
 }
 
 function listSubdirectories (directory: string): string[] {

@@ -1,30 +1,21 @@
+/** Loads the state of this host's server or member, once src/cli/target.ts has selected it. */
 import { existsSync } from 'node:fs'
-import { join } from 'node:path'
 import { LONG_TIMEOUT_FACTOR } from '../admission/confirm.ts'
 import type { SavedSettings } from '../admission/rules/settings.ts'
-import { parseEtcdAccess } from '../config/etcd-access.ts'
-import type { ClusterFlags } from '../config/options.ts'
+import type { EtcdAccess } from '../config/etcd-access.ts'
+import { compareClusters, identifyCluster } from '../etcd/cluster-identity.ts'
 import { loadEtcdOptions, withEtcd } from '../etcd/connect.ts'
-import { poll } from '../lib/poll.ts'
 import { readTextFile } from '../lib/text-file.ts'
 import { READ_TIMEOUT_MS } from '../lib/timeouts.ts'
 import { findMemberCas } from '../member/state/certificates.ts'
 import { readClusterCache, readSavedSettings } from '../member/state/cluster-cache.ts'
 import { MemberDir } from '../member/state/directory.ts'
-import { findHostMember, serverMemberDir } from '../member/state/discovery.ts'
-import { isMemberDirReserved } from '../member/state/member-file.ts'
-import { areRelatedCas } from '../pki/authority.ts'
-import { readRosterIds, sharesMember } from '../server/roster.ts'
+import { findHostMember } from '../member/state/discovery.ts'
+import { readRosterIdentity } from '../server/roster.ts'
 import { readServerFile } from '../server/server-file.ts'
 import type { ServerFile } from '../server/server-file.ts'
 import { readSettingsFile } from '../server/settings-file.ts'
-import { printWarningOnce } from './output/warnings.ts'
-import { listCandidateDirs } from './state-owner.ts'
-import { isServersCluster } from './state-rules.ts'
-
-/** A server's first start normally takes a few seconds. */
-const FIRST_START_TIMEOUT_MS = 15_000
-const POLL_INTERVAL_MS = 200
+import { printWarning } from './output/warnings.ts'
 
 export interface LocalNode
   extends Pick<ServerFile, 'etcd' | 'peer' | 'caKeyFile' | 'etcdCaFile' | 'overrides' | 'standalone'> {
@@ -42,25 +33,32 @@ export interface LocalNode
   readonly readServerCa: () => Promise<string | undefined>
 }
 
+/** Reads a server's state file, unless the member that it served has since rejoined without the CA keys. */
+export async function readUsableServer (dataDir: string): Promise<ServerFile | undefined> {
+  const server = await readServerFile(dataDir)
+  return server?.memberDir === undefined || existsSync(server.caFile) ? server : undefined
+}
+
 /**
- * Returns the state of the local server, or else that of the local member.
- * @param flags with the directory that `selectDataDir` returned
- * @returns undefined if this host has neither, or if --etcd-endpoints may lead to another cluster than the server's
+ * Returns the state of the server in a data directory.
+ * @returns undefined if there is none, or if `explicitAccess` may lead to another cluster than the server's
  */
-export async function findLocalNode (flags: ClusterFlags): Promise<LocalNode | undefined> {
-  const server = await findServer(flags)
-  if (server !== undefined && !await confirmEndpoints(flags, server)) return undefined
-  // The member that a former server used may have rejoined without the CA keys.
-  if (server !== undefined && (server.memberDir === undefined || existsSync(server.caFile))) {
-    const readServerCa = async (): Promise<string> => readTextFile(server.caFile)
-    const memberDir = server.memberDir === undefined ? undefined : new MemberDir(server.memberDir)
-    const savedSettings = await (memberDir ? readSavedSettings(memberDir) : readSettingsFile(flags.dataDir))
-    const { url } = server
-    return { ...server, memberDir, server, savedSettings, serverUrls: [url], configuredUrl: url, readServerCa }
-  }
-  const found = flags.etcdEndpoints === undefined ? await findHostMember(listCandidateDirs(flags.dataDir)) : undefined
+export async function loadServerNode (dataDir: string, explicitAccess?: EtcdAccess): Promise<LocalNode | undefined> {
+  const server = await readUsableServer(dataDir)
+  if (server === undefined) return undefined
+  if (explicitAccess !== undefined && !await confirmEndpoints(dataDir, explicitAccess, server.etcd)) return undefined
+  const readServerCa = async (): Promise<string> => readTextFile(server.caFile)
+  const memberDir = server.memberDir === undefined ? undefined : new MemberDir(server.memberDir)
+  const savedSettings = await (memberDir ? readSavedSettings(memberDir) : readSettingsFile(dataDir))
+  const { url } = server
+  return { ...server, memberDir, server, savedSettings, serverUrls: [url], configuredUrl: url, readServerCa }
+}
+
+/** Returns the state of a member without a server, or undefined if the member is not active. */
+export async function loadMemberNode (memberDir: MemberDir): Promise<LocalNode | undefined> {
+  const found = await findHostMember([memberDir])
   if (found === undefined) return undefined
-  const { memberDir, member: { etcd: { endpoint, ...files }, standalone = false, server: known } } = found
+  const { etcd: { endpoint, ...files }, standalone = false, server: known } = found.member
   const ca = findMemberCas(memberDir)?.etcdCa
   return {
     etcd: { endpoints: [endpoint], ...files },
@@ -77,39 +75,20 @@ export async function findLocalNode (flags: ClusterFlags): Promise<LocalNode | u
   }
 }
 
-/** Reports whether any --etcd-endpoints belong to the server's cluster, and warns if they may not. */
-async function confirmEndpoints (flags: ClusterFlags, { etcd: own }: ServerFile): Promise<boolean> {
-  const access = parseEtcdAccess(flags)
-  if (access === undefined) return true
+/** Reports whether the --etcd-endpoints belong to the server's cluster, and warns if they may not. */
+async function confirmEndpoints (dataDir: string, access: EtcdAccess, own: EtcdAccess): Promise<boolean> {
   const options = await loadEtcdOptions(access)
-  const givenCa = options.credentials.ca?.toString()
   const ownCa = own.ca === undefined ? undefined : await readTextFile(own.ca).catch(() => undefined)
   const hasServerUrls = access.endpoints.every(url => own.endpoints.includes(url))
   // Other URLs count only if they respond, so a slow cluster needs more time.
   const timeoutMs = hasServerUrls ? READ_TIMEOUT_MS : READ_TIMEOUT_MS * LONG_TIMEOUT_FACTOR
   const list = await withEtcd(options, async ({ membership }) => membership.readLocal({ timeoutMs }))
-  const isConfirmed = isServersCluster({
-    hasOtherCa: givenCa !== undefined && ownCa !== undefined && !areRelatedCas(givenCa, ownCa),
-    sharesMember: sharesMember(await readRosterIds(flags.dataDir), list.ok ? list.value.members : []),
-    hasServerUrls
-  })
-  if (!isConfirmed) {
-    printWarningOnce(`not using the state in ${flags.dataDir}: it is for etcd at ${own.endpoints.join(', ')}, and ` +
-      `${access.endpoints.join(', ')} ${list.ok ? 'is' : 'did not list its members, and may be'} another cluster`)
-  }
-  return isConfirmed
-}
-
-/** Returns the local server's state file, if any. Waits for the file if the server is starting for the first time. */
-async function findServer ({ dataDir, etcdEndpoints }: ClusterFlags): Promise<ServerFile | undefined> {
-  const server = await readServerFile(dataDir)
-  // A server creates its CA or its member first, and writes the state file only once it is listening.
-  const hasBegun = [join(dataDir, 'pki'), serverMemberDir(dataDir).path].some(path => existsSync(path))
-  const isMemberDir = isMemberDirReserved(new MemberDir(dataDir))
-  const isStarting = server === undefined && etcdEndpoints === undefined && hasBegun && !isMemberDir
-  // The timeout counts from process start, because a command may call this function several times.
-  const timeoutMs = FIRST_START_TIMEOUT_MS - performance.now()
-  if (!isStarting || timeoutMs <= 0) return server
-  process.stderr.write('waiting for the server to start…\n')
-  return poll(async () => readServerFile(dataDir), Boolean, { intervalMs: POLL_INTERVAL_MS, timeoutMs })
+  const match = compareClusters(
+    { ...await readRosterIdentity(dataDir), etcdCa: ownCa },
+    { ...list.ok ? identifyCluster(list.value) : {}, etcdCa: options.credentials.ca?.toString() }
+  )
+  if (match === 'same' || (match === 'unknown' && hasServerUrls)) return true
+  printWarning(`not using the state in ${dataDir}: it is for etcd at ${own.endpoints.join(', ')}, and ` +
+    `${access.endpoints.join(', ')} ${list.ok ? 'is' : 'did not list its members, and may be'} another cluster`)
+  return false
 }

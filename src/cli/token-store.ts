@@ -1,5 +1,4 @@
 import { readClusterConfig } from '../admission/state/stored-settings.ts'
-import type { ClusterFlags } from '../config/options.ts'
 import { resolveSettings } from '../config/settings.ts'
 import { systemClock } from '../lib/clock.ts'
 import { hasErrorCode, LockkeeperError } from '../lib/errors.ts'
@@ -11,9 +10,9 @@ import { listServerUrls, omitUnsafeUrl } from '../tokens/servers.ts'
 import type { TokenStore } from '../tokens/store.ts'
 import { withClusterAccess, withLongTimeouts } from './cluster.ts'
 import type { ClusterAccess } from './cluster.ts'
-import { findLocalNode } from './node.ts'
 import type { LocalNode } from './node.ts'
 import { WARNINGS_ONLY } from './output/warnings.ts'
+import type { TargetedFlags } from './target.ts'
 
 /** A server repeats a slow call, but a command would fail. */
 const KUBERNETES_TIMEOUT_MS = 15_000
@@ -32,8 +31,10 @@ export interface TokenAccess {
 }
 
 /** Opens the cluster's token store in etcd or Kubernetes, runs `action`, and closes the store. */
-export async function withTokens (flags: ClusterFlags, action: (access: TokenAccess) => Promise<void>): Promise<void> {
-  const node = await findLocalNode(flags)
+export async function withTokens (
+  flags: TargetedFlags, action: (access: TokenAccess) => Promise<void>
+): Promise<void> {
+  const { node } = flags.target
   if (node !== undefined && node.server === undefined && !node.standalone && flags.kubeconfig === undefined) {
     throw new LockkeeperError('cannot manage tokens on this host: in an attached cluster, only the servers know ' +
       'where tokens are stored. Run this command on a host that runs a server')
@@ -45,7 +46,7 @@ export async function withTokens (flags: ClusterFlags, action: (access: TokenAcc
     const toError: TokenAccess['toError'] = (operation, { message, cause }) =>
       new LockkeeperError(`cannot ${operation}: ${message}${hint}`, { cause })
     try {
-      await action({ tokens, node, findServers: async () => findServers(flags, node), toError })
+      await action({ tokens, node, findServers: async () => findServers(flags), toError })
     } finally {
       tokens.close()
     }
@@ -53,19 +54,20 @@ export async function withTokens (flags: ClusterFlags, action: (access: TokenAcc
   const kubeconfig = flags.kubeconfig ?? (flags.etcdEndpoints === undefined ? node?.server?.kubeconfig : undefined)
   if (kubeconfig !== undefined) return runWithStore({ kubeconfig, timeoutMs: KUBERNETES_TIMEOUT_MS })
   const caKey = node?.caKeyFile === undefined ? undefined : await readOptionalCaKey(node.caKeyFile)
-  return withClusterAccess(flags, async cluster => {
+  return withClusterAccess(flags.target, async cluster => {
     return runWithStore({ store: withLongTimeouts(cluster.deps.store), caKey }, cluster)
   })
 }
 
-async function findServers (flags: ClusterFlags, node: LocalNode | undefined): ReturnType<TokenAccess['findServers']> {
+async function findServers (flags: TargetedFlags): ReturnType<TokenAccess['findServers']> {
+  const { node } = flags.target
   const ca = await node?.readServerCa()
   if (node === undefined || ca === undefined) {
     throw new LockkeeperError(`cannot determine the server URL and CA: no server state found in ${flags.dataDir} ` +
       'for this cluster. Start a server, or specify its --data-dir')
   }
   // Best effort: tokens stored in Kubernetes can be created without access to etcd, and then list only this server.
-  const { read, etcdCa } = await withClusterAccess(flags, async ({ deps, credentials }) => {
+  const { read, etcdCa } = await withClusterAccess(flags.target, async ({ deps, credentials }) => {
     const [copy] = node.savedSettings
     return { read: await readClusterConfig(deps.store, READ_TIMEOUT_MS, copy), etcdCa: credentials.ca?.toString() }
   }).catch(() => ({ read: undefined, etcdCa: undefined }))

@@ -62,8 +62,18 @@ export function dropPrivilegesFor (stateFile: string): void {
  * @throws UsageError in the same cases as {@link dropPrivilegesFor}
  */
 export async function withOwnerOf<T> (stateFile: string, work: () => Promise<T>): Promise<T> {
+  return pinOwnerOf(stateFile)(work)
+}
+
+export type AsOwner = <T>(work: () => Promise<T>) => Promise<T>
+
+/**
+ * Like {@link withOwnerOf}, for several pieces of work. The user is determined only once, so that what was read as that
+ * user is not used as root if the user removes the file meanwhile.
+ */
+export function pinOwnerOf (stateFile: string): AsOwner {
   const owner = findStateOwner(stateFile)
-  return owner === undefined ? work() : withIdentity(owner, work)
+  return async work => owner === undefined ? work() : withIdentity(owner, work)
 }
 
 /**

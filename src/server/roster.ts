@@ -7,6 +7,7 @@ import type { ClusterView, JoinRecord, Roster } from '../admission/rules/types.t
 import { parseJoinRecord } from '../admission/state/codec.ts'
 import { followViews } from '../admission/view.ts'
 import type { ViewCache } from '../admission/view.ts'
+import type { ClusterIdentity } from '../etcd/cluster-identity.ts'
 import { hexId, memberId } from '../lib/etcd.ts'
 import type { Member, MemberId } from '../lib/etcd.ts'
 import { BOOLEAN, FLAT_OBJECT, HEX_ID, jsonParser, STRING, STRINGS, UINT64 } from '../lib/json.ts'
@@ -91,23 +92,13 @@ function indexRecords (records: readonly JoinRecord[]): ReadonlyMap<MemberId, Jo
 
 /** Returns the hexadecimal ID of the cluster that the server in a data directory saw last, if that is known. */
 export async function readRosterClusterId (dataDir: string): Promise<string | undefined> {
-  return (await readRosterFile(join(dataDir, FILE_NAME)).catch(() => undefined))?.clusterId
+  return (await readRosterIdentity(dataDir)).clusterId
 }
 
-/** Lists the members that the server in a data directory saw last. Empty if the file is missing or unreadable. */
-export async function readRosterIds (dataDir: string): Promise<MemberId[]> {
+/** Identifies the cluster that the server in a data directory saw last. Empty if the file is missing or unreadable. */
+export async function readRosterIdentity (dataDir: string): Promise<ClusterIdentity> {
   const roster = await readRosterFile(join(dataDir, FILE_NAME)).catch(() => undefined)
-  return roster?.members.map(({ id }) => id) ?? []
-}
-
-/**
- * Reports whether a cluster has any member of a roster. That tells clusters apart better than their IDs, because only
- * the initial members of a re-created etcd have their old IDs.
- * @returns undefined if either list is empty, which shows nothing
- */
-export function sharesMember (rosterIds: readonly MemberId[], members: readonly Member[]): boolean | undefined {
-  if (rosterIds.length === 0 || members.length === 0) return undefined
-  return members.some(({ id }) => rosterIds.includes(id))
+  return { clusterId: roster?.clusterId, memberIds: roster?.members.map(({ id }) => hexId(id)) }
 }
 
 async function readRosterFile (path: string): Promise<RosterFile | undefined> {

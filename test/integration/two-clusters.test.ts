@@ -94,10 +94,13 @@ t.test('a host with a server for one cluster, and members of two', async t => {
 
   await t.test('commands refuse until the operator chooses a cluster', async t => {
     const pause = async (directory: string) => lockkeeper('pause', '--yes', `--data-dir=${directory}`)
-    t.match(await pause(dataDir), { code: 2, stderr: new RegExp(`${idA}.*${b.endpoint}`) })
-    await rm(join(dataDir, 'server.json'))
-    t.match(await pause(dataDir), { code: 2, stderr: new RegExp(`${idA}.*${second.clusterId}`) })
+    t.match(await pause(dataDir), { code: 2, stderr: new RegExp(`${idA}.*${second.clusterId}.*${b.endpoint}`) })
     t.match(await pause(dirA.path), { code: 0 })
+  })
+
+  await t.test('a running member outranks a server that was left behind', async t => {
+    await rm(join(dataDir, 'members', second.node, 'member.json'))
+    t.match(await lockkeeper('member', 'list', `--data-dir=${dataDir}`), { code: 0, stdout: memberA.memberId })
   })
 })
 

@@ -8,7 +8,6 @@ import type { ClusterFlags } from '../../config/options.ts'
 import { readK0sUnit } from '../../k0s/unit.ts'
 import * as durable from '../../lib/durable.ts'
 import { errorMessage, hasErrorCode, LockkeeperError, UsageError } from '../../lib/errors.ts'
-import { withOwnerOf } from '../../lib/privileges.ts'
 import { reportPercent } from '../../lib/progress.ts'
 import { formatOutput } from '../../lib/sanitize.ts'
 import { onInterrupt } from '../../lib/signals.ts'
@@ -17,10 +16,10 @@ import { requireReplaceable, streamBackup, writeBackup } from '../../member/back
 import type { BackupOptions, BackupSource, SourceState } from '../../member/backup/create.ts'
 import { withClusterAccess } from '../cluster.ts'
 import { ActionCommand } from '../command.ts'
-import { findLocalNode } from '../node.ts'
 import { jsonOption, withOptions } from '../options.ts'
 import type { JsonFlag } from '../options.ts'
-import { findStateFile, selectDataDir } from '../state-owner.ts'
+import { resolveTarget } from '../target.ts'
+import type { Target } from '../target.ts'
 
 const STDOUT = '-'
 const SELF_EXPLAINING_CODES = [
@@ -82,13 +81,13 @@ async function checkDestination (file: string): Promise<void> {
   throw new UsageError(`cannot back up to ${file}: it is ${kind}. Specify a file name, or - for stdout`)
 }
 
-async function createBackup (path: string, givenFlags: ClusterFlags, options: BackupOptions): Promise<BackupReport> {
-  const flags = { ...givenFlags, dataDir: await selectDataDir(givenFlags) }
+async function createBackup (path: string, flags: ClusterFlags, options: BackupOptions): Promise<BackupReport> {
+  const target = await resolveTarget(flags, { keepsRoot: true })
   // The invoking user creates and renames the file. Everything in between runs as the owner of the member's state.
   const withSource = async (write: (source: BackupSource) => Promise<SourceState>): Promise<SourceState> =>
-    withOwnerOf(findStateFile(flags.dataDir), async () => {
-      await rejectK0s(flags)
-      return withClusterAccess(flags, async ({ node, ...access }) =>
+    target.asOwner(async () => {
+      await rejectK0s(target)
+      return withClusterAccess(target, async ({ node, ...access }) =>
         write({ ...access, memberDir: node?.memberDir, savedSettings: node?.savedSettings }))
     })
   let sizeBytes = 0
@@ -112,9 +111,8 @@ async function createBackup (path: string, givenFlags: ClusterFlags, options: Ba
   return { path, sizeBytes, createdAt, node, clusterId, revision, etcdVersion, warnings }
 }
 
-async function rejectK0s (flags: ClusterFlags): Promise<void> {
-  if (flags.etcdEndpoints !== undefined) return
-  const node = await findLocalNode(flags)
+async function rejectK0s ({ explicitAccess, node }: Target): Promise<void> {
+  if (explicitAccess !== undefined) return
   if ((node === undefined ? await readK0sUnit() : node.server?.k0s) === undefined) return
   throw new UsageError('cannot back up a k0s cluster: k0s owns its etcd and its CAs. ' +
     'Run `k0s backup`, which includes everything that Lockkeeper needs')

@@ -29,7 +29,8 @@ import { jsonOption, withOptions } from '../options.ts'
 import type { JsonFlag } from '../options.ts'
 import { printResult } from '../output/result.ts'
 import { printWarning } from '../output/warnings.ts'
-import { findStateFile, selectDataDir } from '../state-owner.ts'
+import { resolveTarget } from '../target.ts'
+import type { Target } from '../target.ts'
 
 interface IssueFlags extends ClusterFlags, JsonFlag {
   readonly out: string
@@ -83,20 +84,20 @@ async function issue (name: string, flags: IssueFlags): Promise<void> {
     ? await asDirectoryOwner(async () => readBundleEndpoints(directory))
     : { urls: [], areExplicit: false }
   const endpoints = flags.endpoints ?? (previous.areExplicit ? previous.urls : undefined)
-  const cluster = await withAccessAsNode(flags, async access =>
+  const target = await resolveTarget(flags, { keepsRoot: true })
+  const cluster = await withAccessAsNode(target, async access =>
     ({ ...await readIssuer(access), endpoints: await chooseEndpoints(access, endpoints, previous.urls) }))
   const spec = { ...cluster, ...request, hasExplicitEndpoints: endpoints !== undefined }
   const bundle = await asDirectoryOwner(async () => writeClientBundle(directory, spec))
   // The record follows the files, because it clears the warning about the previous certificate.
   const validity = { issuedAtMs: Date.now(), expiresAtMs: Date.parse(bundle.expiresAt) }
-  const recorded = await tryRecord(flags, { ...request, ...validity, host: hostname(), directory, endpoints })
+  const recorded = await tryRecord(target, { ...request, ...validity, host: hostname(), directory, endpoints })
   printResult({ ...bundle, recorded }, flags, formatBundle)
 }
 
 /** Connects to etcd as the user who controls this node's state, and becomes root again afterward. */
-async function withAccessAsNode<T> (flags: ClusterFlags, action: (access: ClusterAccess) => Promise<T>): Promise<T> {
-  const dataDir = await selectDataDir(flags)
-  return withOwnerOf(findStateFile(dataDir), async () => withClusterAccess({ ...flags, dataDir }, action))
+async function withAccessAsNode<T> (target: Target, action: (access: ClusterAccess) => Promise<T>): Promise<T> {
+  return target.asOwner(async () => withClusterAccess(target, action))
 }
 
 async function readIssuer (access: ClusterAccess): Promise<Pick<ClientBundleSpec, 'ca' | 'trustBundle'>> {
@@ -135,8 +136,8 @@ async function chooseEndpoints (
 }
 
 /** Records the certificate, and reports whether etcd has confirmed that. Any failure is only a warning. */
-async function tryRecord (flags: ClusterFlags, record: ClientRecord): Promise<boolean> {
-  const result = await withAccessAsNode(flags, async ({ deps }) => recordClient(deps.store, record))
+async function tryRecord (target: Target, record: ClientRecord): Promise<boolean> {
+  const result = await withAccessAsNode(target, async ({ deps }) => recordClient(deps.store, record))
     .catch((error: unknown) => ({ ok: false, message: errorMessage(error) } as const))
   if (!result.ok) {
     printWarning(`cannot record the certificate in etcd: ${result.message}. The certificate works, but you may get ` +

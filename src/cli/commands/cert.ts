@@ -1,6 +1,5 @@
 import { Command } from 'commander'
 import { clusterOptions } from '../../config/options.ts'
-import type { ClusterFlags } from '../../config/options.ts'
 import { path } from '../../config/parse.ts'
 import { formatExpiry } from '../../lib/duration.ts'
 import { LockkeeperError } from '../../lib/errors.ts'
@@ -16,7 +15,7 @@ import type { JsonFlag } from '../options.ts'
 import { formatColumns } from '../output/columns.ts'
 import { printResult } from '../output/result.ts'
 import { printWarning } from '../output/warnings.ts'
-import { dropPrivilegesForNode } from '../state-owner.ts'
+import type { TargetedFlags } from '../target.ts'
 import { issueCommand } from './cert-issue.ts'
 import { renewCaCommand } from './renew-ca.ts'
 
@@ -29,7 +28,7 @@ export interface ClientSummary extends Pick<ClientRecord, 'name' | 'host' | 'dir
   readonly state: ExpiryState
 }
 
-interface ForgetFlags extends ClusterFlags, JsonFlag {
+interface ForgetFlags extends TargetedFlags, JsonFlag {
   readonly host?: string
   readonly out?: string
 }
@@ -44,13 +43,13 @@ export function certCommand (): Command {
 }
 
 function listCommand (): Command {
-  const command = new ActionCommand('list', { dropPrivileges: dropPrivilegesForNode })
+  const command = new ActionCommand('list', { dropPrivileges: 'for-target' })
     .summary('show when the client certificates expire')
     .description('Lists the certificates that `lockkeeper cert issue` has recorded on any node, with the earliest ' +
       'expiry first. For the members\' certificates, see `lockkeeper member list`.')
     .addOption(jsonOption())
-  return withOptions(command, clusterOptions()).action(async (flags: ClusterFlags & JsonFlag) => {
-    const records = await withClusterAccess(flags, async ({ deps }) => readRecords(deps.store))
+  return withOptions(command, clusterOptions()).action(async (flags: TargetedFlags & JsonFlag) => {
+    const records = await withClusterAccess(flags.target, async ({ deps }) => readRecords(deps.store))
     printResult(sortByExpiry(records).map(summarize), flags, formatTable)
   })
 }
@@ -65,7 +64,7 @@ async function readRecords (store: Store): Promise<readonly ClientRecord[]> {
 }
 
 function forgetCommand (): Command {
-  const command = new ActionCommand('forget', { dropPrivileges: dropPrivilegesForNode })
+  const command = new ActionCommand('forget', { dropPrivileges: 'for-target' })
     .summary('stop warning about the certificate of a retired client')
     .description('Deletes a client\'s records from `lockkeeper cert list`. This does not revoke its certificate, ' +
       'or delete its files. Exits with status 1 if no record matches.')
@@ -75,7 +74,7 @@ function forgetCommand (): Command {
     .addOption(jsonOption())
   return withOptions(command, clusterOptions()).action(async (name: string, flags: ForgetFlags) => {
     const selector = { name, host: flags.host, directory: flags.out }
-    const result = await withClusterAccess(flags, async ({ deps }) =>
+    const result = await withClusterAccess(flags.target, async ({ deps }) =>
       forgetClient(withLongTimeouts(deps.store), selector))
     if (!result.ok) {
       throw new LockkeeperError(`cannot confirm that ${name} is forgotten: ${result.message}. ${READ_FAILURE_HINT}`)

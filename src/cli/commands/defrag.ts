@@ -1,7 +1,6 @@
 import { hostname } from 'node:os'
 import type { Command } from 'commander'
 import { clusterOptions, defragTimeoutOption } from '../../config/options.ts'
-import type { ClusterFlags } from '../../config/options.ts'
 import { createDefragmenter } from '../../defrag/defragmenter.ts'
 import { defragmentCluster } from '../../defrag/run.ts'
 import type { DefragReport } from '../../defrag/run.ts'
@@ -16,7 +15,7 @@ import { jsonOption, withOptions } from '../options.ts'
 import type { JsonFlag } from '../options.ts'
 import { formatColumns } from '../output/columns.ts'
 import { printResult } from '../output/result.ts'
-import { dropPrivilegesForNode } from '../state-owner.ts'
+import type { TargetedFlags } from '../target.ts'
 
 const RUNBOOK = 'See "The database is full" in docs/runbooks.md'
 
@@ -24,7 +23,7 @@ const RUNBOOK = 'See "The database is full" in docs/runbooks.md'
 const FLUSH_HINT = 'Now run `sync` on the host of every member. ' +
   'Otherwise, a power failure can bring back the full database and the alarm.'
 
-interface DefragFlags extends ClusterFlags, JsonFlag {
+interface DefragFlags extends TargetedFlags, JsonFlag {
   readonly compact?: true
   readonly dryRun?: true
   /** In milliseconds. */
@@ -33,7 +32,7 @@ interface DefragFlags extends ClusterFlags, JsonFlag {
 
 /** Creates the `defrag` command. */
 export function defragCommand (): Command {
-  const command = new ActionCommand('defrag', { dropPrivileges: dropPrivilegesForNode })
+  const command = new ActionCommand('defrag', { dropPrivileges: 'for-target' })
     .summary('shrink the database of each member, and clear a NOSPACE alarm')
     .description('Defragments the voters one at a time, leader last, and stops if the cluster is degraded. Joiners ' +
       'wait meanwhile. Then clears a NOSPACE alarm if there is room. A member serves no requests while it is ' +
@@ -51,7 +50,7 @@ and 3 if nothing was changed because the cluster is unavailable, degraded or bus
 
 async function defrag (flags: DefragFlags): Promise<void> {
   const onProgress = (message: string): void => { process.stderr.write(`${sanitize(message)}\n`) }
-  const report = await withCluster(flags, async cluster => {
+  const report = await withCluster(flags.target, async cluster => {
     const interrupt = new AbortController()
     onInterrupt(() => {
       onProgress('stopping after the current step. Interrupt again to exit now and leave the join lock to expire')

@@ -15,7 +15,7 @@ import { systemClock } from '../../lib/clock.ts'
 import { hasErrorCode, LockkeeperError } from '../../lib/errors.ts'
 import { formatBackupStatus } from '../../member/backup/status.ts'
 import { serverMemberDir } from '../../member/state/discovery.ts'
-import { asMemberOwner, isMemberDirReserved } from '../../member/state/member-file.ts'
+import { asMemberOwner } from '../../member/state/member-file.ts'
 import { readLastFailure } from '../../platforms/systemd/systemctl.ts'
 import { errorFinding } from '../../status/findings.ts'
 import type { Finding } from '../../status/findings.ts'
@@ -24,12 +24,11 @@ import type { Cluster } from '../cluster.ts'
 import { ActionCommand } from '../command.ts'
 import { currentPod } from '../current-pod.ts'
 import { describeError, fileErrorRemediation } from '../errors.ts'
-import { findLocalNode } from '../node.ts'
 import { jsonOption, withOptions } from '../options.ts'
 import type { JsonFlag } from '../options.ts'
 import { printResult } from '../output/result.ts'
 import { choosePlatform, chooseServerStart } from '../platform.ts'
-import { dropPrivilegesForNode, listCandidateDirs } from '../state-owner.ts'
+import { resolveTarget } from '../target.ts'
 
 const JOURNAL_TIMEOUT_MS = 5_000
 const SEVERITY_WIDTH = 'WARNING  '.length
@@ -72,24 +71,22 @@ function formatFindings (findings: readonly Finding[]): string {
   ]).join('\n')
 }
 
-async function diagnose (requested: ClusterFlags): Promise<Report> {
+async function diagnose (flags: ClusterFlags): Promise<Report> {
   // Only root may read the journal. Best effort: this host may have no systemd, or one that hangs.
   const timeout = systemClock.sleep(JOURNAL_TIMEOUT_MS).then(() => undefined)
   const serviceFailure = await Promise.race([readLastFailure('etcd').catch(() => undefined), timeout])
   const refusal = await Promise.race([diagnoseLastStart().catch(() => undefined), timeout])
   // Any other finding would be a consequence, and its remedy could mislead.
-  if (refusal !== undefined && requested.etcdEndpoints === undefined) return { findings: [refusal] }
-  const flags = { ...requested, dataDir: await dropPrivilegesForNode(requested) }
+  if (refusal !== undefined && flags.etcdEndpoints === undefined) return { findings: [refusal] }
+  const target = await resolveTarget(flags)
   const pod = flags.etcdEndpoints === undefined ? currentPod : undefined
   const volumeFinding = pod && await diagnoseVolume(pod, serverMemberDir(flags.dataDir))
   if (volumeFinding !== undefined) return { findings: [volumeFinding] }
-  const node = flags.etcdEndpoints === undefined ? await findLocalNode(flags) : undefined
+  const node = flags.etcdEndpoints === undefined ? target.node : undefined
   const memberDir = node?.memberDir
   if (node === undefined && flags.etcdEndpoints === undefined) {
     // An empty pod reserves nothing until a cluster has agreed to take it.
-    const emptyDir = pod === undefined
-      ? listCandidateDirs(flags.dataDir).find(isMemberDirReserved)
-      : serverMemberDir(flags.dataDir)
+    const emptyDir = pod === undefined ? target.reservedDir : serverMemberDir(flags.dataDir)
     if (emptyDir !== undefined) return { findings: [await diagnoseMissingMember(choosePlatform(emptyDir))] }
   }
   const platform = memberDir === undefined ? undefined : choosePlatform(memberDir, serviceFailure)
@@ -100,11 +97,11 @@ async function diagnose (requested: ClusterFlags): Promise<Report> {
   const k0sFinding = mayBeK0s ? await diagnoseK0s() : undefined
   if (k0sFinding !== undefined) {
     // The checks need certificates that k0s may not have created yet, and a configuration that may be invalid.
-    const report = await withCluster(flags, runChecks).catch((): Report => ({ findings: [] }))
+    const report = await withCluster(target, runChecks).catch((): Report => ({ findings: [] }))
     return addK0sFinding(report, k0sFinding)
   }
-  if (platform === undefined || !existsSync(platform.memberDir.path)) return withCluster(flags, runChecks)
-  const report = await withCluster(flags, runChecks).catch((error: unknown): Report => {
+  if (platform === undefined || !existsSync(platform.memberDir.path)) return withCluster(target, runChecks)
+  const report = await withCluster(target, runChecks).catch((error: unknown): Report => {
     const remediation = hasErrorCode(error, 'ClusterIdMismatch')
       ? `To start it, ${platform.remedies.start}`
       : fileErrorRemediation(error, platform.memberDir.path) ?? 'If a certificate is missing or corrupt, restore it'

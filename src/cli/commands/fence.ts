@@ -32,7 +32,7 @@ import { confirm } from '../confirm.ts'
 import { selectMemberDir } from '../member-dir.ts'
 import { withOptions } from '../options.ts'
 import { choosePlatform } from '../platform.ts'
-import { dropPrivilegesForNode } from '../state-owner.ts'
+import { resolveTarget } from '../target.ts'
 
 /** The options with which both commands describe the cluster to stop. */
 interface StopFlags {
@@ -80,8 +80,7 @@ export function fenceCommand (): Command {
   withOptions(addStopOptions(command), clusterOptions())
   return command.action(async (clusterId: string, flags: StopFlags & ClusterFlags) => {
     const options = await readStopOptions(flags)
-    const dataDir = await dropPrivilegesForNode(flags)
-    await withCluster({ ...flags, dataDir }, async cluster => fence(cluster, clusterId, options))
+    await withCluster(await resolveTarget(flags), async cluster => fence(cluster, clusterId, options))
   })
 }
 

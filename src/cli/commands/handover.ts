@@ -3,12 +3,12 @@ import { path } from '../../config/parse.ts'
 import { handOverLeadership } from '../../member/etcd/handover.ts'
 import { MemberDir } from '../../member/state/directory.ts'
 import { ActionCommand } from '../command.ts'
+import { dropPrivilegesForMemberDir } from '../member-dir.ts'
 import { createProgressPrinter } from '../output/progress.ts'
-import { dropPrivilegesForNode } from '../state-owner.ts'
 
 /** Creates the `handover` subcommand, which etcd.service runs before it stops etcd. */
 export function handoverCommand (): Command {
-  return new ActionCommand('handover', { dropPrivileges: dropPrivilegesForNode })
+  return new ActionCommand('handover', { dropPrivileges: dropPrivilegesForMemberDir })
     .summary('transfer leadership away from the local member, before it is stopped')
     .description('For service managers that start etcd from the file that `lockkeeper join --etcd-env-file` writes. ' +
       'Run it before stopping etcd. If the member is the leader, transfers leadership to a voter that is caught up. ' +

@@ -4,7 +4,6 @@ import { isExemptFromProof } from '../../admission/rules/proof.ts'
 import { displayName, explainStaleView, findName, formatMember } from '../../admission/rules/quorum.ts'
 import type { ClusterView, ObservedMember } from '../../admission/rules/types.ts'
 import { clusterOptions, removalTimeoutOption } from '../../config/options.ts'
-import type { ClusterFlags } from '../../config/options.ts'
 import { createEtcdHttpClient, trustedPayload } from '../../etcd/probe/http-client.ts'
 import { LockkeeperError, RefusedError, UsageError } from '../../lib/errors.ts'
 import { hexId, memberId, primaryPeerUrl } from '../../lib/etcd.ts'
@@ -23,13 +22,13 @@ import type { JsonFlag } from '../options.ts'
 import { formatMemberTable } from '../output/members.ts'
 import { printResult } from '../output/result.ts'
 import { printWait, printWarning } from '../output/warnings.ts'
-import { dropPrivilegesForNode } from '../state-owner.ts'
+import type { TargetedFlags } from '../target.ts'
 
 /** An election begins within two election timeouts, and is repeated after a split vote. */
 const MAX_ELECTION_TIMEOUTS = 10
 const ELECTION_POLL_MS = 200
 
-interface RemoveFlags extends ClusterFlags {
+interface RemoveFlags extends TargetedFlags {
   readonly yes?: true
   /** In milliseconds. */
   readonly timeout: number
@@ -37,18 +36,18 @@ interface RemoveFlags extends ClusterFlags {
 
 /** Creates the `member list` subcommand. */
 export function listMembersCommand (): Command {
-  const command = new ActionCommand('list', { dropPrivileges: dropPrivilegesForNode })
+  const command = new ActionCommand('list', { dropPrivileges: 'for-target' })
     .summary('list the members of the cluster')
     .addOption(jsonOption())
-  return withOptions(command, clusterOptions()).action(async (flags: ClusterFlags & JsonFlag) => {
-    const view = await withCluster(flags, readViewOrFail)
+  return withOptions(command, clusterOptions()).action(async (flags: TargetedFlags & JsonFlag) => {
+    const view = await withCluster(flags.target, readViewOrFail)
     printResult(reportMembers(view), flags, ({ members }) => formatMemberTable(members))
   })
 }
 
 /** Creates the `member remove` subcommand. */
 export function removeCommand (): Command {
-  const command = new ActionCommand('remove', { dropPrivileges: dropPrivilegesForNode })
+  const command = new ActionCommand('remove', { dropPrivileges: 'for-target' })
     .summary('safely remove a member from the cluster')
     .description('Removes a member from the cluster, provided that quorum is preserved. Waits for any join in ' +
       'progress. The member\'s data is not deleted. A leader first transfers leadership if this command has access ' +
@@ -59,7 +58,7 @@ export function removeCommand (): Command {
     .option('-y, --yes', 'skip the confirmation prompt')
     .addOption(removalTimeoutOption())
   return withOptions(command, clusterOptions()).action(async (nameOrId: string, flags: RemoveFlags) => {
-    await withCluster(flags, async cluster => { await confirmAndRemove(cluster, nameOrId, flags) })
+    await withCluster(flags.target, async cluster => { await confirmAndRemove(cluster, nameOrId, flags) })
   })
 }
 

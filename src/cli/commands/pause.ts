@@ -3,7 +3,6 @@ import type { Command } from 'commander'
 import type { Pause } from '../../admission/rules/types.ts'
 import { setPause } from '../../admission/state/pause.ts'
 import { clusterOptions } from '../../config/options.ts'
-import type { ClusterFlags } from '../../config/options.ts'
 import { note } from '../../config/parse.ts'
 import { LockkeeperError } from '../../lib/errors.ts'
 import { invokingUserName } from '../../lib/privileges.ts'
@@ -11,18 +10,18 @@ import { withClusterAccess, withLongTimeouts } from '../cluster.ts'
 import { ActionCommand } from '../command.ts'
 import { confirm } from '../confirm.ts'
 import { withOptions } from '../options.ts'
-import { dropPrivilegesForNode } from '../state-owner.ts'
+import type { TargetedFlags } from '../target.ts'
 
 /** Creates the `lockkeeper pause` command. */
 export function pauseCommand (): Command {
-  const command = new ActionCommand('pause', { dropPrivileges: dropPrivilegesForNode })
+  const command = new ActionCommand('pause', { dropPrivileges: 'for-target' })
     .summary('pause admission of new members')
     .description('Pauses admission on all servers until you run `lockkeeper resume`, for example during an ' +
       'upgrade or a backup. A join that is already in progress completes; all other joiners wait. ' +
       'Dead-member cleanup is suspended too.')
     .option('--reason <text>', 'reason to show to waiting joiners', note, 'no reason given')
     .option('-y, --yes', 'skip the confirmation prompt')
-    .action(async (flags: ClusterFlags & { readonly reason: string, readonly yes?: true }) => {
+    .action(async (flags: TargetedFlags & { readonly reason: string, readonly yes?: true }) => {
       await confirm('Pause admission of new members?', flags.yes === true)
       const user = `${invokingUserName()}@${hostname()}`
       await savePause(flags, { user, reason: flags.reason, since: new Date().toISOString() })
@@ -33,16 +32,16 @@ export function pauseCommand (): Command {
 
 /** Creates the `lockkeeper resume` command. */
 export function resumeCommand (): Command {
-  const command = new ActionCommand('resume', { dropPrivileges: dropPrivilegesForNode })
+  const command = new ActionCommand('resume', { dropPrivileges: 'for-target' })
     .summary('resume admission of new members')
-    .action(async (flags: ClusterFlags) => {
+    .action(async (flags: TargetedFlags) => {
       await savePause(flags, undefined)
       process.stdout.write('admission resumed\n')
     })
   return withOptions(command, clusterOptions())
 }
 
-async function savePause (flags: ClusterFlags, pause: Pause | undefined): Promise<void> {
-  const result = await withClusterAccess(flags, async ({ deps }) => setPause(withLongTimeouts(deps.store), pause))
+async function savePause ({ target }: TargetedFlags, pause: Pause | undefined): Promise<void> {
+  const result = await withClusterAccess(target, async ({ deps }) => setPause(withLongTimeouts(deps.store), pause))
   if (!result.ok) throw new LockkeeperError(`cannot update the pause state in etcd: ${result.failure.message}`)
 }

@@ -3,13 +3,13 @@ import { path } from '../../config/parse.ts'
 import { recoverService } from '../../member/join/phases/recover.ts'
 import { MemberDir } from '../../member/state/directory.ts'
 import { ActionCommand } from '../command.ts'
+import { dropPrivilegesForMemberDir } from '../member-dir.ts'
 import { createProgressPrinter } from '../output/progress.ts'
 import { chooseJoinPlatform } from '../platform.ts'
-import { dropPrivilegesForNode } from '../state-owner.ts'
 
 /** Creates the `recover` subcommand, which etcd.service runs after etcd has exited by itself. */
 export function recoverCommand (): Command {
-  return new ActionCommand('recover', { dropPrivileges: dropPrivilegesForNode })
+  return new ActionCommand('recover', { dropPrivileges: dropPrivilegesForMemberDir })
     .summary('find out why etcd exited, and prepare the next start')
     .description('For service managers that start etcd from the file that `lockkeeper join --etcd-env-file` writes. ' +
       'Run it after etcd has exited by itself. Records a removal that a verified peer confirms, and makes the next ' +

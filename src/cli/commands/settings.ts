@@ -3,7 +3,6 @@ import { explainStaleView } from '../../admission/rules/quorum.ts'
 import type { ClusterView, StoredSettings } from '../../admission/rules/types.ts'
 import { updateSettings } from '../../admission/state/stored-settings.ts'
 import { clusterOptions } from '../../config/options.ts'
-import type { ClusterFlags } from '../../config/options.ts'
 import {
   fallbackValue, filterSettings, isEtcdSettingName, parseSettings, requireSettingName, resolveSettings, SETTING_NAMES
 } from '../../config/settings.ts'
@@ -26,7 +25,7 @@ import type { JsonFlag } from '../options.ts'
 import { formatColumns } from '../output/columns.ts'
 import { printResult } from '../output/result.ts'
 import { choosePlatform, remediesFor } from '../platform.ts'
-import { dropPrivilegesForNode } from '../state-owner.ts'
+import type { TargetedFlags } from '../target.ts'
 
 const RESTART_NOTE = 'etcd flags take effect when a member restarts.'
 const ATTACHED_HINT = 'This applies only to members that Lockkeeper manages, once you restart them, one at a time. ' +
@@ -50,14 +49,14 @@ interface SettingReport {
 
 /** Creates the `lockkeeper settings` command and its subcommands. */
 export function settingsCommand (): Command {
-  const show = new ActionCommand('show', { dropPrivileges: dropPrivilegesForNode })
+  const show = new ActionCommand('show', { dropPrivileges: 'for-target' })
     .summary('show the cluster settings, and the members that do not use them yet')
     .addOption(jsonOption())
-    .action(async (flags: ClusterFlags & JsonFlag) => withCluster(flags, async cluster => {
+    .action(async (flags: TargetedFlags & JsonFlag) => withCluster(flags.target, async cluster => {
       printResult(await reportSettings(cluster), flags, settings => formatSettingsTable(settings, cluster.node))
     }))
 
-  const set = new ActionCommand('set', { dropPrivileges: dropPrivilegesForNode })
+  const set = new ActionCommand('set', { dropPrivileges: 'for-target' })
     .summary('change cluster settings')
     .description(`Changes settings for all nodes. Admission settings take effect immediately. ${RESTART_NOTE}`)
     .argument('<name=value...>', `the settings to change: ${SETTING_NAMES.join(', ')}`)
@@ -67,19 +66,19 @@ Examples:
   lockkeeper settings set heartbeat-interval=250 election-timeout=2500
   lockkeeper settings set etcd-san=etcd.example.com,10.0.0.100
 `)
-    .action(async (assignments: readonly string[], flags: ClusterFlags) => {
+    .action(async (assignments: readonly string[], flags: TargetedFlags) => {
       const values = Object.fromEntries(assignments.map(parseAssignment))
-      await withCluster(flags, async cluster => change(cluster, current => ({ ...current, ...values })))
+      await withCluster(flags.target, async cluster => change(cluster, current => ({ ...current, ...values })))
     })
 
-  const unset = new ActionCommand('unset', { dropPrivileges: dropPrivilegesForNode })
+  const unset = new ActionCommand('unset', { dropPrivileges: 'for-target' })
     .summary('reset cluster settings to their defaults')
     .argument('<name...>', 'the settings to reset')
-    .action(async (args: readonly string[], flags: ClusterFlags) => {
+    .action(async (args: readonly string[], flags: TargetedFlags) => {
       const names = new Set<string>(args.map(requireSettingName))
       const omit = (current: Settings): StoredSettings =>
         Object.fromEntries(Object.entries(current).filter(([name]) => !names.has(name)))
-      await withCluster(flags, async cluster => change(cluster, omit))
+      await withCluster(flags.target, async cluster => change(cluster, omit))
     })
 
   const command = new Command('settings').summary('show and change the settings that all nodes share')

@@ -6,7 +6,6 @@ import { explainStaleView } from '../../admission/rules/quorum.ts'
 import type { ClusterView } from '../../admission/rules/types.ts'
 import type { AdmissionStatus, MembershipStatus } from '../../api/schemas.ts'
 import { clusterOptions } from '../../config/options.ts'
-import type { ClusterFlags } from '../../config/options.ts'
 import { probeApi } from '../../doctor/api-probe.ts'
 import { diagnoseConflicts, diagnoseOutage } from '../../doctor/recovery.ts'
 import { diagnoseK0s } from '../../guard/diagnosis.ts'
@@ -30,13 +29,13 @@ import { withOptions } from '../options.ts'
 import type { JsonFlag } from '../options.ts'
 import { formatMemberTable } from '../output/members.ts'
 import { choosePlatform } from '../platform.ts'
-import { dropPrivilegesForNode } from '../state-owner.ts'
+import type { TargetedFlags } from '../target.ts'
 import { withTokens } from '../token-store.ts'
 
 const WATCH_INTERVAL_MS = 500
 const PAGE_TOKEN_TTL_MS = 12 * 3_600_000
 
-interface StatusFlags extends ClusterFlags, JsonFlag {
+interface StatusFlags extends TargetedFlags, JsonFlag {
   readonly watch?: true
   readonly open?: true
 }
@@ -45,7 +44,7 @@ type StatusReport = MembershipStatus & { readonly admission: AdmissionStatus }
 
 /** Creates the `lockkeeper status` command. */
 export function statusCommand (): Command {
-  const command = new ActionCommand('status', { dropPrivileges: dropPrivilegesForNode })
+  const command = new ActionCommand('status', { dropPrivileges: 'for-target' })
     .summary('show cluster membership and admission status')
     .description('Shows the members, the failure tolerance, the join in progress, the queue, and anything that ' +
       'blocks admission. Exits with status 1 unless etcd confirms that it has quorum.')
@@ -54,7 +53,7 @@ export function statusCommand (): Command {
     .option('--json', 'print output as JSON (one line per change with --watch)')
   return withOptions(command, clusterOptions()).action(async (flags: StatusFlags) => {
     if (flags.open === true) return printPageLink(flags)
-    return withCluster(flags, async cluster => printStatus(cluster, flags))
+    return withCluster(flags.target, async cluster => printStatus(cluster, flags))
   })
 }
 

@@ -1,7 +1,6 @@
 import { Command, Option } from 'commander'
 import { cancelJoins } from '../../admission/removal.ts'
 import { clusterOptions } from '../../config/options.ts'
-import type { ClusterFlags } from '../../config/options.ts'
 import { httpsUrl, note, path } from '../../config/parse.ts'
 import { UsageError } from '../../lib/errors.ts'
 import { createPreShared } from '../../member/bootstrap/pre-shared.ts'
@@ -17,7 +16,7 @@ import { jsonOption, withOptions } from '../options.ts'
 import type { JsonFlag } from '../options.ts'
 import { formatColumns } from '../output/columns.ts'
 import { printResult } from '../output/result.ts'
-import { dropPrivilegesForNode } from '../state-owner.ts'
+import type { TargetedFlags } from '../target.ts'
 import { withTokens } from '../token-store.ts'
 import type { TokenAccess } from '../token-store.ts'
 
@@ -39,7 +38,7 @@ interface LimitFlags {
   readonly description?: string
 }
 
-interface CreateFlags extends ClusterFlags, LimitFlags {
+interface CreateFlags extends TargetedFlags, LimitFlags {
   readonly role: TokenRole
   readonly format?: TokenFormat
   readonly withCaKeys?: true
@@ -90,7 +89,7 @@ Example:
 }
 
 function createCommand (): Command {
-  const command = new ActionCommand('create', { dropPrivileges: dropPrivilegesForNode })
+  const command = new ActionCommand('create', { dropPrivileges: 'for-target' })
     .summary('create a token')
     .description('Creates a token and prints it to stdout. The token cannot be displayed again.')
     .addOption(new Option('--role <role>', 'role to grant: a controller can join, a viewer can read, ' +
@@ -154,10 +153,10 @@ async function createToken (access: TokenAccess, spec: TokenSpec, format: TokenF
 }
 
 function listTokensCommand (): Command {
-  return new ActionCommand('list', { dropPrivileges: dropPrivilegesForNode })
+  return new ActionCommand('list', { dropPrivileges: 'for-target' })
     .summary('list tokens, without their secrets')
     .addOption(jsonOption())
-    .action(async (flags: ClusterFlags & JsonFlag) => withTokens(flags, async ({ tokens, toError }) => {
+    .action(async (flags: TargetedFlags & JsonFlag) => withTokens(flags, async ({ tokens, toError }) => {
       const result = await tokens.list()
       if (!result.ok) throw toError('list tokens', result)
       printResult(result.tokens, flags, formatTokenTable)
@@ -174,10 +173,10 @@ function formatTokenTable (tokens: readonly TokenInfo[]): string {
 }
 
 function revokeCommand (): Command {
-  return new ActionCommand('revoke', { dropPrivileges: dropPrivilegesForNode })
+  return new ActionCommand('revoke', { dropPrivileges: 'for-target' })
     .argument('<id...>', 'token IDs from `lockkeeper token list`, without the secret')
     .summary('revoke tokens, and evict any unstarted members they admitted')
-    .action(async (args: readonly string[], flags: ClusterFlags) => withTokens(flags, async ({ tokens, toError }) => {
+    .action(async (args: readonly string[], flags: TargetedFlags) => withTokens(flags, async ({ tokens, toError }) => {
       // Also accept a full token or the name of its Kubernetes Secret, but never echo the secret part.
       for (const id of args.map(arg => arg.replace(/^bootstrap-token-/, '').split('.')[0] ?? '')) {
         if (!isTokenId(id)) throw new UsageError('invalid token ID: expected 6 characters. See `lockkeeper token list`')
@@ -185,7 +184,7 @@ function revokeCommand (): Command {
         if (!result.ok) throw toError(`revoke token ${id}`, result)
         process.stdout.write(`token ${id} ${result.existed ? 'revoked' : 'not found'}\n`)
         // Best effort: tokens stored in Kubernetes can be revoked from a host that has no access to etcd.
-        const isCanceled = await withCluster(flags, async cluster => {
+        const isCanceled = await withCluster(flags.target, async cluster => {
           return cancelJoins({ ...cluster, replicaId: 'command line' }, id)
         }).catch(() => false)
         if (!isCanceled) {

@@ -1,7 +1,6 @@
 /** Logging for one-shot commands. */
 import { NOOP_LOGGER } from '../../admission/ports.ts'
 import type { AdmissionLogger } from '../../admission/ports.ts'
-import { skipRepeats } from '../../lib/progress.ts'
 import { sanitize } from '../../lib/sanitize.ts'
 
 /** Prints warnings to stderr and discards everything else. */
@@ -17,9 +16,6 @@ export const WARNINGS_ONLY: AdmissionLogger = {
 export function printWarning (message: string): void {
   process.stderr.write(`warning: ${sanitize(message)}\n`)
 }
-
-/** Like {@link printWarning}, for a check that a command may repeat. */
-export const printWarningOnce = skipRepeats(printWarning)
 
 /** Prints to stderr why a command is waiting. */
 export function printWait (message: string): void {

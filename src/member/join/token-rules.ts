@@ -2,7 +2,7 @@
  * Decides which existing member a join is meant for, and what its token may change. A host may have members of several
  * clusters, and a member may have a token that is old. These are pure functions.
  */
-import type { DryRunBody } from '../api/responses.ts'
+import type { ClusterIdentity, ClusterMatch } from '../../etcd/cluster-identity.ts'
 import type { MemberIds } from '../storage/wal.ts'
 
 /** A stopped member whose name was generated, compared with the options of a join that names no member. */
@@ -50,26 +50,14 @@ export interface RestartFacts {
 }
 
 /**
- * The cluster that the token's server reports, compared with the member's. `unlisted` means that it has the member's
- * cluster ID, but not the member. An etcd that is re-created with the same flags has its old ID.
+ * Returns a member's identity, to compare it with the response to a dry run.
+ * @param isEstablished false for a joiner that may have been evicted, and then rejoins by itself
  */
-export type TokenCluster = 'same' | 'other' | 'unlisted' | 'unknown'
-
-/**
- * Compares a member's cluster with the response to a dry run.
- * @param member `isEstablished` is false for a joiner that may have been evicted, and then rejoins by itself
- */
-export function compareClusters (
-  member: MemberIds & { readonly isEstablished: boolean },
-  { clusterId, memberIds }: Pick<DryRunBody, 'clusterId' | 'memberIds'>
-): TokenCluster {
-  if (clusterId === undefined) return 'unknown'
-  if (clusterId !== member.clusterId) return 'other'
-  const isUnlisted = memberIds !== undefined && !memberIds.includes(member.memberId)
-  return isUnlisted && member.isEstablished ? 'unlisted' : 'same'
+export function identifyMember ({ clusterId, memberId }: MemberIds, isEstablished: boolean): ClusterIdentity {
+  return { clusterId, memberIds: isEstablished ? [memberId] : [] }
 }
 
-/** Names the cluster of a token, for a member that {@link compareClusters} did not find in it. */
+/** Names the cluster of a token, for a member that is not in it. */
 export function describeOtherCluster (memberClusterId: string, tokenClusterId: string): string {
   if (tokenClusterId !== memberClusterId) return `cluster ${tokenClusterId}`
   return 'a cluster with the same ID that does not list it. Either the member was removed, or the cluster was ' +
@@ -97,7 +85,7 @@ export function decideServerQuery ({ isNamed, isService, isMove, knowsServers }:
 export type TokenDecision = 'use-token' | 'use-token-and-warn' | 'ignore-token' | 'ignore-token-and-move' | 'refuse'
 
 /** Decides what a token does to a member that has its data. A member that is named always starts. */
-export function decideTokenUse (facts: RestartFacts, cluster: TokenCluster): TokenDecision {
+export function decideTokenUse (facts: RestartFacts, cluster: ClusterMatch): TokenDecision {
   const { isNamed, isMove, hasSameCa, knowsServers } = facts
   switch (cluster) {
     case 'same':

@@ -3,6 +3,8 @@ import { readdir } from 'node:fs/promises'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
 import { normalizePeerUrl } from '../../admission/rules/peer-url.ts'
+import { compareClusters } from '../../etcd/cluster-identity.ts'
+import type { ClusterMatch } from '../../etcd/cluster-identity.ts'
 import { systemClock } from '../../lib/clock.ts'
 import { isLocked } from '../../lib/directory-lock.ts'
 import { ignoreNotFound } from '../../lib/errors.ts'
@@ -19,9 +21,9 @@ import { isActive, isEstablished, readMemberFile } from '../state/member-file.ts
 import type { AdmittedMember, MemberFile } from '../state/member-file.ts'
 import type { JoinContext, JoinOptions } from './context.ts'
 import {
-  compareClusters, decideServerQuery, decideTokenUse, describeOtherCluster, preferMembers
+  decideServerQuery, decideTokenUse, describeOtherCluster, identifyMember, preferMembers
 } from './token-rules.ts'
-import type { RestartFacts, StoppedMember, TokenCluster, TokenDecision } from './token-rules.ts'
+import type { RestartFacts, StoppedMember, TokenDecision } from './token-rules.ts'
 
 /** A server without quorum responds only after its calls to etcd have timed out. etcd.service allows 10 s in all. */
 const QUERY_TIMEOUT_MS = 6_000
@@ -77,7 +79,7 @@ async function knowsServers (memberDir: MemberDir, member: MemberFile, token: Jo
 
 export interface TokenAssessment {
   readonly decision: TokenDecision
-  readonly cluster: TokenCluster
+  readonly cluster: ClusterMatch
   /** Says which clusters the member and the token belong to, for a decision other than `use-token`. */
   readonly message: string
 }
@@ -102,7 +104,7 @@ export async function assessToken (
   context.signal.throwIfAborted()
 
   const { node, clusterId } = member
-  const cluster = compareClusters({ ...member, isEstablished: isEstablished(context.memberDir, member) }, dryRun)
+  const cluster = compareClusters(identifyMember(member, isEstablished(context.memberDir, member)), dryRun)
   const tokenCluster = dryRun.clusterId === undefined
     ? `the token's server ${token.server} did not confirm that, as when it is down or the token has expired`
     : `the token is for ${describeOtherCluster(clusterId, dryRun.clusterId)}`
@@ -148,7 +150,7 @@ export function reportToken (context: JoinContext, member: AdmittedMember, asses
 }
 
 function adviseOnToken (
-  { isNamed, defaultName, platform: { remedies } }: JoinContext, { memberId }: AdmittedMember, cluster: TokenCluster
+  { isNamed, defaultName, platform: { remedies } }: JoinContext, { memberId }: AdmittedMember, cluster: ClusterMatch
 ): string {
   if (cluster === 'unlisted') return rejoinHint(memberId, remedies)
   const selectMember = `To start or move this member, set --name to ${defaultName}. To add another, set --name to a ` +

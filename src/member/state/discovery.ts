@@ -1,7 +1,8 @@
 /** Finds the member on this host, for the server and for commands that are not given a member directory. */
 import { existsSync, readdirSync } from 'node:fs'
 import { readdir } from 'node:fs/promises'
-import { basename, dirname, join } from 'node:path'
+import { dirname, join } from 'node:path'
+import { defaultDataDir } from '../../config/options.ts'
 import { hasErrorCode, ignoreNotFound, LockkeeperError, UsageError } from '../../lib/errors.ts'
 import { findPathOwner } from '../../lib/path-owner.ts'
 import { isRoot } from '../../lib/privileges.ts'
@@ -14,6 +15,11 @@ export interface HostMember {
   readonly memberDir: MemberDir
   readonly member: ActiveMember
   readonly hasData: boolean
+}
+
+export interface HostMembers {
+  readonly members: readonly HostMember[]
+  readonly unreadable: ReadonlyArray<{ readonly memberDir: MemberDir, readonly error: unknown }>
 }
 
 /** Returns the directory of the member that `lockkeeper init` creates and `lockkeeper run` runs. */
@@ -32,9 +38,8 @@ export function serviceMemberDir (serverDir: string): MemberDir {
  * @throws Error if the directory for joiners is unreadable, because it may hide a member
  */
 export function listMemberDirs (serverDir: string): MemberDir[] {
-  // Any other directory in /var/lib is mistyped, or belongs to another node.
-  const isDefaultName = basename(serverDir) === 'lockkeeper'
-  const serviceDirs = isDefaultName ? [serviceMemberDir(serverDir)] : []
+  // Any other directory is mistyped, or belongs to another node.
+  const serviceDirs = serverDir === defaultDataDir({}, true) ? [serviceMemberDir(serverDir)] : []
   return [...listOwnMemberDirs(serverDir), ...serviceDirs]
 }
 
@@ -64,24 +69,30 @@ export async function listLocalMembers (membersDir: string): Promise<string[]> {
 /**
  * Lists the active members in the given directories. Those that have lost their data count only if all have. Root
  * reads each as its owner, and must switch to that user before it acts on the member.
- * @throws Error if a member's files are unreadable
  */
-export async function listHostMembers (directories: readonly MemberDir[]): Promise<HostMember[]> {
+export async function listHostMembers (directories: readonly MemberDir[]): Promise<HostMembers> {
   const members: HostMember[] = []
+  const unreadable: Array<HostMembers['unreadable'][number]> = []
   for (const memberDir of directories.filter(isMemberDirReserved)) {
-    const found = await asMemberOwner(memberDir, async () => readHostMember(memberDir))
-    if (found !== undefined) members.push(found)
+    try {
+      const found = await asMemberOwner(memberDir, async () => readHostMember(memberDir))
+      if (found !== undefined) members.push(found)
+    } catch (error) {
+      unreadable.push({ memberDir, error })
+    }
   }
   const withData = members.filter(({ hasData }) => hasData)
-  return withData.length > 0 ? withData : members
+  return { members: withData.length > 0 ? withData : members, unreadable }
 }
 
 /**
  * Returns the first of {@link listHostMembers}, for a process that acts on it.
  * @throws LockkeeperError in the same case as {@link readTrustedMember}, or if the members are in several clusters
+ * @throws Error if a member's files are unreadable
  */
 export async function findHostMember (directories: readonly MemberDir[]): Promise<HostMember | undefined> {
-  const members = await listHostMembers(directories)
+  const { members, unreadable } = await listHostMembers(directories)
+  if (unreadable[0] !== undefined) throw unreadable[0].error
   const clusterIds = new Set(members.map(({ member }) => member.clusterId))
   if (clusterIds.size > 1) {
     throw new UsageError(`cannot select a member: this host has ${formatHostMembers(members)}. ` +

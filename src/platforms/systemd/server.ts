@@ -7,6 +7,7 @@ import type { ClusterView } from '../../admission/rules/types.ts'
 import { parseEtcdAccess, requireBothOrNeither } from '../../config/etcd-access.ts'
 import type { EtcdAccess } from '../../config/etcd-access.ts'
 import type { ServeFlags } from '../../config/options.ts'
+import { compareClusters, identifyCluster } from '../../etcd/cluster-identity.ts'
 import { loadEtcdOptions, toAdmissionDeps, withEtcd } from '../../etcd/connect.ts'
 import type { EtcdOptions } from '../../etcd/connect.ts'
 import { describeAttachment } from '../../k0s/attachment.ts'
@@ -34,7 +35,7 @@ import { checkListenAddress } from '../../server/address.ts'
 import { bindingPath, readBinding } from '../../server/binding-file.ts'
 import { checkServerReady } from '../../server/health.ts'
 import type { Readiness } from '../../server/health.ts'
-import { readRosterIds, sharesMember } from '../../server/roster.ts'
+import { readRosterIdentity } from '../../server/roster.ts'
 import { asServerOwner, readServerFile, serverFilePath } from '../../server/server-file.ts'
 import { isHiddenFromServices, listAccessChecks } from './preflight/access.ts'
 import { runChecks } from './preflight/checks.ts'
@@ -179,11 +180,12 @@ async function planAttached (request: ServerRequest, access: EtcdAccess, context
 
 /** With the former cluster's --pki-dir, any token of the new one could get a certificate for the former. */
 async function requireOptionsFitCluster (
-  { flags, keptOptions = [] }: ServerRequest, dataDir: string, { members }: ClusterView
+  { flags, keptOptions = [] }: ServerRequest, dataDir: string, view: ClusterView
 ): Promise<void> {
   // At the same endpoints, other members are usually the result of a restore.
   const hasNewEndpoints = !isDeepStrictEqual((await readServerFile(dataDir))?.etcd.endpoints, flags.etcdEndpoints)
-  const isOtherCluster = hasNewEndpoints && sharesMember(await readRosterIds(dataDir), members) === false
+  const match = compareClusters(await readRosterIdentity(dataDir), identifyCluster(view))
+  const isOtherCluster = hasNewEndpoints && (match === 'other' || match === 'unlisted')
   if (keptOptions.length === 0 || !isOtherCluster) return
   const options = keptOptions.map(name => `--${name}`).join(' and ')
   throw new UsageError(`cannot keep ${options} from the installed server: --etcd-endpoints leads to another cluster ` +

@@ -3,6 +3,7 @@ import { readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
 import { readViewOrFail, withCluster } from '../../../src/cli/cluster.ts'
+import { resolveTarget } from '../../../src/cli/target.ts'
 import { hexId, memberId } from '../../../src/lib/etcd.ts'
 import { signNotice } from '../../../src/member/fencing/notice.ts'
 import { putConflict } from '../../../src/member/fencing/records.ts'
@@ -87,7 +88,7 @@ t.test('a split brain that the server has recorded is critical, although every m
   const server = await startServer(t)
   const page = await openPage(t, browser, await createSignInLink(server))
   await waitForPage(page, { level: 'ok' })
-  await withCluster({ dataDir: server.dataDir }, async cluster => {
+  await withCluster(await resolveTarget({ dataDir: server.dataDir }), async cluster => {
     const clusterId = hexId(memberId((await readViewOrFail(cluster)).clusterId))
     const rival = { supersededBy: 'abc', peerUrl: await freeUrl('https'), issuedAt: new Date().toISOString() }
     const notice = signNotice({ clusterId, ...rival }, await readFile(cluster.node?.caKeyFile ?? '', 'utf8'))

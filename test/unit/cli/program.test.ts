@@ -38,7 +38,8 @@ t.test('every command declares when it drops root, and only the installer keeps 
     const dataDir = command.options.find(({ long }) => long === '--data-dir')
     const mayKeepRoot = dataDir === undefined || command.parent?.name() === 'install'
     t.equal(dropPrivileges === 'never', mayKeepRoot, command.name())
-    if (typeof dropPrivileges === 'function') t.ok(dataDir?.defaultValue ?? dataDir?.mandatory, 'it has a directory')
+    const dropsFirst = typeof dropPrivileges === 'function' || dropPrivileges === 'for-target'
+    if (dropsFirst) t.ok(dataDir?.defaultValue ?? dataDir?.mandatory, 'it has a directory')
   }
 })
 

@@ -3,8 +3,9 @@ import { join } from 'node:path'
 import t from 'tap'
 import { NOOP_LOGGER } from '../../../src/admission/ports.ts'
 import type { ClusterView, JoinRecord } from '../../../src/admission/rules/types.ts'
+import { compareClusters, identifyCluster } from '../../../src/etcd/cluster-identity.ts'
 import { createCa } from '../../../src/pki/certificates.ts'
-import { readRosterIds, sharesMember, trackRoster } from '../../../src/server/roster.ts'
+import { readRosterIdentity, trackRoster } from '../../../src/server/roster.ts'
 import { until } from '../../support/until.ts'
 import { view, voter } from '../../support/views.ts'
 
@@ -39,13 +40,13 @@ t.test('a server does not sign for the members of a cluster that it served with 
 t.test('a roster identifies its cluster by any one member, and a missing roster identifies none', async t => {
   const dataDir = t.testdir()
   const [first, second, third] = [voter('m1'), voter('m2'), voter('m3')]
-  t.equal(sharesMember(await readRosterIds(dataDir), [first]), undefined)
+  const compare = async (...members: Array<typeof first>): Promise<string> =>
+    compareClusters(await readRosterIdentity(dataDir), identifyCluster(view(members)))
+  t.equal(await compare(first), 'unknown')
   await trackRoster(dataDir, viewSource(view([first, second])), NOOP_LOGGER)
   await until('the roster is saved', () => existsSync(join(dataDir, 'roster.json')))
-  const ids = await readRosterIds(dataDir)
-  t.equal(sharesMember(ids, [second, third]), true)
-  t.equal(sharesMember(ids, [third]), false)
-  t.equal(sharesMember(ids, []), undefined)
+  t.equal(await compare(second, third), 'same')
+  t.equal(await compare(third), 'unlisted')
 })
 
 t.test('a member keeps its secret if a client deletes its record while the server is down', async t => {

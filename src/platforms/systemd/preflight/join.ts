@@ -4,6 +4,7 @@ import { existsSync } from 'node:fs'
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { compareClusters } from '../../../etcd/cluster-identity.ts'
 import type { ErrorCode } from '../../../lib/error-codes.ts'
 import { hasErrorCode } from '../../../lib/errors.ts'
 import { ApiConnectionError } from '../../../member/api/client.ts'
@@ -15,7 +16,7 @@ import { findMoveBlocker } from '../../../member/join/address-change.ts'
 import type { JoinContext, JoinOptions } from '../../../member/join/context.ts'
 import { joinCluster } from '../../../member/join/join.ts'
 import { checkHasPeerCertificate, checkIdentity, describeCluster } from '../../../member/join/phases/adopt.ts'
-import { compareClusters, describeOtherCluster } from '../../../member/join/token-rules.ts'
+import { describeOtherCluster, identifyMember } from '../../../member/join/token-rules.ts'
 import type { PlanContext } from '../../../member/plan/context.ts'
 import { FOREIGN_ETCD_HINT, rejoinHint } from '../../../member/remedies.ts'
 import type { MemberDir } from '../../../member/state/directory.ts'
@@ -84,7 +85,7 @@ export async function checkSameCluster (
   const request = { node: stored.name, peerAddress: stored.peerUrls[0] ?? '' }
   const dryRun = await describeCluster({ token: async () => token, signal }, request)
   const hasRun = !isAdmitted(state) || await asMemberOwner(memberDir, async () => isEstablished(memberDir, state))
-  const cluster = compareClusters({ memberId: stored.id, clusterId: stored.clusterId, isEstablished: hasRun }, dryRun)
+  const cluster = compareClusters(identifyMember({ memberId: stored.id, clusterId: stored.clusterId }, hasRun), dryRun)
   // A rerun may use a token that has since expired. Its CA still identifies the cluster.
   const hasSameCa = state?.server === undefined || isSameCa(state.server.ca, token.ca)
   if (cluster === 'same' || (cluster === 'unknown' && hasSameCa)) return

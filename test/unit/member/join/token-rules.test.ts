@@ -1,9 +1,11 @@
 import t from 'tap'
+import { compareClusters } from '../../../../src/etcd/cluster-identity.ts'
+import type { ClusterMatch } from '../../../../src/etcd/cluster-identity.ts'
 import {
-  compareClusters, decideServerQuery, decideTokenUse, preferMembers
+  decideServerQuery, decideTokenUse, identifyMember, preferMembers
 } from '../../../../src/member/join/token-rules.ts'
 import type {
-  MemberPreference, RestartFacts, ServerQuery, StoppedMember, TokenCluster, TokenDecision
+  MemberPreference, RestartFacts, ServerQuery, StoppedMember, TokenDecision
 } from '../../../../src/member/join/token-rules.ts'
 
 const RESTART: RestartFacts = { isNamed: false, isService: false, isMove: false, hasSameCa: true, knowsServers: true }
@@ -54,17 +56,18 @@ t.test('a start waits for the token\'s server only if the token could change som
 })
 
 t.test('a cluster with the member\'s ID is its own only if it lists the member', async t => {
-  const member = { memberId: '1', clusterId: 'a', isEstablished: true }
+  const ids = { memberId: '1', clusterId: 'a' }
+  const member = identifyMember(ids, true)
   t.equal(compareClusters(member, {}), 'unknown')
   t.equal(compareClusters(member, { clusterId: 'b', memberIds: ['1'] }), 'other')
   t.equal(compareClusters(member, { clusterId: 'a' }), 'same', 'without quorum')
   t.equal(compareClusters(member, { clusterId: 'a', memberIds: ['1', '2'] }), 'same')
   t.equal(compareClusters(member, { clusterId: 'a', memberIds: ['2'] }), 'unlisted')
-  t.equal(compareClusters({ ...member, isEstablished: false }, { clusterId: 'a', memberIds: ['2'] }), 'same', 'evicted')
+  t.equal(compareClusters(identifyMember(ids, false), { clusterId: 'a', memberIds: ['2'] }), 'same', 'evicted')
 })
 
 t.test('a token changes only a member of its own cluster', async t => {
-  const cases: Record<string, [Partial<RestartFacts>, TokenCluster, TokenDecision]> = {
+  const cases: Record<string, [Partial<RestartFacts>, ClusterMatch, TokenDecision]> = {
     'servers with a new issuer': [NEW_CA, 'same', 'use-token'],
     'a confirmed move': [MOVE, 'same', 'use-token'],
     'a server that is down': [{}, 'unknown', 'use-token'],
@@ -92,7 +95,7 @@ t.test('in every combination, a named member starts, and silence alone refuses n
   }
   const listViolations = (holds: (facts: RestartFacts) => boolean): RestartFacts[] =>
     combinations.filter(facts => !holds(facts))
-  const starts = (facts: RestartFacts, cluster: TokenCluster): boolean => decideTokenUse(facts, cluster) !== 'refuse'
+  const starts = (facts: RestartFacts, cluster: ClusterMatch): boolean => decideTokenUse(facts, cluster) !== 'refuse'
   t.strictSame(listViolations(facts => starts(facts, 'same')), [])
   t.strictSame(listViolations(facts => starts(facts, 'other') === facts.isNamed), [])
   t.strictSame(listViolations(facts => starts(facts, 'unknown') === (facts.isNamed || !facts.isMove)), [])

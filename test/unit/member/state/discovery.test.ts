@@ -2,7 +2,7 @@ import { mkdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
 import { MemberDir } from '../../../../src/member/state/directory.ts'
-import { findHostMember, listMemberDirs } from '../../../../src/member/state/discovery.ts'
+import { findHostMember, listHostMembers, listMemberDirs } from '../../../../src/member/state/discovery.ts'
 import { writeMemberFile } from '../../../../src/member/state/member-file.ts'
 import type { AdmittedMember } from '../../../../src/member/state/member-file.ts'
 import { temporaryDirectory } from '../../../support/server.ts'
@@ -17,8 +17,8 @@ const member: AdmittedMember = {
   etcd: { endpoint: 'https://127.0.0.1:2379', ca: undefined, cert: undefined, key: undefined }
 }
 
-t.test('finds a member in the server\'s, the default or the systemd data directory', async t => {
-  for (const memberDir of ['lockkeeper/member', 'lockkeeper/members/m2', 'etcd']) {
+t.test('finds a member in the server\'s or the default data directory', async t => {
+  for (const memberDir of ['lockkeeper/member', 'lockkeeper/members/m2']) {
     const root = await temporaryDirectory(t)
     await writeMemberFile(new MemberDir(join(root, memberDir)), { ...member, phase: 'started' })
     t.match(await findHostMember(listMemberDirs(join(root, 'lockkeeper'))),
@@ -36,10 +36,21 @@ t.test('prefers a member that has rejoined to one that has lost its data', async
   t.equal((await findHostMember(listMemberDirs(dataDir)))?.memberDir.path, rejoinedDir)
 })
 
-t.test('a mistyped data directory does not lead to the member of etcd.service', async t => {
+t.test('only the default data directory leads to the member of etcd.service', async t => {
+  const listPaths = (dataDir: string): string[] => listMemberDirs(dataDir).map(({ path }) => path)
+  t.ok(listPaths('/var/lib/lockkeeper').includes('/var/lib/etcd'))
+  t.same(listPaths('/var/lib/lockeeper'), ['/var/lib/lockeeper/member'])
   const root = await temporaryDirectory(t)
   await writeMemberFile(new MemberDir(join(root, 'etcd')), member)
-  t.equal(await findHostMember(listMemberDirs(join(root, 'lockeeper'))), undefined)
+  t.equal(await findHostMember(listMemberDirs(join(root, 'lockkeeper'))), undefined)
+})
+
+t.test('an unreadable member does not hide the others', async t => {
+  const dataDir = await temporaryDirectory(t)
+  await mkdir(join(dataDir, 'members', 'a', 'member.json'), { recursive: true })
+  await writeMemberFile(new MemberDir(join(dataDir, 'members', 'b')), member)
+  t.match(await listHostMembers(listMemberDirs(dataDir)),
+    { members: [{ member: { node: 'm2' } }], unreadable: [{ memberDir: { path: join(dataDir, 'members', 'a') } }] })
 })
 
 t.test('a server does not choose between members of different clusters', async t => {

@@ -1,0 +1,158 @@
+/**
+ * Resolves, once, what an operator's command acts on: the cluster, the way to reach it, and this host's state for it.
+ * The state is selected as root, but is read only as the user who controls it; see src/lib/privileges.ts.
+ */
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
+import { parseEtcdAccess } from '../config/etcd-access.ts'
+import type { EtcdAccess } from '../config/etcd-access.ts'
+import type { ClusterFlags } from '../config/options.ts'
+import type { ExpectedCluster } from '../etcd/client/bound-endpoint.ts'
+import { isLocked } from '../lib/directory-lock.ts'
+import { hasErrorCode, UsageError } from '../lib/errors.ts'
+import { pollUntil } from '../lib/poll.ts'
+import { dropPrivilegesFor, pinOwnerOf } from '../lib/privileges.ts'
+import type { AsOwner } from '../lib/privileges.ts'
+import { MemberDir } from '../member/state/directory.ts'
+import {
+  formatHostMembers, ignoreInaccessible, listHostMembers, listMemberDirs, serverMemberDir
+} from '../member/state/discovery.ts'
+import type { HostMembers } from '../member/state/discovery.ts'
+import { isAdmitted, isMemberDirReserved, readMemberFile } from '../member/state/member-file.ts'
+import { isInstalled, SERVICES } from '../platforms/systemd/units.ts'
+import type { ServiceRole } from '../platforms/systemd/units.ts'
+import { readRosterClusterId } from '../server/roster.ts'
+import { asServerOwner, serverFilePath } from '../server/server-file.ts'
+import type { ServerFile } from '../server/server-file.ts'
+import { currentPod } from './current-pod.ts'
+import { loadMemberNode, loadServerNode, readUsableServer } from './node.ts'
+import type { LocalNode } from './node.ts'
+import { printWarning } from './output/warnings.ts'
+import { chooseState } from './target-rules.ts'
+import type { MemberFacts, ServerFacts } from './target-rules.ts'
+
+/** A server's first start normally takes a few seconds. */
+const FIRST_START_POLLING = { intervalMs: 200, timeoutMs: 15_000 }
+
+export interface Target {
+  /** The value of --data-dir. */
+  readonly dataDir: string
+  /** Runs work as the user who controls the state. */
+  readonly asOwner: AsOwner
+  /** The --etcd-* options, which outrank the endpoints of `node`. */
+  readonly explicitAccess: EtcdAccess | undefined
+  /** Undefined if this host has no state for the cluster. */
+  readonly node: LocalNode | undefined
+  /** Set if the command connects to the etcd of this host's member. */
+  readonly expected: ExpectedCluster | undefined
+  /** The first directory that is reserved for a member, even if that has not joined yet or has left. */
+  readonly reservedDir: MemberDir | undefined
+}
+
+/** The flags of a command whose privileges are dropped `for-target`. */
+export interface TargetedFlags extends ClusterFlags {
+  readonly target: Target
+}
+
+/**
+ * Returns a command's target, and permanently switches to the user who controls its state.
+ * @param keepsRoot stays root instead. The caller must then use the target within `asOwner`.
+ * @throws UsageError if the command could be meant for more than one cluster
+ */
+export async function resolveTarget (flags: ClusterFlags, { keepsRoot = false } = {}): Promise<Target> {
+  const { dataDir } = flags
+  const explicitAccess = parseEtcdAccess(flags)
+  const selectedDir = explicitAccess === undefined ? await selectMember(dataDir) : undefined
+  const reservedDir = listCandidateDirs(dataDir).find(isMemberDirReserved)
+  const memberDir = selectedDir ?? (existsSync(serverFilePath(dataDir)) ? undefined : reservedDir)
+  const stateFile = memberDir?.stateFile ?? serverFilePath(dataDir)
+  if (!keepsRoot) dropPrivilegesFor(stateFile)
+  const asOwner = pinOwnerOf(stateFile)
+
+  const selection = { dataDir, asOwner, reservedDir, explicitAccess }
+  return asOwner(async () => {
+    if (explicitAccess !== undefined) {
+      const node = memberDir === undefined ? await loadServerNode(dataDir, explicitAccess) : undefined
+      return { ...selection, node, expected: undefined }
+    }
+    const node = await (memberDir === undefined ? loadServerNode(dataDir) : loadMemberNode(memberDir))
+    // `doctor` must be able to report a state file that is unreadable.
+    const member = node?.memberDir && await readMemberFile(node.memberDir).catch(() => undefined)
+    return { ...selection, node, expected: isAdmitted(member) ? member : undefined }
+  })
+}
+
+/** Returns the active member that a command uses instead of the data directory's server, if any. */
+async function selectMember (dataDir: string): Promise<MemberDir | undefined> {
+  const found = await listHostMembers(listCandidateDirs(dataDir))
+  const { members, unreadable } = found
+  if (members.every(({ memberDir }) => memberDir.path === serverMemberDir(dataDir).path)) await awaitFirstStart(dataDir)
+  if (members.length === 0) return undefined
+
+  const server = await asServerOwner(dataDir, async () => readUsableServer(dataDir))
+  const serverFacts = server && await inspectServer(dataDir, server)
+  const memberFacts: MemberFacts[] = unreadable.map(() => ({ clusterId: undefined, isInUse: false }))
+  for (const { memberDir: { path }, member: { clusterId } } of members) {
+    memberFacts.push({ clusterId, isInUse: await readStatus('member', path) !== 'stopped' })
+  }
+  const choice = chooseState(serverFacts, memberFacts)
+  if (choice === 'ambiguous') throw ambiguousStateError(found, server)
+  if (choice === 'member') return members[0]?.memberDir
+
+  // A running server decides, because no other option selects it.
+  const clusterId = serverFacts?.clusterId
+  const others = members.filter(({ memberDir, member }) =>
+    memberDir.path !== server?.memberDir && member.clusterId !== clusterId)
+  if (clusterId !== undefined && others.length > 0) {
+    printWarning(`using cluster ${clusterId}, which this host's server serves. The host also has ` +
+      `${formatHostMembers(others)}. To use a member, set --data-dir to its directory`)
+  }
+  return undefined
+}
+
+/** A server creates its CA or its member first, and writes its state file only once it is listening. */
+async function awaitFirstStart (dataDir: string): Promise<void> {
+  const hasStarted = (): boolean => existsSync(serverFilePath(dataDir))
+  const hasBegun = [join(dataDir, 'pki'), serverMemberDir(dataDir).path].some(path => existsSync(path))
+  if (hasStarted() || !hasBegun || isMemberDirReserved(new MemberDir(dataDir))) return
+  process.stderr.write('waiting for the server to start…\n')
+  await pollUntil(hasStarted, FIRST_START_POLLING)
+}
+
+async function inspectServer (dataDir: string, { memberDir }: ServerFile): Promise<ServerFacts> {
+  return {
+    // A pod deletes the state file of a former server.
+    status: currentPod === undefined ? await readStatus('server', dataDir) : 'running',
+    isAttached: memberDir === undefined,
+    clusterId: await asServerOwner(dataDir, async () => readRosterClusterId(dataDir))
+  }
+}
+
+async function readStatus (role: ServiceRole, directory: string): Promise<ServerFacts['status']> {
+  if (await isLocked(directory).catch(ignoreInaccessible) === true) return 'running'
+  return directory === SERVICES[role].dataDir && await isInstalled(role) ? 'installed' : 'stopped'
+}
+
+function ambiguousStateError ({ members, unreadable }: HostMembers, server: ServerFile | undefined): UsageError {
+  const choices = [
+    formatHostMembers(members), ...unreadable.map(({ memberDir }) => `an unreadable member in ${memberDir.path}`)
+  ]
+  let nextStep = 'To use a member, set --data-dir to its directory'
+  if (server !== undefined && server.memberDir === undefined) {
+    choices.push(`a stopped server for etcd at ${server.etcd.endpoints.join(', ')}`)
+    nextStep += '. To use the server\'s etcd, start the server'
+  }
+  const message = `cannot select a cluster: this host has ${choices.join(', and ')}. ${nextStep}`
+  return new UsageError(message, { code: 'MemberAmbiguous' })
+}
+
+/** Lists the directories that may hold a member. The directory given to a command may be a member's own. */
+function listCandidateDirs (dataDir: string): MemberDir[] {
+  const givenDir = new MemberDir(dataDir)
+  try {
+    return isMemberDirReserved(givenDir) ? [givenDir] : listMemberDirs(dataDir)
+  } catch (error) {
+    if (hasErrorCode(error, 'EACCES', 'ENOTDIR')) return [] // Reading the server's state file reports the problem.
+    throw error
+  }
+}
