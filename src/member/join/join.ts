@@ -26,7 +26,7 @@ import { superviseEtcd } from './phases/supervise.ts'
 import { RetryBudget } from './retry.ts'
 import { rollBackIfNeverStarted } from './rollback.ts'
 import { selectRunner } from './runners/select.ts'
-import { listPreferredMembers } from './token.ts'
+import { listMemberNames, listPreferredMembers } from './token.ts'
 
 const DEFAULT_TIMEOUT_MS = 30 * 60_000
 
@@ -40,8 +40,9 @@ export async function joinCluster (options: JoinOptions): Promise<void> {
   const extraFlags = parseExtraFlags(etcdFlags)
   if (options.etcdEnvFile !== undefined) checkServiceEnvironment()
   const isNamed = options.name !== undefined || options.dataDir !== undefined
-  const preferredNames = isNamed ? [] : await listPreferredMembers(options)
-  const { memberDir, node, release } = await lockMemberDir(options, preferredNames)
+  const { generated, chosen } = await listMemberNames(isNamed ? undefined : options.membersDir)
+  const preferredNames = await listPreferredMembers(options, generated)
+  const { memberDir, node, release } = await lockMemberDir(options, preferredNames, chosen)
   const platform = options.platformFor(memberDir)
   const runner = selectRunner(options, memberDir)
   const context: JoinContext = { ...options, memberDir, defaultName: node, isNamed, extraFlags, platform, runner }

@@ -64,15 +64,15 @@ export function describeOtherCluster (memberClusterId: string, tokenClusterId: s
     're-created, and running the member can then corrupt it'
 }
 
-/** With `try`, a response counts only if it arrives while the start is waiting for the member's peers anyway. */
-export type ServerQuery = 'skip' | 'try' | 'await'
+/** With `background`, the start does not wait, and the response can only cause a warning. */
+export type ServerQuery = 'skip' | 'background' | 'await'
 
-/** Decides whether a start asks the token's server for its cluster. An ordinary restart waits for no server. */
+/** Decides whether a start asks the token's server for its cluster. It waits if the response could change the start. */
 export function decideServerQuery ({ isNamed, isService, isMove, knowsServers }: RestartFacts): ServerQuery {
-  const isUnnamedMove = isMove && !isNamed
-  if (!knowsServers || isUnnamedMove) return 'await'
+  if (!knowsServers || !isNamed) return 'await'
   // The token has usually expired, so the server would log a rejected request at every start.
-  return isService ? 'skip' : 'try'
+  if (isService) return 'skip'
+  return isMove ? 'await' : 'background'
 }
 
 /**

@@ -32,11 +32,13 @@ const QUERY_TIMEOUT_MS = 6_000
  * Lists the stopped members that a join without `--name` and `--data-dir` tries first.
  * @throws MemberUsageError if `--peer-url` could move one of several members
  */
-export async function listPreferredMembers (options: JoinOptions): Promise<readonly string[]> {
+export async function listPreferredMembers (
+  options: JoinOptions, generatedNames: readonly string[]
+): Promise<readonly string[]> {
   const { membersDir, peerUrl, moveAside } = options
   if (membersDir === undefined) return []
   const members: StoppedMember[] = []
-  for (const name of await listGeneratedNames(membersDir)) {
+  for (const name of generatedNames) {
     const memberDir = new MemberDir(join(membersDir, name))
     const member = await readMemberFile(memberDir)
     if (member === undefined || await isLocked(memberDir.path)) continue
@@ -56,11 +58,24 @@ export async function listPreferredMembers (options: JoinOptions): Promise<reado
     `--peer-url. To move one, set --name to ${names.join(' or ')}. To add a member, set --name to a new name`)
 }
 
-/** A member with a name of the operator's choice may need its own options, so only that name starts it. */
-async function listGeneratedNames (membersDir: string): Promise<string[]> {
+/**
+ * Lists the members in a directory by the origin of their names. A member with a name of the operator's choice may need
+ * its own options, so only that name starts it.
+ */
+export async function listMemberNames (
+  membersDir: string | undefined
+): Promise<Record<'generated' | 'chosen', string[]>> {
+  const names = { generated: [] as string[], chosen: [] as string[] }
+  if (membersDir === undefined) return names
   const entries = await readdir(membersDir, { withFileTypes: true }).catch(ignoreNotFound) ?? []
-  const isGenerated = (name: string): boolean => name === hostname() || name.replace(/-\d+$/, '') === hostname()
-  return entries.filter(entry => !entry.isFile()).map(({ name }) => name).filter(isGenerated)
+  for (const { name } of entries.filter(entry => !entry.isFile())) {
+    const isNumbered = name.replace(/-([2-9]|[1-9]\d+)$/, '') === hostname()
+    const member = isNumbered ? await readMemberFile(new MemberDir(join(membersDir, name))) : undefined
+    // The host name is also the default of --name.
+    const isGenerated = name === hostname() || (isNumbered && member?.isNameGenerated !== false)
+    names[isGenerated ? 'generated' : 'chosen'].push(name)
+  }
+  return names
 }
 
 function isMove (member: MemberFile, peerUrl: string | undefined): boolean {
@@ -84,12 +99,9 @@ export interface TokenAssessment {
   readonly message: string
 }
 
-/**
- * Decides what a token does to a member that has its data.
- * @param startDeadline resolves when an ordinary restart stops waiting for other hosts
- */
+/** Decides what a token does to a member that has its data. */
 export async function assessToken (
-  context: JoinContext, member: AdmittedMember, token: JoinToken, startDeadline: Promise<void>
+  context: JoinContext, member: AdmittedMember, token: JoinToken
 ): Promise<TokenAssessment> {
   const facts: RestartFacts = {
     isNamed: context.isNamed,
@@ -99,31 +111,44 @@ export async function assessToken (
     knowsServers: await knowsServers(context.memberDir, member, token)
   }
   const query = decideServerQuery(facts)
-  const deadline = query === 'try' ? startDeadline : undefined
-  const dryRun = query === 'skip' ? {} : await askServer(member, token, context.signal, deadline)
+  if (query === 'background') void warnIfOtherCluster(context, member, token)
+  const dryRun = query === 'await' ? await askServer(member, token, context.signal) : {}
   context.signal.throwIfAborted()
+  const { cluster, message } = compareWithServer(context, member, token, dryRun)
+  return { decision: decideTokenUse(facts, cluster), cluster, message }
+}
 
+async function warnIfOtherCluster (context: JoinContext, member: AdmittedMember, token: JoinToken): Promise<void> {
+  const dryRun = await askServer(member, token, context.signal)
+  const { cluster, message } = compareWithServer(context, member, token, dryRun)
+  if (cluster === 'same' || cluster === 'unknown') return
+  const warning = `${message}. ${adviseOnToken(context, member, cluster)}`
+  context.onEvent({ kind: 'warning', code: 'TokenUnconfirmed', message: warning })
+}
+
+function compareWithServer (
+  context: JoinContext, member: AdmittedMember, token: JoinToken, dryRun: DryRunBody
+): Omit<TokenAssessment, 'decision'> {
   const { node, clusterId } = member
   const cluster = compareClusters(identifyMember(member, isEstablished(context.memberDir, member)), dryRun)
   const tokenCluster = dryRun.clusterId === undefined
     ? `the token's server ${token.server} did not confirm that, as when it is down or the token has expired`
     : `the token is for ${describeOtherCluster(clusterId, dryRun.clusterId)}`
-  const message = `${node} is a member of cluster ${clusterId}, but ${tokenCluster}`
-  return { decision: decideTokenUse(facts, cluster), cluster, message }
+  return { cluster, message: `${node} is a member of cluster ${clusterId}, but ${tokenCluster}` }
 }
 
 /**
  * Sends a dry run without the member's secret, which another cluster's server must not see.
- * @returns an empty body if there is no response by `deadline`, or else within {@link QUERY_TIMEOUT_MS}
+ * @returns an empty body if there is no response within {@link QUERY_TIMEOUT_MS}
  */
 async function askServer (
-  { node, peerUrl }: AdmittedMember, token: JoinToken, signal: AbortSignal, deadline: Promise<void> | undefined
+  { node, peerUrl }: AdmittedMember, token: JoinToken, signal: AbortSignal
 ): Promise<DryRunBody> {
   const done = new AbortController()
   const response = postDryRun(token, { node, peerAddress: peerUrl }, AbortSignal.any([signal, done.signal]))
   const body = response.then(({ body }) => body, () => undefined)
   try {
-    return await Promise.race([body, deadline ?? systemClock.sleep(QUERY_TIMEOUT_MS, done.signal)]) ?? {}
+    return await Promise.race([body, systemClock.sleep(QUERY_TIMEOUT_MS, done.signal)]) ?? {}
   } finally {
     done.abort()
   }

@@ -126,11 +126,13 @@ export async function moveEtcdDataAside (
 
 /**
  * Creates and locks a member directory. If neither `name` nor `dataDir` is set, uses the first unlocked directory among
- * `preferredNames`, `<hostname>`, `<hostname>-2`, `<hostname>-3` and so on.
+ * `preferredNames`, `<hostname>`, `<hostname>-2`, `<hostname>-3` and so on, except for `chosenNames`.
  * @throws JoinError if another joiner has locked the requested directory
  */
 export async function lockMemberDir (
-  { name, dataDir, membersDir }: MemberDirOptions, preferredNames: readonly string[] = []
+  { name, dataDir, membersDir }: MemberDirOptions,
+  preferredNames: readonly string[] = [],
+  chosenNames: readonly string[] = []
 ): Promise<MemberDirLock> {
   const parent = dataDir ?? membersDir
   if (parent === undefined) throw new UsageError('dataDir or membersDir is required')
@@ -140,6 +142,7 @@ export async function lockMemberDir (
   }
   for (let suffix = 1; ; suffix++) {
     const node = (name ?? hostname()) + (suffix === 1 ? '' : `-${suffix}`)
+    if (chosenNames.includes(node)) continue
     const directory = dataDir ?? join(parent, node)
     await durable.mkdir(directory, 0o700)
     const release = await tryLockDirectory(directory)

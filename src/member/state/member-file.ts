@@ -42,6 +42,8 @@ const MEMBER_FILE = {
     memberId: HEX_ID,
     clusterId: HEX_ID,
     node: TEXT,
+    /** False if the operator chose the name. Older files lack this. */
+    isNameGenerated: BOOLEAN,
     peerUrl: TEXT,
     /**
      * Set if the operator chose a peer URL whose address this host did not have. This is decided only once, because an
@@ -231,8 +233,9 @@ export function isMemberDirReserved (memberDir: MemberDir): boolean {
 }
 
 /** Returns the state of the same node before admission, keeping its name, URLs and secret. */
-export function withoutMembership ({ node, peerUrl, isBehindNat, clientUrl, secret }: MemberFile): MemberFile {
-  return { node, peerUrl, isBehindNat, clientUrl, secret, phase: 'intended' }
+export function withoutMembership (member: MemberFile): MemberFile {
+  const { node, isNameGenerated, peerUrl, isBehindNat, clientUrl, secret } = member
+  return { node, isNameGenerated, peerUrl, isBehindNat, clientUrl, secret, phase: 'intended' }
 }
 
 /**

@@ -248,7 +248,7 @@ async function prepareCandidate (context: JoinContext, local: EmptyLocalState): 
   const identity = await chooseNameAndPeerUrl(context, previous, token)
   const { node, peerUrl } = identity
   const member: MemberFile = {
-    ...previous ?? { phase: 'intended' },
+    ...previous ?? { phase: 'intended', isNameGenerated: context.name === undefined },
     ...identity,
     clientUrl: await (previous?.peerUrl === peerUrl ? renewClientUrl(previous.clientUrl) : chooseClientUrl(peerUrl)),
     secret: previous?.secret ?? generateMemberSecret(),

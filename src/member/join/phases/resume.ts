@@ -56,7 +56,7 @@ export async function resumeMember (context: JoinContext, previous: AdmittedMemb
     ? member
     : { ...member, server: { urls: listServers(token), ca: preferRenewed(member.server?.ca, token.ca) } }
   const [assessment] = await Promise.all([
-    token && assessToken(context, member, token, waitUntilIdleFor(POLL_IDLE_MS)),
+    token && assessToken(context, member, token),
     rejectCopy(context.platform, member, stored),
     // The token may be for the cluster that has superseded this one. Its servers then have a signed notice.
     syncWithPeers(context.platform, withTokenServers, member.etcd, stored)

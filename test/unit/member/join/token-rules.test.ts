@@ -43,9 +43,10 @@ t.test('a join that names no member prefers the one that its options fit', async
 t.test('a start waits for the token\'s server only if the token could change something', async t => {
   const service = { isNamed: true, isService: true }
   const cases: Record<string, [Partial<RestartFacts>, ServerQuery]> = {
-    'an ordinary restart': [{}, 'try'],
+    'a restart that could be refused': [{}, 'await'],
+    'an ordinary restart of a named member': [NAMED, 'background'],
     'an ordinary restart of a service': [service, 'skip'],
-    'a move of a named member': [{ ...NAMED, ...MOVE }, 'try'],
+    'a move of a named member': [{ ...NAMED, ...MOVE }, 'await'],
     'a move of another': [MOVE, 'await'],
     'new servers': [NEW_URL, 'await'],
     'a service with a new CA': [{ ...service, ...NEW_CA }, 'await']
