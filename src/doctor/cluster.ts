@@ -168,7 +168,7 @@ export function diagnosePeerHosts (members: readonly MemberFacts[]): Finding[] {
     ? []
     : warningFinding(
         'PeerHostUnresolvable',
-        `This host cannot resolve ${unresolvedHost}, the host in the peer URL of ${name}. A new member must resolve it.`,
+        `This host cannot resolve ${unresolvedHost}, the host in the peer URL of ${name}. A joiner must resolve it.`,
         'Add the name to DNS, or to /etc/hosts on this host and on each joiner.'
       ))
 }

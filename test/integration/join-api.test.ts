@@ -97,10 +97,15 @@ t.test('the join API', async t => {
   })
 
   await clause('adds no member while another server holds the lock', async t => {
-    await etcd.client.put(LOCK_KEY).value(JSON.stringify({ ...c, replica: 'other', since: new Date() }))
+    const { ID: leaseId } = await etcd.client.leaseClient.leaseGrant({ TTL: 600 })
+    await etcd.client.put(LOCK_KEY).value(JSON.stringify({ ...c, replica: 'other', since: new Date() })).lease(leaseId)
     t.match(await untilResponse(/ JoinInProgress: .* c is joining/, async () => join(a)), WAITING)
     t.same(await listPending(), [])
-    await etcd.client.delete().key(LOCK_KEY)
+  })
+
+  await clause('deletes a lock that has no lease', async t => {
+    await etcd.client.put(LOCK_KEY).value(JSON.stringify({ ...c, replica: 'other', since: new Date() }))
+    await t.resolves(until('the lock is gone', async () => await readLock() === undefined))
   })
 
   await clause('admits a controller as a learner, under a lock with a lease', async t => {

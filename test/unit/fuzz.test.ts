@@ -185,7 +185,10 @@ const RECORDS: Readonly<Record<string, object>> = {
 /** Stores a value in etcd, reads and renders everything twice, and returns the warnings. */
 async function readBack (key: string, value: string): Promise<readonly object[]> {
   const cluster = createFakeCluster([voter('m1')])
-  await cluster.store.txn({ compare: [], success: [{ op: 'put', key, value }] }, { timeoutMs: 1_000 })
+  // Some keys are ignored unless they have a lease.
+  const lease = await cluster.store.leaseGrant(60_000, { timeoutMs: 1_000 })
+  const leaseId = lease.ok ? lease.value : undefined
+  await cluster.store.txn({ compare: [], success: [{ op: 'put', key, value, leaseId }] }, { timeoutMs: 1_000 })
   const views = startViewCache(cluster)
   const tokens = createEtcdTokenStore(cluster.store, cluster.clock, cluster.logger, ca.key)
   for (let pass = 0; pass < 2; pass++) {

@@ -152,11 +152,7 @@ const CASES: Record<string, Case> = {
     denied: [read('http')]
   },
   'a private network, and a peer URL with a name': PRIVATE_NETWORK,
-  'the same if the members\' flags are hidden': {
-    ...PRIVATE_NETWORK,
-    isHidden: true,
-    warnings: ['SettingsUnknown']
-  }
+  'the same if the members\' flags are hidden': { ...PRIVATE_NETWORK, isHidden: true }
 }
 
 function testCase (name: string, { setup, options, served, denied, warnings = [], ...cluster }: Case): void {

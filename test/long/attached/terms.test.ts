@@ -67,8 +67,8 @@ const WILDCARD_CASES = [
   // The server cannot read the command line of the member on the other host.
   { reach: 'loopback', isHidden: false, warnings: ['ClientTermsDiffer'] },
   { reach: 'network', isHidden: false, warnings: [] },
-  { reach: 'loopback', isHidden: true, warnings: ['ClientTermsDiffer', 'SettingsUnknown'] },
-  { reach: 'network', isHidden: true, warnings: ['SettingsUnknown'] }
+  { reach: 'loopback', isHidden: true, warnings: ['ClientTermsDiffer'] },
+  { reach: 'network', isHidden: true, warnings: [] }
 ] as const
 
 for (const { reach, isHidden, warnings } of WILDCARD_CASES) {

@@ -94,8 +94,9 @@ await t.test('--new-ca discards what a compromised host has planted', async t =>
   await first.mustRun('lockkeeper member sync')
   await writeKey(third, '/lockkeeper/fences/abc', 'planted')
   await third.mustRun(`for i in $(seq 8); do head -c 1M /dev/zero | ${ETCDCTL} put /lockkeeper/fences/$i; done`)
-  await third.mustRun(`set -e; for i in $(seq 25); do head -c 1400000 /dev/zero | ${ETCDCTL} put /lockkeeper/replicas/$i
-    done`)
+  // A server would delete these keys if they had no lease.
+  await third.mustRun(`set -e; lease=$(${ETCDCTL} lease grant 3600 | cut -d' ' -f2)
+    for i in $(seq 25); do head -c 1400000 /dev/zero | ${ETCDCTL} put --lease=$lease /lockkeeper/replicas/$i; done`)
   await t.resolves(first.mustRun('lockkeeper backup flooded.tgz'), 'a backup does not read the flooded keys')
   await third.mustRun(`${ETCDCTL} user add root:secret && ${ETCDCTL} auth enable`)
   const output = await first.mustRun('lockkeeper restore --from-local-data --new-ca --force --yes')

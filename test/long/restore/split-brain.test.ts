@@ -89,7 +89,8 @@ t.test('a restore that could not reach a serving cluster', async t => {
   await t.test('is refused, even by a server that has just restarted or is flooded, and both report it', async t => {
     for (const machine of production) await waitUntilEstablished(machine)
     // This exceeds gRPC's message size, so the servers cannot read their view.
-    await first.mustRun(`for i in $(seq 25); do head -c 1400000 /dev/zero | ${ETCDCTL} put /lockkeeper/queue/$i; done`)
+    await first.mustRun(`lease=$(${ETCDCTL} lease grant 3600 | cut -d' ' -f2)
+      for i in $(seq 25); do head -c 1400000 /dev/zero | ${ETCDCTL} put --lease=$lease /lockkeeper/queue/$i; done`)
     await until('the first server has had no view for a while', async () =>
       first.mustRun('for i in $(seq 15); do curl -fsk https://127.0.0.1:9443/readyz && exit 1; sleep 1; done'))
     await second.mustRun('systemctl restart lockkeeper')
