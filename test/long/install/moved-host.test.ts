@@ -1,6 +1,5 @@
 /** Moves a host from one cluster to another with the installer. */
 import t from 'tap'
-import { capture } from '../../support/capture.ts'
 import { bootMachines, copyBinaries, readFindings, readMachineStatus, waitForVoters } from '../../support/machines.ts'
 import type { Machine } from '../../support/machines.ts'
 import { until } from '../../support/until.ts'
@@ -70,6 +69,11 @@ t.test('a server does not take its --pki-dir to another cluster', async t => {
   t.match(await install(plain, 'server'), { code: 2, last: { message: /--defaults/ } }, 'also if the file is edited')
   t.match(await install(plain, `server --etcd-endpoints=${endpointC} --defaults`), { code: 0 })
   t.strictSame(await listNames(plain), ['c'])
+
+  await plain.mustRun('./lockkeeper install server --pki-dir=/srv/pki')
+  const sharedCas = `server --etcd-endpoints=${endpointB} --pki-dir=/srv/pki`
+  t.match(await install(plain, sharedCas), { code: 0 }, 'unless the operator passes it again')
+  t.strictSame(await listNames(plain), ['b', mover.name].sort())
 })
 
 t.test('an uninstalled server does not decide for a member of another cluster', async t => {
@@ -77,9 +81,7 @@ t.test('an uninstalled server does not decide for a member of another cluster', 
   await mover.mustRun('./lockkeeper uninstall member')
   await plain.mustRun('systemctl stop b')
   t.match(await install(plain, `member ${await createToken(first, '--no-ca-keys')}`), { code: 0 })
-  const { code, output } = await plain.run('lockkeeper backup a.tar.gz')
-  t.equal(code, 2)
-  await plain.mustRun(capture(/`(rm [^`]+)`/, output))
+  t.match(await plain.run('lockkeeper backup a.tar.gz'), { code: 0 })
   await plain.reboot()
   const names = await until('the member is back', async () => listNames(plain))
   t.strictSame(names, [first.name, second.name, plain.name].sort())
