@@ -16,7 +16,7 @@ t.test('stopping the old member on systemd', async t => {
         { ...files, ensureAbsent: async (path: string) => [applyStep(`remove ${path}`, async () => undefined)] },
       '../../../src/platforms/systemd/server.ts': { checkMemberServer: fail },
       '../../../src/platforms/systemd/steps/data-dir.ts':
-        { resolveDataDir: async () => '', ensureDataDir: fail, ensurePrivate: fail, requireSafeFromPurge: async () => undefined },
+        { resolveDataDir: async () => '', ensureDataDir: fail, ensurePrivate: fail, requireSafeFromPurge: fail },
       '../../../src/member/plan/wait.ts': { waitUntil: async () => undefined },
       '../../../src/platforms/systemd/wait.ts': { ...wait, waitForService: fail },
       '../../../src/platforms/systemd/systemctl.ts': {
