@@ -1,5 +1,6 @@
 /** Combines what is known of a member's access flags. etcd exposes its command line, but no other source of flags. */
 import { isDeepStrictEqual } from 'node:util'
+import { CERTIFICATE_RESTRICTIONS } from '../config/settings.ts'
 import { CLOCK_SKEW_MS } from '../pki/validity.ts'
 import { asksForCertificate, completeAccessFlags, isSelfSigned, mayUseTls, pickAccessFlags } from './access-flags.ts'
 import type { AccessFlags, MemberAccessFlags } from './access-flags.ts'
@@ -50,6 +51,20 @@ export function combineFlagSources (
   const recordedAt = report.get(RECORDED_AT_FIELD)
   const isCurrent = recordedAt === undefined || isFromThisRun(Date.parse(recordedAt), startedAtMs, nowMs)
   return { flags, isRecorded: true, isCurrent }
+}
+
+/**
+ * Returns the restrictions that earlier joiners have, where those of the original members are unknown. That a joiner
+ * lacks a revocation list proves nothing, but that it has one shows that the cluster needs it.
+ */
+export function inferRestrictions (
+  originals: readonly MemberAccessFlags[], joiners: readonly MemberAccessFlags[]
+): MemberAccessFlags[] {
+  const unknown = CERTIFICATE_RESTRICTIONS.filter(name => !originals.some(({ flags }) => name in flags))
+  return joiners.flatMap(joiner => {
+    const restrictions = Object.entries(joiner.flags).filter(([name, value]) => unknown.includes(name) && value !== '')
+    return restrictions.length === 0 ? [] : { ...joiner, flags: Object.fromEntries(restrictions) }
+  })
 }
 
 /** Reports whether a record was made since the member started. A time in the future would outlast every restart. */

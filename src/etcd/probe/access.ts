@@ -10,7 +10,7 @@ import { parseListenUrls } from '../access-flags.ts'
 import type { MemberAccessFlags } from '../access-flags.ts'
 import { deriveClientTerms, findDifferingTerms } from '../client-terms.ts'
 import type { MemberObservation, ObservedTerms, Term, UrlObservation } from '../client-terms.ts'
-import { combineFlagSources, RECORDED_AT_FIELD } from '../flag-sources.ts'
+import { combineFlagSources, inferRestrictions, RECORDED_AT_FIELD } from '../flag-sources.ts'
 import type { FlagSources } from '../flag-sources.ts'
 import type { EtcdFlags } from '../flags.ts'
 import { readLocalSettingsAsServer } from '../local/processes.ts'
@@ -80,7 +80,9 @@ export function createAccessReader (store: Store, getCredentials: () => ClientCr
     }
     const { clientTerms, flagsById } = await cached.access
     const models = view === undefined ? [] : selectOriginalVoters(view)
-    return { clientTerms, accessFlags: models.flatMap(({ id }) => flagsById.get(id) ?? []) }
+    const originals = models.flatMap(({ id }) => flagsById.get(id) ?? [])
+    const joiners = [...flagsById.values()].filter(flags => !originals.includes(flags))
+    return { clientTerms, accessFlags: [...originals, ...inferRestrictions(originals, joiners)] }
   }
 }
 

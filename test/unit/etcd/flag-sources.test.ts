@@ -1,7 +1,7 @@
 import t from 'tap'
 import { completeAccessFlags } from '../../../src/etcd/access-flags.ts'
 import type { ClientTerms } from '../../../src/etcd/client-terms.ts'
-import { combineFlagSources, RECORDED_AT_FIELD } from '../../../src/etcd/flag-sources.ts'
+import { combineFlagSources, inferRestrictions, RECORDED_AT_FIELD } from '../../../src/etcd/flag-sources.ts'
 import { parseFlags } from '../../../src/etcd/flags.ts'
 import { CLOCK_SKEW_MS } from '../../../src/pki/validity.ts'
 
@@ -58,4 +58,12 @@ t.test('no flag counts as unset if the report cannot be read', async t => {
 t.test('a record from the future is not current, unless clock skew explains it', async t => {
   t.equal(combine([], WHOLE, 0, RECORDED_AT_MS - CLOCK_SKEW_MS).isCurrent, true)
   t.equal(combine([], WHOLE, 0, RECORDED_AT_MS - CLOCK_SKEW_MS - 1).isCurrent, false)
+})
+
+t.test('an earlier joiner\'s restrictions count only where those of the original members are unknown', async t => {
+  const member = (name: string, flags: Record<string, string>) =>
+    ({ member: name, flags, isRecorded: true, isCurrent: true })
+  const joiner = member('ours', { 'client-crl-file': '/crl', 'peer-crl-file': '', 'cors': '*' })
+  t.strictSame(inferRestrictions([member('theirs', {})], [joiner]), [member('ours', { 'client-crl-file': '/crl' })])
+  t.strictSame(inferRestrictions([member('theirs', { 'client-crl-file': '' })], [joiner]), [])
 })
