@@ -15,6 +15,7 @@ import { CHECK_JOURNALS, QUORUM_RUNBOOK } from '../k0s/runbooks.ts'
 import { isGuardInstalled, readK0sUnit } from '../k0s/unit.ts'
 import { LockkeeperError } from '../lib/errors.ts'
 import type { CallOptions, Store } from '../lib/etcd.ts'
+import { isLinkLost, LOST_LINK_HINT } from '../platforms/systemd/packages.ts'
 import { SYSTEMD_REMEDIES } from '../platforms/systemd/platform.ts'
 import { findBindingBlocker } from '../server/binding.ts'
 import type { ServerFile } from '../server/server-file.ts'
@@ -92,6 +93,7 @@ async function requireK0sUp (): Promise<void> {
 
 /** Returns the remedy for a host on which no server has run. */
 async function suggestSetup (): Promise<string> {
+  if (isLinkLost()) return LOST_LINK_HINT
   const hasUnit = await readK0sUnit() !== undefined
   if (await isGuardInstalled()) {
     const nextStep = hasUnit ? CHECK_JOURNALS : 'Install and start k0s, with a token unless it is the first controller'

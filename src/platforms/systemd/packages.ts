@@ -5,6 +5,8 @@ import { lstat, readFile, realpath } from 'node:fs/promises'
 import { promisify } from 'node:util'
 import { ignoreNotFound } from '../../lib/errors.ts'
 import { QUERY_TIMEOUT_MS } from '../../member/etcd/query-timeout.ts'
+import { MemberDir } from '../../member/state/directory.ts'
+import { PURGE_SAFE_DIR } from './package-rules.ts'
 import type { PurgeExposure } from './package-rules.ts'
 import { SERVICES } from './units.ts'
 
@@ -37,4 +39,12 @@ export async function isPackaged (path: string): Promise<boolean> {
     if (await query.then(() => true, () => false)) return true
   }
   return false
+}
+
+export const LOST_LINK_HINT = `This host has a member in ${PURGE_SAFE_DIR}, but the link ${SERVICES.member.dataDir} ` +
+  'is gone, as after a purge of etcd-server. To restore it, run `lockkeeper install member`'
+
+/** Reports whether a purge of Debian's package has deleted the link to the member's directory. */
+export function isLinkLost (): boolean {
+  return !existsSync(SERVICES.member.dataDir) && existsSync(new MemberDir(PURGE_SAFE_DIR).stateFile)
 }

@@ -23,6 +23,8 @@ import { waitUntil } from '../../member/plan/wait.ts'
 import type { MemberDir } from '../../member/state/directory.ts'
 import { asMemberOwner, isMemberDirReserved, readMemberFile } from '../../member/state/member-file.ts'
 import { hasWal } from '../../member/storage/data-dir.ts'
+import { PURGE_SAFE_DIR } from './package-rules.ts'
+import { isLinkLost } from './packages.ts'
 import { isPartialInstall } from './partial-install-rules.ts'
 import { systemdPlatform } from './platform.ts'
 import { inspectController } from './preflight/k0s.ts'
@@ -251,5 +253,7 @@ export function planNoUninstall (role: ServiceRole): Plan {
 function describeRemoval (role: ServiceRole): string {
   const { name, dataDir } = SERVICES[role]
   // Erasing only a link would leave the keys on the disk.
-  return `Removed ${name}.service. Its data remains in ${existsSync(dataDir) ? realpathSync(dataDir) : dataDir}.`
+  const linkedDir = existsSync(dataDir) ? realpathSync(dataDir) : dataDir
+  const realDir = role === 'member' && isLinkLost() ? PURGE_SAFE_DIR : linkedDir
+  return `Removed ${name}.service. Its data remains in ${realDir}.`
 }

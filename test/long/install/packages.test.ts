@@ -34,11 +34,13 @@ async function readVersion (machine: Machine): Promise<string | null | undefined
   return (await readMachineStatus(machine)).members.find(({ name }) => name === machine.name)?.version
 }
 
-/** Purges the package, and checks that a rerun of the installer brings the same member back. */
+/** Purges the package, and checks that the command that `status` names brings the same member back. */
 async function purgeAndRepair (machine: Machine): Promise<string[]> {
   const readId = `grep memberId ${SAFE_DIR}/member.json`
   const before = await machine.mustRun(readId)
-  await machine.mustRun('dpkg --purge etcd-server && lockkeeper install member')
+  await machine.mustRun('dpkg --purge etcd-server')
+  const [repair = 'false'] = listCommands((await machine.run('lockkeeper status')).output)
+  await machine.mustRun(repair)
   return [before, await machine.mustRun(readId)]
 }
 
@@ -69,6 +71,8 @@ t.test('on hosts with an etcd package', async t => {
     t.equal(after, before)
     t.match(await first.mustRun('./lockkeeper uninstall member --force'), `remains in ${SAFE_DIR}`)
     t.match(await install(first, 'member --init', 'rm /var/lib/etcd;'), { code: 0, output: /already has a member/ })
+    t.match(await first.mustRun('rm /var/lib/etcd && ./lockkeeper uninstall member --force'), `remains in ${SAFE_DIR}`)
+    await first.mustRun('./lockkeeper install member')
   })
 
   await t.test('a mounted disk is neither bypassed nor left to a purge', async t => {
