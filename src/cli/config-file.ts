@@ -1,4 +1,5 @@
 /** Applies the --config file. Flags and environment variables take precedence. */
+import { existsSync } from 'node:fs'
 import { InvalidArgumentError } from 'commander'
 import type { Command, Option } from 'commander'
 import type { Document, Scalar } from 'yaml'
@@ -48,6 +49,19 @@ export function applyConfig (command: Command, config: Document, path: string, k
  */
 export function applyConfigSwitches (command: Command, config: Document, path: string): void {
   applyOptions(command, command.options.filter(isSwitch), config, path)
+}
+
+/**
+ * Sets --dry-run of a command that takes no config file, such as `install`, from the file that all other commands use.
+ * @throws UsageError if the file is unreadable, or the value is invalid
+ */
+export async function applySharedDryRun (command: Command, env: NodeJS.ProcessEnv): Promise<void> {
+  const path = env['LOCKKEEPER_CONFIG']
+  const dryRun = command.options.find(option => option.name() === 'dry-run')
+  const hasOwnFile = command.options.some(option => option.name() === 'config')
+  // The variable may name the file that the installer is about to write.
+  if (dryRun === undefined || hasOwnFile || path === undefined || !existsSync(path)) return
+  applyOptions(command, [dryRun], await readConfigFile(path), path)
 }
 
 /**

@@ -6,7 +6,7 @@ import type { ClusterFlags } from '../config/options.ts'
 import { redactStream } from '../lib/redact.ts'
 import { ignoreHangupWithoutTerminal } from '../lib/signals.ts'
 import { ActionCommand } from './command.ts'
-import { applyConfigFile } from './config-file.ts'
+import { applyConfigFile, applySharedDryRun } from './config-file.ts'
 import { fileErrorRemediation } from './errors.ts'
 import { applyK0sDefaults, waitForK0sFiles } from './k0s.ts'
 import { loadProgram } from './program.ts'
@@ -41,6 +41,7 @@ async function prepare (command: Command): Promise<void> {
     await checkPodVolume()
   }
   applySwitchVariables(command, process.env)
+  await applySharedDryRun(command, process.env)
   if (!resolvesOptions) {
     await applyConfigFile(command, loadProgram)
     await waitForK0sFiles(command)

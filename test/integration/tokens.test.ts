@@ -1,4 +1,4 @@
-/** Checks how commands read a token, and that they never print one that is passed in the wrong place. */
+/** Checks what a token grants, how commands read one, and that they never print one that is in the wrong place. */
 import { spawn } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
@@ -65,4 +65,15 @@ t.test('a token in the wrong place is not echoed', async t => {
     t.not(code, 0)
     t.same(fragments.filter(fragment => (stdout + stderr).includes(fragment)), [], args.join(' ').slice(0, 40))
   }))
+})
+
+t.test('`with-ca-keys: false` withholds the keys, where they are the default', async t => {
+  const { dataDir } = server
+  const config = join(await temporaryDirectory(t), 'config.yaml')
+  await writeFile(config, 'with-ca-keys: false\n')
+  await createJoinToken({ dataDir }, '--description=default')
+  await createJoinToken({ dataDir }, '--description=withheld', `--config=${config}`)
+  const { stdout } = await lockkeeper('token', 'list', `--data-dir=${dataDir}`)
+  t.match(stdout, / yes +default$/m)
+  t.match(stdout, / no +withheld$/m)
 })

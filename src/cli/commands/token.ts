@@ -113,8 +113,9 @@ Examples:
   echo "Authorization: Bearer $(lockkeeper token create --role viewer)" | curl --header @- …
 `)
   return addLimitOptions(command, DEFAULT_TTL).action(async (flags: CreateFlags) => {
-    // Without either option, commander sets `caKeys` to true.
-    const spec = parseLimitFlags({ ...flags, caKeys: flags.withCaKeys ?? (flags.caKeys ? undefined : false) })
+    // Without either option, commander sets `caKeys` to true. `with-ca-keys: false` has a source, but no value.
+    const isWithheld = !flags.caKeys || command.getOptionValueSource('withCaKeys') !== undefined
+    const spec = parseLimitFlags({ ...flags, caKeys: flags.withCaKeys ?? (isWithheld ? false : undefined) })
     const format = flags.format ?? (flags.role === 'controller' ? 'join' : 'bearer')
     if (format === 'join' && flags.role !== 'controller') {
       throw new UsageError(`--format join requires --role controller. Use --format bearer for ${flags.role} tokens`)

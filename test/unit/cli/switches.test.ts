@@ -4,7 +4,7 @@ import { Command } from 'commander'
 import type { Option } from 'commander'
 import t from 'tap'
 import { parseDocument } from 'yaml'
-import { applyConfig } from '../../../src/cli/config-file.ts'
+import { applyConfig, applySharedDryRun } from '../../../src/cli/config-file.ts'
 import { loadProgram } from '../../../src/cli/program.ts'
 import { parseRunOptions } from '../../../src/cli/restore-target.ts'
 import { flattenCommands } from '../../../src/cli/run.ts'
@@ -91,4 +91,16 @@ t.test('the command line refuses an invalid switch before it acts', async t => {
   const config = join(await temporaryDirectory(t), 'config.yaml')
   await writeFile(config, 'dry-run: perhaps\n')
   t.match(await lockkeeper('restore', '--config', config, 'backup.tar.gz'), { code: 2, stderr: /"dry-run"/ })
+})
+
+t.test('every command that has a dry run takes it from the file in LOCKKEEPER_CONFIG', async t => {
+  const config = join(await temporaryDirectory(t), 'config.yaml')
+  await writeFile(config, 'dry-run: true\nforce: true\n')
+  const lacksOption = (command: Command, name: string): boolean => command.options.every(({ long }) => long !== name)
+  const installers = commands.filter(command => lacksOption(command, '--config') && !lacksOption(command, '--dry-run'))
+  t.not(installers.length, 0)
+  for (const command of installers.map(original => parse(original))) {
+    await applySharedDryRun(command, { LOCKKEEPER_CONFIG: config })
+    t.hasStrict(command.opts(), { dryRun: true, force: undefined })
+  }
 })
