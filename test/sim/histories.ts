@@ -86,6 +86,7 @@ export const HISTORIES: Readonly<Record<string, Partial<Scenario>>> = {
     joiners: ['j1', 'j2', 'j3', 'j4'].map((host, index) => joiner(host, { bootAtMs: 2_000 + 400 * index }))
   },
   'a joiner keeps its turn if the one ahead of it is refused': {
+    isK0s: true,
     serverCount: 2,
     joiners: [
       joiner('j1', { bootAtMs: 1_500, startDelayMs: 3_000 }),

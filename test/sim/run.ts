@@ -76,6 +76,7 @@ function createTestbed (scenario: Scenario, onTrace: ((line: string) => void) | 
     name,
     endpoints: scenario.usesSingleEndpoint ? [voterHosts[index % voterHosts.length]!] : voterHosts,
     policy,
+    isK0s: scenario.isK0s ?? false,
     hasDistinctClientUrls: scenario.hasDistinctClientUrls,
     distancesMs: scenario.distancesMs ?? {},
     failpoints: scenario.failpoints,

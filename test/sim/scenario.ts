@@ -29,6 +29,8 @@ export interface Scenario extends EtcdModelConfig, Pick<Policy, 'startTimeoutMs'
   readonly usesSingleEndpoint: boolean
   /** If false, simulates k0s, where all members advertise the same client URL. */
   readonly hasDistinctClientUrls: boolean
+  /** Whether the servers know that k0s runs the members, which shortens the head starts. */
+  readonly isK0s?: boolean
   readonly latencyMs: readonly [number, number]
   /** The additional round-trip time of probes, by host. */
   readonly distancesMs?: Readonly<Record<string, number>>

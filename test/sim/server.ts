@@ -19,6 +19,7 @@ export interface SimulatedServerOptions {
   /** The etcd hosts that the server connects to. */
   readonly endpoints: readonly string[]
   readonly policy: Policy
+  readonly isK0s: boolean
   /** If false, simulates k0s, where all members advertise the same client URL, so their Status is unavailable. */
   readonly hasDistinctClientUrls: boolean
   /** The additional round-trip time of probes, by host. */
@@ -90,7 +91,8 @@ export class SimulatedServer {
     this.admission = undefined
     const replica = { id: `${this.name}.${++this.#startCount}`, address: '', version: '', caFingerprint: '' }
     this.deps = this.#createDeps()
-    void startAdmission(this.deps, () => this.options.policy, replica).then(admission => {
+    const { isK0s } = this.options
+    void startAdmission(this.deps, () => this.options.policy, replica, { isK0s }).then(admission => {
       if (process.isAlive) this.admission = admission
     })
   }
