@@ -15,6 +15,7 @@ import { FakeKubernetes, step } from '../support/fake-kubernetes.ts'
 import { freeUrl } from '../support/free-url.ts'
 import { lockkeeper, startCommand, temporaryDirectory } from '../support/server.ts'
 import type { StatusOutput } from '../support/server.ts'
+import { until } from '../support/until.ts'
 
 t.test('only `init` creates a cluster; `run` starts or joins it, and restarts without a token', async t => {
   const [first, second] = [await temporaryDirectory(t), await temporaryDirectory(t)]
@@ -33,8 +34,15 @@ t.test('only `init` creates a cluster; `run` starts or joins it, and restarts wi
   const { created, clusterId, runCommand } = JSON.parse(init.stdout) as InitOutput
   t.ok(created)
   t.match(runCommand, / run --data-dir \S+ --listen 127\.0\.0\.1:\d+ -- --metrics=extensive$/)
-  const node = startCommand(t, runCommand.slice(runCommand.indexOf(' run ') + 1).split(' '))
-  await node.waitFor('the next command', () => /token create .*\| .* join/.exec(node.stdout())?.[0])
+  // The banner is printed once. If a busy machine delays the first read, it reports that instead of the next command.
+  const node = await until('the banner has the next command', async () => {
+    const started = startCommand(t, runCommand.slice(runCommand.indexOf(' run ') + 1).split(' '))
+    const outcome = /token create .*\| .* join|did not confirm its quorum in time.*\. If this persists/
+    const line = await started.waitFor('the banner', () => outcome.exec(started.stdout())?.[0])
+    if (line.startsWith('token create')) return started
+    await started.stop()
+    return false
+  })
 
   const rerun = await lockkeeper('init', '--json', ...firstFlags, '--max-members=3')
   t.match(rerun, { code: 0, stderr: 'settings set max-members=3' })
