@@ -51,14 +51,15 @@ export async function withClusterAccess<T> (
   if (access === undefined) {
     await requireK0sUp()
     const remediation = await suggestSetup()
-    throw new LockkeeperError(`cannot locate etcd: no server or member found in ${dataDir}. ${remediation}`)
+    throw new LockkeeperError(`cannot locate etcd: no server or member found in ${dataDir}`, { hint: remediation })
   }
   if (explicitAccess === undefined && server?.k0s !== undefined && !existsSync(join(server.k0s.dataDir, 'pki'))) {
     await requireK0sUp()
-    throw new LockkeeperError(`cannot locate etcd: ${server.k0s.dataDir} has no certificates. ` +
-      'If its disk is not mounted, mount it. If you ran `k0s reset`, run `k0s install controller` with a token, ' +
-      '`lockkeeper install server --k0s` and `k0s start`. With k0sctl, see "After a manual k0s reset" in ' +
-      'docs/k0s-runbooks.md')
+    throw new LockkeeperError(`cannot locate etcd: ${server.k0s.dataDir} has no certificates`, {
+      hint: 'If its disk is not mounted, mount it. If you ran `k0s reset`, run `k0s install controller` with a ' +
+        'token, `lockkeeper install server --k0s` and `k0s start`. With k0sctl, see "After a manual k0s reset" in ' +
+        'docs/k0s-runbooks.md'
+    })
   }
   const options = await loadEtcdOptions(access, explicitAccess === undefined ? server?.peer : undefined)
     .catch(async (error: unknown) => {
@@ -80,7 +81,7 @@ export async function withClusterAccess<T> (
 function reportMismatch (connection: EtcdConnection): void {
   const mismatch = connection.mismatch()
   if (mismatch === undefined) return
-  throw new LockkeeperError(`${mismatch}. Start that member, or use another node`, { code: 'ClusterIdMismatch' })
+  throw new LockkeeperError(mismatch, { code: 'ClusterIdMismatch', hint: 'Start that member, or use another node' })
 }
 
 /** @throws LockkeeperError if this host has a k0s controller that is down for a cause of its own */

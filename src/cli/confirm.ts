@@ -11,9 +11,8 @@ import { LockkeeperError, UsageError } from '../lib/errors.ts'
 export async function confirm (question: string, assumeYes: boolean, signal?: AbortSignal): Promise<void> {
   if (assumeYes) return
   if (!process.stdin.isTTY) {
-    throw new UsageError(`cannot show the prompt "${question}": stdin is not a terminal. Use --yes to confirm`, {
-      code: 'ConfirmationRequired'
-    })
+    throw new UsageError(`cannot show the prompt "${question}": stdin is not a terminal`,
+      { code: 'ConfirmationRequired', hint: 'Use --yes to confirm' })
   }
   const terminal = createInterface({ input: process.stdin, output: process.stderr, signal })
   const answer = await new Promise<string | undefined>(resolve => {

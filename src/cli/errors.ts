@@ -1,16 +1,17 @@
 /** Error reporting for all commands. */
 import { existsSync } from 'node:fs'
-import { EXIT, hasErrorCode, LockkeeperError } from '../lib/errors.ts'
+import { errorParts, EXIT, hasErrorCode, LockkeeperError } from '../lib/errors.ts'
+import type { Message } from '../lib/message.ts'
 import { droppedUser, isRoot } from '../lib/privileges.ts'
 import { quoteShellArg } from '../lib/sanitize.ts'
 
 /** Returns the message and exit code for an error. Only programming errors include a stack trace. */
-export function describeError (error: unknown): { readonly message: string, readonly exitCode: number } {
-  if (error instanceof LockkeeperError) return { message: error.message, exitCode: error.exitCode }
+export function describeError (error: unknown): { readonly message: Message, readonly exitCode: number } {
+  const exitCode = error instanceof LockkeeperError ? error.exitCode : EXIT.failed
   const isBug = error instanceof TypeError || error instanceof ReferenceError || error instanceof RangeError
-  if (error instanceof Error && !isBug) return { message: error.message, exitCode: EXIT.failed }
+  if (error instanceof Error && !isBug) return { message: errorParts(error), exitCode }
   const trace = error instanceof Error ? error.stack ?? error.message : String(error)
-  return { message: `internal error (this is a bug in Lockkeeper): ${trace}`, exitCode: EXIT.failed }
+  return { message: { summary: `internal error (this is a bug in Lockkeeper): ${trace}` }, exitCode }
 }
 
 /** Suggests a fix if `error`, or any of its causes, is due to a full disk, a read-only disk or file permissions. */

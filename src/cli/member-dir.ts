@@ -36,8 +36,8 @@ async function findOnlyMember (name: string | undefined, parentDir: string): Pro
   }
   if (matches.length > 1) {
     const options = matches.map(({ path }) => `--data-dir ${quoteShellArg(path)}`)
-    throw new MemberUsageError('MemberAmbiguous',
-      `cannot select a member: this host has several member directories. Set --name, or use ${options.join(' or ')}`)
+    throw new MemberUsageError('MemberAmbiguous', 'cannot select a member: this host has several member directories',
+      { hint: `Set --name, or use ${options.join(' or ')}` })
   }
   return matches[0] ?? new MemberDir(join(parentDir, name ?? hostname()))
 }

@@ -24,7 +24,8 @@ export function parseOperands (command: Command): Operands {
   const etcdFlags = listTrailingArgs()
   const [tokenArgument, ...excess] = command.args.slice(0, command.args.length - etcdFlags.length)
   if (excess.length > 0) {
-    throw new MemberUsageError('MultipleTokens', 'too many arguments: expected one token. Put etcd flags after --')
+    throw new MemberUsageError('MultipleTokens', 'too many arguments: expected one token',
+      { hint: 'Put etcd flags after --' })
   }
   return { tokenArgument, etcdFlags: [...command.opts<JoinFlags>().etcdFlags ?? [], ...etcdFlags] }
 }
@@ -45,13 +46,15 @@ export async function readJoinToken (
 ): Promise<JoinToken> {
   const [source, ...excess] = [argument, file, process.env['LOCKKEEPER_TOKEN']].filter(value => value !== undefined)
   if (excess.length > 0) {
-    throw new MemberUsageError('MultipleTokens',
-      'more than one token was given. Use only one source: --token-file, LOCKKEEPER_TOKEN or the argument')
+    throw new MemberUsageError('MultipleTokens', 'more than one token was given',
+      { hint: 'Use only one source: --token-file, LOCKKEEPER_TOKEN or the argument' })
   }
   if (source === undefined) {
     const restartHint = `. To restart an existing member, set --name to ${localMembers.join(' or ')}`
-    throw new MemberUsageError('TokenMissing', 'a join token is required. Run `lockkeeper token create` on a node ' +
-      `of the cluster, and pass the token with \`--token-file -\`${localMembers.length === 0 ? '' : restartHint}`)
+    throw new MemberUsageError('TokenMissing', 'a join token is required', {
+      hint: 'Run `lockkeeper token create` on a node of the cluster, and pass the token with `--token-file ' +
+        `-\`${localMembers.length === 0 ? '' : restartHint}`
+    })
   }
   const text = file === undefined ? source : await readTokenFile(file, signal)
   const decoded = decodeJoinToken(text.trimStart().replace(ASSIGNMENT, ''))

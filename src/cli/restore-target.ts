@@ -98,9 +98,11 @@ export async function chooseRestoreTarget (request: TargetRequest): Promise<Rest
   const platform = decideHostPlatform(facts)
   if (platform === 'ambiguous') {
     const { path } = serverMemberDir(nodeDir)
-    throw new UsageError(`cannot select a member: this host has one in etcd.service, and one in ${path}. ` +
-      'To restore the latter for `lockkeeper run`, add --no-systemd. To restore the service, stop that node, and ' +
-      'rename its directory', { code: 'MemberAmbiguous' })
+    throw new UsageError(`cannot select a member: this host has one in etcd.service, and one in ${path}`, {
+      code: 'MemberAmbiguous',
+      hint: 'To restore the latter for `lockkeeper run`, add --no-systemd. To restore the service, stop that node, ' +
+        'and rename its directory'
+    })
   }
   return platform === 'systemd' ? systemdTarget(request, facts) : processTarget(request, run)
 }
@@ -148,8 +150,10 @@ function systemdTarget (request: TargetRequest, { isDefaultDir }: HostFacts): Re
   const runOption = findRunOption(request) ?? (isDirInherited ? 'LOCKKEEPER_DATA_DIR or LOCKKEEPER_CONFIG' : undefined)
   if (runOption !== undefined) {
     throw new UsageError(`cannot use ${runOption}: on this host, a restore installs the services, which would ignore ` +
-      `it. The member's options are in ${configPath('member')}, so edit that file. ` +
-      'To restore for `lockkeeper run` instead, add --no-systemd')
+      'it', {
+      evidence: [`The member's options are in ${configPath('member')}, so edit that file`],
+      hint: 'To restore for `lockkeeper run` instead, add --no-systemd'
+    })
   }
   return { scope: {}, openHost: async () => openInstalledHost(request) }
 }
@@ -167,9 +171,11 @@ async function openInstalledHost ({ flags, getServiceOptions }: TargetRequest): 
 
 async function processTarget (request: TargetRequest, run: Command): Promise<RestoreTarget> {
   if (request.flags.etcdVersion !== undefined) {
-    throw new UsageError('cannot use --etcd-version for `lockkeeper run`. Set LOCKKEEPER_ETCD_BINARY for both commands')
+    throw new UsageError('cannot use --etcd-version for `lockkeeper run`',
+      { hint: 'Set LOCKKEEPER_ETCD_BINARY for both commands' })
   }
-  if (request.flags.binDir !== undefined) throw new UsageError('cannot use --bin-dir for `lockkeeper run`. Omit it')
+  if (request.flags.binDir !== undefined) throw new UsageError('cannot use --bin-dir for `lockkeeper run`',
+    { hint: 'Omit it' })
   // Import lazily, so that the help appears without first loading Fastify.
   const { openProcessHost } = await import('../platforms/process/restore.ts')
   const configured = run.opts<Omit<RunFlags, 'etcdFlags'> & Partial<Pick<RunFlags, 'etcdFlags'>>>()

@@ -1,12 +1,14 @@
+import { fstatSync } from 'node:fs'
 import { CommanderError } from 'commander'
 import type { Command } from 'commander'
 import { ERROR_PREFIX, EXIT } from '../lib/errors.ts'
+import { formatBlock, formatLine } from '../lib/message.ts'
 import { sanitizeLines } from '../lib/sanitize.ts'
 import { describeError } from './errors.ts'
 
 /**
  * Runs the command that the process's arguments select, prints its error if it fails, and exits the process.
- * @param suggestFix returns a remediation to append to an error's message
+ * @param suggestFix returns a hint for an error that has none
  */
 export async function runProgram (
   program: Command, suggestFix?: (error: unknown) => string | undefined
@@ -18,13 +20,19 @@ export async function runProgram (
     // commander has already printed the message. It also throws for --help and --version, with exit code 0.
     if (error instanceof CommanderError) return error.exitCode === 0 ? EXIT.success : EXIT.usage
     const { message, exitCode } = describeError(error)
-    const remediation = suggestFix?.(error)
-    const output = remediation === undefined ? message : `${message}. ${remediation}`
+    const format = isStderrJournal() ? formatLine : formatBlock
+    const output = format({ ...message, hint: message.hint ?? suggestFix?.(error) })
     process.stderr.write(`${ERROR_PREFIX}${sanitizeLines(output)}\n`)
     return exitCode
   })
   // Without exit(), a connection to a hung etcd would keep the process alive until grpc-js times out (20 s in 1.14).
   process.stdout.write('', () => process.exit(exitCode))
+}
+
+/** The journal makes an entry of each line. A service's descendants inherit the variable; see systemd.exec(5). */
+function isStderrJournal (): boolean {
+  const { dev, ino } = fstatSync(process.stderr.fd)
+  return process.env['JOURNAL_STREAM'] === `${dev}:${ino}`
 }
 
 /** Returns a command and all its subcommands, at any depth. */

@@ -40,7 +40,8 @@ export function addServiceOptions (command: Command, options: readonly Option[])
     const variable = options.filter(option => option.name() !== 'etcd-binary')
       .find(({ envVar }) => envVar !== undefined && process.env[envVar] !== undefined)?.envVar
     if (variable === undefined) return values
-    throw new UsageError(`${variable} is set, but the service will not inherit it. Unset it and use the flag instead`)
+    throw new UsageError(`${variable} is set, but the service will not inherit it`,
+      { hint: 'Unset it and use the flag instead' })
   }
 }
 

@@ -142,8 +142,8 @@ function ambiguousStateError ({ members, unreadable }: HostMembers, server: Serv
     choices.push(`a stopped server for etcd at ${server.etcd.endpoints.join(', ')}`)
     nextStep += '. To use the server\'s etcd, start the server'
   }
-  const message = `cannot select a cluster: this host has ${choices.join(', and ')}. ${nextStep}`
-  return new UsageError(message, { code: 'MemberAmbiguous' })
+  return new UsageError(`cannot select a cluster: this host has ${choices.join(', and ')}`,
+    { code: 'MemberAmbiguous', hint: nextStep })
 }
 
 /** Lists the directories that may hold a member. The directory given to a command may be a member's own. */

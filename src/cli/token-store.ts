@@ -37,7 +37,7 @@ export async function withTokens (
   const { node } = flags.target
   if (node !== undefined && node.server === undefined && !node.standalone && flags.kubeconfig === undefined) {
     throw new LockkeeperError('cannot manage tokens on this host: in an attached cluster, only the servers know ' +
-      'where tokens are stored. Run this command on a host that runs a server')
+      'where tokens are stored', { hint: 'Run this command on a host that runs a server' })
   }
 
   async function runWithStore (location: TokenLocation, cluster?: ClusterAccess): Promise<void> {
@@ -63,8 +63,8 @@ async function findServers (flags: TargetedFlags): ReturnType<TokenAccess['findS
   const { node } = flags.target
   const ca = await node?.readServerCa()
   if (node === undefined || ca === undefined) {
-    throw new LockkeeperError(`cannot determine the server URL and CA: no server state found in ${flags.dataDir} ` +
-      'for this cluster. Start a server, or specify its --data-dir')
+    throw new LockkeeperError(`cannot determine the server URL and CA: no server state found in ${flags.dataDir} for ` +
+      'this cluster', { hint: 'Start a server, or specify its --data-dir' })
   }
   // Best effort: tokens stored in Kubernetes can be created without access to etcd, and then list only this server.
   const { read, etcdCa } = await withClusterAccess(flags.target, async ({ deps, credentials }) => {
@@ -76,8 +76,8 @@ async function findServers (flags: TargetedFlags): ReturnType<TokenAccess['findS
     resolveSettings(omitUnsafeUrl(settings, ca, etcdCa), node.standalone)['external-url']
   const urls = listServerUrls({ externalUrl, localUrls: node.serverUrls, ca, etcdCa, replicas })
   if (urls.length === 0) {
-    throw new LockkeeperError('cannot determine the server URL: no server is running. Start one. After ' +
-      '`lockkeeper init`, that is `lockkeeper run`')
+    throw new LockkeeperError('cannot determine the server URL: no server is running',
+      { hint: 'Start one. After `lockkeeper init`, that is `lockkeeper run`' })
   }
   return { urls, ca }
 }

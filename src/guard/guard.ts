@@ -32,8 +32,8 @@ export interface Verdict {
 export async function readPendingStart (environment: NodeJS.ProcessEnv): Promise<PendingStart> {
   const loaded = await readProperties(K0S_SERVICE, 'InvocationID', 'ExecStart')
   if (loaded.InvocationID === '' || loaded.InvocationID !== environment['INVOCATION_ID']) {
-    throw new UsageError(`only ${K0S_SERVICE}.service may run this command. To see its last refusal, run ` +
-      '`lockkeeper doctor`')
+    throw new UsageError(`only ${K0S_SERVICE}.service may run this command`,
+      { hint: 'To see its last refusal, run `lockkeeper doctor`' })
   }
   // systemd runs the command that it has loaded, even if the unit has been edited since.
   const template = parseLoadedCommand(loaded.ExecStart, (await readK0sUnit())?.template ?? [])

@@ -68,8 +68,8 @@ const SYSTEM_PATHS: K0sPaths = { runtimeConfig: '/run/k0s/k0s.yaml', defaultConf
 export async function readK0sConfig (dataDir?: string, paths = SYSTEM_PATHS): Promise<K0sConfig> {
   const running = await readRuntimeConfig(paths.runtimeConfig)
   if (running !== undefined && dataDir !== undefined && !await isSameDirectory(dataDir, running.dataDir)) {
-    throw new UsageError(`cannot use --k0s ${dataDir}: the k0s data directory is ${running.dataDir}. ` +
-      'Specify --k0s without a directory')
+    throw new UsageError(`cannot use --k0s ${dataDir}: the k0s data directory is ${running.dataDir}`,
+      { hint: 'Specify --k0s without a directory' })
   }
   if (running !== undefined) return { ...running, dataDir: dataDir ?? running.dataDir }
   const command = (await readK0sUnit(paths.unitSearchPath))?.command ?? []
@@ -197,14 +197,14 @@ async function readYaml (path: string, { isOptional = true } = {}): Promise<unkn
     const prefix = `cannot read the k0s configuration ${path}`
     if (hasErrorCode(cause, 'ENOENT')) {
       if (isOptional) return undefined
-      throw new UsageError(`${prefix}: no such file. Create it, or correct --config in the k0s unit`, { cause })
+      throw new UsageError(`${prefix}: no such file`, { cause, hint: 'Create it, or correct --config in the k0s unit' })
     }
     if (hasErrorCode(cause, 'EACCES')) {
-      const message = `${prefix}: permission denied. Run this command as root`
-      throw new UsageError(message, { code: 'InsufficientPrivileges', cause })
+      throw new UsageError(`${prefix}: permission denied`,
+        { code: 'InsufficientPrivileges', cause, hint: 'Run this command as root' })
     }
     const [summary = ''] = errorMessage(cause).split(/:?\n/)
-    throw new UsageError(`${prefix}: ${summary}. Check it with \`k0s config validate\``, { cause })
+    throw new UsageError(`${prefix}: ${summary}`, { cause, hint: 'Check it with `k0s config validate`' })
   }
 }
 
@@ -222,7 +222,8 @@ function lookupField (parent: unknown, field: string): unknown {
   const fold = (name: string): string => name.toUpperCase().toLowerCase()
   const keys = Object.keys(parent).filter(key => fold(key) === fold(field))
   if (keys.length > 1) {
-    throw new UsageError(`the k0s configuration sets one field as both ${keys.join(' and ')}. Keep only one of them`)
+    throw new UsageError(`the k0s configuration sets one field as both ${keys.join(' and ')}`,
+      { hint: 'Keep only one of them' })
   }
   return keys[0] === undefined ? undefined : Reflect.get(parent, keys[0])
 }

@@ -85,8 +85,8 @@ async function isReadable (file: string): Promise<boolean> {
   } catch (cause) {
     if (hasErrorCode(cause, 'ENOENT', 'ENOTDIR')) return false
     if (!hasErrorCode(cause, 'EACCES')) throw cause
-    const message = `--k0s: cannot read ${file}: permission denied. Run this command as root`
-    throw new UsageError(message, { code: 'InsufficientPrivileges', cause })
+    throw new UsageError(`--k0s: cannot read ${file}: permission denied`,
+      { code: 'InsufficientPrivileges', cause, hint: 'Run this command as root' })
   }
 }
 
@@ -96,6 +96,6 @@ async function requireK0sToCreate (config: K0sConfig, file: string): Promise<voi
   const { dataDir } = await readK0sConfig()
   const isElsewhere = !file.startsWith(join(dataDir, '/')) && existsSync(join(dataDir, 'pki'))
   if (!isElsewhere) return
-  throw new UsageError(`--k0s: ${file} is missing. The k0s data directory is ${dataDir}. ` +
-    'Specify --k0s without a directory')
+  throw new UsageError(`--k0s: ${file} is missing`,
+    { evidence: [`The k0s data directory is ${dataDir}`], hint: 'Specify --k0s without a directory' })
 }

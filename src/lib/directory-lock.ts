@@ -114,8 +114,11 @@ async function contend (directory: string, name: string): Promise<Unlock | undef
     const wasSweptByWinner = server.listening && hasErrorCode(cause, 'ENOENT')
     release()
     if (wasSweptByWinner) return undefined
-    throw new LockkeeperError(`cannot create a lock in ${directory}: ${errorMessage(cause)}. ` +
-      'Check that it is writable, has free space, and is on a local file system', { code: 'LockNotCreated', cause })
+    throw new LockkeeperError(`cannot create a lock in ${directory}: ${errorMessage(cause)}`, {
+      code: 'LockNotCreated',
+      cause,
+      hint: 'Check that it is writable, has free space, and is on a local file system'
+    })
   }
   try {
     const otherFiles = listLockFiles(pinned, name).filter(file => file !== ownFile)

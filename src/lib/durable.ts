@@ -234,7 +234,8 @@ async function replace<T> (path: string, write: (file: FileHandle) => Promise<T>
     await flushHandle(file)
     await rename(tempPath, path).catch((cause: unknown) => {
       if (!hasErrorCode(cause, 'ENOENT')) throw cause
-      throw new TempFileRemovedError(`another process has removed ${tempPath}. Run only one at a time`, { cause })
+      throw new TempFileRemovedError(`another process has removed ${tempPath}`,
+        { cause, hint: 'Run only one at a time' })
     })
     return result
   } catch (error) {

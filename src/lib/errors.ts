@@ -1,5 +1,7 @@
 /** Error types and helpers shared by all modules. */
 import type { ErrorCode } from './error-codes.ts'
+import { formatLine } from './message.ts'
+import type { Message } from './message.ts'
 
 /** Precedes a command's fatal error on stderr. The installer relies on it to find that error in a service's journal. */
 export const ERROR_PREFIX = 'lockkeeper: '
@@ -7,7 +9,7 @@ export const ERROR_PREFIX = 'lockkeeper: '
 /** The exit codes of all commands. */
 export const EXIT = { success: 0, failed: 1, usage: 2, refused: 3 } as const
 
-export interface LockkeeperErrorOptions extends ErrorOptions {
+export interface LockkeeperErrorOptions extends ErrorOptions, Omit<Message, 'summary'> {
   readonly code?: ErrorCode
 }
 
@@ -17,10 +19,16 @@ export class LockkeeperError extends Error {
   /** The exit code of a command that fails with this error. */
   readonly exitCode: number = EXIT.failed
   readonly code: ErrorCode
+  /** The parts of `message`, which has them all in one line. */
+  readonly parts: Message
 
-  constructor (message: string, { code = 'Failed', ...options }: LockkeeperErrorOptions = {}) {
-    super(message, options)
-    this.code = code
+  /** @param message the summary, or a whole message. The parts in `options` replace its own. */
+  constructor (message: string | Message, options: LockkeeperErrorOptions = {}) {
+    const { summary, evidence, hint, runbook } = { ...toMessage(message), ...options }
+    const parts = { summary, evidence, hint, runbook }
+    super(formatLine(parts), options)
+    this.code = options.code ?? 'Failed'
+    this.parts = parts
   }
 }
 
@@ -29,7 +37,7 @@ export class UsageError extends LockkeeperError {
   override readonly name = 'UsageError'
   override readonly exitCode = EXIT.usage
 
-  constructor (message: string, options: LockkeeperErrorOptions = {}) {
+  constructor (message: string | Message, options: LockkeeperErrorOptions = {}) {
     super(message, { code: 'InvalidUsage', ...options })
   }
 }
@@ -48,6 +56,21 @@ export function errorCode (error: unknown): ErrorCode {
 /** Returns the message of a caught value, which need not be an Error. */
 export function errorMessage (error: unknown): string {
   return error instanceof Error ? error.message : String(error)
+}
+
+/** Returns the parts of a caught value's message. */
+export function errorParts (error: unknown): Message {
+  return error instanceof LockkeeperError ? error.parts : { summary: errorMessage(error) }
+}
+
+/** Returns the message of a cause, with the operation that it has failed before its summary. */
+export function wrapError (operation: string, cause: unknown): Message {
+  const parts = errorParts(cause)
+  return { ...parts, summary: `${operation}: ${parts.summary}` }
+}
+
+function toMessage (message: string | Message): Message {
+  return typeof message === 'string' ? { summary: message } : message
 }
 
 /** Reports whether `error` has one of the given codes, such as `ENOENT`. */

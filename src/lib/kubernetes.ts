@@ -41,8 +41,8 @@ export function connectKubernetes (kubeconfig?: string, timeoutMs = DEFAULT_TIME
       const owner = droppedUser()
       const user = config.getCurrentUser()
       if (owner !== undefined && (user?.exec !== undefined || user?.authProvider !== undefined)) {
-        throw new LockkeeperError(`cannot run the credential plugin in ${source} from a root session: ` +
-          `user ${owner.name} controls ${owner.path}. Use a kubeconfig with a certificate or a token`)
+        throw new LockkeeperError(`cannot run the credential plugin in ${source} from a root session: user ` +
+          `${owner.name} controls ${owner.path}`, { hint: 'Use a kubeconfig with a certificate or a token' })
       }
       const configuration = createConfiguration({
         baseServer: new ServerConfiguration(cluster.server, {}),

@@ -111,8 +111,8 @@ function findStateOwner (stateFile: string): StateOwner | undefined {
       try {
         return { ...lookUpAccount(owner.uid), path: owner.path }
       } catch (cause) {
-        throw new UsageError(`cannot switch to uid ${owner.uid}, which owns ${owner.path}: ` +
-          `${errorMessage(cause)}. Run this command as that user, or use another --data-dir`, { cause })
+        throw new UsageError(`cannot switch to uid ${owner.uid}, which owns ${owner.path}: ${errorMessage(cause)}`,
+          { cause, hint: 'Run this command as that user, or use another --data-dir' })
       }
   }
 }

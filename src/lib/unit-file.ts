@@ -98,7 +98,8 @@ export function protectsEtcDirectory (files: readonly UnitFile[], directory: str
  */
 export function quotePath (path: string): string {
   if (/[\p{Cc}\p{Zl}\p{Zp}]/u.test(path)) {
-    throw new UsageError(`cannot use ${JSON.stringify(path)} in a unit. Choose a path without control characters`)
+    throw new UsageError(`cannot use ${JSON.stringify(path)} in a unit`,
+      { hint: 'Choose a path without control characters' })
   }
   const text = path.replaceAll('%', '%%')
   return /^[^\s"'\\;]+$/.test(text) ? text : `"${text.replace(/["\\]/g, '\\$&')}"`

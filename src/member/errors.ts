@@ -1,6 +1,8 @@
 /** The errors of `join` and `leave`. */
 import type { ErrorCode } from '../lib/error-codes.ts'
 import { LockkeeperError, UsageError } from '../lib/errors.ts'
+import type { LockkeeperErrorOptions } from '../lib/errors.ts'
+import type { Message } from '../lib/message.ts'
 
 /** A transient condition. `join` reports it in `waiting` events and retries; `join --check` fails with it. */
 export type TransientCode =
@@ -9,7 +11,7 @@ export type TransientCode =
 
 /** The options are invalid, or conflict with the state of this host. */
 export class MemberUsageError extends UsageError {
-  constructor (code: ErrorCode, message: string, options?: ErrorOptions) {
+  constructor (code: ErrorCode, message: string | Message, options?: LockkeeperErrorOptions) {
     super(message, { ...options, code })
   }
 }
@@ -18,7 +20,7 @@ export class MemberUsageError extends UsageError {
 export class JoinError extends LockkeeperError {
   override readonly name = 'JoinError'
 
-  constructor (code: ErrorCode, message: string, options?: ErrorOptions) {
+  constructor (code: ErrorCode, message: string | Message, options?: LockkeeperErrorOptions) {
     super(message, { ...options, code })
   }
 }

@@ -1,5 +1,6 @@
 /** Progress events. They are passed to `onEvent` and printed by `join --json`. All IDs are hexadecimal. */
 import type { ErrorCode } from '../lib/error-codes.ts'
+import type { Message } from '../lib/message.ts'
 
 /** The causes of an etcd exit that the joiner can handle. They are also the codes of `retrying` events. */
 export type ExitCause =
@@ -102,8 +103,9 @@ export type JoinEvent =
 export type JoinEventListener = (event: JoinEvent) => void
 
 /** The last line that `join --json` prints if it fails. */
-export interface JoinErrorEvent {
+export interface JoinErrorEvent extends Message {
   readonly kind: 'error'
   readonly code: ErrorCode
+  /** All parts in one line. */
   readonly message: string
 }

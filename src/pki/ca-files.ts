@@ -35,7 +35,7 @@ export function openCaFiles (pkiDir: string, { cluster, etcd }: CaLocations): Ca
     readEtcdCa: withTimeout(async () => {
       if (etcd === undefined) return undefined
       const ca = await readPair(etcd)
-      if (ca === undefined) throw new PkiError(`${etcd.cert} is missing. Restore it from a backup`)
+      if (ca === undefined) throw new PkiError(`${etcd.cert} is missing`, { hint: 'Restore it from a backup' })
       return ca
     }),
     readClusterCa: withTimeout(async () => {

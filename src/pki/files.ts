@@ -4,6 +4,7 @@ import type { KeyObject } from 'node:crypto'
 import { dirname } from 'node:path'
 import * as durable from '../lib/durable.ts'
 import { errorMessage, hasErrorCode, LockkeeperError } from '../lib/errors.ts'
+import type { LockkeeperErrorOptions } from '../lib/errors.ts'
 import { readTextFile } from '../lib/text-file.ts'
 import { parseBundle } from './authority.ts'
 import type { CertifiedKey } from './certificates.ts'
@@ -17,7 +18,7 @@ const DIR_MODE = 0o700
 export class PkiError extends LockkeeperError {
   override readonly name = 'PkiError'
 
-  constructor (message: string, options?: ErrorOptions) {
+  constructor (message: string, options?: LockkeeperErrorOptions) {
     super(message, { ...options, code: 'PkiUnusable' })
   }
 }
@@ -52,7 +53,7 @@ export async function readPair (files: KeyPairPaths): Promise<CertifiedKey | und
   if (cert === undefined && key === undefined) return undefined
   if (cert === undefined || key === undefined) {
     const [present, missing] = cert === undefined ? [files.key, files.cert] : [files.cert, files.key]
-    throw new PkiError(`${missing} is missing, but ${present} exists. Restore the missing file`)
+    throw new PkiError(`${missing} is missing, but ${present} exists`, { hint: 'Restore the missing file' })
   }
   const pair = { cert: orderBundle(cert, key), key }
   const problem = validateKeyPair(pair)

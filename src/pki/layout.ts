@@ -48,8 +48,8 @@ export async function locateCas (pkiDir: string, etcdBundleFile: string | undefi
   await pathExists(etcdCaFiles(pkiDir).key)
   const found = { cluster: findPair(pkiDir, 'ca'), etcd: findPair(etcdDir, 'ca') }
   if (found.cluster === undefined && found.etcd === undefined) {
-    throw new UsageError(`--pki-dir: no CA key (ca.key, ca-key.pem or tls.key) found in ${pkiDir} or ${etcdDir}. ` +
-      'With an external CA, omit --pki-dir and give each joiner its certificates with --cert-dir')
+    throw new UsageError(`--pki-dir: no CA key (ca.key, ca-key.pem or tls.key) found in ${pkiDir} or ${etcdDir}`,
+      { hint: 'With an external CA, omit --pki-dir and give each joiner its certificates with --cert-dir' })
   }
   if (found.cluster === undefined || etcdBundleFile === undefined || await pathExists(etcdDir)) return found
   const [ca, bundle = ''] = await Promise.all([readPair(found.cluster), readFileIfExists(etcdBundleFile)])

@@ -38,7 +38,7 @@ export async function loadMemberPki ({ etcdCa: etcdFiles, clusterPkiDir }: Membe
   const clusterFiles = clusterCaFiles(clusterPkiDir)
   const caFiles = openCaFiles(clusterPkiDir, { cluster: clusterFiles, etcd: etcdFiles })
   const [etcdCa, clusterCa] = await Promise.all([readPair(etcdFiles), caFiles.readClusterCa()])
-  if (etcdCa === undefined) throw new PkiError(`${etcdFiles.cert} is missing. Copy it from another node`)
+  if (etcdCa === undefined) throw new PkiError(`${etcdFiles.cert} is missing`, { hint: 'Copy it from another node' })
   return {
     serverCa: clusterCa ?? etcdCa,
     serverCaFile: (clusterCa === undefined ? etcdFiles : clusterFiles).cert,

@@ -50,8 +50,11 @@ export async function resolveAddress (
     case 'use-default': return undefined
     case 'refuse':
       throw new RefusedError(`refusing to restore: the member here has the peer URL ${decision.peerUrl}, but this ` +
-        `host does not have the address ${urlHost(decision.peerUrl)}. Run the command again once the address is ` +
-        'back. If it has changed permanently, add --peer-url with the new one', { code: 'AddressMissing' })
+        `host does not have the address ${urlHost(decision.peerUrl)}`, {
+        code: 'AddressMissing',
+        hint: 'Run the command again once the address is back. If it has changed permanently, add --peer-url with ' +
+          'the new one'
+      })
   }
 }
 

@@ -43,5 +43,5 @@ async function requireFreeBytes (directory: string, requiredBytes: number): Prom
   const { freeBytes } = await readFreeSpace(directory)
   if (freeBytes >= requiredBytes) return
   throw new JoinError('InsufficientDiskSpace', `cannot restore: this needs ${formatSize(requiredBytes)}, but ` +
-    `${directory} has only ${formatSize(freeBytes)} available. Free up disk space`)
+    `${directory} has only ${formatSize(freeBytes)} available`, { hint: 'Free up disk space' })
 }

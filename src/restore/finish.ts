@@ -58,10 +58,12 @@ export async function planAbandon (options: FinishOptions, restoredClusterId: st
   const unverifiedUrls = await findUnverifiedMembers(options.snapshotPeerUrls, clusters)
   const [rival] = findRivals({ clusters, unverifiedUrls }, restoredClusterId, false)
   if (rival === undefined) {
-    throw new RefusedError('cannot abandon the interrupted restore: no other cluster was seen to serve. Start the ' +
-      'old members or repair the network, and run this command again. If they have no quorum without this host, ' +
-      'first run `lockkeeper restore --from-local-data` on one of them. To finish this restore instead, add --force',
-    { code: 'RestoreIncomplete' })
+    throw new RefusedError('cannot abandon the interrupted restore: no other cluster was seen to serve', {
+      code: 'RestoreIncomplete',
+      hint: 'Start the old members or repair the network, and run this command again. If they have no quorum without ' +
+        'this host, first run `lockkeeper restore --from-local-data` on one of them. To finish this restore instead, ' +
+        'add --force'
+    })
   }
   // This is one step, because a signal between two would leave a member that can start.
   const abandon = applyStep('resume the restore', async transaction => {
@@ -266,8 +268,10 @@ function failAsStopped (reason: string, { host, local }: Restored, { checkpoint 
 
 function splitBrainError (rival: Rival): LockkeeperError {
   return new LockkeeperError(`${describeRival(rival)}, so there are two clusters, and each may get writes that the ` +
-    'other lacks. Stop etcd on its remaining members, and then run `lockkeeper fence` to clear the alert',
-  { code: 'SplitBrain' })
+    'other lacks', {
+    code: 'SplitBrain',
+    hint: 'Stop etcd on its remaining members, and then run `lockkeeper fence` to clear the alert'
+  })
 }
 
 function describeRival ({ clusterId, url }: Rival): string {

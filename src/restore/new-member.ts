@@ -37,8 +37,11 @@ export async function choosePki (restore: Restore): Promise<ClusterPki> {
   const cause = source.cas.ca === undefined
     ? 'etcd\'s own data does not include the CAs'
     : 'the data is from a node without the CA keys'
-  throw new UsageError(`cannot restore: ${cause}. To keep the clients' certificates, pass the CAs with --pki-dir, or ` +
-    'restore on a node that has the keys. Otherwise add --new-ca', { code: 'CaKeysMissing' })
+  throw new UsageError(`cannot restore: ${cause}`, {
+    code: 'CaKeysMissing',
+    hint: 'To keep the clients\' certificates, pass the CAs with --pki-dir, or restore on a node that has the keys. ' +
+      'Otherwise add --new-ca'
+  })
 }
 
 /**

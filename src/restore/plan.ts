@@ -141,8 +141,8 @@ async function findInterruptedRun (
 
 async function requireSpareHost (host: RestoreHost): Promise<void> {
   if (!await host.hasMember()) return
-  throw new UsageError('cannot use --no-fence: this host has a member, and a drill would replace it. Use a spare ' +
-    `host. If that member is from a drill, ${host.wording.endDrill}`, { code: 'DataExists' })
+  throw new UsageError('cannot use --no-fence: this host has a member, and a drill would replace it',
+    { code: 'DataExists', hint: `Use a spare host. If that member is from a drill, ${host.wording.endDrill}` })
 }
 
 async function openLocalSource (host: RestoreHost, { local, copy }: MemberOnDisk): Promise<RestoreSource> {

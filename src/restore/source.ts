@@ -195,8 +195,8 @@ export async function openForeignData (
 ): Promise<RestoreSource> {
   const [etcdDir, ...otherDirs] = etcdDirs
   if (otherDirs.length > 0) {
-    throw new UsageError(`cannot choose between these data directories: ${etcdDirs.join(', ')}. ` +
-      'Restore the file member/snap/db of one of them', { code: 'DataUnidentified' })
+    throw new UsageError(`cannot choose between these data directories: ${etcdDirs.join(', ')}`,
+      { code: 'DataUnidentified', hint: 'Restore the file member/snap/db of one of them' })
   }
   const data = await inspectEtcdDir(etcdDir)
   const { peerUrls } = await readSnapshotCluster(databasePath(etcdDir)).catch(describeDamage)
@@ -221,8 +221,8 @@ async function inspectEtcdDir (etcdDir: string): Promise<EtcdDirSource> {
   const path = databasePath(etcdDir)
   const database = await stat(path).catch(ignoreNotFound)
   if (database === undefined) {
-    throw new UsageError(`cannot restore from local data: ${etcdDir} has no database. ` +
-      'Run this command on a surviving node, or restore a backup', { code: 'MemberNotFound' })
+    throw new UsageError(`cannot restore from local data: ${etcdDir} has no database`,
+      { code: 'MemberNotFound', hint: 'Run this command on a surviving node, or restore a backup' })
   }
   return {
     format: 'local',
@@ -290,7 +290,9 @@ function ignoreDamage (error: unknown): undefined {
 
 /** Returns the error for a cluster that Lockkeeper did not bootstrap. `subject` ends with a preposition. */
 export function notStandalone (subject: string, hint = ''): UsageError {
-  return new UsageError(`cannot restore: ${subject} a cluster that another tool manages. Restore it with that tool ` +
-    `or with \`etcdutl snapshot restore\`${hint}. On k0s, use \`k0s restore\` on one controller only, or see ` +
-    QUORUM_RUNBOOK, { code: 'NotStandalone' })
+  return new UsageError(`cannot restore: ${subject} a cluster that another tool manages`, {
+    code: 'NotStandalone',
+    hint: `Restore it with that tool or with \`etcdutl snapshot restore\`${hint}. On k0s, use \`k0s restore\` on one ` +
+      `controller only, or see ${QUORUM_RUNBOOK}`
+  })
 }

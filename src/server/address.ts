@@ -39,8 +39,8 @@ export async function checkListenAddress (
 function toListenError (cause: unknown, { host = '', port }: ServeFlags['listen'], isK0s: boolean): UsageError {
   const prefix = `cannot listen on port ${port}`
   if (hasErrorCode(cause, 'EACCES')) {
-    const message = `${prefix}: permission denied. Run as root, or set --listen to a port above 1023`
-    return new UsageError(message, { code: 'InsufficientPrivileges', cause })
+    return new UsageError(`${prefix}: permission denied`,
+      { code: 'InsufficientPrivileges', cause, hint: 'Run as root, or set --listen to a port above 1023' })
   }
   if (hasErrorCode(cause, 'EADDRINUSE')) {
     const remediation = isK0s
@@ -48,7 +48,7 @@ function toListenError (cause: unknown, { host = '', port }: ServeFlags['listen'
       'or start k0s with --disable-components=control-api'
       : `Choose a different port, such as --listen ${isIPv6(host) ? `[${host}]` : host}:${port + 1}. ` +
         'A second server on this host also needs its own --data-dir'
-    return new UsageError(`${prefix}: address already in use. ${remediation}`, { cause })
+    return new UsageError(`${prefix}: address already in use`, { cause, hint: remediation })
   }
-  return new UsageError(`${prefix}: ${errorMessage(cause)}. Check --listen`, { cause })
+  return new UsageError(`${prefix}: ${errorMessage(cause)}`, { cause, hint: 'Check --listen' })
 }

@@ -57,8 +57,8 @@ export async function lockServerDir ({ flags: { dataDir }, onClose }: Lifecycle)
   await durable.mkdir(dataDir, 0o700)
   const release = await tryLockDirectory(dataDir)
   if (release === undefined) {
-    throw new LockkeeperError(`cannot use ${dataDir}: another server is using it. ` +
-      'Stop that server, or use a different --data-dir', { code: 'DataDirInUse' })
+    throw new LockkeeperError(`cannot use ${dataDir}: another server is using it`,
+      { code: 'DataDirInUse', hint: 'Stop that server, or use a different --data-dir' })
   }
   onClose(release)
 }

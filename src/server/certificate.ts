@@ -36,7 +36,8 @@ export async function loadApiCertificate (context: StartupContext, pki: ServerPk
   if (files === undefined) return ensureApiCertificate(context, pki)
   if (flags.san !== undefined) {
     const target = flags.k0s === undefined ? 'the --tls-cert certificate' : 'spec.api.sans in the k0s configuration'
-    throw new UsageError(`--san applies only to automatically issued certificates. Add the names to ${target} instead`)
+    throw new UsageError('--san applies only to automatically issued certificates',
+      { hint: `Add the names to ${target} instead` })
   }
   const pair = {
     cert: String(await readOptionFile('--tls-cert', files.cert)),

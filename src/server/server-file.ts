@@ -92,7 +92,7 @@ export async function readServerFile (dataDir: string): Promise<ServerFile | und
     return await readJsonFile(path, parseServerFile)
   } catch (cause) {
     if (!hasErrorCode(cause, 'EACCES') || droppedUser() !== undefined) throw cause
-    const message = `cannot read ${path}: permission denied. Run this command as root or as the server's user`
-    throw new UsageError(message, { code: 'InsufficientPrivileges', cause })
+    throw new UsageError(`cannot read ${path}: permission denied`,
+      { code: 'InsufficientPrivileges', cause, hint: 'Run this command as root or as the server\'s user' })
   }
 }

@@ -22,6 +22,7 @@ import { createHosts } from './hosts.ts'
 import type { Host } from './hosts.ts'
 import type { StatusOutput } from './server.ts'
 import { until } from './until.ts'
+import { unwrapMessages } from './unwrap.ts'
 
 export interface Machine
   extends Pick<Host, 'name' | 'address' | 'namespace' | 'exec' | 'addLatency' | 'moveBehindNat'> {
@@ -235,10 +236,10 @@ async function bootMachine (
 
 async function capture ([program = '', ...args]: readonly string[]): ReturnType<Machine['run']> {
   return await promisify(execFile)(program, args, { env: COMMAND_ENV, maxBuffer: 1e8 }).then(
-    ({ stdout }) => ({ code: 0, output: stdout }),
+    ({ stdout }) => ({ code: 0, output: unwrapMessages(stdout) }),
     (error: unknown) => {
       const { code, stdout } = error as { readonly code: number | null, readonly stdout: string }
-      return { code: code ?? KILLED_EXIT_CODE, output: stdout }
+      return { code: code ?? KILLED_EXIT_CODE, output: unwrapMessages(stdout) }
     }
   )
 }

@@ -18,6 +18,7 @@ import type { MemberOptions, Teardown, TestMember } from './etcd.ts'
 import { freeUrl } from './free-url.ts'
 import { K0S_HEADERS } from './k0s-headers.ts'
 import { FatalError, until } from './until.ts'
+import { unwrapMessages } from './unwrap.ts'
 
 const ROOT = join(import.meta.dirname, '..', '..')
 
@@ -64,10 +65,9 @@ export interface CommandResult {
 /** Runs a `lockkeeper` command to completion. A nonzero exit code is returned, not thrown. */
 export async function lockkeeper (...args: readonly string[]): Promise<CommandResult> {
   const [file = '', ...rest] = commandLine(args)
-  return promisify(execFile)(file, rest, { timeout: COMMAND_TIMEOUT_MS }).then(
-    ({ stdout, stderr }) => ({ code: 0, stdout, stderr }),
-    (error: unknown) => error as CommandResult
-  )
+  const { code, stdout, stderr } = await promisify(execFile)(file, rest, { timeout: COMMAND_TIMEOUT_MS })
+    .then(output => ({ ...output, code: 0 }), (error: unknown) => error as CommandResult)
+  return { code, stdout: unwrapMessages(stdout), stderr: unwrapMessages(stderr) }
 }
 
 type JsonRecord = Readonly<Record<string, unknown>>
@@ -122,7 +122,7 @@ export function startProcess (
     pid: child.pid ?? 0,
     exited,
     stdout: () => output.stdout,
-    output: () => output.combined,
+    output: () => unwrapMessages(output.combined),
     logs: (fields = {}) => parseJsonLines(output.stderr).filter(record => hasFields(record, fields)),
     async waitFor (description, find) {
       await until(`lockkeeper prints ${description}`, () => hasExited || find() !== undefined)

@@ -7,7 +7,7 @@ import { clusterOptions } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
 import { readK0sUnit } from '../../k0s/unit.ts'
 import * as durable from '../../lib/durable.ts'
-import { errorMessage, hasErrorCode, LockkeeperError, UsageError } from '../../lib/errors.ts'
+import { errorMessage, hasErrorCode, LockkeeperError, UsageError, wrapError } from '../../lib/errors.ts'
 import { reportPercent } from '../../lib/progress.ts'
 import { formatOutput } from '../../lib/sanitize.ts'
 import { onInterrupt } from '../../lib/signals.ts'
@@ -71,14 +71,15 @@ Examples:
 
 async function checkDestination (file: string): Promise<void> {
   if (file === STDOUT) {
-    if (process.stdout.isTTY) throw new UsageError('cannot back up to stdout: it is a terminal. Pipe it to a program')
+    if (process.stdout.isTTY) throw new UsageError('cannot back up to stdout: it is a terminal',
+      { hint: 'Pipe it to a program' })
     return
   }
   // The rename would replace a device such as /dev/null, or a link such as /dev/stdout.
   const existing = await lstat(file).catch(() => undefined)
   if (!file.endsWith('/') && existing?.isFile() !== false) return
   const kind = file.endsWith('/') || existing?.isDirectory() === true ? 'a directory' : 'not a regular file'
-  throw new UsageError(`cannot back up to ${file}: it is ${kind}. Specify a file name, or - for stdout`)
+  throw new UsageError(`cannot back up to ${file}: it is ${kind}`, { hint: 'Specify a file name, or - for stdout' })
 }
 
 async function createBackup (path: string, flags: ClusterFlags, options: BackupOptions): Promise<BackupReport> {
@@ -114,8 +115,8 @@ async function createBackup (path: string, flags: ClusterFlags, options: BackupO
 async function rejectK0s ({ explicitAccess, node }: Target): Promise<void> {
   if (explicitAccess !== undefined) return
   if ((node === undefined ? await readK0sUnit() : node.server?.k0s) === undefined) return
-  throw new UsageError('cannot back up a k0s cluster: k0s owns its etcd and its CAs. ' +
-    'Run `k0s backup`, which includes everything that Lockkeeper needs')
+  throw new UsageError('cannot back up a k0s cluster: k0s owns its etcd and its CAs',
+    { hint: 'Run `k0s backup`, which includes everything that Lockkeeper needs' })
 }
 
 function listBackupWarnings (
@@ -147,15 +148,15 @@ function listBackupWarnings (
 /** Rewords file errors, which name the temporary file, and for which the general hints about --data-dir are wrong. */
 function explainFailure (error: unknown, path: string, signal: AbortSignal): unknown {
   const name = path === STDOUT ? 'stdout' : path
-  const failure = (reason: string): Error => new LockkeeperError(`cannot back up to ${name}: ${reason}`)
+  const failure = (reason: unknown): Error => new LockkeeperError(wrapError(`cannot back up to ${name}`, reason))
   if (signal.aborted) return failure('interrupted')
   if (hasErrorCode(error, 'EPIPE')) return failure('the reader closed the pipe')
   if (hasErrorCode(error, 'BackupInvalid')) return failure('etcd\'s snapshot does not match its checksum. Try again')
   if (hasErrorCode(error, 'ENOSPC', 'EDQUOT')) return failure('the disk is full. Free up space, or use another disk')
-  if (hasErrorCode(error, ...SELF_EXPLAINING_CODES)) return failure(errorMessage(error))
+  if (hasErrorCode(error, ...SELF_EXPLAINING_CODES)) return failure(error)
   if ((error as NodeJS.ErrnoException).path?.startsWith(`${path}.`) !== true) return error
   const reason = hasErrorCode(error, 'ENOENT') ? 'does not exist' : `is not writable (${errorMessage(error)})`
-  return new UsageError(`cannot back up to ${path}: ${dirname(path)} ${reason}. Use another directory`)
+  return new UsageError(`cannot back up to ${path}: ${dirname(path)} ${reason}`, { hint: 'Use another directory' })
 }
 
 function formatBackupReport ({ path, sizeBytes, node, revision }: BackupReport): string {

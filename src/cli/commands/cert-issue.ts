@@ -107,8 +107,8 @@ async function readIssuer (access: ClusterAccess): Promise<Pick<ClientBundleSpec
   }
   const ca = cert === undefined || key === undefined ? undefined : await readPair({ cert, key })
   if (ca === undefined) {
-    throw new LockkeeperError('cannot issue a certificate: this host does not have the etcd CA key of this cluster. ' +
-      'Run this command on a node that has it')
+    throw new LockkeeperError('cannot issue a certificate: this host does not have the etcd CA key of this cluster',
+      { hint: 'Run this command on a node that has it' })
   }
   const error = validateCa(ca.cert, ['client'])
   if (error !== undefined) throw new LockkeeperError(`cannot issue a certificate: ${error}`)

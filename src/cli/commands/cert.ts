@@ -58,7 +58,8 @@ async function readRecords (store: Store): Promise<readonly ClientRecord[]> {
   const latest = await readLatestClientRecords(store)
   if (latest.ok) return latest.records
   const local = await readClientRecords(store)
-  if (!local.ok) throw new LockkeeperError(`cannot list the certificates: ${local.message}. ${READ_FAILURE_HINT}`)
+  if (!local.ok) throw new LockkeeperError(`cannot list the certificates: ${local.message}`,
+    { hint: READ_FAILURE_HINT })
   printWarning('etcd did not confirm its quorum, so this list may be out of date')
   return local.records
 }
@@ -77,10 +78,11 @@ function forgetCommand (): Command {
     const result = await withClusterAccess(flags.target, async ({ deps }) =>
       forgetClient(withLongTimeouts(deps.store), selector))
     if (!result.ok) {
-      throw new LockkeeperError(`cannot confirm that ${name} is forgotten: ${result.message}. ${READ_FAILURE_HINT}`)
+      throw new LockkeeperError(`cannot confirm that ${name} is forgotten: ${result.message}`,
+        { hint: READ_FAILURE_HINT })
     }
     if (result.forgotten.length === 0) {
-      throw new LockkeeperError(`cannot forget ${name}: no record matches. See \`lockkeeper cert list\``)
+      throw new LockkeeperError(`cannot forget ${name}: no record matches`, { hint: 'See `lockkeeper cert list`' })
     }
     printResult(result.forgotten.map(summarize), flags, formatForgotten)
   })

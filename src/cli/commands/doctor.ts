@@ -13,6 +13,7 @@ import { checkK0sToken } from '../../guard/ignored-token.ts'
 import { formatProtection } from '../../k0s/protection.ts'
 import { systemClock } from '../../lib/clock.ts'
 import { hasErrorCode, LockkeeperError } from '../../lib/errors.ts'
+import { formatHint, formatLine } from '../../lib/message.ts'
 import { formatBackupStatus } from '../../member/backup/status.ts'
 import { serverMemberDir } from '../../member/state/discovery.ts'
 import { asMemberOwner } from '../../member/state/member-file.ts'
@@ -65,9 +66,10 @@ function formatDoctorReport ({ findings, protection, backups }: Report): string 
 
 function formatFindings (findings: readonly Finding[]): string {
   if (findings.length === 0) return 'No problems found.'
+  const indent = ' '.repeat(SEVERITY_WIDTH)
   return findings.flatMap(({ severity, code, message, remediation }) => [
     `${severity.toUpperCase().padEnd(SEVERITY_WIDTH)}[${code}] ${message}`,
-    ' '.repeat(SEVERITY_WIDTH) + remediation
+    indent + formatHint(remediation, indent)
   ]).join('\n')
 }
 
@@ -105,7 +107,7 @@ async function diagnose (flags: ClusterFlags): Promise<Report> {
     const remediation = hasErrorCode(error, 'ClusterIdMismatch')
       ? `To start it, ${platform.remedies.start}`
       : fileErrorRemediation(error, platform.memberDir.path) ?? 'If a certificate is missing or corrupt, restore it'
-    const message = `Cannot check the cluster: ${describeError(error).message}.`
+    const message = `Cannot check the cluster: ${formatLine(describeError(error).message)}.`
     return { findings: [errorFinding('CheckIncomplete', message, `${remediation}.`)] }
   })
   const hostFindings = await asMemberOwner(platform.memberDir, async () => runHostChecks(platform))

@@ -131,7 +131,7 @@ async function fence (cluster: Cluster, clusterId: string, options: StopOptions)
   const outcome = requireStopped(result, remedies)
   const cleared = await deleteConflict(cluster.deps.store, clusterId)
   if (!cleared.ok) {
-    throw new LockkeeperError(`cannot clear the alert: ${cleared.failure.message}. Run this command again`)
+    throw new LockkeeperError(`cannot clear the alert: ${cleared.failure.message}`, { hint: 'Run this command again' })
   }
   process.stdout.write(`${outcome} To add its nodes to this cluster, ${remedies.addFencedNodes}.\n`)
 }
@@ -139,7 +139,8 @@ async function fence (cluster: Cluster, clusterId: string, options: StopOptions)
 /** A cluster that has been fenced in turn, even during the prompt or between two attempts, must not stop another. */
 async function requireQuorum ({ deps }: Cluster): Promise<void> {
   if (await probeQuorum(deps.store)) return
-  throw new RefusedError('refusing to fence: cannot confirm that this cluster has quorum. Run `lockkeeper status`')
+  throw new RefusedError('refusing to fence: cannot confirm that this cluster has quorum',
+    { hint: 'Run `lockkeeper status`' })
 }
 
 async function publishNotice (
@@ -149,7 +150,8 @@ async function publishNotice (
   const record = signRecord(notice, addresses, ownKey)
   await saveRecords(memberDir, member, [record])
   const stored = await putFenceRecord(cluster.deps.store, record)
-  if (!stored.ok) throw new LockkeeperError(`cannot store the fence: ${stored.failure.message}. Run this command again`)
+  if (!stored.ok) throw new LockkeeperError(`cannot store the fence: ${stored.failure.message}`,
+    { hint: 'Run this command again' })
 }
 
 async function readKeeper (cluster: Cluster): Promise<Keeper> {
@@ -177,7 +179,8 @@ async function locateTarget (
   cluster: Cluster, { memberDir, member }: Keeper, clusterId: string, { hosts }: StopOptions
 ): Promise<Target> {
   const ownId = member.clusterId
-  if (clusterId === ownId) throw new UsageError(`cannot fence ${ownId}: it is this cluster. Run this on the other one`)
+  if (clusterId === ownId) throw new UsageError(`cannot fence ${ownId}: it is this cluster`,
+    { hint: 'Run this on the other one' })
   const state = await readClusterFences(cluster, ownId)
   const previous = state.records.find(({ notice }) => notice.clusterId === clusterId)
 
@@ -189,8 +192,8 @@ async function locateTarget (
   const sightings = [rivals.find(rival => rival.clusterId === clusterId), previous].filter(each => each !== undefined)
   const peerUrls = listOrigins([...toPeerUrls(hosts), ...namedUrls, ...sightings.flatMap(each => each.peerUrls)])
   if (peerUrls.length === 0) {
-    throw new UsageError(`cannot fence ${clusterId}: no such cluster is known here. Check the ID with ` +
-      '`lockkeeper doctor`, or name one of its hosts with --host')
+    throw new UsageError(`cannot fence ${clusterId}: no such cluster is known here`,
+      { hint: 'Check the ID with `lockkeeper doctor`, or name one of its hosts with --host' })
   }
   // The other cluster probably uses the same port as this one's servers.
   const onSamePorts = listPeerApiUrls(peerUrls, await readKnownServers(memberDir, member))

@@ -180,7 +180,7 @@ async function parseInit (
     const [name] = Object.keys(settings)
     if (pkiDir !== undefined) throw new UsageError('--pki-dir requires --init')
     if (name === undefined) return { init, etcdFlags }
-    throw new UsageError(`--${name} requires --init. In an existing cluster, use \`lockkeeper settings set\``)
+    throw new UsageError(`--${name} requires --init`, { hint: 'In an existing cluster, use `lockkeeper settings set`' })
   }
   if (hasToken) throw new UsageError('cannot use --init with a token: --init creates a cluster, and a token joins one')
   const { shared, local } = splitSharedFlags(etcdFlags)

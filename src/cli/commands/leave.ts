@@ -44,14 +44,15 @@ async function leave (flags: LeaveFlags): Promise<void> {
       return
     }
     case 'not-found':
-      throw new LockkeeperError(`cannot leave: no member was started from ${memberDir.path}. Select a member with ` +
-        '--name or --data-dir. If another tool runs it, use `lockkeeper member remove`',
-      { code: 'MemberNotFound' })
+      throw new LockkeeperError(`cannot leave: no member was started from ${memberDir.path}`, {
+        code: 'MemberNotFound',
+        hint: 'Select a member with --name or --data-dir. If another tool runs it, use `lockkeeper member remove`'
+      })
     case 'refuse':
       throw new RefusedError(result.detail, { code: result.reason })
     case 'wait': {
       const hint = result.reason === 'EtcdUnreachable' ? STOPPED_MEMBER_HINT : RETRY_REMOVAL_HINT
-      throw new LockkeeperError(`${result.detail}. ${hint}`, { code: result.reason })
+      throw new LockkeeperError(result.detail, { code: result.reason, hint })
     }
   }
 }

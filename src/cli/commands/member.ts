@@ -77,11 +77,12 @@ async function confirmAndRemove (cluster: Cluster, nameOrId: string, { yes, time
   const blocker = await removeMember(context, member.id, 'requested by an operator', options)
   if (blocker?.kind === 'refuse') throw new RefusedError(blocker.detail, { code: blocker.reason })
   if (blocker !== undefined && blocker.mayBeRemoved !== true) {
-    throw new LockkeeperError(`member not removed: ${blocker.detail}. ${RETRY_REMOVAL_HINT}`, { code: blocker.reason })
+    throw new LockkeeperError(`member not removed: ${blocker.detail}`,
+      { code: blocker.reason, hint: RETRY_REMOVAL_HINT })
   }
   if (blocker !== undefined && !await isRemovalConfirmed(cluster, view, member)) {
     const hint = 'Run `lockkeeper member list` against another member'
-    throw new LockkeeperError(`${blocker.detail}. ${hint}`, { code: blocker.reason })
+    throw new LockkeeperError(blocker.detail, { code: blocker.reason, hint })
   }
   process.stdout.write(`removed ${label}\n`)
   await reportRemainingVoters(cluster, view)
@@ -145,10 +146,12 @@ export function findMember (view: ClusterView, nameOrId: string): ObservedMember
   if (byId !== undefined) return byId
   const [byName, duplicate] = view.members.filter(member => displayName(view, member) === nameOrId)
   if (byName === undefined) {
-    throw new UsageError(`member ${nameOrId} not found. See \`lockkeeper member list\``, { code: 'MemberNotFound' })
+    throw new UsageError(`member ${nameOrId} not found`,
+      { code: 'MemberNotFound', hint: 'See `lockkeeper member list`' })
   }
   if (duplicate !== undefined) {
-    throw new UsageError(`multiple members are named ${nameOrId}. Specify the ID instead`, { code: 'MemberAmbiguous' })
+    throw new UsageError(`multiple members are named ${nameOrId}`,
+      { code: 'MemberAmbiguous', hint: 'Specify the ID instead' })
   }
   return byName
 }

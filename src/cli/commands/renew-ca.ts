@@ -64,17 +64,19 @@ export function renewCaCommand (): Command {
 async function requireStandaloneMember (memberDir: MemberDir): Promise<ActiveMember> {
   const member = await readMemberFile(memberDir)
   if (isActive(member) && member.standalone === true) return member
-  throw new UsageError('cannot renew the CA: run this command on a node of a standalone cluster. If another tool ' +
-    'runs etcd, renew the CA with that tool', { code: 'NotStandalone' })
+  throw new UsageError('cannot renew the CA: run this command on a node of a standalone cluster',
+    { code: 'NotStandalone', hint: 'If another tool runs etcd, renew the CA with that tool' })
 }
 
 async function publish (memberDir: MemberDir, member: ActiveMember): Promise<void> {
   const result = await withEtcd(await loadMemberOptions(member), async ({ store }) => syncCas(memberDir, store))
   if (result.ok && result.value) return
   const cause = result.ok ? 'this node lacks the CA keys, or another wrote at the same time' : result.failure.message
-  throw new LockkeeperError(`this node has the renewed CAs, but cannot pass them on through etcd: ${cause}. Run this ` +
-    'command on every other node too. If a CA has expired, then restart all nodes, as in "A CA is about to expire" ' +
-    'in docs/runbooks.md', { code: 'CaNotPublished' })
+  throw new LockkeeperError(`this node has the renewed CAs, but cannot pass them on through etcd: ${cause}`, {
+    code: 'CaNotPublished',
+    hint: 'Run this command on every other node too. If a CA has expired, then restart all nodes, as in "A CA is ' +
+      'about to expire" in docs/runbooks.md'
+  })
 }
 
 function formatNextSteps ({ memberDir, remedies }: Platform): string {

@@ -41,7 +41,8 @@ Examples:
 `)
   return withOptions(command, runOptions()).action(async () => {
     const { tokenArgument, etcdFlags } = parseOperands(command)
-    if (tokenArgument !== undefined) throw new UsageError('`run` takes no arguments. Use --token-file for the token')
+    if (tokenArgument !== undefined) throw new UsageError('`run` takes no arguments',
+      { hint: 'Use --token-file for the token' })
     if (command.opts<RunFlags>().dev === true) setOptionIfUnset(command, 'listen', DEV_LISTEN)
     const shutdown = new AbortController()
     onInterrupt(() => { shutdown.abort() })
@@ -85,10 +86,12 @@ async function runProcess (flags: RunFlags, logger: FastifyBaseLogger, signal: A
 async function readNodeToken (flags: RunFlags, signal: AbortSignal): Promise<JoinToken> {
   const memberDir = serverMemberDir(flags.dataDir)
   if (hasToken(flags) || hasWal(memberDir.findEtcdDir())) return readJoinToken(undefined, flags.tokenFile, signal)
-  throw new MemberUsageError('TokenMissing', `cannot run this node: ${memberDir.path} has no etcd data, and no ` +
-    'token was given. To join a cluster, or to rejoin it after losing the disk, run `lockkeeper token create` on ' +
-    'another node and pass the token with `--token-file -`. Only for the first node of a new cluster, ' +
-    'run `lockkeeper init` once, with the same --data-dir')
+  throw new MemberUsageError('TokenMissing', `cannot run this node: ${memberDir.path} has no etcd data, and no token ` +
+    'was given', {
+    hint: 'To join a cluster, or to rejoin it after losing the disk, run `lockkeeper token create` on another node ' +
+      'and pass the token with `--token-file -`. Only for the first node of a new cluster, run `lockkeeper init` ' +
+      'once, with the same --data-dir'
+  })
 }
 
 function hasToken ({ tokenFile }: RunFlags): boolean {

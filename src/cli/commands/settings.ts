@@ -104,7 +104,8 @@ async function change (cluster: Cluster, update: (current: Settings) => StoredSe
     checkChange(current, updated, view, node?.standalone === true)
     if (updated['external-url'] !== omitUnsafe(updated)['external-url']) {
       throw new UsageError('cannot set external-url: either the cluster CA does not permit that name, or it also ' +
-        'issues etcd\'s certificates, so any member could redirect tokens. Pass --external-url to each server instead')
+        'issues etcd\'s certificates, so any member could redirect tokens',
+        { hint: 'Pass --external-url to each server instead' })
     }
     // Keep the settings that only a newer version of Lockkeeper knows.
     const unknown = Object.fromEntries(Object.entries(stored).filter(([name]) => !isKnown(name)))
@@ -141,10 +142,12 @@ function isKnown (name: string): boolean {
 /** Rejects changes that are valid in themselves, but not in this cluster. */
 function checkChange (current: Settings, updated: Settings, view: ClusterView, isStandalone: boolean): void {
   if (!isStandalone && updated['external-url'] !== undefined && updated['external-url'] !== current['external-url']) {
-    throw new UsageError('cannot set external-url in an attached cluster. Pass --external-url to each server instead')
+    throw new UsageError('cannot set external-url in an attached cluster',
+      { hint: 'Pass --external-url to each server instead' })
   }
   if (!isStandalone && updated['backup-interval'] !== undefined && current['backup-interval'] === undefined) {
-    throw new UsageError('cannot set backup-interval in an attached cluster. Schedule backups with cron instead')
+    throw new UsageError('cannot set backup-interval in an attached cluster',
+      { hint: 'Schedule backups with cron instead' })
   }
   if (isStandalone && updated['required-access-flags'] !== undefined && !('required-access-flags' in current)) {
     throw new UsageError('cannot set required-access-flags: it applies only to a cluster that another tool has set up')
@@ -155,7 +158,7 @@ function checkChange (current: Settings, updated: Settings, view: ClusterView, i
   const usedBytes = Math.max(...view.members.map(({ status }) => status?.dbSizeBytes ?? 0))
   if (quotaBytes < 0 || quotaBytes > usedBytes) return
   throw new UsageError(`cannot set the quota to ${formatSize(quotaBytes)}: the database already uses ` +
-    `${formatSize(usedBytes)}, so etcd would reject all writes. Shrink it first with \`lockkeeper defrag\``)
+    `${formatSize(usedBytes)}, so etcd would reject all writes`, { hint: 'Shrink it first with `lockkeeper defrag`' })
 }
 
 async function reportSettings (cluster: Cluster): Promise<SettingReport[]> {

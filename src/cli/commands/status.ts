@@ -13,6 +13,7 @@ import { readProtection } from '../../k0s/local-survey.ts'
 import { formatProtection, reportProtection } from '../../k0s/protection.ts'
 import { addK0sHint } from '../../k0s/runbooks.ts'
 import { LockkeeperError } from '../../lib/errors.ts'
+import { formatHint } from '../../lib/message.ts'
 import { repeatEvery } from '../../lib/poll.ts'
 import { formatOutput, sanitize } from '../../lib/sanitize.ts'
 import { onInterrupt } from '../../lib/signals.ts'
@@ -95,14 +96,15 @@ async function printPageLink (flags: StatusFlags): Promise<void> {
   await withTokens(flags, async ({ tokens, node }) => {
     // A browser trusts public CAs too, so a URL from etcd would let any etcd client collect the token.
     const url = flags.externalUrl ?? node?.overrides['external-url'] ?? node?.configuredUrl
-    if (url === undefined) throw new LockkeeperError('cannot determine the server URL. Specify it with --external-url')
+    if (url === undefined) throw new LockkeeperError('cannot determine the server URL',
+      { hint: 'Specify it with --external-url' })
     const description = 'lockkeeper status --open'
     const created = await tokens.create({ role: 'viewer', ttlMs: PAGE_TOKEN_TTL_MS, description })
     process.stdout.write(`${sanitize(url)}/${created.ok ? `#${created.token}` : ''}\n`)
     if (node?.server !== undefined) await printCertificateHint({ ...node.server, url })
     if (created.ok) return
-    throw new LockkeeperError(`cannot create a token, so the link does not sign you in: ${created.message}. ` +
-      'Run `lockkeeper status`, which needs no token and works without quorum', { cause: created.cause })
+    throw new LockkeeperError(`cannot create a token, so the link does not sign you in: ${created.message}`,
+      { cause: created.cause, hint: 'Run `lockkeeper status`, which needs no token and works without quorum' })
   })
 }
 
@@ -159,6 +161,7 @@ function formatStatus ({ admission, ...membership }: StatusReport): string {
 
 function formatFindings (findings: readonly Finding[]): string {
   return groupByRemediation(findings).map(group => {
-    return [...group.findings.map(({ code, message }) => `[${code}] ${message}`), `  ${group.remediation}`].join('\n')
+    const messages = group.findings.map(({ code, message }) => `[${code}] ${message}`)
+    return [...messages, `  ${formatHint(group.remediation, '  ')}`].join('\n')
   }).join('\n\n')
 }

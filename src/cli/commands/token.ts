@@ -118,7 +118,8 @@ Examples:
     const spec = parseLimitFlags({ ...flags, caKeys: flags.withCaKeys ?? (isWithheld ? false : undefined) })
     const format = flags.format ?? (flags.role === 'controller' ? 'join' : 'bearer')
     if (format === 'join' && flags.role !== 'controller') {
-      throw new UsageError(`--format join requires --role controller. Use --format bearer for ${flags.role} tokens`)
+      throw new UsageError('--format join requires --role controller',
+        { hint: `Use --format bearer for ${flags.role} tokens` })
     }
     await withTokens(flags, async access => {
       const caKeys = spec.caKeys ?? defaultCaKeys(spec, access)
@@ -180,7 +181,8 @@ function revokeCommand (): Command {
     .action(async (args: readonly string[], flags: TargetedFlags) => withTokens(flags, async ({ tokens, toError }) => {
       // Also accept a full token or the name of its Kubernetes Secret, but never echo the secret part.
       for (const id of args.map(arg => arg.replace(/^bootstrap-token-/, '').split('.')[0] ?? '')) {
-        if (!isTokenId(id)) throw new UsageError('invalid token ID: expected 6 characters. See `lockkeeper token list`')
+        if (!isTokenId(id)) throw new UsageError('invalid token ID: expected 6 characters',
+          { hint: 'See `lockkeeper token list`' })
         const result = await tokens.revoke(id)
         if (!result.ok) throw toError(`revoke token ${id}`, result)
         process.stdout.write(`token ${id} ${result.existed ? 'revoked' : 'not found'}\n`)

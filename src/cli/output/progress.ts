@@ -1,6 +1,6 @@
 /** Prints join events, one per line, as text or JSON. On a terminal, the current step also shows its elapsed time. */
 import { createLogUpdate } from 'log-update'
-import { errorCode, errorMessage } from '../../lib/errors.ts'
+import { errorCode, errorMessage, errorParts } from '../../lib/errors.ts'
 import { formatOutput, sanitizeLines } from '../../lib/sanitize.ts'
 import { formatSnapshotProgress } from '../../member/etcd/snapshot-progress.ts'
 import type { JoinErrorEvent, JoinEvent, JoinEventListener, WaitingEvent } from '../../member/events.ts'
@@ -35,7 +35,8 @@ export function createProgressPrinter (stream: NodeJS.WriteStream, isJson: boole
 
 /** Prints the final line of a command that fails with --json. */
 export function printErrorEvent (stream: NodeJS.WriteStream, error: unknown): void {
-  const event: JoinErrorEvent = { kind: 'error', code: errorCode(error), message: errorMessage(error) }
+  const parts = errorParts(error)
+  const event: JoinErrorEvent = { kind: 'error', code: errorCode(error), message: errorMessage(error), ...parts }
   stream.write(`${sanitizeLines(JSON.stringify(event))}\n`)
 }
 

@@ -51,7 +51,8 @@ function checkKeyPair (paths: Pick<EtcdAccess, 'cert' | 'key'>, { cert, key }: C
   if (cert === undefined || key === undefined) return
   const problem = validateKeyPair({ cert: cert.toString(), key: key.toString() })
   if (problem === undefined) return
-  throw new UsageError(`cannot use ${paths.cert} and ${paths.key}: ${problem}. Use a certificate with its own key`)
+  throw new UsageError(`cannot use ${paths.cert} and ${paths.key}: ${problem}`,
+    { hint: 'Use a certificate with its own key' })
 }
 
 /**

@@ -237,14 +237,16 @@ async function * verifySnapshot (
 
 function parseManifest (text: string | undefined): BackupManifest {
   if (text === undefined) {
-    throw new UsageError(`cannot read the backup: it has no ${MANIFEST}, so \`lockkeeper backup\` did not create it. ` +
-      'If it contains an etcd snapshot, as an archive from `k0s backup` does, extract that with `tar` and restore it',
-    { code: 'BackupInvalid' })
+    throw new UsageError(`cannot read the backup: it has no ${MANIFEST}, so \`lockkeeper backup\` did not create it`, {
+      code: 'BackupInvalid',
+      hint: 'If it contains an etcd snapshot, as an archive from `k0s backup` does, extract that with `tar` and ' +
+        'restore it'
+    })
   }
   const version = parseFormatVersion(text)?.formatVersion
   if (version !== undefined && version !== FORMAT_VERSION) {
     throw new UsageError(`cannot read the backup: its format version is ${version}, and this version of Lockkeeper ` +
-      `supports only ${FORMAT_VERSION}. Upgrade Lockkeeper`, { code: 'BackupInvalid' })
+      `supports only ${FORMAT_VERSION}`, { code: 'BackupInvalid', hint: 'Upgrade Lockkeeper' })
   }
   const fields = parseFields(text)
   if (version === undefined || fields === undefined) throw invalid(`${MANIFEST} is malformed`)
@@ -271,5 +273,6 @@ function discard (): Writable {
 }
 
 function invalid (reason: string, cause?: unknown): UsageError {
-  return new UsageError(`cannot read the backup: ${reason}. Use another backup`, { code: 'BackupInvalid', cause })
+  return new UsageError(`cannot read the backup: ${reason}`,
+    { code: 'BackupInvalid', cause, hint: 'Use another backup' })
 }

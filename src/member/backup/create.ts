@@ -89,7 +89,7 @@ export async function streamBackup (
       errors.push(errorMessage(error))
     }
   }
-  throw new LockkeeperError(`${errors.join('; ')}. Start etcd, or use another node`, { code: 'EtcdUnreachable' })
+  throw new LockkeeperError(errors.join('; '), { code: 'EtcdUnreachable', hint: 'Start etcd, or use another node' })
 }
 
 /** The first endpoint may be a new, empty cluster, whose backup would replace a good one. */
@@ -97,13 +97,18 @@ async function requireOneCluster (source: BackupSource): Promise<void> {
   if (source.endpoints.length === 1) return
   const read = await withEtcd(source, async ({ membership }) => membership.readLocal({ timeoutMs: READ_TIMEOUT_MS }))
   if (read.ok || read.failure.kind !== 'endpoints-disagree') return
-  throw new LockkeeperError(`${read.failure.message}. To save one of them, pass only its URL in --etcd-endpoints, ` +
-    'with the options for its certificates and login, and use a new file name', { code: 'EndpointsDisagree' })
+  throw new LockkeeperError(read.failure.message, {
+    code: 'EndpointsDisagree',
+    hint: 'To save one of them, pass only its URL in --etcd-endpoints, with the options for its certificates and ' +
+      'login, and use a new file name'
+  })
 }
 
 function divergedError ({ manifest }: SourceState): LockkeeperError {
-  return new LockkeeperError(`${manifest.node} has other data than the majority. Either may be right, so save ` +
-    'this version under a new name with --no-compare, and run `lockkeeper doctor`', { code: 'DataDiverged' })
+  return new LockkeeperError(`${manifest.node} has other data than the majority`, {
+    code: 'DataDiverged',
+    hint: 'Either may be right, so save this version under a new name with --no-compare, and run `lockkeeper doctor`'
+  })
 }
 
 /**
@@ -113,8 +118,8 @@ function divergedError ({ manifest }: SourceState): LockkeeperError {
 export function requireReplaceable (state: Pick<SourceState, 'hasCorruptAlarm' | 'consistency'>): void {
   if (!state.hasCorruptAlarm && state.consistency !== 'diverged') return
   const evidence = state.hasCorruptAlarm ? 'etcd has a CORRUPT alarm' : 'the members\' data differs'
-  throw new LockkeeperError(`${evidence}, so damaged data could replace the backup in that file. Use a new file name`,
-    { code: 'DataDiverged' })
+  throw new LockkeeperError(`${evidence}, so damaged data could replace the backup in that file`,
+    { code: 'DataDiverged', hint: 'Use a new file name' })
 }
 
 async function streamArchive (
@@ -149,8 +154,8 @@ export async function writeBackup (
   await readArchive(written, { signal, onProgress: (...counts) => onProgress?.('verifying', ...counts) })
     .catch((cause: unknown) => {
       if (!hasErrorCode(cause, 'BackupInvalid')) throw cause
-      throw new LockkeeperError('the archive failed verification after it was written. Check the disk',
-        { code: 'VerificationFailed', cause })
+      throw new LockkeeperError('the archive failed verification after it was written',
+        { code: 'VerificationFailed', cause, hint: 'Check the disk' })
     })
   return state
 }

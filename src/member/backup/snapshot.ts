@@ -24,9 +24,8 @@ export async function withSnapshot<T> (
   endpoint: Endpoint, signal: AbortSignal, consume: (snapshot: Snapshot) => Promise<T>,
   stallTimeoutMs = STALL_TIMEOUT_MS
 ): Promise<T> {
-  const failure = (reason: string, cause?: unknown): Error => new LockkeeperError(
-    `the snapshot from ${endpoint.url} failed: ${reason}. Check that etcd is running, or use another node`,
-    { code: 'SnapshotFailed', cause })
+  const failure = (reason: string, cause?: unknown): Error => new LockkeeperError(`the snapshot from ${endpoint.url} ` +
+    `failed: ${reason}`, { code: 'SnapshotFailed', cause, hint: 'Check that etcd is running, or use another node' })
   const opened = await endpoint.download('Maintenance', 'Snapshot')
   if (!opened.ok) throw failure(opened.failure.message)
   // Canceling the call emits an error, possibly after the iterator has stopped listening.

@@ -32,9 +32,11 @@ export async function readSeed (pkiDir: string | undefined, given: Settings): Pr
   requireMatchingTokens(pkiDir, file, externalUrl, pki.clusterCa.cert)
   const tokens = listUnexpired(file, Date.now())
   if (tokens.length === 0) {
-    throw new UsageError(`refusing to bootstrap: every token in ${preSharedPath(pkiDir)} has expired. If this host ` +
-      'replaces another, join with a token from `lockkeeper token create` instead. If the cluster has never existed, ' +
-      'run `lockkeeper token pre-shared` again', { code: 'TokenExpired' })
+    throw new UsageError(`refusing to bootstrap: every token in ${preSharedPath(pkiDir)} has expired`, {
+      code: 'TokenExpired',
+      hint: 'If this host replaces another, join with a token from `lockkeeper token create` instead. If the cluster ' +
+        'has never existed, run `lockkeeper token pre-shared` again'
+    })
   }
   return { pki, settings: parseSettings({ ...given, 'external-url': externalUrl }), tokens }
 }

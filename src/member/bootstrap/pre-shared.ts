@@ -57,7 +57,8 @@ export async function readPreShared (pkiDir: string): Promise<PreSharedFile | un
   if (text === undefined) return undefined
   const file = parseFile(text)
   if (file !== undefined) return file
-  throw new UsageError(`cannot use ${path}: it is malformed. Copy it again, or delete it and create new tokens`)
+  throw new UsageError(`cannot use ${path}: it is malformed`,
+    { hint: 'Copy it again, or delete it and create new tokens' })
 }
 
 /** Returns the tokens that have not expired. */
@@ -98,10 +99,11 @@ export function requireMatchingTokens (pkiDir: string, file: PreSharedFile, exte
   const tokens = `the tokens in ${preSharedPath(pkiDir)}`
   const startOver = 'delete that file and create new tokens'
   if (file.externalUrl !== externalUrl) {
-    throw new UsageError(`${tokens} are for ${file.externalUrl}, not ${externalUrl}. Use that URL, or ${startOver}`)
+    throw new UsageError(`${tokens} are for ${file.externalUrl}, not ${externalUrl}`,
+      { hint: `Use that URL, or ${startOver}` })
   }
   if (file.caFingerprint !== fingerprint(ca)) {
-    throw new UsageError(`${tokens} are for another cluster CA. Copy the whole directory, or ${startOver}`)
+    throw new UsageError(`${tokens} are for another cluster CA`, { hint: `Copy the whole directory, or ${startOver}` })
   }
 }
 
@@ -111,6 +113,7 @@ async function lockDirectory (pkiDir: string): Promise<() => void> {
     const release = await tryLockDirectory(pkiDir)
     return { ok: release !== undefined, release }
   }, LOCK_POLLING)
-  if (release === undefined) throw new LockkeeperError(`another process is using ${pkiDir}. Wait for it to finish`)
+  if (release === undefined) throw new LockkeeperError(`another process is using ${pkiDir}`,
+    { hint: 'Wait for it to finish' })
   return release
 }

@@ -59,12 +59,13 @@ export async function writeClientBundle (directory: string, spec: ClientBundleSp
   const hasKey = existsSync(key)
   const conflict = isSameCa(oldCa, trustBundle) ? findConflict(oldCert, hasKey, spec) : 'ca.crt from a different CA'
   if (conflict !== undefined) {
-    throw new UsageError(`cannot write to ${directory}: it contains a ${conflict}. Choose another directory`)
+    throw new UsageError(`cannot write to ${directory}: it contains a ${conflict}`,
+      { hint: 'Choose another directory' })
   }
   const hadNoCommonName = oldCert !== undefined && new X509Certificate(oldCert).subject === `O=${name}`
   if (hadNoCommonName && spec.hasCommonName) {
-    throw new UsageError(`cannot renew ${cert}: it has no common name, and its client may fail with one. ` +
-      'Add --no-common-name, or choose another directory')
+    throw new UsageError(`cannot renew ${cert}: it has no common name, and its client may fail with one`,
+      { hint: 'Add --no-common-name, or choose another directory' })
   }
   const issued = await issueClientCertificate(spec)
   await writePublic(caFile, trustBundle)

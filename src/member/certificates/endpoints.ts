@@ -51,8 +51,10 @@ export async function checkEndpointNames (
       case 'obsolete':
         return `${host} is in no member's certificate, so the client cannot use that endpoint. ${NAMES_HINT}`
       case 'missing':
-        throw new UsageError(`cannot use ${host} in --endpoints: it is in no member's certificate. Correct it, or ` +
-          `add it to the setting etcd-san and run \`lockkeeper member sync\` on every node. ${NAMES_HINT}`)
+        throw new UsageError(`cannot use ${host} in --endpoints: it is in no member's certificate`, {
+          hint: 'Correct it, or add it to the setting etcd-san and run `lockkeeper member sync` on every node. ' +
+            NAMES_HINT
+        })
     }
   })
 }

@@ -52,7 +52,8 @@ export function checkPeerPortIsDedicated (config: MemberConfig): void {
   const sharedPort = listPorts([config.peerUrl, ...config.listenPeerUrls]).find(port => otherPorts.includes(port))
   if (sharedPort === undefined) return
   throw new MemberUsageError('PortInUse', `cannot use port ${sharedPort} for the peer URL ${config.peerUrl}: this ` +
-    `member serves clients or metrics on that port. Set --peer-url to a port of its own, usually ${PEER_PORT}`)
+    'member serves clients or metrics on that port',
+    { hint: `Set --peer-url to a port of its own, usually ${PEER_PORT}` })
 }
 
 /**
@@ -73,8 +74,8 @@ export async function checkFilesReadable (flags: EtcdFlags): Promise<void> {
 async function checkEtcdFindsPem (path: string): Promise<void> {
   const countBlocks = (text: string): number => `\n${text}`.split('\n-----BEGIN ').length - 1
   if (countBlocks(await readTextFile(path)) <= countBlocks(await readFile(path, 'latin1'))) return
-  throw new MemberUsageError('CertificateInvalid',
-    `cannot use ${path}: etcd cannot read a PEM file with a byte order mark. Save it as UTF-8 without one`)
+  throw new MemberUsageError('CertificateInvalid', `cannot use ${path}: etcd cannot read a PEM file with a byte ` +
+    'order mark', { hint: 'Save it as UTF-8 without one' })
 }
 
 async function checkPeerCertificates (config: MemberConfig): Promise<void> {
@@ -95,8 +96,8 @@ async function checkPeerCertificate (path: string, peerUrl: string, onlyUsage?: 
     throw new MemberUsageError('CertificateInvalid', `cannot parse ${path}: ${errorMessage(cause)}`, { cause })
   }
   if (problem === undefined) return
-  throw new MemberUsageError('CertificateInvalid',
-    `${path} ${problem}. The other members would reject it. Provide a different certificate with --cert-dir`)
+  throw new MemberUsageError('CertificateInvalid', `${path} ${problem}`,
+    { evidence: ['The other members would reject it'], hint: 'Provide a different certificate with --cert-dir' })
 }
 
 async function checkCanListen (url: string, flag: ListenFlag): Promise<void> {
@@ -116,8 +117,11 @@ async function checkCanListen (url: string, flag: ListenFlag): Promise<void> {
 function toListenError (cause: unknown, url: string, flag: ListenFlag): MemberUsageError {
   if (hasErrorCode(cause, 'EADDRINUSE')) {
     const option = flag === '--listen-peer-urls' ? '--peer-url' : `${flag} after --`
-    return new MemberUsageError('PortInUse', `cannot listen on ${url}: port ${new URL(url).port} is in use. ` +
-      `\`ss -ltnp\` shows by which program. If that needs the port, choose another one with ${option}`, { cause })
+    return new MemberUsageError('PortInUse', `cannot listen on ${url}: port ${new URL(url).port} is in use`, {
+      cause,
+      evidence: ['`ss -ltnp` shows by which program'],
+      hint: `If that needs the port, choose another one with ${option}`
+    })
   }
   const detail = hasErrorCode(cause, 'EADDRNOTAVAIL')
     ? `${urlHost(url)} is not an address of this host. Restore that address, or correct ${flag} after --`

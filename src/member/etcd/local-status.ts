@@ -75,7 +75,7 @@ export async function fetchLocalStatus (
   const stored = await readWalMetadata(join(etcdDataDir, 'member', 'wal')).catch(ignoreUnreadableData)
   if (stored === undefined || stored.clusterId === member.clusterId) return undefined
   throw new JoinError('ClusterIdMismatch', `etcd is in cluster ${stored.clusterId}, but the member was admitted to ` +
-    `cluster ${member.clusterId}. Check its configuration and data directory`)
+    `cluster ${member.clusterId}`, { hint: 'Check its configuration and data directory' })
 }
 
 async function describeLearner (client: EtcdHttpClient, member: AdmittedMember, config: MemberConfig): Promise<string> {

@@ -36,8 +36,8 @@ export function openSpool (directories: readonly string[]): number {
       cause = error
     }
   }
-  throw new LockkeeperError(`cannot create a buffer for etcd's log: none of ${directories.join(', ')} is writable. ` +
-    'Set TMPDIR to a writable directory', { code: 'NoWritableTempDir', cause })
+  throw new LockkeeperError(`cannot create a buffer for etcd's log: none of ${directories.join(', ')} is writable`,
+    { code: 'NoWritableTempDir', cause, hint: 'Set TMPDIR to a writable directory' })
 }
 
 function hasFreeSpace (directory: string): boolean {

@@ -7,6 +7,6 @@ export const QUERY_TIMEOUT_MS = 120_000
 
 /** Creates the error for that timeout, which says nothing about the program, and so must not lead to another one. */
 export function queryTimeoutError (path: string, timeoutMs = QUERY_TIMEOUT_MS): JoinError {
-  return new JoinError('Timeout', `${path} did not exit within ${formatDuration(timeoutMs)}. ` +
-    'Check whether this host or its disk is overloaded, and try again')
+  return new JoinError('Timeout', `${path} did not exit within ${formatDuration(timeoutMs)}`,
+    { hint: 'Check whether this host or its disk is overloaded, and try again' })
 }

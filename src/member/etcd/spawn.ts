@@ -9,6 +9,7 @@ import { closeSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'nod
 import { constants, tmpdir } from 'node:os'
 import { dirname } from 'node:path'
 import { hasErrorCode, LockkeeperError } from '../../lib/errors.ts'
+import type { Message } from '../../lib/message.ts'
 import { pollUntil } from '../../lib/poll.ts'
 import { readStateFile } from '../../lib/state-file.ts'
 import { followSpool, openSpool } from './log-spool.ts'
@@ -122,14 +123,14 @@ const FATAL_ERROR_HINTS: ReadonlyArray<readonly [RegExp, string]> = [
  * Describes an exit for the operator: the exit status, then etcd's fatal message or its last lines of output.
  * @param fallbackHint a remediation for errors that have no specific one
  */
-export function describeExit ({ code, signal, lastLines }: EtcdExit, fallbackHint?: string): string {
+export function describeExit ({ code, signal, lastLines }: EtcdExit, fallbackHint?: string): Message {
   const summary = `etcd exited (${signal ?? `exit code ${code ?? '?'}`})`
   const fatalMessage = findFatalMessage(lastLines)
   const description = fatalMessage === undefined
     ? [`${summary}. Last output:`, ...lastLines.slice(-DISPLAYED_LINES)].join('\n')
     : `${summary}: ${fatalMessage}`
   const [, hint = fallbackHint] = FATAL_ERROR_HINTS.find(([pattern]) => pattern.test(fatalMessage ?? '')) ?? []
-  return hint === undefined ? description : `${description}. ${hint}`
+  return { summary: description, hint }
 }
 
 /** Returns the first fatal error or panic message in etcd's output, if there is one. */

@@ -124,7 +124,7 @@ export async function findSourceAddress (url: string, address: string): Promise<
     return socket.address().address
   } catch (cause) {
     throw new MemberUsageError('PeerURLRequired', `cannot find a local address with a route to ${host}: ` +
-      `${errorMessage(cause)}. Set --peer-url, for example https://10.0.0.2:2380`, { cause })
+      errorMessage(cause), { cause, hint: 'Set --peer-url, for example https://10.0.0.2:2380' })
   } finally {
     socket.close()
   }

@@ -245,5 +245,5 @@ export async function fencedError (
   platform: Platform, member: AdmittedMember, notice: FenceNotice
 ): Promise<JoinError> {
   const { message, remediation } = await explainFence(platform, member, notice)
-  return new JoinError('ClusterSuperseded', `${message}. ${remediation}`)
+  return new JoinError('ClusterSuperseded', message, { hint: remediation })
 }

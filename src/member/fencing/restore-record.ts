@@ -53,7 +53,8 @@ export type RestoreRecord = FromSchema<typeof RESTORE_RECORD>
 export async function readRestoreRecord (memberDir: MemberDir): Promise<RestoreRecord | undefined> {
   const path = memberDir.join(RESTORE_RECORD_FILE)
   return readJsonFile(path, parseRecord, () => {
-    throw new JoinError('RestoreIncomplete', `cannot read ${path}: it is malformed. Delete it, and restore again`)
+    throw new JoinError('RestoreIncomplete', `cannot read ${path}: it is malformed`,
+      { hint: 'Delete it, and restore again' })
   })
 }
 
@@ -73,8 +74,8 @@ export async function removeRestoreRecord (memberDir: MemberDir): Promise<void> 
  */
 export async function checkRestoreComplete (memberDir: MemberDir): Promise<void> {
   if (!await isHalfApplied(memberDir)) return
-  throw new JoinError('RestoreIncomplete', `cannot use the member in ${memberDir.path}: a restore was interrupted. ` +
-    HALF_APPLIED_HINT)
+  throw new JoinError('RestoreIncomplete', `cannot use the member in ${memberDir.path}: a restore was interrupted`,
+    { hint: HALF_APPLIED_HINT })
 }
 
 /** Reports whether a restore is unfinished, and its command is still running. */

@@ -146,8 +146,11 @@ export function toPeerUrls (hosts: readonly string[]): string[] {
 
 /** Returns the error for a cluster that does not accept this one's key. */
 function otherCaError (clusterId: string): UsageError {
-  return new UsageError(`cannot fence ${clusterId}: its CA has another key. Pass that with --ca-key. It is ` +
-    'pki/ca.key in a backup of that cluster, or on a host that still has one of its members', { code: 'CaKeysMissing' })
+  return new UsageError(`cannot fence ${clusterId}: its CA has another key`, {
+    code: 'CaKeysMissing',
+    hint: 'Pass that with --ca-key. It is pki/ca.key in a backup of that cluster, or on a host that still has one of ' +
+      'its members'
+  })
 }
 
 /**
@@ -161,18 +164,22 @@ export function requireStopped (result: StopResult, remedies: Remedies, rerun = 
   const assumeLost = `If you have made sure that they are down and will stay down, ${rerun} with --assume-lost`
   switch (verdict.kind) {
     case 'running':
-      throw new LockkeeperError(`members of cluster ${clusterId} are still running. Stop them on ` +
-        `${formatHosts(verdict.urls)}: ${remedies.stopNodes}. Then ${rerun} with --assume-lost`, { code: 'SplitBrain' })
+      throw new LockkeeperError(`members of cluster ${clusterId} are still running`, {
+        code: 'SplitBrain',
+        hint: `Stop them on ${formatHosts(verdict.urls)}: ${remedies.stopNodes}. Then ${rerun} with --assume-lost`
+      })
     case 'claimed':
-      throw new LockkeeperError(`${unconfirmed}: an unverified server says that it is serving. If it has members ` +
-        `on ${formatHosts(verdict.urls)}, ${remedies.stopNodes}. ${assumeLost}`, { code: 'SplitBrain' })
+      throw new LockkeeperError(`${unconfirmed}: an unverified server says that it is serving`, {
+        code: 'SplitBrain',
+        hint: `If it has members on ${formatHosts(verdict.urls)}, ${remedies.stopNodes}. ${assumeLost}`
+      })
     case 'silent':
       throw new LockkeeperError(`${unconfirmed}: its members on ${formatHosts(verdict.urls)} did not respond, and ` +
-        `may still be serving. Once they are reachable, ${rerun}. ${assumeLost}`, { code: 'MembersSilent' })
+        'may still be serving', { code: 'MembersSilent', hint: `Once they are reachable, ${rerun}. ${assumeLost}` })
     case 'unreached': {
       const responses = `${hasMemberList ? 'too few' : 'none'} of its members responded on ${formatHosts(peerUrls)}`
-      throw new LockkeeperError(`${unconfirmed}: ${responses}, and it may have members elsewhere. To reach them, ` +
-        `${rerun} with --host and the address of one. ${assumeLost}`, { code: 'MembersSilent' })
+      throw new LockkeeperError(`${unconfirmed}: ${responses}, and it may have members elsewhere`,
+        { code: 'MembersSilent', hint: `To reach them, ${rerun} with --host and the address of one. ${assumeLost}` })
     }
     case 'declared-lost':
       if (verdict.urls.length === 0) return `Assuming that cluster ${clusterId} is lost. Keep its members stopped.`

@@ -60,7 +60,8 @@ export async function joinCluster (options: JoinOptions): Promise<void> {
 function checkServiceEnvironment (): void {
   const problem = findUnsafeVariable(process.env)
   if (problem === undefined) return
-  throw new MemberUsageError('EtcdFlagForbidden', `refusing to configure etcd: ${problem}. Unset the variable`)
+  throw new MemberUsageError('EtcdFlagForbidden', `refusing to configure etcd: ${problem}`,
+    { hint: 'Unset the variable' })
 }
 
 /** Runs one attempt. Every attempt starts from the state on disk, so a retry behaves like a restart after a crash. */

@@ -77,11 +77,11 @@ export function throwIfRefused (response: ApiResponse): void {
   const { status } = response
   if (status >= 300 && status < 400) {
     throw new JoinError('ServerRedirected', 'cannot join: the server responded with a redirect, and tokens are never ' +
-      'sent to another URL. Create a token with the correct --external-url')
+      'sent to another URL', { hint: 'Create a token with the correct --external-url' })
   }
   if (status === 404 && response.problem.reason === undefined) {
-    throw new RefusedError(`${describeResponse(response)}. Check that the token's server is a Lockkeeper server, ` +
-      'and not the join API of k0s', { code: 'Refused' })
+    throw new RefusedError(describeResponse(response),
+      { code: 'Refused', hint: 'Check that the token\'s server is a Lockkeeper server, and not the join API of k0s' })
   }
   if (status >= 400 && status < 500 && !RETRYABLE_CLIENT_ERRORS.includes(status)) {
     throw new RefusedError(describeResponse(response), { code: toErrorCode(response.problem.reason, 'Refused') })

@@ -55,7 +55,8 @@ export async function listPreferredMembers (
   const { kind, names } = preferMembers(members, peerUrl !== undefined)
   if (kind === 'prefer') return names
   throw new MemberUsageError('MemberAmbiguous', 'cannot select a member: several are stopped, and none has this ' +
-    `--peer-url. To move one, set --name to ${names.join(' or ')}. To add a member, set --name to a new name`)
+    '--peer-url',
+    { hint: `To move one, set --name to ${names.join(' or ')}. To add a member, set --name to a new name` })
 }
 
 /**
@@ -163,7 +164,7 @@ export function reportToken (context: JoinContext, member: AdmittedMember, asses
   if (decision === 'use-token') return
   const remedy = adviseOnToken(context, member, cluster)
   if (decision === 'refuse') {
-    throw new MemberUsageError('DataForeign', `cannot join: the stopped member ${message}. ${remedy}`)
+    throw new MemberUsageError('DataForeign', `cannot join: the stopped member ${message}`, { hint: remedy })
   }
   const actions = {
     'use-token-and-warn': 'using the token\'s servers',

@@ -34,8 +34,8 @@ export async function openMemberBackend (
   const cas = isStandalone || flags.pkiDir === undefined ? findMemberCas(memberDir) : undefined
   // A generated CA would split the servers into two groups, whose tokens do not work with each other.
   if (isStandalone && cas === undefined && flags.pkiDir === undefined) {
-    throw new LockkeeperError(`cannot run the join API: the member in ${memberDir.path} does not have the CA keys. ` +
-      'Use another node, or rejoin with a token that grants the keys', { code: 'CaKeysMissing' })
+    throw new LockkeeperError(`cannot run the join API: the member in ${memberDir.path} does not have the CA keys`,
+      { code: 'CaKeysMissing', hint: 'Use another node, or rejoin with a token that grants the keys' })
   }
   if (cas !== undefined) {
     // A member that has its data always starts.

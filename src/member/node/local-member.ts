@@ -36,14 +36,16 @@ export async function openLocalMember (
 async function memberNotFoundError (platform: Platform | undefined): Promise<LockkeeperError> {
   const options = { code: 'MemberNotFound' } as const
   if (platform === undefined) {
-    return new UsageError('cannot serve: this host has no member, and `serve` runs only the join API. For an ' +
-      'existing etcd, specify --etcd-endpoints or --k0s. To run a member as well, use `lockkeeper run`: with a token ' +
-      'to join a cluster, or after `lockkeeper init` to create one', options)
+    return new UsageError('cannot serve: this host has no member, and `serve` runs only the join API', {
+      ...options,
+      hint: 'For an existing etcd, specify --etcd-endpoints or --k0s. To run a member as well, use `lockkeeper run`: ' +
+        'with a token to join a cluster, or after `lockkeeper init` to create one'
+    })
   }
   const { memberDir, remedies } = platform
   const hint = rejoinHint(await readMoveAsideId(memberDir).catch(ignoreInaccessible), remedies)
   return new LockkeeperError(`cannot serve the member in ${memberDir.path}: it has not joined a cluster yet, or has ` +
-    `left it. ${hint}. To attach to an existing etcd, specify --etcd-endpoints`, options)
+    'left it', { ...options, hint: `${hint}. To attach to an existing etcd, specify --etcd-endpoints` })
 }
 
 /** Rejects if the member moves to another address or cluster, since the server reads those only at startup. */
@@ -53,8 +55,8 @@ async function watchForChange ({ memberDir, member }: HostMember, signal: AbortS
     // A missing or unreadable member may come back unchanged. Meanwhile, the server reports that it is not ready.
     const current = await readTrustedMember(memberDir).catch(() => undefined)
     if (isActive(current) && !isDeepStrictEqual(identify(current), identify(member))) {
-      throw new LockkeeperError(`the member in ${memberDir.path} has moved to another address or cluster. ` +
-        'Restart the server', { code: 'MemberChanged' })
+      throw new LockkeeperError(`the member in ${memberDir.path} has moved to another address or cluster`,
+        { code: 'MemberChanged', hint: 'Restart the server' })
     }
   })
 }

@@ -57,9 +57,8 @@ export interface ExecuteOptions extends PlanContext {
 export async function executePlan (planner: Planner, options: ExecuteOptions): Promise<void> {
   const unlock = await tryLockDirectory(options.lockDir, INSTALLER_LOCK)
   if (unlock === undefined) {
-    throw new LockkeeperError('another install, uninstall or restore is running on this host. Wait for it to finish', {
-      code: 'InstallInProgress'
-    })
+    throw new LockkeeperError('another install, uninstall or restore is running on this host',
+      { code: 'InstallInProgress', hint: 'Wait for it to finish' })
   }
   // Steps choose their file modes, which a strict umask must not narrow: the service user has to read those files.
   const umask = process.umask(0o022)

@@ -1,5 +1,5 @@
 /** Applies a list of steps to the host, and undoes them in reverse order if one fails. */
-import { errorCode, errorMessage, LockkeeperError, RefusedError } from '../../lib/errors.ts'
+import { errorCode, errorMessage, LockkeeperError, RefusedError, wrapError } from '../../lib/errors.ts'
 import type { PlanContext } from './context.ts'
 
 /** Limits each rollback action, independently of --timeout. A k0s restart can take two minutes. */
@@ -22,7 +22,7 @@ export interface Transaction extends PlanContext {
   readonly afterRollback: (description: string, action: Action) => void
   /** Registers a cleanup that runs if the changes are kept. */
   readonly onCommit: (cleanup: () => Promise<void>) => void
-  /** Keeps the changes made so far, even if a later step fails. That error then ends with the sentence `outcome`. */
+  /** Keeps the changes made so far, even if a later step fails. That error then has `outcome` as evidence. */
   readonly checkpoint: (outcome: string) => void
 }
 
@@ -84,18 +84,19 @@ export async function runTransaction (steps: readonly Step[], context: PlanConte
     try {
       await runStep(step, transaction)
     } catch (cause) {
-      const message = `cannot ${step.description}: ${errorMessage(cause)}`
-      if (rollbackActions.length > 0) context.onEvent({ kind: 'failed', message })
+      const message = wrapError(`cannot ${step.description}`, cause)
+      if (rollbackActions.length > 0) context.onEvent({ kind: 'failed', message: message.summary })
       const failures = await rollBack(rollbackActions, context)
       await cleanUp(cleanups.slice(0, kept?.cleanupCount ?? 0))
       // A refusal keeps its exit code.
       const Failure = cause instanceof RefusedError ? RefusedError : LockkeeperError
+      const { evidence = [] } = message
       if (failures.length > 0) {
-        const lines = [message, 'The rollback is incomplete:', ...failures.map(failure => `  - ${failure}`)]
-        throw new Failure(lines.join('\n'), { code: 'RollbackIncomplete', cause })
+        const remains = failures.map(failure => `The rollback is incomplete: ${failure}`)
+        throw new Failure(message, { code: 'RollbackIncomplete', cause, evidence: [...evidence, ...remains] })
       }
       const outcome = rollbackActions.length === 0 ? 'No changes were made' : 'All changes were rolled back'
-      throw new Failure(`${message}\n${kept?.outcome ?? outcome}`, { code: errorCode(cause), cause })
+      throw new Failure(message, { code: errorCode(cause), cause, evidence: [...evidence, kept?.outcome ?? outcome] })
     }
   }
   await cleanUp(cleanups)

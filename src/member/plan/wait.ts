@@ -28,5 +28,5 @@ export async function waitUntil<Value extends object> (
   if (last.ok) return last
   const cause: unknown = signal.reason
   const code = cause instanceof LockkeeperError ? cause.code : 'Timeout'
-  throw new LockkeeperError(`${errorMessage(cause)}. Last status: ${last.message}`, { code, cause })
+  throw new LockkeeperError(errorMessage(cause), { code, cause, evidence: [`Last status: ${last.message}`] })
 }

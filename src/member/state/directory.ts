@@ -148,8 +148,8 @@ export async function lockMemberDir (
     const release = await tryLockDirectory(directory)
     if (release !== undefined) return { memberDir: new MemberDir(directory), node, release }
     if (name !== undefined || dataDir !== undefined) {
-      throw new JoinError('DataDirLocked',
-        `cannot lock ${directory}: another joiner is using it. Stop that joiner, or change --name or --data-dir`)
+      throw new JoinError('DataDirLocked', `cannot lock ${directory}: another joiner is using it`,
+        { hint: 'Stop that joiner, or change --name or --data-dir' })
     }
   }
 }

@@ -95,8 +95,8 @@ export async function findHostMember (directories: readonly MemberDir[]): Promis
   if (unreadable[0] !== undefined) throw unreadable[0].error
   const clusterIds = new Set(members.map(({ member }) => member.clusterId))
   if (clusterIds.size > 1) {
-    throw new UsageError(`cannot select a member: this host has ${formatHostMembers(members)}. ` +
-      'Set --member-dir to one of these directories', { code: 'MemberAmbiguous' })
+    throw new UsageError(`cannot select a member: this host has ${formatHostMembers(members)}`,
+      { code: 'MemberAmbiguous', hint: 'Set --member-dir to one of these directories' })
   }
   const [found] = members
   if (found !== undefined) requireTrusted(found.memberDir)
@@ -127,8 +127,8 @@ export async function readTrustedMember (directory: MemberDir): Promise<MemberFi
 
 function requireTrusted (directory: MemberDir): void {
   if (!isRoot() || findPathOwner(directory.stateFile).kind === 'root') return
-  throw new LockkeeperError(`cannot use the member in ${directory.path} as root: another user controls its files. ` +
-    'Run this command as that user')
+  throw new LockkeeperError(`cannot use the member in ${directory.path} as root: another user controls its files`,
+    { hint: 'Run this command as that user' })
 }
 
 /** A rejection handler for candidate member directories, which may not exist or may belong to another program. */

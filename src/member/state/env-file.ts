@@ -63,7 +63,7 @@ export function formatEnvFile (flags: EtcdFlags): string {
 function formatAssignment (variable: string, value: string): string {
   if (UNWRITABLE_CHARACTER.test(value)) {
     throw new LockkeeperError(`cannot write etcd's environment file: the value of ${variable} contains NUL or ` +
-      'invalid Unicode. Correct the value')
+      'invalid Unicode', { hint: 'Correct the value' })
   }
   return `${variable}=${quote(value)}\n`
 }
@@ -71,9 +71,8 @@ function formatAssignment (variable: string, value: string): string {
 function toVariableName (flag: string): string {
   // A shell cannot quote a variable's name. And with capitals or underscores, two flags would have the same variable.
   if (!/^[a-z\d-]+$/.test(flag)) {
-    throw new LockkeeperError(
-      `cannot write etcd's environment file: ${JSON.stringify(flag)} is not a valid flag name. Remove the flag`
-    )
+    throw new LockkeeperError(`cannot write etcd's environment file: ${JSON.stringify(flag)} is not a valid flag name`,
+      { hint: 'Remove the flag' })
   }
   return `ETCD_${flag.replaceAll('-', '_').toUpperCase()}`
 }

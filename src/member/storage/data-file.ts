@@ -35,12 +35,11 @@ export function ignoreUnreadableData (error: unknown): undefined {
   throw error
 }
 
-/** Appends recovery instructions to an error that reports corrupt data. Returns any other error unchanged. */
-export function withRemediation (error: unknown, remediation: string): unknown {
-  if (error instanceof EtcdDataError && error.code === 'DataCorrupt') {
-    error.message += `. The data is corrupt and was left untouched. ${remediation}`
-  }
-  return error
+/** Adds a hint to an error that reports corrupt data. Returns any other error unchanged. */
+export function withRemediation (error: unknown, hint: string): unknown {
+  if (!(error instanceof EtcdDataError) || error.code !== 'DataCorrupt') return error
+  const evidence = ['The data is corrupt and was left untouched']
+  return new LockkeeperError(error.message, { code: error.code, cause: error, evidence, hint })
 }
 
 /**

@@ -1,5 +1,6 @@
 /** Why a pod waits, or needs attention. These are the reasons of its Events, so they are stable. */
 import { LockkeeperError } from '../../lib/errors.ts'
+import type { LockkeeperErrorOptions } from '../../lib/errors.ts'
 import type { PodWaitReason } from './rules.ts'
 
 export type PodErrorCode =
@@ -11,7 +12,7 @@ export class PodError extends LockkeeperError {
   override readonly name = 'PodError'
   declare readonly code: PodErrorCode
 
-  constructor (code: PodErrorCode, message: string, options?: ErrorOptions) {
+  constructor (code: PodErrorCode, message: string, options?: LockkeeperErrorOptions) {
     super(message, { ...options, code })
   }
 }

@@ -110,7 +110,7 @@ async function runAttempt (podContext: PodContext, onVoter: () => void): Promise
 
 async function explainFailure ({ pod, memberDir }: PodContext, cause: unknown): Promise<unknown> {
   const denial = hasErrorCode(cause, 'EACCES', 'ENOENT') ? await explainUnwritableVolume(pod, memberDir) : undefined
-  return denial ? new PodError('VolumeNotWritable', `${denial.message}. ${denial.remediation}`, { cause }) : cause
+  return denial ? new PodError('VolumeNotWritable', denial.message, { cause, hint: denial.remediation }) : cause
 }
 
 async function runMember (

@@ -44,8 +44,8 @@ export class ReleaseObjects {
   constructor (pod: Pod, call = connectKubernetes()) {
     this.#pod = pod
     this.#call = async (run, ignoredStatus) => call(run, ignoredStatus).catch((cause: unknown) => {
-      throw new PodError('KubernetesUnavailable', `cannot use the Kubernetes API: ${errorMessage(cause)}. ` +
-        'Check that this pod can reach it, and that the chart\'s Role and Secrets exist', { cause })
+      throw new PodError('KubernetesUnavailable', `cannot use the Kubernetes API: ${errorMessage(cause)}`,
+        { cause, hint: 'Check that this pod can reach it, and that the chart\'s Role and Secrets exist' })
     })
   }
 
@@ -56,8 +56,8 @@ export class ReleaseObjects {
     const stored = await this.#call(async core => core.readNamespacedConfigMap({ namespace, name }), NOT_FOUND)
     const value = stored && parseClaim(stored.data?.[CLAIM_KEY] ?? '')
     if (stored !== undefined && value === undefined) {
-      throw new PodError('ClaimMalformed', `the ConfigMap ${name} is malformed. Run ${this.formatDeleteClaim()}; ` +
-        'the members then recreate it')
+      throw new PodError('ClaimMalformed', `the ConfigMap ${name} is malformed`,
+        { hint: `Run ${this.formatDeleteClaim()}; the members then recreate it` })
     }
     const write = async (claim: Claim): Promise<boolean> => {
       // The current volumes own the claim, so it outlives the release exactly as long as they do.

@@ -123,7 +123,7 @@ export async function explainOtherData (pod: Pod, memberDir: MemberDir): Promise
 export async function requireOwnVolume (pod: Pod): Promise<void> {
   const misplaced = await explainMisplacedMember(pod, podMemberDir())
   if (misplaced === undefined) return
-  throw new RefusedError(`${misplaced.message}. ${misplaced.remediation}`, { code: 'VolumeOfAnotherPod' })
+  throw new RefusedError(misplaced.message, { code: 'VolumeOfAnotherPod', hint: misplaced.remediation })
 }
 
 function formatRestore (pod: Pod, options: string): string {

@@ -77,6 +77,9 @@ export async function stopSuccessors (
 async function checkNoPodReady (objects: ReleaseObjects, rivalIds: readonly string[]): Promise<void> {
   if ((await objects.countPods()).ready === 0) return
   throw new RefusedError(`refusing to unfence: a pod is ready, so cluster ${rivalIds.join(' or ')} is serving, and ` +
-    'has the latest writes. This pod joins it by itself. To stop that cluster instead, back it up, and use --force',
-  { code: 'ClusterHasQuorum' })
+    'has the latest writes', {
+    code: 'ClusterHasQuorum',
+    evidence: ['This pod joins it by itself'],
+    hint: 'To stop that cluster instead, back it up, and use --force'
+  })
 }

@@ -83,8 +83,8 @@ async function isRunAlive ({ flags }: ProcessNode): Promise<boolean> {
 async function checkNodeDir (node: ProcessNode): Promise<void> {
   const { platform, flags } = node
   if (isMemberDirReserved(new MemberDir(flags.dataDir))) {
-    throw new UsageError(`cannot restore into ${flags.dataDir}: it is a member's directory. Use the --data-dir of ` +
-      '`lockkeeper run`, which has the member in a subdirectory')
+    throw new UsageError(`cannot restore into ${flags.dataDir}: it is a member's directory`,
+      { hint: 'Use the --data-dir of `lockkeeper run`, which has the member in a subdirectory' })
   }
   if (await isRunAlive(node)) return
   await requireMemberUnused(platform)
@@ -94,7 +94,8 @@ async function checkNodeDir (node: ProcessNode): Promise<void> {
 /** `lockkeeper join` can run the same member, and knows nothing of the suspension. */
 async function requireMemberUnused ({ memberDir }: Platform): Promise<void> {
   if (!await isLocked(memberDir.path)) return
-  throw new JoinError('DataDirLocked', `another \`lockkeeper\` command is using ${memberDir.path}. Stop it first`)
+  throw new JoinError('DataDirLocked', `another \`lockkeeper\` command is using ${memberDir.path}`,
+    { hint: 'Stop it first' })
 }
 
 function stopStep ({ platform, suspension }: ProcessNode): Step {

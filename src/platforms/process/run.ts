@@ -17,8 +17,8 @@ export async function runNodeProcess (options: NodeOptions): Promise<void> {
   const locks = openNodeLocks(nodeDir)
   const unlock = await locks.tryLock(RUN_LOCK)
   if (unlock === undefined) {
-    throw new JoinError('DataDirLocked',
-      `cannot lock ${nodeDir}: another \`lockkeeper run\` is using it. Stop that one, or change --data-dir`)
+    throw new JoinError('DataDirLocked', `cannot lock ${nodeDir}: another \`lockkeeper run\` is using it`,
+      { hint: 'Stop that one, or change --data-dir' })
   }
   try {
     while (!signal.aborted) {

@@ -83,8 +83,8 @@ export class Suspension {
     }, { intervalMs: STOP_POLL_MS, signal })
     if (!signal.aborted) return
     const cause: unknown = signal.reason
-    throw new LockkeeperError(`${errorMessage(cause)} while waiting for \`lockkeeper run\` to stop its node. If that ` +
-      'process is paused or hangs, end it', { code: errorCode(cause), cause })
+    throw new LockkeeperError(`${errorMessage(cause)} while waiting for \`lockkeeper run\` to stop its node`,
+      { code: errorCode(cause), cause, hint: 'If that process is paused or hangs, end it' })
   }
 
   /** Lets `run` start the node again. Idempotent. */

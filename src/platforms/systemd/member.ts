@@ -120,7 +120,8 @@ async function prepareRejoin (
 ): Promise<MemberRequest> {
   const { token, extraFlags, flags: { name } } = request
   if (token === undefined) {
-    throw new MemberUsageError('TokenMissing', '--rejoin requires a token. Run `lockkeeper token create` on a node')
+    throw new MemberUsageError('TokenMissing', '--rejoin requires a token',
+      { hint: 'Run `lockkeeper token create` on a node' })
   }
   const member = await asMemberOwner(memberDir, async () => readMemberFile(memberDir))
   const hasData = await asMemberOwner(memberDir, async () => hasWal(memberDir.findEtcdDir()))
@@ -350,8 +351,8 @@ async function requireSpaceForEtcd (memberDir: MemberDir): Promise<void> {
   const { freeBytes } = await readFreeSpace(findExistingAncestor(memberDir.path))
   if (freeBytes >= MIN_FREE_BYTES) return
   throw new UsageError(`etcd needs ${formatSize(MIN_FREE_BYTES)} to start, but ${memberDir.path} has only ` +
-    `${formatSize(freeBytes)} available. Free up disk space, or use a different --data-dir`,
-  { code: 'InsufficientDiskSpace' })
+    `${formatSize(freeBytes)} available`,
+    { code: 'InsufficientDiskSpace', hint: 'Free up disk space, or use a different --data-dir' })
 }
 
 /** Checks that the options fit the data that is already on this host. */
@@ -384,8 +385,8 @@ export async function listHostChecks (
 function requireAbsolutePaths ({ values }: ExtraFlags): void {
   const relative = listFlagFiles(values).find(({ path }) => !path.startsWith('/'))
   if (relative === undefined) return
-  throw new UsageError(`cannot use ${relative.path} in --${relative.flag}: the service has another working ` +
-    'directory. Give an absolute path', { code: 'EtcdFlagInvalid' })
+  throw new UsageError(`cannot use ${relative.path} in --${relative.flag}: the service has another working directory`,
+    { code: 'EtcdFlagInvalid', hint: 'Give an absolute path' })
 }
 
 /** Checks that a new member can join the token's cluster, and then run the join API if it will have to. */
@@ -403,8 +404,8 @@ async function checkNewMemberCanJoin (
 
 async function requireDataOrToken ({ stored }: ExistingData): Promise<void> {
   if (stored !== undefined || await entryExists(TOKEN_FILE)) return
-  throw new MemberUsageError('TokenMissing', 'a join token is required. Run `lockkeeper token create` on a node of ' +
-    'the cluster. To bootstrap a new cluster instead, use --init')
+  throw new MemberUsageError('TokenMissing', 'a join token is required',
+    { hint: 'Run `lockkeeper token create` on a node of the cluster. To bootstrap a new cluster instead, use --init' })
 }
 
 /** Lists the certificates and keys that the options refer to. */

@@ -88,9 +88,11 @@ export async function planServerInstall (request: ServerRequest, context: PlanCo
   }
   const memberDir = SERVICE_MEMBER_DIR
   if (!isActive(await asMemberOwner(memberDir, async () => readMemberFile(memberDir)))) {
-    throw new UsageError('cannot install the join API: this host has no member to serve. To bootstrap a cluster, run ' +
-      '`lockkeeper install member --init`. To join one, run `lockkeeper install member --token-file -`. ' +
-      'To attach to an existing etcd, specify --k0s or --etcd-endpoints', { code: 'MemberNotFound' })
+    throw new UsageError('cannot install the join API: this host has no member to serve', {
+      code: 'MemberNotFound',
+      hint: 'To bootstrap a cluster, run `lockkeeper install member --init`. To join one, run `lockkeeper install ' +
+        'member --token-file -`. To attach to an existing etcd, specify --k0s or --etcd-endpoints'
+    })
   }
   const program = await planProgram(SERVICE_USER, request.binDir)
   return {
@@ -189,8 +191,8 @@ async function requireOptionsFitCluster (
   if (keptOptions.length === 0 || !isOtherCluster) return
   const options = keptOptions.map(name => `--${name}`).join(' and ')
   throw new UsageError(`cannot keep ${options} from the installed server: --etcd-endpoints leads to another cluster ` +
-    `than the one that it has served. Pass ${options} for the new cluster, or add --defaults, and pass only ` +
-    'the options that it needs')
+    'than the one that it has served',
+    { hint: `Pass ${options} for the new cluster, or add --defaults, and pass only the options that it needs` })
 }
 
 /** An operator who passes --pki-dir again with new endpoints has decided that its CAs are for that cluster too. */
@@ -413,10 +415,13 @@ async function checkMemberServerPort ({ listen: { host, port } }: ServeFlags, da
   if (code === undefined) return
   const failure = `the join API cannot listen on port ${port}`
   const file = configPath('server')
-  if (code !== 'EADDRINUSE') throw new UsageError(`${failure}: ${code}. Correct its listen address, as kept in ${file}`)
+  if (code !== 'EADDRINUSE') throw new UsageError(`${failure}: ${code}`,
+    { hint: `Correct its listen address, as kept in ${file}` })
   if (port === await readCurrentPort(dataDir)) return
-  throw new UsageError(`${failure}: address already in use. \`ss -ltnp sport = ${port}\` shows by which program. ` +
-    `Choose another port with the line \`listen: ":${port + 1}"\` in ${file}, which you may have to create`)
+  throw new UsageError(`${failure}: address already in use`, {
+    evidence: [`\`ss -ltnp sport = ${port}\` shows by which program`],
+    hint: `Choose another port with the line \`listen: ":${port + 1}"\` in ${file}, which you may have to create`
+  })
 }
 
 /** Returns the port of the running service, if any. Without a state file, assumes the default port. */
@@ -429,15 +434,17 @@ async function readCurrentPort (dataDir: string): Promise<number | undefined> {
 /** A server that runs as root must not trust the files and links that another user left in its data directory. */
 function requireRootOwnedState (dataDir: string): void {
   if (findPathOwner(serverFilePath(dataDir)).kind === 'root') return
-  throw new UsageError(`cannot install a server that runs as root: another user controls ${dataDir}. If the server ` +
-    `that used it is no longer needed, run \`systemctl stop ${SERVICE}\`, move the directory aside, and try again`)
+  throw new UsageError(`cannot install a server that runs as root: another user controls ${dataDir}`, {
+    hint: `If the server that used it is no longer needed, run \`systemctl stop ${SERVICE}\`, move the directory ` +
+      'aside, and try again'
+  })
 }
 
 function requireK0sAddress (config: K0sConfig, { listen }: Pick<ServeFlags, 'listen'>): void {
   const message = validateK0sListen(config, listen)
   if (message === undefined) return
-  throw new UsageError(`cannot use this listen address: ${message}. Omit --listen, and remove it from ` +
-    configPath('server'))
+  throw new UsageError(`cannot use this listen address: ${message}`,
+    { hint: `Omit --listen, and remove it from ${configPath('server')}` })
 }
 
 async function requireEtcd (etcd: EtcdOptions, remedy: string, context: PlanContext): Promise<ClusterView> {
@@ -447,9 +454,8 @@ async function requireEtcd (etcd: EtcdOptions, remedy: string, context: PlanCont
     const isStale = read.ok && read.view.stale
     const result = isStale ? { ok: false, message: explainStaleView(read.view).detail } as const : read
     if (result.ok || performance.now() < deadlineMs) return result
-    throw new LockkeeperError(`cannot use etcd at ${etcd.endpoints.join(', ')}: ${result.message}. ${remedy}`, {
-      code: 'EtcdUnavailable'
-    })
+    throw new LockkeeperError(`cannot use etcd at ${etcd.endpoints.join(', ')}: ${result.message}`,
+      { code: 'EtcdUnavailable', hint: remedy })
   }, context)
   return view
 }

@@ -26,8 +26,8 @@ export async function readServiceConfig (role: ServiceRole): Promise<ServiceConf
   const path = configPath(role)
   // The file names a program that the installer runs, and files that an attached server reads, both as root.
   if (findPathOwner(path).kind !== 'root') {
-    throw new UsageError(`cannot use ${path}: another user controls it. Check the files in ${CONFIG_DIR}, and make ` +
-      'that directory and this file writable only by root')
+    throw new UsageError(`cannot use ${path}: another user controls it`,
+      { hint: `Check the files in ${CONFIG_DIR}, and make that directory and this file writable only by root` })
   }
   return existsSync(path) ? readConfigFile(path) : emptyConfig(role)
 }

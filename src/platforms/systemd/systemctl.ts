@@ -50,10 +50,11 @@ export function hasSystemd (): boolean {
  */
 export function requireSystemd (): void {
   if (!hasSystemd()) {
-    throw new UsageError('cannot manage services: this host does not run systemd. ' +
-      'Configure your service manager to run `lockkeeper run` instead')
+    throw new UsageError('cannot manage services: this host does not run systemd',
+      { hint: 'Configure your service manager to run `lockkeeper run` instead' })
   }
-  if (process.getuid?.() !== 0) throw new UsageError('managing services requires root. Run this command with sudo')
+  if (process.getuid?.() !== 0) throw new UsageError('managing services requires root',
+    { hint: 'Run this command with sudo' })
 }
 
 /**

@@ -145,9 +145,10 @@ async function findNodeToRemove (memberDir: MemberDir): Promise<string | undefin
   const member = await readMemberFile(memberDir)
   // The service creates the file when it first starts, so a missing file does not prove that it never joined.
   if (!isMemberDirReserved(memberDir) || decideNextStep(hasWal(memberDir.findEtcdDir()), member).kind === 'adopt') {
-    throw new UsageError(`cannot leave the cluster: ${memberDir.stateFile} is missing or incomplete. Run ` +
-      `\`lockkeeper install member\` to repair it, with --data-dir if the data was moved. ${FORCE_HINT}`,
-    { code: 'DataUnidentified' })
+    throw new UsageError(`cannot leave the cluster: ${memberDir.stateFile} is missing or incomplete`, {
+      code: 'DataUnidentified',
+      hint: `Run \`lockkeeper install member\` to repair it, with --data-dir if the data was moved. ${FORCE_HINT}`
+    })
   }
   if (await readFence(memberDir, member) !== undefined) return undefined
   if (member?.original !== undefined) return undefined
@@ -163,14 +164,13 @@ function leaveStep (
     const result = await asMemberOwner(memberDir, async () =>
       leaveCluster(systemdPlatform(memberDir), { timeoutMs, onWait, onUnsynced }))
     if (result.kind === 'refuse' || result.kind === 'wait') {
-      const message = `${result.detail}. ${adviseAfterFailedLeave(result.reason)}`
-      throw result.kind === 'refuse'
-        ? new RefusedError(message, { code: result.reason })
-        : new LockkeeperError(message, { code: result.reason })
+      sult.reason, hint: adviseAfterFailedLeave(result.reason) })
+        : new LockkeeperError(result.detail, { code: result.reason, hint: adviseAfterFailedLeave(result.reason) })
     }
     if (result.kind === 'left') onLeft(result.clientUrls)
     onRollback(`restore the membership of ${node}`, async () => {
-      throw new RollbackHaltedError('leaving a cluster is permanent. Rerun this command to finish uninstalling')
+      throw new RollbackHaltedError('leaving a cluster is permanent',
+        { hint: 'Rerun this command to finish uninstalling' })
     })
   })
 }

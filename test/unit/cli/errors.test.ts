@@ -47,8 +47,8 @@ t.test('does not suggest chown if the error already advises running as another u
 })
 
 t.test('maps errors to exit codes, and includes a stack trace only for programming errors', async t => {
-  t.same(describeError(new LockkeeperError('failed')), { message: 'failed', exitCode: 1 })
-  t.same(describeError(new UsageError('bad flag')), { message: 'bad flag', exitCode: 2 })
-  t.same(describeError(new RefusedError('refused')), { message: 'refused', exitCode: 3 })
-  t.match(describeError(new TypeError('bug')), { message: /errors\.test\.ts/, exitCode: 1 })
+  t.has(describeError(new LockkeeperError('failed')), { message: { summary: 'failed' }, exitCode: 1 })
+  t.has(describeError(new UsageError('bad flag')), { message: { summary: 'bad flag' }, exitCode: 2 })
+  t.has(describeError(new RefusedError('refused')), { message: { summary: 'refused' }, exitCode: 3 })
+  t.match(describeError(new TypeError('bug')), { message: { summary: /errors\.test\.ts/ }, exitCode: 1 })
 })

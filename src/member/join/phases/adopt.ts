@@ -51,7 +51,7 @@ export async function adoptMember (context: JoinContext, binary: EtcdBinary): Pr
   if (stored === undefined || firstUrl === undefined) {
     const hint = unusableDataHint(context, await readMoveAsideId(memberDir))
     throw new MemberUsageError('DataUnidentified', `cannot adopt the etcd data in ${memberDir.path}: it does not ` +
-      `identify its member by a name and a usable peer URL. ${hint}`)
+      'identify its member by a name and a usable peer URL', { hint })
   }
   checkIdentity(context, stored)
   // An etcd client may have listed another URL before the member's own.
@@ -103,7 +103,8 @@ async function checkAdoptedQuota ({ memberDir, extraFlags }: JoinContext, member
   const quota = decideQuota({ ownQuota, clusterQuota, dbSizeBytes })
   if (quota.kind === 'fits') return
   throw new MemberUsageError(quota.code, `cannot adopt ${member.node}: its database of ${formatSize(dbSizeBytes)} ` +
-    `could exceed its quota, which would stop all writes. Append its former quota: -- --${QUOTA_FLAG}=BYTES`)
+    'could exceed its quota, which would stop all writes',
+    { hint: `Append its former quota: -- --${QUOTA_FLAG}=BYTES` })
 }
 
 /** Lists the differences in access that would keep a new member from joining, but not an adopted one. */
@@ -159,10 +160,11 @@ export function checkIdentity (
   const nameMatches = name === undefined || name === stored.name
   const urlMatches = peerUrl === undefined || isRegistered(stored, peerUrl)
   if (nameMatches && urlMatches) return
-  throw new MemberUsageError('IdentityMismatch', `cannot use the etcd data in ${memberDir.path}: ` +
-    `it belongs to ${stored.name} at ${stored.peerUrls.join(', ') || 'an unusable peer URL'}. If that URL is wrong, ` +
-    'correct it with `etcdctl member update` while the member runs. Otherwise omit --name and --peer-url to run that ' +
-    'member, or use a different --data-dir')
+  throw new MemberUsageError('IdentityMismatch', `cannot use the etcd data in ${memberDir.path}: it belongs to ` +
+    `${stored.name} at ${stored.peerUrls.join(', ') || 'an unusable peer URL'}`, {
+    hint: 'If that URL is wrong, correct it with `etcdctl member update` while the member runs. Otherwise omit ' +
+      '--name and --peer-url to run that member, or use a different --data-dir'
+  })
 }
 
 /**
@@ -171,8 +173,8 @@ export function checkIdentity (
  */
 export function checkHasPeerCertificate ({ name, peerUrls: [peerUrl] }: LocalMember, hasCertificate: boolean): void {
   if (hasCertificate || peerUrl?.startsWith('https:') !== true) return
-  throw new MemberUsageError('CertificateRequired', `cannot adopt ${name}: it uses peer TLS. ` +
-    'Set --cert-dir to the directory with its certificates, such as /etc/kubernetes/pki/etcd')
+  throw new MemberUsageError('CertificateRequired', `cannot adopt ${name}: it uses peer TLS`,
+    { hint: 'Set --cert-dir to the directory with its certificates, such as /etc/kubernetes/pki/etcd' })
 }
 
 function unusableDataHint ({ memberDir, platform }: JoinContext, memberId: string): string {
@@ -183,14 +185,15 @@ function checkExpectedCluster (context: JoinContext, stored: LocalMember, expect
   const { memberDir } = context
   const hint = unusableDataHint(context, stored.id)
   if (expectedId !== undefined && expectedId !== stored.clusterId) {
-    throw new MemberUsageError('DataForeign', `cannot adopt the etcd data in ${memberDir.path}: ${stored.name} ` +
-      `(ID ${stored.id}) belongs to cluster ${stored.clusterId}, but the token is for cluster ${expectedId}. ${hint}`)
+    throw new MemberUsageError('DataForeign', `cannot adopt the etcd data in ${memberDir.path}: ${stored.name} (ID ` +
+      `${stored.id}) belongs to cluster ${stored.clusterId}, but the token is for cluster ${expectedId}`,
+      { hint })
   }
   // A single member has quorum on its own, so starting it could cause a split brain (k0s #5149).
   if (expectedId === undefined && stored.otherPeerUrls.length === 0) {
     throw new MemberUsageError('ClusterUnconfirmed', `cannot adopt the etcd data in ${memberDir.path}: it belongs to ` +
-      'a single-member cluster, and no server confirmed that this is the cluster to join. ' +
-      `Provide a token and make sure that its server is reachable. ${hint}`)
+      'a single-member cluster, and no server confirmed that this is the cluster to join',
+      { hint: `Provide a token and make sure that its server is reachable. ${hint}` })
   }
 }
 

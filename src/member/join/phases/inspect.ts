@@ -44,8 +44,8 @@ export async function prepareMemberDir (context: JoinContext): Promise<LocalStat
   const etcdDataDir = memberDir.findEtcdDir()
   const step = decideNextStep(hasWal(etcdDataDir), previous)
   if (step.kind === 'refuse') {
-    throw new MemberUsageError('MemberRemoved', `cannot start the member in ${memberDir.path}: ${step.message}. ` +
-      rejoinHint(await readMoveAsideId(memberDir), platform.remedies))
+    throw new MemberUsageError('MemberRemoved', `cannot start the member in ${memberDir.path}: ${step.message}`,
+      { hint: rejoinHint(await readMoveAsideId(memberDir), platform.remedies) })
   }
   if (step.kind === 'adopt') await verifyData(etcdDataDir)
   if (step.kind === 'start' && await runner.shouldDiscardData(step.member)) {
@@ -64,8 +64,8 @@ export async function inspectEmptyMemberDir ({ memberDir, etcdBinary }: JoinCont
   const previous = await readMemberFile(memberDir)
   const step = decideNextStep(hasWal(memberDir.findEtcdDir()), previous)
   if (step.kind !== 'request') {
-    throw new MemberUsageError('DataExists', `cannot run --check: ${memberDir.path} already contains a member. ` +
-      'To check a new member, use a different --name or --data-dir')
+    throw new MemberUsageError('DataExists', `cannot run --check: ${memberDir.path} already contains a member`,
+      { hint: 'To check a new member, use a different --name or --data-dir' })
   }
   return { ...step, previous, binary: await selectBinary(etcdBinary) }
 }
@@ -104,8 +104,8 @@ export async function moveMemberAside (
   const mayBeCopy = isAdmitted(member) && await isUnrecognized(context.platform, member)
   const isLocal = member === undefined || (isLocalPeerUrl(member, extraFlags) && !mayBeCopy)
   if (member !== undefined && isLocal && await isListening(toLocalPeerUrl(member))) {
-    throw new MemberUsageError('MemberRunning',
-      `cannot apply --move-aside: a process is listening at ${member.peerUrl}. If it is this member, stop it first`)
+    throw new MemberUsageError('MemberRunning', 'cannot apply --move-aside: a process is listening at ' +
+      member.peerUrl, { hint: 'If it is this member, stop it first' })
   }
   await moveEtcdDataAside(context)
   // This abandons any unfinished restore. Its record holds CA keys, which the new member may not be granted.

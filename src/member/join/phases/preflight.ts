@@ -5,7 +5,7 @@
 import type { JoinRequestBody } from '../../../api/schemas.ts'
 import { filterSettings, listRequiredAccessFlags, pickEtcdSettings } from '../../../config/settings.ts'
 import { systemClock } from '../../../lib/clock.ts'
-import { errorMessage, hasErrorCode } from '../../../lib/errors.ts'
+import { errorMessage, errorParts, hasErrorCode } from '../../../lib/errors.ts'
 import { urlPort } from '../../../lib/net.ts'
 import { backoffMs } from '../../../lib/poll.ts'
 import { preferRenewed } from '../../../pki/authority.ts'
@@ -205,8 +205,8 @@ async function runChecks (context: JoinContext, local: EmptyLocalState): Promise
     checkCompatibility(dryRun, local.binary.version, context.extraFlags, context.platform.remedies)
     if (dryRun.status !== 200) throw new JoinError('ServerUnavailable', describeResponse(dryRun))
     if (dryRun.body.verdict === undefined) {
-      throw new JoinError('UnexpectedResponse', 'the response to the dry run has no valid verdict. ' +
-        'Check that the token\'s server is a Lockkeeper server')
+      throw new JoinError('UnexpectedResponse', 'the response to the dry run has no valid verdict',
+        { hint: 'Check that the token\'s server is a Lockkeeper server' })
     }
     const match = await matchAccess(context, candidate, local.binary, dryRun.body)
     const blocker = await findPreflightBlocker(dryRun, match.config)
@@ -242,8 +242,8 @@ async function prepareCandidate (context: JoinContext, local: EmptyLocalState): 
   const token = await context.token().catch((cause: unknown) => {
     if (dataLost === undefined) throw cause
     throw new MemberUsageError('TokenMissing', `the etcd data of ${previous?.node ?? ''} is missing from ` +
-      `${context.memberDir.path}, and rejoining requires a token: ${errorMessage(cause)}. Restore the data, or ` +
-      `create a token on another node and ${context.platform.remedies.join()}`, { cause })
+      `${context.memberDir.path}, and rejoining requires a token: ${errorParts(cause).summary}`,
+      { cause, hint: `Restore the data, or create a token on another node and ${context.platform.remedies.join()}` })
   })
   const identity = await chooseNameAndPeerUrl(context, previous, token)
   const { node, peerUrl } = identity
@@ -280,6 +280,8 @@ async function chooseNameAndPeerUrl (
   if (node === previous.node && peerUrl === previous.peerUrl) return { node, peerUrl }
   const option = node === previous.node ? '--peer-url' : '--name'
   throw new MemberUsageError('IdentityMismatch', `cannot change ${option}: this member is registered as ` +
-    `${previous.node} at ${previous.peerUrl}. To add another member, use a different --data-dir. ` +
-    `To replace this one, add the new ${option} when you ${context.platform.remedies.rejoin(previous.memberId)}`)
+    `${previous.node} at ${previous.peerUrl}`, {
+    hint: `To add another member, use a different --data-dir. To replace this one, add the new ${option} when you ` +
+      context.platform.remedies.rejoin(previous.memberId)
+  })
 }

@@ -1,6 +1,7 @@
 /** The recover phase: finds out why etcd exited by itself, and prepares the member directory for the next start. */
 import { isEtcdSettingName } from '../../../config/settings.ts'
 import type { EtcdFlags } from '../../../etcd/flags.ts'
+import { formatLine } from '../../../lib/message.ts'
 import { pollUntil } from '../../../lib/poll.ts'
 import { JoinError, MemberUsageError } from '../../errors.ts'
 import { checkEtcdFlags } from '../../etcd/check-config.ts'
@@ -79,7 +80,7 @@ export async function recoverFromExit (
   if (budget.isExpired) throw new EtcdExitError(exit)
   const remedy = diagnosis.kind === 'repaired' ? `; ${diagnosis.message}` : ''
   // An event is printed on one line.
-  const cause = describeExit(exit).replaceAll('\n', ' ')
+  const cause = formatLine(describeExit(exit)).replaceAll('\n', ' ')
   onEvent({ kind: 'retrying', code, message: cause + remedy })
   await budget.backOff(signal)
   return signal.aborted ? 'done' : 'retry'
@@ -99,8 +100,8 @@ export async function recoverService (
   const diagnosis = await diagnoseAndRepair({ memberDir, platform, onEvent }, member, flags)
   switch (diagnosis.kind) {
     case 'left':
-      throw new MemberUsageError('MemberRemoved',
-        `${member.node} left its cluster or was removed from it. ${rejoinHint(member.memberId, remedies)}`)
+      throw new MemberUsageError('MemberRemoved', `${member.node} left its cluster or was removed from it`,
+        { hint: rejoinHint(member.memberId, remedies) })
     case 'address-missing':
       throw new JoinError('AddressMissing', diagnosis.message)
     case 'repaired':

@@ -82,7 +82,7 @@ async function rejectCopy (
   // The decision holds even if the disk is too full to store it.
   await writeMemberFile(platform.memberDir, copy).catch(() => undefined)
   const { message, remediation } = describeUnrecognized(platform, copy)
-  throw new MemberUsageError('DataCloned', `refusing to start. ${message}. ${remediation}`)
+  throw new MemberUsageError('DataCloned', 'refusing to start', { evidence: [message], hint: remediation })
 }
 
 /**

@@ -19,8 +19,8 @@ export async function checkCipherSuites (config: MemberConfig, { accessFlags = [
   for (const { urls, tls } of ports) {
     if (!urls.some(url => url.startsWith('https:')) || await hasRsaKey(tls)) continue
     throw new MemberUsageError('CipherSuitesUnusable', 'cannot join: --cipher-suites allows only RSA keys, and this ' +
-      'member would have an ECDSA key, so every handshake in TLS 1.2 would fail. Provide certificates with RSA keys ' +
-      'in --cert-dir')
+      'member would have an ECDSA key, so every handshake in TLS 1.2 would fail',
+      { hint: 'Provide certificates with RSA keys in --cert-dir' })
   }
 }
 

@@ -72,8 +72,8 @@ export function findInheritanceWarning (
 function checkClockSkew (offsetMs: number): void {
   if (Math.abs(offsetMs) <= CLOCK_SKEW_MS) return
   const skew = `${Math.round(Math.abs(offsetMs) / 60_000)} minutes ${offsetMs > 0 ? 'behind' : 'ahead of'}`
-  throw new JoinError('ClockSkew', `cannot join: this host's clock is ${skew} the server's. ` +
-    'Synchronize both clocks, for example with `timedatectl set-ntp true`')
+  throw new JoinError('ClockSkew', `cannot join: this host's clock is ${skew} the server's`,
+    { hint: 'Synchronize both clocks, for example with `timedatectl set-ntp true`' })
 }
 
 /** etcd can join only a cluster that runs the same or the previous minor version. */
@@ -82,20 +82,21 @@ function checkVersion (local: EtcdVersion, memberVersions: readonly string[], re
   if (oldest === undefined) return
   if (supportsLearners(formatVersion(oldest)) === false) {
     throw new JoinError('VersionMismatch', `cannot join: the cluster runs etcd ${formatVersion(oldest)}, which has ` +
-      'no learners. Upgrade every member to etcd 3.4 or later')
+      'no learners', { hint: 'Upgrade every member to etcd 3.4 or later' })
   }
   const minorsAhead = local.major === oldest.major ? local.minor - oldest.minor : Infinity
   if (minorsAhead === 0 || minorsAhead === 1) return
-  throw new JoinError('VersionMismatch',
-    `etcd ${formatVersion(local)} cannot join a cluster that runs etcd ${formatVersion(oldest)}. ` +
-    `To join, ${remedies.useEtcd(formatMinorVersion(oldest))}. ` +
-    'During a downgrade, no version can join, so first finish or cancel it')
+  throw new JoinError('VersionMismatch', `etcd ${formatVersion(local)} cannot join a cluster that runs etcd ` +
+    formatVersion(oldest), {
+    hint: `To join, ${remedies.useEtcd(formatMinorVersion(oldest))}. During a downgrade, no version can join, so ` +
+      'first finish or cancel it'
+  })
 }
 
 function checkTiming ({ values }: ExtraFlags, cluster: Settings, flag: EtcdSettingName): void {
   const override = values.get(flag)
   const clusterMs = cluster[flag]
   if (override === undefined || clusterMs === undefined || Number(override) === Number(clusterMs)) return
-  throw new JoinError('SettingMismatch', `cannot use --${flag}=${override}: the other members use ${clusterMs}, ` +
-    'so members would disagree on whether the leader is alive. Omit the flag')
+  throw new JoinError('SettingMismatch', `cannot use --${flag}=${override}: the other members use ${clusterMs}, so ` +
+    'members would disagree on whether the leader is alive', { hint: 'Omit the flag' })
 }

@@ -120,9 +120,10 @@ function checkCertificateAvailable (cluster: DryRunBody, config: MemberConfig): 
   checkCaUsable(cluster, config)
   if (cluster.canObtainCertificate !== false) return
   const autoTlsHint = needsCertificate(config) ? `. ${AUTO_TLS_HINT}` : ''
-  throw new JoinError('CaKeyUnavailable', 'cannot obtain a certificate: the server does not have the etcd CA key. ' +
-    'Join through a server that has it (see "Using your own CA" in docs/existing-etcd.md), ' +
-    `or provide certificates with --cert-dir${autoTlsHint}`)
+  throw new JoinError('CaKeyUnavailable', 'cannot obtain a certificate: the server does not have the etcd CA key', {
+    hint: 'Join through a server that has it (see "Using your own CA" in docs/existing-etcd.md), or provide ' +
+      `certificates with --cert-dir${autoTlsHint}`
+  })
 }
 
 async function findDiskBlocker (directory: string, databaseBytes: number): Promise<PreflightBlocker | undefined> {

@@ -1,4 +1,5 @@
 import * as durable from '../../../lib/durable.ts'
+import { formatLine } from '../../../lib/message.ts'
 import { renderArgs, toPeerClientTls } from '../../etcd/config.ts'
 import { createPeerClient } from '../../etcd/peers.ts'
 import { describeExit, spawnEtcd } from '../../etcd/spawn.ts'
@@ -49,6 +50,6 @@ export function createChildProcessRunner (
 /** Persists a failure for `lockkeeper doctor`. Best effort, because the disk may be full. */
 async function recordFailure (memberDir: MemberDir, exit: EtcdExit): Promise<EtcdExit> {
   if (exit.code === 0 || exit.signal === 'SIGTERM') return exit
-  await durable.writeFile(memberDir.exitFile, describeExit(exit), 0o600).catch(() => undefined)
+  await durable.writeFile(memberDir.exitFile, formatLine(describeExit(exit)), 0o600).catch(() => undefined)
   return exit
 }

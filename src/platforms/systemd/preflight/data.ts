@@ -54,7 +54,7 @@ export async function inspectMemberData (memberDir: MemberDir, moveAside: string
     }
     if (state?.phase === 'left') {
       throw new MemberUsageError('MemberRemoved', `cannot use the data in ${memberDir.path}: ${state.node} left its ` +
-        `cluster or was removed from it. ${rejoinHint(moveAsideId, SYSTEMD_REMEDIES)}`)
+        'cluster or was removed from it', { hint: rejoinHint(moveAsideId, SYSTEMD_REMEDIES) })
     }
     try {
       const hasOwnData = state !== undefined || hasWal(memberDir.path) || await entryExists(memberDir.join('etcd'))
@@ -70,8 +70,8 @@ export async function inspectMemberData (memberDir: MemberDir, moveAside: string
         const directory = quoteShellArg(memberDir.path)
         const fixOwner = 'Give all files the same owner as their directory, with ' +
           `\`chown -R --reference=${directory} ${directory}\`, and run this command again`
-        const message = `${error.message}. ${isOurs ? fixOwner : EXISTING_ETCD_HINT}`
-        throw new UsageError(message, { code: 'FileUnreadable', cause: error })
+        throw new UsageError(error.message,
+          { code: 'FileUnreadable', cause: error, hint: isOurs ? fixOwner : EXISTING_ETCD_HINT })
       }
       throw withRemediation(error, isOurs ? corruptDataHint(moveAsideId, SYSTEMD_REMEDIES) : EXISTING_ETCD_HINT)
     }

@@ -100,7 +100,7 @@ export async function checkSameCluster (
     ? await adviseOnForeignData(memberDir, existing)
     : keepOrRemove + rejoinHint(moveAsideId, SYSTEMD_REMEDIES)
   throw new MemberUsageError('DataForeign', `this host has the data of ${stored.name}, a member of cluster ` +
-    `${stored.clusterId}, but the token is for ${tokenCluster}. ${remedy}`)
+    `${stored.clusterId}, but the token is for ${tokenCluster}`, { hint: remedy })
 }
 
 /** Returns the remedy for data without a state file. A stopped etcd may still be needed, or may start again. */
@@ -132,7 +132,7 @@ export function checkSameIdentity (
   const blocker = findMoveBlocker(state, stored, peerUrl, extraFlags)
   if (blocker === undefined) return
   throw new MemberUsageError('IdentityMismatch', `cannot move ${stored.name} from ${state.peerUrl} to ${peerUrl}: ` +
-    `${blocker}. Correct the command, and run it again`)
+    blocker, { hint: 'Correct the command, and run it again' })
 }
 
 /**
@@ -165,12 +165,12 @@ export async function checkAdoptable (
   // The service would refuse this data too, but its remedy does not say to disable the old etcd.
   if (stored === undefined) {
     throw new MemberUsageError('DataUnidentified', `cannot adopt the etcd data in ${memberDir.path}: it does not ` +
-      `identify its member, which may have been removed. ${await adviseOnForeignData(memberDir, existing)}`)
+      'identify its member, which may have been removed', { hint: await adviseOnForeignData(memberDir, existing) })
   }
   // Adopting a cluster's only member requires a server to confirm the cluster ID, which fails once that member stops.
   if (stored.otherPeerUrls.length === 0) {
     throw new MemberUsageError('ClusterUnconfirmed', `cannot adopt ${stored.name}: it is the only member of its ` +
-      'cluster. Keep it running, and first add members on other hosts (see docs/existing-etcd.md)')
+      'cluster', { hint: 'Keep it running, and first add members on other hosts (see docs/existing-etcd.md)' })
   }
   checkHasPeerCertificate(stored, hasCertificates || existsSync(memberDir.caFiles.cert))
 }

@@ -90,6 +90,6 @@ function unguardable (cause: string): UsageError {
 export async function requireNotRebootstrapped (attachment: K0sAttachment, view: ClusterView): Promise<void> {
   const identity = await readIdentity(attachment, async () => view)
   if (identity.kind !== 'rebootstrapped') return
-  throw new RefusedError('cannot install the join API: this controller has left its cluster and bootstrapped a new ' +
-    `one. ${REBOOTSTRAPPED_REMEDIATION}`, { code: 'ClusterUnconfirmed' })
+  throw new RefusedError('cannot install the join API: this controller has left its cluster and bootstrapped a new one',
+    { code: 'ClusterUnconfirmed', hint: REBOOTSTRAPPED_REMEDIATION })
 }

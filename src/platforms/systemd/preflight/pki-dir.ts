@@ -92,6 +92,9 @@ function validateClientCa (caFile: string, { cert }: CertifiedKey, etcdBundle: s
 }
 
 function pkiDirError (path: string, problem: string): UsageError {
-  return new UsageError(`cannot use --pki-dir ${path}: ${problem}. If every joiner brings its own certificates, ` +
-    `omit --pki-dir, and remove it from ${configPath('server')} if it is there`, { code: 'PkiUnusable' })
+  return new UsageError(`cannot use --pki-dir ${path}: ${problem}`, {
+    code: 'PkiUnusable',
+    hint: `If every joiner brings its own certificates, omit --pki-dir, and remove it from ${configPath('server')} ` +
+      'if it is there'
+  })
 }

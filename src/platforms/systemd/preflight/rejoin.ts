@@ -45,8 +45,8 @@ export async function checkCanRejoin (
   // Neither a proxy's page nor a rate limit says anything about the cluster.
   const isFromJoinApi = dryRun.body.verdict !== undefined || dryRun.problem.reason !== undefined
   if (!isFromJoinApi || dryRun.status === 429 || dryRun.status >= 500) {
-    throw new JoinError('ServerUnavailable', `cannot rejoin: ${describeResponse(dryRun)}. ` +
-      'If the cluster has lost quorum, see docs/runbooks.md')
+    throw new JoinError('ServerUnavailable', `cannot rejoin: ${describeResponse(dryRun)}`,
+      { hint: 'If the cluster has lost quorum, see docs/runbooks.md' })
   }
   // A superseded member looks healthy for as long as no notice has reached it.
   if (await asMemberOwner(memberDir, async () => isSuperseded(memberDir, member, token))) return
@@ -57,9 +57,11 @@ export async function checkCanRejoin (
     const voter = await asMemberOwner(memberDir, async () => checkVoter(platform, extraFlags, timeoutMs))
     if (voter.ok) {
       throw new MemberUsageError('MemberHealthy', `refusing to rejoin: ${node} is a healthy voter in cluster ` +
-        `${clusterId}. If an interrupted run has replaced it, finish that with \`lockkeeper install member\`. ` +
-        'If you keep another cluster instead, stop etcd on this host first. ' +
-        'Otherwise, to replace it anyway, run `lockkeeper uninstall member` first')
+        clusterId, {
+        hint: 'If an interrupted run has replaced it, finish that with `lockkeeper install member`. If you keep ' +
+          'another cluster instead, stop etcd on this host first. Otherwise, to replace it anyway, run `lockkeeper ' +
+          'uninstall member` first'
+      })
     }
     await systemClock.sleep(HEALTH_CHECK_INTERVAL_MS)
   }

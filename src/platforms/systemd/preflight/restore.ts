@@ -26,7 +26,8 @@ export async function checkInterruptedRestore (
     const willMoveAside = rejoin || moveAside === memberId
     if (!wouldStartRestoredCluster({ hasUnfinishedRestore, isMemberEnabled, willMoveAside })) return
     throw new JoinError('RestoreIncomplete', `cannot install the member in ${memberDir.path}: it is from a restore ` +
-      `that was interrupted, and could be a second cluster. ${unfinishedRestoreHint(memberId, SYSTEMD_REMEDIES)}`)
+      'that was interrupted, and could be a second cluster',
+      { hint: unfinishedRestoreHint(memberId, SYSTEMD_REMEDIES) })
   })
 }
 
@@ -39,6 +40,8 @@ export async function requireNoForeignData (memberDir: MemberDir): Promise<void>
   const hasData = memberDir.hasForeignData() || await findPackageMember(memberDir) !== undefined
   if (!hasData) return
   throw new MemberUsageError('DataForeign', `cannot restore: ${memberDir.path} has the data of an etcd that ` +
-    'Lockkeeper did not run. Leave that etcd and its data as they are. Restore a backup on another host, or see ' +
-    '"Beside another etcd" in docs/existing-etcd.md')
+    'Lockkeeper did not run', {
+    hint: 'Leave that etcd and its data as they are. Restore a backup on another host, or see "Beside another etcd" ' +
+      'in docs/existing-etcd.md'
+  })
 }

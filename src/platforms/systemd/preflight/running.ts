@@ -27,13 +27,15 @@ export async function requireDataNotInUse (memberDir: MemberDir, willMoveAside: 
       ? 'That member is Lockkeeper\'s, so stop it, and disable whatever starts it there'
       : EXISTING_ETCD_HINT
     throw new MemberUsageError('MemberRunning', `cannot use ${etcdDir}: an etcd outside ${SERVICE}.service is ` +
-      `running on that data. ${remedy}`)
+      'running on that data', { hint: remedy })
   }
   // `requireOwnUnit` reports an etcd.service that belongs to another program.
   if (!willMoveAside || !await isInstalled('member')) return
   throw new MemberUsageError('MemberRunning', 'cannot move the data aside: the member is running, and would still ' +
-    'count toward its cluster\'s quorum. Run `lockkeeper uninstall member` to leave that cluster first. ' +
-    `If the cluster is permanently lost, run \`systemctl stop ${SERVICE}\` instead`)
+    'count toward its cluster\'s quorum', {
+    hint: 'Run `lockkeeper uninstall member` to leave that cluster first. If the cluster is permanently lost, run ' +
+      `\`systemctl stop ${SERVICE}\` instead`
+  })
 }
 
 /** Returns the etcd data directory within a member directory on which an etcd is running, if any. */

@@ -83,8 +83,8 @@ export async function checkUpgrade (
   const silentHosts = existing.state?.etcd === undefined ? [] : unknownPeers.map(({ host }) => host)
   const blocker = findUpgradeBlocker({ minorVersion, members, silentHosts, ...v2 })
   if (blocker !== undefined) {
-    const message = `refusing to upgrade to etcd ${minorVersion}: ${blocker}. See ${GUIDE}`
-    throw new RefusedError(message, { code: 'UpgradeUnsafe' })
+    throw new RefusedError(`refusing to upgrade to etcd ${minorVersion}: ${blocker}`,
+      { code: 'UpgradeUnsafe', runbook: GUIDE })
   }
   const warn = (message: string): void => { onEvent({ kind: 'warning', code: 'CheckIncomplete', message }) }
   for (const { host, version } of versions) {

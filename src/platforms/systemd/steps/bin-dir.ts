@@ -35,9 +35,8 @@ export async function chooseBinDir (requested: string | undefined): Promise<stri
   const binDir = requested ?? await readInstalledBinDir() ?? automatic
   const problem = await findProblem(binDir)
   if (problem === undefined) return binDir
-  throw new UsageError(`cannot install programs in ${binDir}: ${problem}. Choose another directory with --bin-dir`, {
-    code: 'BinDirUnusable'
-  })
+  throw new UsageError(`cannot install programs in ${binDir}: ${problem}`,
+    { code: 'BinDirUnusable', hint: 'Choose another directory with --bin-dir' })
 }
 
 async function findProblem (binDir: string): Promise<string | undefined> {
@@ -62,7 +61,8 @@ async function findProblem (binDir: string): Promise<string | undefined> {
 export async function ensureProgram (binDir: string, name: string, content: Buffer): Promise<Step[]> {
   return ensureFile(join(binDir, name), content, 0o755).catch((error: unknown) => {
     if (!(error instanceof UsageError)) throw error
-    throw new UsageError(`${error.message}, or choose another directory with --bin-dir`, { code: error.code })
+    const hint = `${error.parts.hint ?? 'Fix that'}, or choose another directory with --bin-dir`
+    throw new UsageError(error.parts, { code: error.code, hint })
   })
 }
 

@@ -61,7 +61,7 @@ export async function planBootstrap (
   options: BootstrapOptions, context: PlanContext
 ): Promise<BootstrapPlan | undefined> {
   return planStep(options, context).catch((cause: unknown) => {
-    throw cause instanceof BootstrapRefusedError ? new UsageError(cause.message, { code: cause.code, cause }) : cause
+    throw cause instanceof BootstrapRefusedError ? new UsageError(cause.parts, { code: cause.code, cause }) : cause
   })
 }
 

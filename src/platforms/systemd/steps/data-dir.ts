@@ -182,8 +182,8 @@ export async function pinDirectory (path: string): Promise<() => Promise<void>> 
   return async () => {
     const { dev, ino } = await stat(path, { bigint: true })
     if (dev === pinned.dev && ino === pinned.ino) return
-    throw new RollbackHaltedError(`${path} was mounted or replaced during the install, so its contents were kept. ` +
-      'Rerun this command')
+    throw new RollbackHaltedError(`${path} was mounted or replaced during the install, so its contents were kept`,
+      { hint: 'Rerun this command' })
   }
 }
 

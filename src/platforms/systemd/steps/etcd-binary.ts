@@ -62,8 +62,8 @@ export async function planEtcdBinary (
   const { path: sourcePath, version, source } = await obtainEtcd(wantedVersion, candidates, binDir, context)
   const minorVersion = formatMinorVersion(version)
   if (requestedVersion !== undefined && requestedVersion !== minorVersion) {
-    throw new UsageError(`cannot use --etcd-version ${requestedVersion}: ${ETCD_BINARY_VARIABLE} selects ` +
-      `etcd ${formatVersion(version)}. Omit the option, or unset the variable`)
+    throw new UsageError(`cannot use --etcd-version ${requestedVersion}: ${ETCD_BINARY_VARIABLE} selects etcd ` +
+      formatVersion(version), { hint: 'Omit the option, or unset the variable' })
   }
   requireSupportedUpgrade(dataVersion, minorVersion)
   // The service passes flags as variables, and etcd only warns about those that it does not know.
@@ -122,9 +122,11 @@ export async function planEtcdutl (
 
 function requireSupportedUpgrade (dataVersion: string | undefined, version: string): void {
   if (dataVersion === undefined || isUpgradeSupported(dataVersion, version)) return
-  throw new UsageError(`cannot run etcd ${version} in a cluster of version ${dataVersion}. Change the version by ` +
-    'one minor version at a time. Before a downgrade, run `etcdctl downgrade enable VERSION`, and wait until ' +
-    '`etcdctl endpoint status --cluster` shows that storage version', { code: 'VersionMismatch' })
+  throw new UsageError(`cannot run etcd ${version} in a cluster of version ${dataVersion}`, {
+    code: 'VersionMismatch',
+    hint: 'Change the version by one minor version at a time. Before a downgrade, run `etcdctl downgrade enable ' +
+      'VERSION`, and wait until `etcdctl endpoint status --cluster` shows that storage version'
+  })
 }
 
 /** Returns the minor version to run. A member keeps its binary, which is ahead of the data in a rolling upgrade. */

@@ -73,7 +73,8 @@ export async function isReadOnly (directory: string): Promise<boolean> {
 export async function requireWritable (path: string): Promise<void> {
   const directory = findExistingAncestor(dirname(path))
   if (!await isReadOnly(directory)) return
-  throw new UsageError(`cannot change ${path}: ${directory} is read-only. Make it writable`, { code: 'NotWritable' })
+  throw new UsageError(`cannot change ${path}: ${directory} is read-only`,
+    { code: 'NotWritable', hint: 'Make it writable' })
 }
 
 async function requireSpaceForFile (path: string, sizeBytes: number): Promise<void> {
@@ -81,7 +82,7 @@ async function requireSpaceForFile (path: string, sizeBytes: number): Promise<vo
   const { bfree, bsize } = await statfs(findExistingAncestor(dirname(path)))
   if (bfree * bsize >= sizeBytes) return
   throw new UsageError(`cannot write ${path}: it needs ${formatSize(sizeBytes)}, but its disk has only ` +
-    `${formatSize(bfree * bsize)} free. Free up disk space`, { code: 'InsufficientDiskSpace' })
+    `${formatSize(bfree * bsize)} free`, { code: 'InsufficientDiskSpace', hint: 'Free up disk space' })
 }
 
 /** Creates a symlink and its missing parent directories. */

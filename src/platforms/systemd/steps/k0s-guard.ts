@@ -89,7 +89,8 @@ async function ensureGuardDir (): Promise<Step[]> {
 async function requireGuardInEffect (): Promise<void> {
   const unit = await readK0sUnit()
   if (unit === undefined || unit.isGuarded) return
-  throw new LockkeeperError(`a drop-in after ${DROP_IN_PATH} sets ExecStartPre=. Rename it so that it sorts earlier`)
+  throw new LockkeeperError(`a drop-in after ${DROP_IN_PATH} sets ExecStartPre=`,
+    { hint: 'Rename it so that it sorts earlier' })
 }
 
 /** Returns the outcome of an install on a controller whose member is not running. */

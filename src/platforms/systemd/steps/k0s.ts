@@ -53,8 +53,8 @@ export async function planK0sJoinApi (
   const isEditable = text === file.text || (text !== undefined && file.path.startsWith('/etc/'))
   if (!isEditable && isRestart) {
     const edit = enabled ? `Remove ${DISABLE_JOIN_API_FLAG} from` : `Add ${DISABLE_JOIN_API_FLAG} to`
-    throw new UsageError(`cannot edit ExecStart= in ${file.path} automatically. ${edit} the arguments of ` +
-      '`k0s controller`, restart k0s, and try again', { code: 'K0sUnitUnsupported' })
+    throw new UsageError(`cannot edit ExecStart= in ${file.path} automatically`,
+      { code: 'K0sUnitUnsupported', hint: `${edit} the arguments of \`k0s controller\`, restart k0s, and try again` })
   }
 
   const steps: Step[] = []

@@ -68,8 +68,11 @@ export async function guardMemberStart (
   const removeNewMember = async (): Promise<boolean> => {
     await requireSameDirectory()
     return asMemberOwner(memberDir, async () => removeMembership(memberDir, settledIds)).catch((cause: unknown) => {
-      throw new RollbackHaltedError(`${errorMessage(cause)}. etcd.service was left installed, because quorum may ` +
-        'depend on this member. Rerun this command to finish, or run `lockkeeper uninstall member`', { cause })
+      throw new RollbackHaltedError(errorMessage(cause), {
+        cause,
+        evidence: ['etcd.service was left installed, because quorum may depend on this member'],
+        hint: 'Rerun this command to finish, or run `lockkeeper uninstall member`'
+      })
     })
   }
   transaction.onRollback(`restore the contents of ${memberDir.path}`, async ({ onEvent }) => {

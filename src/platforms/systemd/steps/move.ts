@@ -67,7 +67,7 @@ export function verifyMoveStep (memberDir: MemberDir, peerUrl: string, extraFlag
     if (!values.has('listen-peer-urls') || (await dial(peerUrl, READ_TIMEOUT_MS)).port === 'open') return
     const problem = `this host cannot connect to ${peerUrl}`
     if (isLocalAddress(urlHost(peerUrl))) {
-      throw new LockkeeperError(`${problem}. Check that --listen-peer-urls covers it`, { code: 'MoveUnverified' })
+      throw new LockkeeperError(problem, { code: 'MoveUnverified', hint: 'Check that --listen-peer-urls covers it' })
     }
     const message = `the move is unconfirmed: ${problem}, which is normal only behind NAT. Run \`lockkeeper doctor\` ` +
       'on another member'

@@ -69,8 +69,8 @@ async function planLauncher (launcherPath: string, user: string): Promise<Step[]
   for (const path of SELF_COMMAND.filter(arg => arg.startsWith('/'))) {
     // An attached server runs this program as root.
     if (findPathOwner(path).kind === 'root' && await findAccessError(path, user) === undefined) continue
-    throw new UsageError(`cannot install from ${path}: the service cannot read it, or another user can modify it. ` +
-      'Use the standalone executable instead (`npm run executable`)')
+    throw new UsageError(`cannot install from ${path}: the service cannot read it, or another user can modify it`,
+      { hint: 'Use the standalone executable instead (`npm run executable`)' })
   }
   return ensureFile(launcherPath, `#!/bin/sh\nexec ${SELF_COMMAND.map(quoteShellArg).join(' ')} "$@"\n`, 0o755)
 }

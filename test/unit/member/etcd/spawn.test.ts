@@ -3,10 +3,13 @@ import { EventEmitter, once } from 'node:events'
 import { closeSync, existsSync, fstatSync, readdirSync, writeFileSync, writeSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
+import { formatLine } from '../../../../src/lib/message.ts'
 import { followSpool, openSpool } from '../../../../src/member/etcd/log-spool.ts'
 import { describeExit, etcdEnvironment, spawnEtcd } from '../../../../src/member/etcd/spawn.ts'
 import { temporaryDirectory } from '../../../support/server.ts'
 import { until } from '../../../support/until.ts'
+
+const describe = (...args: Parameters<typeof describeExit>): string => formatLine(describeExit(...args))
 
 t.test('strips secrets, ETCD_* flags and proxy settings from the environment', async t => {
   const allowed = { PATH: '/usr/bin', HOME: '/root', GOMAXPROCS: '2', ETCD_UNSUPPORTED_ARCH: 'arm' }
@@ -22,7 +25,7 @@ t.test('strips secrets, ETCD_* flags and proxy settings from the environment', a
 t.test('describes an exit with the fatal message, and adds a hint for known errors', async t => {
   const describeFatalError = (error: string): string => {
     const lastLine = JSON.stringify({ level: 'fatal', msg: 'discovery failed', error })
-    return describeExit({ code: 1, signal: null, lastLines: [lastLine] })
+    return describe({ code: 1, signal: null, lastLines: [lastLine] })
   }
   const diskFull = describeFatalError('no space left on device')
   t.equal(diskFull, 'etcd exited (exit code 1): discovery failed: no space left on device')
@@ -43,7 +46,7 @@ t.test('a child keeps logging while its parent is frozen, and every line is forw
   // Blocks the event loop until the child has written far more than a pipe holds.
   spawnSync('sh', ['-c', 'until [ -e "$0" ]; do sleep 0.02; done', marker], { timeout: 30_000 })
   t.ok(existsSync(marker))
-  t.equal(describeExit(await child.exited), 'etcd exited (exit code 2): disk full')
+  t.equal(describe(await child.exited), 'etcd exited (exit code 2): disk full')
   t.equal(lines.filter((line, index) => Number(line) === index + 1).length, 20_000)
 })
 
@@ -83,13 +86,13 @@ t.test('the log spool skips unusable directories and leaves no file behind', asy
 
 t.test('describes an exit due to an invalid flag, which etcd logs as a warning', async t => {
   const line = JSON.stringify({ level: 'warn', msg: 'failed to verify flags', error: 'invalid value' })
-  t.equal(describeExit({ code: 1, signal: null, lastLines: [line] }),
+  t.equal(describe({ code: 1, signal: null, lastLines: [line] }),
     'etcd exited (exit code 1): failed to verify flags: invalid value')
 })
 
 t.test('a known error gets its own remediation instead of the advice to rejoin', async t => {
   const describe = (message: string): string =>
-    describeExit({ code: 2, signal: null, lastLines: [`panic: ${message}`] }, 'Rejoin')
+    describe({ code: 2, signal: null, lastLines: [`panic: ${message}`] }, 'Rejoin')
   t.match(describe('invalid downgrade; server version is lower than determined cluster version'), /newer etcd$/)
   t.match(describe('something else'), /something else\. Rejoin$/)
 })
