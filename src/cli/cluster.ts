@@ -56,9 +56,8 @@ export async function withClusterAccess<T> (
   if (explicitAccess === undefined && server?.k0s !== undefined && !existsSync(join(server.k0s.dataDir, 'pki'))) {
     await requireK0sUp()
     throw new LockkeeperError(`cannot locate etcd: ${server.k0s.dataDir} has no certificates`, {
-      hint: 'If its disk is not mounted, mount it. If you ran `k0s reset`, run `k0s install controller` with a ' +
-        'token, `lockkeeper install server --k0s` and `k0s start`. With k0sctl, see "After a manual k0s reset" in ' +
-        'docs/k0s-runbooks.md'
+      hint: 'If its disk is not mounted, mount it',
+      runbook: '"After a manual k0s reset" in docs/k0s-runbooks.md'
     })
   }
   const options = await loadEtcdOptions(access, explicitAccess === undefined ? server?.peer : undefined)
@@ -105,11 +104,7 @@ async function suggestSetup (): Promise<string> {
     return 'To protect this k0s controller, run `lockkeeper install server --k0s` as root. ' +
       `If its cluster has lost quorum or has split, first see ${QUORUM_RUNBOOK}`
   }
-  // A command that was interrupted early has left no trace.
-  return 'Run this command on a node of the cluster, or specify its --data-dir or the cluster\'s --etcd-endpoints. ' +
-    'If `lockkeeper install` or `lockkeeper restore` was interrupted on this host, run the same command again. ' +
-    'To join a new or reinstalled systemd host, run `lockkeeper token create` on a running node, and then ' +
-    `${SYSTEMD_REMEDIES.join()} here`
+  return 'Run this command on a node of the cluster, or specify its --data-dir or the cluster\'s --etcd-endpoints'
 }
 
 /** Runs `action` like {@link withClusterAccess}, and also provides a view cache and the admission policy. */

@@ -96,7 +96,7 @@ export async function diagnoseRemoval (): Promise<Finding | undefined> {
     if (paths === undefined) return undefined
     const ids = await readWalMetadata(paths.walDir)
     if (!await isVerifiablyRemoved(paths, ids)) return undefined
-    return removalFinding(ids.memberId, paths)
+    return removalFinding(ids.memberId)
   } catch {
     // Missing or unreadable data, certificates or configuration are no evidence of a removal.
     return undefined

@@ -18,9 +18,8 @@ export function diagnoseToken (token: JoinTokenState, hasData: boolean, hostCa =
   const message = `The join token in ${token.source} is for the cluster at ${urlHost(token.server)}, whose CA this ` +
     'controller does not have. k0s ignores the token, because this controller already has etcd data.'
   return warningFinding('K0sTokenIgnored', message,
-    'If this controller is already in the right cluster, empty the token file, or remove any token argument or ' +
-    'K0S_TOKEN from k0s\'s unit. To move it to the token\'s cluster instead, without its current Kubernetes ' +
-    'objects, follow "Rejoin a controller" in docs/k0s-runbooks.md.')
+    'If this controller is in the right cluster, empty the token file. Otherwise see "k0s ignores its token" in ' +
+    'docs/k0s-runbooks.md.')
 }
 
 /** Applies {@link diagnoseToken} to k0s's unit. Usually only root can read the token. Never rejects. */

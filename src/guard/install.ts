@@ -10,6 +10,7 @@ import { isGuardInstalled, readInstallation, readK0sUnit, readServiceSections } 
 import { systemClock } from '../lib/clock.ts'
 import type { Clock } from '../lib/clock.ts'
 import { RefusedError } from '../lib/errors.ts'
+import type { Message } from '../lib/message.ts'
 import { poll } from '../lib/poll.ts'
 import { protectsEtcDirectory, readEnvironment } from '../lib/unit-file.ts'
 import type { PlanContext } from '../member/plan/context.ts'
@@ -20,7 +21,7 @@ import { planGuardRepair, planNewRecords } from '../platforms/systemd/steps/k0s-
 import { inspectMembership, inspectStart } from './facts.ts'
 import type { PendingStart } from './facts.ts'
 import { checkK0sToken } from './ignored-token.ts'
-import { formatInstallRefusal, formatStartWarning } from './install-refusals.ts'
+import { explainInstallRefusal, formatStartWarning } from './install-refusals.ts'
 import type { RefusedHost } from './install-refusals.ts'
 import { decideK0sInstall, mayRelyOnOthers } from './install-rules.ts'
 import type { K0sInstallDecision, Membership } from './install-rules.ts'
@@ -59,7 +60,7 @@ export async function planK0sInstall (
   }
   if (await isK0sServing()) return planInstall()
   const { decision, host } = await waitForAssessment(async () => assess(k0sDir), context)
-  if (decision.kind === 'refuse') return planRefusal(formatInstallRefusal(decision, host), binDir)
+  if (decision.kind === 'refuse') return planRefusal(explainInstallRefusal(decision, host), binDir)
 
   const plan = await planInstall()
   if (decision.kind === 'install-as-new') return { ...plan, steps: [...await planNewRecords(), ...plan.steps] }
@@ -92,11 +93,11 @@ function isFinal ({ decision, host }: Assessment): boolean {
   return decision.kind === 'install' || host.askedUrls.length === 0
 }
 
-async function planRefusal (message: string, binDir: string | undefined): Promise<Plan> {
+async function planRefusal (message: Message, binDir: string | undefined): Promise<Plan> {
   const refusal = new RefusedError(message, { code: 'K0sCannotStart' })
   const steps = await planGuardRepair(binDir)
   if (steps.length === 0) throw refusal
-  return { steps, refusal, summarize: async () => message }
+  return { steps, refusal, summarize: async () => refusal.message }
 }
 
 async function isK0sServing (): Promise<boolean> {

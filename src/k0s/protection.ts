@@ -18,7 +18,6 @@ import type { K0sConfig } from './config.ts'
 import type { ClusterIdentity } from './identity.ts'
 import type { NextStart } from './launch.ts'
 import { GUARD_DIR } from './record.ts'
-import { describeNewCluster, describeRejoin, REINSTALL } from './remedies.ts'
 import { DISABLE_JOIN_API_FLAG, K0S_SERVICE } from './unit.ts'
 import type { UnitProtection } from './unit.ts'
 
@@ -47,17 +46,12 @@ interface ProtectionProblem {
 }
 
 const INSTALL = '`lockkeeper install server --k0s`'
-const REJOIN = describeRejoin({ k0sDir: DEFAULT_DATA_DIR })
 const RESTORE_FLAG = `Run ${INSTALL} there, one controller at a time. ` +
   `If k0sctl manages k0s, also add \`${DISABLE_JOIN_API_FLAG}\` to its installFlags.`
 
 /** Why a server admits no joiners after its controller has bootstrapped again. */
 export const REBOOTSTRAPPED_DETAIL = 'this server\'s k0s controller has left its cluster and bootstrapped a new one'
-export const REBOOTSTRAPPED_REMEDIATION = [
-  `To return it to its cluster, stop any k0s that was started by hand, and ${REJOIN}`,
-  'Adjust the paths if k0s has another data directory, or etcd has its own data-dir or wal-dir.',
-  describeNewCluster('To give up the old cluster and keep a new one instead', `run ${REINSTALL}`)
-].join(' ')
+export const REBOOTSTRAPPED_RUNBOOK = '"A controller that has bootstrapped again" in docs/k0s-runbooks.md'
 
 /** The reasons that are only warnings, because they are normal while k0s starts. */
 const WARNING_REASONS: readonly string[] = ['K0sStatusUnknown', 'ClusterUnconfirmed']
@@ -66,16 +60,15 @@ const PROBLEMS: Readonly<Record<Exclude<ProtectionReason, 'Verified'>, Protectio
   Rebootstrapped: {
     state: 'unprotected',
     describe: hosts => `k0s on ${hosts} has left its cluster and bootstrapped a new one. Its server admits no joiners.`,
-    remediation: REBOOTSTRAPPED_REMEDIATION
+    remediation: `Follow ${REBOOTSTRAPPED_RUNBOOK}.`
   },
   CaMismatch: {
     state: 'unprotected',
     describe: hosts => `k0s on ${hosts} does not have the cluster's CA. k0s generates a new CA if it starts without ` +
       'ca.crt or ca.key.',
     remediation: 'Copy pki/ca.crt and pki/ca.key into k0s\'s data directory there, from a protected controller or ' +
-      `from a backup, and run \`systemctl restart ${K0S_SERVICE}\`. If you have replaced the CA on every controller ` +
-      `on purpose, run \`k0s kubectl --namespace kube-system delete configmap ${CA_CONFIG_MAP}\` instead. ` +
-      'Kubernetes then recreates it without the old CA.'
+      `from a backup, and run \`systemctl restart ${K0S_SERVICE}\`. ` +
+      'See "A controller with another CA" in docs/k0s-runbooks.md.'
   },
   NewClusterForced: {
     state: 'unprotected',

@@ -4,6 +4,7 @@ import type { Finding } from '../status/findings.ts'
 import { K0S_SERVICE } from './unit.ts'
 
 export const QUORUM_RUNBOOK = '"Quorum is lost" in docs/k0s-runbooks.md'
+export const REJOIN_RUNBOOK = '"Rejoin a controller" in docs/k0s-runbooks.md'
 export const LOST_QUORUM_HINT =
   `If a majority of the voters is permanently lost or has never started, see ${QUORUM_RUNBOOK}`
 

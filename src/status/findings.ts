@@ -39,19 +39,13 @@ const SLOW_HINT = 'Check the CPU, memory and disk of the members\' hosts and of 
   'See "The cluster is slow" in docs/runbooks.md.'
 const NO_QUORUM_HINT = 'If a majority of voters is permanently lost, see "Quorum is lost" in docs/runbooks.md, or in ' +
   'docs/k0s-runbooks.md for k0s.'
-const CUT_OFF_HINT = 'Several peer URLs are unreachable from this host, so first run `lockkeeper status` on another ' +
-  'host. If they are reachable from there, check this host\'s routes and firewall.'
-const LOOPBACK_HINT = 'This host resolves the name in that URL to loopback, as Debian and Ubuntu do with a host\'s ' +
-  'own name. If the member listens only on its network address, give the name that address in /etc/hosts, and ' +
-  'run `sync`.'
-const CONTAINER_HINT = 'If the member runs in a container, and that URL is meant only for other containers, ignore ' +
-  'this finding: those containers can join.'
-const NAT_HINT = 'If only other hosts can reach that URL, as behind NAT, make sure that the member\'s ' +
-  '`--listen-peer-urls` cover 127.0.0.1, as 0.0.0.0 does, and that any peer certificate has that address. Then give ' +
-  'Lockkeeper an etcd endpoint on loopback, and give its server that certificate with `--etcd-peer-cert`.'
+const CUT_OFF_HINT = 'Several peer URLs are unreachable from this host, so check its routes and firewall.'
+const LOOPBACK_HINT = 'This host resolves the name in that URL to loopback. Give the name its network address in ' +
+  '/etc/hosts, and run `sync`.'
+const PEER_URL_RUNBOOK = 'See "A peer URL is unreachable" in docs/runbooks.md.'
 /** k0s's peer certificate lacks 127.0.0.1. */
 const K0S_NAT_HINT = 'If only other hosts can reach that URL, as behind NAT, follow "A controller is behind NAT" in ' +
-  'docs/k0s-runbooks.md. It gives this host the URL\'s address, like `ip addr add PUBLIC/32 dev lo`, but persistently.'
+  'docs/k0s-runbooks.md.'
 
 /** The refusals that a host gets if its configuration was copied from a member. */
 const IDENTITY_CONFLICTS: ReadonlySet<ReasonCode> = new Set(['PeerURLInUse', 'NameInUse', 'AlreadyMember'])
@@ -234,7 +228,7 @@ function diagnoseMissingVoter (
     return errorFinding('MemberSlow', describeSlowVoter(view, voter) + cleanupSuffix, SLOW_HINT + impact)
   }
   if (voter.health === 'stalled') return diagnoseStall(voter)
-  if (servesClients(voter)) return diagnoseBlockedPeer(view, voter)
+  if (servesClients(voter)) return diagnosePeerUrl(view, voter)
   // Use the ID, because the name is chosen by the joiner and is not safe to paste into a shell.
   const removeCommand = `\`lockkeeper member remove ${hexId(voter.id)}\``
   const quorumHint = lacksQuorum(view) ? ` ${NO_QUORUM_HINT}` : ''
@@ -272,15 +266,6 @@ function servesClients ({ alive, status, peerUnreachableForMs }: ObservedMember)
   return alive && (status !== undefined || peerUnreachableForMs > 0)
 }
 
-/** Reports a peer URL like {@link diagnosePeerUrl}, but suspects this host first if several are unreachable. */
-function diagnoseBlockedPeer (view: ClusterView, voter: ObservedMember): Finding {
-  const finding = addNatHint(view, voter, diagnosePeerUrl(voter))
-  const blocked = missingVoters(view).filter(member => servesClients(member) && member.peer === 'unreachable')
-  const mayBeCutOff = blocked.length >= 2 && blocked.includes(voter)
-  const remediation = mayBeCutOff ? `${CUT_OFF_HINT} ${finding.remediation}` : finding.remediation
-  return { ...finding, remediation: prependLoopbackHint(voter, remediation) }
-}
-
 /**
  * Reports the only voter if its own host cannot reach its peer URL, as after a restore at another address. It still
  * counts as ready, because it needs no peer. Among several voters, the others' peer ports reveal such a URL.
@@ -290,37 +275,24 @@ function diagnoseSoleVoter (view: ClusterView): Finding[] {
   if (others.length > 0 || voter?.isUnreachableLocally !== true) return []
   // A voter that is not ready has a finding already.
   if (!voter.ready) return []
-  const finding = addNatHint(view, voter, diagnosePeerUrl(voter))
-  const remediation = view.isK0s ? finding.remediation : `${CONTAINER_HINT} ${finding.remediation}`
-  return [{ ...finding, remediation: prependLoopbackHint(voter, remediation) }]
-}
-
-/** Names the likeliest cause first, if the voter's peer URL resolves to loopback. */
-function prependLoopbackHint ({ resolvesToLoopback }: ObservedMember, remediation: string): string {
-  return resolvesToLoopback === true ? `${LOOPBACK_HINT} ${remediation}` : remediation
-}
-
-/** Extends the finding on a peer URL if the voter runs on this host. */
-function addNatHint ({ isK0s }: ClusterView, voter: ObservedMember, finding: Finding): Finding {
-  if (voter.isUnreachableLocally !== true) return finding
-  return { ...finding, remediation: `${finding.remediation} ${isK0s ? K0S_NAT_HINT : NAT_HINT}` }
+  return [diagnosePeerUrl(view, voter)]
 }
 
 /** Reports a running voter's peer URL. etcd keeps that URL when the flags change, as in a migration to TLS. */
-export function diagnosePeerUrl (voter: ObservedMember): Finding {
+export function diagnosePeerUrl (view: ClusterView, voter: ObservedMember): Finding {
   const problem = PEER_URL_PROBLEMS[voter.peer] ?? 'is unreachable'
-  return errorFinding(
-    'PeerUrlUnreachable',
-    `${formatMember(voter)} responds to clients, but its peer URL ${voter.peerUrls.join(', ')} ${problem}.`,
-    `${formatPeerUrlFix(voter)} If the URL is correct, check the routes and firewalls. A joiner must be able to ` +
-    'reach every member.'
-  )
+  const message = `${formatMember(voter)} responds to clients, but its peer URL ${voter.peerUrls.join(', ')} ${problem}.`
+  return errorFinding('PeerUrlUnreachable', message, adviseOnPeerUrl(view, voter))
 }
 
-function formatPeerUrlFix ({ id }: ObservedMember): string {
-  return 'Compare the URL\'s scheme, address and port with the member\'s `--listen-peer-urls`. If the URL is wrong ' +
-    `or outdated, run \`etcdctl member update ${hexId(id)} --peer-urls=URL\`. If Lockkeeper runs the member, and ` +
-    'it should use a new URL, start it with `--peer-url URL`. Never move a member from `https` to `http`.'
+/** Returns the remedy for the likeliest cause. */
+function adviseOnPeerUrl (view: ClusterView, voter: ObservedMember): string {
+  const blocked = missingVoters(view).filter(member => servesClients(member) && member.peer === 'unreachable')
+  if (voter.resolvesToLoopback === true) return `${LOOPBACK_HINT} ${PEER_URL_RUNBOOK}`
+  if (blocked.length >= 2 && blocked.includes(voter)) return `${CUT_OFF_HINT} ${PEER_URL_RUNBOOK}`
+  if (view.isK0s && voter.isUnreachableLocally === true) return K0S_NAT_HINT
+  return 'If that URL differs from the member\'s `--listen-peer-urls`, run ' +
+    `\`etcdctl member update ${hexId(voter.id)} --peer-urls=URL\`. ${PEER_URL_RUNBOOK}`
 }
 
 function describeSlowVoter ({ probeTimeoutMs }: ClusterView, voter: ObservedMember): string {
@@ -336,16 +308,14 @@ function diagnoseStall (voter: ObservedMember): Finding {
     'MemberStalled',
     `${formatMember(voter)} responds, but is behind the cluster and applies nothing. It does not count toward the ` +
     'failure tolerance.',
-    'Do not stop another member. Check its disk, its connection to the leader, and its log. If it is receiving a ' +
-    'snapshot or being defragmented, wait. If its data came from a disk snapshot, it cannot catch up, so replace it: ' +
-    `run \`lockkeeper member remove ${hexId(voter.id)}\` on another node, and rejoin it, as in ` +
-    '"A member\'s data is corrupt" in docs/runbooks.md.'
+    'Do not stop another member. Check its disk, its connection to the leader, and its log. See "Down, slow or ' +
+    'unreachable" in docs/runbooks.md.'
   )
 }
 
 /** Says no more about a voter that does not respond than the probes show. */
 function describeAbsence (
-  { probeTimeoutMs }: ClusterView, voter: ObservedMember
+  view: ClusterView, voter: ObservedMember
 ): Pick<Finding, 'code' | 'message'> & { readonly fix: string } {
   const label = formatMember(voter)
   const peerUrls = voter.peerUrls.join(', ')
@@ -356,16 +326,14 @@ function describeAbsence (
   }
   if (voter.health === 'down') {
     const message = `${label} is down: ${peerUrls} refuses connections.`
-    const ifRunning = prependLoopbackHint(voter, 'If it is running, look for a firewall that rejects this host.')
-    return { code: 'MemberDown', message, fix: `${fix} ${ifRunning}` }
+    return { code: 'MemberDown', message, fix: voter.resolvesToLoopback === true ? `${fix} ${LOOPBACK_HINT}` : fix }
   }
   if (!isStarted(voter)) {
     return { code: 'MemberDown', message: `${label} counts toward quorum but is not running.`, fix }
   }
   if (voter.peer === 'other-service') {
     const message = `${label} may be running, but ${explainOtherService(voter)}.`
-    const peerUrlFix = `${formatPeerUrlFix(voter)} If the URL is correct, check its host.`
-    return { code: 'MemberUnreachable', message, fix: peerUrlFix }
+    return { code: 'MemberUnreachable', message, fix: adviseOnPeerUrl(view, voter) }
   }
   if (voter.isUnverified === true) {
     const message = `${label} cannot be verified, although something responds at ${peerUrls}.`
@@ -373,8 +341,8 @@ function describeAbsence (
   }
   return {
     code: 'MemberUnreachable',
-    message: `${label} is not responding within ${formatSeconds(probeTimeoutMs)} at ${peerUrls}. It may be down, or ` +
-      'only be cut off from this host.',
+    message: `${label} is not responding within ${formatSeconds(view.probeTimeoutMs)} at ${peerUrls}. It may be ` +
+      'down, or only be cut off from this host.',
     fix: 'Check its host, and the network to its peer URL.'
   }
 }

@@ -73,14 +73,10 @@ export function validatePeerUrlForCluster (url: string, clusterPeerUrls: readonl
   }
   if (!isLoopback(joiner.host) && remotePeer === undefined) {
     const scheme = schemes.includes('https') ? 'https' : 'http'
-    const newUrl = `${scheme}://HOST:2380`
     // etcd would add the member, but the member would fail to start (tested on 3.5.30 and 3.6.17).
     return 'the members use loopback addresses, and the joiner does not. ' +
       `To join on their host, add \`--peer-url ${scheme}://127.0.0.1:PORT\`, with a free port. ` +
-      'Otherwise move the members. If Lockkeeper runs them, remove all but the first, and restart that without ' +
-      '--dev, as `lockkeeper run --peer-url https://HOST:2380`. ' +
-      `If not, restart each with \`--listen-peer-urls=${newUrl}\`, where HOST is its IP address, ` +
-      `then run \`etcdctl member update ID --peer-urls=${newUrl}\``
+      'See "The members are on loopback" in docs/runbooks.md'
   }
   // During a rolling migration to TLS the cluster uses both schemes, and either is acceptable.
   if (!schemes.includes(joiner.scheme)) {

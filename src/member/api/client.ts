@@ -135,6 +135,12 @@ interface ApiRequest extends Partial<RequestOptions> {
   readonly payload?: JoinRequestBody | CertificateRequestBody
 }
 
+const CONNECTION_FAILURES: ReadonlyMap<string, readonly [detail: string, hint: string]> = new Map([
+  ['CERT_NOT_YET_VALID', ['certificate is not yet valid', 'Check the clocks of this host and the server']],
+  ['ECONNREFUSED', ['ECONNREFUSED', 'Check that the server is running and that the port is correct']],
+  ['EPROTO', ['the TLS handshake failed (EPROTO)', 'Check that the port is correct, and serves HTTPS']]
+])
+
 /** When each server last failed, on the `performance.now()` clock. Later requests try those servers last. */
 const failedAtMs = new Map<string, number>()
 
@@ -176,7 +182,8 @@ function isServerSpecific ({ status, problem: { reason } }: ApiResponse): boolea
 
 function combineErrors (errors: readonly ApiConnectionError[]): ApiConnectionError {
   const code = errors.every(error => error.code === 'ServerUntrusted') ? 'ServerUntrusted' : 'ServerUnreachable'
-  return new ApiConnectionError(errors.map(({ message }) => message).join('; '), { code, cause: errors[0]?.cause })
+  const summary = errors.map(({ parts }) => parts.summary).join('; ')
+  return new ApiConnectionError(summary, { code, hint: errors[0]?.parts.hint, cause: errors[0]?.cause })
 }
 
 async function sendTo<Body> (
@@ -231,17 +238,10 @@ function toApiResponse<Body> (
 function toConnectionError (cause: unknown, host: string): ApiConnectionError {
   const { code = '', message } = cause as NodeJS.ErrnoException
   if (UNTRUSTED_SERVER_CODE.test(code)) {
-    return new ApiConnectionError(`cannot verify ${host}: its certificate does not match the join token (${code}). ` +
-      'The token was created for a different server', { code: 'ServerUntrusted', cause })
+    return new ApiConnectionError(`cannot verify ${host}: its certificate does not match the join token (${code})`,
+      { code: 'ServerUntrusted', cause, hint: 'Use a token that was created for this server' })
   }
-  const detail = describeConnectionFailure(code, message)
-  return new ApiConnectionError(`request to ${host} failed: ${detail}`, { code: 'ServerUnreachable', cause })
-}
-
-function describeConnectionFailure (code: string, message: string): string {
-  if (code === 'CERT_NOT_YET_VALID') return `${message}. Check the clocks of this host and the server`
-  if (code === 'ECONNREFUSED') return `${code}. Check that the server is running and that the port is correct`
-  if (code === 'EPROTO') return `the TLS handshake failed (${code}). Check that the port is correct, and serves HTTPS`
   // If every address of a host fails, Node throws an AggregateError with an empty message.
-  return message === '' ? code : message
+  const [detail, hint] = CONNECTION_FAILURES.get(code) ?? [message || code]
+  return new ApiConnectionError(`request to ${host} failed: ${detail}`, { code: 'ServerUnreachable', cause, hint })
 }

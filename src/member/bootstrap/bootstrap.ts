@@ -14,6 +14,7 @@ import * as durable from '../../lib/durable.ts'
 import type { ErrorCode } from '../../lib/error-codes.ts'
 import { RefusedError } from '../../lib/errors.ts'
 import { ok } from '../../lib/etcd.ts'
+import type { Message } from '../../lib/message.ts'
 import { urlHost } from '../../lib/net.ts'
 import { MEMBER_PROFILE } from '../../pki/certificates.ts'
 import { ensureLeaf, localPeerNames } from '../../pki/leaf.ts'
@@ -52,8 +53,8 @@ export interface BootstrapSpec {
 
 /** Bootstrapping could create a second cluster. */
 export class BootstrapRefusedError extends RefusedError {
-  constructor (code: ErrorCode, message: string) {
-    super(`refusing to bootstrap: ${message}`, { code })
+  constructor (code: ErrorCode, message: Message) {
+    super({ ...message, summary: `refusing to bootstrap: ${message.summary}` }, { code })
   }
 }
 
@@ -93,7 +94,7 @@ export async function bootstrapCluster (spec: BootstrapSpec, signal: AbortSignal
   const { release } = await lockMemberDir({ dataDir: memberDir.path })
   try {
     if (!canBootstrapIn(memberDir)) {
-      throw new BootstrapRefusedError('DataExists', `${memberDir.path} already contains a member`)
+      throw new BootstrapRefusedError('DataExists', { summary: `${memberDir.path} already contains a member` })
     }
     const stagingDir = bootstrapStagingPath(memberDir)
     await stopOrphan(memberDir.pidFile, stagingDir)

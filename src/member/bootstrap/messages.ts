@@ -1,7 +1,8 @@
 /** Words the outcomes of a request to bootstrap. */
 import type { Settings } from '../../config/settings.ts'
 import type { ErrorCode } from '../../lib/error-codes.ts'
-import { FOREIGN_ETCD_HINT, rejoinHint } from '../remedies.ts'
+import type { Message } from '../../lib/message.ts'
+import { rejoinHint } from '../remedies.ts'
 import type { Remedies } from '../remedies.ts'
 import { MemberDir } from '../state/directory.ts'
 import type { BootstrapRefusal, HostEvidence, MemberDirEvidence } from './rules.ts'
@@ -10,8 +11,6 @@ interface Explanation {
   readonly finding: string
   /** How to return to the existing cluster, as a sentence. */
   readonly remediation: string
-  /** The step that removes this evidence. Undefined for another tool's data, which must stay. */
-  readonly removal?: string
 }
 
 /** Returns the error code of a refusal. `ExistingCluster` means that the cluster is known to be running. */
@@ -28,20 +27,22 @@ export interface BootstrapRemedies {
   readonly remediesFor: (memberDir: MemberDir) => Remedies
 }
 
-/** Explains a refusal: all that was found, how to return to the cluster, and how to start over. */
-export function describeRefusal ({ evidence }: BootstrapRefusal<HostEvidence>, wording: BootstrapRemedies): string {
-  const explanations = evidence.map(item => explain(item, wording))
-  const findings = explanations.map(({ finding }) => finding).join('; ')
-  const removals = explanations.map(({ removal }) => removal)
-  const startOver = removals.includes(undefined)
-    ? `A new cluster cannot take its place. ${FOREIGN_ETCD_HINT}`
-    : `To bootstrap a new cluster instead, ${removals.join(', and ')}. ` +
-      'Do this only if the old cluster is permanently gone'
-  return `${findings}. ${explain(evidence[0], wording).remediation}. ${startOver}`
+/** Explains a refusal: all that was found, and how to return to the cluster. */
+export function describeRefusal ({ evidence }: BootstrapRefusal<HostEvidence>, wording: BootstrapRemedies): Message {
+  const [first, ...others] = evidence
+  const { finding, remediation } = explain(first, wording)
+  const hasForeignData = evidence.some(({ kind }) => kind === 'foreign-data' || kind === 'package-data')
+  return {
+    summary: finding,
+    evidence: others.map(item => `Also, ${explain(item, wording).finding}`),
+    hint: remediation,
+    // Starting over would delete another tool's data.
+    runbook: hasForeignData ? '"Beside another etcd" in docs/existing-etcd.md' : '"Start over" in docs/cluster.md'
+  }
 }
 
 function rejoin (remedies: Remedies, options?: string): string {
-  return `To rejoin, run \`lockkeeper token create\` on another node. Then, on this one, ${remedies.join(options)}`
+  return `To rejoin, ${remedies.join(options)} with a token from \`lockkeeper token create\` on another node`
 }
 
 /** Explains what was found in a member directory. */
@@ -50,32 +51,27 @@ function explainMemberDir (evidence: MemberDirEvidence, remedies: Remedies): Exp
     case 'member':
       return {
         finding: `this host already has a member in ${evidence.dir}`,
-        remediation: `To start it, ${remedies.start}`,
-        removal: `move ${evidence.dir} aside`
+        remediation: `To start it, ${remedies.start}`
       }
     case 'member-left':
       return {
         finding: `member ${evidence.node} left an existing cluster`,
-        remediation: rejoinHint(evidence.memberId, remedies),
-        removal: `move ${evidence.dir} aside`
+        remediation: rejoinHint(evidence.memberId, remedies)
       }
     case 'state-without-data':
       return {
         finding: `the member in ${evidence.dir} has lost its data, or has not finished joining`,
-        remediation: rejoin(remedies),
-        removal: `move ${evidence.dir} aside`
+        remediation: rejoin(remedies)
       }
     case 'data-without-state':
       return {
         finding: `${evidence.dir} has etcd data, but no usable member.json`,
-        remediation: `Restore that file. To recover it from the data instead, ${remedies.start}`,
-        removal: `move ${evidence.dir} aside`
+        remediation: `Restore that file. To recover it from the data instead, ${remedies.start}`
       }
     case 'locked':
       return {
         finding: `another process is creating a member in ${evidence.dir}`,
-        remediation: 'Wait for it to finish',
-        removal: 'stop that process'
+        remediation: 'Wait for it to finish'
       }
   }
 }
@@ -85,14 +81,12 @@ function explain (evidence: HostEvidence, { remedies, remediesFor }: BootstrapRe
     case 'served-member':
       return {
         finding: `a server on this host has served the member in ${evidence.memberDir}`,
-        remediation: rejoin(remedies),
-        removal: `move everything out of ${evidence.dir}`
+        remediation: rejoin(remedies)
       }
     case 'served-etcd':
       return {
         finding: `this host has served an existing cluster at ${evidence.endpoints.join(', ') || 'an unknown address'}`,
-        remediation: 'To serve it again, run `lockkeeper serve` with --etcd-endpoints and the other original options',
-        removal: `move everything out of ${evidence.dir}`
+        remediation: 'To serve it again, run `lockkeeper serve` with --etcd-endpoints and the other original options'
       }
     case 'foreign-data':
       return {
@@ -107,27 +101,22 @@ function explain (evidence: HostEvidence, { remedies, remediesFor }: BootstrapRe
     case 'service-installed':
       return {
         finding: 'etcd.service is already installed',
-        remediation: `${rejoin(remedies)}, with --data-dir if the data was moved`,
-        removal: evidence.removal
+        remediation: `${rejoin(remedies)}, with --data-dir if the data was moved`
       }
     case 'service-token':
       return {
         finding: `${evidence.path} holds the token of an earlier join`,
-        remediation: rejoin(remedies),
-        removal: `move ${evidence.path} aside`
+        remediation: rejoin(remedies)
       }
     case 'running-server':
       return {
         finding: `a cluster with this CA is running at ${evidence.url}`,
-        remediation: rejoin(remedies),
-        removal: 'stop that cluster\'s members and servers if Lockkeeper runs them, or else use another CA and URL'
+        remediation: rejoin(remedies)
       }
     case 'former-peers':
       return {
         finding: `an existing cluster (members at ${evidence.addresses.join(', ')}) expects this host as a member`,
-        remediation: `${rejoin(remedies, `--name ${evidence.node} --peer-url ${evidence.peerUrl}`)}. ` +
-          'If its member had another name, use that',
-        removal: 'stop those members if Lockkeeper runs them, or else choose another port with --peer-url'
+        remediation: rejoin(remedies, `--name ${evidence.node} --peer-url ${evidence.peerUrl}`)
       }
     default:
       return explainMemberDir(evidence, remediesFor(new MemberDir(evidence.dir)))

@@ -25,7 +25,7 @@ export type HostEvidence =
   | { readonly kind: 'foreign-data', readonly dir: string }
   /** The data of a distribution's etcd package. */
   | { readonly kind: 'package-data', readonly dir: string }
-  | { readonly kind: 'service-installed', readonly removal: string }
+  | { readonly kind: 'service-installed' }
   /** The token with which the installed service joins. */
   | { readonly kind: 'service-token', readonly path: string }
   /** A server at `url` has a certificate from the CA that the new cluster would use. */

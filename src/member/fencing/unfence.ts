@@ -76,10 +76,8 @@ async function requireConsent (undo: Undo, successorIds: readonly string[]): Pro
     throw new RefusedError(`refusing to unfence: that would stop cluster ${successors}, which is running, but ` +
       `cluster ${member.clusterId} needs data that was not found on ${missingHosts.join(', ')}`, {
       code: 'ClusterHasQuorum',
-      hint: 'Boot those hosts if they are off. If they were restored or have rejoined, run `lockkeeper restore ' +
-        '--from-local-data --force` instead, on a fenced host that has the old data. If the running cluster has ' +
-        `other CAs, first stop its members: ${undo.remedies.stopNodes}. Add --force to this command only if the ` +
-        'missing hosts have the old data, but run no server while they are fenced'
+      hint: 'Boot those hosts if they are off',
+      runbook: '"Undo a fence" in docs/backup.md'
     })
   }
   await confirm(`Stop cluster ${successors}, which is running? Its data is kept, but not merged.`)

@@ -41,31 +41,15 @@ export async function isUnrecognized (platform: Platform, member: AdmittedMember
   return kind === 'unrecognized'
 }
 
-/** Explains that this host is, or may be, a copy. The remediation has no effect on the original member. */
-export function describeUnrecognized (
-  { remedies }: Platform, { node, memberId, peerUrl, original }: AdmittedMember
-): { readonly message: string, readonly remediation: string } {
-  const remedy = copyRemediation(memberId, remedies)
-  if (original !== undefined) {
-    return {
-      message: `This host has a copy of ${node}, which was found running at ${original.url}`,
-      remediation: `Either ${remedy}. If the other host is the copy, shut that down: this member then starts, unless ` +
-        'its data is older. If the original is permanently gone and the cluster has no quorum, restore ' +
-        '(docs/backup.md)'
-    }
-  }
-  return {
-    message: `This host may be a copy of ${node}: the other members reject its address, and do not find it at ` +
-      peerUrl,
-    remediation: `If it is a copy, ${remedy}. ` +
-      `If it is the only ${node}, make that URL lead here from the other hosts; the member then recovers by itself`
-  }
-}
-
-/** Returns what to do with a host that has a copy of a member. */
-function copyRemediation (memberId: string, remedies: Remedies): string {
-  return 'shut it down, or make it a new member: give it its own host name, also in /etc/hosts, and ' +
-    `${remedies.replace(memberId)}, with its own --name and --peer-url`
+/** Explains that this host is, or may be, a copy. No remedy in the runbook has an effect on the original member. */
+export function describeUnrecognized ({ node, peerUrl, original }: AdmittedMember): Explanation {
+  const message = original === undefined
+    ? `This host may be a copy of ${node}: the other members reject its address, and do not find it at ${peerUrl}`
+    : `This host has a copy of ${node}, which was found running at ${original.url}`
+  const remediation = original === undefined
+    ? `If it is the only ${node}, make that URL lead here from the other hosts. Otherwise shut it down`
+    : 'Shut down the host that is the copy'
+  return { message, remediation: `${remediation}. See "A member's machine was cloned" in docs/runbooks.md` }
 }
 
 /** Returns the names in a certificate file, or none if it is missing or corrupt, which its renewal reports. */

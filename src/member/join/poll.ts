@@ -116,7 +116,7 @@ async function sendOnce<Body, Value> (
 function throwUnlessRetryable (cause: unknown, signal: AbortSignal): void {
   if (signal.aborted) throw new JoinError('Interrupted', errorMessage(cause), { cause })
   if (!(cause instanceof ApiConnectionError)) throw new JoinError('ServerUnreachable', errorMessage(cause), { cause })
-  if (cause.code === 'ServerUntrusted') throw new JoinError(cause.code, cause.message, { cause })
+  if (cause.code === 'ServerUntrusted') throw new JoinError(cause.code, cause.parts, { cause })
 }
 
 function toWaitingEvent (response: ApiResponse): WaitingEvent {

@@ -74,11 +74,10 @@ export async function enforceClaim (context: PodContext): Promise<void> {
   }
 }
 
-function describeMismatch ({ pod, objects }: PodContext, claimedId: string, clusterId: string): string {
+function describeMismatch ({ objects }: PodContext, claimedId: string, clusterId: string): string {
   return `the claim names cluster ${claimedId}, but this member belongs to ${clusterId}, and keeps running. If no ` +
     `pod runs ${claimedId}, the claim is outdated: run ${objects.formatDeleteClaim()}, which changes no data. ` +
-    'Otherwise each cluster may have writes that the other lacks, and `lockkeeper doctor` says how to keep either. ' +
-    `As a last resort, ${formatReplacePod(pod)} deletes this pod's data`
+    'Otherwise see "Two clusters are serving" in docs/runbooks.md'
 }
 
 /**

@@ -5,7 +5,7 @@ import type { K0sConfig } from '../../../k0s/config.ts'
 import { readIdentity } from '../../../k0s/identity.ts'
 import { findDataPaths, predictDataPaths } from '../../../k0s/launch.ts'
 import type { DataPaths } from '../../../k0s/launch.ts'
-import { REBOOTSTRAPPED_REMEDIATION } from '../../../k0s/protection.ts'
+import { REBOOTSTRAPPED_RUNBOOK } from '../../../k0s/protection.ts'
 import { readRunningCommand } from '../../../k0s/status.ts'
 import { K0S_SERVICE, readK0sUnit } from '../../../k0s/unit.ts'
 import type { K0sUnit } from '../../../k0s/unit.ts'
@@ -91,5 +91,5 @@ export async function requireNotRebootstrapped (attachment: K0sAttachment, view:
   const identity = await readIdentity(attachment, async () => view)
   if (identity.kind !== 'rebootstrapped') return
   throw new RefusedError('cannot install the join API: this controller has left its cluster and bootstrapped a new one',
-    { code: 'ClusterUnconfirmed', hint: REBOOTSTRAPPED_REMEDIATION })
+    { code: 'ClusterUnconfirmed', runbook: REBOOTSTRAPPED_RUNBOOK })
 }

@@ -29,8 +29,6 @@ import { restoreMemberDir, snapshotMemberDir } from './membership.ts'
 import type { ProgramPlan } from './program.ts'
 import { runAsServiceUser } from './subcommand.ts'
 
-const UNINSTALL = 'run `lockkeeper uninstall member --force`'
-
 export interface InitRequest extends Pick<BootstrapRemedies, 'remediesFor'> {
   readonly settings: Settings
   /** A directory with existing CAs, and perhaps pre-shared tokens. */
@@ -100,7 +98,7 @@ async function gatherServiceEvidence ({ memberDir, existing }: BootstrapOptions)
   const { packageDir } = existing
   const evidence: HostEvidence[] = []
   if (packageDir !== undefined) evidence.push({ kind: 'package-data', dir: memberDir.join(packageDir) })
-  if (await isInstalled('member')) evidence.push({ kind: 'service-installed', removal: UNINSTALL })
+  if (await isInstalled('member')) evidence.push({ kind: 'service-installed' })
   if (await entryExists(TOKEN_FILE)) evidence.push({ kind: 'service-token', path: TOKEN_FILE })
   return evidence
 }
