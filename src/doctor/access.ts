@@ -62,7 +62,7 @@ export async function checkPeerSchemes (view: ClusterView, peerClient: EtcdHttpC
     const url = primaryPeerUrl(voter).replace(/^https?/, scheme => scheme === 'http' ? 'https' : 'http')
     const response = await peerClient.get(url, '/version', READ_TIMEOUT_MS)
     const usesOtherScheme = response === 'unidentified' || unverifiedPayload(response)?.status === 200
-    return usesOtherScheme ? [diagnosePeerUrl(voter)] : []
+    return usesOtherScheme ? [diagnosePeerUrl(view, voter)] : []
   }))
   return [...findings.flat(), ...diagnosePlainPeers(view)]
 }

@@ -36,8 +36,7 @@ export function diagnoseDivergence (groups: ReadonlyArray<readonly Member[]>, is
     'The members within brackets agree. A majority is no proof, because a new member copies the leader\'s data.'
   const save = isStandalone ? 'lockkeeper backup --no-compare FILE' : 'etcdctl snapshot save FILE'
   const remediation = `Do not add or remove a member yet. First save each version: run \`${save}\` on one member of ` +
-    'each group. To see which keys differ, run `etcdctl get "" --prefix` against each, and compare the output. ' +
-    '"The members\' data has diverged" in docs/runbooks.md has the commands, and the repair.'
+    'each group. See "The members\' data has diverged" in docs/runbooks.md.'
   return errorFinding('DataDiverged', message, remediation)
 }
 

@@ -292,8 +292,8 @@ export const REASONS = {
       'from the server, and none is seen to run 3.5 or later.',
     retryAfter: 60,
     remediation: 'Upgrade every member to etcd 3.4 or later, one minor version at a time. If the version is unknown, ' +
-      'let this host reach the client URL that the member advertises. Or start the server with `--etcd-peer-cert`, ' +
-      'and with the peers\' CA in `--etcd-ca`. A command with `--etcd-endpoints` does not use that certificate.'
+      'let this host reach the member\'s client URL, or give the server `--etcd-peer-cert`, and the peers\' CA in ' +
+      '`--etcd-ca`.'
   },
   EtcdPermissionDenied: {
     status: 503,

@@ -7,8 +7,8 @@
 export const UNKNOWN_MEMBER_ID = 'unknown'
 
 /** The remedy for a conflict with an etcd that another tool runs. No remedy may touch that: it may be Kubernetes's. */
-export const FOREIGN_ETCD_HINT = 'Leave that etcd and its data as they are. Use another host, or use ' +
-  '`lockkeeper run` with a data directory and ports of its own (see "Beside another etcd" in docs/existing-etcd.md)'
+export const FOREIGN_ETCD_HINT =
+  'Leave that etcd and its data as they are, and see "Beside another etcd" in docs/existing-etcd.md'
 
 /** Each remedy is an instruction that completes a sentence such as "To fix that, …". It has no final period. */
 export interface Remedies {
@@ -65,14 +65,12 @@ export function replaceHint (memberId: string | undefined, remedies: Remedies): 
 
 /** Returns recovery instructions for a member whose data is corrupt. */
 export function corruptDataHint (memberId: string, remedies: Remedies): string {
-  return 'Check the disk. If there is no other member, or the others have no quorum, keep this data, and see ' +
-    `docs/backup.md. Otherwise replace this member: ${remedies.replace(memberId)}`
+  return `Check the disk. Only if the other members have quorum, replace this one: ${remedies.replace(memberId)}`
 }
 
 /** Returns two sentences on how to give a member another address. */
 export function moveHint (remedies: Remedies): string {
-  return `To move the member to another address, ${remedies.move}. That needs quorum, so if most hosts have new ` +
-    'addresses, see "The hosts have new addresses" in docs/runbooks.md instead'
+  return `To move the member instead, ${remedies.move}. See "The hosts have new addresses" in docs/runbooks.md`
 }
 
 /** Says how to finish or abandon a restore that was interrupted after its files were in place. */

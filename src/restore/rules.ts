@@ -274,8 +274,7 @@ function findUnknownRevisions (facts: RestoreFacts): RestoreBlocker[] {
   const urls = compareSurvivors(facts).others.filter(({ revision }) => revision === undefined).map(({ url }) => url)
   if (localCluster?.quorum !== 'not-found' || urls.length === 0) return []
   const message = `the members at ${urls.join(', ')} may have newer data, but did not report their revisions. Try ` +
-    'again. Otherwise stop etcd there and here, run `etcdutl snapshot status` on member/snap/db in each data ' +
-    'directory, and restore on the host with the highest revision'
+    'again, or compare them as in "The hosts have new addresses" in docs/runbooks.md'
   return [{ code: 'RevisionUnknown', message }]
 }
 

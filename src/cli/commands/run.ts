@@ -88,9 +88,8 @@ async function readNodeToken (flags: RunFlags, signal: AbortSignal): Promise<Joi
   if (hasToken(flags) || hasWal(memberDir.findEtcdDir())) return readJoinToken(undefined, flags.tokenFile, signal)
   throw new MemberUsageError('TokenMissing', `cannot run this node: ${memberDir.path} has no etcd data, and no token ` +
     'was given', {
-    hint: 'To join a cluster, or to rejoin it after losing the disk, run `lockkeeper token create` on another node ' +
-      'and pass the token with `--token-file -`. Only for the first node of a new cluster, run `lockkeeper init` ' +
-      'once, with the same --data-dir'
+    hint: 'To join a cluster, pass a token from `lockkeeper token create` on another node with `--token-file -`. ' +
+      'Only for the first node of a new cluster, run `lockkeeper init` once, with the same --data-dir'
   })
 }
 

@@ -8,6 +8,7 @@ import { subjectAltNames } from '../../pki/certificates.ts'
 import { readFileIfExists } from '../../pki/files.ts'
 import type { ClientCredentials } from '../../pki/tls.ts'
 import { loadMemberOptions } from '../etcd/access.ts'
+import type { FenceExplanation } from '../fencing/messages.ts'
 import { probeQuorum } from '../fencing/state.ts'
 import type { Platform } from '../platform.ts'
 import type { Remedies } from '../remedies.ts'
@@ -42,7 +43,7 @@ export async function isUnrecognized (platform: Platform, member: AdmittedMember
 }
 
 /** Explains that this host is, or may be, a copy. No remedy in the runbook has an effect on the original member. */
-export function describeUnrecognized ({ node, peerUrl, original }: AdmittedMember): Explanation {
+export function describeUnrecognized ({ node, peerUrl, original }: AdmittedMember): FenceExplanation {
   const message = original === undefined
     ? `This host may be a copy of ${node}: the other members reject its address, and do not find it at ${peerUrl}`
     : `This host has a copy of ${node}, which was found running at ${original.url}`

@@ -14,7 +14,7 @@ import { SERVICES } from './units.ts'
 
 const NEXT_START = 'etcd.service retries every few seconds, unless you stopped it'
 const REPLACE = 'run `lockkeeper install member --rejoin --token-file -` ' +
-  `(get the token from \`lockkeeper token create\` on a running node; ${OLD_DATA_NOTE})`
+  `with a token from \`lockkeeper token create\` on a running node (${OLD_DATA_NOTE})`
 
 /** The installer keeps the options that a command does not repeat. */
 export const SYSTEMD_REMEDIES: Remedies = {

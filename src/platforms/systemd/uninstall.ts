@@ -164,8 +164,8 @@ function leaveStep (
     const result = await asMemberOwner(memberDir, async () =>
       leaveCluster(systemdPlatform(memberDir), { timeoutMs, onWait, onUnsynced }))
     if (result.kind === 'refuse' || result.kind === 'wait') {
-      sult.reason, hint: adviseAfterFailedLeave(result.reason) })
-        : new LockkeeperError(result.detail, { code: result.reason, hint: adviseAfterFailedLeave(result.reason) })
+      const Failure = result.kind === 'refuse' ? RefusedError : LockkeeperError
+      throw new Failure(result.detail, { code: result.reason, hint: adviseAfterFailedLeave(result.reason) })
     }
     if (result.kind === 'left') onLeft(result.clientUrls)
     onRollback(`restore the membership of ${node}`, async () => {

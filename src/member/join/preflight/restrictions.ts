@@ -56,7 +56,7 @@ export function explainUnknownRestrictions (
   const cause = members.every(({ isCurrent }) => isCurrent)
     ? 'their flags cannot be read'
     : 'their flags may have changed since they were recorded'
-  return `this member could accept a certificate that the others reject, because ${cause}. Installing a ` +
-    `server beside one records them again. Otherwise check them for ${nameFlags(unknown)}. Only if they use none of ` +
-    `these, run \`lockkeeper settings set required-access-flags=none\` on a server's host. ${GUIDE}`
+  return `this member could accept a certificate that the others reject, because ${cause}. Check ` +
+    `them for ${nameFlags(unknown)}. Only if they use none of these, run ` +
+    `\`lockkeeper settings set required-access-flags=none\` on a server's host. ${GUIDE}`
 }

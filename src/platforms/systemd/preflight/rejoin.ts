@@ -19,6 +19,8 @@ import { findDirInUse } from './running.ts'
 /** One per attempt. A check can fall into an election, and a slow member must not be taken for a broken one. */
 const HEALTH_CHECK_TIMEOUTS_MS = [1_000, 1_000, 8_000]
 const HEALTH_CHECK_INTERVAL_MS = 1_000
+const HEALTHY_HINT = 'If an interrupted run has replaced it, finish that with `lockkeeper install member`'
+const REJOIN_RUNBOOK = '"A member was fenced or removed" in docs/runbooks.md'
 
 interface RejoinRequest {
   /** The value of --name. */
@@ -45,8 +47,8 @@ export async function checkCanRejoin (
   // Neither a proxy's page nor a rate limit says anything about the cluster.
   const isFromJoinApi = dryRun.body.verdict !== undefined || dryRun.problem.reason !== undefined
   if (!isFromJoinApi || dryRun.status === 429 || dryRun.status >= 500) {
-    throw new JoinError('ServerUnavailable', `cannot rejoin: ${describeResponse(dryRun)}`,
-      { hint: 'If the cluster has lost quorum, see docs/runbooks.md' })
+    const runbook = dryRun.problem.reason === 'NoQuorum' ? '"Quorum is lost" in docs/runbooks.md' : undefined
+    throw new JoinError('ServerUnavailable', `cannot rejoin: ${describeResponse(dryRun)}`, { runbook })
   }
   // A superseded member looks healthy for as long as no notice has reached it.
   if (await asMemberOwner(memberDir, async () => isSuperseded(memberDir, member, token))) return
@@ -56,12 +58,8 @@ export async function checkCanRejoin (
     if (await findDirInUse(memberDir) === undefined) return
     const voter = await asMemberOwner(memberDir, async () => checkVoter(platform, extraFlags, timeoutMs))
     if (voter.ok) {
-      throw new MemberUsageError('MemberHealthy', `refusing to rejoin: ${node} is a healthy voter in cluster ` +
-        clusterId, {
-        hint: 'If an interrupted run has replaced it, finish that with `lockkeeper install member`. If you keep ' +
-          'another cluster instead, stop etcd on this host first. Otherwise, to replace it anyway, run `lockkeeper ' +
-          'uninstall member` first'
-      })
+      const message = `refusing to rejoin: ${node} is a healthy voter in cluster ${clusterId}`
+      throw new MemberUsageError('MemberHealthy', message, { hint: HEALTHY_HINT, runbook: REJOIN_RUNBOOK })
     }
     await systemClock.sleep(HEALTH_CHECK_INTERVAL_MS)
   }
