@@ -6,6 +6,7 @@ import { quoteShellArg } from '../lib/sanitize.ts'
 import type { FenceTarget } from '../member/fencing/records.ts'
 import { chooseCopySettings } from './copy-rules.ts'
 import type { CopyReason } from './copy-rules.ts'
+import { formatTokenIds } from './kept-tokens.ts'
 import { canFence, compareSurvivors, describeMemberList } from './rules.ts'
 import type { RestoreFacts, Survey } from './rules.ts'
 import type { RestoreSource } from './source.ts'
@@ -63,6 +64,9 @@ export interface RestoreChoices {
   readonly settings: Settings
   /** The settings of the cluster to which this node belongs until the restore. */
   readonly ownSettings: Settings
+  readonly keptTokenIds: readonly string[]
+  /** The valid join tokens in the source. Undefined if they are unknown until the data is staged. */
+  readonly joinTokenIds: readonly string[] | undefined
   readonly hasNewCa: boolean
   readonly isDrill: boolean
   readonly isForced: boolean
@@ -90,7 +94,22 @@ export function describeRestore (facts: DescribedFacts, choices: RestoreChoices)
     lines.push('Use new CAs, and disable etcd\'s authentication. All members and clients need new certificates.')
   }
   lines.push(...describeSettings(source.settings ?? {}, choices))
-  lines.push('Delete all join tokens. Bump the revision and mark it compacted, so that watching clients resync.')
+  lines.push(...describeTokens(choices))
+  lines.push('Bump the revision and mark it compacted, so that watching clients resync.')
+  return lines
+}
+
+function describeTokens ({ keptTokenIds, joinTokenIds, hasNewCa }: RestoreChoices): string[] {
+  const lines = keptTokenIds.length === 0
+    ? ['Delete all join tokens.']
+    : [`Keep these tokens, and delete all others: ${keptTokenIds.join(', ')}.`]
+  if (keptTokenIds.length > 0 && joinTokenIds === undefined) {
+    lines.push('Refuse, and leave the member as it is, if the data turns out to lack a token to keep.')
+  }
+  const deleted = joinTokenIds?.filter(id => !keptTokenIds.includes(id)) ?? []
+  if (deleted.length > 0 && !hasNewCa) {
+    lines.push(`Hosts can no longer join with ${formatTokenIds(deleted)}. To keep a token, add --keep-token ID.`)
+  }
   return lines
 }
 

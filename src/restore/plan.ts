@@ -25,6 +25,7 @@ import { listSnapshotPeerUrls } from './facts.ts'
 import type { SourceCluster } from './facts.ts'
 import { planAbandon, planFinish, RERUN_HINT, RESUME_NOTE } from './finish.ts'
 import type { RestoreHost, RestoreTools } from './host.ts'
+import { listJoinTokenIds, readSurvivorTokens, requireKeptTokens } from './kept-tokens.ts'
 import { checkMemberConfig, checkResumedAddress, choosePki, chooseRestoredIdentity } from './new-member.ts'
 import type { FinishOptions } from './old-members.ts'
 import type { Restore, RestoreRequest } from './request.ts'
@@ -60,6 +61,8 @@ interface Preflight {
   readonly clearance: Clearance
   /** The settings of the cluster to which this node belongs. */
   readonly ownSettings: Settings
+  /** The valid join tokens in the source, if they are known. */
+  readonly joinTokenIds: readonly string[] | undefined
 }
 
 /**
@@ -115,8 +118,8 @@ async function readStoredMember (host: RestoreHost): Promise<MemberOnDisk> {
  * recompute once the old member has been replaced.
  */
 function identifyRun (request: RestoreRequest, backup: RestoreSource | undefined, isCopy: boolean): string {
-  const { newCa, pkiDir, isDrill, isForced } = request
-  return JSON.stringify([backup?.id ?? LOCAL_DATA_ID, newCa, pkiDir, isDrill, isForced, isCopy])
+  const { newCa, pkiDir, isDrill, isForced, keptTokenIds } = request
+  return JSON.stringify([backup?.id ?? LOCAL_DATA_ID, newCa, pkiDir, isDrill, isForced, isCopy, ...keptTokenIds])
 }
 
 /** Returns an earlier run of the same command that did not finish. */
@@ -156,6 +159,7 @@ async function runPreflight (restore: Restore, context: PlanContext): Promise<Pr
   const { request, source, local } = restore
   const { host, isDrill } = request
   const pki = await choosePki(restore)
+  const joinTokenIds = await checkTokens(restore, pki)
   const tools = await host.planTools(source.etcdVersion, context)
   const identity = await chooseRestoredIdentity(restore).finally(releasePreferredPorts)
   await checkDiskSpace(host.memberDir, source)
@@ -165,14 +169,35 @@ async function runPreflight (restore: Restore, context: PlanContext): Promise<Pr
   const clearance = isDrill ? clearDrill(subject) : await checkOldClusters(request, known, subject, context)
   // A running member holds the ports until it is stopped.
   if (await host.isStopped()) await checkMemberConfig(host, identity, tools.etcd.sourcePath)
-  return { pki, tools, identity, known, clearance, ownSettings: await readOwnSettings(host, local) }
+  return { pki, tools, identity, known, clearance, joinTokenIds, ownSettings: await readOwnSettings(host, local) }
+}
+
+/**
+ * Checks the tokens to keep, and returns the IDs of the source's join tokens. Only a running etcd can list them.
+ * Otherwise staging checks them, which then precedes the stop of any member.
+ */
+async function checkTokens (restore: Restore, pki: ClusterPki): Promise<string[] | undefined> {
+  const { request: { host, keptTokenIds }, source, local } = restore
+  if (keptTokenIds.length > 0 && replacesCa(restore, pki)) {
+    throw new UsageError('cannot keep a token: the restore replaces the CAs, and a join token trusts only the old ones',
+      { code: 'TokenNotKept', hint: 'Omit --keep-token' })
+  }
+  const isSurvivor = source.format === 'local' && local !== undefined && source.clusterId === local.clusterId
+  const records = isSurvivor ? await readSurvivorTokens(host.memberDir, local) : undefined
+  if (records === undefined) return undefined
+  requireKeptTokens(keptTokenIds, records, Date.now())
+  return listJoinTokenIds(records, Date.now())
+}
+
+function replacesCa ({ request, source: { cas } }: Restore, pki: ClusterPki): boolean {
+  return request.newCa || (cas.ca !== undefined && !isSameCa(cas.ca.cert, pki.etcdCa.cert))
 }
 
 async function planNewRestore (restore: Restore, preflight: Preflight): Promise<Plan> {
   const { request: { host, isDrill, isForced }, source } = restore
-  const { tools, identity, ownSettings, clearance: { facts, question, recheckSteps } } = preflight
+  const { tools, identity, ownSettings, joinTokenIds, clearance: { facts, question, recheckSteps } } = preflight
   const spec = await buildSpec(restore, preflight)
-  const { hasNewCa, settings } = spec
+  const { hasNewCa, settings, keptTokenIds } = spec
 
   const stage = stageStep(tools, source, spec)
   const stop = await host.planStop()
@@ -192,7 +217,7 @@ async function planNewRestore (restore: Restore, preflight: Preflight): Promise<
   const stopsServing = stopsServingClusters(restore.request)
   const { destination } = host.wording
   const choices = { ...identity, settings, ownSettings, hasNewCa, isDrill, isForced, stopsServing, destination }
-  const preview = describeRestore({ ...facts, source }, choices)
+  const preview = describeRestore({ ...facts, source }, { ...choices, keptTokenIds, joinTokenIds })
   return { preview, question, inputs: tools.inputs, steps, summarize: finish.summarize }
 }
 
@@ -226,11 +251,10 @@ function stopsServingClusters ({ isForced, host }: RestoreRequest): boolean {
 }
 
 /** Describes the member to stage. */
-async function buildSpec ({ request, id, source, local }: Restore, preflight: Preflight): Promise<RestoreSpec> {
-  const { host: { memberDir, etcdFlags }, newCa, isDrill } = request
+async function buildSpec (restore: Restore, preflight: Preflight): Promise<RestoreSpec> {
+  const { request: { host: { memberDir, etcdFlags }, keptTokenIds, isDrill }, id, source, local } = restore
   const { pki, tools, identity, known, ownSettings, clearance: { facts } } = preflight
-  const replacesSourceCa = source.cas.ca !== undefined && !isSameCa(source.cas.ca.cert, pki.etcdCa.cert)
-  const hasNewCa = newCa || replacesSourceCa
+  const hasNewCa = replacesCa(restore, pki)
   // A plain snapshot has no CA, and takes its settings from the cluster that the new CA may be meant to lock out.
   const replacesOwnCa = local !== undefined && !isSameCa(local.ca.cert, pki.etcdCa.cert)
   const mayHavePlantedSettings = replacesOwnCa && source.settings === undefined
@@ -247,6 +271,7 @@ async function buildSpec ({ request, id, source, local }: Restore, preflight: Pr
     pki,
     settings: chooseSettings(source, ownSettings, { hasNewCa: hasNewCa || mayHavePlantedSettings, isDrill }),
     etcdFlags,
+    keptTokenIds,
     targets: listTargets(facts, trustedUrls),
     history: isDrill ? [] : selectHistory([...source.history, ...localHistory]),
     hasNewCa,

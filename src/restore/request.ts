@@ -11,6 +11,8 @@ export interface RestoreRequest {
   readonly newCa: boolean
   /** A directory with the CAs to use. */
   readonly pkiDir: string | undefined
+  /** The IDs of the tokens to keep, sorted. */
+  readonly keptTokenIds: readonly string[]
   readonly isDrill: boolean
   readonly isForced: boolean
   /** What to do if silent members could have quorum: take them for lost, name them at the prompt, or refuse. */

@@ -42,9 +42,11 @@ import { createCa, MEMBER_PROFILE } from '../pki/certificates.ts'
 import type { CertifiedKey } from '../pki/certificates.ts'
 import { ensureLeaf, localPeerNames } from '../pki/leaf.ts'
 import { CLIENT_RECORDS_KEY } from '../status/clients/records.ts'
+import { TOKENS_PREFIX } from '../tokens/record.ts'
 import { listDroppedSettings, SET_AGAIN_HINT } from './choices.ts'
 import { requireRoomForCopy } from './disk-space.ts'
 import type { BackupFormat } from './formats.ts'
+import { readTokenRecords, requireKeptTokens } from './kept-tokens.ts'
 
 /** etcd indexes all keys before it serves, which takes minutes for a large database on a slow disk. */
 const START_TIMEOUT_MS = 15 * 60_000
@@ -66,6 +68,7 @@ export interface RestoreSpec {
   readonly settings: Settings
   /** The member's own etcd flags. */
   readonly etcdFlags: readonly string[]
+  readonly keptTokenIds: readonly string[]
   readonly targets: readonly FenceTarget[]
   /** Earlier notices that the restored cluster publishes, but does not deliver. They record its lineage. */
   readonly history: readonly FenceNotice[]
@@ -129,6 +132,11 @@ async function runTrial (
   return withStagingEtcd(stagingOptions(spec, stagingDir, signal, listTrialFlags(spec)), async etcd => {
     const writable = await makeWritable(etcd, spec)
     if (!writable.ok) return writable
+    if (spec.keptTokenIds.length > 0) {
+      const tokens = await readTokenRecords(etcd.store, CALL_OPTIONS.timeoutMs)
+      if (!tokens.ok) return tokens
+      requireKeptTokens(spec.keptTokenIds, tokens.value, Date.now())
+    }
     await warnOfDroppedSettings(etcd, spec, onEvent)
     inherited ??= await readEarlierFences(etcd, etcdCa.cert)
     const successor = { clusterId: etcd.ids.clusterId, peerUrl, caKey: etcdCa.key }
@@ -188,10 +196,14 @@ async function readEarlierFences ({ store, ids }: StagingEtcd, caCert: string): 
 }
 
 async function replaceOwnKeys (
-  { client, store }: StagingEtcd, fences: readonly FenceRecord[], { settings, hasNewCa, isIndependent }: RestoreSpec
+  { client, store }: StagingEtcd, fences: readonly FenceRecord[], spec: RestoreSpec
 ): Promise<EtcdResult<unknown>> {
+  const { settings, keptTokenIds, hasNewCa, isIndependent } = spec
+  // A token stays in place, because its seal covers the create revision and the version of its key.
+  const keptKeys = keptTokenIds.map(id => TOKENS_PREFIX + id)
   const keepsClients = !hasNewCa && !isIndependent
-  const cleared = await deleteOwnKeys(client, keepsClients)
+  if (keepsClients) keptKeys.push(CLIENT_RECORDS_KEY)
+  const cleared = await deleteOwnKeys(client, keptKeys)
   if (!cleared.ok) return cleared
   for (const record of fences) {
     const stored = await putFenceRecord(store, record)
@@ -277,15 +289,15 @@ function stagingOptions (
   }
 }
 
-/**
- * Deletes Lockkeeper's keys. That includes the tokens: one revoked or spent after the backup would be valid again.
- * @param keepsClients spares the records of the client certificates, for a cluster whose clients keep using them
- */
-async function deleteOwnKeys (client: ClusterClient, keepsClients: boolean): Promise<EtcdResult<unknown>> {
-  const all = { key: Buffer.from(KEY_PREFIX), range_end: prefixRangeEnd(KEY_PREFIX) }
-  const beforeClients = { ...all, range_end: Buffer.from(KEY_PREFIX + CLIENT_RECORDS_KEY) }
-  const afterClients = { ...all, key: Buffer.from(`${KEY_PREFIX}${CLIENT_RECORDS_KEY}\0`) }
-  const ranges = keepsClients ? [beforeClients, afterClients] : [all]
+/** Deletes Lockkeeper's keys, except for `keptKeys`, which are relative to its prefix. */
+async function deleteOwnKeys (client: ClusterClient, keptKeys: readonly string[]): Promise<EtcdResult<unknown>> {
+  const ranges = []
+  let start = Buffer.from(KEY_PREFIX)
+  for (const key of keptKeys.toSorted()) {
+    ranges.push({ key: start, range_end: Buffer.from(KEY_PREFIX + key) })
+    start = Buffer.from(`${KEY_PREFIX}${key}\0`)
+  }
+  ranges.push({ key: start, range_end: prefixRangeEnd(KEY_PREFIX) })
   return client.unary('KV.Txn', { success: ranges.map(range => ({ request_delete_range: range })) }, CALL_OPTIONS)
 }
 

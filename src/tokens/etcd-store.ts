@@ -8,7 +8,9 @@ import type { Logger } from '../lib/logger.ts'
 import { WRITE_TIMEOUT_MS } from '../lib/timeouts.ts'
 import { createTokenCache } from './cache.ts'
 import type { TokenCache } from './cache.ts'
-import { computeSeal, createTokenRecord, decodeToken, deriveSealKey, TOKENS_PREFIX, toTokenInfo } from './record.ts'
+import {
+  computeSeal, createTokenRecord, decodeToken, deriveSealKey, isExpired, TOKENS_PREFIX, toTokenInfo
+} from './record.ts'
 import type { SealKey, StoredToken, TokenRecord } from './record.ts'
 import type {
   Authentication, Confirmation, CreateTokenResult, ListTokensResult, RevokeTokenResult, TokenSpec, TokenStore
@@ -47,7 +49,7 @@ async function authenticate (
   const parts = parseToken(bearer)
   if (parts === undefined) return { kind: 'unknown' }
   const found = await cache.lookUp(parts.id, record =>
-    secretMatches(parts.secret, record.hash) && !isExpired(record, clock))
+    secretMatches(parts.secret, record.hash) && !isExpired(record, Date.parse(clock.date())))
   switch (found.kind) {
     case 'failed': return { kind: 'unavailable', message: formatFailure(found.failure) }
     case 'absent':
@@ -62,7 +64,7 @@ async function confirm (store: Store, id: string, clock: Clock): Promise<Confirm
   const found = await get(store, id)
   if (!found.ok) return { kind: 'unavailable', message: formatFailure(found.failure) }
   const record = found.value && decodeToken(found.value)?.record
-  return { kind: record === undefined || isExpired(record, clock) ? 'invalid' : 'valid' }
+  return { kind: record === undefined || isExpired(record, Date.parse(clock.date())) ? 'invalid' : 'valid' }
 }
 
 /** Writes one use at a time, because the seal requires that. Stops at a conflict, or once the token is exhausted. */
@@ -185,14 +187,6 @@ async function putSealed (
   const sealed = await compareAndPut(store, { ...record, caKeySeal }, leaseId, createRevision)
   if (!sealed.ok) await runTxn(store, [{ op: 'delete', key }], { key, createRevision })
   return sealed
-}
-
-/**
- * The lease cannot decide this. A leader change renews every lease (etcd 3.4 to 3.7, without lease checkpoints), any
- * client can keep one alive, and `etcdctl make-mirror` copies a key without it.
- */
-function isExpired ({ expiresAt }: TokenRecord, clock: Clock): boolean {
-  return expiresAt !== undefined && Date.parse(clock.date()) >= Date.parse(expiresAt)
 }
 
 function formatFailure (failure: EtcdFailure): string {

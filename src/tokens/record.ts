@@ -54,6 +54,14 @@ export function decodeToken (pair: KeyValue): StoredToken | undefined {
   return record !== undefined && pair.key === TOKENS_PREFIX + record.id ? { ...pair, record } : undefined
 }
 
+/**
+ * Reports whether a token has expired. The lease cannot decide this. A leader change renews every lease (etcd 3.4 to
+ * 3.7, without lease checkpoints), any client can keep one alive, and `etcdctl make-mirror` copies a key without it.
+ */
+export function isExpired ({ expiresAt }: TokenRecord, nowMs: number): boolean {
+  return expiresAt !== undefined && nowMs >= Date.parse(expiresAt)
+}
+
 declare const sealKeyBrand: unique symbol
 
 /** The key of the seals. See {@link deriveSealKey}. */

@@ -36,6 +36,12 @@ export function isTokenId (text: string): boolean {
   return /^[a-z0-9]{6}$/.test(text)
 }
 
+/** Returns the ID in an operator's input: an ID, a bearer token, or the name of a token's Kubernetes Secret. */
+export function parseTokenId (text: string): string | undefined {
+  const [id = ''] = text.replace(/^bootstrap-token-/, '').split('.')
+  return isTokenId(id) ? id : undefined
+}
+
 /** Returns the hexadecimal SHA-256 hash of a secret. Secrets have 82 bits of entropy, so a slow KDF is unnecessary. */
 export function hashSecret (secret: string): string {
   return hash('sha256', secret, 'hex')

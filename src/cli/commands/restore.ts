@@ -1,10 +1,12 @@
 import { Option } from 'commander'
 import type { Command } from 'commander'
 import { joinOptions } from '../../config/options.ts'
-import { minorVersion, path } from '../../config/parse.ts'
+import { anyText, listOf, minorVersion, path } from '../../config/parse.ts'
 import { UsageError } from '../../lib/errors.ts'
+import { MAX_KEPT_TOKENS } from '../../restore/kept-tokens.ts'
 import { planRestore } from '../../restore/plan.ts'
 import type { RestoreRequest } from '../../restore/request.ts'
+import { parseTokenId } from '../../tokens/token.ts'
 import { ActionCommand } from '../command.ts'
 import { addInstallerOptions, runInstaller } from '../installer.ts'
 import type { InstallerFlags } from '../installer.ts'
@@ -17,6 +19,7 @@ interface RestoreFlags extends InstallerFlags, TargetFlags {
   readonly fromLocalData?: true
   readonly newCa?: true
   readonly pkiDir?: string
+  readonly keepToken?: readonly string[]
   readonly fence: boolean
   readonly assumeLost?: true
   readonly force?: true
@@ -34,6 +37,7 @@ The environment and the --config file of \`lockkeeper run\` also work here.
 Examples:
   lockkeeper restore backup.tar.gz
   lockkeeper restore --from-local-data
+  lockkeeper restore --from-local-data --keep-token abc123
   lockkeeper restore --no-systemd --data-dir /srv/lockkeeper backup.tar.gz
   lockkeeper restore --pki-dir /etc/kubernetes/pki snapshot.db
   age --decrypt --identity key backup.age | lockkeeper restore --yes --assume-lost -
@@ -55,9 +59,11 @@ export function restoreCommand (loadProgram: () => Promise<Command>): Command {
     const run = await parseRunOptions(command, loadProgram)
     const { newCa = false, pkiDir, fence, force: isForced = false } = flags
     const { file, etcdFlags } = parseSource(command, flags.fromLocalData === true)
+    const keptTokenIds = parseKeptTokens(flags.keepToken ?? [])
     const { scope, openHost, openedFile } =
       await chooseRestoreTarget({ flags, etcdFlags, file, getServiceOptions, run })
-    const request = { file, openedFile, newCa, pkiDir, isDrill: !fence, isForced, onSilence: chooseOnSilence(flags) }
+    const onSilence = chooseOnSilence(flags)
+    const request = { file, openedFile, newCa, pkiDir, keptTokenIds, isDrill: !fence, isForced, onSilence }
     await runInstaller(flags, async context => planRestore({ ...request, host: await openHost() }, context), scope)
   })
 }
@@ -80,6 +86,10 @@ function describeCommand (): Command {
     .option('--new-ca', 'replace the CAs, which locks out all existing members and clients')
     .addOption(new Option('--pki-dir <dir>', 'use the CAs in this directory, for a snapshot that includes none')
       .argParser(path).conflicts('newCa'))
+    .addOption(new Option('--keep-token <id>', 'keep this token, such as that of an autoscaling group; can be ' +
+    `repeated, for up to ${MAX_KEPT_TOKENS} tokens (default: delete all tokens)`)
+      .argParser<string[] | undefined>((text, earlier) => [...earlier ?? [], ...listOf(anyText)(text)])
+      .conflicts('newCa'))
     .addOption(new Option('--no-fence', 'restore drill: leave the original cluster running, and never contact it')
       .conflicts('fromLocalData'))
     .option('--assume-lost', 'declare that the members that do not respond are down, and will stay down')
@@ -106,6 +116,18 @@ function parseSource (
   const hasBackup = file !== undefined
   if (hasBackup === isFromLocalData) throw new UsageError('specify either a backup or --from-local-data')
   return { file, etcdFlags }
+}
+
+/** Returns the distinct IDs in order. An option's parser would echo an invalid value, which may be a secret. */
+export function parseKeptTokens (values: readonly string[]): string[] {
+  const ids = new Set(values.map(value => {
+    const id = parseTokenId(value)
+    if (id !== undefined) return id
+    throw new UsageError('invalid --keep-token: expected a token ID of 6 characters',
+      { hint: 'See `lockkeeper token list`' })
+  }))
+  if (ids.size > MAX_KEPT_TOKENS) throw new UsageError(`too many tokens: --keep-token takes at most ${MAX_KEPT_TOKENS}`)
+  return [...ids].sort()
 }
 
 /** Returns how to treat members that do not respond. `--yes` does not declare them lost. */

@@ -29,6 +29,34 @@ t.test('a backup is restored while `run` is stopped, and while it is running', {
   t.equal(await running.stop(), 0, 'the same process has served the restored data')
 })
 
+t.test('--keep-token keeps only that token, with its right to the CA keys', { skip }, async t => {
+  const node = await RunNode.create(t, 'a')
+  const running = await node.run(['--dev'])
+  const token = async (...args: string[]): Promise<string> =>
+    (await lockkeeper('token', ...args, `--data-dir=${node.dataDir}`)).stdout
+  const listTokens = async (): Promise<unknown> => JSON.parse(await token('list', '--json'))
+  const create = async (...args: string[]): Promise<string> =>
+    (await token('create', '--format=bearer', ...args)).slice(0, 6)
+  const [first, second, revoked, other] = [await create('--ttl=0'), await create(), await create(), await create()]
+  await token('revoke', revoked)
+  const backup = await node.backUp()
+  const { clusterId } = await node.readMember()
+
+  const survivor = await node.restore('--force', '--json', '--from-local-data', `--keep-token=${revoked}`)
+  t.match(survivor, { code: 2, stdout: new RegExp(`"TokenNotKept".*${other}`) })
+  t.notMatch(survivor.stdout, '"phase":"apply"', 'a survivor is not even stopped')
+  t.match(await node.restore('--force', '--json', `--keep-token=${revoked}`, backup), { stdout: '"TokenNotKept"' })
+  t.match(await node.readMember(), { clusterId }, 'the member is as it was')
+
+  const keep = [`--keep-token=${first}`, `--keep-token=${second}`]
+  t.match(await node.restore('--force', ...keep, backup), { code: 0 })
+  t.match(await listTokens(), [first, second].sort().map(id => ({ id, caKeys: true })))
+  t.notMatch(await token('list'), other)
+  t.match(await node.restore('--force', '--from-local-data', `--keep-token=${first}`), { code: 0, stdout: second })
+  t.match(await listTokens(), { length: 1, 0: { id: first, caKeys: true } })
+  t.equal(await running.stop(), 0)
+})
+
 t.test('the backup of a sole member needs --assume-lost once that member has lost its data', { skip }, async t => {
   const node = await RunNode.create(t, 'a')
   await node.run(['--dev'])

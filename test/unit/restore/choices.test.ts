@@ -39,9 +39,10 @@ t.test('the restored cluster keeps the settings that are safe to keep', async t 
 t.test('the plan states each consequence only where it applies', async t => {
   const described = { description: '', dataLoss: '', settings: SETTINGS }
   const member = { node: 'm1', peerUrl: M1, destination: '', settings: SETTINGS, ownSettings: {} }
+  const tokens = { keptTokenIds: [], joinTokenIds: undefined }
   const describe = (facts: Partial<RestoreFacts>, choices: Partial<RestoreChoices>): string => describeRestore(
     { ...FACTS, ...facts, source: { ...FACTS.source, ...facts.source, ...described } },
-    { ...member, hasNewCa: false, isDrill: false, isForced: false, stopsServing: false, ...choices }
+    { ...member, ...tokens, hasNewCa: false, isDrill: false, isForced: false, stopsServing: false, ...choices }
   ).join('\n')
   const cases: Record<string, [Partial<RestoreFacts>, Partial<RestoreChoices>, RegExp]> = {
     'a comparison that must wait': [{ clusters: [cluster({ running: [responding(M2)] })] }, {}, /revision 1,.*m2/],
@@ -54,6 +55,10 @@ t.test('the plan states each consequence only where it applies', async t => {
     'a plain snapshot': [{ source: { ...FACTS.source, clusterId: undefined } }, {}, /will not be fenced/],
     'a copy': [{ source: { ...FACTS.source, copyReason: 'unrelated' } }, { hasNewCa: true }, /result is a copy/],
     'a copy with the same CAs': [{ source: { ...FACTS.source, copyReason: 'unrelated' } }, {}, /other's clients/],
+    '--keep-token': [{}, { keptTokenIds: ['abc123'], joinTokenIds: ['abc123'] }, /Keep these tokens.*: abc123\./],
+    'a token that staging checks': [{}, { keptTokenIds: ['abc123'] }, /lack a token to keep/],
+    'tokens that are deleted':
+      [{}, { keptTokenIds: ['abc123'], joinTokenIds: ['abc123', 'def456'] }, /no longer join with def456\./],
     '--new-ca': [{}, { hasNewCa: true }, /new certificates/],
     'discarded settings': [{}, { settings: ETCD_SETTINGS }, /Discard.*external-url=.* max-members=1/],
     'a value that a shell would run':

@@ -112,7 +112,7 @@ class Site {
       start
     } as unknown as RestoreHost
     const defaults = { newCa: false, pkiDir: undefined, isDrill: false, isForced: false, onSilence: 'refuse' } as const
-    return planner!.planRestore({ ...defaults, file: 'backup', host, ...request }, CONTEXT)
+    return planner!.planRestore({ ...defaults, file: 'backup', keptTokenIds: [], host, ...request }, CONTEXT)
   }
 
   async restore (request: Partial<RestoreRequest> = {}): Promise<void> {
@@ -293,6 +293,14 @@ t.test('a resumed restore does not start beside a cluster that has recovered', a
   site.actions.length = 0
   await t.rejects(site.restore(), { code: 'ClusterHasQuorum' })
   t.same(site.actions, [])
+})
+
+t.test('a token is kept only under the CAs that it trusts', async t => {
+  await createSite(t)
+  const keptTokenIds = ['abc123']
+  await t.rejects(site.plan({ keptTokenIds, newCa: true }), { code: 'TokenNotKept' })
+  await site.restore({ keptTokenIds })
+  t.match(site.staged, { keptTokenIds, request: 'abc123' }, 'a rerun with other tokens is another restore')
 })
 
 t.test('a forced restore that was interrupted right after its commit', async t => {
