@@ -1,7 +1,8 @@
 /** GET /livez, /readyz and /healthz: health checks for load balancers. */
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
-import { REASON_HEADER, SERVER_NAME } from '../src/api/identify.ts'
+import { CLUSTER_ID_HEADER, REASON_HEADER, SERVER_NAME } from '../src/api/identify.ts'
 import { HealthQuery, plainText } from '../src/api/schemas.ts'
+import { readServingId } from '../src/status/shared-url.ts'
 
 const CHECKS = [
   { url: '/livez', operationId: 'checkLiveness', checksEtcd: false },
@@ -23,6 +24,8 @@ const routes: FastifyPluginAsyncTypebox = async app => {
       const outage = checksEtcd ? app.admission.views.outage() : undefined
       const etcdError = outage?.detail
       if (outage !== undefined) void reply.header(REASON_HEADER, outage.reason)
+      const clusterId = readServingId(app.admission.views)
+      if (clusterId !== undefined) void reply.header(CLUSTER_ID_HEADER, clusterId)
       void reply.status(etcdError === undefined ? 200 : 503).type('text/plain').header('server', SERVER_NAME)
       if (etcdError === undefined && request.query.verbose === undefined) return 'ok'
       const lines = ['[+]process ok']

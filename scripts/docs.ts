@@ -12,6 +12,7 @@ import { ERROR_CODES } from '../src/lib/error-codes.ts'
 import { REASONS } from '../src/lib/reasons.ts'
 import { registerBackupMetrics } from '../src/member/backup/metrics.ts'
 import { registerSplitBrainMetric } from '../src/member/fencing/plugin.ts'
+import { registerSharedUrlMetrics } from '../src/server/shared-url-monitor.ts'
 import { registerClientMetrics } from '../src/status/clients/metrics.ts'
 import { createMetrics, registerClusterMetrics } from '../src/status/metrics.ts'
 import { withTeardown } from '../test/bench/benchmark.ts'
@@ -24,6 +25,7 @@ const metrics = createMetrics()
 registerClusterMetrics(metrics.registry, { latest: () => undefined, outage: () => undefined })
 registerClientMetrics(metrics.registry, async () => ({ ok: true, records: [] }))
 registerSplitBrainMetric(metrics.registry)
+registerSharedUrlMetrics(metrics.registry, { latest: () => undefined, outage: () => undefined }, () => undefined)
 registerBackupMetrics(metrics.registry, async () => undefined)
 registerProtectionMetric(metrics.registry, () => undefined)
 /** Name, type and help text of each Lockkeeper metric. */

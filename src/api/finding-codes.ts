@@ -16,7 +16,8 @@ export const FINDING_CODES = [
   'MemberStalled', 'DataDiverged', 'CaExpiring', 'CaNotLoaded', 'InstallIncomplete', 'RestoreIncomplete',
   'ClientUrlUnreachable', 'VotersShareNode', 'ExternalLearner', 'EndpointsDisagree', 'NoServer', 'ClientTermsDiffer',
   'AccessFlagsDiffer', 'K0sStopped', 'K0sExiting', 'K0sJoining', 'K0sNotReady', 'K0sTokenIgnored',
-  'JoinerRefused', 'ClientCertificateExpiring', 'EtcdutlMissing', 'VolumeNotWritable', 'UnsafePeerURL'
+  'JoinerRefused', 'ClientCertificateExpiring', 'EtcdutlMissing', 'VolumeNotWritable', 'UnsafePeerURL',
+  'ClustersShareUrl'
 ] as const
 
 export type FindingCode = typeof FINDING_CODES[number]

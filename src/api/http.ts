@@ -2,6 +2,7 @@
  * Sends a single HTTP request on a connection of its own, and does not follow redirects. Probes of etcd reuse their
  * connections instead; see src/etcd/probe/http-client.ts.
  */
+import { lookup } from 'node:dns'
 import { once } from 'node:events'
 import http from 'node:http'
 import https from 'node:https'
@@ -16,6 +17,8 @@ export interface HttpRequest {
   /** Defaults to GET. */
   readonly method?: 'GET' | 'POST' | 'DELETE'
   readonly headers?: Readonly<Record<string, string>>
+  /** The IP address to connect to. The URL's host is still the server name, by which a load balancer may route. */
+  readonly address?: string | undefined
   /** The request body. */
   readonly json?: object | undefined
   /** Aborts the request, including the read of the response body. */
@@ -60,8 +63,10 @@ export async function requestSocket (socketPath: string, path: string, options: 
   return send(http.request({ ...toNodeOptions(options), socketPath, path }), options)
 }
 
-function toNodeOptions ({ method, headers, signal }: HttpRequest): http.RequestOptions {
-  return { method, headers, signal, agent: false }
+function toNodeOptions ({ method, headers, signal, address }: HttpRequest): http.RequestOptions {
+  const options = { method, headers, signal, agent: false }
+  if (address === undefined) return options
+  return { ...options, lookup: (_host, lookupOptions, callback) => { lookup(address, lookupOptions, callback) } }
 }
 
 async function send (request: http.ClientRequest, options: HttpRequest): Promise<HttpResponse> {

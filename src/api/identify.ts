@@ -7,6 +7,8 @@ import type { HttpResponse } from './http.ts'
 export const SERVER_NAME = 'lockkeeper'
 /** The header in which a failed health check gives its reason code. */
 export const REASON_HEADER = 'lockkeeper-reason'
+/** The header in which a health check gives the hexadecimal cluster ID, while etcd confirms its quorum. */
+export const CLUSTER_ID_HEADER = 'lockkeeper-cluster-id'
 const TIMEOUT_MS = 2_000
 const NETWORK_ERRORS = [
   'EACCES', 'EADDRNOTAVAIL', 'EAI_AGAIN', 'ECONNREFUSED', 'ECONNRESET', 'EHOSTUNREACH', 'ENETUNREACH', 'ENOTFOUND',
@@ -21,8 +23,8 @@ export const FOREIGN_RESPONDER_MESSAGES = {
 } as const
 
 export type ApiIdentity =
-  /** `cert` is the certificate that the API presented, in DER format. */
-  | { readonly ok: true, readonly responder: Responder, readonly cert: Buffer }
+  /** `cert` is the certificate that the API presented, in DER format. See also {@link CLUSTER_ID_HEADER}. */
+  | { readonly ok: true, readonly responder: Responder, readonly cert: Buffer, readonly clusterId?: string | undefined }
   /** `hasResponded` is true if something is there, but has the wrong certificate or protocol. */
   | { readonly ok: false, readonly message: string, readonly hasResponded: boolean }
 
@@ -33,9 +35,19 @@ export function identifyResponder ({ status, headers, cert }: HttpResponse): Res
   return status === 404 && cert.subject?.CN === 'k0s-api' ? 'k0s' : 'other'
 }
 
-/** Identifies the server at `url`, without sending credentials. Verifies its certificate only if `ca` is given. */
-export async function identifyApi (url: string, ca?: string | Buffer, timeoutMs = TIMEOUT_MS): Promise<ApiIdentity> {
-  const options = { signal: AbortSignal.timeout(timeoutMs), skipBody: true }
+function readClusterId ({ headers }: HttpResponse): string | undefined {
+  const id = headers[CLUSTER_ID_HEADER]
+  return typeof id === 'string' && /^[0-9a-f]{1,16}$/.test(id) ? id : undefined
+}
+
+/**
+ * Identifies the server at `url`, without sending credentials. Verifies its certificate only if `ca` is given.
+ * @param address one of the IP addresses of the URL's host
+ */
+export async function identifyApi (
+  url: string, ca?: string | Buffer, timeoutMs = TIMEOUT_MS, address?: string
+): Promise<ApiIdentity> {
+  const options = { signal: AbortSignal.timeout(timeoutMs), skipBody: true, address }
   try {
     const livez = new URL(`${url.replace(/\/$/, '')}/livez`)
     const response = ca === undefined
@@ -44,7 +56,8 @@ export async function identifyApi (url: string, ca?: string | Buffer, timeoutMs 
     if (response.cert.raw === undefined) {
       return { ok: false, message: 'the server presented no certificate', hasResponded: true }
     }
-    return { ok: true, responder: identifyResponder(response), cert: response.cert.raw }
+    const clusterId = readClusterId(response)
+    return { ok: true, responder: identifyResponder(response), cert: response.cert.raw, clusterId }
   } catch (error) {
     const message = options.signal.aborted ? `no response within ${timeoutMs / 1_000} s` : errorMessage(error)
     return { ok: false, message, hasResponded: !options.signal.aborted && !hasErrorCode(error, ...NETWORK_ERRORS) }

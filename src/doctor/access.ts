@@ -2,7 +2,6 @@
 import { formatMember, readyVoters } from '../admission/rules/quorum.ts'
 import type { ClusterView, ObservedMember } from '../admission/rules/types.ts'
 import { FOREIGN_RESPONDER_MESSAGES, identifyApi } from '../api/identify.ts'
-import { resolveSettings } from '../config/settings.ts'
 import { COMPARED_FLAGS, hasWildcard, isDisputed, isListenFlag, toComparable } from '../etcd/access-flags.ts'
 import type { MemberAccessFlags } from '../etcd/access-flags.ts'
 import type { Endpoint } from '../etcd/client/endpoint.ts'
@@ -20,9 +19,10 @@ import { listOrigins } from '../member/etcd/clusters.ts'
 import { readLocalSettings } from '../etcd/local/processes.ts'
 import { diagnosePeerUrl, errorFinding, warningFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
-import { listRegisteredUrls, omitUnsafeUrl } from '../tokens/servers.ts'
+import { listRegisteredUrls } from '../tokens/servers.ts'
 import { API_TIMEOUT_MS } from './api-probe.ts'
 import type { DoctorContext } from './context.ts'
+import { findExternalUrl } from './shared-url.ts'
 
 /** Allows for two lost packets. */
 const CONNECT_TIMEOUT_MS = 4_000
@@ -156,8 +156,7 @@ export async function checkJoinUrls (
   const ca = await node.readServerCa()
   if (ca === undefined) return []
   const etcdCa = credentials.ca?.toString()
-  const externalUrl = node.overrides['external-url'] ??
-    resolveSettings(omitUnsafeUrl(view.settings, ca, etcdCa), node.standalone)['external-url']
+  const externalUrl = findExternalUrl({ node, credentials }, view, ca)
   // A host that is down has a finding of its own.
   const hosts = listHosts(listRemoteVoters(view).flatMap(({ peerUrls }) => peerUrls))
   const serverUrls = listOrigins(listRegisteredUrls(view.replicas, ca, etcdCa))

@@ -37,7 +37,7 @@ import { combineSlowdowns } from '../status/slowdowns.ts'
 import {
   BALANCER_HINT, checkClientUrls, checkEndpoints, checkEqualAccess, checkJoinUrls, checkPeerSchemes
 } from './access.ts'
-import { probeApi } from './api-probe.ts'
+import { API_TIMEOUT_MS, probeApi } from './api-probe.ts'
 import type { ApiProbeResult } from './api-probe.ts'
 import { checkCas, omitCaConsequences } from './authorities.ts'
 import {
@@ -53,6 +53,7 @@ import { checkReachability } from './host-survey.ts'
 import { diagnoseDisk } from './host.ts'
 import { samplePerformance } from './performance-survey.ts'
 import { checkEtcdutl, diagnoseOutage, diagnoseRecovery } from './recovery.ts'
+import { checkSharedUrl } from './shared-url.ts'
 
 export interface Report {
   readonly findings: readonly Finding[]
@@ -134,6 +135,7 @@ async function checkView (
     checkEndpoints(cluster.connection.client.endpoints, view),
     checkClientUrls(view),
     checkPeerSchemes(view, peerHttp),
+    checkSharedUrl(cluster, view, API_TIMEOUT_MS),
     checkJoinUrls(cluster, view)
   ])
   // A server on this host has a finding of its own.

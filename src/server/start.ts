@@ -46,6 +46,7 @@ import { writeServerFile } from './server-file.ts'
 import type { ServerFile } from './server-file.ts'
 import { trackSettings } from './settings-file.ts'
 import { repairLostSettings } from './settings-repair.ts'
+import { monitorSharedUrl } from './shared-url-monitor.ts'
 import { monitorSlowdowns } from './slowdown-monitor.ts'
 
 /** Must fit within the two-second shutdown timeout. Leases that are not revoked in time simply expire. */
@@ -117,6 +118,7 @@ async function startComponents (
   const admission = await openAdmission(context, backend, etcd, replica)
   const { views } = admission
   trackTokenUses(views, tokens)
+  void monitorSharedUrl(context, views, anchor.pem)
   // Lockkeeper's members report their own flags, and those of k0s are all on the command line.
   if (member === undefined && backend.k0s === undefined) recordLocalFlags(context, views, etcd)
 
@@ -149,7 +151,6 @@ async function startComponents (
     await saveState(flags, backend, { url: advertiseUrl(boundPort()), localUrl, caFile: anchor.file, peer: etcd.peer })
   })
 
-  if (anchor.isCa) metrics.recordCertificate('ca', anchor.pem)
   watchApiCertificate(context, pki, app.server, tls)
   return {
     url: advertiseUrl(boundPort()),
@@ -253,6 +254,7 @@ async function loadApiTls (
   const { flags, logger } = context
   const tls = await loadApiCertificate(context, pki)
   const anchor = chooseTrustAnchor(tls, flags, pki)
+  if (anchor.isCa) context.metrics.recordCertificate('ca', anchor.pem)
   for (const warning of certificateWarnings(tls, flags, pki)) logger.warn({ event: 'api-certificate-invalid' }, warning)
   return { tls, anchor }
 }

@@ -30,6 +30,14 @@ async function listAccessOptions ({ dataDir }: TestServer): Promise<string[]> {
   return [`--etcd-endpoints=${url}`, `--etcd-ca=${ca}`, `--etcd-cert=${cert}`, `--etcd-key=${key}`]
 }
 
+t.test('status and doctor report an external URL that leads to another cluster', async t => {
+  const [other, { first: { clientUrl } }] = await Promise.all([startAttached(t), startCluster(t)])
+  const flags = [`--etcd-endpoints=${clientUrl}`, `--external-url=https://127.0.0.1:${other.port}`]
+  const server = await startServer(t, { flags })
+  t.match((await readStatus(server)).admission.findings, [{ code: 'ClustersShareUrl', severity: 'error' }])
+  t.match(await lockkeeper('doctor', `--data-dir=${server.dataDir}`), { code: 1, stdout: '[ClustersShareUrl]' })
+})
+
 t.test('a host with a server for one cluster, and members of two', async t => {
   const dataDir = await temporaryDirectory(t)
   const env = { LOCKKEEPER_DATA_DIR: dataDir }

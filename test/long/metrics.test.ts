@@ -76,6 +76,19 @@ const cases: readonly AlertCase[] = [
   ['LockkeeperBackupOverdue', 'firing', 65, { lockkeeper_backup_due_timestamp_seconds: '60x70' }],
   ['LockkeeperBackupOverdue', 'inactive', 65, { lockkeeper_backup_due_timestamp_seconds: '1800x70' }],
   ['LockkeeperPaused', 'firing', 250, { lockkeeper_paused: '1x300' }],
+  ['LockkeeperClustersShareUrl', 'firing', 3, { lockkeeper_external_url_other_clusters: '0 1 0 0 0' }],
+  ['LockkeeperClustersShareUrl', 'firing', 3, {
+    'lockkeeper_cluster_info{cluster_id="a",external_url="https://etcd"}': '1x10',
+    'lockkeeper_cluster_info{cluster_id="b",external_url="https://etcd"}': '1x10'
+  }],
+  ['LockkeeperClustersShareUrl', 'inactive', 3, {
+    'lockkeeper_external_url_other_clusters': '0x10',
+    'lockkeeper_cluster_info{cluster_id="a",external_url="https://etcd",instance="m1"}': '1x10',
+    'lockkeeper_cluster_info{cluster_id="a",external_url="https://etcd",instance="m2"}': '1x10',
+    'lockkeeper_cluster_info{cluster_id="b",external_url="https://staging"}': '1x10',
+    'lockkeeper_cluster_info{cluster_id="c"}': '1x10',
+    'lockkeeper_cluster_info{cluster_id="d"}': '1x10'
+  }],
   ['LockkeeperSplitBrain', 'firing', 1, { lockkeeper_split_brain: '1x10' }],
   ['LockkeeperSplitBrain', 'inactive', 1, { lockkeeper_split_brain: '0x10' }],
   ['LockkeeperMemberCertificateExpiringSoon', 'firing', 3, {

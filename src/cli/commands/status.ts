@@ -8,6 +8,7 @@ import type { AdmissionStatus, MembershipStatus } from '../../api/schemas.ts'
 import { clusterOptions } from '../../config/options.ts'
 import { probeApi } from '../../doctor/api-probe.ts'
 import { diagnoseConflicts, diagnoseOutage } from '../../doctor/recovery.ts'
+import { checkSharedUrl } from '../../doctor/shared-url.ts'
 import { diagnoseK0s } from '../../guard/diagnosis.ts'
 import { readProtection } from '../../k0s/local-survey.ts'
 import { formatProtection, reportProtection } from '../../k0s/protection.ts'
@@ -34,6 +35,10 @@ import type { TargetedFlags } from '../target.ts'
 import { withTokens } from '../token-store.ts'
 
 const WATCH_INTERVAL_MS = 500
+/** A name may still list a host that is gone, which must not hold up the status. `doctor` waits longer. */
+const URL_TIMEOUT_MS = 1_000
+/** With --watch, the external URL is checked this often. */
+const URL_INTERVAL_MS = 10_000
 const PAGE_TOKEN_TTL_MS = 12 * 3_600_000
 
 interface StatusFlags extends TargetedFlags, JsonFlag {
@@ -62,6 +67,7 @@ async function printStatus (cluster: Cluster, flags: StatusFlags): Promise<void>
   const { views, policy, server, node } = cluster
   const platform = node?.memberDir === undefined ? undefined : choosePlatform(node.memberDir)
   const isJson = flags.json === true
+  const checkUrl = createUrlCheck(cluster)
   const render = async (view: ClusterView | undefined): Promise<string> => {
     if (view === undefined) {
       const diagnosis = await diagnoseOutage(cluster, platform)
@@ -74,6 +80,7 @@ async function printStatus (cluster: Cluster, flags: StatusFlags): Promise<void>
     const admission = reportAdmission(view, policy(), protectionReport, platform?.adviseOnAbsence)
     const findings = [
       ...await diagnoseConflicts(cluster, view),
+      ...await checkUrl(view),
       ...admission.findings,
       ...diagnoseMissingServer(view),
       ...await checkClientCertificates(cluster.deps.store, view)
@@ -86,6 +93,18 @@ async function printStatus (cluster: Cluster, flags: StatusFlags): Promise<void>
   process.stdout.write(`${await render(view)}\n`)
   if (view === undefined) throw new LockkeeperError('cannot determine the cluster status')
   if (view.stale) throw new LockkeeperError(explainStaleView(view).detail)
+}
+
+/** Returns a function that reports the other clusters behind the external URL, and reuses a recent result. */
+function createUrlCheck (cluster: Cluster): (view: ClusterView) => Promise<Finding[]> {
+  let findings: Finding[] = []
+  let dueAtMs = -Infinity
+  return async view => {
+    if (performance.now() < dueAtMs) return findings
+    findings = await checkSharedUrl(cluster, view, URL_TIMEOUT_MS)
+    dueAtMs = performance.now() + URL_INTERVAL_MS
+    return findings
+  }
 }
 
 /**

@@ -143,6 +143,18 @@ groups:
           description: A backup was restored while the original cluster was still serving, and clients can write to both. Run `lockkeeper doctor`, and then `lockkeeper fence` on the cluster that you keep.
           runbook: docs/runbooks.md#two-clusters-are-serving-split-brain
 
+      - alert: LockkeeperClustersShareUrl
+        # A load balancer may show the other cluster only now and then, or be out of the servers' reach.
+        expr: >-
+          max by (job) (max_over_time(lockkeeper_external_url_other_clusters[5m])) > 0
+          or max by (job) (count by (job, external_url) (group by (job, external_url, cluster_id) (lockkeeper_cluster_info{external_url!=""}))) > 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: The external URL leads to more than one cluster
+          description: New hosts can join either cluster, and clients that use its name can write to both. Run `lockkeeper doctor`, which names the clusters.
+          runbook: docs/runbooks.md#two-clusters-share-one-url
+
       - alert: LockkeeperBackupOverdue
         expr: time() - lockkeeper_backup_due_timestamp_seconds > 1800
         for: 30m

@@ -1,0 +1,82 @@
+/** Finds other clusters behind this cluster's external URL. A joiner could enter any of them. */
+import type { ViewSource } from '../admission/responses.ts'
+import { identifyApi } from '../api/identify.ts'
+import { resolveHost } from '../lib/dns.ts'
+import { hexId, memberId } from '../lib/etcd.ts'
+import { urlHost } from '../lib/net.ts'
+import { errorFinding } from './findings.ts'
+import type { Finding } from './findings.ts'
+
+const MAX_ADDRESSES = 32
+/** A load balancer has few addresses, and may lead to another server on each connection. */
+const MIN_CONNECTIONS = 4
+
+/** A server that has quorum, at one address of the external URL. */
+interface Sighting {
+  readonly address: string
+  /** In hexadecimal. */
+  readonly clusterId: string
+  /** False if this cluster's CA does not verify its certificate. */
+  readonly isVerified: boolean
+}
+
+/** Another cluster behind the external URL. */
+export interface Namesake {
+  readonly clusterId: string
+  readonly addresses: readonly string[]
+  readonly isVerified: boolean
+}
+
+export interface SharedUrlQuery {
+  readonly url: string
+  /** The PEM CA that verifies this cluster's servers. */
+  readonly ca: string
+  /** This cluster's ID, in hexadecimal. */
+  readonly clusterId: string
+}
+
+/** Returns the hexadecimal ID of a server's cluster, unless etcd has failed to confirm its quorum. */
+export function readServingId (views: Pick<ViewSource, 'latest' | 'outage'>): string | undefined {
+  const view = views.outage() === undefined ? views.latest() : undefined
+  return view && hexId(memberId(view.clusterId))
+}
+
+/** Asks each address of the URL's name for its cluster ID. A silent address is no evidence. Never rejects. */
+export async function findNamesakes (
+  query: SharedUrlQuery, timeoutMs: number, resolve = resolveHost
+): Promise<Namesake[]> {
+  const addresses = [...new Set(await resolve(urlHost(query.url)))].slice(0, MAX_ADDRESSES)
+  const connectionsEach = Math.ceil(MIN_CONNECTIONS / addresses.length)
+  const targets = addresses.flatMap(address => Array.from({ length: connectionsEach }, () => address))
+  const sightings = await Promise.all(targets.map(async address => probeAddress(query, address, timeoutMs)))
+  return listNamesakes(query.clusterId, sightings.filter(sighting => sighting !== undefined))
+}
+
+async function probeAddress (
+  { url, ca }: SharedUrlQuery, address: string, timeoutMs: number
+): Promise<Sighting | undefined> {
+  const verified = await identifyApi(url, ca, timeoutMs, address)
+  // A cluster that was created on its own has other CAs.
+  const api = !verified.ok && verified.hasResponded ? await identifyApi(url, undefined, timeoutMs, address) : verified
+  if (!api.ok || api.clusterId === undefined) return undefined
+  return { address, clusterId: api.clusterId, isVerified: verified.ok }
+}
+
+/** Groups the sightings of other clusters by their ID, in a stable order. */
+function listNamesakes (ownId: string, sightings: readonly Sighting[]): Namesake[] {
+  const otherIds = new Set(sightings.map(({ clusterId }) => clusterId).filter(clusterId => clusterId !== ownId))
+  return [...otherIds].sort().map(clusterId => {
+    const matching = sightings.filter(sighting => sighting.clusterId === clusterId)
+    const addresses = [...new Set(matching.map(({ address }) => address))].sort()
+    return { clusterId, addresses, isVerified: matching.some(({ isVerified }) => isVerified) }
+  })
+}
+
+/** Reports another cluster behind the external URL. */
+export function diagnoseNamesake ({ url, clusterId: ownId }: SharedUrlQuery, other: Namesake): Finding {
+  const trust = other.isVerified ? 'It has the same CA.' : 'This cluster\'s CA does not verify it.'
+  return errorFinding('ClustersShareUrl',
+    `The external URL ${url} leads to another cluster: ${other.clusterId}, at ${other.addresses.join(', ')}. ` +
+    `${trust} This cluster is ${ownId}.`,
+    'Choose the cluster that keeps the URL, and follow "Two clusters share one URL" in docs/runbooks.md.')
+}
