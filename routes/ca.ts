@@ -3,7 +3,7 @@ import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import { isTokenExhausted } from '../src/admission/rules/ownership.ts'
 import { encodeClusterCa } from '../src/api/encoded-ca.ts'
 import { EncodedClusterCa } from '../src/api/schemas.ts'
-import { requireToken } from '../src/plugins/auth.ts'
+import { recordKeyDelivery, requireToken } from '../src/plugins/auth.ts'
 import { Problem } from '../src/plugins/problems.ts'
 
 /** Kept short because k0s retries for only ten seconds, and then reports a timeout instead of the reason. */
@@ -47,6 +47,7 @@ const routes: FastifyPluginAsyncTypebox = async app => {
         'It needs a --pki-dir that contains ca.crt, ca.key, sa.key and sa.pub',
       { retryAfterSeconds: RETRY_AFTER_SECONDS })
     }
+    await recordKeyDelivery(request)
     return encodeClusterCa(ca)
   })
 }

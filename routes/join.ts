@@ -15,7 +15,7 @@ import { urlHost } from '../src/lib/net.ts'
 import { listReasons } from '../src/lib/reasons.ts'
 import type { ClusterCa } from '../src/pki/ca-files.ts'
 import type { CertifiedKey } from '../src/pki/certificates.ts'
-import { isEntitledToCaKeys, requireToken } from '../src/plugins/auth.ts'
+import { isEntitledToCaKeys, recordKeyDelivery, requireToken } from '../src/plugins/auth.ts'
 import { createDisconnectSignal } from '../src/plugins/hold.ts'
 import { encodeJoinStatus, Problem } from '../src/plugins/problems.ts'
 import { limitOutboundProbes } from '../src/plugins/rate-limit.ts'
@@ -119,6 +119,7 @@ async function handleJoin (
       const etcdFlags = await readSharedFlags(app)
       // Check this last, because the token may have been revoked while the request was held.
       const maySendKeys = await isEntitledToCaKeys(request)
+      if (maySendKeys && (cas.etcd ?? cas.cluster) !== undefined) await recordKeyDelivery(request, joiner.node)
       const encodedCas = maySendKeys ? encodeWithKeys(cas) : encodeWithoutKeys(cas)
       return {
         ...encodedCas,

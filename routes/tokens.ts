@@ -1,7 +1,7 @@
 /** /v1beta1/tokens: remote token management for administrators. */
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import { CreateTokenRequestBody, CreateTokenResponse, NoContent, TokenList, TokenParams } from '../src/api/schemas.ts'
-import { isEntitledToCaKeys, requireToken } from '../src/plugins/auth.ts'
+import { isEntitledToCaKeys, recordKeyDelivery, requireToken } from '../src/plugins/auth.ts'
 import { Problem } from '../src/plugins/problems.ts'
 import { SIGNING_LIMIT } from '../src/plugins/rate-limit.ts'
 import { parseTokenRequest } from '../src/tokens/spec.ts'
@@ -31,6 +31,7 @@ const routes: FastifyPluginAsyncTypebox = async app => {
       throw new Problem('NoCaKeys', `token ${id} does not grant access to the CA keys. ` +
         'Use a token created with `lockkeeper token create --role admin --with-ca-keys`')
     }
+    if (caKeys) await recordKeyDelivery(request)
     const created = await tokens.create(caKeys ? { ...spec, caKeys } : spec)
     if (!created.ok && created.isUnsupported === true) throw new Problem('BadRequest', created.message)
     if (!created.ok) throw storeUnavailable(created.message)

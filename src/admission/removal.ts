@@ -212,18 +212,21 @@ function explainLockFailure (view: ClusterView, member: ObservedMember, failure:
 }
 
 /**
- * Dequeues the joiners that use a revoked token, and marks the token's unstarted members for eviction.
+ * Dequeues the joiners that use revoked tokens, and marks those tokens' unstarted members for eviction.
  * @returns false unless every such member is known to be marked
  */
-export async function cancelJoins (context: AdmissionContext, tokenId: string): Promise<boolean> {
+export async function cancelJoins (context: AdmissionContext, tokenIds: readonly string[]): Promise<boolean> {
   // Nothing repeats the cancellation, so it must survive one failed read.
   const view = await refreshForWrite(context.views) ?? await refreshForWrite(context.views)
   if (view === undefined) return false
-  const members = view.members.filter(member => !isStarted(member) && findOwner(view, member)?.tokenId === tokenId)
-  const queueEntries = view.queue.filter(entry => entry.tokenId === tokenId)
-  const eviction = { message: `token ${tokenId} was revoked`, removalRequested: true }
+  const evictions = view.members.filter(member => !isStarted(member)).flatMap(member => {
+    const tokenId = findOwner(view, member)?.tokenId
+    if (tokenId === undefined || !tokenIds.includes(tokenId)) return []
+    return recordEviction(context.deps, member, { message: `token ${tokenId} was revoked`, removalRequested: true })
+  })
+  const queueEntries = view.queue.filter(({ tokenId }) => tokenId !== undefined && tokenIds.includes(tokenId))
   const [marked] = await Promise.all([
-    Promise.all(members.map(async member => recordEviction(context.deps, member, eviction))),
+    Promise.all(evictions),
     Promise.all(queueEntries.map(async ({ leaseId }) => revokeLease(context.deps, leaseId)))
   ])
   return marked.every(({ ok }) => ok)

@@ -66,7 +66,7 @@ export async function startAdmission (
     readEtcdSettings: async () => deps.prober.readSettings(PROBE_TIMEOUT_MS),
     refreshThrottled: coalesceReads(views.refresh, THROTTLED_REFRESH_INTERVAL_MS, deps.clock, closed.signal),
     removeMember: async (id, message, timeoutMs) => removeMember(context, id, message, { timeoutMs }),
-    cancelJoins: async tokenId => cancelJoins(context, tokenId),
+    cancelJoins: async tokenId => cancelJoins(context, [tokenId]),
     setPause: async pause => setPause(deps.store, pause),
     publishReport: async report => registration.publishReport(report, views.latest()),
     async close () {

@@ -2,6 +2,7 @@
 import type { FastifyRequest } from 'fastify'
 import fp from 'fastify-plugin'
 import { isTokenExhausted } from '../admission/rules/ownership.ts'
+import { unmapIPv4 } from '../lib/net.ts'
 import { authenticateMember, isMemberToken } from '../tokens/member-secret.ts'
 import type { Authentication, TokenInfo } from '../tokens/store.ts'
 import { parseToken } from '../tokens/token.ts'
@@ -69,4 +70,16 @@ export async function isEntitledToCaKeys (request: FastifyRequest): Promise<bool
   const caller = await tokens.authenticate(getBearerToken(request) ?? '')
   if (caller.kind === 'unavailable') throw new Problem('TokenStoreUnavailable', caller.message)
   return caller.kind === 'known' && caller.token.caKeys && !isTokenExhausted(await requireView(views), caller.token)
+}
+
+/**
+ * Records that the request's token gives out the CA keys. Call it before they are sent, or passed on in a new token.
+ * @param node the name under which the caller joins
+ * @throws Problem (401) if the token has been revoked, or (503) if the record cannot be written
+ */
+export async function recordKeyDelivery (request: FastifyRequest, node?: string): Promise<void> {
+  const { id } = requireToken(request)
+  const recorded = await request.server.tokens.recordDelivery(id, { address: unmapIPv4(request.ip), node })
+  if (recorded.kind === 'unavailable') throw new Problem('TokenStoreUnavailable', recorded.message)
+  if (recorded.kind === 'invalid') throw new Problem('Unauthorized', `token ${id} was revoked`)
 }

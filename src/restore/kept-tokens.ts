@@ -14,7 +14,7 @@ import { decodeToken, isExpired, TOKENS_PREFIX } from '../tokens/record.ts'
 import type { TokenRecord } from '../tokens/record.ts'
 import type { LocalCluster } from './source.ts'
 
-/** Each kept token adds an operation to a transaction, of which etcd allows 128 by default. */
+/** Each kept token adds two operations to a transaction, of which etcd allows 128 by default. */
 export const MAX_KEPT_TOKENS = 32
 const MAX_NAMED_TOKENS = 10
 

@@ -42,6 +42,7 @@ import { createCa, MEMBER_PROFILE } from '../pki/certificates.ts'
 import type { CertifiedKey } from '../pki/certificates.ts'
 import { ensureLeaf, localPeerNames } from '../pki/leaf.ts'
 import { CLIENT_RECORDS_KEY } from '../status/clients/records.ts'
+import { DELIVERIES_PREFIX } from '../tokens/deliveries.ts'
 import { TOKENS_PREFIX } from '../tokens/record.ts'
 import { listDroppedSettings, SET_AGAIN_HINT } from './choices.ts'
 import { requireRoomForCopy } from './disk-space.ts'
@@ -200,7 +201,7 @@ async function replaceOwnKeys (
 ): Promise<EtcdResult<unknown>> {
   const { settings, keptTokenIds, hasNewCa, isIndependent } = spec
   // A token stays in place, because its seal covers the create revision and the version of its key.
-  const keptKeys = keptTokenIds.map(id => TOKENS_PREFIX + id)
+  const keptKeys = keptTokenIds.flatMap(id => [TOKENS_PREFIX + id, DELIVERIES_PREFIX + id])
   const keepsClients = !hasNewCa && !isIndependent
   if (keepsClients) keptKeys.push(CLIENT_RECORDS_KEY)
   const cleared = await deleteOwnKeys(client, keptKeys)

@@ -1,6 +1,7 @@
 /** Stores tokens in etcd under `tokens/<id>`. Secrets are hashed. A lease deletes a token after its expiry. */
 import { createDecoder } from '../admission/state/codec.ts'
 import type { Decoder } from '../admission/state/codec.ts'
+import { isUnleased } from '../admission/state/lease.ts'
 import type { Clock } from '../lib/clock.ts'
 import { fail, isOutcomeUnknown, ok } from '../lib/etcd.ts'
 import type { Compare, EtcdFailure, EtcdResult, KeyValue, Op, Store, TxnReply } from '../lib/etcd.ts'
@@ -8,12 +9,14 @@ import type { Logger } from '../lib/logger.ts'
 import { WRITE_TIMEOUT_MS } from '../lib/timeouts.ts'
 import { createTokenCache } from './cache.ts'
 import type { TokenCache } from './cache.ts'
+import { decodeDeliveries, DELIVERIES_PREFIX } from './deliveries.ts'
 import {
   computeSeal, createTokenRecord, decodeToken, deriveSealKey, isExpired, TOKENS_PREFIX, toTokenInfo
 } from './record.ts'
 import type { SealKey, StoredToken, TokenRecord } from './record.ts'
 import type {
-  Authentication, Confirmation, CreateTokenResult, ListTokensResult, RevokeTokenResult, TokenSpec, TokenStore
+  Authentication, Confirmation, CreateTokenResult, KeyRecipient, ListTokensResult, RevokeTokenResult, TokenSpec,
+  TokenStore
 } from './store.ts'
 import { formatToken, generateToken, isTokenId, parseToken, secretMatches } from './token.ts'
 
@@ -33,6 +36,7 @@ export function createEtcdTokenStore (store: Store, clock: Clock, logger: Logger
     confirm: async id => confirm(store, id, clock),
     create: async spec => create(store, spec, clock, sealKey),
     list: async () => list(store, decode, sealKey),
+    recordDelivery: async (id, recipient) => recordDelivery(store, id, recipient, clock),
     revoke: async id => revoke(store, id),
     async recordUses (listUses) {
       for (const token of cache.snapshot().filter(({ record }) => record.uses !== undefined)) {
@@ -65,6 +69,20 @@ async function confirm (store: Store, id: string, clock: Clock): Promise<Confirm
   if (!found.ok) return { kind: 'unavailable', message: formatFailure(found.failure) }
   const record = found.value && decodeToken(found.value)?.record
   return { kind: record === undefined || isExpired(record, Date.parse(clock.date())) ? 'invalid' : 'valid' }
+}
+
+async function recordDelivery (store: Store, id: string, recipient: KeyRecipient, clock: Clock): Promise<Confirmation> {
+  const found = await get(store, id)
+  if (!found.ok) return { kind: 'unavailable', message: formatFailure(found.failure) }
+  if (found.value === undefined) return { kind: 'invalid' }
+  const { key, createRevision } = found.value
+  const leaseId = isUnleased(found.value) ? undefined : found.value.leaseId
+  const value = JSON.stringify({ ...recipient, at: clock.date() })
+  // A revocation in between has reported the deliveries without this one, so it must not happen.
+  const guard = { key, createRevision }
+  const written = await runTxn(store, [{ op: 'put', key: DELIVERIES_PREFIX + id, value, leaseId }], guard)
+  if (!written.ok) return { kind: 'unavailable', message: formatFailure(written.failure) }
+  return { kind: written.value.succeeded ? 'valid' : 'invalid' }
 }
 
 /** Writes one use at a time, because the seal requires that. Stops at a conflict, or once the token is exhausted. */
@@ -127,23 +145,28 @@ export async function importToken (
 }
 
 async function list (store: Store, decode: Decoder, sealKey: SealKey | undefined): Promise<ListTokensResult> {
-  const read = await runTxn(store, [{ op: 'range', prefix: TOKENS_PREFIX }])
+  const read = await runTxn(store, [{ op: 'range', prefix: TOKENS_PREFIX }, { op: 'range', prefix: DELIVERIES_PREFIX }])
   if (!read.ok) return { ok: false, message: formatFailure(read.failure) }
-  const tokens = decode(read.value.reads[0] ?? [], decodeToken)
-  return { ok: true, tokens: tokens.map(token => toTokenInfo(token, sealKey)) }
+  const [pairs = [], deliveries = []] = read.value.reads
+  const deliveriesByKey = new Map(deliveries.map(pair => [pair.key, pair]))
+  const tokens = decode(pairs, decodeToken).map(token => ({
+    ...toTokenInfo(token, sealKey),
+    caKeyDeliveries: decodeDeliveries(deliveriesByKey.get(DELIVERIES_PREFIX + token.record.id))
+  }))
+  return { ok: true, tokens }
 }
 
 async function revoke (store: Store, id: string): Promise<RevokeTokenResult> {
   if (!isTokenId(id)) return { ok: true, existed: false }
-  const key = TOKENS_PREFIX + id
-  const deleted = await runTxn(store, [{ op: 'get', key }, { op: 'delete', key }])
+  const keys = [TOKENS_PREFIX + id, DELIVERIES_PREFIX + id]
+  const deleted = await runTxn(store, (['get', 'delete'] as const).flatMap(op => keys.map(key => ({ op, key }))))
   if (!deleted.ok) return { ok: false, message: formatFailure(deleted.failure) }
-  const [found] = deleted.value.reads[0] ?? []
+  const [found, deliveries] = deleted.value.reads.map(([pair]) => pair)
   // Revoke the lease too, because it may not expire for a long time.
   if (found !== undefined && found.leaseId !== '0') {
     await store.leaseRevoke(found.leaseId, { timeoutMs: WRITE_TIMEOUT_MS })
   }
-  return { ok: true, existed: found !== undefined }
+  return { ok: true, existed: found !== undefined, ...deliveries && { caKeyDeliveries: decodeDeliveries(deliveries) } }
 }
 
 async function runTxn (store: Store, success: readonly Op[], guard?: Compare): Promise<EtcdResult<TxnReply>> {

@@ -87,6 +87,8 @@ export function createKubernetesTokenStore (secrets: SecretsClient, clock: Clock
     revoke: async id => catchAsResult(async () => {
       return { ok: true, existed: isTokenId(id) && await secrets.remove(secretName(id)) }
     }),
+    // k0s's own join API accepts these tokens too, so a record would be incomplete.
+    recordDelivery: async () => ({ kind: 'valid' }),
     // Kubernetes tokens have no use limit.
     recordUses: async () => undefined,
     close: () => { closed.abort() }

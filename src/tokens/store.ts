@@ -4,6 +4,21 @@ import type { Result } from '../lib/result.ts'
 
 export type TokenRole = 'controller' | 'viewer' | 'admin'
 
+/** The caller to which the CA keys are sent, or which passes them on in a new token. */
+export interface KeyRecipient {
+  /** The source address of the request. */
+  readonly address: string
+  /** The name under which it joins. */
+  readonly node?: string | undefined
+}
+
+/** How often a token has given out the CA keys. A repeated request counts again. */
+export interface KeyDeliveries {
+  readonly count: number
+  /** `at` is an RFC 3339 timestamp. */
+  readonly last?: KeyRecipient & { readonly at: string } | undefined
+}
+
 /** A token's metadata. It never includes the secret. */
 export interface TokenInfo extends TokenScope {
   /** `worker` is a Kubernetes bootstrap token with no Lockkeeper role. `member` is a member secret. */
@@ -12,6 +27,8 @@ export interface TokenInfo extends TokenScope {
   readonly used: number | undefined
   /** Whether the token grants the CA keys, and therefore full control of the cluster. k0s controllers need them. */
   readonly caKeys: boolean
+  /** Set only in a list, and only by a store that records them. */
+  readonly caKeyDeliveries?: KeyDeliveries | undefined
   /** An RFC 3339 timestamp, or undefined if the token does not expire. */
   readonly expiresAt: string | undefined
   readonly createdAt: string
@@ -35,7 +52,7 @@ export type Confirmation =
  */
 export type CreateTokenResult = Result<{ token: string, info: TokenInfo }> & { readonly isUnsupported?: true }
 export type ListTokensResult = Result<{ tokens: readonly TokenInfo[] }>
-export type RevokeTokenResult = Result<{ existed: boolean }>
+export type RevokeTokenResult = Result<{ existed: boolean, caKeyDeliveries?: KeyDeliveries }>
 
 export interface TokenSpec {
   readonly role: TokenRole
@@ -55,7 +72,12 @@ export interface TokenStore {
   confirm: (id: string) => Promise<Confirmation>
   create: (spec: TokenSpec) => Promise<CreateTokenResult>
   list: () => Promise<ListTokensResult>
-  /** Deletes a token. Succeeds even if the token does not exist, or `id` is malformed. */
+  /**
+   * Records that a token is about to give out the CA keys. They may be sent only if the result is `valid`. After a lost
+   * response, the record may count a delivery that did not happen.
+   */
+  recordDelivery: (id: string, recipient: KeyRecipient) => Promise<Confirmation>
+  /** Deletes a token, and returns any deliveries. Succeeds even if the token does not exist, or `id` is malformed. */
   revoke: (id: string) => Promise<RevokeTokenResult>
   /**
    * Adds members to the `usedBy` of the tokens that have a use limit. Idempotent; the next call retries a failed write.

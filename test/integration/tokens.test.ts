@@ -74,6 +74,18 @@ t.test('`with-ca-keys: false` withholds the keys, where they are the default', a
   await createJoinToken({ dataDir }, '--description=default')
   await createJoinToken({ dataDir }, '--description=withheld', `--config=${config}`)
   const { stdout } = await lockkeeper('token', 'list', `--data-dir=${dataDir}`)
-  t.match(stdout, / yes +default$/m)
-  t.match(stdout, / no +withheld$/m)
+  t.match(stdout, / yes +none recorded +default$/m)
+  t.match(stdout, / no +none recorded +withheld$/m)
+})
+
+t.test('`token list` and `token revoke --all` show that a token has given out the CA keys', async t => {
+  const run = async (...args: string[]) => lockkeeper('token', ...args, `--data-dir=${server.dataDir}`)
+  const bearer = await createJoinToken(server, '--format=bearer', '--uses=1')
+  const id = bearer.slice(0, 6)
+  t.match(await server.request('GET', '/v1beta1/ca', bearer), { status: 200 })
+  t.match((await run('list')).stdout, new RegExp(`^${id} .* 0 of 1 .* once, to 127.0.0.1 at `, 'm'))
+
+  for (const args of [[], [id, '--all'], [id, 'no-id']]) t.has(await run('revoke', ...args), { code: 2, stdout: '' })
+  t.match(await run('revoke', '--all'), { code: 0, stdout: `token ${id} revoked; it gave out the CA keys once` })
+  t.same(JSON.parse((await run('list', '--json')).stdout), [])
 })

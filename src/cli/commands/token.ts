@@ -1,5 +1,4 @@
 import { Command, Option } from 'commander'
-import { cancelJoins } from '../../admission/removal.ts'
 import { clusterOptions } from '../../config/options.ts'
 import { httpsUrl, note, path } from '../../config/parse.ts'
 import { UsageError } from '../../lib/errors.ts'
@@ -9,16 +8,16 @@ import { toJoinToken } from '../../tokens/servers.ts'
 import { DEFAULT_TTL, parseTokenRequest } from '../../tokens/spec.ts'
 import type { TokenRequest } from '../../tokens/spec.ts'
 import type { TokenRole, TokenInfo, TokenSpec } from '../../tokens/store.ts'
-import { isTokenId } from '../../tokens/token.ts'
-import { withCluster } from '../cluster.ts'
 import { ActionCommand } from '../command.ts'
 import { jsonOption, withOptions } from '../options.ts'
 import type { JsonFlag } from '../options.ts'
 import { formatColumns } from '../output/columns.ts'
+import { formatDeliveries } from '../output/deliveries.ts'
 import { printResult } from '../output/result.ts'
 import type { TargetedFlags } from '../target.ts'
 import { withTokens } from '../token-store.ts'
 import type { TokenAccess } from '../token-store.ts'
+import { revokeCommand } from './token-revoke.ts'
 
 type TokenFormat = 'join' | 'bearer'
 
@@ -167,32 +166,10 @@ function listTokensCommand (): Command {
 
 function formatTokenTable (tokens: readonly TokenInfo[]): string {
   if (tokens.length === 0) return 'No tokens found. Create one with `lockkeeper token create`.'
-  const rows = tokens.map(({ id, role, expiresAt, uses, used, node, caKeys, description }) => {
+  const rows = tokens.map(({ id, role, expiresAt, uses, used, node, caKeys, caKeyDeliveries, description }) => {
     const usage = uses === undefined ? 'unlimited' : `${used ?? 0} of ${uses}`
-    return [id, role, expiresAt ?? 'never', usage, node ?? 'any', caKeys ? 'yes' : 'no', description ?? '']
+    const sent = formatDeliveries(caKeyDeliveries)
+    return [id, role, expiresAt ?? 'never', usage, node ?? 'any', caKeys ? 'yes' : 'no', sent, description ?? '']
   })
-  return formatColumns([['ID', 'ROLE', 'EXPIRES', 'USES', 'NODE', 'CA KEYS', 'DESCRIPTION'], ...rows])
-}
-
-function revokeCommand (): Command {
-  return new ActionCommand('revoke', { dropPrivileges: 'for-target' })
-    .argument('<id...>', 'token IDs from `lockkeeper token list`, without the secret')
-    .summary('revoke tokens, and evict any unstarted members they admitted')
-    .action(async (args: readonly string[], flags: TargetedFlags) => withTokens(flags, async ({ tokens, toError }) => {
-      // Also accept a full token or the name of its Kubernetes Secret, but never echo the secret part.
-      for (const id of args.map(arg => arg.replace(/^bootstrap-token-/, '').split('.')[0] ?? '')) {
-        if (!isTokenId(id)) throw new UsageError('invalid token ID: expected 6 characters',
-          { hint: 'See `lockkeeper token list`' })
-        const result = await tokens.revoke(id)
-        if (!result.ok) throw toError(`revoke token ${id}`, result)
-        process.stdout.write(`token ${id} ${result.existed ? 'revoked' : 'not found'}\n`)
-        // Best effort: tokens stored in Kubernetes can be revoked from a host that has no access to etcd.
-        const isCanceled = await withCluster(flags.target, async cluster => {
-          return cancelJoins({ ...cluster, replicaId: 'command line' }, id)
-        }).catch(() => false)
-        if (!isCanceled) {
-          process.stderr.write('unstarted members admitted with this token will be evicted after --start-timeout\n')
-        }
-      }
-    }))
+  return formatColumns([['ID', 'ROLE', 'EXPIRES', 'USES', 'NODE', 'CA KEYS', 'KEYS SENT', 'DESCRIPTION'], ...rows])
 }

@@ -1,7 +1,8 @@
 /** Access to the CA keys through GET /v1beta1/ca, join responses and token creation. */
 import t from 'tap'
 import { updateRecord } from '../../../src/admission/state/records.ts'
-import { memberIdFromHex } from '../../../src/lib/etcd.ts'
+import type { TokenList } from '../../../src/api/schemas.ts'
+import { fail, memberIdFromHex } from '../../../src/lib/etcd.ts'
 import { createCa } from '../../../src/pki/certificates.ts'
 import { PkiError } from '../../../src/pki/files.ts'
 import { hashSecret } from '../../../src/tokens/token.ts'
@@ -163,4 +164,36 @@ t.test('a standalone server without the cluster CA admits no joiner that would r
   t.match(await sendJoin(app, 'a', await authorize({ caKeys: true }), member), { reason: 'CaFilesUnavailable' })
   t.same(cluster.changes, [])
   t.match(await sendJoin(app, 'a', await authorize(), member), { status: 200 }, 'other joiners do not need it')
+})
+
+t.test('records each delivery of the CA keys before it sends them', async t => {
+  const { app, authorize, tokens, cluster: { store } } = await createTestApp(t, WITH_CLUSTER_CA)
+  const [withKeys, noKeys] = [await authorize({ caKeys: true, uses: 1 }), await authorize()]
+  const admin = await authorize({ role: 'admin', caKeys: true })
+  const readDeliveries = async ({ authorization }: { authorization: string }): Promise<unknown> => {
+    const listed = await app.inject({ url: '/v1beta1/tokens', headers: admin })
+    return listed.json<TokenList>().tokens.find(({ id }) => authorization.includes(`${id}.`))?.caKeyDeliveries
+  }
+  const fetchCa = async (headers: Record<string, string>) =>
+    app.inject({ url: '/v1beta1/ca', headers, remoteAddress: '::ffff:10.0.0.9' })
+
+  await fetchCa(noKeys)
+  t.same(await readDeliveries(noKeys), { count: 0 })
+  await fetchCa(withKeys)
+  t.match(await readDeliveries(withKeys), { count: 1, last: { address: /^10\.0\.0\.9$/ } })
+  t.match(await app.inject(buildJoinRequest('a', withKeys)), { statusCode: 200 })
+  t.match(await readDeliveries(withKeys), { count: 2, last: { node: 'a' } })
+  t.match(await fetchCa(withKeys), { statusCode: 200 }, 'the seal is still valid')
+  await app.inject({ method: 'POST', url: '/v1beta1/tokens', headers: admin, body: { caKeys: true } })
+  t.match(await readDeliveries(admin), { count: 1 }, 'an admin token passes the keys on')
+
+  const { failure } = fail('ambiguous', 'timed out')
+  store.injectFaults((_call, txn) => txn?.success[0]?.op === 'put' ? { failure } : undefined)
+  t.match(await fetchCa(withKeys), { statusCode: 503 }, 'no record, no keys')
+  store.injectFaults(undefined)
+
+  const id = withKeys.authorization.slice('Bearer '.length, 'Bearer '.length + 6)
+  t.match(await tokens.revoke(id), { caKeyDeliveries: { count: 3 } })
+  t.same(store.keys().filter(({ key }) => key.endsWith(id)), [])
+  t.same(await tokens.recordDelivery(id, { address: '' }), { kind: 'invalid' })
 })
