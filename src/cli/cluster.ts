@@ -16,7 +16,6 @@ import { isGuardInstalled, readK0sUnit } from '../k0s/unit.ts'
 import { LockkeeperError } from '../lib/errors.ts'
 import type { CallOptions, Store } from '../lib/etcd.ts'
 import { isLinkLost, LOST_LINK_HINT } from '../platforms/systemd/packages.ts'
-import { SYSTEMD_REMEDIES } from '../platforms/systemd/platform.ts'
 import { findBindingBlocker } from '../server/binding.ts'
 import type { ServerFile } from '../server/server-file.ts'
 import type { LocalNode } from './node.ts'
@@ -104,7 +103,9 @@ async function suggestSetup (): Promise<string> {
     return 'To protect this k0s controller, run `lockkeeper install server --k0s` as root. ' +
       `If its cluster has lost quorum or has split, first see ${QUORUM_RUNBOOK}`
   }
-  return 'Run this command on a node of the cluster, or specify its --data-dir or the cluster\'s --etcd-endpoints'
+  // A command that was interrupted early has left no trace.
+  return 'Run this command on a node of the cluster, or specify its --data-dir or the cluster\'s --etcd-endpoints. ' +
+    'If `lockkeeper install` or `lockkeeper restore` was interrupted on this host, run the same command again'
 }
 
 /** Runs `action` like {@link withClusterAccess}, and also provides a view cache and the admission policy. */

@@ -11,7 +11,7 @@ import { fileErrorRemediation } from './errors.ts'
 import { applyK0sDefaults, waitForK0sFiles } from './k0s.ts'
 import { loadProgram } from './program.ts'
 import { runProgram } from './run.ts'
-import { applySwitchVariables } from './switches.ts'
+import { addDryRunRefusal, applySwitchVariables } from './switches.ts'
 
 async function main (): Promise<void> {
   // Treat empty variables as unset, so that `LOCKKEEPER_X: ${X:-}` works in a Compose file.
@@ -40,6 +40,7 @@ async function prepare (command: Command): Promise<void> {
     const { checkPodVolume } = await import('./current-pod.ts')
     await checkPodVolume()
   }
+  const requireRealRun = addDryRunRefusal(command)
   applySwitchVariables(command, process.env)
   await applySharedDryRun(command, process.env)
   if (!resolvesOptions) {
@@ -47,6 +48,7 @@ async function prepare (command: Command): Promise<void> {
     await waitForK0sFiles(command)
     await applyK0sDefaults(command)
   }
+  requireRealRun()
   const flags = command.opts<ClusterFlags>()
   if (dropPrivileges === 'for-target') {
     const { resolveTarget } = await import('./target.ts')

@@ -174,8 +174,9 @@ async function processTarget (request: TargetRequest, run: Command): Promise<Res
     throw new UsageError('cannot use --etcd-version for `lockkeeper run`',
       { hint: 'Set LOCKKEEPER_ETCD_BINARY for both commands' })
   }
-  if (request.flags.binDir !== undefined) throw new UsageError('cannot use --bin-dir for `lockkeeper run`',
-    { hint: 'Omit it' })
+  if (request.flags.binDir !== undefined) {
+    throw new UsageError('cannot use --bin-dir for `lockkeeper run`', { hint: 'Omit it' })
+  }
   // Import lazily, so that the help appears without first loading Fastify.
   const { openProcessHost } = await import('../platforms/process/restore.ts')
   const configured = run.opts<Omit<RunFlags, 'etcdFlags'> & Partial<Pick<RunFlags, 'etcdFlags'>>>()

@@ -8,6 +8,12 @@ import { variableName } from '../config/options.ts'
 import { parseBoolean, rejectValue } from '../config/parse.ts'
 import { UsageError } from '../lib/errors.ts'
 
+/** These commands change nothing in the cluster, or run a node, which must always start. */
+const IGNORING_DRY_RUN = [
+  'status', 'health', 'doctor', 'list', 'show', 'backup', 'completion',
+  'run', 'serve', 'join', 'guard', 'sync', 'handover', 'recover', 'bootstrap', 'stage-restore'
+]
+
 /** Reports whether an option takes no value. */
 export function isSwitch (option: Option): boolean {
   return !option.required && !option.optional
@@ -46,6 +52,21 @@ export function setSwitch (command: Command, option: Option, text: string, sourc
   const conflict = command.options.find(other => isInEffect(command, other) && conflicts(option, other))
   if (isOn && conflict !== undefined) rejectValue(`It cannot be used with --${conflict.name()}.`)
   command.setOptionValueWithSource(option.attributeName(), isOn ? !option.negate : valueWhenOff(option), source)
+}
+
+/**
+ * Lets the environment and the config file ask for a dry run of a command that has none.
+ * @returns a function that throws UsageError if they have
+ */
+export function addDryRunRefusal (command: Command): () => void {
+  const hasDryRun = command.options.some(option => option.name() === 'dry-run')
+  if (hasDryRun || IGNORING_DRY_RUN.includes(command.name())) return () => undefined
+  command.option('--dry-run')
+  return () => {
+    if (command.getOptionValue('dryRun') !== true) return
+    throw new UsageError(`\`${command.name()}\` has no dry run, but the environment or the config file asks for one`,
+      { hint: 'To make the change, set LOCKKEEPER_DRY_RUN=false' })
+  }
 }
 
 /** commander stores `--no-x` as `x: false`, and its absence as `x: true`. */

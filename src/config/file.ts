@@ -15,7 +15,11 @@ export type ConfigValues = Readonly<Record<string, unknown>>
 export async function readConfigFile (path: string): Promise<Document> {
   const { isMap, parseAllDocuments, parseDocument } = await import('../lib/yaml.ts')
   try {
-    const text = await readTextFile(path)
+    // YAML allows a CR alone as a line break, but the parser does not.
+    const text = (await readTextFile(path)).replace(/\r(?!\n)/g, '\n')
+    if (/^```/m.test(text)) throw new Error('it has a Markdown fence. Remove the lines that start with ```')
+    // The parser would take it for part of a name or a value, where it is invisible.
+    if (text.replace(/#.*/g, '').includes('\u00A0')) throw new Error('it has a no-break space. Replace that with a space')
     // Warnings quote an excerpt of the file, which may be part of a token.
     const options = { logLevel: 'silent' } as const
     const documents = parseAllDocuments(text, options)

@@ -37,7 +37,7 @@ export async function runHostChecks (platform: Platform): Promise<Finding[]> {
   findings.push(...diagnoseDisk(etcdDir, await readFreeSpace(etcdDir)))
   if (isBound) findings.push(...diagnoseAddress(member.peerUrl, remedies))
   if (isActive(member) && await isUnrecognized(platform, member)) {
-    const { message, remediation } = describeUnrecognized(member)
+    const { message, remediation } = describeUnrecognized(platform, member)
     findings.push(errorFinding('HostUnrecognized', `${message}.`, `${remediation}.`))
   }
   if (member?.isBehindNat === true && exitError === undefined) {

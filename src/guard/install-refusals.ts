@@ -41,7 +41,9 @@ const SUMMARIES: Readonly<Record<InstallRefusal['reason'], string>> = {
 /** Explains a refusal. If the install succeeded, k0sctl could reset this host. */
 export function explainInstallRefusal (refusal: InstallRefusal, host: RefusedHost): Message {
   const runbook = '"If k0sctl reports a controller that does not run" in docs/k0s-runbooks.md'
-  return { summary: SUMMARIES[refusal.reason], evidence: listEvidence(refusal, host), runbook }
+  const hasData = refusal.reason === 'NoQuorum' || refusal.reason === 'MemberRemoved'
+  const hint = hasData ? 'Before you give up any data, follow "Compare the data" in docs/k0s-runbooks.md' : undefined
+  return { summary: SUMMARIES[refusal.reason], evidence: listEvidence(refusal, host), hint, runbook }
 }
 
 /** Formats the warning after an install that has succeeded, although the guard would refuse to start k0s as it is. */

@@ -1,7 +1,7 @@
 /**
  * Explains why a k0s controller does not run: a refusal of the start guard, or the removal of its member.
  *
- * An operator may follow a hint on every controller in turn. So none creates a cluster; only the runbook has such steps.
+ * An operator may follow a hint on every controller in turn. So only the runbook has steps that create a cluster.
  */
 import { GUARD_DIR } from '../k0s/record.ts'
 import { REJOIN_RUNBOOK } from '../k0s/runbooks.ts'
@@ -40,7 +40,8 @@ export function explainRefusal (refusal: StartRefusal, k0sDir: string): Message 
       return explain('this controller has been an etcd member, but its data is missing. Joining again with its old ' +
         'token would replace that member')
     case 'RecordMissing':
-      return explain(`this controller has no etcd data, and the record of its past in ${GUARD_DIR} is missing or damaged`)
+      return explain(`this controller has no etcd data, and the record of its past in ${GUARD_DIR} is missing or ` +
+        'damaged')
     case 'RecordUnwritable':
       return explain(`cannot record this start in ${GUARD_DIR}: ${refusal.message}`, 'Make that directory writable. ' +
         `If k0s's unit sets ProtectSystem=, add ReadWritePaths=-${GUARD_DIR} under [Service]`)

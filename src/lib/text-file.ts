@@ -21,8 +21,9 @@ export async function readText (stream: AsyncIterable<Buffer>, name: string): Pr
   let size = 0
   for await (const chunk of stream) {
     size += chunk.length
-    if (size > MAX_BYTES) throw new LockkeeperError(`${name} is larger than 1 MiB`,
-      { hint: 'Check that it is the right file' })
+    if (size > MAX_BYTES) {
+      throw new LockkeeperError(`${name} is larger than 1 MiB`, { hint: 'Check that it is the right file' })
+    }
     chunks.push(chunk)
   }
   return legacyHookDecode(Buffer.concat(chunks))

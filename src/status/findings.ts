@@ -281,7 +281,8 @@ function diagnoseSoleVoter (view: ClusterView): Finding[] {
 /** Reports a running voter's peer URL. etcd keeps that URL when the flags change, as in a migration to TLS. */
 export function diagnosePeerUrl (view: ClusterView, voter: ObservedMember): Finding {
   const problem = PEER_URL_PROBLEMS[voter.peer] ?? 'is unreachable'
-  const message = `${formatMember(voter)} responds to clients, but its peer URL ${voter.peerUrls.join(', ')} ${problem}.`
+  const urls = voter.peerUrls.join(', ')
+  const message = `${formatMember(voter)} responds to clients, but its peer URL ${urls} ${problem}.`
   return errorFinding('PeerUrlUnreachable', message, adviseOnPeerUrl(view, voter))
 }
 
@@ -291,8 +292,10 @@ function adviseOnPeerUrl (view: ClusterView, voter: ObservedMember): string {
   if (voter.resolvesToLoopback === true) return `${LOOPBACK_HINT} ${PEER_URL_RUNBOOK}`
   if (blocked.length >= 2 && blocked.includes(voter)) return `${CUT_OFF_HINT} ${PEER_URL_RUNBOOK}`
   if (view.isK0s && voter.isUnreachableLocally === true) return K0S_NAT_HINT
-  return 'If that URL differs from the member\'s `--listen-peer-urls`, run ' +
-    `\`etcdctl member update ${hexId(voter.id)} --peer-urls=URL\`. ${PEER_URL_RUNBOOK}`
+  const condition = voter.isUnreachableLocally === true
+    ? 'That URL may be meant only for other containers, or for hosts beyond a NAT. If it is wrong'
+    : 'If that URL differs from the member\'s `--listen-peer-urls`'
+  return `${condition}, run \`etcdctl member update ${hexId(voter.id)} --peer-urls=URL\`. ${PEER_URL_RUNBOOK}`
 }
 
 function describeSlowVoter ({ probeTimeoutMs }: ClusterView, voter: ObservedMember): string {

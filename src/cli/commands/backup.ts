@@ -71,8 +71,9 @@ Examples:
 
 async function checkDestination (file: string): Promise<void> {
   if (file === STDOUT) {
-    if (process.stdout.isTTY) throw new UsageError('cannot back up to stdout: it is a terminal',
-      { hint: 'Pipe it to a program' })
+    if (process.stdout.isTTY) {
+      throw new UsageError('cannot back up to stdout: it is a terminal', { hint: 'Pipe it to a program' })
+    }
     return
   }
   // The rename would replace a device such as /dev/null, or a link such as /dev/stdout.

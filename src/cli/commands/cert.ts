@@ -58,8 +58,9 @@ async function readRecords (store: Store): Promise<readonly ClientRecord[]> {
   const latest = await readLatestClientRecords(store)
   if (latest.ok) return latest.records
   const local = await readClientRecords(store)
-  if (!local.ok) throw new LockkeeperError(`cannot list the certificates: ${local.message}`,
-    { hint: READ_FAILURE_HINT })
+  if (!local.ok) {
+    throw new LockkeeperError(`cannot list the certificates: ${local.message}`, { hint: READ_FAILURE_HINT })
+  }
   printWarning('etcd did not confirm its quorum, so this list may be out of date')
   return local.records
 }

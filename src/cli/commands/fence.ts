@@ -150,8 +150,9 @@ async function publishNotice (
   const record = signRecord(notice, addresses, ownKey)
   await saveRecords(memberDir, member, [record])
   const stored = await putFenceRecord(cluster.deps.store, record)
-  if (!stored.ok) throw new LockkeeperError(`cannot store the fence: ${stored.failure.message}`,
-    { hint: 'Run this command again' })
+  if (!stored.ok) {
+    throw new LockkeeperError(`cannot store the fence: ${stored.failure.message}`, { hint: 'Run this command again' })
+  }
 }
 
 async function readKeeper (cluster: Cluster): Promise<Keeper> {
@@ -179,8 +180,9 @@ async function locateTarget (
   cluster: Cluster, { memberDir, member }: Keeper, clusterId: string, { hosts }: StopOptions
 ): Promise<Target> {
   const ownId = member.clusterId
-  if (clusterId === ownId) throw new UsageError(`cannot fence ${ownId}: it is this cluster`,
-    { hint: 'Run this on the other one' })
+  if (clusterId === ownId) {
+    throw new UsageError(`cannot fence ${ownId}: it is this cluster`, { hint: 'Run this on the other one' })
+  }
   const state = await readClusterFences(cluster, ownId)
   const previous = state.records.find(({ notice }) => notice.clusterId === clusterId)
 

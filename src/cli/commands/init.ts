@@ -54,8 +54,9 @@ Examples:
 `)
   return withOptions(command, [jsonOption(), ...initOptions()]).action(async (flags: InitFlags & JsonFlag) => {
     const { tokenArgument, etcdFlags } = parseOperands(command)
-    if (tokenArgument !== undefined) throw new UsageError('`init` takes no arguments',
-      { hint: 'Put etcd flags after --' })
+    if (tokenArgument !== undefined) {
+      throw new UsageError('`init` takes no arguments', { hint: 'Put etcd flags after --' })
+    }
     if (currentPod !== undefined) {
       throw new UsageError('cannot run `init` in a pod of the Helm chart: the pods create their cluster by themselves',
         { hint: 'If they have not, their events say why' })

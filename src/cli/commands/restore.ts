@@ -111,8 +111,9 @@ function parseSource (
 ): { readonly file: string | undefined, readonly etcdFlags: readonly string[] } {
   const etcdFlags = listTrailingArgs()
   const [file, ...excess] = args.slice(0, args.length - etcdFlags.length)
-  if (excess.length > 0) throw new UsageError('too many arguments: expected one backup',
-    { hint: 'Put etcd flags after --' })
+  if (excess.length > 0) {
+    throw new UsageError('too many arguments: expected one backup', { hint: 'Put etcd flags after --' })
+  }
   const hasBackup = file !== undefined
   if (hasBackup === isFromLocalData) throw new UsageError('specify either a backup or --from-local-data')
   return { file, etcdFlags }

@@ -41,8 +41,9 @@ Examples:
 `)
   return withOptions(command, runOptions()).action(async () => {
     const { tokenArgument, etcdFlags } = parseOperands(command)
-    if (tokenArgument !== undefined) throw new UsageError('`run` takes no arguments',
-      { hint: 'Use --token-file for the token' })
+    if (tokenArgument !== undefined) {
+      throw new UsageError('`run` takes no arguments', { hint: 'Use --token-file for the token' })
+    }
     if (command.opts<RunFlags>().dev === true) setOptionIfUnset(command, 'listen', DEV_LISTEN)
     const shutdown = new AbortController()
     onInterrupt(() => { shutdown.abort() })

@@ -105,7 +105,7 @@ async function change (cluster: Cluster, update: (current: Settings) => StoredSe
     if (updated['external-url'] !== omitUnsafe(updated)['external-url']) {
       throw new UsageError('cannot set external-url: either the cluster CA does not permit that name, or it also ' +
         'issues etcd\'s certificates, so any member could redirect tokens',
-        { hint: 'Pass --external-url to each server instead' })
+      { hint: 'Pass --external-url to each server instead' })
     }
     // Keep the settings that only a newer version of Lockkeeper knows.
     const unknown = Object.fromEntries(Object.entries(stored).filter(([name]) => !isKnown(name)))

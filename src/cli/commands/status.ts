@@ -115,8 +115,9 @@ async function printPageLink (flags: StatusFlags): Promise<void> {
   await withTokens(flags, async ({ tokens, node }) => {
     // A browser trusts public CAs too, so a URL from etcd would let any etcd client collect the token.
     const url = flags.externalUrl ?? node?.overrides['external-url'] ?? node?.configuredUrl
-    if (url === undefined) throw new LockkeeperError('cannot determine the server URL',
-      { hint: 'Specify it with --external-url' })
+    if (url === undefined) {
+      throw new LockkeeperError('cannot determine the server URL', { hint: 'Specify it with --external-url' })
+    }
     const description = 'lockkeeper status --open'
     const created = await tokens.create({ role: 'viewer', ttlMs: PAGE_TOKEN_TTL_MS, description })
     process.stdout.write(`${sanitize(url)}/${created.ok ? `#${created.token}` : ''}\n`)

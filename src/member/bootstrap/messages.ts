@@ -91,7 +91,7 @@ function explain (evidence: HostEvidence, { remedies, remediesFor }: BootstrapRe
     case 'foreign-data':
       return {
         finding: `${evidence.dir} has the data of an etcd that Lockkeeper did not run`,
-        remediation: 'To add members to that etcd, attach to it with `lockkeeper serve --etcd-endpoints`'
+        remediation: 'Leave that etcd as it is. To add members to it, attach with `lockkeeper serve --etcd-endpoints`'
       }
     case 'package-data':
       return {

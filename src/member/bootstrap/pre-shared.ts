@@ -113,7 +113,8 @@ async function lockDirectory (pkiDir: string): Promise<() => void> {
     const release = await tryLockDirectory(pkiDir)
     return { ok: release !== undefined, release }
   }, LOCK_POLLING)
-  if (release === undefined) throw new LockkeeperError(`another process is using ${pkiDir}`,
-    { hint: 'Wait for it to finish' })
+  if (release === undefined) {
+    throw new LockkeeperError(`another process is using ${pkiDir}`, { hint: 'Wait for it to finish' })
+  }
   return release
 }

@@ -84,7 +84,7 @@ export async function renewCas (memberDir: MemberDir, offered: readonly OfferedC
   if (foreign !== undefined) {
     throw new RefusedError(`cannot renew the CA: ${foreign.file} has another key or subject than the ` +
       cas.map(formatCa).join(' and the '),
-      { code: 'CaNotRenewable', hint: 'To replace a CA, see "Lock out a compromised host" in docs/backup.md' })
+    { code: 'CaNotRenewable', hint: 'To replace a CA, see "Lock out a compromised host" in docs/backup.md' })
   }
   const renewed: string[] = []
   for (const ca of cas) {
@@ -113,12 +113,14 @@ export async function requireCasInstalled (memberDir: MemberDir, offered: readon
   const cas = await readMemberCas(memberDir)
   const problem = '--pki-dir applies only to a new cluster'
   const foreign = findForeignCa(cas, offered)
-  if (foreign !== undefined) throw new UsageError(`${problem}, and ${foreign.file} is not a CA of this one`,
-    { hint: 'Omit it' })
+  if (foreign !== undefined) {
+    throw new UsageError(`${problem}, and ${foreign.file} is not a CA of this one`, { hint: 'Omit it' })
+  }
   const isRenewed = cas.some(({ cert }) =>
     offered.some(({ bundle }) => expiresAfter(findLatestVersion(cert, bundle) ?? cert, cert)))
-  if (isRenewed) throw new UsageError(problem,
-    { hint: 'To install the renewed CA, pass it to `lockkeeper cert renew-ca`' })
+  if (isRenewed) {
+    throw new UsageError(problem, { hint: 'To install the renewed CA, pass it to `lockkeeper cert renew-ca`' })
+  }
 }
 
 /** Replaces each of the member's copies of a CA for which `bundles` have a version that expires later. */

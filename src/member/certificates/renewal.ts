@@ -101,7 +101,7 @@ export async function renewCertificate (
   const failure = await renewLeaf(platform, member, trigger, { port: 'peer', names, isUrgent }) ??
     await renewLeaf(platform, member, trigger, { port: 'client', names: localNames([]), isUrgent: false })
   if (decision.kind !== 'unrecognized') return failure
-  const { message, remediation } = describeUnrecognized(member)
+  const { message, remediation } = describeUnrecognized(platform, member)
   const refusal = `refusing to add this host's address to the peer certificate. ${message}. ${remediation}`
   if (failure === undefined) return { message: refusal, isUsable: true }
   return { ...failure, message: `${failure.message}\n${refusal}` }

@@ -53,7 +53,7 @@ export function checkPeerPortIsDedicated (config: MemberConfig): void {
   if (sharedPort === undefined) return
   throw new MemberUsageError('PortInUse', `cannot use port ${sharedPort} for the peer URL ${config.peerUrl}: this ` +
     'member serves clients or metrics on that port',
-    { hint: `Set --peer-url to a port of its own, usually ${PEER_PORT}` })
+  { hint: `Set --peer-url to a port of its own, usually ${PEER_PORT}` })
 }
 
 /**

@@ -19,7 +19,7 @@ export async function listOwnAddresses (externalUrl: string | undefined, route?:
   if (kind === 'known') return addresses
   throw new MemberUsageError('PeerURLRequired', `cannot choose a peer URL: any of ${addresses.join(', ')} may be a ` +
     'virtual address',
-    { hint: 'Set --peer-url to https://ADDRESS:2380, with the address that always stays on this host' })
+  { hint: 'Set --peer-url to https://ADDRESS:2380, with the address that always stays on this host' })
 }
 
 /** Returns the best of {@link listOwnAddresses}, or loopback on a host without a network. */

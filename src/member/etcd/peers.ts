@@ -45,7 +45,7 @@ async function findTlsError (client: EtcdHttpClient, peerTls: PortTls, url: stri
   if (response === 'unidentified') {
     return new JoinError('CertificateRejected', `cannot join: ${url} rejected this member's certificate ` +
       `(${peerTls.cert ?? 'none configured'})`,
-      { hint: 'Use a certificate that the cluster\'s CA issued for this host' })
+    { hint: 'Use a certificate that the cluster\'s CA issued for this host' })
   }
   if (response?.isVerified !== false || response.tlsError === undefined) return undefined
   return new JoinError('PeerUntrusted', `cannot verify ${url} against ${peerTls.ca ?? 'the system CAs'}: ` +

@@ -17,7 +17,8 @@ export const RESTORE_RECORD_FILE = 'restore.json'
 
 /** The remedy for a half-applied restore. Only `restore` can put such files in order, even to abandon them. */
 export const HALF_APPLIED_HINT = 'To finish it, run the same `lockkeeper restore` command again. To keep the old ' +
-  'cluster instead, see "If the restore does not finish" in docs/backup.md'
+  'cluster instead, first make sure that it is serving and reachable from here, and omit any --force. The restore ' +
+  'then leaves that cluster alone, and this host can rejoin it'
 
 const RESTORE_RECORD = {
   type: 'object',

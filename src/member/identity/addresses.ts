@@ -8,10 +8,8 @@ import { subjectAltNames } from '../../pki/certificates.ts'
 import { readFileIfExists } from '../../pki/files.ts'
 import type { ClientCredentials } from '../../pki/tls.ts'
 import { loadMemberOptions } from '../etcd/access.ts'
-import type { FenceExplanation } from '../fencing/messages.ts'
 import { probeQuorum } from '../fencing/state.ts'
 import type { Platform } from '../platform.ts'
-import type { Remedies } from '../remedies.ts'
 import type { MemberDir } from '../state/directory.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
 import { ignoreUnreadableData } from '../storage/data-file.ts'
@@ -42,15 +40,16 @@ export async function isUnrecognized (platform: Platform, member: AdmittedMember
   return kind === 'unrecognized'
 }
 
-/** Explains that this host is, or may be, a copy. No remedy in the runbook has an effect on the original member. */
-export function describeUnrecognized ({ node, peerUrl, original }: AdmittedMember): FenceExplanation {
+/** Explains that this host is, or may be, a copy. The remediation has no effect on the original member. */
+export function describeUnrecognized (
+  { remedies }: Platform, { node, memberId, peerUrl, original }: AdmittedMember
+): { readonly message: string, readonly remediation: string } {
   const message = original === undefined
     ? `This host may be a copy of ${node}: the other members reject its address, and do not find it at ${peerUrl}`
     : `This host has a copy of ${node}, which was found running at ${original.url}`
-  const remediation = original === undefined
-    ? `If it is the only ${node}, make that URL lead here from the other hosts. Otherwise shut it down`
-    : 'Shut down the host that is the copy'
-  return { message, remediation: `${remediation}. See "A member's machine was cloned" in docs/runbooks.md` }
+  const remediation = 'To make a copy a new member, give it its own host name, --name and --peer-url, and ' +
+    `${remedies.replace(memberId)}. See "A member's machine was cloned" in docs/runbooks.md`
+  return { message, remediation }
 }
 
 /** Returns the names in a certificate file, or none if it is missing or corrupt, which its renewal reports. */

@@ -138,7 +138,7 @@ export async function reconcileAddress (
   if (original !== 'none') {
     throw new MemberUsageError('DataCloned', `cannot move ${stored.name}: it is already running at ` +
       `${oldUrls.join(', ')}, and the data on this host is a copy`,
-      { hint: replaceHint(stored.id, context.platform.remedies) })
+    { hint: replaceHint(stored.id, context.platform.remedies) })
   }
   context.onEvent({ kind: 'peer-url-changed', node: member.node, from: registeredUrl, to: peerUrl })
   return { ...withPeerUrl(member, peerUrl), previousPeerUrl: registeredUrl, movedFrom: settledUrl }

@@ -79,7 +79,7 @@ export async function leaveCluster (platform: Platform, options: WaitOptions): P
 
 async function rejectIfCopy (platform: Platform, member: AdmittedMember): Promise<void> {
   if (!await isUnrecognized(platform, member)) return
-  const { message, remediation } = describeUnrecognized(member)
+  const { message, remediation } = describeUnrecognized(platform, member)
   throw new MemberUsageError('DataCloned', 'refusing to leave', { evidence: [message], hint: remediation })
 }
 

@@ -56,7 +56,7 @@ export async function listPreferredMembers (
   if (kind === 'prefer') return names
   throw new MemberUsageError('MemberAmbiguous', 'cannot select a member: several are stopped, and none has this ' +
     '--peer-url',
-    { hint: `To move one, set --name to ${names.join(' or ')}. To add a member, set --name to a new name` })
+  { hint: `To move one, set --name to ${names.join(' or ')}. To add a member, set --name to a new name` })
 }
 
 /**

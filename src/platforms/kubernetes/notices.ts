@@ -12,7 +12,6 @@ import { readFileIfExists } from '../../pki/files.ts'
 import type { Claim } from './claim.ts'
 import type { PodContext } from './context.ts'
 import type { ReleaseObjects } from './objects.ts'
-import { formatReplacePod } from './pod.ts'
 import { closeClaim, decideClaimFence, decideRunningPod, listNotices } from './rules.ts'
 import type { NoticeFacts } from './rules.ts'
 

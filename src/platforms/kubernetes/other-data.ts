@@ -85,8 +85,8 @@ export async function explainUnwritableVolume (pod: Pod, memberDir: MemberDir): 
   if (!isDenied && !isDeleted) return undefined
   return {
     message: 'this volume has no member, and this pod cannot write to it',
-    remediation: 'Check that its disk is mounted, and is writable for the IDs in `podSecurityContext`. Only if its ' +
-      `directory was wiped, and the data is gone, run ${formatReplacePod(pod)}, which deletes the volume`
+    remediation: 'If its disk is not mounted, mount it, and delete this pod. If it is new, make it writable for the ' +
+      `IDs in \`podSecurityContext\`. Only if the data is gone, run ${formatReplacePod(pod)}, which deletes the volume`
   }
 }
 

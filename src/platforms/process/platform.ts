@@ -50,7 +50,8 @@ function createRemedies (memberDir: MemberDir, command: ProcessCommand, options:
   const runWith = (...more: string[]): string => `run \`${['lockkeeper', command, ...options, ...more].join(' ')}\``
   // The option names the member, because a service manager may repeat it at every start.
   const replace = (memberId = UNKNOWN_MEMBER_ID): string => `${runWith('--move-aside', memberId, '--token-file -')} ` +
-    `with its other options, and a token from \`lockkeeper token create\` on a running node (${OLD_DATA_NOTE})`
+    'with its other options (get the token from `lockkeeper token create --data-dir DIR` on a running node, where ' +
+    `DIR is that node's data directory; ${OLD_DATA_NOTE})`
   const start = `${runWith()}, with the same options as before`
   return {
     start,

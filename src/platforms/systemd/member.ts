@@ -352,7 +352,7 @@ async function requireSpaceForEtcd (memberDir: MemberDir): Promise<void> {
   if (freeBytes >= MIN_FREE_BYTES) return
   throw new UsageError(`etcd needs ${formatSize(MIN_FREE_BYTES)} to start, but ${memberDir.path} has only ` +
     `${formatSize(freeBytes)} available`,
-    { code: 'InsufficientDiskSpace', hint: 'Free up disk space, or use a different --data-dir' })
+  { code: 'InsufficientDiskSpace', hint: 'Free up disk space, or use a different --data-dir' })
 }
 
 /** Checks that the options fit the data that is already on this host. */

@@ -192,7 +192,7 @@ async function requireOptionsFitCluster (
   const options = keptOptions.map(name => `--${name}`).join(' and ')
   throw new UsageError(`cannot keep ${options} from the installed server: --etcd-endpoints leads to another cluster ` +
     'than the one that it has served',
-    { hint: `Pass ${options} for the new cluster, or add --defaults, and pass only the options that it needs` })
+  { hint: `Pass ${options} for the new cluster, or add --defaults, and pass only the options that it needs` })
 }
 
 /** An operator who passes --pki-dir again with new endpoints has decided that its CAs are for that cluster too. */
@@ -415,8 +415,9 @@ async function checkMemberServerPort ({ listen: { host, port } }: ServeFlags, da
   if (code === undefined) return
   const failure = `the join API cannot listen on port ${port}`
   const file = configPath('server')
-  if (code !== 'EADDRINUSE') throw new UsageError(`${failure}: ${code}`,
-    { hint: `Correct its listen address, as kept in ${file}` })
+  if (code !== 'EADDRINUSE') {
+    throw new UsageError(`${failure}: ${code}`, { hint: `Correct its listen address, as kept in ${file}` })
+  }
   if (port === await readCurrentPort(dataDir)) return
   throw new UsageError(`${failure}: address already in use`, {
     evidence: [`\`ss -ltnp sport = ${port}\` shows by which program`],

@@ -53,8 +53,9 @@ export function requireSystemd (): void {
     throw new UsageError('cannot manage services: this host does not run systemd',
       { hint: 'Configure your service manager to run `lockkeeper run` instead' })
   }
-  if (process.getuid?.() !== 0) throw new UsageError('managing services requires root',
-    { hint: 'Run this command with sudo' })
+  if (process.getuid?.() !== 0) {
+    throw new UsageError('managing services requires root', { hint: 'Run this command with sudo' })
+  }
 }
 
 /**

@@ -49,7 +49,7 @@ const FORCE_HINT = 'If this member cannot be repaired, run `lockkeeper member re
 const FLAG_HINT = `If k0sctl or another tool starts k0s, remove ${DISABLE_JOIN_API_FLAG} from its configuration ` +
   'too, or this controller will be left without a join API.'
 const STOP_HINT = 'k0s has no etcd data, so it was stopped. Its next start, also at boot, can create a new cluster. ' +
-  'If its data is on a disk that is not mounted, mount that first. To join a cluster without Lockkeeper, run ' +
+  'If its data is on a disk that is not mounted, mount it. To join a cluster, run ' +
   `\`k0s reset\`, \`k0s install controller\` with a token, and \`systemctl start ${K0S_SERVICE}\`.`
 const DATA_DIR_HINT = 'etcd has its own data-dir, so k0s may ask to join again at its next start. To prevent that, ' +
   'remove the token from its unit.'

@@ -22,7 +22,7 @@ t.test('a cluster that advertises localhost on both ports', async t => {
   const { id } = (await readMachineStatus(theirs)).members[0]!
 
   const refused = await install(second, `member ${await createToken(theirs)}`)
-  t.match(refused.last?.message, /--listen-peer-urls=http:..HOST:2380.*member update ID --peer-urls=http:..HOST:2380/)
+  t.match(refused.last?.message, '"The members are on loopback" in docs/runbooks.md')
   await runTheirEtcd(theirs, { ...variables, LISTEN_PEER_URLS: peerUrl })
   await theirs.mustRun(`etcdctl member update ${id} --peer-urls=${peerUrl}`)
   for (const machine of [second, third]) {

@@ -287,10 +287,9 @@ export function findCommand (remedy: string, prefix: string): string {
   return found
 }
 
-/** Runs a remedy's command for a token on `healthy`, and saves the output in the token file of `subject`. */
-export async function renewToken (subject: Controller, healthy: Controller, remedy: string): Promise<void> {
-  const token = await healthy.mustRun(`${findCommand(remedy, 'k0s token create')} 2> /dev/null`)
-  await saveToken(subject, token.trim())
+/** Creates a token on `healthy`, and saves it in the token file of `subject`. */
+export async function renewToken (subject: Controller, healthy: Controller): Promise<void> {
+  await saveToken(subject, await createToken(healthy))
 }
 
 /** Adds the token file to k0s's command line, as `systemctl edit --full` would, but without reloading systemd. */

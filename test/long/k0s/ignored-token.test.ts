@@ -31,7 +31,7 @@ t.test('the installer warns and succeeds, and k0s starts in its own cluster', as
   await stopK0s(loner)
   await installK0s({ ...loner, flags: '--force' }, token)
   const output = await loner.mustRun(INSTALL_LOCKKEEPER)
-  t.match(output, /^warning: .*"Rejoin a controller"/m)
+  t.match(output, /^warning: .*"k0s ignores its token"/m)
   t.notOk(output.includes(token))
   await startK0s(loner)
   t.equal(await waitForKubernetes(loner), ownUid)
@@ -41,7 +41,7 @@ t.test('both commands warn while k0s runs, and doctor passes', async t => {
   await waitForProtection(loner)
   t.strictSame(await listWarningCommands(), ['doctor', 'install'])
   const output = await loner.mustRun('lockkeeper doctor')
-  t.match(output, /^WARNING +\[K0sTokenIgnored\].*\n.*"Rejoin a controller"/m)
+  t.match(output, /^WARNING +\[K0sTokenIgnored\].*\n.*"k0s ignores its token"/m)
   t.notOk(output.includes(token))
 })
 

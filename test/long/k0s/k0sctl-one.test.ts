@@ -3,7 +3,7 @@ import t from 'tap'
 import type { Test } from 'tap'
 import { buildExecutable } from '../../support/executable.ts'
 import {
-  findCommand, hashCa, INSTALL_LOCKKEEPER, installK0s, startK0s, stopK0s, UNUSED_COMPONENTS, waitForKubernetes,
+  hashCa, INSTALL_LOCKKEEPER, installK0s, startK0s, stopK0s, UNUSED_COMPONENTS, waitForKubernetes,
   waitForProtection, waitForRefusal, waitForStatus
 } from './helpers.ts'
 import type { Controller } from './helpers.ts'
@@ -11,9 +11,10 @@ import {
   bootForK0sctl, DATA_MISSING, expectFailedHook, OTHER_DATA_DIR, removeUnit, resetAndUploadCa, WAL_ELSEWHERE
 } from './k0sctl.ts'
 import type { Changes } from './k0sctl.ts'
+import { followSection } from './runbook.ts'
 
 const ETCD_DIR = '/var/lib/k0s/etcd'
-const STORAGE_CHANGED = 'no longer configured to run etcd. Revert spec.storage, and remove --single.'
+const STORAGE_CHANGED = 'no longer configured to run etcd. Revert spec.storage, and remove --single'
 
 buildExecutable()
 const { controllers, k0sctl } = await bootForK0sctl(t, 1)
@@ -116,9 +117,9 @@ t.test('a refusal is remembered together with the flags of a unit that is then r
   await startK0s(controller)
   await waitForRefusal(controller, /no longer configured to use/)
   await expectRefusal(t, WAL_ELSEWHERE, parentDir)
-  const { output: remedy } = await controller.run(INSTALL_LOCKKEEPER)
-  await controller.mustRun(`${findCommand(remedy, 'k0s install controller')},${UNUSED_COMPONENTS.join(',')}`)
-  await controller.mustRun(findCommand(remedy, 'systemctl start'))
+  const targets = { 'On every stopped controller that has its etcd data': [controller] }
+  const values = { FLAGS: `--disable-components=control-api,${UNUSED_COMPONENTS.join(',')}` }
+  await followSection('If you have removed the service', targets, values)
   await waitForStatus(controller)
   await expectReturn(t)
 })

@@ -3,7 +3,7 @@ import t from 'tap'
 import type { Test } from 'tap'
 import { buildExecutable } from '../../support/executable.ts'
 import {
-  findCommand, INSTALL_LOCKKEEPER, readVoterIds, startK0s, stopK0s, UNUSED_COMPONENTS, waitForKubernetes,
+  readVoterIds, startK0s, stopK0s, UNUSED_COMPONENTS, waitForKubernetes,
   waitForProtection, waitForStatus
 } from './helpers.ts'
 import type { Controller } from './helpers.ts'
@@ -80,9 +80,7 @@ t.test('--force removes a refused controller from etcd, but it keeps its data an
   await stopK0s(third)
   await third.mustRun(`mv -T /srv/late ${WAL_DIR}`)
   await expectFailedHook(t, [third], async () => k0sctl.run('apply --force'), 'member was removed')
-  const { output: remedy } = await third.run(INSTALL_LOCKKEEPER)
-  await third.mustRun(findCommand(remedy, 'systemctl stop'))
-  await third.mustRun(findCommand(remedy, 'k0s reset --data-dir'))
+  await third.mustRun('systemctl stop k0scontroller && k0s reset')
   await k0sctl.mustRun('apply')
   await waitForProtection(first, second, third)
   t.equal(await waitForKubernetes(third), clusterUid)

@@ -56,8 +56,8 @@ interface Example {
 export const OTHER_DATA_DIR: Changes =
   { storage: { type: 'etcd', etcd: { extraArgs: { 'data-dir': '/srv/etcd' } } } }
 /** What k0sctl must show of the hook's errors. */
-export const WAL_ELSEWHERE = 'no longer configured to use etcd\'s data. Change data-dir or wal-dir back.'
-export const DATA_MISSING = 'data is missing. Mount its disk. If it is lost, see docs/k0s-runbooks.md.'
+export const WAL_ELSEWHERE = 'no longer configured to use etcd\'s data. Change data-dir or wal-dir back'
+export const DATA_MISSING = 'data is missing. Mount its disk. If it is lost, see docs/k0s-runbooks.md'
 
 const SSHD_UNIT = `[Service]
 RuntimeDirectory=sshd

@@ -3,14 +3,13 @@ import { join } from 'node:path'
 import t from 'tap'
 import type { Test } from 'tap'
 import { buildExecutable } from '../../support/executable.ts'
-import { flushTree } from '../../support/machines.ts'
 import {
   addTokenFlag, bootControllers, createBackup, findCommand, hashCa, installProtected, leaveCluster, readVoterIds,
-  removeGuard, renewToken, startCluster, startK0s, stopK0s, TOKEN_FILE, UNIT_FILE, UNUSED_COMPONENTS, waitForFinding,
+  removeGuard, renewToken, startCluster, startK0s, stopK0s, TOKEN_FILE, UNIT_FILE, waitForFinding,
   waitForKubernetes, waitForProtection, waitForRefusal, waitForRemedy
 } from './helpers.ts'
 import type { Controller } from './helpers.ts'
-import { followRemedy, followSection, rejoin, rejoinAsAdvised } from './runbook.ts'
+import { followSection, rejoin, rejoinWithoutRecord, startOver } from './runbook.ts'
 
 const ETCD_DIR = '/var/lib/k0s/etcd'
 
@@ -50,17 +49,16 @@ t.test('a stopped controller leaves no etcd running', async t => {
 t.test('a joiner that has lost its data waits, and rejoins with a new token', async t => {
   const voterIds = await readVoterIds(first)
   await loseData(second)
-  const { remediation } = await waitForRefusal(second, /old token/)
+  await waitForRefusal(second, /old token/)
   t.strictSame(await readVoterIds(first), voterIds, 'its old token does not replace its member')
-  await renewToken(second, first, remediation)
+  await renewToken(second, first)
   await expectRecovery(t, second)
 })
 
 t.test('the first controller does not bootstrap after losing its data, and rejoins with a token', async t => {
   await loseData(first)
-  const { remediation } = await waitForRefusal(first, /neither etcd data nor a join token/)
-  await renewToken(first, second, remediation)
-  t.match(remediation, `--token-file=${TOKEN_FILE}`)
+  await waitForRefusal(first, /neither etcd data nor a join token/)
+  await renewToken(first, second)
   await addTokenFlag(first)
   t.not((await first.run('systemctl restart k0scontroller')).code, 0, 'a token that systemd has not loaded is ignored')
   t.notOk(await first.check(`test -e ${ETCD_DIR}`), 'etcd has not run')
@@ -72,7 +70,8 @@ t.test('a controller whose token file k0sctl has overwritten rejoins with a new 
   await third.mustRun(`echo '# overwritten by k0sctl after join' > ${TOKEN_FILE}`)
   await loseData(third)
   const { remediation } = await waitForRefusal(third, /has no controller join token/)
-  await rejoinAsAdvised(third, first, remediation)
+  t.match(remediation, '"If the guard refuses"')
+  await rejoin(third, first)
   await expectRecovery(t, third)
 })
 
@@ -80,15 +79,16 @@ t.test('a controller that has lost its data and the guard\'s record rejoins', as
   await stopK0s(second)
   await second.mustRun(`rm -r ${ETCD_DIR} /etc/lockkeeper/k0s`)
   await startK0s(second)
-  const { remediation } = await waitForRefusal(second, /record of its past/)
-  await rejoinAsAdvised(second, first, remediation)
+  await waitForRefusal(second, /record of its past/)
+  await rejoinWithoutRecord(second, first)
   await expectRecovery(t, second)
 })
 
 t.test('a controller whose member was removed is told so, and rejoins', async t => {
   await leaveCluster(third)
   const { remediation } = await waitForFinding(third, 'MemberRemoved')
-  await rejoinAsAdvised(third, first, remediation)
+  t.match(remediation, '"Rejoin a controller"')
+  await rejoin(third, first)
   await expectRecovery(t, third)
 })
 
@@ -122,21 +122,9 @@ t.test('a controller that has bootstrapped again without its guard returns to it
   await removeGuard(second)
   await loseData(second)
   const remediation = await waitForRemedy(second, 'Rebootstrapped')
-  await rejoinAsAdvised(second, first, remediation)
+  t.match(remediation, '"A controller that has bootstrapped again"')
+  await rejoin(second, first)
   await expectRecovery(t, second)
-})
-
-t.test('a backup restores the cluster after all controllers have lost their data', async t => {
-  const backup = await createBackup(first)
-  await Promise.all(controllers.map(stopK0s))
-  await Promise.all(controllers.map(loseData))
-  const { remediation } = await waitForRefusal(first, /old token/)
-  for (const other of [second, third]) await other.mustRun(findCommand(remediation, 'systemctl disable'))
-  await followRemedy(first, remediation.replace('FILE', backup), /have a backup.*?On the chosen one(.*?)Then rejoin/)
-  await flushTree(first, `${first.dataDir}/pki`)
-  await waitForProtection(first)
-  for (const other of [second, third]) await rejoinAsAdvised(other, first, remediation)
-  await expectRecovery(t, first)
 })
 
 t.test('the guide\'s procedures for a refusal work as printed', async t => {
@@ -168,9 +156,7 @@ t.test('the guide\'s procedures for a refusal work as printed', async t => {
 
   await t.test('Create a new, empty cluster', async t => {
     await loseAllData()
-    const targets = { 'On every controller': controllers, 'On the first controller': [first] }
-    const values = { FLAGS: `--disable-components=${UNUSED_COMPONENTS.join(',')}` }
-    t.match((await followSection('Create a new, empty cluster', targets, values)).at(-1), /\nok$/)
+    t.match(await startOver(first, [second, third]), /\nok$/)
     const newUid = await waitForKubernetes(first)
     t.not(newUid, clusterUid)
     await first.reboot()

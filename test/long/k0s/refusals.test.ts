@@ -10,7 +10,7 @@ import {
   waitForRemedy, writeConfig
 } from './helpers.ts'
 import type { Controller } from './helpers.ts'
-import { followRemedy } from './runbook.ts'
+import { startOver } from './runbook.ts'
 
 const ETCD_DIR = '/var/lib/k0s/etcd'
 
@@ -99,7 +99,8 @@ t.test('a link to a disk that is not mounted is refused until the disk is there'
 t.test('a CA that was replaced on purpose is accepted once Kubernetes has forgotten the old one', async t => {
   await restartAfter('rm /var/lib/k0s/pki/ca.crt /var/lib/k0s/pki/ca.key')
   const remediation = await waitForRemedy(controller, 'CaMismatch')
-  await controller.mustRun(findCommand(remediation, 'k0s kubectl'))
+  t.match(remediation, '"A controller with another CA"')
+  await controller.mustRun('k0s kubectl --namespace kube-system delete configmap extension-apiserver-authentication')
   await expectRecovery(t)
 })
 
@@ -110,18 +111,18 @@ t.test('a damaged guard holds back a controller without data, and a new copy rep
   t.match(repair, { code: 3, output: /data is missing/ }, 'the installer fails, because k0s still cannot start')
   await waitForRefusal(controller, /neither etcd data nor a join token/)
   t.ok(await eventually('systemctl status shows the remedy', async () =>
-    controller.check('systemctl status k0scontroller | grep -q "k0s token create"')))
+    controller.check('systemctl status k0scontroller | grep -q "If the guard refuses"')))
   await controller.mustRun(`mv -T /srv/etcd ${ETCD_DIR}`)
   await expectRecovery(t)
 })
 
 t.test('a controller that has lost its data creates a new cluster once Lockkeeper is uninstalled', async t => {
   await restartAfter(`rm -r ${ETCD_DIR}`)
-  const { remediation } = await waitForRefusal(controller, /neither etcd data nor a join token/)
-  await followRemedy(controller, remediation, /empty cluster.*On the chosen one(.*uninstall server`)/)
+  await waitForRefusal(controller, /neither etcd data nor a join token/)
+  await controller.mustRun('lockkeeper uninstall server')
   t.match(await controller.mustRun('systemctl show --property=SubState k0scontroller'), /dead|failed/)
   t.notOk(await controller.check(`test -e ${ETCD_DIR}`), 'the uninstall alone creates no cluster')
-  await followRemedy(controller, remediation, /uninstall server`(.*)/)
+  await controller.mustRun('lockkeeper install server --k0s && systemctl start k0scontroller')
   t.not(await waitForKubernetes(controller), clusterUid)
   await waitForProtection(controller)
 })
@@ -129,9 +130,9 @@ t.test('a controller that has lost its data creates a new cluster once Lockkeepe
 t.test('a controller without data or a record creates a new cluster once Lockkeeper is reinstalled', async t => {
   const previousUid = await waitForKubernetes(controller)
   await restartAfter(`rm -r ${ETCD_DIR} /etc/lockkeeper/k0s`)
-  const { remediation } = await waitForRefusal(controller, /record of its past/)
+  await waitForRefusal(controller, /record of its past/)
   t.equal((await controller.run(INSTALL_LOCKKEEPER)).code, 3, 'a rerun does not take it for a new controller')
-  await followRemedy(controller, remediation, /empty cluster.*On the chosen one(.*)/)
+  await startOver(controller)
   t.not(await waitForKubernetes(controller), previousUid)
   await waitForProtection(controller)
 })
@@ -141,7 +142,8 @@ t.test('a controller that has bootstrapped again is an error until the operator 
   await restartAfter(`rm -r ${ETCD_DIR}`)
   const remediation = await waitForRemedy(controller, 'Rebootstrapped')
   t.equal((await controller.run(INSTALL_LOCKKEEPER)).code, 3, 'a rerun of the installer does not accept the cluster')
-  await followRemedy(controller, remediation, /On the chosen one(.*)/)
+  t.match(remediation, '"A controller that has bootstrapped again"')
+  await controller.mustRun('lockkeeper uninstall server && lockkeeper install server --k0s')
   await waitForProtection(controller)
 })
 

@@ -1,7 +1,7 @@
-/** Runs the shell blocks of docs/k0s-runbooks.md, and the commands of remedies, as they are printed. */
+/** Runs the shell blocks of docs/k0s-runbooks.md as they are printed. */
 import { followRunbook } from '../../support/runbook.ts'
 import type { Targets } from '../../support/runbook.ts'
-import { findCommand } from './helpers.ts'
+import { UNUSED_COMPONENTS } from './helpers.ts'
 import type { Controller } from './helpers.ts'
 
 type Shell = Pick<Controller, 'mustRun'>
@@ -35,6 +35,12 @@ export async function rejoin (controller: Controller, healthy: Controller, oldMe
   await followSection('Rejoin a controller', targets, { 'remove ID': `remove ${oldMemberId} --yes` })
 }
 
+/** Follows "Rejoin a controller" for one that has lost the guard's record. */
+export async function rejoinWithoutRecord (controller: Controller, healthy: Controller): Promise<void> {
+  const values = { 'lockkeeper install': 'lockkeeper uninstall server && lockkeeper install' }
+  await followSection('Rejoin a controller', listRejoinTargets(controller, healthy), values)
+}
+
 /** Follows "Rejoin a controller" for one that comes from an unrelated cluster. */
 export async function moveToCluster (controller: Controller, healthy: Controller): Promise<void> {
   const targets = { ...listRejoinTargets(controller, healthy), [IF_UNRELATED]: [controller] }
@@ -51,16 +57,9 @@ function listRejoinTargets (controller: Controller, healthy: Controller): Target
   }
 }
 
-/** Runs every command in the part of a remedy that the first group of `part` matches. */
-export async function followRemedy (controller: Controller, remedy: string, part: RegExp): Promise<void> {
-  const [, steps] = part.exec(remedy) ?? []
-  if (steps === undefined) throw new Error(`the remedy does not match ${String(part)}: ${remedy}`)
-  for (const [, command = ''] of steps.matchAll(/`([^`]+)`/g)) await inEmptyDirectory(controller).mustRun(command)
-}
-
-/** Follows a remedy's steps for a rejoin, where the old member need not be removed. */
-export async function rejoinAsAdvised (controller: Controller, healthy: Controller, remedy: string): Promise<void> {
-  const token = await healthy.mustRun(`${findCommand(remedy, 'k0s token create')} 2> /dev/null`)
-  await followRemedy(controller, remedy.replace('\'TOKEN\'', token.trim()), /On the one to rejoin(.*?)If a load/)
-  await followRemedy(controller, remedy, /Then, on the one to rejoin(.*?)See "Rejoin/)
+/** Follows "Create a new, empty cluster". Returns the output of its last step. */
+export async function startOver (first: Controller, others: readonly Controller[] = []): Promise<string | undefined> {
+  const targets = { 'On every controller': [first, ...others], 'On the first controller': [first] }
+  const values = { FLAGS: `--disable-components=${UNUSED_COMPONENTS.join(',')}` }
+  return (await followSection('Create a new, empty cluster', targets, values)).at(-1)
 }

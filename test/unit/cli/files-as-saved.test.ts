@@ -68,6 +68,12 @@ t.test('a token may be saved as an assignment', async t => {
   }
 })
 
+t.test('a config file may end its lines with CR, and what a web page has left in it is named', async t => {
+  t.same(await readConfig(await save(t, 'name: m1\rhold: 5s\r# a\u00A0b\r')), { name: 'm1', hold: '5s' })
+  await t.rejects(readConfig(await save(t, '```yaml\nhold: 5s\n```\n')), { message: /Markdown fence/ })
+  await t.rejects(readConfig(await save(t, 'etcd-flags:\n\u00A0\u00A0metrics: basic\n')), { message: /no-break space/ })
+})
+
 t.test('a config file may have empty documents, but only one with options', async t => {
   t.same(await readConfig(await save(t, '---\nhold: 5s\n---\n')), { hold: '5s' })
   t.same(await readConfig(await save(t, '---\n---\n')), {})

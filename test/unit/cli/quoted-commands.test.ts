@@ -37,13 +37,18 @@ const EXEMPT = [
   '#FORMATTERS', '#HALF_APPLIED_HINT', '#WAITS_BY_FAILURE', '#createRemedies',
   '#locateCas', '#parseExtraFlags', '#readYaml', '#requireGuardable', '#simplifyMessage', '#throwIfRefused',
   'bootstrap/messages.ts#explain', 'systemd/server.ts#summarize', 'install-refusals.ts#SUMMARIES',
-  'refusals.ts#explainRefusal', 'remedies.ts#USE_TOKEN_FILE',
+  'refusals.ts#explainRefusal',
   // Only a command that has the option gets there.
   '#checkPeerCertificate', '#inspectEmptyMemberDir', '#readK0sConfig', 'config/options.ts', 'fencing/stop.ts',
   'kubernetes-store.ts#create', 'unfence.ts',
   // A command reads only the codes in these catalogs.
   '#ERROR_CODES', '#REASONS'
 ]
+
+/** The longest text that a message may have in the source. Its variable parts count as one word each. */
+const MAX_WORDS = 50
+/** The declarations with help texts, the API's reference, HTML, protobuf and numbered steps. */
+const NO_MESSAGES = /^routes|^src\/api|page\/shell|storage\/messages|(?:Command|HELP|GUIDE|Steps)$/
 
 const program = await loadProgram()
 const declarations = readDeclarations()
@@ -103,4 +108,10 @@ t.test('a command that sets up a host advises only its own options', async t => 
       allOptions.includes(option) && findUnknownWord(program, `${name} ${option}`) !== undefined
     t.same(keys.flatMap(key => listNamedOptions(key).filter(isMissing).map(option => `${key} ${option}`)), [], name)
   }
+})
+
+t.test('no message is a paragraph', async t => {
+  const messages = [...declarations].flatMap(([key, each]) => NO_MESSAGES.test(key) ? [] : each.messages)
+  t.ok(messages.length > 1_000)
+  t.same(messages.filter(message => message.split(/\s+/).length > MAX_WORDS), [])
 })

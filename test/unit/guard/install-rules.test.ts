@@ -1,10 +1,11 @@
 import t from 'tap'
-import { formatInstallRefusal } from '../../../src/guard/install-refusals.ts'
+import { explainInstallRefusal } from '../../../src/guard/install-refusals.ts'
 import type { RefusedHost } from '../../../src/guard/install-refusals.ts'
 import { decideK0sInstall, recordRefusal } from '../../../src/guard/install-rules.ts'
 import type { InstallRefusal, K0sInstallFacts } from '../../../src/guard/install-rules.ts'
 import type { StartRecord } from '../../../src/k0s/record-rules.ts'
 import { ERROR_PREFIX } from '../../../src/lib/errors.ts'
+import { formatBlock } from '../../../src/lib/message.ts'
 import { protectsEtcDirectory } from '../../../src/lib/unit-file.ts'
 
 /** What k0sctl 0.32 shows of a failed hook's stderr. */
@@ -171,7 +172,7 @@ const REFUSALS = Object.values(TABLE)
 function formatLines (refusal: InstallRefusal, change: Partial<RefusedHost> = {}): string[] {
   const storageFlags = ['--data-dir=/srv/k0s']
   const host = { k0sDir: '/srv/k0s', hasUnit: true, storageFlags, askedUrls: OTHERS, ...change }
-  return formatInstallRefusal(refusal, host).split('\n')
+  return formatBlock(explainInstallRefusal(refusal, host)).split('\n')
 }
 
 t.test('k0sctl shows the whole summary of every refusal', async t => {
@@ -184,28 +185,18 @@ t.test('no summary advises a step that can create a cluster or delete data', asy
   t.same(summaries.filter(summary => /restore|reset|uninstall|bootstrap|by hand/i.test(summary)), [])
 })
 
-t.test('a controller with data is told to compare it before any rejoin', async t => {
-  const [summary, ...remedies] = formatLines({ kind: 'refuse', reason: 'NoQuorum', absentUrls: OTHERS })
-  t.match(summary, 'last copy')
-  t.notMatch([summary, ...remedies].join(' '), /rejoin/i)
-  t.match(remedies.join(' '), '"Compare the data"')
+t.test('a controller with data is not told to rejoin or reset while it may have the last copy', async t => {
+  const lines = formatLines({ kind: 'refuse', reason: 'NoQuorum', absentUrls: OTHERS })
+  t.match(lines[0], 'last copy')
+  t.notMatch(lines.join(' '), /rejoin/i)
+  t.match(lines.join(' '), '"Compare the data"')
   t.match(formatLines({ kind: 'refuse', reason: 'MemberRemoved', memberId: 'a1' })[2], '"Compare the data"')
+  t.same(REFUSALS.flatMap(refusal => formatLines(refusal)).filter(line => line.includes('k0s reset')), [])
 })
 
-t.test('a reset is the last remedy, and is not offered while a voter may have its data', async t => {
-  for (const refusal of REFUSALS) {
-    const lines = formatLines(refusal)
-    const index = lines.findIndex(line => line.includes('`k0s reset --data-dir /srv/k0s`'))
-    t.equal(index, refusal.reason === 'MemberRemoved' ? lines.length - 2 : -1, refusal.reason)
-  }
-})
-
-t.test('without a unit, the remedies say so, and name the assumed flags', async t => {
+t.test('a refusal names the flags that it has assumed', async t => {
   const text = formatLines({ kind: 'refuse', reason: 'DataMissing' }, { hasUnit: false }).join('\n')
   t.match(text, '"k0s controller --data-dir=/srv/k0s", as in its removed unit')
-  t.match(text, 'k0s has no unit')
-  const removed = formatLines({ kind: 'refuse', reason: 'MemberRemoved', memberId: 'a1' }, { hasUnit: false })
-  t.match(removed.join('\n'), 'serving, run `k0s reset')
 })
 
 t.test('a sandbox keeps the guard from its record, unless the directory or a parent is excepted', async t => {

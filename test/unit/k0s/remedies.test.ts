@@ -1,9 +1,7 @@
 import { readFileSync } from 'node:fs'
 import t from 'tap'
-import { explainRefusal, removalFinding } from '../../../src/guard/refusals.ts'
+import { formatRefusal } from '../../../src/guard/refusals.ts'
 import type { StartRefusal } from '../../../src/guard/rules.ts'
-import { REBOOTSTRAPPED_REMEDIATION } from '../../../src/k0s/protection.ts'
-import { describeRejoin } from '../../../src/k0s/remedies.ts'
 
 const PAGE = readFileSync(new URL('../../../docs/k0s-runbooks.md', import.meta.url), 'utf8')
 const SECTIONS = PAGE.split(/^#{2,} /m)
@@ -13,25 +11,25 @@ const K0S_DIR = '/var/lib/k0s'
 const CREATES_CLUSTER = /k0s restore (?:-|FILE)|uninstall server|FORCE_NEW_CLUSTER|be restored|restore (?:this|a) /
 
 /** The type makes the compiler ask for every reason. */
-const OFFERS_REJOIN: Readonly<Record<StartRefusal['reason'], boolean>> = {
+const MAY_LACK_DISK: Readonly<Record<StartRefusal['reason'], boolean>> = {
   DataMissing: true,
   RecordMissing: true,
   TokenIgnored: true,
-  TokenNeeded: true,
   TokenUnchanged: true,
   TokenUnusable: true,
+  WalAlone: true,
+  WalMissing: true,
   DataUnknown: false,
   RecordUnwritable: false,
   StorageChanged: false,
-  WalAlone: false,
-  WalElsewhere: false,
-  WalMissing: false
+  TokenNeeded: false,
+  WalElsewhere: false
 }
-const REASONS = Object.keys(OFFERS_REJOIN) as Array<StartRefusal['reason']>
+const REASONS = Object.keys(MAY_LACK_DISK) as Array<StartRefusal['reason']>
 
-function listLines (reason: StartRefusal['reason']): readonly string[] {
+function describe (reason: StartRefusal['reason']): string {
   const details = { path: '/srv', message: 'Failed', source: '/token', token: { kind: 'none' } } as const
-  return explainRefusal({ kind: 'refuse', reason, ...details }, K0S_DIR)
+  return formatRefusal({ kind: 'refuse', reason, ...details }, K0S_DIR)
 }
 
 function listShellLines (section: string): string[] {
@@ -39,16 +37,11 @@ function listShellLines (section: string): string[] {
   return blocks.flatMap(([, block = '']) => block.split('\n').map(line => line.trim()))
 }
 
-t.test('a remedy that creates a cluster is for one controller, and first stops the others', async t => {
-  // This uninstalls too, but only once k0s has a token.
-  const rejoin = describeRejoin({ k0sDir: K0S_DIR, isRecordMissing: true })
-  const lines = [...REASONS.flatMap(listLines), REBOOTSTRAPPED_REMEDIATION].map(line => line.replace(rejoin, ''))
-  const remedies = lines.filter(line => CREATES_CLUSTER.test(line))
-  t.ok(remedies.length > 5)
-  for (const remedy of remedies) {
-    const [preamble] = remedy.split(CREATES_CLUSTER)
-    t.match(preamble, /one controller only.*`systemctl disable --now k0scontroller` on every other controller/)
-    t.match(remedy, /rejoin the others|Keep the others stopped/)
+t.test('a refusal advises nothing that creates a cluster, and leads to the runbook', async t => {
+  for (const reason of REASONS) {
+    t.notMatch(describe(reason), CREATES_CLUSTER, reason)
+    t.equal(describe(reason).includes('not mounted, mount it'), MAY_LACK_DISK[reason], reason)
+    t.match(describe(reason), 'See "If the guard refuses" in docs/k0s-runbooks.md', reason)
   }
 })
 
@@ -65,26 +58,6 @@ t.test('a table row that leads to such a procedure is for one controller', async
   const rows = PAGE.match(/^\|.*\[(?:Restore a backup|Create a new, empty cluster|Recover from a survivor)\].*/gm) ?? []
   t.ok(rows.length > 0)
   t.same(rows.filter(row => !row.includes('one controller only')), [])
-})
-
-t.test('the printed steps for a rejoin are those of the runbook', async t => {
-  const section = SECTIONS.find(text => text.startsWith('Rejoin a controller\n')) ?? ''
-  // Those steps return a controller to its own cluster. The warning about another cluster's token names the runbook.
-  const withinCluster = section.replace(/```sh\n.*from an unrelated cluster\n[^]*?```/, '')
-  const steps = listShellLines(withinCluster).filter(line => !/^(?:timeout|sync)\b/.test(line))
-  const printed = [...describeRejoin({ k0sDir: K0S_DIR }).matchAll(/`([^`]+)`/g)].map(([, command]) => command)
-  t.strictSame(printed, steps)
-})
-
-t.test('every remedy for a rejoin has those steps, with the paths of its host', async t => {
-  for (const reason of REASONS) {
-    const rejoin = describeRejoin({ k0sDir: K0S_DIR, isRecordMissing: reason === 'RecordMissing' })
-    t.equal(listLines(reason).some(line => line.includes(rejoin)), OFFERS_REJOIN[reason], reason)
-  }
-  t.match(REBOOTSTRAPPED_REMEDIATION, describeRejoin({ k0sDir: K0S_DIR }))
-  const paths = { k0sDir: '/srv/k0s', etcdDir: '/my etcd', walDir: '/wal' }
-  t.match(removalFinding('a1', paths).remediation, describeRejoin(paths))
-  t.match(describeRejoin(paths), /in '\/my etcd\/member' \/srv\/k0s\/pki;.*out of \/wal /)
 })
 
 t.test('the runbooks need no executable in the working directory', async t => {

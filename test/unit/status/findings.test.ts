@@ -87,7 +87,7 @@ t.test('a stuck learner\'s finding has the time left where it is known, and a re
 
 t.test('a peer URL that does not respond is compared with the member\'s flags before a firewall is blamed', async t => {
   const cluster = view([m1, m2, { ...following(m3, m1), ready: false, peer: 'unreachable' }])
-  const remediation = /scheme.*etcdctl member update.*`--peer-url URL`.*firewalls/
+  const remediation = /^If that URL differs .*`--listen-peer-urls`.*etcdctl member update.*"A peer URL is unreachable"/
   t.match(collectFindings(cluster, policy), [{ remediation }])
 })
 
@@ -99,15 +99,15 @@ t.test('a peer URL that resolves to loopback is blamed on /etc/hosts before anyt
   t.match(collectFindings(view([{ ...local, ready: true }]), policy), [{ remediation }], 'the only voter')
   t.match(admissionBlocker(view([local, m2, m3]), policy), { detail: /resolves to loopback.*\/etc\/hosts/ })
   t.match(collectFindings(view([{ ...dead(m1), resolvesToLoopback: true }, m2, m3]), policy),
-    [{ code: 'MemberDown', remediation: /^Start the member.*\/etc\/hosts.*firewall/ }], 'it may just be stopped')
+    [{ code: 'MemberDown', remediation: /^Start the member.*\/etc\/hosts/ }], 'it may just be stopped')
   t.notMatch(collectFindings(view([blocked, m2, m3]), policy)[0]?.remediation, '/etc/hosts')
 })
 
 t.test('a host that cannot reach several peer URLs is suspected before those URLs are', async t => {
   const block = (member: typeof m1): typeof m1 => ({ ...following(member, m1), ready: false, peer: 'unreachable' })
-  const suspectsHost = { code: 'PeerUrlUnreachable', remediation: /this host's routes.*etcdctl member update/ }
+  const suspectsHost = { code: 'PeerUrlUnreachable', remediation: /from this host, so check its routes/ }
   t.match(collectFindings(view([block(m1), block(m2), m3]), policy), [suspectsHost, suspectsHost])
-  t.match(collectFindings(view([m1, block(m2), m3]), policy), [{ remediation: /^Compare the URL/ }])
+  t.match(collectFindings(view([m1, block(m2), m3]), policy), [{ remediation: /^If that URL differs/ }])
 })
 
 t.test('a peer URL at which something else responds is named, with a remedy that suits the role', async t => {
@@ -131,8 +131,8 @@ t.test('the only voter\'s peer URL is reported once if its own host cannot reach
 
 t.test('the only voter\'s finding allows for containers before it advises a change, except on k0s', async t => {
   const cluster = view([{ ...following(m1, m1), peer: 'unreachable', isUnreachableLocally: true }])
-  t.match(collectFindings(cluster, policy), [{ remediation: /^If the member runs in a container.*member update/ }])
-  t.match(collectFindings({ ...cluster, isK0s: true }, policy), [{ remediation: /^Compare the URL/ }])
+  t.match(collectFindings(cluster, policy), [{ remediation: /^That URL may be .* containers.*member update/ }])
+  t.match(collectFindings({ ...cluster, isK0s: true }, policy), [{ remediation: /^(?!.*container)/ }])
 })
 
 t.test('a voter that its own host cannot reach gets a remedy for NAT that fits whoever runs it', async t => {
@@ -140,9 +140,9 @@ t.test('a voter that its own host cannot reach gets a remedy for NAT that fits w
   const local = { ...blocked, isUnreachableLocally: true }
   const clusters = { 'alone': view([{ ...local, ready: true }]), 'among others': view([local, m2, m3]) }
   for (const [name, cluster] of Object.entries(clusters)) {
-    t.match(collectFindings(cluster, policy), [{ remediation: /--etcd-peer-cert/ }], name)
+    t.match(collectFindings(cluster, policy), [{ remediation: /NAT.*"A peer URL is unreachable"/ }], name)
     const [onK0s] = collectFindings({ ...cluster, isK0s: true }, policy)
-    t.match(onK0s?.remediation, '`ip addr add PUBLIC/32 dev lo`', `${name}, on k0s`)
+    t.match(onK0s?.remediation, '"A controller is behind NAT"', `${name}, on k0s`)
     t.notMatch(onK0s?.remediation, '127.0.0.1', 'k0s issues no peer certificate for that address')
   }
   t.notMatch(collectFindings(view([blocked, m2, m3]), policy)[0]?.remediation, 'NAT', 'on another host')

@@ -104,7 +104,7 @@ async function checkAdoptedQuota ({ memberDir, extraFlags }: JoinContext, member
   if (quota.kind === 'fits') return
   throw new MemberUsageError(quota.code, `cannot adopt ${member.node}: its database of ${formatSize(dbSizeBytes)} ` +
     'could exceed its quota, which would stop all writes',
-    { hint: `Append its former quota: -- --${QUOTA_FLAG}=BYTES` })
+  { hint: `Append its former quota: -- --${QUOTA_FLAG}=BYTES` })
 }
 
 /** Lists the differences in access that would keep a new member from joining, but not an adopted one. */
@@ -187,13 +187,13 @@ function checkExpectedCluster (context: JoinContext, stored: LocalMember, expect
   if (expectedId !== undefined && expectedId !== stored.clusterId) {
     throw new MemberUsageError('DataForeign', `cannot adopt the etcd data in ${memberDir.path}: ${stored.name} (ID ` +
       `${stored.id}) belongs to cluster ${stored.clusterId}, but the token is for cluster ${expectedId}`,
-      { hint })
+    { hint })
   }
   // A single member has quorum on its own, so starting it could cause a split brain (k0s #5149).
   if (expectedId === undefined && stored.otherPeerUrls.length === 0) {
     throw new MemberUsageError('ClusterUnconfirmed', `cannot adopt the etcd data in ${memberDir.path}: it belongs to ` +
       'a single-member cluster, and no server confirmed that this is the cluster to join',
-      { hint: `Provide a token and make sure that its server is reachable. ${hint}` })
+    { hint: `Provide a token and make sure that its server is reachable. ${hint}` })
   }
 }
 

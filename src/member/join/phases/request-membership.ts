@@ -124,7 +124,7 @@ function checkInitialCluster (initialCluster: readonly string[], { node, peerAdd
   if (unsafeEntry === undefined) return
   throw new JoinError('UnsafePeerURL', `cannot join: the server listed a member as ${JSON.stringify(unsafeEntry)}, ` +
     'which is unsafe in etcd\'s configuration',
-    { hint: 'Correct its URL with `etcdctl member update ID --peer-urls=URL`' })
+  { hint: 'Correct its URL with `etcdctl member update ID --peer-urls=URL`' })
 }
 
 /** IDs are validated because they later appear in paths and in suggested shell commands. */

@@ -81,7 +81,7 @@ async function rejectCopy (
   const copy = { ...member, original: decision.original }
   // The decision holds even if the disk is too full to store it.
   await writeMemberFile(platform.memberDir, copy).catch(() => undefined)
-  const { message, remediation } = describeUnrecognized(copy)
+  const { message, remediation } = describeUnrecognized(platform, copy)
   throw new MemberUsageError('DataCloned', 'refusing to start', { evidence: [message], hint: remediation })
 }
 

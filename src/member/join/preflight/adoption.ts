@@ -38,7 +38,7 @@ export async function checkAdoptedAccess (
   if (missing.size === 0) return
   throw new MemberUsageError('AccessFlagsDiffer', `cannot adopt ${stored.name}: without ` +
     `${nameFlags([...missing.keys()])}, it would accept certificates that its cluster rejects`,
-    { hint: `Check the following values against its former configuration. ${formatRemedy(missing)}` })
+  { hint: `Check the following values against its former configuration. ${formatRemedy(missing)}` })
 }
 
 /** Asks the other members, because an adoption needs no server. What cannot be read is left out. */

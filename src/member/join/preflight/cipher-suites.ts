@@ -20,7 +20,7 @@ export async function checkCipherSuites (config: MemberConfig, { accessFlags = [
     if (!urls.some(url => url.startsWith('https:')) || await hasRsaKey(tls)) continue
     throw new MemberUsageError('CipherSuitesUnusable', 'cannot join: --cipher-suites allows only RSA keys, and this ' +
       'member would have an ECDSA key, so every handshake in TLS 1.2 would fail',
-      { hint: 'Provide certificates with RSA keys in --cert-dir' })
+    { hint: 'Provide certificates with RSA keys in --cert-dir' })
   }
 }
 

@@ -27,7 +27,7 @@ export async function checkInterruptedRestore (
     if (!wouldStartRestoredCluster({ hasUnfinishedRestore, isMemberEnabled, willMoveAside })) return
     throw new JoinError('RestoreIncomplete', `cannot install the member in ${memberDir.path}: it is from a restore ` +
       'that was interrupted, and could be a second cluster',
-      { hint: unfinishedRestoreHint(memberId, SYSTEMD_REMEDIES) })
+    { hint: unfinishedRestoreHint(memberId, SYSTEMD_REMEDIES) })
   })
 }
 

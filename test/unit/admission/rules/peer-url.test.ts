@@ -141,7 +141,7 @@ const CLUSTER_CASES = [
   [
     'http://10.0.0.1:2380',
     ['http://127.0.0.1:2370'],
-    /`--peer-url http:\/\/127.0.0.1:PORT`.*`etcdctl member update ID --peer-urls=http:\/\/HOST:2380`/
+    /`--peer-url http:\/\/127.0.0.1:PORT`.*"The members are on loopback"/
   ],
   ['http://127.0.0.1:2380', ['http://10.0.0.1:2380'], /loopback/],
   ['http://127.8.9.1:2380', ['http://10.0.0.1:2380'], /loopback/],
@@ -196,7 +196,7 @@ t.test('a node name must be safe to use in --initial-cluster and in logs', async
 
 t.test('a cluster on localhost is refused for its address, whichever scheme the joiner tries', async t => {
   for (const url of ['https://10.0.0.2:2380', 'http://10.0.0.2:2380']) {
-    t.match(validatePeerUrlForCluster(url, ['http://localhost:2380']), 'update ID --peer-urls=http://HOST:2380')
+    t.match(validatePeerUrlForCluster(url, ['http://localhost:2380']), '--peer-url http://127.0.0.1:PORT')
   }
 })
 

@@ -91,8 +91,8 @@ t.test('describes an exit due to an invalid flag, which etcd logs as a warning',
 })
 
 t.test('a known error gets its own remediation instead of the advice to rejoin', async t => {
-  const describe = (message: string): string =>
+  const describePanic = (message: string): string =>
     describe({ code: 2, signal: null, lastLines: [`panic: ${message}`] }, 'Rejoin')
-  t.match(describe('invalid downgrade; server version is lower than determined cluster version'), /newer etcd$/)
-  t.match(describe('something else'), /something else\. Rejoin$/)
+  t.match(describePanic('invalid downgrade; server version is lower than determined cluster version'), /newer etcd$/)
+  t.match(describePanic('something else'), /something else\. Rejoin$/)
 })

@@ -155,9 +155,9 @@ t.test('a member without data does not stop a successor that returns only after 
   t.notOk(hosts['m9']!.isStopped)
 })
 
-t.test('a refused unfence names the restore that works once other hosts have rejoined', async t => {
+t.test('a refused unfence names the runbook, which has the restore that works once other hosts have rejoined', async t => {
   const memberDir = await createFenced(t, createCluster('b', ['m9']))
-  await t.rejects(unfence(memberDir, { isForced: false }), /`lockkeeper restore --from-local-data --force`/)
+  await t.rejects(unfence(memberDir, { isForced: false }), /"Undo a fence" in docs\/backup.md/)
 })
 
 t.test('a member stays fenced while its successor is silent, and nothing lets its peers start', async t => {

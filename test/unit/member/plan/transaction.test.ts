@@ -55,7 +55,7 @@ t.test('keeps all earlier changes if an undo halts the rollback', async t => {
 
 t.test('a checkpoint keeps the earlier steps, and explains that in the error', async t => {
   const checkpoint = applyStep('commit', async transaction => { transaction.checkpoint('Run it again') })
-  await t.rejects(run([step('a'), checkpoint, step('b'), failure]), { message: 'cannot verify: crashed\nRun it again' })
+  await t.rejects(run([step('a'), checkpoint, step('b'), failure]), { message: 'cannot verify: crashed. Run it again' })
   t.same(calls, ['a', 'b', 'undo b', 'restart b', 'commit a'])
 })
 
