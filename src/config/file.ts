@@ -19,7 +19,8 @@ export async function readConfigFile (path: string): Promise<Document> {
     const text = (await readTextFile(path)).replace(/\r(?!\n)/g, '\n')
     if (/^```/m.test(text)) throw new Error('it has a Markdown fence. Remove the lines that start with ```')
     // The parser would take it for part of a name or a value, where it is invisible.
-    if (text.replace(/#.*/g, '').includes('\u00A0')) throw new Error('it has a no-break space. Replace that with a space')
+    const hasNoBreakSpace = text.replace(/#.*/g, '').includes('\u00A0')
+    if (hasNoBreakSpace) throw new Error('it has a no-break space. Replace that with a space')
     // Warnings quote an excerpt of the file, which may be part of a token.
     const options = { logLevel: 'silent' } as const
     const documents = parseAllDocuments(text, options)

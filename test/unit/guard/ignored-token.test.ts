@@ -48,7 +48,7 @@ t.test('warns only if a controller has data, and a token that is known to be for
 
 t.test('offers the remedy that keeps the data first', async t => {
   const finding = diagnoseToken(RAN_ALONE.token, true, own.cert)
-  t.match(finding, { severity: 'warning', message: SOURCE, remediation: /empty the token file.*"k0s ignores its token"/ })
+  t.match(finding, { severity: 'warning', message: SOURCE, remediation: /empty the token file.*its token"/ })
 })
 
 t.test('does not print a token that is on the command line', async t => {

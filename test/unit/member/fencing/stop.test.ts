@@ -155,7 +155,7 @@ t.test('a member without data does not stop a successor that returns only after 
   t.notOk(hosts['m9']!.isStopped)
 })
 
-t.test('a refused unfence names the runbook, which has the restore that works once other hosts have rejoined', async t => {
+t.test('a refused unfence names the runbook for hosts that have rejoined', async t => {
   const memberDir = await createFenced(t, createCluster('b', ['m9']))
   await t.rejects(unfence(memberDir, { isForced: false }), /"Undo a fence" in docs\/backup.md/)
 })
