@@ -35,3 +35,15 @@ t.test('a rejoin is refused before any data is moved if the server refuses the t
     await t.rejects(check, { code: reason })
   }
 })
+
+t.test('a rejoin suggests lost quorum only if the server reports that', async t => {
+  const memberDir = new MemberDir(t.testdir())
+  const member = { phase: 'intended', node: 'm2', peerUrl: 'https://m2:2380' } as MemberFile
+  const context = { signal: new AbortController().signal, onEvent: () => undefined }
+  const cases = [[429, 'TooManyRequests'], [503, 'TokenStoreUnavailable'], [503, 'NoQuorum']] as const
+  for (const [status, reason] of cases) {
+    const { token } = await startStubServer(t, [[status, { reason }]])
+    const check = checkCanRejoin(memberDir, member, { extraFlags: parseExtraFlags([]), token }, context)
+    await t.rejects(check, { message: reason === 'NoQuorum' ? /"Quorum is lost"/ : /^(?!.*quorum)/i }, reason)
+  }
+})
