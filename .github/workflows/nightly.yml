@@ -192,4 +192,5 @@ jobs:
         with: { persist-credentials: false }
       - uses: actions/setup-node@a0853c24544627f65ddf259abe73b1d18a591444 # v5.0.0
         with: { node-version: 24 }
-      - run: npm audit --omit=dev
+      # The bundled packages are development dependencies too.
+      - run: npm audit

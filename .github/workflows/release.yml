@@ -39,10 +39,7 @@ jobs:
       - name: Pack the npm package
         run: |
           npm pkg set "repository=github:$GITHUB_REPOSITORY"
-          # The bundle already contains the runtime dependencies. Build first, then drop them from the manifest.
-          npm run prepack
-          npm pkg delete dependencies
-          npm pack --ignore-scripts
+          npm pack
       - name: Package the Helm chart, with the published image as its default
         run: |
           image=ghcr.io/${GITHUB_REPOSITORY,,}
