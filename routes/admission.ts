@@ -1,17 +1,14 @@
-/** /v1beta1/admission: admission status, join history, and pausing. */
+/** /v1beta1/admission: the admission status and the join history. */
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
-import type { Pause } from '../src/admission/rules/types.ts'
-import type { AdmissionService } from '../src/admission/start.ts'
-import { AdmissionStatus, JoinHistory, NoContent, PauseRequestBody, PauseStatus } from '../src/api/schemas.ts'
-import { requireToken } from '../src/plugins/auth.ts'
-import { Problem, requireView } from '../src/plugins/problems.ts'
+import { AdmissionStatus, JoinHistory } from '../src/api/schemas.ts'
+import { requireView } from '../src/plugins/problems.ts'
 import { reportAdmission, reportJoins } from '../src/status/report.ts'
 
 const routes: FastifyPluginAsyncTypebox = async app => {
-  const { views } = app.admission
+  const { views } = app.lockkeeper.admission
 
   app.get('/v1beta1/admission', {
-    config: { roles: ['viewer', 'admin'] },
+    config: { roles: ['viewer', 'admin'], rateLimit: false },
     schema: {
       operationId: 'getAdmissionStatus',
       tags: ['Admission'],
@@ -20,11 +17,11 @@ const routes: FastifyPluginAsyncTypebox = async app => {
     }
   }, async () => {
     const view = await requireView(views)
-    return reportAdmission(view, app.cluster.policy(), app.reportProtection?.(view))
+    return reportAdmission(view, app.lockkeeper.cluster.policy(), app.reportProtection?.(view))
   })
 
   app.get('/v1beta1/admission/history', {
-    config: { roles: ['viewer', 'admin'] },
+    config: { roles: ['viewer', 'admin'], rateLimit: false },
     schema: {
       operationId: 'listJoins',
       tags: ['Admission'],
@@ -32,49 +29,6 @@ const routes: FastifyPluginAsyncTypebox = async app => {
       response: { 200: JoinHistory }
     }
   }, async () => reportJoins(await requireView(views)))
-
-  app.put('/v1beta1/admission/pause', {
-    config: { roles: ['admin'] },
-    schema: {
-      operationId: 'pauseAdmission',
-      tags: ['Admission'],
-      summary: 'Pause admission on all servers',
-      body: PauseRequestBody,
-      response: { 200: PauseStatus },
-      examples: { request: { 'With a reason': { reason: 'upgrading etcd' } } }
-    }
-  }, async request => {
-    const pause: PauseStatus = {
-      user: `token ${requireToken(request).id}`,
-      reason: request.body?.reason ?? 'no reason given',
-      since: new Date().toISOString()
-    }
-    await storePause(app.admission, pause)
-    return pause
-  })
-
-  app.delete('/v1beta1/admission/pause', {
-    config: { roles: ['admin'] },
-    schema: {
-      operationId: 'resumeAdmission',
-      tags: ['Admission'],
-      summary: 'Resume admission',
-      response: { 204: NoContent }
-    }
-  }, async (_request, reply) => {
-    await storePause(app.admission, undefined)
-    return reply.status(204).send()
-  })
-}
-
-async function storePause ({ setPause, views }: AdmissionService, pause: Pause | undefined): Promise<void> {
-  const result = await setPause(pause)
-  if (!result.ok) {
-    throw new Problem('EtcdUnreachable', `etcd did not confirm the change: ${result.failure.message}. ` +
-      'It may or may not have been applied, so retry the request')
-  }
-  // Otherwise the caller's next request could be answered from a view that predates the change.
-  await views.refresh()
 }
 
 export default routes

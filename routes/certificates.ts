@@ -1,4 +1,6 @@
 /** POST /v1beta1/certificates: signs member certificates, so that members do not need the etcd CA key. */
+import type { Socket } from 'node:net'
+import { TLSSocket } from 'node:tls'
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import { approveNames } from '../src/admission/certificate-names.ts'
 import { CERTIFICATE_EXAMPLES } from '../src/api/examples.ts'
@@ -14,8 +16,8 @@ import { Problem } from '../src/plugins/problems.ts'
 import { SIGNING_LIMIT } from '../src/plugins/rate-limit.ts'
 
 const routes: FastifyPluginAsyncTypebox = async app => {
-  const { policy, settings, readRoster } = app.cluster
-  const { readEtcdCa, tls } = app.pki
+  const { policy, settings, readRoster } = app.lockkeeper.cluster
+  const { readEtcdCa, tls } = app.lockkeeper.pki
 
   app.post('/v1beta1/certificates', {
     config: { roles: ['member'], rateLimit: SIGNING_LIMIT },
@@ -44,16 +46,17 @@ const routes: FastifyPluginAsyncTypebox = async app => {
     const member = roster.members.find(candidate => hexId(candidate.id) === id)
     if (member === undefined) throw certificateDenied('the member has been removed. Join again')
     const { port = 'peer' } = request.body
+    const apiCert = tls?.cert ?? readOwnCertificate(request.socket)
     // Any etcd client can write the setting, so it applies only if nothing but etcd's clients trusts the CA.
-    const isDedicatedCa = extractIntermediates(ca.cert) === '' && !chainsTo(tls.cert, ca.cert)
+    const isDedicatedCa = extractIntermediates(ca.cert) === '' && apiCert !== undefined && !chainsTo(apiCert, ca.cert)
     const sharedNames = port === 'client' && isDedicatedCa ? listEtcdSans(settings()) : []
     const decision = await approveNames(member, csr.names, {
       roster,
       peerCidr: policy().peerCidr,
       localNames: localNames([]),
-      apiNames: subjectAltNames(tls.cert),
+      apiNames: apiCert === undefined ? [] : subjectAltNames(apiCert),
       sharedNames,
-      resolveHost: app.admission.resolveHost
+      resolveHost: app.lockkeeper.admission.resolveHost
     })
     if (decision.kind === 'denied') throw certificateDenied(decision.message)
     const caError = validateCa(ca.cert, MEMBER_PROFILE.usages) ??
@@ -65,6 +68,11 @@ const routes: FastifyPluginAsyncTypebox = async app => {
     request.log.info({ member: id, names: subjectAltNames(certificate) }, 'issued a member certificate')
     return { certificate, ca: ca.cert }
   })
+}
+
+/** Returns the PEM certificate that the server has presented on a connection, unless a proxy terminates TLS. */
+function readOwnCertificate (socket: Socket): string | undefined {
+  return socket instanceof TLSSocket ? socket.getX509Certificate()?.toString() : undefined
 }
 
 function certificateDenied (message: string): Problem {

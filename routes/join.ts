@@ -1,6 +1,6 @@
 /** The join endpoint and its dry run. The join implements the k0s wire contract, plus optional extensions. */
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
-import type { FastifyInstance, FastifyReply, FastifyRequest, FastifySchema } from 'fastify'
+import type { FastifyReply, FastifyRequest, FastifySchema } from 'fastify'
 import { parsePeerUrl, validateNodeName } from '../src/admission/rules/peer-url.ts'
 import { mustWait, refuse } from '../src/admission/rules/types.ts'
 import type { JoinRequest, Refusal, RefusalReason, Wait } from '../src/admission/rules/types.ts'
@@ -15,11 +15,12 @@ import { urlHost } from '../src/lib/net.ts'
 import { listReasons } from '../src/lib/reasons.ts'
 import type { ClusterCa } from '../src/pki/ca-files.ts'
 import type { CertifiedKey } from '../src/pki/certificates.ts'
-import { isEntitledToCaKeys, recordKeyDelivery, requireToken } from '../src/plugins/auth.ts'
+import { confirmCaller, isEntitledToCaKeys, recordKeyDelivery, requireToken } from '../src/plugins/auth.ts'
 import { createDisconnectSignal } from '../src/plugins/hold.ts'
 import { encodeJoinStatus, Problem } from '../src/plugins/problems.ts'
 import { limitOutboundProbes } from '../src/plugins/rate-limit.ts'
-import type { TokenInfo, TokenStore } from '../src/tokens/store.ts'
+import type { Services } from '../src/plugins/services.ts'
+import type { TokenInfo } from '../src/tokens/store.ts'
 import { hashSecret } from '../src/tokens/token.ts'
 
 const JOIN_REASONS = [
@@ -61,7 +62,7 @@ const routes: FastifyPluginAsyncTypebox = async app => {
     config: { roles: ['controller'], rateLimit: limitOutboundProbes(findJoinTarget) },
     schema: JOIN_SCHEMA,
     onResponse: async (request, reply) => {
-      app.metrics.recordJoinRequest(request.problem?.reason ?? 'admitted', reply.elapsedTime)
+      app.lockkeeper.metrics.recordJoinRequest(request.joinProblem?.reason ?? 'admitted', reply.elapsedTime)
     }
   }, async (request, reply) => {
     const token = requireToken(request)
@@ -77,7 +78,7 @@ const routes: FastifyPluginAsyncTypebox = async app => {
     const token = requireToken(request)
     const joiner = parseJoinRequest(request, token, { intendsToJoin: request.body.waiting === true })
     addJoinerToLog(request, joiner)
-    return handleDryRun(joiner, token, app)
+    return handleDryRun(joiner, token, app.lockkeeper)
   })
 }
 
@@ -91,20 +92,21 @@ async function handleJoin (
   joiner: JoinRequest, token: TokenInfo, reply: FastifyReply
 ): Promise<JoinResponse | FastifyReply> {
   const { request, server: app } = reply
-  const result = await app.admission.gatekeeper.join(joiner, {
+  const services = app.lockkeeper
+  const result = await services.admission.gatekeeper.join(joiner, {
     holdMs: reply.negotiateHoldMs(),
     signal: createDisconnectSignal(reply),
     async prepare () {
       await app.confirmCluster?.()
       // Read the files before adding the member. k0s reads them afterward, and orphans the member if the read fails.
-      return readCas(app, joiner, token)
+      return readCas(services, joiner, token)
     },
-    confirmToken: async () => confirmToken(app.tokens, token)
+    confirmToken: async () => confirmToken(request, token)
   })
   switch (result.kind) {
     case 'disconnected':
       // No response is sent, so the onResponse hook does not run.
-      app.metrics.recordJoinRequest('disconnected', reply.elapsedTime)
+      services.metrics.recordJoinRequest('disconnected', reply.elapsedTime)
       request.log.info({ durationMs: Math.round(reply.elapsedTime) }, 'joiner disconnected')
       return reply.hijack()
     case 'refuse':
@@ -115,8 +117,8 @@ async function handleJoin (
         joinStatus: result.joinStatus
       })
     case 'member': {
-      const cas = result.prepared ?? await readCas(app, joiner, token)
-      const etcdFlags = await readSharedFlags(app)
+      const cas = result.prepared ?? await readCas(services, joiner, token)
+      const etcdFlags = await readSharedFlags(services)
       // Check this last, because the token may have been revoked while the request was held.
       const maySendKeys = await isEntitledToCaKeys(request)
       if (maySendKeys && (cas.etcd ?? cas.cluster) !== undefined) await recordKeyDelivery(request, joiner.node)
@@ -134,15 +136,15 @@ async function handleJoin (
 }
 
 /** Returns the etcd flags for a new member. The cluster settings outrank what a member happens to run with. */
-async function readSharedFlags ({ admission, cluster }: FastifyInstance): Promise<Record<string, string>> {
+async function readSharedFlags ({ admission, cluster }: Services): Promise<Record<string, string>> {
   if (cluster.isStandalone) return pickEtcdSettings(cluster.settings())
   const exposed = await admission.readEtcdSettings()
   const running = await cluster.completeEtcdSettings?.(exposed, admission.views.latest()) ?? exposed
   return pickEtcdSettings({ ...running.flags, ...cluster.settings() })
 }
 
-async function confirmToken (tokens: TokenStore, { id }: TokenInfo): Promise<Wait | Refusal | undefined> {
-  const confirmation = await tokens.confirm(id)
+async function confirmToken (request: FastifyRequest, { id }: TokenInfo): Promise<Wait | Refusal | undefined> {
+  const confirmation = await confirmCaller(request)
   if (confirmation.kind === 'valid') return undefined
   if (confirmation.kind === 'unavailable') return mustWait('TokenStoreUnavailable', confirmation.message)
   return refuse('TokenExhausted', `token ${id} has expired, or was revoked`)
@@ -156,13 +158,13 @@ interface Cas {
 
 type EncodedCas = Pick<JoinResponse, 'ca' | 'clusterCa'>
 
-async function readCas (app: FastifyInstance, joiner: JoinRequest, token: TokenInfo): Promise<Cas> {
+async function readCas (services: Services, joiner: JoinRequest, token: TokenInfo): Promise<Cas> {
   // k0s sends no member secret, and fetches the cluster CA from /v1beta1/ca instead.
   const needsClusterCa = token.caKeys && joiner.secretHash !== undefined
-  const etcd = await app.pki.readEtcdCa()
-  const cluster = needsClusterCa ? await app.pki.readClusterCa() : undefined
+  const etcd = await services.pki.readEtcdCa()
+  const cluster = needsClusterCa ? await services.pki.readClusterCa() : undefined
   // Without it, the joiner would run a server that the cluster's tokens do not trust.
-  if (needsClusterCa && cluster === undefined && app.cluster.isStandalone) {
+  if (needsClusterCa && cluster === undefined && services.cluster.isStandalone) {
     throw new Problem('CaFilesUnavailable', 'this server lacks one of ca.crt, ca.key, sa.key and sa.pub of the ' +
       'cluster CA. Copy them from pki/cluster on another node')
   }
@@ -181,8 +183,8 @@ function encodeWithKeys (cas: Cas): EncodedCas {
 }
 
 /** Returns the verdict and the data for the preflight checks, without adding a member. */
-async function handleDryRun (joiner: JoinRequest, token: TokenInfo, app: FastifyInstance): Promise<DryRunResponse> {
-  const { admission: { gatekeeper, views }, cluster, pki } = app
+async function handleDryRun (joiner: JoinRequest, token: TokenInfo, services: Services): Promise<DryRunResponse> {
+  const { admission: { gatekeeper, views }, cluster, pki } = services
   const { verdict, isAuthoritative, retryAfterSeconds, joinStatus, peerUrls, etcd } = await gatekeeper.dryRun(joiner)
   if (verdict.kind === 'refuse') throw new Problem(verdict.reason, verdict.detail, { joinStatus })
   // Without quorum the cluster's settings are unknown, and the joiner's compatibility checks would pass vacuously.
@@ -235,7 +237,7 @@ function parseJoinRequest (
   const { node, peerAddress, dataLost, memberSecret, challenge, waiting = false } = request.body as JoinRequestBody
   const remoteAddress = request.ip
   function reject (reason: RefusalReason, detail: string): never {
-    const { gatekeeper } = request.server.admission
+    const { gatekeeper } = request.server.lockkeeper.admission
     if (intendsToJoin) gatekeeper.reportRefusal({ node, peerAddress, remoteAddress, token }, refuse(reason, detail))
     throw new Problem(reason, detail)
   }

@@ -11,10 +11,10 @@ import { reportMember, reportMembers } from '../src/status/report.ts'
 import type { TokenInfo } from '../src/tokens/store.ts'
 
 const routes: FastifyPluginAsyncTypebox = async app => {
-  const { views, removeMember } = app.admission
+  const { admission: { views, removeMember }, cluster } = app.lockkeeper
 
   app.get('/v1beta1/etcd/members', {
-    config: { roles: ['viewer', 'admin'] },
+    config: { roles: ['viewer', 'admin'], rateLimit: false },
     schema: {
       operationId: 'listMembers',
       tags: ['Members'],
@@ -24,7 +24,7 @@ const routes: FastifyPluginAsyncTypebox = async app => {
   }, async () => reportMembers(await requireView(views)))
 
   app.get('/v1beta1/etcd/members/:id', {
-    config: { roles: ['viewer', 'admin'] },
+    config: { roles: ['viewer', 'admin'], rateLimit: false },
     schema: {
       operationId: 'getMember',
       tags: ['Members'],
@@ -38,7 +38,7 @@ const routes: FastifyPluginAsyncTypebox = async app => {
   })
 
   app.delete('/v1beta1/etcd/members/:id', {
-    config: { roles: ['admin', 'member', 'controller'] },
+    config: { roles: ['admin', 'member', 'controller'], rateLimit: false },
     schema: {
       operationId: 'removeMember',
       tags: ['Members'],
@@ -56,7 +56,7 @@ const routes: FastifyPluginAsyncTypebox = async app => {
     const view = await requireView(views)
     const member = requireMember(view, request.params.id)
     // The rollback of a join must never remove a voter, because the caller may be a copy of an early disk image.
-    const isLeaving = token.role === 'member' && request.query.leave === 'true' && !app.cluster.isStandalone
+    const isLeaving = token.role === 'member' && request.query.leave === 'true' && !cluster.isStandalone
     if (token.role !== 'admin' && !isPending(member) && !isLeaving) {
       throw new Problem('WrongRole', `member ${request.params.id} is a voter. Use an admin token to remove it, ` +
         `or run \`lockkeeper member remove ${hexId(member.id)}\` on a server`)

@@ -8,8 +8,9 @@ import { registerClusterMetrics } from '../src/status/metrics.ts'
 
 const routes: FastifyPluginAsyncTypebox = async app => {
   const { registry } = app.metrics
-  registerClusterMetrics(registry, app.admission.views)
-  registerClientMetrics(registry, async () => readClientRecords(app.cluster.store, PROBE_TIMEOUT_MS))
+  const { admission, cluster } = app.lockkeeper
+  registerClusterMetrics(registry, admission.views)
+  registerClientMetrics(registry, async () => readClientRecords(cluster.store, PROBE_TIMEOUT_MS))
 
   app.get('/metrics', {
     config: { roles: ['viewer', 'admin'] },

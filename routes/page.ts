@@ -18,7 +18,7 @@ interface Heartbeat {
 }
 
 const routes: FastifyPluginAsync = async app => {
-  const { views } = app.admission
+  const { admission: { views }, cluster } = app.lockkeeper
 
   app.get('/', {
     config: { roles: 'public', rateLimit: PAGE_LIMIT },
@@ -34,7 +34,7 @@ const routes: FastifyPluginAsync = async app => {
     const view = views.ageMs() > MAX_VIEW_AGE_MS ? undefined : views.latest()
     const sections = view === undefined
       ? { summary: renderOutage(describeOutage(views)) }
-      : renderSections(view, app.cluster.policy(), app.reportProtection?.(view), app.hasSplitBrain?.())
+      : renderSections(view, cluster.policy(), app.reportProtection?.(view), app.hasSplitBrain?.())
     const viewAgeMs = view === undefined ? 0 : Math.round(views.ageMs())
     const heartbeat: Heartbeat = { nowMs: Date.now(), viewAgeMs, current: Object.keys(sections) }
     // A page that an older server delivered ignores an event whose name has a hyphen.

@@ -16,7 +16,7 @@ const CREATE_SCHEMA = {
 }
 
 const routes: FastifyPluginAsyncTypebox = async app => {
-  const { tokens, cluster: { isStandalone, toJoinToken } } = app
+  const { lockkeeper: { tokens, cluster: { isStandalone } }, toJoinToken } = app
 
   app.post('/v1beta1/tokens', {
     config: { roles: ['admin'], rateLimit: SIGNING_LIMIT },
@@ -70,7 +70,7 @@ const routes: FastifyPluginAsyncTypebox = async app => {
     if (!revoked.ok) throw storeUnavailable(revoked.message)
     // Do not echo the ID: the caller may have sent a full token, including the secret.
     if (!revoked.existed) throw new Problem('NotFound', 'token not found')
-    await app.admission.cancelJoins(id)
+    await app.lockkeeper.admission.cancelJoins(id)
     return reply.status(204).send()
   })
 }

@@ -1,64 +1,28 @@
-import fastify, { LogController } from 'fastify'
+/** Lockkeeper's own server: the join API, with TLS, connection limits, and the routes for operators and k0s. */
+import fastify from 'fastify'
 import type { FastifyBaseLogger, FastifyInstance, FastifyPluginAsync } from 'fastify'
-import admissionRoutes from '../routes/admission.ts'
 import caRoutes from '../routes/ca.ts'
-import certificateRoutes from '../routes/certificates.ts'
-import healthRoutes from '../routes/health.ts'
-import joinRoutes from '../routes/join.ts'
-import memberRoutes from '../routes/members.ts'
+import docsRoutes from '../routes/docs.ts'
 import metricsRoutes from '../routes/metrics.ts'
 import pageRoutes from '../routes/page.ts'
+import pauseRoutes from '../routes/pause.ts'
 import tokenRoutes from '../routes/tokens.ts'
+import joinApi from './join-api.ts'
+import type { JoinApiOptions } from './join-api.ts'
 import { systemClock } from './lib/clock.ts'
 import type { Clock } from './lib/clock.ts'
-import { serverTlsOptions } from './pki/tls.ts'
-import auth from './plugins/auth.ts'
-import compactRequests, { CompactRequest, parseQuery } from './plugins/compact-requests.ts'
+import compactRequests from './plugins/compact-requests.ts'
 import connectionLifetime from './plugins/connection-lifetime.ts'
-import draining from './plugins/draining.ts'
-import hold from './plugins/hold.ts'
-import type { HoldOptions } from './plugins/hold.ts'
-import jsonBody from './plugins/json-body.ts'
-import methods from './plugins/methods.ts'
 import openapi from './plugins/openapi.ts'
-import problems, { sendBadUrl } from './plugins/problems.ts'
-import rateLimit from './plugins/rate-limit.ts'
-import requestLog, { generateRequestId } from './plugins/request-log.ts'
-import roles from './plugins/roles.ts'
-import securityHeaders from './plugins/security-headers.ts'
-import servicesPlugin from './plugins/services.ts'
-import type { Services } from './plugins/services.ts'
+import requestLog from './plugins/request-log.ts'
+import { serverOptions } from './plugins/server-options.ts'
+import type { ServerServices } from './plugins/services.ts'
 import socketLimits from './plugins/socket-limits.ts'
-import sourceAddress from './plugins/source-address.ts'
-import type { SourceAddressOptions } from './plugins/source-address.ts'
-import unknownInput from './plugins/unknown-input.ts'
+import unknownRoutes from './plugins/unknown-routes.ts'
 
-/** Prevents a slow client from holding a socket indefinitely. */
-const REQUEST_TIMEOUT_MS = 15_000
-const HEADERS_TIMEOUT_MS = 10_000
-const TIMEOUT_CHECK_INTERVAL_MS = 5_000
-/** Exceeds the idle timeout of load balancers. If the server closed a connection first, a request could be lost. */
-const KEEP_ALIVE_TIMEOUT_MS = 75_000
-/**
- * Closes a connection on which nothing is sent or received, even if its client has a valid token. It outlasts the
- * longest hold. Node grants it twice if a write is in progress.
- */
-const INACTIVITY_TIMEOUT_MS = 80_000
-/** Plugins normally load in a second or two, but startup should also succeed on an overloaded host. */
-const PLUGIN_TIMEOUT_MS = 120_000
-const BODY_LIMIT_BYTES = 16 * 1024
+const ROUTES = [caRoutes, pauseRoutes, metricsRoutes, pageRoutes, tokenRoutes, docsRoutes]
 
-/** Hooks run in this order. */
-const HOOKS = [
-  draining, compactRequests, requestLog, securityHeaders, problems, auth, rateLimit, methods, roles, jsonBody,
-  unknownInput
-]
-const ROUTES = [
-  joinRoutes, memberRoutes, caRoutes, certificateRoutes, admissionRoutes, healthRoutes, metricsRoutes, pageRoutes,
-  tokenRoutes
-]
-
-export interface AppOptions extends HoldOptions, SourceAddressOptions {
+export interface AppOptions extends Omit<JoinApiOptions, 'services'> {
   readonly logger: FastifyBaseLogger
   /** The backend's plugins, which are registered last. */
   readonly plugins: readonly FastifyPluginAsync[]
@@ -67,38 +31,23 @@ export interface AppOptions extends HoldOptions, SourceAddressOptions {
 }
 
 /** Builds the Fastify app. The caller is responsible for listening, signal handling and closing. */
-export async function buildApp (services: Services, options: AppOptions): Promise<FastifyInstance> {
+export async function buildApp (services: ServerServices, options: AppOptions): Promise<FastifyInstance> {
   const { logger, holdMs, trustProxy, plugins, clock = systemClock } = options
-  const app = fastify({
-    https: {
-      ...serverTlsOptions(services.pki.tls),
-      IncomingMessage: CompactRequest,
-      headersTimeout: HEADERS_TIMEOUT_MS,
-      connectionsCheckingInterval: TIMEOUT_CHECK_INTERVAL_MS
-    },
-    loggerInstance: logger,
-    logController: new LogController({ disableRequestLogging: true }),
-    genReqId: generateRequestId,
-    requestIdHeader: false,
-    trustProxy: trustProxy.length === 0 ? false : [...trustProxy],
-    bodyLimit: BODY_LIMIT_BYTES,
-    pluginTimeout: PLUGIN_TIMEOUT_MS,
-    requestTimeout: REQUEST_TIMEOUT_MS,
-    keepAliveTimeout: KEEP_ALIVE_TIMEOUT_MS,
-    connectionTimeout: INACTIVITY_TIMEOUT_MS,
-    // Requests that arrive during shutdown get a reason and Retry-After instead of Fastify's bare 503.
-    return503OnClosing: false,
-    routerOptions: { ignoreDuplicateSlashes: true, querystringParser: parseQuery },
-    ajv: { customOptions: { coerceTypes: false, removeAdditional: false } },
-    frameworkErrors: (error, request, reply) => { sendBadUrl(request, reply, error.message) }
-  })
-  await app.register(servicesPlugin, services)
+  const app = fastify(serverOptions(services.pki.tls, logger, trustProxy))
+  app.decorate('metrics', services.metrics)
+  app.decorate('toJoinToken', services.toJoinToken)
+
+  // These must see every connection, request and route.
   await app.register(socketLimits)
-  for (const plugin of HOOKS) await app.register(plugin)
-  await app.register(connectionLifetime, { clock })
-  await app.register(hold, { holdMs })
-  await app.register(sourceAddress, { trustProxy })
+  await app.register(compactRequests)
+  await app.register(requestLog)
   await app.register(openapi)
+
+  await app.register(joinApi, { services, holdMs, trustProxy })
+
+  // These use its authentication and its error format.
+  await app.register(unknownRoutes)
+  await app.register(connectionLifetime, { clock })
   for (const plugin of [...ROUTES, ...plugins]) await app.register(plugin)
   return app
 }

@@ -37,12 +37,12 @@ export interface CaLocations {
 
 /**
  * Locates the CAs in a directory that another tool manages. A certificate without a key is an external CA, as in
- * kubeadm. Without an `etcd` subdirectory, the top-level CA is also the etcd CA if it chains to `etcdBundleFile`.
- * @param etcdBundleFile the value of `--etcd-ca`
+ * kubeadm. Without an `etcd` subdirectory, the top-level CA is also the etcd CA if it chains to `etcdBundle`.
+ * @param etcdBundle the path of `--etcd-ca`, or its content
  * @throws UsageError if the directory has no CA key
  * @throws PkiError if files cannot be read, or a key does not match its certificate
  */
-export async function locateCas (pkiDir: string, etcdBundleFile: string | undefined): Promise<CaLocations> {
+export async function locateCas (pkiDir: string, etcdBundle: string | Buffer | undefined): Promise<CaLocations> {
   const etcdDir = join(pkiDir, 'etcd')
   // `findPair` treats an inaccessible directory as empty, so surface permission errors first.
   await pathExists(etcdCaFiles(pkiDir).key)
@@ -51,8 +51,9 @@ export async function locateCas (pkiDir: string, etcdBundleFile: string | undefi
     throw new UsageError(`--pki-dir: no CA key (ca.key, ca-key.pem or tls.key) found in ${pkiDir} or ${etcdDir}`,
       { hint: 'With an external CA, omit --pki-dir and give each joiner its certificates with --cert-dir' })
   }
-  if (found.cluster === undefined || etcdBundleFile === undefined || await pathExists(etcdDir)) return found
-  const [ca, bundle = ''] = await Promise.all([readPair(found.cluster), readFileIfExists(etcdBundleFile)])
+  if (found.cluster === undefined || etcdBundle === undefined || await pathExists(etcdDir)) return found
+  const ca = await readPair(found.cluster)
+  const bundle = typeof etcdBundle === 'string' ? await readFileIfExists(etcdBundle) ?? '' : etcdBundle.toString()
   return ca !== undefined && chainsTo(ca.cert, bundle) ? { ...found, etcd: found.cluster } : found
 }
 

@@ -9,11 +9,10 @@ import type { CertifiedKey } from './certificates.ts'
 import { PkiError, readPair } from './files.ts'
 import type { KeyPairPaths } from './files.ts'
 import { clusterCaFiles, ensureCa, etcdCaFiles, locateCas } from './layout.ts'
+import type { CaLocations } from './layout.ts'
 
-export interface ServerPki {
-  /** Issues the API certificate, unless one is configured. */
-  readonly serverCa: CertifiedKey
-  readonly serverCaFile: string
+/** The CAs that a server shares with its cluster. */
+export interface SharedPki {
   /** Issues member certificates. Undefined if the server does not have its key. */
   readonly etcdCa: CertifiedKey | undefined
   readonly etcdCaFile: string
@@ -21,6 +20,12 @@ export interface ServerPki {
   readonly caFiles: CaFiles
   /** A CA key that all servers of the cluster share, used to seal tokens. Undefined if the server has none. */
   readonly caKeyFile: string | undefined
+}
+
+export interface ServerPki extends SharedPki {
+  /** Issues the API certificate, unless one is configured. */
+  readonly serverCa: CertifiedKey
+  readonly serverCaFile: string
 }
 
 /** The paths of a member's CAs, if it bootstrapped the cluster or its token granted the CA keys. */
@@ -59,16 +64,24 @@ export async function loadServerPki (
   dataDir: string, pkiDir: string | undefined, etcdBundleFile: string | undefined
 ): Promise<ServerPki> {
   const defaultDir = join(dataDir, 'pki')
-  const dir = pkiDir ?? defaultDir
-  const etcdCaFile = etcdCaFiles(dir).cert
   const locations = pkiDir === undefined ? undefined : await locateCas(pkiDir, etcdBundleFile)
   const serverCaFiles = locations?.cluster ?? clusterCaFiles(defaultDir)
-  const caFiles = locations === undefined ? NO_CA_FILES : openCaFiles(dir, locations)
   return {
     serverCa: await ensureCa(serverCaFiles, 'lockkeeper-ca'),
     serverCaFile: serverCaFiles.cert,
+    ...await loadSharedPki(pkiDir ?? defaultDir, locations)
+  }
+}
+
+/**
+ * Loads the CAs that were found in `pkiDir`, if any.
+ * @throws PkiError if a file is invalid or cannot be read
+ */
+export async function loadSharedPki (pkiDir: string, locations: CaLocations | undefined): Promise<SharedPki> {
+  const caFiles = locations === undefined ? NO_CA_FILES : openCaFiles(pkiDir, locations)
+  return {
     etcdCa: await caFiles.readEtcdCa(),
-    etcdCaFile: locations?.etcd?.cert ?? etcdCaFile,
+    etcdCaFile: (locations?.etcd ?? etcdCaFiles(pkiDir)).cert,
     caFiles,
     caKeyFile: (locations?.etcd ?? locations?.cluster)?.key
   }

@@ -1,10 +1,11 @@
 /** Authenticates every request. Rejecting a request is left to the rate limit and to the role check. */
-import type { FastifyRequest } from 'fastify'
+import { isDeepStrictEqual } from 'node:util'
+import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
 import fp from 'fastify-plugin'
 import { isTokenExhausted } from '../admission/rules/ownership.ts'
 import { unmapIPv4 } from '../lib/net.ts'
 import { authenticateMember, isMemberToken } from '../tokens/member-secret.ts'
-import type { Authentication, TokenInfo } from '../tokens/store.ts'
+import type { Authentication, Confirmation, TokenInfo } from '../tokens/store.ts'
 import { parseToken } from '../tokens/token.ts'
 import { Problem, requireView } from './problems.ts'
 
@@ -13,20 +14,38 @@ const BEARER_PREFIX = 'Bearer '
 
 declare module 'fastify' {
   interface FastifyRequest {
-    /** The result of authenticating the bearer token, or undefined if the request has none. */
-    caller: Authentication | undefined
+    /** The result of the authentication, or undefined if the request has no bearer token. */
+    joinCaller: Authentication | undefined
   }
 }
 
 export default fp(async app => {
-  const rosters = { readCached: app.cluster.readRoster, readFresh: app.admission.refreshThrottled }
-  app.decorateRequest('caller')
+  const { admission, cluster, tokens, authenticate } = app.lockkeeper
+  const rosters = { readCached: cluster.readRoster, readFresh: admission.refreshThrottled }
+  app.decorateRequest('joinCaller')
   app.addHook('onRequest', async request => {
     const bearer = getBearerToken(request)
     if (bearer === undefined) return
-    request.caller = await authenticateMember(bearer, rosters) ?? await app.tokens.authenticate(bearer)
+    request.joinCaller = await authenticateMember(bearer, rosters)
+    if (authenticate === undefined) request.joinCaller ??= await tokens.authenticate(bearer)
   })
-}, { name: 'auth', dependencies: ['services'] })
+  if (authenticate === undefined) return
+  addAccessHook(app, async request => {
+    // A probe must not depend on the application's user database.
+    if (request.routeOptions.config.roles !== 'public') request.joinCaller ??= await authenticate(request)
+  })
+}, { name: 'lockkeeper-auth' })
+
+/**
+ * Adds a hook that identifies or rejects a caller. It runs before the body is read, unless an application authenticates
+ * the callers. That may depend on any of its own hooks, so it runs after them.
+ */
+export function addAccessHook (
+  app: FastifyInstance, hook: (request: FastifyRequest, reply: FastifyReply) => Promise<void>
+): void {
+  if (app.lockkeeper.authenticate === undefined) app.addHook('onRequest', hook)
+  else app.addHook('preHandler', hook)
+}
 
 /** Returns the bearer token from the Authorization header, if there is one. */
 export function getBearerToken ({ headers: { authorization } }: FastifyRequest): string | undefined {
@@ -38,25 +57,37 @@ export function getBearerToken ({ headers: { authorization } }: FastifyRequest):
  * @throws Problem (401) if it is missing or invalid, or (503) if the token store is unavailable
  */
 export function requireToken (request: FastifyRequest): TokenInfo {
-  const { caller } = request
+  const caller = request.joinCaller
   switch (caller?.kind) {
     case undefined:
       throw new Problem('Unauthorized', 'missing bearer token. Send the header `Authorization: Bearer <id>.<secret>`')
     case 'unavailable':
       throw new Problem('TokenStoreUnavailable', `cannot verify the token: ${caller.message}`)
     case 'unknown':
-      throw new Problem('Unauthorized', explainUnknownToken(getBearerToken(request) ?? ''))
+      throw new Problem('Unauthorized', explainRejection(request))
     case 'known':
       return caller.token
   }
 }
 
 /** Depends only on the token's format, so it reveals nothing about which tokens or members exist. */
-function explainUnknownToken (bearer: string): string {
-  if (parseToken(bearer) !== undefined) return 'the token is invalid, expired or revoked'
+function explainRejection (request: FastifyRequest): string {
+  const bearer = getBearerToken(request) ?? ''
   if (isMemberToken(bearer)) return 'no member has this ID and secret. It may have been evicted or removed'
+  if (request.server.lockkeeper.authenticate !== undefined) return 'the credentials are missing or were not accepted'
+  if (parseToken(bearer) !== undefined) return 'the token is invalid, expired or revoked'
   return 'the token is not of the form <id>.<secret>. Create one with ' +
     '`lockkeeper token create --role ROLE --format bearer`'
+}
+
+/** Checks that the caller of a held request is still authorized. */
+export async function confirmCaller (request: FastifyRequest): Promise<Confirmation> {
+  const { tokens, authenticate } = request.server.lockkeeper
+  const token = requireToken(request)
+  if (authenticate === undefined) return tokens.confirm(token.id)
+  const caller = await authenticate(request)
+  if (caller.kind === 'unavailable') return caller
+  return { kind: caller.kind === 'known' && isDeepStrictEqual(caller.token, token) ? 'valid' : 'invalid' }
 }
 
 /**
@@ -65,7 +96,7 @@ function explainUnknownToken (bearer: string): string {
  * @throws Problem (503) if the token store or etcd is unavailable
  */
 export async function isEntitledToCaKeys (request: FastifyRequest): Promise<boolean> {
-  const { tokens, admission: { views } } = request.server
+  const { tokens, admission: { views } } = request.server.lockkeeper
   if (!requireToken(request).caKeys) return false
   const caller = await tokens.authenticate(getBearerToken(request) ?? '')
   if (caller.kind === 'unavailable') throw new Problem('TokenStoreUnavailable', caller.message)
@@ -79,7 +110,7 @@ export async function isEntitledToCaKeys (request: FastifyRequest): Promise<bool
  */
 export async function recordKeyDelivery (request: FastifyRequest, node?: string): Promise<void> {
   const { id } = requireToken(request)
-  const recorded = await request.server.tokens.recordDelivery(id, { address: unmapIPv4(request.ip), node })
+  const recorded = await request.server.lockkeeper.tokens.recordDelivery(id, { address: unmapIPv4(request.ip), node })
   if (recorded.kind === 'unavailable') throw new Problem('TokenStoreUnavailable', recorded.message)
   if (recorded.kind === 'invalid') throw new Problem('Unauthorized', `token ${id} was revoked`)
 }

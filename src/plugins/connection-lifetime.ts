@@ -45,8 +45,8 @@ export default fp<{ readonly clock: Clock }>(async (app, { clock }) => {
     startDeadline(socket)
     socket.once('close', () => cancelDeadline(socket))
   })
-  app.addHook('onRequest', ({ caller, socket }, reply, done) => {
-    if (hasRole(caller) && deadlines.has(socket)) {
+  app.addHook('onRequest', ({ joinCaller, socket }, reply, done) => {
+    if (hasRole(joinCaller) && deadlines.has(socket)) {
       cancelDeadline(socket)
       reply.raw.once('finish', () => startDeadline(socket))
     }
@@ -56,4 +56,4 @@ export default fp<{ readonly clock: Clock }>(async (app, { clock }) => {
     if (shouldReconnect(request)) void reply.header('connection', 'close')
     done()
   })
-}, { name: 'connection-lifetime', dependencies: ['auth'] })
+}, { name: 'connection-lifetime', dependencies: ['lockkeeper-auth'] })

@@ -6,11 +6,13 @@ import fp from 'fastify-plugin'
 import { Problem } from './problems.ts'
 
 const JSON_TYPE = 'application/json'
+export const BODY_LIMIT_BYTES = 16 * 1024
+const PARSER_OPTIONS = { parseAs: 'string', bodyLimit: BODY_LIMIT_BYTES } as const
 
 export default fp(async app => {
   const parseJson = app.getDefaultJsonParser('error', 'error')
   app.removeAllContentTypeParsers()
-  app.addContentTypeParser<string>(JSON_TYPE, { parseAs: 'string' }, (request, text, done) => {
+  app.addContentTypeParser<string>(JSON_TYPE, PARSER_OPTIONS, (request, text, done) => {
     if (text === '' || request.is404) {
       done(null, undefined)
       return

@@ -48,7 +48,7 @@ export class Problem extends Error {
 declare module 'fastify' {
   interface FastifyRequest {
     /** The error sent in response to this request, if any. */
-    problem: Problem | undefined
+    joinProblem: Problem | undefined
   }
 }
 
@@ -57,6 +57,12 @@ const CLIENT_ERRORS: ReadonlyMap<number, ReasonCode> = new Map([
   [400, 'BadRequest'],
   [413, 'PayloadTooLarge']
 ])
+
+/** A hook of another application can reject a request with any status, which that application's handler then sends. */
+function isForParentHandler (error: FastifyError | Problem): boolean {
+  const { statusCode = 500 } = error as FastifyError
+  return statusCode !== 500 && !CLIENT_ERRORS.has(statusCode)
+}
 
 function toProblem (error: FastifyError | Problem): Problem {
   if (error instanceof Problem) return error
@@ -93,9 +99,10 @@ function serializeProblem ({ reason, message, fields }: Problem): string {
   } satisfies ProblemDetails)
 }
 
-function sendProblem (request: FastifyRequest, reply: FastifyReply, problem: Problem): void {
+/** Sends an error response, in the format that the client understands. */
+export function sendProblem (request: FastifyRequest, reply: FastifyReply, problem: Problem): void {
   const { reason, message, fields: { retryAfterSeconds, headers = {} } } = problem
-  request.problem = problem
+  request.joinProblem = problem
   void reply.status(REASONS[reason].status).headers(headers)
   if (retryAfterSeconds !== undefined) void reply.header('retry-after', retryAfterSeconds)
   if (reason === 'Unauthorized') void reply.header('www-authenticate', 'Bearer')
@@ -138,19 +145,16 @@ export function formatRawResponse (problem: Problem): string {
   return [`HTTP/1.1 ${status} ${STATUS_CODES[status]}`, ...headerLines, '', body].join('\r\n')
 }
 
-/** Converts thrown errors and requests for unknown routes into error responses. */
+/** Converts thrown errors into error responses. */
 export default fp(async app => {
-  app.decorateRequest('problem')
+  app.decorateRequest('joinProblem')
   app.setErrorHandler((error: FastifyError | Problem, request, reply) => {
+    if (isForParentHandler(error)) throw error
     const problem = toProblem(error)
     if (problem.reason === 'InternalError') request.log.error({ err: error }, 'request failed')
     sendProblem(request, reply, problem)
   })
-  app.setNotFoundHandler((request, reply) => {
-    const path = request.url.split('?')[0] ?? ''
-    sendProblem(request, reply, new Problem('NotFound', `no route for ${request.method} ${path}`))
-  })
-}, { name: 'problems' })
+}, { name: 'lockkeeper-problems' })
 
 /**
  * Returns a recent view of the cluster.

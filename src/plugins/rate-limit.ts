@@ -8,7 +8,23 @@ import fastifyRateLimit from '@fastify/rate-limit'
 import type { RateLimitOptions } from '@fastify/rate-limit'
 import type { FastifyRequest } from 'fastify'
 import fp from 'fastify-plugin'
+import { addAccessHook } from './auth.ts'
 import { Problem } from './problems.ts'
+
+const NO_HEADERS = { 'x-ratelimit-limit': false, 'x-ratelimit-remaining': false, 'x-ratelimit-reset': false }
+/** Every limit states these, because it would otherwise inherit those of another application's limiter. */
+const LIMITER_OPTIONS = {
+  hook: 'onRequest',
+  keyGenerator: identifyCaller,
+  allowList: () => false,
+  ban: -1,
+  continueExceeding: false,
+  exponentialBackoff: false,
+  // An outage of that limiter's store must not stop the joins.
+  skipOnError: true,
+  addHeaders: { ...NO_HEADERS, 'retry-after': false },
+  addHeadersOnExceeding: NO_HEADERS
+} as const
 
 /**
  * Secrets (16 characters from an alphabet of 36) cannot be brute-forced at any rate, so this limit only tells a
@@ -24,8 +40,6 @@ export const SIGNING_LIMIT = defineLimit(120, 60, 'signing requests')
  * The window is short, so that a recovery can continue soon after a flood.
  */
 export const PEER_LIMIT = defineLimit(200, 10, 'requests for this route')
-
-const NO_HEADERS = { 'x-ratelimit-limit': false, 'x-ratelimit-remaining': false, 'x-ratelimit-reset': false }
 
 /**
  * Returns the limit for requests that make the server connect to an address that the caller chooses. It counts per
@@ -43,6 +57,7 @@ export function limitOutboundProbes (findTarget: (request: FastifyRequest) => st
 
 function defineLimit (max: number, windowSeconds: number, description: string): RateLimitOptions {
   return {
+    ...LIMITER_OPTIONS,
     max,
     timeWindow: windowSeconds * 1_000,
     errorResponseBuilder: (_request, { ttl }) => {
@@ -56,16 +71,13 @@ function defineLimit (max: number, windowSeconds: number, description: string): 
 
 /** The plugin would group IPv6 addresses by subnet, so that any host in a cluster's subnet could silence its peers. */
 function identifyCaller (request: FastifyRequest): string {
-  return request.caller?.kind === 'known' ? `token ${request.caller.token.id}` : `address ${request.ip}`
+  const caller = request.joinCaller
+  return caller?.kind === 'known' ? `token ${caller.token.id}` : `address ${request.ip}`
 }
 
 export default fp(async app => {
-  await app.register(fastifyRateLimit, {
-    global: false,
-    keyGenerator: identifyCaller,
-    addHeaders: { ...NO_HEADERS, 'retry-after': false },
-    addHeadersOnExceeding: NO_HEADERS
-  })
+  // An application's own limiter applies `config.rateLimit` already, and keeps separate counters for each route.
+  if (!app.hasPlugin('@fastify/rate-limit')) await app.register(fastifyRateLimit, { global: false })
   app.addHook('onRoute', ({ method, url, config }) => {
     const isUndeclared = config?.roles === 'public' && config.rateLimit === undefined
     if (isUndeclared) throw new Error(`public route ${String(method)} ${url} does not declare config.rateLimit`)
@@ -73,9 +85,9 @@ export default fp(async app => {
 
   const countInvalidToken = app.rateLimit(INVALID_TOKEN_LIMIT)
   // The plugin's per-route hooks run after the role check, so they would miss rejected requests and unknown routes.
-  app.addHook('onRequest', async (request, reply) => {
+  addAccessHook(app, async (request, reply) => {
     // A token store outage does not count, and nor does a missing token: some health checks expect k0s's 401.
-    const isRejected = request.caller?.kind === 'unknown' && request.routeOptions.config.roles !== 'public'
+    const isRejected = request.joinCaller?.kind === 'unknown' && request.routeOptions.config.roles !== 'public'
     if (isRejected) await countInvalidToken.call(app, request, reply)
   })
-}, { name: 'rate-limit', dependencies: ['auth'] })
+}, { name: 'lockkeeper-rate-limit', dependencies: ['lockkeeper-auth'] })

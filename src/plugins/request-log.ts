@@ -13,7 +13,7 @@ const SAFE_REQUEST_ID = /^[A-Za-z0-9._-]{1,128}$/
 
 /** A caller chooses the path, and errors quote parts of the request. */
 const MAX_PATH_LENGTH = 200
-const MAX_DETAIL_LENGTH = 1_000
+export const MAX_DETAIL_LENGTH = 1_000
 /** All callers without a valid token share this limit, because an attacker can have any number of addresses. */
 const ANONYMOUS_LIMIT = { records: 120, windowMs: 60_000 }
 
@@ -56,7 +56,7 @@ export default fp(async app => {
     done()
   })
   app.addHook('onResponse', (request, reply, done) => {
-    const { caller, log, method, problem, routeOptions, url } = request
+    const { joinCaller: caller, joinProblem: problem, log, method, routeOptions, url } = request
     // Fastify's type is wrong: a socket that has closed has no address.
     const ip = request.ip as string | undefined
     const token = caller?.kind === 'known' ? caller.token.id : undefined

@@ -1,7 +1,7 @@
 /** Authorizes requests. Every route declares its roles in `config`, so that none can be public by mistake. */
 import fp from 'fastify-plugin'
 import type { TokenInfo } from '../tokens/store.ts'
-import { requireToken } from './auth.ts'
+import { addAccessHook, requireToken } from './auth.ts'
 import { Problem } from './problems.ts'
 
 declare module 'fastify' {
@@ -15,7 +15,7 @@ export default fp(async app => {
   app.addHook('onRoute', ({ method, url, config }) => {
     if (config?.roles === undefined) throw new Error(`route ${String(method)} ${url} does not declare config.roles`)
   })
-  app.addHook('onRequest', async request => {
+  addAccessHook(app, async request => {
     const { roles = [] } = request.routeOptions.config
     if (request.is404 || roles === 'public') return
     const { id, role } = requireToken(request)
@@ -23,4 +23,4 @@ export default fp(async app => {
       throw new Problem('WrongRole', `token ${id} has the role ${role}, but this route requires ${roles.join(' or ')}`)
     }
   })
-}, { name: 'roles', dependencies: ['auth', 'rate-limit'] })
+}, { name: 'lockkeeper-roles', dependencies: ['lockkeeper-auth', 'lockkeeper-rate-limit'] })

@@ -1,5 +1,5 @@
-/** Decorates the app with the services that routes and plugins use. */
-import fp from 'fastify-plugin'
+/** The services that routes and plugins use. */
+import type { FastifyRequest } from 'fastify'
 import type { Policy } from '../admission/rules/policy.ts'
 import type { ClusterView, Roster } from '../admission/rules/types.ts'
 import type { AdmissionService } from '../admission/start.ts'
@@ -10,9 +10,9 @@ import type { Store } from '../lib/etcd.ts'
 import type { CaFiles } from '../pki/ca-files.ts'
 import type { CertifiedKey } from '../pki/certificates.ts'
 import type { IssuerCheck } from '../status/issuer.ts'
-import type { Metrics } from '../status/metrics.ts'
+import type { Metrics, MetricsRecorder } from '../status/metrics.ts'
 import type { ProtectionReport } from '../status/report.ts'
-import type { TokenStore } from '../tokens/store.ts'
+import type { Authentication, TokenStore } from '../tokens/store.ts'
 
 export interface ClusterService {
   /** True if Lockkeeper bootstrapped the cluster. */
@@ -31,13 +31,11 @@ export interface ClusterService {
   readonly completeEtcdSettings?: SettingsCompleter | undefined
   /** Returns the URLs at which joiners can reach a server, in order of preference. */
   readonly serverUrls: () => readonly string[]
-  /** Encodes a bearer token as a join token for `lockkeeper join`. */
-  readonly toJoinToken: (bearer: string) => string
 }
 
 export interface PkiService extends CaFiles {
-  /** The server's key and certificate chain, PEM-encoded. */
-  readonly tls: CertifiedKey
+  /** The server's key and certificate chain, PEM-encoded. Undefined in another application, which has its own. */
+  readonly tls?: CertifiedKey
   readonly checkIssuer: IssuerCheck
 }
 
@@ -46,11 +44,23 @@ export interface Services {
   readonly cluster: ClusterService
   readonly pki: PkiService
   readonly tokens: TokenStore
+  readonly metrics: MetricsRecorder
+  /** Takes the place of `tokens`. It is called again while a request is held. */
+  readonly authenticate?: ((request: FastifyRequest) => Promise<Authentication>) | undefined
+}
+
+/** What the routes of Lockkeeper's own server need in addition. */
+export interface ServerServices extends Services {
+  readonly pki: Required<PkiService>
   readonly metrics: Metrics
+  /** Encodes a bearer token as a join token for `lockkeeper join`. */
+  readonly toJoinToken: (bearer: string) => string
 }
 
 declare module 'fastify' {
-  interface FastifyInstance extends Services {
+  interface FastifyInstance extends Pick<ServerServices, 'metrics' | 'toJoinToken'> {
+    /** One name for all, because a decorator would hide another application's `cluster` or `tokens` from its hooks. */
+    readonly lockkeeper: Services
     /** Reports whether joiners can bypass admission. Provided by a backend's plugin, where that is a risk. */
     readonly reportProtection?: (view: ClusterView) => ProtectionReport | undefined
     /** Reports whether another cluster was found serving this one's data. Provided like `reportProtection`. */
@@ -59,11 +69,3 @@ declare module 'fastify' {
     readonly confirmCluster?: () => Promise<void>
   }
 }
-
-export default fp<Services>(async (app, { admission, cluster, pki, tokens, metrics }) => {
-  app.decorate('admission', admission)
-  app.decorate('cluster', cluster)
-  app.decorate('pki', pki)
-  app.decorate('tokens', tokens)
-  app.decorate('metrics', metrics)
-}, { name: 'services' })

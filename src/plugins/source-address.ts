@@ -33,4 +33,4 @@ export default fp<SourceAddressOptions>(async (app, { trustProxy }) => {
       containsAddress(proxies, remoteAddress)
     return mayBeProxy ? undefined : unmapIPv4(remoteAddress)
   })
-}, { name: 'source-address', dependencies: ['auth'] })
+}, { name: 'source-address', dependencies: ['lockkeeper-auth'] })

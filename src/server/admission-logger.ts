@@ -2,10 +2,10 @@ import type { FastifyBaseLogger } from 'fastify'
 import { JOIN_STEPS } from '../admission/ports.ts'
 import type { AdmissionLogger } from '../admission/ports.ts'
 import { hexId } from '../lib/etcd.ts'
-import type { Metrics } from '../status/metrics.ts'
+import type { MetricsRecorder } from '../status/metrics.ts'
 
 /** Creates the logger for the admission core, which also records each join step in the metrics. */
-export function createAdmissionLogger (logger: FastifyBaseLogger, metrics: Metrics): AdmissionLogger {
+export function createAdmissionLogger (logger: FastifyBaseLogger, metrics: MetricsRecorder): AdmissionLogger {
   return {
     info: (fields, message) => { logger.info(fields, message) },
     warn: (fields, message) => { logger.warn(fields, message) },

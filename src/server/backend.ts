@@ -53,7 +53,9 @@ export async function openAttachedBackend (lifecycle: Lifecycle, access: EtcdAcc
  * Creates the server's data directory, and locks it until the server closes.
  * @throws LockkeeperError with the code `DataDirInUse`
  */
-export async function lockServerDir ({ flags: { dataDir }, onClose }: Lifecycle): Promise<void> {
+export async function lockServerDir (
+  { flags: { dataDir }, onClose }: Pick<Lifecycle, 'onClose'> & { readonly flags: Pick<Lifecycle['flags'], 'dataDir'> }
+): Promise<void> {
   await durable.mkdir(dataDir, 0o700)
   const release = await tryLockDirectory(dataDir)
   if (release === undefined) {

@@ -36,14 +36,14 @@ interface Sighting {
  * @throws UsageError if the server was pointed to another cluster, but has kept the former one's CAs
  */
 export async function bindConnection (
-  etcd: EtcdConnection, dataDir: string, options: BoundOptions, logger: Logger
+  etcd: EtcdConnection, dataDir: string | undefined, options: BoundOptions, logger: Logger
 ): Promise<EtcdConnection> {
-  let binding = await readBinding(dataDir)
+  let binding = dataDir === undefined ? undefined : await readBinding(dataDir)
   if (binding !== undefined && hasMovedWithCa(binding, options)) {
     const decision = await inspectCluster(etcd, binding, options)
     if (decision?.kind === 'refuse') throw new UsageError(`cannot start the server: ${decision.message}`)
   }
-  const save = createStateSaver(bindingPath(dataDir), logger, 'binding-not-saved', binding)
+  const save = createStateSaver(dataDir && bindingPath(dataDir), logger, 'binding-not-saved', binding)
   return guardConnection(etcd, async sighting => {
     const decision = binding === undefined ? undefined : await decide(etcd, binding, options, sighting)
     if (decision?.kind === 'refuse') return decision.message

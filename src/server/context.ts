@@ -1,7 +1,7 @@
 import type { FastifyBaseLogger } from 'fastify'
 import type { ServeFlags } from '../config/options.ts'
 import type { Settings } from '../config/settings.ts'
-import type { Metrics } from '../status/metrics.ts'
+import type { Metrics, MetricsRecorder } from '../status/metrics.ts'
 
 /** The server's options, and the hooks that tie a component to its lifetime. */
 export interface Lifecycle {
@@ -15,11 +15,32 @@ export interface Lifecycle {
   onClose: (cleanup: () => unknown) => void
 }
 
+/** What the services receive, in a server or in another application. */
+export interface ServiceContext extends Pick<Lifecycle, 'logger' | 'shutdownSignal' | 'onClose'> {
+  readonly metrics: MetricsRecorder
+  /** Keeps what is known about the cluster across restarts. If undefined, that is kept only in memory. */
+  readonly dataDir: string | undefined
+}
+
 /** What the server's components receive once the backend is open. */
-export interface StartupContext extends Lifecycle {
+export interface StartupContext extends Lifecycle, ServiceContext {
   readonly metrics: Metrics
   /** The host name or IP address to advertise. */
   readonly host: string
   /** Returns the cluster settings, overridden by `flags`. */
   readonly settings: () => Settings
+}
+
+/** Returns the hooks of a new lifetime, and the function that ends it. That function is idempotent. */
+export function startLifetime (): Pick<Lifecycle, 'shutdownSignal' | 'onClose'> & { close: () => Promise<void> } {
+  const shutdown = new AbortController()
+  const cleanups: Array<() => unknown> = []
+  return {
+    shutdownSignal: shutdown.signal,
+    onClose: cleanup => { cleanups.push(cleanup) },
+    async close () {
+      shutdown.abort()
+      for (const cleanup of cleanups.splice(0).reverse()) await cleanup()
+    }
+  }
 }

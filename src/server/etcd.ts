@@ -1,5 +1,4 @@
-import { requireBothOrNeither } from '../config/etcd-access.ts'
-import { listClientCertificates, readCredentials } from '../etcd/client/credentials.ts'
+import { listClientCertificates } from '../etcd/client/credentials.ts'
 import type { Credentials } from '../etcd/client/credentials.ts'
 import { connectEtcd } from '../etcd/connect.ts'
 import type { EtcdConnection } from '../etcd/connect.ts'
@@ -7,19 +6,24 @@ import { createAccessReader } from '../etcd/probe/access.ts'
 import type { AccessReader } from '../etcd/probe/access.ts'
 import { systemClock } from '../lib/clock.ts'
 import { findIssuer } from '../pki/authority.ts'
-import type { KeyPairPaths } from '../pki/files.ts'
 import { watchRenewals } from '../pki/renewal.ts'
-import type { ServerPki } from '../pki/server-pki.ts'
+import type { SharedPki } from '../pki/server-pki.ts'
 import { createIssuerCheck } from '../status/issuer.ts'
 import type { IssuerCheck } from '../status/issuer.ts'
 import type { Backend } from './backend.ts'
 import { bindConnection } from './binding.ts'
-import type { StartupContext } from './context.ts'
+import type { ServiceContext } from './context.ts'
+
+/** How the services reach their cluster. */
+export interface EtcdSource extends Pick<Backend, 'isStandalone' | 'member' | 'k0s'> {
+  readonly endpoints: readonly string[]
+  /** Is called again periodically, to find renewed certificates. */
+  readonly loadCredentials: () => Promise<Credentials>
+  readonly pki: SharedPki
+}
 
 export interface ServerEtcd {
   readonly connection: EtcdConnection
-  /** The key pair for peer ports, if it differs from the key pair for client ports. */
-  readonly peer: KeyPairPaths | undefined
   /** The PEM CA bundle that verified etcd at startup. */
   readonly etcdCa: string | undefined
   readonly checkIssuer: IssuerCheck
@@ -32,18 +36,15 @@ export interface ServerEtcd {
  * Connects to etcd, and reloads the client credentials whenever they change.
  * @throws UsageError if the credentials cannot be read, or --pki-dir belongs to another cluster
  */
-export async function openEtcd (context: StartupContext, backend: Backend): Promise<ServerEtcd> {
-  const { access, pki, isStandalone } = backend
-  const { flags, metrics, logger, shutdownSignal, onClose } = context
-  const peer = requireBothOrNeither(['--etcd-peer-cert', flags.etcdPeerCert], ['--etcd-peer-key', flags.etcdPeerKey])
-  const loadCredentials = async (): Promise<Credentials> => readCredentials(access, peer)
+export async function openEtcd (context: ServiceContext, source: EtcdSource): Promise<ServerEtcd> {
+  const { endpoints, loadCredentials, pki, isStandalone } = source
+  const { dataDir, metrics, logger, shutdownSignal, onClose } = context
   let current = await loadCredentials()
-  const { endpoints } = access
   const unbound = connectEtcd({ endpoints, ...current })
   onClose(unbound.close)
   // A member's state identifies its cluster, and so does the record of a k0s controller.
-  const connection = backend.member === undefined && backend.k0s === undefined
-    ? await bindConnection(unbound, flags.dataDir, { endpoints, cas: await listSharedCas(pki) }, logger)
+  const connection = source.member === undefined && source.k0s === undefined
+    ? await bindConnection(unbound, dataDir, { endpoints, cas: await listSharedCas(pki) }, logger)
     : unbound
   metrics.recordCertificate('etcd-client', current.credentials.cert)
   // Recorded only once, because etcd does not reload its CA either, and restarts together with its server.
@@ -66,11 +67,11 @@ export async function openEtcd (context: StartupContext, backend: Backend): Prom
   })
   const getCredentials = (): Credentials['credentials'] => current.credentials
   const readAccess = createAccessReader(connection.store, getCredentials)
-  return { connection, peer, etcdCa: current.credentials.ca?.toString(), checkIssuer, readAccess, getCredentials }
+  return { connection, etcdCa: current.credentials.ca?.toString(), checkIssuer, readAccess, getCredentials }
 }
 
 /** Lists the certificates of the CAs that joiners can get. A CA that is unreadable is reported when one needs it. */
-async function listSharedCas ({ etcdCa, caFiles }: ServerPki): Promise<string[]> {
+async function listSharedCas ({ etcdCa, caFiles }: SharedPki): Promise<string[]> {
   const clusterCa = await caFiles.readClusterCa().catch(() => undefined)
   return [etcdCa, clusterCa].flatMap(ca => ca?.cert ?? [])
 }

@@ -2,10 +2,10 @@ import { createExternalMemberDetector } from '../admission/rules/external-member
 import { followViews } from '../admission/view.ts'
 import type { ViewCache } from '../admission/view.ts'
 import { hexId } from '../lib/etcd.ts'
-import type { StartupContext } from './context.ts'
+import type { ServiceContext } from './context.ts'
 
 /** Logs and counts the members that are added from now on without passing through any server replica. */
-export function watchExternalMembers ({ logger, metrics }: StartupContext, views: ViewCache): void {
+export function watchExternalMembers ({ logger, metrics }: ServiceContext, views: ViewCache): void {
   const detect = createExternalMemberDetector()
   followViews(views, view => {
     for (const { id, name, peerUrls: [peerUrl] } of detect(view)) {

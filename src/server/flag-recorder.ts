@@ -6,7 +6,7 @@ import type { ViewFeed } from '../admission/view.ts'
 import { listMissingRecords, storeRecord } from '../etcd/local/flag-records.ts'
 import { readLocalSettingsAsServer } from '../etcd/local/processes.ts'
 import { errorMessage } from '../lib/errors.ts'
-import type { StartupContext } from './context.ts'
+import type { ServiceContext } from './context.ts'
 import type { ServerEtcd } from './etcd.ts'
 
 /** Each scan reads the status of every process on the host. */
@@ -14,7 +14,7 @@ const SCAN_INTERVAL_MS = 30_000
 
 /** Records the flags as soon as etcd is available, and again after a local member has restarted. */
 export function recordLocalFlags (
-  { logger, shutdownSignal }: StartupContext, views: ViewFeed, { connection: { store }, getCredentials }: ServerEtcd
+  { logger, shutdownSignal }: ServiceContext, views: ViewFeed, { connection: { store }, getCredentials }: ServerEtcd
 ): void {
   let nextScanMs = 0
   let recorded: unknown

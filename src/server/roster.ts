@@ -52,11 +52,11 @@ const parseJson = jsonParser({
  * @returns a function that returns the current roster, or the last known one while etcd has no quorum
  */
 export async function trackRoster (
-  dataDir: string, views: Pick<ViewCache, 'latest' | 'recent' | 'onRefresh'>, logger: Logger, issuer = ''
+  dataDir: string | undefined, views: Pick<ViewCache, 'latest' | 'recent' | 'onRefresh'>, logger: Logger, issuer = ''
 ): Promise<() => Promise<Roster | undefined>> {
-  const path = join(dataDir, FILE_NAME)
+  const path = dataDir && join(dataDir, FILE_NAME)
   // A missing or unreadable file only means that this server cannot sign until it has seen the cluster.
-  const stored = await readRosterFile(path).catch(() => undefined)
+  const stored = path === undefined ? undefined : await readRosterFile(path).catch(() => undefined)
   // The members of a cluster that this host served before must not get certificates for the present one.
   let known = stored !== undefined && isSameCa(stored.issuer, issuer) ? stored : undefined
   const save = createStateSaver(path, logger, 'roster-not-saved', known)

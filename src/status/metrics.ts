@@ -24,9 +24,7 @@ const ETCD_CALL_BUCKETS_SECONDS = [0.001, 0.005, 0.02, 0.1, 0.5, 2, 7]
 
 const ROLES = ['voter', 'learner'] as const
 
-export interface Metrics {
-  /** Plugins register their own metrics here. */
-  readonly registry: Registry
+export interface MetricsRecorder {
   /** Records a finished join request. `outcome` is `admitted`, `disconnected` or a reason code. */
   recordJoinRequest: (outcome: string, durationMs: number) => void
   /** Counts a step of a join that this server handles. `durationMs` is the total duration of a completed join. */
@@ -35,6 +33,11 @@ export interface Metrics {
   recordCertificate: (name: string, pem: string | Buffer | undefined) => void
   /** Counts a member that was added without admission. */
   recordExternalMember: () => void
+}
+
+export interface Metrics extends MetricsRecorder {
+  /** Plugins register their own metrics here. */
+  readonly registry: Registry
   close: () => void
 }
 

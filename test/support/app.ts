@@ -86,7 +86,6 @@ export async function createTestApp (
       policy: () => policy,
       readRoster: admission.views.recent,
       serverUrls: () => ['https://127.0.0.1:9443'],
-      toJoinToken: bearer => encodeJoinToken({ server: 'https://127.0.0.1:9443', ca: tls.cert, bearer }),
       ...overrides.cluster
     },
     pki: {
@@ -97,7 +96,8 @@ export async function createTestApp (
       ...caFiles
     },
     tokens,
-    metrics
+    metrics,
+    toJoinToken: bearer => encodeJoinToken({ server: 'https://127.0.0.1:9443', ca: tls.cert, bearer })
   }, {
     holdMs: 0,
     trustProxy: [],

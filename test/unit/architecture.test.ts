@@ -8,18 +8,19 @@ const ROOT = join(import.meta.dirname, '..', '..')
 /** The join API. Each layer may import only from itself and from those before it. */
 const CORE_LAYERS = [
   'src/lib/', 'src/pki/', 'src/admission/', 'src/config/', 'src/etcd/', 'src/tokens/', 'src/api/', 'src/status/',
-  'src/plugins/', 'routes/', 'src/app.ts', 'src/server/', 'src/k0s/', 'src/core.ts'
+  'src/plugins/', 'routes/', 'src/join-api.ts', 'src/app.ts', 'src/server/', 'src/embedded/', 'src/fastify.ts',
+  'src/k0s/', 'src/core.ts'
 ]
 /** The parts of `member/`, in the same sense. */
 const MEMBER_LAYERS = [
   'errors.ts', 'events.ts', 'remedies.ts', 'api/', 'storage/', 'state/', 'platform.ts', 'etcd/',
   'fencing/', 'identity/', 'certificates/', 'backup/', 'sync/', 'bootstrap/', 'join/', 'node/', 'plan/'
 ].map(part => `src/member/${part}`)
-const PLATFORMS = ['systemd/', 'process/', 'kubernetes/'].map(platform => `src/platforms/${platform}`)
+const PLATFORMS = ['systemd/', 'process/', 'kubernetes/', 'library/'].map(platform => `src/platforms/${platform}`)
 /** The core comes first, so it can be read without the rest. */
 const LAYERS = [
   ...CORE_LAYERS, ...MEMBER_LAYERS, 'src/restore/', ...PLATFORMS, 'src/guard/', 'src/defrag/', 'src/doctor/',
-  'src/cli/'
+  'src/client.ts', 'src/cli/'
 ]
 
 const files = ['src', 'routes']

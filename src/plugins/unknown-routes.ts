@@ -1,6 +1,6 @@
-/** Returns 405 with an Allow header for unsupported methods (RFC 9110, 15.5.6). Fastify defaults to 404. */
+/** Returns 404 for an unknown path, and 405 with an Allow header for an unsupported method (RFC 9110, 15.5.6). */
 import fp from 'fastify-plugin'
-import { Problem } from './problems.ts'
+import { Problem, sendProblem } from './problems.ts'
 
 export default fp(async app => {
   app.addHook('onRequest', async ({ is404, method, url }) => {
@@ -10,4 +10,8 @@ export default fp(async app => {
     const detail = `method ${method} is not allowed. Allowed methods: ${allow}`
     throw new Problem('MethodNotAllowed', detail, { headers: { allow } })
   })
-}, { name: 'methods' })
+  app.setNotFoundHandler((request, reply) => {
+    const path = request.url.split('?')[0] ?? ''
+    sendProblem(request, reply, new Problem('NotFound', `no route for ${request.method} ${path}`))
+  })
+}, { name: 'unknown-routes' })
