@@ -13,6 +13,7 @@ import type { Platform } from '../../member/platform.ts'
 import type { MemberDir } from '../../member/state/directory.ts'
 import { isActive, readMemberFile } from '../../member/state/member-file.ts'
 import type { ActiveMember } from '../../member/state/member-file.ts'
+import { assessAddresses } from '../../member/identity/address-probe.ts'
 import { requestSync } from '../../member/sync/sync.ts'
 import { isRenewalOverdue, readValidity } from '../../pki/validity.ts'
 import { ActionCommand } from '../command.ts'
@@ -43,7 +44,7 @@ export function renewCaCommand (): Command {
     const member = await requireStandaloneMember(memberDir)
     await renewCas(memberDir, offered)
     // etcd rejects an expired certificate, so this comes before anything is published.
-    await renewCertificate(platform, member, 'periodic')
+    await renewCertificate(platform, member, 'periodic', assessAddresses)
     await requestSync(memberDir)
 
     const cas = await readMemberCas(memberDir)

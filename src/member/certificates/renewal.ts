@@ -20,9 +20,7 @@ import type { JoinToken } from '../../tokens/join-token.ts'
 import { describeResponse, postCsr } from '../api/client.ts'
 import { JoinError } from '../errors.ts'
 import type { JoinEventListener } from '../events.ts'
-import {
-  assessAddresses, assessAddressesLocally, describeUnrecognized, readCertifiedNames
-} from '../identity/addresses.ts'
+import { assessAddressesLocally, describeUnrecognized, readCertifiedNames } from '../identity/addresses.ts'
 import type { CertAddressDecision } from '../identity/rules.ts'
 import type { Platform } from '../platform.ts'
 import { replaceHint } from '../remedies.ts'
@@ -46,6 +44,10 @@ interface CertificateContext {
 }
 
 type Trigger = 'startup' | 'first-sync' | 'periodic'
+
+/** `assessAddresses`, or `assessAddressesLocally` where the etcd client must not be loaded. */
+type AddressAssessor =
+  (platform: Platform, member: AdmittedMember) => CertAddressDecision | Promise<CertAddressDecision>
 
 export interface RenewalFailure {
   readonly message: string
@@ -72,7 +74,7 @@ export async function ensureCertificates (
   if (!hasCa && member.etcd?.ca !== caFile) return undefined
 
   const code = 'CertificateRenewalFailed'
-  const failure = await renewCertificate(platform, member, 'startup')
+  const failure = await renewCertificate(platform, member, 'startup', assessAddressesLocally)
   const peer = memberDir.leafFiles()
   const server = memberDir.leafFiles('client')
   if (failure !== undefined) {
@@ -93,9 +95,9 @@ export async function ensureCertificates (
  * @returns undefined if the certificates are up to date
  */
 export async function renewCertificate (
-  platform: Platform, member: AdmittedMember, trigger: Trigger
+  platform: Platform, member: AdmittedMember, trigger: Trigger, assess: AddressAssessor
 ): Promise<RenewalFailure | undefined> {
-  const { names, decision } = await choosePeerNames(platform, member, trigger)
+  const { names, decision } = await choosePeerNames(platform, member, assess)
   const isUrgent = decision.kind === 'add' && decision.isUrgent
   // If the peer certificate cannot be renewed, a second attempt would only wait for the same server.
   const failure = await renewLeaf(platform, member, trigger, { port: 'peer', names, isUrgent }) ??
@@ -112,13 +114,12 @@ export async function renewCertificate (
  * all of this host's addresses, unless the host may be a copy. A renewal then keeps the certificate's names.
  */
 async function choosePeerNames (
-  platform: Platform, member: AdmittedMember, trigger: Trigger
+  platform: Platform, member: AdmittedMember, assess: AddressAssessor
 ): Promise<{ readonly names: readonly string[], readonly decision: CertAddressDecision }> {
   const local = localPeerNames([])
   const kept = [...local.filter(isLoopback), ...await readCertifiedNames(platform.memberDir.leafFiles().cert)]
   const hasNewName = local.some(name => !kept.includes(name))
-  const shouldProbe = hasNewName && trigger !== 'startup'
-  const decision = shouldProbe ? await assessAddresses(platform, member) : assessAddressesLocally(platform, member)
+  const decision = hasNewName ? await assess(platform, member) : assessAddressesLocally(platform, member)
   // Without a new name, a renewal can only drop addresses that this host no longer has.
   return { names: decision.kind === 'add' || !hasNewName ? local : kept, decision }
 }

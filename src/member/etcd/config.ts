@@ -81,6 +81,14 @@ export function findUnsafeVariable (environment: Readonly<Record<string, string 
   return undefined
 }
 
+/** Rejects unsafe ETCD_* variables. Unless the joiner starts etcd itself, it cannot unset them. */
+export function checkServiceEnvironment (): void {
+  const problem = findUnsafeVariable(process.env)
+  if (problem === undefined) return
+  throw new MemberUsageError('EtcdFlagForbidden', `refusing to configure etcd: ${problem}`,
+    { hint: 'Unset the variable' })
+}
+
 /** Builds a member's configuration from its state, its certificates and the user's extra flags. */
 export function buildMemberConfig (
   { memberDir, extraFlags }: { readonly memberDir: MemberDir, readonly extraFlags: ExtraFlags },

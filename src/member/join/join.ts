@@ -5,30 +5,29 @@
 import * as durable from '../../lib/durable.ts'
 import { RefusedError } from '../../lib/errors.ts'
 import { ensureCertificates } from '../certificates/renewal.ts'
-import { MemberUsageError } from '../errors.ts'
-import { findUnsafeVariable, parseExtraFlags } from '../etcd/config.ts'
+import { checkServiceEnvironment, parseExtraFlags } from '../etcd/config.ts'
 import { stopOrphan } from '../etcd/spawn.ts'
+import { discardStaleFence } from '../fencing/files.ts'
 import { corruptDataHint, FOREIGN_ETCD_HINT } from '../remedies.ts'
 import { lockMemberDir, moveEtcdDataAside, removeMemberLeftovers } from '../state/directory.ts'
-import type { MemberDir } from '../state/directory.ts'
-import { readMemberFile, readMoveAsideId, removeMemberFile } from '../state/member-file.ts'
+import { readMoveAsideId } from '../state/member-file.ts'
 import { EtcdDataError, withRemediation } from '../storage/data-file.ts'
+import { requestSync } from '../sync/sync.ts'
 import type { JoinContext, JoinOptions, Membership } from './context.ts'
+import { applyMoveAside } from './move-aside.ts'
 import { adoptMember } from './phases/adopt.ts'
 import { configureMember } from './phases/configure.ts'
-import { applyMoveAside, inspectEmptyMemberDir, prepareMemberDir } from './phases/inspect.ts'
+import { inspectEmptyMemberDir, prepareMemberDir } from './phases/inspect.ts'
 import type { LocalState } from './phases/inspect.ts'
 import { awaitPreflight, runPreflightOnce } from './phases/preflight.ts'
 import { recoverFromExit } from './phases/recover.ts'
 import { requestMembership } from './phases/request-membership.ts'
 import { resumeMember } from './phases/resume.ts'
 import { superviseEtcd } from './phases/supervise.ts'
-import { RetryBudget } from './retry.ts'
-import { rollBackIfNeverStarted } from './rollback.ts'
+import { DEFAULT_TIMEOUT_MS, RetryBudget } from './retry.ts'
+import { discardIntent, rollBackIfNeverStarted } from './rollback.ts'
 import { selectRunner } from './runners/select.ts'
 import { listMemberNames, listPreferredMembers } from './token.ts'
-
-const DEFAULT_TIMEOUT_MS = 30 * 60_000
 
 /**
  * Joins the cluster, or restarts the existing member. Resolves when etcd exits because `signal` was aborted or the
@@ -56,20 +55,14 @@ export async function joinCluster (options: JoinOptions): Promise<void> {
   }
 }
 
-/** Rejects unsafe ETCD_* variables. Under a service manager, etcd inherits them and the joiner cannot unset them. */
-function checkServiceEnvironment (): void {
-  const problem = findUnsafeVariable(process.env)
-  if (problem === undefined) return
-  throw new MemberUsageError('EtcdFlagForbidden', `refusing to configure etcd: ${problem}`,
-    { hint: 'Unset the variable' })
-}
-
 /** Runs one attempt. Every attempt starts from the state on disk, so a retry behaves like a restart after a crash. */
 async function runPhases (context: JoinContext, budget: RetryBudget): Promise<'done' | 'retry'> {
   const local = await prepareMemberDir(context)
   const membership = await obtainMembership(context, local, budget.deadlineMs)
   const tls = await ensureCertificates(context, membership.member)
   const prepared = await configureMember(context, membership, tls, local.binary)
+  await discardStaleFence(context.memberDir, prepared.member)
+  await requestSync(context.memberDir) // The certificate may have been reissued, or may be waiting for a server.
   const etcd = await context.runner.start(prepared)
   if (etcd === undefined) return 'done'
   const exit = await superviseEtcd(context, prepared, etcd) // Awaits promotion, then etcd's exit.
@@ -113,9 +106,4 @@ async function runUntilDone (context: JoinContext, timeoutMs: number): Promise<v
     // A failure here must not mask the original error. The next run recovers from an outdated state file.
     await rollBackIfNeverStarted(context).catch(() => undefined)
   }
-}
-
-/** Removes the state file of a joiner that was never admitted. */
-async function discardIntent (memberDir: MemberDir): Promise<void> {
-  if ((await readMemberFile(memberDir))?.phase === 'intended') await removeMemberFile(memberDir)
 }

@@ -14,6 +14,20 @@ const LONG_POLL_SECONDS = 25
 export const MAX_BACKOFF_MS = 5_000
 const RETRYABLE_CLIENT_ERRORS = [408, 425, 429]
 
+/** A response with a permanent 4xx status. */
+export class ServerRefusal extends RefusedError {
+  readonly status: number
+  /** As the server has sent it. Unlike `code`, it may be one that this version does not know. */
+  readonly reason: string | undefined
+
+  constructor (response: ApiResponse, hint?: string) {
+    const { status, problem: { reason } } = response
+    super(describeResponse(response), { code: toErrorCode(reason, 'Refused'), hint })
+    this.status = status
+    this.reason = reason
+  }
+}
+
 export interface ServerPollOptions {
   /** The deadline on the `performance.now()` clock. */
   readonly deadlineMs: number
@@ -80,11 +94,11 @@ export function throwIfRefused (response: ApiResponse): void {
       'sent to another URL', { hint: 'Create a token with the correct --external-url' })
   }
   if (status === 404 && response.problem.reason === undefined) {
-    throw new RefusedError(describeResponse(response),
-      { code: 'Refused', hint: 'Check that the token\'s server is a Lockkeeper server, and not the join API of k0s' })
+    const hint = 'Check that the token\'s server is a Lockkeeper server, and not the join API of k0s'
+    throw new ServerRefusal(response, hint)
   }
   if (status >= 400 && status < 500 && !RETRYABLE_CLIENT_ERRORS.includes(status)) {
-    throw new RefusedError(describeResponse(response), { code: toErrorCode(response.problem.reason, 'Refused') })
+    throw new ServerRefusal(response)
   }
 }
 

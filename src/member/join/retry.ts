@@ -1,6 +1,7 @@
 import { systemClock } from '../../lib/clock.ts'
 import { backoffMs } from '../../lib/poll.ts'
 
+export const DEFAULT_TIMEOUT_MS = 30 * 60_000
 const MAX_BACKOFF_MS = 30_000
 
 /** Tracks the deadline of a join and the exponential backoff between its attempts. */

@@ -6,7 +6,10 @@ import type { JoinRequestBody } from '../../api/schemas.ts'
 import { systemClock } from '../../lib/clock.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
 import { deleteMember, postDryRun, postJoin } from '../api/client.ts'
-import { memberCredentials, readMemberFile, withoutMembership, writeMemberFile } from '../state/member-file.ts'
+import type { MemberDir } from '../state/directory.ts'
+import {
+  memberCredentials, readMemberFile, removeMemberFile, withoutMembership, writeMemberFile
+} from '../state/member-file.ts'
 import type { AdmittedMember, MemberFile } from '../state/member-file.ts'
 import type { JoinContext } from './context.ts'
 
@@ -43,6 +46,11 @@ export async function rollBackIfNeverStarted (context: JoinContext): Promise<voi
   const member = await readMemberFile(context.memberDir)
   if (member?.phase !== 'admitted') return
   if (await rollBackMembership(context, member)) await writeMemberFile(context.memberDir, withoutMembership(member))
+}
+
+/** Removes the state file of a joiner that was never admitted. */
+export async function discardIntent (memberDir: MemberDir): Promise<void> {
+  if ((await readMemberFile(memberDir))?.phase === 'intended') await removeMemberFile(memberDir)
 }
 
 /** Rolls back the membership that an aborted join request may have created. */

@@ -27,6 +27,7 @@ import { pollAndEnforceFence } from '../fencing/check.ts'
 import { fencedError } from '../fencing/fence.ts'
 import { recordQuorum } from '../fencing/files.ts'
 import { syncFenceState } from '../fencing/state.ts'
+import { assessAddresses } from '../identity/address-probe.ts'
 import type { Platform } from '../platform.ts'
 import { readSettingsCopy, refreshClusterCache, selectSharedFlags } from '../state/cluster-cache.ts'
 import type { MemberDir } from '../state/directory.ts'
@@ -109,7 +110,7 @@ async function renewIfManaged (
   const isManaged = member.etcd.cert === certFile || existsSync(certFile)
   if (!isManaged) return { certificate: undefined, renewalError: undefined }
   const trigger = existsSync(memberDir.join(SCHEDULE_FILE)) ? 'periodic' : 'first-sync'
-  const failure = await renewCertificate(platform, member, trigger)
+  const failure = await renewCertificate(platform, member, trigger, assessAddresses)
   const renewalError = failure?.message ?? await explainExpiringCa(memberDir, member)
   return { certificate: await readEarliestValidity(memberDir), renewalError }
 }

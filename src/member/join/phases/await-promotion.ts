@@ -15,6 +15,8 @@ const REPORT_INTERVAL_MS = 1_000
 /** Covers an election (1 to 2 seconds) plus the time that etcd may need to publish its URLs (7 seconds). */
 const LEADER_GRACE_MS = 10_000
 
+type ObservedEtcd = Pick<RunningEtcd, 'client'> & { readonly exited: Promise<unknown> }
+
 /**
  * Waits until the member is a voter with a leader, then emits `voter`. Reports an incoming snapshot every second,
  * and an alarm or a missing leader once.
@@ -25,7 +27,7 @@ const LEADER_GRACE_MS = 10_000
 export async function awaitPromotion (
   { platform, onEvent }: JoinContext,
   prepared: PreparedMember,
-  etcd: RunningEtcd,
+  etcd: ObservedEtcd,
   onPromoted: () => Promise<void>
 ): Promise<boolean> {
   const { member, config } = prepared
@@ -62,19 +64,19 @@ export async function awaitPromotion (
 }
 
 async function explainVoterWait (
-  { client }: RunningEtcd, member: AdmittedMember, status: LocalStatus, remedies: Remedies
+  { client }: ObservedEtcd, member: AdmittedMember, status: LocalStatus, remedies: Remedies
 ): Promise<WaitingEvent> {
   return { kind: 'waiting', reason: 'NoLeader', detail: await describeNoLeader(client, member, status, remedies) }
 }
 
-async function explainLearnerWait ({ client }: RunningEtcd, config: MemberConfig): Promise<WaitingEvent | undefined> {
+async function explainLearnerWait ({ client }: ObservedEtcd, config: MemberConfig): Promise<WaitingEvent | undefined> {
   const alarm = await fetchAlarm(client, config)
   return alarm === undefined ? undefined : { kind: 'waiting', reason: 'Alarm', detail: describeAlarm(alarm) }
 }
 
 /** Yields the status after every successful poll, until etcd exits. */
 async function* pollLocalStatus (
-  { client, exited }: RunningEtcd, { member, config }: PreparedMember
+  { client, exited }: ObservedEtcd, { member, config }: PreparedMember
 ): AsyncGenerator<LocalStatus> {
   const polling = new AbortController()
   void exited.then(() => { polling.abort() })

@@ -17,7 +17,6 @@ import {
 } from '../../etcd/config.ts'
 import type { ExtraFlags, MemberConfig } from '../../etcd/config.ts'
 import { toPeerAddress } from '../../etcd/urls.ts'
-import { discardStaleFence } from '../../fencing/files.ts'
 import { readClusterCache, selectSharedFlags } from '../../state/cluster-cache.ts'
 import type { MemberDir } from '../../state/directory.ts'
 import { diffFlags, readEnvFile } from '../../state/env-file.ts'
@@ -26,7 +25,6 @@ import type { AdmittedMember } from '../../state/member-file.ts'
 import { ignoreUnreadableData } from '../../storage/data-file.ts'
 import { readDatabaseSize } from '../../storage/database.ts'
 import { databasePath } from '../../storage/local-member.ts'
-import { requestSync } from '../../sync/sync.ts'
 import type { JoinContext, Membership } from '../context.ts'
 import type { PreparedMember } from '../runners/runner.ts'
 
@@ -51,8 +49,6 @@ export async function configureMember (
   const etcd = await chooseLocalAccess(state, config, tls)
   const member = toStartingMember({ ...state, runningCaExpiry, etcd }, config, { isFallback: lastGood !== undefined })
   await saveStartingMember(memberDir, member, { hasStartedBefore: isActive(state) })
-  await discardStaleFence(memberDir, member)
-  await requestSync(memberDir) // The certificate may have been reissued, or may be waiting for a server.
   return { member, config, binary }
 }
 

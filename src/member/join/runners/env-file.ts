@@ -8,6 +8,7 @@ import type { JoinEventListener } from '../../events.ts'
 import type { MemberDir } from '../../state/directory.ts'
 import { writeEnvFile } from '../../state/env-file.ts'
 import { reserveMemberDir } from '../../state/member-file.ts'
+import type { AdmittedMember } from '../../state/member-file.ts'
 import { ignoreUnreadableData } from '../../storage/data-file.ts'
 import { hasParticipated } from '../../storage/local-member.ts'
 import type { Runner } from './runner.ts'
@@ -17,13 +18,7 @@ export function createEnvFileRunner (memberDir: MemberDir, onEvent: JoinEventLis
   return {
     reserveDirectory: async () => reserveMemberDir(memberDir),
 
-    // A member that created a WAL but never participated may have been evicted since, and its etcd would then hang
-    // without an error. A running etcd is left alone, because it may be about to participate.
-    async shouldDiscardData (member) {
-      if (member.phase === 'joined') return false
-      const isUnused = await hasParticipated(memberDir.findEtcdDir()).catch(ignoreUnreadableData) === false
-      return isUnused && !await isListening(toLocalPeerUrl(member))
-    },
+    shouldDiscardData: async member => hasUnusedData(memberDir, member),
 
     // Keep the client URL even if its port is in use, because the listener may be this member's etcd.
     prepareState: async member => member,
@@ -34,4 +29,14 @@ export function createEnvFileRunner (memberDir: MemberDir, onEvent: JoinEventLis
       return undefined
     }
   }
+}
+
+/**
+ * Reports whether a member has created a WAL but never participated. It may have been evicted since, and its etcd would
+ * then hang without an error. A running etcd does not count, because it may be about to participate.
+ */
+export async function hasUnusedData (memberDir: MemberDir, member: AdmittedMember): Promise<boolean> {
+  if (member.phase === 'joined') return false
+  const isUnused = await hasParticipated(memberDir.findEtcdDir()).catch(ignoreUnreadableData) === false
+  return isUnused && !await isListening(toLocalPeerUrl(member))
 }

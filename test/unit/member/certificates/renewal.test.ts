@@ -7,6 +7,7 @@ import { json } from 'node:stream/consumers'
 import t from 'tap'
 import type { Test } from 'tap'
 import { ensureCertificates, renewCertificate } from '../../../../src/member/certificates/renewal.ts'
+import { assessAddresses } from '../../../../src/member/identity/address-probe.ts'
 import type { JoinEvent } from '../../../../src/member/events.ts'
 import { storeCas } from '../../../../src/member/state/certificates.ts'
 import { MemberDir } from '../../../../src/member/state/directory.ts'
@@ -70,7 +71,7 @@ t.test('leaves the renewal of a valid certificate to the sync, so that a start w
   t.ok(await ensureCertificates(context, member))
   t.same([await readPair(files), events], [before, []])
   server.close()
-  const failure = await renewCertificate(context.platform, member, 'periodic')
+  const failure = await renewCertificate(context.platform, member, 'periodic', assessAddresses)
   t.match(failure, { message: /etcd\.crt .*expires.*ECONNREFUSED/ })
 })
 
@@ -89,7 +90,7 @@ t.test('reports an unreadable key as a read error, not as missing', async t => {
   // Root ignores file modes, so provoke EISDIR instead of EACCES.
   await rm(files.key)
   await mkdir(files.key)
-  t.match(await renewCertificate(context.platform, { ...member, secret: undefined }, 'startup'), {
+  t.match(await renewCertificate(context.platform, { ...member, secret: undefined }, 'startup', assessAddresses), {
     message: /etcd\.key.*EISDIR/
   })
 })

@@ -7,11 +7,13 @@ import type { AddressInfo } from 'node:net'
 import { json } from 'node:stream/consumers'
 import t from 'tap'
 import type { Test } from 'tap'
-import type * as Certificates from '../../../../src/member/certificates/renewal.ts'
+import { renewCertificate } from '../../../../src/member/certificates/renewal.ts'
+import type * as AddressProbe from '../../../../src/member/identity/address-probe.ts'
+import { assessAddressesLocally } from '../../../../src/member/identity/addresses.ts'
 import { parseExtraFlags } from '../../../../src/member/etcd/config.ts'
 import { probeSourceCheck } from '../../../../src/member/identity/source-check.ts'
 import type * as Leave from '../../../../src/member/join/leave.ts'
-import type * as Inspect from '../../../../src/member/join/phases/inspect.ts'
+import type * as MoveAside from '../../../../src/member/join/move-aside.ts'
 import { storeCas } from '../../../../src/member/state/certificates.ts'
 import { MemberDir } from '../../../../src/member/state/directory.ts'
 import { readMemberFile, writeMemberFile } from '../../../../src/member/state/member-file.ts'
@@ -72,8 +74,8 @@ t.test('a host whose addresses are not in the certificate', async t => {
   const mocks = {
     [`${SRC}/storage/local-member.ts`]: { ...localMember, readOtherPeerUrls: async () => [peerUrls] }
   }
-  const { renewCertificate } = await t.mockImport<typeof Certificates>(`${SRC}/certificates/renewal.ts`, mocks)
-  const { moveMemberAside } = await t.mockImport<typeof Inspect>(`${SRC}/join/phases/inspect.ts`, mocks)
+  const { assessAddresses } = await t.mockImport<typeof AddressProbe>(`${SRC}/identity/address-probe.ts`, mocks)
+  const { moveMemberAside } = await t.mockImport<typeof MoveAside>(`${SRC}/join/move-aside.ts`, mocks)
   const { leaveCluster } = await t.mockImport<typeof Leave>(`${SRC}/join/leave.ts`, mocks)
   const [accepting, rejecting] = [await listen(t, () => true), await listen(t, () => false)]
   const allNames = localPeerNames([PEER_HOST])
@@ -105,14 +107,14 @@ t.test('a host whose addresses are not in the certificate', async t => {
     const signer = hasCaKey ? 'with the CA key' : 'through a server'
     await t.test(`adds nothing if a peer rejects it, and reports that it may be a copy, ${signer}`, async t => {
       const { memberDir, member, readNames } = await setUp(t, [rejecting], { hasCaKey })
-      const failure = await renewCertificate(joinPlatform(memberDir), member, 'first-sync')
+      const failure = await renewCertificate(joinPlatform(memberDir), member, 'first-sync', assessAddresses)
       t.match(failure, { message: /copy of m3.*--move-aside 3/ })
       t.same(await readNames(), ORIGINAL_NAMES)
     })
 
     await t.test(`renews an expired certificate with the names that it has, ${signer}`, async t => {
       const { memberDir, member, readCert, readNames } = await setUp(t, [], { hasCaKey, ageDays: 400 })
-      t.equal(await renewCertificate(joinPlatform(memberDir), member, 'startup'), undefined)
+      t.equal(await renewCertificate(joinPlatform(memberDir), member, 'startup', assessAddressesLocally), undefined)
       t.equal(validatePeerCertificate(await readCert(), PEER_HOST), undefined)
       t.same(await readNames(), ORIGINAL_NAMES)
     })
@@ -120,20 +122,20 @@ t.test('a host whose addresses are not in the certificate', async t => {
     await t.test(`replaces a missing certificate with one for the peer URL alone, ${signer}`, async t => {
       const { memberDir, files, member, readNames } = await setUp(t, [accepting], { hasCaKey })
       await rm(files.cert)
-      await renewCertificate(joinPlatform(memberDir), member, 'startup')
+      await renewCertificate(joinPlatform(memberDir), member, 'startup', assessAddressesLocally)
       t.same(await readNames(), [...LOOPBACK, PEER_HOST])
     })
 
     await t.test(`adds them at any sync once a peer accepts it, if another rejects it, ${signer}`, async t => {
       const { memberDir, member, readNames } = await setUp(t, [accepting, rejecting], { hasCaKey })
-      t.equal(await renewCertificate(joinPlatform(memberDir), member, 'periodic'), undefined)
+      t.equal(await renewCertificate(joinPlatform(memberDir), member, 'periodic', assessAddresses), undefined)
       t.same(await readNames(), allNames)
     })
   }
 
   await t.test('adds them at startup in a pod', async t => {
     const { memberDir, member, readNames } = await setUp(t, [rejecting])
-    await renewCertificate(podPlatform(memberDir, describePod('m3')), member, 'startup')
+    await renewCertificate(podPlatform(memberDir, describePod('m3')), member, 'startup', assessAddressesLocally)
     t.same(await readNames(), allNames)
   })
 

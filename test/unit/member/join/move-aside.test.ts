@@ -1,11 +1,11 @@
 import t from 'tap'
-import { parseExtraFlags } from '../../../../../src/member/etcd/config.ts'
-import type { JoinEventListener } from '../../../../../src/member/events.ts'
-import type { JoinOptions } from '../../../../../src/member/join/context.ts'
-import { moveMemberAside } from '../../../../../src/member/join/phases/inspect.ts'
-import { MemberDir } from '../../../../../src/member/state/directory.ts'
-import { readMemberFile } from '../../../../../src/member/state/member-file.ts'
-import { createMember, joinPlatform } from '../../fixtures.ts'
+import { parseExtraFlags } from '../../../../src/member/etcd/config.ts'
+import type { JoinEventListener } from '../../../../src/member/events.ts'
+import type { JoinOptions } from '../../../../src/member/join/context.ts'
+import { moveMemberAside } from '../../../../src/member/join/move-aside.ts'
+import { MemberDir } from '../../../../src/member/state/directory.ts'
+import { readMemberFile } from '../../../../src/member/state/member-file.ts'
+import { createMember, joinPlatform } from '../fixtures.ts'
 
 /** Nothing listens on this port. */
 const PEER_URL = 'https://127.0.0.1:1'
