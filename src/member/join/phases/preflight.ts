@@ -242,8 +242,11 @@ async function prepareCandidate (context: JoinContext, local: EmptyLocalState): 
   const token = await context.token().catch((cause: unknown) => {
     if (dataLost === undefined) throw cause
     throw new MemberUsageError('TokenMissing', `the etcd data of ${previous?.node ?? ''} is missing from ` +
-      `${context.memberDir.path}, and rejoining requires a token: ${errorParts(cause).summary}`,
-    { cause, hint: `Restore the data, or create a token on another node and ${context.platform.remedies.join()}` })
+      `${context.memberDir.path}, and rejoining requires a token`, {
+      cause,
+      evidence: hasErrorCode(cause, 'TokenMissing') ? [] : [errorParts(cause).summary],
+      hint: `Restore the data, or create a token on another node and ${context.platform.remedies.join()}`
+    })
   })
   const identity = await chooseNameAndPeerUrl(context, previous, token)
   const { node, peerUrl } = identity
