@@ -1,6 +1,5 @@
 /** The serving certificate of the HTTPS API. */
 import type { Server } from 'node:http'
-import { join } from 'node:path'
 import { requireBothOrNeither } from '../config/etcd-access.ts'
 import type { ServeFlags } from '../config/options.ts'
 import { certTtlMs } from '../config/settings.ts'
@@ -17,6 +16,7 @@ import { watchRenewals } from '../pki/renewal.ts'
 import type { ServerPki } from '../pki/server-pki.ts'
 import { replaceCertificate } from '../pki/tls.ts'
 import type { StartupContext } from './context.ts'
+import { apiCertificateFiles } from './server-file.ts'
 
 /** The certificate that joiners use to verify the API. */
 export interface TrustAnchor {
@@ -51,7 +51,7 @@ export async function loadApiCertificate (context: StartupContext, pki: ServerPk
 async function ensureApiCertificate ({ flags, host, settings }: StartupContext, pki: ServerPki): Promise<CertifiedKey> {
   const { dataDir, san = [] } = flags
   const externalUrl = settings()['external-url']
-  const files = { cert: join(dataDir, 'certs', 'server.crt'), key: join(dataDir, 'certs', 'server.key') }
+  const files = apiCertificateFiles(dataDir)
   const names = localNames([host, ...externalUrl === undefined ? [] : [urlHost(externalUrl)], ...san])
   const externalHost = externalUrl === undefined ? host : urlHost(externalUrl)
   const error = validateCa(pki.serverCa.cert, ['server']) ??

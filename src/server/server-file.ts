@@ -69,6 +69,11 @@ export function serverFilePath (dataDir: string): string {
   return join(dataDir, 'server.json')
 }
 
+/** Returns the paths of the API's certificate and key, if the server issues them itself. */
+export function apiCertificateFiles (dataDir: string): { readonly cert: string, readonly key: string } {
+  return { cert: join(dataDir, 'certs', 'server.crt'), key: join(dataDir, 'certs', 'server.key') }
+}
+
 /** Runs `work` as the user who controls a server's data directory; see {@link withOwnerOf}. */
 export async function asServerOwner<T> (dataDir: string, work: () => Promise<T>): Promise<T> {
   return withOwnerOf(serverFilePath(dataDir), work)

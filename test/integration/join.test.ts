@@ -1,4 +1,4 @@
-import { mkdir, readFile, rm, writeFile } from 'node:fs/promises'
+import { mkdir, readdir, readFile, rm, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import t from 'tap'
 import { startEtcdFromEnvFile } from '../support/etcd.ts'
@@ -18,7 +18,8 @@ t.test('README quick start: a second voter joins, restarts with the same member 
   const server = await startServer(t)
   const token = await createJoinToken(server)
   const viewerToken = await createViewerToken(server)
-  const dataDirFlag = `--data-dir=${await temporaryDirectory(t)}`
+  const dataDir = await temporaryDirectory(t)
+  const dataDirFlag = `--data-dir=${dataDir}`
   const waitForVoterIds = async (): Promise<string[]> =>
     (await waitForHealthyVoters(server, viewerToken, 2)).map(({ id }) => id)
 
@@ -42,7 +43,11 @@ t.test('README quick start: a second voter joins, restarts with the same member 
   t.same(await waitForVoterIds(), voterIds)
   t.same(await readClusterStateFlags(restarted), ['--initial-cluster-state=existing'], 'also when it has data')
 
-  t.match(await lockkeeper('leave', dataDirFlag), { code: 0, stdout: /^m2 left/ })
+  const listKeys = async (): Promise<string[]> =>
+    (await readdir(dataDir, { recursive: true })).filter(name => name.endsWith('.key'))
+  t.ok((await listKeys()).includes('pki/ca.key'))
+  t.match(await lockkeeper('leave', dataDirFlag), { code: 0, stdout: /^m2 left.*keeps its access/s })
+  t.same(await listKeys(), [], 'the host erases its keys, because the other node has the CA keys')
   t.equal(await restarted.exited, 0, 'the joiner exits when its member leaves')
   t.same((await listMembers(server, viewerToken)).map(({ name }) => name), ['lockkeeper'])
   t.match(await runJoin(dataDirFlag), { code: 2, errorCode: 'MemberRemoved', stderr: '--move-aside' })

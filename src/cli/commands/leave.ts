@@ -4,8 +4,11 @@ import type { JoinFlags } from '../../config/options.ts'
 import { LockkeeperError, RefusedError } from '../../lib/errors.ts'
 import { sanitize } from '../../lib/sanitize.ts'
 import { describeRemovedUrls } from '../../member/certificates/endpoints.ts'
+import { eraseKeysAfterLeaving } from '../../member/join/erase-keys.ts'
 import { leaveCluster, RETRY_REMOVAL_HINT } from '../../member/join/leave.ts'
+import { SERVICES } from '../../platforms/systemd/units.ts'
 import { ActionCommand } from '../command.ts'
+import { currentPod } from '../current-pod.ts'
 import { selectMemberDir } from '../member-dir.ts'
 import { withOptions } from '../options.ts'
 import { printWait, printWarning } from '../output/warnings.ts'
@@ -21,7 +24,8 @@ export function leaveCommand (): Command {
   const command = new ActionCommand('leave', { dropPrivileges: 'in-action' })
     .summary('remove this host\'s member from its cluster')
     .description('Permanently removes this host\'s member from its cluster, provided that the remaining voters keep ' +
-      'quorum. etcd then stops, and its data stays on disk. ' +
+      'quorum. etcd then stops, and its data stays on disk. In a standalone cluster, its keys are erased, unless ' +
+      'they may be the last copy of the CA keys. ' +
       'To rejoin, run `lockkeeper join --move-aside ID --token-file -`. ' +
       'If the member was installed as a service, use `lockkeeper uninstall member`, which also removes the service.')
   return withOptions(command, [...memberOptions(), removalTimeoutOption()]).action(leave)
@@ -41,6 +45,11 @@ async function leave (flags: LeaveFlags): Promise<void> {
       const outcome = result.alreadyLeft ? 'already left the cluster' : 'left the cluster'
       process.stdout.write(`${sanitize(`${result.member.node} ${outcome}; its data remains in ${memberDir.path}`)}\n`)
       process.stdout.write(`${sanitize(describeRemovedUrls(result.clientUrls))}\n`)
+      // A pod rejoins by itself, and its release keeps the CA keys in a Secret.
+      if (currentPod !== undefined) return
+      for (const line of await eraseKeysAfterLeaving(memberDir, [SERVICES.server.dataDir])) {
+        process.stdout.write(`${sanitize(line)}\n`)
+      }
       return
     }
     case 'not-found':

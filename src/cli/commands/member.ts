@@ -10,6 +10,7 @@ import { hexId, memberId, primaryPeerUrl } from '../../lib/etcd.ts'
 import { poll } from '../../lib/poll.ts'
 import { sanitize } from '../../lib/sanitize.ts'
 import { describeRemovedUrls, listExclusiveUrls } from '../../member/certificates/endpoints.ts'
+import { describeLastingAccess } from '../../member/join/erase-keys.ts'
 import { RETRY_REMOVAL_HINT } from '../../member/join/leave.ts'
 import { fetchRemovalConfirmations } from '../../member/join/removal.ts'
 import { formatFailureTolerance, reportMembers } from '../../status/report.ts'
@@ -88,6 +89,8 @@ async function confirmAndRemove (cluster: Cluster, nameOrId: string, { yes, time
   await reportRemainingVoters(cluster, view)
   const clientUrls = listExclusiveUrls(view.members, member.id)
   if (clientUrls.length > 0) process.stdout.write(`${sanitize(describeRemovedUrls(clientUrls))}\n`)
+  const usesTls = primaryPeerUrl(member).startsWith('https:')
+  if (usesTls) process.stdout.write(`${describeLastingAccess(cluster.node?.standalone === true)}\n`)
 }
 
 /** Returns a warning if a removal would count on voters that can give no proof of progress. */

@@ -32,7 +32,8 @@ function uninstallMemberCommand (): Command {
   return addInstallerOptions(new ActionCommand('member', { dropPrivileges: 'never', redactsStdout: true }), '5m')
     .summary('remove the member from its cluster and uninstall it')
     .description('Removes the member from its cluster, provided that quorum is preserved, and then removes its ' +
-      'services, including the join API beside it. Data is not deleted. ' +
+      'services, including the join API beside it. Data is not deleted. A host that has left a standalone ' +
+      'cluster erases its keys, unless they may be the last copy of the CA keys. ' +
       'To stop the member temporarily, use `systemctl stop etcd` instead.')
     .option('--force', 'uninstall the service without leaving the cluster, even if that costs its quorum')
     .action(async (flags: InstallerFlags & { readonly force?: true }) => runInstaller(flags, async () => {

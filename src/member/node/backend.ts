@@ -19,6 +19,7 @@ import { findMemberCas } from '../state/certificates.ts'
 import { readClusterCache, readSavedSettings } from '../state/cluster-cache.ts'
 import type { MemberDir } from '../state/directory.ts'
 import { requestSync } from '../sync/sync.ts'
+import { createKeyProofRoute } from './key-proof-route.ts'
 import { openLocalMember } from './local-member.ts'
 
 /**
@@ -55,6 +56,7 @@ export async function openMemberBackend (
     registerBackupMetrics(app.metrics.registry, async () => readBackupStatus(memberDir))
   }]
   if (isStandalone) plugins.push(createFencingPlugin({ memberDir, member, shutdownSignal }))
+  if (isStandalone) plugins.push(createKeyProofRoute(memberDir))
   const access = { endpoints: [endpoint], ...files }
   const savedSettings = await readSavedSettings(memberDir)
   const served = { path: memberDir.path, peerUrl, clientUrl, changed }

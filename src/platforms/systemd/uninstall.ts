@@ -15,6 +15,7 @@ import { describeRemovedUrls } from '../../member/certificates/endpoints.ts'
 import { isListening } from '../../member/etcd/urls.ts'
 import { readFence } from '../../member/fencing/files.ts'
 import { decideNextStep } from '../../member/join/decide.ts'
+import { eraseKeysAfterLeaving } from '../../member/join/erase-keys.ts'
 import { leaveCluster, RETRY_REMOVAL_HINT } from '../../member/join/leave.ts'
 import type { Plan } from '../../member/plan/plan.ts'
 import { applyStep, RollbackHaltedError, verifyStep } from '../../member/plan/transaction.ts'
@@ -135,7 +136,11 @@ export async function planMemberUninstall (force: boolean, timeoutMs: number, wi
   }
   if (await isInstalled('sync')) steps.push(...await planUnitRemoval('sync'))
   const isProgramUnused = withServer || !await isInstalled('server')
-  const onceDisabled = [...await ensureAbsent(TOKEN_FILE), ...isProgramUnused ? await planProgramRemoval() : []]
+  const eraseKeys = applyStep('erase the keys, if the member has left and they are not the last copy', async () => {
+    outcomes.push(...await eraseKeysAfterLeaving(memberDir, [SERVICES.server.dataDir]))
+  })
+  const onceDisabled = [eraseKeys, ...await ensureAbsent(TOKEN_FILE)]
+  if (isProgramUnused) onceDisabled.push(...await planProgramRemoval())
   steps.push(...await planUnitRemoval('member', [], onceDisabled), reloadStep())
   return { steps, summarize: async () => outcomes.join(' ') }
 }

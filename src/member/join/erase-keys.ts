@@ -1,0 +1,116 @@
+/** Erases the keys of a host that has left a standalone cluster, and says what remains. */
+import { existsSync, realpathSync } from 'node:fs'
+import { readdir } from 'node:fs/promises'
+import { dirname } from 'node:path'
+import { tryLockDirectory } from '../../lib/directory-lock.ts'
+import * as durable from '../../lib/durable.ts'
+import { errorMessage, ignoreNotFound, LockkeeperError } from '../../lib/errors.ts'
+import { poll } from '../../lib/poll.ts'
+import type { KeyPairPaths } from '../../pki/files.ts'
+import { apiCertificateFiles, asServerOwner, readServerFile, serverFilePath } from '../../server/server-file.ts'
+import { BACKUP_DIR } from '../backup/schedule.ts'
+import { listApiUrls, readKnownPeers } from '../fencing/fence.ts'
+import type { MemberDir } from '../state/directory.ts'
+import { asMemberOwner, isAdmitted, readMemberFile, writeMemberFile } from '../state/member-file.ts'
+import { decideErase, isFromPeer } from './erase-rules.ts'
+import type { EraseDecision } from './erase-rules.ts'
+import { fetchKeyStatement, readCaKeys } from './key-proof.ts'
+
+/** A joiner exits within seconds of its member's removal. */
+const LOCK_POLLING = { intervalMs: 100, timeoutMs: 15_000 }
+const RETRY_HINT = 'To try again, run `lockkeeper leave`.'
+
+/** Says in one line that a removal revokes nothing. */
+export function describeLastingAccess (isStandalone: boolean): string {
+  const remedy = isStandalone ? 'the CAs are replaced' : 'etcd\'s CA is replaced'
+  return `The host, and any copy of its keys, keeps its access to etcd until ${remedy}. ` +
+    'See "Removed members" in docs/security.md.'
+}
+
+/**
+ * Erases the keys if {@link decideErase} says so. Can be repeated after a power failure. Never rejects.
+ * @param serverDirs where this host's server may be, besides the directories above the member's
+ * @returns sentences for the operator, on the keys, the backups and the access that remain
+ */
+export async function eraseKeysAfterLeaving (
+  memberDir: MemberDir, serverDirs: readonly string[] = []
+): Promise<string[]> {
+  try {
+    const member = await asMemberOwner(memberDir, async () => readMemberFile(memberDir))
+    if (!isAdmitted(member)) return []
+    const isStandalone = member.standalone === true
+    const access = member.peerUrl.startsWith('https:') ? [describeLastingAccess(isStandalone)] : []
+    if (!isStandalone) return access
+    const decision = await asMemberOwner(memberDir, async () => withLock(memberDir, async () => erase(memberDir)))
+    if (decision.kind === 'erase') await eraseServerKey(memberDir, serverDirs)
+    return [...await asMemberOwner(memberDir, async () => describeOutcome(memberDir, decision)), ...access]
+  } catch (error) {
+    return [`Cannot erase the keys in ${memberDir.path}: ${errorMessage(error)}. ${RETRY_HINT}`]
+  }
+}
+
+/** Keeps a joiner from renewing the certificates, or from rejoining, meanwhile. */
+async function withLock<T> (memberDir: MemberDir, work: () => Promise<T>): Promise<T> {
+  const release = await poll(async () => tryLockDirectory(memberDir.path), Boolean, LOCK_POLLING)
+  if (release === undefined) throw new LockkeeperError('a joiner is still using that directory')
+  return work().finally(release)
+}
+
+async function erase (memberDir: MemberDir): Promise<EraseDecision> {
+  const member = await readMemberFile(memberDir)
+  if (!isAdmitted(member)) return { kind: 'keep', reason: 'member' }
+  const keys = await readCaKeys(memberDir)
+  const hasCaKeys = keys.length > 0
+  const serverUrls = hasCaKeys ? listApiUrls(await readKnownPeers(memberDir, member)) : []
+  const statement = await fetchKeyStatement(serverUrls, keys, other => isFromPeer(member, other))
+  const decision = decideErase({ member, hasCaKeys, statement })
+  if (decision.kind === 'keep') return decision
+
+  // A member that was removed while it was down must not try to start without its keys.
+  if (member.phase !== 'left') await writeMemberFile(memberDir, { ...member, phase: 'left' })
+  // This key goes first, because a server starts only with it.
+  await durable.remove(memberDir.caFiles.key)
+  await durable.removeTree(memberDir.clusterPkiDir)
+  for (const port of ['peer', 'client'] as const) await removePair(memberDir.leafFiles(port))
+  return decision
+}
+
+/** With the key of the API's certificate, a host could collect the tokens of joiners. */
+async function eraseServerKey ({ path }: MemberDir, serverDirs: readonly string[]): Promise<void> {
+  const candidates = [dirname(path), dirname(dirname(path)), ...serverDirs]
+  for (const dataDir of candidates.filter(directory => existsSync(serverFilePath(directory)))) {
+    await asServerOwner(dataDir, async () => {
+      if ((await readServerFile(dataDir))?.memberDir === path) await removePair(apiCertificateFiles(dataDir))
+    })
+  }
+}
+
+async function removePair ({ cert, key }: KeyPairPaths): Promise<void> {
+  await durable.remove(cert)
+  await durable.remove(key)
+}
+
+async function describeOutcome (memberDir: MemberDir, decision: EraseDecision): Promise<string[]> {
+  // Erasing only a link would leave the keys on the disk.
+  const pkiDir = realpathSync(memberDir.join('pki'))
+  const sentences: string[] = []
+  if (decision.kind === 'erase') {
+    sentences.push('Erased the keys of its certificates, and any CA keys.')
+    // Such as those of an earlier cluster, which may be their last copy.
+    if (await hasFile(pkiDir, /\.key\b/)) sentences.push(`Other keys remain in ${pkiDir}.`)
+  } else if (decision.reason === 'last-copy') {
+    sentences.push(`Kept the keys in ${pkiDir}, because no other node was seen to have the CA keys. ${RETRY_HINT}`)
+  } else {
+    sentences.push(`Kept the keys in ${pkiDir}, because the member is not known to have left.`)
+  }
+  const backupDir = memberDir.join(BACKUP_DIR)
+  if (await hasFile(backupDir, /\.tar\.gz$/)) {
+    sentences.push(`Backups remain in ${realpathSync(backupDir)}, and may include the CA keys.`)
+  }
+  return sentences
+}
+
+async function hasFile (directory: string, pattern: RegExp): Promise<boolean> {
+  const names = await readdir(directory, { recursive: true }).catch(ignoreNotFound) ?? []
+  return names.some(name => pattern.test(name))
+}
