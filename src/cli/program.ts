@@ -4,6 +4,8 @@
  */
 import { Command } from 'commander'
 import { VERSION } from '../lib/version.ts'
+import { GROUPED_HELP } from './help.ts'
+import { flattenCommands } from './run.ts'
 
 /** Maps the name of each command to a function that loads it, given the arguments that follow the name. */
 type CommandLoaders = Readonly<Record<string, (args: readonly string[]) => Promise<Command>>>
@@ -39,11 +41,13 @@ const COMMANDS: CommandLoaders = {
   settings: async () => (await import('./commands/settings.ts')).settingsCommand(),
   pause: async () => (await import('./commands/pause.ts')).pauseCommand(),
   resume: async () => (await import('./commands/pause.ts')).resumeCommand(),
-  defrag: async () => (await import('./commands/defrag.ts')).defragCommand()
+  defrag: async () => (await import('./commands/defrag.ts')).defragCommand(),
+  completion: async () => (await import('./commands/completion.ts')).completionCommand(),
+  complete: async () => (await import('./commands/completion.ts')).completeCommand(loadProgram)
 }
 
-/** Only service units run these, so the help does not list them. Each still has its own --help. */
-const INTERNAL_COMMANDS = ['guard', 'handover', 'recover']
+/** Only service units and shells run these, so the help does not list them. Each still has its own --help. */
+const INTERNAL_COMMANDS = ['guard', 'handover', 'recover', 'complete']
 
 /** The headings in the help. Commands that are not listed here come last. */
 const HELP_GROUPS: Readonly<Record<string, readonly string[]>> = {
@@ -74,6 +78,7 @@ export async function loadProgram (args: readonly string[] = []): Promise<Comman
     .addHelpText('after', COMMAND_GUIDE)
   if (args[0] === '--version' || args[0] === '-V') return program
   await addCommands(program, COMMANDS, args)
+  for (const command of program.commands.flatMap(flattenCommands)) command.configureHelp(GROUPED_HELP)
   for (const [heading, names] of Object.entries(HELP_GROUPS)) {
     for (const command of program.commands.filter(each => names.includes(each.name()))) command.helpGroup(heading)
   }

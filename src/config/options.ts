@@ -1,6 +1,7 @@
 /**
  * Option definitions. Each one covers a flag, a LOCKKEEPER_* environment variable and a key in the --config file.
- * commander handles the first two, and src/cli/config-file.ts the third.
+ * commander handles the first two, and src/cli/config-file.ts the third. Their groups in the help are in
+ * option-groups.ts.
  */
 import { homedir } from 'node:os'
 import { join, resolve } from 'node:path'
@@ -85,7 +86,6 @@ export const DEV_LISTEN = '127.0.0.1:9443'
 const NODE_LISTEN = ':9443'
 
 const HOUR_MS = 3_600_000
-const EXISTING_CLUSTER_HEADING = 'Options for an existing etcd cluster:'
 const SETTINGS_HEADING = 'Cluster settings (overrides for this server; see also `lockkeeper settings`):'
 
 /** Returns the --config option. */
@@ -105,16 +105,14 @@ export function clusterOptions (): Option[] {
   return [
     dataDirOption(),
     settingOptions()['external-url'],
-    ...helpGroup(EXISTING_CLUSTER_HEADING, [
-      option('--etcd-endpoints <urls>', 'comma-separated list of etcd client URLs', listOf(etcdEndpoint)),
-      option('--etcd-ca <file>', 'CA certificate used to verify etcd', path),
-      option('--etcd-cert <file>', 'client certificate for etcd', path),
-      option('--etcd-key <file>', 'private key for --etcd-cert', path),
-      option('--etcd-username <name>', 'username for etcd authentication', anyText),
-      option('--etcd-password-file <file>', 'file containing the password for --etcd-username', path),
-      option('--kubeconfig <file>',
-        'store tokens in this Kubernetes cluster, like `k0s token create` (default: store them in etcd)', path)
-    ])
+    option('--etcd-endpoints <urls>', 'comma-separated list of etcd client URLs', listOf(etcdEndpoint)),
+    option('--etcd-ca <file>', 'CA certificate used to verify etcd', path),
+    option('--etcd-cert <file>', 'client certificate for etcd', path),
+    option('--etcd-key <file>', 'private key for --etcd-cert', path),
+    option('--etcd-username <name>', 'username for etcd authentication', anyText),
+    option('--etcd-password-file <file>', 'file containing the password for --etcd-username', path),
+    option('--kubeconfig <file>',
+      'store tokens in this Kubernetes cluster, like `k0s token create` (default: store them in etcd)', path)
   ]
 }
 
@@ -142,10 +140,8 @@ export function serveOptions (): Option[] {
       'info'),
     option('--log-format <format>', 'log format: pretty or json (default: pretty on a terminal, otherwise json)',
       oneOf('pretty', 'json')),
-    ...helpGroup(EXISTING_CLUSTER_HEADING, [
-      option('--etcd-peer-cert <file>', 'client certificate for etcd peer ports (default: --etcd-cert)', path),
-      option('--etcd-peer-key <file>', 'private key for --etcd-peer-cert', path)
-    ]),
+    option('--etcd-peer-cert <file>', 'client certificate for etcd peer ports (default: --etcd-cert)', path),
+    option('--etcd-peer-key <file>', 'private key for --etcd-peer-cert', path),
     option('--member-dir <dir>', 'serve the member in this directory (default: detected)', path),
     ...helpGroup(SETTINGS_HEADING, [externalUrl, ...Object.values(settings)])
   ]

@@ -43,8 +43,18 @@ t.test('every command declares when it drops root, and only the installer keeps 
   }
 })
 
-t.test('the help omits the commands that only service units run', async t => {
+t.test('the help omits the commands that only service units and shells run', async t => {
   const help = flattenCommands(await loadProgram()).map(command => command.helpInformation()).join('')
   t.match(help, /^ {2}unfence /m)
-  t.notMatch(help, /^ {2}(guard|handover|recover) /m)
+  t.notMatch(help, /^ {2}(guard|handover|recover|complete) /m)
+})
+
+t.test('a long help lists its options in groups, with the common ones first', async t => {
+  const commands = flattenCommands(await loadProgram())
+  for (const command of commands) {
+    const groups = command.helpInformation().split('\n\n').map(group => group.match(/^ {2}-/gm)?.length ?? 0)
+    t.ok(Math.max(...groups) <= 14, `no group of ${command.name()} is long`)
+  }
+  const member = commands.find(command => command.name() === 'member' && command.parent?.name() === 'install')
+  t.match(member?.helpInformation(), /^Options:\n {2}--init .*^Replacing a member:\n {2}--rejoin /ms)
 })
