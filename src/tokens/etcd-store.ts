@@ -38,8 +38,10 @@ export function createEtcdTokenStore (store: Store, clock: Clock, logger: Logger
     list: async () => list(store, decode, sealKey),
     recordDelivery: async (id, recipient) => recordDelivery(store, id, recipient, clock),
     revoke: async id => revoke(store, id),
-    async recordUses (listUses) {
-      for (const token of cache.snapshot().filter(({ record }) => record.uses !== undefined)) {
+    async recordUses (ids, listUses) {
+      for (const id of ids) {
+        const token = cache.peek(id)
+        if (token?.record.uses === undefined) continue
         await recordUses(store, token, listUses(toTokenInfo(token, undefined)))
       }
     },

@@ -81,9 +81,10 @@ export interface TokenStore {
   revoke: (id: string) => Promise<RevokeTokenResult>
   /**
    * Adds members to the `usedBy` of the tokens that have a use limit. Idempotent; the next call retries a failed write.
+   * @param ids the tokens that may have been used
    * @param listUses returns the hexadecimal IDs of all members that have used a token
    */
-  recordUses: (listUses: (token: TokenScope) => readonly string[]) => Promise<void>
+  recordUses: (ids: ReadonlySet<string>, listUses: (token: TokenScope) => readonly string[]) => Promise<void>
   close: () => void
 }
 

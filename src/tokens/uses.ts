@@ -10,6 +10,7 @@ import type { TokenStore } from './store.ts'
 export function trackTokenUses (views: ViewCache, tokens: TokenStore): void {
   let running: Promise<void> | undefined
   followViews(views, view => {
-    running ??= tokens.recordUses(token => listTokenUses(view, token)).finally(() => { running = undefined })
+    const ids = new Set([...view.records.values()].flatMap(({ tokenId }) => tokenId ?? []))
+    running ??= tokens.recordUses(ids, token => listTokenUses(view, token)).finally(() => { running = undefined })
   })
 }

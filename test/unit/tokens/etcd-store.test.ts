@@ -83,6 +83,51 @@ t.test('coalesces concurrent lookups of unknown tokens', async t => {
   t.ok(store.calls.length - callsBefore <= 2, `${store.calls.length - callsBefore} calls`)
 })
 
+t.test('reads only the tokens in question, and a change of one does not delay the others', async t => {
+  const clock = createVirtualClock()
+  const { tokens, store } = setUp(t, clock)
+  const [admin, other] = [await createToken(tokens, { role: 'admin' }), await createToken(tokens)]
+  await clock.advance(1_000)
+  const reads: unknown[] = []
+  store.injectFaults((_call, txn) => { reads.push(...txn?.success ?? []); return undefined })
+  t.match(await advanceUntilSettled(clock, tokens.authenticate('zzzzzz.0000000000000000')), { kind: 'unknown' })
+  t.same(reads, [{ op: 'get', key: 'tokens/zzzzzz' }])
+
+  await tokens.revoke(other.id)
+  const startedAtMs = clock.now()
+  t.match(await advanceUntilSettled(clock, tokens.authenticate(admin.token)), { kind: 'known' })
+  t.equal(clock.now(), startedAtMs)
+  t.match(await advanceUntilSettled(clock, tokens.authenticate(other.token)), { kind: 'unknown' })
+})
+
+t.test('does not trust a read that a revocation, or the loss of the watch, has overtaken', async t => {
+  for (const isReported of [true, false]) {
+    const clock = createVirtualClock()
+    const store = createMemoryStore()
+    let onRead: (() => Promise<unknown>) | undefined
+    const slow: MemoryStore = {
+      ...store,
+      onChange: listener => store.onChange(change => { if (isReported || change.kind !== 'keys') listener(change) }),
+      async txn (...args) {
+        const [reply, overtake] = [await store.txn(...args), onRead]
+        onRead = undefined
+        await overtake?.()
+        return reply
+      }
+    }
+    const tokens = createEtcdTokenStore(slow, clock, NOOP_LOGGER)
+    t.teardown(() => { tokens.close() })
+    const { id, token } = await createToken(tokens)
+    await clock.advance(10_000)
+    onRead = async () => {
+      await tokens.revoke(id)
+      if (!isReported) store.emit({ kind: 'resync' })
+    }
+    t.match(await advanceUntilSettled(clock, tokens.authenticate(token)), { kind: 'known' }, 'a concurrent request')
+    t.match(await advanceUntilSettled(clock, tokens.authenticate(token)), { kind: 'unknown' })
+  }
+})
+
 t.test('finds a token created by another replica before the watch event arrives', async t => {
   const store = createMemoryStore()
   const withoutKeyEvents: MemoryStore = {
@@ -213,7 +258,7 @@ t.test('stops accepting a revoked token within ten seconds, even if the watch st
 /** Records that members have used a token, once the cache has it. */
 async function recordUses (tokens: TokenStore, token: string, memberIds: readonly string[]): Promise<void> {
   await tokens.authenticate(token)
-  await tokens.recordUses(() => memberIds)
+  await tokens.recordUses(new Set([token.slice(0, 6)]), () => memberIds)
 }
 
 t.test('counts each member once, even if a response is lost, and keeps the token\'s lease', async t => {
