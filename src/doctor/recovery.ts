@@ -56,16 +56,21 @@ export async function diagnoseOutage (
     const [own, ...peers] = await probePeerUrls([member.peerUrl, ...peerUrls], cluster.peerCredentials)
     return diagnoseSilentEtcd(outage, own?.state ?? 'unreachable', peers, platform.remedies)
   }
-  if (notice === undefined) {
-    return errorFinding('MemberRemoved', `${member.node} left its cluster or was removed from it.`,
-      `${rejoinHint(member.memberId, platform.remedies)}.`)
-  }
+  if (notice === undefined) return removalFinding(member, platform)
   const { message, remediation } = await explainFence(platform, member, notice, options)
   return errorFinding('MemberFenced', `${message}.`, `${remediation}.`)
 }
 
+function removalFinding ({ node, memberId }: AdmittedMember, { remedies }: Platform): Finding {
+  return errorFinding('MemberRemoved', `${node} left its cluster or was removed from it.`,
+    `${rejoinHint(memberId, remedies)}.`)
+}
+
 /** Reports a member directory without an active member, on a host that therefore knows no cluster. */
-export async function diagnoseMissingMember ({ memberDir, remedies }: Platform): Promise<Finding> {
+export async function diagnoseMissingMember (platform: Platform): Promise<Finding> {
+  const { memberDir, remedies } = platform
+  const member = await readMemberFile(memberDir).catch(() => undefined)
+  if (member?.phase === 'left') return removalFinding(member, platform)
   const hint = rejoinHint(await readMoveAsideId(memberDir), remedies)
   return errorFinding('MemberMissing',
     `The member in ${memberDir.path} has not joined yet, has left, or has lost its data.`,

@@ -49,6 +49,7 @@ t.test('README quick start: a second voter joins, restarts with the same member 
   t.match(await lockkeeper('leave', dataDirFlag), { code: 0, stdout: /^m2 left.*keeps its access/s })
   t.same(await listKeys(), [], 'the host erases its keys, because the other node has the CA keys')
   t.equal(await restarted.exited, 0, 'the joiner exits when its member leaves')
+  t.match(await lockkeeper('doctor', dataDirFlag), { code: 1, stdout: '[MemberRemoved]' })
   t.same((await listMembers(server, viewerToken)).map(({ name }) => name), ['lockkeeper'])
   t.match(await runJoin(dataDirFlag), { code: 2, errorCode: 'MemberRemoved', stderr: '--move-aside' })
 })

@@ -1,7 +1,7 @@
 /** Erases the keys of a host that has left a standalone cluster, and says what remains. */
 import { existsSync, realpathSync } from 'node:fs'
 import { readdir } from 'node:fs/promises'
-import { dirname } from 'node:path'
+import { dirname, join } from 'node:path'
 import { tryLockDirectory } from '../../lib/directory-lock.ts'
 import * as durable from '../../lib/durable.ts'
 import { errorMessage, ignoreNotFound, LockkeeperError } from '../../lib/errors.ts'
@@ -12,6 +12,7 @@ import { BACKUP_DIR } from '../backup/schedule.ts'
 import { listApiUrls, readKnownPeers } from '../fencing/fence.ts'
 import type { MemberDir } from '../state/directory.ts'
 import { asMemberOwner, isAdmitted, readMemberFile, writeMemberFile } from '../state/member-file.ts'
+import type { AdmittedMember } from '../state/member-file.ts'
 import { decideErase, isFromPeer } from './erase-rules.ts'
 import type { EraseDecision } from './erase-rules.ts'
 import { fetchKeyStatement, readCaKeys } from './key-proof.ts'
@@ -43,7 +44,8 @@ export async function eraseKeysAfterLeaving (
     if (!isStandalone) return access
     const decision = await asMemberOwner(memberDir, async () => withLock(memberDir, async () => erase(memberDir)))
     if (decision.kind === 'erase') await eraseServerKey(memberDir, serverDirs)
-    return [...await asMemberOwner(memberDir, async () => describeOutcome(memberDir, decision)), ...access]
+    const outcome = await asMemberOwner(memberDir, async () => describeOutcome(memberDir, member, decision))
+    return [...outcome, ...access]
   } catch (error) {
     return [`Cannot erase the keys in ${memberDir.path}: ${errorMessage(error)}. ${RETRY_HINT}`]
   }
@@ -90,12 +92,16 @@ async function removePair ({ cert, key }: KeyPairPaths): Promise<void> {
   await durable.remove(key)
 }
 
-async function describeOutcome (memberDir: MemberDir, decision: EraseDecision): Promise<string[]> {
+async function describeOutcome (
+  memberDir: MemberDir, { etcd }: AdmittedMember, decision: EraseDecision
+): Promise<string[]> {
   // Erasing only a link would leave the keys on the disk.
-  const pkiDir = realpathSync(memberDir.join('pki'))
+  const pkiDir = join(realpathSync(memberDir.path), 'pki')
   const sentences: string[] = []
   if (decision.kind === 'erase') {
-    sentences.push('Erased the keys of its certificates, and any CA keys.')
+    sentences.push('Erased any CA keys, and the keys of the certificates that Lockkeeper issued for this member.')
+    // The files in --cert-dir are the operator's.
+    if (etcd?.key !== undefined && existsSync(etcd.key)) sentences.push(`The key ${etcd.key} remains.`)
     // Such as those of an earlier cluster, which may be their last copy.
     if (await hasFile(pkiDir, /\.key\b/)) sentences.push(`Other keys remain in ${pkiDir}.`)
   } else if (decision.reason === 'last-copy') {

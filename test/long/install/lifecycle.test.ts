@@ -205,6 +205,7 @@ t.test('on a three-host cluster', async t => {
 
   await t.test('uninstall member leaves the cluster, removes all services, and preserves the data', async t => {
     t.match(await third.mustRun('lockkeeper uninstall member'), /left the cluster.*\/var\/lib\/etcd/s)
+    t.equal(await third.mustRun('find /var/lib/etcd/ /var/lib/lockkeeper/ -name "*.key"'), '', 'the keys are erased')
     // The executable stays, because it is the one that ran.
     t.match(await third.run('ls /var/lib/etcd/etcd/member; which lockkeeper; systemctl cat etcd'), {
       code: 1, output: /^snap\nwal\n\/usr\/local\/bin\/lockkeeper\nNo files found for etcd/

@@ -42,7 +42,10 @@ t.test('etcd.service starts with a token of another cluster, and ignores it', as
 })
 
 t.test('a host that joins a cluster without a CA no longer uses the keys of its former one', async t => {
-  await mover.mustRun('./lockkeeper uninstall member')
+  // No other node is seen to have the CA keys, so the host does not erase them.
+  for (const machine of [first, second]) await machine.mustRun('systemctl stop lockkeeper')
+  t.match(await mover.mustRun('./lockkeeper uninstall member'), 'Kept the keys')
+  for (const machine of [first, second]) await machine.mustRun('systemctl start lockkeeper')
   const listenFlags = `--listen-client-urls=http://${mover.address}:2379`
   t.match(await install(mover, `member --rejoin ${tokenB} -- ${listenFlags}`), { code: 0 })
   await mover.reboot()
