@@ -48,6 +48,19 @@ export async function requestVerified (url: URL, ca: string | Buffer, options: H
 }
 
 /**
+ * Sends a request to any server whose certificate chains to `ca`, whichever host that names. Rejects if there is no
+ * response.
+ * @param serverName the name by which a load balancer may route
+ */
+export async function requestCertified (
+  url: URL, ca: string, serverName: string, options: HttpRequest
+): Promise<HttpResponse> {
+  const identity = { ...expectHost(serverName), checkServerIdentity: () => undefined }
+  const tls = { secureContext: clientContext({ ca }), rejectUnauthorized: true, ...identity }
+  return send(https.request(url, { ...toNodeOptions(options), ...tls }), options)
+}
+
+/**
  * Sends an HTTPS request without verifying the server. Any host on the network can read the request and forge the
  * response. Rejects if there is no response.
  */

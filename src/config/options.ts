@@ -7,10 +7,10 @@ import { homedir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { Option } from 'commander'
 import {
-  addressRange, anyText, duration, etcdEndpoint, hostName, listenAddress, listOf, oneOf, parseBoolean, path,
-  pathOrStdin, peerUrl, rejectValue
+  addressRange, anyText, duration, etcdEndpoint, hostName, integer, listenAddress, listOf, oneOf, parseBoolean, path,
+  pathOrStdin, peerName, peerUrl, rejectValue
 } from './parse.ts'
-import type { ListenAddress, OptionParser } from './parse.ts'
+import type { ListenAddress, OptionParser, PeerName } from './parse.ts'
 import { fallbackValue, normalizeSetting } from './settings.ts'
 import type { LockkeeperSettingName, Settings } from './settings.ts'
 
@@ -51,12 +51,18 @@ export interface NodeFlags extends ServeFlags, Pick<JoinFlags, 'name' | 'peerUrl
   readonly etcdFlags: readonly string[]
 }
 
+/** Flags of the hosts that elect the founder of their cluster. */
+export interface GroupFlags {
+  readonly bootstrapExpect?: number
+  readonly peers?: readonly PeerName[]
+}
+
 /** Flags of `lockkeeper init`, besides the cluster settings. */
-export type InitFlags =
+export type InitFlags = Pick<GroupFlags, 'peers'> &
   Pick<NodeFlags, 'dataDir' | 'listen' | 'name' | 'peerUrl' | 'pkiDir' | 'externalUrl' | 'etcdFlags'>
 
 /** Flags of `lockkeeper run`. */
-export interface RunFlags extends NodeFlags, Pick<JoinFlags, 'tokenFile' | 'moveAside'> {
+export interface RunFlags extends NodeFlags, GroupFlags, Pick<JoinFlags, 'tokenFile' | 'moveAside'> {
   readonly dev?: true
 }
 
@@ -86,6 +92,8 @@ export const DEV_LISTEN = '127.0.0.1:9443'
 const NODE_LISTEN = ':9443'
 
 const HOUR_MS = 3_600_000
+const MAX_BOOTSTRAP_EXPECT = 9
+const MAX_PEER_NAMES = 32
 const SETTINGS_HEADING = 'Cluster settings (overrides for this server; see also `lockkeeper settings`):'
 
 /** Returns the --config option. */
@@ -223,6 +231,20 @@ export function joinOptions (): Option[] {
   ]
 }
 
+/** Returns the options for {@link GroupFlags}. */
+export function groupOptions (): Readonly<Record<keyof GroupFlags, Option>> {
+  const parsePeers: OptionParser<readonly PeerName[]> = text => {
+    const names = listOf(peerName)(text)
+    return names.length <= MAX_PEER_NAMES ? names : rejectValue(`Expected at most ${MAX_PEER_NAMES} names.`)
+  }
+  return {
+    bootstrapExpect: option('--bootstrap-expect <n>', 'join the cluster, or create it once this many empty hosts ' +
+    'agree; requires the --pki-dir and the token from `lockkeeper token pre-shared`', integer(1, MAX_BOOTSTRAP_EXPECT)),
+    peers: option('--peers <names>', 'names or addresses of the other hosts, as HOST or HOST:PORT, if the ' +
+    'pre-shared URL is a load balancer (default: every address of that URL\'s name)', parsePeers)
+  }
+}
+
 /** Returns the options of `lockkeeper init`. `run` has them all, so one environment or config file serves both. */
 export function initOptions (): Option[] {
   return [
@@ -233,6 +255,7 @@ export function initOptions (): Option[] {
       peerUrl),
     option('--pki-dir <dir>', 'directory with existing CAs, and with any tokens from `lockkeeper token pre-shared` ' +
     '(default: generate the CAs)', path),
+    groupOptions().peers,
     ...helpGroup('Cluster settings (stored in etcd; see also `lockkeeper settings`):', Object.values(settingOptions()))
   ]
 }
@@ -243,6 +266,7 @@ export function runOptions (): Option[] {
   return [
     new Option('--dev', `for development: stay on loopback (${DEV_LISTEN}), and create a cluster if there is none`),
     ...joinOptions().filter(option => ['name', 'peer-url', 'token-file', 'move-aside'].includes(option.name())),
+    ...Object.values(groupOptions()),
     option('--listen <host:port>', 'listen address of the HTTPS API', listenAddress, NODE_LISTEN),
     ...serveOptions().filter(option => !attachedOnly.test(option.name()))
   ]

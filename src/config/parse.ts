@@ -4,7 +4,7 @@ import { resolve } from 'node:path'
 import { InvalidArgumentError } from 'commander'
 import { isPlainUrl, parsePeerUrl } from '../admission/rules/peer-url.ts'
 import { formatDuration, parseDuration } from '../lib/duration.ts'
-import { isWildcard } from '../lib/net.ts'
+import { isWildcard, urlHost } from '../lib/net.ts'
 
 /** Converts the text of an option to its value, or throws InvalidArgumentError. */
 export type OptionParser<T> = (text: string) => T
@@ -113,6 +113,22 @@ export const etcdEndpoint: OptionParser<string> = text => {
 export const hostName: OptionParser<string> = text => {
   const isDnsName = /^(\*\.)?[a-z0-9]([a-z0-9.-]*[a-z0-9])?$/i.test(text)
   return isDnsName || isIP(text) !== 0 ? text : rejectValue(`Expected a host name or IP address, but got ${text}.`)
+}
+
+/** A name or an address at which other hosts serve the API. */
+export interface PeerName {
+  readonly host: string
+  readonly port?: number
+}
+
+/** Parses a DNS name or an IP address, alone or as `host:port` or `[IPv6]:port`. */
+export const peerName: OptionParser<PeerName> = text => {
+  if (isIP(text) !== 0 && !text.includes('%')) return { host: text }
+  const [, host, port] = /^([\w.-]{1,253}|\[[\da-f:.]+\])(?::([1-9]\d*))?$/i.exec(text) ?? []
+  if (host === undefined || !URL.canParse(`https://${text}`)) {
+    return rejectValue(`Expected a host name or IP address, with or without a port, but got ${text}.`)
+  }
+  return { host: urlHost(`https://${host}`), ...port !== undefined && { port: Number(port) } }
 }
 
 /** Accepts an IP address or a CIDR range. */

@@ -27,10 +27,15 @@ const cache = new Map<string, CacheEntry>()
  * @returns an empty list if the name does not exist, or if its first lookup is still in flight
  */
 export async function resolveHost (host: string): Promise<readonly string[]> {
+  return resolveRecently(host, CACHE_TTL_MS)
+}
+
+/** Like {@link resolveHost}, but repeats a lookup whose result is older than `maxAgeMs`. */
+export async function resolveRecently (host: string, maxAgeMs: number): Promise<readonly string[]> {
   if (isIP(host) !== 0) return [host]
   const entry = cache.get(host) ?? { addresses: [], lookup: Promise.resolve(), staleAtMs: 0, requestedAtMs: 0 }
   entry.requestedAtMs = performance.now()
-  if (entry.requestedAtMs >= entry.staleAtMs) {
+  if (entry.requestedAtMs >= entry.staleAtMs - (CACHE_TTL_MS - maxAgeMs)) {
     if (cache.size >= MAX_CACHE_ENTRIES) cache.clear()
     cache.set(host, entry)
     entry.staleAtMs = Infinity

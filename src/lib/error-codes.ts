@@ -10,6 +10,7 @@ export const ERROR_CODES = {
   BackupInvalid: 'The backup is damaged or unsupported',
   BinDirUnusable: 'Programs cannot be installed there',
   BootstrapDisabled: 'The chart has `bootstrap=false`',
+  BootstrapExpired: 'The time is outside that of `--bootstrap-for`',
   CaKeysMissing: 'A required CA key is missing',
   CaKeyUnavailable: 'The server lacks the etcd CA key',
   CallFailed: 'A call to etcd failed',

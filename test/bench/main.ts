@@ -5,6 +5,7 @@ import { Argument, Command, InvalidArgumentError } from 'commander'
 import { round } from './benchmark.ts'
 import type { Benchmark, Row } from './benchmark.ts'
 import { drawGrowthChart } from './chart.ts'
+import { election } from './election.ts'
 import { prepareEnvironment } from './environment.ts'
 import { estimates } from './estimates.ts'
 import { firstAdmission } from './first-admission.ts'
@@ -20,6 +21,7 @@ import { waiting } from './waiting.ts'
 
 const BENCHMARKS: Record<string, Benchmark> = {
   install,
+  election,
   growth,
   'first-admission': firstAdmission,
   estimates,

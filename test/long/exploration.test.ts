@@ -3,6 +3,8 @@ import t from 'tap'
 
 const env = { ...process.env, TEST_EXPLORATION: 'full' }
 
-for (const file of ['test/sim/seeds.test.ts', 'test/explorer/recovery.test.ts', 'test/explorer/rollout.test.ts']) {
+const explorers = ['recovery', 'rollout', 'election'].map(name => `test/explorer/${name}.test.ts`)
+
+for (const file of ['test/sim/seeds.test.ts', ...explorers]) {
   t.spawn(process.execPath, [...process.execArgv, file], { env, timeout: 1_200_000 }, file)
 }

@@ -1,10 +1,12 @@
-/** Checks a token that is made before its cluster, and the `init` that is repeated on a replacement host. */
+/** Checks a token that is made before its cluster, `init` on a replacement host, and `run --bootstrap-expect`. */
 import { readdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import t from 'tap'
 import type { TokenInfo } from '../../src/tokens/store.ts'
 import { freeUrl } from '../support/free-url.ts'
 import { lockkeeper, startCommand, temporaryDirectory } from '../support/server.ts'
+import type { StatusOutput } from '../support/server.ts'
 import { until } from '../support/until.ts'
 
 t.test('a cluster accepts a pre-shared token, and its first host cannot be created twice', async t => {
@@ -50,4 +52,39 @@ t.test('a cluster accepts a pre-shared token, and its first host cannot be creat
   t.match(await lockkeeper('init', pkiDir, ...flags), { code: 0, stderr: /pre-shared after its creation: \w+\. / })
   const lasting = (await listTokens()).filter(({ expiresAt = '' }) => Date.parse(expiresAt) > Date.now())
   t.same(lasting, [], 'a repeated init neither restores nor adds a token')
+})
+
+t.test('nodes that `run` with the same options form one cluster, and only join after the deadline', async t => {
+  const directory = await temporaryDirectory(t)
+  const urls = [await freeUrl('https'), await freeUrl('https'), await freeUrl('https')]
+  const pkiDir = `--pki-dir=${join(directory, 'pki')}`
+  // The URL is that of a load balancer that has no backend yet.
+  const preShare = ['token', 'pre-shared', pkiDir, `--external-url=${await freeUrl('https')}`, '--ttl=0']
+  await writeFile(join(directory, 'token'), (await lockkeeper(...preShare)).stdout)
+  const listFlags = async (name: string, url: string): Promise<string[]> => [
+    `--name=${name}`, `--data-dir=${join(directory, name)}`, `--listen=${new URL(url).host}`,
+    `--peer-url=${await freeUrl('https')}`, pkiDir, `--peers=${urls.map(url => new URL(url).host).join()}`
+  ]
+  const groupFlags = [`--token-file=${join(directory, 'token')}`, '--bootstrap-expect=3', '--dead-member-timeout=10m']
+  const commands = await Promise.all(urls.map(async (url, index) =>
+    ['run', ...await listFlags(`n${index}`, url), ...groupFlags]))
+  const nodes = commands.slice(0, 2).map(args => startCommand(t, args))
+  for (const node of nodes) await node.waitForLog({ event: 'election-waiting', reason: 'too-few-hosts' }, /found 2/)
+  t.equal(await nodes[0]!.stop(), 0)
+  nodes[0] = startCommand(t, commands[0]!)
+  nodes.push(startCommand(t, commands[2]!))
+  for (const node of nodes) await node.waitForLog({ event: 'ready' })
+  const dataDir = `--data-dir=${join(directory, 'n0')}`
+  t.equal((JSON.parse((await lockkeeper('status', '--json', dataDir)).stdout) as StatusOutput).members.length, 3)
+  t.match((await lockkeeper('settings', 'show', dataDir)).stdout, /dead-member-timeout\W+10m/)
+
+  await lockkeeper(...preShare, '--bootstrap-for=1s')
+  await Promise.all([sleep(1_000), ...nodes.map(async node => node.stop())])
+  const late = await listFlags('late', await freeUrl('https'))
+  t.match(await lockkeeper('init', ...late), { code: 2, stderr: /refusing to bootstrap: the deadline/ })
+  const waiting = startCommand(t, ['run', ...late, ...groupFlags, '--bootstrap-expect=1'])
+  await waiting.waitForLog({ event: 'election-waiting', reason: 'deadline-passed' })
+  for (const args of commands) startCommand(t, args)
+  await waiting.waitForLog({ event: 'ready' })
+  t.equal((JSON.parse((await lockkeeper('status', '--json', dataDir)).stdout) as StatusOutput).members.length, 4)
 })

@@ -3,108 +3,29 @@
  * cloud-init.
  */
 import { execFile } from 'node:child_process'
-import { readFile, rm, writeFile } from 'node:fs/promises'
+import { rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import t from 'tap'
-import { parse } from 'yaml'
 import { findTestEtcd } from '../support/etcd.ts'
 import { buildExecutable, EXECUTABLE, REPO_ROOT } from '../support/executable.ts'
 import { bootMachines, waitForVoters } from '../support/machines.ts'
 import type { Machine } from '../support/machines.ts'
 import { temporaryDirectory } from '../support/server.ts'
-import { until } from '../support/until.ts'
-import { createToken, SERVICES } from './install/helpers.ts'
+import { createUserData } from '../support/user-data.ts'
+import { SERVICES } from './install/helpers.ts'
 
 const run = promisify(execFile)
-/** It resolves only once a test has added it to a host's /etc/hosts. */
-const SERVER_NAME = 'etcd.example.test'
 
 type Machines = [first: Machine, second: Machine, third: Machine]
 
-interface CloudConfig {
-  readonly write_files: ReadonlyArray<{ path: string, permissions: string, content: string, encoding?: string }>
-  readonly runcmd: readonly string[]
-}
-
 t.before(buildExecutable)
 
-/** Fills in a file's variables, and checks the result against cloud-init's schema. */
-async function render (directory: string, name: string, values: Record<string, string>): Promise<CloudConfig> {
-  const template = await readFile(join(REPO_ROOT, 'deploy', 'cloud-init', name), 'utf8')
-  const text = template.replace(/\$\{(\w+)\}/g, (_match, variable: string) => {
-    const value = values[variable]
-    if (value === undefined) throw new Error(`${name} has the unknown variable ${variable}`)
-    return value
-  })
-  await writeFile(join(directory, name), text)
-  await run('cloud-init', ['schema', '--config-file', join(directory, name)])
-  return parse(text) as CloudConfig
-}
-
-/** Does what cloud-init does with a file. Like it, runs the commands without a home directory. */
-async function applyUserData (machine: Machine, config: CloudConfig): ReturnType<Machine['run']> {
-  for (const { path, permissions, content, encoding } of config.write_files) {
-    const decode = encoding === 'b64' ? 'base64 --decode' : 'cat'
-    await machine.mustRun(`printf %s '${content}' | ${decode} | install -D --mode=${permissions} /dev/stdin ${path}`)
-  }
-  return machine.run(['unset HOME', ...config.runcmd].join('\n'))
-}
-
-/** Gives a machine etcd, and the file that its user-data downloads. */
-async function prepareImage (machine: Machine): Promise<void> {
-  await machine.copy(await findTestEtcd(), '/usr/bin/etcd')
-  await machine.copy(EXECUTABLE, '/srv/lockkeeper')
-}
-
-t.test('cloud-init', async t => {
-  const machines = await bootMachines(t, 3) as Machines
-  const [first, second, third] = machines
-  for (const machine of machines) await prepareImage(machine)
-  const directory = await temporaryDirectory(t)
-  const guide = await readFile(join(REPO_ROOT, 'docs', 'provisioning.md'), 'utf8')
-  const commands = (/# On your workstation\n([^`]+)/.exec(guide)?.[1] ?? '')
-    .replace('lockkeeper', EXECUTABLE).replace('etcd.example.com', SERVER_NAME)
-  await run('sh', ['-ec', commands], { cwd: directory })
-  const values = {
-    executable_url: 'file:///srv/lockkeeper',
-    executable_sha256: (await run('sha256sum', [EXECUTABLE])).stdout.slice(0, 64),
-    pki_archive: await readFile(join(directory, 'pki.b64'), 'utf8'),
-    token: (await readFile(join(directory, 'token'), 'utf8')).trim()
-  }
-  const firstHost = await render(directory, 'first-host.yaml', values)
-
-  await t.test('joiners that boot before the first host wait for it, and for its name', async t => {
-    const joiner = await render(directory, 'joiner.yaml', values)
-    const joins = Promise.all([second, third].map(async machine => applyUserData(machine, joiner)))
-    for (const machine of [second, third]) {
-      await until(`${machine.name} is waiting`, async () => machine.check('journalctl -u etcd | grep "cannot resolve"'))
-    }
-    for (const machine of machines) {
-      await machine.mustRun(`echo ${first.address} ${SERVER_NAME} >> /etc/hosts`)
-      await machine.flush('/etc/hosts')
-    }
-    t.match(await applyUserData(first, firstHost), { code: 0 })
-    t.match(await joins, [{ code: 0 }, { code: 0 }])
-    await waitForVoters(first, 3)
-    t.match(await third.run('lockkeeper doctor'), { code: 0 })
-  })
-
-  await t.test('a replacement of the first host creates no cluster, and joins as the guide says', async t => {
-    const readClusterId = async (): Promise<string> => first.mustRun('grep clusterId /var/lib/etcd/member.json')
-    const clusterId = await readClusterId()
-    await first.wipe()
-    await first.boot()
-    await prepareImage(first)
-    t.match(await applyUserData(first, firstHost), { code: 2, output: /refusing to bootstrap.*token create/ })
-
-    await second.mustRun(`lockkeeper settings set external-url=https://${second.address}:9443`)
-    const joiner = await render(directory, 'joiner.yaml', { ...values, token: await createToken(second) })
-    t.match(await applyUserData(first, joiner), { code: 0 })
-    await Promise.all(machines.map(async machine => machine.reboot()))
-    await waitForVoters(first, 3)
-    t.equal(await readClusterId(), clusterId)
-  })
+// The suite `autoscaling` runs the template on hosts.
+t.test('cloud-init accepts the template', async t => {
+  const { text, directory } = await createUserData(t, '--bootstrap-expect 3')
+  await writeFile(join(directory, 'member.yaml'), text)
+  await t.resolves(run('cloud-init', ['schema', '--config-file', join(directory, 'member.yaml')]))
 })
 
 /** Writes an inventory whose `ssh` enters the machine instead, unless the file `ssh-NAME.down` exists. */

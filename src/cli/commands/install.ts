@@ -2,8 +2,8 @@ import { createReadStream } from 'node:fs'
 import type { ReadStream } from 'node:fs'
 import { Command, Option } from 'commander'
 import type { ConfigValues } from '../../config/file.ts'
-import { joinOptions, serveOptions, settingOptions, settingsFromFlags } from '../../config/options.ts'
-import type { JoinFlags, ServeFlags } from '../../config/options.ts'
+import { groupOptions, joinOptions, serveOptions, settingOptions, settingsFromFlags } from '../../config/options.ts'
+import type { GroupFlags, JoinFlags, ServeFlags } from '../../config/options.ts'
 import { minorVersion, path } from '../../config/parse.ts'
 import { parseSettings } from '../../config/settings.ts'
 import { parseFlags } from '../../etcd/flags.ts'
@@ -48,7 +48,7 @@ interface InstallFlags extends InstallerFlags {
   readonly defaults?: true
 }
 
-interface InstallMemberFlags extends InstallFlags, Pick<JoinFlags, 'tokenFile' | 'moveAside'> {
+interface InstallMemberFlags extends InstallFlags, GroupFlags, Pick<JoinFlags, 'tokenFile' | 'moveAside'> {
   readonly init?: true
   readonly rejoin?: true
   readonly pkiDir?: string
@@ -123,7 +123,7 @@ export async function parseMemberConfig (
 
 function installMemberCommand (): Command {
   const command = createSubcommand('member', '/var/lib/etcd', '30m')
-    .summary('install an etcd member that joins a cluster, or bootstraps one with --init')
+    .summary('install an etcd member that joins a cluster, or creates one with --init or --bootstrap-expect')
     .description('Copies Lockkeeper to --bin-dir, downloads etcd if this host has none, starts a systemd ' +
       'service that runs etcd, and waits until the member is a voter. Before each start, Lockkeeper checks the ' +
       'membership and joins the cluster if necessary. In a standalone cluster, also installs the join API. ' +
@@ -132,7 +132,7 @@ function installMemberCommand (): Command {
     .usage('[options] [token] [-- etcd flags]')
     .allowExcessArguments()
     .addOption(new Option('--init', 'bootstrap a new cluster, unless this host already has a member')
-      .conflicts(['tokenFile', 'certDir', 'moveAside']))
+      .conflicts(['tokenFile', 'certDir', 'moveAside', 'bootstrapExpect']))
     .addOption(new Option('--rejoin', 'replace this host\'s member unless it is a healthy voter; its data is renamed')
       .conflicts(['init', 'moveAside']))
     .option('--move-aside <member>', 'rename the data of the stopped member with this ID, and join as a new member')
@@ -141,6 +141,7 @@ function installMemberCommand (): Command {
 Examples:
   lockkeeper install member --init
   lockkeeper install member --init --max-members 5 -- --quota-backend-bytes=8589934592
+  lockkeeper install member --pki-dir pki --token-file token --bootstrap-expect 3 --dead-member-timeout 10m
   lockkeeper install member --token-file -
   lockkeeper install member --token-file token --peer-url https://10.0.0.2:2380 --data-dir /srv/etcd
   lockkeeper install member --rejoin --token-file -
@@ -149,8 +150,10 @@ Examples:
   const getGivenOptions = addServiceOptions(command, joinOptions())
   const pkiDirOption = new Option('--pki-dir <dir>', 'directory with existing CAs, and with any tokens from ' +
     '`lockkeeper token pre-shared` (default: generate the CAs)')
-  for (const option of [pkiDirOption.argParser(path), ...Object.values(settingOptions())]) {
-    command.addOption(option.helpGroup('Options for --init (see also `lockkeeper settings`):'))
+  const { bootstrapExpect, peers } = groupOptions()
+  const clusterOptions = [bootstrapExpect.conflicts('certDir'), peers, pkiDirOption.argParser(path)]
+  for (const option of [...clusterOptions, ...Object.values(settingOptions())]) {
+    command.addOption(option.helpGroup('Options for a new cluster (see also `lockkeeper settings`):'))
   }
   return command.action(async (_token: unknown, flags: InstallMemberFlags) => {
     // Hide the token from `ps`.
@@ -170,21 +173,31 @@ Examples:
   })
 }
 
-/** Separates the cluster settings for --init from the etcd flags that belong in this member's config file. */
+/** Separates the settings of a new cluster from the etcd flags that belong in this member's config file. */
 async function parseInit (
   flags: InstallMemberFlags, etcdFlags: readonly string[], hasToken: boolean
 ): Promise<{ readonly init: InitRequest | undefined, readonly etcdFlags: readonly string[] }> {
-  const { init, pkiDir } = flags
+  const { init, bootstrapExpect: expect, pkiDir, peers } = flags
   const settings = settingsFromFlags(flags)
-  if (init === undefined) {
+  if (init === undefined && expect === undefined) {
     const [name] = Object.keys(settings)
-    if (pkiDir !== undefined) throw new UsageError('--pki-dir requires --init')
+    if (pkiDir !== undefined) throw new UsageError('--pki-dir requires --init or --bootstrap-expect')
+    if (peers !== undefined) throw new UsageError('--peers requires --init or --bootstrap-expect')
     if (name === undefined) return { init, etcdFlags }
-    throw new UsageError(`--${name} requires --init`, { hint: 'In an existing cluster, use `lockkeeper settings set`' })
+    throw new UsageError(`--${name} requires --init or --bootstrap-expect`,
+      { hint: 'In an existing cluster, use `lockkeeper settings set`' })
   }
-  if (hasToken) throw new UsageError('cannot use --init with a token: --init creates a cluster, and a token joins one')
+  if (init === true && hasToken) {
+    throw new UsageError('cannot use --init with a token: --init creates a cluster, and a token joins one',
+      { hint: 'To give every host the same command, use --bootstrap-expect instead' })
+  }
+  if (expect !== undefined && (!hasToken || pkiDir === undefined)) {
+    throw new UsageError('--bootstrap-expect requires --pki-dir and a token',
+      { hint: 'Create both with `lockkeeper token pre-shared`' })
+  }
   const { shared, local } = splitSharedFlags(etcdFlags)
-  return { init: { settings: parseSettings({ ...shared, ...settings }), pkiDir, remediesFor }, etcdFlags: local }
+  const request = { settings: parseSettings({ ...shared, ...settings }), pkiDir, expect, peers, remediesFor }
+  return { init: request, etcdFlags: local }
 }
 
 /** Returns the options for the join API beside the member: those of the installed one, or else the defaults. */
@@ -194,7 +207,7 @@ export async function readMemberServerOptions (): Promise<ServerRequest | undefi
   return { config, flags: await parseServeFlags(config), dataDir: undefined }
 }
 
-/** Creates the command that `install member --init` runs as the service's user. It reads its input from stdin. */
+/** Creates the command that `install member` runs as the service's user. It reads its input from stdin. */
 function bootstrapCommand (): Command {
   return new ActionCommand('bootstrap', { dropPrivileges: 'never', redactsStdout: true })
     .summary('create the first member\'s data')

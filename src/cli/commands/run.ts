@@ -3,6 +3,7 @@ import type { FastifyBaseLogger } from 'fastify'
 import { DEV_LISTEN, runOptions } from '../../config/options.ts'
 import type { RunFlags } from '../../config/options.ts'
 import { EXIT, UsageError } from '../../lib/errors.ts'
+import { formatLine } from '../../lib/message.ts'
 import { onInterrupt } from '../../lib/signals.ts'
 import { findExposedAddress } from '../../member/bootstrap/dev.ts'
 import { MemberUsageError } from '../../member/errors.ts'
@@ -30,19 +31,24 @@ export function runNodeCommand (): Command {
     .description('Runs a node of a standalone cluster without systemd. The first start needs a token to join a ' +
       'cluster, unless `lockkeeper init` has created one here; later starts need none. Runs etcd as a child process, ' +
       'serves the join API if the node has the CA keys, renews certificates and takes the scheduled backups. ' +
-      'Never creates a cluster, except on loopback with --dev.')
+      'Creates a cluster only if it is elected with --bootstrap-expect, or on loopback with --dev.')
     .usage('[options] [-- etcd flags]')
     .allowExcessArguments()
     .addHelpText('after', `
 Examples:
   lockkeeper run
   lockkeeper run --token-file - --peer-url https://node-2.example.com:2380
+  lockkeeper run --pki-dir pki --token-file token --bootstrap-expect 3
   lockkeeper run --dev
 `)
   return withOptions(command, runOptions()).action(async () => {
     const { tokenArgument, etcdFlags } = parseOperands(command)
     if (tokenArgument !== undefined) {
       throw new UsageError('`run` takes no arguments', { hint: 'Use --token-file for the token' })
+    }
+    // `init` may share the environment and the config file, and uses this option by itself.
+    if (command.getOptionValueSource('peers') === 'cli' && command.opts<RunFlags>().bootstrapExpect === undefined) {
+      throw new UsageError('--peers requires --bootstrap-expect')
     }
     if (command.opts<RunFlags>().dev === true) setOptionIfUnset(command, 'listen', DEV_LISTEN)
     const shutdown = new AbortController()
@@ -60,6 +66,10 @@ async function runOnPlatform (flags: RunFlags, signal: AbortSignal): Promise<voi
   const { createLogger } = await import('../../lib/logger.ts')
   const logger = createLogger(flags.logLevel, flags.logFormat)
   onInterrupt(name => { logger.info({ event: 'stopping', signal: name }, 'shutting down') }, { once: true })
+  if (flags.bootstrapExpect !== undefined && (flags.dev === true || currentPod !== undefined)) {
+    const place = flags.dev === true ? 'with --dev' : 'in a pod of the Helm chart'
+    throw new UsageError(`cannot use --bootstrap-expect ${place}, which creates its cluster by itself`)
+  }
   if (flags.dev === true) await prepareDevNode(flags, logger, signal)
   if (currentPod === undefined) return runProcess(flags, logger, signal)
   const { runPod } = await import('../../platforms/kubernetes/run.ts')
@@ -77,10 +87,32 @@ async function runProcess (flags: RunFlags, logger: FastifyBaseLogger, signal: A
     logger,
     signal,
     token: async () => readNodeToken(flags, signal),
+    prepare: async nodeSignal => awaitGroup(flags, logger, nodeSignal),
     moveAside: flags.moveAside,
     leaderTimeoutMs: LEADER_TIMEOUT_MS,
     onEtcdLine: isInteractive ? line => { etcdLogger.debug(line) } : undefined,
     onServerStarted: async server => { process.stdout.write(await buildBanner(server, flags, 'run')) }
+  })
+}
+
+/** With --bootstrap-expect, waits until the cluster exists. Returns the token with which to join it, if any. */
+async function awaitGroup (
+  flags: RunFlags, logger: FastifyBaseLogger, signal: AbortSignal
+): Promise<JoinToken | undefined> {
+  const { bootstrapExpect: expect, dataDir, tokenFile } = flags
+  if (expect === undefined) return undefined
+  const { prepareGroupNode } = await import('../../member/bootstrap/init.ts')
+  return prepareGroupNode({
+    flags,
+    expect,
+    readToken: async () => readJoinToken(undefined, tokenFile, signal),
+    remedies: processPlatform(serverMemberDir(dataDir), 'run').remedies,
+    remediesFor,
+    signal,
+    onPreflight ({ name, peerUrl }) {
+      logger.info({ event: 'election-entered', node: name, peerUrl }, 'taking part in the election of a founder')
+    },
+    onWait (reason, message) { logger.info({ event: 'election-waiting', reason }, formatLine(message)) }
   })
 }
 

@@ -1,8 +1,10 @@
 import { Command, Option } from 'commander'
 import { clusterOptions } from '../../config/options.ts'
-import { httpsUrl, note, path } from '../../config/parse.ts'
+import { duration, httpsUrl, note, path } from '../../config/parse.ts'
+import { formatDuration } from '../../lib/duration.ts'
 import { UsageError } from '../../lib/errors.ts'
-import { createPreShared } from '../../member/bootstrap/pre-shared.ts'
+import { createPreShared, DEFAULT_BOOTSTRAP_FOR_MS } from '../../member/bootstrap/pre-shared.ts'
+import { describeClosedWindow } from '../../member/election/messages.ts'
 import { encodeJoinToken } from '../../tokens/join-token.ts'
 import { toJoinToken } from '../../tokens/servers.ts'
 import { DEFAULT_TTL, parseTokenRequest } from '../../tokens/spec.ts'
@@ -14,6 +16,7 @@ import type { JsonFlag } from '../options.ts'
 import { formatColumns } from '../output/columns.ts'
 import { formatDeliveries } from '../output/deliveries.ts'
 import { printResult } from '../output/result.ts'
+import { printWarning } from '../output/warnings.ts'
 import type { TargetedFlags } from '../target.ts'
 import { withTokens } from '../token-store.ts'
 import type { TokenAccess } from '../token-store.ts'
@@ -21,11 +24,9 @@ import { revokeCommand } from './token-revoke.ts'
 
 type TokenFormat = 'join' | 'bearer'
 
-/**
- * Covers the time from rendering the hosts' user-data to their first boot. It is short, because a repeated bootstrap
- * accepts the token until it expires, even if it was revoked.
- */
+/** Covers the time from rendering the hosts' user-data to their first boot. */
 const PRE_SHARED_TTL = '2h'
+const MAX_BOOTSTRAP_FOR_MS = 7 * 24 * 3_600_000
 
 /** The options that limit a new token. */
 interface LimitFlags {
@@ -46,6 +47,8 @@ interface CreateFlags extends TargetedFlags, LimitFlags {
 interface PreSharedFlags extends LimitFlags {
   readonly pkiDir: string
   readonly externalUrl: string
+  /** In milliseconds. */
+  readonly bootstrapFor?: number
 }
 
 /** Creates the `lockkeeper token` command and its subcommands. */
@@ -74,16 +77,21 @@ function preSharedCommand (): Command {
     .summary('create a token for a cluster that does not exist yet')
     .description('Creates a join token, and prints it to stdout. Needs neither root nor etcd. Creates the CAs in ' +
       '--pki-dir if there are none, and records the token there. Only a cluster that is created later ' +
-      'accepts the token. Pass the directory to `init` or `install member --init`.')
+      'accepts the token. Pass the directory to every host with --bootstrap-expect, or to one with `init` or --init.')
     .requiredOption('--pki-dir <dir>', 'directory for the CAs and the hashed tokens', path)
     .requiredOption('--external-url <url>', 'URL at which joiners will reach the join API', httpsUrl)
+    .option('--bootstrap-for <duration>', 'time in which the directory may create a cluster; after it, hosts can ' +
+    `only join (default: the directory's current deadline, or ${formatDuration(DEFAULT_BOOTSTRAP_FOR_MS)})`,
+    duration(1_000, MAX_BOOTSTRAP_FOR_MS))
     .addHelpText('after', `
 Example:
-  lockkeeper token pre-shared --pki-dir pki --external-url https://etcd.example.com:9443 > token
+  lockkeeper token pre-shared --pki-dir pki --external-url https://etcd.example.com:9443 --ttl 0 > token
 `)
   return addLimitOptions(command, PRE_SHARED_TTL).action(async (flags: PreSharedFlags) => {
-    const token = await createPreShared(flags.pkiDir, flags.externalUrl, parseLimitFlags(flags))
+    const token = await createPreShared(flags.pkiDir, flags.externalUrl, parseLimitFlags(flags), flags.bootstrapFor)
     process.stdout.write(`${encodeJoinToken(token)}\n`)
+    if (Date.now() < token.window.closesAtMs) return
+    printWarning(`${describeClosedWindow(token.window, Date.now())}. To set a new one, pass --bootstrap-for`)
   })
 }
 

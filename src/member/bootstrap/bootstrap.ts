@@ -12,7 +12,7 @@ import type { Settings } from '../../config/settings.ts'
 import { parseFlags } from '../../etcd/flags.ts'
 import * as durable from '../../lib/durable.ts'
 import type { ErrorCode } from '../../lib/error-codes.ts'
-import { RefusedError } from '../../lib/errors.ts'
+import { RefusedError, UsageError } from '../../lib/errors.ts'
 import { ok } from '../../lib/etcd.ts'
 import type { Message } from '../../lib/message.ts'
 import { urlHost } from '../../lib/net.ts'
@@ -20,6 +20,9 @@ import { MEMBER_PROFILE } from '../../pki/certificates.ts'
 import { ensureLeaf, localPeerNames } from '../../pki/leaf.ts'
 import { importToken } from '../../tokens/etcd-store.ts'
 import type { ClusterPki } from '../certificates/cluster-pki.ts'
+import { describeClosedWindow } from '../election/messages.ts'
+import { locateTime } from '../election/rules.ts'
+import type { BootstrapWindow } from '../election/rules.ts'
 import { selectBinary } from '../etcd/binary.ts'
 import type { EtcdBinary } from '../etcd/binary.ts'
 import { stopOrphan } from '../etcd/spawn.ts'
@@ -46,6 +49,10 @@ export interface BootstrapSpec {
   readonly settings: Settings
   readonly pki: ClusterPki
   readonly tokens?: readonly PreSharedToken[]
+  /** When the cluster may be created. By default, at any time. */
+  readonly window?: BootstrapWindow | undefined
+  /** The servers of the token with which the member will be started, if it has one. */
+  readonly serverUrls?: readonly string[]
   /** Enables etcd's authentication with this password, before any client can connect. */
   readonly rootPassword?: string | undefined
   readonly etcdBinary?: string | undefined
@@ -56,6 +63,21 @@ export class BootstrapRefusedError extends RefusedError {
   constructor (code: ErrorCode, message: Message) {
     super({ ...message, summary: `refusing to bootstrap: ${message.summary}` }, { code })
   }
+}
+
+/**
+ * Checks that a cluster may be created now.
+ * @throws UsageError otherwise
+ */
+export function requireOpenWindow ({ window }: Pick<BootstrapSpec, 'window'>, nowMs = Date.now()): void {
+  const time = window && locateTime(window, nowMs)
+  if (window === undefined || time === 'inside') return
+  const hint = time === 'before'
+    ? 'Synchronize the clock'
+    : 'Join the cluster with a token instead. Only if it has never existed, set a new deadline with ' +
+      '`lockkeeper token pre-shared --bootstrap-for 2h`'
+  throw new UsageError(`refusing to bootstrap: ${describeClosedWindow(window, nowMs)}`,
+    { code: 'BootstrapExpired', hint })
 }
 
 /** Separates the etcd flags that become cluster settings from those that apply to the first member only. */
@@ -108,10 +130,12 @@ export async function bootstrapCluster (spec: BootstrapSpec, signal: AbortSignal
     const binary = await selectBinary(spec.etcdBinary)
     const identity = await createIdentity(spec.name, peerUrl)
     const ids = await createData(spec, identity, binary, signal)
+    requireOpenWindow(spec) // The host may have been paused since the decision.
     // Only the staged WAL tells a rerun that the state file is that of an interrupted bootstrap.
     await durable.flushTree(stagingDir)
     await writeClusterCache(memberDir, { settings, servers: [], standalone: true })
-    await writeMemberFile(memberDir, describeFirstMember(memberDir, identity, ids, pki.clusterCa.cert))
+    const member = describeFirstMember(memberDir, identity, ids, pki.clusterCa.cert)
+    await writeMemberFile(memberDir, { ...member, server: { urls: spec.serverUrls ?? [], ca: pki.clusterCa.cert } })
 
     await moveDataAside(memberDir.join('etcd')) // A failed start can leave a database without a WAL.
     // This commits the bootstrap.

@@ -1,10 +1,8 @@
 /** Gathers the facts for `decideBootstrap`. Changes nothing. */
 import { existsSync } from 'node:fs'
 import { dirname } from 'node:path'
-import { identifyApi } from '../../api/identify.ts'
 import { isLocked } from '../../lib/directory-lock.ts'
 import { formatUrl, isLoopback, urlHost } from '../../lib/net.ts'
-import { pollUntil } from '../../lib/poll.ts'
 import { asServerOwner, readServerFile, serverFilePath } from '../../server/server-file.ts'
 import type { MemberConfig } from '../etcd/config.ts'
 import { listenForFormerPeers } from '../etcd/former-peers.ts'
@@ -16,9 +14,6 @@ import { asMemberOwner, isMemberDirReserved, readMemberFile } from '../state/mem
 import { hasWal } from '../storage/data-dir.ts'
 import { canBootstrapIn } from './bootstrap.ts'
 import type { HostEvidence } from './rules.ts'
-
-/** A load balancer may still send some connections to the host that this one replaces. */
-const SERVER_POLLING = { intervalMs: 500, timeoutMs: 4_000 }
 
 /**
  * Lists the traces of a cluster in this host's files, starting with those in `memberDir`.
@@ -77,8 +72,39 @@ async function inspectServerDir (dir: string): Promise<HostEvidence | undefined>
   return { kind: 'served-etcd', dir, endpoints: server?.etcd.endpoints ?? [] }
 }
 
-/** Listens for members that expect this host where the first member would listen. Takes a few seconds. */
-export async function findFormerPeers (
+export interface FormerPeerWatch {
+  /**
+   * Returns the result of the latest period, or undefined during the first, which takes a few seconds.
+   * @throws Error if the port could not be bound
+   */
+  readonly read: () => readonly HostEvidence[] | undefined
+  /** Frees the port. */
+  readonly stop: () => Promise<void>
+}
+
+/** Listens for members that expect this host where the first member would listen, until it has found some. */
+export function watchFormerPeers (memberDir: MemberDir, config: MemberConfig, signal: AbortSignal): FormerPeerWatch {
+  const stopped = new AbortController()
+  const until = AbortSignal.any([signal, stopped.signal])
+  let latest: readonly HostEvidence[] | undefined
+  let failure: { readonly error: unknown } | undefined
+  async function listen (): Promise<void> {
+    while (latest === undefined || latest.length === 0) latest = await findFormerPeers(memberDir, config, until)
+  }
+  const ended = listen().catch((error: unknown) => { if (!until.aborted) failure = { error } })
+  return {
+    read () {
+      if (failure !== undefined) throw failure.error
+      return latest
+    },
+    async stop () {
+      stopped.abort()
+      await ended
+    }
+  }
+}
+
+async function findFormerPeers (
   memberDir: MemberDir, { name: node, peerUrl, listenPeerUrls }: MemberConfig, signal: AbortSignal
 ): Promise<HostEvidence[]> {
   const [listenUrl = peerUrl] = listenPeerUrls
@@ -93,15 +119,4 @@ export async function findFormerPeers (
   return [{ peerUrl: fallbackUrl, addresses: peersAtFallback }, { peerUrl, addresses: peers }]
     .filter(({ addresses }) => addresses.length > 0)
     .map(dialed => ({ kind: 'former-peers', node, ...dialed }))
-}
-
-/** Looks for a join API at `url` with a certificate from the PEM cluster CA `ca`. Takes a few seconds without one. */
-export async function findRunningServer (url: string, ca: string, signal: AbortSignal): Promise<HostEvidence[]> {
-  const isRunning = await pollUntil(async () => {
-    const identity = await identifyApi(url, ca)
-    // A company's CA may also have certified the load balancer itself.
-    return identity.ok && identity.responder !== 'other'
-  }, { ...SERVER_POLLING, signal })
-  signal.throwIfAborted()
-  return isRunning ? [{ kind: 'running-server', url }] : []
 }

@@ -5,12 +5,17 @@ import { parseSettings } from '../../config/settings.ts'
 import type { Settings } from '../../config/settings.ts'
 import { isLoopback, urlHost } from '../../lib/net.ts'
 import { checkListenAddress } from '../../server/address.ts'
+import type { JoinToken } from '../../tokens/join-token.ts'
 import { readCasIfPresent, requireCasInstalled } from '../certificates/authorities.ts'
+import { closeBallot } from '../election/ballot-file.ts'
 import { parseExtraFlags } from '../etcd/config.ts'
+import { releasePreferredPorts } from '../etcd/free-port.ts'
 import { chooseOwnAddress } from '../etcd/own-addresses.ts'
 import { chooseFirstPeerUrl } from '../etcd/urls.ts'
 import { readTrustedMember, serverMemberDir } from '../state/discovery.ts'
-import { bootstrapCluster, splitSharedFlags } from './bootstrap.ts'
+import { bootstrapCluster, canBootstrapIn, splitSharedFlags } from './bootstrap.ts'
+import { prepareGroupStart } from './group.ts'
+import type { GroupRequest } from './group.ts'
 import type { BootstrapRemedies } from './messages.ts'
 import { listIgnored, readTokensIfPresent } from './pki-dir.ts'
 import { prepareBootstrap } from './preflight.ts'
@@ -35,9 +40,40 @@ export type InitResult =
  * @throws BootstrapRefusedError if there is evidence of another cluster
  */
 export async function initNode (options: InitOptions): Promise<InitResult> {
-  const { flags, signal, onPreflight } = options
-  const memberDir = serverMemberDir(flags.dataDir)
+  const request = toRequest(options)
+  const { memberDir, settings, pkiDir, signal } = request
   await readTrustedMember(memberDir) // Root must not take over another user's member.
+  const founding = await prepareBootstrap(request)
+  if (founding === undefined) {
+    await requireCasInstalled(memberDir, await readCasIfPresent(pkiDir))
+    return { kind: 'kept', warnings: await listIgnored(memberDir, settings, await readTokensIfPresent(pkiDir)) }
+  }
+  await bootstrapCluster(founding.spec, signal).finally(founding.close)
+  return { kind: 'created' }
+}
+
+export type GroupNodeOptions = InitOptions & Pick<GroupRequest, 'expect' | 'readToken' | 'onWait'>
+
+/**
+ * Waits until an empty node's cluster exists, and creates it if the node is elected. Does not start the member.
+ * @returns the token with which to join, if the node has found the cluster
+ */
+export async function prepareGroupNode (options: GroupNodeOptions): Promise<JoinToken | undefined> {
+  const { flags: { dataDir, name, peerUrl, listen }, signal } = options
+  // Nothing may keep a member that has its data from starting.
+  if (!canBootstrapIn(serverMemberDir(dataDir))) return closeBallot(dataDir).then(() => undefined, () => undefined)
+  const request = { ...options, ...toRequest(options), name, hasOwnAddress: (peerUrl ?? listen.host) !== undefined }
+  const start = await prepareGroupStart(request).finally(releasePreferredPorts)
+  if (start.kind === 'join') return start.token
+  if (start.kind === 'found') await bootstrapCluster(start.spec, signal).finally(start.close)
+  await closeBallot(dataDir)
+  return undefined
+}
+
+function toRequest (options: InitOptions): BootstrapRequest {
+  const { flags, onPreflight } = options
+  const { dataDir: serverDir, pkiDir, listen, peers } = flags
+  const memberDir = serverMemberDir(serverDir)
   const settings = parseSettings({ ...splitSharedFlags(flags.etcdFlags).shared, ...settingsFromFlags(flags) })
   const extraFlags = parseExtraFlags(flags.etcdFlags)
 
@@ -45,19 +81,12 @@ export async function initNode (options: InitOptions): Promise<InitResult> {
     // The peer URL is derived from --listen, so a mistake in it must not leave a cluster behind.
     await checkListenAddress(flags)
     const peerUrl = flags.peerUrl ??
-      await chooseFirstPeerUrl(flags.listen.host ?? await chooseOwnAddress(externalUrl), memberDir)
+      await chooseFirstPeerUrl(listen.host ?? await chooseOwnAddress(externalUrl), memberDir)
     const name = flags.name ?? (isLoopback(urlHost(peerUrl)) ? LOOPBACK_MEMBER_NAME : hostname())
     const member = { memberDir, name, peerUrl }
     onPreflight(member)
     return member
   }
 
-  const { dataDir: serverDir, pkiDir } = flags
-  const spec = await prepareBootstrap({ ...options, memberDir, serverDir, pkiDir, settings, extraFlags, chooseMember })
-  if (spec === undefined) {
-    await requireCasInstalled(memberDir, await readCasIfPresent(pkiDir))
-    return { kind: 'kept', warnings: await listIgnored(memberDir, settings, await readTokensIfPresent(pkiDir)) }
-  }
-  await bootstrapCluster(spec, signal)
-  return { kind: 'created' }
+  return { ...options, memberDir, serverDir, pkiDir, listen, peers, settings, extraFlags, chooseMember }
 }

@@ -15,7 +15,8 @@ interface Explanation {
 
 /** Returns the error code of a refusal. `ExistingCluster` means that the cluster is known to be running. */
 export function refusalCode ({ evidence }: BootstrapRefusal<HostEvidence>): ErrorCode {
-  if (evidence.some(({ kind }) => kind === 'former-peers' || kind === 'running-server')) return 'ExistingCluster'
+  const liveKinds: ReadonlyArray<HostEvidence['kind']> = ['former-peers', 'running-server', 'other-founder']
+  if (evidence.some(({ kind }) => liveKinds.includes(kind))) return 'ExistingCluster'
   return evidence.some(({ kind }) => kind === 'foreign-data') ? 'ForeignDataFound' : 'PreviousClusterFound'
 }
 
@@ -112,6 +113,11 @@ function explain (evidence: HostEvidence, { remedies, remediesFor }: BootstrapRe
       return {
         finding: `a cluster with this CA is running at ${evidence.url}`,
         remediation: rejoin(remedies)
+      }
+    case 'other-founder':
+      return {
+        finding: `${evidence.host} is about to create a cluster with this CA`,
+        remediation: 'To give every host the same command, use --bootstrap-expect (docs/autoscaling.md)'
       }
     case 'former-peers':
       return {

@@ -5,10 +5,11 @@ import type { Settings } from '../../config/settings.ts'
 import { ignoreNotFound, UsageError } from '../../lib/errors.ts'
 import { createClusterPki } from '../certificates/cluster-pki.ts'
 import type { ClusterPki } from '../certificates/cluster-pki.ts'
+import type { BootstrapWindow } from '../election/rules.ts'
 import { readClusterCache } from '../state/cluster-cache.ts'
 import type { MemberDir } from '../state/directory.ts'
 import { describeIgnoredSettings } from './messages.ts'
-import { listUnexpired, preSharedPath, readPreShared, requireMatchingTokens } from './pre-shared.ts'
+import { listUnexpired, preSharedPath, readPreShared, requireMatchingTokens, toBootstrapWindow } from './pre-shared.ts'
 import type { PreSharedToken } from './pre-shared.ts'
 
 /** The parts of a new cluster that do not depend on its first host. */
@@ -16,6 +17,8 @@ export interface ClusterSeed {
   readonly pki: ClusterPki
   readonly settings: Settings
   readonly tokens: readonly PreSharedToken[]
+  /** Set if there are pre-shared tokens. */
+  readonly window?: BootstrapWindow
 }
 
 /**
@@ -38,7 +41,8 @@ export async function readSeed (pkiDir: string | undefined, given: Settings): Pr
         'has never existed, run `lockkeeper token pre-shared` again'
     })
   }
-  return { pki, settings: parseSettings({ ...given, 'external-url': externalUrl }), tokens }
+  const settings = parseSettings({ ...given, 'external-url': externalUrl })
+  return { pki, settings, tokens, window: toBootstrapWindow(file) }
 }
 
 /** Reads the unexpired tokens for a bootstrap that is repeated. The operator may have deleted the directory since. */

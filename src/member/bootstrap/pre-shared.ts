@@ -14,14 +14,20 @@ import { retryUntilOk } from '../../lib/poll.ts'
 import { validateNameConstraints } from '../../pki/authority.ts'
 import { fingerprint } from '../../pki/certificates.ts'
 import { readFileIfExists, writeSecret } from '../../pki/files.ts'
+import { CLOCK_SKEW_MS } from '../../pki/validity.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
 import { createTokenRecord, TOKEN_RECORD } from '../../tokens/record.ts'
 import type { TokenSpec } from '../../tokens/store.ts'
 import { formatToken, generateToken } from '../../tokens/token.ts'
 import { ensureClusterCas } from '../certificates/cluster-pki.ts'
+import type { BootstrapWindow } from '../election/rules.ts'
 
 const LOCK_POLLING = { intervalMs: 100, timeoutMs: 30_000 }
 
+/** Covers the time from rendering the hosts' user-data to their first boot. */
+export const DEFAULT_BOOTSTRAP_FOR_MS = 2 * 3_600_000
+
+const TIMESTAMP = { type: 'string', format: 'date-time', maxLength: 64 } as const
 const PRE_SHARED_FILE = {
   type: 'object',
   properties: {
@@ -29,6 +35,10 @@ const PRE_SHARED_FILE = {
     externalUrl: STRING,
     /** Identifies the cluster CA that the tokens contain. */
     caFingerprint: STRING,
+    /** When the permission to create a cluster was given, and when it ends. */
+    bootstrap: {
+      type: 'object', properties: { grantedAt: TIMESTAMP, expiresAt: TIMESTAMP }, required: ['grantedAt', 'expiresAt']
+    },
     tokens: {
       type: 'array',
       items: { type: 'object', properties: { record: TOKEN_RECORD, caKeys: BOOLEAN }, required: ['record', 'caKeys'] }
@@ -67,11 +77,31 @@ export function listUnexpired ({ tokens }: PreSharedFile, nowMs: number): PreSha
 }
 
 /**
+ * Returns the time in which a directory may create a cluster. One without a deadline may do so until its last token
+ * expires, and never on the strength of a token that lasts forever.
+ */
+export function toBootstrapWindow ({ bootstrap, tokens }: PreSharedFile): BootstrapWindow {
+  const grants = bootstrap === undefined
+    ? tokens.map(({ record: { createdAt, expiresAt } }) => ({ grantedAt: createdAt, expiresAt }))
+    : [bootstrap]
+  const listTimes = (field: 'grantedAt' | 'expiresAt'): number[] =>
+    grants.map(grant => Date.parse(grant[field] ?? '')).filter(timeMs => !Number.isNaN(timeMs))
+  const grantTimesMs = listTimes('grantedAt')
+  const expiryTimesMs = listTimes('expiresAt')
+  if (grantTimesMs.length === 0 || expiryTimesMs.length === 0) return { opensAtMs: 0, closesAtMs: 0 }
+  return { opensAtMs: Math.min(...grantTimesMs) - CLOCK_SKEW_MS, closesAtMs: Math.max(...expiryTimesMs) }
+}
+
+/**
  * Adds a token to a directory, and first creates the CAs that it lacks. Several processes may do so at once.
+ * @param bootstrapForMs sets a new deadline for creating the cluster. By default, a directory keeps its deadline for as
+ *   long as it has a valid token.
  * @throws UsageError if the directory has tokens for another URL or CA, or its CA may not certify the URL's host
  * @throws PkiError if a file is unusable
  */
-export async function createPreShared (pkiDir: string, externalUrl: string, spec: TokenSpec): Promise<JoinToken> {
+export async function createPreShared (
+  pkiDir: string, externalUrl: string, spec: TokenSpec, bootstrapForMs?: number
+): Promise<JoinToken & { readonly window: BootstrapWindow }> {
   const release = await lockDirectory(pkiDir)
   try {
     const existing = await readPreShared(pkiDir)
@@ -83,12 +113,19 @@ export async function createPreShared (pkiDir: string, externalUrl: string, spec
 
     const parts = generateToken()
     const token = { record: createTokenRecord(parts, spec, systemClock), caKeys: spec.caKeys === true }
-    const file: PreSharedFile = { externalUrl, caFingerprint: fingerprint(ca), tokens: [...earlier, token] }
+    const kept = bootstrapForMs === undefined && earlier.length > 0 ? existing?.bootstrap : undefined
+    const bootstrap = kept ?? grantBootstrap(bootstrapForMs ?? DEFAULT_BOOTSTRAP_FOR_MS)
+    const file: PreSharedFile = { externalUrl, caFingerprint: fingerprint(ca), bootstrap, tokens: [...earlier, token] }
     await writeSecret(preSharedPath(pkiDir), `${JSON.stringify(file, undefined, 2)}\n`)
-    return { server: externalUrl, ca, bearer: formatToken(parts) }
+    return { server: externalUrl, ca, bearer: formatToken(parts), window: toBootstrapWindow(file) }
   } finally {
     release()
   }
+}
+
+function grantBootstrap (durationMs: number): PreSharedFile['bootstrap'] {
+  const nowMs = Date.now()
+  return { grantedAt: new Date(nowMs).toISOString(), expiresAt: new Date(nowMs + durationMs).toISOString() }
 }
 
 /**

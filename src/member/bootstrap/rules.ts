@@ -30,6 +30,8 @@ export type HostEvidence =
   | { readonly kind: 'service-token', readonly path: string }
   /** A server at `url` has a certificate from the CA that the new cluster would use. */
   | { readonly kind: 'running-server', readonly url: string }
+  /** Another host, named with its address, is about to create a cluster with the same CA. */
+  | { readonly kind: 'other-founder', readonly host: string }
   /** Members at `addresses` keep dialing `peerUrl`, where the new member `node` would listen. */
   | {
     readonly kind: 'former-peers'

@@ -4,14 +4,20 @@ import { pollUntil } from '../../lib/poll.ts'
 import { JoinError, UrgentStop } from '../../member/errors.ts'
 import { runNode } from '../../member/node/node.ts'
 import type { NodeOptions } from '../../member/node/node.ts'
+import type { JoinToken } from '../../tokens/join-token.ts'
 import { SUSPEND_POLL_MS, openNodeLocks, RUN_LOCK, SUSPEND_LOCK, tryUseNode } from './suspension.ts'
 import type { NodeLocks } from './suspension.ts'
+
+export interface NodeProcessOptions extends NodeOptions {
+  /** Runs before each start of the node, with its files locked. It may return the token with which to join. */
+  readonly prepare?: ((signal: AbortSignal) => Promise<JoinToken | undefined>) | undefined
+}
 
 /**
  * Like {@link runNode}, but stops the node for as long as `lockkeeper restore` needs its files.
  * @throws JoinError if another `run` is using the directory
  */
-export async function runNodeProcess (options: NodeOptions): Promise<void> {
+export async function runNodeProcess (options: NodeProcessOptions): Promise<void> {
   const { flags: { dataDir: nodeDir }, signal } = options
   await durable.mkdir(nodeDir, 0o700)
   const locks = openNodeLocks(nodeDir)
@@ -30,12 +36,14 @@ export async function runNodeProcess (options: NodeOptions): Promise<void> {
   }
 }
 
-async function runUntilSuspended (locks: NodeLocks, options: NodeOptions): Promise<'suspended' | 'ended'> {
+async function runUntilSuspended (locks: NodeLocks, options: NodeProcessOptions): Promise<'suspended' | 'ended'> {
   const suspended = new AbortController()
   const release = await tryUseNode(locks, () => { suspended.abort(new UrgentStop()) })
   if (release === undefined) return 'suspended'
   try {
-    await runNode({ ...options, signal: AbortSignal.any([options.signal, suspended.signal]) })
+    const signal = AbortSignal.any([options.signal, suspended.signal])
+    const token = await options.prepare?.(signal)
+    await runNode({ ...options, ...token && { token: async () => token }, signal })
   } catch (error) {
     if (!suspended.signal.aborted) throw error
   } finally {

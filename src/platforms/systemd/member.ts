@@ -75,7 +75,7 @@ export interface MemberRequest extends EtcdBinaryRequest {
   readonly binDir?: string | undefined
   /** Replaces the installed token if the member is started. */
   readonly token: JoinToken | undefined
-  /** Set with --init. */
+  /** Set with --init or --bootstrap-expect. */
   readonly init: InitRequest | undefined
   /** Replaces the existing member, unless it is healthy. Requires `token`. */
   readonly rejoin: boolean
@@ -110,8 +110,23 @@ export async function planMemberInstall (given: MemberRequest, context: PlanCont
   await checkLocalPrerequisites(request, memberDir, existing, context)
   const etcd = await planEtcdBinary(request, existing.dataVersion, program.binDir, context)
   if (etcd.upgrade !== undefined) await checkUpgrade(memberDir, existing, etcd.upgrade, context)
-  await checkNewMemberCanJoin(request, existing, etcd.sourcePath, context)
-  return planSteps(request, { memberDir, extraFlags: request.extraFlags, existing, program, etcd }, context)
+  const host = { memberDir, extraFlags: request.extraFlags, existing, program, etcd }
+  const bootstrap = await planStart(request, host, context)
+  const withServers = { ...request, token: bootstrap.token ?? request.token }
+  if (bootstrap.create === undefined) await checkNewMemberCanJoin(withServers, existing, etcd.sourcePath, context)
+  return planSteps(withServers, host, bootstrap, context)
+}
+
+/** Decides whether this host creates the cluster. It comes last, so that no host is elected that fails a check. */
+async function planStart (request: MemberRequest, host: Host, context: PlanContext): Promise<BootstrapPlan> {
+  const { init, flags: { name, peerUrl }, token, server, dryRun: isDryRun } = request
+  if (init === undefined) return {}
+  return planBootstrap({ ...init, ...host, name, peerUrl, token, listen: server?.flags.listen, isDryRun }, context)
+}
+
+/** Reports whether the host may only create a cluster, and not join one. */
+function isInitOnly ({ init }: MemberRequest): boolean {
+  return init !== undefined && init.expect === undefined
 }
 
 /** Turns --rejoin into --move-aside with the member's ID. */
@@ -132,10 +147,11 @@ async function prepareRejoin (
   return { ...request, rejoin: member !== undefined, moveAside }
 }
 
-async function planSteps (request: MemberRequest, host: Host, context: PlanContext): Promise<Plan> {
-  const { flags: { name, peerUrl }, token, init } = request
+async function planSteps (
+  request: MemberRequest, host: Host, bootstrap: BootstrapPlan, context: PlanContext
+): Promise<Plan> {
+  const { flags: { peerUrl }, token, init } = request
   const { memberDir, extraFlags, existing, program, etcd } = host
-  const bootstrap = init && await planBootstrap({ ...init, ...host, name, peerUrl }, context)
   const dataDir = memberDir.path
   const dataSteps = [...await ensureDataDir('member', dataDir, SERVICE_USER), ...linkPackageData(memberDir, existing)]
   const service = await planEtcdService(request.config, host, dataSteps.length > 0, context)
@@ -163,7 +179,7 @@ async function planSteps (request: MemberRequest, host: Host, context: PlanConte
     ...etcd.steps,
     ...dataSteps,
     ...await ensurePrivate(memberDir.path),
-    ...bootstrap === undefined ? [] : [bootstrap.step],
+    ...bootstrap.create === undefined ? [] : [bootstrap.create],
     ...sync.configure,
     // If this run is interrupted, `uninstall` removes the token only together with a unit.
     ...await ensureToken(willStart ? token : undefined),
@@ -173,10 +189,13 @@ async function planSteps (request: MemberRequest, host: Host, context: PlanConte
   if (isMove) steps.push(verifyMoveStep(memberDir, peerUrl, extraFlags))
   if (willStart && established !== undefined) steps.push(comparePeerUrlStep(memberDir))
   steps.push(...sync.start, verifySyncStep())
-  if (bootstrap?.hasTokens === true) steps.push(keepClusterStep())
+  if (bootstrap.publish !== undefined) steps.push(bootstrap.publish)
 
   const outcome = { hasMoved: isMove, isWaitingForPeers }
-  const planServer = async (): Promise<Step[]> => planServerIfWanted(request.server, host, outcome)
+  async function planServer (): Promise<Step[]> {
+    bootstrap.release?.()
+    return planServerIfWanted(request.server, host, outcome)
+  }
   // Starting the service may change the member's identity and its CAs.
   if (willStart) steps.push(deferredStep('set up the join API if this node has the CA keys', planServer))
   else steps.push(...await planServer())
@@ -216,13 +235,6 @@ async function findEstablishedMember ({ memberDir, existing }: Host): Promise<Ac
   const { state, stored } = existing
   if (stored === undefined || !isActive(state)) return undefined
   return await asMemberOwner(memberDir, async () => isEstablished(memberDir, state)) ? state : undefined
-}
-
-/** Hosts with a pre-shared token join as soon as the server runs, and a rollback would then take their quorum. */
-function keepClusterStep (): Step {
-  return applyStep('keep the new cluster from now on', async ({ checkpoint }) => {
-    checkpoint('The new cluster was kept, because other hosts may have joined it. Rerun this command to finish')
-  })
 }
 
 /** No peer can connect to a member that has lost its address, so quorum does not depend on it. */
@@ -302,7 +314,7 @@ async function planServerIfWanted (
 }
 
 async function summarize (
-  { memberDir, extraFlags }: Host, bootstrap: BootstrapPlan | undefined, isWaitingForPeers: boolean
+  { memberDir, extraFlags }: Host, bootstrap: BootstrapPlan, isWaitingForPeers: boolean
 ): Promise<string> {
   if (isWaitingForPeers) return 'The member is running, but serves no clients until enough of its peers have started.'
   const sentences: string[] = []
@@ -319,7 +331,7 @@ async function summarize (
     const server = await asServerOwner(serverDir, async () => readServerFile(serverDir))
     if (server?.memberDir !== undefined) sentences.push(`The join API is ready at ${server.url}.`)
   }
-  if (bootstrap?.hasTokens === false) {
+  if (bootstrap.create !== undefined && bootstrap.publish === undefined) {
     sentences.push('To add nodes, run `lockkeeper token create`, then `lockkeeper install member --token-file -` ' +
       'on each host.')
   }
@@ -334,7 +346,7 @@ async function checkLocalPrerequisites (
   // This fails alone, because the other checks assume that the existing member is to be kept.
   if (token !== undefined) await checkSameCluster(memberDir, existing, token, context)
   // This precedes the other checks, which fail while the old service is running.
-  if (init === undefined) await warnAboutLostFlags({ memberDir, certDir, extraFlags }, existing, context)
+  if (!isInitOnly(request)) await warnAboutLostFlags({ memberDir, certDir, extraFlags }, existing, context)
   // --rejoin has already established that the cluster does not depend on a running member.
   const requireStopped = existing.willMoveAside && !rejoin
   const checks: PreflightCheck[] = [
@@ -357,8 +369,8 @@ async function requireSpaceForEtcd (memberDir: MemberDir): Promise<void> {
 
 /** Checks that the options fit the data that is already on this host. */
 async function checkData (request: MemberRequest, memberDir: MemberDir, existing: ExistingData): Promise<void> {
-  const { flags: { name, peerUrl, certDir }, extraFlags, token, init } = request
-  const isBootstrap = init !== undefined
+  const { flags: { name, peerUrl, certDir }, extraFlags, token } = request
+  const isBootstrap = isInitOnly(request)
   if (token === undefined && !isBootstrap) await requireDataOrToken(existing)
   checkSameIdentity({ memberDir, name, peerUrl, extraFlags }, existing)
   if (isBootstrap) return

@@ -1,15 +1,23 @@
-/** The part of `install member --init` that creates the cluster, before the member's service is installed. */
+/**
+ * The part of `install member` that creates a cluster, with --init or --bootstrap-expect,
+ * before the member's service is installed.
+ */
 import { hostname } from 'node:os'
+import type { ListenAddress } from '../../../config/parse.ts'
 import type { Settings } from '../../../config/settings.ts'
 import { UsageError } from '../../../lib/errors.ts'
+import { formatLine } from '../../../lib/message.ts'
 import { BootstrapRefusedError } from '../../../member/bootstrap/bootstrap.ts'
 import type { BootstrapSpec } from '../../../member/bootstrap/bootstrap.ts'
+import { prepareGroupStart } from '../../../member/bootstrap/group.ts'
+import type { GroupRequest } from '../../../member/bootstrap/group.ts'
 import type { BootstrapRemedies } from '../../../member/bootstrap/messages.ts'
 import { listIgnored, readTokensIfPresent } from '../../../member/bootstrap/pki-dir.ts'
 import { prepareBootstrap } from '../../../member/bootstrap/preflight.ts'
-import type { FirstMember } from '../../../member/bootstrap/preflight.ts'
+import type { BootstrapRequest, FirstMember, Founding } from '../../../member/bootstrap/preflight.ts'
 import type { HostEvidence } from '../../../member/bootstrap/rules.ts'
 import { readCasIfPresent, requireCasInstalled } from '../../../member/certificates/authorities.ts'
+import { closeBallot, readBallot } from '../../../member/election/ballot-file.ts'
 import type { ExtraFlags } from '../../../member/etcd/config.ts'
 import { releasePreferredPorts } from '../../../member/etcd/free-port.ts'
 import { chooseOwnAddress } from '../../../member/etcd/own-addresses.ts'
@@ -19,6 +27,7 @@ import { applyStep } from '../../../member/plan/transaction.ts'
 import type { Step, Transaction } from '../../../member/plan/transaction.ts'
 import type { MemberDir } from '../../../member/state/directory.ts'
 import { asMemberOwner } from '../../../member/state/member-file.ts'
+import type { JoinToken } from '../../../tokens/join-token.ts'
 import { SYSTEMD_REMEDIES } from '../platform.ts'
 import type { ExistingData } from '../preflight/data.ts'
 import { isInstalled, SERVICES, TOKEN_FILE } from '../units.ts'
@@ -29,10 +38,16 @@ import { restoreMemberDir, snapshotMemberDir } from './membership.ts'
 import type { ProgramPlan } from './program.ts'
 import { runAsServiceUser } from './subcommand.ts'
 
+const SERVER_DIR = SERVICES.server.dataDir
+const DEFAULT_LISTEN: ListenAddress = { host: undefined, port: 9443 }
+
 export interface InitRequest extends Pick<BootstrapRemedies, 'remediesFor'> {
   readonly settings: Settings
   /** A directory with existing CAs, and perhaps pre-shared tokens. */
   readonly pkiDir: string | undefined
+  /** The value of --bootstrap-expect. Undefined with --init. */
+  readonly expect: number | undefined
+  readonly peers: BootstrapRequest['peers']
 }
 
 interface BootstrapOptions extends InitRequest {
@@ -43,54 +58,88 @@ interface BootstrapOptions extends InitRequest {
   readonly existing: ExistingData
   readonly program: ProgramPlan
   readonly etcd: EtcdBinaryPlan
+  readonly token: JoinToken | undefined
+  /** The address of the join API beside the member. Undefined if this host has a server for another etcd. */
+  readonly listen: ListenAddress | undefined
+  readonly isDryRun: boolean
 }
 
 export interface BootstrapPlan {
-  readonly step: Step
-  /** Whether other hosts may join as soon as the server runs. */
-  readonly hasTokens: boolean
+  /** Creates the cluster. Undefined if this host joins one, or already has its member. */
+  readonly create?: Step
+  /** Set if other hosts may join as soon as the server runs. It must precede the server's start. */
+  readonly publish?: Step
+  /** Frees the API's port, on which this host tells the others that it is the founder. */
+  readonly release?: () => void
+  /** Replaces the given token, if this host has found the cluster. */
+  readonly token?: JoinToken
 }
 
 /**
- * Plans to bootstrap a cluster. Returns undefined if this host already has a member, so that `--init` can be rerun.
- * @throws UsageError if there is evidence that this host belongs to an existing cluster
+ * Plans to bootstrap a cluster, unless this host already has a member, so that the command can be rerun. With
+ * --bootstrap-expect, first waits until the cluster exists or this host is elected, and stores the host's ballot.
+ * @throws UsageError if there is evidence that a host with --init belongs to an existing cluster
  */
-export async function planBootstrap (
-  options: BootstrapOptions, context: PlanContext
-): Promise<BootstrapPlan | undefined> {
-  return planStep(options, context).catch((cause: unknown) => {
+export async function planBootstrap (options: BootstrapOptions, context: PlanContext): Promise<BootstrapPlan> {
+  const { memberDir, extraFlags, pkiDir, settings, peers, isDryRun, remediesFor, expect, token } = options
+  const request: BootstrapRequest = {
+    memberDir, extraFlags, pkiDir, settings, peers, isDryRun, remediesFor,
+    serverDir: SERVER_DIR,
+    listen: options.listen ?? DEFAULT_LISTEN,
+    otherEvidence: await gatherServiceEvidence(options),
+    remedies: SYSTEMD_REMEDIES,
+    chooseMember: async settings => chooseMember({ ...options, settings }, context),
+    signal: context.signal
+  }
+  const identity = { name: options.name, hasOwnAddress: options.peerUrl !== undefined }
+  const plan = expect === undefined || token === undefined
+    ? planInit(request, options, context)
+    : planGroupStart({ ...request, ...identity, expect, readToken: async () => token }, options, context)
+  return plan.finally(releasePreferredPorts).catch((cause: unknown) => {
     throw cause instanceof BootstrapRefusedError ? new UsageError(cause.parts, { code: cause.code, cause }) : cause
   })
 }
 
-async function planStep (options: BootstrapOptions, context: PlanContext): Promise<BootstrapPlan | undefined> {
-  const { memberDir, extraFlags, pkiDir, etcd } = options
-  const spec = await prepareBootstrap({
-    memberDir,
-    serverDir: SERVICES.server.dataDir,
-    otherEvidence: await gatherServiceEvidence(options),
-    remedies: SYSTEMD_REMEDIES,
-    remediesFor: options.remediesFor,
-    extraFlags,
-    pkiDir,
-    settings: options.settings,
-    chooseMember: async settings => chooseMember({ ...options, settings }, context),
-    signal: context.signal
-  }).finally(releasePreferredPorts)
-  if (spec === undefined) {
-    await reportExistingMember(options, context)
-    return undefined
-  }
+async function planInit (
+  request: BootstrapRequest, options: BootstrapOptions, context: PlanContext
+): Promise<BootstrapPlan> {
+  const founding = await prepareBootstrap(request)
+  if (founding !== undefined) return planFounding(founding, options, context)
+  await reportExistingMember(options, context)
+  return {}
+}
 
-  const tokenIds = (spec.tokens ?? []).map(({ record }) => record.id)
-  const hasTokens = tokenIds.length > 0
-  if (hasTokens) context.onEvent({ kind: 'progress', message: `pre-shared tokens: ${tokenIds.join(', ')}` })
-  const step = applyStep(`bootstrap a cluster with ${spec.name} as its first member`, async transaction => {
-    await restoreOnRollback(memberDir, transaction)
-    const input: BootstrapSpec = { ...spec, etcdBinary: etcd.path }
+async function planGroupStart (
+  request: Omit<GroupRequest, 'onWait'>, options: BootstrapOptions, context: PlanContext
+): Promise<BootstrapPlan> {
+  const report = (message: string): void => { context.onEvent({ kind: 'progress', message }) }
+  const start = await prepareGroupStart({ ...request, onWait: (_reason, message) => { report(formatLine(message)) } })
+  if (start.kind === 'found') return planFounding(start, options, context)
+  if (start.kind === 'join') return { token: start.token }
+  report('this host has a member or its traces, so it creates no cluster')
+  // A founder may have been interrupted before its server first started.
+  const ballot = await readBallot(SERVER_DIR)
+  return ballot === undefined || ballot.role === 'joiner' ? {} : { publish: publishStep() }
+}
+
+function planFounding ({ spec, close }: Founding, options: BootstrapOptions, { onEvent }: PlanContext): BootstrapPlan {
+  const create = applyStep(`bootstrap a cluster with ${spec.name} as its first member`, async transaction => {
+    await restoreOnRollback(options.memberDir, transaction)
+    const input: BootstrapSpec = { ...spec, etcdBinary: options.etcd.path }
     await runAsServiceUser({ program: options.program.command, args: ['bootstrap'], input }, transaction)
   })
-  return { step, hasTokens }
+  const tokenIds = (spec.tokens ?? []).map(({ record }) => record.id)
+  if (tokenIds.length === 0) return { create, release: close }
+  onEvent({ kind: 'progress', message: `pre-shared tokens: ${tokenIds.join(', ')}` })
+  return { create, publish: publishStep(), release: close }
+}
+
+/** Hosts with a pre-shared token join as soon as the server runs, and a rollback would then take their quorum. */
+function publishStep (): Step {
+  return applyStep('keep the new cluster from now on', async ({ checkpoint }) => {
+    checkpoint('The new cluster was kept, because other hosts may have joined it. Rerun this command to finish')
+    await closeBallot(SERVER_DIR)
+  })
 }
 
 /** Lists the traces of a cluster that only a host with systemd can have. */

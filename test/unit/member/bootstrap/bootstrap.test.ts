@@ -27,6 +27,8 @@ t.test('bootstraps once, and starts over only if it was interrupted before the c
   // The peer URL is not a local address: the temporary etcd must listen only on loopback.
   const identity = { name: 'm1', peerUrl: 'https://192.0.2.1:2380' }
   const spec = { ...identity, memberDir, settings: {}, pki: await createClusterPki(), etcdBinary: await findTestEtcd() }
+  await t.rejects(bootstrapCluster({ ...spec, window: { opensAtMs: 0, closesAtMs: 1 } }, signal),
+    { code: 'BootstrapExpired' })
   await bootstrapCluster(spec, signal)
   const first = await readMemberFile(memberDir)
   t.match(await readLocalMember(etcdDir), { id: first?.memberId, clusterId: first?.clusterId, name: 'm1' })

@@ -1,11 +1,16 @@
 import { readFile, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
+import { requireOpenWindow } from '../../../../src/member/bootstrap/bootstrap.ts'
 import { readSeed } from '../../../../src/member/bootstrap/pki-dir.ts'
-import { createPreShared, preSharedPath } from '../../../../src/member/bootstrap/pre-shared.ts'
+import {
+  createPreShared, preSharedPath, readPreShared, toBootstrapWindow
+} from '../../../../src/member/bootstrap/pre-shared.ts'
+import type { BootstrapWindow } from '../../../../src/member/election/rules.ts'
 import { createCa } from '../../../../src/pki/certificates.ts'
 import { writePair } from '../../../../src/pki/files.ts'
 import { clusterCaFiles } from '../../../../src/pki/layout.ts'
+import type { TokenSpec } from '../../../../src/tokens/store.ts'
 import { listCrashStates, listTree } from '../../../support/flushes.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
 import { temporaryDirectory } from '../../../support/server.ts'
@@ -67,4 +72,31 @@ t.test('a rerun finishes the CAs that a power failure has interrupted', async t 
     await create(crashed)
     t.same(listTree(crashed), listTree(directory))
   }
+})
+
+t.test('a directory keeps its deadline, until a new one is given or its tokens have expired', async t => {
+  const pkiDir = await temporaryDirectory(t)
+  async function remainingMinutes (spec: TokenSpec, bootstrapForMs?: number): Promise<number> {
+    const { window } = await createPreShared(pkiDir, URL, spec, bootstrapForMs)
+    return Math.ceil((window.closesAtMs - Date.now()) / 600_000) * 10
+  }
+  t.equal(await remainingMinutes({ ...SPEC, ttlMs: -1 }, 600_000), 10)
+  t.equal(await remainingMinutes(SPEC), 120)
+  t.equal(await remainingMinutes(SPEC, 1_800_000), 30)
+  t.equal(await remainingMinutes(SPEC), 30)
+  const seed = await readSeed(pkiDir, {})
+  t.doesNotThrow(() => { requireOpenWindow(seed) })
+  t.throws(() => { requireOpenWindow(seed, Date.now() + 1_800_000) }, { code: 'BootstrapExpired', message: /deadline/ })
+  t.throws(() => { requireOpenWindow(seed, 0) }, { code: 'BootstrapExpired', message: /clock/ })
+})
+
+t.test('a directory without a deadline creates a cluster only while it has a token that expires', async t => {
+  const pkiDir = await temporaryDirectory(t)
+  const readWindow = async (): Promise<BootstrapWindow> =>
+    toBootstrapWindow({ ...(await readPreShared(pkiDir))!, bootstrap: undefined })
+  await createPreShared(pkiDir, URL, { ...SPEC, ttlMs: undefined })
+  await t.rejects(readWindow().then(window => { requireOpenWindow({ window }) }), /has no deadline/)
+  await createPreShared(pkiDir, URL, SPEC)
+  const { expiresAt } = (await readPreShared(pkiDir))!.tokens[1]!.record
+  t.has(await readWindow(), { closesAtMs: Date.parse(expiresAt!) })
 })

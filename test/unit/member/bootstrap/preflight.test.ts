@@ -42,6 +42,7 @@ async function check (serverDir: string): Promise<'bootstrap' | 'keep'> {
     extraFlags: parseExtraFlags([]),
     settings: {},
     pkiDir: undefined,
+    listen: { host: '127.0.0.1', port: 0 },
     chooseMember: async () => Promise.reject(allowed),
     signal: new AbortController().signal
   }

@@ -21,6 +21,7 @@ const EXAMPLES: { readonly [Kind in Evidence['kind']]: Evidence & { kind: Kind }
   'package-data': { kind: 'package-data', dir: `${memberDir}/default` },
   'service-installed': { kind: 'service-installed' },
   'service-token': { kind: 'service-token', path: '/etc/token' },
+  'other-founder': { kind: 'other-founder', host: 'm2 (10.0.0.2:9443)' },
   'running-server': { kind: 'running-server', url: 'https://etcd.example.com:9443' },
   'former-peers': { kind: 'former-peers', node: 'm1', peerUrl: 'https://10.0.0.1:2380', addresses: ['10.0.0.2'] }
 }
