@@ -13,20 +13,13 @@ import { listApiUrls, readKnownPeers } from '../fencing/fence.ts'
 import type { MemberDir } from '../state/directory.ts'
 import { asMemberOwner, isAdmitted, readMemberFile, writeMemberFile } from '../state/member-file.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
-import { decideErase, isFromPeer } from './erase-rules.ts'
+import { decideErase, describeLastingAccess, isFromPeer } from './erase-rules.ts'
 import type { EraseDecision } from './erase-rules.ts'
 import { fetchKeyStatement, readCaKeys } from './key-proof.ts'
 
 /** A joiner exits within seconds of its member's removal. */
 const LOCK_POLLING = { intervalMs: 100, timeoutMs: 15_000 }
 const RETRY_HINT = 'To try again, run `lockkeeper leave`.'
-
-/** Says in one line that a removal revokes nothing. */
-export function describeLastingAccess (isStandalone: boolean): string {
-  const remedy = isStandalone ? 'the CAs are replaced' : 'etcd\'s CA is replaced'
-  return `The host, and any copy of its keys, keeps its access to etcd until ${remedy}. ` +
-    'See "Removed members" in docs/security.md.'
-}
 
 /**
  * Erases the keys if {@link decideErase} says so. Can be repeated after a power failure. Never rejects.

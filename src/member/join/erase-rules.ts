@@ -36,3 +36,10 @@ export function decideErase ({ member, hasCaKeys, statement }: EraseFacts): Eras
   if (member.phase !== 'left') return { kind: 'keep', reason: 'member' }
   return hasCaKeys ? { kind: 'keep', reason: 'last-copy' } : { kind: 'erase' }
 }
+
+/** Says in one line that a removal revokes nothing. */
+export function describeLastingAccess (isStandalone: boolean): string {
+  const remedy = isStandalone ? 'the CAs are replaced' : 'etcd\'s CA is replaced'
+  return `The host, and any copy of its keys, keeps its access to etcd until ${remedy}. ` +
+    'See "Removed members" in docs/security.md.'
+}
