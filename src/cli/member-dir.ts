@@ -1,14 +1,12 @@
 /** Selects the member that a command applies to, and the user that it runs as; see src/lib/privileges.ts. */
-import { readdirSync } from 'node:fs'
 import { hostname } from 'node:os'
 import { basename, dirname, join } from 'node:path'
 import { membersDir } from '../config/options.ts'
-import { hasErrorCode } from '../lib/errors.ts'
 import { dropPrivilegesFor } from '../lib/privileges.ts'
 import { quoteShellArg } from '../lib/sanitize.ts'
 import { MemberUsageError } from '../member/errors.ts'
 import { MemberDir } from '../member/state/directory.ts'
-import { listMemberDirs } from '../member/state/discovery.ts'
+import { listJoinerNames, listMemberDirs } from '../member/state/discovery.ts'
 import { asMemberOwner, isMemberDirReserved, readMemberFile } from '../member/state/member-file.ts'
 
 interface MemberSelector {
@@ -58,14 +56,5 @@ export function dropPrivilegesForMember ({ name, dataDir }: MemberSelector, pare
   dropPrivilegesForMemberDir({ dataDir: dataDir ?? join(parentDir, name ?? '') })
   if (dataDir !== undefined || name !== undefined) return
   // Without --name or --data-dir, the command may select any of the existing members.
-  for (const member of listSubdirectories(parentDir)) dropPrivilegesForMemberDir({ dataDir: join(parentDir, member) })
-}
-
-function listSubdirectories (directory: string): string[] {
-  try {
-    return readdirSync(directory, { withFileTypes: true }).filter(entry => !entry.isFile()).map(({ name }) => name)
-  } catch (error) {
-    if (hasErrorCode(error, 'ENOENT')) return []
-    throw error
-  }
+  for (const member of listJoinerNames(parentDir)) dropPrivilegesForMemberDir({ dataDir: join(parentDir, member) })
 }

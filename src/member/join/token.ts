@@ -1,5 +1,4 @@
 /** Compares a join token with the members that this host already has. token-rules.ts has the decisions. */
-import { readdir } from 'node:fs/promises'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
 import { normalizePeerUrl } from '../../admission/rules/peer-url.ts'
@@ -7,7 +6,6 @@ import { compareClusters } from '../../etcd/cluster-identity.ts'
 import type { ClusterMatch } from '../../etcd/cluster-identity.ts'
 import { systemClock } from '../../lib/clock.ts'
 import { isLocked } from '../../lib/directory-lock.ts'
-import { ignoreNotFound } from '../../lib/errors.ts'
 import { isSameCa } from '../../pki/authority.ts'
 import { listServers } from '../../tokens/join-token.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
@@ -17,6 +15,7 @@ import { MemberUsageError } from '../errors.ts'
 import { rejoinHint } from '../remedies.ts'
 import { readKnownServers } from '../state/cluster-cache.ts'
 import { MemberDir } from '../state/directory.ts'
+import { listJoinerNames } from '../state/discovery.ts'
 import { isActive, isEstablished, readMemberFile } from '../state/member-file.ts'
 import type { AdmittedMember, MemberFile } from '../state/member-file.ts'
 import type { JoinContext, JoinOptions } from './context.ts'
@@ -68,8 +67,7 @@ export async function listMemberNames (
 ): Promise<Record<'generated' | 'chosen', string[]>> {
   const names = { generated: [] as string[], chosen: [] as string[] }
   if (membersDir === undefined) return names
-  const entries = await readdir(membersDir, { withFileTypes: true }).catch(ignoreNotFound) ?? []
-  for (const { name } of entries.filter(entry => !entry.isFile())) {
+  for (const name of listJoinerNames(membersDir)) {
     const isNumbered = name.replace(/-([2-9]|[1-9]\d+)$/, '') === hostname()
     const member = isNumbered ? await readMemberFile(new MemberDir(join(membersDir, name))) : undefined
     // The host name is also the default of --name.

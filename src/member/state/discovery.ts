@@ -1,9 +1,8 @@
 /** Finds the member on this host, for the server and for commands that are not given a member directory. */
 import { existsSync, readdirSync } from 'node:fs'
-import { readdir } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { defaultDataDir } from '../../config/options.ts'
-import { hasErrorCode, ignoreNotFound, LockkeeperError, UsageError } from '../../lib/errors.ts'
+import { hasErrorCode, LockkeeperError, UsageError } from '../../lib/errors.ts'
 import { findPathOwner } from '../../lib/path-owner.ts'
 import { isRoot } from '../../lib/privileges.ts'
 import { hasWal } from '../storage/data-dir.ts'
@@ -46,10 +45,18 @@ export function listMemberDirs (serverDir: string): MemberDir[] {
 /** Like {@link listMemberDirs}, but lists only those inside the server's data directory. */
 export function listOwnMemberDirs (serverDir: string): MemberDir[] {
   const membersDir = join(serverDir, 'members')
-  const entries = existsSync(membersDir) ? readdirSync(membersDir, { withFileTypes: true }) : []
-  const names = entries.filter(entry => !entry.isFile()).map(({ name }) => name)
-  const joinerDirs = names.map(name => new MemberDir(join(membersDir, name)))
-  return [serverMemberDir(serverDir), ...joinerDirs]
+  const names = existsSync(membersDir) ? listJoinerNames(membersDir) : []
+  return [serverMemberDir(serverDir), ...names.map(name => new MemberDir(join(membersDir, name)))]
+}
+
+/** Lists the names of the directories and links in the directory for joiners, which need not exist. */
+export function listJoinerNames (membersDir: string): string[] {
+  try {
+    return readdirSync(membersDir, { withFileTypes: true }).filter(entry => !entry.isFile()).map(({ name }) => name)
+  } catch (error) {
+    if (hasErrorCode(error, 'ENOENT')) return []
+    throw error
+  }
 }
 
 /**
@@ -57,9 +64,8 @@ export function listOwnMemberDirs (serverDir: string): MemberDir[] {
  * @throws Error if the directory or a state file exists but cannot be read
  */
 export async function listLocalMembers (membersDir: string): Promise<string[]> {
-  const entries = await readdir(membersDir, { withFileTypes: true }).catch(ignoreNotFound) ?? []
   const names: string[] = []
-  for (const { name } of entries.filter(entry => !entry.isFile())) {
+  for (const name of listJoinerNames(membersDir)) {
     const member = await readMemberFile(new MemberDir(join(membersDir, name)))
     if (member !== undefined && member.phase !== 'left') names.push(name)
   }
