@@ -5,6 +5,7 @@ import { formatDuration } from '../lib/duration.ts'
 import type { ErrorCode } from '../lib/error-codes.ts'
 import { hexId } from '../lib/etcd.ts'
 import type { MemberId } from '../lib/etcd.ts'
+import { retryUntilOk } from '../lib/poll.ts'
 import { clearNoSpaceAlarm } from './alarm.ts'
 import { awaitHealthyCluster, DefragError, lockTtlMs, RETRY_INTERVAL_MS } from './guard.ts'
 import type { HealthyCluster, Run } from './guard.ts'
@@ -154,16 +155,11 @@ async function defragment (run: Run, member: ObservedMember, report: DefragRepor
 
 /** Waits until the member has applied the writes that it missed. */
 async function awaitCaughtUp (run: Run, member: ObservedMember): Promise<Database> {
-  const { clock } = run.deps
-  const deadlineMs = clock.now() + run.timeoutMs
-  for (;;) {
-    const result = await run.defragmenter.inspect(member, QUICK_CALL)
-    if (result.ok) return result.value
-    if (run.signal.aborted) throw new DefragError('interrupted', { code: 'Interrupted' })
-    if (clock.now() >= deadlineMs) {
-      throw new DefragError(`${formatMember(member)} did not catch up within ${formatDuration(run.timeoutMs)}: ` +
-        result.failure.message, { code: 'Timeout' })
-    }
-    await clock.sleep(RETRY_INTERVAL_MS, run.signal)
-  }
+  const { deps: { clock }, timeoutMs, signal } = run
+  const polling = { intervalMs: RETRY_INTERVAL_MS, timeoutMs, signal, clock }
+  const result = await retryUntilOk(async () => run.defragmenter.inspect(member, QUICK_CALL), polling)
+  if (result.ok) return result.value
+  if (signal.aborted) throw new DefragError('interrupted', { code: 'Interrupted' })
+  throw new DefragError(`${formatMember(member)} did not catch up within ${formatDuration(timeoutMs)}: ` +
+    result.failure.message, { code: 'Timeout' })
 }

@@ -5,7 +5,7 @@ import { findDataPaths, readJoinToken } from '../k0s/launch.ts'
 import type { DataPaths } from '../k0s/launch.ts'
 import { readRunningCommand } from '../k0s/status.ts'
 import { isGuardInstalled, K0S_SERVICE, readK0sUnit } from '../k0s/unit.ts'
-import { startTimer, systemClock } from '../lib/clock.ts'
+import { waitAtMost } from '../lib/poll.ts'
 import { isListening } from '../member/etcd/urls.ts'
 import { hasWal } from '../member/storage/data-dir.ts'
 import { isListedAsVoter } from '../member/storage/local-member.ts'
@@ -31,8 +31,7 @@ export async function diagnoseK0s (): Promise<Finding | undefined> {
 
 /** Returns the result of a query, or undefined if systemd is absent or hangs. */
 async function trySystemd<T> (query: Promise<T>): Promise<T | undefined> {
-  const timer = startTimer(systemClock, SYSTEMD_TIMEOUT_MS)
-  return Promise.race([query.catch(() => undefined), timer.ended.then(() => undefined)]).finally(timer.stop)
+  return waitAtMost(SYSTEMD_TIMEOUT_MS, query.catch(() => undefined))
 }
 
 /** Returns undefined unless systemd manages a k0s controller that uses its own etcd. */

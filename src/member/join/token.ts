@@ -4,8 +4,8 @@ import { join } from 'node:path'
 import { normalizePeerUrl } from '../../admission/rules/peer-url.ts'
 import { compareClusters } from '../../etcd/cluster-identity.ts'
 import type { ClusterMatch } from '../../etcd/cluster-identity.ts'
-import { systemClock } from '../../lib/clock.ts'
 import { isLocked } from '../../lib/directory-lock.ts'
+import { waitAtMost } from '../../lib/poll.ts'
 import { isSameCa } from '../../pki/authority.ts'
 import { listServers } from '../../tokens/join-token.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
@@ -145,12 +145,9 @@ async function askServer (
 ): Promise<DryRunBody> {
   const done = new AbortController()
   const response = postDryRun(token, { node, peerAddress: peerUrl }, AbortSignal.any([signal, done.signal]))
-  const body = response.then(({ body }) => body, () => undefined)
-  try {
-    return await Promise.race([body, systemClock.sleep(QUERY_TIMEOUT_MS, done.signal)]) ?? {}
-  } finally {
-    done.abort()
-  }
+  const answer = await waitAtMost(QUERY_TIMEOUT_MS, response.catch(() => undefined))
+  done.abort()
+  return answer?.body ?? {}
 }
 
 /**
