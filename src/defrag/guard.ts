@@ -9,6 +9,7 @@ import { tryAcquireLock } from '../admission/state/join-lock.ts'
 import type { JoinLock } from '../admission/state/join-lock.ts'
 import { LockkeeperError } from '../lib/errors.ts'
 import type { EtcdFailure, FailureKind, MemberId } from '../lib/etcd.ts'
+import { skipRepeats } from '../lib/progress.ts'
 import { QUICK_CALL } from './ports.ts'
 import type { Database, DefragContext, DefragOptions } from './ports.ts'
 import { findCompetingOperation, findDegradation } from './rules.ts'
@@ -70,7 +71,7 @@ export async function awaitHealthyCluster (run: Run): Promise<HealthyCluster> {
   const { clock } = run.deps
   const deadlineMs = clock.now() + run.timeoutMs
   let degradedSinceMs: number | undefined
-  let lastDetail: string | undefined
+  const reportWait = skipRepeats(run.onProgress)
   for (;;) {
     const result = await lockAndSurvey(run)
     if (run.signal.aborted) throw new DefragError('interrupted', { code: 'Interrupted' })
@@ -79,8 +80,7 @@ export async function awaitHealthyCluster (run: Run): Promise<HealthyCluster> {
     degradedSinceMs = isBusy ? undefined : degradedSinceMs ?? clock.now()
     const limitMs = degradedSinceMs === undefined ? deadlineMs : degradedSinceMs + DEGRADED_GRACE_MS
     if (clock.now() >= limitMs) throw new DefragError(result.detail, { code: result.reason })
-    if (result.detail !== lastDetail) run.onProgress(`waiting: ${result.detail}`)
-    lastDetail = result.detail
+    reportWait(`waiting: ${result.detail}`)
     await clock.sleep(RETRY_INTERVAL_MS, run.signal)
   }
 }

@@ -16,6 +16,7 @@ import { addK0sHint } from '../../k0s/runbooks.ts'
 import { LockkeeperError } from '../../lib/errors.ts'
 import { formatHint } from '../../lib/message.ts'
 import { repeatEvery } from '../../lib/poll.ts'
+import { skipRepeats } from '../../lib/progress.ts'
 import { formatOutput, sanitize } from '../../lib/sanitize.ts'
 import { onInterrupt } from '../../lib/signals.ts'
 import type { ServerFile } from '../../server/server-file.ts'
@@ -148,15 +149,8 @@ async function watch (render: () => Promise<string>): Promise<void> {
   const interrupted = new AbortController()
   onInterrupt(() => { interrupted.abort() }, { once: true })
   const redraw = process.stdout.isTTY ? createLogUpdate(process.stdout) : undefined
-  let previous = ''
-  await repeatEvery(WATCH_INTERVAL_MS, interrupted.signal, async () => {
-    const output = await render()
-    if (output !== previous) {
-      if (redraw === undefined) process.stdout.write(`${output}\n`)
-      else redraw(output)
-    }
-    previous = output
-  })
+  const show = skipRepeats(redraw ?? (output => process.stdout.write(`${output}\n`)))
+  await repeatEvery(WATCH_INTERVAL_MS, interrupted.signal, async () => { show(await render()) })
   redraw?.done()
 }
 
