@@ -8,7 +8,7 @@ import { loadEtcdOptions, withEtcd } from '../etcd/connect.ts'
 import { readTextFile } from '../lib/text-file.ts'
 import { READ_TIMEOUT_MS } from '../lib/timeouts.ts'
 import { findMemberCas } from '../member/state/certificates.ts'
-import { readClusterCache, readSavedSettings } from '../member/state/cluster-cache.ts'
+import { readKnownServers, readSavedSettings } from '../member/state/cluster-cache.ts'
 import { MemberDir } from '../member/state/directory.ts'
 import { findHostMember } from '../member/state/discovery.ts'
 import { readRosterIdentity } from '../server/roster.ts'
@@ -69,7 +69,7 @@ export async function loadMemberNode (memberDir: MemberDir): Promise<LocalNode |
     standalone,
     server: undefined,
     savedSettings: await readSavedSettings(memberDir),
-    serverUrls: [...(await readClusterCache(memberDir)).servers, ...known?.urls ?? []],
+    serverUrls: await readKnownServers(memberDir, found.member),
     configuredUrl: known?.urls[0],
     readServerCa: async () => known?.ca
   }

@@ -1,9 +1,10 @@
 import { readClusterConfig } from '../admission/state/stored-settings.ts'
 import { resolveSettings } from '../config/settings.ts'
 import { systemClock } from '../lib/clock.ts'
-import { hasErrorCode, LockkeeperError } from '../lib/errors.ts'
+import { LockkeeperError } from '../lib/errors.ts'
 import { readTextFile } from '../lib/text-file.ts'
 import { READ_TIMEOUT_MS } from '../lib/timeouts.ts'
+import { ignoreInaccessible } from '../member/state/discovery.ts'
 import { openTokenStore } from '../tokens/open.ts'
 import type { TokenLocation } from '../tokens/open.ts'
 import { listServerUrls, omitUnsafeUrl } from '../tokens/servers.ts'
@@ -53,7 +54,8 @@ export async function withTokens (
   }
   const kubeconfig = flags.kubeconfig ?? (flags.etcdEndpoints === undefined ? node?.server?.kubeconfig : undefined)
   if (kubeconfig !== undefined) return runWithStore({ kubeconfig, timeoutMs: KUBERNETES_TIMEOUT_MS })
-  const caKey = node?.caKeyFile === undefined ? undefined : await readOptionalCaKey(node.caKeyFile)
+  // Only tokens that grant the CA key depend on it.
+  const caKey = node?.caKeyFile === undefined ? undefined : await readTextFile(node.caKeyFile).catch(ignoreInaccessible)
   return withClusterAccess(flags.target, async cluster => {
     return runWithStore({ store: withLongTimeouts(cluster.deps.store), caKey }, cluster)
   })
@@ -80,14 +82,4 @@ async function findServers (flags: TargetedFlags): ReturnType<TokenAccess['findS
       { hint: 'Start one. After `lockkeeper init`, that is `lockkeeper run`' })
   }
   return { urls, ca }
-}
-
-/** Returns the CA key, or undefined if it is missing or inaccessible. Only tokens that grant it depend on it. */
-async function readOptionalCaKey (path: string): Promise<string | undefined> {
-  try {
-    return await readTextFile(path)
-  } catch (error) {
-    if (hasErrorCode(error, 'ENOENT', 'EACCES')) return undefined
-    throw error
-  }
 }

@@ -140,7 +140,8 @@ const STANDALONE_DEFAULTS: Settings = {
 }
 
 /** Reports whether a name is that of a cluster setting. */
-function isSettingName (name: string): name is SettingName {
+/** Reports whether this version of Lockkeeper knows a setting. */
+export function isSettingName (name: string): name is SettingName {
   return Object.hasOwn(DEFINITIONS, name)
 }
 

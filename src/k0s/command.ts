@@ -1,5 +1,6 @@
 /** Interprets the command line of `k0s controller`, as k0s's flag parser (spf13/pflag) does. */
 import { parseArgs } from 'node:util'
+import { isTrue } from '../etcd/flags.ts'
 
 export const JOIN_API_COMPONENT = 'control-api'
 
@@ -35,7 +36,7 @@ export function parseControllerFlags (command: readonly string[]): ControllerFla
     configFile: nonEmptyString(values.config),
     dataDir: nonEmptyString(values['data-dir']),
     tokenFile: nonEmptyString(values['token-file']),
-    isSingleNode: isGoTrue(values.single),
+    isSingleNode: isTrue(String(values.single)),
     disabledComponents: componentLists.flatMap(list => String(list).split(',')),
     positionals
   }
@@ -49,11 +50,6 @@ export function listStorageFlags (command: readonly string[]): string[] {
   if (configFile !== undefined) flags.push(`--config=${configFile}`)
   if (isSingleNode) flags.push('--single')
   return flags
-}
-
-/** Reports whether Go parses the value of a flag as true. */
-export function isGoTrue (value: unknown): boolean {
-  return ['1', 't', 'T', 'true', 'TRUE', 'True'].includes(String(value))
 }
 
 /** Returns a setting's value. k0s treats an empty one as unset. */

@@ -2,11 +2,11 @@
 import { stat } from 'node:fs/promises'
 import { isIP } from 'node:net'
 import { join, resolve } from 'node:path'
-import { parseFlags } from '../etcd/flags.ts'
+import { isTrue, parseFlags } from '../etcd/flags.ts'
 import { errorMessage, hasErrorCode, UsageError } from '../lib/errors.ts'
 import { formatUrl, isLoopback, isWildcard, normalizeHost } from '../lib/net.ts'
 import { readTextFile } from '../lib/text-file.ts'
-import { isGoTrue, nonEmptyString, parseControllerFlags } from './command.ts'
+import { nonEmptyString, parseControllerFlags } from './command.ts'
 import { readK0sUnit } from './unit.ts'
 
 export const DEFAULT_DATA_DIR = '/var/lib/k0s'
@@ -147,7 +147,7 @@ function parseStorageSpec (clusterConfig: unknown, k0sDir: string): K0sEtcd | un
     dataDir: findPath('data-dir') ?? join(k0sDir, 'etcd'),
     walDir: findPath('wal-dir'),
     hasConfigFile: findPath('config-file') !== undefined,
-    forcesNewCluster: isGoTrue(findArg(etcd, 'force-new-cluster'))
+    forcesNewCluster: isTrue(String(findArg(etcd, 'force-new-cluster')))
   }
 }
 

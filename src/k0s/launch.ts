@@ -2,11 +2,12 @@
 import { createHash } from 'node:crypto'
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
+import { isTrue } from '../etcd/flags.ts'
 import { UsageError } from '../lib/errors.ts'
 import type { Result } from '../lib/result.ts'
 import { readStateFile } from '../lib/state-file.ts'
 import { decodeJoinToken } from '../tokens/join-token.ts'
-import { isControllerCommand, isGoTrue, parseControllerFlags } from './command.ts'
+import { isControllerCommand, parseControllerFlags } from './command.ts'
 import { findWalDir, readStartupConfig } from './config.ts'
 import type { K0sConfig } from './config.ts'
 import type { JoinTokenState } from './record-rules.ts'
@@ -60,7 +61,7 @@ export async function assessNextStart (invocation: Invocation, running: K0sConfi
   // A running k0s restarts etcd with the flags that it began with.
   const configs = next.ok ? [running, next.config] : [running]
   const isForcedByFlag = configs.some(({ etcd }) => etcd?.forcesNewCluster === true)
-  if (isForcedByFlag || isGoTrue(environment['ETCD_FORCE_NEW_CLUSTER'])) return 'forces-new-cluster'
+  if (isForcedByFlag || isTrue(environment['ETCD_FORCE_NEW_CLUSTER'] ?? '')) return 'forces-new-cluster'
   return next.ok && isDeepStrictEqual(next.paths, findDataPaths(running, environment)) ? 'same-data' : 'unknown'
 }
 

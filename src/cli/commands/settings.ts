@@ -4,7 +4,8 @@ import type { ClusterView, StoredSettings } from '../../admission/rules/types.ts
 import { updateSettings } from '../../admission/state/stored-settings.ts'
 import { clusterOptions } from '../../config/options.ts'
 import {
-  fallbackValue, filterSettings, isEtcdSettingName, parseSettings, requireSettingName, resolveSettings, SETTING_NAMES
+  fallbackValue, filterSettings, isEtcdSettingName, isSettingName, parseSettings, requireSettingName, resolveSettings,
+  SETTING_NAMES
 } from '../../config/settings.ts'
 import type { SettingName, Settings } from '../../config/settings.ts'
 import { readDrift } from '../../doctor/drift-survey.ts'
@@ -108,7 +109,7 @@ async function change (cluster: Cluster, update: (current: Settings) => StoredSe
       { hint: 'Pass --external-url to each server instead' })
     }
     // Keep the settings that only a newer version of Lockkeeper knows.
-    const unknown = Object.fromEntries(Object.entries(stored).filter(([name]) => !isKnown(name)))
+    const unknown = Object.fromEntries(Object.entries(stored).filter(([name]) => !isSettingName(name)))
     return Buffer.byteLength(JSON.stringify(unknown)) > MAX_UNKNOWN_BYTES ? updated : { ...unknown, ...updated }
   }, view.settingsSource.version)
   if (!result.ok) {
@@ -133,10 +134,6 @@ async function change (cluster: Cluster, update: (current: Settings) => StoredSe
 async function createUrlFilter ({ node, credentials }: Cluster): Promise<(stored: StoredSettings) => StoredSettings> {
   const ca = node?.standalone === true ? await node.readServerCa() ?? '' : ''
   return stored => omitUnsafeUrl(stored, ca, credentials.ca?.toString())
-}
-
-function isKnown (name: string): boolean {
-  return SETTING_NAMES.some(known => known === name)
 }
 
 /** Rejects changes that are valid in themselves, but not in this cluster. */

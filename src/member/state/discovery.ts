@@ -137,7 +137,7 @@ function requireTrusted (directory: MemberDir): void {
     { hint: 'Run this command as that user' })
 }
 
-/** A rejection handler for candidate member directories, which may not exist or may belong to another program. */
+/** A rejection handler for a node's files and directories, which may not exist or may belong to another program. */
 export function ignoreInaccessible (error: unknown): undefined {
   if (hasErrorCode(error, 'ENOENT', 'ENOTDIR', 'EACCES')) return undefined
   throw error

@@ -19,7 +19,7 @@ import { LOST_QUORUM_HINT } from '../../k0s/runbooks.ts'
 import { K0S_SERVICE } from '../../k0s/unit.ts'
 import * as durable from '../../lib/durable.ts'
 import { errorMessage, hasErrorCode, LockkeeperError, UsageError } from '../../lib/errors.ts'
-import { findBindError, formatUrl } from '../../lib/net.ts'
+import { findBindError, formatUrl, urlPort } from '../../lib/net.ts'
 import { findPathOwner } from '../../lib/path-owner.ts'
 import type { Result } from '../../lib/result.ts'
 import { readStateFile } from '../../lib/state-file.ts'
@@ -429,7 +429,7 @@ async function checkMemberServerPort ({ listen: { host, port } }: ServeFlags, da
 async function readCurrentPort (dataDir: string): Promise<number | undefined> {
   if ((await readServiceState(SERVICE)).status !== 'running') return undefined
   const server = await asServerOwner(dataDir, async () => readServerFile(dataDir))
-  return server === undefined ? 9443 : Number(new URL(server.localUrl).port || 443)
+  return server === undefined ? 9443 : urlPort(server.localUrl)
 }
 
 /** A server that runs as root must not trust the files and links that another user left in its data directory. */
