@@ -85,8 +85,6 @@ export interface JoinFlags {
   readonly json?: true
 }
 
-type Environment = Readonly<Record<string, string | undefined>>
-
 /** The default of --listen with `run --dev`. */
 export const DEV_LISTEN = '127.0.0.1:9443'
 const NODE_LISTEN = ':9443'
@@ -285,14 +283,14 @@ export function defragTimeoutOption (): Option {
 }
 
 /** Returns `/var/lib/lockkeeper` for root, and a subdirectory of the XDG state directory for other users. */
-export function defaultDataDir (env: Environment, isRoot: boolean = process.getuid?.() === 0): string {
+export function defaultDataDir (env: NodeJS.ProcessEnv, isRoot: boolean = process.getuid?.() === 0): string {
   if (isRoot) return '/var/lib/lockkeeper'
   const stateHome = env['XDG_STATE_HOME'] ?? ''
   return join(stateHome.startsWith('/') ? stateHome : join(env['HOME'] ?? homedir(), '.local', 'state'), 'lockkeeper')
 }
 
 /** Returns the parent directory for members that have no --data-dir. Each subdirectory is named after its member. */
-export function membersDir (env: Environment): string {
+export function membersDir (env: NodeJS.ProcessEnv): string {
   return join(resolve(env['LOCKKEEPER_DATA_DIR'] ?? defaultDataDir(env)), 'members')
 }
 

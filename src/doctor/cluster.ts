@@ -2,9 +2,7 @@
 import type { Policy } from '../admission/rules/policy.ts'
 import { voters } from '../admission/rules/quorum.ts'
 import type { ClusterView } from '../admission/rules/types.ts'
-import {
-  compareVersions, MIN_ETCD_VERSION, parseVersion, requiresAllVoters, supportsLearners
-} from '../etcd/version.ts'
+import { MIN_ETCD_VERSION, parseVersion, requiresAllVoters, supportsLearners } from '../etcd/version.ts'
 import { hexId } from '../lib/etcd.ts'
 import { formatSize } from '../lib/size.ts'
 import { collectFindings, errorFinding, warningFinding } from '../status/findings.ts'
@@ -108,7 +106,7 @@ export function diagnoseVersion (text: string, voterCount: number): Finding[] {
   const version = parseVersion(text)
   // `collectFindings` reports a version without learners.
   if (version === undefined || supportsLearners(text) === false) return []
-  const isBefore = (other: string): boolean => compareVersions(version, parseVersion(other) ?? MIN_ETCD_VERSION) < 0
+  const isBefore = (other: string): boolean => version.compare(parseVersion(other) ?? MIN_ETCD_VERSION) < 0
   const findings = KNOWN_BUGS
     .filter(([since, fixedIn]) => !isBefore(since) && isBefore(fixedIn))
     .map(([, fixedIn, severity, symptom]): Finding => ({

@@ -35,11 +35,6 @@ export function formatMinorVersion ({ major, minor }: EtcdVersion): string {
   return `${major}.${minor}`
 }
 
-/** Orders versions from oldest to newest, for `Array.sort`. A pre-release precedes its release. */
-export function compareVersions (a: EtcdVersion, b: EtcdVersion): number {
-  return a.compare(b)
-}
-
 /** Reports whether data from one minor version, such as `3.5`, can be used by another: the same one or the next. */
 export function isUpgradeSupported (from: string, to: string): boolean {
   return to === from || coerce(from)?.inc('minor').version === coerce(to)?.version

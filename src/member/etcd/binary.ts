@@ -5,9 +5,10 @@ import { access, readdir, stat } from 'node:fs/promises'
 import { homedir } from 'node:os'
 import { delimiter, join, resolve } from 'node:path'
 import {
-  compareVersions, formatMinorVersion, formatVersion, MIN_ETCD_VERSION, parseVersion, parseVersionOutput
+  formatMinorVersion, formatVersion, MIN_ETCD_VERSION, parseVersion, parseVersionOutput
 } from '../../etcd/version.ts'
 import type { EtcdVersion } from '../../etcd/version.ts'
+import type { Result } from '../../lib/result.ts'
 import { JoinError } from '../errors.ts'
 import { ETCD_BINARY_VARIABLE } from '../state/env-file.ts'
 import { QUERY_TIMEOUT_MS, queryTimeoutError } from './query-timeout.ts'
@@ -20,15 +21,11 @@ export interface EtcdBinary {
   readonly source: 'environment' | 'path' | 'cache'
 }
 
-export type FindEtcdResult =
-  | { readonly ok: true, readonly etcd: EtcdBinary }
-  | { readonly ok: false, readonly message: string }
-
-type Environment = Readonly<Record<string, string | undefined>>
+export type FindEtcdResult = Result<{ etcd: EtcdBinary }>
 
 export interface FindEtcdOptions {
   /** Defaults to `process.env`. */
-  readonly env?: Environment
+  readonly env?: NodeJS.ProcessEnv
   /** Defaults to {@link readBinaryVersion}. */
   readonly readVersion?: typeof readBinaryVersion
   /** The minor version to prefer, such as `3.5`. Pass that of the existing data, since upgrades are hard to undo. */
@@ -73,7 +70,7 @@ export async function findEtcd (options: FindEtcdOptions = {}): Promise<FindEtcd
 
 /** Yields the supported binaries on PATH and in the cache, in order of preference. */
 async function * findCandidates (
-  env: Environment, preferredPaths: readonly string[], readVersion: typeof readBinaryVersion
+  env: NodeJS.ProcessEnv, preferredPaths: readonly string[], readVersion: typeof readBinaryVersion
 ): AsyncGenerator<EtcdBinary> {
   const onPath = listPathDirectories(env).map(directory => resolve(directory, 'etcd'))
   for (const path of new Set([...preferredPaths, ...onPath])) {
@@ -94,12 +91,12 @@ async function * findCandidates (
  * Only the setup script's default version belongs here. The test matrix uses `../versions`, so that running it does not
  * change which etcd `npm start` runs.
  */
-export function etcdCacheDir (env: Environment = process.env): string {
+export function etcdCacheDir (env: NodeJS.ProcessEnv = process.env): string {
   return join(cacheRoot(env), 'etcd')
 }
 
 /** Returns Lockkeeper's cache directory. A relative XDG_CACHE_HOME is ignored, as the XDG specification requires. */
-export function cacheRoot (env: Environment = process.env): string {
+export function cacheRoot (env: NodeJS.ProcessEnv = process.env): string {
   const xdg = env['XDG_CACHE_HOME'] ?? ''
   if (xdg.startsWith('/')) return join(xdg, 'lockkeeper')
   const home = env['HOME'] ?? ''
@@ -117,27 +114,23 @@ function formatNotFound (cacheDir: string): string {
 }
 
 function isTooOld (version: EtcdVersion): boolean {
-  return compareVersions(version, MIN_ETCD_VERSION) < 0
+  return version.compare(MIN_ETCD_VERSION) < 0
 }
 
 /** Lists the directories on PATH. Skips empty entries, which would run a binary from the current directory. */
-export function listPathDirectories (env: Environment): string[] {
+export function listPathDirectories (env: NodeJS.ProcessEnv): string[] {
   return (env['PATH'] ?? '').split(delimiter).filter(directory => directory !== '')
 }
 
 /** Lists the supported versions in the cache, newest first. Skips other entries, such as unfinished downloads. */
 async function listCachedVersions (cacheDir: string): Promise<EtcdVersion[]> {
-  let names: string[]
-  try {
-    names = await readdir(cacheDir)
-  } catch {
-    return [] // The cache is optional, so a missing or unreadable one counts as empty.
-  }
+  // The cache is optional, so a missing or unreadable one counts as empty.
+  const names = await readdir(cacheDir).catch(() => [])
   return names
     .map(name => parseVersion(name))
     .filter(version => version !== undefined)
     .filter(version => !isTooOld(version))
-    .sort((a, b) => compareVersions(b, a))
+    .sort((a, b) => b.compare(a))
 }
 
 async function isExecutable (path: string): Promise<boolean> {

@@ -1,13 +1,11 @@
 /** Downloads from outside the cluster. This is the only traffic that may use a proxy. */
 import { EnvHttpProxyAgent, fetch } from 'undici'
 
-type Environment = Readonly<Record<string, string | undefined>>
-
 /**
  * Downloads a file into memory, and follows redirects. Honors HTTPS_PROXY, HTTP_PROXY and NO_PROXY, in either case.
  * @throws Error with the underlying cause as its message
  */
-export async function fetchFile (url: string, signal?: AbortSignal, env: Environment = process.env): Promise<Buffer> {
+export async function fetchFile (url: string, signal?: AbortSignal, env = process.env): Promise<Buffer> {
   const exceptions = readVariable(env, 'NO_PROXY').split(/[\s,]+/)
   const dispatcher = new EnvHttpProxyAgent({
     httpProxy: readProxy(env, 'HTTP_PROXY'),
@@ -32,7 +30,7 @@ export async function fetchFile (url: string, signal?: AbortSignal, env: Environ
 }
 
 /** Returns a proxy's URL, or an empty string. As in curl and Go, the scheme is optional. */
-function readProxy (env: Environment, name: string): string {
+function readProxy (env: NodeJS.ProcessEnv, name: string): string {
   const value = readVariable(env, name)
   if (value === '') return value
   const url = value.includes('://') ? value : `http://${value}`
@@ -41,7 +39,7 @@ function readProxy (env: Environment, name: string): string {
   return url
 }
 
-function readVariable (env: Environment, name: string): string {
+function readVariable (env: NodeJS.ProcessEnv, name: string): string {
   return [env[name], env[name.toLowerCase()]].find(value => value !== undefined && value !== '') ?? ''
 }
 

@@ -351,7 +351,7 @@ async function planServerService (
 async function restoreStateOnRollback (dataDir: string, { onRollback }: Transaction): Promise<void> {
   const path = serverFilePath(dataDir)
   const requireSameDirectory = await pinDirectory(dataDir)
-  const isFirstUse = (await listPaths(dataDir)).length === 0
+  const isFirstUse = (await listEntries(dataDir)).length === 0
   const content = await asServerOwner(dataDir, async () => readStateFile(path))
   onRollback(`restore the contents of ${dataDir}`, async () => asServerOwner(dataDir, async () => {
     await requireSameDirectory()
@@ -361,11 +361,7 @@ async function restoreStateOnRollback (dataDir: string, { onRollback }: Transact
 }
 
 async function removeEntries (directory: string): Promise<void> {
-  for (const path of await listPaths(directory)) await durable.removeTree(path)
-}
-
-async function listPaths (directory: string): Promise<string[]> {
-  return (await listEntries(directory)).map(name => join(directory, name))
+  for (const name of await listEntries(directory)) await durable.removeTree(join(directory, name))
 }
 
 /** Lists what the service needs and the installer does not write, for {@link Plan.inputs}. */

@@ -1,6 +1,6 @@
 import t from 'tap'
 import {
-  compareVersions, formatVersion, isUpgradeSupported, parseVersion, parseVersionOutput, requiresAllVoters
+  formatVersion, isUpgradeSupported, parseVersion, parseVersionOutput, requiresAllVoters
 } from '../../../src/etcd/version.ts'
 import type { EtcdVersion } from '../../../src/etcd/version.ts'
 
@@ -28,9 +28,9 @@ t.test('parses the output of etcd --version', async t => {
 
 t.test('orders versions numerically, with pre-releases before their release', async t => {
   const expected = ['3.4.23', '3.5.9', '3.5.16', '3.6.0-rc.2', '3.6.0-rc.10', '3.6.0', '3.10.1', '4.0.0']
-  const sorted = [...expected].reverse().map(mustParse).sort(compareVersions)
+  const sorted = [...expected].reverse().map(mustParse).sort((a, b) => a.compare(b))
   t.same(sorted.map(formatVersion), expected)
-  t.equal(compareVersions(mustParse('3.5.16'), mustParse('3.5.16')), 0)
+  t.equal(mustParse('3.5.16').compare(mustParse('3.5.16')), 0)
 })
 
 t.test('identifies the versions that reject new members while a voter is down', async t => {

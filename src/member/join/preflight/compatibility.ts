@@ -1,9 +1,7 @@
 /** Checks that this host's clock, etcd version and etcd settings are compatible with the cluster. */
 import { completeEtcdSettings, pickEtcdSettings, QUOTA_FLAG } from '../../../config/settings.ts'
 import type { EtcdSettingName, Settings } from '../../../config/settings.ts'
-import {
-  compareVersions, formatMinorVersion, formatVersion, parseVersion, supportsLearners
-} from '../../../etcd/version.ts'
+import { formatMinorVersion, formatVersion, parseVersion, supportsLearners } from '../../../etcd/version.ts'
 import type { EtcdVersion } from '../../../etcd/version.ts'
 import { CLOCK_SKEW_MS } from '../../../pki/validity.ts'
 import type { ApiResponse } from '../../api/client.ts'
@@ -78,7 +76,7 @@ function checkClockSkew (offsetMs: number): void {
 
 /** etcd can join only a cluster that runs the same or the previous minor version. */
 function checkVersion (local: EtcdVersion, memberVersions: readonly string[], remedies: Remedies): void {
-  const [oldest] = memberVersions.flatMap(text => parseVersion(text) ?? []).sort(compareVersions)
+  const [oldest] = memberVersions.flatMap(text => parseVersion(text) ?? []).sort((a, b) => a.compare(b))
   if (oldest === undefined) return
   if (supportsLearners(formatVersion(oldest)) === false) {
     throw new JoinError('VersionMismatch', `cannot join: the cluster runs etcd ${formatVersion(oldest)}, which has ` +
