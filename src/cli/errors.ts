@@ -1,6 +1,6 @@
 /** Error reporting for all commands. */
 import { existsSync } from 'node:fs'
-import { errorParts, EXIT, hasErrorCode, LockkeeperError } from '../lib/errors.ts'
+import { errorParts, EXIT, hasErrorCode, listCauses, LockkeeperError } from '../lib/errors.ts'
 import type { Message } from '../lib/message.ts'
 import { droppedUser, isRoot } from '../lib/privileges.ts'
 import { quoteShellArg } from '../lib/sanitize.ts'
@@ -44,9 +44,4 @@ export function fileErrorRemediation (error: unknown, dataDir: string, asRoot = 
 function affectsDirectory (error: NodeJS.ErrnoException | undefined, directory: string): boolean {
   if (error?.path === undefined) return false
   return error.path.startsWith(directory) || (error.syscall === 'mkdir' && directory.startsWith(`${error.path}/`))
-}
-
-/** Returns an error followed by its causes, outermost first. */
-function listCauses (error: unknown): Error[] {
-  return error instanceof Error ? [error, ...listCauses(error.cause)] : []
 }

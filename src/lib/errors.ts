@@ -73,6 +73,11 @@ function toMessage (message: string | Message): Message {
   return typeof message === 'string' ? { summary: message } : message
 }
 
+/** Returns an error followed by its causes, outermost first. */
+export function listCauses (error: unknown): Error[] {
+  return error instanceof Error ? [error, ...listCauses(error.cause)] : []
+}
+
 /** Reports whether `error` has one of the given codes, such as `ENOENT`. */
 export function hasErrorCode (error: unknown, ...codes: readonly string[]): boolean {
   return error instanceof Error && 'code' in error && typeof error.code === 'string' && codes.includes(error.code)

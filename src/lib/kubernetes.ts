@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import type { Agent } from 'node:https'
 import { dirname } from 'node:path'
 import type { AppsV1Api, CoreV1Api } from '@kubernetes/client-node'
-import { LockkeeperError } from './errors.ts'
+import { listCauses, LockkeeperError } from './errors.ts'
 import { droppedUser } from './privileges.ts'
 import { readTextFile } from './text-file.ts'
 
@@ -79,9 +79,7 @@ export function connectKubernetes (kubeconfig?: string, timeoutMs = DEFAULT_TIME
 
 /** Reports whether an error, or one of its causes, is the API's rejection of our credentials or permissions. */
 export function isAccessDenied (error: unknown): boolean {
-  if (!(error instanceof Error)) return false
-  const { code, cause } = error as Error & { readonly code?: unknown }
-  return code === 401 || code === 403 || isAccessDenied(cause)
+  return listCauses(error).some(cause => 'code' in cause && (cause.code === 401 || cause.code === 403))
 }
 
 /** Decodes the `data` of a Secret. */

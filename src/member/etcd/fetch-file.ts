@@ -1,5 +1,6 @@
 /** Downloads from outside the cluster. This is the only traffic that may use a proxy. */
 import { EnvHttpProxyAgent, fetch } from 'undici'
+import { listCauses } from '../../lib/errors.ts'
 
 /**
  * Downloads a file into memory, and follows redirects. Honors HTTPS_PROXY, HTTP_PROXY and NO_PROXY, in either case.
@@ -23,7 +24,8 @@ export async function fetchFile (url: string, signal?: AbortSignal, env = proces
     if (!response.ok) throw new Error(`status ${response.status}`)
     return Buffer.from(await response.arrayBuffer())
   } catch (error) {
-    throw findRootCause(error)
+    // fetch reports every network error as "fetch failed", with the details in its causes.
+    throw listCauses(error).at(-1) ?? error
   } finally {
     await dispatcher.destroy()
   }
@@ -41,9 +43,4 @@ function readProxy (env: NodeJS.ProcessEnv, name: string): string {
 
 function readVariable (env: NodeJS.ProcessEnv, name: string): string {
   return [env[name], env[name.toLowerCase()]].find(value => value !== undefined && value !== '') ?? ''
-}
-
-/** fetch reports every network error as "fetch failed", with the details in its causes. */
-function findRootCause (error: unknown): unknown {
-  return error instanceof Error && error.cause !== undefined ? findRootCause(error.cause) : error
 }
