@@ -161,7 +161,7 @@ async function takeBackup (memberDir: MemberDir, member: ActiveMember, signal: A
     for (const backup of expired) await durable.remove(backup.path)
   }
   const beforeSnapshot = async (state: SourceState): Promise<void> => {
-    requireHealthy(state, member)
+    requireHealthy(state)
     await prune(state) // Lowering backup-keep must free up space even if this backup is skipped.
     await requireSpace(directory, state, member)
   }
@@ -174,10 +174,7 @@ async function takeBackup (memberDir: MemberDir, member: ActiveMember, signal: A
 }
 
 /** Prevents stale or corrupt data from displacing good backups. */
-function requireHealthy (state: SourceState, member: ActiveMember): void {
-  if (state.manifest.clusterId !== member.clusterId) {
-    throw new Error(`etcd at ${member.etcd.endpoint} belongs to another cluster. Run \`lockkeeper doctor\``)
-  }
+function requireHealthy (state: SourceState): void {
   const blocker = findBlocker(state)
   if (blocker === undefined) return
   throw new Error(`${blocker}, so the existing backups were kept. ` +

@@ -145,7 +145,6 @@ async function ensureCaKeyInPlace (): Promise<Step[]> {
 
 /** Returns the empty database file that the guard has left beside etcd's own data-dir, if there is one. */
 async function findJoinMarker (paths: DataPaths): Promise<string | undefined> {
-  if (paths.etcdDir === defaultEtcdDir(paths)) return undefined
   const path = databasePath(defaultEtcdDir(paths))
   const stats = await stat(path).catch(ignoreNotFound)
   return stats?.size === 0 ? path : undefined
