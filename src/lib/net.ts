@@ -2,6 +2,7 @@
 import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import { BlockList, createServer, isIP, isIPv4, isIPv6, SocketAddress } from 'node:net'
+import type { AddressInfo } from 'node:net'
 import { networkInterfaces } from 'node:os'
 
 const LOOPBACK = new BlockList()
@@ -109,11 +110,21 @@ export function isLocalAddress (host: string): boolean {
   return Object.values(networkInterfaces()).some(addresses => addresses?.some(({ address }) => address === host))
 }
 
-/** Briefly listens on a TCP address, and returns the error code if that fails, such as `EADDRINUSE`. */
-export async function findBindError (host: string | undefined, port: number): Promise<string | undefined> {
+/**
+ * Listens on a TCP address, stops again, and returns the address that was bound.
+ * @throws the system's error, such as `EADDRINUSE`
+ */
+export async function bindBriefly (host: string | undefined, port: number): Promise<AddressInfo> {
   const server = createServer().listen(port, host)
-  return once(server, 'listening').then(() => undefined, (error: unknown) => (error as NodeJS.ErrnoException).code)
-    .finally(() => server.close())
+  await once(server, 'listening')
+  const address = server.address() as AddressInfo
+  server.close()
+  return address
+}
+
+/** Returns the error code with which {@link bindBriefly} fails, if it does. */
+export async function findBindError (host: string | undefined, port: number): Promise<string | undefined> {
+  return bindBriefly(host, port).then(() => undefined, (error: unknown) => (error as NodeJS.ErrnoException).code)
 }
 
 /** Interfaces that connect only to local containers and virtual machines. */

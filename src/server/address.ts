@@ -1,10 +1,8 @@
 /** The server's listen address and advertised address. */
-import { once } from 'node:events'
-import { createServer, isIPv6 } from 'node:net'
-import type { AddressInfo } from 'node:net'
+import { isIPv6 } from 'node:net'
 import type { ServeFlags } from '../config/options.ts'
 import { errorMessage, hasErrorCode, UsageError } from '../lib/errors.ts'
-import { hostAddresses, isLoopback, urlHost } from '../lib/net.ts'
+import { bindBriefly, hostAddresses, isLoopback, urlHost } from '../lib/net.ts'
 
 /**
  * Returns the host to advertise for the server. In order of preference: the --listen host, the host of the local
@@ -24,13 +22,8 @@ export function chooseAdvertiseHost ({ listen }: Pick<ServeFlags, 'listen'>, mem
 export async function checkListenAddress (
   { listen: { host, port }, k0s }: Pick<ServeFlags, 'listen' | 'k0s'>
 ): Promise<string> {
-  const server = createServer()
   try {
-    server.listen(port, host)
-    await once(server, 'listening')
-    const { address } = server.address() as AddressInfo
-    server.close()
-    return address
+    return (await bindBriefly(host, port)).address
   } catch (error) {
     throw toListenError(error, { host, port }, k0s !== undefined)
   }

@@ -1,13 +1,11 @@
 /** Local preflight checks: etcd's flags, the files that they refer to, and the listen ports. */
-import { once } from 'node:events'
 import { constants } from 'node:fs'
 import { access, readFile } from 'node:fs/promises'
-import { createServer } from 'node:net'
 import { listFlagFiles } from '../../etcd/flags.ts'
 import type { EtcdFlags } from '../../etcd/flags.ts'
 import { errorMessage, hasErrorCode } from '../../lib/errors.ts'
 import { PEER_PORT } from '../../lib/etcd.ts'
-import { listenHost, urlHost, urlPort } from '../../lib/net.ts'
+import { bindBriefly, listenHost, urlHost, urlPort } from '../../lib/net.ts'
 import { readTextFile } from '../../lib/text-file.ts'
 import { validatePeerCertificate } from '../../pki/certificates.ts'
 import { MemberUsageError } from '../errors.ts'
@@ -104,11 +102,8 @@ async function checkCanListen (url: string, flag: ListenFlag): Promise<void> {
   if (!URL.canParse(url)) return
   const { port, protocol } = new URL(url)
   if (!protocol.startsWith('http')) return
-  const server = createServer()
   try {
-    server.listen(Number(port), listenHost(urlHost(url)))
-    await once(server, 'listening')
-    await new Promise(resolve => { server.close(resolve) })
+    await bindBriefly(listenHost(urlHost(url)), Number(port))
   } catch (error) {
     throw toListenError(error, url, flag)
   }

@@ -11,10 +11,8 @@
 import { hash, randomInt } from 'node:crypto'
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
-import { createServer } from 'node:net'
-import type { AddressInfo } from 'node:net'
 import { hasErrorCode } from '../../lib/errors.ts'
-import { findBindError } from '../../lib/net.ts'
+import { bindBriefly, findBindError } from '../../lib/net.ts'
 
 const FIRST_PORT = 12_000
 const END_PORT = 32_000
@@ -44,15 +42,7 @@ export async function findFreePort (): Promise<number> {
     if (allocations.length > MAX_ALLOCATIONS) allocations.shift()?.()
     if (await isFree(port)) return port
   }
-  return findEphemeralPort()
-}
-
-async function findEphemeralPort (): Promise<number> {
-  const server = createServer().listen(0)
-  await once(server, 'listening')
-  const { port } = server.address() as AddressInfo
-  await once(server.close(), 'close')
-  return port
+  return (await bindBriefly(undefined, 0)).port
 }
 
 /** Derives a port from a key, outside the range of {@link findFreePort}. The port is not necessarily free. */
