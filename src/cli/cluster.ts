@@ -2,40 +2,30 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { LONG_TIMEOUT_FACTOR, readConfirmedView } from '../admission/confirm.ts'
-import type { AdmissionDeps } from '../admission/ports.ts'
 import { describeOutage } from '../admission/responses.ts'
 import type { Policy } from '../admission/rules/policy.ts'
 import type { ClusterView } from '../admission/rules/types.ts'
 import { startViewCache } from '../admission/view.ts'
-import type { ViewCache } from '../admission/view.ts'
 import { resolveSettings, toPolicy } from '../config/settings.ts'
+import type { DoctorContext } from '../doctor/context.ts'
 import { loadEtcdOptions, toAdmissionDeps, withEtcd } from '../etcd/connect.ts'
-import type { EtcdConnection, EtcdOptions } from '../etcd/connect.ts'
+import type { EtcdConnection } from '../etcd/connect.ts'
 import { CHECK_JOURNALS, QUORUM_RUNBOOK } from '../k0s/runbooks.ts'
 import { isGuardInstalled, readK0sUnit } from '../k0s/unit.ts'
 import { LockkeeperError } from '../lib/errors.ts'
 import type { CallOptions, Store } from '../lib/etcd.ts'
 import { isLinkLost, LOST_LINK_HINT } from '../platforms/systemd/packages.ts'
 import { findBindingBlocker } from '../server/binding.ts'
-import type { ServerFile } from '../server/server-file.ts'
 import type { LocalNode } from './node.ts'
 import { WARNINGS_ONLY } from './output/warnings.ts'
 import type { Target } from './target.ts'
 
-export interface ClusterAccess extends EtcdOptions {
-  readonly deps: AdmissionDeps
-  readonly connection: EtcdConnection
+export interface Cluster extends DoctorContext {
   /** Undefined if this host has no state, and the cluster was specified with --etcd-endpoints. */
   readonly node: LocalNode | undefined
-  /** Undefined if no server has run on this host. */
-  readonly server: ServerFile | undefined
 }
 
-export interface Cluster extends ClusterAccess {
-  readonly views: ViewCache
-  /** Returns the admission policy according to the latest view. */
-  readonly policy: () => Policy
-}
+export type ClusterAccess = Omit<Cluster, 'views' | 'policy'>
 
 /**
  * Connects to etcd, runs `action`, and closes the connection.

@@ -16,6 +16,7 @@ export interface DoctorContext extends EtcdOptions {
   readonly deps: AdmissionDeps
   readonly connection: EtcdConnection
   readonly views: ViewCache
+  /** Returns the admission policy according to the latest view. */
   readonly policy: () => Policy
   /** Undefined if this host has neither a server nor a member. */
   readonly node: NodeState | undefined
