@@ -8,6 +8,7 @@
  * A missing WAL does not prove that the data is lost, because its disk may be mounted a moment later. So a former voter
  * joins again only at the operator's request.
  */
+import satisfies from 'semver/functions/satisfies.js'
 import { hasPast, mayHaveBeenVoter, recordFounder, recordJoiner, recordVoter } from '../k0s/record-rules.ts'
 import type { JoinTokenState, K0sSetup, StartRecord } from '../k0s/record-rules.ts'
 
@@ -120,9 +121,8 @@ export function recordStart ({ kind }: Exclude<K0sStartDecision, StartRefusal>, 
   }
 }
 
-/** For each minor version of k0s 1, the first patch release that has k0s #5151. */
-const FIRST_FIXED_PATCH: Readonly<Record<number, number>> = { 29: 13, 30: 9, 31: 5, 32: 1 }
-const FIRST_FIXED_MINOR = 33
+/** The releases of k0s that lack k0s #5151. */
+const UNFIXED_RELEASES = '<1.29.13 || 1.30.0 - 1.30.8 || 1.31.0 - 1.31.4 || 1.32.0'
 
 /**
  * Reports whether a version of k0s may take its CA files as proof that it has joined.
@@ -130,10 +130,6 @@ const FIRST_FIXED_MINOR = 33
  * @returns true if the version is unknown, because an old one would bootstrap a cluster instead of joining
  */
 export function takesCaAsProofOfJoin (version: string): boolean {
-  const match = /^v(\d+)\.(\d+)\.(\d+)/.exec(version)
-  if (match === null) return true
-  const [major = 0, minor = 0, patch = 0] = match.slice(1).map(Number)
-  if (major > 1 || minor >= FIRST_FIXED_MINOR) return false
-  const firstFixedPatch = FIRST_FIXED_PATCH[minor]
-  return firstFixedPatch === undefined || patch < firstFixedPatch
+  const release = /^v(\d+\.\d+\.\d+)/.exec(version)?.[1]
+  return release === undefined || satisfies(release, UNFIXED_RELEASES)
 }
