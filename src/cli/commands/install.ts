@@ -21,7 +21,7 @@ import type { ServerRequest } from '../../platforms/systemd/server.ts'
 import { emptyConfig, mergeConfig, readServiceConfig } from '../../platforms/systemd/service-config.ts'
 import type { ServiceConfig } from '../../platforms/systemd/service-config.ts'
 import type { InitRequest } from '../../platforms/systemd/steps/bootstrap.ts'
-import { INHERITED_FD, receiveInput } from '../../platforms/systemd/steps/subcommand.ts'
+import { INHERITED_FD, runSubcommand } from '../../platforms/systemd/steps/subcommand.ts'
 import type { ServiceRole } from '../../platforms/systemd/units.ts'
 import { stageRestore } from '../../restore/stage.ts'
 import type { RestoreSpec } from '../../restore/stage.ts'
@@ -211,21 +211,17 @@ export async function readMemberServerOptions (): Promise<ServerRequest | undefi
 function bootstrapCommand (): Command {
   return new ActionCommand('bootstrap', { dropPrivileges: 'never', redactsStdout: true })
     .summary('create the first member\'s data')
-    .action(async () => {
-      const { input, signal } = await receiveInput()
-      await bootstrapCluster(input as BootstrapSpec, signal)
-    })
+    .action(async () => runSubcommand(async (input, { signal }) => bootstrapCluster(input as BootstrapSpec, signal)))
 }
 
 /** Creates the command that `restore` runs as the service's user. It reads its input from stdin. */
 function stageRestoreCommand (): Command {
   return new ActionCommand('stage-restore', { dropPrivileges: 'never', redactsStdout: true })
     .summary('create the restored member\'s data')
-    .action(async () => {
-      const { input, ...context } = await receiveInput()
+    .action(async () => runSubcommand(async (input, context) => {
       const openBackup = (): ReadStream => createReadStream('', { fd: INHERITED_FD, start: 0 })
       await stageRestore(input as RestoreSpec, { ...context, openBackup })
-    })
+    }))
 }
 
 /** Merges the given options into those of the installed service, and reports the result. */

@@ -30,6 +30,8 @@ t.test('a restore on a former node', async t => {
     t.match(await first.run('lockkeeper restore --no-fence --force -y --json backup.tgz'), { output: '"DataExists"' })
     await first.mustRun('head -c -20 backup.tgz > truncated.tgz')
     t.match(await first.run('lockkeeper restore --force --yes --json truncated.tgz'), { output: '"BackupInvalid"' })
+    t.match(await first.run('lockkeeper restore --force --yes --json --keep-token abcdef backup.tgz'),
+      { output: /"code":"TokenNotKept".*"hint":/ }, 'the staging process relays the parts of its error')
     t.equal(await describeHost(first), before)
   })
 

@@ -4,8 +4,9 @@ import { once } from 'node:events'
 import { createInterface } from 'node:readline'
 import type { Readable, Writable } from 'node:stream'
 import { text } from 'node:stream/consumers'
+import { toErrorCode } from '../../../lib/error-codes.ts'
 import { ERROR_PREFIX, LockkeeperError } from '../../../lib/errors.ts'
-import { jsonParser, STRING } from '../../../lib/json.ts'
+import { jsonParser, STRING, STRINGS } from '../../../lib/json.ts'
 import { etcdEnvironment } from '../../../member/etcd/spawn.ts'
 import type { PlanContext } from '../../../member/plan/context.ts'
 import { MemberDir } from '../../../member/state/directory.ts'
@@ -17,6 +18,12 @@ export const INHERITED_FD = 3
 
 const parseEventLine = jsonParser({
   type: 'object', properties: { code: STRING, message: STRING }, required: ['message']
+})
+
+const parseFailureLine = jsonParser({
+  type: 'object',
+  properties: { code: STRING, summary: STRING, evidence: STRINGS, hint: STRING, runbook: STRING },
+  required: ['code', 'summary']
 })
 
 /** Apart from the member directory, it must consist of plain data. */
@@ -50,7 +57,10 @@ export async function runAsServiceUser (
   signal.addEventListener('abort', terminate)
   // stdin stays open, so that the child detects if this process is killed. If the child exits early, it reports why.
   stdin.on('error', () => undefined).write(`${JSON.stringify(input)}\n`)
+  let failure: ReturnType<typeof parseFailureLine>
   createInterface(stdout).on('line', line => {
+    failure ??= parseFailureLine(line)
+    if (failure !== undefined) return
     const { code, message } = parseEventLine(line) ?? { message: line }
     onEvent(code === undefined ? { kind: 'progress', message } : { kind: 'warning', code, message })
   })
@@ -58,20 +68,26 @@ export async function runAsServiceUser (
     .finally(() => { signal.removeEventListener('abort', terminate) })
   signal.throwIfAborted()
   if (child.exitCode === 0) return
+  if (failure !== undefined) throw new LockkeeperError(failure, { code: toErrorCode(failure.code, 'Failed') })
   throw new LockkeeperError(output.replace(ERROR_PREFIX, '').trim() || `killed by ${child.signalCode ?? 'a signal'}`)
 }
 
-/** Reads the input in a subcommand. Its signal aborts on SIGTERM, or when the installer has exited. */
-export async function receiveInput (): Promise<PlanContext & { readonly input: SubcommandInput }> {
+/** Runs the work of a subcommand on its input. The signal aborts on SIGTERM, or when the installer has exited. */
+export async function runSubcommand (
+  work: (input: SubcommandInput, context: PlanContext) => Promise<unknown>
+): Promise<void> {
   const interrupted = new AbortController()
   const abort = (): void => { interrupted.abort() }
   process.on('SIGTERM', abort)
   const lines = createInterface(process.stdin).on('close', abort)
   const [line] = await once(lines, 'line', { signal: interrupted.signal }) as [string]
   const input = JSON.parse(line) as { readonly memberDir: { readonly path: string } }
-  return {
-    input: { ...input, memberDir: new MemberDir(input.memberDir.path) },
-    signal: interrupted.signal,
-    onEvent: event => process.stdout.write(`${JSON.stringify(event)}\n`)
+  const send = (event: object): void => { process.stdout.write(`${JSON.stringify(event)}\n`) }
+  try {
+    const memberDir = new MemberDir(input.memberDir.path)
+    await work({ ...input, memberDir }, { signal: interrupted.signal, onEvent: send })
+  } catch (error) {
+    if (error instanceof LockkeeperError) send({ code: error.code, ...error.parts })
+    throw error
   }
 }
