@@ -7,7 +7,7 @@ import { CERTIFICATE_EXAMPLES } from '../src/api/examples.ts'
 import { CertificateRequestBody, CertificateResponse } from '../src/api/schemas.ts'
 import { certTtlMs, listEtcdSans } from '../src/config/settings.ts'
 import { hexId } from '../src/lib/etcd.ts'
-import { chainsTo, extractIntermediates, validateCa, validateNameConstraints } from '../src/pki/authority.ts'
+import { chainsTo, extractIntermediates, isRootCa, validateCa, validateNameConstraints } from '../src/pki/authority.ts'
 import { MEMBER_PROFILE, PROFILES, signCertificate, subjectAltNames } from '../src/pki/certificates.ts'
 import { parseCsr } from '../src/pki/csr.ts'
 import { localNames } from '../src/pki/leaf.ts'
@@ -16,7 +16,7 @@ import { Problem } from '../src/plugins/problems.ts'
 import { SIGNING_LIMIT } from '../src/plugins/rate-limit.ts'
 
 const routes: FastifyPluginAsyncTypebox = async app => {
-  const { policy, settings, readRoster } = app.lockkeeper.cluster
+  const { isStandalone, policy, settings, readRoster } = app.lockkeeper.cluster
   const { readEtcdCa, tls } = app.lockkeeper.pki
 
   app.post('/v1beta1/certificates', {
@@ -48,7 +48,9 @@ const routes: FastifyPluginAsyncTypebox = async app => {
     const { port = 'peer' } = request.body
     const apiCert = tls?.cert ?? readOwnCertificate(request.socket)
     // Any etcd client can write the setting, so it applies only if nothing but etcd's clients trusts the CA.
-    const isDedicatedCa = extractIntermediates(ca.cert) === '' && apiCert !== undefined && !chainsTo(apiCert, ca.cert)
+    // During a rotation, the old CA has cross-signed a standalone cluster's root.
+    const isRoot = isStandalone ? isRootCa(ca.cert) : extractIntermediates(ca.cert) === ''
+    const isDedicatedCa = isRoot && apiCert !== undefined && !chainsTo(apiCert, ca.cert)
     const sharedNames = port === 'client' && isDedicatedCa ? listEtcdSans(settings()) : []
     const decision = await approveNames(member, csr.names, {
       roster,

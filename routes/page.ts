@@ -4,6 +4,7 @@ import { describeOutage } from '../src/admission/responses.ts'
 import { MAX_VIEW_AGE_MS } from '../src/admission/view.ts'
 import { createEventStreamHandler } from '../src/plugins/event-stream.ts'
 import { PAGE_LIMIT } from '../src/plugins/rate-limit.ts'
+import { trackUnrotatedClients } from '../src/status/clients/findings.ts'
 import { renderOutage } from '../src/status/page/banner.ts'
 import { renderSections } from '../src/status/page/sections.ts'
 import { PAGE_CSP, PAGE_HTML } from '../src/status/page/shell.ts'
@@ -28,13 +29,15 @@ const routes: FastifyPluginAsync = async app => {
     .type('text/html; charset=utf-8')
     .send(PAGE_HTML))
 
+  const listClientFindings = trackUnrotatedClients(cluster.store)
   const streamSections = createEventStreamHandler(app, () => {
     // A later snapshot gets the result. Waiting for a hung etcd would make this server look hung too.
     void views.recent()
     const view = views.ageMs() > MAX_VIEW_AGE_MS ? undefined : views.latest()
     const sections = view === undefined
       ? { summary: renderOutage(describeOutage(views)) }
-      : renderSections(view, cluster.policy(), app.reportProtection?.(view), app.hasSplitBrain?.())
+      : renderSections(
+          view, cluster.policy(), app.reportProtection?.(view), app.hasSplitBrain?.(), listClientFindings(view))
     const viewAgeMs = view === undefined ? 0 : Math.round(views.ageMs())
     const heartbeat: Heartbeat = { nowMs: Date.now(), viewAgeMs, current: Object.keys(sections) }
     // A page that an older server delivered ignores an event whose name has a hyphen.

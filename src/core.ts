@@ -7,7 +7,7 @@ import { attachToK0s } from './k0s/monitor.ts'
 import { openAttachedBackend } from './server/backend.ts'
 import type { Backend } from './server/backend.ts'
 import type { Lifecycle } from './server/context.ts'
-import { startServer } from './server/start.ts'
+import { startReloadingServer } from './server/reload.ts'
 import type { RunningServer, ServerOptions } from './server/start.ts'
 
 export interface JoinApiOptions extends Omit<ServerOptions, 'openBackend'> {
@@ -28,5 +28,5 @@ export async function startJoinApi ({ openDefaultBackend, ...options }: JoinApiO
       : await openAttachedBackend(lifecycle, access)
     return flags.k0s === undefined ? backend : attachToK0s(backend, flags.k0s, flags)
   }
-  return startServer({ ...options, openBackend })
+  return startReloadingServer({ ...options, openBackend })
 }

@@ -23,7 +23,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        suite: [availability, backup, checker, cleanup, clients, defrag, demo, etcd-client, faults, helpers, init, kubernetes, kubernetes-nodes, locks, metrics, model, page, power-loss, restore, settings, slow, soak, versions]
+        suite: [availability, backup, checker, cleanup, clients, defrag, demo, etcd-client, faults, helpers, init, kubernetes, kubernetes-nodes, locks, metrics, model, page, power-loss, restore, rotation, settings, slow, soak, versions]
     steps:
       - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
         with: { persist-credentials: false }
@@ -40,6 +40,9 @@ jobs:
       - name: Install nftables
         if: matrix.suite == 'restore'
         run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends nftables
+      - name: Install Ansible
+        if: matrix.suite == 'rotation'
+        run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends ansible-core
       - name: Install strace
         if: matrix.suite == 'soak' || matrix.suite == 'slow'
         run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends strace

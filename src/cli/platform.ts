@@ -1,5 +1,6 @@
 /** Chooses the platform of the member that a command applies to. Code below src/cli/ never asks where it runs. */
 import { basename, dirname } from 'node:path'
+import type { Restarter } from '../member/plan/restarter.ts'
 import type { Platform } from '../member/platform.ts'
 import type { Remedies } from '../member/remedies.ts'
 import type { MemberDir } from '../member/state/directory.ts'
@@ -19,6 +20,12 @@ export function choosePlatform (memberDir: MemberDir, lastFailure?: ServiceFailu
   if (currentPod !== undefined) return podPlatform(memberDir, currentPod)
   if (isServiceDir(memberDir)) return systemdPlatform(memberDir, lastFailure)
   return processPlatform(memberDir, isNodeMemberDir(memberDir) ? 'run' : 'join')
+}
+
+/** Returns what restarts a member on a host. Few commands need that, so it is loaded on demand. */
+export async function chooseRestarter (platform: Platform, node: string): Promise<Restarter> {
+  if (isServiceDir(platform.memberDir)) return (await import('../platforms/systemd/restart.ts')).SYSTEMD_RESTARTER
+  return (await import('../platforms/process/restart.ts')).processRestarter(platform, node)
 }
 
 /** Returns the remedies for the member in a directory. */

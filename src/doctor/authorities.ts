@@ -42,7 +42,8 @@ export async function checkCas (
     return diagnoseCas(listTrustedCas(cluster, api), nowMs, RENEW_ELSEWHERE)
   }
   const cas = await readMemberCas(platform.memberDir)
-  const loaded = view === undefined ? [] : await readLoadedCas(cluster, view)
+  // A rotation restarts every member in its own time.
+  const loaded = view === undefined || view.rotation.length > 0 ? [] : await readLoadedCas(cluster, view)
   return [...diagnoseCas(cas, nowMs, RENEW_OWN), ...diagnoseLoadedCas(cas, loaded, nowMs, platform.remedies)]
 }
 

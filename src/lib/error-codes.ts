@@ -106,6 +106,8 @@ export const ERROR_CODES = {
   RollbackIncomplete: 'Some changes were not undone',
   RolloutWaiting: 'The quorum still needs this pod',
   ScaledDown: 'The StatefulSet no longer includes this pod',
+  RotationIncomplete: 'A step of the rotation was not confirmed, and must be repeated',
+  RotationRefused: 'The rotation of the CAs cannot take this step',
   ServerRedirected: 'The server responded with a redirect',
   ServerUnavailable: 'The server could not evaluate the dry run',
   ServerUnreachable: 'No server responded',

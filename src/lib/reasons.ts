@@ -16,7 +16,7 @@ export type RetryableReason =
   | 'JoinInProgress' | 'Queued' | 'JoinerUnreachable' | 'Stabilizing' | 'MemberDown' | 'NoQuorum' | 'Alarm'
   | 'EtcdUnreachable' | 'EtcdPermissionDenied' | 'EtcdBusy' | 'Paused' | 'QueueFull' | 'TokenStoreUnavailable'
   | 'ReplacementDelayed' | 'Defragmenting' | 'QuorumUnknown' | 'ClusterUnconfirmed' | 'ExternalLearner'
-  | 'EndpointsDisagree' | 'EtcdVersionUnsupported' | 'UnsafePeerURL' | 'LeaderCertificateExpired'
+  | 'EndpointsDisagree' | 'EtcdVersionUnsupported' | 'UnsafePeerURL' | 'LeaderCertificateExpired' | 'CaRotating'
 
 /** Makes the compiler check that every wait reason has a Retry-After. */
 type RetryableReasons = Readonly<Record<RetryableReason, Required<Reason>>>
@@ -317,6 +317,13 @@ export const REASONS = {
     meaning: 'Admission was paused, usually with `lockkeeper pause`. The error detail gives the reason.',
     retryAfter: 30,
     remediation: 'Wait, or run `lockkeeper resume`.'
+  },
+  CaRotating: {
+    status: 503,
+    title: 'The CAs are being rotated',
+    meaning: 'Nothing is issued or changed on the strength of a token until every member has finished the rotation.',
+    retryAfter: 30,
+    remediation: 'Complete the rotation, as `lockkeeper status` describes. Then create a new token.'
   },
   ClusterUnconfirmed: {
     status: 503,

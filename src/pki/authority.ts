@@ -49,9 +49,23 @@ export function isSignedBy (subject: X509Certificate, issuer: X509Certificate): 
   return subject.issuer === issuer.subject && subject.verify(issuer.publicKey)
 }
 
-/** Returns the PEM intermediates that must accompany this CA's leaf certificates if peers trust only the root. */
+/**
+ * Returns the PEM intermediates that must accompany this CA's leaf certificates if peers trust only the root. If the
+ * bundle has a cross-certificate of the CA, its chain comes first, because OpenSSL tries only one.
+ */
 export function extractIntermediates (bundle: string): string {
-  return buildChain(bundle).filter(cert => !isSignedBy(cert, cert)).join('')
+  const [ca, ...others] = parseBundle(bundle)
+  if (ca === undefined) return ''
+  const cross = others.find(cert => cert.issuer !== ca.issuer && isSameCa(String(cert), String(ca)))
+  const crossChain = cross === undefined ? [] : buildChain([cross, ...others.filter(cert => cert !== cross)].join(''))
+  const intermediates = [...crossChain, ...buildChain(bundle)].filter(cert => !isSignedBy(cert, cert))
+  return [...new Set(intermediates.map(String))].join('')
+}
+
+/** Reports whether a PEM bundle begins with a self-signed certificate. */
+export function isRootCa (bundle: string): boolean {
+  const [ca] = parseBundle(bundle)
+  return ca !== undefined && isSignedBy(ca, ca)
 }
 
 /**

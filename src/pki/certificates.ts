@@ -100,6 +100,41 @@ export async function reissueCa (ca: CertifiedKey, now: Date = new Date()): Prom
   }))
 }
 
+/**
+ * Certifies the key and subject of a CA with another CA. A certificate that carries the result in its chain is valid
+ * for whoever trusts either.
+ * @param caCert a PEM bundle that begins with the CA to certify
+ */
+export async function crossSignCa (caCert: string, signer: CertifiedKey, now: Date = new Date()): Promise<string> {
+  const subject = new X509Certificate(caCert)
+  const issuer = new X509Certificate(signer.cert)
+  const { subjectName, publicKey } = new x509.X509Certificate(new Uint8Array(subject.raw))
+  const [keyId, issuerKeyId] = [subject, issuer].map(subjectKeyId)
+  const extensions: x509.Extension[] = [
+    new x509.BasicConstraintsExtension(true, 0, true),
+    new x509.KeyUsagesExtension(x509.KeyUsageFlags.keyCertSign | x509.KeyUsageFlags.cRLSign, true)
+  ]
+  if (keyId !== undefined) extensions.push(new x509.SubjectKeyIdentifierExtension(keyId))
+  if (issuerKeyId !== undefined) extensions.push(new x509.AuthorityKeyIdentifierExtension(issuerKeyId))
+  const signingKey = await importSigningKey(signer.key)
+  return certificateToPem(await x509.X509CertificateGenerator.create({
+    subject: subjectName,
+    issuer: new x509.X509Certificate(new Uint8Array(issuer.raw)).subjectName,
+    publicKey,
+    signingKey,
+    notBefore: new Date(now.getTime() - CLOCK_SKEW_MS),
+    // Of several certificates for one key, `readPair` takes the one that expires last for the CA.
+    notAfter: new Date(Math.min(Date.parse(subject.validTo), Date.parse(issuer.validTo))),
+    signingAlgorithm: { ...signingKey.algorithm, hash: 'SHA-256' },
+    extensions
+  }))
+}
+
+/** Generates the PEM private key of a leaf certificate. */
+export async function generateLeafKey (): Promise<string> {
+  return privateKeyToPem((await generateKeys()).privateKey)
+}
+
 /** Generates a key pair and issues a certificate for it. */
 export async function issueCertificate (
   ca: CertifiedKey, request: LeafRequest, now: Date = new Date()

@@ -1,7 +1,7 @@
 /** Locally issued leaf certificates, which are stored on disk and reissued when needed. */
 import { createPublicKey } from 'node:crypto'
 import { hostname, networkInterfaces } from 'node:os'
-import { isIssuedBy } from './authority.ts'
+import { chainsTo } from './authority.ts'
 import { issueCertificate, renewalCause, signCertificate } from './certificates.ts'
 import type { CertifiedKey, LeafRequest } from './certificates.ts'
 import { PkiError, readPair, writePair, writePublic } from './files.ts'
@@ -9,29 +9,33 @@ import type { KeyPairPaths } from './files.ts'
 
 /**
  * Returns the certificate on disk, reissuing it first if it is missing, invalid or due for renewal.
+ * @param newKey a PEM key that replaces the one on disk, whatever the state of the certificate
  * @throws PkiError if it cannot be written
  */
-export async function ensureLeaf (files: KeyPairPaths, ca: CertifiedKey, request: LeafRequest): Promise<CertifiedKey> {
+export async function ensureLeaf (
+  files: KeyPairPaths, ca: CertifiedKey, request: LeafRequest, newKey?: string
+): Promise<CertifiedKey> {
   const existing = await readPair(files).catch((error: unknown) => {
     // Unlike a CA, an unusable leaf can safely be replaced.
     if (!(error instanceof PkiError)) throw error
     return undefined
   })
-  if (existing !== undefined && renewalCause(existing, ca.cert, request) === undefined) return existing
-  const key = findReusableKey(existing, ca.cert)
+  const isCurrent = existing !== undefined && renewalCause(existing, ca.cert, request) === undefined
+  if (isCurrent && newKey === undefined) return existing
+  const key = newKey ?? findReusableKey(existing, ca.cert)
   const issued = key === undefined
     ? await issueCertificate(ca, request)
     : { cert: await signCertificate(ca, createPublicKey(key), request), key }
-  await (key === undefined ? writePair(files, issued) : writePublic(files.cert, issued.cert))
+  await (issued.key === existing?.key ? writePublic(files.cert, issued.cert) : writePair(files, issued))
   return issued
 }
 
 /**
- * Returns the key to keep when a certificate is renewed by the same CA. etcd rereads both files at every handshake, and
- * two files cannot be replaced atomically. Keeping the key also makes concurrent renewals safe.
+ * Returns the key to keep when a certificate is renewed under the same CA. etcd rereads both files at every handshake,
+ * and two files cannot be replaced atomically. Keeping the key also makes concurrent renewals safe.
  */
 export function findReusableKey (existing: CertifiedKey | undefined, caCert: string): string | undefined {
-  return existing !== undefined && isIssuedBy(existing.cert, caCert) ? existing.key : undefined
+  return existing !== undefined && chainsTo(existing.cert, caCert) ? existing.key : undefined
 }
 
 /** Returns the subject alternative names for this host: its host name, its addresses and `configured`. */

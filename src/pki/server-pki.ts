@@ -3,6 +3,8 @@
  * joiners a CA that it generated only for its API certificate.
  */
 import { join } from 'node:path'
+import { LockkeeperError } from '../lib/errors.ts'
+import { isSameCa } from './authority.ts'
 import { openCaFiles, NO_CA_FILES } from './ca-files.ts'
 import type { CaFiles } from './ca-files.ts'
 import type { CertifiedKey } from './certificates.ts'
@@ -49,9 +51,18 @@ export async function loadMemberPki ({ etcdCa: etcdFiles, clusterPkiDir }: Membe
     serverCaFile: (clusterCa === undefined ? etcdFiles : clusterFiles).cert,
     etcdCa,
     etcdCaFile: etcdFiles.cert,
-    caFiles,
+    caFiles: {
+      readEtcdCa: async () => requireLoaded(await caFiles.readEtcdCa(), etcdCa),
+      readClusterCa: async () => requireLoaded(await caFiles.readClusterCa(), clusterCa)
+    },
     caKeyFile: etcdFiles.key
   }
+}
+
+/** A server accepts the tokens that the key from its start has sealed. Those must obtain nothing under another CA. */
+function requireLoaded<Ca extends CertifiedKey> (ca: Ca | undefined, loaded: Ca | undefined): Ca | undefined {
+  if (ca === undefined || loaded === undefined || isSameCa(ca.cert, loaded.cert)) return ca
+  throw new LockkeeperError('this server\'s CAs have been replaced since it started', { code: 'CaFilesUnavailable' })
 }
 
 /**

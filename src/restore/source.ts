@@ -25,6 +25,7 @@ import type { MemberDir } from '../member/state/directory.ts'
 import { describeRecency } from '../member/state/foreign-data.ts'
 import { isAdmitted, readMemberFile } from '../member/state/member-file.ts'
 import type { AdmittedMember } from '../member/state/member-file.ts'
+import { withoutRotation } from '../member/state/rotation-file.ts'
 import { EtcdDataError } from '../member/storage/data-file.ts'
 import { readDatabaseSize } from '../member/storage/database.ts'
 import { databasePath, readDataVersion, readOwnPeerUrls, readSnapshotCluster } from '../member/storage/local-member.ts'
@@ -262,7 +263,7 @@ export async function readLocalCluster (memberDir: MemberDir): Promise<LocalClus
     lacksMemberList: ownUrls.length === 0,
     clusterId: member.clusterId,
     ca,
-    cas: { ca, clusterCa },
+    cas: await withoutRotation(memberDir, { ca, clusterCa }),
     leaf: await readPair(memberDir.leafFiles()).catch(ignoreDamage),
     memberLists: [peerUrls],
     peerUrls,

@@ -37,6 +37,10 @@ export interface BackendMember {
   readonly clientUrl: string
   /** Rejects if the member has changed in a way that requires the server to restart. Resolves at shutdown. */
   readonly changed: Promise<void>
+  /** Resolves if the server must load the member's CAs again. */
+  readonly casChanged?: Promise<void>
+  /** Set during a rotation of the CAs. What the server learns of the members until its end must not outlive it. */
+  readonly rotationId?: string | undefined
 }
 
 /** Returns the backend for an etcd that another tool runs (`--etcd-endpoints`). */

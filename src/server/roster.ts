@@ -48,7 +48,7 @@ const parseJson = jsonParser({
 
 /**
  * Saves the roster whenever it changes. It keeps the join record of a member, even if etcd has lost it.
- * @param issuer the PEM CA with which the server signs, if any
+ * @param issuer the PEM CA with which the server signs, if any, or else the ID of the rotation that it is in
  * @returns a function that returns the current roster, or the last known one while etcd has no quorum
  */
 export async function trackRoster (

@@ -51,6 +51,8 @@ const SERVER_FILE = {
     memberDir: TEXT,
     /** True if Lockkeeper bootstrapped the cluster. */
     standalone: BOOLEAN,
+    /** True if the server takes part in a rotation of the CAs. An older version would give the new keys away. */
+    canRotate: BOOLEAN,
     /** Set if tokens are stored in Kubernetes rather than in etcd. */
     kubeconfig: TEXT,
     /** Set if the server runs with --k0s. */

@@ -57,7 +57,7 @@ export async function startServices (context: ServiceContext, options: ServiceOp
   trackTokenUses(views, tokens)
   // Lockkeeper's members report their own flags, and those of k0s are all on the command line.
   if (member === undefined && k0s === undefined) recordLocalFlags(context, views, etcd)
-  const readRoster = await trackRoster(dataDir, views, logger, pki.etcdCa?.cert)
+  const readRoster = await trackRoster(dataDir, views, logger, member?.rotationId ?? pki.etcdCa?.cert)
   repairLostRecords(toAdmissionDeps(connection, createAdmissionLogger(logger, metrics)), views, readRoster)
 
   const cluster = {

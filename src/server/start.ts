@@ -46,6 +46,8 @@ export interface RunningServer {
   readonly etcdFinding: Finding | undefined
   /** See `BackendMember.changed`. Undefined with --etcd-endpoints. */
   readonly memberChanged: Promise<void> | undefined
+  /** See `BackendMember.casChanged`. */
+  readonly casChanged?: Promise<void> | undefined
   /** Responds to held requests and revokes the server's leases within two seconds. */
   close: () => Promise<void>
 }
@@ -67,7 +69,7 @@ export async function startServer (options: ServerOptions): Promise<RunningServe
     const backend = await openBackend(lifecycle)
     const host = chooseAdvertiseHost(flags, backend.member?.peerUrl)
     const context = { ...lifecycle, metrics, host, dataDir: flags.dataDir, settings: backend.settings.current }
-    return { ...await startComponents(context, backend, bindAddress), close }
+    return { ...await startComponents(context, backend, bindAddress), casChanged: backend.member?.casChanged, close }
   } catch (error) {
     await close()
     throw error
@@ -165,6 +167,7 @@ async function saveState (
     overrides: settingsFromFlags(flags),
     memberDir: member?.path,
     standalone: isStandalone,
+    canRotate: member?.casChanged && true,
     kubeconfig: flags.kubeconfig,
     k0s
   })

@@ -27,6 +27,7 @@ import { isRenewalOverdue } from '../pki/validity.ts'
 import type { Validity } from '../pki/validity.ts'
 import { formatCleanup, reportCleanups } from './cleanup.ts'
 import { formatReplacementTime, reportReplacements, secondsLeft } from './replacements.ts'
+import { describeRotation } from './rotation.ts'
 import { describeSlowdown } from './slowdown-messages.ts'
 import { listPublishedSlowdowns } from './slowdowns.ts'
 
@@ -136,7 +137,7 @@ export function collectFindings (
     ...diagnoseExternalLearner(view),
     ...diagnoseBlockedJoiners(view),
     ...diagnoseRecentEvictions(view, nowMs),
-    ...diagnoseCaMismatch(view),
+    ...view.rotation.length > 0 ? [diagnoseRotation(view)] : diagnoseCaMismatch(view),
     ...diagnoseMemberCertificates(view, nowMs)
   )
   if (view.pause !== undefined) {
@@ -500,6 +501,11 @@ function diagnoseRecentEvictions (view: ClusterView, nowMs: number): Finding[] {
       'Fix the cause, then rejoin the node.'
     )
   })
+}
+
+function diagnoseRotation (view: ClusterView): Finding {
+  const { message, remediation } = describeRotation(view)
+  return warningFinding('CaRotating', message, remediation)
 }
 
 function diagnoseCaMismatch ({ replicas }: ClusterView): Finding[] {

@@ -7,8 +7,9 @@ import { rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import t from 'tap'
+import { runPlaybook, writeInventory } from '../support/ansible.ts'
 import { findTestEtcd } from '../support/etcd.ts'
-import { buildExecutable, EXECUTABLE, REPO_ROOT } from '../support/executable.ts'
+import { buildExecutable } from '../support/executable.ts'
 import { bootMachines, waitForVoters } from '../support/machines.ts'
 import type { Machine } from '../support/machines.ts'
 import { temporaryDirectory } from '../support/server.ts'
@@ -28,41 +29,13 @@ t.test('cloud-init accepts the template', async t => {
   await t.resolves(run('cloud-init', ['schema', '--config-file', join(directory, 'member.yaml')]))
 })
 
-/** Writes an inventory whose `ssh` enters the machine instead, unless the file `ssh-NAME.down` exists. */
-async function writeInventory (directory: string, machines: readonly Machine[]): Promise<string> {
-  const lines = ['[etcd]']
-  for (const machine of machines) {
-    const ssh = join(directory, `ssh-${machine.name}`)
-    const enter = `env -i HOME=/root PATH=/usr/local/bin:/usr/sbin:/usr/bin ${machine.enter().join(' ')}`
-    const script = `#!/bin/sh
-      [ ! -e "$0.down" ] || exit 255
-      for command; do :; done
-      exec ${enter} sh -c "$command"\n`
-    await writeFile(ssh, script, { mode: 0o755 })
-    lines.push(`${machine.name} ansible_ssh_executable=${ssh}`)
-  }
-  lines.push('[etcd:vars]', 'ansible_user=root', 'ansible_ssh_transfer_method=piped', 'ansible_pipelining=true')
-  lines.push('ansible_python_interpreter=/usr/bin/python3', `lockkeeper_executable=${EXECUTABLE}`)
-  await writeFile(join(directory, 'hosts'), `${lines.join('\n')}\n`)
-  return join(directory, 'hosts')
-}
-
 t.test('Ansible', async t => {
   const machines = await bootMachines(t, 3) as Machines
   const [first, second, third] = machines
   for (const machine of machines) await machine.copy(await findTestEtcd(), '/usr/bin/etcd')
   const directory = await temporaryDirectory(t)
   const inventory = await writeInventory(directory, machines)
-  /** Returns the number of tasks that changed each host. */
-  async function play (...args: readonly string[]): Promise<number[]> {
-    const playbook = join(REPO_ROOT, 'deploy', 'ansible', 'etcd.yml')
-    // Ansible rejects the nonblocking pipes that Node gives to a child.
-    const script = 'set -o pipefail; ansible-playbook "$@" < /dev/null 2>&1 | cat'
-    const { stdout } = await run('bash', ['-c', script, 'bash', playbook, `--inventory=${inventory}`, ...args], {
-      env: { ...process.env, LC_ALL: 'C.UTF-8' }
-    }).catch((error: unknown) => { throw new Error((error as { readonly stdout: string }).stdout) })
-    return [...stdout.matchAll(/ changed=(\d+)/g)].map(([, count]) => Number(count))
-  }
+  const play = async (...args: readonly string[]): Promise<number[]> => runPlaybook('etcd.yml', inventory, ...args)
   const readStarts = async (): Promise<string[]> =>
     Promise.all(machines.map(async machine => machine.mustRun(`systemctl show --property=InvocationID ${SERVICES}`)))
   const bootstrap = '--extra-vars=lockkeeper_bootstrap=true'

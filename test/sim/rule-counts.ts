@@ -13,6 +13,8 @@ export const EXCLUSIONS: Readonly<Record<string, string>> = {
   'checkLeaderCertificate:': 'simulated members have no certificates',
   'checkCanAddLearner: checkLeaderCertificate': 'simulated members have no certificates',
   'response: LeaderCertificateExpired': 'simulated members have no certificates',
+  'checkAdmissionOpen: mustWait(\'CaRotating': 'simulated members have no certificates',
+  'response: CaRotating': 'simulated members have no certificates',
   'findEvictionCause: \'removal': 'a default message, for a record that was edited by hand',
   'promotionBlocker: `eviction': 'appears only in messages, because the reconciler evicts such a learner first',
   'response: EtcdPermissionDenied': 'the simulated etcd has no authentication',

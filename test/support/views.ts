@@ -109,6 +109,7 @@ export function view (members: readonly ObservedMember[], overrides: Partial<Clu
     successors: [],
     queue: [],
     pause: undefined,
+    rotation: [],
     records: new Map(learners.map(member => [member.id, createAdoptedRecord(member, '')])),
     replicas: [],
     settings: {},

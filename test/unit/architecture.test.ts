@@ -14,7 +14,8 @@ const CORE_LAYERS = [
 /** The parts of `member/`, in the same sense. */
 const MEMBER_LAYERS = [
   'errors.ts', 'events.ts', 'remedies.ts', 'api/', 'storage/', 'state/', 'platform.ts', 'etcd/',
-  'fencing/', 'identity/', 'certificates/', 'backup/', 'sync/', 'election/', 'bootstrap/', 'join/', 'node/', 'plan/'
+  'fencing/', 'identity/', 'certificates/', 'rotation/', 'backup/', 'sync/', 'election/', 'bootstrap/', 'join/',
+  'node/', 'plan/'
 ].map(part => `src/member/${part}`)
 const PLATFORMS = ['systemd/', 'process/', 'kubernetes/', 'library/'].map(platform => `src/platforms/${platform}`)
 /** The core comes first, so it can be read without the rest. */

@@ -344,6 +344,8 @@ export interface ClusterView {
   /** The dead voters whose place a joiner is ready to take. */
   readonly successors: readonly MemberId[]
   readonly pause: Pause | undefined
+  /** The members that take part in a rotation of the CAs. Any etcd client can forge these, so they only delay joins. */
+  readonly rotation: readonly RotationProgress[]
   /** Oldest first. */
   readonly records: ReadonlyMap<MemberId, JoinRecord>
   readonly replicas: readonly ReplicaInfo[]
@@ -352,6 +354,25 @@ export interface ClusterView {
   readonly settingsSource: SettingsDecision
   /** The keys that need a lease and have none. They have no holder, so the other fields omit them. */
   readonly unleasedKeys: ReadonlyArray<Pick<KeyValue, 'key' | 'modRevision'>>
+}
+
+/** How far a member has come in a rotation of the CAs. */
+export interface RotationProgress {
+  readonly memberId: MemberId
+  /** Identifies the rotation. */
+  readonly id: string
+  /** The fingerprint of the new etcd CA. */
+  readonly ca: string
+  /**
+   * - started: it has certificates from the new CA, and trusts the old one too.
+   * - finishing: it is about to trust only the new CA.
+   * - finished: its etcd has restarted with only the new CA.
+   */
+  readonly phase: 'started' | 'finishing' | 'finished'
+  /** The hash of the member's new secret. */
+  readonly secretHash: string
+  /** Authenticates the other fields to whoever has the rotation's token. */
+  readonly mac: string
 }
 
 /** The part of a view that identifies the members and the servers. */

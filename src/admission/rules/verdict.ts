@@ -255,13 +255,14 @@ function checkRunningVoter ({ node }: JoinRequest, { member, isDataLost }: Exist
   return refuse('AlreadyMember', `${node} is already a voter (${hexId(member.id)}) and is running`)
 }
 
-/** Blocks all joiners during quorum loss, a pause or an alarm. */
+/** Blocks all joiners during quorum loss, a pause, a rotation of the CAs or an alarm. */
 function checkAdmissionOpen (view: ClusterView): Wait | undefined {
   const { alarms, pause } = view
   // Under a CORRUPT alarm even reads fail, which would otherwise be reported as quorum loss.
   if (alarms.includes('CORRUPT')) return mustWait('Alarm', 'etcd has an active CORRUPT alarm')
   if (view.stale) return explainStaleView(view)
   if (pause !== undefined) return mustWait('Paused', `admission is paused by ${pause.user}: ${pause.reason}`)
+  if (view.rotation.length > 0) return mustWait('CaRotating', 'the CAs are being rotated')
   if (!alarms.includes('NOSPACE')) return undefined
   return mustWait('Alarm', 'etcd has an active NOSPACE alarm. To clear it, run `lockkeeper defrag` on a member')
 }

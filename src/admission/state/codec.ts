@@ -4,8 +4,8 @@ import { BOOLEAN, FLAT_OBJECT, jsonParser, NUMBER, STRING, STRINGS, UINT64 } fro
 import type { Logger } from '../../lib/logger.ts'
 import { REASON_CODES } from '../../lib/reasons.ts'
 import type {
-  BlockedJoiner, JoinerIdentity, JoinRecord, LockValue, Pause, PendingCleanup, ReplicaInfo, Slowdown, StoredSettings,
-  WaitingReplacement
+  BlockedJoiner, JoinerIdentity, JoinRecord, LockValue, Pause, PendingCleanup, ReplicaInfo, RotationProgress,
+  Slowdown, StoredSettings, WaitingReplacement
 } from '../rules/types.ts'
 
 /** Parses JSON text. Returns undefined for a malformed value. */
@@ -85,6 +85,19 @@ export const parseSuccessor = createParser<{ readonly memberId: MemberId, readon
 /** Parses the value of the pause key. */
 export const parsePause = createParser<Pause>({
   required: { user: STRING, reason: STRING, since: STRING },
+  optional: {}
+})
+
+/** Parses a member's progress in a rotation of the CAs. */
+export const parseRotationProgress = createParser<RotationProgress>({
+  required: {
+    memberId: UINT64,
+    id: STRING,
+    ca: STRING,
+    phase: { enum: ['started', 'finishing', 'finished'] },
+    secretHash: STRING,
+    mac: STRING
+  },
   optional: {}
 })
 

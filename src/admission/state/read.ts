@@ -15,13 +15,14 @@ import { PAUSE_KEY } from './pause.ts'
 import { decodeQueueEntry, QUEUE_PREFIX } from './queue.ts'
 import { decodeJoinRecord, mergeRecords, RECORDS_PREFIX, sortByModRevision } from './records.ts'
 import { REPLICAS_PREFIX } from './replicas.ts'
+import { decodeProgress, ROTATION_PREFIX } from './rotation.ts'
 import { decodeSettings, resolveRecord, SETTINGS_READS } from './stored-settings.ts'
 
 /** The part of the view that is stored under Lockkeeper's prefix. */
 export type StoredState = Pick<
   ClusterView,
   | 'lock' | 'pendingOwner' | 'queue' | 'blockedJoiners' | 'replacements' | 'cleanups' | 'successors' | 'pause'
-  | 'replicas' | 'settings' | 'settingsSource' | 'records' | 'unleasedKeys'
+  | 'rotation' | 'replicas' | 'settings' | 'settingsSource' | 'records' | 'unleasedKeys'
 >
 
 export const EMPTY_STATE: StoredState = {
@@ -33,6 +34,7 @@ export const EMPTY_STATE: StoredState = {
   cleanups: [],
   successors: [],
   pause: undefined,
+  rotation: [],
   replicas: [],
   settings: {},
   settingsSource: { kind: 'unset' },
@@ -60,6 +62,7 @@ export function buildStateReads (lastRevision: bigint): ReadOp[] {
     { op: 'range', prefix: CLEANUPS_PREFIX },
     { op: 'range', prefix: SUCCESSORS_PREFIX },
     { op: 'get', key: PAUSE_KEY },
+    { op: 'range', prefix: ROTATION_PREFIX },
     { op: 'range', prefix: REPLICAS_PREFIX },
     ...SETTINGS_READS,
     { op: 'range', prefix: RECORDS_PREFIX, ...lastRevision > 0n ? { minModRevision: lastRevision + 1n } : {} }
@@ -75,7 +78,7 @@ export function decodeState (
 ): StoredState {
   const [
     lock = [], pendingOwner = [], queue = [], blocked = [], replacements = [], cleanups = [], successors = [],
-    pause = [], replicas = [], settings = [], settingsOrigin = [], records = []
+    pause = [], rotation = [], replicas = [], settings = [], settingsOrigin = [], records = []
   ] = reads.map(pairs => pairs.filter(pair => !lacksLease(pair)))
   const [lockValue = MALFORMED_LOCK] = decode(lock, ({ value }) => parseLockValue(value))
   const [pauseValue = MALFORMED_PAUSE] = decode(pause, ({ value }) => parsePause(value))
@@ -89,6 +92,7 @@ export function decodeState (
     cleanups: decode(cleanups, ({ value }) => parseCleanup(value)),
     successors: decode(successors, ({ value }) => parseSuccessor(value)?.memberId),
     pause: pause[0] && pauseValue,
+    rotation: decode(rotation, decodeProgress).filter(({ memberId }) => members.some(({ id }) => id === memberId)),
     replicas: decode(replicas, ({ value }) => parseReplica(value)),
     ...resolveRecord(settingsRecord, cached.settings),
     records: mergeRecords(cached.records, decode(sortByModRevision(records), decodeJoinRecord), members),

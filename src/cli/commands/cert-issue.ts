@@ -16,7 +16,10 @@ import { COMMAND_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import { readBundleEndpoints, writeClientBundle } from '../../member/certificates/client-bundle.ts'
 import type { ClientBundle, ClientBundleSpec } from '../../member/certificates/client-bundle.ts'
 import { checkEndpointNames, listClientUrls } from '../../member/certificates/endpoints.ts'
+import { chooseClientTrust } from '../../member/rotation/clients.ts'
+import type { ClientTrust } from '../../member/rotation/clients.ts'
 import { validateCa } from '../../pki/authority.ts'
+import { fingerprint } from '../../pki/certificates.ts'
 import { readPair } from '../../pki/files.ts'
 import { certificatesOnly } from '../../pki/pem.ts'
 import { DEFAULT_CERT_TTL_MS } from '../../pki/validity.ts'
@@ -46,7 +49,7 @@ export function issueCommand (): Command {
     .summary('issue a certificate for an etcd client')
     .description('Writes ca.crt, client.crt, client.key and etcdctl.env to a directory, as the owner of that ' +
       'directory. To renew the certificate, run the same command again. Unless etcd\'s ' +
-      'authentication is enabled, the certificate grants full access to the cluster, and it cannot be revoked.')
+      'authentication is enabled, the certificate grants full access to the cluster. Only `rotate-ca` revokes it.')
     .argument('<name>', 'the client\'s name, which becomes the common name and etcd\'s user name')
     .requiredOption('--out <dir>', 'directory to write the files to', path)
     .option('--endpoints <urls>', 'comma-separated URLs at which the client reaches etcd, for etcdctl.env and the ' +
@@ -91,7 +94,8 @@ async function issue (name: string, flags: IssueFlags): Promise<void> {
   const bundle = await asDirectoryOwner(async () => writeClientBundle(directory, spec))
   // The record follows the files, because it clears the warning about the previous certificate.
   const validity = { issuedAtMs: Date.now(), expiresAtMs: Date.parse(bundle.expiresAt) }
-  const recorded = await tryRecord(target, { ...request, ...validity, host: hostname(), directory, endpoints })
+  const ca = cluster.trustsOldCa ? undefined : fingerprint(cluster.ca.cert)
+  const recorded = await tryRecord(target, { ...request, ...validity, host: hostname(), directory, endpoints, ca })
   printResult({ ...bundle, recorded }, flags, formatBundle)
 }
 
@@ -100,7 +104,7 @@ async function withAccessAsNode<T> (target: Target, action: (access: ClusterAcce
   return target.asOwner(async () => withClusterAccess(target, action))
 }
 
-async function readIssuer (access: ClusterAccess): Promise<Pick<ClientBundleSpec, 'ca' | 'trustBundle'>> {
+async function readIssuer (access: ClusterAccess): Promise<Pick<ClientBundleSpec, 'ca'> & ClientTrust> {
   const { etcdCaFile: cert, caKeyFile: key } = access.node ?? {}
   if (access.credentials.ca === undefined) {
     throw new LockkeeperError('cannot issue a certificate: this cluster serves clients without TLS')
@@ -112,7 +116,13 @@ async function readIssuer (access: ClusterAccess): Promise<Pick<ClientBundleSpec
   }
   const error = validateCa(ca.cert, ['client'])
   if (error !== undefined) throw new LockkeeperError(`cannot issue a certificate: ${error}`)
-  return { ca, trustBundle: certificatesOnly(access.credentials.ca.toString()) }
+  const trusted = certificatesOnly(access.credentials.ca.toString())
+  const trust = await chooseClientTrust(access.node?.memberDir, access.connection, trusted)
+  if (trust.trustsOldCa) {
+    printWarning('ca.crt also has the old CA, because some members are not known to have taken part in the rotation. ' +
+      'Run this command again once they have')
+  }
+  return { ca, ...trust }
 }
 
 /** Returns the requested endpoints once they have been checked, or else the voters' client URLs. */

@@ -18,6 +18,7 @@ import { printWarning } from '../output/warnings.ts'
 import type { TargetedFlags } from '../target.ts'
 import { issueCommand } from './cert-issue.ts'
 import { renewCaCommand } from './renew-ca.ts'
+import { rotateCaCommand } from './rotate-ca.ts'
 
 const UNITS_MS = [['d', 86_400_000], ['h', 3_600_000], ['m', 60_000], ['s', 1_000]] as const
 
@@ -35,11 +36,12 @@ interface ForgetFlags extends TargetedFlags, JsonFlag {
 
 /** Creates the `lockkeeper cert` command and its subcommands. */
 export function certCommand (): Command {
-  return new Command('cert').summary('manage client certificates, and renew the CAs')
+  return new Command('cert').summary('manage client certificates, and renew or rotate the CAs')
     .addCommand(issueCommand())
     .addCommand(listCommand())
     .addCommand(forgetCommand())
     .addCommand(renewCaCommand())
+    .addCommand(rotateCaCommand())
 }
 
 function listCommand (): Command {

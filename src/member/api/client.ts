@@ -12,6 +12,8 @@ import { listServers } from '../../tokens/join-token.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
 import { parseCertificate, parseDryRun, parseJoin, parseProblem } from './responses.ts'
 import type { CertificateBody, DryRunBody, JoinBody, ProblemBody } from './responses.ts'
+import { parseRotationGrant, ROTATION_PATH } from './rotation-schemas.ts'
+import type { RotationGrant, RotationRequest } from './rotation-schemas.ts'
 
 const MEMBERS_PATH = '/etcd/members'
 /** Added to the long-poll duration, because the server queries etcd before it responds. */
@@ -115,6 +117,16 @@ export async function postCsr (
   return send(credentials, { method: 'POST', path: '/certificates', payload }, parseCertificate)
 }
 
+/**
+ * Requests the new CAs of a rotation.
+ * @throws ApiConnectionError
+ */
+export async function postRotation (
+  token: JoinToken, payload: RotationRequest
+): Promise<ApiResponse<RotationGrant | undefined>> {
+  return send(token, { method: 'POST', path: ROTATION_PATH, payload }, parseRotationGrant)
+}
+
 /** Formats a response as `Reason: detail`. The detail is truncated and reduced to one line of printable text. */
 export function describeResponse ({ status, problem: { reason, title = '', detail = title } }: ApiResponse): string {
   const line = detail.replace(/[\p{Cc}\p{Cs}\s]+/gu, ' ').trim().slice(0, MAX_DETAIL_LENGTH)
@@ -132,7 +144,7 @@ export function parseRetryAfterMs (header: string | undefined, nowMs: number = D
 interface ApiRequest extends Partial<RequestOptions> {
   readonly method: 'POST' | 'DELETE'
   readonly path: string
-  readonly payload?: JoinRequestBody | CertificateRequestBody
+  readonly payload?: JoinRequestBody | CertificateRequestBody | RotationRequest
 }
 
 const CONNECTION_FAILURES: ReadonlyMap<string, readonly [detail: string, hint: string]> = new Map([

@@ -24,6 +24,7 @@ import type { GrantedCas } from '../state/certificates.ts'
 import { readClusterCache } from '../state/cluster-cache.ts'
 import type { MemberDir } from '../state/directory.ts'
 import { readMemberFile } from '../state/member-file.ts'
+import { withoutRotation } from '../state/rotation-file.ts'
 import { readArchive, writeArchive } from './archive.ts'
 import type { BackupManifest } from './archive.ts'
 import { createGuardedStream } from './disk-guard.ts'
@@ -225,6 +226,6 @@ async function readMemberDir (
   const ca = await files.readEtcdCa() ?? (cert === undefined ? undefined : { cert, key: undefined })
   const { servers } = await readClusterCache(memberDir)
   const notices = await readPublishedNotices(memberDir, member)
-  const cas = { ca, clusterCa: await files.readClusterCa() }
+  const cas = await withoutRotation(memberDir, { ca, clusterCa: await files.readClusterCa() })
   return { standalone: member.standalone === true, servers, notices, cas }
 }

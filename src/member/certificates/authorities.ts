@@ -79,12 +79,17 @@ export function describeCaExpiry (ca: { readonly name: string, readonly cert: st
  * @throws RefusedError with the code `CaNotRenewable`
  */
 export async function renewCas (memberDir: MemberDir, offered: readonly OfferedCa[] | undefined): Promise<void> {
+  if (existsSync(memberDir.rotationFile)) {
+    throw new RefusedError('cannot renew the CA: it is being rotated', {
+      code: 'CaNotRenewable', hint: 'To see what is left to do, run `lockkeeper status`'
+    })
+  }
   const cas = await readMemberCas(memberDir)
   const foreign = findForeignCa(cas, offered ?? [])
   if (foreign !== undefined) {
     throw new RefusedError(`cannot renew the CA: ${foreign.file} has another key or subject than the ` +
       cas.map(formatCa).join(' and the '),
-    { code: 'CaNotRenewable', hint: 'To replace a CA, see "Lock out a compromised host" in docs/backup.md' })
+    { code: 'CaNotRenewable', hint: 'To replace a CA, use `lockkeeper cert rotate-ca`' })
   }
   const renewed: string[] = []
   for (const ca of cas) {
@@ -142,6 +147,8 @@ async function installLaterVersions (memberDir: MemberDir, bundles: readonly str
  * @returns true if etcd now has no older version than this member. That needs quorum only after a renewal.
  */
 export async function syncCas (memberDir: MemberDir, store: Store): Promise<EtcdResult<boolean>> {
+  // The CA files then have the old CAs too, which must not reach a node that has finished.
+  if (existsSync(memberDir.rotationFile)) return ok(false)
   const read = await store.readLocal([{ op: 'get', key: CAS_KEY }], CALL_OPTIONS)
   if (!read.ok) return read
   const pair = read.value.reads[0]?.[0]

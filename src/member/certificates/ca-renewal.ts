@@ -16,8 +16,8 @@ import { findCaBundle, findPair } from '../../pki/discovery.ts'
 import { readFileIfExists } from '../../pki/files.ts'
 import { expiresAfter, isCaRenewalDue, readValidity } from '../../pki/validity.ts'
 
-/** The subjects of the CAs that Lockkeeper generates. */
-const OWN_SUBJECTS = ['CN=etcd-ca', 'CN=kubernetes-ca']
+/** The subjects of the CAs that Lockkeeper generates. A rotation appends its time. */
+const OWN_SUBJECT = /^CN=(?:etcd|kubernetes)-ca(?:@\d+)?$/
 
 /** A CA that a node has. */
 export interface InstalledCa {
@@ -158,7 +158,7 @@ export function findLatestVersion (ca: string, bundle: string): string | undefin
 
 function isOwnCa (cert: string): boolean {
   const ca = new X509Certificate(cert)
-  return OWN_SUBJECTS.includes(ca.subject) && isSignedBy(ca, ca)
+  return OWN_SUBJECT.test(ca.subject) && isSignedBy(ca, ca)
 }
 
 /** Go finds an issuer by the bytes of its subject, and OpenSSL also compares the key identifier, if there is one. */

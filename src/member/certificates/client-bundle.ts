@@ -27,6 +27,8 @@ export interface ClientBundleSpec {
   readonly ca: CertifiedKey
   /** The PEM CA bundle that verifies etcd. */
   readonly trustBundle: string
+  /** Reports whether a rotation has replaced the CA with which a PEM bundle begins. */
+  readonly isRetired?: (bundle: string) => boolean
   readonly endpoints: readonly string[]
   /** Whether the operator chose the endpoints. */
   readonly hasExplicitEndpoints?: boolean
@@ -57,7 +59,8 @@ export async function writeClientBundle (directory: string, spec: ClientBundleSp
   const [oldCa = trustBundle, oldCert] = await Promise.all([caFile, cert].map(readFileIfExists))
   // The key is unreadable if the directory has been given to another user since.
   const hasKey = existsSync(key)
-  const conflict = isSameCa(oldCa, trustBundle) ? findConflict(oldCert, hasKey, spec) : 'ca.crt from a different CA'
+  const isOwnCa = isSameCa(oldCa, trustBundle) || spec.isRetired?.(oldCa) === true
+  const conflict = isOwnCa ? findConflict(oldCert, hasKey, oldCa, spec) : 'ca.crt from a different CA'
   if (conflict !== undefined) {
     throw new UsageError(`cannot write to ${directory}: it contains a ${conflict}`,
       { hint: 'Choose another directory' })
@@ -68,10 +71,11 @@ export async function writeClientBundle (directory: string, spec: ClientBundleSp
       { hint: 'Add --no-common-name, or choose another directory' })
   }
   const issued = await issueClientCertificate(spec)
-  await writePublic(caFile, trustBundle)
   // The certificate comes first. After a power failure, it shows a rerun that it may replace the key.
   await writePublic(cert, issued.cert)
   await writeSecret(key, issued.key)
+  // Until now, the previous CA has shown whose the previous certificate was.
+  await writePublic(caFile, trustBundle)
   const variables = { ENDPOINTS: endpoints.join(','), CACERT: caFile, CERT: cert, KEY: key }
   const lines = Object.entries(variables).map(([suffix, value]) => {
     return `export ETCDCTL_${suffix}='${value.replaceAll('\'', '\'\\\'\'')}'\n`
@@ -102,10 +106,10 @@ export async function issueClientCertificate (
 }
 
 function findConflict (
-  cert: string | undefined, hasKey: boolean, { name, ca }: ClientBundleSpec
+  cert: string | undefined, hasKey: boolean, oldCa: string, { name, ca }: ClientBundleSpec
 ): string | undefined {
   if (cert === undefined) return hasKey ? 'client.key without a certificate' : undefined
-  const isSameClient = parseBundle(cert).length > 0 && isIssuedBy(cert, ca.cert) &&
+  const isSameClient = parseBundle(cert).length > 0 && isIssuedBy(cert, ca.cert + oldCa) &&
     [`CN=${name}`, `O=${name}`].includes(new X509Certificate(cert).subject)
   return isSameClient ? undefined : 'client.crt that was issued to a different client'
 }

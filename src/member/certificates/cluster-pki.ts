@@ -26,17 +26,18 @@ export interface ClusterPki {
  * Generates the keys for a new cluster, without writing any files.
  * @param pkiDir a directory with existing keys to use instead. If it has a single CA, that becomes the etcd CA,
  *   and the cluster CA may be in its subdirectory `cluster`.
+ * @param suffix ends the names of the CAs that are generated
  * @throws UsageError if `pkiDir` has no CA key
  * @throws PkiError if a file in `pkiDir` is unusable
  */
-export async function createClusterPki (pkiDir?: string): Promise<ClusterPki> {
+export async function createClusterPki (pkiDir?: string, suffix = ''): Promise<ClusterPki> {
   const locations = pkiDir === undefined ? undefined : await locateBootstrapCas(pkiDir)
   const saKeyFile = pkiDir === undefined ? undefined : serviceAccountFiles(pkiDir).key
   const saKey = (saKeyFile && await readFileIfExists(saKeyFile)) ?? await generateServiceAccountKey()
   return {
-    etcdCa: await loadCa(locations?.etcd, MEMBER_PROFILE.usages) ?? await createCa('etcd-ca'),
+    etcdCa: await loadCa(locations?.etcd, MEMBER_PROFILE.usages) ?? await createCa(`etcd-ca${suffix}`),
     clusterCa: {
-      ...await loadCa(locations?.cluster, ['server']) ?? await createCa('kubernetes-ca'),
+      ...await loadCa(locations?.cluster, ['server']) ?? await createCa(`kubernetes-ca${suffix}`),
       saKey,
       saPub: derivePublicKey(saKey, saKeyFile)
     }

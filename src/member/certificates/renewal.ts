@@ -29,6 +29,7 @@ import { readClusterCache } from '../state/cluster-cache.ts'
 import type { MemberDir } from '../state/directory.ts'
 import { memberCredentials } from '../state/member-file.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
+import { findPendingLeafKey } from '../state/rotation-file.ts'
 
 /** Signing is retried because a server replica may not yet have seen a member that another replica just admitted. */
 const MAX_SIGN_ATTEMPTS = 5
@@ -146,7 +147,9 @@ async function renewLeaf (
   // A server may override the lifetime, so only an explicit cluster setting shortens a certificate that it signed.
   const hasCaKey = caCert !== undefined && existsSync(caFiles.key)
   const expected = hasCaKey || 'cert-ttl' in settings ? request : { names: request.names }
-  const renewal = await assessRenewal(leafFiles, caCert, primaryNames, expected)
+  const newKey = await findPendingLeafKey(memberDir, port)
+  const assessed = await assessRenewal(leafFiles, caCert, primaryNames, expected)
+  const renewal = newKey === undefined || assessed?.urgency === 'required' ? assessed : ROTATION_RENEWAL
   if (renewal === undefined) return undefined
   if (!hasCaKey && renewal.urgency !== 'required' && trigger === 'startup') return undefined
   if (!hasCaKey && renewal.urgency === 'optional' && trigger === 'periodic' && !isUrgent) return undefined
@@ -154,10 +157,11 @@ async function renewLeaf (
   let result: Result
   try {
     const signer = hasCaKey ? await readPair(caFiles) : undefined
+    const credentials = memberCredentials(member, servers)
     const maxAttempts = member.phase === 'admitted' ? MAX_SIGN_ATTEMPTS : 1
     result = signer === undefined
-      ? await renewThroughServer(memberDir, memberCredentials(member, servers), { ...request, port }, maxAttempts)
-      : { ok: true, ...await ensureLeaf(leafFiles, signer, request) }
+      ? await renewThroughServer(memberDir, credentials, { ...request, port, newKey }, maxAttempts)
+      : { ok: true, ...await ensureLeaf(leafFiles, signer, request, newKey) }
   } catch (error) {
     if (!(error instanceof PkiError)) throw error
     result = { ok: false, message: error.message }
@@ -180,7 +184,7 @@ async function findOmittedNames (certFile: string, names: readonly string[]): Pr
 async function renewThroughServer (
   memberDir: MemberDir,
   credentials: JoinToken | undefined,
-  { names, port }: { readonly names: readonly string[], readonly port: EtcdPort },
+  { names, port, newKey }: Pick<Leaf, 'names' | 'port'> & { readonly newKey: string | undefined },
   maxAttempts: number
 ): Promise<Result> {
   const { cert: caFile } = memberDir.caFiles
@@ -189,12 +193,12 @@ async function renewThroughServer (
   // `assessRenewal` has already reported an unusable key pair.
   const existing = await readPair(leafFiles).catch(() => undefined)
   const existingKey = caCert === undefined ? undefined : findReusableKey(existing, caCert)
-  const { request, key } = await createCsr(names, existingKey)
+  const { request, key } = await createCsr(names, newKey ?? existingKey)
   const result = await requestCertificate(credentials, { request, port }, caCert, maxAttempts)
   if (!result.ok) return result
   const { cert } = result
   if (caCert === undefined) await writePublic(caFile, result.ca)
-  if (existingKey === undefined) await writePair(leafFiles, { cert, key })
+  if (existingKey === undefined || newKey !== undefined) await writePair(leafFiles, { cert, key })
   else await writePublic(leafFiles.cert, cert)
   return { ok: true }
 }
@@ -208,6 +212,8 @@ interface Renewal {
    */
   readonly urgency: 'required' | 'due' | 'optional'
 }
+
+const ROTATION_RENEWAL: Renewal = { urgency: 'due', cause: 'the CAs are being rotated' }
 
 /** Returns undefined if the current certificate does not need renewal. */
 async function assessRenewal (

@@ -76,6 +76,11 @@ export function signRecord (notice: FenceNotice, { peerUrls, servers }: ClusterA
   return { ...record, signature: signFields(listFields(record), caKey) }
 }
 
+/** Reports whether a record was signed with the key of the PEM certificate `caCert`. */
+export function isAuthenticRecord (record: FenceRecord, caCert: string): boolean {
+  return verifyFields(listFields(record), record.signature, caCert)
+}
+
 function listFields ({ notice, peerUrls, servers }: Omit<FenceRecord, 'signature'>): SignedFields {
   return ['lockkeeper fence record v1', notice, peerUrls, servers]
 }
@@ -120,7 +125,7 @@ export async function readFenceState (
     if (record === undefined || key !== FENCES_PREFIX + record.notice.clusterId) return []
     // A cluster that this one defeated may have signed a record against it with the same CA.
     if (record.notice.clusterId === clusterId) return []
-    return verifyFields(listFields(record), record.signature, caCert) ? [record] : []
+    return isAuthenticRecord(record, caCert) ? [record] : []
   })
   const conflicts = refusals.flatMap(({ key, value }): Conflict[] => {
     const rivalId = key.slice(CONFLICTS_PREFIX.length)

@@ -7,7 +7,7 @@ import { readMemberFile } from '../state/member-file.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
 import { readCaCert } from './fence.ts'
 import { readSavedRecords, saveRecords, selectLatest } from './files.ts'
-import { putFenceRecord, readFenceState } from './records.ts'
+import { isAuthenticRecord, putFenceRecord, readFenceState } from './records.ts'
 import type { FenceState } from './records.ts'
 
 /** At default settings, etcd itself fails a read after 7 s. Until then, the cluster is slow, but is serving. */
@@ -32,7 +32,9 @@ export async function syncFenceState (
   const stored = read.value.records
   await saveRecords(memberDir, member, stored).catch(() => undefined)
   const records = selectLatest([...stored, ...await readSavedRecords(memberDir, member)])
-  for (const record of records) if (!stored.includes(record)) await putFenceRecord(store, record)
+  // A record from before a rotation of the CAs would never be read back.
+  const missing = records.filter(record => !stored.includes(record) && isAuthenticRecord(record, caCert))
+  for (const record of missing) await putFenceRecord(store, record)
   return { ...read.value, records }
 }
 

@@ -60,7 +60,12 @@ export async function moveMemberAside (
   // A recorded membership is replaced in place, which needs its name and peer URL.
   const keepsIdentity = (name ?? member.node) === member.node && (peerUrl ?? member.peerUrl) === member.peerUrl
   const endsMembership = member.phase === 'left' || (isLocal && !keepsIdentity)
-  if (!endsMembership) return
+  if (!endsMembership) {
+    // The operator has chosen a token, which may be for a restore that has brought the old CAs back.
+    const { retiredCas, ...kept } = member
+    if (isLocal && retiredCas !== undefined) await writeMemberFile(memberDir, kept)
+    return
+  }
   await writeMemberFile(memberDir, withoutMembership(member))
   if (isAdmitted(member) && member.phase !== 'left') context.onEvent(describeRemainingMember(member))
 }

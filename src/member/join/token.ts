@@ -18,6 +18,7 @@ import { MemberDir } from '../state/directory.ts'
 import { listJoinerNames } from '../state/discovery.ts'
 import { isActive, isEstablished, readMemberFile } from '../state/member-file.ts'
 import type { AdmittedMember, MemberFile } from '../state/member-file.ts'
+import { isRetiredCa } from '../state/rotation-file.ts'
 import type { JoinContext, JoinOptions } from './context.ts'
 import {
   decideServerQuery, decideTokenUse, describeOtherCluster, identifyMember, preferMembers
@@ -89,6 +90,19 @@ function hasSameCa ({ server }: MemberFile, token: JoinToken): boolean {
 async function knowsServers (memberDir: MemberDir, member: MemberFile, token: JoinToken): Promise<boolean> {
   const known = await readKnownServers(memberDir, member)
   return hasSameCa(member, token) && listServers(token).some(url => known.includes(url))
+}
+
+/**
+ * Reads the token, unless a rotation has replaced its CA. Whoever has the old key could pose as its server, and would
+ * get the member's secret.
+ * @throws MemberUsageError in that case, or if there is no valid token
+ */
+export async function readCurrentToken (
+  context: Pick<JoinContext, 'token'>, member: MemberFile | undefined
+): Promise<JoinToken> {
+  const token = await context.token()
+  if (!isRetiredCa(member, token.ca)) return token
+  throw new MemberUsageError('TokenMissing', 'the join token is from before the CAs were rotated')
 }
 
 export interface TokenAssessment {

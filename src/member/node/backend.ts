@@ -15,9 +15,11 @@ import { readBackupStatus } from '../backup/schedule.ts'
 import { readCasIfPresent, requireCasInstalled } from '../certificates/authorities.ts'
 import { createFencingPlugin } from '../fencing/plugin.ts'
 import type { Platform } from '../platform.ts'
+import { openRotation } from '../rotation/plugin.ts'
 import { findMemberCas } from '../state/certificates.ts'
 import { readClusterCache, readSavedSettings } from '../state/cluster-cache.ts'
 import type { MemberDir } from '../state/directory.ts'
+import { updateRotation } from '../state/rotation-file.ts'
 import { requestSync } from '../sync/sync.ts'
 import { createKeyProofRoute } from './key-proof-route.ts'
 import { openLocalMember } from './local-member.ts'
@@ -43,7 +45,10 @@ export async function openMemberBackend (
     await readCasIfPresent(flags.pkiDir).then(async offered => requireCasInstalled(memberDir, offered))
       .catch((error: unknown) => { logger.warn({ event: 'option-ignored' }, errorMessage(error)) })
   }
+  await updateRotation(memberDir)
   const pki = cas === undefined ? await loadServerPki(flags.dataDir, flags.pkiDir, files.ca) : await loadMemberPki(cas)
+  // This comes second. A rotation is on disk before its CAs are, so a server never has those without it.
+  const rotation = await openRotation(memberDir, member, shutdownSignal)
 
   const etcdCa = (await readOptionFile('--etcd-ca', files.ca))?.toString()
   const resolve = (stored: StoredSettings): Settings =>
@@ -56,9 +61,9 @@ export async function openMemberBackend (
     registerBackupMetrics(app.metrics.registry, async () => readBackupStatus(memberDir))
   }]
   if (isStandalone) plugins.push(createFencingPlugin({ memberDir, member, shutdownSignal }))
-  if (isStandalone) plugins.push(createKeyProofRoute(memberDir))
+  if (isStandalone) plugins.push(createKeyProofRoute(memberDir), ...rotation.plugins)
   const access = { endpoints: [endpoint], ...files }
   const savedSettings = await readSavedSettings(memberDir)
-  const served = { path: memberDir.path, peerUrl, clientUrl, changed }
+  const served = { path: memberDir.path, peerUrl, clientUrl, changed, ...rotation.served }
   return { access, pki, settings, savedSettings, isStandalone, plugins, member: served }
 }

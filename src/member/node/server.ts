@@ -6,7 +6,7 @@ import { errorMessage } from '../../lib/errors.ts'
 import { retryUntilOk, waitAtMost } from '../../lib/poll.ts'
 import type { Backend } from '../../server/backend.ts'
 import type { Lifecycle } from '../../server/context.ts'
-import { startServer } from '../../server/start.ts'
+import { startReloadingServer } from '../../server/reload.ts'
 import type { RunningServer } from '../../server/start.ts'
 import type { Platform } from '../platform.ts'
 import { findMemberCas } from '../state/certificates.ts'
@@ -68,7 +68,7 @@ export class NodeServer {
     const flags = { ...this.#options.flags, memberDir: platform.memberDir.path }
     const openBackend = async (lifecycle: Lifecycle): Promise<Backend> => openMemberBackend(lifecycle, () => platform)
     try {
-      return { ok: true, server: await startServer({ flags, logger, startupSignal: signal, openBackend }) }
+      return { ok: true, server: await startReloadingServer({ flags, logger, startupSignal: signal, openBackend }) }
     } catch (error) {
       if (!signal.aborted) logger.error({ event: 'server-failed' }, `cannot start the server: ${errorMessage(error)}`)
       return { ok: false }

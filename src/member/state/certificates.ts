@@ -75,9 +75,10 @@ export async function replaceCas (
   grant: GrantedCas,
   { hasSameClusterId, certDir }: { readonly hasSameClusterId: boolean, readonly certDir?: string | undefined }
 ): Promise<string[]> {
-  const { caFiles, clusterPkiDir } = memberDir
+  const { caFiles, clusterPkiDir, rotationFile } = memberDir
   const operatorCaFile = certDir === undefined ? undefined : findCaBundle(certDir)
-  const etcdCa = await compareEtcdCa(caFiles.cert, grant, operatorCaFile)
+  // The CA file of a member that left during a rotation trusts the old CA too.
+  const etcdCa = existsSync(rotationFile) ? 'other' : await compareEtcdCa(caFiles.cert, grant, operatorCaFile)
   const storedClusterCa = await readFileIfExists(clusterCaFiles(clusterPkiDir).cert)
   const hasOtherClusterCa = storedClusterCa !== undefined && !isSameCa(storedClusterCa, grant.clusterCa?.cert ?? '')
   const isKeyGranted = grant.ca?.key !== undefined
@@ -91,6 +92,7 @@ export async function replaceCas (
   // Otherwise etcd would trust the former cluster's clients. The operator may have put the new CA in the same file.
   const isCertObsolete = etcdCa !== 'same' && existsSync(caFiles.cert)
   if (isCertObsolete) await durable.rename(caFiles.cert, caFiles.cert + suffix)
+  await durable.remove(rotationFile)
   await storeCas(memberDir, grant)
   return oldKeys.map(path => path + suffix)
 }

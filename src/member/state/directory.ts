@@ -39,6 +39,8 @@ export class MemberDir {
   readonly caFiles: KeyPairPaths
   /** The cluster CA, for a server on this host. It exists only if the token granted CA keys. */
   readonly clusterPkiDir: string
+  /** See rotation-file.ts. It exists only during a rotation of the CAs, and has the same keys as the member. */
+  readonly rotationFile: string
 
   constructor (path: string) {
     this.path = path
@@ -48,6 +50,7 @@ export class MemberDir {
     this.exitFile = this.join('last-exit')
     this.caFiles = pairPaths(this.join('pki'), 'ca')
     this.clusterPkiDir = this.join('pki', 'cluster')
+    this.rotationFile = this.join('pki', 'rotation.json')
   }
 
   /** Returns the path of a file or directory inside this one. */

@@ -75,6 +75,8 @@ const MEMBER_FILE = {
     secret: TEXT,
     /** The server URLs and the PEM CA certificate from the member's token. */
     server: { type: 'object', properties: { urls: TEXTS, ca: STRING }, required: ['urls', 'ca'] },
+    /** The fingerprints of the CAs that rotations have replaced. */
+    retiredCas: TEXTS,
     /** The endpoint, on loopback if possible, and PEM file paths for local clients. Set before etcd first starts. */
     etcd: { type: 'object', properties: { endpoint: TEXT, ca: TEXT, cert: TEXT, key: TEXT }, required: ['endpoint'] }
   },

@@ -29,10 +29,12 @@ import { recordQuorum } from '../fencing/files.ts'
 import { syncFenceState } from '../fencing/state.ts'
 import { assessAddresses } from '../identity/address-probe.ts'
 import type { Platform } from '../platform.ts'
+import { settleRotation } from '../rotation/progress.ts'
 import { readSettingsCopy, refreshClusterCache, selectSharedFlags } from '../state/cluster-cache.ts'
 import type { MemberDir } from '../state/directory.ts'
 import { isActive, readMemberFile, writeMemberFile } from '../state/member-file.ts'
 import type { ActiveMember } from '../state/member-file.ts'
+import { updateRotation } from '../state/rotation-file.ts'
 
 /**
  * Holds the time of the next sync, in seconds since the epoch. Any process may renew the certificate, so the schedule
@@ -65,6 +67,8 @@ export interface SyncResult {
  */
 export async function syncMember (platform: Platform): Promise<SyncResult> {
   const { memberDir } = platform
+  // Best effort, because the disk may be full.
+  await updateRotation(memberDir).catch(() => undefined)
   const member = await readMemberFile(memberDir)
   if (!isActive(member)) {
     await scheduleSync(memberDir, SYNC_INTERVAL_MS)
@@ -81,8 +85,9 @@ export async function syncMember (platform: Platform): Promise<SyncResult> {
   const startedAtMs = Date.now()
   let exchange = await syncWithEtcd(memberDir, member)
   const { certificate, renewalError } = await renewIfManaged(platform, member)
-  // etcd may have rejected the previous certificate.
-  const shouldRetry = exchange.etcdError !== undefined && await readCertificates(memberDir) !== previousCertificates
+  // etcd may have rejected the previous certificate, and a rotation reports only new ones.
+  const needsNewCertificates = exchange.etcdError !== undefined || existsSync(memberDir.rotationFile)
+  const shouldRetry = needsNewCertificates && await readCertificates(memberDir) !== previousCertificates
   if (shouldRetry) exchange = await syncWithEtcd(memberDir, member)
 
   // Every start is followed by a sync, as soon as etcd is ready. Best effort, because the disk may be full.
@@ -156,7 +161,10 @@ async function syncWithEtcd (memberDir: MemberDir, member: ActiveMember): Promis
       }
       await syncFenceState(memberDir, member, etcd.store)
       // If this fails, the next sync retries.
-      if (member.standalone === true) await syncCas(memberDir, etcd.store)
+      if (member.standalone === true) {
+        await settleRotation(memberDir, member, etcd).catch(() => undefined)
+        await syncCas(memberDir, etcd.store)
+      }
       const { settingsSource } = refreshed.value
       // If this fails, the copy stays in force, `doctor` reports the loss, and the next sync retries.
       if (settingsSource.kind === 'lost') await repairSettings(etcd.store, settingsSource.version)

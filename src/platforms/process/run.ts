@@ -53,7 +53,7 @@ async function runUntilSuspended (locks: NodeLocks, options: NodeProcessOptions)
 }
 
 async function waitForRestore (locks: NodeLocks, { logger, signal }: NodeOptions): Promise<void> {
-  logger.warn({ event: 'restoring' }, '`lockkeeper restore` has stopped the node; it starts again afterward')
+  logger.warn({ event: 'restoring' }, 'a restore or a CA rotation has stopped the node; it starts again afterward')
   const { clock } = locks
   await clock.sleep(SUSPEND_POLL_MS, signal)
   await pollUntil(async () => !await locks.isLocked(SUSPEND_LOCK), { intervalMs: SUSPEND_POLL_MS, signal, clock })

@@ -1,6 +1,6 @@
 /**
- * Lets `lockkeeper restore` stop the node that `lockkeeper run` is running, without ending that process. In a container
- * it is the main process, and `restore` would end with it.
+ * Lets `restore` or `cert rotate-ca` stop the node that `lockkeeper run` is running, without ending that process. In a
+ * container it is the main process, and the command would end with it.
  *
  * Each side takes its own lock in the node's directory, and then looks at the other's. So at least one sees the other.
  */

@@ -80,8 +80,7 @@ function describeThisHost (): string {
 }
 
 /** Waits for the cluster-wide restart lock, so that installs that run in parallel restart one member at a time. */
-async function acquireRestartLock (deps: AdmissionDeps, context: PlanContext): Promise<RestartLock> {
-  const holder = describeThisHost()
+async function acquireRestartLock (deps: AdmissionDeps, holder: string, context: PlanContext): Promise<RestartLock> {
   await clearStaleLock(deps, holder)
   let hasWaited = false
   let lastResponseMs = deps.clock.now()
@@ -169,8 +168,9 @@ function refuse (problem: string): QuorumRisk {
 /**
  * Returns the guard for a plan that restarts the local member.
  * @param loadOptions loads the options for connecting to that member
+ * @param holder names the member in the lock, if its host may have several
  */
-export function guardRestart (loadOptions: () => Promise<EtcdOptions | undefined>): RestartGuard {
+export function guardRestart (loadOptions: () => Promise<EtcdOptions | undefined>, holder?: string): RestartGuard {
   return async (apply, options) => {
     options.onEvent({ kind: 'step', phase: 'preflight', message: 'check that the cluster can tolerate a restart' })
     const etcd = await loadOptions().catch(() => undefined)
@@ -178,7 +178,7 @@ export function guardRestart (loadOptions: () => Promise<EtcdOptions | undefined
       return apply(assessRestart({ ok: false, message: 'the state file or the certificates are unreadable' }))
     }
     try {
-      await withEtcd(etcd, async connection => withRestartLock(toAdmissionDeps(connection), options, apply))
+      await withEtcd(etcd, async connection => withRestartLock(toAdmissionDeps(connection), options, apply, holder))
     } finally {
       // Best effort: otherwise the lock expires.
       await releaseAtNewEndpoint(etcd, loadOptions).catch(() => undefined)
@@ -198,9 +198,9 @@ async function releaseAtNewEndpoint (
 /** Assesses a restart, and calls `apply` with its risk. Holds the restart lock throughout, except in a dry run. */
 export async function withRestartLock (
   deps: AdmissionDeps, options: PlanContext & { readonly dryRun: boolean },
-  apply: (risk: QuorumRisk | undefined) => Promise<void>
+  apply: (risk: QuorumRisk | undefined) => Promise<void>, holder = describeThisHost()
 ): Promise<void> {
-  const lock = options.dryRun ? {} : await acquireRestartLock(deps, options)
+  const lock = options.dryRun ? {} : await acquireRestartLock(deps, holder, options)
   try {
     await apply(assessRestart(await readProvenCluster(deps, lock), lock, hostAddresses()))
   } finally {

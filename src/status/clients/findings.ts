@@ -6,23 +6,59 @@ import { quoteShellArg } from '../../lib/sanitize.ts'
 import { DEFAULT_CERT_TTL_MS } from '../../pki/validity.ts'
 import { warningFinding } from '../findings.ts'
 import type { Finding } from '../findings.ts'
+import { ROTATION_RUNBOOK } from '../rotation.ts'
 import { readClientRecords } from './records.ts'
-import { assessExpiry, sortByExpiry } from './rules.ts'
+import { assessExpiry, formatClient, listUnrotated, sortByExpiry } from './rules.ts'
 import type { ClientRecord } from './rules.ts'
+
+const REFRESH_INTERVAL_MS = 2_000
 
 export const READ_FAILURE_HINT = 'If etcd is unavailable, try again once it has recovered. If the key is malformed, ' +
   'see "Missing records" in docs/clients.md'
 
-/** Returns a warning for each recorded certificate that is about to expire, or has expired. */
+/** Returns a warning for each recorded certificate that is about to expire, has expired, or is from an old CA. */
 export async function checkClientCertificates (
-  store: Store, { stale }: Pick<ClusterView, 'stale'>, nowMs = Date.now()
+  store: Store, { stale, rotation = [] }: Pick<ClusterView, 'stale'> & Partial<Pick<ClusterView, 'rotation'>>,
+  nowMs = Date.now()
 ): Promise<Finding[]> {
   const read = await readClientRecords(store)
-  if (read.ok) return sortByExpiry(read.records).flatMap(record => diagnoseClient(record, nowMs))
+  if (read.ok) {
+    const records = sortByExpiry(read.records)
+    const unrotated = rotation[0] === undefined ? [] : listUnrotated(records, rotation[0].ca, nowMs)
+    return [...unrotated.map(diagnoseUnrotated), ...records.flatMap(record => diagnoseClient(record, nowMs))]
+  }
   // The outage has a finding of its own.
   if (stale) return []
   const message = `Cannot check the client certificates: ${read.message}.`
   return [warningFinding('CheckIncomplete', message, `${READ_FAILURE_HINT}.`)]
+}
+
+/**
+ * Returns a function that lists the clients that a rotation of the CAs waits for. It never waits for etcd, so its
+ * result is from an earlier call.
+ */
+export function trackUnrotatedClients (store: Store): (view: ClusterView) => readonly Finding[] {
+  let findings: readonly Finding[] = []
+  let dueAtMs = 0
+  async function refresh (view: ClusterView): Promise<void> {
+    dueAtMs = Infinity
+    findings = (await checkClientCertificates(store, view)).filter(({ code }) => code === 'ClientNotReissued')
+    dueAtMs = performance.now() + REFRESH_INTERVAL_MS
+  }
+  return view => {
+    if (view.rotation.length === 0) return []
+    if (performance.now() >= dueAtMs) void refresh(view)
+    return findings
+  }
+}
+
+function diagnoseUnrotated (record: ClientRecord): Finding {
+  return warningFinding(
+    'ClientNotReissued',
+    `The client ${formatClient(record)}, needs a certificate from the new CA.`,
+    'If you recognize it, and every member has taken part, run ' +
+    `\`lockkeeper cert issue ${formatArgs(listIssueArgs(record))}\` on that host. See ${ROTATION_RUNBOOK}.`
+  )
 }
 
 function diagnoseClient (record: ClientRecord, nowMs: number): Finding[] {

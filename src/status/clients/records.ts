@@ -34,7 +34,8 @@ const parseJson = jsonParser({
       expiresAtMs: MILLISECONDS,
       ttlMs: MILLISECONDS,
       hasCommonName: BOOLEAN,
-      endpoints: TEXTS
+      endpoints: TEXTS,
+      ca: TEXT
     },
     required: ['name', 'host', 'directory', 'issuedAtMs', 'expiresAtMs', 'ttlMs', 'hasCommonName']
   }

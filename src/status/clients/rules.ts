@@ -20,6 +20,8 @@ export interface ClientRecord {
   readonly hasCommonName: boolean
   /** Set only if --endpoints was. */
   readonly endpoints?: readonly string[] | undefined
+  /** The fingerprint of the certificate's CA, unless the client was also given the CA that this one replaces. */
+  readonly ca?: string | undefined
 }
 
 /** Selects the records of one name. An undefined field matches any value. */
@@ -37,6 +39,16 @@ export function assessExpiry ({ issuedAtMs, expiresAtMs }: ClientRecord, nowMs: 
   const warningMs = (expiresAtMs - issuedAtMs) * WARNING_FRACTION
   if (nowMs < expiresAtMs - warningMs) return 'valid'
   return nowMs < expiresAtMs ? 'expiring' : 'expired'
+}
+
+/** Lists the clients that still depend on the old CA, given the fingerprint of the new one. */
+export function listUnrotated (records: readonly ClientRecord[], ca: string, nowMs: number): ClientRecord[] {
+  return records.filter(record => record.ca !== ca && assessExpiry(record, nowMs) !== 'expired')
+}
+
+/** Names a client and its files. */
+export function formatClient ({ name, directory, host }: ClientRecord): string {
+  return `${name}, in ${directory} on ${host}`
 }
 
 /** Returns the records with the earliest expiry first. */

@@ -9,6 +9,7 @@ import { hexId } from '../../lib/etcd.ts'
 import { sanitize } from '../../lib/sanitize.ts'
 import { formatSize } from '../../lib/size.ts'
 import { errorFinding } from '../findings.ts'
+import type { Finding } from '../findings.ts'
 import { formatReplacementTime } from '../replacements.ts'
 import { reportAdmission, reportJoins, reportMembers } from '../report.ts'
 import type { ProtectionReport } from '../report.ts'
@@ -32,11 +33,12 @@ export interface Sections {
 
 /** Renders the sections for which a view has current data. In a stale view, only the probes are current. */
 export function renderSections (
-  view: ClusterView, policy: Policy, protection?: ProtectionReport, hasSplitBrain = false
+  view: ClusterView, policy: Policy, protection?: ProtectionReport, hasSplitBrain = false,
+  clientFindings: readonly Finding[] = []
 ): Sections {
   const membership = reportMembers(view)
   const admission = reportAdmission(view, policy, protection)
-  const findings = hasSplitBrain ? [SPLIT_BRAIN, ...admission.findings] : admission.findings
+  const findings = [...hasSplitBrain ? [SPLIT_BRAIN] : [], ...admission.findings, ...clientFindings]
   const probed = {
     summary: renderSummary(view, membership, { ...admission, findings }, protection),
     members: renderQuorumBar(membership) + renderMembers(view, membership)

@@ -36,6 +36,7 @@ import { confirmNetworkAccess, surveyAddresses } from '../preflight/network-acce
 import { findReachablePeerUrl, startChallengeListener } from '../preflight/reachability.ts'
 import type { ChallengeListener } from '../preflight/reachability.ts'
 import { checkCaUsable, findPreflightBlocker } from '../preflight/readiness.ts'
+import { readCurrentToken } from '../token.ts'
 import type { EmptyLocalState } from './inspect.ts'
 
 /** A prospective member that has passed the local checks. */
@@ -239,7 +240,7 @@ async function awaitCandidate (context: JoinContext, local: EmptyLocalState, dea
 
 async function prepareCandidate (context: JoinContext, local: EmptyLocalState): Promise<Candidate> {
   const { previous, dataLost, binary } = local
-  const token = await context.token().catch((cause: unknown) => {
+  const token = await readCurrentToken(context, previous).catch((cause: unknown) => {
     if (dataLost === undefined) throw cause
     throw new MemberUsageError('TokenMissing', `the etcd data of ${previous?.node ?? ''} is missing from ` +
       `${context.memberDir.path}, and rejoining requires a token`, {

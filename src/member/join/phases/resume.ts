@@ -27,7 +27,7 @@ import { readLocalMember } from '../../storage/local-member.ts'
 import type { LocalMember } from '../../storage/local-member.ts'
 import { reconcileAddress } from '../address-change.ts'
 import type { JoinContext } from '../context.ts'
-import { assessToken, reportToken } from '../token.ts'
+import { assessToken, readCurrentToken, reportToken } from '../token.ts'
 
 /** The delay that peers add to a start if they are down. The server and the sync repeat both polls after the start. */
 const POLL_IDLE_MS = 400
@@ -51,7 +51,7 @@ export async function resumeMember (context: JoinContext, previous: AdmittedMemb
   const member = stored !== undefined && isEstablished(memberDir, previous)
     ? withIds(previous, { memberId: stored.id, clusterId: stored.clusterId })
     : previous
-  const token = await context.token().catch(() => undefined)
+  const token = await readCurrentToken(context, previous).catch(() => undefined)
   const withTokenServers = token === undefined
     ? member
     : { ...member, server: { urls: listServers(token), ca: preferRenewed(member.server?.ca, token.ca) } }

@@ -1,0 +1,196 @@
+/** Runs the steps of `cert rotate-ca` on this host's node. */
+import { errorMessage, LockkeeperError, UsageError } from '../lib/errors.ts'
+import type { AsOwner } from '../lib/privileges.ts'
+import type { Result } from '../lib/result.ts'
+import { sanitize } from '../lib/sanitize.ts'
+import { createClusterPki } from '../member/certificates/cluster-pki.ts'
+import { loadMemberOptions } from '../member/etcd/access.ts'
+import type { Plan } from '../member/plan/plan.ts'
+import type { Restarter } from '../member/plan/restarter.ts'
+import { applyStep, verifyStep } from '../member/plan/transaction.ts'
+import { waitUntil } from '../member/plan/wait.ts'
+import type { Platform } from '../member/platform.ts'
+import { checkFinish, checkFinished, distrustOldCas } from '../member/rotation/finish.ts'
+import type { FinishOutcome } from '../member/rotation/finish.ts'
+import {
+  abandonRotation, checkAbandon, confirmStart, createRotation, fetchGrant, joinRotation, refuseRotation,
+  toRotationToken, withMemberEtcd
+} from '../member/rotation/start.ts'
+import { readKnownServers } from '../member/state/cluster-cache.ts'
+import { isActive, readMemberFile } from '../member/state/member-file.ts'
+import type { ActiveMember } from '../member/state/member-file.ts'
+import { readRotation } from '../member/state/rotation-file.ts'
+import type { Rotation } from '../member/state/rotation-file.ts'
+import { fingerprint } from '../pki/certificates.ts'
+import { guardRestart } from '../platforms/systemd/quorum.ts'
+import type { ServerFile } from '../server/server-file.ts'
+import { readLatestClientRecords } from '../status/clients/records.ts'
+import { formatClient, listUnrotated } from '../status/clients/rules.ts'
+import type { ClientRecord } from '../status/clients/rules.ts'
+import { describeRotation, formatMembers, groupByProgress } from '../status/rotation.ts'
+import { encodeJoinToken } from '../tokens/join-token.ts'
+import { confirm } from './confirm.ts'
+import { currentPod } from './current-pod.ts'
+import { runInstaller } from './installer.ts'
+import type { InstallerFlags } from './installer.ts'
+import { readJoinToken } from './operands.ts'
+import { choosePlatform, chooseRestarter } from './platform.ts'
+import { resolveTarget } from './target.ts'
+
+const RERUN_OUTCOME = 'The member\'s files have only the new CAs. Run this command again to finish'
+
+interface NodeFlags {
+  readonly dataDir: string
+}
+
+export interface StartFlags extends NodeFlags {
+  readonly tokenFile?: string
+  readonly pkiDir?: string
+}
+
+export type FinishFlags = NodeFlags & InstallerFlags
+export type AbandonFlags = NodeFlags & Pick<InstallerFlags, 'yes'>
+
+interface RotatingNode {
+  readonly platform: Platform
+  readonly member: ActiveMember
+  readonly server: ServerFile | undefined
+  readonly asOwner: AsOwner
+}
+
+/** @throws UsageError unless this host has a member whose CAs are Lockkeeper's to rotate */
+async function openNode ({ dataDir }: NodeFlags, { keepsRoot = false } = {}): Promise<RotatingNode> {
+  const refuse = (cause: string, hint: string): UsageError =>
+    new UsageError(`cannot rotate the CAs: ${cause}`, { code: 'NotStandalone', hint })
+  if (currentPod !== undefined) {
+    throw refuse('a pod shares them with the Secrets of its release, whose operator must replace them',
+      'Use `lockkeeper restore --new-ca`, which takes an outage')
+  }
+  const { node, asOwner } = await resolveTarget({ dataDir }, { keepsRoot })
+  if (node?.standalone === false) {
+    throw refuse('another tool runs this cluster, and owns them', 'Rotate them with that tool')
+  }
+  const memberDir = node?.memberDir
+  const member = memberDir && await asOwner(async () => readMemberFile(memberDir))
+  if (memberDir === undefined || !isActive(member)) {
+    throw refuse(`no member found in ${dataDir}`, 'Run this command on a node of the cluster, or set --data-dir')
+  }
+  return { platform: choosePlatform(memberDir), member, server: node?.server, asOwner }
+}
+
+function report (...lines: readonly string[]): void {
+  for (const line of lines) process.stderr.write(`${sanitize(line)}\n`)
+}
+
+/** Runs `cert rotate-ca start`. Only the token goes to stdout. */
+export async function start (flags: StartFlags): Promise<void> {
+  const { tokenFile, pkiDir } = flags
+  // Both come before dropping privileges, because the member's user may have no access to the files.
+  const source = tokenFile === undefined
+    ? { pki: await createClusterPki(pkiDir, `@${Math.floor(Date.now() / 1_000)}`) }
+    : { token: await readJoinToken(undefined, tokenFile, new AbortController().signal) }
+  const { platform, member, server } = await openNode(flags)
+  const { memberDir, remedies } = platform
+  if (server !== undefined && server.canRotate !== true) {
+    throw refuseRotation('start the rotation', {
+      summary: 'this node\'s server is an older version', hint: `To upgrade, ${remedies.restartMembers}`
+    })
+  }
+  if (source.token === undefined) {
+    const urls = [server?.url, ...await readKnownServers(memberDir, member)].filter(url => url !== undefined)
+    await createRotation(memberDir, member, source.pki, { isChosen: pkiDir !== undefined, servers: [...new Set(urls)] })
+  } else {
+    await joinRotation(memberDir, member, source.token)
+  }
+  const progress = await confirmStart(platform)
+  const rotation = await readRotation(memberDir)
+  if (progress === undefined || rotation === undefined) throw new LockkeeperError('the rotation has ended meanwhile')
+  if (source.token === undefined) {
+    const token = toRotationToken(rotation)
+    const served = await fetchGrant(token)
+    if (!served.ok) {
+      throw new LockkeeperError('the rotation has started, but no server offers the new CAs', {
+        code: 'RotationIncomplete', evidence: [served.message], hint: `To start the server, ${remedies.startServer}`
+      })
+    }
+    process.stdout.write(`${encodeJoinToken(token)}\n`)
+  }
+  const { message, remediation } = describeRotation(progress)
+  report(message, remediation)
+}
+
+/** Runs `cert rotate-ca abandon`. */
+export async function abandon (flags: AbandonFlags): Promise<void> {
+  const { platform, member } = await openNode(flags)
+  const rotation = await checkAbandon(platform.memberDir, member)
+  if (rotation !== undefined) {
+    const reissued = (await readClients(member)).filter(({ ca }) => ca === fingerprint(rotation.etcd.next.cert))
+    await confirmClients(reissued, 'trust only the new CA, and fail until they get another certificate', flags)
+  }
+  const { started } = groupByProgress(await abandonRotation(platform, member))
+  const remaining = started.length === 0 ? '' : ` Run this command on ${formatMembers(started)} too.`
+  process.stdout.write(`${sanitize(`${member.node} uses the old CAs.${remaining}`)}\n`)
+}
+
+async function readClients (member: ActiveMember): Promise<readonly ClientRecord[]> {
+  const read = await withMemberEtcd(member, async ({ store }) => readLatestClientRecords(store))
+  if (read.ok) return read.records
+  throw new LockkeeperError(`cannot list the clients: ${read.message}`, {
+    runbook: '"Missing records" in docs/clients.md'
+  })
+}
+
+/** @param consequence completes "These clients …" */
+async function confirmClients (
+  clients: readonly ClientRecord[], consequence: string, { yes, dryRun }: Pick<InstallerFlags, 'yes' | 'dryRun'>
+): Promise<void> {
+  if (clients.length === 0) return
+  report(`These clients ${consequence}:`, ...clients.map(client => `  ${formatClient(client)}`))
+  if (dryRun !== true) await confirm('Continue?', yes === true)
+}
+
+/** Runs `cert rotate-ca finish`. */
+export async function finish (flags: FinishFlags): Promise<void> {
+  const selected = await openNode(flags, { keepsRoot: true })
+  const { memberDir } = selected.platform
+  const restarter = await chooseRestarter(selected.platform, selected.member.node)
+  const node = restarter.needsSystemd ? selected : await openNode(flags)
+  const { member, asOwner } = node
+  const rotation = await asOwner(async () => checkFinish(memberDir, member))
+  if (rotation?.phase === 'started') {
+    // Whoever can make the records unreadable must not be able to prevent the lock-out.
+    const clients = await asOwner(async () => readClients(member)).catch(async (error: unknown) => {
+      report(`warning: ${errorMessage(error)}`)
+      await confirm('Does every client have a new certificate?', flags.yes === true || flags.dryRun === true)
+      return []
+    })
+    const unrotated = listUnrotated(clients, fingerprint(rotation.etcd.next.cert), Date.now())
+    await confirmClients(unrotated, 'have no certificate from the new CA, and will lose access', flags)
+  }
+  await runInstaller(flags, async () => planFinish(node, rotation, restarter), restarter)
+}
+
+function planFinish (node: RotatingNode, rotation: Rotation | undefined, restarter: Restarter): Plan {
+  const { platform: { memberDir }, member, asOwner } = node
+  let summary = ''
+  const check = async (): Promise<Result<FinishOutcome>> =>
+    asOwner(async () => checkFinished(memberDir, member))
+      .catch((error: unknown) => ({ ok: false, message: errorMessage(error) }))
+  const verify = verifyStep('confirm that the member trusts only the new CAs', async transaction => {
+    if (rotation !== undefined) transaction.checkpoint(RERUN_OUTCOME)
+    const outcome = await waitUntil(check, transaction)
+    for (const message of outcome.review) transaction.onEvent({ kind: 'progress', message })
+    summary = outcome.summary
+  })
+  const summarize = async (): Promise<string> => summary
+  if (rotation?.phase !== 'started' && rotation?.phase !== 'finishing') return { steps: [verify], summarize }
+
+  const distrust = applyStep('remove the old CAs from the member\'s files', async ({ checkpoint }) => {
+    await asOwner(async () => distrustOldCas(memberDir, member))
+    checkpoint(RERUN_OUTCOME)
+  })
+  const restart = applyStep('restart the member', restarter.restart)
+  const loadOptions = async (): ReturnType<typeof loadMemberOptions> => asOwner(async () => loadMemberOptions(member))
+  const restartGuard = guardRestart(loadOptions, restarter.lockHolder)
+  return { steps: [distrust, restart, verify], restartGuard, summarize }
+}

@@ -1,0 +1,105 @@
+/** Decides the steps of a rotation of the CAs. These are pure functions. */
+import { X509Certificate } from 'node:crypto'
+import type { RotationProgress } from '../../admission/rules/types.ts'
+import type { Message } from '../../lib/message.ts'
+import {
+  buildChain, chainsTo, formatName, maxPathLength, parseBundle, subjectKeyId, validateCa
+} from '../../pki/authority.ts'
+import { isSamePublicKey } from '../../pki/key-types.ts'
+import { formatMembers, groupByProgress } from '../../status/rotation.ts'
+import type { RotationView } from '../../status/rotation.ts'
+import type { Rotation } from '../state/rotation-file.ts'
+
+type Phase = RotationProgress['phase']
+
+const PHASES: readonly Phase[] = ['started', 'finishing', 'finished']
+
+/** A CA and its replacement, as PEM bundles. */
+export interface CaReplacement {
+  readonly old: string
+  readonly next: string
+}
+
+/** Checks that each old CA can cross-sign its replacement, and that no new CA lets an old one in. */
+export function findReplacementBlocker (replacements: readonly CaReplacement[]): Message | undefined {
+  for (const { old, next } of replacements) {
+    const oldCa = new X509Certificate(old)
+    const nextCa = new X509Certificate(next)
+    const name = `"${formatName(oldCa.subject)}"`
+    const invalid = validateCa(old, [])
+    if (invalid !== undefined) return { summary: invalid }
+    const limiting = buildChain(old).find((link, casBelow) => maxPathLength(link) <= casBelow)
+    if (limiting !== undefined) {
+      return {
+        summary: `the path length of "${formatName(limiting.subject)}" forbids cross-signing a new CA`,
+        hint: 'Use `lockkeeper restore --new-ca`, which takes an outage'
+      }
+    }
+    const trusted = replacements.map(replacement => replacement.next).join('')
+    const hasOldKey = parseBundle(trusted).some(({ publicKey }) => isSamePublicKey(publicKey, oldCa.publicKey))
+    if (hasOldKey) return { summary: `--pki-dir has the key of the present CA ${name}`, hint: 'Use new keys' }
+    if (chainsTo(old, trusted)) {
+      return {
+        summary: `--pki-dir has an issuer of the present CA ${name}, whose certificates would stay valid`,
+        hint: 'Leave only the new CA\'s own certificate in its file'
+      }
+    }
+    // OpenSSL could not tell which of the two has issued a certificate.
+    const lacksKeyId = [oldCa, nextCa].some(ca => subjectKeyId(ca) === undefined)
+    if (oldCa.subject === nextCa.subject && lacksKeyId) {
+      return { summary: `both CAs are named ${name}, and one has no key identifier`, hint: 'Use another subject' }
+    }
+  }
+  return undefined
+}
+
+/** Checks that no member would be cut off if this one trusted only the new CA. */
+export function findFinishBlocker (view: RotationView): Message | undefined {
+  const { absent } = groupByProgress(view)
+  if (absent.length === 0) return undefined
+  return {
+    summary: `these members have not taken part: ${formatMembers(absent)}`,
+    hint: 'On each of them, run `lockkeeper cert rotate-ca start --token-file -`'
+  }
+}
+
+/** Checks that every member still trusts the old CA. The progress need not be authentic to count. */
+export function findAbandonBlocker (
+  own: Rotation['phase'] | undefined, { members, rotation }: RotationView
+): Message | undefined {
+  const hint = 'On every member, run `lockkeeper cert rotate-ca finish`'
+  if (own === undefined) return undefined
+  if (own !== 'started') return { summary: 'this member no longer trusts the old CAs', hint }
+  const aheadIds = rotation.filter(({ phase }) => phase !== 'started').map(({ memberId }) => memberId)
+  const ahead = members.filter(({ id }) => aheadIds.includes(id))
+  return ahead.length === 0 ? undefined : { summary: `these members are finishing it: ${formatMembers(ahead)}`, hint }
+}
+
+/** A member's part in a rotation, and the authentic progress in etcd. */
+export interface SettlementFacts {
+  readonly phase: Phase
+  /** The phase in the member's own record. */
+  readonly publishedPhase: Phase | undefined
+  readonly hasRotatedLeaves: boolean
+  readonly hasCaKey: boolean
+  readonly haveAllFinished: boolean
+  /** True if a node has purged what the old keys could have planted. */
+  readonly isPurged: boolean
+}
+
+/**
+ * - publish: write the member's progress.
+ * - purge: delete the tokens, and every member secret from before.
+ * - end: forget the rotation and the old keys.
+ */
+export type Settlement = 'wait' | 'publish' | 'purge' | 'end'
+
+/** Decides what a member does by itself in a rotation. */
+export function decideSettlement (facts: SettlementFacts): Settlement {
+  const { phase, publishedPhase, hasRotatedLeaves, hasCaKey, haveAllFinished, isPurged } = facts
+  if (isPurged) return phase === 'finished' ? 'end' : 'wait'
+  if (!hasRotatedLeaves) return 'wait'
+  // `finishing` is published before it is on disk, and must not be taken back.
+  if (publishedPhase === undefined || PHASES.indexOf(publishedPhase) < PHASES.indexOf(phase)) return 'publish'
+  return phase === 'finished' && haveAllFinished && hasCaKey ? 'purge' : 'wait'
+}

@@ -1,0 +1,26 @@
+import { hostname } from 'node:os'
+import { dirname } from 'node:path'
+import { isLocked } from '../../lib/directory-lock.ts'
+import { handOverLeadership } from '../../member/etcd/handover.ts'
+import type { Restarter } from '../../member/plan/restarter.ts'
+import type { Platform } from '../../member/platform.ts'
+import { RUN_LOCK, Suspension } from './suspension.ts'
+
+/** Returns the restarter of the member `node`. Only `lockkeeper run` restarts its node on request. */
+export function processRestarter ({ memberDir, remedies }: Platform, node: string): Restarter {
+  const nodeDir = dirname(memberDir.path)
+  return {
+    needsSystemd: false,
+    lockDir: nodeDir,
+    lockHolder: `${node} on ${hostname()}`,
+    async restart ({ onEvent, signal }) {
+      if (!await isLocked(nodeDir, RUN_LOCK)) {
+        onEvent({ kind: 'progress', message: `stop the member now, and then ${remedies.start}` })
+        return
+      }
+      await handOverLeadership(memberDir, event => { if (event.kind === 'warning') onEvent(event) })
+      const suspension = new Suspension(nodeDir)
+      await suspension.take(signal).finally(() => { suspension.release() })
+    }
+  }
+}

@@ -1,0 +1,44 @@
+/** Describes the progress of a rotation of the CAs. */
+import { formatMember } from '../admission/rules/quorum.ts'
+import type { RotationProgress } from '../admission/rules/types.ts'
+import type { Member } from '../lib/etcd.ts'
+
+export const ROTATION_RUNBOOK = '"Rotate the CAs" in docs/runbooks.md'
+
+/** The members, and the progress of those that take part. */
+export interface RotationView {
+  readonly members: readonly Member[]
+  readonly rotation: readonly RotationProgress[]
+}
+
+/** Groups the members by the next step that each needs. */
+export function groupByProgress (
+  { members, rotation }: RotationView
+): Record<'absent' | 'started' | 'finished', Member[]> {
+  const findPhase = ({ id }: Member): string | undefined => rotation.find(({ memberId }) => memberId === id)?.phase
+  return {
+    absent: members.filter(member => findPhase(member) === undefined),
+    started: members.filter(member => ['started', 'finishing'].includes(findPhase(member) ?? '')),
+    finished: members.filter(member => findPhase(member) === 'finished')
+  }
+}
+
+/** Lists members in a sentence. */
+export function formatMembers (members: readonly Member[]): string {
+  return members.map(formatMember).join(', ')
+}
+
+/** Says how far each member has come, and what is to be done next. */
+export function describeRotation (view: RotationView): Record<'message' | 'remediation', string> {
+  const { absent, started, finished } = groupByProgress(view)
+  const groups = [['Not started', absent], ['Started', started], ['Finished', finished]] as const
+  const progress = groups.filter(([, members]) => members.length > 0)
+    .map(([label, members]) => `${label}: ${formatMembers(members)}.`)
+  const nextStep = absent.length > 0
+    ? 'On each member that has not started, run `lockkeeper cert rotate-ca start --token-file -`'
+    : 'Once the clients have new certificates, run `lockkeeper cert rotate-ca finish` on every member'
+  return {
+    message: ['The CAs are being rotated, and the old ones still give access.', ...progress].join(' '),
+    remediation: `${nextStep}. See ${ROTATION_RUNBOOK}.`
+  }
+}
