@@ -174,7 +174,7 @@ function planFinish (node: RotatingNode, rotation: Rotation | undefined, restart
   const { platform: { memberDir }, member, asOwner } = node
   let summary = ''
   const check = async (): Promise<Result<FinishOutcome>> =>
-    asOwner(async () => checkFinished(memberDir, member))
+    asOwner(async () => checkFinished(memberDir, member, rotation))
       .catch((error: unknown) => ({ ok: false, message: errorMessage(error) }))
   const verify = verifyStep('confirm that the member trusts only the new CAs', async transaction => {
     if (rotation !== undefined) transaction.checkpoint(RERUN_OUTCOME)

@@ -5,6 +5,7 @@ import type { EtcdConnection } from '../../etcd/connect.ts'
 import { LockkeeperError } from '../../lib/errors.ts'
 import type { Result } from '../../lib/result.ts'
 import { COMMAND_TIMEOUT_MS } from '../../lib/timeouts.ts'
+import { isSameCa } from '../../pki/authority.ts'
 import { formatMembers, groupByProgress } from '../../status/rotation.ts'
 import { readCaCert } from '../fencing/fence.ts'
 import type { MemberDir } from '../state/directory.ts'
@@ -20,8 +21,8 @@ import { sealProgress } from './secrets.ts'
 import { refuseRotation, withMemberEtcd } from './start.ts'
 
 const FINISH = 'finish the rotation'
-const COMPLETE = 'The rotation is complete, and no certificate, token or member secret from before gives access. ' +
-  'Create new tokens for launch templates and monitoring, and take a backup.'
+const COMPLETE = 'The rotation is complete, and no certificate, token or member secret from before gives access.'
+const COMPLETE_EARLIER = 'No rotation is under way. The present CAs are those of one that is complete.'
 /** Any etcd client can create users and roles. */
 const MAX_LISTED = 50
 const MAX_ITEM_LENGTH = 300
@@ -67,7 +68,7 @@ export async function distrustOldCas (memberDir: MemberDir, member: ActiveMember
     // This comes first, so that no other node abandons the rotation while this one is down.
     await publishProgress(etcd, stored, sealProgress(rotation, self.id, 'finishing'))
   })
-  await updateRotation(memberDir, current => ({ ...current, phase: 'finishing' }))
+  await updateRotation(memberDir, current => current.phase === 'started' ? { ...current, phase: 'finishing' } : current)
 }
 
 export interface FinishOutcome {
@@ -77,15 +78,24 @@ export interface FinishOutcome {
   readonly review: readonly string[]
 }
 
-/** Checks once that etcd has the member's last step. If no other member is left, also checks that the purge is done. */
-export async function checkFinished (memberDir: MemberDir, member: ActiveMember): Promise<Result<FinishOutcome>> {
+/**
+ * Checks once that etcd has the member's last step. If no other member is left, also checks that the purge is done.
+ * @param expected the result of {@link checkFinish}
+ */
+export async function checkFinished (
+  memberDir: MemberDir, member: ActiveMember, expected: Rotation | undefined
+): Promise<Result<FinishOutcome>> {
   const rotation = await updateRotation(memberDir)
   if (rotation?.phase === 'finishing') return { ok: false, message: 'etcd has not restarted with the new CAs' }
+  const isAbandoned = expected !== undefined && !isSameCa(await readCaCert(memberDir) ?? '', expected.etcd.next.cert)
+  if (isAbandoned) return { ok: false, message: 'another command has abandoned the rotation' }
   return withMemberEtcd(member, async etcd => {
     // A member that has caught up with the log can tell who else has finished.
     await readProgress(etcd)
     const progress = await settleRotation(memberDir, member, etcd)
-    if (progress === undefined) return { ok: true, summary: COMPLETE, review: await readReview(etcd) }
+    if (progress === undefined) {
+      return { ok: true, summary: expected === undefined ? COMPLETE_EARLIER : COMPLETE, review: await readReview(etcd) }
+    }
     const { absent, started } = groupByProgress(progress)
     const remaining = [...absent, ...started]
     if (findSelf({ members: remaining }, member) !== undefined) {
@@ -111,6 +121,7 @@ async function readReview ({ store, client }: EtcdConnection): Promise<string[]>
     `  settings: ${formatList(settings)}`,
     `  etcd's users: ${formatList(users.ok ? users.value.users : undefined)}`,
     `  etcd's roles: ${formatList(roles.ok ? roles.value.roles : undefined)}`,
+    'Tokens from before are deleted. Create new ones for launch templates and monitoring, and take a backup.',
     'The service account key is unchanged. If Kubernetes uses it, rotate it there.'
   ]
 }

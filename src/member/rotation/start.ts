@@ -40,6 +40,7 @@ import { generateVouchedSecret, proveOldKey } from './secrets.ts'
 const POLLING = { intervalMs: 500, timeoutMs: 30_000 }
 const TLS_FILE_FLAG = /(?:^|-)(?:ca|cert|key)-file$/
 const START = 'start the rotation'
+const ABANDON = 'abandon the rotation'
 const TOKEN_HINT = 'To print the token, run `lockkeeper cert rotate-ca start` on a node that has started'
 
 type OldCas = Record<'etcd' | 'cluster', StoredCa>
@@ -66,7 +67,7 @@ export async function createRotation (
   memberDir: MemberDir, member: ActiveMember, pki: ClusterPki,
   { isChosen, servers }: { readonly isChosen: boolean, readonly servers: readonly string[] }
 ): Promise<void> {
-  const existing = await updateRotation(memberDir)
+  const existing = await findUnderWay(memberDir, member)
   if (existing !== undefined) {
     if (isChosen && !isSameCa(existing.etcd.next.cert, pki.etcdCa.cert)) throw refuseOtherRotation()
     return
@@ -87,6 +88,14 @@ export async function createRotation (
   await begin(memberDir, member, { bearer: formatToken(generateToken()), servers }, old, next)
 }
 
+/** A member without a server learns only at its next sync that the last rotation is complete. */
+async function findUnderWay (memberDir: MemberDir, member: ActiveMember): Promise<Rotation | undefined> {
+  const rotation = await updateRotation(memberDir)
+  if (rotation?.phase !== 'finished') return rotation
+  await withMemberEtcd(member, async etcd => settleRotation(memberDir, member, etcd))
+  return updateRotation(memberDir)
+}
+
 async function crossSign ({ cert, key }: CertifiedKey, signer: StoredCa): Promise<NewCa> {
   if (signer.key === undefined) {
     throw refuseRotation(START, { summary: 'this node does not have the CA keys', hint: 'Start on a node that has' })
@@ -99,7 +108,7 @@ async function crossSign ({ cert, key }: CertifiedKey, signer: StoredCa): Promis
  * @throws RefusedError or LockkeeperError before anything has changed
  */
 export async function joinRotation (memberDir: MemberDir, member: ActiveMember, token: JoinToken): Promise<void> {
-  const existing = await updateRotation(memberDir)
+  const existing = await findUnderWay(memberDir, member)
   if (existing !== undefined) {
     if (existing.bearer !== token.bearer) throw refuseOtherRotation()
     return
@@ -215,7 +224,7 @@ export async function confirmStart (platform: Platform): Promise<StoredProgress 
 export async function checkAbandon (memberDir: MemberDir, member: ActiveMember): Promise<Rotation | undefined> {
   const rotation = await updateRotation(memberDir)
   const blocker = findAbandonBlocker(rotation?.phase, await withMemberEtcd(member, readProgress))
-  if (blocker !== undefined) throw refuseRotation('abandon the rotation', blocker)
+  if (blocker !== undefined) throw refuseRotation(ABANDON, blocker)
   return rotation
 }
 
@@ -227,7 +236,12 @@ export async function checkAbandon (memberDir: MemberDir, member: ActiveMember):
 export async function abandonRotation (platform: Platform, member: ActiveMember): Promise<StoredProgress> {
   const { memberDir } = platform
   await checkAbandon(memberDir, member)
-  await updateRotation(memberDir, current => current.phase === 'started' ? { ...current, phase: 'abandoned' } : current)
+  await updateRotation(memberDir, current => {
+    // `finish` may have run since.
+    const blocker = findAbandonBlocker(current.phase, { members: [], rotation: [] })
+    if (blocker !== undefined) throw refuseRotation(ABANDON, blocker)
+    return { ...current, phase: 'abandoned' }
+  })
   return repeatStep(platform, 'this node has left the rotation, but has not confirmed that', async current => {
     await renewCertificate(platform, current, 'periodic', assessAddresses)
     return withMemberEtcd(current, async etcd => {

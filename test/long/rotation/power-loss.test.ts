@@ -53,7 +53,7 @@ testPowerLoss('rotation', async (t, cuts) => {
     for (const host of cuts.random.oneIn(2) ? machines : machines.toReversed()) await run('finish', host, 'finish')
 
     for (const machine of machines) {
-      assert.match(await machine.mustRun(`${ROTATE} finish`), /The rotation is complete/)
+      assert.match(await machine.mustRun(`${ROTATE} finish`), /is complete/)
       assert.equal(await machine.mustRun('grep -c BEGIN /var/lib/etcd/pki/ca.crt'), '1\n')
       const { code } = await machine.run(`${ETCDCTL} --cert=etcd.crt --key=etcd.key get w/0`)
       assert.notEqual(code, 0, `${machine.name} accepts its old certificate`)

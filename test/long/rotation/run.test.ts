@@ -161,7 +161,7 @@ await t.test('a rotation locks out the old keys, also on a member that was down'
   t.same(await listServing(await readClient()), ALL)
   t.same(JSON.parse(await mustRun(on(first, 'token', 'list', '--json'))), [])
   t.same(await listFindings(second), [])
-  t.match(await rotate(first, 'finish'), { code: 0, stdout: 'Already up to date' })
+  t.match(await rotate(first, 'finish'), { code: 0, stdout: 'No rotation is under way' })
   t.match(await rotate(second, 'start', `--token-file=${tokenFile}`), { code: 3 })
 })
 
