@@ -63,6 +63,8 @@ async function erase (memberDir: MemberDir): Promise<EraseDecision> {
 
   // A member that was removed while it was down must not try to start without its keys.
   if (member.phase !== 'left') await writeMemberFile(memberDir, { ...member, phase: 'left' })
+  // The keys would be written again from this file.
+  await durable.remove(memberDir.rotationFile)
   // This key goes first, because a server starts only with it.
   await durable.remove(memberDir.caFiles.key)
   await durable.removeTree(memberDir.clusterPkiDir)

@@ -39,7 +39,7 @@ export function decideErase ({ member, hasCaKeys, statement }: EraseFacts): Eras
 
 /** Says in one line that a removal revokes nothing. */
 export function describeLastingAccess (isStandalone: boolean): string {
-  const remedy = isStandalone ? 'the CAs are replaced' : 'etcd\'s CA is replaced'
+  const remedy = isStandalone ? '`lockkeeper cert rotate-ca` has replaced the CAs' : 'etcd\'s CA is replaced'
   return `The host, and any copy of its keys, keeps its access to etcd until ${remedy}. ` +
     'See "Removed members" in docs/security.md.'
 }

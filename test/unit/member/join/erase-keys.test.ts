@@ -78,7 +78,8 @@ t.test('the files are erased only after an authentic proof', async t => {
   const memberDir = await createHost(t, { ...LEFT, phase: 'joined', server: { urls: [], ca: ca.cert } })
   const servers = [`https://127.0.0.1:${(server.address() as AddressInfo).port}`]
   await writeClusterCache(memberDir, { settings: {}, servers })
-  const files = [memberDir.caFiles.key, memberDir.clusterPkiDir, memberDir.leafFiles().key]
+  await writeSecret(memberDir.rotationFile, '')
+  const files = [memberDir.rotationFile, memberDir.caFiles.key, memberDir.clusterPkiDir, memberDir.leafFiles().key]
 
   t.match(await eraseKeysAfterLeaving(memberDir), [/^Kept/, /keeps its access/])
   t.same(files.filter(existsSync), files)
