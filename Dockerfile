@@ -6,7 +6,7 @@ FROM quay.io/coreos/etcd:${ETCD_TAG} AS etcd
 FROM node:${NODE_TAG} AS build
 WORKDIR /app
 COPY package.json package-lock.json .npmrc ./
-RUN npm ci
+RUN npm ci --ignore-scripts
 COPY . .
 RUN node --import tsx scripts/executable.ts $(node --print process.arch)
 WORKDIR /image

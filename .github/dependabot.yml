@@ -1,7 +1,7 @@
 version: 2
 updates:
   - package-ecosystem: npm
-    directories: [/, /test/mutation]
+    directories: [/, /test/mutation, /test/long/library/linters]
     schedule: { interval: weekly }
     cooldown: { default-days: 7 }
     groups:

@@ -6,8 +6,8 @@ import { dirname, join, relative } from 'node:path'
 import protobuf from 'protobufjs'
 import { sync as writeFileAtomicSync } from 'write-file-atomic'
 
-const ROOT = join(import.meta.dirname, '..')
-const DIST = join(ROOT, 'dist')
+export const ROOT = join(import.meta.dirname, '..')
+export const DIST = join(ROOT, 'dist')
 
 /** Returns etcd3's rpc.proto as JSON. */
 function readEtcdSchema (): protobuf.INamespace {
@@ -32,7 +32,8 @@ const inlineAssets: Plugin = {
   }
 }
 
-const options = {
+/** The options of every bundle. */
+export const options = {
   absWorkingDir: ROOT,
   write: false,
   bundle: true,
@@ -122,7 +123,7 @@ export function formatLicenses (packages: readonly Package[]): string {
 /**
  * Writes atomically, because a running server may load a chunk at any time. Old chunks are kept for the same reason.
  */
-function writeIfChanged (path: string, contents: Buffer, mode: number): void {
+export function writeIfChanged (path: string, contents: Buffer, mode: number): void {
   try {
     if (readFileSync(path).equals(contents)) return
   } catch {

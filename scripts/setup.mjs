@@ -5,23 +5,30 @@
 import { spawnSync } from 'node:child_process'
 import { existsSync, statSync, symlinkSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
+import { undoGlobalLink } from './global-link.mjs'
 
 process.chdir(fileURLToPath(new URL('..', import.meta.url)))
 
-const event = process.env['npm_lifecycle_event']
+const event = process.env['npm_lifecycle_event'] ?? ''
 /** These scripts only build, so they work without etcd. */
-const isBuildOnly = event === 'preexecutable' || event === 'prebundle' || event === 'prepack'
+const isBuildOnly = ['preexecutable', 'prebundle', 'prepack', 'prepare'].includes(event)
+/** The others need only the command, and start sooner without the library. */
+const needsLibrary = ['build', 'prepack', 'prepare'].includes(event)
 if (process.platform !== 'linux' && !isBuildOnly) {
   console.error('setup: Lockkeeper needs Linux. On this system, use Docker Compose; see "Install" in README.md')
   process.exit(1)
 }
 
+if (event === 'prepare') undoGlobalLink()
+
 /** npm writes this file last, so it is missing after an interrupted installation. */
 const installed = statSync('node_modules/.package-lock.json', { throwIfNoEntry: false })
 if (installed === undefined || installed.mtimeMs < statSync('package-lock.json').mtimeMs) {
   console.error('setup: Installing packages (npm ci)')
+  // `prepare` would run this script again, and no dependency needs its own. A global installation passes on its mode.
+  const args = ['ci', '--include=dev', '--ignore-scripts', '--no-global', '--location=project', '--loglevel=error']
   // All output goes to stderr: stdout belongs to the program that npm starts next.
-  const { status, error } = spawnSync('npm', ['ci', '--include=dev', '--loglevel=error'], { stdio: ['ignore', 2, 2] })
+  const { status, error } = spawnSync('npm', args, { stdio: ['ignore', 2, 2] })
   if (error !== undefined) console.error(`setup: cannot run npm: ${error.message}`)
   if (status !== 0) process.exit(1)
 }
@@ -30,6 +37,7 @@ const { register } = await import('tsx/esm/api')
 register()
 const { bundle } = await import('./bundle.ts')
 await bundle()
+if (needsLibrary) await (await import('./library.ts')).bundleLibrary()
 // For `npx lockkeeper`: npm links the commands of the dependencies, but not the project's own.
 if (!existsSync('node_modules/.bin/lockkeeper')) symlinkSync('../../dist/lockkeeper.js', 'node_modules/.bin/lockkeeper')
 

@@ -62,7 +62,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        suite: [attached, autoscaling, balancer, commands, compose, docs, doctor, executable, exploration, generated-client, hosts, install, join-api, joiner, k0s-api, nodes, operator, pki, pre-shared, privileges, provisioning, readme, rejoin, standalone]
+        suite: [attached, autoscaling, balancer, commands, compose, docs, doctor, executable, exploration, generated-client, hosts, install, join-api, joiner, k0s-api, library, nodes, operator, pki, pre-shared, privileges, provisioning, readme, rejoin, standalone]
     steps:
       - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
         with: { persist-credentials: false }

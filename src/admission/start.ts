@@ -1,6 +1,7 @@
 /** Wires together the view cache, reconciler and gatekeeper of one server replica. */
 import { coalesceReads } from '../lib/coalesce.ts'
 import type { EtcdResult, MemberId } from '../lib/etcd.ts'
+import { waitAtMost } from '../lib/poll.ts'
 import { PROBE_TIMEOUT_MS } from '../lib/timeouts.ts'
 import { startCleanup } from './cleanup.ts'
 import type { AdmissionContext } from './context.ts'
@@ -21,6 +22,11 @@ import type { LocalKnowledge, ViewCache } from './view.ts'
 const OUTAGE_LOG_INTERVAL_MS = 60_000
 /** As often as a server polls while joiners are queued. */
 const THROTTLED_REFRESH_INTERVAL_MS = 1_000
+
+export interface StartOptions extends LocalKnowledge {
+  /** Limits the wait for the initial refresh. Until that ends, etcd counts as unavailable. */
+  readonly startupWaitMs?: number | undefined
+}
 
 export interface AdmissionService {
   readonly gatekeeper: Gatekeeper
@@ -47,7 +53,7 @@ export interface AdmissionService {
  * @param replica identifies this server to the other replicas. Its ID must be different on every start.
  */
 export async function startAdmission (
-  deps: AdmissionDeps, policy: () => Policy, replica: ReplicaInfo, known: LocalKnowledge = {}
+  deps: AdmissionDeps, policy: () => Policy, replica: ReplicaInfo, { startupWaitMs, ...known }: StartOptions = {}
 ): Promise<AdmissionService> {
   const views = startViewCache(deps, known)
   const context: AdmissionContext = { deps, views, policy, replicaId: replica.id }
@@ -58,7 +64,7 @@ export async function startAdmission (
   const cleanup = startCleanup(context)
   const gatekeeper = createGatekeeper(context, reconciler, createQueue(deps, policy, replica.id))
   const closed = new AbortController()
-  await views.refresh()
+  await (startupWaitMs === undefined ? views.refresh() : waitAtMost(startupWaitMs, views.refresh()))
   return {
     gatekeeper,
     views,

@@ -2,7 +2,7 @@
 import { randomUUID } from 'node:crypto'
 import type { ReplicaInfo } from '../admission/rules/types.ts'
 import { startAdmission } from '../admission/start.ts'
-import type { AdmissionService } from '../admission/start.ts'
+import type { AdmissionService, StartOptions } from '../admission/start.ts'
 import { toAdmissionDeps } from '../etcd/connect.ts'
 import { createSettingsCompleter } from '../etcd/local/shared-flags.ts'
 import { systemClock } from '../lib/clock.ts'
@@ -11,7 +11,7 @@ import { waitAtMost } from '../lib/poll.ts'
 import { VERSION } from '../lib/version.ts'
 import { readFileIfExists } from '../pki/files.ts'
 import type { Services } from '../plugins/services.ts'
-import { openTokenStore } from '../tokens/open.ts'
+import { createEtcdTokenStore } from '../tokens/etcd-store.ts'
 import type { TokenStore } from '../tokens/store.ts'
 import { trackTokenUses } from '../tokens/uses.ts'
 import { createAdmissionLogger } from './admission-logger.ts'
@@ -30,9 +30,10 @@ import { monitorSlowdowns } from './slowdown-monitor.ts'
 /** Must fit within the two-second shutdown timeout. Leases that are not revoked in time simply expire. */
 const ADMISSION_CLOSE_TIMEOUT_MS = 500
 
-export interface ServiceOptions extends EtcdSource, Pick<Backend, 'settings' | 'savedSettings'> {
-  /** If set, tokens are stored in this Kubernetes cluster instead of etcd. */
-  readonly kubeconfig?: string | undefined
+export interface ServiceOptions
+  extends EtcdSource, Pick<Backend, 'settings' | 'savedSettings'>, Pick<StartOptions, 'startupWaitMs'> {
+  /** Set if tokens are not stored in etcd. */
+  readonly openTokenStore?: (() => TokenStore) | undefined
   /** How the other servers and `lockkeeper status` see this one. */
   readonly replica: Pick<ReplicaInfo, 'address' | 'caFingerprint'>
 }
@@ -73,11 +74,10 @@ export async function startServices (context: ServiceContext, options: ServiceOp
 }
 
 async function openTokens (
-  { logger, onClose }: ServiceContext, { kubeconfig, pki: { caKeyFile } }: ServiceOptions, store: Store
+  { logger, onClose }: ServiceContext, { openTokenStore, pki: { caKeyFile } }: ServiceOptions, store: Store
 ): Promise<TokenStore> {
   const caKey = caKeyFile === undefined ? undefined : await readFileIfExists(caKeyFile)
-  const tokenLocation = kubeconfig === undefined ? { store, caKey } : { kubeconfig }
-  const tokens = openTokenStore(tokenLocation, systemClock, logger)
+  const tokens = openTokenStore?.() ?? createEtcdTokenStore(store, systemClock, logger, caKey)
   onClose(tokens.close)
   return tokens
 }
@@ -85,13 +85,14 @@ async function openTokens (
 /** Starts the admission service. Its `close` is idempotent, and has a timeout. */
 async function openAdmission (
   context: ServiceContext,
-  { pki, settings, savedSettings, member, k0s, replica }: ServiceOptions,
+  { pki, settings, savedSettings, member, k0s, replica, startupWaitMs }: ServiceOptions,
   { connection, checkIssuer }: ServerEtcd
 ): Promise<AdmissionService> {
   const { dataDir, logger, metrics, onClose } = context
   const deps = toAdmissionDeps(connection, createAdmissionLogger(logger, metrics))
   const identity = { ...replica, id: randomUUID(), version: VERSION }
-  const admission = await startAdmission(deps, settings.policy, identity, { savedSettings, isK0s: k0s !== undefined })
+  const startOptions = { savedSettings, isK0s: k0s !== undefined, startupWaitMs }
+  const admission = await startAdmission(deps, settings.policy, identity, startOptions)
   let closed: Promise<void> | undefined
   const close = async (): Promise<void> => {
     await (closed ??= waitAtMost(ADMISSION_CLOSE_TIMEOUT_MS, admission.close()))

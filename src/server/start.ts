@@ -7,6 +7,7 @@ import { requireBothOrNeither } from '../config/etcd-access.ts'
 import { settingsFromFlags } from '../config/options.ts'
 import type { ServeFlags } from '../config/options.ts'
 import { readCredentials } from '../etcd/client/credentials.ts'
+import { systemClock } from '../lib/clock.ts'
 import type { Member } from '../lib/etcd.ts'
 import { formatUrl } from '../lib/net.ts'
 import type { Result } from '../lib/result.ts'
@@ -16,6 +17,7 @@ import { diagnoseEtcdVersion, errorFinding, unavailableFinding } from '../status
 import type { Finding } from '../status/findings.ts'
 import { createMetrics } from '../status/metrics.ts'
 import { encodeJoinToken } from '../tokens/join-token.ts'
+import { openTokenStore } from '../tokens/open.ts'
 import { listServerUrls, toJoinToken } from '../tokens/servers.ts'
 import type { TokenSpec } from '../tokens/store.ts'
 import { checkListenAddress, chooseAdvertiseHost } from './address.ts'
@@ -81,7 +83,7 @@ async function startComponents (
 ): Promise<Omit<RunningServer, 'close'>> {
   const { flags, logger, metrics, host, onClose } = context
   const { access, member, isStandalone, pki, settings, plugins } = backend
-  const { listen, hold: holdMs, trustProxy = [] } = flags
+  const { listen, kubeconfig, hold: holdMs, trustProxy = [] } = flags
   const { tls, anchor } = await loadApiTls(context, pki)
   const peer = requireBothOrNeither(['--etcd-peer-cert', flags.etcdPeerCert], ['--etcd-peer-key', flags.etcdPeerKey])
 
@@ -93,7 +95,7 @@ async function startComponents (
     ...backend,
     endpoints: access.endpoints,
     loadCredentials: async () => readCredentials(access, peer),
-    kubeconfig: flags.kubeconfig,
+    openTokenStore: kubeconfig === undefined ? undefined : () => openTokenStore({ kubeconfig }, systemClock, logger),
     replica
   })
   const { admission, tokens } = services

@@ -1,6 +1,7 @@
 /**
  * What the join API promises, clause by clause, over HTTPS against three real etcd voters and two servers.
- * `npm run test:long compose` runs this file through the load balancer of docker-compose.yml. Any 500 fails it.
+ * `npm run test:long compose` runs this file through the load balancer of docker-compose.yml, and
+ * `npm run test:long library/join-api` against the plugin in a foreign application. Any 500 fails it.
  */
 import type { IKeyValue } from 'etcd3'
 import t from 'tap'
@@ -8,7 +9,7 @@ import type { Test } from 'tap'
 import type { LockValue } from '../../src/admission/rules/types.ts'
 import type { JoinResponse } from '../../src/api/schemas.ts'
 import { startCompose } from '../support/compose.ts'
-import { startProcesses } from '../support/deployment.ts'
+import { startPlugins, startProcesses } from '../support/deployment.ts'
 import type { Controller } from '../support/deployment.ts'
 import type { RawClient } from '../support/raw-client.ts'
 import { MEMBERS_PATH } from '../support/server.ts'
@@ -23,7 +24,8 @@ const RACE_COUNT = 10
 const RETRY_AFTER = { 'retry-after': /^[1-9]\d*$/ }
 const WAITING = { status: 503, headers: RETRY_AFTER }
 
-const start = process.env['TEST_DEPLOYMENT'] === 'compose' ? startCompose : startProcesses
+const DEPLOYMENTS = { processes: startProcesses, compose: startCompose, plugin: startPlugins }
+const start = DEPLOYMENTS[(process.env['TEST_DEPLOYMENT'] ?? 'processes') as keyof typeof DEPLOYMENTS]
 
 /** Repeats a request until two consecutive responses match, because the two servers take turns. */
 async function untilResponse (pattern: RegExp, send: () => Promise<HttpResponse>): Promise<HttpResponse> {

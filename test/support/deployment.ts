@@ -1,15 +1,21 @@
 /** Three etcd voters and two servers, as in docker-compose.yml, but as local processes. */
 import { Agent } from 'node:https'
+import { createCa, issueCertificate } from '../../src/pki/certificates.ts'
+import { pairPaths } from '../../src/pki/discovery.ts'
+import { writePair } from '../../src/pki/files.ts'
 import { decodeJoinToken } from '../../src/tokens/join-token.ts'
 import type { JoinToken } from '../../src/tokens/join-token.ts'
 import { startCluster, startMember } from './etcd.ts'
 import type { Teardown } from './etcd.ts'
+import { PREFIX } from './foreign-app.ts'
 import { freeUrl } from './free-url.ts'
 import { K0S_HEADERS } from './k0s-headers.ts'
 import { createRawClient } from './raw-client.ts'
 import type { RawClient } from './raw-client.ts'
-import { createJoinToken, sendRequest, startServer } from './server.ts'
-import type { HttpResponse } from './server.ts'
+import {
+  createBearerToken, createJoinToken, lockkeeper, sendRequest, startProcess, startServer, temporaryDirectory
+} from './server.ts'
+import type { Command, HttpResponse } from './server.ts'
 
 export interface Controller {
   readonly node: string
@@ -41,13 +47,55 @@ export interface DeploymentOptions {
   readonly maxMembers: number
 }
 
+/** A server that is running, and a token that leads to it. */
+interface Replica extends Pick<Command, 'stop'> {
+  readonly token: JoinToken
+  readonly restart: () => Promise<Replica>
+}
+
+type ReplicaStarter = (t: Teardown, endpoints: readonly string[], options: DeploymentOptions) => Promise<Replica>
+
 /** Starts the processes, which are stopped at teardown. */
-export async function startProcesses (t: Teardown, { maxMembers }: DeploymentOptions): Promise<Deployment> {
-  const { first, members, endpoints } = await startCluster(t, { size: 3 })
+export async function startProcesses (t: Teardown, options: DeploymentOptions): Promise<Deployment> {
+  return startDeployment(t, options, startOwnServer)
+}
+
+/** Like {@link startProcesses}, but each server is a foreign application with `lockkeeper/fastify`. */
+export async function startPlugins (t: Teardown, options: DeploymentOptions): Promise<Deployment> {
+  return startDeployment(t, options, startForeignServer)
+}
+
+const startOwnServer: ReplicaStarter = async (t, endpoints, { maxMembers }) => {
   const flags = [`--etcd-endpoints=${endpoints.join(',')}`, `--max-members=${maxMembers}`]
-  let servers = await Promise.all([startServer(t, { flags }), startServer(t, { flags })])
-  const tokens = await Promise.all(servers.map(async server => requireJoinToken(await createJoinToken(server))))
-  const restart = async (index: 0 | 1) => startServer(t, { ...servers[index], flags })
+  const server = await startServer(t, { flags })
+  const token = requireJoinToken(await createJoinToken(server))
+  const restart = async (): Promise<Replica> => ({ ...await startServer(t, { ...server, flags }), token, restart })
+  return { ...server, token, restart }
+}
+
+const startForeignServer: ReplicaStarter = async (t, endpoints, { maxMembers }) => {
+  const dataDir = await temporaryDirectory(t)
+  const access = `--etcd-endpoints=${endpoints.join(',')}`
+  await lockkeeper('settings', 'set', `max-members=${maxMembers}`, access, `--data-dir=${dataDir}`)
+  const ca = await createCa('their-ca')
+  const files = pairPaths(dataDir, 'api')
+  await writePair(files, await issueCertificate(ca, { commonName: 'api', names: ['127.0.0.1'], usages: ['server'] }))
+  const url = await freeUrl('https')
+  const token = { server: url + PREFIX, ca: ca.cert, bearer: await createBearerToken({ dataDir }, access) }
+  const node = [process.execPath, `--import=${import.meta.dirname}/loader.mjs`]
+  const args = [`${import.meta.dirname}/foreign-server.ts`, new URL(url).port, files.cert, files.key, ...endpoints]
+  async function restart (): Promise<Replica> {
+    const server = startProcess(t, [...node, ...args], { NODE_OPTIONS: '' }, 'SIGTERM')
+    await server.waitForLog({ event: 'ready' })
+    return { ...server, token, restart }
+  }
+  return restart()
+}
+
+async function startDeployment (t: Teardown, options: DeploymentOptions, start: ReplicaStarter): Promise<Deployment> {
+  const { first, members, endpoints } = await startCluster(t, { size: 3 })
+  let servers: Replica[] = await Promise.all([start(t, endpoints, options), start(t, endpoints, options)])
+  const tokens = servers.map(({ token }) => token)
   let requestCount = 0
   return {
     etcd: createRawClient(t, first.clientUrl),
@@ -63,7 +111,7 @@ export async function startProcesses (t: Teardown, { maxMembers }: DeploymentOpt
     },
     killServers: async () => Promise.all(servers.map(async server => server.stop('SIGKILL'))),
     async restartServers () {
-      servers = await Promise.all([restart(0), restart(1)])
+      servers = await Promise.all(servers.map(async server => server.restart()))
     }
   }
 }

@@ -59,6 +59,19 @@ t.test('the core, and the command that runs it, import nothing optional', async 
   t.same([...loaded].filter(file => layerIndex(file) >= CORE_LAYERS.length && !file.startsWith('src/cli/')), [])
 })
 
+t.test('the client loads neither Fastify nor the etcd client, until a member has data', async t => {
+  const loaded = new Set(['src/client.ts'])
+  const packages = new Set<string>()
+  for (const file of loaded) {
+    for (const [, specifier = ''] of readCode(file).matchAll(/^import (?!type )[^']*'([^']*)'/gm)) {
+      if (specifier.startsWith('.')) loaded.add(join(dirname(file), specifier))
+      else packages.add(specifier)
+    }
+  }
+  t.ok(loaded.has('src/member/join/poll.ts'), 'it shares the joiner\'s code')
+  t.same([...packages].filter(name => /fastify|grpc|etcd3/.test(name)), [])
+})
+
 t.test('the admission rules depend only on each other and on lib', async t => {
   const rules = 'src/admission/rules/'
   const external = imports.filter(({ from, to }) => from.startsWith(rules) && !to.startsWith(rules))

@@ -5,6 +5,7 @@ import { formatDuration } from '../../lib/duration.ts'
 import { UsageError } from '../../lib/errors.ts'
 import { createPreShared, DEFAULT_BOOTSTRAP_FOR_MS } from '../../member/bootstrap/pre-shared.ts'
 import { describeClosedWindow } from '../../member/election/messages.ts'
+import { readCaSource } from '../../pki/pem-option.ts'
 import { encodeJoinToken } from '../../tokens/join-token.ts'
 import { toJoinToken } from '../../tokens/servers.ts'
 import { DEFAULT_TTL, parseTokenRequest } from '../../tokens/spec.ts'
@@ -42,6 +43,7 @@ interface CreateFlags extends TargetedFlags, LimitFlags {
   readonly role: TokenRole
   readonly format?: TokenFormat
   readonly withCaKeys?: true
+  readonly apiCa?: string
 }
 
 interface PreSharedFlags extends LimitFlags {
@@ -108,6 +110,8 @@ function createCommand (): Command {
     .addOption(new Option('--with-ca-keys', 'grant the CA keys, which are needed to run a k0s controller or the ' +
     'join API (default for controller tokens in a standalone cluster); an admin token needs this to pass them on')
       .conflicts('caKeys'))
+    .option('--api-ca <file>', 'CA that verifies --external-url, for a token that leads only to an application with ' +
+    'the Fastify plugin (default: the CA of this host\'s server)', path)
     .addHelpText('after', `
 Examples:
   # Create a controller token that is valid for one hour
@@ -128,12 +132,24 @@ Examples:
       throw new UsageError('--format join requires --role controller',
         { hint: `Use --format bearer for ${flags.role} tokens` })
     }
+    const application = await readApplication(flags, format)
     await withTokens(flags, async access => {
       const caKeys = spec.caKeys ?? defaultCaKeys(spec, access)
-      const token = await createToken(access, { ...spec, caKeys }, format)
+      const findServers = async () => application ?? access.findServers()
+      const token = await createToken({ ...access, findServers }, { ...spec, caKeys }, format)
       process.stdout.write(`${token}\n`)
     })
   })
+}
+
+/** Returns the server that --api-ca and --external-url describe, if any. */
+async function readApplication (
+  { apiCa, externalUrl }: CreateFlags, format: TokenFormat
+): Promise<{ readonly urls: readonly string[], readonly ca: string } | undefined> {
+  if (apiCa === undefined) return undefined
+  if (externalUrl === undefined) throw new UsageError('--api-ca requires --external-url')
+  if (format !== 'join') throw new UsageError('--api-ca applies only to join tokens')
+  return { urls: [externalUrl], ca: await readCaSource('--api-ca', { path: apiCa }) }
 }
 
 function parseLimitFlags ({ uses, ...flags }: Omit<TokenRequest, 'uses'> & Pick<LimitFlags, 'uses'>): TokenSpec {

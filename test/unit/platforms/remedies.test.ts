@@ -6,6 +6,7 @@ import { loadProgram } from '../../../src/cli/program.ts'
 import type { Remedies } from '../../../src/member/remedies.ts'
 import { MemberDir } from '../../../src/member/state/directory.ts'
 import { podPlatform } from '../../../src/platforms/kubernetes/platform.ts'
+import { libraryPlatform } from '../../../src/platforms/library/platform.ts'
 import { processPlatform } from '../../../src/platforms/process/platform.ts'
 import { systemdPlatform } from '../../../src/platforms/systemd/platform.ts'
 import { describePod } from '../../support/pod.ts'
@@ -30,6 +31,10 @@ const CASES: Readonly<Record<string, Case>> = {
   join: {
     remedies: processPlatform(new MemberDir('/srv/m2'), 'join').remedies,
     allowed: /^lockkeeper($| join| serve$| member unfence --data-dir \/srv\/m2$| token create --data-dir)/
+  },
+  library: {
+    remedies: libraryPlatform(new MemberDir('/srv/m2')).remedies,
+    allowed: /^lockkeeper member unfence --data-dir \/srv\/m2$/
   },
   pod: {
     remedies: podPlatform(new MemberDir('/data/member'), POD).remedies,

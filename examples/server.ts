@@ -1,0 +1,40 @@
+/** A control plane that serves the join API beside its own routes. See docs/library.md. */
+import { createHash, timingSafeEqual } from 'node:crypto'
+import { readFileSync } from 'node:fs'
+import Fastify from 'fastify'
+import { joinApi } from 'lockkeeper/fastify'
+
+function env (name: string): string {
+  const value = process.env[name] ?? ''
+  if (value === '') throw new Error(`${name} is not set`)
+  return value
+}
+
+const digest = (text = ''): Buffer => createHash('sha256').update(text).digest()
+const expected = digest(`Bearer ${env('JOIN_SECRET')}`)
+const pkiDir = env('PKI_DIR')
+
+const app = Fastify({
+  logger: true,
+  https: { cert: readFileSync(env('API_CERT')), key: readFileSync(env('API_KEY')) }
+})
+app.get('/', async () => ({ hello: 'control plane' }))
+
+await app.register(joinApi, {
+  prefix: '/etcd',
+  etcd: {
+    endpoints: env('ENDPOINTS').split(','),
+    ca: `${pkiDir}/etcd/ca.crt`,
+    cert: `${pkiDir}/etcd/peer.crt`,
+    key: `${pkiDir}/etcd/peer.key`
+  },
+  // With etcd/ca.key in there, the plugin signs the controllers' certificates.
+  pkiDir,
+  authenticate: async request => {
+    const isKnown = timingSafeEqual(digest(request.headers.authorization), expected)
+    return isKnown ? { id: 'controllers', role: 'controller' } : undefined
+  }
+})
+
+await app.listen({ host: env('HOST'), port: Number(env('PORT')) })
+for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, () => void app.close())

@@ -1,0 +1,86 @@
+/** Runs the join API inside another Fastify application. */
+import { hostname } from 'node:os'
+import type { FastifyInstance } from 'fastify'
+import { resolveSettings } from '../config/settings.ts'
+import joinApi from '../join-api.ts'
+import { UsageError } from '../lib/errors.ts'
+import { locateCas } from '../pki/layout.ts'
+import { loadSharedPki } from '../pki/server-pki.ts'
+import type { SharedPki } from '../pki/server-pki.ts'
+import type { Services } from '../plugins/services.ts'
+import { lockServerDir } from '../server/backend.ts'
+import { startLifetime } from '../server/context.ts'
+import type { ServiceContext } from '../server/context.ts'
+import { createLiveSettings } from '../server/live-settings.ts'
+import { startServices } from '../server/services.ts'
+import { readSettingsFile } from '../server/settings-file.ts'
+import type { MetricsRecorder } from '../status/metrics.ts'
+import { adaptAuthenticate } from './authenticate.ts'
+import { loadCredentials } from './credentials.ts'
+import { closeOpenResponses, logProblems, requireHttps } from './hooks.ts'
+import { parseOptions } from './options.ts'
+import type { EmbeddedOptions } from './options.ts'
+
+/** As the default of `serve --hold`. */
+const HOLD_MS = 8_000
+/** Fastify fails an application whose plugin takes 10 s to load, and a silent etcd can cost most of that. */
+const STARTUP_WAIT_MS = 2_000
+/** The application's proxies are unknown, so no source address is evidence of a joiner's host. */
+const ANY_ADDRESS = ['0.0.0.0/0', '::/0']
+
+const ignore = (): void => undefined
+/** The plugin has no route for metrics. */
+const NO_METRICS: MetricsRecorder = {
+  recordJoinRequest: ignore, recordJoinStep: ignore, recordCertificate: ignore, recordExternalMember: ignore
+}
+
+/**
+ * Starts the services, and registers the join API in `scope`, which must be encapsulated.
+ * @throws UsageError if an option is unknown or unusable
+ */
+export async function embedJoinApi (scope: FastifyInstance, givenOptions: unknown): Promise<void> {
+  const options = parseOptions(givenOptions)
+  const { close, ...lifetime } = startLifetime()
+  scope.addHook('onClose', close)
+  try {
+    const logger = scope.log.child({ plugin: 'lockkeeper', prefix: scope.prefix })
+    const context = { ...lifetime, logger, metrics: NO_METRICS, dataDir: options.dataDir }
+    const services = await openServices(context, options, scope.prefix)
+    await scope.register(requireHttps)
+    await scope.register(joinApi, { services, holdMs: HOLD_MS, trustProxy: ANY_ADDRESS })
+    await scope.register(logProblems)
+    await scope.register(closeOpenResponses)
+  } catch (error) {
+    // Few applications call `close()` after a failed start, and the services would keep the process alive.
+    await close()
+    throw error
+  }
+}
+
+async function openServices (context: ServiceContext, options: EmbeddedOptions, prefix: string): Promise<Services> {
+  const { dataDir, logger, onClose } = context
+  const { etcd, authenticate } = options
+  if (dataDir !== undefined) await lockServerDir({ flags: { dataDir }, onClose })
+  const { services } = await startServices(context, {
+    endpoints: etcd.endpoints,
+    loadCredentials: async () => loadCredentials(etcd),
+    pki: await loadPki(options),
+    isStandalone: false,
+    startupWaitMs: STARTUP_WAIT_MS,
+    settings: createLiveSettings({}, {}, stored => resolveSettings(stored, false), logger),
+    savedSettings: dataDir === undefined ? [] : await readSettingsFile(dataDir),
+    // The application's URL and CA are unknown. Without a fingerprint, no join token lists this address.
+    replica: { address: `fastify://${hostname()}${prefix}`, caFingerprint: '' }
+  })
+  return { ...services, authenticate: authenticate && adaptAuthenticate(authenticate) }
+}
+
+async function loadPki ({ pkiDir, etcd }: EmbeddedOptions): Promise<SharedPki> {
+  if (pkiDir === undefined) return loadSharedPki('', undefined)
+  const { credentials: { ca } } = await loadCredentials(etcd)
+  const pki = await loadSharedPki(pkiDir, await locateCas(pkiDir, ca === undefined ? undefined : Buffer.from(ca)))
+  if (pki.etcdCa !== undefined) return pki
+  throw new UsageError(`cannot use pkiDir: ${pkiDir} has no key of the etcd CA`, {
+    hint: `Put that CA into ${pkiDir}/etcd, as ca.crt and ca.key`
+  })
+}

@@ -1,0 +1,70 @@
+/** Validates the options of `lockkeeper/fastify`, which src/fastify.ts describes. */
+import type { FastifyRequest } from 'fastify'
+import { etcdEndpoint } from '../config/parse.ts'
+import { UsageError } from '../lib/errors.ts'
+import { asFunction, asPath, asText, asTexts, OptionReader } from '../lib/option-reader.ts'
+import { asPemSource } from '../pki/pem-option.ts'
+import type { PemSource } from '../pki/pem-option.ts'
+
+/** Fastify passes its own options of `register` on to the plugin. */
+const OPTIONS = ['etcd', 'authenticate', 'pkiDir', 'dataDir', 'prefix', 'logLevel', 'logSerializers']
+const PAIRED_OPTIONS = [['cert', 'key'], ['peerCert', 'peerKey'], ['username', 'password']] as const
+
+export interface EmbeddedEtcd extends Record<'ca' | 'cert' | 'key' | 'peerCert' | 'peerKey', PemSource | undefined> {
+  readonly endpoints: readonly string[]
+  readonly username: string | undefined
+  readonly password: string | undefined
+}
+
+export interface EmbeddedOptions {
+  readonly etcd: EmbeddedEtcd
+  readonly authenticate: ((request: FastifyRequest) => unknown) | undefined
+  readonly pkiDir: string | undefined
+  readonly dataDir: string | undefined
+}
+
+/**
+ * Parses the plugin's options, without reading any file.
+ * @throws UsageError if one is unknown or invalid
+ */
+export function parseOptions (given: unknown): EmbeddedOptions {
+  const options = new OptionReader(given, OPTIONS)
+  return {
+    etcd: options.required('etcd', parseEtcd),
+    authenticate: options.optional('authenticate', asFunction),
+    pkiDir: options.optional('pkiDir', asPath),
+    dataDir: options.optional('dataDir', asPath)
+  }
+}
+
+function parseEtcd (given: unknown): EmbeddedEtcd {
+  const options = new OptionReader(given, ['endpoints', 'ca', ...PAIRED_OPTIONS.flat()], 'etcd')
+  for (const [first, second] of PAIRED_OPTIONS) {
+    options.requireWith(first, second)
+    options.requireWith(second, first)
+  }
+  const endpoints = options.required('endpoints', parseEndpoints)
+  const ca = options.optional('ca', asPemSource)
+  if (ca === undefined && endpoints.some(isHttps)) throw new UsageError('an https endpoint requires the option etcd.ca')
+  return {
+    endpoints,
+    ca,
+    cert: options.optional('cert', asPemSource),
+    key: options.optional('key', asPemSource),
+    peerCert: options.optional('peerCert', asPemSource),
+    peerKey: options.optional('peerKey', asPemSource),
+    username: options.optional('username', asText),
+    password: options.optional('password', asText)
+  }
+}
+
+function parseEndpoints (value: unknown): string[] {
+  const endpoints = asTexts(value).map(etcdEndpoint)
+  if (endpoints.length === 0) throw new TypeError('Expected at least one URL')
+  if (endpoints.some(isHttps) && !endpoints.every(isHttps)) throw new TypeError('Expected http or https, but not both')
+  return endpoints
+}
+
+function isHttps (url: string): boolean {
+  return url.startsWith('https:')
+}

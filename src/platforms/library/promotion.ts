@@ -1,0 +1,64 @@
+/** Follows a member from the start of its etcd to its promotion, or rolls it back if the program gives up. */
+import { systemClock } from '../../lib/clock.ts'
+import { pollUntil } from '../../lib/poll.ts'
+import { JoinError } from '../../member/errors.ts'
+import { toPeerClientTls } from '../../member/etcd/config.ts'
+import { withPeerClient } from '../../member/etcd/peers.ts'
+import { isListening, toLocalPeerUrl } from '../../member/etcd/urls.ts'
+import type { JoinContext } from '../../member/join/context.ts'
+import { awaitPromotion } from '../../member/join/phases/await-promotion.ts'
+import { rollBackMembership } from '../../member/join/rollback.ts'
+import type { PreparedMember } from '../../member/join/runners/runner.ts'
+import { moveEtcdDataAside } from '../../member/state/directory.ts'
+import { withoutMembership, writeMemberFile } from '../../member/state/member-file.ts'
+import type { AdmittedMember } from '../../member/state/member-file.ts'
+
+/** etcd exits within about a second of its removal. */
+const EXIT_POLLING = { intervalMs: 100, timeoutMs: 3_000 }
+
+/**
+ * From now on, an abort rolls back a new member until it is seen to be a voter. The server never removes a voter for
+ * that, so the program need not wait for the promotion.
+ * @returns a function that waits for the promotion. After an abort, it rejects once the rollback has ended.
+ */
+export function watchPromotion (
+  context: JoinContext, prepared: PreparedMember, timeoutMs: number
+): () => Promise<void> {
+  const { memberDir, signal } = context
+  const { member, config } = prepared
+  let rollback: Promise<unknown> | undefined
+  // If the state file stays outdated, the next call discards data that has never been used.
+  const onAbort = (): void => { rollback = giveUp(context, member).catch(() => undefined) }
+  if (config.initialCluster !== undefined) {
+    if (signal.aborted) onAbort()
+    else signal.addEventListener('abort', onAbort, { once: true })
+  }
+
+  async function onPromoted (): Promise<void> {
+    signal.removeEventListener('abort', onAbort)
+    // Best effort: a full disk must not stop a voter.
+    await writeMemberFile(memberDir, { ...member, phase: 'joined' }).catch(() => undefined)
+  }
+
+  return async () => {
+    const done = new AbortController()
+    const exited = systemClock.sleep(timeoutMs, AbortSignal.any([signal, done.signal]))
+    const isVoter = await withPeerClient(toPeerClientTls(config), async client => {
+      return awaitPromotion(context, prepared, { client, exited }, onPromoted)
+    }).finally(() => { done.abort() })
+    await rollback
+    signal.throwIfAborted()
+    if (isVoter) return
+    throw new JoinError('Timeout', `${member.node} has not become a voter with a leader within --timeout`, {
+      hint: 'Check that its etcd is running, and run `lockkeeper status` on a server\'s host'
+    })
+  }
+}
+
+async function giveUp (context: JoinContext, member: AdmittedMember): Promise<void> {
+  if (!await rollBackMembership(context, member)) return
+  // An etcd that is starting may yet create its WAL.
+  await pollUntil(async () => !await isListening(toLocalPeerUrl(member)), EXIT_POLLING)
+  await moveEtcdDataAside(context)
+  await writeMemberFile(context.memberDir, withoutMembership(member))
+}

@@ -1,0 +1,131 @@
+/** Uses the package as others get it: packed or from git, in an empty project outside the checkout. */
+import { execFile } from 'node:child_process'
+import { cp, mkdir, readdir, readFile, symlink, writeFile } from 'node:fs/promises'
+import { dirname, join } from 'node:path'
+import { promisify } from 'node:util'
+import t from 'tap'
+import { VERSION } from '../../../src/lib/version.ts'
+import { findTestEtcd } from '../../support/etcd.ts'
+import { freeUrl } from '../../support/free-url.ts'
+import { startProcess, temporaryDirectory } from '../../support/server.ts'
+import { until } from '../../support/until.ts'
+import { startTlsCluster } from './fixtures.ts'
+
+const ROOT = join(import.meta.dirname, '..', '..', '..')
+const JOINS_TIMEOUT_MS = 240_000
+/** Without tap's loader, and without the settings that `npm run` passes on. */
+const ENV = Object.fromEntries(Object.entries(process.env)
+  .filter(([name]) => !/^(NODE_OPTIONS|npm_(?!config_reg))/.test(name)))
+
+async function run (cwd: string, file: string, ...args: string[]): Promise<string> {
+  const { stdout } = await promisify(execFile)(file, args, { cwd, env: ENV }).catch((error: unknown) => {
+    const { message, stdout } = error as Error & { stdout: string }
+    throw new Error(`${message}\n${stdout}`)
+  })
+  return stdout
+}
+
+t.test('the package', async t => {
+  const top = await temporaryDirectory(t)
+  // A repository of the working tree, so that packing does not delete the `dist/` that other tests run.
+  const repo = join(top, 'repo')
+  const files = (await run(ROOT, 'git', 'ls-files', '-z', '--cached', '--others', '--exclude-standard')).split('\0')
+  for (const file of files.filter(file => file !== '')) await cp(join(ROOT, file), join(repo, file))
+  await run(repo, 'git', 'init')
+  await run(repo, 'git', 'add', '.')
+  await run(repo, 'git', '-c', 'user.name=test', '-c', 'user.email=test@example.com', 'commit', '--message=test')
+  await run(repo, 'npm', 'pack', '--pack-destination', top)
+  const tarball = join(top, `lockkeeper-${VERSION}.tgz`)
+
+  async function createProject (name: string, source: string): Promise<string> {
+    const project = join(top, name)
+    await mkdir(project)
+    await writeFile(join(project, 'package.json'), '{ "type": "module" }')
+    await run(project, 'npm', 'install', source)
+    return project
+  }
+  const project = await createProject('project', tarball)
+  const evaluate = async (code: string): Promise<string> => (await run(project, 'node', '--eval', code)).trim()
+
+  await t.test('passes publint and Are the Types Wrong', async t => {
+    const linters = join(repo, 'test/long/library/linters')
+    await run(linters, 'npm', 'ci', '--ignore-scripts')
+    await t.resolves(run(linters, 'node_modules/.bin/publint', '--strict', tarball))
+    await t.resolves(run(linters, 'node_modules/.bin/attw', '--profile', 'esm-only', tarball))
+  })
+
+  await t.test('installs no other package, and exports few names', async t => {
+    t.same((await readdir(join(project, 'node_modules'))).filter(name => !name.startsWith('.')), ['lockkeeper'])
+    const listExports = async (name: string) => evaluate(`console.log(Object.keys(require('${name}')).join())`)
+    t.equal(await listExports('lockkeeper/fastify'), 'joinApi')
+    t.equal(await listExports('lockkeeper/client'), 'MembershipError,requestMembership')
+    t.equal(await evaluate('console.log(require("lockkeeper/openapi.json").info.version)'), VERSION)
+    for (const name of ['fastify', 'client']) {
+      const declarations = await readFile(join(project, 'node_modules/lockkeeper/dist/lib', `${name}.d.mts`), 'utf8')
+      t.equal(declarations.match(/@example/g)?.length, declarations.match(/^export /gm)?.length, `examples in ${name}`)
+    }
+  })
+
+  await t.test('the client loads neither Fastify nor gRPC', async t => {
+    const loaded = new Set([join(project, 'node_modules/lockkeeper/dist/lib/client.mjs')])
+    for (const file of loaded) {
+      const code = await readFile(file, 'utf8')
+      // esbuild names each CommonJS module's wrapper after its path.
+      t.notMatch(code, /node_modules\/(@grpc|etcd3|@?fastify)|from"fastify"/, file)
+      for (const [, path = ''] of code.matchAll(/(?:from|import)"(\.[^"]+)"/g)) loaded.add(join(dirname(file), path))
+    }
+    t.ok(loaded.size > 1, 'the scan follows imports')
+  })
+
+  await t.test('the examples compile, and four controllers join through the embedded plugin at once', async t => {
+    await mkdir(join(project, 'node_modules', '@types'))
+    for (const name of ['fastify', '@types/node']) {
+      await symlink(join(ROOT, 'node_modules', name), join(project, 'node_modules', name))
+    }
+    await cp(join(project, 'node_modules/lockkeeper/examples'), project, { recursive: true })
+    const examples = ['server.ts', 'controller.ts']
+    for (const file of examples) t.ok((await readFile(join(project, file), 'utf8')).split('\n').length <= 50, file)
+    const tsc = join(ROOT, 'node_modules/.bin/tsc')
+    await run(project, tsc, '--strict', '--module', 'nodenext', '--types', 'node', ...examples)
+
+    const { pkiDir, api, endpoints, raw } = await startTlsCluster(t)
+    const url = new URL(await freeUrl('https'))
+    const start = (file: string, env: object) => startProcess(t, [process.execPath, join(project, file)], {
+      NODE_OPTIONS: '', JOIN_SECRET: 'secret', ...env
+    }, 'SIGTERM')
+    const server = start('server.js', {
+      HOST: url.hostname, PORT: url.port, API_CERT: api.cert, API_KEY: api.key, PKI_DIR: pkiDir, ENDPOINTS: endpoints[0]
+    })
+    const PATH = `${dirname(await findTestEtcd())}:${process.env['PATH'] ?? ''}`
+    const API_URL = `${url.origin}/etcd`
+    const controllers = await Promise.all(['a', 'b', 'c', 'd'].map(async NAME => start('controller.js', {
+      NAME, PATH, API_URL, API_CA: api.ca, PEER_URL: await freeUrl('https'), DATA_DIR: join(top, NAME)
+    })))
+    let mostLearners = 0
+    await until('there are five voters', async () => {
+      const members = await raw.list(true)
+      const learners = members.filter(({ isLearner }) => isLearner).length
+      mostLearners = Math.max(mostLearners, learners)
+      return members.length === 5 && learners === 0
+    }, JOINS_TIMEOUT_MS).catch((cause: unknown) => {
+      const outputs = [server, ...controllers].map(process => process.output().replace(/^\{"level":"info.*\n/gm, ''))
+      throw new Error(outputs.join('\n'), { cause })
+    })
+    t.equal(mostLearners, 1)
+    for (const controller of controllers) {
+      await controller.waitFor('its promotion', () => /is a voter/.exec(controller.stdout()) ?? undefined)
+    }
+    t.match(controllers.map(controller => controller.stdout()).join(), /waiting \(position \d\)/)
+    t.equal(await server.stop(), 0, 'the server exits by itself')
+    t.same(await Promise.all(controllers.map(async controller => controller.stop())), [0, 0, 0, 0])
+  })
+
+  await t.test('installs from git, into a project and globally', async t => {
+    const url = `git+file://${repo}`
+    const local = await createProject('from-git', url)
+    t.match(await run(local, 'node_modules/.bin/lockkeeper', '--version'), VERSION)
+    await t.resolves(run(local, 'node', '--eval', 'require("lockkeeper/client")'))
+    await run(top, 'npm', 'install', '--global', '--prefix', join(top, 'global'), url)
+    t.match(await run(top, 'global/bin/lockkeeper', '--version'), VERSION)
+  })
+})
