@@ -15,7 +15,7 @@ export function handoverCommand (): Command {
       'Gives up after a few seconds. A failure is only a warning, because it must not prevent the stop.')
     .requiredOption('--data-dir <dir>', 'directory for the member\'s data and certificates', path)
     .action(async ({ dataDir }: { readonly dataDir: string }) => {
-      const progress = createProgressPrinter(process.stdout, false)
+      const progress = await createProgressPrinter(process.stdout, false)
       await handOverLeadership(new MemberDir(dataDir), progress.onEvent).finally(progress.close)
     })
 }

@@ -39,7 +39,7 @@ Examples:
 async function joinWithProgress (_token: string | undefined, flags: JoinFlags, command: Command): Promise<void> {
   // Hide the token from `ps`.
   process.title = 'lockkeeper join'
-  const progress = createProgressPrinter(process.stdout, flags.json === true)
+  const progress = await createProgressPrinter(process.stdout, flags.json === true)
   try {
     await runJoiner(flags, parseOperands(command), progress.onEvent)
   } catch (error) {

@@ -17,7 +17,7 @@ export function recoverCommand (): Command {
     .requiredOption('--data-dir <dir>', 'directory for the member\'s data and certificates', path)
     .requiredOption('--etcd-env-file <file>', 'the environment file that etcd was started from', path)
     .action(async ({ dataDir, etcdEnvFile }: { readonly dataDir: string, readonly etcdEnvFile: string }) => {
-      const progress = createProgressPrinter(process.stdout, false)
+      const progress = await createProgressPrinter(process.stdout, false)
       const platform = chooseJoinPlatform(new MemberDir(dataDir), true)
       await recoverService(platform, etcdEnvFile, progress.onEvent).finally(progress.close)
     })

@@ -1,5 +1,5 @@
 /** Prints join events, one per line, as text or JSON. On a terminal, the current step also shows its elapsed time. */
-import { createLogUpdate } from 'log-update'
+import type { createLogUpdate } from 'log-update'
 import { errorCode, errorMessage, errorParts } from '../../lib/errors.ts'
 import { formatOutput, sanitizeLines } from '../../lib/sanitize.ts'
 import { formatSnapshotProgress } from '../../member/etcd/snapshot-progress.ts'
@@ -19,9 +19,12 @@ export interface ProgressPrinter {
 }
 
 /** Creates a printer that updates the current line on a terminal, and otherwise prints each change as a new line. */
-export function createProgressPrinter (stream: NodeJS.WriteStream, isJson: boolean): ProgressPrinter {
+export async function createProgressPrinter (stream: NodeJS.WriteStream, isJson: boolean): Promise<ProgressPrinter> {
   // Lines cannot be rewritten on a terminal that reports no size, such as `script` in a pipeline.
-  if (!isJson && stream.isTTY && stream.columns > 0) return createTerminalPrinter(stream)
+  const canRewrite = !isJson && stream.isTTY && stream.columns > 0
+  // A service never needs this package. After dropping its privileges, a command may be unable to load it.
+  const logUpdate = canRewrite ? await import('log-update').catch(() => undefined) : undefined
+  if (logUpdate !== undefined) return createTerminalPrinter(logUpdate.createLogUpdate(stream, { showCursor: true }))
   let previousLine = ''
   return {
     onEvent (event) {
@@ -40,8 +43,7 @@ export function printErrorEvent (stream: NodeJS.WriteStream, error: unknown): vo
   stream.write(`${sanitizeLines(JSON.stringify(event))}\n`)
 }
 
-function createTerminalPrinter (stream: NodeJS.WriteStream): ProgressPrinter {
-  const updateLine = createLogUpdate(stream, { showCursor: true })
+function createTerminalPrinter (updateLine: ReturnType<typeof createLogUpdate>): ProgressPrinter {
   let step: { readonly kind: EventKind, readonly text: string, readonly startedAtMs: number } | undefined
   const render = (): void => {
     if (step === undefined) return

@@ -13,7 +13,7 @@ function waiting (position: number): JoinEvent {
 
 const EVENTS: readonly JoinEvent[] = [waiting(1), waiting(1), waiting(0), { kind: 'admitted', memberId: 'ab' }]
 
-function printEvents (terminal: Partial<NodeJS.WriteStream>, isJson = false, events = EVENTS): string {
+async function printEvents (terminal: Partial<NodeJS.WriteStream>, isJson = false, events = EVENTS): Promise<string> {
   let output = ''
   const stream = new Writable({
     write (chunk: Buffer, _encoding, done) {
@@ -21,7 +21,7 @@ function printEvents (terminal: Partial<NodeJS.WriteStream>, isJson = false, eve
       done()
     }
   })
-  const printer = createProgressPrinter(Object.assign(stream, terminal) as NodeJS.WriteStream, isJson)
+  const printer = await createProgressPrinter(Object.assign(stream, terminal) as NodeJS.WriteStream, isJson)
   for (const event of events) printer.onEvent(event)
   printer.close()
   return output
@@ -34,18 +34,18 @@ t.test('prints one line per change if lines cannot be rewritten', async t => {
     'admitted as member ab',
     ''
   ].join('\n')
-  t.equal(printEvents({}), expected, 'pipe')
-  t.equal(printEvents({ isTTY: true, columns: 0 }), expected, 'terminal without a size')
+  t.equal(await printEvents({}), expected, 'pipe')
+  t.equal(await printEvents({ isTTY: true, columns: 0 }), expected, 'terminal without a size')
 })
 
 t.test('updates the queue position in place on a terminal', async t => {
-  const output = printEvents({ isTTY: true, columns: 80, rows: 24 })
+  const output = await printEvents({ isTTY: true, columns: 80, rows: 24 })
   t.match(output, /position 2,[^\n]*\n\u001b\[[^\n]*position 1,/)
   t.match(output, /admitted as member ab\n/)
 })
 
 t.test('prints one JSON object per line, even on a terminal', async t => {
-  const lines = printEvents({ isTTY: true, columns: 80 }, true).trim().split('\n')
+  const lines = (await printEvents({ isTTY: true, columns: 80 }, true)).trim().split('\n')
   t.same(lines.map(line => JSON.parse(line) as unknown), [EVENTS[0], EVENTS[2], EVENTS[3]])
 })
 
@@ -63,6 +63,6 @@ t.test('shows a percentage only for a snapshot that is arriving and is within it
 
 t.test('tells a restarted voter from a new one', async t => {
   const voter = { kind: 'voter', node: 'm2', clusterId: 'a', members: 2, clientUrl: 'http://m2:2379' } as const
-  t.match(printEvents({}, false, [{ ...voter, isRestart: false }]), /^m2 is now a voter/)
-  t.match(printEvents({}, false, [{ ...voter, isRestart: true }]), /^m2 has restarted as a voter/)
+  t.match(await printEvents({}, false, [{ ...voter, isRestart: false }]), /^m2 is now a voter/)
+  t.match(await printEvents({}, false, [{ ...voter, isRestart: true }]), /^m2 has restarted as a voter/)
 })
