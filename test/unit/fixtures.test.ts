@@ -16,9 +16,10 @@ import { systemClock } from '../../src/lib/clock.ts'
 import { ok } from '../../src/lib/etcd.ts'
 import type { KeyValue, Op, Store } from '../../src/lib/etcd.ts'
 import { readArchive } from '../../src/member/backup/archive.ts'
-import { readPreShared } from '../../src/member/bootstrap/pre-shared.ts'
+import { readPreShared, toBootstrapWindow } from '../../src/member/bootstrap/pre-shared.ts'
 import { syncCas } from '../../src/member/certificates/authorities.ts'
 import { readBundleEndpoints } from '../../src/member/certificates/client-bundle.ts'
+import { readBallot } from '../../src/member/election/ballot-file.ts'
 import { readFence, readSavedRecords, recordService } from '../../src/member/fencing/files.ts'
 import { isAuthenticNotice } from '../../src/member/fencing/notice.ts'
 import { readFenceState } from '../../src/member/fencing/records.ts'
@@ -127,6 +128,16 @@ t.test('a member\'s files open whole', async t => {
   t.equal((await caFiles.readClusterCa())?.saKey, readText('node/member/pki/cluster/sa.key'))
   t.same(await readBundleEndpoints(pathOf('client')), { urls: ['https://127.0.0.1:2379'], areExplicit: true })
   t.strictSame(await readPreShared(pathOf('pre-shared')), readJson('pre-shared/pre-shared-tokens.json'))
+})
+
+t.test('a ballot, and pre-shared directories with and without a deadline, open whole', async t => {
+  const later = '../1cc585d2'
+  t.strictSame(await readBallot(pathOf(`${later}/node`)), readJson(`${later}/node/election.json`))
+  const file = (await readPreShared(pathOf(`${later}/pre-shared`)))!
+  t.strictSame(file, readJson(`${later}/pre-shared/pre-shared-tokens.json`))
+  t.equal(toBootstrapWindow(file).closesAtMs, Date.parse('2027-01-05T13:14:43.564Z'))
+  const withoutDeadline = (await readPreShared(pathOf('pre-shared')))!
+  t.equal(toBootstrapWindow(withoutDeadline).closesAtMs, Date.parse('2027-01-05T10:20:27.625Z'))
 })
 
 t.test('the files of fencing and of a restore open whole', async t => {

@@ -25,9 +25,11 @@ export function formatHost ({ url, statement }: HostSighting): string {
 
 /** Explains a wait. */
 export function describeWait (reason: WaitReason, facts: ElectionFacts): Message {
-  const silent = describeAddresses(facts.sightings, 'silent', 'No response from')
-  const { summary, evidence = [], hint } = explain(reason, facts)
-  return { summary, evidence: [...evidence, ...silent], hint, runbook: RUNBOOK }
+  const evidence = [
+    ...describeAddresses(facts.sightings, 'unverified', 'The token\'s CA does not verify'),
+    ...describeAddresses(facts.sightings, 'silent', 'No response from')
+  ]
+  return { ...explain(reason, facts), evidence, runbook: RUNBOOK }
 }
 
 function explain (reason: WaitReason, facts: ElectionFacts): Message {
@@ -45,7 +47,6 @@ function explain (reason: WaitReason, facts: ElectionFacts): Message {
     case 'unverified':
       return {
         summary: 'waiting, because an address may belong to another cluster',
-        evidence: describeAddresses(sightings, 'unverified', 'The pre-shared CA does not verify'),
         hint: 'If it is not one of the group\'s hosts, remove it from the name'
       }
     case 'other-terms':

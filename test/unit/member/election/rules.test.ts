@@ -61,6 +61,7 @@ t.test('a host that waits says for whom', async t => {
     ['listening', facts({}, [host('1'), host('3')], { formerPeers: 'unknown' }), /for 3 empty hosts/],
     ['cluster-seen', facts({ role: 'joiner' }, [host('1'), host('3')]), /only joins/],
     ['deadline-passed', facts(TO_SELF, PROMISERS, { nowMs: 9 }), /passed at 1970-01-01T00:00:00Z/],
+    ['deadline-passed', facts({}, [UNVERIFIED], { nowMs: 9 }), /does not verify 10.0.0.7/],
     ['clock-behind', facts(TO_SELF, PROMISERS, { nowMs: -1 }), /clock/]
   ]
   for (const [reason, given, pattern] of cases) {
