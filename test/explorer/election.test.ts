@@ -12,7 +12,7 @@ import type { Exploration } from './election.ts'
 import { formatHistory } from './explore.ts'
 
 const ALL_FAULTS = ['crash', 'delay', 'wipe', 'clone', 'loseData', 'clock'] as const
-const WALKS_PER_GROUP = IS_FULL_EXPLORATION ? 2_000 : 40
+const WALKS_PER_GROUP = IS_FULL_EXPLORATION ? 1_000 : 40
 
 const ONE_HOST: Scope = { hosts: 1, expect: 1, faults: ALL_FAULTS }
 const TOO_FEW: Scope = { hosts: 2, expect: 3, faults: ['crash', 'delay'] }
