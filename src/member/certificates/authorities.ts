@@ -18,6 +18,7 @@ import { signFields, verifyFields } from '../fencing/notice.ts'
 import type { SignedFields } from '../fencing/notice.ts'
 import type { MemberDir } from '../state/directory.ts'
 import { readMemberFile, writeMemberFile } from '../state/member-file.ts'
+import { isRetiredCa } from '../state/rotation-file.ts'
 import { decideRenewal, findForeignCa, findLatestVersion, mergeBundles, readOfferedCas } from './ca-renewal.ts'
 import type { InstalledCa, OfferedCa } from './ca-renewal.ts'
 
@@ -111,10 +112,13 @@ export async function readCasIfPresent (pkiDir: string | undefined): Promise<Off
 }
 
 /**
- * Checks that an existing member has the CAs in `--pki-dir`, or later versions, because that option changes nothing.
+ * Checks that an existing member has the CAs in `--pki-dir`, later versions or their replacements, because that option
+ * changes nothing.
  * @throws UsageError otherwise
  */
-export async function requireCasInstalled (memberDir: MemberDir, offered: readonly OfferedCa[]): Promise<void> {
+export async function requireCasInstalled (memberDir: MemberDir, given: readonly OfferedCa[]): Promise<void> {
+  const member = await readMemberFile(memberDir)
+  const offered = given.filter(({ bundle }) => !parseBundle(bundle).some(cert => isRetiredCa(member, String(cert))))
   const cas = await readMemberCas(memberDir)
   const problem = '--pki-dir applies only to a new cluster'
   const foreign = findForeignCa(cas, offered)

@@ -44,6 +44,8 @@ export interface Job {
   readonly lacksQuorum?: boolean
   /** A join token, for the remedies that need one. */
   readonly token?: string
+  /** Matches the files that a service changes in response to the command, which may happen during the last cut. */
+  readonly laterChanges?: RegExp
 }
 
 interface Tally {
@@ -117,7 +119,7 @@ export class PowerCuts {
     else assertSucceeded(job, outcome)
     tally.changes ??= outcome.changes
 
-    await this.#cutAfterExit(random.oneIn(2), leftovers)
+    await this.#cutAfterExit(job, random.oneIn(2), leftovers)
     await job.checkFinished?.()
     tally.cutsAfter++
     this.#t.pass(`${job.name} on ${job.host.fileSystem}, after ${interruptions} interruptions`)
@@ -152,13 +154,14 @@ export class PowerCuts {
   }
 
   /** @param leftovers for each machine, the temporary files that the last interruption has left */
-  async #cutAfterExit (keepsJournal: boolean, leftovers: readonly string[][]): Promise<void> {
+  async #cutAfterExit ({ laterChanges }: Job, keepsJournal: boolean, leftovers: readonly string[][]): Promise<void> {
     const listings = this.#machines.map(listFiles)
     await Promise.all(this.#machines.map(async machine => machine.cutPower({ keepsJournal })))
     this.#log(`power cut after the exit${keepsJournal ? ', which keeps the journal' : ''}`)
     for (const [index, machine] of this.#machines.entries()) {
       const listing = listings[index]!
-      assert.deepEqual(compareListings(listing, listFiles(machine)), [], `${machine.name} has lost changes`)
+      const lost = compareListings(listing, listFiles(machine)).filter(change => laterChanges?.test(change) !== true)
+      assert.deepEqual(lost, [], `${machine.name} has lost changes`)
       const remaining = leftovers[index]?.filter(path => listing.has(path)) ?? []
       assert.deepEqual(remaining, [], `${machine.name} has kept temporary files`)
     }

@@ -4,11 +4,13 @@ import type { Machine } from '../../support/machines.ts'
 import { until } from '../../support/until.ts'
 import { bootHosts, waitForJoinApi } from '../power-loss/cluster.ts'
 import { testPowerLoss } from '../power-loss/cuts.ts'
-import { createToken, transfer } from '../restore/helpers.ts'
+import { createToken } from '../restore/helpers.ts'
 
 const ROTATE = './lockkeeper cert rotate-ca'
 const ETCDCTL = 'etcdctl --endpoints=https://127.0.0.1:2379 --command-timeout=3s --insecure-skip-tls-verify'
 const AS_MEMBER = `${ETCDCTL} --cert=/var/lib/etcd/pki/etcd.crt --key=/var/lib/etcd/pki/etcd.key`
+/** The server restarts by itself, and reissues its certificate. */
+const SERVER_FILES = /^\/var\/lib\/lockkeeper\//
 
 testPowerLoss('rotation', async (t, cuts) => {
   const machines = await bootHosts(t, cuts.random, 3) as [Machine, Machine, Machine]
@@ -30,13 +32,15 @@ testPowerLoss('rotation', async (t, cuts) => {
     }
   }
   async function run (name: string, host: Machine, args: string): Promise<void> {
-    await cuts.run({ name, host, command: `${ROTATE} ${args}`, checkInterrupted: audit, checkFinished: audit })
+    const command = `${ROTATE} ${args}`
+    await cuts.run({ name, host, command, checkInterrupted: audit, checkFinished: audit, laterChanges: SERVER_FILES })
   }
   async function start (origin: Machine, others: readonly Machine[]): Promise<void> {
     await run('start', origin, 'start > /dev/null')
-    await origin.mustRun(`${ROTATE} start > rotation`)
+    const token = await origin.mustRun(`${ROTATE} start 2> /dev/null`)
     for (const host of others) {
-      await transfer(origin, host, 'rotation')
+      await host.mustRun(`echo ${token.trim()} > rotation`)
+      await host.flush('/root/rotation')
       await run('start --token-file', host, 'start --token-file rotation')
     }
   }

@@ -3,6 +3,7 @@ import { existsSync } from 'node:fs'
 import { readFile, writeFile } from 'node:fs/promises'
 import t from 'tap'
 import { writeStateFile } from '../../../../src/lib/state-file.ts'
+import { requireCasInstalled } from '../../../../src/member/certificates/authorities.ts'
 import { writeClientBundle } from '../../../../src/member/certificates/client-bundle.ts'
 import { syncFenceState } from '../../../../src/member/fencing/state.ts'
 import { saveRecords } from '../../../../src/member/fencing/files.ts'
@@ -60,6 +61,7 @@ t.test('only a start of etcd finishes a member\'s part, and the end leaves nothi
 
   const member = await readMemberFile(memberDir)
   t.equal(member?.server?.ca, CLUSTER_CA.next.cert)
+  await t.resolves(requireCasInstalled(memberDir, [{ file: 'ca.crt', bundle: old.cert }]), '`init` can be repeated')
   const withToken = (ca: string): Parameters<typeof readCurrentToken>[0] =>
     ({ token: async () => ({ server: 'https://127.0.0.1:1', ca, bearer: BEARER }) })
   await t.rejects(readCurrentToken(withToken(CLUSTER_CA.old.cert), member), { code: 'TokenMissing' })
