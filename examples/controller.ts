@@ -16,7 +16,7 @@ for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, () => { stop.ab
 async function runEtcd (): Promise<void> {
   const exited = new AbortController()
   const member = await requestMembership({
-    token: env('JOIN_SECRET'),
+    token: process.env['JOIN_SECRET'],
     server: { url: env('API_URL'), ca: env('API_CA') },
     name: env('NAME'),
     peerUrl: env('PEER_URL'),
@@ -24,8 +24,8 @@ async function runEtcd (): Promise<void> {
     signal: AbortSignal.any([stop.signal, exited.signal]),
     onWait: ({ detail, position }) => { console.log(`waiting (position ${position ?? 'none'}): ${detail}`) }
   })
-  const etcd = spawn('etcd', member.etcdArgs, { stdio: 'inherit' })
-  const exit = once(etcd, 'exit').finally(() => { exited.abort() })
+  const etcd = spawn(member.etcdBinary, member.etcdArgs, { stdio: 'inherit' })
+  const exit = once(etcd, 'exit').catch(console.error).finally(() => { exited.abort() })
   try {
     await member.waitUntilVoter()
     console.log(`member ${member.memberId} is a voter, at ${member.clientUrl}`)

@@ -65,7 +65,7 @@ export interface Wait {
 /**
  * A member whose etcd is ready to start. Start it at once, because no other joiner is admitted until it is a voter.
  * @example
- * spawn('etcd', member.etcdArgs, { stdio: 'inherit' })
+ * spawn(member.etcdBinary, member.etcdArgs, { stdio: 'inherit' })
  * await member.waitUntilVoter()
  */
 export interface Member {
@@ -73,8 +73,10 @@ export interface Member {
   readonly memberId: string
   /** etcd's ID of the cluster, in hexadecimal. */
   readonly clusterId: string
-  /** The URL at which the member serves clients. */
+  /** Where the member serves clients: on port 2379, or on a free one if that is taken, unless `etcdFlags` set it. */
   readonly clientUrl: string
+  /** The path of the etcd whose version and flags were checked. */
+  readonly etcdBinary: string
   /** etcd's whole command line. It can never bootstrap a cluster. Get a new one for every start. */
   readonly etcdArgs: readonly string[]
   /**
@@ -115,7 +117,7 @@ export class MembershipError extends Error {
  * @throws MembershipError, or the signal's reason
  * @example
  * const member = await requestMembership({ token, name, peerUrl, signal, onWait })
- * spawn('etcd', member.etcdArgs)
+ * spawn(member.etcdBinary, member.etcdArgs)
  * await member.waitUntilVoter()
  */
 export async function requestMembership (options: MembershipOptions): Promise<Member> {

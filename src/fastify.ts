@@ -71,7 +71,7 @@ export interface JoinApiOptions {
  * await app.register(joinApi, {
  *   prefix: '/etcd',
  *   etcd: { endpoints, ca, cert, key },
- *   authenticate: async request => ({ id: request.user.id, role: 'controller' })
+ *   authenticate: async request => await isController(request) ? { id: 'controllers', role: 'controller' } : undefined
  * })
  */
 export const joinApi: FastifyPluginAsync<JoinApiOptions> = async (app, options) => embedJoinApi(app, options)

@@ -175,7 +175,7 @@ function planFinish (node: RotatingNode, rotation: Rotation | undefined, restart
   let summary = ''
   const check = async (): Promise<Result<FinishOutcome>> =>
     asOwner(async () => checkFinished(memberDir, member, rotation))
-      .catch((error: unknown) => ({ ok: false, message: errorMessage(error) }))
+      .catch((error: unknown) => ({ ok: false, message: `waiting for the member: ${errorMessage(error)}` }))
   const verify = verifyStep('confirm that the member trusts only the new CAs', async transaction => {
     if (rotation !== undefined) transaction.checkpoint(RERUN_OUTCOME)
     const outcome = await waitUntil(check, transaction)

@@ -354,7 +354,8 @@ export const REASONS = {
     title: 'The token cannot be verified',
     meaning: 'The token store is unavailable. The token itself may be valid.',
     retryAfter: 5,
-    remediation: 'Check the server\'s connection to etcd, or to Kubernetes if tokens are stored there.'
+    remediation: 'Check the server\'s connection to etcd, or to Kubernetes if tokens are stored there. With the ' +
+      'plugin, look for an error of `authenticate` in the log.'
   },
   InternalError: {
     status: 500,

@@ -94,7 +94,7 @@ export function throwIfRefused (response: ApiResponse): void {
       'sent to another URL', { hint: 'Create a token with the correct --external-url' })
   }
   if (status === 404 && response.problem.reason === undefined) {
-    const hint = 'Check that the token\'s server is a Lockkeeper server, and not the join API of k0s'
+    const hint = 'Check that the server\'s URL, with any prefix, leads to Lockkeeper, and not to the join API of k0s'
     throw new ServerRefusal(response, hint)
   }
   if (status >= 400 && status < 500 && !RETRYABLE_CLIENT_ERRORS.includes(status)) {

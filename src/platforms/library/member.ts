@@ -25,6 +25,7 @@ export interface LibraryMember {
   readonly memberId: string
   readonly clusterId: string
   readonly clientUrl: string
+  readonly etcdBinary: string
   readonly etcdArgs: readonly string[]
   readonly waitUntilVoter: () => Promise<void>
 }
@@ -46,10 +47,10 @@ export async function prepareMember (options: LibraryOptions): Promise<LibraryMe
     const waitUntilVoter = watchPromotion(context, prepared, timeoutMs)
     // This waits for the rollback, and rejects.
     if (signal.aborted) await waitUntilVoter()
-    const { member: { memberId, clusterId, clientUrl }, config } = prepared
+    const { member: { memberId, clusterId, clientUrl }, config, binary } = prepared
     keepRenewing(context)
-    const etcdArgs = renderArgs(config)
-    return { memberId, clusterId, clientUrl: config.advertiseClientUrls[0] ?? clientUrl, etcdArgs, waitUntilVoter }
+    const command = { etcdBinary: binary.path, etcdArgs: renderArgs(config) }
+    return { memberId, clusterId, clientUrl: config.advertiseClientUrls[0] ?? clientUrl, ...command, waitUntilVoter }
   } catch (error) {
     // A failure here must not mask the original error. The next call recovers from an outdated state file.
     await (error instanceof RefusedError ? discardIntent(memberDir) : rollBackIfNeverStarted(context))

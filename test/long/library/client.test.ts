@@ -10,7 +10,6 @@ import { MembershipError, requestMembership } from '../../../src/client.ts'
 import type { Member, MembershipOptions, Wait } from '../../../src/client.ts'
 import { joinApi } from '../../../src/fastify.ts'
 import { readValidity } from '../../../src/pki/validity.ts'
-import { findTestEtcd } from '../../support/etcd.ts'
 import { freeUrl } from '../../support/free-url.ts'
 import {
   createJoinToken, lockkeeper, readStatus, startProcess, startServer, startVoter, temporaryDirectory
@@ -24,8 +23,8 @@ const TOKEN = 'the-application\'s.own.token'
 type Options = MembershipOptions & { readonly dataDir: string }
 type Fault = (request: FastifyRequest, reply: FastifyReply) => unknown
 
-async function startEtcd (t: Test, { etcdArgs }: Member): Promise<Command> {
-  return startProcess(t, [await findTestEtcd(), ...etcdArgs], {}, 'SIGKILL')
+async function startEtcd (t: Test, { etcdBinary, etcdArgs }: Member): Promise<Command> {
+  return startProcess(t, [etcdBinary, ...etcdArgs], {}, 'SIGKILL')
 }
 
 /** Starts a cluster and the plugin. `faults.before` and `faults.after` stand in for a proxy. */
