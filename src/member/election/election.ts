@@ -4,7 +4,8 @@ import { errorCode, errorMessage, LockkeeperError } from '../../lib/errors.ts'
 import type { Message } from '../../lib/message.ts'
 import type { BallotStore } from './ballot-file.ts'
 import { describeWait } from './messages.ts'
-import type { BootstrapWindow, ElectionFacts, ElectionStep, Terms, WaitReason } from './rules.ts'
+import { keepUnverified } from './rules.ts'
+import type { BootstrapWindow, ElectionFacts, ElectionStep, Sighting, Terms, WaitReason } from './rules.ts'
 import { survey } from './survey.ts'
 import type { Search } from './survey.ts'
 
@@ -39,8 +40,10 @@ export async function holdElection<Final extends { readonly kind: string }> (
 ): Promise<{ readonly step: Final, readonly facts: ElectionFacts }> {
   const { electionId, expect, search, window, ballots, processId, readFormerPeers, signal } = election
   const waits = new WaitReporter(election.onWait)
+  let previous: readonly Sighting[] = []
   for (;;) {
-    const sightings = await survey(search, processId, signal)
+    const sightings = keepUnverified(previous, await survey(search, processId, signal))
+    previous = sightings
     if (signal.aborted) throw waits.toError(signal.reason)
     const gather = (): ElectionFacts => ({
       electionId, expect, sightings, window, ballot: ballots.read(), formerPeers: readFormerPeers(), nowMs: Date.now()

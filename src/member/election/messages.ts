@@ -52,7 +52,7 @@ function explain (reason: WaitReason, facts: ElectionFacts): Message {
     case 'other-terms':
       return {
         summary: `waiting, because ${listNames(other => !hasSameTerms(other, facts))} has another group size ` +
-          'or deadline',
+          `than ${expect}, or another deadline than ${formatTime(window.closesAtMs)}`,
         hint: 'Give all hosts the same command and directory'
       }
     case 'twin':

@@ -89,6 +89,14 @@ export function decideElection (facts: ElectionFacts): ElectionStep {
   return vote(ballot, [ballot, ...listHosts(sightings).map(({ statement }) => statement)], facts.expect)
 }
 
+/** Keeps an address unverified while it is silent. It may be a cluster with other CAs whose server is restarting. */
+export function keepUnverified (previous: readonly Sighting[], current: readonly Sighting[]): Sighting[] {
+  const unverified = previous.filter(({ kind }) => kind === 'unverified')
+  return current.map(sighting => {
+    return sighting.kind === 'silent' ? unverified.find(({ url }) => url === sighting.url) ?? sighting : sighting
+  })
+}
+
 /** Returns why a host may not take part in the election now, if there is a reason. */
 export function findJoinOnlyReason (
   { ballot, window, nowMs }: Pick<ElectionFacts, 'ballot' | 'window' | 'nowMs'>

@@ -1,7 +1,7 @@
 /** Single decisions. test/explorer/election.test.ts checks what follows from them. */
 import t from 'tap'
 import { describeWait } from '../../../../src/member/election/messages.ts'
-import { decideElection, decideInit, resumeBallot } from '../../../../src/member/election/rules.ts'
+import { decideElection, decideInit, keepUnverified, resumeBallot } from '../../../../src/member/election/rules.ts'
 import type {
   Ballot, ElectionFacts, ElectionStep, Sighting, Statement, StoredBallot, WaitReason
 } from '../../../../src/member/election/rules.ts'
@@ -68,6 +68,13 @@ t.test('a host that waits says for whom', async t => {
     t.same(decideElection(given), { kind: 'wait', reason })
     t.match(JSON.stringify(describeWait(reason, given)), pattern)
   }
+})
+
+t.test('an address that could not be verified stays so until it responds, or leaves the name', async t => {
+  const { url } = UNVERIFIED
+  t.strictSame(keepUnverified([UNVERIFIED], [{ ...SILENT, url }, SILENT]), [UNVERIFIED, SILENT])
+  t.strictSame(keepUnverified([UNVERIFIED], [{ ...SERVER, url }]), [{ ...SERVER, url }])
+  t.strictSame(keepUnverified([UNVERIFIED], []), [])
 })
 
 t.test('--init yields to any host that goes on instead', async t => {
