@@ -468,8 +468,11 @@ const TokenSummary = Type.Object({
   caKeys: Type.Boolean({ description: 'True if the token grants access to the CA keys' }),
   caKeyDeliveries: optional(Type.Object({
     count: Unsigned,
-    last: optional(Type.Object({ at: Timestamp, address: Text, node: optional(Text) }))
-  }, { description: 'How often the token has given out the CA keys. Only listed for tokens that are stored in etcd' })),
+    last: optional(Type.Object({ at: Timestamp, address: Text, node: optional(Text) }, { title: 'KeyDelivery' }))
+  }, {
+    title: 'KeyDeliveries',
+    description: 'How often the token has given out the CA keys. Only listed for tokens that are stored in etcd'
+  })),
   expiresAt: optional(Timestamp),
   createdAt: Timestamp,
   description: optional(Text)
