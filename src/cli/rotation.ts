@@ -129,7 +129,8 @@ export async function abandon (flags: AbandonFlags): Promise<void> {
   }
   const { started } = groupByProgress(await abandonRotation(platform, member))
   const remaining = started.length === 0 ? '' : ` Run this command on ${formatMembers(started)} too.`
-  process.stdout.write(`${sanitize(`${member.node} uses the old CAs.${remaining}`)}\n`)
+  const outcome = rotation === undefined ? 'takes part in no rotation, and keeps its CAs' : 'uses the old CAs'
+  process.stdout.write(`${sanitize(`${member.node} ${outcome}.${remaining}`)}\n`)
 }
 
 async function readClients (member: ActiveMember): Promise<readonly ClientRecord[]> {
@@ -165,7 +166,7 @@ export async function finish (flags: FinishFlags): Promise<void> {
       return []
     })
     const unrotated = listUnrotated(clients, fingerprint(rotation.etcd.next.cert), Date.now())
-    await confirmClients(unrotated, 'have no certificate from the new CA, and will lose access', flags)
+    await confirmClients(unrotated, 'will lose access, or will go on trusting the old CA', flags)
   }
   await runInstaller(flags, async () => planFinish(node, rotation, restarter), restarter)
 }

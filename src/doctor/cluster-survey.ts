@@ -23,6 +23,7 @@ import { diagnoseBackups } from '../member/backup/status.ts'
 import type { BackupStatus } from '../member/backup/status.ts'
 import { inspectEtcdProcesses } from '../etcd/local/processes.ts'
 import type { Platform } from '../member/platform.ts'
+import { readMemberFile } from '../member/state/member-file.ts'
 import { readFreeSpace } from '../member/storage/disk.ts'
 import { findPair } from '../pki/discovery.ts'
 import { PkiError, readPair } from '../pki/files.ts'
@@ -105,7 +106,7 @@ export async function runClusterChecks (
     findings.push(
       ...checkLocalCertificates(api, credentials),
       ...await checkIssuer(cluster, view),
-      ...view === undefined ? [] : await checkClientCertificates(cluster.deps.store, view),
+      ...view === undefined ? [] : await checkClients(cluster, view),
       ...diagnoseMembers(members),
       ...diagnosePeerHosts(members),
       ...diagnoseDowngrade(members),
@@ -286,4 +287,10 @@ async function checkLocalProcesses ({ node }: DoctorContext): Promise<Finding[]>
     ))
   }
   return findings
+}
+
+async function checkClients ({ node, deps }: DoctorContext, view: ClusterView): Promise<Finding[]> {
+  // An unreadable state file has a finding of its own.
+  const member = node?.memberDir && await readMemberFile(node.memberDir).catch(() => undefined)
+  return checkClientCertificates(deps.store, { ...view, retiredCas: member?.retiredCas })
 }

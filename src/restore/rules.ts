@@ -244,7 +244,7 @@ function findSuccessors ({ source, local, clusters }: RestoreFacts): RestoreBloc
 function findCaMismatch ({ source: { cas: { ca }, copyReason }, local }: RestoreFacts): RestoreBlocker[] {
   if (local === undefined || ca === undefined || isSameCa(local.ca.cert, ca.cert)) return []
   const risk = copyReason === undefined
-    ? 'If that CA was replaced to lock out a host, restoring without --new-ca gives that host access again'
+    ? 'If that CA was replaced to lock out a host, restoring without --new-ca or --pki-dir lets that host back in'
     : 'Its clients will need new certificates'
   const message = `this host is a member of cluster ${local.clusterId}, which has a different CA than the backup. ` +
     risk

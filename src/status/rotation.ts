@@ -30,6 +30,8 @@ export function formatMembers (members: readonly Member[]): string {
 
 /** Says how far each member has come, and what is to be done next. */
 export function describeRotation (view: RotationView): Record<'message' | 'remediation', string> {
+  const ids = [...new Set(view.rotation.map(({ id }) => id))]
+  if (ids.length > 1) return describeRivals(view, ids)
   const { absent, started, finished } = groupByProgress(view)
   const groups = [['Not started', absent], ['Started', started], ['Finished', finished]] as const
   const progress = groups.filter(([, members]) => members.length > 0)
@@ -40,5 +42,17 @@ export function describeRotation (view: RotationView): Record<'message' | 'remed
   return {
     message: ['The CAs are being rotated, and the old ones still give access.', ...progress].join(' '),
     remediation: `${nextStep}. See ${ROTATION_RUNBOOK}.`
+  }
+}
+
+function describeRivals (view: RotationView, ids: readonly string[]): ReturnType<typeof describeRotation> {
+  const groups = ids.map(id => {
+    const { started, finished } = groupByProgress({ ...view, rotation: view.rotation.filter(each => each.id === id) })
+    return `${formatMembers([...started, ...finished])} in ${id}`
+  })
+  return {
+    message: `The members take part in different rotations of the CAs: ${groups.join('; ')}.`,
+    remediation: 'Keep one. On the members of the others, run `lockkeeper cert rotate-ca abandon`. ' +
+      `See ${ROTATION_RUNBOOK}.`
   }
 }

@@ -94,7 +94,7 @@ async function issue (name: string, flags: IssueFlags): Promise<void> {
   const bundle = await asDirectoryOwner(async () => writeClientBundle(directory, spec))
   // The record follows the files, because it clears the warning about the previous certificate.
   const validity = { issuedAtMs: Date.now(), expiresAtMs: Date.parse(bundle.expiresAt) }
-  const ca = cluster.trustsOldCa ? undefined : fingerprint(cluster.ca.cert)
+  const ca = fingerprint(cluster.oldCa ?? cluster.ca.cert)
   const recorded = await tryRecord(target, { ...request, ...validity, host: hostname(), directory, endpoints, ca })
   printResult({ ...bundle, recorded }, flags, formatBundle)
 }
@@ -118,7 +118,7 @@ async function readIssuer (access: ClusterAccess): Promise<Pick<ClientBundleSpec
   if (error !== undefined) throw new LockkeeperError(`cannot issue a certificate: ${error}`)
   const trusted = certificatesOnly(access.credentials.ca.toString())
   const trust = await chooseClientTrust(access.node?.memberDir, access.connection, trusted)
-  if (trust.trustsOldCa) {
+  if (trust.oldCa !== undefined) {
     printWarning('ca.crt also has the old CA, because some members are not known to have taken part in the rotation. ' +
       'Run this command again once they have')
   }

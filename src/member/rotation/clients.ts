@@ -8,8 +8,8 @@ import { readProgress, selectAuthentic } from './progress.ts'
 import { findFinishBlocker } from './rules.ts'
 
 export interface ClientTrust extends Pick<ClientBundleSpec, 'trustBundle' | 'isRetired'> {
-  /** True if the bundle has the old CA too, so that the client needs another before the rotation is finished. */
-  readonly trustsOldCa: boolean
+  /** The old PEM CA, if the bundle has that too. The client then needs another before the rotation is finished. */
+  readonly oldCa?: string
 }
 
 /**
@@ -22,9 +22,10 @@ export async function chooseClientTrust (
   const member = memberDir && await readMemberFile(memberDir)
   const rotation = memberDir && await readRotation(memberDir)
   const isRetired = (bundle: string): boolean => isRetiredCa(member, bundle)
-  if (rotation?.phase !== 'started') return { trustBundle: trusted, isRetired, trustsOldCa: false }
+  if (rotation?.phase !== 'started') return { trustBundle: trusted, isRetired }
   const stored = await readProgress(etcd, 'serializable').catch(() => undefined)
   const trustsOldCa = stored === undefined || findFinishBlocker(selectAuthentic(stored, rotation)) !== undefined
   const { old, next } = rotation.etcd
-  return { trustBundle: trustsOldCa ? next.cert + old.cert : next.cert, isRetired, trustsOldCa }
+  if (!trustsOldCa) return { trustBundle: next.cert, isRetired }
+  return { trustBundle: next.cert + old.cert, isRetired, oldCa: old.cert }
 }

@@ -173,13 +173,14 @@ export function isRetiredCa (member: MemberFile | undefined, bundle: string): bo
 }
 
 /**
- * Returns the CAs that belong with the member's data. Until a rotation is complete, those are the old ones: the data
- * may have whatever they allowed, and the CA files in between would keep a restored cluster trusting both.
+ * Returns the CAs for a backup or a restore of the member's data. Those are the old ones for as long as the rotation
+ * can be abandoned. The CA files in between would keep a restored cluster trusting both.
  */
 export async function withoutRotation (memberDir: MemberDir, cas: GrantedCas): Promise<GrantedCas> {
   const rotation = await readRotation(memberDir).catch(() => undefined)
   if (rotation === undefined) return cas
-  const { etcd: { old: etcd }, cluster: { old: { cert, key } } } = rotation
+  const phase = rotation.phase === 'started' ? 'abandoned' : rotation.phase
+  const { etcd, cluster: { cert, key } } = selectCas({ ...rotation, phase })
   const clusterCa = cas.clusterCa === undefined || key === undefined ? undefined : { ...cas.clusterCa, cert, key }
   return { ca: { cert: etcd.cert, key: etcd.key }, clusterCa }
 }

@@ -8,7 +8,7 @@ import { warningFinding } from '../findings.ts'
 import type { Finding } from '../findings.ts'
 import { ROTATION_RUNBOOK } from '../rotation.ts'
 import { readClientRecords } from './records.ts'
-import { assessExpiry, formatClient, listUnrotated, sortByExpiry } from './rules.ts'
+import { assessExpiry, formatClient, listRetired, listUnrotated, sortByExpiry } from './rules.ts'
 import type { ClientRecord } from './rules.ts'
 
 const REFRESH_INTERVAL_MS = 2_000
@@ -16,15 +16,21 @@ const REFRESH_INTERVAL_MS = 2_000
 export const READ_FAILURE_HINT = 'If etcd is unavailable, try again once it has recovered. If the key is malformed, ' +
   'see "Missing records" in docs/clients.md'
 
+interface CaState extends Pick<ClusterView, 'stale'>, Partial<Pick<ClusterView, 'rotation'>> {
+  /** The fingerprints of the CAs that the local member no longer uses. */
+  readonly retiredCas?: readonly string[] | undefined
+}
+
 /** Returns a warning for each recorded certificate that is about to expire, has expired, or is from an old CA. */
 export async function checkClientCertificates (
-  store: Store, { stale, rotation = [] }: Pick<ClusterView, 'stale'> & Partial<Pick<ClusterView, 'rotation'>>,
-  nowMs = Date.now()
+  store: Store, { stale, rotation = [], retiredCas = [] }: CaState, nowMs = Date.now()
 ): Promise<Finding[]> {
   const read = await readClientRecords(store)
   if (read.ok) {
     const records = sortByExpiry(read.records)
-    const unrotated = rotation[0] === undefined ? [] : listUnrotated(records, rotation[0].ca, nowMs)
+    const unrotated = rotation[0] === undefined
+      ? listRetired(records, retiredCas, nowMs)
+      : listUnrotated(records, rotation[0].ca, nowMs)
     return [...unrotated.map(diagnoseUnrotated), ...records.flatMap(record => diagnoseClient(record, nowMs))]
   }
   // The outage has a finding of its own.
@@ -55,7 +61,7 @@ export function trackUnrotatedClients (store: Store): (view: ClusterView) => rea
 function diagnoseUnrotated (record: ClientRecord): Finding {
   return warningFinding(
     'ClientNotReissued',
-    `The client ${formatClient(record)}, needs a certificate from the new CA.`,
+    `The client ${formatClient(record)}, still depends on a replaced CA.`,
     'If you recognize it, and every member has taken part, run ' +
     `\`lockkeeper cert issue ${formatArgs(listIssueArgs(record))}\` on that host. See ${ROTATION_RUNBOOK}.`
   )

@@ -20,7 +20,7 @@ export interface ClientRecord {
   readonly hasCommonName: boolean
   /** Set only if --endpoints was. */
   readonly endpoints?: readonly string[] | undefined
-  /** The fingerprint of the certificate's CA, unless the client was also given the CA that this one replaces. */
+  /** The fingerprint of the CA that the client trusts. If a rotation has given it two, that of the old one. */
   readonly ca?: string | undefined
 }
 
@@ -44,6 +44,11 @@ export function assessExpiry ({ issuedAtMs, expiresAtMs }: ClientRecord, nowMs: 
 /** Lists the clients that still depend on the old CA, given the fingerprint of the new one. */
 export function listUnrotated (records: readonly ClientRecord[], ca: string, nowMs: number): ClientRecord[] {
   return records.filter(record => record.ca !== ca && assessExpiry(record, nowMs) !== 'expired')
+}
+
+/** Lists the clients that still trust a CA that a rotation has retired, given the fingerprints of those. */
+export function listRetired (records: readonly ClientRecord[], cas: readonly string[], nowMs: number): ClientRecord[] {
+  return records.filter(record => cas.includes(record.ca ?? '') && assessExpiry(record, nowMs) !== 'expired')
 }
 
 /** Names a client and its files. */

@@ -107,6 +107,12 @@ t.test('no cluster inherits the trust in both CAs', async t => {
   t.notOk(existsSync(memberDir.rotationFile))
 })
 
+t.test('a backup does not bring the old CAs back once the member is finishing', async t => {
+  const { memberDir, rotation } = await createNode(t, 1)
+  await beginRotation(memberDir, { ...rotation, phase: 'finishing' })
+  t.same((await withoutRotation(memberDir, { ca: old, clusterCa: undefined })).ca?.cert, next.cert)
+})
+
 t.test('a client\'s directory takes the new CA only in place of a retired one', async t => {
   const directory = scratchDirectory(t)
   const spec = { name: 'app', hasCommonName: true, ttlMs: 60_000, endpoints: [] }

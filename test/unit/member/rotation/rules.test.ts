@@ -6,7 +6,7 @@ import {
 } from '../../../../src/member/rotation/rules.ts'
 import type { Settlement, SettlementFacts } from '../../../../src/member/rotation/rules.ts'
 import { createCa, crossSignCa } from '../../../../src/pki/certificates.ts'
-import { listUnrotated } from '../../../../src/status/clients/rules.ts'
+import { listRetired, listUnrotated } from '../../../../src/status/clients/rules.ts'
 import { collectFindings } from '../../../../src/status/findings.ts'
 import type { RotationView } from '../../../../src/status/rotation.ts'
 import { newCa } from '../../../support/pki-shapes.ts'
@@ -99,6 +99,12 @@ t.test('joins wait during a rotation, and a finding shows each member', async t 
   t.match(collectFindings(rotating, policy), [{ code: 'CaRotating', message }])
 })
 
+t.test('two rotations that were started at once are reported, with the way out', async t => {
+  const rotation = progress(['started', 'started']).rotation.map((each, index) => ({ ...each, id: `id${index}` }))
+  const findings = collectFindings(view(MEMBERS, { rotation }), policy)
+  t.match(findings, [{ message: /m1.*id0.*m2.*id1/, remediation: /abandon/ }])
+})
+
 t.test('a client needs a certificate unless it has the new CA alone, or has expired', async t => {
   const base = { host: 'h', directory: '/', issuedAtMs: 0, expiresAtMs: 100, ttlMs: 100, hasCommonName: true }
   const records = [
@@ -106,4 +112,5 @@ t.test('a client needs a certificate unless it has the new CA alone, or has expi
     { ...base, name: 'expired', expiresAtMs: 5 }
   ]
   t.same(listUnrotated(records, 'new', 10).map(({ name }) => name), ['unknown', 'old'])
+  t.same(listRetired(records, ['old'], 10).map(({ name }) => name), ['old'], 'afterward')
 })
