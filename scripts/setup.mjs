@@ -15,7 +15,7 @@ const isBuildOnly = ['preexecutable', 'prebundle', 'prepack', 'prepare'].include
 /** The others need only the command, and start sooner without the library. */
 const needsLibrary = ['build', 'prepack', 'prepare'].includes(event)
 if (process.platform !== 'linux' && !isBuildOnly) {
-  console.error('setup: Lockkeeper needs Linux. On this system, use Docker Compose; see "Install" in README.md')
+  console.error('setup: Lockkeeper needs Linux. On this system, use Docker Compose; see docs/tour.md')
   process.exit(1)
 }
 

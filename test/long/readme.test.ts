@@ -1,4 +1,4 @@
-/** Runs the commands of the README's quick start against a server on a free port. Requires curl. */
+/** Runs the commands of the tour against a server on a free port. Requires curl. */
 import { execFile } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -7,16 +7,16 @@ import t from 'tap'
 import { REPO_ROOT } from '../support/executable.ts'
 import { createJoinToken, readStatus, startServer, startVoter, temporaryDirectory } from '../support/server.ts'
 
-const README = readFileSync(join(REPO_ROOT, 'README.md'), 'utf8')
+const TOUR = readFileSync(join(REPO_ROOT, 'docs/tour.md'), 'utf8')
 
 /** Returns the contents of the code block that contains `text`. */
 function findBlock (text: string): string {
-  const block = [...README.matchAll(/^```\w+\n([^]*?)^```$/gm)].find(([, contents]) => contents?.includes(text))
-  if (block?.[1] === undefined) throw new Error(`no code block in the README contains "${text}"`)
+  const block = [...TOUR.matchAll(/^```\w+\n([^]*?)^```$/gm)].find(([, contents]) => contents?.includes(text))
+  if (block?.[1] === undefined) throw new Error(`no code block in the tour contains "${text}"`)
   return block[1]
 }
 
-t.test('the curl requests get the responses that the README shows, and the learner can be removed', async t => {
+t.test('the curl requests get the responses that the tour shows, and the learner can be removed', async t => {
   const server = await startServer(t)
   await startVoter(t, `--data-dir=${await temporaryDirectory(t)}`, await createJoinToken(server))
   const run = async (script: string): Promise<string> => {
