@@ -37,7 +37,7 @@ t.test('only `init` creates a cluster; `run` starts or joins it, and restarts wi
   // The banner is printed once. If a busy machine delays the first read, it reports that instead of the next command.
   const node = await until('the banner has the next command', async () => {
     const started = startCommand(t, runCommand.slice(runCommand.indexOf(' run ') + 1).split(' '))
-    const outcome = /token create .*\| .* join|did not confirm its quorum in time.*\. If this persists/
+    const outcome = /token create .*\| .* join|did not confirm its quorum in time.*\.\sIf this persists/
     const line = await started.waitFor('the banner', () => outcome.exec(started.stdout())?.[0])
     if (line.startsWith('token create')) return started
     await started.stop()

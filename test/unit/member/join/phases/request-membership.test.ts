@@ -65,7 +65,7 @@ t.test('fails immediately on a refusal, with the server\'s reason and a one-line
     [[400, { reason: 'BadPeerAddress', detail: 'loopback' }], 'BadPeerAddress', /^BadPeerAddress: loopback$/],
     [[401, 'go away'], 'Refused', /401: go away$/],
     [[403, { reason: 'TokenExhausted', detail: 'no uses left' }], 'TokenExhausted', /^TokenExhausted: no uses left$/],
-    [[404, '404 page not found\n'], 'Refused', /not found\. Check that .* is a Lockkeeper server/],
+    [[404, '404 page not found\n'], 'Refused', /not found\. Check that .* leads to Lockkeeper/],
     [[409, { reason: 'NameInUse', detail: 'm2\n\u001b[31mexists' }], 'NameInUse', /^NameInUse: m2 \[31mexists$/]
   ]
   for (const [response, code, message] of cases) {
