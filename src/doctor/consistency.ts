@@ -1,25 +1,29 @@
 import { formatMember, readyVoters } from '../admission/rules/quorum.ts'
-import type { ClusterView } from '../admission/rules/types.ts'
+import type { ClusterView, ObservedMember } from '../admission/rules/types.ts'
 import { hexId, memberId } from '../lib/etcd.ts'
 import type { Member } from '../lib/etcd.ts'
 import { formatSize } from '../lib/size.ts'
-import { compareData, MAX_HASHED_BYTES } from '../member/etcd/consistency.ts'
+import { compareData } from '../member/etcd/consistency.ts'
 import { errorFinding, warningFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
 import type { DoctorContext } from './context.ts'
 
 const COMPARE_MANUALLY = 'To compare it yourself, run `etcdctl endpoint hashkv --cluster --rev REVISION` with a ' +
   'recent revision. Each member delays its clients meanwhile.'
+/** A member applies no write while it hashes. For a database outside the page cache, that takes about 10 ms per MB. */
+const MAX_CHEAP_HASH_BYTES = 25e6
 
 /** Compares the data of the ready voters. The others have findings of their own. */
 export async function checkConsistency (
-  { peerCredentials, node }: DoctorContext, view: ClusterView
+  { peerCredentials, node, isComparisonRequested = false }: DoctorContext, view: ClusterView
 ): Promise<Finding[]> {
   const members = readyVoters(view)
   if (view.stale || members.length < 2) return []
-  if (members.some(({ status }) => (status?.dbSizeBytes ?? 0) > MAX_HASHED_BYTES)) {
-    const message = `The members' data was not compared, because a database exceeds ${formatSize(MAX_HASHED_BYTES)}.`
-    return [warningFinding('CheckIncomplete', message, COMPARE_MANUALLY)]
+  const blocker = isComparisonRequested ? undefined : findComparisonBlocker(members)
+  if (blocker !== undefined) {
+    return [warningFinding('CheckIncomplete', `The members' data was not compared, because ${blocker}.`,
+      'At a quiet time, run `lockkeeper doctor --compare-data`. It stalls each member\'s clients in turn, for about ' +
+      'a second per 100 MB.')]
   }
   const comparison = await compareData(peerCredentials, hexId(memberId(view.clusterId)), members)
   if (comparison.kind === 'diverged') return [diagnoseDivergence(comparison.groups, node?.standalone === true)]
@@ -27,6 +31,18 @@ export async function checkConsistency (
   if (skipped.length === 0) return []
   return [warningFinding('CheckIncomplete', `The data of ${formatMembers(skipped)} was not compared.`,
     `That needs a verified response from the peer port. If the cluster is busy, try again. ${COMPARE_MANUALLY}`)]
+}
+
+/**
+ * Returns why a comparison could stall the clients, or undefined if it is cheap. All members store the same keys, so
+ * one that reports its size stands for those that do not, as on k0s.
+ */
+function findComparisonBlocker (members: readonly ObservedMember[]): string | undefined {
+  const sizes = members.flatMap(({ status }) => status?.dbSizeBytes ?? [])
+  if (sizes.length === 0) return 'the size of their databases is unknown'
+  const largest = Math.max(...sizes)
+  if (largest <= MAX_CHEAP_HASH_BYTES) return undefined
+  return `a database has ${formatSize(largest)}, and the default limit is ${formatSize(MAX_CHEAP_HASH_BYTES)}`
 }
 
 /** Reports which members agree. The groups are in the order of their names, because none is known to be right. */

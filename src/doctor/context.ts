@@ -22,4 +22,6 @@ export interface DoctorContext extends EtcdOptions {
   readonly node: NodeState | undefined
   /** Undefined if no server has run on this host. */
   readonly server: ServerFile | undefined
+  /** Set if the members' data is to be compared even where that stalls their clients. */
+  readonly isComparisonRequested?: boolean | undefined
 }

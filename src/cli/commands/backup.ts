@@ -131,10 +131,10 @@ function listBackupWarnings (
   }
   if (consistency === 'diverged') {
     warn('DataDiverged', 'the members\' data differs, and this may be the damaged version. Keep older backups, and ' +
-    'run `lockkeeper doctor`')
+    'run `lockkeeper doctor --compare-data`')
   }
   if (consistency === 'not-compared' && compare && hasQuorum) {
-    warn('NotCompared', 'the data was not compared with the other members\'. `lockkeeper doctor` says why')
+    warn('NotCompared', 'the data was not compared with the other members\'. Run `lockkeeper doctor --compare-data`')
   }
   if (!manifest.standalone) {
     warn('AttachedCluster', 'another tool manages this cluster. Back up its certificates and ' +

@@ -34,6 +34,10 @@ import { resolveTarget } from '../target.ts'
 const JOURNAL_TIMEOUT_MS = 5_000
 const SEVERITY_WIDTH = 'WARNING  '.length
 
+interface DoctorFlags extends ClusterFlags, JsonFlag {
+  readonly compareData?: true
+}
+
 /** Creates the `lockkeeper doctor` command. */
 export function doctorCommand (): Command {
   const command = new ActionCommand('doctor', { dropPrivileges: 'in-action', redactsStdout: true, checksVolume: true })
@@ -41,12 +45,13 @@ export function doctorCommand (): Command {
     .description('Checks this host\'s disk, address and connections, why its etcd last failed, ' +
       'the local server, its certificates, the etcd version and flags, and every member. ' +
       'Tries the URLs that joiners and clients use. ' +
-      'Measures the members\' disks and round trips, compares their data, ' +
+      'Measures the members\' disks and round trips, compares their data if it is small, ' +
       'and reports flags that differ from the cluster settings. ' +
       'On k0s, also checks that every controller is protected, and why k0s is not running or has not joined. ' +
       'Exits with status 1 if any check reports an error.')
+    .option('--compare-data', 'compare the voters\' data at any size, which stalls each member\'s clients in turn')
     .addOption(jsonOption())
-  return withOptions(command, clusterOptions()).action(async (flags: ClusterFlags & JsonFlag) => {
+  return withOptions(command, clusterOptions()).action(async (flags: DoctorFlags) => {
     // This must come first, because `diagnose` may drop the privileges that reading the token takes.
     const tokenWarning = flags.etcdEndpoints === undefined ? await checkK0sToken() : undefined
     const checks = await diagnose(flags)
@@ -73,7 +78,7 @@ function formatFindings (findings: readonly Finding[]): string {
   ]).join('\n')
 }
 
-async function diagnose (flags: ClusterFlags): Promise<Report> {
+async function diagnose (flags: DoctorFlags): Promise<Report> {
   // Only root may read the journal. Best effort: this host may have no systemd, or one that hangs.
   const timeout = systemClock.sleep(JOURNAL_TIMEOUT_MS).then(() => undefined)
   const serviceFailure = await Promise.race([readLastFailure('etcd').catch(() => undefined), timeout])
@@ -94,7 +99,7 @@ async function diagnose (flags: ClusterFlags): Promise<Report> {
   const platform = memberDir === undefined ? undefined : choosePlatform(memberDir, serviceFailure)
   const services = { platform, startServer: await chooseServerStart(platform) }
   const runChecks = async (cluster: Cluster): Promise<Report> =>
-    runClusterChecks(cluster, await readView(cluster), services)
+    runClusterChecks({ ...cluster, isComparisonRequested: flags.compareData }, await readView(cluster), services)
   const mayBeK0s = flags.etcdEndpoints === undefined && (node === undefined || node.server?.k0s !== undefined)
   const k0sFinding = mayBeK0s ? await diagnoseK0s() : undefined
   if (k0sFinding !== undefined) {

@@ -108,7 +108,8 @@ async function requireOneCluster (source: BackupSource): Promise<void> {
 function divergedError ({ manifest }: SourceState): LockkeeperError {
   return new LockkeeperError(`${manifest.node} has other data than the majority`, {
     code: 'DataDiverged',
-    hint: 'Either may be right, so save this version under a new name with --no-compare, and run `lockkeeper doctor`'
+    hint: 'Either may be right, so save this version under a new name with --no-compare, and run ' +
+      '`lockkeeper doctor --compare-data`'
   })
 }
 

@@ -7,9 +7,10 @@ import type { Member } from '../../lib/etcd.ts'
 import { fetchHash } from './hash.ts'
 import type { HashResponse } from './hash.ts'
 
-/** etcd's default quota. Hashing takes up to a second per GiB, and the member's clients wait meanwhile. */
+/** etcd's default quota. Hashing takes up to a second per 100 MB, and the member's clients wait meanwhile. */
 export const MAX_HASHED_BYTES = 2 * 1024 ** 3
-const HASH_TIMEOUT_MS = 10_000
+/** A member goes on hashing after a timeout, so a short one would stall it and the next member at once. */
+const HASH_TIMEOUT = { baseMs: 10_000, msPerByte: 20 / 1e6, maxMs: 300_000 }
 /** Allows for a member that is behind, a compaction, and the confirmation of a difference. */
 const MAX_ROUNDS = 4
 
@@ -38,8 +39,11 @@ export async function compareData (
   credentials: PeerCredentials, clusterId: string, members: readonly ComparedMember[]
 ): Promise<Comparison> {
   const client = createEtcdHttpClient(credentials)
+  const largestBytes = Math.max(0, ...members.map(({ status }) => status?.dbSizeBytes ?? 0))
+  const { baseMs, msPerByte, maxMs } = HASH_TIMEOUT
+  const timeoutMs = Math.min(maxMs, baseMs + Math.round(largestBytes * msPerByte))
   const read: HashReader = async (member, revision) =>
-    fetchHash(client, { peerUrl: primaryPeerUrl(member), clusterId, revision, timeoutMs: HASH_TIMEOUT_MS })
+    fetchHash(client, { peerUrl: primaryPeerUrl(member), clusterId, revision, timeoutMs })
   return compareMembers(read, members).finally(client.close)
 }
 
