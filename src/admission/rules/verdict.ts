@@ -1,8 +1,8 @@
 /**
  * Decides join requests from a cluster view, without side effects.
  *
- * Each `check` function returns a verdict, or undefined to defer to the next check. docs/protocol.md lists them by
- * name, in the order in which they run.
+ * Each `check` function returns a verdict, or undefined to defer to the next check. docs/protocol.md lists their
+ * conditions, in the order in which they run.
  *
  * Joiners choose their own peer URL, so a response must never reveal whether anything listens at the peer URL of an
  * unstarted member. Otherwise the server could be used as a port scanner.
