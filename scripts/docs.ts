@@ -43,14 +43,17 @@ const ACCESS_RULES = {
   presence: 'Must be set on both members or on neither',
   wildcard: 'May have the wildcard address only as in [Listen addresses](existing-etcd.md#listen-addresses)'
 }
-const accessRows = [...ACCESS_FLAGS].map(([name, row]) => {
-  return [`\`--${name}\``, row.rule === 'ignored' ? `Not compared. ${row.reason}` : ACCESS_RULES[row.rule]]
-})
+const flagsByRule = new Map<string, string[]>()
+for (const [name, row] of ACCESS_FLAGS) {
+  const rule = row.rule === 'ignored' ? `Not compared. ${row.reason}` : ACCESS_RULES[row.rule]
+  flagsByRule.set(rule, [...flagsByRule.get(rule) ?? [], `\`--${name}\``])
+}
+const accessRows = [...flagsByRule].map(([rule, flags]) => [rule, flags.join(', ')])
 
 const tables: Readonly<Record<string, () => string>> = {
   'reasons': () => formatTable(['Status', 'Reason', 'Meaning', 'Remediation'], reasonRows),
   'error codes': () => formatTable(['Code', 'Meaning'], errorRows),
-  'access flags': () => formatTable(['etcd flag', 'Rule'], accessRows),
+  'access flags': () => formatTable(['Rule', 'etcd flags'], accessRows),
   'init options': () => formatOptions(initOptions().filter(option => !(option.name() in settingOptions()))),
   'serve options': () => formatOptions(serveOptions()),
   'join options': () => formatOptions(joinOptions()),
@@ -82,9 +85,10 @@ function formatOptions (options: readonly Option[]): string {
     if (flags.startsWith('--data-dir') && defaultValueDescription !== undefined) {
       defaultValue = '/var/lib/lockkeeper for root, otherwise ~/.local/state/lockkeeper'
     }
-    return [`\`${flags}\``, description.replaceAll('|', '\\|'), defaultValue]
+    const text = defaultValue === '' ? description : `${description} (default: ${defaultValue})`
+    return [`\`${flags}\``, text.replaceAll('|', '\\|')]
   })
-  return formatTable(['Option', 'Description', 'Default'], rows)
+  return formatTable(['Option', 'Description'], rows)
 }
 
 function formatTable (header: readonly string[], rows: ReadonlyArray<readonly string[]>): string {
