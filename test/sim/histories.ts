@@ -1,5 +1,5 @@
 /**
- * One minimized history for each cause of a violation that the simulation has found. A seed's own history changes with
+ * Minimized histories, each of which reaches one known way to break an invariant. A seed's own history changes with
  * every change to the product, so these keep the faults fixed, and the seed varies only the timing and the lost calls.
  */
 import { DEFAULT_POLICY } from '../../src/admission/rules/policy.ts'
