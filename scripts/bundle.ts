@@ -8,6 +8,9 @@ import { sync as writeFileAtomicSync } from 'write-file-atomic'
 
 export const ROOT = join(import.meta.dirname, '..')
 export const DIST = join(ROOT, 'dist')
+const EMBEDDED = join(import.meta.dirname, 'embedded')
+/** The script that loads the chunks. */
+export const ENTRY_POINT = 'lockkeeper.js'
 
 /** Returns etcd3's rpc.proto as JSON. */
 function readEtcdSchema (): protobuf.INamespace {
@@ -23,6 +26,8 @@ const inlineAssets: Plugin = {
       const values = Object.entries(await import(path) as Record<string, unknown>)
       return { contents: values.map(([name, value]) => `export const ${name} = ${JSON.stringify(value)}`).join('\n') }
     })
+    // grpc-js imports it only for the services of a gRPC server.
+    builder.onResolve({ filter: /^@grpc\/proto-loader$/ }, () => ({ path: join(EMBEDDED, 'proto-loader.cjs') }))
     builder.onLoad({ filter: /\/etcd3\/lib\/connection-pool\.js$/ }, ({ path }) => {
       const text = readFileSync(path, 'utf8')
       const loadCall = 'loadSync)(`${__dirname}/../proto/rpc.proto`'
@@ -50,7 +55,7 @@ export const options = {
 } satisfies BuildOptions
 
 export interface Chunks {
-  /** The code of each CommonJS file, by its relative path. The entry point is `lockkeeper.js`. */
+  /** The code of each CommonJS file, by its relative path. */
   readonly files: ReadonlyMap<string, string>
   readonly metafile: Metafile
 }
@@ -59,7 +64,7 @@ export interface Chunks {
 export async function bundleChunks (): Promise<Chunks> {
   const { metafile, outputFiles } = await build({
     ...options,
-    entryPoints: { lockkeeper: 'src/cli/main.ts' },
+    entryPoints: { main: 'src/cli/main.ts' },
     outdir: DIST,
     chunkNames: 'chunks/[name]-[hash]',
     splitting: true,
@@ -74,7 +79,8 @@ export async function bundleChunks (): Promise<Chunks> {
     const { code } = await transform(text, toCommonJs)
     return [relative(DIST, path), code] as const
   }))
-  return { files: new Map(files), metafile }
+  const loader = readFileSync(join(EMBEDDED, 'loader.cjs'), 'utf8')
+  return { files: new Map([...files, [ENTRY_POINT, loader]]), metafile }
 }
 
 /** Builds `dist/lockkeeper.js` and `dist/LICENSES`. */

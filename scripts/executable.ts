@@ -4,10 +4,10 @@
  */
 import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
-import { copyFileSync, mkdirSync, mkdtempSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdirSync, mkdtempSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
-import { bundleChunks, formatLicenses, listPackages } from './bundle.ts'
+import { bundleChunks, ENTRY_POINT, formatLicenses, listPackages } from './bundle.ts'
 import { strip } from './strip.ts'
 
 /** The embedded Node release, downloaded from npm and pinned by checksum. */
@@ -27,7 +27,7 @@ const POSTJECT = join(import.meta.dirname, '..', 'node_modules', 'postject', 'di
 const FUSE = 'NODE_SEA_FUSE_fce680ab2cc467b6e072b8b5df1996b2'
 
 const SEA_CONFIG = {
-  main: 'sea-main.cjs',
+  main: ENTRY_POINT,
   output: 'blob',
   disableExperimentalSEAWarning: true,
   // V8's code cache is not reproducible, and is specific to the architecture.
@@ -55,7 +55,6 @@ function fetchNode (architecture: Architecture, directory: string): string {
 
 /** Writes the main script, the assets and `sea.json`. Paths are relative, so that the blob does not record them. */
 function writeSeaInputs (files: ReadonlyMap<string, string>, directory: string): void {
-  copyFileSync(join(import.meta.dirname, 'embedded', SEA_CONFIG.main), join(directory, SEA_CONFIG.main))
   for (const [path, code] of files) {
     mkdirSync(dirname(join(directory, path)), { recursive: true })
     writeFileSync(join(directory, path), code)

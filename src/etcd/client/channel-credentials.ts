@@ -16,7 +16,7 @@ const MAX_LISTED_NAMES = 20
  */
 export function createChannelCredentials (host: string, credentials: ClientCredentials): ChannelCredentials {
   const context = clientContext(credentials)
-  // At the top level, this class would initialize gRPC in every command that imports it; see scripts/bundle.ts.
+  // At the top level, this class would initialize gRPC in every command that imports this module.
   class EtcdChannelCredentials extends ChannelCredentials {
     _isSecure (): boolean { return true }
 

@@ -172,7 +172,8 @@ function connect (url: string, credentials: EtcdCredentials): Etcd3 {
     grpcOptions.channelFactoryOverride = (address, _credentials, options) => new Channel(address, tls, options)
   }
   const faultHandling = { global: noopPolicy, host: () => noopPolicy }
-  return new Etcd3({ hosts: url, faultHandling, grpcOptions })
+  // Given an HTTPS URL, etcd3 would load the system's CAs for credentials that the channel above does not use.
+  return new Etcd3({ hosts: url.replace(/^https:/, 'http:'), faultHandling, grpcOptions })
 }
 
 function toGrpcStatus (error: unknown): { code: number; details: string } {

@@ -11,10 +11,7 @@ import { createJoinToken, startCommand, startServer, startVoter, temporaryDirect
 
 /** The packages that every command may initialize. Those that consist of ES modules count only toward the size. */
 const BASE_PACKAGES = ['commander', 'long', 'protobufjs']
-const ETCD_CLIENT_PACKAGES = [
-  '@grpc/grpc-js', '@grpc/proto-loader', '@js-sdsl/ordered-map', 'bignumber.js', 'cockatiel', 'etcd3',
-  'lodash.camelcase'
-]
+const ETCD_CLIENT_PACKAGES = ['@grpc/grpc-js', '@js-sdsl/ordered-map', 'bignumber.js', 'cockatiel', 'etcd3']
 const X509_PACKAGES = ['reflect-metadata', 'tslib', 'tsyringe']
 const JOINER_PACKAGES = [...BASE_PACKAGES, ...ETCD_CLIENT_PACKAGES, ...X509_PACKAGES, 'semver', 'yaml']
 
@@ -30,7 +27,7 @@ async function checkLoading (t: Test, args: readonly string[], budget: Budget): 
   t.equal(await command.exited, 0, 'the command succeeds', { output: command.output() })
   const [file = ''] = await readdir(directory)
   const { result } = JSON.parse(await readFile(join(directory, file), 'utf8')) as { result: Profiler.ScriptCoverage[] }
-  const scripts = result.filter(({ url }) => /(lockkeeper|chunks\/[^/]+)\.js$/.test(url))
+  const scripts = result.filter(({ url }) => /(lockkeeper|main|chunks\/[^/]+)\.js$/.test(url))
 
   const kilobytes = scripts.reduce((sum, { functions }) => sum + functions[0]!.ranges[0]!.endOffset, 0) / 1_000
   t.ok(kilobytes <= budget.kilobytes, `parses ${Math.round(kilobytes)} kB, of at most ${budget.kilobytes} kB`)
@@ -48,18 +45,23 @@ t.test('commands load only what they need', { skip: process.env['TEST_FROM_SOURC
   const dataDir = await temporaryDirectory(t)
   const joinArgs = [token, '--name=second', `--data-dir=${dataDir}`]
 
-  await t.test('--version', async t => checkLoading(t, ['--version'], { kilobytes: 600, packages: BASE_PACKAGES }))
+  await t.test('--version', async t => checkLoading(t, ['--version'], { kilobytes: 150, packages: BASE_PACKAGES }))
 
   await t.test('health', async t =>
-    checkLoading(t, ['health', `--data-dir=${server.dataDir}`], { kilobytes: 600, packages: BASE_PACKAGES }))
+    checkLoading(t, ['health', `--data-dir=${server.dataDir}`], { kilobytes: 450, packages: BASE_PACKAGES }))
+
+  for (const command of [['status'], ['member', 'list']]) {
+    await t.test(command.join(' '), async t => checkLoading(t, [...command, `--data-dir=${server.dataDir}`],
+      { kilobytes: 1_700, packages: [...BASE_PACKAGES, ...ETCD_CLIENT_PACKAGES, 'semver'] }))
+  }
 
   await t.test('the preflight checks of a new member', async t =>
-    checkLoading(t, ['join', '--check', ...joinArgs], { kilobytes: 2_600, packages: JOINER_PACKAGES }))
+    checkLoading(t, ['join', '--check', ...joinArgs], { kilobytes: 2_400, packages: JOINER_PACKAGES }))
 
   await t.test('the start of an existing member', async t => {
     const joiner = await startVoter(t, ...joinArgs)
     await joiner.stop()
     const args = ['join', ...joinArgs, `--etcd-env-file=${join(dataDir, 'start.env')}`]
-    await checkLoading(t, args, { kilobytes: 2_600, packages: JOINER_PACKAGES })
+    await checkLoading(t, args, { kilobytes: 2_400, packages: JOINER_PACKAGES })
   })
 })
