@@ -39,7 +39,7 @@ const SEA_CONFIG = {
 }
 
 /** Downloads and verifies Node, and returns the directory with its binary and license. */
-function fetchNode (architecture: Architecture, directory: string): string {
+export function fetchNode (architecture: Architecture, directory: string): string {
   const name = `node-linux-${architecture}`
   console.error(`Fetching ${name} ${NODE.version}`)
   // --force allows a package for another architecture.
@@ -110,4 +110,4 @@ async function main (): Promise<void> {
   }
 }
 
-await main()
+if (process.argv[1] === import.meta.filename) await main()

@@ -19,6 +19,8 @@ export interface BenchmarkOptions {
   readonly runs: number
   /** The builds to compare. The first is the one that the test helpers run by default. */
   readonly programs: readonly Program[]
+  /** The parts to run, of a benchmark that has several. Default: all. */
+  readonly groups?: readonly string[] | undefined
 }
 
 export interface Benchmark<R extends Row = Row> {

@@ -1,10 +1,11 @@
 /** The entry point of `npm run bench`. See docs/performance.md. */
 import { writeFile } from 'node:fs/promises'
 import { loadavg } from 'node:os'
-import { Argument, Command, InvalidArgumentError } from 'commander'
+import { Argument, Command, InvalidArgumentError, Option } from 'commander'
 import { round } from './benchmark.ts'
 import type { Benchmark, Row } from './benchmark.ts'
 import { drawGrowthChart } from './chart.ts'
+import { COMMAND_GROUPS, commands } from './commands.ts'
 import { election } from './election.ts'
 import { prepareEnvironment } from './environment.ts'
 import { estimates } from './estimates.ts'
@@ -20,6 +21,7 @@ import { unread } from './unread.ts'
 import { waiting } from './waiting.ts'
 
 const BENCHMARKS: Record<string, Benchmark> = {
+  commands,
   install,
   election,
   growth,
@@ -37,14 +39,16 @@ const command = new Command('npm run bench --')
   .description('Measures Lockkeeper against real etcd processes. Run it on an otherwise idle machine.')
   .addArgument(new Argument('[name...]', 'the benchmarks to run; all by default').choices(Object.keys(BENCHMARKS)))
   .option('--runs <n>', 'runs per figure', parseRuns, 3)
+  .addOption(new Option('--only <group...>', 'the parts of the commands benchmark to run').choices(COMMAND_GROUPS))
   .option('--no-executable', 'do not build and measure the standalone executable')
   .option('--json', 'print JSON instead of Markdown tables')
   .option('--chart <file>', 'also draw the growth benchmark as SVG')
   .parse()
-const { runs, executable, json = false, chart } =
-  command.opts<{ runs: number, executable: boolean, json?: boolean, chart?: string }>()
+const { runs, executable, json = false, chart, only } =
+  command.opts<{ runs: number, executable: boolean, json?: boolean, chart?: string, only?: string[] }>()
 const names = command.args.length > 0 ? command.args : Object.keys(BENCHMARKS)
 if (chart !== undefined && !names.includes('growth')) command.error('error: --chart requires the growth benchmark')
+if (only !== undefined && !names.includes('commands')) command.error('error: --only requires the commands benchmark')
 
 function parseRuns (value: string): number {
   if (!/^[1-9]\d*$/.test(value)) throw new InvalidArgumentError('Expected a positive integer.')
@@ -56,7 +60,7 @@ function formatCell (value: Row[string], digits: number): string {
   if (typeof value === 'string') return value
   if (typeof value === 'number') return value.toFixed(digits)
   const [median, min, max] = [value.median, value.min, value.max].map(number => number.toFixed(value.digits))
-  return `${median} (${min}–${max})`
+  return min === max ? median! : `${median} (${min}–${max})`
 }
 
 /** Formats a Markdown table that is also aligned as plain text. */
@@ -93,7 +97,7 @@ for (const name of names) {
   const startMs = performance.now()
   const before = readLoad()
   console.error(`bench: running ${name}`)
-  results[name] = await benchmark.run({ runs, programs })
+  results[name] = await benchmark.run({ runs, programs, groups: only })
   const after = readLoad()
   loadAverages[name] = { before, after }
   console.error(`bench: ${name} took ${Math.round((performance.now() - startMs) / 1_000)} s`)
