@@ -96,6 +96,7 @@ async function stopEtcd (
   onEvent({ kind: 'stopping', voters: report?.members.filter(({ isLearner }) => isLearner !== true).length })
   const isPlanned = hasServed && !(signal.reason instanceof UrgentStop)
   if (isPlanned) await handOverLeadership(memberDir, onEvent)
+  etcd.client.close() // etcd waits a second for an open connection to its peer port.
   etcd.terminate(isPlanned ? PLANNED_STOP_GRACE_MS : undefined)
 }
 
