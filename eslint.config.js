@@ -6,7 +6,7 @@ const READ_FUNCTIONS = ['access', 'lstat', 'open', 'readdir', 'readFile', 'readl
 /** The exports of node:fs that change no file. `open` is limited to reading by a separate rule. */
 const READ_ONLY_FS = [
   ...READ_FUNCTIONS, ...READ_FUNCTIONS.map(name => `${name}Sync`),
-  'closeSync', 'constants', 'createReadStream', 'existsSync', 'fstatSync', 'readSync',
+  'closeSync', 'constants', 'createReadStream', 'existsSync', 'fstatSync', 'read', 'readSync',
   'FileHandle', 'ReadStream', 'Stats'
 ]
 const DURABLE_HINT = 'Use lib/durable.ts, so that the change survives a power failure.'

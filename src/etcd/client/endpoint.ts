@@ -162,6 +162,8 @@ function connect (url: string, credentials: EtcdCredentials): Etcd3 {
     'grpc.max_reconnect_backoff_ms': MAX_RECONNECT_BACKOFF_MS,
     // Ample for a history of 10,000 members and join records. etcd itself only limits requests (1.5 MiB).
     'grpc.max_receive_message_length': 32 * 1024 * 1024,
+    // Node's 64 KiB starve a snapshot. Much more would delay the keepalive's response on a slow link.
+    'grpc-node.flow_control_window': 256 * 1024,
     // By default, clients of the same address share a connection.
     'grpc.use_local_subchannel_pool': 1,
     // Ignore https_proxy, which is meant for internet traffic. etcd is on the local network or on loopback.

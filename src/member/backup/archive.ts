@@ -8,7 +8,7 @@ import { posix } from 'node:path'
 import { Readable, Writable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
 import { pipeline } from 'node:stream/promises'
-import { constants, createGunzip, createGzip } from 'node:zlib'
+import { createGunzip } from 'node:zlib'
 import * as tar from 'tar-stream'
 import { filterSettings } from '../../config/settings.ts'
 import type { Settings } from '../../config/settings.ts'
@@ -17,6 +17,8 @@ import { BOOLEAN, HEX_ID, jsonParser, NUMBER, STRING, STRINGS, UINT64 } from '..
 import type { FromSchema } from '../../lib/json.ts'
 import { FENCE_NOTICE } from '../fencing/notice.ts'
 import type { GrantedCas } from '../state/certificates.ts'
+import { CHUNK_BYTES } from './chunks.ts'
+import { gzip } from './gzip.ts'
 
 const BACKUP_MANIFEST = {
   type: 'object',
@@ -80,8 +82,6 @@ const CA_ENTRIES = {
 const TEXT_ENTRIES: readonly string[] = [MANIFEST, ...Object.values(CA_ENTRIES)]
 const MAX_TEXT_BYTES = 1024 ** 2
 const CHECKSUM_BYTES = 32
-/** Each chunk is a round trip to zlib's thread. Larger chunks are faster, but pile up between garbage collections. */
-const ZLIB_CHUNK_BYTES = 64 * 1024
 
 const parseFormatVersion = jsonParser({
   type: 'object', properties: { formatVersion: NUMBER }, required: ['formatVersion']
@@ -109,9 +109,10 @@ export async function writeArchive (
   }
   const entry = pack.entry({ ...header, name: SNAPSHOT, size: manifest.snapshotBytes })
   pack.finalize()
-  const gzip = createGzip({ level: constants.Z_BEST_SPEED, chunkSize: ZLIB_CHUNK_BYTES })
+  // This stream handles the errors of `pack` even if `gzip` never starts.
+  const tarball = Readable.from(pack, { objectMode: false })
   await Promise.all([
-    pipeline(Readable.from(pack, { objectMode: false }), gzip, destination, { signal }),
+    pipeline(Readable.from(gzip(tarball), { objectMode: false }), destination, { signal }),
     pipeline(verifySnapshot(snapshot, manifest.snapshotBytes, {}), entry as unknown as Writable)
   ])
 }
@@ -176,7 +177,7 @@ interface Entry {
 async function * readEntries (source: Readable, signal: AbortSignal | undefined): AsyncGenerator<Entry> {
   // A pipeline destroys all of its streams with the same error, so record whether it began in the source.
   let sourceError: Error | undefined
-  const gunzip = createGunzip({ chunkSize: ZLIB_CHUNK_BYTES })
+  const gunzip = createGunzip({ chunkSize: CHUNK_BYTES })
   const extract = tar.extract()
   source.once('error', error => { if (!gunzip.destroyed && !extract.destroying) sourceError = error })
   const rethrow = (cause: unknown): never => {

@@ -27,6 +27,7 @@ import { readMemberFile } from '../state/member-file.ts'
 import { withoutRotation } from '../state/rotation-file.ts'
 import { readArchive, writeArchive } from './archive.ts'
 import type { BackupManifest } from './archive.ts'
+import { readFromStart } from './chunks.ts'
 import { createGuardedStream } from './disk-guard.ts'
 import { withSnapshot } from './snapshot.ts'
 
@@ -152,7 +153,7 @@ export async function writeBackup (
   const { signal, onProgress } = options
   const refusal = 'the archive would fill etcd\'s disk. Free up space, or use another disk'
   const state = await streamBackup(createGuardedStream(file, source.memberDir, refusal), source, options)
-  const written = file.createReadStream({ start: 0, autoClose: false })
+  const written = readFromStart(file.fd)
   await readArchive(written, { signal, onProgress: (...counts) => onProgress?.('verifying', ...counts) })
     .catch((cause: unknown) => {
       if (!hasErrorCode(cause, 'BackupInvalid')) throw cause

@@ -25,7 +25,10 @@ export function createGuardedStream (file: FileHandle, memberDir: MemberDir | un
       throw new LockkeeperError(refusal, { code: 'InsufficientDiskSpace' })
     }
   }
-  return new Writable({ write (chunk: Buffer, _encoding, done) { append(chunk).then(() => done(), done) } })
+  return new Writable({
+    highWaterMark: FLUSH_BYTES, // The source keeps working during a flush.
+    write (chunk: Buffer, _encoding, done) { append(chunk).then(() => done(), done) }
+  })
 }
 
 /** Compares free space, not device numbers, which differ within one Btrfs or overlay file system. */

@@ -1,6 +1,7 @@
 import { execFileSync } from 'node:child_process'
 import { createHash, randomBytes } from 'node:crypto'
 import { createReadStream, readdirSync, readFileSync, utimesSync } from 'node:fs'
+import { open } from 'node:fs/promises'
 import { join } from 'node:path'
 import { PassThrough, Readable, Writable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
@@ -12,6 +13,7 @@ import { ok } from '../../../../src/lib/etcd.ts'
 import { quoteShellArg } from '../../../../src/lib/sanitize.ts'
 import { readArchive, readManifest, writeArchive } from '../../../../src/member/backup/archive.ts'
 import type { Backup, ReadOptions } from '../../../../src/member/backup/archive.ts'
+import { readFromStart } from '../../../../src/member/backup/chunks.ts'
 import { hasNewMembership } from '../../../../src/member/backup/member-list.ts'
 import { backUpIfDue, readBackupStatus, selectExpired } from '../../../../src/member/backup/schedule.ts'
 import { withSnapshot } from '../../../../src/member/backup/snapshot.ts'
@@ -195,6 +197,14 @@ t.test('the writer fails if the snapshot or the destination does', async t => {
   await t.rejects(writeArchive(new PassThrough().resume(), BACKUP, broken()), error)
   await t.rejects(writeArchive(failingSink(error), BACKUP, Readable.from([SNAPSHOT])), error)
   await t.rejects(write(BACKUP, DATABASE), 'the snapshot is shorter than announced')
+  await t.rejects(writeArchive(new PassThrough(), BACKUP, broken(), AbortSignal.abort()), 'canceled before it starts')
+})
+
+t.test('a file stays open after its archive was rejected', async t => {
+  const file = await open(join(t.testdir({ backup: DATABASE }), 'backup'))
+  await t.rejects(readArchive(readFromStart(file.fd)), INVALID)
+  t.ok(DATABASE.equals(await buffer(readFromStart(file.fd))))
+  await file.close()
 })
 
 t.test('a snapshot that stalls fails, and its call is canceled', async t => {
