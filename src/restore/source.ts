@@ -12,6 +12,7 @@ import { formatSize } from '../lib/size.ts'
 import type { FenceNotice } from '../member/api/fence-schemas.ts'
 import { readArchive, readSnapshot } from '../member/backup/archive.ts'
 import type { ReadOptions } from '../member/backup/archive.ts'
+import { readFromStart } from '../member/backup/chunks.ts'
 import { listOrigins } from '../member/etcd/clusters.ts'
 import { readKnownPeers } from '../member/fencing/fence.ts'
 import { readFence, readPublishedNotices } from '../member/fencing/files.ts'
@@ -95,7 +96,7 @@ export async function openBackup (input: BackupInput, { signal, onEvent }: PlanC
 }
 
 async function openArchive (file: FileHandle, options: ReadOptions): Promise<RestoreSource> {
-  const { manifest, cas } = await readArchive(file.createReadStream({ autoClose: false, start: 0 }), options)
+  const { manifest, cas } = await readArchive(readFromStart(file.fd), options)
   const { clusterId, node, createdAt, members, settings } = manifest
   if (!manifest.standalone || cas.ca === undefined) {
     throw notStandalone('this is a backup of', '. To move the data to Lockkeeper, extract snapshot.db and restore that')
@@ -125,8 +126,7 @@ async function openArchive (file: FileHandle, options: ReadOptions): Promise<Res
 
 async function openSnapshot (file: FileHandle, format: BackupFormat, options: ReadOptions): Promise<RestoreSource> {
   const { size } = await file.stat()
-  const stream = file.createReadStream({ autoClose: false, start: 0 })
-  const digest = await readSnapshot(stream, size, format === 'snapshot', options)
+  const digest = await readSnapshot(readFromStart(file.fd), size, format === 'snapshot', options)
   // The file may have no name.
   const path = `/proc/self/fd/${file.fd}`
   const databaseBytes = await readDatabaseSize(path).catch(describeDamage)

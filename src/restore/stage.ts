@@ -2,11 +2,11 @@
  * Builds a complete member directory from a backup or from the local data, without touching the existing member.
  * The restored etcd runs once on private ports, so data that cannot start is rejected before anything is replaced.
  */
+import assert from 'node:assert'
 import { existsSync } from 'node:fs'
 // eslint-disable-next-line no-restricted-imports -- copies the source, which is deleted before the commit
 import { cp, open } from 'node:fs/promises'
 import { join } from 'node:path'
-import type { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { decodeSettings, SETTINGS_KEY, SETTINGS_READS, updateSettings } from '../admission/state/stored-settings.ts'
 import { filterSettings } from '../config/settings.ts'
@@ -22,6 +22,7 @@ import { urlHost } from '../lib/net.ts'
 import { reportPercent } from '../lib/progress.ts'
 import type { FenceNotice } from '../member/api/fence-schemas.ts'
 import { readArchive } from '../member/backup/archive.ts'
+import { readFromStart } from '../member/backup/chunks.ts'
 import { createGuardedStream } from '../member/backup/disk-guard.ts'
 import { disableAuth, enableAuth, provisionMemberUser } from '../member/bootstrap/auth.ts'
 import { describeFirstMember, withStagingEtcd } from '../member/bootstrap/staging.ts'
@@ -55,6 +56,8 @@ const START_TIMEOUT_MS = 15 * 60_000
 const CALL_OPTIONS = { timeoutMs: 10_000 }
 /** The trial start has its own ports and certificates. Preflight checks the real ones. */
 const ADDRESS_OR_TLS_FLAG = /^listen-|-file$|-allowed-(cn|hostname)$/
+/** Even a sole voter waits for up to one election timeout before it serves. */
+const QUICK_ELECTION = new Map([['heartbeat-interval', '10'], ['election-timeout', '50']])
 
 export interface RestoreSpec {
   readonly memberDir: MemberDir
@@ -83,7 +86,8 @@ export interface RestoreSpec {
 }
 
 export interface StageOptions extends PlanContext {
-  readonly openBackup: () => Readable
+  /** The open backup, unless the format is `local`. */
+  readonly backupFd: number | undefined
 }
 
 /**
@@ -152,10 +156,13 @@ async function runTrial (
   })
 }
 
-function listTrialFlags ({ etcdFlags, settings }: RestoreSpec): string[] {
+/** Returns etcd's flags for the trial start. Timing that was configured is kept, because etcd may reject it. */
+export function listTrialFlags ({ etcdFlags, settings }: Pick<RestoreSpec, 'etcdFlags' | 'settings'>): string[] {
   const ownFlags = [...parseFlags(etcdFlags)].filter(([name]) => !ADDRESS_OR_TLS_FLAG.test(name))
   const sharedFlags = selectSharedFlags({ standalone: true }, settings, Object.fromEntries(ownFlags))
-  return formatFlags(new Map([...Object.entries(sharedFlags), ...ownFlags]))
+  const flags = new Map([...Object.entries(sharedFlags), ...ownFlags])
+  const hasTiming = [...QUICK_ELECTION.keys()].some(name => flags.has(name))
+  return formatFlags(hasTiming ? flags : new Map([...flags, ...QUICK_ELECTION]))
 }
 
 /** Removes whatever in the restored data would reject the member's writes. */
@@ -214,7 +221,8 @@ async function replaceOwnKeys (
 }
 
 async function extractSnapshot (format: BackupFormat, directory: MemberDir, options: StageOptions): Promise<string> {
-  const { openBackup, signal, onEvent } = options
+  const { backupFd, signal, onEvent } = options
+  assert(backupFd !== undefined)
   const path = directory.join('snapshot.db')
   // eslint-disable-next-line no-restricted-syntax -- writes the source, which is deleted before the commit
   const file = await open(path, 'wx', 0o600)
@@ -223,8 +231,8 @@ async function extractSnapshot (format: BackupFormat, directory: MemberDir, opti
   const progress = reportPercent(message => { onEvent({ kind: 'progress', message }) })
   const onProgress = (bytes: number, totalBytes: number): void => { progress('extracting', bytes, totalBytes) }
   try {
-    if (format === 'archive') await readArchive(openBackup(), { snapshot, signal, onProgress })
-    else await pipeline(openBackup(), snapshot, { signal })
+    if (format === 'archive') await readArchive(readFromStart(backupFd), { snapshot, signal, onProgress })
+    else await pipeline(readFromStart(backupFd), snapshot, { signal })
     return path
   } finally {
     await file.close()

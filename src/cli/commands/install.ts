@@ -1,5 +1,3 @@
-import { createReadStream } from 'node:fs'
-import type { ReadStream } from 'node:fs'
 import { Command, Option } from 'commander'
 import type { ConfigValues } from '../../config/file.ts'
 import { groupOptions, joinOptions, serveOptions, settingOptions, settingsFromFlags } from '../../config/options.ts'
@@ -219,8 +217,7 @@ function stageRestoreCommand (): Command {
   return new ActionCommand('stage-restore', { dropPrivileges: 'never', redactsStdout: true })
     .summary('create the restored member\'s data')
     .action(async () => runSubcommand(async (input, context) => {
-      const openBackup = (): ReadStream => createReadStream('', { fd: INHERITED_FD, start: 0 })
-      await stageRestore(input as RestoreSpec, { ...context, openBackup })
+      await stageRestore(input as RestoreSpec, { ...context, backupFd: INHERITED_FD })
     }))
 }
 

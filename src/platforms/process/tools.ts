@@ -1,5 +1,4 @@
 /** The programs for a restore that runs as the member's user, and installs nothing. */
-import { createReadStream } from 'node:fs'
 import { UsageError } from '../../lib/errors.ts'
 import { selectBinary } from '../../member/etcd/binary.ts'
 import { findEtcdutl } from '../../member/etcd/etcdutl.ts'
@@ -17,8 +16,7 @@ export async function findTools (etcdVersion: string | undefined): Promise<Resto
     throw new UsageError(`cannot restore: there is no etcdutl 3.5.10 or newer next to ${path} or on PATH. It is ` +
       'part of each release at https://github.com/etcd-io/etcd/releases', { code: 'EtcdNotFound' })
   }
-  const stage: RestoreTools['stage'] = async (spec, backup, context) => stageRestore(spec, {
-    ...context, openBackup: () => createReadStream('', { fd: backup?.fd, autoClose: false, start: 0 })
-  })
+  const stage: RestoreTools['stage'] = async (spec, backup, context) =>
+    stageRestore(spec, { ...context, backupFd: backup?.fd })
   return { steps: [], etcd: { path, sourcePath: path }, etcdutl, stage }
 }

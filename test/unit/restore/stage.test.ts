@@ -4,7 +4,7 @@ import type { Settings } from '../../../src/config/settings.ts'
 import { fail, ok } from '../../../src/lib/etcd.ts'
 import type { EtcdResult, TxnReply } from '../../../src/lib/etcd.ts'
 import type { StagingEtcd } from '../../../src/member/bootstrap/staging.ts'
-import { warnOfDroppedSettings } from '../../../src/restore/stage.ts'
+import { listTrialFlags, warnOfDroppedSettings } from '../../../src/restore/stage.ts'
 
 const KEPT: Settings = { 'max-members': '5' }
 
@@ -28,4 +28,12 @@ t.test('a restore names the settings of the restored data that it discards', asy
 
 t.test('a restore does not take unreadable settings for absent ones', async t => {
   t.match(await listWarnings(fail('timed-out', 'no response')), [{ message: /cannot read.*no response.*settings set/ }])
+})
+
+t.test('the trial start elects its member quickly, unless that would hide the configured timing from etcd', async t => {
+  const listTiming = (etcdFlags: string[], settings: Settings): string[] =>
+    listTrialFlags({ etcdFlags, settings }).filter(flag => /heartbeat|election/.test(flag))
+  t.same(listTiming([], KEPT), ['--heartbeat-interval=10', '--election-timeout=50'])
+  t.same(listTiming(['--heartbeat-interval=900'], KEPT), ['--heartbeat-interval=900'])
+  t.same(listTiming([], { 'election-timeout': '5000' }), ['--election-timeout=5000'])
 })
