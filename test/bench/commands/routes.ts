@@ -83,6 +83,8 @@ async function timeTokens (subject: Subject, token: string, suffix: string): Pro
 async function timeAdmission (subject: Subject, admin: string): Promise<Comparison[]> {
   const token = await createBearer(subject)
   const body = { node: 'never-starts', peerAddress: await freeUrl('https') }
+  // Within one second, etcd would give the same URL the ID of the member that was just removed.
+  const otherPeerUrl = await freeUrl('https')
   const memberList = memberListCall(subject)
   async function addAndRemove (): Promise<void> {
     const text = await subject.request({ method: 'POST', path: MEMBERS_PATH, token, body })
@@ -90,7 +92,7 @@ async function timeAdmission (subject: Subject, admin: string): Promise<Comparis
     await subject.request({ method: 'DELETE', path: `${MEMBERS_PATH}/${memberId}`, token: admin, statuses: [204] })
   }
   async function addAndRemoveDirectly (): Promise<void> {
-    const { id } = await subject.etcd.addLearner(body.peerAddress)
+    const { id } = await subject.etcd.addLearner(otherPeerUrl)
     await subject.etcd.remove(id)
   }
   return [
