@@ -1,7 +1,7 @@
 /** Takes part in an election: polls the other hosts, and applies the rules until they give a result. */
-import { systemClock } from '../../lib/clock.ts'
 import { errorCode, errorMessage, LockkeeperError } from '../../lib/errors.ts'
 import type { Message } from '../../lib/message.ts'
+import { pollUntil } from '../../lib/poll.ts'
 import type { BallotStore } from './ballot-file.ts'
 import { describeWait } from './messages.ts'
 import { keepUnverified } from './rules.ts'
@@ -10,6 +10,11 @@ import { survey } from './survey.ts'
 import type { Search } from './survey.ts'
 
 const POLL_MS = 400
+/** An election takes several rounds, in each of which one host waits for the others to see its ballot. */
+const ACTIVE_POLL_MS = 100
+const ACTIVE_FOR_MS = 1_000
+/** How often a pause checks whether the listening for former peers has ended. That needs no request. */
+const LOCAL_POLL_MS = 20
 const IDLE_POLL_MS = 2_000
 /** After this long without a change, the wait is for a host or an operator, and not for the next step. */
 const IDLE_AFTER_MS = 30_000
@@ -56,9 +61,14 @@ export async function holdElection<Final extends { readonly kind: string }> (
       step = decide(facts)
     }
     if (!isWait(step)) return { step, facts }
-    const isIdle = waits.report(step.reason, facts)
-    await systemClock.sleep(isIdle ? IDLE_POLL_MS : POLL_MS, signal)
+    const timeoutMs = choosePauseMs(waits.report(step.reason, facts))
+    await pollUntil(() => readFormerPeers() !== facts.formerPeers, { intervalMs: LOCAL_POLL_MS, timeoutMs, signal })
   }
+}
+
+function choosePauseMs (unchangedForMs: number): number {
+  if (unchangedForMs >= IDLE_AFTER_MS) return IDLE_POLL_MS
+  return unchangedForMs < ACTIVE_FOR_MS ? ACTIVE_POLL_MS : POLL_MS
 }
 
 /** Reports a wait when it begins, and again with its hint once it has lasted. Most waits end by themselves. */
@@ -73,8 +83,8 @@ class WaitReporter {
     this.#onWait = onWait
   }
 
-  /** Returns true if nothing has changed for a long time. */
-  report (reason: WaitReason, facts: ElectionFacts): boolean {
+  /** Returns the milliseconds for which nothing has changed. */
+  report (reason: WaitReason, facts: ElectionFacts): number {
     const message = this.#message = describeWait(reason, facts)
     // A host that is down causes different errors in turn, so those are left out.
     const key = JSON.stringify([message.summary, facts.sightings.map(({ kind, url }) => [kind, url])])
@@ -87,7 +97,7 @@ class WaitReporter {
       this.#isIdle = true
       this.#onWait?.(reason, message)
     }
-    return this.#isIdle
+    return performance.now() - this.#sinceMs
   }
 
   /** Returns the error for a timeout or an interruption, with the latest wait. */
