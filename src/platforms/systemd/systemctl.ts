@@ -80,7 +80,18 @@ export async function systemctl (...args: readonly string[]): Promise<string> {
 
 /** Returns properties of a unit as systemd has loaded it. Multiple values are separated by newlines. */
 export async function readProperties<Key extends string> (name: string, ...keys: Key[]): Promise<Record<Key, string>> {
-  const output = await systemctl('show', `--property=${keys.join(',')}`, name)
+  return parseProperties(await systemctl('show', `--property=${keys.join(',')}`, name), keys)
+}
+
+/** Like {@link readProperties}, for several units in one call. The results are in the order of `names`. */
+export async function readUnits<Key extends string> (
+  names: readonly string[], ...keys: Key[]
+): Promise<Array<Record<Key, string>>> {
+  const output = await systemctl('show', `--property=${keys.join(',')}`, ...names)
+  return output.split('\n\n').map(unit => parseProperties(unit, keys))
+}
+
+function parseProperties<Key extends string> (output: string, keys: readonly Key[]): Record<Key, string> {
   return Object.fromEntries(keys.map(key => [key, listAssignments(output, key).join('\n')])) as Record<Key, string>
 }
 

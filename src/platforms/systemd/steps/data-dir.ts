@@ -21,7 +21,7 @@ import { findPurgeExposure } from '../packages.ts'
 import { isHiddenFromServices, requireAccess } from '../preflight/access.ts'
 import { findPackageMember, isOwnMemberDir, PACKAGE_DATA_DIRS } from '../preflight/data.ts'
 import { readInstalledPath } from '../service-config.ts'
-import { readProperties, runSystemTool } from '../systemctl.ts'
+import { readUnits, runSystemTool } from '../systemctl.ts'
 import { SERVICES } from '../units.ts'
 import type { ServiceRole } from '../units.ts'
 import { createDirectories, createSymlink, entryExists, isReadOnly, requireWritable } from './files.ts'
@@ -130,10 +130,12 @@ async function findLocationProblem (
 
 /** Returns the closest directory, starting with `path`, that has an inactive mount unit or fstab entry. */
 async function findUnmounted (path: string): Promise<string | undefined> {
-  if (path === '/') return undefined
-  const name = await runSystemTool('systemd-escape', '--path', '--suffix=mount', path)
-  const unit = await readProperties(name, 'FragmentPath', 'ActiveState')
-  return unit.FragmentPath !== '' && unit.ActiveState !== 'active' ? path : findUnmounted(dirname(path))
+  const directories: string[] = []
+  for (let directory = path; directory !== '/'; directory = dirname(directory)) directories.push(directory)
+  if (directories.length === 0) return undefined
+  const names = await runSystemTool('systemd-escape', '--path', '--suffix=mount', ...directories)
+  const units = await readUnits(names.split(' '), 'FragmentPath', 'ActiveState')
+  return directories[units.findIndex(unit => unit.FragmentPath !== '' && unit.ActiveState !== 'active')]
 }
 
 /** Plans to create the data directory, give it to `user`, and link it from the default path. */

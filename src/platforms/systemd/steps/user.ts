@@ -6,15 +6,18 @@ import { applyStep } from '../../../member/plan/transaction.ts'
 import type { Step } from '../../../member/plan/transaction.ts'
 import { runSystemTool } from '../systemctl.ts'
 
+const ROOT: UserIdentity = { uid: 0, gid: 0, groups: [0] }
 const ACCOUNT_FILES = ['/etc/passwd', '/etc/shadow', '/etc/group', '/etc/gshadow']
 
 /** Returns an account's IDs, or undefined if the account does not exist. */
 export async function findUser (name: string): Promise<UserIdentity | undefined> {
+  // Every file that the installer writes needs this answer.
+  if (name === 'root') return ROOT
   // `id` has no distinct exit code for an unknown user.
   const uid = await runSystemTool('id', '-u', name).catch(() => undefined)
   if (uid === undefined) return undefined
-  const groups = (await runSystemTool('id', '-G', name)).split(' ').map(Number)
-  return { uid: Number(uid), gid: Number(await runSystemTool('id', '-g', name)), groups }
+  const [gid, groups] = await Promise.all([runSystemTool('id', '-g', name), runSystemTool('id', '-G', name)])
+  return { uid: Number(uid), gid: Number(gid), groups: groups.split(' ').map(Number) }
 }
 
 /**
