@@ -5,13 +5,17 @@ import type { Machine } from '../support/machines.ts'
 import { toSecondsRange, withTeardown } from './benchmark.ts'
 import type { Benchmark } from './benchmark.ts'
 
-const MEMBERS = ['first, with --init', 'second', 'third']
-/** etcd adds a member only after its voters have been connected for 5 s. A lone joiner does not wait for that. */
+const HOST_COUNT = 3
+const COMMANDS = [
+  'install member --init', 'install member, on the second host', 'install member, on the third host',
+  'leave, on the third host'
+]
+/** etcd changes its members only after its voters have been connected for 5 s. A lone command is past that. */
 const SETTLE_MS = 6_000
 
 export const install: Benchmark = {
-  title: 'Time until a lone `lockkeeper install member` exits, with etcd already on the host',
-  columns: { member: 'Member', seconds: 'Time (s)' },
+  title: 'Time until a lone `lockkeeper install member` or `leave` exits, with etcd already on the host',
+  columns: { command: 'Command', seconds: 'Time (s)' },
   async run ({ runs, programs }) {
     const hasExecutable = programs.some(({ executable }) => executable !== undefined)
     if (process.getuid?.() !== 0 || !hasExecutable) {
@@ -20,28 +24,30 @@ export const install: Benchmark = {
     }
     const timesByRun: number[][] = []
     for (let run = 0; run < runs; run++) timesByRun.push(await timeInstalls())
-    return MEMBERS.map((member, index) =>
-      ({ member, seconds: toSecondsRange(timesByRun.map(timesMs => timesMs[index]!)) }))
+    return COMMANDS.map((command, index) =>
+      ({ command, seconds: toSecondsRange(timesByRun.map(timesMs => timesMs[index]!)) }))
   }
 }
 
-/** Installs a cluster, and returns each member's time in milliseconds. */
+/** Installs a cluster, and has its last member leave. Returns the milliseconds for each of {@link COMMANDS}. */
 async function timeInstalls (): Promise<number[]> {
   return withTeardown(async scope => {
-    const [first, ...joiners] = await bootMachines(scope, MEMBERS.length) as [Machine, ...Machine[]]
+    const [first, ...joiners] = await bootMachines(scope, HOST_COUNT) as [Machine, ...Machine[]]
     for (const machine of [first, ...joiners]) await copyBinaries(machine)
-    const timesMs = [await timeInstall(first, '--init')]
+    const timesMs = [await timeCommand(first, 'install member --init')]
     const token = (await first.mustRun('lockkeeper token create 2> /dev/null')).trim()
     for (const joiner of joiners) {
       await sleep(SETTLE_MS)
-      timesMs.push(await timeInstall(joiner, token))
+      timesMs.push(await timeCommand(joiner, `install member ${token}`))
     }
+    await sleep(SETTLE_MS)
+    timesMs.push(await timeCommand(joiners.at(-1)!, 'leave'))
     return timesMs
   })
 }
 
-async function timeInstall (machine: Machine, argument: string): Promise<number> {
+async function timeCommand (machine: Machine, args: string): Promise<number> {
   const startMs = performance.now()
-  await machine.mustRun(`./lockkeeper install member ${argument}`)
+  await machine.mustRun(`./lockkeeper ${args}`)
   return performance.now() - startMs
 }
