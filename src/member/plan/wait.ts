@@ -4,6 +4,8 @@ import type { Result } from '../../lib/result.ts'
 import type { PlanContext } from './context.ts'
 
 const POLL_INTERVAL_MS = 500
+/** Most waits are for a service that starts within seconds, and each adds up to one interval to the command. */
+const EARLY_POLLING = { intervalMs: 100, timeoutMs: 10_000 }
 /** Shorter waits are normal, and are not reported. Also the minimum time between reports. */
 const QUIET_PERIOD_MS = 2_000
 
@@ -16,7 +18,7 @@ export async function waitUntil<Value extends object> (
 ): Promise<Value> {
   let quietSinceMs = performance.now()
   let reported = ''
-  const last = await retryUntilOk(async () => {
+  async function attempt (): Promise<Result<Value>> {
     const result = await check()
     if (!result.ok && result.message !== reported && performance.now() - quietSinceMs >= QUIET_PERIOD_MS) {
       quietSinceMs = performance.now()
@@ -24,7 +26,9 @@ export async function waitUntil<Value extends object> (
       onEvent({ kind: 'progress', message: reported })
     }
     return result
-  }, { intervalMs: POLL_INTERVAL_MS, signal })
+  }
+  let last = await retryUntilOk(attempt, { ...EARLY_POLLING, signal })
+  if (!last.ok && !signal.aborted) last = await retryUntilOk(attempt, { intervalMs: POLL_INTERVAL_MS, signal })
   if (last.ok) return last
   const cause: unknown = signal.reason
   const code = cause instanceof LockkeeperError ? cause.code : 'Timeout'

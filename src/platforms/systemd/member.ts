@@ -42,7 +42,7 @@ import { listUnitChecks } from './preflight/unit.ts'
 import { checkUpgrade } from './preflight/upgrade.ts'
 import { guardRestart } from './quorum.ts'
 import { checkMemberServer, planMemberServer } from './server.ts'
-import type { MemberOutcome, ServerRequest } from './server.ts'
+import type { ServerRequest } from './server.ts'
 import { mergeConfig } from './service-config.ts'
 import type { ServiceConfig } from './service-config.ts'
 import { planBootstrap } from './steps/bootstrap.ts'
@@ -158,7 +158,8 @@ async function planSteps (
   const sync = await planService({ role: 'sync', dataDir, searchPath: program.searchPath, forceRestart: false })
   const isMove = peerUrl !== undefined && isMoving(existing, peerUrl)
   const established = isMove ? undefined : await findEstablishedMember(host)
-  const { step: verifyMember, isWaitingForPeers } = planMemberVerification({ memberDir, extraFlags, established })
+  const verification = planMemberVerification({ memberDir, extraFlags, established })
+  const { isWaitingForPeers } = verification
   // The service reads its token only when it starts.
   const willStart = service.start.length > 0
   if (token !== undefined && !willStart) {
@@ -185,16 +186,22 @@ async function planSteps (
     ...await ensureToken(willStart ? token : undefined),
     ...withMoveAside(service, host, request)
   ]
-  steps.push(...service.start, verifyMember)
+  // A new member shows that it stays up while its server does, unless the steps in between end the rollback.
+  const canOverlap = willStart && existing.stored === undefined && bootstrap.publish === undefined
+  steps.push(...service.start, canOverlap ? verification.preliminaryStep : verification.step)
   if (isMove) steps.push(verifyMoveStep(memberDir, peerUrl, extraFlags))
   if (willStart && established !== undefined) steps.push(comparePeerUrlStep(memberDir))
   steps.push(...sync.start, verifySyncStep())
   if (bootstrap.publish !== undefined) steps.push(bootstrap.publish)
 
-  const outcome = { hasMoved: isMove, isWaitingForPeers }
+  const outcome = { hasMoved: isMove, isWaitingForPeers, newMember: canOverlap ? verification.watch : undefined }
   async function planServer (): Promise<Step[]> {
     bootstrap.release?.()
-    return planServerIfWanted(request.server, host, outcome)
+    const { server } = request
+    const isWanted = server !== undefined && await isServerWanted(server, memberDir)
+    if (isWanted) return planMemberServer(server, program, outcome)
+    const removal = server !== undefined && await isInstalled('server') ? await planServerRemoval() : []
+    return [...canOverlap ? [verification.step] : [], ...removal]
   }
   // Starting the service may change the member's identity and its CAs.
   if (willStart) steps.push(deferredStep('set up the join API if this node has the CA keys', planServer))
@@ -298,19 +305,14 @@ async function listPendingChanges (
   return await isCaRestartPending(memberDir, member) ? [...flags, 'the renewed CA'] : flags
 }
 
-/** Plans the join API. A standalone node runs it only if it has the CA keys; any other keeps it if it is installed. */
-async function planServerIfWanted (
-  server: ServerRequest | undefined, { memberDir, program }: Host, outcome: MemberOutcome
-): Promise<Step[]> {
-  if (server === undefined) return []
+/** A standalone node runs the join API only if it has the CA keys. Any other keeps it if it is installed. */
+async function isServerWanted (server: ServerRequest, memberDir: MemberDir): Promise<boolean> {
   const hasServer = await isInstalled('server')
-  const isWanted = await asMemberOwner(memberDir, async () => {
+  return asMemberOwner(memberDir, async () => {
     const member = await readMemberFile(memberDir)
     if (member?.standalone !== true) return hasServer
     return findMemberCas(memberDir) !== undefined || server.flags.pkiDir !== undefined
   })
-  if (isWanted) return planMemberServer(server, program, outcome)
-  return hasServer ? planServerRemoval() : []
 }
 
 async function summarize (

@@ -60,6 +60,7 @@ import { verifyServerStep } from './steps/verify-server.ts'
 import { readServiceState } from './systemctl.ts'
 import { configPath, SERVICE_MEMBER_DIR, SERVICE_USER, SERVICES } from './units.ts'
 import { waitForService } from './wait.ts'
+import type { ServiceWatch } from './wait.ts'
 
 const { name: SERVICE } = SERVICES.server
 /** How long preflight waits for an etcd that has only just been started. */
@@ -119,6 +120,8 @@ export interface MemberOutcome {
   readonly hasMoved?: boolean
   /** Is called once the member has been verified. */
   readonly isWaitingForPeers?: () => boolean
+  /** Set if the member is a voter, but the server's verification has to confirm that it stays up. */
+  readonly newMember?: ServiceWatch | undefined
 }
 
 /**
@@ -126,7 +129,7 @@ export interface MemberOutcome {
  * @throws LockkeeperError if a preflight check fails
  */
 export async function planMemberServer (
-  request: ServerRequest, program: ProgramPlan, { hasMoved = false, isWaitingForPeers }: MemberOutcome = {}
+  request: ServerRequest, program: ProgramPlan, { hasMoved = false, isWaitingForPeers, newMember }: MemberOutcome = {}
 ): Promise<Step[]> {
   const memberDir = SERVICE_MEMBER_DIR
   const dataDir = await checkMemberServer(request)
@@ -143,7 +146,7 @@ export async function planMemberServer (
     return current?.memberId === member?.memberId ? checkReady(dataDir) : { ok: true }
   }
   const service = await planServerService(request, program, { dataDir, restartTriggers, forceRestart, checkRecovered })
-  const verifyReady = planVerification(dataDir)
+  const verifyReady = planVerification(dataDir, newMember)
   const verify = verifyStep(verifyReady.description, async transaction => {
     const step = isWaitingForPeers?.() === true ? verifyWaitingServerStep() : verifyReady
     await step.run(transaction)
@@ -465,8 +468,9 @@ export async function loadServerEtcdOptions (dataDir: string): Promise<EtcdOptio
   })
 }
 
-function planVerification (dataDir: string): Step {
+function planVerification (dataDir: string, newMember?: ServiceWatch): Step {
   return verifyServerStep({
+    newMember,
     checkReady: async () => checkReady(dataDir),
     confirmQuorum: async () => hasServerQuorum(dataDir)
   })

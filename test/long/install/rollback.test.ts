@@ -65,6 +65,16 @@ t.test('in a standalone cluster', async t => {
     await writeDropIn(first, 'lockkeeper', '')
   })
 
+  await t.test('a new cluster is discarded if etcd dies once its join API has started', async t => {
+    const crash = '(until test -e /var/lib/lockkeeper/server.json; do sleep 0.1; done; ' +
+      'systemctl kill --signal=KILL etcd) &'
+    const before = await snapshotHost(first)
+    t.match(await install(first, 'member --init', crash), {
+      code: 1, last: { code: 'ServiceFailed', message: /etcd\.service exited/ }
+    })
+    t.equal(await snapshotHost(first), before)
+  })
+
   await t.test('a bootstrap is rolled back after a failure at any step', async t => {
     const failed = await failEachStep(t, first, 'member --init --data-dir=/srv/data/etcd')
     t.match(failed, /^bootstrap a cluster.*^start etcd\.service.*^set up the join API.*^confirm that the join API/ms)

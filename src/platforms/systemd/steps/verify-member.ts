@@ -16,9 +16,10 @@ import { asMemberOwner } from '../../../member/state/member-file.ts'
 import { requireNoFallback } from '../fallback.ts'
 import { systemdPlatform } from '../platform.ts'
 import { SERVICES } from '../units.ts'
-import { waitForService } from '../wait.ts'
+import { ServiceWatch, waitUntilResponding, waitUntilStable } from '../wait.ts'
 import type { Check } from '../wait.ts'
 
+const DESCRIPTION = 'confirm that the member is a voter'
 const KEPT_OUTCOME = 'etcd was left running, because it only waits for its peers. Rerun this command once they are back'
 
 /**
@@ -47,6 +48,9 @@ export interface VerificationSpec {
 
 export interface MemberVerification {
   readonly step: Step
+  /** Ends once a new member is a voter. `step`, or another wait on `watch`, must then confirm that it stays up. */
+  readonly preliminaryStep: Step
+  readonly watch: ServiceWatch
   /** Reports whether the step has ended with the member running, and its peers stopped. */
   readonly isWaitingForPeers: () => boolean
 }
@@ -66,9 +70,11 @@ export function planMemberVerification ({ memberDir, extraFlags, established }: 
     peers = isWaiting ? assessPeers(await dialPeers(otherVoters)) : undefined
     return peers === 'stopped' ? { ok: true, mayBeStarting: true } : result
   }
-  const step = verifyStep('confirm that the member is a voter', async transaction => {
+  const watch = new ServiceWatch(SERVICES.member.name, check)
+  const preliminaryStep = verifyStep(DESCRIPTION, async transaction => waitUntilResponding(watch, transaction))
+  const step = verifyStep(DESCRIPTION, async transaction => {
     try {
-      await waitForService(SERVICES.member.name, check, transaction)
+      await waitUntilStable([watch], transaction)
     } catch (error) {
       const hasExited = errorCode(error) === 'ServiceFailed'
       const lacksPeers = peers === 'stopped' || peers === 'unknown'
@@ -79,7 +85,7 @@ export function planMemberVerification ({ memberDir, extraFlags, established }: 
     const message = 'the cluster has no quorum, because too many of its voters are stopped. Run this command there too'
     transaction.onEvent({ kind: 'warning', code: 'NoQuorum', message })
   })
-  return { step, isWaitingForPeers: () => peers === 'stopped' }
+  return { step, preliminaryStep, watch, isWaitingForPeers: () => peers === 'stopped' }
 }
 
 /**

@@ -5,6 +5,7 @@ import type { Step } from '../../../member/plan/transaction.ts'
 import type { Readiness } from '../../../server/health.ts'
 import { SERVICES } from '../units.ts'
 import { waitForService } from '../wait.ts'
+import type { ServiceWatch } from '../wait.ts'
 
 const SLOW_WARNING = 'the join API is running, but admits no members while etcd is this slow. Run `lockkeeper doctor`'
 
@@ -12,10 +13,12 @@ export interface ServerChecks {
   readonly checkReady: () => Promise<Readiness>
   /** Reports whether the server's etcd completes a linearizable read, given more time than the server allows it. */
   readonly confirmQuorum: () => Promise<boolean>
+  /** A new member that must stay up during the same period. */
+  readonly newMember?: ServiceWatch | undefined
 }
 
 /** Waits until the server is ready, or is unready only because etcd is slow and etcd has confirmed its quorum. */
-export function verifyServerStep ({ checkReady, confirmQuorum }: ServerChecks): Step {
+export function verifyServerStep ({ checkReady, confirmQuorum, newMember }: ServerChecks): Step {
   return verifyStep('confirm that the join API is ready', async transaction => {
     const { checkpoint, onEvent } = transaction
     const samples: Readiness[] = []
@@ -24,7 +27,7 @@ export function verifyServerStep ({ checkReady, confirmQuorum }: ServerChecks): 
         const readiness = await checkReady()
         samples.push(readiness)
         return readiness.isEtcdSlow === true && await confirmQuorum() ? { ok: true } : readiness
-      }, transaction)
+      }, transaction, newMember)
     } catch (error) {
       // A rollback may remove a voter. The server's exit justifies that, but a slow etcd does not.
       const hasExited = errorCode(error) === 'ServiceFailed'
