@@ -10,6 +10,7 @@ import {
   DocumentedJoinRequestBody, DryRunResponse, HoldHeaders, JoinRequestBody, JoinResponse
 } from '../src/api/schemas.ts'
 import { filterSettings, pickEtcdSettings } from '../src/config/settings.ts'
+import type { Settings } from '../src/config/settings.ts'
 import { hexId, memberId, memberIdFromHex } from '../src/lib/etcd.ts'
 import { urlHost } from '../src/lib/net.ts'
 import { listReasons } from '../src/lib/reasons.ts'
@@ -99,7 +100,7 @@ async function handleJoin (
     async prepare () {
       await app.confirmCluster?.()
       // Read the files before adding the member. k0s reads them afterward, and orphans the member if the read fails.
-      return readCas(services, joiner, token)
+      return prepareResponse(services, joiner, token)
     },
     confirmToken: async () => confirmToken(request, token)
   })
@@ -117,8 +118,9 @@ async function handleJoin (
         joinStatus: result.joinStatus
       })
     case 'member': {
-      const cas = result.prepared ?? await readCas(services, joiner, token)
-      const etcdFlags = await readSharedFlags(services)
+      const { cas, runningFlags } = result.prepared ?? await prepareResponse(services, joiner, token)
+      // The cluster settings outrank what a member happens to run with.
+      const etcdFlags = pickEtcdSettings({ ...await runningFlags, ...services.cluster.settings() })
       // Check this last, because the token may have been revoked while the request was held.
       const maySendKeys = await isEntitledToCaKeys(request)
       if (maySendKeys && (cas.etcd ?? cas.cluster) !== undefined) await recordKeyDelivery(request, joiner.node)
@@ -135,12 +137,23 @@ async function handleJoin (
   }
 }
 
-/** Returns the etcd flags for a new member. The cluster settings outrank what a member happens to run with. */
-async function readSharedFlags ({ admission, cluster }: Services): Promise<Record<string, string>> {
-  if (cluster.isStandalone) return pickEtcdSettings(cluster.settings())
+interface PreparedResponse {
+  readonly cas: Cas
+  /** Is read during the admission, so that the new member's start does not wait for it. Never rejects. */
+  readonly runningFlags: Promise<Settings>
+}
+
+async function prepareResponse (services: Services, joiner: JoinRequest, token: TokenInfo): Promise<PreparedResponse> {
+  const cas = await readCas(services, joiner, token)
+  return { cas, runningFlags: readRunningFlags(services) }
+}
+
+/** Returns the shared flags of a member of an attached cluster. */
+async function readRunningFlags ({ admission, cluster }: Services): Promise<Settings> {
+  if (cluster.isStandalone) return {}
   const exposed = await admission.readEtcdSettings()
   const running = await cluster.completeEtcdSettings?.(exposed, admission.views.latest()) ?? exposed
-  return pickEtcdSettings({ ...running.flags, ...cluster.settings() })
+  return running.flags
 }
 
 async function confirmToken (request: FastifyRequest, { id }: TokenInfo): Promise<Wait | Refusal | undefined> {

@@ -45,6 +45,22 @@ t.test('rejects malformed requests without changing the cluster', async t => {
   t.same(cluster.changes, [])
 })
 
+t.test('reads the flags of an attached cluster while it adds the member, and not afterward', async t => {
+  const changesAtRead: string[][] = []
+  const { app, cluster, authorize } = await createTestApp(t, {}, {
+    cluster: {
+      async completeEtcdSettings () {
+        changesAtRead.push([...cluster.changes])
+        return { flags: { 'max-txn-ops': '1024' }, unknownFlags: [] }
+      }
+    }
+  })
+  const headers = await authorize()
+  const response = await app.inject({ method: 'POST', url: MEMBERS_PATH, headers, payload: VALID_BODY })
+  t.same(response.json<JoinResponse>().etcdFlags, { 'max-txn-ops': '1024' })
+  t.same(changesAtRead, [[]])
+})
+
 t.test('accepts any Content-Type, ignores unknown fields, and echoes the peer address verbatim', async t => {
   const { app, authorize } = await createTestApp(t)
   const headers = await authorize()
