@@ -213,9 +213,11 @@ async function recordStart ({ deps }: AdmissionContext, join: TrackedJoin, view:
   join.isStartLogged = true
   join.node = member.name
   logger.step('started', { node: member.name, peerUrl: join.peerUrl, member: member.id })
+  // The next join waits for 5 s from this time, so it excludes the probes that followed the read of the member list.
+  const startedAt = new Date(Date.parse(clock.date()) - (clock.now() - view.readAtMs)).toISOString()
   await updateRecord(deps, member.id, (record): JoinRecord | undefined => {
     if (record?.startedAt !== undefined) return undefined
-    return { ...record ?? createAdoptedRecord(member, clock.date()), startedAt: clock.date() }
+    return { ...record ?? createAdoptedRecord(member, startedAt), startedAt }
   }, join.lock.guard)
 }
 

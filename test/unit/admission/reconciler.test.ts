@@ -50,6 +50,21 @@ t.test('does not count a server stall toward the start timeout', async t => {
   t.equal(cluster.changes.at(-1), `remove ${id}`, 'time outside the stall still counts')
 })
 
+t.test('dates the start of a member from the member list, however long the probes take', async t => {
+  const { cluster, views, join } = await setUp(t)
+  const { clock, prober, prober: { probe } } = cluster
+  const call = join('a')
+  await clock.advance(100)
+  const slowProbe: typeof probe = async (...args) => clock.sleep(300).then(async () => probe(...args))
+  Object.assign(prober, { probe: slowProbe })
+  const id = requireMemberId(call)
+  const startedAt = clock.date()
+  markStarted(cluster, id, 'a')
+  void views.refresh()
+  await clock.advance(3_000)
+  t.has(views.latest()?.records.get(id), { startedAt })
+})
+
 t.test('ignores a view that was read before the member was added', async t => {
   const { cluster, views, join } = await setUp(t)
   cluster.readLatencyMs = 90
