@@ -21,14 +21,15 @@ export interface StubServer {
 }
 
 const ca = await createCa('test')
-const serverPair = await issueCertificate(ca, { commonName: 'test', names: ['127.0.0.1'], usages: ['server'] })
+const serverPair = await issueCertificate(ca,
+  { commonName: 'test', names: ['127.0.0.1', 'localhost'], usages: ['server'] })
 
 /**
  * Starts a stub join server with real TLS.
  * @param responses sent in order, regardless of the request. If an entry is a function, it is called instead.
  */
 export async function startStubServer (
-  t: Test, responses: ReadonlyArray<StubResponse | (() => void)>
+  t: Test, responses: ReadonlyArray<StubResponse | (() => void)>, { host = '127.0.0.1', port = 0 } = {}
 ): Promise<StubServer> {
   const requests: RequestKind[] = []
   const server = createServer(serverPair, (request, response) => {
@@ -43,10 +44,10 @@ export async function startStubServer (
       const [status, body, headers] = next
       response.writeHead(status, headers).end(typeof body === 'string' ? body : JSON.stringify(body))
     })
-  }).listen(0, '127.0.0.1')
+  }).listen(port, host)
   await once(server, 'listening')
   t.teardown(() => { server.close() })
-  const url = `https://127.0.0.1:${(server.address() as AddressInfo).port}`
+  const url = `https://${host}:${(server.address() as AddressInfo).port}`
   return { token: { server: url, ca: ca.cert, bearer: 'abcdef.0123456789abcdef' }, requests }
 }
 

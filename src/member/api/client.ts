@@ -6,7 +6,9 @@ import type { Socket } from 'node:net'
 import { requestVerified } from '../../api/http.ts'
 import type { HttpResponse } from '../../api/http.ts'
 import type { CertificateRequestBody, JoinRequestBody } from '../../api/schemas.ts'
+import { resolveHost } from '../../lib/dns.ts'
 import { LockkeeperError } from '../../lib/errors.ts'
+import { urlHost } from '../../lib/net.ts'
 import { parseTimestamp } from '../../lib/timestamp.ts'
 import { listServers } from '../../tokens/join-token.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
@@ -144,6 +146,8 @@ export function parseRetryAfterMs (header: string | undefined, nowMs: number = D
 interface ApiRequest extends Partial<RequestOptions> {
   readonly method: 'POST' | 'DELETE'
   readonly path: string
+  /** One of the IP addresses of the server's name. */
+  readonly address?: string
   readonly payload?: JoinRequestBody | CertificateRequestBody | RotationRequest
 }
 
@@ -170,7 +174,7 @@ async function send<Body> (
   let errorResponse: ApiResponse<Body> | undefined
   for (const server of servers) {
     try {
-      const response = await sendTo({ ...token, server }, request, parse, servers.length > 1)
+      const response = await sendToAnyAddress({ ...token, server }, request, parse, servers.length > 1)
       if (!isServerSpecific(response)) return response
       errorResponse ??= response
     } catch (error) {
@@ -181,6 +185,28 @@ async function send<Body> (
   }
   if (errorResponse !== undefined) return errorResponse
   throw combineErrors(listServers(token).flatMap(server => errors.get(server) ?? []))
+}
+
+/**
+ * Sends a request to a URL, whose name may stand for several servers. Node connects to the first address that accepts,
+ * so this tries the others if that server cannot handle the request.
+ */
+async function sendToAnyAddress<Body> (
+  token: JoinToken, request: ApiRequest, parse: (text: string) => Body, canFailOver: boolean
+): Promise<ApiResponse<Body>> {
+  let firstAddress: string | undefined
+  const first = await sendTo(token, request, parse, socket => {
+    monitorConnection(socket, canFailOver)
+    socket.once('connect', () => { firstAddress = socket.remoteAddress })
+  })
+  if (!isServerSpecific(first)) return first
+  const addresses = await resolveHost(urlHost(token.server))
+  for (const address of addresses.filter(each => each !== firstAddress)) {
+    const response = await sendTo(token, { ...request, address }, parse, socket => { monitorConnection(socket, true) })
+      .catch(() => undefined)
+    if (response !== undefined && !isServerSpecific(response)) return response
+  }
+  return first
 }
 
 function isServerSpecific ({ status, problem: { reason } }: ApiResponse): boolean {
@@ -199,7 +225,8 @@ function combineErrors (errors: readonly ApiConnectionError[]): ApiConnectionErr
 }
 
 async function sendTo<Body> (
-  { server, ca, bearer }: JoinToken, request: ApiRequest, parse: (text: string) => Body, canFailOver: boolean
+  { server, ca, bearer }: JoinToken, request: ApiRequest, parse: (text: string) => Body,
+  onSocket: (socket: Socket) => void
 ): Promise<ApiResponse<Body>> {
   const { method, path, payload, waitSeconds = 0, signal = AbortSignal.timeout(ATTEMPT_TIMEOUT_MS) } = request
   const url = new URL(`${server.replace(/(?<!\/)\/+$/, '')}/v1beta1${path}`)
@@ -214,7 +241,8 @@ async function sendTo<Body> (
       json: payload,
       signal,
       timeoutMs: chooseTimeoutMs(request),
-      onSocket: socket => { monitorConnection(socket, canFailOver) }
+      address: request.address,
+      onSocket
     })
     return toApiResponse(response, parse)
   } catch (error) {

@@ -52,6 +52,22 @@ t.test('fails over from a server that is down, hangs or has lost quorum, and the
   t.equal(partitioned.requests.length, 1)
 })
 
+t.test('tries the other addresses of a name whose first server has lost quorum', async t => {
+  const path = '../../../../src/member/api/client.ts'
+  const client = await t.mockImport<{ postDryRun: typeof postDryRun }>(path, {
+    '../../../../src/lib/dns.ts': { resolveHost: async () => ['127.0.0.1', '127.0.0.2', '127.0.0.3'] }
+  })
+  const noQuorum = [503, { reason: 'NoQuorum' }] as const
+  const fenced = await startStubServer(t, [noQuorum, noQuorum])
+  const port = Number(new URL(fenced.token.server).port)
+  await startStubServer(t, [[200, { verdict: 'admit' }], [502, 'Bad Gateway']], { host: '127.0.0.3', port })
+  const token = { ...fenced.token, server: `https://localhost:${port}` }
+
+  t.equal((await client.postDryRun(token, PARAMS, signal)).body.verdict, 'admit')
+  t.equal((await client.postDryRun(token, PARAMS, signal)).problem.reason, 'NoQuorum', 'or reports the first response')
+  t.equal(fenced.requests.length, 2)
+})
+
 t.test('does not fail over after a refusal, or a wait that applies to the whole cluster', async t => {
   for (const [status, reason] of [[401, 'Unauthorized'], [503, 'JoinInProgress']] as const) {
     const { token } = await startStubServer(t, [[status, { reason }]])
