@@ -14,11 +14,15 @@ import { CHECK_JOURNALS, QUORUM_RUNBOOK } from '../k0s/runbooks.ts'
 import { isGuardInstalled, readK0sUnit } from '../k0s/unit.ts'
 import { LockkeeperError } from '../lib/errors.ts'
 import type { CallOptions, Store } from '../lib/etcd.ts'
+import { ballotPath } from '../member/election/ballot-file.ts'
 import { isLinkLost, LOST_LINK_HINT } from '../platforms/systemd/packages.ts'
 import { findBindingBlocker } from '../server/binding.ts'
 import type { LocalNode } from './node.ts'
 import { WARNINGS_ONLY } from './output/warnings.ts'
 import type { Target } from './target.ts'
+
+const ELECTION_HINT = 'If this host is still electing a founder, its `--bootstrap-expect` command prints whom it ' +
+  'waits for. Otherwise, run this command on a node of the cluster'
 
 export interface Cluster extends DoctorContext {
   /** Undefined if this host has no state, and the cluster was specified with --etcd-endpoints. */
@@ -39,7 +43,7 @@ export async function withClusterAccess<T> (
   const access = explicitAccess ?? node?.etcd
   if (access === undefined) {
     await requireK0sUp()
-    const remediation = await suggestSetup()
+    const remediation = await suggestSetup(dataDir)
     throw new LockkeeperError(`cannot locate etcd: no server or member found in ${dataDir}`, { hint: remediation })
   }
   if (explicitAccess === undefined && server?.k0s !== undefined && !existsSync(join(server.k0s.dataDir, 'pki'))) {
@@ -81,7 +85,7 @@ async function requireK0sUp (): Promise<void> {
 }
 
 /** Returns the remedy for a host on which no server has run. */
-async function suggestSetup (): Promise<string> {
+async function suggestSetup (dataDir: string): Promise<string> {
   if (isLinkLost()) return LOST_LINK_HINT
   const hasUnit = await readK0sUnit() !== undefined
   if (await isGuardInstalled()) {
@@ -93,6 +97,7 @@ async function suggestSetup (): Promise<string> {
     return 'To protect this k0s controller, run `lockkeeper install server --k0s` as root. ' +
       `If its cluster has lost quorum or has split, first see ${QUORUM_RUNBOOK}`
   }
+  if (existsSync(ballotPath(dataDir))) return ELECTION_HINT
   // A command that was interrupted early has left no trace.
   return 'Run this command on a node of the cluster, or specify its --data-dir or the cluster\'s --etcd-endpoints. ' +
     'If `lockkeeper install` or `lockkeeper restore` was interrupted on this host, run the same command again'

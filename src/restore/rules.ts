@@ -245,7 +245,7 @@ function findCaMismatch ({ source: { cas: { ca }, copyReason }, local }: Restore
   if (local === undefined || ca === undefined || isSameCa(local.ca.cert, ca.cert)) return []
   const risk = copyReason === undefined
     ? 'If that CA was replaced to lock out a host, restoring without --new-ca or --pki-dir lets that host back in'
-    : 'Its clients will need new certificates'
+    : 'Its clients will need new certificates, unless --pki-dir has this host\'s CA'
   const message = `this host is a member of cluster ${local.clusterId}, which has a different CA than the backup. ` +
     risk
   return [{ code: 'DataForeign', message }]

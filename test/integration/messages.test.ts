@@ -41,3 +41,9 @@ t.test('a command without a dry run refuses to change anything if the config fil
   t.match(await lockkeeper('member', 'remove', 'm1', '--yes', ...options), { code: 2, stderr: /has no dry run/ })
   t.match(await lockkeeper('member', 'list', ...options), { code: 1, stderr: /cannot locate etcd/ })
 })
+
+t.test('a host that has only a ballot points to its election', async t => {
+  const dataDir = await temporaryDirectory(t)
+  await writeFile(join(dataDir, 'election.json'), '{}')
+  t.match(await lockkeeper('status', `--data-dir=${dataDir}`), { code: 1, stderr: /still electing a founder/ })
+})
