@@ -24,6 +24,8 @@ const ETCD_CALL_BUCKETS_SECONDS = [0.001, 0.005, 0.02, 0.1, 0.5, 2, 7]
 
 const ROLES = ['voter', 'learner'] as const
 
+type GaugeFiller = (metric: Gauge, view: ClusterView) => void
+
 export interface MetricsRecorder {
   /** Records a finished join request. `outcome` is `admitted`, `disconnected` or a reason code. */
   recordJoinRequest: (outcome: string, durationMs: number) => void
@@ -141,30 +143,6 @@ function registerCertificateMetrics (registers: Registry[]): Metrics['recordCert
   }
 }
 
-function registerMemberCertificateMetrics (registers: Registry[], getView: () => ClusterView | undefined): void {
-  const gauge = (name: string, help: string, readMs: (validity: Validity) => number): void => {
-    new Gauge({
-      name,
-      help,
-      labelNames: ['member'],
-      registers,
-      collect () {
-        this.reset()
-        const view = getView()
-        if (view === undefined) return
-        for (const member of view.members) {
-          if (member.certificate === undefined) continue
-          this.set({ member: displayName(view, member) }, readMs(member.certificate) / 1_000)
-        }
-      }
-    })
-  }
-  gauge('lockkeeper_member_certificate_expiry_timestamp_seconds',
-    'Expiry time of the peer certificate of each reachable member', ({ notAfterMs }) => notAfterMs)
-  gauge('lockkeeper_member_certificate_lifetime_seconds',
-    'Total lifetime of the peer certificate of each reachable member', lifetimeMs)
-}
-
 /** Registers gauges that read the latest view on each scrape. Without a view, their values are omitted. */
 export function registerClusterMetrics (registry: Registry, views: Pick<ViewSource, 'latest' | 'outage'>): void {
   const registers = [registry]
@@ -174,17 +152,23 @@ export function registerClusterMetrics (registry: Registry, views: Pick<ViewSour
     registers,
     collect () { this.set(views.outage() === undefined ? 1 : 0) }
   })
-  const gauge = (name: string, help: string, read: (view: ClusterView) => number): void => {
+  function register (name: string, help: string, labelNames: readonly string[], fill: GaugeFiller): void {
     new Gauge({
       name,
       help,
+      labelNames,
       registers,
       collect () {
+        // Resetting a gauge without labels would set it to 0.
+        if (labelNames.length === 0) this.remove()
+        else this.reset()
         const view = views.latest()
-        if (view === undefined) this.remove()
-        else this.set(read(view))
+        if (view !== undefined) fill(this, view)
       }
     })
+  }
+  const gauge = (name: string, help: string, read: (view: ClusterView) => number): void => {
+    register(name, help, [], (metric, view) => { metric.set(read(view)) })
   }
   gauge('lockkeeper_failure_tolerance',
     'Number of voters that can fail without loss of quorum; negative if too few are ready',
@@ -196,32 +180,28 @@ export function registerClusterMetrics (registry: Registry, views: Pick<ViewSour
   gauge('lockkeeper_join_lock_acquired_timestamp_seconds', 'Time the join lock was acquired, or 0 if it is free',
     ({ lock }) => toUnixSeconds(lock?.value.since))
   gauge('lockkeeper_paused', '1 if admission is paused, otherwise 0', ({ pause }) => pause === undefined ? 0 : 1)
-  new Gauge({
-    name: 'lockkeeper_members',
-    help: 'Number of members, by role and health',
-    labelNames: ['role', 'health'],
-    registers,
-    collect () {
-      this.reset()
-      const view = views.latest()
-      if (view === undefined) return
-      for (const role of ROLES) for (const health of HEALTH_STATES) this.set({ role, health }, 0)
-      for (const { role, health } of reportMembers(view).members) this.inc({ role, health })
-    }
+  register('lockkeeper_members', 'Number of members, by role and health', ['role', 'health'], (metric, view) => {
+    for (const role of ROLES) for (const health of HEALTH_STATES) metric.set({ role, health }, 0)
+    for (const { role, health } of reportMembers(view).members) metric.inc({ role, health })
   })
-  new Gauge({
-    name: 'lockkeeper_etcd_alarm',
-    help: '1 if the etcd alarm is active, otherwise 0',
-    labelNames: ['alarm'],
-    registers,
-    collect () {
-      this.reset()
-      const view = views.latest()
-      if (view === undefined) return
-      for (const alarm of ALARMS) this.set({ alarm }, view.alarms.includes(alarm) ? 1 : 0)
-    }
+  register('lockkeeper_etcd_alarm', '1 if the etcd alarm is active, otherwise 0', ['alarm'], (metric, view) => {
+    for (const alarm of ALARMS) metric.set({ alarm }, view.alarms.includes(alarm) ? 1 : 0)
   })
-  registerMemberCertificateMetrics(registers, views.latest)
+  register('lockkeeper_member_certificate_expiry_timestamp_seconds',
+    'Expiry time of the peer certificate of each reachable member',
+    ['member'], fillFromCertificates(({ notAfterMs }) => notAfterMs))
+  register('lockkeeper_member_certificate_lifetime_seconds',
+    'Total lifetime of the peer certificate of each reachable member',
+    ['member'], fillFromCertificates(lifetimeMs))
+}
+
+function fillFromCertificates (readMs: (validity: Validity) => number): GaugeFiller {
+  return (metric, view) => {
+    for (const member of view.members) {
+      if (member.certificate === undefined) continue
+      metric.set({ member: displayName(view, member) }, readMs(member.certificate) / 1_000)
+    }
+  }
 }
 
 /** Converts an RFC 3339 timestamp to the value of a gauge, which is 0 if the timestamp is missing or malformed. */
