@@ -1,8 +1,9 @@
 /** Probes the members for the view, and accumulates their health history. */
 import { isPending } from '../lib/etcd.ts'
 import type { Member, MemberId } from '../lib/etcd.ts'
+import { createMemo } from '../lib/memo.ts'
 import { PROBE_TIMEOUT_MS } from '../lib/timeouts.ts'
-import type { AdmissionDeps, Prober, ProbeTargets } from './ports.ts'
+import type { AdmissionDeps, EtcdSettings, Prober, ProbeTargets } from './ports.ts'
 import { observe, toObservedMembers } from './rules/observe.ts'
 import type { Observations } from './rules/observe.ts'
 import { chooseProbeTimeoutMs, parseElectionTimeoutMs, probeTtlMs } from './rules/timing.ts'
@@ -29,13 +30,15 @@ export type MemberObserver = (
 /** Creates a function that probes members and accumulates their health history across calls. */
 export function createMemberObserver (deps: AdmissionDeps): MemberObserver {
   const { clock, prober } = deps
-  const readElectionTimeout = createElectionTimeoutReader(deps)
+  const memo = createMemo<Promise<EtcdSettings>>(FLAGS_TTL_MS, clock)
+  /** Reads etcd's own flags, for clusters whose settings do not include the election timeout. */
+  const readFlags = async (): Promise<EtcdSettings> => memo(async () => prober.readSettings(PROBE_TIMEOUT_MS))
   let observations: Observations = new Map()
   // The last probe of a new voter may predate its start. Reusing that probe would report the voter as down.
   let previouslyPending: ReadonlySet<MemberId> = new Set()
 
   return async (list, settings, { probeAll, timeoutFactor }) => {
-    const electionTimeout = settings['election-timeout'] ?? await readElectionTimeout()
+    const electionTimeout = settings['election-timeout'] ?? (await readFlags()).flags['election-timeout']
     const normalTimeoutMs = chooseProbeTimeoutMs(electionTimeout)
     const probeTimeoutMs = normalTimeoutMs * timeoutFactor
     // Timestamp probes when they are sent. If the process is suspended before it handles the responses, the time of
@@ -63,16 +66,4 @@ export function createMemberObserver (deps: AdmissionDeps): MemberObserver {
 /** A gRPC connection takes one round trip longer to open, which matters to a command that reads only one view. */
 function mayBeConnecting (probes: Awaited<ReturnType<Prober['probe']>>): boolean {
   return [...probes.values()].some(({ peer, status }) => peer === 'member' && status === undefined)
-}
-
-/** Reads the flag from etcd's command line, for clusters whose settings do not include it. */
-function createElectionTimeoutReader ({ clock, prober }: AdmissionDeps): () => Promise<string | undefined> {
-  let value: string | undefined
-  let readAtMs = -Infinity
-  return async () => {
-    if (clock.now() - readAtMs < FLAGS_TTL_MS) return value
-    readAtMs = clock.now()
-    value = (await prober.readSettings(PROBE_TIMEOUT_MS)).flags['election-timeout']
-    return value
-  }
 }

@@ -2,6 +2,7 @@ import { setMaxListeners } from 'node:events'
 import { Readable } from 'node:stream'
 import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
 import { systemClock } from '../lib/clock.ts'
+import { createMemo } from '../lib/memo.ts'
 import { getBearerToken, requireToken } from './auth.ts'
 import { Problem } from './problems.ts'
 
@@ -29,7 +30,8 @@ export function createEventStreamHandler (
   setMaxListeners(0, closing.signal) // Every open stream adds a listener.
   /** Maps each open stream to the ID of the token that opened it. */
   const streams = new Map<Readable, string>()
-  const readCached = cacheSnapshots(readSnapshot)
+  // The snapshot is read and serialized at most once per poll interval, regardless of the number of streams.
+  const memo = createMemo<Array<[event: string, data: string]>>(POLL_INTERVAL_MS)
   app.addHook('preClose', async () => { closing.abort() })
 
   async function * generateEvents (bearer: string): AsyncGenerator<string> {
@@ -37,7 +39,8 @@ export function createEventStreamHandler (
     const isTokenAccepted = watchToken(app, bearer)
     while (!closing.signal.aborted && isTokenAccepted()) {
       let chunk = ''
-      for (const [event, data] of readCached()) {
+      const events = memo(() => Object.entries(readSnapshot()).map(([event, value]) => [event, JSON.stringify(value)]))
+      for (const [event, data] of events) {
         if (sent.get(event) === data) continue
         sent.set(event, data)
         chunk += `event: ${event}\ndata: ${data}\n\n`
@@ -82,18 +85,5 @@ function watchToken ({ lockkeeper: { tokens }, log }: FastifyInstance, bearer: s
       })
     }
     return isAccepted
-  }
-}
-
-/** Reads and serializes the snapshot at most once per poll interval, regardless of the number of streams. */
-function cacheSnapshots (readSnapshot: SnapshotReader): () => ReadonlyMap<string, string> {
-  let cached: ReadonlyMap<string, string> | undefined
-  let expiresAtMs = 0
-  return () => {
-    if (cached === undefined || performance.now() >= expiresAtMs) {
-      expiresAtMs = performance.now() + POLL_INTERVAL_MS
-      cached = new Map(Object.entries(readSnapshot()).map(([event, value]) => [event, JSON.stringify(value)]))
-    }
-    return cached
   }
 }

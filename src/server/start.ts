@@ -1,6 +1,5 @@
 /** Starts a server's components in order (backend, services, HTTPS) and stops them in reverse. */
 import type { AddressInfo } from 'node:net'
-import { isDeepStrictEqual } from 'node:util'
 import type { ViewSource } from '../admission/responses.ts'
 import { buildApp } from '../app.ts'
 import { requireBothOrNeither } from '../config/etcd-access.ts'
@@ -9,6 +8,7 @@ import type { ServeFlags } from '../config/options.ts'
 import { readCredentials } from '../etcd/client/credentials.ts'
 import { systemClock } from '../lib/clock.ts'
 import type { Member } from '../lib/etcd.ts'
+import { createMemo } from '../lib/memo.ts'
 import { formatUrl } from '../lib/net.ts'
 import type { Result } from '../lib/result.ts'
 import { fingerprint } from '../pki/certificates.ts'
@@ -104,13 +104,15 @@ async function startComponents (
 
   // With port 0, the actual port is unknown until the app is listening.
   const boundPort = (): number => (app.server.address() as AddressInfo).port
-  const serverUrls = memoizeLast(listServerUrls, () => ({
-    externalUrl: settings.current()['external-url'],
-    localUrls: [advertiseUrl(boundPort())],
-    ca: anchor.pem,
-    etcdCa,
-    replicas: views.latest()?.replicas ?? []
-  }))
+  // The list is cached, because every dry run needs it.
+  const memo = createMemo<string[]>(Infinity)
+  const serverUrls = (): string[] => {
+    const externalUrl = settings.current()['external-url']
+    const localUrls = [advertiseUrl(boundPort())]
+    const replicas = views.latest()?.replicas ?? []
+    const sources = { externalUrl, localUrls, ca: anchor.pem, etcdCa, replicas }
+    return memo(() => listServerUrls(sources), sources)
+  }
   const encodeToken = (bearer: string): string => encodeJoinToken(toJoinToken(serverUrls(), anchor.pem, bearer))
   const cluster = { ...services.cluster, serverUrls }
   const app = await buildApp(
@@ -173,16 +175,6 @@ async function saveState (
     kubeconfig: flags.kubeconfig,
     k0s
   })
-}
-
-/** Returns a function that calls `compute` again only if its input has changed. Every dry run lists the servers. */
-function memoizeLast<Input, Output> (compute: (input: Input) => Output, getInput: () => Input): () => Output {
-  let last: { readonly input: Input, readonly output: Output } | undefined
-  return () => {
-    const input = getInput()
-    if (last === undefined || !isDeepStrictEqual(last.input, input)) last = { input, output: compute(input) }
-    return last.output
-  }
 }
 
 /** Loads the API's certificate and the trust anchor for its clients, and logs why a client may reject them. */

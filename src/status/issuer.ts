@@ -5,6 +5,7 @@ import type { ClusterView, ObservedMember } from '../admission/rules/types.ts'
 import { createEtcdHttpClient, isAutoTlsCertificate } from '../etcd/probe/http-client.ts'
 import type { EtcdHttpResult } from '../etcd/probe/http-client.ts'
 import { primaryPeerUrl } from '../lib/etcd.ts'
+import { createMemo } from '../lib/memo.ts'
 import { PROBE_TIMEOUT_MS } from '../lib/timeouts.ts'
 import { buildChain, chainsTo, formatName, validateCa, validateNameConstraints } from '../pki/authority.ts'
 import { issueCertificate, MEMBER_PROFILE } from '../pki/certificates.ts'
@@ -44,15 +45,11 @@ export type IssuerCheck = (
  */
 export function createIssuerCheck (options: IssuerCheckOptions): IssuerCheck {
   const { caFile } = options
-  let cached: { cert: string, expiresAtMs: number, error: Promise<string | undefined> } | undefined
+  const memo = createMemo<Promise<string | undefined>>(CACHE_TTL_MS)
   return async (ca, view, host) => {
     const peers = view === undefined ? [] : voters(view).filter(({ peerUrls }) => peerUrls[0]?.startsWith('https:'))
     if (peers.length === 0) return undefined
-    if (cached?.cert !== ca.cert || performance.now() > cached.expiresAtMs) {
-      const expiresAtMs = performance.now() + CACHE_TTL_MS
-      cached = { cert: ca.cert, expiresAtMs, error: findIssuerError(ca, peers, options) }
-    }
-    const error = await cached.error ??
+    const error = await memo(async () => findIssuerError(ca, peers, options), ca.cert) ??
       (host === undefined ? undefined : validateNameConstraints(ca.cert, host, '--peer-url'))
     // The CA then serves only the client ports, so only a joiner has to be told.
     if (error === AUTO_TLS_ERROR && host === undefined) return undefined

@@ -3,6 +3,7 @@ import type { EtcdSettings } from '../../admission/ports.ts'
 import type { ClusterView } from '../../admission/rules/types.ts'
 import type { Settings } from '../../config/settings.ts'
 import { isPending } from '../../lib/etcd.ts'
+import { createMemo } from '../../lib/memo.ts'
 import { fillUnknownFlags } from '../probe/member-settings.ts'
 import { readLocalSettingsAsServer } from './processes.ts'
 
@@ -13,13 +14,10 @@ export type SettingsCompleter = (exposed: EtcdSettings, view: ClusterView | unde
 
 /** Creates a function that takes the unknown flags from a local voter, if it may read one. That never rejects. */
 export function createSettingsCompleter (): SettingsCompleter {
-  let cached: { readonly local: Promise<Settings | undefined>, readonly expiresAtMs: number } | undefined
+  const memo = createMemo<Promise<Settings | undefined>>(CACHE_TTL_MS)
   return async (exposed, view) => {
     if (exposed.unknownFlags.length === 0 || view === undefined) return exposed
-    if (cached === undefined || performance.now() > cached.expiresAtMs) {
-      cached = { local: readLocalVoter(view), expiresAtMs: performance.now() + CACHE_TTL_MS }
-    }
-    const local = await cached.local
+    const local = await memo(async () => readLocalVoter(view))
     return local === undefined ? exposed : fillUnknownFlags(exposed, local)
   }
 }

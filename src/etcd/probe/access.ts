@@ -3,6 +3,7 @@ import type { ClusterView, ObservedMember } from '../../admission/rules/types.ts
 import { readFlagReports } from '../../admission/state/stored-settings.ts'
 import { hexId, isPending, primaryPeerUrl } from '../../lib/etcd.ts'
 import type { MemberId, Store } from '../../lib/etcd.ts'
+import { createMemo } from '../../lib/memo.ts'
 import { isLoopback, isWildcard, listHosts, replaceHost, urlHost } from '../../lib/net.ts'
 import { READ_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import type { ClientCredentials } from '../../pki/tls.ts'
@@ -51,12 +52,6 @@ interface AccessReport {
   readonly accessFlags: readonly MemberAccessFlags[]
 }
 
-interface CachedAccess {
-  readonly access: Promise<ObservedAccess>
-  readonly readyIds: string
-  readonly expiresAtMs: number
-}
-
 interface VoterObservation extends MemberObservation, FlagSources {
   readonly voter: ObservedMember
 }
@@ -65,7 +60,7 @@ export type AccessReader = (view: ClusterView | undefined) => Promise<AccessRepo
 
 /** Creates a function that observes the voters for a joiner, and caches its result. */
 export function createAccessReader (store: Store, getCredentials: () => ClientCredentials): AccessReader {
-  let cached: CachedAccess | undefined
+  const memo = createMemo<Promise<ObservedAccess>>(CACHE_TTL_MS)
   async function observe (members: readonly ObservedMember[]): Promise<ObservedAccess> {
     // Flags that cannot be read stay unknown, which the joiner reports.
     const local = await readLocalSettingsAsServer({ members }).catch(() => undefined)
@@ -74,11 +69,8 @@ export function createAccessReader (store: Store, getCredentials: () => ClientCr
   return async view => {
     const members = view?.members ?? []
     // The flags of a voter that is down are unknown, and must not stay so once it is back.
-    const readyIds = members.filter(member => member.ready && !isPending(member)).map(({ id }) => id).join()
-    if (cached?.readyIds !== readyIds || performance.now() > cached.expiresAtMs) {
-      cached = { access: observe(members), readyIds, expiresAtMs: performance.now() + CACHE_TTL_MS }
-    }
-    const { clientTerms, flagsById } = await cached.access
+    const readyIds = members.filter(member => member.ready && !isPending(member)).map(({ id }) => id)
+    const { clientTerms, flagsById } = await memo(async () => observe(members), readyIds)
     const models = view === undefined ? [] : selectOriginalVoters(view)
     const originals = models.flatMap(({ id }) => flagsById.get(id) ?? [])
     const joiners = [...flagsById.values()].filter(flags => !originals.includes(flags))
