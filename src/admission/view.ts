@@ -18,7 +18,7 @@ import { ALARMS, mustWait } from './rules/types.ts'
 import type { Alarm, ClusterView, ObservedMember, Wait } from './rules/types.ts'
 import { createDecoder } from './state/codec.ts'
 import { LOCK_KEY } from './state/join-lock.ts'
-import { buildStateReads, decodeState, EMPTY_STATE, findNewestLease } from './state/read.ts'
+import { buildStateReads, createEmptyState, decodeState, findNewestLease } from './state/read.ts'
 
 /**
  * The poll interval while a member is pending adds directly to the duration of its join, so it is a fraction of that
@@ -186,7 +186,7 @@ function createViewReader (deps: AdmissionDeps, { savedSettings = [], isK0s = fa
   const { clock, logger, membership } = deps
   const decode = createDecoder(logger)
   const observer = createMemberObserver(deps)
-  let state = EMPTY_STATE
+  let state = createEmptyState()
   let knownSettings = savedSettings
   let lastRevision = 0n
   let readTimeoutMs = READ_TIMEOUT_MS
@@ -208,7 +208,7 @@ function createViewReader (deps: AdmissionDeps, { savedSettings = [], isK0s = fa
       // read asked only for newer ones.
       if (reply.revision < lastRevision) {
         lastRevision = 0n
-        state = { ...state, records: EMPTY_STATE.records }
+        state = { ...state, records: new Map() }
         return readView(options, signal)
       }
       lastRevision = reply.revision

@@ -25,23 +25,6 @@ export type StoredState = Pick<
   | 'rotation' | 'replicas' | 'settings' | 'settingsSource' | 'records' | 'unleasedKeys'
 >
 
-export const EMPTY_STATE: StoredState = {
-  lock: undefined,
-  pendingOwner: undefined,
-  queue: [],
-  blockedJoiners: [],
-  replacements: [],
-  cleanups: [],
-  successors: [],
-  pause: undefined,
-  rotation: [],
-  replicas: [],
-  settings: {},
-  settingsSource: { kind: 'unset' },
-  records: new Map(),
-  unleasedKeys: []
-}
-
 /** Apart from the join lock, the keys under these prefixes are the ones that must expire with a lease. */
 const LEASED_PREFIXES = [
   QUEUE_PREFIX, BLOCKED_PREFIX, REPLACEMENTS_PREFIX, CLEANUPS_PREFIX, SUCCESSORS_PREFIX, REPLICAS_PREFIX
@@ -98,6 +81,12 @@ export function decodeState (
     records: mergeRecords(cached.records, decode(sortByModRevision(records), decodeJoinRecord), members),
     unleasedKeys: reads.flat().filter(lacksLease).map(({ key, modRevision }) => ({ key, modRevision }))
   }
+}
+
+/** Returns the state of a cluster that has none of Lockkeeper's keys. */
+export function createEmptyState (): StoredState {
+  const reply = { revision: 0n, succeeded: true, reads: [] }
+  return decodeState(reply, [], { records: new Map(), settings: undefined }, () => [])
 }
 
 function lacksLease (pair: KeyValue): boolean {
