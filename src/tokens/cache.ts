@@ -41,20 +41,8 @@ export type LookupResult =
   | { readonly kind: 'absent', readonly consistency: Consistency }
   | { readonly kind: 'failed', readonly failure: EtcdFailure }
 
-export interface TokenCache {
-  /** Looks up a token by ID. A record that `matches` rejects is reported as absent. */
-  lookUp: (id: string, matches: (record: TokenRecord) => boolean) => Promise<LookupResult>
-  /** Returns a cached token without contacting etcd. */
-  peek: (id: string) => StoredToken | undefined
-  close: () => void
-}
-
-/** Creates a token cache that follows changes in `store` until it is closed. */
-export function createTokenCache (store: Store, clock: Clock, decode: Decoder): TokenCache {
-  return new WatchedTokens(store, clock, decode)
-}
-
-class WatchedTokens implements TokenCache {
+/** Follows the changes in a store until it is closed. */
+export class TokenCache {
   readonly #store: Store
   readonly #clock: Clock
   readonly #decode: Decoder
@@ -84,6 +72,7 @@ class WatchedTokens implements TokenCache {
     this.#unsubscribe = store.onChange(event => { this.#onChange(event) })
   }
 
+  /** Looks up a token by ID. A record that `matches` rejects is reported as absent. */
   async lookUp (id: string, matches: (record: TokenRecord) => boolean): Promise<LookupResult> {
     const mayUseCache = this.#isUpToDate(id) || this.#clock.now() < this.#degradedUntilMs
     const cached = mayUseCache ? this.#find(id, matches) : undefined
@@ -95,6 +84,7 @@ class WatchedTokens implements TokenCache {
     return result.ok ? { kind: 'absent', consistency: result.value } : { kind: 'failed', failure: result.failure }
   }
 
+  /** Returns a cached token without contacting etcd. */
   peek (id: string): StoredToken | undefined {
     return this.#tokens.get(id)
   }

@@ -7,8 +7,7 @@ import { fail, isOutcomeUnknown, ok } from '../lib/etcd.ts'
 import type { Compare, EtcdFailure, EtcdResult, KeyValue, Op, Store, TxnReply } from '../lib/etcd.ts'
 import type { Logger } from '../lib/logger.ts'
 import { WRITE_TIMEOUT_MS } from '../lib/timeouts.ts'
-import { createTokenCache } from './cache.ts'
-import type { TokenCache } from './cache.ts'
+import { TokenCache } from './cache.ts'
 import { decodeDeliveries, DELIVERIES_PREFIX } from './deliveries.ts'
 import {
   computeSeal, createTokenRecord, decodeToken, deriveSealKey, isExpired, TOKENS_PREFIX, toTokenInfo
@@ -29,7 +28,7 @@ const MAX_ATTEMPTS = 5
  */
 export function createEtcdTokenStore (store: Store, clock: Clock, logger: Logger, caKey?: string): TokenStore {
   const decode = createDecoder(logger)
-  const cache = createTokenCache(store, clock, decode)
+  const cache = new TokenCache(store, clock, decode)
   const sealKey = caKey === undefined ? undefined : deriveSealKey(caKey)
   return {
     authenticate: async bearer => authenticate(cache, bearer, clock, sealKey),
