@@ -13,6 +13,7 @@ import type { EtcdFailure, EtcdResult, Store, TxnReply, WatchEvent } from '../li
 import { CACHE_TRUST_MS, PROBE_TIMEOUT_MS } from '../lib/timeouts.ts'
 import { decodeToken, TOKENS_PREFIX } from './record.ts'
 import type { StoredToken, TokenRecord } from './record.ts'
+import { MAX_STALENESS_MS } from './store.ts'
 import { isTokenId } from './token.ts'
 
 const ALL_TOKENS = { op: 'range', prefix: TOKENS_PREFIX } as const
@@ -25,11 +26,6 @@ const MIN_READ_INTERVAL_MS = 100
 const REFRESH_TIMEOUT_MS = 1_500
 /** After a linearizable read fails, cache hits are served for this long without waiting for another read. */
 const DEGRADED_TTL_MS = 2_000
-/**
- * How long cached tokens stay valid while etcd is unreachable, so that operators and Prometheus can diagnose the
- * outage. Controller tokens are excluded, because they grant access to keys and may have been revoked.
- */
-const MAX_STALENESS_MS = 10 * 60_000
 /** The delay between background reads during quorum loss. */
 const RETRY_DELAY_MS = 1_000
 

@@ -112,9 +112,7 @@ async function create (
   for (let attempt = 0; attempt < MAX_ATTEMPTS && written.ok; attempt++) {
     const parts = generateToken()
     const record = createTokenRecord(parts, spec, clock)
-    written = spec.caKeys === true && sealKey !== undefined
-      ? await putSealed(store, record, leaseId, sealKey)
-      : await compareAndPut(store, record, leaseId, 0n)
+    written = await putNew(store, record, leaseId, spec.caKeys === true ? sealKey : undefined)
     if (written.ok && written.value !== undefined) {
       return { ok: true, token: formatToken(parts), info: toTokenInfo(written.value, sealKey) }
     }
@@ -138,9 +136,7 @@ export async function importToken (
   const lease = ttlMs === undefined ? ok(undefined) : await store.leaseGrant(ttlMs, { timeoutMs: WRITE_TIMEOUT_MS })
   if (!lease.ok) return lease
   const sealKey = caKey === undefined ? undefined : deriveSealKey(caKey)
-  const written = sealKey === undefined
-    ? await compareAndPut(store, record, lease.value, 0n)
-    : await putSealed(store, record, lease.value, sealKey)
+  const written = await putNew(store, record, lease.value, sealKey)
   const isOvertaken = written.ok && written.value === undefined
   return isOvertaken ? fail('ambiguous', 'a write of an earlier attempt arrived late') : written
 }
@@ -199,10 +195,11 @@ async function compareAndPut (
   return found.ok && found.value?.value === value ? ok({ ...found.value, record }) : written
 }
 
-/** Reserves the key to learn its create revision, then writes the sealed record. */
-async function putSealed (
-  store: Store, record: TokenRecord, leaseId: string | undefined, sealKey: SealKey
+/** Writes a new token. To seal it, first reserves the key to learn its create revision. */
+async function putNew (
+  store: Store, record: TokenRecord, leaseId: string | undefined, sealKey: SealKey | undefined
 ): Promise<EtcdResult<StoredToken | undefined>> {
+  if (sealKey === undefined) return compareAndPut(store, record, leaseId, 0n)
   // No secret matches an empty hash, so a server that has cached the reservation cannot mistake it for the token.
   const reserved = await compareAndPut(store, { ...record, hash: '' }, leaseId, 0n)
   if (!reserved.ok || reserved.value === undefined) return reserved

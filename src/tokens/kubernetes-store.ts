@@ -9,7 +9,9 @@ import { CACHE_TRUST_MS } from '../lib/timeouts.ts'
 import { decodeSecret, encodeSecret, secretName } from './bootstrap-secret.ts'
 import type { HashedToken } from './bootstrap-secret.ts'
 import type { SecretsClient } from './kubernetes-api.ts'
-import type { CreateTokenResult, TokenInfo, TokenSpec, TokenStore } from './store.ts'
+import { isExpired } from './record.ts'
+import { MAX_STALENESS_MS } from './store.ts'
+import type { CreateTokenResult, TokenSpec, TokenStore } from './store.ts'
 import { formatToken, generateToken, isTokenId, parseToken, secretMatches } from './token.ts'
 import type { TokenParts } from './token.ts'
 
@@ -17,11 +19,6 @@ import type { TokenParts } from './token.ts'
 const POLL_INTERVAL_MS = 10_000
 /** Rate-limits the reads that cache misses trigger, so that token guessing cannot overload the API server. */
 const MIN_READ_INTERVAL_MS = 1_000
-/**
- * How long cached tokens stay valid while Kubernetes is down, so that operators and Prometheus can diagnose the outage.
- * Controller tokens are excluded, because they grant the CA keys and may have been deleted.
- */
-const MAX_STALENESS_MS = 10 * 60_000
 /** Limits retries after token ID collisions. */
 const MAX_ATTEMPTS = 5
 
@@ -77,7 +74,7 @@ export function createKubernetesTokenStore (secrets: SecretsClient, clock: Clock
       const message = lastError !== undefined || clock.now() >= trustedUntilMs ? await refresh() : undefined
       if (message !== undefined) return unavailable(message)
       const token = cache.get(id)
-      return { kind: token === undefined || isExpired(token.info, clock) ? 'invalid' : 'valid' }
+      return { kind: token === undefined || isExpired(token.info, Date.parse(clock.date())) ? 'invalid' : 'valid' }
     },
     create: async spec => catchAsResult(async () => create(secrets, spec, clock)),
     list: async () => catchAsResult(async () => {
@@ -152,10 +149,6 @@ async function catchAsResult<T extends Result> (operation: () => Promise<T>): Pr
 /** Returns the cached token if the secret matches and the token has not expired. */
 function findValidToken (cache: TokensById, { id, secret }: TokenParts, clock: Clock): HashedToken | undefined {
   const token = cache.get(id)
-  return token !== undefined && secretMatches(secret, token.hash) && !isExpired(token.info, clock) ? token : undefined
-}
-
-/** As in k0s, a token is already invalid at its exact expiration time. */
-function isExpired ({ expiresAt }: TokenInfo, clock: Clock): boolean {
-  return expiresAt !== undefined && Date.parse(clock.date()) >= Date.parse(expiresAt)
+  if (token === undefined || !secretMatches(secret, token.hash)) return undefined
+  return isExpired(token.info, Date.parse(clock.date())) ? undefined : token
 }

@@ -58,7 +58,7 @@ export function decodeToken (pair: KeyValue): StoredToken | undefined {
  * Reports whether a token has expired. The lease cannot decide this. A leader change renews every lease (etcd 3.4 to
  * 3.7, without lease checkpoints), any client can keep one alive, and `etcdctl make-mirror` copies a key without it.
  */
-export function isExpired ({ expiresAt }: TokenRecord, nowMs: number): boolean {
+export function isExpired ({ expiresAt }: Pick<TokenRecord, 'expiresAt'>, nowMs: number): boolean {
   return expiresAt !== undefined && nowMs >= Date.parse(expiresAt)
 }
 

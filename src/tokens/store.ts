@@ -2,6 +2,12 @@
 import type { TokenScope } from '../admission/rules/types.ts'
 import type { Result } from '../lib/result.ts'
 
+/**
+ * How long cached tokens stay valid while a store is unreachable, so that operators and Prometheus can diagnose the
+ * outage. Controller tokens are excluded, because they grant access to keys and may have been revoked.
+ */
+export const MAX_STALENESS_MS = 10 * 60_000
+
 export type TokenRole = 'controller' | 'viewer' | 'admin'
 
 /** The caller to which the CA keys are sent, or which passes them on in a new token. */
