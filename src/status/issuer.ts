@@ -65,13 +65,14 @@ export async function needsIssuedCertificates (view: ClusterView): Promise<boole
   const isTls = (url: string): boolean => url.startsWith('https:')
   if (voters(view).some(({ clientUrls }) => clientUrls.some(isTls))) return true
   const urls = voters(view).flatMap(({ peerUrls }) => peerUrls.filter(isTls))
-  const client = createEtcdHttpClient({})
-  try {
-    const responses = await Promise.all(urls.map(async url => client.get(url, '/version', PROBE_TIMEOUT_MS)))
-    return responses.some(response => response !== undefined && !usesAutoTls(response))
-  } finally {
-    client.close()
-  }
+  const responses = await requestVersions(urls, {})
+  return responses.some(response => response !== undefined && !usesAutoTls(response))
+}
+
+/** Sends a request to each URL on a new connection, whose handshake shows what either side trusts. */
+async function requestVersions (urls: readonly string[], credentials: ClientCredentials): Promise<EtcdHttpResult[]> {
+  const client = createEtcdHttpClient(credentials)
+  return Promise.all(urls.map(async url => client.get(url, '/version', PROBE_TIMEOUT_MS))).finally(client.close)
 }
 
 function usesAutoTls (response: EtcdHttpResult): boolean {
@@ -100,16 +101,11 @@ async function probeVoters (
   const identified = peers.filter(({ peer }) => peer === 'member')
   const targets = identified.length > 0 ? identified : peers.filter(({ peer }) => peer === 'unidentified')
   const testCertificate = await issueCertificate(ca, { ...MEMBER_PROFILE, names: localNames([]) })
-  const client = createEtcdHttpClient({ ca: ca.cert, ...testCertificate })
-  try {
-    const urls = targets.map(primaryPeerUrl)
-    const responses = await Promise.all(urls.map(async url => client.get(url, '/version', PROBE_TIMEOUT_MS)))
-    const error = urls.map((url, index) => handshakeError(url, responses[index])).find(text => text !== undefined)
-    if (error !== undefined || clientCredentials === undefined) return error
-    return await hasSeparateClientCa(ca, targets, testCertificate, clientCredentials()) ? SEPARATE_CAS_ERROR : undefined
-  } finally {
-    client.close()
-  }
+  const urls = targets.map(primaryPeerUrl)
+  const responses = await requestVersions(urls, { ca: ca.cert, ...testCertificate })
+  const error = urls.map((url, index) => handshakeError(url, responses[index])).find(text => text !== undefined)
+  if (error !== undefined || clientCredentials === undefined) return error
+  return await hasSeparateClientCa(ca, targets, testCertificate, clientCredentials()) ? SEPARATE_CAS_ERROR : undefined
 }
 
 /** Reports whether the voters present this CA's certificates to their peers, but only another CA's to their clients. */
@@ -129,9 +125,7 @@ async function hasSeparateClientCa (
 async function checkIssuedBy (
   ca: CertifiedKey, urls: readonly string[], { cert, key }: ClientCredentials
 ): Promise<boolean[]> {
-  const client = createEtcdHttpClient({ ca: buildChain(ca.cert).join(''), cert, key })
-  const requests = urls.map(async url => client.get(url, '/version', PROBE_TIMEOUT_MS))
-  const responses = await Promise.all(requests).finally(client.close)
+  const responses = await requestVersions(urls, { ca: buildChain(ca.cert).join(''), cert, key })
   return responses.flatMap(response => {
     return typeof response === 'object' ? response.isVerified || !response.hasUnknownCa : []
   })
