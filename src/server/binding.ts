@@ -1,12 +1,11 @@
 /** Keeps an attached server, and the commands on its host, from using another cluster. See binding-rules.ts. */
 import { randomUUID } from 'node:crypto'
 import type { MembershipApi } from '../admission/ports.ts'
-import { listsDiffer, RESPONSE_TTL_MS } from '../etcd/client/disagreement.ts'
-import { QUORUM_CHECK } from '../etcd/client/endpoint-tracker.ts'
-import type { Endpoint } from '../etcd/client/endpoint.ts'
+import { RESPONSE_TTL_MS } from '../etcd/client/disagreement.ts'
+import { confirmMembers } from '../etcd/client/endpoint-tracker.ts'
 import type { EtcdConnection } from '../etcd/connect.ts'
 import { UsageError } from '../lib/errors.ts'
-import { fail, memberId, ok } from '../lib/etcd.ts'
+import { fail, ok } from '../lib/etcd.ts'
 import type { EtcdResult, KeyValue, Member, Store } from '../lib/etcd.ts'
 import type { Logger } from '../lib/logger.ts'
 import { READ_TIMEOUT_MS, WRITE_TIMEOUT_MS } from '../lib/timeouts.ts'
@@ -86,7 +85,7 @@ async function decide (
   const others = client.endpoints.filter(endpoint => endpoint !== responder && binding.endpoints.includes(endpoint.url))
   const [status, ...isConfirmed] = await Promise.all([
     responder.unary('Maintenance.Status', {}, READ_OPTIONS),
-    ...others.map(async endpoint => servesMembers(endpoint, members))
+    ...others.map(async endpoint => confirmMembers(endpoint, members.map(({ id }) => id)))
   ])
   const formerVoters = members.filter(({ id }) => binding.voterIds.includes(id))
   return decideBinding({
@@ -102,13 +101,6 @@ async function decide (
 function hasMovedWithCa (binding: Binding, { endpoints, cas }: BoundOptions): boolean {
   return endpoints.some(url => !binding.endpoints.includes(url)) &&
     cas.some(ca => binding.cas.some(formerCa => isSameCa(ca, formerCa)))
-}
-
-/** Reports whether an endpoint has quorum in a cluster of these members. */
-async function servesMembers (endpoint: Endpoint, members: readonly Member[]): Promise<boolean> {
-  const read = await endpoint.unary('KV.Txn', QUORUM_CHECK, READ_OPTIONS)
-  const list = read.ok ? await endpoint.unary('Cluster.MemberList', { linearizable: false }, READ_OPTIONS) : read
-  return list.ok && !listsDiffer([members.map(({ id }) => id), list.value.members.map(({ ID }) => memberId(ID))])
 }
 
 function parseUid (pair: KeyValue | undefined): string | undefined {

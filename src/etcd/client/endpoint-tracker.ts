@@ -92,14 +92,14 @@ async function queryLeader (tracked: TrackedEndpoint, clock: Clock): Promise<voi
 async function compareMembers (
   endpoints: readonly TrackedEndpoint[], clock: Clock, onDifference: (lists: readonly MemberListReport[]) => void
 ): Promise<void> {
-  const firstLists = await Promise.all(endpoints.map(queryMembers))
+  const firstLists = await Promise.all(endpoints.map(async ({ endpoint }) => queryMembers(endpoint)))
   if (!listsDiffer(firstLists.filter(list => list !== undefined))) return
 
   const confirmed: MemberListReport[] = []
   await Promise.all(endpoints.map(async (tracked, index) => {
     const memberIds = firstLists[index]
-    const { idReport } = tracked
-    if (memberIds === undefined || idReport === undefined || !await confirmMembers(tracked, memberIds)) return
+    const { endpoint, idReport } = tracked
+    if (memberIds === undefined || idReport === undefined || !await confirmMembers(endpoint, memberIds)) return
     confirmed.push({ ...idReport, memberIds, receivedAtMs: clock.now() })
     // The order is fixed, so that the message is not logged anew for each comparison.
     const lists = confirmed.toSorted((a, b) => a.url.localeCompare(b.url))
@@ -107,14 +107,15 @@ async function compareMembers (
   }))
 }
 
-/** etcd 3.4 has no linearizable MemberList, so a read of a key comes first. */
-async function confirmMembers (tracked: TrackedEndpoint, memberIds: readonly MemberId[]): Promise<boolean> {
-  const read = await tracked.endpoint.unary('KV.Txn', QUORUM_CHECK, QUERY_OPTIONS)
-  const current = read.ok ? await queryMembers(tracked) : undefined
+/** Reports whether an endpoint has quorum in a cluster of these members. */
+export async function confirmMembers (endpoint: Endpoint, memberIds: readonly MemberId[]): Promise<boolean> {
+  // etcd 3.4 has no linearizable MemberList, so a read of a key comes first.
+  const read = await endpoint.unary('KV.Txn', QUORUM_CHECK, QUERY_OPTIONS)
+  const current = read.ok ? await queryMembers(endpoint) : undefined
   return current !== undefined && !listsDiffer([memberIds, current])
 }
 
-async function queryMembers ({ endpoint }: TrackedEndpoint): Promise<MemberId[] | undefined> {
+async function queryMembers (endpoint: Endpoint): Promise<MemberId[] | undefined> {
   const list = await endpoint.unary('Cluster.MemberList', { linearizable: false }, QUERY_OPTIONS)
   return list.ok ? list.value.members.map(({ ID }) => memberId(ID)) : undefined
 }
