@@ -1,7 +1,6 @@
 /** Tries the URLs that clients and joiners use. The members can be healthy while those are blocked. */
 import { formatMember, readyVoters } from '../admission/rules/quorum.ts'
 import type { ClusterView, ObservedMember } from '../admission/rules/types.ts'
-import { FOREIGN_RESPONDER_MESSAGES, identifyApi } from '../api/identify.ts'
 import { COMPARED_FLAGS, hasWildcard, isDisputed, isListenFlag, toComparable } from '../etcd/access-flags.ts'
 import type { MemberAccessFlags } from '../etcd/access-flags.ts'
 import type { Endpoint } from '../etcd/client/endpoint.ts'
@@ -20,7 +19,7 @@ import { readLocalSettings } from '../etcd/local/processes.ts'
 import { diagnosePeerUrl, errorFinding, warningFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
 import { listRegisteredUrls } from '../tokens/servers.ts'
-import { API_TIMEOUT_MS } from './api-probe.ts'
+import { reachApi } from './api-probe.ts'
 import type { DoctorContext } from './context.ts'
 import { findExternalUrl } from './shared-url.ts'
 
@@ -28,11 +27,6 @@ import { findExternalUrl } from './shared-url.ts'
 const CONNECT_TIMEOUT_MS = 4_000
 
 export const BALANCER_HINT = 'A load balancer must pass TLS through. See "Load balancers" in docs/cluster.md.'
-
-interface ApiFailure {
-  readonly cause: string
-  readonly hasResponded: boolean
-}
 
 /** Reports the other voters whose client port this host cannot reach. That may be intended, so it is a warning. */
 export async function checkClientUrls (view: ClusterView): Promise<Finding[]> {
@@ -167,30 +161,23 @@ export async function checkJoinUrls (
 }
 
 async function checkServer (url: string, ca: string): Promise<Finding[]> {
-  const failure = await findApiFailure(url, ca)
-  if (failure === undefined) return []
-  return [warningFinding('JoinApiUnreachable', `Cannot connect to the join API at ${url}: ${failure.cause}.`,
+  const api = await reachApi(url, ca)
+  if (api.ok) return []
+  return [warningFinding('JoinApiUnreachable', `Cannot connect to the join API at ${url}: ${api.message}.`,
     'Run `lockkeeper doctor` on that node. If its server works, check the routes and firewalls for that port.')]
 }
 
 async function checkExternalUrl (url: string, ca: string): Promise<Finding[]> {
-  const failure = await findApiFailure(url, ca)
-  if (failure === undefined) return []
-  const message = `Cannot connect to the join API at the external URL ${url}: ${failure.cause}.`
+  const api = await reachApi(url, ca)
+  if (api.ok) return []
+  const message = `Cannot connect to the join API at the external URL ${url}: ${api.message}.`
   const correctUrl = 'If the URL is wrong, run `lockkeeper settings set external-url=URL`.'
-  if (failure.hasResponded) {
+  if (api.hasResponded) {
     const wait = 'If you have just changed the URL, give the servers a minute to renew their certificates.'
     return [errorFinding('JoinApiUnreachable', message, `${wait} ${BALANCER_HINT} ${correctUrl}`)]
   }
   // Some load balancers cannot be reached from their own backends.
   return [warningFinding('JoinApiUnreachable', message, `Check that new hosts can reach it. ${correctUrl}`)]
-}
-
-async function findApiFailure (url: string, ca: string): Promise<ApiFailure | undefined> {
-  const api = await identifyApi(url, ca, API_TIMEOUT_MS)
-  if (!api.ok) return { cause: api.message, hasResponded: api.hasResponded }
-  if (api.responder === 'lockkeeper') return undefined
-  return { cause: FOREIGN_RESPONDER_MESSAGES[api.responder], hasResponded: true }
 }
 
 function listRemoteVoters (view: ClusterView): ObservedMember[] {

@@ -32,8 +32,13 @@ export async function probeApi (
   const member = dir && await readMemberFile(dir).catch(() => undefined)
   const isOwnPublicUrl = member !== undefined && urlHost(url) === urlHost(member.peerUrl) &&
     await resolvesElsewhere(urlHost(url))
-  const api = await identifyApi(isOwnPublicUrl ? localUrl : url, ca, API_TIMEOUT_MS)
-  if (!api.ok) return api
-  if (api.responder !== 'lockkeeper') return { ok: false, message: FOREIGN_RESPONDER_MESSAGES[api.responder] }
-  return { ok: true, cert: api.cert, ca }
+  const api = await reachApi(isOwnPublicUrl ? localUrl : url, ca)
+  return api.ok ? { ok: true, cert: api.cert, ca } : api
+}
+
+/** Like {@link identifyApi}, but fails unless Lockkeeper responds. */
+export async function reachApi (url: string, ca: string | Buffer): ReturnType<typeof identifyApi> {
+  const api = await identifyApi(url, ca, API_TIMEOUT_MS)
+  if (!api.ok || api.responder === 'lockkeeper') return api
+  return { ok: false, message: FOREIGN_RESPONDER_MESSAGES[api.responder], hasResponded: true }
 }
