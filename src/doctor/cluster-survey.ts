@@ -6,9 +6,8 @@ import type { ProtectionStatus } from '../api/schemas.ts'
 import { filterSettings } from '../config/settings.ts'
 import { listClientCertificates } from '../etcd/client/credentials.ts'
 import type { EtcdCredentials } from '../etcd/client/endpoint.ts'
-import { createEtcdHttpClient, verifiedPayload } from '../etcd/probe/http-client.ts'
+import { createEtcdHttpClient, unverifiedPayload, verifiedPayload } from '../etcd/probe/http-client.ts'
 import type { EtcdHttpClient, EtcdHttpResult } from '../etcd/probe/http-client.ts'
-import { fetchMetrics } from '../etcd/probe/metrics.ts'
 import { k0sJoinUrl, readK0sConfig } from '../k0s/config.ts'
 import { readProtection } from '../k0s/local-survey.ts'
 import { diagnoseProtection } from '../k0s/protection.ts'
@@ -79,13 +78,12 @@ export async function runClusterChecks (
   cluster: DoctorContext, view: ClusterView | undefined, { platform, startServer }: LocalServices
 ): Promise<Report> {
   const { server, credentials, peerCredentials } = cluster
-  const clientHttp = createEtcdHttpClient(credentials)
   const peerHttp = createEtcdHttpClient(peerCredentials)
   try {
     const [api, protection, members] = await Promise.all([
       server === undefined ? undefined : probeApi(server),
       readProtection(server, view),
-      Promise.all((view?.members ?? []).map(async member => gatherMemberFacts(member, clientHttp, peerHttp)))
+      Promise.all((view?.members ?? []).map(async member => gatherMemberFacts(cluster, member, peerHttp)))
     ])
     // These checks change the effective user, so they must not overlap with the file reads above.
     const processFindings = await checkLocalProcesses(cluster)
@@ -121,7 +119,6 @@ export async function runClusterChecks (
     // Without a view, the number of controllers is unknown.
     return { findings: reported, protection: view && protection, backups }
   } finally {
-    clientHttp.close()
     peerHttp.close()
   }
 }
@@ -216,29 +213,22 @@ async function findPkiDirProblem (
 
 /** Checks this host's certificates. One with several purposes, such as a self-signed one, is reported once. */
 function checkLocalCertificates (api: ApiProbeResult | undefined, { cert }: EtcdCredentials): Finding[] {
-  const certificates = new Map<string, string | Buffer>()
-  if (api?.ok === true) certificates.set('The API certificate', api.cert)
-  if (cert !== undefined) certificates.set('The etcd client certificate', cert)
   const remediation = 'Renew the certificate with its issuer. Running processes reload it automatically.'
-  const seen = new Set<string>()
-  return [...certificates].flatMap(([label, certificate]) => {
-    const { fingerprint256 } = new X509Certificate(certificate)
-    if (seen.has(fingerprint256)) return []
-    seen.add(fingerprint256)
-    return diagnoseCertificate(label, readValidity(certificate), Date.now(), remediation)
-  })
+  const diagnose = (label: string, certificate: Buffer): Finding[] =>
+    diagnoseCertificate(label, readValidity(certificate), Date.now(), remediation)
+  const findings = api?.ok === true ? diagnose('The API certificate', api.cert) : []
+  if (cert === undefined || (api?.ok === true && api.cert.equals(new X509Certificate(cert).raw))) return findings
+  return [...findings, ...diagnose('The etcd client certificate', cert)]
 }
 
 async function gatherMemberFacts (
-  member: ObservedMember, clientHttp: EtcdHttpClient, peerHttp: EtcdHttpClient
+  { connection }: DoctorContext, member: ObservedMember, peerHttp: EtcdHttpClient
 ): Promise<MemberFacts> {
   const [peerUrl = ''] = member.peerUrls
-  const [clientUrl = ''] = member.clientUrls
   const sentAtMs = Date.now()
   const peerResponse = await peerHttp.get(peerUrl, '/version', READ_TIMEOUT_MS)
   const receivedAtMs = Date.now()
-  // All k0s members advertise the same client URL. Only a Status response proves that the URL reaches this member.
-  const metrics = member.status && await fetchMetrics(clientHttp, clientUrl, READ_TIMEOUT_MS)
+  const metrics = member.status && await connection.memberClients.metrics(member, READ_TIMEOUT_MS)
   const downgrade = member.ready ? await peerHttp.get(peerUrl, '/downgrade/enabled', READ_TIMEOUT_MS) : undefined
   return {
     name: formatMember(member),
@@ -262,9 +252,8 @@ async function findUnresolvedHost ({ isLearner, peer, peerUrls }: ObservedMember
  * ours, negative if it is behind. The header is truncated to seconds, so the true time may be up to 1 s later.
  */
 function estimateClockSkewMs (response: EtcdHttpResult, sentAtMs: number, receivedAtMs: number): number | undefined {
-  if (typeof response !== 'object') return undefined
   // A wrong clock is one reason why verification fails.
-  const dateMs = Date.parse(response.isVerified ? response.date : response.unverified.date)
+  const dateMs = Date.parse(unverifiedPayload(response)?.date ?? '')
   if (Number.isNaN(dateMs)) return undefined
   return dateMs > receivedAtMs ? dateMs - receivedAtMs : Math.min(0, dateMs + 1_000 - sentAtMs)
 }

@@ -2,7 +2,8 @@
 import type { Policy } from '../admission/rules/policy.ts'
 import { voters } from '../admission/rules/quorum.ts'
 import type { ClusterView } from '../admission/rules/types.ts'
-import { MIN_ETCD_VERSION, parseVersion, requiresAllVoters, supportsLearners } from '../etcd/version.ts'
+import { isTrue } from '../etcd/flags.ts'
+import { parseVersion, requiresAllVoters, supportsLearners } from '../etcd/version.ts'
 import { hexId } from '../lib/etcd.ts'
 import { formatSize } from '../lib/size.ts'
 import { collectFindings, errorFinding, warningFinding } from '../status/findings.ts'
@@ -106,7 +107,7 @@ export function diagnoseVersion (text: string, voterCount: number): Finding[] {
   const version = parseVersion(text)
   // `collectFindings` reports a version without learners.
   if (version === undefined || supportsLearners(text) === false) return []
-  const isBefore = (other: string): boolean => version.compare(parseVersion(other) ?? MIN_ETCD_VERSION) < 0
+  const isBefore = (other: string): boolean => version.compare(other) < 0
   const findings = KNOWN_BUGS
     .filter(([since, fixedIn]) => !isBefore(since) && isBefore(fixedIn))
     .map(([, fixedIn, severity, symptom]): Finding => ({
@@ -178,9 +179,6 @@ export function diagnoseDowngrade (members: readonly MemberFacts[]): Finding[] {
     'Restart the remaining members with the older version, or run `etcdctl downgrade cancel`.')]
 }
 
-/** The values that Go's flag package parses as false. */
-const GO_FALSE = /^(0|f|F|false|FALSE|False)$/
-
 /**
  * Reports flags of a local etcd process that disable membership safety checks.
  * @param processLabel identifies the process in messages
@@ -188,7 +186,7 @@ const GO_FALSE = /^(0|f|F|false|FALSE|False)$/
  */
 export function diagnoseFlags (processLabel: string, flags: ReadonlyMap<string, string>): Finding[] {
   const findings: Finding[] = []
-  if (GO_FALSE.test(flags.get('strict-reconfig-check') ?? '')) {
+  if (!isTrue(flags.get('strict-reconfig-check') ?? 'true')) {
     findings.push(errorFinding(
       'UnsafeEtcdFlag',
       `${processLabel} runs with --strict-reconfig-check=false, so it accepts membership changes that break quorum.`,
