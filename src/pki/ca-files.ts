@@ -22,9 +22,6 @@ export interface CaFiles {
   readonly readClusterCa: () => Promise<ClusterCa | undefined>
 }
 
-/** Used when the server has no access to the cluster's PKI. */
-export const NO_CA_FILES: CaFiles = { readEtcdCa: async () => undefined, readClusterCa: async () => undefined }
-
 /**
  * Returns readers for the CAs that were found at startup. They reject with a PkiError if the files are unusable, or if
  * the etcd CA has disappeared, because joiners cannot start without it. A stalled read rejects with the code

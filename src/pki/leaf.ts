@@ -2,7 +2,7 @@
 import { createPublicKey } from 'node:crypto'
 import { hostname, networkInterfaces } from 'node:os'
 import { chainsTo } from './authority.ts'
-import { issueCertificate, renewalCause, signCertificate } from './certificates.ts'
+import { generateLeafKey, renewalCause, signCertificate } from './certificates.ts'
 import type { CertifiedKey, LeafRequest } from './certificates.ts'
 import { PkiError, readPair, writePair, writePublic } from './files.ts'
 import type { KeyPairPaths } from './files.ts'
@@ -22,10 +22,8 @@ export async function ensureLeaf (
   })
   const isCurrent = existing !== undefined && renewalCause(existing, ca.cert, request) === undefined
   if (isCurrent && newKey === undefined) return existing
-  const key = newKey ?? findReusableKey(existing, ca.cert)
-  const issued = key === undefined
-    ? await issueCertificate(ca, request)
-    : { cert: await signCertificate(ca, createPublicKey(key), request), key }
+  const key = newKey ?? findReusableKey(existing, ca.cert) ?? await generateLeafKey()
+  const issued = { cert: await signCertificate(ca, createPublicKey(key), request), key }
   await (issued.key === existing?.key ? writePublic(files.cert, issued.cert) : writePair(files, issued))
   return issued
 }

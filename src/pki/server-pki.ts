@@ -5,7 +5,7 @@
 import { join } from 'node:path'
 import { LockkeeperError } from '../lib/errors.ts'
 import { isSameCa } from './authority.ts'
-import { openCaFiles, NO_CA_FILES } from './ca-files.ts'
+import { openCaFiles } from './ca-files.ts'
 import type { CaFiles } from './ca-files.ts'
 import type { CertifiedKey } from './certificates.ts'
 import { PkiError, readPair } from './files.ts'
@@ -89,7 +89,7 @@ export async function loadServerPki (
  * @throws PkiError if a file is invalid or cannot be read
  */
 export async function loadSharedPki (pkiDir: string, locations: CaLocations | undefined): Promise<SharedPki> {
-  const caFiles = locations === undefined ? NO_CA_FILES : openCaFiles(pkiDir, locations)
+  const caFiles = openCaFiles(pkiDir, locations ?? { cluster: undefined, etcd: undefined })
   return {
     etcdCa: await caFiles.readEtcdCa(),
     etcdCaFile: (locations?.etcd ?? etcdCaFiles(pkiDir)).cert,
