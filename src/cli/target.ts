@@ -21,7 +21,7 @@ import type { HostMembers } from '../member/state/discovery.ts'
 import { isAdmitted, isMemberDirReserved, readMemberFile } from '../member/state/member-file.ts'
 import { isInstalled, SERVICES } from '../platforms/systemd/units.ts'
 import type { ServiceRole } from '../platforms/systemd/units.ts'
-import { readRosterClusterId } from '../server/roster.ts'
+import { readRosterIdentity } from '../server/roster.ts'
 import { asServerOwner, serverFilePath } from '../server/server-file.ts'
 import type { ServerFile } from '../server/server-file.ts'
 import { currentPod } from './current-pod.ts'
@@ -124,7 +124,7 @@ async function inspectServer (dataDir: string, { memberDir }: ServerFile): Promi
     // A pod deletes the state file of a former server.
     status: currentPod === undefined ? await readStatus('server', dataDir) : 'running',
     isAttached: memberDir === undefined,
-    clusterId: await asServerOwner(dataDir, async () => readRosterClusterId(dataDir))
+    clusterId: (await asServerOwner(dataDir, async () => readRosterIdentity(dataDir))).clusterId
   }
 }
 

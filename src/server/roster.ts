@@ -90,11 +90,6 @@ function indexRecords (records: readonly JoinRecord[]): ReadonlyMap<MemberId, Jo
   return new Map(records.map(record => [record.memberId, record]))
 }
 
-/** Returns the hexadecimal ID of the cluster that the server in a data directory saw last, if that is known. */
-export async function readRosterClusterId (dataDir: string): Promise<string | undefined> {
-  return (await readRosterIdentity(dataDir)).clusterId
-}
-
 /** Identifies the cluster that the server in a data directory saw last. Empty if the file is missing or unreadable. */
 export async function readRosterIdentity (dataDir: string): Promise<ClusterIdentity> {
   const roster = await readRosterFile(join(dataDir, FILE_NAME)).catch(() => undefined)

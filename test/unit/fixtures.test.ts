@@ -34,7 +34,7 @@ import { readPair } from '../../src/pki/files.ts'
 import { loadMemberPki } from '../../src/pki/server-pki.ts'
 import { parseClaim } from '../../src/platforms/kubernetes/claim.ts'
 import { parseSources } from '../../src/platforms/kubernetes/imports.ts'
-import { readRosterClusterId, trackRoster } from '../../src/server/roster.ts'
+import { readRosterIdentity, trackRoster } from '../../src/server/roster.ts'
 import { readServerFile } from '../../src/server/server-file.ts'
 import { readSettingsFile } from '../../src/server/settings-file.ts'
 import { readClientRecords } from '../../src/status/clients/records.ts'
@@ -168,7 +168,7 @@ t.test('a server\'s files open whole', async t => {
   const noViews = { latest: () => undefined, recent: async () => undefined, onRefresh: () => undefined }
   const readRoster = await trackRoster(pathOf('attached'), noViews, NOOP_LOGGER, readText('keyless/pki/ca.crt'))
   const roster = (await readRoster())!
-  t.equal(await readRosterClusterId(pathOf('attached')), clusterId)
+  t.equal((await readRosterIdentity(pathOf('attached'))).clusterId, clusterId)
   t.strictSame([roster.members, [...roster.records.values()]], [members, records])
   const { bearer } = memberCredentials(storedMember('keyless'))!
   const caller = await authenticateMember(bearer, { readCached: readRoster, readFresh: async () => undefined })
