@@ -5,16 +5,9 @@
  * lists 9 (`toGRPCError`, etcd 3.4 to 3.7). Matches are exact, because "can only promote a learner member" is a prefix
  * of another message.
  */
+import { status } from '@grpc/grpc-js'
 import { formatSeconds } from '../../lib/duration.ts'
 import type { EtcdFailure, FailureKind } from '../../lib/etcd.ts'
-
-// gRPC status codes.
-const CANCELLED = 1
-const INVALID_ARGUMENT = 3
-const DEADLINE_EXCEEDED = 4
-const PERMISSION_DENIED = 7
-const UNIMPLEMENTED = 12
-const UNAUTHENTICATED = 16
 
 const KIND_BY_MESSAGE: ReadonlyMap<string, FailureKind> = new Map<string, FailureKind>([
   ['etcdserver: unhealthy cluster', 'unhealthy'],
@@ -54,7 +47,7 @@ const KIND_BY_MESSAGE: ReadonlyMap<string, FailureKind> = new Map<string, Failur
  * Converts a gRPC status into a failure kind and a readable message.
  * @param details the status text, without a prefix such as "14 UNAVAILABLE:"
  */
-export function classifyGrpcError (code: number, details: string): EtcdFailure {
+export function classifyGrpcError (code: status, details: string): EtcdFailure {
   return { kind: classify(code, details), message: simplifyMessage(details.slice(0, MAX_DETAILS_LENGTH)) }
 }
 
@@ -80,15 +73,15 @@ function simplifyMessage (details: string): string {
   return seconds === undefined ? details : `no response within ${formatSeconds(Number(seconds) * 1_000)}`
 }
 
-function classify (code: number, details: string): FailureKind {
+function classify (code: status, details: string): FailureKind {
   const kind = KIND_BY_MESSAGE.get(details)
   if (kind !== undefined) return kind
   // grpc-js 1.14 reports these errors before it sends the request.
   if (/^(No connection established|Name resolution failed)/.test(details)) return 'never-sent'
   // In grpc-js 1.14, this means that the call timed out while waiting for a connection.
-  if (code === DEADLINE_EXCEEDED && details.includes('Waiting for LB pick')) return 'never-sent'
-  if (code === CANCELLED) return 'canceled'
-  if (code === UNAUTHENTICATED || code === PERMISSION_DENIED) return 'auth'
-  if (code === INVALID_ARGUMENT || code === UNIMPLEMENTED) return 'invalid'
+  if (code === status.DEADLINE_EXCEEDED && details.includes('Waiting for LB pick')) return 'never-sent'
+  if (code === status.CANCELLED) return 'canceled'
+  if (code === status.UNAUTHENTICATED || code === status.PERMISSION_DENIED) return 'auth'
+  if (code === status.INVALID_ARGUMENT || code === status.UNIMPLEMENTED) return 'invalid'
   return 'ambiguous'
 }
