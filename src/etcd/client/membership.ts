@@ -3,7 +3,7 @@ import type { IMember } from 'etcd3'
 import type { MembershipApi } from '../../admission/ports.ts'
 import type { Clock } from '../../lib/clock.ts'
 import { fail, memberId, ok } from '../../lib/etcd.ts'
-import type { CallOptions, EtcdResult, Member, MemberId, MemberList } from '../../lib/etcd.ts'
+import type { CallOptions, EtcdResult, Member, MemberList } from '../../lib/etcd.ts'
 import { isLoopback, urlHost } from '../../lib/net.ts'
 import type { ClusterClient } from './cluster-client.ts'
 import type { Endpoint, UnaryCalls } from './endpoint.ts'
@@ -52,7 +52,7 @@ async function pullLeadership (leader: Endpoint, client: ClusterClient, options:
   if (status.ok) await leader.unary('Maintenance.MoveLeader', { targetID: status.value.header.member_id }, options())
 }
 
-type Propose = <C extends 'Cluster.MemberAdd' | 'Cluster.MemberRemove'>(
+type Propose = <C extends 'Cluster.MemberAdd' | 'Cluster.MemberPromote' | 'Cluster.MemberRemove'>(
   call: C, request: UnaryCalls[C][0], options: CallOptions, proposer: Member | undefined
 ) => Promise<EtcdResult<UnaryCalls[C][1]>>
 
@@ -62,9 +62,13 @@ function createProposer (client: ClusterClient, members: MemberEndpoints, clock:
     const endpoint = proposer === undefined ? undefined : members.verifiedEndpoint(proposer)
     if (endpoint === undefined) return client.unary(call, request, options)
     const deadlineMs = clock.now() + options.timeoutMs
+    const remainingOptions = (): CallOptions => ({ ...options, timeoutMs: deadlineMs - clock.now() })
     const result = await endpoint.unary(call, request, options)
-    const isUnusable = !result.ok && (result.failure.kind === 'auth' || result.failure.kind === 'never-sent')
-    return isUnusable ? client.unary(call, request, { ...options, timeoutMs: deadlineMs - clock.now() }) : result
+    // If the member requires a login, use a configured endpoint, because only those receive the password.
+    const isDenied = !result.ok && result.failure.kind === 'auth'
+    if (isDenied && call === 'Cluster.MemberPromote') await pullLeadership(endpoint, client, remainingOptions)
+    const isUnusable = isDenied || (!result.ok && result.failure.kind === 'never-sent')
+    return isUnusable ? client.unary(call, request, remainingOptions()) : result
   }
 }
 
@@ -96,18 +100,8 @@ export function createMembershipApi (client: ClusterClient, members: MemberEndpo
       if (!result.ok) return result
       return ok(memberId(result.value.member.ID))
     },
-    async promote (id: MemberId, leader: Member | undefined, options: CallOptions) {
-      const deadlineMs = clock.now() + options.timeoutMs
-      const remainingOptions = (): CallOptions => ({ ...options, timeoutMs: Math.max(1, deadlineMs - clock.now()) })
-      const leaderEndpoint = leader === undefined ? undefined : members.verifiedEndpoint(leader)
-      if (leaderEndpoint !== undefined) {
-        const result = await leaderEndpoint.unary('Cluster.MemberPromote', { ID: id }, options)
-        if (result.ok) return ok(undefined)
-        // The leader requires a login, but only configured endpoints receive the password. Use one of them.
-        if (result.failure.kind === 'auth') await pullLeadership(leaderEndpoint, client, remainingOptions)
-        else if (result.failure.kind !== 'never-sent') return result
-      }
-      const result = await client.unary('Cluster.MemberPromote', { ID: id }, remainingOptions())
+    async promote (id, leader, options) {
+      const result = await propose('Cluster.MemberPromote', { ID: id }, options, leader)
       return result.ok ? ok(undefined) : result
     },
     async moveLeader (leader, targetId, options) {
