@@ -55,11 +55,12 @@ export interface ViewCache extends ViewSource {
 
 export type ViewFeed = Pick<ViewCache, 'latest' | 'onRefresh'>
 
-/** Calls `listener` now and after every refresh, unless the view is missing or stale. */
-export function followViews (views: ViewFeed, listener: (view: ClusterView) => void): void {
+/** Calls `listener` now and after every refresh, unless the view is missing or stale, or its last call still runs. */
+export function followViews (views: ViewFeed, listener: (view: ClusterView) => void | Promise<void>): void {
+  let running: Promise<void> | undefined
   function notify (): void {
     const view = views.latest()
-    if (view?.stale === false) listener(view)
+    if (view?.stale === false) running ??= listener(view)?.finally(() => { running = undefined })
   }
   notify()
   views.onRefresh(notify)

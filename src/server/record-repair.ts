@@ -29,20 +29,17 @@ export function repairLostRecords (
   deps: AdmissionDeps, views: ViewFeed, readRoster: () => Promise<Roster | undefined>
 ): void {
   let isDue = true
-  let isRepairing = false
   // A view does not show deletions, because it reads only the records that are newer than the last view.
   deps.store.onChange(change => {
     isDue ||= change.kind !== 'keys' || change.keys.some(key => key.startsWith(RECORDS_PREFIX))
   })
-  async function repair (): Promise<void> {
-    isRepairing = true
+  followViews(views, async () => {
+    if (!isDue) return
     isDue = false
     for (const copy of (await readRoster())?.records.values() ?? []) {
       if (copy.secretHash !== undefined && !await repairRecord(deps, copy)) isDue = true
     }
-    isRepairing = false
-  }
-  followViews(views, () => { if (isDue && !isRepairing) void repair() })
+  })
 }
 
 /** Returns false if etcd failed. */

@@ -8,9 +8,8 @@ import type { TokenStore } from './store.ts'
  * exhausted. Join records alone cannot enforce a limit: they are pruned over time, and any member can rewrite them.
  */
 export function trackTokenUses (views: ViewCache, tokens: TokenStore): void {
-  let running: Promise<void> | undefined
-  followViews(views, view => {
+  followViews(views, async view => {
     const ids = new Set([...view.records.values()].flatMap(({ tokenId }) => tokenId ?? []))
-    running ??= tokens.recordUses(ids, token => listTokenUses(view, token)).finally(() => { running = undefined })
+    await tokens.recordUses(ids, token => listTokenUses(view, token))
   })
 }
