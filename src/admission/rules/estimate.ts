@@ -126,8 +126,8 @@ function ageMs (timestamp: string | undefined, observedMs: number, nowMs: number
   return timeMs === undefined ? observedMs : Math.max(observedMs, nowMs - timeMs)
 }
 
-/** Returns undefined for a malformed record, and for a negative duration, which a clock adjustment produces. */
-function timeBetweenMs (from: string | undefined, to: string | undefined): number | undefined {
+/** Returns the time between two timestamps. Undefined if one is malformed, or if the clocks make it negative. */
+export function timeBetweenMs (from: string | undefined, to: string | undefined): number | undefined {
   const fromMs = parseTimestamp(from)
   const toMs = parseTimestamp(to)
   if (fromMs === undefined || toMs === undefined || toMs < fromMs) return undefined

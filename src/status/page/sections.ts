@@ -1,5 +1,6 @@
 /** Renders the sections of the status page. The `html` tag escapes every `${value}`; `!${value}` inserts raw HTML. */
 import { html } from 'ghtml'
+import { timeBetweenMs } from '../../admission/rules/estimate.ts'
 import type { Policy } from '../../admission/rules/policy.ts'
 import { displayName, pendingMembers, reportsNoLeader } from '../../admission/rules/quorum.ts'
 import type { ClusterView } from '../../admission/rules/types.ts'
@@ -236,16 +237,11 @@ function renderJoinRow (join: JoinHistoryEntry, isMember: boolean, fullWidthMs: 
 
 function splitIntoPhases ({ requestedAt, addedAt, startedAt, promotedAt, evictedAt }: JoinHistoryEntry): JoinPhase[] {
   return [
-    { name: 'queued', durationMs: elapsedMs(requestedAt, addedAt) },
-    { name: 'starting', durationMs: elapsedMs(addedAt, startedAt) },
-    { name: 'syncing', durationMs: elapsedMs(startedAt, promotedAt) },
-    { name: 'evicted', durationMs: elapsedMs(startedAt ?? addedAt, evictedAt) }
+    { name: 'queued', durationMs: timeBetweenMs(requestedAt, addedAt) ?? 0 },
+    { name: 'starting', durationMs: timeBetweenMs(addedAt, startedAt) ?? 0 },
+    { name: 'syncing', durationMs: timeBetweenMs(startedAt, promotedAt) ?? 0 },
+    { name: 'evicted', durationMs: timeBetweenMs(startedAt ?? addedAt, evictedAt) ?? 0 }
   ]
-}
-
-/** Returns the time between two timestamps, clamped to zero because they may come from different hosts' clocks. */
-function elapsedMs (from: string | undefined, to: string | undefined): number {
-  return from === undefined || to === undefined ? 0 : Math.max(0, Date.parse(to) - Date.parse(from)) || 0
 }
 
 function formatOutcome (join: JoinHistoryEntry, isMember: boolean): string {
