@@ -139,7 +139,6 @@ const STANDALONE_DEFAULTS: Settings = {
   'backup-interval': '6h'
 }
 
-/** Reports whether a name is that of a cluster setting. */
 /** Reports whether this version of Lockkeeper knows a setting. */
 export function isSettingName (name: string): name is SettingName {
   return Object.hasOwn(DEFINITIONS, name)
