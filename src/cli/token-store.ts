@@ -5,8 +5,9 @@ import { LockkeeperError } from '../lib/errors.ts'
 import { readTextFile } from '../lib/text-file.ts'
 import { READ_TIMEOUT_MS } from '../lib/timeouts.ts'
 import { ignoreInaccessible } from '../member/state/discovery.ts'
-import { openTokenStore } from '../tokens/open.ts'
-import type { TokenLocation } from '../tokens/open.ts'
+import { createEtcdTokenStore } from '../tokens/etcd-store.ts'
+import { createSecretsClient } from '../tokens/kubernetes-api.ts'
+import { createKubernetesTokenStore } from '../tokens/kubernetes-store.ts'
 import { listServerUrls, omitUnsafeUrl } from '../tokens/servers.ts'
 import type { TokenStore } from '../tokens/store.ts'
 import { withClusterAccess, withLongTimeouts } from './cluster.ts'
@@ -41,8 +42,7 @@ export async function withTokens (
       'where tokens are stored', { hint: 'Run this command on a host that runs a server' })
   }
 
-  async function runWithStore (location: TokenLocation, cluster?: ClusterAccess): Promise<void> {
-    const tokens = openTokenStore(location, systemClock, WARNINGS_ONLY)
+  async function runWithStore (tokens: TokenStore, cluster?: ClusterAccess): Promise<void> {
     const hint = cluster === undefined ? '' : '. Run `lockkeeper doctor` to diagnose etcd'
     const toError: TokenAccess['toError'] = (operation, { message, cause }) =>
       new LockkeeperError(`cannot ${operation}: ${message}${hint}`, { cause })
@@ -53,11 +53,15 @@ export async function withTokens (
     }
   }
   const kubeconfig = flags.kubeconfig ?? (flags.etcdEndpoints === undefined ? node?.server?.kubeconfig : undefined)
-  if (kubeconfig !== undefined) return runWithStore({ kubeconfig, timeoutMs: KUBERNETES_TIMEOUT_MS })
+  if (kubeconfig !== undefined) {
+    const secrets = createSecretsClient(kubeconfig, KUBERNETES_TIMEOUT_MS)
+    return runWithStore(createKubernetesTokenStore(secrets, systemClock, WARNINGS_ONLY))
+  }
   // Only tokens that grant the CA key depend on it.
   const caKey = node?.caKeyFile === undefined ? undefined : await readTextFile(node.caKeyFile).catch(ignoreInaccessible)
   return withClusterAccess(flags.target, async cluster => {
-    return runWithStore({ store: withLongTimeouts(cluster.deps.store), caKey }, cluster)
+    const store = withLongTimeouts(cluster.deps.store)
+    return runWithStore(createEtcdTokenStore(store, systemClock, WARNINGS_ONLY, caKey), cluster)
   })
 }
 

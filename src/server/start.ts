@@ -17,7 +17,8 @@ import { diagnoseEtcdVersion, errorFinding, unavailableFinding } from '../status
 import type { Finding } from '../status/findings.ts'
 import { createMetrics } from '../status/metrics.ts'
 import { encodeJoinToken } from '../tokens/join-token.ts'
-import { openTokenStore } from '../tokens/open.ts'
+import { createSecretsClient } from '../tokens/kubernetes-api.ts'
+import { createKubernetesTokenStore } from '../tokens/kubernetes-store.ts'
 import { listServerUrls, toJoinToken } from '../tokens/servers.ts'
 import type { TokenSpec } from '../tokens/store.ts'
 import { checkListenAddress, chooseAdvertiseHost } from './address.ts'
@@ -95,7 +96,9 @@ async function startComponents (
     ...backend,
     endpoints: access.endpoints,
     loadCredentials: async () => readCredentials(access, peer),
-    openTokenStore: kubeconfig === undefined ? undefined : () => openTokenStore({ kubeconfig }, systemClock, logger),
+    openTokenStore: kubeconfig === undefined
+      ? undefined
+      : () => createKubernetesTokenStore(createSecretsClient(kubeconfig), systemClock, logger),
     replica
   })
   const { admission, tokens } = services

@@ -6,7 +6,9 @@ import { systemClock } from '../../../src/lib/clock.ts'
 import type { Clock } from '../../../src/lib/clock.ts'
 import { fail } from '../../../src/lib/etcd.ts'
 import { createCa } from '../../../src/pki/certificates.ts'
-import { openTokenStore } from '../../../src/tokens/open.ts'
+import { createEtcdTokenStore } from '../../../src/tokens/etcd-store.ts'
+import { createSecretsClient } from '../../../src/tokens/kubernetes-api.ts'
+import { createKubernetesTokenStore } from '../../../src/tokens/kubernetes-store.ts'
 import type { TokenSpec, TokenStore } from '../../../src/tokens/store.ts'
 import type { Teardown } from '../../support/etcd.ts'
 import { startKubernetes } from '../../support/kubernetes.ts'
@@ -25,7 +27,7 @@ const STORES: Readonly<Record<string, (t: Teardown, clock: Clock) => Promise<Fix
   async 'etcd' (_, clock) {
     const store = createMemoryStore()
     return {
-      tokens: openTokenStore({ store, caKey: ca.key }, clock, NOOP_LOGGER),
+      tokens: createEtcdTokenStore(store, clock, NOOP_LOGGER, ca.key),
       startOutage: () => { store.injectFaults(() => fail('ambiguous', 'timed out after 2000 ms')) }
     }
   },
@@ -34,7 +36,7 @@ const STORES: Readonly<Record<string, (t: Teardown, clock: Clock) => Promise<Fix
     const kubeconfig = join(await temporaryDirectory(t), 'admin.conf')
     await kubernetes.writeKubeconfig(kubeconfig)
     return {
-      tokens: openTokenStore({ kubeconfig }, clock, NOOP_LOGGER),
+      tokens: createKubernetesTokenStore(createSecretsClient(kubeconfig), clock, NOOP_LOGGER),
       startOutage: () => { kubernetes.responseStatus = 503 }
     }
   }

@@ -13,7 +13,8 @@ import type { Result } from '../../../lib/result.ts'
 import { applyStep, verifyStep } from '../../../member/plan/transaction.ts'
 import type { Step } from '../../../member/plan/transaction.ts'
 import { waitUntil } from '../../../member/plan/wait.ts'
-import { openTokenStore } from '../../../tokens/open.ts'
+import { createSecretsClient } from '../../../tokens/kubernetes-api.ts'
+import { createKubernetesTokenStore } from '../../../tokens/kubernetes-store.ts'
 import { readProcessInfo, readProperties, readServiceState } from '../systemctl.ts'
 import { waitForService } from '../wait.ts'
 import { ensureFile } from './files.ts'
@@ -87,7 +88,8 @@ export async function checkK0sUsable ({ statusSocket, dataDir }: K0sConfig): Pro
   if (statusSocket !== undefined && await readRunningCommand({ statusSocket }) === undefined) {
     return { ok: false, message: `k0s is not responding at ${statusSocket}` }
   }
-  const tokens = openTokenStore({ kubeconfig: join(dataDir, 'pki', 'admin.conf') }, systemClock, NOOP_LOGGER)
+  const secrets = createSecretsClient(join(dataDir, 'pki', 'admin.conf'))
+  const tokens = createKubernetesTokenStore(secrets, systemClock, NOOP_LOGGER)
   try {
     return await tokens.list()
   } finally {
