@@ -2,8 +2,10 @@
  * Watches the keys under Lockkeeper's prefix. This uses a raw stream because etcd3's Watcher throws from its stream
  * handler, loses the compact revision, and keeps emitting errors after it is closed (etcd3 #84, #72).
  */
+import { once } from 'node:events'
 import type { Clock } from '../../lib/clock.ts'
 import type { WatchEvent } from '../../lib/etcd.ts'
+import { repeatEvery } from '../../lib/poll.ts'
 import type { ClusterClient } from './cluster-client.ts'
 import type { DuplexStream } from './endpoint.ts'
 import { decodeKey, KEY_PREFIX, prefixRangeEnd } from './txn-codec.ts'
@@ -24,36 +26,34 @@ const CONFIRM_TIMEOUT_MS = 2_000
 export function watchKeys (
   client: ClusterClient, clock: Clock, listener: (event: WatchEvent) => void
 ): { stop: () => void } {
-  let stopped = false
+  const stopped = new AbortController()
   let activeStream: DuplexStream<WatchRequest, WatchReply> | undefined
-  let cancelReopen = (): void => undefined
   let failedAttempts = 0
 
-  async function open (): Promise<void> {
+  async function watchOnce (): Promise<void> {
     // Learners reject watches and hung hosts never confirm them, so each retry uses the next endpoint.
     const start = client.endpoints.indexOf(client.preferred())
     const endpoint = client.endpoints[(start + failedAttempts) % client.endpoints.length] ?? client.preferred()
     const openResult = await endpoint.stream<WatchRequest, WatchReply>('Watch', 'Watch')
-    if (!openResult.ok) { scheduleReopen(); return }
+    if (!openResult.ok) return
     const stream = openResult.value
     activeStream = stream
     let confirmed = false
-    let closed = false
-    const closeAndRetry = (): void => {
-      if (closed) return
-      closed = true
+    const closed = new AbortController()
+    const close = (): void => {
+      if (closed.signal.aborted) return
+      closed.abort()
       cancelConfirmTimeout()
       stream.cancel()
-      if (confirmed && !isStopped()) listener({ kind: 'lost' })
+      if (confirmed && !stopped.signal.aborted) listener({ kind: 'lost' })
       failedAttempts = confirmed ? 0 : failedAttempts + 1
-      scheduleReopen()
     }
-    const cancelConfirmTimeout = clock.after(CONFIRM_TIMEOUT_MS, closeAndRetry)
-    stream.on('error', closeAndRetry)
-    stream.on('end', closeAndRetry)
+    const cancelConfirmTimeout = clock.after(CONFIRM_TIMEOUT_MS, close)
+    stream.on('error', close)
+    stream.on('end', close)
     stream.on('data', reply => {
-      if (isStopped() || closed) return
-      if (reply.canceled) { closeAndRetry(); return }
+      if (stopped.signal.aborted || closed.signal.aborted) return
+      if (reply.canceled) { close(); return }
       if (reply.created) {
         confirmed = true
         cancelConfirmTimeout()
@@ -63,25 +63,17 @@ export function watchKeys (
         listener({ kind: 'keys', keys: [...new Set(reply.events.map(event => decodeKey(event.kv.key)))] })
       }
     })
-    if (isStopped()) { closeAndRetry(); return }
+    if (stopped.signal.aborted) { close(); return }
     stream.write({
       create_request: { key: Buffer.from(KEY_PREFIX), range_end: prefixRangeEnd(KEY_PREFIX), progress_notify: false }
     })
+    if (!closed.signal.aborted) await once(closed.signal, 'abort')
   }
 
-  function isStopped (): boolean { return stopped }
-
-  function scheduleReopen (): void {
-    if (isStopped()) return
-    cancelReopen()
-    cancelReopen = clock.after(REOPEN_DELAY_MS, () => { void open() })
-  }
-
-  void open()
+  void repeatEvery(REOPEN_DELAY_MS, stopped.signal, watchOnce, clock)
   return {
     stop () {
-      stopped = true
-      cancelReopen()
+      stopped.abort()
       activeStream?.cancel()
     }
   }
