@@ -18,7 +18,7 @@ import { readLocalSettingsAsServer } from '../local/processes.ts'
 import type { LocalMembers } from '../local/processes.ts'
 import { mayServeV2, parseVersion } from '../version.ts'
 import { createEtcdHttpClient, trustedPayload } from './http-client.ts'
-import type { EtcdHttpResult } from './http-client.ts'
+import type { EtcdHttpClient, Payload } from './http-client.ts'
 import { MAX_URLS_PER_MEMBER } from './member-clients.ts'
 import { parseCommandLine } from './member-settings.ts'
 import { parseStartTimeMs } from './metrics.ts'
@@ -26,11 +26,9 @@ import { parseStartTimeMs } from './metrics.ts'
 /** Keeps the load on etcd independent of the number of joiners. etcd logs each connection that it rejects. */
 const CACHE_TTL_MS = 10_000
 
-type Get = (url: string, path: string) => Promise<EtcdHttpResult>
-
 interface Observer {
-  readonly getAnonymously: Get
-  readonly getWithCertificate: Get
+  readonly anonymous: EtcdHttpClient
+  readonly authenticated: EtcdHttpClient
   /** False if this host is attached over plain HTTP, and so has no CA. */
   readonly canVerify: boolean
 }
@@ -105,11 +103,7 @@ export async function observeAccess (
     reports.ok ? new Map(Object.entries(reports.value.get(hexId(id)) ?? {})) : undefined
   const anonymous = createEtcdHttpClient({ ca })
   const authenticated = createEtcdHttpClient({ ca, cert, key })
-  const observer: Observer = {
-    getAnonymously: async (url, path) => anonymous.get(url, path, READ_TIMEOUT_MS),
-    getWithCertificate: async (url, path) => authenticated.get(url, path, READ_TIMEOUT_MS),
-    canVerify: ca !== undefined
-  }
+  const observer: Observer = { anonymous, authenticated, canVerify: ca !== undefined }
   try {
     const observations = await Promise.all(voters.map(async voter => observeVoter(observer, voter, getReport(voter))))
     const clientTerms = { ...deriveClientTerms(observations), networkUrls: voters.flatMap(listNetworkUrls) }
@@ -165,29 +159,30 @@ async function observeVoter (
 }
 
 /** Returns the body of a voter's response, or an empty text if none of its URLs serves the path. */
-async function fetchText (
-  { getWithCertificate, canVerify }: Observer, voter: ObservedMember, path: string
-): Promise<string> {
-  const responses = await Promise.all(listOwnUrls(voter).map(async url => getWithCertificate(url, path)))
-  const payloads = responses.map(response => trustedPayload(response, canVerify))
-  return payloads.find(payload => payload?.status === 200)?.text ?? ''
+async function fetchText (observer: Observer, voter: ObservedMember, path: string): Promise<string> {
+  const payloads = await fetchPayloads(observer, listOwnUrls(voter), path)
+  return payloads.find(({ status }) => status === 200)?.text ?? ''
 }
 
-async function observeUrl ({ getAnonymously, canVerify }: Observer, url: string): Promise<UrlObservation> {
-  const response = await getAnonymously(url, '/version')
+async function fetchPayloads (observer: Observer, urls: readonly string[], path: string): Promise<Payload[]> {
+  const responses = await Promise.all(urls.map(async url => observer.authenticated.get(url, path, READ_TIMEOUT_MS)))
+  return responses.flatMap(response => trustedPayload(response, observer.canVerify) ?? [])
+}
+
+async function observeUrl ({ anonymous, canVerify }: Observer, url: string): Promise<UrlObservation> {
+  const response = await anonymous.get(url, '/version', READ_TIMEOUT_MS)
   if (response === 'unidentified') return { url, outcome: 'certificate-required' }
   // With --listen-client-http-urls, this URL serves only gRPC, and the outcome is unknown.
   return { url, outcome: trustedPayload(response, canVerify)?.status === 200 ? 'served' : 'unknown' }
 }
 
 async function observeV2 (
-  { getWithCertificate, canVerify }: Observer, member: ObservedMember, urls: readonly string[]
+  observer: Observer, member: ObservedMember, urls: readonly string[]
 ): Promise<boolean | undefined> {
   const version = parseVersion(member.version ?? '')
   if (version !== undefined && !mayServeV2(version)) return false
   // This path needs no login, even if the v2 API has authentication enabled.
-  const responses = await Promise.all(urls.map(async url => getWithCertificate(url, '/v2/members')))
-  const statuses = responses.map(response => trustedPayload(response, canVerify)?.status)
+  const statuses = (await fetchPayloads(observer, urls, '/v2/members')).map(({ status }) => status)
   if (statuses.includes(200)) return true
   return statuses.includes(404) ? false : undefined
 }
