@@ -1,4 +1,4 @@
-import { formatMember, readyVoters } from '../admission/rules/quorum.ts'
+import { readyVoters } from '../admission/rules/quorum.ts'
 import type { ClusterView, ObservedMember } from '../admission/rules/types.ts'
 import { hexId, memberId } from '../lib/etcd.ts'
 import type { Member } from '../lib/etcd.ts'
@@ -6,6 +6,7 @@ import { formatSize } from '../lib/size.ts'
 import { compareData } from '../member/etcd/consistency.ts'
 import { errorFinding, warningFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
+import { formatMembers } from '../status/rotation.ts'
 import type { DoctorContext } from './context.ts'
 
 const COMPARE_MANUALLY = 'To compare it yourself, run `etcdctl endpoint hashkv --cluster --rev REVISION` with a ' +
@@ -54,8 +55,4 @@ export function diagnoseDivergence (groups: ReadonlyArray<readonly Member[]>, is
   const remediation = `Do not add or remove a member yet. First save each version: run \`${save}\` on one member of ` +
     'each group. See "The members\' data has diverged" in docs/runbooks.md.'
   return errorFinding('DataDiverged', message, remediation)
-}
-
-function formatMembers (members: readonly Member[]): string {
-  return members.map(formatMember).sort().join(', ')
 }

@@ -23,9 +23,9 @@ export function groupByProgress (
   }
 }
 
-/** Lists members in a sentence. */
+/** Lists members in a sentence, by name. */
 export function formatMembers (members: readonly Member[]): string {
-  return members.map(formatMember).join(', ')
+  return members.map(formatMember).sort().join(', ')
 }
 
 /** Says how far each member has come, and what is to be done next. */
