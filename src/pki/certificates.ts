@@ -85,19 +85,15 @@ export async function createCa (commonName: string, now: Date = new Date()): Pro
 export async function reissueCa (ca: CertifiedKey, now: Date = new Date()): Promise<string> {
   const der = new Uint8Array(new X509Certificate(ca.cert).raw)
   const { subjectName, publicKey, notBefore, extensions } = new x509.X509Certificate(der)
-  const signer = await importSigningKey(ca.key)
   const todayMs = now.getTime() - now.getTime() % DAY_MS
-  return certificateToPem(await x509.X509CertificateGenerator.create({
+  return signAs(ca, {
     subject: subjectName,
-    issuer: subjectName,
     publicKey,
-    signingKey: signer,
     // This host's clock may be ahead, and every node installs the result.
     notBefore,
     notAfter: new Date(todayMs + CA_LIFETIME_MS),
-    signingAlgorithm: { ...signer.algorithm, hash: 'SHA-256' },
     extensions
-  }))
+  })
 }
 
 /**
@@ -116,18 +112,14 @@ export async function crossSignCa (caCert: string, signer: CertifiedKey, now: Da
   ]
   if (keyId !== undefined) extensions.push(new x509.SubjectKeyIdentifierExtension(keyId))
   if (issuerKeyId !== undefined) extensions.push(new x509.AuthorityKeyIdentifierExtension(issuerKeyId))
-  const signingKey = await importSigningKey(signer.key)
-  return certificateToPem(await x509.X509CertificateGenerator.create({
+  return signAs(signer, {
     subject: subjectName,
-    issuer: new x509.X509Certificate(new Uint8Array(issuer.raw)).subjectName,
     publicKey,
-    signingKey,
     notBefore: new Date(now.getTime() - CLOCK_SKEW_MS),
     // Of several certificates for one key, `readPair` takes the one that expires last for the CA.
     notAfter: new Date(Math.min(Date.parse(subject.validTo), Date.parse(issuer.validTo))),
-    signingAlgorithm: { ...signingKey.algorithm, hash: 'SHA-256' },
     extensions
-  }))
+  })
 }
 
 /** Generates the PEM private key of a leaf certificate. */
@@ -139,9 +131,8 @@ export async function generateLeafKey (): Promise<string> {
 export async function issueCertificate (
   ca: CertifiedKey, request: LeafRequest, now: Date = new Date()
 ): Promise<CertifiedKey> {
-  const keys = await generateKeys()
-  const cert = await signCertificate(ca, KeyObject.from(keys.publicKey), request, now)
-  return { cert, key: privateKeyToPem(keys.privateKey) }
+  const key = await generateLeafKey()
+  return { cert: await signCertificate(ca, createPublicKey(key), request, now), key }
 }
 
 /**
@@ -168,7 +159,6 @@ export async function signCertificate (
   ca: CertifiedKey, publicKey: KeyObject, request: LeafRequest, now: Date = new Date()
 ): Promise<string> {
   const issuer = new X509Certificate(ca.cert)
-  const { subjectName, notAfter } = new x509.X509Certificate(new Uint8Array(issuer.raw))
   // Copy the CA's key ID instead of recomputing it (RFC 5280, 4.2.1.2), because the hash varies: Go 1.25 and later use
   // SHA-256, and earlier versions use SHA-1.
   const issuerKeyId = subjectKeyId(issuer)
@@ -182,19 +172,24 @@ export async function signCertificate (
   if (issuerKeyId !== undefined) extensions.push(new x509.AuthorityKeyIdentifierExtension(issuerKeyId))
   extensions.push(await x509.SubjectKeyIdentifierExtension.create(spki))
   if (names.length > 0) extensions.push(createSanExtension(names))
-  const signer = await importSigningKey(ca.key)
-  const cert = await x509.X509CertificateGenerator.create({
+  const cert = await signAs(ca, {
     subject: [request.commonName === undefined ? { O: [request.organization ?? ''] } : { CN: [request.commonName] }],
-    issuer: subjectName,
     publicKey: spki,
-    signingKey: signer,
     notBefore: new Date(now.getTime() - CLOCK_SKEW_MS),
     // No certificate outlives its CA.
-    notAfter: new Date(Math.min(now.getTime() + (request.ttlMs ?? DEFAULT_CERT_TTL_MS), notAfter.getTime())),
-    signingAlgorithm: { ...signer.algorithm, hash: 'SHA-256' },
+    notAfter: new Date(Math.min(now.getTime() + (request.ttlMs ?? DEFAULT_CERT_TTL_MS), Date.parse(issuer.validTo))),
     extensions
   })
-  return certificateToPem(cert) + extractIntermediates(ca.cert)
+  return cert + extractIntermediates(ca.cert)
+}
+
+async function signAs (
+  ca: CertifiedKey, fields: Omit<x509.X509CertificateCreateWithKeyParams, 'issuer' | 'signingKey' | 'signingAlgorithm'>
+): Promise<string> {
+  const issuer = new x509.X509Certificate(new Uint8Array(new X509Certificate(ca.cert).raw)).subjectName
+  const signingKey = await importSigningKey(ca.key)
+  const signer = { issuer, signingKey, signingAlgorithm: { ...signingKey.algorithm, hash: 'SHA-256' } }
+  return certificateToPem(await x509.X509CertificateGenerator.create({ ...fields, ...signer }))
 }
 
 function createSanExtension (names: readonly string[]): x509.SubjectAlternativeNameExtension {
