@@ -4,7 +4,7 @@ import type { AsOwner } from '../lib/privileges.ts'
 import type { Result } from '../lib/result.ts'
 import { sanitize } from '../lib/sanitize.ts'
 import { createClusterPki } from '../member/certificates/cluster-pki.ts'
-import { loadMemberOptions } from '../member/etcd/access.ts'
+import { loadMemberOptions, withMemberEtcd } from '../member/etcd/access.ts'
 import type { Plan } from '../member/plan/plan.ts'
 import type { Restarter } from '../member/plan/restarter.ts'
 import { applyStep, verifyStep } from '../member/plan/transaction.ts'
@@ -14,7 +14,7 @@ import { checkFinish, checkFinished, distrustOldCas } from '../member/rotation/f
 import type { FinishOutcome } from '../member/rotation/finish.ts'
 import {
   abandonRotation, checkAbandon, confirmStart, createRotation, fetchGrant, joinRotation, refuseRotation,
-  toRotationToken, withMemberEtcd
+  toRotationToken
 } from '../member/rotation/start.ts'
 import { readKnownServers } from '../member/state/cluster-cache.ts'
 import { isActive, readMemberFile } from '../member/state/member-file.ts'

@@ -1,11 +1,10 @@
 /** The idempotent steps that follow the commit of a restore. They end with one cluster: this one, or another. */
 import assert from 'node:assert'
-import { withEtcd } from '../etcd/connect.ts'
 import { errorMessage, LockkeeperError, RefusedError } from '../lib/errors.ts'
 import { poll } from '../lib/poll.ts'
 import { backUpNow } from '../member/backup/schedule.ts'
 import { JoinError } from '../member/errors.ts'
-import { loadMemberOptions } from '../member/etcd/access.ts'
+import { withMemberEtcd } from '../member/etcd/access.ts'
 import { fenceMember, readPublishedNotices } from '../member/fencing/files.ts'
 import { describeNotice } from '../member/fencing/messages.ts'
 import { signNotice, UNKNOWN_CLUSTER_ID } from '../member/fencing/notice.ts'
@@ -220,9 +219,9 @@ async function ensureSoleCluster (
 async function raiseAlert ({ host: { memberDir }, local: { member } }: Restored, { clusterId }: Rival): Promise<void> {
   await asMemberOwner(memberDir, async () => {
     const notice = (await readPublishedNotices(memberDir, member)).find(each => each.clusterId === clusterId)
-    if (notice === undefined || member.etcd === undefined) return
-    const options = await loadMemberOptions({ ...member, etcd: member.etcd })
-    await withEtcd(options, async ({ store }) => putConflict(store, notice.clusterId, notice))
+    const { etcd } = member
+    if (notice === undefined || etcd === undefined) return
+    await withMemberEtcd({ ...member, etcd }, async ({ store }) => putConflict(store, notice.clusterId, notice))
   }).catch(() => undefined)
 }
 

@@ -2,13 +2,12 @@ import type { Command } from 'commander'
 import { memberOptions } from '../../config/options.ts'
 import type { JoinFlags } from '../../config/options.ts'
 import { path } from '../../config/parse.ts'
-import { withEtcd } from '../../etcd/connect.ts'
 import { LockkeeperError, UsageError } from '../../lib/errors.ts'
 import { sanitize } from '../../lib/sanitize.ts'
 import { describeCaExpiry, readMemberCas, renewCas, syncCas } from '../../member/certificates/authorities.ts'
 import { readOfferedCas } from '../../member/certificates/ca-renewal.ts'
 import { renewCertificate } from '../../member/certificates/renewal.ts'
-import { loadMemberOptions } from '../../member/etcd/access.ts'
+import { withMemberEtcd } from '../../member/etcd/access.ts'
 import type { Platform } from '../../member/platform.ts'
 import type { MemberDir } from '../../member/state/directory.ts'
 import { isActive, readMemberFile } from '../../member/state/member-file.ts'
@@ -70,7 +69,7 @@ async function requireStandaloneMember (memberDir: MemberDir): Promise<ActiveMem
 }
 
 async function publish (memberDir: MemberDir, member: ActiveMember): Promise<void> {
-  const result = await withEtcd(await loadMemberOptions(member), async ({ store }) => syncCas(memberDir, store))
+  const result = await withMemberEtcd(member, async ({ store }) => syncCas(memberDir, store))
   if (result.ok && result.value) return
   const cause = result.ok ? 'this node lacks the CA keys, or another wrote at the same time' : result.failure.message
   throw new LockkeeperError(`this node has the renewed CAs, but cannot pass them on through etcd: ${cause}`, {

@@ -3,10 +3,9 @@
  * that list, so it would neither find nor fence the members that have joined since.
  */
 import { createReadStream } from 'node:fs'
-import { withEtcd } from '../../etcd/connect.ts'
 import type { Member } from '../../lib/etcd.ts'
 import { READ_TIMEOUT_MS } from '../../lib/timeouts.ts'
-import { loadMemberOptions } from '../etcd/access.ts'
+import { withMemberEtcd } from '../etcd/access.ts'
 import type { ActiveMember } from '../state/member-file.ts'
 import { readManifest } from './archive.ts'
 import type { BackupManifest } from './archive.ts'
@@ -29,8 +28,7 @@ function formatPeerUrls (members: ReadonlyArray<Pick<Member, 'peerUrls'>>): stri
 export async function isMemberListOutdated (path: string, member: ActiveMember): Promise<boolean> {
   try {
     const { members: saved } = await readManifest(createReadStream(path))
-    const options = await loadMemberOptions(member)
-    const current = await withEtcd(options, async ({ membership }) => membership.readLocal(CALL_OPTIONS))
+    const current = await withMemberEtcd(member, async ({ membership }) => membership.readLocal(CALL_OPTIONS))
     return current.ok && hasNewMembership(saved, current.value.members)
   } catch {
     return false

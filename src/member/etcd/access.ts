@@ -1,8 +1,10 @@
 /** The options with which a member's processes connect to etcd's client port. */
-import { loadEtcdOptions } from '../../etcd/connect.ts'
-import type { EtcdOptions } from '../../etcd/connect.ts'
+import { loadEtcdOptions, withEtcd } from '../../etcd/connect.ts'
+import type { EtcdConnection, EtcdOptions } from '../../etcd/connect.ts'
 import type { CertifiedKey } from '../../pki/certificates.ts'
 import type { ActiveMember } from '../state/member-file.ts'
+
+type MemberAccess = Pick<ActiveMember, 'node' | 'clusterId' | 'etcd'>
 
 /**
  * Returns the options for a member's own etcd, bound to its cluster. Other fields in the state file, such as a password
@@ -10,9 +12,14 @@ import type { ActiveMember } from '../state/member-file.ts'
  * @throws UsageError if the member's certificate cannot be read
  */
 export async function loadMemberOptions (
-  { node, clusterId, etcd: { endpoint, ca, cert, key } }: Pick<ActiveMember, 'node' | 'clusterId' | 'etcd'>
+  { node, clusterId, etcd: { endpoint, ca, cert, key } }: MemberAccess
 ): Promise<EtcdOptions> {
   return { ...await loadEtcdOptions({ endpoints: [endpoint], ca, cert, key }), expected: { node, clusterId } }
+}
+
+/** Connects to a member's etcd with the certificate that it has now. */
+export async function withMemberEtcd<T> (member: MemberAccess, work: (etcd: EtcdConnection) => Promise<T>): Promise<T> {
+  return withEtcd(await loadMemberOptions(member), work)
 }
 
 /** Returns the options for a PEM CA and a client certificate that exist only in memory. */

@@ -7,7 +7,7 @@
 import { createMemberObserver } from '../../admission/observer.ts'
 import { chooseTransferee } from '../../admission/rules/transferee.ts'
 import { readClusterConfig } from '../../admission/state/stored-settings.ts'
-import { toAdmissionDeps, withEtcd } from '../../etcd/connect.ts'
+import { toAdmissionDeps } from '../../etcd/connect.ts'
 import type { EtcdConnection } from '../../etcd/connect.ts'
 import { errorMessage } from '../../lib/errors.ts'
 import { waitAtMost } from '../../lib/poll.ts'
@@ -15,7 +15,7 @@ import { READ_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import type { JoinEventListener } from '../events.ts'
 import type { MemberDir } from '../state/directory.ts'
 import { isActive, readMemberFile } from '../state/member-file.ts'
-import { loadMemberOptions } from './access.ts'
+import { withMemberEtcd } from './access.ts'
 
 /** The longest that a handover delays a stop. ExecStop= in etcd.service must allow for it. */
 const HANDOVER_TIMEOUT_MS = 4_000
@@ -40,8 +40,7 @@ export async function handOverLeadership (memberDir: MemberDir, onEvent: JoinEve
 async function connectAndTransfer (memberDir: MemberDir): Promise<Outcome> {
   const member = await readMemberFile(memberDir)
   if (!isActive(member)) return { kind: 'not-needed' }
-  const options = await loadMemberOptions(member)
-  const outcome = await withEtcd(options, async etcd => waitAtMost(HANDOVER_TIMEOUT_MS, transfer(etcd)))
+  const outcome = await withMemberEtcd(member, async etcd => waitAtMost(HANDOVER_TIMEOUT_MS, transfer(etcd)))
   return outcome ?? unconfirmed('timed out')
 }
 

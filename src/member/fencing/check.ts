@@ -1,7 +1,6 @@
 /** Fencing as part of the periodic sync, so that a member without a server also learns of a notice. */
-import { withEtcd } from '../../etcd/connect.ts'
 import { pollUntil } from '../../lib/poll.ts'
-import { loadMemberOptions } from '../etcd/access.ts'
+import { withMemberEtcd } from '../etcd/access.ts'
 import { readKnownServers } from '../state/cluster-cache.ts'
 import type { MemberDir } from '../state/directory.ts'
 import type { ActiveMember } from '../state/member-file.ts'
@@ -24,7 +23,7 @@ export interface EtcdProbes {
 
 const ETCD_PROBES: EtcdProbes = {
   readUptimeMs: async memberDir => await readHolderUptimeMs(memberDir.findEtcdDir()) ?? 0,
-  awaitQuorum: async (member, timeoutMs) => withEtcd(await loadMemberOptions(member), async ({ store }) => {
+  awaitQuorum: async (member, timeoutMs) => withMemberEtcd(member, async ({ store }) => {
     return pollUntil(async () => probeQuorum(store), { intervalMs: QUORUM_POLL_MS, timeoutMs })
   })
 }

@@ -1,6 +1,5 @@
-import { withEtcd } from '../../etcd/connect.ts'
 import { PROBE_TIMEOUT_MS } from '../../lib/timeouts.ts'
-import { loadMemberOptions } from '../etcd/access.ts'
+import { withMemberEtcd } from '../etcd/access.ts'
 import type { MemberDir } from '../state/directory.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
 import { readHolderUptimeMs } from '../storage/holder.ts'
@@ -14,7 +13,7 @@ export async function hasHadQuorumSince (
 ): Promise<boolean> {
   const uptimeMs = await readHolderUptimeMs(memberDir.findEtcdDir())
   if (uptimeMs === undefined || etcd === undefined) return false
-  const status = await withEtcd(await loadMemberOptions({ node, clusterId, etcd }), async ({ client }) => {
+  const status = await withMemberEtcd({ node, clusterId, etcd }, async ({ client }) => {
     return client.unary('Maintenance.Status', {}, { timeoutMs: PROBE_TIMEOUT_MS })
   })
   if (!status.ok) return false

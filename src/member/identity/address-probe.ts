@@ -1,10 +1,9 @@
 /** Gathers the facts for `decideAddresses` that only the local etcd and its peers can give. */
-import { withEtcd } from '../../etcd/connect.ts'
 import { resolveHost } from '../../lib/dns.ts'
 import { hostAddresses, isLocalAddress, isLoopback, urlHost } from '../../lib/net.ts'
 import { readFileIfExists } from '../../pki/files.ts'
 import type { ClientCredentials } from '../../pki/tls.ts'
-import { loadMemberOptions } from '../etcd/access.ts'
+import { withMemberEtcd } from '../etcd/access.ts'
 import { probeQuorum } from '../fencing/state.ts'
 import type { Platform } from '../platform.ts'
 import type { MemberDir } from '../state/directory.ts'
@@ -37,7 +36,7 @@ async function hasLocalQuorum ({ node, clusterId, etcd }: AdmittedMember): Promi
   // On a copy, any other endpoint leads to the original.
   if (etcd === undefined || !isOwnAddress(urlHost(etcd.endpoint))) return false
   try {
-    return await withEtcd(await loadMemberOptions({ node, clusterId, etcd }), async ({ store }) => probeQuorum(store))
+    return await withMemberEtcd({ node, clusterId, etcd }, async ({ store }) => probeQuorum(store))
   } catch {
     return false // The certificate is unreadable, which its renewal reports.
   }

@@ -1,7 +1,6 @@
 /** A server's part in a rotation of the CAs. It is restarted when one begins and when it ends. */
 import type { FastifyInstance, FastifyPluginAsync, FastifyRequest } from 'fastify'
 import fp from 'fastify-plugin'
-import { withEtcd } from '../../etcd/connect.ts'
 import { errorMessage } from '../../lib/errors.ts'
 import { pollUntil, repeatEvery } from '../../lib/poll.ts'
 import { getBearerToken } from '../../plugins/auth.ts'
@@ -11,7 +10,7 @@ import type { BackendMember } from '../../server/backend.ts'
 import { constantTimeEqual } from '../../tokens/token.ts'
 import { ROTATION_GRANT, ROTATION_PATH, ROTATION_REQUEST } from '../api/rotation-schemas.ts'
 import type { NewCa, RotationGrant, RotationRequest } from '../api/rotation-schemas.ts'
-import { loadMemberOptions } from '../etcd/access.ts'
+import { withMemberEtcd } from '../etcd/access.ts'
 import type { MemberDir } from '../state/directory.ts'
 import type { ActiveMember } from '../state/member-file.ts'
 import { hasRotatedLeaves, readRotation } from '../state/rotation-file.ts'
@@ -98,7 +97,7 @@ async function keepSettled (
       const view = await views.recent()
       const observed = JSON.stringify([view?.rotation, view?.members.map(({ id }) => id)])
       if (view?.stale !== false || observed === settled) return
-      await withEtcd(await loadMemberOptions(member), async etcd => settleRotation(memberDir, member, etcd))
+      await withMemberEtcd(member, async etcd => settleRotation(memberDir, member, etcd))
       settled = observed
     } catch (error) {
       log.debug({ event: 'rotation-unsettled' }, errorMessage(error))

@@ -1,8 +1,6 @@
 /** Begins a rotation of the CAs on a member, or abandons it there. Both can be repeated, and neither restarts etcd. */
 import { realpathSync } from 'node:fs'
 import { dirname } from 'node:path'
-import { withEtcd } from '../../etcd/connect.ts'
-import type { EtcdConnection } from '../../etcd/connect.ts'
 import { errorMessage, LockkeeperError, RefusedError } from '../../lib/errors.ts'
 import type { Message } from '../../lib/message.ts'
 import { retryUntilOk } from '../../lib/poll.ts'
@@ -21,7 +19,7 @@ import { describeResponse, postRotation } from '../api/client.ts'
 import type { NewCa, RotationGrant } from '../api/rotation-schemas.ts'
 import type { ClusterPki } from '../certificates/cluster-pki.ts'
 import { renewCertificate } from '../certificates/renewal.ts'
-import { loadMemberOptions } from '../etcd/access.ts'
+import { withMemberEtcd } from '../etcd/access.ts'
 import { assessAddresses } from '../identity/address-probe.ts'
 import type { Platform } from '../platform.ts'
 import { findMemberCas } from '../state/certificates.ts'
@@ -49,11 +47,6 @@ type OldCas = Record<'etcd' | 'cluster', StoredCa>
 export function refuseRotation (operation: string, { summary, ...parts }: Message): RefusedError {
   const message = { summary: `cannot ${operation}: ${summary}`, runbook: ROTATION_RUNBOOK, ...parts }
   return new RefusedError(message, { code: 'RotationRefused' })
-}
-
-/** Connects to a member's etcd with the certificate that it has now. */
-export async function withMemberEtcd<T> (member: ActiveMember, work: (etcd: EtcdConnection) => Promise<T>): Promise<T> {
-  return withEtcd(await loadMemberOptions(member), work)
 }
 
 /**

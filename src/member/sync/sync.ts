@@ -7,7 +7,6 @@ import { existsSync } from 'node:fs'
 import { readFile, writeFile } from 'node:fs/promises'
 import { readClusterConfig, repairSettings, reportFlags } from '../../admission/state/stored-settings.ts'
 import { completeEtcdSettings, ETCD_SETTING_NAMES, pickEtcdSettings } from '../../config/settings.ts'
-import { withEtcd } from '../../etcd/connect.ts'
 import type { EtcdConnection } from '../../etcd/connect.ts'
 import { systemClock } from '../../lib/clock.ts'
 import * as durable from '../../lib/durable.ts'
@@ -20,7 +19,7 @@ import { backUpIfDue } from '../backup/schedule.ts'
 import { CA_EXPIRY_FIELD, describeCaExpiry, readCaExpiry, readMemberCas, syncCas } from '../certificates/authorities.ts'
 import { renewCertificate } from '../certificates/renewal.ts'
 import { JoinError } from '../errors.ts'
-import { loadMemberOptions } from '../etcd/access.ts'
+import { withMemberEtcd } from '../etcd/access.ts'
 import type { ExtraFlags } from '../etcd/config.ts'
 import type { JoinEventListener } from '../events.ts'
 import { pollAndEnforceFence } from '../fencing/check.ts'
@@ -153,7 +152,7 @@ interface Exchange {
  */
 async function syncWithEtcd (memberDir: MemberDir, member: ActiveMember): Promise<Exchange> {
   try {
-    return await withEtcd(await loadMemberOptions(member), async (etcd): Promise<Exchange> => {
+    return await withMemberEtcd(member, async (etcd): Promise<Exchange> => {
       const refreshed = await refreshClusterCache(memberDir, member, etcd, READ_TIMEOUT_MS)
       if (!refreshed.ok) {
         const { kind, message } = refreshed.failure
@@ -288,8 +287,7 @@ export async function listPendingFlags (
 ): Promise<string[]> {
   const { runningFlags } = member
   const copy = await readSettingsCopy(memberDir, member)
-  const read = await loadMemberOptions(member)
-    .then(async options => withEtcd(options, async ({ store }) => readClusterConfig(store, READ_TIMEOUT_MS, copy)))
+  const read = await withMemberEtcd(member, async ({ store }) => readClusterConfig(store, READ_TIMEOUT_MS, copy))
     .catch(() => undefined) // The certificate is unreadable. A restart reissues it and fetches the settings.
   if (read?.ok !== true || runningFlags === undefined) return []
   // A standalone cluster always stores its settings, so their absence is a loss, not a change.

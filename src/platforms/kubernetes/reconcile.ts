@@ -8,7 +8,7 @@ import { lacksQuorum, largestConnectedGroup, readyVoters, voters } from '../../a
 import { updateSettings } from '../../admission/state/stored-settings.ts'
 import { startViewCache } from '../../admission/view.ts'
 import { certTtlMs } from '../../config/settings.ts'
-import { toAdmissionDeps, withEtcd } from '../../etcd/connect.ts'
+import { toAdmissionDeps } from '../../etcd/connect.ts'
 import type { EtcdConnection } from '../../etcd/connect.ts'
 import { systemClock } from '../../lib/clock.ts'
 import { errorMessage, LockkeeperError } from '../../lib/errors.ts'
@@ -16,7 +16,7 @@ import { primaryPeerUrl } from '../../lib/etcd.ts'
 import type { Member } from '../../lib/etcd.ts'
 import { READ_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import { issueClientCertificate } from '../../member/certificates/client-bundle.ts'
-import { loadMemberOptions } from '../../member/etcd/access.ts'
+import { withMemberEtcd } from '../../member/etcd/access.ts'
 import { probeQuorum } from '../../member/fencing/state.ts'
 import { leaveCluster } from '../../member/join/leave.ts'
 import { readClusterCache, readSavedSettings } from '../../member/state/cluster-cache.ts'
@@ -55,7 +55,7 @@ export async function reconcile (context: PodContext, isFirst: boolean): Promise
   const member = await readMemberFile(memberDir)
   const ca = await readPair(memberDir.caFiles)
   if (!isActive(member) || ca === undefined) return false
-  return withEtcd(await loadMemberOptions(member), async etcd => {
+  return withMemberEtcd(member, async etcd => {
     if (!await probeQuorum(etcd.store)) return false
     const tokens = createEtcdTokenStore(etcd.store, systemClock, logger, ca.key)
     const firstPass = isFirst ? runFirstPass(context, etcd) : Promise.resolve(true)
@@ -91,14 +91,14 @@ async function runFirstPass (context: PodContext, etcd: EtcdConnection): Promise
 
 /** Implements `PodDeps.hasQuorum`. */
 export async function hasQuorum (member: ActiveMember): Promise<boolean> {
-  return withEtcd(await loadMemberOptions(member), async ({ store }) => probeQuorum(store))
+  return withMemberEtcd(member, async ({ store }) => probeQuorum(store))
 }
 
 /** Implements `PodDeps.readVoters`. Each call connects again, because a pod may have a new address since the last. */
 export async function readVoters ({ pod, memberDir }: PodContext): Promise<Voter[] | undefined> {
   const member = await readMemberFile(memberDir)
   if (!isActive(member)) return undefined
-  return withEtcd(await loadMemberOptions(member), async etcd => proveVoters(toAdmissionDeps(etcd), pod))
+  return withMemberEtcd(member, async etcd => proveVoters(toAdmissionDeps(etcd), pod))
 }
 
 /**
