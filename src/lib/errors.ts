@@ -83,14 +83,15 @@ export function hasErrorCode (error: unknown, ...codes: readonly string[]): bool
   return error instanceof Error && 'code' in error && typeof error.code === 'string' && codes.includes(error.code)
 }
 
-/** A rejection handler that turns ENOENT into undefined and rethrows every other error. */
-export function ignoreNotFound (error: unknown): undefined {
-  if (hasErrorCode(error, 'ENOENT')) return undefined
-  throw error
+/** Returns a rejection handler that turns errors with these codes into undefined, and rethrows every other. */
+export function ignoreCodes (...codes: readonly string[]): (error: unknown) => undefined {
+  return error => {
+    if (!hasErrorCode(error, ...codes)) throw error
+  }
 }
 
+/** A rejection handler that turns ENOENT into undefined and rethrows every other error. */
+export const ignoreNotFound = ignoreCodes('ENOENT')
+
 /** A rejection handler for paths that may vanish or be hidden, such as a process's entries in /proc. */
-export function ignoreExitedOrHidden (error: unknown): undefined {
-  if (hasErrorCode(error, 'ENOENT', 'ESRCH', 'EACCES', 'EPERM')) return undefined
-  throw error
-}
+export const ignoreExitedOrHidden = ignoreCodes('ENOENT', 'ESRCH', 'EACCES', 'EPERM')

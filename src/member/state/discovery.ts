@@ -2,7 +2,7 @@
 import { existsSync, readdirSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { defaultDataDir } from '../../config/options.ts'
-import { hasErrorCode, LockkeeperError, UsageError } from '../../lib/errors.ts'
+import { hasErrorCode, ignoreCodes, LockkeeperError, UsageError } from '../../lib/errors.ts'
 import { findPathOwner } from '../../lib/path-owner.ts'
 import { isRoot } from '../../lib/privileges.ts'
 import { hasWal } from '../storage/data-dir.ts'
@@ -138,7 +138,4 @@ function requireTrusted (directory: MemberDir): void {
 }
 
 /** A rejection handler for a node's files and directories, which may not exist or may belong to another program. */
-export function ignoreInaccessible (error: unknown): undefined {
-  if (hasErrorCode(error, 'ENOENT', 'ENOTDIR', 'EACCES')) return undefined
-  throw error
-}
+export const ignoreInaccessible = ignoreCodes('ENOENT', 'ENOTDIR', 'EACCES')

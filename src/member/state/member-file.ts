@@ -3,7 +3,7 @@ import { existsSync } from 'node:fs'
 import { isDeepStrictEqual } from 'node:util'
 import { normalizePeerUrl } from '../../admission/rules/peer-url.ts'
 import * as durable from '../../lib/durable.ts'
-import { hasErrorCode, LockkeeperError } from '../../lib/errors.ts'
+import { ignoreCodes, LockkeeperError } from '../../lib/errors.ts'
 import { BOOLEAN, HEX_ID, jsonParser, NUMBER, STRING, TEXT, TEXT_MAP, TEXTS } from '../../lib/json.ts'
 import type { FromSchema } from '../../lib/json.ts'
 import { withOwnerOf } from '../../lib/privileges.ts'
@@ -224,9 +224,7 @@ export async function removeMemberFile (memberDir: MemberDir): Promise<void> {
 
 /** Creates a placeholder state file if there is none, so that this host does not bootstrap a cluster. */
 export async function reserveMemberDir (memberDir: MemberDir): Promise<void> {
-  await durable.createFile(memberDir.stateFile, PLACEHOLDER).catch((error: unknown) => {
-    if (!hasErrorCode(error, 'EEXIST')) throw error
-  })
+  await durable.createFile(memberDir.stateFile, PLACEHOLDER).catch(ignoreCodes('EEXIST'))
 }
 
 /** Reports whether a directory has a state file or a placeholder. */

@@ -1,7 +1,7 @@
 /** Lets the claim decide between the restores in a release. */
 import { systemClock } from '../../lib/clock.ts'
 import type { Clock } from '../../lib/clock.ts'
-import { errorCode, RefusedError } from '../../lib/errors.ts'
+import { ignoreCodes, RefusedError } from '../../lib/errors.ts'
 import { PEER_PORT } from '../../lib/etcd.ts'
 import { poll } from '../../lib/poll.ts'
 import type { FenceNotice } from '../../member/api/fence-schemas.ts'
@@ -91,7 +91,7 @@ export function openClaim (pod: Pod, objects: ReleaseObjects, clock = systemCloc
         if (canTakeClaim(record, claimedId)) return issue(atMs)
         throw new RefusedError(`the claim has gone to cluster ${String(claimedId)} since this restore began. This ` +
           'pod joins that cluster by itself', { code: 'AlreadyRestored' })
-      }).catch(ignoreUnavailable)
+      }).catch(ignoreCodes('KubernetesUnavailable'))
     }
   }
 }
@@ -115,9 +115,4 @@ async function renewStatements (objects: ReleaseObjects, skipped: readonly strin
 
 async function listIdleNames (objects: ReleaseObjects, claim: Claim | undefined): Promise<string[]> {
   return (await objects.listIdlePods(claim)).map(({ name }) => name)
-}
-
-function ignoreUnavailable (error: unknown): undefined {
-  if (errorCode(error) !== 'KubernetesUnavailable') throw error
-  return undefined
 }

@@ -4,7 +4,7 @@ import { once } from 'node:events'
 import { existsSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { text } from 'node:stream/consumers'
-import { ERROR_PREFIX, errorMessage, hasErrorCode, LockkeeperError, UsageError } from '../../lib/errors.ts'
+import { ERROR_PREFIX, errorMessage, ignoreCodes, LockkeeperError, UsageError } from '../../lib/errors.ts'
 import { listAssignments, UNIT_DIR } from '../../lib/unit-file.ts'
 import { findFatalMessage } from '../../member/etcd/spawn.ts'
 
@@ -117,12 +117,8 @@ export function toServiceStatus (subState: string, hasJob: boolean): ServiceStat
 
 /** Returns the arguments or the `NAME=value` environment of a service's main process, or nothing if it has none. */
 export async function readProcessInfo ({ pid }: ServiceState, file: 'cmdline' | 'environ'): Promise<string[]> {
-  try {
-    return (await readFile(`/proc/${pid}/${file}`, 'utf8')).split('\0')
-  } catch (error) {
-    if (hasErrorCode(error, 'ENOENT', 'ESRCH')) return []
-    throw error
-  }
+  const content = await readFile(`/proc/${pid}/${file}`, 'utf8').catch(ignoreCodes('ENOENT', 'ESRCH'))
+  return content?.split('\0') ?? []
 }
 
 /** Returns the last journal lines of one start of a service, including systemd's messages about it. */

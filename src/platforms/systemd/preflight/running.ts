@@ -1,7 +1,7 @@
 /** Keeps the installer from taking data away from a running etcd. */
 import { constants } from 'node:fs'
 import { open } from 'node:fs/promises'
-import { hasErrorCode } from '../../../lib/errors.ts'
+import { ignoreCodes } from '../../../lib/errors.ts'
 import { withOwnerOf } from '../../../lib/privileges.ts'
 import { MemberUsageError } from '../../../member/errors.ts'
 import type { MemberDir } from '../../../member/state/directory.ts'
@@ -48,12 +48,9 @@ export async function findDirInUse (memberDir: MemberDir): Promise<string | unde
 
 /** etcd holds an exclusive flock(2) on its database. Unlike a port probe, this also detects an etcd in a container. */
 async function isDatabaseLocked (path: string): Promise<boolean> {
+  // `inspectMemberData` reports unreadable data, unless it will be moved aside.
   const file = await withOwnerOf(path, async () => open(path, constants.O_RDONLY | constants.O_NONBLOCK))
-    .catch((error: unknown) => {
-      // `inspectMemberData` reports unreadable data, unless it will be moved aside.
-      if (hasErrorCode(error, 'ENOENT', 'ENOTDIR', 'EACCES', 'EIO')) return undefined
-      throw error
-    })
+    .catch(ignoreCodes('ENOENT', 'ENOTDIR', 'EACCES', 'EIO'))
   if (file === undefined) return false
   try {
     if (!(await file.stat()).isFile()) return false

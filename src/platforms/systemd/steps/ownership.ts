@@ -3,7 +3,7 @@ import type { Stats } from 'node:fs'
 import { open, readdir, stat } from 'node:fs/promises'
 import type { FileHandle } from 'node:fs/promises'
 import * as durable from '../../../lib/durable.ts'
-import { hasErrorCode } from '../../../lib/errors.ts'
+import { ignoreCodes } from '../../../lib/errors.ts'
 import type { UserIdentity } from '../../../lib/privileges.ts'
 import type { Transaction } from '../../../member/plan/transaction.ts'
 
@@ -42,10 +42,7 @@ async function changeTree (directory: string, change: Visitor): Promise<void> {
  */
 async function walk (path: string, visit: Visitor): Promise<void> {
   const file = await open(path, constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK)
-    .catch((error: unknown) => {
-      if (hasErrorCode(error, 'ELOOP', 'ENOENT', 'ENXIO')) return undefined // A symlink, a deleted file or a socket.
-      throw error
-    })
+    .catch(ignoreCodes('ELOOP', 'ENOENT', 'ENXIO')) // A symlink, a deleted file or a socket.
   if (file === undefined) return
   try {
     const stats = await file.stat()
