@@ -6,7 +6,6 @@ import type { Settings } from '../../config/settings.ts'
 import { isLoopback, urlHost } from '../../lib/net.ts'
 import { checkListenAddress } from '../../server/address.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
-import { readCasIfPresent, requireCasInstalled } from '../certificates/authorities.ts'
 import { closeBallot } from '../election/ballot-file.ts'
 import { parseExtraFlags } from '../etcd/config.ts'
 import { releasePreferredPorts } from '../etcd/free-port.ts'
@@ -17,7 +16,7 @@ import { bootstrapCluster, canBootstrapIn, splitSharedFlags } from './bootstrap.
 import { prepareGroupStart } from './group.ts'
 import type { GroupRequest } from './group.ts'
 import type { BootstrapRemedies } from './messages.ts'
-import { listIgnored, readTokensIfPresent } from './pki-dir.ts'
+import { checkRepeatedBootstrap } from './pki-dir.ts'
 import { prepareBootstrap } from './preflight.ts'
 import type { BootstrapRequest, FirstMember } from './preflight.ts'
 
@@ -45,8 +44,7 @@ export async function initNode (options: InitOptions): Promise<InitResult> {
   await readTrustedMember(memberDir) // Root must not take over another user's member.
   const founding = await prepareBootstrap(request)
   if (founding === undefined) {
-    await requireCasInstalled(memberDir, await readCasIfPresent(pkiDir))
-    return { kind: 'kept', warnings: await listIgnored(memberDir, settings, await readTokensIfPresent(pkiDir)) }
+    return { kind: 'kept', warnings: await checkRepeatedBootstrap(memberDir, settings, pkiDir) }
   }
   await bootstrapCluster(founding.spec, signal).finally(founding.close)
   return { kind: 'created' }

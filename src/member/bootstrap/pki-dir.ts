@@ -3,11 +3,13 @@ import { stat } from 'node:fs/promises'
 import { parseSettings } from '../../config/settings.ts'
 import type { Settings } from '../../config/settings.ts'
 import { ignoreNotFound, UsageError } from '../../lib/errors.ts'
+import { readCasIfPresent, requireCasInstalled } from '../certificates/authorities.ts'
 import { createClusterPki } from '../certificates/cluster-pki.ts'
 import type { ClusterPki } from '../certificates/cluster-pki.ts'
 import type { BootstrapWindow } from '../election/rules.ts'
 import { readClusterCache } from '../state/cluster-cache.ts'
 import type { MemberDir } from '../state/directory.ts'
+import { asMemberOwner } from '../state/member-file.ts'
 import { describeIgnoredSettings } from './messages.ts'
 import { listUnexpired, preSharedPath, readPreShared, requireMatchingTokens, toBootstrapWindow } from './pre-shared.ts'
 import type { PreSharedToken } from './pre-shared.ts'
@@ -45,19 +47,23 @@ export async function readSeed (pkiDir: string | undefined, given: Settings): Pr
   return { pki, settings, tokens, window: toBootstrapWindow(file) }
 }
 
-/** Reads the unexpired tokens for a bootstrap that is repeated. The operator may have deleted the directory since. */
-export async function readTokensIfPresent (pkiDir: string | undefined): Promise<PreSharedToken[]> {
-  const file = pkiDir === undefined ? undefined : await readPreShared(pkiDir)
-  return file === undefined ? [] : listUnexpired(file, Date.now())
-}
-
-/** Returns warnings about the settings and tokens that a repeated bootstrap was given, but the cluster lacks. */
-export async function listIgnored (
-  memberDir: MemberDir, settings: Settings, tokens: readonly PreSharedToken[]
+/**
+ * Compares what a repeated bootstrap was given with the existing cluster. The operator may have deleted `pkiDir` since.
+ * @returns warnings about the settings and tokens that the cluster lacks
+ * @throws UsageError if `pkiDir` has other CAs, or renewed ones
+ */
+export async function checkRepeatedBootstrap (
+  memberDir: MemberDir, settings: Settings, pkiDir: string | undefined
 ): Promise<string[]> {
-  const settingsWarning = describeIgnoredSettings(settings, (await readClusterCache(memberDir)).settings)
-  const tokensWarning = await describeLateTokens(memberDir, tokens)
-  return [settingsWarning, tokensWarning].filter(warning => warning !== undefined)
+  const offered = await readCasIfPresent(pkiDir)
+  await asMemberOwner(memberDir, async () => requireCasInstalled(memberDir, offered))
+  const file = pkiDir === undefined ? undefined : await readPreShared(pkiDir)
+  const tokens = file === undefined ? [] : listUnexpired(file, Date.now())
+  return asMemberOwner(memberDir, async () => {
+    const settingsWarning = describeIgnoredSettings(settings, (await readClusterCache(memberDir)).settings)
+    const tokensWarning = await describeLateTokens(memberDir, tokens)
+    return [settingsWarning, tokensWarning].filter(warning => warning !== undefined)
+  })
 }
 
 /** Returns a warning if any of the tokens is newer than the member's CA key, which is never rewritten. */

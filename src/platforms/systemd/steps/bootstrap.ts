@@ -12,11 +12,10 @@ import type { BootstrapSpec } from '../../../member/bootstrap/bootstrap.ts'
 import { prepareGroupStart } from '../../../member/bootstrap/group.ts'
 import type { GroupRequest } from '../../../member/bootstrap/group.ts'
 import type { BootstrapRemedies } from '../../../member/bootstrap/messages.ts'
-import { listIgnored, readTokensIfPresent } from '../../../member/bootstrap/pki-dir.ts'
+import { checkRepeatedBootstrap } from '../../../member/bootstrap/pki-dir.ts'
 import { prepareBootstrap } from '../../../member/bootstrap/preflight.ts'
 import type { BootstrapRequest, FirstMember, Founding } from '../../../member/bootstrap/preflight.ts'
 import type { HostEvidence } from '../../../member/bootstrap/rules.ts'
-import { readCasIfPresent, requireCasInstalled } from '../../../member/certificates/authorities.ts'
 import { closeBallot, readBallot } from '../../../member/election/ballot-file.ts'
 import type { ExtraFlags } from '../../../member/etcd/config.ts'
 import { releasePreferredPorts } from '../../../member/etcd/free-port.ts'
@@ -105,7 +104,9 @@ async function planInit (
 ): Promise<BootstrapPlan> {
   const founding = await prepareBootstrap(request)
   if (founding !== undefined) return planFounding(founding, options, context)
-  await reportExistingMember(options, context)
+  const warnings = await checkRepeatedBootstrap(options.memberDir, options.settings, options.pkiDir)
+  context.onEvent({ kind: 'progress', message: 'this host already has a member, so --init creates no cluster' })
+  for (const message of warnings) context.onEvent({ kind: 'warning', code: 'OptionIgnored', message })
   return {}
 }
 
@@ -158,17 +159,6 @@ async function chooseMember (options: BootstrapOptions, { onEvent }: PlanContext
   const message = `check that no existing cluster expects this host at ${peerUrl}`
   onEvent({ kind: 'step', phase: 'preflight', message })
   return { memberDir, name: options.name ?? hostname(), peerUrl, etcdBinary: etcd.sourcePath }
-}
-
-async function reportExistingMember (
-  { memberDir, settings, pkiDir }: BootstrapOptions, { onEvent }: PlanContext
-): Promise<void> {
-  const offered = await readCasIfPresent(pkiDir)
-  await asMemberOwner(memberDir, async () => requireCasInstalled(memberDir, offered))
-  onEvent({ kind: 'progress', message: 'this host already has a member, so --init creates no cluster' })
-  const tokens = await readTokensIfPresent(pkiDir)
-  const warnings = await asMemberOwner(memberDir, async () => listIgnored(memberDir, settings, tokens))
-  for (const message of warnings) onEvent({ kind: 'warning', code: 'OptionIgnored', message })
 }
 
 async function restoreOnRollback (memberDir: MemberDir, { onRollback }: Transaction): Promise<void> {
