@@ -5,35 +5,25 @@
  * Each API server appends its client CA to a ConfigMap, so the first certificate there is the one that the cluster has
  * had for longest. See `combinedClusterAuthenticationInfo` in Kubernetes' pkg/controlplane/controller.
  */
-import { X509Certificate } from 'node:crypto'
-import type { KeyObject } from 'node:crypto'
 import { stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { ignoreNotFound } from '../lib/errors.ts'
 import { connectKubernetes } from '../lib/kubernetes.ts'
 import { readTextFile } from '../lib/text-file.ts'
+import { parseBundle } from '../pki/authority.ts'
 import { isSamePublicKey } from '../pki/key-types.ts'
 import type { K0sAttachment } from '../server/server-file.ts'
 
 export const CA_CONFIG_MAP = 'extension-apiserver-authentication'
-const PEM_CERTIFICATE = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g
 
 export type CaState = 'confirmed' | 'mismatch' | 'unknown'
 
-/**
- * Compares the local CA with the cluster's, by public key, because a renewed certificate keeps its key.
- * @throws if a certificate is malformed
- */
+/** Compares the local CA with the cluster's, by public key, because a renewed certificate keeps its key. */
 export function compareCas (localPem: string, clusterPem: string): CaState {
-  const [clusterKey] = listPublicKeys(clusterPem)
-  const localKeys = listPublicKeys(localPem)
-  if (clusterKey === undefined || localKeys.length === 0) return 'unknown'
-  return localKeys.some(key => isSamePublicKey(key, clusterKey)) ? 'confirmed' : 'mismatch'
-}
-
-function listPublicKeys (pem: string): KeyObject[] {
-  const certificates = pem.match(PEM_CERTIFICATE) ?? []
-  return certificates.map(certificate => new X509Certificate(certificate).publicKey)
+  const [clusterCa] = parseBundle(clusterPem)
+  const localCas = parseBundle(localPem)
+  if (clusterCa === undefined || localCas.length === 0) return 'unknown'
+  return localCas.some(ca => isSamePublicKey(ca.publicKey, clusterCa.publicKey)) ? 'confirmed' : 'mismatch'
 }
 
 /**
