@@ -2,6 +2,8 @@
 import { existsSync } from 'node:fs'
 import { statfs } from 'node:fs/promises'
 import { dirname } from 'node:path'
+import type { Message } from '../../lib/message.ts'
+import { formatSize } from '../../lib/size.ts'
 
 /** etcd preallocates two WAL segments (wal.SegmentSizeBytes) soon after it starts, and exits if they do not fit. */
 export const MIN_FREE_BYTES = 2 * 64 * 1024 ** 2
@@ -18,6 +20,16 @@ export interface FreeSpace {
 export async function readFreeSpace (directory: string): Promise<FreeSpace> {
   const { bavail, bsize, files, ffree } = await statfs(directory)
   return { freeBytes: bavail * bsize, freeInodes: files === 0 ? Infinity : ffree }
+}
+
+/** Explains why a new member with a database of this size would not fit into a directory, which need not exist yet. */
+export async function findSpaceProblem (directory: string, databaseBytes = 0): Promise<Message | undefined> {
+  const { freeBytes } = await readFreeSpace(findExistingAncestor(directory))
+  const requiredBytes = MIN_FREE_BYTES + databaseBytes
+  if (freeBytes >= requiredBytes) return undefined
+  const summary = `etcd needs ${formatSize(requiredBytes)} to start, but ${directory} has only ` +
+    `${formatSize(freeBytes)} available`
+  return { summary, hint: 'Free up disk space, or use a different --data-dir' }
 }
 
 /** Returns the closest directory that exists, starting with `path` itself. */

@@ -5,7 +5,6 @@ import type { EtcdOptions } from '../../etcd/connect.ts'
 import { listFlagFiles } from '../../etcd/flags.ts'
 import * as durable from '../../lib/durable.ts'
 import { UsageError } from '../../lib/errors.ts'
-import { formatSize } from '../../lib/size.ts'
 import { MemberUsageError } from '../../member/errors.ts'
 import { loadMemberOptions } from '../../member/etcd/access.ts'
 import { buildMemberConfig } from '../../member/etcd/config.ts'
@@ -22,7 +21,7 @@ import {
 } from '../../member/state/member-file.ts'
 import type { ActiveMember } from '../../member/state/member-file.ts'
 import { hasWal } from '../../member/storage/data-dir.ts'
-import { findExistingAncestor, MIN_FREE_BYTES, readFreeSpace } from '../../member/storage/disk.ts'
+import { findSpaceProblem } from '../../member/storage/disk.ts'
 import { isCaRestartPending, listPendingFlags, syncMember } from '../../member/sync/sync.ts'
 import { asServerOwner, readServerFile } from '../../server/server-file.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
@@ -362,11 +361,8 @@ async function checkLocalPrerequisites (
 }
 
 async function requireSpaceForEtcd (memberDir: MemberDir): Promise<void> {
-  const { freeBytes } = await readFreeSpace(findExistingAncestor(memberDir.path))
-  if (freeBytes >= MIN_FREE_BYTES) return
-  throw new UsageError(`etcd needs ${formatSize(MIN_FREE_BYTES)} to start, but ${memberDir.path} has only ` +
-    `${formatSize(freeBytes)} available`,
-  { code: 'InsufficientDiskSpace', hint: 'Free up disk space, or use a different --data-dir' })
+  const problem = await findSpaceProblem(memberDir.path)
+  if (problem !== undefined) throw new UsageError(problem, { code: 'InsufficientDiskSpace' })
 }
 
 /** Checks that the options fit the data that is already on this host. */

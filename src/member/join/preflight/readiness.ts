@@ -5,9 +5,9 @@ import type { EtcdHttpClient } from '../../../etcd/probe/http-client.ts'
 import { dial } from '../../../lib/dial.ts'
 import type { DialResult } from '../../../lib/dial.ts'
 import { resolveHost } from '../../../lib/dns.ts'
+import { formatLine } from '../../../lib/message.ts'
 import { isLocalAddress, listHosts, urlHost } from '../../../lib/net.ts'
 import { listAlternativeAddresses } from '../../../lib/own-addresses.ts'
-import { formatSize } from '../../../lib/size.ts'
 import { describeResponse } from '../../api/client.ts'
 import type { ApiResponse } from '../../api/client.ts'
 import { listPeerUrls } from '../../api/responses.ts'
@@ -18,7 +18,7 @@ import { toPeerClientTls } from '../../etcd/config.ts'
 import type { MemberConfig } from '../../etcd/config.ts'
 import { checkPeerTls, withPeerClient } from '../../etcd/peers.ts'
 import { AUTO_TLS_HINT } from '../../../status/issuer.ts'
-import { MIN_FREE_BYTES, readFreeSpace } from '../../storage/disk.ts'
+import { findSpaceProblem } from '../../storage/disk.ts'
 import { REACHABILITY_TIMEOUT_MS } from './reachability.ts'
 
 const UPDATE_MEMBER = 'run `etcdctl member update ID --peer-urls=URL`'
@@ -53,8 +53,8 @@ export async function findPreflightBlocker (
   }
   checkCertificateAvailable(dryRun.body, config)
   const peerUrls = listPeerUrls(dryRun.body)
-  const diskBlocker = await findDiskBlocker(dirname(config.etcdDataDir), dryRun.body.etcd?.dbSize ?? 0)
-  if (diskBlocker !== undefined) return diskBlocker
+  const spaceProblem = await findSpaceProblem(dirname(config.etcdDataDir), dryRun.body.etcd?.dbSize ?? 0)
+  if (spaceProblem !== undefined) return { reason: 'InsufficientDiskSpace', detail: formatLine(spaceProblem) }
   const peerTls = toPeerClientTls(config)
   if (config.peerTls.cert !== undefined) await checkPeerTls(peerTls, peerUrls.flat())
   // Every peer must be reachable. A voter that can reach only the leader breaks quorum when that leader fails.
@@ -124,17 +124,6 @@ function checkCertificateAvailable (cluster: DryRunBody, config: MemberConfig): 
     hint: 'Join through a server that has it (see "Using your own CA" in docs/existing-etcd.md), or provide ' +
       `certificates with --cert-dir${autoTlsHint}`
   })
-}
-
-async function findDiskBlocker (directory: string, databaseBytes: number): Promise<PreflightBlocker | undefined> {
-  const { freeBytes } = await readFreeSpace(directory)
-  const requiredBytes = MIN_FREE_BYTES + databaseBytes
-  if (freeBytes >= requiredBytes) return undefined
-  return {
-    reason: 'InsufficientDiskSpace',
-    detail: `etcd needs ${formatSize(requiredBytes)} to start, but ${directory} has only ${formatSize(freeBytes)} ` +
-      'available. Free up disk space, or use a different --data-dir'
-  }
 }
 
 /** Probes one member, which must respond on at least one of its peer URLs. */
