@@ -10,7 +10,7 @@ import { LockkeeperError, UsageError } from '../../lib/errors.ts'
 import { BOOLEAN, jsonParser, STRING } from '../../lib/json.ts'
 import type { FromSchema } from '../../lib/json.ts'
 import { urlHost } from '../../lib/net.ts'
-import { retryUntilOk } from '../../lib/poll.ts'
+import { poll } from '../../lib/poll.ts'
 import { validateNameConstraints } from '../../pki/authority.ts'
 import { fingerprint } from '../../pki/certificates.ts'
 import { readFileIfExists, writeSecret } from '../../pki/files.ts'
@@ -146,10 +146,7 @@ export function requireMatchingTokens (pkiDir: string, file: PreSharedFile, exte
 
 async function lockDirectory (pkiDir: string): Promise<() => void> {
   await durable.mkdir(pkiDir, 0o700)
-  const { release } = await retryUntilOk(async () => {
-    const release = await tryLockDirectory(pkiDir)
-    return { ok: release !== undefined, release }
-  }, LOCK_POLLING)
+  const release = await poll(async () => tryLockDirectory(pkiDir), Boolean, LOCK_POLLING)
   if (release === undefined) {
     throw new LockkeeperError(`another process is using ${pkiDir}`, { hint: 'Wait for it to finish' })
   }

@@ -1,5 +1,5 @@
 /** Gathers what a member and its peers know about its cluster, and applies {@link decideFence}. */
-import { formatUrl, replaceHost, urlHost, urlPort } from '../../lib/net.ts'
+import { formatUrl, listHosts, replaceHost, urlHost, urlPort } from '../../lib/net.ts'
 import { readFileIfExists } from '../../pki/files.ts'
 import type { FenceNotice, FenceReport, ServiceRecord } from '../api/fence-schemas.ts'
 import { JoinError } from '../errors.ts'
@@ -217,9 +217,8 @@ export function listApiUrls ({ peerUrls, servers }: ClusterAddresses): string[] 
 
 /** Combines each peer's host with the default port and with those of the known servers. */
 export function listPeerApiUrls (peerUrls: readonly string[], servers: readonly string[]): string[] {
-  const hosts = peerUrls.filter(url => URL.canParse(url)).map(urlHost)
   const ports = new Set([DEFAULT_API_PORT, ...servers.filter(url => URL.canParse(url)).map(urlPort)])
-  return hosts.flatMap(host => [...ports].map(port => formatUrl('https', host, port)))
+  return listHosts(peerUrls).flatMap(host => [...ports].map(port => formatUrl('https', host, port)))
 }
 
 /**

@@ -6,7 +6,7 @@ import { fetchPeerMembers } from '../../etcd/probe/http-client.ts'
 import type { EtcdHttpClient } from '../../etcd/probe/http-client.ts'
 import { resolvesElsewhere } from '../../lib/dns.ts'
 import { hexId, memberId } from '../../lib/etcd.ts'
-import { isLoopback, replaceHost, urlHost } from '../../lib/net.ts'
+import { isLoopback, listHosts, replaceHost, urlHost } from '../../lib/net.ts'
 import { PROBE_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import { localPeerNames } from '../../pki/leaf.ts'
 import { withPeerClient } from '../etcd/peers.ts'
@@ -62,7 +62,7 @@ async function listOtherPlaces (
 
 /** Selects the client URLs that lead to a member's own host. Any other may be a load balancer. */
 function selectHostUrls (clientUrls: readonly string[], peerUrls: readonly string[]): string[] {
-  const hosts = peerUrls.filter(url => URL.canParse(url)).map(urlHost)
+  const hosts = listHosts(peerUrls)
   return clientUrls.filter(url => url.startsWith('https:') && URL.canParse(url) && hosts.includes(urlHost(url)))
 }
 

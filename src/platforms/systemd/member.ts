@@ -3,7 +3,6 @@ import { normalizePeerUrl } from '../../admission/rules/peer-url.ts'
 import type { JoinFlags } from '../../config/options.ts'
 import type { EtcdOptions } from '../../etcd/connect.ts'
 import { listFlagFiles } from '../../etcd/flags.ts'
-import * as durable from '../../lib/durable.ts'
 import { UsageError } from '../../lib/errors.ts'
 import { MemberUsageError } from '../../member/errors.ts'
 import { loadMemberOptions } from '../../member/etcd/access.ts'
@@ -49,7 +48,7 @@ import type { BootstrapPlan, InitRequest } from './steps/bootstrap.ts'
 import { ensureDataDir, ensurePrivate, requireSafeFromPurge, resolveDataDir } from './steps/data-dir.ts'
 import { planEtcdBinary } from './steps/etcd-binary.ts'
 import type { EtcdBinaryPlan, EtcdBinaryRequest } from './steps/etcd-binary.ts'
-import { entryExists } from './steps/files.ts'
+import { createSymlink, entryExists } from './steps/files.ts'
 import { guardMemberStart, moveAsideStep } from './steps/membership.ts'
 import { comparePeerUrlStep, describeSchemeMismatch, verifyMoveStep } from './steps/move.ts'
 import { planProgram } from './steps/program.ts'
@@ -438,8 +437,7 @@ function listTlsFiles (certDir: string | undefined, { values }: ExtraFlags): str
 function linkPackageData (memberDir: MemberDir, { packageDir }: ExistingData): Step[] {
   if (packageDir === undefined) return []
   const path = memberDir.join('etcd')
-  return [applyStep(`adopt the member in ${memberDir.join(packageDir)}`, async ({ onRollback }) => {
-    await durable.symlink(packageDir, path)
-    onRollback(`remove ${path}`, async () => durable.remove(path))
+  return [applyStep(`adopt the member in ${memberDir.join(packageDir)}`, async transaction => {
+    await createSymlink(packageDir, path, transaction)
   })]
 }
