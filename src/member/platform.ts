@@ -37,9 +37,8 @@ export interface Platform {
   /**
    * Records that an operator has chosen this member's cluster over another, before that one's members are stopped.
    * @param issue signs the notice against the other cluster, for a time in milliseconds since the epoch
-   * @returns undefined if the platform keeps no such record
    */
-  recordChoice: (clusterId: string, issue: (atMs: number) => FenceNotice) => Promise<RecordedChoice | undefined>
+  recordChoice?: (clusterId: string, issue: (atMs: number) => FenceNotice) => Promise<RecordedChoice>
   /**
    * Stops the cluster that superseded a fenced member's own, and lets that member start again. Idempotent.
    * @returns sentences on the outcome, or undefined if the member was not fenced

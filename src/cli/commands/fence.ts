@@ -110,7 +110,7 @@ async function fence (cluster: Cluster, clusterId: string, options: StopOptions)
     prepareOrder({ clusterId, caKey: otherCaKey ?? ownKey }, { ...member, caKey: ownKey }, atMs)
   // Keep an earlier notice that another key signed: until a server accepts one, either key may be the wrong one.
   const kept = previous !== undefined && !isAuthenticNotice(previous, otherCaKey ?? ownKey) ? previous : undefined
-  const choice = await recordChoice(member.clusterId, atMs => kept ?? sign(atMs).notice)
+  const choice = await recordChoice?.(member.clusterId, atMs => kept ?? sign(atMs).notice)
   // Pods reuse the time in the claim. Hosts sign with the current time, so that no service record refutes the notice.
   const signNow = (): PreparedOrder => sign(choice?.atMs ?? Date.now())
   const result = await stopCluster({

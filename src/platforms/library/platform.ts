@@ -18,7 +18,6 @@ export function libraryPlatform (memberDir: MemberDir): Platform {
     serviceNames: [],
     hasDeclaredFlags: false,
     readLastStart: async () => ({ exitError: undefined, isConfigIgnored: false }),
-    recordChoice: async () => undefined,
     async unfence () {
       throw new UsageError('only a command can lift a fence', { hint: `To do that, ${remedies.unfence}` })
     }

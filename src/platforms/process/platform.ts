@@ -29,7 +29,6 @@ export function processPlatform (
     serviceNames: [],
     hasDeclaredFlags: false,
     readLastStart: async () => readChildStart(memberDir),
-    recordChoice: async () => undefined,
     async unfence (member, request) {
       return unfenceHost({ memberDir, remedies }, member, request, `To start it, ${remedies.start}`)
     }

@@ -62,7 +62,6 @@ export function systemdPlatform (memberDir: MemberDir, lastFailure?: ServiceFail
     },
     findMissingService: async () => findMissingService(memberDir),
     readInstalledEtcd: async () => readInstalledPath('member', 'etcd-binary'),
-    recordChoice: async () => undefined,
     unfence: async (member, request) => unfenceHost({ memberDir, remedies }, member, request, NEXT_START)
   }
 }
