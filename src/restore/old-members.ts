@@ -1,7 +1,7 @@
 /** What a committed restore does about the clusters that it supersedes: it fences them, and looks for survivors. */
 import { urlHost } from '../lib/net.ts'
 import { saveRecords } from '../member/fencing/files.ts'
-import { listFencedHosts, orderStop, sendNotice, supersede } from '../member/fencing/orders.ts'
+import { orderStop, sendNotice, supersede } from '../member/fencing/orders.ts'
 import type { Successor } from '../member/fencing/orders.ts'
 import type { RestoreRecord } from '../member/fencing/restore-record.ts'
 import type { PlanContext } from '../member/plan/context.ts'
@@ -46,8 +46,8 @@ export async function fenceOldMembers (restored: Restored): Promise<string[]> {
   const fences = record.targets.map(target => ({ target, signed: supersede(target, successor, atMs) }))
   await asMemberOwner(memberDir, async () => saveRecords(memberDir, local.member, fences.map(({ signed }) => signed)))
   const deliver = kind === 'order' ? orderStop : sendNotice
-  const deliveries = await Promise.all(fences.map(async ({ target, signed }) => deliver(target, signed.notice)))
-  return listFencedHosts(deliveries.flat())
+  const fencedHosts = await Promise.all(fences.map(async ({ target, signed }) => deliver(target, signed.notice)))
+  return [...new Set(fencedHosts.flat())]
 }
 
 /** Finds what is running at the old members' addresses, apart from the restored cluster. */

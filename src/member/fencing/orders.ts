@@ -49,28 +49,20 @@ export function supersede (target: KeyedCluster, successor: Successor, atMs: num
   return signRecord(notice, target, successor.caKey)
 }
 
-/** One server's unverified response. */
-export interface HostOutcome {
-  readonly host: string
-  readonly outcome: NoticeOutcome
+/** Sends a notice to every server of a cluster. Returns the hosts that claim to be fenced. Never rejects. */
+export async function sendNotice (target: ClusterAddresses, notice: FenceNotice): Promise<string[]> {
+  return deliverToAll(target, async url => deliverFenceNotice(url, notice))
 }
 
-/** Sends a notice to every server of a cluster. Never rejects. */
-export async function sendNotice (target: ClusterAddresses, notice: FenceNotice): Promise<HostOutcome[]> {
-  return Promise.all(listApiUrls(target).map(async url => {
-    return { host: urlHost(url), outcome: await deliverFenceNotice(url, notice) }
-  }))
+/** Like {@link sendNotice}, but orders every server to stop its member. */
+export async function orderStop (target: KeyedCluster, notice: FenceNotice): Promise<string[]> {
+  return deliverToAll(target, async url => (await deliverFenceOrder(url, notice, target.ca.key)).outcome)
 }
 
-/** Orders every server of a cluster to stop its member. Never rejects. */
-export async function orderStop (target: KeyedCluster, notice: FenceNotice): Promise<HostOutcome[]> {
-  return Promise.all(listApiUrls(target).map(async url => {
-    const { outcome } = await deliverFenceOrder(url, notice, target.ca.key)
-    return { host: urlHost(url), outcome }
-  }))
-}
-
-/** Returns the hosts that have confirmed that their member is stopped. */
-export function listFencedHosts (deliveries: readonly HostOutcome[]): string[] {
-  return [...new Set(deliveries.filter(({ outcome }) => outcome === 'fenced').map(({ host }) => host))]
+async function deliverToAll (
+  target: ClusterAddresses, deliver: (url: string) => Promise<NoticeOutcome>
+): Promise<string[]> {
+  const urls = listApiUrls(target)
+  const outcomes = await Promise.all(urls.map(deliver))
+  return urls.filter((_url, index) => outcomes[index] === 'fenced').map(urlHost)
 }
