@@ -36,30 +36,21 @@ export type DryRunBody = Static<typeof DryRunBody>
 const CertificateBody = Type.Partial(CertificateResponse)
 export type CertificateBody = Static<typeof CertificateBody>
 
-const parsers = {
-  problem: jsonParser(ProblemBody),
-  join: jsonParser(JoinBody),
-  dryRun: jsonParser(DryRunBody),
-  certificate: jsonParser(CertificateBody)
-}
+const parseProblemJson = jsonParser(ProblemBody)
 
 /** Parses the fields that explain an error, or the `wait` verdict of a dry run. */
 export function parseProblem (text: string): ProblemBody {
-  const problem = parsers.problem(text)
+  const problem = parseProblemJson(text)
   if (problem !== undefined) return problem
   // Proxies and k0s report errors as HTML or plain text. JSON is never quoted, because it may contain keys.
   return text.trimStart().startsWith('{') ? {} : { detail: text }
 }
 
 /** Parses the response to a join request. */
-export function parseJoin (text: string): JoinBody {
-  return parsers.join(text) ?? {}
-}
+export const parseJoin = orEmpty<JoinBody>(jsonParser(JoinBody))
 
 /** Parses the response to a dry run. */
-export function parseDryRun (text: string): DryRunBody {
-  return parsers.dryRun(text) ?? {}
-}
+export const parseDryRun = orEmpty<DryRunBody>(jsonParser(DryRunBody))
 
 /** Returns the plain peer URLs of each member that a dry run lists as reachable. */
 export function listPeerUrls ({ reachableMembers = [] }: DryRunBody): ReadonlyArray<readonly string[]> {
@@ -67,6 +58,8 @@ export function listPeerUrls ({ reachableMembers = [] }: DryRunBody): ReadonlyAr
 }
 
 /** Parses the response to a certificate signing request. */
-export function parseCertificate (text: string): CertificateBody {
-  return parsers.certificate(text) ?? {}
+export const parseCertificate = orEmpty<CertificateBody>(jsonParser(CertificateBody))
+
+function orEmpty<Body> (parse: (text: string) => Partial<Body> | undefined): (text: string) => Partial<Body> {
+  return text => parse(text) ?? {}
 }
