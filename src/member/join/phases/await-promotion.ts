@@ -5,8 +5,6 @@ import { describeAlarm, describeNoLeader, fetchAlarm, fetchLocalStatus, hasLeade
 import type { LocalStatus } from '../../etcd/local-status.ts'
 import { readSnapshotProgress } from '../../etcd/snapshot-progress.ts'
 import type { WaitingEvent } from '../../events.ts'
-import type { Remedies } from '../../remedies.ts'
-import type { AdmittedMember } from '../../state/member-file.ts'
 import type { JoinContext } from '../context.ts'
 import type { PreparedMember, RunningEtcd } from '../runners/runner.ts'
 
@@ -25,7 +23,7 @@ type ObservedEtcd = Pick<RunningEtcd, 'client'> & { readonly exited: Promise<unk
  * @throws JoinError if etcd is in the wrong cluster. The caller must then stop it.
  */
 export async function awaitPromotion (
-  { platform, onEvent }: JoinContext,
+  { platform: { remedies }, onEvent }: JoinContext,
   prepared: PreparedMember,
   etcd: ObservedEtcd,
   onPromoted: () => Promise<void>
@@ -53,20 +51,14 @@ export async function awaitPromotion (
     const progress = isVoter ? undefined : await readSnapshotProgress(config.etcdDataDir, member.databaseBytes)
     if (progress !== undefined) onEvent(progress)
     if (isVoter && (performance.now() - startedAtMs < LEADER_GRACE_MS || reportedReason === 'NoLeader')) continue
-    const waiting = isVoter
-      ? await explainVoterWait(etcd, member, status, platform.remedies)
+    const waiting: WaitingEvent | undefined = isVoter
+      ? { kind: 'waiting', reason: 'NoLeader', detail: await describeNoLeader(etcd.client, member, status, remedies) }
       : await explainLearnerWait(etcd, config)
     if (waiting === undefined || waiting.reason === reportedReason) continue
     reportedReason = waiting.reason
     onEvent(waiting)
   }
   return false
-}
-
-async function explainVoterWait (
-  { client }: ObservedEtcd, member: AdmittedMember, status: LocalStatus, remedies: Remedies
-): Promise<WaitingEvent> {
-  return { kind: 'waiting', reason: 'NoLeader', detail: await describeNoLeader(client, member, status, remedies) }
 }
 
 async function explainLearnerWait ({ client }: ObservedEtcd, config: MemberConfig): Promise<WaitingEvent | undefined> {
