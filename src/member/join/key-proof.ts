@@ -31,11 +31,12 @@ export interface KeyProof extends KeyStatement {
   readonly hmacs: readonly string[]
 }
 
-const parseProof: (text: string) => KeyProof | undefined = jsonParser({
+export const KEY_PROOF = {
   type: 'object',
   properties: { clusterId: HEX_ID, holderId: HEX_ID, memberIds: { type: 'array', items: HEX_ID }, hmacs: TEXTS },
   required: ['clusterId', 'holderId', 'memberIds', 'hmacs']
-})
+} as const
+const parseProof: (text: string) => KeyProof | undefined = jsonParser(KEY_PROOF)
 
 /** Reads those of the etcd CA's, the cluster CA's and the service account's PEM keys that a member has. */
 export async function readCaKeys ({ caFiles, clusterPkiDir }: MemberDir): Promise<string[]> {

@@ -4,17 +4,14 @@ import * as Type from 'typebox'
 import { hexId, memberId } from '../../lib/etcd.ts'
 import { Problem } from '../../plugins/problems.ts'
 import { PEER_LIMIT } from '../../plugins/rate-limit.ts'
-import { createKeyProof, KEY_PROOF_PATH, readCaKeys } from '../join/key-proof.ts'
+import { createKeyProof, KEY_PROOF, KEY_PROOF_PATH, readCaKeys } from '../join/key-proof.ts'
 import type { MemberDir } from '../state/directory.ts'
 import { isActive, readMemberFile } from '../state/member-file.ts'
 
-const Strings = Type.Array(Type.String())
 const SCHEMA = {
   hide: true,
   querystring: Type.Object({ nonce: Type.String({ pattern: '^[0-9a-f]{32}$' }) }),
-  response: {
-    200: Type.Object({ clusterId: Type.String(), holderId: Type.String(), memberIds: Strings, hmacs: Strings })
-  }
+  response: { 200: KEY_PROOF }
 }
 
 /** Returns the plugin with the route. It takes no token, because a removed member has none. */
