@@ -25,7 +25,7 @@ export async function checkPlacement (pod: Pod, view: ClusterView): Promise<Find
   try {
     const objects = new ReleaseObjects(pod)
     const placements = await Promise.all(voters(view).map(async ({ name }) => {
-      return { name, node: isPodName(pod, name) ? await objects.readNodeName(name) : undefined }
+      return { name, node: isPodName(pod, name) ? (await objects.readPod(name))?.spec?.nodeName : undefined }
     }))
     return diagnosePlacement(pod, placements)
   } catch (error) {

@@ -121,19 +121,16 @@ export class ReleaseObjects {
 
   /** Reads the pods of a StatefulSet with this many replicas, and omits those that do not exist. */
   async readPods (replicas: number): Promise<PodState[]> {
-    const { namespace } = this.#pod
     const pods = await Promise.all(listPodNames(this.#pod, replicas).map(async (name, ordinal) => {
-      const stored = await this.#call(async core => core.readNamespacedPod({ namespace, name }), NOT_FOUND)
+      const stored = await this.readPod(name)
       return stored === undefined ? [] : [toPodState(stored, name, ordinal)]
     }))
     return pods.flat()
   }
 
-  /** Returns the node of a pod, or undefined if the pod does not exist or is not scheduled. */
-  async readNodeName (name: string): Promise<string | undefined> {
-    const { namespace } = this.#pod
-    const stored = await this.#call(async core => core.readNamespacedPod({ namespace, name }), NOT_FOUND)
-    return stored?.spec?.nodeName
+  /** Returns undefined if the pod does not exist. */
+  async readPod (name: string): Promise<V1Pod | undefined> {
+    return this.#call(async core => core.readNamespacedPod({ namespace: this.#pod.namespace, name }), NOT_FOUND)
   }
 
   /** Deletes a pod, unless it has changed or been replaced since it was read. Returns false in that case. */
@@ -144,11 +141,11 @@ export class ReleaseObjects {
 
   /** Returns the statements in the claim that have not lapsed. */
   async listIdlePods (claim: Claim | undefined): Promise<IdlePod[]> {
-    const { namespace, statefulSet } = this.#pod
+    const { statefulSet } = this.#pod
     const names = (claim?.idlePods ?? []).map(({ name }) => name)
     const podUids = new Map<string, string>()
     await Promise.all(names.filter(name => parseOrdinal(name, statefulSet) !== undefined).map(async name => {
-      const stored = await this.#call(async core => core.readNamespacedPod({ namespace, name }), NOT_FOUND)
+      const stored = await this.readPod(name)
       if (stored?.metadata?.uid !== undefined) podUids.set(name, stored.metadata.uid)
     }))
     return listIdlePods(claim, podUids)
