@@ -203,12 +203,13 @@ async function removeLeftoversOf (path: string): Promise<void> {
   await removeLeftovers(dirname(path), name => name === basename(path))
 }
 
-async function inTurn (path: string, write: () => Promise<void>): Promise<void> {
-  const result = (lastWrites.get(path) ?? Promise.resolve()).then(write)
+/** Runs `write` once the earlier writes with the same key have ended. */
+export async function inTurn (key: string, write: () => Promise<void>): Promise<void> {
+  const result = (lastWrites.get(key) ?? Promise.resolve()).then(write)
   const end = result.catch(() => undefined)
-  lastWrites.set(path, end)
+  lastWrites.set(key, end)
   await end
-  if (lastWrites.get(path) === end) lastWrites.delete(path)
+  if (lastWrites.get(key) === end) lastWrites.delete(key)
   return result
 }
 

@@ -27,6 +27,8 @@ const SERVICE_FILE = 'served.json'
 const RECORDS_FILE = 'fence-records.json'
 /** The files that a rollback must restore together with the member's data. */
 export const FENCING_FILES = [FENCE_FILE, SERVICE_FILE, RECORDS_FILE]
+/** Updates of the fence run one at a time, because a server receives notices and orders concurrently. */
+const FENCE_QUEUE = 'the fence'
 
 const parseFence = jsonParser({
   type: 'object',
@@ -64,7 +66,7 @@ export async function fenceMember (memberDir: MemberDir, member: AdmittedMember,
   // This is only reported, so a failure must not prevent the stop.
   const hadQuorum = await hasHadQuorum(memberDir, member, fence.notice).catch(() => false)
   try {
-    await serialize(async () => storeFence(memberDir, member, fence, hadQuorum))
+    await durable.inTurn(FENCE_QUEUE, async () => storeFence(memberDir, member, fence, hadQuorum))
   } catch (error) {
     // Even on a full disk, this keeps etcd.service from starting the member by itself.
     await discardLastGood(memberDir)
@@ -86,15 +88,6 @@ async function storeFence (
   else await writeStateFile(path, { memberId: member.memberId, ...fence })
 }
 
-let lastUpdate: Promise<unknown> = Promise.resolve()
-
-/** Runs one update of the fence at a time, because a server receives notices and orders concurrently. */
-async function serialize (update: () => Promise<void>): Promise<void> {
-  const result = lastUpdate.then(update)
-  lastUpdate = result.catch(() => undefined)
-  return result
-}
-
 async function hasHadQuorum (memberDir: MemberDir, member: AdmittedMember, notice: FenceNotice): Promise<boolean> {
   const { quorumAtMs = NEVER } = await readServiceFile(memberDir, member)
   if (latestPastMs([quorumAtMs], Date.now()) > issueTimeMs(notice)) return true
@@ -108,7 +101,7 @@ export async function liftFence (memberDir: MemberDir): Promise<void> {
 
 /** Like {@link liftFence}, but keeps a fence that a command has caused since the caller decided. */
 export async function liftNoticeFence (memberDir: MemberDir, member: MemberFile): Promise<void> {
-  await serialize(async () => {
+  await durable.inTurn(FENCE_QUEUE, async () => {
     const fence = await readFence(memberDir, member)
     if (fence?.cause === 'notice') await liftFence(memberDir)
   })
