@@ -41,21 +41,14 @@ export interface OrderResult {
 }
 
 /** The calls that a node makes to the nodes of other clusters. */
-export interface FenceClient {
-  readonly fetchReport: typeof fetchFenceReport
-  readonly deliverNotice: typeof deliverFenceNotice
-  readonly deliverOrder: typeof deliverFenceOrder
-  readonly findClusters: typeof findVerifiedClusters
-  readonly listQuorumIds: typeof listQuorumIds
-}
-
-export const httpFenceClient: FenceClient = {
+export const httpFenceClient = {
   fetchReport: fetchFenceReport,
   deliverNotice: deliverFenceNotice,
   deliverOrder: deliverFenceOrder,
   findClusters: findVerifiedClusters,
   listQuorumIds
 }
+export type FenceClient = Readonly<typeof httpFenceClient>
 
 const parseReport = jsonParser({
   type: 'object',
