@@ -18,14 +18,13 @@ import * as durable from '../lib/durable.ts'
 import { errorMessage, hasErrorCode } from '../lib/errors.ts'
 import { ok } from '../lib/etcd.ts'
 import type { EtcdResult } from '../lib/etcd.ts'
-import { urlHost } from '../lib/net.ts'
 import { reportPercent } from '../lib/progress.ts'
 import type { FenceNotice } from '../member/api/fence-schemas.ts'
 import { readArchive } from '../member/backup/archive.ts'
 import { readFromStart } from '../member/backup/chunks.ts'
 import { createGuardedStream } from '../member/backup/disk-guard.ts'
 import { disableAuth, enableAuth, provisionMemberUser } from '../member/bootstrap/auth.ts'
-import { describeFirstMember, withStagingEtcd } from '../member/bootstrap/staging.ts'
+import { describeFirstMember, issueCertificates, withStagingEtcd } from '../member/bootstrap/staging.ts'
 import type { MemberIdentity, StagingEtcd, StagingOptions } from '../member/bootstrap/staging.ts'
 import type { ClusterPki } from '../member/certificates/cluster-pki.ts'
 import { restoreSnapshot } from '../member/etcd/etcdutl.ts'
@@ -35,13 +34,10 @@ import { putFenceRecord, readFenceState, signRecord } from '../member/fencing/re
 import type { FenceRecord, FenceTarget } from '../member/fencing/records.ts'
 import { writeRestoreRecord } from '../member/fencing/restore-record.ts'
 import type { PlanContext } from '../member/plan/context.ts'
-import { storeCas } from '../member/state/certificates.ts'
 import { selectSharedFlags, writeClusterCache } from '../member/state/cluster-cache.ts'
 import { MemberDir } from '../member/state/directory.ts'
 import { writeMemberFile } from '../member/state/member-file.ts'
-import { createCa, MEMBER_PROFILE } from '../pki/certificates.ts'
-import type { CertifiedKey } from '../pki/certificates.ts'
-import { ensureLeaf, localPeerNames } from '../pki/leaf.ts'
+import { createCa } from '../pki/certificates.ts'
 import { CLIENT_RECORDS_KEY } from '../status/clients/records.ts'
 import { DELIVERIES_PREFIX } from '../tokens/deliveries.ts'
 import { TOKENS_PREFIX } from '../tokens/record.ts'
@@ -272,15 +268,6 @@ async function copyLocalData (spec: RestoreSpec, directory: MemberDir, options: 
     await cp(join(original, database), join(copy, database), { dereference: true })
   }
   return join(copy, database)
-}
-
-async function issueCertificates (
-  directory: MemberDir, { peerUrl }: MemberIdentity,
-  { etcdCa, clusterCa }: Partial<ClusterPki> & { etcdCa: CertifiedKey }
-): Promise<void> {
-  await storeCas(directory, { ca: etcdCa, clusterCa })
-  const names = localPeerNames([urlHost(peerUrl)])
-  await ensureLeaf(directory.leafFiles(), etcdCa, { ...MEMBER_PROFILE, names })
 }
 
 function stagingOptions (

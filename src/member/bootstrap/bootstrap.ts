@@ -15,9 +15,6 @@ import type { ErrorCode } from '../../lib/error-codes.ts'
 import { RefusedError, UsageError } from '../../lib/errors.ts'
 import { ok } from '../../lib/etcd.ts'
 import type { Message } from '../../lib/message.ts'
-import { urlHost } from '../../lib/net.ts'
-import { MEMBER_PROFILE } from '../../pki/certificates.ts'
-import { ensureLeaf, localPeerNames } from '../../pki/leaf.ts'
 import { importToken } from '../../tokens/etcd-store.ts'
 import type { ClusterPki } from '../certificates/cluster-pki.ts'
 import { describeClosedWindow } from '../election/messages.ts'
@@ -27,7 +24,6 @@ import { selectBinary } from '../etcd/binary.ts'
 import type { EtcdBinary } from '../etcd/binary.ts'
 import { stopOrphan } from '../etcd/spawn.ts'
 import { chooseClientUrl, toPeerAddress } from '../etcd/urls.ts'
-import { storeCas } from '../state/certificates.ts'
 import { writeClusterCache } from '../state/cluster-cache.ts'
 import { lockMemberDir } from '../state/directory.ts'
 import type { MemberDir } from '../state/directory.ts'
@@ -36,7 +32,7 @@ import { hasWal, moveDataAside } from '../storage/data-dir.ts'
 import type { MemberIds } from '../storage/wal.ts'
 import { enableAuth, provisionMemberUser } from './auth.ts'
 import type { PreSharedToken } from './pre-shared.ts'
-import { describeFirstMember, withStagingEtcd } from './staging.ts'
+import { describeFirstMember, issueCertificates, withStagingEtcd } from './staging.ts'
 import type { MemberIdentity } from './staging.ts'
 
 /** A new member usually starts in under a second, but can take much longer on a slow disk or a busy machine. */
@@ -124,9 +120,7 @@ export async function bootstrapCluster (spec: BootstrapSpec, signal: AbortSignal
     await durable.removeTree(stagingDir)
     await durable.mkdir(stagingDir, 0o700)
 
-    await storeCas(memberDir, { ca: pki.etcdCa, clusterCa: pki.clusterCa })
-    const profile = { ...MEMBER_PROFILE, names: localPeerNames([urlHost(peerUrl)]), ttlMs: certTtlMs(settings) }
-    await ensureLeaf(memberDir.leafFiles(), pki.etcdCa, profile)
+    await issueCertificates(memberDir, spec, pki, certTtlMs(settings))
     const binary = await selectBinary(spec.etcdBinary)
     const identity = await createIdentity(spec.name, peerUrl)
     const ids = await createData(spec, identity, binary, signal)

@@ -5,12 +5,16 @@ import { buildMemberArgs } from '../../etcd/flags.ts'
 import { LockkeeperError } from '../../lib/errors.ts'
 import { fail, hexId, memberId } from '../../lib/etcd.ts'
 import type { EtcdResult, FailureKind } from '../../lib/etcd.ts'
-import { formatUrl, replaceHost } from '../../lib/net.ts'
+import { formatUrl, replaceHost, urlHost } from '../../lib/net.ts'
 import { retryUntilOk } from '../../lib/poll.ts'
 import { PROBE_TIMEOUT_MS } from '../../lib/timeouts.ts'
+import { MEMBER_PROFILE } from '../../pki/certificates.ts'
+import { ensureLeaf, localPeerNames } from '../../pki/leaf.ts'
+import type { ClusterPki } from '../certificates/cluster-pki.ts'
 import { JoinError } from '../errors.ts'
 import { findFreePort } from '../etcd/free-port.ts'
 import { describeExit, spawnEtcd } from '../etcd/spawn.ts'
+import { storeCas } from '../state/certificates.ts'
 import type { MemberDir } from '../state/directory.ts'
 import type { ActiveMember, MemberFile } from '../state/member-file.ts'
 import type { MemberIds } from '../storage/wal.ts'
@@ -117,4 +121,14 @@ export function describeFirstMember (
     server: { urls: [], ca: serverCa },
     etcd: { endpoint, ca: memberDir.caFiles.cert, ...memberDir.leafFiles() }
   }
+}
+
+/** Stores the CAs of a new cluster, and issues its first member's peer certificate. */
+export async function issueCertificates (
+  directory: MemberDir, { peerUrl }: Pick<MemberIdentity, 'peerUrl'>,
+  { etcdCa, clusterCa }: Partial<ClusterPki> & Pick<ClusterPki, 'etcdCa'>, ttlMs?: number
+): Promise<void> {
+  await storeCas(directory, { ca: etcdCa, clusterCa })
+  const names = localPeerNames([urlHost(peerUrl)])
+  await ensureLeaf(directory.leafFiles(), etcdCa, { ...MEMBER_PROFILE, names, ttlMs })
 }
