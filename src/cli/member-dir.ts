@@ -6,7 +6,7 @@ import { dropPrivilegesFor } from '../lib/privileges.ts'
 import { quoteShellArg } from '../lib/sanitize.ts'
 import { MemberUsageError } from '../member/errors.ts'
 import { MemberDir } from '../member/state/directory.ts'
-import { listJoinerNames, listMemberDirs } from '../member/state/discovery.ts'
+import { listCandidateDirs, listJoinerNames, listMemberDirs } from '../member/state/discovery.ts'
 import { asMemberOwner, isMemberDirReserved, readMemberFile } from '../member/state/member-file.ts'
 
 interface MemberSelector {
@@ -15,29 +15,28 @@ interface MemberSelector {
 }
 
 /**
- * Returns the directory of an existing member, and drops root privileges to its owner. Without options, selects the
- * only member on this host, whether `join`, `run` or etcd.service runs it.
+ * Returns the directory of an existing member, and drops root privileges to its owner. --data-dir is the member's own
+ * directory, or its node's. Without options, selects the only member on this host, whatever runs it.
  * @throws MemberUsageError if several members match
  */
 export async function selectMemberDir ({ name, dataDir }: MemberSelector): Promise<MemberDir> {
   // The default directory depends on the user, so resolve it before dropping privileges.
-  const memberDir = dataDir === undefined ? await findOnlyMember(name, membersDir(process.env)) : new MemberDir(dataDir)
-  dropPrivilegesFor(memberDir.stateFile)
-  return memberDir
-}
-
-async function findOnlyMember (name: string | undefined, parentDir: string): Promise<MemberDir> {
+  const parentDir = dataDir === undefined ? membersDir(process.env) : join(dataDir, 'members')
+  const candidates = dataDir === undefined ? listMemberDirs(dirname(parentDir)) : listCandidateDirs(dataDir)
   const matches: MemberDir[] = []
   // Count former members too. Otherwise, repeating `leave` by accident would remove the next member.
-  for (const memberDir of listMemberDirs(dirname(parentDir)).filter(isMemberDirReserved)) {
-    if (name === undefined || name === await readName(memberDir, parentDir)) matches.push(memberDir)
+  for (const candidate of candidates.filter(isMemberDirReserved)) {
+    const isSelected = name === undefined || candidate.path === dataDir || name === await readName(candidate, parentDir)
+    if (isSelected) matches.push(candidate)
   }
   if (matches.length > 1) {
     const options = matches.map(({ path }) => `--data-dir ${quoteShellArg(path)}`)
     throw new MemberUsageError('MemberAmbiguous', 'cannot select a member: this host has several member directories',
       { hint: `Set --name, or use ${options.join(' or ')}` })
   }
-  return matches[0] ?? new MemberDir(join(parentDir, name ?? hostname()))
+  const memberDir = matches[0] ?? new MemberDir(dataDir ?? join(parentDir, name ?? hostname()))
+  dropPrivilegesFor(memberDir.stateFile)
+  return memberDir
 }
 
 /** Returns the value of --name that selects a member. For a joiner, that is the name of its directory. */

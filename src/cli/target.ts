@@ -9,13 +9,13 @@ import type { EtcdAccess } from '../config/etcd-access.ts'
 import type { ClusterFlags } from '../config/options.ts'
 import type { ExpectedCluster } from '../etcd/client/bound-endpoint.ts'
 import { isLocked } from '../lib/directory-lock.ts'
-import { hasErrorCode, UsageError } from '../lib/errors.ts'
+import { UsageError } from '../lib/errors.ts'
 import { pollUntil } from '../lib/poll.ts'
 import { dropPrivilegesFor, pinOwnerOf } from '../lib/privileges.ts'
 import type { AsOwner } from '../lib/privileges.ts'
 import { MemberDir } from '../member/state/directory.ts'
 import {
-  formatHostMembers, ignoreInaccessible, listHostMembers, listMemberDirs, serverMemberDir
+  formatHostMembers, ignoreInaccessible, listCandidateDirs, listHostMembers, serverMemberDir
 } from '../member/state/discovery.ts'
 import type { HostMembers } from '../member/state/discovery.ts'
 import { isAdmitted, isMemberDirReserved, readMemberFile } from '../member/state/member-file.ts'
@@ -144,15 +144,4 @@ function ambiguousStateError ({ members, unreadable }: HostMembers, server: Serv
   }
   return new UsageError(`cannot select a cluster: this host has ${choices.join(', and ')}`,
     { code: 'MemberAmbiguous', hint: nextStep })
-}
-
-/** Lists the directories that may hold a member. The directory given to a command may be a member's own. */
-function listCandidateDirs (dataDir: string): MemberDir[] {
-  const givenDir = new MemberDir(dataDir)
-  try {
-    return isMemberDirReserved(givenDir) ? [givenDir] : listMemberDirs(dataDir)
-  } catch (error) {
-    if (hasErrorCode(error, 'EACCES', 'ENOTDIR')) return [] // Reading the server's state file reports the problem.
-    throw error
-  }
 }

@@ -126,11 +126,17 @@ t.test('a node', async t => {
     }
   })
 
+  await t.test('has its member selected by its own data directory too', async t => {
+    t.match(await lockkeeper('member', 'sync', dataDirFlag), { code: 0, stdout: /^The certificate of \S+ is valid/ })
+    t.match(await lockkeeper('leave', dataDirFlag, '--name=other'), { code: 1, stderr: /no member was started/ })
+  })
+
   await t.test('with a joiner beside it needs an option to leave', async t => {
     const env = { LOCKKEEPER_DATA_DIR: node.dataDir }
     await asJoiner(startCommand(t, ['join', '--json', await createJoinToken(other)], env)).waitForEvent('voter')
     const leave = startCommand(t, ['leave'], env)
     t.equal(await leave.exited, 2)
     t.match(leave.output(), /--data-dir \S+\/member or --data-dir \S+\/members\//)
+    t.match(await lockkeeper('leave', dataDirFlag), { code: 2, stderr: /several member directories/ })
   })
 })

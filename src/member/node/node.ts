@@ -74,7 +74,7 @@ function logMemberEvent (logger: FastifyBaseLogger, event: JoinEvent): void {
   if (event.kind === 'warning' || event.kind === 'retrying') {
     logger.warn({ event: 'member-warning', code: event.code }, event.message)
   } else if (event.kind === 'waiting') {
-    logger.warn({ event: 'etcd-not-ready', reason: event.reason, detail: event.detail }, 'waiting for etcd')
+    logger.warn({ event: 'etcd-not-ready', reason: event.reason, detail: event.detail }, 'waiting for the cluster')
   } else {
     const { kind, ...fields } = event
     const level = NOTABLE_EVENTS.includes(kind) ? 'info' : 'debug'

@@ -42,6 +42,17 @@ export function listMemberDirs (serverDir: string): MemberDir[] {
   return [...listOwnMemberDirs(serverDir), ...serviceDirs]
 }
 
+/** Like {@link listMemberDirs}, for a command's --data-dir, which may be a member's own. */
+export function listCandidateDirs (dataDir: string): MemberDir[] {
+  const givenDir = new MemberDir(dataDir)
+  try {
+    return isMemberDirReserved(givenDir) ? [givenDir] : listMemberDirs(dataDir)
+  } catch (error) {
+    if (hasErrorCode(error, 'EACCES', 'ENOTDIR')) return [] // Reading the server's state file reports the problem.
+    throw error
+  }
+}
+
 /** Like {@link listMemberDirs}, but lists only those inside the server's data directory. */
 export function listOwnMemberDirs (serverDir: string): MemberDir[] {
   const membersDir = join(serverDir, 'members')

@@ -51,7 +51,7 @@ export function hasSystemd (): boolean {
 export function requireSystemd (): void {
   if (!hasSystemd()) {
     throw new UsageError('cannot manage services: this host does not run systemd',
-      { hint: 'Configure your service manager to run `lockkeeper run` instead' })
+      { hint: 'Use `lockkeeper run` to run a node without it, and `lockkeeper leave` to remove one' })
   }
   if (process.getuid?.() !== 0) {
     throw new UsageError('managing services requires root', { hint: 'Run this command with sudo' })
