@@ -1,7 +1,9 @@
 /** Follows the remedies for restores that were done in the wrong order. Requires root, systemd, iproute2 and Go. */
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
 import t from 'tap'
 import { capture } from '../../support/capture.ts'
-import { buildExecutable } from '../../support/executable.ts'
+import { buildExecutable, REPO_ROOT } from '../../support/executable.ts'
 import { waitForVoters } from '../../support/machines.ts'
 import type { Machine } from '../../support/machines.ts'
 import { until } from '../../support/until.ts'
@@ -12,6 +14,8 @@ buildExecutable()
 const SAN = '"etcd-san=other.example.com, etcd.example.com"'
 const machines = await bootCluster(t, { etcdVersion: '3.6.17', afterInit: `lockkeeper settings set ${SAN}` })
 const [first, second, third] = machines
+const guide = readFileSync(join(REPO_ROOT, 'docs', 'backup.md'), 'utf8')
+const restoreOldData = capture(/^# On a fenced host that has not rejoined\n(.*)$/m, guide)
 
 async function cutAndBoot (): Promise<void> {
   await Promise.all(machines.map(async machine => machine.cutPower()))
@@ -41,8 +45,8 @@ await t.test('the old data can be restored after a host has rejoined the wrong b
   const mistakenRevision = await writeKey(second, 'k', 'mistaken')
 
   const refusal = await first.run('lockkeeper member unfence --yes')
-  t.equal(refusal.code, 3)
-  await first.mustRun(`${capture(/`(lockkeeper restore [^`]+)`/, refusal.output)} --yes`)
+  t.match(refusal, { code: 3, output: '"Undo a fence" in docs/backup.md' })
+  await first.mustRun(`${restoreOldData} --yes`)
   await Promise.all([second, third].map(waitUntilFenced))
   await rejoin(first, [second, third])
   await cutAndBoot()
@@ -51,17 +55,16 @@ await t.test('the old data can be restored after a host has rejoined the wrong b
   t.ok(revision > mistakenRevision && revision < 1e14, `the revision is ${revision}`)
 })
 
-await t.test('the same works after --new-ca, once the mistaken cluster has been stopped as printed', async t => {
+await t.test('the same works after --new-ca, once the mistaken cluster has been stopped as documented', async t => {
   await third.mustRun('lockkeeper restore --yes --force --new-ca backup.tgz')
   await waitUntilFenced(first)
   await second.mustRun(`./lockkeeper install member --rejoin ${await createToken(third)}`)
 
-  const { output } = await first.run('lockkeeper member unfence --yes')
-  const restore = capture(/`(lockkeeper restore [^`]+)`/, output)
-  t.match(await first.mustRun(`${restore} --dry-run`), 'cannot be fenced without its CA key')
-  const stop = capture(/first stop its members: run `([^`]+)`/, output)
+  t.match(await first.run('lockkeeper member unfence --yes'), { code: 3, output: '"Undo a fence" in docs/backup.md' })
+  t.match(await first.mustRun(`${restoreOldData} --dry-run`), 'cannot be fenced without its CA key')
+  const stop = capture(/has other CAs, first run `([^`]+)`.* the same for `lockkeeper`/, guide)
   for (const machine of [second, third]) await machine.mustRun(`${stop} && ${stop.replace('etcd', 'lockkeeper')}`)
-  await first.mustRun(`${restore} --yes`)
+  await first.mustRun(`${restoreOldData} --yes`)
   await rejoin(first, [second, third])
   await cutAndBoot()
   t.equal(await readKey(third), 'current')
