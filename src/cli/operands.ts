@@ -12,22 +12,25 @@ import { readSecret } from './stdin.ts'
 const ASSIGNMENT = /^(?:export +|set +|\$env:)?LOCKKEEPER_TOKEN *=/
 
 export interface Operands {
-  readonly tokenArgument: string | undefined
+  readonly argument: string | undefined
   readonly etcdFlags: readonly string[]
 }
 
 /**
- * Splits the positional arguments into the token and the etcd flags, which follow those from the config file.
- * @throws MemberUsageError if more than one argument precedes `--`
+ * Splits the positional arguments into the declared one, if any, and the etcd flags, which follow the config file's.
+ * @throws MemberUsageError if more arguments precede `--` than the command has declared
  */
 export function parseOperands (command: Command): Operands {
   const etcdFlags = listTrailingArgs()
-  const [tokenArgument, ...excess] = command.args.slice(0, command.args.length - etcdFlags.length)
-  if (excess.length > 0) {
-    throw new MemberUsageError('MultipleTokens', 'too many arguments: expected one token',
-      { hint: 'Put etcd flags after --' })
+  const given = command.args.slice(0, command.args.length - etcdFlags.length)
+  const name = command.registeredArguments[0]?.name()
+  if (given.length > command.registeredArguments.length) {
+    const code = name === 'token' ? 'MultipleTokens' : 'InvalidUsage'
+    const expected = name === undefined ? 'none' : `one ${name}`
+    const hint = command.name() === 'run' ? 'Use --token-file for the token' : 'Put etcd flags after --'
+    throw new MemberUsageError(code, `too many arguments: expected ${expected}`, { hint })
   }
-  return { tokenArgument, etcdFlags: [...command.opts<JoinFlags>().etcdFlags ?? [], ...etcdFlags] }
+  return { argument: given[0], etcdFlags: [...command.opts<JoinFlags>().etcdFlags ?? [], ...etcdFlags] }
 }
 
 /** Returns the arguments that follow `--`. */

@@ -47,3 +47,16 @@ t.test('a host that has only a ballot points to its election', async t => {
   await writeFile(join(dataDir, 'election.json'), '{}')
   t.match(await lockkeeper('status', `--data-dir=${dataDir}`), { code: 1, stderr: /still electing a founder/ })
 })
+
+t.test('an argument that a command does not take is refused, and not repeated', async t => {
+  const cases = [
+    [['init', 'secret'], 'expected none. Put etcd flags after --'],
+    [['run', 'secret'], 'expected none. Use --token-file for the token'],
+    [['join', 'secret', 'other'], 'expected one token. Put etcd flags after --'],
+    [['restore', 'secret', 'other'], 'expected one file. Put etcd flags after --']
+  ] as const
+  for (const [args, text] of cases) {
+    const { code, stderr } = await lockkeeper(...args, `--data-dir=${directory}`)
+    t.strictSame([code, stderr], [2, `lockkeeper: too many arguments: ${text}\n`])
+  }
+})

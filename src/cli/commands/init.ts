@@ -53,10 +53,7 @@ Examples:
   lockkeeper init --peer-url https://node-1.example.com:2380 --max-members 5 -- --quota-backend-bytes=8589934592
 `)
   return withOptions(command, [jsonOption(), ...initOptions()]).action(async (flags: InitFlags & JsonFlag) => {
-    const { tokenArgument, etcdFlags } = parseOperands(command)
-    if (tokenArgument !== undefined) {
-      throw new UsageError('`init` takes no arguments', { hint: 'Put etcd flags after --' })
-    }
+    const { etcdFlags } = parseOperands(command)
     if (currentPod !== undefined) {
       throw new UsageError('cannot run `init` in a pod of the Helm chart: the pods create their cluster by themselves',
         { hint: 'If they have not, their events say why' })

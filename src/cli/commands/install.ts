@@ -159,9 +159,9 @@ Examples:
     await runInstaller(flags, async context => {
       const { tokenFile, dataDir, binDir, etcdVersion, moveAside, rejoin = false, dryRun = false } = flags
       const operands = parseOperands(command)
-      const hasToken = (operands.tokenArgument ?? tokenFile ?? process.env['LOCKKEEPER_TOKEN']) !== undefined
+      const hasToken = (operands.argument ?? tokenFile ?? process.env['LOCKKEEPER_TOKEN']) !== undefined
       const { init, etcdFlags } = await parseInit(flags, operands.etcdFlags, hasToken)
-      const token = hasToken ? await readJoinToken(operands.tokenArgument, tokenFile, context.signal) : undefined
+      const token = hasToken ? await readJoinToken(operands.argument, tokenFile, context.signal) : undefined
       const given = { ...getGivenOptions(), 'token-file': undefined }
       const config = await chooseConfig('member', given, etcdFlags, flags, context)
       const request = { ...await parseMemberConfig(config), dataDir, binDir, token, dryRun }

@@ -54,7 +54,7 @@ async function runJoiner (flags: JoinFlags, operands: Operands, onEvent: JoinEve
   // Drop privileges last: the default directory depends on the user, and the token file may be readable only by root.
   const parentDir = membersDir(process.env)
   const shutdown = new AbortController()
-  const token = await createTokenProvider(flags, operands.tokenArgument, parentDir, shutdown.signal)
+  const token = await createTokenProvider(flags, operands.argument, parentDir, shutdown.signal)
   dropPrivilegesForMember(flags, parentDir)
 
   onInterrupt(() => { shutdown.abort() })

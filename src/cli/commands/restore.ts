@@ -10,7 +10,7 @@ import { parseTokenId } from '../../tokens/token.ts'
 import { ActionCommand } from '../command.ts'
 import { addInstallerOptions, runInstaller } from '../installer.ts'
 import type { InstallerFlags } from '../installer.ts'
-import { listTrailingArgs } from '../operands.ts'
+import { parseOperands } from '../operands.ts'
 import { chooseRestoreTarget, parseRunOptions } from '../restore-target.ts'
 import type { TargetFlags } from '../restore-target.ts'
 import { addServiceOptions } from '../service-options.ts'
@@ -57,8 +57,10 @@ export function restoreCommand (loadProgram: () => Promise<Command>): Command {
 
   return command.action(async (_file: unknown, flags: RestoreFlags) => {
     const run = await parseRunOptions(command, loadProgram)
-    const { newCa = false, pkiDir, fence, force: isForced = false } = flags
-    const { file, etcdFlags } = parseSource(command, flags.fromLocalData === true)
+    const { fromLocalData = false, newCa = false, pkiDir, fence, force: isForced = false } = flags
+    const { argument: file, etcdFlags } = parseOperands(command)
+    const hasBackup = file !== undefined
+    if (hasBackup === fromLocalData) throw new UsageError('specify either a backup or --from-local-data')
     const keptTokenIds = parseKeptTokens(flags.keepToken ?? [])
     const { scope, openHost, openedFile } =
       await chooseRestoreTarget({ flags, etcdFlags, file, getServiceOptions, run })
@@ -103,20 +105,6 @@ function describeCommand (): Command {
     .option('--etcd-version <minor>', 'for the services, run the data on this minor version of etcd, such as 3.6',
       minorVersion)
     .addHelpText('after', HELP)
-}
-
-/** Splits the positional arguments into the backup and the etcd flags. */
-function parseSource (
-  { args }: Command, isFromLocalData: boolean
-): { readonly file: string | undefined, readonly etcdFlags: readonly string[] } {
-  const etcdFlags = listTrailingArgs()
-  const [file, ...excess] = args.slice(0, args.length - etcdFlags.length)
-  if (excess.length > 0) {
-    throw new UsageError('too many arguments: expected one backup', { hint: 'Put etcd flags after --' })
-  }
-  const hasBackup = file !== undefined
-  if (hasBackup === isFromLocalData) throw new UsageError('specify either a backup or --from-local-data')
-  return { file, etcdFlags }
 }
 
 /** Returns the distinct IDs in order. An option's parser would echo an invalid value, which may be a secret. */

@@ -14,6 +14,7 @@ import { readProtection } from '../../k0s/local-survey.ts'
 import { formatProtection, reportProtection } from '../../k0s/protection.ts'
 import { addK0sHint } from '../../k0s/runbooks.ts'
 import { LockkeeperError } from '../../lib/errors.ts'
+import { createMemo } from '../../lib/memo.ts'
 import { formatHint } from '../../lib/message.ts'
 import { repeatEvery } from '../../lib/poll.ts'
 import { skipRepeats } from '../../lib/progress.ts'
@@ -68,7 +69,7 @@ async function printStatus (cluster: Cluster, flags: StatusFlags): Promise<void>
   const { views, policy, server, node } = cluster
   const platform = node?.memberDir === undefined ? undefined : choosePlatform(node.memberDir)
   const isJson = flags.json === true
-  const checkUrl = createUrlCheck(cluster)
+  const recentUrlCheck = createMemo<Promise<Finding[]>>(URL_INTERVAL_MS)
   const render = async (view: ClusterView | undefined): Promise<string> => {
     if (view === undefined) {
       const diagnosis = await diagnoseOutage(cluster, platform)
@@ -81,7 +82,7 @@ async function printStatus (cluster: Cluster, flags: StatusFlags): Promise<void>
     const admission = reportAdmission(view, policy(), protectionReport, platform?.adviseOnAbsence)
     const findings = [
       ...await diagnoseConflicts(cluster, view),
-      ...await checkUrl(view),
+      ...await recentUrlCheck(async () => checkSharedUrl(cluster, view, URL_TIMEOUT_MS)),
       ...admission.findings,
       ...diagnoseMissingServer(view),
       ...await checkClientCertificates(cluster.deps.store, view)
@@ -94,18 +95,6 @@ async function printStatus (cluster: Cluster, flags: StatusFlags): Promise<void>
   process.stdout.write(`${await render(view)}\n`)
   if (view === undefined) throw new LockkeeperError('cannot determine the cluster status')
   if (view.stale) throw new LockkeeperError(explainStaleView(view).detail)
-}
-
-/** Returns a function that reports the other clusters behind the external URL, and reuses a recent result. */
-function createUrlCheck (cluster: Cluster): (view: ClusterView) => Promise<Finding[]> {
-  let findings: Finding[] = []
-  let dueAtMs = -Infinity
-  return async view => {
-    if (performance.now() < dueAtMs) return findings
-    findings = await checkSharedUrl(cluster, view, URL_TIMEOUT_MS)
-    dueAtMs = performance.now() + URL_INTERVAL_MS
-    return findings
-  }
 }
 
 /**
