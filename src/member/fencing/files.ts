@@ -60,13 +60,16 @@ export async function readFence (memberDir: MemberDir, member: MemberFile | unde
 
 /**
  * Kills a member's etcd, and keeps it from starting. Touches no data. Idempotent.
+ * @param wasFenced true if the decision rests on a stored fence. If an operator has lifted that since, none is stored.
  * @throws Error if the fence cannot be stored. etcd is killed regardless.
  */
-export async function fenceMember (memberDir: MemberDir, member: AdmittedMember, fence: Fence): Promise<void> {
+export async function fenceMember (
+  memberDir: MemberDir, member: AdmittedMember, fence: Fence, wasFenced = false
+): Promise<void> {
   // This is only reported, so a failure must not prevent the stop.
   const hadQuorum = await hasHadQuorum(memberDir, member, fence.notice).catch(() => false)
   try {
-    await durable.inTurn(FENCE_QUEUE, async () => storeFence(memberDir, member, fence, hadQuorum))
+    await durable.inTurn(FENCE_QUEUE, async () => storeFence(memberDir, member, fence, { hadQuorum, wasFenced }))
   } catch (error) {
     // Even on a full disk, this keeps etcd.service from starting the member by itself.
     await discardLastGood(memberDir)
@@ -77,9 +80,11 @@ export async function fenceMember (memberDir: MemberDir, member: AdmittedMember,
 }
 
 async function storeFence (
-  memberDir: MemberDir, member: AdmittedMember, added: Fence, hadQuorum: boolean
+  memberDir: MemberDir, member: AdmittedMember, added: Fence,
+  { hadQuorum, wasFenced }: Record<'hadQuorum' | 'wasFenced', boolean>
 ): Promise<void> {
   const previous = await readFence(memberDir, member)
+  if (wasFenced && previous === undefined) return
   const { notice, cause } = chooseFence(previous, added)
   const fence = hadQuorum || previous?.hadQuorum === true ? { notice, cause, hadQuorum: true } : { notice, cause }
   const path = memberDir.join(FENCE_FILE)

@@ -1,4 +1,5 @@
 /** How a start and a sync apply the rules. */
+import { rmSync } from 'node:fs'
 import t from 'tap'
 import type { Test } from 'tap'
 import type { FenceReport } from '../../../../src/member/api/fence-schemas.ts'
@@ -99,6 +100,22 @@ t.test('a notice does not stop the member that has since taken over the director
   const memberDir = await createMember(new MemberDir(scratchDirectory(t)), { memberId: '2' })
   const evidence = { ...NO_EVIDENCE, notices: [notice], quorumIds: ['b'] }
   t.same(await enforceFence(memberDir, member, evidence, observeStopped()), { kind: 'undecided' })
+})
+
+t.test('a check that has seen a fence does not store it again after `member unfence`', async t => {
+  const memberDir = await createMember(new MemberDir(scratchDirectory(t)))
+  const ordered = { notice, cause: 'command' } as const
+  await fenceMember(memberDir, member, ordered)
+  const evidence = {
+    ...NO_EVIDENCE,
+    // The check reads this after the fence.
+    get servedAtMs () {
+      rmSync(memberDir.join('fenced.json'), { force: true })
+      return NEVER
+    }
+  }
+  t.same(await enforceFence(memberDir, member, evidence, observeStopped()), { kind: 'stop', fence: ordered })
+  t.equal(await readFence(memberDir, member), undefined)
 })
 
 t.test('a fence by command outlasts a notice that was decided at the same time', async t => {
