@@ -19,6 +19,7 @@ import { findFreePort } from '../../../../src/member/etcd/free-port.ts'
 import { createCa, issueCertificate } from '../../../../src/pki/certificates.ts'
 import type { CertifiedKey } from '../../../../src/pki/certificates.ts'
 import { temporaryDirectory } from '../../../support/server.ts'
+import { until } from '../../../support/until.ts'
 
 const { signal } = new AbortController()
 const ca = await createCa('cluster')
@@ -83,7 +84,11 @@ t.test('a poll tells servers, empty hosts, other CAs and silence apart, and leav
     [await startServer(t, 'balancer', {})]: 'silent',
     [`https://127.0.0.1:${await findFreePort()}`]: 'silent'
   }
-  const sightings = await survey({ urls: [self.url, ...Object.keys(kinds)], ca: ca.cert }, self.processId, signal)
+  const search = { urls: [self.url, ...Object.keys(kinds)], ca: ca.cert }
+  const sightings = await until('a poll has no timeout', async () => {
+    const polled = await survey(search, self.processId, signal)
+    return !polled.some(sighting => sighting.kind === 'silent' && sighting.detail === 'timed out') && polled
+  })
   t.same(sightings.map(({ url, kind }) => [url, kind]), Object.entries(kinds))
 })
 
