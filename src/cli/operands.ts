@@ -20,14 +20,13 @@ export interface Operands {
  * Splits the positional arguments into the declared one, if any, and the etcd flags, which follow the config file's.
  * @throws MemberUsageError if more arguments precede `--` than the command has declared
  */
-export function parseOperands (command: Command): Operands {
+export function parseOperands (command: Command, hint = 'Put etcd flags after --'): Operands {
   const etcdFlags = listTrailingArgs()
   const given = command.args.slice(0, command.args.length - etcdFlags.length)
   const name = command.registeredArguments[0]?.name()
   if (given.length > command.registeredArguments.length) {
     const code = name === 'token' ? 'MultipleTokens' : 'InvalidUsage'
     const expected = name === undefined ? 'none' : `one ${name}`
-    const hint = command.name() === 'run' ? 'Use --token-file for the token' : 'Put etcd flags after --'
     throw new MemberUsageError(code, `too many arguments: expected ${expected}`, { hint })
   }
   return { argument: given[0], etcdFlags: [...command.opts<JoinFlags>().etcdFlags ?? [], ...etcdFlags] }

@@ -9,6 +9,7 @@ import { status } from '@grpc/grpc-js'
 import { formatSeconds } from '../../lib/duration.ts'
 import type { EtcdFailure, FailureKind } from '../../lib/etcd.ts'
 
+const CODES: Readonly<Record<keyof typeof status, number>> = status
 const KIND_BY_MESSAGE: ReadonlyMap<string, FailureKind> = new Map<string, FailureKind>([
   ['etcdserver: unhealthy cluster', 'unhealthy'],
   ['etcdserver: re-configuration failed due to not enough started members', 'not-enough-started'],
@@ -47,7 +48,7 @@ const KIND_BY_MESSAGE: ReadonlyMap<string, FailureKind> = new Map<string, Failur
  * Converts a gRPC status into a failure kind and a readable message.
  * @param details the status text, without a prefix such as "14 UNAVAILABLE:"
  */
-export function classifyGrpcError (code: status, details: string): EtcdFailure {
+export function classifyGrpcError (code: number, details: string): EtcdFailure {
   return { kind: classify(code, details), message: simplifyMessage(details.slice(0, MAX_DETAILS_LENGTH)) }
 }
 
@@ -73,15 +74,15 @@ function simplifyMessage (details: string): string {
   return seconds === undefined ? details : `no response within ${formatSeconds(Number(seconds) * 1_000)}`
 }
 
-function classify (code: status, details: string): FailureKind {
+function classify (code: number, details: string): FailureKind {
   const kind = KIND_BY_MESSAGE.get(details)
   if (kind !== undefined) return kind
   // grpc-js 1.14 reports these errors before it sends the request.
   if (/^(No connection established|Name resolution failed)/.test(details)) return 'never-sent'
   // In grpc-js 1.14, this means that the call timed out while waiting for a connection.
-  if (code === status.DEADLINE_EXCEEDED && details.includes('Waiting for LB pick')) return 'never-sent'
-  if (code === status.CANCELLED) return 'canceled'
-  if (code === status.UNAUTHENTICATED || code === status.PERMISSION_DENIED) return 'auth'
-  if (code === status.INVALID_ARGUMENT || code === status.UNIMPLEMENTED) return 'invalid'
+  if (code === CODES.DEADLINE_EXCEEDED && details.includes('Waiting for LB pick')) return 'never-sent'
+  if (code === CODES.CANCELLED) return 'canceled'
+  if (code === CODES.UNAUTHENTICATED || code === CODES.PERMISSION_DENIED) return 'auth'
+  if (code === CODES.INVALID_ARGUMENT || code === CODES.UNIMPLEMENTED) return 'invalid'
   return 'ambiguous'
 }
