@@ -156,6 +156,7 @@ export async function restoreMemberDir (memberDir: MemberDir, snapshot: MemberSn
   }
   // The rollback may have stopped a service in the middle of a write.
   await durable.removeLeftovers(memberDir.path)
+  await durable.remove(`${memberDir.lastGoodFile}.new`)
   const newFiles = (await listStateFiles(memberDir)).filter(path => !files.has(path))
   // These may be the last copy of the former CA keys, until the originals are back on disk.
   const renamedFiles = newFiles.filter(path => relative(memberDir.path, path).includes('.aside-'))

@@ -69,6 +69,7 @@ t.test('a rollback removes the temporary file of a write that it has interrupted
   const directory = new MemberDir(t.testdir())
   const snapshot = await snapshotMemberDir(directory)
   writeFileSync(directory.join('served.json.lockkeeper-new-352f30a8'), '')
+  writeFileSync(directory.join('etcd.env.new'), '')
   await restoreMemberDir(directory, snapshot)
   t.same((await snapshotMemberDir(directory)).entries, [])
 })
