@@ -20,10 +20,17 @@ export type CaState = 'confirmed' | 'mismatch' | 'unknown'
 
 /** Compares the local CA with the cluster's, by public key, because a renewed certificate keeps its key. */
 export function compareCas (localPem: string, clusterPem: string): CaState {
+  // The certificate that would decide may be the malformed one.
+  if (hasMalformedCertificate(localPem) || hasMalformedCertificate(clusterPem)) return 'unknown'
   const [clusterCa] = parseBundle(clusterPem)
   const localCas = parseBundle(localPem)
   if (clusterCa === undefined || localCas.length === 0) return 'unknown'
   return localCas.some(ca => isSamePublicKey(ca.publicKey, clusterCa.publicKey)) ? 'confirmed' : 'mismatch'
+}
+
+function hasMalformedCertificate (pem: string): boolean {
+  const headers = pem.match(/-----BEGIN CERTIFICATE-----/g) ?? []
+  return parseBundle(pem).length < headers.length
 }
 
 /**

@@ -18,3 +18,17 @@ t.test('a missing certificate proves nothing', async t => {
   t.equal(compareCas(original, ''), 'unknown')
   t.equal(compareCas('', original), 'unknown')
 })
+
+t.test('a malformed certificate proves nothing, even beside a valid one', async t => {
+  const lines = original.split('\n')
+  const damages = {
+    'a lost line': lines.toSpliced(2, 1).join('\n'),
+    'a stray character': lines.with(2, '?').join('\n'),
+    'no end': lines.slice(0, 3).join('\n')
+  }
+  for (const [name, damaged] of Object.entries(damages)) {
+    t.equal(compareCas(original, damaged + generated), 'unknown', `${name} does not blame the right CA`)
+    t.equal(compareCas(generated, damaged + generated), 'unknown', `${name} does not confirm the wrong CA`)
+    t.equal(compareCas(damaged + generated, original), 'unknown', `${name} in the local bundle`)
+  }
+})
