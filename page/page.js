@@ -23,7 +23,7 @@ const NO_RESPONSE = 'The server does not respond.'
 /** @typedef {{ monotonicMs: number, wallMs: number }} Instant */
 /** @typedef {{ nowMs: number, viewAgeMs: number, current: string[] }} Heartbeat See routes/page.ts. */
 /** @typedef {Heartbeat & { receivedAt: Instant }} ReceivedHeartbeat */
-/** @typedef {'token' | 'candidate'} TokenSlot */
+/** @typedef {'token' | 'candidate'} TokenKey */
 
 /** @param {string} id */
 const getElement = id => /** @type {HTMLElement} */ (document.getElementById(id))
@@ -206,23 +206,23 @@ function setNotice (text) {
   notice = { text, at: now() }
 }
 
-/** @param {TokenSlot} slot */
-function loadToken (slot) {
+/** @param {TokenKey} tokenKey */
+function loadToken (tokenKey) {
   try {
-    return findToken(sessionStorage.getItem(slot) ?? '') ?? ''
+    return findToken(sessionStorage.getItem(tokenKey) ?? '') ?? ''
   } catch {
     return '' // The browser blocks storage.
   }
 }
 
 /**
- * @param {TokenSlot} slot
+ * @param {TokenKey} tokenKey
  * @param {string} token empty to forget it
  */
-function storeToken (slot, token) {
-  tokens[slot] = token
+function storeToken (tokenKey, token) {
+  tokens[tokenKey] = token
   try {
-    sessionStorage.setItem(slot, token)
+    sessionStorage.setItem(tokenKey, token)
   } catch {
     // The browser blocks storage, so the token lasts until the next reload.
   }
@@ -261,15 +261,15 @@ function consumeLink () {
 
 /**
  * Forgets a token that the server has refused. Without a token, the page also forgets the cluster.
- * @param {TokenSlot} slot
+ * @param {TokenKey} tokenKey
  * @param {number} status
  */
-function rejectToken (slot, status) {
+function rejectToken (tokenKey, status) {
   const problem = status === 403 ? 'is not a viewer or admin token' : 'is invalid, expired or revoked'
-  const isStillSignedIn = slot === 'candidate' && tokens.token !== ''
+  const isStillSignedIn = tokenKey === 'candidate' && tokens.token !== ''
   setNotice(isStillSignedIn ? `The new token ${problem}, so this tab keeps its old one.` : `The token ${problem}.`)
-  storeToken(slot, '')
-  if (slot === 'candidate') return
+  storeToken(tokenKey, '')
+  if (tokenKey === 'candidate') return
   heartbeat = undefined
   sections.clear()
 }
@@ -278,12 +278,12 @@ function rejectToken (slot, status) {
 
 /**
  * Applies the server's events until its stream ends.
- * @param {TokenSlot} slot
+ * @param {TokenKey} tokenKey
  * @returns {Promise<{ wasAccepted: boolean, retryAfterMs?: number }>}
  */
-async function follow (slot) {
+async function follow (tokenKey) {
   const { signal } = attempt
-  const token = tokens[slot]
+  const token = tokens[tokenKey]
   const request = new AbortController()
   const abort = () => request.abort()
   signal.addEventListener('abort', abort)
@@ -294,24 +294,24 @@ async function follow (slot) {
     const headers = { authorization: `Bearer ${token}`, accept: 'text/event-stream, application/problem+json' }
     const response = await fetch('/page', { headers, signal: request.signal, cache: 'no-store' })
     if (!response.ok || response.body === null) {
-      await handleRefusal(slot, response)
+      await handleRefusal(tokenKey, response)
       const retryAfterSeconds = response.status === 429 ? Number(response.headers.get('retry-after')) : 0
       return { wasAccepted, retryAfterMs: retryAfterSeconds * 1_000 }
     }
     for await (const { updates, beat } of readUpdates(response.body)) {
       // After a sleep, the connection delivers what it has buffered, which may be hours old.
       if (elapsedSince(limit.since) > limit.ms) break
-      if (!wasAccepted) acceptToken(slot, token)
+      if (!wasAccepted) acceptToken(tokenKey, token)
       wasAccepted = true
       limit = { since: now(), ms: MAX_SILENCE_MS }
       clearTimeout(watchdog)
       watchdog = setTimeout(abort, limit.ms)
       applyUpdates(updates, { ...beat, receivedAt: limit.since })
     }
-    if (!wasAccepted) reportFailure(slot, 'The server sends no status.')
+    if (!wasAccepted) reportFailure(tokenKey, 'The server sends no status.')
   } catch {
     // Network errors and timeouts are expected in an outage.
-    if (!signal.aborted) reportFailure(slot, NO_RESPONSE)
+    if (!signal.aborted) reportFailure(tokenKey, NO_RESPONSE)
   } finally {
     clearTimeout(watchdog)
     signal.removeEventListener('abort', abort)
@@ -355,26 +355,26 @@ function applyUpdates (updates, beat) {
 }
 
 /**
- * @param {TokenSlot} slot
+ * @param {TokenKey} tokenKey
  * @param {string} token
  */
-function acceptToken (slot, token) {
-  if (slot === 'candidate' || isFormOpen) setNotice('')
-  if (slot === 'candidate') storeToken('candidate', '')
+function acceptToken (tokenKey, token) {
+  if (tokenKey === 'candidate' || isFormOpen) setNotice('')
+  if (tokenKey === 'candidate') storeToken('candidate', '')
   storeToken('token', token)
   isFormOpen = false
 }
 
 /**
- * @param {TokenSlot} slot
+ * @param {TokenKey} tokenKey
  * @param {Response} response
  */
-async function handleRefusal (slot, response) {
+async function handleRefusal (tokenKey, response) {
   // An error from a proxy may have any body, and says nothing about the token.
   const { reason, detail } = await response.json().catch(() => ({}))
   if (attempt.signal.aborted) return
-  if (reason === 'Unauthorized' || reason === 'WrongRole') rejectToken(slot, response.status)
-  else reportFailure(slot, describeResponse(response, detail))
+  if (reason === 'Unauthorized' || reason === 'WrongRole') rejectToken(tokenKey, response.status)
+  else reportFailure(tokenKey, describeResponse(response, detail))
 }
 
 /**
@@ -387,12 +387,12 @@ function describeResponse ({ status }, detail) {
 
 /**
  * Records a failure that a retry with the same token may overcome.
- * @param {TokenSlot} slot
+ * @param {TokenKey} tokenKey
  * @param {string} cause
  */
-function reportFailure (slot, cause) {
+function reportFailure (tokenKey, cause) {
   if (heartbeat === undefined) setNotice(`Still trying to sign in. ${cause}`)
-  else if (slot === 'token') failure = cause
+  else if (tokenKey === 'token') failure = cause
 }
 
 /** Follows the first token that a server accepts, and starts over whenever the stream ends. */
@@ -401,9 +401,9 @@ async function connectForever () {
     attempt = new AbortController()
     const startedAt = now()
     let delayMs = RETRY_DELAY_MS
-    for (const slot of /** @type {const} */ (['candidate', 'token'])) {
-      if (tokens[slot] === '' || attempt.signal.aborted) continue
-      const { wasAccepted, retryAfterMs } = await follow(slot)
+    for (const tokenKey of /** @type {const} */ (['candidate', 'token'])) {
+      if (tokens[tokenKey] === '' || attempt.signal.aborted) continue
+      const { wasAccepted, retryAfterMs } = await follow(tokenKey)
       delayMs = Math.max(RETRY_DELAY_MS, retryAfterMs || 0)
       if (wasAccepted) break
     }

@@ -20,7 +20,7 @@ export interface Operands {
  * Splits the positional arguments into the declared one, if any, and the etcd flags, which follow the config file's.
  * @throws MemberUsageError if more arguments precede `--` than the command has declared
  */
-export function parseOperands (command: Command, hint = 'Put etcd flags after --'): Operands {
+export function parseOperands (command: Command, { hint = 'Put etcd flags after --' } = {}): Operands {
   const etcdFlags = listTrailingArgs()
   const given = command.args.slice(0, command.args.length - etcdFlags.length)
   const name = command.registeredArguments[0]?.name()

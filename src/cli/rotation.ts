@@ -10,7 +10,7 @@ import type { Restarter } from '../member/plan/restarter.ts'
 import { applyStep, verifyStep } from '../member/plan/transaction.ts'
 import { waitUntil } from '../member/plan/wait.ts'
 import type { Platform } from '../member/platform.ts'
-import { checkFinish, checkFinished, distrustOldCas } from '../member/rotation/finish.ts'
+import { checkFinish, checkFinished, removeOldCas } from '../member/rotation/finish.ts'
 import type { FinishOutcome } from '../member/rotation/finish.ts'
 import {
   abandonRotation, checkAbandon, confirmStart, createRotation, fetchGrant, joinRotation, refuseRotation,
@@ -159,7 +159,7 @@ export async function finish (flags: FinishFlags): Promise<void> {
   const { member, asOwner } = node
   const rotation = await asOwner(async () => checkFinish(memberDir, member))
   if (rotation?.phase === 'started') {
-    // Whoever can make the records unreadable must not be able to prevent the lock-out.
+    // An attacker must not be able to prevent the lock-out by making the records unreadable.
     const clients = await asOwner(async () => readClients(member)).catch(async (error: unknown) => {
       report(`warning: ${errorMessage(error)}`)
       await confirm('Does every client have a new certificate?', flags.yes === true || flags.dryRun === true)
@@ -186,12 +186,12 @@ function planFinish (node: RotatingNode, rotation: Rotation | undefined, restart
   const summarize = async (): Promise<string> => summary
   if (rotation?.phase !== 'started' && rotation?.phase !== 'finishing') return { steps: [verify], summarize }
 
-  const distrust = applyStep('remove the old CAs from the member\'s files', async ({ checkpoint }) => {
-    await asOwner(async () => distrustOldCas(memberDir, member))
+  const removal = applyStep('remove the old CAs from the member\'s files', async ({ checkpoint }) => {
+    await asOwner(async () => removeOldCas(memberDir, member))
     checkpoint(RERUN_OUTCOME)
   })
   const restart = applyStep('restart the member', restarter.restart)
   const loadOptions = async (): ReturnType<typeof loadMemberOptions> => asOwner(async () => loadMemberOptions(member))
   const restartGuard = guardRestart(loadOptions, restarter.lockHolder)
-  return { steps: [distrust, restart, verify], restartGuard, summarize }
+  return { steps: [removal, restart, verify], restartGuard, summarize }
 }

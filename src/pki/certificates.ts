@@ -98,7 +98,7 @@ export async function reissueCa (ca: CertifiedKey, now: Date = new Date()): Prom
 
 /**
  * Certifies the key and subject of a CA with another CA. A certificate that carries the result in its chain is valid
- * for whoever trusts either.
+ * for a client that trusts either.
  * @param caCert a PEM bundle that begins with the CA to certify
  */
 export async function crossSignCa (caCert: string, signer: CertifiedKey, now: Date = new Date()): Promise<string> {

@@ -45,7 +45,7 @@ export interface World {
   readonly clock: keyof typeof TIMES_MS
   /** How many disks have taken part. */
   readonly disks: number
-  /** Whether a disk or a member's data is gone for good. */
+  /** Whether a disk or a member's data is permanently lost. */
   readonly hasLoss: boolean
   /** How many clusters have ever been created. */
   readonly clusters: number
@@ -62,7 +62,7 @@ export interface Scope {
   /** The first host reaches every other in each poll. */
   readonly firstSeesAll?: true
   /** Adds something to what every host observes that must keep it from founding. */
-  readonly obstacle?: (facts: ElectionFacts) => ElectionFacts
+  readonly blocker?: (facts: ElectionFacts) => ElectionFacts
   /** Replaces production rules. */
   readonly rules?: Partial<ElectionRules>
 }
@@ -177,13 +177,13 @@ export class Model {
 
   /** Takes one decision. A host that has written its ballot may crash before the next. */
   #act (start: World, index: number, sightings: readonly Sighting[]): World {
-    const { expect, obstacle } = this.#scope
+    const { expect, blocker } = this.#scope
     const { ballot, stored, inbox, knowsCluster } = start.hosts[index]!
     const world = inbox === undefined ? start : change(start, index, { inbox: undefined })
     const nowMs = TIMES_MS[world.clock]
     const facts: ElectionFacts =
       { electionId: ELECTION_ID, expect, ballot, sightings, formerPeers: 'none', window: WINDOW, nowMs }
-    const step = this.#rules.decide(obstacle?.(facts) ?? facts)
+    const step = this.#rules.decide(blocker?.(facts) ?? facts)
     switch (step.kind) {
       case 'wait': return world
       case 'join': return change(world, index, { phase: 'joining' })

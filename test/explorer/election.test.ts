@@ -5,7 +5,7 @@ import { Random } from '../sim/engine.ts'
 import { IS_FULL_EXPLORATION } from '../support/exploration.ts'
 import type { ElectionRules, Scope } from './election-world.ts'
 import {
-  COMPLETES, exploreElections, KNOWN_CLUSTER, NEEDS_N, NO_RIVAL, OBEYS_OBSTACLES, ONE_CLUSTER, walkElection,
+  COMPLETES, exploreElections, KNOWN_CLUSTER, NEEDS_N, NO_RIVAL, OBEYS_BLOCKERS, ONE_CLUSTER, walkElection,
   WITHIN_WINDOW
 } from './election.ts'
 import type { Exploration } from './election.ts'
@@ -23,7 +23,7 @@ const BEYOND_GUARANTEE: Scope = { hosts: 2, expect: 1, faults: ['crash'] }
 const ONE_WAY: Scope = { hosts: 2, expect: 1, faults: ['delay'], firstSeesAll: true }
 
 const adding = (sighting: (facts: ElectionFacts) => Sighting): Scope =>
-  ({ ...ONE_HOST, obstacle: facts => ({ ...facts, sightings: [sighting(facts)] }) })
+  ({ ...ONE_HOST, blocker: facts => ({ ...facts, sightings: [sighting(facts)] }) })
 /** A host that promises the one that sees it, so that only `changes` are in the way. */
 function addingHost (changes: (own: Ballot) => Partial<Statement>): Scope {
   return adding(({ electionId, expect, ballot }) => {
@@ -32,14 +32,14 @@ function addingHost (changes: (own: Ballot) => Partial<Statement>): Scope {
     return { kind: 'host', url: '', statement: { ...statement, ...changes(ballot) } }
   })
 }
-const OBSTACLES = {
+const BLOCKERS = {
   'an address that cannot be verified': adding(() => ({ kind: 'unverified', url: '', detail: '' })),
   'a host with another N': addingHost(() => ({ expect: 2 })),
   'a host with another deadline': addingHost(() => ({ electionId: 'other' })),
   'a host with the same disk ID': addingHost(({ diskId }) => ({ diskId })),
   'a host that has promised a lost founder': addingHost(() => ({ promise: 'lost' })),
-  'former peers': { ...ONE_HOST, obstacle: facts => ({ ...facts, formerPeers: 'found' }) },
-  'former peers that may yet dial': { ...ONE_HOST, obstacle: facts => ({ ...facts, formerPeers: 'unknown' }) }
+  'former peers': { ...ONE_HOST, blocker: facts => ({ ...facts, formerPeers: 'found' }) },
+  'former peers that may yet dial': { ...ONE_HOST, blocker: facts => ({ ...facts, formerPeers: 'unknown' }) }
 } satisfies Record<string, Scope>
 
 const SCOPES: Record<string, Scope> = {
@@ -52,7 +52,7 @@ const SCOPES: Record<string, Scope> = {
   'more hosts than the guarantee covers': BEYOND_GUARANTEE,
   'one host sees the other': ONE_WAY,
   'one --init sees the other': { ...ONE_WAY, rules: { decide: decideInit } },
-  ...OBSTACLES
+  ...BLOCKERS
 }
 const LARGE_SCOPES: Record<string, Scope> = {
   'any two of three hosts, which stall': STALLS,
@@ -141,9 +141,9 @@ const BUGS: ReadonlyArray<readonly [name: string, breaks: string, Scope, Partial
   ['there is no deadline', WITHIN_WINDOW, ONE_HOST,
     seeing(({ window }) => ({ window: { ...window, closesAtMs: Infinity } }))],
   ['a clock may be behind', WITHIN_WINDOW, ONE_HOST, seeing(({ window }) => ({ window: { ...window, opensAtMs: 0 } }))],
-  ...Object.entries(OBSTACLES).map(([name, scope]) => {
+  ...Object.entries(BLOCKERS).map(([name, scope]) => {
     const blind = seeing(() => ({ sightings: [], formerPeers: 'none' }))
-    return [`a host ignores ${name}`, OBEYS_OBSTACLES, scope, blind] as const
+    return [`a host ignores ${name}`, OBEYS_BLOCKERS, scope, blind] as const
   })
 ]
 

@@ -8,7 +8,7 @@ export const NEEDS_N = 'fewer than N disks create none'
 export const WITHIN_WINDOW = 'no host decides to found outside the window'
 export const KNOWN_CLUSTER = 'a disk that has known a cluster never founds one'
 export const NO_RIVAL = 'a host that sees another found does not found too'
-export const OBEYS_OBSTACLES = 'no host founds while something disagrees'
+export const OBEYS_BLOCKERS = 'no host founds while something disagrees'
 export const COMPLETES = 'without a lasting fault, every host ends up in a cluster'
 
 const STEPS_PER_HOST = 25
@@ -21,7 +21,7 @@ export interface Exploration {
 
 /** Lists the guarantees that a step breaks. */
 function checkStep (scope: Scope, before: World, after: World): string[] {
-  const { expect, obstacle, firstSeesAll } = scope
+  const { expect, blocker, firstSeesAll } = scope
   const founder = after.hosts.find(({ phase }, index) => phase === 'founding' && before.hosts[index]?.phase !== phase)
   const checks: Array<[string, boolean]> = [
     [ONE_CLUSTER, after.clusters > 1 && after.disks < 2 * expect],
@@ -29,14 +29,14 @@ function checkStep (scope: Scope, before: World, after: World): string[] {
     [WITHIN_WINDOW, founder !== undefined && after.clock !== 'inside'],
     [KNOWN_CLUSTER, founder?.knowsCluster === true],
     [NO_RIVAL, firstSeesAll === true && after.clusters > 1],
-    [OBEYS_OBSTACLES, obstacle !== undefined && after.clusters > 0]
+    [OBEYS_BLOCKERS, blocker !== undefined && after.clusters > 0]
   ]
   return checks.filter(([, isBroken]) => isBroken).map(([guarantee]) => guarantee)
 }
 
 /** Reports whether the hosts would wait forever, although the faults end now and none of them lasts. */
 function isStuck (scope: Scope, model: Model, world: World): boolean {
-  if (scope.obstacle !== undefined || world.clock !== 'inside' || world.hosts.length < scope.expect) return false
+  if (scope.blocker !== undefined || world.clock !== 'inside' || world.hosts.length < scope.expect) return false
   // Beyond the guarantee, two founders may be elected. If they then see each other, both wait.
   if (world.disks >= 2 * scope.expect && scope.firstSeesAll !== true) return false
   const { hosts, clusters, hasLoss } = model.settle(world)

@@ -46,7 +46,7 @@ export function checkRevisions (operations: readonly Operation[]): string[] {
 }
 
 /**
- * Finds the established clusters that stopped for good, although a majority of their voters was left alone and no
+ * Finds the established clusters that stopped permanently, although a majority of their voters was left alone and no
  * command was forcing it. Their writes since the backup are lost. Expects one cluster to be serving at the end.
  */
 export function checkRestores ({ operations, events }: History): string[] {

@@ -371,7 +371,7 @@ export interface RotationProgress {
   readonly phase: 'started' | 'finishing' | 'finished'
   /** The hash of the member's new secret. */
   readonly secretHash: string
-  /** Authenticates the other fields to whoever has the rotation's token. */
+  /** Authenticates the other fields to any holder of the rotation's token. */
   readonly mac: string
 }
 

@@ -42,7 +42,7 @@ Examples:
   lockkeeper run --dev
 `)
   return withOptions(command, runOptions()).action(async () => {
-    const { etcdFlags } = parseOperands(command, 'Use --token-file for the token')
+    const { etcdFlags } = parseOperands(command, { hint: 'Use --token-file for the token' })
     // `init` may share the environment and the config file, and uses this option by itself.
     if (command.getOptionValueSource('peers') === 'cli' && command.opts<RunFlags>().bootstrapExpect === undefined) {
       throw new UsageError('--peers requires --bootstrap-expect')

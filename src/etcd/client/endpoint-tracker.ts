@@ -101,7 +101,7 @@ async function compareMembers (
     const { endpoint, idReport } = tracked
     if (memberIds === undefined || idReport === undefined || !await confirmMembers(endpoint, memberIds)) return
     confirmed.push({ ...idReport, memberIds, receivedAtMs: clock.now() })
-    // The order is fixed, so that the message is not logged anew for each comparison.
+    // The order is fixed, so that the message is not logged again for each comparison.
     const lists = confirmed.toSorted((a, b) => a.url.localeCompare(b.url))
     if (listsDiffer(lists.map(list => list.memberIds))) onDifference(lists)
   }))

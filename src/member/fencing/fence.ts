@@ -193,7 +193,7 @@ export async function enforceFence (
   const wasFenced = await readFence(memberDir, member) !== undefined
   const decision = await assessFence(memberDir, member, evidence, observation)
   if (decision.kind === 'stop') {
-    await fenceMember(memberDir, member, decision.fence, wasFenced)
+    await fenceMember(memberDir, member, decision.fence, { wasFenced })
     return decision
   }
   // Best effort: the member runs on a full disk too. With the record, it can also start while its peers are down.

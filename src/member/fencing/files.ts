@@ -60,11 +60,11 @@ export async function readFence (memberDir: MemberDir, member: MemberFile | unde
 
 /**
  * Kills a member's etcd, and keeps it from starting. Touches no data. Idempotent.
- * @param wasFenced true if the decision rests on a stored fence. If an operator has lifted that since, none is stored.
+ * @param options.wasFenced true if the decision rests on a stored fence. If that is lifted since, none is stored.
  * @throws Error if the fence cannot be stored. etcd is killed regardless.
  */
 export async function fenceMember (
-  memberDir: MemberDir, member: AdmittedMember, fence: Fence, wasFenced = false
+  memberDir: MemberDir, member: AdmittedMember, fence: Fence, { wasFenced = false } = {}
 ): Promise<void> {
   // This is only reported, so a failure must not prevent the stop.
   const hadQuorum = await hasHadQuorum(memberDir, member, fence.notice).catch(() => false)

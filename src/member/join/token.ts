@@ -93,7 +93,7 @@ async function knowsServers (memberDir: MemberDir, member: MemberFile, token: Jo
 }
 
 /**
- * Reads the token, unless a rotation has replaced its CA. Whoever has the old key could pose as its server, and would
+ * Reads the token, unless a rotation has replaced its CA. Anyone with the old key could pose as its server, and would
  * get the member's secret.
  * @throws MemberUsageError in that case, or if there is no valid token
  */

@@ -58,7 +58,7 @@ function requireAllStarted (stored: StoredProgress, rotation: Rotation): void {
  * Removes the old CAs from the member's files. That cannot be undone, and takes effect when etcd restarts.
  * @throws the same errors as {@link checkFinish}
  */
-export async function distrustOldCas (memberDir: MemberDir, member: ActiveMember): Promise<void> {
+export async function removeOldCas (memberDir: MemberDir, member: ActiveMember): Promise<void> {
   const rotation = await updateRotation(memberDir)
   if (rotation?.phase !== 'started') return
   await withMemberEtcd(member, async etcd => {

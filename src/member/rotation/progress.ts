@@ -40,7 +40,7 @@ export interface StoredProgress extends RotationView {
 }
 
 /**
- * Reads the progress, and then the members. So whoever was added before a member finished is listed.
+ * Reads the progress, and then the members. So any member that was added before another finished is listed.
  * @param consistency a serializable read needs no quorum
  * @throws LockkeeperError if etcd fails
  */

@@ -107,7 +107,7 @@ export async function joinRotation (memberDir: MemberDir, member: ActiveMember, 
     return
   }
   const old = await readOldCas(memberDir, member)
-  // Whoever has the key of the token's CA chooses the new CAs.
+  // Anyone with the key of the token's CA chooses the new CAs.
   if (chainsTo(old.cluster.cert, token.ca) || isRetiredCa(member, token.ca)) {
     const summary = 'this is a join token, or that of a rotation that is over'
     throw refuseRotation(START, { summary, hint: TOKEN_HINT })
@@ -166,8 +166,9 @@ async function requireManagedFiles (memberDir: MemberDir): Promise<void> {
   const flags = await readEnvFile(memberDir.lastGoodFile) ?? []
   const pkiDir = realpathSync(memberDir.join('pki'))
   const isManaged = (path: string): boolean => path === '' || realpathSync(dirname(path)) === pkiDir
-  const [flag] = [...flags].find(([name, path]) => TLS_FILE_FLAG.test(name) && !isManaged(path)) ?? []
-  if (flag === undefined) return
+  const unmanaged = [...flags].find(([name, path]) => TLS_FILE_FLAG.test(name) && !isManaged(path))
+  if (unmanaged === undefined) return
+  const [flag] = unmanaged
   throw refuseRotation(START, {
     summary: `etcd's --${flag} is a file that Lockkeeper does not manage`, hint: 'Restart the member without that file'
   })

@@ -1,6 +1,6 @@
 /**
  * `pki/rotation.json`, a member's part in a rotation of the CAs. Each step changes several files, so this one is a
- * write-ahead record: they follow from it, and whoever finds them behind brings them up to date.
+ * write-ahead record: they follow from it, and any process that finds them outdated updates them.
  */
 import { existsSync } from 'node:fs'
 import { tryLockDirectory } from '../../lib/directory-lock.ts'

@@ -135,7 +135,7 @@ t.test('the only voter\'s finding allows for containers before it advises a chan
   t.match(collectFindings({ ...cluster, isK0s: true }, policy), [{ remediation: /^(?!.*container)/ }])
 })
 
-t.test('a voter that its own host cannot reach gets a remedy for NAT that fits whoever runs it', async t => {
+t.test('a voter that its own host cannot reach gets a remedy for NAT that fits the tool that runs it', async t => {
   const blocked = { ...following(m1, m1), ready: false, peer: 'unreachable' } as const
   const local = { ...blocked, isUnreachableLocally: true }
   const clusters = { 'alone': view([{ ...local, ready: true }]), 'among others': view([local, m2, m3]) }
