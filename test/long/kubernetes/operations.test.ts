@@ -157,7 +157,9 @@ t.test('a running release', async t => {
       t.equal(await release.waitUntilWhole(), clusterId, `after restarting ${restarted.join(', ')}`)
     }
     t.notMatch(await release.kubectl('get events'), 'ClusterSuperseded')
-    t.match(await release.kubectl('logs etcd-0'), /delete configmap etcd-claim.*delete pvc/, 'the safe remedy is first')
+    const log = await release.kubectl('logs etcd-0')
+    t.match(log, /delete configmap etcd-claim.*Two clusters are serving/, 'the safe remedy is first')
+    t.notMatch(log, 'delete pvc', 'and none deletes data')
 
     await release.kubectl('delete configmap/etcd-claim')
     t.has(await until('the claim is recreated', async () => release.readClaim()), { clusterId })
