@@ -7,6 +7,14 @@ import type { Machine } from './machines.ts'
 /** The machines for each comment that opens a block, such as `On the survivor`. */
 export type Targets = Readonly<Record<string, ReadonlyArray<Pick<Machine, 'mustRun'>>>>
 
+/** Returns a section of a page, without its subsections. */
+export function readSection (page: string, heading: string): string {
+  const text = readFileSync(join(REPO_ROOT, 'docs', page), 'utf8')
+  const section = text.split(/^#{2,} /m).find(part => part.startsWith(`${heading}\n`))
+  if (section === undefined) throw new Error(`docs/${page} has no section "${heading}"`)
+  return section
+}
+
 /**
  * Runs the blocks of a section in order. `TOKEN` stands for the output of the last `token create`.
  * @param page the name of the file
@@ -16,9 +24,7 @@ export type Targets = Readonly<Record<string, ReadonlyArray<Pick<Machine, 'mustR
 export async function followRunbook (
   page: string, heading: string, targets: Targets, values: Readonly<Record<string, string>> = {}
 ): Promise<string[]> {
-  const text = readFileSync(join(REPO_ROOT, 'docs', page), 'utf8')
-  const section = text.split(/^#{2,} /m).find(part => part.startsWith(`${heading}\n`))
-  if (section === undefined) throw new Error(`docs/${page} has no section "${heading}"`)
+  const section = readSection(page, heading)
   const outputs: string[] = []
   const replacements = new Map(Object.entries(values))
   for (const [, comment = '', commands = ''] of section.matchAll(/^ *```sh\n *# (.*)\n([^]*?)^ *```$/gm)) {

@@ -5,6 +5,7 @@ import type { ProtectionReason } from '../../../src/api/schemas.ts'
 import { decodeJoinToken, listServers } from '../../../src/tokens/join-token.ts'
 import { buildExecutable } from '../../support/executable.ts'
 import { readMachineStatus } from '../../support/machines.ts'
+import { readSection } from '../../support/runbook.ts'
 import {
   bootControllers, createToken, eventually, findCommand, INSTALL_LOCKKEEPER, installK0s, removeGuard, restartK0s,
   startK0s, UNIT_FILE, waitForKubernetes, waitForProtection, waitForReason, waitForRemedy, writeConfig
@@ -197,5 +198,7 @@ t.test('servers that were installed or restarted later report no external member
 
 t.test('doctor explains how to protect a controller again after k0s reset', async t => {
   await third.mustRun('systemctl stop k0scontroller && k0s reset')
-  t.match(await third.run('lockkeeper doctor'), { code: 1, output: /k0s reset.*install server --k0s/ })
+  const heading = 'After a manual k0s reset'
+  t.match(await third.run('lockkeeper doctor'), { code: 1, output: `"${heading}" in docs/k0s-runbooks.md` })
+  t.match(readSection('k0s-runbooks.md', heading), REMEDY)
 })
