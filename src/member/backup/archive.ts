@@ -114,7 +114,10 @@ export async function writeArchive (
   await Promise.all([
     pipeline(Readable.from(gzip(tarball), { objectMode: false }), destination, { signal }),
     pipeline(verifySnapshot(snapshot, manifest.snapshotBytes, {}), entry as unknown as Writable)
-  ])
+  ]).catch((error: unknown) => {
+    // A failure of the destination aborts the second pipeline, which can reject first.
+    throw destination.errored ?? error
+  })
 }
 
 /**

@@ -200,6 +200,17 @@ t.test('the writer fails if the snapshot or the destination does', async t => {
   await t.rejects(writeArchive(new PassThrough(), BACKUP, broken(), AbortSignal.abort()), 'canceled before it starts')
 })
 
+t.test('a destination that fails in the middle of the snapshot is reported as the cause', async t => {
+  const error = new Error('the disk is full')
+  const chunks = Array<Buffer>(100).fill(DATABASE)
+  const backup = { ...BACKUP, manifest: { ...BACKUP.manifest, snapshotBytes: chunks.length * DATABASE.length } }
+  let writes = 0
+  const destination = new Writable({
+    write (_chunk, _encoding, done) { done(++writes > 2 ? error : undefined) }
+  })
+  await t.rejects(writeArchive(destination, backup, Readable.from(chunks)), error)
+})
+
 t.test('a file stays open after its archive was rejected', async t => {
   const file = await open(join(t.testdir({ backup: DATABASE }), 'backup'))
   await t.rejects(readArchive(readFromStart(file.fd)), INVALID)
