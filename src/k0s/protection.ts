@@ -128,7 +128,8 @@ const PROBLEMS: Readonly<Record<Exclude<ProtectionReason, 'Verified'>, Protectio
     state: 'unverified',
     describe: hosts => `Lockkeeper has not confirmed that k0s on ${hosts} is still in its original cluster, with ` +
       'that cluster\'s CA.',
-    remediation: 'This is expected while k0s starts. If it persists, check that the Kubernetes API responds there.'
+    remediation: 'This is expected while k0s starts. If it persists, check that the Kubernetes API responds there, ' +
+      'and that pki/ca.crt in k0s\'s data directory is intact.'
   },
   VoterUnrecorded: {
     state: 'unverified',

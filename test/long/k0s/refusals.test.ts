@@ -6,8 +6,8 @@ import { buildExecutable } from '../../support/executable.ts'
 import { flushTree } from '../../support/machines.ts'
 import {
   bootControllers, createBackup, eventually, findCommand, INSTALL_LOCKKEEPER, installProtected, removeGuard,
-  restartK0s, startCluster, startK0s, stopK0s, UNIT_FILE, waitForKubernetes, waitForProtection, waitForRefusal,
-  waitForRemedy, writeConfig
+  restartK0s, startCluster, startK0s, stopK0s, UNIT_FILE, waitForKubernetes, waitForProtection, waitForReason,
+  waitForRefusal, waitForRemedy, writeConfig
 } from './helpers.ts'
 import type { Controller } from './helpers.ts'
 import { startOver } from './runbook.ts'
@@ -102,6 +102,18 @@ t.test('a CA that was replaced on purpose is accepted once Kubernetes has forgot
   t.match(remediation, '"A controller with another CA"')
   await controller.mustRun('k0s kubectl --namespace kube-system delete configmap extension-apiserver-authentication')
   await expectRecovery(t)
+})
+
+t.test('a controller whose CA certificate is damaged is unverified until it has an intact copy', async t => {
+  const certFile = '/var/lib/k0s/pki/ca.crt'
+  await waitForProtection(controller)
+  await controller.mustRun(`cp ${certFile} /srv/ca.crt && truncate --size 300 ${certFile}`)
+  const { findings } = await waitForReason(controller, controller, 'ClusterUnconfirmed')
+  t.match(findings.find(({ code }) => code === 'ControllerUnverified'), { remediation: 'pki/ca.crt' })
+  t.notOk(await controller.check(`openssl x509 -noout -in ${certFile}`))
+  await controller.mustRun(`cp /srv/ca.crt ${certFile} && systemctl restart k0scontroller`)
+  await expectRecovery(t)
+  t.ok(await controller.check(`openssl x509 -noout -in ${certFile}`))
 })
 
 t.test('a damaged guard holds back a controller without data, and a new copy repairs it', async t => {
