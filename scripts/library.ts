@@ -20,6 +20,8 @@ export async function bundleLibrary (): Promise<void> {
     chunkNames: 'chunks/[name]-[hash]',
     splitting: true,
     format: 'esm',
+    // Node prints the source line of an uncaught error, and in a minified file that buries the message.
+    minifyWhitespace: false,
     banner: { js: BANNER }
   })
   if (Object.keys(metafile.inputs).some(path => path.startsWith('node_modules/fastify/'))) {

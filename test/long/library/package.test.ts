@@ -13,6 +13,7 @@ import { startTlsCluster } from './fixtures.ts'
 
 const ROOT = join(import.meta.dirname, '..', '..', '..')
 const JOINS_TIMEOUT_MS = 240_000
+const MAX_ERROR_LENGTH = 3_000
 /** Without tap's loader, and without the settings that `npm run` passes on. */
 const ENV = Object.fromEntries(Object.entries(process.env)
   .filter(([name]) => !/^(NODE_OPTIONS|npm_(?!config_reg))/.test(name)))
@@ -71,10 +72,17 @@ t.test('the package', async t => {
     for (const file of loaded) {
       const code = await readFile(file, 'utf8')
       // esbuild names each CommonJS module's wrapper after its path.
-      t.notMatch(code, /node_modules\/(@grpc|etcd3|@?fastify)|from"fastify"/, file)
-      for (const [, path = ''] of code.matchAll(/(?:from|import)"(\.[^"]+)"/g)) loaded.add(join(dirname(file), path))
+      t.notMatch(code, /node_modules\/(@grpc|etcd3|@?fastify)|from "fastify"/, file)
+      for (const [, path = ''] of code.matchAll(/(?:from|import) "(\.[^"]+)"/g)) loaded.add(join(dirname(file), path))
     }
     t.ok(loaded.size > 1, 'the scan follows imports')
+  })
+
+  await t.test('an uncaught error is short enough to read', async t => {
+    const call = 'require("lockkeeper/client").requestMembership({ name: "a", peerUrl: "no URL" })'
+    const output = await evaluate(call).catch(String)
+    t.match(output, 'MembershipError')
+    t.ok(output.length < MAX_ERROR_LENGTH, `it has ${output.length} characters`)
   })
 
   await t.test('the examples compile, and four controllers join through the embedded plugin at once', async t => {
