@@ -52,8 +52,12 @@ t.test('the timeout ends a response that trickles', async t => {
 
 t.test('rejects a response in too many pieces', async t => {
   const url = await serve(t, (_, response) => {
-    for (let piece = 0; piece < MAX_RESPONSE_PIECES; piece++) response.write(' ')
-    response.end()
+    // Node 24 would join the writes of one tick into one chunk.
+    function sendPieces (count: number): void {
+      if (count === 0) response.end()
+      else response.write(' ', () => { sendPieces(count - 1) })
+    }
+    sendPieces(MAX_RESPONSE_PIECES)
   })
   await t.rejects(requestUnverified(url, { signal }), /too many pieces/)
 })
