@@ -60,7 +60,7 @@ export async function readFence (memberDir: MemberDir, member: MemberFile | unde
 
 /**
  * Kills a member's etcd, and keeps it from starting. Touches no data. Idempotent.
- * @param options.wasFenced true if the decision rests on a stored fence. If that is lifted since, none is stored.
+ * @param options.wasFenced true if the decision rests on a stored fence. If that has since been lifted, none is stored.
  * @throws Error if the fence cannot be stored. etcd is killed regardless.
  */
 export async function fenceMember (
