@@ -50,6 +50,7 @@ async function runCodeBlocks (
   const machinesByComment: Record<string, readonly Machine[]> = {
     'On the first host': [first],
     'On a host that runs etcd': [first],
+    'On a server\'s host, if the members use none of them': [first],
     'On any node': [first],
     'On the host with the backup': [first],
     'On the surviving host': [first],
