@@ -1,10 +1,10 @@
 /** Locally issued leaf certificates, which are stored on disk and reissued when needed. */
-import { createPublicKey } from 'node:crypto'
+import { createPrivateKey, createPublicKey } from 'node:crypto'
 import { hostname, networkInterfaces } from 'node:os'
-import { chainsTo } from './authority.ts'
+import { chainsTo, parseBundle } from './authority.ts'
 import { generateLeafKey, renewalCause, signCertificate } from './certificates.ts'
 import type { CertifiedKey, LeafRequest } from './certificates.ts'
-import { PkiError, readPair, writePair, writePublic } from './files.ts'
+import { PkiError, readFileIfExists, readPair, writePair, writePublic } from './files.ts'
 import type { KeyPairPaths } from './files.ts'
 
 /**
@@ -22,18 +22,33 @@ export async function ensureLeaf (
   })
   const isCurrent = existing !== undefined && renewalCause(existing, ca.cert, request) === undefined
   if (isCurrent && newKey === undefined) return existing
-  const key = newKey ?? findReusableKey(existing, ca.cert) ?? await generateLeafKey()
+  const reusableKey = await findReusableKey(files, ca.cert)
+  const key = newKey ?? reusableKey ?? await generateLeafKey()
   const issued = { cert: await signCertificate(ca, createPublicKey(key), request), key }
-  await (issued.key === existing?.key ? writePublic(files.cert, issued.cert) : writePair(files, issued))
+  await (key === reusableKey ? writePublic(files.cert, issued.cert) : writePair(files, issued))
   return issued
 }
 
 /**
- * Returns the key to keep when a certificate is renewed under the same CA. etcd rereads both files at every handshake,
- * and two files cannot be replaced atomically. Keeping the key also makes concurrent renewals safe.
+ * Returns the key on disk, unless it is unusable or its certificate is from another CA. etcd rereads both files at
+ * every handshake, and two files cannot be replaced atomically. Concurrent renewals that keep the key agree on it.
  */
-export function findReusableKey (existing: CertifiedKey | undefined, caCert: string): string | undefined {
-  return existing !== undefined && chainsTo(existing.cert, caCert) ? existing.key : undefined
+export async function findReusableKey (files: KeyPairPaths, caCert: string): Promise<string | undefined> {
+  const pair = await readPair(files).catch(() => undefined)
+  if (pair !== undefined) return chainsTo(pair.cert, caCert) ? pair.key : undefined
+  const cert = await readFileIfExists(files.cert).catch(() => undefined) ?? ''
+  const key = await readFileIfExists(files.key).catch(() => undefined) ?? ''
+  const isFromOtherCa = parseBundle(cert).length > 0 && !chainsTo(cert, caCert)
+  return !isFromOtherCa && isP256Key(key) ? key : undefined
+}
+
+/** Reports whether text is a PEM key of the type that `generateLeafKey` generates. */
+function isP256Key (key: string): boolean {
+  try {
+    return createPrivateKey(key).asymmetricKeyDetails?.namedCurve === 'prime256v1'
+  } catch {
+    return false
+  }
 }
 
 /** Returns the subject alternative names for this host: its host name, its addresses and `configured`. */

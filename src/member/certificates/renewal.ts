@@ -34,6 +34,7 @@ import { findPendingLeafKey } from '../state/rotation-file.ts'
 /** Signing is retried because a server replica may not yet have seen a member that another replica just admitted. */
 const MAX_SIGN_ATTEMPTS = 5
 const SIGN_RETRY_DELAY_MS = 1_000
+const MAX_PAIRING_ATTEMPTS = 3
 const UNKNOWN_MEMBER_HINT = 'If the servers no longer know this member, as after `etcdutl snapshot restore`, remove ' +
   'it with `lockkeeper member remove`, and rejoin it'
 
@@ -147,9 +148,9 @@ async function renewLeaf (
   // A server may override the lifetime, so only an explicit cluster setting shortens a certificate that it signed.
   const hasCaKey = caCert !== undefined && existsSync(caFiles.key)
   const expected = hasCaKey || 'cert-ttl' in settings ? request : { names: request.names }
-  const newKey = await findPendingLeafKey(memberDir, port)
+  const isRotating = await findPendingLeafKey(memberDir, port) !== undefined
   const assessed = await assessRenewal(leafFiles, caCert, primaryNames, expected)
-  const renewal = newKey === undefined || assessed?.urgency === 'required' ? assessed : ROTATION_RENEWAL
+  const renewal = isRotating && assessed?.urgency !== 'required' ? ROTATION_RENEWAL : assessed
   if (renewal === undefined) return undefined
   if (!hasCaKey && renewal.urgency !== 'required' && trigger === 'startup') return undefined
   if (!hasCaKey && renewal.urgency === 'optional' && trigger === 'periodic' && !isUrgent) return undefined
@@ -159,9 +160,13 @@ async function renewLeaf (
     const signer = hasCaKey ? await readPair(caFiles) : undefined
     const credentials = memberCredentials(member, servers)
     const maxAttempts = member.phase === 'admitted' ? MAX_SIGN_ATTEMPTS : 1
-    result = signer === undefined
-      ? await renewThroughServer(memberDir, credentials, { ...request, port, newKey }, maxAttempts)
-      : { ok: true, ...await ensureLeaf(leafFiles, signer, request, newKey) }
+    result = await issueUntilPaired(leafFiles, async () => {
+      const newKey = await findPendingLeafKey(memberDir, port)
+      const leaf = { ...request, port, newKey }
+      if (signer === undefined) return renewThroughServer(memberDir, credentials, leaf, maxAttempts)
+      await ensureLeaf(leafFiles, signer, request, newKey)
+      return { ok: true }
+    })
   } catch (error) {
     if (!(error instanceof PkiError)) throw error
     result = { ok: false, message: error.message }
@@ -170,6 +175,20 @@ async function renewLeaf (
   if (result.ok) return findOmittedNames(leafFiles.cert, primaryNames.slice(1))
   const message = `cannot renew ${leafFiles.cert} (${renewal.cause}): ${result.message}`
   return { message, isUsable: renewal.urgency !== 'required' }
+}
+
+/**
+ * Issues a certificate, and does so again if it then does not match the key on disk. Another process may have replaced
+ * the key in the meantime. Whichever process writes last sees the result, so no lock is needed.
+ */
+async function issueUntilPaired (files: KeyPairPaths, issue: () => Promise<Result>): Promise<Result> {
+  for (let attempt = 1; ; attempt++) {
+    const result = await issue()
+    if (!result.ok) return result
+    const problem = await readPair(files).then(() => undefined, errorMessage)
+    if (problem === undefined) return result
+    if (attempt === MAX_PAIRING_ATTEMPTS) return { ok: false, message: problem }
+  }
 }
 
 async function findOmittedNames (certFile: string, names: readonly string[]): Promise<RenewalFailure | undefined> {
@@ -190,9 +209,7 @@ async function renewThroughServer (
   const { cert: caFile } = memberDir.caFiles
   const leafFiles = memberDir.leafFiles(port)
   const caCert = await readFileIfExists(caFile)
-  // `assessRenewal` has already reported an unusable key pair.
-  const existing = await readPair(leafFiles).catch(() => undefined)
-  const existingKey = caCert === undefined ? undefined : findReusableKey(existing, caCert)
+  const existingKey = caCert === undefined ? undefined : await findReusableKey(leafFiles, caCert)
   const { request, key } = await createCsr(names, newKey ?? existingKey)
   const result = await requestCertificate(credentials, { request, port }, caCert, maxAttempts)
   if (!result.ok) return result

@@ -1,6 +1,6 @@
 import t from 'tap'
 import 'reflect-metadata'
-import { createPublicKey, KeyObject, webcrypto, X509Certificate } from 'node:crypto'
+import { createPublicKey, generateKeyPairSync, KeyObject, webcrypto, X509Certificate } from 'node:crypto'
 import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { BasicConstraintsExtension, X509CertificateGenerator } from '@peculiar/x509'
@@ -9,6 +9,7 @@ import { openCaFiles } from '../../../src/pki/ca-files.ts'
 import {
   createCa, issueCertificate, MEMBER_PROFILE, renewalCause, validatePeerCertificate
 } from '../../../src/pki/certificates.ts'
+import { readPair, writePair } from '../../../src/pki/files.ts'
 import { validateKeyPair } from '../../../src/pki/key-pair.ts'
 import { locateCas } from '../../../src/pki/layout.ts'
 import { ensureLeaf, localNames } from '../../../src/pki/leaf.ts'
@@ -175,6 +176,28 @@ t.test('keeps the key when it renews a certificate, unless the CA has changed', 
   t.not(renewed.cert, first.cert)
   t.equal(renewed.key, first.key)
   t.not((await ensureLeaf(files, await createCa('other-ca'), SERVER)).key, first.key)
+})
+
+t.test('keeps a usable key whose certificate is damaged, unless that is from another CA', async t => {
+  const root = t.testdir()
+  const files = { cert: join(root, 'server.crt'), key: join(root, 'server.key') }
+  const ca = await createCa('test-ca')
+  const { key } = await issueCertificate(ca, SERVER)
+  const sameCa = await issueCertificate(ca, SERVER)
+  const otherCa = await issueCertificate(await createCa('other-ca'), SERVER)
+  const otherType = generateKeyPairSync('x25519').privateKey.export({ type: 'pkcs8', format: 'pem' }).toString()
+  for (const [name, pair, isKept] of [
+    ['an empty certificate', { cert: '', key }, true],
+    ['a certificate for another key', { cert: sameCa.cert, key }, true],
+    ['a certificate from another CA', { cert: otherCa.cert, key }, false],
+    ['a key of another type', { cert: '', key: otherType }, false],
+    ['an empty key', { cert: sameCa.cert, key: '' }, false]
+  ] as const) {
+    await writePair(files, pair)
+    const issued = await ensureLeaf(files, ca, SERVER)
+    t.equal(issued.key === pair.key, isKept, name)
+    t.same(await readPair(files), issued, name)
+  }
 })
 
 t.test('local names include loopback and configured names, without duplicates or link-local addresses', async t => {

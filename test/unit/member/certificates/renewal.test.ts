@@ -1,5 +1,5 @@
-import { once } from 'node:events'
-import { mkdir, rm } from 'node:fs/promises'
+import { EventEmitter, once } from 'node:events'
+import { mkdir, rm, writeFile } from 'node:fs/promises'
 import { createServer } from 'node:https'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
@@ -8,6 +8,7 @@ import t from 'tap'
 import type { Test } from 'tap'
 import { ensureCertificates, renewCertificate } from '../../../../src/member/certificates/renewal.ts'
 import { assessAddresses } from '../../../../src/member/identity/address-probe.ts'
+import { assessAddressesLocally } from '../../../../src/member/identity/addresses.ts'
 import type { JoinEvent } from '../../../../src/member/events.ts'
 import { storeCas } from '../../../../src/member/state/certificates.ts'
 import { MemberDir } from '../../../../src/member/state/directory.ts'
@@ -15,6 +16,7 @@ import type { AdmittedMember } from '../../../../src/member/state/member-file.ts
 import { createCa, issueCertificate, signCertificate } from '../../../../src/pki/certificates.ts'
 import { parseCsr } from '../../../../src/pki/csr.ts'
 import { readPair, writePair } from '../../../../src/pki/files.ts'
+import type { KeyPairPaths } from '../../../../src/pki/files.ts'
 import { localNames } from '../../../../src/pki/leaf.ts'
 import { joinPlatform } from '../fixtures.ts'
 
@@ -23,13 +25,18 @@ const HOST = '127.0.0.1'
 const ca = await createCa('etcd-ca', new Date(Date.now() - 500 * DAY_MS))
 const profile = { commonName: HOST, names: localNames([HOST]), usages: ['server', 'client'] } as const
 
-/** Sets up a signing server and a member whose certificate is `ageDays` old. */
+/**
+ * Sets up a signing server and a member whose certificate is `ageDays` old. A listener for `signed` on `signer` gets a
+ * function that sends the response, and so delays it.
+ */
 async function setUp (t: Test, ageDays: number) {
+  const signer = new EventEmitter()
   const server = createServer(await issueCertificate(ca, profile), (request, response) => {
     void json(request).then(async body => {
       const csr = await parseCsr((body as { request: string }).request)
       const certificate = csr.ok && await signCertificate(ca, csr.publicKey, profile)
-      response.end(JSON.stringify({ certificate, ca: ca.cert }))
+      const respond = (): void => { response.end(JSON.stringify({ certificate, ca: ca.cert })) }
+      if (!signer.emit('signed', respond)) respond()
     })
   }).listen(0, HOST)
   await once(server, 'listening')
@@ -55,7 +62,7 @@ async function setUp (t: Test, ageDays: number) {
   const events: JoinEvent[] = []
   const onEvent = (event: JoinEvent): void => { events.push(event) }
   const context = { memberDir, onEvent, platform: joinPlatform(memberDir) }
-  return { server, pkiDir, files, member, events, context }
+  return { server, signer, pkiDir, files, member, events, context }
 }
 
 t.test('replaces lost certificates through the server', async t => {
@@ -94,3 +101,27 @@ t.test('reports an unreadable key as a read error, not as missing', async t => {
     message: /etcd\.key.*EISDIR/
   })
 })
+
+const LOSSES = [
+  { loss: 'an empty certificate', isKeyKept: true, cause: async ({ cert }: KeyPairPaths) => writeFile(cert, '') },
+  { loss: 'a deleted key', isKeyKept: false, cause: async ({ key }: KeyPairPaths) => rm(key) }
+]
+
+for (const { loss, isKeyKept, cause } of LOSSES) {
+  t.test(`a renewal whose response is late does not undo the repair of ${loss}`, async t => {
+    const { signer, files, member, context } = await setUp(t, 300)
+    const renew = async (): Promise<unknown> =>
+      renewCertificate(context.platform, member, 'periodic', assessAddressesLocally)
+    const before = await readPair(files)
+    const late = renew()
+    const [respond] = await once(signer, 'signed') as [() => void]
+    await cause(files)
+    t.equal(await renew(), undefined)
+    const repaired = await readPair(files)
+    t.equal(repaired?.key === before?.key, isKeyKept)
+
+    respond()
+    t.equal(await late, undefined)
+    t.equal((await readPair(files))?.key, repaired?.key)
+  })
+}
