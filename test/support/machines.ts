@@ -89,6 +89,8 @@ interface Hardware {
 
 /** The environment of commands on a machine. */
 export const COMMAND_ENV = { PATH: '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin', HOME: '/root' }
+/** Succeeds if systemd runs etcd. A start first runs `etcd --version`, which has the same name but another parent. */
+export const FIND_ETCD = 'pgrep --exact --parent 1 etcd'
 const BOOT_SCRIPT = join(import.meta.dirname, 'boot.sh')
 const DATA_MOUNT_POINT = '/var/lib'
 /** What a shell reports for SIGKILL, which a power cut sends. */

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { buildEtcdTools } from '../../support/etcd-releases.ts'
 import type { Teardown } from '../../support/etcd.ts'
-import { bootMachines, copyBinaries } from '../../support/machines.ts'
+import { bootMachines, copyBinaries, FIND_ETCD } from '../../support/machines.ts'
 import type { Machine } from '../../support/machines.ts'
 import { until } from '../../support/until.ts'
 import type { Random } from '../../soak/random.ts'
@@ -57,9 +57,6 @@ export async function installCluster ([first, ...others]: Trio, initOptions = ''
   await ledger.audit(first)
   return ledger
 }
-
-/** Succeeds if systemd runs etcd. A start first runs `etcd --version`, which has the same name but another parent. */
-export const FIND_ETCD = 'pgrep --exact --parent 1 etcd'
 
 /** Waits until every service has started or failed. An etcd that runs may still be waiting for its peers. */
 export async function waitForServices (machine: Machine): Promise<void> {

@@ -1,6 +1,7 @@
 /** Checks that after an interrupted command, `doctor` either passes or names a command that helps. */
+import { FIND_ETCD } from '../../support/machines.ts'
 import { until } from '../../support/until.ts'
-import { FIND_ETCD, waitForServices } from './cluster.ts'
+import { waitForServices } from './cluster.ts'
 import type { Job } from './cuts.ts'
 
 /** The commands in a finding that repair this host. Others only inspect it, or give a member up for lost. */

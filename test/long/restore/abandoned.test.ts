@@ -2,13 +2,10 @@
 import t from 'tap'
 import type { Test } from 'tap'
 import { buildExecutable } from '../../support/executable.ts'
-import { waitForVoters } from '../../support/machines.ts'
+import { FIND_ETCD, waitForVoters } from '../../support/machines.ts'
 import type { Machine } from '../../support/machines.ts'
 import { until } from '../../support/until.ts'
 import { bootCluster, createToken, killAtStep, readKey, waitUntilFenced, writeKey } from './helpers.ts'
-
-const RESTORE = 'lockkeeper restore --yes backup.tgz'
-const FIND_ETCD = 'pgrep --exact --parent 1 etcd'
 
 buildExecutable()
 
@@ -17,25 +14,20 @@ t.test('a forced restore that has fenced the old members can be abandoned', asyn
 
   /** Leaves the old cluster fenced, with a write that the backup lacks. */
   async function interruptRestore (step: string): Promise<void> {
+    await writeKey(first, 'k', 'saved')
     await first.mustRun('lockkeeper backup backup.tgz')
     await writeKey(first, 'k', `'${step}'`)
-    await killAtStep(first, `${RESTORE} --force`, step)
+    await killAtStep(first, 'lockkeeper restore --yes --force backup.tgz', step)
     await first.mustRun('test -e /var/lib/etcd/restore.json')
     await Promise.all(others.map(waitUntilFenced))
   }
 
   /** Follows "If the restore does not finish" in docs/backup.md. */
-  async function keepOldCluster (t: Test, unfenceOptions: string): Promise<void> {
+  async function keepOldCluster (unfenceOptions: string): Promise<void> {
     for (const machine of others) await machine.mustRun(`lockkeeper member unfence --yes ${unfenceOptions}`)
     const token = await until('the old cluster serves', async () => createToken(others[0]))
     await first.mustRun('systemctl disable --now etcd && sync -f /etc')
-    const rejoin = `./lockkeeper install member --rejoin ${token}`
-    const { code, output } = await first.run(rejoin)
-    if (code !== 0) {
-      t.match(output, 'a restore was interrupted')
-      t.match(await first.run(RESTORE), { code: 3 }, 'the rerun yields')
-      await first.mustRun(rejoin)
-    }
+    await first.mustRun(`./lockkeeper install member --rejoin ${token}`)
     await waitForVoters(first, 3)
   }
 
@@ -49,15 +41,15 @@ t.test('a forced restore that has fenced the old members can be abandoned', asyn
     const step = 'set up the services'
     await interruptRestore(step)
     t.notOk(await first.check(FIND_ETCD), 'no cluster serves')
-    await keepOldCluster(t, '--assume-lost')
+    await keepOldCluster('--assume-lost')
     for (const machine of [first, ...others]) await checkMember(t, machine, step)
   })
 
   await t.test('while the restored member serves', async t => {
     const step = 'confirm that no other cluster has quorum'
     await interruptRestore(step)
-    t.equal(await readKey(first), 'set up the services', 'it has the data of the backup')
-    await keepOldCluster(t, '')
+    t.equal(await readKey(first), 'saved', 'it has the data of the backup')
+    await keepOldCluster('')
     for (const machine of [first, ...others]) await checkMember(t, machine, step)
   })
 })
