@@ -277,7 +277,9 @@ function describeRival ({ clusterId, url }: Rival): string {
   return `${clusterId === undefined ? 'another cluster' : `cluster ${clusterId}`} is serving at ${url}`
 }
 
-async function markFinished ({ memberDir }: RestoreHost, { checkpoint }: Transaction): Promise<void> {
+async function markFinished ({ memberDir, removeLeftovers }: RestoreHost, { checkpoint }: Transaction): Promise<void> {
+  // Once the record is gone, a rerun refuses to restore, and so removes nothing.
+  await removeLeftovers?.()
   await asMemberOwner(memberDir, async () => removeRestoreRecord(memberDir))
   checkpoint('The restored cluster was kept; do not repeat the restore')
 }

@@ -36,6 +36,8 @@ export interface RestoreHost extends Platform {
   planStop: () => Promise<Step[]>
   /** Runs the restored member, whose files are in place, and waits until it serves. */
   start: (record: RestoreRecord, transaction: Transaction) => Promise<StartedMember>
+  /** Removes the files that this and earlier runs have kept for a rollback. Never rejects. */
+  removeLeftovers?: () => Promise<void>
 }
 
 /** The parts that are the same on every host, whatever runs its member. */

@@ -15,6 +15,7 @@ import type { ServerRequest } from './server.ts'
 import { ensureDataDir, ensurePrivate, requireSafeFromPurge, resolveDataDir } from './steps/data-dir.ts'
 import { planEtcdBinary, planEtcdutl } from './steps/etcd-binary.ts'
 import { ensureAbsent } from './steps/files.ts'
+import { removeLeftovers } from './steps/leftovers.ts'
 import { planProgram } from './steps/program.ts'
 import { ensureStopped } from './steps/service.ts'
 import { runAsServiceUser } from './steps/subcommand.ts'
@@ -77,6 +78,7 @@ export async function openSystemdHost (member: MemberRequest & { server: ServerR
       await durable.flushFileSystems(install.inputs ?? [], transaction.signal)
       await runSteps(install.steps, transaction)
       return install
-    }
+    },
+    removeLeftovers
   }
 }

@@ -25,6 +25,13 @@ export async function planLeftoverRemoval (directories: readonly string[]): Prom
   }))
 }
 
+/** Removes the leftovers now, including this command's own rollback copies. One that remains is not a failure. */
+export async function removeLeftovers (): Promise<void> {
+  const directories = await listInstallerDirs().catch(() => [])
+  const paths = (await Promise.all(directories.map(listLeftovers))).flat()
+  await Promise.allSettled(paths.map(async path => durable.removeTree(path)))
+}
+
 async function listLeftovers (directory: string): Promise<string[]> {
   if (await isReadOnly(directory)) return []
   const names = (await listNames(directory)).filter(name => durable.isTempFile(name) || isRollbackCopy(name))
