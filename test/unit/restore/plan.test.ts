@@ -75,6 +75,7 @@ class Site {
   staged: RestoreSpec | undefined
   onStart = async (): Promise<unknown> => undefined
   onBackup = async (): Promise<unknown> => undefined
+  removeLeftovers = async (): Promise<void> => undefined
   readonly memberDir: MemberDir
 
   constructor (path: string) {
@@ -109,7 +110,8 @@ class Site {
       isStopped: async () => false,
       planTools: async () => ({ steps: [], etcd: {}, stage }),
       planStop: async () => [applyStep('stop', async () => { actions.push('stop') })],
-      start
+      start,
+      removeLeftovers: this.removeLeftovers
     } as unknown as RestoreHost
     const defaults = { newCa: false, pkiDir: undefined, isDrill: false, isForced: false, onSilence: 'refuse' } as const
     return planner!.planRestore({ ...defaults, file: 'backup', keptTokenIds: [], host, ...request }, CONTEXT)
@@ -191,6 +193,18 @@ t.test('a rerun after a power failure during the final backup resumes the restor
   await site.restore({ isForced: true })
   t.match(rerun?.preview?.[0], /^Finish the interrupted restore/)
 })
+
+for (const [name, isDrill] of [['a restore', false], ['a drill', true]] as const) {
+  t.test(`${name} removes its rollback copies while a rerun would still resume it`, async t => {
+    await createSite(t)
+    site.hasMember = !isDrill
+    const records: unknown[] = []
+    site.removeLeftovers = async () => { records.push(await readRestoreRecord(site.memberDir)) }
+    await site.restore({ isDrill })
+    t.match(records, [{ clusterId: 'b' }])
+    t.equal(await readRestoreRecord(site.memberDir), undefined)
+  })
+}
 
 t.test('a serving cluster refuses a restore at preflight', async t => {
   await createSite(t, SERVING)
