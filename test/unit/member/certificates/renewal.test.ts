@@ -125,3 +125,35 @@ for (const { loss, isKeyKept, cause } of LOSSES) {
     t.equal((await readPair(files))?.key, repaired?.key)
   })
 }
+
+t.test('a late renewal that cannot pair its certificate reports that, and the next one repairs it', async t => {
+  const { server, signer, files, member, context } = await setUp(t, 300)
+  const renew = async (): Promise<unknown> =>
+    renewCertificate(context.platform, member, 'periodic', assessAddressesLocally)
+  const { port } = server.address() as AddressInfo
+  const late = renew()
+  const [respond] = await once(signer, 'signed') as [() => void]
+  await rm(files.key)
+  await renew()
+  const repaired = await readPair(files)
+
+  server.close()
+  respond()
+  t.match(await late, { message: /cannot renew .*etcd\.crt.*ECONNREFUSED/ })
+
+  await once(server.listen(port, HOST), 'listening')
+  t.equal(await renew(), undefined)
+  t.equal((await readPair(files))?.key, repaired?.key)
+})
+
+t.test('a renewal gives up if the key is replaced during every attempt', async t => {
+  const { signer, files, member, context } = await setUp(t, 300)
+  let attempts = 0
+  signer.on('signed', (respond: () => void) => {
+    attempts++
+    void issueCertificate(ca, profile).then(async pair => writePair(files, pair)).then(respond)
+  })
+  const failure = await renewCertificate(context.platform, member, 'periodic', assessAddressesLocally)
+  t.match(failure, { message: /cannot renew .*etcd\.crt.*match/ })
+  t.equal(attempts, 3)
+})
