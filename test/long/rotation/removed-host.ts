@@ -6,9 +6,12 @@ import { createCsr } from '../../../src/pki/certificates.ts'
 import { generateMemberSecret } from '../../../src/tokens/member-secret.ts'
 import { hashSecret } from '../../../src/tokens/token.ts'
 import type { Machine } from '../../support/machines.ts'
+import { FatalError, until } from '../../support/until.ts'
 
 /** Where the host keeps a copy of its member's keys. */
 const PKI = '/root/pki'
+/** curl's exit codes for a connection that was refused, or closed during the handshake or before the response. */
+const CONNECTION_ERRORS = new Set([7, 35, 52, 55, 56])
 
 export const ALL_ACCESS = [
   'member certificate', 'client certificate', 'peer port', 'CA keys', 'admin token', 'viewer token', 'member secret',
@@ -82,12 +85,9 @@ export class RemovedHost {
   async listAccess (member: Machine): Promise<Access[]> {
     const host = this.#host
     const succeeds = async (command: string): Promise<boolean> => (await host.run(command)).code === 0
-    const request = async (path: string, bearer = '', body?: object): Promise<string> => host.mustRun(`
-      curl --silent --show-error --insecure --max-time 30 --retry 20 --retry-delay 1 --retry-connrefused \
-        --output /dev/null https://${member.address}:9443/livez
-      curl --silent --insecure --max-time 30 --write-out ' HTTP %{http_code}' \
-        --header 'Authorization: Bearer ${bearer}' ${body === undefined ? '' : `--json '${JSON.stringify(body)}'`} \
-        https://${member.address}:9443/v1beta1${path}`)
+    const request = async (path: string, bearer = '', body?: object): Promise<string> => this.#curl(
+      `--header 'Authorization: Bearer ${bearer}' ${body === undefined ? '' : `--json '${JSON.stringify(body)}'`} \
+      https://${member.address}:9443/v1beta1${path}`)
     const isGranted = async (...args: Parameters<typeof request>): Promise<boolean> =>
       / HTTP 20\d$/.test(await request(...args))
     const { memberId, clusterId, peerUrl } = this.#victim
@@ -111,6 +111,17 @@ export class RemovedHost {
     const worked: Access[] = []
     for (const access of ALL_ACCESS) if (await attempts[access]()) worked.push(access)
     return worked
+  }
+
+  /** Returns the body and the status of a response. Waits for a server that restarts after a step of the rotation. */
+  async #curl (args: string): Promise<string> {
+    return until('the server responds', async () => {
+      const { code, output } = await this.#host.run(
+        `curl --silent --show-error --insecure --max-time 30 --write-out ' HTTP %{http_code}' ${args}`)
+      if (code === 0) return output
+      const message = `curl exited with ${code}: ${output}`
+      throw CONNECTION_ERRORS.has(code) ? new Error(message) : new FatalError(message)
+    })
   }
 
   #etcdctl ({ address }: Machine, pair = `${PKI}/etcd`): string {
