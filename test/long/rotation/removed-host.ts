@@ -10,8 +10,8 @@ import { FatalError, until } from '../../support/until.ts'
 
 /** Where the host keeps a copy of its member's keys. */
 const PKI = '/root/pki'
-/** curl's exit codes for a connection that was refused, or closed during the handshake or before the response. */
-const CONNECTION_ERRORS = new Set([7, 35, 52, 55, 56])
+/** curl's exit codes for a failed connection or handshake. The request was not sent, so a retry hides no grant. */
+const CONNECTION_ERRORS = new Set([7, 35])
 
 export const ALL_ACCESS = [
   'member certificate', 'client certificate', 'peer port', 'CA keys', 'admin token', 'viewer token', 'member secret',
