@@ -14,7 +14,6 @@ import type { Settings } from '../src/config/settings.ts'
 import { hexId, memberId, memberIdFromHex } from '../src/lib/etcd.ts'
 import { urlHost } from '../src/lib/net.ts'
 import { listReasons } from '../src/lib/reasons.ts'
-import type { ClusterCa } from '../src/pki/ca-files.ts'
 import type { CertifiedKey } from '../src/pki/certificates.ts'
 import { confirmCaller, isEntitledToCaKeys, recordKeyDelivery, requireToken } from '../src/plugins/auth.ts'
 import { createDisconnectSignal } from '../src/plugins/hold.ts'
@@ -23,6 +22,7 @@ import { limitOutboundProbes } from '../src/plugins/rate-limit.ts'
 import type { Services } from '../src/plugins/services.ts'
 import type { TokenInfo } from '../src/tokens/store.ts'
 import { hashSecret } from '../src/tokens/token.ts'
+import type { ClusterCa } from '../src/trust/ca-files.ts'
 
 const JOIN_REASONS = [
   'BadRequest', 'BadPeerAddress', 'WrongNode', 'TokenExhausted', 'AlreadyMember', 'PeerURLInUse', 'NameInUse',

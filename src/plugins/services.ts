@@ -7,12 +7,12 @@ import type { Settings } from '../config/settings.ts'
 import type { SettingsCompleter } from '../etcd/local/shared-flags.ts'
 import type { AccessReader } from '../etcd/probe/access.ts'
 import type { Store } from '../lib/etcd.ts'
-import type { CaFiles } from '../pki/ca-files.ts'
 import type { CertifiedKey } from '../pki/certificates.ts'
 import type { IssuerCheck } from '../status/issuer.ts'
 import type { Metrics, MetricsRecorder } from '../status/metrics.ts'
 import type { ProtectionReport } from '../status/report.ts'
 import type { Authentication, TokenStore } from '../tokens/store.ts'
+import type { CaFiles } from '../trust/ca-files.ts'
 
 export interface ClusterService {
   /** True if Lockkeeper bootstrapped the cluster. */

@@ -1,8 +1,8 @@
-import { createClusterPki } from '../../src/member/certificates/cluster-pki.ts'
-import type { ClusterPki } from '../../src/member/certificates/cluster-pki.ts'
-import { writeClusterCa } from '../../src/pki/ca-files.ts'
 import { readPair, writePair } from '../../src/pki/files.ts'
-import { etcdCaFiles } from '../../src/pki/layout.ts'
+import { writeClusterCa } from '../../src/trust/ca-files.ts'
+import { etcdCaFiles } from '../../src/trust/layout.ts'
+import { createClusterPki } from '../../src/trust/pki-dir.ts'
+import type { ClusterPki } from '../../src/trust/pki-dir.ts'
 
 /** Creates a PKI directory in k0s's layout, or loads it if it already exists. */
 export async function ensurePkiDir (pkiDir: string): Promise<ClusterPki> {

@@ -7,9 +7,9 @@ const ROOT = join(import.meta.dirname, '..', '..')
 
 /** The join API. Each layer may import only from itself and from those before it. */
 const CORE_LAYERS = [
-  'src/lib/', 'src/pki/', 'src/admission/', 'src/config/', 'src/etcd/', 'src/tokens/', 'src/api/', 'src/status/',
-  'src/plugins/', 'routes/', 'src/join-api.ts', 'src/app.ts', 'src/server/', 'src/embedded/', 'src/fastify.ts',
-  'src/k0s/', 'src/core.ts'
+  'src/lib/', 'src/pki/', 'src/trust/', 'src/admission/', 'src/config/', 'src/etcd/', 'src/tokens/', 'src/api/',
+  'src/status/', 'src/plugins/', 'routes/', 'src/join-api.ts', 'src/app.ts', 'src/server/', 'src/embedded/',
+  'src/fastify.ts', 'src/k0s/', 'src/core.ts'
 ]
 /** The parts of `member/`, in the same sense. */
 const MEMBER_LAYERS = [

@@ -19,7 +19,7 @@ import type { JoinToken } from '../../tokens/join-token.ts'
 import { createTokenRecord, TOKEN_RECORD } from '../../tokens/record.ts'
 import type { TokenSpec } from '../../tokens/store.ts'
 import { formatToken, generateToken } from '../../tokens/token.ts'
-import { ensureClusterCas } from '../certificates/cluster-pki.ts'
+import { ensureClusterCas } from '../../trust/pki-dir.ts'
 import type { BootstrapWindow } from '../election/rules.ts'
 
 const LOCK_POLLING = { intervalMs: 100, timeoutMs: 30_000 }

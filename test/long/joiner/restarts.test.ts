@@ -10,7 +10,7 @@ import { serverMemberDir } from '../../../src/member/state/discovery.ts'
 import { readMemberFile, writeMemberFile } from '../../../src/member/state/member-file.ts'
 import { reissueCa } from '../../../src/pki/certificates.ts'
 import { readPair } from '../../../src/pki/files.ts'
-import { clusterCaFiles } from '../../../src/pki/layout.ts'
+import { clusterCaFiles } from '../../../src/trust/layout.ts'
 import { findTestEtcd } from '../../support/etcd.ts'
 import {
   asJoiner, createJoinToken, lockkeeper, readStatus, startCommand, startJoiner, startServer, startVoter,

@@ -1,13 +1,13 @@
 import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
-import { createClusterPki } from '../../../../src/member/certificates/cluster-pki.ts'
 import { decideStoredCas, findMemberCas, replaceCas, storeCas } from '../../../../src/member/state/certificates.ts'
 import type { CaDecision, CaFacts } from '../../../../src/member/state/certificates.ts'
 import { MemberDir } from '../../../../src/member/state/directory.ts'
 import { createCa } from '../../../../src/pki/certificates.ts'
 import { readPair } from '../../../../src/pki/files.ts'
-import { loadMemberPki } from '../../../../src/pki/server-pki.ts'
+import { createClusterPki } from '../../../../src/trust/pki-dir.ts'
+import { loadMemberPki } from '../../../../src/trust/server-pki.ts'
 import { listCrashStates } from '../../../support/flushes.ts'
 
 const SAME_ID = { hasSameClusterId: true }

@@ -1,7 +1,7 @@
 /** The CA files that are sent to joiners. They are reread for each request, since they may be rotated at any time. */
 import { LockkeeperError } from '../lib/errors.ts'
-import type { CertifiedKey } from './certificates.ts'
-import { PkiError, readFileIfExists, readPair, writePair, writePublic, writeSecret } from './files.ts'
+import type { CertifiedKey } from '../pki/certificates.ts'
+import { PkiError, readFileIfExists, readPair, writePair, writePublic, writeSecret } from '../pki/files.ts'
 import { clusterCaFiles, serviceAccountFiles } from './layout.ts'
 import type { CaLocations } from './layout.ts'
 

@@ -3,7 +3,7 @@ import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { mock } from 'node:test'
 import t from 'tap'
-import { openCaFiles } from '../../../src/pki/ca-files.ts'
+import { openCaFiles } from '../../../src/trust/ca-files.ts'
 
 t.test('a read of the CA files that stalls is a retryable error', async t => {
   const directory = t.testdir({ 'ca.key': '' })

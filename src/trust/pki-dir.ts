@@ -3,17 +3,15 @@ import { createPrivateKey, createPublicKey, generateKeyPair } from 'node:crypto'
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
-import { validateCa } from '../../pki/authority.ts'
-import type { Usage } from '../../pki/authority.ts'
-import type { ClusterCa } from '../../pki/ca-files.ts'
-import { createCa, MEMBER_PROFILE } from '../../pki/certificates.ts'
-import type { CertifiedKey } from '../../pki/certificates.ts'
-import { findCaBundle, findPair } from '../../pki/discovery.ts'
-import { PkiError, readFileIfExists, readPair } from '../../pki/files.ts'
-import type { KeyPairPaths } from '../../pki/files.ts'
-import {
-  clusterCaFiles, ensureCa, etcdCaFiles, finishCreatingCa, locateCas, serviceAccountFiles
-} from '../../pki/layout.ts'
+import { validateCa } from '../pki/authority.ts'
+import type { Usage } from '../pki/authority.ts'
+import { createCa, MEMBER_PROFILE } from '../pki/certificates.ts'
+import type { CertifiedKey } from '../pki/certificates.ts'
+import { findCaBundle, findPair } from '../pki/discovery.ts'
+import { PkiError, readFileIfExists, readPair } from '../pki/files.ts'
+import type { KeyPairPaths } from '../pki/files.ts'
+import type { ClusterCa } from './ca-files.ts'
+import { clusterCaFiles, ensureCa, etcdCaFiles, finishCreatingCa, locateCas, serviceAccountFiles } from './layout.ts'
 
 export interface ClusterPki {
   /** Issues member and client certificates. */

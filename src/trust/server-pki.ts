@@ -4,12 +4,12 @@
  */
 import { join } from 'node:path'
 import { LockkeeperError } from '../lib/errors.ts'
-import { isSameCa } from './authority.ts'
+import { isSameCa } from '../pki/authority.ts'
+import type { CertifiedKey } from '../pki/certificates.ts'
+import { PkiError, readPair } from '../pki/files.ts'
+import type { KeyPairPaths } from '../pki/files.ts'
 import { openCaFiles } from './ca-files.ts'
 import type { CaFiles } from './ca-files.ts'
-import type { CertifiedKey } from './certificates.ts'
-import { PkiError, readPair } from './files.ts'
-import type { KeyPairPaths } from './files.ts'
 import { clusterCaFiles, ensureCa, etcdCaFiles, locateCas } from './layout.ts'
 import type { CaLocations } from './layout.ts'
 

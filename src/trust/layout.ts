@@ -7,12 +7,12 @@ import { stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import * as durable from '../lib/durable.ts'
 import { errorMessage, hasErrorCode, UsageError } from '../lib/errors.ts'
-import { chainsTo } from './authority.ts'
-import { createCa } from './certificates.ts'
-import type { CertifiedKey } from './certificates.ts'
-import { findPair, pairPaths } from './discovery.ts'
-import { PkiError, readFileIfExists, readPair, writePublic, writeSecret } from './files.ts'
-import type { KeyPairPaths } from './files.ts'
+import { chainsTo } from '../pki/authority.ts'
+import { createCa } from '../pki/certificates.ts'
+import type { CertifiedKey } from '../pki/certificates.ts'
+import { findPair, pairPaths } from '../pki/discovery.ts'
+import { PkiError, readFileIfExists, readPair, writePublic, writeSecret } from '../pki/files.ts'
+import type { KeyPairPaths } from '../pki/files.ts'
 
 /** Returns the paths of the cluster CA. */
 export function clusterCaFiles (pkiDir: string): KeyPairPaths {
