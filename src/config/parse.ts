@@ -50,6 +50,11 @@ export function listOf<T> (parseItem: OptionParser<T>): OptionParser<readonly T[
   }
 }
 
+/** Parses a cluster ID, as etcd prints it. */
+export function hexClusterId (text: string): string {
+  return /^[0-9a-f]{1,16}$/i.test(text) ? text.toLowerCase() : rejectValue('Expected a cluster ID in hexadecimal.')
+}
+
 /** Returns a parser that converts a duration to milliseconds. Both bounds are inclusive. */
 export function duration (minMs: number, maxMs: number): OptionParser<number> {
   return text => {

@@ -2,7 +2,7 @@
 import type { Command } from 'commander'
 import { clusterOptions, memberOptions } from '../../config/options.ts'
 import type { ClusterFlags, JoinFlags } from '../../config/options.ts'
-import { hostName, listOf, path, rejectValue } from '../../config/parse.ts'
+import { hexClusterId, hostName, listOf, path } from '../../config/parse.ts'
 import { findOtherClusters, readClusterFences } from '../../doctor/recovery.ts'
 import { createEtcdHttpClient } from '../../etcd/probe/http-client.ts'
 import { LockkeeperError, RefusedError, UsageError } from '../../lib/errors.ts'
@@ -76,16 +76,12 @@ export function fenceCommand (): Command {
     .description('Run this on a node of the cluster that you keep. Stops the members of the other cluster, even if ' +
       'they are serving, and keeps them from starting. Their data is not changed. Succeeds, and clears the alert, ' +
       'only once the members that were not seen to stop are too few for a quorum. `lockkeeper doctor` shows both IDs.')
-    .argument('<cluster-id>', 'the ID of the cluster to stop', parseClusterId)
+    .argument('<cluster-id>', 'the ID of the cluster to stop', hexClusterId)
   withOptions(addStopOptions(command), clusterOptions())
   return command.action(async (clusterId: string, flags: StopFlags & ClusterFlags) => {
     const options = await readStopOptions(flags)
     await withCluster(await resolveTarget(flags), async cluster => fence(cluster, clusterId, options))
   })
-}
-
-function parseClusterId (text: string): string {
-  return /^[0-9a-f]{1,16}$/i.test(text) ? text.toLowerCase() : rejectValue('Expected a cluster ID in hexadecimal.')
 }
 
 /** The member on this host, whose cluster the operator keeps. */
