@@ -31,6 +31,7 @@ export const ERROR_CODES = {
   ClockSkew: 'This host\'s clock differs from the server\'s',
   ClusterHasQuorum: 'The cluster to be replaced is working',
   ClusterIdMismatch: 'The local etcd is in another cluster',
+  ClusterNotNamed: 'A forced restore would stop a cluster of which this host is not a member',
   ClusterSuperseded: 'The member is fenced',
   ClusterUnconfirmed: 'In a join or an install, this host\'s cluster may be the wrong one',
   ConfirmationRequired: 'The command needs a terminal or `--yes`',

@@ -70,8 +70,8 @@ export interface RestoreChoices {
   readonly hasNewCa: boolean
   readonly isDrill: boolean
   readonly isForced: boolean
-  /** True if the old members are stopped even if they are serving. */
-  readonly stopsServing: boolean
+  /** Reports whether the members of a cluster are stopped even if they are serving. */
+  readonly stopsServing: (clusterId: string) => boolean
 }
 
 type DescribedFacts = RestoreFacts & {
@@ -146,7 +146,8 @@ function describeCopy ({ source: { copyReason, cas } }: DescribedFacts, { hasNew
 
 function describeFencing ({ source, clusters }: DescribedFacts, { isDrill, stopsServing }: RestoreChoices): string[] {
   if (isDrill) return ['Do not fence the original cluster. Keep its clients away from this one.']
-  const lines = clusters.map(cluster => describeTarget(cluster, stopsServing, canFence(cluster, clusters)))
+  const lines =
+    clusters.map(cluster => describeTarget(cluster, stopsServing(cluster.clusterId), canFence(cluster, clusters)))
   if (source.copyReason !== undefined) return lines
   if (source.format !== 'local') lines.push(`${describeMemberList(source)}.`)
   if (source.clusterId === undefined) {

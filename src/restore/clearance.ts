@@ -55,12 +55,12 @@ export function clearDrill ({ source, local }: RestoreSubject): Clearance {
  * @throws RefusedError if the restore may not proceed
  */
 export async function checkOldClusters (
-  { isForced, onSilence }: RestoreRequest, known: readonly KnownCluster[], subject: RestoreSubject,
+  { isForced, namedIds, onSilence }: RestoreRequest, known: readonly KnownCluster[], subject: RestoreSubject,
   { onEvent }: PlanContext
 ): Promise<Clearance> {
   onEvent({ kind: 'step', phase: 'preflight', message: 'check whether the old cluster is running' })
   const facts = await gatherFacts(known, subject)
-  const consent = { isForced, assumedLost: onSilence === 'refuse' ? [] : 'all' } as const
+  const consent = { isForced, namedIds, assumedLost: onSilence === 'refuse' ? [] : 'all' } as const
   const { overridden, silentUrls } = requireProceed(facts, consent)
   for (const blocker of overridden) onEvent({ kind: 'warning', ...blocker })
   if (silentUrls.length > 0) {
@@ -69,7 +69,7 @@ export async function checkOldClusters (
 
   const isPrompted = onSilence === 'prompt'
   // The answer covers only the members that the prompt names.
-  const confirmedConsent = isPrompted ? { isForced, assumedLost: silentUrls } : consent
+  const confirmedConsent = isPrompted ? { ...consent, assumedLost: silentUrls } : consent
   const recheck = verifyStep('check again that no other cluster has quorum', async () => {
     const localRevision = await readLocalRevision(facts, subject)
     requireProceed({ ...await gatherFacts(facts.clusters, subject), localRevision }, confirmedConsent)

@@ -21,15 +21,16 @@ const PREVIOUS_STATE = 'previous'
 
 /**
  * Commits to the staged restore. The member must be stopped. Call {@link completeRestore} next.
+ * @param foreignIds is added to the record, because a rerun cannot recompute it once the member has been replaced
  * @throws Error if nothing is staged, or the disk is full. The member is then unchanged.
  */
-export async function commitRestore (memberDir: MemberDir): Promise<void> {
+export async function commitRestore (memberDir: MemberDir, foreignIds: readonly string[]): Promise<void> {
   const stagingDir = memberDir.restoreStagingDir()
   const record = await readRestoreRecord(stagingDir)
   if (record === undefined) throw new Error(`${stagingDir.path} does not contain a restored member`)
   await copyState(memberDir.path, stagingDir.join(PREVIOUS_STATE))
   await discardLastGood(memberDir)
-  await writeRestoreRecord(memberDir, record)
+  await writeRestoreRecord(memberDir, { ...record, foreignIds })
 }
 
 /**

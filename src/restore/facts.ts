@@ -51,6 +51,7 @@ export async function gatherFacts (
     original: await probeOriginal(local?.member.original?.url),
     arbiter: assess({ clusters, ownUrls }),
     isSpare: !await host.hasMember(),
+    hasLeft: local?.member.phase === 'left',
     rejoinRemedy: host.remedies.replace(local?.member.memberId)
   }
 }
@@ -92,5 +93,6 @@ export function requireProceed (
 ): Extract<RestoreDecision, { kind: 'proceed' }> {
   const decision = decideRestore(facts, consent)
   if (decision.kind === 'proceed') return decision
-  throw new RefusedError(`refusing to restore: ${decision.message}`, { code: decision.code })
+  const { code, message, evidence, hint, runbook } = decision
+  throw new RefusedError(`refusing to restore: ${message}`, { code, evidence, hint, runbook })
 }

@@ -20,7 +20,7 @@ import { asMemberOwner } from '../member/state/member-file.ts'
 import type { Contender } from './arbiter.ts'
 import { completeRestore } from './commit.ts'
 import type { RestoreHost, StartedMember } from './host.ts'
-import { fenceOldMembers, surveyOthers, warnOfUnfenced } from './old-members.ts'
+import { fenceOldMembers, listForcedIds, surveyOthers, warnOfUnfenced } from './old-members.ts'
 import type { FinishOptions, Restored } from './old-members.ts'
 import { decideFinish, findRivals } from './rules.ts'
 import type { FinishDecision, Rival, Survey } from './rules.ts'
@@ -100,9 +100,11 @@ class FinishSteps {
   }
 
   toContender (): Contender {
-    const { isDrill, isForced, isResumed } = this.#options
+    const { isDrill, isForced, protectedIds, isResumed } = this.#options
+    const mayYield = !isForced || protectedIds.length > 0
+    const mustYieldTo = ({ clusterId }: Rival): boolean => !isForced || protectedIds.some(id => id === clusterId)
     return {
-      mayBeOutdated: isResumed && !isForced && !isDrill,
+      mayBeOutdated: isResumed && mayYield && !isDrill,
       getRecord: () => this.#getRestored().record,
       signNotices: atMs => {
         const { record, successor } = this.#getRestored()
@@ -111,7 +113,7 @@ class FinishSteps {
       onChosen: chosenAtMs => { this.#restored = { ...this.#getRestored(), chosenAtMs } },
       yieldToRivals: async transaction => {
         const restored = this.#getRestored()
-        const [rival] = findRivals(await surveyOthers(restored), restored.record.clusterId, false)
+        const rival = findRivals(await surveyOthers(restored), restored.record.clusterId, false).find(mustYieldTo)
         if (rival !== undefined) await yieldTo(rival, restored, transaction)
       }
     }
@@ -231,8 +233,8 @@ function assessSurvey (restored: Restored, survey: Survey, waitedMs: number): Fi
     rivals: findRivals(survey, record.clusterId, isForced),
     ownPeerUrl: local.member.peerUrl,
     fencedIds: record.targets.map(({ clusterId }) => clusterId),
+    forcedIds: listForcedIds(restored),
     waitedMs,
-    isForced,
     hasNewCa,
     isChosen: host.arbiter.isBinding
   })

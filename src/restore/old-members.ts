@@ -21,6 +21,8 @@ export interface FinishOptions {
   readonly host: RestoreHost
   readonly isDrill: boolean
   readonly isForced: boolean
+  /** The clusters to which --force does not apply. */
+  readonly protectedIds: readonly string[]
   readonly hasNewCa: boolean
   readonly isResumed: boolean
   /** The clusters that the restore supersedes. */
@@ -39,14 +41,24 @@ export interface Restored extends FinishOptions {
   readonly chosenAtMs?: number
 }
 
+/** Lists the superseded clusters to which --force applies. */
+export function listForcedIds ({ record, isForced, protectedIds }: Restored): string[] {
+  if (!isForced) return []
+  return record.targets.map(({ clusterId }) => clusterId).filter(clusterId => !protectedIds.includes(clusterId))
+}
+
 /** Contacts the old members' servers once, and returns the hosts that confirmed that their member is stopped. */
 export async function fenceOldMembers (restored: Restored): Promise<string[]> {
-  const { host: { memberDir }, record, local, successor, isForced, chosenAtMs } = restored
-  const { kind, atMs } = chooseDelivery({ isForced, chosenAtMs, stagedAtMs: record.issuedAtMs, nowMs: Date.now() })
-  const fences = record.targets.map(target => ({ target, signed: supersede(target, successor, atMs) }))
+  const { host: { memberDir }, record, local, successor, chosenAtMs } = restored
+  const forcedIds = listForcedIds(restored)
+  const times = { chosenAtMs, stagedAtMs: record.issuedAtMs, nowMs: Date.now() }
+  const fences = record.targets.map(target => {
+    const { kind, atMs } = chooseDelivery({ ...times, isForced: forcedIds.includes(target.clusterId) })
+    return { target, signed: supersede(target, successor, atMs), deliver: kind === 'order' ? orderStop : sendNotice }
+  })
   await asMemberOwner(memberDir, async () => saveRecords(memberDir, local.member, fences.map(({ signed }) => signed)))
-  const deliver = kind === 'order' ? orderStop : sendNotice
-  const fencedHosts = await Promise.all(fences.map(async ({ target, signed }) => deliver(target, signed.notice)))
+  const deliveries = fences.map(async ({ target, signed, deliver }) => deliver(target, signed.notice))
+  const fencedHosts = await Promise.all(deliveries)
   return [...new Set(fencedHosts.flat())]
 }
 

@@ -29,6 +29,7 @@ import { listJoinTokenIds, readSurvivorTokens, requireKeptTokens } from './kept-
 import { checkMemberConfig, checkResumedAddress, choosePki, chooseRestoredIdentity } from './new-member.ts'
 import type { FinishOptions } from './old-members.ts'
 import type { Restore, RestoreRequest } from './request.ts'
+import { listForeignIds, listProtectedIds } from './rules.ts'
 import {
   findUnfinishedRestore, LOCAL_DATA_ID, openBackup, openLocalData, readLocalCluster, rejectLocalData
 } from './source.ts'
@@ -115,7 +116,7 @@ async function readStoredMember (host: RestoreHost): Promise<MemberOnDisk> {
 
 /**
  * Returns the key by which a rerun recognizes an interrupted restore. The key records `isCopy`, which a rerun cannot
- * recompute once the old member has been replaced.
+ * recompute once the old member has been replaced. It omits the named clusters, so that a rerun can add or drop one.
  */
 function identifyRun (request: RestoreRequest, backup: RestoreSource | undefined, isCopy: boolean): string {
   const { newCa, pkiDir, isDrill, isForced, keptTokenIds } = request
@@ -167,9 +168,20 @@ async function runPreflight (restore: Restore, context: PlanContext): Promise<Pr
   const subject = { host, source, local, peerUrl: identity.peerUrl }
   const known = isDrill ? [] : await listKnownClusters(restore, pki, identity.peerUrl, context.signal)
   const clearance = isDrill ? clearDrill(subject) : await checkOldClusters(request, known, subject, context)
+  checkNamedIds(request, listForeignIds(clearance.facts))
   // A running member holds the ports until it is stopped.
   if (await host.isStopped()) await checkMemberConfig(host, identity, tools.etcd.sourcePath)
   return { pki, tools, identity, known, clearance, joinTokenIds, ownSettings: await readOwnSettings(host, local) }
+}
+
+/** Rejects a named cluster that the restore would not fence, or for which --force suffices. */
+function checkNamedIds ({ namedIds }: RestoreRequest, foreignIds: readonly string[]): void {
+  const unusedId = namedIds.find(clusterId => !foreignIds.includes(clusterId))
+  if (unusedId === undefined) return
+  const evidence = foreignIds.length === 0
+    ? 'This restore can fence no cluster of which this host is not a member'
+    : `It applies only to these clusters, of which this host is not a member: ${foreignIds.join(', ')}`
+  throw new UsageError(`--replace-cluster ${unusedId} has no effect`, { evidence: [evidence], hint: 'Omit it' })
 }
 
 /**
@@ -194,7 +206,7 @@ function replacesCa ({ request, source: { cas } }: Restore, pki: ClusterPki): bo
 }
 
 async function planNewRestore (restore: Restore, preflight: Preflight): Promise<Plan> {
-  const { request: { host, isDrill, isForced }, source } = restore
+  const { request: { host, isDrill, isForced, namedIds }, source } = restore
   const { tools, identity, ownSettings, joinTokenIds, clearance: { facts, question, recheckSteps } } = preflight
   const spec = await buildSpec(restore, preflight)
   const { hasNewCa, settings, keptTokenIds } = spec
@@ -204,17 +216,20 @@ async function planNewRestore (restore: Restore, preflight: Preflight): Promise<
   // A backup is staged while the old member still runs. Local data can be copied only once it has stopped.
   const stageAndStop = source.format === 'local' ? [...stop, stage] : [stage, ...stop]
   const snapshotPeerUrls = listSnapshotPeerUrls(source)
-  const finish =
-    planFinish({ host, isDrill, isForced, hasNewCa, known: facts.clusters, snapshotPeerUrls, isResumed: false })
+  const foreignIds = listForeignIds(facts)
+  const protectedIds = listProtectedIds(foreignIds, namedIds)
+  const options =
+    { host, isDrill, isForced, protectedIds, hasNewCa, known: facts.clusters, snapshotPeerUrls, isResumed: false }
+  const finish = planFinish(options)
   const steps = [
     ...tools.steps,
     ...stageAndStop,
     verifyStep('check etcd\'s ports and files', async () => checkMemberConfig(host, identity, tools.etcd.path)),
     ...recheckSteps,
-    commitStep(host.memberDir),
+    commitStep(host.memberDir, foreignIds),
     ...finish.steps
   ]
-  const stopsServing = stopsServingClusters(restore.request)
+  const stopsServing = (clusterId: string): boolean => stopsServingCluster(options, clusterId)
   const { destination } = host.wording
   const choices = { ...identity, settings, ownSettings, hasNewCa, isDrill, isForced, stopsServing, destination }
   const preview = describeRestore({ ...facts, source }, { ...choices, keptTokenIds, joinTokenIds })
@@ -229,25 +244,30 @@ async function planResume (
   const { peerUrl } = host.flags
   const options = toResumeOptions(request, source, record)
   const action = `Finish the interrupted restore of cluster ${record.clusterId}.`
-  const fencing = record.targets.map(target => describeTarget(target, stopsServingClusters(request)))
+  const fencing = record.targets.map(target => describeTarget(target, stopsServingCluster(options, target.clusterId)))
   const preview = [action, RESUME_NOTE, host.wording.destination, ...fencing]
   const finish = planFinish(options)
 
   const needsEvidence = await host.arbiter.isPending(record) && !isDrill
-  if (!needsEvidence || peerUrl === undefined) return { preview, ...finish }
+  if (!needsEvidence || peerUrl === undefined) {
+    checkNamedIds(request, record.foreignIds ?? [])
+    return { preview, ...finish }
+  }
   const subject = { host, source, local: undefined, peerUrl }
   const { question, recheckSteps } = await checkOldClusters(request, options.known, subject, context)
   return { preview, question, steps: [...recheckSteps, ...finish.steps], summarize: finish.summarize }
 }
 
 function toResumeOptions (request: RestoreRequest, source: SourceCluster, record: RestoreRecord): FinishOptions {
-  const { host, isDrill, isForced, newCa: hasNewCa } = request
+  const { host, isDrill, isForced, namedIds, newCa: hasNewCa } = request
+  const protectedIds = listProtectedIds(record.foreignIds ?? [], namedIds)
   const known = record.targets.map(target => ({ ...target, memberLists: [target.peerUrls] }))
-  return { host, isDrill, isForced, hasNewCa, known, snapshotPeerUrls: listSnapshotPeerUrls(source), isResumed: true }
+  const snapshotPeerUrls = listSnapshotPeerUrls(source)
+  return { host, isDrill, isForced, protectedIds, hasNewCa, known, snapshotPeerUrls, isResumed: true }
 }
 
-function stopsServingClusters ({ isForced, host }: RestoreRequest): boolean {
-  return isForced || host.arbiter.isBinding
+function stopsServingCluster ({ host, isForced, protectedIds }: FinishOptions, clusterId: string): boolean {
+  return host.arbiter.isBinding || (isForced && !protectedIds.includes(clusterId))
 }
 
 /** Describes the member to stage. */
@@ -294,9 +314,9 @@ function stageStep (tools: RestoreTools, source: RestoreSource, spec: RestoreSpe
   })
 }
 
-function commitStep (memberDir: MemberDir): Step {
+function commitStep (memberDir: MemberDir, foreignIds: readonly string[]): Step {
   return applyStep('commit to the restore', async ({ checkpoint }) => {
-    await asMemberOwner(memberDir, async () => commitRestore(memberDir))
+    await asMemberOwner(memberDir, async () => commitRestore(memberDir, foreignIds))
     checkpoint(RERUN_HINT)
   })
 }

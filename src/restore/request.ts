@@ -15,6 +15,8 @@ export interface RestoreRequest {
   readonly keptTokenIds: readonly string[]
   readonly isDrill: boolean
   readonly isForced: boolean
+  /** The clusters that `isForced` also applies to, although this host is not their member. */
+  readonly namedIds: readonly string[]
   /** What to do if silent members could have quorum: take them for lost, name them at the prompt, or refuse. */
   readonly onSilence: 'assume-lost' | 'prompt' | 'refuse'
   readonly host: RestoreHost

@@ -1,5 +1,7 @@
 /** Decides whether a restore may proceed, and whether it must yield to another cluster. These perform no I/O. */
+import type { Message } from '../lib/message.ts'
 import { formatHosts, urlHost } from '../lib/net.ts'
+import type { FenceNotice } from '../member/api/fence-schemas.ts'
 import { couldHaveQuorum } from '../member/fencing/evidence.ts'
 import { describeNotice } from '../member/fencing/messages.ts'
 import { isSameCa } from '../pki/authority.ts'
@@ -10,6 +12,7 @@ import type { KnownCluster, SurveyedCluster } from './survey.ts'
 const FENCE_TIMEOUT_MS = 10_000
 /** The time for a concurrent restore on another host to detect this one, and to yield. */
 const YIELD_TIMEOUT_MS = 60_000
+const DRILL_HINT = 'To make a copy, and leave the original alone, use --no-fence'
 
 /** What is running at the old members' addresses. Empty for a drill. */
 export interface Survey {
@@ -50,14 +53,18 @@ export interface RestoreFacts extends Survey {
   readonly arbiter: ArbiterFacts
   /** True if this host has no member, and so could run a drill instead. */
   readonly isSpare: boolean
+  /** True if the local member has left its cluster, although its files remain. */
+  readonly hasLeft?: boolean
   /** The instruction with which this host joins a working cluster instead. */
   readonly rejoinRemedy: string
 }
 
 /** What the operator has allowed. */
 export interface RestoreConsent {
-  /** Overrides the blockers, and implies that all silent members are lost. */
+  /** Overrides the blockers, and implies that the silent members are lost, except for a protected cluster. */
   readonly isForced: boolean
+  /** The foreign clusters that the operator has named, to which `isForced` then applies too. */
+  readonly namedIds: readonly string[]
   /** The peer URLs of the silent members that the operator has declared lost. */
   readonly assumedLost: 'all' | readonly string[]
 }
@@ -65,17 +72,18 @@ export interface RestoreConsent {
 export interface RestoreBlocker {
   readonly code:
     | 'ClusterHasQuorum' | 'QuorumUnknown' | 'AlreadyRestored' | 'DataForeign' | 'NewerMemberExists' | 'MembersSilent'
-    | 'CannotFence' | 'DataCloned' | 'RevisionUnknown'
+    | 'CannotFence' | 'DataCloned' | 'RevisionUnknown' | 'ClusterNotNamed'
   readonly message: string
 }
 
 export type RestoreDecision =
-  | ({ readonly kind: 'refuse' } & RestoreBlocker)
+  | ({ readonly kind: 'refuse' } & RestoreBlocker & Omit<Message, 'summary'>)
   /** `silentUrls` lists the members that the restore assumes to be lost. */
   | { readonly kind: 'proceed', readonly overridden: readonly RestoreBlocker[], readonly silentUrls: readonly string[] }
 
 /** Decides whether a restore may proceed. It needs evidence that the old cluster has no quorum, or consent. */
-export function decideRestore (facts: RestoreFacts, { isForced, assumedLost }: RestoreConsent): RestoreDecision {
+export function decideRestore (facts: RestoreFacts, consent: RestoreConsent): RestoreDecision {
+  const { isForced, namedIds, assumedLost } = consent
   const blockers = findBlockers(facts)
   const [first] = blockers
   if (first !== undefined && !isForced) {
@@ -86,27 +94,105 @@ export function decideRestore (facts: RestoreFacts, { isForced, assumedLost }: R
   const { veto } = facts.arbiter
   if (veto !== undefined) return { kind: 'refuse', ...veto }
 
+  const protectedIds = listProtectedIds(listForeignIds(facts), namedIds)
+  const evidence = protectedIds.flatMap(clusterId => describeUse(clusterId, facts) ?? [])
+  if (evidence.length > 0) return refuseUnnamed(facts, protectedIds, evidence)
+
   const silentUrls = findSilentQuorum(facts)
-  const areAllLost = isForced || assumedLost === 'all' || silentUrls.every(url => assumedLost.includes(url))
+  const undeclaredUrls = isForced ? selectProtectedUrls(silentUrls, protectedIds, facts) : silentUrls
+  const areAllLost = assumedLost === 'all' || undeclaredUrls.every(url => assumedLost.includes(url))
   if (areAllLost) return { kind: 'proceed', overridden: blockers, silentUrls }
   const message = `${describeSilence(silentUrls, facts)}. Start them or repair the network, which loses nothing. ` +
     `${describeDrill(facts)}If you have made sure that they are down and will stay down, add --assume-lost`
   return { kind: 'refuse', code: 'MembersSilent', message }
 }
 
-/** Suggests --no-fence on a spare host, where the operator may want a copy instead of a recovery. */
-function describeDrill ({ isSpare, source }: RestoreFacts): string {
-  const canDrill = isSpare && source.format !== 'local' && source.copyReason === undefined
-  return canDrill ? 'To make a copy, and leave the original alone, use --no-fence. ' : ''
+/** Lists the foreign clusters: those that the restore can fence, although this host is not their member. */
+export function listForeignIds (facts: RestoreFacts): string[] {
+  const { clusters } = facts
+  const foreign = clusters.filter(cluster => canFence(cluster, clusters) && !isOwnCluster(cluster, facts))
+  return [...new Set(foreign.map(({ clusterId }) => clusterId))]
+}
+
+/** Lists the protected clusters: the foreign ones that the operator has not named. --force does not apply to them. */
+export function listProtectedIds (foreignIds: readonly string[], namedIds: readonly string[]): string[] {
+  return foreignIds.filter(clusterId => !namedIds.includes(clusterId))
+}
+
+function isOwnCluster ({ clusterId, running }: SurveyedCluster, facts: RestoreFacts): boolean {
+  const { local, isSpare, hasLeft, original, arbiter } = facts
+  const isMember = !isSpare && hasLeft !== true && original === undefined
+  if (isMember && clusterId === local?.clusterId) return true
+  if (clusterId === arbiter.chosenId) return true
+  // A pod needs no member to belong to its release. A backup's `external-url` can lead out of the release.
+  const nodeHosts = arbiter.nodeUrls.map(urlHost)
+  return nodeHosts.length > 0 && running.every(({ url }) => nodeHosts.includes(urlHost(url)))
+}
+
+/** Returns the evidence that a cluster is still in use, if there is any. Silence is none. */
+function describeUse (clusterId: string, facts: RestoreFacts): string | undefined {
+  const { clusters, local, original } = facts
+  for (const { quorum, running } of clusters.filter(cluster => cluster.clusterId === clusterId)) {
+    const hosts = formatHosts(running.map(({ url }) => url))
+    if (quorum === 'present') return `Cluster ${clusterId} has quorum (on ${hosts})`
+    if (quorum === 'reported') return `An unverified server on ${hosts} reports that cluster ${clusterId} has quorum`
+  }
+  if (clusterId === local?.clusterId && original?.isResponding === true) {
+    return `This host has a copy of a member of cluster ${clusterId}, which is running at ${original.url}`
+  }
+  const notice = listSuccessorNotices(facts).find(({ supersededBy }) => supersededBy === clusterId)
+  return notice && `Cluster ${clusterId} has replaced cluster ${notice.clusterId}, and has any writes since`
+}
+
+/** Selects the silent members that belong only to protected clusters. */
+function selectProtectedUrls (
+  silentUrls: readonly string[], protectedIds: readonly string[], { clusters, local, original }: RestoreFacts
+): string[] {
+  return silentUrls.filter(url => {
+    const owners = clusters.filter(({ clusterId, memberLists }) =>
+      url === original?.url ? clusterId === local?.clusterId : memberLists.flat().includes(url))
+    return owners.length > 0 && owners.every(({ clusterId }) => protectedIds.includes(clusterId))
+  })
+}
+
+function refuseUnnamed (facts: RestoreFacts, protectedIds: readonly string[], evidence: string[]): RestoreDecision {
+  return {
+    kind: 'refuse',
+    code: 'ClusterNotNamed',
+    message: '--force does not stop a cluster of which this host is not a member',
+    evidence,
+    hint: canDrill(facts) ? DRILL_HINT : `To stop it anyway, add ${formatNames(protectedIds, facts).join(' ')}`,
+    runbook: '"Replace a cluster from another host" in docs/backup.md'
+  }
+}
+
+/** Returns the options that name those of the protected clusters for which a forced restore would be refused. */
+function formatNames (protectedIds: readonly string[], facts: RestoreFacts): string[] {
+  const silentUrls = selectProtectedUrls(findSilentQuorum(facts), protectedIds, facts)
+  const isSilent = (clusterId: string): boolean => facts.clusters.some(cluster =>
+    cluster.clusterId === clusterId && cluster.memberLists.flat().some(url => silentUrls.includes(url)))
+  const refusedIds = protectedIds.filter(id => describeUse(id, facts) !== undefined || isSilent(id))
+  return refusedIds.map(clusterId => `--replace-cluster ${clusterId}`)
+}
+
+/** On a spare host, the operator may want a copy instead of a recovery. */
+function canDrill ({ isSpare, source }: RestoreFacts): boolean {
+  return isSpare && source.format !== 'local' && source.copyReason === undefined
+}
+
+function describeDrill (facts: RestoreFacts): string {
+  return canDrill(facts) ? `${DRILL_HINT}. ` : ''
 }
 
 /** Names every cluster that --force would stop, because a blocker may concern only one of them. */
-function describeForce ({ clusters, source }: RestoreFacts): string {
+function describeForce (facts: RestoreFacts): string {
+  const { clusters, source } = facts
+  const options = ['--force', ...formatNames(listForeignIds(facts), facts)].join(' ')
   const stopped = clusters.filter(cluster => canFence(cluster, clusters))
     .map(({ clusterId, peerUrls }) => `cluster ${clusterId} (on ${formatHosts(peerUrls)})`)
   const effect = stopped.length === 0 ? '' : `, which stops ${stopped.join(' and ')}`
   const limit = source.copyReason === undefined ? '' : '. The result is a copy, so the original is left alone'
-  return `To restore anyway, use --force${effect}${limit}`
+  return `To restore anyway, use ${options}${effect}${limit}`
 }
 
 /** Reports whether this host has a cluster's CA key. A notice lists a successor under its predecessor's CA. */
@@ -223,9 +309,17 @@ function findQuorumBlockers ({ clusters, unverifiedUrls, arbiter, rejoinRemedy }
   return blockers
 }
 
-/** Lists the clusters that an earlier restore created, that seem to be down, and that the operator may not know of. */
-function findSuccessors ({ source, local, clusters }: RestoreFacts): RestoreBlocker[] {
-  const blockers: RestoreBlocker[] = []
+function findSuccessors (facts: RestoreFacts): RestoreBlocker[] {
+  return listSuccessorNotices(facts).map(notice => {
+    const message = `${describeNotice(notice)}, which has any writes since then. To keep those, start that cluster. ` +
+      `If it is gone, \`lockkeeper member unfence\` starts the members of ${notice.clusterId} again, with their data`
+    return { code: 'AlreadyRestored', message }
+  })
+}
+
+/** Lists the notices of earlier restores whose clusters seem to be down, and that the operator may not know of. */
+function listSuccessorNotices ({ source, local, clusters }: RestoreFacts): FenceNotice[] {
+  const notices: FenceNotice[] = []
   for (const { notice } of clusters) {
     if (notice === undefined) continue
     const successor = clusters.find(({ clusterId }) => clusterId === notice.supersededBy)
@@ -233,12 +327,9 @@ function findSuccessors ({ source, local, clusters }: RestoreFacts): RestoreBloc
     if (successor?.quorum !== 'not-found') continue
     const isSuperseded = successor.notice !== undefined
     const isKnown = successor.clusterId === local?.clusterId || successor.clusterId === source.clusterId
-    if (isSuperseded || isKnown) continue
-    const message = `${describeNotice(notice)}, which has any writes since then. To keep those, start that cluster. ` +
-      `If it is gone, \`lockkeeper member unfence\` starts the members of ${notice.clusterId} again, with their data`
-    blockers.push({ code: 'AlreadyRestored', message })
+    if (!isSuperseded && !isKnown) notices.push(notice)
   }
-  return blockers
+  return notices
 }
 
 function findCaMismatch ({ source: { cas: { ca }, copyReason }, local }: RestoreFacts): RestoreBlocker[] {
@@ -289,6 +380,7 @@ export function compareSurvivors (
 }
 
 export interface DeliveryFacts {
+  /** True if --force applies to this cluster. */
   readonly isForced: boolean
   /** When a binding arbiter chose the restore. Like the times below, it is in milliseconds since the epoch. */
   readonly chosenAtMs: number | undefined
@@ -349,9 +441,10 @@ export interface FinishFacts {
   readonly ownPeerUrl: string
   /** The clusters that this restore has sent a notice. */
   readonly fencedIds: readonly string[]
+  /** Those of them to which --force applies. */
+  readonly forcedIds: readonly string[]
   /** For how long the restore has waited for its rivals to stop. */
   readonly waitedMs: number
-  readonly isForced: boolean
   readonly hasNewCa: boolean
   /** True if a binding arbiter has chosen this restore. */
   readonly isChosen: boolean
@@ -368,14 +461,14 @@ export type FinishDecision =
 
 /** Decides how a restore ends. Of two concurrent restores, the one with the higher peer URL yields first. */
 export function decideFinish (facts: FinishFacts): FinishDecision {
-  const { rivals: [rival], ownPeerUrl, fencedIds, waitedMs, isForced, hasNewCa, isChosen } = facts
+  const { rivals: [rival], ownPeerUrl, fencedIds, forcedIds, waitedMs, hasNewCa, isChosen } = facts
   if (rival === undefined) return { kind: 'finish' }
   const isFenced = fencedIds.some(id => id === rival.clusterId)
   const yieldAfterMs = ownPeerUrl < rival.url ? YIELD_TIMEOUT_MS : 0
   if (waitedMs < (isFenced ? FENCE_TIMEOUT_MS : yieldAfterMs)) return { kind: 'wait' }
   // The rival's members were ordered to stop unconditionally, so yielding could leave no cluster running.
-  const hasOrderedStop = isChosen || (isForced && isFenced)
+  const hasOrderedStop = isChosen || forcedIds.some(id => id === rival.clusterId)
   // A host that is being locked out can pose as a verified rival.
-  const isLockOut = isForced && hasNewCa
+  const isLockOut = hasNewCa && forcedIds.length > 0
   return { kind: hasOrderedStop || isLockOut ? 'report' : 'yield', rival }
 }

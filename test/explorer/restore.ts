@@ -4,7 +4,7 @@ import { assessRelease } from '../../src/platforms/kubernetes/restore-rules.ts'
 import type { ReleaseFacts } from '../../src/platforms/kubernetes/restore-rules.ts'
 import { listLineage, selectHistory } from '../../src/restore/copy-rules.ts'
 import type { ClusterTraits } from '../../src/restore/copy-rules.ts'
-import { NO_ARBITER_FACTS } from '../../src/restore/rules.ts'
+import { listForeignIds, NO_ARBITER_FACTS } from '../../src/restore/rules.ts'
 import type { RestoreConsent, RestoreFacts, Rival } from '../../src/restore/rules.ts'
 import { chooseCluster, fenceByCommand, findMember, issueNotices, sendOrders } from './fencing.ts'
 import { listRestatedIdle } from './pods.ts'
@@ -21,10 +21,16 @@ export type RestoreMode = 'restore' | 'restore --assume-lost' | 'restore --force
 /** In order of consent. */
 export const RESTORE_MODES: readonly RestoreMode[] = ['restore', 'restore --assume-lost', 'restore --force']
 
-const CONSENTS: Record<RestoreMode, RestoreConsent> = {
+const CONSENTS: Record<RestoreMode, Omit<RestoreConsent, 'namedIds'>> = {
   'restore': { isForced: false, assumedLost: [] },
   'restore --assume-lost': { isForced: false, assumedLost: 'all' },
   'restore --force': { isForced: true, assumedLost: [] }
+}
+
+/** An operator who forces a restore also names every foreign cluster, which is the most that a restore may stop. */
+function toConsent (mode: RestoreMode, facts: RestoreFacts): RestoreConsent {
+  const consent = CONSENTS[mode]
+  return { ...consent, namedIds: consent.isForced ? listForeignIds(facts) : [] }
 }
 
 const CAS = { ca: CA, clusterCa: { ...CA, saKey: '', saPub: '' } }
@@ -138,7 +144,7 @@ export function * listRestoreCommands (
     const published = inheritNotices(source.data, readLocal(rules, node))
     const fencedIds = [...targets, ...published].map(({ clusterId }) => clusterId)
     for (const mode of modes) {
-      const consent = CONSENTS[mode]
+      const consent = toConsent(mode, facts)
       if (rules.decideRestore(facts, consent).kind === 'refuse') continue
       yield {
         label: `\`${mode}\` on ${name} creates ${nextClusterId(world)} from ${source.description}`,
@@ -186,7 +192,7 @@ export function * listRerunCommands (world: World, rules: Rules, modes: readonly
     const source = { description: 'its own data', format: 'local', data: member } as const
     const facts = gatherFacts(world, rules, node, source, member.record!.targets)
     for (const mode of modes) {
-      const consent = CONSENTS[mode]
+      const consent = toConsent(mode, facts)
       if (rules.decideRestore(facts, consent).kind === 'refuse') continue
       yield {
         label: `\`${mode}\` runs again on ${name}`,
@@ -252,12 +258,13 @@ function * finish (world: World, rules: Rules, restored: NodeWithMember, waitedM
 
   const { targets } = record!
   const clusters = surveyClusters(world, restored, targets).filter(cluster => cluster.clusterId !== clusterId)
+  const fencedIds = targets.map(target => target.clusterId)
   const decision = rules.decideFinish({
     rivals: rules.findRivals({ clusters, unverifiedUrls: [] }, clusterId, isForced),
     ownPeerUrl: toUrl(name),
-    fencedIds: targets.map(target => target.clusterId),
+    fencedIds,
+    forcedIds: isForced ? fencedIds : [],
     waitedMs,
-    isForced,
     hasNewCa: false,
     isChosen: world.platform === 'pods'
   })

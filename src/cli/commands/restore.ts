@@ -1,7 +1,7 @@
 import { Option } from 'commander'
 import type { Command } from 'commander'
 import { joinOptions } from '../../config/options.ts'
-import { anyText, listOf, minorVersion, path } from '../../config/parse.ts'
+import { anyText, hexClusterId, listOf, minorVersion, path } from '../../config/parse.ts'
 import { UsageError } from '../../lib/errors.ts'
 import { MAX_KEPT_TOKENS } from '../../restore/kept-tokens.ts'
 import { planRestore } from '../../restore/plan.ts'
@@ -23,7 +23,11 @@ interface RestoreFlags extends InstallerFlags, TargetFlags {
   readonly fence: boolean
   readonly assumeLost?: true
   readonly force?: true
+  readonly replaceCluster?: readonly string[]
 }
+
+/** A survey finds at most 8 clusters under the backup's CA, and as many under this host's. */
+const MAX_NAMED_CLUSTERS = 16
 
 const HELP = `
 Where the member goes:
@@ -62,10 +66,11 @@ export function restoreCommand (loadProgram: () => Promise<Command>): Command {
     const hasBackup = file !== undefined
     if (hasBackup === fromLocalData) throw new UsageError('specify either a backup or --from-local-data')
     const keptTokenIds = parseKeptTokens(flags.keepToken ?? [])
+    const namedIds = listNamedIds(flags)
     const { scope, openHost, openedFile } =
       await chooseRestoreTarget({ flags, etcdFlags, file, getServiceOptions, run })
     const onSilence = chooseOnSilence(flags)
-    const request = { file, openedFile, newCa, pkiDir, keptTokenIds, isDrill: !fence, isForced, onSilence }
+    const request = { file, openedFile, newCa, pkiDir, keptTokenIds, isDrill: !fence, isForced, namedIds, onSilence }
     await runInstaller(flags, async context => planRestore({ ...request, host: await openHost() }, context), scope)
   })
 }
@@ -95,7 +100,11 @@ function describeCommand (): Command {
     .addOption(new Option('--no-fence', 'restore drill: leave the original cluster running, and never contact it')
       .conflicts('fromLocalData'))
     .option('--assume-lost', 'declare that the members that do not respond are down, and will stay down')
-    .option('--force', 'restore even if a safety check fails, and stop the reachable members even if they are serving')
+    .option('--force', 'restore even if a safety check fails, and stop this host\'s cluster even if it is serving')
+    .addOption(new Option('--replace-cluster <id>', 'with --force, also stop this cluster, of which this host is not ' +
+    `a member; can be repeated, for up to ${MAX_NAMED_CLUSTERS} clusters`)
+      .argParser<string[] | undefined>((text, earlier) => [...earlier ?? [], ...listOf(hexClusterId)(text)])
+      .conflicts('fence'))
     .option('--no-systemd', 'restore for `lockkeeper run`, even as root on a host with systemd')
     .option('--data-dir <dir>', 'the directory of `run`; for the services, store the data in this directory, and ' +
     'make /var/lib/etcd a symlink to it', path)
@@ -119,10 +128,22 @@ export function parseKeptTokens (values: readonly string[]): string[] {
   return [...ids].sort()
 }
 
+/** Returns the distinct IDs of `--replace-cluster`. */
+export function listNamedIds ({ replaceCluster, force }: Pick<RestoreFlags, 'replaceCluster' | 'force'>): string[] {
+  const ids = new Set(replaceCluster)
+  if (ids.size > 0 && force !== true) {
+    throw new UsageError('--replace-cluster requires --force', { hint: 'To leave that cluster running, omit both' })
+  }
+  if (ids.size > MAX_NAMED_CLUSTERS) {
+    throw new UsageError(`too many clusters: --replace-cluster takes at most ${MAX_NAMED_CLUSTERS}`)
+  }
+  return [...ids]
+}
+
 /** Returns how to treat members that do not respond. `--yes` does not declare them lost. */
 export function chooseOnSilence (
-  { assumeLost, force, yes }: Pick<RestoreFlags, 'assumeLost' | 'force' | 'yes'>
+  { assumeLost, yes }: Pick<RestoreFlags, 'assumeLost' | 'yes'>
 ): RestoreRequest['onSilence'] {
-  if (assumeLost === true || force === true) return 'assume-lost'
+  if (assumeLost === true) return 'assume-lost'
   return yes !== true && process.stdin.isTTY ? 'prompt' : 'refuse'
 }

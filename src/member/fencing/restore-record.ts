@@ -31,6 +31,8 @@ const RESTORE_RECORD = {
     revision: NUMBER,
     /** The superseded clusters whose CA key is available. */
     targets: { type: 'array', items: FENCE_TARGET },
+    /** Those of them of which this host was not a member. --force stops them only if the command names them. */
+    foreignIds: { type: 'array', items: HEX_ID },
     /** The time of the notices against them in the staged data, in milliseconds since the epoch. */
     issuedAtMs: NUMBER,
     /** The cluster that held the host's claim when the restore began. */

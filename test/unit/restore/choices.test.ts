@@ -42,11 +42,11 @@ t.test('the plan states each consequence only where it applies', async t => {
   const tokens = { keptTokenIds: [], joinTokenIds: undefined }
   const describe = (facts: Partial<RestoreFacts>, choices: Partial<RestoreChoices>): string => describeRestore(
     { ...FACTS, ...facts, source: { ...FACTS.source, ...facts.source, ...described } },
-    { ...member, ...tokens, hasNewCa: false, isDrill: false, isForced: false, stopsServing: false, ...choices }
+    { ...member, ...tokens, hasNewCa: false, isDrill: false, isForced: false, stopsServing: () => false, ...choices }
   ).join('\n')
   const cases: Record<string, [Partial<RestoreFacts>, Partial<RestoreChoices>, RegExp]> = {
     'a comparison that must wait': [{ clusters: [cluster({ running: [responding(M2)] })] }, {}, /revision 1,.*m2/],
-    '--force, or a pod': [{}, { stopsServing: true }, /even if it is serving/],
+    '--force, or a pod': [{}, { stopsServing: () => true }, /even if it is serving/],
     'a drill': [{}, { isDrill: true }, /Do not fence/],
     'no CA key': [{ clusters: withoutKey }, {}, /cannot be fenced/],
     'a successor with other CAs': [{ clusters: replacedUnderNewCa }, {}, /Cluster b cannot be fenced/],

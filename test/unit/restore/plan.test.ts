@@ -3,7 +3,7 @@ import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
 import type { Test } from 'tap'
-import { chooseOnSilence } from '../../../src/cli/commands/restore.ts'
+import { chooseOnSilence, listNamedIds } from '../../../src/cli/commands/restore.ts'
 import { fenceMember, readFence, saveRecords } from '../../../src/member/fencing/files.ts'
 import { signRecord } from '../../../src/member/fencing/records.ts'
 import { readRestoreRecord, writeRestoreRecord } from '../../../src/member/fencing/restore-record.ts'
@@ -114,7 +114,8 @@ class Site {
       removeLeftovers: this.removeLeftovers
     } as unknown as RestoreHost
     const defaults = { newCa: false, pkiDir: undefined, isDrill: false, isForced: false, onSilence: 'refuse' } as const
-    return planner!.planRestore({ ...defaults, file: 'backup', keptTokenIds: [], host, ...request }, CONTEXT)
+    const lists = { keptTokenIds: [], namedIds: [] }
+    return planner!.planRestore({ ...defaults, ...lists, file: 'backup', host, ...request }, CONTEXT)
   }
 
   async restore (request: Partial<RestoreRequest> = {}): Promise<void> {
@@ -176,7 +177,15 @@ async function loadPlanner (t: Test): Promise<Planner> {
 t.test('--yes does not imply --assume-lost', async t => {
   t.equal(chooseOnSilence({ yes: true }), 'refuse')
   t.equal(chooseOnSilence({ assumeLost: true }), 'assume-lost')
-  t.equal(chooseOnSilence({ force: true }), 'assume-lost')
+})
+
+t.test('--replace-cluster requires --force, and takes up to 16 clusters', async t => {
+  const ids = Array.from({ length: 17 }, (_, index) => index.toString(16))
+  t.strictSame(listNamedIds({}), [])
+  t.strictSame(listNamedIds({ force: true, replaceCluster: ['a', 'b', 'a'] }), ['a', 'b'])
+  t.equal(listNamedIds({ force: true, replaceCluster: ids.slice(1) }).length, 16)
+  t.throws(() => listNamedIds({ force: true, replaceCluster: ids }), { code: 'InvalidUsage' })
+  t.throws(() => listNamedIds({ replaceCluster: ['a'] }), { code: 'InvalidUsage' })
 })
 
 t.test('a restore sends a notice, and no order, before its member starts', async t => {
@@ -285,6 +294,88 @@ t.test('a forced restore sends orders', async t => {
   t.same(site.actions, ['stop', 'order', 'start'])
 })
 
+const FORCED_ON_SILENCE = { isForced: true, onSilence: 'assume-lost' } as const
+const NAMED = { isForced: true, namedIds: ['a'] }
+
+async function createSpare (t: Test, old: SurveyedCluster): Promise<void> {
+  await createSite(t, old)
+  site.hasMember = false
+}
+
+/** Interrupts a restore before it has contacted the old members. */
+async function interruptAfterCommit (request: Partial<RestoreRequest>): Promise<void> {
+  const plan = await site.plan(request)
+  const commitIndex = plan.steps.findIndex(({ description }) => description === 'commit to the restore')
+  await apply({ ...plan, steps: plan.steps.slice(0, commitIndex + 1) })
+  site.hasMember = true
+  site.actions.length = 0
+}
+
+t.test('a forced restore on a spare host orders a cluster to stop only if that is named', async t => {
+  await createSpare(t, SERVING)
+  await t.rejects(site.plan({ isForced: true }), { code: 'ClusterNotNamed' })
+  site.onStart = async () => { site.clusters = [SILENT] }
+  await site.restore(NAMED)
+  t.same(site.actions, ['stop', 'order', 'start'])
+
+  await createSpare(t, SILENT)
+  await t.rejects(site.plan({ isForced: true }), { code: 'MembersSilent' })
+  const plan = await site.plan(FORCED_ON_SILENCE)
+  t.match(plan.preview?.join('\n'), 'Fence cluster a unless it is serving')
+  await apply(plan)
+  t.same(site.actions, ['stop', 'notice', 'start'])
+})
+
+t.test('a member that has left does not force its former cluster', async t => {
+  await createSite(t, SERVING)
+  await createMember(site.memberDir, { phase: 'left' })
+  await t.rejects(site.plan({ isForced: true }), { code: 'ClusterNotNamed' })
+})
+
+t.test('a named cluster that has no effect is an error', async t => {
+  await createSite(t, SERVING)
+  await t.rejects(site.plan(NAMED), { code: 'InvalidUsage' }, 'its own')
+  site.hasMember = false
+  await t.rejects(site.plan({ ...NAMED, namedIds: ['a', 'f'] }), { code: 'InvalidUsage' }, 'an unknown one')
+})
+
+t.test('an unnamed cluster that returns after preflight refuses a forced restore', async t => {
+  await createSpare(t, SILENT)
+  const plan = await site.plan(FORCED_ON_SILENCE)
+  site.clusters = [SERVING]
+  await t.rejects(apply(plan), { code: 'ClusterNotNamed' })
+  t.same(site.actions, ['stop'])
+})
+
+t.test('a resumed forced restore yields to an unnamed cluster that has returned', async t => {
+  await createSpare(t, SILENT)
+  await interruptAfterCommit(FORCED_ON_SILENCE)
+  site.clusters = [SERVING]
+  await t.rejects(site.restore(FORCED_ON_SILENCE), { code: 'ClusterHasQuorum' })
+  t.same(site.actions, [])
+})
+
+t.test('a resumed forced restore stops the cluster that it names', async t => {
+  await createSpare(t, SERVING)
+  await interruptAfterCommit(NAMED)
+  await t.rejects(site.plan({ ...NAMED, namedIds: ['f'] }), { code: 'InvalidUsage' })
+  site.onStart = async () => { site.clusters = [SILENT] }
+  await site.restore(NAMED)
+  t.same(site.actions, ['order', 'start'])
+})
+
+t.test('a forced restore is resumed from a record that lists no foreign clusters', async t => {
+  await createSite(t, SERVING)
+  await createMember(site.memberDir, RESTORED)
+  await writeData(site.memberDir.path, 'new')
+  const request = '["backup",false,null,false,true,false]'
+  const targets = [{ clusterId: 'a', ca, peerUrls: [M2], servers: [] }]
+  await writeRestoreRecord(site.memberDir, { request, clusterId: 'b', revision: 1, issuedAtMs: 0, targets })
+  site.onStart = async () => { site.clusters = [SILENT] }
+  await site.restore({ isForced: true })
+  t.same(site.actions, ['order', 'start'])
+})
+
 t.test('a restore that yields fences its own member', async t => {
   await createSite(t)
   site.onStart = async () => site.clusters.push(RIVAL)
@@ -319,9 +410,7 @@ t.test('a token is kept only under the CAs that it trusts', async t => {
 
 t.test('a forced restore that was interrupted right after its commit', async t => {
   await createSite(t, SILENT)
-  const plan = await site.plan({ isForced: true })
-  const commitIndex = plan.steps.findIndex(({ description }) => description === 'commit to the restore')
-  await apply({ ...plan, steps: plan.steps.slice(0, commitIndex + 1) })
+  await interruptAfterCommit({ isForced: true })
   site.clusters = [SERVING]
 
   await t.test('names the cluster that a rerun would stop', async t => {
@@ -342,7 +431,7 @@ t.test('a forced restore that was interrupted right after its commit', async t =
     const interrupt = new AbortController()
     const context = { signal: interrupt.signal, onEvent: () => { interrupt.abort() } }
     await t.rejects(runTransaction(rerun.steps, context), { code: 'ClusterHasQuorum' })
-    t.same(site.actions, ['stop'])
+    t.same(site.actions, [])
     t.has(await readFence(site.memberDir, RESTORED), { cause: 'command', notice: { supersededBy: 'a' } })
     t.equal(await readRestoreRecord(site.memberDir), undefined)
   })

@@ -139,7 +139,7 @@ t.test('committing a staged restore', async t => {
   for (const [name, interrupt] of Object.entries(interruptions)) {
     await t.test(`blocks the member, and can be completed, after a crash that follows ${name}`, async t => {
       const memberDir = new MemberDir(await stage(t))
-      await commitRestore(memberDir)
+      await commitRestore(memberDir, [])
       await interrupt(memberDir.path)
       await t.rejects(checkRestoreComplete(memberDir), { code: 'RestoreIncomplete' })
       await completeRestore(memberDir)
@@ -151,7 +151,7 @@ t.test('committing a staged restore', async t => {
 
   await t.test('can be completed after a power failure at any point, and leaves no staged key', async t => {
     const original = new MemberDir(await stage(t))
-    await commitRestore(original)
+    await commitRestore(original, [])
     for (const path of await listCrashStates(t, original.path, async () => completeRestore(original))) {
       const memberDir = new MemberDir(path)
       await completeRestore(memberDir)

@@ -2,7 +2,8 @@ import t from 'tap'
 import { assessRelease, canTakeClaim } from '../../../src/platforms/kubernetes/restore-rules.ts'
 import type { ReleaseFacts } from '../../../src/platforms/kubernetes/restore-rules.ts'
 import {
-  chooseDelivery, classifyOldMembers, compareSurvivors, decideFinish, decideRestore, describeSilence, findRivals
+  chooseDelivery, classifyOldMembers, compareSurvivors, decideFinish, decideRestore, describeSilence, findRivals,
+  listForeignIds
 } from '../../../src/restore/rules.ts'
 import type {
   FinishDecision, FinishFacts, RestoreBlocker, RestoreConsent, RestoreDecision, RestoreFacts, Rival
@@ -11,32 +12,34 @@ import type { SurveyedCluster } from '../../../src/restore/survey.ts'
 import { replaced } from '../member/notices.ts'
 import { CA, cluster, FACTS, M1, M2, M3, M4, M5, RELEASE, responding } from './facts.ts'
 
-const NO_CONSENT: RestoreConsent = { isForced: false, assumedLost: [] }
-const ASSUME_LOST: RestoreConsent = { isForced: false, assumedLost: 'all' }
-const FORCE: RestoreConsent = { isForced: true, assumedLost: [] }
+const NO_CONSENT: RestoreConsent = { isForced: false, namedIds: [], assumedLost: [] }
+const ASSUME_LOST: RestoreConsent = { isForced: false, namedIds: [], assumedLost: 'all' }
+const FORCE: RestoreConsent = { isForced: true, namedIds: [], assumedLost: [] }
 const OTHER_CA = { cert: 'other cert', key: 'other key' }
 const ARCHIVE = { ...FACTS.source, format: 'archive' } as const
 const SNAPSHOT = { format: 'snapshot', clusterId: undefined, cas: { ca: undefined, clusterCa: undefined } } as const
 
 type Changes = Partial<RestoreFacts> & { readonly release?: ReleaseFacts }
 
-function decide ({ release, ...changes }: Changes, consent: RestoreConsent): RestoreDecision {
+function toFacts ({ release, ...changes }: Changes): RestoreFacts {
   const facts = { ...FACTS, ...changes }
-  return decideRestore(release === undefined ? facts : { ...facts, arbiter: assessRelease(release, facts) }, consent)
+  return release === undefined ? facts : { ...facts, arbiter: assessRelease(release, facts) }
 }
 
+const decide = (changes: Changes, consent: RestoreConsent): RestoreDecision => decideRestore(toFacts(changes), consent)
+const naming = (...namedIds: string[]): RestoreConsent => ({ ...FORCE, namedIds })
 const toCode = (decision: RestoreDecision): string => decision.kind === 'refuse' ? decision.code : decision.kind
 const toMessage = (decision: RestoreDecision): string => decision.kind === 'refuse' ? decision.message : ''
 const old = (fields: Partial<SurveyedCluster>): Partial<RestoreFacts> => ({ clusters: [cluster(fields)] })
 const inPod = (fields: Partial<ReleaseFacts>): Changes => ({ release: { ...RELEASE, ...fields } })
 
-/** Each case lists its blockers. The first one is the code of the refusal, and --force overrides them all. */
+/** Each case lists its blockers. The first one is the code of the refusal, and full consent overrides them all. */
 function testBlockers (
   title: string, cases: Record<string, [Changes, ...Array<RestoreBlocker['code']>]>
 ): void {
   t.test(title, async t => {
     for (const [name, [facts, ...codes]] of Object.entries(cases)) {
-      const forced = decide(facts, FORCE)
+      const forced = decide(facts, naming(...listForeignIds(toFacts(facts))))
       const overridden = forced.kind === 'proceed' && forced.overridden.map(({ code }) => code)
       t.strictSame([toCode(decide(facts, ASSUME_LOST)), overridden], [codes[0] ?? 'proceed', codes], name)
     }
@@ -107,7 +110,69 @@ t.test('a refusal that advises --force names every cluster that it would stop', 
     cluster({ clusterId: 'c', peerUrls: [M5], ca: { ...CA, key: undefined } })
   ]
   const message = toMessage(decide({ clusters }, NO_CONSENT))
-  t.match(message, /--force, which stops cluster a \(on m1, m2, m3\) and cluster b \(on m4\)$/)
+  t.match(message, /--force --replace-cluster b, which stops cluster a \(on m1, m2, m3\) and cluster b \(on m4\)$/)
+})
+
+const SPARE = { source: ARCHIVE, local: undefined, isSpare: true, ownUrls: [] }
+const QUORUM = { quorum: 'present', running: [responding(M2), responding(M3)] } as const
+const ORIGINAL_URL = 'https://10.0.0.9:2379'
+
+t.test('--force applies to a cluster of which this host is not a member only if that is named', async t => {
+  const leaderless = { running: [responding(M2), responding(M3)] }
+  const replacedA = { ...superseded, ...leaderless }
+  const servingB = { ...successor, quorum: 'present', running: [responding(M4)] } as const
+  const underNewCa = { ...replacedA, notice: { ...replaced('a', 'b', 100), hasNewCa: true } }
+  const balancer = { quorum: 'reported', running: [responding('https://production:9443')] } as const
+  const emptyPod = { source: ARCHIVE, local: undefined, ...inPod({ claimedId: undefined }) }
+  const clone = (isResponding: boolean): Changes => ({ original: { url: ORIGINAL_URL, isResponding } })
+  const cases: Record<string, [Changes, code: string, ...neededIds: string[]]> = {
+    'a member': [old(QUORUM), 'proceed'],
+    'a member, whose peers are silent': [{}, 'proceed'],
+    'a spare host': [{ ...SPARE, ...old(QUORUM) }, 'ClusterNotNamed', 'a'],
+    'quorum is only reported': [{ ...SPARE, ...old(balancer) }, 'ClusterNotNamed', 'a'],
+    'quorum is unknown, and nothing can be signed':
+      [{ ...SPARE, ...old({ quorum: 'unknown', ca: { ...CA, key: undefined } }) }, 'proceed'],
+    'quorum is lost': [{ ...SPARE, ...old(leaderless) }, 'proceed'],
+    'the members are silent': [SPARE, 'MembersSilent', 'a'],
+    'the only member was on this host': [{ ...SPARE, ...old({ peerUrls: [M1] }), ownUrls: [M1] }, 'MembersSilent', 'a'],
+    'a plain snapshot fences nothing':
+      [{ ...SPARE, source: SNAPSHOT, clusters: [], snapshotMembers: [M2, M3], unverifiedUrls: [M2] }, 'proceed'],
+    'the member has left': [{ ...old(QUORUM), hasLeft: true }, 'ClusterNotNamed', 'a'],
+    'the member was uninstalled': [{ ...old(QUORUM), isSpare: true }, 'ClusterNotNamed', 'a'],
+    'a clone, whose cluster serves': [{ ...old(QUORUM), ...clone(false) }, 'ClusterNotNamed', 'a'],
+    'a clone, whose original runs': [{ ...old(leaderless), ...clone(true) }, 'ClusterNotNamed', 'a'],
+    'a clone, whose original is silent': [{ ...old(leaderless), ...clone(false) }, 'MembersSilent', 'a'],
+    'a successor serves': [{ clusters: [replacedA, servingB] }, 'ClusterNotNamed', 'b'],
+    'a successor is down': [{ clusters: [replacedA, successor] }, 'ClusterNotNamed', 'b'],
+    'the same, and its predecessor is silent':
+      [{ ...SPARE, clusters: [superseded, successor] }, 'ClusterNotNamed', 'a', 'b'],
+    'a successor cannot be fenced': [{ clusters: [underNewCa, successor] }, 'proceed'],
+    'a predecessor serves': [{ clusters: [cluster(QUORUM), servingB], local: servingB }, 'ClusterNotNamed', 'a'],
+    'a predecessor had the same hosts': [{ clusters: [cluster(), cluster({ clusterId: 'b' })] }, 'proceed'],
+    'two clusters serve': [{ ...SPARE, clusters: [cluster(QUORUM), servingB] }, 'ClusterNotNamed', 'a', 'b'],
+    'an empty pod, and the other pods serve': [{ ...emptyPod, ...old(QUORUM) }, 'proceed'],
+    'an empty pod, and the other pods are silent': [emptyPod, 'proceed'],
+    'an empty pod, and the claimed cluster': [{ ...emptyPod, ...inPod({}), ...old(balancer) }, 'proceed'],
+    'an empty pod, and a cluster outside its release': [{ ...emptyPod, ...old(balancer) }, 'ClusterNotNamed', 'a']
+  }
+  for (const [name, [facts, code, ...neededIds]] of Object.entries(cases)) {
+    t.equal(toCode(decide(facts, FORCE)), code, name)
+    t.equal(toCode(decide(facts, naming(...neededIds))), 'proceed', `${name}, if named`)
+    for (const omittedId of neededIds) {
+      const consent = naming('f', ...neededIds.filter(id => id !== omittedId))
+      t.equal(decide(facts, consent).kind, 'refuse', `${name}, unless ${omittedId} is named`)
+    }
+    const declared = decide(facts, { ...FORCE, assumedLost: 'all' })
+    t.equal(toCode(declared), code === 'MembersSilent' ? 'proceed' : code, `${name}, with --assume-lost`)
+    if (code !== 'ClusterNotNamed') continue
+    const options = neededIds.map(id => ` --replace-cluster ${id}`).join('')
+    t.match(toMessage(decide(facts, NO_CONSENT)), `use --force${options}, `, `${name}: the advice is complete`)
+  }
+})
+
+t.test('a refusal to stop an unnamed cluster leads to a drill where one is possible', async t => {
+  t.match(decide({ ...SPARE, ...old(QUORUM) }, FORCE), { evidence: [/Cluster a .*m2, m3/], hint: /--no-fence$/ })
+  t.match(decide({ ...old(QUORUM), hasLeft: true }, FORCE), { hint: /add --replace-cluster a$/ })
 })
 
 t.test('a refusal offers a drill only where one is possible', async t => {
@@ -187,8 +252,8 @@ t.test('a refusal for silence says how old the member list of a backup is', asyn
 })
 
 t.test('the operator must declare every silent member lost', async t => {
-  t.equal(toCode(decide({}, { isForced: false, assumedLost: [M2] })), 'MembersSilent')
-  t.equal(toCode(decide({}, { isForced: false, assumedLost: [M2, M3] })), 'proceed')
+  t.equal(toCode(decide({}, { isForced: false, namedIds: [], assumedLost: [M2] })), 'MembersSilent')
+  t.equal(toCode(decide({}, { isForced: false, namedIds: [], assumedLost: [M2, M3] })), 'proceed')
   t.equal(toCode(decide({}, FORCE)), 'proceed')
 })
 
@@ -268,9 +333,10 @@ t.test('a restore ends with one cluster, or reports that it could not', async t 
   const [lower, higher] = [{ clusterId: 'b', url: M1 }, { clusterId: 'b', url: M3 }]
   const fenced = { clusterId: 'a', url: M1 }
   const facts: FinishFacts = {
-    rivals: [lower], ownPeerUrl: M2, fencedIds: ['a', 'd'], waitedMs: 0, isForced: false, hasNewCa: false,
+    rivals: [lower], ownPeerUrl: M2, fencedIds: ['a', 'd'], forcedIds: [], waitedMs: 0, hasNewCa: false,
     isChosen: false
   }
+  const forcedIds = facts.fencedIds
   const cases: Record<string, [Partial<FinishFacts>, FinishDecision]> = {
     'no rival': [{ rivals: [] }, { kind: 'finish' }],
     'a concurrent restore with a lower URL': [{}, { kind: 'yield', rival: lower }],
@@ -278,11 +344,13 @@ t.test('a restore ends with one cluster, or reports that it could not', async t 
     'one that does not yield': [{ rivals: [higher], waitedMs: 60_000 }, { kind: 'yield', rival: higher }],
     'a cluster that has its notice': [{ rivals: [fenced], waitedMs: 9_999 }, { kind: 'wait' }],
     'one that does not obey': [{ rivals: [fenced], waitedMs: 10_000 }, { kind: 'yield', rival: fenced }],
-    '--force': [{ isForced: true }, { kind: 'yield', rival: lower }],
+    '--force': [{ forcedIds }, { kind: 'yield', rival: lower }],
     '--new-ca': [{ hasNewCa: true }, { kind: 'yield', rival: lower }],
-    '--force --new-ca': [{ isForced: true, hasNewCa: true }, { kind: 'report', rival: lower }],
+    '--force --new-ca': [{ forcedIds, hasNewCa: true }, { kind: 'report', rival: lower }],
     '--force, and a cluster that it has ordered to stop':
-      [{ isForced: true, rivals: [fenced], waitedMs: 10_000 }, { kind: 'report', rival: fenced }],
+      [{ forcedIds, rivals: [fenced], waitedMs: 10_000 }, { kind: 'report', rival: fenced }],
+    '--force, and a cluster that was not named':
+      [{ forcedIds: ['d'], rivals: [fenced], waitedMs: 10_000 }, { kind: 'yield', rival: fenced }],
     'in a pod': [{ isChosen: true }, { kind: 'report', rival: lower }]
   }
   for (const [name, [changes, expected]] of Object.entries(cases)) {
@@ -294,12 +362,12 @@ t.test('a restore on a copy needs evidence about the original, even if the peer 
   const url = 'https://10.0.0.9:2379'
   const running = { original: { url, isResponding: true } }
   t.equal(toCode(decide(running, ASSUME_LOST)), 'DataCloned')
-  const forced = decide(running, FORCE)
+  const forced = decide(running, naming('a'))
   t.strictSame(forced.kind === 'proceed' && forced.silentUrls, [M2, M3], 'the original is not among the silent')
 
   const silent = { original: { url, isResponding: false } }
   const { silentUrls: others } = { silentUrls: [], ...decide({}, ASSUME_LOST) }
-  t.equal(toCode(decide(silent, { isForced: false, assumedLost: others })), 'MembersSilent')
+  t.equal(toCode(decide(silent, { isForced: false, namedIds: [], assumedLost: others })), 'MembersSilent')
   t.equal(toCode(decide(silent, ASSUME_LOST)), 'proceed')
 })
 
