@@ -195,8 +195,7 @@ async function recoverQuorum (operator: Operator): Promise<void> {
   // A restore is refused if members are silent, or if newer data may exist. This operator knows that both are gone.
   for (const flags of ['--assume-lost', '--force']) {
     for (const { host } of survivors) {
-      const command = `lockkeeper restore --yes --from-local-data ${flags} ${INSTALLER_TIMEOUT}`
-      const { code } = await operator.run(host, command)
+      const code = await operator.runRestore(host, `--from-local-data ${flags}`)
       if (code === 0 || countServing(testbed) > 0) return
     }
     const isRestored = await operator.restore(hosts[0]!, backups.at(-1)!, flags)

@@ -212,10 +212,20 @@ export class Operator {
       this.testbed.reportFailedStep('durability', host, `it got no backup to restore: ${errorMessage(error)}`, startMs)
       return false
     }
-    const { code } = await this.run(host, `lockkeeper restore --yes ${flags} ${INSTALLER_TIMEOUT} restore.tgz`)
+    const code = await this.runRestore(host, `${flags} restore.tgz`)
     if (code !== 0) return false
     await checkMarker(this.testbed, host, marker)
     return true
+  }
+
+  /** Returns the exit code of a restore. If it is forced, this operator also names the clusters that it asks for. */
+  async runRestore (host: Machine, args: string): Promise<number | null> {
+    const consent = args.includes('--force') ? '--yes --assume-lost' : '--yes'
+    const command = `lockkeeper restore ${consent} ${INSTALLER_TIMEOUT} ${args}`
+    const { code, output } = await this.run(host, command)
+    if (!output.includes('--force does not stop')) return code
+    const clusterIds = output.match(/(?<=cluster )[0-9a-f]+(?= has |, which is running)/gi) ?? []
+    return (await this.run(host, `${command} --replace-cluster ${clusterIds.join(',')}`)).code
   }
 }
 

@@ -46,7 +46,9 @@ await t.test('the old data can be restored after a host has rejoined the wrong b
 
   const refusal = await first.run('lockkeeper member unfence --yes')
   t.match(refusal, { code: 3, output: '"Undo a fence" in docs/backup.md' })
-  await first.mustRun(`${restoreOldData} --yes`)
+  const unnamed = await first.run(`${restoreOldData} --yes`)
+  t.equal(unnamed.code, 3)
+  await first.mustRun(`${restoreOldData} --yes ${capture(/add (--replace-cluster \w+)/, unnamed.output)}`)
   await Promise.all([second, third].map(waitUntilFenced))
   await rejoin(first, [second, third])
   await cutAndBoot()

@@ -155,7 +155,9 @@ t.test('a restore that could not reach a serving cluster', async t => {
 
   let forcedNotice: FenceNotice
   await t.test('a forced restore stops production, which can be undone', async t => {
-    const output = await spare.mustRun('lockkeeper restore --force --yes backup.tgz')
+    const restore = 'lockkeeper restore --force --yes backup.tgz'
+    t.match(await spare.run(`${restore} --json`), { code: 3, output: '"ClusterNotNamed"' })
+    const output = await spare.mustRun(`${restore} --replace-cluster ${productionId}`)
     for (const { address } of production) t.match(output, `fenced the member at ${address}`)
     await Promise.all(production.map(waitUntilFenced))
     forcedNotice = await fetchNotice(third, productionId)
@@ -191,7 +193,7 @@ t.test('a restore that could not reach a serving cluster', async t => {
 
   await t.test('an abandoned forced restore does not stop production after a power cut of the site', async t => {
     await Promise.all(production.map(async machine => machine.cutPower()))
-    await spare.mustRun('lockkeeper restore --force --yes backup.tgz')
+    await spare.mustRun(`lockkeeper restore --force --replace-cluster ${productionId} --yes backup.tgz`)
     const abandoned = await fetchNotice(spare, productionId)
     await spare.cutPower()
     await Promise.all(production.map(async machine => machine.boot()))
