@@ -80,7 +80,7 @@ const CA_ENTRIES = {
   saPub: 'pki/cluster/sa.pub'
 } as const
 const TEXT_ENTRIES: readonly string[] = [MANIFEST, ...Object.values(CA_ENTRIES)]
-const MAX_TEXT_BYTES = 1024 ** 2
+export const MAX_TEXT_BYTES = 1024 ** 2
 const CHECKSUM_BYTES = 32
 
 const parseFormatVersion = jsonParser({
@@ -177,7 +177,7 @@ interface Entry {
 }
 
 /** Yields the entries of a .tar.gz, and completes only after gzip has checked its CRC. */
-async function * readEntries (source: Readable, signal: AbortSignal | undefined): AsyncGenerator<Entry> {
+export async function * readEntries (source: Readable, signal: AbortSignal | undefined): AsyncGenerator<Entry> {
   // A pipeline destroys all of its streams with the same error, so record whether it began in the source.
   let sourceError: Error | undefined
   const gunzip = createGunzip({ chunkSize: CHUNK_BYTES })

@@ -8,7 +8,8 @@ import { join } from 'node:path'
 import { backupPolicy, fallbackValue, resolveSettings } from '../../config/settings.ts'
 import { tryLockDirectory } from '../../lib/directory-lock.ts'
 import * as durable from '../../lib/durable.ts'
-import { errorMessage, ignoreNotFound } from '../../lib/errors.ts'
+import { errorMessage, ignoreNotFound, LockkeeperError } from '../../lib/errors.ts'
+import { poll } from '../../lib/poll.ts'
 import { formatSize } from '../../lib/size.ts'
 import { readStateFile } from '../../lib/state-file.ts'
 import { loadMemberOptions } from '../etcd/access.ts'
@@ -35,6 +36,30 @@ const FLOOR_VARIABLE = 'LOCKKEEPER_MIN_BACKUPS'
 /** The floor equals the default settings: one backup from each of the last four periods that have any. */
 const DEFAULT_FLOOR = 4
 const FLOOR_PERIOD_MS = 6 * 3_600_000
+/** A backup fails once its etcd has stopped, but may still have to verify what it has written. */
+const LOCK_POLLING = { intervalMs: 100, timeoutMs: 60_000 }
+
+/** Reports whether a file name is that of a scheduled backup, of any cluster. */
+export function isScheduledBackup (name: string): boolean {
+  return FILE_NAME.test(name)
+}
+
+/**
+ * Waits for a backup that is in progress, removes what interrupted ones have left, and runs `work` while none can
+ * begin. The backup directory must exist.
+ * @throws LockkeeperError if the backup does not end in time
+ */
+export async function withBackupLock<T> (memberDir: MemberDir, work: () => Promise<T>): Promise<T> {
+  const directory = memberDir.join(BACKUP_DIR)
+  const release = await poll(async () => tryLockDirectory(directory), Boolean, LOCK_POLLING)
+  if (release === undefined) throw new LockkeeperError('a backup is still in progress', { code: 'DataDirLocked' })
+  try {
+    await durable.removeLeftovers(directory, isScheduledBackup)
+    return await work()
+  } finally {
+    release()
+  }
+}
 
 /**
  * Returns the state of a member's scheduled backups, or undefined if it takes none.
@@ -130,7 +155,8 @@ async function backUpIf (
     release = await tryLockDirectory(directory)
     if (release === undefined) return undefined
     // Writers hold the lock, so any temporary file is left over from a crash.
-    await durable.removeLeftovers(directory, name => FILE_NAME.test(name))
+    await durable.removeLeftovers(directory, isScheduledBackup)
+    // Read this under the lock, so that no backup follows the erasure of a former member's keys.
     const member = await readMemberFile(memberDir)
     let path: string | undefined
     if (isActive(member) && await isDue()) {
