@@ -24,8 +24,8 @@ export function leaveCommand (): Command {
   const command = new ActionCommand('leave', { dropPrivileges: 'in-action' })
     .summary('remove this host\'s member from its cluster')
     .description('Permanently removes this host\'s member from its cluster, provided that the remaining voters keep ' +
-      'quorum. etcd then stops, and its data stays on disk. In a standalone cluster, its keys are erased, unless ' +
-      'they may be the last copy of the CA keys. ' +
+      'quorum. etcd then stops, and its data stays on disk. In a standalone cluster, its keys are erased, also ' +
+      'from its scheduled backups, unless they may be the last copy of the CA keys. ' +
       'To rejoin, run `lockkeeper join --move-aside ID --token-file -`. ' +
       'If the member was installed as a service, use `lockkeeper uninstall member`, which also removes the service.')
   return withOptions(command, [...memberOptions(), removalTimeoutOption()]).action(leave)

@@ -1,7 +1,7 @@
 /** Erases the keys of a host that has left a standalone cluster, and says what remains. */
 import { existsSync, realpathSync } from 'node:fs'
 import { readdir } from 'node:fs/promises'
-import { dirname, join } from 'node:path'
+import { basename, dirname, join } from 'node:path'
 import { tryLockDirectory } from '../../lib/directory-lock.ts'
 import * as durable from '../../lib/durable.ts'
 import { errorMessage, ignoreNotFound, LockkeeperError } from '../../lib/errors.ts'
@@ -13,16 +13,19 @@ import { listApiUrls, readKnownPeers } from '../fencing/fence.ts'
 import type { MemberDir } from '../state/directory.ts'
 import { asMemberOwner, isAdmitted, readMemberFile, writeMemberFile } from '../state/member-file.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
-import { decideErase, describeLastingAccess, isFromPeer } from './erase-rules.ts'
-import type { EraseDecision } from './erase-rules.ts'
+import { eraseCopies } from './erase-copies.ts'
+import { decideErase, describeCopies, describeLastingAccess, isFromPeer } from './erase-rules.ts'
+import type { CopyOutcome, EraseDecision } from './erase-rules.ts'
 import { fetchKeyStatement, readCaKeys } from './key-proof.ts'
 
 /** A joiner exits within seconds of its member's removal. */
 const LOCK_POLLING = { intervalMs: 100, timeoutMs: 15_000 }
 const RETRY_HINT = 'To try again, run `lockkeeper leave`.'
 
+type Erasure = EraseDecision & { readonly copies?: readonly CopyOutcome[] }
+
 /**
- * Erases the keys if {@link decideErase} says so. Can be repeated after a power failure. Never rejects.
+ * Erases the keys and their copies if {@link decideErase} says so. A rerun finishes after a failure. Never rejects.
  * @param serverDirs where this host's server may be, besides the directories above the member's
  * @returns sentences for the operator, on the keys, the backups and the access that remain
  */
@@ -51,7 +54,7 @@ async function withLock<T> (memberDir: MemberDir, work: () => Promise<T>): Promi
   return work().finally(release)
 }
 
-async function erase (memberDir: MemberDir): Promise<EraseDecision> {
+async function erase (memberDir: MemberDir): Promise<Erasure> {
   const member = await readMemberFile(memberDir)
   if (!isAdmitted(member)) return { kind: 'keep', reason: 'member' }
   const keys = await readCaKeys(memberDir)
@@ -69,7 +72,8 @@ async function erase (memberDir: MemberDir): Promise<EraseDecision> {
   await durable.remove(memberDir.caFiles.key)
   await durable.removeTree(memberDir.clusterPkiDir)
   for (const port of ['peer', 'client'] as const) await removePair(memberDir.leafFiles(port))
-  return decision
+  // These go last, because a large backup takes minutes and may not fit on the disk twice.
+  return { ...decision, copies: await eraseCopies(memberDir, { ...member, phase: 'left' }, keys) }
 }
 
 /** With the key of the API's certificate, a host could collect the tokens of joiners. */
@@ -85,21 +89,22 @@ async function eraseServerKey ({ path }: MemberDir, serverDirs: readonly string[
 async function removePair ({ cert, key }: KeyPairPaths): Promise<void> {
   await durable.remove(cert)
   await durable.remove(key)
+  await durable.removeLeftovers(dirname(key), name => name === basename(key))
 }
 
 async function describeOutcome (
-  memberDir: MemberDir, { etcd }: AdmittedMember, decision: EraseDecision
+  memberDir: MemberDir, { etcd }: AdmittedMember, decision: Erasure
 ): Promise<string[]> {
   // Erasing only a link would leave the keys on the disk.
   const pkiDir = join(realpathSync(memberDir.path), 'pki')
   const sentences: string[] = []
   if (decision.kind === 'erase') {
-    sentences.push('Erased any CA keys, and the keys of the certificates that Lockkeeper issued for this member.')
+    sentences.push('Erased any CA keys that this member used, and the keys of its certificates from Lockkeeper.')
     // The files in --cert-dir are the operator's.
     if (etcd?.key !== undefined && existsSync(etcd.key)) sentences.push(`The key ${etcd.key} remains.`)
-    // Such as those of an earlier cluster, which may be their last copy.
-    if (await hasFile(pkiDir, /\.key\b/)) sentences.push(`Other keys remain in ${pkiDir}.`)
-  } else if (decision.reason === 'last-copy') {
+    return [...sentences, ...describeCopies(decision.copies ?? [])]
+  }
+  if (decision.reason === 'last-copy') {
     sentences.push(`Kept the keys in ${pkiDir}, because no other node was seen to have the CA keys. ${RETRY_HINT}`)
   } else {
     sentences.push(`Kept the keys in ${pkiDir}, because the member is not known to have left.`)

@@ -6,7 +6,7 @@ import t from 'tap'
 import type { Test } from 'tap'
 import { hexId } from '../../../../src/lib/etcd.ts'
 import { eraseKeysAfterLeaving } from '../../../../src/member/join/erase-keys.ts'
-import { decideErase } from '../../../../src/member/join/erase-rules.ts'
+import { decideErase, isErasableCopy } from '../../../../src/member/join/erase-rules.ts'
 import type { EraseFacts } from '../../../../src/member/join/erase-rules.ts'
 import { createKeyProof, isAuthenticProof, KEY_PROOF_PATH } from '../../../../src/member/join/key-proof.ts'
 import type { KeyProof, KeyStatement } from '../../../../src/member/join/key-proof.ts'
@@ -15,6 +15,7 @@ import { writeClusterCache } from '../../../../src/member/state/cluster-cache.ts
 import { MemberDir } from '../../../../src/member/state/directory.ts'
 import { readMemberFile, writeMemberFile } from '../../../../src/member/state/member-file.ts'
 import type { AdmittedMember } from '../../../../src/member/state/member-file.ts'
+import { createCa } from '../../../../src/pki/certificates.ts'
 import { writePair, writeSecret } from '../../../../src/pki/files.ts'
 import { clusterCaFiles } from '../../../../src/trust/layout.ts'
 import { createTestApp } from '../../../support/app.ts'
@@ -44,6 +45,18 @@ t.test('a host erases its keys only if it has left, and they are not the last co
     const decision = decideErase({ member: LEFT, hasCaKeys: true, statement: STATEMENT, ...facts })
     t.equal(decision.kind === 'erase' ? 'erase' : decision.reason, expected, name)
   }
+})
+
+t.test('a copy of a key is erased only if it cannot be the last one of a cluster', async t => {
+  const facts = { proven: ['p'], retired: ['r'], issued: ['i'] }
+  const cases: Record<string, [string | undefined, boolean]> = {
+    'another voter has it': ['p', true],
+    'a rotation has retired its CA': ['r', true],
+    'it is for a member certificate of this cluster': ['i', true],
+    'it is another cluster\'s': ['x', false],
+    'it cannot be parsed': [undefined, false]
+  }
+  for (const [name, [key, expected]] of Object.entries(cases)) t.equal(isErasableCopy(key, facts), expected, name)
 })
 
 t.test('a proof covers every key, the nonce and the statement', async t => {
@@ -85,8 +98,8 @@ t.test('the files are erased only after an authentic proof', async t => {
   t.same(files.filter(existsSync), files)
   peerKeys = KEYS
   await writeSecret(memberDir.join('backups', 'old.tar.gz'), '')
-  await writeSecret(`${memberDir.caFiles.key}.aside-1`, '')
-  t.match(await eraseKeysAfterLeaving(memberDir), [/^Erased/, /^Other keys/, /^Backups/, /keeps its access/])
+  await writeSecret(`${memberDir.caFiles.key}.aside-1`, (await createCa('etcd-ca')).key)
+  t.match(await eraseKeysAfterLeaving(memberDir), [/^Erased/, /^Other keys/, /other archives/, /keeps its access/])
   t.same(files.filter(existsSync), [])
   t.match(await readMemberFile(memberDir), { phase: 'left' })
 })
