@@ -102,6 +102,8 @@
               `lockkeeper status` fails on {{ (members or founders) | join(', ') }}. Run `lockkeeper doctor` there.
             quiet: true
 
+        # Without no_log, Ansible writes a task's stdin to the host's journal, and prints its stdout. no_log also
+        # hides the error, so the next task reports that.
         - name: Create a token
           ansible.builtin.command:
             argv: "{{ installed + ['token', 'create', '--uses=1'] }}"
@@ -109,15 +111,27 @@
           register: token
           changed_when: true
           no_log: true
+          ignore_errors: true
+
+        - name: Report why no token was created
+          ansible.builtin.fail:
+            msg: "{{ token.stderr | default(token.msg, true) }}"
+          when: token is failed
 
         - name: Join
           ansible.builtin.command:
             argv: "{{ install + ['--token-file', '-'] + flags }}"
             stdin: "{{ token.stdout }}"
           when: not ansible_check_mode
+          register: joined
           changed_when: true
-          # With -vvv, Ansible would print the token.
-          no_log: "{{ ansible_verbosity >= 3 }}"
+          no_log: true
+          ignore_errors: true
+
+        - name: Report why the join failed
+          ansible.builtin.fail:
+            msg: "{{ joined.stderr | default(joined.msg, true) }}"
+          when: joined is failed
 
         - name: Report the join in check mode
           ansible.builtin.debug:

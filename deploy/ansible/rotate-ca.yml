@@ -48,22 +48,36 @@
             quiet: true
           run_once: true
 
+        # Without no_log, Ansible writes a task's stdin to the host's journal, and prints its stdout. no_log also
+        # hides the error, so the next task reports that.
         - name: Create the new CAs
           ansible.builtin.command:
             argv: "{{ rotate + ['start'] + pki_option }}"
           when: inventory_hostname == first
           register: token
           changed_when: not rotation.stat.exists
-          # With -v, Ansible would print the token.
-          no_log: "{{ ansible_verbosity >= 1 }}"
+          no_log: true
+          ignore_errors: true
+
+        - name: Report why the rotation did not start
+          ansible.builtin.fail:
+            msg: "{{ token.stderr | default(token.msg, true) }}"
+          when: token is failed
 
         - name: Give the other hosts the new CAs
           ansible.builtin.command:
             argv: "{{ rotate + ['start', '--token-file', '-'] }}"
             stdin: "{{ hostvars[first].token.stdout }}"
           when: inventory_hostname != first
+          register: started
           changed_when: not rotation.stat.exists
-          no_log: "{{ ansible_verbosity >= 3 }}"
+          no_log: true
+          ignore_errors: true
+
+        - name: Report why a host did not get the new CAs
+          ansible.builtin.fail:
+            msg: "{{ started.stderr | default(started.msg, true) }}"
+          when: started is failed
 
     - name: Finish
       when: lockkeeper_step == 'finish'

@@ -7,7 +7,7 @@ import { rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import t from 'tap'
-import { runPlaybook, writeInventory } from '../support/ansible.ts'
+import { findLoggedTokens, runPlaybook, writeInventory } from '../support/ansible.ts'
 import { findTestEtcd } from '../support/etcd.ts'
 import { buildExecutable } from '../support/executable.ts'
 import { bootMachines, waitForVoters } from '../support/machines.ts'
@@ -49,6 +49,11 @@ t.test('Ansible', async t => {
     await waitForVoters(first, 2)
   })
 
+  await t.test('a join that fails shows its error, and not its token', async t => {
+    const badOption = '--extra-vars={"lockkeeper_options": ["--peer-url=nonsense"]}'
+    await t.rejects(play(`--limit=${third.name}`, badOption, '-vvvv'), /"msg": "[^"]*--peer-url/)
+  })
+
   await t.test('with --limit, a new host joins, and creates no cluster while the members are silent', async t => {
     const downFile = ({ name }: Machine): string => join(directory, `ssh-${name}.down`)
     const limit = `--limit=${third.name}`
@@ -56,9 +61,13 @@ t.test('Ansible', async t => {
     await t.rejects(play(limit, bootstrap), /may have the only members/)
     t.notOk(await third.check('test -e /var/lib/etcd/member.json'))
     await rm(downFile(second))
-    await play(limit, bootstrap)
+    await play(limit, bootstrap, '-vvvv')
     await waitForVoters(first, 3)
     await rm(downFile(first))
+  })
+
+  await t.test('no journal has a token', async t => {
+    t.same(await findLoggedTokens(machines), [])
   })
 
   await t.test('a second run changes nothing, and check mode only reports a new flag', async t => {
