@@ -6,6 +6,7 @@ import {
   assessQuorum, displayName, explainPending, findMembershipLock, LOADING_MESSAGE, pendingMembers, quorum, readyVoters,
   voters
 } from '../admission/rules/quorum.ts'
+import { describesJoin } from '../admission/rules/types.ts'
 import type { ClusterView, LockValue, ObservedMember, Wait } from '../admission/rules/types.ts'
 import { admissionBlocker } from '../admission/rules/verdict.ts'
 import type { AdmissionStatus, JoinHistory, MembershipStatus, MemberSummary, ProtectionStatus } from '../api/schemas.ts'
@@ -154,11 +155,13 @@ function findLikelyCause (view: ClusterView, pending: ObservedMember): string | 
   return cause && describeSlowdown(view, cause).measurement
 }
 
-/** Returns the join records, newest first, without their secret hashes. */
+/** Returns the records of past and pending joins, newest first, without their secret hashes. */
 export function reportJoins (view: ClusterView): JoinHistory {
   const isMember = (id: MemberId): boolean => view.members.some(member => member.id === id)
+  const pendingIds = new Set(pendingMembers(view).map(({ id }) => id))
+  const records = [...view.records.values()].filter(record => describesJoin(record) || pendingIds.has(record.memberId))
   return {
-    joins: [...view.records.values()].reverse().map(({ memberId, replaces, ...record }) => ({
+    joins: records.reverse().map(({ memberId, replaces, ...record }) => ({
       memberId: hexId(memberId),
       ...replaces === undefined ? {} : { replaces: hexId(replaces) },
       ...record,

@@ -10,6 +10,7 @@ import { isStarted } from '../../lib/etcd.ts'
 import { parseTimestamp } from '../../lib/timestamp.ts'
 import type { Policy } from './policy.ts'
 import { clusterRequiresAllVoters, findMembershipLock, pendingMembers, quorum, readyVoters, voters } from './quorum.ts'
+import { describesJoin } from './types.ts'
 import type { ClusterView } from './types.ts'
 import { admissionBlocker } from './verdict.ts'
 
@@ -109,11 +110,11 @@ function acceptsMemberAtMs (view: ClusterView, voterCount: number, connectedAtMs
   return (connectedAtMs.toSorted((a, b) => a - b)[requiredCount - 1] ?? Infinity) + STABILIZATION_MS
 }
 
-/** A voter without a join record predates Lockkeeper, so it counts as long connected. */
+/** A voter without a recorded join predates Lockkeeper, so it counts as long connected. */
 function listConnectionTimesMs (view: ClusterView, nowMs: number): number[] {
   return readyVoters(view).map(({ id, readyForMs }) => {
     const record = view.records.get(id)
-    return record === undefined ? -Infinity : -ageMs(record.startedAt, readyForMs, nowMs)
+    return record === undefined || !describesJoin(record) ? -Infinity : -ageMs(record.startedAt, readyForMs, nowMs)
   })
 }
 

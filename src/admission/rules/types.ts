@@ -258,6 +258,14 @@ export interface JoinRecord extends Owner {
   readonly durationMs?: number
 }
 
+/**
+ * Reports whether a server has seen any step of the member's join. Otherwise the record only holds the secret or the
+ * owner of an existing member, such as the first one after a rotation of the CAs, and `addedAt` is when it was written.
+ */
+export function describesJoin ({ origin, startedAt, promotedAt, evictingAt, evictedAt }: JoinRecord): boolean {
+  return origin === 'request' || (startedAt ?? promotedAt ?? evictingAt ?? evictedAt) !== undefined
+}
+
 /** Reports whether the member's owner or an operator asked for its eviction, as opposed to a timeout causing it. */
 export function isEvictionRequested (record: JoinRecord | undefined): boolean {
   return record?.dataLossReported === true || record?.removalRequested === true

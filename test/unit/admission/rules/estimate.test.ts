@@ -65,6 +65,11 @@ t.test('stabilization ends 5 s after the last voter that etcd requires has conne
   t.equal(remaining([voter('m1'), voter('m2', { readyForMs: 2_000 })], { m2: -60_000 }), 3_000, 'a clock that is ahead')
 })
 
+t.test('a voter whose record only holds its secret counts as long connected', async t => {
+  const rotated = cluster(newlySeenVoters(2), { m1: { origin: 'adopted', secretHash: 's' } })
+  t.equal(remainingStabilizationMs(rotated, NOW_MS), 0)
+})
+
 t.test('the turns follow the pattern that was measured on etcd 3.5.16, 3.5.30 and 3.6.17', async t => {
   t.same(estimates(cluster(newlySeenVoters(1, true)), 6), [1, 7, 14, 21, 28, 35], 'every addition waits')
   t.same(estimates(cluster(newlySeenVoters(1)), 6), [1, 7, 14, 17, 21, 24], 'the fifth and seventh do not')
