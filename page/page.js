@@ -422,7 +422,7 @@ async function checkReadiness () {
     const template = response.headers.get('lockkeeper-reason') === 'NoQuorum' ? 'no-quorum' : 'unknown'
     return { template, cause: describeResponse(response, detail) }
   } catch {
-    return { template: 'unknown', cause: NO_RESPONSE }
+    return { template: 'no-response', cause: NO_RESPONSE }
   }
 }
 

@@ -10,6 +10,9 @@ const TOKEN_HINT = 'On a server, run `lockkeeper status --open` for a sign-in li
   '`lockkeeper token create --role viewer --format bearer` for a token. Both need quorum.'
 const UNKNOWN_HINT = 'The cluster may still be serving. Run `lockkeeper status` on a node: it needs no token and no ' +
   'server. This page keeps trying.'
+/** A script cannot tell a dead server from a certificate that the browser has not accepted. A reload asks again. */
+const CERTIFICATE_HINT = 'If the server is running, its certificate may have changed, as in a rotation of the CAs. ' +
+  'Run `lockkeeper status --open` there for its fingerprint and a new link, then reload this page.'
 const NO_QUORUM_HINT = 'Run `lockkeeper status` on a node to see which members are down: it works without quorum. ' +
   'No new token can be created until a majority of the voters is back, but an existing one may still work.'
 const TOKEN_INPUT = '<input id="token" type="password" autocomplete="off" spellcheck="false" required>'
@@ -18,8 +21,9 @@ const TOKEN_INPUT = '<input id="token" type="password" autocomplete="off" spellc
 const BANNERS = Object.entries({
   'connecting': renderBanner('neutral', 'Connecting', ''),
   'signed-out': renderBanner('neutral', 'Signed out', 'Sign in to see the members and the queue.'),
-  'unknown': renderBanner('unknown', UNKNOWN_HEADLINE, '') + renderHint(UNKNOWN_HINT),
-  'no-quorum': renderBanner('critical', 'No quorum', '') + renderHint(NO_QUORUM_HINT)
+  'unknown': renderBanner('unknown', UNKNOWN_HEADLINE, '') + renderHints(UNKNOWN_HINT),
+  'no-response': renderBanner('unknown', UNKNOWN_HEADLINE, '') + renderHints(UNKNOWN_HINT, CERTIFICATE_HINT),
+  'no-quorum': renderBanner('critical', 'No quorum', '') + renderHints(NO_QUORUM_HINT)
 }).map(([name, content]) => html`<template id="banner-${name}">!${content}</template>`)
 
 /** Admission comes first, because it is short and a phone shows one column. */
@@ -74,8 +78,9 @@ export const PAGE_CSP = [
   `script-src '${cspHash(SCRIPT)}'`
 ].join('; ')
 
-function renderHint (hint: string): string {
-  return html`<ul class="findings"><li class="error"><p>!${renderAdvice(hint)}</p></li></ul>`
+function renderHints (...hints: readonly string[]): string {
+  const paragraphs = hints.map(hint => html`<p>!${renderAdvice(hint)}</p>`)
+  return html`<ul class="findings"><li class="error">!${paragraphs}</li></ul>`
 }
 
 function cspHash (text: string): string {

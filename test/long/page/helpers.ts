@@ -2,7 +2,7 @@
 import { mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import axe from 'axe-core'
-import type { Browser, Page } from 'playwright-core'
+import type { Browser, BrowserContextOptions, Page } from 'playwright-core'
 import type { Test } from 'tap'
 import type { Teardown, TestCluster } from '../../support/etcd.ts'
 import { lockkeeper, startServer } from '../../support/server.ts'
@@ -67,18 +67,28 @@ export async function createSignInLink ({ dataDir }: TestServer): Promise<string
   return stdout.trim()
 }
 
-/** Opens a tab with storage of its own, which is closed at teardown. */
+/** Opens a tab with storage of its own, which is closed at teardown. It accepts any certificate. */
 export async function openPage (
   t: Teardown, browser: Browser, url: string, prepare?: (page: Page) => Promise<unknown>
 ): Promise<Page> {
-  const page = await browser.newPage({ viewport: WIDE, ignoreHTTPSErrors: true })
+  const page = await openTab(t, browser, { ignoreHTTPSErrors: true })
+  await prepare?.(page)
+  await page.goto(url)
+  return page
+}
+
+/** Opens an empty tab that verifies certificates, as a user's does. */
+export async function openStrictPage (t: Teardown, browser: Browser): Promise<Page> {
+  return openTab(t, browser, {})
+}
+
+async function openTab (t: Teardown, browser: Browser, options: BrowserContextOptions): Promise<Page> {
+  const page = await browser.newPage({ viewport: WIDE, ...options })
   t.teardown(async () => page.close())
   const errors: string[] = []
   errorsByPage.set(page, errors)
   page.on('pageerror', ({ message }) => errors.push(message))
   page.on('console', message => { if (message.text().includes('Content Security Policy')) errors.push(message.text()) })
-  await prepare?.(page)
-  await page.goto(url)
   return page
 }
 
