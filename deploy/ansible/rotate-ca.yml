@@ -48,11 +48,19 @@
             quiet: true
           run_once: true
 
+        # `start` cannot ask through Ansible, so it gets --yes. Without a terminal, this task warns and continues.
+        - name: Confirm a rotation with two voters
+          ansible.builtin.pause:
+            prompt: >-
+              The group etcd has two hosts, so the cluster loses quorum for a few seconds when each of them finishes.
+              To avoid that, add a third member first. Press Enter to continue, or Ctrl+C and then A to abort
+          when: groups['etcd'] | length == 2 and not lockkeeper_yes | default(false) | bool
+
         # Without no_log, Ansible writes a task's stdin to the host's journal, and prints its stdout. no_log also
         # hides the error, so the next task reports that.
         - name: Create the new CAs
           ansible.builtin.command:
-            argv: "{{ rotate + ['start'] + pki_option }}"
+            argv: "{{ rotate + ['start', '--yes'] + pki_option }}"
           when: inventory_hostname == first
           register: token
           changed_when: not rotation.stat.exists
