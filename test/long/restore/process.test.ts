@@ -63,7 +63,8 @@ async function rejoinAsTold (t: Test, node: RunNode, survivor: RunNode): Promise
 
 /** Starts a restore, and returns it once it has announced a step. */
 async function startRestore (t: Test, node: RunNode, backup: string, step: string): Promise<Command> {
-  const restore = startCommand(t, ['restore', '--yes', '--no-systemd', '--force', ...node.flags, backup])
+  const consent = ['--yes', '--force', '--assume-lost']
+  const restore = startCommand(t, ['restore', ...consent, '--no-systemd', ...node.flags, backup])
   await restore.waitFor(step, () => restore.stdout().includes(step) || undefined)
   return restore
 }
@@ -134,6 +135,14 @@ t.test('a backup is restored into an empty directory', async t => {
   await t.test('but not while the cluster is healthy', async t => {
     t.match(await spare.restore(backup), { code: 3, stderr: 'has quorum' })
     t.same(await readdir(spare.dataDir), [])
+  })
+
+  await t.test('not even with --force, unless that cluster is named', async t => {
+    t.match(await spare.restore('--new-ca', '--force', '--json', backup), { code: 3, stdout: '"ClusterNotNamed"' })
+    t.equal(await first.read(), 'saved')
+    const { clusterId } = await first.readMember()
+    t.match(await spare.restore('--force', `--replace-cluster=${clusterId}`, '--dry-run', backup),
+      { code: 0, stdout: `Fence cluster ${clusterId}, even if it is serving` })
   })
 
   await t.test('except as a drill', async t => {
