@@ -1,5 +1,5 @@
 /** The wire encoding of CA files. */
-import type { ClusterCa } from '../trust/ca-files.ts'
+import type { ClusterCa } from '../trust/trust.ts'
 import type { EncodedClusterCa } from './schemas.ts'
 
 /** Encodes a PEM file as padded standard base64, which is how Go marshals a []byte to JSON. */

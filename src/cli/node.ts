@@ -7,7 +7,6 @@ import { compareClusters, identifyCluster } from '../etcd/cluster-identity.ts'
 import { loadEtcdOptions, withEtcd } from '../etcd/connect.ts'
 import { readTextFile } from '../lib/text-file.ts'
 import { READ_TIMEOUT_MS } from '../lib/timeouts.ts'
-import { findMemberCas } from '../member/state/certificates.ts'
 import { readKnownServers, readSavedSettings } from '../member/state/cluster-cache.ts'
 import { MemberDir } from '../member/state/directory.ts'
 import { findHostMember } from '../member/state/discovery.ts'
@@ -15,6 +14,7 @@ import { readRosterIdentity } from '../server/roster.ts'
 import { readServerFile } from '../server/server-file.ts'
 import type { ServerFile } from '../server/server-file.ts'
 import { readSettingsFile } from '../server/settings-file.ts'
+import { caKeyFile, hasCaKeys, trustedCaFile } from '../trust/member-store.ts'
 import { printWarning } from './output/warnings.ts'
 
 export interface LocalNode
@@ -59,11 +59,9 @@ export async function loadMemberNode (memberDir: MemberDir): Promise<LocalNode |
   const found = await findHostMember([memberDir])
   if (found === undefined) return undefined
   const { etcd: { endpoint, ...files }, standalone = false, server: known } = found.member
-  const ca = findMemberCas(memberDir)?.etcdCa
   return {
     etcd: { endpoints: [endpoint], ...files },
-    caKeyFile: ca?.key,
-    etcdCaFile: ca?.cert,
+    ...hasCaKeys(memberDir) && { caKeyFile: caKeyFile(memberDir), etcdCaFile: trustedCaFile(memberDir) },
     overrides: {},
     memberDir,
     standalone,

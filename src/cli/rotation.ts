@@ -1,48 +1,59 @@
 /** Runs the steps of `cert rotate-ca` on this host's node. */
 import { errorMessage, LockkeeperError, UsageError } from '../lib/errors.ts'
+import { pollUntil } from '../lib/poll.ts'
 import type { AsOwner } from '../lib/privileges.ts'
 import type { Result } from '../lib/result.ts'
 import { sanitize } from '../lib/sanitize.ts'
 import { loadMemberOptions, withMemberEtcd } from '../member/etcd/access.ts'
+import { isListening } from '../member/etcd/urls.ts'
 import type { Plan } from '../member/plan/plan.ts'
 import type { Restarter } from '../member/plan/restarter.ts'
 import { applyStep, verifyStep } from '../member/plan/transaction.ts'
 import { waitUntil } from '../member/plan/wait.ts'
 import type { Platform } from '../member/platform.ts'
+import { abandonRotation, checkAbandon } from '../member/rotation/abandon.ts'
 import { checkFinish, checkFinished, removeOldCas } from '../member/rotation/finish.ts'
 import type { FinishOutcome } from '../member/rotation/finish.ts'
+import { rotationId } from '../member/rotation/secrets.ts'
 import {
-  abandonRotation, checkAbandon, confirmStart, createRotation, fetchGrant, joinRotation, refuseRotation, toRotationToken
+  confirmStart, createRotation, fetchGrant, joinRotation, refuseRotation, toRotationToken
 } from '../member/rotation/start.ts'
 import { readKnownServers } from '../member/state/cluster-cache.ts'
 import { isActive, readMemberFile } from '../member/state/member-file.ts'
 import type { ActiveMember } from '../member/state/member-file.ts'
 import { readRotation } from '../member/state/rotation-file.ts'
-import type { Rotation } from '../member/state/rotation-file.ts'
+import { ignoreUnreadableData } from '../member/storage/data-file.ts'
+import { readOtherPeerUrls } from '../member/storage/local-member.ts'
 import { fingerprint } from '../pki/certificates.ts'
 import { guardRestart } from '../platforms/systemd/quorum.ts'
+import { readServerFile } from '../server/server-file.ts'
 import type { ServerFile } from '../server/server-file.ts'
 import { readLatestClientRecords } from '../status/clients/records.ts'
 import { formatClient, listUnrotated } from '../status/clients/rules.ts'
 import type { ClientRecord } from '../status/clients/rules.ts'
 import { describeRotation, formatMembers, groupByProgress } from '../status/rotation.ts'
+import type { RotationView } from '../status/rotation.ts'
 import { encodeJoinToken } from '../tokens/join-token.ts'
 import { createClusterPki } from '../trust/pki-dir.ts'
+import type { Rotation } from '../trust/rotation-record.ts'
 import { confirm } from './confirm.ts'
 import { currentPod } from './current-pod.ts'
 import { runInstaller } from './installer.ts'
 import type { InstallerFlags } from './installer.ts'
 import { readJoinToken } from './operands.ts'
+import { printWait } from './output/warnings.ts'
 import { choosePlatform, chooseRestarter } from './platform.ts'
 import { resolveTarget } from './target.ts'
 
+const SERVER_POLLING = { intervalMs: 100, timeoutMs: 30_000 }
+const PAGE_ADVICE = 'The server has a new certificate. Reload any open status page, or run `lockkeeper status --open`.'
 const RERUN_OUTCOME = 'The member\'s files have only the new CAs. Run this command again to finish'
 
 interface NodeFlags {
   readonly dataDir: string
 }
 
-export interface StartFlags extends NodeFlags {
+export interface StartFlags extends NodeFlags, Pick<InstallerFlags, 'yes'> {
   readonly tokenFile?: string
   readonly pkiDir?: string
 }
@@ -95,15 +106,22 @@ export async function start (flags: StartFlags): Promise<void> {
       summary: 'this node\'s server is an older version', hint: `To upgrade, ${remedies.restartMembers}`
     })
   }
+  const isServerRunning = server !== undefined && await isListening(server.localUrl)
   if (source.token === undefined) {
     const urls = [server?.url, ...await readKnownServers(memberDir, member)].filter(url => url !== undefined)
-    await createRotation(memberDir, member, source.pki, { isChosen: pkiDir !== undefined, servers: [...new Set(urls)] })
+    await createRotation(memberDir, member, source.pki, {
+      isChosen: pkiDir !== undefined,
+      servers: [...new Set(urls)],
+      confirm: async question => confirm(question, flags.yes === true),
+      onWait: printWait
+    })
   } else {
     await joinRotation(memberDir, member, source.token)
   }
   const progress = await confirmStart(platform)
   const rotation = await readRotation(memberDir)
   if (progress === undefined || rotation === undefined) throw new LockkeeperError('the rotation has ended meanwhile')
+  if (isServerRunning) await awaitServer(platform, flags, rotation)
   if (source.token === undefined) {
     const token = toRotationToken(rotation)
     const served = await fetchGrant(token)
@@ -115,21 +133,50 @@ export async function start (flags: StartFlags): Promise<void> {
     process.stdout.write(`${encodeJoinToken(token)}\n`)
   }
   const { message, remediation } = describeRotation(progress)
-  report(message, remediation)
+  report(message, remediation, PAGE_ADVICE)
+}
+
+/** Waits until this node's server has restarted with the new CAs. */
+async function awaitServer ({ remedies }: Platform, { dataDir }: NodeFlags, rotation: Rotation): Promise<void> {
+  const isBack = await pollUntil(async () => {
+    const server = await readServerFile(dataDir)
+    return server?.rotationId === rotationId(rotation) && isListening(server.localUrl)
+  }, SERVER_POLLING)
+  if (isBack) return
+  throw new LockkeeperError('this node has the new CAs, but its server has not restarted with them', {
+    code: 'RotationIncomplete', hint: `To start the server, ${remedies.startServer}. Then run this command again`
+  })
 }
 
 /** Runs `cert rotate-ca abandon`. */
 export async function abandon (flags: AbandonFlags): Promise<void> {
   const { platform, member } = await openNode(flags)
-  const rotation = await checkAbandon(platform.memberDir, member)
-  if (rotation !== undefined) {
+  const check = await checkAbandon(platform.memberDir, member)
+  const { rotation, etcdError } = check
+  if (rotation !== undefined && etcdError !== undefined) await confirmUnchecked(platform, member, etcdError, flags)
+  if (rotation !== undefined && etcdError === undefined) {
     const reissued = (await readClients(member)).filter(({ ca }) => ca === fingerprint(rotation.etcd.next.cert))
     await confirmClients(reissued, 'trust only the new CA, and fail until they get another certificate', flags)
   }
-  const { started } = groupByProgress(await abandonRotation(platform, member))
-  const remaining = started.length === 0 ? '' : ` Run this command on ${formatMembers(started)} too.`
+  const progress = await abandonRotation(platform, member, check)
   const outcome = rotation === undefined ? 'takes part in no rotation, and keeps its CAs' : 'uses the old CAs'
-  process.stdout.write(`${sanitize(`${member.node} ${outcome}.${remaining}`)}\n`)
+  process.stdout.write(`${sanitize(`${member.node} ${outcome}.${describeRemaining(progress)}`)}\n`)
+}
+
+/** Only the operator can know that no other member has finished. */
+async function confirmUnchecked (
+  { memberDir }: Platform, member: ActiveMember, etcdError: string, { yes }: AbandonFlags
+): Promise<void> {
+  report(`warning: cannot check the other members and the clients: ${etcdError}`)
+  const peers = await readOtherPeerUrls(memberDir.findEtcdDir(), member.memberId).catch(ignoreUnreadableData)
+  if (peers?.length === 0) return
+  await confirm('If another member has run `finish`, this one is cut off and must rejoin. Continue?', yes === true)
+}
+
+function describeRemaining (progress: RotationView | undefined): string {
+  if (progress === undefined) return ' Run this command on any other node that has started, and reissue new clients.'
+  const { started } = groupByProgress(progress)
+  return started.length === 0 ? '' : ` Run this command on ${formatMembers(started)} too.`
 }
 
 async function readClients (member: ActiveMember): Promise<readonly ClientRecord[]> {

@@ -1,15 +1,15 @@
 import { readClusterConfig } from '../admission/state/stored-settings.ts'
 import { resolveSettings } from '../config/settings.ts'
 import { systemClock } from '../lib/clock.ts'
-import { LockkeeperError } from '../lib/errors.ts'
-import { readTextFile } from '../lib/text-file.ts'
+import { hasErrorCode, LockkeeperError } from '../lib/errors.ts'
 import { READ_TIMEOUT_MS } from '../lib/timeouts.ts'
-import { ignoreInaccessible } from '../member/state/discovery.ts'
+import { PkiError } from '../pki/files.ts'
 import { createEtcdTokenStore } from '../tokens/etcd-store.ts'
 import { createSecretsClient } from '../tokens/kubernetes-api.ts'
 import { createKubernetesTokenStore } from '../tokens/kubernetes-store.ts'
 import { listServerUrls, omitUnsafeUrl } from '../tokens/servers.ts'
 import type { TokenStore } from '../tokens/store.ts'
+import { readCaKey } from '../trust/server-pki.ts'
 import { withClusterAccess, withLongTimeouts } from './cluster.ts'
 import type { ClusterAccess } from './cluster.ts'
 import type { LocalNode } from './node.ts'
@@ -58,7 +58,7 @@ export async function withTokens (
     return runWithStore(createKubernetesTokenStore(secrets, systemClock, WARNINGS_ONLY))
   }
   // Only tokens that grant the CA key depend on it.
-  const caKey = node?.caKeyFile === undefined ? undefined : await readTextFile(node.caKeyFile).catch(ignoreInaccessible)
+  const caKey = await readCaKey(node?.caKeyFile).catch(ignoreUnreadableKey)
   return withClusterAccess(flags.target, async cluster => {
     const store = withLongTimeouts(cluster.deps.store)
     return runWithStore(createEtcdTokenStore(store, systemClock, WARNINGS_ONLY, caKey), cluster)
@@ -86,4 +86,9 @@ async function findServers (flags: TargetedFlags): ReturnType<TokenAccess['findS
       { hint: 'Start one. After `lockkeeper init`, that is `lockkeeper run`' })
   }
   return { urls, ca }
+}
+
+function ignoreUnreadableKey (error: unknown): undefined {
+  if (error instanceof PkiError && hasErrorCode(error.cause, 'ENOTDIR', 'EACCES')) return undefined
+  throw error
 }

@@ -6,6 +6,7 @@ import type { ProtectionStatus } from '../api/schemas.ts'
 import { filterSettings } from '../config/settings.ts'
 import { listClientCertificates } from '../etcd/client/credentials.ts'
 import type { EtcdCredentials } from '../etcd/client/endpoint.ts'
+import { inspectEtcdProcesses } from '../etcd/local/processes.ts'
 import { createEtcdHttpClient, unverifiedPayload, verifiedPayload } from '../etcd/probe/http-client.ts'
 import type { EtcdHttpClient, EtcdHttpResult } from '../etcd/probe/http-client.ts'
 import { k0sJoinUrl, readK0sConfig } from '../k0s/config.ts'
@@ -20,12 +21,12 @@ import { READ_TIMEOUT_MS } from '../lib/timeouts.ts'
 import { readBackupStatus } from '../member/backup/schedule.ts'
 import { diagnoseBackups } from '../member/backup/status.ts'
 import type { BackupStatus } from '../member/backup/status.ts'
-import { inspectEtcdProcesses } from '../etcd/local/processes.ts'
 import type { Platform } from '../member/platform.ts'
+import { readNodeTrust } from '../member/state/certificates.ts'
 import { readMemberFile } from '../member/state/member-file.ts'
 import { readFreeSpace } from '../member/storage/disk.ts'
 import { findPair } from '../pki/discovery.ts'
-import { PkiError, readPair } from '../pki/files.ts'
+import { PkiError } from '../pki/files.ts'
 import { readValidity } from '../pki/validity.ts'
 import type { ServerFile } from '../server/server-file.ts'
 import { checkClientCertificates } from '../status/clients/findings.ts'
@@ -34,6 +35,7 @@ import type { Finding } from '../status/findings.ts'
 import { createIssuerCheck, needsIssuedCertificates } from '../status/issuer.ts'
 import { explainMissingEtcdCa, inspectEtcdDir } from '../status/pki-dir.ts'
 import { combineSlowdowns } from '../status/slowdowns.ts'
+import { selectIssuer } from '../trust/trust.ts'
 import {
   BALANCER_HINT, checkClientUrls, checkEndpoints, checkEqualAccess, checkJoinUrls, checkPeerSchemes
 } from './access.ts'
@@ -186,7 +188,7 @@ export async function checkIssuer (cluster: DoctorContext, view: ClusterView | u
     return problem === undefined ? [] : failure(`Correct --pki-dir, and restart the server: ${problem}.`)
   }
   try {
-    const ca = await readPair({ cert: caFile, key: caKeyFile })
+    const ca = selectIssuer(await readNodeTrust(cluster.node), 'peer')
     if (ca === undefined) return failure(`Restore the missing file ${caFile}.`)
     const check = createIssuerCheck({
       caFile,

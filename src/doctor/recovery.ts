@@ -11,8 +11,9 @@ import { findRunningClusters } from '../member/etcd/clusters.ts'
 import { findEtcdutl } from '../member/etcd/etcdutl.ts'
 import { explainFence, readKnownPeers } from '../member/fencing/fence.ts'
 import { readFence } from '../member/fencing/files.ts'
-import { NO_FENCES, readFenceState } from '../member/fencing/records.ts'
-import type { ClusterAddresses, FenceState } from '../member/fencing/records.ts'
+import { listRecordNotices, NO_FENCES } from '../member/fencing/records.ts'
+import type { ClusterAddresses, FenceRecord, FenceState } from '../member/fencing/records.ts'
+import { readMemberFences } from '../member/fencing/state.ts'
 import type { Platform } from '../member/platform.ts'
 import { rejoinHint } from '../member/remedies.ts'
 import type { MemberDir } from '../member/state/directory.ts'
@@ -102,19 +103,16 @@ export async function checkEtcdutl ({ node }: DoctorContext, platform: Platform 
 }
 
 /** Another cluster with a copy of this one's data. */
-export interface OtherCluster extends ClusterAddresses {
+export interface OtherCluster extends ClusterAddresses, Pick<FenceRecord, 'otherNotices'> {
   readonly clusterId: string
   /** The notice between the two clusters, if there is one. */
   readonly notice?: FenceNotice | undefined
 }
 
 /** Reads the fencing state of the cluster, if it is standalone and the local member responds. */
-export async function readClusterFences (
-  { node, deps, peerCredentials }: DoctorContext, ownId: string
-): Promise<FenceState> {
-  const caCert = node?.standalone === true ? peerCredentials.ca?.toString() : undefined
-  const read = caCert === undefined ? undefined : await readFenceState(deps.store, ownId, caCert)
-  return read?.ok === true ? read.value : NO_FENCES
+export async function readClusterFences ({ node, deps }: DoctorContext, ownId: string): Promise<FenceState> {
+  if (node?.standalone !== true || node.memberDir === undefined) return NO_FENCES
+  return await readMemberFences(node.memberDir, { clusterId: ownId }, deps.store) ?? NO_FENCES
 }
 
 /** Reports the conflicts that the servers have recorded. Contacts no other cluster. */
@@ -172,22 +170,25 @@ export async function findOtherClusters (
   const addresses = [...members, ...records, ...conflicts].flatMap(({ peerUrls }) => peerUrls)
   for (const { clusterId, peerUrls } of await findRunningClusters(peerClient, addresses)) {
     if (clusterId === ownId) continue
-    const { servers = [], notice } =
+    const { servers = [], notice, otherNotices } =
       rivals.get(clusterId) ?? records.find(record => record.notice.clusterId === clusterId) ?? {}
-    rivals.set(clusterId, { clusterId, peerUrls, servers, notice })
+    rivals.set(clusterId, { clusterId, peerUrls, servers, notice, otherNotices })
   }
   return [...rivals.values()]
 }
 
 function splitBrainFinding (
-  { node }: DoctorContext, ownId: string, { clusterId, peerUrls, notice }: OtherCluster
+  { node }: DoctorContext, ownId: string, { clusterId, peerUrls, notice, otherNotices }: OtherCluster
 ): Finding {
   const history = notice === undefined
     ? ''
     : ` Cluster ${notice.supersededBy} was meant to replace ${notice.clusterId} at ${notice.issuedAt}.`
+  const hasOtherCa = notice !== undefined && listRecordNotices({ notice, otherNotices }).some(each => each.hasNewCa)
+  const keyAdvice = hasOtherCa ? ' Their CAs differ, so add --ca-key with pki/ca.key from the cluster to stop.' : ''
   const remediation = node?.standalone === true
     ? `To keep this one, run \`lockkeeper fence ${clusterId}\` on a node with quorum and the CA keys, even if the ` +
-    `other one is gone by now. To keep the other, run \`lockkeeper fence ${ownId}\` there. Neither deletes data.`
+    `other one is gone by now. To keep the other, run \`lockkeeper fence ${ownId}\` there.${keyAdvice} ` +
+    'Neither deletes data.'
     : 'Compare their data, and decide which cluster to keep. On each host of the other one, stop etcd and join again.'
   return errorFinding('SplitBrain', `Clients may reach two clusters (split brain): this one is ${ownId}, and ` +
     `${clusterId} was found at ${peerUrls.join(', ')}.${history} Each may have writes that the other lacks.`,

@@ -11,8 +11,7 @@ import { createLiveSettings } from '../server/live-settings.ts'
 import { startServices } from '../server/services.ts'
 import { readSettingsFile } from '../server/settings-file.ts'
 import type { MetricsRecorder } from '../status/metrics.ts'
-import { locateCas } from '../trust/layout.ts'
-import { loadSharedPki } from '../trust/server-pki.ts'
+import { loadPkiDir, loadSharedPki } from '../trust/server-pki.ts'
 import type { SharedPki } from '../trust/server-pki.ts'
 import { adaptAuthenticate } from './authenticate.ts'
 import { loadCredentials } from './credentials.ts'
@@ -78,7 +77,7 @@ async function openServices (context: ServiceContext, options: EmbeddedOptions, 
 async function loadPki ({ pkiDir, etcd }: EmbeddedOptions): Promise<SharedPki> {
   if (pkiDir === undefined) return loadSharedPki('', undefined)
   const { credentials: { ca } } = await loadCredentials(etcd)
-  const pki = await loadSharedPki(pkiDir, await locateCas(pkiDir, ca === undefined ? undefined : Buffer.from(ca)))
+  const pki = await loadPkiDir(pkiDir, ca === undefined ? undefined : Buffer.from(ca))
   if (pki.etcdCa !== undefined) return pki
   throw new UsageError(`cannot use pkiDir: ${pkiDir} has no key of the etcd CA`, {
     hint: `Put that CA into ${pkiDir}/etcd, as ca.crt and ca.key`

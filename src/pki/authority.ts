@@ -49,17 +49,22 @@ export function isSignedBy (subject: X509Certificate, issuer: X509Certificate): 
   return subject.issuer === issuer.subject && subject.verify(issuer.publicKey)
 }
 
-/**
- * Returns the PEM intermediates that must accompany this CA's leaf certificates if peers trust only the root. If the
- * bundle has a cross-certificate of the CA, its chain comes first, because OpenSSL tries only one.
- */
+/** Returns the PEM intermediates that must accompany this CA's leaf certificates if peers trust only a root. */
 export function extractIntermediates (bundle: string): string {
+  const intermediates = listIssuers(bundle).filter(cert => !isSignedBy(cert, cert))
+  return [...new Set(intermediates.map(String))].join('')
+}
+
+/**
+ * Lists the CAs above a leaf of this CA. If the bundle has a cross-certificate of the CA, its chain comes first,
+ * because OpenSSL tries only one.
+ */
+function listIssuers (bundle: string): X509Certificate[] {
   const [ca, ...others] = parseBundle(bundle)
-  if (ca === undefined) return ''
+  if (ca === undefined) return []
   const cross = others.find(cert => cert.issuer !== ca.issuer && isSameCa(String(cert), String(ca)))
   const crossChain = cross === undefined ? [] : buildChain([cross, ...others.filter(cert => cert !== cross)].join(''))
-  const intermediates = [...crossChain, ...buildChain(bundle)].filter(cert => !isSignedBy(cert, cert))
-  return [...new Set(intermediates.map(String))].join('')
+  return [...crossChain, ...buildChain(bundle)]
 }
 
 /** Reports whether a PEM bundle begins with a self-signed certificate. */
@@ -169,7 +174,7 @@ export function formatName (name = ''): string {
  * A single forbidden name, such as `localhost`, invalidates the whole certificate.
  */
 export function permittedBy (bundle: string): (name: string) => boolean {
-  const constraints = buildChain(bundle).flatMap(ca => {
+  const constraints = listIssuers(bundle).flatMap(ca => {
     return parseExtension(ca, asn1.id_ce_nameConstraints, asn1.NameConstraints) ?? []
   })
   return name => constraints.every(({ permittedSubtrees, excludedSubtrees }) => {

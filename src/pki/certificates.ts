@@ -28,6 +28,12 @@ export interface CertifiedKey {
   readonly key: string
 }
 
+/** A CA that signs certificates. */
+export interface Issuer extends CertifiedKey {
+  /** The PEM intermediates that accompany them. Defaults to all that lead from the CA to a root in its bundle. */
+  readonly chain?: string
+}
+
 export interface LeafRequest {
   /** etcd uses it as the user name. */
   readonly commonName?: string | undefined
@@ -129,7 +135,7 @@ export async function generateLeafKey (): Promise<string> {
 
 /** Generates a key pair and issues a certificate for it. */
 export async function issueCertificate (
-  ca: CertifiedKey, request: LeafRequest, now: Date = new Date()
+  ca: Issuer, request: LeafRequest, now: Date = new Date()
 ): Promise<CertifiedKey> {
   const key = await generateLeafKey()
   return { cert: await signCertificate(ca, createPublicKey(key), request, now), key }
@@ -156,7 +162,7 @@ export async function createCsr (
  * @returns the PEM certificate, followed by any intermediate CAs
  */
 export async function signCertificate (
-  ca: CertifiedKey, publicKey: KeyObject, request: LeafRequest, now: Date = new Date()
+  ca: Issuer, publicKey: KeyObject, request: LeafRequest, now: Date = new Date()
 ): Promise<string> {
   const issuer = new X509Certificate(ca.cert)
   // Copy the CA's key ID instead of recomputing it (RFC 5280, 4.2.1.2), because the hash varies: Go 1.25 and later use
@@ -180,7 +186,7 @@ export async function signCertificate (
     notAfter: new Date(Math.min(now.getTime() + (request.ttlMs ?? DEFAULT_CERT_TTL_MS), Date.parse(issuer.validTo))),
     extensions
   })
-  return cert + extractIntermediates(ca.cert)
+  return cert + (ca.chain ?? extractIntermediates(ca.cert))
 }
 
 async function signAs (

@@ -1,7 +1,7 @@
 /** Locally issued leaf certificates, which are stored on disk and reissued when needed. */
 import { createPrivateKey, createPublicKey } from 'node:crypto'
 import { hostname, networkInterfaces } from 'node:os'
-import { chainsTo, parseBundle } from './authority.ts'
+import { chainsTo, extractIntermediates, isSignedBy, parseBundle } from './authority.ts'
 import { generateLeafKey, renewalCause, signCertificate } from './certificates.ts'
 import type { CertifiedKey, LeafRequest } from './certificates.ts'
 import { PkiError, readFileIfExists, readPair, writePair, writePublic } from './files.ts'
@@ -15,6 +15,7 @@ import type { KeyPairPaths } from './files.ts'
 export async function ensureLeaf (
   files: KeyPairPaths, ca: CertifiedKey, request: LeafRequest, newKey?: string
 ): Promise<CertifiedKey> {
+  await updateChain(files.cert, ca.cert)
   const existing = await readPair(files).catch((error: unknown) => {
     // Unlike a CA, an unusable leaf can safely be replaced.
     if (!(error instanceof PkiError)) throw error
@@ -27,6 +28,19 @@ export async function ensureLeaf (
   const issued = { cert: await signCertificate(ca, createPublicKey(key), request), key }
   await (key === reusableKey ? writePublic(files.cert, issued.cert) : writePair(files, issued))
   return issued
+}
+
+/**
+ * Gives a certificate of a CA the intermediates that a new one would get from its PEM bundle. That needs no key. A
+ * certificate that is unreadable, or from another CA, is left for its renewal.
+ * @throws PkiError if it cannot be written
+ */
+export async function updateChain (certFile: string, bundle: string): Promise<void> {
+  const [leaf, ...intermediates] = parseBundle(await readFileIfExists(certFile).catch(() => undefined) ?? '')
+  const [ca] = parseBundle(bundle)
+  if (leaf === undefined || ca === undefined || !isSignedBy(leaf, ca)) return
+  const chain = extractIntermediates(bundle)
+  if (intermediates.join('') !== chain) await writePublic(certFile, String(leaf) + chain)
 }
 
 /**

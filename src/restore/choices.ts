@@ -4,9 +4,12 @@ import type { Settings } from '../config/settings.ts'
 import { formatUrl, urlHost, urlPort } from '../lib/net.ts'
 import { quoteShellArg } from '../lib/sanitize.ts'
 import type { FenceTarget } from '../member/fencing/records.ts'
+import { listSigners } from '../trust/trust.ts'
 import { chooseCopySettings } from './copy-rules.ts'
 import type { CopyReason } from './copy-rules.ts'
 import { formatTokenIds } from './kept-tokens.ts'
+import { describeRotation } from './rotation.ts'
+import type { CaChange, RotationFacts } from './rotation.ts'
 import { canFence, compareSurvivors, describeMemberList } from './rules.ts'
 import type { RestoreFacts, Survey } from './rules.ts'
 import type { RestoreSource } from './source.ts'
@@ -16,20 +19,20 @@ export const SET_AGAIN_HINT = 'If the new cluster needs one of them, check its v
   '`lockkeeper settings set NAME=VALUE` after the restore. Do not set the addresses of a cluster that stays in use'
 
 /**
- * Lists the clusters that can be fenced, and the addresses to which the servers will keep sending their notices.
+ * Lists the clusters that can be fenced, and the addresses to which the servers will keep sending their notices. A
+ * cluster in a rotation is listed once for each of its CAs.
  * @param trustedUrls if set, omits the other peer URLs unless a member responded there. A host that is being locked out
  *   can list any URL.
  */
 export function listTargets ({ clusters }: Survey, trustedUrls?: readonly string[]): FenceTarget[] {
-  return clusters.flatMap(({ clusterId, ca: { cert, key }, peerUrls: listedUrls, servers, running }) => {
-    if (key === undefined) return []
+  return clusters.flatMap(({ clusterId, ca, peerUrls: listedUrls, servers, running }) => {
     const isRunning = (url: string): boolean => running.some(member => member.url === url)
     const peerUrls = listedUrls.filter(url => trustedUrls === undefined || trustedUrls.includes(url) || isRunning(url))
     // Any etcd client can register a server URL. Unless it served this cluster, use only its port, on a member's host.
     const confirmed = servers.filter(isRunning)
     const ports = new Set(servers.map(urlPort))
     const onMember = peerUrls.slice(0, 1).flatMap(url => [...ports].map(port => formatUrl('https', urlHost(url), port)))
-    return [{ clusterId, ca: { cert, key }, peerUrls, servers: [...confirmed, ...onMember] }]
+    return listSigners(ca).map(signer => ({ clusterId, ca: signer, peerUrls, servers: [...confirmed, ...onMember] }))
   })
 }
 
@@ -67,7 +70,9 @@ export interface RestoreChoices {
   readonly keptTokenIds: readonly string[]
   /** The valid join tokens in the source. Undefined if they are unknown until the data is staged. */
   readonly joinTokenIds: readonly string[] | undefined
-  readonly hasNewCa: boolean
+  readonly caChange: CaChange
+  /** Undefined if they are unknown until the data is staged. */
+  readonly rotationFacts: RotationFacts | undefined
   readonly isDrill: boolean
   readonly isForced: boolean
   /** Reports whether the members of a cluster are stopped even if they are serving. */
@@ -90,7 +95,8 @@ export function describeRestore (facts: DescribedFacts, choices: RestoreChoices)
   lines.push(`Start a new cluster with ${choices.node} at ${choices.peerUrl} as its only member.`, choices.destination)
   if (local !== undefined) lines.push('Stop the member on this host. Its data is renamed, not deleted.')
   lines.push(...describeFencing(facts, choices))
-  if (choices.hasNewCa) {
+  lines.push(...describeRotation(choices.caChange, choices.rotationFacts))
+  if (choices.caChange === 'replaced') {
     lines.push('Use new CAs, and disable etcd\'s authentication. All members and clients need new certificates.')
   }
   lines.push(...describeSettings(source.settings ?? {}, choices))
@@ -99,7 +105,7 @@ export function describeRestore (facts: DescribedFacts, choices: RestoreChoices)
   return lines
 }
 
-function describeTokens ({ keptTokenIds, joinTokenIds, hasNewCa }: RestoreChoices): string[] {
+function describeTokens ({ keptTokenIds, joinTokenIds, caChange }: RestoreChoices): string[] {
   const lines = keptTokenIds.length === 0
     ? ['Delete all join tokens.']
     : [`Keep these tokens, and delete all others: ${keptTokenIds.join(', ')}.`]
@@ -107,7 +113,7 @@ function describeTokens ({ keptTokenIds, joinTokenIds, hasNewCa }: RestoreChoice
     lines.push('Refuse, and leave the member as it is, if the data turns out to lack a token to keep.')
   }
   const deleted = joinTokenIds?.filter(id => !keptTokenIds.includes(id)) ?? []
-  if (deleted.length > 0 && !hasNewCa) {
+  if (deleted.length > 0 && caChange === 'none') {
     lines.push(`Hosts can no longer join with ${formatTokenIds(deleted)}. To keep a token, add --keep-token ID.`)
   }
   return lines
@@ -135,19 +141,22 @@ const COPY_REASONS: Readonly<Record<CopyReason, string>> = {
   'unrelated': 'nothing shows that the data comes from this node\'s cluster'
 }
 
-function describeCopy ({ source: { copyReason, cas } }: DescribedFacts, { hasNewCa }: RestoreChoices): string[] {
+function describeCopy ({ source: { copyReason, cas } }: DescribedFacts, { caChange }: RestoreChoices): string[] {
   if (copyReason === undefined) return []
   const outcome = `The result is a copy, because ${COPY_REASONS[copyReason]}. ` +
     'Do not contact or fence the original cluster.'
-  const sharesCas = cas.ca !== undefined && !hasNewCa
+  const keepsOwnRotation = caChange === 'rotated' && cas.ca?.replaces === undefined
+  const sharesCas = cas.ca !== undefined && caChange !== 'replaced' && !keepsOwnRotation
   if (!sharesCas) return [outcome]
   return [outcome, 'Keep the original\'s CAs, so each cluster accepts the other\'s clients. --new-ca avoids that.']
 }
 
 function describeFencing ({ source, clusters }: DescribedFacts, { isDrill, stopsServing }: RestoreChoices): string[] {
   if (isDrill) return ['Do not fence the original cluster. Keep its clients away from this one.']
-  const lines =
+  const targets =
     clusters.map(cluster => describeTarget(cluster, stopsServing(cluster.clusterId), canFence(cluster, clusters)))
+  // A cluster is surveyed once for each of its CAs.
+  const lines = [...new Set(targets)]
   if (source.copyReason !== undefined) return lines
   if (source.format !== 'local') lines.push(`${describeMemberList(source)}.`)
   if (source.clusterId === undefined) {

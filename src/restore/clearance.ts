@@ -7,7 +7,7 @@ import type { PlanContext } from '../member/plan/context.ts'
 import { verifyStep } from '../member/plan/transaction.ts'
 import type { Step } from '../member/plan/transaction.ts'
 import { asMemberOwner } from '../member/state/member-file.ts'
-import type { ClusterPki } from '../trust/pki-dir.ts'
+import type { ClusterPki } from '../trust/trust.ts'
 import { gatherFacts, requireProceed } from './facts.ts'
 import type { RestoreSubject } from './facts.ts'
 import type { Restore, RestoreRequest } from './request.ts'
@@ -26,10 +26,13 @@ export interface Clearance {
 
 /** Lists the clusters that the restore would supersede, with every address from which they could get the notice. */
 export async function listKnownClusters (
-  { source, local }: Restore, pki: ClusterPki, peerUrl: string, signal: AbortSignal
+  { request, source, local }: Restore, pki: ClusterPki, peerUrl: string, signal: AbortSignal
 ): Promise<KnownCluster[]> {
   const { clusterId, members, peerUrls, servers, cas: { ca = pki.etcdCa } } = source
   const known: KnownCluster[] = [{ clusterId, ca, memberLists: [members], peerUrls, servers }]
+  // The cluster may have renewed or rotated its CA since, to the one that the operator provides.
+  const mayHavePkiDirCa = request.pkiDir !== undefined && clusterId !== undefined && local?.clusterId !== clusterId
+  if (mayHavePkiDirCa) known.push({ clusterId, ca: pki.etcdCa, memberLists: [members], peerUrls, servers })
   if (local === undefined) {
     // Members that joined after the backup may still expect this host, and would poll it for a notice.
     const addresses = await listenForFormerPeers(peerUrl, signal).catch(() => []) // The port may be behind NAT.

@@ -14,6 +14,7 @@ import { CLUSTER_CACHE_FILE } from '../member/state/cluster-cache.ts'
 import { discardLastGood } from '../member/state/directory.ts'
 import type { MemberDir } from '../member/state/directory.ts'
 import { removeMemberFile } from '../member/state/member-file.ts'
+import { discardRotation } from '../member/state/rotation-file.ts'
 import { asideSuffix, moveDataAside } from '../member/storage/data-dir.ts'
 
 /** The subdirectory of the staging directory that holds a copy of the previous member's state. */
@@ -43,6 +44,7 @@ export async function completeRestore (memberDir: MemberDir): Promise<string[]> 
   const stagedData = stagingDir.join('etcd', 'member')
   const previousState = stagingDir.join(PREVIOUS_STATE)
   const asidePaths: string[] = []
+  await discardRotation(memberDir)
   if (existsSync(stagedData)) {
     const asidePath = await moveDataAside(memberDir.findEtcdDir())
     if (asidePath !== undefined) asidePaths.push(asidePath)

@@ -9,7 +9,7 @@ import { fenceMember, readPublishedNotices } from '../member/fencing/files.ts'
 import { describeNotice } from '../member/fencing/messages.ts'
 import { signNotice, UNKNOWN_CLUSTER_ID } from '../member/fencing/notice.ts'
 import { supersede } from '../member/fencing/orders.ts'
-import { putConflict } from '../member/fencing/records.ts'
+import { listRecordNotices, putConflict } from '../member/fencing/records.ts'
 import { readRestoreRecord, removeRestoreRecord } from '../member/fencing/restore-record.ts'
 import type { PlanContext } from '../member/plan/context.ts'
 import type { Plan } from '../member/plan/plan.ts'
@@ -108,7 +108,7 @@ class FinishSteps {
       getRecord: () => this.#getRestored().record,
       signNotices: atMs => {
         const { record, successor } = this.#getRestored()
-        return record.targets.map(target => supersede(target, successor, atMs).notice)
+        return supersede(record.targets, successor, () => atMs).flatMap(listRecordNotices)
       },
       onChosen: chosenAtMs => { this.#restored = { ...this.#getRestored(), chosenAtMs } },
       yieldToRivals: async transaction => {

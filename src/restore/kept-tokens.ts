@@ -2,17 +2,11 @@
  * The tokens that `--keep-token` spares. A restore deletes the others, because one that was revoked or spent after the
  * data was saved would be valid again.
  */
-import { withEtcd } from '../etcd/connect.ts'
 import { UsageError } from '../lib/errors.ts'
 import { ok } from '../lib/etcd.ts'
 import type { EtcdResult, Store } from '../lib/etcd.ts'
-import { READ_TIMEOUT_MS } from '../lib/timeouts.ts'
-import { loadMemberOptions } from '../member/etcd/access.ts'
-import type { MemberDir } from '../member/state/directory.ts'
-import { asMemberOwner } from '../member/state/member-file.ts'
 import { decodeToken, isExpired, TOKENS_PREFIX } from '../tokens/record.ts'
 import type { TokenRecord } from '../tokens/record.ts'
-import type { LocalCluster } from './source.ts'
 
 /** Each kept token adds two operations to a transaction, of which etcd allows 128 by default. */
 export const MAX_KEPT_TOKENS = 32
@@ -60,17 +54,4 @@ export async function readTokenRecords (store: Store, timeoutMs: number): Promis
   const read = await store.readLocal([{ op: 'range', prefix: TOKENS_PREFIX }], { timeoutMs })
   if (!read.ok) return read
   return ok((read.value.reads[0] ?? []).flatMap(pair => decodeToken(pair)?.record ?? []))
-}
-
-/** Reads the tokens of a survivor. Returns undefined unless its etcd is running, and responds. */
-export async function readSurvivorTokens (
-  memberDir: MemberDir, { member }: LocalCluster
-): Promise<TokenRecord[] | undefined> {
-  const { etcd } = member
-  if (etcd === undefined) return undefined
-  // A restore must also work for a member whose certificate is unreadable.
-  const options = await asMemberOwner(memberDir, async () => loadMemberOptions({ ...member, etcd }))
-    .catch(() => undefined)
-  const read = options && await withEtcd(options, async ({ store }) => readTokenRecords(store, READ_TIMEOUT_MS))
-  return read?.ok === true ? read.value : undefined
 }

@@ -12,32 +12,51 @@ import {
 } from '../member/etcd/urls.ts'
 import type { PeerAddress } from '../member/etcd/urls.ts'
 import { isHalfApplied } from '../member/fencing/restore-record.ts'
-import type { GrantedCas } from '../member/state/certificates.ts'
 import { asMemberOwner, isAdmitted, readMemberFile } from '../member/state/member-file.ts'
 import type { MemberFile } from '../member/state/member-file.ts'
 import { ignoreUnreadableData } from '../member/storage/data-file.ts'
 import { readLocalMember } from '../member/storage/local-member.ts'
-import { isSameCa } from '../pki/authority.ts'
-import { expiresAfter } from '../pki/validity.ts'
+import { PkiError } from '../pki/files.ts'
 import { createClusterPki } from '../trust/pki-dir.ts'
-import type { ClusterPki } from '../trust/pki-dir.ts'
+import { chooseRestoredTrust, NO_TRUST, selectClusterPki, updateRetired } from '../trust/trust.ts'
+import type { ClusterPki, Trust } from '../trust/trust.ts'
+import { findCaProblem } from '../trust/validation.ts'
 import { hasAddress, resolveAddress } from './address.ts'
 import type { RestoreHost } from './host.ts'
 import type { Restore } from './request.ts'
+import { classifyCaChange } from './rotation.ts'
+import type { CaChange } from './rotation.ts'
+
+/** The CAs of the restored cluster. */
+export interface RestoredCas {
+  readonly pki: ClusterPki
+  readonly caChange: CaChange
+  /** The fingerprints of the CAs that its member remembers as retired. */
+  readonly retiredCas: readonly string[]
+}
 
 /**
- * Returns the CAs of the restored cluster.
+ * Chooses the CAs of the restored cluster.
  * @throws UsageError if their keys are not available
  */
-export async function choosePki (restore: Restore): Promise<ClusterPki> {
-  const { request: { newCa, pkiDir }, source } = restore
-  if (newCa || pkiDir !== undefined) return createClusterPki(pkiDir)
-  const { ca, clusterCa } = chooseCas(restore)
-  if (ca?.key !== undefined && clusterCa !== undefined) return { etcdCa: { cert: ca.cert, key: ca.key }, clusterCa }
-  const cause = source.cas.ca === undefined
-    ? 'etcd\'s own data does not include the CAs'
-    : 'the data is from a node without the CA keys'
-  throw new UsageError(`cannot restore: ${cause}`, {
+export async function chooseCas ({ request: { newCa, pkiDir }, source, local }: Restore): Promise<RestoredCas> {
+  const own = local?.cas ?? NO_TRUST
+  const inherited = chooseRestoredTrust(source.cas, own)
+  const pki = newCa || pkiDir !== undefined ? await createClusterPki(pkiDir) : selectClusterPki(inherited)
+  if (pki === undefined) throw missingKeysError(source.cas, inherited)
+  const inUse = [pki.etcdCa.cert, pki.clusterCa.cert]
+  return {
+    pki,
+    caChange: newCa ? 'replaced' : classifyCaChange(pki.etcdCa.cert, source.cas, own),
+    retiredCas: updateRetired([...source.cas.retiredCas ?? [], ...own.retiredCas ?? []], inUse)
+  }
+}
+
+function missingKeysError (source: Trust, inherited: Trust): UsageError {
+  let cause = 'the data is from a node without the CA keys'
+  if (source.ca === undefined) cause = 'etcd\'s own data does not include the CAs'
+  else if (source.ca.key !== undefined && inherited !== source) cause = 'this node lacks the keys of the rotated CAs'
+  return new UsageError(`cannot restore: ${cause}`, {
     code: 'CaKeysMissing',
     hint: 'To keep the clients\' certificates, pass the CAs with --pki-dir, or restore on a node that has the keys. ' +
       'Otherwise add --new-ca'
@@ -45,16 +64,14 @@ export async function choosePki (restore: Restore): Promise<ClusterPki> {
 }
 
 /**
- * A plain snapshot, or a backup from a node without the CA keys, can be restored on a node that has them. That node may
- * also have renewed them since.
+ * Checks that the restored member could use its CAs.
+ * @throws PkiError otherwise
  */
-function chooseCas ({ source, local }: Restore): GrantedCas {
-  const { ca } = source.cas
-  if (local === undefined) return source.cas
-  if (ca === undefined) return local.cas
-  if (!isSameCa(ca.cert, local.ca.cert)) return source.cas
-  const isRenewedHere = local.ca.key !== undefined && expiresAfter(local.ca.cert, ca.cert)
-  return ca.key === undefined || isRenewedHere ? local.cas : source.cas
+export function checkCas ({ etcdCa, clusterCa }: ClusterPki, { peerUrl }: MemberIdentity): void {
+  const problem = findCaProblem({ ca: etcdCa, clusterCa }, { etcd: [urlHost(peerUrl)] })
+  if (problem === undefined) return
+  throw new PkiError(`cannot restore: ${problem}`,
+    { hint: 'Pass the result with --pki-dir, or add --new-ca, after which every client needs a new certificate' })
 }
 
 /**

@@ -1,14 +1,16 @@
 /** What a committed restore does about the clusters that it supersedes: it fences them, and looks for survivors. */
 import { urlHost } from '../lib/net.ts'
 import { saveRecords } from '../member/fencing/files.ts'
+import { isAuthenticNotice } from '../member/fencing/notice.ts'
 import { orderStop, sendNotice, supersede } from '../member/fencing/orders.ts'
 import type { Successor } from '../member/fencing/orders.ts'
+import { listRecordNotices } from '../member/fencing/records.ts'
 import type { RestoreRecord } from '../member/fencing/restore-record.ts'
 import type { PlanContext } from '../member/plan/context.ts'
 import { asMemberOwner } from '../member/state/member-file.ts'
 import type { RestoreHost } from './host.ts'
 import { chooseDelivery, classifyOldMembers } from './rules.ts'
-import type { Survey } from './rules.ts'
+import type { DeliveryDecision, Survey } from './rules.ts'
 import type { LocalCluster } from './source.ts'
 import { findUnverifiedMembers, selectOwnUrls, surveyClusters } from './survey.ts'
 import type { KnownCluster } from './survey.ts'
@@ -52,13 +54,16 @@ export async function fenceOldMembers (restored: Restored): Promise<string[]> {
   const { host: { memberDir }, record, local, successor, chosenAtMs } = restored
   const forcedIds = listForcedIds(restored)
   const times = { chosenAtMs, stagedAtMs: record.issuedAtMs, nowMs: Date.now() }
-  const fences = record.targets.map(target => {
-    const { kind, atMs } = chooseDelivery({ ...times, isForced: forcedIds.includes(target.clusterId) })
-    return { target, signed: supersede(target, successor, atMs), deliver: kind === 'order' ? orderStop : sendNotice }
-  })
-  await asMemberOwner(memberDir, async () => saveRecords(memberDir, local.member, fences.map(({ signed }) => signed)))
-  const deliveries = fences.map(async ({ target, signed, deliver }) => deliver(target, signed.notice))
-  const fencedHosts = await Promise.all(deliveries)
+  const choose = (clusterId: string): DeliveryDecision =>
+    chooseDelivery({ ...times, isForced: forcedIds.includes(clusterId) })
+  const records = supersede(record.targets, successor, clusterId => choose(clusterId).atMs)
+  await asMemberOwner(memberDir, async () => saveRecords(memberDir, local.member, records))
+  const notices = records.flatMap(listRecordNotices)
+  const fencedHosts = await Promise.all(record.targets.map(async target => {
+    const notice = notices.find(each => each.clusterId === target.clusterId && isAuthenticNotice(each, target.ca.key))
+    const deliver = choose(target.clusterId).kind === 'order' ? orderStop : sendNotice
+    return notice === undefined ? [] : deliver(target, notice)
+  }))
   return [...new Set(fencedHosts.flat())]
 }
 

@@ -2,6 +2,8 @@
 import type { Settings } from '../config/settings.ts'
 import * as durable from '../lib/durable.ts'
 import { UsageError } from '../lib/errors.ts'
+import type { Store } from '../lib/etcd.ts'
+import { READ_TIMEOUT_MS } from '../lib/timeouts.ts'
 import type { MemberIdentity } from '../member/bootstrap/staging.ts'
 import { releasePreferredPorts } from '../member/etcd/free-port.ts'
 import { isHalfApplied } from '../member/fencing/restore-record.ts'
@@ -13,7 +15,7 @@ import type { Step } from '../member/plan/transaction.ts'
 import type { MemberDir } from '../member/state/directory.ts'
 import { asMemberOwner } from '../member/state/member-file.ts'
 import { isSameCa } from '../pki/authority.ts'
-import type { ClusterPki } from '../trust/pki-dir.ts'
+import { NO_TRUST } from '../trust/trust.ts'
 import { chooseSettings, describeRestore, describeTarget, listTargets } from './choices.ts'
 import { checkOldClusters, clearDrill, listKnownClusters } from './clearance.ts'
 import type { Clearance } from './clearance.ts'
@@ -25,10 +27,13 @@ import { listSnapshotPeerUrls } from './facts.ts'
 import type { SourceCluster } from './facts.ts'
 import { planAbandon, planFinish, RERUN_HINT, RESUME_NOTE } from './finish.ts'
 import type { RestoreHost, RestoreTools } from './host.ts'
-import { listJoinTokenIds, readSurvivorTokens, requireKeptTokens } from './kept-tokens.ts'
-import { checkMemberConfig, checkResumedAddress, choosePki, chooseRestoredIdentity } from './new-member.ts'
+import { listJoinTokenIds, readTokenRecords, requireKeptTokens } from './kept-tokens.ts'
+import { checkCas, checkMemberConfig, checkResumedAddress, chooseCas, chooseRestoredIdentity } from './new-member.ts'
+import type { RestoredCas } from './new-member.ts'
 import type { FinishOptions } from './old-members.ts'
 import type { Restore, RestoreRequest } from './request.ts'
+import { readRotationFacts } from './rotation.ts'
+import type { RotationFacts } from './rotation.ts'
 import { listForeignIds, listProtectedIds } from './rules.ts'
 import {
   findUnfinishedRestore, LOCAL_DATA_ID, openBackup, openLocalData, readLocalCluster, rejectLocalData
@@ -36,6 +41,7 @@ import {
 import type { LocalCluster, RestoreSource } from './source.ts'
 import type { RestoreSpec } from './stage.ts'
 import type { KnownCluster } from './survey.ts'
+import { readFromSurvivor } from './survivors.ts'
 
 /** The member whose files are on this host. At most one field is set. */
 interface MemberOnDisk {
@@ -53,8 +59,7 @@ interface InterruptedRun {
 }
 
 /** What preflight has chosen and learned. */
-interface Preflight {
-  readonly pki: ClusterPki
+interface Preflight extends RestoredCas {
   readonly tools: RestoreTools
   readonly identity: MemberIdentity
   /** The old clusters according to this host's files and the source, before the survey. */
@@ -64,6 +69,8 @@ interface Preflight {
   readonly ownSettings: Settings
   /** The valid join tokens in the source, if they are known. */
   readonly joinTokenIds: readonly string[] | undefined
+  /** What the source shows of a rotation, if that is known. */
+  readonly rotationFacts: RotationFacts | undefined
 }
 
 /**
@@ -71,7 +78,7 @@ interface Preflight {
  * cluster alone, and local data already belongs to the new cluster.
  */
 const NO_SOURCE: SourceCluster = {
-  format: 'database', clusterId: undefined, cas: { ca: undefined, clusterCa: undefined }, members: [], peerUrls: []
+  format: 'database', clusterId: undefined, cas: NO_TRUST, members: [], peerUrls: []
 }
 
 /**
@@ -159,10 +166,12 @@ async function openLocalSource (host: RestoreHost, { local, copy }: MemberOnDisk
 async function runPreflight (restore: Restore, context: PlanContext): Promise<Preflight> {
   const { request, source, local } = restore
   const { host, isDrill } = request
-  const pki = await choosePki(restore)
-  const joinTokenIds = await checkTokens(restore, pki)
+  const cas = await chooseCas(restore)
+  const { pki } = cas
+  const joinTokenIds = await checkTokens(restore, cas)
   const tools = await host.planTools(source.etcdVersion, context)
   const identity = await chooseRestoredIdentity(restore).finally(releasePreferredPorts)
+  checkCas(pki, identity)
   await checkDiskSpace(host.memberDir, source)
 
   const subject = { host, source, local, peerUrl: identity.peerUrl }
@@ -171,7 +180,21 @@ async function runPreflight (restore: Restore, context: PlanContext): Promise<Pr
   checkNamedIds(request, listForeignIds(clearance.facts))
   // A running member holds the ports until it is stopped.
   if (await host.isStopped()) await checkMemberConfig(host, identity, tools.etcd.sourcePath)
-  return { pki, tools, identity, known, clearance, joinTokenIds, ownSettings: await readOwnSettings(host, local) }
+  const ownSettings = await readOwnSettings(host, local)
+  const rotationSubject = { ...cas, targets: listTargets(clearance.facts) }
+  // A survivor that has not listed its tokens would only time out again.
+  const rotationFacts = joinTokenIds === undefined
+    ? source.unrotatedClients && { unrotatedClients: source.unrotatedClients, unfenceableIds: [] }
+    : await readSurvivor(restore, async store => readRotationFacts(store, rotationSubject))
+  return { ...cas, tools, identity, known, clearance, joinTokenIds, rotationFacts, ownSettings }
+}
+
+/** Reads from the source, if that is the member on this host. */
+async function readSurvivor<T> (
+  { request: { host }, source, local }: Restore, read: (store: Store) => Promise<T>
+): Promise<T | undefined> {
+  const isSurvivor = source.format === 'local' && local !== undefined && source.clusterId === local.clusterId
+  return isSurvivor ? readFromSurvivor(host.memberDir, local, read) : undefined
 }
 
 /** Rejects a named cluster that the restore would not fence, or for which --force suffices. */
@@ -188,28 +211,25 @@ function checkNamedIds ({ namedIds }: RestoreRequest, foreignIds: readonly strin
  * Checks the tokens to keep, and returns the IDs of the source's join tokens. Only a running etcd can list them.
  * Otherwise staging checks them, which then precedes the stop of any member.
  */
-async function checkTokens (restore: Restore, pki: ClusterPki): Promise<string[] | undefined> {
-  const { request: { host, keptTokenIds }, source, local } = restore
-  if (keptTokenIds.length > 0 && replacesCa(restore, pki)) {
+async function checkTokens (restore: Restore, { caChange }: RestoredCas): Promise<string[] | undefined> {
+  const { keptTokenIds } = restore.request
+  if (keptTokenIds.length > 0 && caChange !== 'none') {
     throw new UsageError('cannot keep a token: the restore replaces the CAs, and a join token trusts only the old ones',
       { code: 'TokenNotKept', hint: 'Omit --keep-token' })
   }
-  const isSurvivor = source.format === 'local' && local !== undefined && source.clusterId === local.clusterId
-  const records = isSurvivor ? await readSurvivorTokens(host.memberDir, local) : undefined
-  if (records === undefined) return undefined
-  requireKeptTokens(keptTokenIds, records, Date.now())
-  return listJoinTokenIds(records, Date.now())
-}
-
-function replacesCa ({ request, source: { cas } }: Restore, pki: ClusterPki): boolean {
-  return request.newCa || (cas.ca !== undefined && !isSameCa(cas.ca.cert, pki.etcdCa.cert))
+  const read = await readSurvivor(restore, async store => readTokenRecords(store, READ_TIMEOUT_MS))
+  if (read?.ok !== true) return undefined
+  requireKeptTokens(keptTokenIds, read.value, Date.now())
+  return listJoinTokenIds(read.value, Date.now())
 }
 
 async function planNewRestore (restore: Restore, preflight: Preflight): Promise<Plan> {
   const { request: { host, isDrill, isForced, namedIds }, source } = restore
-  const { tools, identity, ownSettings, joinTokenIds, clearance: { facts, question, recheckSteps } } = preflight
+  const { tools, identity, ownSettings, joinTokenIds, rotationFacts, clearance } = preflight
+  const { facts, question, recheckSteps } = clearance
   const spec = await buildSpec(restore, preflight)
-  const { hasNewCa, settings, keptTokenIds } = spec
+  const { caChange, settings, keptTokenIds } = spec
+  const hasNewCa = caChange !== 'none'
 
   const stage = stageStep(tools, source, spec)
   const stop = await host.planStop()
@@ -231,8 +251,8 @@ async function planNewRestore (restore: Restore, preflight: Preflight): Promise<
   ]
   const stopsServing = (clusterId: string): boolean => stopsServingCluster(options, clusterId)
   const { destination } = host.wording
-  const choices = { ...identity, settings, ownSettings, hasNewCa, isDrill, isForced, stopsServing, destination }
-  const preview = describeRestore({ ...facts, source }, { ...choices, keptTokenIds, joinTokenIds })
+  const choices = { ...identity, settings, ownSettings, caChange, isDrill, isForced, stopsServing, destination }
+  const preview = describeRestore({ ...facts, source }, { ...choices, keptTokenIds, joinTokenIds, rotationFacts })
   return { preview, question, inputs: tools.inputs, steps, summarize: finish.summarize }
 }
 
@@ -245,7 +265,7 @@ async function planResume (
   const options = toResumeOptions(request, source, record)
   const action = `Finish the interrupted restore of cluster ${record.clusterId}.`
   const fencing = record.targets.map(target => describeTarget(target, stopsServingCluster(options, target.clusterId)))
-  const preview = [action, RESUME_NOTE, host.wording.destination, ...fencing]
+  const preview = [action, RESUME_NOTE, host.wording.destination, ...new Set(fencing)]
   const finish = planFinish(options)
 
   const needsEvidence = await host.arbiter.isPending(record) && !isDrill
@@ -273,12 +293,12 @@ function stopsServingCluster ({ host, isForced, protectedIds }: FinishOptions, c
 /** Describes the member to stage. */
 async function buildSpec (restore: Restore, preflight: Preflight): Promise<RestoreSpec> {
   const { request: { host: { memberDir, etcdFlags }, keptTokenIds, isDrill }, id, source, local } = restore
-  const { pki, tools, identity, known, ownSettings, clearance: { facts } } = preflight
-  const hasNewCa = replacesCa(restore, pki)
+  const { pki, caChange, retiredCas, tools, identity, known, ownSettings, clearance: { facts } } = preflight
+  const hasNewCa = caChange === 'replaced'
   // A plain snapshot has no CA, and takes its settings from the cluster that the new CA may be meant to lock out.
   const replacesOwnCa = local !== undefined && !isSameCa(local.ca.cert, pki.etcdCa.cert)
   const mayHavePlantedSettings = replacesOwnCa && source.settings === undefined
-  const trustedUrls = hasNewCa ? known.flatMap(({ peerUrls }) => peerUrls) : undefined
+  const trustedUrls = caChange === 'none' ? undefined : known.flatMap(({ peerUrls }) => peerUrls)
   const replacesLocalCluster = facts.clusters.some(({ clusterId }) => clusterId === local?.clusterId)
   const localHistory = local !== undefined && replacesLocalCluster ? local.history : []
   return {
@@ -294,7 +314,10 @@ async function buildSpec (restore: Restore, preflight: Preflight): Promise<Resto
     keptTokenIds,
     targets: listTargets(facts, trustedUrls),
     history: isDrill ? [] : selectHistory([...source.history, ...localHistory]),
-    hasNewCa,
+    caChange,
+    retiredCas,
+    formerCaCert: caChange === 'rotated' ? (source.cas.ca?.replaces ?? source.cas.ca)?.cert : undefined,
+    reportsRotation: preflight.rotationFacts === undefined,
     isIndependent: isDrill || source.copyReason !== undefined,
     etcdBinary: tools.etcd.path,
     etcdutl: tools.etcdutl

@@ -4,7 +4,7 @@ import { formatHosts, urlHost } from '../lib/net.ts'
 import type { FenceNotice } from '../member/api/fence-schemas.ts'
 import { couldHaveQuorum } from '../member/fencing/evidence.ts'
 import { describeNotice } from '../member/fencing/messages.ts'
-import { isSameCa } from '../pki/authority.ts'
+import { areSuccessive } from '../trust/trust.ts'
 import type { LocalCluster, RestoreSource } from './source.ts'
 import type { KnownCluster, SurveyedCluster } from './survey.ts'
 
@@ -41,7 +41,7 @@ export const NO_ARBITER_FACTS: ArbiterFacts =
 
 export interface RestoreFacts extends Survey {
   readonly source: Pick<RestoreSource, 'format' | 'clusterId' | 'cas' | 'memberListAge' | 'copyReason'>
-  readonly local: Pick<LocalCluster, 'clusterId' | 'ca' | 'peerUrls' | 'lacksMemberList'> | undefined
+  readonly local: Pick<LocalCluster, 'clusterId' | 'ca' | 'cas' | 'peerUrls' | 'lacksMemberList'> | undefined
   /** The revision of the local data, if it is known although the local member does not respond. */
   readonly localRevision?: bigint | undefined
   /** The members that a plain snapshot lists. */
@@ -332,8 +332,9 @@ function listSuccessorNotices ({ source, local, clusters }: RestoreFacts): Fence
   return notices
 }
 
-function findCaMismatch ({ source: { cas: { ca }, copyReason }, local }: RestoreFacts): RestoreBlocker[] {
-  if (local === undefined || ca === undefined || isSameCa(local.ca.cert, ca.cert)) return []
+/** Between CAs that a rotation links, the restore keeps the later one. */
+function findCaMismatch ({ source: { cas, copyReason }, local }: RestoreFacts): RestoreBlocker[] {
+  if (local === undefined || cas.ca === undefined || areSuccessive(local.cas, cas)) return []
   const risk = copyReason === undefined
     ? 'If that CA was replaced to lock out a host, restoring without --new-ca or --pki-dir lets that host back in'
     : 'Its clients will need new certificates, unless --pki-dir has this host\'s CA'

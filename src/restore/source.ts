@@ -20,19 +20,19 @@ import type { ClusterAddresses } from '../member/fencing/records.ts'
 import { isHalfApplied, readRestoreRecord } from '../member/fencing/restore-record.ts'
 import type { RestoreRecord } from '../member/fencing/restore-record.ts'
 import type { PlanContext } from '../member/plan/context.ts'
-import type { GrantedCas } from '../member/state/certificates.ts'
+import { readTrust } from '../member/state/certificates.ts'
 import { readClusterCache } from '../member/state/cluster-cache.ts'
 import type { MemberDir } from '../member/state/directory.ts'
 import { describeRecency } from '../member/state/foreign-data.ts'
 import { isAdmitted, readMemberFile } from '../member/state/member-file.ts'
 import type { AdmittedMember } from '../member/state/member-file.ts'
-import { withoutRotation } from '../member/state/rotation-file.ts'
 import { EtcdDataError } from '../member/storage/data-file.ts'
 import { readDatabaseSize } from '../member/storage/database.ts'
 import { databasePath, readDataVersion, readOwnPeerUrls, readSnapshotCluster } from '../member/storage/local-member.ts'
-import { PkiError, readFileIfExists, readPair } from '../pki/files.ts'
-import { openCaFiles } from '../trust/ca-files.ts'
-import { clusterCaFiles } from '../trust/layout.ts'
+import { PkiError, readPair } from '../pki/files.ts'
+import { NO_TRUST } from '../trust/trust.ts'
+import type { Trust } from '../trust/trust.ts'
+import { withoutTransition } from '../trust/validation.ts'
 import type { CopyReason } from './copy-rules.ts'
 import { describePath, detectFormat, invalidBackup, openBackupFile } from './formats.ts'
 import type { BackupFormat, BackupInput } from './formats.ts'
@@ -55,7 +55,9 @@ export interface RestoreSource extends ClusterAddresses {
   readonly members: readonly string[]
   /** The age of that list, such as `3h`. Only an archive records it. */
   readonly memberListAge?: string
-  readonly cas: GrantedCas
+  readonly cas: Trust
+  /** The clients that a rotation had not reached. Only an archive from the middle of one records them. */
+  readonly unrotatedClients?: readonly string[] | undefined
   /** Undefined if they are unknown until the data is staged, as for a plain snapshot. */
   readonly settings: Settings | undefined
   /** The minor version of etcd that wrote the data, if known. */
@@ -77,7 +79,7 @@ export interface LocalCluster extends KnownCluster {
   readonly lacksMemberList?: boolean
   /** The notices that its cluster publishes. */
   readonly history: readonly FenceNotice[]
-  readonly cas: GrantedCas
+  readonly cas: Trust
 }
 
 export const LOCAL_DATA_ID = 'local data'
@@ -117,6 +119,7 @@ async function openArchive (file: FileHandle, options: ReadOptions): Promise<Res
     peerUrls,
     servers: externalUrl === undefined ? manifest.servers : [externalUrl, ...manifest.servers],
     cas,
+    unrotatedClients: manifest.unrotatedClients,
     settings,
     etcdVersion: /^\d+\.\d+/.exec(manifest.etcdVersion)?.[0],
     databaseBytes: manifest.snapshotBytes,
@@ -144,7 +147,7 @@ async function openSnapshot (file: FileHandle, format: BackupFormat, options: Re
     members: listOrigins(peerUrls),
     peerUrls: await withRestoreUrls(listOrigins(peerUrls)),
     servers: [],
-    cas: { ca: undefined, clusterCa: undefined },
+    cas: NO_TRUST,
     settings: undefined,
     etcdVersion: version,
     databaseBytes,
@@ -211,7 +214,7 @@ export async function openForeignData (
     members,
     peerUrls: await withRestoreUrls(members),
     servers: [],
-    cas: { ca: undefined, clusterCa: undefined },
+    cas: NO_TRUST,
     settings: undefined
   }
 }
@@ -248,13 +251,9 @@ export async function readLocalCluster (memberDir: MemberDir): Promise<LocalClus
   const member = await readMemberFile(memberDir)
   if (!isAdmitted(member)) return undefined
   if (member.standalone !== true) throw notStandalone(`the member in ${memberDir.path} belongs to`)
-  const caFiles = memberDir.caFiles
-  const pkiDir = memberDir.clusterPkiDir
-  const cert = await readFileIfExists(caFiles.cert)
-  if (cert === undefined) return undefined
-  const ca = { cert, key: (await readPair(caFiles).catch(ignoreDamage))?.key }
-  const clusterCa = await openCaFiles(pkiDir, { cluster: clusterCaFiles(pkiDir), etcd: undefined }).readClusterCa()
-    .catch(ignoreDamage)
+  const cas = withoutTransition(await readTrust(memberDir))
+  const { ca } = cas
+  if (ca === undefined) return undefined
   const { peerUrls: otherUrls, servers } = await readKnownPeers(memberDir, member)
   const peerUrls = listOrigins([member.peerUrl, ...otherUrls])
   const ownUrls = await readOwnPeerUrls(memberDir.findEtcdDir(), member.memberId).catch(ignoreDamage) ?? []
@@ -263,7 +262,7 @@ export async function readLocalCluster (memberDir: MemberDir): Promise<LocalClus
     lacksMemberList: ownUrls.length === 0,
     clusterId: member.clusterId,
     ca,
-    cas: await withoutRotation(memberDir, { ca, clusterCa }),
+    cas,
     leaf: await readPair(memberDir.leafFiles()).catch(ignoreDamage),
     memberLists: [peerUrls],
     peerUrls,

@@ -29,7 +29,7 @@ import type { MemberIdentity, StagingEtcd, StagingOptions } from '../member/boot
 import { restoreSnapshot } from '../member/etcd/etcdutl.ts'
 import { stopOrphan } from '../member/etcd/spawn.ts'
 import { supersede } from '../member/fencing/orders.ts'
-import { putFenceRecord, readFenceState, signRecord } from '../member/fencing/records.ts'
+import { carryOverRecord, putFenceRecord, readFenceState, signRecord } from '../member/fencing/records.ts'
 import type { FenceRecord, FenceTarget } from '../member/fencing/records.ts'
 import { writeRestoreRecord } from '../member/fencing/restore-record.ts'
 import type { PlanContext } from '../member/plan/context.ts'
@@ -40,11 +40,13 @@ import { createCa } from '../pki/certificates.ts'
 import { CLIENT_RECORDS_KEY } from '../status/clients/records.ts'
 import { DELIVERIES_PREFIX } from '../tokens/deliveries.ts'
 import { TOKENS_PREFIX } from '../tokens/record.ts'
-import type { ClusterPki } from '../trust/pki-dir.ts'
+import type { ClusterPki } from '../trust/trust.ts'
 import { listDroppedSettings, SET_AGAIN_HINT } from './choices.ts'
 import { requireRoomForCopy } from './disk-space.ts'
 import type { BackupFormat } from './formats.ts'
 import { readTokenRecords, requireKeptTokens } from './kept-tokens.ts'
+import { describeUnfenceable, describeUnrotatedClients, readRotationFacts } from './rotation.ts'
+import type { CaChange } from './rotation.ts'
 
 /** etcd indexes all keys before it serves, which takes minutes for a large database on a slow disk. */
 const START_TIMEOUT_MS = 15 * 60_000
@@ -72,7 +74,12 @@ export interface RestoreSpec {
   readonly targets: readonly FenceTarget[]
   /** Earlier notices that the restored cluster publishes, but does not deliver. They record its lineage. */
   readonly history: readonly FenceNotice[]
-  readonly hasNewCa: boolean
+  readonly caChange: CaChange
+  readonly retiredCas: readonly string[]
+  /** If the restore completes a rotation, the PEM etcd CA that may have signed the fence records in the data. */
+  readonly formerCaCert?: string | undefined
+  /** True if the plan could not tell what the data shows of a rotation. */
+  readonly reportsRotation: boolean
   /** Enables etcd's authentication with this password, whatever the restored data says. */
   readonly rootPassword?: string | undefined
   /** Removes the fences that are in the restored data, through which the restored cluster could reach other hosts. */
@@ -92,7 +99,7 @@ export interface StageOptions extends PlanContext {
  * @throws LockkeeperError if the source is damaged, or etcd cannot start on it
  */
 export async function stageRestore (spec: RestoreSpec, options: StageOptions): Promise<void> {
-  const { memberDir, request, predecessorId, format, identity, pki, settings, targets } = spec
+  const { memberDir, request, predecessorId, format, identity, pki, retiredCas, settings, targets } = spec
   const { signal, onEvent } = options
   const stagingDir = memberDir.restoreStagingDir()
   const sourceDir = new MemberDir(stagingDir.join('source'))
@@ -116,7 +123,8 @@ export async function stageRestore (spec: RestoreSpec, options: StageOptions): P
   const issuedAtMs = Date.now()
   const ids = await runTrial(spec, stagingDir, issuedAtMs, options)
   await writeClusterCache(stagingDir, { settings, servers: [], standalone: true })
-  await writeMemberFile(stagingDir, describeFirstMember(memberDir, identity, ids, pki.clusterCa.cert))
+  const member = describeFirstMember(memberDir, identity, ids, pki.clusterCa.cert)
+  await writeMemberFile(stagingDir, retiredCas.length === 0 ? member : { ...member, retiredCas })
   // Neither etcdutl nor etcd flushes every directory that it creates.
   await durable.flushTree(stagingDir.path)
   const { clusterId } = ids
@@ -139,9 +147,10 @@ async function runTrial (
       requireKeptTokens(spec.keptTokenIds, tokens.value, Date.now())
     }
     await warnOfDroppedSettings(etcd, spec, onEvent)
-    inherited ??= await readEarlierFences(etcd, etcdCa.cert)
+    if (spec.reportsRotation) await warnOfRotation(etcd, spec, onEvent)
+    inherited ??= await readEarlierFences(etcd, spec)
     const successor = { clusterId: etcd.ids.clusterId, peerUrl, caKey: etcdCa.key }
-    const fences = targets.map(target => supersede(target, successor, issuedAtMs))
+    const fences = supersede(targets, successor, () => issuedAtMs)
     const history = spec.history.map(notice => signRecord(notice, { peerUrls: [], servers: [] }, etcdCa.key))
     // A later record replaces an earlier one against the same cluster.
     const replaced = await replaceOwnKeys(etcd, [...history, ...inherited, ...fences], spec)
@@ -162,8 +171,8 @@ export function listTrialFlags ({ etcdFlags, settings }: Pick<RestoreSpec, 'etcd
 }
 
 /** Removes whatever in the restored data would reject the member's writes. */
-async function makeWritable (etcd: StagingEtcd, { pki, hasNewCa }: RestoreSpec): Promise<EtcdResult<unknown>> {
-  if (hasNewCa) {
+async function makeWritable (etcd: StagingEtcd, { pki, caChange }: RestoreSpec): Promise<EtcdResult<unknown>> {
+  if (caChange === 'replaced') {
     // The host that is being locked out may have set root's password.
     const unlocked = await disableAuth(etcd.endpoint, pki.etcdCa)
     if (!unlocked.ok) return unlocked
@@ -193,19 +202,37 @@ export async function warnOfDroppedSettings (
   onEvent({ kind: 'warning', code: 'SettingsDiscarded', message })
 }
 
-/** A client could make this read fail by planting huge values, which must not prevent the restore. */
-async function readEarlierFences ({ store, ids }: StagingEtcd, caCert: string): Promise<readonly FenceRecord[]> {
-  const read = await readFenceState(store, ids.clusterId, caCert)
-  return read.ok ? read.value.records : []
+async function warnOfRotation (
+  { store }: StagingEtcd, spec: RestoreSpec, onEvent: PlanContext['onEvent']
+): Promise<void> {
+  const facts = await readRotationFacts(store, spec)
+  const clients = facts && !spec.isIndependent ? describeUnrotatedClients(facts) : undefined
+  if (clients !== undefined) onEvent({ kind: 'warning', code: 'ClientNotReissued', message: clients })
+  const members = facts && describeUnfenceable(facts)
+  if (members !== undefined) onEvent({ kind: 'warning', code: 'MembersNotFenced', message: members })
+}
+
+/** A client could make these reads fail by planting huge values, which must not prevent the restore. */
+async function readEarlierFences (
+  { store, ids }: StagingEtcd, { pki: { etcdCa }, formerCaCert, history, identity }: RestoreSpec
+): Promise<readonly FenceRecord[]> {
+  async function read (caCert: string): Promise<readonly FenceRecord[]> {
+    const state = await readFenceState(store, ids.clusterId, caCert)
+    return state.ok ? state.value.records : []
+  }
+  const former = formerCaCert === undefined ? [] : await read(formerCaCert)
+  // A removed host has the old key, so it counts only for the clusters that the source names itself.
+  const known = former.filter(({ notice }) => history.some(({ clusterId }) => clusterId === notice.clusterId))
+  return [...known.map(record => carryOverRecord(record, { ...ids, ...identity }, etcdCa)), ...await read(etcdCa.cert)]
 }
 
 async function replaceOwnKeys (
   { client, store }: StagingEtcd, fences: readonly FenceRecord[], spec: RestoreSpec
 ): Promise<EtcdResult<unknown>> {
-  const { settings, keptTokenIds, hasNewCa, isIndependent } = spec
+  const { settings, keptTokenIds, caChange, isIndependent } = spec
   // A token stays in place, because its seal covers the create revision and the version of its key.
   const keptKeys = keptTokenIds.flatMap(id => [TOKENS_PREFIX + id, DELIVERIES_PREFIX + id])
-  const keepsClients = !hasNewCa && !isIndependent
+  const keepsClients = caChange !== 'replaced' && !isIndependent
   if (keepsClients) keptKeys.push(CLIENT_RECORDS_KEY)
   const cleared = await deleteOwnKeys(client, keptKeys)
   if (!cleared.ok) return cleared

@@ -22,6 +22,8 @@ import { isSameCa } from '../pki/authority.ts'
 import { issueCertificate, MEMBER_PROFILE } from '../pki/certificates.ts'
 import type { CertifiedKey } from '../pki/certificates.ts'
 import { expiresAfter } from '../pki/validity.ts'
+import { NO_TRUST, selectIssuer, toTransitionalBundle } from '../trust/trust.ts'
+import type { Authority } from '../trust/trust.ts'
 
 const CALL_OPTIONS = { timeoutMs: READ_TIMEOUT_MS }
 const MAX_CLUSTERS = 8
@@ -33,8 +35,8 @@ const SILENT_CLIENT_PORT = { revision: undefined, isLeaderless: false, isServing
 export interface KnownCluster extends ClusterAddresses {
   /** In hexadecimal. If undefined, the addresses are only places to look, and count only if a member responds. */
   readonly clusterId: string | undefined
-  /** The etcd CA, in PEM. */
-  readonly ca: { readonly cert: string, readonly key: string | undefined }
+  /** The etcd CA. */
+  readonly ca: Authority
   /** A member's certificate, for use if the CA key is unavailable. */
   readonly leaf?: CertifiedKey | undefined
   /** The peer URLs of its members, according to each source that lists them. Any of these may be out of date. */
@@ -104,22 +106,29 @@ function mergeCas (cas: ReadonlyArray<KnownCluster['ca']>): Array<KnownCluster['
     const index = merged.findIndex(other => isSameCa(other.cert, ca.cert))
     const other = merged[index]
     if (other === undefined) merged.push(ca)
-    else merged[index] = { cert: expiresAfter(ca.cert, other.cert) ? ca.cert : other.cert, key: other.key ?? ca.key }
+    else merged[index] = mergeCa(other, ca)
   }
   return merged
+}
+
+function mergeCa (one: Authority, other: Authority): Authority {
+  const cert = expiresAfter(other.cert, one.cert) ? other.cert : one.cert
+  const replaces = one.replaces?.key === undefined ? other.replaces ?? one.replaces : one.replaces
+  return { cert, key: one.key ?? other.key, replaces }
 }
 
 async function surveyCa (
   ca: KnownCluster['ca'], known: readonly KnownCluster[], listAliases: ListAliases, notices: readonly FenceNotice[]
 ): Promise<SurveyedCluster[]> {
   // If a certificate has names, a peer port checks the source address against them. NAT may change that address.
-  const leaf = ca.key === undefined
+  const issuer = selectIssuer({ ...NO_TRUST, ca }, 'peer')
+  const leaf = issuer === undefined
     ? known.find(cluster => cluster.leaf !== undefined)?.leaf
-    : await issueCertificate({ cert: ca.cert, key: ca.key }, { ...MEMBER_PROFILE, names: [] })
+    : await issueCertificate(issuer, { ...MEMBER_PROFILE, names: [] })
   let clusters = mergeClusters(known.map(cluster => ({ ...cluster, ca, leaf })))
   for (let round = 1; ; round++) {
     const queried = new Set(clusters.flatMap(listApiUrls))
-    const responses = await query(clusters, ca.cert, leaf, listAliases)
+    const responses = await query(clusters, toTransitionalBundle(ca), leaf, listAliases)
     const discovered = listDiscovered(clusters, responses, notices).map(more => ({ ...more, ca, leaf }))
     clusters = mergeClusters([...clusters, ...discovered])
     const isComplete = clusters.flatMap(listApiUrls).every(url => queried.has(url))
@@ -161,7 +170,10 @@ function listDiscovered (
     found.map(({ clusterId, peerUrls }) => ({ clusterId, peerUrls, servers: [] }))
   const published = [...extraNotices, ...reports.flatMap(({ notices }) => notices)]
   for (const { clusterId, ca, notice: stored } of clusters) {
-    const notices = published.filter(notice => notice.clusterId === clusterId && isAuthenticNotice(notice, ca.cert))
+    // A survivor that had not started the rotation has signed with the old key.
+    const signers = ca.replaces === undefined ? [ca] : [ca, ca.replaces]
+    const notices = published.filter(notice => notice.clusterId === clusterId)
+      .filter(notice => signers.some(({ cert }) => isAuthenticNotice(notice, cert)))
     if (stored !== undefined) notices.push(stored)
     for (const notice of notices) {
       discovered.push({ clusterId, peerUrls: [], servers: [], notice })
@@ -201,7 +213,7 @@ async function assess (
   const cluster = { ...known, memberLists: listDistinct([...known.memberLists ?? [], ...reportedLists]) }
   let running: SurveyedCluster['running'] = []
   if (leaf !== undefined && responding !== undefined) {
-    const members = await inspect(responding, ca.cert, leaf, listAliases)
+    const members = await inspect(responding, toTransitionalBundle(ca), leaf, listAliases)
     if (members.hasQuorum) return { ...cluster, running: members.running, quorum: 'present' }
     running = members.running
   }

@@ -41,6 +41,8 @@ export interface BackendMember {
   readonly casChanged?: Promise<void>
   /** Set during a rotation of the CAs. What the server learns of the members until its end must not outlive it. */
   readonly rotationId?: string | undefined
+  /** True if the member has its certificates from that rotation. The server restarts no more until the end. */
+  readonly isRotated?: boolean
 }
 
 /** Returns the backend for an etcd that another tool runs (`--etcd-endpoints`). */

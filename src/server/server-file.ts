@@ -53,6 +53,8 @@ const SERVER_FILE = {
     standalone: BOOLEAN,
     /** True if the server takes part in a rotation of the CAs. An older version would give the new keys away. */
     canRotate: BOOLEAN,
+    /** The rotation of the CAs for which the server has restarted for the last time. */
+    rotationId: TEXT,
     /** Set if tokens are stored in Kubernetes rather than in etcd. */
     kubeconfig: TEXT,
     /** Set if the server runs with --k0s. */

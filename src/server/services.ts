@@ -9,11 +9,11 @@ import { systemClock } from '../lib/clock.ts'
 import type { Store } from '../lib/etcd.ts'
 import { waitAtMost } from '../lib/poll.ts'
 import { VERSION } from '../lib/version.ts'
-import { readFileIfExists } from '../pki/files.ts'
 import type { Services } from '../plugins/services.ts'
 import { createEtcdTokenStore } from '../tokens/etcd-store.ts'
 import type { TokenStore } from '../tokens/store.ts'
 import { trackTokenUses } from '../tokens/uses.ts'
+import { readCaKey } from '../trust/server-pki.ts'
 import { createAdmissionLogger } from './admission-logger.ts'
 import type { Backend } from './backend.ts'
 import type { ServiceContext } from './context.ts'
@@ -76,7 +76,7 @@ export async function startServices (context: ServiceContext, options: ServiceOp
 async function openTokens (
   { logger, onClose }: ServiceContext, { openTokenStore, pki: { caKeyFile } }: ServiceOptions, store: Store
 ): Promise<TokenStore> {
-  const caKey = caKeyFile === undefined ? undefined : await readFileIfExists(caKeyFile)
+  const caKey = await readCaKey(caKeyFile)
   const tokens = openTokenStore?.() ?? createEtcdTokenStore(store, systemClock, logger, caKey)
   onClose(tokens.close)
   return tokens

@@ -173,6 +173,7 @@ async function saveState (
     etcd: access,
     overrides: settingsFromFlags(flags),
     memberDir: member?.path,
+    rotationId: member?.isRotated === true ? member.rotationId : undefined,
     standalone: isStandalone,
     canRotate: member?.casChanged && true,
     kubeconfig: flags.kubeconfig,

@@ -1,18 +1,13 @@
 /** The CA files that are sent to joiners. They are reread for each request, since they may be rotated at any time. */
 import { LockkeeperError } from '../lib/errors.ts'
 import type { CertifiedKey } from '../pki/certificates.ts'
-import { PkiError, readFileIfExists, readPair, writePair, writePublic, writeSecret } from '../pki/files.ts'
-import { clusterCaFiles, serviceAccountFiles } from './layout.ts'
+import { PkiError, readFileIfExists, readPair } from '../pki/files.ts'
+import { serviceAccountFiles } from './layout.ts'
 import type { CaLocations } from './layout.ts'
+import type { ClusterCa } from './trust.ts'
 
 /** The files are small, so only a stalled file system takes this long. Meanwhile, no joiner is admitted. */
 const READ_TIMEOUT_MS = 3_000
-
-/** The cluster CA and the service account key pair, PEM-encoded. */
-export interface ClusterCa extends CertifiedKey {
-  readonly saKey: string
-  readonly saPub: string
-}
 
 /** Each reader resolves with undefined if the server does not have that CA. */
 export interface CaFiles {
@@ -45,19 +40,12 @@ export function openCaFiles (pkiDir: string, { cluster, etcd }: CaLocations): Ca
   }
 }
 
-function withTimeout<T> (read: () => Promise<T>): () => Promise<T> {
+/** Makes a reader reject with the code `CaFilesUnavailable` if it stalls. */
+export function withTimeout<T> (read: () => Promise<T>): () => Promise<T> {
   return async () => new Promise((resolve, reject) => {
     const timer = setTimeout(() => {
       reject(new LockkeeperError('cannot read the CA files: timed out', { code: 'CaFilesUnavailable' }))
     }, READ_TIMEOUT_MS)
     read().then(resolve, reject).finally(() => { clearTimeout(timer) })
   })
-}
-
-/** Writes the cluster CA and the service account key pair to `pkiDir`. */
-export async function writeClusterCa (pkiDir: string, { saKey, saPub, ...ca }: ClusterCa): Promise<void> {
-  const files = serviceAccountFiles(pkiDir)
-  await writeSecret(files.key, saKey)
-  await writePublic(files.pub, saPub)
-  await writePair(clusterCaFiles(pkiDir), ca)
 }

@@ -1,23 +1,24 @@
-/** The keys that all nodes of a standalone cluster share. */
+/** Reads the CAs that an operator provides with `--pki-dir`, and generates the others. */
 import { createPrivateKey, createPublicKey, generateKeyPair } from 'node:crypto'
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
-import { validateCa } from '../pki/authority.ts'
-import type { Usage } from '../pki/authority.ts'
-import { createCa, MEMBER_PROFILE } from '../pki/certificates.ts'
+import { UsageError } from '../lib/errors.ts'
+import { createCa } from '../pki/certificates.ts'
 import type { CertifiedKey } from '../pki/certificates.ts'
 import { findCaBundle, findPair } from '../pki/discovery.ts'
 import { PkiError, readFileIfExists, readPair } from '../pki/files.ts'
 import type { KeyPairPaths } from '../pki/files.ts'
-import type { ClusterCa } from './ca-files.ts'
 import { clusterCaFiles, ensureCa, etcdCaFiles, finishCreatingCa, locateCas, serviceAccountFiles } from './layout.ts'
+import { listSigners, NO_TRUST } from './trust.ts'
+import type { ClusterPki } from './trust.ts'
+import { findCaProblem, withoutTransition } from './validation.ts'
 
-export interface ClusterPki {
-  /** Issues member and client certificates. */
-  readonly etcdCa: CertifiedKey
-  /** Issues API certificates. Includes the service account key pair, which k0s controllers need. */
-  readonly clusterCa: ClusterCa
+/** A certificate file in `--pki-dir`. */
+export interface OfferedCa {
+  readonly file: string
+  /** In PEM, in any order. */
+  readonly bundle: string
 }
 
 /**
@@ -29,17 +30,22 @@ export interface ClusterPki {
  * @throws PkiError if a file in `pkiDir` is unusable
  */
 export async function createClusterPki (pkiDir?: string, suffix = ''): Promise<ClusterPki> {
-  const locations = pkiDir === undefined ? undefined : await locateBootstrapCas(pkiDir)
-  const saKeyFile = pkiDir === undefined ? undefined : serviceAccountFiles(pkiDir).key
+  const { etcdCa, clusterCa } = pkiDir === undefined ? {} : await readCas(pkiDir)
+  const saKeyFile = pkiDir === undefined ? undefined : findServiceAccountKey(pkiDir)
   const saKey = (saKeyFile && await readFileIfExists(saKeyFile)) ?? await generateServiceAccountKey()
   return {
-    etcdCa: await loadCa(locations?.etcd, MEMBER_PROFILE.usages) ?? await createCa(`etcd-ca${suffix}`),
+    etcdCa: etcdCa ?? await createCa(`etcd-ca${suffix}`),
     clusterCa: {
-      ...await loadCa(locations?.cluster, ['server']) ?? await createCa(`kubernetes-ca${suffix}`),
+      ...clusterCa ?? await createCa(`kubernetes-ca${suffix}`),
       saKey,
       saPub: derivePublicKey(saKey, saKeyFile)
     }
   }
+}
+
+/** A member's own directory has that key beside its cluster CA. */
+function findServiceAccountKey (pkiDir: string): string | undefined {
+  return [pkiDir, join(pkiDir, 'cluster')].map(directory => serviceAccountFiles(directory).key).find(existsSync)
 }
 
 /**
@@ -54,9 +60,8 @@ export async function ensureClusterCas (pkiDir: string): Promise<CertifiedKey> {
   const hasCa = (dir: string): boolean => findPair(dir, 'ca') !== undefined || existsSync(findCaBundle(dir))
   // The etcd CA comes first. After a crash, a cluster CA on its own would be taken for it.
   if (!hasCa(pkiDir) && !hasCa(join(pkiDir, 'etcd'))) await ensureCa(etcdCaFiles(pkiDir), 'etcd-ca')
-  const { cluster, etcd } = await locateBootstrapCas(pkiDir)
-  await loadCa(etcd, MEMBER_PROFILE.usages)
-  return await loadCa(cluster, ['server']) ?? ensureCa(cluster, 'kubernetes-ca')
+  const { clusterCa } = await readCas(pkiDir)
+  return clusterCa ?? ensureCa((await locateBootstrapCas(pkiDir)).cluster, 'kubernetes-ca')
 }
 
 /** Falls back to the standard paths, so that a certificate without its key is an error rather than being ignored. */
@@ -65,12 +70,31 @@ async function locateBootstrapCas (pkiDir: string): Promise<Record<'cluster' | '
   return existsSync(etcd.cert) ? { cluster, etcd } : { cluster: clusterCaFiles(join(pkiDir, 'cluster')), etcd: cluster }
 }
 
-async function loadCa (files: KeyPairPaths | undefined, usages: readonly Usage[]): Promise<CertifiedKey | undefined> {
-  if (files === undefined) return undefined
-  const ca = await readPair(files)
-  const error = ca && validateCa(ca.cert, usages)
-  if (error !== undefined) throw new PkiError(`cannot use ${files.cert}: ${error}`)
-  return ca
+/** Reads and validates the CAs that are there. The directory may be that of a node in the middle of a rotation. */
+async function readCas (pkiDir: string): Promise<Partial<Record<keyof ClusterPki, CertifiedKey | undefined>>> {
+  const files = await locateBootstrapCas(pkiDir)
+  const stored = { ca: await readPair(files.etcd), clusterCa: await readPair(files.cluster) }
+  const { ca, clusterCa } = withoutTransition(stored)
+  const etcdProblem = findCaProblem({ ...NO_TRUST, ca })
+  if (etcdProblem !== undefined) throw new PkiError(`cannot use ${files.etcd.cert}: ${etcdProblem}`)
+  const clusterProblem = findCaProblem({ ...NO_TRUST, clusterCa })
+  if (clusterProblem !== undefined) throw new PkiError(`cannot use ${files.cluster.cert}: ${clusterProblem}`)
+  return { etcdCa: listSigners(ca)[0], clusterCa: listSigners(clusterCa)[0] }
+}
+
+/**
+ * Reads the certificates in a directory that has the layout of k0s, or that of a member. It need not have their keys.
+ * @throws UsageError if there is none
+ */
+export async function readOfferedCas (pkiDir: string): Promise<OfferedCa[]> {
+  const offered: OfferedCa[] = []
+  for (const directory of [pkiDir, join(pkiDir, 'etcd'), join(pkiDir, 'cluster')]) {
+    const file = findPair(directory, 'ca')?.cert ?? findCaBundle(directory)
+    const bundle = await readFileIfExists(file)
+    if (bundle !== undefined) offered.push({ file, bundle })
+  }
+  if (offered.length > 0) return offered
+  throw new UsageError(`--pki-dir: no CA certificate (ca.crt or ca.pem) found in ${pkiDir}`)
 }
 
 /** Kubernetes signs service account tokens with this key. It is RSA, as in k0s and kubeadm. */

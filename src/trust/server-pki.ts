@@ -6,12 +6,13 @@ import { join } from 'node:path'
 import { LockkeeperError } from '../lib/errors.ts'
 import { isSameCa } from '../pki/authority.ts'
 import type { CertifiedKey } from '../pki/certificates.ts'
-import { PkiError, readPair } from '../pki/files.ts'
-import type { KeyPairPaths } from '../pki/files.ts'
-import { openCaFiles } from './ca-files.ts'
+import { PkiError, readFileIfExists, readPair } from '../pki/files.ts'
+import { openCaFiles, withTimeout } from './ca-files.ts'
 import type { CaFiles } from './ca-files.ts'
-import { clusterCaFiles, ensureCa, etcdCaFiles, locateCas } from './layout.ts'
-import type { CaLocations } from './layout.ts'
+import { clusterCaFiles, ensureCa, etcdCaFiles, locateCas, locateMemberCas } from './layout.ts'
+import type { CaLocations, MemberRoot } from './layout.ts'
+import { NO_TRUST, requireIntact, selectApiIssuer, selectIssuer } from './trust.ts'
+import type { Trust } from './trust.ts'
 
 /** The CAs that a server shares with its cluster. */
 export interface SharedPki {
@@ -30,32 +31,31 @@ export interface ServerPki extends SharedPki {
   readonly serverCaFile: string
 }
 
-/** The paths of a member's CAs, if it bootstrapped the cluster or its token granted the CA keys. */
-export interface MemberCas {
-  readonly etcdCa: KeyPairPaths
-  /** Contains the cluster CA and service account key, if the admitting server had them. */
-  readonly clusterPkiDir: string
-}
-
 /**
  * Loads a member's CAs. All servers of a cluster then share one issuer, so that a join token works with any of them.
+ * @param readTrust returns what the member trusts at the time of the call
  * @throws PkiError if a file is invalid or cannot be read
  */
-export async function loadMemberPki ({ etcdCa: etcdFiles, clusterPkiDir }: MemberCas): Promise<ServerPki> {
-  const clusterFiles = clusterCaFiles(clusterPkiDir)
-  const caFiles = openCaFiles(clusterPkiDir, { cluster: clusterFiles, etcd: etcdFiles })
-  const [etcdCa, clusterCa] = await Promise.all([readPair(etcdFiles), caFiles.readClusterCa()])
-  if (etcdCa === undefined) throw new PkiError(`${etcdFiles.cert} is missing`, { hint: 'Copy it from another node' })
+export async function loadMemberPki (directory: MemberRoot, readTrust: () => Promise<Trust>): Promise<ServerPki> {
+  const files = locateMemberCas(directory)
+  const readIssuers = withTimeout(async () => {
+    const trust = requireIntact(await readTrust())
+    // A member without the CA keys gives the certificate of its client port the right chain by itself.
+    const etcdCa = selectIssuer(trust, 'peer')
+    if (etcdCa === undefined) throw new PkiError(`${files.etcd.key} is missing`, { hint: 'Copy it from another node' })
+    return { etcdCa, clusterCa: selectApiIssuer(trust) }
+  })
+  const { etcdCa, clusterCa } = await readIssuers()
   return {
     serverCa: clusterCa ?? etcdCa,
-    serverCaFile: (clusterCa === undefined ? etcdFiles : clusterFiles).cert,
+    serverCaFile: (clusterCa === undefined ? files.etcd : files.cluster).cert,
     etcdCa,
-    etcdCaFile: etcdFiles.cert,
+    etcdCaFile: files.etcd.cert,
     caFiles: {
-      readEtcdCa: async () => requireLoaded(await caFiles.readEtcdCa(), etcdCa),
-      readClusterCa: async () => requireLoaded(await caFiles.readClusterCa(), clusterCa)
+      readEtcdCa: async () => requireLoaded((await readIssuers()).etcdCa, etcdCa),
+      readClusterCa: async () => requireLoaded((await readIssuers()).clusterCa, clusterCa)
     },
-    caKeyFile: etcdFiles.key
+    caKeyFile: files.etcd.key
   }
 }
 
@@ -85,9 +85,15 @@ export async function loadServerPki (
 }
 
 /**
- * Loads the CAs that were found in `pkiDir`, if any.
+ * Loads the CAs in a directory that another tool manages. See {@link locateCas}.
+ * @throws UsageError if it has no CA key
  * @throws PkiError if a file is invalid or cannot be read
  */
+export async function loadPkiDir (pkiDir: string, etcdBundle: Buffer | undefined): Promise<SharedPki> {
+  return loadSharedPki(pkiDir, await locateCas(pkiDir, etcdBundle))
+}
+
+/** Loads the CAs that were found in `pkiDir`, if any. */
 export async function loadSharedPki (pkiDir: string, locations: CaLocations | undefined): Promise<SharedPki> {
   const caFiles = openCaFiles(pkiDir, locations ?? { cluster: undefined, etcd: undefined })
   return {
@@ -96,4 +102,45 @@ export async function loadSharedPki (pkiDir: string, locations: CaLocations | un
     caFiles,
     caKeyFile: (locations?.etcd ?? locations?.cluster)?.key
   }
+}
+
+/** The CAs in a server's `--pki-dir`, and their files. */
+export interface ServerCas {
+  readonly locations: CaLocations
+  readonly clusterCa: CertifiedKey | undefined
+  readonly etcdCa: CertifiedKey | undefined
+}
+
+/**
+ * Reads `--pki-dir` as a server would, without creating anything.
+ * @throws the same errors as {@link loadPkiDir}
+ */
+export async function readServerCas (pkiDir: string, etcdBundleFile: string | undefined): Promise<ServerCas> {
+  const locations = await locateCas(pkiDir, etcdBundleFile)
+  const clusterCa = locations.cluster && await readPair(locations.cluster)
+  const etcdCa = locations.etcd && await readPair(locations.etcd)
+  return { locations, clusterCa, etcdCa }
+}
+
+/** The fields of a server's state file that name its CA. */
+export interface ServerCaPaths {
+  readonly etcdCaFile?: string | undefined
+  readonly caKeyFile?: string | undefined
+}
+
+/**
+ * Returns the etcd CA that a server's state file names, if the server has its key.
+ * @throws PkiError if a file is invalid or cannot be read
+ */
+export async function readServerTrust ({ etcdCaFile: cert, caKeyFile: key }: ServerCaPaths): Promise<Trust> {
+  return { ...NO_TRUST, ca: cert === undefined || key === undefined ? undefined : await readPair({ cert, key }) }
+}
+
+/**
+ * Reads the PEM key of a CA that the operator or a state file names.
+ * @returns undefined if the file does not exist
+ * @throws PkiError if it cannot be read
+ */
+export async function readCaKey (file: string | undefined): Promise<string | undefined> {
+  return file === undefined ? undefined : readFileIfExists(file)
 }

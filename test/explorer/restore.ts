@@ -123,7 +123,7 @@ function gatherFacts (world: World, rules: Rules, node: Node, source: Source, kn
     ...survey,
     unverifiedUrls: [],
     source: { format: source.format, clusterId: source.data?.clusterId, cas: CAS },
-    local: local && { ...toTarget(local), ca: CA },
+    local: local && { ...toTarget(local), ca: CA, cas: CAS },
     snapshotMembers: source.foreignMembers ?? [],
     arbiter: world.platform === 'pods' ? assessRelease(readRelease(world, rules), survey) : NO_ARBITER_FACTS,
     isSpare: local === undefined,

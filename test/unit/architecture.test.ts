@@ -106,6 +106,28 @@ t.test('only the CLI asks where it runs, and only once', async t => {
   t.same(listFilesMatching(/\bisServiceDir\(/, []), ['src/cli/platform.ts'])
 })
 
+t.test('only the trust store knows where the CA files are, and signs with their keys', async t => {
+  const store = 'src/trust/'
+  const outside = imports.filter(({ from }) => !from.startsWith(store))
+  t.same(outside.filter(({ to }) => to === `${store}layout.ts`), [])
+
+  const notOurs = [
+    // The files of k0s, the keys of a Secret, and a client's directory.
+    'src/k0s/', 'src/guard/', 'src/platforms/kubernetes/', 'src/member/certificates/client-bundle.ts',
+    // The names that other tools use, for `--cert-dir` too.
+    'src/pki/discovery.ts'
+  ]
+  t.same(listFilesMatching(/['/](ca\.(crt|key|pem)|sa\.(key|pub)|rotation\.json)['`]/, [store, ...notOurs]), [])
+  const readsPath = /\b(read(\w*File\w*|Pair)|existsSync)\([^)]*\b(trustedCaFile|caKeyFile|etcdCaFile)\b/
+  t.same(listFilesMatching(readsPath, [store]), [])
+  t.same(listFilesMatching(/import \{[^}]*\b(sign|verify)\b[^}]*\} from 'node:crypto'/, [store]), [])
+})
+
+t.test('only a rotation reads its record. All others ask what the member trusts', async t => {
+  const rotation = ['src/trust/', 'src/member/state/rotation-file.ts', 'src/member/rotation/', 'src/cli/rotation.ts']
+  t.same(listFilesMatching(/\breadRotation(Record)?\(|= await updateRotation\(/, rotation), [])
+})
+
 t.test('only a platform names its own commands', async t => {
   // Help texts describe all platforms, and k0s always runs beside systemd.
   const anywhere = ['src/cli/commands/', 'src/cli/program.ts']

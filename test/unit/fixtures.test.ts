@@ -24,7 +24,6 @@ import { readFence, readSavedRecords, recordService } from '../../src/member/fen
 import { isAuthenticNotice } from '../../src/member/fencing/notice.ts'
 import { readFenceState } from '../../src/member/fencing/records.ts'
 import { readRestoreRecord } from '../../src/member/fencing/restore-record.ts'
-import { findMemberCas } from '../../src/member/state/certificates.ts'
 import { readClusterCache } from '../../src/member/state/cluster-cache.ts'
 import { MemberDir } from '../../src/member/state/directory.ts'
 import { formatEnvFile, readEnvFile } from '../../src/member/state/env-file.ts'
@@ -44,9 +43,9 @@ import { decodeJoinToken } from '../../src/tokens/join-token.ts'
 import type { JoinToken } from '../../src/tokens/join-token.ts'
 import { authenticateMember } from '../../src/tokens/member-secret.ts'
 import { decodeToken } from '../../src/tokens/record.ts'
-import { loadMemberPki } from '../../src/trust/server-pki.ts'
 import { createMemoryStore } from '../support/memory-store.ts'
 import { scratchDirectory } from '../support/scratch.ts'
+import { loadPki } from './member/fixtures.ts'
 
 type Json = Readonly<Record<string, unknown>>
 
@@ -123,7 +122,7 @@ t.test('a member\'s files open whole', async t => {
     t.ok(await readPair(directory.leafFiles('peer')))
     t.ok(await readPair(directory.leafFiles('client')))
   }
-  const { caFiles } = await loadMemberPki(findMemberCas(memberDir('node/member'))!)
+  const { caFiles } = await loadPki(memberDir('node/member'))
   t.equal((await caFiles.readEtcdCa())?.key, readText('node/member/pki/ca.key'))
   t.equal((await caFiles.readClusterCa())?.saKey, readText('node/member/pki/cluster/sa.key'))
   t.same(await readBundleEndpoints(pathOf('client')), { urls: ['https://127.0.0.1:2379'], areExplicit: true })

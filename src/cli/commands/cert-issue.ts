@@ -18,13 +18,14 @@ import type { ClientBundle, ClientBundleSpec } from '../../member/certificates/c
 import { checkEndpointNames, listClientUrls } from '../../member/certificates/endpoints.ts'
 import { chooseClientTrust } from '../../member/rotation/clients.ts'
 import type { ClientTrust } from '../../member/rotation/clients.ts'
+import { readNodeTrust } from '../../member/state/certificates.ts'
 import { validateCa } from '../../pki/authority.ts'
 import { fingerprint } from '../../pki/certificates.ts'
-import { readPair } from '../../pki/files.ts'
 import { certificatesOnly } from '../../pki/pem.ts'
 import { DEFAULT_CERT_TTL_MS } from '../../pki/validity.ts'
 import { CLIENT_NAME, recordClient } from '../../status/clients/records.ts'
 import type { ClientRecord } from '../../status/clients/rules.ts'
+import { selectIssuer } from '../../trust/trust.ts'
 import { withClusterAccess } from '../cluster.ts'
 import type { ClusterAccess } from '../cluster.ts'
 import { ActionCommand } from '../command.ts'
@@ -105,11 +106,10 @@ async function withAccessAsNode<T> (target: Target, action: (access: ClusterAcce
 }
 
 async function readIssuer (access: ClusterAccess): Promise<Pick<ClientBundleSpec, 'ca'> & ClientTrust> {
-  const { etcdCaFile: cert, caKeyFile: key } = access.node ?? {}
   if (access.credentials.ca === undefined) {
     throw new LockkeeperError('cannot issue a certificate: this cluster serves clients without TLS')
   }
-  const ca = cert === undefined || key === undefined ? undefined : await readPair({ cert, key })
+  const ca = selectIssuer(await readNodeTrust(access.node), 'application')
   if (ca === undefined) {
     throw new LockkeeperError('cannot issue a certificate: this host does not have the etcd CA key of this cluster',
       { hint: 'Run this command on a node that has it' })

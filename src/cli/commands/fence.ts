@@ -1,4 +1,5 @@
 /** The commands with which an operator chooses between two clusters: `lockkeeper fence` and `member unfence`. */
+import assert from 'node:assert'
 import type { Command } from 'commander'
 import { clusterOptions, memberOptions } from '../../config/options.ts'
 import type { ClusterFlags, JoinFlags } from '../../config/options.ts'
@@ -13,18 +14,22 @@ import { listOrigins } from '../../member/etcd/clusters.ts'
 import { listPeerApiUrls, pollPeers } from '../../member/fencing/fence.ts'
 import { saveRecords } from '../../member/fencing/files.ts'
 import { isAuthenticNotice } from '../../member/fencing/notice.ts'
-import { prepareOrder } from '../../member/fencing/orders.ts'
+import { prepareOrder, prepareOrders } from '../../member/fencing/orders.ts'
 import type { PreparedOrder } from '../../member/fencing/orders.ts'
-import { deleteConflict, putFenceRecord, signRecord } from '../../member/fencing/records.ts'
+import { deleteConflict, listRecordNotices, putFenceRecord, signRecord } from '../../member/fencing/records.ts'
 import type { ClusterAddresses } from '../../member/fencing/records.ts'
 import { probeQuorum } from '../../member/fencing/state.ts'
 import { requireStopped, stopCluster, toPeerUrls } from '../../member/fencing/stop.ts'
 import type { UnfenceRequest } from '../../member/platform.ts'
-import { readCaKey } from '../../member/state/certificates.ts'
+import { missingKeyError, readSigningCa } from '../../member/state/certificates.ts'
 import { readKnownServers } from '../../member/state/cluster-cache.ts'
 import type { MemberDir } from '../../member/state/directory.ts'
 import { isAdmitted, readMemberFile } from '../../member/state/member-file.ts'
 import type { AdmittedMember } from '../../member/state/member-file.ts'
+import type { CertifiedKey } from '../../pki/certificates.ts'
+import { readCaKey } from '../../trust/server-pki.ts'
+import { listSigners } from '../../trust/trust.ts'
+import type { Authority } from '../../trust/trust.ts'
 import { readViewOrFail, withCluster } from '../cluster.ts'
 import type { Cluster } from '../cluster.ts'
 import { ActionCommand } from '../command.ts'
@@ -55,7 +60,7 @@ function addStopOptions (command: Command): Command {
   return command
     .option('--host <address>', 'a host of the other cluster that is not known here; repeatable', appendHosts)
     .option('--assume-lost', 'declare that its members that do not respond are down, and will stay down')
-    .option('--ca-key <file>', 'the key of the other cluster\'s etcd CA, if it differs after --new-ca', path)
+    .option('--ca-key <file>', 'the key of the other cluster\'s etcd CA, if that is not this one\'s', path)
     .option('-y, --yes', 'skip the confirmation prompt; this does not imply --assume-lost')
 }
 
@@ -63,10 +68,16 @@ function addStopOptions (command: Command): Command {
 async function readStopOptions ({ host = [], caKey, assumeLost, yes }: StopFlags): Promise<StopOptions> {
   return {
     hosts: host,
-    otherCaKey: caKey === undefined ? undefined : await readCaKey(caKey),
+    otherCaKey: caKey === undefined ? undefined : await readOtherCaKey(caKey),
     isAssumedLost: assumeLost === true,
     confirm: async question => confirm(question, yes === true)
   }
+}
+
+async function readOtherCaKey (file: string): Promise<string> {
+  const key = await readCaKey(file)
+  if (key === undefined) throw missingKeyError(file)
+  return key
 }
 
 /** Creates the `lockkeeper fence` command. */
@@ -88,42 +99,45 @@ export function fenceCommand (): Command {
 interface Keeper {
   readonly memberDir: MemberDir
   readonly member: AdmittedMember
-  /** The PEM key of its etcd CA. */
-  readonly ownKey: string
+  /** Its etcd CA. */
+  readonly ca: Authority & CertifiedKey
 }
 
 async function fence (cluster: Cluster, clusterId: string, options: StopOptions): Promise<void> {
   const { isAssumedLost, otherCaKey } = options
   const keeper = await readKeeper(cluster)
-  const { memberDir, member, ownKey } = keeper
+  const { memberDir, member, ca } = keeper
   const { isKnown, previous, ...addresses } = await locateTarget(cluster, keeper, clusterId, options)
   const location = addresses.peerUrls.join(', ')
   await options.confirm(`Stop cluster ${clusterId} (${location})? Its data is kept, but not merged.`)
   await requireQuorum(cluster)
 
   const { remedies, recordChoice } = choosePlatform(memberDir)
-  const sign = (atMs: number): PreparedOrder =>
-    prepareOrder({ clusterId, caKey: otherCaKey ?? ownKey }, { ...member, caKey: ownKey }, atMs)
-  // Keep an earlier notice that another key signed: until a server accepts one, either key may be the wrong one.
-  const kept = previous !== undefined && !isAuthenticNotice(previous, otherCaKey ?? ownKey) ? previous : undefined
-  const choice = await recordChoice?.(member.clusterId, atMs => kept ?? sign(atMs).notice)
+  // Its members obey different keys if it was in a rotation of its CAs.
+  const caKeys = [...otherCaKey === undefined ? [] : [otherCaKey], ...listSigners(ca).map(({ key }) => key)]
+  const successor = { ...member, caKey: ca.key }
+  // Keep the earlier notices that other keys signed: some members may obey only those.
+  const kept = previous.filter(notice => !caKeys.some(key => isAuthenticNotice(notice, key)))
+  const choice = await recordChoice?.(member.clusterId, atMs => {
+    return kept[0] ?? prepareOrder({ clusterId, caKey: otherCaKey ?? ca.key }, successor, atMs).notice
+  })
   // Pods reuse the time in the claim. Hosts sign with the current time, so that no service record refutes the notice.
-  const signNow = (): PreparedOrder => sign(choice?.atMs ?? Date.now())
+  const signNow = (): PreparedOrder[] => prepareOrders(clusterId, caKeys, successor, choice?.atMs ?? Date.now())
   const result = await stopCluster({
     clusterId,
     ...addresses,
     member,
     podUrls: choice?.podUrls,
     isAssumedLost,
-    async prepareOrder () {
+    async prepareOrders () {
       await requireQuorum(cluster)
       return signNow()
     }
   })
   // Publish even after a failure, so that the servers keep looking for the members that this command has learned of.
   // But a notice also makes the two clusters related for a restore, so a mistyped ID or host must not leave one.
-  const mayPublish = result.hasReceipt || (kept === undefined && (isKnown || result.hasMemberList))
-  if (mayPublish) await publishNotice(cluster, keeper, signNow().notice, result)
+  const mayPublish = result.hasReceipt || isKnown || result.hasMemberList
+  if (mayPublish) await publishNotices(cluster, keeper, [...signNow().map(({ notice }) => notice), ...kept], result)
   const outcome = requireStopped(result, remedies)
   const cleared = await deleteConflict(cluster.deps.store, clusterId)
   if (!cleared.ok) {
@@ -139,11 +153,13 @@ async function requireQuorum ({ deps }: Cluster): Promise<void> {
     { hint: 'Run `lockkeeper status`' })
 }
 
-async function publishNotice (
-  cluster: Cluster, { memberDir, member, ownKey }: Keeper, notice: FenceNotice, addresses: ClusterAddresses
+async function publishNotices (
+  cluster: Cluster, { memberDir, member, ca }: Keeper, [notice, ...others]: readonly FenceNotice[],
+  addresses: ClusterAddresses
 ): Promise<void> {
+  assert(notice !== undefined)
   await requireQuorum(cluster)
-  const record = signRecord(notice, addresses, ownKey)
+  const record = signRecord(notice, addresses, ca.key, others)
   await saveRecords(memberDir, member, [record])
   const stored = await putFenceRecord(cluster.deps.store, record)
   if (!stored.ok) {
@@ -157,18 +173,18 @@ async function readKeeper (cluster: Cluster): Promise<Keeper> {
   if (memberDir === undefined || !isAdmitted(stored) || stored.standalone !== true) {
     throw new UsageError('cannot fence: run this command on a node of a standalone cluster', { code: 'NotStandalone' })
   }
-  const ownKey = await readCaKey(memberDir.caFiles.key)
+  const ca = await readSigningCa(memberDir)
   const view = await readViewOrFail(cluster)
   await requireQuorum(cluster)
-  return { memberDir, ownKey, member: { ...stored, clusterId: hexId(memberId(view.clusterId)) } }
+  return { memberDir, ca, member: { ...stored, clusterId: hexId(memberId(view.clusterId)) } }
 }
 
 /** The cluster to stop. */
 interface Target extends ClusterAddresses {
   /** False if only the operator has named it. */
   readonly isKnown: boolean
-  /** The notice that this cluster already publishes against it. */
-  readonly previous: FenceNotice | undefined
+  /** The notices that this cluster already publishes against it. */
+  readonly previous: readonly FenceNotice[]
 }
 
 /** Lists every address at which this cluster or the operator has seen the other one. */
@@ -196,7 +212,8 @@ async function locateTarget (
   // The other cluster probably uses the same port as this one's servers.
   const onSamePorts = listPeerApiUrls(peerUrls, await readKnownServers(memberDir, member))
   const servers = listOrigins([...sightings.flatMap(each => each.servers), ...onSamePorts])
-  return { peerUrls, servers, isKnown: sightings.length > 0 || namedUrls.length > 0, previous: previous?.notice }
+  const isKnown = sightings.length > 0 || namedUrls.length > 0
+  return { peerUrls, servers, isKnown, previous: previous === undefined ? [] : listRecordNotices(previous) }
 }
 
 /** Creates the `member unfence` subcommand. */

@@ -5,16 +5,17 @@ import { path } from '../../config/parse.ts'
 import { LockkeeperError, UsageError } from '../../lib/errors.ts'
 import { sanitize } from '../../lib/sanitize.ts'
 import { describeCaExpiry, readMemberCas, renewCas, syncCas } from '../../member/certificates/authorities.ts'
-import { readOfferedCas } from '../../member/certificates/ca-renewal.ts'
 import { renewCertificate } from '../../member/certificates/renewal.ts'
 import { withMemberEtcd } from '../../member/etcd/access.ts'
+import { assessAddresses } from '../../member/identity/address-probe.ts'
 import type { Platform } from '../../member/platform.ts'
 import type { MemberDir } from '../../member/state/directory.ts'
 import { isActive, readMemberFile } from '../../member/state/member-file.ts'
 import type { ActiveMember } from '../../member/state/member-file.ts'
-import { assessAddresses } from '../../member/identity/address-probe.ts'
 import { requestSync } from '../../member/sync/sync.ts'
 import { isRenewalOverdue, readValidity } from '../../pki/validity.ts'
+import { trustedCaFile } from '../../trust/member-store.ts'
+import { readOfferedCas } from '../../trust/pki-dir.ts'
 import { ActionCommand } from '../command.ts'
 import { selectMemberDir } from '../member-dir.ts'
 import { jsonOption, withOptions } from '../options.ts'
@@ -83,7 +84,7 @@ function formatNextSteps ({ memberDir, remedies }: Platform): string {
   return `Before the old versions expire:
   1. Wait five minutes for the other nodes to get them, or run \`lockkeeper member sync\` on each.
   2. etcd and the servers load a CA only when they start, so ${remedies.restartMembers}.
-  3. Give every client ${memberDir.caFiles.cert}, and a new certificate from \`lockkeeper cert issue\`.
+  3. Give every client ${trustedCaFile(memberDir)}, and a new certificate from \`lockkeeper cert issue\`.
   4. Replace the join tokens that you still need, because they contain the cluster CA.
 \`lockkeeper doctor\` names the members that have not restarted yet.`
 }

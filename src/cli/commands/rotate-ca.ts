@@ -31,10 +31,11 @@ function startCommand (): Command {
   const command = new ActionCommand('start', { dropPrivileges: 'in-action' })
     .summary('give this node the new CAs, while it still trusts the old ones')
     .description('Without --token-file, creates the new CAs, and prints the token with which the other nodes get ' +
-      'them. Repeat it to print the token again. etcd keeps running.')
+      'them. That needs every member to be up. Repeat it to print the token again. etcd keeps running.')
     .option('--token-file <file>', 'file containing the token from the first node, or - for stdin')
     .addOption(new Option('--pki-dir <dir>', 'on the first node, a directory with the new CAs and their keys')
       .argParser(path).conflicts('tokenFile'))
+    .option('-y, --yes', 'on the first node, do not ask if the cluster has two voters')
   return withOptions(command, [dataDirOption()]).action(async (flags: StartFlags) => (await load()).start(flags))
 }
 
@@ -51,6 +52,6 @@ function abandonCommand (): Command {
   const command = new ActionCommand('abandon', { dropPrivileges: 'in-action' })
     .summary('return this node to the old CAs')
     .description('Run it on every node that has started. Refuses once a member has finished.')
-    .option('-y, --yes', 'do not ask if clients trust only the new CA')
+    .option('-y, --yes', 'do not ask if clients trust only the new CA, or etcd does not respond')
   return withOptions(command, [dataDirOption()]).action(async (flags: AbandonFlags) => (await load()).abandon(flags))
 }

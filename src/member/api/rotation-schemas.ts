@@ -1,21 +1,9 @@
 /** The wire format in which a node gets the new CAs of a rotation. Only Lockkeeper's own nodes use it. */
-import { HEX_ID, jsonParser, STRING, TEXT } from '../../lib/json.ts'
+import { HEX_ID, jsonParser, TEXT } from '../../lib/json.ts'
 import type { FromSchema } from '../../lib/json.ts'
+import { NEW_CA } from '../../trust/rotation-record.ts'
 
 export const ROTATION_PATH = '/rotation'
-
-/** A new CA, in PEM. */
-export const NEW_CA = {
-  type: 'object',
-  properties: {
-    cert: STRING,
-    /** The same CA, signed by the one that it replaces. */
-    cross: STRING,
-    /** Only for a node that has the old keys. */
-    key: STRING
-  },
-  required: ['cert', 'cross']
-} as const
 
 export const ROTATION_REQUEST = {
   type: 'object',
@@ -31,7 +19,6 @@ export const ROTATION_GRANT = {
   required: ['clusterId', 'etcd', 'cluster']
 } as const
 
-export type NewCa = FromSchema<typeof NEW_CA>
 export type RotationRequest = FromSchema<typeof ROTATION_REQUEST>
 export type RotationGrant = FromSchema<typeof ROTATION_GRANT>
 

@@ -13,10 +13,11 @@ import * as tar from 'tar-stream'
 import { filterSettings } from '../../config/settings.ts'
 import type { Settings } from '../../config/settings.ts'
 import { errorMessage, UsageError } from '../../lib/errors.ts'
-import { BOOLEAN, HEX_ID, jsonParser, NUMBER, STRING, STRINGS, UINT64 } from '../../lib/json.ts'
+import { BOOLEAN, HEX_ID, jsonParser, NUMBER, STRING, STRINGS, TEXTS, UINT64 } from '../../lib/json.ts'
 import type { FromSchema } from '../../lib/json.ts'
+import { CA_ENTRY_NAMES, fromBackupEntries, toBackupEntries } from '../../trust/backup.ts'
+import type { Trust } from '../../trust/trust.ts'
 import { FENCE_NOTICE } from '../fencing/notice.ts'
-import type { GrantedCas } from '../state/certificates.ts'
 import { CHUNK_BYTES } from './chunks.ts'
 import { gzip } from './gzip.ts'
 
@@ -39,6 +40,8 @@ const BACKUP_MANIFEST = {
     servers: STRINGS,
     /** The notices that the cluster publishes. They show a restore which clusters are related to this one. */
     notices: { type: 'array', items: FENCE_NOTICE },
+    /** During a rotation of the CAs, the clients that still depend on the old one. */
+    unrotatedClients: TEXTS,
     /** As stored in etcd, without defaults. Invalid ones are dropped when they are read. */
     settings: { type: 'object' },
     /** The size of `snapshot.db`, including its checksum. */
@@ -56,7 +59,7 @@ export interface BackupManifest extends FromSchema<typeof BACKUP_MANIFEST> {
 
 export interface Backup {
   readonly manifest: BackupManifest
-  readonly cas: GrantedCas
+  readonly cas: Trust
 }
 
 export interface ReadOptions {
@@ -71,15 +74,7 @@ export interface ReadOptions {
 const FORMAT_VERSION = 1
 const MANIFEST = 'manifest.json'
 const SNAPSHOT = 'snapshot.db'
-const CA_ENTRIES = {
-  etcdCert: 'pki/ca.crt',
-  etcdKey: 'pki/ca.key',
-  cert: 'pki/cluster/ca.crt',
-  key: 'pki/cluster/ca.key',
-  saKey: 'pki/cluster/sa.key',
-  saPub: 'pki/cluster/sa.pub'
-} as const
-const TEXT_ENTRIES: readonly string[] = [MANIFEST, ...Object.values(CA_ENTRIES)]
+const TEXT_ENTRIES: readonly string[] = [MANIFEST, ...CA_ENTRY_NAMES]
 export const MAX_TEXT_BYTES = 1024 ** 2
 const CHECKSUM_BYTES = 32
 
@@ -95,18 +90,14 @@ const parseFields = jsonParser(BACKUP_MANIFEST)
  * @throws the error of `snapshot` or `destination`, or an AbortError
  */
 export async function writeArchive (
-  destination: Writable, { manifest, cas: { ca, clusterCa } }: Backup, snapshot: AsyncIterable<Buffer>,
+  destination: Writable, { manifest, cas }: Backup, snapshot: AsyncIterable<Buffer>,
   signal?: AbortSignal
 ): Promise<void> {
   const pack = tar.pack()
   const header = { mode: 0o600, mtime: new Date(manifest.createdAt) }
   pack.entry({ ...header, name: MANIFEST },
     `${JSON.stringify({ formatVersion: FORMAT_VERSION, ...manifest }, undefined, 2)}\n`)
-  const pems: Record<string, string | undefined> = { etcdCert: ca?.cert, etcdKey: ca?.key, ...clusterCa }
-  for (const [field, name] of Object.entries(CA_ENTRIES)) {
-    const pem = pems[field]
-    if (pem !== undefined) pack.entry({ ...header, name }, pem)
-  }
+  for (const [name, text] of toBackupEntries(cas)) pack.entry({ ...header, name }, text)
   const entry = pack.entry({ ...header, name: SNAPSHOT, size: manifest.snapshotBytes })
   pack.finalize()
   // This stream handles the errors of `pack` even if `gzip` never starts.
@@ -146,7 +137,7 @@ export async function readArchive (source: Readable, options: ReadOptions = {}):
     }
     const manifest = parseManifest(texts.get(MANIFEST))
     if (snapshotBytes !== manifest.snapshotBytes) throw invalid(`${SNAPSHOT} is missing or has the wrong size`)
-    return { manifest, cas: toCas(texts) }
+    return { manifest, cas: fromBackupEntries(texts) }
   } catch (error) {
     options.snapshot?.destroy()
     throw error
@@ -256,20 +247,6 @@ function parseManifest (text: string | undefined): BackupManifest {
   if (version === undefined || fields === undefined) throw invalid(`${MANIFEST} is malformed`)
   Reflect.deleteProperty(fields, 'formatVersion')
   return { ...fields, settings: filterSettings({ ...fields.settings }) }
-}
-
-function toCas (texts: ReadonlyMap<string, string>): GrantedCas {
-  const read = (field: keyof typeof CA_ENTRIES): string | undefined => texts.get(CA_ENTRIES[field])
-  const etcdCert = read('etcdCert')
-  const cert = read('cert')
-  const key = read('key')
-  const saKey = read('saKey')
-  const saPub = read('saPub')
-  const isComplete = cert !== undefined && key !== undefined && saKey !== undefined && saPub !== undefined
-  return {
-    ca: etcdCert === undefined ? undefined : { cert: etcdCert, key: read('etcdKey') },
-    clusterCa: isComplete ? { cert, key, saKey, saPub } : undefined
-  }
 }
 
 function discard (): Writable {

@@ -14,17 +14,15 @@ import { errorMessage, hasErrorCode, LockkeeperError } from '../../lib/errors.ts
 import { hexId, memberId } from '../../lib/etcd.ts'
 import type { EtcdResult, Member } from '../../lib/etcd.ts'
 import { READ_TIMEOUT_MS } from '../../lib/timeouts.ts'
-import { readFileIfExists } from '../../pki/files.ts'
-import { openCaFiles } from '../../trust/ca-files.ts'
-import { clusterCaFiles } from '../../trust/layout.ts'
+import { NO_TRUST, requireIntact } from '../../trust/trust.ts'
+import type { Trust } from '../../trust/trust.ts'
 import { compareData, MAX_HASHED_BYTES } from '../etcd/consistency.ts'
 import { readPublishedNotices } from '../fencing/files.ts'
-import { findMemberCas } from '../state/certificates.ts'
-import type { GrantedCas } from '../state/certificates.ts'
+import { readUnrotatedClients } from '../rotation/clients.ts'
+import { readTrust } from '../state/certificates.ts'
 import { readClusterCache } from '../state/cluster-cache.ts'
 import type { MemberDir } from '../state/directory.ts'
 import { readMemberFile } from '../state/member-file.ts'
-import { withoutRotation } from '../state/rotation-file.ts'
 import { readArchive, writeArchive } from './archive.ts'
 import type { BackupManifest } from './archive.ts'
 import { readFromStart } from './chunks.ts'
@@ -45,7 +43,7 @@ export interface BackupSource extends EtcdOptions {
 /** A member and its cluster, as observed just before the snapshot. */
 export interface SourceState {
   readonly manifest: Omit<BackupManifest, 'snapshotBytes'>
-  readonly cas: GrantedCas
+  readonly cas: Trust
   readonly dbSizeBytes: number
   /** If false, the member may lack writes that the cluster has acknowledged. */
   readonly hasQuorum: boolean
@@ -189,7 +187,8 @@ async function readState (
     etcdVersion: version,
     members: members.map(({ name, peerUrls }) => ({ name, peerUrls })),
     settings: filterSettings(resolveRecord(record, selectCopy(savedSettings, clusterId)).settings),
-    ...local
+    ...local,
+    ...cas.ca?.replaces !== undefined && { unrotatedClients: await readUnrotatedClients(etcd.store, cas.ca.cert) }
   }
   const hasCorruptAlarm = errors.some(error => error.includes('CORRUPT'))
   const dbSizeBytes = Number(dbSize)
@@ -220,14 +219,10 @@ async function readMemberDir (
 ): Promise<Pick<BackupManifest, 'standalone' | 'servers' | 'notices'> & Pick<SourceState, 'cas'>> {
   const member = memberDir === undefined ? undefined : await readMemberFile(memberDir)
   if (memberDir === undefined || member?.clusterId !== clusterId) {
-    return { standalone: false, servers: [], cas: { ca: undefined, clusterCa: undefined } }
+    return { standalone: false, servers: [], cas: NO_TRUST }
   }
-  const pkiDir = memberDir.clusterPkiDir
-  const files = openCaFiles(pkiDir, { cluster: clusterCaFiles(pkiDir), etcd: findMemberCas(memberDir)?.etcdCa })
-  const cert = await readFileIfExists(memberDir.caFiles.cert)
-  const ca = await files.readEtcdCa() ?? (cert === undefined ? undefined : { cert, key: undefined })
   const { servers } = await readClusterCache(memberDir)
   const notices = await readPublishedNotices(memberDir, member)
-  const cas = await withoutRotation(memberDir, { ca, clusterCa: await files.readClusterCa() })
+  const cas = requireIntact(await readTrust(memberDir))
   return { standalone: member.standalone === true, servers, notices, cas }
 }

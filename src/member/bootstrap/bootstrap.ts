@@ -15,8 +15,11 @@ import type { ErrorCode } from '../../lib/error-codes.ts'
 import { RefusedError, UsageError } from '../../lib/errors.ts'
 import { ok } from '../../lib/etcd.ts'
 import type { Message } from '../../lib/message.ts'
+import { urlHost } from '../../lib/net.ts'
+import { PkiError } from '../../pki/files.ts'
 import { importToken } from '../../tokens/etcd-store.ts'
-import type { ClusterPki } from '../../trust/pki-dir.ts'
+import type { ClusterPki } from '../../trust/trust.ts'
+import { findCaProblem } from '../../trust/validation.ts'
 import { describeClosedWindow } from '../election/messages.ts'
 import { locateTime } from '../election/rules.ts'
 import type { BootstrapWindow } from '../election/rules.ts'
@@ -109,6 +112,8 @@ function bootstrapStagingPath (memberDir: MemberDir): string {
  */
 export async function bootstrapCluster (spec: BootstrapSpec, signal: AbortSignal): Promise<void> {
   const { memberDir, peerUrl, settings, pki } = spec
+  const problem = findCaProblem({ ca: pki.etcdCa, clusterCa: pki.clusterCa }, { etcd: [urlHost(peerUrl)] })
+  if (problem !== undefined) throw new PkiError(`cannot use --pki-dir: ${problem}`)
   const { release } = await lockMemberDir({ dataDir: memberDir.path })
   try {
     if (!canBootstrapIn(memberDir)) {

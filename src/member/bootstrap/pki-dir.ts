@@ -3,8 +3,9 @@ import { stat } from 'node:fs/promises'
 import { parseSettings } from '../../config/settings.ts'
 import type { Settings } from '../../config/settings.ts'
 import { ignoreNotFound, UsageError } from '../../lib/errors.ts'
+import { caKeyFile } from '../../trust/member-store.ts'
 import { createClusterPki } from '../../trust/pki-dir.ts'
-import type { ClusterPki } from '../../trust/pki-dir.ts'
+import type { ClusterPki } from '../../trust/trust.ts'
 import { readCasIfPresent, requireCasInstalled } from '../certificates/authorities.ts'
 import type { BootstrapWindow } from '../election/rules.ts'
 import { readClusterCache } from '../state/cluster-cache.ts'
@@ -70,7 +71,7 @@ export async function checkRepeatedBootstrap (
 async function describeLateTokens (
   memberDir: MemberDir, tokens: readonly PreSharedToken[]
 ): Promise<string | undefined> {
-  const caKey = await stat(memberDir.caFiles.key).catch(ignoreNotFound)
+  const caKey = await stat(caKeyFile(memberDir)).catch(ignoreNotFound)
   if (caKey === undefined) return undefined
   const lateTokens = tokens.filter(({ record }) => Date.parse(record.createdAt) > caKey.mtimeMs)
   if (lateTokens.length === 0) return undefined

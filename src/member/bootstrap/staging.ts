@@ -10,11 +10,11 @@ import { retryUntilOk } from '../../lib/poll.ts'
 import { PROBE_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import { MEMBER_PROFILE } from '../../pki/certificates.ts'
 import { ensureLeaf, localPeerNames } from '../../pki/leaf.ts'
-import type { ClusterPki } from '../../trust/pki-dir.ts'
+import { storeCas, trustedCaFile } from '../../trust/member-store.ts'
+import type { ClusterPki } from '../../trust/trust.ts'
 import { JoinError } from '../errors.ts'
 import { findFreePort } from '../etcd/free-port.ts'
 import { describeExit, spawnEtcd } from '../etcd/spawn.ts'
-import { storeCas } from '../state/certificates.ts'
 import type { MemberDir } from '../state/directory.ts'
 import type { ActiveMember, MemberFile } from '../state/member-file.ts'
 import type { MemberIds } from '../storage/wal.ts'
@@ -59,7 +59,7 @@ export async function withStagingEtcd<T> (
   const { binary, etcdDir, pidFile, certsFrom, identity: { node: name, peerUrl, clientUrl }, timeoutMs } = options
   const privateUrl = async (): Promise<string> => formatUrl('https', '127.0.0.1', await findFreePort())
   const endpoint = await privateUrl()
-  const { cert: ca } = certsFrom.caFiles
+  const ca = trustedCaFile(certsFrom)
   const leaf = certsFrom.leafFiles()
   const args = [
     ...buildMemberArgs({ name, dataDir: etcdDir, peerUrl, clientUrl, tls: { ca, server: leaf, peer: leaf } }),
@@ -119,7 +119,7 @@ export function describeFirstMember (
     phase: 'joined',
     standalone: true,
     server: { urls: [], ca: serverCa },
-    etcd: { endpoint, ca: memberDir.caFiles.cert, ...memberDir.leafFiles() }
+    etcd: { endpoint, ca: trustedCaFile(memberDir), ...memberDir.leafFiles() }
   }
 }
 

@@ -11,16 +11,18 @@ import { jsonParser, STRINGS, TEXT } from '../../lib/json.ts'
 import { COMMAND_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import { formatName, isSameCa, parseBundle } from '../../pki/authority.ts'
 import { MEMBER_PROFILE, reissueCa } from '../../pki/certificates.ts'
-import { readFileIfExists, writePublic } from '../../pki/files.ts'
 import { expiresAfter, readValidity } from '../../pki/validity.ts'
-import { clusterCaFiles } from '../../trust/layout.ts'
-import { signFields, verifyFields } from '../fencing/notice.ts'
-import type { SignedFields } from '../fencing/notice.ts'
+import { storeRenewedCas } from '../../trust/member-store.ts'
+import { readOfferedCas } from '../../trust/pki-dir.ts'
+import type { OfferedCa } from '../../trust/pki-dir.ts'
+import { hasRotationRecord } from '../../trust/rotation-record.ts'
+import { defineStatement } from '../../trust/statement.ts'
+import { isRetired } from '../../trust/trust.ts'
+import { readTrust } from '../state/certificates.ts'
 import type { MemberDir } from '../state/directory.ts'
 import { readMemberFile, writeMemberFile } from '../state/member-file.ts'
-import { isRetiredCa } from '../state/rotation-file.ts'
-import { decideRenewal, findForeignCa, findLatestVersion, mergeBundles, readOfferedCas } from './ca-renewal.ts'
-import type { InstalledCa, OfferedCa } from './ca-renewal.ts'
+import { decideRenewal, findForeignCa, findLatestVersion, mergeBundles } from './ca-renewal.ts'
+import type { InstalledCa } from './ca-renewal.ts'
 
 const CAS_KEY = 'cas'
 const CALL_OPTIONS = { timeoutMs: COMMAND_TIMEOUT_MS }
@@ -28,29 +30,26 @@ const CALL_OPTIONS = { timeoutMs: COMMAND_TIMEOUT_MS }
 /** The field in a member's report of its flags that holds its `runningCaExpiry`. */
 export const CA_EXPIRY_FIELD = 'ca-expiry'
 
+const RENEWED_CAS = defineStatement('lockkeeper CAs v1', (certs: readonly string[]) => [certs])
+
 const parseRecord = jsonParser({
   type: 'object', properties: { certs: STRINGS, signature: TEXT }, required: ['certs', 'signature']
 })
 
 /** One of a member's CAs. The cluster CA issues the certificates of the join API. */
-export interface MemberCa extends Omit<InstalledCa, 'key'> {
+export interface MemberCa extends InstalledCa {
   readonly name: 'etcd CA' | 'cluster CA'
-  /** The file exists only if the member has the CA keys. */
-  readonly keyFile: string
 }
 
 /**
- * Reads a member's CA certificates. A member without the CA keys has the cluster CA only in its state file.
+ * Lists a member's current CAs.
  * @throws PkiError if a file cannot be read
  */
 export async function readMemberCas (memberDir: MemberDir): Promise<MemberCa[]> {
-  const etcd = memberDir.caFiles
-  const cluster = clusterCaFiles(memberDir.clusterPkiDir)
-  const etcdCert = await readFileIfExists(etcd.cert)
-  const clusterCert = await readFileIfExists(cluster.cert) ?? (await readMemberFile(memberDir))?.server?.ca
+  const { ca, clusterCa } = await readTrust(memberDir)
   const cas: MemberCa[] = [
-    { name: 'etcd CA', cert: etcdCert ?? '', keyFile: etcd.key, usages: MEMBER_PROFILE.usages },
-    { name: 'cluster CA', cert: clusterCert ?? '', keyFile: cluster.key, usages: ['server'] }
+    { name: 'etcd CA', cert: ca?.cert ?? '', key: ca?.key, usages: MEMBER_PROFILE.usages },
+    { name: 'cluster CA', cert: clusterCa?.cert ?? '', key: clusterCa?.key, usages: ['server'] }
   ]
   return cas.filter(({ cert }) => parseBundle(cert).length > 0)
 }
@@ -80,7 +79,7 @@ export function describeCaExpiry (ca: { readonly name: string, readonly cert: st
  * @throws RefusedError with the code `CaNotRenewable`
  */
 export async function renewCas (memberDir: MemberDir, offered: readonly OfferedCa[] | undefined): Promise<void> {
-  if (existsSync(memberDir.rotationFile)) {
+  if (hasRotationRecord(memberDir)) {
     throw new RefusedError('cannot renew the CA: it is being rotated', {
       code: 'CaNotRenewable', hint: 'To see what is left to do, run `lockkeeper status`'
     })
@@ -94,7 +93,7 @@ export async function renewCas (memberDir: MemberDir, offered: readonly OfferedC
   }
   const renewed: string[] = []
   for (const ca of cas) {
-    const renewal = decideRenewal({ ...ca, key: await readFileIfExists(ca.keyFile) }, offered, Date.now())
+    const renewal = decideRenewal(ca, offered, Date.now())
     if (renewal.kind === 'refuse') {
       throw new RefusedError(`cannot renew the ${formatCa(ca)}: ${renewal.cause}`, { code: 'CaNotRenewable' })
     }
@@ -117,8 +116,8 @@ export async function readCasIfPresent (pkiDir: string | undefined): Promise<Off
  * @throws UsageError otherwise
  */
 export async function requireCasInstalled (memberDir: MemberDir, given: readonly OfferedCa[]): Promise<void> {
-  const member = await readMemberFile(memberDir)
-  const offered = given.filter(({ bundle }) => !parseBundle(bundle).some(cert => isRetiredCa(member, String(cert))))
+  const trust = await readTrust(memberDir)
+  const offered = given.filter(({ bundle }) => !parseBundle(bundle).some(cert => isRetired(trust, String(cert))))
   const cas = await readMemberCas(memberDir)
   const problem = '--pki-dir applies only to a new cluster'
   const foreign = findForeignCa(cas, offered)
@@ -136,10 +135,7 @@ export async function requireCasInstalled (memberDir: MemberDir, given: readonly
 async function installLaterVersions (memberDir: MemberDir, bundles: readonly string[]): Promise<void> {
   const findLater = (cert = ''): string | undefined =>
     bundles.find(bundle => isSameCa(bundle, cert) && expiresAfter(bundle, cert))
-  for (const { cert: file } of [memberDir.caFiles, clusterCaFiles(memberDir.clusterPkiDir)]) {
-    const later = findLater(await readFileIfExists(file))
-    if (later !== undefined) await writePublic(file, later)
-  }
+  await storeRenewedCas(memberDir, findLater)
   const member = await readMemberFile(memberDir)
   const ca = findLater(member?.server?.ca)
   if (member?.server === undefined || ca === undefined) return
@@ -151,15 +147,15 @@ async function installLaterVersions (memberDir: MemberDir, bundles: readonly str
  * @returns true if etcd now has no older version than this member. That needs quorum only after a renewal.
  */
 export async function syncCas (memberDir: MemberDir, store: Store): Promise<EtcdResult<boolean>> {
-  // The CA files then have the old CAs too, which must not reach a node that has finished.
-  if (existsSync(memberDir.rotationFile)) return ok(false)
+  // The nodes then sign with different keys, and would overwrite each other's value.
+  if (hasRotationRecord(memberDir)) return ok(false)
   const read = await store.readLocal([{ op: 'get', key: CAS_KEY }], CALL_OPTIONS)
   if (!read.ok) return read
   const pair = read.value.reads[0]?.[0]
   const etcdCa = (await readMemberCas(memberDir)).find(({ name }) => name === 'etcd CA')
   const record = parseRecord(pair?.value ?? '')
   const isAuthentic = record !== undefined && etcdCa !== undefined &&
-    verifyFields(listFields(record.certs), record.signature, etcdCa.cert)
+    RENEWED_CAS.verify(record.certs, record.signature, etcdCa.cert)
   const published = isAuthentic ? record.certs : []
   await installLaterVersions(memberDir, published)
 
@@ -167,16 +163,11 @@ export async function syncCas (memberDir: MemberDir, store: Store): Promise<Etcd
   const isPublished = (cert: string): boolean =>
     published.some(other => isSameCa(other, cert) && !expiresAfter(cert, other))
   if (certs.every(isPublished)) return ok(true)
-  const caKey = await readFileIfExists(memberDir.caFiles.key)
-  if (caKey === undefined) return ok(false)
-  const value = JSON.stringify({ certs, signature: signFields(listFields(certs), caKey) })
+  if (etcdCa?.key === undefined) return ok(false)
+  const value = JSON.stringify({ certs, signature: RENEWED_CAS.sign(certs, etcdCa.key) })
   const written = await store.txn({
     compare: [{ key: CAS_KEY, modRevision: pair?.modRevision ?? 0n }],
     success: [{ op: 'put', key: CAS_KEY, value }]
   }, CALL_OPTIONS)
   return written.ok ? ok(written.value.succeeded) : written
-}
-
-function listFields (certs: readonly string[]): SignedFields {
-  return ['lockkeeper CAs v1', certs]
 }

@@ -3,18 +3,15 @@
  * valid, and the old and the new version can be in use at the same time.
  */
 import { X509Certificate } from 'node:crypto'
-import { join } from 'node:path'
 import { AsnConvert } from '@peculiar/asn1-schema'
 import { Certificate, id_ce_nameConstraints } from '@peculiar/asn1-x509'
-import { UsageError } from '../../lib/errors.ts'
 import {
   allowsUsage, authorityKeyId, buildChain, formatName, isIssuedBy, isSameCa, isSignedBy, maxPathLength, parseBundle,
   parseExtensions, preferRenewed, subjectKeyId, validateCa
 } from '../../pki/authority.ts'
 import type { Usage } from '../../pki/authority.ts'
-import { findCaBundle, findPair } from '../../pki/discovery.ts'
-import { readFileIfExists } from '../../pki/files.ts'
 import { expiresAfter, isCaRenewalDue, readValidity } from '../../pki/validity.ts'
+import type { OfferedCa } from '../../trust/pki-dir.ts'
 
 /** The subjects of the CAs that Lockkeeper generates. A rotation appends its time. */
 const OWN_SUBJECT = /^CN=(?:etcd|kubernetes)-ca(?:@\d+)?$/
@@ -29,34 +26,12 @@ export interface InstalledCa {
   readonly usages: readonly Usage[]
 }
 
-/** A certificate file in `--pki-dir`. */
-export interface OfferedCa {
-  readonly file: string
-  /** In PEM, in any order. */
-  readonly bundle: string
-}
-
 export type CaRenewal =
   | { readonly kind: 'keep' }
   | { readonly kind: 'reissue', readonly key: string }
   | { readonly kind: 'install', readonly cert: string }
   /** `cause` completes the sentence "cannot renew the CA: …". */
   | { readonly kind: 'refuse', readonly cause: string }
-
-/**
- * Reads the CAs in a directory that has the layout of k0s, or that of a member. It need not have their keys.
- * @throws UsageError if there is none
- */
-export async function readOfferedCas (pkiDir: string): Promise<OfferedCa[]> {
-  const offered: OfferedCa[] = []
-  for (const directory of [pkiDir, join(pkiDir, 'etcd'), join(pkiDir, 'cluster')]) {
-    const file = findPair(directory, 'ca')?.cert ?? findCaBundle(directory)
-    const bundle = await readFileIfExists(file)
-    if (bundle !== undefined) offered.push({ file, bundle })
-  }
-  if (offered.length > 0) return offered
-  throw new UsageError(`--pki-dir: no CA certificate (ca.crt or ca.pem) found in ${pkiDir}`)
-}
 
 /** Returns a file that has none of the installed CAs, if there is one. */
 export function findForeignCa (

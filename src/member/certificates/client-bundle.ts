@@ -6,7 +6,7 @@ import { isPlainUrl } from '../../admission/rules/peer-url.ts'
 import { UsageError } from '../../lib/errors.ts'
 import { isIssuedBy, isSameCa, parseBundle } from '../../pki/authority.ts'
 import { issueCertificate } from '../../pki/certificates.ts'
-import type { CertifiedKey } from '../../pki/certificates.ts'
+import type { CertifiedKey, Issuer } from '../../pki/certificates.ts'
 import { readFileIfExists, writePublic, writeSecret } from '../../pki/files.ts'
 import { readValidity } from '../../pki/validity.ts'
 
@@ -24,7 +24,7 @@ export interface ClientBundleSpec {
   /** False for a client that logs in through etcd's JSON gateway, which rejects certificates with a common name. */
   readonly hasCommonName: boolean
   readonly ttlMs: number
-  readonly ca: CertifiedKey
+  readonly ca: Issuer
   /** The PEM CA bundle that verifies etcd. */
   readonly trustBundle: string
   /** Reports whether a rotation has replaced the CA with which a PEM bundle begins. */

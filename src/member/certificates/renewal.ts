@@ -15,8 +15,10 @@ import { createCsr, isValidForHost, PROFILES, renewalCause, validatePeerCertific
 import type { EtcdPort, LeafRequest } from '../../pki/certificates.ts'
 import { PkiError, readFileIfExists, readPair, writePair, writePublic } from '../../pki/files.ts'
 import type { KeyPairPaths } from '../../pki/files.ts'
-import { ensureLeaf, findReusableKey, localNames, localPeerNames } from '../../pki/leaf.ts'
+import { ensureLeaf, findReusableKey, localNames, localPeerNames, updateChain } from '../../pki/leaf.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
+import { caKeyFile, hasStoredCa, storeCas, trustedCaFile } from '../../trust/member-store.ts'
+import { selectIssuer, selectIssuingBundle } from '../../trust/trust.ts'
 import { describeResponse, postCsr } from '../api/client.ts'
 import { JoinError } from '../errors.ts'
 import type { JoinEventListener } from '../events.ts'
@@ -24,7 +26,7 @@ import { assessAddressesLocally, describeUnrecognized, readCertifiedNames } from
 import type { CertAddressDecision } from '../identity/rules.ts'
 import type { Platform } from '../platform.ts'
 import { replaceHint } from '../remedies.ts'
-import { findCertificates } from '../state/certificates.ts'
+import { findCertificates, readTrust } from '../state/certificates.ts'
 import { readClusterCache } from '../state/cluster-cache.ts'
 import type { MemberDir } from '../state/directory.ts'
 import { memberCredentials } from '../state/member-file.ts'
@@ -69,9 +71,9 @@ export async function ensureCertificates (
   const { platform, certDir, onEvent } = context
   const { memberDir } = platform
   if (certDir !== undefined) return findCertificates(certDir)
-  const { cert: caFile } = memberDir.caFiles
+  const caFile = trustedCaFile(memberDir)
   const usesTls = [member.peerUrl, member.clientUrl].some(url => url.startsWith('https:'))
-  const hasCa = usesTls && await readFileIfExists(caFile) !== undefined
+  const hasCa = usesTls && hasStoredCa(memberDir)
   // Continue if the member has lost a CA file that it used before: the server sends the CA with the new certificate.
   if (!hasCa && member.etcd?.ca !== caFile) return undefined
 
@@ -137,16 +139,23 @@ interface Leaf {
 async function renewLeaf (
   { memberDir, serviceNames }: Platform, member: AdmittedMember, trigger: Trigger, { port, names, isUrgent }: Leaf
 ): Promise<RenewalFailure | undefined> {
-  const caFiles = memberDir.caFiles
   const leafFiles = memberDir.leafFiles(port)
   const { settings, servers } = await readClusterCache(memberDir)
   const peerHost = urlHost(member.peerUrl)
   const primaryNames = [peerHost]
   if (port === 'client') primaryNames.push(...serviceNames, ...listEtcdSans(settings))
   const request = { ...PROFILES[port], names: [...new Set([...names, ...primaryNames])], ttlMs: certTtlMs(settings) }
-  const caCert = await readFileIfExists(caFiles.cert)
+  const trust = await readTrust(memberDir)
+  const caCert = selectIssuingBundle(trust, port)
+  const signer = selectIssuer(trust, port)
+  // Best effort: a member starts on a full disk too, and every sync tries again.
+  const refreshChain = async (): Promise<void> => {
+    if (member.standalone !== true || caCert === undefined) return
+    await updateChain(leafFiles.cert, caCert).catch(() => undefined)
+  }
+  await refreshChain()
   // A server may override the lifetime, so only an explicit cluster setting shortens a certificate that it signed.
-  const hasCaKey = caCert !== undefined && existsSync(caFiles.key)
+  const hasCaKey = signer !== undefined
   const expected = hasCaKey || 'cert-ttl' in settings ? request : { names: request.names }
   const isRotating = await findPendingLeafKey(memberDir, port) !== undefined
   const assessed = await assessRenewal(leafFiles, caCert, primaryNames, expected)
@@ -157,13 +166,12 @@ async function renewLeaf (
 
   let result: Result
   try {
-    const signer = hasCaKey ? await readPair(caFiles) : undefined
     const credentials = memberCredentials(member, servers)
     const maxAttempts = member.phase === 'admitted' ? MAX_SIGN_ATTEMPTS : 1
     result = await issueUntilPaired(leafFiles, async () => {
       const newKey = await findPendingLeafKey(memberDir, port)
       const leaf = { ...request, port, newKey }
-      if (signer === undefined) return renewThroughServer(memberDir, credentials, leaf, maxAttempts)
+      if (signer === undefined) return renewThroughServer(memberDir, credentials, { ...leaf, caCert }, maxAttempts)
       await ensureLeaf(leafFiles, signer, request, newKey)
       return { ok: true }
     })
@@ -171,9 +179,11 @@ async function renewLeaf (
     if (!(error instanceof PkiError)) throw error
     result = { ok: false, message: error.message }
   }
+  await refreshChain()
   if (renewal.urgency === 'optional') return undefined
   if (result.ok) return findOmittedNames(leafFiles.cert, primaryNames.slice(1))
-  const message = `cannot renew ${leafFiles.cert} (${renewal.cause}): ${result.message}`
+  const message = `cannot renew ${leafFiles.cert} (${renewal.cause}): ${result.message}` +
+    (trust.damage === undefined ? '' : `. Also, ${errorMessage(trust.damage)}`)
   return { message, isUsable: renewal.urgency !== 'required' }
 }
 
@@ -203,18 +213,16 @@ async function findOmittedNames (certFile: string, names: readonly string[]): Pr
 async function renewThroughServer (
   memberDir: MemberDir,
   credentials: JoinToken | undefined,
-  { names, port, newKey }: Pick<Leaf, 'names' | 'port'> & { readonly newKey: string | undefined },
+  { names, port, newKey, caCert }: Pick<Leaf, 'names' | 'port'> & Record<'newKey' | 'caCert', string | undefined>,
   maxAttempts: number
 ): Promise<Result> {
-  const { cert: caFile } = memberDir.caFiles
   const leafFiles = memberDir.leafFiles(port)
-  const caCert = await readFileIfExists(caFile)
   const existingKey = caCert === undefined ? undefined : await findReusableKey(leafFiles, caCert)
   const { request, key } = await createCsr(names, newKey ?? existingKey)
   const result = await requestCertificate(credentials, { request, port }, caCert, maxAttempts)
   if (!result.ok) return result
   const { cert } = result
-  if (caCert === undefined) await writePublic(caFile, result.ca)
+  if (caCert === undefined) await storeCas(memberDir, { ca: { cert: result.ca }, clusterCa: undefined })
   if (existingKey === undefined || newKey !== undefined) await writePair(leafFiles, { cert, key })
   else await writePublic(leafFiles.cert, cert)
   return { ok: true }
@@ -293,7 +301,7 @@ function listRemedies ({ memberDir, remedies }: Platform, member: AdmittedMember
   // A newly admitted member needs no remedy: its membership is rolled back, and the next run requests a new one.
   if (member.phase === 'admitted') return []
   const borrowKey = 'copy the etcd CA key (pki/ca.key in the directory of a member that has it) to ' +
-    `${memberDir.caFiles.key}, start this member, and delete the copy`
+    `${caKeyFile(memberDir)}, start this member, and delete the copy`
   if (memberCredentials(member) === undefined) {
     return [`To keep this member, ${borrowKey}`, replaceHint(member.memberId, remedies)]
   }

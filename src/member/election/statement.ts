@@ -3,8 +3,7 @@
  * with its signed statement, so one request tells them apart even behind a load balancer.
  */
 import { jsonParser, TEXT } from '../../lib/json.ts'
-import { signFields, verifyFields } from '../fencing/notice.ts'
-import type { SignedFields } from '../fencing/notice.ts'
+import { defineStatement } from '../../trust/statement.ts'
 import { ROLES } from './rules.ts'
 import type { Statement } from './rules.ts'
 
@@ -29,6 +28,9 @@ export interface ProcessStatement extends Statement {
   readonly processId: string
 }
 
+const BALLOT = defineStatement<{ statement: ProcessStatement, nonce: string }>('lockkeeper election statement v1',
+  ({ statement, nonce }) => [nonce, ...Object.values(pickFields(statement)) as unknown[]])
+
 /** Reports whether a header's value can be a nonce. */
 export function isNonce (value: unknown): value is string {
   return typeof value === 'string' && new RegExp(ID.pattern).test(value)
@@ -36,21 +38,17 @@ export function isNonce (value: unknown): value is string {
 
 /** Returns the response to one poll, signed with the PEM key of the cluster CA. */
 export function encodeStatement (statement: ProcessStatement, nonce: string, caKey: string): string {
-  return JSON.stringify({ ...pickFields(statement), signature: signFields(listFields(statement, nonce), caKey) })
+  return JSON.stringify({ ...pickFields(statement), signature: BALLOT.sign({ statement, nonce }, caKey) })
 }
 
 /** Decodes a response. Returns undefined unless the key of the PEM certificate `ca` has signed it for this nonce. */
 export function decodeStatement (text: string, nonce: string, ca: string): ProcessStatement | undefined {
   const response = parseResponse(text)
   if (response === undefined) return undefined
-  return verifyFields(listFields(response, nonce), response.signature, ca) ? pickFields(response) : undefined
+  return BALLOT.verify({ statement: response, nonce }, response.signature, ca) ? pickFields(response) : undefined
 }
 
 function pickFields (statement: ProcessStatement): ProcessStatement {
   const { electionId, expect, diskId, role, promise, node, processId } = statement
   return { electionId, expect, diskId, role, promise, node, processId }
-}
-
-function listFields (statement: ProcessStatement, nonce: string): SignedFields {
-  return ['lockkeeper election statement v1', nonce, ...Object.values(pickFields(statement)) as unknown[]]
 }

@@ -141,3 +141,18 @@ async function send (
     return undefined // The URL is invalid, or the server is down. Both are expected after a disaster.
   }
 }
+
+/**
+ * Sends a server the same statement under several keys, until it does not reject the key.
+ * @returns the last result, or undefined if there is nothing to send
+ */
+export async function deliverUnderAnyKey<Signed, Result extends Pick<OrderResult, 'outcome'>> (
+  versions: readonly Signed[], deliver: (version: Signed) => Promise<Result>
+): Promise<Result | undefined> {
+  let result: Result | undefined
+  for (const version of versions) {
+    result = await deliver(version)
+    if (result.outcome !== 'bad-signature') break
+  }
+  return result
+}

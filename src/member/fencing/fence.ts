@@ -1,11 +1,11 @@
 /** Gathers what a member and its peers know about its cluster, and applies {@link decideFence}. */
 import { formatUrl, listHosts, replaceHost, urlHost, urlPort } from '../../lib/net.ts'
-import { readFileIfExists } from '../../pki/files.ts'
 import type { FenceNotice, FenceReport, ServiceRecord } from '../api/fence-schemas.ts'
 import { JoinError } from '../errors.ts'
 import { listOrigins } from '../etcd/clusters.ts'
 import type { Platform } from '../platform.ts'
 import { rejoinHint } from '../remedies.ts'
+import { readTrust } from '../state/certificates.ts'
 import { readClusterCache, readKnownServers } from '../state/cluster-cache.ts'
 import type { MemberDir } from '../state/directory.ts'
 import { readMemberFile } from '../state/member-file.ts'
@@ -57,9 +57,9 @@ interface Response {
   readonly report: FenceReport
 }
 
-/** Returns the PEM etcd CA of the member in a directory. */
+/** Returns the PEM CA whose statements the member in a directory obeys. */
 export async function readCaCert (memberDir: MemberDir): Promise<string | undefined> {
-  return readFileIfExists(memberDir.caFiles.cert)
+  return (await readTrust(memberDir)).ca?.cert
 }
 
 /** Returns the notices that the etcd CA of the member in a directory has signed. */

@@ -2,8 +2,8 @@
 import { errorMessage } from '../../lib/errors.ts'
 import { replaceHost } from '../../lib/net.ts'
 import { repeatEvery } from '../../lib/poll.ts'
-import { readFileIfExists } from '../../pki/files.ts'
 import type { FenceNotice, FenceOrder, FenceReceipt, FenceReport, ServiceRecord } from '../api/fence-schemas.ts'
+import { readTrust } from '../state/certificates.ts'
 import { readKnownServers } from '../state/cluster-cache.ts'
 import { readDataIds } from '../state/directory.ts'
 import { isAdmitted, readMemberFile } from '../state/member-file.ts'
@@ -115,7 +115,7 @@ export class Fencer {
     if (!this.#nonces.spend(nonce)) return { outcome: 'undecided' }
     await fenceMember(memberDir, member, { notice, cause: 'command' })
     this.#logFenced(notice)
-    const caKey = await readFileIfExists(memberDir.caFiles.key)
+    const caKey = (await readTrust(memberDir)).ca?.key
     if (caKey === undefined) return { outcome: 'fenced' }
     return { outcome: 'fenced', receipt: signReceipt(await this.#describeMembership(member), order, caKey) }
   }
@@ -180,7 +180,7 @@ export class Fencer {
 
   async #signServiceRecord (member: AdmittedMember): Promise<Pick<FenceReport, 'service'>> {
     const { memberDir } = this.#options
-    const caKey = await readFileIfExists(memberDir.caFiles.key)
+    const caKey = (await readTrust(memberDir)).ca?.key
     const servedAtMs = Math.max(this.#servedAtMs, await readServedAtMs(memberDir, member))
     if (caKey === undefined || servedAtMs === NEVER) return {}
     const servedAt = new Date(servedAtMs).toISOString()

@@ -10,6 +10,7 @@ import * as durable from '../../lib/durable.ts'
 import { BOOLEAN, HEX_ID, jsonParser, NUMBER } from '../../lib/json.ts'
 import { readJsonFile, writeStateFile } from '../../lib/state-file.ts'
 import type { FenceNotice } from '../api/fence-schemas.ts'
+import { readTrust } from '../state/certificates.ts'
 import { discardLastGood } from '../state/directory.ts'
 import type { MemberDir } from '../state/directory.ts'
 import type { AdmittedMember, MemberFile } from '../state/member-file.ts'
@@ -17,7 +18,7 @@ import { killDataDirHolder } from '../storage/holder.ts'
 import type { MemberIds } from '../storage/wal.ts'
 import { hasHadQuorumSince } from './last-quorum.ts'
 import { FENCE_NOTICE } from './notice.ts'
-import { FENCE_RECORD } from './records.ts'
+import { carryOverRecord, FENCE_RECORD, listRecordNotices } from './records.ts'
 import type { FenceRecord } from './records.ts'
 import { chooseFence, isInFuture, issueTimeMs, latestPastMs, listIssueTimesMs, NEVER } from './rules.ts'
 import type { Fence } from './rules.ts'
@@ -149,7 +150,7 @@ export async function recordService (memberDir: MemberDir, member: MemberIds, se
 
 /** Returns this host's copy of the records that its cluster publishes. */
 export async function readSavedRecords (
-  memberDir: MemberDir, { clusterId }: MemberIds
+  memberDir: MemberDir, { clusterId }: Pick<MemberIds, 'clusterId'>
 ): Promise<readonly FenceRecord[]> {
   const saved = await readJsonFile(memberDir.join(RECORDS_FILE), parseRecords)
   return saved?.clusterId === clusterId ? saved.records : []
@@ -157,17 +158,31 @@ export async function readSavedRecords (
 
 /** Returns the notices in {@link readSavedRecords}. */
 export async function readPublishedNotices (memberDir: MemberDir, member: MemberIds): Promise<FenceNotice[]> {
-  return (await readSavedRecords(memberDir, member)).map(({ notice }) => notice)
+  return (await readSavedRecords(memberDir, member)).flatMap(listRecordNotices)
 }
 
-/** Adds to this host's copy of the records. The server and the sync copy them to etcd. Idempotent. */
+/**
+ * Adds to this host's copy of the records, and replaces any of the same time. The server and the sync copy them to
+ * etcd. Idempotent.
+ */
 export async function saveRecords (
   memberDir: MemberDir, member: MemberIds, added: readonly FenceRecord[]
 ): Promise<void> {
   const saved = await readSavedRecords(memberDir, member)
-  const records = selectLatest([...saved, ...added])
-  if (isDeepStrictEqual(records, saved)) return
+  const records = selectLatest([...added, ...saved])
+  if (records.every(record => saved.some(other => isDeepStrictEqual(other, record)))) return
   await writeStateFile(memberDir.join(RECORDS_FILE), { clusterId: member.clusterId, records })
+}
+
+/**
+ * Signs this host's copy of the records with its current CA, if a rotation has changed that. Idempotent.
+ * @throws Error if the result cannot be stored
+ */
+export async function carryOverRecords (memberDir: MemberDir, member: AdmittedMember): Promise<void> {
+  const saved = await readSavedRecords(memberDir, member)
+  if (saved.length === 0) return
+  const { ca } = await readTrust(memberDir)
+  await saveRecords(memberDir, member, saved.map(record => carryOverRecord(record, member, ca)))
 }
 
 /** Keeps the latest record against each cluster, or the first of a tie. One in the future counts as the oldest. */

@@ -1,10 +1,11 @@
 /** Signs notices, and sends them or orders to another cluster. An order is never stored for later delivery. */
 import { urlHost } from '../../lib/net.ts'
+import { isSameKey } from '../../trust/statement.ts'
 import type { FenceNotice } from '../api/fence-schemas.ts'
 import { deliverFenceNotice, deliverFenceOrder } from './client.ts'
 import type { NoticeOutcome } from './client.ts'
 import { listApiUrls } from './fence.ts'
-import { isSameKey, signNotice } from './notice.ts'
+import { signNotice } from './notice.ts'
 import { signRecord } from './records.ts'
 import type { ClusterAddresses, FenceRecord } from './records.ts'
 
@@ -43,10 +44,31 @@ export function prepareOrder (
   return { notice: signNotice(statement, caKey), caKey }
 }
 
-/** Returns the record with which `successor` supersedes `target` at a time, in milliseconds since the epoch. */
-export function supersede (target: KeyedCluster, successor: Successor, atMs: number): FenceRecord {
-  const { notice } = prepareOrder({ clusterId: target.clusterId, caKey: target.ca.key }, successor, atMs)
-  return signRecord(notice, target, successor.caKey)
+/**
+ * Returns the records with which `successor` supersedes some clusters.
+ * @param targets has a cluster once for each CA that some of its members may obey. It gets a notice from each.
+ * @param chooseTimeMs returns the time of the notices against a cluster, in milliseconds since the epoch
+ */
+export function supersede (
+  targets: readonly KeyedCluster[], successor: Successor, chooseTimeMs: (clusterId: string) => number
+): FenceRecord[] {
+  return [...new Set(targets.map(({ clusterId }) => clusterId))].flatMap(clusterId => {
+    const entries = targets.filter(target => target.clusterId === clusterId)
+    const keys = entries.map(({ ca }) => ca.key)
+    const orders = prepareOrders(clusterId, keys, successor, chooseTimeMs(clusterId))
+    const [first, ...others] = orders.map(({ notice }) => notice)
+    const peerUrls = [...new Set(entries.flatMap(entry => entry.peerUrls))]
+    const servers = [...new Set(entries.flatMap(entry => entry.servers))]
+    return first === undefined ? [] : signRecord(first, { peerUrls, servers }, successor.caKey, others)
+  })
+}
+
+/** Like {@link prepareOrder}, once for each distinct PEM key. */
+export function prepareOrders (
+  clusterId: string, caKeys: readonly string[], successor: Parameters<typeof prepareOrder>[1], atMs: number
+): PreparedOrder[] {
+  const distinct = caKeys.filter((key, index) => caKeys.findIndex(other => isSameKey(other, key)) === index)
+  return distinct.map(caKey => prepareOrder({ clusterId, caKey }, successor, atMs))
 }
 
 /** Sends a notice to every server of a cluster. Returns the hosts that claim to be fenced. Never rejects. */

@@ -4,15 +4,16 @@ import type { Clock } from '../../lib/clock.ts'
 import type { Store } from '../../lib/etcd.ts'
 import { replaceHost, urlHost } from '../../lib/net.ts'
 import { CACHE_TRUST_MS } from '../../lib/timeouts.ts'
-import { readFileIfExists } from '../../pki/files.ts'
 import type { FenceNotice } from '../api/fence-schemas.ts'
+import { readTrust } from '../state/certificates.ts'
 import type { MemberDir } from '../state/directory.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
-import type { FenceClient } from './client.ts'
+import { deliverUnderAnyKey } from './client.ts'
+import type { FenceClient, NoticeOutcome } from './client.ts'
 import { isAuthentic, listApiUrls, readCaCert } from './fence.ts'
 import { readSavedRecords } from './files.ts'
-import { provesService, signNotice } from './notice.ts'
-import { isFenceKey, NO_FENCES, putConflict, putFenceRecord, signRecord } from './records.ts'
+import { isAuthenticNotice, provesService, signNotice } from './notice.ts'
+import { isFenceKey, listRecordNotices, NO_FENCES, putConflict, putFenceRecord, signRecord } from './records.ts'
 import type { FenceRecord, FenceState } from './records.ts'
 import { issueTimeMs, supersedeEarlierRestore } from './rules.ts'
 import { syncFenceState } from './state.ts'
@@ -62,7 +63,7 @@ export class Predecessors {
 
   /** The notices that the local cluster publishes. */
   get notices (): FenceNotice[] {
-    return this.#state.records.map(({ notice }) => notice)
+    return this.#state.records.flatMap(listRecordNotices)
   }
 
   /** Delivers the notices that are due. That never ends, because an operator can undo a fence. */
@@ -115,7 +116,7 @@ export class Predecessors {
     if (statement === undefined) return
     if (!await isAuthentic(memberDir, other)) return
     if (await hasLost()) return
-    const caKey = await readFileIfExists(memberDir.caFiles.key)
+    const caKey = (await readTrust(memberDir)).ca?.key
     if (caKey === undefined) return
     // A running restore yields to the other one instead. See src/restore/finish.ts.
     if (await isRestoreRunning()) return
@@ -153,19 +154,25 @@ export class Predecessors {
   }
 
   async #deliver (record: FenceRecord, server: string): Promise<void> {
-    const { notice } = record
     const { clock, deliverNotice, fetchReport } = this.#deps
-    const key = `${notice.signature} ${server}`
+    const key = `${record.notice.signature} ${server}`
     const dueAtMs = this.#nextDeliveryAtMs.get(key) ?? 0
     if (clock.now() < dueAtMs) return
 
-    const outcome = await deliverNotice(server, notice)
+    const delivered = await deliverUnderAnyKey(listRecordNotices(record), async notice => {
+      return { notice, outcome: await deliverNotice(server, notice) }
+    })
+    if (delivered === undefined) return
+    const { notice, outcome } = delivered
     const isRecent = Date.parse(clock.date()) - issueTimeMs(notice) < RECENT_MS
-    const isUrgent = outcome === 'undecided' && isRecent
+    // A member that obeys none of the keys is never fenced, and may gain quorum at any moment.
+    const isUrgent = (outcome === 'undecided' || outcome === 'bad-signature') && isRecent
     if (!isUrgent) this.#nextDeliveryAtMs.set(key, clock.now() + SLOW_INTERVAL_MS)
 
-    const isConflict = outcome === 'refused' && await this.#confirmRefusal(record, server)
-    if (isConflict) await this.recordConflict(notice.clusterId, notice)
+    const mayBeConflict = outcome === 'refused' || outcome === 'bad-signature'
+    if (mayBeConflict && await this.#confirmService(record, delivered, server)) {
+      await this.recordConflict(notice.clusterId, notice)
+    }
     if (outcome === 'other-cluster') {
       const report = await fetchReport(server)
       for (const other of report.notices) await this.fenceEarlierRestore(other)
@@ -173,13 +180,17 @@ export class Predecessors {
   }
 
   /** Checks that the superseded cluster is serving, because any host at one of its addresses can refuse a notice. */
-  async #confirmRefusal ({ notice, peerUrls }: FenceRecord, server: string): Promise<boolean> {
+  async #confirmService (
+    { peerUrls }: FenceRecord, { notice, outcome }: { notice: FenceNotice, outcome: NoticeOutcome }, server: string
+  ): Promise<boolean> {
     const { clock, fetchReport } = this.#deps
-    const { clusterId, hasNewCa } = notice
+    const { clusterId } = notice
     const report = await fetchReport(server)
-    // After --new-ca, nothing here can verify the old cluster. A missed split brain is worse than a false alert.
-    if (hasNewCa === true) return report.servingClusterId === clusterId
     const caCert = await readCaCert(this.#options.memberDir)
+    // Under another CA, nothing here can verify the old cluster. A missed split brain is worse than a false alert.
+    const isOwnNotice = caCert !== undefined && isAuthenticNotice(notice, caCert)
+    const hasOtherCa = !isOwnNotice || notice.hasNewCa === true || outcome === 'bad-signature'
+    if (hasOtherCa) return report.servingClusterId === clusterId
     if (provesService(report, clusterId, caCert, Date.parse(clock.date()))) return true
     return this.#hasVerifiedMajority(clusterId, [...peerUrls, replaceHost(notice.peerUrl, urlHost(server))])
   }

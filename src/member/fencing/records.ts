@@ -8,13 +8,16 @@ import type { EtcdResult, Op, Store } from '../../lib/etcd.ts'
 import { HEX_ID, jsonParser, STRING, TEXT, TEXTS } from '../../lib/json.ts'
 import type { FromSchema } from '../../lib/json.ts'
 import { WRITE_TIMEOUT_MS } from '../../lib/timeouts.ts'
+import { defineStatement } from '../../trust/statement.ts'
+import { listSigners } from '../../trust/trust.ts'
+import type { Authority } from '../../trust/trust.ts'
 import type { FenceNotice } from '../api/fence-schemas.ts'
-import { FENCE_NOTICE, isAuthenticNotice, signFields, verifyFields } from './notice.ts'
-import type { SignedFields } from './notice.ts'
+import { FENCE_NOTICE, isAuthenticNotice, signNotice } from './notice.ts'
 
 const FENCES_PREFIX = 'fences/'
 const CONFLICTS_PREFIX = 'conflicts/'
 const PREFIXES = [FENCES_PREFIX, CONFLICTS_PREFIX]
+const MAX_OTHER_NOTICES = 7
 const CALL_OPTIONS = { timeoutMs: WRITE_TIMEOUT_MS }
 
 /** The addresses of a cluster's nodes. */
@@ -43,6 +46,8 @@ export const FENCE_RECORD = {
   type: 'object',
   properties: {
     notice: FENCE_NOTICE,
+    /** Against the same cluster, signed with other keys. In a rotation of its CAs, its members obey different ones. */
+    otherNotices: { type: 'array', items: FENCE_NOTICE, maxItems: MAX_OTHER_NOTICES },
     peerUrls: TEXTS,
     servers: TEXTS,
     /** By the CA of the cluster that stores the record. After `--new-ca`, another CA has signed the notice. */
@@ -55,9 +60,8 @@ export const FENCE_RECORD = {
 export type FenceRecord = FromSchema<typeof FENCE_RECORD>
 
 /** Another cluster that was serving at the same time as this one: a split brain, until an operator resolves it. */
-export interface Conflict extends ClusterAddresses {
+export interface Conflict extends Omit<FenceRecord, 'signature'> {
   readonly clusterId: string
-  readonly notice: FenceNotice
 }
 
 export interface FenceState {
@@ -70,19 +74,51 @@ export const NO_FENCES: FenceState = { records: [], conflicts: [] }
 const parseRecord = jsonParser(FENCE_RECORD)
 const parseNotice = jsonParser(FENCE_NOTICE)
 
-/** Signs a record with the PEM key of the etcd CA of the cluster that will store it. */
-export function signRecord (notice: FenceNotice, { peerUrls, servers }: ClusterAddresses, caKey: string): FenceRecord {
-  const record = { notice, peerUrls, servers }
-  return { ...record, signature: signFields(listFields(record), caKey) }
+/** A record with one notice is signed without the list of the others. */
+const RECORD = defineStatement<Omit<FenceRecord, 'signature'>>('lockkeeper fence record v1',
+  ({ notice, peerUrls, servers, otherNotices }) => [notice, peerUrls, servers, ...otherNotices ?? []])
+
+/**
+ * Signs a record with the PEM key of the etcd CA of the cluster that will store it.
+ * @param others of too many, the last are kept
+ */
+export function signRecord (
+  notice: FenceNotice, { peerUrls, servers }: ClusterAddresses, caKey: string, others: readonly FenceNotice[] = []
+): FenceRecord {
+  const otherNotices = others.slice(-MAX_OTHER_NOTICES)
+  const record = { notice, ...otherNotices.length > 0 && { otherNotices }, peerUrls, servers }
+  return { ...record, signature: RECORD.sign(record, caKey) }
 }
 
-/** Reports whether a record was signed with the key of the PEM certificate `caCert`. */
-export function isAuthenticRecord (record: FenceRecord, caCert: string): boolean {
-  return verifyFields(listFields(record), record.signature, caCert)
+/** Reports whether a record was signed by a CA, given its PEM certificate or key. */
+export function isAuthenticRecord (record: FenceRecord, certOrKey: string): boolean {
+  return RECORD.verify(record, record.signature, certOrKey)
 }
 
-function listFields ({ notice, peerUrls, servers }: Omit<FenceRecord, 'signature'>): SignedFields {
-  return ['lockkeeper fence record v1', notice, peerUrls, servers]
+/** Lists a record's notices. */
+export function listRecordNotices (
+  { notice, otherNotices = [] }: Pick<FenceRecord, 'notice' | 'otherNotices'>
+): FenceNotice[] {
+  return [notice, ...otherNotices]
+}
+
+/**
+ * Signs a record again after its cluster's CA has changed. Its notices stay under the keys that their readers know.
+ * Those that name this cluster as the successor then say whether the readers can still verify it.
+ * @param record must come from the member's own disk, or have been verified
+ * @param own the member that the readers are to ask whether the successor is serving
+ */
+export function carryOverRecord (
+  record: FenceRecord, own: Readonly<Record<'clusterId' | 'peerUrl', string>>, ca: Authority | undefined
+): FenceRecord {
+  const caKey = ca?.key
+  if (caKey === undefined || isAuthenticRecord(record, caKey)) return record
+  function update (notice: FenceNotice): FenceNotice {
+    const signer = listSigners(ca).find(({ key }) => isAuthenticNotice(notice, key))
+    if (signer === undefined || notice.supersededBy !== own.clusterId) return notice
+    return signNotice({ ...notice, peerUrl: own.peerUrl, hasNewCa: signer.key !== caKey }, signer.key)
+  }
+  return signRecord(update(record.notice), record, caKey, record.otherNotices?.map(update))
 }
 
 /** Stores a record, and replaces any other against the same cluster. Idempotent. */
@@ -112,9 +148,10 @@ export function isFenceKey (key: string): boolean {
 /**
  * Reads the authentic values from one member's local state, which needs no quorum.
  * @param caCert the PEM etcd CA of the cluster with the ID `clusterId`
+ * @param saved this host's copy of the records. A conflict also counts if its record is only there.
  */
 export async function readFenceState (
-  store: Store, clusterId: string, caCert: string
+  store: Store, clusterId: string, caCert: string, saved: readonly FenceRecord[] = []
 ): Promise<EtcdResult<FenceState>> {
   const read = await store.readLocal(PREFIXES.map(prefix => ({ op: 'range', prefix })), CALL_OPTIONS)
   if (!read.ok) return read
@@ -134,7 +171,7 @@ export async function readFenceState (
       return [{ clusterId: rivalId, notice, peerUrls: [notice.peerUrl], servers: [] }]
     }
     // The refused notice need not be the current one, because a `fence` that fails replaces it too.
-    const record = records.find(record => record.notice.clusterId === rivalId)
+    const record = [...records, ...saved].find(record => record.notice.clusterId === rivalId)
     return record === undefined ? [] : [{ ...record, clusterId: rivalId }]
   })
   return ok({ records, conflicts })

@@ -2,40 +2,59 @@
 import { isOutcomeUnknown } from '../../lib/etcd.ts'
 import type { Store } from '../../lib/etcd.ts'
 import { READ_TIMEOUT_MS } from '../../lib/timeouts.ts'
+import type { Trust } from '../../trust/trust.ts'
+import { readTrust } from '../state/certificates.ts'
 import type { MemberDir } from '../state/directory.ts'
 import { readMemberFile } from '../state/member-file.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
-import { readCaCert } from './fence.ts'
-import { readSavedRecords, saveRecords, selectLatest } from './files.ts'
+import type { MemberIds } from '../storage/wal.ts'
+import { carryOverRecords, readSavedRecords, saveRecords, selectLatest } from './files.ts'
 import { isAuthenticRecord, putFenceRecord, readFenceState } from './records.ts'
-import type { FenceState } from './records.ts'
+import type { FenceRecord, FenceState } from './records.ts'
 
 /** At default settings, etcd itself fails a read after 7 s. Until then, the cluster is slow, but is serving. */
 const SLOW_QUORUM_CHECK_TIMEOUT_MS = 7_000
 
 /**
- * Reads the fencing state of a standalone member's cluster, and copies whatever either side lacks. The copying is best
- * effort, because the disk may be full or quorum may be lost, and every sync tries again.
- * @returns undefined if etcd's state is unavailable
+ * Reads the fencing state of a standalone member's cluster from etcd and from this host. Changes nothing.
+ * @returns `stored` has the records that are in etcd. Undefined if etcd's state is unavailable.
+ */
+export async function readMemberFences (
+  memberDir: MemberDir, member: Pick<MemberIds, 'clusterId'>, store: Store
+): Promise<(FenceState & { readonly stored: readonly FenceRecord[] }) | undefined> {
+  const { ca } = await readTrust(memberDir)
+  const saved = await readSavedRecords(memberDir, member)
+  const read = ca && await readFenceState(store, member.clusterId, ca.cert, saved)
+  if (read?.ok !== true) return undefined
+  const { records: stored, conflicts } = read.value
+  return { records: selectLatest([...stored, ...saved]), conflicts, stored }
+}
+
+/**
+ * Like {@link readMemberFences}, but copies whatever either side lacks. The copying is best effort, because the disk
+ * may be full or quorum may be lost, and every sync tries again.
  */
 export async function syncFenceState (
   memberDir: MemberDir, member: AdmittedMember, store: Store
 ): Promise<FenceState | undefined> {
-  const { standalone, clusterId } = member
-  const caCert = await readCaCert(memberDir)
-  if (standalone !== true || caCert === undefined) return undefined
-  const read = await readFenceState(store, clusterId, caCert)
+  if (member.standalone !== true) return undefined
+  await carryOverRecords(memberDir, member).catch(() => undefined)
+  const state = await readMemberFences(memberDir, member, store)
   // A server briefly outlives a rejoin, and its store then reaches the new cluster, which may have the same CA.
   const current = await readMemberFile(memberDir)
-  if (!read.ok || (current !== undefined && current.clusterId !== clusterId)) return undefined
+  if (state === undefined || (current !== undefined && current.clusterId !== member.clusterId)) return undefined
 
-  const stored = read.value.records
-  await saveRecords(memberDir, member, stored).catch(() => undefined)
-  const records = selectLatest([...stored, ...await readSavedRecords(memberDir, member)])
-  // A record from before a rotation of the CAs would never be read back.
-  const missing = records.filter(record => !stored.includes(record) && isAuthenticRecord(record, caCert))
-  for (const record of missing) await putFenceRecord(store, record)
-  return { ...read.value, records }
+  const { records, conflicts, stored } = state
+  await saveRecords(memberDir, member, records).catch(() => undefined)
+  const missing = records.filter(record => !stored.includes(record))
+  if (missing.length > 0) await publishRecords(store, missing, await readTrust(memberDir))
+  return { records, conflicts }
+}
+
+async function publishRecords (store: Store, records: readonly FenceRecord[], { ca, phase }: Trust): Promise<void> {
+  // A node that has not started the rotation cannot verify them, and would put its own copy back each time.
+  if (ca === undefined || phase === 'started') return
+  for (const record of records.filter(each => isAuthenticRecord(each, ca.cert))) await putFenceRecord(store, record)
 }
 
 /** Checks for quorum with a linearizable read that no client can make large. False also means no response. */

@@ -6,7 +6,7 @@ import { retryUntilOk } from '../../lib/poll.ts'
 import { listOrigins } from '../etcd/clusters.ts'
 import type { Remedies } from '../remedies.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
-import { httpFenceClient } from './client.ts'
+import { deliverUnderAnyKey, httpFenceClient } from './client.ts'
 import { hasStopped, judgeStop } from './evidence.ts'
 import type { StopEvidence, StopVerdict } from './evidence.ts'
 import { listApiUrls } from './fence.ts'
@@ -29,8 +29,8 @@ export interface StopRequest extends ClusterAddresses {
   /** In a pod, the peer URLs of all pods. The cluster has no members elsewhere. */
   readonly podUrls?: readonly string[] | undefined
   readonly isAssumedLost: boolean
-  /** Called before each attempt, which it may prevent by throwing. Returns undefined on a host without the CA key. */
-  readonly prepareOrder: () => Promise<PreparedOrder | undefined>
+  /** Called before each attempt, which it may prevent by throwing. Returns an order for each key that this host has. */
+  readonly prepareOrders: () => Promise<readonly PreparedOrder[]>
   /** Awaited before an order stops a member that is not fenced yet. It may throw to prevent that. */
   readonly beforeStop?: () => Promise<void>
 }
@@ -89,27 +89,27 @@ class Search {
     for (;;) {
       const { peerUrls } = this
       const servers = listApiUrls({ peerUrls, servers: this.#request.servers })
-      const order = await this.#request.prepareOrder()
-      if (order !== undefined) await this.#sendOrders(order, servers)
-      const facts = await this.#observe(peerUrls, servers, order?.caKey)
+      const orders = await this.#request.prepareOrders()
+      await this.#sendOrders(orders, servers)
+      const facts = await this.#observe(peerUrls, servers, orders.map(({ caKey }) => caKey))
       if (this.peerUrls.length === peerUrls.length) return facts
     }
   }
 
-  async #sendOrders ({ notice, caKey }: PreparedOrder, servers: readonly string[]): Promise<void> {
-    const results = await Promise.all(servers.map(async url => {
+  async #sendOrders (orders: readonly PreparedOrder[], servers: readonly string[]): Promise<void> {
+    const results = await Promise.all(servers.map(async url => deliverUnderAnyKey(orders, async ({ notice, caKey }) => {
       return httpFenceClient.deliverOrder(url, notice, caKey, this.#request.beforeStop)
-    }))
-    for (const { peerUrl, members } of results.flatMap(({ receipt }) => receipt ?? [])) {
+    })))
+    for (const { peerUrl, members } of results.flatMap(result => result?.receipt ?? [])) {
       this.#stoppedUrls.add(peerUrl)
       this.#addList(members)
     }
-    const isRejected = results.some(({ outcome }) => outcome === 'bad-signature')
+    const isRejected = results.some(result => result?.outcome === 'bad-signature')
     if (isRejected && !this.hasReceipt) throw otherCaError(this.#request.clusterId)
   }
 
   async #observe (
-    peerUrls: readonly string[], servers: readonly string[], caKey: string | undefined
+    peerUrls: readonly string[], servers: readonly string[], caKeys: readonly string[]
   ): Promise<StopEvidence> {
     const { clusterId, member, podUrls } = this.#request
     const [clusters, reports] = await Promise.all([
@@ -120,7 +120,7 @@ class Search {
     const others = clusters.filter(cluster => cluster.clusterId !== clusterId).flatMap(({ responses }) => responses)
     for (const { members } of running) this.#addList(members.flatMap(({ peerURLs }) => peerURLs))
     const claims = reports.filter(({ report }) => report.servingClusterId === clusterId)
-    const proofs = claims.filter(({ report }) => provesService(report, clusterId, caKey, Date.now()))
+    const proofs = claims.filter(({ report }) => caKeys.some(key => provesService(report, clusterId, key, Date.now())))
     return {
       memberLists: this.#memberLists,
       podUrls,

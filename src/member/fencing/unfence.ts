@@ -1,10 +1,11 @@
 /** Lets an operator choose a fenced cluster again. That is a fence in the other direction. */
 import { RefusedError } from '../../lib/errors.ts'
 import { hostOrUrl } from '../../lib/net.ts'
-import { readFileIfExists } from '../../pki/files.ts'
+import { listSigners } from '../../trust/trust.ts'
 import type { FenceNotice } from '../api/fence-schemas.ts'
 import { listOrigins } from '../etcd/clusters.ts'
 import type { Platform, UnfenceRequest } from '../platform.ts'
+import { readTrust } from '../state/certificates.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
 import { ignoreUnreadableData } from '../storage/data-file.ts'
 import { readLocalMember } from '../storage/local-member.ts'
@@ -12,7 +13,7 @@ import { httpFenceClient } from './client.ts'
 import { canRegainQuorum } from './evidence.ts'
 import { listPeerApiUrls, pollPeers, readKnownPeers } from './fence.ts'
 import { liftFence, readFence, readSavedRecords, readServedAtMs, recordService, saveRecords } from './files.ts'
-import { prepareOrder } from './orders.ts'
+import { prepareOrders } from './orders.ts'
 import { signRecord } from './records.ts'
 import type { ClusterAddresses, FenceRecord } from './records.ts'
 import { isInFuture, issueTimeMs, listCurrentSuccessors, timeAfter } from './rules.ts'
@@ -105,13 +106,14 @@ async function stopSuccessor (
     peerUrls: [peerUrl, ...toPeerUrls(hosts), ...previous?.peerUrls ?? [], ...peers.peerUrls],
     servers: listOrigins([...previous?.servers ?? [], ...peers.servers])
   }
-  const ownKey = await readFileIfExists(memberDir.caFiles.key)
-  const caKey = otherCaKey ?? ownKey
-  const order = caKey === undefined ? undefined : prepareOrder({ clusterId, caKey }, { ...member, caKey: ownKey }, atMs)
+  const { ca } = await readTrust(memberDir)
+  const caKeys = otherCaKey === undefined ? listSigners(ca).map(({ key }) => key) : [otherCaKey]
+  const orders = prepareOrders(clusterId, caKeys, { ...member, caKey: ca?.key }, atMs)
   const request = { clusterId, ...addresses, member, isAssumedLost, beforeStop }
-  const result = await stopCluster({ ...request, prepareOrder: async () => order })
+  const result = await stopCluster({ ...request, prepareOrders: async () => orders })
   const outcome = requireStopped(result, remedies)
   const hasWrongKey = hasNewCa === true && otherCaKey === undefined
-  if (order === undefined || ownKey === undefined || hasWrongKey) return { outcome, record: undefined }
-  return { outcome, record: signRecord(order.notice, result, ownKey) }
+  const [notice, ...others] = orders.map(order => order.notice)
+  if (notice === undefined || ca?.key === undefined || hasWrongKey) return { outcome, record: undefined }
+  return { outcome, record: signRecord(notice, result, ca.key, others) }
 }

@@ -8,6 +8,7 @@ import { errorMessage, ignoreNotFound, LockkeeperError } from '../../lib/errors.
 import { poll } from '../../lib/poll.ts'
 import type { KeyPairPaths } from '../../pki/files.ts'
 import { apiCertificateFiles, asServerOwner, readServerFile, serverFilePath } from '../../server/server-file.ts'
+import { eraseCaKeys, readCaKeys } from '../../trust/member-store.ts'
 import { BACKUP_DIR } from '../backup/schedule.ts'
 import { listApiUrls, readKnownPeers } from '../fencing/fence.ts'
 import type { MemberDir } from '../state/directory.ts'
@@ -16,7 +17,7 @@ import type { AdmittedMember } from '../state/member-file.ts'
 import { eraseCopies } from './erase-copies.ts'
 import { decideErase, describeCopies, describeLastingAccess, isFromPeer } from './erase-rules.ts'
 import type { CopyOutcome, EraseDecision } from './erase-rules.ts'
-import { fetchKeyStatement, readCaKeys } from './key-proof.ts'
+import { fetchKeyStatement } from './key-proof.ts'
 
 /** A joiner exits within seconds of its member's removal. */
 const LOCK_POLLING = { intervalMs: 100, timeoutMs: 15_000 }
@@ -66,11 +67,7 @@ async function erase (memberDir: MemberDir): Promise<Erasure> {
 
   // A member that was removed while it was down must not try to start without its keys.
   if (member.phase !== 'left') await writeMemberFile(memberDir, { ...member, phase: 'left' })
-  // The keys would be written again from this file.
-  await durable.remove(memberDir.rotationFile)
-  // This key goes first, because a server starts only with it.
-  await durable.remove(memberDir.caFiles.key)
-  await durable.removeTree(memberDir.clusterPkiDir)
+  await eraseCaKeys(memberDir)
   for (const port of ['peer', 'client'] as const) await removePair(memberDir.leafFiles(port))
   // These go last, because a large backup takes minutes and may not fit on the disk twice.
   return { ...decision, copies: await eraseCopies(memberDir, { ...member, phase: 'left' }, keys) }

@@ -6,10 +6,7 @@ import { createHmac, randomBytes } from 'node:crypto'
 import { requestUnverified } from '../../api/http.ts'
 import { HEX_ID, jsonParser, TEXTS } from '../../lib/json.ts'
 import { poll } from '../../lib/poll.ts'
-import { readFileIfExists } from '../../pki/files.ts'
 import { deriveSealKey } from '../../tokens/record.ts'
-import { clusterCaFiles, serviceAccountFiles } from '../../trust/layout.ts'
-import type { MemberDir } from '../state/directory.ts'
 
 export const KEY_PROOF_PATH = '/v1beta1/ca/proof'
 /** Covers an election after the removal of a leader, and a server's probe of a member that is frozen. */
@@ -37,13 +34,6 @@ export const KEY_PROOF = {
   required: ['clusterId', 'holderId', 'memberIds', 'hmacs']
 } as const
 const parseProof: (text: string) => KeyProof | undefined = jsonParser(KEY_PROOF)
-
-/** Reads those of the etcd CA's, the cluster CA's and the service account's PEM keys that a member has. */
-export async function readCaKeys ({ caFiles, clusterPkiDir }: MemberDir): Promise<string[]> {
-  const pairs = [caFiles, clusterCaFiles(clusterPkiDir), serviceAccountFiles(clusterPkiDir)]
-  const keys = await Promise.all(pairs.map(async ({ key }) => readFileIfExists(key)))
-  return keys.filter(key => key !== undefined)
-}
 
 /** Proves the possession of PEM keys. One that cannot be parsed gets no HMAC. */
 export function createKeyProof (statement: KeyStatement, nonce: string, keys: readonly string[]): KeyProof {

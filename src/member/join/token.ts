@@ -9,6 +9,7 @@ import { waitAtMost } from '../../lib/poll.ts'
 import { isSameCa } from '../../pki/authority.ts'
 import { listServers } from '../../tokens/join-token.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
+import { isRetired } from '../../trust/trust.ts'
 import { postDryRun } from '../api/client.ts'
 import type { DryRunBody } from '../api/responses.ts'
 import { MemberUsageError } from '../errors.ts'
@@ -18,7 +19,6 @@ import { MemberDir } from '../state/directory.ts'
 import { listJoinerNames } from '../state/discovery.ts'
 import { isActive, isEstablished, readMemberFile } from '../state/member-file.ts'
 import type { AdmittedMember, MemberFile } from '../state/member-file.ts'
-import { isRetiredCa } from '../state/rotation-file.ts'
 import type { JoinContext, JoinOptions } from './context.ts'
 import {
   decideServerQuery, decideTokenUse, describeOtherCluster, identifyMember, preferMembers
@@ -101,7 +101,7 @@ export async function readCurrentToken (
   context: Pick<JoinContext, 'token'>, member: MemberFile | undefined
 ): Promise<JoinToken> {
   const token = await context.token()
-  if (!isRetiredCa(member, token.ca)) return token
+  if (!isRetired(member ?? {}, token.ca)) return token
   throw new MemberUsageError('TokenMissing', 'the join token is from before the CAs were rotated')
 }
 

@@ -9,6 +9,7 @@ import type { Backend } from '../../server/backend.ts'
 import type { Lifecycle } from '../../server/context.ts'
 import { createLiveSettings } from '../../server/live-settings.ts'
 import { omitUnsafeUrl } from '../../tokens/servers.ts'
+import { hasCaKeys } from '../../trust/member-store.ts'
 import { loadMemberPki, loadServerPki } from '../../trust/server-pki.ts'
 import { registerBackupMetrics } from '../backup/metrics.ts'
 import { readBackupStatus } from '../backup/schedule.ts'
@@ -16,7 +17,7 @@ import { readCasIfPresent, requireCasInstalled } from '../certificates/authoriti
 import { createFencingPlugin } from '../fencing/plugin.ts'
 import type { Platform } from '../platform.ts'
 import { openRotation } from '../rotation/plugin.ts'
-import { findMemberCas } from '../state/certificates.ts'
+import { readTrust } from '../state/certificates.ts'
 import { readClusterCache, readSavedSettings } from '../state/cluster-cache.ts'
 import type { MemberDir } from '../state/directory.ts'
 import { updateRotation } from '../state/rotation-file.ts'
@@ -34,19 +35,21 @@ export async function openMemberBackend (
   const { flags, logger, shutdownSignal } = lifecycle
   const { memberDir, member, changed } = await openLocalMember(lifecycle, platformFor)
   const { etcd: { endpoint, ...files }, standalone: isStandalone = false, peerUrl, clientUrl } = member
-  const cas = isStandalone || flags.pkiDir === undefined ? findMemberCas(memberDir) : undefined
+  const usesMemberCas = (isStandalone || flags.pkiDir === undefined) && hasCaKeys(memberDir)
   // A generated CA would split the servers into two groups, whose tokens do not work with each other.
-  if (isStandalone && cas === undefined && flags.pkiDir === undefined) {
+  if (isStandalone && !usesMemberCas && flags.pkiDir === undefined) {
     throw new LockkeeperError(`cannot run the join API: the member in ${memberDir.path} does not have the CA keys`,
       { code: 'CaKeysMissing', hint: 'Use another node, or rejoin with a token that grants the keys' })
   }
-  if (cas !== undefined) {
+  if (usesMemberCas) {
     // A member that has its data always starts.
     await readCasIfPresent(flags.pkiDir).then(async offered => requireCasInstalled(memberDir, offered))
       .catch((error: unknown) => { logger.warn({ event: 'option-ignored' }, errorMessage(error)) })
   }
   await updateRotation(memberDir)
-  const pki = cas === undefined ? await loadServerPki(flags.dataDir, flags.pkiDir, files.ca) : await loadMemberPki(cas)
+  const pki = usesMemberCas
+    ? await loadMemberPki(memberDir, async () => readTrust(memberDir))
+    : await loadServerPki(flags.dataDir, flags.pkiDir, files.ca)
   // This comes second. A rotation is on disk before its CAs are, so a server never has those without it.
   const rotation = await openRotation(memberDir, member, shutdownSignal)
 

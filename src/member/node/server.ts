@@ -8,8 +8,8 @@ import type { Backend } from '../../server/backend.ts'
 import type { Lifecycle } from '../../server/context.ts'
 import { startReloadingServer } from '../../server/reload.ts'
 import type { RunningServer } from '../../server/start.ts'
+import { hasCaKeys } from '../../trust/member-store.ts'
 import type { Platform } from '../platform.ts'
-import { findMemberCas } from '../state/certificates.ts'
 import { openMemberBackend } from './backend.ts'
 
 const RETRY_MS = 5_000
@@ -35,7 +35,7 @@ export class NodeServer {
   /** Starts the server in the background, if the member has the CA keys. Idempotent. */
   start (): void {
     if (this.#stopped.signal.aborted) return
-    if (findMemberCas(this.#options.platform.memberDir) === undefined) return
+    if (!hasCaKeys(this.#options.platform.memberDir)) return
     this.#server ??= this.#keepStarting()
   }
 

@@ -1,9 +1,14 @@
-/** Chooses which CAs a client is told to trust, during a rotation and after one. */
+/** Chooses which CAs a client is told to trust, and finds the clients that a rotation has not reached. */
 import type { EtcdConnection } from '../../etcd/connect.ts'
+import type { Store } from '../../lib/etcd.ts'
+import { fingerprint } from '../../pki/certificates.ts'
+import { readClientRecords } from '../../status/clients/records.ts'
+import { formatClient, listUnrotated } from '../../status/clients/rules.ts'
+import { isRetired, NO_TRUST } from '../../trust/trust.ts'
 import type { ClientBundleSpec } from '../certificates/client-bundle.ts'
+import { readTrust } from '../state/certificates.ts'
 import type { MemberDir } from '../state/directory.ts'
-import { readMemberFile } from '../state/member-file.ts'
-import { isRetiredCa, readRotation } from '../state/rotation-file.ts'
+import { readRotation } from '../state/rotation-file.ts'
 import { readProgress, selectAuthentic } from './progress.ts'
 import { findFinishBlocker } from './rules.ts'
 
@@ -19,13 +24,19 @@ export interface ClientTrust extends Pick<ClientBundleSpec, 'trustBundle' | 'isR
 export async function chooseClientTrust (
   memberDir: MemberDir | undefined, etcd: EtcdConnection, trusted: string
 ): Promise<ClientTrust> {
-  const member = memberDir && await readMemberFile(memberDir)
+  const trust = memberDir === undefined ? NO_TRUST : await readTrust(memberDir)
+  const final = { trustBundle: trusted, isRetired: (bundle: string) => isRetired(trust, bundle) }
   const rotation = memberDir && await readRotation(memberDir)
-  const isRetired = (bundle: string): boolean => isRetiredCa(member, bundle)
-  if (rotation?.phase !== 'started') return { trustBundle: trusted, isRetired }
+  if (rotation?.phase !== 'started') return final
   const stored = await readProgress(etcd, 'serializable').catch(() => undefined)
   const trustsOldCa = stored === undefined || findFinishBlocker(selectAuthentic(stored, rotation)) !== undefined
   const { old, next } = rotation.etcd
-  if (!trustsOldCa) return { trustBundle: next.cert, isRetired }
-  return { trustBundle: next.cert + old.cert, isRetired, oldCa: old.cert }
+  if (!trustsOldCa) return { ...final, trustBundle: next.cert }
+  return { ...final, trustBundle: next.cert + old.cert, oldCa: old.cert }
+}
+
+/** Names the recorded clients that depend on another than a PEM CA. Undefined if they cannot be read. */
+export async function readUnrotatedClients (store: Store, caCert: string): Promise<string[] | undefined> {
+  const read = await readClientRecords(store)
+  return read.ok ? listUnrotated(read.records, fingerprint(caCert), Date.now()).map(formatClient) : undefined
 }

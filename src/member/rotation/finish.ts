@@ -7,12 +7,12 @@ import type { Result } from '../../lib/result.ts'
 import { COMMAND_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import { isSameCa } from '../../pki/authority.ts'
 import { formatMembers, groupByProgress } from '../../status/rotation.ts'
+import type { Rotation } from '../../trust/rotation-record.ts'
 import { withMemberEtcd } from '../etcd/access.ts'
 import { readCaCert } from '../fencing/fence.ts'
 import type { MemberDir } from '../state/directory.ts'
 import type { ActiveMember } from '../state/member-file.ts'
 import { readRotation, updateRotation } from '../state/rotation-file.ts'
-import type { Rotation } from '../state/rotation-file.ts'
 import {
   findCompletedId, findSelf, publishProgress, readProgress, selectAuthentic, settleRotation
 } from './progress.ts'

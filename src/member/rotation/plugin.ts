@@ -1,4 +1,5 @@
 /** A server's part in a rotation of the CAs. It is restarted when one begins and when it ends. */
+import { isDeepStrictEqual } from 'node:util'
 import type { FastifyInstance, FastifyPluginAsync, FastifyRequest } from 'fastify'
 import fp from 'fastify-plugin'
 import { errorMessage } from '../../lib/errors.ts'
@@ -8,13 +9,13 @@ import { Problem } from '../../plugins/problems.ts'
 import { SIGNING_LIMIT } from '../../plugins/rate-limit.ts'
 import type { BackendMember } from '../../server/backend.ts'
 import { constantTimeEqual } from '../../tokens/token.ts'
+import type { NewCa, Rotation } from '../../trust/rotation-record.ts'
 import { ROTATION_GRANT, ROTATION_PATH, ROTATION_REQUEST } from '../api/rotation-schemas.ts'
-import type { NewCa, RotationGrant, RotationRequest } from '../api/rotation-schemas.ts'
+import type { RotationGrant, RotationRequest } from '../api/rotation-schemas.ts'
 import { withMemberEtcd } from '../etcd/access.ts'
 import type { MemberDir } from '../state/directory.ts'
 import type { ActiveMember } from '../state/member-file.ts'
 import { hasRotatedLeaves, readRotation } from '../state/rotation-file.ts'
-import type { Rotation } from '../state/rotation-file.ts'
 import { settleRotation } from './progress.ts'
 import { isOldKeyProven, isVouchedSecret, rotationId } from './secrets.ts'
 
@@ -23,7 +24,7 @@ const POLL_INTERVAL_MS = 1_000
 const REPORTING_ROLE = 'viewer'
 
 export interface ServerRotation {
-  readonly served: Pick<BackendMember, 'casChanged' | 'rotationId'>
+  readonly served: Pick<BackendMember, 'casChanged' | 'rotationId' | 'isRotated'>
   readonly plugins: readonly FastifyPluginAsync[]
 }
 
@@ -35,11 +36,12 @@ export async function openRotation (
   memberDir: MemberDir, member: ActiveMember, signal: AbortSignal
 ): Promise<ServerRotation> {
   // The server connects to etcd with the member's certificate.
-  const identify = async (rotation: Rotation | undefined): Promise<string> =>
-    rotation === undefined ? '' : `${rotationId(rotation)} ${await hasRotatedLeaves(memberDir)}`
+  const identify = async (rotation: Rotation | undefined): Promise<Omit<ServerRotation['served'], 'casChanged'>> =>
+    rotation === undefined ? {} : { rotationId: rotationId(rotation), isRotated: await hasRotatedLeaves(memberDir) }
   const rotation = await readRotation(memberDir)
   const loaded = await identify(rotation)
-  const hasChanged = async (): Promise<boolean> => await readRotation(memberDir).then(identify, () => loaded) !== loaded
+  const hasChanged = async (): Promise<boolean> =>
+    !isDeepStrictEqual(await readRotation(memberDir).then(identify, () => loaded), loaded)
   const casChanged = pollUntil(hasChanged, { intervalMs: POLL_INTERVAL_MS, signal }).then(() => undefined)
   if (rotation === undefined) return { served: { casChanged }, plugins: [] }
 
@@ -47,7 +49,7 @@ export async function openRotation (
     await app.register(rotationRoutes, { rotation, clusterId: member.clusterId })
     void keepSettled(app, memberDir, member, signal)
   }, { name: 'rotation' })
-  return { served: { casChanged, rotationId: rotationId(rotation) }, plugins: [plugin] }
+  return { served: { casChanged, ...loaded }, plugins: [plugin] }
 }
 
 export interface RotationRoutesOptions {

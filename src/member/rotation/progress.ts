@@ -14,15 +14,17 @@ import { hexId } from '../../lib/etcd.ts'
 import type { Compare, EtcdResult, KeyValue, Member, Op } from '../../lib/etcd.ts'
 import { COMMAND_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import { fingerprint } from '../../pki/certificates.ts'
-import { readPair } from '../../pki/files.ts'
 import { groupByProgress } from '../../status/rotation.ts'
 import type { RotationView } from '../../status/rotation.ts'
 import { TOKENS_PREFIX } from '../../tokens/record.ts'
 import { hashSecret } from '../../tokens/token.ts'
-import { findMemberCas } from '../state/certificates.ts'
+import type { Rotation } from '../../trust/rotation-record.ts'
+import { listSigners } from '../../trust/trust.ts'
+import { carryOverRecords } from '../fencing/files.ts'
+import { readTrust } from '../state/certificates.ts'
 import type { MemberDir } from '../state/directory.ts'
+import type { AdmittedMember } from '../state/member-file.ts'
 import { hasRotatedLeaves, updateRotation } from '../state/rotation-file.ts'
-import type { Rotation } from '../state/rotation-file.ts'
 import type { MemberIds } from '../storage/wal.ts'
 import { decideSettlement } from './rules.ts'
 import { isAuthenticProgress, rotationId, sealProgress, signEnd, verifyEnd } from './secrets.ts'
@@ -31,7 +33,7 @@ const END_KEY = 'rotated'
 const READS = [{ op: 'range', prefix: ROTATION_PREFIX }, { op: 'get', key: END_KEY }] as const
 const CALL_OPTIONS = { timeoutMs: COMMAND_TIMEOUT_MS }
 /** By default, etcd allows 128 operations per transaction (--max-txn-ops). */
-const MAX_DELETES_PER_TXN = 100
+const MAX_KEYS_PER_TXN = 100
 
 /** What etcd has. None of it is verified. */
 export interface StoredProgress extends RotationView {
@@ -73,7 +75,7 @@ export function findCompletedId ({ end }: StoredProgress, clusterId: string, caC
  * @throws LockkeeperError if etcd fails, or another client has written at the same time
  */
 export async function settleRotation (
-  memberDir: MemberDir, member: MemberIds, etcd: EtcdConnection
+  memberDir: MemberDir, member: AdmittedMember, etcd: EtcdConnection
 ): Promise<StoredProgress | undefined> {
   // etcd comes first. Otherwise the record of a rotation that has just begun could be taken for a leftover.
   const stored = await readProgress(etcd, 'serializable')
@@ -82,6 +84,8 @@ export async function settleRotation (
     await cleanUp(memberDir, member, etcd, stored)
     return undefined
   }
+  // This needs the old key, which the end of the rotation deletes.
+  await carryOverRecords(memberDir, member)
   const { phase, etcd: { next } } = rotation
   const progress = selectAuthentic(stored, rotation)
   const self = findSelf(stored, member)
@@ -117,7 +121,8 @@ export function findSelf ({ members }: Pick<RotationView, 'members'>, { memberId
 }
 
 /**
- * Writes a member's progress, unless its record has changed since `stored` was read, or the rotation has ended.
+ * Writes a member's progress, unless its record has changed since `stored` was read, another member has withdrawn, or
+ * the rotation has ended.
  * @throws LockkeeperError otherwise, or if etcd fails
  */
 export async function publishProgress (
@@ -125,7 +130,25 @@ export async function publishProgress (
 ): Promise<void> {
   const key = progressKey(progress.memberId)
   const modRevision = stored.pairs.find(pair => pair.key === key)?.modRevision ?? 0n
-  await write(etcd, [guardEnd(stored), { key, modRevision }], [{ op: 'put', key, value: JSON.stringify(progress) }])
+  const others = listMemberPairs(stored).map(pair => ({ key: pair.key, createRevision: pair.createRevision }))
+  const guards = [guardEnd(stored), { key, modRevision }, ...others]
+  await write(etcd, guards, [{ op: 'put', key, value: JSON.stringify(progress) }])
+}
+
+/**
+ * Deletes a member's progress, so that no other can finish, unless one has moved on since `stored` was read.
+ * @throws LockkeeperError otherwise, or if etcd fails
+ */
+export async function withdrawProgress (
+  etcd: EtcdConnection, stored: StoredProgress, member: MemberIds
+): Promise<void> {
+  const unchanged = listMemberPairs(stored).map(({ key, modRevision }) => ({ key, modRevision }))
+  await write(etcd, [guardEnd(stored), ...unchanged], [toDelete(ROTATION_PREFIX + member.memberId)])
+}
+
+/** Any client can add keys, and a transaction takes only so many. */
+function listMemberPairs ({ pairs, members }: StoredProgress): KeyValue[] {
+  return pairs.filter(({ key }) => members.some(({ id }) => key === progressKey(id))).slice(0, MAX_KEYS_PER_TXN)
 }
 
 /** Every member trusts only the new CA by now, so nothing can be planted while this runs. */
@@ -134,7 +157,7 @@ async function purge (etcd: EtcdConnection, progress: StoredProgress, end: strin
   const guard = guardEnd(progress)
   const tokens = await etcd.store.txn({ compare: [], success: [{ op: 'range', prefix: TOKENS_PREFIX }] }, CALL_OPTIONS)
   const keys = [PENDING_OWNER_KEY, ...unwrap(tokens).reads.flat().map(({ key }) => key)]
-  while (keys.length > 0) await write(etcd, [guard], keys.splice(0, MAX_DELETES_PER_TXN).map(toDelete))
+  while (keys.length > 0) await write(etcd, [guard], keys.splice(0, MAX_KEYS_PER_TXN).map(toDelete))
   for (const { memberId, secretHash } of progress.rotation) {
     const member = progress.members.find(({ id }) => id === memberId)
     if (member !== undefined) await registerSecret(etcd, member, secretHash, guard)
@@ -162,8 +185,7 @@ async function cleanUp (
   const finished = stored.rotation.filter(({ memberId, phase }) => {
     return phase === 'finished' && hexId(memberId) !== member.memberId
   })
-  const files = finished.length === 0 ? undefined : findMemberCas(memberDir)?.etcdCa
-  const ca = files && await readPair(files)
+  const [ca] = finished.length === 0 ? [] : listSigners((await readTrust(memberDir)).ca)
   const straggler = ca && finished.find(progress => progress.ca === fingerprint(ca.cert))
   if (ca === undefined || straggler === undefined) return
   if (findCompletedId(stored, member.clusterId, ca.cert) === straggler.id) return

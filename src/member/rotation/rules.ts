@@ -1,6 +1,7 @@
 /** Decides the steps of a rotation of the CAs. These are pure functions. */
 import { X509Certificate } from 'node:crypto'
 import type { RotationProgress } from '../../admission/rules/types.ts'
+import type { Member } from '../../lib/etcd.ts'
 import type { Message } from '../../lib/message.ts'
 import {
   buildChain, chainsTo, formatName, maxPathLength, parseBundle, subjectKeyId, validateCa
@@ -8,7 +9,7 @@ import {
 import { isSamePublicKey } from '../../pki/key-types.ts'
 import { formatMembers, groupByProgress } from '../../status/rotation.ts'
 import type { RotationView } from '../../status/rotation.ts'
-import type { Rotation } from '../state/rotation-file.ts'
+import type { Rotation } from '../../trust/rotation-record.ts'
 
 type Phase = RotationProgress['phase']
 
@@ -51,6 +52,59 @@ export function findReplacementBlocker (replacements: readonly CaReplacement[]):
     }
   }
   return undefined
+}
+
+export interface StartingMember extends Member {
+  /** True if it is a voter that is up and keeps up with the log. */
+  readonly isReadyVoter: boolean
+  /** What its report says about a rotation. Empty if the report has no such field, and undefined without a report. */
+  readonly readiness: string | undefined
+}
+
+export interface StartFacts {
+  readonly members: readonly StartingMember[]
+  /** The clusters with which a split brain is recorded. */
+  readonly rivalIds: readonly string[]
+}
+
+export type StartDecision =
+  | { readonly kind: 'proceed' }
+  /** Proceed only if the operator agrees. */
+  | { readonly kind: 'ask', readonly question: string }
+  /** Decide again soon, and refuse if this lasts. */
+  | { readonly kind: 'wait', readonly blocker: Message }
+  | { readonly kind: 'refuse', readonly blocker: Message }
+
+/** Decides whether a rotation may begin. From then on no host can join, and every member has to restart once. */
+export function decideStart ({ members, rivalIds: [rivalId] }: StartFacts): StartDecision {
+  const refuse = (summary: string, hint: string): StartDecision => ({ kind: 'refuse', blocker: { summary, hint } })
+  // Under the new CAs, this cluster could neither verify the other one nor stop it.
+  if (rivalId !== undefined) return refuse(`cluster ${rivalId} was found serving too`, 'Run `lockkeeper doctor`')
+  const down = members.filter(({ isReadyVoter }) => !isReadyVoter)
+  if (down.length > 0) {
+    return refuse(`these members are down, behind or still joining: ${formatMembers(down)}`,
+      'Start them or let them join, or replace them. `lockkeeper status` has the details')
+  }
+  const unmanaged = members.filter(({ readiness }) => readiness === 'unmanaged')
+  if (unmanaged.length > 0) {
+    return refuse(`these members use TLS files that Lockkeeper does not manage: ${formatMembers(unmanaged)}`,
+      'Restart them without those files')
+  }
+  const outdated = members.filter(({ readiness }) => readiness !== undefined && readiness !== 'ready')
+  if (outdated.length > 0) {
+    return refuse(`these members run an older version of Lockkeeper: ${formatMembers(outdated)}`,
+      'Upgrade them, and run `lockkeeper member sync` there')
+  }
+  const silent = members.filter(({ readiness }) => readiness === undefined)
+  if (silent.length > 0) {
+    const summary = `these members have not reported that they can take part: ${formatMembers(silent)}`
+    const hint = 'Run `lockkeeper member sync` on them. A member of lockkeeper/client cannot take part, so replace it'
+    return { kind: 'wait', blocker: { summary, hint } }
+  }
+  if (members.length !== 2) return { kind: 'proceed' }
+  const question = 'With two voters, each `finish` loses quorum for seconds. A third can join only before the ' +
+    'rotation starts. Start it anyway?'
+  return { kind: 'ask', question }
 }
 
 /** Checks that no member would be cut off if this one trusted only the new CA. */

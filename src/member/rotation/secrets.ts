@@ -8,18 +8,21 @@ import type { MemberId } from '../../lib/etcd.ts'
 import { jsonParser, TEXT } from '../../lib/json.ts'
 import { fingerprint } from '../../pki/certificates.ts'
 import { constantTimeEqual, hashSecret, parseToken, randomText } from '../../tokens/token.ts'
-import { signFields, verifyFields } from '../fencing/notice.ts'
-import type { SignedFields } from '../fencing/notice.ts'
-import type { Rotation } from '../state/rotation-file.ts'
+import type { Rotation } from '../../trust/rotation-record.ts'
+import { defineStatement } from '../../trust/statement.ts'
 
 /** Half of a member's secret is random, and the other half vouches for it. */
 const HALF_SECRET_LENGTH = 16
+
+const OLD_KEY_PROOF = defineStatement('lockkeeper rotation proof v1', (bearer: string) => [bearer])
+const END = defineStatement<Record<'clusterId' | 'id', string>>('lockkeeper rotation end v1',
+  ({ clusterId, id }) => [clusterId, id])
 
 const parseEnd = jsonParser({
   type: 'object', properties: { id: TEXT, signature: TEXT }, required: ['id', 'signature']
 })
 
-function computeMac (bearer: string, fields: SignedFields): string {
+function computeMac (bearer: string, fields: readonly string[]): string {
   return createHmac('sha256', bearer).update(JSON.stringify(fields)).digest('hex')
 }
 
@@ -68,29 +71,21 @@ function computeProgressMac (
 
 /** Proves that a node has the PEM key of the old etcd CA. Only such a node gets the new keys. */
 export function proveOldKey (bearer: string, oldKey: string): string {
-  return signFields(listProofFields(bearer), oldKey)
+  return OLD_KEY_PROOF.sign(bearer, oldKey)
 }
 
 /** Checks a proof from {@link proveOldKey}. */
 export function isOldKeyProven ({ bearer, etcd }: Rotation, proof: string): boolean {
-  return verifyFields(listProofFields(bearer), proof, etcd.old.cert)
-}
-
-function listProofFields (bearer: string): SignedFields {
-  return ['lockkeeper rotation proof v1', bearer]
+  return OLD_KEY_PROOF.verify(bearer, proof, etcd.old.cert)
 }
 
 /** Returns the statement that a rotation is complete. The CA signs it, because the nodes then forget the token. */
 export function signEnd (clusterId: string, id: string, caKey: string): string {
-  return JSON.stringify({ id, signature: signFields(listEndFields(clusterId, id), caKey) })
+  return JSON.stringify({ id, signature: END.sign({ clusterId, id }, caKey) })
 }
 
 /** Returns the ID of the rotation that a statement from {@link signEnd} completes, if the PEM CA has signed it. */
 export function verifyEnd (clusterId: string, statement: string, caCert: string): string | undefined {
   const end = parseEnd(statement)
-  return end !== undefined && verifyFields(listEndFields(clusterId, end.id), end.signature, caCert) ? end.id : undefined
-}
-
-function listEndFields (clusterId: string, id: string): SignedFields {
-  return ['lockkeeper rotation end v1', clusterId, id]
+  return end !== undefined && END.verify({ clusterId, id: end.id }, end.signature, caCert) ? end.id : undefined
 }

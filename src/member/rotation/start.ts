@@ -1,47 +1,48 @@
-/** Begins a rotation of the CAs on a member, or abandons it there. Both can be repeated, and neither restarts etcd. */
-import { realpathSync } from 'node:fs'
-import { dirname } from 'node:path'
+/** Begins a rotation of the CAs on a member. That can be repeated, and does not restart etcd. */
+import { listEtcdSans } from '../../config/settings.ts'
 import { errorMessage, LockkeeperError, RefusedError } from '../../lib/errors.ts'
 import type { Message } from '../../lib/message.ts'
+import { listHosts } from '../../lib/net.ts'
 import { retryUntilOk } from '../../lib/poll.ts'
 import type { Result } from '../../lib/result.ts'
-import { chainsTo, isSameCa } from '../../pki/authority.ts'
+import { chainsTo, isSameCa, permittedBy } from '../../pki/authority.ts'
 import { crossSignCa, generateLeafKey } from '../../pki/certificates.ts'
 import type { CertifiedKey } from '../../pki/certificates.ts'
-import { readFileIfExists, readPair } from '../../pki/files.ts'
 import { formatMembers, groupByProgress, ROTATION_RUNBOOK } from '../../status/rotation.ts'
 import { listServers } from '../../tokens/join-token.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
 import { toJoinToken } from '../../tokens/servers.ts'
 import { formatToken, generateToken } from '../../tokens/token.ts'
-import { clusterCaFiles } from '../../trust/layout.ts'
-import type { ClusterPki } from '../../trust/pki-dir.ts'
+import { hasCaKeys } from '../../trust/member-store.ts'
+import type { NewCa, Rotation } from '../../trust/rotation-record.ts'
+import { isRetired, requireIntact } from '../../trust/trust.ts'
+import type { ClusterPki, StoredCa } from '../../trust/trust.ts'
+import { findCaProblem } from '../../trust/validation.ts'
 import { describeResponse, postRotation } from '../api/client.ts'
-import type { NewCa, RotationGrant } from '../api/rotation-schemas.ts'
+import type { RotationGrant } from '../api/rotation-schemas.ts'
 import { renewCertificate } from '../certificates/renewal.ts'
 import { withMemberEtcd } from '../etcd/access.ts'
 import { assessAddresses } from '../identity/address-probe.ts'
 import type { Platform } from '../platform.ts'
-import { findMemberCas } from '../state/certificates.ts'
+import { readTrust } from '../state/certificates.ts'
+import { readClusterCache } from '../state/cluster-cache.ts'
 import type { MemberDir } from '../state/directory.ts'
-import { readEnvFile } from '../state/env-file.ts'
 import { isActive, readMemberFile } from '../state/member-file.ts'
 import type { ActiveMember } from '../state/member-file.ts'
-import { beginRotation, isRetiredCa, updateRotation } from '../state/rotation-file.ts'
-import type { Rotation, StoredCa } from '../state/rotation-file.ts'
+import { beginRotation, updateRotation } from '../state/rotation-file.ts'
 import { findSelf, readProgress, settleRotation } from './progress.ts'
 import type { StoredProgress } from './progress.ts'
-import { findAbandonBlocker, findReplacementBlocker } from './rules.ts'
+import { awaitReadiness, findUnmanagedFlag } from './readiness.ts'
+import { findReplacementBlocker } from './rules.ts'
 import { generateVouchedSecret, proveOldKey } from './secrets.ts'
 
 /** Outlasts the restart of a server, and an election. */
 const POLLING = { intervalMs: 500, timeoutMs: 30_000 }
-const TLS_FILE_FLAG = /(?:^|-)(?:ca|cert|key)-file$/
 const START = 'start the rotation'
-const ABANDON = 'abandon the rotation'
 const TOKEN_HINT = 'To print the token, run `lockkeeper cert rotate-ca start` on a node that has started'
 
 type OldCas = Record<'etcd' | 'cluster', StoredCa>
+type NewCas = Record<'etcd' | 'cluster', NewCa>
 
 /** Returns the error for a step that has changed nothing. */
 export function refuseRotation (operation: string, { summary, ...parts }: Message): RefusedError {
@@ -49,24 +50,32 @@ export function refuseRotation (operation: string, { summary, ...parts }: Messag
   return new RefusedError(message, { code: 'RotationRefused' })
 }
 
+export interface CreationOptions {
+  /** Whether the operator has provided the new CAs. */
+  readonly isChosen: boolean
+  /** The URLs at which the other nodes find this one's server. */
+  readonly servers: readonly string[]
+  /** Rejects unless the operator accepts the risk that a question states. */
+  readonly confirm: (question: string) => Promise<void>
+  readonly onWait: (message: string) => void
+}
+
 /**
  * Makes this member the first of a rotation, unless it is in one already.
  * @param pki the new CAs
- * @param isChosen whether the operator has provided them
- * @param servers the URLs at which the other nodes find this one's server
  * @throws RefusedError before anything has changed
  */
 export async function createRotation (
-  memberDir: MemberDir, member: ActiveMember, pki: ClusterPki,
-  { isChosen, servers }: { readonly isChosen: boolean, readonly servers: readonly string[] }
+  memberDir: MemberDir, member: ActiveMember, pki: ClusterPki, { isChosen, servers, confirm, onWait }: CreationOptions
 ): Promise<void> {
   const existing = await findUnderWay(memberDir, member)
   if (existing !== undefined) {
     if (isChosen && !isSameCa(existing.etcd.next.cert, pki.etcdCa.cert)) throw refuseOtherRotation()
     return
   }
-  const old = await readOldCas(memberDir, member)
-  const { started, finished } = groupByProgress(await withMemberEtcd(member, readProgress))
+  const old = await readOldCas(memberDir)
+  const stored = await withMemberEtcd(member, readProgress)
+  const { started, finished } = groupByProgress(stored)
   const others = [...started, ...finished].filter(other => findSelf({ members: [other] }, member) === undefined)
   if (others.length > 0) {
     throw refuseRotation(START, {
@@ -78,6 +87,12 @@ export async function createRotation (
   ])
   if (blocker !== undefined) throw refuseRotation(START, blocker)
   const next = { etcd: await crossSign(pki.etcdCa, old.etcd), cluster: await crossSign(pki.clusterCa, old.cluster) }
+  const urls = { members: stored.members.flatMap(({ peerUrls, clientUrls }) => [...peerUrls, ...clientUrls]), servers }
+  await requireUsableCas(memberDir, { old, next }, urls)
+
+  const readiness = await awaitReadiness(memberDir, member, onWait)
+  if (readiness.kind === 'refuse') throw refuseRotation(START, readiness.blocker)
+  if (readiness.kind === 'ask') await confirm(readiness.question)
   await begin(memberDir, member, { bearer: formatToken(generateToken()), servers }, old, next)
 }
 
@@ -106,9 +121,9 @@ export async function joinRotation (memberDir: MemberDir, member: ActiveMember, 
     if (existing.bearer !== token.bearer) throw refuseOtherRotation()
     return
   }
-  const old = await readOldCas(memberDir, member)
+  const old = await readOldCas(memberDir)
   // Anyone with the key of the token's CA chooses the new CAs.
-  if (chainsTo(old.cluster.cert, token.ca) || isRetiredCa(member, token.ca)) {
+  if (chainsTo(old.cluster.cert, token.ca) || isRetired(member, token.ca)) {
     const summary = 'this is a join token, or that of a rotation that is over'
     throw refuseRotation(START, { summary, hint: TOKEN_HINT })
   }
@@ -121,6 +136,7 @@ export async function joinRotation (memberDir: MemberDir, member: ActiveMember, 
   const { grant } = fetched
   const isOwnCluster = grant.clusterId === member.clusterId && chainsTo(grant.etcd.cross, old.etcd.cert)
   if (!isOwnCluster) throw refuseRotation(START, { summary: 'the token is for another cluster', hint: TOKEN_HINT })
+  await requireUsableCas(memberDir, { old, next: grant }, { members: [member.peerUrl, member.clientUrl], servers: [] })
   await begin(memberDir, member, { bearer: token.bearer, servers: listServers(token) }, old, grant)
 }
 
@@ -149,34 +165,38 @@ export function toRotationToken ({ servers, cluster, bearer }: Rotation): JoinTo
   return toJoinToken(servers, cluster.next.cert, bearer)
 }
 
-async function readOldCas (memberDir: MemberDir, member: ActiveMember): Promise<OldCas> {
-  await requireManagedFiles(memberDir)
-  const hasKeys = findMemberCas(memberDir) !== undefined
-  const etcd = hasKeys ? await readPair(memberDir.caFiles) : { cert: await readFileIfExists(memberDir.caFiles.cert) }
-  const cluster = hasKeys ? await readPair(clusterCaFiles(memberDir.clusterPkiDir)) : { cert: member.server?.ca }
-  if (etcd?.cert === undefined || cluster?.cert === undefined) {
+async function readOldCas (memberDir: MemberDir): Promise<OldCas> {
+  const flag = await findUnmanagedFlag(memberDir)
+  if (flag !== undefined) {
+    throw refuseRotation(START, {
+      summary: `etcd's --${flag} is a file that Lockkeeper does not manage`,
+      hint: 'Restart the member without that file'
+    })
+  }
+  const { ca, clusterCa } = requireIntact(await readTrust(memberDir))
+  if (ca === undefined || clusterCa === undefined || (ca.key !== undefined && clusterCa.key === undefined)) {
     const summary = `a CA is missing from ${memberDir.join('pki')}`
     throw refuseRotation(START, { summary, hint: 'Copy it from another node' })
   }
-  return { etcd: { ...etcd, cert: etcd.cert }, cluster: { ...cluster, cert: cluster.cert } }
+  return { etcd: { cert: ca.cert, key: ca.key }, cluster: { cert: clusterCa.cert, key: clusterCa.key } }
 }
 
-/** With files of the operator's, the member would report progress that its etcd has not made. */
-async function requireManagedFiles (memberDir: MemberDir): Promise<void> {
-  const flags = await readEnvFile(memberDir.lastGoodFile) ?? []
-  const pkiDir = realpathSync(memberDir.join('pki'))
-  const isManaged = (path: string): boolean => path === '' || realpathSync(dirname(path)) === pkiDir
-  const unmanaged = [...flags].find(([name, path]) => TLS_FILE_FLAG.test(name) && !isManaged(path))
-  if (unmanaged === undefined) return
-  const [flag] = unmanaged
-  throw refuseRotation(START, {
-    summary: `etcd's --${flag} is a file that Lockkeeper does not manage`, hint: 'Restart the member without that file'
+/** Checks the new CAs, which must permit every name of the members and the servers that the old ones permit. */
+async function requireUsableCas (
+  memberDir: MemberDir, { old, next }: { readonly old: OldCas, readonly next: NewCas },
+  urls: Readonly<Record<'members' | 'servers', readonly string[]>>
+): Promise<void> {
+  const { settings } = await readClusterCache(memberDir)
+  const problem = findCaProblem({ ca: next.etcd, clusterCa: next.cluster }, {
+    etcd: [...listHosts(urls.members), ...listEtcdSans(settings)].filter(permittedBy(old.etcd.cert)),
+    api: listHosts([...urls.servers, settings['external-url'] ?? '']).filter(permittedBy(old.cluster.cert))
   })
+  if (problem !== undefined) throw refuseRotation(START, { summary: problem })
 }
 
 async function begin (
   memberDir: MemberDir, { memberId }: ActiveMember, { bearer, servers }: Pick<Rotation, 'bearer' | 'servers'>,
-  old: OldCas, next: Record<'etcd' | 'cluster', NewCa>
+  old: OldCas, next: NewCas
 ): Promise<void> {
   await beginRotation(memberDir, {
     memberId,
@@ -201,7 +221,7 @@ export async function confirmStart (platform: Platform): Promise<StoredProgress 
     // The first registers the secret with which a member without the CA keys asks for its certificates.
     const settle = async (): Promise<StoredProgress | undefined> =>
       withMemberEtcd(member, async etcd => settleRotation(memberDir, member, etcd))
-    if (findMemberCas(memberDir) === undefined) await settle().catch(() => undefined)
+    if (!hasCaKeys(memberDir)) await settle().catch(() => undefined)
     const failure = await renewCertificate(platform, member, 'periodic', assessAddresses)
     const progress = await settle()
     if (progress === undefined || findSelf({ members: groupByProgress(progress).absent }, member) === undefined) {
@@ -211,42 +231,8 @@ export async function confirmStart (platform: Platform): Promise<StoredProgress 
   })
 }
 
-/**
- * Checks that a member can return to the old CAs.
- * @throws RefusedError otherwise, or LockkeeperError if etcd has no quorum
- */
-export async function checkAbandon (memberDir: MemberDir, member: ActiveMember): Promise<Rotation | undefined> {
-  const rotation = await updateRotation(memberDir)
-  const blocker = findAbandonBlocker(rotation?.phase, await withMemberEtcd(member, readProgress))
-  if (blocker !== undefined) throw refuseRotation(ABANDON, blocker)
-  return rotation
-}
-
-/**
- * Returns a member to the old CAs. Its certificates stay valid under those, and are reissued as soon as possible.
- * @returns the members that still take part
- * @throws RefusedError as {@link checkAbandon} does, or LockkeeperError with the code `RotationIncomplete`
- */
-export async function abandonRotation (platform: Platform, member: ActiveMember): Promise<StoredProgress> {
-  const { memberDir } = platform
-  await checkAbandon(memberDir, member)
-  await updateRotation(memberDir, current => {
-    // `finish` may have run since.
-    const blocker = findAbandonBlocker(current.phase, { members: [], rotation: [] })
-    if (blocker !== undefined) throw refuseRotation(ABANDON, blocker)
-    return { ...current, phase: 'abandoned' }
-  })
-  return repeatStep(platform, 'this node has left the rotation, but has not confirmed that', async current => {
-    await renewCertificate(platform, current, 'periodic', assessAddresses)
-    return withMemberEtcd(current, async etcd => {
-      await settleRotation(memberDir, current, etcd)
-      return readProgress(etcd)
-    })
-  })
-}
-
 /** Repeats a step until it succeeds. Each attempt gets the member's current secret and servers. */
-async function repeatStep<T> (
+export async function repeatStep<T> (
   { memberDir }: Platform, summary: string, step: (member: ActiveMember) => Promise<T>
 ): Promise<T> {
   const result = await retryUntilOk(async (): Promise<Result<{ value: T }>> => {

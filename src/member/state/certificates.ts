@@ -1,24 +1,57 @@
-/** Finds and stores a member's certificates and CAs. */
-import { existsSync } from 'node:fs'
+/** Finds a member's certificates, and opens its CAs in the trust store. */
 import type { MemberTls } from '../../etcd/flags.ts'
-import * as durable from '../../lib/durable.ts'
 import { UsageError } from '../../lib/errors.ts'
 import { areRelatedCas, isSameCa } from '../../pki/authority.ts'
+import type { CertifiedKey } from '../../pki/certificates.ts'
 import { findCaBundle, findPair, pairPaths } from '../../pki/discovery.ts'
-import { readFileIfExists, writePublic, writeSecret } from '../../pki/files.ts'
-import { writeClusterCa } from '../../trust/ca-files.ts'
-import type { ClusterCa } from '../../trust/ca-files.ts'
-import { clusterCaFiles } from '../../trust/layout.ts'
-import type { MemberCas } from '../../trust/server-pki.ts'
+import { readFileIfExists } from '../../pki/files.ts'
+import { caKeyFile, hasCaKeys, readStoredTrust, setCasAside, storeCas } from '../../trust/member-store.ts'
+import type { GrantedCas } from '../../trust/member-store.ts'
+import { hasRotationRecord } from '../../trust/rotation-record.ts'
+import { readServerTrust } from '../../trust/server-pki.ts'
+import type { ServerCaPaths } from '../../trust/server-pki.ts'
+import { requireIntact } from '../../trust/trust.ts'
+import type { Authority, Trust } from '../../trust/trust.ts'
 import { asideSuffix } from '../storage/data-dir.ts'
 import type { MemberDir } from './directory.ts'
+import { readMemberFile } from './member-file.ts'
 
-/** The PEM CAs from a join response. Private keys are included only if the token grants them. */
-export interface GrantedCas {
-  /** The etcd CA. Undefined if the server has none. */
-  readonly ca: { readonly cert: string, readonly key: string | undefined } | undefined
-  /** The CA that signs the join servers' certificates. Undefined unless the token grants CA keys. */
-  readonly clusterCa: ClusterCa | undefined
+/**
+ * Returns what the member in a directory trusts.
+ * @throws PkiError if the etcd CA's certificate cannot be read
+ */
+export async function readTrust (memberDir: MemberDir): Promise<Trust> {
+  return readStoredTrust(memberDir, await readMemberFile(memberDir))
+}
+
+/** What a command knows of the CAs of this host's server or member. */
+export interface NodeCas extends ServerCaPaths {
+  readonly memberDir?: MemberDir | undefined
+  readonly standalone?: boolean
+}
+
+/**
+ * Returns the CAs with which this host issues certificates. Those of an attached cluster are in the server's files.
+ * @throws PkiError if a file is invalid or cannot be read
+ */
+export async function readNodeTrust ({ memberDir, standalone, ...paths }: NodeCas = {}): Promise<Trust> {
+  const isMembers = memberDir !== undefined && standalone === true && hasCaKeys(memberDir)
+  return isMembers ? requireIntact(await readTrust(memberDir)) : readServerTrust(paths)
+}
+
+/**
+ * Returns a member's etcd CA, for a command that signs with it.
+ * @throws UsageError with the code `CaKeysMissing` if the member does not have its key
+ */
+export async function readSigningCa (memberDir: MemberDir): Promise<Authority & CertifiedKey> {
+  const { ca, damage } = await readTrust(memberDir)
+  if (ca?.key !== undefined) return { ...ca, key: ca.key }
+  throw damage ?? missingKeyError(caKeyFile(memberDir))
+}
+
+/** Returns the error for a CA key that does not exist. */
+export function missingKeyError (file: string): UsageError {
+  return new UsageError(`cannot read the CA key ${file}: it does not exist`, { code: 'CaKeysMissing' })
 }
 
 /** Locates a member's certificates in `--cert-dir`. If there is only one key pair, both ports use it. */
@@ -28,15 +61,6 @@ export function findCertificates (certDir: string): MemberTls {
     server: findPair(certDir, 'server', 'peer') ?? pairPaths(certDir, 'server'),
     peer: findPair(certDir, 'peer', 'server') ?? pairPaths(certDir, 'peer')
   }
-}
-
-/** Writes a member's CAs, with any keys. */
-export async function storeCas (memberDir: MemberDir, { ca, clusterCa }: GrantedCas): Promise<void> {
-  if (ca === undefined) return
-  const files = memberDir.caFiles
-  if (ca.key !== undefined) await writeSecret(files.key, ca.key)
-  await writePublic(files.cert, ca.cert)
-  if (clusterCa !== undefined) await writeClusterCa(memberDir.clusterPkiDir, clusterCa)
 }
 
 /** How a new membership compares with the CAs that a host already has. */
@@ -75,50 +99,28 @@ export async function replaceCas (
   grant: GrantedCas,
   { hasSameClusterId, certDir }: { readonly hasSameClusterId: boolean, readonly certDir?: string | undefined }
 ): Promise<string[]> {
-  const { caFiles, clusterPkiDir, rotationFile } = memberDir
-  const operatorCaFile = certDir === undefined ? undefined : findCaBundle(certDir)
+  // Only the files count. The state file already has the new token's CA.
+  const stored = await readStoredTrust(memberDir)
   // The CA file of a member that left during a rotation trusts the old CA too.
-  const etcdCa = existsSync(rotationFile) ? 'other' : await compareEtcdCa(caFiles.cert, grant, operatorCaFile)
-  const storedClusterCa = await readFileIfExists(clusterCaFiles(clusterPkiDir).cert)
-  const hasOtherClusterCa = storedClusterCa !== undefined && !isSameCa(storedClusterCa, grant.clusterCa?.cert ?? '')
+  const etcdCa = hasRotationRecord(memberDir) ? 'other' : await compareEtcdCa(stored.ca?.cert ?? '', grant, certDir)
+  const hasOtherClusterCa = stored.clusterCa !== undefined &&
+    !isSameCa(stored.clusterCa.cert, grant.clusterCa?.cert ?? '')
   const isKeyGranted = grant.ca?.key !== undefined
   const decision = decideStoredCas({ hasSameClusterId, etcdCa, isKeyGranted, hasOtherClusterCa })
   if (decision === 'keep') return []
 
-  const suffix = asideSuffix()
-  // The etcd CA's key goes first, because a server starts only with it.
-  const oldKeys = decision === 'set-aside' ? [caFiles.key, clusterPkiDir].filter(existsSync) : []
-  for (const path of oldKeys) await durable.rename(path, path + suffix)
   // Otherwise etcd would trust the former cluster's clients. The operator may have put the new CA in the same file.
-  const isCertObsolete = etcdCa !== 'same' && existsSync(caFiles.cert)
-  if (isCertObsolete) await durable.rename(caFiles.cert, caFiles.cert + suffix)
-  await durable.remove(rotationFile)
+  const parts = { keys: decision === 'set-aside', certificate: etcdCa !== 'same' }
+  const asidePaths = await setCasAside(memberDir, asideSuffix(), parts)
   await storeCas(memberDir, grant)
-  return oldKeys.map(path => path + suffix)
+  return asidePaths
 }
 
 async function compareEtcdCa (
-  storedFile: string, { ca }: GrantedCas, operatorCaFile: string | undefined
+  stored: string, { ca }: GrantedCas, certDir: string | undefined
 ): Promise<CaFacts['etcdCa']> {
-  const stored = await readFileIfExists(storedFile) ?? ''
   if (ca !== undefined) return isSameCa(stored, ca.cert) ? 'same' : 'other'
-  const operatorCa = operatorCaFile === undefined ? undefined : await readFileIfExists(operatorCaFile)
+  const operatorCa = certDir === undefined ? undefined : await readFileIfExists(findCaBundle(certDir))
   if (operatorCa === undefined) return 'unknown'
   return areRelatedCas(stored, operatorCa) ? 'same' : 'other'
-}
-
-/** Returns the paths of a member's CAs, or undefined if it does not have their keys. */
-export function findMemberCas (memberDir: MemberDir): MemberCas | undefined {
-  const etcdCa = memberDir.caFiles
-  return existsSync(etcdCa.key) ? { etcdCa, clusterPkiDir: memberDir.clusterPkiDir } : undefined
-}
-
-/**
- * Reads the PEM key of an etcd CA.
- * @throws UsageError with the code `CaKeysMissing` if the file does not exist
- */
-export async function readCaKey (file: string): Promise<string> {
-  const key = await readFileIfExists(file)
-  if (key !== undefined) return key
-  throw new UsageError(`cannot read the CA key ${file}: it does not exist`, { code: 'CaKeysMissing' })
 }

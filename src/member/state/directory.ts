@@ -8,6 +8,7 @@ import { UsageError } from '../../lib/errors.ts'
 import type { EtcdPort } from '../../pki/certificates.ts'
 import { pairPaths } from '../../pki/discovery.ts'
 import type { KeyPairPaths } from '../../pki/files.ts'
+import { removePkiLeftovers } from '../../trust/member-store.ts'
 import { JoinError } from '../errors.ts'
 import type { JoinEventListener } from '../events.ts'
 import { hasWal, moveDataAside } from '../storage/data-dir.ts'
@@ -35,12 +36,6 @@ export class MemberDir {
   readonly pidFile: string
   /** Describes why the etcd child process failed. It exists until the next start. */
   readonly exitFile: string
-  /** The member's copy of the etcd CA. The key exists only if the token granted CA keys. */
-  readonly caFiles: KeyPairPaths
-  /** The cluster CA, for a server on this host. It exists only if the token granted CA keys. */
-  readonly clusterPkiDir: string
-  /** See rotation-file.ts. It exists only during a rotation of the CAs, and has the same keys as the member. */
-  readonly rotationFile: string
 
   constructor (path: string) {
     this.path = path
@@ -48,9 +43,6 @@ export class MemberDir {
     this.lastGoodFile = this.join(LAST_GOOD_FILE)
     this.pidFile = this.join('etcd.pid')
     this.exitFile = this.join('last-exit')
-    this.caFiles = pairPaths(this.join('pki'), 'ca')
-    this.clusterPkiDir = this.join('pki', 'cluster')
-    this.rotationFile = this.join('pki', 'rotation.json')
   }
 
   /** Returns the path of a file or directory inside this one. */
@@ -113,9 +105,8 @@ export async function discardLastGood (memberDir: MemberDir): Promise<void> {
 
 /** Removes the temporary files that a power failure has left beside the member's state and keys. */
 export async function removeMemberLeftovers (memberDir: MemberDir): Promise<void> {
-  for (const directory of [memberDir.path, memberDir.join('pki'), memberDir.clusterPkiDir]) {
-    await durable.removeLeftovers(directory)
-  }
+  await durable.removeLeftovers(memberDir.path)
+  await removePkiLeftovers(memberDir)
 }
 
 /** Renames etcd's data, if there is any, and emits `data-moved-aside`. Also discards the data's configuration. */

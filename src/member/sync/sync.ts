@@ -15,6 +15,8 @@ import { hexId } from '../../lib/etcd.ts'
 import { READ_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import { isRenewalOverdue, readValidity, renewalTimeMs } from '../../pki/validity.ts'
 import type { Validity } from '../../pki/validity.ts'
+import { trustedCaFile } from '../../trust/member-store.ts'
+import { hasRotationRecord } from '../../trust/rotation-record.ts'
 import { backUpIfDue } from '../backup/schedule.ts'
 import { CA_EXPIRY_FIELD, describeCaExpiry, readCaExpiry, readMemberCas, syncCas } from '../certificates/authorities.ts'
 import { renewCertificate } from '../certificates/renewal.ts'
@@ -29,6 +31,7 @@ import { syncFenceState } from '../fencing/state.ts'
 import { assessAddresses } from '../identity/address-probe.ts'
 import type { Platform } from '../platform.ts'
 import { settleRotation } from '../rotation/progress.ts'
+import { READINESS_FIELD, reportReadiness } from '../rotation/readiness.ts'
 import { readSettingsCopy, refreshClusterCache, selectSharedFlags } from '../state/cluster-cache.ts'
 import type { MemberDir } from '../state/directory.ts'
 import { isActive, readMemberFile, writeMemberFile } from '../state/member-file.ts'
@@ -85,7 +88,7 @@ export async function syncMember (platform: Platform): Promise<SyncResult> {
   let exchange = await syncWithEtcd(memberDir, member)
   const { certificate, renewalError } = await renewIfManaged(platform, member)
   // etcd may have rejected the previous certificate, and a rotation reports only new ones.
-  const needsNewCertificates = exchange.etcdError !== undefined || existsSync(memberDir.rotationFile)
+  const needsNewCertificates = exchange.etcdError !== undefined || hasRotationRecord(memberDir)
   const shouldRetry = needsNewCertificates && await readCertificates(memberDir) !== previousCertificates
   if (shouldRetry) exchange = await syncWithEtcd(memberDir, member)
 
@@ -128,7 +131,7 @@ async function explainExpiringCa (memberDir: MemberDir, { standalone }: ActiveMe
   if (ca === undefined) return undefined
   const remedy = standalone === true
     ? 'Run `lockkeeper cert renew-ca`'
-    : `Renew it with the tool that runs etcd, copy it to ${memberDir.caFiles.cert}, and restart this member`
+    : `Renew it with the tool that runs etcd, copy it to ${trustedCaFile(memberDir)}, and restart this member`
   return `cannot extend the certificates: the ${describeCaExpiry(ca, nowMs)}. ${remedy}`
 }
 
@@ -196,7 +199,11 @@ async function publishMember (memberDir: MemberDir, member: ActiveMember, etcd: 
   }
   await forgetMove(memberDir, peerUrl)
 
-  const report = { ...runningFlags, ...runningCaExpiry !== undefined && { [CA_EXPIRY_FIELD]: runningCaExpiry } }
+  const report = {
+    ...runningFlags,
+    ...runningCaExpiry !== undefined && { [CA_EXPIRY_FIELD]: runningCaExpiry },
+    ...member.standalone === true && { [READINESS_FIELD]: await reportReadiness(memberDir) }
+  }
   const reported = await reportFlags(etcd.store, memberId, report, members.map(({ id }) => hexId(id)))
   return reported.ok
 }

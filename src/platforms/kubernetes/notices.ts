@@ -5,10 +5,10 @@ import { fenceMember, liftFence, readFence, readPublishedNotices, saveRecords } 
 import { describeNotice } from '../../member/fencing/messages.ts'
 import { signRecord } from '../../member/fencing/records.ts'
 import { timeAfter } from '../../member/fencing/rules.ts'
+import { readTrust } from '../../member/state/certificates.ts'
 import type { MemberDir } from '../../member/state/directory.ts'
 import { isActive, readMemberFile } from '../../member/state/member-file.ts'
 import type { AdmittedMember } from '../../member/state/member-file.ts'
-import { readFileIfExists } from '../../pki/files.ts'
 import type { Claim } from './claim.ts'
 import type { PodContext } from './context.ts'
 import type { ReleaseObjects } from './objects.ts'
@@ -40,7 +40,7 @@ export async function updateFence (
   if (decision.kind === 'stop') await fenceMember(memberDir, member, decision.fence)
   if (decision.kind !== 'lift') return
   // With its own copy, the member ignores the withdrawn notice even if an older claim is put back.
-  const caKey = await readFileIfExists(memberDir.caFiles.key)
+  const caKey = (await readTrust(memberDir)).ca?.key
   const addresses = { peerUrls: facts.fence === undefined ? [] : [facts.fence.notice.peerUrl], servers: [] }
   if (caKey !== undefined) await saveRecords(memberDir, member, [signRecord(decision.notice, addresses, caKey)])
   await liftFence(memberDir)

@@ -1,10 +1,12 @@
 /** Applies the chart's root password, and keeps etcd's authentication enabled while the chart has one. */
 import { enableAuth } from '../../member/bootstrap/auth.ts'
+import { readTrust } from '../../member/state/certificates.ts'
 import type { MemberDir } from '../../member/state/directory.ts'
 import { isActive, readMemberFile } from '../../member/state/member-file.ts'
 import { ignoreUnreadableData } from '../../member/storage/data-file.ts'
 import { isAuthEnabled } from '../../member/storage/local-member.ts'
-import { readFileIfExists, readPair } from '../../pki/files.ts'
+import { readFileIfExists } from '../../pki/files.ts'
+import { requireIntact, selectIssuer } from '../../trust/trust.ts'
 import { CLIENT_PORT } from './client-port.ts'
 import type { PodContext } from './context.ts'
 import { PodError } from './errors.ts'
@@ -83,7 +85,7 @@ export function createPasswordTask ({ pod, memberDir, deps, report }: PodContext
     if (decision === 'keep') return true
 
     const member = await readMemberFile(memberDir)
-    const ca = await readPair(memberDir.caFiles)
+    const ca = selectIssuer(requireIntact(await readTrust(memberDir)), 'peer')
     if (!isActive(member) || ca === undefined || !await deps.hasQuorum(member)) return false
     const enabled = await enableAuth(`https://127.0.0.1:${CLIENT_PORT}`, ca, password, () => {
       if (decision === 'reapply') report('AuthDisabled', AUTH_DISABLED)

@@ -3,7 +3,7 @@ import { PEER_PORT } from '../../lib/etcd.ts'
 import { toPeerUrls } from '../../member/fencing/stop.ts'
 import type { Platform } from '../../member/platform.ts'
 import type { Remedies } from '../../member/remedies.ts'
-import { readCaKey } from '../../member/state/certificates.ts'
+import { readSigningCa } from '../../member/state/certificates.ts'
 import type { MemberDir } from '../../member/state/directory.ts'
 import { readChildStart } from '../process/platform.ts'
 import { adviseOnAbsentPod, checkPlacement } from './nodes.ts'
@@ -32,7 +32,7 @@ export function podPlatform (memberDir: MemberDir, pod: Pod): Platform {
     },
     async unfence (member, request) {
       const objects = new ReleaseObjects(pod)
-      const caKey = await readCaKey(memberDir.caFiles.key)
+      const caKey = (await readSigningCa(memberDir)).key
       const podUrls = await listPodUrls(pod, objects)
       const orders = await unfencePods(objects, { ...request, memberDir, member, caKey })
       if (orders.length === 0) return undefined

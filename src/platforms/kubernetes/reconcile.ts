@@ -19,15 +19,16 @@ import { issueClientCertificate } from '../../member/certificates/client-bundle.
 import { withMemberEtcd } from '../../member/etcd/access.ts'
 import { probeQuorum } from '../../member/fencing/state.ts'
 import { leaveCluster } from '../../member/join/leave.ts'
+import { readTrust } from '../../member/state/certificates.ts'
 import { readClusterCache, readSavedSettings } from '../../member/state/cluster-cache.ts'
 import { isActive, readMemberFile } from '../../member/state/member-file.ts'
 import type { ActiveMember } from '../../member/state/member-file.ts'
 import { preferRenewed } from '../../pki/authority.ts'
 import { renewalCause } from '../../pki/certificates.ts'
 import type { CertifiedKey } from '../../pki/certificates.ts'
-import { readPair } from '../../pki/files.ts'
 import { createEtcdTokenStore } from '../../tokens/etcd-store.ts'
 import type { TokenSpec, TokenStore } from '../../tokens/store.ts'
+import { requireIntact, selectIssuer } from '../../trust/trust.ts'
 import type { PodContext } from './context.ts'
 import { isSurplus, toPodName } from './pod.ts'
 import type { Voter } from './rollout-rules.ts'
@@ -53,7 +54,7 @@ const CLIENT_SUBJECTS = {
 export async function reconcile (context: PodContext, isFirst: boolean): Promise<boolean> {
   const { memberDir, logger } = context
   const member = await readMemberFile(memberDir)
-  const ca = await readPair(memberDir.caFiles)
+  const ca = selectIssuer(requireIntact(await readTrust(memberDir)), 'peer')
   if (!isActive(member) || ca === undefined) return false
   return withMemberEtcd(member, async etcd => {
     if (!await probeQuorum(etcd.store)) return false

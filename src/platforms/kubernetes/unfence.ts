@@ -61,12 +61,12 @@ export async function unfencePods (objects: ReleaseObjects, request: PodUnfence)
  * @throws LockkeeperError otherwise
  */
 export async function stopSuccessors (
-  orders: readonly PreparedOrder[], request: Omit<StopRequest, 'clusterId' | 'prepareOrder'>, remedies: Remedies
+  orders: readonly PreparedOrder[], request: Omit<StopRequest, 'clusterId' | 'prepareOrders'>, remedies: Remedies
 ): Promise<string[]> {
   const outcomes: string[] = []
   for (const order of orders) {
     const { clusterId } = order.notice
-    const result = await stopCluster({ ...request, clusterId, prepareOrder: async () => order })
+    const result = await stopCluster({ ...request, clusterId, prepareOrders: async () => [order] })
     // The claim has already lifted the fence, so this command would have nothing left to do.
     outcomes.push(requireStopped(result, remedies, `run \`lockkeeper fence ${clusterId}\` in a ready pod`))
   }

@@ -13,7 +13,7 @@ import type { PlanContext } from '../../member/plan/context.ts'
 import type { Plan } from '../../member/plan/plan.ts'
 import { applyStep, deferredStep, verifyStep } from '../../member/plan/transaction.ts'
 import type { Step } from '../../member/plan/transaction.ts'
-import { findCertificates, findMemberCas } from '../../member/state/certificates.ts'
+import { findCertificates } from '../../member/state/certificates.ts'
 import { MemberDir } from '../../member/state/directory.ts'
 import {
   asMemberOwner, isActive, isAdmitted, isEstablished, readMemberFile, readMoveAsideId
@@ -24,6 +24,7 @@ import { findSpaceProblem } from '../../member/storage/disk.ts'
 import { isCaRestartPending, listPendingFlags, syncMember } from '../../member/sync/sync.ts'
 import { asServerOwner, readServerFile } from '../../server/server-file.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
+import { hasCaKeys } from '../../trust/member-store.ts'
 import { hasFallenBack } from './fallback.ts'
 import { SYSTEMD_REMEDIES, systemdPlatform } from './platform.ts'
 import { listAccessChecks } from './preflight/access.ts'
@@ -309,7 +310,7 @@ async function isServerWanted (server: ServerRequest, memberDir: MemberDir): Pro
   return asMemberOwner(memberDir, async () => {
     const member = await readMemberFile(memberDir)
     if (member?.standalone !== true) return hasServer
-    return findMemberCas(memberDir) !== undefined || server.flags.pkiDir !== undefined
+    return hasCaKeys(memberDir) || server.flags.pkiDir !== undefined
   })
 }
 

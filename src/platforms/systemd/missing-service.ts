@@ -2,10 +2,10 @@ import { existsSync } from 'node:fs'
 import { isListening, toLocalPeerUrl } from '../../member/etcd/urls.ts'
 import { readFence } from '../../member/fencing/files.ts'
 import type { MissingService } from '../../member/platform.ts'
-import { findMemberCas } from '../../member/state/certificates.ts'
 import type { MemberDir } from '../../member/state/directory.ts'
 import { isActive, readMemberFile } from '../../member/state/member-file.ts'
 import { serverFilePath } from '../../server/server-file.ts'
+import { hasCaKeys } from '../../trust/member-store.ts'
 import { decideMissingService } from './partial-install-rules.ts'
 import { enablementLinkPath } from './systemctl.ts'
 import { BIN_DIR_FILE, checksumPath, SERVICES } from './units.ts'
@@ -24,7 +24,7 @@ export async function findMissingService (memberDir: MemberDir): Promise<Missing
       isListening: await isListening(toLocalPeerUrl(member))
     },
     server: {
-      isExpected: member.standalone === true && findMemberCas(memberDir) !== undefined,
+      isExpected: member.standalone === true && hasCaKeys(memberDir),
       isEnabled: isEnabled('server'),
       hasRun: existsSync(serverFilePath(SERVICES.server.dataDir))
     }

@@ -6,6 +6,7 @@ import { deliverFenceNotice } from '../../../src/member/fencing/client.ts'
 import { signNotice } from '../../../src/member/fencing/notice.ts'
 import { MemberDir, readDataIds } from '../../../src/member/state/directory.ts'
 import { readMemberFile } from '../../../src/member/state/member-file.ts'
+import { locateMemberCas } from '../../../src/trust/layout.ts'
 import { capture } from '../../support/capture.ts'
 import { startCluster, startMember } from '../../support/etcd.ts'
 import type { TestMember } from '../../support/etcd.ts'
@@ -85,7 +86,7 @@ t.test('a fence notice stops child processes whose cluster has not yet served fo
   await startVoter(t, `--data-dir=${secondDir}`, '--name=m2', token)
   const third = await startVoter(t, `--data-dir=${thirdDir.path}`, '--name=m3', token)
   const { clusterId = '' } = await readMemberFile(thirdDir) ?? {}
-  const tls = { ca: thirdDir.caFiles.cert, ...thirdDir.leafFiles() }
+  const tls = { ca: locateMemberCas(thirdDir).etcd.cert, ...thirdDir.leafFiles() }
   const successor = await startMember(t, { name: 'restored', tls })
   await successor.ready()
   const { clusterId: supersededBy = '' } = await readDataIds(new MemberDir(successor.dataDir)) ?? {}

@@ -10,7 +10,7 @@ import { serverMemberDir } from '../../../src/member/state/discovery.ts'
 import { readMemberFile, writeMemberFile } from '../../../src/member/state/member-file.ts'
 import { reissueCa } from '../../../src/pki/certificates.ts'
 import { readPair } from '../../../src/pki/files.ts'
-import { clusterCaFiles } from '../../../src/trust/layout.ts'
+import { locateMemberCas } from '../../../src/trust/layout.ts'
 import { findTestEtcd } from '../../support/etcd.ts'
 import {
   asJoiner, createJoinToken, lockkeeper, readStatus, startCommand, startJoiner, startServer, startVoter,
@@ -82,7 +82,7 @@ t.test('a member restarted with its old token keeps a renewed cluster CA', async
   const memberDir = new MemberDir(await temporaryDirectory(t))
   const token = await createJoinToken(server)
   await (await startVoter(t, `--data-dir=${memberDir.path}`, token)).stop()
-  const ca = await readPair(clusterCaFiles(serverMemberDir(server.dataDir).clusterPkiDir))
+  const ca = await readPair(locateMemberCas(serverMemberDir(server.dataDir)).cluster)
   const renewed = await reissueCa(ca!, new Date(Date.now() + 48 * 3_600_000))
   const member = (await readMemberFile(memberDir))!
   await writeMemberFile(memberDir, { ...member, server: { urls: [], ca: renewed } })

@@ -4,12 +4,15 @@ import { dirname, join } from 'node:path'
 import type { FenceNotice, ServiceRecord } from '../../../src/member/api/fence-schemas.ts'
 import { signNotice, signServiceRecord } from '../../../src/member/fencing/notice.ts'
 import type { Platform } from '../../../src/member/platform.ts'
-import { storeCas } from '../../../src/member/state/certificates.ts'
+import { readTrust } from '../../../src/member/state/certificates.ts'
 import type { MemberDir } from '../../../src/member/state/directory.ts'
 import { writeMemberFile } from '../../../src/member/state/member-file.ts'
 import type { AdmittedMember } from '../../../src/member/state/member-file.ts'
 import { createCa } from '../../../src/pki/certificates.ts'
 import { processPlatform } from '../../../src/platforms/process/platform.ts'
+import { storeCas } from '../../../src/trust/member-store.ts'
+import { loadMemberPki } from '../../../src/trust/server-pki.ts'
+import type { ServerPki } from '../../../src/trust/server-pki.ts'
 import { replaced } from './notices.ts'
 
 export const [ca, otherCa] = [await createCa('etcd-ca'), await createCa('etcd-ca')]
@@ -57,4 +60,9 @@ export function served (clusterId: string, atMs: number, { key } = ca, isServing
 /** Returns the platform of a member that `lockkeeper join` runs. */
 export function joinPlatform (memberDir: MemberDir): Platform {
   return processPlatform(memberDir, 'join')
+}
+
+/** Returns the CAs that a server loads for a member. */
+export async function loadPki (memberDir: MemberDir): Promise<ServerPki> {
+  return loadMemberPki(memberDir, async () => readTrust(memberDir))
 }

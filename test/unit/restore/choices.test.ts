@@ -39,10 +39,10 @@ t.test('the restored cluster keeps the settings that are safe to keep', async t 
 t.test('the plan states each consequence only where it applies', async t => {
   const described = { description: '', dataLoss: '', settings: SETTINGS }
   const member = { node: 'm1', peerUrl: M1, destination: '', settings: SETTINGS, ownSettings: {} }
-  const tokens = { keptTokenIds: [], joinTokenIds: undefined }
+  const tokens = { keptTokenIds: [], joinTokenIds: undefined, rotationFacts: undefined }
   const describe = (facts: Partial<RestoreFacts>, choices: Partial<RestoreChoices>): string => describeRestore(
     { ...FACTS, ...facts, source: { ...FACTS.source, ...facts.source, ...described } },
-    { ...member, ...tokens, hasNewCa: false, isDrill: false, isForced: false, stopsServing: () => false, ...choices }
+    { ...member, ...tokens, caChange: 'none', isDrill: false, isForced: false, stopsServing: () => false, ...choices }
   ).join('\n')
   const cases: Record<string, [Partial<RestoreFacts>, Partial<RestoreChoices>, RegExp]> = {
     'a comparison that must wait': [{ clusters: [cluster({ running: [responding(M2)] })] }, {}, /revision 1,.*m2/],
@@ -53,13 +53,17 @@ t.test('the plan states each consequence only where it applies', async t => {
     'a backup': [{ source: { ...FACTS.source, format: 'archive' } }, {}, /restored before/],
     'a member list': [{ source: { ...FACTS.source, format: 'archive', memberListAge: '3h' } }, {}, /list is 3h old/],
     'a plain snapshot': [{ source: { ...FACTS.source, clusterId: undefined } }, {}, /will not be fenced/],
-    'a copy': [{ source: { ...FACTS.source, copyReason: 'unrelated' } }, { hasNewCa: true }, /result is a copy/],
+    'a copy': [{ source: { ...FACTS.source, copyReason: 'unrelated' } }, { caChange: 'replaced' }, /result is a copy/],
     'a copy with the same CAs': [{ source: { ...FACTS.source, copyReason: 'unrelated' } }, {}, /other's clients/],
     '--keep-token': [{}, { keptTokenIds: ['abc123'], joinTokenIds: ['abc123'] }, /Keep these tokens.*: abc123\./],
     'a token that staging checks': [{}, { keptTokenIds: ['abc123'] }, /lack a token to keep/],
     'tokens that are deleted':
       [{}, { keptTokenIds: ['abc123'], joinTokenIds: ['abc123', 'def456'] }, /no longer join with def456\./],
-    '--new-ca': [{}, { hasNewCa: true }, /new certificates/],
+    '--new-ca': [{}, { caChange: 'replaced' }, /new certificates/],
+    'a rotation': [{}, { caChange: 'rotated' }, /Complete the rotation/],
+    'its clients': [{}, { rotationFacts: { unrotatedClients: ['app'], unfenceableIds: [] } }, /lose access.*: app\./],
+    'a rotation that only others have started':
+      [{}, { rotationFacts: { unrotatedClients: undefined, unfenceableIds: ['2'] } }, /members 2 .*cannot be fenced/],
     'discarded settings': [{}, { settings: ETCD_SETTINGS }, /Discard.*external-url=.* max-members=1/],
     'a value that a shell would run':
       [{}, { ownSettings: { 'external-url': 'https://a/$(id)' } }, /external-url='https:\/\/a\/\$\(id\)'/],

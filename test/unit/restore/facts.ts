@@ -1,6 +1,7 @@
 /** Facts for the table tests of a restore: cluster `a` had three members, and this host is the first. */
 import { NO_ARBITER_FACTS } from '../../../src/restore/rules.ts'
 import type { RestoreFacts } from '../../../src/restore/rules.ts'
+import type { LocalCluster } from '../../../src/restore/source.ts'
 import type { RespondingMember, SurveyedCluster } from '../../../src/restore/survey.ts'
 
 export const [M1, M2, M3, M4, M5] =
@@ -13,10 +14,11 @@ export function responding (url: string, fields: Partial<RespondingMember> = {})
 }
 
 /** Returns cluster `a`. By default, none of its members respond. */
-export function cluster (fields: Partial<SurveyedCluster> = {}): SurveyedCluster {
-  const { peerUrls = [M1, M2, M3] } = fields
+export function cluster (fields: Partial<SurveyedCluster> = {}): SurveyedCluster & Pick<LocalCluster, 'cas'> {
+  const { peerUrls = [M1, M2, M3], ca = CA } = fields
+  const cas = { ca, clusterCa: undefined }
   const silent = { running: [], quorum: 'not-found' } as const
-  return { clusterId: 'a', ca: CA, peerUrls, memberLists: [peerUrls], servers: [], ...silent, ...fields }
+  return { clusterId: 'a', ca, cas, peerUrls, memberLists: [peerUrls], servers: [], ...silent, ...fields }
 }
 
 /** A restore from the local data, while the other members are silent. */

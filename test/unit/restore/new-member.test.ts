@@ -1,9 +1,9 @@
 import t from 'tap'
-import type { GrantedCas } from '../../../src/member/state/certificates.ts'
 import { MemberDir } from '../../../src/member/state/directory.ts'
 import { createCa, reissueCa } from '../../../src/pki/certificates.ts'
-import { choosePki, chooseRestoredIdentity } from '../../../src/restore/new-member.ts'
+import { chooseCas, chooseRestoredIdentity } from '../../../src/restore/new-member.ts'
 import type { Restore } from '../../../src/restore/request.ts'
+import type { GrantedCas } from '../../../src/trust/member-store.ts'
 import { createMember } from '../member/fixtures.ts'
 
 const DAY_MS = 24 * 3_600_000
@@ -24,7 +24,7 @@ t.test('a restore does not undo the renewal of a CA, whichever side has it', asy
   async function choose (backupCa: GrantedCas['ca'], localCa: GrantedCas['ca']): Promise<string> {
     const source = { cas: { ca: backupCa, clusterCa } }
     const local = { ca: localCa, cas: { ca: localCa, clusterCa } }
-    const { etcdCa } = await choosePki({ request: { newCa: false }, source, local } as unknown as Restore)
+    const { pki: { etcdCa } } = await chooseCas({ request: { newCa: false }, source, local } as unknown as Restore)
     return etcdCa.cert
   }
   t.equal(await choose(old, renewed), renewed.cert)

@@ -4,7 +4,9 @@ import { join } from 'node:path'
 import t from 'tap'
 import type { Test } from 'tap'
 import { chooseOnSilence, listNamedIds } from '../../../src/cli/commands/restore.ts'
+import * as errors from '../../../src/lib/errors.ts'
 import { fenceMember, readFence, saveRecords } from '../../../src/member/fencing/files.ts'
+import * as orders from '../../../src/member/fencing/orders.ts'
 import { signRecord } from '../../../src/member/fencing/records.ts'
 import { readRestoreRecord, writeRestoreRecord } from '../../../src/member/fencing/restore-record.ts'
 import type { PlanContext } from '../../../src/member/plan/context.ts'
@@ -13,23 +15,22 @@ import { applyStep, runTransaction } from '../../../src/member/plan/transaction.
 import { writeClusterCache } from '../../../src/member/state/cluster-cache.ts'
 import { MemberDir } from '../../../src/member/state/directory.ts'
 import { readMemberFile } from '../../../src/member/state/member-file.ts'
+import * as disk from '../../../src/member/storage/disk.ts'
+import { writePair } from '../../../src/pki/files.ts'
 import { claimArbiter } from '../../../src/platforms/kubernetes/arbiter.ts'
 import type { RestoreClaim } from '../../../src/platforms/kubernetes/arbiter.ts'
 import { isOutsideRelease } from '../../../src/platforms/kubernetes/pod.ts'
 import { SYSTEMD_REMEDIES } from '../../../src/platforms/systemd/platform.ts'
-import { writePair } from '../../../src/pki/files.ts'
 import { PLAIN_HOST } from '../../../src/restore/host.ts'
 import type { RestoreHost, RestoreTools } from '../../../src/restore/host.ts'
 import type { RestoreRequest } from '../../../src/restore/request.ts'
+import * as source from '../../../src/restore/source.ts'
 import type { RestoreSpec } from '../../../src/restore/stage.ts'
 import type { KnownCluster, SurveyedCluster } from '../../../src/restore/survey.ts'
+import { locateMemberCas } from '../../../src/trust/layout.ts'
 import { scratchDirectory } from '../../support/scratch.ts'
 import { ca, createMember, member, otherCa, signed, writeData } from '../member/fixtures.ts'
 import { cluster, M1, M2, M3, RELEASE, responding } from './facts.ts'
-import * as errors from '../../../src/lib/errors.ts'
-import * as disk from '../../../src/member/storage/disk.ts'
-import * as orders from '../../../src/member/fencing/orders.ts'
-import * as source from '../../../src/restore/source.ts'
 
 type Planner = typeof import('../../../src/restore/plan.ts')
 
@@ -47,7 +48,7 @@ const SERVING = cluster({ ca, running: [responding(M2)], quorum: 'present' })
 const RIVAL = cluster({ ca, clusterId: 'c', running: [responding('https://m0:2380')], quorum: 'present' })
 const BACKUP = {
   format: 'archive', id: 'backup', clusterId: 'a', members: [M1, M2, M3], peerUrls: [M1, M2, M3], servers: [],
-  cas: { ca, clusterCa: {} }, settings: {}, databaseBytes: 0, history: []
+  cas: { ca, clusterCa: { ...otherCa, saKey: '', saPub: '' } }, settings: {}, databaseBytes: 0, history: []
 }
 const PRODUCTION = 'https://production:2380'
 /** A backup of another cluster with the same CA. */
@@ -59,7 +60,7 @@ const UNRELATED = {
 /** A host with a member of cluster `a`, on which a backup of that cluster is restored as cluster `b`. */
 class Site {
   /** What the next survey finds. */
-  clusters = [LEADERLESS]
+  clusters: SurveyedCluster[] = [LEADERLESS]
   /** What has been done to this member and to the others, in order. */
   readonly actions: string[] = []
   /** How the backup differs from {@link BACKUP}. */
@@ -251,7 +252,7 @@ t.test('the prompt does not cover a member that falls silent later', async t => 
 t.test('a restore keeps the peer URL of the local member, even one without certificates', async t => {
   await createSite(t)
   site.flags = {}
-  await rm(site.memberDir.caFiles.cert)
+  await rm(locateMemberCas(site.memberDir).etcd.cert)
   await site.restore()
   t.has(site.staged?.identity, { peerUrl: M1 })
 })

@@ -12,6 +12,7 @@ import { preferRenewed } from '../../../pki/authority.ts'
 import { listServers } from '../../../tokens/join-token.ts'
 import type { JoinToken } from '../../../tokens/join-token.ts'
 import { generateMemberSecret } from '../../../tokens/member-secret.ts'
+import { trustedCaFile } from '../../../trust/member-store.ts'
 import { describeResponse, postDryRun } from '../../api/client.ts'
 import { listPeerUrls } from '../../api/responses.ts'
 import type { DryRunBody } from '../../api/responses.ts'
@@ -171,7 +172,7 @@ function predictConfig (context: JoinContext, member: MemberFile, cluster: DryRu
   const hasOnlyOwnCertificate = cluster.canObtainCertificate !== true && provisional.clientTls.cert !== undefined
   if (certDir !== undefined || hasOnlyOwnCertificate) return provisional
   // If the server cannot issue them, a later check asks for --cert-dir, which sets the same flags.
-  const tls = { ca: memberDir.caFiles.cert, server: memberDir.leafFiles('client'), peer: memberDir.leafFiles() }
+  const tls = { ca: trustedCaFile(memberDir), server: memberDir.leafFiles('client'), peer: memberDir.leafFiles() }
   return buildMemberConfig(context, member, tls)
 }
 

@@ -1,5 +1,4 @@
 /** Checks a member's token and existing data against the cluster, before the installer changes anything. */
-import { existsSync } from 'node:fs'
 // eslint-disable-next-line no-restricted-imports -- the directory of the check is temporary
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -23,6 +22,7 @@ import type { MemberDir } from '../../../member/state/directory.ts'
 import { asMemberOwner, isAdmitted, isEstablished } from '../../../member/state/member-file.ts'
 import { isSameCa } from '../../../pki/authority.ts'
 import type { JoinToken } from '../../../tokens/join-token.ts'
+import { hasStoredCa, trustedCaFile } from '../../../trust/member-store.ts'
 import { SYSTEMD_REMEDIES, systemdPlatform } from '../platform.ts'
 import { unitFilePath } from '../systemctl.ts'
 import { isInstalled, SERVICES } from '../units.ts'
@@ -148,7 +148,7 @@ export function checkListeners (
   const member = state ?? { phase: 'intended', node: stored.name, peerUrl, clientUrl }
   // Only the presence of the TLS flags matters, not where the files are.
   const { memberDir } = options
-  const tls = { ca: memberDir.caFiles.cert, server: memberDir.leafFiles('client'), peer: memberDir.leafFiles() }
+  const tls = { ca: trustedCaFile(memberDir), server: memberDir.leafFiles('client'), peer: memberDir.leafFiles() }
   rejectOpenWildcards(buildMemberConfig(options, member, tls), `install ${stored.name}`)
 }
 
@@ -172,5 +172,5 @@ export async function checkAdoptable (
     throw new MemberUsageError('ClusterUnconfirmed', `cannot adopt ${stored.name}: it is the only member of its ` +
       'cluster', { hint: 'Keep it running, and first add members on other hosts (see docs/existing-etcd.md)' })
   }
-  checkHasPeerCertificate(stored, hasCertificates || existsSync(memberDir.caFiles.cert))
+  checkHasPeerCertificate(stored, hasCertificates || hasStoredCa(memberDir))
 }

@@ -9,22 +9,19 @@ import { ignoreNotFound, UsageError } from '../../../lib/errors.ts'
 import { areRelatedCas, validateCa } from '../../../pki/authority.ts'
 import { MEMBER_PROFILE } from '../../../pki/certificates.ts'
 import type { CertifiedKey } from '../../../pki/certificates.ts'
-import { PkiError, readPair } from '../../../pki/files.ts'
+import { PkiError } from '../../../pki/files.ts'
 import { createIssuerCheck, needsIssuedCertificates } from '../../../status/issuer.ts'
 import { explainMissingEtcdCa, inspectEtcdDir } from '../../../status/pki-dir.ts'
-import { locateCas } from '../../../trust/layout.ts'
-import type { CaLocations } from '../../../trust/layout.ts'
+import { readServerCas } from '../../../trust/server-pki.ts'
+import type { ServerCas } from '../../../trust/server-pki.ts'
 import { configPath } from '../units.ts'
 import { listAccessChecks } from './access.ts'
 import { runChecks } from './checks.ts'
 
 /** The contents of `--pki-dir`, as the server will find them. */
-export interface PkiDir {
+export interface PkiDir extends ServerCas {
   readonly path: string
   readonly etcdBundleFile: string | undefined
-  readonly locations: CaLocations
-  readonly clusterCa: CertifiedKey | undefined
-  readonly etcdCa: CertifiedKey | undefined
 }
 
 /**
@@ -50,10 +47,7 @@ export async function openPkiDir ({ pkiDir: path, etcdCa, tlsCert }: ServeFlags)
 
 async function readPkiDir (path: string, etcdBundleFile: string | undefined): Promise<PkiDir> {
   try {
-    const locations = await locateCas(path, etcdBundleFile)
-    const clusterCa = locations.cluster && await readPair(locations.cluster)
-    const etcdCa = locations.etcd && await readPair(locations.etcd)
-    return { path, etcdBundleFile, locations, clusterCa, etcdCa }
+    return { path, etcdBundleFile, ...await readServerCas(path, etcdBundleFile) }
   } catch (error) {
     if (!(error instanceof PkiError)) throw error
     throw pkiDirError(path, `${error.message}. The directory must have the CA's certificate and its unencrypted key`)

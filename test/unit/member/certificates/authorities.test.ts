@@ -3,9 +3,9 @@ import type { Test } from 'tap'
 import {
   readCaExpiry, renewCas, requireCasInstalled, syncCas
 } from '../../../../src/member/certificates/authorities.ts'
-import { storeCas } from '../../../../src/member/state/certificates.ts'
 import { MemberDir } from '../../../../src/member/state/directory.ts'
 import { createCa, reissueCa } from '../../../../src/pki/certificates.ts'
+import { storeCas } from '../../../../src/trust/member-store.ts'
 import { createFakeCluster } from '../../../support/fake-cluster.ts'
 import { temporaryDirectory } from '../../../support/server.ts'
 

@@ -272,7 +272,8 @@ t.test('a refused delivery is a conflict only if the old cluster is seen serving
     'with the record of this cluster': [{ service: served('a', nowMs, ca, true) }, 0],
     'a server with a current record': [{ service: served('e', nowMs, ca, true) }, 1],
     'a verified majority': [{ quorumIds: ['e'] }, 1],
-    'a cluster that cannot be verified, because it was locked out': [{ sent: lockOut }, 1]
+    'a cluster that cannot be verified, because it was locked out': [{ sent: lockOut }, 1],
+    'one from before a rotation of the CAs': [{ sent: signed('e', 'a', 2_000, otherCa) }, 1]
   }
   for (const [name, [{ quorumIds = [], sent = issued, ...record }, conflicts]] of Object.entries(cases)) {
     const server = await Server.start(t, { listQuorumIds: async () => quorumIds }, [sent])
@@ -281,6 +282,35 @@ t.test('a refused delivery is a conflict only if the old cluster is seen serving
     await server.clock.advance(4_000)
     t.equal(server.conflicts, conflicts, name)
   }
+})
+
+t.test('a server that rejects every key is a conflict as soon as it has quorum', async t => {
+  const server = await Server.start(t, {}, [issued])
+  server.peerOutcome = 'bad-signature'
+  await server.clock.advance(4_000)
+  t.equal(server.conflicts, 0)
+  server.peerReport = { notices: [], servingClusterId: 'e' }
+  await server.clock.advance(4_000)
+  t.equal(server.conflicts, 1)
+})
+
+t.test('a member gets the notice under the key that it obeys, and rejecting another is no conflict', async t => {
+  const underOldKey = signed('e', 'a', 3_000, otherCa)
+  const server = await Server.start(t)
+  const addresses = { peerUrls: ['https://old:2380'], servers: [] }
+  const record = signRecord(signed('e', 'a', 3_000), addresses, ca.key, [underOldKey])
+  await saveRecords(new MemberDir(server.dataDir), member, [record])
+  server.peerReport = { notices: [], servingClusterId: 'e' }
+  const outcomes: NoticeOutcome[] = []
+  await server.restart({
+    async deliverNotice (_url, sent) {
+      outcomes.push(sent.signature === underOldKey.signature ? 'fenced' : 'bad-signature')
+      return outcomes.at(-1)!
+    }
+  })
+  await server.clock.advance(4_000)
+  t.same([outcomes, server.conflicts], [['bad-signature', 'fenced'], 0])
+  t.same((await server.fencer.report()).notices, [record.notice, underOldKey], 'a member that polls finds both')
 })
 
 t.test('a superseded majority is a conflict at the second check', async t => {

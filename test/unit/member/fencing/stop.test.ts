@@ -74,7 +74,7 @@ async function fence (t: Test, hosts: Hosts, knownHosts: string[], isAssumedLost
   simulate(t, hosts)
   const order = { notice: signed('b', 'a', 1), caKey: ca.key }
   const target = { clusterId: 'b', peerUrls: toPeerUrls(knownHosts), servers: [] }
-  const result = await stopCluster({ ...target, member, isAssumedLost, prepareOrder: async () => order })
+  const result = await stopCluster({ ...target, member, isAssumedLost, prepareOrders: async () => [order] })
   return requireStopped(result, SYSTEMD_REMEDIES)
 }
 

@@ -8,13 +8,9 @@ import { json } from 'node:stream/consumers'
 import t from 'tap'
 import type { Test } from 'tap'
 import { renewCertificate } from '../../../../src/member/certificates/renewal.ts'
-import type * as AddressProbe from '../../../../src/member/identity/address-probe.ts'
-import { assessAddressesLocally } from '../../../../src/member/identity/addresses.ts'
 import { parseExtraFlags } from '../../../../src/member/etcd/config.ts'
+import { assessAddressesLocally } from '../../../../src/member/identity/addresses.ts'
 import { probeSourceCheck } from '../../../../src/member/identity/source-check.ts'
-import type * as Leave from '../../../../src/member/join/leave.ts'
-import type * as MoveAside from '../../../../src/member/join/move-aside.ts'
-import { storeCas } from '../../../../src/member/state/certificates.ts'
 import { MemberDir } from '../../../../src/member/state/directory.ts'
 import { readMemberFile, writeMemberFile } from '../../../../src/member/state/member-file.ts'
 import type { AdmittedMember } from '../../../../src/member/state/member-file.ts'
@@ -26,8 +22,13 @@ import { parseCsr } from '../../../../src/pki/csr.ts'
 import { writePair } from '../../../../src/pki/files.ts'
 import { localPeerNames } from '../../../../src/pki/leaf.ts'
 import { podPlatform } from '../../../../src/platforms/kubernetes/platform.ts'
+import { locateMemberCas } from '../../../../src/trust/layout.ts'
+import { storeCas } from '../../../../src/trust/member-store.ts'
 import { describePod } from '../../../support/pod.ts'
 import { joinPlatform } from '../fixtures.ts'
+import type * as AddressProbe from '../../../../src/member/identity/address-probe.ts'
+import type * as Leave from '../../../../src/member/join/leave.ts'
+import type * as MoveAside from '../../../../src/member/join/move-aside.ts'
 
 const DAY_MS = 24 * 3_600_000
 const SRC = '../../../../src/member'
@@ -96,7 +97,7 @@ t.test('a host whose addresses are not in the certificate', async t => {
       clusterId: 'c',
       secret: 'secret',
       server: { urls: [accepting], ca: ca.cert },
-      etcd: { endpoint: `https://${PEER_HOST}:2379`, ca: memberDir.caFiles.cert, ...files }
+      etcd: { endpoint: `https://${PEER_HOST}:2379`, ca: locateMemberCas(memberDir).etcd.cert, ...files }
     }
     await writeMemberFile(memberDir, member)
     const readCert = async (): Promise<string> => readFile(files.cert, 'utf8')

@@ -17,7 +17,7 @@ import { readMemberFile, writeMemberFile } from '../../../../src/member/state/me
 import type { AdmittedMember } from '../../../../src/member/state/member-file.ts'
 import { createCa } from '../../../../src/pki/certificates.ts'
 import { writePair, writeSecret } from '../../../../src/pki/files.ts'
-import { clusterCaFiles } from '../../../../src/trust/layout.ts'
+import { clusterCaFiles, locateMemberCas } from '../../../../src/trust/layout.ts'
 import { createTestApp } from '../../../support/app.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
 import { voter } from '../../../support/views.ts'
@@ -75,8 +75,8 @@ t.test('a proof covers every key, the nonce and the statement', async t => {
 async function createHost (t: Test, fields: Partial<AdmittedMember>): Promise<MemberDir> {
   const memberDir = new MemberDir(scratchDirectory(t))
   await writeMemberFile(memberDir, { ...member, standalone: true, ...fields })
-  await writePair(memberDir.caFiles, ca)
-  await writePair(clusterCaFiles(memberDir.clusterPkiDir), otherCa)
+  await writePair(locateMemberCas(memberDir).etcd, ca)
+  await writePair(clusterCaFiles(locateMemberCas(memberDir).clusterDir), otherCa)
   await writePair(memberDir.leafFiles(), ca)
   return memberDir
 }
@@ -91,14 +91,15 @@ t.test('the files are erased only after an authentic proof', async t => {
   const memberDir = await createHost(t, { ...LEFT, phase: 'joined', server: { urls: [], ca: ca.cert } })
   const servers = [`https://127.0.0.1:${(server.address() as AddressInfo).port}`]
   await writeClusterCache(memberDir, { settings: {}, servers })
-  await writeSecret(memberDir.rotationFile, '')
-  const files = [memberDir.rotationFile, memberDir.caFiles.key, memberDir.clusterPkiDir, memberDir.leafFiles().key]
+  await writeSecret(locateMemberCas(memberDir).rotation, '')
+  const cas = locateMemberCas(memberDir)
+  const files = [cas.rotation, cas.etcd.key, cas.clusterDir, memberDir.leafFiles().key]
 
   t.match(await eraseKeysAfterLeaving(memberDir), [/^Kept/, /keeps its access/])
   t.same(files.filter(existsSync), files)
   peerKeys = KEYS
   await writeSecret(memberDir.join('backups', 'old.tar.gz'), '')
-  await writeSecret(`${memberDir.caFiles.key}.aside-1`, (await createCa('etcd-ca')).key)
+  await writeSecret(`${locateMemberCas(memberDir).etcd.key}.aside-1`, (await createCa('etcd-ca')).key)
   t.match(await eraseKeysAfterLeaving(memberDir), [/^Erased/, /^Other keys/, /other archives/, /keeps its access/])
   t.same(files.filter(existsSync), [])
   t.match(await readMemberFile(memberDir), { phase: 'left' })

@@ -10,10 +10,11 @@ import { isListening } from '../../../../src/member/etcd/urls.ts'
 import type { JoinEvent } from '../../../../src/member/events.ts'
 import type { JoinOptions } from '../../../../src/member/join/context.ts'
 import { joinCluster } from '../../../../src/member/join/join.ts'
-import { storeCas } from '../../../../src/member/state/certificates.ts'
 import { MemberDir } from '../../../../src/member/state/directory.ts'
 import { isMemberDirReserved, readMemberFile, writeMemberFile } from '../../../../src/member/state/member-file.ts'
 import { createCa } from '../../../../src/pki/certificates.ts'
+import { locateMemberCas } from '../../../../src/trust/layout.ts'
+import { caKeyFile, storeCas } from '../../../../src/trust/member-store.ts'
 import { interceptFlushes, listCrashStates, listTempFiles } from '../../../support/flushes.ts'
 import { freeUrl } from '../../../support/free-url.ts'
 import { startStubServer } from '../../../support/joiner.ts'
@@ -139,7 +140,7 @@ t.test('the CAs of a former cluster go out of use, even if the new cluster grant
   const former = { memberId: '1', clusterId: 'a', clientUrl: await freeUrl() }
   await writeMemberFile(memberDir, { node: 'm2', peerUrl, phase: 'joined', ...former })
   await joinCluster(options)
-  t.strictSame(Object.values(memberDir.caFiles).filter(existsSync), [])
+  t.strictSame(Object.values(locateMemberCas(memberDir).etcd).filter(existsSync), [])
   t.ok(events.some(event => event.kind === 'warning' && event.code === 'CaKeysSetAside'))
 })
 
@@ -225,7 +226,7 @@ t.test('a member that rejoins after data loss keeps its CA key through a power f
   for (const path of await listCrashStates(t, dataDir, async () => joinCluster(options))) {
     const { token } = await startStubServer(t, responses)
     await joinCluster({ ...options, dataDir: path, etcdEnvFile: join(path, 'etcd.env'), token: async () => token })
-    t.equal(await readFile(new MemberDir(path).caFiles.key, 'utf8'), ca.key)
+    t.equal(await readFile(caKeyFile({ path }), 'utf8'), ca.key)
     t.same(listTempFiles(path), [])
   }
 })

@@ -2,18 +2,18 @@
 import type { EtcdConnection } from '../../../../src/etcd/connect.ts'
 import { hexId, memberId, ok } from '../../../../src/lib/etcd.ts'
 import type { Member, Store } from '../../../../src/lib/etcd.ts'
-import type { NewCa } from '../../../../src/member/api/rotation-schemas.ts'
 import { renewCertificate } from '../../../../src/member/certificates/renewal.ts'
 import { assessAddressesLocally } from '../../../../src/member/identity/addresses.ts'
 import { generateVouchedSecret } from '../../../../src/member/rotation/secrets.ts'
-import { storeCas } from '../../../../src/member/state/certificates.ts'
 import { MemberDir } from '../../../../src/member/state/directory.ts'
 import { writeMemberFile } from '../../../../src/member/state/member-file.ts'
 import type { ActiveMember } from '../../../../src/member/state/member-file.ts'
-import type { Rotation } from '../../../../src/member/state/rotation-file.ts'
 import { createCa, crossSignCa, generateLeafKey } from '../../../../src/pki/certificates.ts'
 import type { CertifiedKey } from '../../../../src/pki/certificates.ts'
 import { processPlatform } from '../../../../src/platforms/process/platform.ts'
+import { storeCas } from '../../../../src/trust/member-store.ts'
+import { createClusterPki } from '../../../../src/trust/pki-dir.ts'
+import type { NewCa, Rotation } from '../../../../src/trust/rotation-record.ts'
 import type { Teardown } from '../../../support/etcd.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
 
@@ -27,6 +27,8 @@ async function createChange (name: string): Promise<{ old: CertifiedKey, next: N
 
 export const ETCD_CA = await createChange('etcd-ca')
 export const CLUSTER_CA = await createChange('kubernetes-ca')
+
+const { saKey, saPub } = (await createClusterPki()).clusterCa
 
 /** Returns the entry of member `m<number>` in etcd's list. */
 export function listed (number: number): Member {
@@ -74,7 +76,7 @@ export async function createNode (t: Teardown, number: number): Promise<TestNode
     etcd: { endpoint: 'https://127.0.0.1:1' }
   }
   await writeMemberFile(memberDir, member)
-  await storeCas(memberDir, { ca: ETCD_CA.old, clusterCa: { ...CLUSTER_CA.old, saKey: 'key', saPub: 'pub' } })
+  await storeCas(memberDir, { ca: ETCD_CA.old, clusterCa: { ...CLUSTER_CA.old, saKey, saPub } })
   const renew = async (): Promise<unknown> =>
     renewCertificate(processPlatform(memberDir, 'run'), member, 'startup', assessAddressesLocally)
   await renew()

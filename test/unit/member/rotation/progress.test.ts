@@ -4,10 +4,13 @@ import t from 'tap'
 import type { Test } from 'tap'
 import { decodeJoinRecord } from '../../../../src/admission/state/records.ts'
 import type { Op } from '../../../../src/lib/etcd.ts'
-import { settleRotation } from '../../../../src/member/rotation/progress.ts'
+import {
+  publishProgress, readProgress, settleRotation, withdrawProgress
+} from '../../../../src/member/rotation/progress.ts'
 import { sealProgress, signEnd } from '../../../../src/member/rotation/secrets.ts'
 import { beginRotation, updateRotation } from '../../../../src/member/state/rotation-file.ts'
 import { hashSecret } from '../../../../src/tokens/token.ts'
+import { locateMemberCas } from '../../../../src/trust/layout.ts'
 import { createMemoryStore } from '../../../support/memory-store.ts'
 import { CLUSTER_ID, connect, createNode, ETCD_CA, listed } from './helpers.ts'
 import type { TestNode } from './helpers.ts'
@@ -41,7 +44,7 @@ async function start (t: Test) {
   }
 }
 
-const isRotating = ({ memberDir }: TestNode): boolean => existsSync(memberDir.rotationFile)
+const isRotating = ({ memberDir }: TestNode): boolean => existsSync(locateMemberCas(memberDir).rotation)
 
 t.test('the last member deletes all tokens, and replaces a planted secret', async t => {
   const { store, nodes: [first, second], settle, put, listKeys, finish } = await start(t)
@@ -109,4 +112,17 @@ t.test('a member that has abandoned deletes its record', async t => {
   await updateRotation(first.memberDir, current => ({ ...current, phase: 'abandoned' }))
   await settle(first)
   t.same(listKeys('rotation/'), ['rotation/2'])
+})
+
+t.test('of a simultaneous finish and abandon, only the first succeeds', async t => {
+  for (const isFinishFirst of [true, false]) {
+    const { store, members, nodes: [first, second] } = await start(t)
+    const etcd = connect(store, members)
+    const stored = await readProgress(etcd)
+    const finish = async (): Promise<void> =>
+      publishProgress(etcd, stored, sealProgress(first.rotation, members[0]!.id, 'finishing'))
+    const abandon = async (): Promise<void> => withdrawProgress(etcd, stored, second.member)
+    await (isFinishFirst ? finish() : abandon())
+    await t.rejects(isFinishFirst ? abandon() : finish(), { code: 'CallFailed' })
+  }
 })

@@ -2,9 +2,11 @@ import t from 'tap'
 import type { RotationProgress } from '../../../../src/admission/rules/types.ts'
 import { admissionBlocker } from '../../../../src/admission/rules/verdict.ts'
 import {
-  decideSettlement, findAbandonBlocker, findFinishBlocker, findReplacementBlocker
+  decideSettlement, decideStart, findAbandonBlocker, findFinishBlocker, findReplacementBlocker
 } from '../../../../src/member/rotation/rules.ts'
-import type { Settlement, SettlementFacts } from '../../../../src/member/rotation/rules.ts'
+import type {
+  Settlement, SettlementFacts, StartDecision, StartingMember
+} from '../../../../src/member/rotation/rules.ts'
 import { createCa, crossSignCa } from '../../../../src/pki/certificates.ts'
 import { listRetired, listUnrotated } from '../../../../src/status/clients/rules.ts'
 import { collectFindings } from '../../../../src/status/findings.ts'
@@ -113,4 +115,24 @@ t.test('a client needs a certificate unless it has the new CA alone, or has expi
   ]
   t.same(listUnrotated(records, 'new', 10).map(({ name }) => name), ['unknown', 'old'])
   t.same(listRetired(records, ['old'], 10).map(({ name }) => name), ['old'], 'afterward')
+})
+
+t.test('a rotation begins only if every member can restart and take part', async t => {
+  const cases: Record<string, [ReadonlyArray<Partial<StartingMember>>, StartDecision['kind'], RegExp?]> = {
+    'one voter': [[{}], 'proceed'],
+    'two voters': [[{}, {}], 'ask'],
+    'three voters': [[{}, {}, {}], 'proceed'],
+    'one is down, or a learner': [[{}, {}, { isReadyVoter: false }], 'refuse', /down.*m3/],
+    'one of two is down': [[{}, { isReadyVoter: false }], 'refuse', /down.*m2/],
+    'one has its own certificates': [[{}, { readiness: 'unmanaged' }, {}], 'refuse', /does not manage: m2/],
+    'one runs an older version': [[{}, {}, { readiness: '' }], 'refuse', /older version.*m3/],
+    'one has not reported': [[{}, {}, { readiness: undefined }], 'wait', /not reported.*m3/]
+  }
+  for (const [name, [changes, kind, summary]] of Object.entries(cases)) {
+    const members = changes.map((change, index) => {
+      return { ...MEMBERS[index]!, isReadyVoter: true, readiness: 'ready', ...change }
+    })
+    t.match(decideStart({ members, rivalIds: [] }), { kind, ...summary && { blocker: { summary } } }, name)
+    t.equal(decideStart({ members, rivalIds: ['b'] }).kind, 'refuse', 'not during a split brain')
+  }
 })

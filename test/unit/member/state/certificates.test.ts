@@ -1,14 +1,16 @@
 import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
-import { decideStoredCas, findMemberCas, replaceCas, storeCas } from '../../../../src/member/state/certificates.ts'
+import { decideStoredCas, replaceCas } from '../../../../src/member/state/certificates.ts'
 import type { CaDecision, CaFacts } from '../../../../src/member/state/certificates.ts'
 import { MemberDir } from '../../../../src/member/state/directory.ts'
 import { createCa } from '../../../../src/pki/certificates.ts'
 import { readPair } from '../../../../src/pki/files.ts'
+import { locateMemberCas } from '../../../../src/trust/layout.ts'
+import { hasCaKeys, storeCas } from '../../../../src/trust/member-store.ts'
 import { createClusterPki } from '../../../../src/trust/pki-dir.ts'
-import { loadMemberPki } from '../../../../src/trust/server-pki.ts'
 import { listCrashStates } from '../../../support/flushes.ts'
+import { loadPki } from '../fixtures.ts'
 
 const SAME_ID = { hasSameClusterId: true }
 const OTHER_ID = { hasSameClusterId: false }
@@ -17,19 +19,19 @@ const NO_CAS = { ca: undefined, clusterCa: undefined }
 t.test('a server loads the cluster\'s CAs from a member that received the CA keys', async t => {
   const memberDir = new MemberDir(t.testdir())
   const { etcdCa, clusterCa } = await createClusterPki()
-  t.equal(findMemberCas(memberDir), undefined)
+  t.notOk(hasCaKeys(memberDir))
 
   await storeCas(memberDir, { ca: etcdCa, clusterCa })
   for (const key of ['ca.key', 'cluster/ca.key', 'cluster/sa.key']) {
     t.equal(statSync(memberDir.join('pki', key)).mode & 0o777, 0o600, key)
   }
-  const pki = await loadMemberPki(findMemberCas(memberDir)!)
+  const pki = await loadPki(memberDir)
   t.same(pki.serverCa, clusterCa, 'one token works with all servers')
   t.same(await pki.caFiles.readClusterCa(), clusterCa)
   t.same(await pki.caFiles.readEtcdCa(), etcdCa)
 
   await replaceCas(memberDir, { ca: etcdCa, clusterCa: undefined }, SAME_ID)
-  t.same((await loadMemberPki(findMemberCas(memberDir)!)).serverCa, etcdCa, 'falls back to the etcd CA')
+  t.same((await loadPki(memberDir)).serverCa, etcdCa, 'falls back to the etcd CA')
 })
 
 t.test('stored CA keys stay in use only for the cluster that granted them', async t => {
@@ -53,7 +55,7 @@ t.test('stored CA keys stay in use only for the cluster that granted them', asyn
 
 t.test('keeps the CA key during recovery from data loss, but not on a new join', async t => {
   const memberDir = new MemberDir(t.testdir())
-  const files = memberDir.caFiles
+  const files = locateMemberCas(memberDir).etcd
   const ca = await createCa('etcd-ca')
   const withoutKey = { ca: { cert: ca.cert, key: undefined }, clusterCa: undefined }
   await storeCas(memberDir, { ca, clusterCa: undefined })
@@ -70,16 +72,16 @@ t.test('the CA in --cert-dir tells a re-created etcd from the member\'s own', as
   const memberDir = new MemberDir(root)
   await storeCas(memberDir, { ca, clusterCa: undefined })
   await replaceCas(memberDir, NO_CAS, { ...SAME_ID, certDir: join(root, 'own') })
-  t.ok(findMemberCas(memberDir))
+  t.ok(hasCaKeys(memberDir))
   await replaceCas(memberDir, NO_CAS, { ...SAME_ID, certDir: join(root, 'other') })
-  t.equal(findMemberCas(memberDir), undefined)
+  t.notOk(hasCaKeys(memberDir))
 })
 
 t.test('a CA that the operator has put in the member\'s directory for --cert-dir stays there', async t => {
   const { cert } = await createCa('etcd-ca')
   const memberDir = new MemberDir(t.testdir({ pki: { 'ca.crt': cert } }))
   await replaceCas(memberDir, NO_CAS, { ...OTHER_ID, certDir: memberDir.join('pki') })
-  t.equal(readFileSync(memberDir.caFiles.cert, 'utf8'), cert)
+  t.equal(readFileSync(locateMemberCas(memberDir).etcd.cert, 'utf8'), cert)
 })
 
 t.test('a power failure loses no key that is being granted again', async t => {
@@ -88,7 +90,7 @@ t.test('a power failure loses no key that is being granted again', async t => {
   const store = async (): Promise<void> => { await replaceCas(memberDir, { ca: etcdCa, clusterCa }, OTHER_ID) }
   await store()
   for (const path of await listCrashStates(t, memberDir.path, store)) {
-    const { caFiles } = await loadMemberPki(findMemberCas(new MemberDir(path))!)
+    const { caFiles } = await loadPki(new MemberDir(path))
     t.same(await caFiles.readClusterCa(), clusterCa)
   }
 })

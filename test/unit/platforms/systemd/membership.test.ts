@@ -1,11 +1,12 @@
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
 import t from 'tap'
-import { replaceCas, storeCas } from '../../../../src/member/state/certificates.ts'
+import { replaceCas } from '../../../../src/member/state/certificates.ts'
 import { MemberDir } from '../../../../src/member/state/directory.ts'
 import { moveDataAside } from '../../../../src/member/storage/data-dir.ts'
 import { createCa } from '../../../../src/pki/certificates.ts'
 import { restoreMemberDir, snapshotMemberDir } from '../../../../src/platforms/systemd/steps/membership.ts'
+import { storeCas } from '../../../../src/trust/member-store.ts'
 import { listCrashStates } from '../../../support/flushes.ts'
 
 type Files = Record<string, string>
