@@ -31,7 +31,8 @@ export async function followRunbook (
     const machines = targets[comment]
     if (machines === undefined) throw new Error(`"${heading}" has a block with an unknown target: "${comment}"`)
     for (const machine of machines) {
-      const script = [...replacements].reduce((done, [name, value]) => done.replace(name, value), commands)
+      const piped = commands.replace(/^.* --token-file -$/gm, 'echo TOKEN | $&')
+      const script = [...replacements].reduce((done, [name, value]) => done.replace(name, value), piped)
       const output = await machine.mustRun(`(set -e; ${script}) 2> stderr.log || { cat stderr.log; exit 1; }`)
       if (commands.includes('token create')) replacements.set('TOKEN', output.trim())
       outputs.push(output.trim())

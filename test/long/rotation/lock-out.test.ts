@@ -20,7 +20,7 @@ const [first, second, third, removed] = await bootHosts(t, new Random('rotation'
 const members = [first, second, third]
 await first.mustRun('./lockkeeper install member --init')
 const token = await createToken(first)
-for (const machine of [second, third, removed]) await machine.mustRun(`./lockkeeper install member ${token}`)
+for (const machine of [second, removed]) await machine.mustRun(`./lockkeeper install member ${token}`)
 await first.mustRun('lockkeeper settings set dead-member-timeout=1h && lockkeeper cert issue app --out client')
 const intruder = await RemovedHost.prepare(removed, first)
 
@@ -30,7 +30,9 @@ const writer = `i=0; while true; do i=$((i + 1)); ${put} && echo w/$i >> /root/a
 await first.mustRun(`echo '${writer}' > writer.sh && systemd-run --quiet --unit=writer sh /root/writer.sh`)
 
 await t.test('removing the member takes nothing away', async t => {
-  await followRunbook('runbooks.md', 'A host is compromised', { 'On any node': [first] }, { NAME: removed.name })
+  const targets = { 'On any node': [first], 'On the replacement, with that token': [third] }
+  await followRunbook('runbooks.md', 'A host is compromised', targets, { NAME: removed.name })
+  await waitForVoters(first, 3)
   await intruder.plant(first)
   for (const member of members) await intruder.watch(member, 'secret')
   t.same(await intruder.listAccess(second), ALL_ACCESS)

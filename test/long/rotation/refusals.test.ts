@@ -3,8 +3,10 @@ import { existsSync } from 'node:fs'
 import { readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
+import { RunNode } from '../../support/run-node.ts'
 import { lockkeeper, startCommand, startServer } from '../../support/server.ts'
 import type { CommandResult } from '../../support/server.ts'
+import { pkiPath, rotate } from './helpers.ts'
 
 const { dataDir } = await startServer(t)
 const START = ['cert', 'rotate-ca', 'start', `--data-dir=${dataDir}`]
@@ -39,3 +41,10 @@ await t.test('if etcd trusts a file of the operator\'s', async t => {
 })
 
 t.notOk(existsSync(join(dataDir, 'member', 'pki', 'rotation.json')), 'none of these has started one')
+
+await t.test('with two voters, unless the operator agrees', async t => {
+  const [first] = await RunNode.startCluster(t, ['m1', 'm2']) as [RunNode]
+  t.match(await rotate(first, 'start'), { code: 2, stdout: /^$/, stderr: /two voters.*--yes/s })
+  t.notOk(existsSync(pkiPath(first, 'rotation.json')))
+  t.match(await rotate(first, 'start', '--yes'), { code: 0, stderr: 'status --open' })
+})
