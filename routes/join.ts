@@ -22,7 +22,7 @@ import { limitOutboundProbes } from '../src/plugins/rate-limit.ts'
 import type { Services } from '../src/plugins/services.ts'
 import type { TokenInfo } from '../src/tokens/store.ts'
 import { hashSecret } from '../src/tokens/token.ts'
-import type { ClusterCa } from '../src/trust/ca-files.ts'
+import type { ClusterCa } from '../src/trust/trust.ts'
 
 const JOIN_REASONS = [
   'BadRequest', 'BadPeerAddress', 'WrongNode', 'TokenExhausted', 'AlreadyMember', 'PeerURLInUse', 'NameInUse',
