@@ -4,6 +4,9 @@ import { listRejoinCommands, listServerSteps } from './fencing.ts'
 import { listPodSteps, renewPodUid, renewVolumeId } from './pods.ts'
 import { listRerunCommands, listRestoreCommands, listRestoreSteps, RESTORE_MODES } from './restore.ts'
 import type { RestoreMode } from './restore.ts'
+import {
+  listAbandonCommands, listCompletionSteps, listFinishCommands, listFollowCommands, listStartCommands
+} from './rotation.ts'
 import type { Rules } from './rules.ts'
 import { listFenceCommands, listUnfenceCommands } from './stop.ts'
 import { copyOriginal, mount, ORIGINAL_ID, readContents } from './volumes.ts'
@@ -19,6 +22,7 @@ const BOGUS_CLUSTER_ID = 'X'
 export function listAutomaticSteps (world: World, rules: Rules): Step[] {
   const steps = [...listServerSteps(world, rules), ...listRestoreSteps(world, rules, 0)]
   if (world.platform === 'pods') steps.push(...listPodSteps(world, rules))
+  else steps.push(...listCompletionSteps(world, rules))
   // A timeout expires only after everything that is quicker.
   for (const waitedMs of RESTORE_WAITS_MS) {
     if (steps.length === 0) steps.push(...listRestoreSteps(world, rules, waitedMs))
@@ -40,6 +44,8 @@ export function settle (start: World, rules: Rules): World | undefined {
 /** Narrows the events, mostly because the voters are interchangeable. Each defaults to all possibilities. */
 export interface Choices {
   readonly restoreOn?: readonly string[]
+  /** The hosts on which a rotation can begin. */
+  readonly rotateOn?: readonly string[]
   readonly restoreModes?: readonly RestoreMode[]
   /** The groups of nodes that a partition or an outage of the API can cut off. By default, each single node. */
   readonly groups?: ReadonlyArray<readonly string[]> | undefined
@@ -91,8 +97,8 @@ export const EVENTS = {
     }
   }],
   backUp: world => forEachNode(world, node => node.hasQuorum, 'takes a backup', (next, { member }) => {
-    const { clusterId, voters, published } = member!
-    next.backup = { clusterId, voters, published }
+    const { clusterId, voters, published, trust } = member!
+    next.backup = { clusterId, voters, published, trust }
   }),
   copyClaim: () => [{ label: 'a tool copies the claim', apply: next => { next.claimCopy = next.claim } }],
   resetClaim: listClaimResets,
@@ -109,7 +115,11 @@ export const EVENTS = {
   rerun: (world, rules, { restoreModes = RESTORE_MODES }) => listRerunCommands(world, rules, restoreModes),
   fence: listFenceCommands,
   unfence: (world, rules) => listUnfenceCommands(world, rules),
-  rejoin: listRejoinCommands
+  rejoin: listRejoinCommands,
+  startRotation: (world, rules, { rotateOn }) => listStartCommands(world, rules, rotateOn),
+  followRotation: listFollowCommands,
+  finishRotation: listFinishCommands,
+  abandonRotation: listAbandonCommands
 } satisfies Record<string, ListEvents>
 
 export type EventKind = keyof typeof EVENTS

@@ -3,14 +3,16 @@ import type { FenceNotice } from '../../src/member/api/fence-schemas.ts'
 import {
   followNotices, latestPastMs, listIssueTimesMs, MIN_SERVING_MS, timeAfter
 } from '../../src/member/fencing/rules.ts'
-import type { QuorumHistory } from '../../src/member/fencing/rules.ts'
+import type { FenceDecision, QuorumHistory } from '../../src/member/fencing/rules.ts'
 import { closeClaim, listNotices } from '../../src/platforms/kubernetes/rules.ts'
+import { chooseSigning } from './authorities.ts'
 import type { Rules } from './rules.ts'
+import { canConnect, currentCa, isRotating } from './trust.ts'
 import {
-  advanceTime, createMember, findNode, findTruth, hasMember, listPeers, listQuorumIds, listReachable, publish,
-  readClock, signNotice, toName, toUrl, union
+  advanceTime, createMember, findNode, findTruth, hasMember, isMajority, listConnected, listPeers, listQuorumIds,
+  listReachable, publish, readClock, signNotice, toName, toUrl, union
 } from './world.ts'
-import type { Member, Node, NodeWithMember, Notice, Step, Target, World } from './world.ts'
+import type { KeyedTarget, Member, Node, NodeWithMember, Notice, Step, World } from './world.ts'
 
 export function findMember (world: World, name: string): Member {
   return findNode(world, name).member!
@@ -24,6 +26,16 @@ export function describeNotice ({ clusterId, supersededBy }: FenceNotice): strin
 export function reportNotices ({ member, command }: NodeWithMember): readonly FenceNotice[] {
   if (member.stage !== 'member' || command?.phase === 'staged') return []
   return member.fence === undefined ? member.published : [member.fence.notice]
+}
+
+/** Reports whether a member's current CA has signed a notice. */
+export function isAuthentic ({ trust }: Member, notice: FenceNotice): boolean {
+  return (notice as Notice).signer === currentCa(trust)
+}
+
+/** Reports whether a node can verify, starting at another's peer port, that a majority of its cluster is running. */
+export function verifiesQuorum (world: World, { member: { trust } }: NodeWithMember, other: NodeWithMember): boolean {
+  return other.hasQuorum && canConnect(trust, other.member.trust) && isMajority(listConnected(world, other, trust))
 }
 
 // What servers do by themselves
@@ -52,6 +64,7 @@ function listHeardNotices (world: World, node: NodeWithMember): FenceNotice[] {
     const isVoter = voters.includes(other.name)
     const isRecipient = published.some(({ recipients }) => recipients.includes(other.name))
     for (const notice of reportNotices(other)) {
+      if (!isAuthentic(node.member, notice)) continue
       const isPolled = notice.clusterId === clusterId ? isVoter : isRecipient
       const isSent = other.member.fence === undefined && (notice as Notice).recipients.includes(node.name)
       if (isPolled || isSent) heard.set(notice.signature, notice)
@@ -79,14 +92,22 @@ export function pollPeers (
   const isPolled = (other: NodeWithMember): boolean =>
     voters.includes(other.name) || toUrl(other.name) === notice.peerUrl || isSender(other)
   const reachable = listReachable(world, node)
-  const notices = followNotices(clusterId, [notice, ...reachable.filter(isPolled).flatMap(reportNotices)])
+  const polled = reachable.filter(isPolled).flatMap(reportNotices).filter(each => isAuthentic(node.member, each))
+  const notices = followNotices(clusterId, [notice, ...polled])
   const probed = reachable.filter(other => isPolled(other) || notices.some(each => each.peerUrl === toUrl(other.name)))
-  return { notices, quorumIds: listQuorumIds(probed).filter(id => notices.some(each => each.supersededBy === id)) }
+  // A successor with a new CA cannot be verified, so the claim of the host that its notice names is enough.
+  const isBelieved = ({ name }: Node): boolean =>
+    notices.some(({ hasNewCa, peerUrl }) => hasNewCa === true && peerUrl === toUrl(name))
+  const quorumIds = listQuorumIds(probed.filter(other => isBelieved(other) || verifiesQuorum(world, node, other)))
+  return { notices, quorumIds: quorumIds.filter(id => notices.some(each => each.supersededBy === id)) }
 }
 
-function * enforceFence (world: World, rules: Rules, node: NodeWithMember, notice: FenceNotice): Generator<Step> {
-  const { name, member } = node
-  const peers = listPeers(world, node)
+/** Returns what a member decides on receiving a notice, and the latest service record that it has found. */
+export function assessFence (
+  world: World, rules: Rules, node: NodeWithMember, notice: FenceNotice
+): { readonly decision: FenceDecision, readonly servedAtMs: number } {
+  const { member } = node
+  const peers = listPeers(world, node).filter(peer => rules.acceptsServiceRecord(member.trust, peer.member.trust))
   const nowMs = readClock(world, node)
   const servedAtMs = Math.max(...peers.map(peer => readServedAtMs(peer.member, nowMs)))
   const decision = rules.decideFence({
@@ -98,6 +119,12 @@ function * enforceFence (world: World, rules: Rules, node: NodeWithMember, notic
     nowMs,
     isPeerServing: peers.some(peer => peer !== node && peer.isServing)
   })
+  return { decision, servedAtMs }
+}
+
+function * enforceFence (world: World, rules: Rules, node: NodeWithMember, notice: FenceNotice): Generator<Step> {
+  const { name, member } = node
+  const { decision, servedAtMs } = assessFence(world, rules, node, notice)
   const change = (action: string, changes: Partial<Member>): Step => ({
     label: `${name} ${action} ${describeNotice(notice)}`,
     actor: 'server',
@@ -108,19 +135,20 @@ function * enforceFence (world: World, rules: Rules, node: NodeWithMember, notic
     yield change('stops for', { fence: decision.fence })
   } else if (['run', 'report'].includes(decision.kind) && isFenced) {
     yield change('starts again, despite', { fence: undefined, servedAtMs })
-  } else if (decision.kind === 'run' && servedAtMs > readServedAtMs(member, nowMs)) {
+  } else if (decision.kind === 'run' && servedAtMs > readServedAtMs(member, readClock(world, node))) {
     yield change('saves a peer\'s service record, on receiving', { servedAtMs })
   }
 }
 
 function * fenceEarlierRestore (rules: Rules, node: NodeWithMember, other: FenceNotice): Generator<Step> {
-  const { name, member: { clusterId, published } } = node
+  const { name, member: { clusterId, published, trust } } = node
   if (!node.hasQuorum || node.command !== undefined) return
   const statement = rules.supersedeEarlierRestore(other, clusterId, published)
   if (statement === undefined) return
   const own = published.find(notice => notice.clusterId === other.clusterId)!
   const recipients = union([toName(other.peerUrl)], own.recipients)
-  const notice = signNotice({ ...statement, recipients })
+  const ca = currentCa(trust)
+  const notice = signNotice({ ...statement, ...chooseSigning(ca, ca), recipients })
   yield {
     label: `${name} learns of an earlier restore, and publishes ${describeNotice(notice)}`,
     actor: 'server',
@@ -131,16 +159,19 @@ function * fenceEarlierRestore (rules: Rules, node: NodeWithMember, other: Fence
 // What commands have in common
 
 /** Returns the notices with which the cluster on a node supersedes others now. That counts as serving. */
-export function issueNotices (world: World, node: Node, targets: readonly Target[]): Notice[] {
-  const { clusterId: supersededBy, fence } = node.member!
+export function issueNotices (world: World, node: Node, targets: readonly KeyedTarget[]): Notice[] {
+  const { clusterId: supersededBy, fence, trust } = node.member!
   advanceTime(world)
   Object.assign(findTruth(world, supersededBy), { anyServedAtMs: world.nowMs, majorityServedAtMs: world.nowMs })
   const earlier = [...listNotices(world.claim)]
   if (fence !== undefined) earlier.push(fence.notice)
   const issuedAt = new Date(timeAfter(earlier, readClock(world, node))).toISOString()
-  return targets.map(({ clusterId, peerUrls }) => {
-    const recipients = union(peerUrls.map(toName))
-    return signNotice({ clusterId, supersededBy, peerUrl: toUrl(node.name), issuedAt, recipients })
+  return union(targets.map(({ clusterId }) => clusterId)).flatMap(clusterId => {
+    const entries = targets.filter(target => target.clusterId === clusterId)
+    const recipients = union(entries.flatMap(({ peerUrls }) => peerUrls.map(toName)))
+    const statement = { clusterId, supersededBy, peerUrl: toUrl(node.name), issuedAt, recipients }
+    const signers = new Set(entries.map(({ signer }) => signer))
+    return [...signers].map(signer => signNotice({ ...statement, ...chooseSigning(signer, currentCa(trust)) }))
   })
 }
 
@@ -149,10 +180,10 @@ export function chooseCluster (world: World, clusterId: string, notices: readonl
   world.claim = { ...closeClaim(world.claim, clusterId, notices), idlePods: [] }
 }
 
-/** Stops the members that a command can reach now. */
+/** Stops the members that a command can reach now, and that obey one of its keys. */
 export function sendOrders (world: World, from: Node, notices: readonly Notice[]): void {
   for (const { name, member } of listReachable(world, from)) {
-    const notice = notices.find(({ clusterId }) => clusterId === member.clusterId)
+    const notice = notices.find(each => each.clusterId === member.clusterId && isAuthentic(member, each))
     if (notice?.recipients.includes(name) === true) fenceByCommand(member, notice)
   }
 }
@@ -165,7 +196,10 @@ export function fenceByCommand (member: Member, notice: FenceNotice): void {
 export function joinCluster (world: World, name: string, serverName: string): void {
   const server = findMember(world, serverName)
   server.voters = union(server.voters, [name])
-  Object.assign(findNode(world, name), { member: createMember(server), command: undefined, isRunning: true })
+  const trust = currentCa(server.trust) === 'new' ? 'joined' : 'old'
+  const published = server.published.filter(({ recordSigner }) => recordSigner === currentCa(trust))
+  const member = createMember({ ...server, published, trust })
+  Object.assign(findNode(world, name), { member, command: undefined, isRunning: true })
 }
 
 // Commands
@@ -177,6 +211,8 @@ export function * listRejoinCommands (world: World): Generator<Step> {
     const servers = listReachable(world, node).filter(server => server.hasQuorum)
     for (const clusterId of listQuorumIds(servers)) {
       const server = servers.find(({ member }) => member.clusterId === clusterId)!
+      // Joins wait until a rotation is over.
+      if (world.nodes.some(({ member }) => member?.clusterId === clusterId && isRotating(member.trust))) continue
       yield { label: `${node.name} rejoins ${clusterId}`, apply: next => { joinCluster(next, node.name, server.name) } }
     }
   }

@@ -155,7 +155,8 @@ function findStartStep (world: World, rules: Rules, node: Node): Step | undefine
       })
     case 'bootstrap':
       return podStep(node, `bootstraps ${nextClusterId(world)}`, (next, pod) => {
-        pod.member = createMember({ clusterId: addCluster(next), voters: [name], published: [] }, 'bootstrapped')
+        const clusterId = addCluster(next)
+        pod.member = createMember({ clusterId, voters: [name], published: [], trust: 'old' }, 'bootstrapped')
       })
     case 'join':
       return podStep(node, `joins ${secretId!}`, next => { joinCluster(next, name, server!.name) })

@@ -1,13 +1,16 @@
 /** The promises of recovery. They read what is true in the model, not what the nodes believe. */
 import { issueTimeMs } from '../../src/member/fencing/rules.ts'
+import { listReportedIds } from './alerts.ts'
 import { settle } from './events.ts'
+import { verifiesQuorum } from './fencing.ts'
 import { listRerunCommands, listRestoreCommands, RESTORE_MODES } from './restore.ts'
 import type { Rules } from './rules.ts'
 import { listUnfenceCommands } from './stop.ts'
+import { currentCa, isRotating, TRUSTS } from './trust.ts'
 import {
-  findNode, findTruth, hasMember, isMajority, listPeers, listQuorumIds, listReachable, takeStep
+  findNode, findTruth, hasMember, isMajority, listPeers, listQuorumIds, listReachable, takeStep, toUrl
 } from './world.ts'
-import type { Node, NodeWithMember, Step, World } from './world.ts'
+import type { Data, Node, NodeWithMember, Notice, Step, World } from './world.ts'
 
 export interface Guarantee {
   readonly text: string
@@ -61,19 +64,29 @@ export const NOT_KEPT_DOWN: Guarantee = {
   }
 }
 
+interface Meeting {
+  readonly successor: NodeWithMember
+  readonly superseded: NodeWithMember
+  readonly notice: Notice
+}
+
 /** Two clusters meet if a member with quorum reaches one of the other, at an address that its notice lists. */
+function * listMeetings (world: World): Generator<Meeting> {
+  for (const successor of world.nodes.filter(hasMember).filter(node => node.hasQuorum)) {
+    for (const superseded of listReachable(world, successor).filter(node => node.hasQuorum)) {
+      const notice = successor.member.published.find(({ clusterId }) => clusterId === superseded.member.clusterId)
+      if (notice?.recipients.includes(superseded.name) === true) yield { successor, superseded, notice }
+    }
+  }
+}
+
+function hasServedSince (world: World, notice: Notice): boolean {
+  return findTruth(world, notice.clusterId).anyServedAtMs >= issueTimeMs(notice)
+}
+
 export const SUPERSEDED_STOPS: Guarantee = {
   text: 'a cluster that has not served since a notice stops when it meets its successor',
-  holdsWhenSettled (world) {
-    for (const successor of world.nodes.filter(hasMember).filter(node => node.hasQuorum)) {
-      for (const { name, hasQuorum, member: { clusterId } } of listReachable(world, successor)) {
-        const notice = successor.member.published.find(notice => notice.clusterId === clusterId)
-        if (!hasQuorum || notice?.recipients.includes(name) !== true) continue
-        if (findTruth(world, clusterId).anyServedAtMs < issueTimeMs(notice)) return false
-      }
-    }
-    return true
-  }
+  holdsWhenSettled: world => [...listMeetings(world)].every(({ notice }) => hasServedSince(world, notice))
 }
 
 /** On hosts, the old clusters are those that the restore supersedes. In pods, they are all clusters. */
@@ -141,6 +154,75 @@ function finishUndo (start: World, rules: Rules, clusterId: string): World {
 export const ONE_RESTORE_WINS: Guarantee = {
   text: 'concurrent restores on linked hosts leave exactly one cluster',
   holdsWhenSettled: world => world.truths.length === 1 || listQuorumIds(world.nodes).length === 1
+}
+
+// Rotations
+
+/** Exempt: a backup from a rotation that the node has abandoned, or the reverse. The node then decides. */
+export const RETIRED_CA_STAYS_OUT: Guarantee = {
+  text: 'a restored cluster trusts one CA, which neither its node nor its source had retired',
+  holdsAcross (before, { restores }, after) {
+    if (restores === undefined) return true
+    const ownTrust = findNode(before, restores.name).member?.trust
+    const retiredHere = ownTrust === undefined ? [] : TRUSTS[ownTrust].retired
+    const retired = retiredHere.length > 0 ? retiredHere : TRUSTS[restores.source].retired
+    const { trust } = findNode(after, restores.name).member!
+    return !isRotating(trust) && !retired.includes(currentCa(trust))
+  }
+}
+
+/**
+ * {@link SUPERSEDED_STOPS} for two CAs. {@link SPLIT_BRAIN_IS_REPORTED} covers what is exempt: a member that obeys a CA
+ * whose key the restore did not have, and one that can neither verify the successor nor ask the host in the notice.
+ */
+export const ROTATION_KEEPS_FENCES: Guarantee = {
+  text: 'a rotation does not keep a superseded cluster from stopping',
+  holdsWhenSettled: world => [...listMeetings(world)].every(({ successor, superseded, notice }) => {
+    if (hasServedSince(world, notice)) return true
+    const hadKey = findTruth(world, notice.supersededBy).inheritedCas.includes(currentCa(superseded.member.trust))
+    const isNamed = notice.supersededBy === successor.member.clusterId && notice.peerUrl === toUrl(successor.name)
+    const canSeeSuccessor = isNamed || verifiesQuorum(world, superseded, successor)
+    return !hadKey || !canSeeSuccessor
+  })
+}
+
+export const SPLIT_BRAIN_IS_REPORTED: Guarantee = {
+  text: 'a cluster reports a superseded one that it meets, once that is serving',
+  holdsWhenSettled: (world, rules) => [...listMeetings(world)].every(({ successor, superseded, notice }) => {
+    return !superseded.isServing || listReportedIds(world, rules, successor).includes(notice.clusterId)
+  })
+}
+
+/** Exempt: a host that has joined after the rotation, and so cannot know that it links the two CAs. */
+export const ROTATION_ALLOWS_RECOVERY: Guarantee = {
+  text: 'without quorum, a rotation makes no restore need --force',
+  holdsWhenSettled (world, rules) {
+    if (!world.hasRotation || hasAnyQuorum(world)) return true
+    const plain = withoutRotation(world)
+    return world.nodes.filter(({ member }) => member?.trust !== 'joined').every(({ name }) => {
+      const allowed = listRecoveries(world, rules, name)
+      return listRecoveries(plain, rules, name).every(label => allowed.includes(label))
+    })
+  }
+}
+
+function listRecoveries (world: World, rules: Rules, name: string): string[] {
+  const restores = listRestoreCommands(world, rules, findNode(world, name), ['restore --assume-lost'])
+  return [...restores].map(({ label }) => label)
+}
+
+/** Returns the same world, but with everything under the old CA. */
+function withoutRotation (world: World): World {
+  const toOldNotice = <N extends object>(notice: N): N => ({ ...notice, signer: 'old', hasNewCa: false })
+  const toOldData = <D extends Data>(data: D): D =>
+    ({ ...data, trust: 'old', published: data.published.map(toOldNotice) })
+  const nodes = world.nodes.map(node => {
+    if (!hasMember(node)) return node
+    const { fence } = node.member
+    const member = { ...toOldData(node.member), fence: fence && { ...fence, notice: toOldNotice(fence.notice) } }
+    return { ...node, member }
+  })
+  return { ...world, nodes, backup: world.backup && toOldData(world.backup) }
 }
 
 // Pods
@@ -266,6 +348,11 @@ export const FENCING = [
 ]
 
 export const HOST_PROMISES = [...FENCING, A_CLUSTER_SERVES, COPY_NEVER_PASSES, OWN_BACKUP_REPLACES]
+
+export const ROTATION_PROMISES = [
+  ...HOST_PROMISES.filter(promise => promise !== SUPERSEDED_STOPS),
+  ROTATION_KEEPS_FENCES, SPLIT_BRAIN_IS_REPORTED, RETIRED_CA_STAYS_OUT, ROTATION_ALLOWS_RECOVERY
+]
 
 export const POD_PROMISES = [
   ...FENCING, ONE_SERVICE, NOTHING_UNSIGNED_STOPS, LAST_COPY_STAYS, NO_SECOND_BOOTSTRAP, A_REMEDY_WORKS, UNFENCE_WORKS,

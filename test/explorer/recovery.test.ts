@@ -2,7 +2,7 @@
 import t from 'tap'
 import { IS_FULL_EXPLORATION } from '../support/exploration.ts'
 import { explore, formatHistory } from './explore.ts'
-import { HOST_SCOPES, POD_SCOPES } from './scopes.ts'
+import { HOST_SCOPES, POD_SCOPES, ROTATION_SCOPES } from './scopes.ts'
 
 /** If a decision is never reached, the promises say nothing about it. */
 const EXPECTED_DECISIONS = {
@@ -23,7 +23,8 @@ const EXPECTED_DECISIONS = {
 }
 
 const reached = new Set<string>()
-const scopes = [...HOST_SCOPES, ...POD_SCOPES].filter(({ isLarge }) => IS_FULL_EXPLORATION || !isLarge)
+const scopes = [...HOST_SCOPES, ...ROTATION_SCOPES, ...POD_SCOPES]
+  .filter(({ isLarge }) => IS_FULL_EXPLORATION || !isLarge)
 
 for (const scope of scopes) {
   t.test(`${scope.start.platform}: ${scope.name}`, async t => {

@@ -6,15 +6,20 @@ import { listLineage, selectHistory } from '../../src/restore/copy-rules.ts'
 import type { ClusterTraits } from '../../src/restore/copy-rules.ts'
 import { listForeignIds, NO_ARBITER_FACTS } from '../../src/restore/rules.ts'
 import type { RestoreConsent, RestoreFacts, Rival } from '../../src/restore/rules.ts'
+import { chooseSigning } from './authorities.ts'
 import { chooseCluster, fenceByCommand, findMember, issueNotices, sendOrders } from './fencing.ts'
 import { listRestatedIdle } from './pods.ts'
 import type { Rules } from './rules.ts'
-import { CA, surveyClusters } from './survey.ts'
+import { surveyClusters } from './survey.ts'
+import type { Surveyed } from './survey.ts'
+import { currentCa, toStandIn, TRUSTS } from './trust.ts'
+import type { CaName, TrustName } from './trust.ts'
 import { ORIGINAL_ID, ORIGINAL_PREDECESSOR_ID, PEER_DOMAIN, toVoterUrl } from './volumes.ts'
 import {
-  addCluster, advanceTime, createMember, findNode, hasMember, nextClusterId, publish, readClock, signNotice, toUrl
+  addCluster, advanceTime, createMember, findNode, hasMember, nextClusterId, publish, readClock, signNotice, toUrl,
+  union
 } from './world.ts'
-import type { Data, Member, Node, NodeWithMember, Notice, Step, Target, World } from './world.ts'
+import type { Data, KnownTarget, Member, Node, NodeWithMember, Notice, RestoreRecord, Step, World } from './world.ts'
 
 export type RestoreMode = 'restore' | 'restore --assume-lost' | 'restore --force'
 
@@ -33,10 +38,15 @@ function toConsent (mode: RestoreMode, facts: RestoreFacts): RestoreConsent {
   return { ...consent, namedIds: consent.isForced ? listForeignIds(facts) : [] }
 }
 
-const CAS = { ca: CA, clusterCa: { ...CA, saKey: '', saPub: '' } }
+/** Pods never rotate their CA. */
+const POD_CA = toStandIn('old')
 
-function toTarget ({ clusterId, voters }: Data): Target {
-  return { clusterId, peerUrls: voters.map(toUrl) }
+/** `decideRestore` would be too slow with real CAs. It gets these, which differ only if it objects to the real ones. */
+const CAS = { ca: toStandIn('old'), clusterCa: undefined }
+const OTHER_CAS = { ca: toStandIn('complete'), clusterCa: undefined }
+
+function toTarget ({ clusterId, voters, trust }: Data): KnownTarget {
+  return { clusterId, peerUrls: voters.map(toUrl), trust }
 }
 
 function readClaimedId ({ claim }: World): string | undefined {
@@ -50,7 +60,7 @@ function readRelease (world: World, rules: Rules): ReleaseFacts {
     idleUrls: listRestatedIdle(world, rules).map(toUrl),
     claimedId: readClaimedId(world),
     secretId: world.secretId,
-    caCert: CA.cert,
+    caCert: POD_CA.cert,
     readyPods: world.nodes.filter(({ hasQuorum, reachesApi }) => hasQuorum && reachesApi).length
   }
 }
@@ -59,6 +69,7 @@ function readRelease (world: World, rules: Rules): ReleaseFacts {
 interface Source {
   readonly description: string
   readonly format: 'archive' | 'local'
+  readonly trust: TrustName
   /** Undefined if its cluster is not superseded. */
   readonly data: Data | undefined
   /** The members that the data of another etcd lists. */
@@ -67,11 +78,12 @@ interface Source {
   readonly isMistakenCopy?: boolean
 }
 
-const IMPORT: Source =
-  { description: 'the data of another etcd', format: 'local', data: undefined, foreignMembers: [toUrl('old')] }
+const IMPORT: Source = {
+  description: 'the data of another etcd', format: 'local', trust: 'old', data: undefined, foreignMembers: [toUrl('old')]
+}
 
-function toTraits ({ clusterId, voters, published }: Data, members = voters.map(toVoterUrl)): ClusterTraits {
-  return { lineage: listLineage(clusterId, published), members, caCert: CA.cert, externalUrl: undefined }
+function toTraits ({ clusterId, voters, published, trust }: Data, members = voters.map(toVoterUrl)): ClusterTraits {
+  return { lineage: listLineage(clusterId, published), members, caCert: currentCa(trust), externalUrl: undefined }
 }
 
 function isOutsideOfRelease (peerUrl: string): boolean {
@@ -97,9 +109,9 @@ function admitBackup ({ platform }: World, rules: Rules, node: Node, backup: Dat
   const local = readLocal(rules, node)
   const isOutside = platform === 'pods' ? isOutsideOfRelease : () => false
   const decision = rules.decideCopy({ source: toTraits(backup), own: local && toOwnTraits(local), isOutside })
-  const description = `a backup of ${backup.clusterId}`
-  if (decision.kind === 'replace') return { description, format: 'archive', data: backup }
-  return { description, format: 'archive', data: undefined, isMistakenCopy: backup.clusterId !== ORIGINAL_ID }
+  const archive = { description: `a backup of ${backup.clusterId}`, format: 'archive', trust: backup.trust } as const
+  if (decision.kind === 'replace') return { ...archive, data: backup }
+  return { ...archive, data: undefined, isMistakenCopy: backup.clusterId !== ORIGINAL_ID }
 }
 
 function * listSources (world: World, rules: Rules, node: Node): Generator<Source> {
@@ -108,22 +120,28 @@ function * listSources (world: World, rules: Rules, node: Node): Generator<Sourc
   if (member?.isOutdated === true) {
     yield IMPORT
   } else if (member?.stage === 'member') {
-    yield { description: 'its own data', format: 'local', data: member }
+    yield { description: 'its own data', format: 'local', trust: member.trust, data: member }
   } else if (misplaced !== undefined) {
-    yield { description: `the data of ${misplaced.peerUrl}`, format: 'local', data: readLocal(rules, node) }
+    const description = `the data of ${misplaced.peerUrl}`
+    yield { description, format: 'local', trust: misplaced.member.trust, data: readLocal(rules, node) }
   } else if (member === undefined && hasForeignData) {
     yield IMPORT
   }
 }
 
-function gatherFacts (world: World, rules: Rules, node: Node, source: Source, known: readonly Target[]): RestoreFacts {
+interface Facts extends RestoreFacts {
+  readonly clusters: readonly Surveyed[]
+}
+
+function gatherFacts (world: World, rules: Rules, node: Node, source: Source, known: readonly KnownTarget[]): Facts {
   const local = readLocal(rules, node)
+  const hasCaMismatch = local !== undefined && rules.hasCaMismatch(source.trust, local.trust)
   const survey = { clusters: surveyClusters(world, node, known), ownUrls: [toUrl(node.name)] }
   return {
     ...survey,
     unverifiedUrls: [],
     source: { format: source.format, clusterId: source.data?.clusterId, cas: CAS },
-    local: local && { ...toTarget(local), ca: CA, cas: CAS },
+    local: local && { ...toTarget(local), ca: toStandIn(local.trust), cas: hasCaMismatch ? OTHER_CAS : CAS },
     snapshotMembers: source.foreignMembers ?? [],
     arbiter: world.platform === 'pods' ? assessRelease(readRelease(world, rules), survey) : NO_ARBITER_FACTS,
     isSpare: local === undefined,
@@ -138,20 +156,21 @@ export function * listRestoreCommands (
   const { name } = node
   if (!node.isOn || !node.reachesApi || node.command !== undefined) return
   for (const source of listSources(world, rules, node)) {
-    const known = [source.data, readLocal(rules, node)].filter(data => data !== undefined).map(toTarget)
+    const local = readLocal(rules, node)
+    const known = [source.data, local].filter(data => data !== undefined).map(toTarget)
     const facts = gatherFacts(world, rules, node, source, known)
-    const targets = facts.clusters.map(({ clusterId, peerUrls }) => ({ clusterId, peerUrls }))
-    const published = inheritNotices(source.data, readLocal(rules, node))
-    const fencedIds = [...targets, ...published].map(({ clusterId }) => clusterId)
+    const plan = planRestore(rules, source, local, known, facts)
+    const fencedIds = [...facts.clusters, ...plan.published].map(({ clusterId }) => clusterId)
     for (const mode of modes) {
       const consent = toConsent(mode, facts)
       if (rules.decideRestore(facts, consent).kind === 'refuse') continue
       yield {
         label: `\`${mode}\` on ${name} creates ${nextClusterId(world)} from ${source.description}`,
-        ...mode === 'restore' && { supersedesOnEvidence: targets.map(({ clusterId }) => clusterId) },
+        ...mode === 'restore' && { supersedesOnEvidence: facts.clusters.map(({ clusterId }) => clusterId) },
         actsAsOriginal: fencedIds.includes(ORIGINAL_ID) || fencedIds.includes(ORIGINAL_PREDECESSOR_ID),
         sparesOwnCluster: source.isMistakenCopy === true,
-        apply: next => { stage(next, findNode(next, name), { published, targets, isForced: consent.isForced }) }
+        restores: { name, source: source.trust },
+        apply: next => { stage(next, findNode(next, name), plan, consent.isForced) }
       }
     }
   }
@@ -166,21 +185,37 @@ function inheritNotices (source: Data | undefined, local: Data | undefined): Not
   return [...inherited, ...history].sort((a, b) => a.clusterId.localeCompare(b.clusterId))
 }
 
-interface Plan {
-  readonly published: Data['published']
-  readonly targets: readonly Target[]
-  readonly isForced: boolean
+interface Plan extends Pick<Data, 'published' | 'trust'> {
+  readonly record: Omit<RestoreRecord, 'predecessorId'>
+  readonly inheritedCas: readonly CaName[]
+}
+
+/** Models `buildSpec` in src/restore/plan.ts. */
+function planRestore (
+  rules: Rules, source: Source, local: Data | undefined, known: readonly KnownTarget[], facts: Facts
+): Plan {
+  const { trust, caChange } = rules.chooseCas(source.trust, local?.trust)
+  const hasNewCa = caChange !== 'none'
+  const trustedUrls = hasNewCa ? known.flatMap(({ peerUrls }) => peerUrls) : undefined
+  const targets = rules.listTargets(facts, trustedUrls)
+    .map(({ clusterId, peerUrls, ca }) => ({ clusterId, peerUrls, signer: ca.key as CaName }))
+  const surveyed = facts.clusters.map(({ clusterId, peerUrls, trust }) => ({ clusterId, peerUrls, trust }))
+  const recordSigner = currentCa(trust)
+  const published = inheritNotices(source.data, local)
+    .map(notice => notice.recordSigner === recordSigner ? notice : signNotice({ ...notice, recordSigner }))
+  const inheritedCas = union(TRUSTS[source.trust].held, TRUSTS[local?.trust ?? source.trust].held) as CaName[]
+  return { trust, published, record: { known: surveyed, targets, hasNewCa }, inheritedCas }
 }
 
 /** A host issues its notices now. A pod does when it takes the claim. */
-function stage (world: World, node: Node, { published, targets, isForced }: Plan): void {
-  const data = { clusterId: addCluster(world), voters: [node.name], published }
+function stage (world: World, node: Node, { trust, published, record, inheritedCas }: Plan, isForced: boolean): void {
+  const data = { clusterId: addCluster(world, inheritedCas), voters: [node.name], published, trust }
   node.misplaced = undefined
   node.member = createMember(data, world.platform === 'pods' ? 'restored' : 'member')
-  node.member.record = { targets, predecessorId: readClaimedId(world) }
+  node.member.record = { ...record, predecessorId: readClaimedId(world) }
   node.command = { phase: 'staged', isForced }
   if (world.platform === 'pods') return
-  publish(node.member, issueNotices(world, node, targets))
+  publish(node.member, issueNotices(world, node, record.targets))
 }
 
 /** Lists the reruns of a restore that was interrupted in a pod before it had the claim. */
@@ -189,8 +224,8 @@ export function * listRerunCommands (world: World, rules: Rules, modes: readonly
     const { name, member } = node
     if (member.isOutdated === true) continue
     if (member.stage !== 'restored' || !node.isOn || !node.reachesApi || node.command !== undefined) continue
-    const source = { description: 'its own data', format: 'local', data: member } as const
-    const facts = gatherFacts(world, rules, node, source, member.record!.targets)
+    const source = { description: 'its own data', format: 'local', trust: member.trust, data: member } as const
+    const facts = gatherFacts(world, rules, node, source, member.record!.known)
     for (const mode of modes) {
       const consent = toConsent(mode, facts)
       if (rules.decideRestore(facts, consent).kind === 'refuse') continue
@@ -236,7 +271,8 @@ function takeClaim (world: World, rules: Rules, restored: NodeWithMember): Step 
   const { clusterId } = restored.member
   const { targets, predecessorId } = restored.member.record!
   const { isForced } = restored.command!
-  const record = { clusterId, predecessorId, targets: targets.map(target => ({ ...target, ca: CA, servers: [] })) }
+  const stored = targets.map(target => ({ ...target, ca: POD_CA, servers: [] }))
+  const record = { clusterId, predecessorId, targets: stored }
   if (!rules.canTakeClaim(record, readClaimedId(world))) {
     return commandStep(restored, 'fails, because the claim has moved on', (_, node) => { node.command = undefined })
   }
@@ -256,8 +292,9 @@ function * finish (world: World, rules: Rules, restored: NodeWithMember, waitedM
   if (fence !== undefined) yield commandStep(restored, 'fails, because its member is fenced', endRestore)
   if (!restored.isRunning) return
 
-  const { targets } = record!
-  const clusters = surveyClusters(world, restored, targets).filter(cluster => cluster.clusterId !== clusterId)
+  const { known, targets, hasNewCa } = record!
+  const knownUrls = known.flatMap(({ peerUrls }) => peerUrls)
+  const clusters = surveyClusters(world, restored, known, knownUrls).filter(cluster => cluster.clusterId !== clusterId)
   const fencedIds = targets.map(target => target.clusterId)
   const decision = rules.decideFinish({
     rivals: rules.findRivals({ clusters, unverifiedUrls: [] }, clusterId, isForced),
@@ -265,7 +302,7 @@ function * finish (world: World, rules: Rules, restored: NodeWithMember, waitedM
     fencedIds,
     forcedIds: isForced ? fencedIds : [],
     waitedMs,
-    hasNewCa: false,
+    hasNewCa,
     isChosen: world.platform === 'pods'
   })
   if (decision.kind === 'finish') {
@@ -286,7 +323,9 @@ function endRestore (world: World, node: Node): void {
 function yieldTo (world: World, node: Node, rival: Rival): void {
   const member = findMember(world, node.name)
   advanceTime(world)
+  const ca = currentCa(member.trust)
   fenceByCommand(member, signNotice({
+    ...chooseSigning(ca, ca),
     clusterId: member.clusterId,
     supersededBy: rival.clusterId!,
     peerUrl: rival.url,

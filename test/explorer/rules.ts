@@ -1,12 +1,18 @@
 /** The decisions that the explorer takes as a parameter. */
 import { judgeStop } from '../../src/member/fencing/evidence.ts'
 import { assessService, decideFence, supersedeEarlierRestore } from '../../src/member/fencing/rules.ts'
+import { decideStart } from '../../src/member/rotation/rules.ts'
 import { canTakeClaim } from '../../src/platforms/kubernetes/restore-rules.ts'
 import {
   decideClaimFence, decidePodStart, decideRunningPod, isOwnMember
 } from '../../src/platforms/kubernetes/rules.ts'
+import { listTargets } from '../../src/restore/choices.ts'
 import { decideCopy } from '../../src/restore/copy-rules.ts'
 import { decideFinish, decideRestore, findRivals } from '../../src/restore/rules.ts'
+import { listSigners } from '../../src/trust/trust.ts'
+import { carryOver, chooseCas, hasCaMismatch } from './authorities.ts'
+import { currentCa } from './trust.ts'
+import type { TrustName } from './trust.ts'
 
 export const PRODUCTION_RULES = {
   assessService,
@@ -22,6 +28,16 @@ export const PRODUCTION_RULES = {
   decideClaimFence,
   decidePodStart,
   decideRunningPod,
+  decideStart,
+  listSigners,
+  listTargets,
+  chooseCas,
+  hasCaMismatch,
+  carryOver,
+  /** Models `#confirmService` in src/member/fencing/predecessors.ts, for a cluster under another CA. */
+  believesClaim: (_outcome: 'refused' | 'bad-signature'): boolean => true,
+  /** Models `pollPeers` in src/member/fencing/fence.ts. Each member signs and verifies with its current CA. */
+  acceptsServiceRecord: (reader: TrustName, writer: TrustName): boolean => currentCa(reader) === currentCa(writer),
   /** Models `publishToken` in src/platforms/kubernetes/reconcile.ts. */
   replacesToken: (secretId: string | undefined, clusterId: string): boolean => secretId !== clusterId
 }
@@ -44,6 +60,12 @@ export function recordDecisions (rules: Rules, decisions: Set<string>): Rules {
     decideClaimFence: facts => record('decideClaimFence', rules.decideClaimFence(facts)),
     decidePodStart: facts => record('decidePodStart', rules.decidePodStart(facts)),
     decideRunningPod: facts => record('decideRunningPod', rules.decideRunningPod(facts)),
+    decideStart: facts => record('decideStart', rules.decideStart(facts)),
+    chooseCas (source, own) {
+      const chosen = rules.chooseCas(source, own)
+      decisions.add(`chooseCas: ${chosen.caChange}`)
+      return chosen
+    },
     canTakeClaim (restore, claimedId) {
       const canTake = rules.canTakeClaim(restore, claimedId)
       decisions.add(`canTakeClaim: ${canTake}`)

@@ -3,7 +3,7 @@ import { closeClaim } from '../../src/platforms/kubernetes/rules.ts'
 import { MINUTE } from './events.ts'
 import type { Scope } from './explore.ts'
 import {
-  ALERT_ENDS_WITH_QUORUM, FENCING, HOST_PROMISES, ONE_RESTORE_WINS, ONLY_COMMANDS_STOP, POD_PROMISES
+  ALERT_ENDS_WITH_QUORUM, FENCING, HOST_PROMISES, ONE_RESTORE_WINS, ONLY_COMMANDS_STOP, POD_PROMISES, ROTATION_PROMISES
 } from './promises.ts'
 import { ORIGINAL_BACKUP } from './volumes.ts'
 import { addCluster, createMember, createWorld, findNode, takeStep } from './world.ts'
@@ -16,7 +16,7 @@ const POD_NAMES = ['pod-0', 'pod-1', 'pod-2']
 function withServingCluster (empty: World, voters: readonly string[]): World {
   const started = takeStep(empty, {
     apply (world) {
-      const data = { clusterId: addCluster(world), voters, published: [] }
+      const data = { clusterId: addCluster(world), voters, published: [], trust: 'old' } as const
       for (const name of voters) Object.assign(findNode(world, name), { member: createMember(data), isRunning: true })
       world.backup = data
       if (world.platform === 'hosts') return
@@ -117,6 +117,27 @@ export const HOST_SCOPES: readonly Scope[] = [{
   restoreOn: ['host-0', 'host-1'],
   groups: [['host-0']],
   budget: { restore: 2, partition: 1, rejoin: 1 }
+}]
+
+/** Cluster B has replaced A, whose other two members are down. */
+export const RESTORED_SURVIVOR = [
+  'host-1 loses power', 'host-2 loses power', '`restore --assume-lost` on host-0 creates B from its own data'
+]
+const ROTATING = { start: HOSTS, promises: ROTATION_PROMISES, rotateOn: ['host-0'] }
+const WHOLE_ROTATION = { startRotation: 1, followRotation: 2, finishRotation: 3 }
+
+export const ROTATION_SCOPES: readonly Scope[] = [{
+  name: 'a rotation after a restore',
+  ...ROTATING,
+  prelude: RESTORED_SURVIVOR,
+  budget: { ...WHOLE_ROTATION, abandonRotation: 1, rejoin: 1, fence: 1 }
+}, {
+  name: 'a restore during a rotation',
+  ...ROTATING,
+  restoreOn: ['host-0', 'host-1'],
+  restoreModes: ['restore --assume-lost'],
+  prelude: ['`rotate-ca start` on host-0'],
+  budget: { followRotation: 2, finishRotation: 1, powerOff: 2, restore: 1 }
 }]
 
 export const POD_SCOPES: readonly Scope[] = [{

@@ -1,5 +1,6 @@
 /** Models volumes that do not hold a pod's own member: copies, volumes bound to the wrong pod, and another chart's. */
 import type { Pod } from '../../src/platforms/kubernetes/pod.ts'
+import { chooseSigning } from './authorities.ts'
 import { createMember, signNotice, toUrl } from './world.ts'
 import type { Data, Misplaced, Node } from './world.ts'
 
@@ -31,15 +32,17 @@ export function toPod ({ name }: Node): Pod {
 /** Returns a copy of the member that a pod of the same name runs in the other namespace. */
 export function copyOriginal (name: string, voterCount: number): Misplaced {
   const voters = Array.from({ length: voterCount }, (_, ordinal) => `original-${ordinal}`)
-  const member = createMember({ clusterId: ORIGINAL_ID, voters, published: [] })
+  const member = createMember({ clusterId: ORIGINAL_ID, voters, published: [], trust: 'old' })
   return { peerUrl: toPeerUrl(name, ORIGINAL_NAMESPACE), member }
 }
 
-/** A backup of the original. Like every cluster in the model, it has the same CA. */
+/** A backup of the original. It has the same CA as the clusters in the model. */
 export const ORIGINAL_BACKUP: Readonly<Data> = {
   clusterId: ORIGINAL_ID,
   voters: [ORIGINAL_VOTER],
+  trust: 'old',
   published: [signNotice({
+    ...chooseSigning('old', 'old'),
     clusterId: ORIGINAL_PREDECESSOR_ID,
     supersededBy: ORIGINAL_ID,
     peerUrl: toUrl(ORIGINAL_VOTER),

@@ -7,6 +7,9 @@ import type { FenceNotice } from '../../src/member/api/fence-schemas.ts'
 import { latestPastMs, MAX_CLOCK_SKEW_MS, NEVER } from '../../src/member/fencing/rules.ts'
 import type { Fence } from '../../src/member/fencing/rules.ts'
 import type { Claim } from '../../src/platforms/kubernetes/claim.ts'
+import type { Signing } from './authorities.ts'
+import { canConnect, currentCa } from './trust.ts'
+import type { CaName, TrustName } from './trust.ts'
 
 const START_MS = 1_000_000
 /** Leaves room for the millisecond that `timeAfter` adds. */
@@ -15,16 +18,18 @@ const TICK_MS = 10
 export const SKEW_MS = 2 * MAX_CLOCK_SKEW_MS
 
 /** A notice, with what its publisher stores beside it. */
-export interface Notice extends FenceNotice {
+export interface Notice extends Omit<FenceNotice, 'hasNewCa'>, Signing {
   /** The nodes to which servers send it. */
   readonly recipients: readonly string[]
 }
 
-/** What etcd replicates, and a backup contains. */
+/** What a backup contains. etcd replicates all but `trust`. */
 export interface Data {
   readonly clusterId: string
   voters: readonly string[]
+  /** The notices against one cluster are one record. They differ in their signer. */
   published: readonly Notice[]
+  trust: TrustName
 }
 
 /** A cluster that a restore supersedes. */
@@ -33,8 +38,20 @@ export interface Target {
   readonly peerUrls: readonly string[]
 }
 
+/** A cluster, and the CAs with which a restore queries it. */
+export interface KnownTarget extends Target {
+  readonly trust: TrustName
+}
+
+/** A cluster, and one of the keys with which it is fenced. */
+export interface KeyedTarget extends Target {
+  readonly signer: CaName
+}
+
 export interface RestoreRecord {
-  readonly targets: readonly Target[]
+  readonly known: readonly KnownTarget[]
+  readonly targets: readonly KeyedTarget[]
+  readonly hasNewCa: boolean
   readonly predecessorId: string | undefined
 }
 
@@ -93,6 +110,8 @@ export interface Truth {
   anyServedAtMs: number
   /** The last time that a majority served, or issued a notice. */
   majorityServedAtMs: number
+  /** The CAs whose keys were on the host or in the backup from which it was restored. */
+  readonly inheritedCas: readonly CaName[]
 }
 
 export interface World {
@@ -111,6 +130,8 @@ export interface World {
   hasLostData: boolean
   /** True once `member unfence` has run on a host. */
   hasUndo: boolean
+  /** True once a rotation has begun. */
+  hasRotation: boolean
 }
 
 /** Something that can happen next. */
@@ -126,6 +147,8 @@ export interface Step {
   readonly actsAsOriginal?: boolean
   /** True if the step restores a backup of one of this world's clusters as a copy. */
   readonly sparesOwnCluster?: boolean
+  /** Set if the step starts a restore: the node, and what its source trusts. */
+  readonly restores?: { readonly name: string, readonly source: TrustName }
   readonly apply: (next: World) => void
 }
 
@@ -161,13 +184,15 @@ export function createWorld (platform: World['platform'], names: readonly string
     secretId: undefined,
     truths: [],
     hasLostData: false,
-    hasUndo: false
+    hasUndo: false,
+    hasRotation: false
   }
 }
 
 /** Returns a member that has not served yet. */
-export function createMember ({ clusterId, voters, published }: Data, stage: Member['stage'] = 'member'): Member {
-  return { clusterId, voters, published, stage, fence: undefined, servedAtMs: NEVER, record: undefined }
+export function createMember (data: Data, stage: Member['stage'] = 'member'): Member {
+  const { clusterId, voters, published, trust } = data
+  return { clusterId, voters, published, trust, stage, fence: undefined, servedAtMs: NEVER, record: undefined }
 }
 
 /** Returns the ID of the next cluster: A, B, C and so on. */
@@ -176,17 +201,18 @@ export function nextClusterId ({ truths }: World): string {
 }
 
 /** Registers a new cluster, and returns its ID. */
-export function addCluster (world: World): string {
+export function addCluster (world: World, inheritedCas: readonly CaName[] = []): string {
   const clusterId = nextClusterId(world)
-  world.truths = [...world.truths, { clusterId, anyServedAtMs: NEVER, majorityServedAtMs: NEVER }]
+  world.truths = [...world.truths, { clusterId, anyServedAtMs: NEVER, majorityServedAtMs: NEVER, inheritedCas }]
   return clusterId
 }
 
-/** Returns a notice. All clusters share one CA, so every notice is authentic, and the signature only identifies it. */
+/** Returns a notice. Its signer says who obeys it, and the signature only identifies it. */
 export function signNotice (unsigned: Omit<Notice, 'signature'>): Notice {
-  const { clusterId, supersededBy, peerUrl, issuedAt, recipients } = unsigned
-  const signature = [clusterId, supersededBy, Date.parse(issuedAt), peerUrl, ...recipients].join(' ')
-  return { clusterId, supersededBy, peerUrl, issuedAt, recipients, signature }
+  const { clusterId, supersededBy, peerUrl, issuedAt, recipients, signer, recordSigner, hasNewCa } = unsigned
+  const keys = [signer, recordSigner, Number(hasNewCa)]
+  const signature = [clusterId, supersededBy, Date.parse(issuedAt), peerUrl, ...keys, ...recipients].join(' ')
+  return { clusterId, supersededBy, peerUrl, issuedAt, recipients, signer, recordSigner, hasNewCa, signature }
 }
 
 // Queries
@@ -217,6 +243,11 @@ export function listPeers (world: World, from: NodeWithMember): NodeWithMember[]
   const { clusterId } = from.member
   const isPeer = (node: Node): node is NodeWithMember => node.member?.clusterId === clusterId && areLinked(from, node)
   return world.nodes.filter(isPeer)
+}
+
+/** Lists the running members of a node's cluster that it can reach, and to which a holder of `trust` can connect. */
+export function listConnected (world: World, from: NodeWithMember, trust: TrustName): NodeWithMember[] {
+  return listPeers(world, from).filter(peer => peer.isRunning && canConnect(trust, peer.member.trust))
 }
 
 export function isMajority (nodes: readonly NodeWithMember[]): boolean {
@@ -255,13 +286,16 @@ export function advanceTime (world: World): void {
   world.nowMs += TICK_MS
 }
 
-/** Adds notices to a member's data. etcd holds one for each superseded cluster. */
-export function publish (data: Data, notices: readonly Notice[]): void {
-  for (const notice of notices) {
-    const current = data.published.find(({ clusterId }) => clusterId === notice.clusterId)
-    if (current !== undefined && current.issuedAt >= notice.issuedAt) continue
-    const others = data.published.filter(other => other !== current)
-    data.published = [...others, notice].sort((a, b) => a.clusterId.localeCompare(b.clusterId))
+/** Adds notices to a member's data. It holds one record for each superseded cluster, dated by its first notice. */
+export function publish (data: Data, notices: readonly Notice[], { winsTies = false } = {}): void {
+  for (const { clusterId, issuedAt } of notices) {
+    const current = data.published.find(notice => notice.clusterId === clusterId)
+    const isTie = current?.issuedAt === issuedAt
+    const isNewer = current === undefined || current.issuedAt < issuedAt
+    if (!isNewer && !(isTie && winsTies)) continue
+    const others = data.published.filter(notice => notice.clusterId !== clusterId)
+    const record = notices.filter(notice => notice.clusterId === clusterId)
+    data.published = [...others, ...record].sort((a, b) => a.clusterId.localeCompare(b.clusterId))
   }
 }
 
@@ -287,7 +321,7 @@ function updateProcess ({ platform }: World, node: Node): void {
 
 /** A member with quorum catches up with its peers. One that is serving also advances its service record. */
 function updateQuorum (world: World, node: Node): void {
-  const peers = hasMember(node) && node.isRunning ? listPeers(world, node).filter(peer => peer.isRunning) : []
+  const peers = hasMember(node) && node.isRunning ? listConnected(world, node, node.member.trust) : []
   node.hasQuorum = isMajority(peers)
   node.isServing &&= node.hasQuorum
   if (!hasMember(node) || !node.hasQuorum) return
@@ -295,7 +329,7 @@ function updateQuorum (world: World, node: Node): void {
   const { member } = node
   for (const { member: peer } of peers) {
     if (peer.voters.length > member.voters.length) member.voters = peer.voters
-    publish(member, peer.published)
+    copyRecords(member, peer)
   }
   if (!node.isServing) return
   member.servedAtMs = latestPastMs([member.servedAtMs, readClock(world, node)], readClock(world, node))
@@ -304,11 +338,17 @@ function updateQuorum (world: World, node: Node): void {
   if (isMajority(peers.filter(peer => peer.isServing))) truth.majorityServedAtMs = world.nowMs
 }
 
+/** Models `syncFenceState`. The first member to finish a rotation puts its records in etcd, in place of the others'. */
+function copyRecords (member: Member, peer: Member): void {
+  const authentic = peer.published.filter(({ recordSigner }) => recordSigner === currentCa(member.trust))
+  publish(member, authentic, { winsTies: member.trust === 'started' && peer.trust === 'finished' })
+}
+
 // Identity
 
 /** Returns a string that is the same for equal worlds. This takes a fraction of the time and space of JSON. */
 export function toKey (world: World): string {
-  const { nodes, nowMs, backup, claim, claimCopy, secretId, truths, hasLostData, hasUndo } = world
+  const { nodes, nowMs, backup, claim, claimCopy, secretId, truths, hasLostData, hasUndo, hasRotation } = world
   return [
     nodes.map(nodeKey).join('\n'),
     nowMs,
@@ -316,9 +356,10 @@ export function toKey (world: World): string {
     claim && claimKey(claim),
     claimCopy && claimKey(claimCopy),
     secretId,
-    truths.map(truth => `${truth.anyServedAtMs} ${truth.majorityServedAtMs}`).join(),
+    truths.map(truth => `${truth.anyServedAtMs} ${truth.majorityServedAtMs} ${truth.inheritedCas.join()}`).join(),
     hasLostData,
-    hasUndo
+    hasUndo,
+    hasRotation
   ].join('|')
 }
 
@@ -338,8 +379,8 @@ function memberKey (member: Member | undefined): string {
   return `${dataKey(member)}/${stage}/${fenceKey}/${servedAtMs}/${recordKey}/${isOutdated}`
 }
 
-function dataKey ({ clusterId, voters, published }: Data): string {
-  return `${clusterId}/${voters.join()}/${noticesKey(published)}`
+function dataKey ({ clusterId, voters, published, trust }: Data): string {
+  return `${clusterId}/${voters.join()}/${noticesKey(published)}/${trust}`
 }
 
 function claimKey (claim: Claim): string {
