@@ -2,7 +2,7 @@
 import { issueTimeMs } from '../../src/member/fencing/rules.ts'
 import { listReportedIds } from './alerts.ts'
 import { settle } from './events.ts'
-import { verifiesQuorum } from './fencing.ts'
+import { isAuthentic, verifiesQuorum } from './fencing.ts'
 import { listRerunCommands, listRestoreCommands, RESTORE_MODES } from './restore.ts'
 import type { Rules } from './rules.ts'
 import { listUnfenceCommands } from './stop.ts'
@@ -172,24 +172,74 @@ export const RETIRED_CA_STAYS_OUT: Guarantee = {
 }
 
 /**
- * {@link SUPERSEDED_STOPS} for two CAs. {@link SPLIT_BRAIN_IS_REPORTED} covers what is exempt: a member that obeys a CA
- * whose key the restore did not have, and one that can neither verify the successor nor ask the host in the notice.
+ * {@link SUPERSEDED_STOPS} for two CAs. A `fence` without a member's key does not renew the notice for it.
+ * Exempt, and left to {@link SPLIT_BRAIN_IS_REPORTED}: a member whose key was not at hand, or that cannot see the
+ * successor serving.
  */
 export const ROTATION_KEEPS_FENCES: Guarantee = {
   text: 'a rotation does not keep a superseded cluster from stopping',
-  holdsWhenSettled: world => [...listMeetings(world)].every(({ successor, superseded, notice }) => {
-    if (hasServedSince(world, notice)) return true
-    const hadKey = findTruth(world, notice.supersededBy).inheritedCas.includes(currentCa(superseded.member.trust))
-    const isNamed = notice.supersededBy === successor.member.clusterId && notice.peerUrl === toUrl(successor.name)
-    const canSeeSuccessor = isNamed || verifiesQuorum(world, superseded, successor)
-    return !hadKey || !canSeeSuccessor
+  holdsWhenSettled: world => [...listMeetings(world)].every(meeting => {
+    const { successor, superseded, notice } = meeting
+    const record = successor.member.published.filter(({ clusterId }) => clusterId === notice.clusterId)
+    const obeyed = record.find(each => isAuthentic(superseded.member, each))
+    if (hasServedSince(world, obeyed ?? notice)) return true
+    const hadKey = obeyed !== undefined || hadKeyInRestore(world, meeting)
+    return !hadKey || !canSeeSuccessor(world, meeting)
   })
+}
+
+function hadKeyInRestore (world: World, { successor, superseded: { member } }: Meeting): boolean {
+  const { origin } = findTruth(world, successor.member.clusterId)
+  if (origin === undefined) return false
+  return origin.clusterIds.includes(member.clusterId) && origin.cas.includes(currentCa(member.trust))
+}
+
+/**
+ * A member sees a verified majority, or believes the host that the notice names, if that has another CA. After
+ * `abandon`, that host lacks the key with which to say so in the notice.
+ */
+function canSeeSuccessor (world: World, { successor, superseded, notice }: Meeting): boolean {
+  if (verifiesQuorum(world, superseded, successor)) return true
+  const { clusterId, trust } = successor.member
+  const isNamed = notice.supersededBy === clusterId && notice.peerUrl === toUrl(successor.name)
+  const hasOtherCa = currentCa(trust) !== currentCa(superseded.member.trust)
+  return isNamed && hasOtherCa && trust !== 'abandoned'
+}
+
+export const FENCE_USES_EVERY_KEY: Guarantee = {
+  text: '`fence` publishes a notice under each key that its node has',
+  holdsAcross (_, { fences }, after) {
+    if (fences === undefined) return true
+    const { trust, published } = findNode(after, fences.name).member!
+    const record = published.filter(({ clusterId }) => clusterId === fences.clusterId)
+    const renewed = record.filter(({ issuedAt }) => issuedAt === record[0]!.issuedAt)
+    return TRUSTS[trust].held.every(ca => renewed.some(({ signer }) => signer === ca))
+  }
 }
 
 export const SPLIT_BRAIN_IS_REPORTED: Guarantee = {
   text: 'a cluster reports a superseded one that it meets, once that is serving',
   holdsWhenSettled: (world, rules) => [...listMeetings(world)].every(({ successor, superseded, notice }) => {
     return !superseded.isServing || listReportedIds(world, rules, successor).includes(notice.clusterId)
+  })
+}
+
+/** Without a notice against the earlier restore, the later one neither stops it nor reports it. */
+export const EARLIER_RESTORE_IS_FOUND: Guarantee = {
+  text: 'of two restores of one cluster, the later one publishes a notice against the earlier one when they meet',
+  holdsWhenSettled: world => world.nodes.filter(hasMember).filter(node => node.hasQuorum).every(later => {
+    const rivals = listReachable(world, later).filter(other => other.hasQuorum && isEarlierRestore(other, later))
+    return rivals.every(rival => later.member.published.some(({ clusterId }) => clusterId === rival.member.clusterId))
+  })
+}
+
+/** Reports whether a node's cluster has replaced one that `later` has replaced since, and expects on that node. */
+function isEarlierRestore ({ name, member }: NodeWithMember, later: NodeWithMember): boolean {
+  const listIssued = ({ clusterId, published }: Data): Notice[] =>
+    published.filter(({ supersededBy }) => supersededBy === clusterId)
+  if (member.clusterId === later.member.clusterId) return false
+  return listIssued(later.member).filter(({ recipients }) => recipients.includes(name)).some(notice => {
+    return listIssued(member).some(other => other.clusterId === notice.clusterId && other.issuedAt < notice.issuedAt)
   })
 }
 
@@ -351,7 +401,8 @@ export const HOST_PROMISES = [...FENCING, A_CLUSTER_SERVES, COPY_NEVER_PASSES, O
 
 export const ROTATION_PROMISES = [
   ...HOST_PROMISES.filter(promise => promise !== SUPERSEDED_STOPS),
-  ROTATION_KEEPS_FENCES, SPLIT_BRAIN_IS_REPORTED, RETIRED_CA_STAYS_OUT, ROTATION_ALLOWS_RECOVERY
+  ROTATION_KEEPS_FENCES, SPLIT_BRAIN_IS_REPORTED, EARLIER_RESTORE_IS_FOUND, RETIRED_CA_STAYS_OUT,
+  ROTATION_ALLOWS_RECOVERY, FENCE_USES_EVERY_KEY
 ]
 
 export const POD_PROMISES = [

@@ -12,6 +12,8 @@ const EXPECTED_DECISIONS = {
   decideRestore: ['proceed', 'ClusterHasQuorum', 'MembersSilent', 'AlreadyRestored', 'CannotFence'],
   decideCopy: ['replace', 'other-release', 'unrelated'],
   canTakeClaim: ['true', 'false'],
+  decideStart: ['proceed', 'refuse'],
+  chooseCas: ['none', 'rotated'],
   decideFinish: ['finish', 'wait', 'yield'],
   decideClaimFence: ['keep', 'stop', 'lift'],
   decideRunningPod: ['continue', 'stop', 'write', 'report'],

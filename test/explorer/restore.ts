@@ -19,7 +19,9 @@ import {
   addCluster, advanceTime, createMember, findNode, hasMember, nextClusterId, publish, readClock, signNotice, toUrl,
   union
 } from './world.ts'
-import type { Data, KnownTarget, Member, Node, NodeWithMember, Notice, RestoreRecord, Step, World } from './world.ts'
+import type {
+  Data, KnownTarget, Member, Node, NodeWithMember, Notice, Origin, RestoreRecord, Step, World
+} from './world.ts'
 
 export type RestoreMode = 'restore' | 'restore --assume-lost' | 'restore --force'
 
@@ -79,7 +81,11 @@ interface Source {
 }
 
 const IMPORT: Source = {
-  description: 'the data of another etcd', format: 'local', trust: 'old', data: undefined, foreignMembers: [toUrl('old')]
+  description: 'the data of another etcd',
+  format: 'local',
+  trust: 'old',
+  data: undefined,
+  foreignMembers: [toUrl('old')]
 }
 
 function toTraits ({ clusterId, voters, published, trust }: Data, members = voters.map(toVoterUrl)): ClusterTraits {
@@ -187,7 +193,7 @@ function inheritNotices (source: Data | undefined, local: Data | undefined): Not
 
 interface Plan extends Pick<Data, 'published' | 'trust'> {
   readonly record: Omit<RestoreRecord, 'predecessorId'>
-  readonly inheritedCas: readonly CaName[]
+  readonly origin: Origin
 }
 
 /** Models `buildSpec` in src/restore/plan.ts. */
@@ -203,13 +209,17 @@ function planRestore (
   const recordSigner = currentCa(trust)
   const published = inheritNotices(source.data, local)
     .map(notice => notice.recordSigner === recordSigner ? notice : signNotice({ ...notice, recordSigner }))
-  const inheritedCas = union(TRUSTS[source.trust].held, TRUSTS[local?.trust ?? source.trust].held) as CaName[]
-  return { trust, published, record: { known: surveyed, targets, hasNewCa }, inheritedCas }
+  const origin = {
+    clusterIds: union(known.map(({ clusterId }) => clusterId)),
+    cas: union(known.flatMap(each => TRUSTS[each.trust].held)) as CaName[]
+  }
+  return { trust, published, record: { known: surveyed, targets, hasNewCa }, origin }
 }
 
 /** A host issues its notices now. A pod does when it takes the claim. */
-function stage (world: World, node: Node, { trust, published, record, inheritedCas }: Plan, isForced: boolean): void {
-  const data = { clusterId: addCluster(world, inheritedCas), voters: [node.name], published, trust }
+function stage (world: World, node: Node, { trust, published, record, origin }: Plan, isForced: boolean): void {
+  const clusterId = addCluster(world, world.hasRotation ? origin : undefined)
+  const data = { clusterId, voters: [node.name], published, trust }
   node.misplaced = undefined
   node.member = createMember(data, world.platform === 'pods' ? 'restored' : 'member')
   node.member.record = { ...record, predecessorId: readClaimedId(world) }

@@ -1,15 +1,14 @@
-/**
- * Models `cert rotate-ca`. A member's progress in etcd is what it trusts now: none is late, and none outlives it.
- */
+/** Models `cert rotate-ca`. A member's progress in etcd is what it trusts now: none is late, and none outlives it. */
 import { memberId } from '../../src/lib/etcd.ts'
 import type { Member as EtcdMember } from '../../src/lib/etcd.ts'
 import { decideSettlement, findAbandonBlocker, findFinishBlocker } from '../../src/member/rotation/rules.ts'
 import type { RotationView } from '../../src/status/rotation.ts'
 import { listReportedIds } from './alerts.ts'
+import { findMember } from './fencing.ts'
 import type { Rules } from './rules.ts'
 import { isRotating } from './trust.ts'
 import type { TrustName } from './trust.ts'
-import { findNode, hasMember, listPeers, signNotice, toUrl } from './world.ts'
+import { findNode, hasMember, listConnected, listPeers, signNotice, toUrl } from './world.ts'
 import type { NodeWithMember, Notice, Step, World } from './world.ts'
 
 /** Lists the hosts on which an operator can run a step. */
@@ -29,9 +28,10 @@ function toEtcdMember (world: World, name: string): EtcdMember {
   return { id, name, peerUrls: [toUrl(name)], clientUrls: [], isLearner: false }
 }
 
-/** Without quorum, a member may not know the progress of the peers that it cannot reach. */
+/** Without quorum, a member has only its own data, which may not show that another has finished. */
 function readView (world: World, node: NodeWithMember): RotationView {
-  const known = node.hasQuorum ? listMembers(world, node) : listPeers(world, node)
+  const isCurrent = node.hasQuorum || node.member.knowsOfFinish === true
+  const known = isCurrent ? listMembers(world, node) : [node]
   const rotation = known.flatMap(({ name, member: { trust } }) => {
     if (!isRotating(trust)) return []
     return { memberId: toEtcdMember(world, name).id, id: 'rotation', ca: 'new', phase: trust, secretHash: '', mac: '' }
@@ -44,7 +44,7 @@ function changeTrust (rules: Rules, { name }: NodeWithMember, label: string, tru
   return {
     label,
     apply (next) {
-      const member = findNode(next, name).member!
+      const member = findMember(next, name)
       member.trust = trust
       member.published = member.published.map((notice): Notice => {
         const { signer, recordSigner, hasNewCa, supersededBy } = notice
@@ -57,7 +57,7 @@ function changeTrust (rules: Rules, { name }: NodeWithMember, label: string, tru
 }
 
 /** Lists the ways to begin the only rotation of a history. The operator accepts the risk of two voters. */
-export function * listStartCommands (world: World, rules: Rules, names: readonly string[] | undefined): Generator<Step> {
+export function * listStartCommands (world: World, rules: Rules, names?: readonly string[]): Generator<Step> {
   if (world.hasRotation) return
   for (const node of listCandidates(world, 'old')) {
     if (!node.hasQuorum || names?.includes(node.name) === false) continue
@@ -89,17 +89,20 @@ export function listFollowCommands (world: World, rules: Rules): Step[] {
 export function * listFinishCommands (world: World, rules: Rules): Generator<Step> {
   for (const node of listCandidates(world, 'started')) {
     if (!node.hasQuorum || findFinishBlocker(readView(world, node)) !== undefined) continue
+    const witnesses = listConnected(world, node, 'started')
     const { label, apply } = changeTrust(rules, node, `\`rotate-ca finish\` on ${node.name}`, 'finished')
     yield {
       label,
       apply (next) {
         apply(next)
         findNode(next, node.name).isServing = false
+        for (const { name } of witnesses) findMember(next, name).knowsOfFinish = true
       }
     }
   }
 }
 
+/** Lists the members that can return to the old CA. That needs no quorum. */
 export function listAbandonCommands (world: World, rules: Rules): Step[] {
   return listCandidates(world, 'started')
     .filter(node => findAbandonBlocker('started', readView(world, node)) === undefined)

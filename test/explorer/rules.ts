@@ -1,4 +1,5 @@
 /** The decisions that the explorer takes as a parameter. */
+import type { NoticeOutcome } from '../../src/member/fencing/client.ts'
 import { judgeStop } from '../../src/member/fencing/evidence.ts'
 import { assessService, decideFence, supersedeEarlierRestore } from '../../src/member/fencing/rules.ts'
 import { decideStart } from '../../src/member/rotation/rules.ts'
@@ -35,7 +36,7 @@ export const PRODUCTION_RULES = {
   hasCaMismatch,
   carryOver,
   /** Models `#confirmService` in src/member/fencing/predecessors.ts, for a cluster under another CA. */
-  believesClaim: (_outcome: 'refused' | 'bad-signature'): boolean => true,
+  believesClaim: (outcome: NoticeOutcome): boolean => outcome === 'refused' || outcome === 'bad-signature',
   /** Models `pollPeers` in src/member/fencing/fence.ts. Each member signs and verifies with its current CA. */
   acceptsServiceRecord: (reader: TrustName, writer: TrustName): boolean => currentCa(reader) === currentCa(writer),
   /** Models `publishToken` in src/platforms/kubernetes/reconcile.ts. */

@@ -123,21 +123,44 @@ export const HOST_SCOPES: readonly Scope[] = [{
 export const RESTORED_SURVIVOR = [
   'host-1 loses power', 'host-2 loses power', '`restore --assume-lost` on host-0 creates B from its own data'
 ]
+export const FIRST_START = '`rotate-ca start` on host-0'
 const ROTATING = { start: HOSTS, promises: ROTATION_PROMISES, rotateOn: ['host-0'] }
-const WHOLE_ROTATION = { startRotation: 1, followRotation: 2, finishRotation: 3 }
+const REST_OF_ROTATION = { followRotation: 2, finishRotation: 3 }
+/** One host that has started, one that may have, and one without a member. */
+const EACH_KIND_OF_HOST = { restoreOn: ['host-0', 'host-1', 'spare'], groups: [['host-0'], ['host-1'], ['spare']] }
 
 export const ROTATION_SCOPES: readonly Scope[] = [{
   name: 'a rotation after a restore',
   ...ROTATING,
   prelude: RESTORED_SURVIVOR,
-  budget: { ...WHOLE_ROTATION, abandonRotation: 1, rejoin: 1, fence: 1 }
+  budget: { startRotation: 1, finishRotation: 1, abandonRotation: 1, fence: 1 }
 }, {
   name: 'a restore during a rotation',
   ...ROTATING,
   restoreOn: ['host-0', 'host-1'],
   restoreModes: ['restore --assume-lost'],
-  prelude: ['`rotate-ca start` on host-0'],
-  budget: { followRotation: 2, finishRotation: 1, powerOff: 2, restore: 1 }
+  prelude: [FIRST_START],
+  budget: { followRotation: 2, finishRotation: 1, backUp: 1, powerOff: 2, restore: 1 }
+}, {
+  name: 'a restored cluster that grows and rotates',
+  isLarge: true,
+  ...ROTATING,
+  prelude: [...RESTORED_SURVIVOR, 'spare rejoins B'],
+  budget: { startRotation: 1, ...REST_OF_ROTATION, abandonRotation: 1, rejoin: 1, powerOff: 1, fence: 1 }
+}, {
+  name: 'a restore, a rotation and another restore',
+  isLarge: true,
+  ...ROTATING,
+  restoreOn: ['host-0', 'spare'],
+  prelude: RESTORED_SURVIVOR,
+  budget: { startRotation: 1, finishRotation: 1, backUp: 1, powerOff: 1, restore: 1 }
+}, {
+  name: 'a backup and a restore at every step of a rotation',
+  isLarge: true,
+  ...ROTATING,
+  ...EACH_KIND_OF_HOST,
+  prelude: [FIRST_START],
+  budget: { ...REST_OF_ROTATION, backUp: 1, partition: 1, restore: 1, fence: 1 }
 }]
 
 export const POD_SCOPES: readonly Scope[] = [{

@@ -123,6 +123,7 @@ function fence ({ name, member }: NodeWithMember, found: Search, caKey: CaName |
   return {
     label: `\`${command}\` on ${name} tries ${found.peerUrls.map(toName).join(', ')}, and ${outcome}`,
     claimsStopped: listClaims([found]),
+    fences: { name, clusterId: found.clusterId },
     apply (next) {
       const node = findNode(next, name)
       const notices = issueNotices(next, node, toKeyedTargets(found))

@@ -63,6 +63,8 @@ export interface Member extends Data {
   servedAtMs: number
   /** True if the other etcd on its volume has run since this member was created. */
   isOutdated?: boolean
+  /** True if its data shows that a member has finished the rotation. */
+  knowsOfFinish?: boolean
   /** Kept until the restore has finished. */
   record: RestoreRecord | undefined
 }
@@ -110,8 +112,16 @@ export interface Truth {
   anyServedAtMs: number
   /** The last time that a majority served, or issued a notice. */
   majorityServedAtMs: number
-  /** The CAs whose keys were on the host or in the backup from which it was restored. */
-  readonly inheritedCas: readonly CaName[]
+  /** Set if a restore has created it after a rotation began. */
+  readonly origin: Origin | undefined
+}
+
+/** What a restore had to work with. */
+export interface Origin {
+  /** The clusters of its source and of its host. */
+  readonly clusterIds: readonly string[]
+  /** The CAs whose keys were in either. */
+  readonly cas: readonly CaName[]
 }
 
 export interface World {
@@ -149,6 +159,8 @@ export interface Step {
   readonly sparesOwnCluster?: boolean
   /** Set if the step starts a restore: the node, and what its source trusts. */
   readonly restores?: { readonly name: string, readonly source: TrustName }
+  /** Set if the step is a `fence` command: the node, and the cluster to stop. */
+  readonly fences?: { readonly name: string, readonly clusterId: string }
   readonly apply: (next: World) => void
 }
 
@@ -201,9 +213,9 @@ export function nextClusterId ({ truths }: World): string {
 }
 
 /** Registers a new cluster, and returns its ID. */
-export function addCluster (world: World, inheritedCas: readonly CaName[] = []): string {
+export function addCluster (world: World, origin?: Origin): string {
   const clusterId = nextClusterId(world)
-  world.truths = [...world.truths, { clusterId, anyServedAtMs: NEVER, majorityServedAtMs: NEVER, inheritedCas }]
+  world.truths = [...world.truths, { clusterId, anyServedAtMs: NEVER, majorityServedAtMs: NEVER, origin }]
   return clusterId
 }
 
@@ -330,6 +342,7 @@ function updateQuorum (world: World, node: Node): void {
   for (const { member: peer } of peers) {
     if (peer.voters.length > member.voters.length) member.voters = peer.voters
     copyRecords(member, peer)
+    if (peer.knowsOfFinish === true) member.knowsOfFinish = true
   }
   if (!node.isServing) return
   member.servedAtMs = latestPastMs([member.servedAtMs, readClock(world, node)], readClock(world, node))
@@ -356,11 +369,16 @@ export function toKey (world: World): string {
     claim && claimKey(claim),
     claimCopy && claimKey(claimCopy),
     secretId,
-    truths.map(truth => `${truth.anyServedAtMs} ${truth.majorityServedAtMs} ${truth.inheritedCas.join()}`).join(),
+    truths.map(truthKey).join(),
     hasLostData,
     hasUndo,
     hasRotation
   ].join('|')
+}
+
+function truthKey ({ anyServedAtMs, majorityServedAtMs, origin }: Truth): string {
+  const originKey = origin === undefined ? '' : JSON.stringify(origin)
+  return `${anyServedAtMs} ${majorityServedAtMs} ${originKey}`
 }
 
 function nodeKey (node: Node): string {
@@ -373,10 +391,10 @@ function nodeKey (node: Node): string {
 
 function memberKey (member: Member | undefined): string {
   if (member === undefined) return ''
-  const { stage, fence, servedAtMs, record, isOutdated = false } = member
+  const { stage, fence, servedAtMs, record, isOutdated = false, knowsOfFinish = false } = member
   const fenceKey = fence === undefined ? '' : `${fence.cause} ${fence.notice.signature}`
   const recordKey = record === undefined ? '' : JSON.stringify(record)
-  return `${dataKey(member)}/${stage}/${fenceKey}/${servedAtMs}/${recordKey}/${isOutdated}`
+  return `${dataKey(member)}/${stage}/${fenceKey}/${servedAtMs}/${recordKey}/${isOutdated}/${knowsOfFinish}`
 }
 
 function dataKey ({ clusterId, voters, published, trust }: Data): string {
