@@ -1,18 +1,21 @@
 /** Checks the explorer itself: for each promise, it must find a bug that is injected into the rules. */
 import t from 'tap'
 import type { Volume } from '../../src/platforms/kubernetes/rules.ts'
+import { chooseCas } from './authorities.ts'
 import { explore } from './explore.ts'
 import type { Scope } from './explore.ts'
 import {
-  A_CLUSTER_SERVES, A_REMEDY_WORKS, ALERT_ENDS_WITH_QUORUM, COPY_NEVER_PASSES, IDLE_PODS_JOIN, LAST_COPY_STAYS,
-  MISPLACED_DATA_STAYS, NO_SECOND_BOOTSTRAP, NOT_KEPT_DOWN, NOTHING_UNSIGNED_STOPS, NOTICE_LEAVES_A_CLUSTER,
-  ONE_RESTORE_WINS, ONE_SERVICE, ONLY_COMMANDS_STOP, OUTDATED_IMPORT_WAITS, OWN_BACKUP_REPLACES,
-  RESTORE_NEEDS_EVIDENCE, SUPERSEDED_STOPS, UNFENCE_WORKS
+  A_CLUSTER_SERVES, A_REMEDY_WORKS, ALERT_ENDS_WITH_QUORUM, COPY_NEVER_PASSES, EARLIER_RESTORE_IS_FOUND,
+  FENCE_USES_EVERY_KEY, IDLE_PODS_JOIN, LAST_COPY_STAYS, MISPLACED_DATA_STAYS, NO_SECOND_BOOTSTRAP, NOT_KEPT_DOWN,
+  NOTHING_UNSIGNED_STOPS, NOTICE_LEAVES_A_CLUSTER, ONE_RESTORE_WINS, ONE_SERVICE, ONLY_COMMANDS_STOP,
+  OUTDATED_IMPORT_WAITS, OWN_BACKUP_REPLACES, RESTORE_NEEDS_EVIDENCE, RETIRED_CA_STAYS_OUT, ROTATION_ALLOWS_RECOVERY,
+  ROTATION_KEEPS_FENCES, SPLIT_BRAIN_IS_REPORTED, SUPERSEDED_STOPS, UNFENCE_WORKS
 } from './promises.ts'
 import type { Guarantee } from './promises.ts'
 import { PRODUCTION_RULES } from './rules.ts'
 import type { Rules } from './rules.ts'
-import { EMPTY_PODS, HOSTS, ONE_HOST, PODS } from './scopes.ts'
+import { EMPTY_PODS, FIRST_START, HOSTS, ONE_HOST, PODS, RESTORED_SURVIVOR } from './scopes.ts'
+import { currentCa } from './trust.ts'
 import { ORIGINAL_BACKUP } from './volumes.ts'
 
 type Bug = Omit<Scope, 'promises'> & { readonly rules: Partial<Rules>, readonly breaks: Guarantee }
@@ -36,6 +39,19 @@ const COPY = { kind: 'copy', reason: 'unrelated' } as const
 const NEVER_LIFT: Partial<Rules> = {
   decideClaimFence: facts => facts.fence === undefined ? PRODUCTION_RULES.decideClaimFence(facts) : { kind: 'keep' }
 }
+
+const ROTATION_AFTER_RESTORE =
+  { start: HOSTS, prelude: RESTORED_SURVIVOR, budget: { startRotation: 1, finishRotation: 1 } }
+
+const RESTORE_DURING_ROTATION = {
+  start: HOSTS,
+  restoreOn: ['host-0'],
+  restoreModes: ['restore --assume-lost'],
+  prelude: [FIRST_START, 'host-1 loses power', 'host-2 loses power'],
+  budget: { restore: 1 }
+} as const
+
+const NO_CARRY_OVER: Partial<Rules> = { carryOver: signing => ({ ...signing, namesOwnHost: false }) }
 
 /** Returns rules under which a pod with this kind of volume decides differently. */
 function onVolume (kind: Volume['kind'], decide: Rules['decidePodStart']): Partial<Rules> {
@@ -195,6 +211,63 @@ const BUGS: readonly Bug[] = [{
   start: PODS,
   budget: { copyVolumes: 1 },
   breaks: IDLE_PODS_JOIN
+}, {
+  name: 'a rotation does not sign the stored notices again',
+  rules: NO_CARRY_OVER,
+  ...ROTATION_AFTER_RESTORE,
+  breaks: ROTATION_KEEPS_FENCES
+}, {
+  name: 'a rotation disarms a fence, and a cluster reports only a rival that it can verify',
+  rules: { ...NO_CARRY_OVER, believesClaim: () => false },
+  ...ROTATION_AFTER_RESTORE,
+  breaks: SPLIT_BRAIN_IS_REPORTED
+}, {
+  name: 'members that reject every key are not reported',
+  rules: { believesClaim: outcome => outcome !== 'bad-signature' },
+  start: HOSTS,
+  restoreOn: ['spare'],
+  restoreModes: ['restore --assume-lost'],
+  prelude: [FIRST_START, 'a partition cuts off spare'],
+  budget: { followRotation: 2, finishRotation: 2, restore: 1 },
+  breaks: SPLIT_BRAIN_IS_REPORTED
+}, {
+  name: 'a restore takes the two CAs of a rotation for unrelated ones',
+  rules: { hasCaMismatch: (source, own) => currentCa(source) !== currentCa(own) },
+  ...RESTORE_DURING_ROTATION,
+  breaks: ROTATION_ALLOWS_RECOVERY
+}, {
+  name: 'a restore always uses the CA of its source',
+  rules: { chooseCas: source => chooseCas(source, undefined) },
+  ...RESTORE_DURING_ROTATION,
+  breaks: RETIRED_CA_STAYS_OUT
+}, {
+  name: 'a restore during a rotation signs only with the new key',
+  rules: { listTargets: (...args) => PRODUCTION_RULES.listTargets(...args).filter(({ ca }) => ca.key === 'new') },
+  ...RESTORE_DURING_ROTATION,
+  breaks: ROTATION_KEEPS_FENCES
+}, {
+  name: 'a restore during a rotation signs only with the old key',
+  rules: { listTargets: (...args) => PRODUCTION_RULES.listTargets(...args).filter(({ ca }) => ca.key === 'old') },
+  ...RESTORE_DURING_ROTATION,
+  prelude: [FIRST_START],
+  budget: { followRotation: 2, powerOff: 2, restore: 1 },
+  breaks: ROTATION_KEEPS_FENCES
+}, {
+  name: '`fence` signs only with the current key',
+  rules: { listSigners: ca => PRODUCTION_RULES.listSigners(ca).slice(0, 1) },
+  start: HOSTS,
+  prelude: [...RESTORED_SURVIVOR, FIRST_START],
+  budget: { fence: 1 },
+  breaks: FENCE_USES_EVERY_KEY
+}, {
+  name: 'an earlier restore is never superseded',
+  rules: { supersedeEarlierRestore: () => undefined },
+  start: HOSTS,
+  restoreOn: ['host-0', 'host-1'],
+  restoreModes: ['restore --assume-lost'],
+  prelude: ['host-2 loses its disk', 'a partition cuts off host-0'],
+  budget: { restore: 2 },
+  breaks: EARLIER_RESTORE_IS_FOUND
 }]
 
 for (const { rules, breaks, ...bug } of BUGS) {
