@@ -161,6 +161,22 @@ export const ROTATION_SCOPES: readonly Scope[] = [{
   ...EACH_KIND_OF_HOST,
   prelude: [FIRST_START],
   budget: { ...REST_OF_ROTATION, backUp: 1, partition: 1, restore: 1, fence: 1 }
+}, {
+  name: 'a restore and outages in a rotation that may be abandoned',
+  isLarge: true,
+  ...ROTATING,
+  ...EACH_KIND_OF_HOST,
+  prelude: [FIRST_START],
+  budget: { followRotation: 2, abandonRotation: 1, partition: 1, restore: 1, powerOff: 1, powerCut: 1, fence: 1 }
+}, {
+  name: 'two restores during a rotation',
+  isLarge: true,
+  ...ROTATING,
+  ...EACH_KIND_OF_HOST,
+  groups: [['host-0']],
+  restoreModes: ['restore --assume-lost'],
+  prelude: [FIRST_START, 'host-2 loses its disk'],
+  budget: { partition: 1, restore: 2, powerOff: 1, fence: 1, race: 1 }
 }]
 
 export const POD_SCOPES: readonly Scope[] = [{
