@@ -133,7 +133,8 @@ export async function start (flags: StartFlags): Promise<void> {
     process.stdout.write(`${encodeJoinToken(token)}\n`)
   }
   const { message, remediation } = describeRotation(progress)
-  report(message, remediation, PAGE_ADVICE)
+  report(message, remediation)
+  if (isServerRunning) report(PAGE_ADVICE)
 }
 
 /** Waits until this node's server has restarted with the new CAs. */
@@ -170,7 +171,8 @@ async function confirmUnchecked (
   report(`warning: cannot check the other members and the clients: ${etcdError}`)
   const peers = await readOtherPeerUrls(memberDir.findEtcdDir(), member.memberId).catch(ignoreUnreadableData)
   if (peers?.length === 0) return
-  await confirm('If another member has run `finish`, this one is cut off and must rejoin. Continue?', yes === true)
+  await confirm('If another member has run `finish`, this one is cut off until it runs `start` again. Continue?',
+    yes === true)
 }
 
 function describeRemaining (progress: RotationView | undefined): string {

@@ -185,10 +185,12 @@ function splitBrainFinding (
     : ` Cluster ${notice.supersededBy} was meant to replace ${notice.clusterId} at ${notice.issuedAt}.`
   const hasOtherCa = notice !== undefined && listRecordNotices({ notice, otherNotices }).some(each => each.hasNewCa)
   const keyAdvice = hasOtherCa ? ' Their CAs differ, so add --ca-key with pki/ca.key from the cluster to stop.' : ''
+  // Under another CA, that cluster may know nothing of this one.
+  const hostOption = hasOtherCa ? ' --host THIS_HOST' : ''
   const remediation = node?.standalone === true
     ? `To keep this one, run \`lockkeeper fence ${clusterId}\` on a node with quorum and the CA keys, even if the ` +
-    `other one is gone by now. To keep the other, run \`lockkeeper fence ${ownId}\` there.${keyAdvice} ` +
-    'Neither deletes data.'
+    `other one is gone by now. To keep the other, run \`lockkeeper fence ${ownId}${hostOption}\` there.` +
+    `${keyAdvice} Neither deletes data.`
     : 'Compare their data, and decide which cluster to keep. On each host of the other one, stop etcd and join again.'
   return errorFinding('SplitBrain', `Clients may reach two clusters (split brain): this one is ${ownId}, and ` +
     `${clusterId} was found at ${peerUrls.join(', ')}.${history} Each may have writes that the other lacks.`,

@@ -10,7 +10,7 @@ import type { CopyReason } from './copy-rules.ts'
 import { formatTokenIds } from './kept-tokens.ts'
 import { describeRotation } from './rotation.ts'
 import type { CaChange, RotationFacts } from './rotation.ts'
-import { canFence, compareSurvivors, describeMemberList } from './rules.ts'
+import { canFence, compareSurvivors, describeMemberList, listDistinctClusters } from './rules.ts'
 import type { RestoreFacts, Survey } from './rules.ts'
 import type { RestoreSource } from './source.ts'
 import type { SurveyedCluster } from './survey.ts'
@@ -153,10 +153,8 @@ function describeCopy ({ source: { copyReason, cas } }: DescribedFacts, { caChan
 
 function describeFencing ({ source, clusters }: DescribedFacts, { isDrill, stopsServing }: RestoreChoices): string[] {
   if (isDrill) return ['Do not fence the original cluster. Keep its clients away from this one.']
-  const targets =
-    clusters.map(cluster => describeTarget(cluster, stopsServing(cluster.clusterId), canFence(cluster, clusters)))
-  // A cluster is surveyed once for each of its CAs.
-  const lines = [...new Set(targets)]
+  const lines = listDistinctClusters(clusters)
+    .map(cluster => describeTarget(cluster, stopsServing(cluster.clusterId), canFence(cluster, clusters)))
   if (source.copyReason !== undefined) return lines
   if (source.format !== 'local') lines.push(`${describeMemberList(source)}.`)
   if (source.clusterId === undefined) {

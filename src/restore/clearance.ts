@@ -1,4 +1,5 @@
 /** Checks, before a restore has any effect, that the clusters that it would supersede have no quorum. */
+import { UsageError } from '../lib/errors.ts'
 import { formatHosts, formatUrl, urlPort } from '../lib/net.ts'
 import { listenForFormerPeers } from '../member/etcd/former-peers.ts'
 import { listApiUrls } from '../member/fencing/fence.ts'
@@ -11,7 +12,7 @@ import type { ClusterPki } from '../trust/trust.ts'
 import { gatherFacts, requireProceed } from './facts.ts'
 import type { RestoreSubject } from './facts.ts'
 import type { Restore, RestoreRequest } from './request.ts'
-import { compareSurvivors, describeSilence, NO_ARBITER_FACTS } from './rules.ts'
+import { compareSurvivors, describeSilence, listForeignIds, NO_ARBITER_FACTS } from './rules.ts'
 import type { RestoreFacts } from './rules.ts'
 import type { KnownCluster } from './survey.ts'
 
@@ -48,7 +49,8 @@ export async function listKnownClusters (
 }
 
 /** A drill supersedes nothing, and never contacts the original cluster. */
-export function clearDrill ({ source, local }: RestoreSubject): Clearance {
+export function clearDrill (request: RestoreRequest, { source, local }: RestoreSubject): Clearance {
+  checkNamedIds(request, [])
   const unsurveyed = { clusters: [], unverifiedUrls: [], snapshotMembers: [], ownUrls: [], arbiter: NO_ARBITER_FACTS }
   return { facts: { ...unsurveyed, source, local, isSpare: true, rejoinRemedy: '' }, recheckSteps: [] }
 }
@@ -58,11 +60,12 @@ export function clearDrill ({ source, local }: RestoreSubject): Clearance {
  * @throws RefusedError if the restore may not proceed
  */
 export async function checkOldClusters (
-  { isForced, namedIds, onSilence }: RestoreRequest, known: readonly KnownCluster[], subject: RestoreSubject,
-  { onEvent }: PlanContext
+  request: RestoreRequest, known: readonly KnownCluster[], subject: RestoreSubject, { onEvent }: PlanContext
 ): Promise<Clearance> {
+  const { isForced, namedIds, onSilence } = request
   onEvent({ kind: 'step', phase: 'preflight', message: 'check whether the old cluster is running' })
   const facts = await gatherFacts(known, subject)
+  checkNamedIds(request, listForeignIds(facts))
   const consent = { isForced, namedIds, assumedLost: onSilence === 'refuse' ? [] : 'all' } as const
   const { overridden, silentUrls } = requireProceed(facts, consent)
   for (const blocker of overridden) onEvent({ kind: 'warning', ...blocker })
@@ -78,6 +81,16 @@ export async function checkOldClusters (
     requireProceed({ ...await gatherFacts(facts.clusters, subject), localRevision }, confirmedConsent)
   })
   return { facts, question: isPrompted ? formatQuestion(silentUrls, facts) : undefined, recheckSteps: [recheck] }
+}
+
+/** Rejects a named cluster that the restore would not fence, or for which --force suffices. */
+export function checkNamedIds ({ namedIds }: RestoreRequest, foreignIds: readonly string[]): void {
+  const unusedId = namedIds.find(clusterId => !foreignIds.includes(clusterId))
+  if (unusedId === undefined) return
+  const evidence = foreignIds.length === 0
+    ? 'This restore can fence no cluster of which this host is not a member'
+    : `It applies only to these clusters, of which this host is not a member: ${foreignIds.join(', ')}`
+  throw new UsageError(`--replace-cluster ${unusedId} has no effect`, { evidence: [evidence], hint: 'Omit it' })
 }
 
 /** Returns the revision of the local data once that is staged, and its member has been stopped. */

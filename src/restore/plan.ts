@@ -17,7 +17,7 @@ import { asMemberOwner } from '../member/state/member-file.ts'
 import { isSameCa } from '../pki/authority.ts'
 import { NO_TRUST } from '../trust/trust.ts'
 import { chooseSettings, describeRestore, describeTarget, listTargets } from './choices.ts'
-import { checkOldClusters, clearDrill, listKnownClusters } from './clearance.ts'
+import { checkNamedIds, checkOldClusters, clearDrill, listKnownClusters } from './clearance.ts'
 import type { Clearance } from './clearance.ts'
 import { commitRestore, completeRestore } from './commit.ts'
 import { selectHistory } from './copy-rules.ts'
@@ -176,8 +176,7 @@ async function runPreflight (restore: Restore, context: PlanContext): Promise<Pr
 
   const subject = { host, source, local, peerUrl: identity.peerUrl }
   const known = isDrill ? [] : await listKnownClusters(restore, pki, identity.peerUrl, context.signal)
-  const clearance = isDrill ? clearDrill(subject) : await checkOldClusters(request, known, subject, context)
-  checkNamedIds(request, listForeignIds(clearance.facts))
+  const clearance = isDrill ? clearDrill(request, subject) : await checkOldClusters(request, known, subject, context)
   // A running member holds the ports until it is stopped.
   if (await host.isStopped()) await checkMemberConfig(host, identity, tools.etcd.sourcePath)
   const ownSettings = await readOwnSettings(host, local)
@@ -195,16 +194,6 @@ async function readSurvivor<T> (
 ): Promise<T | undefined> {
   const isSurvivor = source.format === 'local' && local !== undefined && source.clusterId === local.clusterId
   return isSurvivor ? readFromSurvivor(host.memberDir, local, read) : undefined
-}
-
-/** Rejects a named cluster that the restore would not fence, or for which --force suffices. */
-function checkNamedIds ({ namedIds }: RestoreRequest, foreignIds: readonly string[]): void {
-  const unusedId = namedIds.find(clusterId => !foreignIds.includes(clusterId))
-  if (unusedId === undefined) return
-  const evidence = foreignIds.length === 0
-    ? 'This restore can fence no cluster of which this host is not a member'
-    : `It applies only to these clusters, of which this host is not a member: ${foreignIds.join(', ')}`
-  throw new UsageError(`--replace-cluster ${unusedId} has no effect`, { evidence: [evidence], hint: 'Omit it' })
 }
 
 /**
@@ -299,6 +288,8 @@ async function buildSpec (restore: Restore, preflight: Preflight): Promise<Resto
   const replacesOwnCa = local !== undefined && !isSameCa(local.ca.cert, pki.etcdCa.cert)
   const mayHavePlantedSettings = replacesOwnCa && source.settings === undefined
   const trustedUrls = caChange === 'none' ? undefined : known.flatMap(({ peerUrls }) => peerUrls)
+  // Data from before a rotation cannot show which clients have been reissued since.
+  const predatesRotation = caChange === 'rotated' && !isSameCa(source.cas.ca?.cert ?? '', pki.etcdCa.cert)
   const replacesLocalCluster = facts.clusters.some(({ clusterId }) => clusterId === local?.clusterId)
   const localHistory = local !== undefined && replacesLocalCluster ? local.history : []
   return {
@@ -317,7 +308,7 @@ async function buildSpec (restore: Restore, preflight: Preflight): Promise<Resto
     caChange,
     retiredCas,
     formerCaCert: caChange === 'rotated' ? (source.cas.ca?.replaces ?? source.cas.ca)?.cert : undefined,
-    reportsRotation: preflight.rotationFacts === undefined,
+    reportsRotation: preflight.rotationFacts === undefined && !predatesRotation,
     isIndependent: isDrill || source.copyReason !== undefined,
     etcdBinary: tools.etcd.path,
     etcdutl: tools.etcdutl

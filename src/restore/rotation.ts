@@ -79,8 +79,7 @@ export function describeUnfenceable ({ unfenceableIds }: RotationFacts): string 
 export function describeRotation (caChange: CaChange, facts: RotationFacts | undefined): string[] {
   const lines = facts === undefined ? [] : [describeUnrotatedClients(facts), describeUnfenceable(facts)]
   if (caChange === 'rotated') {
-    lines.unshift('Complete the rotation of the CAs, and trust only the new ones. A client needs its certificate ' +
-      'and its ca.crt from those')
+    lines.unshift('Trust only the new CAs of the rotation. A client needs its certificate and its ca.crt from those')
   }
   return lines.filter(line => line !== undefined).map(line => `${line}.`)
 }

@@ -12,6 +12,7 @@ import type { KnownCluster, SurveyedCluster } from './survey.ts'
 const FENCE_TIMEOUT_MS = 10_000
 /** The time for a concurrent restore on another host to detect this one, and to yield. */
 const YIELD_TIMEOUT_MS = 60_000
+const QUORUM_RANKS: ReadonlyArray<SurveyedCluster['quorum']> = ['present', 'reported', 'unknown', 'not-found']
 const DRILL_HINT = 'To make a copy, and leave the original alone, use --no-fence'
 
 /** What is running at the old members' addresses. Empty for a drill. */
@@ -84,6 +85,8 @@ export type RestoreDecision =
 /** Decides whether a restore may proceed. It needs evidence that the old cluster has no quorum, or consent. */
 export function decideRestore (facts: RestoreFacts, consent: RestoreConsent): RestoreDecision {
   const { isForced, namedIds, assumedLost } = consent
+  const unstoppable = findUnstoppable(facts)
+  if (unstoppable !== undefined) return unstoppable
   const blockers = findBlockers(facts)
   const [first] = blockers
   if (first !== undefined && !isForced) {
@@ -105,6 +108,46 @@ export function decideRestore (facts: RestoreFacts, consent: RestoreConsent): Re
   const message = `${describeSilence(silentUrls, facts)}. Start them or repair the network, which loses nothing. ` +
     `${describeDrill(facts)}If you have made sure that they are down and will stay down, add --assume-lost`
   return { kind: 'refuse', code: 'MembersSilent', message }
+}
+
+/** Refuses while a cluster serves under a CA whose key this host lacks. Even --force would only add a second one. */
+function findUnstoppable (facts: RestoreFacts): RestoreDecision | undefined {
+  for (const cluster of listDistinctClusters(facts.clusters)) {
+    const urls = listUnstoppableUrls(cluster, facts.clusters)
+    // One compromised host must not prevent its own lock-out.
+    const isCredible = !isOwnCluster(cluster, facts) || cluster.memberLists.some(list => couldHaveQuorum(urls, list))
+    if (urls.length === 0 || !isCredible) continue
+    return {
+      kind: 'refuse',
+      code: 'CannotFence',
+      message: `cluster ${cluster.clusterId} has quorum, and this host lacks the CA key that could stop it`,
+      evidence: [`The unverified servers on ${formatHosts(urls)} report that, as after a rotation or --new-ca`],
+      hint: canDrill(facts)
+        ? `${DRILL_HINT}. To replace that cluster, restore on one of its nodes`
+        : 'To replace that cluster, restore on one of those hosts',
+      runbook: '"Restore during or after a rotation" in docs/backup.md'
+    }
+  }
+  return undefined
+}
+
+/** Lists the serving hosts of a cluster that obey none of the CAs under which it was surveyed. */
+function listUnstoppableUrls ({ clusterId }: SurveyedCluster, clusters: readonly SurveyedCluster[]): string[] {
+  const [first = [], ...others] = clusters.filter(cluster => cluster.clusterId === clusterId && cluster.ca.key)
+    .map(({ otherCaUrls = [] }) => otherCaUrls)
+  const urls = first.filter(url => others.every(list => list.includes(url)))
+  return [...new Map(urls.map(url => [urlHost(url), url])).values()]
+}
+
+/** A cluster is surveyed once for each of its CAs. Returns the result for each that best shows a quorum. */
+export function listDistinctClusters (clusters: readonly SurveyedCluster[]): SurveyedCluster[] {
+  const rank = ({ quorum }: SurveyedCluster): number => QUORUM_RANKS.indexOf(quorum)
+  const best = new Map<string, SurveyedCluster>()
+  for (const cluster of clusters) {
+    const other = best.get(cluster.clusterId)
+    if (other === undefined || rank(cluster) < rank(other)) best.set(cluster.clusterId, cluster)
+  }
+  return [...best.values()]
 }
 
 /** Lists the foreign clusters: those that the restore can fence, although this host is not their member. */
@@ -156,12 +199,13 @@ function selectProtectedUrls (
 }
 
 function refuseUnnamed (facts: RestoreFacts, protectedIds: readonly string[], evidence: string[]): RestoreDecision {
+  const options = formatNames(protectedIds, facts).join(' ')
   return {
     kind: 'refuse',
     code: 'ClusterNotNamed',
     message: '--force does not stop a cluster of which this host is not a member',
     evidence,
-    hint: canDrill(facts) ? DRILL_HINT : `To stop it anyway, add ${formatNames(protectedIds, facts).join(' ')}`,
+    hint: `${describeDrill(facts)}To stop it anyway, add ${options}`,
     runbook: '"Replace a cluster from another host" in docs/backup.md'
   }
 }
@@ -188,7 +232,7 @@ function describeDrill (facts: RestoreFacts): string {
 function describeForce (facts: RestoreFacts): string {
   const { clusters, source } = facts
   const options = ['--force', ...formatNames(listForeignIds(facts), facts)].join(' ')
-  const stopped = clusters.filter(cluster => canFence(cluster, clusters))
+  const stopped = listDistinctClusters(clusters).filter(cluster => canFence(cluster, clusters))
     .map(({ clusterId, peerUrls }) => `cluster ${clusterId} (on ${formatHosts(peerUrls)})`)
   const effect = stopped.length === 0 ? '' : `, which stops ${stopped.join(' and ')}`
   const limit = source.copyReason === undefined ? '' : '. The result is a copy, so the original is left alone'
@@ -288,7 +332,7 @@ function findOriginal ({ original }: RestoreFacts): RestoreBlocker[] {
 /** Lists the clusters that are working, or may be. Restoring would discard their latest writes. */
 function findQuorumBlockers ({ clusters, unverifiedUrls, arbiter, rejoinRemedy }: RestoreFacts): RestoreBlocker[] {
   const blockers: RestoreBlocker[] = []
-  for (const { clusterId, quorum, running } of clusters) {
+  for (const { clusterId, quorum, running } of listDistinctClusters(clusters)) {
     if (quorum === 'unknown') {
       const message = `cannot check whether cluster ${clusterId} has quorum, because its CA key is not available here`
       blockers.push({ code: 'QuorumUnknown', message })

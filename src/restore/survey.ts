@@ -19,10 +19,10 @@ import { listApiUrls } from '../member/fencing/fence.ts'
 import { isAuthenticNotice } from '../member/fencing/notice.ts'
 import type { ClusterAddresses } from '../member/fencing/records.ts'
 import { isSameCa } from '../pki/authority.ts'
-import { issueCertificate, MEMBER_PROFILE } from '../pki/certificates.ts'
+import { fingerprint, issueCertificate, MEMBER_PROFILE } from '../pki/certificates.ts'
 import type { CertifiedKey } from '../pki/certificates.ts'
 import { expiresAfter } from '../pki/validity.ts'
-import { NO_TRUST, selectIssuer, toTransitionalBundle } from '../trust/trust.ts'
+import { listSigners, NO_TRUST, selectIssuer, toTransitionalBundle } from '../trust/trust.ts'
 import type { Authority } from '../trust/trust.ts'
 
 const CALL_OPTIONS = { timeoutMs: READ_TIMEOUT_MS }
@@ -59,6 +59,8 @@ export interface SurveyedCluster extends IdentifiedCluster {
   readonly quorum: 'present' | 'reported' | 'not-found' | 'unknown'
   readonly memberLists: ReadonlyArray<readonly string[]>
   readonly running: readonly RespondingMember[]
+  /** The unverified servers that say that it has quorum, and that they obey a CA whose key this host lacks. */
+  readonly otherCaUrls?: readonly string[]
 }
 
 /** A member that has responded. One that has not had quorum since it started serves no client, and reveals little. */
@@ -210,7 +212,11 @@ async function assess (
   const { clusterId, ca, leaf } = known
   const responding = found.find(other => other.clusterId === clusterId)
   const reportedLists = responding?.responses.map(({ members }) => listOrigins(members.flatMap(m => m.peerURLs))) ?? []
-  const cluster = { ...known, memberLists: listDistinct([...known.memberLists ?? [], ...reportedLists]) }
+  const memberLists = listDistinct([...known.memberLists ?? [], ...reportedLists])
+  const signers = listSigners(ca).map(({ cert }) => fingerprint(cert))
+  const claims = reports.filter(({ servingClusterId }) => servingClusterId === clusterId)
+  const otherCaUrls = claims.filter(claim => claim.ca !== undefined && !signers.includes(claim.ca)).map(({ url }) => url)
+  const cluster = { ...known, memberLists, otherCaUrls }
   let running: SurveyedCluster['running'] = []
   if (leaf !== undefined && responding !== undefined) {
     const members = await inspect(responding, toTransitionalBundle(ca), leaf, listAliases)
@@ -219,8 +225,7 @@ async function assess (
   }
   // Use a server's report only if its host's peer port did not respond. etcd's own response is more current.
   const peerHosts = running.map(({ url }) => urlHost(url))
-  const servers = reports.filter(({ url, servingClusterId }) =>
-    servingClusterId === clusterId && !peerHosts.includes(urlHost(url)))
+  const servers = claims.filter(({ url }) => !peerHosts.includes(urlHost(url)))
   if (servers.length === 0) return { ...cluster, running, quorum: leaf === undefined ? 'unknown' : 'not-found' }
   const reported = servers.map(({ url }) => ({ url, revision: undefined, isLeaderless: false }))
   return { ...cluster, running: [...running, ...reported], quorum: 'reported' }

@@ -8,6 +8,8 @@
  * | The client port carries the cross-certificate    | yes              | no                  |
  * | Every other certificate carries it               | yes              | yes                 |
  * | What is sent to former members is signed with    | both keys        | both keys           |
+ * | Service records are signed with                  | the old key      | the new key         |
+ * | Service records count if signed with             | either key       | either key          |
  */
 import { extractIntermediates, isSameCa, parseBundle } from '../pki/authority.ts'
 import { fingerprint } from '../pki/certificates.ts'
@@ -92,6 +94,16 @@ export function toTransitionalBundle ({ cert, replaces }: Authority): string {
 /** Lists the CAs that sign what is sent to former members, each of which obeys only one. The current CA is first. */
 export function listSigners (ca: Authority | undefined): CertifiedKey[] {
   return [ca, ca?.replaces].flatMap(each => each?.key === undefined ? [] : { cert: each.cert, key: each.key })
+}
+
+/** Returns the PEM key that signs service records. Until a member finishes, some of its peers know only the old one. */
+export function selectServiceKey ({ ca, phase }: Pick<Trust, 'ca' | 'phase'>): string | undefined {
+  return phase === 'started' ? ca?.replaces?.key : ca?.key
+}
+
+/** Lists the PEM CAs whose service records count. Such a record can keep a member running, but cannot stop one. */
+export function listServiceCas ({ ca }: Pick<Trust, 'ca'>): string[] {
+  return [ca, ca?.replaces].flatMap(each => each?.cert ?? [])
 }
 
 /** Returns the cluster CA and the service account key pair, if all their keys are there. */

@@ -1,6 +1,6 @@
 /** The promises of recovery. They read what is true in the model, not what the nodes believe. */
 import { issueTimeMs } from '../../src/member/fencing/rules.ts'
-import { listReportedIds } from './alerts.ts'
+import { findsOtherRestore, listReportedIds } from './alerts.ts'
 import { settle } from './events.ts'
 import { isAuthentic, verifiesQuorum } from './fencing.ts'
 import { listRerunCommands, listRestoreCommands, RESTORE_MODES } from './restore.ts'
@@ -226,10 +226,11 @@ export const SPLIT_BRAIN_IS_REPORTED: Guarantee = {
 
 /** Without a notice against the earlier restore, the later one neither stops it nor reports it. */
 export const EARLIER_RESTORE_IS_FOUND: Guarantee = {
-  text: 'of two restores of one cluster, the later one publishes a notice against the earlier one when they meet',
+  text: 'of two restores of one cluster, the later one fences the earlier one, or reports it under another CA',
   holdsWhenSettled: world => world.nodes.filter(hasMember).filter(node => node.hasQuorum).every(later => {
     const rivals = listReachable(world, later).filter(other => other.hasQuorum && isEarlierRestore(other, later))
-    return rivals.every(rival => later.member.published.some(({ clusterId }) => clusterId === rival.member.clusterId))
+    const noticedIds = later.member.published.map(({ clusterId }) => clusterId)
+    return rivals.every(rival => noticedIds.includes(rival.member.clusterId) || findsOtherRestore(later, rival))
   })
 }
 

@@ -10,9 +10,9 @@ import {
 import { listTargets } from '../../src/restore/choices.ts'
 import { decideCopy } from '../../src/restore/copy-rules.ts'
 import { decideFinish, decideRestore, findRivals } from '../../src/restore/rules.ts'
-import { listSigners } from '../../src/trust/trust.ts'
+import { listServiceCas, listSigners, selectServiceKey } from '../../src/trust/trust.ts'
 import { carryOver, chooseCas, hasCaMismatch } from './authorities.ts'
-import { currentCa } from './trust.ts'
+import { isRotating, toStandIn } from './trust.ts'
 import type { TrustName } from './trust.ts'
 
 export const PRODUCTION_RULES = {
@@ -37,8 +37,10 @@ export const PRODUCTION_RULES = {
   carryOver,
   /** Models `#confirmService` in src/member/fencing/predecessors.ts, for a cluster under another CA. */
   believesClaim: (outcome: NoticeOutcome): boolean => outcome === 'refused' || outcome === 'bad-signature',
-  /** Models `pollPeers` in src/member/fencing/fence.ts. Each member signs and verifies with its current CA. */
-  acceptsServiceRecord: (reader: TrustName, writer: TrustName): boolean => currentCa(reader) === currentCa(writer),
+  acceptsServiceRecord (reader: TrustName, writer: TrustName): boolean {
+    const key = selectServiceKey({ ca: toStandIn(writer), phase: isRotating(writer) ? writer : undefined })
+    return listServiceCas({ ca: toStandIn(reader) }).some(cert => cert === key)
+  },
   /** Models `publishToken` in src/platforms/kubernetes/reconcile.ts. */
   replacesToken: (secretId: string | undefined, clusterId: string): boolean => secretId !== clusterId
 }

@@ -4,7 +4,7 @@
  * Time is a rank: it advances only when a command issues notices, because the rules only compare times with those.
  */
 import type { FenceNotice } from '../../src/member/api/fence-schemas.ts'
-import { latestPastMs, MAX_CLOCK_SKEW_MS, NEVER } from '../../src/member/fencing/rules.ts'
+import { lastIssueTimeMs, latestPastMs, MAX_CLOCK_SKEW_MS, NEVER } from '../../src/member/fencing/rules.ts'
 import type { Fence } from '../../src/member/fencing/rules.ts'
 import type { Claim } from '../../src/platforms/kubernetes/claim.ts'
 import type { Signing } from './authorities.ts'
@@ -355,6 +355,8 @@ function updateQuorum (world: World, node: Node): void {
 function copyRecords (member: Member, peer: Member): void {
   const authentic = peer.published.filter(({ recordSigner }) => recordSigner === currentCa(member.trust))
   publish(member, authentic, { winsTies: member.trust === 'started' && peer.trust === 'finished' })
+  const strays = peer.published.filter(notice => !authentic.includes(notice) && notice.signer === currentCa(member.trust))
+  member.servedAtMs = Math.max(member.servedAtMs, lastIssueTimeMs(member.clusterId, strays))
 }
 
 // Identity

@@ -55,6 +55,7 @@ const parseReport = jsonParser({
   properties: {
     clusterId: HEX_ID,
     servingClusterId: HEX_ID,
+    ca: TEXT,
     notices: { type: 'array', items: FENCE_NOTICE },
     service: SERVICE_RECORD,
     nonce: TEXT

@@ -1,5 +1,6 @@
 /** Gathers what a member and its peers know about its cluster, and applies {@link decideFence}. */
 import { formatUrl, listHosts, replaceHost, urlHost, urlPort } from '../../lib/net.ts'
+import { listServiceCas } from '../../trust/trust.ts'
 import type { FenceNotice, FenceReport, ServiceRecord } from '../api/fence-schemas.ts'
 import { JoinError } from '../errors.ts'
 import { listOrigins } from '../etcd/clusters.ts'
@@ -82,7 +83,8 @@ export async function pollPeers (
 ): Promise<PeerEvidence> {
   const { extraServers = [], notices: known = [], onNotice, client = httpFenceClient } = options
   const { clusterId } = member
-  const caCert = await readCaCert(memberDir)
+  const trust = await readTrust(memberDir)
+  const caCert = trust.ca?.cert
   if (member.standalone !== true || caCert === undefined) return NO_EVIDENCE
   const servers = [...await listServersToPoll(memberDir, member), ...extraServers]
   const urls = new Set([...servers, ...listPeerApiUrls(known.map(({ peerUrl }) => peerUrl), servers)])
@@ -96,7 +98,8 @@ export async function pollPeers (
   const notices = followNotices(clusterId, [...known, ...responses.flatMap(({ report }) => report.notices)])
   const quorumIds = notices.length === 0 ? [] : await probeSuccessors(member, notices, responses, client)
   const records = responses.flatMap(({ url, report: { service } }) => service === undefined ? [] : { ...service, url })
-    .filter(record => record.clusterId === clusterId && isAuthenticServiceRecord(record, caCert))
+    .filter(record => record.clusterId === clusterId)
+    .filter(record => listServiceCas(trust).some(cert => isAuthenticServiceRecord(record, cert)))
   const successorIds = [...new Set(notices.map(({ supersededBy }) => supersededBy))]
   const claims = [...quorumIds, ...responses.map(({ report }) => report.servingClusterId)]
   return {

@@ -2,6 +2,8 @@
 import { errorMessage } from '../../lib/errors.ts'
 import { replaceHost } from '../../lib/net.ts'
 import { repeatEvery } from '../../lib/poll.ts'
+import { fingerprint } from '../../pki/certificates.ts'
+import { selectServiceKey } from '../../trust/trust.ts'
 import type { FenceNotice, FenceOrder, FenceReceipt, FenceReport, ServiceRecord } from '../api/fence-schemas.ts'
 import { readTrust } from '../state/certificates.ts'
 import { readKnownServers } from '../state/cluster-cache.ts'
@@ -75,13 +77,15 @@ export class Fencer {
     const member = await this.#readOwnMember()
     if (member === undefined) return { notices: [] }
     const data = await readDataIds(memberDir)
-    const service = await this.#signServiceRecord(member)
+    const trust = await readTrust(memberDir)
+    const service = await this.#signServiceRecord(member, selectServiceKey(trust))
     const common = { ...data && { clusterId: data.clusterId }, ...service, nonce: this.#nonces.issue() }
     // A fenced server passes its notice on, because the other cluster may not know all of the members.
     const fence = await readFence(memberDir, member)
     if (fence !== undefined) return { ...common, notices: [fence.notice] }
     const report = { ...common, notices: this.#predecessors.notices }
-    return this.#quorum.hasQuorum ? { ...report, servingClusterId: member.clusterId } : report
+    if (!this.#quorum.hasQuorum) return report
+    return { ...report, servingClusterId: member.clusterId, ...trust.ca && { ca: fingerprint(trust.ca.cert) } }
   }
 
   /**
@@ -178,9 +182,8 @@ export class Fencer {
     if (member !== undefined) await recordService(this.#options.memberDir, member, this.#servedAtMs)
   }
 
-  async #signServiceRecord (member: AdmittedMember): Promise<Pick<FenceReport, 'service'>> {
+  async #signServiceRecord (member: AdmittedMember, caKey: string | undefined): Promise<Pick<FenceReport, 'service'>> {
     const { memberDir } = this.#options
-    const caKey = (await readTrust(memberDir)).ca?.key
     const servedAtMs = Math.max(this.#servedAtMs, await readServedAtMs(memberDir, member))
     if (caKey === undefined || servedAtMs === NEVER) return {}
     const servedAt = new Date(servedAtMs).toISOString()

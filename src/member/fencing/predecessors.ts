@@ -4,7 +4,8 @@ import type { Clock } from '../../lib/clock.ts'
 import type { Store } from '../../lib/etcd.ts'
 import { replaceHost, urlHost } from '../../lib/net.ts'
 import { CACHE_TRUST_MS } from '../../lib/timeouts.ts'
-import type { FenceNotice } from '../api/fence-schemas.ts'
+import { fingerprint } from '../../pki/certificates.ts'
+import type { FenceNotice, FenceReport } from '../api/fence-schemas.ts'
 import { readTrust } from '../state/certificates.ts'
 import type { MemberDir } from '../state/directory.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
@@ -15,7 +16,7 @@ import { readSavedRecords } from './files.ts'
 import { isAuthenticNotice, provesService, signNotice } from './notice.ts'
 import { isFenceKey, listRecordNotices, NO_FENCES, putConflict, putFenceRecord, signRecord } from './records.ts'
 import type { FenceRecord, FenceState } from './records.ts'
-import { issueTimeMs, supersedeEarlierRestore } from './rules.ts'
+import { findUnverifiableRestore, issueTimeMs, supersedeEarlierRestore } from './rules.ts'
 import { syncFenceState } from './state.ts'
 
 /** Applies to hosts that have responded, and to those that are still down a week after the restore. */
@@ -173,10 +174,16 @@ export class Predecessors {
     if (mayBeConflict && await this.#confirmService(record, delivered, server)) {
       await this.recordConflict(notice.clusterId, notice)
     }
-    if (outcome === 'other-cluster') {
-      const report = await fetchReport(server)
-      for (const other of report.notices) await this.fenceEarlierRestore(other)
-    }
+    if (outcome === 'other-cluster') await this.#checkOtherRestore(record, await fetchReport(server))
+  }
+
+  /** Handles a server at a predecessor's address, which may belong to another restore of that predecessor. */
+  async #checkOtherRestore (record: FenceRecord, report: FenceReport): Promise<void> {
+    for (const other of report.notices) await this.fenceEarlierRestore(other)
+    const ownCa = await readCaCert(this.#options.memberDir)
+    const hasOtherCa = ownCa !== undefined && report.ca !== fingerprint(ownCa)
+    const notice = hasOtherCa ? findUnverifiableRestore(listRecordNotices(record), report) : undefined
+    if (notice !== undefined) await this.recordConflict(notice.supersededBy, notice)
   }
 
   /** Checks that the superseded cluster is serving, because any host at one of its addresses can refuse a notice. */

@@ -67,6 +67,8 @@ export interface Conflict extends Omit<FenceRecord, 'signature'> {
 export interface FenceState {
   readonly records: readonly FenceRecord[]
   readonly conflicts: readonly Conflict[]
+  /** The authentic notices in records that another key has signed, as that of a node that is ahead in a rotation. */
+  readonly strayNotices?: readonly FenceNotice[]
 }
 
 export const NO_FENCES: FenceState = { records: [], conflicts: [] }
@@ -157,13 +159,18 @@ export async function readFenceState (
   if (!read.ok) return read
   const [fences = [], refusals = []] = read.value.reads
   // The key must match too. Otherwise a client could multiply the deliveries by copying a record.
-  const records = fences.flatMap(({ key, value }) => {
+  const parsed = fences.flatMap(({ key, value }) => {
     const record = parseRecord(value)
     if (record === undefined || key !== FENCES_PREFIX + record.notice.clusterId) return []
     // A cluster that this one defeated may have signed a record against it with the same CA.
     if (record.notice.clusterId === clusterId) return []
-    return isAuthenticRecord(record, caCert) ? [record] : []
+    return [record]
   })
+  const records = parsed.filter(record => isAuthenticRecord(record, caCert))
+  const strayNotices = parsed.filter(record => !records.includes(record)).flatMap(listRecordNotices)
+    .filter(notice => isAuthenticNotice(notice, caCert))
+  const findRecord = (id: string): FenceRecord | undefined =>
+    [...records, ...saved].find(record => record.notice.clusterId === id)
   const conflicts = refusals.flatMap(({ key, value }): Conflict[] => {
     const rivalId = key.slice(CONFLICTS_PREFIX.length)
     const notice = parseNotice(value)
@@ -171,8 +178,12 @@ export async function readFenceState (
       return [{ clusterId: rivalId, notice, peerUrls: [notice.peerUrl], servers: [] }]
     }
     // The refused notice need not be the current one, because a `fence` that fails replaces it too.
-    const record = [...records, ...saved].find(record => record.notice.clusterId === rivalId)
-    return record === undefined ? [] : [{ ...record, clusterId: rivalId }]
+    const record = findRecord(rivalId)
+    if (record !== undefined) return [{ ...record, clusterId: rivalId }]
+    // The rival is another restore of a predecessor. Its notice cannot be verified, so only these addresses are used.
+    const shared = notice?.supersededBy === rivalId ? findRecord(notice.clusterId) : undefined
+    const hasNewCa = shared !== undefined && listRecordNotices(shared).some(own => own.hasNewCa === true)
+    return hasNewCa ? [{ ...shared, clusterId: rivalId }] : []
   })
-  return ok({ records, conflicts })
+  return ok({ records, conflicts, ...strayNotices.length > 0 && { strayNotices } })
 }

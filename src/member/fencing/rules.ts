@@ -5,7 +5,7 @@
  * the two holds. Even then, A's members stop only while B is serving, so that a notice never stops the last cluster.
  * Only an operator's command stops a member regardless, and no command is ever stored for later.
  */
-import type { FenceNotice, ServiceRecord } from '../api/fence-schemas.ts'
+import type { FenceNotice, FenceReport, ServiceRecord } from '../api/fence-schemas.ts'
 
 /** How long a cluster needs quorum to count as serving. The delay lets a notice reach a rebooted old cluster. */
 export const MIN_SERVING_MS = 60_000
@@ -206,6 +206,19 @@ export function supersedeEarlierRestore (
   const own = issued.find(notice => notice.clusterId === other.clusterId && notice.supersededBy === clusterId)
   if (own === undefined || issueTimeMs(own) <= issueTimeMs(other)) return undefined
   return { clusterId: earlierId, supersededBy: clusterId, peerUrl: own.peerUrl, issuedAt: own.issuedAt }
+}
+
+/**
+ * Checks whether an unverified server claims to serve another restore of a cluster that this one superseded under a new
+ * CA. This cluster cannot verify or stop that one, so the claim is enough to report a split brain.
+ * @param issued this cluster's notices against one predecessor
+ * @returns the other restore's notice
+ */
+export function findUnverifiableRestore (
+  issued: readonly FenceNotice[], { servingClusterId, notices }: Pick<FenceReport, 'servingClusterId' | 'notices'>
+): FenceNotice | undefined {
+  const own = issued.find(({ hasNewCa, supersededBy }) => hasNewCa === true && supersededBy !== servingClusterId)
+  return notices.find(({ clusterId, supersededBy }) => clusterId === own?.clusterId && supersededBy === servingClusterId)
 }
 
 /** Returns the time after which a failure can no longer be due to an election, given the member's etcd flags. */

@@ -8,9 +8,10 @@ import type { MemberDir } from '../state/directory.ts'
 import { readMemberFile } from '../state/member-file.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
 import type { MemberIds } from '../storage/wal.ts'
-import { carryOverRecords, readSavedRecords, saveRecords, selectLatest } from './files.ts'
+import { carryOverRecords, readSavedRecords, recordService, saveRecords, selectLatest } from './files.ts'
 import { isAuthenticRecord, putFenceRecord, readFenceState } from './records.ts'
 import type { FenceRecord, FenceState } from './records.ts'
+import { lastIssueTimeMs } from './rules.ts'
 
 /** At default settings, etcd itself fails a read after 7 s. Until then, the cluster is slow, but is serving. */
 const SLOW_QUORUM_CHECK_TIMEOUT_MS = 7_000
@@ -26,8 +27,8 @@ export async function readMemberFences (
   const saved = await readSavedRecords(memberDir, member)
   const read = ca && await readFenceState(store, member.clusterId, ca.cert, saved)
   if (read?.ok !== true) return undefined
-  const { records: stored, conflicts } = read.value
-  return { records: selectLatest([...stored, ...saved]), conflicts, stored }
+  const { records: stored } = read.value
+  return { ...read.value, records: selectLatest([...stored, ...saved]), stored }
 }
 
 /**
@@ -44,7 +45,9 @@ export async function syncFenceState (
   const current = await readMemberFile(memberDir)
   if (state === undefined || (current !== undefined && current.clusterId !== member.clusterId)) return undefined
 
-  const { records, conflicts, stored } = state
+  const { records, conflicts, stored, strayNotices = [] } = state
+  // Issuing a notice counts as serving, also for a member that cannot verify its record.
+  await recordService(memberDir, member, lastIssueTimeMs(member.clusterId, strayNotices)).catch(() => undefined)
   await saveRecords(memberDir, member, records).catch(() => undefined)
   const missing = records.filter(record => !stored.includes(record))
   if (missing.length > 0) await publishRecords(store, missing, await readTrust(memberDir))

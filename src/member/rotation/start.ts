@@ -122,22 +122,28 @@ export async function joinRotation (memberDir: MemberDir, member: ActiveMember, 
     return
   }
   const old = await readOldCas(memberDir)
-  // Anyone with the key of the token's CA chooses the new CAs.
-  if (chainsTo(old.cluster.cert, token.ca) || isRetired(member, token.ca)) {
-    const summary = 'this is a join token, or that of a rotation that is over'
-    throw refuseRotation(START, { summary, hint: TOKEN_HINT })
-  }
-  const fetched = await fetchGrant(token, old.etcd.key)
+  const outdated = { summary: 'this is a join token, or that of a rotation that is over', hint: TOKEN_HINT }
+  if (chainsTo(old.cluster.cert, token.ca)) throw refuseRotation(START, outdated)
+  // This node may have abandoned a rotation that the others go on with.
+  const mayBeOver = isRetired(member, token.ca)
+  const fetched = await fetchGrant(token, old.etcd.key, mayBeOver ? 0 : POLLING.timeoutMs)
   if (!fetched.ok) {
+    if (mayBeOver) throw refuseRotation(START, { ...outdated, evidence: [fetched.message] })
     throw new LockkeeperError('cannot get the new CAs', {
       code: 'ServerUnavailable', evidence: [fetched.message], hint: TOKEN_HINT
     })
   }
   const { grant } = fetched
-  const isOwnCluster = grant.clusterId === member.clusterId && chainsTo(grant.etcd.cross, old.etcd.cert)
+  // Whoever has the key of the token's CA can send any grant, so only the present CAs can vouch for one.
+  const isVouchedFor = isCrossSigned(grant.etcd, old.etcd) && (!mayBeOver || isCrossSigned(grant.cluster, old.cluster))
+  const isOwnCluster = grant.clusterId === member.clusterId && isVouchedFor
   if (!isOwnCluster) throw refuseRotation(START, { summary: 'the token is for another cluster', hint: TOKEN_HINT })
   await requireUsableCas(memberDir, { old, next: grant }, { members: [member.peerUrl, member.clientUrl], servers: [] })
   await begin(memberDir, member, { bearer: token.bearer, servers: listServers(token) }, old, grant)
+}
+
+function isCrossSigned ({ cert, cross }: NewCa, signer: StoredCa): boolean {
+  return isSameCa(cross, cert) && chainsTo(cross, signer.cert)
 }
 
 function refuseOtherRotation (): RefusedError {
@@ -147,7 +153,9 @@ function refuseOtherRotation (): RefusedError {
 }
 
 /** Asks the token's servers for the new CAs, until one has restarted with them. */
-export async function fetchGrant (token: JoinToken, oldKey?: string): Promise<Result<{ grant: RotationGrant }>> {
+export async function fetchGrant (
+  token: JoinToken, oldKey?: string, timeoutMs = POLLING.timeoutMs
+): Promise<Result<{ grant: RotationGrant }>> {
   const proof = oldKey === undefined ? undefined : proveOldKey(token.bearer, oldKey)
   return retryUntilOk(async (): Promise<Result<{ grant: RotationGrant }>> => {
     try {
@@ -157,7 +165,7 @@ export async function fetchGrant (token: JoinToken, oldKey?: string): Promise<Re
     } catch (error) {
       return { ok: false, message: errorMessage(error) }
     }
-  }, POLLING)
+  }, { ...POLLING, timeoutMs })
 }
 
 /** Returns a rotation's token. It pins only the new cluster CA. */

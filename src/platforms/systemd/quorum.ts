@@ -81,10 +81,11 @@ function describeThisHost (): string {
 
 /** Waits for the cluster-wide restart lock, so that installs that run in parallel restart one member at a time. */
 async function acquireRestartLock (deps: AdmissionDeps, holder: string, context: PlanContext): Promise<RestartLock> {
-  await clearStaleLock(deps, holder)
   let hasWaited = false
   let lastResponseMs = deps.clock.now()
   return waitUntil<RestartLock>(async () => {
+    // Repeat this, because an interrupted run may have left etcd restarting.
+    await clearStaleLock(deps, holder)
     const created = await createLeasedKey(deps, RESTART_LOCK_KEY, holder, RESTART_LOCK_TTL_MS)
     if (created.ok) {
       if (created.value !== undefined) return { ok: true, lease: created.value, hasWaited }

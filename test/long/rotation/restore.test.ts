@@ -90,7 +90,7 @@ await t.test('a survivor that has started completes the rotation, and fences bot
   for (const node of [second, third]) await node.stop()
 
   const output = await restoreSurvivor(first)
-  t.match(output, /Complete the rotation.*lose access.*: stale, in/s)
+  t.match(output, /only the new CAs.*lose access.*: stale, in/s)
   t.notMatch(output, 'current, in')
   t.ok(await serves(first, current))
   t.notOk(await serves(first, { ...stale, ca: current.ca }))
@@ -142,6 +142,44 @@ await t.test('a survivor that had not started says whom it cannot fence, and rep
   t.match(await on(first, 'fence', clusterId, '--yes'), { code: 2, stderr: '--ca-key' })
   await mustRun(on(first, 'fence', clusterId, '--yes', `--ca-key=${pkiPath(second, 'ca.key')}`))
   t.same([second, third].map(isFenced), [true, true])
+})
+
+await t.test('an earlier backup cannot replace a cluster that serves under new CAs', async t => {
+  const [first, second, third] = await startThree(t)
+  const backup = await first.backUp()
+  await start(first, [second, third])
+  const { clusterId } = await first.readMember()
+  const host = await RunNode.create(t, 'new')
+  await until('every server is back', async () => (await on(first, 'doctor', '--json')).stdout.includes('CaRotating'))
+  for (const options of [[], ['--force', `--replace-cluster=${clusterId}`, '--new-ca']]) {
+    t.match(await host.restore('--assume-lost', ...options, backup), { code: 3, stderr: 'lacks the CA key' })
+  }
+  await mustRun(first.restore('--force', backup))
+  await until('the others are fenced', () => [second, third].every(isFenced))
+})
+
+await t.test('nodes that have run `start` rejoin a cluster that is restored under the old CAs', async t => {
+  const [first, second, third] = await startThree(t)
+  await start(second, [third])
+  for (const node of [second, third]) await node.stop()
+  await restoreSurvivor(first)
+  const tokenFile = join(first.dataDir, 'token')
+  await writeFile(tokenFile, await mustRun(on(first, 'token', 'create')))
+  const client = await issueClient(t, first, 'app')
+  for (const node of [second, third]) {
+    await node.run([`--move-aside=${(await node.readMember()).memberId}`, `--token-file=${tokenFile}`])
+    t.ok(await serves(node, client))
+  }
+})
+
+await t.test('a node that has abandoned takes part again', async t => {
+  const [first, second, third] = await startThree(t)
+  const tokenFile = await start(first, [second, third])
+  await mustRun(rotate(third, 'abandon', '--yes'))
+  await mustRun(rotate(third, 'start', `--token-file=${tokenFile}`))
+  for (const node of [first, second, third]) await mustRun(rotate(node, 'finish'))
+  await until('the old keys are gone', () => !existsSync(pkiPath(third, 'rotation.json')))
+  t.ok(await serves(third, await issueClient(t, first, 'app')))
 })
 
 await t.test('a backup whose CAs have expired is refused in the dry run, and both remedies work', async t => {

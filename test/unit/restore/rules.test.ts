@@ -57,6 +57,20 @@ testBlockers('a cluster that has quorum, or may have, blocks a restore', {
   'both, reported once': [{ ...inPod({ readyPods: 1 }), ...old({ quorum: 'present' }) }, 'ClusterHasQuorum']
 })
 
+t.test('nothing overrides a serving cluster that obeys a key that this host lacks', async t => {
+  const serving = (...otherCaUrls: string[]): SurveyedCluster => cluster({ quorum: 'reported', otherCaUrls })
+  const cases: Record<string, [Changes, string]> = {
+    'most of the own cluster': [{ clusters: [serving(M2, M3)] }, 'CannotFence'],
+    'one host of the own cluster, which may be compromised': [{ clusters: [serving(M2)] }, 'proceed'],
+    'the same host on two ports': [{ clusters: [serving(M2, M2.replace(/\d+$/, '9443'))] }, 'proceed'],
+    'one host of a foreign cluster': [{ clusters: [serving(M2)], isSpare: true }, 'CannotFence'],
+    'another of its CAs is known': [{ clusters: [serving(M2, M3), { ...serving(), ca: OTHER_CA }] }, 'proceed']
+  }
+  for (const [name, [facts, expected]] of Object.entries(cases)) {
+    t.equal(toCode(decide(facts, { ...naming('a'), assumedLost: 'all' })), expected, name)
+  }
+})
+
 const superseded = cluster({ notice: replaced('a', 'b', 100) })
 const successor = cluster({ clusterId: 'b', peerUrls: [M4] })
 

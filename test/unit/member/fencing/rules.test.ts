@@ -1,7 +1,8 @@
 import t from 'tap'
 import {
-  assessService, chooseFence, decideFence, findLatest, isServingNow, lastIssueTimeMs, latestPastMs,
-  listCurrentSuccessors, listServingSuccessors, NEVER, quorumLossTimeoutMs, supersedeEarlierRestore, timeAfter
+  assessService, chooseFence, decideFence, findLatest, findUnverifiableRestore, isServingNow, lastIssueTimeMs,
+  latestPastMs, listCurrentSuccessors, listServingSuccessors, NEVER, quorumLossTimeoutMs, supersedeEarlierRestore,
+  timeAfter
 } from '../../../../src/member/fencing/rules.ts'
 import type {
   Fence, FenceDecision, FenceFacts, QuorumHistory, ServingState
@@ -163,4 +164,16 @@ t.test('a new fence replaces the stored one, unless a notice would replace an or
     const fences = { stored: storedCause && createFence(storedCause), added: createFence(addedCause) }
     t.equal(chooseFence(fences.stored, fences.added), fences[expected], `${addedCause} after ${String(storedCause)}`)
   }
+})
+
+t.test('under a new CA, another restore of a predecessor is found by its claim', async t => {
+  const own = { ...replaced('a', 'c', 200), hasNewCa: true }
+  const other = replaced('a', 'b', 100)
+  t.equal(findUnverifiableRestore([own], { servingClusterId: 'b', notices: [other] }), other)
+  t.equal(findUnverifiableRestore([own], { notices: [other] }), undefined, 'without quorum')
+  t.equal(findUnverifiableRestore([own], { servingClusterId: 'c', notices: [own] }), undefined, 'this cluster')
+  const unrelated = { servingClusterId: 'b', notices: [replaced('d', 'b', 100)] }
+  t.equal(findUnverifiableRestore([own], unrelated), undefined, 'of another predecessor')
+  const underSameCa = [replaced('a', 'c', 200)]
+  t.equal(findUnverifiableRestore(underSameCa, { servingClusterId: 'b', notices: [other] }), undefined, 'verifiable')
 })
