@@ -215,7 +215,7 @@ async function assess (
   const memberLists = listDistinct([...known.memberLists ?? [], ...reportedLists])
   const signers = listSigners(ca).map(({ cert }) => fingerprint(cert))
   const claims = reports.filter(({ servingClusterId }) => servingClusterId === clusterId)
-  const otherCaUrls = claims.filter(claim => claim.ca !== undefined && !signers.includes(claim.ca)).map(({ url }) => url)
+  const otherCaUrls = claims.filter(each => each.ca !== undefined && !signers.includes(each.ca)).map(({ url }) => url)
   const cluster = { ...known, memberLists, otherCaUrls }
   let running: SurveyedCluster['running'] = []
   if (leaf !== undefined && responding !== undefined) {

@@ -355,7 +355,7 @@ function updateQuorum (world: World, node: Node): void {
 function copyRecords (member: Member, peer: Member): void {
   const authentic = peer.published.filter(({ recordSigner }) => recordSigner === currentCa(member.trust))
   publish(member, authentic, { winsTies: member.trust === 'started' && peer.trust === 'finished' })
-  const strays = peer.published.filter(notice => !authentic.includes(notice) && notice.signer === currentCa(member.trust))
+  const strays = peer.published.filter(each => !authentic.includes(each) && each.signer === currentCa(member.trust))
   member.servedAtMs = Math.max(member.servedAtMs, lastIssueTimeMs(member.clusterId, strays))
 }
 

@@ -42,7 +42,7 @@ export type FenceReceipt = Static<typeof FenceReceipt>
 export const FenceReport = Type.Object({
   clusterId: Type.Optional(Type.String({ description: "The cluster ID in the data of the server's member" })),
   servingClusterId: Type.Optional(Type.String({ description: "The ID of the server's cluster, if it has quorum" })),
-  ca: Type.Optional(Type.String({ description: "The SHA-256 hash, in hex, of the etcd CA's public key that it obeys" })),
+  ca: Type.Optional(Type.String({ description: "With quorum, the SHA-256 of its etcd CA's public key, in hex" })),
   notices: readonlyArray({ ...FenceNotice, title: 'StoredFenceNotice' }),
   service: Type.Optional(ServiceRecord),
   nonce: Type.Optional(Type.String({ description: 'Valid for one order, for at least ten seconds' }))

@@ -218,7 +218,7 @@ export function findUnverifiableRestore (
   issued: readonly FenceNotice[], { servingClusterId, notices }: Pick<FenceReport, 'servingClusterId' | 'notices'>
 ): FenceNotice | undefined {
   const own = issued.find(({ hasNewCa, supersededBy }) => hasNewCa === true && supersededBy !== servingClusterId)
-  return notices.find(({ clusterId, supersededBy }) => clusterId === own?.clusterId && supersededBy === servingClusterId)
+  return notices.find(other => other.clusterId === own?.clusterId && other.supersededBy === servingClusterId)
 }
 
 /** Returns the time after which a failure can no longer be due to an election, given the member's etcd flags. */

@@ -29,7 +29,7 @@ export function pkiPath ({ dataDir }: RunNode, name: string): string {
 }
 
 /** Starts a rotation on a node and on some others, and returns the file with its token. */
-export async function start (node: RunNode, others: readonly RunNode[], ...options: readonly string[]): Promise<string> {
+export async function start (node: RunNode, others: readonly RunNode[], ...options: string[]): Promise<string> {
   const tokenFile = join(node.dataDir, 'rotation')
   await writeFile(tokenFile, await mustRun(rotate(node, 'start', ...options)))
   for (const other of others) await mustRun(rotate(other, 'start', `--token-file=${tokenFile}`))

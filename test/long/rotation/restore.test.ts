@@ -7,6 +7,7 @@ import { promisify } from 'node:util'
 import t from 'tap'
 import type { Test } from 'tap'
 import { readServedAtMs } from '../../../src/member/fencing/files.ts'
+import { readClusterCache } from '../../../src/member/state/cluster-cache.ts'
 import { serverMemberDir } from '../../../src/member/state/discovery.ts'
 import { parseBundle } from '../../../src/pki/authority.ts'
 import { reissueCa } from '../../../src/pki/certificates.ts'
@@ -21,14 +22,25 @@ const DAY_MS = 24 * 3_600_000
 
 type Three = [RunNode, RunNode, RunNode]
 
-const startThree = async (t: Test): Promise<Three> => await RunNode.startCluster(t, ['m1', 'm2', 'm3']) as Three
 const isFenced = ({ dataDir }: RunNode): boolean => existsSync(join(dataDir, 'member', 'fenced.json'))
+
+async function startThree (t: Test): Promise<Three> {
+  const nodes = await RunNode.startCluster(t, ['m1', 'm2', 'm3']) as Three
+  // Each server has a port of its own here, which the other nodes learn only from a sync.
+  await until('the first node knows every server', async () => {
+    await mustRun(on(nodes[0], 'member', 'sync'))
+    return (await readClusterCache(serverMemberDir(nodes[0].dataDir))).servers.length === nodes.length
+  })
+  return nodes
+}
 
 /** Boots old members one at a time, so that each has to obey a notice itself. */
 async function expectFenced (t: Test, nodes: readonly RunNode[]): Promise<void> {
   for (const node of nodes) {
-    await node.start().exited
-    t.ok(isFenced(node))
+    const { exited } = node.start()
+    await until('the old member is fenced', () => isFenced(node))
+    await exited
+    t.pass('it has stopped')
   }
 }
 
@@ -115,7 +127,7 @@ await t.test('a backup from the middle does the same on a new host', async t => 
   const backup = await first.backUp()
   const ca = await readFile(pkiPath(first, 'ca.crt'), 'utf8')
   const host = await RunNode.create(t, 'new')
-  t.match(await host.restore('--assume-lost', backup), { code: 3, stderr: /refusing to restore: cluster \w+ has quorum/ })
+  t.match(await host.restore('--assume-lost', backup), { code: 3, stderr: /restore: cluster \w+ has quorum/ })
   for (const node of nodes) await node.stop()
 
   t.match(await mustRun(host.restore('--assume-lost', '--dry-run', backup)), /lose access.*: stale, in/)

@@ -209,7 +209,8 @@ await t.test('backups from before, during and after a rotation restore', async t
   for (const backup of [midBackup, earlyBackup]) {
     await mustRun(first.restore('--assume-lost', backup))
     t.equal(await readPki(first, 'ca.crt'), ca, 'the old CA does not return')
-    await mustRun(first.restore('--force', '--assume-lost', `--pki-dir=${join(first.dataDir, 'member', 'pki')}`, backup))
+    const pkiDir = join(first.dataDir, 'member', 'pki')
+    await mustRun(first.restore('--force', '--assume-lost', `--pki-dir=${pkiDir}`, backup))
     t.equal(await readPki(first, 'ca.crt'), ca)
   }
   await first.run()

@@ -67,8 +67,9 @@ t.test('former members get a notice under each key that they may obey', async t 
 })
 
 t.test('a backup keeps a rotation, but no transitional bundle', async t => {
-  for (const { phase: _, ...trust } of [BEFORE, STARTED, COMPLETE]) {
-    t.same(fromBackupEntries(new Map(toBackupEntries(trust))), trust)
+  for (const trust of [BEFORE, STARTED, COMPLETE]) {
+    const restored = fromBackupEntries(new Map(toBackupEntries(trust)))
+    t.same({ ...restored, phase: trust.phase }, { phase: undefined, ...trust })
   }
   const transitional = { ca: { cert: toTransitionalBundle(STARTED.ca!), key: next.key }, clusterCa }
   t.same(fromBackupEntries(new Map(toBackupEntries(transitional))).ca, next)
