@@ -12,6 +12,7 @@ import { corruptDataHint, FOREIGN_ETCD_HINT } from '../remedies.ts'
 import { lockMemberDir, moveEtcdDataAside, removeMemberLeftovers } from '../state/directory.ts'
 import { readMoveAsideId } from '../state/member-file.ts'
 import { prepareRotatedStart } from '../state/rotation-file.ts'
+import { hasWal } from '../storage/data-dir.ts'
 import { EtcdDataError, withRemediation } from '../storage/data-file.ts'
 import { requestSync } from '../sync/sync.ts'
 import type { JoinContext, JoinOptions, Membership } from './context.ts'
@@ -91,8 +92,9 @@ async function runUntilDone (context: JoinContext, timeoutMs: number): Promise<v
     await runner.reserveDirectory()
     await stopOrphan(memberDir.pidFile, memberDir.findEtcdDir())
     await removeMemberLeftovers(memberDir)
-    // Best effort: a member that has its data starts on a full disk too.
-    await prepareRotatedStart(memberDir).catch(() => undefined)
+    // Without its data, the host rejoins, perhaps a cluster that a restore has returned to the old CAs. With it, it
+    // starts on a full disk too.
+    if (hasWal(memberDir.findEtcdDir())) await prepareRotatedStart(memberDir).catch(() => undefined)
     await applyMoveAside(context)
     const budget = new RetryBudget(timeoutMs)
     while (await runPhases(context, budget) === 'retry') continue

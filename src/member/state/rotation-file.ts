@@ -10,7 +10,6 @@ import {
   hasRotationRecord, readRotationRecord, removeRotationRecord, writeRotationRecord
 } from '../../trust/rotation-record.ts'
 import type { Rotation } from '../../trust/rotation-record.ts'
-import { hasWal } from '../storage/data-dir.ts'
 import { readHolderUptimeMs } from '../storage/holder.ts'
 import type { MemberDir } from './directory.ts'
 import { isActive, readMemberFile, writeMemberFile } from './member-file.ts'
@@ -68,8 +67,6 @@ export async function discardRotation (memberDir: MemberDir): Promise<void> {
 
 /** Prepares a start of etcd. It reads its CA file only then, so this is what finishes a member's part. */
 export async function prepareRotatedStart (memberDir: MemberDir): Promise<void> {
-  // Without its data, the host rejoins, perhaps a cluster that a restore has returned to the old CAs.
-  if (!hasWal(memberDir.findEtcdDir())) return
   const rotation = await updateRotation(memberDir)
   if (rotation?.phase !== 'finishing') return
   const isStopped = await readHolderUptimeMs(memberDir.findEtcdDir()) === undefined

@@ -60,7 +60,7 @@ t.test('the plan states each consequence only where it applies', async t => {
     'tokens that are deleted':
       [{}, { keptTokenIds: ['abc123'], joinTokenIds: ['abc123', 'def456'] }, /no longer join with def456\./],
     '--new-ca': [{}, { caChange: 'replaced' }, /new certificates/],
-    'a rotation': [{}, { caChange: 'rotated' }, /Complete the rotation/],
+    'a rotation': [{}, { caChange: 'rotated' }, /only the new CAs/],
     'its clients': [{}, { rotationFacts: { unrotatedClients: ['app'], unfenceableIds: [] } }, /lose access.*: app\./],
     'a rotation that only others have started':
       [{}, { rotationFacts: { unrotatedClients: undefined, unfenceableIds: ['2'] } }, /members 2 .*cannot be fenced/],

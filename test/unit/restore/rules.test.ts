@@ -185,7 +185,8 @@ t.test('--force applies to a cluster of which this host is not a member only if 
 })
 
 t.test('a refusal to stop an unnamed cluster leads to a drill where one is possible', async t => {
-  t.match(decide({ ...SPARE, ...old(QUORUM) }, FORCE), { evidence: [/Cluster a .*m2, m3/], hint: /--no-fence$/ })
+  const hint = /^To make a copy.*--no-fence.*--replace-cluster a$/
+  t.match(decide({ ...SPARE, ...old(QUORUM) }, FORCE), { evidence: [/Cluster a .*m2, m3/], hint })
   t.match(decide({ ...old(QUORUM), hasLeft: true }, FORCE), { hint: /add --replace-cluster a$/ })
 })
 
