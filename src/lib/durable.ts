@@ -204,9 +204,9 @@ async function removeLeftoversOf (path: string): Promise<void> {
 }
 
 /** Runs `write` once the earlier writes with the same key have ended. */
-export async function inTurn (key: string, write: () => Promise<void>): Promise<void> {
+export async function inTurn<T> (key: string, write: () => Promise<T>): Promise<T> {
   const result = (lastWrites.get(key) ?? Promise.resolve()).then(write)
-  const end = result.catch(() => undefined)
+  const end = result.then(() => undefined, () => undefined)
   lastWrites.set(key, end)
   await end
   if (lastWrites.get(key) === end) lastWrites.delete(key)

@@ -35,7 +35,7 @@ import { writeRestoreRecord } from '../member/fencing/restore-record.ts'
 import type { PlanContext } from '../member/plan/context.ts'
 import { selectSharedFlags, writeClusterCache } from '../member/state/cluster-cache.ts'
 import { MemberDir } from '../member/state/directory.ts'
-import { writeMemberFile } from '../member/state/member-file.ts'
+import { updateMember } from '../member/state/member-file.ts'
 import { createCa } from '../pki/certificates.ts'
 import { CLIENT_RECORDS_KEY } from '../status/clients/records.ts'
 import { DELIVERIES_PREFIX } from '../tokens/deliveries.ts'
@@ -124,7 +124,7 @@ export async function stageRestore (spec: RestoreSpec, options: StageOptions): P
   const ids = await runTrial(spec, stagingDir, issuedAtMs, options)
   await writeClusterCache(stagingDir, { settings, servers: [], standalone: true })
   const member = describeFirstMember(memberDir, identity, ids, pki.clusterCa.cert)
-  await writeMemberFile(stagingDir, retiredCas.length === 0 ? member : { ...member, retiredCas })
+  await updateMember(stagingDir, () => retiredCas.length === 0 ? member : { ...member, retiredCas })
   // Neither etcdutl nor etcd flushes every directory that it creates.
   await durable.flushTree(stagingDir.path)
   const { clusterId } = ids

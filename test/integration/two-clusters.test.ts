@@ -6,11 +6,12 @@ import t from 'tap'
 import type { DryRunResponse } from '../../src/api/schemas.ts'
 import { findFreePort } from '../../src/member/etcd/free-port.ts'
 import { MemberDir } from '../../src/member/state/directory.ts'
-import { readMemberFile, writeMemberFile } from '../../src/member/state/member-file.ts'
+import { readMemberFile } from '../../src/member/state/member-file.ts'
 import { readServerFile } from '../../src/server/server-file.ts'
 import { startCluster } from '../support/etcd.ts'
 import type { Teardown } from '../support/etcd.ts'
 import { freeUrl } from '../support/free-url.ts'
+import { writeMemberFile } from '../support/member-file.ts'
 import {
   asJoiner, createBearerToken, createJoinToken, lockkeeper, MEMBERS_PATH, readStatus, startCommand, startServer,
   temporaryDirectory

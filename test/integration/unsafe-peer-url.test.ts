@@ -11,10 +11,10 @@ import { hexId, memberId } from '../../src/lib/etcd.ts'
 import { urlPort } from '../../src/lib/net.ts'
 import { MemberDir } from '../../src/member/state/directory.ts'
 import { readEnvFile } from '../../src/member/state/env-file.ts'
-import { writeMemberFile } from '../../src/member/state/member-file.ts'
 import { readLocalMember } from '../../src/member/storage/local-member.ts'
 import { startCluster } from '../support/etcd.ts'
 import { freeUrl } from '../support/free-url.ts'
+import { writeMemberFile } from '../support/member-file.ts'
 import { createRawClient } from '../support/raw-client.ts'
 import {
   createBearerToken, lockkeeper, MEMBERS_PATH, runJoin, startServer, temporaryDirectory

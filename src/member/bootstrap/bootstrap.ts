@@ -30,7 +30,7 @@ import { chooseClientUrl, toPeerAddress } from '../etcd/urls.ts'
 import { writeClusterCache } from '../state/cluster-cache.ts'
 import { lockMemberDir } from '../state/directory.ts'
 import type { MemberDir } from '../state/directory.ts'
-import { isMemberDirReserved, removeMemberFile, writeMemberFile } from '../state/member-file.ts'
+import { isMemberDirReserved, removeMemberFile, updateMember } from '../state/member-file.ts'
 import { hasWal, moveDataAside } from '../storage/data-dir.ts'
 import type { MemberIds } from '../storage/wal.ts'
 import { enableAuth, provisionMemberUser } from './auth.ts'
@@ -134,7 +134,8 @@ export async function bootstrapCluster (spec: BootstrapSpec, signal: AbortSignal
     await durable.flushTree(stagingDir)
     await writeClusterCache(memberDir, { settings, servers: [], standalone: true })
     const member = describeFirstMember(memberDir, identity, ids, pki.clusterCa.cert)
-    await writeMemberFile(memberDir, { ...member, server: { urls: spec.serverUrls ?? [], ca: pki.clusterCa.cert } })
+    const server = { urls: spec.serverUrls ?? [], ca: pki.clusterCa.cert }
+    await updateMember(memberDir, () => ({ ...member, server }))
 
     await moveDataAside(memberDir.join('etcd')) // A failed start can leave a database without a WAL.
     // This commits the bootstrap.

@@ -20,7 +20,7 @@ import { defineStatement } from '../../trust/statement.ts'
 import { isRetired } from '../../trust/trust.ts'
 import { readTrust } from '../state/certificates.ts'
 import type { MemberDir } from '../state/directory.ts'
-import { readMemberFile, writeMemberFile } from '../state/member-file.ts'
+import { withMemberLock } from '../state/member-file.ts'
 import { decideRenewal, findForeignCa, findLatestVersion, mergeBundles } from './ca-renewal.ts'
 import type { InstalledCa } from './ca-renewal.ts'
 
@@ -135,11 +135,14 @@ export async function requireCasInstalled (memberDir: MemberDir, given: readonly
 async function installLaterVersions (memberDir: MemberDir, bundles: readonly string[]): Promise<void> {
   const findLater = (cert = ''): string | undefined =>
     bundles.find(bundle => isSameCa(bundle, cert) && expiresAfter(bundle, cert))
-  await storeRenewedCas(memberDir, findLater)
-  const member = await readMemberFile(memberDir)
-  const ca = findLater(member?.server?.ca)
-  if (member?.server === undefined || ca === undefined) return
-  await writeMemberFile(memberDir, { ...member, server: { ...member.server, ca } })
+  await withMemberLock(memberDir, async update => {
+    await storeRenewedCas(memberDir, findLater)
+    await update(member => {
+      const ca = findLater(member?.server?.ca)
+      if (member?.server === undefined || ca === undefined) return undefined
+      return { ...member, server: { ...member.server, ca } }
+    })
+  })
 }
 
 /**

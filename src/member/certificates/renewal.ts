@@ -6,7 +6,7 @@ import { existsSync } from 'node:fs'
 import type { CertificateRequestBody } from '../../api/schemas.ts'
 import { certTtlMs, listEtcdSans } from '../../config/settings.ts'
 import type { MemberTls } from '../../etcd/flags.ts'
-import { errorMessage } from '../../lib/errors.ts'
+import { errorMessage, hasErrorCode } from '../../lib/errors.ts'
 import { isLoopback, urlHost } from '../../lib/net.ts'
 import { poll } from '../../lib/poll.ts'
 import type { Result } from '../../lib/result.ts'
@@ -29,14 +29,13 @@ import { replaceHint } from '../remedies.ts'
 import { findCertificates, readTrust } from '../state/certificates.ts'
 import { readClusterCache } from '../state/cluster-cache.ts'
 import type { MemberDir } from '../state/directory.ts'
-import { memberCredentials } from '../state/member-file.ts'
+import { memberCredentials, withMemberLock } from '../state/member-file.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
 import { findPendingLeafKey } from '../state/rotation-file.ts'
 
 /** Signing is retried because a server replica may not yet have seen a member that another replica just admitted. */
 const MAX_SIGN_ATTEMPTS = 5
 const SIGN_RETRY_DELAY_MS = 1_000
-const MAX_PAIRING_ATTEMPTS = 3
 const UNKNOWN_MEMBER_HINT = 'If the servers no longer know this member, as after `etcdutl snapshot restore`, remove ' +
   'it with `lockkeeper member remove`, and rejoin it'
 
@@ -147,15 +146,10 @@ async function renewLeaf (
   const request = { ...PROFILES[port], names: [...new Set([...names, ...primaryNames])], ttlMs: certTtlMs(settings) }
   const trust = await readTrust(memberDir)
   const caCert = selectIssuingBundle(trust, port)
-  const signer = selectIssuer(trust, port)
   // Best effort: a member starts on a full disk too, and every sync tries again.
-  const refreshChain = async (): Promise<void> => {
-    if (member.standalone !== true || caCert === undefined) return
-    await updateChain(leafFiles.cert, caCert).catch(() => undefined)
-  }
-  await refreshChain()
+  if (member.standalone === true) await refreshChain(memberDir, port).catch(() => undefined)
   // A server may override the lifetime, so only an explicit cluster setting shortens a certificate that it signed.
-  const hasCaKey = signer !== undefined
+  const hasCaKey = selectIssuer(trust, port) !== undefined
   const expected = hasCaKey || 'cert-ttl' in settings ? request : { names: request.names }
   const isRotating = await findPendingLeafKey(memberDir, port) !== undefined
   const assessed = await assessRenewal(leafFiles, caCert, primaryNames, expected)
@@ -166,20 +160,13 @@ async function renewLeaf (
 
   let result: Result
   try {
-    const credentials = memberCredentials(member, servers)
-    const maxAttempts = member.phase === 'admitted' ? MAX_SIGN_ATTEMPTS : 1
-    result = await issueUntilPaired(leafFiles, async () => {
-      const newKey = await findPendingLeafKey(memberDir, port)
-      const leaf = { ...request, port, newKey }
-      if (signer === undefined) return renewThroughServer(memberDir, credentials, { ...leaf, caCert }, maxAttempts)
-      await ensureLeaf(leafFiles, signer, request, newKey)
-      return { ok: true }
-    })
+    result = hasCaKey
+      ? await signLocally(memberDir, port, request)
+      : await renewThroughServer(memberDir, member, { servers, port, names: request.names, caCert })
   } catch (error) {
-    if (!(error instanceof PkiError)) throw error
-    result = { ok: false, message: error.message }
+    if (!(error instanceof PkiError) && !hasErrorCode(error, 'DataDirLocked')) throw error
+    result = { ok: false, message: errorMessage(error) }
   }
-  await refreshChain()
   if (renewal.urgency === 'optional') return undefined
   if (result.ok) return findOmittedNames(leafFiles.cert, primaryNames.slice(1))
   const message = `cannot renew ${leafFiles.cert} (${renewal.cause}): ${result.message}` +
@@ -187,18 +174,21 @@ async function renewLeaf (
   return { message, isUsable: renewal.urgency !== 'required' }
 }
 
-/**
- * Issues a certificate, and does so again if it then does not match the key on disk. Another process may have replaced
- * the key in the meantime. Whichever process writes last sees the result, so no lock is needed.
- */
-async function issueUntilPaired (files: KeyPairPaths, issue: () => Promise<Result>): Promise<Result> {
-  for (let attempt = 1; ; attempt++) {
-    const result = await issue()
-    if (!result.ok) return result
-    const problem = await readPair(files).then(() => undefined, errorMessage)
-    if (problem === undefined) return result
-    if (attempt === MAX_PAIRING_ATTEMPTS) return { ok: false, message: problem }
-  }
+/** Gives a port's certificate the chain that the member's present CAs call for. */
+async function refreshChain (memberDir: MemberDir, port: EtcdPort): Promise<void> {
+  await withMemberLock(memberDir, async () => {
+    const caCert = selectIssuingBundle(await readTrust(memberDir), port)
+    if (caCert !== undefined) await updateChain(memberDir.leafFiles(port).cert, caCert)
+  })
+}
+
+async function signLocally (memberDir: MemberDir, port: EtcdPort, request: LeafRequest): Promise<Result> {
+  return withMemberLock(memberDir, async () => {
+    const signer = selectIssuer(await readTrust(memberDir), port)
+    if (signer === undefined) return { ok: false, message: 'the CA key has just been removed' }
+    await ensureLeaf(memberDir.leafFiles(port), signer, request, await findPendingLeafKey(memberDir, port))
+    return { ok: true }
+  })
 }
 
 async function findOmittedNames (certFile: string, names: readonly string[]): Promise<RenewalFailure | undefined> {
@@ -210,22 +200,41 @@ async function findOmittedNames (certFile: string, names: readonly string[]): Pr
   return { message, isUsable: true }
 }
 
+interface SigningRequest extends Pick<Leaf, 'names' | 'port'> {
+  readonly servers: readonly string[]
+  /** The PEM bundle to which the certificate must chain. Undefined if the member has lost it. */
+  readonly caCert: string | undefined
+}
+
 async function renewThroughServer (
-  memberDir: MemberDir,
-  credentials: JoinToken | undefined,
-  { names, port, newKey, caCert }: Pick<Leaf, 'names' | 'port'> & Record<'newKey' | 'caCert', string | undefined>,
-  maxAttempts: number
+  memberDir: MemberDir, member: AdmittedMember, { servers, names, port, caCert }: SigningRequest
 ): Promise<Result> {
-  const leafFiles = memberDir.leafFiles(port)
-  const existingKey = caCert === undefined ? undefined : await findReusableKey(leafFiles, caCert)
-  const { request, key } = await createCsr(names, newKey ?? existingKey)
-  const result = await requestCertificate(credentials, { request, port }, caCert, maxAttempts)
+  const files = memberDir.leafFiles(port)
+  const previousKey = await readKey(files)
+  const reusableKey = caCert === undefined ? undefined : await findReusableKey(files, caCert)
+  const { request, key } = await createCsr(names, await findPendingLeafKey(memberDir, port) ?? reusableKey)
+  const maxAttempts = member.phase === 'admitted' ? MAX_SIGN_ATTEMPTS : 1
+  const result = await requestCertificate(memberCredentials(member, servers), { request, port }, caCert, maxAttempts)
   if (!result.ok) return result
-  const { cert } = result
-  if (caCert === undefined) await storeCas(memberDir, { ca: { cert: result.ca }, clusterCa: undefined })
-  if (existingKey === undefined || newKey !== undefined) await writePair(leafFiles, { cert, key })
-  else await writePublic(leafFiles.cert, cert)
-  return { ok: true }
+
+  return withMemberLock(memberDir, async () => {
+    const currentKey = await readKey(files)
+    if (currentKey !== previousKey) {
+      const isRenewed = await readPair(files).catch(() => undefined) !== undefined
+      return isRenewed ? { ok: true } : { ok: false, message: 'its key was removed or replaced meanwhile' }
+    }
+    if (caCert === undefined) await storeCas(memberDir, { ca: { cert: result.ca }, clusterCa: undefined })
+    if (key === currentKey) await writePublic(files.cert, result.cert)
+    else await writePair(files, { cert: result.cert, key })
+    // The server may be at another step of a rotation.
+    const bundle = member.standalone === true ? selectIssuingBundle(await readTrust(memberDir), port) : undefined
+    if (bundle !== undefined) await updateChain(files.cert, bundle)
+    return { ok: true }
+  })
+}
+
+async function readKey ({ key }: KeyPairPaths): Promise<string | undefined> {
+  return readFileIfExists(key).catch(() => undefined)
 }
 
 interface Renewal {

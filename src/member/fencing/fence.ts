@@ -24,6 +24,8 @@ import { decideFence, followNotices, isServingNow, latestPastMs, NEVER } from '.
 import type { FenceDecision, ServingState } from './rules.ts'
 
 const DEFAULT_API_PORT = 9443
+/** The decision for a member that is no longer in its directory. */
+const REPLACED: FenceDecision = { kind: 'undecided' }
 
 /** What other servers have said about a member's cluster, under the signature of its CA. */
 export interface PeerEvidence {
@@ -188,16 +190,19 @@ export async function assessFence (
 export async function enforceFence (
   memberDir: MemberDir, member: AdmittedMember, evidence: PeerEvidence, observation: SelfObservation
 ): Promise<FenceDecision> {
-  // The host may have rejoined while the evidence was gathered.
-  const current = await readMemberFile(memberDir)
-  const isSameMember = current?.memberId === member.memberId && current.clusterId === member.clusterId
-  if (!isSameMember) return { kind: 'undecided' }
+  async function decide (): Promise<FenceDecision> {
+    // The host may have rejoined while the evidence was gathered.
+    const current = await readMemberFile(memberDir)
+    const isSameMember = current?.memberId === member.memberId && current.clusterId === member.clusterId
+    return isSameMember ? assessFence(memberDir, member, evidence, observation) : REPLACED
+  }
 
   const wasFenced = await readFence(memberDir, member) !== undefined
-  const decision = await assessFence(memberDir, member, evidence, observation)
+  const decision = await decide()
+  if (decision === REPLACED) return decision
   if (decision.kind === 'stop') {
-    await fenceMember(memberDir, member, decision.fence, { wasFenced })
-    return decision
+    const isFenced = await fenceMember(memberDir, member, decision.fence, async () => (await decide()).kind === 'stop')
+    return isFenced ? decision : { kind: 'undecided' }
   }
   // Best effort: the member runs on a full disk too. With the record, it can also start while its peers are down.
   const servedAtMs = observation.service === 'serving' ? observation.nowMs : NEVER

@@ -5,6 +5,7 @@
  *   last time at which a sync saw any quorum, however brief.
  * - `fence-records.json`: the notices that the cluster publishes, and where to deliver them.
  */
+import { existsSync } from 'node:fs'
 import { isDeepStrictEqual } from 'node:util'
 import * as durable from '../../lib/durable.ts'
 import { BOOLEAN, HEX_ID, jsonParser, NUMBER } from '../../lib/json.ts'
@@ -13,6 +14,7 @@ import type { FenceNotice } from '../api/fence-schemas.ts'
 import { readTrust } from '../state/certificates.ts'
 import { discardLastGood } from '../state/directory.ts'
 import type { MemberDir } from '../state/directory.ts'
+import { withMemberLock } from '../state/member-file.ts'
 import type { AdmittedMember, MemberFile } from '../state/member-file.ts'
 import { killDataDirHolder } from '../storage/holder.ts'
 import type { MemberIds } from '../storage/wal.ts'
@@ -28,8 +30,6 @@ const SERVICE_FILE = 'served.json'
 const RECORDS_FILE = 'fence-records.json'
 /** The files that a rollback must restore together with the member's data. */
 export const FENCING_FILES = [FENCE_FILE, SERVICE_FILE, RECORDS_FILE]
-/** Updates of the fence run one at a time, because a server receives notices and orders concurrently. */
-const FENCE_QUEUE = 'the fence'
 
 const parseFence = jsonParser({
   type: 'object',
@@ -61,35 +61,37 @@ export async function readFence (memberDir: MemberDir, member: MemberFile | unde
 
 /**
  * Kills a member's etcd, and keeps it from starting. Touches no data. Idempotent.
- * @param options.wasFenced true if the decision rests on a stored fence. If that has since been lifted, none is stored.
+ * @param isDue repeats the decision under the lock, because an operator may have lifted the fence since
+ * @returns false if the fence was no longer due
  * @throws Error if the fence cannot be stored. etcd is killed regardless.
  */
 export async function fenceMember (
-  memberDir: MemberDir, member: AdmittedMember, fence: Fence, { wasFenced = false } = {}
-): Promise<void> {
+  memberDir: MemberDir, member: AdmittedMember, fence: Fence, isDue = async (): Promise<boolean> => true
+): Promise<boolean> {
   // This is only reported, so a failure must not prevent the stop.
   const hadQuorum = await hasHadQuorum(memberDir, member, fence.notice).catch(() => false)
   try {
-    await durable.inTurn(FENCE_QUEUE, async () => storeFence(memberDir, member, fence, { hadQuorum, wasFenced }))
+    return await withMemberLock(memberDir, async () => {
+      if (!await isDue()) return false
+      await storeFence(memberDir, member, fence, hadQuorum)
+      await killDataDirHolder(memberDir.findEtcdDir())
+      return true
+    })
   } catch (error) {
     // Even on a full disk, this keeps etcd.service from starting the member by itself.
-    await discardLastGood(memberDir)
+    await discardLastGood(memberDir).finally(async () => killDataDirHolder(memberDir.findEtcdDir()))
     throw error
-  } finally {
-    await killDataDirHolder(memberDir.findEtcdDir())
   }
 }
 
 async function storeFence (
-  memberDir: MemberDir, member: AdmittedMember, added: Fence,
-  { hadQuorum, wasFenced }: Record<'hadQuorum' | 'wasFenced', boolean>
+  memberDir: MemberDir, member: AdmittedMember, added: Fence, hadQuorum: boolean
 ): Promise<void> {
   const previous = await readFence(memberDir, member)
-  if (wasFenced && previous === undefined) return
   const { notice, cause } = chooseFence(previous, added)
   const fence = hadQuorum || previous?.hadQuorum === true ? { notice, cause, hadQuorum: true } : { notice, cause }
   const path = memberDir.join(FENCE_FILE)
-  // Another process may have written the same fence, but not flushed it yet.
+  // A process may have been killed after it wrote the same fence, and before it flushed that.
   if (isDeepStrictEqual(previous, fence)) await durable.flush(path)
   else await writeStateFile(path, { memberId: member.memberId, ...fence })
 }
@@ -102,20 +104,24 @@ async function hasHadQuorum (memberDir: MemberDir, member: AdmittedMember, notic
 
 /** Lets a member start again. Idempotent. */
 export async function liftFence (memberDir: MemberDir): Promise<void> {
-  await durable.remove(memberDir.join(FENCE_FILE))
+  await removeFenceIf(memberDir, async () => true)
 }
 
 /** Like {@link liftFence}, but keeps a fence that a command has caused since the caller decided. */
 export async function liftNoticeFence (memberDir: MemberDir, member: MemberFile): Promise<void> {
-  await durable.inTurn(FENCE_QUEUE, async () => {
-    const fence = await readFence(memberDir, member)
-    if (fence?.cause === 'notice') await liftFence(memberDir)
-  })
+  await removeFenceIf(memberDir, async () => (await readFence(memberDir, member))?.cause === 'notice')
 }
 
 /** Deletes the fence of an earlier member, because etcd.service cannot check whose it is. */
 export async function discardStaleFence (memberDir: MemberDir, member: MemberFile): Promise<void> {
-  if (await readFence(memberDir, member) === undefined) await liftFence(memberDir)
+  const path = memberDir.join(FENCE_FILE)
+  if (existsSync(path)) await removeFenceIf(memberDir, async () => await readFence(memberDir, member) === undefined)
+}
+
+async function removeFenceIf (memberDir: MemberDir, isLifted: () => Promise<boolean>): Promise<void> {
+  await withMemberLock(memberDir, async () => {
+    if (await isLifted()) await durable.remove(memberDir.join(FENCE_FILE))
+  })
 }
 
 async function readServiceFile (
@@ -127,7 +133,9 @@ async function readServiceFile (
 
 /** Records that the member had quorum at a time, so that a fence after its next restart can still report that. */
 export async function recordQuorum (memberDir: MemberDir, member: MemberIds, quorumAtMs: number): Promise<void> {
-  await writeStateFile(memberDir.join(SERVICE_FILE), { ...await readServiceFile(memberDir, member), quorumAtMs })
+  await withMemberLock(memberDir, async () => {
+    await writeStateFile(memberDir.join(SERVICE_FILE), { ...await readServiceFile(memberDir, member), quorumAtMs })
+  })
 }
 
 /** Lists the times at which this host has recorded that its cluster served, or issued a notice. */
@@ -143,9 +151,11 @@ export async function readServedAtMs (memberDir: MemberDir, member: MemberIds): 
 
 /** Advances the service record, or replaces one that is in the future. */
 export async function recordService (memberDir: MemberDir, member: MemberIds, servedAtMs: number): Promise<void> {
-  if (isInFuture(servedAtMs, Date.now())) return
-  if (servedAtMs <= await readServedAtMs(memberDir, member)) return
-  await writeStateFile(memberDir.join(SERVICE_FILE), { ...await readServiceFile(memberDir, member), servedAtMs })
+  if (servedAtMs === NEVER || isInFuture(servedAtMs, Date.now())) return
+  await withMemberLock(memberDir, async () => {
+    if (servedAtMs <= await readServedAtMs(memberDir, member)) return
+    await writeStateFile(memberDir.join(SERVICE_FILE), { ...await readServiceFile(memberDir, member), servedAtMs })
+  })
 }
 
 /** Returns this host's copy of the records that its cluster publishes. */
@@ -168,10 +178,13 @@ export async function readPublishedNotices (memberDir: MemberDir, member: Member
 export async function saveRecords (
   memberDir: MemberDir, member: MemberIds, added: readonly FenceRecord[]
 ): Promise<void> {
-  const saved = await readSavedRecords(memberDir, member)
-  const records = selectLatest([...added, ...saved])
-  if (records.every(record => saved.some(other => isDeepStrictEqual(other, record)))) return
-  await writeStateFile(memberDir.join(RECORDS_FILE), { clusterId: member.clusterId, records })
+  if (added.length === 0) return
+  await withMemberLock(memberDir, async () => {
+    const saved = await readSavedRecords(memberDir, member)
+    const records = selectLatest([...added, ...saved])
+    if (records.every(record => saved.some(other => isDeepStrictEqual(other, record)))) return
+    await writeStateFile(memberDir.join(RECORDS_FILE), { clusterId: member.clusterId, records })
+  })
 }
 
 /**

@@ -1,13 +1,13 @@
 /** The options of a join, and the values that its phases share. */
 import type { JoinToken } from '../../tokens/join-token.ts'
 import type { ExtraFlags } from '../etcd/config.ts'
+import type { JoinEventListener } from '../events.ts'
 import type { Platform } from '../platform.ts'
 import type { MemberDir, MemberDirOptions } from '../state/directory.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
 import type { Runner } from './runners/runner.ts'
-import type { RunnerOptions } from './runners/select.ts'
 
-export interface JoinOptions extends MemberDirOptions, RunnerOptions {
+export interface JoinOptions extends MemberDirOptions {
   /** Returns the platform, once the member directory is known. */
   readonly platformFor: (memberDir: MemberDir) => Platform
   /** Provides the join token. It may reject if there is none: restarting a member does not require a token. */
@@ -30,12 +30,17 @@ export interface JoinOptions extends MemberDirOptions, RunnerOptions {
   readonly giveUpOn?: ReadonlySet<string> | undefined
   /** Cancels the join and stops etcd. A leader first hands over, unless the reason is an `UrgentStop`. */
   readonly signal: AbortSignal
+  /** If set, etcd's configuration is written to this file as ETCD_* variables, and a service manager starts etcd. */
+  readonly etcdEnvFile?: string | undefined
+  /** Receives each log line of the etcd child process. */
+  readonly onEtcdLine?: (line: string) => void
+  readonly onEvent: JoinEventListener
 }
 
 export interface JoinContext extends Pick<
   JoinOptions,
   'name' | 'token' | 'peerUrl' | 'certDir' | 'etcdBinary' | 'etcdEnvFile' | 'moveAside' |
-  'giveUpOn' | 'signal' | 'onEvent'
+  'giveUpOn' | 'timeoutMs' | 'signal' | 'onEvent'
 > {
   /** The member directory, which this process has locked. */
   readonly memberDir: MemberDir
@@ -51,6 +56,8 @@ export interface JoinContext extends Pick<
 /** This host's membership in a cluster. */
 export interface Membership {
   readonly member: AdmittedMember
+  /** The state file from which `member` was derived. Undefined for an adoption. */
+  readonly stored: AdmittedMember | undefined
   /** Set only if the membership was just granted, in which case etcd starts without data. */
   readonly initialCluster?: readonly string[]
 }

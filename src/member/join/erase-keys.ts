@@ -12,7 +12,7 @@ import { eraseCaKeys, readCaKeys } from '../../trust/member-store.ts'
 import { BACKUP_DIR } from '../backup/schedule.ts'
 import { listApiUrls, readKnownPeers } from '../fencing/fence.ts'
 import type { MemberDir } from '../state/directory.ts'
-import { asMemberOwner, isAdmitted, readMemberFile, writeMemberFile } from '../state/member-file.ts'
+import { asMemberOwner, isAdmitted, readMemberFile, updateMembership } from '../state/member-file.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
 import { eraseCopies } from './erase-copies.ts'
 import { decideErase, describeCopies, describeLastingAccess, isFromPeer } from './erase-rules.ts'
@@ -66,7 +66,7 @@ async function erase (memberDir: MemberDir): Promise<Erasure> {
   if (decision.kind === 'keep') return decision
 
   // A member that was removed while it was down must not try to start without its keys.
-  if (member.phase !== 'left') await writeMemberFile(memberDir, { ...member, phase: 'left' })
+  await updateMembership(memberDir, member, current => ({ ...current, phase: 'left' }))
   await eraseCaKeys(memberDir)
   for (const port of ['peer', 'client'] as const) await removePair(memberDir.leafFiles(port))
   // These go last, because a large backup takes minutes and may not fit on the disk twice.

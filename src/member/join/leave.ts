@@ -19,7 +19,7 @@ import { isUnrecognized } from '../identity/address-probe.ts'
 import { describeUnrecognized } from '../identity/addresses.ts'
 import type { Platform } from '../platform.ts'
 import { readClusterCache } from '../state/cluster-cache.ts'
-import { isAdmitted, memberCredentials, readMemberFile, writeMemberFile } from '../state/member-file.ts'
+import { isAdmitted, memberCredentials, readMemberFile, updateMembership } from '../state/member-file.ts'
 import type { AdmittedMember, MemberFile } from '../state/member-file.ts'
 import { findRemovalEvidence } from './removal.ts'
 
@@ -73,7 +73,7 @@ export async function leaveCluster (platform: Platform, options: WaitOptions): P
     const isAmbiguous = lacksLogin || ['EtcdUnreachable', 'NoQuorum', 'QuorumUnknown'].includes(failure.reason)
     if (!isAmbiguous || await findRemovalEvidence(memberDir, member.etcd) === 'none') return failure
   }
-  await writeMemberFile(memberDir, { ...member, phase: 'left' })
+  await updateMembership(memberDir, member, current => ({ ...current, phase: 'left' }))
   const clientUrls = attempt.advertisedUrls.length > 0 ? attempt.advertisedUrls : [member.clientUrl]
   return { kind: 'left', member, alreadyLeft: false, clientUrls }
 }

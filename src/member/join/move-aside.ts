@@ -7,7 +7,7 @@ import { checkRestoreComplete, removeRestoreRecord } from '../fencing/restore-re
 import { isUnrecognized } from '../identity/address-probe.ts'
 import { moveEtcdDataAside } from '../state/directory.ts'
 import {
-  isAdmitted, readMemberFile, readMoveAsideId, removeMemberFile, withoutMembership, writeMemberFile
+  isAdmitted, readMemberFile, readMoveAsideId, removeMemberFile, updateMember, withoutMembership
 } from '../state/member-file.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
 import { isLocalPeerUrl } from './address-change.ts'
@@ -62,11 +62,10 @@ export async function moveMemberAside (
   const endsMembership = member.phase === 'left' || (isLocal && !keepsIdentity)
   if (!endsMembership) {
     // The operator has chosen a token, which may be for a restore that has brought the old CAs back.
-    const { retiredCas, ...kept } = member
-    if (isLocal && retiredCas !== undefined) await writeMemberFile(memberDir, kept)
+    await updateMember(memberDir, current => current?.retiredCas && { ...current, retiredCas: undefined })
     return
   }
-  await writeMemberFile(memberDir, withoutMembership(member))
+  await updateMember(memberDir, () => withoutMembership(member))
   if (isAdmitted(member) && member.phase !== 'left') context.onEvent(describeRemainingMember(member))
 }
 

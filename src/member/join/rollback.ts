@@ -8,7 +8,7 @@ import type { JoinToken } from '../../tokens/join-token.ts'
 import { deleteMember, postDryRun, postJoin } from '../api/client.ts'
 import type { MemberDir } from '../state/directory.ts'
 import {
-  memberCredentials, readMemberFile, removeMemberFile, withoutMembership, writeMemberFile
+  memberCredentials, readMemberFile, removeMemberFile, updateMembership, withoutMembership
 } from '../state/member-file.ts'
 import type { AdmittedMember, MemberFile } from '../state/member-file.ts'
 import type { JoinContext } from './context.ts'
@@ -45,7 +45,7 @@ export async function requestRemoval (credentials: JoinToken | undefined, member
 export async function rollBackIfNeverStarted (context: JoinContext): Promise<void> {
   const member = await readMemberFile(context.memberDir)
   if (member?.phase !== 'admitted') return
-  if (await rollBackMembership(context, member)) await writeMemberFile(context.memberDir, withoutMembership(member))
+  if (await rollBackMembership(context, member)) await updateMembership(context.memberDir, member, withoutMembership)
 }
 
 /** Removes the state file of a joiner that was never admitted. */

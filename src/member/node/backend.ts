@@ -21,7 +21,7 @@ import { readTrust } from '../state/certificates.ts'
 import { readClusterCache, readSavedSettings } from '../state/cluster-cache.ts'
 import type { MemberDir } from '../state/directory.ts'
 import { updateRotation } from '../state/rotation-file.ts'
-import { requestSync } from '../sync/sync.ts'
+import { requestSync } from '../sync/schedule.ts'
 import { createKeyProofRoute } from './key-proof-route.ts'
 import { openLocalMember } from './local-member.ts'
 

@@ -98,7 +98,7 @@ export function decideStart ({ members, rivalIds: [rivalId] }: StartFacts): Star
   const silent = members.filter(({ readiness }) => readiness === undefined)
   if (silent.length > 0) {
     const summary = `these members have not reported that they can take part: ${formatMembers(silent)}`
-    const hint = 'Run `lockkeeper member sync` on them. A member of lockkeeper/client cannot take part, so replace it'
+    const hint = 'Upgrade any that an older lockkeeper/client runs. On the others, run `lockkeeper member sync`'
     return { kind: 'wait', blocker: { summary, hint } }
   }
   if (members.length !== 2) return { kind: 'proceed' }

@@ -1,11 +1,13 @@
-/** The joiner's state file, `member.json`, which is stored next to etcd's data. */
+/** A member's state file, `member.json`, and the lock under which its state changes. No other module writes it. */
 import { existsSync } from 'node:fs'
 import { isDeepStrictEqual } from 'node:util'
 import { normalizePeerUrl } from '../../admission/rules/peer-url.ts'
+import { tryLockDirectory } from '../../lib/directory-lock.ts'
 import * as durable from '../../lib/durable.ts'
 import { ignoreCodes, LockkeeperError } from '../../lib/errors.ts'
 import { BOOLEAN, HEX_ID, jsonParser, NUMBER, STRING, TEXT, TEXT_MAP, TEXTS } from '../../lib/json.ts'
 import type { FromSchema } from '../../lib/json.ts'
+import { poll } from '../../lib/poll.ts'
 import { withOwnerOf } from '../../lib/privileges.ts'
 import { readJsonFile, writeStateFile } from '../../lib/state-file.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
@@ -86,6 +88,9 @@ const MEMBER_FILE = {
 const parseJson = jsonParser(MEMBER_FILE)
 /** The content of a state file that only reserves its directory. */
 const PLACEHOLDER = '{}\n'
+const STATE_LOCK = 'state'
+/** Allows for the flushes of a slow disk. */
+const LOCK_POLLING = { intervalMs: 20, timeoutMs: 20_000 }
 
 export type Sighting = FromSchema<typeof SIGHTING>
 
@@ -202,24 +207,81 @@ export async function readMoveAsideId (memberDir: MemberDir): Promise<string> {
   return (await readDataIds(memberDir))?.memberId ?? UNKNOWN_MEMBER_ID
 }
 
+/** Returns the new state, or undefined to leave the file as it is. It may be called twice, so it must be pure. */
+export type MemberChange = (current: MemberFile | undefined) => MemberFile | undefined
+
 /**
- * Writes the state file atomically. Only a member that may start keeps its etcd configuration.
+ * Runs `work` under the lock that every change to a member's state, fence and certificates takes. `work` must only
+ * read and write small files, and must not take the lock again. On a full disk, only this process's changes wait.
+ * @param work receives the equivalent of {@link updateMember}
+ * @throws LockkeeperError with the code `DataDirLocked` if another process does not release the lock
+ */
+export async function withMemberLock<T> (
+  memberDir: MemberDir, work: (update: (change: MemberChange) => Promise<void>) => Promise<T>
+): Promise<T> {
+  return durable.inTurn(memberDir.path, async () => {
+    const unlock = await poll(async () => tryLockDirectory(memberDir.path, STATE_LOCK), Boolean, LOCK_POLLING)
+    if (unlock === undefined) {
+      throw new LockkeeperError(`cannot change the member in ${memberDir.path}: another process holds its lock`,
+        { code: 'DataDirLocked', hint: 'Resume or end any Lockkeeper command that is suspended' })
+    }
+    return work(async change => applyChange(memberDir, change)).finally(unlock)
+  })
+}
+
+/**
+ * Reads, changes and writes the state file. Only a member that may start keeps its etcd configuration.
  * @throws LockkeeperError if the file could not be read back, because the member's identity would be lost
  */
-export async function writeMemberFile (memberDir: MemberDir, member: MemberFile): Promise<void> {
-  const path = memberDir.stateFile
-  const parsed = parseMemberFile(JSON.stringify(member))
-  if (parsed === undefined) throw new LockkeeperError(`cannot write ${path}: a name, an ID, a URL or a path is invalid`)
-  if (!isActive(member) || member.original !== undefined) await discardLastGood(memberDir)
-  // Skip redundant writes, so that a member can restart on a full disk.
-  if (isDeepStrictEqual(await readMemberJson(memberDir), parsed)) return
+export async function updateMember (memberDir: MemberDir, change: MemberChange): Promise<void> {
+  // A restart usually changes nothing, and then needs neither the lock nor free space.
+  const member = change(await readMemberFile(memberDir))
+  if (member === undefined || (mayStart(member) && await isStored(memberDir, member))) return
   await durable.mkdir(memberDir.path, 0o700)
-  await writeStateFile(path, member)
+  await withMemberLock(memberDir, async update => update(change))
+}
+
+/** Like {@link updateMember}, unless the directory no longer has the membership `expected`. */
+export async function updateMembership (
+  memberDir: MemberDir, expected: MemberIds, change: (current: AdmittedMember) => MemberFile | undefined
+): Promise<void> {
+  await updateMember(memberDir, current => {
+    return isAdmitted(current) && hasIds(current, expected) ? change(current) : undefined
+  })
+}
+
+/** Returns the change from `before` to `after`. It leaves the other fields as they are by the time that it applies. */
+export function changeBetween (before: MemberFile | undefined, after: MemberFile): MemberChange {
+  return current => {
+    if (before === undefined || current === undefined || current.memberId !== before.memberId) return after
+    const names = Object.keys({ ...before, ...after }) as Array<keyof MemberFile>
+    const changedNames = names.filter(name => !isDeepStrictEqual(before[name], after[name]))
+    return { ...current, ...Object.fromEntries(changedNames.map(name => [name, after[name]])) }
+  }
+}
+
+async function applyChange (memberDir: MemberDir, change: MemberChange): Promise<void> {
+  const member = change(await readMemberFile(memberDir))
+  if (member === undefined) return
+  if (parseMemberFile(JSON.stringify(member)) === undefined) {
+    throw new LockkeeperError(`cannot write ${memberDir.stateFile}: a name, an ID, a URL or a path is invalid`)
+  }
+  if (!mayStart(member)) await discardLastGood(memberDir)
+  if (!await isStored(memberDir, member)) await writeStateFile(memberDir.stateFile, member)
+}
+
+function mayStart (member: MemberFile): boolean {
+  return isActive(member) && member.original === undefined
+}
+
+async function isStored (memberDir: MemberDir, member: MemberFile): Promise<boolean> {
+  const stored = await readMemberJson(memberDir)
+  return stored !== undefined && isDeepStrictEqual(stored, parseMemberFile(JSON.stringify(member)))
 }
 
 /** Removes the state file if it exists. */
 export async function removeMemberFile (memberDir: MemberDir): Promise<void> {
-  await durable.remove(memberDir.stateFile)
+  if (isMemberDirReserved(memberDir)) await withMemberLock(memberDir, async () => durable.remove(memberDir.stateFile))
 }
 
 /** Creates a placeholder state file if there is none, so that this host does not bootstrap a cluster. */

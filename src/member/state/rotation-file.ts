@@ -1,7 +1,4 @@
 /** Takes a member through the phases of a rotation: its record, its CA files and its state file change together. */
-import { tryLockDirectory } from '../../lib/directory-lock.ts'
-import { LockkeeperError } from '../../lib/errors.ts'
-import { poll } from '../../lib/poll.ts'
 import { isIssuedBy } from '../../pki/authority.ts'
 import type { EtcdPort } from '../../pki/certificates.ts'
 import { readPair } from '../../pki/files.ts'
@@ -12,11 +9,8 @@ import {
 import type { Rotation } from '../../trust/rotation-record.ts'
 import { readHolderUptimeMs } from '../storage/holder.ts'
 import type { MemberDir } from './directory.ts'
-import { isActive, readMemberFile, writeMemberFile } from './member-file.ts'
-
-const LOCK = 'rotation'
-/** A holder only writes a few small files. etcd.service allows the joiner ten seconds in all. */
-const LOCK_POLLING = { intervalMs: 20, timeoutMs: 5_000 }
+import { isActive, readMemberFile, withMemberLock } from './member-file.ts'
+import type { MemberChange } from './member-file.ts'
 
 /**
  * Returns the rotation in which the member takes part, if any.
@@ -37,7 +31,7 @@ export async function updateRotation (
   memberDir: MemberDir, change: (rotation: Rotation) => Rotation = rotation => rotation
 ): Promise<Rotation | undefined> {
   if (!hasRotationRecord(memberDir)) return undefined
-  return withLock(memberDir, async () => {
+  return withMemberLock(memberDir, async update => {
     const previous = await readRotation(memberDir)
     if (previous === undefined) {
       if (isActive(await readMemberFile(memberDir))) await removeRotationRecord(memberDir)
@@ -45,7 +39,7 @@ export async function updateRotation (
     }
     const rotation = change(previous)
     if (rotation.phase !== previous.phase) await writeRotationRecord(memberDir, rotation)
-    await applyRotation(memberDir, rotation)
+    await update(followRotation(rotation, await writeRotatedCas(memberDir, rotation)))
     if (rotation.phase !== 'complete' && rotation.phase !== 'abandoned') return rotation
     await removeRotationRecord(memberDir)
     return undefined
@@ -54,7 +48,7 @@ export async function updateRotation (
 
 /** Makes the member take part in a rotation, unless another command just has. */
 export async function beginRotation (memberDir: MemberDir, rotation: Rotation): Promise<void> {
-  await withLock(memberDir, async () => {
+  await withMemberLock(memberDir, async () => {
     if (await readRotation(memberDir) === undefined) await writeRotationRecord(memberDir, rotation)
   })
   await updateRotation(memberDir)
@@ -62,7 +56,7 @@ export async function beginRotation (memberDir: MemberDir, rotation: Rotation): 
 
 /** Forgets the rotation of a member whose files are about to be replaced, so that no process writes its CAs again. */
 export async function discardRotation (memberDir: MemberDir): Promise<void> {
-  if (hasRotationRecord(memberDir)) await withLock(memberDir, async () => removeRotationRecord(memberDir))
+  if (hasRotationRecord(memberDir)) await withMemberLock(memberDir, async () => removeRotationRecord(memberDir))
 }
 
 /** Prepares a start of etcd. It reads its CA file only then, so this is what finishes a member's part. */
@@ -73,21 +67,14 @@ export async function prepareRotatedStart (memberDir: MemberDir): Promise<void> 
   if (isStopped) await updateRotation(memberDir, current => ({ ...current, phase: 'finished' }))
 }
 
-async function withLock<T> (memberDir: MemberDir, work: () => Promise<T>): Promise<T> {
-  const unlock = await poll(async () => tryLockDirectory(memberDir.path, LOCK), Boolean, LOCK_POLLING)
-  if (unlock === undefined) {
-    throw new LockkeeperError(`another command is changing the CAs in ${memberDir.path}`, { code: 'DataDirLocked' })
+/** Returns the change that brings the state file in line with a rotation, whose servers have the PEM CA `serverCa`. */
+function followRotation (rotation: Rotation, serverCa: string): MemberChange {
+  return member => member && {
+    ...member,
+    secret: rotation.secret,
+    server: { urls: [...new Set([...member.server?.urls ?? [], ...rotation.servers])], ca: serverCa },
+    retiredCas: listRetiredCas(rotation, member)
   }
-  return work().finally(unlock)
-}
-
-async function applyRotation (memberDir: MemberDir, rotation: Rotation): Promise<void> {
-  const serverCa = await writeRotatedCas(memberDir, rotation)
-  const member = await readMemberFile(memberDir)
-  if (member === undefined) return
-  const retiredCas = listRetiredCas(rotation, member)
-  const server = { urls: [...new Set([...member.server?.urls ?? [], ...rotation.servers])], ca: serverCa }
-  await writeMemberFile(memberDir, { ...member, secret: rotation.secret, server, retiredCas })
 }
 
 /** Returns the PEM key for which a port still needs a certificate from the new CA, if it does. Never rejects. */

@@ -3,17 +3,15 @@
  * certificate, and publishes the member's etcd flags and any new address. None of this restarts etcd.
  */
 import { existsSync } from 'node:fs'
-// eslint-disable-next-line no-restricted-imports -- the schedule is only a hint, and is updated on a full disk too
-import { readFile, writeFile } from 'node:fs/promises'
+import { readFile } from 'node:fs/promises'
 import { readClusterConfig, repairSettings, reportFlags } from '../../admission/state/stored-settings.ts'
 import { completeEtcdSettings, ETCD_SETTING_NAMES, pickEtcdSettings } from '../../config/settings.ts'
 import type { EtcdConnection } from '../../etcd/connect.ts'
 import { systemClock } from '../../lib/clock.ts'
-import * as durable from '../../lib/durable.ts'
 import { errorMessage } from '../../lib/errors.ts'
 import { hexId } from '../../lib/etcd.ts'
 import { READ_TIMEOUT_MS } from '../../lib/timeouts.ts'
-import { isRenewalOverdue, readValidity, renewalTimeMs } from '../../pki/validity.ts'
+import { isRenewalOverdue, readValidity } from '../../pki/validity.ts'
 import type { Validity } from '../../pki/validity.ts'
 import { trustedCaFile } from '../../trust/member-store.ts'
 import { hasRotationRecord } from '../../trust/rotation-record.ts'
@@ -34,21 +32,13 @@ import { settleRotation } from '../rotation/progress.ts'
 import { READINESS_FIELD, reportReadiness } from '../rotation/readiness.ts'
 import { readSettingsCopy, refreshClusterCache, selectSharedFlags } from '../state/cluster-cache.ts'
 import type { MemberDir } from '../state/directory.ts'
-import { isActive, readMemberFile, writeMemberFile } from '../state/member-file.ts'
+import { isActive, readMemberFile, updateMember } from '../state/member-file.ts'
 import type { ActiveMember } from '../state/member-file.ts'
 import { updateRotation } from '../state/rotation-file.ts'
+import {
+  MIN_SYNC_INTERVAL_MS, nextSyncDelayMs, SCHEDULE_FILE, scheduleSync, SYNC_INTERVAL_MS, waitUntilDue
+} from './schedule.ts'
 
-/**
- * Holds the time of the next sync, in seconds since the epoch. Any process may renew the certificate, so the schedule
- * must be shared. deploy/systemd/sync-loop.sh reads this file too.
- */
-export const SCHEDULE_FILE = 'next-sync'
-
-const SYNC_INTERVAL_MS = 5 * 60_000
-/** Applies after any failure. */
-const RETRY_INTERVAL_MS = 60_000
-const MIN_INTERVAL_MS = 5_000
-const SCHEDULE_POLL_MS = 10_000
 const UPDATE_TIMEOUT_MS = 5_000
 
 export interface SyncResult {
@@ -210,10 +200,10 @@ async function publishMember (memberDir: MemberDir, member: ActiveMember, etcd: 
 
 /** Forgets a published move, so that it cannot undo a later `etcdctl member update`. */
 async function forgetMove (memberDir: MemberDir, publishedUrl: string): Promise<void> {
-  // `leave` may have changed the file since this sync read it.
-  const current = await readMemberFile(memberDir)
-  if (current?.previousPeerUrl === undefined || current.peerUrl !== publishedUrl) return
-  await writeMemberFile(memberDir, { ...current, previousPeerUrl: undefined, movedFrom: undefined })
+  await updateMember(memberDir, current => {
+    if (current?.previousPeerUrl === undefined || current.peerUrl !== publishedUrl) return undefined
+    return { ...current, previousPeerUrl: undefined, movedFrom: undefined }
+  })
 }
 
 /** Returns the validity of the member's certificate that expires first. */
@@ -225,29 +215,6 @@ async function readEarliestValidity (memberDir: MemberDir): Promise<Validity | u
   } catch {
     return undefined // The renewal has already reported the missing or unreadable file.
   }
-}
-
-function nextSyncDelayMs (isComplete: boolean, certificate: Validity | undefined): number {
-  const intervalMs = isComplete ? SYNC_INTERVAL_MS : RETRY_INTERVAL_MS
-  return certificate === undefined ? intervalMs : Math.min(intervalMs, renewalDelayMs(certificate))
-}
-
-/** Returns the time until the certificate is due. After that, allows for several attempts before it expires. */
-function renewalDelayMs (validity: Validity): number {
-  const untilDueMs = renewalTimeMs(validity) - Date.now()
-  return untilDueMs > 0 ? untilDueMs : Math.abs(validity.notAfterMs - Date.now()) / 4
-}
-
-async function scheduleSync (memberDir: MemberDir, delayMs: number): Promise<void> {
-  // Best effort: without the file, the next sync runs early.
-  await writeFile(memberDir.join(SCHEDULE_FILE), `${Math.ceil((Date.now() + delayMs) / 1_000)}\n`, { mode: 0o600 })
-    .catch(() => undefined)
-}
-
-/** Makes the next sync due immediately. */
-export async function requestSync (memberDir: MemberDir): Promise<void> {
-  // Best effort: a read-only disk must not stop a member.
-  await durable.remove(memberDir.join(SCHEDULE_FILE)).catch(() => undefined)
 }
 
 /**
@@ -267,25 +234,9 @@ export async function syncPeriodically (
     backUpIfDue(memberDir, signal).catch((error: unknown) => {
       if (!isStopped()) onEvent({ kind: 'warning', code: 'BackupFailed', message: errorMessage(error) })
     })
-    await systemClock.sleep(MIN_INTERVAL_MS, signal)
+    await systemClock.sleep(MIN_SYNC_INTERVAL_MS, signal)
     await waitUntilDue(memberDir, signal)
   }
-}
-
-/** Sleeps in short steps, because another process may change the schedule. */
-async function waitUntilDue (memberDir: MemberDir, signal: AbortSignal): Promise<void> {
-  while (!signal.aborted) {
-    const delayMs = await readDelayMs(memberDir)
-    if (delayMs <= 0) return
-    await systemClock.sleep(Math.min(delayMs, SCHEDULE_POLL_MS), signal)
-  }
-}
-
-async function readDelayMs (memberDir: MemberDir): Promise<number> {
-  const text = await readFile(memberDir.join(SCHEDULE_FILE), 'utf8').catch(() => '0')
-  const delayMs = Number(text) * 1_000 - Date.now()
-  // The schedule is rounded up to a second. Any longer delay means that the clock was set back.
-  return delayMs <= SYNC_INTERVAL_MS + 1_000 ? delayMs : 0
 }
 
 /** Lists the etcd flags that would change if the member restarted now. Empty if the local etcd does not respond. */

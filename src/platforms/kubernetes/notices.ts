@@ -64,7 +64,8 @@ export async function enforceClaim (context: PodContext): Promise<void> {
       return
     case 'stop':
       logger.error({ event: 'member-fenced' }, `stopping the local member: ${describeNotice(step.fence.notice)}`)
-      return fenceMember(memberDir, member, step.fence)
+      await fenceMember(memberDir, member, step.fence)
+      return
     case 'write':
       await write(step.claim)
       return

@@ -5,9 +5,8 @@ import { membersDir } from '../../config/options.ts'
 import { httpsUrl, peerUrl } from '../../config/parse.ts'
 import { asFunction, asPath, asText, asTexts, OptionReader } from '../../lib/option-reader.ts'
 import { MemberUsageError } from '../../member/errors.ts'
-import { parseExtraFlags } from '../../member/etcd/config.ts'
 import type { JoinEventListener } from '../../member/events.ts'
-import type { JoinContext } from '../../member/join/context.ts'
+import type { JoinOptions } from '../../member/join/context.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../member/join/retry.ts'
 import { asPemSource, readCaSource } from '../../pki/pem-option.ts'
 import type { PemSource } from '../../pki/pem-option.ts'
@@ -29,7 +28,7 @@ const OPTION_BY_FLAG: Readonly<Record<string, string>> = {
   'peer-url': 'peerUrl', 'data-dir': 'dataDir', 'cert-dir': 'certDir', 'timeout': 'timeoutMs'
 }
 
-type SharedOptions = Pick<JoinContext, 'token' | 'certDir' | 'etcdBinary' | 'extraFlags' | 'signal' | 'onEvent'>
+type SharedOptions = Pick<JoinOptions, 'token' | 'certDir' | 'etcdBinary' | 'etcdFlags' | 'signal' | 'onEvent'>
 
 export interface LibraryOptions extends SharedOptions {
   readonly name: string
@@ -58,7 +57,7 @@ export function parseOptions (given: unknown): LibraryOptions {
     peerUrl: options.required('peerUrl', value => peerUrl(asText(value))),
     dataDir: options.optional('dataDir', asPath) ?? options.required('name', () => defaultDataDir(name)),
     certDir: options.optional('certDir', asPath),
-    extraFlags: parseExtraFlags(options.optional('etcdFlags', asTexts) ?? []),
+    etcdFlags: options.optional('etcdFlags', asTexts) ?? [],
     etcdBinary: options.optional('etcdBinary', asPath),
     timeoutMs: options.optional('timeoutMs', asTimeout) ?? DEFAULT_TIMEOUT_MS,
     signal: options.optional('signal', asSignal) ?? new AbortController().signal,

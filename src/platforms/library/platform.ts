@@ -27,6 +27,7 @@ export function libraryPlatform (memberDir: MemberDir): Platform {
 /** Creates the runner that leaves the start of etcd to the program. */
 export function createLibraryRunner (memberDir: MemberDir): Runner {
   return {
+    hasFixedAddress: true,
     // The program starts etcd only with the arguments that it is given.
     reserveDirectory: async () => undefined,
     shouldDiscardData: async member => hasUnusedData(memberDir, member),

@@ -10,7 +10,7 @@ import { awaitPromotion } from '../../member/join/phases/await-promotion.ts'
 import { rollBackMembership } from '../../member/join/rollback.ts'
 import type { PreparedMember } from '../../member/join/runners/runner.ts'
 import { moveEtcdDataAside } from '../../member/state/directory.ts'
-import { withoutMembership, writeMemberFile } from '../../member/state/member-file.ts'
+import { updateMembership, withoutMembership } from '../../member/state/member-file.ts'
 import type { AdmittedMember } from '../../member/state/member-file.ts'
 
 /** etcd exits within about a second of its removal. */
@@ -24,7 +24,7 @@ const EXIT_POLLING = { intervalMs: 100, timeoutMs: 3_000 }
 export function watchPromotion (
   context: JoinContext, prepared: PreparedMember, timeoutMs: number
 ): () => Promise<void> {
-  const { memberDir, signal } = context
+  const { signal } = context
   const { member, config } = prepared
   let rollback: Promise<unknown> | undefined
   // If the state file stays outdated, the next call discards data that has never been used.
@@ -34,11 +34,7 @@ export function watchPromotion (
     else signal.addEventListener('abort', onAbort, { once: true })
   }
 
-  async function onPromoted (): Promise<void> {
-    signal.removeEventListener('abort', onAbort)
-    // Best effort: a full disk must not stop a voter.
-    await writeMemberFile(memberDir, { ...member, phase: 'joined' }).catch(() => undefined)
-  }
+  const onPromoted = (): void => { signal.removeEventListener('abort', onAbort) }
 
   return async () => {
     const done = new AbortController()
@@ -60,5 +56,5 @@ async function giveUp (context: JoinContext, member: AdmittedMember): Promise<vo
   // An etcd that is starting may yet create its WAL.
   await pollUntil(async () => !await isListening(toLocalPeerUrl(member)), EXIT_POLLING)
   await moveEtcdDataAside(context)
-  await writeMemberFile(context.memberDir, withoutMembership(member))
+  await updateMembership(context.memberDir, member, withoutMembership)
 }

@@ -7,11 +7,12 @@ import { formatUrl, hostAddresses } from '../../../src/lib/net.ts'
 import { findFreePort } from '../../../src/member/etcd/free-port.ts'
 import { MemberDir } from '../../../src/member/state/directory.ts'
 import { serverMemberDir } from '../../../src/member/state/discovery.ts'
-import { readMemberFile, writeMemberFile } from '../../../src/member/state/member-file.ts'
+import { readMemberFile } from '../../../src/member/state/member-file.ts'
 import { reissueCa } from '../../../src/pki/certificates.ts'
 import { readPair } from '../../../src/pki/files.ts'
 import { locateMemberCas } from '../../../src/trust/layout.ts'
 import { findTestEtcd } from '../../support/etcd.ts'
+import { writeMemberFile } from '../../support/member-file.ts'
 import {
   asJoiner, createJoinToken, lockkeeper, readStatus, startCommand, startJoiner, startServer, startVoter,
   temporaryDirectory

@@ -6,13 +6,13 @@ import { signNotice, signServiceRecord } from '../../../src/member/fencing/notic
 import type { Platform } from '../../../src/member/platform.ts'
 import { readTrust } from '../../../src/member/state/certificates.ts'
 import type { MemberDir } from '../../../src/member/state/directory.ts'
-import { writeMemberFile } from '../../../src/member/state/member-file.ts'
 import type { AdmittedMember } from '../../../src/member/state/member-file.ts'
 import { createCa } from '../../../src/pki/certificates.ts'
 import { processPlatform } from '../../../src/platforms/process/platform.ts'
 import { storeCas } from '../../../src/trust/member-store.ts'
 import { loadMemberPki } from '../../../src/trust/server-pki.ts'
 import type { ServerPki } from '../../../src/trust/server-pki.ts'
+import { writeMemberFile } from '../../support/member-file.ts'
 import { replaced } from './notices.ts'
 
 export const [ca, otherCa] = [await createCa('etcd-ca'), await createCa('etcd-ca')]

@@ -1,10 +1,14 @@
 /** The promotion phase: polls the local etcd until it is a voter in the expected cluster and has a leader. */
 import { systemClock } from '../../../lib/clock.ts'
+import { renderFlags } from '../../etcd/config.ts'
 import type { MemberConfig } from '../../etcd/config.ts'
 import { describeAlarm, describeNoLeader, fetchAlarm, fetchLocalStatus, hasLeader } from '../../etcd/local-status.ts'
 import type { LocalStatus } from '../../etcd/local-status.ts'
 import { readSnapshotProgress } from '../../etcd/snapshot-progress.ts'
 import type { WaitingEvent } from '../../events.ts'
+import { writeEnvFile } from '../../state/env-file.ts'
+import { updateMembership } from '../../state/member-file.ts'
+import type { AdmittedMember } from '../../state/member-file.ts'
 import type { JoinContext } from '../context.ts'
 import type { PreparedMember, RunningEtcd } from '../runners/runner.ts'
 
@@ -16,19 +20,19 @@ const LEADER_GRACE_MS = 10_000
 type ObservedEtcd = Pick<RunningEtcd, 'client'> & { readonly exited: Promise<unknown> }
 
 /**
- * Waits until the member is a voter with a leader, then emits `voter`. Reports an incoming snapshot every second,
- * and an alarm or a missing leader once.
+ * Waits until the member is a voter with a leader, records that and its configuration, and emits `voter`. Reports an
+ * incoming snapshot every second, and an alarm or a missing leader once.
  * @param onPromoted called once, as soon as the member is a voter, even if it has no leader
  * @returns false if etcd exited first
  * @throws JoinError if etcd is in the wrong cluster. The caller must then stop it.
  */
 export async function awaitPromotion (
-  { platform: { remedies }, onEvent }: JoinContext,
+  { memberDir, platform: { remedies }, onEvent }: JoinContext,
   prepared: PreparedMember,
   etcd: ObservedEtcd,
-  onPromoted: () => Promise<void>
+  onPromoted: () => void
 ): Promise<boolean> {
-  const { member, config } = prepared
+  const { member, config, binary } = prepared
   const startedAtMs = performance.now()
   let reportedAtMs = startedAtMs
   let reportedPromotion = false
@@ -37,9 +41,12 @@ export async function awaitPromotion (
     const { memberCount, isVoter } = status
     if (isVoter && !reportedPromotion) {
       reportedPromotion = true
-      await onPromoted()
+      onPromoted()
+      // Both writes are best effort, because a full disk must not stop a voter.
+      await updateMembership(memberDir, member, promote).catch(() => undefined)
     }
     if (isVoter && await hasLeader(etcd.client, config)) {
+      await writeEnvFile(memberDir.lastGoodFile, binary.path, renderFlags(config)).catch(() => undefined)
       const clientUrl = config.advertiseClientUrls.join(',')
       const { node, clusterId, phase } = member
       onEvent({ kind: 'voter', node, clusterId, members: memberCount, clientUrl, isRestart: phase === 'joined' })
@@ -59,6 +66,11 @@ export async function awaitPromotion (
     onEvent(waiting)
   }
   return false
+}
+
+/** The member may have left since its etcd was last seen. */
+function promote (member: AdmittedMember): AdmittedMember | undefined {
+  return member.phase === 'started' ? { ...member, phase: 'joined' } : undefined
 }
 
 async function explainLearnerWait ({ client }: ObservedEtcd, config: MemberConfig): Promise<WaitingEvent | undefined> {

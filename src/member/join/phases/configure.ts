@@ -20,8 +20,8 @@ import { toPeerAddress } from '../../etcd/urls.ts'
 import { readClusterCache, selectSharedFlags } from '../../state/cluster-cache.ts'
 import type { MemberDir } from '../../state/directory.ts'
 import { diffFlags, readEnvFile } from '../../state/env-file.ts'
-import { isActive, writeMemberFile } from '../../state/member-file.ts'
-import type { AdmittedMember } from '../../state/member-file.ts'
+import { changeBetween, isActive, updateMember } from '../../state/member-file.ts'
+import type { AdmittedMember, MemberChange } from '../../state/member-file.ts'
 import { ignoreUnreadableData } from '../../storage/data-file.ts'
 import { readDatabaseSize } from '../../storage/database.ts'
 import { databasePath } from '../../storage/local-member.ts'
@@ -48,7 +48,7 @@ export async function configureMember (
   const runningCaExpiry = state.standalone === true ? await readCaExpiry(memberDir) : undefined
   const etcd = await chooseLocalAccess(state, config, tls)
   const member = toStartingMember({ ...state, runningCaExpiry, etcd }, config, { isFallback: lastGood !== undefined })
-  await saveStartingMember(memberDir, member, { hasStartedBefore: isActive(state) })
+  await saveStartingMember(memberDir, changeBetween(membership.stored, member), { hasStartedBefore: isActive(state) })
   return { member, config, binary }
 }
 
@@ -119,14 +119,14 @@ function toStartingMember (
 }
 
 async function saveStartingMember (
-  memberDir: MemberDir, member: AdmittedMember, { hasStartedBefore }: { readonly hasStartedBefore: boolean }
+  memberDir: MemberDir, change: MemberChange, { hasStartedBefore }: { readonly hasStartedBefore: boolean }
 ): Promise<void> {
   try {
-    await writeMemberFile(memberDir, member)
+    await updateMember(memberDir, change)
   } catch (error) {
-    // etcd preallocates its files, so an existing member may run on a full disk.
-    const isDiskFull = hasErrorCode(error, 'ENOSPC', 'EDQUOT')
-    if (isDiskFull && hasStartedBefore) return
+    // etcd preallocates its files, so an existing member may run on a full disk. Nor does it wait for a process
+    // that is suspended.
+    if (hasStartedBefore && hasErrorCode(error, 'ENOSPC', 'EDQUOT', 'DataDirLocked')) return
     throw error
   }
 }

@@ -4,8 +4,7 @@ import { selectBinary } from '../../etcd/binary.ts'
 import type { EtcdBinary } from '../../etcd/binary.ts'
 import { checkRestoreComplete } from '../../fencing/restore-record.ts'
 import { rejoinHint } from '../../remedies.ts'
-import { moveEtcdDataAside } from '../../state/directory.ts'
-import { readMemberFile, readMoveAsideId } from '../../state/member-file.ts'
+import { isAdmitted, readMemberFile, readMoveAsideId } from '../../state/member-file.ts'
 import type { MemberFile } from '../../state/member-file.ts'
 import { hasWal } from '../../storage/data-dir.ts'
 import { ignoreUnreadableData } from '../../storage/data-file.ts'
@@ -24,26 +23,23 @@ export type LocalState = Exclude<NextStep, { kind: 'refuse' }> & {
 export type EmptyLocalState = Extract<LocalState, { kind: 'request' }>
 
 /**
- * Determines the next step from the member directory. Moves aside any data that the runner cannot reuse.
+ * Determines the next step from the member directory, and changes nothing.
  * @throws MemberUsageError if the member has left its cluster
  * @throws EtcdDataError if data that would be adopted is unreadable
  * @throws JoinError if a restore was interrupted
  */
-export async function prepareMemberDir (context: JoinContext): Promise<LocalState> {
+export async function inspectMemberDir (context: JoinContext): Promise<LocalState> {
   const { memberDir, platform, runner } = context
   await checkRestoreComplete(memberDir)
   const previous = await readMemberFile(memberDir)
   const etcdDataDir = memberDir.findEtcdDir()
-  const step = decideNextStep(hasWal(etcdDataDir), previous)
+  const hasUsableWal = hasWal(etcdDataDir) && !(isAdmitted(previous) && await runner.shouldDiscardData(previous))
+  const step = decideNextStep(hasUsableWal, previous)
   if (step.kind === 'refuse') {
     throw new MemberUsageError('MemberRemoved', `cannot start the member in ${memberDir.path}: ${step.message}`,
       { hint: rejoinHint(await readMoveAsideId(memberDir), platform.remedies) })
   }
   if (step.kind === 'adopt') await verifyData(etcdDataDir)
-  if (step.kind === 'start' && await runner.shouldDiscardData(step.member)) {
-    await moveEtcdDataAside(context)
-    return prepareMemberDir(context)
-  }
   const dataVersion = await readDataVersion(etcdDataDir).catch(ignoreUnreadableData)
   return { ...step, previous, binary: await selectBinary(context.etcdBinary, dataVersion) }
 }

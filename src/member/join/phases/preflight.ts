@@ -2,6 +2,7 @@
  * The preflight phase: verifies that this host can run a member before a membership is requested. An admitted member
  * that cannot start would block all other joiners.
  */
+import { existsSync } from 'node:fs'
 import type { JoinRequestBody } from '../../../api/schemas.ts'
 import { filterSettings, listRequiredAccessFlags, pickEtcdSettings } from '../../../config/settings.ts'
 import { systemClock } from '../../../lib/clock.ts'
@@ -25,8 +26,9 @@ import { checkRevocationLists } from '../../etcd/revocation-lists.ts'
 import { chooseClientUrl, formatClientUrl, renewClientUrl, toPeerAddress } from '../../etcd/urls.ts'
 import { findCertificates } from '../../state/certificates.ts'
 import type { ClusterCache } from '../../state/cluster-cache.ts'
-import { isAdmitted, writeMemberFile } from '../../state/member-file.ts'
+import { isAdmitted, updateMember } from '../../state/member-file.ts'
 import type { MemberFile } from '../../state/member-file.ts'
+import { databasePath } from '../../storage/local-member.ts'
 import type { JoinContext } from '../context.ts'
 import { MAX_BACKOFF_MS, pollServer, throwIfRefused } from '../poll.ts'
 import { decideAccess } from '../preflight/access.ts'
@@ -90,7 +92,7 @@ async function pollPreflight (
   const candidate = await awaitCandidate(context, local, deadlineMs)
   const { token, member, params, config } = candidate
   // Persist the secret before the server sees it, so that a restarted joiner can resume the same membership.
-  await writeMemberFile(memberDir, member)
+  await updateMember(memberDir, () => member)
   const { node, peerUrl } = member
   onEvent({ kind: 'requesting', server: token.server, node, peerUrl, dataLost: local.dataLost })
   const listener = await startChallengeListener(config.listenPeerUrls)
@@ -247,7 +249,7 @@ async function prepareCandidate (context: JoinContext, local: EmptyLocalState): 
       `${context.memberDir.path}, and rejoining requires a token`, {
       cause,
       evidence: hasErrorCode(cause, 'TokenMissing') ? [] : [errorParts(cause).summary],
-      hint: `Restore the data, or create a token on another node and ${context.platform.remedies.join()}`
+      hint: adviseOnLostData(context)
     })
   })
   const identity = await chooseNameAndPeerUrl(context, previous, token)
@@ -264,6 +266,13 @@ async function prepareCandidate (context: JoinContext, local: EmptyLocalState): 
   await checkEtcdConfig(binary.path, config)
   await checkRevocationLists(config.extraFlags.values, binary.version)
   return { token, member, config, params: { node, peerAddress: peerUrl, dataLost, memberSecret: member.secret } }
+}
+
+function adviseOnLostData ({ memberDir, platform: { remedies } }: JoinContext): string {
+  const rejoin = `create a token on another node and ${remedies.join()}`
+  if (!existsSync(databasePath(memberDir.findEtcdDir()))) return `Restore the data, or ${rejoin}`
+  return 'Its database is still there, but not its WAL. If the cluster has no quorum without it, run ' +
+    `\`lockkeeper restore --from-local-data\`. Otherwise, ${rejoin}`
 }
 
 function buildProvisionalConfig (context: JoinContext, member: MemberFile): MemberConfig {

@@ -17,7 +17,7 @@ import { corruptDataHint, rejoinHint } from '../../remedies.ts'
 import { moveEtcdDataAside } from '../../state/directory.ts'
 import { describeFallback, diffFlags, readEnvFile } from '../../state/env-file.ts'
 import {
-  isAdmitted, readMemberFile, readMoveAsideId, withoutMembership, writeMemberFile
+  changeBetween, isAdmitted, readMemberFile, readMoveAsideId, updateMember, updateMembership, withoutMembership
 } from '../../state/member-file.ts'
 import type { AdmittedMember } from '../../state/member-file.ts'
 import { hasWal } from '../../storage/data-dir.ts'
@@ -140,7 +140,7 @@ async function diagnoseAndRepair (
     const flagHint = `Check the flags that have changed since it last worked: ${changedOwnFlags.join(', ')}`
     return { kind: 'unknown', flagHint }
   }
-  await writeMemberFile(memberDir, { ...member, failedFlags })
+  await updateMembership(memberDir, member, current => ({ ...current, failedFlags }))
   return { kind: 'repaired', cause: 'SettingsFailed', message: describeFallback(failedFlags) }
 }
 
@@ -192,7 +192,8 @@ async function applyRecoveryPlan (
 ): Promise<void> {
   // Move the data first. Otherwise a crash in between would leave data that the next run tries to adopt.
   if (moveDataAside) await moveEtcdDataAside(context)
-  await writeMemberFile(context.memberDir, phase === 'intended' ? withoutMembership(member) : { ...member, phase })
+  const recovered = phase === 'intended' ? withoutMembership(member) : { ...member, phase }
+  await updateMember(context.memberDir, changeBetween(member, recovered))
 }
 
 function listInitialPeerUrls (flags: EtcdFlags): string[] {

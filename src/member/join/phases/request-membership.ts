@@ -12,7 +12,8 @@ import type { JoinBody } from '../../api/responses.ts'
 import { JoinError } from '../../errors.ts'
 import { replaceCas } from '../../state/certificates.ts'
 import { writeClusterCache } from '../../state/cluster-cache.ts'
-import { writeMemberFile } from '../../state/member-file.ts'
+import { moveEtcdDataAside } from '../../state/directory.ts'
+import { updateMember } from '../../state/member-file.ts'
 import type { AdmittedMember } from '../../state/member-file.ts'
 import type { MemberIds } from '../../storage/wal.ts'
 import type { JoinContext, Membership } from '../context.ts'
@@ -54,16 +55,18 @@ export async function requestMembership (
   const hasSameClusterId = preflight.member.clusterId === clusterId
   try {
     checkInitialCluster(initialCluster, params)
+    // Until now, the join could be refused. A database without a WAL may be all that is left of the cluster.
+    await moveEtcdDataAside(context)
     const oldKeys = await replaceCas(memberDir, grant, { hasSameClusterId, certDir })
     if (oldKeys.length > 0) {
       const message = `the CA keys of an earlier membership were renamed to ${oldKeys.join(' and ')}. ` +
         'They and any old backups still grant access to that cluster, so delete them unless they are its last copy'
       onEvent({ kind: 'warning', code: 'CaKeysSetAside', message })
     }
-    await writeMemberFile(memberDir, member)
+    await updateMember(memberDir, () => member)
     onEvent({ kind: 'admitted', memberId })
     await writeClusterCache(memberDir, cache)
-    return { member, initialCluster }
+    return { member, stored: member, initialCluster }
   } catch (error) {
     await rollBackMembership(context, member)
     throw error

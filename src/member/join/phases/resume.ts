@@ -20,7 +20,7 @@ import { assessClone } from '../../identity/copies.ts'
 import type { Platform } from '../../platform.ts'
 import { refreshClusterCache } from '../../state/cluster-cache.ts'
 import type { MemberDir } from '../../state/directory.ts'
-import { isEstablished, withIds, writeMemberFile } from '../../state/member-file.ts'
+import { changeBetween, isEstablished, updateMember, withIds } from '../../state/member-file.ts'
 import type { AdmittedMember } from '../../state/member-file.ts'
 import { ignoreUnreadableData } from '../../storage/data-file.ts'
 import { readLocalMember } from '../../storage/local-member.ts'
@@ -57,7 +57,7 @@ export async function resumeMember (context: JoinContext, previous: AdmittedMemb
     : { ...member, server: { urls: listServers(token), ca: preferRenewed(member.server?.ca, token.ca) } }
   const [assessment] = await Promise.all([
     token && assessToken(context, member, token),
-    rejectCopy(context.platform, member, stored),
+    rejectCopy(context.platform, previous, member, stored),
     // The token may be for the cluster that has superseded this one. Its servers then have a signed notice.
     syncWithPeers(context.platform, withTokenServers, member.etcd, stored)
   ])
@@ -74,13 +74,13 @@ export async function resumeMember (context: JoinContext, previous: AdmittedMemb
  * @throws MemberUsageError if the data is a copy
  */
 async function rejectCopy (
-  platform: Platform, member: AdmittedMember, stored: LocalMember | undefined
+  platform: Platform, previous: AdmittedMember, member: AdmittedMember, stored: LocalMember | undefined
 ): Promise<void> {
   const decision = await assessClone(platform, member, stored, waitUntilIdleFor(POLL_IDLE_MS))
   if (decision.kind === 'start') return
   const copy = { ...member, original: decision.original }
   // The decision holds even if the disk is too full to store it.
-  await writeMemberFile(platform.memberDir, copy).catch(() => undefined)
+  await updateMember(platform.memberDir, changeBetween(previous, copy)).catch(() => undefined)
   const { message, remediation } = describeUnrecognized(platform, copy)
   throw new MemberUsageError('DataCloned', 'refusing to start', { evidence: [message], hint: remediation })
 }

@@ -2,12 +2,10 @@
 import { fetchUnverifiedMembers } from '../../../etcd/probe/http-client.ts'
 import { PROBE_TIMEOUT_MS } from '../../../lib/timeouts.ts'
 import { UrgentStop } from '../../errors.ts'
-import { renderFlags } from '../../etcd/config.ts'
 import { handOverLeadership } from '../../etcd/handover.ts'
 import type { EtcdExit } from '../../etcd/spawn.ts'
 import { moveEtcdDataAside } from '../../state/directory.ts'
-import { writeEnvFile } from '../../state/env-file.ts'
-import { withoutMembership, writeMemberFile } from '../../state/member-file.ts'
+import { updateMembership, withoutMembership } from '../../state/member-file.ts'
 import type { AdmittedMember } from '../../state/member-file.ts'
 import { hasWal } from '../../storage/data-dir.ts'
 import { syncMember, syncPeriodically } from '../../sync/sync.ts'
@@ -33,17 +31,12 @@ const PLANNED_STOP_GRACE_MS = 90_000
 export async function superviseEtcd (
   context: JoinContext, prepared: PreparedMember, etcd: RunningEtcd
 ): Promise<EtcdExit> {
-  const { memberDir, signal } = context
+  const { signal } = context
   const { member } = prepared
   let isVoter = member.phase === 'joined'
   let hasServed = false
   let rollback = Promise.resolve(false)
 
-  const onPromoted = async (): Promise<void> => {
-    isVoter = true
-    // Best effort: a full disk must not stop a voter. The phase only affects how a later removal is interpreted.
-    await writeMemberFile(memberDir, { ...member, phase: 'joined' }).catch(() => undefined)
-  }
   const onAbort = (): void => {
     if (!isVoter) rollback = rollBackRunningMember(context, member)
     void rollback.then(async () => stopEtcd(context, member, etcd, { hasServed }))
@@ -54,13 +47,9 @@ export async function superviseEtcd (
   signal.addEventListener('abort', onAbort, { once: true })
   if (signal.aborted) onAbort()
   try {
-    hasServed = await awaitPromotion(context, prepared, etcd, onPromoted)
-    if (hasServed) {
-      // Both are best effort. Only a voter can publish its flags and its peer URL, and the periodic sync repeats that.
-      const { binary, config } = prepared
-      await writeEnvFile(memberDir.lastGoodFile, binary.path, renderFlags(config)).catch(() => undefined)
-      await syncMember(context.platform).catch(() => undefined)
-    }
+    hasServed = await awaitPromotion(context, prepared, etcd, () => { isVoter = true })
+    // Only a voter can publish its flags and its peer URL. If this fails, the periodic sync repeats it.
+    if (hasServed) await syncMember(context.platform).catch(() => undefined)
     await etcd.exited
   } catch (error) {
     etcd.terminate()
@@ -104,9 +93,9 @@ async function recordExit (context: JoinContext, member: AdmittedMember, wasRoll
   const { memberDir } = context
   if (wasRolledBack) {
     await moveEtcdDataAside(context)
-    await writeMemberFile(memberDir, withoutMembership(member))
+    await updateMembership(memberDir, member, withoutMembership)
   } else if (member.phase === 'started' && !hasWal(memberDir.findEtcdDir())) {
     // Without a WAL, etcd cannot have participated in Raft, so the membership is still unused.
-    await writeMemberFile(memberDir, { ...member, phase: 'admitted' })
+    await updateMembership(memberDir, member, current => ({ ...current, phase: 'admitted' }))
   }
 }

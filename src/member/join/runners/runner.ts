@@ -6,6 +6,8 @@ import type { EtcdProcess } from '../../etcd/spawn.ts'
 import type { AdmittedMember } from '../../state/member-file.ts'
 
 export interface Runner {
+  /** True if a member that has its data keeps its peer URL, whatever the options say. */
+  readonly hasFixedAddress?: boolean
   /** Ensures that this host does not bootstrap a cluster while the member is joining. Idempotent. */
   reserveDirectory: () => Promise<void>
   /** Reports whether the member's existing etcd data must be moved aside instead of being reused. */

@@ -22,7 +22,7 @@ import {
 } from '../../../member/state/member-file.ts'
 import type { MemberFile } from '../../../member/state/member-file.ts'
 import { hasWal } from '../../../member/storage/data-dir.ts'
-import { SCHEDULE_FILE } from '../../../member/sync/sync.ts'
+import { SCHEDULE_FILE } from '../../../member/sync/schedule.ts'
 import { systemdPlatform } from '../platform.ts'
 import { pinDirectory } from './data-dir.ts'
 

@@ -6,10 +6,11 @@ import { prepareBootstrap } from '../../../../src/member/bootstrap/preflight.ts'
 import { parseExtraFlags } from '../../../../src/member/etcd/config.ts'
 import { lockMemberDir, MemberDir } from '../../../../src/member/state/directory.ts'
 import { serverMemberDir } from '../../../../src/member/state/discovery.ts'
-import { reserveMemberDir, withoutMembership, writeMemberFile } from '../../../../src/member/state/member-file.ts'
+import { reserveMemberDir, withoutMembership } from '../../../../src/member/state/member-file.ts'
 import type { AdmittedMember } from '../../../../src/member/state/member-file.ts'
 import { processPlatform } from '../../../../src/platforms/process/platform.ts'
 import { writeServerFile } from '../../../../src/server/server-file.ts'
+import { writeMemberFile } from '../../../support/member-file.ts'
 import { temporaryDirectory } from '../../../support/server.ts'
 
 const member: AdmittedMember = {

@@ -126,34 +126,25 @@ for (const { loss, isKeyKept, cause } of LOSSES) {
   })
 }
 
-t.test('a late renewal that cannot pair its certificate reports that, and the next one repairs it', async t => {
-  const { server, signer, files, member, context } = await setUp(t, 300)
+t.test('a late renewal never stores its certificate beside another key', async t => {
+  const { signer, files, member, context } = await setUp(t, 300)
   const renew = async (): Promise<unknown> =>
     renewCertificate(context.platform, member, 'periodic', assessAddressesLocally)
-  const { port } = server.address() as AddressInfo
   const late = renew()
   const [respond] = await once(signer, 'signed') as [() => void]
-  await rm(files.key)
-  await renew()
-  const repaired = await readPair(files)
-
-  server.close()
+  const other = await issueCertificate(ca, profile)
+  await writePair(files, other)
   respond()
-  t.match(await late, { message: /cannot renew .*etcd\.crt.*ECONNREFUSED/ })
-
-  await once(server.listen(port, HOST), 'listening')
-  t.equal(await renew(), undefined)
-  t.equal((await readPair(files))?.key, repaired?.key)
+  t.equal(await late, undefined)
+  t.same(await readPair(files), other)
 })
 
-t.test('a renewal gives up if the key is replaced during every attempt', async t => {
+t.test('a late renewal does not bring back a key that was erased', async t => {
   const { signer, files, member, context } = await setUp(t, 300)
-  let attempts = 0
-  signer.on('signed', (respond: () => void) => {
-    attempts++
-    void issueCertificate(ca, profile).then(async pair => writePair(files, pair)).then(respond)
-  })
-  const failure = await renewCertificate(context.platform, member, 'periodic', assessAddressesLocally)
-  t.match(failure, { message: /cannot renew .*etcd\.crt.*match/ })
-  t.equal(attempts, 3)
+  const late = renewCertificate(context.platform, member, 'periodic', assessAddressesLocally)
+  const [respond] = await once(signer, 'signed') as [() => void]
+  for (const file of [files.key, files.cert]) await rm(file)
+  respond()
+  t.match(await late, { message: /cannot renew .*etcd\.crt.*removed/ })
+  t.equal(await readPair(files), undefined)
 })

@@ -9,7 +9,7 @@ import { parseExtraFlags } from '../../../../src/member/etcd/config.ts'
 import type { JoinEvent } from '../../../../src/member/events.ts'
 import { findMissingAddress, reconcileAddress, warnIfUnregistered } from '../../../../src/member/join/address-change.ts'
 import type { JoinContext } from '../../../../src/member/join/context.ts'
-import { selectRunner } from '../../../../src/member/join/runners/select.ts'
+import { createChildProcessRunner } from '../../../../src/member/join/runners/child-process.ts'
 import { MemberDir } from '../../../../src/member/state/directory.ts'
 import type { AdmittedMember } from '../../../../src/member/state/member-file.ts'
 import type { LocalMember } from '../../../../src/member/storage/local-member.ts'
@@ -39,7 +39,7 @@ async function reconcile (
     token: async () => Promise.reject(new Error('no token')),
     extraFlags: parseExtraFlags([]),
     platform: joinPlatform(new MemberDir('')),
-    runner: selectRunner({ onEvent }, new MemberDir('')),
+    runner: createChildProcessRunner(new MemberDir(''), onEvent),
     signal: new AbortController().signal,
     onEvent
   }

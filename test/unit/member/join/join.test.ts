@@ -11,7 +11,7 @@ import type { JoinEvent } from '../../../../src/member/events.ts'
 import type { JoinOptions } from '../../../../src/member/join/context.ts'
 import { joinCluster } from '../../../../src/member/join/join.ts'
 import { MemberDir } from '../../../../src/member/state/directory.ts'
-import { isMemberDirReserved, readMemberFile, writeMemberFile } from '../../../../src/member/state/member-file.ts'
+import { isMemberDirReserved, readMemberFile } from '../../../../src/member/state/member-file.ts'
 import { createCa } from '../../../../src/pki/certificates.ts'
 import { locateMemberCas } from '../../../../src/trust/layout.ts'
 import { caKeyFile, storeCas } from '../../../../src/trust/member-store.ts'
@@ -19,6 +19,7 @@ import { interceptFlushes, listCrashStates, listTempFiles } from '../../../suppo
 import { freeUrl } from '../../../support/free-url.ts'
 import { startStubServer } from '../../../support/joiner.ts'
 import type { StubResponse } from '../../../support/joiner.ts'
+import { writeMemberFile } from '../../../support/member-file.ts'
 import { joinPlatform } from '../fixtures.ts'
 
 const peerUrl = `http://127.0.0.1:${await findFreePort()}`

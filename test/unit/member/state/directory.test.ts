@@ -5,7 +5,7 @@ import type { Test } from 'tap'
 import { lockMemberDir, MemberDir } from '../../../../src/member/state/directory.ts'
 import type { MemberDirLock, MemberDirOptions } from '../../../../src/member/state/directory.ts'
 import { listLocalMembers } from '../../../../src/member/state/discovery.ts'
-import { writeMemberFile } from '../../../../src/member/state/member-file.ts'
+import { writeMemberFile } from '../../../support/member-file.ts'
 
 async function lockUntilTeardown (t: Test, options: MemberDirOptions): Promise<MemberDirLock> {
   const lock = await lockMemberDir(options)

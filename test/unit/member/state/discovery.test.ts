@@ -3,8 +3,8 @@ import { join } from 'node:path'
 import t from 'tap'
 import { MemberDir } from '../../../../src/member/state/directory.ts'
 import { findHostMember, listHostMembers, listMemberDirs } from '../../../../src/member/state/discovery.ts'
-import { writeMemberFile } from '../../../../src/member/state/member-file.ts'
 import type { AdmittedMember } from '../../../../src/member/state/member-file.ts'
+import { writeMemberFile } from '../../../support/member-file.ts'
 import { temporaryDirectory } from '../../../support/server.ts'
 
 const member: AdmittedMember = {

@@ -5,10 +5,11 @@ import { readFence } from '../../../../src/member/fencing/files.ts'
 import { readRestoreRecord } from '../../../../src/member/fencing/restore-record.ts'
 import { readClusterCache } from '../../../../src/member/state/cluster-cache.ts'
 import { MemberDir } from '../../../../src/member/state/directory.ts'
-import { readMemberFile, readRecordedMember, writeMemberFile } from '../../../../src/member/state/member-file.ts'
+import { readMemberFile, readRecordedMember } from '../../../../src/member/state/member-file.ts'
 import type { AdmittedMember } from '../../../../src/member/state/member-file.ts'
 import { readWalMetadata } from '../../../../src/member/storage/wal.ts'
 import { startMember } from '../../../support/etcd.ts'
+import { writeMemberFile } from '../../../support/member-file.ts'
 
 const URLS = { peerUrl: 'https://10.0.0.1:2380', clientUrl: 'https://10.0.0.1:2379' }
 const MEMBER: AdmittedMember = { node: 'm1', ...URLS, phase: 'joined', memberId: 'a1', clusterId: 'c1' }

@@ -9,14 +9,16 @@ import { parseExtraFlags, renderFlags } from '../../../../../src/member/etcd/con
 import type { JoinEvent } from '../../../../../src/member/events.ts'
 import { configureMember } from '../../../../../src/member/join/phases/configure.ts'
 import { recoverService } from '../../../../../src/member/join/phases/recover.ts'
-import { selectRunner } from '../../../../../src/member/join/runners/select.ts'
+import { createChildProcessRunner } from '../../../../../src/member/join/runners/child-process.ts'
+import { createEnvFileRunner } from '../../../../../src/member/join/runners/env-file.ts'
 import { CLUSTER_CACHE_FILE, writeClusterCache } from '../../../../../src/member/state/cluster-cache.ts'
 import { MemberDir } from '../../../../../src/member/state/directory.ts'
 import { writeEnvFile } from '../../../../../src/member/state/env-file.ts'
-import { readMemberFile, writeMemberFile } from '../../../../../src/member/state/member-file.ts'
+import { readMemberFile } from '../../../../../src/member/state/member-file.ts'
 import type { AdmittedMember } from '../../../../../src/member/state/member-file.ts'
 import { startMember } from '../../../../support/etcd.ts'
 import { freeUrl } from '../../../../support/free-url.ts'
+import { writeMemberFile } from '../../../../support/member-file.ts'
 import { createRawClient } from '../../../../support/raw-client.ts'
 import { joinPlatform } from '../../fixtures.ts'
 
@@ -38,12 +40,14 @@ async function setUp (t: Test, settings: Settings, state: Partial<AdmittedMember
       isNamed: true,
       extraFlags: parseExtraFlags(args),
       platform: joinPlatform(memberDir),
-      runner: selectRunner({ etcdEnvFile, onEvent }, memberDir),
+      runner: etcdEnvFile === undefined
+        ? createChildProcessRunner(memberDir, onEvent)
+        : createEnvFileRunner(memberDir, onEvent, etcdEnvFile),
       signal: new AbortController().signal,
       onEvent
     }
     const member = await readMemberFile(memberDir) as AdmittedMember
-    const prepared = await configureMember(context, { member }, undefined, BINARY)
+    const prepared = await configureMember(context, { member, stored: member }, undefined, BINARY)
     await context.runner.start(prepared)
     return renderFlags(prepared.config)
   }
