@@ -17,7 +17,7 @@ export const FINDING_CODES = [
   'ClientUrlUnreachable', 'VotersShareNode', 'ExternalLearner', 'EndpointsDisagree', 'NoServer', 'ClientTermsDiffer',
   'AccessFlagsDiffer', 'K0sStopped', 'K0sExiting', 'K0sJoining', 'K0sNotReady', 'K0sTokenIgnored',
   'JoinerRefused', 'ClientCertificateExpiring', 'EtcdutlMissing', 'VolumeNotWritable', 'UnsafePeerURL',
-  'ClustersShareUrl', 'CaRotating', 'ClientNotReissued'
+  'ClustersShareUrl', 'CaRotating', 'ClientNotReissued', 'SyncStopped'
 ] as const
 
 export type FindingCode = typeof FINDING_CODES[number]

@@ -53,19 +53,18 @@ export async function withClusterAccess<T> (
       runbook: '"After a manual k0s reset" in docs/k0s-runbooks.md'
     })
   }
-  const options = await loadEtcdOptions(access, explicitAccess === undefined ? server?.peer : undefined)
+  const options = await loadEtcdOptions(access, expected, explicitAccess === undefined ? server?.peer : undefined)
     .catch(async (error: unknown) => {
       // k0s creates the client certificate only once it has been given the CA.
       if (explicitAccess === undefined && server?.k0s !== undefined) await requireK0sUp()
       throw error
     })
-  const bound = { ...options, expected }
-  return withEtcd(bound, async connection => {
+  return withEtcd(options, async connection => {
     const usesServersEndpoints = explicitAccess === undefined && server !== undefined
     const blocker = usesServersEndpoints ? await findBindingBlocker(connection, dataDir) : undefined
     if (blocker !== undefined) throw new LockkeeperError(`cannot use etcd: ${blocker}`, { code: 'EndpointsDisagree' })
     const deps = toAdmissionDeps(connection, WARNINGS_ONLY)
-    return action({ ...bound, connection, deps, node, server }).finally(() => { reportMismatch(connection) })
+    return action({ ...options, connection, deps, node, server }).finally(() => { reportMismatch(connection) })
   })
 }
 

@@ -6,8 +6,9 @@ import { dropPrivilegesFor } from '../lib/privileges.ts'
 import { quoteShellArg } from '../lib/sanitize.ts'
 import { MemberUsageError } from '../member/errors.ts'
 import { MemberDir } from '../member/state/directory.ts'
-import { listCandidateDirs, listJoinerNames, listMemberDirs } from '../member/state/discovery.ts'
-import { asMemberOwner, isMemberDirReserved, readMemberFile } from '../member/state/member-file.ts'
+import { listJoinerNames } from '../member/state/discovery.ts'
+import { readInventory } from '../member/state/inventory.ts'
+import type { InventoryEntry } from '../member/state/inventory.ts'
 
 interface MemberSelector {
   readonly name?: string | undefined
@@ -17,32 +18,28 @@ interface MemberSelector {
 /**
  * Returns the directory of an existing member, and drops root privileges to its owner. --data-dir is the member's own
  * directory, or its node's. Without options, selects the only member on this host, whatever runs it.
+ * @param keepsRoot stays root instead. The caller must then switch to the owner itself.
  * @throws MemberUsageError if several members match
  */
-export async function selectMemberDir ({ name, dataDir }: MemberSelector): Promise<MemberDir> {
+export async function selectMemberDir (
+  { name, dataDir }: MemberSelector, { keepsRoot = false } = {}
+): Promise<MemberDir> {
   // The default directory depends on the user, so resolve it before dropping privileges.
   const parentDir = dataDir === undefined ? membersDir(process.env) : join(dataDir, 'members')
-  const candidates = dataDir === undefined ? listMemberDirs(dirname(parentDir)) : listCandidateDirs(dataDir)
-  const matches: MemberDir[] = []
+  const { entries } = await readInventory(dataDir ?? dirname(parentDir))
+  // For a joiner, --name is the name of its directory.
+  const isNamed = ({ memberDir: { path }, member }: InventoryEntry): boolean =>
+    path === dataDir || name === (dirname(path) === parentDir ? basename(path) : member?.node)
   // Count former members too. Otherwise, repeating `leave` by accident would remove the next member.
-  for (const candidate of candidates.filter(isMemberDirReserved)) {
-    const isSelected = name === undefined || candidate.path === dataDir || name === await readName(candidate, parentDir)
-    if (isSelected) matches.push(candidate)
-  }
+  const matches = entries.filter(entry => name === undefined || isNamed(entry)).map(({ memberDir }) => memberDir)
   if (matches.length > 1) {
     const options = matches.map(({ path }) => `--data-dir ${quoteShellArg(path)}`)
     throw new MemberUsageError('MemberAmbiguous', 'cannot select a member: this host has several member directories',
       { hint: `Set --name, or use ${options.join(' or ')}` })
   }
   const memberDir = matches[0] ?? new MemberDir(dataDir ?? join(parentDir, name ?? hostname()))
-  dropPrivilegesFor(memberDir.stateFile)
+  if (!keepsRoot) dropPrivilegesFor(memberDir.stateFile)
   return memberDir
-}
-
-/** Returns the value of --name that selects a member. For a joiner, that is the name of its directory. */
-async function readName (memberDir: MemberDir, parentDir: string): Promise<string | undefined> {
-  if (dirname(memberDir.path) === parentDir) return basename(memberDir.path)
-  return (await asMemberOwner(memberDir, async () => readMemberFile(memberDir)))?.node
 }
 
 /** Drops root privileges to the owner of a member directory. */

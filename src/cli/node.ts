@@ -9,7 +9,7 @@ import { readTextFile } from '../lib/text-file.ts'
 import { READ_TIMEOUT_MS } from '../lib/timeouts.ts'
 import { readKnownServers, readSavedSettings } from '../member/state/cluster-cache.ts'
 import { MemberDir } from '../member/state/directory.ts'
-import { findHostMember } from '../member/state/discovery.ts'
+import { readMemberInventory, selectActiveMember } from '../member/state/inventory.ts'
 import { readRosterIdentity } from '../server/roster.ts'
 import { readServerFile } from '../server/server-file.ts'
 import type { ServerFile } from '../server/server-file.ts'
@@ -56,7 +56,7 @@ export async function loadServerNode (dataDir: string, explicitAccess?: EtcdAcce
 
 /** Returns the state of a member without a server, or undefined if the member is not active. */
 export async function loadMemberNode (memberDir: MemberDir): Promise<LocalNode | undefined> {
-  const found = await findHostMember([memberDir])
+  const found = selectActiveMember(await readMemberInventory(memberDir))
   if (found === undefined) return undefined
   const { etcd: { endpoint, ...files }, standalone = false, server: known } = found.member
   return {
@@ -75,7 +75,7 @@ export async function loadMemberNode (memberDir: MemberDir): Promise<LocalNode |
 
 /** Reports whether the --etcd-endpoints belong to the server's cluster, and warns if they may not. */
 async function confirmEndpoints (dataDir: string, access: EtcdAccess, own: EtcdAccess): Promise<boolean> {
-  const options = await loadEtcdOptions(access)
+  const options = await loadEtcdOptions(access, 'probe')
   const ownCa = own.ca === undefined ? undefined : await readTextFile(own.ca).catch(() => undefined)
   const hasServerUrls = access.endpoints.every(url => own.endpoints.includes(url))
   // Other URLs count only if they respond, so a slow cluster needs more time.

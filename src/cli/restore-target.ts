@@ -13,12 +13,12 @@ import { UsageError } from '../lib/errors.ts'
 import { findPathOwner } from '../lib/path-owner.ts'
 import { dropPrivilegesFor, isRoot } from '../lib/privileges.ts'
 import { ignoreInaccessible, serverMemberDir } from '../member/state/discovery.ts'
-import { isMemberDirReserved } from '../member/state/member-file.ts'
+import { readMemberInventory } from '../member/state/inventory.ts'
 import type { Pod } from '../platforms/kubernetes/pod.ts'
 import { openPodHost } from '../platforms/kubernetes/restore.ts'
 import { podVolumeDir } from '../platforms/kubernetes/volume.ts'
-import { RUN_LOCK } from '../platforms/process/suspension.ts'
 import { processPlatform } from '../platforms/process/platform.ts'
+import { RUN_LOCK } from '../platforms/process/suspension.ts'
 import { openSystemdHost } from '../platforms/systemd/restore.ts'
 import { mergeConfig, readServiceConfig } from '../platforms/systemd/service-config.ts'
 import { hasSystemd } from '../platforms/systemd/systemctl.ts'
@@ -124,9 +124,10 @@ export async function parseRunOptions (restore: Command, loadProgram: () => Prom
 async function gatherHostFacts ({ systemd }: TargetFlags, nodeDir: string): Promise<HostFacts> {
   // A node that is still waiting to join may have written nothing yet.
   const isRunAlive = await isLocked(nodeDir, RUN_LOCK).catch(ignoreInaccessible) === true
+  const { entries } = await readMemberInventory(serverMemberDir(nodeDir))
   return {
     isSystemdDeclined: !systemd,
-    hasRunNode: isRunAlive || isMemberDirReserved(serverMemberDir(nodeDir)),
+    hasRunNode: isRunAlive || entries.length > 0,
     isDefaultDir: nodeDir === defaultDataDir(process.env),
     hasMemberService: hasSystemd() && await isInstalled('member').catch(ignoreInaccessible) === true,
     canInstallServices: hasSystemd() && isRoot()

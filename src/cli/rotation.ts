@@ -65,6 +65,7 @@ interface RotatingNode {
   readonly platform: Platform
   readonly member: ActiveMember
   readonly server: ServerFile | undefined
+  readonly serverDir: string
   readonly asOwner: AsOwner
 }
 
@@ -76,7 +77,7 @@ async function openNode ({ dataDir }: NodeFlags, { keepsRoot = false } = {}): Pr
     throw refuse('a pod shares them with the Secrets of its release, whose operator must replace them',
       'Use `lockkeeper restore --new-ca`, which takes an outage')
   }
-  const { node, asOwner } = await resolveTarget({ dataDir }, { keepsRoot })
+  const { node, asOwner, dataDir: serverDir } = await resolveTarget({ dataDir }, { keepsRoot })
   if (node?.standalone === false) {
     throw refuse('another tool runs this cluster, and owns them', 'Rotate them with that tool')
   }
@@ -85,7 +86,7 @@ async function openNode ({ dataDir }: NodeFlags, { keepsRoot = false } = {}): Pr
   if (memberDir === undefined || !isActive(member)) {
     throw refuse(`no member found in ${dataDir}`, 'Run this command on a node of the cluster, or set --data-dir')
   }
-  return { platform: choosePlatform(memberDir), member, server: node?.server, asOwner }
+  return { platform: choosePlatform(memberDir), member, server: node?.server, serverDir, asOwner }
 }
 
 function report (...lines: readonly string[]): void {
@@ -99,7 +100,7 @@ export async function start (flags: StartFlags): Promise<void> {
   const source = tokenFile === undefined
     ? { pki: await createClusterPki(pkiDir, `@${Math.floor(Date.now() / 1_000)}`) }
     : { token: await readJoinToken(undefined, tokenFile, new AbortController().signal) }
-  const { platform, member, server } = await openNode(flags)
+  const { platform, member, server, serverDir } = await openNode(flags)
   const { memberDir, remedies } = platform
   if (server !== undefined && server.canRotate !== true) {
     throw refuseRotation('start the rotation', {
@@ -121,7 +122,7 @@ export async function start (flags: StartFlags): Promise<void> {
   const progress = await confirmStart(platform)
   const rotation = await readRotation(memberDir)
   if (progress === undefined || rotation === undefined) throw new LockkeeperError('the rotation has ended meanwhile')
-  if (isServerRunning) await awaitServer(platform, flags, rotation)
+  if (isServerRunning) await awaitServer(platform, serverDir, rotation)
   if (source.token === undefined) {
     const token = toRotationToken(rotation)
     const served = await fetchGrant(token)
@@ -138,9 +139,9 @@ export async function start (flags: StartFlags): Promise<void> {
 }
 
 /** Waits until this node's server has restarted with the new CAs. */
-async function awaitServer ({ remedies }: Platform, { dataDir }: NodeFlags, rotation: Rotation): Promise<void> {
+async function awaitServer ({ remedies }: Platform, serverDir: string, rotation: Rotation): Promise<void> {
   const isBack = await pollUntil(async () => {
-    const server = await readServerFile(dataDir)
+    const server = await readServerFile(serverDir)
     return server?.rotationId === rotationId(rotation) && isListening(server.localUrl)
   }, SERVER_POLLING)
   if (isBack) return

@@ -33,6 +33,9 @@ export function diagnoseInterruption (facts: InterruptionFacts, remedies: Remedi
       return [errorFinding('InstallIncomplete', 'This host has a member, but no service runs it.', remediation)]
     case 'server':
       return [warningFinding('InstallIncomplete', 'This node has the CA keys, but no join API.', remediation)]
+    case 'sync':
+      return [errorFinding('SyncStopped', 'The service that renews this member\'s certificates and takes its backups ' +
+        'is stopped.', `To start it, ${remedies.start} again, with the same options.`)]
   }
 }
 

@@ -22,11 +22,19 @@ import { createMemberClients } from './probe/member-clients.ts'
 import type { MemberClients } from './probe/member-clients.ts'
 import { createProber } from './probe/prober.ts'
 
+/**
+ * Why a connection is not bound to a member's cluster:
+ * - attached: the endpoints are the operator's, and a restore may change their cluster's ID. See server/binding.ts.
+ * - probe: the caller is finding out which cluster responds, or accepts only what a CA has signed.
+ * - private: the caller has started this etcd itself.
+ */
+export type Unbound = 'attached' | 'probe' | 'private'
+
 export interface EtcdOptions extends Credentials {
   /** One or more client URLs: `http://host:port` or `https://host:port`. */
   readonly endpoints: readonly string[]
-  /** If set, every call to an endpoint in another cluster fails, and changes nothing there. */
-  readonly expected?: ExpectedCluster | undefined
+  /** Every call to an endpoint in another cluster than this fails, and changes nothing there. */
+  readonly expected: ExpectedCluster | Unbound
 }
 
 export interface EtcdConnection {
@@ -52,8 +60,10 @@ export interface EtcdConnection {
  * @param peer the key pair for peer ports; defaults to the client key pair
  * @throws UsageError if a file is unreadable, or a key pair is invalid
  */
-export async function loadEtcdOptions (access: EtcdAccess, peer?: KeyPairPaths): Promise<EtcdOptions> {
-  return { endpoints: access.endpoints, ...await readCredentials(access, peer) }
+export async function loadEtcdOptions (
+  access: EtcdAccess, expected: EtcdOptions['expected'], peer?: KeyPairPaths
+): Promise<EtcdOptions> {
+  return { endpoints: access.endpoints, expected, ...await readCredentials(access, peer) }
 }
 
 /**
@@ -80,7 +90,7 @@ export function toAdmissionDeps ({ store, membership, prober }: EtcdConnection, 
  */
 export function connectEtcd ({ endpoints, expected, credentials, peerCredentials }: EtcdOptions): EtcdConnection {
   let mismatch: string | undefined
-  const bind = (endpoint: Endpoint): Endpoint => expected === undefined
+  const bind = (endpoint: Endpoint): Endpoint => typeof expected === 'string'
     ? endpoint
     : bindEndpoint(endpoint, expected, systemClock, message => { mismatch = message })
   const client = createClusterClient(endpoints.map(url => bind(createEndpoint(url, credentials))), systemClock)

@@ -26,6 +26,11 @@ export interface Platform {
   readonly hasDeclaredFlags: boolean
   /** Reports how etcd's last start went, for `doctor`. */
   readLastStart: () => Promise<LastStart>
+  /**
+   * Keeps the platform from restarting a member that has left. Only one that would has this. Never rejects.
+   * @returns a sentence on the outcome, if there was anything to do
+   */
+  retire?: () => Promise<string | undefined>
   /** For `doctor`. Only a platform that installs services has this. */
   findMissingService?: () => Promise<MissingService | undefined>
   /** For `doctor`. Returns the path of the etcd that the services run. Only a platform that installs them has this. */
@@ -47,8 +52,8 @@ export interface Platform {
   unfence: (member: AdmittedMember, request: UnfenceRequest) => Promise<string | undefined>
 }
 
-/** A service that the member needs, and that the installer has not set up. */
-export type MissingService = 'member' | 'server'
+/** A service that the member needs, and that the installer has not set up. `sync` may also have been stopped. */
+export type MissingService = 'member' | 'server' | 'sync'
 
 export interface RecordedChoice {
   /** The time of the notice, in milliseconds since the epoch. */

@@ -80,13 +80,16 @@ export interface RestoreChoices {
 }
 
 type DescribedFacts = RestoreFacts & {
-  readonly source: Pick<RestoreSource, 'description' | 'dataLoss' | 'settings' | 'copyReason'>
+  readonly source: Pick<RestoreSource, 'description' | 'dataLoss' | 'settings' | 'copyReason' | 'revision'>
+  /** The revision in the database of the member on this host. */
+  readonly diskRevision?: bigint | undefined
 }
 
 /** Describes the restore to the operator, one sentence per line. */
 export function describeRestore (facts: DescribedFacts, choices: RestoreChoices): string[] {
   const { source, local } = facts
-  const lines = [`Restore ${source.description}.`, source.dataLoss, ...describeCopy(facts, choices)]
+  const lines = [`Restore ${source.description}.`, source.dataLoss, ...describeNewerData(facts)]
+  lines.push(...describeCopy(facts, choices))
   const { ownRevision, others } = compareSurvivors(facts)
   for (const { url, revision } of others) {
     if (revision === undefined || ownRevision !== undefined || choices.isForced) continue
@@ -103,6 +106,13 @@ export function describeRestore (facts: DescribedFacts, choices: RestoreChoices)
   lines.push(...describeTokens(choices))
   lines.push('Bump the revision and mark it compacted, so that watching clients resync.')
   return lines
+}
+
+function describeNewerData ({ source: { revision, copyReason }, diskRevision }: DescribedFacts): string[] {
+  if (copyReason !== undefined || revision === undefined || diskRevision === undefined) return []
+  if (diskRevision <= revision) return []
+  return [`This host's own data is newer (revision ${diskRevision}, against ${revision}). To keep its writes, use ` +
+    '--from-local-data instead of the backup.']
 }
 
 function describeTokens ({ keptTokenIds, joinTokenIds, caChange }: RestoreChoices): string[] {

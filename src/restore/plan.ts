@@ -36,7 +36,7 @@ import { readRotationFacts } from './rotation.ts'
 import type { RotationFacts } from './rotation.ts'
 import { listForeignIds, listProtectedIds } from './rules.ts'
 import {
-  findUnfinishedRestore, LOCAL_DATA_ID, openBackup, openLocalData, readLocalCluster, rejectLocalData
+  findUnfinishedRestore, LOCAL_DATA_ID, openBackup, openLocalData, readLocalCluster, readOwnRevision, rejectLocalData
 } from './source.ts'
 import type { LocalCluster, RestoreSource } from './source.ts'
 import type { RestoreSpec } from './stage.ts'
@@ -241,7 +241,9 @@ async function planNewRestore (restore: Restore, preflight: Preflight): Promise<
   const stopsServing = (clusterId: string): boolean => stopsServingCluster(options, clusterId)
   const { destination } = host.wording
   const choices = { ...identity, settings, ownSettings, caChange, isDrill, isForced, stopsServing, destination }
-  const preview = describeRestore({ ...facts, source }, { ...choices, keptTokenIds, joinTokenIds, rotationFacts })
+  const diskRevision = restore.local && await readOwnRevision(host.memberDir)
+  const described = { ...facts, source, diskRevision }
+  const preview = describeRestore(described, { ...choices, keptTokenIds, joinTokenIds, rotationFacts })
   return { preview, question, inputs: tools.inputs, steps, summarize: finish.summarize }
 }
 

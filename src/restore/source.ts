@@ -24,10 +24,10 @@ import { readTrust } from '../member/state/certificates.ts'
 import { readClusterCache } from '../member/state/cluster-cache.ts'
 import type { MemberDir } from '../member/state/directory.ts'
 import { describeRecency } from '../member/state/foreign-data.ts'
-import { isAdmitted, readMemberFile } from '../member/state/member-file.ts'
+import { asMemberOwner, isAdmitted, readMemberFile } from '../member/state/member-file.ts'
 import type { AdmittedMember } from '../member/state/member-file.ts'
 import { EtcdDataError } from '../member/storage/data-file.ts'
-import { readDatabaseSize } from '../member/storage/database.ts'
+import { readDatabaseSize, readLastRevision } from '../member/storage/database.ts'
 import { databasePath, readDataVersion, readOwnPeerUrls, readSnapshotCluster } from '../member/storage/local-member.ts'
 import { PkiError, readPair } from '../pki/files.ts'
 import { NO_TRUST } from '../trust/trust.ts'
@@ -47,6 +47,8 @@ export interface RestoreSource extends ClusterAddresses {
   readonly description: string
   /** A sentence on the data that the restored cluster will lack. */
   readonly dataLoss: string
+  /** The revision of a backup, if it is known. */
+  readonly revision?: bigint | undefined
   /** Undefined if that cluster is not fenced: a plain snapshot, the data of another etcd, or a copy. */
   readonly clusterId: string | undefined
   /** The notices that its cluster published, which name the clusters that it had replaced. */
@@ -112,6 +114,7 @@ async function openArchive (file: FileHandle, options: ReadOptions): Promise<Res
     id: `${clusterId}@${createdAt}`,
     description: `the backup of cluster ${clusterId} that was taken on ${node} at ${createdAt} (${age} ago)`,
     dataLoss: `All writes after revision ${manifest.revision} are lost.`,
+    revision: BigInt(manifest.revision),
     clusterId,
     history: manifest.notices ?? [],
     members: peerUrls,
@@ -142,6 +145,7 @@ async function openSnapshot (file: FileHandle, format: BackupFormat, options: Re
     dataLoss: format === 'snapshot'
       ? 'All writes after the snapshot are lost.'
       : 'A copied database has no checksum, and lacks the writes that were only in the WAL.',
+    revision: await readLastRevision(path).catch(ignoreDamage),
     clusterId: undefined,
     history: [],
     members: listOrigins(peerUrls),
@@ -175,6 +179,12 @@ export async function openLocalData (memberDir: MemberDir, local: LocalCluster):
     cas,
     settings: (await readClusterCache(memberDir)).settings
   }
+}
+
+/** Returns the revision in the local member's database, or undefined if that is missing or damaged. */
+export async function readOwnRevision (memberDir: MemberDir): Promise<bigint | undefined> {
+  return asMemberOwner(memberDir, async () => readLastRevision(databasePath(memberDir.findEtcdDir())))
+    .catch(ignoreDamage)
 }
 
 /**

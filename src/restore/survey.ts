@@ -239,7 +239,7 @@ async function inspect (
     const clientUrls = members.find(({ peerURLs }) => peerURLs.includes(url))?.clientURLs ?? []
     const [endpoint] = listOrigins(toTlsUrls(clientUrls))
     if (endpoint === undefined) return { ...SILENT_CLIENT_PORT, url }
-    const options = toEtcdOptions(listAliases(endpoint), caCert, leaf)
+    const options = toEtcdOptions(listAliases(endpoint), { node: url, clusterId: cluster.clusterId }, caCert, leaf)
     const [local, linearizable, status] = await withEtcd(options, async ({ store, client }) => Promise.all([
       store.readLocal(reads, CALL_OPTIONS),
       store.txn({ compare: [], success: reads }, CALL_OPTIONS),

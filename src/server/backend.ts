@@ -4,6 +4,7 @@ import type { SavedSettings } from '../admission/rules/settings.ts'
 import type { EtcdAccess } from '../config/etcd-access.ts'
 import { settingsFromFlags } from '../config/options.ts'
 import { resolveSettings } from '../config/settings.ts'
+import type { ExpectedCluster } from '../etcd/client/bound-endpoint.ts'
 import { tryLockDirectory } from '../lib/directory-lock.ts'
 import * as durable from '../lib/durable.ts'
 import { LockkeeperError } from '../lib/errors.ts'
@@ -30,7 +31,7 @@ export interface Backend {
   readonly k0s?: K0sAttachment
 }
 
-export interface BackendMember {
+export interface BackendMember extends ExpectedCluster {
   /** The member directory. */
   readonly path: string
   readonly peerUrl: string

@@ -40,12 +40,12 @@ export async function openEtcd (context: ServiceContext, source: EtcdSource): Pr
   const { endpoints, loadCredentials, pki, isStandalone } = source
   const { dataDir, metrics, logger, shutdownSignal, onClose } = context
   let current = await loadCredentials()
-  const unbound = connectEtcd({ endpoints, ...current })
-  onClose(unbound.close)
+  const opened = connectEtcd({ endpoints, expected: source.member ?? 'attached', ...current })
+  onClose(opened.close)
   // A member's state identifies its cluster, and so does the record of a k0s controller.
   const connection = source.member === undefined && source.k0s === undefined
-    ? await bindConnection(unbound, dataDir, { endpoints, cas: await listSharedCas(pki) }, logger)
-    : unbound
+    ? await bindConnection(opened, dataDir, { endpoints, cas: await listSharedCas(pki) }, logger)
+    : opened
   metrics.recordCertificate('etcd-client', current.credentials.cert)
   // Recorded only once, because etcd does not reload its CA either, and restarts together with its server.
   const { ca, cert } = current.credentials

@@ -37,7 +37,7 @@ async function countKeepAlives (): Promise<Record<string, number>> {
 }
 
 t.test('etcd counts every lease keep-alive as successful', async t => {
-  const etcd = connectEtcd(await loadEtcdOptions({ endpoints: [member.clientUrl], ...tls }))
+  const etcd = connectEtcd(await loadEtcdOptions({ endpoints: [member.clientUrl], ...tls }, 'private'))
   t.teardown(etcd.close)
   const lease = await etcd.store.leaseGrant(600_000, CALL_OPTIONS)
   if (!lease.ok) throw new Error(lease.failure.message)

@@ -66,7 +66,7 @@ async function defragWith (
   t: Teardown, { first }: Cluster, timeoutMs: number,
   intercept: (name: string, call: () => ReturnType<Defragmenter['defragment']>) => ReturnType<typeof call>
 ): Promise<DefragReport> {
-  const etcd = connectEtcd({ endpoints: [first.clientUrl], ...await readCredentials(tls) })
+  const etcd = connectEtcd({ expected: 'private', endpoints: [first.clientUrl], ...await readCredentials(tls) })
   const deps = { ...etcd, clock: systemClock, resolveHost, logger: NOOP_LOGGER }
   const views = startViewCache(deps)
   t.teardown(async () => { await views.close().then(etcd.close) })

@@ -20,7 +20,7 @@ const QUOTA = { 'quota-backend-bytes': '4294967296' }
 const SET_QUOTA = 'quota-backend-bytes=4294967296'
 
 async function loadOptions ({ dataDir }: TestServer): Promise<EtcdOptions> {
-  return loadEtcdOptions((await readServerFile(dataDir))!.etcd)
+  return loadEtcdOptions((await readServerFile(dataDir))!.etcd, 'private')
 }
 
 /** Does the same as `etcdctl del --from-key ''`. */

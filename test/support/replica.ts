@@ -47,7 +47,7 @@ export async function startReplica (
   endpoints: readonly string[],
   { policy, wrapDeps = deps => deps }: ReplicaOptions = {}
 ): Promise<Replica> {
-  const etcd = connectEtcd({ endpoints, credentials: {}, peerCredentials: {} })
+  const etcd = connectEtcd({ endpoints, expected: 'attached', credentials: {}, peerCredentials: {} })
   const deps = wrapDeps({
     clock: systemClock,
     store: etcd.store,

@@ -128,6 +128,15 @@ t.test('only a rotation reads its record. All others ask what the member trusts'
   t.same(listFilesMatching(/\breadRotation(Record)?\(|= await updateRotation\(/, rotation), [])
 })
 
+t.test('one module writes the state file, and one runs the phases of a start', async t => {
+  const owner = 'src/member/state/member-file.ts'
+  t.same(listFilesMatching(/\b(write\w*|createFile|remove)\([^)]*\bstateFile\b/, []), [owner])
+  const phases = ['inspectMemberDir', 'awaitPreflight', 'requestMembership', 'configureMember', 'prepareRotatedStart']
+  for (const phase of phases) {
+    t.same(listFilesMatching(new RegExp(`\\b${phase}\\(`), []), ['src/member/join/pipeline.ts'], phase)
+  }
+})
+
 t.test('only a platform names its own commands', async t => {
   // Help texts describe all platforms, and k0s always runs beside systemd.
   const anywhere = ['src/cli/commands/', 'src/cli/program.ts']

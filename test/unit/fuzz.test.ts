@@ -140,7 +140,7 @@ t.test('a peer\'s member list is either well-formed or ignored', async t => {
 })
 
 t.test('probing survives malformed URLs in the member list', async t => {
-  const etcd = connectEtcd({ endpoints: ['http://127.0.0.1:1'], credentials: {}, peerCredentials: {} })
+  const etcd = connectEtcd({ expected: 'private', endpoints: ['http://127.0.0.1:1'], credentials: {}, peerCredentials: {} })
   t.teardown(etcd.close)
   const urls = ['https://[', 'https://:2379', 'http://', 'https://xn--a:1', 'https://%ff@127.0.0.1:1', 'unix://a:1']
   for (const url of urls) {

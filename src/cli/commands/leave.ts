@@ -2,10 +2,12 @@ import type { Command } from 'commander'
 import { memberOptions, removalTimeoutOption } from '../../config/options.ts'
 import type { JoinFlags } from '../../config/options.ts'
 import { LockkeeperError, RefusedError } from '../../lib/errors.ts'
+import { dropPrivilegesFor } from '../../lib/privileges.ts'
 import { sanitize } from '../../lib/sanitize.ts'
 import { describeRemovedUrls } from '../../member/certificates/endpoints.ts'
 import { eraseKeysAfterLeaving } from '../../member/join/erase-keys.ts'
 import { leaveCluster, RETRY_REMOVAL_HINT } from '../../member/join/leave.ts'
+import { asMemberOwner } from '../../member/state/member-file.ts'
 import { SERVICES } from '../../platforms/systemd/units.ts'
 import { ActionCommand } from '../command.ts'
 import { currentPod } from '../current-pod.ts'
@@ -37,14 +39,18 @@ export function leaveCommand (): Command {
  * @throws MemberUsageError if this host has several members and none is selected
  */
 async function leave (flags: LeaveFlags): Promise<void> {
-  const memberDir = await selectMemberDir(flags)
+  const memberDir = await selectMemberDir(flags, { keepsRoot: true })
+  const platform = choosePlatform(memberDir)
+  if (platform.retire === undefined) dropPrivilegesFor(memberDir.stateFile)
   const options = { timeoutMs: flags.timeout, onWait: printWait, onUnsynced: printWarning }
-  const result = await leaveCluster(choosePlatform(memberDir), options)
+  const result = await asMemberOwner(memberDir, async () => leaveCluster(platform, options))
   switch (result.kind) {
     case 'left': {
       const outcome = result.alreadyLeft ? 'already left the cluster' : 'left the cluster'
       process.stdout.write(`${sanitize(`${result.member.node} ${outcome}; its data remains in ${memberDir.path}`)}\n`)
       process.stdout.write(`${sanitize(describeRemovedUrls(result.clientUrls))}\n`)
+      const retired = await platform.retire?.()
+      if (retired !== undefined) process.stdout.write(`${sanitize(retired)}\n`)
       // A pod rejoins by itself, and its release keeps the CA keys in a Secret.
       if (currentPod !== undefined) return
       for (const line of await eraseKeysAfterLeaving(memberDir, [SERVICES.server.dataDir])) {

@@ -66,5 +66,5 @@ export async function disableAuth (url: string, ca: CertifiedKey): Promise<EtcdR
 /** The root user exists whenever authentication is enabled. */
 async function asRoot<T> (url: string, ca: CertifiedKey, action: (etcd: EtcdConnection) => Promise<T>): Promise<T> {
   const root = await issueCertificate(ca, { commonName: 'root', usages: ['client'], names: [] })
-  return withEtcd(toEtcdOptions([url], ca.cert, root), action)
+  return withEtcd(toEtcdOptions([url], 'private', ca.cert, root), action)
 }

@@ -73,7 +73,7 @@ export async function withStagingEtcd<T> (
   void child.exited.then(exit => { running.abort(new LockkeeperError(describeExit(exit), { code: 'EtcdExited' })) })
   const signal = AbortSignal.any([options.signal, running.signal])
   try {
-    const etcdOptions = await loadEtcdOptions({ endpoints: [endpoint], ca, ...leaf })
+    const etcdOptions = await loadEtcdOptions({ endpoints: [endpoint], ca, ...leaf }, 'private')
     return await withEtcd(etcdOptions, async etcd => retryUntilReady(timeoutMs, signal, async () => {
       const list = await etcd.membership.readLocal({ timeoutMs: PROBE_TIMEOUT_MS, signal })
       if (!list.ok) return list

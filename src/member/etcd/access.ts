@@ -14,7 +14,7 @@ type MemberAccess = Pick<ActiveMember, 'node' | 'clusterId' | 'etcd'>
 export async function loadMemberOptions (
   { node, clusterId, etcd: { endpoint, ca, cert, key } }: MemberAccess
 ): Promise<EtcdOptions> {
-  return { ...await loadEtcdOptions({ endpoints: [endpoint], ca, cert, key }), expected: { node, clusterId } }
+  return loadEtcdOptions({ endpoints: [endpoint], ca, cert, key }, { node, clusterId })
 }
 
 /** Connects to a member's etcd with the certificate that it has now. */
@@ -23,7 +23,9 @@ export async function withMemberEtcd<T> (member: MemberAccess, work: (etcd: Etcd
 }
 
 /** Returns the options for a PEM CA and a client certificate that exist only in memory. */
-export function toEtcdOptions (endpoints: readonly string[], caCert: string, { cert, key }: CertifiedKey): EtcdOptions {
+export function toEtcdOptions (
+  endpoints: readonly string[], expected: EtcdOptions['expected'], caCert: string, { cert, key }: CertifiedKey
+): EtcdOptions {
   const credentials = { ca: Buffer.from(caCert), cert: Buffer.from(cert), key: Buffer.from(key) }
-  return { endpoints, credentials, peerCredentials: credentials }
+  return { endpoints, expected, credentials, peerCredentials: credentials }
 }

@@ -93,7 +93,7 @@ export async function fetchRunningMembers (
   endpoints: readonly string[], { ca, cert, key }: PortTls
 ): Promise<SightedMember[]> {
   if (endpoints.length === 0) return []
-  return withEtcd(await loadEtcdOptions({ endpoints, ca, cert, key }), async ({ client }) => {
+  return withEtcd(await loadEtcdOptions({ endpoints, ca, cert, key }, 'probe'), async ({ client }) => {
     const responders = await Promise.all(client.endpoints.map(async endpoint => {
       const status = await endpoint.unary('Maintenance.Status', {}, { timeoutMs: PROBE_TIMEOUT_MS })
       if (!status.ok) return []

@@ -34,7 +34,7 @@ export async function openMemberBackend (
 ): Promise<Backend> {
   const { flags, logger, shutdownSignal } = lifecycle
   const { memberDir, member, changed } = await openLocalMember(lifecycle, platformFor)
-  const { etcd: { endpoint, ...files }, standalone: isStandalone = false, peerUrl, clientUrl } = member
+  const { etcd: { endpoint, ...files }, standalone: isStandalone = false } = member
   const usesMemberCas = (isStandalone || flags.pkiDir === undefined) && hasCaKeys(memberDir)
   // A generated CA would split the servers into two groups, whose tokens do not work with each other.
   if (isStandalone && !usesMemberCas && flags.pkiDir === undefined) {
@@ -67,6 +67,7 @@ export async function openMemberBackend (
   if (isStandalone) plugins.push(createKeyProofRoute(memberDir), ...rotation.plugins)
   const access = { endpoints: [endpoint], ...files }
   const savedSettings = await readSavedSettings(memberDir)
-  const served = { path: memberDir.path, peerUrl, clientUrl, changed, ...rotation.served }
+  const { node, clusterId, peerUrl, clientUrl } = member
+  const served = { path: memberDir.path, node, clusterId, peerUrl, clientUrl, changed, ...rotation.served }
   return { access, pki, settings, savedSettings, isStandalone, plugins, member: served }
 }

@@ -8,8 +8,9 @@ import type { Lifecycle } from '../../server/context.ts'
 import type { Platform } from '../platform.ts'
 import { rejoinHint } from '../remedies.ts'
 import { MemberDir } from '../state/directory.ts'
-import { findHostMember, ignoreInaccessible, listMemberDirs, readTrustedMember } from '../state/discovery.ts'
-import type { HostMember } from '../state/discovery.ts'
+import { ignoreInaccessible, readTrustedMember } from '../state/discovery.ts'
+import { readInventory, readMemberInventory, selectActiveMember } from '../state/inventory.ts'
+import type { HostMember } from '../state/inventory.ts'
 import { isActive, readMoveAsideId } from '../state/member-file.ts'
 import type { ActiveMember } from '../state/member-file.ts'
 
@@ -25,7 +26,7 @@ export async function openLocalMember (
   const { flags } = context
   const memberDir = flags.memberDir === undefined ? undefined : new MemberDir(flags.memberDir)
   // Reject another user's member first. Commands run as that user, and fail if root has created the server's directory.
-  const found = await findHostMember(memberDir === undefined ? listMemberDirs(flags.dataDir) : [memberDir])
+  const found = selectActiveMember(await (memberDir ? readMemberInventory(memberDir) : readInventory(flags.dataDir)))
   if (found === undefined) throw await memberNotFoundError(memberDir === undefined ? undefined : platformFor(memberDir))
   await lockServerDir(context)
   const changed = watchForChange(found, context.shutdownSignal)

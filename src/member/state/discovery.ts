@@ -1,25 +1,12 @@
-/** Finds the member on this host, for the server and for commands that are not given a member directory. */
+/** Where a host keeps its members. inventory.ts lists what is there. */
 import { existsSync, readdirSync } from 'node:fs'
 import { dirname, join } from 'node:path'
-import { defaultDataDir } from '../../config/options.ts'
-import { hasErrorCode, ignoreCodes, LockkeeperError, UsageError } from '../../lib/errors.ts'
+import { hasErrorCode, ignoreCodes, LockkeeperError } from '../../lib/errors.ts'
 import { findPathOwner } from '../../lib/path-owner.ts'
 import { isRoot } from '../../lib/privileges.ts'
-import { hasWal } from '../storage/data-dir.ts'
 import { MemberDir } from './directory.ts'
-import { asMemberOwner, isActive, isMemberDirReserved, readMemberFile } from './member-file.ts'
-import type { ActiveMember, MemberFile } from './member-file.ts'
-
-export interface HostMember {
-  readonly memberDir: MemberDir
-  readonly member: ActiveMember
-  readonly hasData: boolean
-}
-
-export interface HostMembers {
-  readonly members: readonly HostMember[]
-  readonly unreadable: ReadonlyArray<{ readonly memberDir: MemberDir, readonly error: unknown }>
-}
+import { isMemberDirReserved, readMemberFile } from './member-file.ts'
+import type { MemberFile } from './member-file.ts'
 
 /** Returns the directory of the member that `lockkeeper init` creates and `lockkeeper run` runs. */
 export function serverMemberDir (serverDir: string): MemberDir {
@@ -32,28 +19,9 @@ export function serviceMemberDir (serverDir: string): MemberDir {
 }
 
 /**
- * Lists the directories in which this host may have a member, in order of preference. They need not exist.
- * @param serverDir the server's data directory
+ * Lists the member directories inside a server's data directory. They need not exist.
  * @throws Error if the directory for joiners is unreadable, because it may hide a member
  */
-export function listMemberDirs (serverDir: string): MemberDir[] {
-  // Any other directory is mistyped, or belongs to another node.
-  const serviceDirs = serverDir === defaultDataDir({}, true) ? [serviceMemberDir(serverDir)] : []
-  return [...listOwnMemberDirs(serverDir), ...serviceDirs]
-}
-
-/** Like {@link listMemberDirs}, for a command's --data-dir, which may be a member's own. */
-export function listCandidateDirs (dataDir: string): MemberDir[] {
-  const givenDir = new MemberDir(dataDir)
-  try {
-    return isMemberDirReserved(givenDir) ? [givenDir] : listMemberDirs(dataDir)
-  } catch (error) {
-    if (hasErrorCode(error, 'EACCES', 'ENOTDIR')) return [] // Reading the server's state file reports the problem.
-    throw error
-  }
-}
-
-/** Like {@link listMemberDirs}, but lists only those inside the server's data directory. */
 export function listOwnMemberDirs (serverDir: string): MemberDir[] {
   const membersDir = join(serverDir, 'members')
   const names = existsSync(membersDir) ? listJoinerNames(membersDir) : []
@@ -84,54 +52,6 @@ export async function listLocalMembers (membersDir: string): Promise<string[]> {
 }
 
 /**
- * Lists the active members in the given directories. Those that have lost their data count only if all have. Root
- * reads each as its owner, and must switch to that user before it acts on the member.
- */
-export async function listHostMembers (directories: readonly MemberDir[]): Promise<HostMembers> {
-  const members: HostMember[] = []
-  const unreadable: Array<HostMembers['unreadable'][number]> = []
-  for (const memberDir of directories.filter(isMemberDirReserved)) {
-    try {
-      const found = await asMemberOwner(memberDir, async () => readHostMember(memberDir))
-      if (found !== undefined) members.push(found)
-    } catch (error) {
-      unreadable.push({ memberDir, error })
-    }
-  }
-  const withData = members.filter(({ hasData }) => hasData)
-  return { members: withData.length > 0 ? withData : members, unreadable }
-}
-
-/**
- * Returns the first of {@link listHostMembers}, for a process that acts on it.
- * @throws LockkeeperError in the same case as {@link readTrustedMember}, or if the members are in several clusters
- * @throws Error if a member's files are unreadable
- */
-export async function findHostMember (directories: readonly MemberDir[]): Promise<HostMember | undefined> {
-  const { members, unreadable } = await listHostMembers(directories)
-  if (unreadable[0] !== undefined) throw unreadable[0].error
-  const clusterIds = new Set(members.map(({ member }) => member.clusterId))
-  if (clusterIds.size > 1) {
-    throw new UsageError(`cannot select a member: this host has ${formatHostMembers(members)}`,
-      { code: 'MemberAmbiguous', hint: 'Set --member-dir to one of these directories' })
-  }
-  const [found] = members
-  if (found !== undefined) requireTrusted(found.memberDir)
-  return found
-}
-
-async function readHostMember (memberDir: MemberDir): Promise<HostMember | undefined> {
-  const member = await readTrustedMember(memberDir)
-  return isActive(member) ? { memberDir, member, hasData: hasWal(memberDir.findEtcdDir()) } : undefined
-}
-
-/** Names each member with its cluster and its directory, for a message that asks the operator to choose. */
-export function formatHostMembers (members: readonly HostMember[]): string {
-  return members.map(({ memberDir, member }) => `${member.node} of cluster ${member.clusterId} in ${memberDir.path}`)
-    .join(', and ')
-}
-
-/**
  * Reads a member's state file, if there is one.
  * @throws LockkeeperError if root would have to trust another user's file. Skipping the member instead could
  *   bootstrap a second cluster.
@@ -142,7 +62,8 @@ export async function readTrustedMember (directory: MemberDir): Promise<MemberFi
   return await readMemberFile(directory).catch(ignoreInaccessible)
 }
 
-function requireTrusted (directory: MemberDir): void {
+/** @throws LockkeeperError if this process is root, and another user controls the member's files */
+export function requireTrusted (directory: MemberDir): void {
   if (!isRoot() || findPathOwner(directory.stateFile).kind === 'root') return
   throw new LockkeeperError(`cannot use the member in ${directory.path} as root: another user controls its files`,
     { hint: 'Run this command as that user' })

@@ -26,6 +26,8 @@ interface Meta {
 }
 
 type Items = ReadonlyMap<string, Buffer>
+/** With `last-leaf`, the keys are in hexadecimal. */
+type Extent = 'all' | 'last-leaf'
 type PageReader = (id: bigint) => Promise<Buffer>
 
 /**
@@ -33,12 +35,26 @@ type PageReader = (id: bigint) => Promise<Buffer>
  * @throws EtcdDataError if the file is missing, corrupt or inaccessible
  */
 export async function readBucket (path: string, name: string): Promise<Items> {
+  return readItems(path, name, 'all')
+}
+
+/**
+ * Returns the revision of the last change in a database, or undefined if it has no keys. Reads only a few pages.
+ * @throws EtcdDataError
+ */
+export async function readLastRevision (path: string): Promise<bigint | undefined> {
+  // Each key begins with its revision, in big-endian order.
+  const key = [...(await readItems(path, 'key', 'last-leaf')).keys()].at(-1)
+  return key === undefined ? undefined : BigInt(`0x${key.slice(0, 16)}`)
+}
+
+async function readItems (path: string, name: string, extent: Extent): Promise<Items> {
   return withFile(path, async (file, size) => {
     if (size === 0) throw new FormatError('file is empty')
     const deadlineMs = performance.now() + RETRY_TIMEOUT_MS
     do {
       const meta = await readNewestMeta(file)
-      const items = await readBucketItems(name, file, meta).catch((error: unknown) => error as Error)
+      const items = await readBucketItems(name, file, meta, extent).catch((error: unknown) => error as Error)
       // Retry if etcd committed during the read, because bbolt can reuse a page two transactions later.
       if ((await readNewestMeta(file)).txId !== meta.txId) continue
       if (items instanceof Error) throw items
@@ -69,14 +85,17 @@ async function readNewestMeta (file: FileHandle): Promise<Meta> {
   return meta
 }
 
-async function readBucketItems (name: string, file: FileHandle, { pageSize, root }: Meta): Promise<Items> {
+async function readBucketItems (
+  name: string, file: FileHandle, { pageSize, root }: Meta, extent: Extent
+): Promise<Items> {
   const readPage = createPageReader(file, pageSize)
-  const bucket = (await collectItems(await readPage(root), readPage)).get(name)
+  const bucket = (await collectItems(await readPage(root), readPage, 'all')).get(name)
   if (bucket === undefined) return new Map()
   if (bucket.length < BUCKET_HEADER_BYTES) throw new FormatError(`bucket ${name} is truncated`)
   const bucketRoot = bucket.readBigUInt64LE(0)
   // A small bucket is stored inline, in its parent.
-  return collectItems(bucketRoot === 0n ? bucket.subarray(BUCKET_HEADER_BYTES) : await readPage(bucketRoot), readPage)
+  const page = bucketRoot === 0n ? bucket.subarray(BUCKET_HEADER_BYTES) : await readPage(bucketRoot)
+  return collectItems(page, readPage, extent)
 }
 
 /** Creates a reader for one traversal, which may read each page once and at most MAX_BUCKET_BYTES in total. */
@@ -116,8 +135,10 @@ function fnv1a (bytes: Buffer): bigint {
   return hash
 }
 
-/** Collects all keys and values of the tree below a page. */
-async function collectItems (page: Buffer, readPage: PageReader, items = new Map<string, Buffer>()): Promise<Items> {
+/** Collects the keys and values of the tree below a page. */
+async function collectItems (
+  page: Buffer, readPage: PageReader, extent: Extent, items = new Map<string, Buffer>()
+): Promise<Items> {
   if (page.length < PAGE_HEADER_BYTES) throw new FormatError('inline page is truncated')
   const id = page.readBigUInt64LE(0)
   const type = page.readUInt16LE(8)
@@ -131,7 +152,8 @@ async function collectItems (page: Buffer, readPage: PageReader, items = new Map
   let dataEnd = elementsEnd
   for (let offset = PAGE_HEADER_BYTES; offset < elementsEnd; offset += ELEMENT_BYTES) {
     if (isBranch) {
-      await collectItems(await readPage(page.readBigUInt64LE(offset + 8)), readPage, items)
+      const isWanted = extent === 'all' || offset + ELEMENT_BYTES === elementsEnd
+      if (isWanted) await collectItems(await readPage(page.readBigUInt64LE(offset + 8)), readPage, extent, items)
       continue
     }
     const keyStart = offset + page.readUInt32LE(offset + 4)
@@ -141,7 +163,7 @@ async function collectItems (page: Buffer, readPage: PageReader, items = new Map
     if (keyStart !== dataEnd || keyEnd === keyStart || valueEnd > page.length) {
       throw new FormatError(`${label} has an invalid element`)
     }
-    items.set(page.toString('utf8', keyStart, keyEnd), page.subarray(keyEnd, valueEnd))
+    items.set(page.toString(extent === 'all' ? 'utf8' : 'hex', keyStart, keyEnd), page.subarray(keyEnd, valueEnd))
     dataEnd = valueEnd
   }
   return items

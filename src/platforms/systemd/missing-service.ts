@@ -7,7 +7,7 @@ import { isActive, readMemberFile } from '../../member/state/member-file.ts'
 import { serverFilePath } from '../../server/server-file.ts'
 import { hasCaKeys } from '../../trust/member-store.ts'
 import { decideMissingService } from './partial-install-rules.ts'
-import { enablementLinkPath } from './systemctl.ts'
+import { enablementLinkPath, readServiceState } from './systemctl.ts'
 import { BIN_DIR_FILE, checksumPath, SERVICES } from './units.ts'
 import type { ServiceRole } from './units.ts'
 
@@ -27,7 +27,8 @@ export async function findMissingService (memberDir: MemberDir): Promise<Missing
       isExpected: member.standalone === true && hasCaKeys(memberDir),
       isEnabled: isEnabled('server'),
       hasRun: existsSync(serverFilePath(SERVICES.server.dataDir))
-    }
+    },
+    isSyncStopped: await readServiceState(SERVICES.sync.name).then(({ status }) => status === 'stopped', () => false)
   })
 }
 

@@ -19,16 +19,19 @@ export interface SetupFacts {
     readonly isEnabled: boolean
     readonly hasRun: boolean
   }
+  /** True if systemd says so. */
+  readonly isSyncStopped: boolean
 }
 
-/** Returns the service that an active member needs, and that an interrupted install did not set up. */
+/** Returns the service that an active member needs, and that was not set up or does not run. */
 export function decideMissingService (facts: SetupFacts): MissingService | undefined {
   const { isManagedByInstaller, member, server } = facts
   if (!isManagedByInstaller || member.isFenced) return undefined
   const isMemberSetUp = member.isEnabled || member.hasChecksum
   if (!isMemberSetUp) return member.isListening ? undefined : 'member'
   const wasServerSetUp = server.isEnabled || server.hasRun
-  return server.isExpected && !wasServerSetUp ? 'server' : undefined
+  if (server.isExpected && !wasServerSetUp) return 'server'
+  return facts.isSyncStopped && member.isListening ? 'sync' : undefined
 }
 
 export interface UnitFacts {

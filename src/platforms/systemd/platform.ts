@@ -1,5 +1,6 @@
 /** A member that etcd.service runs, beside lockkeeper.service and lockkeeper-sync.service. */
 import { existsSync, realpathSync } from 'node:fs'
+import { errorMessage } from '../../lib/errors.ts'
 import { unfenceHost } from '../../member/fencing/unfence.ts'
 import type { Platform } from '../../member/platform.ts'
 import { OLD_DATA_NOTE } from '../../member/remedies.ts'
@@ -8,9 +9,9 @@ import type { MemberDir } from '../../member/state/directory.ts'
 import { hasFallenBack } from './fallback.ts'
 import { findMissingService } from './missing-service.ts'
 import { readInstalledPath } from './service-config.ts'
-import { hasSystemd } from './systemctl.ts'
+import { hasSystemd, systemctl } from './systemctl.ts'
 import type { ServiceFailure } from './systemctl.ts'
-import { SERVICES } from './units.ts'
+import { isInstalled, SERVICES } from './units.ts'
 
 const NEXT_START = 'etcd.service retries every few seconds, unless you stopped it'
 const REPLACE = 'run `lockkeeper install member --rejoin --token-file -` ' +
@@ -60,8 +61,22 @@ export function systemdPlatform (memberDir: MemberDir, lastFailure?: ServiceFail
       const hasExited = lastFailure !== undefined && !existsSync(`/proc/${lastFailure.pid}`)
       return { exitError: hasExited ? lastFailure.message : undefined, isConfigIgnored: await hasFallenBack() }
     },
+    retire: disableMemberService,
     findMissingService: async () => findMissingService(memberDir),
     readInstalledEtcd: async () => readInstalledPath('member', 'etcd-binary'),
     unfence: async (member, request) => unfenceHost({ memberDir, remedies }, member, request, NEXT_START)
+  }
+}
+
+/** etcd.service restarts whenever etcd exits, and would refuse to start a member that has left every few seconds. */
+async function disableMemberService (): Promise<string | undefined> {
+  const { name } = SERVICES.member
+  try {
+    if (!await isInstalled('member')) return undefined
+    await systemctl('disable', '--now', name)
+    return `Stopped and disabled ${name}.service. To remove the services, run \`lockkeeper uninstall member\`.`
+  } catch (error) {
+    return `Cannot stop ${name}.service, which keeps restarting: ${errorMessage(error)}. ` +
+      'Run `lockkeeper uninstall member` as root.'
   }
 }

@@ -29,7 +29,8 @@ import type { Plan } from '../../member/plan/plan.ts'
 import { verifyStep } from '../../member/plan/transaction.ts'
 import type { Step, Transaction } from '../../member/plan/transaction.ts'
 import { waitUntil } from '../../member/plan/wait.ts'
-import { asMemberOwner, isActive, readMemberFile } from '../../member/state/member-file.ts'
+import { MemberDir } from '../../member/state/directory.ts'
+import { asMemberOwner, isActive, isAdmitted, readMemberFile } from '../../member/state/member-file.ts'
 import type { MemberFile } from '../../member/state/member-file.ts'
 import { checkListenAddress } from '../../server/address.ts'
 import { bindingPath, readBinding } from '../../server/binding-file.ts'
@@ -303,7 +304,7 @@ async function planAttachedService (request: ServerRequest, expected: ExpectedCh
 
 async function loadAttachedEtcdOptions (flags: ServeFlags, access: EtcdAccess): Promise<EtcdOptions> {
   const peer = requireBothOrNeither(['--etcd-peer-cert', flags.etcdPeerCert], ['--etcd-peer-key', flags.etcdPeerKey])
-  return loadEtcdOptions(access, peer)
+  return loadEtcdOptions(access, 'attached', peer)
 }
 
 /** A server that is waiting for k0s, or for a quorum, cannot be ready. It must only keep running. */
@@ -464,7 +465,9 @@ async function requireEtcd (etcd: EtcdOptions, remedy: string, context: PlanCont
 export async function loadServerEtcdOptions (dataDir: string): Promise<EtcdOptions | undefined> {
   return asServerOwner(dataDir, async () => {
     const server = await readServerFile(dataDir)
-    return server && loadEtcdOptions(server.etcd, server.peer)
+    if (server === undefined) return undefined
+    const member = server.memberDir === undefined ? undefined : await readMemberFile(new MemberDir(server.memberDir))
+    return loadEtcdOptions(server.etcd, isAdmitted(member) ? member : 'attached', server.peer)
   })
 }
 

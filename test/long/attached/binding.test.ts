@@ -25,7 +25,7 @@ const PUT_MARKER = { op: 'put', key: 'marker', value: '' } as const
 const CALL = { timeoutMs: 5_000 }
 
 async function withMember<T> ({ clientUrl }: TestMember, action: (etcd: EtcdConnection) => Promise<T>): Promise<T> {
-  return withEtcd(await loadEtcdOptions({ endpoints: [clientUrl] }), action)
+  return withEtcd(await loadEtcdOptions({ endpoints: [clientUrl] }, 'private'), action)
 }
 
 async function listKeys (member: TestMember, prefix: string): Promise<string[]> {

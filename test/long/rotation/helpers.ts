@@ -51,7 +51,7 @@ export async function issueClient (t: Teardown, node: RunNode, name: string): Pr
 
 /** Reports whether a node's etcd serves a client. */
 export async function serves (node: RunNode, credentials: Credentials): Promise<boolean> {
-  const { etcd } = await node.readMember()
-  const options = { endpoints: [etcd.endpoint], credentials, peerCredentials: credentials }
+  const member = await node.readMember()
+  const options = { endpoints: [member.etcd.endpoint], expected: member, credentials, peerCredentials: credentials }
   return (await withEtcd(options, async ({ membership }) => membership.readLocal({ timeoutMs: 5_000 }))).ok
 }

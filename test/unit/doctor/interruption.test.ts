@@ -15,6 +15,7 @@ t.test('an interruption is an error only if it keeps the member down', async t =
     ['none', undefined, undefined],
     ['none', 'member', 'error InstallIncomplete'],
     ['none', 'server', 'warning InstallIncomplete'],
+    ['none', 'sync', 'error SyncStopped'],
     ['unfinished', undefined, 'warning RestoreIncomplete'],
     ['unfinished', 'server', 'warning RestoreIncomplete'],
     ['unfinished', 'member', 'error RestoreIncomplete'],

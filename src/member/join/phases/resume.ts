@@ -128,11 +128,10 @@ async function refreshSettings (
     return url.startsWith(protocol) && URL.canParse(url) && (!isLoopback(urlHost(url)) || isLoopback(hostname))
   })
   if (endpoints.length === 0) return
-  const options = await loadEtcdOptions({ endpoints, ca, cert, key })
-  const bound = { ...options, expected: member }
+  const bound = await loadEtcdOptions({ endpoints, ca, cert, key }, member)
   // Another cluster may have the peers' addresses by now. Its settings do not apply, but its signed notices may.
   await Promise.allSettled([
     withEtcd(bound, async etcd => refreshClusterCache(memberDir, member, etcd, COMMAND_TIMEOUT_MS)),
-    withEtcd(options, async ({ store }) => syncFenceState(memberDir, member, store))
+    withEtcd({ ...bound, expected: 'probe' }, async ({ store }) => syncFenceState(memberDir, member, store))
   ])
 }

@@ -49,7 +49,8 @@ async function fetchRestrictions (tls: PortTls, stored: LocalMember): Promise<Kn
     return toMemberFlags(url, parseCommandLine(payload?.text ?? ''), false)
   })))
   if (urls.length === 0) return { members: [], requiredFlags: undefined }
-  return withEtcd(await loadEtcdOptions({ endpoints: urls, ...tls }), async ({ store }) => {
+  const expected = { node: stored.name, clusterId: stored.clusterId }
+  return withEtcd(await loadEtcdOptions({ endpoints: urls, ...tls }, expected), async ({ store }) => {
     const [reports, config] = await Promise.all([
       readFlagReports(store, [stored.id]), readClusterConfig(store, READ_TIMEOUT_MS)
     ])

@@ -20,10 +20,13 @@ t.test('a service is missing only if the installer never set it up', async t => 
     ['both services were disabled', { member: { ...member, hasChecksum: true }, server: formerServer }, undefined],
     ['the server has yet to start', { member: running, server: { ...server, isEnabled: true } }, undefined],
     ['the server was uninstalled', { member: running, server: formerServer }, undefined],
-    ['the node has no CA keys', { member: running, server: { ...server, isExpected: false } }, undefined]
+    ['the node has no CA keys', { member: running, server: { ...server, isExpected: false } }, undefined],
+    ['the sync is stopped', { member: running, server: formerServer, isSyncStopped: true }, 'sync'],
+    ['so is etcd', { member: { ...running, isListening: false }, server: formerServer, isSyncStopped: true }, undefined]
   ]
+  const defaults = { isManagedByInstaller: true, member, server, isSyncStopped: false }
   for (const [name, facts, expected] of cases) {
-    t.equal(decideMissingService({ isManagedByInstaller: true, member, server, ...facts }), expected, name)
+    t.equal(decideMissingService({ ...defaults, ...facts }), expected, name)
   }
 })
 
