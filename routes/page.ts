@@ -40,7 +40,6 @@ const routes: FastifyPluginAsync = async app => {
           view, cluster.policy(), app.reportProtection?.(view), app.hasSplitBrain?.(), listClientFindings(view))
     const viewAgeMs = view === undefined ? 0 : Math.round(views.ageMs())
     const heartbeat: Heartbeat = { nowMs: Date.now(), viewAgeMs, current: Object.keys(sections) }
-    // A page that an older server delivered ignores an event whose name has a hyphen.
     return { ...sections, 'page-heartbeat': heartbeat }
   })
   app.get('/page', {

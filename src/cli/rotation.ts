@@ -1,19 +1,16 @@
 /** Runs the steps of `cert rotate-ca` on this host's node. */
+import { groupByProgress } from '../admission/rules/rotation.ts'
+import type { RotationView } from '../admission/rules/rotation.ts'
 import { errorMessage, LockkeeperError, UsageError } from '../lib/errors.ts'
 import { pollUntil } from '../lib/poll.ts'
-import type { AsOwner } from '../lib/privileges.ts'
-import type { Result } from '../lib/result.ts'
 import { sanitize } from '../lib/sanitize.ts'
-import { loadMemberOptions, withMemberEtcd } from '../member/etcd/access.ts'
+import { withMemberEtcd } from '../member/etcd/access.ts'
 import { isListening } from '../member/etcd/urls.ts'
-import type { Plan } from '../member/plan/plan.ts'
-import type { Restarter } from '../member/plan/restarter.ts'
-import { applyStep, verifyStep } from '../member/plan/transaction.ts'
-import { waitUntil } from '../member/plan/wait.ts'
 import type { Platform } from '../member/platform.ts'
 import { abandonRotation, checkAbandon } from '../member/rotation/abandon.ts'
-import { checkFinish, checkFinished, removeOldCas } from '../member/rotation/finish.ts'
-import type { FinishOutcome } from '../member/rotation/finish.ts'
+import { checkFinish } from '../member/rotation/finish.ts'
+import { planFinish } from '../member/rotation/plan.ts'
+import type { FinishingNode } from '../member/rotation/plan.ts'
 import { rotationId } from '../member/rotation/secrets.ts'
 import {
   confirmStart, createRotation, fetchGrant, joinRotation, refuseRotation, toRotationToken
@@ -25,14 +22,12 @@ import { readRotation } from '../member/state/rotation-file.ts'
 import { ignoreUnreadableData } from '../member/storage/data-file.ts'
 import { readOtherPeerUrls } from '../member/storage/local-member.ts'
 import { fingerprint } from '../pki/certificates.ts'
-import { guardRestart } from '../platforms/systemd/quorum.ts'
 import { readServerFile } from '../server/server-file.ts'
 import type { ServerFile } from '../server/server-file.ts'
 import { readLatestClientRecords } from '../status/clients/records.ts'
 import { formatClient, listUnrotated } from '../status/clients/rules.ts'
 import type { ClientRecord } from '../status/clients/rules.ts'
-import { describeRotation, formatMembers, groupByProgress } from '../status/rotation.ts'
-import type { RotationView } from '../status/rotation.ts'
+import { describeRotation, formatMembers } from '../status/rotation.ts'
 import { encodeJoinToken } from '../tokens/join-token.ts'
 import { createClusterPki } from '../trust/pki-dir.ts'
 import type { Rotation } from '../trust/rotation-record.ts'
@@ -47,7 +42,6 @@ import { resolveTarget } from './target.ts'
 
 const SERVER_POLLING = { intervalMs: 100, timeoutMs: 30_000 }
 const PAGE_ADVICE = 'The server has a new certificate. Reload any open status page, or run `lockkeeper status --open`.'
-const RERUN_OUTCOME = 'The member\'s files have only the new CAs. Run this command again to finish'
 
 interface NodeFlags {
   readonly dataDir: string
@@ -61,12 +55,9 @@ export interface StartFlags extends NodeFlags, Pick<InstallerFlags, 'yes'> {
 export type FinishFlags = NodeFlags & InstallerFlags
 export type AbandonFlags = NodeFlags & Pick<InstallerFlags, 'yes'>
 
-interface RotatingNode {
-  readonly platform: Platform
-  readonly member: ActiveMember
+interface RotatingNode extends FinishingNode {
   readonly server: ServerFile | undefined
   readonly serverDir: string
-  readonly asOwner: AsOwner
 }
 
 /** @throws UsageError unless this host has a member whose CAs are Lockkeeper's to rotate */
@@ -218,29 +209,4 @@ export async function finish (flags: FinishFlags): Promise<void> {
     await confirmClients(unrotated, 'will lose access, or will go on trusting the old CA', flags)
   }
   await runInstaller(flags, async () => planFinish(node, rotation, restarter), restarter)
-}
-
-function planFinish (node: RotatingNode, rotation: Rotation | undefined, restarter: Restarter): Plan {
-  const { platform: { memberDir }, member, asOwner } = node
-  let summary = ''
-  const check = async (): Promise<Result<FinishOutcome>> =>
-    asOwner(async () => checkFinished(memberDir, member, rotation))
-      .catch((error: unknown) => ({ ok: false, message: `waiting for the member: ${errorMessage(error)}` }))
-  const verify = verifyStep('confirm that the member trusts only the new CAs', async transaction => {
-    if (rotation !== undefined) transaction.checkpoint(RERUN_OUTCOME)
-    const outcome = await waitUntil(check, transaction)
-    for (const message of outcome.review) transaction.onEvent({ kind: 'progress', message })
-    summary = outcome.summary
-  })
-  const summarize = async (): Promise<string> => summary
-  if (rotation?.phase !== 'started' && rotation?.phase !== 'finishing') return { steps: [verify], summarize }
-
-  const removal = applyStep('remove the old CAs from the member\'s files', async ({ checkpoint }) => {
-    await asOwner(async () => removeOldCas(memberDir, member))
-    checkpoint(RERUN_OUTCOME)
-  })
-  const restart = applyStep('restart the member', restarter.restart)
-  const loadOptions = async (): ReturnType<typeof loadMemberOptions> => asOwner(async () => loadMemberOptions(member))
-  const restartGuard = guardRestart(loadOptions, restarter.lockHolder)
-  return { steps: [removal, restart, verify], restartGuard, summarize }
 }

@@ -13,7 +13,7 @@ import {
 import { CLUSTER_CACHE_FILE } from '../member/state/cluster-cache.ts'
 import { discardLastGood } from '../member/state/directory.ts'
 import type { MemberDir } from '../member/state/directory.ts'
-import { removeMemberFile } from '../member/state/member-file.ts'
+import { removeMemberFile, withMemberLock } from '../member/state/member-file.ts'
 import { discardRotation } from '../member/state/rotation-file.ts'
 import { asideSuffix, moveDataAside } from '../member/storage/data-dir.ts'
 
@@ -50,7 +50,7 @@ export async function completeRestore (memberDir: MemberDir): Promise<string[]> 
     if (asidePath !== undefined) asidePaths.push(asidePath)
     await durable.rename(stagedData, memberDir.join('etcd', 'member'))
   }
-  await copyState(stagingDir.path, memberDir.path)
+  await withMemberLock(memberDir, async () => copyState(stagingDir.path, memberDir.path))
   if (existsSync(previousState)) {
     const asidePath = memberDir.join('etcd', `state${asideSuffix()}`)
     await durable.rename(previousState, asidePath)

@@ -1,27 +1,10 @@
 /** Describes the progress of a rotation of the CAs. */
 import { formatMember } from '../admission/rules/quorum.ts'
-import type { RotationProgress } from '../admission/rules/types.ts'
+import { groupByProgress } from '../admission/rules/rotation.ts'
+import type { RotationView } from '../admission/rules/rotation.ts'
 import type { Member } from '../lib/etcd.ts'
 
 export const ROTATION_RUNBOOK = '"Rotate the CAs" in docs/runbooks.md'
-
-/** The members, and the progress of those that take part. */
-export interface RotationView {
-  readonly members: readonly Member[]
-  readonly rotation: readonly RotationProgress[]
-}
-
-/** Groups the members by the next step that each needs. */
-export function groupByProgress (
-  { members, rotation }: RotationView
-): Record<'absent' | 'started' | 'finished', Member[]> {
-  const findPhase = ({ id }: Member): string | undefined => rotation.find(({ memberId }) => memberId === id)?.phase
-  return {
-    absent: members.filter(member => findPhase(member) === undefined),
-    started: members.filter(member => ['started', 'finishing'].includes(findPhase(member) ?? '')),
-    finished: members.filter(member => findPhase(member) === 'finished')
-  }
-}
 
 /** Lists members in a sentence, by name. */
 export function formatMembers (members: readonly Member[]): string {

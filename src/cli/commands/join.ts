@@ -4,6 +4,7 @@ import { joinOptions, membersDir } from '../../config/options.ts'
 import type { JoinFlags } from '../../config/options.ts'
 import { droppedUser, isRoot } from '../../lib/privileges.ts'
 import { onInterrupt } from '../../lib/signals.ts'
+import { backUpIfDue } from '../../member/backup/schedule.ts'
 import { JoinError } from '../../member/errors.ts'
 import type { JoinEventListener } from '../../member/events.ts'
 import { joinCluster } from '../../member/join/join.ts'
@@ -73,6 +74,7 @@ async function runJoiner (flags: JoinFlags, operands: Operands, onEvent: JoinEve
       moveAside: flags.moveAside,
       checkOnly: flags.check === true,
       timeoutMs: flags.timeout,
+      backUpIfDue,
       signal: shutdown.signal,
       onEvent,
       // etcd's log is useful in a service's journal, but on a terminal it would bury the progress output.

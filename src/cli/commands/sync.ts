@@ -53,7 +53,7 @@ async function backUpWhileSyncing (platform: Platform, { quiet }: SyncFlags): Pr
   try {
     // lockkeeper-sync.service waits for this command, so the command must keep renewing during a long backup.
     const path = await backUpIfDue(platform.memberDir, done.signal, () => {
-      syncing = syncPeriodically(platform, () => undefined, done.signal)
+      syncing = syncPeriodically({ platform, onEvent: () => undefined }, done.signal)
     })
     if (path !== undefined && quiet !== true) process.stdout.write(`Saved the backup ${sanitize(path)}.\n`)
   } finally {

@@ -5,9 +5,10 @@ import type { JoinEventListener } from '../events.ts'
 import type { Platform } from '../platform.ts'
 import type { MemberDir, MemberDirOptions } from '../state/directory.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
+import type { PeriodicSyncOptions } from '../sync/sync.ts'
 import type { Runner } from './runners/runner.ts'
 
-export interface JoinOptions extends MemberDirOptions {
+export interface JoinOptions extends MemberDirOptions, Pick<PeriodicSyncOptions, 'backUpIfDue'> {
   /** Returns the platform, once the member directory is known. */
   readonly platformFor: (memberDir: MemberDir) => Platform
   /** Provides the join token. It may reject if there is none: restarting a member does not require a token. */
@@ -40,7 +41,7 @@ export interface JoinOptions extends MemberDirOptions {
 export interface JoinContext extends Pick<
   JoinOptions,
   'name' | 'token' | 'peerUrl' | 'certDir' | 'etcdBinary' | 'etcdEnvFile' | 'moveAside' |
-  'giveUpOn' | 'timeoutMs' | 'signal' | 'onEvent'
+  'giveUpOn' | 'backUpIfDue' | 'timeoutMs' | 'signal' | 'onEvent'
 > {
   /** The member directory, which this process has locked. */
   readonly memberDir: MemberDir

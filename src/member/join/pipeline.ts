@@ -15,6 +15,7 @@ import { lockMemberDir, MemberDir, removeMemberLeftovers } from '../state/direct
 import { readMoveAsideId } from '../state/member-file.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
 import { prepareRotatedStart } from '../state/rotation-file.ts'
+import { hasWal } from '../storage/data-dir.ts'
 import { EtcdDataError, withRemediation } from '../storage/data-file.ts'
 import { requestSync } from '../sync/schedule.ts'
 import type { JoinContext, JoinOptions, Membership } from './context.ts'
@@ -96,8 +97,9 @@ export async function startMember<T> (context: JoinContext, starter: Starter<T>)
 /** Runs one attempt. Every attempt starts from the state on disk, so a retry behaves like a restart after a crash. */
 async function runPhases<T> (context: JoinContext, starter: Starter<T>, budget: RetryBudget): Promise<T | 'retry'> {
   const { memberDir } = context
-  // Best effort: a member that has its data starts on a full disk too.
-  await prepareRotatedStart(memberDir).catch(() => undefined)
+  // Without its data, the host rejoins, perhaps a cluster that a restore has returned to the old CAs. With it, it
+  // starts on a full disk too.
+  if (hasWal(memberDir.findEtcdDir())) await prepareRotatedStart(memberDir).catch(() => undefined)
   const local = await inspectMemberDir(context)
   const membership = local.kind === 'request'
     ? await requestMembership(context, await awaitPreflight(context, local, budget.deadlineMs), budget.deadlineMs)

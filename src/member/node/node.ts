@@ -1,6 +1,7 @@
 /** Runs a whole node in this process: the member, with etcd as a child process, and the join API beside it. */
 import type { FastifyBaseLogger } from 'fastify'
 import type { NodeFlags } from '../../config/options.ts'
+import { backUpIfDue } from '../backup/schedule.ts'
 import type { JoinEvent } from '../events.ts'
 import type { JoinOptions } from '../join/context.ts'
 import { joinCluster } from '../join/join.ts'
@@ -61,7 +62,7 @@ async function runMemberWithServer (options: NodeOptions, server: NodeServer, si
     if (isRestart) server.startAfter(leaderTimeoutMs)
   }
   await joinCluster({
-    name, peerUrl, etcdFlags, token, moveAside, signal, onEvent,
+    name, peerUrl, etcdFlags, token, moveAside, backUpIfDue, signal, onEvent,
     giveUpOn: options.giveUpOn,
     dataDir: platform.memberDir.path,
     platformFor: () => platform,

@@ -1,6 +1,6 @@
 /** Returns a member to the old CAs. That needs only its disk, because the rotation may have cut it off from etcd. */
+import type { RotationView } from '../../admission/rules/rotation.ts'
 import { errorMessage } from '../../lib/errors.ts'
-import type { RotationView } from '../../status/rotation.ts'
 import type { Rotation } from '../../trust/rotation-record.ts'
 import { renewCertificate } from '../certificates/renewal.ts'
 import { withMemberEtcd } from '../etcd/access.ts'

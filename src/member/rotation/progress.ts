@@ -3,6 +3,8 @@
  * removed host can delete either, which stalls the rotation until they are written again. It cannot forge them.
  */
 import { isDeepStrictEqual } from 'node:util'
+import { groupByProgress } from '../../admission/rules/rotation.ts'
+import type { RotationView } from '../../admission/rules/rotation.ts'
 import type { RotationProgress } from '../../admission/rules/types.ts'
 import { PENDING_OWNER_KEY } from '../../admission/state/join-lock.ts'
 import { createAdoptedRecord, updateRecord } from '../../admission/state/records.ts'
@@ -14,8 +16,6 @@ import { hexId } from '../../lib/etcd.ts'
 import type { Compare, EtcdResult, KeyValue, Member, Op } from '../../lib/etcd.ts'
 import { COMMAND_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import { fingerprint } from '../../pki/certificates.ts'
-import { groupByProgress } from '../../status/rotation.ts'
-import type { RotationView } from '../../status/rotation.ts'
 import { TOKENS_PREFIX } from '../../tokens/record.ts'
 import { hashSecret } from '../../tokens/token.ts'
 import type { Rotation } from '../../trust/rotation-record.ts'
@@ -26,8 +26,8 @@ import type { MemberDir } from '../state/directory.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
 import { hasRotatedLeaves, updateRotation } from '../state/rotation-file.ts'
 import type { MemberIds } from '../storage/wal.ts'
-import { decideSettlement } from './rules.ts'
 import { isAuthenticProgress, rotationId, sealProgress, signEnd, verifyEnd } from './secrets.ts'
+import { decideSettlement } from './settlement.ts'
 
 const END_KEY = 'rotated'
 const READS = [{ op: 'range', prefix: ROTATION_PREFIX }, { op: 'get', key: END_KEY }] as const

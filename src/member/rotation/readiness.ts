@@ -1,6 +1,4 @@
 /** Finds out whether every member can take part in a rotation, while a missing one can still be replaced. */
-import { realpathSync } from 'node:fs'
-import { dirname } from 'node:path'
 import { readConfirmedView } from '../../admission/confirm.ts'
 import { readyVoters } from '../../admission/rules/quorum.ts'
 import type { ClusterView } from '../../admission/rules/types.ts'
@@ -15,30 +13,13 @@ import { skipRepeats } from '../../lib/progress.ts'
 import { withMemberEtcd } from '../etcd/access.ts'
 import { readMemberFences } from '../fencing/state.ts'
 import { MemberDir } from '../state/directory.ts'
-import { readEnvFile } from '../state/env-file.ts'
 import type { ActiveMember } from '../state/member-file.ts'
+import { READINESS_FIELD } from './report.ts'
 import { decideStart } from './rules.ts'
 import type { StartDecision, StartFacts } from './rules.ts'
 
-/** The field in a member's report of its flags that says whether it can take part. */
-export const READINESS_FIELD = 'rotation'
-
-const TLS_FILE_FLAG = /(?:^|-)(?:ca|cert|key)-file$/
 /** A member that has just joined may report only with its second sync, which is a minute after the first. */
 const REPORT_POLLING = { intervalMs: 1_000, timeoutMs: 80_000 }
-
-/** Returns an etcd flag that names a TLS file of the operator's. The member's progress would not be its etcd's. */
-export async function findUnmanagedFlag (memberDir: MemberDir): Promise<string | undefined> {
-  const flags = await readEnvFile(memberDir.lastGoodFile) ?? []
-  const pkiDir = realpathSync(memberDir.join('pki'))
-  const isManaged = (path: string): boolean => path === '' || realpathSync(dirname(path)) === pkiDir
-  return [...flags].find(([name, path]) => TLS_FILE_FLAG.test(name) && !isManaged(path))?.[0]
-}
-
-/** Returns the value of {@link READINESS_FIELD} for a standalone member. Never rejects. */
-export async function reportReadiness (memberDir: MemberDir): Promise<'ready' | 'unmanaged'> {
-  return findUnmanagedFlag(memberDir).then(flag => flag === undefined ? 'ready' : 'unmanaged', () => 'unmanaged')
-}
 
 /**
  * Decides whether a rotation may begin, and waits for the members that have not reported yet.

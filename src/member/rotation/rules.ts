@@ -1,19 +1,15 @@
 /** Decides the steps of a rotation of the CAs. These are pure functions. */
 import { X509Certificate } from 'node:crypto'
-import type { RotationProgress } from '../../admission/rules/types.ts'
+import { groupByProgress } from '../../admission/rules/rotation.ts'
+import type { RotationView } from '../../admission/rules/rotation.ts'
 import type { Member } from '../../lib/etcd.ts'
 import type { Message } from '../../lib/message.ts'
 import {
   buildChain, chainsTo, formatName, maxPathLength, parseBundle, subjectKeyId, validateCa
 } from '../../pki/authority.ts'
 import { isSamePublicKey } from '../../pki/key-types.ts'
-import { formatMembers, groupByProgress } from '../../status/rotation.ts'
-import type { RotationView } from '../../status/rotation.ts'
+import { formatMembers } from '../../status/rotation.ts'
 import type { Rotation } from '../../trust/rotation-record.ts'
-
-type Phase = RotationProgress['phase']
-
-const PHASES: readonly Phase[] = ['started', 'finishing', 'finished']
 
 /** A CA and its replacement, as PEM bundles. */
 export interface CaReplacement {
@@ -127,33 +123,4 @@ export function findAbandonBlocker (
   const aheadIds = rotation.filter(({ phase }) => phase !== 'started').map(({ memberId }) => memberId)
   const ahead = members.filter(({ id }) => aheadIds.includes(id))
   return ahead.length === 0 ? undefined : { summary: `these members are finishing it: ${formatMembers(ahead)}`, hint }
-}
-
-/** A member's part in a rotation, and the authentic progress in etcd. */
-export interface SettlementFacts {
-  readonly phase: Phase
-  /** The phase in the member's own record. */
-  readonly publishedPhase: Phase | undefined
-  readonly hasRotatedLeaves: boolean
-  readonly hasCaKey: boolean
-  readonly haveAllFinished: boolean
-  /** True if a node has purged what the old keys could have planted. */
-  readonly isPurged: boolean
-}
-
-/**
- * - publish: write the member's progress.
- * - purge: delete the tokens, and every member secret from before.
- * - end: forget the rotation and the old keys.
- */
-export type Settlement = 'wait' | 'publish' | 'purge' | 'end'
-
-/** Decides what a member does by itself in a rotation. */
-export function decideSettlement (facts: SettlementFacts): Settlement {
-  const { phase, publishedPhase, hasRotatedLeaves, hasCaKey, haveAllFinished, isPurged } = facts
-  if (isPurged) return phase === 'finished' ? 'end' : 'wait'
-  if (!hasRotatedLeaves) return 'wait'
-  // `finishing` is published before it is on disk, and must not be taken back.
-  if (publishedPhase === undefined || PHASES.indexOf(publishedPhase) < PHASES.indexOf(phase)) return 'publish'
-  return phase === 'finished' && haveAllFinished && hasCaKey ? 'purge' : 'wait'
 }

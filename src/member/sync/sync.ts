@@ -15,7 +15,6 @@ import { isRenewalOverdue, readValidity } from '../../pki/validity.ts'
 import type { Validity } from '../../pki/validity.ts'
 import { trustedCaFile } from '../../trust/member-store.ts'
 import { hasRotationRecord } from '../../trust/rotation-record.ts'
-import { backUpIfDue } from '../backup/schedule.ts'
 import { CA_EXPIRY_FIELD, describeCaExpiry, readCaExpiry, readMemberCas, syncCas } from '../certificates/authorities.ts'
 import { renewCertificate } from '../certificates/renewal.ts'
 import { JoinError } from '../errors.ts'
@@ -29,7 +28,7 @@ import { syncFenceState } from '../fencing/state.ts'
 import { assessAddresses } from '../identity/address-probe.ts'
 import type { Platform } from '../platform.ts'
 import { settleRotation } from '../rotation/progress.ts'
-import { READINESS_FIELD, reportReadiness } from '../rotation/readiness.ts'
+import { READINESS_FIELD, reportReadiness } from '../rotation/report.ts'
 import { readSettingsCopy, refreshClusterCache, selectSharedFlags } from '../state/cluster-cache.ts'
 import type { MemberDir } from '../state/directory.ts'
 import { isActive, readMemberFile, updateMember } from '../state/member-file.ts'
@@ -217,12 +216,19 @@ async function readEarliestValidity (memberDir: MemberDir): Promise<Validity | u
   }
 }
 
+export interface PeriodicSyncOptions {
+  readonly platform: Platform
+  /** Is called after each sync. */
+  readonly backUpIfDue?: ((memberDir: MemberDir, signal: AbortSignal) => Promise<unknown>) | undefined
+  readonly onEvent: JoinEventListener
+}
+
 /**
  * Syncs a member now and then on schedule, and takes its scheduled backups, until `signal` aborts. Reports failed
  * renewals and backups as warnings.
  */
 export async function syncPeriodically (
-  platform: Platform, onEvent: JoinEventListener, signal: AbortSignal
+  { platform, backUpIfDue, onEvent }: PeriodicSyncOptions, signal: AbortSignal
 ): Promise<void> {
   const { memberDir } = platform
   const isStopped = (): boolean => signal.aborted
@@ -231,7 +237,7 @@ export async function syncPeriodically (
     if (isStopped()) return
     if (message !== undefined) onEvent({ kind: 'warning', code: 'CertificateRenewalFailed', message })
     // Not awaited, because a large backup must not delay the next renewal.
-    backUpIfDue(memberDir, signal).catch((error: unknown) => {
+    backUpIfDue?.(memberDir, signal).catch((error: unknown) => {
       if (!isStopped()) onEvent({ kind: 'warning', code: 'BackupFailed', message: errorMessage(error) })
     })
     await systemClock.sleep(MIN_SYNC_INTERVAL_MS, signal)

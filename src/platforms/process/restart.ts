@@ -4,6 +4,7 @@ import { isLocked } from '../../lib/directory-lock.ts'
 import { handOverLeadership } from '../../member/etcd/handover.ts'
 import type { Restarter } from '../../member/plan/restarter.ts'
 import type { Platform } from '../../member/platform.ts'
+import { guardRestart } from '../systemd/quorum.ts'
 import { RUN_LOCK, Suspension } from './suspension.ts'
 
 /** Returns the restarter of the member `node`. Only `lockkeeper run` restarts its node on request. */
@@ -12,7 +13,8 @@ export function processRestarter ({ memberDir, remedies }: Platform, node: strin
   return {
     needsSystemd: false,
     lockDir: nodeDir,
-    lockHolder: `${node} on ${hostname()}`,
+    // The host may have several members.
+    guard: loadOptions => guardRestart(loadOptions, `${node} on ${hostname()}`),
     async restart ({ onEvent, signal }) {
       if (!await isLocked(nodeDir, RUN_LOCK)) {
         onEvent({ kind: 'progress', message: `stop the member now, and then ${remedies.start}` })

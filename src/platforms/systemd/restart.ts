@@ -1,5 +1,6 @@
 import type { Restarter } from '../../member/plan/restarter.ts'
 import { HOST_LOCK_DIR } from '../../member/state/directory.ts'
+import { guardRestart } from './quorum.ts'
 import { restartService } from './steps/service.ts'
 import { SERVICES } from './units.ts'
 
@@ -7,5 +8,6 @@ import { SERVICES } from './units.ts'
 export const SYSTEMD_RESTARTER: Restarter = {
   needsSystemd: true,
   lockDir: HOST_LOCK_DIR,
+  guard: guardRestart,
   restart: async context => restartService(SERVICES.member.name, context)
 }

@@ -43,7 +43,7 @@ export async function superviseEtcd (
   }
 
   const exited = new AbortController()
-  void syncPeriodically(context.platform, context.onEvent, exited.signal)
+  void syncPeriodically(context, exited.signal)
   signal.addEventListener('abort', onAbort, { once: true })
   if (signal.aborted) onAbort()
   try {

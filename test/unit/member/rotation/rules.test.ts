@@ -1,16 +1,16 @@
 import t from 'tap'
+import type { RotationView } from '../../../../src/admission/rules/rotation.ts'
 import type { RotationProgress } from '../../../../src/admission/rules/types.ts'
 import { admissionBlocker } from '../../../../src/admission/rules/verdict.ts'
 import {
-  decideSettlement, decideStart, findAbandonBlocker, findFinishBlocker, findReplacementBlocker
+  decideStart, findAbandonBlocker, findFinishBlocker, findReplacementBlocker
 } from '../../../../src/member/rotation/rules.ts'
-import type {
-  Settlement, SettlementFacts, StartDecision, StartingMember
-} from '../../../../src/member/rotation/rules.ts'
+import type { StartDecision, StartingMember } from '../../../../src/member/rotation/rules.ts'
+import { decideSettlement } from '../../../../src/member/rotation/settlement.ts'
+import type { Settlement, SettlementFacts } from '../../../../src/member/rotation/settlement.ts'
 import { createCa, crossSignCa } from '../../../../src/pki/certificates.ts'
 import { listRetired, listUnrotated } from '../../../../src/status/clients/rules.ts'
 import { collectFindings } from '../../../../src/status/findings.ts'
-import type { RotationView } from '../../../../src/status/rotation.ts'
 import { newCa } from '../../../support/pki-shapes.ts'
 import { policy, view, voter } from '../../../support/views.ts'
 import { CLUSTER_CA, ETCD_CA } from './helpers.ts'
