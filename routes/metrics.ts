@@ -1,9 +1,9 @@
 /** GET /metrics: the Prometheus scrape endpoint. */
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import { plainText } from '../src/api/schemas.ts'
+import { registerClientMetrics } from '../src/clients/metrics.ts'
+import { readClientRecords } from '../src/clients/records.ts'
 import { PROBE_TIMEOUT_MS } from '../src/lib/timeouts.ts'
-import { registerClientMetrics } from '../src/status/clients/metrics.ts'
-import { readClientRecords } from '../src/status/clients/records.ts'
 import { registerClusterMetrics } from '../src/status/metrics.ts'
 
 const routes: FastifyPluginAsyncTypebox = async app => {

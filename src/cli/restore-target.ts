@@ -200,7 +200,7 @@ async function becomeOwner (nodeDir: string, file: string | undefined): Promise<
   const hasOtherOwner = isRoot() && findPathOwner(stateFile).kind === 'user'
   const needsOpening = hasOtherOwner && file !== undefined && file !== '-' && existsSync(file)
   // The owner may not be allowed to read this program's files, and the restore ends with a backup.
-  await import('../member/backup/create.ts')
+  await import('../backup/create.ts')
   const openedFile = needsOpening ? await open(file) : undefined
   dropPrivilegesFor(stateFile)
   return openedFile

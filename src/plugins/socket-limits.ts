@@ -1,8 +1,8 @@
 import fp from 'fastify-plugin'
-import { limitOpenConnections } from './connections.ts'
+import { limitOpenConnections } from '../http/connections.ts'
+import { enforceHandshakeBudget } from '../http/handshake-budget.ts'
+import { rejectPipelining } from '../http/pipelining.ts'
 import { GRACE_MS } from './draining.ts'
-import { enforceHandshakeBudget } from './handshake-budget.ts'
-import { rejectPipelining } from './pipelining.ts'
 import { enforceRequestBudget } from './request-budget.ts'
 
 /** Applies the limits that act on sockets, before Fastify sees a request. */

@@ -1,8 +1,8 @@
 /** Who decides between competing restores. Hosts look for rivals. A platform with shared state can choose instead. */
 import type { FenceNotice } from '../member/api/fence-schemas.ts'
 import type { RestoreRecord } from '../member/fencing/restore-record.ts'
-import { verifyStep } from '../member/plan/transaction.ts'
-import type { Step, Transaction } from '../member/plan/transaction.ts'
+import { verifyStep } from '../plan/transaction.ts'
+import type { Step, Transaction } from '../plan/transaction.ts'
 import { NO_ARBITER_FACTS } from './rules.ts'
 import type { ArbiterFacts, RestoreFacts } from './rules.ts'
 

@@ -1,8 +1,8 @@
 /** The idempotent steps that follow the commit of a restore. They end with one cluster: this one, or another. */
 import assert from 'node:assert'
+import { backUpNow } from '../backup/schedule.ts'
 import { errorMessage, LockkeeperError, RefusedError } from '../lib/errors.ts'
 import { poll } from '../lib/poll.ts'
-import { backUpNow } from '../member/backup/schedule.ts'
 import { JoinError } from '../member/errors.ts'
 import { withMemberEtcd } from '../member/etcd/access.ts'
 import { fenceMember, readPublishedNotices } from '../member/fencing/files.ts'
@@ -11,12 +11,12 @@ import { signNotice, UNKNOWN_CLUSTER_ID } from '../member/fencing/notice.ts'
 import { supersede } from '../member/fencing/orders.ts'
 import { listRecordNotices, putConflict } from '../member/fencing/records.ts'
 import { readRestoreRecord, removeRestoreRecord } from '../member/fencing/restore-record.ts'
-import type { PlanContext } from '../member/plan/context.ts'
-import type { Plan } from '../member/plan/plan.ts'
-import { applyStep, verifyStep } from '../member/plan/transaction.ts'
-import type { Step, Transaction } from '../member/plan/transaction.ts'
 import type { MemberDir } from '../member/state/directory.ts'
 import { asMemberOwner } from '../member/state/member-file.ts'
+import type { PlanContext } from '../plan/context.ts'
+import type { Plan } from '../plan/plan.ts'
+import { applyStep, verifyStep } from '../plan/transaction.ts'
+import type { Step, Transaction } from '../plan/transaction.ts'
 import type { Contender } from './arbiter.ts'
 import { completeRestore } from './commit.ts'
 import type { RestoreHost, StartedMember } from './host.ts'
@@ -288,7 +288,7 @@ async function markFinished ({ memberDir, removeLeftovers }: RestoreHost, { chec
 
 /** The earlier backups name the old cluster, so restoring one of those would not reliably fence this one. */
 async function backUpRestored (memberDir: MemberDir, { signal, onEvent }: PlanContext): Promise<void> {
-  await import('../member/backup/create.ts') // The service's user may not be allowed to load this module.
+  await import('../backup/create.ts') // The service's user may not be allowed to load this module.
   try {
     const path = await asMemberOwner(memberDir, async () => backUpNow(memberDir, signal))
     onEvent({ kind: 'progress', message: `saved ${path ?? 'a backup'}; copy it to another host` })

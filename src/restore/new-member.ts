@@ -1,8 +1,8 @@
 /** Chooses the CAs and the addresses of the restored member, and checks that this host can run it. */
 import { hostname } from 'node:os'
+import type { MemberIdentity } from '../bootstrap/staging.ts'
 import { UsageError } from '../lib/errors.ts'
 import { isLoopback, urlHost, urlPort } from '../lib/net.ts'
-import type { MemberIdentity } from '../member/bootstrap/staging.ts'
 import { checkEtcdConfig } from '../member/etcd/check-config.ts'
 import { listOrigins } from '../member/etcd/clusters.ts'
 import { buildMemberConfig, parseExtraFlags } from '../member/etcd/config.ts'

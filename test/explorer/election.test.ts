@@ -1,6 +1,6 @@
 import t from 'tap'
-import { decideElection, decideInit, listHosts } from '../../src/member/election/rules.ts'
-import type { Ballot, ElectionFacts, Sighting, Statement } from '../../src/member/election/rules.ts'
+import { decideElection, decideInit, listHosts } from '../../src/bootstrap/election/rules.ts'
+import type { Ballot, ElectionFacts, Sighting, Statement } from '../../src/bootstrap/election/rules.ts'
 import { Random } from '../sim/engine.ts'
 import { IS_FULL_EXPLORATION } from '../support/exploration.ts'
 import type { ElectionRules, Scope } from './election-world.ts'

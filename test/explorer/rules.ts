@@ -2,7 +2,6 @@
 import type { NoticeOutcome } from '../../src/member/fencing/client.ts'
 import { judgeStop } from '../../src/member/fencing/evidence.ts'
 import { assessService, decideFence, supersedeEarlierRestore } from '../../src/member/fencing/rules.ts'
-import { decideStart } from '../../src/member/rotation/rules.ts'
 import { canTakeClaim } from '../../src/platforms/kubernetes/restore-rules.ts'
 import {
   decideClaimFence, decidePodStart, decideRunningPod, isOwnMember
@@ -10,6 +9,7 @@ import {
 import { listTargets } from '../../src/restore/choices.ts'
 import { decideCopy } from '../../src/restore/copy-rules.ts'
 import { decideFinish, decideRestore, findRivals } from '../../src/restore/rules.ts'
+import { decideStart } from '../../src/rotation/rules.ts'
 import { listServiceCas, listSigners, selectServiceKey } from '../../src/trust/trust.ts'
 import { carryOver, chooseCas, hasCaMismatch } from './authorities.ts'
 import { isRotating, toStandIn } from './trust.ts'

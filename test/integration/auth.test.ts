@@ -1,9 +1,9 @@
 /** Enables etcd's authentication, as a pod does with the chart's root password, or an operator at any time. */
 import { join } from 'node:path'
 import t from 'tap'
+import { disableAuth, enableAuth } from '../../src/bootstrap/auth.ts'
 import { createEndpoint } from '../../src/etcd/client/endpoint.ts'
 import type { Endpoint } from '../../src/etcd/client/endpoint.ts'
-import { disableAuth, enableAuth } from '../../src/member/bootstrap/auth.ts'
 import { createCa, issueCertificate, MEMBER_PROFILE } from '../../src/pki/certificates.ts'
 import { writePair, writePublic } from '../../src/pki/files.ts'
 import { startMember } from '../support/etcd.ts'

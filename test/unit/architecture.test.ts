@@ -8,19 +8,21 @@ const ROOT = join(import.meta.dirname, '..', '..')
 /** The join API. Each layer may import only from itself and from those before it. */
 const CORE_LAYERS = [
   'src/lib/', 'src/pki/', 'src/trust/', 'src/admission/', 'src/config/', 'src/etcd/', 'src/tokens/', 'src/api/',
-  'src/status/', 'src/plugins/', 'routes/', 'src/join-api.ts', 'src/app.ts', 'src/server/', 'src/embedded/',
-  'src/fastify.ts', 'src/k0s/', 'src/core.ts'
+  'src/status/', 'src/clients/', 'src/status-page/', 'src/http/', 'src/plugins/', 'routes/', 'src/join-api.ts',
+  'src/app.ts', 'src/server/', 'src/embedded/', 'src/fastify.ts', 'src/k0s/', 'src/core.ts'
 ]
 /** The parts of `member/`, in the same sense. */
 const MEMBER_LAYERS = [
   'errors.ts', 'events.ts', 'remedies.ts', 'api/', 'storage/', 'state/', 'platform.ts', 'etcd/',
-  'fencing/', 'identity/', 'certificates/', 'rotation/', 'backup/', 'sync/', 'election/', 'bootstrap/', 'join/',
-  'node/', 'plan/'
+  'fencing/', 'identity/', 'certificates/', 'rotation/', 'sync/', 'leave/', 'join/'
 ].map(part => `src/member/${part}`)
+/** What acts on a whole cluster, or combines a member with a server. */
+const OPERATIONS = ['plan/', 'rotation/', 'backup/', 'erasure/', 'bootstrap/', 'node/', 'restore/']
+  .map(operation => `src/${operation}`)
 const PLATFORMS = ['systemd/', 'process/', 'kubernetes/', 'library/'].map(platform => `src/platforms/${platform}`)
 /** The core comes first, so it can be read without the rest. */
 const LAYERS = [
-  ...CORE_LAYERS, ...MEMBER_LAYERS, 'src/restore/', ...PLATFORMS, 'src/guard/', 'src/defrag/', 'src/doctor/',
+  ...CORE_LAYERS, ...MEMBER_LAYERS, ...OPERATIONS, ...PLATFORMS, 'src/guard/', 'src/defrag/', 'src/doctor/',
   'src/client.ts', 'src/cli/'
 ]
 
@@ -124,7 +126,8 @@ t.test('only the trust store knows where the CA files are, and signs with their 
 })
 
 t.test('only a rotation reads its record. All others ask what the member trusts', async t => {
-  const rotation = ['src/trust/', 'src/member/state/rotation-file.ts', 'src/member/rotation/', 'src/cli/rotation.ts']
+  const rotation =
+    ['src/trust/', 'src/member/state/rotation-file.ts', 'src/member/rotation/', 'src/rotation/', 'src/cli/rotation.ts']
   t.same(listFilesMatching(/\breadRotation(Record)?\(|= await updateRotation\(/, rotation), [])
 })
 

@@ -24,7 +24,7 @@ import { signCertificate, createCa, MEMBER_PROFILE, createCsr } from '../../src/
 import { parseCsr } from '../../src/pki/csr.ts'
 import { decodePem } from '../../src/pki/pem.ts'
 import { parsePreferWait } from '../../src/plugins/hold.ts'
-import { renderSections } from '../../src/status/page/sections.ts'
+import { renderSections } from '../../src/status-page/sections.ts'
 import { reportAdmission, reportJoins, reportMembers } from '../../src/status/report.ts'
 import { decodeSecret } from '../../src/tokens/bootstrap-secret.ts'
 import { createEtcdTokenStore } from '../../src/tokens/etcd-store.ts'

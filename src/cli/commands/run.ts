@@ -1,11 +1,11 @@
 import type { Command } from 'commander'
 import type { FastifyBaseLogger } from 'fastify'
+import { findExposedAddress } from '../../bootstrap/dev.ts'
 import { DEV_LISTEN, runOptions } from '../../config/options.ts'
 import type { RunFlags } from '../../config/options.ts'
 import { EXIT, UsageError } from '../../lib/errors.ts'
 import { formatLine } from '../../lib/message.ts'
 import { onInterrupt } from '../../lib/signals.ts'
-import { findExposedAddress } from '../../member/bootstrap/dev.ts'
 import { MemberUsageError } from '../../member/errors.ts'
 import { readTrustedMember, serverMemberDir } from '../../member/state/discovery.ts'
 import { hasWal } from '../../member/storage/data-dir.ts'
@@ -98,7 +98,7 @@ async function awaitGroup (
 ): Promise<JoinToken | undefined> {
   const { bootstrapExpect: expect, dataDir, tokenFile } = flags
   if (expect === undefined) return undefined
-  const { prepareGroupNode } = await import('../../member/bootstrap/init.ts')
+  const { prepareGroupNode } = await import('../../bootstrap/init.ts')
   return prepareGroupNode({
     flags,
     expect,
@@ -133,7 +133,7 @@ async function prepareDevNode (flags: RunFlags, logger: FastifyBaseLogger, signa
   if (blocker !== undefined) throw new UsageError(`cannot use --dev: ${blocker}`)
   // Without --dev, the server would keep retrying while the member runs.
   await checkListenAddress(flags)
-  const { initNode } = await import('../../member/bootstrap/init.ts')
+  const { initNode } = await import('../../bootstrap/init.ts')
   await initNode({
     flags,
     remedies: processPlatform(serverMemberDir(flags.dataDir), 'run').remedies,

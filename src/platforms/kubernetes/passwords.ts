@@ -1,5 +1,5 @@
 /** Applies the chart's root password, and keeps etcd's authentication enabled while the chart has one. */
-import { enableAuth } from '../../member/bootstrap/auth.ts'
+import { enableAuth } from '../../bootstrap/auth.ts'
 import { readTrust } from '../../member/state/certificates.ts'
 import type { MemberDir } from '../../member/state/directory.ts'
 import { isActive, readMemberFile } from '../../member/state/member-file.ts'

@@ -4,10 +4,10 @@
  * One Service must never lead to two clusters. So unlike a host, a pod obeys a signed notice in the claim at once,
  * whatever it has served. Only a later notice in its cluster's favor withdraws it.
  */
+import { decideBootstrap } from '../../bootstrap/rules.ts'
+import type { ReleaseEvidence } from '../../bootstrap/rules.ts'
 import { urlHost } from '../../lib/net.ts'
 import type { FenceNotice } from '../../member/api/fence-schemas.ts'
-import { decideBootstrap } from '../../member/bootstrap/rules.ts'
-import type { ReleaseEvidence } from '../../member/bootstrap/rules.ts'
 import { findLatest, issueTimeMs, lastIssueTimeMs } from '../../member/fencing/rules.ts'
 import type { Fence } from '../../member/fencing/rules.ts'
 import type { Claim, ClosedClaim, IdlePod, OpenClaim } from './claim.ts'

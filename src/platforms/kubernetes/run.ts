@@ -1,6 +1,6 @@
 import { PEER_PORT } from '../../lib/etcd.ts'
-import { runNode } from '../../member/node/node.ts'
 import { serverMemberDir } from '../../member/state/discovery.ts'
+import { runNode } from '../../node/node.ts'
 import { openNodeLocks } from '../process/suspension.ts'
 import { listClientFlags } from './client-port.ts'
 import { createReporter } from './context.ts'

@@ -1,6 +1,6 @@
 /** Gathers the facts for {@link decidePodStart}, and applies its decision. */
+import { canBootstrapIn } from '../../bootstrap/bootstrap.ts'
 import { errorMessage } from '../../lib/errors.ts'
-import { canBootstrapIn } from '../../member/bootstrap/bootstrap.ts'
 import { explainFence, selectAuthentic } from '../../member/fencing/fence.ts'
 import { readFence } from '../../member/fencing/files.ts'
 import type { FenceExplanation } from '../../member/fencing/messages.ts'

@@ -18,9 +18,9 @@ import type { EtcdFailure, FailureKind } from '../../lib/etcd.ts'
 import { hostAddresses, urlHost } from '../../lib/net.ts'
 import type { Result } from '../../lib/result.ts'
 import { WRITE_TIMEOUT_MS } from '../../lib/timeouts.ts'
-import type { PlanContext } from '../../member/plan/context.ts'
-import type { QuorumRisk, RestartGuard } from '../../member/plan/plan.ts'
-import { waitUntil } from '../../member/plan/wait.ts'
+import type { PlanContext } from '../../plan/context.ts'
+import type { QuorumRisk, RestartGuard } from '../../plan/plan.ts'
+import { waitUntil } from '../../plan/wait.ts'
 
 const RESTART_LOCK_KEY = 'restart-lock'
 /** The holder cannot renew its lease while its etcd is down, so the TTL must outlast a restart. */

@@ -1,8 +1,8 @@
 /** Restores onto a host with systemd, and installs its services. */
 import * as durable from '../../lib/durable.ts'
-import { runSteps } from '../../member/plan/transaction.ts'
-import type { Step } from '../../member/plan/transaction.ts'
 import { MemberDir } from '../../member/state/directory.ts'
+import { runSteps } from '../../plan/transaction.ts'
+import type { Step } from '../../plan/transaction.ts'
 import { PLAIN_HOST } from '../../restore/host.ts'
 import type { RestoreHost, RestoreTools } from '../../restore/host.ts'
 import { listHostChecks, listMemberInputs, planMemberInstall } from './member.ts'

@@ -1,6 +1,6 @@
 import t from 'tap'
 import * as systemd from '../../../src/platforms/systemd/systemctl.ts'
-import { applyStep, runTransaction } from '../../../src/member/plan/transaction.ts'
+import { applyStep, runTransaction } from '../../../src/plan/transaction.ts'
 import type { RestoreHost } from '../../../src/restore/host.ts'
 import * as files from '../../../src/platforms/systemd/steps/files.ts'
 import * as wait from '../../../src/platforms/systemd/wait.ts'
@@ -17,7 +17,7 @@ t.test('stopping the old member on systemd', async t => {
       '../../../src/platforms/systemd/server.ts': { checkMemberServer: fail },
       '../../../src/platforms/systemd/steps/data-dir.ts':
         { resolveDataDir: async () => '', ensureDataDir: fail, ensurePrivate: fail, requireSafeFromPurge: fail },
-      '../../../src/member/plan/wait.ts': { waitUntil: async () => undefined },
+      '../../../src/plan/wait.ts': { waitUntil: async () => undefined },
       '../../../src/platforms/systemd/wait.ts': { ...wait, waitForService: fail },
       '../../../src/platforms/systemd/systemctl.ts': {
         ...systemd,

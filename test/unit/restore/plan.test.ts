@@ -9,14 +9,14 @@ import { fenceMember, readFence, saveRecords } from '../../../src/member/fencing
 import * as orders from '../../../src/member/fencing/orders.ts'
 import { signRecord } from '../../../src/member/fencing/records.ts'
 import { readRestoreRecord, writeRestoreRecord } from '../../../src/member/fencing/restore-record.ts'
-import type { PlanContext } from '../../../src/member/plan/context.ts'
-import type { Plan } from '../../../src/member/plan/plan.ts'
-import { applyStep, runTransaction } from '../../../src/member/plan/transaction.ts'
 import { writeClusterCache } from '../../../src/member/state/cluster-cache.ts'
 import { MemberDir } from '../../../src/member/state/directory.ts'
 import { readMemberFile } from '../../../src/member/state/member-file.ts'
 import * as disk from '../../../src/member/storage/disk.ts'
 import { writePair } from '../../../src/pki/files.ts'
+import type { PlanContext } from '../../../src/plan/context.ts'
+import type { Plan } from '../../../src/plan/plan.ts'
+import { applyStep, runTransaction } from '../../../src/plan/transaction.ts'
 import { claimArbiter } from '../../../src/platforms/kubernetes/arbiter.ts'
 import type { RestoreClaim } from '../../../src/platforms/kubernetes/arbiter.ts'
 import { isOutsideRelease } from '../../../src/platforms/kubernetes/pod.ts'
@@ -170,8 +170,8 @@ async function loadPlanner (t: Test): Promise<Planner> {
       { ...orders, sendNotice: deliver('notice'), orderStop: deliver('order') },
     '../../../src/member/etcd/check-config.ts': { checkEtcdConfig: async () => undefined },
     '../../../src/member/storage/disk.ts': { ...disk, readFreeSpace: async () => ({ freeBytes: Infinity }) },
-    '../../../src/member/backup/schedule.ts': { backUpNow: async () => site.onBackup() },
-    '../../../src/member/backup/create.ts': {}
+    '../../../src/backup/schedule.ts': { backUpNow: async () => site.onBackup() },
+    '../../../src/backup/create.ts': {}
   })
 }
 

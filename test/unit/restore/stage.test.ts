@@ -1,9 +1,9 @@
 import t from 'tap'
 import { SETTINGS_KEY } from '../../../src/admission/state/stored-settings.ts'
+import type { StagingEtcd } from '../../../src/bootstrap/staging.ts'
 import type { Settings } from '../../../src/config/settings.ts'
 import { fail, ok } from '../../../src/lib/etcd.ts'
 import type { EtcdResult, TxnReply } from '../../../src/lib/etcd.ts'
-import type { StagingEtcd } from '../../../src/member/bootstrap/staging.ts'
 import { listTrialFlags, warnOfDroppedSettings } from '../../../src/restore/stage.ts'
 
 const KEPT: Settings = { 'max-members': '5' }

@@ -6,9 +6,9 @@ import { isLockFile } from '../../../lib/directory-lock.ts'
 import * as durable from '../../../lib/durable.ts'
 import { hasErrorCode, ignoreNotFound, UsageError } from '../../../lib/errors.ts'
 import { formatSize } from '../../../lib/size.ts'
-import { applyStep } from '../../../member/plan/transaction.ts'
-import type { Step, Transaction } from '../../../member/plan/transaction.ts'
 import { findExistingAncestor } from '../../../member/storage/disk.ts'
+import { applyStep } from '../../../plan/transaction.ts'
+import type { Step, Transaction } from '../../../plan/transaction.ts'
 import { findUser, requireUser } from './user.ts'
 
 const ROLLBACK_COPY_NAME = /\.lockkeeper-old-[0-9a-f]{16}$/

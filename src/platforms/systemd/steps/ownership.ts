@@ -5,7 +5,7 @@ import type { FileHandle } from 'node:fs/promises'
 import * as durable from '../../../lib/durable.ts'
 import { ignoreCodes } from '../../../lib/errors.ts'
 import type { UserIdentity } from '../../../lib/privileges.ts'
-import type { Transaction } from '../../../member/plan/transaction.ts'
+import type { Transaction } from '../../../plan/transaction.ts'
 
 type Visitor = (file: FileHandle, stats: Stats) => Promise<void>
 

@@ -6,8 +6,8 @@ import { listMissingRecords, storeRecord } from '../../../etcd/local/flag-record
 import { readLocalSettings } from '../../../etcd/local/processes.ts'
 import { LockkeeperError } from '../../../lib/errors.ts'
 import { sanitize } from '../../../lib/sanitize.ts'
-import { applyStep } from '../../../member/plan/transaction.ts'
-import type { Step } from '../../../member/plan/transaction.ts'
+import { applyStep } from '../../../plan/transaction.ts'
+import type { Step } from '../../../plan/transaction.ts'
 
 /** Plans to store the access flags of each local voter, unless a server would already read the same ones. */
 export async function recordLocalAccessFlags (view: ClusterView, etcd: EtcdOptions): Promise<Step[]> {
