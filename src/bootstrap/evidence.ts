@@ -27,7 +27,7 @@ export async function gatherEvidence (memberDir: MemberDir, serverDir: string): 
   const otherDirs = [...listOwnMemberDirs(serverDir), ...serviceDirs].filter(dir => dir.path !== memberDir.path)
   const found: Array<HostEvidence | undefined> = []
   for (const dir of [memberDir, ...otherDirs]) {
-    found.push(await asMemberOwner(dir, async () => inspectMemberDir(dir)))
+    found.push(await asMemberOwner(dir, async () => findMemberEvidence(dir)))
   }
   found.push(await asServerOwner(serverDir, async () => inspectServerDir(serverDir)))
   found.push(...await asServerOwner(serverDir, async () => findForeignData(serverDir)))
@@ -51,7 +51,7 @@ export async function findNeighboringData (serverDir: string): Promise<HostEvide
   return (await findForeignEtcdDirs(dir.path)).map(etcdDir => ({ kind: 'foreign-data', dir: etcdDir }))
 }
 
-async function inspectMemberDir (memberDir: MemberDir): Promise<HostEvidence | undefined> {
+async function findMemberEvidence (memberDir: MemberDir): Promise<HostEvidence | undefined> {
   const dir = memberDir.path
   if (canBootstrapIn(memberDir)) {
     const hasLock = await isLocked(dir).catch(ignoreInaccessible)

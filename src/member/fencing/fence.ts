@@ -15,13 +15,14 @@ import { ignoreUnreadableData } from '../storage/data-file.ts'
 import { readOtherPeerUrls } from '../storage/local-member.ts'
 import { httpFenceClient } from './client.ts'
 import type { FenceClient } from './client.ts'
-import { fenceMember, liftNoticeFence, readFence, readServedAtMs, recordService } from './files.ts'
+import { liftNoticeFence, readFence, readServedAtMs, recordService } from './files.ts'
 import { describeLateWrites, describeNotice, describeService } from './messages.ts'
 import type { FenceExplanation } from './messages.ts'
 import { isAuthenticNotice, isAuthenticServiceRecord } from './notice.ts'
 import type { ClusterAddresses } from './records.ts'
 import { decideFence, followNotices, isServingNow, latestPastMs, NEVER } from './rules.ts'
 import type { FenceDecision, ServingState } from './rules.ts'
+import { fenceMember } from './stop-member.ts'
 
 const DEFAULT_API_PORT = 9443
 /** The decision for a member that is no longer in its directory. */

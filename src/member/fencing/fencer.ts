@@ -15,7 +15,7 @@ import { readLocalMember } from '../storage/local-member.ts'
 import type { FenceClient, NoticeOutcome, OrderResult } from './client.ts'
 import { assessFence, enforceFence, isAuthentic, listPeerApiUrls, NO_EVIDENCE, pollPeers, readCaCert } from './fence.ts'
 import type { PeerEvidence, SelfObservation } from './fence.ts'
-import { fenceMember, readFence, readServedAtMs, recordService } from './files.ts'
+import { readFence, readServedAtMs, recordService } from './files.ts'
 import { describeNotice } from './messages.ts'
 import { Nonces } from './nonces.ts'
 import { isAuthenticOrder, signReceipt, signServiceRecord } from './notice.ts'
@@ -25,6 +25,7 @@ import { QuorumTracker } from './quorum-tracker.ts'
 import { assessService, issueTimeMs, latestPastMs, MIN_SERVING_MS, NEVER, quorumLossTimeoutMs } from './rules.ts'
 import type { FenceDecision } from './rules.ts'
 import { probeQuorum } from './state.ts'
+import { fenceMember } from './stop-member.ts'
 
 /** Bounds how long superseded members that return can serve clients. */
 const INTERVAL_MS = 2_000

@@ -12,13 +12,10 @@ import { BOOLEAN, HEX_ID, jsonParser, NUMBER } from '../../lib/json.ts'
 import { readJsonFile, writeStateFile } from '../../lib/state-file.ts'
 import type { FenceNotice } from '../api/fence-schemas.ts'
 import { readTrust } from '../state/certificates.ts'
-import { discardLastGood } from '../state/directory.ts'
 import type { MemberDir } from '../state/directory.ts'
 import { withMemberLock } from '../state/member-file.ts'
 import type { AdmittedMember, MemberFile } from '../state/member-file.ts'
-import { killDataDirHolder } from '../storage/holder.ts'
 import type { MemberIds } from '../storage/wal.ts'
-import { hasHadQuorumSince } from './last-quorum.ts'
 import { FENCE_NOTICE } from './notice.ts'
 import { carryOverRecord, FENCE_RECORD, listRecordNotices } from './records.ts'
 import type { FenceRecord } from './records.ts'
@@ -59,32 +56,8 @@ export async function readFence (memberDir: MemberDir, member: MemberFile | unde
   return hadQuorum === true ? { notice, cause, hadQuorum } : { notice, cause }
 }
 
-/**
- * Kills a member's etcd, and keeps it from starting. Touches no data. Idempotent.
- * @param isDue repeats the decision under the lock, because an operator may have lifted the fence since
- * @returns false if the fence was no longer due
- * @throws Error if the fence cannot be stored. etcd is killed regardless.
- */
-export async function fenceMember (
-  memberDir: MemberDir, member: AdmittedMember, fence: Fence, isDue = async (): Promise<boolean> => true
-): Promise<boolean> {
-  // This is only reported, so a failure must not prevent the stop.
-  const hadQuorum = await hasHadQuorum(memberDir, member, fence.notice).catch(() => false)
-  try {
-    return await withMemberLock(memberDir, async () => {
-      if (!await isDue()) return false
-      await storeFence(memberDir, member, fence, hadQuorum)
-      await killDataDirHolder(memberDir.findEtcdDir())
-      return true
-    })
-  } catch (error) {
-    // Even on a full disk, this keeps etcd.service from starting the member by itself.
-    await discardLastGood(memberDir).finally(async () => killDataDirHolder(memberDir.findEtcdDir()))
-    throw error
-  }
-}
-
-async function storeFence (
+/** Stores a fence, unless a stronger one is there. The caller must hold the member's lock. */
+export async function storeFence (
   memberDir: MemberDir, member: AdmittedMember, added: Fence, hadQuorum: boolean
 ): Promise<void> {
   const previous = await readFence(memberDir, member)
@@ -94,12 +67,6 @@ async function storeFence (
   // A process may have been killed after it wrote the same fence, and before it flushed that.
   if (isDeepStrictEqual(previous, fence)) await durable.flush(path)
   else await writeStateFile(path, { memberId: member.memberId, ...fence })
-}
-
-async function hasHadQuorum (memberDir: MemberDir, member: AdmittedMember, notice: FenceNotice): Promise<boolean> {
-  const { quorumAtMs = NEVER } = await readServiceFile(memberDir, member)
-  if (latestPastMs([quorumAtMs], Date.now()) > issueTimeMs(notice)) return true
-  return hasHadQuorumSince(memberDir, member, issueTimeMs(notice))
 }
 
 /** Lets a member start again. Idempotent. */
@@ -136,6 +103,12 @@ export async function recordQuorum (memberDir: MemberDir, member: MemberIds, quo
   await withMemberLock(memberDir, async () => {
     await writeStateFile(memberDir.join(SERVICE_FILE), { ...await readServiceFile(memberDir, member), quorumAtMs })
   })
+}
+
+/** Returns the time from {@link recordQuorum}, in milliseconds since the epoch, or {@link NEVER}. */
+export async function readQuorumAtMs (memberDir: MemberDir, member: MemberIds): Promise<number> {
+  const { quorumAtMs = NEVER } = await readServiceFile(memberDir, member)
+  return latestPastMs([quorumAtMs], Date.now())
 }
 
 /** Lists the times at which this host has recorded that its cluster served, or issued a notice. */

@@ -2,14 +2,13 @@
 import { checkServiceEnvironment } from '../etcd/config.ts'
 import { MemberDir } from '../state/directory.ts'
 import type { JoinContext, JoinOptions } from './context.ts'
-import { adoptMember } from './phases/adopt.ts'
 import { inspectEmptyMemberDir } from './phases/inspect.ts'
 import { runPreflightOnce } from './phases/preflight.ts'
 import { recoverFromExit } from './phases/recover.ts'
-import { resumeMember } from './phases/resume.ts'
 import { superviseEtcd } from './phases/supervise.ts'
 import { startMember, withJoinContext } from './pipeline.ts'
-import { RetryBudget } from './retry.ts'
+import * as restartPhases from './restart.ts'
+import type { RetryBudget } from './retry.ts'
 import { createChildProcessRunner } from './runners/child-process.ts'
 import { createEnvFileRunner } from './runners/env-file.ts'
 import type { PreparedMember, Runner } from './runners/runner.ts'
@@ -27,7 +26,7 @@ export async function joinCluster (options: JoinOptions): Promise<void> {
     : createEnvFileRunner(memberDir, onEvent, etcdEnvFile)
   await withJoinContext(options, createRunner, async context => {
     if (checkOnly) await runPreflightOnce(context, await inspectEmptyMemberDir(context))
-    else await startMember(context, { loadRestartPhases: async () => ({ resumeMember, adoptMember }), run: runEtcd })
+    else await startMember(context, { loadRestartPhases: async () => restartPhases, run: runEtcd })
   })
 }
 

@@ -6,35 +6,29 @@ import { normalizePeerUrl } from '../../admission/rules/peer-url.ts'
 import * as durable from '../../lib/durable.ts'
 import { RefusedError } from '../../lib/errors.ts'
 import { ensureCertificates } from '../certificates/renewal.ts'
-import type { EtcdBinary } from '../etcd/binary.ts'
 import { parseExtraFlags } from '../etcd/config.ts'
 import { stopOrphan } from '../etcd/spawn.ts'
 import { discardStaleFence } from '../fencing/files.ts'
 import { corruptDataHint, FOREIGN_ETCD_HINT } from '../remedies.ts'
 import { lockMemberDir, MemberDir, removeMemberLeftovers } from '../state/directory.ts'
 import { readMoveAsideId } from '../state/member-file.ts'
-import type { AdmittedMember } from '../state/member-file.ts'
 import { prepareRotatedStart } from '../state/rotation-file.ts'
 import { hasWal } from '../storage/data-dir.ts'
 import { EtcdDataError, withRemediation } from '../storage/data-file.ts'
 import { requestSync } from '../sync/schedule.ts'
 import type { JoinContext, JoinOptions, Membership } from './context.ts'
-import { applyMoveAside } from './move-aside.ts'
 import { configureMember } from './phases/configure.ts'
 import { inspectMemberDir } from './phases/inspect.ts'
 import type { LocalState } from './phases/inspect.ts'
 import { awaitPreflight } from './phases/preflight.ts'
 import { requestMembership } from './phases/request-membership.ts'
+import type * as restartPhases from './restart.ts'
 import { DEFAULT_TIMEOUT_MS, RetryBudget } from './retry.ts'
 import { discardIntent, rollBackIfNeverStarted } from './rollback.ts'
 import type { PreparedMember, Runner } from './runners/runner.ts'
 import { listMemberNames, listPreferredMembers } from './token.ts'
 
-/** The phases for a member that has its data. They need the etcd client, which the library loads only on demand. */
-export interface RestartPhases {
-  readonly resumeMember: (context: JoinContext, previous: AdmittedMember) => Promise<AdmittedMember>
-  readonly adoptMember: (context: JoinContext, binary: EtcdBinary) => Promise<AdmittedMember>
-}
+type RestartPhases = typeof restartPhases
 
 /** What differs between the callers of {@link startMember}. */
 export interface Starter<T> {
@@ -73,7 +67,7 @@ export async function startMember<T> (context: JoinContext, starter: Starter<T>)
     await runner.reserveDirectory()
     await stopOrphan(memberDir.pidFile, memberDir.findEtcdDir())
     await removeMemberLeftovers(memberDir)
-    await applyMoveAside(context)
+    if (context.moveAside !== undefined) await (await starter.loadRestartPhases()).applyMoveAside(context)
     const budget = new RetryBudget(timeoutMs)
     for (;;) {
       const result = await runPhases(context, starter, budget)

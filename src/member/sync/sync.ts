@@ -86,7 +86,8 @@ export async function syncMember (platform: Platform): Promise<SyncResult> {
   if (hadQuorum) await recordQuorum(memberDir, member, startedAtMs).catch(() => undefined)
 
   const lacksLogin = exchange.isDenied === true && member.standalone !== true
-  const isComplete = (exchange.isPublished || lacksLogin) && renewalError === undefined
+  // Without a server, only a sync ends the member's part in a rotation, and erases the old keys.
+  const isComplete = (exchange.isPublished || lacksLogin) && renewalError === undefined && !hasRotationRecord(memberDir)
   await scheduleSync(memberDir, nextSyncDelayMs(isComplete, certificate))
   return { node: member.node, etcdError: exchange.etcdError, lacksLogin, renewalError, certificate }
 }

@@ -1,10 +1,11 @@
 /** Applies the claim to a pod's member, and writes an operator's choice of cluster into it. */
 import type { FenceNotice } from '../../member/api/fence-schemas.ts'
 import { enforceFence, observeStopped, pollPeers, selectAuthentic } from '../../member/fencing/fence.ts'
-import { fenceMember, liftFence, readFence, readPublishedNotices, saveRecords } from '../../member/fencing/files.ts'
+import { liftFence, readFence, readPublishedNotices, saveRecords } from '../../member/fencing/files.ts'
 import { describeNotice } from '../../member/fencing/messages.ts'
 import { signRecord } from '../../member/fencing/records.ts'
 import { timeAfter } from '../../member/fencing/rules.ts'
+import { fenceMember } from '../../member/fencing/stop-member.ts'
 import { readTrust } from '../../member/state/certificates.ts'
 import type { MemberDir } from '../../member/state/directory.ts'
 import { isActive, readMemberFile } from '../../member/state/member-file.ts'

@@ -2,7 +2,6 @@
 import { checkServiceEnvironment, renderArgs } from '../../member/etcd/config.ts'
 import type { JoinContext } from '../../member/join/context.ts'
 import { startMember, withJoinContext } from '../../member/join/pipeline.ts'
-import type { RestartPhases } from '../../member/join/pipeline.ts'
 import type { PreparedMember } from '../../member/join/runners/runner.ts'
 import { requestSync } from '../../member/sync/schedule.ts'
 import type { LibraryOptions } from './options.ts'
@@ -29,14 +28,8 @@ export async function prepareMember (options: LibraryOptions): Promise<LibraryMe
   return withJoinContext({ ...options, platformFor: libraryPlatform }, createLibraryRunner, async context => {
     const run = async (_: JoinContext, prepared: PreparedMember): Promise<LibraryMember> =>
       handOver(context, prepared, options.timeoutMs)
-    return startMember(context, { loadRestartPhases, run })
+    return startMember(context, { loadRestartPhases: async () => import('../../member/join/restart.ts'), run })
   })
-}
-
-async function loadRestartPhases (): Promise<RestartPhases> {
-  const { resumeMember } = await import('../../member/join/phases/resume.ts')
-  const { adoptMember } = await import('../../member/join/phases/adopt.ts')
-  return { resumeMember, adoptMember }
 }
 
 async function handOver (context: JoinContext, prepared: PreparedMember, timeoutMs: number): Promise<LibraryMember> {

@@ -225,6 +225,21 @@ t.test('on a three-host cluster', async t => {
     t.notMatch(await third.mustRun('cat /etc/lockkeeper/member.yaml'), 'move-aside')
   })
 
+  await t.test('doctor reports a stopped sync, and its advice works', async t => {
+    await third.mustRun('systemctl stop lockkeeper-sync')
+    t.match(await third.run('lockkeeper doctor --json'), { code: 1, output: /SyncStopped.*install member/s })
+    t.match(await install(third, 'member'), { code: 0 })
+    t.notMatch((await third.run('lockkeeper doctor --json')).output, 'SyncStopped')
+  })
+
+  await t.test('leave stops etcd.service, and the host can rejoin', async t => {
+    t.match(await third.mustRun('lockkeeper leave'), /left the cluster.*disabled etcd\.service/s)
+    t.equal((await third.run('systemctl is-active etcd; systemctl is-enabled etcd')).output, 'inactive\ndisabled\n')
+    t.equal(await third.mustRun('find /var/lib/etcd/ ! -user lockkeeper'), '')
+    t.match(await install(third, `member --rejoin ${await createToken(first)}`), { code: 0 })
+    t.equal(await third.mustRun('systemctl is-enabled etcd'), 'enabled\n')
+  })
+
   await t.test('uninstall server leaves the member running', async t => {
     const etcdPid = await first.mustRun('pidof etcd')
     t.match(await first.mustRun('lockkeeper uninstall server'), '/var/lib/lockkeeper')

@@ -10,6 +10,7 @@ import { capture } from '../../support/capture.ts'
 import { startEtcdFromEnvFile } from '../../support/etcd.ts'
 import type { Teardown } from '../../support/etcd.ts'
 import { freeUrl } from '../../support/free-url.ts'
+import { RunNode } from '../../support/run-node.ts'
 import {
   createJoinToken, createViewerToken, lockkeeper, readFirstPeerUrl, runJoin, startJoiner, startServer, startVoter,
   temporaryDirectory, waitForHealthyVoters
@@ -157,4 +158,22 @@ t.test('a node that lost its disk refuses to bootstrap when a former peer dials 
   const flags = [`--data-dir=${dataDir}`, '--listen=127.0.0.1:0', `--peer-url=${await freeUrl('https')}`]
   const result = await lockkeeper('init', ...flags)
   t.match(result, { code: 3, stderr: `--name lockkeeper --peer-url ${peerUrl} --token-file -` })
+})
+
+t.test('the only member keeps its database if its WAL is lost, and is restored from that', async t => {
+  const [node] = await RunNode.startCluster(t, ['m1']) as [RunNode]
+  const backup = await node.backUp()
+  await node.write('after the backup')
+  await node.stop()
+  const dataDir = join(serverMemberDir(node.dataDir).findEtcdDir(), 'member')
+  await rm(join(dataDir, 'wal'), { recursive: true })
+
+  const { code, stdout, stderr } = await lockkeeper('run', ...node.flags)
+  t.not(code, 0)
+  t.match(stdout + stderr, 'restore --from-local-data')
+  t.same(await readdir(dataDir), ['snap'])
+  t.match(await node.restore('--assume-lost', '--dry-run', backup), { code: 0, stdout: 'own data is newer' })
+  t.match(await node.restore('--assume-lost', '--from-local-data'), { code: 0 })
+  await node.run()
+  t.equal(await node.read(), 'after the backup')
 })

@@ -6,6 +6,7 @@ import { join } from 'node:path'
 import { promisify } from 'node:util'
 import t from 'tap'
 import type { Test } from 'tap'
+import { findFreePort } from '../../../src/member/etcd/free-port.ts'
 import { readServedAtMs } from '../../../src/member/fencing/files.ts'
 import { readClusterCache } from '../../../src/member/state/cluster-cache.ts'
 import { serverMemberDir } from '../../../src/member/state/discovery.ts'
@@ -13,6 +14,7 @@ import { parseBundle } from '../../../src/pki/authority.ts'
 import { reissueCa } from '../../../src/pki/certificates.ts'
 import { readPair } from '../../../src/pki/files.ts'
 import { locateMemberCas } from '../../../src/trust/layout.ts'
+import { capture } from '../../support/capture.ts'
 import { RunNode } from '../../support/run-node.ts'
 import { temporaryDirectory } from '../../support/server.ts'
 import { until } from '../../support/until.ts'
@@ -126,7 +128,10 @@ await t.test('a backup from the middle does the same on a new host', async t => 
   await start(first, [second])
   const backup = await first.backUp()
   const ca = await readFile(pkiPath(first, 'ca.crt'), 'utf8')
-  const host = await RunNode.create(t, 'new')
+  // A member under the old CA asks the successor's server, on a port that its own cluster's servers use.
+  const port = capture(/--listen=\S+:(\d+)/, first.flags.join(' '))
+  const flags = ['--name=new', `--listen=127.0.0.2:${port}`, `--peer-url=https://127.0.0.2:${await findFreePort()}`]
+  const host = new RunNode(t, await temporaryDirectory(t), flags)
   t.match(await host.restore('--assume-lost', backup), { code: 3, stderr: /restore: cluster \w+ has quorum/ })
   for (const node of nodes) await node.stop()
 

@@ -1,4 +1,5 @@
 import t from 'tap'
+import * as durable from '../../../src/lib/durable.ts'
 import { RefusedError } from '../../../src/lib/errors.ts'
 import { executePlan } from '../../../src/plan/plan.ts'
 import type * as PlanModule from '../../../src/plan/plan.ts'

@@ -7,10 +7,9 @@ import { pollAndEnforceFence } from '../../../../src/member/fencing/check.ts'
 import type { EtcdProbes } from '../../../../src/member/fencing/check.ts'
 import { httpFenceClient } from '../../../../src/member/fencing/client.ts'
 import { enforceFence, NO_EVIDENCE, observeStopped, pollPeers } from '../../../../src/member/fencing/fence.ts'
-import {
-  fenceMember, liftNoticeFence, readFence, readServedAtMs, readServiceTimesMs
-} from '../../../../src/member/fencing/files.ts'
+import { liftNoticeFence, readFence, readServedAtMs, readServiceTimesMs } from '../../../../src/member/fencing/files.ts'
 import { NEVER } from '../../../../src/member/fencing/rules.ts'
+import { fenceMember } from '../../../../src/member/fencing/stop-member.ts'
 import { syncWithPeers } from '../../../../src/member/join/phases/resume.ts'
 import { MemberDir } from '../../../../src/member/state/directory.ts'
 import { serveReport } from '../../../support/fence-server.ts'

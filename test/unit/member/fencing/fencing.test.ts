@@ -11,13 +11,14 @@ import type { Store } from '../../../../src/lib/etcd.ts'
 import { deliverFenceNotice } from '../../../../src/member/fencing/client.ts'
 import { listApiUrls } from '../../../../src/member/fencing/fence.ts'
 import {
-  discardStaleFence, fenceMember, readFence, readPublishedNotices, readServedAtMs, readServiceTimesMs, recordQuorum,
-  recordService, saveRecords
+  discardStaleFence, readFence, readPublishedNotices, readServedAtMs, readServiceTimesMs, recordQuorum, recordService,
+  saveRecords
 } from '../../../../src/member/fencing/files.ts'
 import { isAuthenticNotice, signNotice } from '../../../../src/member/fencing/notice.ts'
 import { NO_FENCES, readFenceState, signRecord } from '../../../../src/member/fencing/records.ts'
 import { NEVER } from '../../../../src/member/fencing/rules.ts'
 import { syncFenceState } from '../../../../src/member/fencing/state.ts'
+import { fenceMember } from '../../../../src/member/fencing/stop-member.ts'
 import { MemberDir } from '../../../../src/member/state/directory.ts'
 import { readHolderUptimeMs } from '../../../../src/member/storage/holder.ts'
 import { createTestApp } from '../../../support/app.ts'
