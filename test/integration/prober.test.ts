@@ -57,7 +57,8 @@ async function listenAndHangUp (t: Test, scheme?: string): Promise<string> {
 async function connect (
   t: Test, endpoint: string, options: Partial<EtcdOptions> = {}
 ): Promise<EtcdConnection & MemberList> {
-  const etcd = connectEtcd({ expected: 'private', endpoints: [endpoint], credentials: {}, peerCredentials: {}, ...options })
+  const defaults = { expected: 'private', endpoints: [endpoint], credentials: {}, peerCredentials: {} } as const
+  const etcd = connectEtcd({ ...defaults, ...options })
   t.teardown(etcd.close)
   const list = await until('etcd lists its members', async () => {
     const result = await etcd.membership.readLocal({ timeoutMs: TIMEOUT_MS })

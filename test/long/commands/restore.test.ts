@@ -88,7 +88,8 @@ t.test('the backup of an earlier release is restored', { skip }, async t => {
   t.match(await node.restore('--new-ca', '--no-fence', backup), { code: 0 })
   await node.run()
   const { endpoint, ...files } = (await node.readMember()).etcd
-  const reply = await withEtcd(await loadEtcdOptions({ endpoints: [endpoint], ...files }, 'private'), async ({ client }) =>
+  const options = await loadEtcdOptions({ endpoints: [endpoint], ...files }, 'private')
+  const reply = await withEtcd(options, async ({ client }) =>
     client.unary('KV.Txn', { compare: [], success: [{ request_range: { key: Buffer.from('greeting') } }] }, CALL))
   t.equal(reply.ok && String(reply.value.responses[0]?.response_range.kvs[0]?.value), 'hello')
 })

@@ -17,7 +17,7 @@ await t.test('a rotation completes once the program has restarted its etcd', asy
   const options = { token, name: 'lib', peerUrl: await freeUrl('https'), dataDir: await temporaryDirectory(t) }
   async function startEtcd (): Promise<Command> {
     const member = await requestMembership(options)
-    const etcd = await startProcess(t, [member.etcdBinary, ...member.etcdArgs], {}, 'SIGKILL')
+    const etcd = startProcess(t, [member.etcdBinary, ...member.etcdArgs], {}, 'SIGKILL')
     await member.waitUntilVoter()
     return etcd
   }

@@ -86,7 +86,8 @@ t.test('never sends the password to an advertised URL that is not a configured e
   await admin.auth.authEnable()
 
   const credentials = { username: 'root', password: PASSWORD }
-  const { membership, prober, close } = connectEtcd({ expected: 'private', endpoints: [clientUrl], credentials, peerCredentials: {} })
+  const { membership, prober, close } =
+    connectEtcd({ expected: 'private', endpoints: [clientUrl], credentials, peerCredentials: {} })
   t.teardown(close)
   const list = await membership.readLocal(CALL_OPTIONS)
   if (!list.ok) { t.fail(list.failure.message); return }

@@ -9,7 +9,6 @@ import { parseExtraFlags, renderFlags } from '../../../../../src/member/etcd/con
 import type { JoinEvent } from '../../../../../src/member/events.ts'
 import { configureMember } from '../../../../../src/member/join/phases/configure.ts'
 import { recoverService } from '../../../../../src/member/join/phases/recover.ts'
-import { createChildProcessRunner } from '../../../../../src/member/join/runners/child-process.ts'
 import { createEnvFileRunner } from '../../../../../src/member/join/runners/env-file.ts'
 import { CLUSTER_CACHE_FILE, writeClusterCache } from '../../../../../src/member/state/cluster-cache.ts'
 import { MemberDir } from '../../../../../src/member/state/directory.ts'
@@ -40,9 +39,7 @@ async function setUp (t: Test, settings: Settings, state: Partial<AdmittedMember
       isNamed: true,
       extraFlags: parseExtraFlags(args),
       platform: joinPlatform(memberDir),
-      runner: etcdEnvFile === undefined
-        ? createChildProcessRunner(memberDir, onEvent)
-        : createEnvFileRunner(memberDir, onEvent, etcdEnvFile),
+      runner: createEnvFileRunner(memberDir, onEvent, etcdEnvFile),
       signal: new AbortController().signal,
       onEvent
     }
