@@ -1,7 +1,8 @@
 /**
- * `npm run docs` regenerates the reference tables and the OpenAPI document from the source. A unit test checks that
- * they are up to date.
+ * `npm run docs` regenerates the reference tables, the list of finding codes and the OpenAPI document from the source.
+ * Unit tests check that they are up to date.
  */
+import { execFileSync } from 'node:child_process'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Option } from 'commander'
@@ -14,12 +15,15 @@ import { ERROR_CODES } from '../src/lib/error-codes.ts'
 import { REASONS } from '../src/lib/reasons.ts'
 import { registerSplitBrainMetric } from '../src/member/fencing/plugin.ts'
 import { registerSharedUrlMetrics } from '../src/server/shared-url-monitor.ts'
+import { FINDINGS } from '../src/status/finding-table.ts'
+import type { FindingRow } from '../src/status/finding-table.ts'
 import { createMetrics, registerClusterMetrics } from '../src/status/metrics.ts'
 import { withTeardown } from '../test/bench/benchmark.ts'
 import { createTestApp } from '../test/support/app.ts'
 import { OPENAPI_FILE, WITH_FENCE_ROUTES } from '../test/support/openapi.ts'
 
 export const PAGES = ['docs/reference.md', 'docs/metrics.md'].map(name => join(import.meta.dirname, '..', name))
+export const FINDING_CODES_FILE = join(import.meta.dirname, '..', 'src/api/finding-codes.ts')
 
 const metrics = createMetrics()
 registerClusterMetrics(metrics.registry, { latest: () => undefined, outage: () => undefined })
@@ -38,6 +42,10 @@ const reasonRows = Object.entries(REASONS)
 
 const errorRows = Object.entries(ERROR_CODES).map(([code, meaning]) => [`\`${code}\``, meaning])
 
+const findingRows = Object.entries<FindingRow>(FINDINGS)
+  .sort(([a], [b]) => a.localeCompare(b, 'en'))
+  .map(([code, row]) => [`\`${code}\``, formatSeverity(row), row.meaning])
+
 const ACCESS_RULES = {
   equal: 'Must be equal',
   presence: 'Must be set on both members or on neither',
@@ -53,6 +61,7 @@ const accessRows = [...flagsByRule].map(([rule, flags]) => [rule, flags.join(', 
 const tables: Readonly<Record<string, () => string>> = {
   'reasons': () => formatTable(['Status', 'Reason', 'Meaning', 'Remediation'], reasonRows),
   'error codes': () => formatTable(['Code', 'Meaning'], errorRows),
+  'findings': () => formatTable(['Code', 'Severity', 'Meaning'], findingRows),
   'access flags': () => formatTable(['Rule', 'etcd flags'], accessRows),
   'init options': () => formatOptions(initOptions().filter(option => !(option.name() in settingOptions()))),
   'serve options': () => formatOptions(serveOptions()),
@@ -78,6 +87,25 @@ export async function renderOpenApi (): Promise<string> {
   })
 }
 
+/** Returns the source of src/api/finding-codes.ts. */
+export function renderFindingCodes (): string {
+  const codes = Object.keys(FINDINGS).map(code => `'${code}'`).join(', ')
+  return `/**
+ * Generated from src/status/finding-table.ts by \`npm run docs\`. The schemas use this copy, because \`lockkeeper join\`
+ * loads them, and needs none of the table's text.
+ */
+export const FINDING_CODES = [
+${codes.replace(/(.{1,118})(?: |$)/g, '  $1\n')}] as const
+
+export type FindingCode = typeof FINDING_CODES[number]
+`
+}
+
+function formatSeverity ({ severity, exception }: FindingRow): string {
+  if (exception === undefined) return severity
+  return `${severity}; ${severity === 'error' ? 'warning' : 'error'} ${exception}`
+}
+
 function formatOptions (options: readonly Option[]): string {
   const rows = options.map(({ flags, description, defaultValueDescription }) => {
     let defaultValue = defaultValueDescription ?? ''
@@ -95,7 +123,15 @@ function formatTable (header: readonly string[], rows: ReadonlyArray<readonly st
   return [header, header.map(() => '---'), ...rows].map(row => `| ${row.join(' | ')} |`).join('\n')
 }
 
-if (process.argv[1] === import.meta.filename) {
+async function regenerate (): Promise<void> {
+  if (readFileSync(FINDING_CODES_FILE, 'utf8') !== renderFindingCodes()) {
+    writeFileSync(FINDING_CODES_FILE, renderFindingCodes())
+    // This process has built its schemas from the old codes.
+    execFileSync(process.execPath, [...process.execArgv, import.meta.filename], { stdio: 'inherit' })
+    return
+  }
   for (const page of PAGES) writeFileSync(page, updateTables(readFileSync(page, 'utf8')))
   writeFileSync(OPENAPI_FILE, await renderOpenApi())
 }
+
+if (process.argv[1] === import.meta.filename) await regenerate()

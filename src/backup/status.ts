@@ -2,7 +2,7 @@
 import { formatDuration } from '../lib/duration.ts'
 import { quoteShellArg } from '../lib/sanitize.ts'
 import type { Platform } from '../member/platform.ts'
-import { warningFinding } from '../status/findings.ts'
+import { createFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
 
 /** Allows for the wait until the next sync, and for the backup itself. */
@@ -38,10 +38,10 @@ export function diagnoseBackups (
   const retry = `run \`lockkeeper member sync --backup --data-dir ${quoteShellArg(memberDir.path)}\``
   if (lastError !== undefined) {
     const message = `The last scheduled backup was not taken: ${lastError}.`
-    return [warningFinding('BackupFailed', message, `To retry now, ${retry}.`)]
+    return [createFinding('BackupFailed', message, `To retry now, ${retry}.`)]
   }
   if (nowMs - Date.parse(dueAt) <= OVERDUE_GRACE_MS) return []
-  return [warningFinding(
+  return [createFinding(
     'BackupOverdue',
     `The scheduled backup is overdue by ${formatAge(dueAt, nowMs)}.`,
     `To take it now, or to see why it fails, ${retry}. To see why it was missed, ${remedies.checkSync}.`

@@ -4,7 +4,7 @@ import { formatDuration, formatExpiry } from '../lib/duration.ts'
 import type { Store } from '../lib/etcd.ts'
 import { quoteShellArg } from '../lib/sanitize.ts'
 import { DEFAULT_CERT_TTL_MS } from '../pki/validity.ts'
-import { warningFinding } from '../status/findings.ts'
+import { createFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
 import { ROTATION_RUNBOOK } from '../status/rotation.ts'
 import { readClientRecords } from './records.ts'
@@ -36,7 +36,7 @@ export async function checkClientCertificates (
   // The outage has a finding of its own.
   if (stale) return []
   const message = `Cannot check the client certificates: ${read.message}.`
-  return [warningFinding('CheckIncomplete', message, `${READ_FAILURE_HINT}.`)]
+  return [createFinding('CheckIncomplete', message, `${READ_FAILURE_HINT}.`)]
 }
 
 /**
@@ -59,7 +59,7 @@ export function trackUnrotatedClients (store: Store): (view: ClusterView) => rea
 }
 
 function diagnoseUnrotated (record: ClientRecord): Finding {
-  return warningFinding(
+  return createFinding(
     'ClientNotReissued',
     `The client ${formatClient(record)}, still depends on a replaced CA.`,
     'If you recognize it, and every member has taken part, run ' +
@@ -74,7 +74,7 @@ function diagnoseClient (record: ClientRecord, nowMs: number): Finding[] {
   const expiry = formatExpiry(new Date(expiresAtMs).toISOString(), nowMs)
   const verb = state === 'expired' ? 'expired' : 'expires'
   const forgetArgs = [name, '--host', host, '--out', directory]
-  return [warningFinding(
+  return [createFinding(
     'ClientCertificateExpiring',
     `The certificate of the client ${name}, in ${directory} on ${host}, ${verb} on ${expiry}.`,
     'Check that you recognize it, because an etcd client can forge this record. If it is in use, run ' +

@@ -16,8 +16,9 @@ import { quoteShellArg } from '../lib/sanitize.ts'
 import { READ_TIMEOUT_MS } from '../lib/timeouts.ts'
 import { listOrigins } from '../member/etcd/clusters.ts'
 import { readLocalSettings } from '../etcd/local/processes.ts'
-import { diagnosePeerUrl, errorFinding, warningFinding } from '../status/findings.ts'
+import { createFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
+import { diagnosePeerUrl } from '../status/voter-findings.ts'
 import { listRegisteredUrls } from '../tokens/servers.ts'
 import { reachApi } from './api-probe.ts'
 import type { DoctorContext } from './context.ts'
@@ -39,10 +40,8 @@ async function checkClientPort (member: ObservedMember): Promise<Finding[]> {
   const urls = listOrigins(member.clientUrls).filter(url => !isLoopback(urlHost(url)))
   const results = await Promise.all(urls.map(isOpen))
   if (urls.length === 0 || results.includes(true)) return []
-  return [warningFinding('ClientUrlUnreachable',
-    `${formatMember(member)} is running, but this host cannot connect to its client URL ${urls.join(', ')}.`,
-    'Check that its `--listen-client-urls` cover that URL. If they do, check the routes and firewalls. ' +
-    'A client that cannot reach the member cannot fail over to it.')]
+  return [createFinding('ClientUrlUnreachable',
+    `${formatMember(member)} is running, but this host cannot connect to its client URL ${urls.join(', ')}.`)]
 }
 
 /**
@@ -68,7 +67,7 @@ export function diagnosePlainPeers ({ members }: Pick<ClusterView, 'members'>): 
   return members.flatMap(member => {
     const plainUrls = member.peerUrls.filter(url => url.startsWith('http:'))
     if (plainUrls.length === 0) return []
-    return errorFinding('PeerUrlWithoutTls',
+    return createFinding('PeerUrlWithoutTls',
       `${formatMember(member)} has the peer URL ${plainUrls.join(', ')}, but other peer URLs use TLS. A peer port ` +
       'without TLS accepts any caller, and receives the data unencrypted.',
       'Move it to `https`, as in "Move members from HTTP to TLS" in docs/existing-etcd.md. If the member still ' +
@@ -92,7 +91,7 @@ export async function checkEndpoints (
     return status.ok ? [] : [url]
   }))).flat()
   if (silentUrls.length === 0) return []
-  return [warningFinding('CheckIncomplete',
+  return [createFinding('CheckIncomplete',
     `These endpoints return no status, so they may belong to another cluster: ${silentUrls.join(', ')}.`,
     'Run `lockkeeper status`, and check that it lists the members you expect. ' +
     'Remove the URLs of former members from --etcd-endpoints. See "Endpoints" in docs/existing-etcd.md.')]
@@ -118,7 +117,7 @@ export function diagnoseAccessFlags (members: readonly MemberAccessFlags[]): Fin
     if (isListenFlag(name)) return diagnoseWildcard(current, name)
     const values = current.filter(({ flags }) => toComparable(flags, name) !== undefined)
       .map(({ member, flags }) => `${member} has ${quoteShellArg(flags[name] ?? '')}`)
-    return warningFinding('AccessFlagsDiffer', `The voters differ in --${name}: ${values.join(', ')}.`,
+    return createFinding('AccessFlagsDiffer', `The voters differ in --${name}: ${values.join(', ')}.`,
       'The most open one decides who can reach the data. To change a member that Lockkeeper runs, repeat its ' +
       `command with \`-- --${name}=VALUE\`. See "Access flags" in docs/existing-etcd.md.`)
   })
@@ -127,16 +126,14 @@ export function diagnoseAccessFlags (members: readonly MemberAccessFlags[]): Fin
 /** Never advises a member to match a wildcard listener, which covers different networks on each host. */
 function diagnoseWildcard (members: readonly MemberAccessFlags[], name: string): Finding {
   const names = members.filter(({ flags }) => hasWildcard(flags[name] ?? '')).map(({ member }) => member).join(', ')
-  return warningFinding('AccessFlagsDiffer', `The voters differ in --${name}: it covers all interfaces on ${names}.`,
+  return createFinding('AccessFlagsDiffer', `The voters differ in --${name}: it covers all interfaces on ${names}.`,
     'If an untrusted network can reach those members, give them specific addresses. Leave the other members as they ' +
     'are. See "Listen addresses" in docs/existing-etcd.md.')
 }
 
 function diagnoseClientTerms (terms: readonly Term[]): Finding[] {
   if (terms.length === 0) return []
-  return [warningFinding('ClientTermsDiffer', `The voters differ in ${nameTerms(terms)}.`,
-    'The most open one decides who can reach the data, and a client may be unable to fail over to the others. ' +
-    'See "Terms for clients" in docs/existing-etcd.md.')]
+  return [createFinding('ClientTermsDiffer', `The voters differ in ${nameTerms(terms)}.`)]
 }
 
 /** Checks the URLs that a new token of a standalone cluster lists, apart from that of the local server. */
@@ -163,8 +160,12 @@ export async function checkJoinUrls (
 async function checkServer (url: string, ca: string): Promise<Finding[]> {
   const api = await reachApi(url, ca)
   if (api.ok) return []
-  return [warningFinding('JoinApiUnreachable', `Cannot connect to the join API at ${url}: ${api.message}.`,
-    'Run `lockkeeper doctor` on that node. If its server works, check the routes and firewalls for that port.')]
+  return [createFinding(
+    'JoinApiUnreachable',
+    `Cannot connect to the join API at ${url}: ${api.message}.`,
+    'Run `lockkeeper doctor` on that node. If its server works, check the routes and firewalls for that port.',
+    'warning'
+  )]
 }
 
 async function checkExternalUrl (url: string, ca: string): Promise<Finding[]> {
@@ -174,10 +175,10 @@ async function checkExternalUrl (url: string, ca: string): Promise<Finding[]> {
   const correctUrl = 'If the URL is wrong, run `lockkeeper settings set external-url=URL`.'
   if (api.hasResponded) {
     const wait = 'If you have just changed the URL, give the servers a minute to renew their certificates.'
-    return [errorFinding('JoinApiUnreachable', message, `${wait} ${BALANCER_HINT} ${correctUrl}`)]
+    return [createFinding('JoinApiUnreachable', message, `${wait} ${BALANCER_HINT} ${correctUrl}`)]
   }
   // Some load balancers cannot be reached from their own backends.
-  return [warningFinding('JoinApiUnreachable', message, `Check that new hosts can reach it. ${correctUrl}`)]
+  return [createFinding('JoinApiUnreachable', message, `Check that new hosts can reach it. ${correctUrl}`, 'warning')]
 }
 
 function listRemoteVoters (view: ClusterView): ObservedMember[] {

@@ -9,7 +9,7 @@ import { CA_EXPIRY_FIELD, describeCaExpiry, readMemberCas } from '../member/cert
 import type { Platform } from '../member/platform.ts'
 import { findIssuer } from '../pki/authority.ts'
 import { isCaRenewalDue, isRenewalOverdue, readValidity } from '../pki/validity.ts'
-import { errorFinding, warningFinding } from '../status/findings.ts'
+import { createFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
 import type { ApiProbeResult } from './api-probe.ts'
 import type { DoctorContext } from './context.ts'
@@ -69,8 +69,8 @@ async function readLoadedCas ({ deps }: DoctorContext, { members }: ClusterView)
 /** Reports the CAs that have expired, or that an operator should renew. */
 export function diagnoseCas (cas: readonly NamedCa[], nowMs: number, remediation: string): Finding[] {
   return cas.filter(({ cert }) => isCaRenewalDue(readValidity(cert), nowMs)).map(ca => {
-    const finding = isRenewalOverdue(readValidity(ca.cert), nowMs) ? errorFinding : warningFinding
-    return finding('CaExpiring', `The ${describeCaExpiry(ca, nowMs)}.`, remediation)
+    const severity = isRenewalOverdue(readValidity(ca.cert), nowMs) ? 'error' : 'warning'
+    return createFinding('CaExpiring', `The ${describeCaExpiry(ca, nowMs)}.`, remediation, severity)
   })
 }
 
@@ -81,10 +81,11 @@ export function diagnoseLoadedCas (
 ): Finding[] {
   const ownExpiryMs = Math.min(...cas.map(({ cert }) => readValidity(cert).notAfterMs))
   return loaded.filter(({ expiryMs }) => expiryMs < ownExpiryMs).map(({ member, expiryMs }) => {
-    const finding = expiryMs - nowMs < RESTART_OVERDUE_MS ? errorFinding : warningFinding
+    const severity = expiryMs - nowMs < RESTART_OVERDUE_MS ? 'error' : 'warning'
     const expiry = formatExpiry(new Date(expiryMs).toISOString(), nowMs)
-    return finding('CaNotLoaded', `${member} has not loaded the renewed CA, and its old one is valid until ${expiry}.`,
-      `Run \`lockkeeper member sync\` on it. Then ${restartMembers}.`)
+    return createFinding('CaNotLoaded',
+      `${member} has not loaded the renewed CA, and its old one is valid until ${expiry}.`,
+      `Run \`lockkeeper member sync\` on it. Then ${restartMembers}.`, severity)
   })
 }
 

@@ -30,7 +30,8 @@ import { findPair } from '../pki/discovery.ts'
 import { PkiError } from '../pki/files.ts'
 import { readValidity } from '../pki/validity.ts'
 import type { ServerFile } from '../server/server-file.ts'
-import { diagnoseCertificate, diagnoseMissingServer, errorFinding, warningFinding } from '../status/findings.ts'
+import { diagnoseCertificate, diagnoseMissingServer } from '../status/cluster-findings.ts'
+import { createFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
 import { createIssuerCheck, needsIssuedCertificates } from '../status/issuer.ts'
 import { explainMissingEtcdCa, inspectEtcdDir } from '../status/pki-dir.ts'
@@ -154,7 +155,8 @@ async function checkView (
   ]
   // Moving a member may delete its volume, which could have the only good data while anything else is wrong.
   if (findings.some(({ severity }) => severity === 'error')) return findings
-  return [...findings, ...await platform?.checkPlacement?.(view) ?? []]
+  const placement = await platform?.checkPlacement?.(view) ?? []
+  return [...findings, ...placement.map(({ code, message, remediation }) => createFinding(code, message, remediation))]
 }
 
 async function checkBackups (platform: Platform | undefined): Promise<Report> {
@@ -164,7 +166,7 @@ async function checkBackups (platform: Platform | undefined): Promise<Report> {
     return { backups, findings: diagnoseBackups(backups, platform, Date.now()) }
   } catch (error) {
     const message = `Cannot check the scheduled backups: ${errorMessage(error)}.`
-    const finding = warningFinding('CheckIncomplete', message, 'Give the member\'s user access to them.')
+    const finding = createFinding('CheckIncomplete', message, 'Give the member\'s user access to them.')
     return { findings: [finding] }
   }
 }
@@ -174,7 +176,7 @@ async function diagnoseApi ({ url, k0s }: ServerFile, cause: string, startServer
     ? `If the server is stopped, ${startServer}. ` +
     `Otherwise check its certificate, the network, and the load on this host. ${BALANCER_HINT}`
     : adviseOnK0sUrl(url, await readK0sConfig().then(k0sJoinUrl, () => undefined))
-  return errorFinding('JoinApiUnreachable', `Cannot connect to the join API at ${url}: ${cause}.`, remediation)
+  return createFinding('JoinApiUnreachable', `Cannot connect to the join API at ${url}: ${cause}.`, remediation)
 }
 
 /** Checks that the server can issue certificates that the cluster accepts. */
@@ -182,7 +184,7 @@ export async function checkIssuer (cluster: DoctorContext, view: ClusterView | u
   const { etcdCaFile: caFile, caKeyFile } = cluster.node ?? {}
   if (caKeyFile === undefined) return []
   const failure = (message: string): Finding[] =>
-    [errorFinding('IssuerUnusable', 'Cannot issue valid certificates to joiners.', message)]
+    [createFinding('IssuerUnusable', 'Cannot issue valid certificates to joiners.', message)]
   if (caFile === undefined) {
     const problem = await findPkiDirProblem(cluster, dirname(caKeyFile), view)
     return problem === undefined ? [] : failure(`Correct --pki-dir, and restart the server: ${problem}.`)
@@ -271,7 +273,7 @@ async function checkLocalProcesses ({ node }: DoctorContext): Promise<Finding[]>
     if (space !== undefined && flags.has('data-dir')) findings.push(...diagnoseDisk(label, space))
   })
   if (skippedPids.length > 0) {
-    findings.push(warningFinding(
+    findings.push(createFinding(
       'CheckIncomplete',
       `etcd processes owned by other users were not checked (PIDs: ${skippedPids.join(', ')}).`,
       'If any of them is a member of this cluster, run `lockkeeper doctor --etcd-endpoints …` as its owner.'

@@ -6,8 +6,11 @@ import { isTrue } from '../etcd/flags.ts'
 import { parseVersion, requiresAllVoters, supportsLearners } from '../etcd/version.ts'
 import { hexId } from '../lib/etcd.ts'
 import { formatSize } from '../lib/size.ts'
-import { collectFindings, errorFinding, warningFinding } from '../status/findings.ts'
-import type { Finding, FindingOptions } from '../status/findings.ts'
+import { collectFindings } from '../status/cluster-findings.ts'
+import type { FindingOptions } from '../status/cluster-findings.ts'
+import type { Severity } from '../status/finding-table.ts'
+import { createFinding } from '../status/findings.ts'
+import type { Finding } from '../status/findings.ts'
 
 /** Data collected from one member. A field is absent if it could not be read. */
 export interface MemberFacts {
@@ -29,7 +32,7 @@ export interface MemberFacts {
 }
 
 /** Known etcd bugs that affect membership changes. */
-const KNOWN_BUGS: ReadonlyArray<readonly [since: string, fixedIn: string, Finding['severity'], symptom: string]> = [
+const KNOWN_BUGS: ReadonlyArray<readonly [since: string, fixedIn: string, Severity, symptom: string]> = [
   ['3.4.0', '3.4.4', 'error', 'never allows the second member of a cluster to vote (etcd #11633)'],
   ['3.4.0', '3.4.24', 'warning', 'promotes a learner that has not caught up'],
   ['3.5.0', '3.5.7', 'warning', 'promotes a learner that has not caught up'],
@@ -54,21 +57,14 @@ export function diagnoseCluster (view: ClusterView, policy: Policy, options: Fin
   const findings = collectFindings(view, policy, Date.now(), options)
   const voterCount = voters(view).length
   if (voterCount === 1) {
-    findings.push(warningFinding(
-      'SingleVoter',
-      'The cluster has only one voter, so its failure tolerance is 0.',
-      'Add two more members to tolerate one failure.'
-    ))
+    findings.push(createFinding('SingleVoter', 'The cluster has only one voter, so its failure tolerance is 0.'))
   }
   if (voterCount % 2 === 0) {
-    findings.push(warningFinding(
-      'EvenVoterCount',
-      `The cluster has ${voterCount} voters. An even number adds no failure tolerance.`,
-      'Add one more member.'
-    ))
+    findings.push(createFinding('EvenVoterCount',
+      `The cluster has ${voterCount} voters. An even number adds no failure tolerance.`))
   }
   if (voterCount > MAX_RECOMMENDED_VOTERS) {
-    findings.push(warningFinding(
+    findings.push(createFinding(
       'TooManyVoters',
       `Running ${voterCount} voters slows down every write.`,
       `Remove some members. etcd recommends at most ${MAX_RECOMMENDED_VOTERS}.`
@@ -78,11 +74,8 @@ export function diagnoseCluster (view: ClusterView, policy: Policy, options: Fin
   const versions = [...new Set(view.members.flatMap(({ version }) => version ?? []))]
   const minorVersions = new Set(versions.map(version => version.split('.').slice(0, 2).join('.')))
   if (minorVersions.size > 1) {
-    findings.push(warningFinding(
-      'MixedEtcdVersions',
-      `The members run different versions of etcd: ${versions.join(', ')}.`,
-      'Finish the upgrade.'
-    ))
+    findings.push(createFinding('MixedEtcdVersions',
+      `The members run different versions of etcd: ${versions.join(', ')}.`))
   }
   return [...findings, ...versions.flatMap(version => diagnoseVersion(version, voterCount))]
 }
@@ -93,12 +86,8 @@ function diagnoseDuplicateNames ({ members }: ClusterView): Finding[] {
   return [...names].flatMap(name => {
     const ids = members.filter(member => member.name === name).map(({ id }) => hexId(id))
     if (ids.length === 1) return []
-    return warningFinding(
-      'DuplicateMemberName',
-      `${ids.length} members are named ${name} (${ids.join(', ')}), but \`--initial-cluster\` requires unique names.`,
-      'Restart all but one with a different `--name`. ' +
-      'If Lockkeeper or k0s runs the member, run `lockkeeper member remove ID` and rejoin under a different name.'
-    )
+    return createFinding('DuplicateMemberName',
+      `${ids.length} members are named ${name} (${ids.join(', ')}), but \`--initial-cluster\` requires unique names.`)
   })
 }
 
@@ -110,15 +99,11 @@ export function diagnoseVersion (text: string, voterCount: number): Finding[] {
   const isBefore = (other: string): boolean => version.compare(other) < 0
   const findings = KNOWN_BUGS
     .filter(([since, fixedIn]) => !isBefore(since) && isBefore(fixedIn))
-    .map(([, fixedIn, severity, symptom]): Finding => ({
-      code: 'EtcdVersionDefect',
-      severity,
-      message: `etcd ${text} ${symptom}.`,
-      remediation: `Upgrade to ${fixedIn} or later.`
-    }))
+    .map(([, fixedIn, severity, symptom]) =>
+      createFinding('EtcdVersionDefect', `etcd ${text} ${symptom}.`, `Upgrade to ${fixedIn} or later.`, severity))
   if (voterCount > 1 && requiresAllVoters(text)) {
     const fixedIn = isBefore('3.6.0') ? '3.5.30' : '3.6.11'
-    findings.push(warningFinding(
+    findings.push(createFinding(
       'EtcdVersionDefect',
       `etcd ${text} rejects new members while any voter is down.`,
       `Upgrade to ${fixedIn} or later, which accepts new members as long as enough voters are running.`
@@ -133,29 +118,19 @@ export function diagnoseMembers (members: readonly MemberFacts[]): Finding[] {
     const findings: Finding[] = []
     if (hasRoleMismatch) {
       // Such a member can still be removed, but not promoted (seen on 3.5.30).
-      findings.push(errorFinding(
-        'RoleMismatch',
+      findings.push(createFinding('RoleMismatch',
         `${name} is listed as a voter, but is still a learner and cannot vote. ` +
-        'Before etcd 3.5.31 and 3.6.12, running `etcdctl member update` on a learner causes this (etcd #21694).',
-        'Run `lockkeeper member remove` with its ID, then rejoin the node.'
-      ))
+        'Before etcd 3.5.31 and 3.6.12, running `etcdctl member update` on a learner causes this (etcd #21694).'))
     }
     const skewMs = Math.abs(clockSkewMs)
     if (skewMs > MAX_CLOCK_SKEW_MS) {
       const direction = clockSkewMs > 0 ? 'ahead of' : 'behind'
-      findings.push(errorFinding(
-        'ClockSkew',
-        `The clock on ${name} is ${(skewMs / 1_000).toFixed(0)} s ${direction} this host's clock.`,
-        'Synchronize both hosts with NTP. Certificate and token validity depend on the clock.'
-      ))
+      findings.push(createFinding('ClockSkew',
+        `The clock on ${name} is ${(skewMs / 1_000).toFixed(0)} s ${direction} this host's clock.`))
     }
     if (quotaBytes !== undefined && dbSizeBytes >= quotaBytes * QUOTA_USAGE_THRESHOLD) {
-      findings.push(errorFinding(
-        'QuotaAlmostFull',
-        `The database of ${name} uses ${formatSize(dbSizeBytes)} of its quota of ${formatSize(quotaBytes)}.`,
-        'Run `lockkeeper defrag`, with `--compact` to discard history, or raise etcd\'s `--quota-backend-bytes`. ' +
-        'The cluster rejects writes once the quota is reached.'
-      ))
+      findings.push(createFinding('QuotaAlmostFull',
+        `The database of ${name} uses ${formatSize(dbSizeBytes)} of its quota of ${formatSize(quotaBytes)}.`))
     }
     return findings
   })
@@ -165,18 +140,14 @@ export function diagnoseMembers (members: readonly MemberFacts[]): Finding[] {
 export function diagnosePeerHosts (members: readonly MemberFacts[]): Finding[] {
   return members.flatMap(({ name, unresolvedHost }) => unresolvedHost === undefined
     ? []
-    : warningFinding(
-        'PeerHostUnresolvable',
-        `This host cannot resolve ${unresolvedHost}, the host in the peer URL of ${name}. A joiner must resolve it.`,
-        'Add the name to DNS, or to /etc/hosts on this host and on each joiner.'
-      ))
+    : createFinding('PeerHostUnresolvable',
+      `This host cannot resolve ${unresolvedHost}, the host in the peer URL of ${name}. A joiner must resolve it.`))
 }
 
 /** Reports a downgrade, during which a new member of either version exits with "incompatible" (etcd 3.6.17). */
 export function diagnoseDowngrade (members: readonly MemberFacts[]): Finding[] {
   if (!members.some(({ isDowngrading }) => isDowngrading === true)) return []
-  return [warningFinding('DowngradeInProgress', 'A downgrade of etcd is in progress, so no new member can start.',
-    'Restart the remaining members with the older version, or run `etcdctl downgrade cancel`.')]
+  return [createFinding('DowngradeInProgress', 'A downgrade of etcd is in progress, so no new member can start.')]
 }
 
 /**
@@ -187,7 +158,7 @@ export function diagnoseDowngrade (members: readonly MemberFacts[]): Finding[] {
 export function diagnoseFlags (processLabel: string, flags: ReadonlyMap<string, string>): Finding[] {
   const findings: Finding[] = []
   if (!isTrue(flags.get('strict-reconfig-check') ?? 'true')) {
-    findings.push(errorFinding(
+    findings.push(createFinding(
       'UnsafeEtcdFlag',
       `${processLabel} runs with --strict-reconfig-check=false, so it accepts membership changes that break quorum.`,
       'Restart it without that flag.'
@@ -195,10 +166,11 @@ export function diagnoseFlags (processLabel: string, flags: ReadonlyMap<string, 
   }
   const maxLearners = flags.get('max-learners') ?? flags.get('experimental-max-learners') ?? 1
   if (Number(maxLearners) > 1) {
-    findings.push(warningFinding(
+    findings.push(createFinding(
       'UnsafeEtcdFlag',
       `${processLabel} allows more than one learner (--max-learners).`,
-      'Set the limit to 1. It is the last safeguard against concurrent joins.'
+      'Set the limit to 1. It is the last safeguard against concurrent joins.',
+      'warning'
     ))
   }
   return findings
@@ -211,15 +183,16 @@ export function diagnoseProxy (processLabel: string, environment: ReadonlyMap<st
   const noProxy = environment.get('NO_PROXY') ?? environment.get('no_proxy') ?? ''
   if (proxy === undefined || noProxy.split(',').some(host => host.trim() === '*')) return []
   if (noProxy === '') {
-    return [errorFinding(
+    return [createFinding(
       'ProxyConfigured',
       `${processLabel} was started with ${proxy}, so its traffic to the other members goes through that proxy.`,
       'Restart it without that variable, or with NO_PROXY=*.'
     )]
   }
-  return [warningFinding(
+  return [createFinding(
     'ProxyConfigured',
     `${processLabel} was started with ${proxy}, so its traffic to members not in NO_PROXY goes through that proxy.`,
-    'Restart it with NO_PROXY=*.'
+    'Restart it with NO_PROXY=*.',
+    'warning'
   )]
 }

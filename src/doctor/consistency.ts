@@ -4,7 +4,7 @@ import { hexId, memberId } from '../lib/etcd.ts'
 import type { Member } from '../lib/etcd.ts'
 import { formatSize } from '../lib/size.ts'
 import { compareData } from '../member/etcd/consistency.ts'
-import { errorFinding, warningFinding } from '../status/findings.ts'
+import { createFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
 import { formatMembers } from '../status/rotation.ts'
 import type { DoctorContext } from './context.ts'
@@ -22,7 +22,7 @@ export async function checkConsistency (
   if (view.stale || members.length < 2) return []
   const blocker = isComparisonRequested ? undefined : findComparisonBlocker(members)
   if (blocker !== undefined) {
-    return [warningFinding('CheckIncomplete', `The members' data was not compared, because ${blocker}.`,
+    return [createFinding('CheckIncomplete', `The members' data was not compared, because ${blocker}.`,
       'At a quiet time, run `lockkeeper doctor --compare-data`. It stalls each member\'s clients in turn, for about ' +
       'a second per 100 MB.')]
   }
@@ -30,7 +30,7 @@ export async function checkConsistency (
   if (comparison.kind === 'diverged') return [diagnoseDivergence(comparison.groups, node?.standalone === true)]
   const skipped = members.filter(member => !comparison.members.includes(member))
   if (skipped.length === 0) return []
-  return [warningFinding('CheckIncomplete', `The data of ${formatMembers(skipped)} was not compared.`,
+  return [createFinding('CheckIncomplete', `The data of ${formatMembers(skipped)} was not compared.`,
     `That needs a verified response from the peer port. If the cluster is busy, try again. ${COMPARE_MANUALLY}`)]
 }
 
@@ -54,5 +54,5 @@ export function diagnoseDivergence (groups: ReadonlyArray<readonly Member[]>, is
   const save = isStandalone ? 'lockkeeper backup --no-compare FILE' : 'etcdctl snapshot save FILE'
   const remediation = `Do not add or remove a member yet. First save each version: run \`${save}\` on one member of ` +
     'each group. See "The members\' data has diverged" in docs/runbooks.md.'
-  return errorFinding('DataDiverged', message, remediation)
+  return createFinding('DataDiverged', message, remediation)
 }

@@ -3,7 +3,7 @@ import type { SettingsDecision } from '../admission/rules/types.ts'
 import { ETCD_SETTING_NAMES, fallbackValue, SETTING_NAMES } from '../config/settings.ts'
 import type { EtcdSettingName, Settings } from '../config/settings.ts'
 import type { Remedies } from '../member/remedies.ts'
-import { errorFinding, warningFinding } from '../status/findings.ts'
+import { createFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
 
 export interface MemberFlags {
@@ -50,9 +50,9 @@ export function diagnoseDrift (drift: readonly Drift[], remedies?: Remedies): Fi
     const { setting, expected } = entry
     const members = formatDriftingMembers(entry)
     return expected === undefined
-      ? errorFinding('SettingDrift', `The members run with different values of --${setting}: ${members}.`,
+      ? createFinding('SettingDrift', `The members run with different values of --${setting}: ${members}.`,
           `Choose one with \`lockkeeper settings set ${setting}=VALUE\`. ${restart}`)
-      : errorFinding('SettingDrift',
+      : createFinding('SettingDrift',
           `The cluster setting ${setting} is ${expected}, but is not in effect on ${members}.`, restart)
   })
 }
@@ -61,11 +61,15 @@ export function diagnoseDrift (drift: readonly Drift[], remedies?: Remedies): Fi
 export function diagnoseLostSettings ({ kind }: SettingsDecision, isStandalone: boolean): Finding[] {
   const cause = 'An etcd client has deleted or damaged the cluster settings'
   if (kind === 'lost') {
-    return [warningFinding('SettingsLost', `${cause}. This host's copy stays in force.`,
-      'A running server writes them back once etcd accepts writes. On a member, so does `lockkeeper member sync`.')]
+    return [createFinding(
+      'SettingsLost',
+      `${cause}. This host's copy stays in force.`,
+      'A running server writes them back once etcd accepts writes. On a member, so does `lockkeeper member sync`.',
+      'warning'
+    )]
   }
   if (kind === 'stored' || !isStandalone) return []
-  return [errorFinding('SettingsLost', `${cause}, and this host has no copy.`,
+  return [createFinding('SettingsLost', `${cause}, and this host has no copy.`,
     'Run `lockkeeper member sync` on another node. If none has a copy, use `lockkeeper settings set` or `unset`.')]
 }
 
@@ -75,11 +79,8 @@ export function diagnoseOverrides (settings: Settings, overrides: Settings): Fin
     const override = overrides[name]
     const value = settings[name]
     if (override === undefined || value === undefined || override === value) return []
-    return warningFinding(
-      'SettingOverridden',
-      `This host's server runs with --${name}=${override}, but the cluster setting is ${value}.`,
-      'Remove the option from the server, so that all servers behave alike.'
-    )
+    return createFinding('SettingOverridden',
+      `This host's server runs with --${name}=${override}, but the cluster setting is ${value}.`)
   })
 }
 

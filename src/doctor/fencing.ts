@@ -7,7 +7,7 @@ import { findLatest, isInFuture, issueTimeMs, listServingSuccessors } from '../m
 import type { Fence } from '../member/fencing/rules.ts'
 import type { MemberDir } from '../member/state/directory.ts'
 import type { AdmittedMember } from '../member/state/member-file.ts'
-import { errorFinding, warningFinding } from '../status/findings.ts'
+import { createFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
 
 /** What the local member and its peers know about restores of its cluster. */
@@ -49,7 +49,7 @@ export function diagnoseFencing (survey: FencingSurvey): Finding[] {
 function diagnoseLateWrites ({ fence, etcdDir }: FencingSurvey): Finding | undefined {
   if (fence?.hadQuorum !== true) return undefined
   const { message, remediation } = describeLateWrites(fence.notice, etcdDir)
-  return errorFinding('ServedAfterRestore', `${message}.`, `${remediation}.`)
+  return createFinding('ServedAfterRestore', `${message}.`, `${remediation}.`)
 }
 
 /** Reports a notice whose successor is not serving. One that is serving is reported as a split brain instead. */
@@ -58,7 +58,7 @@ function diagnoseIgnoredNotice ({ fence, notices, servingIds, servedAtMs }: Fenc
   const unrefuted = notices.filter(notice => issueTimeMs(notice) > servedAtMs)
   const notice = findLatest(unrefuted.filter(({ supersededBy }) => !servingIds.includes(supersededBy)))
   if (notice === undefined) return undefined
-  return warningFinding('NoticeIgnored',
+  return createFinding('NoticeIgnored',
     `A notice says that ${describeNotice(notice)}. That cluster was not seen serving, so this member may run.`,
     `To keep this cluster, run \`lockkeeper fence ${notice.supersededBy}\` on a node with quorum and the CA keys. ` +
     'To keep the other one, run `lockkeeper doctor` on its host, and fix what keeps it from serving.')
@@ -67,9 +67,7 @@ function diagnoseIgnoredNotice ({ fence, notices, servingIds, servedAtMs }: Fenc
 function diagnoseFutureTime ({ notices, recordedTimesMs, nowMs }: FencingSurvey): Finding | undefined {
   const latestMs = Math.max(...recordedTimesMs, ...notices.map(issueTimeMs))
   if (!isInFuture(latestMs, nowMs)) return undefined
-  return warningFinding('TimeInFuture',
+  return createFinding('TimeInFuture',
     `A service record or a fence notice is dated ${new Date(latestMs).toISOString()}, which is in the future. A ` +
-    'clock is or was wrong, so it is ignored.',
-    'Synchronize the clocks. A member then replaces its service record as soon as it serves. To replace a notice, ' +
-    'run `lockkeeper fence` in the cluster that you keep, with the ID of the other.')
+    'clock is or was wrong, so it is ignored.')
 }

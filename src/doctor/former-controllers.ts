@@ -5,7 +5,7 @@ import type { EtcdHttpClient } from '../etcd/probe/http-client.ts'
 import { listFormerPeerUrls } from '../k0s/controllers.ts'
 import type { StartRecord } from '../k0s/record-rules.ts'
 import { READ_TIMEOUT_MS } from '../lib/timeouts.ts'
-import { errorFinding } from '../status/findings.ts'
+import { createFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
 
 /**
@@ -29,5 +29,5 @@ export async function checkFormerControllers (
   if (urls.length === 0) return []
   const message = 'Clients may reach two clusters (split brain): a former controller is not a member of this ' +
     `cluster, but runs an etcd under the same CA at ${urls.join(', ')}. Each may have writes that the other lacks.`
-  return [errorFinding('SplitBrain', message, 'Compare their data before you stop or rejoin any controller.')]
+  return [createFinding('SplitBrain', message, 'Compare their data before you stop or rejoin any controller.')]
 }

@@ -14,7 +14,7 @@ import { describeFallback, readEnvFile } from '../member/state/env-file.ts'
 import { isActive, readMemberFile } from '../member/state/member-file.ts'
 import { readFreeSpace } from '../member/storage/disk.ts'
 import { checkPackages } from '../platforms/systemd/package-findings.ts'
-import { errorFinding } from '../status/findings.ts'
+import { createFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
 import {
   diagnoseAddress, diagnoseDisk, diagnoseFailedSettings, diagnoseIgnoredConfig, diagnoseLastExit, diagnoseNat,
@@ -39,7 +39,7 @@ export async function runHostChecks (platform: Platform): Promise<Finding[]> {
   if (isBound) findings.push(...diagnoseAddress(member.peerUrl, remedies))
   if (isActive(member) && await isUnrecognized(platform, member)) {
     const { message, remediation } = describeUnrecognized(platform, member)
-    findings.push(errorFinding('HostUnrecognized', `${message}.`, `${remediation}.`))
+    findings.push(createFinding('HostUnrecognized', `${message}.`, `${remediation}.`))
   }
   if (member?.isBehindNat === true && exitError === undefined) {
     findings.push(...diagnoseNat(member.peerUrl, await readTcpConnections(), remedies))

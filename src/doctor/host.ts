@@ -9,7 +9,8 @@ import { moveHint } from '../member/remedies.ts'
 import type { Remedies } from '../member/remedies.ts'
 import { MIN_FREE_BYTES, WAL_RESERVE_BYTES } from '../member/storage/disk.ts'
 import type { FreeSpace } from '../member/storage/disk.ts'
-import { errorFinding, warningFinding } from '../status/findings.ts'
+import { FINDINGS } from '../status/finding-table.ts'
+import { createFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
 
 /** etcd creates a few files for each WAL segment and snapshot before it deletes the old ones. */
@@ -30,17 +31,19 @@ export interface PeerEndpoint {
 export function diagnoseDisk (directory: string, { freeBytes, freeInodes }: FreeSpace): Finding[] {
   const findings: Finding[] = []
   if (freeBytes < WAL_RESERVE_BYTES) {
-    findings.push((freeBytes < MIN_FREE_BYTES ? errorFinding : warningFinding)(
+    findings.push(createFinding(
       'DiskSpaceLow',
       `The disk of ${directory} has only ${formatSize(freeBytes)} available. etcd exits if it cannot write.`,
-      `Free up at least ${formatSize(WAL_RESERVE_BYTES)}, or enlarge the disk. Do not delete etcd's own files.`
+      `Free up at least ${formatSize(WAL_RESERVE_BYTES)}, or enlarge the disk. Do not delete etcd's own files.`,
+      freeBytes < MIN_FREE_BYTES ? 'error' : 'warning'
     ))
   }
   if (freeInodes < LOW_FREE_INODES) {
-    findings.push((freeInodes < MIN_FREE_INODES ? errorFinding : warningFinding)(
+    findings.push(createFinding(
       'InodesLow',
       `The disk of ${directory} has only ${freeInodes} free inodes. etcd exits if it cannot create a file.`,
-      'Delete unneeded files on that disk, but not etcd\'s own.'
+      FINDINGS.InodesLow.remediation,
+      freeInodes < MIN_FREE_INODES ? 'error' : 'warning'
     ))
   }
   return findings
@@ -49,7 +52,7 @@ export function diagnoseDisk (directory: string, { freeBytes, freeInodes }: Free
 /** Reports a peer URL whose IP address this host does not have. */
 export function diagnoseAddress (peerUrl: string, remedies: Remedies): Finding[] {
   if (isLocalAddress(urlHost(peerUrl))) return []
-  return [errorFinding(
+  return [createFinding(
     'AddressMissing',
     `The member's peer URL is ${peerUrl}, but no active interface of this host has that address.`,
     `Restore the address; etcd then starts by itself. ${moveHint(remedies)}.`
@@ -62,7 +65,7 @@ export function diagnoseNat (
 ): Finding[] {
   const inbound = connections.filter(({ localPort }) => localPort === urlPort(peerUrl))
   if (inbound.some(({ remoteAddress }) => !isLocalAddress(remoteAddress))) return []
-  return [warningFinding(
+  return [createFinding(
     'AddressUnconfirmed',
     `This host does not have the address in its peer URL ${peerUrl}, and no other member is connected to it.`,
     `Unless NAT forwards that address here, move the member: ${remedies.move}.`
@@ -71,7 +74,7 @@ export function diagnoseNat (
 
 /** Reports the error with which the local etcd last exited, which may span several lines. */
 export function diagnoseLastExit (error: string, remedies: Remedies): Finding {
-  return errorFinding(
+  return createFinding(
     'EtcdExited',
     `etcd is not running on this host. Last error: ${error.replace(/\s+/g, ' ').slice(0, MAX_EXIT_MESSAGE_LENGTH)}`,
     `Fix the cause, then ${remedies.restart}. For the full error, ${remedies.readLog}.`
@@ -86,13 +89,12 @@ export function omitExplainedExit (findings: readonly Finding[]): Finding[] {
 
 /** Reports that the member has fallen back to the last flags that worked. */
 export function diagnoseFailedSettings (description: string): Finding {
-  return errorFinding('SettingsFailed', `${description}.`,
-    'Correct them with `lockkeeper settings` or in this member\'s options, then restart it. Its log has the error.')
+  return createFinding('SettingsFailed', `${description}.`)
 }
 
 /** Reports that etcd.service started etcd without the joiner. */
 export function diagnoseIgnoredConfig (remedies: Remedies): Finding {
-  return warningFinding('ConfigIgnored', 'Lockkeeper failed when etcd last started, so etcd runs with its previous ' +
+  return createFinding('ConfigIgnored', 'Lockkeeper failed when etcd last started, so etcd runs with its previous ' +
     'configuration.', `To find the error, ${remedies.readLog}. Fix it, and ${remedies.start}.`)
 }
 
@@ -118,12 +120,12 @@ export function diagnoseReachability (
     const hasOutbound = connections.some(entry => entry.remotePort === port && addresses.includes(entry.remoteAddress))
     const mayBeConnected = mayMissConnections && member.disconnectedPeers?.includes(local.member.id) !== true
     if (hasOutbound && !hasInbound && !mayBeConnected && member.peer === 'member') {
-      return errorFinding('InboundBlocked', `${name} cannot connect to this member, although this member reaches it.`,
+      return createFinding('InboundBlocked', `${name} cannot connect to this member, although this member reaches it.`,
         `Allow traffic from that host to ${local.member.peerUrls.join(', ')}. If that is not this member's own URL, ` +
         `run \`etcdctl member update ${hexId(local.member.id)} --peer-urls=URL\` instead.`)
     }
     if (hasInbound && !hasOutbound && member.peer === 'unreachable' && !isPortOpen) {
-      return errorFinding('OutboundBlocked', `This member cannot connect to ${name}, although that member reaches it.`,
+      return createFinding('OutboundBlocked', `This member cannot connect to ${name}, although that member reaches it.`,
         `Allow traffic from this host to ${member.peerUrls.join(', ')}.`)
     }
     return []

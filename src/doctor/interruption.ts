@@ -5,7 +5,7 @@ import { unfinishedRestoreHint } from '../member/remedies.ts'
 import type { Remedies } from '../member/remedies.ts'
 import { readMoveAsideId } from '../member/state/member-file.ts'
 import { findUnfinishedRestore } from '../restore/source.ts'
-import { errorFinding, warningFinding } from '../status/findings.ts'
+import { createFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
 
 const RESTORE_MESSAGE = 'A restore on this host was interrupted.'
@@ -21,20 +21,21 @@ export interface InterruptionFacts {
 /** Names the command that finishes the work. A restore also installs the services, so it takes precedence. */
 export function diagnoseInterruption (facts: InterruptionFacts, remedies: Remedies): Finding[] {
   const { restore, missingService, memberId } = facts
-  if (restore === 'half-applied') return [errorFinding('RestoreIncomplete', RESTORE_MESSAGE, `${HALF_APPLIED_HINT}.`)]
+  if (restore === 'half-applied') return [createFinding('RestoreIncomplete', RESTORE_MESSAGE, `${HALF_APPLIED_HINT}.`)]
   if (restore === 'unfinished') {
-    const createFinding = missingService === 'member' ? errorFinding : warningFinding
-    return [createFinding('RestoreIncomplete', RESTORE_MESSAGE, `${unfinishedRestoreHint(memberId, remedies)}.`)]
+    const hint = `${unfinishedRestoreHint(memberId, remedies)}.`
+    const severity = missingService === 'member' ? 'error' : 'warning'
+    return [createFinding('RestoreIncomplete', RESTORE_MESSAGE, hint, severity)]
   }
   const remediation = `If an install was interrupted, ${remedies.start} again, with the same options.`
   switch (missingService) {
     case undefined: return []
     case 'member':
-      return [errorFinding('InstallIncomplete', 'This host has a member, but no service runs it.', remediation)]
+      return [createFinding('InstallIncomplete', 'This host has a member, but no service runs it.', remediation)]
     case 'server':
-      return [warningFinding('InstallIncomplete', 'This node has the CA keys, but no join API.', remediation)]
+      return [createFinding('InstallIncomplete', 'This node has the CA keys, but no join API.', remediation, 'warning')]
     case 'sync':
-      return [errorFinding('SyncStopped', 'The service that renews this member\'s certificates and takes its backups ' +
+      return [createFinding('SyncStopped', 'The service that renews this member\'s certificates and takes its backups ' +
         'is stopped.', `To start it, ${remedies.start} again, with the same options.`)]
   }
 }

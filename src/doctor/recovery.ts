@@ -21,7 +21,7 @@ import { isAdmitted, readMemberFile, readMoveAsideId } from '../member/state/mem
 import type { AdmittedMember } from '../member/state/member-file.ts'
 import { explainOtherData, explainUnwritableVolume } from '../platforms/kubernetes/other-data.ts'
 import type { Pod } from '../platforms/kubernetes/pod.ts'
-import { errorFinding, unavailableFinding, warningFinding } from '../status/findings.ts'
+import { createFinding, unavailableFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
 import type { DoctorContext } from './context.ts'
 import { diagnoseFencing, surveyFencing } from './fencing.ts'
@@ -29,7 +29,7 @@ import type { FencingSurvey } from './fencing.ts'
 import { diagnoseSilentEtcd, probePeerUrls } from './silent-etcd.ts'
 
 /** Members of an attached cluster get no password. etcd denies a read only after a quorum has confirmed it. */
-const NO_LOGIN = warningFinding(
+const NO_LOGIN = createFinding(
   'CheckIncomplete',
   'The local etcd is serving, but it requires a login, which this host lacks. So the cluster was not checked.',
   'Run this command on a host that runs a server. See "Authentication" in docs/existing-etcd.md.'
@@ -59,11 +59,11 @@ export async function diagnoseOutage (
   }
   if (notice === undefined) return removalFinding(member, platform)
   const { message, remediation } = await explainFence(platform, member, notice, options)
-  return errorFinding('MemberFenced', `${message}.`, `${remediation}.`)
+  return createFinding('MemberFenced', `${message}.`, `${remediation}.`)
 }
 
 function removalFinding ({ node, memberId }: AdmittedMember, { remedies }: Platform): Finding {
-  return errorFinding('MemberRemoved', `${node} left its cluster or was removed from it.`,
+  return createFinding('MemberRemoved', `${node} left its cluster or was removed from it.`,
     `${rejoinHint(memberId, remedies)}.`)
 }
 
@@ -73,7 +73,7 @@ export async function diagnoseMissingMember (platform: Platform): Promise<Findin
   const member = await readMemberFile(memberDir).catch(() => undefined)
   if (member?.phase === 'left') return removalFinding(member, platform)
   const hint = rejoinHint(await readMoveAsideId(memberDir), remedies)
-  return errorFinding('MemberMissing',
+  return createFinding('MemberMissing',
     `The member in ${memberDir.path} has not joined yet, has left, or has lost its data.`,
     `${hint}. If the cluster has permanently lost its quorum, ${remedies.recoverQuorum}.`)
 }
@@ -81,9 +81,9 @@ export async function diagnoseMissingMember (platform: Platform): Promise<Findin
 /** Reports a pod that runs no member, because the data on its volume is not its own, or it cannot write there. */
 export async function diagnoseVolume (pod: Pod, memberDir: MemberDir): Promise<Finding | undefined> {
   const found = await explainOtherData(pod, memberDir)
-  if (found !== undefined) return errorFinding('ForeignData', `${found.message}.`, `${found.remediation}.`)
+  if (found !== undefined) return createFinding('ForeignData', `${found.message}.`, `${found.remediation}.`)
   const denial = await explainUnwritableVolume(pod, memberDir)
-  return denial && errorFinding('VolumeNotWritable', `${denial.message}.`, `${denial.remediation}.`)
+  return denial && createFinding('VolumeNotWritable', `${denial.message}.`, `${denial.remediation}.`)
 }
 
 /** Warns if the host of a standalone member has no etcdutl where a restore would look for it. Never rejects. */
@@ -92,7 +92,7 @@ export async function checkEtcdutl ({ node }: DoctorContext, platform: Platform 
   try {
     const etcd = await platform.readInstalledEtcd?.() ?? (await selectBinary(undefined)).path
     if (await findEtcdutl(etcd) !== undefined) return []
-    return [warningFinding(
+    return [createFinding(
       'EtcdutlMissing',
       `A restore needs etcdutl 3.5.10 or newer, but none was found next to ${etcd} or on PATH.`,
       `Install it from https://github.com/etcd-io/etcd/releases into ${dirname(etcd)}, executable by all users.`
@@ -192,7 +192,7 @@ function splitBrainFinding (
     `other one is gone by now. To keep the other, run \`lockkeeper fence ${ownId}${hostOption}\` there.` +
     `${keyAdvice} Neither deletes data.`
     : 'Compare their data, and decide which cluster to keep. On each host of the other one, stop etcd and join again.'
-  return errorFinding('SplitBrain', `Clients may reach two clusters (split brain): this one is ${ownId}, and ` +
+  return createFinding('SplitBrain', `Clients may reach two clusters (split brain): this one is ${ownId}, and ` +
     `${clusterId} was found at ${peerUrls.join(', ')}.${history} Each may have writes that the other lacks.`,
   remediation)
 }

@@ -1,6 +1,6 @@
 /** Decides whether a controller is down because of its own k0s, rather than because of its cluster. */
 import { K0S_SERVICE } from '../k0s/unit.ts'
-import { errorFinding } from '../status/findings.ts'
+import { createFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
 
 export interface K0sRunFacts {
@@ -58,12 +58,12 @@ export function diagnoseK0sRun (facts: K0sRunFacts): Finding | undefined {
 function describeService (facts: K0sRunFacts): Finding {
   switch (facts.service) {
     case 'stopped':
-      return errorFinding('K0sStopped', 'The k0s service is stopped.', `Start k0s with ${START}.`)
+      return createFinding('K0sStopped', 'The k0s service is stopped.', `Start k0s with ${START}.`)
     case 'failed':
-      return errorFinding('K0sExiting', 'k0s has exited with an error, and systemd is not restarting it.',
+      return createFinding('K0sExiting', 'k0s has exited with an error, and systemd is not restarting it.',
         `${CHECK_FLAGS} Then run \`systemctl reset-failed ${K0S_SERVICE}\` and ${START}.`)
     case 'restart-pending':
-      return errorFinding('K0sExiting', 'k0s has exited, and systemd is about to restart it.', adviseOnExit(facts))
+      return createFinding('K0sExiting', 'k0s has exited, and systemd is about to restart it.', adviseOnExit(facts))
     case 'running':
       return describeRunning(facts)
   }
@@ -80,12 +80,12 @@ function describeRunning (facts: K0sRunFacts): Finding {
     : ` systemd has restarted it ${restartCount === 1 ? 'once' : `${restartCount} times`}.`
   if (isJoiner(facts)) {
     const message = `k0s is waiting to join: it has a join token, but is not an etcd voter yet.${restarts}`
-    return errorFinding('K0sJoining', message, CHECK_JOIN)
+    return createFinding('K0sJoining', message, CHECK_JOIN)
   }
   const symptom = isEtcdListening ? 'does not respond at its status socket' : 'its etcd accepts no connections'
   const message = `k0s has been started, but ${symptom}.${restarts}`
-  if (restartCount > 0) return errorFinding('K0sExiting', message, CHECK_FLAGS)
-  return errorFinding('K0sNotReady', message, `This is expected only while k0s starts. ${CHECK_FLAGS}`)
+  if (restartCount > 0) return createFinding('K0sExiting', message, CHECK_FLAGS)
+  return createFinding('K0sNotReady', message, `This is expected only while k0s starts. ${CHECK_FLAGS}`)
 }
 
 function isJoiner ({ membership, hasToken }: K0sRunFacts): boolean {

@@ -6,7 +6,7 @@ import { readK0sUnit } from '../k0s/unit.ts'
 import { urlHost } from '../lib/net.ts'
 import { hasWal } from '../member/storage/data-dir.ts'
 import { isSameCa, parseBundle } from '../pki/authority.ts'
-import { warningFinding } from '../status/findings.ts'
+import { createFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
 
 /** Returns a warning if k0s has etcd data, and a token for another CA than `hostCa`, which is in PEM format. */
@@ -17,9 +17,7 @@ export function diagnoseToken (token: JoinTokenState, hasData: boolean, hostCa =
   if (!areCasKnown || tokenCas.some(ca => isSameCa(ca.toString(), hostCa))) return undefined
   const message = `The join token in ${token.source} is for the cluster at ${urlHost(token.server)}, whose CA this ` +
     'controller does not have. k0s ignores the token, because this controller already has etcd data.'
-  return warningFinding('K0sTokenIgnored', message,
-    'If this controller is in the right cluster, empty the token file. Otherwise see "k0s ignores its token" in ' +
-    'docs/k0s-runbooks.md.')
+  return createFinding('K0sTokenIgnored', message)
 }
 
 /** Applies {@link diagnoseToken} to k0s's unit. Usually only root can read the token. Never rejects. */

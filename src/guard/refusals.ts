@@ -7,7 +7,7 @@ import { GUARD_DIR } from '../k0s/record.ts'
 import { REJOIN_RUNBOOK } from '../k0s/runbooks.ts'
 import { K0S_SERVICE } from '../k0s/unit.ts'
 import type { Message } from '../lib/message.ts'
-import { errorFinding } from '../status/findings.ts'
+import { createFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
 import type { DeficientToken, StartRefusal } from './rules.ts'
 
@@ -87,7 +87,7 @@ function describeToken (token: DeficientToken): string {
 export function removalFinding (memberId: string): Finding {
   const message = `The etcd member of this controller (${memberId}) has left its cluster or was removed from it, so ` +
     'k0s cannot start.'
-  return errorFinding('MemberRemoved', message, `Follow ${REJOIN_RUNBOOK}.`)
+  return createFinding('MemberRemoved', message, `Follow ${REJOIN_RUNBOOK}.`)
 }
 
 /** Returns a finding if the error with which k0s's unit failed is a refusal of the start guard. */
@@ -95,5 +95,5 @@ export function diagnoseRefusal (failureMessage: string): Finding | undefined {
   if (!failureMessage.startsWith(REFUSAL_PREFIX)) return undefined
   const [cause = '', ...remedies] = failureMessage.slice(REFUSAL_PREFIX.length).split('\n')
   const remediation = remedies.length > 0 ? remedies.join(' ') : REPAIR_GUARD
-  return errorFinding('K0sStartRefused', `The start guard refused the last start of k0s: ${cause}`, remediation)
+  return createFinding('K0sStartRefused', `The start guard refused the last start of k0s: ${cause}`, remediation)
 }

@@ -7,7 +7,7 @@ import type { ClusterView } from '../admission/rules/types.ts'
 import type { ProtectionReason, ProtectionState, ProtectionStatus } from '../api/schemas.ts'
 import { hexId } from '../lib/etcd.ts'
 import type { K0sAttachment } from '../server/server-file.ts'
-import { errorFinding, warningFinding } from '../status/findings.ts'
+import { createFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
 import type { ProtectionReport } from '../status/report.ts'
 import type { CaState } from './cluster-ca.ts'
@@ -204,9 +204,10 @@ export function diagnoseProtection (
   return Object.entries(PROBLEMS).flatMap(([reason, { state, describe, remediation }]) => {
     const names = reportable.filter(controller => controller.reason === reason).map(({ name }) => name).sort()
     if (names.length === 0) return []
+    const message = describe(names.join(', '))
+    if (state === 'unprotected') return createFinding('ControllerUnprotected', message, remediation)
     // NoJoinApi is an error, because the controller might serve the built-in API on an address that was not probed.
-    const code = state === 'unprotected' ? 'ControllerUnprotected' : 'ControllerUnverified'
-    const createFinding = WARNING_REASONS.includes(reason) ? warningFinding : errorFinding
-    return createFinding(code, describe(names.join(', ')), remediation)
+    const severity = WARNING_REASONS.includes(reason) ? 'warning' : 'error'
+    return createFinding('ControllerUnverified', message, remediation, severity)
   })
 }

@@ -3,7 +3,8 @@
  * so no other module asks where it runs.
  */
 import type { ClusterView } from '../admission/rules/types.ts'
-import type { AbsenceAdvisor, Finding } from '../status/findings.ts'
+import type { UnratedFinding } from '../status/findings.ts'
+import type { AbsenceAdvisor } from '../status/voter-findings.ts'
 import type { FenceNotice } from './api/fence-schemas.ts'
 import type { Remedies } from './remedies.ts'
 import type { MemberDir } from './state/directory.ts'
@@ -36,7 +37,7 @@ export interface Platform {
   /** For `doctor`. Returns the path of the etcd that the services run. Only a platform that installs them has this. */
   readInstalledEtcd?: () => Promise<string | undefined>
   /** For `doctor`. Only a platform that schedules its members has this. Never rejects. */
-  checkPlacement?: (view: ClusterView) => Promise<Finding[]>
+  checkPlacement?: (view: ClusterView) => Promise<UnratedFinding[]>
   /** Only a platform whose members are not hosts has this. */
   readonly adviseOnAbsence?: AbsenceAdvisor
   /**

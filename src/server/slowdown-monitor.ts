@@ -2,7 +2,7 @@
 import type { AdmissionService } from '../admission/start.ts'
 import { MAX_SLOWDOWNS } from '../admission/state/codec.ts'
 import type { Logger } from '../lib/logger.ts'
-import { diagnoseSlowdown } from '../status/findings.ts'
+import { diagnoseSlowdown } from '../status/slowdown-findings.ts'
 import { detectSlowdowns, HISTORY_MS, slowdownSubject } from '../status/slowdowns.ts'
 import type { Sample } from '../status/slowdowns.ts'
 

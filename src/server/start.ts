@@ -13,7 +13,8 @@ import { formatUrl } from '../lib/net.ts'
 import type { Result } from '../lib/result.ts'
 import { fingerprint } from '../pki/certificates.ts'
 import type { CertifiedKey } from '../pki/certificates.ts'
-import { diagnoseEtcdVersion, errorFinding, unavailableFinding } from '../status/findings.ts'
+import { diagnoseEtcdVersion } from '../status/cluster-findings.ts'
+import { createFinding, unavailableFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
 import { createMetrics } from '../status/metrics.ts'
 import { encodeJoinToken } from '../tokens/join-token.ts'
@@ -149,7 +150,7 @@ function findEtcdProblem (views: ViewSource, hasOwnMember: boolean): Finding | u
   const outage = views.outage()
   // Such a server takes its endpoint from the member, so the endpoint is not in doubt.
   if (hasOwnMember && outage?.reason === 'EtcdUnreachable') {
-    return errorFinding('EtcdUnavailable', 'This node\'s etcd is not serving clients.',
+    return createFinding('EtcdUnavailable', 'This node\'s etcd is not serving clients.',
       'It needs a majority of the voters, so start any members that are stopped. The log has the details.')
   }
   if (outage !== undefined) return unavailableFinding(outage)

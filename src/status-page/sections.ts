@@ -9,7 +9,7 @@ import { formatExpiry, formatSeconds } from '../lib/duration.ts'
 import { hexId } from '../lib/etcd.ts'
 import { sanitize } from '../lib/sanitize.ts'
 import { formatSize } from '../lib/size.ts'
-import { errorFinding } from '../status/findings.ts'
+import { createFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
 import { formatReplacementTime } from '../status/replacements.ts'
 import { reportAdmission, reportJoins, reportMembers } from '../status/report.ts'
@@ -17,7 +17,7 @@ import type { ProtectionReport } from '../status/report.ts'
 import { renderMessage, renderSummary } from './banner.ts'
 
 const MAX_RECENT_JOINS = 12
-const SPLIT_BRAIN = errorFinding(
+const SPLIT_BRAIN = createFinding(
   'SplitBrain',
   'Clients may reach two clusters (split brain). This page shows only one of them.',
   'Run `lockkeeper status` on a node. It names both clusters, and the command that keeps either.'

@@ -15,11 +15,12 @@ import type { MemberId } from '../lib/etcd.ts'
 import { QUEUED_RETRY_AFTER_SECONDS, REASONS } from '../lib/reasons.ts'
 import { formatSize } from '../lib/size.ts'
 import { reportCleanups } from './cleanup.ts'
-import { collectFindings } from './findings.ts'
-import type { AbsenceAdvisor, Finding } from './findings.ts'
+import { collectFindings } from './cluster-findings.ts'
+import type { Finding } from './findings.ts'
 import { reportReplacements } from './replacements.ts'
-import { describeSlowdown } from './slowdown-messages.ts'
+import { formatSlowdown } from './slowdown-findings.ts'
 import { listPublishedSlowdowns } from './slowdowns.ts'
+import type { AbsenceAdvisor } from './voter-findings.ts'
 
 /** Whether joiners can bypass admission through another join API. */
 export interface ProtectionReport {
@@ -152,7 +153,7 @@ function findLikelyCause (view: ClusterView, pending: ObservedMember): string | 
   const slowdowns = listPublishedSlowdowns(view)
   const cause = slowdowns.find(({ memberId, peerId }) => memberId === pending.id || peerId === pending.id) ??
     slowdowns.find(({ cause, memberId }) => memberId === view.leader || cause === 'leader-changes')
-  return cause && describeSlowdown(view, cause).measurement
+  return cause && formatSlowdown(view, cause)
 }
 
 /** Returns the records of past and pending joins, newest first, without their secret hashes. */

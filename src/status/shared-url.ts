@@ -4,7 +4,7 @@ import { identifyApi } from '../api/identify.ts'
 import { resolveHost } from '../lib/dns.ts'
 import { hexId, memberId } from '../lib/etcd.ts'
 import { urlHost } from '../lib/net.ts'
-import { errorFinding } from './findings.ts'
+import { createFinding } from './findings.ts'
 import type { Finding } from './findings.ts'
 
 const MAX_ADDRESSES = 32
@@ -75,8 +75,7 @@ function listNamesakes (ownId: string, sightings: readonly Sighting[]): Namesake
 /** Reports another cluster behind the external URL. */
 export function diagnoseNamesake ({ url, clusterId: ownId }: SharedUrlQuery, other: Namesake): Finding {
   const trust = other.isVerified ? 'It has the same CA.' : 'This cluster\'s CA does not verify it.'
-  return errorFinding('ClustersShareUrl',
+  return createFinding('ClustersShareUrl',
     `The external URL ${url} leads to another cluster: ${other.clusterId}, at ${other.addresses.join(', ')}. ` +
-    `${trust} This cluster is ${ownId}.`,
-    'Choose the cluster that keeps the URL, and follow "Two clusters share one URL" in docs/runbooks.md.')
+    `${trust} This cluster is ${ownId}.`)
 }

@@ -18,7 +18,7 @@ import { formatHint, formatLine } from '../../lib/message.ts'
 import { serverMemberDir } from '../../member/state/discovery.ts'
 import { asMemberOwner } from '../../member/state/member-file.ts'
 import { readLastFailure } from '../../platforms/systemd/systemctl.ts'
-import { errorFinding } from '../../status/findings.ts'
+import { createFinding } from '../../status/findings.ts'
 import type { Finding } from '../../status/findings.ts'
 import { readView, withCluster } from '../cluster.ts'
 import type { Cluster } from '../cluster.ts'
@@ -113,7 +113,7 @@ async function diagnose (flags: DoctorFlags): Promise<Report> {
       ? `To start it, ${platform.remedies.start}`
       : fileErrorRemediation(error, platform.memberDir.path) ?? 'If a certificate is missing or corrupt, restore it'
     const message = `Cannot check the cluster: ${formatLine(describeError(error).message)}.`
-    return { findings: [errorFinding('CheckIncomplete', message, `${remediation}.`)] }
+    return { findings: [createFinding('CheckIncomplete', message, `${remediation}.`, 'error')] }
   })
   const hostFindings = await asMemberOwner(platform.memberDir, async () => runHostChecks(platform))
   // A host that the others reject sees a cluster without quorum. The remedies for that would harm a healthy one.

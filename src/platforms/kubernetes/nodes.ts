@@ -3,15 +3,10 @@ import { quorum, voters } from '../../admission/rules/quorum.ts'
 import type { ClusterView } from '../../admission/rules/types.ts'
 import { errorMessage } from '../../lib/errors.ts'
 import type { Member } from '../../lib/etcd.ts'
-import type { Finding } from '../../status/findings.ts'
+import type { UnratedFinding } from '../../status/findings.ts'
 import { ReleaseObjects } from './objects.ts'
 import { formatKubectl, formatReplacePod, parseOrdinal, RECOVERY_HINT } from './pod.ts'
 import type { Pod } from './pod.ts'
-
-/** `lockkeeper join` loads this module. Importing findings.ts for its constructor would load every diagnosis too. */
-function warningFinding (code: Finding['code'], message: string, remediation: string): Finding {
-  return { code, severity: 'warning', message, remediation }
-}
 
 /** Where a voter's pod runs. */
 export interface Placement {
@@ -21,7 +16,7 @@ export interface Placement {
 }
 
 /** Reads the nodes of the voters' pods, and applies {@link diagnosePlacement}. Never rejects. */
-export async function checkPlacement (pod: Pod, view: ClusterView): Promise<Finding[]> {
+export async function checkPlacement (pod: Pod, view: ClusterView): Promise<UnratedFinding[]> {
   try {
     const objects = new ReleaseObjects(pod)
     const placements = await Promise.all(voters(view).map(async ({ name }) => {
@@ -29,13 +24,16 @@ export async function checkPlacement (pod: Pod, view: ClusterView): Promise<Find
     }))
     return diagnosePlacement(pod, placements)
   } catch (error) {
-    return [warningFinding('CheckIncomplete', `The pods' nodes were not checked: ${errorMessage(error)}.`,
-      `To see them, run ${formatKubectl(pod, `get pods --selector ${pod.selector} --output wide`)}.`)]
+    return [{
+      code: 'CheckIncomplete',
+      message: `The pods' nodes were not checked: ${errorMessage(error)}.`,
+      remediation: `To see them, run ${formatKubectl(pod, `get pods --selector ${pod.selector} --output wide`)}.`
+    }]
   }
 }
 
 /** Reports each node whose failure would cost the quorum, in a cluster that could otherwise tolerate one. */
-export function diagnosePlacement (pod: Pod, placements: readonly Placement[]): Finding[] {
+export function diagnosePlacement (pod: Pod, placements: readonly Placement[]): UnratedFinding[] {
   const failureTolerance = placements.length - quorum(placements.length)
   if (failureTolerance < 1) return []
   const nodes = new Set(placements.flatMap(({ node }) => node ?? []))
@@ -43,10 +41,12 @@ export function diagnosePlacement (pod: Pod, placements: readonly Placement[]): 
     const names = placements.filter(placement => placement.node === node).map(({ name }) => name).sort()
     if (names.length <= failureTolerance) return []
     const name = names.at(-1) ?? ''
-    return warningFinding('VotersShareNode',
-      `${names.join(', ')} run on the node ${node}, so the cluster loses quorum if that node fails.`,
-      `Once a node without a member has room, run ${formatKubectl(pod, `delete pod/${name}`)}. If its volume ties it ` +
-      `to ${node}, wait until all pods are ready, and ${formatReplacement(pod, name)}.`)
+    return {
+      code: 'VotersShareNode',
+      message: `${names.join(', ')} run on the node ${node}, so the cluster loses quorum if that node fails.`,
+      remediation: `Once a node without a member has room, run ${formatKubectl(pod, `delete pod/${name}`)}. If its ` +
+        `volume ties it to ${node}, wait until all pods are ready, and ${formatReplacement(pod, name)}.`
+    }
   })
 }
 

@@ -1,6 +1,6 @@
 /** Reports what a package manager could do to the member of etcd.service. */
 import type { Platform } from '../../member/platform.ts'
-import { warningFinding } from '../../status/findings.ts'
+import { createFinding } from '../../status/findings.ts'
 import type { Finding } from '../../status/findings.ts'
 import { describeRelocation, PURGE_RISK } from './package-rules.ts'
 import type { PurgeExposure } from './package-rules.ts'
@@ -19,7 +19,7 @@ export async function checkPackages (platform: Platform): Promise<Finding[]> {
 
 /** Reports data that a purge of Debian's package would delete. */
 function diagnosePurge (exposure: PurgeExposure): Finding {
-  return warningFinding(
+  return createFinding(
     'PackageOwnsDataDir',
     `${PURGE_RISK}: the member's data, keys and backups.`,
     'On one host at a time, while all voters are healthy: run `systemctl stop etcd "lockkeeper*.service"`, ' +
@@ -29,10 +29,6 @@ function diagnosePurge (exposure: PurgeExposure): Finding {
 
 /** Reports that the member runs a package's etcd, and not a copy of it. */
 function diagnosePackagedEtcd (path: string): Finding {
-  return warningFinding(
-    'PackageOwnsEtcd',
-    `The member runs ${path}, which belongs to a package. An update would upgrade etcd unchecked at its next start.`,
-    'Run `lockkeeper install member`, which copies it and restarts the member. If the package already has a newer ' +
-    'minor version than the cluster, add --etcd-version with that version.'
-  )
+  return createFinding('PackageOwnsEtcd',
+    `The member runs ${path}, which belongs to a package. An update would upgrade etcd unchecked at its next start.`)
 }

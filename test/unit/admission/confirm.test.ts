@@ -4,7 +4,7 @@ import type { ClusterView } from '../../../src/admission/rules/types.ts'
 import { startViewCache } from '../../../src/admission/view.ts'
 import { findDegradation } from '../../../src/defrag/rules.ts'
 import { memberId } from '../../../src/lib/etcd.ts'
-import { collectFindings } from '../../../src/status/findings.ts'
+import { collectFindings } from '../../../src/status/cluster-findings.ts'
 import { createFakeCluster } from '../../support/fake-cluster.ts'
 import { dead, following, policy, stalled, unreachable, view, voter } from '../../support/views.ts'
 

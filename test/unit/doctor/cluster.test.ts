@@ -2,7 +2,7 @@ import t from 'tap'
 import {
   diagnoseCluster, diagnoseFlags, diagnoseMembers, diagnoseProxy, diagnoseVersion
 } from '../../../src/doctor/cluster.ts'
-import { collectFindings } from '../../../src/status/findings.ts'
+import { collectFindings } from '../../../src/status/cluster-findings.ts'
 import type { Finding } from '../../../src/status/findings.ts'
 import { dead, policy, unstarted, view, voter } from '../../support/views.ts'
 

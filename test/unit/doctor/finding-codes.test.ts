@@ -13,7 +13,8 @@ import {
 import { diagnoseDivergence } from '../../../src/doctor/consistency.ts'
 import type { DoctorContext } from '../../../src/doctor/context.ts'
 import { diagnoseOverrides } from '../../../src/doctor/drift.ts'
-import { diagnoseMissingServer, errorFinding } from '../../../src/status/findings.ts'
+import { diagnoseMissingServer } from '../../../src/status/cluster-findings.ts'
+import { createFinding } from '../../../src/status/findings.ts'
 import type { Finding } from '../../../src/status/findings.ts'
 import { REPO_ROOT } from '../../support/executable.ts'
 import { dead, learner, lockHeldFor, policy, records, unstarted, view, voter } from '../../support/views.ts'
@@ -83,8 +84,8 @@ t.test('an eviction is no longer reported after an hour', async t => {
 })
 
 t.test('an expired CA hides its consequences', async t => {
-  const consequences = [errorFinding('CertificateExpiring', '', ''), errorFinding('IssuerUnusable', '', '')]
-  const cause = errorFinding('CaExpiring', '', '')
+  const consequences = [createFinding('CertificateExpiring', '', ''), createFinding('IssuerUnusable', '', '')]
+  const cause = createFinding('CaExpiring', '', '')
   t.same(omitCaConsequences([cause, ...consequences]), [cause])
   t.same(omitCaConsequences(consequences), consequences)
 })

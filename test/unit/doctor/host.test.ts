@@ -8,7 +8,7 @@ import {
 } from '../../../src/doctor/host.ts'
 import type { TcpConnection } from '../../../src/lib/tcp-table.ts'
 import { SYSTEMD_REMEDIES } from '../../../src/platforms/systemd/platform.ts'
-import { errorFinding } from '../../../src/status/findings.ts'
+import { createFinding } from '../../../src/status/findings.ts'
 import { REPO_ROOT } from '../../support/executable.ts'
 import { voter } from '../../support/views.ts'
 
@@ -78,7 +78,7 @@ t.test('the reference lists exactly the codes of all findings', async t => {
 t.test('a fenced or removed member is not advised to restart etcd', async t => {
   const exit = diagnoseLastExit('killed', SYSTEMD_REMEDIES)
   for (const code of ['MemberFenced', 'MemberRemoved'] as const) {
-    t.same(omitExplainedExit([exit, errorFinding(code, '', '')]).map(finding => finding.code), [code])
+    t.same(omitExplainedExit([exit, createFinding(code, '', '')]).map(finding => finding.code), [code])
   }
-  t.has(omitExplainedExit([exit, errorFinding('EtcdUnavailable', '', '')]), [exit])
+  t.has(omitExplainedExit([exit, createFinding('EtcdUnavailable', '', '')]), [exit])
 })

@@ -2,11 +2,11 @@ import t from 'tap'
 import type { FindingCode } from '../../../src/api/finding-codes.ts'
 import type { ProtectionStatus } from '../../../src/api/schemas.ts'
 import { addK0sFinding } from '../../../src/doctor/k0s.ts'
-import { errorFinding } from '../../../src/status/findings.ts'
+import { createFinding } from '../../../src/status/findings.ts'
 
 function combine (k0sCode: FindingCode, codes: readonly FindingCode[], protection?: ProtectionStatus): string[] {
-  const report = { findings: codes.map(code => errorFinding(code, '', '')), protection }
-  const { findings } = addK0sFinding(report, errorFinding(k0sCode, '', ''))
+  const report = { findings: codes.map(code => createFinding(code, '', '')), protection }
+  const { findings } = addK0sFinding(report, createFinding(k0sCode, '', ''))
   return findings.map(({ severity, code }) => `${severity} ${code}`)
 }
 

@@ -1,20 +1,20 @@
 import { readFileSync } from 'node:fs'
 import t from 'tap'
 import { addK0sHint, adviseOnK0sUrl } from '../../../src/k0s/runbooks.ts'
-import { errorFinding } from '../../../src/status/findings.ts'
+import { createFinding } from '../../../src/status/findings.ts'
 
 const GUIDE = readFileSync(new URL('../../../docs/k0s-runbooks.md', import.meta.url), 'utf8')
 
 t.test('the findings that k0s handles differently lead to a section of its guide', async t => {
   for (const code of ['EtcdUnavailable', 'ForeignMember', 'PeerUrlUnreachable', 'SingleVoter', 'SplitBrain'] as const) {
-    const { remediation } = addK0sHint(errorFinding(code, 'Message.', 'Remedy.'))
+    const { remediation } = addK0sHint(createFinding(code, 'Message.', 'Remedy.'))
     const [, heading] = /^Remedy\. .*"([^"]+)" in docs\/k0s-runbooks\.md/.exec(remediation) ?? []
     t.ok(GUIDE.includes(`# ${heading}\n`), code)
   }
 })
 
 t.test('other findings keep their remedy', async t => {
-  const finding = errorFinding('ClockSkew', 'Message.', 'Remedy.')
+  const finding = createFinding('ClockSkew', 'Message.', 'Remedy.')
   t.strictSame(addK0sHint(finding), finding)
 })
 

@@ -10,7 +10,7 @@ import {
   decideStart, findAbandonBlocker, findFinishBlocker, findReplacementBlocker
 } from '../../../src/rotation/rules.ts'
 import type { StartDecision, StartingMember } from '../../../src/rotation/rules.ts'
-import { collectFindings } from '../../../src/status/findings.ts'
+import { collectFindings } from '../../../src/status/cluster-findings.ts'
 import { newCa } from '../../support/pki-shapes.ts'
 import { policy, view, voter } from '../../support/views.ts'
 import { CLUSTER_CA, ETCD_CA } from './helpers.ts'

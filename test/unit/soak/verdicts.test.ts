@@ -1,6 +1,6 @@
 import t from 'tap'
 import type { FindingCode } from '../../../src/api/finding-codes.ts'
-import { errorFinding } from '../../../src/status/findings.ts'
+import { createFinding } from '../../../src/status/findings.ts'
 import type { Member, Operation } from '../../soak/history.ts'
 import { findDisagreement, judgeRecovery, judgeSlowDiagnosis, parseDoctorReport } from '../../soak/verdicts.ts'
 import type { DoctorReport, Recovery, SlowVerdict } from '../../soak/verdicts.ts'
@@ -13,7 +13,7 @@ function passed (host: string): DoctorReport {
 }
 
 function failed (host: string, code: FindingCode, message = 'A problem.'): DoctorReport {
-  return { host, verdict: 'failed', findings: [errorFinding(code, message, 'Fix it.')] }
+  return { host, verdict: 'failed', findings: [createFinding(code, message, 'Fix it.')] }
 }
 
 /** @param clusters the serving hosts of each cluster */

@@ -3,7 +3,7 @@ import type { ClusterView } from '../../../src/admission/rules/types.ts'
 import { admissionBlocker } from '../../../src/admission/rules/verdict.ts'
 import type { FindingCode } from '../../../src/api/finding-codes.ts'
 import { renderSections } from '../../../src/status-page/sections.ts'
-import { collectFindings } from '../../../src/status/findings.ts'
+import { collectFindings } from '../../../src/status/cluster-findings.ts'
 import {
   dead, following, learner, lockHeldFor, policy, records, stalled, unreachable, unstarted, view, voter
 } from '../../support/views.ts'

@@ -1,7 +1,7 @@
 import t from 'tap'
 import type { ClusterView, PerformanceCounters, Slowdown } from '../../../src/admission/rules/types.ts'
 import { parseReplica } from '../../../src/admission/state/codec.ts'
-import { collectFindings } from '../../../src/status/findings.ts'
+import { collectFindings } from '../../../src/status/cluster-findings.ts'
 import { reportAdmission } from '../../../src/status/report.ts'
 import { combineSlowdowns, detectSlowdowns, listPublishedSlowdowns } from '../../../src/status/slowdowns.ts'
 import type { Sample } from '../../../src/status/slowdowns.ts'
