@@ -51,12 +51,12 @@ import { checkConsistency } from './consistency.ts'
 import type { DoctorContext } from './context.ts'
 import { readDrift } from './drift-survey.ts'
 import { diagnoseDrift, diagnoseLostSettings, diagnoseOverrides } from './drift.ts'
-import { checkFormerControllers } from './former-controllers.ts'
-import { checkReachability } from './host-survey.ts'
+import { checkEtcdutl, checkReachability } from './host-survey.ts'
 import { diagnoseDisk } from './host.ts'
+import { diagnoseOutage } from './outage.ts'
 import { samplePerformance } from './performance-survey.ts'
-import { checkEtcdutl, diagnoseOutage, diagnoseRecovery } from './recovery.ts'
 import { checkSharedUrl } from './shared-url.ts'
+import { checkFormerControllers, diagnoseRecovery } from './split-brain.ts'
 
 export interface Report {
   readonly findings: readonly Finding[]

@@ -3,6 +3,8 @@ import type { Policy } from '../admission/rules/policy.ts'
 import type { ViewCache } from '../admission/view.ts'
 import type { EtcdConnection, EtcdOptions } from '../etcd/connect.ts'
 import type { MemberDir } from '../member/state/directory.ts'
+import { isAdmitted, readMemberFile } from '../member/state/member-file.ts'
+import type { AdmittedMember } from '../member/state/member-file.ts'
 import type { ServerFile } from '../server/server-file.ts'
 
 /** The connection to the cluster, and this host's state, from which the checks collect their inputs. */
@@ -24,4 +26,17 @@ export interface DoctorContext extends EtcdOptions {
   readonly server: ServerFile | undefined
   /** Set if the members' data is to be compared even where that stalls their clients. */
   readonly isComparisonRequested?: boolean | undefined
+}
+
+export interface LocalMember {
+  readonly memberDir: MemberDir
+  readonly member: AdmittedMember
+}
+
+/** Returns this host's member, if a cluster has admitted it. */
+export async function readLocalMember ({ node }: DoctorContext): Promise<LocalMember | undefined> {
+  const memberDir = node?.memberDir
+  if (memberDir === undefined) return undefined
+  const member = await readMemberFile(memberDir)
+  return isAdmitted(member) ? { memberDir, member } : undefined
 }

@@ -1,5 +1,6 @@
 /** Gathers the inputs for the checks in src/doctor/host.ts. */
 import { existsSync } from 'node:fs'
+import { dirname } from 'node:path'
 import type { ClusterView } from '../admission/rules/types.ts'
 import { dial } from '../lib/dial.ts'
 import { resolveHost } from '../lib/dns.ts'
@@ -7,6 +8,8 @@ import { isStarted } from '../lib/etcd.ts'
 import { isLocalAddress, urlHost, urlPort } from '../lib/net.ts'
 import { readTcpConnections } from '../lib/tcp-table.ts'
 import { PROBE_TIMEOUT_MS } from '../lib/timeouts.ts'
+import { selectBinary } from '../member/etcd/binary.ts'
+import { findEtcdutl } from '../member/etcd/etcdutl.ts'
 import { isUnrecognized } from '../member/identity/address-probe.ts'
 import { describeUnrecognized } from '../member/identity/addresses.ts'
 import type { Platform } from '../member/platform.ts'
@@ -16,6 +19,7 @@ import { readFreeSpace } from '../member/storage/disk.ts'
 import { checkPackages } from '../platforms/systemd/package-findings.ts'
 import { createFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
+import type { DoctorContext } from './context.ts'
 import {
   diagnoseAddress, diagnoseDisk, diagnoseFailedSettings, diagnoseIgnoredConfig, diagnoseLastExit, diagnoseNat,
   diagnoseReachability
@@ -65,4 +69,20 @@ export async function checkReachability ({ members }: ClusterView): Promise<Find
   })
   const local = endpoints.find(endpoint => !peers.includes(endpoint) && endpoint.member.peer === 'member')
   return local === undefined ? [] : diagnoseReachability(local, peers, await readTcpConnections())
+}
+
+/** Warns if the host of a standalone member has no etcdutl where a restore would look for it. Never rejects. */
+export async function checkEtcdutl ({ node }: DoctorContext, platform: Platform | undefined): Promise<Finding[]> {
+  if (platform === undefined || node?.standalone !== true) return []
+  try {
+    const etcd = await platform.readInstalledEtcd?.() ?? (await selectBinary(undefined)).path
+    if (await findEtcdutl(etcd) !== undefined) return []
+    return [createFinding(
+      'EtcdutlMissing',
+      `A restore needs etcdutl 3.5.10 or newer, but none was found next to ${etcd} or on PATH.`,
+      `Install it from https://github.com/etcd-io/etcd/releases into ${dirname(etcd)}, executable by all users.`
+    )]
+  } catch {
+    return [] // A search that failed or timed out does not show that it is missing.
+  }
 }

@@ -1,7 +1,7 @@
 import t from 'tap'
 import { mustWait } from '../../../src/admission/rules/types.ts'
-import { diagnoseSilentEtcd } from '../../../src/doctor/silent-etcd.ts'
-import type { ProbedPeer } from '../../../src/doctor/silent-etcd.ts'
+import { diagnoseSilentEtcd } from '../../../src/doctor/outage.ts'
+import type { ProbedPeer } from '../../../src/doctor/outage.ts'
 import { SYSTEMD_REMEDIES } from '../../../src/platforms/systemd/platform.ts'
 
 t.test('a frozen member is told from one that waits for its peers', async t => {

@@ -1,6 +1,6 @@
 import t from 'tap'
 import type { ClusterView } from '../../../src/admission/rules/types.ts'
-import { checkFormerControllers } from '../../../src/doctor/former-controllers.ts'
+import { checkFormerControllers } from '../../../src/doctor/split-brain.ts'
 import type { EtcdHttpClient, EtcdHttpResult } from '../../../src/etcd/probe/http-client.ts'
 import { view, voter } from '../../support/views.ts'
 
