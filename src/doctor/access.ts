@@ -1,4 +1,4 @@
-/** Tries the URLs that clients and joiners use. The members can be healthy while those are blocked. */
+/** Checks how clients and peers reach the members. The members can be healthy while those are blocked. */
 import { formatMember, readyVoters } from '../admission/rules/quorum.ts'
 import type { ClusterView, ObservedMember } from '../admission/rules/types.ts'
 import { COMPARED_FLAGS, hasWildcard, isDisputed, isListenFlag, toComparable } from '../etcd/access-flags.ts'
@@ -11,7 +11,7 @@ import { unverifiedPayload } from '../etcd/probe/http-client.ts'
 import type { EtcdHttpClient } from '../etcd/probe/http-client.ts'
 import { dial } from '../lib/dial.ts'
 import { hexId, primaryPeerUrl } from '../lib/etcd.ts'
-import { isLoopback, listHosts, urlHost } from '../lib/net.ts'
+import { isLoopback, urlHost } from '../lib/net.ts'
 import { quoteShellArg } from '../lib/sanitize.ts'
 import { READ_TIMEOUT_MS } from '../lib/timeouts.ts'
 import { listOrigins } from '../member/etcd/clusters.ts'
@@ -19,19 +19,14 @@ import { readLocalSettings } from '../etcd/local/processes.ts'
 import { createFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
 import { diagnosePeerUrl } from '../status/voter-findings.ts'
-import { listRegisteredUrls } from '../tokens/servers.ts'
-import { reachApi } from './api-probe.ts'
 import type { DoctorContext } from './context.ts'
-import { findExternalUrl } from './shared-url.ts'
 
 /** Allows for two lost packets. */
 const CONNECT_TIMEOUT_MS = 4_000
 
-export const BALANCER_HINT = 'A load balancer must pass TLS through. See "Load balancers" in docs/cluster.md.'
-
 /** Reports the other voters whose client port this host cannot reach. That may be intended, so it is a warning. */
 export async function checkClientUrls (view: ClusterView): Promise<Finding[]> {
-  const unconfirmed = listRemoteVoters(view).filter(({ status }) => status === undefined)
+  const unconfirmed = readyVoters(view).filter(({ localUrl, status }) => localUrl === undefined && status === undefined)
   return (await Promise.all(unconfirmed.map(checkClientPort))).flat()
 }
 
@@ -134,55 +129,6 @@ function diagnoseWildcard (members: readonly MemberAccessFlags[], name: string):
 function diagnoseClientTerms (terms: readonly Term[]): Finding[] {
   if (terms.length === 0) return []
   return [createFinding('ClientTermsDiffer', `The voters differ in ${nameTerms(terms)}.`)]
-}
-
-/** Checks the URLs that a new token of a standalone cluster lists, apart from that of the local server. */
-export async function checkJoinUrls (
-  { node, server, credentials }: Pick<DoctorContext, 'node' | 'server' | 'credentials'>, view: ClusterView
-): Promise<Finding[]> {
-  // The URL of an attached server is already the external one.
-  if (node?.standalone !== true) return []
-  // Without quorum, a load balancer has no ready server.
-  if (view.stale) return []
-  const ca = await node.readServerCa()
-  if (ca === undefined) return []
-  const etcdCa = credentials.ca?.toString()
-  const externalUrl = findExternalUrl({ node, credentials }, view, ca)
-  // A host that is down has a finding of its own.
-  const hosts = listHosts(listRemoteVoters(view).flatMap(({ peerUrls }) => peerUrls))
-  const serverUrls = listOrigins(listRegisteredUrls(view.replicas, ca, etcdCa))
-    .filter(url => hosts.includes(urlHost(url)) && url !== server?.url && url !== externalUrl)
-  const checks = serverUrls.map(async url => checkServer(url, ca))
-  if (externalUrl !== undefined && externalUrl !== server?.url) checks.unshift(checkExternalUrl(externalUrl, ca))
-  return (await Promise.all(checks)).flat()
-}
-
-async function checkServer (url: string, ca: string): Promise<Finding[]> {
-  const api = await reachApi(url, ca)
-  if (api.ok) return []
-  return [createFinding(
-    'JoinApiUnreachable',
-    `Cannot connect to the join API at ${url}: ${api.message}.`,
-    'Run `lockkeeper doctor` on that node. If its server works, check the routes and firewalls for that port.',
-    'warning'
-  )]
-}
-
-async function checkExternalUrl (url: string, ca: string): Promise<Finding[]> {
-  const api = await reachApi(url, ca)
-  if (api.ok) return []
-  const message = `Cannot connect to the join API at the external URL ${url}: ${api.message}.`
-  const correctUrl = 'If the URL is wrong, run `lockkeeper settings set external-url=URL`.'
-  if (api.hasResponded) {
-    const wait = 'If you have just changed the URL, give the servers a minute to renew their certificates.'
-    return [createFinding('JoinApiUnreachable', message, `${wait} ${BALANCER_HINT} ${correctUrl}`)]
-  }
-  // Some load balancers cannot be reached from their own backends.
-  return [createFinding('JoinApiUnreachable', message, `Check that new hosts can reach it. ${correctUrl}`, 'warning')]
-}
-
-function listRemoteVoters (view: ClusterView): ObservedMember[] {
-  return readyVoters(view).filter(({ localUrl }) => localUrl === undefined)
 }
 
 async function isOpen (url: string): Promise<boolean> {

@@ -11,8 +11,8 @@ import { findIssuer } from '../pki/authority.ts'
 import { isCaRenewalDue, isRenewalOverdue, readValidity } from '../pki/validity.ts'
 import { createFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
-import type { ApiProbeResult } from './api-probe.ts'
 import type { DoctorContext } from './context.ts'
+import type { ApiProbeResult } from './join-api.ts'
 
 const RENEW_OWN = 'Run `lockkeeper cert renew-ca`. For a CA that came from --pki-dir, add that option with the ' +
   'renewed one. See "A CA is about to expire" in docs/runbooks.md.'

@@ -13,11 +13,10 @@ import type { EtcdCredentials } from '../etcd/client/endpoint.ts'
 import { inspectEtcdProcesses } from '../etcd/local/processes.ts'
 import { createEtcdHttpClient, unverifiedPayload, verifiedPayload } from '../etcd/probe/http-client.ts'
 import type { EtcdHttpClient, EtcdHttpResult } from '../etcd/probe/http-client.ts'
-import { k0sJoinUrl, readK0sConfig } from '../k0s/config.ts'
 import { readProtection } from '../k0s/local-survey.ts'
 import { diagnoseProtection } from '../k0s/protection.ts'
 import { readStartRecord } from '../k0s/record.ts'
-import { addK0sHint, adviseOnK0sUrl } from '../k0s/runbooks.ts'
+import { addK0sHint } from '../k0s/runbooks.ts'
 import { resolveHost } from '../lib/dns.ts'
 import { errorMessage } from '../lib/errors.ts'
 import { listHosts } from '../lib/net.ts'
@@ -29,7 +28,6 @@ import { readFreeSpace } from '../member/storage/disk.ts'
 import { findPair } from '../pki/discovery.ts'
 import { PkiError } from '../pki/files.ts'
 import { readValidity } from '../pki/validity.ts'
-import type { ServerFile } from '../server/server-file.ts'
 import { diagnoseCertificate, diagnoseMissingServer } from '../status/cluster-findings.ts'
 import { createFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
@@ -37,11 +35,7 @@ import { createIssuerCheck, needsIssuedCertificates } from '../status/issuer.ts'
 import { explainMissingEtcdCa, inspectEtcdDir } from '../status/pki-dir.ts'
 import { combineSlowdowns } from '../status/slowdowns.ts'
 import { selectIssuer } from '../trust/trust.ts'
-import {
-  BALANCER_HINT, checkClientUrls, checkEndpoints, checkEqualAccess, checkJoinUrls, checkPeerSchemes
-} from './access.ts'
-import { API_TIMEOUT_MS, probeApi } from './api-probe.ts'
-import type { ApiProbeResult } from './api-probe.ts'
+import { checkClientUrls, checkEndpoints, checkEqualAccess, checkPeerSchemes } from './access.ts'
 import { checkCas, omitCaConsequences } from './authorities.ts'
 import {
   diagnoseCluster, diagnoseDowngrade, diagnoseFlags, diagnoseMembers, diagnosePeerHosts, diagnoseProxy
@@ -53,9 +47,10 @@ import { readDrift } from './drift-survey.ts'
 import { diagnoseDrift, diagnoseLostSettings, diagnoseOverrides } from './drift.ts'
 import { checkEtcdutl, checkReachability } from './host-survey.ts'
 import { diagnoseDisk } from './host.ts'
+import { API_TIMEOUT_MS, checkJoinUrls, checkSharedUrl, diagnoseApi, probeApi } from './join-api.ts'
+import type { ApiProbeResult } from './join-api.ts'
 import { diagnoseOutage } from './outage.ts'
 import { samplePerformance } from './performance-survey.ts'
-import { checkSharedUrl } from './shared-url.ts'
 import { checkFormerControllers, diagnoseRecovery } from './split-brain.ts'
 
 export interface Report {
@@ -169,14 +164,6 @@ async function checkBackups (platform: Platform | undefined): Promise<Report> {
     const finding = createFinding('CheckIncomplete', message, 'Give the member\'s user access to them.')
     return { findings: [finding] }
   }
-}
-
-async function diagnoseApi ({ url, k0s }: ServerFile, cause: string, startServer: string): Promise<Finding> {
-  const remediation = k0s === undefined
-    ? `If the server is stopped, ${startServer}. ` +
-    `Otherwise check its certificate, the network, and the load on this host. ${BALANCER_HINT}`
-    : adviseOnK0sUrl(url, await readK0sConfig().then(k0sJoinUrl, () => undefined))
-  return createFinding('JoinApiUnreachable', `Cannot connect to the join API at ${url}: ${cause}.`, remediation)
 }
 
 /** Checks that the server can issue certificates that the cluster accepts. */

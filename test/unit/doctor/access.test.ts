@@ -4,9 +4,8 @@ import type { AddressInfo } from 'node:net'
 import t from 'tap'
 import type { Test } from 'tap'
 import type { ObservedMember } from '../../../src/admission/rules/types.ts'
-import {
-  checkClientUrls, checkEndpoints, checkJoinUrls, diagnoseAccessFlags, diagnosePlainPeers
-} from '../../../src/doctor/access.ts'
+import { checkClientUrls, checkEndpoints, diagnoseAccessFlags, diagnosePlainPeers } from '../../../src/doctor/access.ts'
+import { checkJoinUrls } from '../../../src/doctor/join-api.ts'
 import { completeAccessFlags } from '../../../src/etcd/access-flags.ts'
 import type { MemberAccessFlags } from '../../../src/etcd/access-flags.ts'
 import type { Endpoint } from '../../../src/etcd/client/endpoint.ts'

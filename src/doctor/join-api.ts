@@ -1,0 +1,135 @@
+/** Tries the URLs that joiners use. The members can be healthy while those are blocked, or lead elsewhere. */
+import { readyVoters } from '../admission/rules/quorum.ts'
+import type { ClusterView } from '../admission/rules/types.ts'
+import { FOREIGN_RESPONDER_MESSAGES, identifyApi } from '../api/identify.ts'
+import { resolveSettings } from '../config/settings.ts'
+import { k0sJoinUrl, readK0sConfig } from '../k0s/config.ts'
+import { adviseOnK0sUrl } from '../k0s/runbooks.ts'
+import { resolvesElsewhere } from '../lib/dns.ts'
+import { errorMessage } from '../lib/errors.ts'
+import { hexId, memberId } from '../lib/etcd.ts'
+import { listHosts, urlHost } from '../lib/net.ts'
+import type { Result } from '../lib/result.ts'
+import { readTextFile } from '../lib/text-file.ts'
+import { listOrigins } from '../member/etcd/clusters.ts'
+import { MemberDir } from '../member/state/directory.ts'
+import { readMemberFile } from '../member/state/member-file.ts'
+import type { ServerFile } from '../server/server-file.ts'
+import { createFinding } from '../status/findings.ts'
+import type { Finding } from '../status/findings.ts'
+import { diagnoseNamesake, findNamesakes } from '../status/shared-url.ts'
+import { listRegisteredUrls, omitUnsafeUrl } from '../tokens/servers.ts'
+import type { DoctorContext } from './context.ts'
+
+/** Leaves an overloaded server time to respond. */
+export const API_TIMEOUT_MS = 8_000
+
+const BALANCER_HINT = 'A load balancer must pass TLS through. See "Load balancers" in docs/cluster.md.'
+
+type HostState = Pick<DoctorContext, 'node' | 'credentials'>
+
+export type ApiProbeResult = Result<{
+  /** The certificate that the API presented, in DER format. */
+  cert: Buffer
+  /** The CA that the certificate was verified against, in PEM format. */
+  ca: Buffer
+}>
+
+/** Checks that Lockkeeper responds, using the same URL and CA as a joiner. A host behind NAT uses loopback. */
+export async function probeApi (
+  { url, localUrl, caFile, memberDir }: Pick<ServerFile, 'url' | 'localUrl' | 'caFile' | 'memberDir'>
+): Promise<ApiProbeResult> {
+  let ca: Buffer
+  try {
+    ca = Buffer.from(await readTextFile(caFile))
+  } catch (error) {
+    return { ok: false, message: `cannot read the CA certificate: ${errorMessage(error)}` }
+  }
+  const dir = memberDir === undefined ? undefined : new MemberDir(memberDir)
+  const member = dir && await readMemberFile(dir).catch(() => undefined)
+  const isOwnPublicUrl = member !== undefined && urlHost(url) === urlHost(member.peerUrl) &&
+    await resolvesElsewhere(urlHost(url))
+  const api = await reachApi(isOwnPublicUrl ? localUrl : url, ca)
+  return api.ok ? { ok: true, cert: api.cert, ca } : api
+}
+
+/** Like {@link identifyApi}, but fails unless Lockkeeper responds. */
+async function reachApi (url: string, ca: string | Buffer): ReturnType<typeof identifyApi> {
+  const api = await identifyApi(url, ca, API_TIMEOUT_MS)
+  if (!api.ok || api.responder === 'lockkeeper') return api
+  return { ok: false, message: FOREIGN_RESPONDER_MESSAGES[api.responder], hasResponded: true }
+}
+
+/** Reports that {@link probeApi} has failed for the local server. */
+export async function diagnoseApi ({ url, k0s }: ServerFile, cause: string, startServer: string): Promise<Finding> {
+  const remediation = k0s === undefined
+    ? `If the server is stopped, ${startServer}. ` +
+    `Otherwise check its certificate, the network, and the load on this host. ${BALANCER_HINT}`
+    : adviseOnK0sUrl(url, await readK0sConfig().then(k0sJoinUrl, () => undefined))
+  return createFinding('JoinApiUnreachable', `Cannot connect to the join API at ${url}: ${cause}.`, remediation)
+}
+
+/**
+ * Returns the PEM CA and the external URL that this host's tokens name. Returns undefined without quorum, because a
+ * load balancer then has no ready server.
+ */
+async function readTokenTarget (
+  { node, credentials }: HostState, view: ClusterView
+): Promise<{ ca: string, externalUrl: string | undefined } | undefined> {
+  if (node === undefined || view.stale) return undefined
+  const ca = await node.readServerCa()
+  if (ca === undefined) return undefined
+  const stored = omitUnsafeUrl(view.settings, ca, credentials.ca?.toString())
+  return { ca, externalUrl: node.overrides['external-url'] ?? resolveSettings(stored, node.standalone)['external-url'] }
+}
+
+/** Reports the other clusters behind the external URL, if this one has quorum. */
+export async function checkSharedUrl (host: HostState, view: ClusterView, timeoutMs: number): Promise<Finding[]> {
+  const target = await readTokenTarget(host, view)
+  if (target?.externalUrl === undefined) return []
+  const query = { url: target.externalUrl, ca: target.ca, clusterId: hexId(memberId(view.clusterId)) }
+  return (await findNamesakes(query, timeoutMs)).map(namesake => diagnoseNamesake(query, namesake))
+}
+
+/** Checks the URLs that a new token of a standalone cluster lists, apart from that of the local server. */
+export async function checkJoinUrls (
+  host: HostState & Pick<DoctorContext, 'server'>, view: ClusterView
+): Promise<Finding[]> {
+  const { node, server, credentials } = host
+  // The URL of an attached server is already the external one.
+  const target = node?.standalone === true ? await readTokenTarget(host, view) : undefined
+  if (target === undefined) return []
+  const { ca, externalUrl } = target
+  // A host that is down has a finding of its own.
+  const remoteVoters = readyVoters(view).filter(({ localUrl }) => localUrl === undefined)
+  const hosts = listHosts(remoteVoters.flatMap(({ peerUrls }) => peerUrls))
+  const serverUrls = listOrigins(listRegisteredUrls(view.replicas, ca, credentials.ca?.toString()))
+    .filter(url => hosts.includes(urlHost(url)) && url !== server?.url && url !== externalUrl)
+  const checks = serverUrls.map(async url => checkServer(url, ca))
+  if (externalUrl !== undefined && externalUrl !== server?.url) checks.unshift(checkExternalUrl(externalUrl, ca))
+  return (await Promise.all(checks)).flat()
+}
+
+async function checkServer (url: string, ca: string): Promise<Finding[]> {
+  const api = await reachApi(url, ca)
+  if (api.ok) return []
+  return [createFinding(
+    'JoinApiUnreachable',
+    `Cannot connect to the join API at ${url}: ${api.message}.`,
+    'Run `lockkeeper doctor` on that node. If its server works, check the routes and firewalls for that port.',
+    'warning'
+  )]
+}
+
+async function checkExternalUrl (url: string, ca: string): Promise<Finding[]> {
+  const api = await reachApi(url, ca)
+  if (api.ok) return []
+  const message = `Cannot connect to the join API at the external URL ${url}: ${api.message}.`
+  const correctUrl = 'If the URL is wrong, run `lockkeeper settings set external-url=URL`.'
+  if (api.hasResponded) {
+    const wait = 'If you have just changed the URL, give the servers a minute to renew their certificates.'
+    return [createFinding('JoinApiUnreachable', message, `${wait} ${BALANCER_HINT} ${correctUrl}`)]
+  }
+  // Some load balancers cannot be reached from their own backends.
+  return [createFinding('JoinApiUnreachable', message, `Check that new hosts can reach it. ${correctUrl}`, 'warning')]
+}
