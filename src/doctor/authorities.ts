@@ -88,9 +88,3 @@ export function diagnoseLoadedCas (
       `Run \`lockkeeper member sync\` on it. Then ${restartMembers}.`, severity)
   })
 }
-
-/** Omits what follows from an expiring CA, because the remedies for that cannot work until the CA is renewed. */
-export function omitCaConsequences (findings: readonly Finding[]): Finding[] {
-  const isCaExpiring = findings.some(({ code, severity }) => code === 'CaExpiring' && severity === 'error')
-  return findings.filter(({ code }) => !isCaExpiring || (code !== 'CertificateExpiring' && code !== 'IssuerUnusable'))
-}

@@ -2,10 +2,8 @@ import { dirname } from 'node:path'
 import { X509Certificate } from 'node:crypto'
 import { formatMember, lacksQuorum } from '../admission/rules/quorum.ts'
 import type { ClusterView, ObservedMember } from '../admission/rules/types.ts'
-import type { ProtectionStatus } from '../api/schemas.ts'
 import { readBackupStatus } from '../backup/schedule.ts'
 import { diagnoseBackups } from '../backup/status.ts'
-import type { BackupStatus } from '../backup/status.ts'
 import { checkClientCertificates } from '../clients/findings.ts'
 import { filterSettings } from '../config/settings.ts'
 import { listClientCertificates } from '../etcd/client/credentials.ts'
@@ -36,15 +34,15 @@ import { explainMissingEtcdCa, inspectEtcdDir } from '../status/pki-dir.ts'
 import { combineSlowdowns } from '../status/slowdowns.ts'
 import { selectIssuer } from '../trust/trust.ts'
 import { checkClientUrls, checkEndpoints, checkEqualAccess, checkPeerSchemes } from './access.ts'
-import { checkCas, omitCaConsequences } from './authorities.ts'
+import { checkCas } from './authorities.ts'
 import {
   diagnoseCluster, diagnoseDowngrade, diagnoseFlags, diagnoseMembers, diagnosePeerHosts, diagnoseProxy
 } from './cluster.ts'
 import type { MemberFacts } from './cluster.ts'
+import { omitCaConsequences } from './consequences.ts'
 import { checkConsistency } from './consistency.ts'
-import type { DoctorContext } from './context.ts'
-import { readDrift } from './drift-survey.ts'
-import { diagnoseDrift, diagnoseLostSettings, diagnoseOverrides } from './drift.ts'
+import type { DoctorContext, Report } from './context.ts'
+import { diagnoseDrift, diagnoseLostSettings, diagnoseOverrides, readDrift } from './drift.ts'
 import { checkEtcdutl, checkReachability } from './host-survey.ts'
 import { diagnoseDisk } from './host.ts'
 import { API_TIMEOUT_MS, checkJoinUrls, checkSharedUrl, diagnoseApi, probeApi } from './join-api.ts'
@@ -52,13 +50,6 @@ import type { ApiProbeResult } from './join-api.ts'
 import { diagnoseOutage } from './outage.ts'
 import { samplePerformance } from './performance-survey.ts'
 import { checkFormerControllers, diagnoseRecovery } from './split-brain.ts'
-
-export interface Report {
-  readonly findings: readonly Finding[]
-  readonly protection?: ProtectionStatus | undefined
-  /** Undefined if this host takes no scheduled backups. */
-  readonly backups?: BackupStatus | undefined
-}
 
 /** How this host runs its member and its server. */
 export interface LocalServices {

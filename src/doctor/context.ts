@@ -1,11 +1,14 @@
 import type { AdmissionDeps } from '../admission/ports.ts'
 import type { Policy } from '../admission/rules/policy.ts'
 import type { ViewCache } from '../admission/view.ts'
+import type { ProtectionStatus } from '../api/schemas.ts'
+import type { BackupStatus } from '../backup/status.ts'
 import type { EtcdConnection, EtcdOptions } from '../etcd/connect.ts'
 import type { MemberDir } from '../member/state/directory.ts'
 import { isAdmitted, readMemberFile } from '../member/state/member-file.ts'
 import type { AdmittedMember } from '../member/state/member-file.ts'
 import type { ServerFile } from '../server/server-file.ts'
+import type { Finding } from '../status/findings.ts'
 
 /** The connection to the cluster, and this host's state, from which the checks collect their inputs. */
 interface NodeState extends Pick<ServerFile, 'caKeyFile' | 'etcdCaFile' | 'standalone' | 'overrides'> {
@@ -39,4 +42,11 @@ export async function readLocalMember ({ node }: DoctorContext): Promise<LocalMe
   if (memberDir === undefined) return undefined
   const member = await readMemberFile(memberDir)
   return isAdmitted(member) ? { memberDir, member } : undefined
+}
+
+export interface Report {
+  readonly findings: readonly Finding[]
+  readonly protection?: ProtectionStatus | undefined
+  /** Undefined if this host takes no scheduled backups. */
+  readonly backups?: BackupStatus | undefined
 }

@@ -1,4 +1,4 @@
-/** Gathers the inputs for the checks in src/doctor/host.ts. */
+/** Inspects this host, mostly for the rules in src/doctor/host.ts. */
 import { existsSync } from 'node:fs'
 import { dirname } from 'node:path'
 import type { ClusterView } from '../admission/rules/types.ts'
@@ -21,8 +21,7 @@ import { createFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
 import type { DoctorContext } from './context.ts'
 import {
-  diagnoseAddress, diagnoseDisk, diagnoseFailedSettings, diagnoseIgnoredConfig, diagnoseLastExit, diagnoseNat,
-  diagnoseReachability
+  diagnoseAddress, diagnoseDisk, diagnoseIgnoredConfig, diagnoseLastExit, diagnoseNat, diagnoseReachability
 } from './host.ts'
 import { diagnoseInterruption, surveyInterruption } from './interruption.ts'
 
@@ -49,7 +48,9 @@ export async function runHostChecks (platform: Platform): Promise<Finding[]> {
     findings.push(...diagnoseNat(member.peerUrl, await readTcpConnections(), remedies))
   }
   if (exitError !== undefined) findings.push(diagnoseLastExit(exitError, remedies))
-  if (member?.failedFlags !== undefined) findings.push(diagnoseFailedSettings(describeFallback(member.failedFlags)))
+  if (member?.failedFlags !== undefined) {
+    findings.push(createFinding('SettingsFailed', `${describeFallback(member.failedFlags)}.`))
+  }
   if (isConfigIgnored) findings.push(diagnoseIgnoredConfig(remedies))
   findings.push(...await checkPackages(platform))
   return findings

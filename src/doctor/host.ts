@@ -81,17 +81,6 @@ export function diagnoseLastExit (error: string, remedies: Remedies): Finding {
   )
 }
 
-/** Omits etcd's last exit if the member is down on purpose, because a restart would not help. */
-export function omitExplainedExit (findings: readonly Finding[]): Finding[] {
-  const isExplained = findings.some(({ code }) => code === 'MemberFenced' || code === 'MemberRemoved')
-  return findings.filter(({ code }) => !isExplained || code !== 'EtcdExited')
-}
-
-/** Reports that the member has fallen back to the last flags that worked. */
-export function diagnoseFailedSettings (description: string): Finding {
-  return createFinding('SettingsFailed', `${description}.`)
-}
-
 /** Reports that etcd.service started etcd without the joiner. */
 export function diagnoseIgnoredConfig (remedies: Remedies): Finding {
   return createFinding('ConfigIgnored', 'Lockkeeper failed when etcd last started, so etcd runs with its previous ' +

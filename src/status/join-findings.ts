@@ -12,9 +12,9 @@ import { unmapIPv4 } from '../lib/net.ts'
 import { REASONS } from '../lib/reasons.ts'
 import type { ReasonCode } from '../lib/reasons.ts'
 import { parseTimestamp } from '../lib/timestamp.ts'
+import { secondsLeft } from './countdowns.ts'
 import { createFinding } from './findings.ts'
 import type { Finding } from './findings.ts'
-import { secondsLeft } from './replacements.ts'
 import { SLOW_HINT } from './voter-findings.ts'
 
 /** A learner is reported once it has been pending for this long. */

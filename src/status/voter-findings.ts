@@ -9,10 +9,9 @@ import type { ClusterView, ObservedMember, PeerPortState } from '../admission/ru
 import { admissionBlocker } from '../admission/rules/verdict.ts'
 import { formatSeconds } from '../lib/duration.ts'
 import { hexId, isStarted } from '../lib/etcd.ts'
-import { formatCleanup, reportCleanups } from './cleanup.ts'
+import { formatCleanup, formatReplacementTime, reportCleanups, reportReplacements } from './countdowns.ts'
 import { createFinding } from './findings.ts'
 import type { Finding } from './findings.ts'
-import { formatReplacementTime, reportReplacements } from './replacements.ts'
 
 export const SLOW_HINT = 'Check the CPU, memory and disk of the members\' hosts and of this one, and relieve them. ' +
   'See "The cluster is slow" in docs/runbooks.md.'

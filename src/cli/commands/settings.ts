@@ -8,8 +8,7 @@ import {
   SETTING_NAMES
 } from '../../config/settings.ts'
 import type { SettingName, Settings } from '../../config/settings.ts'
-import { readDrift } from '../../doctor/drift-survey.ts'
-import { diagnoseLostSettings, formatDriftingMembers, restartHint } from '../../doctor/drift.ts'
+import { diagnoseLostSettings, formatDriftingMembers, readDrift, restartHint } from '../../doctor/drift.ts'
 import type { Drift } from '../../doctor/drift.ts'
 import { LockkeeperError, UsageError } from '../../lib/errors.ts'
 import { isOutcomeUnknown } from '../../lib/etcd.ts'

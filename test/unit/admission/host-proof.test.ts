@@ -4,7 +4,7 @@ import type { JoinRecord, JoinRequest } from '../../../src/admission/rules/types
 import { createAdoptedRecord, updateRecord } from '../../../src/admission/state/records.ts'
 import { renderSections } from '../../../src/status-page/sections.ts'
 import { collectFindings } from '../../../src/status/cluster-findings.ts'
-import { reportReplacements } from '../../../src/status/replacements.ts'
+import { reportReplacements } from '../../../src/status/countdowns.ts'
 import { setUp } from '../../support/admission.ts'
 import type { AdmissionFixture } from '../../support/admission.ts'
 import type { Teardown } from '../../support/etcd.ts'

@@ -5,11 +5,11 @@ import t from 'tap'
 import type { ClusterView, ObservedMember } from '../../../src/admission/rules/types.ts'
 import { FINDING_CODES } from '../../../src/api/finding-codes.ts'
 import type { FindingCode } from '../../../src/api/finding-codes.ts'
-import { omitCaConsequences } from '../../../src/doctor/authorities.ts'
 import { checkIssuer } from '../../../src/doctor/cluster-survey.ts'
 import {
   diagnoseCluster, diagnoseFlags, diagnoseMembers, diagnosePeerHosts, diagnoseProxy
 } from '../../../src/doctor/cluster.ts'
+import { omitCaConsequences } from '../../../src/doctor/consequences.ts'
 import { diagnoseDivergence } from '../../../src/doctor/consistency.ts'
 import type { DoctorContext } from '../../../src/doctor/context.ts'
 import { diagnoseOverrides } from '../../../src/doctor/drift.ts'

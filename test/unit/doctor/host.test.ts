@@ -3,9 +3,8 @@ import { join } from 'node:path'
 import t from 'tap'
 import type { ObservedMember } from '../../../src/admission/rules/types.ts'
 import { FINDING_CODES } from '../../../src/api/finding-codes.ts'
-import {
-  diagnoseAddress, diagnoseDisk, diagnoseLastExit, diagnoseReachability, omitExplainedExit
-} from '../../../src/doctor/host.ts'
+import { omitExplainedExit } from '../../../src/doctor/consequences.ts'
+import { diagnoseAddress, diagnoseDisk, diagnoseLastExit, diagnoseReachability } from '../../../src/doctor/host.ts'
 import type { TcpConnection } from '../../../src/lib/tcp-table.ts'
 import { SYSTEMD_REMEDIES } from '../../../src/platforms/systemd/platform.ts'
 import { createFinding } from '../../../src/status/findings.ts'

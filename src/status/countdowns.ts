@@ -1,12 +1,11 @@
-/** Reports the progress of dead-member cleanup. */
+/** Reports the servers' countdowns for a dead voter: until cleanup removes it, or until a joiner can replace it. */
 import { explainCleanup } from '../admission/rules/cleanup.ts'
 import type { Policy } from '../admission/rules/policy.ts'
 import { deadVoters } from '../admission/rules/quorum.ts'
-import type { ClusterView } from '../admission/rules/types.ts'
-import type { CleanupStatus } from '../api/schemas.ts'
+import type { ClusterView, WaitingReplacement } from '../admission/rules/types.ts'
+import type { CleanupStatus, ReplacementStatus } from '../api/schemas.ts'
 import { formatDuration } from '../lib/duration.ts'
 import { hexId } from '../lib/etcd.ts'
-import { secondsLeft } from './replacements.ts'
 
 /**
  * Returns the state of each dead voter, or nothing if cleanup is disabled. Countdowns come from the servers, because a
@@ -35,4 +34,29 @@ export function formatCleanup ({ remainingSeconds, needsSuccessor, blocker }: Cl
   if (!needsSuccessor) return `Dead-member cleanup removes it${delay || ' now'}.`
   return `Dead-member cleanup removes it${delay}${delay && ', but'} only once a joiner is waiting to take its place ` +
     '(--min-voters).'
+}
+
+/**
+ * Returns the earliest replacement of each voter that is still down.
+ * @param nowMs the wall-clock time
+ */
+export function reportReplacements ({ members, replacements }: ClusterView, nowMs = Date.now()): ReplacementStatus[] {
+  return members.filter(({ alive }) => !alive).flatMap(({ id, name }) => {
+    const entries = replacements.filter(({ memberId }) => memberId === id).map(entry => ({
+      node: name, memberId: hexId(id), verified: entry.isVerified, remainingSeconds: secondsLeft(entry, nowMs)
+    }))
+    return entries.sort((a, b) => a.remainingSeconds - b.remainingSeconds).slice(0, 1)
+  })
+}
+
+/** Formats when a replacement can proceed, such as "in 4m10s". */
+export function formatReplacementTime ({ remainingSeconds }: ReplacementStatus): string {
+  return remainingSeconds === 0 ? 'at its next attempt' : `in ${formatDuration(remainingSeconds * 1_000)}`
+}
+
+/** Returns the time left on a countdown that a server published. `nowMs` is the wall-clock time. */
+export function secondsLeft (entry: Pick<WaitingReplacement, 'remainingMs' | 'recordedAt'>, nowMs: number): number {
+  // The timestamp may come from another host's clock.
+  const ageMs = Math.max(0, nowMs - Date.parse(entry.recordedAt)) || 0
+  return Math.max(0, Math.ceil((entry.remainingMs - ageMs) / 1_000))
 }

@@ -1,7 +1,7 @@
 import t from 'tap'
 import type { FindingCode } from '../../../src/api/finding-codes.ts'
 import type { ProtectionStatus } from '../../../src/api/schemas.ts'
-import { addK0sFinding } from '../../../src/doctor/k0s.ts'
+import { addK0sFinding } from '../../../src/doctor/consequences.ts'
 import { createFinding } from '../../../src/status/findings.ts'
 
 function combine (k0sCode: FindingCode, codes: readonly FindingCode[], protection?: ProtectionStatus): string[] {
