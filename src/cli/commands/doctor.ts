@@ -78,19 +78,20 @@ function formatFindings (findings: readonly Finding[]): string {
 }
 
 async function diagnose (flags: DoctorFlags): Promise<Report> {
+  const isLocal = flags.etcdEndpoints === undefined
   // Only root may read the journal. Best effort: this host may have no systemd, or one that hangs.
   const timeout = systemClock.sleep(JOURNAL_TIMEOUT_MS).then(() => undefined)
   const serviceFailure = await Promise.race([readLastFailure('etcd').catch(() => undefined), timeout])
-  const refusal = await Promise.race([diagnoseLastStart().catch(() => undefined), timeout])
+  const refusal = isLocal ? await Promise.race([diagnoseLastStart().catch(() => undefined), timeout]) : undefined
   // Any other finding would be a consequence, and its remedy could mislead.
-  if (refusal !== undefined && flags.etcdEndpoints === undefined) return { findings: [refusal] }
+  if (refusal !== undefined) return { findings: [refusal] }
   const target = await resolveTarget(flags)
-  const pod = flags.etcdEndpoints === undefined ? currentPod : undefined
+  const pod = isLocal ? currentPod : undefined
   const volumeFinding = pod && await diagnoseVolume(pod, serverMemberDir(flags.dataDir))
   if (volumeFinding !== undefined) return { findings: [volumeFinding] }
-  const node = flags.etcdEndpoints === undefined ? target.node : undefined
+  const node = isLocal ? target.node : undefined
   const memberDir = node?.memberDir
-  if (node === undefined && flags.etcdEndpoints === undefined) {
+  if (node === undefined && isLocal) {
     // An empty pod reserves nothing until a cluster has agreed to take it.
     const emptyDir = pod === undefined ? target.reservedDir : serverMemberDir(flags.dataDir)
     if (emptyDir !== undefined) return { findings: [await diagnoseMissingMember(choosePlatform(emptyDir))] }
@@ -99,7 +100,7 @@ async function diagnose (flags: DoctorFlags): Promise<Report> {
   const services = { platform, startServer: await chooseServerStart(platform) }
   const runChecks = async (cluster: Cluster): Promise<Report> =>
     runClusterChecks({ ...cluster, isComparisonRequested: flags.compareData }, await readView(cluster), services)
-  const mayBeK0s = flags.etcdEndpoints === undefined && (node === undefined || node.server?.k0s !== undefined)
+  const mayBeK0s = isLocal && (node === undefined || node.server?.k0s !== undefined)
   const k0sFinding = mayBeK0s ? await diagnoseK0s() : undefined
   if (k0sFinding !== undefined) {
     // The checks need certificates that k0s may not have created yet, and a configuration that may be invalid.
