@@ -91,8 +91,8 @@ export async function renderOpenApi (): Promise<string> {
 export function renderFindingCodes (): string {
   const codes = Object.keys(FINDINGS).map(code => `'${code}'`).join(', ')
   return `/**
- * Generated from src/status/finding-table.ts by \`npm run docs\`. The schemas use this copy, because \`lockkeeper join\`
- * loads them, and needs none of the table's text.
+ * Generated from src/status/finding-table.ts by \`npm run docs\`. The schemas use this copy, because
+ * \`lockkeeper join\` loads them, and needs none of the table's text.
  */
 export const FINDING_CODES = [
 ${codes.replace(/(.{1,118})(?: |$)/g, '  $1\n')}] as const

@@ -1,6 +1,6 @@
 /**
- * Generated from src/status/finding-table.ts by `npm run docs`. The schemas use this copy, because `lockkeeper join`
- * loads them, and needs none of the table's text.
+ * Generated from src/status/finding-table.ts by `npm run docs`. The schemas use this copy, because
+ * `lockkeeper join` loads them, and needs none of the table's text.
  */
 export const FINDING_CODES = [
   'PackageOwnsDataDir', 'PackageOwnsEtcd', 'DiskSpaceLow', 'InodesLow', 'AddressMissing', 'InboundBlocked',

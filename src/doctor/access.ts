@@ -1,4 +1,4 @@
-/** Checks how clients and peers reach the members. The members can be healthy while those are blocked. */
+/** Checks how clients and peers reach the members, and on what terms. */
 import { formatMember, readyVoters } from '../admission/rules/quorum.ts'
 import type { ClusterView, ObservedMember } from '../admission/rules/types.ts'
 import { COMPARED_FLAGS, hasWildcard, isDisputed, isListenFlag, toComparable } from '../etcd/access-flags.ts'

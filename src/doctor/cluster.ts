@@ -141,7 +141,7 @@ export function diagnosePeerHosts (members: readonly MemberFacts[]): Finding[] {
   return members.flatMap(({ name, unresolvedHost }) => unresolvedHost === undefined
     ? []
     : createFinding('PeerHostUnresolvable',
-      `This host cannot resolve ${unresolvedHost}, the host in the peer URL of ${name}. A joiner must resolve it.`))
+        `This host cannot resolve ${unresolvedHost}, the host in the peer URL of ${name}. A joiner must resolve it.`))
 }
 
 /** Reports a downgrade, during which a new member of either version exits with "incompatible" (etcd 3.6.17). */

@@ -35,8 +35,9 @@ export function diagnoseInterruption (facts: InterruptionFacts, remedies: Remedi
     case 'server':
       return [createFinding('InstallIncomplete', 'This node has the CA keys, but no join API.', remediation, 'warning')]
     case 'sync':
-      return [createFinding('SyncStopped', 'The service that renews this member\'s certificates and takes its backups ' +
-        'is stopped.', `To start it, ${remedies.start} again, with the same options.`)]
+      return [createFinding('SyncStopped',
+        'The service that renews this member\'s certificates and takes its backups is stopped.',
+        `To start it, ${remedies.start} again, with the same options.`)]
   }
 }
 
