@@ -25,9 +25,7 @@ export const FINDINGS = {
   },
   PackageOwnsEtcd: {
     severity: 'warning',
-    meaning: 'The member runs a package\'s etcd, so a package update would upgrade it.',
-    remediation: 'Run `lockkeeper install member`, which copies it and restarts the member. If the package already ' +
-      'has a newer minor version than the cluster, add --etcd-version with that version.'
+    meaning: 'The member runs a package\'s etcd, so a package update would upgrade it.'
   },
   DiskSpaceLow: {
     severity: 'warning',

@@ -29,6 +29,10 @@ function diagnosePurge (exposure: PurgeExposure): Finding {
 
 /** Reports that the member runs a package's etcd, and not a copy of it. */
 function diagnosePackagedEtcd (path: string): Finding {
-  return createFinding('PackageOwnsEtcd',
-    `The member runs ${path}, which belongs to a package. An update would upgrade etcd unchecked at its next start.`)
+  return createFinding(
+    'PackageOwnsEtcd',
+    `The member runs ${path}, which belongs to a package. An update would upgrade etcd unchecked at its next start.`,
+    'Run `lockkeeper install member`, which copies it and restarts the member. If the package already has a newer ' +
+    'minor version than the cluster, add --etcd-version with that version.'
+  )
 }
