@@ -96,7 +96,7 @@ t.test('the protocol\'s table of evidence, whose paths start in src/, refers onl
 
 t.test('the architecture names only functions that are in the files that it gives', async t => {
   const rows = [...readText('docs/architecture.md').matchAll(/\| `(\w+)` \| `(src\/[\w./-]+)` \|/g)]
-  const missing = rows.filter(([, name = '', path = '']) => !readText(path).includes(`function ${name} (`))
+  const missing = rows.filter(([, name = '', path = '']) => !new RegExp(`function ${name}[ <]`).test(readText(path)))
   t.ok(rows.length > 0)
   t.same(missing.map(([row]) => row), [])
 })

@@ -101,7 +101,7 @@ t.test('a notice does not stop the member that has since taken over the director
   t.same(await enforceFence(memberDir, member, evidence, observeStopped()), { kind: 'undecided' })
 })
 
-t.test('a check that has seen a fence does not store it again after `member unfence`', async t => {
+t.test('a check that has seen a fence neither stores it again nor stops etcd after `member unfence`', async t => {
   const memberDir = await createMember(new MemberDir(scratchDirectory(t)))
   const ordered = { notice, cause: 'command' } as const
   await fenceMember(memberDir, member, ordered)
@@ -113,7 +113,7 @@ t.test('a check that has seen a fence does not store it again after `member unfe
       return NEVER
     }
   }
-  t.same(await enforceFence(memberDir, member, evidence, observeStopped()), { kind: 'stop', fence: ordered })
+  t.same(await enforceFence(memberDir, member, evidence, observeStopped()), { kind: 'undecided' })
   t.equal(await readFence(memberDir, member), undefined)
 })
 

@@ -78,7 +78,7 @@ t.test('a host whose addresses are not in the certificate', async t => {
   }
   const { assessAddresses } = await t.mockImport<typeof AddressProbe>(`${SRC}/identity/address-probe.ts`, mocks)
   const { moveMemberAside } = await t.mockImport<typeof MoveAside>(`${SRC}/join/move-aside.ts`, mocks)
-  const { leaveCluster } = await t.mockImport<typeof Leave>(`${SRC}/join/leave.ts`, mocks)
+  const { leaveCluster } = await t.mockImport<typeof Leave>(`${SRC}/leave/leave.ts`, mocks)
   const [accepting, rejecting] = [await listen(t, () => true), await listen(t, () => false)]
   const allNames = localPeerNames([PEER_HOST])
 
