@@ -8,17 +8,17 @@ import type { Restarter } from '../plan/restarter.ts'
 import { podPlatform } from '../platforms/kubernetes/platform.ts'
 import { processPlatform, START_SERVE } from '../platforms/process/platform.ts'
 import { isServiceDir, SYSTEMD_REMEDIES, systemdPlatform } from '../platforms/systemd/platform.ts'
-import type { ServiceFailure } from '../platforms/systemd/systemctl.ts'
+import type { ServiceFacts } from '../platforms/systemd/platform.ts'
 import { isInstalled } from '../platforms/systemd/units.ts'
 import { currentPod } from './current-pod.ts'
 
 /**
  * Returns the platform that runs the member in a directory, for a command that does not run the member itself.
- * @param lastFailure the last failure of etcd.service, if the command has read it
+ * @param services what systemd has said, if the command has asked it
  */
-export function choosePlatform (memberDir: MemberDir, lastFailure?: ServiceFailure): Platform {
+export function choosePlatform (memberDir: MemberDir, services?: ServiceFacts): Platform {
   if (currentPod !== undefined) return podPlatform(memberDir, currentPod)
-  if (isServiceDir(memberDir)) return systemdPlatform(memberDir, lastFailure)
+  if (isServiceDir(memberDir)) return systemdPlatform(memberDir, services)
   return processPlatform(memberDir, isNodeMemberDir(memberDir) ? 'run' : 'join')
 }
 

@@ -9,7 +9,9 @@ import { errorMessage, ignoreNotFound, LockkeeperError } from '../lib/errors.ts'
 import { poll } from '../lib/poll.ts'
 import { listApiUrls, readKnownPeers } from '../member/fencing/fence.ts'
 import type { MemberDir } from '../member/state/directory.ts'
-import { asMemberOwner, isAdmitted, readMemberFile, updateMembership } from '../member/state/member-file.ts'
+import {
+  asMemberOwner, isAdmitted, readMemberFile, updateMembership, withMemberLock
+} from '../member/state/member-file.ts'
 import type { AdmittedMember } from '../member/state/member-file.ts'
 import type { KeyPairPaths } from '../pki/files.ts'
 import { apiCertificateFiles, asServerOwner, readServerFile, serverFilePath } from '../server/server-file.ts'
@@ -67,8 +69,10 @@ async function erase (memberDir: MemberDir): Promise<Erasure> {
 
   // A member that was removed while it was down must not try to start without its keys.
   await updateMembership(memberDir, member, current => ({ ...current, phase: 'left' }))
-  await eraseCaKeys(memberDir)
-  for (const port of ['peer', 'client'] as const) await removePair(memberDir.leafFiles(port))
+  await withMemberLock(memberDir, async () => {
+    await eraseCaKeys(memberDir)
+    for (const port of ['peer', 'client'] as const) await removePair(memberDir.leafFiles(port))
+  })
   // These go last, because a large backup takes minutes and may not fit on the disk twice.
   return { ...decision, copies: await eraseCopies(memberDir, { ...member, phase: 'left' }, keys) }
 }

@@ -6,7 +6,7 @@ import type { Platform } from '../member/platform.ts'
 import { rejoinHint } from '../member/remedies.ts'
 import { MemberDir } from '../member/state/directory.ts'
 import { ignoreInaccessible, readTrustedMember } from '../member/state/discovery.ts'
-import { readInventory, readMemberInventory, selectActiveMember } from '../member/state/inventory.ts'
+import { readMemberInventory, readNodeInventory, selectActiveMember } from '../member/state/inventory.ts'
 import type { HostMember } from '../member/state/inventory.ts'
 import { isActive, readMoveAsideId } from '../member/state/member-file.ts'
 import type { ActiveMember } from '../member/state/member-file.ts'
@@ -26,7 +26,8 @@ export async function openLocalMember (
   const { flags } = context
   const memberDir = flags.memberDir === undefined ? undefined : new MemberDir(flags.memberDir)
   // Reject another user's member first. Commands run as that user, and fail if root has created the server's directory.
-  const found = selectActiveMember(await (memberDir ? readMemberInventory(memberDir) : readInventory(flags.dataDir)))
+  const inventory = await (memberDir === undefined ? readNodeInventory(flags.dataDir) : readMemberInventory(memberDir))
+  const found = selectActiveMember(inventory)
   if (found === undefined) throw await memberNotFoundError(memberDir === undefined ? undefined : platformFor(memberDir))
   await lockServerDir(context)
   const changed = watchForChange(found, context.shutdownSignal)

@@ -36,11 +36,17 @@ export async function ensureLeaf (
  * @throws PkiError if it cannot be written
  */
 export async function updateChain (certFile: string, bundle: string): Promise<void> {
+  const updated = await readWithNewChain(certFile, bundle)
+  if (updated !== undefined) await writePublic(certFile, updated)
+}
+
+/** Returns what {@link updateChain} would write, or undefined if it would change nothing. */
+export async function readWithNewChain (certFile: string, bundle: string): Promise<string | undefined> {
   const [leaf, ...intermediates] = parseBundle(await readFileIfExists(certFile).catch(() => undefined) ?? '')
   const [ca] = parseBundle(bundle)
-  if (leaf === undefined || ca === undefined || !isSignedBy(leaf, ca)) return
+  if (leaf === undefined || ca === undefined || !isSignedBy(leaf, ca)) return undefined
   const chain = extractIntermediates(bundle)
-  if (intermediates.join('') !== chain) await writePublic(certFile, String(leaf) + chain)
+  return intermediates.join('') === chain ? undefined : String(leaf) + chain
 }
 
 /**

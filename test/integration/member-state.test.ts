@@ -5,10 +5,16 @@ import { join } from 'node:path'
 import { promisify } from 'node:util'
 import t from 'tap'
 import type { Test } from 'tap'
+import { tryLockDirectory } from '../../src/lib/directory-lock.ts'
+import { readFence } from '../../src/member/fencing/files.ts'
+import { fenceMember } from '../../src/member/fencing/stop-member.ts'
 import { MemberDir } from '../../src/member/state/directory.ts'
-import { changeBetween, readMemberFile, updateMember, updateMembership } from '../../src/member/state/member-file.ts'
+import {
+  changeBetween, readMemberFile, updateMember, updateMembership, withMemberLock
+} from '../../src/member/state/member-file.ts'
 import type { AdmittedMember } from '../../src/member/state/member-file.ts'
 import { temporaryDirectory } from '../support/server.ts'
+import { replaced } from '../unit/member/notices.ts'
 
 const WRITER = join(import.meta.dirname, '..', 'support', 'state-writer.ts')
 const CHANGES_PER_WRITER = 15
@@ -47,6 +53,16 @@ await t.test('a change that was derived earlier keeps what has changed since', a
   await updateMembership(memberDir, MEMBER, current => ({ ...current, secret: 'rotated' }))
   await updateMember(memberDir, start)
   t.match(await readMemberFile(memberDir), { secret: 'rotated', runningFlags: { metrics: 'basic' } })
+})
+
+await t.test('a process that keeps the lock does not keep a fence from being stored', async t => {
+  const memberDir = await createMember(t)
+  const release = await tryLockDirectory(memberDir.path, 'state')
+  const fence = { notice: replaced('c', 'd', 100), cause: 'command' } as const
+  t.equal(await fenceMember(memberDir, MEMBER, fence), true)
+  t.match(await readFence(memberDir, MEMBER), fence)
+  release!()
+  await withMemberLock(memberDir, async () => undefined)
 })
 
 await t.test('a change for a former membership does nothing', async t => {

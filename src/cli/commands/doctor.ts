@@ -16,7 +16,7 @@ import { hasErrorCode, LockkeeperError } from '../../lib/errors.ts'
 import { formatHint, formatLine } from '../../lib/message.ts'
 import { serverMemberDir } from '../../member/state/discovery.ts'
 import { asMemberOwner } from '../../member/state/member-file.ts'
-import { readLastFailure } from '../../platforms/systemd/systemctl.ts'
+import { inspectServices } from '../../platforms/systemd/platform.ts'
 import { createFinding } from '../../status/findings.ts'
 import type { Finding } from '../../status/findings.ts'
 import { readView, withCluster } from '../cluster.ts'
@@ -81,7 +81,7 @@ async function diagnose (flags: DoctorFlags): Promise<Report> {
   const isLocal = flags.etcdEndpoints === undefined
   // Only root may read the journal. Best effort: this host may have no systemd, or one that hangs.
   const timeout = systemClock.sleep(JOURNAL_TIMEOUT_MS).then(() => undefined)
-  const serviceFailure = await Promise.race([readLastFailure('etcd').catch(() => undefined), timeout])
+  const serviceFacts = await Promise.race([inspectServices(), timeout])
   const refusal = isLocal ? await Promise.race([diagnoseLastStart().catch(() => undefined), timeout]) : undefined
   // Any other finding would be a consequence, and its remedy could mislead.
   if (refusal !== undefined) return { findings: [refusal] }
@@ -96,7 +96,7 @@ async function diagnose (flags: DoctorFlags): Promise<Report> {
     const emptyDir = pod === undefined ? target.reservedDir : serverMemberDir(flags.dataDir)
     if (emptyDir !== undefined) return { findings: [await diagnoseMissingMember(choosePlatform(emptyDir))] }
   }
-  const platform = memberDir === undefined ? undefined : choosePlatform(memberDir, serviceFailure)
+  const platform = memberDir === undefined ? undefined : choosePlatform(memberDir, serviceFacts)
   const services = { platform, startServer: await chooseServerStart(platform) }
   const runChecks = async (cluster: Cluster): Promise<Report> =>
     runClusterChecks({ ...cluster, isComparisonRequested: flags.compareData }, await readView(cluster), services)

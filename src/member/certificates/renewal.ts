@@ -15,7 +15,9 @@ import { createCsr, isValidForHost, PROFILES, renewalCause, validatePeerCertific
 import type { EtcdPort, LeafRequest } from '../../pki/certificates.ts'
 import { PkiError, readFileIfExists, readPair, writePair, writePublic } from '../../pki/files.ts'
 import type { KeyPairPaths } from '../../pki/files.ts'
-import { ensureLeaf, findReusableKey, localNames, localPeerNames, updateChain } from '../../pki/leaf.ts'
+import {
+  ensureLeaf, findReusableKey, localNames, localPeerNames, readWithNewChain, updateChain
+} from '../../pki/leaf.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
 import { caKeyFile, hasStoredCa, storeCas, trustedCaFile } from '../../trust/member-store.ts'
 import { selectIssuer, selectIssuingBundle } from '../../trust/trust.ts'
@@ -146,8 +148,9 @@ async function renewLeaf (
   const request = { ...PROFILES[port], names: [...new Set([...names, ...primaryNames])], ttlMs: certTtlMs(settings) }
   const trust = await readTrust(memberDir)
   const caCert = selectIssuingBundle(trust, port)
+  const hasOldChain = member.standalone === true && await readWithNewChain(leafFiles.cert, caCert ?? '') !== undefined
   // Best effort: a member starts on a full disk too, and every sync tries again.
-  if (member.standalone === true) await refreshChain(memberDir, port).catch(() => undefined)
+  if (hasOldChain) await refreshChain(memberDir, port).catch(() => undefined)
   // A server may override the lifetime, so only an explicit cluster setting shortens a certificate that it signed.
   const hasCaKey = selectIssuer(trust, port) !== undefined
   const expected = hasCaKey || 'cert-ttl' in settings ? request : { names: request.names }

@@ -56,7 +56,7 @@ export async function readFence (memberDir: MemberDir, member: MemberFile | unde
   return hadQuorum === true ? { notice, cause, hadQuorum } : { notice, cause }
 }
 
-/** Stores a fence, unless a stronger one is there. The caller must hold the member's lock. */
+/** Stores a fence, unless a stronger one is there. The caller takes the member's lock. */
 export async function storeFence (
   memberDir: MemberDir, member: AdmittedMember, added: Fence, hadQuorum: boolean
 ): Promise<void> {
@@ -124,9 +124,10 @@ export async function readServedAtMs (memberDir: MemberDir, member: MemberIds): 
 
 /** Advances the service record, or replaces one that is in the future. */
 export async function recordService (memberDir: MemberDir, member: MemberIds, servedAtMs: number): Promise<void> {
-  if (servedAtMs === NEVER || isInFuture(servedAtMs, Date.now())) return
+  const isLater = async (): Promise<boolean> => servedAtMs > await readServedAtMs(memberDir, member)
+  if (isInFuture(servedAtMs, Date.now()) || !await isLater()) return
   await withMemberLock(memberDir, async () => {
-    if (servedAtMs <= await readServedAtMs(memberDir, member)) return
+    if (!await isLater()) return
     await writeStateFile(memberDir.join(SERVICE_FILE), { ...await readServiceFile(memberDir, member), servedAtMs })
   })
 }

@@ -1,4 +1,5 @@
 /** Stops the member on this host for a fence. */
+import { waitAtMost } from '../../lib/poll.ts'
 import { PROBE_TIMEOUT_MS } from '../../lib/timeouts.ts'
 import { FenceNotice } from '../api/fence-schemas.ts'
 import { withMemberEtcd } from '../etcd/access.ts'
@@ -11,6 +12,8 @@ import { readQuorumAtMs, storeFence } from './files.ts'
 import { issueTimeMs } from './rules.ts'
 import type { Fence } from './rules.ts'
 
+const LOCK_WAIT_MS = 2_000
+
 /**
  * Kills a member's etcd, and keeps it from starting. Touches no data. Idempotent.
  * @param isDue repeats the decision under the lock, because an operator may have lifted the fence since
@@ -22,13 +25,18 @@ export async function fenceMember (
 ): Promise<boolean> {
   // This is only reported, so a failure must not prevent the stop.
   const hadQuorum = await hasHadQuorum(memberDir, member, fence.notice).catch(() => false)
+  async function apply (): Promise<boolean> {
+    if (!await isDue()) return false
+    await storeFence(memberDir, member, fence, hadQuorum)
+    await killDataDirHolder(memberDir.findEtcdDir())
+    return true
+  }
+  let applied: Promise<boolean> | undefined
+  const applyOnce = async (): Promise<boolean> => applied ??= apply()
+  // A process that is suspended while it holds the lock must not keep a superseded member serving.
+  await waitAtMost(LOCK_WAIT_MS, withMemberLock(memberDir, applyOnce).catch(() => undefined))
   try {
-    return await withMemberLock(memberDir, async () => {
-      if (!await isDue()) return false
-      await storeFence(memberDir, member, fence, hadQuorum)
-      await killDataDirHolder(memberDir.findEtcdDir())
-      return true
-    })
+    return await applyOnce()
   } catch (error) {
     // Even on a full disk, this keeps etcd.service from starting the member by itself.
     await discardLastGood(memberDir).finally(async () => killDataDirHolder(memberDir.findEtcdDir()))

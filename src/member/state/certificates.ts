@@ -14,7 +14,7 @@ import { requireIntact } from '../../trust/trust.ts'
 import type { Authority, Trust } from '../../trust/trust.ts'
 import { asideSuffix } from '../storage/data-dir.ts'
 import type { MemberDir } from './directory.ts'
-import { readMemberFile } from './member-file.ts'
+import { readMemberFile, withMemberLock } from './member-file.ts'
 
 /**
  * Returns what the member in a directory trusts.
@@ -111,9 +111,11 @@ export async function replaceCas (
 
   // Otherwise etcd would trust the former cluster's clients. The operator may have put the new CA in the same file.
   const parts = { keys: decision === 'set-aside', certificate: etcdCa !== 'same' }
-  const asidePaths = await setCasAside(memberDir, asideSuffix(), parts)
-  await storeCas(memberDir, grant)
-  return asidePaths
+  return withMemberLock(memberDir, async () => {
+    const asidePaths = await setCasAside(memberDir, asideSuffix(), parts)
+    await storeCas(memberDir, grant)
+    return asidePaths
+  })
 }
 
 async function compareEtcdCa (

@@ -36,8 +36,12 @@ export interface HostMember extends InventoryEntry {
  */
 export async function readInventory (dataDir: string): Promise<Inventory> {
   const givenDir = new MemberDir(dataDir)
-  if (isMemberDirReserved(givenDir)) return readMemberInventory(givenDir)
-  return { serverDir: dataDir, entries: await readEntries(listMemberDirs(dataDir)) }
+  return isMemberDirReserved(givenDir) ? readMemberInventory(givenDir) : readNodeInventory(dataDir)
+}
+
+/** Like {@link readInventory}, for a directory that can only be a node's. */
+export async function readNodeInventory (serverDir: string): Promise<Inventory> {
+  return { serverDir, entries: await readEntries(listMemberDirs(serverDir)) }
 }
 
 /** Lists the directories in which a node may have a member, in order of preference. They need not exist. */

@@ -90,7 +90,7 @@ const parseJson = jsonParser(MEMBER_FILE)
 const PLACEHOLDER = '{}\n'
 const STATE_LOCK = 'state'
 /** Allows for the flushes of a slow disk. */
-const LOCK_POLLING = { intervalMs: 20, timeoutMs: 20_000 }
+const LOCK_POLLING = { intervalMs: 20, timeoutMs: 10_000 }
 
 export type Sighting = FromSchema<typeof SIGHTING>
 
@@ -234,7 +234,7 @@ export async function withMemberLock<T> (
  * @throws LockkeeperError if the file could not be read back, because the member's identity would be lost
  */
 export async function updateMember (memberDir: MemberDir, change: MemberChange): Promise<void> {
-  // A restart usually changes nothing, and then needs neither the lock nor free space.
+  // A change without effect needs neither the lock nor free space.
   const member = change(await readMemberFile(memberDir))
   if (member === undefined || (mayStart(member) && await isStored(memberDir, member))) return
   await durable.mkdir(memberDir.path, 0o700)

@@ -17,7 +17,9 @@ export function processRestarter ({ memberDir, remedies }: Platform, node: strin
     guard: loadOptions => guardRestart(loadOptions, `${node} on ${hostname()}`),
     async restart ({ onEvent, signal }) {
       if (!await isLocked(nodeDir, RUN_LOCK)) {
-        onEvent({ kind: 'progress', message: `stop the member now, and then ${remedies.start}` })
+        const message = 'stop the member now. If a program runs it through lockkeeper/client, restart that. ' +
+          `Otherwise, ${remedies.start}`
+        onEvent({ kind: 'progress', message })
         return
       }
       await handOverLeadership(memberDir, event => { if (event.kind === 'warning') onEvent(event) })

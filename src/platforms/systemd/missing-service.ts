@@ -7,12 +7,15 @@ import { isActive, readMemberFile } from '../../member/state/member-file.ts'
 import { serverFilePath } from '../../server/server-file.ts'
 import { hasCaKeys } from '../../trust/member-store.ts'
 import { decideMissingService } from './partial-install-rules.ts'
-import { enablementLinkPath, readServiceState } from './systemctl.ts'
+import type { SetupFacts } from './partial-install-rules.ts'
+import { enablementLinkPath } from './systemctl.ts'
 import { BIN_DIR_FILE, checksumPath, SERVICES } from './units.ts'
 import type { ServiceRole } from './units.ts'
 
-/** Returns the service that an interrupted install did not get to, if there is one. */
-export async function findMissingService (memberDir: MemberDir): Promise<MissingService | undefined> {
+/** Returns the service that an interrupted install did not get to, or that is stopped, if there is one. */
+export async function findMissingService (
+  memberDir: MemberDir, { isSyncStopped }: Pick<SetupFacts, 'isSyncStopped'>
+): Promise<MissingService | undefined> {
   const member = await readMemberFile(memberDir)
   if (!isActive(member)) return undefined
   return decideMissingService({
@@ -28,7 +31,7 @@ export async function findMissingService (memberDir: MemberDir): Promise<Missing
       isEnabled: isEnabled('server'),
       hasRun: existsSync(serverFilePath(SERVICES.server.dataDir))
     },
-    isSyncStopped: await readServiceState(SERVICES.sync.name).then(({ status }) => status === 'stopped', () => false)
+    isSyncStopped
   })
 }
 

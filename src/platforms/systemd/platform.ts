@@ -9,7 +9,7 @@ import type { MemberDir } from '../../member/state/directory.ts'
 import { hasFallenBack } from './fallback.ts'
 import { findMissingService } from './missing-service.ts'
 import { readInstalledPath } from './service-config.ts'
-import { hasSystemd, systemctl } from './systemctl.ts'
+import { hasSystemd, readLastFailure, readServiceState, systemctl } from './systemctl.ts'
 import type { ServiceFailure } from './systemctl.ts'
 import { isInstalled, SERVICES } from './units.ts'
 
@@ -44,11 +44,24 @@ export function isServiceDir (memberDir: MemberDir): boolean {
   return allExist && realpathSync(serviceDir) === realpathSync(memberDir.path)
 }
 
-/**
- * Returns the platform of the member that etcd.service runs.
- * @param lastFailure from the journal, which only root may read
- */
-export function systemdPlatform (memberDir: MemberDir, lastFailure?: ServiceFailure): Platform {
+/** What only root may be able to find out, because it takes the journal, or D-Bus. */
+export interface ServiceFacts {
+  readonly lastFailure?: ServiceFailure | undefined
+  readonly isSyncStopped?: boolean
+}
+
+/** Asks systemd about the member's services. Whatever it does not answer is left out. */
+export async function inspectServices (): Promise<ServiceFacts> {
+  const [lastFailure, sync] = await Promise.all([
+    readLastFailure(SERVICES.member.name).catch(() => undefined),
+    readServiceState(SERVICES.sync.name).catch(() => undefined)
+  ])
+  return { lastFailure, isSyncStopped: sync?.status === 'stopped' }
+}
+
+/** Returns the platform of the member that etcd.service runs. */
+export function systemdPlatform (memberDir: MemberDir, services: ServiceFacts = {}): Platform {
+  const { lastFailure, isSyncStopped = false } = services
   const remedies = SYSTEMD_REMEDIES
   return {
     memberDir,
@@ -62,7 +75,7 @@ export function systemdPlatform (memberDir: MemberDir, lastFailure?: ServiceFail
       return { exitError: hasExited ? lastFailure.message : undefined, isConfigIgnored: await hasFallenBack() }
     },
     retire: disableMemberService,
-    findMissingService: async () => findMissingService(memberDir),
+    findMissingService: async () => findMissingService(memberDir, { isSyncStopped }),
     readInstalledEtcd: async () => readInstalledPath('member', 'etcd-binary'),
     unfence: async (member, request) => unfenceHost({ memberDir, remedies }, member, request, NEXT_START)
   }

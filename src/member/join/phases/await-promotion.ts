@@ -7,7 +7,7 @@ import type { LocalStatus } from '../../etcd/local-status.ts'
 import { readSnapshotProgress } from '../../etcd/snapshot-progress.ts'
 import type { WaitingEvent } from '../../events.ts'
 import { writeEnvFile } from '../../state/env-file.ts'
-import { updateMembership } from '../../state/member-file.ts'
+import { updateMember, updateMembership } from '../../state/member-file.ts'
 import type { AdmittedMember } from '../../state/member-file.ts'
 import type { JoinContext } from '../context.ts'
 import type { PreparedMember, RunningEtcd } from '../runners/runner.ts'
@@ -32,7 +32,7 @@ export async function awaitPromotion (
   etcd: ObservedEtcd,
   onPromoted: () => void
 ): Promise<boolean> {
-  const { member, config, binary } = prepared
+  const { member, config, binary, unsavedChange } = prepared
   const startedAtMs = performance.now()
   let reportedAtMs = startedAtMs
   let reportedPromotion = false
@@ -42,7 +42,8 @@ export async function awaitPromotion (
     if (isVoter && !reportedPromotion) {
       reportedPromotion = true
       onPromoted()
-      // Both writes are best effort, because a full disk must not stop a voter.
+      // These writes are best effort, because a full disk must not stop a voter.
+      if (unsavedChange !== undefined) await updateMember(memberDir, unsavedChange).catch(() => undefined)
       await updateMembership(memberDir, member, promote).catch(() => undefined)
     }
     if (isVoter && await hasLeader(etcd.client, config)) {

@@ -48,8 +48,9 @@ export async function configureMember (
   const runningCaExpiry = state.standalone === true ? await readCaExpiry(memberDir) : undefined
   const etcd = await chooseLocalAccess(state, config, tls)
   const member = toStartingMember({ ...state, runningCaExpiry, etcd }, config, { isFallback: lastGood !== undefined })
-  await saveStartingMember(memberDir, changeBetween(membership.stored, member), { hasStartedBefore: isActive(state) })
-  return { member, config, binary }
+  const change = changeBetween(membership.stored, member)
+  const isSaved = await saveStartingMember(memberDir, change, { hasStartedBefore: isActive(state) })
+  return { member, config, binary, unsavedChange: isSaved ? undefined : change }
 }
 
 /** Returns the etcd flags that the member takes from its copy of the cluster settings. */
@@ -118,15 +119,16 @@ function toStartingMember (
   return { ...member, ...toPeerAddress(config.peerUrl), clientUrl: advertisedUrl }
 }
 
+/** Returns false if the member starts without its state having been saved. */
 async function saveStartingMember (
   memberDir: MemberDir, change: MemberChange, { hasStartedBefore }: { readonly hasStartedBefore: boolean }
-): Promise<void> {
+): Promise<boolean> {
   try {
     await updateMember(memberDir, change)
+    return true
   } catch (error) {
-    // etcd preallocates its files, so an existing member may run on a full disk. Nor does it wait for a process
-    // that is suspended.
-    if (hasStartedBefore && hasErrorCode(error, 'ENOSPC', 'EDQUOT', 'DataDirLocked')) return
+    // etcd preallocates its files, so an existing member may run on a full disk, or beside a suspended command.
+    if (hasStartedBefore && hasErrorCode(error, 'ENOSPC', 'EDQUOT', 'DataDirLocked')) return false
     throw error
   }
 }

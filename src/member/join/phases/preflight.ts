@@ -28,6 +28,7 @@ import { findCertificates } from '../../state/certificates.ts'
 import type { ClusterCache } from '../../state/cluster-cache.ts'
 import { isAdmitted, updateMember } from '../../state/member-file.ts'
 import type { MemberFile } from '../../state/member-file.ts'
+import { hasWal } from '../../storage/data-dir.ts'
 import { databasePath } from '../../storage/local-member.ts'
 import type { JoinContext } from '../context.ts'
 import { MAX_BACKOFF_MS, pollServer, throwIfRefused } from '../poll.ts'
@@ -270,9 +271,10 @@ async function prepareCandidate (context: JoinContext, local: EmptyLocalState): 
 
 function adviseOnLostData ({ memberDir, platform: { remedies } }: JoinContext): string {
   const rejoin = `create a token on another node and ${remedies.join()}`
-  if (!existsSync(databasePath(memberDir.findEtcdDir()))) return `Restore the data, or ${rejoin}`
-  return 'Its database is still there, but not its WAL. If the cluster has no quorum without it, run ' +
-    `\`lockkeeper restore --from-local-data\`. Otherwise, ${rejoin}`
+  const etcdDir = memberDir.findEtcdDir()
+  if (hasWal(etcdDir) || !existsSync(databasePath(etcdDir))) return `Restore the data, or ${rejoin}`
+  return `Only its WAL is missing. If the cluster has quorum, ${rejoin}. Otherwise, restore from its database, ` +
+    `${databasePath(etcdDir)}, which on a node is what \`restore --from-local-data\` does (docs/backup.md)`
 }
 
 function buildProvisionalConfig (context: JoinContext, member: MemberFile): MemberConfig {

@@ -3,7 +3,7 @@ import type { EtcdHttpClient } from '../../../etcd/probe/http-client.ts'
 import type { EtcdBinary } from '../../etcd/binary.ts'
 import type { MemberConfig } from '../../etcd/config.ts'
 import type { EtcdProcess } from '../../etcd/spawn.ts'
-import type { AdmittedMember } from '../../state/member-file.ts'
+import type { AdmittedMember, MemberChange } from '../../state/member-file.ts'
 
 export interface Runner {
   /** True if a member that has its data keeps its peer URL, whatever the options say. */
@@ -23,6 +23,8 @@ export interface PreparedMember {
   readonly member: AdmittedMember
   readonly config: MemberConfig
   readonly binary: EtcdBinary
+  /** Set if the state file could not be written. The promotion tries again. */
+  readonly unsavedChange?: MemberChange | undefined
 }
 
 export interface RunningEtcd extends Pick<EtcdProcess, 'exited' | 'terminate'> {
