@@ -2,8 +2,8 @@
 import { LockkeeperError } from '../lib/errors.ts'
 import type { CertifiedKey } from '../pki/certificates.ts'
 import { PkiError, readFileIfExists, readPair } from '../pki/files.ts'
+import type { CaLocations } from './ca-directory.ts'
 import { serviceAccountFiles } from './layout.ts'
-import type { CaLocations } from './layout.ts'
 import type { ClusterCa } from './trust.ts'
 
 /** The files are small, so only a stalled file system takes this long. Meanwhile, no joiner is admitted. */

@@ -27,26 +27,6 @@ export interface GrantedCas {
   readonly clusterCa: ClusterCa | undefined
 }
 
-/** Returns the path of the bundle whose certificates a member's etcd accepts. It is for TLS settings and messages. */
-export function trustedCaFile (directory: MemberRoot): string {
-  return locateMemberCas(directory).etcd.cert
-}
-
-/** Returns the path of the etcd CA's key, for a message or a state file. */
-export function caKeyFile (directory: MemberRoot): string {
-  return locateMemberCas(directory).etcd.key
-}
-
-/** Reports whether a member has its cluster's etcd CA. */
-export function hasStoredCa (directory: MemberRoot): boolean {
-  return existsSync(trustedCaFile(directory))
-}
-
-/** Reports whether a member was granted the CA keys. */
-export function hasCaKeys (directory: MemberRoot): boolean {
-  return existsSync(caKeyFile(directory))
-}
-
 /**
  * Returns what a member trusts. During a rotation that follows from the record, whether or not the files have yet.
  * @throws PkiError if the etcd CA's certificate cannot be read
@@ -163,10 +143,4 @@ export async function eraseCaKeys (directory: MemberRoot): Promise<void> {
   // This key goes first, because a server starts only with it.
   await durable.remove(etcd.key)
   await durable.removeTree(clusterDir)
-}
-
-/** Removes the temporary files that a power failure has left beside a member's certificates and keys. */
-export async function removePkiLeftovers (directory: MemberRoot): Promise<void> {
-  const { pkiDir, clusterDir } = locateMemberCas(directory)
-  for (const path of [pkiDir, clusterDir]) await durable.removeLeftovers(path)
 }

@@ -19,7 +19,8 @@ import {
   ensureLeaf, findReusableKey, localNames, localPeerNames, readWithNewChain, updateChain
 } from '../../pki/leaf.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
-import { caKeyFile, hasStoredCa, storeCas, trustedCaFile } from '../../trust/member-store.ts'
+import { caKeyFile, hasStoredCa, trustedCaFile } from '../../trust/member-paths.ts'
+import { storeCas } from '../../trust/member-store.ts'
 import { selectIssuer, selectIssuingBundle } from '../../trust/trust.ts'
 import { describeResponse, postCsr } from '../api/client.ts'
 import { JoinError } from '../errors.ts'
