@@ -6,9 +6,9 @@ import { X509Certificate } from 'node:crypto'
 import { isIP } from 'node:net'
 import { AsnConvert } from '@peculiar/asn1-schema'
 import * as asn1 from '@peculiar/asn1-x509'
-import { createAddressSet, containsAddress, normalizeHost } from '../lib/net.ts'
+import { containsAddress, createAddressSet, normalizeHost } from '../lib/net.ts'
 import { hasSupportedKey, isSamePublicKey, MIN_RSA_BITS } from './key-types.ts'
-import { decodePem } from './pem.ts'
+import { parseBundle } from './pem.ts'
 import { expiresAfter } from './validity.ts'
 
 export type Usage = 'server' | 'client'
@@ -18,19 +18,6 @@ export const USAGE_OIDS = { server: '1.3.6.1.5.5.7.3.1', client: '1.3.6.1.5.5.7.
 
 /** Exceeds any real chain length. Bounds the work on hostile input and on cycles of cross-signed CAs. */
 const MAX_CHAIN_LENGTH = 10
-
-/** Parses the certificates in a PEM file, skipping invalid ones as Go's `AppendCertsFromPEM` does. */
-export function parseBundle (bundle: string): X509Certificate[] {
-  return decodePem(bundle, 'CERTIFICATE').flatMap(der => {
-    try {
-      const cert = new X509Certificate(der)
-      // Node decodes the key on first access, and throws if it is malformed.
-      return cert.publicKey.type === 'public' ? cert : []
-    } catch {
-      return []
-    }
-  })
-}
 
 /** Returns the first certificate of a PEM file, followed by as many of its issuers as the file contains. */
 export function buildChain (bundle: string): X509Certificate[] {

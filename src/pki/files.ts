@@ -6,9 +6,9 @@ import * as durable from '../lib/durable.ts'
 import { errorMessage, hasErrorCode, LockkeeperError } from '../lib/errors.ts'
 import type { LockkeeperErrorOptions } from '../lib/errors.ts'
 import { readTextFile } from '../lib/text-file.ts'
-import { parseBundle } from './authority.ts'
 import type { CertifiedKey } from './certificates.ts'
 import { validateKeyPair } from './key-pair.ts'
+import { parseBundle } from './pem.ts'
 
 const KEY_MODE = 0o600
 const CERT_MODE = 0o644

@@ -1,11 +1,12 @@
 /** Locally issued leaf certificates, which are stored on disk and reissued when needed. */
 import { createPrivateKey, createPublicKey } from 'node:crypto'
 import { hostname, networkInterfaces } from 'node:os'
-import { chainsTo, extractIntermediates, isSignedBy, parseBundle } from './authority.ts'
+import { chainsTo, extractIntermediates, isSignedBy } from './authority.ts'
 import { generateLeafKey, renewalCause, signCertificate } from './certificates.ts'
 import type { CertifiedKey, LeafRequest } from './certificates.ts'
 import { PkiError, readFileIfExists, readPair, writePair, writePublic } from './files.ts'
 import type { KeyPairPaths } from './files.ts'
+import { parseBundle } from './pem.ts'
 
 /**
  * Returns the certificate on disk, reissuing it first if it is missing, invalid or due for renewal.

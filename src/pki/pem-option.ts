@@ -2,7 +2,7 @@
 import { resolve } from 'node:path'
 import { errorMessage, UsageError } from '../lib/errors.ts'
 import { readTextFile } from '../lib/text-file.ts'
-import { parseBundle } from './authority.ts'
+import { parseBundle } from './pem.ts'
 
 export type PemSource = { readonly text: string } | { readonly path: string }
 

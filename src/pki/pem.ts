@@ -2,6 +2,7 @@
  * PEM (RFC 7468), parsed in linear time. @peculiar/x509 3.1 parses PEM with a regular expression that backtracks
  * exponentially, so it must only ever receive the DER returned here.
  */
+import { X509Certificate } from 'node:crypto'
 
 const DER_SEQUENCE = 0x30
 
@@ -27,4 +28,17 @@ export function certificatesOnly (text: string): string {
     const body = der.toString('base64').replace(/.{1,64}/g, '$&\n')
     return `-----BEGIN CERTIFICATE-----\n${body}-----END CERTIFICATE-----\n`
   }).join('')
+}
+
+/** Parses the certificates in a PEM file, skipping invalid ones as Go's `AppendCertsFromPEM` does. */
+export function parseBundle (bundle: string): X509Certificate[] {
+  return decodePem(bundle, 'CERTIFICATE').flatMap(der => {
+    try {
+      const cert = new X509Certificate(der)
+      // Node decodes the key on first access, and throws if it is malformed.
+      return cert.publicKey.type === 'public' ? cert : []
+    } catch {
+      return []
+    }
+  })
 }

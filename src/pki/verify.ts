@@ -7,9 +7,10 @@
 import { X509Certificate } from 'node:crypto'
 import { AsnConvert } from '@peculiar/asn1-schema'
 import * as asn1 from '@peculiar/asn1-x509'
-import { allowsUsage, isSignedBy, parseBundle, parseExtensions, permittedBy } from './authority.ts'
-import { subjectAltNames, isValidForHost } from './certificates.ts'
+import { allowsUsage, isSignedBy, parseExtensions, permittedBy } from './authority.ts'
+import { isValidForHost, subjectAltNames } from './certificates.ts'
 import { hasSupportedKey } from './key-types.ts'
+import { parseBundle } from './pem.ts'
 
 /** RSA and ECDSA with SHA-256, SHA-384 or SHA-512, and Ed25519 (RFC 4055, 5758 and 8410). */
 const STRONG_SIGNATURES: readonly string[] = [

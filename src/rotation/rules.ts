@@ -4,10 +4,9 @@ import { groupByProgress } from '../admission/rules/rotation.ts'
 import type { RotationView } from '../admission/rules/rotation.ts'
 import type { Member } from '../lib/etcd.ts'
 import type { Message } from '../lib/message.ts'
-import {
-  buildChain, chainsTo, formatName, maxPathLength, parseBundle, subjectKeyId, validateCa
-} from '../pki/authority.ts'
+import { buildChain, chainsTo, formatName, maxPathLength, subjectKeyId, validateCa } from '../pki/authority.ts'
 import { isSamePublicKey } from '../pki/key-types.ts'
+import { parseBundle } from '../pki/pem.ts'
 import { formatMembers } from '../status/rotation.ts'
 import type { Rotation } from '../trust/rotation-record.ts'
 

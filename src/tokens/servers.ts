@@ -2,8 +2,9 @@
 import type { ReplicaInfo, StoredSettings } from '../admission/rules/types.ts'
 import { isText } from '../lib/json.ts'
 import { isLoopback, urlHost } from '../lib/net.ts'
-import { chainsTo, parseBundle, permittedBy } from '../pki/authority.ts'
+import { chainsTo, permittedBy } from '../pki/authority.ts'
 import { fingerprint } from '../pki/certificates.ts'
+import { parseBundle } from '../pki/pem.ts'
 import type { JoinToken } from './join-token.ts'
 
 /** Keeps an etcd client from making tokens too large to decode. */

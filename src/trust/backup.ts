@@ -1,5 +1,5 @@
 /** The entries in which a backup has its CAs. The current ones are in the layout of a member directory. */
-import { parseBundle } from '../pki/authority.ts'
+import { parseBundle } from '../pki/pem.ts'
 import { selectClusterKeys } from './trust.ts'
 import type { Trust } from './trust.ts'
 import { withoutTransition } from './validation.ts'

@@ -11,9 +11,10 @@
  * | Service records are signed with                  | the old key      | the new key         |
  * | Service records count if signed with             | either key       | either key          |
  */
-import { extractIntermediates, isSameCa, parseBundle } from '../pki/authority.ts'
+import { extractIntermediates, isSameCa } from '../pki/authority.ts'
 import { fingerprint } from '../pki/certificates.ts'
 import type { CertifiedKey, EtcdPort, Issuer } from '../pki/certificates.ts'
+import { parseBundle } from '../pki/pem.ts'
 import { expiresAfter } from '../pki/validity.ts'
 
 /** A CA in PEM. */

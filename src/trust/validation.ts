@@ -1,9 +1,10 @@
 /** The checks that every CA passes before a cluster begins to depend on it. These functions perform no I/O. */
 import {
-  buildChain, formatName, isSameCa, isSignedBy, maxPathLength, parseBundle, permittedBy, validateCa
+  buildChain, formatName, isSameCa, isSignedBy, maxPathLength, permittedBy, validateCa
 } from '../pki/authority.ts'
 import type { Usage } from '../pki/authority.ts'
 import { MEMBER_PROFILE } from '../pki/certificates.ts'
+import { parseBundle } from '../pki/pem.ts'
 import type { Trust } from './trust.ts'
 
 /** A node reaches its own etcd at this address, and a bootstrap or a restore has no other. */

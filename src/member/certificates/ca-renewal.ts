@@ -6,10 +6,11 @@ import { X509Certificate } from 'node:crypto'
 import { AsnConvert } from '@peculiar/asn1-schema'
 import { Certificate, id_ce_nameConstraints } from '@peculiar/asn1-x509'
 import {
-  allowsUsage, authorityKeyId, buildChain, formatName, isIssuedBy, isSameCa, isSignedBy, maxPathLength, parseBundle,
-  parseExtensions, preferRenewed, subjectKeyId, validateCa
+  allowsUsage, authorityKeyId, buildChain, formatName, isIssuedBy, isSameCa, isSignedBy, maxPathLength, parseExtensions,
+  preferRenewed, subjectKeyId, validateCa
 } from '../../pki/authority.ts'
 import type { Usage } from '../../pki/authority.ts'
+import { parseBundle } from '../../pki/pem.ts'
 import { expiresAfter, isCaRenewalDue, readValidity } from '../../pki/validity.ts'
 import type { OfferedCa } from '../../trust/pki-dir.ts'
 

@@ -4,10 +4,11 @@ import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { isPlainUrl } from '../../admission/rules/peer-url.ts'
 import { UsageError } from '../../lib/errors.ts'
-import { isIssuedBy, isSameCa, parseBundle } from '../../pki/authority.ts'
+import { isIssuedBy, isSameCa } from '../../pki/authority.ts'
 import { issueCertificate } from '../../pki/certificates.ts'
 import type { CertifiedKey, Issuer } from '../../pki/certificates.ts'
 import { readFileIfExists, writePublic, writeSecret } from '../../pki/files.ts'
+import { parseBundle } from '../../pki/pem.ts'
 import { readValidity } from '../../pki/validity.ts'
 
 /**

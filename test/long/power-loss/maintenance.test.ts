@@ -1,8 +1,8 @@
 /** Cuts the power while a member is upgraded or renews the CAs, and after it has issued a certificate or a backup. */
 import assert from 'node:assert/strict'
-import { parseBundle } from '../../../src/pki/authority.ts'
 import { createCa, reissueCa } from '../../../src/pki/certificates.ts'
 import type { CertifiedKey } from '../../../src/pki/certificates.ts'
+import { parseBundle } from '../../../src/pki/pem.ts'
 import type { Machine } from '../../support/machines.ts'
 import { ETCDCTL } from '../restore/helpers.ts'
 import { bootHosts, installCluster } from './cluster.ts'

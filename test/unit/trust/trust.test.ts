@@ -2,11 +2,12 @@ import 'reflect-metadata'
 import { writeFile } from 'node:fs/promises'
 import * as x509 from '@peculiar/x509'
 import t from 'tap'
-import { buildChain, chainsTo, parseBundle } from '../../../src/pki/authority.ts'
+import { buildChain, chainsTo } from '../../../src/pki/authority.ts'
 import {
   createCa, crossSignCa, fingerprint, issueCertificate, MEMBER_PROFILE, subjectAltNames
 } from '../../../src/pki/certificates.ts'
 import type { CertifiedKey } from '../../../src/pki/certificates.ts'
+import { parseBundle } from '../../../src/pki/pem.ts'
 import { classifyCaChange } from '../../../src/restore/rotation.ts'
 import type { CaChange } from '../../../src/restore/rotation.ts'
 import { fromBackupEntries, toBackupEntries } from '../../../src/trust/backup.ts'

@@ -4,9 +4,10 @@ import { join } from 'node:path'
 import t from 'tap'
 import { decideRenewal, findForeignCa, mergeBundles } from '../../../../src/member/certificates/ca-renewal.ts'
 import type { InstalledCa } from '../../../../src/member/certificates/ca-renewal.ts'
-import { isIssuedBy, isSameCa, parseBundle, preferRenewed, validateCa } from '../../../../src/pki/authority.ts'
+import { isIssuedBy, isSameCa, preferRenewed, validateCa } from '../../../../src/pki/authority.ts'
 import { createCa, fingerprint, issueCertificate, MEMBER_PROFILE, reissueCa } from '../../../../src/pki/certificates.ts'
 import type { CertifiedKey } from '../../../../src/pki/certificates.ts'
+import { parseBundle } from '../../../../src/pki/pem.ts'
 import { expiresAfter, isCaRenewalDue } from '../../../../src/pki/validity.ts'
 
 const DAY_MS = 24 * 3_600_000
