@@ -133,6 +133,8 @@ function * enforceFence (world: World, rules: Rules, node: NodeWithMember, notic
   const isFenced = member.fence !== undefined
   if (decision.kind === 'stop' && !isFenced) {
     yield change('stops for', { fence: decision.fence })
+  } else if (decision.kind === 'stop' && decision.fence.notice.signature !== notice.signature) {
+    yield change('stays stopped for a later notice than', { fence: decision.fence })
   } else if (['run', 'report'].includes(decision.kind) && isFenced) {
     yield change('starts again, despite', { fence: undefined, servedAtMs })
   } else if (decision.kind === 'run' && servedAtMs > readServedAtMs(member, readClock(world, node))) {
