@@ -42,7 +42,7 @@ const EXEMPT = [
   '#checkPeerCertificate', '#inspectEmptyMemberDir', '#readK0sConfig', 'config/options.ts', 'fencing/stop.ts',
   'kubernetes-store.ts#create', 'unfence.ts',
   // A command reads only the codes in these catalogs.
-  '#ERROR_CODES', '#REASONS'
+  '#ERROR_CODES', '#FINDINGS', '#REASONS'
 ]
 
 /** The longest text that a message may have in the source. Its variable parts count as one word each. */
