@@ -136,7 +136,7 @@ export async function joinRotation (memberDir: MemberDir, member: ActiveMember, 
     })
   }
   const { grant } = fetched
-  // Whoever has the key of the token's CA can send any grant, so only the present CAs can vouch for one.
+  // A holder of the key of the token's CA can send any grant, so only the present CAs can vouch for one.
   const isVouchedFor = isCrossSigned(grant.etcd, old.etcd) && (!mayBeOver || isCrossSigned(grant.cluster, old.cluster))
   const isOwnCluster = grant.clusterId === member.clusterId && isVouchedFor
   if (!isOwnCluster) throw refuseRotation(START, { summary: 'the token is for another cluster', hint: TOKEN_HINT })

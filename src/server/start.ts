@@ -153,7 +153,8 @@ function findEtcdProblem (views: ViewSource, hasOwnMember: boolean): Finding | u
     return createFinding('EtcdUnavailable', 'This node\'s etcd is not serving clients.',
       'It needs a majority of the voters, so start any members that are stopped. The log has the details.')
   }
-  if (outage !== undefined) return unavailableFinding(outage)
+  // One read that has timed out does not show that members cannot join.
+  if (outage !== undefined && outage.reason !== 'QuorumUnknown') return unavailableFinding(outage)
   const view = views.latest()
   return view && diagnoseEtcdVersion(view)[0]
 }
