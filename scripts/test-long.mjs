@@ -1,7 +1,7 @@
 /**
  * `npm run test:long [SUITE…]` runs the tests that are slow or need root, Docker or a browser. A suite is a file or
- * directory in test/long/. `SUITE/NAME` selects one file of a directory. Without arguments, all suites run
- * sequentially.
+ * directory in test/long/. `SUITE/NAME` selects one file of a directory, and `pairs/STATE/OPERATION` one cell.
+ * Without arguments, all suites run sequentially.
  */
 import { spawnSync } from 'node:child_process'
 import { existsSync, readdirSync } from 'node:fs'
@@ -20,7 +20,12 @@ function findTests (name) {
   return existsSync(join(root, file)) ? file : suites.get(name)
 }
 
-const requested = process.argv.slice(2)
+const CELL_PREFIX = 'pairs/'
+const names = process.argv.slice(2)
+// The cells run together, so that each state is prepared once.
+const cells = names.filter(name => name.startsWith(CELL_PREFIX)).map(name => name.slice(CELL_PREFIX.length))
+const requested = [...new Set(names.map(name => name.startsWith(CELL_PREFIX) ? 'pairs' : name))]
+const env = cells.length === 0 ? process.env : { ...process.env, TEST_SELECTION: cells.join(' ') }
 const unknown = requested.find(name => findTests(name) === undefined)
 if (unknown !== undefined) {
   console.error(`unknown suite ${unknown}. Available suites: ${[...suites.keys()].join(', ')}`)
@@ -30,8 +35,8 @@ if (unknown !== undefined) {
 const failed = []
 for (const name of requested.length > 0 ? requested : suites.keys()) {
   console.log(`\n=== ${name}`)
-  const args = ['tap', '--timeout=7200', '--jobs=1', findTests(name) ?? '']
-  const { status } = spawnSync('npx', args, { cwd: root, stdio: 'inherit' })
+  const args = ['tap', '--timeout=10800', '--jobs=1', findTests(name) ?? '']
+  const { status } = spawnSync('npx', args, { cwd: root, env, stdio: 'inherit' })
   if (status !== 0) failed.push(name)
 }
 if (failed.length > 0) console.error(`\nfailed: ${failed.join(', ')}`)

@@ -1,12 +1,12 @@
 /** Runs `lockkeeper doctor`, and checks its verdict against the observed state. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Finding as DoctorFinding } from '../../src/status/findings.ts'
+import { findDisagreement, parseDoctorReport } from '../audit/rules.ts'
+import type { DoctorReport } from '../audit/rules.ts'
 import type { Machine } from '../support/machines.ts'
 import { nowMs } from './history.ts'
 import { isInstalled, listDefects } from './observe.ts'
 import type { Testbed } from './testbed.ts'
-import { findDisagreement, parseDoctorReport } from './verdicts.ts'
-import type { DoctorReport } from './verdicts.ts'
 
 /** How long the verdict may lag. A server confirms some split brains with two checks, a minute apart. */
 const MAX_DISAGREEMENT_MS = 150_000

@@ -43,7 +43,7 @@ export interface Host {
   /** Delays all of this host's traffic, and returns a function that removes the delay. Requires Python. */
   addLatency: (roundTripMs: number) => Promise<() => Promise<void>>
   /** Rewrites /etc/hosts with localhost, the host's own name and the given entries. */
-  setHostsEntries: (addressByName: Readonly<Record<string, string>>) => Promise<void>
+  setHostsEntries: (addressByName: Readonly<Record<string, string | readonly string[]>>) => Promise<void>
 }
 
 async function ip (...args: readonly string[]): Promise<void> {
@@ -57,9 +57,11 @@ async function execInNamespace (namespace: string, command: readonly string[], s
   return (await running).stdout
 }
 
+let networkCount = 0
+
 /** Creates `host-1` at 10.98.0.11, `host-2` at 10.98.0.12, and so on. The hosts are removed at teardown. */
 export async function createHosts (t: Teardown, count: number): Promise<Host[]> {
-  const bridge = `lk-${process.pid}`
+  const bridge = `lk-${process.pid}-${++networkCount}`
   await ip('netns', 'add', bridge)
   t.teardown(() => ip('netns', 'delete', bridge))
   await ip('-n', bridge, 'link', 'add', 'br0', 'type', 'bridge')
@@ -87,7 +89,8 @@ async function createHost (t: Teardown, bridge: string, id: number): Promise<Hos
   t.teardown(() => rm(etcDir, { recursive: true }))
   const setHostsEntries: Host['setHostsEntries'] = async addressByName => {
     const entries = Object.entries({ localhost: '127.0.0.1', [name]: address, ...addressByName })
-    await writeFile(join(etcDir, 'hosts'), entries.map(([host, hostAddress]) => `${hostAddress} ${host}\n`).join(''))
+    const lines = entries.flatMap(([host, addresses]) => [addresses].flat().map(each => `${each} ${host}\n`))
+    await writeFile(join(etcDir, 'hosts'), lines.join(''))
   }
   await setHostsEntries({})
 

@@ -1,9 +1,11 @@
 import t from 'tap'
 import type { FindingCode } from '../../../src/api/finding-codes.ts'
 import { createFinding } from '../../../src/status/findings.ts'
+import { findDisagreement, parseDoctorReport } from '../../audit/rules.ts'
+import type { DoctorReport } from '../../audit/rules.ts'
 import type { Member, Operation } from '../../soak/history.ts'
-import { findDisagreement, judgeRecovery, judgeSlowDiagnosis, parseDoctorReport } from '../../soak/verdicts.ts'
-import type { DoctorReport, Recovery, SlowVerdict } from '../../soak/verdicts.ts'
+import { judgeRecovery, judgeSlowDiagnosis } from '../../soak/verdicts.ts'
+import type { Recovery, SlowVerdict } from '../../soak/verdicts.ts'
 
 const HOSTS = ['a', 'b', 'c']
 const VOTERS = HOSTS.map((name): Member => ({ id: name, name, peerUrl: `https://${name}:2380`, isLearner: false }))

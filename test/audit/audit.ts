@@ -1,0 +1,138 @@
+/** Checks what must hold after any history of operations. docs/testing.md lists the promises. */
+import { setTimeout as sleep } from 'node:timers/promises'
+import { formatEtcdctl, listKeys, listMembers, put } from './etcdctl.ts'
+import { findDisagreement, parseDoctorReport } from './rules.ts'
+import type { AuditedHost, AuditedSite, Expectations } from './site.ts'
+
+/** How long a promise may stay broken. A server confirms some split brains with two checks, a minute apart. */
+const SETTLE_MS = 150_000
+const MAX_RETRY_MS = 10_000
+
+interface Observation<Host> {
+  /** The hosts that take writes, by cluster ID. */
+  readonly serving: ReadonlyMap<string, readonly Host[]>
+  /** Those of the cluster that the operator meant to keep. */
+  readonly kept: readonly Host[]
+  /** Whether that cluster is the only one, and all its members are voters that take writes. */
+  readonly isWhole: boolean
+}
+
+/** Resolves with a description of what is wrong, if anything is. */
+type Check = () => Promise<string | undefined>
+
+/** @throws Error that describes the first broken promise */
+export async function audit<Host extends AuditedHost> (site: AuditedSite<Host>): Promise<void> {
+  await site.startHosts()
+  await settle(async () => forceRenewals(site))
+  await settle(async () => {
+    const observation = await observe(site)
+    return await checkDoctor(site, observation) ?? checkService(observation.kept, site.readExpectations())
+  })
+  await site.repair()
+  await site.joinNewHost()
+  await settle(async () => {
+    const observation = await observe(site)
+    if (!observation.isWhole) return 'the cluster is not whole after the repair'
+    const newest = observation.kept.slice(-1)
+    return await checkDoctor(site, observation, newest) ?? checkService(newest, site.readExpectations())
+  })
+}
+
+async function settle (check: Check): Promise<void> {
+  const deadlineMs = performance.now() + SETTLE_MS
+  for (let delayMs = 1_000; ; delayMs = Math.min(2 * delayMs, MAX_RETRY_MS)) {
+    const problem = await check()
+    if (problem === undefined) return
+    if (performance.now() > deadlineMs) throw new Error(problem)
+    await sleep(delayMs)
+  }
+}
+
+/** Has each member of the kept cluster replace its certificates, as it would months later. */
+async function forceRenewals<Host extends AuditedHost> (site: AuditedSite<Host>): ReturnType<Check> {
+  const { clusterId } = site.readExpectations()
+  const hosts = site.listHosts()
+  const lists = await Promise.all(hosts.map(listMembers))
+  const members = hosts.filter((_, index) => lists[index]?.clusterId === clusterId)
+  if (members.length === 0) return `cluster ${clusterId} has no quorum, although all hosts are on`
+  for (const host of members) {
+    const certificates = ['etcd.crt', 'server.crt'].map(name => `${host.memberDir}/pki/${name}`)
+    await host.run(`truncate --size=0 ${certificates.join(' ')}`)
+    const { output } = await site.lockkeeper(host, 'member sync')
+    const { code } = await host.run(certificates.map(path => `test -s ${path}`).join(' && '))
+    if (code !== 0) return `${host.name} does not renew its certificates: ${output}`
+  }
+  return undefined
+}
+
+async function observe<Host extends AuditedHost> (site: AuditedSite<Host>): Promise<Observation<Host>> {
+  const hosts = site.listHosts()
+  const clusterIds = await Promise.all(hosts.map(async host => put(host, '/audit')))
+  const serving = new Map(clusterIds.filter(id => id !== undefined)
+    .map(id => [id, hosts.filter((_, index) => clusterIds[index] === id)]))
+  const kept = serving.get(site.readExpectations().clusterId) ?? []
+  const list = kept[0] && await listMembers(kept[0])
+  const allServe = list?.members.every(member => kept.some(({ address }) => address === member.address)) === true
+  return { serving, kept, isWhole: serving.size === 1 && allServe }
+}
+
+async function checkDoctor<Host extends AuditedHost> (
+  site: AuditedSite<Host>, { serving, kept, isWhole }: Observation<Host>, hosts = site.listHosts()
+): ReturnType<Check> {
+  const keptId = site.readExpectations().clusterId
+  if (serving.size > 0 && kept.length === 0) return `only cluster ${[...serving.keys()].join()} takes writes`
+  const reports = await Promise.all(hosts.map(async host => {
+    const { code, output } = await site.lockkeeper(host, 'doctor --json')
+    return parseDoctorReport(host.name, code, output)
+  }))
+  const names = new Map([...serving].map(([id, members]) => [id, new Set(members.map(({ name }) => name))]))
+  const disagreement = findDisagreement({ reports, serving: names, isWhole, keptId })
+  if (disagreement === undefined) return undefined
+  const errors = reports.flatMap(({ host, findings }) =>
+    findings.filter(({ severity }) => severity === 'error').map(({ message }) => `${host}: ${message}`))
+  return [`\`doctor\` is wrong: ${disagreement}`, ...errors].join('\n')
+}
+
+async function checkService (hosts: readonly AuditedHost[], expectations: Expectations): ReturnType<Check> {
+  const problems = await Promise.all(hosts.map(async (host, index) => {
+    const peer = hosts[(index + 1) % hosts.length] ?? host
+    return await checkKeys(host, expectations) ?? await checkPeer(host, peer) ?? checkAccess(host, expectations)
+  }))
+  return problems.find(problem => problem !== undefined)
+}
+
+async function checkKeys (host: AuditedHost, { keys }: Expectations): ReturnType<Check> {
+  const stored = await listKeys(host)
+  if (stored === undefined) return `${host.name} serves no reads`
+  const lost = keys.filter(key => !stored.includes(key))
+  return lost.length === 0 ? undefined : `${host.name} has lost ${lost.join(', ')}`
+}
+
+/** Members keep their connections after a renewal, so only a new connection shows that they still trust each other. */
+async function checkPeer (host: AuditedHost, peer: AuditedHost): ReturnType<Check> {
+  const pki = `${host.memberDir}/pki`
+  const { code, output } = await host.run(`curl --http1.1 --no-progress-meter --fail --max-time 5 --cacert ${pki}/ca.crt ` +
+    `--cert ${pki}/etcd.crt --key ${pki}/etcd.key https://${peer.address}:2380/version`)
+  return code === 0 ? undefined : `${host.name} cannot connect to ${peer.name}: ${output}`
+}
+
+async function checkAccess (host: AuditedHost, expectations: Expectations): ReturnType<Check> {
+  const { currentClients, retiredClients, revokedTokens } = expectations
+  for (const client of currentClients) {
+    const credentials = `--cacert=${client}/ca.crt --cert=${client}/client.crt --key=${client}/client.key`
+    const { code, output } = await host.run(`${formatEtcdctl(host)} ${credentials} put /audit written`)
+    if (code !== 0) return `${host.name} does not serve the client ${client}: ${output}`
+  }
+  for (const client of retiredClients) {
+    // The holder of a retired key does not care who responds.
+    const { code } = await host.run(`curl --silent --insecure --max-time 5 --cert ${client}/client.crt ` +
+      `--key ${client}/client.key https://${host.address}:2379/version`)
+    if (code === 0) return `${host.name} accepts the retired client ${client}`
+  }
+  for (const token of revokedTokens) {
+    const { code } = await host.run('curl --silent --insecure --fail --max-time 5 ' +
+      `--header 'Authorization: Bearer ${token}' https://${host.address}:9443/v1beta1/etcd/members`)
+    if (code === 0) return `${host.name} accepts a revoked token`
+  }
+  return undefined
+}

@@ -1,0 +1,86 @@
+/**
+ * Runs every operation in every state, on real processes. docs/testing.md describes the checks. Requires root,
+ * iproute2, curl, git and Go.
+ *
+ * TEST_SELECTION lists cells as `STATE/OPERATION`, in which either part can be `all`.
+ */
+import { appendFileSync, mkdirSync, writeFileSync } from 'node:fs'
+import { availableParallelism } from 'node:os'
+import { join } from 'node:path'
+import t from 'tap'
+import { errorMessage } from '../../src/lib/errors.ts'
+import { ADVICE } from '../pairs/advice.ts'
+import { runCell } from '../pairs/cell.ts'
+import { OPERATIONS } from '../pairs/operations.ts'
+import { Operator } from '../pairs/operator.ts'
+import { installPrograms } from '../pairs/programs.ts'
+import { Site } from '../pairs/site.ts'
+import type { Snapshot } from '../pairs/site.ts'
+import { prepare, STATES } from '../pairs/states.ts'
+import type { State } from '../pairs/states.ts'
+import { REPO_ROOT } from '../support/executable.ts'
+import { temporaryDirectory } from '../support/server.ts'
+
+const LOG_DIR = join(REPO_ROOT, 'coverage', 'pairs')
+const selection = (process.env['TEST_SELECTION'] ?? 'all/all').split(' ').map(cell => cell.split('/'))
+for (const [state = '', operation = 'all'] of selection) {
+  requireName(state, STATES)
+  requireName(operation, OPERATIONS)
+}
+
+const programs = await installPrograms(t)
+const snapshotsDir = await temporaryDirectory(t)
+mkdirSync(LOG_DIR, { recursive: true })
+// A cell spends most of its time waiting.
+t.jobs = Number(process.env['PAIRS_JOBS'] ?? 2 * availableParallelism())
+
+for (const [stateName, state] of Object.entries<State>(STATES)) {
+  let snapshot: Promise<Snapshot> | undefined
+  for (const [operationName, operation] of Object.entries(OPERATIONS)) {
+    if (!isSelected(stateName, operationName)) continue
+    void t.test(`${stateName}/${operationName}`, async t => {
+      snapshot ??= withOperator(stateName, async operator => {
+        await prepare(operator, state)
+        mkdirSync(join(snapshotsDir, stateName))
+        return operator.site.save(join(snapshotsDir, stateName))
+      })
+      const prepared = await snapshot
+      const name = `${stateName}.${operationName}`
+      const reason = await withOperator(name, async operator => runCell(operator, prepared, operation))
+      if (reason === undefined) t.pass('the audit finds every promise kept')
+      else t.comment(`does not apply: ${reason}`)
+    })
+  }
+}
+
+function requireName (name: string, table: object): void {
+  const names = [...Object.keys(table), 'all']
+  if (!names.includes(name)) throw new Error(`unknown name ${name}. Choose from: ${names.join(', ')}`)
+}
+
+function isSelected (stateName: string, operationName: string): boolean {
+  return selection.some(([state, operation = 'all']) =>
+    [stateName, 'all'].includes(String(state)) && [operationName, 'all'].includes(operation))
+}
+
+/** Runs work on empty hosts, and logs their commands to a file. */
+async function withOperator<T> (name: string, work: (operator: Operator) => Promise<T>): Promise<T> {
+  const path = join(LOG_DIR, `${name}.log`)
+  const startMs = performance.now()
+  const log = (line: string): void => {
+    appendFileSync(path, `${((performance.now() - startMs) / 1_000).toFixed(1)} ${line}\n`)
+  }
+  writeFileSync(path, '')
+  const cleanups: Array<() => unknown> = []
+  try {
+    const site = await Site.create({ teardown: cleanup => { cleanups.unshift(cleanup) } }, programs, log)
+    const result = await work(new Operator(site, ADVICE))
+    log('PASSED')
+    return result
+  } catch (error) {
+    log(`FAILED: ${errorMessage(error)}`)
+    throw new Error(`${errorMessage(error)}\nThe log is in ${path}`, { cause: error })
+  } finally {
+    for (const cleanup of cleanups) await cleanup()
+  }
+}

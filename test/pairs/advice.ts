@@ -1,0 +1,47 @@
+/** How an operator carries out what a refusal or `doctor` says. The first entry that fits is followed. */
+import { setTimeout as sleep } from 'node:timers/promises'
+import { listMembers } from '../audit/etcdctl.ts'
+import type { Advice, Advised } from './operator.ts'
+import { finishRotation, restartMembers, ROTATION_FILE } from './procedures.ts'
+import type { Site } from './site.ts'
+
+const runAsPrinted: Advice['follow'] = async ({ operator, host, argument }) => operator.run(host, argument)
+
+function hasMemberOff ({ operator: { site } }: Advised): boolean {
+  return site.members.some(({ isOn }) => !isOn)
+}
+
+/** Returns the IDs of the members whose hosts the operator has given up. */
+async function listLostMembers (site: Site): Promise<string[]> {
+  const { members = [] } = await listMembers(site.node) ?? {}
+  return members.filter(member => !site.members.some(({ address }) => address === member.address)).map(({ id }) => id)
+}
+
+export const ADVICE: readonly Advice[] = [
+  { pattern: /--assume-lost/, add: () => '--assume-lost' },
+  { pattern: /--replace-cluster[ =]([0-9a-f]{8,})/, add: ({ argument }) => `--force --replace-cluster=${argument}` },
+  { pattern: /add --force/i, add: () => '--force' },
+  { pattern: /--yes/, add: () => '--yes' },
+  { pattern: /Pass its token with --token-file/, add: () => `--token-file=${ROTATION_FILE}` },
+  { pattern: /`lockkeeper (resume|defrag --compact|defrag)`/, follow: runAsPrinted },
+  {
+    pattern: /`lockkeeper (fence \w+)`/,
+    follow: async ({ operator, host, argument }) => operator.run(host, `${argument} --yes`)
+  },
+  {
+    pattern: /\bStart (?:it|the member|them)\b/i,
+    isWanted: hasMemberOff,
+    follow: async ({ operator }) => operator.boot(operator.site.members)
+  },
+  {
+    pattern: /lockkeeper member remove|remove it/,
+    isWanted: async ({ operator }) => (await listLostMembers(operator.site)).length > 0,
+    async follow ({ operator }) {
+      const { site } = operator
+      for (const id of await listLostMembers(site)) await operator.run(site.node, `member remove --yes ${id}`)
+    }
+  },
+  { pattern: /Complete the rotation|rotate-ca finish/, follow: async ({ operator }) => finishRotation(operator) },
+  { pattern: /restart `lockkeeper run` on each host/i, follow: async ({ operator }) => restartMembers(operator) },
+  { pattern: /try again|retry/i, follow: async () => sleep(3_000) }
+]

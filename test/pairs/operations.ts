@@ -1,0 +1,108 @@
+/** The columns of the table: what an operator does, by the guides, without knowing the state. */
+import { KEY_PREFIX } from '../audit/etcdctl.ts'
+import { until } from '../support/until.ts'
+import { SHARED_DIR } from './host.ts'
+import type { Host } from './host.ts'
+import { NotApplicable, waitUntilStarted } from './operator.ts'
+import type { Operator } from './operator.ts'
+import {
+  backUp, dismiss, FIRST_BACKUP, issueClient, restartMembers, restore, restoreSurvivor, rotate, startRestored
+} from './procedures.ts'
+import { readIds } from './site.ts'
+
+export type Operation = (operator: Operator) => Promise<unknown>
+
+export const OPERATIONS = {
+  'join': async operator => operator.join(await operator.site.bootSpare()),
+
+  async 'leave' (operator) {
+    const { site } = operator
+    const host = site.members.findLast(({ isRunning }) => isRunning)!
+    if (site.members.length === 1) throw new NotApplicable('the cluster has only one member')
+    await operator.run(host, 'leave')
+    await host.service?.exited
+    dismiss(site, host)
+    host.config.options = undefined
+  },
+
+  /** The third host returns with an empty disk. */
+  async 'replace' (operator) {
+    const { site } = operator
+    const [, , host] = site.hosts
+    await host.switchOff()
+    dismiss(site, host)
+    await host.wipe()
+    await operator.join(host)
+  },
+
+  'restore-on-a-node': async operator => restore(operator, operator.site.node, await backUp(operator)),
+
+  async 'restore-on-a-new-host' (operator) {
+    const source = await backUp(operator)
+    await restore(operator, await loseSite(operator), source)
+  },
+
+  /** The first backup, under the CAs that a node has now. */
+  async 'restore-with-pki-dir' (operator) {
+    const { node } = operator.site
+    await node.mustRun(`cp --archive ${node.memberDir}/pki ${SHARED_DIR}/pki`)
+    const args = `--pki-dir=${SHARED_DIR}/pki ${FIRST_BACKUP}`
+    await restore(operator, await loseSite(operator), { args, keys: [`${KEY_PREFIX}founded`], ca: node.config.ca })
+  },
+
+  'restore-from-a-survivor': async operator => restoreSurvivor(operator),
+
+  /** Stops a drill that was forgotten. */
+  async 'fence' (operator) {
+    const { args } = await backUp(operator)
+    const spare = await operator.site.bootSpare()
+    await startRestored(operator, spare, `--no-fence ${args}`)
+    const { clusterId } = await readIds(spare)
+    await operator.run(operator.site.node, `fence ${clusterId} --yes --host=${spare.address}`)
+    await until('the drill has stopped', () => !spare.isRunning)
+  },
+
+  /** Undoes a restore that was a mistake. */
+  async 'unfence' (operator) {
+    const { site } = operator
+    const running = site.members.filter(({ isRunning }) => isRunning)
+    const { args } = await backUp(operator)
+    await startRestored(operator, await site.bootSpare(), `--force --replace-cluster=${site.facts.clusterId} ${args}`)
+    for (const host of running) {
+      await until(`${host.name} is fenced`, () => !host.isRunning)
+      await operator.run(host, 'member unfence --yes')
+    }
+    for (const host of running) host.startService()
+    await Promise.all(running.map(waitUntilStarted))
+  },
+
+  'rotate': rotate,
+
+  async 'renew-ca' (operator) {
+    const { site } = operator
+    await operator.run(site.node, 'cert renew-ca')
+    for (const host of site.members.filter(({ isRunning }) => isRunning)) await operator.run(host, 'member sync')
+    await restartMembers(operator)
+    await issueClient(operator)
+  },
+
+  async 'change-a-setting' (operator) {
+    await operator.run(operator.site.node, 'settings set quota-backend-bytes=4294967296')
+    await restartMembers(operator)
+  },
+
+  'defrag': async operator => operator.run(operator.site.node, 'defrag'),
+
+  async 'kill-and-restart' (operator) {
+    const { site } = operator
+    const hosts = site.hosts.filter(({ isOn }) => isOn)
+    await site.switchOff(hosts)
+    await operator.boot(hosts)
+  }
+} satisfies Record<string, Operation>
+
+/** Switches every host off, and returns a new one. */
+async function loseSite ({ site }: Operator): Promise<Host> {
+  await site.switchOff()
+  return site.bootSpare()
+}

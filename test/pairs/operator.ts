@@ -1,0 +1,191 @@
+/** Runs commands as an operator does: each completes, or refuses with nothing changed and advice that works. */
+import { existsSync } from 'node:fs'
+import { readdir, readFile } from 'node:fs/promises'
+import { formatEtcdctl, KEY_PREFIX, listMembers, put } from '../audit/etcdctl.ts'
+import { parseDoctorReport } from '../audit/rules.ts'
+import { until } from '../support/until.ts'
+import type { Host } from './host.ts'
+import { hasCaKeys } from './site.ts'
+import type { Site } from './site.ts'
+
+/** A state can have several obstacles, and each refusal names one. */
+const MAX_REFUSALS = 8
+/** The reasons for which a joiner waits are often gone by then. */
+const PATIENCE_MS = 3_000
+const JOIN_TIMEOUT_MS = 180_000
+export const TOKEN_FILE = '/var/lib/token'
+
+/** The printed text that an operator follows, and where it was printed. */
+export interface Advised {
+  readonly operator: Operator
+  readonly host: Host
+  /** The pattern's first group. */
+  readonly argument: string
+}
+
+export interface Advice {
+  /** Matches the instruction itself, because the printed text is what is being tested. */
+  readonly pattern: RegExp
+  /** Default: always. A message can have alternatives, of which only one fits the operator's situation. */
+  readonly isWanted?: (advised: Advised) => boolean | Promise<boolean>
+  readonly follow?: (advised: Advised) => Promise<unknown>
+  /** The options to add to the command that was refused. */
+  readonly add?: (advised: Advised) => string
+}
+
+/** Ends a cell whose operation makes no sense in its state. The audit still follows. */
+export class NotApplicable extends Error {}
+
+export class Operator {
+  readonly site: Site
+  readonly #advice: readonly Advice[]
+
+  constructor (site: Site, advice: readonly Advice[]) {
+    this.site = site
+    this.#advice = advice
+  }
+
+  /** Runs `lockkeeper` for a host's member until it completes, and returns the output. `suffix` is shell syntax. */
+  async run (host: Host, args: string, suffix = ''): Promise<string> {
+    const options: string[] = []
+    for (let refusals = 0; refusals < MAX_REFUSALS; refusals++) {
+      const command = formatCommand(host, [args, ...options].join(' '))
+      const before = await describeSite(this.site, host)
+      const { code, output } = await host.run(`${command} ${suffix}`)
+      if (code === 0) return output
+      const after = await describeSite(this.site, host)
+      const changed = [...after].filter(([name, value]) => (before.get(name) ?? value) !== value).map(([name]) => name)
+      if (changed.length > 0) throw new Error(`\`${command}\` failed, and changed ${changed.join(', ')}: ${output}`)
+      const added = await this.#follow(host, output, options)
+      if (added === undefined) throw new Error(`\`${command}\` gives no advice that works on ${host.name}: ${output}`)
+      options.push(added)
+    }
+    throw new Error(`\`lockkeeper ${args}\` still refuses on ${host.name}, after ${MAX_REFUSALS} pieces of advice`)
+  }
+
+  /** Follows the first advice in a text. Returns the options to add, or undefined if there is no such advice. */
+  async #follow (host: Host, text: string, usedOptions: readonly string[] = []): Promise<string | undefined> {
+    for (const { pattern, isWanted, follow, add } of this.#advice) {
+      const match = pattern.exec(text)
+      if (match === null) continue
+      const advised = { operator: this, host, argument: match[1] ?? '' }
+      const options = add?.(advised) ?? ''
+      if ((add !== undefined && usedOptions.includes(options)) || await isWanted?.(advised) === false) continue
+      this.site.log(`the operator follows "${match[0]}"`)
+      await follow?.(advised)
+      return options
+    }
+    return undefined
+  }
+
+  /** Follows the advice for one of `doctor`'s findings. Returns whether `doctor` has passed, with nothing to follow. */
+  async consultDoctor (host: Host, severities: readonly string[]): Promise<boolean> {
+    const { code, output } = await host.run(formatCommand(host, 'doctor --json'))
+    const { findings } = parseDoctorReport(host.name, code, output)
+    for (const { severity, message, remediation } of findings) {
+      if (!severities.includes(severity)) continue
+      if (await this.#follow(host, `${message} ${remediation}`) !== undefined) return false
+    }
+    return code === 0
+  }
+
+  /** Joins a host with a new token. If it has to wait, follows `doctor` on a node. */
+  async join (host: Host, { tokenOptions = '', options = '' } = {}): Promise<void> {
+    const { site } = this
+    await host.boot()
+    const deadlineMs = performance.now() + JOIN_TIMEOUT_MS
+    while (performance.now() < deadlineMs) {
+      await this.giveToken(host, tokenOptions)
+      const service = host.startService(options)
+      await until(`${host.name} joins or waits`, () => isUp(host) || service.hasExited || isWaiting(host))
+      if (!isUp(host) && !service.hasExited) await until('', () => isUp(host), PATIENCE_MS).catch(() => undefined)
+      if (service.findLine('"member-admitted"') !== undefined) await waitUntilStarted(host)
+      if (isUp(host)) {
+        host.config.ca = site.node.config.ca
+        site.facts.members.push(host.name)
+        return
+      }
+      if (service.hasExited) throw new Error(`${host.name} cannot join: ${service.findLine('lockkeeper: ')}`)
+      await service.stop('SIGTERM')
+      await this.consultDoctor(site.node, ['error', 'warning'])
+    }
+    throw new Error(`${host.name} cannot join, and \`doctor\` gives no advice that works`)
+  }
+
+  /** Joins a host again, once its member has exited with that advice. */
+  async rejoin (host: Host): Promise<void> {
+    await until(`${host.name} has exited`, () => !host.isRunning)
+    const output = host.service?.output() ?? ''
+    const option = /--move-aside \w+/.exec(output)?.[0]
+    if (option !== undefined) return this.join(host, { options: option })
+    const directory = /rename (\S+), and start it with a new token/.exec(output)?.[1]
+    if (directory === undefined) throw new Error(`${host.name} does not say how to rejoin: ${output.slice(-1_000)}`)
+    await host.mustRun(`mv --backup=numbered -T ${directory} ${directory}.old`)
+    return this.join(host)
+  }
+
+  /** Puts a new token where the host's program reads it at every start, as in a container. */
+  async giveToken (host: Host, tokenOptions = ''): Promise<void> {
+    const output = await this.run(this.site.node, `token create ${tokenOptions}`)
+    await host.mustRun(`echo ${/^[\w+/=-]{100,}$/m.exec(output)?.[0]} > ${TOKEN_FILE}`)
+    host.config.options ??= `--token-file=${TOKEN_FILE}`
+  }
+
+  /** Writes a key that the cluster must keep, if it acknowledges that. */
+  async write (name: string): Promise<void> {
+    const { facts, node } = this.site
+    const key = `${KEY_PREFIX}${name}`
+    if (await put(node, key) === facts.clusterId) facts.keys.push(key)
+  }
+
+  /** Boots hosts, and waits until each member has started or has exited. */
+  async boot (hosts: readonly Host[]): Promise<void> {
+    await Promise.all(hosts.map(async host => host.boot()))
+    await Promise.all(hosts.map(waitUntilStarted))
+  }
+
+  async restart (host: Host): Promise<void> {
+    await host.service?.stop('SIGTERM')
+    host.startService()
+    await waitUntilStarted(host)
+  }
+}
+
+/** The guides say to add `--data-dir` to every command. */
+export function formatCommand ({ dataDir }: Host, args: string): string {
+  return `lockkeeper ${args} --data-dir=${dataDir}`
+}
+
+function isUp (host: Host): boolean {
+  const hasLogged = (event: string): boolean => host.service?.findLine(`"event":"${event}"`) !== undefined
+  return host.isRunning && hasLogged(hasCaKeys(host) && host.config.program === 'node' ? 'ready' : 'member-voter')
+}
+
+function isWaiting ({ service }: Host): boolean {
+  return ['"etcd-not-ready"', '"member-waiting"', '"member-warning"'].some(event => service?.findLine(event) !== undefined)
+}
+
+export async function waitUntilStarted (host: Host): Promise<void> {
+  await until(`${host.name} has started`, () => isUp(host) || !host.isRunning)
+}
+
+/** Describes what a refusal must leave alone. What cannot be read is left out. */
+async function describeSite (site: Site, actor: Host): Promise<Map<string, string>> {
+  const parts = new Map<string, string>()
+  const read = async (name: string): Promise<string> => readFile(actor.locate(name), 'utf8').catch(() => '')
+  for (const name of ['pki/ca.key', 'pki/rotation.json', 'restore.json']) parts.set(name, await read(name))
+  parts.set('its member', String((await read('member.json')).match(/"(clusterId|memberId|phase)": "\w+"/g)))
+  const entries = await readdir(actor.locate('etcd')).catch(() => [])
+  parts.set('its data', entries.filter(name => name.includes('aside')).join())
+  for (const host of site.members) parts.set(`the fence of ${host.name}`, String(existsSync(host.locate('fenced.json'))))
+
+  const running = site.members.filter(({ isRunning }) => isRunning)
+  const [witness] = running
+  if (witness === undefined || running.length <= site.members.length / 2) return parts
+  const [list, settings] = await Promise.all([
+    listMembers(witness), witness.run(`${formatEtcdctl(witness)} get /lockkeeper/settings`)
+  ])
+  if (list !== undefined) parts.set('the members', list.members.map(({ id }) => id).join())
+  if (settings.code === 0) parts.set('the settings', settings.output)
+  return parts
+}
