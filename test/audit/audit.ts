@@ -4,9 +4,11 @@ import { formatEtcdctl, listKeys, listMembers, put } from './etcdctl.ts'
 import { findDisagreement, parseDoctorReport } from './rules.ts'
 import type { AuditedHost, AuditedSite, Expectations } from './site.ts'
 
-/** How long a promise may stay broken. A server confirms some split brains with two checks, a minute apart. */
-const SETTLE_MS = 150_000
-const MAX_RETRY_MS = 10_000
+/** How long a promise may stay broken. Hosts that have just booted need some time to find each other. */
+const SETTLE_MS = 60_000
+/** A server confirms some split brains with two checks, a minute apart. */
+const SPLIT_BRAIN_MS = 150_000
+const MAX_RETRY_MS = 15_000
 
 interface Observation<Host> {
   /** The hosts that take writes, by cluster ID. */
@@ -18,42 +20,50 @@ interface Observation<Host> {
 }
 
 /** Resolves with a description of what is wrong, if anything is. */
-type Check = () => Promise<string | undefined>
+type Problem = Promise<string | undefined>
 
 /** @throws Error that describes the first broken promise */
 export async function audit<Host extends AuditedHost> (site: AuditedSite<Host>): Promise<void> {
   await site.startHosts()
-  await settle(async () => forceRenewals(site))
-  await settle(async () => {
-    const observation = await observe(site)
-    return await checkDoctor(site, observation) ?? checkService(observation.kept, site.readExpectations())
+  await settle(site, async observation => forceRenewals(site, observation))
+  const { isWhole } = await settle(site, async observation => {
+    // The last host is a spare, a former member, or the member that differs from the others.
+    const hosts = new Set([...observation.kept.slice(0, 1), ...site.listHosts().slice(-1)])
+    return await checkDoctor(site, observation, [...hosts]) ?? checkService(observation.kept, site.readExpectations())
   })
-  await site.repair()
-  await site.joinNewHost()
-  await settle(async () => {
-    const observation = await observe(site)
+  if (!isWhole) await site.repair()
+  await site.addHosts()
+  await settle(site, async observation => {
     if (!observation.isWhole) return 'the cluster is not whole after the repair'
     const newest = observation.kept.slice(-1)
     return await checkDoctor(site, observation, newest) ?? checkService(newest, site.readExpectations())
   })
 }
 
-async function settle (check: Check): Promise<void> {
-  const deadlineMs = performance.now() + SETTLE_MS
-  for (let delayMs = 1_000; ; delayMs = Math.min(2 * delayMs, MAX_RETRY_MS)) {
-    const problem = await check()
-    if (problem === undefined) return
-    if (performance.now() > deadlineMs) throw new Error(problem)
+/** Repeats a check until it finds nothing wrong, and returns the observation that it has accepted. */
+async function settle<Host extends AuditedHost> (
+  site: AuditedSite<Host>, check: (observation: Observation<Host>) => Problem
+): Promise<Observation<Host>> {
+  const startMs = performance.now()
+  for (let delayMs = 2_000; ; delayMs = Math.min(2 * delayMs, MAX_RETRY_MS)) {
+    const isLastTry = performance.now() - startMs > SETTLE_MS
+    const observation = await observe(site)
+    const problem = await check(observation)
+    if (problem === undefined) return observation
+    const mayBeReported = observation.serving.size > 1 && performance.now() - startMs < SPLIT_BRAIN_MS
+    if (isLastTry && !mayBeReported) throw new Error(problem)
     await sleep(delayMs)
   }
 }
 
 /** Has each member of the kept cluster replace its certificates, as it would months later. */
-async function forceRenewals<Host extends AuditedHost> (site: AuditedSite<Host>): ReturnType<Check> {
+async function forceRenewals<Host extends AuditedHost> (site: AuditedSite<Host>, { kept }: Observation<Host>): Problem {
   const { clusterId } = site.readExpectations()
-  const hosts = site.listHosts()
-  const lists = await Promise.all(hosts.map(listMembers))
-  const members = hosts.filter((_, index) => lists[index]?.clusterId === clusterId)
+  const members = [...kept]
+  // A full database takes no writes, but has members.
+  for (const host of kept.length === 0 ? site.listHosts() : []) {
+    if ((await listMembers(host))?.clusterId === clusterId) members.push(host)
+  }
   if (members.length === 0) return `cluster ${clusterId} has no quorum, although all hosts are on`
   for (const host of members) {
     const certificates = ['etcd.crt', 'server.crt'].map(name => `${host.memberDir}/pki/${name}`)
@@ -77,8 +87,8 @@ async function observe<Host extends AuditedHost> (site: AuditedSite<Host>): Prom
 }
 
 async function checkDoctor<Host extends AuditedHost> (
-  site: AuditedSite<Host>, { serving, kept, isWhole }: Observation<Host>, hosts = site.listHosts()
-): ReturnType<Check> {
+  site: AuditedSite<Host>, { serving, kept, isWhole }: Observation<Host>, hosts: readonly Host[]
+): Problem {
   const keptId = site.readExpectations().clusterId
   if (serving.size > 0 && kept.length === 0) return `only cluster ${[...serving.keys()].join()} takes writes`
   const reports = await Promise.all(hosts.map(async host => {
@@ -93,7 +103,7 @@ async function checkDoctor<Host extends AuditedHost> (
   return [`\`doctor\` is wrong: ${disagreement}`, ...errors].join('\n')
 }
 
-async function checkService (hosts: readonly AuditedHost[], expectations: Expectations): ReturnType<Check> {
+async function checkService (hosts: readonly AuditedHost[], expectations: Expectations): Problem {
   const problems = await Promise.all(hosts.map(async (host, index) => {
     const peer = hosts[(index + 1) % hosts.length] ?? host
     return await checkKeys(host, expectations) ?? await checkPeer(host, peer) ?? checkAccess(host, expectations)
@@ -101,7 +111,7 @@ async function checkService (hosts: readonly AuditedHost[], expectations: Expect
   return problems.find(problem => problem !== undefined)
 }
 
-async function checkKeys (host: AuditedHost, { keys }: Expectations): ReturnType<Check> {
+async function checkKeys (host: AuditedHost, { keys }: Expectations): Problem {
   const stored = await listKeys(host)
   if (stored === undefined) return `${host.name} serves no reads`
   const lost = keys.filter(key => !stored.includes(key))
@@ -109,14 +119,14 @@ async function checkKeys (host: AuditedHost, { keys }: Expectations): ReturnType
 }
 
 /** Members keep their connections after a renewal, so only a new connection shows that they still trust each other. */
-async function checkPeer (host: AuditedHost, peer: AuditedHost): ReturnType<Check> {
+async function checkPeer (host: AuditedHost, peer: AuditedHost): Problem {
   const pki = `${host.memberDir}/pki`
   const { code, output } = await host.run(`curl --http1.1 --no-progress-meter --fail --max-time 5 --cacert ${pki}/ca.crt ` +
     `--cert ${pki}/etcd.crt --key ${pki}/etcd.key https://${peer.address}:2380/version`)
   return code === 0 ? undefined : `${host.name} cannot connect to ${peer.name}: ${output}`
 }
 
-async function checkAccess (host: AuditedHost, expectations: Expectations): ReturnType<Check> {
+async function checkAccess (host: AuditedHost, expectations: Expectations): Problem {
   const { currentClients, retiredClients, revokedTokens } = expectations
   for (const client of currentClients) {
     const credentials = `--cacert=${client}/ca.crt --cert=${client}/client.crt --key=${client}/client.key`

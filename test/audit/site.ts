@@ -35,7 +35,8 @@ export interface AuditedSite<Host extends AuditedHost> {
   /** Runs a `lockkeeper` command for a host's member. */
   lockkeeper: (host: Host, args: string) => Promise<CommandResult>
   readExpectations: () => Expectations
-  /** Carries out the printed advice, until nothing is left to repair. */
+  /** Carries out the printed advice, until `doctor` passes. */
   repair: () => Promise<void>
-  joinNewHost: () => Promise<void>
+  /** Rejoins a former member, if there is one, and joins a new host. */
+  addHosts: () => Promise<void>
 }

@@ -14,13 +14,14 @@ function hasMemberOff ({ operator: { site } }: Advised): boolean {
 /** Returns the IDs of the members whose hosts the operator has given up. */
 async function listLostMembers (site: Site): Promise<string[]> {
   const { members = [] } = await listMembers(site.node) ?? {}
-  return members.filter(member => !site.members.some(({ address }) => address === member.address)).map(({ id }) => id)
+  const lost = members.filter(member => !site.members.some(({ address }) => address === member.address))
+  return lost.filter(({ isLearner }) => !isLearner).map(({ id }) => id)
 }
 
 export const ADVICE: readonly Advice[] = [
   { pattern: /--assume-lost/, add: () => '--assume-lost' },
   { pattern: /--replace-cluster[ =]([0-9a-f]{8,})/, add: ({ argument }) => `--force --replace-cluster=${argument}` },
-  { pattern: /add --force/i, add: () => '--force' },
+  { pattern: /(?:add|use) --force/i, add: () => '--force' },
   { pattern: /--yes/, add: () => '--yes' },
   { pattern: /Pass its token with --token-file/, add: () => `--token-file=${ROTATION_FILE}` },
   { pattern: /`lockkeeper (resume|defrag --compact|defrag)`/, follow: runAsPrinted },

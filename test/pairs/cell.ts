@@ -42,9 +42,12 @@ function toAuditedSite (operator: Operator): AuditedSite<Host> {
     readExpectations: () => readExpectations(site),
     async repair () {
       await until('`doctor` passes', async () => operator.consultDoctor(site.node, ['error']), REPAIR_TIMEOUT_MS)
-      for (const host of listHosts().filter(host => !site.members.includes(host))) await operator.rejoin(host)
     },
-    joinNewHost: async () => operator.join(await site.bootSpare())
+    async addHosts () {
+      const former = listHosts().findLast(host => !site.members.includes(host))
+      if (former !== undefined) await operator.rejoin(former)
+      await operator.join(await site.bootSpare())
+    }
   }
 }
 

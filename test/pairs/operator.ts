@@ -10,9 +10,8 @@ import type { Site } from './site.ts'
 
 /** A state can have several obstacles, and each refusal names one. */
 const MAX_REFUSALS = 8
-/** The reasons for which a joiner waits are often gone by then. */
-const PATIENCE_MS = 3_000
-const JOIN_TIMEOUT_MS = 180_000
+/** A joiner that waits for one of these needs no operator. */
+const PASSING_REASONS = ['Stabilizing', 'QuorumUnknown', 'Queued']
 export const TOKEN_FILE = '/var/lib/token'
 
 /** The printed text that an operator follows, and where it was printed. */
@@ -89,25 +88,26 @@ export class Operator {
     return code === 0
   }
 
-  /** Joins a host with a new token. If it has to wait, follows `doctor` on a node. */
+  /** Joins a host with a new token. While it is kept waiting, follows `doctor` on a node. */
   async join (host: Host, { tokenOptions = '', options = '' } = {}): Promise<void> {
     const { site } = this
     await host.boot()
-    const deadlineMs = performance.now() + JOIN_TIMEOUT_MS
-    while (performance.now() < deadlineMs) {
-      await this.giveToken(host, tokenOptions)
-      const service = host.startService(options)
-      await until(`${host.name} joins or waits`, () => isUp(host) || service.hasExited || isWaiting(host))
-      if (!isUp(host) && !service.hasExited) await until('', () => isUp(host), PATIENCE_MS).catch(() => undefined)
-      if (service.findLine('"member-admitted"') !== undefined) await waitUntilStarted(host)
+    await this.giveToken(host, tokenOptions)
+    let service = host.startService(options)
+    for (let obstacles = 0; obstacles < MAX_REFUSALS; obstacles++) {
+      await until(`${host.name} joins or waits`, () => isUp(host) || service.hasExited || isKeptWaiting(host))
       if (isUp(host)) {
         host.config.ca = site.node.config.ca
         site.facts.members.push(host.name)
         return
       }
       if (service.hasExited) throw new Error(`${host.name} cannot join: ${service.findLine('lockkeeper: ')}`)
-      await service.stop('SIGTERM')
       await this.consultDoctor(site.node, ['error', 'warning'])
+      // The joiner may be sleeping for a long Retry-After, and a rotation deletes its token.
+      if (!isKeptWaiting(host)) continue
+      await service.stop('SIGTERM')
+      await this.giveToken(host, tokenOptions)
+      service = host.startService(options)
     }
     throw new Error(`${host.name} cannot join, and \`doctor\` gives no advice that works`)
   }
@@ -161,8 +161,12 @@ function isUp (host: Host): boolean {
   return host.isRunning && hasLogged(hasCaKeys(host) && host.config.program === 'node' ? 'ready' : 'member-voter')
 }
 
-function isWaiting ({ service }: Host): boolean {
-  return ['"etcd-not-ready"', '"member-waiting"', '"member-warning"'].some(event => service?.findLine(event) !== undefined)
+function isKeptWaiting ({ name, service }: Host): boolean {
+  if (service === undefined || service.findLine('"member-admitted"') !== undefined) return false
+  const line = service.findLine('"etcd-not-ready"') ?? service.findLine('"member-waiting"')
+  if (line === undefined) return false
+  const { reason, detail } = JSON.parse(line) as { reason: string, detail: string }
+  return reason === 'JoinInProgress' ? !detail.includes(name) : !PASSING_REASONS.includes(reason)
 }
 
 export async function waitUntilStarted (host: Host): Promise<void> {
