@@ -4,8 +4,10 @@ import type { Platform } from '../member/platform.ts'
 import type { Remedies } from '../member/remedies.ts'
 import type { MemberDir } from '../member/state/directory.ts'
 import { serverMemberDir } from '../member/state/discovery.ts'
+import { isRunByProgram } from '../member/state/program-marker.ts'
 import type { Restarter } from '../plan/restarter.ts'
 import { podPlatform } from '../platforms/kubernetes/platform.ts'
+import { libraryPlatform } from '../platforms/library/platform.ts'
 import { processPlatform, START_SERVE } from '../platforms/process/platform.ts'
 import { isServiceDir, SYSTEMD_REMEDIES, systemdPlatform } from '../platforms/systemd/platform.ts'
 import type { ServiceFacts } from '../platforms/systemd/platform.ts'
@@ -19,13 +21,17 @@ import { currentPod } from './current-pod.ts'
 export function choosePlatform (memberDir: MemberDir, services?: ServiceFacts): Platform {
   if (currentPod !== undefined) return podPlatform(memberDir, currentPod)
   if (isServiceDir(memberDir)) return systemdPlatform(memberDir, services)
+  if (isRunByProgram(memberDir)) return libraryPlatform(memberDir)
   return processPlatform(memberDir, isNodeMemberDir(memberDir) ? 'run' : 'join')
 }
 
 /** Returns what restarts a member on a host. Few commands need that, so it is loaded on demand. */
 export async function chooseRestarter (platform: Platform, node: string): Promise<Restarter> {
   if (isServiceDir(platform.memberDir)) return (await import('../platforms/systemd/restart.ts')).SYSTEMD_RESTARTER
-  return (await import('../platforms/process/restart.ts')).processRestarter(platform, node)
+  const { path } = platform.memberDir
+  // A program has no directory but the member's.
+  const nodeDir = platform.isProgram === true ? path : dirname(path)
+  return (await import('../platforms/process/restart.ts')).processRestarter(platform, node, nodeDir)
 }
 
 /** Returns the remedies for the member in a directory. */

@@ -122,6 +122,7 @@ export const ERROR_CODES = {
   TokenMalformed: 'The join token cannot be decoded',
   TokenMissing: 'A join token is required',
   TokenNotKept: 'The token of `--keep-token` is missing, or would not work after the restore',
+  TokenUnavailable: 'The client\'s token function failed, or did not return in time',
   UnexpectedResponse: 'The server\'s response is unusable',
   UnitConflict: 'An existing systemd unit conflicts with ours',
   UpgradeUnsafe: 'etcd\'s guide forbids this upgrade for now, or a member\'s version is unknown',

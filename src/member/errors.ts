@@ -7,7 +7,7 @@ import type { Message } from '../lib/message.ts'
 /** A transient condition. `join` reports it in `waiting` events and retries; `join --check` fails with it. */
 export type TransientCode =
   | 'ServerUnreachable' | 'UnexpectedResponse' | 'JoinerUnreachable' | 'PeerUnreachable' | 'LatencyTooHigh'
-  | 'PeerUnresolvable' | 'InsufficientDiskSpace' | 'AddressMissing'
+  | 'PeerUnresolvable' | 'InsufficientDiskSpace' | 'AddressMissing' | 'TokenUnavailable'
 
 /** The options are invalid, or conflict with the state of this host. */
 export class MemberUsageError extends UsageError {

@@ -25,6 +25,8 @@ export interface Platform {
    * fallback then undoes only the cluster settings. Earlier flags could open what the declaration has since closed.
    */
   readonly hasDeclaredFlags: boolean
+  /** True if a program runs the member through `lockkeeper/client`. Only its directory can show that to a command. */
+  readonly isProgram?: boolean
   /** Reports how etcd's last start went, for `doctor`. */
   readLastStart: () => Promise<LastStart>
   /**

@@ -27,6 +27,8 @@ export interface JoinToken {
   readonly ca: string
   /** `<id>.<secret>` */
   readonly bearer: string
+  /** If set, it provides the bearer token of each request instead. It must settle soon after `signal` aborts. */
+  readonly fetchBearer?: ((signal: AbortSignal | undefined) => Promise<string>) | undefined
 }
 
 export type DecodedJoinToken = Result<{ token: JoinToken }>

@@ -8,6 +8,7 @@ import { onInterrupt } from '../../lib/signals.ts'
 import { JoinError } from '../../member/errors.ts'
 import type { JoinEventListener } from '../../member/events.ts'
 import { joinCluster } from '../../member/join/join.ts'
+import { forwardEtcdLine } from '../../member/join/runners/child-process.ts'
 import { listLocalMembers } from '../../member/state/discovery.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
 import { ActionCommand } from '../command.ts'
@@ -77,8 +78,7 @@ async function runJoiner (flags: JoinFlags, operands: Operands, onEvent: JoinEve
       backUpIfDue,
       signal: shutdown.signal,
       onEvent,
-      // etcd's log is useful in a service's journal, but on a terminal it would bury the progress output.
-      onEtcdLine: line => { if (!process.stderr.isTTY) process.stderr.write(`${line}\n`) }
+      onEtcdLine: forwardEtcdLine
     })
   } catch (cause) {
     if (shutdown.signal.aborted) throw new JoinError('Interrupted', 'interrupted before the join completed', { cause })

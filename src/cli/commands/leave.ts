@@ -2,11 +2,11 @@ import type { Command } from 'commander'
 import { memberOptions, removalTimeoutOption } from '../../config/options.ts'
 import type { JoinFlags } from '../../config/options.ts'
 import { eraseKeysAfterLeaving } from '../../erasure/erase-keys.ts'
-import { LockkeeperError, RefusedError } from '../../lib/errors.ts'
+import { LockkeeperError } from '../../lib/errors.ts'
 import { dropPrivilegesFor } from '../../lib/privileges.ts'
 import { sanitize } from '../../lib/sanitize.ts'
 import { describeRemovedUrls } from '../../member/certificates/endpoints.ts'
-import { leaveCluster, RETRY_REMOVAL_HINT } from '../../member/leave/leave.ts'
+import { leaveCluster, leaveError } from '../../member/leave/leave.ts'
 import { asMemberOwner } from '../../member/state/member-file.ts'
 import { SERVICES } from '../../platforms/systemd/units.ts'
 import { ActionCommand } from '../command.ts'
@@ -17,9 +17,6 @@ import { printWait, printWarning } from '../output/warnings.ts'
 import { choosePlatform } from '../platform.ts'
 
 type LeaveFlags = Pick<JoinFlags, 'name' | 'dataDir' | 'timeout'>
-
-const STOPPED_MEMBER_HINT = 'Only a running voter can leave. Start the member as usual, and wait until it is a ' +
-  'voter. To remove a stopped member instead, run `lockkeeper member remove NAME` on a running node'
 
 /** Creates the `leave` command. */
 export function leaveCommand (): Command {
@@ -64,10 +61,7 @@ async function leave (flags: LeaveFlags): Promise<void> {
         hint: 'Select a member with --name or --data-dir. If another tool runs it, use `lockkeeper member remove`'
       })
     case 'refuse':
-      throw new RefusedError(result.detail, { code: result.reason })
-    case 'wait': {
-      const hint = result.reason === 'EtcdUnreachable' ? STOPPED_MEMBER_HINT : RETRY_REMOVAL_HINT
-      throw new LockkeeperError(result.detail, { code: result.reason, hint })
-    }
+    case 'wait':
+      throw leaveError(result)
   }
 }

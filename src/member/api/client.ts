@@ -174,7 +174,7 @@ async function send<Body> (
   let errorResponse: ApiResponse<Body> | undefined
   for (const server of servers) {
     try {
-      const response = await sendToAnyAddress({ ...token, server }, request, parse, servers.length > 1)
+      const response = await sendWithCurrentBearer({ ...token, server }, request, parse, servers.length > 1)
       if (!isServerSpecific(response)) return response
       errorResponse ??= response
     } catch (error) {
@@ -185,6 +185,22 @@ async function send<Body> (
   }
   if (errorResponse !== undefined) return errorResponse
   throw combineErrors(listServers(token).flatMap(server => errors.get(server) ?? []))
+}
+
+/** Sends a request to a URL. If the bearer token has expired meanwhile, repeats it with its successor. */
+async function sendWithCurrentBearer<Body> (
+  token: JoinToken, request: ApiRequest, parse: (text: string) => Body, canFailOver: boolean
+): Promise<ApiResponse<Body>> {
+  const { fetchBearer } = token
+  if (fetchBearer === undefined) return sendToAnyAddress(token, request, parse, canFailOver)
+  const bearer = await fetchBearer(request.signal)
+  const response = await sendToAnyAddress({ ...token, bearer }, request, parse, canFailOver)
+  const isRefused = response.status === 401 || response.problem.reason === 'TokenExhausted'
+  if (!isRefused) return response
+  const successor = await fetchBearer(request.signal)
+  if (successor === bearer) return response
+  // This one is not held, so a second refusal cannot be for the same cause.
+  return sendToAnyAddress({ ...token, bearer: successor }, { ...request, waitSeconds: 0 }, parse, canFailOver)
 }
 
 /**

@@ -4,7 +4,7 @@ import type { ExtraFlags } from '../etcd/config.ts'
 import type { JoinEventListener } from '../events.ts'
 import type { Platform } from '../platform.ts'
 import type { MemberDir, MemberDirOptions } from '../state/directory.ts'
-import type { AdmittedMember } from '../state/member-file.ts'
+import type { ActiveMember, AdmittedMember } from '../state/member-file.ts'
 import type { PeriodicSyncOptions } from '../sync/sync.ts'
 import type { Runner } from './runners/runner.ts'
 
@@ -17,6 +17,8 @@ export interface JoinOptions extends MemberDirOptions, Pick<PeriodicSyncOptions,
   readonly peerUrl?: string | undefined
   /** A directory with the member's certificates. By default they are issued by the cluster's etcd CA. */
   readonly certDir?: string | undefined
+  /** Stores none of the CA keys that the token grants. A server then signs the member's certificates. */
+  readonly discardsCaKeys?: boolean
   /** Extra etcd flags, which override the joiner's settings. */
   readonly etcdFlags?: readonly string[]
   /** The path of the etcd binary. Defaults to LOCKKEEPER_ETCD_BINARY, or else the first suitable one on PATH. */
@@ -35,13 +37,15 @@ export interface JoinOptions extends MemberDirOptions, Pick<PeriodicSyncOptions,
   readonly etcdEnvFile?: string | undefined
   /** Receives each log line of the etcd child process. */
   readonly onEtcdLine?: (line: string) => void
+  /** Receives the member's state whenever its etcd child process has become a voter with a leader. */
+  readonly onReady?: (member: ActiveMember) => void
   readonly onEvent: JoinEventListener
 }
 
 export interface JoinContext extends Pick<
   JoinOptions,
-  'name' | 'token' | 'peerUrl' | 'certDir' | 'etcdBinary' | 'etcdEnvFile' | 'moveAside' |
-  'giveUpOn' | 'backUpIfDue' | 'timeoutMs' | 'signal' | 'onEvent'
+  'name' | 'token' | 'peerUrl' | 'certDir' | 'etcdBinary' | 'etcdEnvFile' | 'moveAside' | 'discardsCaKeys' |
+  'giveUpOn' | 'backUpIfDue' | 'timeoutMs' | 'signal' | 'onReady' | 'onEvent'
 > {
   /** The member directory, which this process has locked. */
   readonly memberDir: MemberDir

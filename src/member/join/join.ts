@@ -11,7 +11,7 @@ import * as restartPhases from './restart.ts'
 import type { RetryBudget } from './retry.ts'
 import { createChildProcessRunner } from './runners/child-process.ts'
 import { createEnvFileRunner } from './runners/env-file.ts'
-import type { PreparedMember, Runner } from './runners/runner.ts'
+import type { PreparedMember, StartingRunner } from './runners/runner.ts'
 
 /**
  * Joins the cluster, or restarts the existing member. Resolves when etcd exits because `signal` was aborted or the
@@ -21,19 +21,20 @@ import type { PreparedMember, Runner } from './runners/runner.ts'
 export async function joinCluster (options: JoinOptions): Promise<void> {
   const { etcdEnvFile, onEtcdLine, onEvent, checkOnly = false } = options
   if (etcdEnvFile !== undefined) checkServiceEnvironment()
-  const createRunner = (memberDir: MemberDir): Runner => etcdEnvFile === undefined
+  const createRunner = (memberDir: MemberDir): StartingRunner => etcdEnvFile === undefined
     ? createChildProcessRunner(memberDir, onEvent, onEtcdLine)
     : createEnvFileRunner(memberDir, onEvent, etcdEnvFile)
-  await withJoinContext(options, createRunner, async context => {
+  await withJoinContext(options, createRunner, async (context, runner) => {
+    const run = runEtcd.bind(undefined, runner)
     if (checkOnly) await runPreflightOnce(context, await inspectEmptyMemberDir(context))
-    else await startMember(context, { loadRestartPhases: async () => restartPhases, run: runEtcd })
+    else await startMember(context, { loadRestartPhases: async () => restartPhases, run })
   })
 }
 
 async function runEtcd (
-  context: JoinContext, prepared: PreparedMember, budget: RetryBudget
+  runner: StartingRunner, context: JoinContext, prepared: PreparedMember, budget: RetryBudget
 ): Promise<'done' | 'retry'> {
-  const etcd = await context.runner.start(prepared)
+  const etcd = await runner.start(prepared)
   if (etcd === undefined) return 'done'
   const exit = await superviseEtcd(context, prepared, etcd) // Awaits promotion, then etcd's exit.
   return context.signal.aborted ? 'done' : recoverFromExit(context, prepared, exit, budget)

@@ -12,6 +12,7 @@ import { discardStaleFence } from '../fencing/files.ts'
 import { corruptDataHint, FOREIGN_ETCD_HINT } from '../remedies.ts'
 import { lockMemberDir, MemberDir, removeMemberLeftovers } from '../state/directory.ts'
 import { readMoveAsideId } from '../state/member-file.ts'
+import { recordRunByProgram } from '../state/program-marker.ts'
 import { prepareRotatedStart } from '../state/rotation-file.ts'
 import { hasWal } from '../storage/data-dir.ts'
 import { EtcdDataError, withRemediation } from '../storage/data-file.ts'
@@ -38,8 +39,8 @@ export interface Starter<T> {
 }
 
 /** Selects and locks the member's directory while `work` runs. */
-export async function withJoinContext<T> (
-  options: JoinOptions, createRunner: (memberDir: MemberDir) => Runner, work: (context: JoinContext) => Promise<T>
+export async function withJoinContext<T, R extends Runner> (
+  options: JoinOptions, createRunner: (memberDir: MemberDir) => R, work: (context: JoinContext, runner: R) => Promise<T>
 ): Promise<T> {
   const extraFlags = parseExtraFlags(options.etcdFlags ?? [])
   const isNamed = options.name !== undefined || options.dataDir !== undefined
@@ -49,7 +50,7 @@ export async function withJoinContext<T> (
   const platform = options.platformFor(memberDir)
   const runner = createRunner(memberDir)
   try {
-    return await work({ ...options, memberDir, defaultName: node, isNamed, extraFlags, platform, runner })
+    return await work({ ...options, memberDir, defaultName: node, isNamed, extraFlags, platform, runner }, runner)
   } finally {
     release()
     // Best effort: rmdir succeeds only if the join left the directory empty.
@@ -101,6 +102,7 @@ async function runPhases<T> (context: JoinContext, starter: Starter<T>, budget: 
   const tls = await ensureCertificates(context, membership.member)
   const prepared = await configureMember(context, membership, tls, local.binary)
   await discardStaleFence(memberDir, prepared.member)
+  await recordRunByProgram(memberDir, context.platform.isProgram === true)
   await requestSync(memberDir) // The certificate may have been reissued, or may be waiting for a server.
   return starter.run(context, prepared, budget)
 }

@@ -1,11 +1,11 @@
 /** Repeats a request to the join server until it succeeds, is refused or times out. */
 import { systemClock } from '../../lib/clock.ts'
 import { toErrorCode } from '../../lib/error-codes.ts'
-import { errorMessage, LockkeeperError, RefusedError } from '../../lib/errors.ts'
+import { errorCode, errorMessage, hasErrorCode, LockkeeperError, RefusedError } from '../../lib/errors.ts'
 import { backoffMs } from '../../lib/poll.ts'
 import { ApiConnectionError, describeResponse } from '../api/client.ts'
 import type { ApiResponse } from '../api/client.ts'
-import { JoinError } from '../errors.ts'
+import { JoinError, MemberUsageError } from '../errors.ts'
 import type { JoinEventListener, WaitingEvent } from '../events.ts'
 
 /** Load balancers close idle connections after 30 to 60 seconds by default. */
@@ -115,7 +115,7 @@ async function sendOnce<Body, Value> (
     response = await send(waitSeconds)
   } catch (error) {
     throwUnlessRetryable(error, signal)
-    return { done: false, event: { kind: 'waiting', reason: 'ServerUnreachable', detail: errorMessage(error) } }
+    return { done: false, event: { kind: 'waiting', reason: errorCode(error), detail: errorMessage(error) } }
   }
   throwIfRefused(response)
   const result = await evaluate(response)
@@ -129,6 +129,8 @@ async function sendOnce<Body, Value> (
 
 function throwUnlessRetryable (cause: unknown, signal: AbortSignal): void {
   if (signal.aborted) throw new JoinError('Interrupted', errorMessage(cause), { cause })
+  if (hasErrorCode(cause, 'TokenUnavailable')) return
+  if (cause instanceof MemberUsageError) throw cause
   if (!(cause instanceof ApiConnectionError)) throw new JoinError('ServerUnreachable', errorMessage(cause), { cause })
   if (cause.code === 'ServerUntrusted') throw new JoinError(cause.code, cause.parts, { cause })
 }

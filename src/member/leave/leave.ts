@@ -6,6 +6,7 @@ import type { Refusal, Wait } from '../../admission/rules/types.ts'
 import { startViewCache } from '../../admission/view.ts'
 import { toAdmissionDeps, withEtcd } from '../../etcd/connect.ts'
 import type { EtcdOptions } from '../../etcd/connect.ts'
+import { LockkeeperError, RefusedError } from '../../lib/errors.ts'
 import { memberIdFromHex } from '../../lib/etcd.ts'
 import type { MemberId } from '../../lib/etcd.ts'
 import { isLoopback, urlHost } from '../../lib/net.ts'
@@ -30,6 +31,8 @@ const SERVER_TIMEOUT_MS = 20_000
 const SERVER_RETRY_MS = 1_000
 
 export const RETRY_REMOVAL_HINT = 'Try again once that is resolved. `lockkeeper status` has the details'
+const STOPPED_MEMBER_HINT = 'Only a running voter can leave. Start the member as usual, and wait until it is a ' +
+  'voter. To remove a stopped member instead, run `lockkeeper member remove NAME` on a running node'
 
 type WaitOptions = Pick<RemovalOptions, 'timeoutMs' | 'onWait' | 'onUnsynced'>
 
@@ -76,6 +79,13 @@ export async function leaveCluster (platform: Platform, options: WaitOptions): P
   await updateMembership(memberDir, member, current => ({ ...current, phase: 'left' }))
   const clientUrls = attempt.advertisedUrls.length > 0 ? attempt.advertisedUrls : [member.clientUrl]
   return { kind: 'left', member, alreadyLeft: false, clientUrls }
+}
+
+/** Returns the error for a member that could not leave. */
+export function leaveError ({ kind, reason, detail }: Wait | Refusal): LockkeeperError {
+  if (kind === 'refuse') return new RefusedError(detail, { code: reason })
+  const hint = reason === 'EtcdUnreachable' ? STOPPED_MEMBER_HINT : RETRY_REMOVAL_HINT
+  return new LockkeeperError(detail, { code: reason, hint })
 }
 
 async function rejectIfCopy (platform: Platform, member: AdmittedMember): Promise<void> {

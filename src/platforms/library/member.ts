@@ -1,12 +1,13 @@
-/** Starts a member for `lockkeeper/client`, up to the point where the program runs etcd. */
-import { checkServiceEnvironment, renderArgs } from '../../member/etcd/config.ts'
+/** Starts a member for `requestMembership`, up to the point where the program runs etcd. */
+import { checkServiceEnvironment, renderArgs, renderFlags } from '../../member/etcd/config.ts'
 import type { JoinContext } from '../../member/join/context.ts'
 import { startMember, withJoinContext } from '../../member/join/pipeline.ts'
 import type { PreparedMember } from '../../member/join/runners/runner.ts'
 import { requestSync } from '../../member/sync/schedule.ts'
 import type { LibraryOptions } from './options.ts'
-import { createLibraryRunner, libraryPlatform } from './platform.ts'
+import { libraryPlatform } from './platform.ts'
 import { watchPromotion } from './promotion.ts'
+import { createLibraryRunner, requireStopped } from './runner.ts'
 import { keepSyncing } from './sync.ts'
 
 export interface LibraryMember {
@@ -26,10 +27,25 @@ export async function prepareMember (options: LibraryOptions): Promise<LibraryMe
   options.signal.throwIfAborted()
   checkServiceEnvironment()
   return withJoinContext({ ...options, platformFor: libraryPlatform }, createLibraryRunner, async context => {
-    const run = async (_: JoinContext, prepared: PreparedMember): Promise<LibraryMember> =>
-      handOver(context, prepared, options.timeoutMs)
+    await requireStopped(context.memberDir)
+    const run = async (_: JoinContext, prepared: PreparedMember): Promise<LibraryMember | 'retry'> =>
+      await wasEvicted(context, prepared) ? 'retry' : handOver(context, prepared, options.timeoutMs)
     return startMember(context, { loadRestartPhases: async () => import('../../member/join/restart.ts'), run })
   })
+}
+
+/**
+ * Reports whether the data is that of an evicted learner, which may join again. The client does not see etcd exit, so
+ * it looks for a removal before each start.
+ * @throws MemberUsageError if the member was removed as a voter
+ */
+async function wasEvicted (context: JoinContext, { member, config }: PreparedMember): Promise<boolean> {
+  if (config.initialCluster !== undefined) return false
+  const { recordRemoval, removedError } = await import('../../member/join/phases/recover.ts')
+  // A failure to look, as with an unreadable certificate, is no evidence.
+  const removal = await recordRemoval(context, member, renderFlags(config)).catch(() => undefined)
+  if (removal?.kind === 'left') throw removedError(context.platform, member)
+  return removal !== undefined
 }
 
 async function handOver (context: JoinContext, prepared: PreparedMember, timeoutMs: number): Promise<LibraryMember> {

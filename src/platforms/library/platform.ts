@@ -1,43 +1,13 @@
-/** A member whose etcd is run by another program, which calls `lockkeeper/client` before each start. */
-import { UsageError } from '../../lib/errors.ts'
+/** A member that a program runs through `lockkeeper/client`. */
 import { quoteShellArg } from '../../lib/sanitize.ts'
-import { isListening, renewClientUrl, toLocalPeerUrl } from '../../member/etcd/urls.ts'
-import { hasUnusedData } from '../../member/join/runners/env-file.ts'
-import type { Runner } from '../../member/join/runners/runner.ts'
 import type { Platform } from '../../member/platform.ts'
 import type { Remedies } from '../../member/remedies.ts'
 import type { MemberDir } from '../../member/state/directory.ts'
+import { foregroundPlatform } from '../process/platform.ts'
 
-/** Returns the platform of such a member. Commands treat its directory as one of `lockkeeper join`. */
+/** Returns the platform of such a member, for the program itself and for commands on its directory. */
 export function libraryPlatform (memberDir: MemberDir): Platform {
-  const remedies = createRemedies(memberDir)
-  return {
-    memberDir,
-    remedies,
-    hasStableIdentity: false,
-    serviceNames: [],
-    hasDeclaredFlags: false,
-    readLastStart: async () => ({ exitError: undefined, isConfigIgnored: false }),
-    async unfence () {
-      throw new UsageError('only a command can lift a fence', { hint: `To do that, ${remedies.unfence}` })
-    }
-  }
-}
-
-/** Creates the runner that leaves the start of etcd to the program. */
-export function createLibraryRunner (memberDir: MemberDir): Runner {
-  return {
-    hasFixedAddress: true,
-    // The program starts etcd only with the arguments that it is given.
-    reserveDirectory: async () => undefined,
-    shouldDiscardData: async member => hasUnusedData(memberDir, member),
-    // Another process may have bound the client port since it was chosen, unless that is the member's own etcd.
-    async prepareState (member) {
-      if (await isListening(toLocalPeerUrl(member))) return member
-      return { ...member, clientUrl: await renewClientUrl(member.clientUrl) }
-    },
-    start: async () => undefined
-  }
+  return { ...foregroundPlatform(memberDir, createRemedies(memberDir)), isProgram: true }
 }
 
 function createRemedies (memberDir: MemberDir): Remedies {
@@ -46,7 +16,7 @@ function createRemedies (memberDir: MemberDir): Remedies {
   return {
     start,
     restart: start,
-    readLog: 'read the output of etcd',
+    readLog: 'read the controller\'s output, and that of its etcd',
     startServer: 'start the server of the join API',
     checkSync: 'check that the controller is running, and read its warnings',
     move: 'remove the member, and join with the new peer URL and an empty data directory',

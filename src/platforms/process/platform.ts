@@ -21,7 +21,11 @@ export type ProcessCommand = 'run' | 'join'
 export function processPlatform (
   memberDir: MemberDir, command: ProcessCommand, options = [formatDataDirOption(memberDir, command)]
 ): Platform {
-  const remedies = createRemedies(memberDir, command, options)
+  return foregroundPlatform(memberDir, createRemedies(memberDir, command, options))
+}
+
+/** Returns the platform of a member that no service manager runs. */
+export function foregroundPlatform (memberDir: MemberDir, remedies: Remedies): Platform {
   return {
     memberDir,
     remedies,

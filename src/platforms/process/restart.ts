@@ -1,5 +1,4 @@
 import { hostname } from 'node:os'
-import { dirname } from 'node:path'
 import { isLocked } from '../../lib/directory-lock.ts'
 import { handOverLeadership } from '../../member/etcd/handover.ts'
 import type { Platform } from '../../member/platform.ts'
@@ -7,9 +6,11 @@ import type { Restarter } from '../../plan/restarter.ts'
 import { guardRestart } from '../systemd/quorum.ts'
 import { RUN_LOCK, Suspension } from './suspension.ts'
 
-/** Returns the restarter of the member `node`. Only `lockkeeper run` restarts its node on request. */
-export function processRestarter ({ memberDir, remedies }: Platform, node: string): Restarter {
-  const nodeDir = dirname(memberDir.path)
+/**
+ * Returns the restarter of the member `node`. Only `lockkeeper run` and the client's `runMember` restart on request.
+ * @param nodeDir where those have their locks
+ */
+export function processRestarter ({ memberDir, remedies }: Platform, node: string, nodeDir: string): Restarter {
   return {
     needsSystemd: false,
     lockDir: nodeDir,
@@ -17,9 +18,7 @@ export function processRestarter ({ memberDir, remedies }: Platform, node: strin
     guard: loadOptions => guardRestart(loadOptions, `${node} on ${hostname()}`),
     async restart ({ onEvent, signal }) {
       if (!await isLocked(nodeDir, RUN_LOCK)) {
-        const message = 'stop the member now. If a program runs it through lockkeeper/client, restart that. ' +
-          `Otherwise, ${remedies.start}`
-        onEvent({ kind: 'progress', message })
+        onEvent({ kind: 'progress', message: `stop the member now. Then ${remedies.start}` })
         return
       }
       await handOverLeadership(memberDir, event => { if (event.kind === 'warning') onEvent(event) })

@@ -1,6 +1,7 @@
 /**
  * Lets `restore` or `cert rotate-ca` stop the node that `lockkeeper run` is running, without ending that process. In a
  * container it is the main process, and the command would end with it.
+ * The client's `runMember` takes the side of `run`.
  *
  * Each side takes its own lock in the node's directory, and then looks at the other's. So at least one sees the other.
  */
@@ -83,7 +84,7 @@ export class Suspension {
     }, { intervalMs: STOP_POLL_MS, signal })
     if (!signal.aborted) return
     const cause: unknown = signal.reason
-    throw new LockkeeperError(`${errorMessage(cause)} while waiting for \`lockkeeper run\` to stop its node`,
+    throw new LockkeeperError(`${errorMessage(cause)} while waiting for the process that runs the member to stop it`,
       { code: errorCode(cause), cause, hint: 'If that process is paused or hangs, end it' })
   }
 

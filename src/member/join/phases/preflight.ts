@@ -6,7 +6,7 @@ import { existsSync } from 'node:fs'
 import type { JoinRequestBody } from '../../../api/schemas.ts'
 import { filterSettings, listRequiredAccessFlags, pickEtcdSettings } from '../../../config/settings.ts'
 import { systemClock } from '../../../lib/clock.ts'
-import { errorMessage, errorParts, hasErrorCode } from '../../../lib/errors.ts'
+import { errorCode, errorMessage, errorParts, hasErrorCode } from '../../../lib/errors.ts'
 import { urlPort } from '../../../lib/net.ts'
 import { backoffMs } from '../../../lib/poll.ts'
 import { preferRenewed } from '../../../pki/authority.ts'
@@ -225,16 +225,16 @@ async function runChecks (context: JoinContext, local: EmptyLocalState): Promise
   }
 }
 
-/** Waits until the server's name resolves, because the default peer URL depends on the route to it. */
+/** Waits for the token, and until the server's name resolves: the default peer URL depends on the route to it. */
 async function awaitCandidate (context: JoinContext, local: EmptyLocalState, deadlineMs: number): Promise<Candidate> {
   const { giveUpOn, signal, onEvent } = context
-  const reason = 'ServerUnreachable'
   for (let failures = 1; ; failures++) {
     try {
       return await prepareCandidate(context, local)
     } catch (error) {
+      const reason = errorCode(error)
       const mayWait = giveUpOn?.has(reason) !== true && performance.now() < deadlineMs
-      if (!hasErrorCode(error, reason) || !mayWait) throw error
+      if (!hasErrorCode(error, 'ServerUnreachable', 'TokenUnavailable') || !mayWait) throw error
       onEvent({ kind: 'waiting', reason, detail: errorMessage(error) })
     }
     await systemClock.sleep(backoffMs(failures, MAX_BACKOFF_MS), signal)
@@ -245,7 +245,7 @@ async function awaitCandidate (context: JoinContext, local: EmptyLocalState, dea
 async function prepareCandidate (context: JoinContext, local: EmptyLocalState): Promise<Candidate> {
   const { previous, dataLost, binary } = local
   const token = await readCurrentToken(context, previous).catch((cause: unknown) => {
-    if (dataLost === undefined) throw cause
+    if (dataLost === undefined || hasErrorCode(cause, 'TokenUnavailable')) throw cause
     throw new MemberUsageError('TokenMissing', `the etcd data of ${previous?.node ?? ''} is missing from ` +
       `${context.memberDir.path}, and rejoining requires a token`, {
       cause,

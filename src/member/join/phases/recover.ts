@@ -100,8 +100,7 @@ export async function recoverService (
   const diagnosis = await diagnoseAndRepair({ memberDir, platform, onEvent }, member, flags)
   switch (diagnosis.kind) {
     case 'left':
-      throw new MemberUsageError('MemberRemoved', `${member.node} left its cluster or was removed from it`,
-        { hint: rejoinHint(member.memberId, remedies) })
+      throw removedError(platform, member)
     case 'address-missing':
       throw new JoinError('AddressMissing', diagnosis.message)
     case 'repaired':
@@ -112,6 +111,14 @@ export async function recoverService (
         throw withRemediation(error, corruptDataHint(await readMoveAsideId(memberDir), remedies))
       })
   }
+}
+
+/** Returns the error for a member that is no longer in its cluster. */
+export function removedError (
+  { remedies }: Platform, { node, memberId }: Pick<AdmittedMember, 'node' | 'memberId'>
+): MemberUsageError {
+  return new MemberUsageError('MemberRemoved', `${node} left its cluster or was removed from it`,
+    { hint: rejoinHint(memberId, remedies) })
 }
 
 /** @param flags the flags that etcd ran with */
@@ -144,7 +151,11 @@ async function diagnoseAndRepair (
   return { kind: 'repaired', cause: 'SettingsFailed', message: describeFallback(failedFlags) }
 }
 
-async function recordRemoval (
+/**
+ * Records the removal of a member whose etcd is stopped, and prepares an evicted learner to join again.
+ * @returns undefined unless there is evidence of a removal
+ */
+export async function recordRemoval (
   context: RecoveryContext, member: AdmittedMember, flags: EtcdFlags
 ): Promise<Diagnosis | undefined> {
   const { memberDir } = context

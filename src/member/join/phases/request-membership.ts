@@ -57,7 +57,8 @@ export async function requestMembership (
     checkInitialCluster(initialCluster, params)
     // Until now, the join could be refused. A database without a WAL may be all that is left of the cluster.
     await moveEtcdDataAside(context)
-    const oldKeys = await replaceCas(memberDir, grant, { hasSameClusterId, certDir })
+    const cas = context.discardsCaKeys === true ? withoutKeys(grant) : grant
+    const oldKeys = await replaceCas(memberDir, cas, { hasSameClusterId, certDir })
     if (oldKeys.length > 0) {
       const message = `the CA keys of an earlier membership were renamed to ${oldKeys.join(' and ')}. ` +
         'They and any old backups still grant access to that cluster, so delete them unless they are its last copy'
@@ -71,6 +72,11 @@ export async function requestMembership (
     await rollBackMembership(context, member)
     throw error
   }
+}
+
+/** Returns what a token without access to the CA keys would have been granted. */
+function withoutKeys ({ ca }: GrantedCas): GrantedCas {
+  return { ca: ca && { cert: ca.cert }, clusterCa: undefined }
 }
 
 /**

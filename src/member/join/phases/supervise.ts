@@ -6,7 +6,7 @@ import { handOverLeadership } from '../../etcd/handover.ts'
 import type { EtcdExit } from '../../etcd/spawn.ts'
 import { leaveCluster } from '../../leave/leave.ts'
 import { moveEtcdDataAside } from '../../state/directory.ts'
-import { updateMembership, withoutMembership } from '../../state/member-file.ts'
+import { isActive, updateMembership, withoutMembership } from '../../state/member-file.ts'
 import type { AdmittedMember } from '../../state/member-file.ts'
 import { hasWal } from '../../storage/data-dir.ts'
 import { syncMember, syncPeriodically } from '../../sync/sync.ts'
@@ -48,6 +48,7 @@ export async function superviseEtcd (
   if (signal.aborted) onAbort()
   try {
     hasServed = await awaitPromotion(context, prepared, etcd, () => { isVoter = true })
+    if (hasServed && isActive(member)) context.onReady?.(member)
     // Only a voter can publish its flags and its peer URL. If this fails, the periodic sync repeats it.
     if (hasServed) await syncMember(context.platform).catch(() => undefined)
     await etcd.exited

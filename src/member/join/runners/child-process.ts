@@ -7,12 +7,12 @@ import type { EtcdExit } from '../../etcd/spawn.ts'
 import { renewClientUrl } from '../../etcd/urls.ts'
 import type { JoinEventListener } from '../../events.ts'
 import type { MemberDir } from '../../state/directory.ts'
-import type { Runner } from './runner.ts'
+import type { StartingRunner } from './runner.ts'
 
 /** Creates a runner that spawns etcd and passes each line of its log to `onLine`. */
 export function createChildProcessRunner (
   memberDir: MemberDir, onEvent: JoinEventListener, onLine: (line: string) => void = () => undefined
-): Runner {
+): StartingRunner {
   return {
     // The directory lock is sufficient, because the joiner holds it for as long as etcd runs.
     reserveDirectory: async () => undefined,
@@ -45,6 +45,11 @@ export function createChildProcessRunner (
       }
     }
   }
+}
+
+/** Writes a line of etcd's log to stderr. That is useful in a journal, but on a terminal it would bury other output. */
+export function forwardEtcdLine (line: string): void {
+  if (!process.stderr.isTTY) process.stderr.write(`${line}\n`)
 }
 
 /** Persists a failure for `lockkeeper doctor`. Best effort, because the disk may be full. */

@@ -11,10 +11,12 @@ import { reserveMemberDir } from '../../state/member-file.ts'
 import type { AdmittedMember } from '../../state/member-file.ts'
 import { ignoreUnreadableData } from '../../storage/data-file.ts'
 import { hasParticipated } from '../../storage/local-member.ts'
-import type { Runner } from './runner.ts'
+import type { StartingRunner } from './runner.ts'
 
 /** Creates a runner that writes `etcdEnvFile` instead of starting etcd. */
-export function createEnvFileRunner (memberDir: MemberDir, onEvent: JoinEventListener, etcdEnvFile: string): Runner {
+export function createEnvFileRunner (
+  memberDir: MemberDir, onEvent: JoinEventListener, etcdEnvFile: string
+): StartingRunner {
   return {
     reserveDirectory: async () => reserveMemberDir(memberDir),
 

@@ -14,6 +14,10 @@ export interface Runner {
   shouldDiscardData: (member: AdmittedMember) => Promise<boolean>
   /** Returns the member's state with any runner-specific changes that must be persisted before etcd starts. */
   prepareState: (member: AdmittedMember) => Promise<AdmittedMember>
+}
+
+/** The runner of a joiner that has etcd started, instead of leaving that to its caller. */
+export interface StartingRunner extends Runner {
   /** Starts etcd, which the caller must supervise. Returns undefined if a service manager will do both. */
   start: (prepared: PreparedMember) => Promise<RunningEtcd | undefined>
 }
