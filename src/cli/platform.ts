@@ -7,7 +7,7 @@ import { serverMemberDir } from '../member/state/discovery.ts'
 import { isRunByProgram } from '../member/state/program-marker.ts'
 import type { Restarter } from '../plan/restarter.ts'
 import { podPlatform } from '../platforms/kubernetes/platform.ts'
-import { libraryPlatform } from '../platforms/library/platform.ts'
+import { libraryCommandPlatform } from '../platforms/library/command-platform.ts'
 import { processPlatform, START_SERVE } from '../platforms/process/platform.ts'
 import { isServiceDir, SYSTEMD_REMEDIES, systemdPlatform } from '../platforms/systemd/platform.ts'
 import type { ServiceFacts } from '../platforms/systemd/platform.ts'
@@ -21,7 +21,7 @@ import { currentPod } from './current-pod.ts'
 export function choosePlatform (memberDir: MemberDir, services?: ServiceFacts): Platform {
   if (currentPod !== undefined) return podPlatform(memberDir, currentPod)
   if (isServiceDir(memberDir)) return systemdPlatform(memberDir, services)
-  if (isRunByProgram(memberDir)) return libraryPlatform(memberDir)
+  if (isRunByProgram(memberDir)) return libraryCommandPlatform(memberDir)
   return processPlatform(memberDir, isNodeMemberDir(memberDir) ? 'run' : 'join')
 }
 

@@ -1,13 +1,25 @@
 /** A member that a program runs through `lockkeeper/client`. */
+import { UsageError } from '../../lib/errors.ts'
 import { quoteShellArg } from '../../lib/sanitize.ts'
 import type { Platform } from '../../member/platform.ts'
 import type { Remedies } from '../../member/remedies.ts'
 import type { MemberDir } from '../../member/state/directory.ts'
-import { foregroundPlatform } from '../process/platform.ts'
 
-/** Returns the platform of such a member, for the program itself and for commands on its directory. */
+/** Returns the platform of such a member, for the program itself. It must not load the etcd client. */
 export function libraryPlatform (memberDir: MemberDir): Platform {
-  return { ...foregroundPlatform(memberDir, createRemedies(memberDir)), isProgram: true }
+  const remedies = createRemedies(memberDir)
+  return {
+    memberDir,
+    remedies,
+    isProgram: true,
+    hasStableIdentity: false,
+    serviceNames: [],
+    hasDeclaredFlags: false,
+    readLastStart: async () => ({ exitError: undefined, isConfigIgnored: false }),
+    async unfence () {
+      throw new UsageError('only a command can lift a fence', { hint: `To do that, ${remedies.unfence}` })
+    }
+  }
 }
 
 function createRemedies (memberDir: MemberDir): Remedies {
