@@ -1,5 +1,7 @@
 /** A program that runs a member with `lockkeeper/client`, and logs its promotion as `lockkeeper run` does. */
+import { lookup } from 'node:dns/promises'
 import { readFile } from 'node:fs/promises'
+import { hostname } from 'node:os'
 import { parseArgs } from 'node:util'
 import { runMember } from 'lockkeeper/client'
 
@@ -8,13 +10,21 @@ const { 'data-dir': dataDir = '', 'token-file': tokenFile = '' } = values
 const stopped = new AbortController()
 process.once('SIGTERM', () => { stopped.abort() })
 
+const name = hostname()
+const { address } = await lookup(name)
+/** @param {object} record */
+const log = record => { console.log(JSON.stringify(record)) }
+
 try {
   const member = await runMember({
-    token: await readFile(tokenFile, 'utf8'),
+    token: async () => readFile(tokenFile, 'utf8'),
+    name,
+    peerUrl: `https://${address}:2380`,
     dataDir,
     signal: stopped.signal,
-    onEvent: ({ kind, ...fields }) => { console.log(JSON.stringify({ event: `member-${kind}`, ...fields })) }
+    onWait: wait => { log({ event: 'member-waiting', ...wait }) }
   })
+  log({ event: 'member-voter' })
   await member.closed
 } catch (error) {
   console.error(`lockkeeper: ${String(error)}`)

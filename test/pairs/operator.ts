@@ -162,7 +162,7 @@ function isUp (host: Host): boolean {
 }
 
 function isKeptWaiting ({ name, service }: Host): boolean {
-  if (service === undefined || service.findLine('"member-admitted"') !== undefined) return false
+  if (service === undefined || ['"member-admitted"', '"member-voter"'].some(event => service.findLine(event))) return false
   const line = service.findLine('"etcd-not-ready"') ?? service.findLine('"member-waiting"')
   if (line === undefined) return false
   const { reason, detail } = JSON.parse(line) as { reason: string, detail: string }

@@ -1,6 +1,7 @@
 /** What the operator does during a soak run. The host is chosen blindly, so many of these are mistakes. */
 import { copyFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { errorMessage } from '../../src/lib/errors.ts'
 import type { Machine } from '../support/machines.ts'
 import { nowMs } from './history.ts'
@@ -18,6 +19,10 @@ const EXTREME_SETTINGS = [
   'auto-compaction-retention=1s', 'auto-compaction-retention=1ns',
   'start-timeout=10s', 'replace-after=1s', 'lock-ttl=3s', 'cert-ttl=1m', 'dead-member-timeout=10s'
 ]
+
+/** The last attempt follows the end of every fault. */
+const BOOT_ATTEMPTS = 3
+const BOOT_RETRY_MS = 20_000
 
 type Command = (operator: Operator, host: Machine, random: Random) => Promise<unknown>
 
@@ -44,6 +49,22 @@ export const COMMANDS = {
     await operator.run(other, `lockkeeper member remove --yes ${host.name}`)
     await operator.join(host, { flags: '--rejoin' })
   },
+
+  /** The plan terminates a host meanwhile. Every empty host boots with the group's token, and retries. */
+  async replaceInGroup (operator, host) {
+    const { testbed } = operator
+    await operator.run(host, 'lockkeeper settings set dead-member-timeout=30s')
+    const token = await operator.createToken('--ttl=0')
+    if (token === undefined) return
+    for (let attempt = 0; attempt < BOOT_ATTEMPTS; attempt++) {
+      await sleep(BOOT_RETRY_MS)
+      const members = await listMemberHosts(testbed)
+      await Promise.all(testbed.hosts.filter(other => !members.includes(other))
+        .map(async empty => operator.run(empty, `lockkeeper install member ${INSTALLER_TIMEOUT}`, token)))
+    }
+  },
+
+  rotate: async (operator, host) => rotateCas(operator, [host]),
 
   async changeSettings (operator, host, random) {
     const { code } = await operator.run(host, `lockkeeper settings set ${random.pick(EXTREME_SETTINGS)}`)
@@ -103,6 +124,27 @@ export const COMMANDS = {
 } satisfies Record<string, Command>
 
 export type CommandName = keyof typeof COMMANDS
+
+/**
+ * Follows "Rotate the CAs" in docs/runbooks.md, which also continues a rotation that is under way.
+ * @param starters the hosts on which to try the first step, until one prints the token
+ */
+export async function rotateCas (operator: Operator, starters: readonly Machine[]): Promise<void> {
+  const { testbed } = operator
+  for (const starter of starters) {
+    const { code } = await operator.run(starter, 'lockkeeper cert rotate-ca start --yes > rotation')
+    const { code: readCode, output: token } = await starter.run('cat rotation')
+    if (code !== 0 || readCode !== 0) continue
+    for (const host of (await listMemberHosts(testbed)).filter(other => other !== starter)) {
+      await host.run(`echo ${token.trim()} > rotation`)
+      await operator.run(host, 'lockkeeper cert rotate-ca start --token-file rotation')
+    }
+    break
+  }
+  for (const host of await listMemberHosts(testbed)) {
+    await operator.run(host, `lockkeeper cert rotate-ca finish --yes ${INSTALLER_TIMEOUT}`)
+  }
+}
 
 /** An operator who restores usually takes the silent members for lost, rightly or not. */
 function chooseConsent (random: Random): string {

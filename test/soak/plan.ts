@@ -13,9 +13,9 @@ const CALM_MS = 70_000
 const SHARED_FAULTS: readonly FaultName[] = ['powerCut', 'lateAddress', 'damagedExecutable', 'slowDisk', 'starvedCpu']
 /** The site events that every plan has. */
 export const SLOW_EVENTS: readonly SiteEventName[] = ['slowDisks', 'starvedCpus']
-/** A restore differs from the other commands only during a fault, so it is planned more often. */
+/** Restores and rotations have the most steps that a fault can interrupt, so they are planned more often. */
 const COMMAND_NAMES = [
-  ...Object.keys(COMMANDS) as CommandName[], 'restore', 'restore', 'join', 'changeSettings'
+  ...Object.keys(COMMANDS) as CommandName[], 'restore', 'restore', 'rotate', 'join', 'changeSettings'
 ] as const
 const FAULT_NAMES = [...Object.keys(FAULTS) as FaultName[], 'partition', 'partition', 'powerCut'] as const
 
@@ -72,7 +72,10 @@ export function createPlan (seed: number): Plan {
     const faults = planFaults(random, hostCount)
     const commands = Array.from({ length: random.between(1, 2) }, () => planCommand(random, hostCount, faults))
     const isRepaired = index === ROUND_COUNT - 1 || !random.oneIn(4)
-    return { calmMs: random.oneIn(4) ? CALM_MS : 0, faults, commands, isRepaired }
+    const terminations = commands.some(({ name }) => name === 'replaceInGroup')
+      ? planTermination(random, hostCount, faults)
+      : []
+    return { calmMs: random.oneIn(4) ? CALM_MS : 0, faults: [...faults, ...terminations], commands, isRepaired }
   })
   const hasSpare = random.oneIn(2)
   return { hostCount, memberCount, hasSpare, rounds: addSlowEvents(random, addSiteEvents(random, rounds, hasSpare)) }
@@ -124,6 +127,13 @@ function planFaults (random: Random, hostCount: number): PlannedFault[] {
   })
   if (random.oneIn(5)) return [plan(random.pick(SHARED_FAULTS), hosts)]
   return hosts.slice(0, random.between(1, 2)).map(host => plan(random.pick(FAULT_NAMES), [host]))
+}
+
+/** Wipes a host that has no other fault, if there is one. */
+function planTermination (random: Random, hostCount: number, faults: readonly PlannedFault[]): PlannedFault[] {
+  const host = [...Array(hostCount).keys()].find(index => faults.every(({ hosts }) => !hosts.includes(index)))
+  if (host === undefined) return []
+  return [{ name: 'wipedDisk', hosts: [host], delayMs: 0, durationMs: 40_000, random: random.fork() }]
 }
 
 function planCommand (random: Random, hostCount: number, faults: readonly PlannedFault[]): PlannedCommand {

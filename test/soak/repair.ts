@@ -2,6 +2,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { FindingCode } from '../../src/api/finding-codes.ts'
 import type { Machine } from '../support/machines.ts'
+import { rotateCas } from './commands.ts'
 import { checkDoctor, formatDiagnosis } from './doctor.ts'
 import type { Diagnosis, Finding } from './doctor.ts'
 import { findMembers } from './history.ts'
@@ -51,6 +52,7 @@ const REMEDIES: readonly Remedy[] = [
     pattern: /`lockkeeper member remove (\w+)`/,
     apply: async (operator, { host }, memberId) => startOrRemove(operator, host, memberId)
   },
+  { codes: ['CaRotating'], apply: async operator => rotateCas(operator, operator.testbed.listServingHosts()) },
   { codes: ['SettingDrift'], pattern: /`lockkeeper install member`/, apply: async operator => reinstallAll(operator) },
   { pattern: /`lockkeeper install member`/, apply: async (operator, { host }) => reinstall(operator, host) },
   {
@@ -95,7 +97,9 @@ function chooseAction (testbed: Testbed, diagnosis: Diagnosis, canTry: (key: str
   if (isHealthy(diagnosis) && servingCount >= MIN_MEMBERS) return undefined
   const blockingHosts = listBlockingHosts(testbed, diagnosis)
   // A host that rejoins replaces its own voter, so that one is not in its way.
-  const admissible = diagnosis.findings.filter(({ host }) => blockingHosts.every(blocking => blocking === host))
+  const admissible = isRotating(diagnosis)
+    ? []
+    : diagnosis.findings.filter(({ host }) => blockingHosts.every(blocking => blocking === host))
   const actions = REMEDIES.flatMap(remedy => {
     const findings = remedy.needsAdmission ? admissible : diagnosis.findings
     return findings.flatMap(finding => toAction(operator, remedy, finding) ?? [])
@@ -132,8 +136,13 @@ function toAction (operator: Operator, remedy: Remedy, finding: Finding): Action
   return { key: `${finding.host.name} ${instruction}`, run: async () => apply(operator, finding, argument) }
 }
 
-function isHealthy ({ defects, hasPassed }: Diagnosis): boolean {
-  return defects.length === 0 && hasPassed
+function isHealthy (diagnosis: Diagnosis): boolean {
+  return diagnosis.defects.length === 0 && diagnosis.hasPassed && !isRotating(diagnosis)
+}
+
+/** No host can join meanwhile. */
+function isRotating ({ findings }: Diagnosis): boolean {
+  return findings.some(({ code }) => code === 'CaRotating')
 }
 
 function countServing (testbed: Testbed): number {

@@ -3,6 +3,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { pollUntil } from '../../src/lib/poll.ts'
 import type { Machine } from '../support/machines.ts'
 import { until } from '../support/until.ts'
+import { prepareAudit, runAudit } from './audit.ts'
 import { COMMANDS } from './commands.ts'
 import { checkDoctor } from './doctor.ts'
 import { FAULTS, repairExecutable } from './faults.ts'
@@ -34,6 +35,7 @@ export async function runPlan (testbed: Testbed, { memberCount, rounds }: Plan):
     await runRound(testbed, round)
     if (testbed.violations.length > 0) break
   }
+  if (testbed.violations.length === 0) await runAudit(testbed)
   checkHistory(testbed)
 }
 
@@ -44,6 +46,7 @@ async function setUp (testbed: Testbed, memberCount: number): Promise<void> {
   const options = { issuers: [first], flags: '--timeout=3m' }
   await Promise.all(others.slice(0, memberCount - 1).map(async host => operator.join(host, options)))
   await until('the first members serve', () => testbed.listServingHosts().length === memberCount)
+  await prepareAudit(testbed, first)
   await COMMANDS.backUp(operator, first)
   if (testbed.backups[0]?.marker === undefined) throw new Error('the first backup has failed, or has no marker')
 }

@@ -7,6 +7,7 @@ import type { Teardown } from '../support/etcd.ts'
 import { bootMachines } from '../support/machines.ts'
 import type { Machine } from '../support/machines.ts'
 import { temporaryDirectory } from '../support/server.ts'
+import { followCredentials } from './credentials.ts'
 import { listServing, nowMs } from './history.ts'
 import type { Event, FailedStep, History } from './history.ts'
 import type { Plan } from './plan.ts'
@@ -17,7 +18,7 @@ const DISK_SIZE = '4G'
 /** The name `root` keeps the certificate working once etcd's authentication is enabled. */
 const ISSUE_CERTIFICATE = './lockkeeper cert issue root --out /root/client'
 export const ETCDCTL = 'etcdctl --endpoints=https://127.0.0.1:2379 --command-timeout=10s ' +
-  '--cacert=/root/client/ca.crt --cert=/root/client/client.crt --key=/root/client/client.key'
+  '--cacert=/var/lib/etcd/pki/ca.crt --cert=/var/lib/etcd/pki/etcd.crt --key=/var/lib/etcd/pki/etcd.key'
 /** Makes the installer roll back instead of waiting for a fault to end. */
 export const INSTALLER_TIMEOUT = '--timeout=75s'
 /** No command may take longer, even with a rollback. */
@@ -39,6 +40,8 @@ export class Testbed {
   readonly failedSteps: FailedStep[] = []
   readonly backups: Backup[] = []
   readonly tokens: string[] = []
+  /** Bearer tokens that were revoked before the first backup. */
+  readonly revokedTokens: string[] = []
   /** The hosts, and the spare if there is one. */
   readonly machines: readonly Machine[]
   /** The machines that the operator knows of. A forgotten spare is added when it boots again. */
@@ -80,12 +83,15 @@ export class Testbed {
   /** Bootstraps a cluster on the first host, and starts a client on every host. */
   async bootstrap (t: Teardown): Promise<void> {
     const [first, ...others] = this.machines as [Machine, ...Machine[]]
-    const certDir = join(this.directory, 'client')
+    const issuedDir = join(this.directory, 'client')
     await this.#copyPrograms(first)
     await first.mustRun(`./lockkeeper install member --init && ${ISSUE_CERTIFICATE}`)
-    await cp(join(first.diskDir, 'root/client'), certDir, { recursive: true })
+    await cp(join(first.diskDir, 'root/client'), issuedDir, { recursive: true })
     for (const host of others) await this.provision(host)
-    for (const { name, address, namespace } of this.machines) {
+    for (const host of this.machines) {
+      const { name, address, namespace } = host
+      const certDir = join(this.directory, name)
+      await followCredentials(t, host, certDir, issuedDir)
       // The client shares only the host's network, so it keeps running through a power cut.
       const command = ['ip', 'netns', 'exec', namespace, WORKLOAD]
       t.teardown(startClient({ name, endpoint: `${address}:2379`, certDir, command }, this.history.operations))
@@ -187,17 +193,24 @@ export class Operator {
     host: Machine,
     { flags = '', tokenFlags = '', issuers = this.testbed.listServingHosts() } = {}
   ): Promise<void> {
+    const token = await this.createToken(tokenFlags, issuers)
+    if (token === undefined) return
+    const command = `lockkeeper install member ${INSTALLER_TIMEOUT} ${flags}`
+    const result = await this.run(host, command, token)
+    const versionOption = /To join, run `lockkeeper install member (--etcd-version \S+)`/.exec(result.output)?.[1]
+    if (versionOption !== undefined) await this.run(host, `${command} ${versionOption}`, token)
+  }
+
+  /** Returns a join token from the first host that can create one. */
+  async createToken (flags: string, issuers = this.testbed.listServingHosts()): Promise<string | undefined> {
     for (const issuer of issuers) {
-      const { code, output } = await issuer.run(`./lockkeeper token create ${tokenFlags} 2> /dev/null`)
+      const { code, output } = await issuer.run(`./lockkeeper token create ${flags} 2> /dev/null`)
       if (code !== 0) continue
       this.testbed.tokens.push(output.trim())
-      const command = `lockkeeper install member ${INSTALLER_TIMEOUT} ${flags}`
-      const result = await this.run(host, command, output.trim())
-      const versionOption = /To join, run `lockkeeper install member (--etcd-version \S+)`/.exec(result.output)?.[1]
-      if (versionOption !== undefined) await this.run(host, `${command} ${versionOption}`, output.trim())
-      return
+      return output.trim()
     }
-    this.testbed.record(this.#type, this.#name, [], `no host can create a token for ${host.name}`)
+    this.testbed.record(this.#type, this.#name, [], 'no host can create a token')
+    return undefined
   }
 
   /**

@@ -39,16 +39,17 @@ type client struct {
 }
 
 func run(endpoint, certDir, name string) error {
-	creds, err := loadCredentials(certDir)
-	if err != nil {
-		return err
-	}
 	go func() {
 		_, _ = io.Copy(io.Discard, os.Stdin)
 		os.Exit(0)
 	}()
 	c := client{name: name}
 	for {
+		// A rotation replaces the files.
+		creds, err := loadCredentials(certDir)
+		if err != nil {
+			return err
+		}
 		conn, err := grpc.NewClient("passthrough:///"+endpoint, grpc.WithTransportCredentials(creds), grpc.WithNoProxy())
 		if err != nil {
 			return err
@@ -64,6 +65,11 @@ func run(endpoint, certDir, name string) error {
 func loadCredentials(dir string) (credentials.TransportCredentials, error) {
 	if dir == "" {
 		return insecure.NewCredentials(), nil
+	}
+	// The directory can be a link, which is replaced to change all files at once.
+	dir, err := filepath.EvalSymlinks(dir)
+	if err != nil {
+		return nil, err
 	}
 	cert, err := tls.LoadX509KeyPair(filepath.Join(dir, "client.crt"), filepath.Join(dir, "client.key"))
 	if err != nil {
