@@ -58,11 +58,11 @@ jobs:
   long:
     name: ${{ matrix.suite }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 120
     strategy:
       fail-fast: false
       matrix:
-        suite: [attached, autoscaling, balancer, commands, compose, docs, doctor, executable, exploration, generated-client, hosts, install, join-api, joiner, k0s-api, library, nodes, operator, pki, pre-shared, privileges, provisioning, readme, rejoin, standalone]
+        suite: [attached, autoscaling, commands, compose, docs, doctor, exploration, install, joiner, library, nodes]
     steps:
       - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
         with: { persist-credentials: false }
@@ -71,12 +71,15 @@ jobs:
       - name: Install xfsprogs
         run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends xfsprogs
       - name: Install nftables
-        if: matrix.suite == 'hosts' || matrix.suite == 'attached'
+        if: matrix.suite == 'joiner' || matrix.suite == 'attached'
         run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends nftables
       - name: Install keepalived, HAProxy and nftables
-        if: matrix.suite == 'balancer'
+        if: matrix.suite == 'nodes'
         run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends keepalived haproxy nftables
+      - name: Install strace
+        if: matrix.suite == 'doctor'
+        run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends strace
       - name: Install Ansible and cloud-init
-        if: matrix.suite == 'provisioning'
+        if: matrix.suite == 'install'
         run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends ansible-core cloud-init
       - run: sudo --preserve-env env "PATH=$PATH" npm run test:long ${{ matrix.suite }}

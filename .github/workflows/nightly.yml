@@ -18,15 +18,16 @@ jobs:
   long:
     name: ${{ matrix.suite }}
     runs-on: ubuntu-24.04
-    # `power-loss` and `versions` are the slowest. Each takes about two hours on two busy cores.
+    # `pairs`, `power-loss` and `versions` are the slowest. Each takes about two hours on two busy cores.
     timeout-minutes: 180
     strategy:
       fail-fast: false
       matrix:
-        suite: [availability, backup, checker, cleanup, clients, defrag, demo, etcd-client, faults, helpers, init, kubernetes, kubernetes-nodes, locks, metrics, model, page, power-loss, restore, rotation, settings, slow, soak, versions]
+        suite: [admission, clients, helpers, kubernetes, kubernetes-nodes, metrics, page, pairs, power-loss, restore, rotation, soak, versions]
     steps:
       - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
-        with: { persist-credentials: false }
+        # `pairs` builds the previous release from the history.
+        with: { persist-credentials: false, fetch-depth: 0 }
       - uses: actions/setup-node@a0853c24544627f65ddf259abe73b1d18a591444 # v5.0.0
         with: { node-version: 24 }
       - name: Install xfsprogs
@@ -44,7 +45,7 @@ jobs:
         if: matrix.suite == 'rotation'
         run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends ansible-core
       - name: Install strace
-        if: matrix.suite == 'soak' || matrix.suite == 'slow'
+        if: matrix.suite == 'soak'
         run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends strace
       - name: Install dnsmasq, Patroni and kube-apiserver
         if: matrix.suite == 'clients'
@@ -79,9 +80,9 @@ jobs:
       - run: sudo --preserve-env env "PATH=$PATH" npm run test:long ${{ matrix.suite }}
         # A time limit would make the seeds of a release depend on the runner's speed.
         env: { SOAK_MINUTES: "${{ inputs.seed && '0' || '75' }}" }
-      - if: failure() && matrix.suite == 'soak'
+      - if: failure() && (matrix.suite == 'soak' || matrix.suite == 'pairs')
         uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
-        with: { name: soak, path: coverage/soak/ }
+        with: { name: "${{ matrix.suite }}", path: "coverage/${{ matrix.suite }}/" }
 
   # The oldest and the newest supported release. On the oldest, only the case that k0s's issue 5149 reported there.
   k0s:

@@ -1,4 +1,4 @@
-/** Tests TLS handshakes with a real etcd, using third-party PKIs. test/long/pki.test.ts covers complete joins. */
+/** Tests TLS handshakes with a real etcd, using third-party PKIs. test/long/nodes/pki.test.ts covers complete joins. */
 import { join } from 'node:path'
 import t from 'tap'
 import { listClientCertificates, readCredentials } from '../../src/etcd/client/credentials.ts'

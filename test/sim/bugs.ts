@@ -1,5 +1,5 @@
 /**
- * The bugs that test/long/checker.test.ts injects into the production source. `npm run mutate` covers
+ * The bugs that test/long/admission/checker.test.ts injects into the production source. `npm run mutate` covers
  * src/admission/rules, so these are in the code around it. patterns.test.ts checks that each one still applies.
  */
 import type { Mutation } from './build.ts'

@@ -1,4 +1,4 @@
-/** Takes scheduled backups of a growing cluster. test/long/backup.test.ts covers the rest of the schedule. */
+/** Takes scheduled backups of a growing cluster. test/long/restore/saving.test.ts covers the rest of the schedule. */
 import { createReadStream } from 'node:fs'
 import { rename } from 'node:fs/promises'
 import { dirname, join } from 'node:path'

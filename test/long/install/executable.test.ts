@@ -4,12 +4,12 @@ import { cp, mkdir, symlink } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { promisify } from 'node:util'
 import t from 'tap'
-import { runScenario } from '../../demo/scenario.ts'
-import type { ScenarioResult } from '../../demo/scenario.ts'
-import { withLockkeeper } from '../../demo/with-lockkeeper.ts'
-import { findTestEtcd } from '../support/etcd.ts'
-import { buildExecutable, EXECUTABLE, REPO_ROOT } from '../support/executable.ts'
-import { temporaryDirectory } from '../support/server.ts'
+import { runScenario } from '../../../demo/scenario.ts'
+import type { ScenarioResult } from '../../../demo/scenario.ts'
+import { withLockkeeper } from '../../../demo/with-lockkeeper.ts'
+import { findTestEtcd } from '../../support/etcd.ts'
+import { buildExecutable, EXECUTABLE, REPO_ROOT } from '../../support/executable.ts'
+import { temporaryDirectory } from '../../support/server.ts'
 
 const run = async (file: string, args: readonly string[], env: NodeJS.ProcessEnv = process.env): Promise<string> =>
   (await promisify(execFile)(file, args, { cwd: REPO_ROOT, env })).stdout
@@ -25,7 +25,7 @@ t.before(buildExecutable)
 t.test('the executable passes the integration and standalone tests', async t => {
   // The nested run must not inherit the variables that tap set for this file.
   const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !/^(_?TAP|NODE_OPTIONS)/.test(name)))
-  const args = ['tap', '--reporter=tap', 'test/integration', 'test/long/commands', 'test/long/standalone.test.ts']
+  const args = ['tap', '--reporter=tap', 'test/integration', 'test/long/commands', 'test/long/nodes/standalone.test.ts']
   const output = await run('npx', args, { ...env, TEST_EXECUTABLE: EXECUTABLE })
   t.match(output, /# \{ total: (\d+), pass: \1 \}/)
 })

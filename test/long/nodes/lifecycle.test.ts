@@ -1,11 +1,11 @@
 /** Tests clusters over time, on systemd hosts. Requires root, systemd, iproute2 and Go. */
 import t from 'tap'
-import { buildEtcdTools } from '../support/etcd-releases.ts'
-import type { Teardown } from '../support/etcd.ts'
-import { buildExecutable } from '../support/executable.ts'
-import { bootMachines, copyBinaries, readMachineStatus } from '../support/machines.ts'
-import type { Machine } from '../support/machines.ts'
-import { until } from '../support/until.ts'
+import { buildEtcdTools } from '../../support/etcd-releases.ts'
+import type { Teardown } from '../../support/etcd.ts'
+import { buildExecutable } from '../../support/executable.ts'
+import { bootMachines, copyBinaries, readMachineStatus } from '../../support/machines.ts'
+import type { Machine } from '../../support/machines.ts'
+import { until } from '../../support/until.ts'
 
 /** Several lifetimes of the shortest certificate. */
 const RENEWAL_TIMEOUT_MS = 240_000

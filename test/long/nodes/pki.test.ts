@@ -1,13 +1,13 @@
 /** Tests end-to-end joins to clusters whose PKI was created by other tools. */
 import t from 'tap'
-import type { Teardown } from '../support/etcd.ts'
-import { INVALID_SHAPES, newLeaf, startClusterWith, VALID_SHAPES, writeTree } from '../support/pki-shapes.ts'
-import type { PkiShape } from '../support/pki-shapes.ts'
+import type { Teardown } from '../../support/etcd.ts'
+import { INVALID_SHAPES, newLeaf, startClusterWith, VALID_SHAPES, writeTree } from '../../support/pki-shapes.ts'
+import type { PkiShape } from '../../support/pki-shapes.ts'
 import {
   createJoinToken, lockkeeper, readStatus, runJoin, startServer, startVoter, temporaryDirectory
-} from '../support/server.ts'
-import type { TestServer } from '../support/server.ts'
-import { until } from '../support/until.ts'
+} from '../../support/server.ts'
+import type { TestServer } from '../../support/server.ts'
+import { until } from '../../support/until.ts'
 
 /** Starts an etcd cluster with the given PKI, and a server attached to it. */
 async function startAttachedServer (t: Teardown, shape: PkiShape): Promise<TestServer> {

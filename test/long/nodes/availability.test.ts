@@ -1,15 +1,15 @@
 /** Checks on systemd hosts that a member starts whenever plain etcd would, and never without its data. */
 import { dirname } from 'node:path'
 import t from 'tap'
-import { buildEtcd } from '../support/etcd-releases.ts'
-import { buildExecutable } from '../support/executable.ts'
+import { buildEtcd } from '../../support/etcd-releases.ts'
+import { buildExecutable } from '../../support/executable.ts'
 import {
   bootMachines, copyBinaries, hasFinding, readFindings, readMachineStatus, waitForVoters
-} from '../support/machines.ts'
-import type { Machine } from '../support/machines.ts'
-import { until } from '../support/until.ts'
-import { install, writeDropIn } from './install/helpers.ts'
-import { bootCluster, ETCDCTL, readKey, rejoin } from './restore/helpers.ts'
+} from '../../support/machines.ts'
+import type { Machine } from '../../support/machines.ts'
+import { until } from '../../support/until.ts'
+import { install, writeDropIn } from '../install/helpers.ts'
+import { bootCluster, ETCDCTL, readKey, rejoin } from '../restore/helpers.ts'
 
 const PROGRAM = '/usr/local/bin/lockkeeper'
 const DAMAGE = {

@@ -21,13 +21,13 @@
  * At a concurrency of 32, with two idle cores and TMPDIR in memory, 1,000 sequences take 12 minutes.
  */
 import t from 'tap'
-import { formatVersion, requiresAllVoters } from '../../src/etcd/version.ts'
-import { errorMessage } from '../../src/lib/errors.ts'
-import type { Member } from '../../src/lib/etcd.ts'
-import { findEtcd } from '../../src/member/etcd/binary.ts'
-import { Random } from '../sim/engine.ts'
-import { ClusterPair, UNKNOWN_OUTCOME } from '../support/differential.ts'
-import type { Host, Outcomes } from '../support/differential.ts'
+import { formatVersion, requiresAllVoters } from '../../../src/etcd/version.ts'
+import { errorMessage } from '../../../src/lib/errors.ts'
+import type { Member } from '../../../src/lib/etcd.ts'
+import { findEtcd } from '../../../src/member/etcd/binary.ts'
+import { Random } from '../../sim/engine.ts'
+import { ClusterPair, UNKNOWN_OUTCOME } from '../../support/differential.ts'
+import type { Host, Outcomes } from '../../support/differential.ts'
 
 const SEQUENCE_COUNT = Number(process.env['MODEL_SEQUENCES'] ?? 100)
 const FIRST_SEED = Number(process.env['MODEL_SEED'] ?? 1)

@@ -5,10 +5,10 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import t from 'tap'
 import type { Test } from 'tap'
-import { isLocked } from '../../src/lib/directory-lock.ts'
-import { pollUntil } from '../../src/lib/poll.ts'
-import { startContender } from '../support/lock-holder.ts'
-import type { Contender } from '../support/lock-holder.ts'
+import { isLocked } from '../../../src/lib/directory-lock.ts'
+import { pollUntil } from '../../../src/lib/poll.ts'
+import { startContender } from '../../support/lock-holder.ts'
+import type { Contender } from '../../support/lock-holder.ts'
 
 const SERVICE_UID = 64_001
 const OTHER_UID = 64_002
@@ -114,7 +114,7 @@ t.test('a full disk does not stop the caller, who takes the lock once there is s
 })
 
 t.test('a free port is found even if a local user has locked them all', async t => {
-  const source = JSON.stringify(join(import.meta.dirname, '../../src/member/etcd/free-port.ts'))
+  const source = JSON.stringify(join(import.meta.dirname, '../../../src/member/etcd/free-port.ts'))
   // One process may not be allowed enough file descriptors for the whole range.
   const script = `
     import { execFileSync } from 'node:child_process'

@@ -2,13 +2,13 @@
 import { mkdir, readdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
-import { formatUrl, hostAddresses } from '../../src/lib/net.ts'
-import { findFreePort } from '../../src/member/etcd/free-port.ts'
-import { MemberDir } from '../../src/member/state/directory.ts'
-import { readMemberFile } from '../../src/member/state/member-file.ts'
-import { freeUrl } from '../support/free-url.ts'
-import { lockkeeper, startCommand, startServer, startVoter, temporaryDirectory } from '../support/server.ts'
-import { until } from '../support/until.ts'
+import { formatUrl, hostAddresses } from '../../../src/lib/net.ts'
+import { findFreePort } from '../../../src/member/etcd/free-port.ts'
+import { MemberDir } from '../../../src/member/state/directory.ts'
+import { readMemberFile } from '../../../src/member/state/member-file.ts'
+import { freeUrl } from '../../support/free-url.ts'
+import { lockkeeper, startCommand, startServer, startVoter, temporaryDirectory } from '../../support/server.ts'
+import { until } from '../../support/until.ts'
 
 const POD = { LOCKKEEPER_POD_STATEFUL_SET: 'etcd' }
 

@@ -1,15 +1,15 @@
 /** Tests replacing one of three voters from its own host and from elsewhere. Requires root, iproute2 and curl. */
 import t from 'tap'
-import type { JoinResponse } from '../../src/api/schemas.ts'
-import { issueCertificate } from '../../src/pki/certificates.ts'
-import { writePair } from '../../src/pki/files.ts'
-import { findTestEtcd } from '../support/etcd.ts'
-import type { Teardown } from '../support/etcd.ts'
-import { createHosts } from '../support/hosts.ts'
-import type { Host } from '../support/hosts.ts'
-import { MEMBERS_PATH } from '../support/server.ts'
-import type { Command, StatusOutput } from '../support/server.ts'
-import { until } from '../support/until.ts'
+import type { JoinResponse } from '../../../src/api/schemas.ts'
+import { issueCertificate } from '../../../src/pki/certificates.ts'
+import { writePair } from '../../../src/pki/files.ts'
+import { findTestEtcd } from '../../support/etcd.ts'
+import type { Teardown } from '../../support/etcd.ts'
+import { createHosts } from '../../support/hosts.ts'
+import type { Host } from '../../support/hosts.ts'
+import { MEMBERS_PATH } from '../../support/server.ts'
+import type { Command, StatusOutput } from '../../support/server.ts'
+import { until } from '../../support/until.ts'
 
 const REJOIN_TARGET_MS = 45_000
 

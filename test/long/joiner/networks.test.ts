@@ -5,14 +5,14 @@
 import { cp, readdir, readFile } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import t from 'tap'
-import { isLockFile } from '../../src/lib/directory-lock.ts'
-import { subjectAltNames } from '../../src/pki/certificates.ts'
-import { capture } from '../support/capture.ts'
-import type { Teardown } from '../support/etcd.ts'
-import { createHosts } from '../support/hosts.ts'
-import type { Host } from '../support/hosts.ts'
-import type { Command, Joiner, StatusOutput } from '../support/server.ts'
-import { until } from '../support/until.ts'
+import { isLockFile } from '../../../src/lib/directory-lock.ts'
+import { subjectAltNames } from '../../../src/pki/certificates.ts'
+import { capture } from '../../support/capture.ts'
+import type { Teardown } from '../../support/etcd.ts'
+import { createHosts } from '../../support/hosts.ts'
+import type { Host } from '../../support/hosts.ts'
+import type { Command, Joiner, StatusOutput } from '../../support/server.ts'
+import { until } from '../../support/until.ts'
 
 interface Testbed {
   readonly hosts: Host[]

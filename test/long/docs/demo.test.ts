@@ -2,10 +2,10 @@ import { execFile } from 'node:child_process'
 import { readdir, readFile } from 'node:fs/promises'
 import t from 'tap'
 import { promisify } from 'node:util'
-import type { ScenarioResult } from '../../demo/scenario.ts'
-import { hasErrorCode } from '../../src/lib/errors.ts'
-import { REPO_ROOT } from '../support/executable.ts'
-import { temporaryDirectory } from '../support/server.ts'
+import type { ScenarioResult } from '../../../demo/scenario.ts'
+import { hasErrorCode } from '../../../src/lib/errors.ts'
+import { REPO_ROOT } from '../../support/executable.ts'
+import { temporaryDirectory } from '../../support/server.ts'
 
 /** Returns an empty string if the process has exited since it was listed. */
 async function readCommandLine (pid: string): Promise<string> {

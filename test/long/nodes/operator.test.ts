@@ -5,11 +5,11 @@ import { connect } from 'node:net'
 import { join } from 'node:path'
 import t from 'tap'
 import { parse } from 'yaml'
-import { findFreePort } from '../../src/member/etcd/free-port.ts'
-import { startK0s } from '../support/k0s.ts'
-import { createBearerToken, lockkeeper, MEMBERS_PATH, readStatus, startServer } from '../support/server.ts'
-import type { CommandResult, HttpResponse } from '../support/server.ts'
-import { until } from '../support/until.ts'
+import { findFreePort } from '../../../src/member/etcd/free-port.ts'
+import { startK0s } from '../../support/k0s.ts'
+import { createBearerToken, lockkeeper, MEMBERS_PATH, readStatus, startServer } from '../../support/server.ts'
+import type { CommandResult, HttpResponse } from '../../support/server.ts'
+import { until } from '../../support/until.ts'
 
 t.test('--listen :PORT listens on all addresses', async t => {
   const port = await findFreePort()
@@ -51,7 +51,7 @@ t.test('admin commands need no token on the server\'s host', async t => {
 })
 
 t.test('the flags in the static pod manifest work with a kubeadm PKI', async t => {
-  const text = readFileSync(join(import.meta.dirname, '../../deploy/kubernetes/lockkeeper.yaml'), 'utf8')
+  const text = readFileSync(join(import.meta.dirname, '../../../deploy/kubernetes/lockkeeper.yaml'), 'utf8')
   const pod = parse(text) as { spec: { containers: [{ args: string[] }] } }
   t.has(pod.spec.containers[0], { image: 'lockkeeper:local', imagePullPolicy: 'Never' })
   const [command, listen, ...flags] = pod.spec.containers[0].args

@@ -3,11 +3,11 @@ import { readdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import t from 'tap'
-import type { TokenInfo } from '../../src/tokens/store.ts'
-import { freeUrl } from '../support/free-url.ts'
-import { lockkeeper, startCommand, temporaryDirectory } from '../support/server.ts'
-import type { StatusOutput } from '../support/server.ts'
-import { until } from '../support/until.ts'
+import type { TokenInfo } from '../../../src/tokens/store.ts'
+import { freeUrl } from '../../support/free-url.ts'
+import { lockkeeper, startCommand, temporaryDirectory } from '../../support/server.ts'
+import type { StatusOutput } from '../../support/server.ts'
+import { until } from '../../support/until.ts'
 
 t.test('a cluster accepts a pre-shared token, and its first host cannot be created twice', async t => {
   const directory = await temporaryDirectory(t)

@@ -4,8 +4,8 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import t from 'tap'
-import { REPO_ROOT } from '../support/executable.ts'
-import { createJoinToken, readStatus, startServer, startVoter, temporaryDirectory } from '../support/server.ts'
+import { REPO_ROOT } from '../../support/executable.ts'
+import { createJoinToken, readStatus, startServer, startVoter, temporaryDirectory } from '../../support/server.ts'
 
 const TOUR = readFileSync(join(REPO_ROOT, 'docs/tour.md'), 'utf8')
 

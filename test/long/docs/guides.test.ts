@@ -3,16 +3,16 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
 import type { Test } from 'tap'
-import { createCa, reissueCa } from '../../src/pki/certificates.ts'
-import type { Teardown } from '../support/etcd.ts'
-import { buildEtcd, buildEtcdTools } from '../support/etcd-releases.ts'
-import { buildExecutable, REPO_ROOT } from '../support/executable.ts'
+import { createCa, reissueCa } from '../../../src/pki/certificates.ts'
+import type { Teardown } from '../../support/etcd.ts'
+import { buildEtcd, buildEtcdTools } from '../../support/etcd-releases.ts'
+import { buildExecutable, REPO_ROOT } from '../../support/executable.ts'
 import {
   bootMachines, copyBinaries, flushTree, hasFinding, installFakeK0s, readFindings, readMachineStatus, waitForVoters
-} from '../support/machines.ts'
-import type { Machine } from '../support/machines.ts'
-import { until } from '../support/until.ts'
-import { createToken, transfer } from './restore/helpers.ts'
+} from '../../support/machines.ts'
+import type { Machine } from '../../support/machines.ts'
+import { until } from '../../support/until.ts'
+import { createToken, transfer } from '../restore/helpers.ts'
 
 buildExecutable()
 

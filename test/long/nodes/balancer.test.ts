@@ -5,13 +5,13 @@
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
-import { urlHost } from '../../src/lib/net.ts'
-import { decodeJoinToken, encodeJoinToken } from '../../src/tokens/join-token.ts'
-import { buildExecutable, REPO_ROOT } from '../support/executable.ts'
-import { bootMachines, copyBinaries, readFindings, readMachineStatus, waitForVoters } from '../support/machines.ts'
-import type { Machine } from '../support/machines.ts'
-import { until } from '../support/until.ts'
-import { createToken } from './install/helpers.ts'
+import { urlHost } from '../../../src/lib/net.ts'
+import { decodeJoinToken, encodeJoinToken } from '../../../src/tokens/join-token.ts'
+import { buildExecutable, REPO_ROOT } from '../../support/executable.ts'
+import { bootMachines, copyBinaries, readFindings, readMachineStatus, waitForVoters } from '../../support/machines.ts'
+import type { Machine } from '../../support/machines.ts'
+import { until } from '../../support/until.ts'
+import { createToken } from '../install/helpers.ts'
 
 buildExecutable()
 

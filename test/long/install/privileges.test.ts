@@ -1,8 +1,8 @@
 /** Checks that the service user and other local users cannot escalate to root. Requires root, systemd and iproute2. */
 import t from 'tap'
-import { buildExecutable } from '../support/executable.ts'
-import { bootMachines, copyBinaries, waitForVoters } from '../support/machines.ts'
-import type { Machine } from '../support/machines.ts'
+import { buildExecutable } from '../../support/executable.ts'
+import { bootMachines, copyBinaries, waitForVoters } from '../../support/machines.ts'
+import type { Machine } from '../../support/machines.ts'
 
 const SERVER_FILE = '/var/lib/lockkeeper/server.json'
 const MEMBER_FILE = '/var/lib/etcd/member.json'

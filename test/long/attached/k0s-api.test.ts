@@ -1,12 +1,12 @@
 /** Tests the join API beside a stand-in for k0s, under faults that are impractical to cause on real k0s. */
 import t from 'tap'
-import { startMember } from '../support/etcd.ts'
-import { freeUrl } from '../support/free-url.ts'
-import { joinAsK0s, startK0s, startK0sServer } from '../support/k0s.ts'
-import { createRawClient } from '../support/raw-client.ts'
-import type { RawClient } from '../support/raw-client.ts'
-import { lockkeeper, MEMBERS_PATH } from '../support/server.ts'
-import { until } from '../support/until.ts'
+import { startMember } from '../../support/etcd.ts'
+import { freeUrl } from '../../support/free-url.ts'
+import { joinAsK0s, startK0s, startK0sServer } from '../../support/k0s.ts'
+import { createRawClient } from '../../support/raw-client.ts'
+import type { RawClient } from '../../support/raw-client.ts'
+import { lockkeeper, MEMBERS_PATH } from '../../support/server.ts'
+import { until } from '../../support/until.ts'
 
 const YEAR_MS = 365 * 24 * 3_600_000
 /** The bearer token inside the first join token that a test controller creates. */
