@@ -1,3 +1,4 @@
+import { setMaxListeners } from 'node:events'
 import type { FastifyBaseLogger } from 'fastify'
 import type { ServeFlags } from '../config/options.ts'
 import type { Settings } from '../config/settings.ts'
@@ -34,6 +35,8 @@ export interface StartupContext extends Lifecycle, ServiceContext {
 /** Returns the hooks of a new lifetime, and the function that ends it. That function is idempotent. */
 export function startLifetime (): Pick<Lifecycle, 'shutdownSignal' | 'onClose'> & { close: () => Promise<void> } {
   const shutdown = new AbortController()
+  // Every background task listens, and a node has more than ten.
+  setMaxListeners(0, shutdown.signal)
   const cleanups: Array<() => unknown> = []
   return {
     shutdownSignal: shutdown.signal,

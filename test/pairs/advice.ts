@@ -1,5 +1,4 @@
 /** How an operator carries out what a refusal or `doctor` says. The first entry that fits is followed. */
-import { setTimeout as sleep } from 'node:timers/promises'
 import { listMembers } from '../audit/etcdctl.ts'
 import type { Advice, Advised } from './operator.ts'
 import { finishRotation, restartMembers, ROTATION_FILE } from './procedures.ts'
@@ -18,6 +17,14 @@ async function listLostMembers (site: Site): Promise<string[]> {
   return lost.filter(({ isLearner }) => !isLearner).map(({ id }) => id)
 }
 
+async function upgrade ({ operator, argument }: Advised): Promise<void> {
+  for (const host of operator.site.members.filter(({ config }) => config.release === 'previous')) {
+    host.config.release = 'current'
+    await operator.restart(host)
+    await operator.run(host, argument)
+  }
+}
+
 export const ADVICE: readonly Advice[] = [
   { pattern: /--assume-lost/, add: () => '--assume-lost' },
   { pattern: /--replace-cluster[ =]([0-9a-f]{8,})/, add: ({ argument }) => `--force --replace-cluster=${argument}` },
@@ -30,7 +37,7 @@ export const ADVICE: readonly Advice[] = [
     follow: async ({ operator, host, argument }) => operator.run(host, `${argument} --yes`)
   },
   {
-    pattern: /\bStart (?:it|the member|them)\b/i,
+    pattern: /\bStart (?:it|the member|them)\b|Check the joiner's log/i,
     isWanted: hasMemberOff,
     follow: async ({ operator }) => operator.boot(operator.site.members)
   },
@@ -42,7 +49,12 @@ export const ADVICE: readonly Advice[] = [
       for (const id of await listLostMembers(site)) await operator.run(site.node, `member remove --yes ${id}`)
     }
   },
-  { pattern: /Complete the rotation|rotate-ca finish/, follow: async ({ operator }) => finishRotation(operator) },
+  { pattern: /Complete the rotation|rotate-ca (?:finish|start --token-file)/, follow: async ({ operator }) => finishRotation(operator) },
   { pattern: /restart `lockkeeper run` on each host/i, follow: async ({ operator }) => restartMembers(operator) },
-  { pattern: /try again|retry/i, follow: async () => sleep(3_000) }
+  { pattern: /Upgrade them, and run `lockkeeper (member sync)` there/, follow: upgrade },
+  {
+    pattern: /`lockkeeper (?:status|doctor)`/,
+    isWanted: ({ isRefusal }) => isRefusal,
+    follow: async ({ operator }) => operator.consultDoctor(operator.site.node, ['error', 'warning'])
+  }
 ]

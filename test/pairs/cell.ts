@@ -29,6 +29,8 @@ export async function runCell (
   await operator.write('after-operation')
   site.log('the audit begins')
   await audit(toAuditedSite(operator))
+  const warning = site.hosts.map(({ service }) => service?.findLine('(node:')).find(line => line !== undefined)
+  if (warning !== undefined) throw new Error(`Node has printed a warning: ${warning}`)
   return undefined
 }
 

@@ -8,7 +8,7 @@ import type { Operator } from './operator.ts'
 import {
   backUp, dismiss, FIRST_BACKUP, issueClient, restartMembers, restore, restoreSurvivor, rotate, startRestored
 } from './procedures.ts'
-import { readIds } from './site.ts'
+import { hasCaKeys, readIds } from './site.ts'
 
 export type Operation = (operator: Operator) => Promise<unknown>
 
@@ -19,7 +19,7 @@ export const OPERATIONS = {
     const { site } = operator
     const host = site.members.findLast(({ isRunning }) => isRunning)!
     if (site.members.length === 1) throw new NotApplicable('the cluster has only one member')
-    await operator.run(host, 'leave')
+    await operator.run(host, 'leave --timeout=10s')
     await host.service?.exited
     dismiss(site, host)
     host.config.options = undefined
@@ -65,7 +65,8 @@ export const OPERATIONS = {
   /** Undoes a restore that was a mistake. */
   async 'unfence' (operator) {
     const { site } = operator
-    const running = site.members.filter(({ isRunning }) => isRunning)
+    // A member without a server gets no order, and keeps running.
+    const running = site.members.filter(host => host.isRunning && hasCaKeys(host))
     const { args } = await backUp(operator)
     await startRestored(operator, await site.bootSpare(), `--force --replace-cluster=${site.facts.clusterId} ${args}`)
     for (const host of running) {

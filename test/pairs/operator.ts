@@ -20,6 +20,8 @@ export interface Advised {
   readonly host: Host
   /** The pattern's first group. */
   readonly argument: string
+  /** False for one of `doctor`'s findings. */
+  readonly isRefusal: boolean
 }
 
 export interface Advice {
@@ -62,14 +64,18 @@ export class Operator {
     throw new Error(`\`lockkeeper ${args}\` still refuses on ${host.name}, after ${MAX_REFUSALS} pieces of advice`)
   }
 
-  /** Follows the first advice in a text. Returns the options to add, or undefined if there is no such advice. */
-  async #follow (host: Host, text: string, usedOptions: readonly string[] = []): Promise<string | undefined> {
+  /**
+   * Follows the first advice in a text. Returns the options to add, or undefined if there is no such advice.
+   * @param usedOptions those that were added so far, if the text is a refusal
+   */
+  async #follow (host: Host, text: string, usedOptions?: readonly string[]): Promise<string | undefined> {
     for (const { pattern, isWanted, follow, add } of this.#advice) {
       const match = pattern.exec(text)
       if (match === null) continue
-      const advised = { operator: this, host, argument: match[1] ?? '' }
+      const advised = { operator: this, host, argument: match[1] ?? '', isRefusal: usedOptions !== undefined }
       const options = add?.(advised) ?? ''
-      if ((add !== undefined && usedOptions.includes(options)) || await isWanted?.(advised) === false) continue
+      const canAdd = usedOptions !== undefined && !usedOptions.includes(options)
+      if ((add !== undefined && !canAdd) || await isWanted?.(advised) === false) continue
       this.site.log(`the operator follows "${match[0]}"`)
       await follow?.(advised)
       return options
@@ -114,6 +120,8 @@ export class Operator {
 
   /** Joins a host again, once its member has exited with that advice. */
   async rejoin (host: Host): Promise<void> {
+    // A member without a server learns of a fence when it starts.
+    if (host.isRunning && !hasCaKeys(host)) await this.restart(host)
     await until(`${host.name} has exited`, () => !host.isRunning)
     const output = host.service?.output() ?? ''
     const option = /--move-aside \w+/.exec(output)?.[0]

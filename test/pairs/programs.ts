@@ -24,6 +24,7 @@ export interface Programs {
 
 /** Installs the programs in a temporary directory, so that a build during the run changes nothing. */
 export async function installPrograms (t: Teardown): Promise<Programs> {
+  execFileSync('npm', ['run', 'build'], { cwd: REPO_ROOT, stdio: 'pipe' })
   const directory = await temporaryDirectory(t)
   const current = join(directory, 'package')
   for (const name of ['dist', 'package.json']) await cp(join(REPO_ROOT, name), join(current, name), { recursive: true })
