@@ -51,6 +51,10 @@ export const ADVICE: readonly Advice[] = [
   },
   { pattern: /Complete the rotation|rotate-ca (?:finish|start --token-file)/, follow: async ({ operator }) => finishRotation(operator) },
   { pattern: /restart `lockkeeper run` on each host/i, follow: async ({ operator }) => restartMembers(operator) },
+  {
+    pattern: /cannot write to (\S+): it contains a ca.crt from a different CA. Choose another directory/,
+    follow: async ({ host, argument }) => host.mustRun(`rm --recursive ${argument}`)
+  },
   { pattern: /Upgrade them, and run `lockkeeper (member sync)` there/, follow: upgrade },
   {
     pattern: /`lockkeeper (?:status|doctor)`/,

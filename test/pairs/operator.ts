@@ -136,7 +136,7 @@ export class Operator {
   async giveToken (host: Host, tokenOptions = ''): Promise<void> {
     const output = await this.run(this.site.node, `token create ${tokenOptions}`)
     await host.mustRun(`echo ${/^[\w+/=-]{100,}$/m.exec(output)?.[0]} > ${TOKEN_FILE}`)
-    host.config.options ??= `--token-file=${TOKEN_FILE}`
+    if (host.config.options?.includes(TOKEN_FILE) !== true) host.config.options = `--token-file=${TOKEN_FILE}`
   }
 
   /** Writes a key that the cluster must keep, if it acknowledges that. */
