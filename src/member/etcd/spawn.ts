@@ -1,5 +1,5 @@
 /**
- * Runs etcd as a child process. If the platform supports it, etcd is terminated when its parent dies. Any orphan must
+ * Runs etcd as a child process. Given setpriv or a shell, etcd is terminated when its parent dies. Any orphan must
  * be stopped before the next start, which would otherwise hit a port conflict or block on etcd's file lock.
  */
 import { spawn, spawnSync } from 'node:child_process'
@@ -66,7 +66,8 @@ const INHERITED_VARIABLES: ReadonlySet<string> = new Set([
 export async function spawnEtcd (options: SpawnEtcdOptions): Promise<EtcdProcess> {
   const { binary, args, pidFile, onLine } = options
   const env = { ...etcdEnvironment(), ...options.env }
-  const [file, ...argv] = hasPdeathsig(env) ? ['setpriv', ...PDEATHSIG, '--', binary, ...args] : [binary, ...args]
+  const usesSetpriv = hasPdeathsig(env)
+  const [file, ...argv] = usesSetpriv ? ['setpriv', ...PDEATHSIG, '--', binary, ...args] : [binary, ...args]
   // Prefer tmpfs: etcd must be able to report that its disk is full.
   const spool = openSpool(['/dev/shm', tmpdir(), dirname(pidFile)])
   const child = spawn(file, argv, { env, stdio: ['ignore', spool, spool], detached: true })
@@ -84,6 +85,7 @@ export async function spawnEtcd (options: SpawnEtcdOptions): Promise<EtcdProcess
   }
 
   const lastLines: string[] = []
+  if (!usesSetpriv) child.once('exit', startWatchdog(pid))
   const exitEvent = once(child, 'exit')
   const drained = followSpool(spool, exitEvent, line => {
     lastLines.push(line)
@@ -105,6 +107,18 @@ export async function spawnEtcd (options: SpawnEtcdOptions): Promise<EtcdProcess
 /** Reports whether setpriv is installed and accepts the option. RHEL 8's does not. */
 function hasPdeathsig (env: NodeJS.ProcessEnv): boolean {
   return spawnSync('setpriv', [...PDEATHSIG, '--version'], { env, stdio: 'ignore' }).status === 0
+}
+
+/**
+ * Starts a shell that terminates a process when this one dies, which closes the shell's input. Best effort, because an
+ * image may have no shell.
+ * @returns a function to call as soon as that process has exited, before its PID can be reused
+ */
+function startWatchdog (pid: number): () => void {
+  const args = ['-c', 'read -r line; kill -TERM "$0"', String(pid)]
+  const watchdog = spawn('/bin/sh', args, { env: {}, stdio: ['pipe', 'ignore', 'ignore'], detached: true })
+  watchdog.on('error', () => undefined)
+  return () => { if (watchdog.pid !== undefined) watchdog.kill('SIGKILL') }
 }
 
 /** Remediation for fatal etcd errors whose message does not suggest a fix. */

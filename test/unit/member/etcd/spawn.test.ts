@@ -6,7 +6,7 @@ import t from 'tap'
 import { formatLine } from '../../../../src/lib/message.ts'
 import { followSpool, openSpool } from '../../../../src/member/etcd/log-spool.ts'
 import { describeExit, etcdEnvironment, spawnEtcd } from '../../../../src/member/etcd/spawn.ts'
-import { temporaryDirectory } from '../../../support/server.ts'
+import { startProcess, temporaryDirectory } from '../../../support/server.ts'
 import { until } from '../../../support/until.ts'
 
 const describe = (...args: Parameters<typeof describeExit>): string => formatLine(describeExit(...args))
@@ -61,6 +61,22 @@ t.test('starts the child directly if setpriv has no --pdeathsig', async t => {
     onLine: () => undefined
   })
   t.has(await child.exited, { code: 0, lastLines: ['started'] })
+})
+
+t.test('without setpriv, the child is still terminated when its parent is killed', async t => {
+  const directory = await temporaryDirectory(t)
+  const [started, terminated] = [join(directory, 'started'), join(directory, 'terminated')]
+  const script = `trap ': >${terminated}; exit' TERM; : >${started}; while :; do /bin/sleep 0.05; done`
+  const options = { binary: '/bin/sh', args: ['-c', script], pidFile: join(directory, 'pid'), env: { PATH: directory } }
+  const module = new URL('../../../../src/member/etcd/spawn.ts', import.meta.url).href
+  const code = `await (await import('${module}')).spawnEtcd({ ...${JSON.stringify(options)}, onLine () {} })
+    console.log('spawned')`
+  const args = [process.execPath, '--import=tsx', '--input-type=module', '--eval', code]
+  const parent = startProcess(t, args, { NODE_OPTIONS: '' }, 'SIGKILL')
+  await until('the child runs', () => parent.stdout() !== '' && existsSync(started))
+  t.notOk(existsSync(terminated))
+  await parent.stop('SIGKILL')
+  await t.resolves(until('the child is terminated', () => existsSync(terminated)))
 })
 
 t.test('the log spool truncates forwarded output and continues reading', async t => {
