@@ -1,6 +1,5 @@
 /** Turns the client's options `token` and `server` into the joiner's credentials. */
-import { once } from 'node:events'
-import { setTimeout as sleep } from 'node:timers/promises'
+import { systemClock } from '../../lib/clock.ts'
 import { errorMessage } from '../../lib/errors.ts'
 import { JoinError, MemberUsageError } from '../../member/errors.ts'
 import { isSameCa } from '../../pki/authority.ts'
@@ -64,12 +63,12 @@ async function callTokenFunction (source: TokenFunction, signal: AbortSignal | u
 async function callWithTimeout (source: TokenFunction, signal: AbortSignal | undefined): Promise<unknown> {
   signal?.throwIfAborted()
   const settled = new AbortController()
-  const options = { signal: settled.signal }
-  const aborted = signal === undefined ? [] : [once(signal, 'abort', options).then(() => { signal.throwIfAborted() })]
-  const timedOut = sleep(FETCH_TIMEOUT_MS, undefined, options).then(() => {
+  const ended = AbortSignal.any(signal === undefined ? [settled.signal] : [settled.signal, signal])
+  const expired = systemClock.sleep(FETCH_TIMEOUT_MS, ended).then(() => {
+    signal?.throwIfAborted()
     throw new Error(`it did not return within ${FETCH_TIMEOUT_MS / 1_000} s`)
   })
-  return Promise.race([Promise.resolve().then(source), timedOut, ...aborted]).finally(() => { settled.abort() })
+  return Promise.race([Promise.resolve().then(source), expired]).finally(() => { settled.abort() })
 }
 
 function missingTokenError (): MemberUsageError {
