@@ -1,14 +1,12 @@
 /** Tests `lockkeeper/client` against real etcd, through the plugin and through Lockkeeper's own server. */
-import { existsSync, readFileSync } from 'node:fs'
+import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
-import fastify from 'fastify'
-import type { FastifyReply, FastifyRequest } from 'fastify'
+import type { FastifyRequest } from 'fastify'
 import t from 'tap'
 import type { Test } from 'tap'
-import { MembershipError, requestMembership } from '../../../src/client.ts'
-import type { Member, MembershipOptions, Wait } from '../../../src/client.ts'
-import { joinApi } from '../../../src/fastify.ts'
+import { MembershipError, requestMembership, runMember } from '../../../src/client.ts'
+import type { Member, Wait } from '../../../src/client.ts'
 import { readValidity } from '../../../src/pki/validity.ts'
 import { freeUrl } from '../../support/free-url.ts'
 import {
@@ -16,39 +14,10 @@ import {
 } from '../../support/server.ts'
 import type { Command } from '../../support/server.ts'
 import { until } from '../../support/until.ts'
-import { startTlsCluster } from './fixtures.ts'
-
-const TOKEN = 'the-application\'s.own.token'
-
-type Options = MembershipOptions & { readonly dataDir: string }
-type Fault = (request: FastifyRequest, reply: FastifyReply) => unknown
+import { setUp, TOKEN } from './client-fixtures.ts'
 
 async function startEtcd (t: Test, { etcdBinary, etcdArgs }: Member): Promise<Command> {
   return startProcess(t, [etcdBinary, ...etcdArgs], {}, 'SIGKILL')
-}
-
-/** Starts a cluster and the plugin. `faults.before` and `faults.after` stand in for a proxy. */
-async function setUp (t: Test, { usesTokens = false } = {}) {
-  const cluster = await startTlsCluster(t)
-  const { api, tls, endpoints, pkiDir, raw } = cluster
-  const app = fastify({ https: { cert: readFileSync(api.cert), key: readFileSync(api.key) } })
-  t.teardown(async () => app.close())
-  const faults: { before?: Fault | undefined, after?: Fault | undefined } = {}
-  app.addHook('onRequest', async (request, reply) => faults.before?.(request, reply))
-  app.addHook('onSend', async (request, reply) => { faults.after?.(request, reply) })
-  await app.register(joinApi, {
-    prefix: '/etcd',
-    etcd: { endpoints, ca: readFileSync(tls.ca), cert: readFileSync(tls.cert, 'utf8'), key: tls.key },
-    pkiDir,
-    authenticate: usesTokens
-      ? undefined
-      : ({ headers }) => headers.authorization === `Bearer ${TOKEN}` ? { id: 1, role: 'controller' } : undefined
-  })
-  const server = { url: `${await app.listen({ host: '127.0.0.1', port: 0 })}/etcd`, ca: api.ca }
-  const describe = async (name: string): Promise<Options> => ({
-    token: TOKEN, server, name, peerUrl: await freeUrl('https'), dataDir: await temporaryDirectory(t), onWarning () {}
-  })
-  return { ...cluster, app, server, faults, describe, countMembers: async () => (await raw.list(true)).length }
 }
 
 const isJoin = ({ url }: FastifyRequest): boolean => url.endsWith('/members')
@@ -63,6 +32,13 @@ t.test('refusals and bad options are typed errors, and leave nothing behind', as
     [{ server: { ...server, url: `${server.url}/nowhere` } }, { code: 'Refused', reason: undefined, status: 404 }],
     [{ server: { ...server, ca: tls.ca } }, { code: 'ServerUntrusted' }],
     [{ server: { ...server, url: 'http://127.0.0.1:1' } }, invalid(/server\.url/)],
+    [{ server: { urls: [], ca: server.ca } }, invalid(/server\.urls/)],
+    [{ server: { ...server, urls: [server.url] } }, invalid(/either url or urls/)],
+    [{ token: () => 'wrong' }, { code: 'Unauthorized', status: 401 }],
+    [{ token: () => 'two words' }, { code: 'TokenMalformed' }],
+    [{ token: () => undefined }, { code: 'TokenMissing' }],
+    [{ onEtcdLog () {} }, invalid(/unknown option onEtcdLog/)],
+    [{ etcdFlags: ['--name=b'] }, { code: 'EtcdFlagForbidden', message: /Use the options `name`/ }],
     [{ server: undefined }, { code: 'TokenMalformed' }],
     [{ token: undefined }, { code: 'TokenMissing' }],
     [{ peerUrl: '127.0.0.1' }, invalid(/peerUrl/)],
@@ -198,7 +174,60 @@ t.test('with the default tokens, the client and `lockkeeper join` join, and cert
   t.ok(Date.now() < firstExpiryMs, 'before they expired')
 })
 
-t.test('joins a standalone cluster through its own server', async t => {
+t.test('rejects while the member\'s etcd runs, and once the member is removed, without a token', async t => {
+  const { describe, raw, flags } = await setUp(t)
+  const options = await describe('a')
+  const member = await requestMembership(options)
+  const etcd = await startEtcd(t, member)
+  await member.waitUntilVoter()
+  await t.rejects(requestMembership(options), { name: 'MembershipError', code: 'MemberRunning' })
+
+  const other = await runMember({ ...await describe('b'), onEtcdLog () {} })
+  t.teardown(other.stop)
+  // Only its peers know of a removal while it is down.
+  await etcd.stop()
+  await until('a is removed', async () => (await lockkeeper('member', 'remove', 'a', '--yes', ...flags)).code === 0)
+  t.equal((await raw.list(true)).length, 2)
+  for (const token of [undefined, 'expired', TOKEN]) {
+    await t.rejects(requestMembership({ ...options, token }), { name: 'MembershipError', code: 'MemberRemoved' })
+  }
+})
+
+t.test('a token function is called for each request, and its failures and expired tokens are retried', async t => {
+  const { describe, server, faults, tokens } = await setUp(t)
+  const first = await requestMembership(await describe('a'))
+  const waits: Wait[] = []
+  const sent: unknown[] = []
+  let calls = 0
+  function token (): string {
+    if (++calls === 1) throw new Error('the issuer is down')
+    tokens.add(`jwt-${calls}`)
+    return `jwt-${calls}`
+  }
+  let onHeld = (): void => undefined
+  const held = new Promise<void>(resolve => { onHeld = resolve })
+  faults.before = request => {
+    if (request.headers.authorization?.includes('jwt') === true) sent.push(request.headers.authorization)
+  }
+  faults.authenticated = request => { if (isJoin(request) && request.headers['prefer'] !== 'wait=0') onHeld() }
+  const statuses: number[] = []
+  faults.after = (request, { statusCode }) => { if (isJoin(request)) statuses.push(statusCode) }
+  const urls = [await freeUrl('https'), server.url]
+  const onWait = (wait: Wait): number => waits.push(wait)
+  const second = requestMembership({ ...await describe('b'), token, server: { urls, ca: server.ca }, onWait })
+  await held
+  tokens.clear()
+  await startEtcd(t, first)
+  await first.waitUntilVoter()
+
+  await startEtcd(t, await second)
+  await (await second).waitUntilVoter()
+  t.match(waits[0], { reason: 'TokenUnavailable', detail: /the issuer is down/ })
+  t.ok(statuses.some(status => status === 401 || status === 403), 'a token has expired while its request was held')
+  t.equal(new Set(sent).size, sent.length, 'no token is sent twice')
+})
+
+t.test('joins a standalone cluster through its own server, and keeps the CA keys only if asked', async t => {
   const server = await startServer(t)
   const token = await createJoinToken(server)
   const dataDir = await temporaryDirectory(t)
@@ -206,4 +235,11 @@ t.test('joins a standalone cluster through its own server', async t => {
   await startEtcd(t, member)
   await member.waitUntilVoter()
   t.match((await readStatus(server)).members.find(({ name }) => name === 'a'), { id: member.memberId, role: 'voter' })
+  const listKeys = (directory: string): string[] =>
+    readdirSync(join(directory, 'pki'), { recursive: true, encoding: 'utf8' }).filter(name => name.endsWith('.key'))
+  t.same(listKeys(dataDir).sort(), ['etcd.key', 'server.key'])
+
+  const options = { name: 'b', peerUrl: await freeUrl('https'), dataDir: await temporaryDirectory(t) }
+  await requestMembership({ ...options, token: async () => createJoinToken(server), keepCaKeys: true })
+  t.equal(listKeys(options.dataDir).filter(name => /(ca|sa)\.key$/.test(name)).length, 3)
 })
