@@ -1,10 +1,11 @@
 /** Grows a cluster from one voter to seven, with and without Lockkeeper. */
+import { bundleLibrary } from '../../scripts/library.ts'
 import { startCluster } from '../support/etcd.ts'
 import {
   interleave, median, sum, toRange, toSeconds, toSecondsRange, withMethodName, withProgram, withTeardown
 } from './benchmark.ts'
 import type { Benchmark, Range } from './benchmark.ts'
-import { bareLoop, joinApi, joinCommand, timeJoins } from './joins.ts'
+import { bareLoop, joinApi, joinCommand, joinProgram, timeJoins } from './joins.ts'
 import type { JoinMethod, JoinRun } from './joins.ts'
 
 const SIZES = [3, 5, 7]
@@ -29,12 +30,14 @@ export const growth: Benchmark<GrowthRow> = {
     failedRequests: 'Failed requests'
   },
   async run ({ runs, programs }) {
+    await bundleLibrary()
     const methods = [
       { name: 'bare etcd loop', grow: async () => grow(bareLoop) },
       { name: 'join API', grow: async () => grow(joinApi) },
       ...programs.map(program => ({
         name: `join, ${program.name}`, grow: async () => withProgram(program, async () => grow(joinCommand))
-      }))
+      })),
+      { name: 'runMember', grow: async () => grow(joinProgram) }
     ]
     const measured = await interleave(runs, methods, async method => withMethodName(method.name, method.grow))
     const [, bareRuns] = measured[0]!

@@ -2,6 +2,7 @@
  * Adds members to a cluster in different ways, and times the joins. All methods are timed by one observer of etcd's
  * member list, so no figure depends on what Lockkeeper reports about itself.
  */
+import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { startProbe } from '../../demo/probe.ts'
 import { startMember } from '../support/etcd.ts'
@@ -10,12 +11,13 @@ import { freeUrl } from '../support/free-url.ts'
 import { createRawClient } from '../support/raw-client.ts'
 import type { RawClient } from '../support/raw-client.ts'
 import {
-  createBearerToken, createJoinToken, joinByPolling, startServer, startVoter, temporaryDirectory
+  createBearerToken, createJoinToken, joinByPolling, startProcess, startServer, startVoter, temporaryDirectory
 } from '../support/server.ts'
 import type { TestServer } from '../support/server.ts'
 
 /** The observer's resolution, and the bare loop's retry interval. */
 const POLL_INTERVAL_MS = 20
+const CONTROLLER = join(import.meta.dirname, 'controller.mjs')
 
 /** Joins the named nodes, and resolves when all of them serve clients. */
 export type JoinNodes = (nodes: readonly string[]) => Promise<void>
@@ -51,6 +53,18 @@ export const joinApi: JoinMethod = async (scope, first) => {
 
 /** Concurrent `lockkeeper join` processes. Their startup and preflight checks are part of the measurement. */
 export const joinCommand: JoinMethod = async (scope, first) => prepareJoiners(scope, await attachServer(scope, first))
+
+/** Concurrent programs that call `runMember`, measured like {@link joinCommand}. They need the built library. */
+export const joinProgram: JoinMethod = async (scope, first) => {
+  const token = await createJoinToken(await attachServer(scope, first))
+  return async nodes => {
+    await Promise.all(nodes.map(async node => {
+      const args = [CONTROLLER, token, node, await temporaryDirectory(scope), await freeUrl()]
+      const program = startProcess(scope, [process.execPath, ...args], { NODE_OPTIONS: '' }, 'SIGTERM')
+      await program.waitFor('its promotion', () => /^voter/.exec(program.stdout()) ?? undefined)
+    }))
+  }
+}
 
 export async function attachServer (scope: Teardown, { clientUrl }: TestMember): Promise<TestServer> {
   return startServer(scope, { flags: [`--etcd-endpoints=${clientUrl}`] })
