@@ -5,7 +5,7 @@ import { requireView } from '../src/plugins/problems.ts'
 import { reportAdmission, reportJoins } from '../src/status/report.ts'
 
 const routes: FastifyPluginAsyncTypebox = async app => {
-  const { views } = app.lockkeeper.admission
+  const { views } = app.joinServices.admission
 
   app.get('/v1beta1/admission', {
     config: { roles: ['viewer', 'admin'], rateLimit: false },
@@ -17,7 +17,7 @@ const routes: FastifyPluginAsyncTypebox = async app => {
     }
   }, async () => {
     const view = await requireView(views)
-    return reportAdmission(view, app.lockkeeper.cluster.policy(), app.reportProtection?.(view))
+    return reportAdmission(view, app.joinServices.cluster.policy(), app.reportProtection?.(view))
   })
 
   app.get('/v1beta1/admission/history', {

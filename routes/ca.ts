@@ -10,7 +10,7 @@ import { Problem } from '../src/plugins/problems.ts'
 const RETRY_AFTER_SECONDS = 2
 
 const routes: FastifyPluginAsyncTypebox = async app => {
-  const { gatekeeper, views } = app.lockkeeper.admission
+  const { gatekeeper, views } = app.joinServices.admission
 
   app.get('/v1beta1/ca', {
     config: { roles: ['controller'] },
@@ -41,7 +41,7 @@ const routes: FastifyPluginAsyncTypebox = async app => {
       throw new Problem(reason, detail, kind === 'wait' ? { retryAfterSeconds: RETRY_AFTER_SECONDS } : {})
     }
     await app.confirmCluster?.()
-    const ca = await app.lockkeeper.pki.readClusterCa()
+    const ca = await app.joinServices.pki.readClusterCa()
     if (ca === undefined) {
       throw new Problem('CaFilesUnavailable', 'this server has no cluster CA. ' +
         'It needs a --pki-dir that contains ca.crt, ca.key, sa.key and sa.pub',

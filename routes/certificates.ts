@@ -16,8 +16,8 @@ import { Problem } from '../src/plugins/problems.ts'
 import { SIGNING_LIMIT } from '../src/plugins/rate-limit.ts'
 
 const routes: FastifyPluginAsyncTypebox = async app => {
-  const { isStandalone, policy, settings, readRoster } = app.lockkeeper.cluster
-  const { readEtcdCa, tls } = app.lockkeeper.pki
+  const { isStandalone, policy, settings, readRoster } = app.joinServices.cluster
+  const { readEtcdCa, tls } = app.joinServices.pki
 
   app.post('/v1beta1/certificates', {
     config: { roles: ['member'], rateLimit: SIGNING_LIMIT },
@@ -58,7 +58,7 @@ const routes: FastifyPluginAsyncTypebox = async app => {
       localNames: localNames([]),
       apiNames: apiCert === undefined ? [] : subjectAltNames(apiCert),
       sharedNames,
-      resolveHost: app.lockkeeper.admission.resolveHost
+      resolveHost: app.joinServices.admission.resolveHost
     })
     if (decision.kind === 'denied') throw certificateDenied(decision.message)
     const caError = validateCa(ca.cert, MEMBER_PROFILE.usages) ??

@@ -21,10 +21,10 @@ const routes: FastifyPluginAsyncTypebox = async app => {
     const schema = { operationId, tags: ['Monitoring'], summary, querystring: HealthQuery, response }
     // A full queue, a pause or an alarm does not affect readiness: joiners must reach the server to get the reason.
     app.get(url, { config: { roles: 'public', isPolled: true, rateLimit: false }, schema }, async (request, reply) => {
-      const outage = checksEtcd ? app.lockkeeper.admission.views.outage() : undefined
+      const outage = checksEtcd ? app.joinServices.admission.views.outage() : undefined
       const etcdError = outage?.detail
       if (outage !== undefined) void reply.header(REASON_HEADER, outage.reason)
-      const clusterId = readServingId(app.lockkeeper.admission.views)
+      const clusterId = readServingId(app.joinServices.admission.views)
       if (clusterId !== undefined) void reply.header(CLUSTER_ID_HEADER, clusterId)
       void reply.status(etcdError === undefined ? 200 : 503).type('text/plain').header('server', SERVER_NAME)
       if (etcdError === undefined && request.query.verbose === undefined) return 'ok'

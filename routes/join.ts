@@ -63,7 +63,7 @@ const routes: FastifyPluginAsyncTypebox = async app => {
     config: { roles: ['controller'], rateLimit: limitOutboundProbes(findJoinTarget) },
     schema: JOIN_SCHEMA,
     onResponse: async (request, reply) => {
-      app.lockkeeper.metrics.recordJoinRequest(request.joinProblem?.reason ?? 'admitted', reply.elapsedTime)
+      app.joinServices.metrics.recordJoinRequest(request.joinProblem?.reason ?? 'admitted', reply.elapsedTime)
     }
   }, async (request, reply) => {
     const token = requireToken(request)
@@ -79,7 +79,7 @@ const routes: FastifyPluginAsyncTypebox = async app => {
     const token = requireToken(request)
     const joiner = parseJoinRequest(request, token, { intendsToJoin: request.body.waiting === true })
     addJoinerToLog(request, joiner)
-    return handleDryRun(joiner, token, app.lockkeeper)
+    return handleDryRun(joiner, token, app.joinServices)
   })
 }
 
@@ -93,7 +93,7 @@ async function handleJoin (
   joiner: JoinRequest, token: TokenInfo, reply: FastifyReply
 ): Promise<JoinResponse | FastifyReply> {
   const { request, server: app } = reply
-  const services = app.lockkeeper
+  const services = app.joinServices
   const result = await services.admission.gatekeeper.join(joiner, {
     holdMs: reply.negotiateHoldMs(),
     signal: createDisconnectSignal(reply),
@@ -250,7 +250,7 @@ function parseJoinRequest (
   const { node, peerAddress, dataLost, memberSecret, challenge, waiting = false } = request.body as JoinRequestBody
   const remoteAddress = request.ip
   function reject (reason: RefusalReason, detail: string): never {
-    const { gatekeeper } = request.server.lockkeeper.admission
+    const { gatekeeper } = request.server.joinServices.admission
     if (intendsToJoin) gatekeeper.reportRefusal({ node, peerAddress, remoteAddress, token }, refuse(reason, detail))
     throw new Problem(reason, detail)
   }

@@ -11,7 +11,7 @@ import { reportMember, reportMembers } from '../src/status/report.ts'
 import type { TokenInfo } from '../src/tokens/store.ts'
 
 const routes: FastifyPluginAsyncTypebox = async app => {
-  const { admission: { views, removeMember }, cluster } = app.lockkeeper
+  const { admission: { views, removeMember }, cluster } = app.joinServices
 
   app.get('/v1beta1/etcd/members', {
     config: { roles: ['viewer', 'admin'], rateLimit: false },

@@ -8,7 +8,7 @@ import { registerClusterMetrics } from '../src/status/metrics.ts'
 
 const routes: FastifyPluginAsyncTypebox = async app => {
   const { registry } = app.metrics
-  const { admission, cluster } = app.lockkeeper
+  const { admission, cluster } = app.joinServices
   registerClusterMetrics(registry, admission.views)
   registerClientMetrics(registry, async () => readClientRecords(cluster.store, PROBE_TIMEOUT_MS))
 

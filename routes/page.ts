@@ -19,7 +19,7 @@ interface Heartbeat {
 }
 
 const routes: FastifyPluginAsync = async app => {
-  const { admission: { views }, cluster } = app.lockkeeper
+  const { admission: { views }, cluster } = app.joinServices
 
   app.get('/', {
     config: { roles: 'public', rateLimit: PAGE_LIMIT },

@@ -23,7 +23,7 @@ const routes: FastifyPluginAsyncTypebox = async app => {
       reason: request.body?.reason ?? 'no reason given',
       since: new Date().toISOString()
     }
-    await storePause(app.lockkeeper.admission, pause)
+    await storePause(app.joinServices.admission, pause)
     return pause
   })
 
@@ -36,7 +36,7 @@ const routes: FastifyPluginAsyncTypebox = async app => {
       response: { 204: NoContent }
     }
   }, async (_request, reply) => {
-    await storePause(app.lockkeeper.admission, undefined)
+    await storePause(app.joinServices.admission, undefined)
     return reply.status(204).send()
   })
 }

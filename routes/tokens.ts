@@ -70,7 +70,7 @@ const routes: FastifyPluginAsyncTypebox = async app => {
     if (!revoked.ok) throw storeUnavailable(revoked.message)
     // Do not echo the ID: the caller may have sent a full token, including the secret.
     if (!revoked.existed) throw new Problem('NotFound', 'token not found')
-    await app.lockkeeper.admission.cancelJoins(id)
+    await app.joinServices.admission.cancelJoins(id)
     return reply.status(204).send()
   })
 }

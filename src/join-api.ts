@@ -30,7 +30,7 @@ export interface JoinApiOptions extends HoldOptions, SourceAddressOptions {
 
 /** Its authentication, limits and error format also apply to the other routes of the scope that registers it. */
 export default fp<JoinApiOptions>(async (app, { services, holdMs, trustProxy }) => {
-  app.decorate('lockkeeper', services)
+  app.decorate('joinServices', services)
   for (const plugin of PLUGINS) await app.register(plugin)
   await app.register(hold, { holdMs })
   await app.register(sourceAddress, { trustProxy })

@@ -20,7 +20,7 @@ export function createKeyProofRoute (memberDir: MemberDir): FastifyPluginAsyncTy
   return async app => {
     app.get(KEY_PROOF_PATH, { config: { roles: 'public', rateLimit: PEER_LIMIT }, schema: SCHEMA }, async request => {
       // An earlier view could still list this member, although it is leaving too.
-      const view = await app.lockkeeper.admission.refreshThrottled()
+      const view = await app.joinServices.admission.refreshThrottled()
       if (view?.stale !== false) throw new Problem('QuorumUnknown', 'etcd did not confirm its members')
       const member = await readMemberFile(memberDir)
       const voterIds = view.members.filter(({ isLearner }) => !isLearner).map(({ id }) => hexId(id))

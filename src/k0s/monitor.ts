@@ -39,7 +39,7 @@ export async function attachToK0s (backend: Backend, k0sDir: string, flags: Atta
 /** Returns a plugin that surveys the controllers periodically and after membership changes. */
 function createMonitor (attachment: K0sAttachment): FastifyPluginAsync {
   return fp(async app => {
-    const { views, publishReport } = app.lockkeeper.admission
+    const { views, publishReport } = app.joinServices.admission
     const logChange = createChangeLogger(app.log)
     /** The result of the last survey, if it succeeded. */
     let latest: ProtectionStatus | undefined
@@ -85,7 +85,7 @@ function createMonitor (attachment: K0sAttachment): FastifyPluginAsync {
 
 /** Identifies the controller's cluster, and records it unless the controller has bootstrapped again. */
 async function trackIdentity (app: FastifyInstance, attachment: K0sAttachment): Promise<ClusterIdentity> {
-  const { views } = app.lockkeeper.admission
+  const { views } = app.joinServices.admission
   const identity = await readIdentity(attachment, async () => views.refresh())
   if (identity.kind !== 'new') return identity
   try {
@@ -107,7 +107,7 @@ async function trackIdentity (app: FastifyInstance, attachment: K0sAttachment): 
 async function confirmCluster (app: FastifyInstance, attachment: K0sAttachment): Promise<void> {
   const hasKnownCluster = await readRecordedUid(attachment.recordDir) !== undefined
   if (!hasKnownCluster) return
-  const identity = await readIdentity(attachment, async () => app.lockkeeper.admission.views.refresh())
+  const identity = await readIdentity(attachment, async () => app.joinServices.admission.views.refresh())
   if (identity.kind === 'rebootstrapped') throw new Problem('ClusterUnconfirmed', REBOOTSTRAPPED_DETAIL)
   if (identity.kind === 'unknown') throw new Problem('ClusterUnconfirmed', identity.message)
 }

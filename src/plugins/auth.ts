@@ -20,7 +20,7 @@ declare module 'fastify' {
 }
 
 export default fp(async app => {
-  const { admission, cluster, tokens, authenticate } = app.lockkeeper
+  const { admission, cluster, tokens, authenticate } = app.joinServices
   const rosters = { readCached: cluster.readRoster, readFresh: admission.refreshThrottled }
   app.decorateRequest('joinCaller')
   app.addHook('onRequest', async request => {
@@ -43,7 +43,7 @@ export default fp(async app => {
 export function addAccessHook (
   app: FastifyInstance, hook: (request: FastifyRequest, reply: FastifyReply) => Promise<void>
 ): void {
-  if (app.lockkeeper.authenticate === undefined) app.addHook('onRequest', hook)
+  if (app.joinServices.authenticate === undefined) app.addHook('onRequest', hook)
   else app.addHook('preHandler', hook)
 }
 
@@ -74,7 +74,7 @@ export function requireToken (request: FastifyRequest): TokenInfo {
 function explainRejection (request: FastifyRequest): string {
   const bearer = getBearerToken(request) ?? ''
   if (isMemberToken(bearer)) return 'no member has this ID and secret. It may have been evicted or removed'
-  if (request.server.lockkeeper.authenticate !== undefined) return 'the credentials are missing or were not accepted'
+  if (request.server.joinServices.authenticate !== undefined) return 'the credentials are missing or were not accepted'
   if (parseToken(bearer) !== undefined) return 'the token is invalid, expired or revoked'
   return 'the token is not of the form <id>.<secret>. Create one with ' +
     '`lockkeeper token create --role ROLE --format bearer`'
@@ -82,7 +82,7 @@ function explainRejection (request: FastifyRequest): string {
 
 /** Checks that the caller of a held request is still authorized. */
 export async function confirmCaller (request: FastifyRequest): Promise<Confirmation> {
-  const { tokens, authenticate } = request.server.lockkeeper
+  const { tokens, authenticate } = request.server.joinServices
   const token = requireToken(request)
   if (authenticate === undefined) return tokens.confirm(token.id)
   const caller = await authenticate(request)
@@ -96,7 +96,7 @@ export async function confirmCaller (request: FastifyRequest): Promise<Confirmat
  * @throws Problem (503) if the token store or etcd is unavailable
  */
 export async function isEntitledToCaKeys (request: FastifyRequest): Promise<boolean> {
-  const { tokens, admission: { views } } = request.server.lockkeeper
+  const { tokens, admission: { views } } = request.server.joinServices
   if (!requireToken(request).caKeys) return false
   const caller = await tokens.authenticate(getBearerToken(request) ?? '')
   if (caller.kind === 'unavailable') throw new Problem('TokenStoreUnavailable', caller.message)
@@ -110,7 +110,7 @@ export async function isEntitledToCaKeys (request: FastifyRequest): Promise<bool
  */
 export async function recordKeyDelivery (request: FastifyRequest, node?: string): Promise<void> {
   const { id } = requireToken(request)
-  const recorded = await request.server.lockkeeper.tokens.recordDelivery(id, { address: unmapIPv4(request.ip), node })
+  const recorded = await request.server.joinServices.tokens.recordDelivery(id, { address: unmapIPv4(request.ip), node })
   if (recorded.kind === 'unavailable') throw new Problem('TokenStoreUnavailable', recorded.message)
   if (recorded.kind === 'invalid') throw new Problem('Unauthorized', `token ${id} was revoked`)
 }

@@ -11,7 +11,7 @@ export default fp(async app => {
   let isClosing = false
   app.addHook('preClose', async () => {
     isClosing = true
-    app.lockkeeper.admission.gatekeeper.drain()
+    app.joinServices.admission.gatekeeper.drain()
   })
   app.addHook('onSend', (request, reply, _payload, done) => {
     // HTTP/2 forbids the header.

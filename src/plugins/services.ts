@@ -60,7 +60,7 @@ export interface ServerServices extends Services {
 declare module 'fastify' {
   interface FastifyInstance extends Pick<ServerServices, 'metrics' | 'toJoinToken'> {
     /** One name for all, because a decorator would hide another application's `cluster` or `tokens` from its hooks. */
-    readonly lockkeeper: Services
+    readonly joinServices: Services
     /** Reports whether joiners can bypass admission. Provided by a backend's plugin, where that is a risk. */
     readonly reportProtection?: (view: ClusterView) => ProtectionReport | undefined
     /** Reports whether another cluster was found serving this one's data. Provided like `reportProtection`. */

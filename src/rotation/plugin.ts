@@ -90,9 +90,9 @@ function isAllowed (request: FastifyRequest, { bearer }: Rotation): boolean {
 
 /** Settles whenever the progress or the members have changed. A sync would take minutes to notice. */
 async function keepSettled (
-  { lockkeeper, log }: FastifyInstance, memberDir: MemberDir, member: ActiveMember, signal: AbortSignal
+  { joinServices, log }: FastifyInstance, memberDir: MemberDir, member: ActiveMember, signal: AbortSignal
 ): Promise<void> {
-  const { views } = lockkeeper.admission
+  const { views } = joinServices.admission
   let settled: string | undefined
   await repeatEvery(POLL_INTERVAL_MS, signal, async () => {
     try {

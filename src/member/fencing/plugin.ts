@@ -30,7 +30,7 @@ export function createFencingPlugin (
 ): FastifyPluginAsync {
   const { memberDir } = options
   return fp(async app => {
-    const { log: logger, lockkeeper: { admission: { views }, cluster: { store } }, metrics } = app
+    const { log: logger, joinServices: { admission: { views }, cluster: { store } }, metrics } = app
     const deps: FencerDeps = {
       ...httpFenceClient,
       clock: systemClock,

@@ -35,7 +35,7 @@ t.test('the event stream sends a snapshot, then changes, and ends on shutdown', 
 t.test('a view that is too old is not sent, and the heartbeat says so', async t => {
   const { app, authorize } = await createTestApp(t)
   const headers = await authorize({ role: 'viewer' })
-  app.lockkeeper.admission.views.ageMs = () => MAX_VIEW_AGE_MS + 1
+  app.joinServices.admission.views.ageMs = () => MAX_VIEW_AGE_MS + 1
   const response = await app.inject({ url: '/page', headers, payloadAsStream: true })
   const [chunk] = await once(response.stream(), 'data') as [Buffer]
   t.match(String(chunk).split('\n\n'), [/^event: summary\ndata: .*status unknown/, /"current":\["summary"\]/])

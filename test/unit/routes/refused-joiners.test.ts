@@ -15,7 +15,7 @@ const COPIED = { peerAddress: fakePeerUrl('m1') }
 
 async function listRefusals ({ app, cluster }: TestApp): Promise<Finding[]> {
   await cluster.clock.advance(100)
-  const view = await app.lockkeeper.admission.views.refresh()
+  const view = await app.joinServices.admission.views.refresh()
   return collectFindings(view!, policy).filter(({ code }) => code === 'JoinerRefused')
 }
 
@@ -36,7 +36,7 @@ for (const [reason, node, peerAddress, token] of [
     const [finding] = await listRefusals(fixture)
     t.equal(finding?.severity, 'warning')
     for (const part of [node, peerAddress, reason, 'from 127.0.0.1']) t.match(finding?.message, part)
-    const view = app.lockkeeper.admission.views.latest()!
+    const view = app.joinServices.admission.views.latest()!
     t.ok(diagnoseCluster(view, policy).some(({ code }) => code === 'JoinerRefused'))
     t.match(JSON.stringify(renderSections(view, policy)), reason)
   })
@@ -144,5 +144,5 @@ t.test('a joiner\'s name cannot reorder the text of the page', async t => {
   const fixture = await createTestApp(t)
   await sendJoin(fixture.app, 'a\u202e', await fixture.authorize(), COPIED)
   t.equal((await listRefusals(fixture)).length, 1)
-  t.notMatch(renderSections(fixture.app.lockkeeper.admission.views.latest()!, policy).summary, '\u202e')
+  t.notMatch(renderSections(fixture.app.joinServices.admission.views.latest()!, policy).summary, '\u202e')
 })

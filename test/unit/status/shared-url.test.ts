@@ -65,7 +65,7 @@ t.test('a load balancer with one address is asked several times', async t => {
 
 t.test('a server exports its cluster ID, and the number of other clusters', async t => {
   const { app, cluster: { clock } } = await createTestApp(t)
-  const { metrics, lockkeeper: { admission: { views } } } = app
+  const { metrics, joinServices: { admission: { views } } } = app
   const ownId = hexId(memberId(views.latest()!.clusterId))
   t.equal((await app.inject('/livez')).headers[CLUSTER_ID_HEADER], ownId)
 
