@@ -4,7 +4,7 @@ import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
 import fp from 'fastify-plugin'
 import { isTokenExhausted } from '../admission/rules/ownership.ts'
 import { unmapIPv4 } from '../lib/net.ts'
-import { authenticateMember, isMemberToken } from '../tokens/member-secret.ts'
+import { authenticateMember, isMemberToken, recognizeMember } from '../tokens/member-secret.ts'
 import type { Authentication, Confirmation, TokenInfo } from '../tokens/store.ts'
 import { parseToken } from '../tokens/token.ts'
 import { Problem, requireView } from './problems.ts'
@@ -26,15 +26,38 @@ export default fp(async app => {
   app.addHook('onRequest', async request => {
     const bearer = getBearerToken(request)
     if (bearer === undefined) return
-    request.joinCaller = await authenticateMember(bearer, rosters)
+    const identifyMember = expectsMember(request) ? authenticateMember : recognizeMember
+    request.joinCaller = await identifyMember(bearer, rosters)
     if (authenticate === undefined) request.joinCaller ??= await tokens.authenticate(bearer)
   })
   if (authenticate === undefined) return
   addAccessHook(app, async request => {
-    // A probe must not depend on the application's user database.
-    if (request.routeOptions.config.roles !== 'public') request.joinCaller ??= await authenticate(request)
+    if (!isForApplication(request)) return
+    const caller = await authenticate(request)
+    // While etcd cannot confirm its members, the application's refusal may be that of a member's secret.
+    const mayBeMember = caller.kind === 'unknown' && request.joinCaller?.kind === 'unavailable'
+    if (!mayBeMember) request.joinCaller = caller
   })
 }, { name: 'lockkeeper-auth' })
+
+/**
+ * Reports whether a token in the format of a member's must be checked against etcd. An application's keys can have that
+ * format too, and they wait for etcd only on the routes that a member uses.
+ */
+function expectsMember ({ server, routeOptions }: FastifyRequest): boolean {
+  const { roles = [] } = routeOptions.config
+  return server.joinServices.authenticate === undefined || (roles !== 'public' && roles.includes('member'))
+}
+
+/** Reports whether the application is asked about a caller, after the check for a member's secret. */
+function isForApplication ({ joinCaller, routeOptions }: FastifyRequest): boolean {
+  const { roles = [] } = routeOptions.config
+  // A probe must not depend on the application's user database.
+  if (roles === 'public') return false
+  if (joinCaller === undefined) return true
+  // A removed member must get its 401, also from an application that accepts its host by other means.
+  return joinCaller.kind !== 'known' && roles.some(role => role !== 'member')
+}
 
 /**
  * Adds a hook that identifies or rejects a caller. It runs before the body is read, unless an application authenticates
@@ -73,7 +96,8 @@ export function requireToken (request: FastifyRequest): TokenInfo {
 /** Depends only on the token's format, so it reveals nothing about which tokens or members exist. */
 function explainRejection (request: FastifyRequest): string {
   const bearer = getBearerToken(request) ?? ''
-  if (isMemberToken(bearer)) return 'no member has this ID and secret. It may have been evicted or removed'
+  const isFormerMember = isMemberToken(bearer) && expectsMember(request)
+  if (isFormerMember) return 'no member has this ID and secret. It may have been evicted or removed'
   if (request.server.joinServices.authenticate !== undefined) return 'the credentials are missing or were not accepted'
   if (parseToken(bearer) !== undefined) return 'the token is invalid, expired or revoked'
   return 'the token is not of the form <id>.<secret>. Create one with ' +

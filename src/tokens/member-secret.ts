@@ -4,7 +4,6 @@
  */
 import type { ClusterView, Roster } from '../admission/rules/types.ts'
 import { hexId, memberIdFromHex } from '../lib/etcd.ts'
-import type { MemberId } from '../lib/etcd.ts'
 import type { Authentication } from './store.ts'
 import { randomText, secretMatches } from './token.ts'
 
@@ -33,25 +32,33 @@ export interface RosterSource {
   readFresh: () => Promise<ClusterView | undefined>
 }
 
+/** Returns the member that has this bearer token, if the last known roster shows one. */
+export async function recognizeMember (bearer: string, source: RosterSource): Promise<Authentication | undefined> {
+  if (!isMemberToken(bearer)) return undefined
+  const cached = await source.readCached()
+  const authentication = cached && checkSecret(cached, bearer)
+  return authentication?.kind === 'known' ? authentication : undefined
+}
+
 /**
  * Authenticates a member's bearer token against its join record.
  * @returns undefined if `bearer` is not in the member token format
  */
 export async function authenticateMember (bearer: string, source: RosterSource): Promise<Authentication | undefined> {
-  const [, hex = '', secret = ''] = MEMBER_TOKEN.exec(bearer) ?? []
-  const id = memberIdFromHex(hex)
-  if (id === undefined) return undefined
-  const cached = await source.readCached()
-  const authentication = cached && checkSecret(cached, id, secret)
-  if (authentication?.kind === 'known') return authentication
+  if (!isMemberToken(bearer)) return undefined
+  const recognized = await recognizeMember(bearer, source)
+  if (recognized !== undefined) return recognized
 
   // A client stops at a 401. Behind a load balancer, another server may have admitted it a moment ago.
   const view = await source.readFresh()
   if (view === undefined || view.stale) return { kind: 'unavailable', message: 'etcd did not confirm its members' }
-  return checkSecret(view, id, secret)
+  return checkSecret(view, bearer)
 }
 
-function checkSecret (roster: Roster, id: MemberId, secret: string): Authentication {
+function checkSecret (roster: Roster, bearer: string): Authentication {
+  const [, hex = '', secret = ''] = MEMBER_TOKEN.exec(bearer) ?? []
+  const id = memberIdFromHex(hex)
+  if (id === undefined) return { kind: 'unknown' }
   const record = roster.records.get(id)
   const isMember = roster.members.some(member => member.id === id)
   if (!isMember || record?.secretHash === undefined || !secretMatches(secret, record.secretHash)) {
