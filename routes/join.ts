@@ -63,7 +63,8 @@ const routes: FastifyPluginAsyncTypebox = async app => {
     config: { roles: ['controller'], rateLimit: limitOutboundProbes(findJoinTarget) },
     schema: JOIN_SCHEMA,
     onResponse: async (request, reply) => {
-      app.joinServices.metrics.recordJoinRequest(request.joinProblem?.reason ?? 'admitted', reply.elapsedTime)
+      const outcome = findOutcome(request, reply)
+      if (outcome !== undefined) app.joinServices.metrics.recordJoinRequest(outcome, reply.elapsedTime)
     }
   }, async (request, reply) => {
     const token = requireToken(request)
@@ -81,6 +82,12 @@ const routes: FastifyPluginAsyncTypebox = async app => {
     addJoinerToLog(request, joiner)
     return handleDryRun(joiner, token, app.joinServices)
   })
+}
+
+/** Returns undefined if another application has responded, or nobody has: in HTTP/2, a disconnect finishes a reply. */
+function findOutcome ({ joinProblem }: FastifyRequest, { raw, statusCode }: FastifyReply): string | undefined {
+  if (joinProblem !== undefined) return joinProblem.reason
+  return raw.writableEnded && statusCode === 200 ? 'admitted' : undefined
 }
 
 /** The admission log also has `node` and `peerUrl`, so a join can be traced from request to promotion. */
@@ -106,7 +113,7 @@ async function handleJoin (
   })
   switch (result.kind) {
     case 'disconnected':
-      // No response is sent, so the onResponse hook does not run.
+      // No response is sent, so the onResponse hook records nothing.
       services.metrics.recordJoinRequest('disconnected', reply.elapsedTime)
       request.log.info({ durationMs: Math.round(reply.elapsedTime) }, 'joiner disconnected')
       return reply.hijack()

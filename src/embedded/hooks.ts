@@ -5,6 +5,7 @@ import { isLoopback, unmapIPv4 } from '../lib/net.ts'
 import { pollUntil } from '../lib/poll.ts'
 import { shorten } from '../lib/redact.ts'
 import { GRACE_MS } from '../plugins/draining.ts'
+import { isClosed } from '../plugins/hold.ts'
 import { Problem } from '../plugins/problems.ts'
 import { MAX_DETAIL_LENGTH } from '../plugins/request-log.ts'
 
@@ -41,7 +42,7 @@ export const logProblems = fp(async app => {
 export const closeOpenResponses = fp(async app => {
   const open = new Set<FastifyReply['raw']>()
   app.addHook('onRequest', async (_request, { raw }) => {
-    if (raw.destroyed) return
+    if (isClosed(raw)) return
     open.add(raw)
     raw.once('close', () => open.delete(raw))
   })

@@ -1,4 +1,5 @@
 /** Held requests: how long a client will wait for its response, and whether it still does. */
+import type { Http2ServerResponse } from 'node:http2'
 import type { FastifyReply } from 'fastify'
 import fp from 'fastify-plugin'
 
@@ -39,16 +40,24 @@ export function parsePreferWait (header: string | readonly string[] | undefined)
 }
 
 /**
- * Returns a signal that aborts if the client disconnects before the response is complete.
+ * Returns a signal that aborts once the handler can no longer respond: the client has disconnected, or an application's
+ * `handlerTimeout` has responded instead.
  *
  * Fastify's onRequestAbort and `request.signal` cannot detect this, because the request stream closes as soon as the
- * body has been read (Fastify 5.12). A response that closes before `end()` is a reliable indicator: it covers a
- * destroyed socket, a FIN and an RST.
+ * body has been read (Fastify 5.12). The response's `close` is reliable: it covers a destroyed socket, a FIN, an RST
+ * and the reset of an HTTP/2 stream.
  */
 export function createDisconnectSignal (reply: FastifyReply): AbortSignal {
   const controller = new AbortController()
   const { raw } = reply
-  if (raw.destroyed) controller.abort()
-  else raw.once('close', () => { if (!raw.writableEnded) controller.abort() })
+  // Every response closes in the end, and the default reason would capture a stack trace.
+  const abort = (): void => { controller.abort('closed') }
+  if (isClosed(raw)) abort()
+  else raw.once('close', abort)
   return controller.signal
+}
+
+/** Reports whether it is too late to listen for a response's `close`. In HTTP/2, only its stream has that state. */
+export function isClosed (response: FastifyReply['raw'] | Http2ServerResponse): boolean {
+  return 'stream' in response ? response.stream.destroyed : response.destroyed
 }
