@@ -92,8 +92,11 @@ function findOutcome ({ joinProblem }: FastifyRequest, { raw, statusCode }: Fast
 
 /** The admission log also has `node` and `peerUrl`, so a join can be traced from request to promotion. */
 function addJoinerToLog (request: FastifyRequest, { node, peerUrl }: JoinRequest): void {
-  // A child of `request.log` would make that logger a prototype, which is slow in V8.
-  request.log = request.server.log.child({ reqId: request.id, node, peerUrl })
+  const { server } = request
+  // A child of `request.log` makes that logger a prototype, which is slow in V8. Our own has only one binding to keep.
+  request.log = server.joinServices.embedding === undefined
+    ? server.log.child({ reqId: request.id, node, peerUrl })
+    : request.log.child({ node, peerUrl })
 }
 
 async function handleJoin (

@@ -16,8 +16,10 @@ import type { SharedPki } from '../trust/server-pki.ts'
 import { adaptAuthenticate } from './authenticate.ts'
 import { loadCredentials } from './credentials.ts'
 import { closeOpenResponses, logProblems, requireHttps } from './hooks.ts'
+import { nameOptions, nameOptionsInError, nameOptionsInLog } from './option-names.ts'
 import { parseOptions } from './options.ts'
 import type { EmbeddedOptions } from './options.ts'
+import { shieldRoutes } from './shield.ts'
 import joinApi from '../join-api.ts'
 
 /** As the default of `serve --hold`. */
@@ -42,9 +44,11 @@ export async function embedJoinApi (scope: FastifyInstance, givenOptions: unknow
   const { close, ...lifetime } = startLifetime()
   scope.addHook('onClose', close)
   try {
-    const logger = scope.log.child({ plugin: 'lockkeeper', prefix: scope.prefix })
+    const serializers = { msg: nameOptionsInLog, detail: nameOptionsInLog }
+    const logger = scope.log.child({ plugin: 'lockkeeper', prefix: scope.prefix }, { serializers })
     const context = { ...lifetime, logger, metrics: NO_METRICS, dataDir: options.dataDir }
     const services = await openServices(context, options, scope.prefix)
+    shieldRoutes(scope)
     await scope.register(requireHttps)
     await scope.register(joinApi, { services, holdMs: HOLD_MS, trustProxy: ANY_ADDRESS })
     await scope.register(logProblems)
@@ -52,7 +56,7 @@ export async function embedJoinApi (scope: FastifyInstance, givenOptions: unknow
   } catch (error) {
     // Few applications call `close()` after a failed start, and the services would keep the process alive.
     await close()
-    throw error
+    throw nameOptionsInError(error)
   }
 }
 
@@ -71,7 +75,7 @@ async function openServices (context: ServiceContext, options: EmbeddedOptions, 
     // The application's URL and CA are unknown. Without a fingerprint, no join token lists this address.
     replica: { address: `fastify://${hostname()}${prefix}`, caFingerprint: '' }
   })
-  return { ...services, authenticate: authenticate && adaptAuthenticate(authenticate) }
+  return { ...services, authenticate: authenticate && adaptAuthenticate(authenticate), embedding: { nameOptions } }
 }
 
 async function loadPki ({ pkiDir, etcd }: EmbeddedOptions): Promise<SharedPki> {

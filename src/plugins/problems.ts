@@ -106,8 +106,17 @@ export function sendProblem (request: FastifyRequest, reply: FastifyReply, probl
   void reply.status(REASONS[reason].status).headers(headers)
   if (retryAfterSeconds !== undefined) void reply.header('retry-after', retryAfterSeconds)
   if (reason === 'Unauthorized') void reply.header('www-authenticate', 'Bearer')
-  if (isKubernetesClient(request)) void reply.type(PLAIN_TEXT).send(formatProblemText(reason, message))
-  else void reply.type(PROBLEM_JSON).send(serializeProblem(problem))
+  const isText = isKubernetesClient(request)
+  const body = isText ? formatProblemText(reason, message) : serializeProblem(problem)
+  const { embedding } = request.server.joinServices
+  unsetSerializer(reply)
+  void reply.type(isText ? PLAIN_TEXT : PROBLEM_JSON).send(embedding?.nameOptions(body) ?? body)
+}
+
+/** Drops the serializer that another application's hook may have set on a reply. Fastify applies it even to text. */
+export function unsetSerializer (reply: FastifyReply): void {
+  // Fastify's types have no way to unset it.
+  void reply.serializer(null as never)
 }
 
 /**
