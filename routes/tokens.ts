@@ -16,7 +16,7 @@ const CREATE_SCHEMA = {
 }
 
 const routes: FastifyPluginAsyncTypebox = async app => {
-  const { lockkeeper: { tokens, cluster: { isStandalone } }, toJoinToken } = app
+  const { joinServices: { tokens, cluster: { isStandalone } }, toJoinToken } = app
 
   app.post('/v1beta1/tokens', {
     config: { roles: ['admin'], rateLimit: SIGNING_LIMIT },

@@ -67,7 +67,7 @@ export function createEventStreamHandler (
  * Returns a function that reports whether a token is still accepted. It checks in the background, because a lookup
  * takes seconds during an outage, and must not delay the heartbeat.
  */
-function watchToken ({ lockkeeper: { tokens }, log }: FastifyInstance, bearer: string): () => boolean {
+function watchToken ({ joinServices: { tokens }, log }: FastifyInstance, bearer: string): () => boolean {
   let isAccepted = true
   let nextCheckAtMs = performance.now() + TOKEN_CHECK_INTERVAL_MS
 
