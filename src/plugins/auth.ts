@@ -26,37 +26,27 @@ export default fp(async app => {
   app.addHook('onRequest', async request => {
     const bearer = getBearerToken(request)
     if (bearer === undefined) return
-    const identifyMember = expectsMember(request) ? authenticateMember : recognizeMember
+    const identifyMember = expectsMember(request, bearer) ? authenticateMember : recognizeMember
     request.joinCaller = await identifyMember(bearer, rosters)
     if (authenticate === undefined) request.joinCaller ??= await tokens.authenticate(bearer)
   })
   if (authenticate === undefined) return
   addAccessHook(app, async request => {
-    if (!isForApplication(request)) return
-    const caller = await authenticate(request)
-    // While etcd cannot confirm its members, the application's refusal may be that of a member's secret.
-    const mayBeMember = caller.kind === 'unknown' && request.joinCaller?.kind === 'unavailable'
-    if (!mayBeMember) request.joinCaller = caller
+    // A probe must not depend on the application's user database.
+    if (request.routeOptions.config.roles !== 'public') request.joinCaller ??= await authenticate(request)
   })
 }, { name: 'lockkeeper-auth' })
 
 /**
- * Reports whether a token in the format of a member's must be checked against etcd. An application's keys can have that
- * format too, and they wait for etcd only on the routes that a member uses.
+ * Reports whether a token in the format of a member's can only be one. An application's keys may have that format too,
+ * so there it takes a request that only a member sends: for a certificate, or about the member in the token.
  */
-function expectsMember ({ server, routeOptions }: FastifyRequest): boolean {
+function expectsMember ({ server, routeOptions, params }: FastifyRequest, bearer: string): boolean {
+  if (server.joinServices.authenticate === undefined) return true
   const { roles = [] } = routeOptions.config
-  return server.joinServices.authenticate === undefined || (roles !== 'public' && roles.includes('member'))
-}
-
-/** Reports whether the application is asked about a caller, after the check for a member's secret. */
-function isForApplication ({ joinCaller, routeOptions }: FastifyRequest): boolean {
-  const { roles = [] } = routeOptions.config
-  // A probe must not depend on the application's user database.
-  if (roles === 'public') return false
-  if (joinCaller === undefined) return true
-  // A removed member must get its 401, also from an application that accepts its host by other means.
-  return joinCaller.kind !== 'known' && roles.some(role => role !== 'member')
+  if (roles === 'public' || !roles.includes('member')) return false
+  const { id } = params as { readonly id?: string }
+  return id === undefined || bearer.startsWith(`${id}.`)
 }
 
 /**
@@ -96,7 +86,7 @@ export function requireToken (request: FastifyRequest): TokenInfo {
 /** Depends only on the token's format, so it reveals nothing about which tokens or members exist. */
 function explainRejection (request: FastifyRequest): string {
   const bearer = getBearerToken(request) ?? ''
-  const isFormerMember = isMemberToken(bearer) && expectsMember(request)
+  const isFormerMember = isMemberToken(bearer) && expectsMember(request, bearer)
   if (isFormerMember) return 'no member has this ID and secret. It may have been evicted or removed'
   if (request.server.joinServices.authenticate !== undefined) return 'the credentials are missing or were not accepted'
   if (parseToken(bearer) !== undefined) return 'the token is invalid, expired or revoked'
