@@ -10,10 +10,15 @@ import { nameOptions, nameOptionsInJson } from './option-names.ts'
 
 /** The routes are declared with these. */
 const SHORTHANDS = ['get', 'post', 'delete'] as const
-/** What a hook could set on a route to change how it validates or responds. */
-const FORMAT_OPTIONS = [
-  'attachValidation', 'bodyLimit', 'errorHandler', 'schemaErrorFormatter', 'serializerCompiler', 'validatorCompiler'
-] as const
+/** What a hook could set on a route to change how it validates or responds. No route of ours sets these. */
+const FORMAT_DEFAULTS = {
+  attachValidation: false,
+  bodyLimit: undefined,
+  errorHandler: undefined,
+  schemaErrorFormatter: undefined,
+  serializerCompiler: undefined,
+  validatorCompiler: undefined
+}
 const DECLARED = Symbol('the options with which a route was declared')
 
 type Shorthand = (this: FastifyInstance, url: string, options: object, handler: RouteHandlerMethod) => unknown
@@ -37,7 +42,7 @@ function restoreOptions (route: RouteOptions & { readonly [DECLARED]?: RouteShor
   // @fastify/swagger reads the schema only when it generates its document. `lockkeeper/openapi.json` has these routes.
   route.schema = { ...declared.schema, hide: true }
   route.config = { ...route.config, ...declared.config }
-  Object.assign(route, Object.fromEntries(FORMAT_OPTIONS.map(name => [name, declared[name]])))
+  Object.assign(route, FORMAT_DEFAULTS)
 }
 
 /** Returns a handler whose result is text, for which Fastify runs no `preSerialization` hook. */

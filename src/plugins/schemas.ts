@@ -9,11 +9,15 @@ import fp from 'fastify-plugin'
 
 export default fp(async app => {
   const compileValidator = AjvCompiler()({}, { customOptions: { coerceTypes: false, removeAdditional: false } })
-  app.setValidatorCompiler(compileValidator as FastifySchemaCompiler<unknown>)
+  const compileSerializer = SerializerSelector()({}, {})
+  // After a parent's `addSchema`, Fastify 5.12 replaces the compilers that a scope has inherited, but not a route's.
+  app.addHook('onRoute', route => {
+    route.validatorCompiler ??= compileValidator as FastifySchemaCompiler<unknown>
+    route.serializerCompiler ??= compileSerializer as FastifySerializerCompiler<unknown>
+  })
   app.setSchemaErrorFormatter((errors, part) => {
     return new Error(errors.map(({ instancePath, message = '' }) => `${part}${instancePath} ${message}`).join(', '))
   })
-  app.setSerializerCompiler(SerializerSelector()({}, {}) as FastifySerializerCompiler<unknown>)
   // Fastify's types have no way to unset it.
   app.setReplySerializer(null as never)
 }, { name: 'schemas' })
