@@ -8,7 +8,7 @@
  */
 import { channel } from 'node:diagnostics_channel'
 import { finished } from 'node:stream'
-import { Channel, connectivityState, Metadata } from '@grpc/grpc-js'
+import { connectivityState, Metadata } from '@grpc/grpc-js'
 import type { Client, ClientDuplexStream, ClientOptions, ClientReadableStream } from '@grpc/grpc-js'
 import { Etcd3 } from 'etcd3'
 import type {
@@ -36,6 +36,7 @@ import { createChannelCredentials } from './channel-credentials.ts'
 import { classifyGrpcError } from './errors.ts'
 import { callStatus } from './status-quota.ts'
 import type { StatusQuota } from './status-quota.ts'
+import { adoptStub, ownChannels } from './stubs.ts'
 
 /** The request and response type of each unary call, keyed by its service and method in etcd's rpc.proto. */
 export interface UnaryCalls {
@@ -155,7 +156,9 @@ type Policies = NonNullable<IOptions['faultHandling']>
 const noopPolicy = { execute: async (run: () => unknown) => run() } as unknown as NonNullable<Policies['global']>
 
 function connect (url: string, credentials: EtcdCredentials): Etcd3 {
+  const tls = url.startsWith('https:') ? createChannelCredentials(urlHost(url), credentials) : undefined
   const grpcOptions: ClientOptions = {
+    ...ownChannels(tls),
     'grpc.keepalive_time_ms': KEEPALIVE_INTERVAL_MS,
     'grpc.keepalive_timeout_ms': KEEPALIVE_TIMEOUT_MS,
     'grpc.initial_reconnect_backoff_ms': 100,
@@ -168,10 +171,6 @@ function connect (url: string, credentials: EtcdCredentials): Etcd3 {
     'grpc.use_local_subchannel_pool': 1,
     // Ignore https_proxy, which is meant for internet traffic. etcd is on the local network or on loopback.
     'grpc.enable_http_proxy': 0
-  }
-  if (url.startsWith('https:')) {
-    const tls = createChannelCredentials(urlHost(url), credentials)
-    grpcOptions.channelFactoryOverride = (address, _credentials, options) => new Channel(address, tls, options)
   }
   const faultHandling = { global: noopPolicy, host: () => noopPolicy }
   // Given an HTTPS URL, etcd3 would load the system's CAs for credentials that the channel above does not use.
@@ -251,7 +250,7 @@ export function createEndpoint (url: string, credentials: EtcdCredentials): Endp
 
 async function getStub ({ client }: Session, service: ServiceName): Promise<unknown> {
   // etcd3's protected connection pool holds the service stubs generated from rpc.proto.
-  return client['pool'].withConnection(service, ({ client: stub }) => stub)
+  return client['pool'].withConnection(service, ({ client: stub }) => adoptStub(stub))
 }
 
 /** Returns the request metadata. All calls share one login until etcd rejects its token. */
