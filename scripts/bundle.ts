@@ -8,7 +8,7 @@ import { sync as writeFileAtomicSync } from 'write-file-atomic'
 
 export const ROOT = join(import.meta.dirname, '..')
 export const DIST = join(ROOT, 'dist')
-const EMBEDDED = join(import.meta.dirname, 'embedded')
+export const EMBEDDED = join(import.meta.dirname, 'embedded')
 /** The script that loads the chunks. */
 export const ENTRY_POINT = 'lockkeeper.js'
 

@@ -196,5 +196,5 @@ jobs:
         with: { persist-credentials: false }
       - uses: actions/setup-node@a0853c24544627f65ddf259abe73b1d18a591444 # v5.0.0
         with: { node-version: 24 }
-      # The bundled packages are development dependencies too.
+      # The packages that only the command bundles are development dependencies.
       - run: npm audit

@@ -1,11 +1,12 @@
 /** Uses the package as others get it: packed or from git, in an empty project outside the checkout. */
 import { execFile } from 'node:child_process'
-import { cp, mkdir, readdir, readFile, symlink, writeFile } from 'node:fs/promises'
+import { cp, mkdir, readdir, readFile, writeFile } from 'node:fs/promises'
+import { createRequire } from 'node:module'
 import { dirname, join } from 'node:path'
 import { promisify } from 'node:util'
 import t from 'tap'
 import { VERSION } from '../../../src/lib/version.ts'
-import { findTestEtcd } from '../../support/etcd.ts'
+import { findTestEtcd, startCluster } from '../../support/etcd.ts'
 import { freeUrl } from '../../support/free-url.ts'
 import { startProcess, temporaryDirectory } from '../../support/server.ts'
 import { until } from '../../support/until.ts'
@@ -14,6 +15,8 @@ import { startTlsCluster } from './fixtures.ts'
 const ROOT = join(import.meta.dirname, '..', '..', '..')
 const JOINS_TIMEOUT_MS = 240_000
 const MAX_ERROR_LENGTH = 3_000
+/** The oldest line that etcd3 accepts. It lacks the hook that Lockkeeper's TLS credentials need. */
+const OTHER_GRPC = '@grpc/grpc-js@1.8.22'
 /** Without tap's loader, and without the settings that `npm run` passes on. */
 const ENV = Object.fromEntries(Object.entries(process.env)
   .filter(([name]) => !/^(NODE_OPTIONS|npm_(?!config_reg))/.test(name)))
@@ -52,17 +55,57 @@ t.test('the package', async t => {
     const linters = join(repo, 'test/long/library/linters')
     await run(linters, 'npm', 'ci', '--ignore-scripts')
     await t.resolves(run(linters, 'node_modules/.bin/publint', '--strict', tarball))
-    await t.resolves(run(linters, 'node_modules/.bin/attw', '--profile', 'esm-only', tarball))
+    await t.resolves(run(linters, 'node_modules/.bin/attw', '--profile', 'node16', tarball))
   })
 
-  await t.test('installs no other package, and exports few names', async t => {
-    t.same((await readdir(join(project, 'node_modules'))).filter(name => !name.startsWith('.')), ['lockkeeper'])
+  await t.test('declares the packages that it runs, and inlines none', async t => {
+    const tree = await run(project, 'npm', 'ls', '--parseable', 'etcd3', '@fastify/rate-limit', 'pino', 'fastify')
+    const installed = tree.trim().split('\n').map(path => path.split('node_modules/').at(-1))
+    t.same(installed.sort(), ['@fastify/rate-limit', 'etcd3', 'pino'])
+    const lib = join(project, 'node_modules/lockkeeper/dist/lib')
+    // esbuild puts each module's path into a comment.
+    for (const file of await readdir(lib)) t.notMatch(await readFile(join(lib, file), 'utf8'), '// node_modules/', file)
+  })
+
+  await t.test('leaves the globals as they are, with or without reflect-metadata', async t => {
+    const snapshot = 'Reflect.ownKeys(Reflect).map(name => [name, Reflect[name]])'
+    for (const name of ['fastify', 'client']) {
+      for (const polyfill of ['', `require('${join(ROOT, 'node_modules/reflect-metadata')}');`]) {
+        const code = `${polyfill} const before = ${snapshot}; import('lockkeeper/${name}')
+          .then(() => console.log(util.isDeepStrictEqual(${snapshot}, before)))`
+        t.equal(await evaluate(code), 'true', name)
+      }
+    }
+  })
+
+  await t.test('works in CommonJS beside another version of gRPC, compiled and bundled', async t => {
+    const app = await createProject('commonjs', OTHER_GRPC)
+    await run(app, 'npm', 'install', tarball, 'fastify', 'prom-client', '@types/node@20')
+    const resolveGrpc = (from: string): string =>
+      createRequire(join(app, 'node_modules', from, 'package.json')).resolve('@grpc/grpc-js')
+    t.not(resolveGrpc('etcd3'), resolveGrpc('lockkeeper'), 'etcd3 has the application\'s copy')
+    await cp(join(import.meta.dirname, 'commonjs-app.cts.txt'), join(app, 'app.cts'))
+    await writeFile(join(app, 'other.mts'), 'export { joinApi } from \'lockkeeper/fastify\'')
+    const bin = (name: string): string => join(ROOT, 'node_modules/.bin', name)
+    await run(app, bin('tsc'), '--strict', '--module', 'node16', '--types', 'node', 'app.cts', 'other.mts')
+    await run(app, bin('esbuild'), 'app.cts', '--bundle', '--platform=node', '--external:etcd3', '--outfile=bundle.cjs')
+
+    const { pkiDir, tls, endpoints } = await startTlsCluster(t)
+    const plain = await startCluster(t)
+    for (const file of ['app.cjs', 'bundle.cjs']) {
+      for (const options of [{ etcd: { endpoints, ...tls }, pkiDir }, { etcd: { endpoints: plain.endpoints } }]) {
+        t.equal(await run(app, 'node', file, JSON.stringify(options)), 'function m1 voter\n', file)
+      }
+    }
+  })
+
+  await t.test('exports few names', async t => {
     const listExports = async (name: string) => evaluate(`console.log(Object.keys(require('${name}')).join())`)
     t.equal(await listExports('lockkeeper/fastify'), 'joinApi')
     t.equal(await listExports('lockkeeper/client'), 'MembershipError,requestMembership')
     t.equal(await evaluate('console.log(require("lockkeeper/openapi.json").info.version)'), VERSION)
     for (const name of ['fastify', 'client']) {
-      const declarations = await readFile(join(project, 'node_modules/lockkeeper/dist/lib', `${name}.d.mts`), 'utf8')
+      const declarations = await readFile(join(project, 'node_modules/lockkeeper/dist/lib', `${name}.d.cts`), 'utf8')
       t.equal(declarations.match(/@example/g)?.length, declarations.match(/^export /gm)?.length, `examples in ${name}`)
     }
   })
@@ -71,8 +114,7 @@ t.test('the package', async t => {
     const loaded = new Set([join(project, 'node_modules/lockkeeper/dist/lib/client.mjs')])
     for (const file of loaded) {
       const code = await readFile(file, 'utf8')
-      // esbuild names each CommonJS module's wrapper after its path.
-      t.notMatch(code, /node_modules\/(@grpc|etcd3|@?fastify)|from "fastify"/, file)
+      t.notMatch(code, /(from|import) "(@grpc|etcd3|@?fastify)/, file)
       for (const [, path = ''] of code.matchAll(/(?:from|import) "(\.[^"]+)"/g)) loaded.add(join(dirname(file), path))
     }
     t.ok(loaded.size > 1, 'the scan follows imports')
@@ -86,10 +128,7 @@ t.test('the package', async t => {
   })
 
   await t.test('the examples compile, and four controllers join through the embedded plugin at once', async t => {
-    await mkdir(join(project, 'node_modules', '@types'))
-    for (const name of ['fastify', '@types/node']) {
-      await symlink(join(ROOT, 'node_modules', name), join(project, 'node_modules', name))
-    }
+    await run(project, 'npm', 'install', 'fastify', '@types/node@20')
     await cp(join(project, 'node_modules/lockkeeper/examples'), project, { recursive: true })
     const examples = ['server.ts', 'controller.ts']
     for (const file of examples) t.ok((await readFile(join(project, file), 'utf8')).split('\n').length <= 50, file)
