@@ -30,6 +30,7 @@ await app.register(joinApi, {
   },
   // With etcd/ca.key in there, the plugin signs the controllers' certificates.
   pkiDir,
+  onEvent: ({ type, member }) => { app.log.info({ member }, `member ${type}`) },
   authenticate: async request => {
     const isKnown = timingSafeEqual(digest(request.headers.authorization), expected)
     return isKnown ? { id: 'controllers', role: 'controller' } : undefined

@@ -64,7 +64,8 @@ const routes: FastifyPluginAsyncTypebox = async app => {
     if (token.role !== 'admin' && !ownsMember(token, view, member)) {
       throw new Problem('WrongRole', `token ${token.id} can remove only its own member. Use an admin token`)
     }
-    const blocker = await removeMember(member.id, `requested with token ${token.id}`, reply.negotiateHoldMs())
+    const message = `requested with token ${token.id}`
+    const blocker = await removeMember(member.id, message, reply.negotiateHoldMs(), { tokenId: token.id })
     if (blocker !== undefined) throw new Problem(blocker.reason, blocker.detail)
     return reply.status(204).send()
   })

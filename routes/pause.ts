@@ -1,10 +1,8 @@
 /** /v1beta1/admission/pause: pauses and resumes admission. */
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
-import type { Pause } from '../src/admission/rules/types.ts'
-import type { AdmissionService } from '../src/admission/start.ts'
 import { NoContent, PauseRequestBody, PauseStatus } from '../src/api/schemas.ts'
 import { requireToken } from '../src/plugins/auth.ts'
-import { Problem } from '../src/plugins/problems.ts'
+import { pauseAdmission, resumeAdmission } from '../src/plugins/pause.ts'
 
 const routes: FastifyPluginAsyncTypebox = async app => {
   app.put('/v1beta1/admission/pause', {
@@ -18,13 +16,7 @@ const routes: FastifyPluginAsyncTypebox = async app => {
       examples: { request: { 'With a reason': { reason: 'upgrading etcd' } } }
     }
   }, async request => {
-    const pause: PauseStatus = {
-      user: `token ${requireToken(request).id}`,
-      reason: request.body?.reason ?? 'no reason given',
-      since: new Date().toISOString()
-    }
-    await storePause(app.joinServices.admission, pause)
-    return pause
+    return pauseAdmission(app.joinServices.admission, `token ${requireToken(request).id}`, request.body?.reason)
   })
 
   app.delete('/v1beta1/admission/pause', {
@@ -36,19 +28,9 @@ const routes: FastifyPluginAsyncTypebox = async app => {
       response: { 204: NoContent }
     }
   }, async (_request, reply) => {
-    await storePause(app.joinServices.admission, undefined)
+    await resumeAdmission(app.joinServices.admission)
     return reply.status(204).send()
   })
-}
-
-async function storePause ({ setPause, views }: AdmissionService, pause: Pause | undefined): Promise<void> {
-  const result = await setPause(pause)
-  if (!result.ok) {
-    throw new Problem('EtcdUnreachable', `etcd did not confirm the change: ${result.failure.message}. ` +
-      'It may or may not have been applied, so retry the request')
-  }
-  // Otherwise the caller's next request could be answered from a view that predates the change.
-  await views.refresh()
 }
 
 export default routes

@@ -4,6 +4,7 @@
  * The package's declarations are made from this file alone, so its exports may refer only to Fastify's types.
  */
 import type { FastifyPluginAsync, FastifyRequest } from 'fastify'
+import fp from 'fastify-plugin'
 import { embedJoinApi } from './embedded/embed.ts'
 
 /**
@@ -61,11 +62,105 @@ export interface JoinApiOptions {
    * has no quorum. Each registration needs its own. By default, the plugin writes no files.
    */
   readonly dataDir?: string | undefined
+  /**
+   * A `Registry` of prom-client, such as its `register`. It has the metrics in docs/metrics.md until the application
+   * closes. Registrations for one cluster can share it, if they have an endpoint in common.
+   */
+  readonly metrics?:
+    | { registerMetric: (metric: never) => void, removeSingleMetric: (name: string) => void }
+    | undefined
+  /**
+   * Is called after each change that this registration has made, so listen on every replica. A crash or an outage
+   * can lose an event. Nothing waits for the listener, and its errors are only logged.
+   */
+  readonly onEvent?: ((event: JoinApiEvent) => unknown) | undefined
+}
+
+/**
+ * A change of the cluster's membership.
+ * @example
+ * const onEvent = ({ type, member, caller }: JoinApiEvent) => audit.write({ type, node: member.name, by: caller?.id })
+ */
+export interface JoinApiEvent {
+  /**
+   * A joiner is `admitted` as a learner. It is then `promoted` to a voter, or `evicted`, which includes a removal on
+   * request. A voter is `removed` on request, to be replaced, or by dead-member cleanup.
+   */
+  readonly type: 'admitted' | 'promoted' | 'evicted' | 'removed'
+  readonly member: {
+    /** etcd's ID of the member, in hexadecimal. */
+    readonly id: string
+    /** Undefined for a member that another tool has added, and that has never started. */
+    readonly name: string | undefined
+    readonly peerUrl: string
+  }
+  /**
+   * Who has requested the join, or the voter's removal. `id` is the one from `authenticate` as a string, or else that
+   * of a token, or of a member that leaves. Undefined if no HTTP request has led to the change.
+   */
+  readonly caller: { readonly id: string } | undefined
+  /** The cause of an eviction or a removal, for people to read. */
+  readonly detail: string | undefined
+}
+
+/**
+ * A member and its health, as in `GET /v1beta1/etcd/members`.
+ * @example
+ * const needsAttention = ({ role, health }: ClusterMember) => role === 'voter' && health === 'down'
+ */
+export interface ClusterMember {
+  /** etcd's ID of the member, in hexadecimal. */
+  readonly id: string
+  readonly name: string
+  readonly peerURLs: readonly string[]
+  readonly clientURLs: readonly string[]
+  readonly role: 'voter' | 'learner'
+  readonly started: boolean
+  /** As in `lockkeeper member list`. */
+  readonly health: 'healthy' | 'reachable' | 'slow' | 'stalled' | 'down' | 'unreachable' | 'unstarted'
+  readonly leader: boolean
+  /** This and the following are null if they are unknown. */
+  readonly version: string | null
+  /** In bytes. */
+  readonly dbSize: number | null
+  /** The number of log entries by which the member trails the leader. */
+  readonly raftLag: number | null
+  /** When its peer certificate expires, in RFC 3339 format. */
+  readonly certificateExpiresAt: string | null
+}
+
+/**
+ * Operates the cluster, as the commands of the same names do. Nothing here calls `authenticate`. A failure is an
+ * `Error` with a `code` from docs/reference.md, such as `MemberNotFound` or `EtcdUnreachable`.
+ * @example
+ * await app.lockkeeper.pause('upgrading etcd')
+ */
+export interface Lockkeeper {
+  /** Reads the members, and probes them. Without quorum, the list is that of one member, and may be outdated. */
+  readonly members: () => Promise<ClusterMember[]>
+  /**
+   * Removes the member with this ID or name, and deletes no data. It waits for up to a minute until that is safe, and
+   * rejects if the cluster would lose its quorum.
+   */
+  readonly remove: (member: string) => Promise<void>
+  /** Makes the joiners of all servers wait, and shows them the reason. A join in progress completes. */
+  readonly pause: (reason?: string) => Promise<void>
+  readonly resume: () => Promise<void>
+}
+
+declare module 'fastify' {
+  interface FastifyInstance {
+    /**
+     * Exists on the instance that has registered {@link joinApi}, and on its children. If that instance has several
+     * registrations, this uses the first, and refuses to change anything unless they all serve one cluster.
+     */
+    readonly lockkeeper: Lockkeeper
+  }
 }
 
 /**
  * Serves the join API, and promotes or evicts the members that it admits, until the application closes. It starts even
- * if etcd is down. It is encapsulated, so it changes nothing about the application's other routes.
+ * if etcd is down. It adds the decorator `lockkeeper`, and changes nothing about the application's other routes.
  * @throws Error at registration, if an option is unknown or unusable
  * @example
  * await app.register(joinApi, {
@@ -74,4 +169,4 @@ export interface JoinApiOptions {
  *   authenticate: async request => await isController(request) ? { id: 'controllers', role: 'controller' } : undefined
  * })
  */
-export const joinApi: FastifyPluginAsync<JoinApiOptions> = async (app, options) => embedJoinApi(app, options)
+export const joinApi: FastifyPluginAsync<JoinApiOptions> = fp(embedJoinApi, { name: 'lockkeeper', fastify: '5.x' })

@@ -78,6 +78,7 @@ export async function admit (context: AdmissionContext, joiner: RequestContext):
   const { memberId } = result
   const { node, peerUrl } = joiner.request
   deps.logger.step('admitted', { node, peerUrl, member: memberId })
+  deps.onMembershipChange?.({ kind: 'admitted', node, peerUrl, member: memberId, tokenId: identity.tokenId })
   return { kind: 'admitted', join: { lock, memberId, node, peerUrl, admittedAtMs } }
 }
 
@@ -163,12 +164,13 @@ async function confirmReplacement (
 
 /** Removes the voter that the joiner replaces. Returns undefined once its peer URL can be added again. */
 async function removeDeadVoter (attempt: AdmissionAttempt, id: MemberId): Promise<Wait | Refusal | undefined> {
-  const { context: { deps: { clock, logger, membership }, views }, joiner, lock } = attempt
+  const { context: { deps, views }, joiner, lock } = attempt
+  const { clock, logger, membership } = deps
   const proof = await confirmReplacement(attempt, id)
   if (proof.kind !== 'proven') return proof
   if (!lock.isActive()) return LOCK_LOST
 
-  const { node, peerUrl, hostProof } = joiner.request
+  const { node, peerUrl, hostProof, token } = joiner.request
   logger.step('replaced', { node, peerUrl, member: id, message: hostProof && `host verified by ${hostProof.kind}` })
   const removed = await lock.changeMembership(async options => membership.remove(id, options), proof.validForMs)
 
@@ -177,6 +179,8 @@ async function removeDeadVoter (attempt: AdmissionAttempt, id: MemberId): Promis
     const view = await refreshForWrite(views)
     if (view !== undefined && !view.members.some(member => member.id === id)) {
       lock.confirmChange()
+      const message = 'it was down, and its node has joined again'
+      deps.onMembershipChange?.({ kind: 'removed', node, peerUrl, member: id, message, tokenId: token?.id })
       await clock.sleep(ID_COLLISION_DELAY_MS, lock.signal)
       return undefined
     }

@@ -169,7 +169,9 @@ function logRemoval (state: CleanupState): void {
   if (state.removed === undefined) return
   const { voter, message } = state.removed
   state.removed = undefined
-  state.deps.logger.step('pruned', { node: voter.name, peerUrl: primaryPeerUrl(voter), member: voter.id, message })
+  const fields = { node: voter.name, peerUrl: primaryPeerUrl(voter), member: voter.id, message }
+  state.deps.logger.step('pruned', fields)
+  state.deps.onMembershipChange?.({ kind: 'removed', ...fields, tokenId: undefined })
 }
 
 /**

@@ -96,6 +96,14 @@ export const NOOP_LOGGER: AdmissionLogger = { info: () => undefined, warn: () =>
 /** Returns a host's IP addresses, or an empty list if the lookup fails or exceeds about a second. Never rejects. */
 export type HostResolver = (host: string) => Promise<readonly string[]>
 
+/** A change of the membership that etcd has applied. A step can be logged before that, and more than once. */
+export interface MembershipChange extends Pick<JoinStepFields, 'node' | 'peerUrl' | 'member' | 'message'> {
+  /** A pending member is evicted, whatever the cause. A voter is removed. */
+  readonly kind: 'admitted' | 'promoted' | 'evicted' | 'removed'
+  /** The token with which the join or the voter's removal was requested, if any. */
+  readonly tokenId: string | undefined
+}
+
 export interface AdmissionDeps {
   readonly clock: Clock
   readonly store: Store
@@ -103,4 +111,6 @@ export interface AdmissionDeps {
   readonly prober: Prober
   readonly resolveHost: HostResolver
   readonly logger: AdmissionLogger
+  /** Receives the changes that this replica completes. It must not throw. */
+  readonly onMembershipChange?: ((change: MembershipChange) => void) | undefined
 }

@@ -7,6 +7,7 @@
 import { hexId, isPending, isStarted, primaryPeerUrl } from '../lib/etcd.ts'
 import type { MemberId } from '../lib/etcd.ts'
 import type { AdmissionContext } from './context.ts'
+import type { MembershipChange } from './ports.ts'
 import { tryPromote } from './promotion.ts'
 import type { PromotionState } from './promotion.ts'
 import { proveRemoval } from './proof.ts'
@@ -24,6 +25,7 @@ import { refreshForWrite } from './view.ts'
 const WARNING_INTERVAL_MS = 10_000
 /** The most that one step can count toward eviction timeouts. A longer gap means that this server was stalled. */
 const MAX_STEP_INTERVAL_MS = 2_000
+const REMOVED_EXTERNALLY = 'removed by another etcd client'
 
 /** A pending member and the join lock that is held for it. */
 export interface ActiveJoin {
@@ -277,7 +279,7 @@ async function finishJoin (
   await updateRecord(deps, memberId, (record): JoinRecord | undefined => {
     if (record === undefined || record.promotedAt !== undefined || record.evictedAt !== undefined) return undefined
     if (outcome === 'abandoned') {
-      return { ...record, evictedAt: now, message: record.message ?? 'removed by another etcd client' }
+      return { ...record, evictedAt: now, message: record.message ?? REMOVED_EXTERNALLY }
     }
     const promoted: JoinRecord = { ...record, startedAt: record.startedAt ?? now, promotedAt: now }
     return durationMs === undefined ? promoted : { ...promoted, durationMs }
@@ -286,5 +288,14 @@ async function finishJoin (
   if (outcome === 'promoted') lock.confirmChange()
   await lock.release()
   logger.step(outcome, { node, peerUrl, member: memberId, durationMs: outcome === 'promoted' ? durationMs : undefined })
+  deps.onMembershipChange?.(describeOutcome(join, view.records.get(memberId), outcome))
   await pruneRecords(deps, view.members)
+}
+
+function describeOutcome (
+  { node, peerUrl, memberId }: ActiveJoin, record: JoinRecord | undefined, outcome: 'promoted' | 'abandoned'
+): MembershipChange {
+  const fields = { node, peerUrl, member: memberId, tokenId: record?.tokenId }
+  if (outcome === 'promoted') return { kind: 'promoted', ...fields }
+  return { kind: 'evicted', ...fields, message: record?.message ?? REMOVED_EXTERNALLY }
 }

@@ -37,6 +37,8 @@ export type RemovalBlocker = Wait & { readonly mayBeRemoved?: true } | Refusal
 export interface RemovalOptions {
   /** How long to retry while the removal is blocked. */
   readonly timeoutMs: number
+  /** The token with which the removal was requested, if any. */
+  readonly tokenId?: string
   /**
    * Whether a failed read ends the removal only if one with longer timeouts fails too. This suits a command. A server
    * shares its view with promotions, and its clients retry.
@@ -97,7 +99,9 @@ export async function removeMember (
     removal.lock?.confirmChange()
     const { voter } = removal
     if (voter !== undefined) {
-      context.deps.logger.step('removed', { node: voter.name, peerUrl: primaryPeerUrl(voter), member: id, message })
+      const fields = { node: voter.name, peerUrl: primaryPeerUrl(voter), member: id, message }
+      context.deps.logger.step('removed', fields)
+      context.deps.onMembershipChange?.({ kind: 'removed', ...fields, tokenId: options.tokenId })
     }
     return undefined
   } finally {

@@ -9,6 +9,7 @@ import { createGatekeeper } from './gatekeeper.ts'
 import type { AdmissionDeps, EtcdSettings, HostResolver } from './ports.ts'
 import { startReconciler } from './reconciler.ts'
 import { cancelJoins, removeMember } from './removal.ts'
+import type { RemovalOptions } from './removal.ts'
 import type { Gatekeeper } from './responses.ts'
 import type { Policy } from './rules/policy.ts'
 import type { ClusterView, Pause, Refusal, ReplicaInfo, ReplicaReport, Wait } from './rules/types.ts'
@@ -37,7 +38,9 @@ export interface AdmissionService {
   /** Like `views.refresh`, but runs at most once a second, so that an unauthenticated request may call it. */
   refreshThrottled: () => Promise<ClusterView | undefined>
   /** Removes a member, retrying for up to `timeoutMs`. Returns undefined on success. */
-  removeMember: (id: MemberId, message: string, timeoutMs: number) => Promise<Wait | Refusal | undefined>
+  removeMember: (
+    id: MemberId, message: string, timeoutMs: number, options?: Omit<RemovalOptions, 'timeoutMs'>
+  ) => Promise<Wait | Refusal | undefined>
   /** Cancels the queued and unstarted joins of a revoked token. */
   cancelJoins: (tokenId: string) => Promise<boolean>
   /** Pauses admission on all replicas, or resumes it if `pause` is undefined. */
@@ -71,7 +74,7 @@ export async function startAdmission (
     resolveHost: deps.resolveHost,
     readEtcdSettings: async () => deps.prober.readSettings(PROBE_TIMEOUT_MS),
     refreshThrottled: coalesceReads(views.refresh, THROTTLED_REFRESH_INTERVAL_MS, deps.clock, closed.signal),
-    removeMember: async (id, message, timeoutMs) => removeMember(context, id, message, { timeoutMs }),
+    removeMember: async (id, message, timeoutMs, options) => removeMember(context, id, message, { ...options, timeoutMs }),
     cancelJoins: async tokenId => cancelJoins(context, [tokenId]),
     setPause: async pause => setPause(deps.store, pause),
     publishReport: async report => registration.publishReport(report, views.latest()),

@@ -35,6 +35,11 @@ export function adaptAuthenticate (
   }
 }
 
+/** Returns the `id` that `authenticate` gave, or the ID of a token or a member as it is. */
+export function toCallerId (tokenId: string): string {
+  return tokenId.startsWith(ID_PREFIX) ? tokenId.slice(ID_PREFIX.length) : tokenId
+}
+
 function isRefusal (error: unknown): boolean {
   return error instanceof Object && 'statusCode' in error && REFUSAL_STATUSES.includes(error.statusCode)
 }

@@ -1,6 +1,7 @@
 /** Runs the join API inside another Fastify application. */
 import { hostname } from 'node:os'
 import type { FastifyInstance } from 'fastify'
+import type { AdmissionService } from '../admission/start.ts'
 import { resolveSettings } from '../config/settings.ts'
 import { UsageError } from '../lib/errors.ts'
 import type { Services } from '../plugins/services.ts'
@@ -10,12 +11,14 @@ import type { ServiceContext } from '../server/context.ts'
 import { createLiveSettings } from '../server/live-settings.ts'
 import { startServices } from '../server/services.ts'
 import { readSettingsFile } from '../server/settings-file.ts'
-import type { MetricsRecorder } from '../status/metrics.ts'
 import { loadPkiDir, loadSharedPki } from '../trust/server-pki.ts'
 import type { SharedPki } from '../trust/server-pki.ts'
 import { adaptAuthenticate } from './authenticate.ts'
 import { loadCredentials } from './credentials.ts'
+import { adaptListener } from './events.ts'
 import { closeOpenResponses, logProblems, requireHttps } from './hooks.ts'
+import { exportMetrics } from './metrics.ts'
+import { createOperations } from './operations.ts'
 import { nameOptions, nameOptionsInError, nameOptionsInLog } from './option-names.ts'
 import { parseOptions } from './options.ts'
 import type { EmbeddedOptions } from './options.ts'
@@ -29,30 +32,52 @@ const STARTUP_WAIT_MS = 2_000
 /** The application's proxies are unknown, so no source address is evidence of a joiner's host. */
 const ANY_ADDRESS = ['0.0.0.0/0', '::/0']
 
-const ignore = (): void => undefined
-/** The plugin has no route for metrics. */
-const NO_METRICS: MetricsRecorder = {
-  recordJoinRequest: ignore, recordJoinStep: ignore, recordCertificate: ignore, recordExternalMember: ignore
-}
+/** The registrations behind each instance's decorator. */
+const registrationsByApp = new WeakMap<FastifyInstance, [AdmissionService, ...AdmissionService[]]>()
 
 /**
- * Starts the services, and registers the join API in `scope`, which must be encapsulated.
- * @throws UsageError if an option is unknown or unusable
+ * Serves the join API in an encapsulated scope of `app`, which gets only the decorator.
+ * @throws LockkeeperError if an option is unknown or unusable
  */
-export async function embedJoinApi (scope: FastifyInstance, givenOptions: unknown): Promise<void> {
+export async function embedJoinApi (app: FastifyInstance, givenOptions: object): Promise<void> {
   const options = parseOptions(givenOptions)
+  if (Object.hasOwn(app, 'lockkeeper') && !registrationsByApp.has(app)) {
+    throw new UsageError('cannot add the decorator lockkeeper: the application has one', { hint: 'Rename that one' })
+  }
+  // Fastify applies the prefix and its other options only to an encapsulated plugin.
+  await app.register(async function lockkeeperScope (scope) {
+    const { admission } = await serveJoinApi(scope, options)
+    addToDecorator(app, admission)
+  }, givenOptions)
+}
+
+function addToDecorator (app: FastifyInstance, admission: AdmissionService): void {
+  const earlier = registrationsByApp.get(app)
+  if (earlier !== undefined) {
+    earlier.push(admission)
+    return
+  }
+  const registrations: [AdmissionService] = [admission]
+  registrationsByApp.set(app, registrations)
+  app.decorate('lockkeeper', createOperations(registrations, app.log))
+}
+
+async function serveJoinApi (scope: FastifyInstance, options: EmbeddedOptions): Promise<Services> {
   const { close, ...lifetime } = startLifetime()
   scope.addHook('onClose', close)
   try {
     const serializers = { msg: nameOptionsInLog, detail: nameOptionsInLog }
     const logger = scope.log.child({ plugin: 'lockkeeper', prefix: scope.prefix }, { serializers })
-    const context = { ...lifetime, logger, metrics: NO_METRICS, dataDir: options.dataDir }
+    const metrics = exportMetrics(options, lifetime.onClose)
+    const context = { ...lifetime, logger, metrics: metrics.recorder, dataDir: options.dataDir }
     const services = await openServices(context, options, scope.prefix)
+    metrics.watch(services)
     shieldRoutes(scope)
     await scope.register(requireHttps)
     await scope.register(joinApi, { services, holdMs: HOLD_MS, trustProxy: ANY_ADDRESS })
     await scope.register(logProblems)
     await scope.register(closeOpenResponses)
+    return services
   } catch (error) {
     // Few applications call `close()` after a failed start, and the services would keep the process alive.
     await close()
@@ -62,7 +87,7 @@ export async function embedJoinApi (scope: FastifyInstance, givenOptions: unknow
 
 async function openServices (context: ServiceContext, options: EmbeddedOptions, prefix: string): Promise<Services> {
   const { dataDir, logger, onClose } = context
-  const { etcd, authenticate } = options
+  const { etcd, authenticate, onEvent } = options
   if (dataDir !== undefined) await lockServerDir({ flags: { dataDir }, onClose })
   const { services } = await startServices(context, {
     endpoints: etcd.endpoints,
@@ -70,6 +95,7 @@ async function openServices (context: ServiceContext, options: EmbeddedOptions, 
     pki: await loadPki(options),
     isStandalone: false,
     startupWaitMs: STARTUP_WAIT_MS,
+    onMembershipChange: onEvent && adaptListener(onEvent, logger),
     settings: createLiveSettings({}, {}, stored => resolveSettings(stored, false), logger),
     savedSettings: dataDir === undefined ? [] : await readSettingsFile(dataDir),
     // The application's URL and CA are unknown. Without a fingerprint, no join token lists this address.

@@ -7,7 +7,10 @@ import { asPemSource } from '../pki/pem-option.ts'
 import type { PemSource } from '../pki/pem-option.ts'
 
 /** Fastify passes its own options of `register` on to the plugin. */
-const OPTIONS = ['etcd', 'authenticate', 'pkiDir', 'dataDir', 'prefix', 'logLevel', 'logSerializers']
+const OPTIONS = [
+  'etcd', 'authenticate', 'pkiDir', 'dataDir', 'metrics', 'onEvent', 'prefix', 'logLevel', 'logSerializers'
+]
+const REGISTRY_METHODS = ['registerMetric', 'removeSingleMetric']
 const PAIRED_OPTIONS = [['cert', 'key'], ['peerCert', 'peerKey'], ['username', 'password']] as const
 
 export interface EmbeddedEtcd extends Record<'ca' | 'cert' | 'key' | 'peerCert' | 'peerKey', PemSource | undefined> {
@@ -16,11 +19,19 @@ export interface EmbeddedEtcd extends Record<'ca' | 'cert' | 'key' | 'peerCert' 
   readonly password: string | undefined
 }
 
+/** The application may have another copy of prom-client, so its registry is known only by its methods. */
+export interface ApplicationRegistry {
+  registerMetric: (metric: object) => void
+  removeSingleMetric: (name: string) => void
+}
+
 export interface EmbeddedOptions {
   readonly etcd: EmbeddedEtcd
   readonly authenticate: ((request: FastifyRequest) => unknown) | undefined
   readonly pkiDir: string | undefined
   readonly dataDir: string | undefined
+  readonly metrics: ApplicationRegistry | undefined
+  readonly onEvent: ((event: unknown) => unknown) | undefined
 }
 
 /**
@@ -33,8 +44,16 @@ export function parseOptions (given: unknown): EmbeddedOptions {
     etcd: options.required('etcd', parseEtcd),
     authenticate: options.optional('authenticate', asFunction),
     pkiDir: options.optional('pkiDir', asPath),
-    dataDir: options.optional('dataDir', asPath)
+    dataDir: options.optional('dataDir', asPath),
+    metrics: options.optional('metrics', asRegistry),
+    onEvent: options.optional('onEvent', asFunction)
   }
+}
+
+function asRegistry (value: unknown): ApplicationRegistry {
+  const isRegistry = value instanceof Object && REGISTRY_METHODS.every(name => name in value)
+  if (isRegistry) return value as ApplicationRegistry
+  throw new TypeError('Expected a Registry of prom-client, such as its `register`')
 }
 
 function parseEtcd (given: unknown): EmbeddedEtcd {

@@ -1,5 +1,6 @@
 /** Starts what runs behind the join API: the etcd client, the token store, admission, and their upkeep. */
 import { randomUUID } from 'node:crypto'
+import type { AdmissionDeps } from '../admission/ports.ts'
 import type { ReplicaInfo } from '../admission/rules/types.ts'
 import { startAdmission } from '../admission/start.ts'
 import type { AdmissionService, StartOptions } from '../admission/start.ts'
@@ -32,6 +33,7 @@ const ADMISSION_CLOSE_TIMEOUT_MS = 500
 
 export interface ServiceOptions
   extends EtcdSource, Pick<Backend, 'settings' | 'savedSettings'>, Pick<StartOptions, 'startupWaitMs'> {
+  readonly onMembershipChange?: AdmissionDeps['onMembershipChange']
   /** Set if tokens are not stored in etcd. */
   readonly openTokenStore?: (() => TokenStore) | undefined
   /** How the other servers and `lockkeeper status` see this one. */
@@ -85,11 +87,11 @@ async function openTokens (
 /** Starts the admission service. Its `close` is idempotent, and has a timeout. */
 async function openAdmission (
   context: ServiceContext,
-  { pki, settings, savedSettings, member, k0s, replica, startupWaitMs }: ServiceOptions,
+  { pki, settings, savedSettings, member, k0s, replica, startupWaitMs, onMembershipChange }: ServiceOptions,
   { connection, checkIssuer }: ServerEtcd
 ): Promise<AdmissionService> {
   const { dataDir, logger, metrics, onClose } = context
-  const deps = toAdmissionDeps(connection, createAdmissionLogger(logger, metrics))
+  const deps = { ...toAdmissionDeps(connection, createAdmissionLogger(logger, metrics)), onMembershipChange }
   const identity = { ...replica, id: randomUUID(), version: VERSION }
   const startOptions = { savedSettings, isK0s: k0s !== undefined, startupWaitMs }
   const admission = await startAdmission(deps, settings.policy, identity, startOptions)

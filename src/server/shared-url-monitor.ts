@@ -50,6 +50,16 @@ export async function monitorSharedUrl (
 export function registerSharedUrlMetrics (
   registry: Registry, views: Views, getExternalUrl: () => string | undefined
 ): Gauge {
+  registerClusterInfo(registry, views, getExternalUrl)
+  return new Gauge({
+    name: 'lockkeeper_external_url_other_clusters',
+    help: 'Number of other clusters that responded at the external URL in the last check, which runs every 30 s',
+    registers: [registry]
+  })
+}
+
+/** Registers the cluster's ID, by which an alert finds two clusters with one external URL. */
+export function registerClusterInfo (registry: Registry, views: Views, getExternalUrl: () => string | undefined): void {
   new Gauge({
     name: 'lockkeeper_cluster_info',
     help: '1, with the `cluster_id` and the `external_url` as labels, while etcd confirms its quorum to this server',
@@ -60,10 +70,5 @@ export function registerSharedUrlMetrics (
       const clusterId = readServingId(views)
       if (clusterId !== undefined) this.labels(clusterId, getExternalUrl() ?? '').set(1)
     }
-  })
-  return new Gauge({
-    name: 'lockkeeper_external_url_other_clusters',
-    help: 'Number of other clusters that responded at the external URL in the last check, which runs every 30 s',
-    registers: [registry]
   })
 }

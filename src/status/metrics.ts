@@ -52,6 +52,11 @@ export function createMetrics (): Metrics {
   for (const statistic of ['min', 'max', 'mean', 'stddev', 'p50', 'p90', 'p99']) {
     registry.removeSingleMetric(`nodejs_eventloop_lag_${statistic}_seconds`)
   }
+  return registerMetrics(registry)
+}
+
+/** Adds the join, etcd and certificate metrics to a registry, which `close` clears. */
+export function registerMetrics (registry: Registry): Metrics {
   const registers = [registry]
   const stopTiming = registerEtcdCallMetrics(registers)
   return {

@@ -1,42 +1,18 @@
 /** Tests `lockkeeper/fastify` in a foreign application, against real etcd. */
 import { readdir } from 'node:fs/promises'
 import fastify from 'fastify'
-import type { FastifyInstance, FastifyRequest, InjectOptions } from 'fastify'
+import type { FastifyRequest } from 'fastify'
 import t from 'tap'
-import type { Test } from 'tap'
 import { joinApi } from '../../src/fastify.ts'
 import type { Caller, JoinApiOptions } from '../../src/fastify.ts'
 import { createCa } from '../../src/pki/certificates.ts'
+import { awaitReady, buildJoin, CONTROLLER, embed, MEMBERS, SECRET } from '../support/embedded.ts'
 import { startCluster } from '../support/etcd.ts'
 import { APP_LIMIT, createForeignApp, PREFIX } from '../support/foreign-app.ts'
 import { freeUrl } from '../support/free-url.ts'
 import { createRawClient } from '../support/raw-client.ts'
 import { MEMBERS_PATH, temporaryDirectory } from '../support/server.ts'
 import { until } from '../support/until.ts'
-
-const MEMBERS = PREFIX + MEMBERS_PATH
-const SECRET = 'a'.repeat(32)
-const CONTROLLER: Caller = { id: 'alice', role: 'controller' }
-
-async function buildJoin (node: string, fields: object = {}, url = MEMBERS): Promise<InjectOptions> {
-  return { method: 'POST', url, headers: { prefer: 'wait=0' }, body: { node, peerAddress: await freeUrl(), ...fields } }
-}
-
-/** On a busy machine, a registration can end before etcd has responded. */
-async function awaitReady (app: FastifyInstance): Promise<void> {
-  await until('the plugin is ready', async () => {
-    return (await app.inject({ url: `${PREFIX}/readyz`, headers: { cookie: 'a' } })).statusCode === 200
-  })
-}
-
-/** Registers the plugin in a new foreign application, and returns that with its log. */
-async function embed (t: Test, options: JoinApiOptions): Promise<{ app: FastifyInstance, log: string[] }> {
-  const log: string[] = []
-  const app = await createForeignApp({ logger: { stream: { write: (line: string) => log.push(line) } } })
-  t.teardown(async () => app.close())
-  await app.register(joinApi, { prefix: PREFIX, ...options })
-  return { app, log }
-}
 
 t.test('refuses unusable options at registration, and names them', async t => {
   const endpoints = ['https://127.0.0.1:1']
@@ -55,7 +31,9 @@ t.test('refuses unusable options at registration, and names them', async t => {
     [{ etcd: { endpoints, ca, cert: ca } }, /etcd\.cert requires etcd\.key/],
     [{ etcd: { endpoints, ca, cert: ca, key: other.key } }, /does not match/],
     [{ etcd: { endpoints, ca, cert: ca, key: key.slice(30) } }, /^invalid option etcd\.key\. Expected PEM[^\n]*file$/],
-    [{ etcd: { endpoints, ca }, pkiDir: '/nonexistent' }, /no CA key/]
+    [{ etcd: { endpoints, ca }, pkiDir: '/nonexistent' }, /^`pkiDir`: no CA key(?!.*--)/],
+    [{ etcd: { endpoints, ca }, metrics: true }, /invalid option metrics\. Expected a Registry/],
+    [{ etcd: { endpoints, ca }, onEvent: {} }, /invalid option onEvent/]
   ] as const) {
     await t.rejects(async () => fastify().register(joinApi, options as JoinApiOptions), { message })
   }
@@ -93,7 +71,7 @@ t.test('in an application that has its own conventions', async t => {
     for (let count = 0; count <= APP_LIMIT; count++) t.match(await app.inject(dryRun), { statusCode: 200 })
     const echo = { method: 'POST', url: '/echo?any=1', body: { a: 1 } } as const
     const echoed = await app.inject(echo)
-    t.same(echoed.json(), { data: { body: { text: '{"a":1}' } } })
+    t.same(echoed.json(), { data: { result: { body: { text: '{"a":1}' } } } })
     t.notOk(echoed.headers['content-security-policy'])
     for (let count = 1; count < APP_LIMIT; count++) await app.inject(echo)
     t.match(await app.inject(echo), { statusCode: 429, body: /theirs/ })
@@ -101,7 +79,8 @@ t.test('in an application that has its own conventions', async t => {
       t.match(await app.inject(PREFIX + path), { statusCode: 404, body: /theirs/ }, path)
     }
     t.same([...seen], ['their cluster'])
-    t.notOk(app.hasDecorator('lockkeeper'))
+    t.notOk(app.hasDecorator('joinServices'))
+    t.same(Object.keys(app.swagger().paths ?? {}), ['/echo', `${PREFIX}/`])
   })
 
   await t.test('keeps its own validation, body limit and formats', async t => {
@@ -156,6 +135,30 @@ t.test('in an application that has its own conventions', async t => {
     t.match((await app.inject(MEMBERS)).json(), { members: [{ name: 'm1' }] })
   })
 
+  await t.test('asks authenticate about a key in the format of a member\'s secret', async t => {
+    const key = `Bearer 42.${SECRET}`
+    const { app } = await embed(t, {
+      etcd, authenticate: ({ headers }) => headers.authorization === key ? { id: 42, role: 'admin' } : undefined
+    })
+    await awaitReady(app)
+    const send = async (method: 'GET' | 'DELETE', url: string, authorization = key) => {
+      return app.inject({ method, url, headers: { authorization } })
+    }
+    t.match(await send('GET', MEMBERS), { statusCode: 200 })
+    t.match(await send('DELETE', `${MEMBERS}/1`), { statusCode: 404 })
+    t.match(await send('GET', MEMBERS, `Bearer 43.${SECRET}`), { statusCode: 401, body: /not accepted/ })
+  })
+
+  await t.test('tells a former member so, even if authenticate would accept its host', async t => {
+    const { app } = await embed(t, { etcd, authenticate: () => CONTROLLER })
+    await awaitReady(app)
+    const headers = { authorization: `Bearer 42.${SECRET}` }
+    const refusal = { statusCode: 401, body: /evicted or removed/ }
+    t.match(await app.inject({ method: 'DELETE', url: `${MEMBERS}/42`, headers }), refusal)
+    const url = `${PREFIX}/v1beta1/certificates`
+    t.match(await app.inject({ method: 'POST', url, headers, body: { request: 'a' } }), refusal)
+  })
+
   await t.test('runs after the application\'s hooks, whose refusals it leaves to the application', async t => {
     const app = await createForeignApp()
     t.teardown(async () => app.close())
@@ -181,7 +184,9 @@ t.test('in an application that has its own conventions', async t => {
     const dataDir = await temporaryDirectory(t)
     await embed(t, { etcd, dataDir })
     await until('the roster is saved', async () => (await readdir(dataDir)).includes('roster.json'))
-    await t.rejects(async () => fastify().register(joinApi, { etcd, dataDir }), { code: 'DataDirInUse' })
+    await t.rejects(async () => fastify().register(joinApi, { etcd, dataDir }), {
+      code: 'DataDirInUse', message: /a different `dataDir`$/
+    })
   })
 
   await t.test('two registrations share the lock, and a close completes the held requests', async t => {

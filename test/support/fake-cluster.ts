@@ -1,6 +1,6 @@
 /** In-memory admission dependencies: a virtual clock, a store, and an etcd membership that the test controls. */
 import { NOOP_LOGGER } from '../../src/admission/ports.ts'
-import type { AdmissionDeps } from '../../src/admission/ports.ts'
+import type { AdmissionDeps, MembershipChange } from '../../src/admission/ports.ts'
 import type { MemberStatus, PeerPortState, Probe } from '../../src/admission/rules/types.ts'
 import { fail, memberId, ok } from '../../src/lib/etcd.ts'
 import type { EtcdResult, Member, MemberId } from '../../src/lib/etcd.ts'
@@ -48,6 +48,8 @@ export interface FakeCluster extends AdmissionDeps {
   removalsToReject: number
   /** The logged join steps, such as `promoted ID`. */
   readonly steps: string[]
+  /** What `onMembershipChange` has received. */
+  readonly reportedChanges: MembershipChange[]
   /** The fields of each logged warning. */
   readonly warnings: Array<Readonly<Record<string, unknown>>>
   /** The membership calls so far, formatted as `add URL`, `promote ID` or `remove ID`. */
@@ -88,6 +90,8 @@ export function createFakeCluster (members: readonly Member[]): FakeCluster {
       warn: fields => { cluster.warnings.push(fields) },
       step: (step, { member }) => { cluster.steps.push(`${step} ${member}`) }
     },
+    onMembershipChange: change => { cluster.reportedChanges.push(change) },
+    reportedChanges: [],
     warnings: [],
     members: [...members],
     peerPorts: new Map(),

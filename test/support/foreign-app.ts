@@ -1,5 +1,6 @@
 /** An application that differs from Lockkeeper's own server in everything that a plugin inherits. */
 import rateLimit from '@fastify/rate-limit'
+import swagger from '@fastify/swagger'
 import fastify from 'fastify'
 import type { FastifyInstance, FastifyServerOptions } from 'fastify'
 import type { CertifiedKey } from '../../src/pki/certificates.ts'
@@ -14,6 +15,16 @@ export async function createForeignApp (
 ): Promise<FastifyInstance> {
   const app = fastify({ bodyLimit: 10 * 1024 * 1024, ...options } as FastifyServerOptions)
   await app.register(rateLimit, { max: APP_LIMIT, ban: 1_000, allowList: ['192.0.2.99'] })
+  await app.register(swagger, {
+    openapi: {},
+    // Like that of fastify-type-provider-zod.
+    transform ({ schema, url }) {
+      const { hide = false, ...parts } = { ...schema }
+      if (!hide && Object.keys(parts).length > 0) throw new TypeError('not a Zod schema')
+      return { schema, url }
+    }
+  })
+  app.addHook('preSerialization', async (_request, _reply, payload) => ({ result: payload }))
   app.setErrorHandler(async (error: Error & { statusCode?: number }, _request, reply) => {
     return reply.status(error.statusCode ?? 500).send({ theirs: error.message })
   })

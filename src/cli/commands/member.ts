@@ -1,12 +1,13 @@
 import type { Command } from 'commander'
+import { findMember } from '../../admission/find-member.ts'
 import { removeMember } from '../../admission/removal.ts'
 import { isExemptFromProof } from '../../admission/rules/proof.ts'
-import { displayName, explainStaleView, findName, formatMember } from '../../admission/rules/quorum.ts'
+import { explainStaleView, findName, formatMember } from '../../admission/rules/quorum.ts'
 import type { ClusterView, ObservedMember } from '../../admission/rules/types.ts'
 import { clusterOptions, removalTimeoutOption } from '../../config/options.ts'
 import { describeLastingAccess } from '../../erasure/rules.ts'
 import { createEtcdHttpClient, trustedPayload } from '../../etcd/probe/http-client.ts'
-import { LockkeeperError, RefusedError, UsageError } from '../../lib/errors.ts'
+import { LockkeeperError, RefusedError } from '../../lib/errors.ts'
 import { hexId, memberId, primaryPeerUrl } from '../../lib/etcd.ts'
 import { poll } from '../../lib/poll.ts'
 import { sanitize } from '../../lib/sanitize.ts'
@@ -137,24 +138,4 @@ export function describeOutageAfterRemoval (view: ClusterView | undefined, endpo
   return `the cluster is no longer available at ${endpoints.join(', ')}. A server with no other endpoint can neither ` +
     'admit hosts nor renew certificates. Run a server on another member\'s host, or give this one other ' +
     '--etcd-endpoints'
-}
-
-/**
- * Finds a member by ID, or by the name that `member list` shows. IDs take precedence, so a member cannot shadow
- * another by using its ID as a name.
- * @throws UsageError unless exactly one member matches
- */
-export function findMember (view: ClusterView, nameOrId: string): ObservedMember {
-  const byId = view.members.find(({ id }) => hexId(id) === nameOrId.toLowerCase())
-  if (byId !== undefined) return byId
-  const [byName, duplicate] = view.members.filter(member => displayName(view, member) === nameOrId)
-  if (byName === undefined) {
-    throw new UsageError(`member ${nameOrId} not found`,
-      { code: 'MemberNotFound', hint: 'See `lockkeeper member list`' })
-  }
-  if (duplicate !== undefined) {
-    throw new UsageError(`multiple members are named ${nameOrId}`,
-      { code: 'MemberAmbiguous', hint: 'Specify the ID instead' })
-  }
-  return byName
 }

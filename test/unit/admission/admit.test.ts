@@ -174,6 +174,16 @@ t.test('completes a replacement after the request has timed out', async t => {
   t.match(cluster.members.at(-1), { isLearner: true, peerUrls: [fakePeerUrl('m3')] })
 })
 
+t.test('reports the removal of a replaced voter only once etcd has applied it', async t => {
+  const { cluster, join, m3 } = await setUpDeadVoter(t)
+  cluster.removalsToReject = 1
+  join('m3')
+  await cluster.clock.advance(5_000)
+  t.same(cluster.steps.filter(step => step.startsWith('replaced')), [`replaced ${m3}`, `replaced ${m3}`])
+  t.same(cluster.reportedChanges.map(({ kind }) => kind), ['removed', 'admitted'])
+  t.match(cluster.reportedChanges[0], { member: m3, node: 'm3' })
+})
+
 t.test('releases the lock if etcd never accepts the replacement', async t => {
   const { cluster, join } = await setUpDeadVoter(t)
   cluster.addLearner = async () => fail('unhealthy', 'etcdserver: unhealthy cluster')

@@ -1,5 +1,6 @@
 import t from 'tap'
-import { describeExemptVoters, describeOutageAfterRemoval, findMember } from '../../../../src/cli/commands/member.ts'
+import { findMember } from '../../../../src/admission/find-member.ts'
+import { describeExemptVoters, describeOutageAfterRemoval } from '../../../../src/cli/commands/member.ts'
 import { hexId } from '../../../../src/lib/etcd.ts'
 import { reportMembers } from '../../../../src/status/report.ts'
 import { records, unstarted, view, voter } from '../../../support/views.ts'
