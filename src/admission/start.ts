@@ -74,7 +74,9 @@ export async function startAdmission (
     resolveHost: deps.resolveHost,
     readEtcdSettings: async () => deps.prober.readSettings(PROBE_TIMEOUT_MS),
     refreshThrottled: coalesceReads(views.refresh, THROTTLED_REFRESH_INTERVAL_MS, deps.clock, closed.signal),
-    removeMember: async (id, message, timeoutMs, options) => removeMember(context, id, message, { ...options, timeoutMs }),
+    async removeMember (id, message, timeoutMs, options) {
+      return removeMember(context, id, message, { ...options, timeoutMs })
+    },
     cancelJoins: async tokenId => cancelJoins(context, [tokenId]),
     setPause: async pause => setPause(deps.store, pause),
     publishReport: async report => registration.publishReport(report, views.latest()),

@@ -25,7 +25,7 @@ type Shorthand = (this: FastifyInstance, url: string, options: object, handler: 
 
 /** Applies to the routes that are declared later in `scope`, which must be encapsulated. */
 export function shieldRoutes (scope: FastifyInstance): void {
-  for (const name of SHORTHANDS) scope.decorate<unknown>(name, shield(scope[name] as Shorthand))
+  for (const name of SHORTHANDS) scope.decorate<unknown>(name, shield(scope[name]))
   scope.addHook('onRoute', restoreOptions)
 }
 

@@ -64,7 +64,9 @@ t.test('reports each change, to a listener that fails, and in the metrics', asyn
   ])
   t.equal(log.filter(line => line.includes('onEvent failed')).length, 4)
   const scrape = await metrics.metrics()
-  for (const step of ['evicted', 'promoted', 'removed']) t.match(scrape, `lockkeeper_join_steps_total{step="${step}"} 1`)
+  for (const step of ['evicted', 'promoted', 'removed']) {
+    t.match(scrape, `lockkeeper_join_steps_total{step="${step}"} 1`)
+  }
   t.match(scrape, 'lockkeeper_join_request_duration_seconds_count{outcome="admitted"} 2')
   const alerted = ALERTS.match(/lockkeeper_\w+/g)?.filter(name => !SERVER_METRIC.test(name)) ?? []
   t.ok(alerted.includes('lockkeeper_ready'))

@@ -18,8 +18,12 @@ const MAX_ERROR_LENGTH = 3_000
 /** The oldest line that etcd3 accepts. It lacks the hook that Lockkeeper's TLS credentials need. */
 const OTHER_GRPC = '@grpc/grpc-js@1.8.22'
 /** Without tap's loader, and without the settings that `npm run` passes on. */
-const ENV = Object.fromEntries(Object.entries(process.env)
-  .filter(([name]) => !/^(NODE_OPTIONS|npm_(?!config_reg))/.test(name)))
+const ENV = {
+  ...Object.fromEntries(Object.entries(process.env)
+    .filter(([name]) => !/^(NODE_OPTIONS|npm_(?!config_reg))/.test(name))),
+  // tap's `test-env` removes it, but npm needs it for a mirror of the registry that has a private CA.
+  NODE_EXTRA_CA_CERTS: process.env['SSL_CERT_FILE']
+}
 
 async function run (cwd: string, file: string, ...args: string[]): Promise<string> {
   const { stdout } = await promisify(execFile)(file, args, { cwd, env: ENV }).catch((error: unknown) => {
@@ -45,7 +49,7 @@ t.test('the package', async t => {
     const project = join(top, name)
     await mkdir(project)
     await writeFile(join(project, 'package.json'), '{ "type": "module" }')
-    await run(project, 'npm', 'install', source)
+    await run(project, 'npm', 'install', '--save-exact', source)
     return project
   }
   const project = await createProject('project', tarball)
