@@ -58,6 +58,7 @@ async function remove (admission: AdmissionService, member: unknown, logger: Fas
   // The application may power off the host next.
   const options = { awaitsSync: true, onUnsynced: (message: string) => { logger.warn(message) } }
   const blocker = await admission.removeMember(id, 'requested by the application', REMOVAL_TIMEOUT_MS, options)
+  if (blocker?.kind === 'refuse') throw new LockkeeperError(blocker.detail, { code: blocker.reason })
   if (blocker !== undefined) throw new Problem(blocker.reason, blocker.detail)
 }
 
@@ -85,7 +86,7 @@ async function requireOneCluster (registrations: Registrations): Promise<void> {
   })
 }
 
-/** Turns what a route would send as a response into an error for a program. */
+/** Turns what a route would send as a 503 into an error for a program. */
 async function attempt<T> (operation: string, run: () => Promise<T>): Promise<T> {
   try {
     return await run()

@@ -88,7 +88,7 @@ t.test('with a cluster of one member', async t => {
     t.match((await app.inject(dryRun)).json(), { verdict: 'wait', reason: 'Paused', detail: /an upgrade/ })
     await resume()
     t.match((await app.inject(dryRun)).json(), { verdict: 'admit' })
-    await t.rejects(remove('m1'), { code: 'LastVoter', message: /^cannot remove member m1: / })
+    await t.rejects(remove('m1'), { code: 'LastVoter', message: /^cannot remove m1 .* last voter$/ })
     await t.rejects(remove('m2'), { code: 'MemberNotFound' })
     await t.rejects(remove(undefined as never), { code: 'InvalidUsage' })
     await t.rejects(pause('a'.repeat(501)), { code: 'InvalidUsage' })
