@@ -1,4 +1,4 @@
-import { existsSync, lstatSync, mkdirSync, realpathSync, unlinkSync } from 'node:fs'
+import { cpSync, existsSync, lstatSync, mkdirSync, readFileSync, realpathSync, unlinkSync } from 'node:fs'
 import { basename, join } from 'node:path'
 
 /**
@@ -18,4 +18,20 @@ export function undoGlobalLink () {
   if (!isLink || !existsSync(target) || realpathSync(target) !== clone) return
   unlinkSync(target)
   mkdirSync(target)
+  restoreDependencies(target)
+}
+
+/**
+ * Copies the dependencies from the clone, because the link has replaced those that npm had unpacked. npm goes on to run
+ * their install scripts, and fails if one is missing.
+ * @param {string} target the package's directory
+ */
+function restoreDependencies (target) {
+  /** @type {unknown} */
+  const lockfile = JSON.parse(readFileSync('package-lock.json', 'utf8'))
+  const { packages } = /** @type {{ packages: Record<string, { dev?: boolean }> }} */ (lockfile)
+  for (const [path, { dev }] of Object.entries(packages)) {
+    const isDependency = path !== '' && dev !== true && existsSync(path)
+    if (isDependency) cpSync(path, join(target, path), { recursive: true, verbatimSymlinks: true })
+  }
 }
