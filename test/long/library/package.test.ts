@@ -106,7 +106,7 @@ t.test('the package', async t => {
   await t.test('exports few names', async t => {
     const listExports = async (name: string) => evaluate(`console.log(Object.keys(require('${name}')).join())`)
     t.equal(await listExports('lockkeeper/fastify'), 'joinApi')
-    t.equal(await listExports('lockkeeper/client'), 'MembershipError,requestMembership')
+    t.equal(await listExports('lockkeeper/client'), 'MembershipError,requestMembership,runMember')
     t.equal(await evaluate('console.log(require("lockkeeper/openapi.json").info.version)'), VERSION)
     for (const name of ['fastify', 'client']) {
       const declarations = await readFile(join(project, 'node_modules/lockkeeper/dist/lib', `${name}.d.cts`), 'utf8')
