@@ -121,8 +121,8 @@ async function checkKeys (host: AuditedHost, { keys }: Expectations): Problem {
 /** Members keep their connections after a renewal, so only a new connection shows that they still trust each other. */
 async function checkPeer (host: AuditedHost, peer: AuditedHost): Problem {
   const pki = `${host.memberDir}/pki`
-  const { code, output } = await host.run(`curl --http1.1 --no-progress-meter --fail --max-time 5 --cacert ${pki}/ca.crt ` +
-    `--cert ${pki}/etcd.crt --key ${pki}/etcd.key https://${peer.address}:2380/version`)
+  const { code, output } = await host.run(`curl --http1.1 --no-progress-meter --fail --max-time 5 ` +
+    `--cacert ${pki}/ca.crt --cert ${pki}/etcd.crt --key ${pki}/etcd.key https://${peer.address}:2380/version`)
   return code === 0 ? undefined : `${host.name} cannot connect to ${peer.name}: ${output}`
 }
 

@@ -11,7 +11,10 @@ for (const version of ['3.4.23', '3.5.16', '3.5.33', '3.6', '3.7']) {
   t.test(`etcd ${version}`, async t => {
     const binary = await buildEtcd(version)
     t.comment(binary)
-    const tests = ['test/integration', 'test/long/commands', 'test/long/nodes/standalone.test.ts', 'test/long/admission/faults.test.ts']
+    const tests = [
+      'test/integration', 'test/long/commands', 'test/long/nodes/standalone.test.ts',
+      'test/long/admission/faults.test.ts'
+    ]
     const child = spawn('npx', ['tap', '--reporter=tap', '--timeout=1200', '--jobs=1', ...tests], {
       env: { ...childEnv, LOCKKEEPER_ETCD_BINARY: binary },
       stdio: ['ignore', 'pipe', 'inherit']

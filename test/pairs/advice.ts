@@ -49,7 +49,10 @@ export const ADVICE: readonly Advice[] = [
       for (const id of await listLostMembers(site)) await operator.run(site.node, `member remove --yes ${id}`)
     }
   },
-  { pattern: /Complete the rotation|rotate-ca (?:finish|start --token-file)/, follow: async ({ operator }) => finishRotation(operator) },
+  {
+    pattern: /Complete the rotation|rotate-ca (?:finish|start --token-file)/,
+    follow: async ({ operator }) => finishRotation(operator)
+  },
   { pattern: /restart `lockkeeper run` on each host/i, follow: async ({ operator }) => restartMembers(operator) },
   {
     pattern: /cannot write to (\S+): it contains a ca.crt from a different CA. Choose another directory/,

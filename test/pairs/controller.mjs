@@ -22,7 +22,8 @@ try {
     peerUrl: `https://${address}:2380`,
     dataDir,
     signal: stopped.signal,
-    onWait: wait => { log({ event: 'member-waiting', ...wait }) }
+    onWait: wait => { log({ event: 'member-waiting', ...wait }) },
+    onWarning: message => { log({ event: 'member-warning', message }) }
   })
   log({ event: 'member-voter' })
   await member.closed

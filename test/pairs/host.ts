@@ -122,7 +122,8 @@ export class Host {
     if (this.isOn) return
     const { namespace, varLibDir } = this.network
     const script = `mount --bind ${varLibDir} /var/lib && mount --bind ${this.#environment.sharedDir} ${SHARED_DIR} &&
-      mount -t tmpfs tmpfs /run && hostname ${this.name} && ip link set eth0 up && echo up && { sleep infinity & wait; }`
+      mount -t tmpfs tmpfs /run && hostname ${this.name} && ip link set eth0 up &&
+      echo up && { sleep infinity & wait; }`
     const unshare = ['unshare', '--uts', '--pid', '--fork', '--kill-child', '--mount-proc']
     const child = spawn('ip', ['netns', 'exec', namespace, ...unshare, 'bash', '-c', script])
     const init = new Process(child)

@@ -8,7 +8,7 @@ import type { Operator } from './operator.ts'
 import {
   backUp, dismiss, FIRST_BACKUP, issueClient, restartMembers, restore, restoreSurvivor, rotate, startRestored
 } from './procedures.ts'
-import { hasCaKeys, readIds } from './site.ts'
+import { hasCaKeys, readClusterId } from './site.ts'
 
 export type Operation = (operator: Operator) => Promise<unknown>
 
@@ -57,7 +57,7 @@ export const OPERATIONS = {
     const { args } = await backUp(operator)
     const spare = await operator.site.bootSpare()
     await startRestored(operator, spare, `--no-fence ${args}`)
-    const { clusterId } = await readIds(spare)
+    const clusterId = await readClusterId(spare)
     await operator.run(operator.site.node, `fence ${clusterId} --yes --host=${spare.address}`)
     await until('the drill has stopped', () => !spare.isRunning)
   },

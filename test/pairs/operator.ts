@@ -170,7 +170,8 @@ function isUp (host: Host): boolean {
 }
 
 function isKeptWaiting ({ name, service }: Host): boolean {
-  if (service === undefined || ['"member-admitted"', '"member-voter"'].some(event => service.findLine(event))) return false
+  const admission = service?.findLine('"member-admitted"') ?? service?.findLine('"member-voter"')
+  if (service === undefined || admission !== undefined) return false
   const line = service.findLine('"etcd-not-ready"') ?? service.findLine('"member-waiting"')
   if (line === undefined) return false
   const { reason, detail } = JSON.parse(line) as { reason: string, detail: string }
@@ -189,7 +190,9 @@ async function describeSite (site: Site, actor: Host): Promise<Map<string, strin
   parts.set('its member', String((await read('member.json')).match(/"(clusterId|memberId|phase)": "\w+"/g)))
   const entries = await readdir(actor.locate('etcd')).catch(() => [])
   parts.set('its data', entries.filter(name => name.includes('aside')).join())
-  for (const host of site.members) parts.set(`the fence of ${host.name}`, String(existsSync(host.locate('fenced.json'))))
+  for (const host of site.members) {
+    parts.set(`the fence of ${host.name}`, String(existsSync(host.locate('fenced.json'))))
+  }
 
   const running = site.members.filter(({ isRunning }) => isRunning)
   const [witness] = running

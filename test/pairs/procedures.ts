@@ -6,7 +6,7 @@ import { SHARED_DIR } from './host.ts'
 import type { Host } from './host.ts'
 import { waitUntilStarted } from './operator.ts'
 import type { Operator } from './operator.ts'
-import { readIds } from './site.ts'
+import { readClusterId } from './site.ts'
 import type { Facts, Site } from './site.ts'
 
 /** The name `root` keeps the certificate working once etcd's authentication is enabled. */
@@ -78,7 +78,7 @@ export async function restore (operator: Operator, host: Host, source: Source): 
 /** A restore keeps the newer of the host's CA and its source's, and retires all older ones. */
 export async function keepRestored (site: Site, host: Host, { keys, ca }: Source): Promise<void> {
   host.config.ca = Math.max(host.config.ca, ca)
-  const { clusterId } = await readIds(host)
+  const clusterId = await readClusterId(host)
   const members = [host.name]
   site.facts = { ...site.facts, clusterId, members, keys: [...keys], oldestCa: host.config.ca, nextCa: undefined }
   revokeTokens(site.facts)

@@ -128,8 +128,8 @@ export function hasMember (host: Host): boolean {
   return existsSync(host.locate('member.json'))
 }
 
-/** Reads the IDs of a host's member from its disk. */
-export async function readIds (host: Host): Promise<{ clusterId: string, memberId: string }> {
-  const { clusterId, memberId } = JSON.parse(await readFile(host.locate('member.json'), 'utf8')) as Record<string, string>
-  return { clusterId: String(clusterId), memberId: String(memberId) }
+/** Reads the cluster ID of a host's member from its disk. */
+export async function readClusterId (host: Host): Promise<string> {
+  const { clusterId } = JSON.parse(await readFile(host.locate('member.json'), 'utf8')) as { clusterId: string }
+  return clusterId
 }

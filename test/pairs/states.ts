@@ -9,7 +9,7 @@ import {
   backUp, createAdminToken, dismiss, FIRST_BACKUP, issueClient, keepRestored, RESTORE, restore, restoreSurvivor, rotate,
   spreadRotation, startRotation
 } from './procedures.ts'
-import { GROUP_NAME, readIds } from './site.ts'
+import { GROUP_NAME, readClusterId } from './site.ts'
 
 /** The third host is the one that differs from the others. The operations that need a target choose it. */
 type Step = (operator: Operator, first: Host, second: Host, third: Host) => Promise<unknown>
@@ -113,7 +113,7 @@ export const STATES = {
 export async function prepare (operator: Operator, { found = foundWith({}), change }: State): Promise<void> {
   const { hosts: [first, second, third], facts } = operator.site
   await found(operator, first, second, third)
-  facts.clusterId = (await readIds(first)).clusterId
+  facts.clusterId = await readClusterId(first)
   await operator.write('founded')
   await issueClient(operator)
   await createAdminToken(operator)

@@ -1,6 +1,6 @@
 /**
  * A model of etcd 3.5 to 3.7. It exchanges no Raft messages: there is a leader whenever a quorum is running and
- * connected, and entries commit atomically. A differential test (`npm run test:long admission/model`) compares it with real etcd.
+ * connected, and entries commit atomically. The long test `admission/model` compares it with real etcd.
  */
 import { createHash } from 'node:crypto'
 import type { ITxnRequest } from 'etcd3'

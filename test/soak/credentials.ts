@@ -2,7 +2,7 @@
 import { mkdtemp, readFile, rename, symlink, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { validateKeyPair } from '../../src/pki/certificates.ts'
+import { validateKeyPair } from '../../src/pki/key-pair.ts'
 import type { Teardown } from '../support/etcd.ts'
 import type { Machine } from '../support/machines.ts'
 import { repeatInBackground } from '../support/until.ts'

@@ -77,8 +77,8 @@ async function requireConsent (undo: Undo, successorIds: readonly string[]): Pro
     throw new RefusedError(`refusing to unfence: that would stop cluster ${successors}, which is running, but ` +
       `cluster ${member.clusterId} needs data that was not found on ${missingHosts.join(', ')}`, {
       code: 'ClusterHasQuorum',
-      hint: 'Boot those hosts if they are off. A fenced `lockkeeper run` cannot be found, so if they have their data, ' +
-        'add --force',
+      hint: 'Boot those hosts if they are off. A fenced `lockkeeper run` cannot be found, so if they have ' +
+        'their data, add --force',
       runbook: '"Undo a fence" in docs/backup.md'
     })
   }
