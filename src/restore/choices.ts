@@ -108,11 +108,16 @@ export function describeRestore (facts: DescribedFacts, choices: RestoreChoices)
   return lines
 }
 
-function describeNewerData ({ source: { revision, copyReason }, diskRevision }: DescribedFacts): string[] {
+function describeNewerData ({ source, local, diskRevision }: DescribedFacts): string[] {
+  const { revision, copyReason, clusterId } = source
   if (copyReason !== undefined || revision === undefined || diskRevision === undefined) return []
-  if (diskRevision <= revision) return []
-  return [`This host's own data is newer (revision ${diskRevision}, against ${revision}). To keep its writes, use ` +
-    '--from-local-data instead of the backup.']
+  const remedy = 'To keep its writes, use --from-local-data instead of the backup.'
+  if (diskRevision > revision) {
+    return [`This host's own data is newer (revision ${diskRevision}, against ${revision}). ${remedy}`]
+  }
+  // A restore raises the revision, so that of another cluster says nothing about its age.
+  if (clusterId === undefined || local === undefined || local.clusterId === clusterId) return []
+  return [`This host's own data is from cluster ${local.clusterId}, and may be newer. ${remedy}`]
 }
 
 function describeTokens ({ keptTokenIds, joinTokenIds, caChange }: RestoreChoices): string[] {

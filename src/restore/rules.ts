@@ -287,14 +287,15 @@ function findSilentQuorum (facts: RestoreFacts): string[] {
 }
 
 /**
- * Returns the URLs of a backup's only member, if that is on this host and has lost its data. The cluster may have grown
+ * Returns the URLs of a source's only member, if that is on this host and has lost its list. The cluster may have grown
  * since, and then has quorum without this host.
  */
 function findUnconfirmedSoleMember (facts: RestoreFacts): readonly string[] {
   const { source, local, clusters, snapshotMembers, ownUrls, arbiter } = facts
   const hasOwnList = local !== undefined && local.clusterId === source.clusterId && local.lacksMemberList !== true
   const knowsAllNodes = arbiter.nodeUrls.length > 0
-  if (source.format === 'local' || hasOwnList || knowsAllNodes) return []
+  const isForeignData = source.format === 'local' && source.clusterId === undefined
+  if (isForeignData || hasOwnList || knowsAllNodes) return []
   const memberLists = clusters.find(({ clusterId }) => clusterId === source.clusterId)?.memberLists
   const listedUrls = memberLists?.flat() ?? snapshotMembers
   return listedUrls.every(url => ownUrls.includes(url)) ? listedUrls : []

@@ -25,6 +25,7 @@ import type { MemberDir } from '../member/state/directory.ts'
 import { describeRecency } from '../member/state/foreign-data.ts'
 import { asMemberOwner, isAdmitted, readMemberFile } from '../member/state/member-file.ts'
 import type { AdmittedMember } from '../member/state/member-file.ts'
+import { hasWal } from '../member/storage/data-dir.ts'
 import { EtcdDataError } from '../member/storage/data-file.ts'
 import { readDatabaseSize, readLastRevision } from '../member/storage/database.ts'
 import { databasePath, readDataVersion, readOwnPeerUrls, readSnapshotCluster } from '../member/storage/local-member.ts'
@@ -164,13 +165,15 @@ async function openSnapshot (file: FileHandle, format: BackupFormat, options: Re
  * @throws UsageError if there is none
  */
 export async function openLocalData (memberDir: MemberDir, local: LocalCluster): Promise<RestoreSource> {
-  const data = await inspectEtcdDir(memberDir.findEtcdDir())
+  const etcdDir = memberDir.findEtcdDir()
+  const data = await inspectEtcdDir(etcdDir)
+  const walLoss = hasWal(etcdDir) ? '' : ' Its WAL is missing, so its own latest writes may be lost too.'
   const { member: { node }, clusterId, history, peerUrls, servers, cas } = local
   return {
     ...data,
     description: `the data of ${node}, a member of cluster ${clusterId}`,
     dataLoss: `Writes that the other members committed are lost if ${node} did not receive them. ` +
-      'If it was down or disconnected before they failed, a recent backup may have more.',
+      `If it was down or disconnected before they failed, a recent backup may have more.${walLoss}`,
     clusterId,
     history,
     members: peerUrls,
@@ -265,11 +268,15 @@ export async function readLocalCluster (memberDir: MemberDir): Promise<LocalClus
   const { ca } = cas
   if (ca === undefined) return undefined
   const { peerUrls: otherUrls, servers } = await readKnownPeers(memberDir, member)
-  const peerUrls = listOrigins([member.peerUrl, ...otherUrls])
-  const ownUrls = await readOwnPeerUrls(memberDir.findEtcdDir(), member.memberId).catch(ignoreDamage) ?? []
+  const etcdDir = memberDir.findEtcdDir()
+  const ownUrls = await readOwnPeerUrls(etcdDir, member.memberId).catch(ignoreDamage) ?? []
+  // Without a WAL the directory has no member, but its database can be restored, and still lists the others.
+  const database = hasWal(etcdDir) ? undefined : await readSnapshotCluster(databasePath(etcdDir)).catch(ignoreDamage)
+  const listedUrls = database?.peerUrls ?? []
+  const peerUrls = listOrigins([member.peerUrl, ...otherUrls, ...listedUrls])
   return {
     member,
-    lacksMemberList: ownUrls.length === 0,
+    lacksMemberList: ownUrls.length === 0 && !listedUrls.includes(member.peerUrl),
     clusterId: member.clusterId,
     ca,
     cas,

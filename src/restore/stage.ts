@@ -279,6 +279,7 @@ async function copyLocalData (spec: RestoreSpec, directory: MemberDir, options: 
   for (const name of names) {
     await cp(join(original, name), join(copy, name), { recursive: true, dereference: true })
   }
+  if (!names.includes('wal')) return join(copy, database)
   // The copy still lists the old members, and must never pass for one of them.
   await issueCertificates(directory, spec.identity, { etcdCa: await createCa('lockkeeper-restore') })
   try {

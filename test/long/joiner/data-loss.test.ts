@@ -177,3 +177,16 @@ t.test('the only member keeps its database if its WAL is lost, and is restored f
   await node.run()
   t.equal(await node.read(), 'after the backup')
 })
+
+t.test('a member without its WAL is not restored while the others may be serving', async t => {
+  const nodes = await RunNode.startCluster(t, ['m1', 'm2', 'm3'])
+  const [node] = nodes as [RunNode]
+  const peerUrls = await Promise.all(nodes.map(async each => (await each.readMember()).peerUrl))
+  for (const each of nodes) await each.stop()
+  await rm(join(serverMemberDir(node.dataDir).findEtcdDir(), 'member', 'wal'), { recursive: true })
+
+  t.match(await node.restore('--from-local-data'), { code: 3, stderr: '--assume-lost' })
+  const { stdout, stderr } = await node.restore('--from-local-data', '--assume-lost', '--dry-run')
+  t.match(stdout + stderr, 'Its WAL is missing')
+  for (const url of peerUrls) t.match(stdout + stderr, new RegExp(`Fence cluster .*${url}`))
+})

@@ -74,3 +74,18 @@ t.test('the plan states each consequence only where it applies', async t => {
     t.notMatch(describe({}, {}), expected, `only for ${name}`)
   }
 })
+
+t.test('the plan names local data that a backup would replace', async t => {
+  const describe = (diskRevision: bigint, clusterId: string): string => describeRestore({
+    ...FACTS,
+    diskRevision,
+    source: { ...FACTS.source, description: '', dataLoss: '', settings: {}, revision: 10n, clusterId }
+  }, {
+    node: 'm1', peerUrl: M1, destination: '', settings: {}, ownSettings: {}, keptTokenIds: [], joinTokenIds: undefined,
+    rotationFacts: undefined, caChange: 'none', isDrill: false, isForced: false, stopsServing: () => false
+  }).join('\n')
+  const ownId = String(FACTS.local?.clusterId)
+  t.match(describe(11n, ownId), 'own data is newer')
+  t.notMatch(describe(10n, ownId), 'own data')
+  t.match(describe(1n, 'restored'), `own data is from cluster ${ownId}`, 'a restore has raised the backup\'s revision')
+})

@@ -246,6 +246,8 @@ t.test('a backup that lists only this host is no evidence, unless its data confi
     'it has only its state file': [{ ...backup, local: { ...alone, lacksMemberList: true } }, [M1]],
     'it has the data of another cluster': [{ ...backup, local: { ...alone, clusterId: 'b' } }, [M1]],
     'it has the data': [{ ...backup, local: alone }, []],
+    'the local data is restored, and its list is unreadable':
+      [{ ...backup, source: { ...ARCHIVE, format: 'local' }, local: { ...alone, lacksMemberList: true } }, [M1]],
     'a member that joined later has a newer list': [{ ...backup, clusters: [grown] }, []],
     'a plain snapshot': [{ source: SNAPSHOT, clusters: [], local: undefined, snapshotMembers: [M1] }, [M1]],
     'the data of another etcd is its own evidence':
