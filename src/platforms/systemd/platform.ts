@@ -8,7 +8,7 @@ import type { Remedies } from '../../member/remedies.ts'
 import type { MemberDir } from '../../member/state/directory.ts'
 import { hasFallenBack } from './fallback.ts'
 import { findMissingService } from './missing-service.ts'
-import { readInstalledPath } from './service-config.ts'
+import { readInstalledPath, readServiceConfig } from './service-config.ts'
 import { hasSystemd, readLastFailure, readServiceState, systemctl } from './systemctl.ts'
 import type { ServiceFailure } from './systemctl.ts'
 import { isInstalled, SERVICES } from './units.ts'
@@ -74,22 +74,30 @@ export function systemdPlatform (memberDir: MemberDir, services: ServiceFacts = 
       const hasExited = lastFailure !== undefined && !existsSync(`/proc/${lastFailure.pid}`)
       return { exitError: hasExited ? lastFailure.message : undefined, isConfigIgnored: await hasFallenBack() }
     },
-    retire: disableMemberService,
+    retire: disableServices,
     findMissingService: async () => findMissingService(memberDir, { isSyncStopped }),
     readInstalledEtcd: async () => readInstalledPath('member', 'etcd-binary'),
     unfence: async (member, request) => unfenceHost({ memberDir, remedies }, member, request, NEXT_START)
   }
 }
 
-/** etcd.service restarts whenever etcd exits, and would refuse to start a member that has left every few seconds. */
-async function disableMemberService (): Promise<string | undefined> {
-  const { name } = SERVICES.member
+/** The services restart whenever they exit, and would refuse a member that has left every few seconds. */
+async function disableServices (): Promise<string | undefined> {
+  const units = [`${SERVICES.member.name}.service`]
   try {
     if (!await isInstalled('member')) return undefined
-    await systemctl('disable', '--now', name)
-    return `Stopped and disabled ${name}.service. To remove the services, run \`lockkeeper uninstall member\`.`
+    if (await hasOwnServer()) units.push(`${SERVICES.server.name}.service`)
+    await systemctl('disable', '--now', ...units)
+    return `Stopped and disabled ${units.join(' and ')}. To remove the services, run \`lockkeeper uninstall member\`.`
   } catch (error) {
-    return `Cannot stop ${name}.service, which keeps restarting: ${errorMessage(error)}. ` +
+    return `Cannot stop ${units.join(' and ')}, which will keep restarting: ${errorMessage(error)}. ` +
       'Run `lockkeeper uninstall member` as root.'
   }
+}
+
+/** Reports whether the installed server serves the installed member, and not an etcd that an option names. */
+async function hasOwnServer (): Promise<boolean> {
+  if (!await isInstalled('server')) return false
+  const config = await readServiceConfig('server')
+  return !config.has('etcd-endpoints') && !config.has('k0s')
 }

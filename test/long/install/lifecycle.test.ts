@@ -233,11 +233,12 @@ t.test('on a three-host cluster', async t => {
   })
 
   await t.test('leave stops etcd.service, and the host can rejoin', async t => {
-    t.match(await third.mustRun('lockkeeper leave'), /left the cluster.*disabled etcd\.service/s)
+    t.match(await third.mustRun('lockkeeper leave'), /left the cluster.*disabled etcd\.service and lockkeeper\.s/s)
+    t.notOk(await third.check('systemctl is-enabled lockkeeper'), 'its server would keep restarting')
     t.equal((await third.run('systemctl is-active etcd; systemctl is-enabled etcd')).output, 'inactive\ndisabled\n')
     t.equal(await third.mustRun('find /var/lib/etcd/ ! -user lockkeeper'), '')
     t.match(await install(third, `member --rejoin ${await createToken(first)}`), { code: 0 })
-    t.equal(await third.mustRun('systemctl is-enabled etcd'), 'enabled\n')
+    t.equal(await third.mustRun('systemctl is-enabled etcd lockkeeper'), 'enabled\nenabled\n')
   })
 
   await t.test('uninstall server leaves the member running', async t => {

@@ -117,7 +117,8 @@ async function findLocationProblem (
   }
   if (dataDir === currentDir) return undefined
   if (!hasState(role, dataDir) && (await listEntries(dataDir)).length > 0) {
-    return 'it contains unrelated files, and the service would become their owner. Use a new or empty directory'
+    return 'it contains unrelated files, and the service would become their owner. Omit --data-dir, or use a new ' +
+      'or empty directory'
   }
   if (!await isInUse(currentDir)) return undefined
   if (role === 'member' && !await isOwnMemberDir(new MemberDir(currentDir))) {
