@@ -9,6 +9,9 @@ const member = await runMember({
   token: JOIN_SECRET, server: { urls: API_URL.split(','), ca: API_CA },
   name: NAME, peerUrl: PEER_URL, dataDir: DATA_DIR, signal: stop.signal,
   onWait: ({ detail, position }) => { console.log(`waiting (position ${position ?? 'none'}): ${detail}`) }
+}).catch((error: unknown) => {
+  if (stop.signal.aborted) process.exit()
+  throw error
 })
 console.log(`member ${member.memberId} is a voter, at ${member.connection.endpoints.join()}`)
 await member.closed

@@ -139,7 +139,7 @@ export interface Connection {
 export interface RunningMember extends Pick<Member, 'memberId' | 'clusterId'> {
   /**
    * The member's own credentials, which have etcd's root role. They are renewed, so read this for each new connection.
-   * @throws MembershipError if the files cannot be read, as after `leave()`
+   * @throws MembershipError if the files cannot be read
    */
   readonly connection: Connection
   /** The paths of the files in `connection`, for a client that reloads them. */

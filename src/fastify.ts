@@ -84,7 +84,7 @@ export interface JoinApiOptions {
 export interface JoinApiEvent {
   /**
    * A joiner is `admitted` as a learner. It is then `promoted` to a voter, or `evicted`, which includes a removal on
-   * request. A voter is `removed` on request, to be replaced, or by dead-member cleanup.
+   * request. A voter is `removed` by any means, which every replica reports.
    */
   readonly type: 'admitted' | 'promoted' | 'evicted' | 'removed'
   readonly member: {
@@ -96,7 +96,7 @@ export interface JoinApiEvent {
   }
   /**
    * Who has requested the join, or the voter's removal. `id` is the one from `authenticate` as a string, or else that
-   * of a token, or of a member that leaves. Undefined if no HTTP request has led to the change.
+   * of a token, or of a member that leaves. Undefined if no request to this replica has led to the change.
    */
   readonly caller: { readonly id: string } | undefined
   /** The cause of an eviction or a removal, for people to read. */

@@ -15,7 +15,7 @@ import { loadPkiDir, loadSharedPki } from '../trust/server-pki.ts'
 import type { SharedPki } from '../trust/server-pki.ts'
 import { adaptAuthenticate } from './authenticate.ts'
 import { loadCredentials } from './credentials.ts'
-import { adaptListener } from './events.ts'
+import { createReporter, reportRemovals } from './events.ts'
 import { closeOpenResponses, logProblems, requireHttps } from './hooks.ts'
 import { exportMetrics } from './metrics.ts'
 import { createOperations } from './operations.ts'
@@ -89,18 +89,20 @@ async function openServices (context: ServiceContext, options: EmbeddedOptions, 
   const { dataDir, logger, onClose } = context
   const { etcd, authenticate, onEvent } = options
   if (dataDir !== undefined) await lockServerDir({ flags: { dataDir }, onClose })
+  const report = onEvent && createReporter(onEvent, logger)
   const { services } = await startServices(context, {
     endpoints: etcd.endpoints,
     loadCredentials: async () => loadCredentials(etcd),
     pki: await loadPki(options),
     isStandalone: false,
     startupWaitMs: STARTUP_WAIT_MS,
-    onMembershipChange: onEvent && adaptListener(onEvent, logger),
+    onMembershipChange: report,
     settings: createLiveSettings({}, {}, stored => resolveSettings(stored, false), logger),
     savedSettings: dataDir === undefined ? [] : await readSettingsFile(dataDir),
     // The application's URL and CA are unknown. Without a fingerprint, no join token lists this address.
     replica: { address: `fastify://${hostname()}${prefix}`, caFingerprint: '' }
   })
+  if (report !== undefined) reportRemovals(services.admission.views, report, context.shutdownSignal)
   return { ...services, authenticate: authenticate && adaptAuthenticate(authenticate), embedding: { nameOptions } }
 }
 

@@ -74,6 +74,22 @@ t.test('reports each change, to a listener that fails, and in the metrics', asyn
   t.same(metrics.getMetricsAsArray().filter(({ name }) => !name.startsWith('lockkeeper_')), [])
 })
 
+t.test('reports a voter that another client has removed', async t => {
+  const { endpoints } = await startCluster(t)
+  const events: JoinApiEvent[] = []
+  const { app } = await embed(t, { etcd: { endpoints }, authenticate, onEvent: event => events.push(event) })
+  const peerUrl = await freeUrl()
+  const { memberId, initialCluster } = await admit(app, await buildJoin('b', { peerAddress: peerUrl }))
+  await startMember(t, { name: 'b', peerUrl, initialCluster, state: 'existing' })
+  await until('b is promoted', () => events.length === 2)
+
+  const { app: other } = await embed(t, { etcd: { endpoints } })
+  await awaitReady(other)
+  await other.lockkeeper.remove('b')
+  await until('the removal is reported', () => events.length > 2)
+  t.match(events.slice(2), { length: 1, 0: { type: 'removed', member: { id: memberId, name: 'b', peerUrl } } })
+})
+
 t.test('with a cluster of one member', async t => {
   const { endpoints } = await startCluster(t)
   const etcd = { endpoints }

@@ -13,8 +13,12 @@ export function emitWarning (message: unknown): void {
 /** Returns a listener that neither throws nor rejects, because that would leave etcd without its supervisor. */
 export function guardListener (option: string, listener: (value: unknown) => unknown): Listener {
   const call = async (value: unknown): Promise<unknown> => await listener(value)
+  let hasFailed = false
   return value => {
-    call(value).catch((error: unknown) => { emitWarning(`${option} has failed: ${errorMessage(error)}`) })
+    call(value).catch((error: unknown) => {
+      if (!hasFailed) emitWarning(`${option} has failed: ${errorMessage(error)}. Further failures are not reported`)
+      hasFailed = true
+    })
   }
 }
 

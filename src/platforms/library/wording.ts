@@ -17,6 +17,9 @@ const PHRASES: ReadonlyArray<readonly [RegExp, string]> = [
   [/ before any etcd flags/g, ''],
   [/it is a lockkeeper option\. Put it before the --/g, 'the client sets it. Use the options `name` and `dataDir`'],
   [/Create a token with the correct --external-url/g, 'Correct the URL in `server`, or in the token'],
+  [/does not match the join token/g, 'does not match `server.ca`, or the CA in the join token'],
+  [/Use a token that was created for this server/g, 'Pass the CA of that server, or a token that was created for it'],
+  [/, or else from the host name/g, ''],
   [/^LOCKKEEPER_ETCD_BINARY: /g, '`etcdBinary` or LOCKKEEPER_ETCD_BINARY: ']
 ]
 
