@@ -20,6 +20,7 @@ import { createCa, issueCertificate } from '../../../../src/pki/certificates.ts'
 import type { CertifiedKey } from '../../../../src/pki/certificates.ts'
 import { temporaryDirectory } from '../../../support/server.ts'
 import { until } from '../../../support/until.ts'
+import { collectMalformedFiles } from '../../../support/malformed-files.ts'
 
 const { signal } = new AbortController()
 const ca = await createCa('cluster')
@@ -131,7 +132,9 @@ t.test('a ballot survives a restart, but not a copy to another host', async t =>
 t.test('a host whose ballot is damaged only joins', async t => {
   const directory = await temporaryDirectory(t)
   await writeFile(ballotPath(directory), '{"diskId":')
+  const warnings = collectMalformedFiles()
   t.has((await openBallot(directory, TERMS.electionId)).read(), { role: 'joiner' })
+  t.match(warnings, [ballotPath(directory)])
 })
 
 t.test('--peers takes names and addresses, whose port defaults to this host\'s', async t => {

@@ -20,6 +20,7 @@ import { freeUrl } from '../../../../support/free-url.ts'
 import { writeMemberFile } from '../../../../support/member-file.ts'
 import { createRawClient } from '../../../../support/raw-client.ts'
 import { joinPlatform } from '../../fixtures.ts'
+import { collectMalformedFiles } from '../../../../support/malformed-files.ts'
 
 const QUOTA = 'quota-backend-bytes'
 const BINARY = { path: '/usr/bin/etcd', version: MIN_ETCD_VERSION, source: 'path' } as const
@@ -98,7 +99,9 @@ t.test('does not blame new flags for a port conflict', async t => {
 t.test('keeps the settings that last worked if the cache is damaged', async t => {
   const { memberDir, lastGood, start } = await setUp(t, { [QUOTA]: '8589934592', 'election-timeout': '3000' })
   await truncate(memberDir.join(CLUSTER_CACHE_FILE))
+  const warnings = collectMalformedFiles()
   t.same(await start(), lastGood)
+  t.match(warnings, [CLUSTER_CACHE_FILE])
 })
 
 t.test('does not lower the quota below the size of the database', async t => {
