@@ -1,4 +1,6 @@
 /** The rows of the table: the states that documented operations can leave, also half done. */
+import assert from 'node:assert'
+import { existsSync } from 'node:fs'
 import { formatEtcdctl } from '../audit/etcdctl.ts'
 import { until } from '../support/until.ts'
 import { SHARED_DIR } from './host.ts'
@@ -83,6 +85,7 @@ export const STATES = {
       })
       await command.exited
       await until('the host is off', () => first.service === undefined)
+      assert(existsSync(first.locate('restore.json')), 'the restore has committed, and has not finished')
       await keepRestored(operator.site, first, source)
       await operator.boot([first])
     }
