@@ -1,0 +1,3 @@
+import { runShard } from './support/shard.ts'
+
+await runShard(3, 4)
