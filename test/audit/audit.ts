@@ -65,14 +65,16 @@ async function forceRenewals<Host extends AuditedHost> (site: AuditedSite<Host>,
     if ((await listMembers(host))?.clusterId === clusterId) members.push(host)
   }
   if (members.length === 0) return `cluster ${clusterId} has no quorum, although all hosts are on`
-  for (const host of members) {
-    const certificates = ['etcd.crt', 'server.crt'].map(name => `${host.memberDir}/pki/${name}`)
-    await host.run(`truncate --size=0 ${certificates.join(' ')}`)
-    const { output } = await site.lockkeeper(host, 'member sync')
-    const { code } = await host.run(certificates.map(path => `test -s ${path}`).join(' && '))
-    if (code !== 0) return `${host.name} does not renew its certificates: ${output}`
-  }
-  return undefined
+  const problems = await Promise.all(members.map(async host => forceRenewal(site, host)))
+  return problems.find(problem => problem !== undefined)
+}
+
+async function forceRenewal<Host extends AuditedHost> (site: AuditedSite<Host>, host: Host): Problem {
+  const certificates = ['etcd.crt', 'server.crt'].map(name => `${host.memberDir}/pki/${name}`)
+  await host.run(`truncate --size=0 ${certificates.join(' ')}`)
+  const { output } = await site.lockkeeper(host, 'member sync')
+  const { code } = await host.run(certificates.map(path => `test -s ${path}`).join(' && '))
+  return code === 0 ? undefined : `${host.name} does not renew its certificates: ${output}`
 }
 
 async function observe<Host extends AuditedHost> (site: AuditedSite<Host>): Promise<Observation<Host>> {

@@ -8,7 +8,7 @@ import type { Host } from './host.ts'
 import { hasCaKeys } from './site.ts'
 import type { Site } from './site.ts'
 
-/** A state can have several obstacles, and each refusal names one. */
+/** A state can have several blockers, and each refusal names one. */
 const MAX_REFUSALS = 8
 /** A joiner that waits for one of these needs no operator. */
 const PASSING_REASONS = ['Stabilizing', 'QuorumUnknown', 'Queued']
@@ -100,7 +100,7 @@ export class Operator {
     await host.boot()
     await this.giveToken(host, tokenOptions)
     let service = host.startService(options)
-    for (let obstacles = 0; obstacles < MAX_REFUSALS; obstacles++) {
+    for (let waits = 0; waits < MAX_REFUSALS; waits++) {
       await until(`${host.name} joins or waits`, () => isUp(host) || service.hasExited || isKeptWaiting(host))
       if (isUp(host)) {
         host.config.ca = site.node.config.ca
