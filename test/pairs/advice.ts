@@ -37,7 +37,7 @@ export const ADVICE: readonly Advice[] = [
     follow: async ({ operator, host, argument }) => operator.run(host, `${argument} --yes`)
   },
   {
-    pattern: /\bStart (?:it|the member|them)\b|Check the joiner's log/i,
+    pattern: /\bStart (?:it|the member|them)\b|Check (?:its host|the joiner's log)/i,
     isWanted: hasMemberOff,
     follow: async ({ operator }) => operator.boot(operator.site.members)
   },
