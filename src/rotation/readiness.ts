@@ -57,5 +57,5 @@ async function gatherFacts (
     const readiness = report && (report[READINESS_FIELD] ?? '')
     return { ...listed, isReadyVoter: readyIds.includes(listed.id), readiness }
   })
-  return { members, rivalIds: fences.conflicts.map(({ clusterId }) => clusterId) }
+  return { members, rivalIds: fences.conflicts.map(({ clusterId }) => clusterId), alarms: view.alarms }
 }

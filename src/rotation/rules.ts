@@ -2,6 +2,7 @@
 import { X509Certificate } from 'node:crypto'
 import { groupByProgress } from '../admission/rules/rotation.ts'
 import type { RotationView } from '../admission/rules/rotation.ts'
+import type { Alarm } from '../admission/rules/types.ts'
 import type { Member } from '../lib/etcd.ts'
 import type { Message } from '../lib/message.ts'
 import { buildChain, chainsTo, formatName, maxPathLength, subjectKeyId, validateCa } from '../pki/authority.ts'
@@ -60,6 +61,7 @@ export interface StartFacts {
   readonly members: readonly StartingMember[]
   /** The clusters with which a split brain is recorded. */
   readonly rivalIds: readonly string[]
+  readonly alarms: readonly Alarm[]
 }
 
 export type StartDecision =
@@ -71,10 +73,12 @@ export type StartDecision =
   | { readonly kind: 'refuse', readonly blocker: Message }
 
 /** Decides whether a rotation may begin. From then on no host can join, and every member has to restart once. */
-export function decideStart ({ members, rivalIds: [rivalId] }: StartFacts): StartDecision {
+export function decideStart ({ members, rivalIds: [rivalId], alarms: [alarm] }: StartFacts): StartDecision {
   const refuse = (summary: string, hint: string): StartDecision => ({ kind: 'refuse', blocker: { summary, hint } })
   // Under the new CAs, this cluster could neither verify the other one nor stop it.
   if (rivalId !== undefined) return refuse(`cluster ${rivalId} was found serving too`, 'Run `lockkeeper doctor`')
+  // No member could record its progress.
+  if (alarm !== undefined) return refuse(`etcd has an active ${alarm} alarm`, 'Run `lockkeeper doctor`')
   const down = members.filter(({ isReadyVoter }) => !isReadyVoter)
   if (down.length > 0) {
     return refuse(`these members are down, behind or still joining: ${formatMembers(down)}`,

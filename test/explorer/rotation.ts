@@ -66,7 +66,7 @@ export function * listStartCommands (world: World, rules: Rules, names?: readonl
     const members = node.member.voters.map(name => {
       return { ...toEtcdMember(world, name), isReadyVoter: ready.some(peer => peer.name === name), readiness: 'ready' }
     })
-    const { kind } = rules.decideStart({ members, rivalIds: listReportedIds(world, rules, node) })
+    const { kind } = rules.decideStart({ members, rivalIds: listReportedIds(world, rules, node), alarms: [] })
     if (kind !== 'proceed' && kind !== 'ask') continue
     const { label, apply } = changeTrust(rules, node, `\`rotate-ca start\` on ${node.name}`, 'started')
     yield {

@@ -132,7 +132,8 @@ t.test('a rotation begins only if every member can restart and take part', async
     const members = changes.map((change, index) => {
       return { ...MEMBERS[index]!, isReadyVoter: true, readiness: 'ready', ...change }
     })
-    t.match(decideStart({ members, rivalIds: [] }), { kind, ...summary && { blocker: { summary } } }, name)
-    t.equal(decideStart({ members, rivalIds: ['b'] }).kind, 'refuse', 'not during a split brain')
+    t.match(decideStart({ members, rivalIds: [], alarms: [] }), { kind, ...summary && { blocker: { summary } } }, name)
+    t.equal(decideStart({ members, rivalIds: ['b'], alarms: [] }).kind, 'refuse', 'not during a split brain')
+    t.equal(decideStart({ members, rivalIds: [], alarms: ['NOSPACE'] }).kind, 'refuse', 'not during an alarm')
   }
 })
