@@ -1,5 +1,5 @@
 /** How an operator carries out what a refusal or `doctor` says. The first entry that fits is followed. */
-import { listMembers } from '../audit/etcdctl.ts'
+import { formatEtcdctl, listMembers } from '../audit/etcdctl.ts'
 import type { Advice, Advised } from './operator.ts'
 import { finishRotation, restartMembers, ROTATION_FILE } from './procedures.ts'
 import type { Site } from './site.ts'
@@ -31,6 +31,11 @@ export const ADVICE: readonly Advice[] = [
   { pattern: /(?:add|use) --force/i, add: () => '--force' },
   { pattern: /--yes/, add: () => '--yes' },
   { pattern: /Pass its token with --token-file/, add: () => `--token-file=${ROTATION_FILE}` },
+  {
+    pattern: /`etcdctl (member remove \w+)`/,
+    follow: async ({ host, argument }) => host.mustRun(`${formatEtcdctl(host)} ${argument}`),
+    replacesCommand: true
+  },
   { pattern: /`lockkeeper (resume|defrag --compact|defrag)`/, follow: runAsPrinted },
   {
     pattern: /`lockkeeper (fence \w+)`/,

@@ -3,13 +3,15 @@ import { existsSync } from 'node:fs'
 import { readdir, readFile } from 'node:fs/promises'
 import { formatEtcdctl, KEY_PREFIX, listMembers, put } from '../audit/etcdctl.ts'
 import { parseDoctorReport } from '../audit/rules.ts'
-import { until } from '../support/until.ts'
+import { FatalError, until } from '../support/until.ts'
 import type { Host } from './host.ts'
 import { hasCaKeys } from './site.ts'
 import type { Site } from './site.ts'
 
 /** A state can have several blockers, and each refusal names one. */
 const MAX_REFUSALS = 8
+/** Advice may lead to a command that refuses with other advice. Beyond this depth, it goes in a circle. */
+const MAX_ADVICE_DEPTH = 6
 /** A joiner that waits for one of these needs no operator. */
 const PASSING_REASONS = ['Stabilizing', 'QuorumUnknown', 'Queued']
 export const TOKEN_FILE = '/var/lib/token'
@@ -32,6 +34,13 @@ export interface Advice {
   readonly follow?: (advised: Advised) => Promise<unknown>
   /** The options to add to the command that was refused. */
   readonly add?: (advised: Advised) => string
+  /** True if following it does the work of the command that was refused. */
+  readonly replacesCommand?: boolean
+}
+
+interface Followed {
+  readonly options: string
+  readonly replacesCommand: boolean
 }
 
 /** Ends a cell whose operation makes no sense in its state. The audit still follows. */
@@ -40,6 +49,8 @@ export class NotApplicable extends Error {}
 export class Operator {
   readonly site: Site
   readonly #advice: readonly Advice[]
+  /** The advice that is being followed, outermost first. */
+  readonly #following: string[] = []
 
   constructor (site: Site, advice: readonly Advice[]) {
     this.site = site
@@ -57,19 +68,20 @@ export class Operator {
       const after = await describeSite(this.site, host)
       const changed = [...after].filter(([name, value]) => (before.get(name) ?? value) !== value).map(([name]) => name)
       if (changed.length > 0) throw new Error(`\`${command}\` failed, and changed ${changed.join(', ')}: ${output}`)
-      const added = await this.#follow(host, output, options)
-      if (added === undefined) throw new Error(`\`${command}\` gives no advice that works on ${host.name}: ${output}`)
-      options.push(added)
+      const followed = await this.#follow(host, output, options)
+      if (followed === undefined) throw new Error(`\`${command}\` has no advice that works on ${host.name}: ${output}`)
+      if (followed.replacesCommand) return output
+      options.push(followed.options)
     }
     throw new Error(`\`lockkeeper ${args}\` still refuses on ${host.name}, after ${MAX_REFUSALS} pieces of advice`)
   }
 
   /**
-   * Follows the first advice in a text. Returns the options to add, or undefined if there is no such advice.
+   * Follows the first advice in a text. Returns undefined if there is none.
    * @param usedOptions those that were added so far, if the text is a refusal
    */
-  async #follow (host: Host, text: string, usedOptions?: readonly string[]): Promise<string | undefined> {
-    for (const { pattern, isWanted, follow, add } of this.#advice) {
+  async #follow (host: Host, text: string, usedOptions?: readonly string[]): Promise<Followed | undefined> {
+    for (const { pattern, isWanted, follow, add, replacesCommand = false } of this.#advice) {
       const match = pattern.exec(text)
       if (match === null) continue
       const advised = { operator: this, host, argument: match[1] ?? '', isRefusal: usedOptions !== undefined }
@@ -77,8 +89,16 @@ export class Operator {
       const canAdd = usedOptions !== undefined && !usedOptions.includes(options)
       if ((add !== undefined && !canAdd) || await isWanted?.(advised) === false) continue
       this.site.log(`the operator follows "${match[0]}"`)
-      await follow?.(advised)
-      return options
+      if (this.#following.length === MAX_ADVICE_DEPTH) {
+        throw new FatalError(`the advice goes in a circle: ${this.#following.join(', ')}`)
+      }
+      this.#following.push(match[0])
+      try {
+        await follow?.(advised)
+      } finally {
+        this.#following.pop()
+      }
+      return { options, replacesCommand }
     }
     return undefined
   }
