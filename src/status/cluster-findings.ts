@@ -1,6 +1,6 @@
 /** Derives findings from a cluster view for `status`, `doctor` and the status page. */
 import type { Policy } from '../admission/rules/policy.ts'
-import { formatMember } from '../admission/rules/quorum.ts'
+import { formatMember, missingVoters } from '../admission/rules/quorum.ts'
 import type { Alarm, ClusterView, Slowdown } from '../admission/rules/types.ts'
 import { admissionBlocker, checkEtcdVersion, checkPeerUrlsPlain } from '../admission/rules/verdict.ts'
 import { formatExpiry } from '../lib/duration.ts'
@@ -20,6 +20,8 @@ const ALARM_REMEDIATIONS: Readonly<Record<Alarm, string>> = {
   NOSPACE: 'The database is full, so etcd rejects writes. Run `lockkeeper defrag` to make room and clear the alarm.',
   CORRUPT: 'The data is inconsistent between members. Follow the etcd documentation on data corruption.'
 }
+const FULL_AND_DEGRADED_HINT = 'The database is full, so etcd rejects writes. Defragmenting needs every voter, so ' +
+  'first start or remove each that is missing. Then run `lockkeeper defrag`.'
 
 export interface FindingOptions {
   /** By default, those that the servers have published. */
@@ -36,12 +38,11 @@ export function collectFindings (
 ): Finding[] {
   const { slowdowns = listPublishedSlowdowns(view), adviseOnAbsence } = options
   const blocker = admissionBlocker(view, policy)
-  const findings = view.alarms.map(alarm =>
-    createFinding('AlarmActive', `etcd has an active ${alarm} alarm.`, ALARM_REMEDIATIONS[alarm]))
+  // The voters come first, because most other remedies refuse to run while one is missing.
+  const findings = [...diagnoseVoters(view, policy, nowMs, adviseOnAbsence), ...diagnoseAlarms(view)]
   findings.push(
     ...diagnoseEtcdVersion(view),
     ...diagnoseUnsafePeerUrl(view),
-    ...diagnoseVoters(view, policy, nowMs, adviseOnAbsence),
     ...slowdowns.map(slowdown => diagnoseSlowdown(view, slowdown)),
     ...diagnosePeerConnections(view),
     ...diagnoseJoins(view, policy, nowMs),
@@ -58,6 +59,14 @@ export function collectFindings (
     findings.push(createFinding('AdmissionBlocked', message, REASONS[blocker.reason].remediation))
   }
   return findings
+}
+
+function diagnoseAlarms (view: ClusterView): Finding[] {
+  const canDefragment = missingVoters(view).length === 0
+  return view.alarms.map(alarm => {
+    const remediation = alarm === 'NOSPACE' && !canDefragment ? FULL_AND_DEGRADED_HINT : ALARM_REMEDIATIONS[alarm]
+    return createFinding('AlarmActive', `etcd has an active ${alarm} alarm.`, remediation)
+  })
 }
 
 /**

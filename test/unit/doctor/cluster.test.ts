@@ -58,7 +58,7 @@ t.test('reports each problem with the expected severity', async t => {
     'a pause does not hide other findings': [
       diagnoseCluster(view([m1, m2, dead(m3)], { alarms: ['NOSPACE'], pause }), policy),
       ['error', 'error', 'warning'],
-      /NOSPACE.*m3.*an upgrade/s
+      /m3.*NOSPACE.*first start or remove.*an upgrade/s
     ],
     'full cluster': [diagnoseCluster(view(voters), { ...policy, maxMembers: 3 }), ['warning']],
     'different CAs at different addresses': [
