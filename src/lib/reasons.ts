@@ -230,8 +230,8 @@ export const REASONS = {
   ReplacementDelayed: {
     status: 503,
     title: 'The joiner is waiting to replace a voter',
-    meaning: 'A voter with this name and peer URL is down, but might be restarting. The error detail gives the ' +
-      'time left. A joiner that cannot prove that it owns the voter or runs on its host waits for `--replace-after`.',
+    meaning: 'A voter with this name or peer URL is down, but might be restarting. A joiner with both waits for at ' +
+      'most `--replace-after`, and one with only one of them for `--dead-member-timeout`.',
     retryAfter: 5,
     remediation: 'Wait, or remove the voter with the command in the error detail if it is permanently lost.'
   },

@@ -447,6 +447,14 @@ export class InvariantChecker {
       (other.spec.name === joiner.spec.name || other.peerUrl === joiner.peerUrl))
   }
 
+  /** Reports whether a joiner has the name of a voter that has long been lost, and that cleanup will remove. */
+  #succeedsDeadVoter (joiner: SimulatedJoiner): boolean {
+    const namesakes = this.joiners.filter(other => other !== joiner && other.spec.name === joiner.spec.name)
+    const isLost = ({ isDestroyed, node }: SimulatedJoiner): boolean =>
+      isDestroyed && this.#simulation.nowMs - node.lastUpMs > PROBE_GRACE_MS + 1_500
+    return this.#policy.deadMemberTimeoutMs > 0 && namesakes.length > 0 && namesakes.every(isLost)
+  }
+
   #onMembershipChange ({ kind, member, previousMembers }: MembershipChange): void {
     const { id, peerUrls: [peerUrl = ''] } = member
     const { members, voters } = this.#etcd
@@ -504,7 +512,7 @@ export class InvariantChecker {
   }
 
   #isRefusalJustified (joiner: SimulatedJoiner, reason: RefusalReason): boolean {
-    if (this.#hasIdentityConflict(joiner)) return true
+    if (this.#hasIdentityConflict(joiner) && !this.#succeedsDeadVoter(joiner)) return true
     const wasJustFull = this.#simulation.nowMs - this.#lastFullMs <= MEMBER_LIST_GRACE_MS
     if (reason === 'ClusterFull') return this.#etcd.members.length >= this.#policy.maxMembers || wasJustFull
     const wasRecentlyUp = joiner.node.isUp || this.#simulation.nowMs - joiner.node.lastUpMs <= PROBE_GRACE_MS + 1_500

@@ -275,5 +275,10 @@ export const DIRECTED_SCENARIOS: Readonly<Record<string, (random: Random) => Par
       { kind: 'add-standby', host: 'standby', atMs: 1, durationMs: 14_000 },
       { kind: 'partition', from: 's1', to: 'v1', atMs: STANDBY_START_DELAY_MS - 300, durationMs: 1_500 }
     ]
+  }),
+  'a replacement that has only the name of a dead voter': () => ({
+    deadMemberTimeoutMs: 10_000,
+    joiners: [joiner('j1', { name: 'v3', bootAtMs: 7_000 })],
+    timedFaults: [{ kind: 'destroy', host: 'v3', atMs: 0, durationMs: 0 }]
   })
 }

@@ -12,7 +12,7 @@ import { hexId, isPending, isStarted } from '../../lib/etcd.ts'
 import type { MemberId } from '../../lib/etcd.ts'
 import type { RetryableReason } from '../../lib/reasons.ts'
 import { explainOtherService } from './diagnosis.ts'
-import { evaluateOwnership, findExternalLearner, findOwner, isTokenExhausted } from './ownership.ts'
+import { evaluateOwnership, findExternalLearner, findOwner, isExternalLearner, isTokenExhausted } from './ownership.ts'
 import type { Ownership } from './ownership.ts'
 import { isPlainUrl, normalizePeerUrl, validatePeerAddresses, validatePeerUrlForCluster } from './peer-url.ts'
 import type { Policy } from './policy.ts'
@@ -71,6 +71,8 @@ interface ExistingMembership {
 /** Returns the verdict on a join request. The first check that matches decides. */
 export function decideJoin (view: ClusterView, request: JoinRequest, context: VerdictContext): Verdict {
   const existing = findExistingMembership(view, request, context.policy)
+  const predecessor = findPredecessor(view, request, context.policy)
+  if (predecessor !== undefined) return decideSuccessor(view, request, predecessor, existing, context.policy)
   return existing === undefined
     ? decideNewMember(view, request, context)
     : decideExistingMember(view, request, existing, context)
@@ -104,6 +106,23 @@ function decideExistingMember (
     checkChangeInProgress(view, context.ownLockRevision) ??
     checkReadyToReplace(view, existing) ??
     { kind: 'replace', remove: existing.member.id }
+}
+
+/** The joiner's wait can cause a removal, so whatever would refuse it afterward must refuse it now. */
+function decideSuccessor (
+  view: ClusterView, request: JoinRequest, predecessor: ObservedMember, existing: ExistingMembership | undefined,
+  policy: Policy
+): Verdict {
+  const limit = checkMemberLimit(view, policy)
+  const verdict = checkTokenUses(view, request) ??
+    (existing && checkSameScheme(request, existing)) ??
+    checkPeerUrlAllowed(view, request, policy) ??
+    checkAdmissionOpen(view) ??
+    checkCanAddLearner(view) ??
+    (predecessor.isLearner ? checkChangeInProgress(view) : undefined) ??
+    (limit?.kind === 'refuse' ? limit : awaitCleanup(view, request, predecessor, policy))
+  // The member may only be restarting, so this joiner must not hold up the queue.
+  return verdict.kind === 'wait' ? { ...verdict, isJoinerSpecific: true } : verdict
 }
 
 /** Returns the condition that would block any new joiner right now, or undefined if there is none. */
@@ -154,6 +173,24 @@ function findExistingMembership (
     replaceAfterMs: isOwner ? OWNER_REPLACE_AFTER_MS : Math.min(hostDelayMs, policy.replaceAfterMs),
     isVerified: isOwner || hostProof !== undefined
   }
+}
+
+/**
+ * Returns a dead member that has the joiner's name or its peer URL, but not both. Returns undefined unless cleanup or
+ * an eviction will remove every member that has either.
+ */
+function findPredecessor (
+  view: ClusterView, { node, peerUrl }: JoinRequest, { deadMemberTimeoutMs }: Policy
+): ObservedMember | undefined {
+  const hasName = (member: ObservedMember): boolean => member.name === node
+  const hasPeerUrl = (member: ObservedMember): boolean => member.normalizedPeerUrls.includes(peerUrl)
+  function willBeRemoved (member: ObservedMember): boolean {
+    if (member.alive || !isStarted(member)) return false
+    return member.isLearner ? !isExternalLearner(view, member) : deadMemberTimeoutMs > 0
+  }
+  const holders = view.members.filter(member => hasName(member) || hasPeerUrl(member))
+  if (holders.some(member => hasName(member) && hasPeerUrl(member))) return undefined
+  return holders.every(willBeRemoved) ? holders[0] : undefined
 }
 
 function isMarkedForRemoval (view: ClusterView, member: ObservedMember): boolean {
@@ -399,6 +436,19 @@ function delayReplacement ({ member, replaceAfterMs, isVerified }: ExistingMembe
     `To skip the wait, run ${formatRemoveCommand(member)}`
   const replacement = { memberId: member.id, remainingMs, isVerified }
   return { ...mustWait('ReplacementDelayed', detail), isJoinerSpecific: true, replacement }
+}
+
+/** Makes a joiner wait until cleanup has removed the dead voter that has its name or its peer URL. */
+function awaitCleanup (view: ClusterView, { node }: JoinRequest, voter: ObservedMember, policy: Policy): Wait {
+  const { deadMemberTimeoutMs } = policy
+  const detail = `${formatMember(voter)} has the joiner's ${voter.name === node ? 'name' : 'peer URL'}, and is down. ` +
+    `Dead-member cleanup removes it after ${formatDuration(deadMemberTimeoutMs)} without contact, and the joiner ` +
+    `then takes its place. To skip the wait, run ${formatRemoveCommand(voter)}`
+  // Without a server's countdown, nothing shows that the removal will happen.
+  if (!view.cleanups.some(({ memberId }) => memberId === voter.id)) return mustWait('MemberDown', detail)
+  const remainingMs = Math.max(0, Math.ceil((deadMemberTimeoutMs - voter.unreachableForMs) / 1_000) * 1_000)
+  const replacement = { memberId: voter.id, remainingMs, isVerified: false }
+  return { ...mustWait('ReplacementDelayed', detail), replacement }
 }
 
 /** Requires room for another member, and enough healthy voters to add it safely. */

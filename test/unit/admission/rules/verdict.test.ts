@@ -43,6 +43,16 @@ const refused = (reason: RefusalReason): Partial<Verdict> => ({ kind: 'refuse', 
 
 const withPeerCidr = { policy: { ...policy, peerCidr: ['10.0.0.0/8'] } }
 const withCleanup = { policy: { ...policy, deadMemberTimeoutMs: 60_000 } }
+const sameName = request('m3', { peerUrl: fakePeerUrl('n') })
+const sameAddress = request('n', { peerUrl: fakePeerUrl('m3') })
+const countingDown = { cleanups: [{ memberId: m3.id, remainingMs: 45_000, recordedAt: '', needsSuccessor: true }] }
+const m3IsDead = view([m1, m2, dead(m3, 15_000)], countingDown)
+const succeedsM3: Partial<Verdict> = {
+  kind: 'wait',
+  reason: 'ReplacementDelayed',
+  isJoinerSpecific: true,
+  replacement: { memberId: m3.id, remainingMs: 45_000, isVerified: false }
+}
 const hostProof = (kind: 'challenge' | 'source-address') => request('m3', { hostProof: { kind, member: m3.id } })
 
 const longDead = (member: ObservedMember): ObservedMember => dead(member, policy.replaceAfterMs)
@@ -283,6 +293,37 @@ const rows: Record<string, Record<string, Case>> = {
       [view(threeVoters, { isK0s: true }), { ...joinRequest, node: 'm2' }, refused('NameInUse'), /k0s takes/],
     'refuses even without quorum':
       [view(threeVoters, { stale: true }), request('n', { peerUrl: fakePeerUrl('m2') }), refused('PeerURLInUse')]
+  },
+  'a dead member has only the name, or only the peer URL': {
+    'waits for cleanup with its name': [m3IsDead, sameName, succeedsM3, /m3 .*name.*after 1m.*remove/, withCleanup],
+    'waits for cleanup with its peer URL': [m3IsDead, sameAddress, succeedsM3, /m3 .*peer URL/, withCleanup],
+    'refuses without cleanup': [m3IsDead, sameName, refused('NameInUse')],
+    'refuses once the member is back': [view(threeVoters), sameName, refused('NameInUse'), /alive/, withCleanup],
+    'promises no time without a countdown':
+      [view([m1, m2, dead(m3)]), sameName, { ...waits('MemberDown'), isJoinerSpecific: true }, /name/, withCleanup],
+    'names a pause, outside the queue':
+      [{ ...m3IsDead, pause: paused }, sameName, { ...waits('Paused'), isJoinerSpecific: true }, /ann/, withCleanup],
+    'refuses if a live member has the peer URL':
+      [m3IsDead, request('m3', { peerUrl: fakePeerUrl('m2') }), refused('PeerURLInUse'), /m2/, withCleanup],
+    'refuses if a live member has the name':
+      [m3IsDead, { ...sameAddress, node: 'm2' }, refused('PeerURLInUse'), /m3/, withCleanup],
+    'refuses a peer URL that the cluster could not use':
+      [m3IsDead, request('m3', { peerUrl: 'http://n.example:2380' }), refused('BadPeerAddress'), /https/, withCleanup],
+    'refuses its peer URL with another scheme': [
+      m3IsDead, { ...sameAddress, peerAddress: 'http://m3.example:2380' }, refused('BadPeerAddress'), /scheme/,
+      withCleanup
+    ],
+    'refuses an exhausted token': [
+      exhaustedBy(dead(m3)), { ...sameName, ...singleUseToken }, refused('TokenExhausted'), /limit/, withCleanup
+    ],
+    'refuses if the cluster would still be full':
+      [m3IsDead, sameName, refused('ClusterFull'), /is 2/, { policy: { ...withCleanup.policy, maxMembers: 2 } }],
+    'waits if the removal makes room':
+      [m3IsDead, sameName, succeedsM3, /name/, { policy: { ...withCleanup.policy, maxMembers: 3 } }],
+    'waits for the eviction of a learner, even without cleanup':
+      [view([m1, m2, dead(learner('n'))], ownedWithSecret), conflictingRequest, waits('JoinInProgress')],
+    'refuses for a learner that no server will evict':
+      [view([m1, m2, dead(learner('n'))], { records: new Map() }), conflictingRequest, refused('PeerURLInUse')]
   },
   'unusable peer URL': {
     'refuses a different scheme':
