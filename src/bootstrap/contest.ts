@@ -11,6 +11,7 @@ import { serveStatement } from './election/listener.ts'
 import { listHosts } from './election/rules.ts'
 import type { BootstrapWindow, ElectionFacts, InitStep } from './election/rules.ts'
 import type { ProcessStatement } from './election/statement.ts'
+import type { Search } from './election/survey.ts'
 import { watchFormerPeers } from './evidence.ts'
 import type { HostEvidence } from './rules.ts'
 
@@ -26,7 +27,9 @@ export interface Candidate {
   readonly config: MemberConfig
 }
 
-export interface Contest extends Pick<Election, 'expect' | 'window' | 'ballots' | 'onWait' | 'signal'> {
+type SharedOptions = 'expect' | 'window' | 'ballots' | 'reliesOnToken' | 'onWait' | 'onReport' | 'signal'
+
+export interface Contest extends Pick<Election, SharedOptions>, Pick<Search, 'serverNames'> {
   /** Where the other hosts and their cluster may be. */
   readonly urls: readonly string[]
   /** Where this host serves its statement. Without it, no other host sees this one. */
@@ -54,7 +57,7 @@ export function identifyElection (ca: string, { opensAtMs, closesAtMs }: Bootstr
  * @throws LockkeeperError if a port cannot be bound, or the signal aborts
  */
 export async function contest ({ spec, config }: Candidate, options: Contest): Promise<ContestResult> {
-  const { expect, window, ballots, urls, listen, decide, signal } = options
+  const { expect, window, ballots, urls, serverNames, listen, decide, signal } = options
   const ca = spec.pki.clusterCa
   const identity = { electionId: identifyElection(ca.cert, window), expect, processId: randomId() }
   const readStatement = (): ProcessStatement => ({ ...ballots.read(), ...identity, node: spec.name })
@@ -63,19 +66,21 @@ export async function contest ({ spec, config }: Candidate, options: Contest): P
     : await serveStatement({ listen, ca, names: urls.map(urlHost), readStatement })
   const peers = watchFormerPeers(spec.memberDir, config, signal)
   const searchedAtMs = performance.now() + (urls.length === 0 ? 0 : MIN_SEARCH_MS)
-  function readFormerPeers (): ElectionFacts['formerPeers'] {
-    const found = peers.read()
-    if (found !== undefined && found.length > 0) return 'found'
-    return found === undefined || performance.now() < searchedAtMs ? 'unknown' : 'none'
+  /** What the last decision was based on. */
+  let formerPeers: readonly HostEvidence[] | undefined
+  function readDialers (): ElectionFacts['dialers'] {
+    formerPeers = peers.read()
+    const addresses = formerPeers?.flatMap(evidence => evidence.kind === 'former-peers' ? evidence.addresses : [])
+    return addresses?.length === 0 && performance.now() < searchedAtMs ? undefined : addresses?.sort()
   }
   try {
-    const election = { ...options, ...identity, search: { urls, ca: ca.cert }, readFormerPeers }
+    const election = { ...options, ...identity, search: { urls, ca: ca.cert, serverNames }, readDialers }
     const { step, facts } = await holdElection<ContestResult['step']>(election, decide)
     if (step.kind !== 'found') close()
     const servers = facts.sightings.filter(({ kind }) => kind === 'server')
       .map(({ url }): HostEvidence => ({ kind: 'running-server', url }))
     const hostUrls = listHosts(facts.sightings).map(({ url }) => url)
-    return { step, evidence: [...peers.read() ?? [], ...servers], hostUrls, close }
+    return { step, evidence: [...formerPeers ?? [], ...servers], hostUrls, close }
   } catch (error) {
     close()
     throw error

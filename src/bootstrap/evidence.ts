@@ -82,14 +82,14 @@ export interface FormerPeerWatch {
   readonly stop: () => Promise<void>
 }
 
-/** Listens for members that expect this host where the first member would listen, until it has found some. */
+/** Listens for members that expect this host where the first member would listen, until it is stopped. */
 export function watchFormerPeers (memberDir: MemberDir, config: MemberConfig, signal: AbortSignal): FormerPeerWatch {
   const stopped = new AbortController()
   const until = AbortSignal.any([signal, stopped.signal])
   let latest: readonly HostEvidence[] | undefined
   let failure: { readonly error: unknown } | undefined
   async function listen (): Promise<void> {
-    while (latest === undefined || latest.length === 0) latest = await findFormerPeers(memberDir, config, until)
+    while (!until.aborted) latest = await findFormerPeers(memberDir, config, until)
   }
   const ended = listen().catch((error: unknown) => { if (!until.aborted) failure = { error } })
   return {

@@ -14,6 +14,8 @@ import { holdElection } from './election/election.ts'
 import type { WaitListener } from './election/election.ts'
 import { randomId } from './election/ids.ts'
 import { describeWait } from './election/messages.ts'
+import { removeReport, writeReport } from './election/report.ts'
+import type { ElectionReport } from './election/report.ts'
 import { decideElection, findJoinOnlyReason } from './election/rules.ts'
 import type { ElectionFacts, ElectionStep } from './election/rules.ts'
 import { listPeerUrls } from './election/survey.ts'
@@ -47,6 +49,17 @@ export type GroupStart =
  * @throws LockkeeperError if this host could not run the first member, or the signal aborts
  */
 export async function prepareGroupStart (request: GroupRequest): Promise<GroupStart> {
+  if (request.isDryRun === true) return decideGroupStart(request)
+  // The report only informs, so a failure to write or delete it must not stop the host.
+  const { serverDir } = request
+  const start = await decideGroupStart(request, async report => writeReport(serverDir, report).catch(() => undefined))
+  await removeReport(serverDir).catch(() => undefined)
+  return start
+}
+
+async function decideGroupStart (
+  request: GroupRequest, onReport?: (report: ElectionReport) => Promise<void>
+): Promise<GroupStart> {
   const { serverDir, pkiDir, expect, listen, peers = [], isDryRun = false, onWait, signal } = request
   if ((await inspectHost(request)).kind !== 'bootstrap') return { kind: 'abstain' }
   const file = await requirePreShared(pkiDir)
@@ -56,13 +69,14 @@ export async function prepareGroupStart (request: GroupRequest): Promise<GroupSt
   const stored = await openBallot(serverDir, electionId, request.name)
   const ballots = isDryRun ? keepInMemory(stored.read()) : stored
   const urls = [...listServers(token), ...listPeerUrls(peers, listen.port)]
+  const serverNames = listServers(token).map(urlHost)
   const join = (serverUrls: readonly string[]): GroupStart =>
     ({ kind: 'join', token: { ...token, fallbackServers: [...token.fallbackServers ?? [], ...serverUrls] } })
 
   // For years, every host ends here. It needs neither the directory's keys nor a port.
-  const election = { electionId, expect, window, ballots, onWait, signal }
+  const election = { electionId, expect, window, ballots, onWait, onReport, signal }
   const { step, facts } = await holdElection(
-    { ...election, search: { urls, ca: token.ca }, processId: randomId(), readFormerPeers: () => 'unknown' },
+    { ...election, search: { urls, ca: token.ca, serverNames }, processId: randomId(), readDialers: () => undefined },
     facts => decideEntry(facts, request)
   )
   if (step.kind === 'join') return join(facts.sightings.filter(({ kind }) => kind === 'server').map(({ url }) => url))
@@ -72,7 +86,9 @@ export async function prepareGroupStart (request: GroupRequest): Promise<GroupSt
   await keepDiskId(ballots)
   const decide = (facts: ElectionFacts): ElectionStep =>
     skipWaitInDryRun(decideElection(facts), facts, request, 'found')
-  const result = await contest(candidate, { ...election, urls, listen: isDryRun ? undefined : listen, decide })
+  const result = await contest(candidate, {
+    ...election, urls, serverNames, decide, listen: isDryRun ? undefined : listen, reliesOnToken: peers.length === 0
+  })
   if (result.step.kind !== 'found') return join(result.evidence.flatMap(item => 'url' in item ? item.url : []))
   const routedUrl = request.hasOwnAddress ? undefined : await routePeerUrl(result.hostUrls, token.server)
   const peerUrl = routedUrl ?? candidate.spec.peerUrl

@@ -149,6 +149,21 @@ export class Model {
     }
   }
 
+  /**
+   * Replaces each host in turn, as an instance refresh does, until there is a cluster.
+   * @param direction whether the new disks have higher or lower IDs than all before them
+   */
+  refresh (start: World, order: readonly number[], direction: 1 | -1): World {
+    let world = start
+    for (const index of order) {
+      if (world.clusters > 0) break
+      const disks = world.disks + 1
+      const host = createHost(createBallot(FIRST_DISK_ID + direction * disks))
+      world = this.settle({ ...world, hosts: world.hosts.with(index, host), disks })
+    }
+    return world
+  }
+
   #listOwnSteps (world: World, index: number): Step[] {
     const { phase, inbox } = world.hosts[index]!
     const name = `host-${index}`
@@ -182,7 +197,7 @@ export class Model {
     const world = inbox === undefined ? start : change(start, index, { inbox: undefined })
     const nowMs = TIMES_MS[world.clock]
     const facts: ElectionFacts =
-      { electionId: ELECTION_ID, expect, ballot, sightings, formerPeers: 'none', window: WINDOW, nowMs }
+      { electionId: ELECTION_ID, expect, ballot, sightings, dialers: [], window: WINDOW, nowMs }
     const step = this.#rules.decide(blocker?.(facts) ?? facts)
     switch (step.kind) {
       case 'wait': return world

@@ -5,8 +5,8 @@ import { Random } from '../sim/engine.ts'
 import { IS_FULL_EXPLORATION } from '../support/exploration.ts'
 import type { ElectionRules, Scope } from './election-world.ts'
 import {
-  COMPLETES, exploreElections, KNOWN_CLUSTER, NEEDS_N, NO_RIVAL, OBEYS_BLOCKERS, ONE_CLUSTER, walkElection,
-  WITHIN_WINDOW
+  COMPLETES, exploreElections, KNOWN_CLUSTER, NEEDS_N, NO_RIVAL, OBEYS_BLOCKERS, ONE_CLUSTER, REFRESH_HELPS,
+  walkElection, WITHIN_WINDOW
 } from './election.ts'
 import type { Exploration } from './election.ts'
 import { formatHistory } from './explore.ts'
@@ -33,13 +33,13 @@ function addingHost (changes: (own: Ballot) => Partial<Statement>): Scope {
   })
 }
 const BLOCKERS = {
-  'an address that cannot be verified': adding(() => ({ kind: 'unverified', url: '', detail: '' })),
+  'an address that cannot be verified': adding(() => ({ kind: 'unverified', url: '', cause: 'ca', detail: '' })),
   'a host with another N': addingHost(() => ({ expect: 2 })),
   'a host with another deadline': addingHost(() => ({ electionId: 'other' })),
   'a host with the same disk ID': addingHost(({ diskId }) => ({ diskId })),
   'a host that has promised a lost founder': addingHost(() => ({ promise: 'lost' })),
-  'former peers': { ...ONE_HOST, blocker: facts => ({ ...facts, formerPeers: 'found' }) },
-  'former peers that may yet dial': { ...ONE_HOST, blocker: facts => ({ ...facts, formerPeers: 'unknown' }) }
+  'a dialer': { ...ONE_HOST, blocker: facts => ({ ...facts, dialers: ['10.0.0.9'] }) },
+  'a dialer that may yet appear': { ...ONE_HOST, blocker: facts => ({ ...facts, dialers: undefined }) }
 } satisfies Record<string, Scope>
 
 const SCOPES: Record<string, Scope> = {
@@ -96,6 +96,8 @@ const seeingHosts = (distort: (other: Statement, url: string) => Partial<Stateme
       return { ...other, statement: { ...other.statement, ...distort(other.statement, other.url) } }
     })
   }))
+const withoutPromise = (other: Sighting): Sighting =>
+  other.kind === 'host' ? { ...other, statement: { ...other.statement, promise: undefined } } : other
 const notStoring = (role: Ballot['role']): Partial<ElectionRules> =>
   ({ store: (ballot, previous) => ballot.role === role ? { ...ballot, role: previous.role } : ballot })
 
@@ -131,6 +133,9 @@ const BUGS: ReadonlyArray<readonly [name: string, breaks: string, Scope, Partial
   ['a lower candidate outranks the founder', COMPLETES, TWO_OF_THREE, seeingHosts(({ role }) => {
     return role === 'founder' ? { role: 'candidate' } : {}
   })],
+  ['a new host ignores a wait for a silent host', REFRESH_HELPS, NEW_DISKS, seeing(({ sightings, ballot }) => {
+    return ballot.promise === undefined ? { sightings: sightings.map(withoutPromise) } : {}
+  })],
   ['a host ignores servers', COMPLETES, TWO_OF_THREE, seeing(({ sightings }) => ({ sightings: listHosts(sightings) }))],
   ['a host forgets that it has seen a server', KNOWN_CLUSTER, BEYOND_GUARANTEE, notStoring('joiner')],
   ['a founder stays one after it has served', ONE_CLUSTER, TWO_OF_THREE, { close: ballot => ballot }],
@@ -142,7 +147,7 @@ const BUGS: ReadonlyArray<readonly [name: string, breaks: string, Scope, Partial
     seeing(({ window }) => ({ window: { ...window, closesAtMs: Infinity } }))],
   ['a clock may be behind', WITHIN_WINDOW, ONE_HOST, seeing(({ window }) => ({ window: { ...window, opensAtMs: 0 } }))],
   ...Object.entries(BLOCKERS).map(([name, scope]) => {
-    const blind = seeing(() => ({ sightings: [], formerPeers: 'none' }))
+    const blind = seeing(() => ({ sightings: [], dialers: [] }))
     return [`a host ignores ${name}`, OBEYS_BLOCKERS, scope, blind] as const
   })
 ]

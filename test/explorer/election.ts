@@ -10,6 +10,7 @@ export const KNOWN_CLUSTER = 'a disk that has known a cluster never founds one'
 export const NO_RIVAL = 'a host that sees another found does not found too'
 export const OBEYS_BLOCKERS = 'no host founds while something disagrees'
 export const COMPLETES = 'without a lasting fault, every host ends up in a cluster'
+export const REFRESH_HELPS = 'replacing every host in turn ends the wait for a lost founder'
 
 const STEPS_PER_HOST = 25
 
@@ -34,12 +35,22 @@ function checkStep (scope: Scope, before: World, after: World): string[] {
   return checks.filter(([, isBroken]) => isBroken).map(([guarantee]) => guarantee)
 }
 
-/** Reports whether the hosts would wait forever, although the faults end now and none of them lasts. */
-function isStuck (scope: Scope, model: Model, world: World): boolean {
-  if (scope.blocker !== undefined || world.clock !== 'inside' || world.hosts.length < scope.expect) return false
+/** Lists the guarantees that are broken if the faults end now. */
+function checkProgress (scope: Scope, model: Model, world: World): string[] {
+  if (scope.blocker !== undefined || world.clock !== 'inside' || world.hosts.length < scope.expect) return []
   // Beyond the guarantee, two founders may be elected. If they then see each other, both wait.
-  if (world.disks >= 2 * scope.expect && scope.firstSeesAll !== true) return false
-  const { hosts, clusters, hasLoss } = model.settle(world)
+  if (world.disks >= 2 * scope.expect && scope.firstSeesAll !== true) return []
+  const settled = model.settle(world)
+  if (isStuck(settled)) return [COMPLETES]
+  const indexes = [...settled.hosts.keys()]
+  const survivesRefresh = [indexes, indexes.toReversed()].some(order => {
+    return model.refresh(settled, order, 1).clusters === 0 || model.refresh(settled, order, -1).clusters === 0
+  })
+  return survivesRefresh ? [REFRESH_HELPS] : []
+}
+
+/** Reports whether settled hosts wait forever, although none of the faults lasts. */
+function isStuck ({ hosts, clusters, hasLoss }: World): boolean {
   if (hosts.every(({ phase }) => phase === 'serving' || phase === 'exited')) return clusters === 0
   if (!hasLoss || hosts.some(({ phase }) => phase === 'serving')) return true
   // A loss lasts only if it took the whole cluster, a disk that was promised, or the last candidate.
@@ -73,7 +84,7 @@ export function exploreElections (scope: Scope, goal = ''): Exploration {
   }
   // Iterating over a map also visits what is added to it.
   for (const visit of visits.values()) {
-    if (isStuck(scope, model, visit.world)) report(COMPLETES, visit)
+    for (const guarantee of checkProgress(scope, model, visit.world)) report(guarantee, visit)
     if (broken.has(goal)) break
     for (const { label, apply } of visit.world.hosts.flatMap((_, index) => model.listSteps(visit.world, index))) {
       const next = { world: apply(), label, previous: visit }
@@ -99,7 +110,8 @@ export function walkElection (scope: Scope, random: Random): Exploration['broken
     history.push(label)
     for (const guarantee of checkStep(scope, world, next)) broken.set(guarantee, history)
     world = next
-    if (history.length % STEPS_PER_HOST === 0 && isStuck(scope, model, world)) broken.set(COMPLETES, history)
+    if (history.length % STEPS_PER_HOST !== 0) continue
+    for (const guarantee of checkProgress(scope, model, world)) broken.set(guarantee, history)
   }
   return broken
 }

@@ -1,5 +1,5 @@
 /** Stores a host's ballot in the server's data directory, where neither a rollback nor `uninstall` deletes it. */
-import { readFile } from 'node:fs/promises'
+import { readFile, stat } from 'node:fs/promises'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
 import * as durable from '../../lib/durable.ts'
@@ -16,7 +16,7 @@ const HARDWARE_ID_FILE = '/sys/class/dmi/id/product_uuid'
 
 const parseBallot: (text: string) => StoredBallot | undefined = jsonParser({
   type: 'object',
-  properties: { ...BALLOT_PROPERTIES, electionId: ID, machineId: ID },
+  properties: { ...BALLOT_PROPERTIES, electionId: ID, machineId: ID, hardwareId: ID },
   required: ['diskId', 'role', 'electionId', 'machineId']
 })
 
@@ -42,20 +42,38 @@ export function keepInMemory (initial: Ballot = { diskId: randomId(), role: 'can
  * Opens a node's ballot for an election, without writing it. A damaged file may have held any promise, so its host
  * only joins.
  * @param name the value of --name. It identifies the machine too, because no two members have the same name.
+ * @param uuidFile has the machine's hardware UUID
  */
-export async function openBallot (serverDir: string, electionId: string, name = hostname()): Promise<BallotStore> {
-  const machineId = deriveId(name, await readFile(HARDWARE_ID_FILE, 'utf8').catch(() => ''))
-  let fresh: StoredBallot = { electionId, machineId, diskId: randomId(), role: 'candidate' }
+export async function openBallot (
+  serverDir: string, electionId: string, name = hostname(), uuidFile = HARDWARE_ID_FILE
+): Promise<BallotStore> {
+  const uuid = await readFile(uuidFile, 'utf8').catch(() => '')
+  const machineId = deriveId(name, uuid)
+  const hardwareId = await identifyHardware(serverDir, uuid)
+  let fresh: StoredBallot = { electionId, machineId, hardwareId, diskId: randomId(), role: 'candidate' }
   const stored = await readBallot(serverDir, () => { fresh = { ...fresh, role: 'joiner' } })
   let current = resumeBallot(stored, fresh)
   return {
     read: () => current,
     async write ({ diskId, role, promise }) {
-      const next = { electionId, machineId, diskId, role, promise }
+      await createServerDir(serverDir)
+      const next = { electionId, machineId, hardwareId: await identifyHardware(serverDir, uuid), diskId, role, promise }
       await writeBallot(serverDir, next)
       current = next
     }
   }
+}
+
+/** The containers on one machine share its UUID, so a copy of their directory must get another ID too. */
+async function identifyHardware (serverDir: string, uuid: string): Promise<string | undefined> {
+  const directory = await stat(serverDir).catch(() => undefined)
+  if (uuid === '' || directory === undefined) return undefined
+  return deriveId(uuid, directory.dev, directory.ino, directory.birthtimeMs)
+}
+
+/** Creates the directory for the files of an election, unless it exists. */
+export async function createServerDir (serverDir: string): Promise<void> {
+  await withOwnerOf(ballotPath(serverDir), async () => durable.mkdir(serverDir, 0o700))
 }
 
 /** Reads a node's ballot, for whichever election it is. */
@@ -72,8 +90,5 @@ export async function closeBallot (serverDir: string): Promise<void> {
 
 async function writeBallot (serverDir: string, ballot: StoredBallot): Promise<void> {
   const path = ballotPath(serverDir)
-  await withOwnerOf(path, async () => {
-    await durable.mkdir(serverDir, 0o700)
-    await writeStateFile(path, ballot)
-  })
+  await withOwnerOf(path, async () => writeStateFile(path, ballot))
 }

@@ -3,9 +3,12 @@ import { errorCode, errorMessage, LockkeeperError } from '../../lib/errors.ts'
 import type { Message } from '../../lib/message.ts'
 import { pollUntil } from '../../lib/poll.ts'
 import type { BallotStore } from './ballot-file.ts'
+import { EMPTY_HISTORY, recordPoll } from './history.ts'
+import type { PollHistory } from './history.ts'
 import { describeWait } from './messages.ts'
-import { keepUnverified } from './rules.ts'
-import type { BootstrapWindow, ElectionFacts, ElectionStep, Sighting, Terms, WaitReason } from './rules.ts'
+import { buildReport, REPORT_INTERVAL_MS } from './report.ts'
+import type { ElectionReport } from './report.ts'
+import type { BootstrapWindow, ElectionFacts, ElectionStep, Terms, WaitReason } from './rules.ts'
 import { survey } from './survey.ts'
 import type { Search } from './survey.ts'
 
@@ -13,7 +16,7 @@ const POLL_MS = 400
 /** An election takes several rounds, in each of which one host waits for the others to see its ballot. */
 const ACTIVE_POLL_MS = 100
 const ACTIVE_FOR_MS = 1_000
-/** How often a pause checks whether the listening for former peers has ended. That needs no request. */
+/** How often a pause checks whether the dialers have changed. That needs no request. */
 const LOCAL_POLL_MS = 20
 const IDLE_POLL_MS = 2_000
 /** After this long without a change, the wait is for a host or an operator, and not for the next step. */
@@ -27,9 +30,13 @@ export interface Election extends Terms {
   readonly ballots: BallotStore
   /** Random. */
   readonly processId: string
-  readonly readFormerPeers: () => ElectionFacts['formerPeers']
+  readonly readDialers: () => ElectionFacts['dialers']
+  /** Whether this host has no --peers. */
+  readonly reliesOnToken?: boolean | undefined
   /** Called whenever the reason to wait, or the evidence for it, has changed. */
   readonly onWait?: WaitListener | undefined
+  /** Called whenever the report has changed, and at intervals. Must not reject. */
+  readonly onReport?: ((report: ElectionReport) => Promise<void>) | undefined
   readonly signal: AbortSignal
 }
 
@@ -43,15 +50,16 @@ type Pending = Extract<ElectionStep, { kind: 'write' | 'wait' }>
 export async function holdElection<Final extends { readonly kind: string }> (
   election: Election, decide: (facts: ElectionFacts) => Final | Pending
 ): Promise<{ readonly step: Final, readonly facts: ElectionFacts }> {
-  const { electionId, expect, search, window, ballots, processId, readFormerPeers, signal } = election
-  const waits = new WaitReporter(election.onWait)
-  let previous: readonly Sighting[] = []
+  const { electionId, expect, search, window, ballots, processId, readDialers, signal } = election
+  const waits = new WaitReporter(election)
+  let history = EMPTY_HISTORY
   for (;;) {
-    const sightings = keepUnverified(previous, await survey(search, processId, signal))
-    previous = sightings
+    const polled = await survey(search, processId, signal)
+    history = recordPoll(history, polled, ballots.read())
+    const { sightings } = history
     if (signal.aborted) throw waits.toError(signal.reason)
     const gather = (): ElectionFacts => ({
-      electionId, expect, sightings, window, ballot: ballots.read(), formerPeers: readFormerPeers(), nowMs: Date.now()
+      electionId, expect, sightings, window, ballot: ballots.read(), dialers: readDialers(), nowMs: Date.now()
     })
     let facts = gather()
     let step = decide(facts)
@@ -61,8 +69,8 @@ export async function holdElection<Final extends { readonly kind: string }> (
       step = decide(facts)
     }
     if (!isWait(step)) return { step, facts }
-    const timeoutMs = choosePauseMs(waits.report(step.reason, facts))
-    await pollUntil(() => readFormerPeers() !== facts.formerPeers, { intervalMs: LOCAL_POLL_MS, timeoutMs, signal })
+    const timeoutMs = choosePauseMs(await waits.report(step.reason, facts, history))
+    await pollUntil(() => readDialers()?.join() !== facts.dialers?.join(), { intervalMs: LOCAL_POLL_MS, timeoutMs, signal })
   }
 }
 
@@ -73,31 +81,43 @@ function choosePauseMs (unchangedForMs: number): number {
 
 /** Reports a wait when it begins, and again with its hint once it has lasted. Most waits end by themselves. */
 class WaitReporter {
-  readonly #onWait: WaitListener | undefined
+  readonly #election: Election
   #message: Message = { summary: 'looking for other hosts' }
   #key = ''
   #sinceMs = 0
   #isIdle = false
+  #published = { key: '', atMs: 0 }
 
-  constructor (onWait: WaitListener | undefined) {
-    this.#onWait = onWait
+  constructor (election: Election) {
+    this.#election = election
   }
 
   /** Returns the milliseconds for which nothing has changed. */
-  report (reason: WaitReason, facts: ElectionFacts): number {
-    const message = this.#message = describeWait(reason, facts)
-    // A host that is down causes different errors in turn, so those are left out.
-    const key = JSON.stringify([message.summary, facts.sightings.map(({ kind, url }) => [kind, url])])
+  async report (reason: WaitReason, facts: ElectionFacts, history: PollHistory): Promise<number> {
+    const { onWait, reliesOnToken = false } = this.#election
+    const early = describeWait(reason, facts, { history, reliesOnToken, hasLasted: false })
+    this.#message = describeWait(reason, facts, { history, reliesOnToken, hasLasted: true })
+    // A host that is down causes different errors in turn, and a load balancer leads to this host and others in turn.
+    const addresses = facts.sightings.map(({ kind, url }) => [kind === 'self' ? 'host' : kind, url])
+    const key = JSON.stringify([early.summary, addresses])
     if (key !== this.#key) {
       this.#key = key
       this.#sinceMs = performance.now()
       this.#isIdle = false
-      this.#onWait?.(reason, { summary: message.summary, evidence: message.evidence })
+      onWait?.(reason, { summary: early.summary, evidence: early.evidence })
     } else if (!this.#isIdle && performance.now() - this.#sinceMs >= IDLE_AFTER_MS) {
       this.#isIdle = true
-      this.#onWait?.(reason, message)
+      onWait?.(reason, this.#message)
     }
+    await this.#publish(buildReport(reason, this.#isIdle ? this.#message : early, facts, history))
     return performance.now() - this.#sinceMs
+  }
+
+  async #publish (report: ElectionReport): Promise<void> {
+    const key = JSON.stringify([this.#key, this.#isIdle, report.hosts])
+    if (key === this.#published.key && performance.now() - this.#published.atMs < REPORT_INTERVAL_MS) return
+    this.#published = { key, atMs: performance.now() }
+    await this.#election.onReport?.(report)
   }
 
   /** Returns the error for a timeout or an interruption, with the latest wait. */

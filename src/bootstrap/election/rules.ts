@@ -38,12 +38,22 @@ export interface Statement extends Ballot, Terms {
 
 /** What one poll has found at the address in `url`. */
 export type Sighting =
-  /** A server of a cluster with this CA, with or without quorum. */
+  /** A server of the group's cluster, with or without quorum. */
   | { readonly kind: 'server', readonly url: string }
-  | { readonly kind: 'host', readonly url: string, readonly statement: Statement }
+  /** `clockOffsetMs` is how far that host's clock is ahead. No rule depends on it. */
+  | { readonly kind: 'host', readonly url: string, readonly statement: Statement, readonly clockOffsetMs?: number }
   /** Something that may be either, but cannot be verified. */
-  | { readonly kind: 'unverified', readonly url: string, readonly detail: string }
+  | { readonly kind: 'unverified', readonly url: string, readonly cause: UnverifiedCause, readonly detail: string }
   | { readonly kind: 'silent', readonly url: string, readonly detail: string }
+  /** This process itself. */
+  | { readonly kind: 'self', readonly url: string }
+
+/**
+ * - ca: the token's CA has not signed the certificate or the statement.
+ * - time: the certificate is not valid at this host's time.
+ * - name: a server with the token's CA lacks the token's name. Two groups may share a CA.
+ */
+export type UnverifiedCause = 'ca' | 'time' | 'name'
 
 export type HostSighting = Extract<Sighting, { kind: 'host' }>
 
@@ -55,10 +65,10 @@ export interface BootstrapWindow {
 
 export interface ElectionFacts extends Terms {
   readonly ballot: Ballot
-  /** From the latest poll, without this process itself. */
+  /** From the latest poll. */
   readonly sightings: readonly Sighting[]
-  /** Whether members of a cluster dial this host's peer port. `unknown` until it has listened for long enough. */
-  readonly formerPeers: 'unknown' | 'none' | 'found'
+  /** The IP addresses that keep dialing this host's peer port. Undefined until it has listened for long enough. */
+  readonly dialers: readonly string[] | undefined
   readonly window: BootstrapWindow
   readonly nowMs: number
 }
@@ -68,7 +78,8 @@ export type JoinOnlyReason = 'cluster-seen' | 'deadline-passed' | 'clock-behind'
 
 export type WaitReason =
   | JoinOnlyReason
-  | 'unverified' | 'other-terms' | 'twin' | 'listening' | 'too-few-hosts' | 'no-candidate' | 'founder' | 'promises'
+  | 'unverified' | 'other-terms' | 'twin' | 'dialed' | 'listening'
+  | 'too-few-hosts' | 'no-candidate' | 'founder' | 'promises'
 
 export type ElectionStep =
   | { readonly kind: 'join' }
@@ -79,22 +90,16 @@ export type ElectionStep =
 
 /** Decides what an empty host with `--bootstrap-expect` does next. */
 export function decideElection (facts: ElectionFacts): ElectionStep {
-  const { ballot, sightings, formerPeers } = facts
-  if (formerPeers === 'found' || sightings.some(({ kind }) => kind === 'server')) {
+  const { ballot, sightings, dialers } = facts
+  if (sightings.some(({ kind }) => kind === 'server')) {
     return ballot.role === 'joiner' ? { kind: 'join' } : write({ ...ballot, role: 'joiner' })
   }
   const blocker = findJoinOnlyReason(facts) ?? findDisagreement(facts)
   if (blocker !== undefined) return wait(blocker)
-  if (formerPeers === 'unknown') return wait('listening')
-  return vote(ballot, [ballot, ...listHosts(sightings).map(({ statement }) => statement)], facts.expect)
-}
-
-/** Keeps an address unverified while it is silent. It may be a cluster with other CAs whose server is restarting. */
-export function keepUnverified (previous: readonly Sighting[], current: readonly Sighting[]): Sighting[] {
-  const unverified = previous.filter(({ kind }) => kind === 'unverified')
-  return current.map(sighting => {
-    return sighting.kind === 'silent' ? unverified.find(({ url }) => url === sighting.url) ?? sighting : sighting
-  })
+  if (dialers === undefined) return wait('listening')
+  // A dialer is not authenticated, and may know an earlier owner of this host's address.
+  if (dialers.length > 0) return wait('dialed')
+  return vote(ballot, listBallots(facts), facts.expect)
 }
 
 /** Returns why a host may not take part in the election now, if there is a reason. */
@@ -121,7 +126,10 @@ function findDisagreement (facts: ElectionFacts): WaitReason | undefined {
 
 /** @param ballots those of every host that has responded, and this host's own */
 function vote (own: Ballot, ballots: readonly Ballot[], expect: number): ElectionStep {
-  const favorite = chooseFavorite(ballots)
+  // No election ends while a host waits for a silent one. A promise to another host would pass that wait on, once the
+  // other is replaced. A promise to itself is one that a host can always end.
+  const isStalled = findSilentFounder(ballots) !== undefined
+  const favorite = chooseFavorite(isStalled ? [own] : ballots)
   const isPromised = ballots.some(({ promise }) => promise === own.diskId)
   if (own.role === 'candidate' && isPromised && favorite !== own.diskId) return write({ ...own, role: 'withdrawn' })
   const isReleased = ballots.some(({ diskId, role }) => diskId === own.promise && role === 'withdrawn')
@@ -129,9 +137,9 @@ function vote (own: Ballot, ballots: readonly Ballot[], expect: number): Electio
   if (own.promise !== undefined && own.promise !== own.diskId) return wait('founder')
 
   if (countDisks(ballots) < expect) return wait('too-few-hosts')
-  if (own.promise === undefined) {
-    return favorite === undefined ? wait('no-candidate') : write({ ...own, promise: favorite })
-  }
+  if (own.promise === undefined && favorite !== undefined) return write({ ...own, promise: favorite })
+  if (isStalled) return wait('founder')
+  if (own.promise === undefined) return wait('no-candidate')
   // A host that has not promised yet may not see this one, and may elect another.
   if (ballots.some(({ promise }) => promise !== own.diskId)) return wait('promises')
   return own.role === 'founder' ? { kind: 'found' } : write({ ...own, role: 'founder' })
@@ -142,6 +150,17 @@ function chooseFavorite (ballots: readonly Ballot[]): string | undefined {
   const listIds = (wanted: Ballot['role']): string[] =>
     ballots.filter(({ role }) => role === wanted).map(({ diskId }) => diskId).sort()
   return listIds('founder')[0] ?? listIds('candidate')[0]
+}
+
+/** Returns the ID of a disk that one of the ballots has promised, and that is not among them. */
+export function findSilentFounder (ballots: readonly Ballot[]): string | undefined {
+  const diskIds = new Set(ballots.map(({ diskId }) => diskId))
+  return ballots.find(({ promise }) => promise !== undefined && !diskIds.has(promise))?.promise
+}
+
+/** Returns this host's ballot, and then those of the hosts that have responded. */
+export function listBallots ({ ballot, sightings }: Pick<ElectionFacts, 'ballot' | 'sightings'>): Ballot[] {
+  return [ballot, ...listHosts(sightings).map(({ statement }) => statement)]
 }
 
 /** Counts a host that has several addresses once. */
@@ -164,14 +183,16 @@ export type InitStep = ElectionStep | { readonly kind: 'yield', readonly rival: 
 
 /**
  * Decides what `--init` does next. It is an election with N = 1 that never waits for another host's cluster. Like a
- * silent address, one that it cannot verify does not stop it.
+ * silent address, one that it cannot verify does not stop it. A dialer does, because a refusal stores nothing.
  */
 export function decideInit (facts: ElectionFacts): InitStep {
+  if (facts.dialers !== undefined && facts.dialers.length > 0) return { kind: 'join' }
   const sightings = facts.sightings.filter(({ kind }) => kind !== 'unverified')
   const step = decideElection({ ...facts, sightings })
   const rival = listHosts(sightings).find(({ statement }) => {
     const isFavorite = step.kind === 'write' && statement.diskId === step.ballot.promise
-    return isFavorite || statement.role === 'founder' || !hasSameTerms(statement, facts)
+    const awaitsAnother = step.kind === 'wait' && step.reason === 'founder' && statement.promise !== undefined
+    return isFavorite || awaitsAnother || statement.role === 'founder' || !hasSameTerms(statement, facts)
   })
   return rival === undefined || step.kind === 'join' ? step : { kind: 'yield', rival }
 }
@@ -179,7 +200,10 @@ export function decideInit (facts: ElectionFacts): InitStep {
 /** A stored ballot, and the election and the machine for which it was written. */
 export interface StoredBallot extends Ballot {
   readonly electionId: string
+  /** Derived from the host's name and its hardware UUID. */
   readonly machineId: string
+  /** Derived from the hardware UUID and the place of the directory on its disk. Undefined if there is no UUID. */
+  readonly hardwareId?: string | undefined
 }
 
 /**
@@ -189,7 +213,8 @@ export interface StoredBallot extends Ballot {
  */
 export function resumeBallot (stored: StoredBallot | undefined, fresh: StoredBallot): StoredBallot {
   if (stored?.electionId !== fresh.electionId) return fresh
-  if (stored.machineId === fresh.machineId) return stored
+  const isRenamed = stored.hardwareId !== undefined && stored.hardwareId === fresh.hardwareId
+  if (stored.machineId === fresh.machineId || isRenamed) return stored
   return { ...fresh, role: stored.role === 'joiner' ? 'joiner' : 'candidate', promise: stored.promise }
 }
 

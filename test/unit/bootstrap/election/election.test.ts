@@ -1,6 +1,7 @@
 /** The election's statements, files and polls, over real TLS on loopback. */
-import { writeFile } from 'node:fs/promises'
+import { cp, writeFile } from 'node:fs/promises'
 import { createServer } from 'node:https'
+import { join } from 'node:path'
 import t from 'tap'
 import type { Test } from 'tap'
 import { requestVerified } from '../../../../src/api/http.ts'
@@ -10,6 +11,7 @@ import { holdElection } from '../../../../src/bootstrap/election/election.ts'
 import type { Election } from '../../../../src/bootstrap/election/election.ts'
 import { randomId } from '../../../../src/bootstrap/election/ids.ts'
 import { serveStatement } from '../../../../src/bootstrap/election/listener.ts'
+import type { ElectionReport } from '../../../../src/bootstrap/election/report.ts'
 import { decideElection } from '../../../../src/bootstrap/election/rules.ts'
 import { decodeStatement, encodeStatement } from '../../../../src/bootstrap/election/statement.ts'
 import { listPeerUrls, survey } from '../../../../src/bootstrap/election/survey.ts'
@@ -56,7 +58,7 @@ async function startServer (t: Test, commonName: string, headers: Record<string,
 function toElection (host: Host, group: readonly Host[]): Election {
   const search = { urls: group.map(({ url }) => url), ca: ca.cert }
   const window = { opensAtMs: 0, closesAtMs: Infinity }
-  return { ...TERMS, ...host, search, window, readFormerPeers: () => 'none', signal }
+  return { ...TERMS, ...host, search, window, readDialers: () => [], signal }
 }
 
 t.test('a statement is valid only as it was signed, for one nonce and one CA', async t => {
@@ -75,9 +77,10 @@ t.test('a statement is valid only as it was signed, for one nonce and one CA', a
   }
 })
 
-t.test('a poll tells servers, empty hosts, other CAs and silence apart, and leaves out this host', async t => {
+t.test('a poll tells servers, empty hosts, other CAs, silence and this host apart', async t => {
   const [self, other, foreign] = [await startHost(t), await startHost(t), await startHost(t, await createCa('other'))]
   const kinds = {
+    [self.url]: 'self',
     [other.url]: 'host',
     [foreign.url]: 'unverified',
     [await startServer(t, 'lockkeeper', { server: 'lockkeeper' })]: 'server',
@@ -85,12 +88,35 @@ t.test('a poll tells servers, empty hosts, other CAs and silence apart, and leav
     [await startServer(t, 'balancer', {})]: 'silent',
     [`https://127.0.0.1:${await findFreePort()}`]: 'silent'
   }
-  const search = { urls: [self.url, ...Object.keys(kinds)], ca: ca.cert }
+  const search = { urls: Object.keys(kinds), ca: ca.cert }
   const sightings = await until('a poll has no timeout', async () => {
     const polled = await survey(search, self.processId, signal)
     return !polled.some(sighting => sighting.kind === 'silent' && sighting.detail === 'timed out') && polled
   })
   t.same(sightings.map(({ url, kind }) => [url, kind]), Object.entries(kinds))
+})
+
+t.test('a server is the group\'s only if its certificate has a name from the token', async t => {
+  const urls = [await startServer(t, 'lockkeeper', { server: 'lockkeeper' })]
+  const poll = async (...serverNames: string[]): Promise<unknown> => until('a poll has no timeout', async () => {
+    const [sighting] = await survey({ urls, ca: ca.cert, serverNames }, randomId(), signal)
+    return sighting?.kind !== 'silent' && sighting
+  })
+  t.has(await poll('10.0.0.1', 'another.example'), { kind: 'server' })
+  t.has(await poll('group.example'), { kind: 'unverified', cause: 'name' })
+})
+
+t.test('a dialer delays a host only while it dials, and the host reports it', async t => {
+  const host = await startHost(t)
+  const reports: ElectionReport[] = []
+  const { step } = await holdElection({
+    ...toElection(host, []),
+    expect: 1,
+    readDialers: () => reports.length === 0 ? ['10.0.0.19'] : [],
+    async onReport (report) { reports.push(report) }
+  }, decideElection)
+  t.same(step, { kind: 'found' })
+  t.match(reports, [{ reason: 'dialed', hosts: [{ role: 'candidate' }], message: { summary: '10.0.0.19' } }])
 })
 
 t.test('an empty host is alive, but is not ready and admits no joiner', async t => {
@@ -127,6 +153,23 @@ t.test('a ballot survives a restart, but not a copy to another host', async t =>
   t.notHas(await read('b'), { diskId: ballot.diskId })
   await closeBallot(directory)
   t.has(await read(), { ...ballot, role: 'joiner' })
+})
+
+t.test('a ballot survives a new name only on the same machine, and in the same directory', async t => {
+  const root = await temporaryDirectory(t)
+  const open = async (directory: string, name: string, uuid: string): Promise<BallotStore> => {
+    await writeFile(join(root, 'uuid'), uuid)
+    return openBallot(join(root, directory), TERMS.electionId, name, join(root, 'uuid'))
+  }
+  const diskId = randomId()
+  const founder = { diskId, role: 'founder', promise: diskId } as const
+  await (await open('original', 'a', 'machine')).write(founder)
+  await cp(join(root, 'original'), join(root, 'copy'), { recursive: true })
+  t.has((await open('original', 'b', 'machine')).read(), founder)
+  t.notHas((await open('original', 'b', 'clone')).read(), { diskId })
+  t.notHas((await open('copy', 'b', 'machine')).read(), { diskId })
+  await (await open('unknown', 'a', '')).write(founder)
+  t.notHas((await open('unknown', 'b', '')).read(), { diskId }, 'without a UUID, only the name tells a clone')
 })
 
 t.test('a host whose ballot is damaged only joins', async t => {
