@@ -5,6 +5,7 @@ import { readConfirmedView } from '../../admission/confirm.ts'
 import { explainStaleView } from '../../admission/rules/quorum.ts'
 import type { ClusterView } from '../../admission/rules/types.ts'
 import type { AdmissionStatus, MembershipStatus } from '../../api/schemas.ts'
+import { readReport } from '../../bootstrap/election/report.ts'
 import { checkClientCertificates } from '../../clients/findings.ts'
 import { clusterOptions } from '../../config/options.ts'
 import { checkSharedUrl, probeApi } from '../../doctor/join-api.ts'
@@ -32,6 +33,7 @@ import type { Cluster } from '../cluster.ts'
 import { ActionCommand } from '../command.ts'
 import { withOptions } from '../options.ts'
 import type { JsonFlag } from '../options.ts'
+import { formatElection, toElectionStatus } from '../output/election.ts'
 import { formatMemberTable } from '../output/members.ts'
 import { choosePlatform } from '../platform.ts'
 import type { TargetedFlags } from '../target.ts'
@@ -43,6 +45,7 @@ const URL_TIMEOUT_MS = 1_000
 /** With --watch, the external URL is checked this often. */
 const URL_INTERVAL_MS = 10_000
 const PAGE_TOKEN_TTL_MS = 12 * 3_600_000
+const ELECTION_ENDED = 'The election has ended. To see the cluster, run this command again.'
 
 interface StatusFlags extends TargetedFlags, JsonFlag {
   readonly watch?: true
@@ -56,14 +59,37 @@ export function statusCommand (): Command {
   const command = new ActionCommand('status', { dropPrivileges: 'for-target' })
     .summary('show cluster membership and admission status')
     .description('Shows the members, the failure tolerance, the join in progress, the queue, and anything that ' +
-      'blocks admission. Exits with status 1 unless etcd confirms that it has quorum.')
+      'blocks admission. On a host that waits with --bootstrap-expect, shows the election. ' +
+      'Exits with status 1 unless etcd confirms that it has quorum.')
     .option('-w, --watch', 'watch for changes until interrupted')
     .option('--open', 'print a link to the live status page; anyone with the link can view it for 12 hours')
     .option('--json', 'print output as JSON (one line per change with --watch)')
   return withOptions(command, clusterOptions()).action(async (flags: StatusFlags) => {
     if (flags.open === true) return printPageLink(flags)
+    if (await printElection(flags)) return
     return withCluster(flags.target, async cluster => printStatus(cluster, flags))
   })
+}
+
+/**
+ * Prints the election, if this host knows no cluster and has waited for one.
+ * @returns false if there is none to print
+ * @throws LockkeeperError after printing it once, because there is no quorum
+ */
+async function printElection ({ target, json, watch: isWatching }: StatusFlags): Promise<boolean> {
+  if (target.node !== undefined || target.explicitAccess !== undefined) return false
+  if (await readReport(target.dataDir) === undefined) return false
+  const render = async (): Promise<string> => {
+    const report = await readReport(target.dataDir)
+    const election = report && toElectionStatus(report, Date.now())
+    const status = { members: [], stale: true, quorumState: 'unknown', election }
+    return formatOutput(status, json === true, ({ election: sanitized }) => {
+      return sanitized === undefined ? ELECTION_ENDED : formatElection(sanitized)
+    }, isWatching === true ? 0 : 2)
+  }
+  if (isWatching === true) return watch(render).then(() => true)
+  process.stdout.write(`${await render()}\n`)
+  throw new LockkeeperError('this host is not a member of a cluster yet')
 }
 
 async function printStatus (cluster: Cluster, flags: StatusFlags): Promise<void> {

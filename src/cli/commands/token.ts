@@ -1,5 +1,5 @@
 import { Command, Option } from 'commander'
-import { describeClosedWindow } from '../../bootstrap/election/messages.ts'
+import { describeClosedWindow, formatTime } from '../../bootstrap/election/messages.ts'
 import { createPreShared, DEFAULT_BOOTSTRAP_FOR_MS } from '../../bootstrap/pre-shared.ts'
 import { clusterOptions } from '../../config/options.ts'
 import { duration, httpsUrl, note, path } from '../../config/parse.ts'
@@ -11,6 +11,7 @@ import { toJoinToken } from '../../tokens/servers.ts'
 import { DEFAULT_TTL, parseTokenRequest } from '../../tokens/spec.ts'
 import type { TokenRequest } from '../../tokens/spec.ts'
 import type { TokenInfo, TokenRole, TokenSpec } from '../../tokens/store.ts'
+import { parseToken } from '../../tokens/token.ts'
 import { ActionCommand } from '../command.ts'
 import { jsonOption, withOptions } from '../options.ts'
 import type { JsonFlag } from '../options.ts'
@@ -92,6 +93,8 @@ Example:
   return addLimitOptions(command, PRE_SHARED_TTL).action(async (flags: PreSharedFlags) => {
     const token = await createPreShared(flags.pkiDir, flags.externalUrl, parseLimitFlags(flags), flags.bootstrapFor)
     process.stdout.write(`${encodeJoinToken(token)}\n`)
+    process.stderr.write(`Token ID: ${parseToken(token.bearer)?.id ?? ''}\n` +
+      `Deadline for creating the cluster: ${formatTime(token.window.closesAtMs)}\n`)
     if (Date.now() < token.window.closesAtMs) return
     printWarning(`${describeClosedWindow(token.window, Date.now())}. To set a new one, pass --bootstrap-for`)
   })

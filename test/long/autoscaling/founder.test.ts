@@ -42,7 +42,9 @@ t.test('the founder loses power at each step, and one cluster results', async t 
   }
 
   await founder.cutPower()
-  for (const machine of others) await waitForSetupLog(machine, /elected host, which is silent.*replace the whole group/)
+  for (const machine of others) await waitForSetupLog(machine, /elected host, which is silent.*stop all hosts/)
+  t.match(await others[0]!.run('/root/lockkeeper status'),
+    { code: 1, output: new RegExp(`Deadline[^]*this host\\) .* ${founder.name}\\n[^]*which is silent`) })
   t.same(await Promise.all(others.map(hasData)), [false, false], 'the others wait for as long as it is off')
   await others[0]!.reboot()
   await founder.boot()

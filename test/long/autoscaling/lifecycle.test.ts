@@ -11,7 +11,7 @@ import type { Machine } from '../../support/machines.ts'
 import { followRunbook } from '../../support/runbook.ts'
 import { applyUserData, createUserData } from '../../support/user-data.ts'
 import { ETCDCTL, readKey } from '../restore/helpers.ts'
-import { hasData, prepareImage, waitForGroup, waitForSetupLog } from './helpers.ts'
+import { hasData, prepareImage, readSetupLog, waitForGroup, waitForSetupLog } from './helpers.ts'
 
 buildExecutable()
 
@@ -60,6 +60,21 @@ t.test('every host boots with the same user-data', async t => {
       t.same(await waitForGroup(group), clusterIds)
     }
     t.equal(await readSaved(group[0]!), 'saved')
+  })
+
+  await t.test('a host is replaced by one that has only its address, and that by one with only its name', async t => {
+    const [terminated, ...others] = group as [Machine, Machine, Machine]
+    const replace = async (machine: Machine, name: string): Promise<void> => {
+      await reimage(terminated)
+      await machine.mustRun(`hostname ${name}`)
+      await launch([machine])
+      t.same(await waitForGroup([...others, { ...machine, name }]), clusterIds)
+      t.notMatch(await readSetupLog(machine), /InUse/)
+    }
+    const spare = machines.find(machine => !group.includes(machine))!
+    await replace(terminated, spare.name)
+    await replace(spare, spare.name)
+    group = [...others, spare]
   })
 
   await t.test('two replacements wait for the survivor, and join once it is restored', async t => {

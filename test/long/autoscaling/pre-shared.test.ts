@@ -3,6 +3,7 @@ import { readdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import t from 'tap'
+import { readPreShared } from '../../../src/bootstrap/pre-shared.ts'
 import type { TokenInfo } from '../../../src/tokens/store.ts'
 import { freeUrl } from '../../support/free-url.ts'
 import { lockkeeper, startCommand, temporaryDirectory } from '../../support/server.ts'
@@ -60,7 +61,11 @@ t.test('nodes that `run` with the same options form one cluster, and only join a
   const pkiDir = `--pki-dir=${join(directory, 'pki')}`
   // The URL is that of a load balancer that has no backend yet.
   const preShare = ['token', 'pre-shared', pkiDir, `--external-url=${await freeUrl('https')}`, '--ttl=0']
-  await writeFile(join(directory, 'token'), (await lockkeeper(...preShare)).stdout)
+  const { stdout: token, stderr: notes } = await lockkeeper(...preShare)
+  await writeFile(join(directory, 'token'), token)
+  const { tokens: [shared], bootstrap } = (await readPreShared(join(directory, 'pki')))!
+  const deadline = bootstrap!.expiresAt.replace(/\.\d+Z/, 'Z')
+  t.match(notes, new RegExp(`ID: ${shared!.record.id}\\nDeadline.*: ${deadline}`))
   const listFlags = async (name: string, url: string): Promise<string[]> => [
     `--name=${name}`, `--data-dir=${join(directory, name)}`, `--listen=${new URL(url).host}`,
     `--peer-url=${await freeUrl('https')}`, pkiDir, `--peers=${urls.map(url => new URL(url).host).join()}`
@@ -70,11 +75,19 @@ t.test('nodes that `run` with the same options form one cluster, and only join a
     ['run', ...await listFlags(`n${index}`, url), ...groupFlags]))
   const nodes = commands.slice(0, 2).map(args => startCommand(t, args))
   for (const node of nodes) await node.waitForLog({ event: 'election-waiting', reason: 'too-few-hosts' }, /found 2/)
+  const dataDir = `--data-dir=${join(directory, 'n0')}`
+  const waitingStatus = await until('status shows the other host', async () => {
+    const result = await lockkeeper('status', '--json', dataDir)
+    return result.stdout.includes('"n1"') && result
+  })
+  t.equal(waitingStatus.code, 1)
+  t.match(JSON.parse(waitingStatus.stdout), { election: { active: true, deadline, reason: 'too-few-hosts' } })
   t.equal(await nodes[0]!.stop(), 0)
   nodes[0] = startCommand(t, commands[0]!)
   nodes.push(startCommand(t, commands[2]!))
   for (const node of nodes) await node.waitForLog({ event: 'ready' })
-  const dataDir = `--data-dir=${join(directory, 'n0')}`
+  for (const node of nodes) t.notMatch(node.output(), 'which is silent')
+  t.notOk((await readdir(join(directory, 'n0'))).includes('election-status.json'))
   t.equal((JSON.parse((await lockkeeper('status', '--json', dataDir)).stdout) as StatusOutput).members.length, 3)
   t.match((await lockkeeper('settings', 'show', dataDir)).stdout, /dead-member-timeout\W+10m/)
 
