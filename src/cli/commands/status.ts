@@ -77,7 +77,7 @@ export function statusCommand (): Command {
  * @throws LockkeeperError after printing it once, because there is no quorum
  */
 async function printElection ({ target, json, watch: isWatching }: StatusFlags): Promise<boolean> {
-  if (target.node !== undefined || target.explicitAccess !== undefined) return false
+  if ((target.node ?? target.reservedDir ?? target.explicitAccess) !== undefined) return false
   if (await readReport(target.dataDir) === undefined) return false
   const render = async (): Promise<string> => {
     const report = await readReport(target.dataDir)
