@@ -280,5 +280,17 @@ export const DIRECTED_SCENARIOS: Readonly<Record<string, (random: Random) => Par
     deadMemberTimeoutMs: 10_000,
     joiners: [joiner('j1', { name: 'v3', bootAtMs: 7_000 })],
     timedFaults: [{ kind: 'destroy', host: 'v3', atMs: 0, durationMs: 0 }]
+  }),
+  'the name of a voter that only the server cannot reach': () => ({
+    serverCount: 1,
+    deadMemberTimeoutMs: 10_000,
+    joiners: [joiner('j1', { name: 'v3', bootAtMs: 7_000 })],
+    timedFaults: [{ kind: 'partition', from: 's1', to: 'v3', atMs: 0, durationMs: 20_000 }]
+  }),
+  'the name of a dead voter whose removal would make no room': () => ({
+    maxMembers: 2,
+    deadMemberTimeoutMs: 10_000,
+    joiners: [joiner('j1', { name: 'v3', bootAtMs: 7_000 })],
+    timedFaults: [{ kind: 'destroy', host: 'v3', atMs: 0, durationMs: 0 }]
   })
 }
