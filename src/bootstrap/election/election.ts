@@ -70,7 +70,8 @@ export async function holdElection<Final extends { readonly kind: string }> (
     }
     if (!isWait(step)) return { step, facts }
     const timeoutMs = choosePauseMs(await waits.report(step.reason, facts, history))
-    await pollUntil(() => readDialers()?.join() !== facts.dialers?.join(), { intervalMs: LOCAL_POLL_MS, timeoutMs, signal })
+    const haveDialersChanged = (): boolean => readDialers()?.join() !== facts.dialers?.join()
+    await pollUntil(haveDialersChanged, { intervalMs: LOCAL_POLL_MS, timeoutMs, signal })
   }
 }
 
