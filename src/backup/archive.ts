@@ -16,6 +16,7 @@ import { errorMessage, UsageError } from '../lib/errors.ts'
 import { BOOLEAN, HEX_ID, jsonParser, NUMBER, STRING, STRINGS, TEXTS, UINT64 } from '../lib/json.ts'
 import type { FromSchema } from '../lib/json.ts'
 import { FENCE_NOTICE } from '../member/fencing/notice.ts'
+import { TOKEN_ID } from '../tokens/record.ts'
 import { CA_ENTRY_NAMES, fromBackupEntries, toBackupEntries } from '../trust/backup.ts'
 import type { Trust } from '../trust/trust.ts'
 import { CHUNK_BYTES } from './chunks.ts'
@@ -42,6 +43,8 @@ const BACKUP_MANIFEST = {
     notices: { type: 'array', items: FENCE_NOTICE },
     /** During a rotation of the CAs, the clients that still depend on the old one. */
     unrotatedClients: TEXTS,
+    /** The IDs of the valid viewer tokens, so that the plan of a restore can name them. */
+    viewerTokenIds: { type: 'array', items: TOKEN_ID },
     /** As stored in etcd, without defaults. Invalid ones are dropped when they are read. */
     settings: { type: 'object' },
     /** The size of `snapshot.db`, including its checksum. */

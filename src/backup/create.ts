@@ -21,6 +21,7 @@ import { readClusterCache } from '../member/state/cluster-cache.ts'
 import type { MemberDir } from '../member/state/directory.ts'
 import { readMemberFile } from '../member/state/member-file.ts'
 import { readUnrotatedClients } from '../rotation/clients.ts'
+import { listViewerTokenIds, readTokenRecords } from '../tokens/local-records.ts'
 import { NO_TRUST, requireIntact } from '../trust/trust.ts'
 import type { Trust } from '../trust/trust.ts'
 import { readArchive, writeArchive } from './archive.ts'
@@ -31,6 +32,8 @@ import { withSnapshot } from './snapshot.ts'
 
 /** A backup is needed most when the cluster is slow. */
 const BACKUP_CALL_TIMEOUT_MS = 5_000
+/** Keeps the manifest far below the size that a restore reads. */
+const MAX_VIEWER_TOKEN_IDS = 1_000
 
 /** The first endpoint that responds is used. */
 export interface BackupSource extends EtcdOptions {
@@ -179,6 +182,7 @@ async function readState (
   const record = decodeSettings(unwrap(await etcd.store.readLocal(SETTINGS_READS, options)).reads)
   const clusterId = hexId(memberId(header.cluster_id))
   const { cas, ...local } = await readMemberDir(memberDir, clusterId)
+  const tokens = await readTokenRecords(etcd.store, BACKUP_CALL_TIMEOUT_MS)
   const manifest = {
     createdAt: new Date().toISOString(),
     node: members.find(({ id }) => id === header.member_id)?.name ?? hostname(),
@@ -188,6 +192,7 @@ async function readState (
     members: members.map(({ name, peerUrls }) => ({ name, peerUrls })),
     settings: filterSettings(resolveRecord(record, selectCopy(savedSettings, clusterId)).settings),
     ...local,
+    ...tokens.ok && { viewerTokenIds: listViewerTokenIds(tokens.value, Date.now()).slice(0, MAX_VIEWER_TOKEN_IDS) },
     ...cas.ca?.replaces !== undefined && { unrotatedClients: await readUnrotatedClients(etcd.store, cas.ca.cert) }
   }
   const hasCorruptAlarm = errors.some(error => error.includes('CORRUPT'))

@@ -14,6 +14,8 @@ import { canFence, compareSurvivors, describeMemberList, listDistinctClusters } 
 import type { RestoreFacts, Survey } from './rules.ts'
 import type { RestoreSource } from './source.ts'
 import type { SurveyedCluster } from './survey.ts'
+import { describeViewerPlan } from './viewer-tokens.ts'
+import type { ViewerOutcome } from './viewer-tokens.ts'
 
 export const SET_AGAIN_HINT = 'If the new cluster needs one of them, check its value, and run ' +
   '`lockkeeper settings set NAME=VALUE` after the restore. Do not set the addresses of a cluster that stays in use'
@@ -70,6 +72,8 @@ export interface RestoreChoices {
   readonly keptTokenIds: readonly string[]
   /** The valid join tokens in the source. Undefined if they are unknown until the data is staged. */
   readonly joinTokenIds: readonly string[] | undefined
+  /** It lists no IDs if those are unknown until the data is staged. */
+  readonly viewerTokens: ViewerOutcome
   readonly caChange: CaChange
   /** Undefined if they are unknown until the data is staged. */
   readonly rotationFacts: RotationFacts | undefined
@@ -120,10 +124,10 @@ function describeNewerData ({ source, local, diskRevision }: DescribedFacts): st
   return [`This host's own data is from cluster ${local.clusterId}, and may be newer. ${remedy}`]
 }
 
-function describeTokens ({ keptTokenIds, joinTokenIds, caChange }: RestoreChoices): string[] {
+function describeTokens ({ keptTokenIds, joinTokenIds, viewerTokens, caChange }: RestoreChoices): string[] {
   const lines = keptTokenIds.length === 0
-    ? ['Delete all join tokens.']
-    : [`Keep these tokens, and delete all others: ${keptTokenIds.join(', ')}.`]
+    ? ['Delete all join tokens and admin tokens.']
+    : [`Keep these tokens: ${keptTokenIds.join(', ')}. Delete all other join tokens and admin tokens.`]
   if (keptTokenIds.length > 0 && joinTokenIds === undefined) {
     lines.push('Refuse, and leave the member as it is, if the data turns out to lack a token to keep.')
   }
@@ -131,7 +135,7 @@ function describeTokens ({ keptTokenIds, joinTokenIds, caChange }: RestoreChoice
   if (deleted.length > 0 && caChange === 'none') {
     lines.push(`Hosts can no longer join with ${formatTokenIds(deleted)}. To keep a token, add --keep-token ID.`)
   }
-  return lines
+  return [...lines, describeViewerPlan(viewerTokens, keptTokenIds)]
 }
 
 function describeSettings (sourceSettings: Settings, { settings, ownSettings }: RestoreChoices): string[] {

@@ -27,6 +27,7 @@ import { decideFinish, findRivals } from './rules.ts'
 import type { FinishDecision, Rival, Survey } from './rules.ts'
 import { readLocalCluster } from './source.ts'
 import { findUnverifiedMembers, surveyClusters } from './survey.ts'
+import { describeViewerOutcome } from './viewer-tokens.ts'
 
 /** The restored member may have started by itself, and served clients, long before the command was repeated. */
 export const RESUME_NOTE = 'The data is from the interrupted run, with any writes since. To discard those, restore ' +
@@ -159,7 +160,9 @@ class FinishSteps {
     assert(this.#started !== undefined)
     const nextSteps = isDrill ? `To end the drill, ${wording.endDrill}.` : `To add nodes, ${remedies.addFencedNodes}.`
     const outcome = `Restored revision ${record.revision}.${isResumed ? ` ${RESUME_NOTE}` : ''}`
-    return `${outcome} ${await this.#started.summarize()} ${nextSteps}`
+    // After a drill, Prometheus still scrapes the original cluster.
+    const monitoring = isDrill ? [] : describeViewerOutcome(record.viewerTokens)
+    return [outcome, await this.#started.summarize(), ...monitoring, nextSteps].join(' ')
   }
 
   /** Returns every host that has confirmed so far, because a fenced `lockkeeper run` exits, and responds only once. */

@@ -1,14 +1,11 @@
 /**
  * The tokens that `--keep-token` spares. A restore deletes the others, because one that was revoked or spent after the
- * data was saved would be valid again.
+ * data was saved would be valid again. viewer-tokens.ts has the one exception.
  */
 import { UsageError } from '../lib/errors.ts'
-import { ok } from '../lib/etcd.ts'
-import type { EtcdResult, Store } from '../lib/etcd.ts'
-import { decodeToken, isExpired, TOKENS_PREFIX } from '../tokens/record.ts'
+import { isExpired } from '../tokens/record.ts'
 import type { TokenRecord } from '../tokens/record.ts'
 
-/** Each kept token adds two operations to a transaction, of which etcd allows 128 by default. */
 export const MAX_KEPT_TOKENS = 32
 const MAX_NAMED_TOKENS = 10
 
@@ -47,11 +44,4 @@ export function requireKeptTokens (ids: readonly string[], records: readonly Tok
       hint: 'Correct or omit --keep-token'
     })
   }
-}
-
-/** Reads the tokens from one member's own data, which needs no quorum. */
-export async function readTokenRecords (store: Store, timeoutMs: number): Promise<EtcdResult<TokenRecord[]>> {
-  const read = await store.readLocal([{ op: 'range', prefix: TOKENS_PREFIX }], { timeoutMs })
-  if (!read.ok) return read
-  return ok((read.value.reads[0] ?? []).flatMap(pair => decodeToken(pair)?.record ?? []))
 }

@@ -15,6 +15,8 @@ import type { PlanContext } from '../plan/context.ts'
 import type { Plan } from '../plan/plan.ts'
 import { applyStep, verifyStep } from '../plan/transaction.ts'
 import type { Step } from '../plan/transaction.ts'
+import { listViewerTokenIds, readTokenRecords } from '../tokens/local-records.ts'
+import type { TokenRecord } from '../tokens/record.ts'
 import { NO_TRUST } from '../trust/trust.ts'
 import { chooseSettings, describeRestore, describeTarget, listTargets } from './choices.ts'
 import { checkNamedIds, checkOldClusters, clearDrill, listKnownClusters } from './clearance.ts'
@@ -27,7 +29,7 @@ import { listSnapshotPeerUrls } from './facts.ts'
 import type { SourceCluster } from './facts.ts'
 import { planAbandon, planFinish, RERUN_HINT, RESUME_NOTE } from './finish.ts'
 import type { RestoreHost, RestoreTools } from './host.ts'
-import { listJoinTokenIds, readTokenRecords, requireKeptTokens } from './kept-tokens.ts'
+import { listJoinTokenIds, requireKeptTokens } from './kept-tokens.ts'
 import { checkCas, checkMemberConfig, checkResumedAddress, chooseCas, chooseRestoredIdentity } from './new-member.ts'
 import type { RestoredCas } from './new-member.ts'
 import type { FinishOptions } from './old-members.ts'
@@ -42,6 +44,7 @@ import type { LocalCluster, RestoreSource } from './source.ts'
 import type { RestoreSpec } from './stage.ts'
 import type { KnownCluster } from './survey.ts'
 import { readFromSurvivor } from './survivors.ts'
+import { divideViewerTokens, keepsViewerTokens } from './viewer-tokens.ts'
 
 /** The member whose files are on this host. At most one field is set. */
 interface MemberOnDisk {
@@ -67,8 +70,8 @@ interface Preflight extends RestoredCas {
   readonly clearance: Clearance
   /** The settings of the cluster to which this node belongs. */
   readonly ownSettings: Settings
-  /** The valid join tokens in the source, if they are known. */
-  readonly joinTokenIds: readonly string[] | undefined
+  /** The tokens in the source, if it is a survivor whose etcd responds. */
+  readonly tokens: readonly TokenRecord[] | undefined
   /** What the source shows of a rotation, if that is known. */
   readonly rotationFacts: RotationFacts | undefined
 }
@@ -168,7 +171,7 @@ async function runPreflight (restore: Restore, context: PlanContext): Promise<Pr
   const { host, isDrill } = request
   const cas = await chooseCas(restore)
   const { pki } = cas
-  const joinTokenIds = await checkTokens(restore, cas)
+  const tokens = await checkTokens(restore, cas)
   const tools = await host.planTools(source.etcdVersion, context)
   const identity = await chooseRestoredIdentity(restore).finally(releasePreferredPorts)
   checkCas(pki, identity)
@@ -182,10 +185,10 @@ async function runPreflight (restore: Restore, context: PlanContext): Promise<Pr
   const ownSettings = await readOwnSettings(host, local)
   const rotationSubject = { ...cas, targets: listTargets(clearance.facts) }
   // A survivor that has not listed its tokens would only time out again.
-  const rotationFacts = joinTokenIds === undefined
+  const rotationFacts = tokens === undefined
     ? source.unrotatedClients && { unrotatedClients: source.unrotatedClients, unfenceableIds: [] }
     : await readSurvivor(restore, async store => readRotationFacts(store, rotationSubject))
-  return { ...cas, tools, identity, known, clearance, joinTokenIds, rotationFacts, ownSettings }
+  return { ...cas, tools, identity, known, clearance, tokens, rotationFacts, ownSettings }
 }
 
 /** Reads from the source, if that is the member on this host. */
@@ -197,10 +200,10 @@ async function readSurvivor<T> (
 }
 
 /**
- * Checks the tokens to keep, and returns the IDs of the source's join tokens. Only a running etcd can list them.
+ * Checks the tokens to keep, and returns all of the source's tokens. Only a running etcd can list them.
  * Otherwise staging checks them, which then precedes the stop of any member.
  */
-async function checkTokens (restore: Restore, { caChange }: RestoredCas): Promise<string[] | undefined> {
+async function checkTokens (restore: Restore, { caChange }: RestoredCas): Promise<TokenRecord[] | undefined> {
   const { keptTokenIds } = restore.request
   if (keptTokenIds.length > 0 && caChange !== 'none') {
     throw new UsageError('cannot keep a token: the restore replaces the CAs, and a join token trusts only the old ones',
@@ -209,12 +212,12 @@ async function checkTokens (restore: Restore, { caChange }: RestoredCas): Promis
   const read = await readSurvivor(restore, async store => readTokenRecords(store, READ_TIMEOUT_MS))
   if (read?.ok !== true) return undefined
   requireKeptTokens(keptTokenIds, read.value, Date.now())
-  return listJoinTokenIds(read.value, Date.now())
+  return read.value
 }
 
 async function planNewRestore (restore: Restore, preflight: Preflight): Promise<Plan> {
   const { request: { host, isDrill, isForced, namedIds }, source } = restore
-  const { tools, identity, ownSettings, joinTokenIds, rotationFacts, clearance } = preflight
+  const { tools, identity, ownSettings, tokens, rotationFacts, clearance } = preflight
   const { facts, question, recheckSteps } = clearance
   const spec = await buildSpec(restore, preflight)
   const { caChange, settings, keptTokenIds } = spec
@@ -243,7 +246,10 @@ async function planNewRestore (restore: Restore, preflight: Preflight): Promise<
   const choices = { ...identity, settings, ownSettings, caChange, isDrill, isForced, stopsServing, destination }
   const diskRevision = restore.local && await readOwnRevision(host.memberDir)
   const described = { ...facts, source, diskRevision }
-  const preview = describeRestore(described, { ...choices, keptTokenIds, joinTokenIds, rotationFacts })
+  const joinTokenIds = tokens && listJoinTokenIds(tokens, Date.now())
+  const viewerIds = tokens === undefined ? source.viewerTokenIds ?? [] : listViewerTokenIds(tokens, Date.now())
+  const viewerTokens = divideViewerTokens(viewerIds, keptTokenIds, spec.keepsViewerTokens)
+  const preview = describeRestore(described, { ...choices, keptTokenIds, joinTokenIds, viewerTokens, rotationFacts })
   return { preview, question, inputs: tools.inputs, steps, summarize: finish.summarize }
 }
 
@@ -283,8 +289,8 @@ function stopsServingCluster ({ host, isForced, protectedIds }: FinishOptions, c
 
 /** Describes the member to stage. */
 async function buildSpec (restore: Restore, preflight: Preflight): Promise<RestoreSpec> {
-  const { request: { host: { memberDir, etcdFlags }, keptTokenIds, isDrill }, id, source, local } = restore
-  const { pki, caChange, retiredCas, tools, identity, known, ownSettings, clearance: { facts } } = preflight
+  const { request: { host: { memberDir, etcdFlags }, keptTokenIds, isDrill, isForced }, id, source, local } = restore
+  const { pki, caChange, retiredCas, tools, identity, known, ownSettings, rotationFacts, clearance: { facts } } = preflight
   const hasNewCa = caChange === 'replaced'
   // A plain snapshot has no CA, and takes its settings from the cluster that the new CA may be meant to lock out.
   const replacesOwnCa = local !== undefined && !isSameCa(local.ca.cert, pki.etcdCa.cert)
@@ -305,12 +311,13 @@ async function buildSpec (restore: Restore, preflight: Preflight): Promise<Resto
     settings: chooseSettings(source, ownSettings, { hasNewCa: hasNewCa || mayHavePlantedSettings, isDrill }),
     etcdFlags,
     keptTokenIds,
+    keepsViewerTokens: keepsViewerTokens(facts, { caChange, isForced, rotationFacts }),
     targets: listTargets(facts, trustedUrls),
     history: isDrill ? [] : selectHistory([...source.history, ...localHistory]),
     caChange,
     retiredCas,
     formerCaCert: caChange === 'rotated' ? (source.cas.ca?.replaces ?? source.cas.ca)?.cert : undefined,
-    reportsRotation: preflight.rotationFacts === undefined && !predatesRotation,
+    reportsRotation: rotationFacts === undefined && !predatesRotation,
     isIndependent: isDrill || source.copyReason !== undefined,
     etcdBinary: tools.etcd.path,
     etcdutl: tools.etcdutl

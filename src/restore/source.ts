@@ -61,6 +61,8 @@ export interface RestoreSource extends ClusterAddresses {
   readonly cas: Trust
   /** The clients that a rotation had not reached. Only an archive from the middle of one records them. */
   readonly unrotatedClients?: readonly string[] | undefined
+  /** The viewer tokens that were valid when it was saved. Only an archive records them. */
+  readonly viewerTokenIds?: readonly string[] | undefined
   /** Undefined if they are unknown until the data is staged, as for a plain snapshot. */
   readonly settings: Settings | undefined
   /** The minor version of etcd that wrote the data, if known. */
@@ -124,6 +126,7 @@ async function openArchive (file: FileHandle, options: ReadOptions): Promise<Res
     servers: externalUrl === undefined ? manifest.servers : [externalUrl, ...manifest.servers],
     cas,
     unrotatedClients: manifest.unrotatedClients,
+    viewerTokenIds: manifest.viewerTokenIds,
     settings,
     etcdVersion: /^\d+\.\d+/.exec(manifest.etcdVersion)?.[0],
     databaseBytes: manifest.snapshotBytes,

@@ -39,19 +39,24 @@ import { updateMember } from '../member/state/member-file.ts'
 import { createCa } from '../pki/certificates.ts'
 import type { PlanContext } from '../plan/context.ts'
 import { DELIVERIES_PREFIX } from '../tokens/deliveries.ts'
+import { listViewerTokenIds, readTokenRecords } from '../tokens/local-records.ts'
 import { TOKENS_PREFIX } from '../tokens/record.ts'
 import type { ClusterPki } from '../trust/trust.ts'
 import { listDroppedSettings, SET_AGAIN_HINT } from './choices.ts'
 import { requireRoomForCopy } from './disk-space.ts'
 import type { BackupFormat } from './formats.ts'
-import { readTokenRecords, requireKeptTokens } from './kept-tokens.ts'
+import { requireKeptTokens } from './kept-tokens.ts'
 import { describeUnfenceable, describeUnrotatedClients, readRotationFacts } from './rotation.ts'
 import type { CaChange } from './rotation.ts'
+import { divideViewerTokens, mayHaveMissedRotation } from './viewer-tokens.ts'
+import type { ViewerOutcome } from './viewer-tokens.ts'
 
 /** etcd indexes all keys before it serves, which takes minutes for a large database on a slow disk. */
 const START_TIMEOUT_MS = 15 * 60_000
 /** The staged etcd shares its disk with the copy of the database that has just been written. */
 const CALL_OPTIONS = { timeoutMs: 10_000 }
+/** Half of what etcd allows in a transaction by default. */
+const MAX_RANGES_PER_TXN = 64
 /** The trial start has its own ports and certificates. Preflight checks the real ones. */
 const ADDRESS_OR_TLS_FLAG = /^listen-|-file$|-allowed-(cn|hostname)$/
 /** Even a sole voter waits for up to one election timeout before it serves. */
@@ -71,6 +76,8 @@ export interface RestoreSpec {
   /** The member's own etcd flags. */
   readonly etcdFlags: readonly string[]
   readonly keptTokenIds: readonly string[]
+  /** Also keeps every viewer token, unless the data shows a rotation that this member has missed. */
+  readonly keepsViewerTokens: boolean
   readonly targets: readonly FenceTarget[]
   /** Earlier notices that the restored cluster publishes, but does not deliver. They record its lineage. */
   readonly history: readonly FenceNotice[]
@@ -86,6 +93,17 @@ export interface RestoreSpec {
   readonly isIndependent: boolean
   readonly etcdBinary: string
   readonly etcdutl: string
+}
+
+interface TrialResult {
+  readonly ids: StagingEtcd['ids']
+  readonly viewerTokens: ViewerOutcome
+}
+
+interface TokenSelection {
+  /** The keys to spare, relative to Lockkeeper's prefix. */
+  readonly keptKeys: readonly string[]
+  readonly viewerTokens: ViewerOutcome
 }
 
 export interface StageOptions extends PlanContext {
@@ -121,30 +139,32 @@ export async function stageRestore (spec: RestoreSpec, options: StageOptions): P
   onEvent({ kind: 'progress', message: 'checking that etcd starts' })
   await issueCertificates(stagingDir, identity, pki)
   const issuedAtMs = Date.now()
-  const ids = await runTrial(spec, stagingDir, issuedAtMs, options)
+  const { ids, viewerTokens } = await runTrial(spec, stagingDir, issuedAtMs, options)
   await writeClusterCache(stagingDir, { settings, servers: [], standalone: true })
   const member = describeFirstMember(memberDir, identity, ids, pki.clusterCa.cert)
   await updateMember(stagingDir, () => retiredCas.length === 0 ? member : { ...member, retiredCas })
   // Neither etcdutl nor etcd flushes every directory that it creates.
   await durable.flushTree(stagingDir.path)
   const { clusterId } = ids
-  await writeRestoreRecord(stagingDir, { request, clusterId, revision, targets, issuedAtMs, predecessorId })
+  const record = { request, clusterId, revision, targets, issuedAtMs, predecessorId, viewerTokens }
+  await writeRestoreRecord(stagingDir, record)
 }
 
 /** Starts etcd with the flags of the real start, and replaces Lockkeeper's keys. */
 async function runTrial (
   spec: RestoreSpec, stagingDir: MemberDir, issuedAtMs: number, { signal, onEvent }: PlanContext
-): Promise<StagingEtcd['ids']> {
+): Promise<TrialResult> {
   const { identity: { peerUrl }, pki: { etcdCa }, targets, isIndependent, rootPassword } = spec
   // A repeated attempt must not read these again, because the first one may have deleted them.
   let inherited: readonly FenceRecord[] | undefined = isIndependent ? [] : undefined
+  let tokens: TokenSelection | undefined
   return withStagingEtcd(stagingOptions(spec, stagingDir, signal, listTrialFlags(spec)), async etcd => {
     const writable = await makeWritable(etcd, spec)
     if (!writable.ok) return writable
-    if (spec.keptTokenIds.length > 0) {
-      const tokens = await readTokenRecords(etcd.store, CALL_OPTIONS.timeoutMs)
-      if (!tokens.ok) return tokens
-      requireKeptTokens(spec.keptTokenIds, tokens.value, Date.now())
+    if (tokens === undefined) {
+      const selected = await selectTokens(etcd, spec)
+      if (!selected.ok) return selected
+      tokens = selected.value
     }
     await warnOfDroppedSettings(etcd, spec, onEvent)
     if (spec.reportsRotation) await warnOfRotation(etcd, spec, onEvent)
@@ -153,12 +173,35 @@ async function runTrial (
     const fences = supersede(targets, successor, () => issuedAtMs)
     const history = spec.history.map(notice => signRecord(notice, { peerUrls: [], servers: [] }, etcdCa.key))
     // A later record replaces an earlier one against the same cluster.
-    const replaced = await replaceOwnKeys(etcd, [...history, ...inherited, ...fences], spec)
+    const replaced = await replaceOwnKeys(etcd, [...history, ...inherited, ...fences], tokens, spec)
     if (!replaced.ok) return replaced
     // Restored users that prevent this must not prevent the restore. The pod tries again, and reports a failure.
     if (rootPassword !== undefined) await enableAuth(etcd.endpoint, etcdCa, rootPassword)
-    return ok(etcd.ids)
+    return ok({ ids: etcd.ids, viewerTokens: tokens.viewerTokens })
   })
+}
+
+/**
+ * Selects the tokens to keep. A client could make the reads fail by planting huge values, so a failure only deletes
+ * the viewer tokens, unless the operator has named a token.
+ * @throws UsageError if a named token cannot be kept
+ */
+export async function selectTokens (
+  { store }: Pick<StagingEtcd, 'store'>,
+  spec: Pick<RestoreSpec, 'keptTokenIds' | 'keepsViewerTokens' | 'caChange' | 'pki' | 'targets'>
+): Promise<EtcdResult<TokenSelection>> {
+  const { keptTokenIds } = spec
+  const read = await readTokenRecords(store, CALL_OPTIONS.timeoutMs)
+  if (!read.ok && keptTokenIds.length > 0) return read
+  const records = read.ok ? read.value : []
+  requireKeptTokens(keptTokenIds, records, Date.now())
+  const rotationFacts = read.ok && spec.keepsViewerTokens ? await readRotationFacts(store, spec) : undefined
+  const areAllKept = rotationFacts !== undefined && !mayHaveMissedRotation(rotationFacts)
+  const viewerIds = listViewerTokenIds(records, Date.now())
+  // A token stays in place, because its seal covers the create revision and the version of its key.
+  const keptKeys = new Set(keptTokenIds.flatMap(id => [TOKENS_PREFIX + id, DELIVERIES_PREFIX + id]))
+  if (areAllKept) for (const id of viewerIds) keptKeys.add(TOKENS_PREFIX + id)
+  return ok({ keptKeys: [...keptKeys], viewerTokens: divideViewerTokens(viewerIds, keptTokenIds, areAllKept) })
 }
 
 /** Returns etcd's flags for the trial start. Timing that was configured is kept, because etcd may reject it. */
@@ -227,11 +270,10 @@ async function readEarlierFences (
 }
 
 async function replaceOwnKeys (
-  { client, store }: StagingEtcd, fences: readonly FenceRecord[], spec: RestoreSpec
+  { client, store }: StagingEtcd, fences: readonly FenceRecord[], tokens: TokenSelection, spec: RestoreSpec
 ): Promise<EtcdResult<unknown>> {
-  const { settings, keptTokenIds, caChange, isIndependent } = spec
-  // A token stays in place, because its seal covers the create revision and the version of its key.
-  const keptKeys = keptTokenIds.flatMap(id => [TOKENS_PREFIX + id, DELIVERIES_PREFIX + id])
+  const { settings, caChange, isIndependent } = spec
+  const keptKeys = [...tokens.keptKeys]
   const keepsClients = caChange !== 'replaced' && !isIndependent
   if (keepsClients) keptKeys.push(CLIENT_RECORDS_KEY)
   const cleared = await deleteOwnKeys(client, keptKeys)
@@ -322,7 +364,12 @@ async function deleteOwnKeys (client: ClusterClient, keptKeys: readonly string[]
     start = Buffer.from(`${KEY_PREFIX}${key}\0`)
   }
   ranges.push({ key: start, range_end: prefixRangeEnd(KEY_PREFIX) })
-  return client.unary('KV.Txn', { success: ranges.map(range => ({ request_delete_range: range })) }, CALL_OPTIONS)
+  while (ranges.length > 0) {
+    const success = ranges.splice(0, MAX_RANGES_PER_TXN).map(range => ({ request_delete_range: range }))
+    const deleted = await client.unary('KV.Txn', { success }, CALL_OPTIONS)
+    if (!deleted.ok) return deleted
+  }
+  return ok(undefined)
 }
 
 /** A snapshot includes the old members' alarms, which would block writes. etcd raises NOSPACE again if it applies. */

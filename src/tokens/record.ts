@@ -10,10 +10,12 @@ import type { TokenParts } from './token.ts'
 
 export const TOKENS_PREFIX = 'tokens/'
 
+export const TOKEN_ID = { ...STRING, pattern: '^[a-z0-9]{6}$' } as const
+
 export const TOKEN_RECORD = {
   type: 'object',
   properties: {
-    id: { ...STRING, pattern: '^[a-z0-9]{6}$' },
+    id: TOKEN_ID,
     /** The hexadecimal SHA-256 hash of the secret. */
     hash: STRING,
     role: { enum: ['controller', 'viewer', 'admin'] },

@@ -94,7 +94,7 @@ function describeCommand (): Command {
     .addOption(new Option('--pki-dir <dir>', 'use the CAs in this directory, for a snapshot that includes none')
       .argParser(path).conflicts('newCa'))
     .addOption(new Option('--keep-token <id>', 'keep this token, such as that of an autoscaling group; can be ' +
-    `repeated, for up to ${MAX_KEPT_TOKENS} tokens (default: delete all tokens)`)
+    `repeated, for up to ${MAX_KEPT_TOKENS} tokens (default: only a survivor's viewer tokens)`)
       .argParser<string[] | undefined>((text, earlier) => [...earlier ?? [], ...listOf(anyText)(text)])
       .conflicts('newCa'))
     .addOption(new Option('--no-fence', 'restore drill: leave the original cluster running, and never contact it')

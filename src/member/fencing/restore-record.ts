@@ -5,7 +5,7 @@
 import { dirname } from 'node:path'
 import { isLocked } from '../../lib/directory-lock.ts'
 import * as durable from '../../lib/durable.ts'
-import { BOOLEAN, HEX_ID, jsonParser, NUMBER, TEXT } from '../../lib/json.ts'
+import { BOOLEAN, HEX_ID, jsonParser, NUMBER, TEXT, TEXTS } from '../../lib/json.ts'
 import type { FromSchema } from '../../lib/json.ts'
 import { readJsonFile, writeStateFile } from '../../lib/state-file.ts'
 import { JoinError } from '../errors.ts'
@@ -38,7 +38,13 @@ const RESTORE_RECORD = {
     /** The cluster that held the host's claim when the restore began. */
     predecessorId: HEX_ID,
     /** True once the new cluster has held that claim. */
-    hasClaimed: BOOLEAN
+    hasClaimed: BOOLEAN,
+    /** What became of the valid viewer tokens in the restored data. */
+    viewerTokens: {
+      type: 'object',
+      properties: { areAllKept: BOOLEAN, keptIds: TEXTS, deletedIds: TEXTS },
+      required: ['areAllKept', 'keptIds', 'deletedIds']
+    }
   },
   required: ['request', 'clusterId', 'revision', 'targets', 'issuedAtMs']
 } as const

@@ -57,6 +57,49 @@ t.test('--keep-token keeps only that token, with its right to the CA keys', { sk
   t.equal(await running.stop(), 0)
 })
 
+t.test('only a survivor under the same CAs keeps its viewer tokens, and no revoked one', { skip }, async t => {
+  const node = await RunNode.create(t, 'a')
+  await node.run(['--dev'])
+  const token = async (...args: string[]): Promise<string> =>
+    (await lockkeeper('token', ...args, `--data-dir=${node.dataDir}`)).stdout
+  const listIds = async (): Promise<string[]> =>
+    (JSON.parse(await token('list', '--json')) as Array<{ id: string }>).map(({ id }) => id)
+  const create = async (role: string): Promise<string> =>
+    (await token('create', '--format=bearer', `--role=${role}`)).slice(0, 6)
+  const [viewer, revoked] = [await create('viewer'), await create('viewer')]
+  await create('admin')
+  await create('controller')
+  const backup = await node.backUp()
+  await token('revoke', revoked)
+  // More than fit into one transaction.
+  const others = Array.from({ length: 150 }, (_, index) => `zzz${100 + index}`)
+  const { etcd } = await node.readMember()
+  await withEtcd(await loadEtcdOptions(etcd!, 'probe'), async ({ store }) => {
+    for (const id of others) {
+      const value = JSON.stringify({ id, hash: '', role: 'viewer', usedBy: [], createdAt: new Date().toISOString() })
+      await store.txn({ compare: [], success: [{ op: 'put', key: `tokens/${id}`, value }] }, CALL)
+    }
+  })
+
+  const running = await node.restore('--force', '--from-local-data')
+  t.match(running, { code: 0, stdout: new RegExp(`Keep the viewer tokens .${viewer}.*still work: ${viewer}`, 's') })
+  t.same(await listIds(), [viewer, ...others])
+  await node.stop()
+  t.match(await node.restore('--from-local-data'), { code: 0, stdout: `still work: ${viewer}` })
+  await node.run()
+  t.same(await listIds(), [viewer, ...others], 'also if its etcd was stopped')
+
+  const newCa = await node.restore('--force', '--from-local-data', '--new-ca')
+  t.match(newCa, { code: 0, stdout: new RegExp(`Delete the viewer tokens .${viewer}.*${viewer}.*no longer work`, 's') })
+  t.same(await listIds(), [])
+
+  const both = [viewer, revoked].sort().join(', ')
+  const fromBackup = await node.restore('--force', backup)
+  t.match(fromBackup, { code: 0, stdout: `Delete the viewer tokens (${both})` })
+  t.match(fromBackup.stdout.trim().split('\n').at(-1), `The viewer tokens (${both}) no longer work`)
+  t.same(await listIds(), [])
+})
+
 t.test('the backup of a sole member needs --assume-lost once that member has lost its data', { skip }, async t => {
   const node = await RunNode.create(t, 'a')
   await node.run(['--dev'])

@@ -7,6 +7,7 @@ import { CA, cluster, FACTS, M1, M2, M3, responding } from './facts.ts'
 
 const ETCD_SETTINGS = { 'quota-backend-bytes': '10000000' }
 const SETTINGS = { ...ETCD_SETTINGS, 'external-url': 'https://join', 'max-members': '1' }
+const NO_VIEWERS = { areAllKept: false, keptIds: [], deletedIds: [] }
 const replacedUnderNewCa =
   [cluster({ notice: { ...replaced('a', 'b', 1), hasNewCa: true } }), cluster({ clusterId: 'b' })]
 const withoutKey = [cluster({ ca: { ...CA, key: undefined } })]
@@ -39,7 +40,7 @@ t.test('the restored cluster keeps the settings that are safe to keep', async t 
 t.test('the plan states each consequence only where it applies', async t => {
   const described = { description: '', dataLoss: '', settings: SETTINGS }
   const member = { node: 'm1', peerUrl: M1, destination: '', settings: SETTINGS, ownSettings: {} }
-  const tokens = { keptTokenIds: [], joinTokenIds: undefined, rotationFacts: undefined }
+  const tokens = { keptTokenIds: [], joinTokenIds: undefined, viewerTokens: NO_VIEWERS, rotationFacts: undefined }
   const describe = (facts: Partial<RestoreFacts>, choices: Partial<RestoreChoices>): string => describeRestore(
     { ...FACTS, ...facts, source: { ...FACTS.source, ...facts.source, ...described } },
     { ...member, ...tokens, caChange: 'none', isDrill: false, isForced: false, stopsServing: () => false, ...choices }
@@ -59,6 +60,10 @@ t.test('the plan states each consequence only where it applies', async t => {
     'a token that staging checks': [{}, { keptTokenIds: ['abc123'] }, /lack a token to keep/],
     'tokens that are deleted':
       [{}, { keptTokenIds: ['abc123'], joinTokenIds: ['abc123', 'def456'] }, /no longer join with def456\./],
+    'viewer tokens that are kept':
+      [{}, { viewerTokens: { ...NO_VIEWERS, areAllKept: true, keptIds: ['abc123'] } }, /Keep the viewer.*abc123/],
+    'viewer tokens that are deleted':
+      [{}, { viewerTokens: { ...NO_VIEWERS, deletedIds: ['abc123'] } }, /Delete the viewer.*abc123.*Prometheus/],
     '--new-ca': [{}, { caChange: 'replaced' }, /new certificates/],
     'a rotation': [{}, { caChange: 'rotated' }, /only the new CAs/],
     'its clients': [{}, { rotationFacts: { unrotatedClients: ['app'], unfenceableIds: [] } }, /lose access.*: app\./],
@@ -82,7 +87,8 @@ t.test('the plan names local data that a backup would replace', async t => {
     source: { ...FACTS.source, description: '', dataLoss: '', settings: {}, revision: 10n, clusterId }
   }, {
     node: 'm1', peerUrl: M1, destination: '', settings: {}, ownSettings: {}, keptTokenIds: [], joinTokenIds: undefined,
-    rotationFacts: undefined, caChange: 'none', isDrill: false, isForced: false, stopsServing: () => false
+    rotationFacts: undefined, caChange: 'none', isDrill: false, isForced: false, stopsServing: () => false,
+    viewerTokens: NO_VIEWERS
   }).join('\n')
   const ownId = String(FACTS.local?.clusterId)
   t.match(describe(11n, ownId), 'own data is newer')

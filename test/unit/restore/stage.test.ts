@@ -4,7 +4,10 @@ import type { StagingEtcd } from '../../../src/bootstrap/staging.ts'
 import type { Settings } from '../../../src/config/settings.ts'
 import { fail, ok } from '../../../src/lib/etcd.ts'
 import type { EtcdResult, TxnReply } from '../../../src/lib/etcd.ts'
-import { listTrialFlags, warnOfDroppedSettings } from '../../../src/restore/stage.ts'
+import { createCa } from '../../../src/pki/certificates.ts'
+import { listTrialFlags, selectTokens, warnOfDroppedSettings } from '../../../src/restore/stage.ts'
+import type { RestoreSpec } from '../../../src/restore/stage.ts'
+import { createMemoryStore } from '../../support/memory-store.ts'
 
 const KEPT: Settings = { 'max-members': '5' }
 
@@ -36,4 +39,30 @@ t.test('the trial start elects its member quickly, unless that would hide the co
   t.same(listTiming([], KEPT), ['--heartbeat-interval=10', '--election-timeout=50'])
   t.same(listTiming(['--heartbeat-interval=900'], KEPT), ['--heartbeat-interval=900'])
   t.same(listTiming([], { 'election-timeout': '5000' }), ['--election-timeout=5000'])
+})
+
+t.test('staging keeps the valid viewer tokens, unless the data shows a rotation or cannot be read', async t => {
+  const store = createMemoryStore()
+  const put = async (key: string, value: object): Promise<unknown> =>
+    store.txn({ compare: [], success: [{ op: 'put', key, value: JSON.stringify(value) }] }, { timeoutMs: 1_000 })
+  const putToken = async (id: string, fields: object): Promise<unknown> =>
+    put(`tokens/${id}`, { id, hash: '', usedBy: [], createdAt: '', ...fields })
+  await putToken('viewer', { role: 'viewer' })
+  await putToken('expird', { role: 'viewer', expiresAt: '2020-01-01T00:00:00.000Z' })
+  await putToken('admin1', { role: 'admin' })
+  await putToken('joiner', { role: 'controller' })
+  const targets = [{ ca: await createCa('etcd') }]
+  const spec = { keptTokenIds: [], keepsViewerTokens: true, caChange: 'none', targets } as unknown as RestoreSpec
+  const listKept = async (fields: Partial<RestoreSpec>, source: StagingEtcd['store'] = store): Promise<unknown> => {
+    const selected = await selectTokens({ store: source }, { ...spec, ...fields })
+    return selected.ok ? selected.value.keptKeys : 'retry'
+  }
+
+  t.same(await listKept({}), ['tokens/viewer'])
+  t.same(await listKept({ keepsViewerTokens: false }), [])
+  const unreadable = { ...store, readLocal: async () => fail('timed-out', 'no response') }
+  t.same(await listKept({}, unreadable), [])
+  t.same(await listKept({ keptTokenIds: ['joiner'] }, unreadable), 'retry')
+  await put('rotation/2', { memberId: '2', id: '', ca: 'new CA', phase: 'started', secretHash: '', mac: '' })
+  t.same(await listKept({}), [])
 })
