@@ -80,6 +80,8 @@ const SNAPSHOT = 'snapshot.db'
 const TEXT_ENTRIES: readonly string[] = [MANIFEST, ...CA_ENTRY_NAMES]
 export const MAX_TEXT_BYTES = 1024 ** 2
 const CHECKSUM_BYTES = 32
+/** An archive that `tar` has repacked can have its entries in any order. */
+const HEAD_HINT = 'To read all of it, run `lockkeeper backup verify` with that file'
 
 const parseFormatVersion = jsonParser({
   type: 'object', properties: { formatVersion: NUMBER }, required: ['formatVersion']
@@ -130,8 +132,7 @@ export async function readArchive (source: Readable, options: ReadOptions = {}):
         const sink = options.snapshot ?? discard()
         await pipeline(verifySnapshot(chunks, size, options), sink, { signal: options.signal })
       } else if (TEXT_ENTRIES.includes(name)) {
-        if (size > MAX_TEXT_BYTES) throw invalid(`${name} is too large`)
-        texts.set(name, (await buffer(chunks)).toString())
+        texts.set(name, await readText(name, size, chunks))
         // Reject an unsupported format before reading gigabytes.
         if (name === MANIFEST) parseManifest(texts.get(name))
       } else {
@@ -148,16 +149,20 @@ export async function readArchive (source: Readable, options: ReadOptions = {}):
 }
 
 /**
- * Reads only the manifest, which {@link writeArchive} puts first, and destroys `source`. Verifies no checksum.
+ * Reads the manifest and the CAs, and destroys `source`. It stops at the snapshot, which {@link writeArchive} puts
+ * last, so it verifies no checksum.
  * @throws the same errors as {@link readArchive}
  */
-export async function readManifest (source: Readable): Promise<BackupManifest> {
+export async function readHead (source: Readable): Promise<Backup> {
+  const texts = new Map<string, string>()
   try {
     for await (const { name, size, chunks } of readEntries(source, undefined)) {
-      if (name !== MANIFEST || size > MAX_TEXT_BYTES) break
-      return parseManifest((await buffer(chunks)).toString())
+      if (name === SNAPSHOT || (texts.size === 0 && name !== MANIFEST)) break
+      if (TEXT_ENTRIES.includes(name)) texts.set(name, await readText(name, size, chunks))
+      else await pipeline(chunks, discard())
     }
-    throw invalid(`it does not begin with ${MANIFEST}`)
+    if (!texts.has(MANIFEST)) throw invalid(`it does not begin with ${MANIFEST}`, undefined, HEAD_HINT)
+    return { manifest: parseManifest(texts.get(MANIFEST)), cas: fromBackupEntries(texts) }
   } finally {
     source.destroy()
   }
@@ -233,6 +238,11 @@ async function * verifySnapshot (
   if (!hash.digest().equals(Buffer.concat(trailer))) throw invalid('the snapshot does not match its SHA-256 checksum')
 }
 
+async function readText (name: string, size: number, chunks: AsyncIterable<Buffer>): Promise<string> {
+  if (size > MAX_TEXT_BYTES) throw invalid(`${name} is too large`)
+  return (await buffer(chunks)).toString()
+}
+
 function parseManifest (text: string | undefined): BackupManifest {
   if (text === undefined) {
     throw new UsageError(`cannot read the backup: it has no ${MANIFEST}, so \`lockkeeper backup\` did not create it`, {
@@ -256,7 +266,6 @@ function discard (): Writable {
   return new Writable({ write (_chunk, _encoding, done) { done() } })
 }
 
-function invalid (reason: string, cause?: unknown): UsageError {
-  return new UsageError(`cannot read the backup: ${reason}`,
-    { code: 'BackupInvalid', cause, hint: 'Use another backup' })
+function invalid (reason: string, cause?: unknown, hint = 'Use another backup'): UsageError {
+  return new UsageError(`cannot read the backup: ${reason}`, { code: 'BackupInvalid', cause, hint })
 }

@@ -7,7 +7,7 @@ import type { Member } from '../lib/etcd.ts'
 import { READ_TIMEOUT_MS } from '../lib/timeouts.ts'
 import { withMemberEtcd } from '../member/etcd/access.ts'
 import type { ActiveMember } from '../member/state/member-file.ts'
-import { readManifest } from './archive.ts'
+import { readHead } from './archive.ts'
 import type { BackupManifest } from './archive.ts'
 
 const CALL_OPTIONS = { timeoutMs: READ_TIMEOUT_MS }
@@ -27,9 +27,9 @@ function formatPeerUrls (members: ReadonlyArray<Pick<Member, 'peerUrls'>>): stri
 /** Compares a backup with the local etcd. False if either is unreadable, which leaves the regular schedule. */
 export async function isMemberListOutdated (path: string, member: ActiveMember): Promise<boolean> {
   try {
-    const { members: saved } = await readManifest(createReadStream(path))
+    const { manifest } = await readHead(createReadStream(path))
     const current = await withMemberEtcd(member, async ({ membership }) => membership.readLocal(CALL_OPTIONS))
-    return current.ok && hasNewMembership(saved, current.value.members)
+    return current.ok && hasNewMembership(manifest.members, current.value.members)
   } catch {
     return false
   }

@@ -53,6 +53,7 @@ export const ERROR_CODES = {
   EtcdUnavailable: 'The installer cannot use etcd',
   ExistingCluster: 'The cluster is already running elsewhere',
   Failed: 'Any other failure',
+  FileModeIgnored: 'Other users could read the backup',
   FileUnreadable: 'A given file cannot be read',
   ForeignDataFound: 'The directory has another tool\'s data',
   IdentityMismatch: 'The name or peer URL differs from the stored member\'s',

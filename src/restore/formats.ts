@@ -21,7 +21,7 @@ import { readAt } from '../member/storage/data-file.ts'
  */
 export type BackupFormat = 'archive' | 'snapshot' | 'database'
 
-const HEADER_BYTES = 4_096
+export const HEADER_BYTES = 4_096
 const CHECKSUM_BYTES = 32
 /** A database consists of whole pages, whose size is a multiple of this. etcdutl applies the same test. */
 const SECTOR_BYTES = 512
@@ -61,10 +61,7 @@ export async function openBackupFile (input: BackupInput, signal: AbortSignal): 
   const { path, openedFile } = input
   try {
     if (openedFile !== undefined) return await spool(openedFile.createReadStream(), input, signal)
-    if (path === '-') {
-      if (process.stdin.isTTY) throw new Error('it is a terminal. Pipe a backup into this command')
-      return await spool(process.stdin, input, signal)
-    }
+    if (path === '-') return await spool(requirePipedStdin(), input, signal)
     const stats = await stat(path)
     if (stats.isFIFO()) return await spool(createReadStream(path), input, signal)
     if (stats.isDirectory()) throw new Error('it is a directory. If it is etcd\'s, restore its file member/snap/db')
@@ -77,6 +74,15 @@ export async function openBackupFile (input: BackupInput, signal: AbortSignal): 
     if (hasErrorCode(cause, 'InsufficientDiskSpace')) throw cause
     throw new UsageError(`cannot read ${describePath(path)}: ${errorMessage(cause)}`, { code: 'FileUnreadable', cause })
   }
+}
+
+/**
+ * Returns stdin.
+ * @throws Error if it is a terminal
+ */
+export function requirePipedStdin (): Readable {
+  if (process.stdin.isTTY) throw new Error('it is a terminal. Pipe a backup into this command')
+  return process.stdin
 }
 
 async function spool (source: Readable, input: BackupInput, signal: AbortSignal): Promise<FileHandle> {
@@ -106,18 +112,24 @@ export function describePath (path: string): string {
  * @throws UsageError with the code `BackupInvalid`, which names any other format that it recognizes
  */
 export async function detectFormat (file: FileHandle): Promise<BackupFormat> {
-  const header = await readAt(file, 0, HEADER_BYTES)
+  if (isArchive(await readAt(file, 0, HEADER_BYTES))) return 'archive'
+  const trailerBytes = (await file.stat()).size % SECTOR_BYTES
+  if (trailerBytes === 0) return 'database'
+  if (trailerBytes === CHECKSUM_BYTES) return 'snapshot'
+  throw invalidBackup('the snapshot is truncated. Use another backup')
+}
+
+/**
+ * Tells an archive from a snapshot or a database, by its first {@link HEADER_BYTES}.
+ * @throws the errors of {@link detectFormat}, if it is none of those
+ */
+export function isArchive (header: Buffer): boolean {
   const text = header.toString('latin1')
   if (GZIP.test(text)) {
-    if (!BBOLT.test(peekGzip(header))) return 'archive'
+    if (!BBOLT.test(peekGzip(header))) return true
     throw invalidBackup('it is a snapshot that is compressed with gzip. Pipe it through `zcat`')
   }
-  if (BBOLT.test(text)) {
-    const trailerBytes = (await file.stat()).size % SECTOR_BYTES
-    if (trailerBytes === 0) return 'database'
-    if (trailerBytes === CHECKSUM_BYTES) return 'snapshot'
-    throw invalidBackup('the snapshot is truncated. Use another backup')
-  }
+  if (BBOLT.test(text)) return false
   const [, description] = OTHER_FORMATS.find(([pattern]) => pattern.test(text)) ?? []
   throw invalidBackup(description ??
     'it is neither from `lockkeeper backup` nor from `etcdctl snapshot save`, or it is damaged. Use another backup')

@@ -99,7 +99,9 @@ export async function openBackup (input: BackupInput, { signal, onEvent }: PlanC
   const format = await detectFormat(file)
   const progress = reportPercent(message => { onEvent({ kind: 'progress', message }) })
   const options: ReadOptions = { signal, onProgress: (...counts) => progress('verifying', ...counts) }
-  return format === 'archive' ? openArchive(file, options) : openSnapshot(file, format, options)
+  if (format === 'archive') return openArchive(file, options)
+  const snapshot = await openSnapshot(file, format, options)
+  return { ...snapshot, peerUrls: await withRestoreUrls(snapshot.members) }
 }
 
 async function openArchive (file: FileHandle, options: ReadOptions): Promise<RestoreSource> {
@@ -134,7 +136,13 @@ async function openArchive (file: FileHandle, options: ReadOptions): Promise<Res
   }
 }
 
-async function openSnapshot (file: FileHandle, format: BackupFormat, options: ReadOptions): Promise<RestoreSource> {
+/**
+ * Verifies a plain snapshot, or checks that a database is complete.
+ * @throws UsageError with the code `BackupInvalid`
+ */
+export async function openSnapshot (
+  file: FileHandle, format: BackupFormat, options: ReadOptions
+): Promise<RestoreSource> {
   const { size } = await file.stat()
   const digest = await readSnapshot(readFromStart(file.fd), size, format === 'snapshot', options)
   // The file may have no name.
@@ -153,7 +161,7 @@ async function openSnapshot (file: FileHandle, format: BackupFormat, options: Re
     clusterId: undefined,
     history: [],
     members: listOrigins(peerUrls),
-    peerUrls: await withRestoreUrls(listOrigins(peerUrls)),
+    peerUrls: listOrigins(peerUrls),
     servers: [],
     cas: NO_TRUST,
     settings: undefined,

@@ -1,10 +1,13 @@
 import { existsSync } from 'node:fs'
 import { lstat } from 'node:fs/promises'
+import type { FileHandle } from 'node:fs/promises'
 import { dirname, resolve } from 'node:path'
 import { Writable } from 'node:stream'
 import type { Command } from 'commander'
 import { requireReplaceable, streamBackup, writeBackup } from '../../backup/create.ts'
 import type { BackupOptions, BackupSource, SourceState } from '../../backup/create.ts'
+import { listContentWarnings } from '../../backup/summary.ts'
+import type { BackupWarning } from '../../backup/summary.ts'
 import { clusterOptions } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
 import { readK0sUnit } from '../../k0s/unit.ts'
@@ -20,19 +23,21 @@ import { jsonOption, withOptions } from '../options.ts'
 import type { JsonFlag } from '../options.ts'
 import { resolveTarget } from '../target.ts'
 import type { Target } from '../target.ts'
+import { listBackupsCommand, verifyBackupCommand } from './backup-files.ts'
 
 const STDOUT = '-'
 const SELF_EXPLAINING_CODES = [
   'EtcdUnreachable', 'EndpointsDisagree', 'SnapshotFailed', 'InsufficientDiskSpace', 'VerificationFailed',
-  'DataDiverged'
+  'DataDiverged', 'FileModeIgnored'
 ]
+/** The subcommands of similar tools. An operator who types one expects no file of that name, with the CA keys. */
+const GUESSED_COMMANDS = ['ls', 'show', 'status', 'info', 'check', 'create', 'save', 'restore', 'delete', 'prune']
 
 interface BackupFlags extends ClusterFlags, JsonFlag {
   /** False with --no-compare. */
   readonly compare: boolean
+  readonly allowInsecureMode?: true
 }
-
-type BackupWarning = Readonly<Record<'code' | 'message', string>>
 
 type BackupReport = Pick<SourceState['manifest'], 'createdAt' | 'node' | 'clusterId' | 'revision' | 'etcdVersion'> & {
   readonly path: string
@@ -43,17 +48,25 @@ type BackupReport = Pick<SourceState['manifest'], 'createdAt' | 'node' | 'cluste
 /** Creates the `lockkeeper backup` command. */
 export function backupCommand (): Command {
   const command = new ActionCommand('backup', { dropPrivileges: 'in-action' })
-    .summary('save the cluster\'s data, CAs and settings to a file')
+    .summary('save the cluster\'s data, CAs and settings to a file, or list and verify backups')
     .description('Writes a snapshot of the local member, the CAs and the cluster settings to a .tar.gz file with ' +
       'mode 0600. The file appears, or is replaced, only after it has been verified. Works without quorum. ' +
       'The file grants full access to the cluster, so store it securely, on another host.')
+    .usage('[options] <file>')
     .argument('<file>', 'the archive to write, or - for stdout')
     .option('--no-compare', 'skip the comparison with the other voters, and save the data even if it has diverged')
+    .option('--allow-insecure-mode', 'write the file even if its file system lets other users read it')
     .addOption(jsonOption())
+    .addCommand(listBackupsCommand())
+    .addCommand(verifyBackupCommand())
+    .helpCommand(true)
+    .hook('preSubcommand', passOptionsOn)
     .addHelpText('after', `
 Examples:
   lockkeeper backup /root/etcd-$(date +%F).tar.gz
   lockkeeper backup - | age --recipients-file recipients > backup.age
+  lockkeeper backup list
+  age --decrypt --identity key backup.age | lockkeeper backup verify -
 `)
   return withOptions(command, clusterOptions()).action(async (file: string, flags: BackupFlags) => {
     const path = file === STDOUT ? file : resolve(file)
@@ -69,7 +82,24 @@ Examples:
   })
 }
 
+/** commander gives an option to the parent if both commands have it, wherever it stands on the command line. */
+function passOptionsOn (parent: Command, subcommand: Command): void {
+  for (const option of parent.options) {
+    const name = option.attributeName()
+    if (parent.getOptionValueSource(name) !== 'cli') continue
+    if (!subcommand.options.some(({ long }) => long === option.long)) {
+      throw new UsageError(`\`backup ${subcommand.name()}\` has no option --${option.name()}`,
+        { hint: `To save a backup in a file of that name, write ./${subcommand.name()}` })
+    }
+    subcommand.setOptionValueWithSource(name, parent.getOptionValue(name), 'cli')
+  }
+}
+
 async function checkDestination (file: string): Promise<void> {
+  if (GUESSED_COMMANDS.includes(file)) {
+    throw new UsageError(`unknown command \`backup ${file}\`. The subcommands are \`list\` and \`verify\``,
+      { hint: `To save a backup in a file of that name, write ./${file}` })
+  }
   if (file === STDOUT) {
     if (process.stdout.isTTY) {
       throw new UsageError('cannot back up to stdout: it is a terminal', { hint: 'Pipe it to a program' })
@@ -83,7 +113,22 @@ async function checkDestination (file: string): Promise<void> {
   throw new UsageError(`cannot back up to ${file}: it is ${kind}`, { hint: 'Specify a file name, or - for stdout' })
 }
 
-async function createBackup (path: string, flags: ClusterFlags, options: BackupOptions): Promise<BackupReport> {
+/**
+ * Checks that only its owner can use a new file. FAT and SMB, among others, take the mode from the mount's options.
+ * @returns a warning if others can, and that is allowed
+ * @throws LockkeeperError with the code `FileModeIgnored` if it is not
+ */
+export async function checkFileMode (file: FileHandle, isAllowed: boolean): Promise<BackupWarning[]> {
+  const mode = (await file.stat()).mode & 0o777
+  if ((mode & 0o077) === 0) return []
+  const code = 'FileModeIgnored'
+  const cause = `its file system gives it the mode 0${mode.toString(8)} instead of 0600`
+  if (isAllowed) return [{ code, message: `the backup is open to other users, because ${cause}` }]
+  throw new LockkeeperError(`${cause}, which would expose the data and the CA keys to other users`,
+    { code, hint: 'Use another file system, or add --allow-insecure-mode' })
+}
+
+async function createBackup (path: string, flags: BackupFlags, options: BackupOptions): Promise<BackupReport> {
   const target = await resolveTarget(flags, { keepsRoot: true })
   // The invoking user creates and renames the file. Everything in between runs as the owner of the member's state.
   const withSource = async (write: (source: BackupSource) => Promise<SourceState>): Promise<SourceState> =>
@@ -104,12 +149,17 @@ async function createBackup (path: string, flags: ClusterFlags, options: BackupO
     if (existsSync(path)) requireReplaceable(state)
   }
   const fileOptions = { ...options, beforeSnapshot }
+  const fileWarnings: BackupWarning[] = []
+  const writeFile = async (file: FileHandle): Promise<SourceState> => {
+    fileWarnings.push(...await checkFileMode(file, flags.allowInsecureMode === true))
+    return withSource(async source => writeBackup(file, source, fileOptions))
+  }
   const state = path === STDOUT
     ? await withSource(async source => streamBackup(stdout, source, options))
-    : await durable.streamFile(path, async file => withSource(async source => writeBackup(file, source, fileOptions)))
+    : await durable.streamFile(path, writeFile)
   if (path !== STDOUT) sizeBytes = (await lstat(path)).size
   const { createdAt, node, clusterId, revision, etcdVersion } = state.manifest
-  const warnings = listBackupWarnings(state, options)
+  const warnings = [...listBackupWarnings(state, options), ...fileWarnings]
   return { path, sizeBytes, createdAt, node, clusterId, revision, etcdVersion, warnings }
 }
 
@@ -136,14 +186,7 @@ function listBackupWarnings (
   if (consistency === 'not-compared' && compare && hasQuorum) {
     warn('NotCompared', 'the data was not compared with the other members\'. Run `lockkeeper doctor --compare-data`')
   }
-  if (!manifest.standalone) {
-    warn('AttachedCluster', 'another tool manages this cluster. Back up its certificates and ' +
-    'configuration separately, and restore the archive\'s snapshot.db by following that tool\'s procedure')
-  } else if (cas.ca?.key === undefined || cas.clusterCa === undefined) {
-    warn('CaKeysMissing', 'this node does not have the CA keys, so restoring this ' +
-    'backup on a host without them requires --new-ca and new client certificates. Back up a node that has the keys')
-  }
-  return warnings
+  return [...warnings, ...listContentWarnings(manifest, cas)]
 }
 
 /** Rewords file errors, which name the temporary file, and for which the general hints about --data-dir are wrong. */

@@ -78,6 +78,9 @@ await t.test('a standalone cluster, in which m3 has no CA keys', async t => {
     await symlink(await buildEtcdTools(), join(cwd, 'etcdutl'))
     execFileSync('sh', ['-c', `tar -xzf ${path} && ./etcdutl snapshot restore snapshot.db --data-dir=data --name=r ` +
     `--initial-cluster=r=${peerUrl} --initial-advertise-peer-urls=${peerUrl}`], { cwd, stdio: 'pipe' })
+    t.match(JSON.parse((await lockkeeper('backup', 'verify', '--json', join(cwd, 'snapshot.db'))).stdout),
+      { revision: /^\d+$/, clusterId: null, warnings: [{ code: 'CaKeysMissing' }] }, 'a plain snapshot is verified too')
+    t.match(await lockkeeper('backup', 'verify', join(cwd, 'data/member/snap/db')), { code: 2, stderr: 'no checksum' })
     const restored = await startMember(t, { name: 'r', peerUrl, dataDir: join(cwd, 'data') })
     await restored.ready()
     t.equal(await createRawClient(t, restored.clientUrl).client.get('k').string(), 'saved')
@@ -124,6 +127,7 @@ await t.test('a standalone cluster, in which m3 has no CA keys', async t => {
     await rm(join(memberDir, 'next-sync'))
     const { path, createdAt } = await until('there is a backup', async () => (await doctor()).backups.newest)
     t.equal((await read(path)).manifest.clusterId, clusterId)
+    t.match(JSON.parse((await run('backup', 'list', '--json')).stdout), { length: 1, 0: { path, clusterId } })
     const { text } = await server.request('GET', '/metrics', await createViewerToken(server))
     t.match(text, `lockkeeper_backup_last_success_timestamp_seconds ${Date.parse(createdAt) / 1_000}\n`)
     t.match(text, `lockkeeper_backup_due_timestamp_seconds ${Date.parse(createdAt) / 1_000 + 6 * 3_600}\n`)

@@ -8,7 +8,7 @@ import { buffer } from 'node:stream/consumers'
 import { gunzipSync, gzipSync } from 'node:zlib'
 import t from 'tap'
 import * as tar from 'tar-stream'
-import { readArchive, readManifest, writeArchive } from '../../../src/backup/archive.ts'
+import { readArchive, readHead, writeArchive } from '../../../src/backup/archive.ts'
 import type { Backup, ReadOptions } from '../../../src/backup/archive.ts'
 import { readFromStart } from '../../../src/backup/chunks.ts'
 import { hasNewMembership } from '../../../src/backup/member-list.ts'
@@ -183,9 +183,9 @@ t.test('the manifest is read without the rest of the archive', async t => {
   const start = (await write()).subarray(0, 4_096)
   const source = new PassThrough()
   source.write(start)
-  t.has(await readManifest(source), BACKUP.manifest)
+  t.strictSame(await readHead(source), BACKUP)
   t.ok(source.destroyed)
-  await t.rejects(readManifest(Readable.from([Buffer.from('no archive')])), INVALID)
+  await t.rejects(readHead(Readable.from([Buffer.from('no archive')])), INVALID)
 })
 
 t.test('the writer fails if the snapshot or the destination does', async t => {

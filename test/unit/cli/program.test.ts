@@ -32,7 +32,8 @@ t.test('a config file may contain the options of commands that are not loaded', 
 })
 
 t.test('every command declares when it drops root, and only the installer keeps it with a --data-dir', async t => {
-  for (const command of flattenCommands(await loadProgram()).filter(({ commands }) => commands.length === 0)) {
+  const hasAction = (command: Command): boolean => command.commands.length === 0 || command instanceof ActionCommand
+  for (const command of flattenCommands(await loadProgram()).filter(hasAction)) {
     if (!(command instanceof ActionCommand)) throw new Error(`${command.name()} is not an ActionCommand`)
     const { dropPrivileges } = command.traits
     const dataDir = command.options.find(({ long }) => long === '--data-dir')

@@ -76,8 +76,8 @@ function findUnknownWord (program: Command, line: string): string | undefined {
       if (!command.options.some(({ long }) => long === word.split('=')[0])) return word
     } else if (command.commands.length > 0) {
       const subcommand = command.commands.find(candidate => candidate.name() === word)
-      if (subcommand === undefined) return word
-      command = subcommand
+      if (subcommand === undefined && command.registeredArguments.length === 0) return word
+      command = subcommand ?? command
     }
   }
   return undefined

@@ -1,0 +1,108 @@
+/** The subcommands of `lockkeeper backup` that read existing backups. Neither needs etcd. */
+import { resolve } from 'node:path'
+import type { Command } from 'commander'
+import { readBackupDirectory, sortNewestFirst } from '../../backup/list.ts'
+import type { ListedBackup } from '../../backup/list.ts'
+import { BACKUP_DIR } from '../../backup/schedule.ts'
+import type { BackupSummary } from '../../backup/summary.ts'
+import { dataDirOption } from '../../config/options.ts'
+import { formatExpiry } from '../../lib/duration.ts'
+import { errorMessage, hasErrorCode, UsageError } from '../../lib/errors.ts'
+import { reportPercent } from '../../lib/progress.ts'
+import { formatSize } from '../../lib/size.ts'
+import { readInventory } from '../../member/state/inventory.ts'
+import { asMemberOwner } from '../../member/state/member-file.ts'
+import { describePath } from '../../restore/formats.ts'
+import { ActionCommand } from '../command.ts'
+import { jsonOption, withOptions } from '../options.ts'
+import type { JsonFlag } from '../options.ts'
+import { formatColumns } from '../output/columns.ts'
+import { printErrorEvent } from '../output/progress.ts'
+import { printResult } from '../output/result.ts'
+import { printWarning } from '../output/warnings.ts'
+
+const HEADINGS = ['CREATED', 'CLUSTER', 'REVISION', 'SIZE', 'CAS EXPIRE']
+
+interface ListFlags extends JsonFlag {
+  readonly dataDir: string
+}
+
+/** Creates the `backup list` subcommand. */
+export function listBackupsCommand (): Command {
+  const command = new ActionCommand('list', { dropPrivileges: 'in-action', checksVolume: true })
+    .summary('list this node\'s scheduled backups, or the backups in a directory')
+    .description('Lists backups, newest first, with the earlier expiry of their two CAs. It reads only the start of ' +
+      'each file. To check a whole one, use `lockkeeper backup verify`.')
+    .argument('[dir]', 'the directory to list (default: that of the scheduled backups)')
+    .addOption(jsonOption())
+  return withOptions(command, [dataDirOption()]).action(async (directory: string | undefined, flags: ListFlags) => {
+    const found = directory === undefined ? await listScheduled(flags.dataDir) : await listDirectory(resolve(directory))
+    const backups = sortNewestFirst(found)
+    for (const { path, error } of backups) if (error !== undefined) printWarning(`${path}: ${error}`)
+    printResult(backups, flags, formatList)
+  })
+}
+
+async function listScheduled (dataDir: string): Promise<ListedBackup[]> {
+  const { entries } = await readInventory(dataDir)
+  if (entries.length === 0) {
+    throw new UsageError(`cannot list the scheduled backups: ${dataDir} has no member`,
+      { code: 'MemberNotFound', hint: 'Run this as the node\'s user or as root, or name a directory of backups' })
+  }
+  const lists: ListedBackup[][] = []
+  for (const { memberDir } of entries) {
+    lists.push(await asMemberOwner(memberDir, async () => listDirectory(memberDir.join(BACKUP_DIR), true)))
+  }
+  return lists.flat()
+}
+
+async function listDirectory (directory: string, mayBeMissing = false): Promise<ListedBackup[]> {
+  return readBackupDirectory(directory).catch((cause: unknown) => {
+    if (mayBeMissing && hasErrorCode(cause, 'ENOENT')) return []
+    const hint = hasErrorCode(cause, 'ENOTDIR') ? 'For one file, use `lockkeeper backup verify`' : undefined
+    throw new UsageError(`cannot list the backups in ${directory}: ${errorMessage(cause)}`,
+      { code: 'FileUnreadable', cause, hint })
+  })
+}
+
+/** Creates the `backup verify` subcommand. */
+export function verifyBackupCommand (): Command {
+  return new ActionCommand('verify', { dropPrivileges: 'never', checksVolume: true })
+    .summary('check that a backup is complete and undamaged')
+    .description('Reads a whole backup, checks its checksums and its CAs, and changes nothing. Exits with status 2 ' +
+      'if it is damaged or unreadable.')
+    .argument('<file>', 'a file from `lockkeeper backup` or `etcdctl snapshot save`, or - for stdin')
+    .addOption(jsonOption())
+    .action(async (file: string, flags: JsonFlag) => {
+      const { verifyBackup } = await import('../../restore/verify.ts')
+      const progress = reportPercent(message => process.stderr.write(`${message}\n`))
+      const onProgress = (bytes: number, totalBytes: number): void => { progress('verifying', bytes, totalBytes) }
+      const backup = await verifyBackup(file === '-' ? file : resolve(file), { onProgress }).catch((error: unknown) => {
+        if (flags.json === true) printErrorEvent(process.stdout, error)
+        throw error
+      })
+      for (const { message } of backup.warnings) printWarning(message)
+      printResult(backup, flags, formatVerified)
+    })
+}
+
+function formatList (backups: readonly BackupSummary[]): string {
+  if (backups.length === 0) return 'No backups found.'
+  return formatColumns([[...HEADINGS, 'FILE'], ...backups.map(backup => [...toCells(backup), backup.path])])
+}
+
+function formatVerified (backup: BackupSummary): string {
+  return `${formatColumns([HEADINGS, toCells(backup)])}Verified ${describePath(backup.path)}.`
+}
+
+function toCells (backup: BackupSummary): string[] {
+  const { createdAt, clusterId, revision, sizeBytes } = backup
+  const created = createdAt?.replace(/\.\d+Z$/, 'Z')
+  return [created, clusterId, revision, formatSize(sizeBytes), formatCaExpiry(backup)].map(cell => cell ?? '-')
+}
+
+function formatCaExpiry ({ etcdCaExpiresAt, clusterCaExpiresAt }: BackupSummary): string | undefined {
+  const [earliest] = [etcdCaExpiresAt, clusterCaExpiresAt].filter(time => time !== null).sort()
+  if (earliest === undefined) return undefined
+  return formatExpiry(earliest) + (Date.parse(earliest) <= Date.now() ? ' (expired)' : '')
+}
