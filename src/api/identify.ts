@@ -1,4 +1,5 @@
 /** Distinguishes Lockkeeper from k0s's built-in join API. They share a certificate, so a handshake is not enough. */
+import { formatSeconds } from '../lib/duration.ts'
 import { errorMessage, hasErrorCode } from '../lib/errors.ts'
 import { requestUnverified, requestVerified } from './http.ts'
 import type { HttpResponse } from './http.ts'
@@ -59,7 +60,7 @@ export async function identifyApi (
     const clusterId = readClusterId(response)
     return { ok: true, responder: identifyResponder(response), cert: response.cert.raw, clusterId }
   } catch (error) {
-    const message = options.signal.aborted ? `no response within ${timeoutMs / 1_000} s` : errorMessage(error)
+    const message = options.signal.aborted ? `no response within ${formatSeconds(timeoutMs)}` : errorMessage(error)
     return { ok: false, message, hasResponded: !options.signal.aborted && !hasErrorCode(error, ...NETWORK_ERRORS) }
   }
 }

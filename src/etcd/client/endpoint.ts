@@ -28,6 +28,7 @@ import type {
   IStatusRequest, IStatusResponse,
   ITxnRequest, ITxnResponse
 } from 'etcd3'
+import { formatSeconds } from '../../lib/duration.ts'
 import { errorMessage } from '../../lib/errors.ts'
 import { fail, ok } from '../../lib/etcd.ts'
 import type { CallOptions, EtcdResult, FailureKind } from '../../lib/etcd.ts'
@@ -337,7 +338,7 @@ async function callOnce<C extends keyof UnaryCalls> (
       settle(fail(sent ? 'ambiguous' : 'never-sent', message))
     }
     const onAbort = (): void => abandon('request canceled while waiting for the response')
-    const onTimeout = (): void => abandon(`no response from ${session.url} within ${timeoutMs} ms`)
+    const onTimeout = (): void => abandon(`no response from ${session.url} within ${formatSeconds(timeoutMs)}`)
     const timer = setTimeout(onTimeout, timeoutMs + DEADLINE_GRACE_MS)
     signal?.addEventListener('abort', onAbort, { once: true })
     const send = async (): Promise<void> => {

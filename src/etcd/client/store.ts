@@ -1,6 +1,7 @@
 /** Transactions, leases and change notifications for the keys under Lockkeeper's prefix. */
 import type { Clock } from '../../lib/clock.ts'
 import { errorMessage } from '../../lib/errors.ts'
+import { formatSeconds } from '../../lib/duration.ts'
 import { fail, ok } from '../../lib/etcd.ts'
 import type { CallOptions, EtcdResult, ReadOp, Store, Txn, WatchEvent } from '../../lib/etcd.ts'
 import type { ClusterClient } from './cluster-client.ts'
@@ -79,7 +80,7 @@ async function keepAliveOnce (
   return new Promise(resolve => {
     const cancelTimeout = clock.after(timeoutMs, () => {
       stream.cancel()
-      resolve(fail('ambiguous', `no keep-alive response within ${timeoutMs} ms`))
+      resolve(fail('ambiguous', `no keep-alive response within ${formatSeconds(timeoutMs)}`))
     })
     const settle = (result: EtcdResult<void>): void => {
       cancelTimeout()
